@@ -144,6 +144,9 @@ var kinds = map[string]string{
 	"internal/kubelet/probehandler":   "adapter",
 	"internal/kubelet/prober":         "stage",
 
+	"internal/metricsserver/scrapestatus": "leaf",
+	"internal/metricsserver/store":        "state",
+
 	"internal/kubelet/credentialconfig":   "leaf",
 	"internal/kubelet/credentialprovider": "adapter",
 }

@@ -1,0 +1,69 @@
+package store
+
+import (
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+)
+
+// Unknown stands for a figure that the kubelet did not report.
+const Unknown = -1
+
+// A Target is what scraping needs of a Node object. It is immutable once handed over.
+type Target struct {
+	Name      string
+	UID       types.UID
+	Created   time.Time
+	Ready     bool
+	Addresses []corev1.NodeAddress
+	Port      int    // status.daemonEndpoints; 0 if there is none
+	Path      string // the annotation metrics.k8s.io/resource-metrics-path, if any
+	Skip      string // why the node is not to be scraped, in words; empty if it is
+	Capacity  Capacity
+}
+
+// Capacity is a node's status.capacity. Zero means that it is not known.
+type Capacity struct {
+	CPU    int64 // nanocores
+	Memory int64 // bytes
+}
+
+// A Report is one answer of a kubelet.
+type Report struct {
+	Node Sample
+	// Containers is sorted by namespace, pod and name, and has no duplicates.
+	Containers []ContainerSample
+	// Clock is the node's time when it answered, to a second; zero if it did not say.
+	Clock time.Time
+
+	URL   string
+	Trust scrapestatus.Trust
+	// Warning describes the part of the answer that could not be read, if any.
+	Warning *scrapestatus.Failure
+}
+
+// A Sample is one reading of a node or a container. Zero means missing, except for Swap.
+type Sample struct {
+	Counter
+	Start  int64 // when the counter began, in Unix milliseconds
+	Memory int64 // bytes of the working set
+	Swap   int64 // bytes, or Unknown
+}
+
+// A Counter is cumulative CPU time at one instant.
+type Counter struct {
+	Time int64 // Unix milliseconds, by the node's clock
+	CPU  int64 // core-nanoseconds
+}
+
+// A ContainerRef names a container.
+type ContainerRef struct{ Namespace, Pod, Name string }
+
+// A ContainerSample is the Sample of a container.
+type ContainerSample struct {
+	ContainerRef
+	Sample
+}

@@ -1,0 +1,151 @@
+package store
+
+import (
+	"slices"
+	"sort"
+	"strings"
+	"time"
+)
+
+// A Snapshot is the usage of one node and its pods, and all that is needed to compute the
+// next. It is immutable.
+type Snapshot struct {
+	Received time.Time // by our clock
+	Clock    time.Time // see Report
+	Node     Series
+	Pods     []Pod // sorted by namespace and name
+}
+
+// A Pod is the usage of a pod's containers.
+type Pod struct {
+	Namespace, Name string
+	Containers      []Container // those with a Usage, sorted by name
+	Pending         []Container // those without, sorted by name
+}
+
+// A Container is the Series of a container.
+type Container struct {
+	Name string
+	Series
+}
+
+// Usage is what a node or a container uses.
+type Usage struct {
+	CPU       int64         // nanocores, the mean over Window
+	Memory    int64         // bytes of the working set
+	Swap      int64         // bytes, or Unknown
+	UnixMilli int64         // the end of Window; never in the future
+	Window    time.Duration // zero if there is no usage yet
+}
+
+// NodeUsage returns the usage of the node itself, if there is one. s may be nil.
+func (s *Snapshot) NodeUsage() (Usage, bool) {
+	if s == nil {
+		return Usage{}, false
+	}
+	return s.Node.Usage, s.Node.Window > 0
+}
+
+// Pod returns a pod that has usage for at least one container, or nil. s may be nil.
+func (s *Snapshot) Pod(namespace, name string) *Pod {
+	if p := s.find(namespace, name); p != nil && len(p.Containers) > 0 {
+		return p
+	}
+	return nil
+}
+
+func (s *Snapshot) find(namespace, name string) *Pod {
+	if s == nil {
+		return nil
+	}
+	i, ok := sort.Find(len(s.Pods), func(i int) int {
+		return ComparePods(namespace, name, s.Pods[i].Namespace, s.Pods[i].Name)
+	})
+	if !ok {
+		return nil
+	}
+	return &s.Pods[i]
+}
+
+// Points counts the nodes (0 or 1) and containers that have a usage. s may be nil.
+func (s *Snapshot) Points() (nodes, containers int) {
+	if s == nil {
+		return 0, 0
+	}
+	if s.Node.Window > 0 {
+		nodes = 1
+	}
+	for i := range s.Pods {
+		containers += len(s.Pods[i].Containers)
+	}
+	return nodes, containers
+}
+
+// Time returns the timestamp and window of the pod: as upstream, those of the container
+// that was sampled first.
+func (p *Pod) Time() (unixMilli int64, window time.Duration) {
+	for i := range p.Containers {
+		if c := &p.Containers[i]; i == 0 || c.UnixMilli < unixMilli {
+			unixMilli, window = c.UnixMilli, c.Window
+		}
+	}
+	return unixMilli, window
+}
+
+// series returns the Series of a container, or a zero one. p may be nil.
+func (p *Pod) series(name string) Series {
+	if p == nil {
+		return Series{}
+	}
+	for _, list := range [...][]Container{p.Containers, p.Pending} {
+		if i, ok := sort.Find(len(list), func(i int) int { return strings.Compare(name, list[i].Name) }); ok {
+			return list[i].Series
+		}
+	}
+	return Series{}
+}
+
+// ComparePods is the order of pods everywhere in this package: by namespace, then by name.
+func ComparePods(namespaceA, nameA, namespaceB, nameB string) int {
+	if c := strings.Compare(namespaceA, namespaceB); c != 0 {
+		return c
+	}
+	return strings.Compare(nameA, nameB)
+}
+
+// next returns the snapshot that follows prev, which may be nil.
+func next(prev *Snapshot, r *Report, st step) *Snapshot {
+	if prev == nil {
+		prev, st.first = &Snapshot{Received: st.now}, true
+	}
+	st.elapsed = st.now.Sub(prev.Received)
+	if !r.Clock.IsZero() && !prev.Clock.IsZero() {
+		st.clockSet = (r.Clock.Sub(prev.Clock) - st.elapsed).Abs() > clockTolerance
+	}
+	s := &Snapshot{
+		Received: st.now,
+		Clock:    r.Clock,
+		Node:     st.advance(prev.Node, r.Node),
+		Pods:     make([]Pod, 0, min(len(prev.Pods), len(r.Containers))),
+	}
+	all := make([]Container, 0, len(r.Containers)) // one allocation for every pod
+	for rest := r.Containers; len(rest) > 0; {
+		pod := Pod{Namespace: rest[0].Namespace, Name: rest[0].Pod}
+		before, start := prev.find(pod.Namespace, pod.Name), len(all)
+		for ; len(rest) > 0 && rest[0].Pod == pod.Name && rest[0].Namespace == pod.Namespace; rest = rest[1:] {
+			c := Container{Name: rest[0].Name}
+			// Kubelets list finished containers with no memory. Nothing is kept of those.
+			if rest[0].Memory > 0 {
+				c.Series = st.advance(before.series(c.Name), rest[0].Sample)
+			}
+			if c.Window > 0 {
+				all = append(all, c)
+			} else {
+				pod.Pending = append(pod.Pending, c)
+			}
+		}
+		pod.Containers = slices.Clip(all[start:])
+		s.Pods = append(s.Pods, pod)
+	}
+	return s
+}

@@ -1,0 +1,189 @@
+// Package store turns the samples of kubelets into usage, and holds the latest of each node.
+//
+// Every node has an immutable Snapshot, replaced when the node answers: there is no round
+// to wait for, and readers keep what they got for as long as they like. A pod is looked up
+// in the snapshot of the node that its object names. So a kubelet that still reports a pod
+// that has moved, or one that it never ran, changes nothing.
+//
+// No usage is negative, above the node's capacity or dated in the future. A sample that
+// would give such a usage starts a new window, and the last good usage stays meanwhile.
+//
+// A Store is safe for concurrent use.
+package store
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+)
+
+// keptPeriods is the default of how many periods a sample outlives.
+const keptPeriods = 3
+
+// Config says how often samples arrive.
+type Config struct {
+	// Resolution is the time between two scrapes of a node. It must be positive.
+	Resolution time.Duration
+	// DiskResolution is the same for storage; zero if that is not collected.
+	DiskResolution time.Duration
+	// MaxAge is how long a snapshot is served, and how long a usage is carried from one
+	// snapshot to the next. Zero means three times Resolution.
+	MaxAge time.Duration
+}
+
+// A Store holds a Record for each node that was added.
+type Store struct {
+	cfg Config
+
+	mu      sync.RWMutex // guards the fields below
+	nodes   map[string]*entry
+	version uint64
+}
+
+// A Record is all that is known of a node.
+type Record struct {
+	Status   scrapestatus.Node
+	Snapshot *Snapshot // may be nil
+	Disk     *Disk     // may be nil
+}
+
+type entry struct {
+	Record
+	// The versions at which this replica last scraped the node, and its storage.
+	scraped, diskScraped uint64
+}
+
+// New returns an empty Store.
+func New(cfg Config) *Store {
+	cfg.MaxAge = cmp.Or(cfg.MaxAge, keptPeriods*cfg.Resolution)
+	return &Store{cfg: cfg, nodes: map[string]*entry{}}
+}
+
+// Version grows with every write. Samples also expire without one.
+func (s *Store) Version() uint64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.version
+}
+
+// Snapshot returns the usage on a node, or nil if there is none or it is too old.
+func (s *Store) Snapshot(node string) *Snapshot {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if e := s.nodes[node]; e != nil && e.Snapshot != nil && time.Since(e.Snapshot.Received) <= s.cfg.MaxAge {
+		return e.Snapshot
+	}
+	return nil
+}
+
+// Disk returns the storage used on a node, or nil if there is no figure or it is too old.
+func (s *Store) Disk(node string) *Disk {
+	r, _ := s.Record(node)
+	return r.Disk
+}
+
+// Record returns what is known of a node and is not too old.
+func (s *Store) Record(node string) (Record, bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	e, ok := s.nodes[node]
+	if !ok {
+		return Record{}, false
+	}
+	return s.current(e.Record), true
+}
+
+// Records returns the Record of every node, sorted by name.
+func (s *Store) Records() []Record {
+	s.mu.RLock()
+	records := make([]Record, 0, len(s.nodes))
+	for _, e := range s.nodes {
+		records = append(records, s.current(e.Record))
+	}
+	s.mu.RUnlock()
+	slices.SortFunc(records, func(a, b Record) int { return strings.Compare(a.Status.Name, b.Status.Name) })
+	return records
+}
+
+// Statuses returns the status of every node, sorted by name.
+func (s *Store) Statuses() []scrapestatus.Node {
+	records := s.Records()
+	statuses := make([]scrapestatus.Node, len(records))
+	for i := range records {
+		statuses[i] = records[i].Status
+	}
+	return statuses
+}
+
+// current returns r without what has expired.
+func (s *Store) current(r Record) Record {
+	if r.Snapshot != nil && time.Since(r.Snapshot.Received) > s.cfg.MaxAge {
+		r.Snapshot = nil
+	}
+	if r.Snapshot == nil {
+		r.Status.Points = 0
+	}
+	if r.Disk != nil && time.Since(r.Disk.Received) > max(keptPeriods*s.cfg.DiskResolution, s.cfg.MaxAge) {
+		r.Disk = nil
+	}
+	return r
+}
+
+// Ready returns nil if at least one node has a usage, and otherwise says what is missing.
+func (s *Store) Ready() error {
+	s.mu.RLock()
+	var example string
+	for name, e := range s.nodes {
+		if _, ok := s.current(e.Record).Snapshot.NodeUsage(); ok {
+			s.mu.RUnlock()
+			return nil
+		}
+		example = min(cmp.Or(example, name), name)
+	}
+	s.mu.RUnlock()
+	if example == "" {
+		return errors.New("no metrics to serve: there is no node to scrape")
+	}
+	return fmt.Errorf("no metrics to serve: %s", s.WhyNoNode(example))
+}
+
+// WhyNoNode explains why a node has no usage.
+func (s *Store) WhyNoNode(node string) string {
+	r, known := s.Record(node)
+	switch {
+	case !known:
+		return fmt.Sprintf("node %s is not among the nodes that are scraped", node)
+	case r.Status.State == scrapestatus.Skipped:
+		return fmt.Sprintf("node %s is skipped: %v", node, r.Status.Failure)
+	case r.Status.Failure != nil:
+		return fmt.Sprintf("node %s cannot be scraped (%s): %v", node, r.Status.Failure.Reason, r.Status.Failure)
+	case r.Snapshot != nil:
+		return fmt.Sprintf("node %s: %s", node, r.Snapshot.Node.Gap)
+	case r.Status.LastSuccess.IsZero():
+		return fmt.Sprintf("node %s has not been scraped yet", node)
+	default:
+		return fmt.Sprintf("the samples of node %s are older than %s", node, s.cfg.MaxAge)
+	}
+}
+
+// WhyNoPod explains why a pod on a node has no usage. Whoever may read a pod need not be
+// allowed to read nodes, so of a node's failure it gives only the reason.
+func (s *Store) WhyNoPod(node, namespace, name string) string {
+	r, _ := s.Record(node)
+	switch p := r.Snapshot.find(namespace, name); {
+	case r.Status.Failure != nil:
+		return fmt.Sprintf("node %s is not being scraped (%s); `holdfast metrics status` says more", node, r.Status.Failure.Reason)
+	case r.Snapshot == nil:
+		return s.WhyNoNode(node)
+	case p != nil && len(p.Pending) > 0:
+		return fmt.Sprintf("container %s: %s", p.Pending[0].Name, p.Pending[0].Gap)
+	default:
+		return fmt.Sprintf("node %s did not report the pod when it was last scraped, %s ago", node, time.Since(r.Snapshot.Received).Round(time.Second))
+	}
+}
