@@ -141,6 +141,7 @@ linters:
         - failures
         - fault
         - file
+        - flag
         - folder
         - freed
         - from

@@ -86,6 +86,7 @@ var kinds = map[string]string{
 	"internal/kubelet/runtimelabels":  "leaf",
 	"internal/version":                "leaf",
 	"internal/wake":                   "leaf",
+	"internal/goflags":                "leaf",
 	"internal/instance":               "leaf",
 	"internal/kubelet/startorder":     "leaf",
 	"internal/kubelet/staticpod":      "leaf",
