@@ -145,6 +145,8 @@ var kinds = map[string]string{
 	"internal/kubelet/probehandler":   "adapter",
 	"internal/kubelet/prober":         "stage",
 
+	"internal/metricsserver/nodeclient":   "adapter",
+	"internal/metricsserver/scrape":       "stage",
 	"internal/metricsserver/scrapestatus": "leaf",
 	"internal/metricsserver/store":        "state",
 

@@ -18,23 +18,38 @@ type Sample struct {
 // A Decoder reads the series of one answer. The zero Decoder is ready for Reset; it
 // is for one goroutine.
 type Decoder struct {
-	rest []byte
-	line int
-	err  error
-	text []byte // what escapes were taken out of
+	rest    []byte
+	line    int
+	err     error
+	invalid int
+	last    Series // of the line before, and so most likely of the next
+	ignored [seriesCount]bool
+	text    []byte // what escapes were taken out of
 }
 
 // Reset has the decoder read data, which must not change until the last Next.
 func (d *Decoder) Reset(data []byte) { *d = Decoder{rest: data, text: d.text[:0]} }
 
-// Err returns why Next has returned false before the end: data that is no Prometheus
-// text. What was read before it is good.
+// Continue gives the decoder more whole lines of the same answer, once Next has returned false.
+func (d *Decoder) Continue(data []byte) { d.rest = data }
+
+// Ignore has Next pass over some metrics without parsing them, until the next Reset.
+func (d *Decoder) Ignore(series ...Series) {
+	for _, s := range series {
+		d.ignored[s] = true
+	}
+}
+
+// Err describes the first line that was no Prometheus text. Next passes over such lines.
 func (d *Decoder) Err() error { return d.err }
+
+// Invalid counts the lines that were no Prometheus text.
+func (d *Decoder) Invalid() int { return d.invalid }
 
 // Next reads on to the next sample of the metrics that are known here, and passes over
 // all others. It returns false at the end.
 func (d *Decoder) Next(s *Sample) bool {
-	for d.err == nil && len(d.rest) > 0 {
+	for len(d.rest) > 0 {
 		line := d.rest
 		if i := bytes.IndexByte(line, '\n'); i >= 0 {
 			line, d.rest = line[:i], line[i+1:]
@@ -48,8 +63,10 @@ func (d *Decoder) Next(s *Sample) bool {
 		}
 		known, reason := d.sample(line, s)
 		if reason != "" {
-			d.err = fmt.Errorf("line %d of the resource metrics: %s", d.line, reason)
-			return false
+			if d.invalid++; d.err == nil {
+				d.err = fmt.Errorf("line %d of the resource metrics: %s", d.line, reason)
+			}
+			continue
 		}
 		if known {
 			return true
@@ -61,39 +78,92 @@ func (d *Decoder) Next(s *Sample) bool {
 // sample reads one line. known is whether its metric is one of ours; reason says what
 // is wrong with it.
 func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
-	end := bytes.IndexAny(line, "{ \t")
-	if end <= 0 {
-		return false, "no value"
+	rest, same := cutPrefix(line, families[d.last].name)
+	if !same || len(rest) == 0 || rest[0] != '{' {
+		end := bytes.IndexAny(line, "{ \t")
+		if end <= 0 {
+			return false, "no value"
+		}
+		if d.last, known = seriesOf(line[:end]); !known {
+			return false, ""
+		}
+		rest = skipBlanks(line[end:])
 	}
-	series, known := seriesOf(line[:end])
-	if !known {
+	if d.ignored[d.last] {
 		return false, ""
 	}
-	*s = Sample{Series: series}
+	if after, ok := s.usualLabels(rest); ok {
+		s.Series = d.last
+		return true, s.number(skipBlanks(after))
+	}
+	*s = Sample{Series: d.last}
 	d.text = d.text[:0]
-	rest := bytes.TrimLeft(line[end:], " \t")
 	if len(rest) > 0 && rest[0] == '{' {
 		if rest, reason = d.labels(rest[1:], s); reason != "" {
 			return false, reason
 		}
 	}
-	return true, s.number(bytes.TrimLeft(rest, " \t"))
+	return true, s.number(skipBlanks(rest))
 }
 
+// usualLabels reads a container's labels if they are written as kubelets write them, which
+// is faster than the general way.
+func (s *Sample) usualLabels(rest []byte) (after []byte, ok bool) {
+	if bytes.IndexByte(rest, '\\') >= 0 {
+		return nil, false
+	}
+	if s.Container, rest, ok = cutValue(rest, `{container="`); !ok {
+		return nil, false
+	}
+	if s.Namespace, rest, ok = cutValue(rest, `,namespace="`); !ok {
+		return nil, false
+	}
+	if s.Pod, rest, ok = cutValue(rest, `,pod="`); !ok {
+		return nil, false
+	}
+	return cutPrefix(rest, "}")
+}
+
+// cutValue returns what stands between opening and the next quotation mark.
+func cutValue(text []byte, opening string) (value, after []byte, ok bool) {
+	text, ok = cutPrefix(text, opening)
+	end := bytes.IndexByte(text, '"')
+	if !ok || end < 0 {
+		return nil, nil, false
+	}
+	return text[:end], text[end+1:], true
+}
+
+func cutPrefix(text []byte, prefix string) (after []byte, ok bool) {
+	if len(text) < len(prefix) || string(text[:len(prefix)]) != prefix {
+		return nil, false
+	}
+	return text[len(prefix):], true
+}
+
+func skipBlanks(text []byte) []byte {
+	for len(text) > 0 && isBlank(text[0]) {
+		text = text[1:]
+	}
+	return text
+}
+
+func isBlank(c byte) bool { return c == ' ' || c == '\t' }
+
 func (s *Sample) number(text []byte) (reason string) {
-	number, at := text, []byte(nil)
-	if i := bytes.IndexAny(text, " \t"); i >= 0 {
-		number, at = text[:i], bytes.TrimLeft(text[i:], " \t")
+	end := 0
+	for end < len(text) && !isBlank(text[end]) {
+		end++
 	}
 	var err error
-	if s.Value, err = strconv.ParseFloat(view(number), 64); err != nil {
+	if s.Value, err = strconv.ParseFloat(view(text[:end]), 64); err != nil {
 		return "its value is no number"
 	}
-	if len(at) == 0 {
-		return ""
-	}
-	if s.TimeMillis, err = strconv.ParseInt(view(at), 10, 64); err != nil {
-		return "its time is no number of milliseconds"
+	s.TimeMillis = 0
+	if at := skipBlanks(text[end:]); len(at) > 0 {
+		if s.TimeMillis, err = strconv.ParseInt(view(at), 10, 64); err != nil {
+			return "its time is no number of milliseconds"
+		}
 	}
 	return ""
 }

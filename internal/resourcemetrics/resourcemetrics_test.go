@@ -140,6 +140,7 @@ func TestDecodeOthers(t *testing.T) {
 		"other metrics":      {"go_goroutines 7\nother{a=\"b\n\nnode_cpu_usage_seconds_total 1", "node_cpu_usage_seconds_total // 1 0", ""},
 		"escapes":            {`pod_swap_usage_bytes{pod="a\\b\"c\nd",namespace="\x"} 1`, "pod_swap_usage_bytes x/a\\b\"c\nd/ 1 0", ""},
 		"no number at all":   {"node_cpu_usage_seconds_total{} NaN", "node_cpu_usage_seconds_total // NaN 0", ""},
+		"after a bad line":   {"bad\nworse\nnode_swap_usage_bytes 1", "node_swap_usage_bytes // 1 0", "line 1 "},
 		"no value":           {"node_cpu_usage_seconds_total", "", "line 1 of the resource metrics: no value"},
 		"no number":          {"\nnode_cpu_usage_seconds_total x", "", "line 2 of the resource metrics: its value is no number"},
 		"time is no number":  {"node_cpu_usage_seconds_total 1 now", "", "its time is no number"},

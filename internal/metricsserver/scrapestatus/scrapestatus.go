@@ -77,7 +77,6 @@ type Reason string
 const (
 	Excluded           Reason = "Excluded"
 	NoAddress          Reason = "NoAddress"
-	InvalidPath        Reason = "InvalidPath"
 	NameUnresolved     Reason = "NameUnresolved"
 	ConnectionRefused  Reason = "ConnectionRefused"
 	Unreachable        Reason = "Unreachable"

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,6 +24,11 @@ type Target struct {
 	Path      string // the annotation metrics.k8s.io/resource-metrics-path, if any
 	Skip      string // why the node is not to be scraped, in words; empty if it is
 	Capacity  Capacity
+}
+
+// SameEndpoint reports whether two targets are the same Node object, reached in the same way.
+func (t *Target) SameEndpoint(other *Target) bool {
+	return t.UID == other.UID && t.Port == other.Port && t.Path == other.Path && slices.Equal(t.Addresses, other.Addresses)
 }
 
 // Capacity is a node's status.capacity. Zero means that it is not known.

@@ -1,0 +1,273 @@
+// Package nodeclient asks kubelets what their nodes and pods use.
+//
+// A kubelet is not trusted to behave. Answers are parsed as they arrive, within limits of
+// size and of the caller's deadline; redirects are not followed, and no proxy is used, so
+// credentials go only to the node that was dialed and verified. Every error is a
+// *scrapestatus.Failure that says what to do.
+//
+// Calls for different nodes may be concurrent; calls for one node may not.
+package nodeclient
+
+import (
+	"cmp"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+)
+
+// DefaultMaxBodyBytes is some forty times the Summary of a full node.
+const DefaultMaxBodyBytes = 16 << 20
+
+const (
+	defaultPort  = 10250
+	resourcePath = "/metrics/resource"
+	summaryPath  = "/stats/summary"
+	// fallbackPeriod is how long a node that lacks resourcePath is not asked for it.
+	fallbackPeriod = 10 * time.Minute
+)
+
+// Config says how kubelets are reached and verified.
+type Config struct {
+	// REST gives the credentials, the CA and the dialer, unless a field below replaces them.
+	REST *rest.Config
+	// Port is the kubelets' port; 0 means 10250.
+	Port int
+	// UseNodeStatusPort prefers the port in a node's status, if it has one.
+	UseNodeStatusPort bool
+	// AddressTypes is the order in which a node's addresses are tried; nil means upstream's.
+	AddressTypes []corev1.NodeAddressType
+	// LocalNode names a node that is tried on loopback after its other addresses.
+	LocalNode string
+
+	// CAFile, CertFile and KeyFile are PEM files, re-read when they change.
+	CAFile, CertFile, KeyFile string
+	// PinDir turns on trust on first use, and holds one file for each node.
+	PinDir string
+	// InsecureTLS turns verification off.
+	InsecureTLS bool
+	// PlainHTTP turns TLS off, and credentials with it.
+	PlainHTTP bool
+
+	// MaxBodyBytes limits an answer, after decompression; 0 means DefaultMaxBodyBytes.
+	MaxBodyBytes int64
+	// Gzip asks for compressed answers: a tenth of the traffic, for more CPU at both ends.
+	Gzip bool
+	Log  *slog.Logger
+}
+
+// A Client keeps one connection to each node that it was asked about.
+type Client struct {
+	cfg       Config
+	dial      func(ctx context.Context, network, address string) (net.Conn, error)
+	verifier  *verifier
+	transport http.RoundTripper // adds credentials
+	buffers   buffers
+
+	mu       sync.Mutex // guards kubelets, not what it points to
+	kubelets map[string]*kubelet
+}
+
+// kubelet is what is remembered of a node between calls.
+type kubelet struct {
+	target       *store.Target
+	addresses    []string // host:port, in the order in which to try them
+	conn         *conn    // nil if there is none
+	summaryUntil time.Time
+	report       reportBuilder
+}
+
+// New returns a Client. It fails if a file of cfg cannot be used.
+func New(cfg Config) (*Client, error) {
+	cfg.Port = cmp.Or(cfg.Port, defaultPort)
+	cfg.MaxBodyBytes = cmp.Or(cfg.MaxBodyBytes, DefaultMaxBodyBytes)
+	if cfg.AddressTypes == nil {
+		cfg.AddressTypes = []corev1.NodeAddressType{corev1.NodeHostName, corev1.NodeInternalDNS, corev1.NodeInternalIP, corev1.NodeExternalDNS, corev1.NodeExternalIP}
+	}
+	c := &Client{cfg: cfg, dial: cfg.REST.Dial, kubelets: map[string]*kubelet{}, transport: connTransport{}}
+	if c.dial == nil {
+		c.dial = (&net.Dialer{KeepAlive: -1}).DialContext // every scrape is a probe
+	}
+	if cfg.PlainHTTP {
+		return c, nil
+	}
+	var err error
+	if c.verifier, err = newVerifier(&cfg); err != nil {
+		return nil, err
+	}
+	if c.transport, err = rest.HTTPWrappersForConfig(cfg.REST, c.transport); err != nil {
+		return nil, fmt.Errorf("load the credentials for kubelets: %w", err)
+	}
+	return c, nil
+}
+
+// Usage reads /metrics/resource, or the Summary API of a node that lacks it. The report
+// is valid until the next call for the node.
+func (c *Client) Usage(ctx context.Context, t *store.Target) (*store.Report, error) {
+	k := c.kubelet(t)
+	if time.Now().After(k.summaryUntil) {
+		report, err := c.usage(ctx, k, url.URL{Path: cmp.Or(t.Path, resourcePath)}, c.readText)
+		if t.Path != "" || reasonOf(err) != scrapestatus.NotFound {
+			return report, err
+		}
+		k.summaryUntil = time.Now().Add(fallbackPeriod)
+	}
+	report, err := c.usage(ctx, k, url.URL{Path: summaryPath, RawQuery: "only_cpu_and_memory=true"}, readSummaryUsage)
+	if err != nil {
+		k.summaryUntil = time.Time{}
+	}
+	return report, err
+}
+
+func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.Reader, *reportBuilder) error) (*store.Report, error) {
+	err := c.get(ctx, k, &u, func(body io.Reader, header http.Header) error {
+		k.report.begin(time.Now())
+		k.report.URL, k.report.Trust = u.String(), k.conn.trust
+		k.report.Clock, _ = http.ParseTime(header.Get("Date")) // optional
+		if err := read(body, &k.report); err != nil {
+			return err
+		}
+		return k.report.finish()
+	})
+	if err != nil {
+		k.report = reportBuilder{}
+		return nil, err
+	}
+	return &k.report.Report, nil
+}
+
+// Disk reads volumes and ephemeral storage from the Summary API.
+func (c *Client) Disk(ctx context.Context, t *store.Target) (disk *store.Disk, err error) {
+	err = c.get(ctx, c.kubelet(t), &url.URL{Path: summaryPath}, func(body io.Reader, _ http.Header) error {
+		disk, err = readSummaryDisk(body, time.Now())
+		return err
+	})
+	return disk, err
+}
+
+// Disconnect closes the connection to a node and frees what is held for it.
+func (c *Client) Disconnect(node string) {
+	c.mu.Lock()
+	k := c.kubelets[node]
+	delete(c.kubelets, node)
+	c.mu.Unlock()
+	if k != nil {
+		k.disconnect()
+	}
+}
+
+// Forget is Disconnect for a node that has left the cluster: its pin goes too.
+func (c *Client) Forget(node string) {
+	c.Disconnect(node)
+	if err := pinDir(c.cfg.PinDir).remove(node); err != nil {
+		c.cfg.Log.Warn("the pin of a removed node stays", "node", node, "err", err)
+	}
+}
+
+func (c *Client) kubelet(t *store.Target) *kubelet {
+	c.mu.Lock()
+	k := c.kubelets[t.Name]
+	if k == nil {
+		k = &kubelet{}
+		c.kubelets[t.Name] = k
+	}
+	c.mu.Unlock()
+	if k.target == nil || !k.target.SameEndpoint(t) {
+		k.disconnect()
+		*k = kubelet{addresses: c.cfg.addresses(t)}
+	}
+	k.target = t
+	return k
+}
+
+// get completes u, requests it, and gives the body of a successful answer to read.
+func (c *Client) get(ctx context.Context, k *kubelet, u *url.URL, read func(io.Reader, http.Header) error) error {
+	if !strings.HasPrefix(u.Path, "/") {
+		u.Path = "/" + u.Path
+	}
+	if k.conn != nil && c.verifier.outdated(k.conn) {
+		k.disconnect()
+	}
+	for {
+		reused := k.conn != nil
+		if !reused {
+			if err := c.connect(ctx, k); err != nil {
+				return err
+			}
+		}
+		err := c.exchange(ctx, k, u, read)
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil {
+			err = ctx.Err()
+		}
+		if !reused || !errors.Is(err, errNoAnswer) {
+			return explain(u.String(), err)
+		}
+		// The kubelet had closed the idle connection.
+	}
+}
+
+// exchange makes one request on the node's connection, and closes that unless it is fit for another.
+func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func(io.Reader, http.Header) error) error {
+	conn, reusable := k.conn, false
+	stop := context.AfterFunc(ctx, conn.close)
+	buffered := c.buffers.forConn(conn)
+	defer func() {
+		if !stop() || !reusable || buffered.reader.Buffered() > 0 {
+			k.disconnect()
+		}
+		c.buffers.release(buffered)
+	}()
+
+	u.Scheme, u.Host = "https", conn.address
+	if c.cfg.PlainHTTP {
+		u.Scheme = "http"
+	}
+	request := http.Request{Method: http.MethodGet, URL: u, Header: http.Header{}}
+	if c.cfg.Gzip {
+		request.Header.Set("Accept-Encoding", "gzip")
+	}
+	//nolint:bodyclose // Close would read an endless body to its end; the connection is closed instead.
+	response, err := c.transport.RoundTrip(request.WithContext(context.WithValue(ctx, connKey{}, buffered)))
+	if err != nil {
+		return err
+	}
+	if response.StatusCode != http.StatusOK {
+		said, err := io.ReadAll(&limitedReader{response.Body, maxErrorBytes})
+		// After a 401 the next handshake may have a better client certificate to offer.
+		reusable = err == nil && !response.Close && response.StatusCode > http.StatusUnauthorized
+		return statusFailure(response.StatusCode, u.Path, said)
+	}
+	if response.ContentLength > c.cfg.MaxBodyBytes {
+		return errTooLarge
+	}
+	buffered.limit.left = 2 * c.cfg.MaxBodyBytes // with the framing of chunks
+	body := &limitedReader{response.Body, c.cfg.MaxBodyBytes}
+	if response.Header.Get("Content-Encoding") == "gzip" {
+		if body.reader, err = gzip.NewReader(response.Body); err != nil {
+			return err
+		}
+	}
+	if err := read(body, response.Header); err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, body)
+	reusable = err == nil && !response.Close
+	return nil
+}

@@ -1,0 +1,89 @@
+package nodeclient
+
+import (
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+)
+
+const pinVersion = 1
+
+// A pinDir holds a pin for each node, in a file of the node's name. It is read at every
+// handshake, so removing a file takes effect without a restart.
+type pinDir string
+
+// A pin ties a public key to one Node object; a node that registers anew starts afresh.
+type pin struct {
+	Version int       `json:"version"`
+	NodeUID types.UID `json:"nodeUID"`
+	Key     string    `json:"key"` // digest of the SubjectPublicKeyInfo
+}
+
+func pinOf(t *store.Target, c *x509.Certificate) pin {
+	return pin{pinVersion, t.UID, fmt.Sprintf("sha256:%x", sha256.Sum256(c.RawSubjectPublicKeyInfo))}
+}
+
+func (d pinDir) file(node string) string { return filepath.Join(string(d), url.PathEscape(node)) }
+
+func (d pinDir) read(node string) (pin, error) {
+	data, err := os.ReadFile(d.file(node))
+	if err != nil {
+		return pin{}, err
+	}
+	var p pin
+	if json.Unmarshal(data, &p) != nil || p.Version != pinVersion {
+		return pin{}, fmt.Errorf("%s is not a pin of version %d", d.file(node), pinVersion)
+	}
+	return p, nil
+}
+
+// check fails if the node is pinned to another key, or if that cannot be known.
+func (d pinDir) check(t *store.Target, c *x509.Certificate) error {
+	pinned, err := d.read(t.Name)
+	switch offered := pinOf(t, c); {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return failure(scrapestatus.PinUnavailable, "%v", err)
+	case pinned.NodeUID == t.UID && pinned != offered:
+		return failure(scrapestatus.PinMismatch, "the kubelet's key is %s, not the one pinned in %s", offered.Key, d.file(t.Name))
+	}
+	return nil
+}
+
+func (d pinDir) record(t *store.Target, c *x509.Certificate) error {
+	offered := pinOf(t, c)
+	if pinned, err := d.read(t.Name); err == nil && pinned == offered {
+		return nil
+	}
+	data, err := json.Marshal(offered)
+	if err == nil {
+		err = atomicfile.Write(d.file(t.Name), append(data, '\n'), 0o600)
+	}
+	if err != nil {
+		return failure(scrapestatus.PinUnavailable, "%v", err)
+	}
+	return nil
+}
+
+func (d pinDir) remove(node string) error {
+	if d == "" {
+		return nil
+	}
+	if err := os.Remove(d.file(node)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

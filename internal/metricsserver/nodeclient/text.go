@@ -1,0 +1,101 @@
+package nodeclient
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/resourcemetrics"
+)
+
+// A textBuffer is all the memory that parsing an answer takes, however long the answer is.
+type textBuffer [32 << 10]byte
+
+var errUnusable = errors.New("a sample lacks its labels, or its value is out of range")
+
+// readText reads Prometheus text. Invalid lines are counted and skipped.
+func (c *Client) readText(body io.Reader, b *reportBuilder) error {
+	buffer := borrow[textBuffer](&c.buffers.texts)
+	defer c.buffers.texts.Put(buffer)
+	var (
+		decoder        resourcemetrics.Decoder
+		sample         resourcemetrics.Sample
+		held, unusable int
+	)
+	decoder.Ignore(resourcemetrics.ContainerSwapLimit, resourcemetrics.PodCPU, resourcemetrics.PodMemory, resourcemetrics.PodSwap)
+	for ended := false; !ended; {
+		n, err := body.Read(buffer[held:])
+		if ended = errors.Is(err, io.EOF); err != nil && !ended {
+			return err
+		}
+		text := buffer[:held+n]
+		whole := len(text)
+		if !ended {
+			whole = bytes.LastIndexByte(text, '\n') + 1
+		}
+		for decoder.Continue(text[:whole]); decoder.Next(&sample); {
+			if err := b.add(&sample); errors.Is(err, errUnusable) {
+				unusable++
+			} else if err != nil {
+				return err
+			}
+		}
+		if held = copy(buffer[:], text[whole:]); held == len(buffer) {
+			return fmt.Errorf("a line is longer than %d bytes", len(buffer))
+		}
+	}
+	if lines := decoder.Invalid() + unusable; lines > 0 {
+		b.skipped(lines, cmp.Or(decoder.Err(), errUnusable))
+	}
+	return nil
+}
+
+func (b *reportBuilder) add(line *resourcemetrics.Sample) (err error) {
+	var s *store.Sample
+	switch line.Series {
+	case resourcemetrics.ResourceScrapeError:
+		b.scrapeError = line.Value != 0
+		return nil
+	case resourcemetrics.NodeCPU, resourcemetrics.NodeMemory, resourcemetrics.NodeSwap:
+		s = &b.Node
+	default:
+		if !validName(line.Namespace) || !validName(line.Pod) || !validName(line.Container) {
+			return errUnusable
+		}
+		if s, err = b.container(line.Namespace, line.Pod, line.Container); err != nil {
+			return err
+		}
+	}
+	switch line.Series {
+	case resourcemetrics.NodeCPU, resourcemetrics.ContainerCPU:
+		at := cmp.Or(line.TimeMillis, b.now)
+		if s.Time != 0 && at < s.Time {
+			return nil // the older of two lines
+		}
+		s.Time = at
+		// A node of 400 busy cores passes 2^63 ns within a year. The wrap looks like a reset.
+		nanoseconds := line.Value * 1e9
+		if nanoseconds >= 1<<63 {
+			nanoseconds = math.Mod(nanoseconds, 1<<63)
+		}
+		return assign(&s.CPU, nanoseconds)
+	case resourcemetrics.NodeMemory, resourcemetrics.ContainerMemory:
+		return assign(&s.Memory, line.Value)
+	case resourcemetrics.ContainerStartTime:
+		return assign(&s.Start, max(line.Value, 0)*1e3) // some kubelets write the year 1 for none
+	default:
+		return assign(&s.Swap, line.Value)
+	}
+}
+
+func assign(to *int64, value float64) error {
+	if math.IsNaN(value) || value < 0 || value >= 1<<63 {
+		return errUnusable
+	}
+	*to = int64(value)
+	return nil
+}

@@ -1,0 +1,156 @@
+package nodeclient
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/internal/certfile"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+)
+
+// bundleCheckPeriod is how often at most the CA file is looked at.
+const bundleCheckPeriod = time.Second
+
+// A verifier makes TLS connections and decides whom to believe.
+type verifier struct {
+	base     *tls.Config
+	insecure bool
+	pins     pinDir
+	bundle   *certfile.Pool // nil if the CA is not in a file
+
+	mu      sync.Mutex     // guards the fields below
+	roots   *x509.CertPool // nil means the system's
+	checked time.Time
+}
+
+func newVerifier(cfg *Config) (*verifier, error) {
+	base, err := rest.TLSConfigFor(cfg.REST)
+	if err != nil {
+		return nil, fmt.Errorf("load the TLS settings for kubelets: %w", err)
+	}
+	base = cmp.Or(base, &tls.Config{})
+	v := &verifier{
+		// handshake verifies, by rules that crypto/tls has no setting for.
+		base: &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, GetClientCertificate: base.GetClientCertificate},
+		// As upstream, a kubeconfig's insecure-skip-tls-verify extends to kubelets.
+		insecure: cfg.InsecureTLS || cfg.REST.Insecure && cfg.CAFile == "" && cfg.PinDir == "",
+		pins:     pinDir(cfg.PinDir),
+		roots:    base.RootCAs,
+	}
+	report := func(file string) func(error) {
+		return func(err error) {
+			if err != nil {
+				cfg.Log.Warn("a certificate file for kubelets cannot be used", "file", file, "err", err)
+			}
+		}
+	}
+	caFile := cfg.CAFile
+	if caFile == "" && len(cfg.REST.CAData) == 0 {
+		caFile = cfg.REST.CAFile
+	}
+	if caFile != "" && !v.insecure {
+		v.bundle = certfile.NewPool(caFile, nil, report(caFile))
+		if err := v.bundle.Err(); err != nil {
+			return nil, fmt.Errorf("load the CA of kubelets: %w", err)
+		}
+	}
+	if cfg.CertFile != "" {
+		pair := certfile.NewPair(cfg.CertFile, cfg.KeyFile, report(cfg.CertFile))
+		if err := pair.Err(); err != nil {
+			return nil, fmt.Errorf("load the client certificate for kubelets: %w", err)
+		}
+		v.base.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pair.Certificate(), nil }
+	}
+	if cfg.PinDir != "" {
+		if err := os.MkdirAll(cfg.PinDir, 0o700); err != nil {
+			return nil, fmt.Errorf("create the directory for pins: %w", err)
+		}
+	}
+	return v, nil
+}
+
+func (v *verifier) currentRoots() *x509.CertPool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.bundle != nil && time.Since(v.checked) >= bundleCheckPeriod {
+		v.roots, v.checked = v.bundle.Authorities(), time.Now()
+	}
+	return v.roots
+}
+
+// outdated reports whether the CA bundle has changed since c was verified. v may be nil.
+func (v *verifier) outdated(c *conn) bool { return v != nil && c.roots != v.currentRoots() }
+
+// handshake puts TLS on c.
+func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) error {
+	host, _, err := net.SplitHostPort(c.address)
+	if err != nil {
+		return err
+	}
+	c.roots = v.currentRoots()
+	config := v.base.Clone()
+	config.ServerName = host
+	if !v.insecure {
+		config.VerifyConnection = func(state tls.ConnectionState) (err error) {
+			c.trust, err = verifyChain(state.PeerCertificates, c.roots, host, t)
+			if err != nil && v.pins != "" {
+				c.trust, err = scrapestatus.ByPin, v.pins.check(t, state.PeerCertificates[0])
+			}
+			return err
+		}
+	}
+	stream := tls.Client(c.socket, config)
+	if err := stream.HandshakeContext(ctx); err != nil {
+		if ctx.Err() != nil || reasonOf(err) != "" {
+			return err
+		}
+		return failure(scrapestatus.HandshakeFailed, "%v", err)
+	}
+	c.stream = stream
+	if v.insecure || v.pins == "" {
+		return nil
+	}
+	// Only now has the kubelet proved that it has the key. A key that a CA vouches for is
+	// pinned as well, or an impostor's would later pass as the first.
+	return v.pins.record(t, stream.ConnectionState().PeerCertificates[0])
+}
+
+// verifyChain accepts a certificate that a known CA has signed for the host that was
+// dialed, or for the node's name or host name.
+func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, host string, t *store.Target) (scrapestatus.Trust, error) {
+	leaf, options := chain[0], x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, c := range chain[1:] {
+		options.Intermediates.AddCert(c)
+	}
+	if _, err := leaf.Verify(options); err != nil {
+		if _, invalid := errors.AsType[x509.CertificateInvalidError](err); invalid {
+			return "", failure(scrapestatus.CertificateInvalid, "%v", err)
+		}
+		return "", failure(scrapestatus.UnknownCA, "the certificate is signed by an unknown authority, %q", leaf.Issuer)
+	}
+	mismatch := leaf.VerifyHostname(host)
+	if mismatch == nil {
+		return scrapestatus.ByAddress, nil
+	}
+	if leaf.VerifyHostname(t.Name) == nil {
+		return scrapestatus.ByNodeName, nil
+	}
+	for _, a := range t.Addresses {
+		if a.Type == corev1.NodeHostName && leaf.VerifyHostname(a.Address) == nil {
+			return scrapestatus.ByNodeName, nil
+		}
+	}
+	return "", failure(scrapestatus.NameMismatch, "%v, nor is it for the node's name", mismatch)
+}

@@ -1,0 +1,158 @@
+package scrape
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+)
+
+// metrics are upstream's series about requests, by upstream's names.
+type metrics struct {
+	tick        prometheus.Histogram
+	duration    *prometheus.HistogramVec
+	requests    *prometheus.CounterVec
+	lastRequest *prometheus.GaugeVec
+}
+
+func newMetrics(cfg *Config) *metrics {
+	m := &metrics{
+		tick: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "metrics_server_manager_tick_duration_seconds", Help: "The slowest scrape of each period.", Buckets: tickBuckets(cfg.Resolution),
+		}),
+		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "metrics_server_kubelet_request_duration_seconds", Help: "How long scrapes of a node took.",
+		}, []string{"node"}),
+		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "metrics_server_kubelet_request_total", Help: "Scrapes, without the failures of nodes that are new or not ready.",
+		}, []string{"success"}),
+		lastRequest: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "metrics_server_kubelet_last_request_time_seconds", Help: "When this replica last scraped a node, in Unix time.",
+		}, []string{"node"}),
+	}
+	cfg.Registerer.MustRegister(m.tick, m.duration, m.requests, m.lastRequest, newCollector(cfg.Store))
+	return m
+}
+
+// tickBuckets returns the default buckets, and more around a period that lies beyond them.
+func tickBuckets(period time.Duration) []float64 {
+	buckets := slices.Clone(prometheus.DefBuckets)
+	if last, p := slices.Max(buckets), period.Seconds(); p > last {
+		buckets = append(buckets, (last+p)/2, p, 1.5*p, 2*p)
+	}
+	return buckets
+}
+
+func (m *metrics) observe(status *scrapestatus.Node) {
+	m.duration.WithLabelValues(status.Name).Observe(status.Duration.Seconds())
+	m.lastRequest.WithLabelValues(status.Name).Set(float64(status.LastScrape.Unix()))
+	if status.State != scrapestatus.Waiting {
+		m.requests.WithLabelValues(strconv.FormatBool(status.State == scrapestatus.OK)).Inc()
+	}
+}
+
+func (m *metrics) forget(node string) {
+	m.duration.DeleteLabelValues(node)
+	m.lastRequest.DeleteLabelValues(node)
+}
+
+// A collector derives series from the store when it is asked, so none outlives its subject.
+type collector struct {
+	store *store.Store
+	all   []*prometheus.Desc
+
+	points, trust, status, nodePoints, age, ephemeral         *prometheus.Desc
+	used, capacity, available, inodesUsed, inodes, inodesFree *prometheus.Desc
+}
+
+func newCollector(s *store.Store) *collector {
+	c := &collector{store: s}
+	describe := func(name, help string, labels ...string) *prometheus.Desc {
+		d := prometheus.NewDesc(name, help, labels, nil)
+		c.all = append(c.all, d)
+		return d
+	}
+	c.points = describe("metrics_server_storage_points", "Nodes and containers whose usage is served.", "type")
+	c.trust = describe("metrics_server_kubelet_trust_nodes", "Nodes by how their certificate was last verified.", "trust")
+	c.status = describe("metrics_server_node_scrape_status", "1 for a node's state, with the reason for its failure or warning.", "node", "state", "reason")
+	c.nodePoints = describe("metrics_server_node_points", "The node and its containers, if their usage is served.", "node")
+	c.age = describe("metrics_server_node_sample_age_seconds", "Time since a node was last scraped successfully.", "node")
+	c.ephemeral = describe("metrics_server_pod_ephemeral_storage_used_bytes", "A pod's writable layers, logs and local volumes.", "node", "namespace", "pod")
+	volume := []string{"node", "namespace", "persistentvolumeclaim"}
+	c.used = describe("metrics_server_volume_used_bytes", "Space used on a persistent volume.", volume...)
+	c.capacity = describe("metrics_server_volume_capacity_bytes", "Size of a persistent volume.", volume...)
+	c.available = describe("metrics_server_volume_available_bytes", "Space left on a persistent volume.", volume...)
+	c.inodesUsed = describe("metrics_server_volume_inodes_used", "Inodes used on a persistent volume.", volume...)
+	c.inodes = describe("metrics_server_volume_inodes", "Inodes of a persistent volume.", volume...)
+	c.inodesFree = describe("metrics_server_volume_inodes_free", "Inodes left on a persistent volume.", volume...)
+	return c
+}
+
+func (c *collector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range c.all {
+		out <- d
+	}
+}
+
+// gauges sends the figures that are known.
+type gauges chan<- prometheus.Metric
+
+func (out gauges) send(d *prometheus.Desc, value int64, labels ...string) {
+	if value == store.Unknown {
+		return
+	}
+	// A name that is no label value costs its own series, not the whole page.
+	if m, err := prometheus.NewConstMetric(d, prometheus.GaugeValue, float64(value), labels...); err == nil {
+		out <- m
+	}
+}
+
+func (c *collector) Collect(metrics chan<- prometheus.Metric) {
+	out := gauges(metrics)
+	var nodes, containers int64
+	trust := map[scrapestatus.Trust]int64{scrapestatus.Insecure: 0}
+	for _, r := range c.store.Records() {
+		n, m := r.Snapshot.Points()
+		nodes, containers = nodes+int64(n), containers+int64(m)
+		status := &r.Status
+		out.send(c.status, 1, status.Name, string(status.State), string(reasonOf(cmp.Or(status.Failure, status.Warning))))
+		out.send(c.nodePoints, int64(n+m), status.Name)
+		if !status.LastSuccess.IsZero() {
+			trust[status.Trust]++
+			out.send(c.age, int64(time.Since(status.LastSuccess).Seconds()), status.Name)
+		}
+		if r.Disk != nil {
+			c.collectDisk(out, status.Name, r.Disk)
+		}
+	}
+	out.send(c.points, nodes, "node")
+	out.send(c.points, containers, "container")
+	for how, count := range trust {
+		out.send(c.trust, count, string(how))
+	}
+}
+
+func (c *collector) collectDisk(out gauges, node string, disk *store.Disk) {
+	sent := map[[3]string]bool{} // pods may share a claim
+	for _, pod := range disk.Pods {
+		out.send(c.ephemeral, pod.EphemeralBytes, node, pod.Namespace, pod.Name)
+		for _, v := range pod.Volumes {
+			labels := [3]string{node, pod.Namespace, v.Claim}
+			if sent[labels] {
+				continue
+			}
+			sent[labels] = true
+			out.send(c.used, v.UsedBytes, labels[:]...)
+			out.send(c.capacity, v.CapacityBytes, labels[:]...)
+			out.send(c.available, v.AvailableBytes, labels[:]...)
+			out.send(c.inodesUsed, v.InodesUsed, labels[:]...)
+			out.send(c.inodes, v.Inodes, labels[:]...)
+			out.send(c.inodesFree, v.InodesFree, labels[:]...)
+		}
+	}
+}

@@ -1,0 +1,274 @@
+// Package scrape decides when each node is scraped, and stores what comes of it.
+//
+// There are no rounds. Every node has its own phase in the period, by a hash of its name,
+// and each scrape runs in a goroutine of its own and publishes by itself: a kubelet that
+// hangs holds up nobody else. A node has at most one scrape under way.
+//
+// A Scraper's methods are safe for concurrent use.
+package scrape
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/wake"
+)
+
+// stuckPeriods is after how many periods without a pass the scheduler counts as stuck.
+const stuckPeriods = 3
+
+// client reaches kubelets. Calls for one node are never concurrent.
+type client interface {
+	// Usage returns a report that is valid until the next call for the node.
+	Usage(context.Context, *store.Target) (*store.Report, error)
+	Disk(context.Context, *store.Target) (*store.Disk, error)
+	// Disconnect frees what is held for a node; Forget does so for one that is gone for good.
+	Disconnect(node string)
+	Forget(node string)
+}
+
+// Config is what a Scraper needs. All but DiskResolution, Owns and Event are required.
+type Config struct {
+	Store  *store.Store
+	Client client
+	// Resolution is the period in which every node is scraped.
+	Resolution time.Duration
+	// DiskResolution is the same for storage, rounded to whole periods; 0 means never.
+	DiskResolution time.Duration
+	// Timeout limits one request.
+	Timeout time.Duration
+	// Owns reports whether a node is this replica's to scrape; nil means that all are.
+	Owns func(node string) bool
+	// Event records an event about a node. It must not block.
+	Event      func(t *store.Target, eventType, reason, message string)
+	Registerer prometheus.Registerer
+	Log        *slog.Logger
+}
+
+// A Scraper scrapes the nodes that it was given.
+type Scraper struct {
+	cfg      Config
+	schedule schedule
+	metrics  *metrics
+	bell     wake.Bell
+	lastPass atomic.Pointer[time.Time]
+	// Warnings that concern the configuration, and so every node alike.
+	insecureWarning, diskWarning throttle
+
+	mu      sync.Mutex // guards the fields below, and those of each node
+	nodes   map[string]*node
+	wakeAt  time.Time     // of the next pass
+	began   time.Time     // of the first scrape
+	warm    bool          // the start is over
+	slowest time.Duration // of the scrapes in this period
+}
+
+// node is the scheduling state of one node.
+type node struct {
+	target  *store.Target // nil once it is removed
+	due     time.Time
+	cancel  context.CancelFunc // of the work under way; nil if there is none
+	history history
+}
+
+// New returns a Scraper without nodes, and registers its metrics.
+func New(cfg Config) *Scraper {
+	if cfg.Owns == nil {
+		cfg.Owns = func(string) bool { return true }
+	}
+	if cfg.Event == nil {
+		cfg.Event = func(*store.Target, string, string, string) {}
+	}
+	return &Scraper{
+		cfg:      cfg,
+		schedule: schedule{cfg.Resolution},
+		metrics:  newMetrics(&cfg),
+		bell:     wake.NewBell(),
+		nodes:    map[string]*node{},
+	}
+}
+
+// Set adds a node or updates it.
+func (s *Scraper) Set(t store.Target) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.nodes[t.Name]
+	if n == nil {
+		n = &node{}
+		s.nodes[t.Name] = n
+	}
+	old := n.target
+	n.target = &t
+	switch {
+	case old == nil || old.UID != t.UID || old.Skip != t.Skip:
+		s.resetLocked(t.Name, n)
+		s.cfg.Store.Add(&t)
+	case old.SameEndpoint(&t) && (old.Ready || !t.Ready):
+		return
+	}
+	s.dueByLocked(n, s.schedule.first(t.Name, time.Now(), len(s.nodes)))
+}
+
+// Remove drops a node with its samples and its series, at once.
+func (s *Scraper) Remove(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if n := s.nodes[name]; n != nil {
+		n.target = nil
+		s.resetLocked(name, n)
+		s.cfg.Store.Remove(name)
+		s.dueByLocked(n, s.schedule.slot(time.Now()))
+	}
+}
+
+// Rebalance is to be called when the answers of Config.Owns have changed. Nodes that have
+// become ours, and have missed their turn, are scraped without waiting for the next.
+func (s *Scraper) Rebalance() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, n := range s.nodes {
+		if n.history.delegated && s.cfg.Owns(name) && !s.sampledWithin(name, s.cfg.Resolution) {
+			s.dueByLocked(n, s.schedule.first(name, time.Now(), len(s.nodes)))
+		}
+	}
+}
+
+func (s *Scraper) sampledWithin(name string, d time.Duration) bool {
+	snapshot := s.cfg.Store.Snapshot(name)
+	return snapshot != nil && time.Since(snapshot.Received) < d
+}
+
+// resetLocked discards a node's past, and the result of any work under way.
+func (s *Scraper) resetLocked(name string, n *node) {
+	if n.cancel != nil {
+		n.cancel()
+	}
+	n.history = history{}
+	s.metrics.forget(name)
+}
+
+// dueByLocked has a node visited no later than at due.
+func (s *Scraper) dueByLocked(n *node, due time.Time) {
+	if n.due.IsZero() || due.Before(n.due) {
+		n.due = due
+	}
+	if n.due.Before(s.wakeAt) {
+		s.wakeAt = n.due
+		s.bell.Ring()
+	}
+}
+
+// Run scrapes until ctx is done, and then closes every connection.
+func (s *Scraper) Run(ctx context.Context) error {
+	var visits sync.WaitGroup
+	defer s.disconnectAll()
+	defer visits.Wait()
+	period := time.NewTicker(s.cfg.Resolution)
+	defer period.Stop()
+	for {
+		select {
+		case <-time.After(time.Until(s.pass(ctx, &visits))):
+		case <-s.bell:
+		case <-period.C:
+			s.endPeriod()
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// pass starts the visits that are due, and returns when the next one is.
+func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	s.lastPass.Store(&now)
+	s.wakeAt = now.Add(s.cfg.Resolution)
+	for name, n := range s.nodes {
+		switch {
+		case n.cancel != nil:
+		case !n.due.After(now):
+			if s.began.IsZero() {
+				s.began = now
+			}
+			visitCtx, cancel := context.WithCancel(ctx)
+			v := &visit{Scraper: s, name: name, target: n.target, history: n.history, start: now}
+			n.cancel, n.due = cancel, time.Time{}
+			visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
+		case n.due.Before(s.wakeAt):
+			s.wakeAt = n.due
+		}
+	}
+	return s.wakeAt
+}
+
+func (s *Scraper) finish(ctx context.Context, n *node, v *visit, next time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ctx.Err() == nil {
+		n.history = v.history
+	}
+	n.cancel()
+	n.cancel = nil
+	if v.target == nil && n.target == nil {
+		delete(s.nodes, v.name)
+		return
+	}
+	s.dueByLocked(n, next)
+}
+
+// endPeriod reports the slowest scrape as the period's duration: upstream's round, too,
+// lasts as long as its slowest node.
+func (s *Scraper) endPeriod() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.metrics.tick.Observe(s.slowest.Seconds())
+	s.slowest = 0
+}
+
+func (s *Scraper) disconnectAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name := range s.nodes {
+		s.cfg.Client.Disconnect(name)
+	}
+}
+
+// Live fails if the scheduler is stuck. No kubelet can bring that about.
+func (s *Scraper) Live() error {
+	if last := s.lastPass.Load(); last != nil && time.Since(*last) > stuckPeriods*s.cfg.Resolution {
+		return fmt.Errorf("metric collection didn't finish on time: the scheduler last ran %s ago", time.Since(*last).Round(time.Second))
+	}
+	return nil
+}
+
+// Ready fails while no node has a usage. During the first period it also waits for the
+// other nodes that answer, so that a new replica does not serve half a cluster.
+func (s *Scraper) Ready() error {
+	if err := s.cfg.Store.Ready(); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.warm && (s.began.IsZero() || time.Since(s.began) < s.cfg.Resolution) {
+		missing := 0
+		for name := range s.nodes {
+			r, known := s.cfg.Store.Record(name)
+			if _, ok := r.Snapshot.NodeUsage(); known && !ok && r.Status.Failure == nil {
+				missing++
+			}
+		}
+		if missing > 0 {
+			return fmt.Errorf("%d of %d nodes have not been sampled twice yet", missing, len(s.nodes))
+		}
+	}
+	s.warm = true
+	return nil
+}

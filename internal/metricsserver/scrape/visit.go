@@ -1,0 +1,219 @@
+package scrape
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+)
+
+// The reasons of events.
+const (
+	reasonFailed    = "FailedToScrape"
+	reasonRecovered = "ScrapeRecovered"
+)
+
+const (
+	// startGrace is how long a new node may fail without that being a failure.
+	startGrace = time.Minute
+	// maxSkew is how far a node's clock may be from ours without a warning.
+	maxSkew = 10 * time.Second
+	// diskRefusedPause is how long a kubelet that denies or lacks the Summary is not asked.
+	diskRefusedPause = 5 * time.Minute
+	// warningPeriod is how often a warning about the configuration is repeated.
+	warningPeriod = time.Hour
+)
+
+// history is what one visit of a node leaves for the next.
+type history struct {
+	failures  int       // consecutive, of this replica
+	diskDue   time.Time // zero: as soon as the node has a usage
+	delegated bool      // the last turn was left to another replica
+	// What was last logged.
+	state           scrapestatus.State
+	reason, warning scrapestatus.Reason
+}
+
+// A visit is one turn of one node.
+type visit struct {
+	*Scraper
+	history
+	name   string
+	target *store.Target // nil if the node was removed
+	start  time.Time
+}
+
+// run does what the node needs, and returns when it is due again.
+func (v *visit) run(ctx context.Context) time.Time {
+	next := v.schedule.regular(v.name, v.start)
+	if v.target == nil {
+		v.cfg.Client.Forget(v.name)
+		return next
+	}
+	// A node's owner may be unable to reach it, or us. Then its samples age, and we step in.
+	v.delegated = !v.cfg.Owns(v.name) && v.sampledWithin(v.name, v.cfg.Resolution*3/2)
+	if v.delegated || v.target.Skip != "" {
+		v.history = history{delegated: v.delegated}
+		v.cfg.Client.Disconnect(v.name)
+		v.metrics.forget(v.name)
+		return next
+	}
+
+	before, _ := v.cfg.Store.Record(v.name)
+	record := v.scrapeUsage(ctx, before.Status)
+	if !v.publish(ctx, record, true) {
+		return next
+	}
+	v.announce(&record.Status)
+	switch {
+	case record.Snapshot == nil:
+		return v.schedule.afterFailure(v.name, time.Now(), v.failures, v.target.Ready)
+	case before.Snapshot == nil:
+		return v.schedule.second(v.start)
+	case v.cfg.DiskResolution > 0 && !v.start.Before(v.diskDue):
+		v.publish(ctx, v.scrapeDisk(ctx, record.Status), false)
+	}
+	return next
+}
+
+func (v *visit) scrapeUsage(ctx context.Context, status scrapestatus.Node) store.Record {
+	ctx, cancel := context.WithTimeout(ctx, v.cfg.Timeout)
+	defer cancel()
+	report, err := v.cfg.Client.Usage(ctx, v.target)
+	status.Replica, status.LastScrape, status.Duration.Duration = "", v.start, time.Since(v.start)
+	if err != nil {
+		v.failures++
+		status.State, status.Failures, status.Failure, status.Warning = scrapestatus.Failing, v.failures, asFailure(err), nil
+		if !v.target.Ready || v.start.Sub(v.target.Created) < startGrace {
+			status.State = scrapestatus.Waiting
+		}
+		return store.Record{Status: status}
+	}
+	v.failures = 0
+	snapshot := v.cfg.Store.Next(v.target, report)
+	nodes, containers := snapshot.Points()
+	status.State, status.Failures, status.Failure = scrapestatus.OK, 0, nil
+	status.URL, status.Trust = report.URL, report.Trust
+	status.LastSuccess, status.Points = snapshot.Received, nodes+containers
+	if status.Warning = report.Warning; status.Warning == nil {
+		status.Warning = clockSkew(report, v.start, snapshot.Received)
+	}
+	return store.Record{Status: status, Snapshot: snapshot}
+}
+
+func (v *visit) scrapeDisk(ctx context.Context, status scrapestatus.Node) store.Record {
+	ctx, cancel := context.WithTimeout(ctx, v.cfg.Timeout)
+	defer cancel()
+	disk, err := v.cfg.Client.Disk(ctx, v.target)
+	v.diskDue, status.DiskFailure = v.start.Add(v.cfg.DiskResolution-v.cfg.Resolution/2), nil
+	if err == nil {
+		return store.Record{Status: status, Disk: disk}
+	}
+	status.DiskFailure = asFailure(err)
+	if reason := status.DiskFailure.Reason; reason == scrapestatus.Forbidden || reason == scrapestatus.NotFound {
+		v.diskDue = v.start.Add(max(diskRefusedPause, v.cfg.DiskResolution))
+		if v.diskWarning.allow() {
+			v.cfg.Log.Warn("volumes and ephemeral storage are not collected", "node", v.name, "err", err)
+		}
+	}
+	return store.Record{Status: status}
+}
+
+// publish stores a record, and counts it if it is of a request for usage. It reports false
+// if the visit was cancelled; that is done under the same lock, so a node that is gone gets
+// no series again.
+func (v *visit) publish(ctx context.Context, r store.Record, count bool) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if ctx.Err() != nil {
+		return false
+	}
+	v.cfg.Store.Put(r)
+	if count {
+		v.metrics.observe(&r.Status)
+		v.slowest = max(v.slowest, r.Status.Duration.Duration)
+	}
+	return true
+}
+
+// announce logs what has changed, and records it as an event.
+func (v *visit) announce(status *scrapestatus.Node) {
+	if status.Trust == scrapestatus.Insecure && v.insecureWarning.allow() {
+		v.cfg.Log.Warn("kubelets are not verified, so whoever intercepts a connection can forge metrics and take any token sent; --kubelet-pin-dir works with self-signed certificates")
+	}
+	if warning := reasonOf(status.Warning); status.State == scrapestatus.OK && warning != v.warning {
+		if v.warning = warning; warning != "" {
+			v.cfg.Log.Warn("node is scraped, with a problem", "node", v.name, "reason", warning, "err", status.Warning)
+			v.event(corev1.EventTypeWarning, string(warning), status.Warning.Error())
+		}
+	}
+	switch reason := reasonOf(status.Failure); {
+	case status.State == v.state && reason == v.reason:
+	case status.State == scrapestatus.Failing:
+		v.cfg.Log.Warn("node cannot be scraped", "node", v.name, "reason", reason, "err", status.Failure)
+		v.event(corev1.EventTypeWarning, reasonFailed, fmt.Sprintf("%s: %v", reason, status.Failure))
+	case status.State == scrapestatus.Waiting:
+		v.cfg.Log.Info("waiting for a node that is new or not ready", "node", v.name, "reason", reason, "err", status.Failure)
+	case v.state == scrapestatus.Failing:
+		v.cfg.Log.Info("node is scraped again", "node", v.name)
+		v.event(corev1.EventTypeNormal, reasonRecovered, "The metrics server scrapes the node again")
+	}
+	v.state, v.reason = status.State, reasonOf(status.Failure)
+}
+
+func (v *visit) event(eventType, reason, message string) {
+	if v.cfg.Owns(v.name) {
+		v.cfg.Event(v.target, eventType, reason, message)
+	}
+}
+
+// clockSkew returns a warning if the node's clock, read between asked and answered, is off.
+func clockSkew(r *store.Report, asked, answered time.Time) *scrapestatus.Failure {
+	ahead := max(r.Clock.Sub(answered), time.UnixMilli(r.Node.Time).Sub(answered))
+	var message string
+	switch behind := asked.Sub(r.Clock); {
+	case ahead > maxSkew:
+		message = fmt.Sprintf("the node's clock is %s ahead of the metrics server's", ahead.Round(time.Second))
+	case behind > maxSkew && !r.Clock.IsZero():
+		message = fmt.Sprintf("the node's clock is %s behind the metrics server's", behind.Round(time.Second))
+	default:
+		return nil
+	}
+	return &scrapestatus.Failure{Reason: scrapestatus.ClockSkew, Message: message, Remedy: "synchronize both clocks with NTP"}
+}
+
+func asFailure(err error) *scrapestatus.Failure {
+	if f, ok := errors.AsType[*scrapestatus.Failure](err); ok {
+		return f
+	}
+	return &scrapestatus.Failure{Reason: scrapestatus.Unreachable, Message: err.Error()}
+}
+
+func reasonOf(f *scrapestatus.Failure) scrapestatus.Reason {
+	if f == nil {
+		return ""
+	}
+	return f.Reason
+}
+
+// A throttle allows something once in a warningPeriod.
+type throttle struct {
+	mu   sync.Mutex
+	last time.Time
+}
+
+func (t *throttle) allow() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if time.Since(t.last) < warningPeriod {
+		return false
+	}
+	t.last = time.Now()
+	return true
+}
