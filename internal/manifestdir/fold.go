@@ -15,6 +15,7 @@ import (
 // A reading is what one look at the folder found.
 type reading struct {
 	failed  *manifest.Fault // the folder could not be read: the rest says nothing
+	absent  bool            // it failed because there is no such folder
 	files   map[string]file // by path from the folder
 	lost    []string        // nested folders that could not be read
 	ignored []string        // files that are no manifests

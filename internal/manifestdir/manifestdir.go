@@ -53,6 +53,9 @@ type Set struct {
 type Config struct {
 	// Dir is the folder. It need not exist.
 	Dir string
+	// Optional takes a folder that does not exist for an empty one, as upstream does,
+	// unless documents are in force: those stay, as ever.
+	Optional bool
 	// Recursive reads nested folders too. Upstream leaves them alone.
 	Recursive bool
 	// Period is how often the folder is read without any event. Default 20 s, as
@@ -200,6 +203,9 @@ func (d *Dir) read(ctx context.Context) time.Duration {
 	now := time.Now()
 	if d.began.IsZero() {
 		d.began = now
+	}
+	if r.absent && d.cfg.Optional && len(d.state.inForce) == 0 {
+		r.failed = nil
 	}
 	next, wait := fold(d.state, r, now, d.cfg.Settle)
 	// What went while nobody looked must not be started for the settle time. What

@@ -368,6 +368,19 @@ func TestLostFolder(t *testing.T) {
 	}
 }
 
+// TestOptionalFolder holds that a worker node, whose staticPodPath often names no
+// folder, has an answer from this source: sweeps and resizes wait for one.
+func TestOptionalFolder(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "manifests")
+	r := start(t, dir, func(c *Config) { c.Optional = true })
+	r.want("")
+	must(t, os.Mkdir(dir, 0o755))
+	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
+	r.want("x=1@a.yaml")
+	must(t, os.Rename(dir, dir+".away"))
+	r.want("x=1@a.yaml* !manifests")
+}
+
 func TestMetrics(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1")+"---\n\t[\n")

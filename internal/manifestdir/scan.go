@@ -84,6 +84,7 @@ func (s *scanner) scan() reading {
 	if err := w.folder("", 0); err != nil {
 		r.failed = r.unreadable(filepath.Base(s.dir), err)
 		if errors.Is(err, fs.ErrNotExist) {
+			r.absent = true
 			r.failed.Message = "the manifest folder " + s.dir + " does not exist"
 			r.failed.Hint = "bring it back: what ran stays until then; an empty folder in its place ends it"
 		}
