@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/test/guest/initramfs"
+	"github.com/holdfast-dev/holdfast/test/systemdhost"
 )
 
 // An image is the content of the machine's root file system.
@@ -31,6 +32,7 @@ type image struct {
 var hostPrograms = []string{
 	"iptables", "iptables-restore", "iptables-save", "mkfs.ext4", "mkfs.xfs",
 	"blkid", "fsck", "fsck.ext4", "resize2fs",
+	"systemctl", "unshare", "nsenter", systemdhost.Systemd, // for a host with systemd
 }
 
 // modules lists the folders of kernel modules that a node or a test may need.
@@ -127,7 +129,10 @@ func (img *image) addProgram(ctx context.Context, name string) error {
 		return err
 	}
 	// Programs of many names look at the one they are called by.
-	img.links["/bin/"+name] = "/usr/lib/host/" + filepath.Base(real)
+	if !filepath.IsAbs(name) {
+		name = "/bin/" + name
+	}
+	img.links[name] = "/usr/lib/host/" + filepath.Base(real)
 	if err := img.add("/usr/lib/host/"+filepath.Base(real), real); err != nil {
 		return err
 	}
@@ -205,7 +210,7 @@ func (img *image) build(cache string) (string, error) {
 
 func (img *image) write(f io.Writer) error {
 	w := initramfs.NewWriter(f)
-	for _, dir := range []string{"/proc", "/sys", "/dev", "/run", "/tmp", "/var/lib", "/mnt"} {
+	for _, dir := range []string{"/proc", "/sys", "/dev", "/run", "/tmp", "/var/lib", "/var/log", "/mnt"} {
 		if err := w.Dir(dir); err != nil {
 			return err
 		}
