@@ -18,11 +18,12 @@ import (
 
 // Programs are what the images of upstream's tests are made of.
 type Programs struct {
-	Agnhost    string // upstream's program of most test images, static
-	NoNewPrivs string // upstream's program of the image nonewprivs, static
-	Pause      string // Holdfast's demo program, static
-	Fetch      string // stands in for curl and wget
-	Busybox    string // a static busybox: the host's
+	Agnhost      string // upstream's program of most test images, static
+	NoNewPrivs   string // upstream's program of the image nonewprivs, static
+	DevicePlugin string // upstream's sample device plugin, static
+	Pause        string // Holdfast's demo program, static
+	Fetch        string // stands in for curl and wget
+	Busybox      string // a static busybox: the host's
 	// Certificate is the folder of localhost.crt and localhost.key, which
 	// agnhost serves TLS with.
 	Certificate string
@@ -30,6 +31,8 @@ type Programs struct {
 
 // upstreams is where upstream's tests have their images from.
 const upstreams = "registry.k8s.io/e2e-test-images/"
+
+const pauseImage = "registry.k8s.io/pause:3.10.2"
 
 // Images returns the images that the tests name, under upstream's names and as
 // far as the tests look with what upstream's images hold. Debian's busybox, a
@@ -48,6 +51,10 @@ func Images(ctx context.Context, p Programs) ([]ociimage.Image, error) {
 		return nil, err
 	}
 	nnp.Mode |= fs.ModeSetuid | fs.ModeSetgid
+	plugin, err := program(p.DevicePlugin)
+	if err != nil {
+		return nil, err
+	}
 	var cert [2]ociimage.File
 	for i, name := range []string{"localhost.crt", "localhost.key"} {
 		content, err := os.ReadFile(filepath.Join(p.Certificate, name))
@@ -62,7 +69,7 @@ func Images(ctx context.Context, p Programs) ([]ociimage.Image, error) {
 	}
 	path := []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	pause := ociimage.Image{
-		Refs:  []string{"registry.k8s.io/pause:3.10.2"},
+		Refs:  []string{pauseImage},
 		Files: map[string]ociimage.File{"/pause": demo}, Entrypoint: []string{"/pause", "pause"}, Env: path, User: "65535:65535",
 	}
 	private, err := registryFiles("pause", "testing", pause)
@@ -97,8 +104,9 @@ func Images(ctx context.Context, p Programs) ([]ociimage.Image, error) {
 	for ref, image := range map[string]ociimage.Image{
 		"agnhost:2.55": agnhostImage, "agnhost:2.66.1": agnhostImage,
 		"busybox:1.37.0-2": shell, "glibc-dns-testing:2.1.1": shell, "nonroot:1.5": nonroot,
-		"nonewprivs:1.4": {Files: with(map[string]ociimage.File{"/usr/local/bin/nnp": nnp}), Cmd: []string{"nnp"}},
-		"nginx:1.27.0-2": nginx, "nginx:1.28.0-2": nginx,
+		"nonewprivs:1.4":             {Files: with(map[string]ociimage.File{"/usr/local/bin/nnp": nnp}), Cmd: []string{"nnp"}},
+		"sample-device-plugin:1.8.0": {Files: with(map[string]ociimage.File{"/plugin": plugin}), Entrypoint: []string{"/plugin"}},
+		"nginx:1.27.0-2":             nginx, "nginx:1.28.0-2": nginx,
 	} {
 		image.Refs, image.Env = []string{upstreams + ref}, path
 		// One content would be one image, and a runtime says any of its names.

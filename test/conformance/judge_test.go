@@ -79,38 +79,3 @@ func TestReadReport(t *testing.T) {
 		t.Error(diff)
 	}
 }
-
-// TestChanged checks that of what upstream's tests write only what they changed
-// is set on the node.
-func TestChanged(t *testing.T) {
-	t.Chdir(t.TempDir())
-	if err := saveBase(".", []byte(`{"kubeletconfig": {"maxPods": 110, "staticPodPath": "/pods", "failSwapOn": false, "authentication": {"webhook": {"cacheTTL": "2m"}}}}`)); err != nil {
-		t.Fatal(err)
-	}
-	got, err := changed(baseFile, settingsFile)
-	if err != nil || len(got) != 0 {
-		t.Fatalf("nothing was written: got %v, %v", got, err)
-	}
-	if err := os.WriteFile(settingsFile, []byte(`apiVersion: kubelet.config.k8s.io/v1beta1
-kind: KubeletConfiguration
-maxPods: 110
-staticPodPath: /pods
-imageMaximumGCAge: 1m0s
-syncFrequency: 0s
-registryPullQPS: 0
-authentication: {anonymous: {enabled: false}, webhook: {cacheTTL: 2m}, x509: {clientCAFile: /ca.crt}}
-featureGates: {A: true, ReloadKubeletClientCAFile: true, RotateKubeletServerCertificate: false}
-`), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	got, err = changed(baseFile, settingsFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(got, map[string]any{
-		"imageMaximumGCAge": "1m0s", "featureGates": map[string]any{"A": true},
-		"authentication": map[string]any{"x509": map[string]any{"clientCAFile": "/ca.crt"}},
-	}); diff != "" {
-		t.Error(diff)
-	}
-}

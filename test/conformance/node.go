@@ -5,12 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 
 	"k8s.io/client-go/tools/clientcmd"
 	"sigs.k8s.io/yaml"
@@ -28,58 +25,29 @@ type Node struct {
 	Root   string // its root folder, empty
 	// Mirror is the URL of a registry that has upstream's images.
 	Mirror string
-	// NoHealth is for a second node on a machine: it has none of the ports that the
-	// tests know, and tests that stop it or ask it itself fail.
-	NoHealth bool
 
-	endpoint string // of its container runtime
-	host     string // of its API: https://…
-	token    string // of an administrator
+	Access Access // once it runs
 }
 
-// healthPort is where the tests ask whether the kubelet lives, after they have
-// stopped or started it.
-const healthPort = 10248
-
-// kubeletPort is where the tests ask the kubelet itself.
-func (n *Node) kubeletPort() int {
-	if n.NoHealth {
-		return 0
-	}
-	return 10250
+// Access says how the tests reach a node.
+type Access struct {
+	Endpoint string // of its container runtime
+	Host     string // of its API: https://…
+	Token    string // of an administrator
 }
 
 // testHandler is the handler that tests of runtime classes want to be there.
 const testHandler = "test-handler"
 
-// settings are what the tests expect a node to be set to.
-func (n *Node) settings() map[string]any {
-	if n.NoHealth {
-		return map[string]any{}
-	}
-	return map[string]any{"healthzPort": healthPort}
-}
-
-// HealthPortFree reports whether a node may have the port of health that the
-// tests know: no other run has it.
-func HealthPortFree() bool {
-	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(healthPort))) //nolint:noctx // does not wait
-	return err == nil && l.Close() == nil
-}
-
-// writeConfig writes the node's configuration, with settings of the kubelet
-// beside its own, and returns the file.
-func (n *Node) writeConfig(kubelet map[string]any) (path string, err error) {
+// writeConfig writes the node's configuration and returns the file.
+func (n *Node) writeConfig() (path string, err error) {
 	runc, err := filepath.Abs(filepath.Join(filepath.Dir(n.Binary), "runtime", "runc"))
 	if err != nil {
 		return "", err
 	}
-	section := n.settings()
-	maps.Copy(section, kubelet)
 	text, err := yaml.Marshal(map[string]any{
 		"apiVersion": "holdfast.dev/v1alpha1", "kind": "NodeConfiguration",
-		"nodeName": nodeName, "apiPort": 0, "kubeletPort": n.kubeletPort(),
-		"kubelet": section,
+		"nodeName": nodeName, "apiPort": 0, "kubeletPort": 0,
 		"images": map[string]any{"mirrors": []any{map[string]any{
 			"registry": "registry.k8s.io", "endpoints": []any{map[string]any{"url": n.Mirror}},
 		}}},
@@ -98,7 +66,7 @@ func (n *Node) Start(ctx context.Context, images []ociimage.Image) error {
 	if err := writeImages(filepath.Join(n.Root, "images"), images); err != nil {
 		return err
 	}
-	config, err := n.writeConfig(nil)
+	config, err := n.writeConfig()
 	if err != nil {
 		return err
 	}
@@ -114,7 +82,7 @@ func (n *Node) Connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.endpoint = "unix://" + in.Run("containerd.sock")
+	n.Access.Endpoint = "unix://" + in.Run("containerd.sock")
 	text, err := n.holdfast(ctx, "kubeconfig", "--user", "conformance", "--role", "cluster-admin", "--expires", "24h")
 	if err != nil {
 		return err
@@ -123,13 +91,8 @@ func (n *Node) Connect(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("access to the node's API: %w", err)
 	}
-	n.host, n.token = access.Host, access.BearerToken
+	n.Access.Host, n.Access.Token = access.Host, access.BearerToken
 	return nil
-}
-
-// configz returns what the node's kubelet works by.
-func (n *Node) configz(ctx context.Context) ([]byte, error) {
-	return n.holdfast(ctx, "kubectl", "get", "--raw", "/api/v1/nodes/"+nodeName+"/proxy/configz")
 }
 
 // Remove stops the node and removes it, after its log was copied to a file. What

@@ -17,7 +17,6 @@ type Suite struct {
 	Ginkgo  string // the runner
 	Program string // the tests
 	Dir     string // gets the log and the report; the tests' working folder
-	StandIn string // a program that calls StandIn
 	// Procs is how many tests run at once. Those that need the node for
 	// themselves run after the others, alone.
 	Procs int
@@ -36,7 +35,7 @@ func (s *Suite) List(ctx context.Context) ([]Spec, error) {
 
 // Run runs those tests against a node and returns what came of them, and what
 // else went wrong.
-func (s *Suite) Run(ctx context.Context, n *Node, specs []Spec) (ran []Spec, trouble []string, err error) {
+func (s *Suite) Run(ctx context.Context, node Access, specs []Spec) (ran []Spec, trouble []string, err error) {
 	wanted := map[string]bool{}
 	options := []string{
 		"--procs=" + strconv.Itoa(s.Procs), "--timeout=" + s.Timeout.String(), "--keep-going",
@@ -46,20 +45,15 @@ func (s *Suite) Run(ctx context.Context, n *Node, specs []Spec) (ran []Spec, tro
 		wanted[spec.Name] = true
 		options = append(options, "--focus="+regexp.QuoteMeta(spec.Name)+"$")
 	}
-	configz, err := n.configz(ctx)
-	if err == nil {
-		err = saveBase(s.Dir, configz)
-	}
-	if err != nil {
+	// The tests run commands by sudo, which root need not have installed.
+	if err := os.WriteFile(filepath.Join(s.Dir, "sudo"), []byte("#!/bin/sh\nexec \"$@\"\n"), 0o755); err != nil {
 		return nil, nil, err
 	}
-	env, err := n.standIn(s.StandIn)
-	if err != nil {
-		return nil, nil, err
-	}
+	env := []string{"PATH=" + s.Dir + ":" + os.Getenv("PATH")}
 	all, trouble, err := s.ginkgo(ctx, "run", env, options, []string{
-		"--host=" + n.host, "--bearer-token=" + n.token, "--node-name=" + nodeName,
-		"--container-runtime-endpoint=" + n.endpoint, "--prepull-images=false",
+		"--host=" + node.Host, "--bearer-token=" + node.Token, "--node-name=" + nodeName,
+		"--container-runtime-endpoint=" + node.Endpoint, "--prepull-images=false",
+		"--container-runtime-process-name=containerd", "--container-runtime-pid-file=",
 		"--config-dir=" + filepath.Join(s.Dir, "kubelet.conf.d"),
 	})
 	for _, spec := range all {

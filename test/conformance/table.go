@@ -20,6 +20,9 @@ type Row struct {
 	Where string // file and line in upstream's sources
 	Test  string // the test's words, without tags; "…" stands for any
 	Out   string // why it cannot pass; empty: it passes
+	// Joined is whether it runs on the node of a cluster, not on that of "holdfast up".
+	// Those that are out are tried there.
+	Joined bool
 
 	pattern *regexp.Regexp
 }
@@ -33,7 +36,7 @@ func (r *Row) Number() string {
 	return number
 }
 
-// ReadTable reads a table: a row a line, of group, place, state ("pass", or
+// ReadTable reads a table: a row a line, of group, place, state ("pass", "pass: joined" or
 // "out: REASON") and test, with tabs between them; "#" begins a comment.
 func ReadTable(from io.Reader) ([]*Row, error) {
 	var rows []*Row
@@ -64,13 +67,13 @@ func parseRow(text string) (*Row, error) {
 	if len(fields) != 4 {
 		return nil, fmt.Errorf("want group, place, state and test with tabs between them, not %d fields", len(fields))
 	}
-	row := &Row{Group: fields[0], Where: fields[1], Test: fields[3]}
+	row := &Row{Group: fields[0], Where: fields[1], Test: fields[3], Joined: fields[2] != "pass"}
 	reason, out := strings.CutPrefix(fields[2], "out: ")
 	switch {
 	case out && reason != "":
 		row.Out = reason
-	case fields[2] != "pass":
-		return nil, fmt.Errorf("state %q: want pass, or out: and the reason", fields[2])
+	case fields[2] != "pass" && fields[2] != "pass: joined":
+		return nil, fmt.Errorf("state %q: want pass, pass: joined, or out: and the reason", fields[2])
 	}
 	parts := strings.Split(row.Test, "…")
 	for i := range parts {

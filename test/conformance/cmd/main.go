@@ -21,7 +21,8 @@ import (
 
 const usage = `usage: go run ./test/conformance/cmd [flags]
 
-Starts a node with bin/holdfast, runs upstream's node tests against it, compares
+Starts a node with bin/holdfast, and one of a cluster with bin/holdfast-kubelet for
+the tests that need that. On each it runs upstream's node tests against it, compares
 what passed with test/conformance/tests.tsv, and removes the node. It fails if a
 test fails that the table has as passing. As root, at the top of the checkout;
 "make conformance" builds what it needs.
@@ -32,18 +33,15 @@ test fails that the table has as passing. As root, at the top of the checkout;
 `
 
 type flags struct {
-	groups, focus, out, root string
-	procs                    int
-	timeout                  time.Duration
-	all, keep, quick, counts bool
+	groups, focus, out, root         string
+	procs                            int
+	timeout                          time.Duration
+	all, keep, quick, counts, joined bool
 }
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	asked, err := conformance.StandIn(ctx, os.Args, os.Stdout)
-	if !asked {
-		err = run(ctx, parse())
-	}
+	err := run(ctx, parse())
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "conformance:", err)
@@ -59,6 +57,7 @@ func parse() flags {
 	flag.IntVar(&f.procs, "procs", 8, "tests at once")
 	flag.DurationVar(&f.timeout, "timeout", 3*time.Hour, "for all tests together")
 	flag.BoolVar(&f.all, "all", false, "run those too that the table has as out")
+	flag.BoolVar(&f.joined, "joined", false, "run all on the node of a cluster, also those that the table has on that of holdfast up")
 	flag.BoolVar(&f.counts, "counts", false, "only print the table's counts, for docs/conformance.md")
 	flag.BoolVar(&f.quick, "quick", false, "leave out the slow ones, which take minutes each")
 	flag.StringVar(&f.root, "root", "", "root folder of a node that an earlier run kept; it stays (default a new node)")
@@ -83,20 +82,44 @@ func run(ctx context.Context, f flags) (err error) {
 	if f.out, err = filepath.Abs(f.out); err != nil {
 		return err
 	}
+	var alone, joined []*conformance.Row
+	for _, r := range rows {
+		if r.Joined || f.joined {
+			joined = append(joined, r)
+		} else {
+			alone = append(alone, r)
+		}
+	}
+	bin, err := filepath.Abs("bin")
+	if err != nil {
+		return err
+	}
+	outJoined := filepath.Join(f.out, "joined")
+	if conformance.Inside() {
+		f.out = outJoined
+		return runRows(ctx, f, bin, joined)
+	}
+	if len(alone) > 0 {
+		err = runRows(ctx, f, bin, alone)
+	}
+	if slices.ContainsFunc(joined, f.runs) {
+		fmt.Fprintln(os.Stderr, "starting a host with systemd, a control plane and a node")
+		err = errors.Join(err, conformance.InHost(ctx, filepath.Join(bin, "runtime"), filepath.Join(outJoined, "node.log"), os.Args))
+	}
+	return err
+}
+
+// runs reports whether a row's tests are run, and not only counted.
+func (f flags) runs(r *conformance.Row) bool { return f.all || r.Out == "" }
+
+// runRows runs the tests of rows on one node, and reports.
+func runRows(ctx context.Context, f flags, bin string, rows []*conformance.Row) error {
 	if err := os.MkdirAll(f.out, 0o755); err != nil {
 		return err
 	}
-	tools, err := filepath.Abs(filepath.Join("bin", "tools"))
-	if err != nil {
-		return err
-	}
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
+	tools := filepath.Join(bin, "tools")
 	suite := &conformance.Suite{
-		StandIn: self,
-		Ginkgo:  filepath.Join(tools, "ginkgo"), Program: filepath.Join(tools, "e2e_node.test"), Dir: f.out, Procs: f.procs, Timeout: f.timeout,
+		Ginkgo: filepath.Join(tools, "ginkgo"), Program: filepath.Join(tools, "e2e_node.test"), Dir: f.out, Procs: f.procs, Timeout: f.timeout,
 	}
 	listed, err := suite.List(ctx)
 	if err != nil {
@@ -107,13 +130,19 @@ func run(ctx context.Context, f flags) (err error) {
 		if f.quick && s.Slow() {
 			continue
 		}
-		if slices.ContainsFunc(rows, func(r *conformance.Row) bool { return (f.all || r.Out == "") && r.Matches(s.Test) }) {
+		if slices.ContainsFunc(rows, func(r *conformance.Row) bool { return f.runs(r) && r.Matches(s.Test) }) {
 			specs = append(specs, s)
 		}
 	}
-	ran, trouble, err := onNode(ctx, f, tools, func(n *conformance.Node) ([]conformance.Spec, []string, error) {
+	var ran []conformance.Spec
+	var trouble []string
+	err = onNode(ctx, f, bin, func(node conformance.Access) (err error) {
+		if len(specs) == 0 {
+			return nil // without a focus the runner would run all
+		}
 		fmt.Fprintf(os.Stderr, "running %d tests, %d at once; they are logged to %s\n", len(specs), f.procs, filepath.Join(f.out, "run.log"))
-		return suite.Run(ctx, n, specs)
+		ran, trouble, err = suite.Run(ctx, node, specs)
+		return err
 	})
 	if err != nil {
 		return err
@@ -165,43 +194,40 @@ func share(dir string) (unshare func() error, err error) {
 }
 
 // onNode starts a node, calls then, and removes the node.
-func onNode(ctx context.Context, f flags, tools string, then func(*conformance.Node) ([]conformance.Spec, []string, error)) (ran []conformance.Spec, trouble []string, err error) {
-	binary, err := filepath.Abs(filepath.Join("bin", "holdfast"))
-	if err != nil {
-		return nil, nil, err
-	}
+func onNode(ctx context.Context, f flags, bin string, then func(conformance.Access) error) (err error) {
+	binary, tools := filepath.Join(bin, "holdfast"), filepath.Join(bin, "tools")
 	images, err := conformance.Images(ctx, conformance.Programs{
 		Agnhost: filepath.Join(tools, "agnhost"), NoNewPrivs: filepath.Join(tools, "nonewprivs"), Fetch: filepath.Join(tools, "fetch"),
-		Pause: filepath.Join("bin", "runtime", "demo"), Busybox: "/bin/busybox", Certificate: tools,
+		Pause: filepath.Join("bin", "runtime", "demo"), Busybox: "/bin/busybox", Certificate: tools, DevicePlugin: filepath.Join(tools, "sample-device-plugin"),
 	})
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	mirror, err := conformance.Mirror(ctx, images)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	defer mirror.Close()
+	if conformance.Inside() {
+		return (&conformance.Joined{Bin: bin, Dir: f.out, Mirror: mirror.URL}).Run(ctx, images, then)
+	}
 	if f.root != "" {
 		n := &conformance.Node{Binary: binary, Root: f.root, Mirror: mirror.URL}
 		if err := n.Connect(ctx); err != nil {
-			return nil, nil, err
+			return err
 		}
-		return then(n)
+		return then(n.Access)
 	}
 	root, err := os.MkdirTemp("", "holdfast-conformance-")
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
 	unshare, err := share(root)
 	if err != nil {
-		return nil, nil, errors.Join(err, os.RemoveAll(root))
+		return errors.Join(err, os.RemoveAll(root))
 	}
 	fmt.Fprintf(os.Stderr, "starting a node in %s\n", root)
-	n := &conformance.Node{Binary: binary, Root: root, Mirror: mirror.URL, NoHealth: !conformance.HealthPortFree()}
-	if n.NoHealth {
-		fmt.Fprintln(os.Stderr, "another run goes on here: tests that stop the node will fail")
-	}
+	n := &conformance.Node{Binary: binary, Root: root, Mirror: mirror.URL}
 	defer func() {
 		if f.keep {
 			fmt.Fprintf(os.Stderr, "the node is kept: run tests on it with -root %s; remove it with: %s uninstall --yes --root-dir %s; umount %s; rm -r %s\n", root, binary, root, root, root)
@@ -210,9 +236,9 @@ func onNode(ctx context.Context, f flags, tools string, then func(*conformance.N
 		err = errors.Join(err, n.Remove(context.WithoutCancel(ctx), filepath.Join(f.out, "node.log")), unshare(), os.RemoveAll(root))
 	}()
 	if err := n.Start(ctx, images); err != nil {
-		return nil, nil, err
+		return err
 	}
-	return then(n)
+	return then(n.Access)
 }
 
 // report writes what came of the tests to the terminal and to a file.

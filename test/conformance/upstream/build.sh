@@ -7,7 +7,7 @@ cd "$(dirname "$0")"
 mkdir -p "$out"
 export CGO_ENABLED=0
 go build -ldflags '-s -w' -o "$out/ginkgo" github.com/onsi/ginkgo/v2/ginkgo
-for program in agnhost nonewprivs; do
+for program in agnhost nonewprivs sample-device-plugin; do
 	go build -ldflags '-s -w' -o "$out/$program" "k8s.io/kubernetes/test/images/$program"
 done
 install -m 0644 "$(go list -m -f '{{.Dir}}' k8s.io/kubernetes)"/test/images/agnhost/porter/localhost.{crt,key} "$out"
