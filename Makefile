@@ -37,6 +37,10 @@ programs := $(BIN)/holdfast $(BIN)/holdfast-kubelet
 
 build: $(programs) runtime ## build the programs in cmd/ and the runtime beside them
 
+# gRPC's trace pages use templates, beside which the linker drops no exported method:
+# a third of this program.
+$(BIN)/holdfast-kubelet: GOBUILD += -tags grpcnotrace
+
 .PHONY: $(programs)
 $(programs):
 	@echo "Building $@ (the first time compiles the Kubernetes libraries: about 5 minutes on two cores)"
@@ -66,11 +70,12 @@ integration: build $(BIN)/tools/kubectl $(BIN)/tools/controlplane ## tests of th
 e2e: build $(BIN)/tools/kubectl ## black box: the binary, a real containerd, kubectl (root)
 	@./test/run e2e
 
-faults: build $(BIN)/tools/kubectl ## kill the agent at every step of a pod's life and of its mounts, and more trouble: the whole sweep, an hour (root)
+faults: build $(BIN)/tools/kubectl $(BIN)/tools/controlplane ## kill the agent at every step of a pod's life and of its mounts, and more trouble: the whole sweep, an hour (root)
 	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./internal/kubelet/volumemanager -run TestDiesBetweenSteps -count=1 -timeout 30m
+	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./test/cluster -run TestTwoNodes -count=1 -timeout 30m
 	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=e2e CGO_ENABLED=0 $(GO) test ./test/e2e -run 'TestAgentDiesAnywhere|TestRuntimeTroubleUnderWork|TestManyPods' -count=1 -v -timeout 120m
 
-conformance: build $(BIN)/tools/e2e_node.test ## upstream's own tests of a node, as far as they can pass (root; GROUPS=05,06 FOCUS=regexp PROCS=8)
+conformance: build $(BIN)/tools/controlplane $(BIN)/tools/e2e_node.test ## upstream's own tests of a node, as far as they can pass (root; GROUPS=05,06 FOCUS=regexp PROCS=8)
 	@$(GO) run ./test/conformance/cmd -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)'
 
 guest-test: build ## tests in an emulated machine: cgroup v2, quota, reboot, power cut (no root)
@@ -93,8 +98,8 @@ fmt: $(LINT) ## format the code
 	@$(LINT) fmt ./...
 
 lint: $(LINT) ## run the linters
-	@$(LINT) run ./...
-	@cd bench/upstreamkubelet && ../../$(LINT) run --config ../../.golangci.yml ./...
+	@CGO_ENABLED=0 $(LINT) run ./...
+	@cd bench/upstreamkubelet && CGO_ENABLED=0 ../../$(LINT) run --config ../../.golangci.yml ./...
 
 verify: ## fail if generated files, go.mod or formatting would change
 	@./hack/verify

@@ -41,7 +41,7 @@ var kinds = map[string]string{
 	"internal/node":                   "root",
 	"internal/node/board":             "state",
 	"internal/node/controlserver":     "stage",
-	"internal/node/heapkeeper":        "stage",
+	"internal/heapkeeper":             "stage",
 	"internal/node/servicemanager":    "stage",
 	"internal/clusternode":            "root",
 	"internal/kubeletconfig":          "leaf",

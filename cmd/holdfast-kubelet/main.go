@@ -1,5 +1,5 @@
 // Command holdfast-kubelet is "holdfast kubelet" in a program of its own, which takes
-// 40 MiB less memory: no API server is in it.
+// half the memory: no API server is in it.
 package main
 
 import (

@@ -3,7 +3,7 @@
 // upstream kubelet.
 //
 // It reads the folder and the URL of static pods, a kubeconfig and certificates; it
-// writes below its root folder and the folder of logs. A node that stops leaves its
+// writes below its root folder and the folders of logs. A node that stops leaves its
 // pods running, and the next one adopts them.
 package clusternode
 
@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/rest"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
+	"github.com/holdfast-dev/holdfast/internal/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/identity"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/nodefolder"
@@ -47,6 +48,8 @@ type Config struct {
 	Root string
 	// CertDir is the folder of certificates. Empty: pki in Root.
 	CertDir string
+	// LogLinks gets a link to each container's log, for log shippers. Empty: none.
+	LogLinks string
 	// Name is the Node's.
 	Name string
 	// NodeIP is what --node-ip says: one address, or two of two families with a
@@ -125,6 +128,7 @@ func (n *Node) agent() (kubelet.Config, error) {
 	cfg := kubelet.Config{
 		NodeName: n.cfg.Name, Dir: n.cfg.Root, ShutdownName: shutdownName,
 		Listeners: n.sockets.api, HealthListener: n.sockets.health, ReadOnlyListeners: n.sockets.open, Certificate: n.identity.Certificate, ClientCAs: n.clients,
+		CgroupDriver: n.cfg.Kubelet.CgroupDriver, LogLinks: n.cfg.LogLinks,
 		PollClaims: true, Flags: n.cfg.Flags, SetVerbosity: n.cfg.SetVerbosity,
 		Checkpoint: n.cfg.Checkpoint, Metrics: n.metrics, Log: n.log,
 	}
@@ -194,13 +198,7 @@ func (n *Node) Run(ctx context.Context) error {
 	var parts rungroup.Group
 	parts.Add("certificates", n.identity.Run)
 	parts.Add("kubelet", n.kubelet.Run)
-	parts.Add("cgroup driver", func(ctx context.Context) error {
-		if err := n.kubelet.CheckCgroupDriver(ctx, n.cfg.Kubelet.CgroupDriver); err != nil {
-			return err
-		}
-		<-ctx.Done()
-		return nil
-	})
+	parts.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.kubelet.Synced(), Log: n.log.With("part", "heap")}).Run)
 	if n.manifests != nil {
 		parts.Add("folder of static pods", n.manifests.Run)
 	}

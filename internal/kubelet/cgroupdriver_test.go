@@ -1,28 +1,35 @@
 package kubelet
 
 import (
-	"strings"
+	"log/slog"
 	"testing"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
 )
 
-func TestCheckCgroupDriver(t *testing.T) {
-	for name, c := range map[string]struct {
-		driver     runtimeapi.CgroupDriver
-		known      bool
-		configured string
-		want       string // empty: it is possible
+func TestCgroupDriver(t *testing.T) {
+	for name, test := range map[string]struct {
+		said        *runtimeapi.CgroupDriver
+		configured  string
+		wantSystemd bool
 	}{
-		"both say cgroupfs":         {runtimeapi.CgroupDriver_CGROUPFS, true, "cgroupfs", ""},
-		"what the runtime says":     {runtimeapi.CgroupDriver_CGROUPFS, true, "systemd", ""},
-		"systemd":                   {runtimeapi.CgroupDriver_SYSTEMD, true, "cgroupfs", "the container runtime makes cgroups by systemd"},
-		"the runtime does not say":  {configured: "cgroupfs"},
-		"only the configuration is": {configured: "systemd", want: `cgroupDriver: "systemd" is not possible`},
+		"the runtime says cgroupfs": {new(runtimeapi.CgroupDriver_CGROUPFS), "systemd", false},
+		"the runtime says systemd":  {new(runtimeapi.CgroupDriver_SYSTEMD), "cgroupfs", true},
+		"an old runtime, cgroupfs":  {nil, "cgroupfs", false},
+		"an old runtime, systemd":   {nil, "systemd", true},
 	} {
-		err := checkCgroupDriver(c.driver, c.known, c.configured)
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: got %v, want %q", name, err, c.want)
-		}
+		t.Run(name, func(t *testing.T) {
+			runtime := crifake.Start(t)
+			if test.said != nil {
+				runtime.SetCgroupDriver(*test.said)
+			}
+			k := &Kubelet{cfg: Config{CgroupDriver: test.configured}, runtime: cri.New(runtime.Conn(), cri.Config{Log: slog.New(slog.DiscardHandler)})}
+			if got, err := k.cgroupDriver(t.Context()); err != nil || got.Systemd != test.wantSystemd {
+				t.Errorf("got %+v, %v, want Systemd %v", got, err, test.wantSystemd)
+			}
+		})
 	}
 }

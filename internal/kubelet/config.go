@@ -38,6 +38,8 @@ type Config struct {
 	// makes, the profiles that pods name by localhostProfile. Absolute, exists.
 	Dir    string
 	LogDir string // logs of all pods; absolute, exists
+	// LogLinks gets a link to each container's log, for log shippers. Empty: none.
+	LogLinks string
 
 	RuntimeEndpoint string        // of a CRI v1 runtime: unix:///path
 	RuntimeTimeout  time.Duration // of its calls; default: 2m
@@ -51,6 +53,9 @@ type Config struct {
 	Reservation *reservation.Reservation
 
 	CgroupParent string // above all pods, such as /holdfast-ab12cd
+	// CgroupDriver, "cgroupfs" or "systemd", counts for a runtime that does not say
+	// its own. Empty: cgroupfs, and the runtime is not asked.
+	CgroupDriver string
 
 	// HostPorts knows who else has ports of the host. Nil: the runtime's network
 	// is not ours, and nobody is asked.

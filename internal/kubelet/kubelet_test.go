@@ -148,7 +148,7 @@ func start(t *testing.T, dir, socket string, api *fake.Clientset) *agent {
 		}
 		cgroups, err := podcgroup.New(podcgroup.Config{Parent: cgroupParent, Log: slog.New(slog.DiscardHandler)})
 		if err == nil {
-			err = cgroups.RemoveAll()
+			err = cgroups.RemoveAll(context.WithoutCancel(t.Context()))
 		}
 		if err != nil {
 			t.Error(err)

@@ -92,7 +92,7 @@ func (k *Kubelet) wireHost() error {
 		return err
 	}
 	k.cgroups, err = podcgroup.New(podcgroup.Config{
-		Parent: k.cfg.CgroupParent, NodeMilliCPU: bounds.MilliCPU, AllMemory: bounds.Memory, AllPIDs: bounds.PIDs,
+		Parent: k.cfg.CgroupParent, Driver: k.cgroupDriver, NodeMilliCPU: bounds.MilliCPU, AllMemory: bounds.Memory, AllPIDs: bounds.PIDs,
 		PidsLimit: k.cfg.PodPidsLimit, Log: log.With("part", "podcgroup"),
 	})
 	if err != nil {
@@ -104,7 +104,7 @@ func (k *Kubelet) wireHost() error {
 	if single := k.cfg.SingleProcessOOMKill; single != nil && !*single && !k.cgroups.V2() {
 		return errors.New("kubelet.singleProcessOOMKill: false needs cgroup v2, which this machine does not have: leave the field out")
 	}
-	k.folders = podfolder.New(k.cfg.Dir, k.cfg.LogDir)
+	k.folders = podfolder.New(k.cfg.Dir, k.cfg.LogDir).WithLinks(k.cfg.LogLinks)
 	k.runtime = cri.New(k.conn, cri.Config{Timeout: k.cfg.RuntimeTimeout, ImageConn: k.imageConn, Log: log.With("part", "cri")})
 	k.wireNode()
 	return nil
@@ -236,5 +236,5 @@ func (k *Kubelet) sweep(ctx context.Context, known func(types.UID) bool) error {
 	if err := errors.Join(k.volumes.Sweep(ctx, known), k.folders.SweepLogs(known)); err != nil {
 		return err
 	}
-	return k.cgroups.Sweep(known)
+	return k.cgroups.Sweep(ctx, known)
 }

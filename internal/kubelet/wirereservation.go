@@ -53,8 +53,14 @@ func (k *Kubelet) boundPods(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
+	// That the runtime does not answer is told by the Node's conditions.
+	for failures := 1; k.cgroups.Resolve(ctx) != nil; failures++ {
+		if !retry.Sleep(ctx, retry.Pause(failures, 100*time.Millisecond, 2*time.Second)) {
+			return nil
+		}
+	}
 	for {
-		err := k.cgroups.Bound()
+		err := k.cgroups.Bound(ctx)
 		if err == nil {
 			k.events.Eventf(k.nodeReference(), v1.EventTypeNormal, "NodeAllocatableEnforced", "Updated Node Allocatable limit across pods")
 			<-ctx.Done()

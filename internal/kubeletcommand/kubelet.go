@@ -32,7 +32,8 @@ var ErrSaid = errors.New("what is wrong was printed")
 // New returns the command. Its words in examples are as typed, such as "holdfast
 // kubelet"; the last of them is its name.
 func New(typed string) *cobra.Command {
-	flags := new(kubeletconfig.Flags)
+	flags, keep := new(kubeletconfig.Flags), new(checkpointFlags)
+	var printVersion bool
 	cmd := &cobra.Command{
 		Use:   typed[strings.LastIndex(typed, " ")+1:],
 		Short: "Run this machine as a node of a Kubernetes cluster",
@@ -43,6 +44,10 @@ this machine. It stays in the foreground; SIGTERM leaves the pods running.`,
   ` + typed + ` config validate /var/lib/kubelet/config.yaml`,
 		Args: cli.NoCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if printVersion { // kubeadm reads it so, and compares it with the cluster's
+				_, err := fmt.Fprintln(cmd.OutOrStdout(), "Kubernetes", version.Kubernetes)
+				return err
+			}
 			loaded, err := kubeletconfig.Load(flags.Sources())
 			if err == nil {
 				err = cli.NeedRoot(cmd)
@@ -51,19 +56,23 @@ this machine. It stays in the foreground; SIGTERM leaves the pods running.`,
 				return err
 			}
 			warnOf(cmd, loaded)
-			return runKubelet(cmd, flags, loaded)
+			return runKubelet(cmd, flags, keep, loaded)
 		},
 	}
 	flags.AddTo(cmd.PersistentFlags())
-	// kubeadm reads the version so, and compares it with the cluster's.
-	cmd.Version = version.Kubernetes
-	cmd.SetVersionTemplate("Kubernetes {{.Version}}\n")
+	keep.addTo(cmd.Flags())
+	// Not cobra's own flag, whose text takes a template: with text/template in a
+	// program the linker keeps every exported method of every type.
+	cmd.Flags().BoolVar(&printVersion, "version", false, "print the version of Kubernetes")
 	cmd.AddCommand(newConfig(typed+" config", flags))
 	return cmd
 }
 
+// logLinks is where log shippers look, wherever podLogsDir is.
+const logLinks = "/var/log/containers"
+
 // runKubelet runs the node in this process until a signal.
-func runKubelet(cmd *cobra.Command, flags *kubeletconfig.Flags, loaded *kubeletconfig.Loaded) error {
+func runKubelet(cmd *cobra.Command, flags *kubeletconfig.Flags, keep *checkpointFlags, loaded *kubeletconfig.Loaded) error {
 	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
 	defer stop()
 	k := &loaded.Kubelet
@@ -88,9 +97,13 @@ func runKubelet(cmd *cobra.Command, flags *kubeletconfig.Flags, loaded *kubeletc
 	if err != nil {
 		return fmt.Errorf("--root-dir: %w", err)
 	}
+	checkpoint, err := keep.in(root)
+	if err != nil {
+		return err
+	}
 	node, err := clusternode.New(ctx, clusternode.Config{
 		Kubelet: k, Kubeconfig: flags.Kubeconfig, Bootstrap: flags.BootstrapKubeconfig, Root: root, CertDir: flags.CertDir, Name: name, NodeIP: flags.NodeIP,
-		Labels: flags.NodeLabels, ExternalCloud: flags.CloudProvider == "external",
+		Labels: flags.NodeLabels, ExternalCloud: flags.CloudProvider == "external", LogLinks: logLinks, Checkpoint: checkpoint,
 		ProviderConfig: flags.CredentialProviderConfig, ProviderBinDir: flags.CredentialProviderBinDir,
 		Flags: given(cmd), SetVerbosity: verbosity(&shown), Log: log,
 	})

@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"k8s.io/client-go/rest"
 
+	"github.com/holdfast-dev/holdfast/internal/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/instance"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
@@ -31,7 +32,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/node/board"
 	"github.com/holdfast-dev/holdfast/internal/node/controlserver"
-	"github.com/holdfast-dev/holdfast/internal/node/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/node/servicemanager"
 	"github.com/holdfast-dev/holdfast/internal/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"

@@ -85,7 +85,8 @@ func newCluster(t *testing.T) *cluster {
 	c.Test = controlplane.Start(t, controlplane.Config{
 		Address: c.network.host().String(),
 		Arguments: map[controlplane.Component][]string{
-			controlplane.APIServer: {"--audit-policy-file=" + policy, "--audit-log-path=" + c.audit},
+			// Only pods that say so are evicted from a node that is away.
+			controlplane.APIServer: {"--audit-policy-file=" + policy, "--audit-log-path=" + c.audit, "--default-unreachable-toleration-seconds=3600"},
 			// A node is given up sooner than by default, though not as soon as a slow
 			// machine may make it look dead.
 			controlplane.ControllerManager: {"--node-monitor-grace-period=30s", "--node-monitor-period=2s"},

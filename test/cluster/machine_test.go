@@ -16,10 +16,12 @@ import (
 	"syscall"
 	"testing"
 
+	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/instance"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podfolder"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/runtimelabels"
 	"github.com/holdfast-dev/holdfast/internal/mounttree"
 	"github.com/holdfast-dev/holdfast/internal/ociimage"
@@ -181,7 +183,9 @@ func (m *machine) remove() {
 		m.t.Errorf("remove the runtime of %s: %v: %s", m.name, err, out)
 		return
 	}
-	if err := mounttree.Remove(m.in.Root); err != nil {
+	// The machines share this host's folder of links to logs.
+	errLinks := podfolder.New("", m.logs()).WithLinks("/var/log/containers").SweepLogs(func(types.UID) bool { return false })
+	if err := errors.Join(errLinks, mounttree.Remove(m.in.Root)); err != nil {
 		m.t.Errorf("remove %s: %v", m.name, err)
 		return
 	}

@@ -71,10 +71,10 @@ func (n *network) join(t testing.TB) (netns string, address netip.Addr, pods net
 }
 
 // set pulls the plug of a machine ("down") or puts it back ("up").
-func (n *network) set(t testing.TB, m *machine, state string) {
+func (n *network) set(t testing.TB, netns, state string) {
 	t.Helper()
 	for _, p := range n.plugs {
-		if p.netns == m.netns {
+		if p.netns == netns {
 			ip(t, "link", "set", p.link, state)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -60,7 +61,8 @@ func settled(running map[string]string) map[string]string {
 }
 
 // cutOff pulls a node's plug until the cluster gives it up, and puts it back. What
-// the cluster makes of an absence is decided by then: longer ones change nothing.
+// the cluster makes of an absence is decided by then; "make faults" stays away for ten
+// minutes more, over which every connection and back-off runs out.
 func (c *cluster) cutOff() {
 	m := c.nodes[1]
 	m.must("make a folder", os.MkdirAll(m.folder(), 0o755))
@@ -83,7 +85,7 @@ spec:
 	m.must("ask the runtime", err)
 	const crashing = "default/crashes/main"
 
-	c.network.set(c.t, m, "down")
+	c.network.set(c.t, m.netns, "down")
 	m.must("tell the container to end", os.WriteFile(filepath.Join(m.folder(), "now"), nil, 0o600)) // the container ends, and starts again with nobody to tell
 	c.awaitContainers(m, "the container that ended runs again", func(running map[string]string) bool {
 		return running[crashing] != "" && running[crashing] != before[crashing]
@@ -96,7 +98,10 @@ spec:
 		ready := condition(node, v1.NodeReady)
 		return ready.Status == v1.ConditionUnknown && len(node.Spec.Taints) > 0, fmt.Errorf("%s: %s", ready.Reason, ready.Message)
 	})
-	c.network.set(c.t, m, "up")
+	if os.Getenv("HOLDFAST_FAULTS") == "all" {
+		time.Sleep(10 * time.Minute)
+	}
+	c.network.set(c.t, m.netns, "up")
 	c.awaitReady(m)
 
 	c.Eventually("the cluster hears of the restart", func(ctx context.Context) (bool, error) {

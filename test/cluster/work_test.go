@@ -34,6 +34,7 @@ func TestTwoNodes(t *testing.T) {
 		{"pods leave a node that died, and are ended when it is back", (*cluster).death},
 		{"a CronJob has run", (*cluster).cron},
 		{"nothing that a node asked was forbidden", (*cluster).allowed},
+		{"a machine with systemd joins as kubeadm has it", (*cluster).kubeadmNode},
 	} {
 		if !t.Run(part.name, func(t *testing.T) { part.run(c.in(t)) }) {
 			return // the next part is on the same cluster

@@ -1,6 +1,7 @@
 package podcgroup
 
 import (
+	"context"
 	"os"
 	"strings"
 	"testing"
@@ -27,7 +28,7 @@ func TestBound(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := m.Bound(); err != nil {
+			if err := m.Bound(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			for name, want := range map[string]string{"memory.max": test.wantMemory, "pids.max": test.wantPIDs} {
@@ -48,7 +49,7 @@ func TestBoundOfThisMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := m.RemoveAll(); err != nil {
+		if err := m.RemoveAll(context.WithoutCancel(t.Context())); err != nil {
 			t.Error(err)
 		}
 	})
@@ -66,12 +67,12 @@ func TestBoundOfThisMachine(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", file, got, want)
 		}
 	}
-	if err := m.Bound(); err != nil {
+	if err := m.Bound(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	limit("268435456")
 	m.cfg.AllMemory, m.cfg.AllPIDs = 0, 0
-	if err := m.Bound(); err != nil {
+	if err := m.Bound(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	limit(none)

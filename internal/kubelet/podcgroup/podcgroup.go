@@ -5,13 +5,17 @@
 //	<parent>/kubepods/burstable/pod<UID>
 //	<parent>/kubepods/besteffort/pod<UID>
 //
-// The names are the upstream kubelet's with the cgroupfs driver. On a v1 or
-// hybrid host each group exists in every mounted hierarchy, because the
+// The names are the upstream kubelet's with the cgroupfs driver. With the systemd
+// driver each group is a transient slice, again under upstream's name:
+//
+//	/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod<UID>.slice
+//
+// On a v1 or hybrid host each group exists in every mounted hierarchy, because the
 // runtime makes its containers' groups in all of them; on a v2 host it exists
 // once, with the controllers handed down.
 //
-// The package reads and writes the cgroup filesystems and /proc/self/mountinfo
-// and nothing else: what it knows of a pod after a restart comes back with the
+// The package reads and writes the cgroup filesystems, asks systemd, and keeps
+// nothing else: what it knows of a pod after a restart comes back with the
 // pod's next Ensure. A Manager may be used by several goroutines.
 package podcgroup
 
@@ -19,16 +23,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"path"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/kubectl/pkg/util/qos"
 )
 
 // The parts of a group's path that this package names.
@@ -47,6 +52,9 @@ var ErrBusy = errors.New("cgroup is busy")
 type Config struct {
 	// Parent is the group above kubepods, such as /holdfast-ab12cd. Default: the root group.
 	Parent string
+	// Driver finds out the node's driver. It is called until it has answered once,
+	// and until then no group is made or removed. Default: the zero Driver.
+	Driver func(context.Context) (Driver, error)
 	// NodeMilliCPU is what the node has for pods, in thousandths of a CPU;
 	// pods as a whole get that weight against the rest of the machine. 0
 	// leaves the kernel's weight.
@@ -62,11 +70,14 @@ type Config struct {
 
 // A Manager makes and removes the groups of pods.
 type Manager struct {
-	cfg  Config
-	tree tree
+	cfg    Config
+	tree   tree
+	layout atomic.Pointer[layout] // the zero Driver's until resolved
 
 	mu         sync.Mutex          // guards the fields below, and keeps two pods from making a shared parent at once
 	burstable  map[types.UID]int64 // thousandths of a CPU asked for by each burstable pod
+	units      units
+	resolved   bool
 	topIsReady bool
 }
 
@@ -87,7 +98,30 @@ func newManager(cfg Config, t tree) (*Manager, error) {
 	if len(t.dirs) == 0 {
 		return nil, errors.New("no cgroup filesystem is mounted")
 	}
-	return &Manager{cfg: cfg, tree: t, burstable: map[types.UID]int64{}}, nil
+	m := &Manager{cfg: cfg, tree: t, burstable: map[types.UID]int64{}, units: units{told: map[string]properties{}}, resolved: cfg.Driver == nil}
+	m.layout.Store(newLayout(Driver{}, cfg.Parent))
+	return m, nil
+}
+
+// Resolve finds out the node's driver, unless it is known. Methods that take a
+// context do that themselves; the others name and read the right groups only after it.
+func (m *Manager) Resolve(ctx context.Context) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.resolveLocked(ctx)
+}
+
+func (m *Manager) resolveLocked(ctx context.Context) error {
+	if m.resolved {
+		return nil
+	}
+	driver, err := m.cfg.Driver(ctx)
+	if err != nil {
+		return fmt.Errorf("find the cgroup driver: %w", err)
+	}
+	m.layout.Store(newLayout(driver, m.cfg.Parent))
+	m.resolved = true
+	return nil
 }
 
 // V2 reports whether the machine has the unified hierarchy alone. Where it is
@@ -97,54 +131,62 @@ func (m *Manager) V2() bool { return m.tree.unified }
 // Ensure makes the group of pod, with those above it, sets its limits, and
 // returns its path as the runtime wants it for a sandbox. It changes only what
 // differs, so it is cheap to call at every sync.
-func (m *Manager) Ensure(pod *v1.Pod) (string, error) {
+func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	if err := validUID(pod.UID); err != nil {
 		return "", err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ensureTopLocked(); err != nil {
+	if err := m.ensureTopLocked(ctx); err != nil {
 		return "", err
 	}
 	want := limitsOf(pod, m.cfg.PidsLimit)
-	group := path.Join(m.classGroup(want.class), podPrefix+string(pod.UID))
-	if err := m.tree.make(group); err != nil {
-		return "", fmt.Errorf("make cgroup %s: %w", group, err)
+	group := m.layout.Load().pod(want.class, pod.UID)
+	if err := m.makeLocked(ctx, group, podProperties(m.V2(), want)); err != nil {
+		return "", err
 	}
 	if err := m.tree.set(group, want); err != nil {
 		return "", fmt.Errorf("limit cgroup %s: %w", group, err)
 	}
 	if want.class == v1.PodQOSBurstable && m.burstable[pod.UID] != want.milliCPU {
 		m.burstable[pod.UID] = want.milliCPU
-		if err := m.weighBurstableLocked(); err != nil {
+		if err := m.weighBurstableLocked(ctx); err != nil {
 			return "", err
 		}
 	}
 	return group, nil
 }
 
-// Group returns the path of a pod's group, whether or not it is there. Each of its
-// containers has a group below it, called as the runtime calls the container.
+// Group returns the path of a pod's group, whether or not it is there.
 func (m *Manager) Group(pod *v1.Pod) string {
-	return path.Join(m.classGroup(limitsOf(pod, m.cfg.PidsLimit).class), podPrefix+string(pod.UID))
+	return m.layout.Load().pod(qos.GetPodQOS(pod), pod.UID)
+}
+
+// Container returns the path of the group that the runtime makes for a container or
+// a sandbox, below that of its pod.
+func (m *Manager) Container(podGroup, id string) string {
+	return podGroup + "/" + m.layout.Load().container(id)
 }
 
 // AllPods returns the path of the group of all pods.
-func (m *Manager) AllPods() string { return m.podsGroup() }
+func (m *Manager) AllPods() string { return m.layout.Load().pods }
 
 // AllMemory is how many bytes all pods together may have; 0: no limit.
 func (m *Manager) AllMemory() int64 { return m.cfg.AllMemory }
 
 // Bound sets the limits of all pods together, or takes away those of before. One that
 // is lower than what pods have already is an error until they have less.
-func (m *Manager) Bound() error {
+func (m *Manager) Bound(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.ensureTopLocked(); err != nil {
+	if err := m.ensureTopLocked(ctx); err != nil {
 		return err
 	}
-	if err := m.tree.bound(m.podsGroup(), m.cfg.AllMemory, m.cfg.AllPIDs); err != nil {
-		return fmt.Errorf("limit cgroup %s: %w", m.podsGroup(), err)
+	if err := m.makeLocked(ctx, m.AllPods(), boundProperties(m.V2(), m.cfg.AllMemory, m.cfg.AllPIDs)); err != nil {
+		return err
+	}
+	if err := m.tree.bound(m.AllPods(), m.cfg.AllMemory, m.cfg.AllPIDs); err != nil {
+		return fmt.Errorf("limit cgroup %s: %w", m.AllPods(), err)
 	}
 	return nil
 }
@@ -156,7 +198,7 @@ func (m *Manager) Bound() error {
 // and the rest is removed.
 func (m *Manager) End(ctx context.Context, uid types.UID) error {
 	for told := false; ; {
-		err := m.remove(uid)
+		err := m.remove(ctx, uid)
 		if !errors.Is(err, ErrBusy) {
 			return err
 		}
@@ -182,8 +224,8 @@ const lookAgain = 10 * time.Millisecond
 // kill kills the processes of a pod's groups and returns them.
 func (m *Manager) kill(uid types.UID) ([]int, error) {
 	var found []int
-	for _, parent := range m.classGroups() {
-		pids, err := m.tree.processes(path.Join(parent, podPrefix+string(uid)))
+	for _, group := range m.layout.Load().candidates(uid) {
+		pids, err := m.tree.processes(group)
 		if err != nil {
 			return nil, fmt.Errorf("find processes of pod %s: %w", uid, err)
 		}
@@ -198,22 +240,25 @@ func (m *Manager) kill(uid types.UID) ([]int, error) {
 }
 
 // remove removes the groups of a pod with the empty groups below.
-func (m *Manager) remove(uid types.UID) error {
+func (m *Manager) remove(ctx context.Context, uid types.UID) error {
 	if err := validUID(uid); err != nil {
 		return err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if err := m.resolveLocked(ctx); err != nil {
+		return err
+	}
 	var errs []error
-	for _, parent := range m.classGroups() {
-		errs = append(errs, m.tree.remove(path.Join(parent, podPrefix+string(uid))))
+	for _, group := range m.layout.Load().candidates(uid) {
+		errs = append(errs, m.removeLocked(ctx, group))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("remove cgroups of pod %s: %w", uid, err)
 	}
 	if _, ok := m.burstable[uid]; ok {
 		delete(m.burstable, uid)
-		return m.weighBurstableLocked()
+		return m.weighBurstableLocked(ctx)
 	}
 	return nil
 }
@@ -221,14 +266,15 @@ func (m *Manager) remove(uid types.UID) error {
 // List returns the pods that have a group in any hierarchy, in no order.
 func (m *Manager) List() ([]types.UID, error) {
 	found := map[types.UID]bool{}
-	for _, parent := range m.classGroups() {
+	l := m.layout.Load()
+	for _, parent := range l.classes() {
 		names, err := m.tree.children(parent)
 		if err != nil {
 			return nil, fmt.Errorf("list cgroups below %s: %w", parent, err)
 		}
 		for _, name := range names {
-			if uid, ok := strings.CutPrefix(name, podPrefix); ok && validUID(types.UID(uid)) == nil {
-				found[types.UID(uid)] = true
+			if uid, ok := l.podOf(name); ok {
+				found[uid] = true
 			}
 		}
 	}
@@ -241,7 +287,10 @@ func (m *Manager) List() ([]types.UID, error) {
 
 // Sweep removes the groups of all pods that are not known. One that still has
 // processes is left for the next sweep: its containers are being stopped.
-func (m *Manager) Sweep(known func(types.UID) bool) error {
+func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
+	if err := m.Resolve(ctx); err != nil {
+		return err
+	}
 	uids, err := m.List()
 	if err != nil {
 		return err
@@ -251,7 +300,7 @@ func (m *Manager) Sweep(known func(types.UID) bool) error {
 		if known(uid) {
 			continue
 		}
-		switch err := m.remove(uid); {
+		switch err := m.remove(ctx, uid); {
 		case errors.Is(err, ErrBusy):
 		case err != nil:
 			errs = append(errs, err)
@@ -264,16 +313,20 @@ func (m *Manager) Sweep(known func(types.UID) bool) error {
 
 // RemoveAll removes every group of this instance: its parent and all below,
 // or kubepods alone where the parent is the root group.
-func (m *Manager) RemoveAll() error {
+func (m *Manager) RemoveAll(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	top := m.cfg.Parent
+	if err := m.resolveLocked(ctx); err != nil {
+		return err
+	}
+	top := m.layout.Load().parent
 	if top == "/" {
-		top = path.Join(top, podsGroup)
+		top = m.AllPods()
 	}
 	m.topIsReady = false
 	clear(m.burstable)
-	if err := m.tree.remove(top); err != nil {
+	clear(m.units.told)
+	if err := m.removeLocked(ctx, top); err != nil {
 		return fmt.Errorf("remove cgroup %s: %w", top, err)
 	}
 	return nil
@@ -281,27 +334,31 @@ func (m *Manager) RemoveAll() error {
 
 // ensureTopLocked makes the groups that all pods share. Their limits are set
 // once a process: somebody who changes them by hand after that meant it.
-func (m *Manager) ensureTopLocked() error {
+func (m *Manager) ensureTopLocked(ctx context.Context) error {
 	if m.topIsReady {
 		return nil
 	}
-	for _, group := range m.classGroups() {
-		if err := m.tree.make(group); err != nil {
-			return fmt.Errorf("make cgroup %s: %w", group, err)
-		}
+	if err := m.resolveLocked(ctx); err != nil {
+		return err
 	}
+	l := m.layout.Load()
 	if m.cfg.NodeMilliCPU > 0 {
-		for _, group := range []string{m.cfg.Parent, m.podsGroup()} {
+		for _, group := range []string{l.parent, l.pods} {
 			if group == "/" {
 				continue
 			}
-			if err := m.tree.setShares(group, cpuShares(m.cfg.NodeMilliCPU)); err != nil {
-				return fmt.Errorf("weigh cgroup %s: %w", group, err)
+			if err := m.weighLocked(ctx, group, cpuShares(m.cfg.NodeMilliCPU)); err != nil {
+				return err
 			}
 		}
 	}
-	if err := m.tree.setShares(path.Join(m.podsGroup(), bestEffortGroup), minShares); err != nil {
-		return fmt.Errorf("weigh the best-effort cgroup: %w", err)
+	for _, group := range l.classes() {
+		if err := m.makeLocked(ctx, group, nil); err != nil {
+			return err
+		}
+	}
+	if err := m.weighLocked(ctx, l.bestEffort, minShares); err != nil {
+		return err
 	}
 	// The burstable group is weighed with the first burstable pod, not here:
 	// after a restart it holds running pods that nobody has told us of yet.
@@ -311,35 +368,59 @@ func (m *Manager) ensureTopLocked() error {
 
 // weighBurstableLocked gives the burstable pods together what they asked for,
 // as the upstream kubelet does, so that a Guaranteed pod keeps its own share.
-func (m *Manager) weighBurstableLocked() error {
+func (m *Manager) weighBurstableLocked(ctx context.Context) error {
 	var sum int64
 	for _, milli := range m.burstable {
 		sum += milli
 	}
-	group := path.Join(m.podsGroup(), burstableGroup)
-	if err := m.tree.setShares(group, cpuShares(sum)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	return m.weighLocked(ctx, m.layout.Load().burstable, cpuShares(sum))
+}
+
+// weighLocked sets a group's CPU weight, given as v1 shares.
+func (m *Manager) weighLocked(ctx context.Context, group string, shares int64) error {
+	if err := m.makeLocked(ctx, group, weightProperties(m.V2(), shares)); err != nil {
+		return err
+	}
+	if err := m.tree.setShares(group, shares); err != nil {
 		return fmt.Errorf("weigh cgroup %s: %w", group, err)
 	}
 	return nil
 }
 
-func (m *Manager) podsGroup() string { return path.Join(m.cfg.Parent, podsGroup) }
-
-func (m *Manager) classGroup(class v1.PodQOSClass) string {
-	switch class {
-	case v1.PodQOSBurstable:
-		return path.Join(m.podsGroup(), burstableGroup)
-	case v1.PodQOSBestEffort:
-		return path.Join(m.podsGroup(), bestEffortGroup)
-	default:
-		return m.podsGroup()
+// makeLocked makes a group. With the systemd driver that is a slice with these
+// properties, and a plain group in the hierarchies that systemd does not manage.
+func (m *Manager) makeLocked(ctx context.Context, group string, p properties) error {
+	if m.layout.Load().Systemd {
+		if !m.tree.has(group) {
+			delete(m.units.told, group) // somebody may have stopped it
+		}
+		if err := m.units.ensure(ctx, group, p); err != nil {
+			return err
+		}
 	}
+	if err := m.tree.make(group); err != nil {
+		return fmt.Errorf("make cgroup %s: %w", group, err)
+	}
+	return nil
 }
 
-func (m *Manager) classGroups() []string {
-	return []string{
-		m.classGroup(v1.PodQOSGuaranteed), m.classGroup(v1.PodQOSBurstable), m.classGroup(v1.PodQOSBestEffort),
+// removeLocked removes a group and those below it, unless it has processes.
+func (m *Manager) removeLocked(ctx context.Context, group string) error {
+	if m.layout.Load().Systemd && m.tree.has(group) {
+		// Stopping a slice would end what runs in it.
+		pids, err := m.tree.processes(group)
+		if err != nil {
+			return err
+		}
+		if len(pids) > 0 {
+			return fmt.Errorf("%s: %w", group, ErrBusy)
+		}
+		if err := stopSlice(ctx, group); err != nil {
+			return err
+		}
 	}
+	delete(m.units.told, group)
+	return m.tree.remove(group)
 }
 
 // validUID refuses what would name another folder.

@@ -1,6 +1,7 @@
 package podcgroup
 
 import (
+	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -152,7 +153,7 @@ func TestEnsureV2(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := m.Ensure(podWith("u1", bound)); err != nil || got != group {
+	if got, err := m.Ensure(t.Context(), podWith("u1", bound)); err != nil || got != group {
 		t.Fatalf("Ensure = %q, %v, want %q", got, err, group)
 	}
 	for _, want := range [][3]string{
@@ -183,7 +184,7 @@ func TestRefusesOtherFolders(t *testing.T) {
 		if err := m.End(t.Context(), uid); err == nil {
 			t.Errorf("End(%q) = nil, want an error", uid)
 		}
-		if _, err := m.Ensure(podWith(string(uid))); err == nil {
+		if _, err := m.Ensure(t.Context(), podWith(string(uid))); err == nil {
 			t.Errorf("Ensure(%q) = nil, want an error", uid)
 		}
 	}
@@ -197,7 +198,7 @@ func TestRealHierarchies(t *testing.T) {
 		t.Skipf("no cgroups: %v", err)
 	}
 	t.Cleanup(func() {
-		if err := m.RemoveAll(); err != nil {
+		if err := m.RemoveAll(context.WithoutCancel(t.Context())); err != nil {
 			t.Error(err)
 		}
 		for _, mount := range m.tree.mounts() {
@@ -209,11 +210,11 @@ func TestRealHierarchies(t *testing.T) {
 
 	var groups []string
 	for _, pod := range []*v1.Pod{podWith("g", guaranteed), podWith("b1", bound), podWith("b2", asksOnly), podWith("e", nothing)} {
-		group, err := m.Ensure(pod)
+		group, err := m.Ensure(t.Context(), pod)
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := m.Ensure(pod)
+		again, err := m.Ensure(t.Context(), pod)
 		if err != nil || again != group {
 			t.Fatalf("second Ensure = %q, %v, want %q", again, err, group)
 		}
@@ -270,13 +271,13 @@ func TestRealHierarchies(t *testing.T) {
 		t.Errorf("List after End (-want +got):\n%s", diff)
 	}
 
-	if _, err := m.Ensure(podWith("g2", guaranteed)); err != nil {
+	if _, err := m.Ensure(t.Context(), podWith("g2", guaranteed)); err != nil {
 		t.Fatal(err)
 	}
 	process = sleepIn(t, m, "/kubepods/podg2")
 	sweep := func(want ...types.UID) {
 		t.Helper()
-		if err := m.Sweep(func(uid types.UID) bool { return uid == "e" }); err != nil {
+		if err := m.Sweep(t.Context(), func(uid types.UID) bool { return uid == "e" }); err != nil {
 			t.Error(err)
 		}
 		uids, err := m.List()

@@ -60,6 +60,14 @@ func (t tree) mounts() []string {
 	return slices.Compact(all)
 }
 
+// has reports whether a group is in any hierarchy.
+func (t tree) has(group string) bool {
+	return slices.ContainsFunc(t.mounts(), func(mount string) bool {
+		_, err := os.Stat(filepath.Join(mount, group))
+		return err == nil
+	})
+}
+
 // make makes a group, with those above it, in every hierarchy.
 func (t tree) make(group string) error {
 	for _, mount := range t.mounts() {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"strconv"
 
@@ -20,8 +19,7 @@ func (m *Manager) Usage(uid types.UID) (workingSet, processes uint64, err error)
 	if err := validUID(uid); err != nil {
 		return 0, 0, err
 	}
-	for _, parent := range m.classGroups() {
-		group := path.Join(parent, podPrefix+string(uid))
+	for _, group := range m.layout.Load().candidates(uid) {
 		if workingSet, err = m.tree.workingSet(group); err != nil {
 			continue
 		}
@@ -34,7 +32,7 @@ func (m *Manager) Usage(uid types.UID) (workingSet, processes uint64, err error)
 // WorkingSet returns the working set of all pods together, in bytes: 0 before
 // the first one.
 func (m *Manager) WorkingSet() (uint64, error) {
-	n, err := m.tree.workingSet(m.podsGroup())
+	n, err := m.tree.workingSet(m.AllPods())
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}

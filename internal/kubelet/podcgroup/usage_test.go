@@ -1,6 +1,7 @@
 package podcgroup
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -91,11 +92,11 @@ func TestRealUsage(t *testing.T) {
 		t.Skipf("no cgroups: %v", err)
 	}
 	t.Cleanup(func() {
-		if err := m.RemoveAll(); err != nil {
+		if err := m.RemoveAll(context.WithoutCancel(t.Context())); err != nil {
 			t.Error(err)
 		}
 	})
-	if _, err := m.Ensure(podWith("e", nothing)); err != nil {
+	if _, err := m.Ensure(t.Context(), podWith("e", nothing)); err != nil {
 		t.Fatal(err)
 	}
 	if _, processes, err := m.Usage("e"); err != nil || processes != 0 {

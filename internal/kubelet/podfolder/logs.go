@@ -59,6 +59,9 @@ func (f *Folders) RemoveLog(path string) error {
 	if err != nil || !filepath.IsLocal(rel) {
 		return fmt.Errorf("log %q is outside %q", path, f.logs)
 	}
+	if err := f.unlink(path); err != nil {
+		return err
+	}
 	entries, err := os.ReadDir(filepath.Dir(path))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -81,6 +84,13 @@ func (f *Folders) RemoveLogs(namespace, name string, uid types.UID) error {
 	if err != nil {
 		return err
 	}
+	return f.removeLogFolder(dir)
+}
+
+func (f *Folders) removeLogFolder(dir string) error {
+	if err := f.unlink(dir); err != nil {
+		return err
+	}
 	return os.RemoveAll(dir)
 }
 
@@ -100,7 +110,7 @@ func (f *Folders) SweepLogs(known func(types.UID) bool) error {
 		if !e.IsDir() || len(parts) != 3 || parts[2] == "" || known(types.UID(parts[2])) {
 			continue
 		}
-		errs = append(errs, os.RemoveAll(filepath.Join(f.logs, e.Name())))
+		errs = append(errs, f.removeLogFolder(filepath.Join(f.logs, e.Name())))
 	}
 	return errors.Join(errs...)
 }

@@ -1,7 +1,7 @@
 // Package podfolder keeps the kubelet's own files about pods on the disk: their
 // folders, hosts files, termination messages and log folders.
 //
-// It writes below the kubelet's folder and the folder of all pods' logs and
+// It writes below the kubelet's folder, that of all pods' logs and that of links to them, and
 // nowhere else: a name that would lead out of them is an error. Methods for
 // different pods may be called from any goroutine, those for one pod from one
 // at a time.
@@ -23,12 +23,13 @@ import (
 
 // Folders are the folders of all pods.
 type Folders struct {
-	root string // the kubelet's folder
-	logs string // the folder of all pods' logs
+	root  string // the kubelet's folder
+	logs  string // the folder of all pods' logs
+	links string // the folder of links to them; empty: there is none
 }
 
 // New returns the folders below the kubelet's folder root and the folder logs.
-func New(root, logs string) *Folders { return &Folders{root, logs} }
+func New(root, logs string) *Folders { return &Folders{root: root, logs: logs} }
 
 // Make makes a pod's folder with what is in each.
 func (f *Folders) Make(uid types.UID) error {

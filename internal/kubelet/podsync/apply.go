@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -314,6 +315,10 @@ func (r *run) startOne(ctx context.Context, st start) error {
 		r.s.crash.lengthen(r.pod.UID, backoffKey(st.container), st.previous.FinishedAt, time.Now())
 	}
 	r.s.events.container(r.pod, st.container.Name, v1.EventTypeNormal, reason.Created, "Container created")
+	// Before the start: a container that runs has its link, wherever the agent dies.
+	if err := r.s.cfg.Folders.LinkLog(r.pod, st.container.Name, id, filepath.Join(r.sandbox.GetLogDirectory(), config.GetLogPath())); err != nil {
+		r.s.log.Warn("log has no link for log shippers", "pod", r.name(), "container", st.container.Name, "err", err)
+	}
 	if err := r.s.cfg.Runtime.StartContainer(ctx, id); err != nil {
 		return &startError{wait: reason.Wait{Reason: reason.RunContainerError, Message: err.Error()}, event: err.Error(), err: err}
 	}

@@ -100,7 +100,7 @@ type statuses interface {
 // cgroups makes and removes pods' cgroups.
 type cgroups interface {
 	// Ensure returns the pod's cgroup as the runtime names it, with the pod's limits.
-	Ensure(pod *v1.Pod) (parent string, err error)
+	Ensure(ctx context.Context, pod *v1.Pod) (parent string, err error)
 	// End removes the cgroups of a pod whose containers are gone, with what still runs there.
 	End(ctx context.Context, uid types.UID) error
 }
@@ -139,6 +139,8 @@ type hostFiles interface {
 type logFiles interface {
 	// MakeLogs makes a container's log folder; container may be empty.
 	MakeLogs(namespace, name string, uid types.UID, container string) error
+	// LinkLog shows the log at path to log shippers, until it is removed.
+	LinkLog(pod *v1.Pod, container, id, path string) error
 	// LastAttempt returns the highest attempt that has a log, or false.
 	LastAttempt(namespace, name string, uid types.UID, container string) (int32, bool)
 	// RemoveLog removes one container's log with its rotated parts.

@@ -233,7 +233,7 @@ func (r *run) resizeAll(ctx context.Context, all []resize) error {
 		r.s.rememberSize(r.pod.UID, z.id, z.want)
 	}
 	if r.narrow {
-		if _, err := r.s.cfg.Cgroups.Ensure(r.pod); err != nil {
+		if _, err := r.s.cfg.Cgroups.Ensure(ctx, r.pod); err != nil {
 			return fmt.Errorf("limit cgroup: %w", err)
 		}
 	}

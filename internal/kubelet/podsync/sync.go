@@ -55,7 +55,7 @@ func (r *run) prepare(ctx context.Context) error {
 	wide, narrow := r.widest()
 	r.narrow = narrow
 	var err error
-	if r.cgroup, err = r.s.cfg.Cgroups.Ensure(wide); err != nil {
+	if r.cgroup, err = r.s.cfg.Cgroups.Ensure(ctx, wide); err != nil {
 		r.s.events.warn(r.pod, reason.FailedToCreatePodContainer, "unable to ensure pod container exists: %v", err)
 		return fmt.Errorf("make cgroup: %w", err)
 	}

@@ -161,7 +161,7 @@ func (s *worldStatuses) SetProgress(_ types.UID, progress *allocation.Progress) 
 	s.progress = progress
 }
 
-func (c *worldCgroups) Ensure(pod *v1.Pod) (string, error) {
+func (c *worldCgroups) Ensure(_ context.Context, pod *v1.Pod) (string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if limit := podfiles.Containers(pod)[0].Resources.Limits.Memory(); !limit.IsZero() {

@@ -3,7 +3,6 @@ package stats
 import (
 	"errors"
 	"io/fs"
-	"path"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -68,7 +67,7 @@ func (c *Collector) podTargets(of source, summary *statsapi.PodStats, layers str
 	all := []target{{group: cadvisormetrics.Group{ID: group, Namespace: pod.Namespace, Pod: pod.Name, Start: summary.StartTime.Time}}}
 	if sandbox := status.ReadySandbox(); sandbox != nil {
 		t := target{group: all[0].group}
-		t.group.ID, t.group.Name, t.group.Start = path.Join(group, sandbox.GetId()), sandbox.GetId(), time.Unix(0, sandbox.GetCreatedAt())
+		t.group.ID, t.group.Name, t.group.Start = c.cfg.PodGroups.Container(group, sandbox.GetId()), sandbox.GetId(), time.Unix(0, sandbox.GetCreatedAt())
 		if !isHostNetwork(pod) {
 			t.network = groupNetwork
 		}
@@ -78,7 +77,7 @@ func (c *Collector) podTargets(of source, summary *statsapi.PodStats, layers str
 		figures := &summary.Containers[i]
 		s := status.Container(figures.Name)
 		t := target{group: all[0].group}
-		t.group.ID, t.group.Name = path.Join(group, s.ID), s.ID
+		t.group.ID, t.group.Name = c.cfg.PodGroups.Container(group, s.ID), s.ID
 		t.group.Container, t.group.Image, t.group.Start = s.Name, s.Image, s.StartedAt
 		if figures.Rootfs != nil {
 			t.disks = []diskUse{{layers, &statsapi.FsStats{UsedBytes: figures.Rootfs.UsedBytes}}}

@@ -2,7 +2,6 @@ package stats
 
 import (
 	"context"
-	"path"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -40,7 +39,7 @@ func (c *Collector) pod(ctx context.Context, before map[string]cpuReading, pod *
 				continue // the newest of each name alone
 			}
 			container := statsapi.ContainerStats{Name: s.Name, StartTime: sinceStart(s.StartedAt)}
-			group := path.Join(group, s.ID)
+			group := c.cfg.PodGroups.Container(group, s.ID)
 			if err := c.cfg.Groups.Read(group, &c.reading); c.noteGroup("cgroup of container "+name+"/"+s.Name, err) {
 				container.CPU, container.Memory = c.cpuStats(group, &c.reading, before), memoryStats(&c.reading)
 				container.IO, container.Swap = ioStats(&c.reading), swapStats(&c.reading)
@@ -84,7 +83,7 @@ func (c *Collector) podNetwork(group string, status *observed.Status) *statsapi.
 	if sandbox == nil {
 		return nil
 	}
-	ids, err := c.cfg.Groups.Processes(path.Join(group, sandbox.GetId()))
+	ids, err := c.cfg.Groups.Processes(c.cfg.PodGroups.Container(group, sandbox.GetId()))
 	if err != nil || len(ids) == 0 {
 		return nil // it has just ended
 	}

@@ -66,6 +66,7 @@ type groups interface {
 // podGroups names the control groups of pods.
 type podGroups interface {
 	Group(pod *v1.Pod) string
+	Container(podGroup, id string) string
 	AllPods() string
 }
 

@@ -99,8 +99,9 @@ func (w *world) Processes(group string) ([]int, error) {
 	return []int{1, 2, 3}, nil
 }
 
-func (w *world) Group(pod *v1.Pod) string { return "/pods/pod" + string(pod.UID) }
-func (w *world) AllPods() string          { return "/pods" }
+func (w *world) Group(pod *v1.Pod) string        { return "/pods/pod" + string(pod.UID) }
+func (w *world) Container(pod, id string) string { return pod + "/" + id }
+func (w *world) AllPods() string                 { return "/pods" }
 
 func (w *world) Free() (statsapi.NodeStats, error) {
 	max, now := int64(1000), int64(10)
