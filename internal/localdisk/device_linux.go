@@ -203,11 +203,19 @@ type Identity struct {
 
 // Identity returns the device's.
 func (d *Device) Identity() Identity {
-	folder, err := filepath.EvalSymlinks(d.sysfs())
+	id := Identify(d.Number)
+	id.Size = d.Size
+	return id
+}
+
+// Identify returns the identity of the device with a number, without its size.
+// It asks sysfs and does not open the device.
+func Identify(number uint64) Identity {
+	folder, err := filepath.EvalSymlinks(sysfs(number))
 	if err != nil {
-		folder = d.sysfs()
+		folder = sysfs(number)
 	}
-	id := Identity{Size: d.Size, Boot: line("/proc/sys/kernel/random/boot_id"), Number: d.Number}
+	id := Identity{Boot: line("/proc/sys/kernel/random/boot_id"), Number: number}
 	disk := folder
 	if _, err := os.Stat(filepath.Join(folder, "partition")); err == nil {
 		id.Start = line(filepath.Join(folder, "start"))

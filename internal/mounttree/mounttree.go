@@ -91,15 +91,16 @@ func pointsBelow(mountinfo, dir string) []string {
 		if len(fields) < 5 {
 			continue
 		}
-		if point := unescape(fields[4]); strings.HasPrefix(point, strings.TrimSuffix(dir, "/")+"/") {
+		if point := Unescape(fields[4]); strings.HasPrefix(point, strings.TrimSuffix(dir, "/")+"/") {
 			points = append(points, point)
 		}
 	}
 	return points
 }
 
-// unescape undoes the kernel's \ooo for space, tab, newline and backslash.
-func unescape(s string) string {
+// Unescape decodes a field of a mountinfo file, where the kernel writes \ooo for
+// space, tab, newline and backslash.
+func Unescape(s string) string {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' && i+3 < len(s) && octal(s[i+1]) && octal(s[i+2]) && octal(s[i+3]) {

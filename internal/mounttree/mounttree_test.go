@@ -29,7 +29,7 @@ func TestPointsBelow(t *testing.T) {
 func FuzzUnescape(f *testing.F) {
 	f.Add(`a\040b\\134`)
 	f.Fuzz(func(t *testing.T, s string) {
-		if got := unescape(s); !strings.Contains(s, `\`) && got != s {
+		if got := Unescape(s); !strings.Contains(s, `\`) && got != s {
 			t.Errorf("%q became %q", s, got)
 		}
 		var escaped strings.Builder
@@ -40,7 +40,7 @@ func FuzzUnescape(f *testing.F) {
 			}
 			escaped.WriteByte(c)
 		}
-		if got := unescape(escaped.String()); got != s {
+		if got := Unescape(escaped.String()); got != s {
 			t.Errorf("round trip of %q: got %q", s, got)
 		}
 	})

@@ -1,0 +1,34 @@
+package mounttree
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// MountID returns the ID that mountinfo gives the mount that an open file is on.
+// Unlike the device number it tells a bind mount from the filesystem around it.
+func MountID(file *os.File) (uint64, error) {
+	var stat unix.Statx_t
+	err := unix.Statx(int(file.Fd()), "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_MNT_ID, &stat)
+	if err == nil && stat.Mask&unix.STATX_MNT_ID != 0 {
+		return stat.Mnt_id, nil
+	}
+	return mountIDFromProc(file) // before Linux 5.8
+}
+
+func mountIDFromProc(file *os.File) (uint64, error) {
+	info, err := os.ReadFile(fmt.Sprint("/proc/self/fdinfo/", file.Fd()))
+	if err != nil {
+		return 0, err
+	}
+	for line := range strings.Lines(string(info)) {
+		if id, ok := strings.CutPrefix(line, "mnt_id:"); ok {
+			return strconv.ParseUint(strings.TrimSpace(id), 10, 64)
+		}
+	}
+	return 0, fmt.Errorf("the kernel does not say which mount %s is on", file.Name())
+}
