@@ -1,0 +1,229 @@
+package cleaner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+)
+
+// RemoveContents deletes everything in an open directory, and the directory's own
+// extended attributes of the user namespace. It follows no link, and stops at a mount
+// point with an error that matches inventory.ErrUnsafe.
+//
+// Unlike os.RemoveAll it gets past what a tenant can leave in the way: trees deeper than
+// the limit on open files, immutable and append-only files, read-only btrfs snapshots.
+// It needs no free space. It does not sync.
+func RemoveContents(ctx context.Context, dir *os.File) error {
+	return removeContents(ctx, dir, func(int64) {})
+}
+
+func removeContents(ctx context.Context, dir *os.File, progress func(removed int64)) error {
+	mount, err := mounttree.MountID(dir)
+	if err != nil {
+		return err
+	}
+	r := &remover{mount: mount}
+	defer func() {
+		for _, l := range r.path {
+			l.dir.Close()
+		}
+	}()
+	if err := r.descend(dir, "."); err != nil {
+		return err
+	}
+	unprotect(r.path[0].dir)
+	if err := removeAttributes(r.path[0].dir); err != nil {
+		return fmt.Errorf("remove extended attributes: %w", err)
+	}
+	for len(r.path) > 0 {
+		if err := context.Cause(ctx); err != nil {
+			return err
+		}
+		progress(r.removed)
+		if err := r.step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// openLevels is how many directories a remover keeps open. It returns to those further
+// up through "..".
+const openLevels = 32
+
+// A remover deletes a tree depth first.
+type remover struct {
+	mount   uint64
+	path    []*level // from the top to the directory that is being emptied
+	removed int64
+}
+
+type level struct {
+	dir     *os.File // nil while more than openLevels up
+	inode   inode
+	name    string   // in the level above
+	pending []string // read, and not yet removed
+	changed bool     // since reading began, which may make the reading skip names
+}
+
+type inode struct{ device, number uint64 }
+
+// step removes one name, or reads more names, or moves one level.
+func (r *remover) step() error {
+	l := r.path[len(r.path)-1]
+	if len(l.pending) > 0 {
+		name := l.pending[0]
+		l.pending, l.changed = l.pending[1:], true
+		err := r.unlink(l.dir, name, 0)
+		if errors.Is(err, unix.EISDIR) {
+			return r.descend(l.dir, name)
+		}
+		return err
+	}
+	var err error
+	if l.pending, err = l.dir.Readdirnames(256); !errors.Is(err, io.EOF) {
+		return err
+	}
+	if l.changed {
+		l.changed = false
+		_, err := l.dir.Seek(0, io.SeekStart)
+		return err
+	}
+	return r.ascend()
+}
+
+func (r *remover) descend(parent *os.File, name string) error {
+	dir, node, err := r.open(parent, name, unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	r.path = append(r.path, &level{dir: dir, inode: node, name: name})
+	if i := len(r.path) - 1 - openLevels; i >= 0 {
+		r.path[i].dir.Close()
+		r.path[i].dir = nil
+	}
+	return nil
+}
+
+// ascend leaves the current directory, which is empty, and removes it unless it is the top.
+func (r *remover) ascend() error {
+	l := r.path[len(r.path)-1]
+	defer l.dir.Close()
+	if r.path = r.path[:len(r.path)-1]; len(r.path) == 0 {
+		return nil
+	}
+	parent := r.path[len(r.path)-1]
+	if parent.dir == nil {
+		dir, node, err := r.open(l.dir, "..", unix.O_DIRECTORY)
+		if err != nil {
+			return err
+		}
+		if parent.dir = dir; node != parent.inode {
+			return fmt.Errorf("%w: directory %q was moved while it was being removed", inventory.ErrUnsafe, l.name)
+		}
+	}
+	return r.unlink(parent.dir, l.name, unix.AT_REMOVEDIR)
+}
+
+// open opens a name in dir, unless it is a link or on another mount.
+func (r *remover) open(dir *os.File, name string, flags int) (*os.File, inode, error) {
+	fd, err := unix.Openat(int(dir.Fd()), name, flags|unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, inode{}, fmt.Errorf("open %q: %w", name, err)
+	}
+	file := os.NewFile(uintptr(fd), name)
+	mount, err := mounttree.MountID(file)
+	if err == nil && mount != r.mount {
+		err = mountedOn(name)
+	}
+	var stat unix.Stat_t
+	if err == nil {
+		err = unix.Fstat(fd, &stat)
+	}
+	if err != nil {
+		return nil, inode{}, errors.Join(err, file.Close())
+	}
+	return file, inode{stat.Dev, stat.Ino}, nil
+}
+
+func mountedOn(name string) error {
+	return fmt.Errorf("%w: something is mounted on %q inside it", inventory.ErrUnsafe, name)
+}
+
+func (r *remover) unlink(dir *os.File, name string, flags int) error {
+	err := unix.Unlinkat(int(dir.Fd()), name, flags)
+	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EROFS) {
+		if len(r.path) > 1 { // a read-only top is the operator's doing
+			makeSubvolumeWritable(dir)
+		}
+		unprotect(dir)
+		r.unprotectAt(dir, name)
+		err = unix.Unlinkat(int(dir.Fd()), name, flags)
+	}
+	switch {
+	case err == nil || errors.Is(err, unix.ENOENT):
+		r.removed++
+		return nil
+	case errors.Is(err, unix.EBUSY):
+		return mountedOn(name)
+	}
+	return fmt.Errorf("remove %q: %w", name, err)
+}
+
+// unprotectAt is unprotect for a name in dir. It opens no device and no FIFO.
+func (r *remover) unprotectAt(dir *os.File, name string) {
+	var stat unix.Stat_t
+	err := unix.Fstatat(int(dir.Fd()), name, &stat, unix.AT_SYMLINK_NOFOLLOW)
+	if fileType := stat.Mode & unix.S_IFMT; err != nil || fileType != unix.S_IFREG && fileType != unix.S_IFDIR {
+		return
+	}
+	if file, _, err := r.open(dir, name, unix.O_NONBLOCK); err == nil {
+		unprotect(file)
+		file.Close()
+	}
+}
+
+// unprotect clears the immutable and append-only flags; see ioctl_iflags(2). If that
+// fails, so does the removal that follows, with the more useful error.
+func unprotect(file *os.File) {
+	const protected = 0x10 | 0x20 // FS_IMMUTABLE_FL, FS_APPEND_FL
+	if flags, err := unix.IoctlGetUint32(int(file.Fd()), unix.FS_IOC_GETFLAGS); err == nil && flags&protected != 0 {
+		_ = unix.IoctlSetPointerInt(int(file.Fd()), unix.FS_IOC_SETFLAGS, int(flags&^protected))
+	}
+}
+
+// makeSubvolumeWritable does nothing to a directory that is no btrfs subvolume.
+func makeSubvolumeWritable(dir *os.File) {
+	const setFlags = 0x4008941a // BTRFS_IOC_SUBVOL_SETFLAGS
+	var none uint64
+	_, _, _ = unix.Syscall(unix.SYS_IOCTL, dir.Fd(), setFlags, uintptr(unsafe.Pointer(&none)))
+}
+
+// removeAttributes removes the extended attributes in which a tenant can leave data.
+func removeAttributes(dir *os.File) error {
+	list := make([]byte, 64<<10) // XATTR_LIST_MAX
+	n, err := unix.Flistxattr(int(dir.Fd()), list)
+	if errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for name := range strings.SplitSeq(string(list[:n]), "\x00") {
+		if strings.HasPrefix(name, "user.") {
+			if err := unix.Fremovexattr(int(dir.Fd()), name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,151 @@
+package cleaner
+
+import (
+	"bytes"
+	"embed"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"strconv"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+)
+
+// A Method is a way to clean a volume.
+type Method string
+
+// The methods. Remove is for mount points, Command for any volume, the rest for devices.
+const (
+	// Reset discards the device if it can, and zeroes the places where signatures are.
+	// It is quick, and leaves data on a device that cannot discard.
+	Reset Method = "reset"
+	// Discard discards the device, reads all of it, and overwrites what is not zero.
+	Discard Method = "discard"
+	// Zero overwrites the device with zeros and reads all of it.
+	Zero Method = "zero"
+	// Random overwrites the device with random bytes, and then does as Zero.
+	Random Method = "random"
+	// Mkfs does as Discard, and then makes a filesystem.
+	Mkfs Method = "mkfs"
+	// Remove deletes everything in a mounted filesystem.
+	Remove Method = "remove"
+	// Command runs a program, with the volume's path in LOCAL_PV_BLKDEVICE or
+	// LOCAL_PV_FILESYSTEM, as the upstream provisioner does.
+	Command Method = "command"
+)
+
+// A Spec says how to clean.
+type Spec struct {
+	// Method defaults to Command if there is one, or else to Reset or Remove.
+	Method Method `json:"method,omitempty"`
+	// Passes is how often Zero and Random overwrite. Default 1.
+	Passes int `json:"passes,omitempty"`
+	// FSType is what Mkfs makes: ext2, ext3, ext4 (the default), xfs or btrfs.
+	FSType string `json:"fsType,omitempty"`
+	// Command is a program and its arguments. Upstream's scripts in /scripts stand for
+	// the built-in methods, unless somebody has put a file of their own there.
+	Command []string `json:"command,omitempty"`
+}
+
+func (s Spec) method(kind inventory.Kind) Method {
+	switch {
+	case s.Method != "":
+		return s.Method
+	case len(s.Command) > 0:
+		return Command
+	case kind == inventory.Block:
+		return Reset
+	}
+	return Remove
+}
+
+// Validate returns all that is wrong with the Spec for volumes of a kind.
+func (s Spec) Validate(kind inventory.Kind) error {
+	var errs []error
+	method := s.method(kind)
+	switch method {
+	case Reset, Discard, Zero, Random, Mkfs:
+		if kind != inventory.Block {
+			errs = append(errs, fmt.Errorf("method: %s is for block devices; use remove or command", method))
+		}
+	case Remove:
+		if kind == inventory.Block {
+			errs = append(errs, errors.New("method: remove is for mount points; use reset, discard, zero, random, mkfs or command"))
+		}
+	case Command:
+		if len(s.Command) == 0 || s.Command[0] == "" {
+			errs = append(errs, errors.New("command: name the program to run"))
+		}
+	default:
+		errs = append(errs, fmt.Errorf("method: %q is none of reset, discard, zero, random, mkfs, remove and command", method))
+	}
+	if len(s.Command) > 0 && method != Command {
+		errs = append(errs, fmt.Errorf("command: method %s runs none; remove one of the two", method))
+	}
+	if s.Passes < 0 || s.Passes > 0 && method != Zero && method != Random {
+		errs = append(errs, errors.New("passes: must be positive, and is only for the methods zero and random"))
+	}
+	if s.FSType != "" && (method != Mkfs || mkfsFlags[s.FSType] == "") {
+		errs = append(errs, errors.New("fsType: must be ext2, ext3, ext4, xfs or btrfs, and is only for the method mkfs"))
+	}
+	return errors.Join(errs...)
+}
+
+// mkfsFlags make each mkfs quiet and keep it from asking.
+var mkfsFlags = map[string]string{"ext2": "-qF", "ext3": "-qF", "ext4": "-qF", "xfs": "-qf", "btrfs": "-qf"}
+
+// resolve returns the Spec that is carried out for s, with its Method set.
+func (s Spec) resolve(kind inventory.Kind) (Spec, error) {
+	if err := s.Validate(kind); err != nil {
+		return Spec{}, err
+	}
+	if s.Method = s.method(kind); s.Method != Command || !stockScript(s.Command[0], os.ReadFile) {
+		return s, nil
+	}
+	builtin := scriptSpecs[s.Command[0]]
+	if builtin.Passes > 0 && len(s.Command) > 1 {
+		passes, err := strconv.ParseUint(s.Command[1], 10, 16)
+		if err != nil {
+			return Spec{}, fmt.Errorf("command: the argument of %s is a number of passes, not %q", s.Command[0], s.Command[1])
+		}
+		if builtin.Passes = int(passes); passes == 0 {
+			builtin.Method = Zero
+		}
+	}
+	return builtin, builtin.Validate(kind)
+}
+
+// scriptSpecs say what upstream's scripts do without arguments.
+var scriptSpecs = map[string]Spec{
+	"/scripts/quick_reset.sh": {Method: Reset},
+	"/scripts/blkdiscard.sh":  {Method: Discard},
+	"/scripts/dd_zero.sh":     {Method: Zero, Passes: 1},
+	"/scripts/shred.sh":       {Method: Random, Passes: 3},
+	"/scripts/fsclean.sh":     {Method: Remove},
+}
+
+// stockScript reports whether program names one of upstream's scripts, and the file is
+// missing or the one that we ship.
+func stockScript(program string, readFile func(string) ([]byte, error)) bool {
+	if _, known := scriptSpecs[program]; !known {
+		return false
+	}
+	installed, err := readFile(program)
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	ours, err := fs.ReadFile(Scripts(), path.Base(program))
+	return err == nil && bytes.Equal(installed, ours)
+}
+
+//go:embed scripts/*.sh
+var scripts embed.FS
+
+// Scripts returns the files for /scripts in the container image, where cleanup Jobs and
+// people's own commands call them.
+func Scripts() fs.FS {
+	dir, _ := fs.Sub(scripts, "scripts") // the name is valid
+	return dir
+}
