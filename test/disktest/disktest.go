@@ -84,18 +84,29 @@ func (d *Device) Partition(number int, start, size int64) string {
 	return fmt.Sprint(d.Path, "p", number)
 }
 
-// Zram returns the path of a new zram device of size bytes.
+// Zram sets up an unused zram device with size bytes, and returns its path. A machine
+// may have only one, so it waits for other tests to give theirs back.
 func Zram(t testing.TB, size int64) string {
 	t.Helper()
 	testenv.Need(t, "root")
-	number, err := os.ReadFile("/sys/class/zram-control/hot_add")
+	dirs, err := filepath.Glob("/sys/block/zram*")
 	must(t, err)
-	t.Cleanup(func() {
-		must(t, whileBusy(func() error { return os.WriteFile("/sys/class/zram-control/hot_remove", number, 0) }))
+	var dir string
+	err = whileBusy(func() error {
+		err := os.ErrNotExist
+		for _, dir = range dirs {
+			// The kernel answers EBUSY for a device that has a size, and so may have data.
+			if err = os.WriteFile(dir+"/disksize", fmt.Append(nil, size), 0); err == nil {
+				break
+			}
+		}
+		return err
 	})
-	name := "zram" + string(bytes.TrimSpace(number))
-	must(t, os.WriteFile(filepath.Join("/sys/block", name, "disksize"), fmt.Append(nil, size), 0))
-	return "/dev/" + name
+	if err != nil {
+		t.Fatalf("no unused zram device (modprobe zram): %v", err)
+	}
+	t.Cleanup(func() { must(t, whileBusy(func() error { return os.WriteFile(dir+"/reset", []byte("1"), 0) })) })
+	return "/dev/" + filepath.Base(dir)
 }
 
 // Mkfs makes a filesystem on a device. XFS needs 300 MiB, btrfs 110 MiB.
@@ -153,6 +164,27 @@ func Link(t testing.TB, target, link string) {
 	staged := filepath.Dir(link) + ".link"
 	must(t, os.Symlink(target, staged))
 	must(t, os.Rename(staged, link))
+}
+
+// Fill creates a file that takes all the space of its filesystem, which must be small.
+func Fill(t testing.TB, path string) {
+	t.Helper()
+	var stat unix.Statfs_t
+	must(t, unix.Statfs(filepath.Dir(path), &stat))
+	if int64(stat.Blocks)*stat.Bsize > 1<<30 {
+		t.Fatalf("%s is not on a filesystem that a test made", path)
+	}
+	file, err := os.Create(path)
+	must(t, err)
+	defer file.Close()
+	for size, step := int64(0), int64(16<<20); step >= 1024; {
+		if err := unix.Fallocate(int(file.Fd()), 0, size, step); errors.Is(err, unix.ENOSPC) {
+			step /= 4
+		} else {
+			must(t, err)
+			size += step
+		}
+	}
 }
 
 // Run runs a program and returns its standard output, trimmed.

@@ -40,10 +40,6 @@ func removeContents(ctx context.Context, dir *os.File, progress func(removed int
 	if err := r.descend(dir, "."); err != nil {
 		return err
 	}
-	unprotect(r.path[0].dir)
-	if err := removeAttributes(r.path[0].dir); err != nil {
-		return fmt.Errorf("remove extended attributes: %w", err)
-	}
 	for len(r.path) > 0 {
 		if err := context.Cause(ctx); err != nil {
 			return err
@@ -119,6 +115,10 @@ func (r *remover) ascend() error {
 	l := r.path[len(r.path)-1]
 	defer l.dir.Close()
 	if r.path = r.path[:len(r.path)-1]; len(r.path) == 0 {
+		unprotect(l.dir)
+		if err := removeAttributes(l.dir); err != nil { // last, because XFS needs free space for it
+			return fmt.Errorf("remove extended attributes: %w", err)
+		}
 		return nil
 	}
 	parent := r.path[len(r.path)-1]

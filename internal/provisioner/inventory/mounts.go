@@ -127,7 +127,8 @@ type location struct {
 // location returns the directory that m covers. The copies that propagation makes of
 // a mount all have the same.
 func (m *mount) location() location {
-	for m.parent != nil && m.parent.point == m.point { // stacked
+	const deepestStack = 64 // a table that changed while it was read can have a cycle
+	for i := 0; i < deepestStack && m.parent != nil && m.parent.point == m.point; i++ {
 		m = m.parent
 	}
 	if m.parent == nil {

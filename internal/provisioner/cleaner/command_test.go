@@ -1,0 +1,114 @@
+package cleaner
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/test/disktest"
+)
+
+func shell(script string) Spec { return Spec{Command: []string{"sh", "-ec", script}} }
+
+func TestCommand(t *testing.T) {
+	for _, tc := range []struct {
+		name, script string
+		mount        bool
+		want         string // in what was verified, or in the error
+	}{
+		{"opens the device exclusively", `[ -L "$LOCAL_PV_BLKDEVICE" ]; wipefs --lock -a "$LOCAL_PV_BLKDEVICE"; blkdiscard "$LOCAL_PV_BLKDEVICE"`, false, VerifiedNoSignature},
+		{"leaves a new filesystem", `mkfs.ext4 -qF "$LOCAL_PV_BLKDEVICE"`, false, VerifiedExitStatus},
+		{"does nothing", `true`, false, ErrNotClean.Error()},
+		{"fails", `echo "$INHERITED"; printf two >&2; exit 3`, false, "exit status 3; its last output: one\ntwo"},
+		{"loses the device", `rm "$LOCAL_PV_BLKDEVICE"`, false, "after sh"},
+		{"empties a mount", `rm "$LOCAL_PV_FILESYSTEM/.file"`, true, VerifiedEmpty},
+		{"misses a file", `true`, true, ErrNotClean.Error()},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Setenv("INHERITED", "one")
+			path := t.TempDir() + "/volume"
+			if tc.mount {
+				disktest.Tmpfs(t, path)
+				soil(t, path+"/.file", 64)
+			} else {
+				disktest.Link(t, soiled(t).Path, path)
+			}
+			report, err := newCleaner().Clean(t.Context(), request(t, path, shell(tc.script)))
+			if report.Verified != tc.want && (err == nil || !strings.Contains(err.Error(), tc.want)) {
+				t.Errorf("got %+v, %v, want %q", report, err, tc.want)
+			}
+		})
+	}
+}
+
+func TestEscapedProcessKeepsTheVolumeLocked(t *testing.T) {
+	flag := t.TempDir() + "/running" // it ends when this is removed
+	t.Setenv("FLAG", flag)
+	req := request(t, soiled(t).Path, shell(`
+		setsid sh -c 'touch "$FLAG"; while [ -e "$FLAG" ]; do sleep 0.1; done' >/dev/null 2>&1 &
+		until [ -e "$FLAG" ]; do sleep 0.01; done`))
+	if _, err := newCleaner().Clean(t.Context(), req); !errors.Is(err, inventory.ErrUnsafe) {
+		t.Errorf("got %v, want %v", err, inventory.ErrUnsafe)
+	}
+}
+
+func TestChildrenDie(t *testing.T) {
+	// Each process of the family holds the pipe that is its output, so the pipe ends with the last.
+	family := func(ctx context.Context, out *os.File) error {
+		cmd := exec.CommandContext(ctx, "sh", "-c", "trap '' TERM; sleep 120 & echo; wait")
+		cmd.Stdout = out
+		return runTethered(ctx, cmd)
+	}
+	if os.Getenv("PLAY_THE_AGENT") != "" {
+		t.Fatal(family(t.Context(), os.Stdout))
+	}
+	for name, run := range map[string]func(context.Context, *os.File) error{
+		"at the time limit": family,
+		"with the agent": func(ctx context.Context, out *os.File) error {
+			agent := exec.CommandContext(ctx, "/proc/self/exe", "-test.run=^TestChildrenDie$") // ended by SIGKILL
+			agent.Env, agent.Stdout = append(os.Environ(), "PLAY_THE_AGENT=1"), out
+			return agent.Run()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, w, err := os.Pipe()
+			must(t, err)
+			defer r.Close()
+			must(t, r.SetReadDeadline(time.Now().Add(time.Minute)))
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			ended := make(chan error, 1)
+			go func() { ended <- errors.Join(run(ctx, w), w.Close()) }()
+			_, err = r.Read(make([]byte, 1))
+			must(t, err)
+			cancel()
+			if rest, err := io.ReadAll(r); err != nil || len(rest) > 0 {
+				t.Errorf("a child lives on: %q, %v", rest, err)
+			}
+			if err := <-ended; err == nil {
+				t.Error("a killed command succeeded")
+			}
+		})
+	}
+}
+
+func FuzzOutput(f *testing.F) {
+	f.Add([]byte("10%\r20%\r\xff\n"))
+	f.Add([]byte(strings.Repeat("é", 5000)))
+	f.Fuzz(func(t *testing.T, printed []byte) {
+		out := &output{log: slog.New(slog.DiscardHandler)}
+		_, err := out.Write(append(printed, "\nthe end"...))
+		must(t, err)
+		if tail := out.tail(); len(tail) > tailSize || !utf8.ValidString(tail) || !strings.HasSuffix(tail, "the end") {
+			t.Errorf("got %q", tail)
+		}
+	})
+}

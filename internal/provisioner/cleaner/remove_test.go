@@ -1,0 +1,90 @@
+package cleaner
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/test/disktest"
+)
+
+func TestRemoveAfterAHostileTenant(t *testing.T) {
+	for fsType, size := range map[string]int64{"ext4": 32 * mib, "xfs": 300 * mib, "btrfs": 128 * mib, "tmpfs": 0} {
+		t.Run(fsType, func(t *testing.T) {
+			dir, outside := t.TempDir(), t.TempDir()
+			if fsType == "tmpfs" {
+				disktest.Tmpfs(t, dir)
+			} else {
+				d := inMemory(t, "tmpfs", size)
+				disktest.Mkfs(t, fsType, d.Path)
+				disktest.Mount(t, d.Path, dir, fsType)
+			}
+			soil(t, outside+"/file", 64)
+			must(t, os.Symlink(outside, dir+"/link"))
+			must(t, unix.Mkfifo(dir+"/fifo", 0))
+			must(t, unix.Setxattr(dir, "user.note", []byte(secret), 0))
+			for i := range 600 {
+				must(t, os.WriteFile(fmt.Sprint(dir, "/\xff\n", i), nil, 0))
+			}
+			must(t, os.Mkdir(dir+"/locked", 0))
+			soil(t, dir+"/locked/file", 64)
+			if fsType == "btrfs" {
+				disktest.Run(t, "btrfs", "subvolume", "create", dir+"/subvolume")
+				disktest.Run(t, "btrfs", "subvolume", "snapshot", "-r", dir, dir+"/snapshot")
+			}
+			burrow(t, dir, 1000)
+			disktest.Fill(t, dir+"/filler")
+			disktest.Run(t, "chattr", "+i", dir+"/locked/file", dir+"/locked")
+			disktest.Run(t, "chattr", "+a", dir)
+
+			var limit unix.Rlimit
+			must(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &limit))
+			must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 128, Max: limit.Max}))
+			defer func() { must(t, unix.Setrlimit(unix.RLIMIT_NOFILE, &limit)) }()
+			_, err := newCleaner().Clean(t.Context(), request(t, dir, Spec{}))
+			must(t, err)
+			if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
+				t.Errorf("left: %v, %v", left, err)
+			}
+			if _, err := unix.Getxattr(dir, "user.note", nil); !errors.Is(err, unix.ENODATA) {
+				t.Errorf("extended attribute: got %v, want ENODATA", err)
+			}
+			if !holdsSecret(t, outside+"/file") {
+				t.Error("a link was followed")
+			}
+		})
+	}
+}
+
+// burrow makes a chain of directories that is longer than a path may be.
+func burrow(t *testing.T, dir string, depth int) {
+	t.Helper()
+	root, err := os.OpenRoot(dir)
+	must(t, err)
+	for range depth {
+		must(t, root.Mkdir("deeper", 0o755))
+		next, err := root.OpenRoot("deeper")
+		must(t, errors.Join(err, root.Close()))
+		root = next
+	}
+	must(t, root.Close())
+}
+
+// The mount comes after all checks, and has the volume's own device number.
+func TestRemoveStopsAtALateBindMount(t *testing.T) {
+	disk, volume := t.TempDir(), t.TempDir()
+	disktest.Tmpfs(t, disk)
+	disktest.Bind(t, disk+"/ours", volume)
+	req := request(t, volume, Spec{})
+	req.Progress = func(Progress) {
+		disktest.Bind(t, disk+"/theirs", volume+"/a/b")
+		soil(t, disk+"/theirs/file", 64)
+	}
+	if _, err := newCleaner().Clean(t.Context(), req); !errors.Is(err, inventory.ErrUnsafe) || !holdsSecret(t, disk+"/theirs/file") {
+		t.Errorf("got %v, want %v and the other's file", err, inventory.ErrUnsafe)
+	}
+}

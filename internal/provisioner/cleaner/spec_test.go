@@ -1,0 +1,91 @@
+package cleaner
+
+import (
+	"io/fs"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/test/disktest"
+)
+
+func TestResolve(t *testing.T) {
+	command := func(argv ...string) Spec { return Spec{Command: argv} }
+	for _, tc := range []struct {
+		spec, want Spec
+		badField   string
+	}{
+		{want: Spec{Method: Reset}},
+		{spec: command("/scripts/quick_reset.sh"), want: Spec{Method: Reset}},
+		{spec: command("/scripts/blkdiscard.sh"), want: Spec{Method: Discard}},
+		{spec: command("/scripts/dd_zero.sh", "2"), want: Spec{Method: Zero, Passes: 2}},
+		{spec: command("/scripts/shred.sh"), want: Spec{Method: Random, Passes: 3}},
+		{spec: command("/scripts/shred.sh", "0"), want: Spec{Method: Zero}},
+		{spec: command("/scripts/mine.sh"), want: Spec{Method: Command, Command: []string{"/scripts/mine.sh"}}},
+		{spec: command("/scripts/shred.sh", "-1"), badField: "command"},
+		{spec: command("/scripts/fsclean.sh"), badField: "method"},
+		{spec: Spec{Method: "burn"}, badField: "method"},
+		{spec: Spec{Method: Command}, badField: "command"},
+		{spec: Spec{Method: Zero, Command: []string{"true"}}, badField: "command"},
+		{spec: Spec{Method: Discard, Passes: 2}, badField: "passes"},
+		{spec: Spec{Method: Mkfs, FSType: "../x"}, badField: "fsType"},
+	} {
+		got, err := tc.spec.resolve(inventory.Block)
+		if err != nil && !strings.HasPrefix(err.Error(), tc.badField+":") || err == nil && !cmp.Equal(got, tc.want) {
+			t.Errorf("%+v: got %+v, %v, want %+v or an error about %q", tc.spec, got, err, tc.want, tc.badField)
+		}
+	}
+}
+
+func TestReplacedScriptIsRun(t *testing.T) {
+	for program := range scriptSpecs {
+		if !stockScript(program, func(string) ([]byte, error) { return os.ReadFile("." + program) }) {
+			t.Errorf("our own %s is not recognized", program)
+		}
+		if stockScript(program, func(string) ([]byte, error) { return []byte("#!/bin/sh\n"), nil }) ||
+			stockScript(program, func(string) ([]byte, error) { return nil, fs.ErrPermission }) {
+			t.Errorf("somebody's own %s is taken for ours", program)
+		}
+	}
+}
+
+// TestScripts runs the files as a cleanup Job does, and verifies them as the agent then does.
+func TestScripts(t *testing.T) {
+	for program, spec := range scriptSpecs {
+		t.Run(program[len("/scripts/"):], func(t *testing.T) {
+			run := func(path string, args ...string) (string, error) {
+				cmd := exec.Command("."+program, args...)
+				cmd.Env = append(os.Environ(), "LOCAL_PV_BLKDEVICE="+path, "LOCAL_PV_FILESYSTEM="+path)
+				out, err := cmd.CombinedOutput()
+				return string(out), err
+			}
+			if out, err := run("", "-h"); err != nil || !strings.HasPrefix(out, "Usage:") {
+				t.Errorf("-h: got %q, %v", out, err)
+			}
+			if out, err := run(""); err == nil || !strings.Contains(out, "must name") {
+				t.Errorf("without a volume: got %q, %v", out, err)
+			}
+			d, path := soiled(t), t.TempDir()
+			disktest.Mkfs(t, "ext4", d.Path)
+			disktest.Mount(t, d.Path, path, "ext4")
+			soil(t, path+"/.hidden", 64)
+			if spec.Method != Remove {
+				if out, err := run(d.Path); err == nil || !strings.Contains(out, "in use") {
+					t.Errorf("on a mounted device: got %q, %v", out, err)
+				}
+				disktest.Unmount(t, path)
+				path = d.Path
+			}
+			req := request(t, path, Spec{Command: []string{program}})
+			if out, err := run(path); err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+			_, err := newCleaner().Verify(t.Context(), req)
+			must(t, err)
+		})
+	}
+}
