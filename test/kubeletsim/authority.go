@@ -1,0 +1,63 @@
+package kubeletsim
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"net"
+	"time"
+)
+
+// An Authority signs certificates. Its methods panic if given a host that is no name or address.
+type Authority struct{ own *tls.Certificate }
+
+// NewAuthority returns an Authority with a new key.
+func NewAuthority() *Authority {
+	return &Authority{sign(nil, &x509.Certificate{
+		Subject: pkix.Name{CommonName: "kubeletsim"}, NotAfter: time.Now().AddDate(1, 0, 0),
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+	})}
+}
+
+// PEM returns the authority's certificate.
+func (a *Authority) PEM() []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.own.Leaf.Raw})
+}
+
+// Issue returns a certificate with a new key for some names and addresses.
+func (a *Authority) Issue(hosts ...string) *tls.Certificate {
+	return a.IssueUntil(a.own.Leaf.NotAfter, hosts...)
+}
+
+// IssueUntil is Issue with a time of expiry.
+func (a *Authority) IssueUntil(expiry time.Time, hosts ...string) *tls.Certificate {
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: hosts[0]}, NotAfter: expiry}
+	for _, host := range hosts {
+		if ip := net.ParseIP(host); ip != nil {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		} else {
+			template.DNSNames = append(template.DNSNames, host)
+		}
+	}
+	return sign(a.own, template)
+}
+
+func sign(issuer *tls.Certificate, template *x509.Certificate) *tls.Certificate {
+	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	if issuer == nil {
+		issuer = &tls.Certificate{Leaf: template, PrivateKey: key}
+	}
+	der := must(x509.CreateCertificate(rand.Reader, template, issuer.Leaf, key.Public(), issuer.PrivateKey))
+	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: must(x509.ParseCertificate(der))}
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}

@@ -1,0 +1,226 @@
+// Package kubeletsim simulates kubelets for tests and benchmarks of metrics servers: real
+// HTTPS on loopback, counters that advance with the clock, and faults on demand.
+//
+// A Kubelet's methods are safe for concurrent use.
+package kubeletsim
+
+import (
+	"compress/gzip"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+)
+
+// What every simulated node, container, pod and volume has and uses.
+const (
+	CapacityCores  = 16
+	CapacityMemory = 64 << 30
+
+	NodeCores  = 8.123456789
+	NodeMemory = 12 << 30
+	NodeSwap   = 64 << 20
+
+	ContainerCores  = 0.123456789
+	ContainerMemory = 100 << 20
+	ContainerSwap   = 1 << 20
+	ContainerRootfs = 3 << 20
+	ContainerLogs   = 1 << 20
+
+	VolumeUsed     = 1 << 30
+	VolumeCapacity = 10 << 30
+)
+
+// A Pod runs on a simulated node, and has done so for an hour at the start.
+type Pod struct {
+	Namespace, Name string
+	Containers      []string
+	Claim           string // mounted as the volume "data"; may be empty
+}
+
+// Config describes one kubelet.
+type Config struct {
+	Name        string
+	Pods        []Pod
+	Certificate *tls.Certificate // see Authority.Issue
+	Token       string           // the bearer token that it demands, if any
+}
+
+// A Kubelet serves /metrics/resource and /stats/summary on a port of 127.0.0.1.
+type Kubelet struct {
+	cfg      Config
+	started  time.Time
+	template *template
+	port     int
+	server   *http.Server
+	serving  sync.WaitGroup
+
+	certificate              atomic.Pointer[tls.Certificate]
+	fault                    atomic.Pointer[http.HandlerFunc]
+	clockShift, counterShift atomic.Int64
+	scrapes, accepted, open  atomic.Int64
+}
+
+// Start starts a kubelet, which serves until Close.
+func Start(ctx context.Context, cfg Config) (*Kubelet, error) {
+	k := &Kubelet{cfg: cfg, started: time.Now().Add(-time.Hour).Truncate(time.Second)}
+	k.SetCertificate(cfg.Certificate)
+	k.SetFault(nil)
+	var err error
+	if k.template, err = newTemplate(seriesOf(cfg.Pods, k.started)); err != nil {
+		return nil, fmt.Errorf("encode the metrics of %s: %w", cfg.Name, err)
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	k.port = listener.Addr().(*net.TCPAddr).Port
+	k.server = &http.Server{
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { (*k.fault.Load())(w, r) }),
+		TLSConfig: &tls.Config{
+			ClientAuth:     tls.RequestClientCert,
+			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return k.certificate.Load(), nil },
+		},
+		ErrorLog:  slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
+		ConnState: k.countConnection,
+	}
+	k.serving.Go(func() { _ = k.server.ServeTLS(listener, "", "") }) // until Close
+	return k, nil
+}
+
+func (k *Kubelet) countConnection(_ net.Conn, state http.ConnState) {
+	switch state {
+	case http.StateNew:
+		k.accepted.Add(1)
+		k.open.Add(1)
+	case http.StateClosed, http.StateHijacked:
+		k.open.Add(-1)
+	default:
+	}
+}
+
+// Close ends the kubelet as a crash would. It may be called again.
+func (k *Kubelet) Close() {
+	_ = k.server.Close() // of a listener on loopback
+	k.serving.Wait()
+}
+
+// SetCertificate replaces the certificate for new connections; nil fails their handshakes.
+func (k *Kubelet) SetCertificate(c *tls.Certificate) { k.certificate.Store(c) }
+
+// SetFault has fault answer every request, in place of ServeHTTP; nil ends that.
+func (k *Kubelet) SetFault(fault http.HandlerFunc) {
+	if fault == nil {
+		fault = k.ServeHTTP
+	}
+	k.fault.Store(&fault)
+}
+
+// ShiftClock moves the node's clock, and not its counters.
+func (k *Kubelet) ShiftClock(d time.Duration) { k.clockShift.Add(int64(d)) }
+
+// ShiftCounters moves every CPU counter by what it gains in d.
+func (k *Kubelet) ShiftCounters(d time.Duration) { k.counterShift.Add(int64(d)) }
+
+// Scrapes counts the answers to /metrics/resource.
+func (k *Kubelet) Scrapes() int { return int(k.scrapes.Load()) }
+
+// Connections counts those that were accepted, and those of them that are open.
+func (k *Kubelet) Connections() (accepted, open int) {
+	return int(k.accepted.Load()), int(k.open.Load())
+}
+
+// Target returns the kubelet as a scraper is given it.
+func (k *Kubelet) Target() store.Target {
+	return store.Target{
+		Name: k.cfg.Name, UID: types.UID("uid-" + k.cfg.Name), Created: k.started, Ready: true, Port: k.port,
+		Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "127.0.0.1"}},
+		Capacity:  store.Capacity{CPU: CapacityCores * 1e9, Memory: CapacityMemory},
+	}
+}
+
+// Node returns a ready Node for the kubelet. A server needs --kubelet-use-node-status-port.
+func (k *Kubelet) Node() *corev1.Node {
+	capacity := corev1.ResourceList{
+		corev1.ResourceCPU:    *resource.NewQuantity(CapacityCores, resource.DecimalSI),
+		corev1.ResourceMemory: *resource.NewQuantity(CapacityMemory, resource.BinarySI),
+		corev1.ResourcePods:   resource.MustParse("110"),
+	}
+	return &corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: k.cfg.Name, Labels: map[string]string{corev1.LabelHostname: k.cfg.Name}},
+		Status: corev1.NodeStatus{
+			Capacity: capacity, Allocatable: capacity, Addresses: k.Target().Addresses,
+			Conditions:      []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
+			DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: int32(k.port)}},
+		},
+	}
+}
+
+// An instant is a node's time, and for how long its counters have run by then.
+type instant struct {
+	clock time.Time
+	run   time.Duration
+}
+
+// A workspace is the memory for one answer. Thousands of kubelets share a few.
+type workspace struct {
+	body []byte
+	gzip *gzip.Writer
+}
+
+var workspaces = sync.Pool{New: func() any {
+	compressor, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
+	return &workspace{gzip: compressor}
+}}
+
+// ServeHTTP answers as a healthy kubelet.
+func (k *Kubelet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if k.cfg.Token != "" && r.Header.Get("Authorization") != "Bearer "+k.cfg.Token {
+		http.Error(w, "Unauthorized", http.StatusUnauthorized)
+		return
+	}
+	now := time.Now().Truncate(time.Millisecond)
+	at := instant{now.Add(time.Duration(k.clockShift.Load())), now.Sub(k.started) + time.Duration(k.counterShift.Load())}
+	w.Header().Set("Date", at.clock.UTC().Format(http.TimeFormat))
+	// Writes fail only if the client has gone.
+	switch r.URL.Path {
+	case "/metrics/resource":
+		k.scrapes.Add(1)
+		space := workspaces.Get().(*workspace)
+		defer workspaces.Put(space)
+		space.body = k.template.render(space.body[:0], at)
+		w.Header().Set("Content-Type", k.template.contentType)
+		if !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
+			// A kubelet's encoder writes through a buffer of this size, and every write
+			// becomes a chunk and a TLS record that the client pays for.
+			for piece := range slices.Chunk(space.body, 4096) {
+				_, _ = w.Write(piece)
+			}
+			return
+		}
+		w.Header().Set("Content-Encoding", "gzip")
+		space.gzip.Reset(w)
+		_, _ = space.gzip.Write(space.body)
+		_ = space.gzip.Close()
+	case "/stats/summary":
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(k.summary(at, r.FormValue("only_cpu_and_memory") != "true"))
+	default:
+		http.NotFound(w, r)
+	}
+}
