@@ -141,6 +141,7 @@ linters:
         - failures
         - fault
         - file
+        - flags
         - flag
         - folder
         - freed

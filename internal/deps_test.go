@@ -148,6 +148,19 @@ var kinds = map[string]string{
 	"internal/kubelet/probehandler":   "adapter",
 	"internal/kubelet/prober":         "stage",
 
+	"cmd/holdfast-metrics-server":       "cmd",
+	"internal/metricscommand":           "cmd",
+	"internal/metricsserver":            "root",
+	"internal/metricsserver/access":     "adapter",
+	"internal/metricsserver/api":        "adapter",
+	"internal/metricsserver/apiclient":  "leaf",
+	"internal/metricsserver/apiwatch":   "stage",
+	"internal/metricsserver/inventory":  "state",
+	"internal/metricsserver/nodeevents": "stage",
+	"internal/metricsserver/respond":    "leaf",
+	"internal/metricsserver/serving":    "stage",
+	"internal/metricsserver/v1alpha1":   "leaf",
+
 	"internal/metricsserver/nodeclient":   "adapter",
 	"internal/metricsserver/scrape":       "stage",
 	"internal/metricsserver/scrapestatus": "leaf",
@@ -174,6 +187,8 @@ var alsoMay = map[string][]string{
 	"internal/clusternode": {"internal/kubelet"},                      // likewise
 	"cmd/holdfast":         {"internal/kubeletcommand"},               // the command that two programs have
 	"cmd/holdfast-kubelet": {"internal/kubeletcommand"},
+
+	"cmd/holdfast-metrics-server": {"internal/metricscommand"},
 }
 
 func TestImports(t *testing.T) {

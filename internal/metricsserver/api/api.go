@@ -1,0 +1,136 @@
+// Package api serves the API groups metrics.k8s.io and metrics.holdfast.dev, with their
+// discovery and OpenAPI documents. It joins the inventory with the store, and decides
+// nothing about who may ask.
+//
+// No API object is ever built. Answers are appended from immutable snapshots to a buffer
+// that is sent as it fills, so a list takes no lock for long and the same memory at any
+// size. Tests hold the bytes against those of apimachinery's serializers.
+package api
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+const metricsGroup = "metrics.k8s.io"
+
+// Config is what a Handler serves from. The pointers and Registerer are required.
+type Config struct {
+	Pods  *inventory.Pods
+	Nodes *inventory.Nodes
+	Store *store.Store
+	// EphemeralStorage adds that key to the usage of nodes and containers in metrics.k8s.io.
+	EphemeralStorage bool
+	Registerer       prometheus.Registerer
+}
+
+// A Handler answers requests below /apis and /openapi. It may be used by many goroutines.
+type Handler struct {
+	cfg       Config
+	versions  []groupVersion // the preferred one of a group first
+	freshness prometheus.Histogram
+}
+
+type groupVersion struct {
+	schema.GroupVersion
+	resources []resource
+	unlisted  []resource // served, but absent from discovery
+}
+
+// A resource is one collection.
+type resource struct {
+	name, kind  string
+	description string
+	namespaced  bool
+	content     any // a value of the Go type of the kind, for OpenAPI
+	protobuf    bool
+	serve       func(http.ResponseWriter, *http.Request, *query) error
+}
+
+// New returns a Handler.
+func New(cfg Config) *Handler {
+	h := &Handler{cfg: cfg, freshness: prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name: "metrics_server_api_metric_freshness_seconds", Help: "Age of the metrics that are served.",
+		Buckets: prometheus.ExponentialBuckets(1, 1.364, 20),
+	})}
+	cfg.Registerer.MustRegister(h.freshness)
+	standard, scrapes := []resource{h.nodeMetrics(), h.podMetrics()}, h.nodeScrapes()
+	h.versions = []groupVersion{
+		{GroupVersion: schema.GroupVersion{Group: metricsGroup, Version: "v1"}, resources: standard},
+		// A cluster with upstream's manifests routes this version alone, and its operator
+		// needs the status of scrapes as much as any.
+		{GroupVersion: schema.GroupVersion{Group: metricsGroup, Version: "v1beta1"}, resources: standard, unlisted: []resource{scrapes}},
+		{GroupVersion: schema.GroupVersion{Group: v1alpha1.Group, Version: v1alpha1.Version}, resources: []resource{scrapes, h.podStorage(), h.volumeMetrics()}},
+	}
+	return h
+}
+
+// Serves reports whether a request names a resource that exists.
+func (h *Handler) Serves(info *request.RequestInfo) bool { return h.find(info) != nil }
+
+func (h *Handler) find(info *request.RequestInfo) *resource {
+	for _, v := range h.versions {
+		if v.Group != info.APIGroup || v.Version != info.APIVersion {
+			continue
+		}
+		for _, all := range [...][]resource{v.resources, v.unlisted} {
+			if i := slices.IndexFunc(all, func(r resource) bool { return r.name == info.Resource }); i >= 0 {
+				return &all[i]
+			}
+		}
+	}
+	return nil
+}
+
+// ServeHTTP answers a request whose context has the RequestInfo by which it was authorized.
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var err error
+	switch info, ok := request.RequestInfoFrom(r.Context()); {
+	case !ok:
+		err = fmt.Errorf("the request for %s has no RequestInfo", r.URL.Path)
+	case info.IsResourceRequest:
+		err = h.serveResource(w, r, info)
+	case r.Method != http.MethodGet:
+		err = respond.Generic(http.StatusMethodNotAllowed)
+	case strings.HasPrefix(info.Path, "/openapi/"):
+		err = h.serveOpenAPI(w, r)
+	default:
+		err = h.serveDiscovery(w, r)
+	}
+	if err != nil {
+		respond.Error(w, r, err)
+	}
+}
+
+func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *request.RequestInfo) error {
+	res, named := h.find(info), len(info.Parts) > 1
+	switch {
+	case res == nil, len(info.Parts) > 2,
+		!res.namespaced && info.Namespace != "",
+		res.namespaced && info.Namespace == "" && named:
+		return respond.Generic(http.StatusNotFound)
+	case r.Method != http.MethodGet:
+		return respond.Generic(http.StatusMethodNotAllowed)
+	case info.Verb != "get" && info.Verb != "list":
+		// At once, so that a client that tries a streaming list first falls back.
+		return apierrors.NewMethodNotSupported(schema.GroupResource{Group: info.APIGroup, Resource: res.name}, info.Verb)
+	}
+	q, err := parseQuery(r, info, res)
+	if err != nil {
+		return err
+	}
+	q.resourceVersion = h.cfg.Store.Version()
+	return res.serve(w, r, q)
+}

@@ -1,0 +1,238 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"iter"
+	"net/http"
+	"slices"
+	"strconv"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
+)
+
+// A collection says how to find and encode the items of a resource. T is an item without
+// its metadata.
+type collection[T any] struct {
+	// items returns what a query selects, by namespace and name. The sequence yields
+	// the same each time.
+	items func(*query) iter.Seq2[*inventory.Meta, T]
+	// missing is the error of a get that selects nothing.
+	missing func(*query) error
+	// json and proto append the fields that follow the metadata, and cells the columns that
+	// follow the name. In JSON each has a comma before it.
+	json, proto, cells func([]byte, T) []byte
+	columns            []metav1.TableColumnDefinition
+	// served is told of each item that is sent. It may be nil.
+	served func(*query, T)
+}
+
+func (c collection[T]) serve(w http.ResponseWriter, r *http.Request, q *query) error {
+	resp := response[T]{c: c, q: q, items: c.items(q), meta: metaEncoder{now: q.now}}
+	if !q.list && resp.empty() {
+		return c.missing(q)
+	}
+	resp.body = respond.NewBody(w, r, q.format.Media)
+	defer resp.body.Close()
+	kind := q.format.As
+	if kind.Empty() {
+		if kind = q.kind; q.list {
+			kind.Kind += "List"
+		}
+	}
+	switch {
+	case q.format.Media == respond.Protobuf:
+		resp.writeProto(kind)
+	case kind.Kind == tableKind:
+		resp.writeTable(kind)
+	case q.list:
+		resp.writeList(kind)
+	default:
+		resp.each(func(b []byte, m *inventory.Meta, item T) []byte {
+			return append(b, restyle(q.format, resp.appendObject(nil, kind, m, item))...)
+		})
+	}
+	return nil
+}
+
+// A response is the answer to one query while it is written.
+type response[T any] struct {
+	c     collection[T]
+	q     *query
+	items iter.Seq2[*inventory.Meta, T]
+	meta  metaEncoder
+	body  *respond.Body
+}
+
+// An appender appends one item.
+type appender[T any] func([]byte, *inventory.Meta, T) []byte
+
+func (r *response[T]) empty() bool {
+	for range r.items {
+		return false
+	}
+	return true
+}
+
+// each appends every item to the body, until the client has gone.
+func (r *response[T]) each(appendItem appender[T]) {
+	for m, item := range r.items {
+		r.body.Buf = appendItem(r.body.Buf, m, item)
+		if r.c.served != nil {
+			r.c.served(r.q, item)
+		}
+		if !r.body.Spill() {
+			return
+		}
+	}
+}
+
+// writeProto encodes twice, because the envelope begins with the size of the whole. That is
+// cheaper than to hold the whole for each client.
+func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
+	appendItem := r.appendProto
+	var listMeta []byte
+	if r.q.list {
+		b, start := openField(nil, 1)
+		b = appendStringField(b, 1, "") // selfLink
+		b = appendStringField(b, 2, strconv.FormatUint(r.q.resourceVersion, 10))
+		listMeta = closeField(appendStringField(b, 3, ""), start) // continue
+		appendItem = func(b []byte, m *inventory.Meta, item T) []byte {
+			b, start := openField(b, 2)
+			return closeField(r.appendProto(b, m, item), start)
+		}
+	}
+	size, scratch := len(listMeta), r.body.Buf
+	for m, item := range r.items {
+		scratch = appendItem(scratch[:0], m, item)
+		size += len(scratch)
+	}
+	r.body.Buf = append(respond.AppendEnvelope(scratch[:0], kind, size), listMeta...)
+	r.each(appendItem)
+	r.body.Buf = append(r.body.Buf, respond.EnvelopeEnd...)
+}
+
+func (r *response[T]) appendProto(b []byte, m *inventory.Meta, item T) []byte {
+	if b = r.meta.appendProto(b, m); respond.Plain(r.q.format) {
+		b = r.c.proto(b, item)
+	}
+	return b
+}
+
+// appendObject appends an item in JSON. The kind is empty for the items of a plain list.
+func (r *response[T]) appendObject(b []byte, kind schema.GroupVersionKind, m *inventory.Meta, item T) []byte {
+	if b = append(b, '{'); kind.Kind != "" {
+		b = appendTypeMeta(b, kind)
+	}
+	if b = r.meta.appendJSON(b, m); kind.Kind != partialKind {
+		b = r.c.json(b, item)
+	}
+	return append(b, '}')
+}
+
+// listHead returns a JSON object up to the end of its ListMeta.
+func (r *response[T]) listHead(kind schema.GroupVersionKind) []byte {
+	b := append(appendTypeMeta([]byte{'{'}, kind), `"metadata":{"resourceVersion":"`...)
+	return append(strconv.AppendUint(b, r.q.resourceVersion, 10), `"}`...)
+}
+
+func (r *response[T]) writeList(kind schema.GroupVersionKind) {
+	var itemKind schema.GroupVersionKind
+	if !respond.Plain(r.q.format) {
+		itemKind = kind.GroupVersion().WithKind(partialKind)
+	}
+	r.writeArray(append(r.listHead(kind), `,"items":[]}`...), func(b []byte, m *inventory.Meta, item T) []byte {
+		return r.appendObject(b, itemKind, m, item)
+	})
+}
+
+func (r *response[T]) writeTable(kind schema.GroupVersionKind) {
+	head := append(r.listHead(kind), `,"columnDefinitions":`...)
+	if r.empty() { // as upstream
+		r.body.Buf = append(r.body.Buf, restyle(r.q.format, append(head, `null,"rows":null}`...))...)
+		return
+	}
+	name := []metav1.TableColumnDefinition{{Name: "Name", Type: "string", Format: "name", Description: "Name of the resource"}}
+	head = appendMarshaled(head, slices.Concat(name, r.c.columns))
+	rowKind := kind.GroupVersion().WithKind(partialKind)
+	if r.q.include == metav1.IncludeObject {
+		rowKind = r.q.kind
+	}
+	r.writeArray(append(head, `,"rows":[]}`...), func(b []byte, m *inventory.Meta, item T) []byte {
+		b = r.c.cells(appendString(append(b, `{"cells":[`...), m.Name), item)
+		if b = append(b, `],"object":`...); r.q.include == metav1.IncludeNone {
+			return append(b, "null}"...)
+		}
+		return append(r.appendObject(b, rowKind, m, item), '}')
+	})
+}
+
+// writeArray writes frame, a JSON object with one empty array, with the items in that
+// array. YAML and indented JSON are converted item by item, to bound their memory too.
+func (r *response[T]) writeArray(frame []byte, appendItem appender[T]) {
+	f := r.q.format
+	empty, open, separator, end := "[]", "[", ",", "]"
+	switch {
+	case f.Media == respond.YAML:
+		empty, open, separator, end = " []\n", "\n", "", ""
+	case f.Pretty:
+		open, separator, end = "[\n    ", ",\n    ", "\n  ]"
+	}
+	head, tail, _ := bytes.Cut(restyle(f, frame), []byte(empty))
+	r.body.Buf = append(r.body.Buf, head...)
+	before, after := open, empty
+	r.each(func(b []byte, m *inventory.Meta, item T) []byte {
+		b = append(b, before...)
+		before, after = separator, end
+		switch {
+		case f.Media == respond.YAML:
+			return append(b, toYAML(append(appendItem([]byte{'['}, m, item), ']'))...)
+		case f.Pretty:
+			return appendIndented(b, appendItem(nil, m, item), "    ")
+		}
+		return appendItem(b, m, item)
+	})
+	r.body.Buf = append(append(r.body.Buf, after...), tail...)
+}
+
+// restyle returns a JSON document of ours in a format other than protobuf.
+func restyle(f respond.Format, document []byte) []byte {
+	switch {
+	case f.Media == respond.YAML:
+		return toYAML(document)
+	case f.Pretty:
+		return appendIndented(nil, document, "")
+	}
+	return append(document, '\n')
+}
+
+func toYAML(document []byte) []byte {
+	converted, err := yaml.JSONToYAML(document)
+	if err != nil {
+		// YAML's parser refuses some characters that JSON has unescaped, and a kubelet may
+		// send any.
+		converted, err = yaml.JSONToYAML(bytes.Map(func(r rune) rune {
+			if r > '~' {
+				return '?'
+			}
+			return r
+		}, document))
+	}
+	if err != nil {
+		panic(err) // we wrote invalid JSON
+	}
+	return converted
+}
+
+func appendIndented(b, document []byte, prefix string) []byte {
+	out := bytes.NewBuffer(b)
+	if err := json.Indent(out, document, prefix, "  "); err != nil {
+		panic(err) // we wrote invalid JSON
+	}
+	return out.Bytes()
+}

@@ -1,0 +1,94 @@
+package api
+
+import (
+	"net/http"
+	"strings"
+
+	apidiscoveryv2 "k8s.io/api/apidiscovery/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
+)
+
+func verbs() []string { return []string{"get", "list"} }
+
+// Discovery describes the groups, each with its preferred version first.
+func (h *Handler) Discovery() []apidiscoveryv2.APIGroupDiscovery {
+	var groups []apidiscoveryv2.APIGroupDiscovery
+	for i, v := range h.versions {
+		version := apidiscoveryv2.APIVersionDiscovery{Version: v.Version, Freshness: apidiscoveryv2.DiscoveryFreshnessCurrent}
+		for _, r := range v.resources {
+			scope := apidiscoveryv2.ScopeCluster
+			if r.namespaced {
+				scope = apidiscoveryv2.ScopeNamespace
+			}
+			version.Resources = append(version.Resources, apidiscoveryv2.APIResourceDiscovery{
+				Resource: r.name, Scope: scope, Verbs: verbs(),
+				ResponseKind: &metav1.GroupVersionKind{Group: v.Group, Version: v.Version, Kind: r.kind},
+			})
+		}
+		if i == 0 || h.versions[i-1].Group != v.Group {
+			groups = append(groups, apidiscoveryv2.APIGroupDiscovery{ObjectMeta: metav1.ObjectMeta{Name: v.Group}})
+		}
+		group := &groups[len(groups)-1]
+		group.Versions = append(group.Versions, version)
+	}
+	return groups
+}
+
+// Groups is Discovery in the form that precedes aggregated discovery.
+func (h *Handler) Groups() []metav1.APIGroup {
+	var groups []metav1.APIGroup
+	for _, g := range h.Discovery() {
+		group := metav1.APIGroup{Name: g.Name}
+		for _, v := range g.Versions {
+			group.Versions = append(group.Versions, metav1.GroupVersionForDiscovery{GroupVersion: g.Name + "/" + v.Version, Version: v.Version})
+		}
+		group.PreferredVersion = group.Versions[0]
+		groups = append(groups, group)
+	}
+	return groups
+}
+
+// serveDiscovery depends on no data: while it fails, the cluster deletes no namespace.
+func (h *Handler) serveDiscovery(w http.ResponseWriter, r *http.Request) error {
+	path := strings.TrimSuffix(r.URL.Path, "/")
+	document := h.discoveryDocument(path)
+	if document == nil {
+		return respond.Generic(http.StatusNotFound)
+	}
+	aggregated := apidiscoveryv2.SchemeGroupVersion.WithKind("APIGroupDiscoveryList")
+	f, err := respond.Negotiate(r, func(f respond.Format) bool { return respond.Plain(f) || path == "/apis" && f.As == aggregated })
+	if err != nil {
+		return err
+	}
+	if f.As == aggregated {
+		document = &apidiscoveryv2.APIGroupDiscoveryList{Items: h.Discovery()}
+		document.GetObjectKind().SetGroupVersionKind(aggregated)
+	}
+	respond.Object(w, f, http.StatusOK, document)
+	return nil
+}
+
+// discoveryDocument returns nil if there is none at path.
+func (h *Handler) discoveryDocument(path string) respond.Message {
+	if path == "/apis" {
+		return &metav1.APIGroupList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "APIGroupList"}, Groups: h.Groups()}
+	}
+	for _, group := range h.Groups() {
+		if path == "/apis/"+group.Name {
+			group.TypeMeta = metav1.TypeMeta{APIVersion: "v1", Kind: "APIGroup"}
+			return &group
+		}
+	}
+	for _, v := range h.versions {
+		if path == "/apis/"+v.String() {
+			list := &metav1.APIResourceList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "APIResourceList"}, GroupVersion: v.String()}
+			for _, r := range v.resources {
+				list.APIResources = append(list.APIResources, metav1.APIResource{Name: r.name, Namespaced: r.namespaced, Kind: r.kind, Verbs: verbs()})
+			}
+			return list
+		}
+	}
+	return nil
+}

@@ -1,0 +1,159 @@
+package api
+
+import (
+	"encoding/json"
+	"slices"
+	"strconv"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+)
+
+// appendMarshaled appends a value of a type that always has a JSON form.
+func appendMarshaled(b []byte, value any) []byte {
+	data, err := json.Marshal(value)
+	if err != nil {
+		panic(err)
+	}
+	return append(b, data...)
+}
+
+// appendMembers appends the members of a struct to a JSON object that has some already.
+func appendMembers(b []byte, value any) []byte {
+	start := len(b)
+	b = appendMarshaled(b, value)
+	b[start] = ','
+	return b[:len(b)-1]
+}
+
+// appendString appends a JSON string. The names of containers are whatever a kubelet says.
+func appendString(b []byte, s string) []byte {
+	for i := range len(s) {
+		if c := s[i]; c < '\'' || c > '~' || c == '\\' || c == '<' || c == '>' {
+			return appendMarshaled(b, s)
+		}
+	}
+	return append(append(append(b, '"'), s...), '"')
+}
+
+// appendTypeMeta appends the first two members of an object, and a comma.
+func appendTypeMeta(b []byte, kind schema.GroupVersionKind) []byte {
+	for _, s := range [...]string{`"kind":"`, kind.Kind, `","apiVersion":"`, kind.Group, "/", kind.Version, `",`} {
+		b = append(b, s...)
+	}
+	return b
+}
+
+func appendTime(b []byte, t time.Time) []byte {
+	return append(t.UTC().AppendFormat(append(b, '"'), time.RFC3339), '"')
+}
+
+func appendDuration(b []byte, d time.Duration) []byte {
+	return append(append(append(b, '"'), d.String()...), '"')
+}
+
+// The suffixes of quantities, as far as an int64 reaches.
+var (
+	nanoSuffixes   = [...]string{"n", "u", "m", "", "k", "M", "G"}
+	binarySuffixes = [...]string{"", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"}
+)
+
+// appendNanocores appends the canonical form of a resource.Quantity in DecimalSI.
+func appendNanocores(b []byte, n int64) []byte {
+	if n == 0 {
+		return append(b, '0')
+	}
+	scale := 0
+	for ; n%1000 == 0; scale++ {
+		n /= 1000
+	}
+	return append(strconv.AppendInt(b, n, 10), nanoSuffixes[scale]...)
+}
+
+// appendBytes appends the canonical form of a resource.Quantity in BinarySI.
+func appendBytes(b []byte, n int64) []byte {
+	if n < 1024 { // is decimal: 1000 is "1k"
+		return appendNanocores(b, n*1e9)
+	}
+	scale := 0
+	for ; n%1024 == 0; scale++ {
+		n /= 1024
+	}
+	return append(strconv.AppendInt(b, n, 10), binarySuffixes[scale]...)
+}
+
+// openField begins a protobuf field, numbered below 16, whose length is not known yet.
+// closeField ends the field whose content begins at start.
+func openField(b []byte, number byte) (_ []byte, start int) {
+	return append(b, number<<3|byte(protowire.BytesType), 0), len(b) + 2
+}
+
+func closeField(b []byte, start int) []byte {
+	size := uint64(len(b) - start)
+	if size < 0x80 {
+		b[start-1] = byte(size)
+		return b
+	}
+	var length [10]byte
+	return slices.Replace(b, start-1, start, protowire.AppendVarint(length[:0], size)...)
+}
+
+func appendStringField(b []byte, number byte, s string) []byte {
+	return protowire.AppendString(append(b, number<<3|byte(protowire.BytesType)), s)
+}
+
+func appendIntField(b []byte, number byte, n int64) []byte {
+	return protowire.AppendVarint(append(b, number<<3|byte(protowire.VarintType)), uint64(n))
+}
+
+// appendTimeField appends a metav1.Time, which has whole seconds.
+func appendTimeField(b []byte, number byte, t time.Time) []byte {
+	b, start := openField(b, number)
+	return closeField(appendIntField(appendIntField(b, 1, t.Unix()), 2, 0), start)
+}
+
+// A metaEncoder appends the ObjectMeta of the items of one response, all in JSON or all in
+// protobuf. As upstream, creationTimestamp is the time of the request.
+type metaEncoder struct {
+	now time.Time
+	// tail is what follows the namespace for these labels. The next item likely has them too.
+	labels inventory.Labels
+	tail   []byte
+}
+
+func (e *metaEncoder) appendJSON(b []byte, m *inventory.Meta) []byte {
+	if e.tail == nil || m.Labels != e.labels {
+		tail := appendTime(append(e.tail[:0], `,"creationTimestamp":`...), e.now)
+		before, after := `,"labels":{`, "}"
+		for key, value := range m.Labels.All {
+			tail = appendString(append(appendString(append(tail, before...), key), ':'), value)
+			before, after = ",", "}}"
+		}
+		e.labels, e.tail = m.Labels, append(tail, after...)
+	}
+	b = appendString(append(b, `"metadata":{"name":`...), m.Name)
+	if m.Namespace != "" {
+		b = appendString(append(b, `,"namespace":`...), m.Namespace)
+	}
+	return append(b, e.tail...)
+}
+
+func (e *metaEncoder) appendProto(b []byte, m *inventory.Meta) []byte {
+	if e.tail == nil || m.Labels != e.labels {
+		// The generated code writes empty fields too: selfLink, uid, resourceVersion, generation.
+		tail := appendTimeField(append(e.tail[:0], "\x22\x00\x2a\x00\x32\x00\x38\x00"...), 8, e.now)
+		for key, value := range m.Labels.All {
+			entry, start := openField(tail, 11)
+			tail = closeField(appendStringField(appendStringField(entry, 1, key), 2, value), start)
+		}
+		e.labels, e.tail = m.Labels, tail
+	}
+	b, start := openField(b, 1)
+	b = appendStringField(b, 1, m.Name)
+	b = appendStringField(b, 2, "") // generateName
+	b = appendStringField(b, 3, m.Namespace)
+	return closeField(append(b, e.tail...), start)
+}

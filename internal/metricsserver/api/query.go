@@ -1,0 +1,135 @@
+package api
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
+)
+
+// The kinds of meta.k8s.io that a client may ask for in place of the object.
+const (
+	tableKind   = "Table"
+	partialKind = "PartialObjectMetadata"
+)
+
+// A query is one get or list.
+type query struct {
+	kind            schema.GroupVersionKind // of an item
+	list            bool
+	namespace, name string // empty: any
+	labels          labels.Selector
+	fields          fields.Selector
+	format          respond.Format
+	include         metav1.IncludeObjectPolicy // in the rows of a table
+	now             time.Time
+	resourceVersion uint64
+}
+
+// parseQuery reads a request. As upstream, it accepts limit, continue and resourceVersion
+// and serves the whole current list, which the API's conventions allow.
+func parseQuery(r *http.Request, info *request.RequestInfo, res *resource) (*query, error) {
+	params := r.URL.Query()
+	q := &query{
+		kind: schema.GroupVersionKind{Group: info.APIGroup, Version: info.APIVersion, Kind: res.kind},
+		list: info.Verb == "list", namespace: info.Namespace, name: info.Name, now: time.Now(),
+		labels: labels.Everything(), fields: fields.Everything(),
+		include: cmp.Or(metav1.IncludeObjectPolicy(params.Get("includeObject")), metav1.IncludeMetadata),
+	}
+	var err error
+	if q.format, err = respond.Negotiate(r, func(f respond.Format) bool { return q.offers(res, f) }); err != nil {
+		return nil, err
+	}
+	if q.format.As.Kind == tableKind && q.include != metav1.IncludeMetadata && q.include != metav1.IncludeObject && q.include != metav1.IncludeNone {
+		return nil, apierrors.NewBadRequest(fmt.Sprintf("includeObject: Invalid value: %q: must be 'Metadata', 'Object', 'None', or empty", q.include))
+	}
+	if q.list {
+		if err := q.parseSelectors(params); err != nil {
+			return nil, apierrors.NewBadRequest(err.Error())
+		}
+	}
+	return q, nil
+}
+
+func (q *query) offers(res *resource, f respond.Format) bool {
+	switch {
+	case respond.Plain(f):
+		return f.Media != respond.Protobuf || res.protobuf
+	case f.As.Group != metav1.GroupName || f.As.Version != "v1" && f.As.Version != "v1beta1":
+		return false
+	case f.As.Kind == tableKind:
+		return f.Media != respond.Protobuf
+	case f.As.Version == "v1beta1" && f.Media == respond.Protobuf: // its list numbers the fields otherwise
+		return false
+	case q.list:
+		return f.As.Kind == partialKind+"List"
+	default:
+		return f.As.Kind == partialKind
+	}
+}
+
+func (q *query) parseSelectors(params url.Values) (err error) {
+	var options metav1.ListOptions
+	if err := metav1.Convert_url_Values_To_v1_ListOptions(&params, &options, nil); err != nil {
+		return err
+	}
+	if q.labels, err = labels.Parse(options.LabelSelector); err != nil {
+		return err
+	}
+	if q.fields, err = fields.ParseAndTransformSelector(options.FieldSelector, runtime.DefaultMetaV1FieldSelectorConversion); err != nil {
+		return err
+	}
+	if namespace, ok := q.fields.RequiresExactMatch("metadata.namespace"); ok && q.namespace == "" {
+		q.namespace = namespace
+	}
+	return nil
+}
+
+func (q *query) matchesFields(m *inventory.Meta) bool {
+	return q.fields.Empty() || q.fields.Matches((*metaFields)(m))
+}
+
+// selected yields the objects that the selectors match.
+func (q *query) selected(view ...[]inventory.Object) iter.Seq[*inventory.Object] {
+	return func(yield func(*inventory.Object) bool) {
+		// The pods of one workload are neighbours and have the same labels.
+		var last inventory.Labels
+		matches := q.labels.Matches(last)
+		for _, objects := range view {
+			for i := range objects {
+				o := &objects[i]
+				if o.Labels != last {
+					last, matches = o.Labels, q.labels.Matches(o.Labels)
+				}
+				if matches && q.matchesFields(&o.Meta) && !yield(o) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// metaFields are the two fields that a parsed selector may name.
+type metaFields inventory.Meta
+
+func (*metaFields) Has(string) bool { return true }
+
+func (m *metaFields) Get(field string) string {
+	if field == "metadata.name" {
+		return m.Name
+	}
+	return m.Namespace
+}

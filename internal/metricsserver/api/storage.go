@@ -1,0 +1,190 @@
+package api
+
+import (
+	"fmt"
+	"iter"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+// A volume is a VolumeMetrics.
+type volume struct {
+	meta  inventory.Meta
+	usage v1alpha1.VolumeUsage
+}
+
+// volumesOf returns the volumes of the pods of one namespace, by claim.
+func volumesOf(pods []inventory.Object, diskOf func(*inventory.Object) *store.Disk) map[string]*volume {
+	volumes := map[string]*volume{}
+	for i := range pods {
+		pod := &pods[i]
+		disk := diskOf(pod).Pod(pod.Namespace, pod.Name)
+		if disk == nil {
+			continue
+		}
+		for _, m := range disk.Volumes {
+			v, seen := volumes[m.Claim]
+			if !seen {
+				v = &volume{meta: inventory.Meta{Namespace: pod.Namespace, Name: m.Claim, Labels: pod.Labels}}
+				volumes[m.Claim] = v
+			}
+			if !seen || m.Timestamp.After(v.usage.Timestamp.Time) {
+				v.usage = v1alpha1.VolumeUsage{
+					Timestamp: metav1.NewTime(m.Timestamp), Mounts: v.usage.Mounts,
+					UsedBytes: known(m.UsedBytes), CapacityBytes: known(m.CapacityBytes), AvailableBytes: known(m.AvailableBytes),
+					InodesUsed: known(m.InodesUsed), Inodes: known(m.Inodes), InodesFree: known(m.InodesFree),
+				}
+			}
+			v.usage.Mounts = append(v.usage.Mounts, v1alpha1.Mount{PodName: pod.Name, VolumeName: m.Name, NodeName: pod.Node.Value()})
+		}
+	}
+	return volumes
+}
+
+func (h *Handler) volumes(q *query) iter.Seq2[*inventory.Meta, *v1alpha1.VolumeUsage] {
+	view, diskOf := h.cfg.Pods.View(q.namespace, ""), pinned(h.cfg.Store.Disk)
+	return func(yield func(*inventory.Meta, *v1alpha1.VolumeUsage) bool) {
+		for _, pods := range view {
+			volumes := volumesOf(pods, diskOf)
+			for _, claim := range slices.Sorted(maps.Keys(volumes)) {
+				v := volumes[claim]
+				selected := (q.name == "" || q.name == claim) && q.labels.Matches(v.meta.Labels) && q.matchesFields(&v.meta)
+				if selected && !yield(&v.meta, &v.usage) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (h *Handler) volumeMetrics() resource {
+	c := collection[*v1alpha1.VolumeUsage]{
+		items: h.volumes,
+		missing: func(q *query) error {
+			return notFound(v1alpha1.Group, v1alpha1.Volumes, q.name,
+				"no running pod has that claim mounted, or its node has not reported it; `holdfast metrics status` says more")
+		},
+		json:    func(b []byte, v *v1alpha1.VolumeUsage) []byte { return appendMembers(b, v) },
+		columns: textColumns([]string{"Used", "Capacity", "Full", "Pod", "Measured"}, "Available", "Inodes full", "Node"),
+		cells: func(b []byte, v *v1alpha1.VolumeUsage) []byte {
+			pods := v.Mounts[0].PodName
+			if more := len(v.Mounts) - 1; more > 0 {
+				pods += fmt.Sprintf(" + %d more", more)
+			}
+			return appendCells(b, size(v.UsedBytes), size(v.CapacityBytes), percent(v.UsedBytes, v.AvailableBytes), pods, ago(v.Timestamp.Time),
+				size(v.AvailableBytes), percent(v.InodesUsed, v.InodesFree), v.Mounts[0].NodeName)
+		},
+	}
+	return resource{
+		name: v1alpha1.Volumes, kind: "VolumeMetrics", namespaced: true, content: v1alpha1.VolumeMetrics{}, serve: c.serve,
+		description: "VolumeMetrics is the usage of a mounted persistent volume. It has the name of the claim and the labels of the first pod that mounts it.",
+	}
+}
+
+// storageOf returns nil if the pod's ephemeral storage is not known. disk may be nil.
+func storageOf(pod *inventory.Object, disk *store.Disk) *v1alpha1.PodStorageUsage {
+	p := disk.Pod(pod.Namespace, pod.Name)
+	if p == nil || p.EphemeralBytes == store.Unknown {
+		return nil
+	}
+	u := &v1alpha1.PodStorageUsage{Timestamp: metav1.NewTime(disk.Received), NodeName: pod.Node.Value(), UsedBytes: p.EphemeralBytes}
+	for _, c := range p.Containers {
+		if c.EphemeralBytes != store.Unknown {
+			u.Containers = append(u.Containers, v1alpha1.ContainerStorage{Name: c.Name, UsedBytes: c.EphemeralBytes})
+		}
+	}
+	return u
+}
+
+func (h *Handler) podStorage() resource {
+	c := collection[*v1alpha1.PodStorageUsage]{
+		items: func(q *query) iter.Seq2[*inventory.Meta, *v1alpha1.PodStorageUsage] {
+			diskOf := pinned(h.cfg.Store.Disk)
+			return join(q.selected(h.cfg.Pods.View(q.namespace, q.name)...), func(pod *inventory.Object) (*v1alpha1.PodStorageUsage, bool) {
+				u := storageOf(pod, diskOf(pod))
+				return u, u != nil
+			})
+		},
+		missing: func(q *query) error {
+			for pod := range q.selected(h.cfg.Pods.View(q.namespace, q.name)...) {
+				return notFound(v1alpha1.Group, v1alpha1.PodStorage, q.name,
+					fmt.Sprintf("node %s has not reported the pod's storage; `holdfast metrics status` says more", pod.Node.Value()))
+			}
+			return noSuchPod(q)
+		},
+		json:    func(b []byte, u *v1alpha1.PodStorageUsage) []byte { return appendMembers(b, u) },
+		columns: textColumns([]string{"Used", "Measured"}, "Node"),
+		cells: func(b []byte, u *v1alpha1.PodStorageUsage) []byte {
+			return appendCells(b, size(&u.UsedBytes), ago(u.Timestamp.Time), u.NodeName)
+		},
+	}
+	return resource{
+		name: v1alpha1.PodStorage, kind: "PodStorageMetrics", namespaced: true, content: v1alpha1.PodStorageMetrics{}, serve: c.serve,
+		description: "PodStorageMetrics is the ephemeral storage of a pod: writable layers, logs and local volumes.",
+	}
+}
+
+func known(figure int64) *int64 {
+	if figure == store.Unknown {
+		return nil
+	}
+	return &figure
+}
+
+// textColumns returns columns of text; kubectl shows the wide ones with -o wide.
+func textColumns(names []string, wide ...string) []metav1.TableColumnDefinition {
+	var columns []metav1.TableColumnDefinition
+	for priority, names := range [][]string{names, wide} {
+		for _, name := range names {
+			columns = append(columns, metav1.TableColumnDefinition{Name: name, Type: "string", Priority: int32(priority)})
+		}
+	}
+	return columns
+}
+
+func appendCells(b []byte, cells ...string) []byte {
+	for _, cell := range cells {
+		b = appendString(append(b, ','), cell)
+	}
+	return b
+}
+
+const unknownCell = "<unknown>"
+
+// size rounds bytes for people, to a valid quantity.
+func size(bytes *int64) string {
+	if bytes == nil {
+		return unknownCell
+	}
+	n, scale := float64(*bytes), 0
+	for ; n >= 1024; scale++ {
+		n /= 1024
+	}
+	return strings.TrimSuffix(strconv.FormatFloat(n, 'f', 1, 64), ".0") + binarySuffixes[scale]
+}
+
+// percent is what df shows: used, of that and what is left, rounded up.
+func percent(used, free *int64) string {
+	if used == nil || free == nil || *used == 0 && *free == 0 {
+		return unknownCell
+	}
+	return fmt.Sprintf("%.0f%%", math.Ceil(100*float64(*used)/(float64(*used)+float64(*free))))
+}
+
+func ago(t time.Time) string {
+	if t.IsZero() {
+		return "<never>"
+	}
+	return duration.HumanDuration(max(0, time.Since(t))) + " ago"
+}

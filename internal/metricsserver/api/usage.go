@@ -1,0 +1,272 @@
+package api
+
+import (
+	"fmt"
+	"iter"
+	"math"
+	"time"
+	"unique"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	metricsv1 "k8s.io/metrics/pkg/apis/metrics/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+)
+
+// A usage is a ResourceList: nanocores, and bytes. Ephemeral and swap may be store.Unknown.
+type usage struct{ cpu, ephemeral, memory, swap int64 }
+
+func (u usage) appendJSON(b []byte) []byte {
+	b = appendNanocores(append(b, `,"usage":{"cpu":"`...), u.cpu)
+	if u.ephemeral != store.Unknown {
+		b = appendBytes(append(b, `","ephemeral-storage":"`...), u.ephemeral)
+	}
+	b = appendBytes(append(b, `","memory":"`...), u.memory)
+	if u.swap != store.Unknown {
+		b = appendBytes(append(b, `","swap":"`...), u.swap)
+	}
+	return append(b, `"}`...)
+}
+
+func (u usage) appendProto(b []byte, number byte) []byte {
+	var text [24]byte
+	b = appendQuantityEntry(b, number, "cpu", appendNanocores(text[:0], u.cpu))
+	if u.ephemeral != store.Unknown {
+		b = appendQuantityEntry(b, number, "ephemeral-storage", appendBytes(text[:0], u.ephemeral))
+	}
+	b = appendQuantityEntry(b, number, "memory", appendBytes(text[:0], u.memory))
+	if u.swap != store.Unknown {
+		b = appendQuantityEntry(b, number, "swap", appendBytes(text[:0], u.swap))
+	}
+	return b
+}
+
+// appendQuantityEntry appends an entry of a map to Quantity, which is a message of one
+// string. No length in it needs a second byte.
+func appendQuantityEntry(b []byte, number byte, key string, quantity []byte) []byte {
+	const first, second = 1<<3 | 2, 2<<3 | 2 // the tags of fields with a length
+	k, q := byte(len(key)), byte(len(quantity))
+	b = append(append(b, number<<3|2, k+q+6, first, k), key...)
+	return append(append(b, second, q+2, first, q), quantity...)
+}
+
+// usageColumns are upstream's. Swap is not among them: scripts count columns.
+func (h *Handler) usageColumns() []metav1.TableColumnDefinition {
+	columns := []metav1.TableColumnDefinition{
+		{Name: "cpu", Type: "string", Format: "quantity"},
+		{Name: "memory", Type: "string", Format: "quantity"},
+		{Name: "Window", Type: "string", Format: "duration"},
+	}
+	if h.cfg.EphemeralStorage {
+		columns = append(columns, metav1.TableColumnDefinition{Name: "ephemeral-storage", Type: "string", Format: "quantity"})
+	}
+	return columns
+}
+
+func (h *Handler) appendUsageCells(b []byte, u usage, i interval) []byte {
+	b = appendNanocores(append(b, `,"`...), u.cpu)
+	b = appendBytes(append(b, `","`...), u.memory)
+	b = appendDuration(append(b, `",`...), i.window)
+	if h.cfg.EphemeralStorage {
+		b = appendCells(b, size(known(u.ephemeral)))
+	}
+	return b
+}
+
+// An interval is the time that a usage is of.
+type interval struct {
+	end    int64 // Unix milliseconds
+	window time.Duration
+}
+
+func (i interval) appendJSON(b []byte) []byte {
+	b = appendTime(append(b, `,"timestamp":`...), time.UnixMilli(i.end))
+	return appendDuration(append(b, `,"window":`...), i.window)
+}
+
+func (i interval) appendProto(b []byte) []byte {
+	b, start := openField(appendTimeField(b, 2, time.UnixMilli(i.end)), 3)
+	return closeField(appendIntField(b, 1, int64(i.window)), start)
+}
+
+func (h *Handler) observeAge(q *query, i interval) {
+	h.freshness.Observe(float64(q.now.UnixMilli()-i.end) / 1000)
+}
+
+// pinned asks the store once for each node, so that a query sees the same however often it
+// goes through its items.
+func pinned[T any](get func(node string) T) func(*inventory.Object) T {
+	seen := map[unique.Handle[string]]T{}
+	return func(o *inventory.Object) T {
+		value, ok := seen[o.Node]
+		if !ok {
+			value = get(o.Node.Value())
+			seen[o.Node] = value
+		}
+		return value
+	}
+}
+
+// samples are what metrics.k8s.io shows of one node. Either may be nil.
+type samples struct {
+	*store.Snapshot
+	disk *store.Disk
+}
+
+func (h *Handler) samples(node string) samples {
+	s := samples{Snapshot: h.cfg.Store.Snapshot(node)}
+	if h.cfg.EphemeralStorage {
+		s.disk = h.cfg.Store.Disk(node)
+	}
+	return s
+}
+
+// join yields the objects for which item finds something.
+func join[T any](objects iter.Seq[*inventory.Object], item func(*inventory.Object) (T, bool)) iter.Seq2[*inventory.Meta, T] {
+	return func(yield func(*inventory.Meta, T) bool) {
+		for o := range objects {
+			if found, ok := item(o); ok && !yield(&o.Meta, found) {
+				return
+			}
+		}
+	}
+}
+
+// notFound is upstream's error, followed by the reason.
+func notFound(group, resource, name, why string) error {
+	err := apierrors.NewNotFound(schema.GroupResource{Group: group, Resource: resource}, name)
+	err.ErrStatus.Message += ": " + why
+	return err
+}
+
+func noSuchNode(q *query) error {
+	return apierrors.NewNotFound(schema.GroupResource{Resource: "node"}, q.name)
+}
+
+func noSuchPod(q *query) error {
+	return notFound("", "pods", q.name, fmt.Sprintf("no pod of that name is in phase Running in namespace %q", q.namespace))
+}
+
+type nodeUsage struct {
+	interval interval
+	usage    usage
+}
+
+func (h *Handler) nodeMetrics() resource {
+	c := collection[nodeUsage]{
+		items: func(q *query) iter.Seq2[*inventory.Meta, nodeUsage] {
+			samplesOf := pinned(h.samples)
+			return join(q.selected(h.cfg.Nodes.View(q.name)), func(node *inventory.Object) (nodeUsage, bool) {
+				s := samplesOf(node)
+				u, ok := s.NodeUsage()
+				item := nodeUsage{interval{u.UnixMilli, u.Window}, usage{u.CPU, store.Unknown, u.Memory, u.Swap}}
+				if s.disk != nil {
+					item.usage.ephemeral = s.disk.Node.UsedBytes
+				}
+				return item, ok
+			})
+		},
+		missing: func(q *query) error {
+			if len(h.cfg.Nodes.View(q.name)) == 0 {
+				return noSuchNode(q)
+			}
+			return notFound(metricsGroup, "nodemetrics", q.name, h.cfg.Store.WhyNoNode(q.name))
+		},
+		json:    func(b []byte, n nodeUsage) []byte { return n.usage.appendJSON(n.interval.appendJSON(b)) },
+		proto:   func(b []byte, n nodeUsage) []byte { return n.usage.appendProto(n.interval.appendProto(b), 4) },
+		cells:   func(b []byte, n nodeUsage) []byte { return h.appendUsageCells(b, n.usage, n.interval) },
+		columns: h.usageColumns(),
+		served:  func(q *query, n nodeUsage) { h.observeAge(q, n.interval) },
+	}
+	return resource{
+		name: "nodes", kind: "NodeMetrics", description: "NodeMetrics is the resource usage of a node.",
+		content: metricsv1.NodeMetrics{}, protobuf: true, serve: c.serve,
+	}
+}
+
+type podUsage struct {
+	*store.Pod
+	disk *store.PodDisk // may be nil
+}
+
+func (p podUsage) interval() interval {
+	end, window := p.Time()
+	return interval{end, window}
+}
+
+func (p podUsage) of(c *store.Container) usage {
+	u := usage{c.CPU, store.Unknown, c.Memory, c.Swap}
+	if p.disk != nil {
+		for _, d := range p.disk.Containers {
+			if d.Name == c.Name {
+				u.ephemeral = d.EphemeralBytes
+			}
+		}
+	}
+	return u
+}
+
+func (p podUsage) total() usage {
+	sum := usage{ephemeral: store.Unknown, swap: store.Unknown}
+	for i := range p.Containers {
+		sum.cpu += min(p.Containers[i].CPU, math.MaxInt64-sum.cpu)
+		sum.memory += min(p.Containers[i].Memory, math.MaxInt64-sum.memory)
+	}
+	if p.disk != nil {
+		sum.ephemeral = p.disk.EphemeralBytes
+	}
+	return sum
+}
+
+func appendPodJSON(b []byte, p podUsage) []byte {
+	b = append(p.interval().appendJSON(b), `,"containers":[`...)
+	for i := range p.Containers {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		c := &p.Containers[i]
+		b = appendString(append(b, `{"name":`...), c.Name)
+		b = append(p.of(c).appendJSON(b), '}')
+	}
+	return append(b, ']')
+}
+
+func appendPodProto(b []byte, p podUsage) []byte {
+	b = p.interval().appendProto(b)
+	for i := range p.Containers {
+		c := &p.Containers[i]
+		container, start := openField(b, 4)
+		b = closeField(p.of(c).appendProto(appendStringField(container, 1, c.Name), 2), start)
+	}
+	return b
+}
+
+func (h *Handler) podMetrics() resource {
+	c := collection[podUsage]{
+		items: func(q *query) iter.Seq2[*inventory.Meta, podUsage] {
+			samplesOf := pinned(h.samples)
+			return join(q.selected(h.cfg.Pods.View(q.namespace, q.name)...), func(pod *inventory.Object) (podUsage, bool) {
+				s := samplesOf(pod)
+				item := podUsage{s.Pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
+				return item, item.Pod != nil
+			})
+		},
+		missing: func(q *query) error {
+			for pod := range q.selected(h.cfg.Pods.View(q.namespace, q.name)...) {
+				return notFound(metricsGroup, "podmetrics", q.namespace+"/"+q.name, h.cfg.Store.WhyNoPod(pod.Node.Value(), q.namespace, q.name))
+			}
+			return noSuchPod(q)
+		},
+		json: appendPodJSON, proto: appendPodProto,
+		cells:   func(b []byte, p podUsage) []byte { return h.appendUsageCells(b, p.total(), p.interval()) },
+		columns: h.usageColumns(),
+		served:  func(q *query, p podUsage) { h.observeAge(q, p.interval()) },
+	}
+	return resource{
+		name: "pods", kind: "PodMetrics", description: "PodMetrics is the resource usage of the containers of a pod.",
+		namespaced: true, content: metricsv1.PodMetrics{}, protobuf: true, serve: c.serve,
+	}
+}

@@ -1,0 +1,143 @@
+// Package metricsserver wires the metrics server.
+//
+//	API server ─► apiwatch ─► inventory ──────────────┐
+//	                              │ nodes             ▼
+//	kubelets ─► nodeclient ─► scrape ─► store ─────► api ─► serving, access ─► clients
+//
+// A Pipeline is all of that up to the handler of the API, which `holdfast up` mounts in its
+// embedded API server. A Server adds a port of its own, for a cluster's aggregation layer.
+package metricsserver
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/api"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiwatch"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeevents"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrape"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/rungroup"
+)
+
+// pathAnnotation replaces /metrics/resource for one node, as upstream.
+const pathAnnotation = "metrics.k8s.io/resource-metrics-path"
+
+// warmUpPeriods is for how many periods readiness waits for samples.
+const warmUpPeriods = 2
+
+// PipelineConfig says what is collected, and from where.
+type PipelineConfig struct {
+	// API is the cluster's API server. Required.
+	API *rest.Config
+	// Kubelets says how they are reached. Its REST defaults to API; its Log is set here.
+	Kubelets nodeclient.Config
+	// Nodes says which are scraped. Default: all.
+	Nodes inventory.Selection
+	// Resolution is the period of scrapes, and Timeout bounds one. Both are required.
+	Resolution, Timeout time.Duration
+	// VolumeResolution is the period for volumes and ephemeral storage. Zero: never.
+	VolumeResolution time.Duration
+	// MaxAge is how long the samples of a silent node are served. Zero: three periods.
+	MaxAge time.Duration
+	// EphemeralStorage adds that key to the usage in metrics.k8s.io.
+	EphemeralStorage bool
+	// Registry and Log are required.
+	Registry *prometheus.Registry
+	Log      *slog.Logger
+}
+
+// A Pipeline collects the metrics of one cluster.
+type Pipeline struct {
+	// API answers requests that were authorized, at any time: without samples, with empty lists.
+	API *api.Handler
+
+	cfg     PipelineConfig
+	cluster apiclient.Client
+	store   *store.Store
+	pods    *apiwatch.Watcher[inventory.PartialPod, *inventory.PartialPod]
+	nodes   *apiwatch.Watcher[corev1.Node, *corev1.Node]
+	scraper *scrape.Scraper
+	events  *nodeevents.Recorder
+	warm    atomic.Bool // the wait for the first samples is over
+}
+
+// NewPipeline returns a Pipeline. It starts nothing, and needs no API server yet.
+func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
+	cluster, err := apiclient.New(cfg.API)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Kubelets.Log = cfg.Log; cfg.Kubelets.REST == nil {
+		cfg.Kubelets.REST = cfg.API
+	}
+	kubelets, err := nodeclient.New(cfg.Kubelets)
+	if err != nil {
+		return nil, err
+	}
+	p := &Pipeline{
+		cfg: cfg, cluster: cluster, events: nodeevents.New(cluster, cfg.Log),
+		store: store.New(store.Config{Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, MaxAge: cfg.MaxAge}),
+	}
+	p.scraper = scrape.New(scrape.Config{
+		Store: p.store, Client: kubelets, Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, Timeout: cfg.Timeout,
+		Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
+	})
+	pods := new(inventory.Pods)
+	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)
+	p.pods = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/pods", FieldSelector: "status.phase=Running", Log: cfg.Log}, pods)
+	p.nodes = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/nodes", Log: cfg.Log}, nodes)
+	p.API = api.New(api.Config{Pods: pods, Nodes: nodes, Store: p.store, EphemeralStorage: cfg.EphemeralStorage, Registerer: cfg.Registry})
+	return p, nil
+}
+
+// Run collects until ctx is done. A Pipeline runs once.
+func (p *Pipeline) Run(ctx context.Context) error {
+	defer p.cluster.CloseIdleConnections()
+	var parts rungroup.Group
+	parts.Add("events", p.events.Run)
+	parts.Add("pods", p.pods.Run)
+	parts.AddReady("nodes", p.nodes.Run, p.nodes.Synced())
+	parts.Add("scraper", func(ctx context.Context) error {
+		defer time.AfterFunc(warmUpPeriods*p.cfg.Resolution, func() { p.warm.Store(true) }).Stop()
+		return p.scraper.Run(ctx)
+	})
+	return parts.Run(ctx)
+}
+
+// warmedUp holds a new replica back until it has samples, but not for ever. A server that
+// is not ready takes its APIService down, and with it the cluster's discovery, the deletion
+// of namespaces, and the status that says what is wrong with the kubelets.
+func (p *Pipeline) warmedUp() error {
+	if !p.warm.Load() && p.scraper.Ready() != nil {
+		// The scraper's own error names nodes, and probes are public.
+		return errors.New("no metrics to serve: waiting for two samples of each node, for two periods at most")
+	}
+	p.warm.Store(true)
+	return nil
+}
+
+func target(node *corev1.Node, selection inventory.Selection) store.Target {
+	status := &node.Status
+	return store.Target{
+		Name: node.Name, UID: node.UID, Created: node.CreationTimestamp.Time,
+		Ready: slices.ContainsFunc(status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+		}),
+		Addresses: status.Addresses, Port: int(status.DaemonEndpoints.KubeletEndpoint.Port),
+		Path: node.Annotations[pathAnnotation], Skip: selection.WhySkipped(node),
+		Capacity: store.Capacity{CPU: status.Capacity.Cpu().ScaledValue(resource.Nano), Memory: status.Capacity.Memory().Value()},
+	}
+}

@@ -1,0 +1,80 @@
+package respond
+
+import (
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/klauspost/compress/gzip"
+)
+
+// chunkSize is how many bytes a Body gathers before it writes. It is also the size above
+// which kube-apiserver compresses.
+const chunkSize = 128 << 10
+
+var (
+	bodies      = sync.Pool{New: func() any { return new(Body) }}
+	compressors = sync.Pool{New: func() any {
+		w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // fails for a bad level alone
+		return w
+	}}
+)
+
+// A Body is a response of status 200 that is sent while it is made, so that it takes one
+// chunk of memory whatever its size. It is for one goroutine.
+type Body struct {
+	// Buf is what is not sent yet. Append to it, and call Spill now and then.
+	Buf []byte
+
+	w        http.ResponseWriter
+	compress bool
+	out      io.Writer // w or a compressor; nil until the first chunk
+}
+
+// NewBody begins the response to r. The caller must Close it.
+func NewBody(w http.ResponseWriter, r *http.Request, contentType string) *Body {
+	w.Header().Set("Content-Type", contentType)
+	b := bodies.Get().(*Body)
+	b.w = w
+	for encoding := range strings.SplitSeq(r.Header.Get("Accept-Encoding"), ",") {
+		b.compress = b.compress || strings.TrimSpace(encoding) == "gzip"
+	}
+	return b
+}
+
+// Spill sends Buf if it holds a chunk. It reports false if the client has gone.
+func (b *Body) Spill() bool {
+	if len(b.Buf) <= chunkSize {
+		return true
+	}
+	if b.out == nil {
+		b.out = b.w
+		if b.compress {
+			b.w.Header().Set("Content-Encoding", "gzip")
+			b.w.Header().Add("Vary", "Accept-Encoding")
+			compressor := compressors.Get().(*gzip.Writer)
+			compressor.Reset(b.w)
+			b.out = compressor
+		}
+	}
+	_, err := b.out.Write(b.Buf)
+	b.Buf = b.Buf[:0]
+	return err == nil
+}
+
+// Close sends the rest. The Body must not be used afterwards.
+func (b *Body) Close() {
+	if b.Spill(); b.out == nil {
+		b.w.Header().Set("Content-Length", strconv.Itoa(len(b.Buf)))
+		b.out = b.w
+	}
+	_, _ = b.out.Write(b.Buf)
+	if compressor, ok := b.out.(*gzip.Writer); ok {
+		_ = compressor.Close()
+		compressors.Put(compressor)
+	}
+	*b = Body{Buf: b.Buf[:0]}
+	bodies.Put(b)
+}

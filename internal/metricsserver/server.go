@@ -1,0 +1,125 @@
+package metricsserver
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/access"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiwatch"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving"
+	"github.com/holdfast-dev/holdfast/internal/processmetrics"
+	"github.com/holdfast-dev/holdfast/internal/restmetrics"
+	"github.com/holdfast-dev/holdfast/internal/rungroup"
+)
+
+// Config describes a Server.
+type Config struct {
+	PipelineConfig
+	Serving serving.Settings
+	// AuthenticationAPI and AuthorizationAPI review requests. Default: API.
+	AuthenticationAPI, AuthorizationAPI *rest.Config
+	Policy                              access.Policy
+	Trust                               access.TrustConfig
+	// SkipLookup leaves the cluster's ConfigMap of certificate authorities unread.
+	SkipLookup bool
+	// TolerateLookupFailure lets the server be ready without that ConfigMap.
+	TolerateLookupFailure bool
+}
+
+// A Server is the metrics server as an aggregated API server.
+type Server struct {
+	cfg       Config
+	pipeline  *Pipeline
+	reviewers [2]apiclient.Client
+	lookup    *apiwatch.Watcher[corev1.ConfigMap, *corev1.ConfigMap] // nil: there is none
+	https     *serving.Server
+}
+
+// New opens the port, which Run closes. It starts nothing, and needs no API server yet.
+func New(ctx context.Context, cfg Config) (*Server, error) {
+	processmetrics.Register(cfg.Registry)
+	requests := restmetrics.New(cfg.Registry)
+	counted := func(config *rest.Config) *rest.Config {
+		config = rest.CopyConfig(cmp.Or(config, cfg.API))
+		config.Wrap(requests.Wrap)
+		return config
+	}
+	s := &Server{cfg: cfg}
+	// Requests to kubelets are not counted: each node would leave a series behind.
+	s.cfg.Kubelets.REST, s.cfg.API = cmp.Or(cfg.Kubelets.REST, cfg.API), counted(cfg.API)
+	var err error
+	if s.pipeline, err = NewPipeline(s.cfg.PipelineConfig); err != nil {
+		return nil, err
+	}
+	guard, err := s.newGuard(counted(cfg.AuthenticationAPI), counted(cfg.AuthorizationAPI))
+	if err != nil {
+		return nil, err
+	}
+	p := s.pipeline
+	// Upstream fails this check in all three probes. To restart cures no API server.
+	const metadataSync = "metadata-informer-sync"
+	s.https, err = serving.New(ctx, serving.Config{
+		Settings: cfg.Serving, Admit: guard.Admit, Serves: p.API.Serves, Registry: cfg.Registry, Log: cfg.Log,
+		Handlers: map[string]http.Handler{"/apis": p.API, "/apis/": p.API, "/openapi/v2": p.API, "/openapi/v3": p.API, "/openapi/v3/": p.API},
+		Healthy:  []serving.Check{{Name: metadataSync}},
+		Live:     []serving.Check{{Name: "metric-collection-timely", Err: p.scraper.Live}, {Name: metadataSync}},
+		Ready: []serving.Check{
+			{Name: "metric-storage-ready", Err: p.warmedUp}, {Name: "metric-informer-sync", Err: s.synced}, {Name: metadataSync, Err: p.pods.Ready},
+		},
+	})
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *Server) newGuard(authentication, authorization *rest.Config) (*access.Guard, error) {
+	cfg := s.cfg
+	trust, err := access.NewTrust(cfg.Trust, cfg.Log)
+	if err != nil {
+		return nil, fmt.Errorf("certificate authorities of clients: %w", err)
+	}
+	for i, config := range [...]*rest.Config{authentication, authorization} {
+		if s.reviewers[i], err = apiclient.New(config); err != nil {
+			return nil, err
+		}
+	}
+	if !cfg.SkipLookup && (cfg.Trust.ClientCAFile == "" || cfg.Trust.FrontProxyCAFile == "") {
+		s.lookup = apiwatch.New(apiwatch.Config{
+			API: s.reviewers[0], Path: "/api/v1/namespaces/kube-system/configmaps", FieldSelector: "metadata.name=" + access.ConfigMapName, Log: cfg.Log,
+		}, trust)
+	}
+	return access.New(access.Config{Policy: cfg.Policy, Authentication: s.reviewers[0], Authorization: s.reviewers[1], Trust: trust, Log: cfg.Log}), nil
+}
+
+// synced says what has not been read from the API server yet.
+func (s *Server) synced() error {
+	err := cmp.Or(s.pipeline.nodes.Ready(), s.pipeline.pods.Ready())
+	if err == nil && s.lookup != nil && !s.cfg.TolerateLookupFailure && s.lookup.Ready() != nil {
+		return fmt.Errorf("the ConfigMap kube-system/%[1]s has not been read: that takes the role %[1]s-reader", access.ConfigMapName)
+	}
+	return err
+}
+
+// Port is the port that the server listens on, or 0.
+func (s *Server) Port() int { return s.https.Port() }
+
+// Run serves until ctx is done. Collection goes on until the last request has ended.
+func (s *Server) Run(ctx context.Context) error {
+	for _, client := range s.reviewers {
+		defer client.CloseIdleConnections()
+	}
+	var parts rungroup.Group
+	if s.lookup != nil {
+		parts.Add("certificate authorities", s.lookup.Run)
+	}
+	parts.Add("pipeline", s.pipeline.Run)
+	parts.Add("server", s.https.Run)
+	return parts.Run(ctx)
+}

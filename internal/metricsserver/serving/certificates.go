@@ -1,0 +1,129 @@
+package serving
+
+import (
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"k8s.io/client-go/util/cert"
+	cliflag "k8s.io/component-base/cli/flag"
+
+	"github.com/holdfast-dev/holdfast/internal/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/certfile"
+)
+
+// Certificates are what the server shows. Files are re-read when they change; while they
+// are broken, the last good pair is shown.
+type Certificates struct {
+	// CertFile and KeyFile are the default pair. Empty: apiserver.crt and apiserver.key in
+	// Dir, self-signed if they are missing.
+	CertFile, KeyFile string
+	// Dir is made if it is missing. Empty: the self-signed pair stays in memory.
+	Dir string
+	// SNI are pairs for certain server names, which may begin with "*.". A pair without
+	// names is for those in its certificate.
+	SNI []cliflag.NamedCertKey
+}
+
+// A source returns the current certificate.
+type source func() *tls.Certificate
+
+func tlsConfig(s Settings, log *slog.Logger) (*tls.Config, error) {
+	fallback, err := defaultPair(s, log)
+	if err != nil {
+		return nil, fmt.Errorf("serving certificate: %w", err)
+	}
+	named := s.Certificates.SNI
+	sources := make([]source, len(named))
+	for i, pair := range named {
+		if sources[i], err = openPair(pair.CertFile, pair.KeyFile, log); err != nil {
+			return nil, fmt.Errorf("--tls-sni-cert-key: %w", err)
+		}
+	}
+	config := &tls.Config{}
+	if s.TLS != nil {
+		config = s.TLS.Clone()
+	}
+	config.ClientAuth = tls.RequestClientCert // verified with each request, by the authorities of that moment
+	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		name := strings.ToLower(hello.ServerName)
+		if address, ok := hello.Conn.LocalAddr().(*net.TCPAddr); ok && name == "" {
+			name = address.IP.String()
+		}
+		_, domain, _ := strings.Cut(name, ".")
+		for _, wanted := range []string{name, "*." + domain} {
+			if c := byName(named, sources, wanted); c != nil {
+				return c, nil
+			}
+		}
+		return fallback(), nil
+	}
+	return config, nil
+}
+
+// byName returns the certificate for a name, or nil. Names that are given win over names
+// in certificates, as upstream.
+func byName(pairs []cliflag.NamedCertKey, sources []source, name string) *tls.Certificate {
+	if i := slices.IndexFunc(pairs, func(p cliflag.NamedCertKey) bool { return slices.Contains(p.Names, name) }); i >= 0 {
+		return sources[i]()
+	}
+	for i, pair := range pairs {
+		if c := sources[i](); len(pair.Names) == 0 && (c.Leaf.Subject.CommonName == name || slices.Contains(c.Leaf.DNSNames, name)) {
+			return c
+		}
+	}
+	return nil
+}
+
+func openPair(certFile, keyFile string, log *slog.Logger) (source, error) {
+	pair := certfile.NewPair(certFile, keyFile, func(err error) {
+		if err != nil {
+			log.Warn("cannot load the serving certificate", "file", certFile, "err", err)
+			return
+		}
+		log.Info("loaded the serving certificate", "file", certFile)
+	})
+	if pair.Certificate() == nil {
+		return nil, pair.Err()
+	}
+	return pair.Certificate, nil
+}
+
+func defaultPair(s Settings, log *slog.Logger) (source, error) {
+	c := s.Certificates
+	if c.CertFile != "" {
+		return openPair(c.CertFile, c.KeyFile, log)
+	}
+	certFile, keyFile := filepath.Join(c.Dir, "apiserver.crt"), filepath.Join(c.Dir, "apiserver.key")
+	if _, err := os.Stat(certFile); err == nil && c.Dir != "" {
+		return openPair(certFile, keyFile, log)
+	}
+	addresses := []net.IP{net.IPv4(127, 0, 0, 1)}
+	if bound, err := net.ResolveTCPAddr("tcp", s.Address); err == nil && bound.IP.IsGlobalUnicast() {
+		addresses = append(addresses, bound.IP)
+	}
+	certPEM, keyPEM, err := cert.GenerateSelfSignedCertKey("localhost", addresses, nil)
+	if err != nil {
+		return nil, err
+	}
+	if c.Dir == "" {
+		pair, err := tls.X509KeyPair(certPEM, keyPEM)
+		return func() *tls.Certificate { return &pair }, err
+	}
+	// The certificate comes last: where it is, its key is too.
+	if err = os.MkdirAll(c.Dir, 0o755); err == nil {
+		err = atomicfile.Write(keyFile, keyPEM, 0o600)
+	}
+	if err == nil {
+		err = atomicfile.Write(certFile, certPEM, 0o644)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w (name a writable folder with --cert-dir)", err)
+	}
+	return openPair(certFile, keyFile, log)
+}

@@ -1,0 +1,146 @@
+package serving
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/apimachinery/pkg/util/uuid"
+	"k8s.io/apiserver/pkg/endpoints/request"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
+)
+
+func newParser() request.RequestInfoFactory {
+	return request.RequestInfoFactory{APIPrefixes: sets.NewString("api", "apis"), GrouplessAPIPrefixes: sets.NewString("api")}
+}
+
+// ServeHTTP answers one request.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	defer s.logPanic(r)
+	id := r.Header.Get("Audit-Id") // the aggregator's, by which its audit log knows the request
+	if id == "" {
+		id = string(uuid.NewUUID())
+	}
+	w.Header().Set("Audit-Id", id)
+	w.Header().Set("Cache-Control", "no-cache, private")
+	if s.serveProbe(w, r) {
+		return
+	}
+	// Authorization and routing go by this one reading of the URL.
+	info, err := s.parser.NewRequestInfo(r)
+	if err != nil {
+		respond.Error(w, r, apierrors.NewBadRequest(err.Error()))
+		return
+	}
+	began, recorded := time.Now(), &recorder{w, http.StatusOK}
+	if err := s.serve(recorded, r, info); err != nil {
+		respond.Error(recorded, r, err)
+	}
+	s.metrics.observe(info, s.cfg.Serves(info), recorded.code, time.Since(began))
+}
+
+// serve hands r to its handler, or returns why not.
+func (s *Server) serve(w http.ResponseWriter, r *http.Request, info *request.RequestInfo) error {
+	if !s.active.TryAcquire(1) {
+		w.Header().Set("Connection", "close")
+		return apierrors.NewTooManyRequests("The server is shutting down, please try again later.", 5)
+	}
+	defer s.active.Release(1)
+	privileged, err := s.cfg.Admit(r, info)
+	if err != nil {
+		return err
+	}
+	defer s.inFlight.Add(-1)
+	if n := s.inFlight.Add(1); s.cfg.MaxInFlight > 0 && n > int64(s.cfg.MaxInFlight) && !privileged {
+		return apierrors.NewTooManyRequests("Too many requests, please try again later.", 1)
+	}
+	ctx := request.WithRequestInfo(r.Context(), info)
+	if !strings.HasPrefix(r.URL.Path, profilesPath) { // a profile takes as long as it is asked to
+		deadline := time.Now().Add(s.cfg.RequestTimeout)
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline)
+		defer cancel()
+		if err := http.NewResponseController(w).SetWriteDeadline(deadline); err != nil {
+			return err
+		}
+	}
+	s.mux.ServeHTTP(w, r.WithContext(ctx))
+	return nil
+}
+
+// logPanic shows what net/http would log at debug level only.
+func (s *Server) logPanic(r *http.Request) {
+	if p := recover(); p != nil {
+		if p != any(http.ErrAbortHandler) {
+			s.cfg.Log.Error("a request panicked", "path", r.URL.Path, "err", fmt.Sprintf("%v\n%s", p, debug.Stack()))
+		}
+		panic(http.ErrAbortHandler)
+	}
+}
+
+// A recorder notes the status code of a response.
+type recorder struct {
+	http.ResponseWriter
+	code int
+}
+
+func (r *recorder) WriteHeader(code int) {
+	r.code = code
+	r.ResponseWriter.WriteHeader(code)
+}
+
+func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
+
+// metrics have the names, labels and buckets of k8s.io/apiserver.
+type metrics struct {
+	requests *prometheus.CounterVec
+	duration *prometheus.HistogramVec
+}
+
+func newMetrics(to prometheus.Registerer, inFlight *atomic.Int64) *metrics {
+	labels := []string{"verb", "group", "version", "resource", "scope"}
+	fixed := prometheus.Labels{"component": "apiserver"}
+	m := &metrics{
+		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "apiserver_request_total", Help: "Requests answered, probes aside.", ConstLabels: fixed,
+		}, append(labels, "code")),
+		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "apiserver_request_duration_seconds", Help: "Time to answer a request.", ConstLabels: fixed,
+			Buckets: []float64{0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1, 1.25, 1.5, 2, 3, 4, 5, 6, 8, 10, 15, 20, 30, 45, 60},
+		}, labels),
+	}
+	to.MustRegister(m.requests, m.duration, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "apiserver_current_inflight_requests", Help: "Requests being answered.", ConstLabels: prometheus.Labels{"request_kind": "readOnly"},
+	}, func() float64 { return float64(inFlight.Load()) }))
+	return m
+}
+
+func (m *metrics) observe(info *request.RequestInfo, served bool, code int, took time.Duration) {
+	verb := "other"
+	if info.Verb == "get" || info.Verb == "list" || info.Verb == "watch" {
+		verb = strings.ToUpper(info.Verb)
+	}
+	var group, version, resource, scope string
+	if served {
+		group, version, resource = info.APIGroup, info.APIVersion, info.Resource
+		switch {
+		case info.Name != "":
+			scope = "resource"
+		case info.Namespace != "":
+			scope = "namespace"
+		default:
+			scope = "cluster"
+		}
+	}
+	m.requests.WithLabelValues(verb, group, version, resource, scope, strconv.Itoa(code)).Inc()
+	m.duration.WithLabelValues(verb, group, version, resource, scope).Observe(took.Seconds())
+}
