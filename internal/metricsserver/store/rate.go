@@ -15,6 +15,8 @@ const (
 	// overshoot is how far above the capacity a figure may be and still be imprecise
 	// rather than wrong.
 	overshoot = 1.25
+	// leap is the factor from which a counter that is under suspicion counts as having jumped.
+	leap = 2
 
 	// The capacity of a node that states none.
 	largestCPU    = 4096e9
@@ -31,7 +33,7 @@ type Series struct {
 	Start   int64   // see Sample
 	Base    Counter // where the next window begins; zero before the first sample
 	BaseAge time.Duration
-	// BeforeReset is the base before this one, if the counter fell between the two.
+	// BeforeReset is where the counter stood before it fell, until it is there again.
 	BeforeReset *Counter
 	Gap         Gap
 }
@@ -103,9 +105,11 @@ func (st *step) advance(s Series, sample Sample) Series {
 	if gap == gapNoProgress {
 		return s
 	}
-	s.BeforeReset = nil
-	if gap == gapReset {
+	switch {
+	case gap == gapReset && s.BeforeReset == nil:
 		s.BeforeReset = new(s.Base)
+	case s.BeforeReset != nil && (sample.CPU >= s.BeforeReset.CPU || s.restarted(sample)):
+		s.BeforeReset = nil
 	}
 	s.Start, s.Base, s.BaseAge = cmp.Or(sample.Start, s.Start), sample.Counter, 0
 	return s
@@ -113,11 +117,7 @@ func (st *step) advance(s Series, sample Sample) Series {
 
 // pair finds the window that a sample ends, and the core-nanoseconds used in it.
 func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration, gap Gap) {
-	bothStarts := s.Start != 0 && sample.Start != 0
-	// A start time that moves but stays before the last sample is no restart: cAdvisor
-	// derives it from the times of cgroup files.
-	restarted := bothStarts && sample.Start > s.Start && sample.Start > s.Base.Time-time.Second.Milliseconds()
-	if s.Base.CPU == 0 || restarted {
+	if s.Base.CPU == 0 || s.restarted(sample) {
 		// The counter was zero at the start. But the lifetime mean of a container that was
 		// running long before we first looked says nothing about the present.
 		age := between(sample.Start, sample.Time)
@@ -131,7 +131,7 @@ func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration
 	switch {
 	case sample.Counter == s.Base:
 		return 0, 0, gapNoProgress
-	case bothStarts && sample.Start < s.Start: // the counter of an earlier instance
+	case sample.Start != 0 && sample.Start < s.Start: // the counter of an earlier instance
 		return 0, 0, gapReset
 	case used < 0 && window <= 0 && s.BaseAge <= st.maxAge: // delivered out of order
 		return 0, 0, gapNoProgress
@@ -140,12 +140,12 @@ func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration
 	case st.clockSet || window <= 0 || (window-s.BaseAge).Abs() > cacheTolerance:
 		// Our clock knows when samples arrived, not when they were taken. It is the
 		// second choice, after the usage that the previous sample gave.
-		if s.Gap == gapNone && s.Window > 0 || s.BeforeReset != nil {
+		if s.Gap == gapNone && s.Window > 0 || s.returned(sample) {
 			return 0, 0, gapClock
 		}
 		window = s.BaseAge.Truncate(time.Millisecond)
-	case s.BeforeReset != nil && sample.CPU >= s.BeforeReset.CPU:
-		// The counter is back: the base was a stray reading, and the climb from it is not usage.
+	case s.returned(sample):
+		// The base was a stray reading, and the climb from it is not usage.
 		used, window = sample.CPU-s.BeforeReset.CPU, between(s.BeforeReset.Time, sample.Time)
 		if window < st.minWindow {
 			return 0, 0, gapClock
@@ -155,6 +155,27 @@ func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration
 		return 0, 0, gapNoProgress
 	}
 	return used, window, gapNone
+}
+
+// restarted reports whether a sample is of a later instance of the container.
+func (s *Series) restarted(sample Sample) bool {
+	if s.Start == 0 || sample.Start <= s.Start {
+		return false
+	}
+	if sample.CPU < s.Base.CPU {
+		return true
+	}
+	// A start time may move without a restart: cAdvisor derives it from the times of cgroup
+	// files. The counter tells, if it has gained far less than it had.
+	return sample.Start >= s.Base.Time && sample.CPU-s.Base.CPU > s.Base.CPU/leap
+}
+
+// returned reports whether a counter that fell has leapt back, rather than grown back.
+func (s *Series) returned(sample Sample) bool {
+	if s.BeforeReset == nil || sample.CPU < s.BeforeReset.CPU {
+		return false
+	}
+	return float64(sample.CPU-s.Base.CPU) > leap*float64(s.CPU)*s.BaseAge.Seconds()
 }
 
 // usage computes a rate and holds it against the node's capacity and our clock.

@@ -1,0 +1,301 @@
+package nodeclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"go.uber.org/goleak"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/test/kubeletsim"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// A fixture is a client and the kubelet of node edge-1.
+type fixture struct {
+	*kubeletsim.Kubelet
+	t      *testing.T
+	ca     *kubeletsim.Authority
+	target store.Target
+	client *Client
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newFixture(t *testing.T, cfg Config) *fixture {
+	f := &fixture{t: t, ca: kubeletsim.NewAuthority()}
+	var err error
+	f.Kubelet, err = kubeletsim.Start(t.Context(), kubeletsim.Config{
+		Name: "edge-1", Token: "secret", Certificate: f.ca.Issue("127.0.0.1"),
+		Pods: []kubeletsim.Pod{
+			{Namespace: "shop", Name: "web", Containers: []string{"proxy", "app"}},
+			{Namespace: "shop", Name: "db", Containers: []string{"sql"}, Claim: "orders"},
+		},
+	})
+	check(t, err)
+	t.Cleanup(f.Close)
+	f.target = f.Target()
+	f.restart(cfg)
+	return f
+}
+
+// restart replaces the client.
+func (f *fixture) restart(cfg Config) {
+	cfg.REST = &rest.Config{BearerToken: "secret", TLSClientConfig: rest.TLSClientConfig{CAData: f.ca.PEM()}}
+	cfg.UseNodeStatusPort, cfg.Log = true, slog.New(slog.DiscardHandler)
+	client, err := New(cfg)
+	check(f.t, err)
+	f.t.Cleanup(func() { client.Disconnect("edge-1") })
+	f.client = client
+}
+
+func (f *fixture) usage() *store.Report {
+	f.t.Helper()
+	report, err := f.client.Usage(f.t.Context(), new(f.target))
+	check(f.t, err)
+	return report
+}
+
+func (f *fixture) fails(reason scrapestatus.Reason, words string) {
+	f.t.Helper()
+	_, err := f.client.Usage(f.t.Context(), new(f.target))
+	if got, ok := errors.AsType[*scrapestatus.Failure](err); !ok || got.Reason != reason || got.Remedy == "" || !strings.Contains(got.Error(), words) {
+		f.t.Fatalf("got %s: %v; want %s with %q and a remedy", reasonOf(err), err, reason, words)
+	}
+}
+
+func (f *fixture) checkReport(r *store.Report) {
+	f.t.Helper()
+	var names []string
+	for _, c := range r.Containers {
+		names = append(names, c.Namespace+"/"+c.Pod+"/"+c.Name)
+		cores := float64(c.CPU) / float64(c.Time-c.Start) / 1e6
+		if !cmp.Equal(cores, kubeletsim.ContainerCores, cmpopts.EquateApprox(1e-6, 0)) || c.Memory != kubeletsim.ContainerMemory || c.Swap != kubeletsim.ContainerSwap {
+			f.t.Errorf("%+v: %v cores", c, cores)
+		}
+	}
+	if got, want := strings.Join(names, " "), "shop/db/sql shop/web/app shop/web/proxy"; got != want {
+		f.t.Errorf("containers %q, want %q", got, want)
+	}
+	if r.Node.CPU == 0 || r.Node.Memory != kubeletsim.NodeMemory || r.Node.Swap != kubeletsim.NodeSwap || r.Clock.IsZero() || r.Warning != nil {
+		f.t.Errorf("node %+v, clock %v, warning %v", r.Node, r.Clock, r.Warning)
+	}
+}
+
+func TestUsage(t *testing.T) {
+	for _, compressed := range []bool{false, true} {
+		f := newFixture(t, Config{Gzip: compressed})
+		f.SetFault(func(w http.ResponseWriter, r *http.Request) {
+			if got := r.Header.Get("Accept-Encoding"); (got == "gzip") != compressed {
+				t.Errorf("Accept-Encoding: %q", got)
+			}
+			f.ServeHTTP(w, r)
+		})
+		for range 3 {
+			f.checkReport(f.usage())
+		}
+		if accepted, _ := f.Connections(); accepted != 1 {
+			t.Errorf("%d connections for three scrapes", accepted)
+		}
+		// An idle connection that has died costs no scrape.
+		f.client.kubelets["edge-1"].conn.close()
+		f.checkReport(f.usage())
+	}
+}
+
+func TestSummaryFallback(t *testing.T) {
+	f := newFixture(t, Config{})
+	var missed atomic.Int32
+	f.SetFault(func(w http.ResponseWriter, r *http.Request) {
+		if r.RequestURI != "/stats/summary?only_cpu_and_memory=true" {
+			missed.Add(1)
+			r.URL.Path = "/nothing"
+		}
+		f.ServeHTTP(w, r)
+	})
+	f.checkReport(f.usage())
+	f.checkReport(f.usage())
+	if missed.Load() != 1 {
+		t.Errorf("asked %d times for what the node lacks", missed.Load())
+	}
+}
+
+func TestPathAnnotation(t *testing.T) {
+	f := newFixture(t, Config{})
+	f.SetFault(http.StripPrefix("/nodes/edge-1", f.Kubelet).ServeHTTP)
+	f.target.Path = "/nodes/edge-1/metrics/resource"
+	f.checkReport(f.usage())
+	f.target.Path = "@example.com/ HTTP/1.1\r\nX: y"
+	f.fails(scrapestatus.NotFound, "https://127.0.0.1:")
+}
+
+func TestDisk(t *testing.T) {
+	f := newFixture(t, Config{})
+	got, err := f.client.Disk(t.Context(), &f.target)
+	check(t, err)
+	fs := store.Filesystem{UsedBytes: 1 << 30, CapacityBytes: 10 << 30, AvailableBytes: 9 << 30, InodesUsed: 100, Inodes: 1000, InodesFree: 900}
+	container := func(name string) store.ContainerDisk { return store.ContainerDisk{Name: name, EphemeralBytes: 4 << 20} }
+	want := &store.Disk{Node: fs, Pods: []store.PodDisk{
+		{
+			Namespace: "shop", Name: "db", EphemeralBytes: 4 << 20, Containers: []store.ContainerDisk{container("sql")},
+			Volumes: []store.Volume{{Name: "data", Claim: "orders", Filesystem: fs}},
+		},
+		{Namespace: "shop", Name: "web", EphemeralBytes: 8 << 20, Containers: []store.ContainerDisk{container("app"), container("proxy")}},
+	}}
+	if diff := cmp.Diff(got, want, cmpopts.IgnoreTypes(time.Time{})); diff != "" {
+		t.Errorf("(-got +want):\n%s", diff)
+	}
+	f.SetFault(kubeletsim.Answer(http.StatusForbidden, ""))
+	if _, err := f.client.Disk(t.Context(), &f.target); !strings.Contains(fmt.Sprint(err), "resources: [nodes/stats], verbs: [get]") {
+		t.Errorf("the missing rule is not named: %v", err)
+	}
+}
+
+func TestBadAnswers(t *testing.T) {
+	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a redirect was followed") }))
+	defer elsewhere.Close()
+	for name, test := range map[string]struct {
+		fault  http.HandlerFunc
+		reason scrapestatus.Reason
+		words  string
+	}{
+		"401":          {kubeletsim.Answer(401, "Unauthorized"), scrapestatus.Unauthorized, "webhook"},
+		"403":          {kubeletsim.Answer(403, "no"), scrapestatus.Forbidden, "[nodes/metrics]"},
+		"404":          {http.NotFound, scrapestatus.NotFound, "404"},
+		"500":          {kubeletsim.Answer(500, "a\x1b[2J\nb"), scrapestatus.KubeletError, "a [2J b"},
+		"redirect":     {http.RedirectHandler(elsewhere.URL, 307).ServeHTTP, scrapestatus.Redirected, "307"},
+		"empty":        {kubeletsim.Answer(200, ""), scrapestatus.EmptyBody, "no samples"},
+		"scrape error": {kubeletsim.Answer(200, "resource_scrape_error 1\n"), scrapestatus.EmptyBody, "could not collect"},
+		"no metrics":   {kubeletsim.Answer(200, "<html>"), scrapestatus.BrokenBody, "line 1"},
+		"long line":    {kubeletsim.Answer(200, strings.Repeat("x", 1<<16)), scrapestatus.BrokenBody, "longer than"},
+		"endless":      {kubeletsim.Endless, scrapestatus.BodyTooLarge, "--kubelet-max-response-bytes"},
+		"2 GiB":        {kubeletsim.Huge, scrapestatus.BodyTooLarge, ""},
+		"gzip bomb":    {kubeletsim.Bomb, scrapestatus.BodyTooLarge, ""},
+		"hang-up":      {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, scrapestatus.Unreachable, "no answer"},
+		"huge header": {func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("X", strings.Repeat("x", 1<<17))
+		}, scrapestatus.BodyTooLarge, ""},
+		"cut off": {func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Length", "100")
+			fmt.Fprint(w, "node_memory_working_set_bytes 12")
+		}, scrapestatus.BrokenBody, "unexpected EOF"},
+		"too many containers": {func(w http.ResponseWriter, _ *http.Request) {
+			for i := range maxItems + 1 {
+				fmt.Fprintf(w, "container_swap_usage_bytes{container=\"c\",namespace=\"n\",pod=\"%d\"} 1\n", i)
+			}
+		}, scrapestatus.BodyTooLarge, "more than 10000"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, Config{MaxBodyBytes: 1 << 20})
+			f.usage()
+			f.SetFault(test.fault)
+			f.fails(test.reason, test.words)
+			f.SetFault(nil)
+			f.checkReport(f.usage())
+		})
+	}
+}
+
+func TestSlowAnswers(t *testing.T) {
+	f := newFixture(t, Config{})
+	for name, fault := range map[string]http.HandlerFunc{"hang": kubeletsim.Hang, "one byte a second": kubeletsim.Trickle} {
+		f.SetFault(nil)
+		f.usage()
+		f.SetFault(fault)
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		if _, err := f.client.Usage(ctx, &f.target); reasonOf(err) != scrapestatus.Timeout {
+			t.Errorf("%s: %v", name, err)
+		}
+		cancel()
+	}
+}
+
+func TestAddresses(t *testing.T) {
+	f := newFixture(t, Config{})
+	var dialed []string
+	dial := f.client.dial
+	f.client.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		host, _, _ := net.SplitHostPort(address)
+		switch dialed = append(dialed, host); host {
+		case "edge-1":
+			return nil, &net.DNSError{Err: "no such host"}
+		case "2001:db8::1":
+			return nil, &net.OpError{Op: "dial", Err: syscall.ENETUNREACH}
+		case "192.0.2.1":
+			return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+		}
+		return dial(ctx, network, address)
+	}
+	add := func(kind corev1.NodeAddressType, address string) {
+		f.target.Addresses = append(f.target.Addresses, corev1.NodeAddress{Type: kind, Address: address})
+	}
+	f.target.Addresses = nil
+	f.fails(scrapestatus.NoAddress, "InternalIP")
+	add(corev1.NodeHostName, "edge-1")
+	f.fails(scrapestatus.NameUnresolved, "no such host")
+	add(corev1.NodeInternalIP, "2001:db8::1")
+	f.fails(scrapestatus.Unreachable, "[2001:db8::1]")
+	add(corev1.NodeExternalIP, "192.0.2.1")
+	f.fails(scrapestatus.ConnectionRefused, "192.0.2.1")
+	add(corev1.NodeInternalIP, "127.0.0.1")
+	dialed = nil
+	f.usage()
+	f.client.kubelets["edge-1"].disconnect()
+	f.usage()
+	if got, want := strings.Join(dialed, " "), "edge-1 2001:db8::1 127.0.0.1 127.0.0.1"; got != want {
+		t.Errorf("dialed %s, want %s", got, want)
+	}
+
+	f.target.Addresses = nil
+	f.restart(Config{LocalNode: "edge-1"})
+	f.usage()
+}
+
+func TestSilentAddressLeavesTimeForTheNext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var dialed []string
+		start := time.Now()
+		c, err := New(Config{PlainHTTP: true, REST: &rest.Config{Dial: func(ctx context.Context, _, address string) (net.Conn, error) {
+			dialed = append(dialed, fmt.Sprint(address, " at ", time.Since(start)))
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}}})
+		check(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		_, err = c.Usage(ctx, &store.Target{Name: "n", Port: 1, Addresses: []corev1.NodeAddress{{Type: "Hostname", Address: "a"}, {Type: "Hostname", Address: "b"}}})
+		if got, want := strings.Join(dialed, ", "), "a:10250 at 0s, b:10250 at 5s"; got != want || reasonOf(err) != scrapestatus.Timeout {
+			t.Errorf("dialed %s, want %s; %v", got, want, err)
+		}
+	})
+}
+
+func TestPlainHTTPHasNoCredentials(t *testing.T) {
+	f := newFixture(t, Config{PlainHTTP: true})
+	plain := httptest.NewServer(f.Kubelet)
+	defer plain.Close()
+	f.target.Port = plain.Listener.Addr().(*net.TCPAddr).Port
+	f.fails(scrapestatus.Unauthorized, "http://")
+}

@@ -1,0 +1,145 @@
+package nodeclient
+
+import (
+	"fmt"
+	"io"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/test/kubeletsim"
+)
+
+func parse(b *reportBuilder, read func(io.Reader, *reportBuilder) error, body io.Reader) error {
+	b.begin(time.UnixMilli(7000))
+	if err := read(body, b); err != nil {
+		*b = reportBuilder{}
+		return err
+	}
+	return b.finish()
+}
+
+// simulated returns the answer of a node with so many pods of two containers.
+func simulated(t testing.TB, path string, pods int) string {
+	var cfg kubeletsim.Config
+	for i := range pods {
+		cfg.Pods = append(cfg.Pods, kubeletsim.Pod{Namespace: "shop", Name: fmt.Sprint("web-5d4f8c7b9d-", i), Containers: []string{"app", "proxy"}, Claim: "c"})
+	}
+	k, err := kubeletsim.Start(t.Context(), cfg)
+	check(t, err)
+	defer k.Close()
+	answer := httptest.NewRecorder()
+	k.ServeHTTP(answer, httptest.NewRequest("GET", path, nil))
+	return answer.Body.String()
+}
+
+const oddText = `container_cpu_usage_seconds_total 1
+container_cpu_usage_seconds_total{} 1
+container_cpu_usage_seconds_total{container="a
+container_cpu_usage_seconds_total{container="c",namespace="n",pod="p"} 2 5000
+container_cpu_usage_seconds_total{container="c",namespace="n",pod="p"} 900 4000
+container_memory_working_set_bytes{pod="p",container="c",namespace="n"} 3
+container_swap_usage_bytes{container="c",namespace="n",pod="p"} NaN
+node_swap_usage_bytes -1
+node_memory_working_set_bytes +Inf
+node_cpu_usage_seconds_total 4`
+
+func TestInvalidLinesAreSkipped(t *testing.T) {
+	var b reportBuilder
+	check(t, parse(&b, new(Client).readText, strings.NewReader(oddText)))
+	if got, want := fmt.Sprint(b.Node, b.Containers), "{{7000 4000000000} 0 0 -1} [{{n p c} {{5000 2000000000} 0 3 -1}}]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if !strings.Contains(fmt.Sprint(b.Warning), "invalid lines: 6") {
+		t.Errorf("warning: %v", b.Warning)
+	}
+}
+
+func TestPodListedTwice(t *testing.T) {
+	pod := func(year int) string {
+		return fmt.Sprintf(`{"podRef":{"namespace":"n","name":"p"},"startTime":"%[1]d-01-01T00:00:00Z","ephemeral-storage":{"usedBytes":%[1]d},
+			"containers":[{"name":"c","startTime":"%[1]d-01-01T00:00:00Z","memory":{"workingSetBytes":%[1]d}}]}`, year)
+	}
+	body := `{"pods":[` + pod(2001) + "," + pod(2003) + "," + pod(2002) + `]}`
+	var b reportBuilder
+	check(t, parse(&b, readSummaryUsage, strings.NewReader(body)))
+	disk, err := readSummaryDisk(strings.NewReader(body), time.Now())
+	check(t, err)
+	if len(b.Containers) != 1 || b.Containers[0].Memory != 2003 || len(disk.Pods) != 1 || disk.Pods[0].EphemeralBytes != 2003 {
+		t.Errorf("want the instance that started last: %+v, %+v", b.Containers, disk.Pods)
+	}
+}
+
+func checkSound(t *testing.T, r *store.Report) {
+	for i, c := range r.Containers {
+		if c.CPU < 0 || c.Memory < 0 || c.Swap < store.Unknown || c.Name == "" {
+			t.Errorf("%+v", c)
+		}
+		if i == 0 {
+			continue
+		}
+		p := r.Containers[i-1]
+		if order := store.ComparePods(p.Namespace, p.Pod, c.Namespace, c.Pod); order > 0 || order == 0 && p.Name >= c.Name {
+			t.Errorf("%+v comes before %+v", p, c)
+		}
+	}
+}
+
+// FuzzText holds that a report depends neither on the answer before nor on how it arrives.
+func FuzzText(f *testing.F) {
+	f.Add(simulated(f, resourcePath, 2), simulated(f, resourcePath, 1))
+	f.Add(oddText, simulated(f, resourcePath, 2))
+	f.Add(oddText, oddText)
+	read := new(Client).readText
+	f.Fuzz(func(t *testing.T, before, text string) {
+		var fresh, used reportBuilder
+		_ = parse(&used, read, strings.NewReader(before))
+		got, want := parse(&used, read, iotest.OneByteReader(strings.NewReader(text))), parse(&fresh, read, strings.NewReader(text))
+		if diff := cmp.Diff(used.Report, fresh.Report, cmpopts.EquateEmpty()); diff != "" || (got == nil) != (want == nil) {
+			t.Errorf("%v, want %v; (-got +want):\n%s", got, want, diff)
+		}
+		checkSound(t, &fresh.Report)
+	})
+}
+
+func FuzzSummary(f *testing.F) {
+	f.Add(simulated(f, summaryPath, 1))
+	f.Add(`{"pods":null,"node":{"cpu":null},"x":[]}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		var b reportBuilder
+		if parse(&b, readSummaryUsage, strings.NewReader(text)) == nil {
+			checkSound(t, &b.Report)
+		}
+		if disk, err := readSummaryDisk(strings.NewReader(text), time.Now()); err == nil {
+			for i, p := range disk.Pods {
+				if disk.Pod(p.Namespace, p.Name) != &disk.Pods[i] || p.EphemeralBytes < store.Unknown {
+					t.Errorf("%+v", p)
+				}
+			}
+		}
+	})
+}
+
+func BenchmarkText(b *testing.B) {
+	text, read := simulated(b, resourcePath, 30), new(Client).readText
+	var builder reportBuilder
+	b.ReportAllocs()
+	for b.Loop() {
+		check(b, parse(&builder, read, strings.NewReader(text)))
+	}
+}
+
+func BenchmarkSummaryDisk(b *testing.B) {
+	text := simulated(b, summaryPath, 30)
+	b.ReportAllocs()
+	for b.Loop() {
+		_, err := readSummaryDisk(strings.NewReader(text), time.Now())
+		check(b, err)
+	}
+}

@@ -1,0 +1,405 @@
+package scrape
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/common/expfmt"
+	"go.uber.org/goleak"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+const period = 15 * time.Second
+
+// A fixture is a running Scraper, and its client, log and recorder of events. The tests in
+// test/scraping use the real client.
+type fixture struct {
+	*Scraper
+	t        *testing.T
+	store    *store.Store
+	registry *prometheus.Registry
+	began    time.Time
+	disowned atomic.Bool
+
+	mu        sync.Mutex
+	faults    map[string]scrapestatus.Reason // by node, or by "disk " and node
+	calls     map[string][]time.Duration     // likewise
+	connected map[string]bool
+	told      []string
+}
+
+func scenario(t *testing.T, test func(*testing.T, *fixture)) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fixture{
+			t: t, store: store.New(store.Config{Resolution: period, DiskResolution: time.Minute}), registry: prometheus.NewPedanticRegistry(), began: time.Now(),
+			faults: map[string]scrapestatus.Reason{}, calls: map[string][]time.Duration{}, connected: map[string]bool{},
+		}
+		f.Scraper = New(Config{
+			Store: f.store, Client: f, Resolution: period, DiskResolution: time.Minute, Timeout: 10 * time.Second,
+			Owns: func(string) bool { return !f.disowned.Load() },
+			Event: func(t *store.Target, kind, reason, message string) {
+				fmt.Fprintln(f, "event", t.Name, kind, reason, message)
+			},
+			Registerer: f.registry, Log: slog.New(slog.NewTextHandler(f, nil)),
+		})
+		stop := runtest.Start(t, f.Run)
+		test(t, f)
+		if stop(); len(f.connected) > 0 {
+			t.Errorf("connections left: %v", f.connected)
+		}
+	})
+}
+
+func (f *fixture) call(ctx context.Context, node, key string) error {
+	f.mu.Lock()
+	f.calls[key], f.connected[node] = append(f.calls[key], time.Since(f.began)), true
+	fault := f.faults[key]
+	f.mu.Unlock()
+	if fault == "" {
+		return nil
+	}
+	if fault == scrapestatus.Timeout {
+		<-ctx.Done()
+	}
+	return &scrapestatus.Failure{Reason: fault, Message: "trouble", Remedy: "mend it"}
+}
+
+func (f *fixture) Usage(ctx context.Context, t *store.Target) (*store.Report, error) {
+	s := store.Sample{Counter: store.Counter{Time: time.Now().UnixMilli(), CPU: int64(time.Since(f.began)) + 1}, Memory: 1}
+	r := &store.Report{Node: s, Containers: []store.ContainerSample{{Sample: s}}, Clock: time.Now(), Trust: scrapestatus.ByAddress}
+	switch t.Name {
+	case "skewed":
+		r.Clock = r.Clock.Add(-time.Hour)
+	case "insecure":
+		r.Trust = scrapestatus.Insecure
+	}
+	return r, f.call(ctx, t.Name, t.Name)
+}
+
+func (f *fixture) Disk(ctx context.Context, t *store.Target) (*store.Disk, error) {
+	shared := []store.Volume{{Claim: "orders", Filesystem: store.Filesystem{UsedBytes: 7, Inodes: store.Unknown}}}
+	return &store.Disk{Received: time.Now(), Pods: []store.PodDisk{
+		{Namespace: "shop", Name: "db", EphemeralBytes: 5, Volumes: shared}, {Namespace: "shop", Name: "dump", Volumes: shared},
+	}}, f.call(ctx, t.Name, "disk "+t.Name)
+}
+
+func (f *fixture) Disconnect(node string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.connected, node)
+}
+
+func (f *fixture) Forget(node string) { f.Disconnect(node) }
+
+func (f *fixture) Write(line []byte) (int, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.told = append(f.told, string(line))
+	return len(line), nil
+}
+
+func (f *fixture) fail(key string, reason scrapestatus.Reason) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.faults[key] = reason
+}
+
+// take returns the times of the calls since it was last asked.
+func (f *fixture) take(key string) []time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer delete(f.calls, key)
+	return f.calls[key]
+}
+
+// tells checks the lines of the log and the events since it was last asked.
+func (f *fixture) tells(want ...string) {
+	f.t.Helper()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !slices.EqualFunc(f.told, want, strings.Contains) {
+		f.t.Errorf("told %q, want %q", f.told, want)
+	}
+	f.told = nil
+}
+
+func (f *fixture) add(names ...string) {
+	for _, name := range names {
+		f.Set(store.Target{Name: name, Ready: true})
+	}
+}
+
+func (f *fixture) status(node string) scrapestatus.Node {
+	r, _ := f.store.Record(node)
+	return r.Status
+}
+
+// exposes checks that /metrics has some texts, or with a leading "!" lacks them.
+func (f *fixture) exposes(texts ...string) {
+	f.t.Helper()
+	families, err := f.registry.Gather()
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	var page strings.Builder
+	for _, family := range families {
+		if _, err := expfmt.MetricFamilyToText(&page, family); err != nil {
+			f.t.Fatal(err)
+		}
+	}
+	for _, text := range texts {
+		if bare, absent := strings.CutPrefix(text, "!"); strings.Contains(page.String(), bare) == absent {
+			f.t.Errorf("want %s in:\n%.4000s", text, &page)
+		}
+	}
+}
+
+func wait(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+func names(n int) (list []string) {
+	for i := range n {
+		list = append(list, fmt.Sprint("node-", i))
+	}
+	return list
+}
+
+func TestReadyWithinOnePeriod(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.fail("hung", scrapestatus.Timeout)
+		f.add(append(names(500), "hung")...)
+		for f.Ready() != nil {
+			if wait(100 * time.Millisecond); time.Since(f.began) >= period {
+				t.Fatal(f.Ready())
+			}
+		}
+		f.exposes(`metrics_server_storage_points{type="node"} 500`, `metrics_server_storage_points{type="container"} 500`)
+		if f.add("new"); f.Ready() != nil {
+			t.Errorf("a new node ends readiness: %v", f.Ready())
+		}
+	})
+}
+
+func TestSpreadAndIndependent(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		all := names(600)
+		for _, name := range all[:60] {
+			f.fail(name, scrapestatus.Timeout)
+		}
+		f.add(all...)
+		wait(5 * period)
+		perSecond := make([]int, 15)
+		for _, name := range all[60:] {
+			calls := f.take(name)
+			last := calls[len(calls)-1]
+			perSecond[last%period/time.Second]++
+			s := f.store.Snapshot(name)
+			if s.Node.Window != period || s.Node.CPU != 1e9 || s.Received.Sub(f.began) != last {
+				t.Fatalf("%s, scraped at %v: %+v", name, calls, s)
+			}
+		}
+		if slices.Min(perSecond) < 18 || slices.Max(perSecond) > 54 {
+			t.Errorf("scrapes in each second: %v, want about 36", perSecond)
+		}
+		if err := f.Live(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestStuckSchedulerIsNotLive(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		if wait(time.Hour); f.Live() != nil {
+			t.Errorf("without nodes: %v", f.Live())
+		}
+		if f.lastPass.Store(&f.began); f.Live() == nil {
+			t.Error("live after an hour without a pass")
+		}
+	})
+}
+
+func TestFailureAndRecovery(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.add("a")
+		wait(3 * period)
+		f.take("a")
+		f.fail("a", scrapestatus.ConnectionRefused)
+		wait(2 * period)
+		if calls := f.take("a"); len(calls) != 3 || calls[1]-calls[0] != period/10 || f.store.Snapshot("a") == nil {
+			t.Errorf("want one retry and the last usage kept: calls at %v, %+v", calls, f.status("a"))
+		}
+		f.exposes(`metrics_server_node_scrape_status{node="a",reason="ConnectionRefused",state="Failing"} 1`,
+			`metrics_server_kubelet_request_total{success="false"} 3`, `metrics_server_node_points{node="a"} 2`)
+		wait(time.Hour)
+		if err := f.Ready(); !strings.Contains(fmt.Sprint(err), "trouble; mend it") || f.status("a").Points != 0 {
+			t.Errorf("after an hour: %v, %+v", err, f.status("a"))
+		}
+		f.tells("cannot be scraped", "event a Warning FailedToScrape ConnectionRefused: trouble; mend it")
+		f.fail("a", "")
+		wait(2 * period)
+		f.tells("scraped again", "event a Normal ScrapeRecovered")
+		if s := f.status("a"); s.State != scrapestatus.OK || s.Points != 2 || s.Failure != nil {
+			t.Errorf("%+v", s)
+		}
+	})
+}
+
+func TestNodeThatIsNotReady(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.fail("a", scrapestatus.ConnectionRefused)
+		f.Set(store.Target{Name: "a"})
+		wait(40 * period)
+		if calls := f.take("a"); len(calls) < 10 || len(calls) > 13 {
+			t.Errorf("want a back-off to four periods: %v", calls)
+		}
+		f.tells("waiting for a node")
+		f.exposes(`state="Waiting"`, `!success="false"`)
+		f.fail("a", "")
+		f.add("a")
+		if wait(time.Second); f.status("a").State != scrapestatus.OK {
+			t.Error("not scraped as soon as it is ready")
+		}
+	})
+}
+
+func TestNewNode(t *testing.T) {
+	scenario(t, func(_ *testing.T, f *fixture) {
+		f.fail("a", scrapestatus.HandshakeFailed)
+		f.Set(store.Target{Name: "a", Ready: true, Created: time.Now()})
+		wait(59 * time.Second)
+		f.tells("waiting for a node")
+		wait(2 * period)
+		f.tells("cannot be scraped", "FailedToScrape")
+	})
+}
+
+func TestSkippedNode(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.add("a")
+		wait(period)
+		f.take("a")
+		f.Set(store.Target{Name: "a", Skip: "it is virtual"})
+		wait(period)
+		if calls := f.take("a"); len(calls) > 0 || !strings.Contains(f.store.WhyNoNode("a"), "skipped: it is virtual") {
+			t.Errorf("calls at %v; %s", calls, f.store.WhyNoNode("a"))
+		}
+		f.exposes(`state="Skipped"`, "!last_request_time")
+	})
+}
+
+func TestChurnLeavesNothing(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.fail("node-0", scrapestatus.Timeout)
+		for round := range 20 {
+			f.add(names(10)...)
+			wait(time.Duration(round) * time.Second)
+			for _, name := range names(10) {
+				f.Remove(name)
+			}
+			f.exposes("!node-")
+		}
+		wait(time.Second)
+		f.exposes("!node-")
+		if n := len(f.nodes) + len(f.store.Records()) + len(f.connected); n > 0 {
+			t.Errorf("left: %v, %v, %v", f.nodes, f.store.Records(), f.connected)
+		}
+	})
+}
+
+func TestUpstreamMetrics(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.add("a")
+		wait(period)
+		f.exposes("metrics_server_manager_tick_duration_seconds_count 1", `metrics_server_kubelet_request_total{success="true"}`,
+			`metrics_server_kubelet_request_duration_seconds_bucket{node="a",le="0.005"}`, `metrics_server_kubelet_last_request_time_seconds{node="a"} 9.4668481`)
+		if diff := cmp.Diff(tickBuckets(period)[10:], []float64{10, 12.5, 15, 22.5, 30}); diff != "" {
+			t.Error(diff)
+		}
+	})
+}
+
+func TestDisk(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.fail("disk b", scrapestatus.Forbidden)
+		f.fail("disk c", scrapestatus.Forbidden)
+		f.add("a", "b", "c")
+		wait(4 * time.Minute)
+		if a, b := f.take("disk a"), f.take("disk b"); len(a) != 4 || len(b) != 1 {
+			t.Errorf("asked at %v, and where it is forbidden at %v", a, b)
+		}
+		if s := f.status("b"); s.State != scrapestatus.OK || reasonOf(s.DiskFailure) != scrapestatus.Forbidden {
+			t.Errorf("%+v", s)
+		}
+		f.tells("volumes and ephemeral storage are not collected")
+		f.exposes(`metrics_server_volume_used_bytes{namespace="shop",node="a",persistentvolumeclaim="orders"} 7`,
+			`metrics_server_pod_ephemeral_storage_used_bytes{namespace="shop",node="a",pod="db"} 5`, "!metrics_server_volume_inodes{")
+		f.fail("disk b", "")
+		if wait(diskRefusedPause); f.store.Disk("b") == nil || f.status("b").DiskFailure != nil {
+			t.Error("the rule was added, and nothing is collected")
+		}
+	})
+}
+
+func TestWarnings(t *testing.T) {
+	scenario(t, func(_ *testing.T, f *fixture) {
+		f.add("skewed")
+		wait(time.Minute)
+		f.tells("with a problem", "event skewed Warning ClockSkew the node's clock is 1h0m0s behind")
+		f.add("insecure")
+		wait(90 * time.Minute)
+		f.tells("kubelets are not verified", "kubelets are not verified")
+		f.exposes(`reason="ClockSkew",state="OK"`, `metrics_server_kubelet_trust_nodes{trust="Insecure"} 1`)
+	})
+}
+
+func TestNodeOfAnotherReplica(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.disowned.Store(true)
+		f.add("a")
+		wait(3*period + period/slots*slotOf("a"))
+		f.take("a")
+		for range 5 {
+			f.store.Merge(store.Record{
+				Status:   scrapestatus.Node{Name: "a"},
+				Snapshot: &store.Snapshot{Received: time.Now(), Node: store.Series{Usage: store.Usage{Window: period}}},
+			})
+			wait(period)
+		}
+		if calls := f.take("a"); len(calls) > 0 {
+			t.Errorf("scraped twice, at %v", calls)
+		}
+		f.exposes("!last_request_time")
+
+		// The owner has just missed the node's turn, and is found dead.
+		f.disowned.Store(false)
+		f.Rebalance()
+		if wait(time.Second); len(f.take("a")) != 1 {
+			t.Error("not taken over at once")
+		}
+
+		// An owner that lives and delivers nothing.
+		f.disowned.Store(true)
+		for range 20 {
+			if wait(period); f.store.Snapshot("a") == nil {
+				t.Fatal("nobody scrapes the node")
+			}
+		}
+	})
+}

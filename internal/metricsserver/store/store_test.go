@@ -1,0 +1,263 @@
+package store
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+)
+
+const period = 15 * time.Second
+
+func target(name string) *Target {
+	return &Target{Name: name, Capacity: Capacity{CPU: 96e9, Memory: 1 << 30}}
+}
+
+func newStore(nodes ...string) *Store {
+	s := New(Config{Resolution: period, DiskResolution: time.Minute})
+	for _, name := range nodes {
+		s.Add(target(name))
+	}
+	return s
+}
+
+func put(s *Store, node string, r *Report) {
+	status := scrapestatus.Node{Name: node, LastScrape: time.Now(), LastSuccess: time.Now()}
+	s.Put(Record{Status: status, Snapshot: s.Next(target(node), r)})
+}
+
+// sample takes seconds; times count from the start of a synctest bubble.
+func sample(at, cpu, start float64) Sample {
+	epoch := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli()
+	return Sample{Counter: Counter{epoch + int64(at*1e3), int64(cpu * 1e9)}, Start: epoch + int64(start*1e3), Memory: 1 << 20, Swap: 4096}
+}
+
+func container(name string, s Sample) ContainerSample {
+	return ContainerSample{ContainerRef{"shop", "web", name}, s}
+}
+
+func report(containers ...ContainerSample) *Report { return &Report{Containers: containers} }
+
+func served(s *Store, node string) string {
+	var parts []string
+	if p := s.Snapshot(node).Pod("shop", "web"); p != nil {
+		for _, c := range p.Containers {
+			parts = append(parts, strings.TrimSpace(fmt.Sprintf("%s %dm/%s", c.Name, c.CPU/1e6, c.Window)))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+func TestRates(t *testing.T) {
+	const old = -9000
+	// One scrape a period: the sample's time, counter and start, and what is served then.
+	type scrape struct {
+		at, cpu, start float64
+		want           string
+	}
+	warm := func(more ...scrape) []scrape {
+		return append([]scrape{{0, 1000, old, ""}, {15, 1015, old, "1000m/15s"}}, more...)
+	}
+	const held = "1000m/15s"
+	for name, scrapes := range map[string][]scrape{
+		"the window is the kubelet's":   warm(scrape{25, 1020, old, "500m/10s"}, scrape{45, 1025, old, "250m/20s"}),
+		"idle":                          warm(scrape{30, 1015, old, "0m/15s"}),
+		"fresh container":               {{0, 2, -4, "500m/4s"}},
+		"fresh and older than a period": {{0, 10, -40, "250m/40s"}},
+		"too fresh":                     {{0, 0.5, -0.1, ""}, {15, 8, -0.1, "500m/15s"}},
+		"restart":                       warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 5, 20, "200m/15s"}),
+		"restart a moment ago":          warm(scrape{30, 1, 29.9, held}, scrape{45, 4, 29.9, "200m/15s"}),
+		"restart with a higher counter": {{0, 1, old, ""}, {15, 5, 5, "500m/10s"}},
+		"start time drifts":             warm(scrape{30, 1018, -50, "200m/15s"}),
+		"start time jumps":              warm(scrape{30, 1018, 16, "200m/15s"}),
+		"earlier instance comes back":   warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 1020, old, "200m/10s"}, scrape{60, 12, 20, "300m/40s"}),
+		"same sample again":             warm(scrape{15, 1015, old, held}, scrape{45, 1030, old, "500m/30s"}),
+		"older sample":                  warm(scrape{10, 1010, old, held}, scrape{45, 1030, old, "500m/30s"}),
+		"same sample for ever":          warm(scrape{15, 1015, old, held}, scrape{15, 1015, old, held}, scrape{15, 1015, old, held}, scrape{15, 1015, old, ""}),
+		"counter reset":                 warm(scrape{30, 1, old, held}, scrape{45, 4, old, "200m/15s"}),
+		"counter dips and returns":      warm(scrape{30, 1, old, held}, scrape{45, 1030, old, "500m/30s"}),
+		"counter dips for longer":       warm(scrape{30, 1, old, held}, scrape{45, 4, old, "200m/15s"}, scrape{60, 1033, old, "400m/45s"}),
+		"counter catches up":            warm(scrape{30, 995, old, held}, scrape{45, 1010, old, held}, scrape{60, 1025, old, held}),
+		"counter is zero once":          warm(scrape{30, 0, old, held}, scrape{45, 1030, old, "500m/30s"}),
+		"counter leaps":                 warm(scrape{30, 9000, old, held}, scrape{45, 9003, old, "200m/15s"}),
+		"slightly above capacity":       warm(scrape{30, 2515, old, "96000m/15s"}),
+		"clock set back":                warm(scrape{0, 1018, old, held}, scrape{15, 1021, old, "200m/15s"}),
+		"clock set forward":             warm(scrape{3630, 1018, old, held}, scrape{3645, 1021, old, "200m/15s"}),
+		"clock stands still":            {{0, 1000, old, ""}, {0, 1003, old, "200m/15s"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newStore("a")
+				for i, scrape := range scrapes {
+					put(s, "a", report(container("", sample(scrape.at, scrape.cpu, scrape.start))))
+					if got := served(s, "a"); got != scrape.want {
+						t.Errorf("scrape %d: got %q, want %q", i, got, scrape.want)
+					}
+					time.Sleep(period)
+				}
+			})
+		})
+	}
+}
+
+// A step of 12 s looks like a cached sample, and would give five times the usage.
+func TestSmallClockStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore("a")
+		for i, shift := range []int{0, 0, -12, -12} {
+			r := report(container("", sample(float64(15*i+shift), float64(1000+15*i), -9000)))
+			r.Clock = time.Now().Add(time.Duration(shift) * time.Second)
+			put(s, "a", r)
+			if got := served(s, "a"); i > 0 && got != "1000m/15s" {
+				t.Errorf("scrape %d: %q", i, got)
+			}
+			time.Sleep(period)
+		}
+	})
+}
+
+func TestPodKeepsItsOtherContainers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore("a")
+		put(s, "a", report(container("app", sample(0, 100, -9000)), container("init", sample(0, 1, -10))))
+		time.Sleep(period)
+		finished := sample(15, 2, -10)
+		finished.Memory = 0
+		put(s, "a", report(container("app", sample(14, 114, -9000)), container("init", finished),
+			container("late", sample(15, 60, -585)), container("sidecar", sample(15, 0, 14))))
+		if got, want := served(s, "a"), "app 1000m/14s, late 100m/10m0s"; got != want {
+			t.Fatalf("got %q, want %q", got, want)
+		}
+		pod := s.Snapshot("a").Pod("shop", "web")
+		want := Usage{CPU: 1e9, Memory: 1 << 20, Swap: 4096, UnixMilli: time.Now().UnixMilli() - 1000, Window: 14 * time.Second}
+		if diff := cmp.Diff(pod.Containers[0].Usage, want); diff != "" {
+			t.Errorf("usage (-got +want):\n%s", diff)
+		}
+		if at, window := pod.Time(); at != want.UnixMilli || window != want.Window {
+			t.Errorf("the pod's time is %d, %s: not that of its earliest container", at, window)
+		}
+	})
+}
+
+func TestPodOnTwoNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore("old", "new")
+		for i := range 4 {
+			at := float64(15 * i)
+			put(s, "new", report(container("app", sample(at, 15+at, -15))))
+			put(s, "old", report(container("app", sample(at, 5000, -9000))))
+			if got := served(s, "new"); got != "app 1000m/15s" {
+				t.Errorf("scrape %d: %q", i, got)
+			}
+			time.Sleep(period)
+		}
+	})
+}
+
+func TestBoundedAge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore("a")
+		put(s, "a", &Report{Node: sample(0, 1, -10)})
+		s.Put(Record{Status: scrapestatus.Node{Name: "a"}, Disk: &Disk{Received: time.Now()}})
+		time.Sleep(3 * period)
+		if err := s.Ready(); err != nil || s.Snapshot("a") == nil {
+			t.Errorf("gone after three periods: %v", err)
+		}
+		time.Sleep(time.Second)
+		if s.Ready() == nil || s.Snapshot("a") != nil || s.Disk("a") == nil {
+			t.Errorf("want storage and no usage: %+v", s.Records())
+		}
+		time.Sleep(3 * time.Minute)
+		if s.Disk("a") != nil {
+			t.Error("storage is served after three of its periods")
+		}
+	})
+}
+
+func TestWhyNoPod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore()
+		says := func(want string) {
+			t.Helper()
+			if got := s.WhyNoPod("a", "shop", "web"); !strings.Contains(got, want) || strings.Contains(got, "192.0.2.1") {
+				t.Errorf("got %q, want %q in it, and no address", got, want)
+			}
+		}
+		put(s, "a", report())
+		says("not among the nodes")
+		s.Add(target("a"))
+		says("not been scraped yet")
+		put(s, "a", report(container("app", sample(0, 1, -9000))))
+		says("container app: it was sampled once")
+		time.Sleep(period)
+		put(s, "a", report(container("app", sample(15, 1e6, -9000))))
+		says("more than the node's capacity")
+		put(s, "a", report())
+		says("did not report the pod")
+		time.Sleep(time.Minute)
+		says("older than 45s")
+		s.Put(Record{Status: scrapestatus.Node{Name: "a", Failure: &scrapestatus.Failure{Reason: scrapestatus.UnknownCA, Message: "192.0.2.1"}}})
+		says("UnknownCA")
+	})
+}
+
+func TestExchange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		one, two := newStore("a"), newStore("a")
+		scrape := func(s *Store, at float64) {
+			put(s, "a", &Report{Node: sample(at, 100+at, -9000), Containers: []ContainerSample{container("app", sample(at, 100+at, -9000))}})
+			time.Sleep(period)
+		}
+		scrape(one, 0)
+		scrape(one, 15)
+		scrape(two, 30)
+		fromOne, _ := one.Since(0)
+		fromTwo, version := two.Since(0)
+		one.Merge(fromTwo[0])
+		two.Merge(fromOne[0])
+		if a, b := served(one, "a"), served(two, "a"); a != "app 1000m/15s" || b != a {
+			t.Errorf("a first sample won over a usage: %q, %q", a, b)
+		}
+		if echo, _ := two.Since(version); len(echo) > 0 {
+			t.Error("a merged record is passed on")
+		}
+		scrape(two, 45)
+		two.Merge(fromOne[0])
+		if got := served(two, "a"); got != "app 1000m/30s" {
+			t.Errorf("after taking over: %q", got)
+		}
+	})
+}
+
+// FuzzNoAbsurdUsage mixes sound samples with any numbers at all.
+func FuzzNoAbsurdUsage(f *testing.F) {
+	for seed := range uint64(20) {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, seed uint64) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		st := step{capacity: target("").Capacity, minWindow: 2 * time.Second, maxAge: 3 * period}
+		var s *Snapshot
+		for i := range 500 {
+			r := Report{Node: sample(float64(15*i), float64(100+i), -100)}
+			st.now = time.UnixMilli(r.Node.Time)
+			for _, field := range []*int64{&r.Node.Time, &r.Node.CPU, &r.Node.Start, &r.Node.Memory} {
+				if random.IntN(6) == 0 {
+					*field += int64(random.Uint64()) >> random.IntN(64)
+				}
+			}
+			s = next(s, &r, st)
+			u, ok := s.NodeUsage()
+			age := st.now.Sub(time.UnixMilli(u.UnixMilli))
+			if ok && (u.CPU < 0 || u.CPU > st.capacity.CPU || u.Memory <= 0 || u.Memory > st.capacity.Memory || u.Window < st.minWindow || age < 0 || age > 2*st.maxAge) {
+				t.Fatalf("scrape %d of %+v gives %+v", i, r.Node, u)
+			}
+		}
+	})
+}
