@@ -1,0 +1,17 @@
+// Command holdfast-node-cleanup is "holdfast node-cleanup" in a program of its own,
+// for its container image.
+package main
+
+import (
+	"os"
+
+	"github.com/holdfast-dev/holdfast/internal/nodecleanupcommand"
+)
+
+func main() {
+	cmd := nodecleanupcommand.New("holdfast-node-cleanup")
+	cmd.SilenceUsage = true
+	if cmd.Execute() != nil { // it has printed the error
+		os.Exit(1)
+	}
+}

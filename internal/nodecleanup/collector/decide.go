@@ -1,0 +1,113 @@
+package collector
+
+import (
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
+	"k8s.io/component-helpers/storage/volume"
+)
+
+// A nodeSet is the nodes of a cluster at one moment.
+type nodeSet struct {
+	nodes []*metav1.PartialObjectMetadata
+	hosts sets.Set[string] // their names and the values of their hostname labels
+}
+
+func newNodeSet(nodes []*metav1.PartialObjectMetadata) nodeSet {
+	s := nodeSet{nodes: nodes, hosts: make(sets.Set[string], len(nodes))}
+	for _, node := range nodes {
+		s.hosts.Insert(node.Name)
+		if host, ok := node.Labels[v1.LabelHostname]; ok {
+			s.hosts.Insert(host)
+		}
+	}
+	return s
+}
+
+// lost reports whether the node of a volume is certainly gone: its affinity names
+// hosts, none of them exists, and no other node satisfies the affinity.
+//
+// Anything less is not proof. A zone may be empty for a while, and a node that
+// merely lost a label still has its disks.
+func (s nodeSet) lost(pv *v1.PersistentVolume) bool {
+	named := hosts(pv)
+	if len(named) == 0 || s.hosts.HasAny(named...) {
+		return false
+	}
+	selector, err := nodeaffinity.NewNodeSelector(pv.Spec.NodeAffinity.Required)
+	if err != nil {
+		return false
+	}
+	return !slices.ContainsFunc(s.nodes, func(node *metav1.PartialObjectMetadata) bool {
+		return selector.Match(&v1.Node{ObjectMeta: node.ObjectMeta})
+	})
+}
+
+// hosts returns the hostnames that a volume's affinity allows, sorted. The
+// expressions of a term must all hold, and one term is enough.
+func hosts(pv *v1.PersistentVolume) []string {
+	if pv.Spec.NodeAffinity == nil || pv.Spec.NodeAffinity.Required == nil {
+		return nil
+	}
+	all := sets.New[string]()
+	for _, term := range pv.Spec.NodeAffinity.Required.NodeSelectorTerms {
+		var allowed sets.Set[string]
+		for _, e := range term.MatchExpressions {
+			if e.Key != v1.LabelHostname || e.Operator != v1.NodeSelectorOpIn {
+				continue
+			}
+			if values := sets.New(e.Values...); allowed == nil {
+				allowed = values
+			} else {
+				allowed = allowed.Intersection(values)
+			}
+		}
+		all = all.Union(allowed)
+	}
+	return sets.List(all)
+}
+
+// A target is what is deleted for a volume whose node is gone.
+type target int
+
+const (
+	nothing target = iota
+	theClaim
+	theVolume
+)
+
+// targetOf says what to delete for a volume whose node is gone.
+//
+//	Bound ── claim deleted ─► Released, policy Delete ─► volume deleted
+//	                      └─► Released, other policy: kept
+//	Available, any policy ─────────────────────────────► volume deleted
+//	Pending, Failed: kept
+func targetOf(pv *v1.PersistentVolume) target {
+	switch phase := pv.Status.Phase; {
+	case phase == v1.VolumeBound && pv.Spec.ClaimRef != nil:
+		return theClaim
+	case pv.DeletionTimestamp != nil && waitsForNode(pv):
+		return theVolume
+	case pv.DeletionTimestamp != nil:
+		return nothing
+	case phase == v1.VolumeAvailable && (pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID == ""): // with a UID it is being bound
+		return theVolume
+	case phase == v1.VolumeReleased && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete:
+		return theVolume
+	default:
+		return nothing
+	}
+}
+
+// directoryProvisioner makes Holdfast's directory volumes.
+const directoryProvisioner = "directory.holdfast.dev"
+
+// waitsForNode reports whether a volume has the finalizer that only the provisioner on
+// its node would remove. The finalizers of other provisioners are theirs.
+func waitsForNode(pv *v1.PersistentVolume) bool {
+	return pv.Annotations[volume.AnnDynamicallyProvisioned] == directoryProvisioner &&
+		slices.Contains(pv.Finalizers, volume.PVDeletionProtectionFinalizer)
+}

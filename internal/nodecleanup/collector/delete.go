@@ -1,0 +1,134 @@
+package collector
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	recordutil "k8s.io/client-go/tools/record/util"
+	"k8s.io/component-helpers/storage/volume"
+)
+
+const (
+	// reasonNodeDeleted is upstream's reason for the warning on a claim.
+	reasonNodeDeleted = "ReferencedNodeDeleted"
+	component         = "local-volume-node-cleanup"
+	// requestTimeout keeps an API server that hangs from stopping the loop.
+	requestTimeout = time.Minute
+)
+
+// step does what is due for an orphan and notes the progress in it.
+func (c *Collector) step(ctx context.Context, o *orphan) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if o.target == theVolume {
+		err := c.deleteVolume(ctx, o.pv)
+		o.done = err == nil
+		return err
+	}
+
+	ref := o.pv.Spec.ClaimRef
+	claim, err := c.cfg.Client.CoreV1().PersistentVolumeClaims(ref.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+	switch {
+	case err != nil && !apierrors.IsNotFound(err):
+		return fmt.Errorf("get claim %s/%s: %w", ref.Namespace, ref.Name, err)
+	case err == nil && claim.UID == ref.UID && claim.Spec.VolumeName == "":
+		return fmt.Errorf("claim %s/%s is still being bound to volume %s", ref.Namespace, ref.Name, o.pv.Name)
+	case err != nil, claim.UID != ref.UID, claim.Spec.VolumeName != o.pv.Name, claim.DeletionTimestamp != nil:
+		o.done = true
+		return nil
+	}
+	if !o.warned {
+		c.announce(ctx, o)
+		o.warned = true
+	}
+	if time.Now().Before(o.due) {
+		return nil
+	}
+	err = c.deleteClaim(ctx, claim)
+	o.done = err == nil
+	return err
+}
+
+// announce tells the owner of a claim that it is going to be deleted. The event is
+// created directly, because upstream's role may not patch one as a recorder does.
+func (c *Collector) announce(ctx context.Context, o *orphan) {
+	if c.cfg.DryRun {
+		return
+	}
+	ref, node, now := o.pv.Spec.ClaimRef, strings.Join(hosts(o.pv), ", "), metav1.Now()
+	log := c.cfg.Log.With("namespace", ref.Namespace, "object", ref.Name, "volume", o.pv.Name, "node", node)
+	log.Info("the node of a claim is gone", "wait", c.cfg.ClaimDelay)
+	_, err := c.cfg.Client.CoreV1().Events(ref.Namespace).Create(ctx, &v1.Event{
+		ObjectMeta:     metav1.ObjectMeta{Name: recordutil.GenerateEventName(ref.Name, now.UnixNano()), Namespace: ref.Namespace},
+		InvolvedObject: v1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: ref.Namespace, Name: ref.Name, UID: ref.UID},
+		Type:           v1.EventTypeWarning,
+		Reason:         reasonNodeDeleted,
+		Message: fmt.Sprintf("Volume %s is on node %s, which was deleted. This claim will be deleted at %s unless the node returns.",
+			o.pv.Name, node, o.due.UTC().Format(time.RFC3339)),
+		Source:         v1.EventSource{Component: component},
+		FirstTimestamp: now, LastTimestamp: now, Count: 1,
+	}, metav1.CreateOptions{})
+	if err != nil {
+		log.Warn("the event for a claim was lost", "err", err)
+	}
+}
+
+func (c *Collector) deleteClaim(ctx context.Context, claim *v1.PersistentVolumeClaim) error {
+	log := c.cfg.Log.With("namespace", claim.Namespace, "object", claim.Name, "volume", claim.Spec.VolumeName)
+	if c.cfg.DryRun {
+		log.Info("dry run: would delete claim")
+		return nil
+	}
+	switch err := c.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name, ifUnchanged(claim)); {
+	case err == nil:
+		c.metrics.claimsDeleted.Inc()
+		log.Info("deleted claim")
+	case !apierrors.IsNotFound(err):
+		c.metrics.claimsFailed.Inc()
+		return fmt.Errorf("delete claim %s/%s: %w", claim.Namespace, claim.Name, err)
+	}
+	return nil
+}
+
+func (c *Collector) deleteVolume(ctx context.Context, pv *v1.PersistentVolume) error {
+	phase := string(pv.Status.Phase)
+	log := c.cfg.Log.With("volume", pv.Name, "state", phase, "node", strings.Join(hosts(pv), ", "))
+	if c.cfg.DryRun {
+		log.Info("dry run: would delete volume")
+		return nil
+	}
+	switch err := c.finalizeAndDelete(ctx, pv); {
+	case err == nil:
+		c.metrics.volumesDeleted.WithLabelValues(phase).Inc()
+		log.Info("deleted volume")
+	case !apierrors.IsNotFound(err):
+		c.metrics.volumesFailed.WithLabelValues(phase).Inc()
+		return fmt.Errorf("delete volume %s: %w", pv.Name, err)
+	}
+	return nil
+}
+
+func (c *Collector) finalizeAndDelete(ctx context.Context, pv *v1.PersistentVolume) (err error) {
+	volumes := c.cfg.Client.CoreV1().PersistentVolumes()
+	if waitsForNode(pv) {
+		patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"$deleteFromPrimitiveList/finalizers":[%q]}}`,
+			pv.ResourceVersion, volume.PVDeletionProtectionFinalizer)
+		if pv, err = volumes.Patch(ctx, pv.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}); err != nil {
+			return fmt.Errorf("remove its finalizer: %w", err)
+		}
+	}
+	if pv.DeletionTimestamp != nil {
+		return nil
+	}
+	return volumes.Delete(ctx, pv.Name, ifUnchanged(pv))
+}
+
+func ifUnchanged(o metav1.Object) metav1.DeleteOptions {
+	return metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: new(o.GetUID()), ResourceVersion: new(o.GetResourceVersion())}}
+}
