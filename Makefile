@@ -33,7 +33,7 @@ test: deps build $(BIN)/tools/kubectl $(BIN)/tools/controlplane ## install what 
 deps: ## install the packages that a build and a node need
 	@./hack/deps $(if $(filter test,$(MAKECMDGOALS)),test)
 
-programs := $(BIN)/holdfast $(BIN)/holdfast-kubelet $(BIN)/holdfast-metrics-server
+programs := $(BIN)/holdfast $(BIN)/holdfast-kubelet $(BIN)/holdfast-provisioner $(BIN)/holdfast-metrics-server
 
 build: $(programs) runtime ## build the programs in cmd/ and the runtime beside them
 

@@ -1,0 +1,101 @@
+// Package controlsocket is how commands talk to the provisioner on their node:
+// HTTP over a Unix socket that only its user can open. The metrics port is open to
+// the cluster, and so is no place to order a wipe.
+package controlsocket
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"syscall"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+)
+
+type provisioner interface {
+	Entries() []lifecycle.Status
+	Wipe(ctx context.Context, path string) error
+}
+
+// Listen opens the socket. It replaces one that a crash has left.
+func Listen(ctx context.Context, path string) (net.Listener, error) {
+	if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSocket {
+		if conn, err := dial(ctx, path); err == nil {
+			conn.Close()
+		} else if errors.Is(err, syscall.ECONNREFUSED) {
+			_ = os.Remove(path) // if it stays, listening fails and says so
+		}
+	}
+	// The file gets the mode that the socket has when it is bound.
+	private := func(_, _ string, conn syscall.RawConn) error {
+		var chmodErr error
+		err := conn.Control(func(fd uintptr) { chmodErr = syscall.Fchmod(int(fd), 0o600) })
+		return errors.Join(err, chmodErr)
+	}
+	return (&net.ListenConfig{Control: private}).Listen(ctx, "unix", path)
+}
+
+func dial(ctx context.Context, path string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "unix", path)
+}
+
+// Handler serves what a [Client] asks.
+func Handler(p provisioner) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /entries", func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(p.Entries()) // fails only if the client has gone
+	})
+	mux.HandleFunc("POST /wipe", func(w http.ResponseWriter, r *http.Request) {
+		if err := p.Wipe(r.Context(), r.URL.Query().Get("path")); err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+		}
+	})
+	return mux
+}
+
+// A Client asks the provisioner that listens at Socket.
+type Client struct{ Socket string }
+
+// Entries returns the status of every volume.
+func (c Client) Entries(ctx context.Context) (entries []lifecycle.Status, err error) {
+	body, err := c.do(ctx, http.MethodGet, "/entries")
+	if err == nil {
+		err = json.Unmarshal(body, &entries)
+	}
+	return entries, err
+}
+
+// Wipe orders the wipe of the entry at a host path.
+func (c Client) Wipe(ctx context.Context, path string) error {
+	_, err := c.do(ctx, http.MethodPost, "/wipe?path="+url.QueryEscape(path))
+	return err
+}
+
+func (c Client) do(ctx context.Context, method, target string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, "http://provisioner"+target, nil)
+	if err != nil {
+		return nil, err
+	}
+	transport := &http.Transport{
+		DisableKeepAlives: true,
+		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx, c.Socket) },
+	}
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return nil, fmt.Errorf("reach the provisioner (run this as root where it runs, such as with kubectl exec): %w", err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode != http.StatusOK {
+		return nil, errors.New(string(bytes.TrimSpace(body)))
+	}
+	return body, err
+}

@@ -1,0 +1,184 @@
+// Package deleter destroys the data on a volume whose wipe is due: it confirms
+// with the API that the PV is still released, runs the class's cleaner in this
+// process or in a Job, within the time limit, and returns the proof.
+//
+// A Deleter is safe for concurrent use with different volumes.
+package deleter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/volumeevents"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/volumemetrics"
+	"github.com/holdfast-dev/holdfast/internal/retry"
+)
+
+const (
+	requestTimeout = 30 * time.Second
+	// Events about progress grow rarer, to stay within client-go's limit of one
+	// in five minutes.
+	firstProgress   = 2 * time.Second
+	longestProgress = 15 * time.Minute
+)
+
+type jobs interface {
+	Complete(ctx context.Context, task lifecycle.Task, check func() error) (started time.Time, err error)
+	Remove(ctx context.Context, name string) error
+}
+
+// Config is what a Deleter needs. All fields are required.
+type Config struct {
+	PVs       typedv1.PersistentVolumeInterface
+	Jobs      jobs
+	Inventory *inventory.Inventory
+	Settings  func() *settings.Settings
+	Events    *volumeevents.Reporter
+	Metrics   *volumemetrics.Metrics
+	Log       *slog.Logger
+}
+
+// A Deleter cleans the volumes of one node.
+type Deleter struct {
+	cfg     Config
+	cleaner *cleaner.Cleaner
+}
+
+// New returns a deleter.
+func New(cfg Config) *Deleter {
+	return &Deleter{cfg: cfg, cleaner: cleaner.New(cleaner.Config{Inventory: cfg.Inventory, Log: cfg.Log})}
+}
+
+// Clean makes one attempt at a task, and reports the outcome as an event. When ctx
+// is done a cleaner in this process is stopped, and a Job goes on.
+func (d *Deleter) Clean(ctx context.Context, task lifecycle.Task, progress func(string)) lifecycle.Cleaning {
+	result, err := d.attempt(ctx, task, progress)
+	if err != nil && ctx.Err() == nil {
+		d.cfg.Metrics.DeleteFailed(task.Record)
+		d.cfg.Events.Warning(task.PV, task.Record.Path, lifecycle.ReasonFailedDelete, err.Error())
+	}
+	result.Err = err
+	return result
+}
+
+func (d *Deleter) attempt(ctx context.Context, task lifecycle.Task, progress func(string)) (lifecycle.Cleaning, error) {
+	d.cleaner.SetBytesPerSecond(d.cfg.Settings().CleanBytesPerSecond.Value())
+	r := task.Record
+	d.cfg.Events.Normal(task.PV, r.Path, lifecycle.ReasonDelete, "cleaning "+r.Identity.Describe())
+	run := d.inProcess
+	if r.Job != "" {
+		run = d.inJob
+	}
+	report, err := run(ctx, task, progress)
+	if err != nil {
+		return lifecycle.Cleaning{}, err
+	}
+	proof := &lifecycle.Proof{
+		PVUID: r.PVUID, Job: r.Job, Method: report.Method, Verified: report.Verified,
+		Started: report.Started.UTC(), Seconds: report.Duration.Seconds(),
+	}
+	if r.Identity.Kind == inventory.Block {
+		task.Entry.Identity = report.Identity
+		found, err := d.cfg.Inventory.Probe(ctx, task.Entry)
+		if err != nil {
+			return lifecycle.Cleaning{}, fmt.Errorf("probe the device after its wipe: %w", err)
+		}
+		proof.Content = found.Content
+	}
+	message := fmt.Sprintf("wiped by %s in %s; verified: %s", report.Method, report.Duration.Round(time.Millisecond), report.Verified)
+	if report.Output != "" {
+		message += "; output: " + report.Output
+	}
+	d.cfg.Events.Normal(task.PV, r.Path, lifecycle.ReasonWiped, message)
+	return lifecycle.Cleaning{Proof: proof, Identity: report.Identity}, nil
+}
+
+// confirm reads the PV from the API: the cache may be behind, and the task may
+// have been queued for hours.
+func (d *Deleter) confirm(ctx context.Context, task lifecycle.Task) error {
+	if task.PV == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	pv, err := d.cfg.PVs.Get(ctx, task.PV.Name, metav1.GetOptions{})
+	if err != nil {
+		return fmt.Errorf("confirm that the PersistentVolume is released: %w", err)
+	}
+	if pv.UID != task.PV.UID || !localpv.Reclaimable(pv) || localpv.ClaimUID(pv) != task.Record.ClaimUID {
+		return errors.New("not wiped: the PersistentVolume has changed since it was released")
+	}
+	return nil
+}
+
+func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress func(string)) (cleaner.Report, error) {
+	progress("started")
+	req := request(task)
+	req.Confirm = func(ctx context.Context) error { return d.confirm(ctx, task) }
+	events, next := 1, time.Now().Add(firstProgress)
+	req.Progress = func(p cleaner.Progress) {
+		progress(p.String())
+		if time.Now().After(next) {
+			d.cfg.Events.Normal(task.PV, task.Record.Path, lifecycle.ReasonCleaning, p.String())
+			events++
+			next = time.Now().Add(retry.Pause(events, firstProgress, longestProgress))
+		}
+	}
+	d.cfg.Metrics.Running.Inc()
+	defer d.cfg.Metrics.Running.Dec()
+	report, err := withinLimit(ctx, task, func(ctx context.Context) (cleaner.Report, error) {
+		return d.cleaner.Clean(ctx, req)
+	})
+	if err != nil {
+		d.cfg.Metrics.Failed.Inc()
+	} else {
+		d.cfg.Metrics.Succeeded.Inc()
+	}
+	return report, err
+}
+
+func (d *Deleter) inJob(ctx context.Context, task lifecycle.Task, progress func(string)) (cleaner.Report, error) {
+	progress("in Job " + task.Record.Job)
+	req := request(task)
+	report, err := withinLimit(ctx, task, func(ctx context.Context) (cleaner.Report, error) {
+		started, err := d.cfg.Jobs.Complete(ctx, task, func() error { return errors.Join(d.cleaner.Check(ctx, req), d.confirm(ctx, task)) })
+		if err != nil {
+			return cleaner.Report{}, err
+		}
+		report, err := d.cleaner.Verify(ctx, req)
+		report.Started, report.Duration = started, time.Since(started)
+		return report, err
+	})
+	if ctx.Err() != nil {
+		return report, ctx.Err()
+	}
+	return report, errors.Join(err, d.cfg.Jobs.Remove(ctx, task.Record.Job))
+}
+
+// withinLimit calls clean under the class's time limit.
+func withinLimit(ctx context.Context, task lifecycle.Task, clean func(context.Context) (cleaner.Report, error)) (cleaner.Report, error) {
+	limit := task.Record.Class.CleanTimeout.Duration
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	report, err := clean(ctx)
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		err = fmt.Errorf("not finished within cleanTimeout (%s): %w", limit, err)
+	}
+	return report, err
+}
+
+func request(task lifecycle.Task) cleaner.Request {
+	r := task.Record
+	return cleaner.Request{Path: task.Entry.Path, Identity: r.Identity, Allow: r.Class.Allow, Spec: r.Class.Cleaner(r.Identity.Kind)}
+}

@@ -1,0 +1,332 @@
+package lifecycle
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"reflect"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// Facts are all that is known about one host path.
+type Facts struct {
+	Path  string
+	Entry inventory.Entry
+	// Class is the configuration that applies. Retired is set if the PV's own
+	// class no longer covers Path.
+	ClassName string
+	Class     settings.Class
+	Retired   bool
+	// StorageClass is nil if it does not exist.
+	StorageClass *storagev1.StorageClass
+	// PV is nil if there is none. Inherited is [localpv.Inherited].
+	PV        *v1.PersistentVolume
+	Inherited bool
+	// Record is that of the PV or, without a PV, of the entry's identity. It is
+	// zero for a new volume.
+	Record Record
+	// Lookalike is the path of a dirty volume that a new entry cannot be told from.
+	Lookalike string
+	// Conflicts are the other users of the same storage.
+	Conflicts []Conflict
+	// Findings are nil until a step has asked for them.
+	Findings *inventory.Findings
+	// WipeRequested is set if an operator has asked to wipe this entry.
+	WipeRequested bool
+}
+
+// A Conflict is another entry or PV that reaches some of the same bytes.
+type Conflict struct {
+	Path string
+	// PV is nil if none is known on this node.
+	PV *v1.PersistentVolume
+}
+
+func (c Conflict) String() string {
+	if c.PV == nil {
+		return fmt.Sprintf("shares its storage with %q", c.Path)
+	}
+	return fmt.Sprintf("shares its storage with PersistentVolume %s at %q", c.PV.Name, c.Path)
+}
+
+// An Action is what a [Step] asks for.
+type Action string
+
+// The actions. After Save and Probe, [Decide] is asked again.
+const (
+	Rest     Action = "rest"     // nothing, until the facts change
+	Save     Action = "save"     // write Step.Record
+	Probe    Action = "probe"    // get Facts.Findings
+	Create   Action = "create"   // create the PV
+	Withdraw Action = "withdraw" // delete the unbound PV
+	Clean    Action = "clean"    // start the cleaning, or go on with it
+	Delete   Action = "delete"   // delete the released PV of a wiped volume
+)
+
+// A Step is what to do next, and how to report the volume meanwhile.
+type Step struct {
+	Action Action
+	Record Record
+	State  State
+	// Reason is that of the event to send, if any.
+	Reason  string
+	Message string
+	// Capacity, if set, is what the PV's capacity is to be raised to.
+	Capacity *resource.Quantity
+}
+
+// Decide returns the next step for a volume.
+func Decide(f Facts) Step {
+	if f.PV == nil {
+		return withoutPV(f)
+	}
+	return withPV(f)
+}
+
+func rest(state State, reason, format string, args ...any) Step {
+	return Step{Action: Rest, State: state, Reason: reason, Message: fmt.Sprintf(format, args...)}
+}
+
+// record returns f.Record brought up to date with the entry and the class.
+func (f Facts) record() Record {
+	r := f.Record
+	r.Path, r.Class = f.Path, f.Class
+	if f.Entry.Err == nil && r.Identity.Compare(f.Entry.Identity) == inventory.Same {
+		r.Identity = f.Entry.Identity
+	}
+	return r
+}
+
+func withPV(f Facts) Step {
+	pv, r := f.PV, f.record().Observe(f.PV)
+	if r.Identity == (inventory.Identity{}) {
+		r.Identity = firstIdentity(f)
+	}
+	fault, faulty := mismatch(f.Entry, r.Identity)
+	if fault.Reason == ReasonUnidentified && f.WipeRequested && localpv.Reclaimable(pv) {
+		r.Identity = f.Entry.Identity
+	}
+	claimed := func(c Conflict) bool { return c.PV != nil && !localpv.Unbound(c.PV) }
+	if !faulty && r.Phase == PhaseOffered && slices.ContainsFunc(f.Conflicts, claimed) {
+		r.Phase, r.Proof = PhaseUsed, nil // by way of the other PV
+	}
+
+	switch {
+	case !reflect.DeepEqual(r, f.Record):
+		return Step{Action: Save, Record: r}
+	case pv.DeletionTimestamp != nil && faulty:
+		return fault
+	case pv.DeletionTimestamp != nil:
+		return rest(stateOf(pv), "", "its PersistentVolume is being deleted")
+	case r.Phase == PhaseWiped:
+		return Step{Action: Delete, State: StateCleaning}
+	case faulty:
+		// What a tmpfs or zram device held has gone with it.
+		evaporated := fault.Reason == ReasonReplaced && r.Identity.Volatile && localpv.Reclaimable(pv)
+		if localpv.Unbound(pv) || evaporated {
+			fault.Action = Withdraw
+		}
+		return fault
+	case localpv.Unbound(pv):
+		return unbound(f)
+	case stateOf(pv) == StateReleased:
+		return released(f)
+	}
+	return resized(f)
+}
+
+// firstIdentity returns the identity of a PV that has no record. Upstream's PVs
+// carry none, so what is at their path is trusted if it fits their description;
+// otherwise the identity stays zero.
+func firstIdentity(f Facts) inventory.Identity {
+	if text, ok := f.PV.Annotations[localpv.AnnIdentity]; ok {
+		if id, err := inventory.ParseIdentity(text); err == nil {
+			return id
+		}
+		return inventory.Identity{}
+	}
+	capacity := f.PV.Spec.Capacity.Storage()
+	switch {
+	case f.Entry.Err != nil,
+		f.Entry.Kind != inventory.Block && localpv.Mode(f.PV) == v1.PersistentVolumeBlock,
+		f.Entry.Kind == inventory.Block && f.Entry.Size < capacity.Value(),
+		f.Inherited && !localpv.Capacity(f.Entry.Size).Equal(*capacity):
+		return inventory.Identity{}
+	}
+	return f.Entry.Identity
+}
+
+// mismatch reports whether entry is anything but the recorded volume.
+func mismatch(entry inventory.Entry, recorded inventory.Identity) (Step, bool) {
+	if entry.Err != nil {
+		return rest(StateVanished, ReasonVanished, "%v", entry.Err), true
+	}
+	switch match := recorded.Compare(entry.Identity); {
+	case recorded == inventory.Identity{} || match == inventory.Unknown:
+		return rest(StateFailed, ReasonUnidentified,
+			"cannot tell whether %s is the volume that was offered; once released, it is wiped only on request", entry.Identity.Describe()), true
+	case match == inventory.Different:
+		return rest(StateFailed, ReasonReplaced,
+			"was %s and is now %s; put the volume back, or delete its PersistentVolume", recorded.Describe(), entry.Identity.Describe()), true
+	}
+	return Step{}, false
+}
+
+func stateOf(pv *v1.PersistentVolume) State {
+	switch {
+	case localpv.ClaimUID(pv) == "":
+		return StateOffered
+	case pv.Status.Phase == v1.VolumeReleased, pv.Status.Phase == v1.VolumeFailed:
+		return StateReleased
+	}
+	return StateBound
+}
+
+func unbound(f Facts) Step {
+	withdraw := func(why string) Step {
+		return Step{Action: Withdraw, State: StateOffered, Reason: ReasonWithdrawn, Message: why}
+	}
+	if f.Record.Phase == PhaseWiping {
+		return withdraw("was made available before its wipe had finished")
+	}
+	if f.Retired {
+		return withdraw(fmt.Sprintf("class %q is no longer configured for it", f.ClassName))
+	}
+	for _, c := range f.Conflicts {
+		// Of two unbound PVs one stays: the one made by hand, else the first by name.
+		if c.PV != nil && (!localpv.Unbound(c.PV) || c.PV.Annotations[localpv.AnnProvisionedBy] == "" || c.PV.Name < f.PV.Name) {
+			return withdraw(c.String())
+		}
+	}
+	step := resized(f)
+	if step.Reason == ReasonShrunk {
+		step.Action = Withdraw
+	}
+	return step
+}
+
+func resized(f Facts) Step {
+	state, was, now := stateOf(f.PV), f.PV.Spec.Capacity.Storage(), localpv.Capacity(f.Entry.Size)
+	switch {
+	case f.Entry.Size < was.Value():
+		return rest(state, ReasonShrunk, "has shrunk from %s to %s", was, now)
+	case now.Cmp(*was) <= 0:
+		return Step{Action: Rest, State: state}
+	case state == StateBound && (f.StorageClass == nil || !ptr.Deref(f.StorageClass.AllowVolumeExpansion, false)):
+		return rest(state, ReasonGrown, "has grown from %s to %s; set allowVolumeExpansion in StorageClass %q to pass that on to its claim", was, now, f.ClassName)
+	}
+	step := rest(state, ReasonGrown, "has grown from %s to %s", was, now)
+	step.Capacity = now
+	return step
+}
+
+func released(f Facts) Step {
+	switch policy := f.PV.Spec.PersistentVolumeReclaimPolicy; {
+	case policy == v1.PersistentVolumeReclaimRetain:
+		return rest(StateReleased, "", "retained; set its reclaim policy to Delete to have it wiped")
+	case policy == v1.PersistentVolumeReclaimRecycle:
+		return rest(StateReleased, ReasonUnsupportedPolicy, "Volume has unsupported PersistentVolumeReclaimPolicy: Recycle")
+	case policy != v1.PersistentVolumeReclaimDelete:
+		return rest(StateReleased, ReasonUnknownPolicy, "Volume has unrecognized PersistentVolumeReclaimPolicy")
+	case !localpv.Reclaimable(f.PV):
+		return rest(StateFailed, "", "its PersistentVolume has failed: %s", f.PV.Status.Message)
+	}
+	for _, c := range f.Conflicts {
+		if c.PV != nil && !localpv.Reclaimable(c.PV) {
+			return rest(StateFailed, ReasonFailedDelete, "not wiped: %s", c)
+		}
+	}
+	return Step{Action: Clean, State: StateCleaning}
+}
+
+func withoutPV(f Facts) Step {
+	switch {
+	case f.Entry.Err != nil && f.Record.Phase != "":
+		return rest(StateVanished, "", "%v", f.Entry.Err)
+	case f.Entry.Err != nil:
+		return rest(unusable(f.Entry.Err), ReasonNotOffered, "%v", f.Entry.Err)
+	case !f.Class.Accepts(f.Entry.Kind):
+		return rest(StateIgnored, ReasonNotOffered, "is a mount point, but class %q has volumeMode Block", f.ClassName)
+	case len(f.Conflicts) > 0:
+		return rest(StateInUse, ReasonNotOffered, "%s", f.Conflicts[0])
+	case f.Record.Phase != "" && !reflect.DeepEqual(f.record(), f.Record):
+		return Step{Action: Save, Record: f.record()}
+	case f.Record.Phase == PhaseWiping:
+		return Step{Action: Clean, State: StateCleaning}
+	case f.Findings == nil:
+		return Step{Action: Probe}
+	}
+	if err := f.Findings.Check(f.Class.Allow); err != nil {
+		system := func(h inventory.Hazard) bool {
+			return h.Kind == inventory.SystemDisk && !slices.Contains(f.Class.Allow, h.Kind)
+		}
+		if slices.ContainsFunc(f.Findings.Hazards, system) {
+			return rest(StateSystem, ReasonNotOffered, "%v", err)
+		}
+		return rest(StateInUse, ReasonNotOffered, "%v", err)
+	}
+
+	policy, why := judge(f)
+	switch {
+	case policy == settings.Wipe, policy == settings.Hold && f.WipeRequested:
+		r := f.record()
+		r.Phase, r.Identity, r.Proof = PhaseWiping, f.Entry.Identity, nil
+		return Step{Action: Save, Record: r}
+	case policy == settings.Hold:
+		return rest(StateHeld, ReasonNotOffered, "%s", why)
+	case f.StorageClass == nil:
+		return rest(StateFree, ReasonNotOffered,
+			"StorageClass %q does not exist; create it with provisioner kubernetes.io/no-provisioner and volumeBindingMode WaitForFirstConsumer", f.ClassName)
+	}
+	r := f.record()
+	r.Phase, r.Identity, r.ClaimUID = PhaseOffered, f.Entry.Identity, ""
+	return Step{Action: Create, Record: r, State: StateOffered}
+}
+
+// unusable tells a stray entry from a disk that is broken.
+func unusable(err error) State {
+	for _, stray := range []error{fs.ErrNotExist, inventory.ErrNotMountPoint, inventory.ErrUnsupported, inventory.ErrNoCapacity, inventory.ErrBadName} {
+		if errors.Is(err, stray) {
+			return StateIgnored
+		}
+	}
+	return StateFailed
+}
+
+// judge decides by content and history whether a volume without a PV is offered,
+// wiped first, or held, and why it would be held.
+//
+// An empty filesystem is known to be empty. A device only looks empty, as just
+// its ends are read, so its record counts for more than its looks.
+func judge(f Facts) (_ settings.Policy, why string) {
+	r, found, policy := f.Record, f.Findings, f.Class.DirtyVolumePolicy
+	device := f.Entry.Kind == inventory.Block
+	untouched := found.Empty || device && r.Proof != nil && r.Proof.Content == found.Content
+	dirty := r.Phase == PhaseUsed || r.Phase == PhaseUnsure
+	switch {
+	case !device && found.Empty, r.Phase == PhaseClean && untouched:
+		return settings.Offer, ""
+	case f.Lookalike != "":
+		return settings.Hold, fmt.Sprintf("cannot be told from the used volume that was at %q; wipe it to have it offered", f.Lookalike)
+	case dirty && r.Retain:
+		return settings.Hold, "may hold data that its last PersistentVolume retained; wipe it to have it offered"
+	case dirty && policy == settings.Wipe, r.Phase == PhaseUnsure && untouched:
+		return settings.Wipe, ""
+	case dirty:
+		return settings.Hold, "may hold a claim's data, as its PersistentVolume was deleted without a wipe; wipe it to have it offered"
+	case found.Empty && policy != settings.Wipe:
+		return settings.Offer, ""
+	case device && !f.Class.AllowsSignatures(found.Signatures):
+		return settings.Hold, fmt.Sprintf("is not empty (%s); wipe it, or set dirtyVolumePolicy and allowedSignatures %q", found.Content, found.Signatures)
+	}
+	return policy, fmt.Sprintf("is not empty (%s); wipe it, or set dirtyVolumePolicy", found.Content)
+}

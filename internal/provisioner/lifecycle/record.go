@@ -1,0 +1,155 @@
+// Package lifecycle is the state machine of a local volume: what is recorded
+// about it, and the next step that follows from the facts. Everything here is
+// pure; the reconciler gathers the facts and carries out the steps.
+package lifecycle
+
+import (
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// A Phase says what may be on a volume. It is written to disk before the step
+// that it permits.
+//
+//	                       claimed         released, Delete
+//	(new) ─────► Offered ──────────► Used ─────────────────► Wiping ◄── policy, operator
+//	              ▲ │ │                ▲                      │ │ ▲
+//	    create PV │ │ │                └── retained, rebound ─┘ │ │ looks untouched
+//	              │ │ └── PV went unseen ──► Unsure ────────────│─┘
+//	              │ ▼ PV deleted               ▲ PV went unseen ▼ verified
+//	             Clean ◄───── PV deleted ──────┴───────────── Wiped
+//
+// A wipe of a volume that has no PV leads straight to Clean.
+type Phase string
+
+// The phases.
+const (
+	PhaseClean   Phase = "Clean"   // no PV, and no claim since the last wipe
+	PhaseOffered Phase = "Offered" // a PV exists or is about to; no claim was seen
+	PhaseUsed    Phase = "Used"    // a claim had it, and nobody has given up its data
+	PhaseWiping  Phase = "Wiping"  // its data is to be destroyed, and may be in part
+	PhaseWiped   Phase = "Wiped"   // the wipe is verified; the released PV still exists
+	PhaseUnsure  Phase = "Unsure"  // its PV went while nobody watched: a claim may have had it
+)
+
+// A Record is the durable state of one volume. It follows the volume's identity,
+// and so outlives its PV and its name.
+type Record struct {
+	// ID names the record. It is empty until the record is first saved.
+	ID       string             `json:"id"`
+	Phase    Phase              `json:"phase"`
+	Identity inventory.Identity `json:"identity"`
+	// Path is where the volume was last seen on the host.
+	Path string `json:"path"`
+	// Class is kept so that the volume can be cleaned after its class is removed.
+	Class settings.Class `json:"class"`
+	// PV is the name of its PV, empty once that is known to be gone. PVUID is
+	// empty while the PV is being created.
+	PV       string    `json:"pv,omitempty"`
+	PVUID    types.UID `json:"pvUID,omitempty"`
+	ClaimUID types.UID `json:"claimUID,omitempty"`
+	// Retain is set if the last reclaim policy seen was not Delete.
+	Retain bool `json:"retain,omitempty"`
+	// Job names a cleanup Job that may exist.
+	Job string `json:"job,omitempty"`
+	// Proof is that of the last wipe, if no claim was seen since.
+	Proof *Proof `json:"proof,omitempty"`
+}
+
+// A Proof describes a verified wipe.
+type Proof struct {
+	// PVUID is that of the released PV, if there was one.
+	PVUID    types.UID `json:"pvUID,omitempty"`
+	Method   string    `json:"method"`
+	Verified string    `json:"verified"`
+	Started  time.Time `json:"started"`
+	Seconds  float64   `json:"seconds"`
+	// Job names the Job that did it, if one did.
+	Job string `json:"job,omitempty"`
+	// Content is what a device looked like afterwards: a cleaner may leave a new
+	// filesystem.
+	Content string `json:"content,omitempty"`
+}
+
+// Describes reports whether pv is the PV of this record.
+func (r Record) Describes(pv *v1.PersistentVolume) bool {
+	if r.PVUID != "" {
+		return pv.UID == r.PVUID
+	}
+	return pv.Name == r.PV && pv.Annotations[localpv.AnnIdentity] == r.Identity.String()
+}
+
+// Observe returns the record after its PV was seen as pv.
+func (r Record) Observe(pv *v1.PersistentVolume) Record {
+	claim := localpv.ClaimUID(pv)
+	r.PV, r.PVUID = pv.Name, pv.UID
+	r.Retain = pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete
+	switch {
+	case localpv.Reclaimable(pv):
+		if r.Phase != PhaseWiped || r.ClaimUID != claim {
+			r.Phase, r.ClaimUID, r.Proof = PhaseWiping, claim, nil
+		}
+	case claim != "", r.Phase == PhaseWiping && (r.Retain || !localpv.Unbound(pv)):
+		r.Phase, r.ClaimUID, r.Proof = PhaseUsed, claim, nil
+	case r.Phase != PhaseUsed && r.Phase != PhaseWiping:
+		r.Phase, r.ClaimUID = PhaseOffered, ""
+	}
+	return r
+}
+
+// Detach returns the record after its PV has gone. last is the PV's final state,
+// or nil if its deletion was not seen.
+func (r Record) Detach(last *v1.PersistentVolume) Record {
+	if last != nil {
+		r = r.Observe(last)
+	}
+	if r.Phase == PhaseOffered || r.Phase == PhaseWiped {
+		r.Phase = PhaseClean
+		if last == nil {
+			r.Phase = PhaseUnsure
+		}
+	}
+	r.PV, r.PVUID = "", ""
+	return r
+}
+
+// Wiped returns the record after a cleaning that succeeded.
+func (r Record) Wiped(c Cleaning) Record {
+	r.Phase, r.Proof, r.Identity, r.Job = PhaseWiped, c.Proof, c.Identity, ""
+	if r.PV == "" {
+		r.Phase = PhaseClean
+	}
+	return r
+}
+
+// SameWipe reports whether a cleaning that began under r still counts under next.
+func (r Record) SameWipe(next Record) bool {
+	return r.Phase == PhaseWiping && next.Phase == PhaseWiping && r.ClaimUID == next.ClaimUID
+}
+
+// A Task asks for the cleaning of a volume in [PhaseWiping].
+type Task struct {
+	Record Record
+	// Entry is the volume as the provisioner sees it.
+	Entry inventory.Entry
+	// PV is the released PV, or nil.
+	PV *v1.PersistentVolume
+}
+
+// A Cleaning is how far a [Task] has got.
+type Cleaning struct {
+	// Progress is for people. It is empty unless the task is queued or running.
+	Progress string
+	// Err is why the last attempt failed. The next is due at RetryAt.
+	Err     error
+	RetryAt time.Time
+	// Proof is set on success, with the Identity that the volume has now.
+	Proof    *Proof
+	Identity inventory.Identity
+}

@@ -1,0 +1,187 @@
+// Package localpv builds and reads the PersistentVolumes of discovered disks.
+// Names, affinity and capacity are exactly those of
+// kubernetes-sigs/sig-storage-local-static-provisioner v2.9.0. All functions are pure.
+package localpv
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// Annotations of a PV.
+const (
+	// AnnProvisionedBy names the provisioner. It also keeps the controller
+	// manager from failing a released PV for want of a deleter.
+	AnnProvisionedBy = "pv.kubernetes.io/provisioned-by"
+	// AnnAlphaAffinity is the node affinity as Kubernetes 1.9 read it.
+	AnnAlphaAffinity = "volume.alpha.kubernetes.io/node-affinity"
+	// AnnIdentity is the volume's [inventory.Identity].
+	AnnIdentity = "holdfast.dev/identity"
+	// AnnLastWipe is the proof of the wipe that preceded this PV, as JSON.
+	AnnLastWipe = "holdfast.dev/last-wipe"
+	// AnnCondition is the reason of what needs attention, as in the event about
+	// it. The status of a PV has no conditions.
+	AnnCondition = "holdfast.dev/condition"
+)
+
+const provisionerPrefix = "local-volume-provisioner-"
+
+// Name returns the name of the PV for an entry of a discovery directory.
+func Name(entry, node, class string) string {
+	h := fnv.New32a()
+	h.Write([]byte(entry + node + class))
+	return fmt.Sprintf("local-pv-%x", h.Sum32())
+}
+
+// FallbackName is used when another volume has the [Name]: 32 bits collide in a
+// large cluster.
+func FallbackName(hostPath, node, class string) string {
+	sum := sha256.Sum256([]byte(hostPath + "\x00" + node + "\x00" + class))
+	return fmt.Sprintf("local-pv-%x", sum[:10])
+}
+
+// ProvisionerName returns the value of [AnnProvisionedBy].
+func ProvisionerName(node *v1.Node, nameOnly bool) string {
+	if nameOnly {
+		return provisionerPrefix + node.Name
+	}
+	return provisionerPrefix + node.Name + "-" + string(node.UID)
+}
+
+// Capacity rounds bytes down to GiB or MiB, if that leaves at least ten of them.
+func Capacity(bytes int64) *resource.Quantity {
+	for _, unit := range []int64{1 << 30, 1 << 20} {
+		if bytes >= 10*unit {
+			return resource.NewQuantity(bytes/unit*unit, resource.BinarySI)
+		}
+	}
+	return resource.NewQuantity(bytes, resource.BinarySI)
+}
+
+// New returns the PV for entry. s must have a class with the name of sc.
+func New(node *v1.Node, s *settings.Settings, sc *storagev1.StorageClass, entry inventory.Entry) *v1.PersistentVolume {
+	class := s.StorageClassMap[sc.Name]
+	affinity := &v1.NodeSelector{NodeSelectorTerms: append([]v1.NodeSelectorTerm{{
+		MatchExpressions: []v1.NodeSelectorRequirement{{
+			Key: v1.LabelHostname, Operator: v1.NodeSelectorOpIn, Values: []string{node.Labels[v1.LabelHostname]},
+		}},
+	}}, class.Selector...)}
+	pv := &v1.PersistentVolume{
+		ObjectMeta: metav1.ObjectMeta{
+			Name:   Name(entry.Name, node.Name, sc.Name),
+			Labels: map[string]string{},
+			Annotations: map[string]string{
+				AnnProvisionedBy: ProvisionerName(node, s.UseNodeNameOnly),
+				AnnIdentity:      entry.Identity.String(),
+			},
+		},
+		Spec: v1.PersistentVolumeSpec{
+			Capacity:                      v1.ResourceList{v1.ResourceStorage: *Capacity(entry.Size)},
+			PersistentVolumeSource:        v1.PersistentVolumeSource{Local: &v1.LocalVolumeSource{Path: filepath.Join(class.HostDir, entry.Name)}},
+			AccessModes:                   []v1.PersistentVolumeAccessMode{class.AccessMode},
+			PersistentVolumeReclaimPolicy: ptr.Deref(sc.ReclaimPolicy, v1.PersistentVolumeReclaimDelete),
+			StorageClassName:              sc.Name,
+			MountOptions:                  sc.MountOptions,
+			VolumeMode:                    &class.VolumeMode,
+			NodeAffinity:                  &v1.VolumeNodeAffinity{Required: affinity},
+		},
+	}
+	for _, key := range s.NodeLabelsForPV {
+		if value, ok := node.Labels[key]; ok {
+			pv.Labels[key] = value
+		}
+	}
+	maps.Copy(pv.Labels, s.LabelsForPV)
+	if class.FSType != "" {
+		pv.Spec.Local.FSType = &class.FSType
+	}
+	if s.SetPVOwnerRef {
+		pv.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}}
+	}
+	if s.UseAlphaAPI {
+		// In addition to the field, without which the API refuses a local PV.
+		text, _ := json.Marshal(v1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: affinity}) // only strings: cannot fail
+		pv.Annotations[AnnAlphaAffinity] = string(text)
+	}
+	return pv
+}
+
+// OnNode reports whether pv is a local volume on node, whoever made it.
+func OnNode(pv *v1.PersistentVolume, node *v1.Node) bool {
+	by := pv.Annotations[AnnProvisionedBy]
+	switch {
+	case pv.Spec.Local == nil:
+		return false
+	case by == ProvisionerName(node, false), by == ProvisionerName(node, true):
+		return true
+	case pv.Spec.NodeAffinity == nil || pv.Spec.NodeAffinity.Required == nil:
+		return false
+	}
+	terms := pv.Spec.NodeAffinity.Required.NodeSelectorTerms
+	if strings.HasPrefix(by, provisionerPrefix) && len(terms) > 1 {
+		terms = terms[:1] // the rest is the class's selector, which is the same on all nodes
+	}
+	matches, _ := corev1helpers.MatchNodeSelectorTerms(node, &v1.NodeSelector{NodeSelectorTerms: terms}) // an invalid term matches nothing
+	return matches
+}
+
+var uidSuffix = regexp.MustCompile(`^(-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$`)
+
+// Owned reports whether a provisioner made pv for this Node, or for an earlier
+// Node of the same name. pv must be [OnNode].
+func Owned(pv *v1.PersistentVolume, node *v1.Node) bool {
+	rest, ok := strings.CutPrefix(pv.Annotations[AnnProvisionedBy], ProvisionerName(node, true))
+	return ok && (rest == "-"+string(node.UID) || uidSuffix.MatchString(rest))
+}
+
+// Inherited reports whether an [Owned] pv was made for an earlier Node.
+func Inherited(pv *v1.PersistentVolume, node *v1.Node) bool {
+	return !slices.Contains([]string{ProvisionerName(node, false), ProvisionerName(node, true)}, pv.Annotations[AnnProvisionedBy])
+}
+
+// Path returns the host path of a local pv, cleaned.
+func Path(pv *v1.PersistentVolume) string { return filepath.Clean(pv.Spec.Local.Path) }
+
+// Mode returns the volume mode of pv.
+func Mode(pv *v1.PersistentVolume) v1.PersistentVolumeMode {
+	return ptr.Deref(pv.Spec.VolumeMode, v1.PersistentVolumeFilesystem)
+}
+
+// ClaimUID returns the UID of the claim that has or had pv. It is empty if pv is
+// free, or only reserved for a claim by name.
+func ClaimUID(pv *v1.PersistentVolume) types.UID {
+	if pv.Spec.ClaimRef == nil {
+		return ""
+	}
+	return pv.Spec.ClaimRef.UID
+}
+
+// Unbound reports whether pv is neither bound nor reserved. The phase lags behind
+// the spec, so both are consulted.
+func Unbound(pv *v1.PersistentVolume) bool {
+	return pv.Spec.ClaimRef == nil && pv.Status.Phase != v1.VolumeBound
+}
+
+// Reclaimable reports whether pv's claim is gone and its data is to be destroyed.
+func Reclaimable(pv *v1.PersistentVolume) bool {
+	return pv.Status.Phase == v1.VolumeReleased && ClaimUID(pv) != "" &&
+		pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete
+}

@@ -1,0 +1,195 @@
+package reconciler
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
+)
+
+// locate finds the class that covers path. ClassName stays empty for a class that
+// only a record remembers.
+func (r *Reconciler) locate(scan *volumecache.Scan, path string) (lifecycle.Facts, bool) {
+	classes := scan.Settings.StorageClassMap
+	if e := scan.Entries[path]; e != nil {
+		return lifecycle.Facts{Path: path, ClassName: e.Class, Class: classes[e.Class]}, true
+	}
+	live, _ := r.cfg.Cache.PVsAt(path)
+	for _, name := range scan.Settings.ClassNames() {
+		hasPV := slices.ContainsFunc(live, func(pv *v1.PersistentVolume) bool { return pv.Spec.StorageClassName == name })
+		if _, ok := classes[name].MountPath(path); ok && (hasPV || classes[name].Matches(filepath.Base(path))) {
+			return lifecycle.Facts{Path: path, ClassName: name, Class: classes[name]}, true
+		}
+	}
+	for _, rec := range r.recordsAt(path) {
+		if _, ok := rec.Class.MountPath(path); ok {
+			return lifecycle.Facts{Path: path, Class: rec.Class}, true
+		}
+	}
+	return lifecycle.Facts{}, false
+}
+
+// entry returns what is at f.Path. The scan may be older than the records, so it
+// is believed only where it agrees with them.
+func (r *Reconciler) entry(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) inventory.Entry {
+	if e := scan.Entries[f.Path]; e != nil {
+		disagrees := func(rec lifecycle.Record) bool { return e.Err != nil || rec.Identity != e.Identity }
+		if !slices.ContainsFunc(r.recordsAt(f.Path), disagrees) {
+			return e.Entry
+		}
+	}
+	mountPath, _ := f.Class.MountPath(f.Path) // locate has checked it
+	return r.cfg.Inventory.Inspect(ctx, mountPath)
+}
+
+func (r *Reconciler) recordsAt(path string) []lifecycle.Record {
+	return r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.Path == path })
+}
+
+// owned returns those of pvs that are this provisioner's, by annotation or, after
+// the node was renamed, by record.
+func (r *Reconciler) owned(pvs []*v1.PersistentVolume) (owned []*v1.PersistentVolume) {
+	for _, pv := range pvs {
+		if localpv.Owned(pv, r.cfg.Cache.Node()) || r.recordOf(pv).ID != "" {
+			owned = append(owned, pv)
+		}
+	}
+	return owned
+}
+
+func (r *Reconciler) recordOf(pv *v1.PersistentVolume) lifecycle.Record {
+	return dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.PV == pv.Name && rec.Describes(pv) }))
+}
+
+// detachedRecord returns the record of entry that has no PV, or a zero one.
+func (r *Reconciler) detachedRecord(entry inventory.Entry) lifecycle.Record {
+	return dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.PV == "" && isVolume(rec, &entry) }))
+}
+
+func isVolume(rec *lifecycle.Record, entry *inventory.Entry) bool {
+	return entry.Err == nil && rec.Identity.Compare(entry.Identity) == inventory.Same
+}
+
+// mayBeVolume reports whether entry, at path, cannot be told from rec's volume.
+func mayBeVolume(rec *lifecycle.Record, path string, entry *inventory.Entry) bool {
+	if rec.Identity.Kind == "" {
+		return rec.Path == path
+	}
+	return (rec.Path == path || rec.Identity.Size == entry.Size) && rec.Identity.Compare(entry.Identity) == inventory.Unknown
+}
+
+// dirtiest returns the record that calls for most caution, or a zero one. A disk
+// has several if it had several PVs when it was adopted.
+func dirtiest(records []lifecycle.Record) (worst lifecycle.Record) {
+	order := []lifecycle.Phase{lifecycle.PhaseClean, lifecycle.PhaseOffered, lifecycle.PhaseWiped, lifecycle.PhaseUnsure, lifecycle.PhaseUsed, lifecycle.PhaseWiping}
+	for _, rec := range records {
+		if rec.Phase == lifecycle.PhaseUsed && rec.Retain {
+			return rec
+		}
+		if slices.Index(order, rec.Phase) > slices.Index(order, worst.Phase) {
+			worst = rec
+		}
+	}
+	return worst
+}
+
+func (r *Reconciler) factsWithPV(scan *volumecache.Scan, f lifecycle.Facts, pv *v1.PersistentVolume) lifecycle.Facts {
+	f.PV, f.Inherited, f.ClassName = pv, localpv.Inherited(pv, r.cfg.Cache.Node()), pv.Spec.StorageClassName
+	f.StorageClass = r.cfg.Cache.StorageClass(f.ClassName)
+	if f.Record = r.recordOf(pv); f.Record.ID == "" {
+		f.Record = r.inheritedRecord(f)
+	}
+	class := scan.Settings.StorageClassMap[f.ClassName]
+	if _, ok := class.MountPath(f.Path); ok {
+		f.Class = class
+	} else {
+		f.Retired = true
+	}
+	f.Conflicts = r.conflicts(scan, f)
+	return f
+}
+
+// inheritedRecord returns the volume's history for a PV that somebody else has
+// created, such as upstream after a rollback. A PV that names another volume
+// gets none.
+func (r *Reconciler) inheritedRecord(f lifecycle.Facts) lifecycle.Record {
+	if text, ok := f.PV.Annotations[localpv.AnnIdentity]; ok {
+		if id, err := inventory.ParseIdentity(text); err != nil || id.Compare(f.Entry.Identity) != inventory.Same {
+			return lifecycle.Record{}
+		}
+	}
+	return r.detachedRecord(f.Entry)
+}
+
+func (r *Reconciler) factsWithoutPV(scan *volumecache.Scan, f lifecycle.Facts) lifecycle.Facts {
+	if f.Entry.Err != nil {
+		f.Record = dirtiest(r.recordsAt(f.Path))
+		return f
+	}
+	f.StorageClass = r.cfg.Cache.StorageClass(f.ClassName)
+	// Conflicts before the record. Another worker may be detaching that from the
+	// PV of the volume's old name, and it must show up as one or the other.
+	f.Conflicts = r.conflicts(scan, f)
+	f.Record = r.detachedRecord(f.Entry)
+	switch {
+	case len(f.Conflicts) > 0 && f.Record.Path != f.Path:
+		f.Record = lifecycle.Record{} // it is the other entry's
+	case f.Record.ID == "":
+		f.Lookalike = dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
+			if rec.Phase == lifecycle.PhaseClean || !mayBeVolume(rec, f.Path, &f.Entry) {
+				return false
+			}
+			there := scan.Entries[rec.Path]
+			return there == nil || !isVolume(rec, &there.Entry) // or else it is accounted for
+		})).Path
+	}
+	return f
+}
+
+// conflicts returns the other users of the storage at f.Path.
+func (r *Reconciler) conflicts(scan *volumecache.Scan, f lifecycle.Facts) (conflicts []lifecycle.Conflict) {
+	if f.Entry.Err != nil {
+		return nil
+	}
+	add := func(path string) {
+		live, _ := r.cfg.Cache.PVsAt(path)
+		for _, pv := range live {
+			if f.PV == nil || pv.UID != f.PV.UID {
+				conflicts = append(conflicts, lifecycle.Conflict{Path: path, PV: pv})
+			}
+		}
+	}
+	add(f.Path)
+	for _, pv := range r.cfg.Cache.PVsWith(f.Entry.Identity) {
+		add(localpv.Path(pv))
+	}
+	aliases := map[string]*volumecache.Entry{}
+	for path, other := range scan.Entries {
+		if path != f.Path && overlap(&f.Entry, &other.Entry) {
+			aliases[path] = other
+			add(path)
+		}
+	}
+	// Records also know of a PV that is being created, of an adopted one whose
+	// entry was renamed, and of a volume that is between two PVs.
+	for _, rec := range r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
+		if alias := aliases[rec.Path]; alias != nil && isVolume(rec, &alias.Entry) {
+			return rec.Phase != lifecycle.PhaseClean || isVolume(rec, &f.Entry)
+		}
+		return rec.Path != f.Path && rec.PV != "" && isVolume(rec, &f.Entry)
+	}) {
+		add(rec.Path)
+		if f.PV == nil && (rec.PV != "" || r.detachedRecord(f.Entry).Path != f.Path || !isVolume(&rec, &f.Entry)) {
+			conflicts = append(conflicts, lifecycle.Conflict{Path: rec.Path})
+		}
+	}
+	slices.SortStableFunc(conflicts, func(a, b lifecycle.Conflict) int { return cmp.Compare(a.Path, b.Path) })
+	return conflicts
+}

@@ -1,0 +1,188 @@
+package reconciler
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"syscall"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
+)
+
+// probe looks into a volume that has no PV.
+func (r *Reconciler) probe(ctx context.Context, scan *volumecache.Scan, f *lifecycle.Facts) error {
+	if job := r.jobName(scan, *f); job != "" && f.Record.ID == "" {
+		// Upstream was cleaning it when its PV was deleted.
+		if exists, err := r.cfg.Jobs.Exists(ctx, job); err != nil {
+			return err
+		} else if exists {
+			return fmt.Errorf("job %s of an earlier PersistentVolume may be cleaning it; delete the Job once it has finished", job)
+		}
+	}
+	found, err := r.cfg.Inventory.Probe(ctx, f.Entry)
+	if err != nil {
+		return err
+	}
+	f.Findings = &found
+	return nil
+}
+
+// offer creates the PV of a volume.
+func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) outcome {
+	start, node := time.Now(), r.cfg.Cache.Node()
+	if scan.Settings.SetPVOwnerRef {
+		// The garbage collector deletes at once what an earlier Node owns.
+		now, err := r.cfg.Client.CoreV1().Nodes().Get(ctx, node.Name, metav1.GetOptions{})
+		if err != nil {
+			return failed(f, fmt.Errorf("get the Node that is to own the PersistentVolume: %w", err))
+		}
+		node = node.DeepCopy()
+		node.UID = now.UID
+	}
+	pv := localpv.New(node, scan.Settings, f.StorageClass, f.Entry)
+	if step.Record.Proof != nil {
+		proof, err := json.Marshal(step.Record.Proof)
+		if err != nil {
+			return failed(f, err)
+		}
+		pv.Annotations[localpv.AnnLastWipe] = string(proof)
+	}
+
+	created, rec, err := r.create(ctx, pv, f.Record, step.Record)
+	if apierrors.IsAlreadyExists(err) {
+		if err = r.confirmCollision(ctx, pv); err == nil {
+			pv.Name = localpv.FallbackName(f.Path, node.Name, f.ClassName)
+			created, rec, err = r.create(ctx, pv, f.Record, step.Record)
+		}
+	}
+	if err != nil {
+		return failed(f, err)
+	}
+	f.PV, f.Record = created, rec
+	r.cfg.Metrics.Discovered(created, start)
+	r.cfg.Log.Info("volume offered", "path", f.Path, "volume", created.Name, "bytes", f.Entry.Size)
+	return outcome{report: newReport(f, step), err: r.prune(f)}
+}
+
+// create records that a claim may get the volume, and only then creates pv.
+func (r *Reconciler) create(ctx context.Context, pv *v1.PersistentVolume, old, rec lifecycle.Record) (*v1.PersistentVolume, lifecycle.Record, error) {
+	rec, err := r.cfg.Ledger.Save(rec.Observe(pv))
+	if err != nil {
+		return nil, old, err
+	}
+	start := time.Now()
+	created, err := r.cfg.Client.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
+	r.cfg.Metrics.Request("create", start, err)
+	if err == nil {
+		rec, err = r.cfg.Ledger.Save(rec.Observe(created))
+		return created, rec, err
+	}
+	var undoErr error
+	switch {
+	case !refused(err): // it may exist all the same, so the record stays
+	case old.ID == "":
+		undoErr = r.cfg.Ledger.Delete(rec.ID)
+	default:
+		_, undoErr = r.cfg.Ledger.Save(old)
+	}
+	if undoErr != nil {
+		return nil, old, undoErr
+	}
+	return nil, old, fmt.Errorf("create PersistentVolume %s: %w", pv.Name, err)
+}
+
+// refused reports whether a request has certainly had no effect.
+func refused(err error) bool {
+	if status, ok := errors.AsType[*apierrors.StatusError](err); ok {
+		return status.Status().Code < http.StatusInternalServerError
+	}
+	return errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// confirmCollision fails unless the name of pv is taken by another volume.
+func (r *Reconciler) confirmCollision(ctx context.Context, pv *v1.PersistentVolume) error {
+	other, err := r.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, pv.Name, metav1.GetOptions{})
+	switch node := r.cfg.Cache.Node(); {
+	case apierrors.IsNotFound(err):
+		return errStale
+	case err != nil:
+		return fmt.Errorf("get PersistentVolume %s: %w", pv.Name, err)
+	case other.Spec.Local == nil || localpv.Path(other) != localpv.Path(pv):
+		return nil
+	case localpv.OnNode(other, node):
+		return errStale
+	case localpv.Owned(other, node):
+		return fmt.Errorf("its PersistentVolume %s was made for another hostname; delete that to free the volume", pv.Name)
+	}
+	return nil
+}
+
+// prune deletes the records that f.Record, just offered or wiped, makes obsolete.
+// That of a dirty disk that was taken away stays, for the day it comes back.
+func (r *Reconciler) prune(f lifecycle.Facts) (err error) {
+	for _, rec := range r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
+		if rec.PV != "" || rec.Job != "" || rec.ID == f.Record.ID {
+			return false
+		}
+		tmpfs := rec.Identity.Volatile && rec.Identity.Kind == inventory.Filesystem
+		return isVolume(rec, &f.Entry) ||
+			rec.Path == f.Path && (rec.Phase == lifecycle.PhaseClean || tmpfs || f.Record.Proof != nil && mayBeVolume(rec, f.Path, &f.Entry))
+	}) {
+		err = errors.Join(err, r.cfg.Ledger.Delete(rec.ID))
+	}
+	return err
+}
+
+// patch brings the identity, condition and capacity of a PV up to date. Safety
+// does not depend on it, as upstream's RBAC does not allow it.
+func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) error {
+	if f.PV == nil || f.PV.DeletionTimestamp != nil || r.patchDenied.Load() {
+		return nil
+	}
+	annotations, spec := map[string]any{}, map[string]any{}
+	if id := f.Record.Identity; id.Kind != "" && id.String() != f.PV.Annotations[localpv.AnnIdentity] {
+		annotations[localpv.AnnIdentity] = id.String()
+	}
+	condition := step.Reason
+	if step.Capacity != nil {
+		spec["capacity"], condition = v1.ResourceList{v1.ResourceStorage: *step.Capacity}, ""
+	}
+	switch condition {
+	case f.PV.Annotations[localpv.AnnCondition]:
+	case "":
+		annotations[localpv.AnnCondition] = nil
+	default:
+		annotations[localpv.AnnCondition] = condition
+	}
+	if len(annotations)+len(spec) == 0 {
+		return nil
+	}
+	patch, err := json.Marshal(map[string]any{
+		"metadata": map[string]any{"resourceVersion": f.PV.ResourceVersion, "annotations": annotations},
+		"spec":     spec,
+	})
+	if err != nil {
+		return err
+	}
+	_, err = r.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, f.PV.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	switch {
+	case err == nil, apierrors.IsConflict(err), apierrors.IsNotFound(err): // the watch brings the newer version
+	case !apierrors.IsForbidden(err):
+		return fmt.Errorf("patch PersistentVolume %s: %w", f.PV.Name, err)
+	case !r.patchDenied.Swap(true):
+		r.cfg.Events.NodeWarning(lifecycle.ReasonMissingAccess, `the capacity and annotations of existing PersistentVolumes are not updated; `+
+			`add this rule to the provisioner's ClusterRole: {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}`)
+	}
+	return nil
+}

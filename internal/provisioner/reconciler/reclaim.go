@@ -1,0 +1,95 @@
+package reconciler
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
+)
+
+// clean sees to it that the volume is being cleaned. Once that has succeeded, it
+// records the proof and updates f.
+func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifecycle.Facts) (c lifecycle.Cleaning, err error) {
+	if job := r.jobName(scan, *f); job != f.Record.Job {
+		if err := r.stopCleaning(ctx, f.Record); err != nil {
+			return c, err
+		}
+		f.Record.Job = job
+		if f.Record, err = r.cfg.Ledger.Save(f.Record); err != nil {
+			return c, err
+		}
+	}
+	if c = r.cfg.Tracker.Ensure(lifecycle.Task{Record: f.Record, Entry: f.Entry, PV: f.PV}); c.Proof == nil {
+		return c, nil
+	}
+	// The tracker keeps the result until it is on disk.
+	if f.Record, err = r.cfg.Ledger.Save(f.Record.Wiped(c)); err != nil {
+		return c, err
+	}
+	f.Entry.Identity, f.Findings, f.WipeRequested = c.Identity, nil, false
+	if err := r.cfg.Tracker.Drop(ctx, f.Record.ID); err != nil {
+		return c, err
+	}
+	return c, r.prune(*f)
+}
+
+// jobName returns the name of the Job that cleans the volume, or "" if it is
+// cleaned in this process.
+func (r *Reconciler) jobName(scan *volumecache.Scan, f lifecycle.Facts) string {
+	if !scan.Settings.UseJobForCleaning || f.Entry.Kind != inventory.Block || f.Class.BlockCleaner != nil {
+		return ""
+	}
+	return cmp.Or(f.Record.Job, "cleanup-"+cmp.Or(f.Record.PV, localpv.Name(f.Entry.Name, r.cfg.Cache.Node().Name, f.ClassName)))
+}
+
+func (r *Reconciler) awaitCleaning(ctx context.Context, f lifecycle.Facts, c lifecycle.Cleaning) outcome {
+	if c.Err == nil {
+		out := outcome{report: newReport(f, lifecycle.Step{State: lifecycle.StateCleaning})}
+		out.Progress = c.Progress
+		return out
+	}
+	return outcome{
+		report:  newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: c.Err.Error()}), // the deleter has sent the event
+		err:     r.patch(ctx, f, lifecycle.Step{Reason: lifecycle.ReasonFailedDelete}),
+		retryAt: c.RetryAt,
+	}
+}
+
+// stopCleaning returns once nothing writes to the volume on behalf of rec.
+func (r *Reconciler) stopCleaning(ctx context.Context, rec lifecycle.Record) error {
+	if err := r.cfg.Tracker.Drop(ctx, rec.ID); err != nil || rec.Job == "" {
+		return err
+	}
+	return r.cfg.Jobs.Remove(ctx, rec.Job)
+}
+
+// remove deletes the PV, provided that it is still the very version that the
+// decision was made on. The record follows when the watch shows the PV gone.
+func (r *Reconciler) remove(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
+	start := time.Now()
+	err := r.cfg.Client.CoreV1().PersistentVolumes().Delete(ctx, f.PV.Name, metav1.DeleteOptions{
+		Preconditions: &metav1.Preconditions{UID: &f.PV.UID, ResourceVersion: &f.PV.ResourceVersion},
+	})
+	r.cfg.Metrics.Request("delete", start, err)
+	switch {
+	case apierrors.IsNotFound(err):
+	case apierrors.IsConflict(err):
+		return failed(f, errStale)
+	case err != nil:
+		return failed(f, fmt.Errorf("delete PersistentVolume %s: %w", f.PV.Name, err))
+	case step.Action == lifecycle.Delete:
+		r.cfg.Metrics.Deleted(f.PV, f.Record)
+		r.cfg.Log.Info("released volume deleted", "path", f.Path, "volume", f.PV.Name)
+	default:
+		r.cfg.Log.Info("volume withdrawn", "path", f.Path, "volume", f.PV.Name)
+	}
+	return outcome{report: newReport(f, step)}
+}

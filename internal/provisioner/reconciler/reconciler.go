@@ -1,0 +1,184 @@
+// Package reconciler moves each volume through its life: it gathers the facts
+// about a host path that has changed, asks [lifecycle.Decide], and carries out
+// the step. It alone writes records and PVs.
+//
+// Workers handle different paths at the same time, but never two paths that lead
+// to the same storage. All methods are safe for concurrent use.
+package reconciler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/util/workqueue"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/volumeevents"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/volumemetrics"
+)
+
+const (
+	workers     = 8 // they mostly wait, for fsync and for the API
+	syncTimeout = time.Minute
+	firstPause  = 50 * time.Millisecond
+)
+
+type ledger interface {
+	Acquire(dirs ...string) error
+	Select(match func(*lifecycle.Record) bool) []lifecycle.Record
+	Save(lifecycle.Record) (lifecycle.Record, error)
+	Delete(id string) error
+}
+
+type tracker interface {
+	Ensure(lifecycle.Task) lifecycle.Cleaning
+	Drop(ctx context.Context, id string) error
+}
+
+type jobs interface {
+	Exists(ctx context.Context, name string) (bool, error)
+	Remove(ctx context.Context, name string) error
+}
+
+// Config is what a Reconciler needs. All fields are required.
+type Config struct {
+	Client    kubernetes.Interface
+	Cache     *volumecache.Cache
+	Inventory *inventory.Inventory
+	Ledger    ledger
+	Tracker   tracker
+	Jobs      jobs
+	// Period is the longest pause before a volume that is held back, or whose
+	// step has failed, is looked at again.
+	Period  time.Duration
+	Events  *volumeevents.Reporter
+	Metrics *volumemetrics.Metrics
+	Log     *slog.Logger
+}
+
+// A Reconciler looks after the volumes of one node.
+type Reconciler struct {
+	cfg         Config
+	locks       storageLocks
+	patchDenied atomic.Bool // until the next resync
+
+	mu      sync.Mutex // guards the fields below
+	running bool
+	reports map[string]report
+	unseen  sets.Set[string] // paths of the first pass that have not been tried yet
+	pending sets.Set[string] // paths that are queued, or whose last step failed
+}
+
+// New returns a reconciler.
+func New(cfg Config) *Reconciler {
+	return &Reconciler{cfg: cfg, reports: map[string]report{}, pending: sets.New[string]()}
+}
+
+type queue = workqueue.TypedRateLimitingInterface[string]
+
+// Run works until ctx is done. The cache must have been populated and scanned.
+func (r *Reconciler) Run(ctx context.Context) error {
+	q := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[string](firstPause, r.cfg.Period))
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer q.ShutDown()
+	defer r.setRunning(false)
+
+	// A volume may have lost both its entry and its PV while nobody ran.
+	for _, rec := range r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.Phase != lifecycle.PhaseClean }) {
+		r.cfg.Cache.Touch(rec.Path)
+	}
+	r.enqueue(q)
+	r.setRunning(true)
+	for range workers {
+		wg.Go(func() { r.work(ctx, q) })
+	}
+
+	var period time.Duration
+	var resync <-chan time.Time
+	for {
+		if p := r.cfg.Cache.Scan().Settings.MinResyncPeriod.Duration; p != period {
+			period, resync = p, time.Tick(wait.Jitter(p, 1))
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-r.cfg.Cache.Changed():
+			r.enqueue(q)
+		case <-resync:
+			r.patchDenied.Store(false)
+			r.cfg.Cache.TouchAll()
+		}
+	}
+}
+
+func (r *Reconciler) setRunning(running bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.running, r.unseen = running, r.pending.Clone()
+}
+
+func (r *Reconciler) enqueue(q queue) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, path := range r.cfg.Cache.TakeChanged() {
+		r.pending.Insert(path)
+		q.Forget(path)
+		q.Add(path)
+	}
+}
+
+func (r *Reconciler) work(ctx context.Context, q queue) {
+	for {
+		path, shutdown := q.Get()
+		if shutdown || ctx.Err() != nil {
+			return
+		}
+		switch out := r.sync(ctx, path, nil); {
+		case out.err != nil, out.poll:
+			q.AddRateLimited(path)
+		case !out.retryAt.IsZero():
+			q.AddAfter(path, time.Until(out.retryAt))
+		default:
+			q.Forget(path)
+		}
+		q.Done(path)
+	}
+}
+
+// Wipe orders the wipe of a volume that is held back for its data, or of a
+// released one that cannot be identified. It returns once the order is on disk.
+// It refuses any other volume, and one that was replaced since it was last listed.
+func (r *Reconciler) Wipe(ctx context.Context, path string) error {
+	r.mu.Lock()
+	shown, running := r.reports[path], r.running
+	r.mu.Unlock()
+	switch {
+	case !running:
+		return errNotRunning
+	case shown.State == "":
+		return fmt.Errorf("%q is not an entry of a discovery directory", path)
+	}
+	defer r.cfg.Cache.Touch(path)
+	out := r.sync(ctx, path, &shown.Identity)
+	if out.err != nil || out.State == lifecycle.StateCleaning {
+		return out.err
+	}
+	err := fmt.Errorf("%q is not waiting to be wiped: its state is %q", path, out.State)
+	if out.Reason != "" {
+		err = fmt.Errorf("%w: %s", err, out.Reason)
+	}
+	return err
+}
+
+var errNotRunning = errors.New("the provisioner has not read the API and the discovery directories yet")

@@ -1,0 +1,120 @@
+package reconciler
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// A report is what people are told about a path. The zero report says nothing.
+type report struct {
+	lifecycle.Status
+	event  string // its reason, if there is one
+	pv     *v1.PersistentVolume
+	record lifecycle.Record
+}
+
+func newReport(f lifecycle.Facts, step lifecycle.Step) report {
+	s := lifecycle.Status{Class: f.ClassName, Path: f.Path, Mode: f.Class.VolumeMode, State: step.State, Reason: step.Message, LastWipe: f.Record.Proof}
+	if f.Entry.Err == nil {
+		s.Identity, s.Bytes = f.Entry.Identity, f.Entry.Size
+	}
+	if f.PV != nil {
+		s.PV, s.Mode = f.PV.Name, localpv.Mode(f.PV)
+		if claim := f.PV.Spec.ClaimRef; claim != nil {
+			s.Claim = claim.Namespace + "/" + claim.Name
+		}
+	}
+	return report{Status: s, event: step.Reason, pv: f.PV, record: f.Record}
+}
+
+// publish makes an outcome visible. It sends an event for a change, not for
+// every look.
+func (r *Reconciler) publish(path string, out outcome) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unseen.Delete(path)
+	switch {
+	case out.err == nil:
+		r.pending.Delete(path)
+	case errors.Is(out.err, errStale):
+		return
+	case out.err.Error() != out.Reason:
+		r.cfg.Log.Warn("cannot update a volume", "path", path, "err", out.err)
+	}
+
+	old := r.reports[path]
+	if r.reports[path] = out.report; out.State == "" {
+		delete(r.reports, path)
+	}
+	r.cfg.Metrics.StatusChanged(old.Status, out.Status)
+	switch {
+	case out.event == "", out.event == old.event && out.Reason == old.Reason:
+	case out.event == lifecycle.ReasonGrown:
+		r.cfg.Events.Normal(out.pv, path, out.event, out.Reason)
+	default:
+		r.cfg.Events.Warning(out.pv, path, out.event, out.Reason)
+		if out.pv != nil && localpv.Reclaimable(out.pv) {
+			r.cfg.Metrics.DeleteFailed(out.record)
+		}
+	}
+}
+
+// Entries returns the status of every volume, by path.
+func (r *Reconciler) Entries() []lifecycle.Status {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	entries := make([]lifecycle.Status, 0, len(r.reports))
+	for _, path := range slices.Sorted(maps.Keys(r.reports)) {
+		entries = append(entries, r.reports[path].Status)
+	}
+	return entries
+}
+
+// Ready returns nil once every entry of the first scan has been tried, as long as
+// at least one class works. No single entry affects it.
+func (r *Reconciler) Ready() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case !r.running:
+		return errNotRunning
+	case len(r.unseen) > 0:
+		return fmt.Errorf("%d entries have not been looked at yet", len(r.unseen))
+	}
+	if problems, classes := r.classProblems(); len(problems) == classes {
+		return errors.Join(problems...)
+	}
+	return nil
+}
+
+// Settled reports whether every class of s works, and every volume that can be offered
+// now has its PV.
+func (r *Reconciler) Settled(s *settings.Settings) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.running || len(r.pending) > 0 || r.cfg.Cache.Scan().Settings != s {
+		return false
+	}
+	problems, _ := r.classProblems()
+	return len(problems) == 0 && !r.cfg.Cache.HasChanged()
+}
+
+func (r *Reconciler) classProblems() (problems []error, classes int) {
+	scan := r.cfg.Cache.Scan()
+	for _, name := range scan.Settings.ClassNames() {
+		if err := scan.Failed[name]; err != nil {
+			problems = append(problems, err)
+		} else if r.cfg.Cache.StorageClass(name) == nil {
+			problems = append(problems, fmt.Errorf("class %q: the StorageClass does not exist", name))
+		}
+	}
+	return problems, len(scan.Settings.StorageClassMap)
+}

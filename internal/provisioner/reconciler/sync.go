@@ -1,0 +1,224 @@
+package reconciler
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
+)
+
+// errStale is returned when the API is ahead of the cache. It is retried, and
+// not reported.
+var errStale = errors.New("the PersistentVolume has just changed; try again")
+
+// An outcome is what came of one look at a path.
+type outcome struct {
+	report
+	err error
+	// poll is set if the volume waits for something that nobody will announce.
+	poll    bool
+	retryAt time.Time
+}
+
+// sync takes the volume at path as far as it can go now, and publishes the
+// outcome. wipe, if not nil, is the volume that an operator wants wiped.
+func (r *Reconciler) sync(ctx context.Context, path string, wipe *inventory.Identity) outcome {
+	stepCtx, cancel := context.WithTimeout(ctx, syncTimeout)
+	defer cancel()
+	out := r.syncPath(stepCtx, path, wipe)
+	if ctx.Err() == nil {
+		r.publish(path, out)
+	}
+	return out
+}
+
+func (r *Reconciler) syncPath(ctx context.Context, path string, wipe *inventory.Identity) outcome {
+	scan := r.cfg.Cache.Scan()
+	f, ok := r.locate(scan, path)
+	if !ok {
+		return r.unconfigured(path)
+	}
+	if err := r.checkDirectory(scan, f); err != nil {
+		return outcome{report: newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: err.Error()}), poll: true}
+	}
+	f.Entry = r.entry(ctx, scan, f)
+	f.WipeRequested = wipe != nil && wipe.Compare(f.Entry.Identity) == inventory.Same
+
+	unlock, err := r.locks.lock(ctx, path, f.Entry)
+	if err != nil {
+		return failed(f, err)
+	}
+	defer unlock()
+	live, deleted := r.cfg.Cache.PVsAt(path)
+	if err := r.detachRecords(ctx, path, live, deleted); err != nil {
+		return failed(f, err)
+	}
+	r.cfg.Cache.ForgetDeleted(deleted)
+
+	owned := r.owned(live)
+	if len(owned) == 0 {
+		return r.advance(ctx, scan, r.factsWithoutPV(scan, f))
+	}
+	// Upstream has been known to make two PVs for one path.
+	var out outcome
+	for _, pv := range owned {
+		if next := r.advance(ctx, scan, r.factsWithPV(scan, f, pv)); out.err == nil {
+			out = next
+		}
+	}
+	out.poll = out.poll || len(owned) > 1 || scan.Entries[path] == nil
+	return out
+}
+
+// checkDirectory fails unless this provisioner is the one in charge of a volume's
+// discovery directory.
+func (r *Reconciler) checkDirectory(scan *volumecache.Scan, f lifecycle.Facts) error {
+	err := scan.Failed[f.ClassName]
+	if f.ClassName == "" {
+		err = r.cfg.Ledger.Acquire(f.Class.MountDir) // no scan does
+	}
+	if errors.Is(err, fs.ErrNotExist) && len(r.recordsAt(f.Path)) > 0 {
+		return nil // it was there once, so its volumes have vanished
+	}
+	return err
+}
+
+// unconfigured is the outcome for a path that no class covers or ever covered.
+// Its PV may belong to a second provisioner with other classes, and is left alone.
+func (r *Reconciler) unconfigured(path string) outcome {
+	live, deleted := r.cfg.Cache.PVsAt(path)
+	r.cfg.Cache.ForgetDeleted(deleted)
+	for _, pv := range r.owned(live) {
+		if localpv.Reclaimable(pv) {
+			return outcome{report: newReport(lifecycle.Facts{Path: path, PV: pv, ClassName: pv.Spec.StorageClassName}, lifecycle.Step{
+				State: lifecycle.StateReleased, Reason: lifecycle.ReasonFailedDelete,
+				Message: fmt.Sprintf("not wiped: no class of storageClassMap has %q in its hostDir", path),
+			})}
+		}
+	}
+	return outcome{}
+}
+
+// detachRecords updates the records at path whose PVs have gone.
+func (r *Reconciler) detachRecords(ctx context.Context, path string, live, deleted []*v1.PersistentVolume) error {
+	for _, rec := range r.recordsAt(path) {
+		if rec.PV == "" || slices.ContainsFunc(live, rec.Describes) {
+			continue
+		}
+		var last *v1.PersistentVolume
+		if i := slices.IndexFunc(deleted, func(pv *v1.PersistentVolume) bool { return pv.UID == rec.PVUID }); i >= 0 {
+			last = deleted[i]
+		} else if err := r.confirmGone(ctx, rec); err != nil {
+			return err
+		} else if err := r.stopCleaning(ctx, rec); err != nil { // a claim may have come and gone during it
+			return err
+		}
+		if _, err := r.save(ctx, rec, rec.Detach(last)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Reconciler) confirmGone(ctx context.Context, rec lifecycle.Record) error {
+	pv, err := r.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, rec.PV, metav1.GetOptions{})
+	switch {
+	case apierrors.IsNotFound(err):
+		return nil
+	case err != nil:
+		return fmt.Errorf("get PersistentVolume %s: %w", rec.PV, err)
+	case rec.Describes(pv) && localpv.OnNode(pv, r.cfg.Cache.Node()):
+		return errStale
+	case pv.UID == rec.PVUID:
+		return fmt.Errorf("its PersistentVolume %s was made for another node name; delete that to free the volume", pv.Name)
+	}
+	return nil
+}
+
+// advance carries out steps until one has to wait.
+func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) outcome {
+	for ctx.Err() == nil {
+		if f.PV == nil && scan.Entries[f.Path] == nil && !worthFollowing(f) {
+			return outcome{}
+		}
+		var err error
+		switch step := lifecycle.Decide(f); step.Action {
+		case lifecycle.Save:
+			f.Record, err = r.save(ctx, f.Record, step.Record)
+		case lifecycle.Probe:
+			err = r.probe(ctx, scan, &f)
+		case lifecycle.Clean:
+			var c lifecycle.Cleaning
+			if c, err = r.clean(ctx, scan, &f); err == nil && c.Proof == nil {
+				return r.awaitCleaning(ctx, f, c)
+			}
+		case lifecycle.Create:
+			return r.offer(ctx, scan, f, step)
+		case lifecycle.Withdraw, lifecycle.Delete:
+			return r.remove(ctx, f, step)
+		case lifecycle.Rest:
+			return r.rest(ctx, f, step)
+		}
+		if err != nil {
+			return failed(f, err)
+		}
+	}
+	return failed(f, ctx.Err())
+}
+
+// worthFollowing reports whether a volume still matters that has no PV and is not
+// in the scan: its wipe is due, or it has vanished from a configured class.
+func worthFollowing(f lifecycle.Facts) bool {
+	return f.Record.Phase == lifecycle.PhaseWiping || f.Record.Phase != "" && f.Entry.Err != nil && f.ClassName != ""
+}
+
+// save replaces the record old. A cleaning that no longer counts is stopped first.
+func (r *Reconciler) save(ctx context.Context, old, next lifecycle.Record) (lifecycle.Record, error) {
+	if !old.SameWipe(next) {
+		if err := r.stopCleaning(ctx, old); err != nil {
+			return old, err
+		}
+		next.Job = ""
+	}
+	return r.cfg.Ledger.Save(next)
+}
+
+func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
+	// A disk that is merely slow to answer may be so because it is being wiped.
+	if (step.Reason != "" || f.Entry.Err != nil) && !errors.Is(f.Entry.Err, inventory.ErrTimeout) {
+		if err := r.stopCleaning(ctx, f.Record); err != nil {
+			return failed(f, err)
+		}
+	}
+	return outcome{
+		report: newReport(f, step),
+		err:    r.patch(ctx, f, step),
+		poll:   f.Findings != nil || len(f.Conflicts) > 0 || r.differsFromScan(f),
+	}
+}
+
+// differsFromScan reports whether the entry was seen in a state that the scans
+// have missed, so that they would not announce its end either.
+func (r *Reconciler) differsFromScan(f lifecycle.Facts) bool {
+	scanned := r.cfg.Cache.Scan().Entries[f.Path]
+	return scanned != nil && (scanned.Identity != f.Entry.Identity || (scanned.Err == nil) != (f.Entry.Err == nil))
+}
+
+func failed(f lifecycle.Facts, err error) outcome {
+	step := lifecycle.Step{State: lifecycle.StateFailed, Reason: lifecycle.ReasonFailed, Message: err.Error()}
+	if f.PV != nil && localpv.Reclaimable(f.PV) {
+		step.Reason = lifecycle.ReasonFailedDelete
+	}
+	return outcome{report: newReport(f, step), err: err}
+}

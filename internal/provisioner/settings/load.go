@@ -1,0 +1,147 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/regularfile"
+)
+
+// DefaultDir is where upstream's DaemonSet mounts the ConfigMap.
+const DefaultDir = "/etc/provisioner/config"
+
+// maxFileSize is the size limit of a ConfigMap, in bytes.
+const maxFileSize = 1 << 20
+
+// Load parses a directory that has one file for each key.
+func Load(dir string) (s *Settings, warnings []string, err error) {
+	data, err := read(dir)
+	if err == nil {
+		s, warnings, err = Parse(data)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("configuration in %s: %w", dir, err)
+	}
+	return s, warnings, nil
+}
+
+// read returns the files of one version of the directory. The kubelet updates
+// a ConfigMap by swapping the link ..data, and then removes the old version.
+func read(dir string) (map[string]string, error) {
+	link := filepath.Join(dir, "..data")
+	for {
+		version, err := os.Readlink(link)
+		if err != nil {
+			return readFiles(dir)
+		}
+		data, err := readFiles(link)
+		if now, _ := os.Readlink(link); now == version {
+			return data, err
+		}
+	}
+}
+
+func readFiles(dir string) (map[string]string, error) {
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	data := map[string]string{}
+	for _, f := range files {
+		if f.IsDir() || strings.HasPrefix(f.Name(), ".") {
+			continue
+		}
+		text, _, err := regularfile.ReadAll(filepath.Join(dir, f.Name()), maxFileSize)
+		if err != nil {
+			return nil, err
+		}
+		data[f.Name()] = string(text)
+	}
+	return data, nil
+}
+
+// Parse returns the complete settings for the data of a ConfigMap. As upstream,
+// it takes YAML 1.1 and keys in any case. An unknown key is a warning and not an
+// error, so that a ConfigMap that upstream runs with keeps working.
+func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
+	s = &Settings{}
+	var errs []error
+	for _, key := range slices.Sorted(maps.Keys(data)) {
+		field, warning := lookup(reflect.TypeFor[Settings](), key)
+		if warning != "" {
+			warnings = append(warnings, warning)
+			continue
+		}
+		var tree any
+		text := []byte(data[key])
+		err := yaml.Unmarshal(text, &tree)
+		if err == nil && tree != nil {
+			err = yaml.Unmarshal(text, reflect.ValueOf(s).Elem().FieldByIndex(field.Index).Addr().Interface())
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", key, err))
+		}
+		warnings = append(warnings, unknownKeys(key, tree, field.Type)...)
+	}
+	if len(errs) > 0 {
+		return nil, nil, errors.Join(errs...)
+	}
+	if err := s.Complete(); err != nil {
+		// A misspelt key is the likely reason why a required one is missing.
+		for _, warning := range warnings {
+			err = errors.Join(err, errors.New(warning))
+		}
+		return nil, nil, err
+	}
+	return s, warnings, nil
+}
+
+// lookup returns the field of the struct t that key sets, or a warning.
+func lookup(t reflect.Type, key string) (_ reflect.StructField, warning string) {
+	var known []string
+	for field := range t.Fields() {
+		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if strings.EqualFold(name, key) {
+			return field, ""
+		}
+		known = append(known, name)
+	}
+	return reflect.StructField{}, fmt.Sprintf("unknown key %q has no effect; the keys are %s", key, strings.Join(known, ", "))
+}
+
+// unknownKeys returns a warning for each key in tree for which t has no field.
+func unknownKeys(path string, tree any, t reflect.Type) (warnings []string) {
+	list, _ := tree.([]any)
+	object, _ := tree.(map[string]any)
+	keys := slices.Sorted(maps.Keys(object))
+	switch t.Kind() {
+	case reflect.Pointer:
+		return unknownKeys(path, tree, t.Elem())
+	case reflect.Slice:
+		for i, item := range list {
+			warnings = append(warnings, unknownKeys(fmt.Sprintf("%s[%d]", path, i), item, t.Elem())...)
+		}
+	case reflect.Map:
+		for _, key := range keys {
+			warnings = append(warnings, unknownKeys(path+"."+key, object[key], t.Elem())...)
+		}
+	case reflect.Struct:
+		for _, key := range keys {
+			if field, warning := lookup(t, key); warning != "" {
+				warnings = append(warnings, path+": "+warning)
+			} else {
+				warnings = append(warnings, unknownKeys(path+"."+key, object[key], field.Type)...)
+			}
+		}
+	default: // a scalar
+	}
+	return warnings
+}
