@@ -168,6 +168,7 @@ var kinds = map[string]string{
 	"internal/metricsserver/v1alpha1":   "leaf",
 
 	"internal/metricsserver/nodeclient":   "adapter",
+	"internal/metricsserver/replicas":     "stage",
 	"internal/metricsserver/scrape":       "stage",
 	"internal/metricsserver/scrapestatus": "leaf",
 	"internal/metricsserver/store":        "state",

@@ -27,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeevents"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/replicas"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrape"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/rungroup"
@@ -54,6 +55,8 @@ type PipelineConfig struct {
 	MaxAge time.Duration
 	// EphemeralStorage adds that key to the usage in metrics.k8s.io.
 	EphemeralStorage bool
+	// Peers has replicas share the nodes, if it names a Lease. Default: this one scrapes all.
+	Peers replicas.Settings
 	// Registry and Log are required.
 	Registry *prometheus.Registry
 	Log      *slog.Logger
@@ -70,6 +73,7 @@ type Pipeline struct {
 	pods    *apiwatch.Watcher[inventory.PartialPod, *inventory.PartialPod]
 	nodes   *apiwatch.Watcher[corev1.Node, *corev1.Node]
 	scraper *scrape.Scraper
+	peers   *replicas.Set // nil: nothing is shared
 	events  *nodeevents.Recorder
 	warm    atomic.Bool // the wait for the first samples is over
 }
@@ -91,9 +95,20 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 		cfg: cfg, cluster: cluster, events: nodeevents.New(cluster, cfg.Log),
 		store: store.New(store.Config{Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, MaxAge: cfg.MaxAge}),
 	}
+	var owns func(node string) bool
+	if cfg.Peers.Lease.Name != "" {
+		p.peers, err = replicas.New(replicas.Config{
+			Settings: cfg.Peers, API: cluster, Store: p.store, Resolution: cfg.Resolution,
+			Changed: func() { p.scraper.Rebalance() }, Registerer: cfg.Registry, Log: cfg.Log,
+		})
+		if err != nil {
+			return nil, err
+		}
+		owns = p.peers.Owns
+	}
 	p.scraper = scrape.New(scrape.Config{
 		Store: p.store, Client: kubelets, Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, Timeout: cfg.Timeout,
-		Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
+		Owns: owns, Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
 	})
 	pods := new(inventory.Pods)
 	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)
@@ -114,6 +129,9 @@ func (p *Pipeline) Run(ctx context.Context) error {
 		defer time.AfterFunc(warmUpPeriods*p.cfg.Resolution, func() { p.warm.Store(true) }).Stop()
 		return p.scraper.Run(ctx)
 	})
+	if p.peers != nil {
+		parts.Add("replicas", p.peers.Run)
+	}
 	return parts.Run(ctx)
 }
 

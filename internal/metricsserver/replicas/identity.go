@@ -1,0 +1,63 @@
+package replicas
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"errors"
+)
+
+// protocol names the stream's format in ALPN. It must change when a field of a store.Record
+// changes its meaning; replicas of two versions then work apart until the rollout ends.
+const protocol = "holdfast-metrics-replica/1"
+
+// An id is the digest of a replica's public key, short enough to name an annotation.
+type id string
+
+func idOf(c *x509.Certificate) id {
+	sum := sha256.Sum224(c.RawSubjectPublicKeyInfo)
+	return id(hex.EncodeToString(sum[:]))
+}
+
+// An identity is a key that never leaves the process. Its certificate only carries it.
+type identity struct {
+	id          id
+	certificate tls.Certificate
+}
+
+func newIdentity() (identity, error) {
+	public, private, err := ed25519.GenerateKey(rand.Reader)
+	if err != nil {
+		return identity{}, err
+	}
+	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, private)
+	if err != nil {
+		return identity{}, err
+	}
+	leaf, err := x509.ParseCertificate(der)
+	if err != nil {
+		return identity{}, err
+	}
+	return identity{idOf(leaf), tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}}, nil
+}
+
+// tlsConfig is for either end of a connection to a replica that accept agrees to.
+func (i *identity) tlsConfig(accept func(id) bool) *tls.Config {
+	return &tls.Config{
+		MinVersion:             tls.VersionTLS13,
+		NextProtos:             []string{protocol},
+		Certificates:           []tls.Certificate{i.certificate},
+		ClientAuth:             tls.RequireAnyClientCert,
+		SessionTicketsDisabled: true,
+		InsecureSkipVerify:     true, // there is no CA: the key itself is known
+		VerifyConnection: func(state tls.ConnectionState) error {
+			if !accept(idOf(state.PeerCertificates[0])) {
+				return errors.New("its key is not the one in the Lease")
+			}
+			return nil
+		},
+	}
+}

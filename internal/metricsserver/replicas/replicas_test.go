@@ -1,0 +1,184 @@
+package replicas
+
+import (
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/goleak"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// A fakeLease merges patches of annotations. test/scraping uses a real API server.
+type fakeLease struct {
+	*httptest.Server
+	mu     sync.Mutex
+	object leaseObject
+}
+
+func startLease(t *testing.T) *fakeLease {
+	l := &fakeLease{}
+	l.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if json.NewDecoder(r.Body).Decode(&l.object) == nil {
+			maps.DeleteFunc(l.object.Metadata.Annotations, func(_ string, value *string) bool { return value == nil })
+			_ = json.NewEncoder(w).Encode(l.object)
+		}
+	}))
+	t.Cleanup(l.Close)
+	return l
+}
+
+func (l *fakeLease) newSet(t *testing.T, name string, period time.Duration) *Set {
+	s, err := New(Config{
+		Settings: Settings{Name: name}, API: apiclient.Client{HTTP: l.Client(), URL: l.URL},
+		Store: store.New(store.Config{Resolution: time.Hour}), Resolution: period,
+		Changed: func() {}, Registerer: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func members(t *testing.T, s *Set, changes map[id]*member) map[id]member {
+	all, err := s.lease.update(t.Context(), changes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("never: ", what)
+		}
+	}
+}
+
+func TestOwnership(t *testing.T) {
+	owner := func(node string, all ...id) (owner id) {
+		for _, self := range all {
+			s := Set{identity: identity{id: self}, peers: map[id]*peer{"dead": {id: "dead"}}}
+			for _, other := range all {
+				s.peers[other] = &peer{id: other, alive: other != self}
+			}
+			if s.Owns(node) {
+				owner += self
+			}
+		}
+		return owner
+	}
+	shares := map[id]int{}
+	for i := range 3000 {
+		before, after := owner(fmt.Sprint(i), "a", "b", "c"), owner(fmt.Sprint(i), "a", "b")
+		if shares[before]++; len(before) != 1 || len(after) != 1 || before != "c" && after != before {
+			t.Fatalf("node %d is owned by %q, and without c by %q", i, before, after)
+		}
+	}
+	if min(shares["a"], shares["b"], shares["c"]) < 900 {
+		t.Errorf("shares: %v", shares)
+	}
+}
+
+func TestRecordsArriveWhole(t *testing.T) {
+	const nodes = 2*batchRecords + 1
+	l := startLease(t)
+	one, two := l.newSet(t, "one", time.Second), l.newSet(t, "two", time.Second)
+	scrape := func(cpu int64) {
+		series := store.Series{Usage: store.Usage{CPU: cpu, Swap: store.Unknown, Window: 1}, BeforeReset: &store.Counter{CPU: 2}, BaseAge: 3}
+		// Records are told apart by their times, which the transfer blurs.
+		at := time.Now().Add(time.Duration(cpu-3) * time.Hour)
+		for i := range nodes {
+			one.cfg.Store.Put(store.Record{
+				Status:   scrapestatus.Node{Name: fmt.Sprint(i), LastScrape: at, Warning: &scrapestatus.Failure{Reason: scrapestatus.ClockSkew}},
+				Snapshot: &store.Snapshot{Received: at, Node: series, Pods: []store.Pod{{Name: "web", Containers: []store.Container{{Name: "app", Series: series}}}}},
+				Disk:     &store.Disk{Received: at, Pods: []store.PodDisk{{EphemeralBytes: cpu, Volumes: []store.Volume{{Claim: "orders"}}}}},
+			})
+		}
+	}
+	same := func() bool {
+		want := one.cfg.Store.Records()
+		for i := range want {
+			want[i].Status.Replica = "one"
+		}
+		return cmp.Equal(two.cfg.Store.Records(), want, cmpopts.EquateApproxTime(time.Minute))
+	}
+	for i := range nodes {
+		one.cfg.Store.Add(&store.Target{Name: fmt.Sprint(i)})
+		two.cfg.Store.Add(&store.Target{Name: fmt.Sprint(i)})
+	}
+	scrape(1)
+	stop := runtest.Start(t, one.Run)
+	runtest.Start(t, two.Run)
+	eventually(t, "what was there arrives", same)
+	scrape(2)
+	eventually(t, "what is new arrives", same)
+	stop()
+	eventually(t, "one has left", func() bool { return two.Size() == 1 && len(members(t, two, nil)) == 1 })
+}
+
+func TestStrangersAreRefused(t *testing.T) {
+	l := startLease(t)
+	s, stranger := l.newSet(t, "one", time.Second), l.newSet(t, "stranger", time.Hour)
+	runtest.Start(t, s.Run)
+	eventually(t, "it is in the Lease", func() bool { return len(members(t, s, nil)) == 1 })
+	entry := members(t, s, nil)[s.identity.id]
+	reads := func(config *tls.Config) bool {
+		socket, err := net.Dial("tcp", entry.Address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer socket.Close()
+		n, _ := tls.Client(socket, config).Read(make([]byte, 1))
+		return n > 0
+	}
+	config := stranger.identity.tlsConfig(func(id) bool { return true })
+	if reads(config) || reads(&tls.Config{InsecureSkipVerify: true}) {
+		t.Error("a stranger reads samples")
+	}
+	eventually(t, "it is served once it is in the Lease", func() bool {
+		members(t, s, map[id]*member{stranger.identity.id: {Address: "127.0.0.1:1"}})
+		return reads(config)
+	})
+	eventually(t, "another key at a replica's address is refused", func() bool {
+		return fmt.Sprint(stranger.receive(t.Context(), &peer{id: "other", member: entry})) == "its key is not the one in the Lease"
+	})
+}
+
+func TestDeadReplicaIsPruned(t *testing.T) {
+	s := startLease(t).newSet(t, "one", 20*time.Millisecond)
+	members(t, s, map[id]*member{"dead": {Address: "127.0.0.1:1"}})
+	runtest.Start(t, s.Run)
+	eventually(t, "it is pruned", func() bool { return members(t, s, nil)["dead"] == member{} && !s.isMember("dead") })
+}
+
+func TestClocksNeedNotAgree(t *testing.T) {
+	now := time.Now()
+	theirs := now.Add(time.Hour)
+	b := batch{theirs, []store.Record{{Snapshot: &store.Snapshot{Received: theirs.Add(-time.Second)}}}}
+	b.localize(now, "one", "two")
+	if r := b.Records[0]; now.Sub(r.Snapshot.Received) != time.Second || !r.Status.LastSuccess.IsZero() {
+		t.Errorf("%+v, %+v", r.Status, r.Snapshot)
+	}
+}
