@@ -1,0 +1,120 @@
+package main
+
+import (
+	"bufio"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+)
+
+// resourceVersion is that of everything: nothing changes.
+const resourceVersion = "1"
+
+// handler is as much of an API server as a metrics server needs. A real one with 150,000
+// pods would leave the servers that are measured no processor.
+func (c *cluster) handler() http.Handler {
+	pods := len(c.kubelets) * podsPerNode
+	full := newCollection("v1", "Pod", pods, func(i int) message { return c.pod(i) })
+	metadata := newCollection("meta.k8s.io/v1", "PartialObjectMetadata", pods, func(i int) message {
+		return &metav1.PartialObjectMetadata{ObjectMeta: c.pod(i).ObjectMeta}
+	})
+	mux := http.NewServeMux()
+	mux.Handle("GET /api/v1/nodes", newCollection("v1", "Node", len(c.kubelets), func(i int) message { return c.node(i) }))
+	mux.HandleFunc("GET /api/v1/pods", func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.Header.Get("Accept"), "as=PartialObjectMetadata") {
+			metadata.ServeHTTP(w, r)
+		} else {
+			full.ServeHTTP(w, r)
+		}
+	})
+	review := func(apiVersion, kind, status string) {
+		mux.HandleFunc("POST /apis/"+apiVersion+"/"+strings.ToLower(kind)+"s", func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", runtime.ContentTypeJSON)
+			fmt.Fprintf(w, `{"apiVersion":%q,"kind":%q,"status":%s}`, apiVersion, kind, status)
+		})
+	}
+	review("authentication.k8s.io/v1", "TokenReview", `{"authenticated":true,"user":{"username":"benchmark"}}`)
+	review("authorization.k8s.io/v1", "SubjectAccessReview", `{"allowed":true}`)
+	return mux
+}
+
+type message interface{ Marshal() ([]byte, error) }
+
+func marshal(m message) []byte {
+	data, _ := m.Marshal() // the generated code has no way to fail
+	return data
+}
+
+// A collection serves objects as a list, or as a watch with initial events, in protobuf.
+type collection struct {
+	apiVersion, kind string
+	items            [][]byte
+}
+
+// newCollection encodes the objects beforehand, so that no server's start includes that.
+func newCollection(apiVersion, kind string, count int, item func(int) message) *collection {
+	c := &collection{apiVersion, kind, make([][]byte, count)}
+	for i := range count {
+		c.items[i] = marshal(item(i))
+	}
+	return c
+}
+
+func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	out := bufio.NewWriterSize(w, 64<<10)
+	if r.FormValue("watch") == "" {
+		w.Header().Set("Content-Type", runtime.ContentTypeProtobuf)
+		c.list(out)
+		_ = out.Flush() // fails only if the client has gone
+		return
+	}
+	w.Header().Set("Content-Type", runtime.ContentTypeProtobuf+";stream=watch")
+	if r.FormValue("sendInitialEvents") == "true" {
+		for _, item := range c.items {
+			c.event(out, watch.Added, item)
+		}
+		// Metadata is the first field of every kind.
+		c.event(out, watch.Bookmark, marshal(&metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{
+			ResourceVersion: resourceVersion, Annotations: map[string]string{metav1.InitialEventsAnnotationKey: "true"},
+		}}))
+	}
+	if out.Flush() == nil && http.NewResponseController(w).Flush() == nil {
+		<-r.Context().Done()
+	}
+}
+
+// field returns what precedes size bytes of a field.
+func field(number protowire.Number, size int) []byte {
+	return protowire.AppendVarint(protowire.AppendTag(nil, number, protowire.BytesType), uint64(size))
+}
+
+// envelope returns what precedes size bytes of an object: the start of a runtime.Unknown.
+func (c *collection) envelope(kind string, size int) []byte {
+	meta := marshal(&runtime.TypeMeta{APIVersion: c.apiVersion, Kind: kind})
+	return slices.Concat([]byte("k8s\x00"), field(1, len(meta)), meta, field(2, size))
+}
+
+func (c *collection) list(out io.Writer) {
+	meta := marshal(&metav1.List{ListMeta: metav1.ListMeta{ResourceVersion: resourceVersion}})
+	size := len(meta)
+	for _, item := range c.items {
+		size += len(field(2, len(item))) + len(item)
+	}
+	fmt.Fprintf(out, "%s%s", c.envelope(c.kind+"List", size), meta)
+	for _, item := range c.items {
+		fmt.Fprintf(out, "%s%s", field(2, len(item)), item)
+	}
+}
+
+func (c *collection) event(out io.Writer, kind watch.EventType, item []byte) {
+	event := marshal(&metav1.WatchEvent{Type: string(kind), Object: runtime.RawExtension{Raw: append(c.envelope(c.kind, len(item)), item...)}})
+	fmt.Fprintf(out, "%s%s", binary.BigEndian.AppendUint32(nil, uint32(len(event))), event)
+}

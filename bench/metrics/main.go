@@ -1,0 +1,78 @@
+// Command metrics measures Holdfast's metrics server beside upstream's. Each runs as a
+// process of its own, one after the other, against the same simulated kubelets and API
+// server, with the same flags and the same requests. `bench/run metrics` builds both.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/bench/page"
+)
+
+// options are the flags.
+type options struct {
+	holdfast, upstream, page string
+	sizes                    []int
+	resolution, load         time.Duration
+	rounds, volumeNodes      int
+}
+
+func main() {
+	o := options{sizes: []int{100, 1000, 5000}}
+	flag.StringVar(&o.holdfast, "holdfast", "bin/bench/holdfast-metrics-server", "our `program`")
+	flag.StringVar(&o.upstream, "upstream", "bin/bench/metrics-server", "upstream's `program`")
+	flag.StringVar(&o.page, "page", "", "the `file` whose part is replaced; none: print only")
+	flag.DurationVar(&o.resolution, "resolution", 10*time.Second, "the servers' --metric-resolution")
+	flag.IntVar(&o.rounds, "rounds", 2, "periods over which scraping is measured")
+	flag.DurationVar(&o.load, "load", 400*time.Millisecond, "how long each request is repeated")
+	flag.IntVar(&o.volumeNodes, "volume-nodes", 100, "the size at which ours is also measured with volumes")
+	flag.Func("nodes", "cluster `sizes`, ascending (default 100,1000,5000)", func(list string) error {
+		o.sizes = nil
+		for text := range strings.SplitSeq(list, ",") {
+			n, err := strconv.Atoi(text)
+			if err != nil || n < 1 {
+				return fmt.Errorf("%q is not a number of nodes", text)
+			}
+			o.sizes = append(o.sizes, n)
+		}
+		return nil
+	})
+	flag.Parse()
+	if err := run(&o); err != nil {
+		fmt.Fprintln(os.Stderr, "metrics:", err)
+		os.Exit(1)
+	}
+}
+
+func run(o *options) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	head, err := page.Head("metrics", fmt.Sprintf("Scraping every %s, mean of %d", o.resolution, o.rounds))
+	if err != nil {
+		return err
+	}
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	var all []comparison
+	for _, nodes := range o.sizes {
+		c, err := compare(ctx, o, nodes, log.With("count", nodes))
+		if err != nil {
+			return fmt.Errorf("%d nodes: %w", nodes, err)
+		}
+		all = append(all, c)
+	}
+	text := head + tables(all)
+	fmt.Print(text)
+	if o.page == "" {
+		return nil
+	}
+	return page.Replace(o.page, "metrics", text)
+}

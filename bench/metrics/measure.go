@@ -1,0 +1,257 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
+
+	"github.com/holdfast-dev/holdfast/internal/retry"
+	"github.com/holdfast-dev/holdfast/test/kubeletsim"
+)
+
+const (
+	group = "/apis/metrics.k8s.io/v1beta1"
+	// maxPodsAtOnce limits the concurrent lists of all pods: upstream builds each in memory.
+	maxPodsAtOnce = 300_000
+)
+
+// A query is a request, and how many clients repeat it.
+type query struct {
+	name, path, accept string
+	gzip               bool
+	clients            int
+}
+
+// queries begins with the list of all pods in JSON, by one client.
+func queries(nodes int) []query {
+	pod := simulatedPod(0, 0)
+	all, namespace := group+"/pods", group+"/namespaces/"+pod.Namespace+"/pods"
+	var list []query
+	for _, q := range []query{
+		{name: "all pods, JSON", path: all},
+		{name: "all pods, protobuf", path: all, accept: runtime.ContentTypeProtobuf},
+		{name: "all pods, table", path: all, accept: "application/json;as=Table;v=v1;g=meta.k8s.io"},
+		{name: "all pods, JSON, gzip", path: all, gzip: true},
+		{name: "one namespace", path: namespace},
+		{name: "an autoscaler's list", path: namespace + "?labelSelector=app%3D" + appName(0), accept: runtime.ContentTypeProtobuf},
+		{name: "one pod", path: namespace + "/" + pod.Name},
+		{name: "all nodes", path: group + "/nodes"},
+	} {
+		for _, q.clients = range []int{1, 10, 100} {
+			if q.path != all || q.clients == 1 || q.clients*nodes*podsPerNode <= maxPodsAtOnce {
+				list = append(list, q)
+			}
+		}
+	}
+	return list
+}
+
+// A comparison is the results at one size.
+type comparison struct {
+	nodes          int
+	ours, upstream *result
+	volumes        *result // ours, with volumes collected at every scrape; may be nil
+}
+
+// A result is what one server took.
+type result struct {
+	ready, cpuPerScrape time.Duration
+	steady, peak        int64 // resident bytes
+	correct             int   // containers served with the simulated usage
+	loads               []load
+}
+
+// A load is what one query took.
+type load struct {
+	query
+	p50, p99, cpu    time.Duration
+	bytes            int64
+	requests, failed int
+}
+
+func compare(ctx context.Context, o *options, nodes int, log *slog.Logger) (comparison, error) {
+	log.Info("starting kubelets")
+	cluster, err := startCluster(ctx, nodes)
+	if err != nil {
+		return comparison{}, err
+	}
+	defer cluster.close()
+	c, t := comparison{nodes: nodes}, trial{options: o, cluster: cluster, log: log}
+	if c.ours, err = t.run(ctx, queries(nodes), o.holdfast, "--volume-metric-resolution=0"); err != nil {
+		return c, err
+	}
+	if c.upstream, err = t.run(ctx, queries(nodes), o.upstream); err != nil {
+		return c, err
+	}
+	if nodes == o.volumeNodes {
+		c.volumes, err = t.run(ctx, nil, o.holdfast, "--volume-metric-resolution="+o.resolution.String())
+	}
+	return c, err
+}
+
+// A trial is one server's time on a cluster.
+type trial struct {
+	*options
+	cluster *cluster
+	log     *slog.Logger
+	server  *server
+	result  result
+}
+
+func (t trial) run(ctx context.Context, queries []query, command ...string) (*result, error) {
+	dir, err := os.MkdirTemp("", "bench-metrics-")
+	if err != nil {
+		return nil, err
+	}
+	output, err := os.Create(filepath.Join(dir, "log"))
+	if err != nil {
+		return nil, err
+	}
+	defer output.Close()
+	if t.server, err = startServer(ctx, t.cluster, t.resolution, output, command); err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	defer t.server.stop()
+	t.log = t.log.With("file", filepath.Base(command[0]))
+	if err := t.measure(ctx, queries); err != nil {
+		return nil, fmt.Errorf("%s, whose output is in %s: %w", command[0], output.Name(), err)
+	}
+	return &t.result, os.RemoveAll(dir)
+}
+
+func (t *trial) measure(ctx context.Context, queries []query) (err error) {
+	start := time.Now()
+	if err := t.server.awaitReady(ctx); err != nil {
+		return err
+	}
+	t.result.ready = time.Since(start)
+	t.log.Info("ready; measuring scrapes", "took", t.result.ready, "url", t.server.url)
+	retry.Sleep(ctx, t.resolution) // to settle
+	if err := t.measureScrapes(ctx); err != nil {
+		return err
+	}
+	t.log.Info("measuring requests")
+	if t.result.correct, err = t.countCorrect(ctx); err != nil {
+		return err
+	}
+	for _, q := range queries {
+		if err := t.measureQuery(ctx, q); err != nil {
+			return err
+		}
+	}
+	t.result.peak, err = t.server.memory("VmHWM")
+	return err
+}
+
+// during returns the server's CPU time and the number of scrapes while f ran.
+func (t *trial) during(f func() error) (cpu time.Duration, scrapes int, err error) {
+	scrapes = t.cluster.scrapes()
+	before, err := t.server.cpu()
+	if err != nil {
+		return 0, 0, err
+	}
+	if err := f(); err != nil {
+		return 0, 0, err
+	}
+	after, err := t.server.cpu()
+	return after - before, t.cluster.scrapes() - scrapes, err
+}
+
+func (t *trial) measureScrapes(ctx context.Context) error {
+	const samples = 20
+	cpu, scrapes, err := t.during(func() error {
+		for range samples {
+			retry.Sleep(ctx, time.Duration(t.rounds)*t.resolution/samples)
+			resident, err := t.server.memory("VmRSS")
+			if err != nil {
+				return err
+			}
+			t.result.steady += resident / samples
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return err
+	}
+	if scrapes == 0 {
+		return errors.New("no node was scraped")
+	}
+	t.result.cpuPerScrape = cpu / time.Duration(scrapes)
+	return nil
+}
+
+// countCorrect checks the work: a server that drops samples would look cheap.
+func (t *trial) countCorrect(ctx context.Context) (n int, err error) {
+	var (
+		body     bytes.Buffer
+		envelope runtime.Unknown
+		list     v1beta1.PodMetricsList
+	)
+	if _, err := t.server.get(ctx, query{path: group + "/pods", accept: runtime.ContentTypeProtobuf}, &body); err != nil {
+		return 0, err
+	}
+	if err := envelope.Unmarshal(bytes.TrimPrefix(body.Bytes(), []byte("k8s\x00"))); err != nil {
+		return 0, err
+	}
+	if err := list.Unmarshal(envelope.Raw); err != nil {
+		return 0, err
+	}
+	for i := range list.Items {
+		for _, c := range list.Items[i].Containers {
+			if math.Abs(c.Usage.Cpu().AsApproximateFloat64()/kubeletsim.ContainerCores-1) < 0.001 && c.Usage.Memory().Value() == kubeletsim.ContainerMemory {
+				n++
+			}
+		}
+	}
+	return n, nil
+}
+
+func (t *trial) measureQuery(ctx context.Context, q query) error {
+	var (
+		mu        sync.Mutex // guards l and latencies
+		l         = load{query: q}
+		latencies []time.Duration
+	)
+	cpu, scrapes, err := t.during(func() error {
+		var clients sync.WaitGroup
+		end := time.Now().Add(t.load)
+		for range q.clients {
+			clients.Go(func() {
+				for more := true; more; more = time.Now().Before(end) {
+					start := time.Now()
+					size, err := t.server.get(ctx, q, io.Discard)
+					took := time.Since(start)
+					mu.Lock()
+					latencies, l.bytes = append(latencies, took), max(l.bytes, size)
+					if err != nil {
+						l.failed++
+					}
+					mu.Unlock()
+				}
+			})
+		}
+		clients.Wait()
+		return ctx.Err()
+	})
+	if err != nil {
+		return err
+	}
+	slices.Sort(latencies)
+	l.requests = len(latencies)
+	l.p50, l.p99 = latencies[l.requests/2], latencies[l.requests*99/100]
+	l.cpu = max(cpu-time.Duration(scrapes)*t.result.cpuPerScrape, 0) / time.Duration(l.requests)
+	t.result.loads = append(t.result.loads, l)
+	return nil
+}

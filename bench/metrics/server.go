@@ -1,0 +1,138 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/retry"
+)
+
+const (
+	readyTimeout = 2 * time.Minute
+	kubeconfig   = `apiVersion: v1
+kind: Config
+clusters: [{name: c, cluster: {server: %q, certificate-authority-data: %s}}]
+users: [{name: u, user: {token: %s}}]
+contexts: [{name: c, context: {cluster: c, user: u}}]
+current-context: c
+`
+)
+
+// A server is the process of either metrics server.
+type server struct {
+	cmd    *exec.Cmd
+	url    string
+	client *http.Client
+}
+
+// startServer starts command, with its output in log and its files beside that.
+func startServer(ctx context.Context, c *cluster, resolution time.Duration, log *os.File, command []string) (*server, error) {
+	dir := filepath.Dir(log.Name())
+	config := filepath.Join(dir, "kubeconfig")
+	if err := os.WriteFile(config, fmt.Appendf(nil, kubeconfig, c.api.URL, base64.StdEncoding.EncodeToString(c.ca.PEM()), token), 0o600); err != nil {
+		return nil, err
+	}
+	// An address of its own, so that no outgoing connection takes the port meanwhile.
+	probe, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.2:0")
+	if err != nil {
+		return nil, err
+	}
+	address := probe.Addr().(*net.TCPAddr)
+	if err := probe.Close(); err != nil {
+		return nil, err
+	}
+	s := &server{
+		cmd: exec.CommandContext(ctx, command[0], command[1:]...),
+		url: "https://" + address.String(),
+		// HTTP/2 and an unverified certificate, as the aggregation layer has it.
+		client: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true, DisableCompression: true}},
+	}
+	s.cmd.Args = append(s.cmd.Args,
+		"--kubeconfig="+config, "--authentication-kubeconfig="+config, "--authorization-kubeconfig="+config, "--authentication-skip-lookup",
+		"--bind-address="+address.IP.String(), fmt.Sprint("--secure-port=", address.Port), "--cert-dir="+dir,
+		"--kubelet-use-node-status-port", "--kubelet-preferred-address-types=InternalIP",
+		"--metric-resolution="+resolution.String(), "--kubelet-request-timeout="+min(resolution*9/10, 10*time.Second).String())
+	s.cmd.Stdout, s.cmd.Stderr = log, log
+	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return s, s.cmd.Start()
+}
+
+func (s *server) stop() {
+	_ = s.cmd.Process.Kill() // it may have ended
+	_ = s.cmd.Wait()         // it was killed
+}
+
+func (s *server) awaitReady(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	for {
+		_, err := s.get(ctx, query{path: "/readyz"}, io.Discard)
+		if err == nil {
+			return nil
+		}
+		if _, gone := s.memory("VmRSS"); gone != nil || !retry.Sleep(ctx, 100*time.Millisecond) {
+			return fmt.Errorf("never ready: %w", err)
+		}
+	}
+}
+
+// get copies an answer to body, as it was sent, and returns its size.
+func (s *server) get(ctx context.Context, q query, body io.Writer) (int64, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url+q.path, nil)
+	if err != nil {
+		return 0, err
+	}
+	request.Header.Set("Authorization", "Bearer "+token)
+	if q.accept != "" {
+		request.Header.Set("Accept", q.accept)
+	}
+	if q.gzip {
+		request.Header.Set("Accept-Encoding", "gzip")
+	}
+	response, err := s.client.Do(request)
+	if err != nil {
+		return 0, err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return 0, fmt.Errorf("GET %s: %s", q.path, response.Status)
+	}
+	return io.Copy(body, response.Body)
+}
+
+// cpu reads the process's CPU clock (clock_getcpuclockid(3)); /proc counts only in ticks.
+func (s *server) cpu() (time.Duration, error) {
+	const scheduledTime = 2
+	var t unix.Timespec
+	err := unix.ClockGettime(int32(^s.cmd.Process.Pid<<3|scheduledTime), &t)
+	return time.Duration(t.Nano()), err
+}
+
+// memory returns a field of /proc/PID/status in bytes.
+func (s *server) memory(field string) (int64, error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.cmd.Process.Pid))
+	if err != nil {
+		return 0, err
+	}
+	_, value, ok := strings.Cut(string(status), field+":")
+	if !ok {
+		return 0, errors.New("the server has exited")
+	}
+	var kibibytes int64
+	_, err = fmt.Sscan(value, &kibibytes)
+	return kibibytes << 10, err
+}
