@@ -1,0 +1,157 @@
+package inventory
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
+)
+
+func pod(namespace, name, node string, labels map[string]string) *PartialPod {
+	var p PartialPod
+	p.Metadata.Namespace, p.Metadata.Name, p.Metadata.Labels, p.Spec.NodeName = namespace, name, labels, node
+	return &p
+}
+
+func describe(view [][]Object) (lines []string) {
+	for _, o := range slices.Concat(view...) {
+		lines = append(lines, fmt.Sprintln(o.Namespace, o.Name, o.Node.Value(), maps.Collect(o.Labels.All)))
+	}
+	return lines
+}
+
+// TestModel holds random changes and lists against a map, and that no view ever changes.
+func TestModel(t *testing.T) {
+	seed := rand.Uint64()
+	random := rand.New(rand.NewPCG(seed, 0))
+	word := func(n int) string { return strconv.Itoa(random.IntN(n)) }
+	var pods Pods
+	model, stale := map[string]string{}, map[string]string{}
+	for range 2000 {
+		earlier := pods.View("", "")
+		before := describe(earlier)
+		for range 3 {
+			p := pod(word(3), word(5), word(2), map[string]string{word(2): word(2)})
+			switch key, n := p.Metadata.Namespace+p.Metadata.Name, random.IntN(20); {
+			case n == 0:
+				pods.BeginList()
+				stale = maps.Clone(model)
+			case n == 1:
+				pods.EndList()
+				maps.DeleteFunc(model, func(key, _ string) bool { return stale[key] != "" })
+			case n < 8:
+				pods.Delete(p)
+				delete(model, key)
+			default:
+				pods.Put(p)
+				model[key] = fmt.Sprintln(p.Metadata.Namespace, p.Metadata.Name, p.Spec.NodeName, p.Metadata.Labels)
+				delete(stale, key)
+			}
+		}
+		view := pods.View("", "")
+		if diff := cmp.Diff(describe(view), slices.Sorted(maps.Values(model))) + cmp.Diff(describe(earlier), before); diff != "" || len(view) != len(pods.namespaces) {
+			t.Fatalf("seed %d, %d namespaces kept (-got +want):\n%s", seed, len(pods.namespaces), diff)
+		}
+	}
+}
+
+func TestMemory(t *testing.T) {
+	heap := func() int {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		return int(stats.HeapAlloc)
+	}
+	const count = 30_000
+	var pods Pods
+	before := heap()
+	for i := range count {
+		pods.Put(pod(fmt.Sprint("team-", i/300), fmt.Sprint("frontend-5d8f7c9b6d-", i), fmt.Sprint("node-", i%1000), map[string]string{
+			"app.kubernetes.io/name": "frontend", "app.kubernetes.io/instance": "shop", "pod-template-hash": strconv.Itoa(i / 5),
+		}))
+	}
+	if each := (heap() - before) / count; each > 250 {
+		t.Errorf("a pod takes %d bytes", each)
+	}
+	runtime.KeepAlive(&pods)
+}
+
+func wholePod() *corev1.Pod {
+	return &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: "ns", Name: "web", GenerateName: "w", UID: "u", ResourceVersion: "7", Generation: 3,
+			Labels: map[string]string{"a": "b", "empty": ""}, Annotations: map[string]string{"c": "d"},
+		},
+		Spec: corev1.PodSpec{NodeName: "n1", Hostname: "h", HostNetwork: true, Containers: []corev1.Container{{Name: "c"}}},
+	}
+}
+
+func TestPartialPod(t *testing.T) {
+	want := pod("ns", "web", "n1", wholePod().Labels)
+	want.Metadata.ResourceVersion = "7"
+	var fromProto, fromJSON PartialPod
+	if data, err := wholePod().Marshal(); err != nil || fromProto.Unmarshal(data) != nil || !cmp.Equal(&fromProto, want) {
+		t.Errorf("from protobuf: %+v, %v", fromProto, err)
+	}
+	if data, err := json.Marshal(wholePod()); err != nil || json.Unmarshal(data, &fromJSON) != nil || !cmp.Equal(&fromJSON, want) {
+		t.Errorf("from JSON: %+v, %v", fromJSON, err)
+	}
+}
+
+func FuzzPartialPod(f *testing.F) {
+	data, err := wholePod().Marshal()
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(data)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var p PartialPod
+		if p.Unmarshal(data) != nil {
+			return
+		}
+		if got := maps.Collect(NewLabels(p.Metadata.Labels).All); !maps.Equal(got, p.Metadata.Labels) {
+			t.Errorf("got %q, want %q", got, p.Metadata.Labels)
+		}
+	})
+}
+
+func TestNodeMissingFromAList(t *testing.T) {
+	var told []string
+	nodes := NewNodes(func(n *corev1.Node) { told = append(told, "+"+n.Name) }, func(name string) { told = append(told, "-"+name) })
+	for _, name := range []string{"a", "b"} {
+		nodes.BeginList()
+		nodes.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}})
+		nodes.EndList()
+	}
+	if got := strings.Join(told, " "); got != "+a +b -a" || len(nodes.View("")) != 1 {
+		t.Errorf("told %q, and kept %v", got, nodes.View(""))
+	}
+}
+
+func TestSelection(t *testing.T) {
+	s := Selection{Labels: labels.Set{"os": "linux"}.AsSelector(), Fields: fields.ParseSelectorOrDie("spec.unschedulable=false"), SkipTaints: []string{"virtual"}}
+	for want, change := range map[string]func(*corev1.Node){
+		"":                      func(n *corev1.Node) { n.Spec.Taints = []corev1.Taint{{Key: "other"}} },
+		SkipAnnotation:          func(n *corev1.Node) { n.Annotations = map[string]string{SkipAnnotation: "true"} },
+		"--node-selector":       func(n *corev1.Node) { n.Labels = nil },
+		"--node-field-selector": func(n *corev1.Node) { n.Spec.Unschedulable = true },
+		"taint virtual":         func(n *corev1.Node) { n.Spec.Taints = []corev1.Taint{{Key: "virtual"}} },
+	} {
+		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"os": "linux"}}}
+		change(node)
+		if got := s.WhySkipped(node); !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("got %q, want %q in it", got, want)
+		}
+	}
+}

@@ -1,0 +1,226 @@
+package metricsserver
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/goleak"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/rest"
+	metricsclient "k8s.io/metrics/pkg/client/clientset/versioned/typed/metrics/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
+	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving"
+	"github.com/holdfast-dev/holdfast/test/kubeletsim"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// await waits until what look returns has every one of the texts, or lacks it if it begins
+// with "!". Runs of white space count as one space.
+func await(t *testing.T, look func() string, texts ...string) {
+	t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
+		got, unmet := look(), ""
+		for _, text := range texts {
+			if bare, absent := strings.CutPrefix(text, "!"); strings.Contains(strings.Join(strings.Fields(got), " "), bare) == absent {
+				unmet = text
+			}
+		}
+		if unmet == "" {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("want %q, got:\n%.3000s", unmet, got)
+		}
+	}
+}
+
+func testConfig(t *testing.T, api *rest.Config, kubelets *kubeletsim.Authority) Config {
+	t.Helper()
+	caFile := t.TempDir() + "/ca.crt"
+	must(t, os.WriteFile(caFile, kubelets.PEM(), 0o600))
+	return Config{
+		PipelineConfig: PipelineConfig{
+			API: api, Kubelets: nodeclient.Config{UseNodeStatusPort: true, CAFile: caFile},
+			Resolution: time.Second, VolumeResolution: time.Second, Timeout: time.Minute, MaxAge: time.Hour,
+			Registry: prometheus.NewRegistry(), Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		},
+		Serving: serving.Settings{Address: "127.0.0.1:0", RequestTimeout: 2 * time.Minute},
+	}
+}
+
+func startServer(t *testing.T, cfg Config) *Server {
+	t.Helper()
+	s, err := New(t.Context(), cfg)
+	must(t, err)
+	runtest.Start(t, s.Run)
+	return s
+}
+
+func startKubelet(t *testing.T, ca *kubeletsim.Authority, name string, pods ...kubeletsim.Pod) *kubeletsim.Kubelet {
+	t.Helper()
+	k, err := kubeletsim.Start(t.Context(), kubeletsim.Config{Name: name, Pods: pods, Certificate: ca.Issue(name)})
+	must(t, err)
+	t.Cleanup(k.Close)
+	return k
+}
+
+// direct returns the credentials of config, for the server's own port.
+func direct(s *Server, config *rest.Config) *rest.Config {
+	config = rest.CopyConfig(config)
+	config.Host, config.Insecure, config.CAFile, config.CAData, config.QPS = fmt.Sprint("https://127.0.0.1:", s.Port()), true, "", nil, -1
+	return config
+}
+
+// page returns a function that returns the status and body at a path, or the error.
+func page(config *rest.Config, path string) func() string {
+	return func() string {
+		client, err := rest.HTTPClientFor(config)
+		if err != nil {
+			return err.Error()
+		}
+		resp, err := client.Get(config.Host + path)
+		if err != nil {
+			return err.Error()
+		}
+		defer resp.Body.Close()
+		body, err := io.ReadAll(resp.Body)
+		if err != nil {
+			return err.Error()
+		}
+		return resp.Status + "\n" + string(body)
+	}
+}
+
+func podOn(node string, p kubeletsim.Pod) *corev1.Pod {
+	pod := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, Labels: map[string]string{"app": p.Name}},
+		Spec:       corev1.PodSpec{NodeName: node, TerminationGracePeriodSeconds: new(int64(0))},
+	}
+	for _, name := range p.Containers {
+		pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: name, Image: "none"})
+	}
+	return pod
+}
+
+// startAlone runs a server whose API server lists nodes and pods, and then deletes and adds
+// the last of each without end. It returns how an administrator reaches the server.
+func startAlone(t *testing.T, kubelets *kubeletsim.Authority, nodes, pods []metav1.Object) *rest.Config {
+	t.Helper()
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		items, out := map[string][]metav1.Object{"/api/v1/nodes": nodes, "/api/v1/pods": pods}[r.URL.Path], json.NewEncoder(w)
+		if !r.URL.Query().Has("watch") {
+			_ = out.Encode(map[string]any{"metadata": metav1.ListMeta{ResourceVersion: "1"}, "items": items})
+			return
+		}
+		for i := 0; len(items) > 1 && r.Context().Err() == nil; i++ {
+			_ = out.Encode(map[string]any{"type": []string{"DELETED", "ADDED"}[i%2], "object": items[len(items)-1]})
+			_ = http.NewResponseController(w).Flush()
+			time.Sleep(10 * time.Millisecond)
+		}
+		<-r.Context().Done()
+	}))
+	t.Cleanup(api.Close)
+	ca, err := pki.Open(pki.Config{Dir: t.TempDir()})
+	must(t, err)
+	admin, err := ca.Issue(pki.Request{File: "admin", User: "admin", Groups: []string{"system:masters"}})
+	must(t, err)
+	cfg, pair := testConfig(t, &rest.Config{Host: api.URL}, kubelets), admin.Pair()
+	cfg.SkipLookup, cfg.Trust.ClientCAFile = true, ca.CertFile()
+	cfg.Serving.Certificates = serving.Certificates{CertFile: pair.CertFile, KeyFile: pair.KeyFile}
+	return direct(startServer(t, cfg), &rest.Config{TLSClientConfig: rest.TLSClientConfig{CertData: pair.Cert, KeyData: pair.Key}})
+}
+
+func TestReadyWithoutKubelets(t *testing.T) {
+	t.Parallel()
+	k := startKubelet(t, kubeletsim.NewAuthority(), "self-signed")
+	admin := startAlone(t, kubeletsim.NewAuthority(), []metav1.Object{k.Node()}, nil)
+	await(t, page(admin, "/readyz"), "200 OK")
+	await(t, page(admin, "/apis/metrics.k8s.io/v1/nodes"), `"items":[]`)
+	await(t, page(admin, "/apis/metrics.k8s.io/v1/nodes/self-signed"), "404", "UnknownCA")
+}
+
+// TestHundredClients lists while nodes are scraped, and pods and nodes come and go. It is
+// for the race detector, and for lists that change between the two passes of protobuf.
+func TestHundredClients(t *testing.T) {
+	t.Parallel()
+	ca := kubeletsim.NewAuthority()
+	var nodes, pods []metav1.Object
+	var k *kubeletsim.Kubelet
+	for i := range 10 {
+		name := fmt.Sprint("node-", i)
+		var running []kubeletsim.Pod
+		for j := range 10 {
+			running = append(running, kubeletsim.Pod{Namespace: fmt.Sprint("team-", j%3), Name: fmt.Sprint("pod-", i, "-", j), Containers: []string{"a", "b"}})
+			pods = append(pods, podOn(name, running[j]))
+		}
+		k = startKubelet(t, ca, name, running...)
+		nodes = append(nodes, k.Node())
+	}
+	admin := startAlone(t, ca, append(nodes, startKubelet(t, ca, "churning").Node()), pods)
+	await(t, func() string {
+		return fmt.Sprint(strings.Count(page(admin, "/apis/metrics.k8s.io/v1/pods")(), "window"), " pods")
+	}, "100 pods")
+
+	until := k.Scrapes() + 3
+	var clients sync.WaitGroup
+	var lists atomic.Int64
+	for i := range 100 {
+		admin.AcceptContentTypes = []string{runtime.ContentTypeProtobuf, runtime.ContentTypeJSON}[i%2]
+		client, err := metricsclient.NewForConfig(admin)
+		must(t, err)
+		clients.Go(func() {
+			for more := true; more; more = k.Scrapes() < until && lists.Add(1) < 5000 {
+				if err := listWhole(t.Context(), client); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	clients.Wait()
+}
+
+func listWhole(ctx context.Context, client *metricsclient.MetricsV1Client) error {
+	pods, err := client.PodMetricses("").List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	nodes, err := client.NodeMetricses().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	if len(pods.Items) < 99 || len(pods.Items) > 100 || len(nodes.Items) < 10 {
+		return fmt.Errorf("got %d pods and %d nodes", len(pods.Items), len(nodes.Items))
+	}
+	for _, p := range pods.Items {
+		if len(p.Containers) != 2 || p.Labels["app"] != p.Name || p.Containers[1].Usage.Memory().Value() != kubeletsim.ContainerMemory {
+			return fmt.Errorf("got %+v", p)
+		}
+	}
+	return nil
+}
