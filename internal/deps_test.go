@@ -210,8 +210,8 @@ var may = map[string][]string{
 
 // alsoMay lists the exceptions, each with its reason in ARCHITECTURE.md.
 var alsoMay = map[string][]string{
-	"internal/node":        {"internal/kubelet", "internal/localapi"}, // it wires the others
-	"internal/clusternode": {"internal/kubelet"},                      // likewise
+	"internal/node":        {"internal/kubelet", "internal/localapi", "internal/metricsserver"}, // it wires the others
+	"internal/clusternode": {"internal/kubelet"},                                                // likewise
 }
 
 func TestImports(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/instance"
 	"github.com/holdfast-dev/holdfast/internal/kubeletcommand"
+	"github.com/holdfast-dev/holdfast/internal/metricscommand"
 	"github.com/holdfast-dev/holdfast/internal/nodecleanupcommand"
 )
 
@@ -45,7 +46,7 @@ func (e *exitError) Error() string {
 
 func run(ctx context.Context, args []string) int {
 	switch name := filepath.Base(args[0]); name {
-	case "kubectl", "kubelet": // a link of that name in the path
+	case "kubectl", "kubelet", "metrics-server": // a link of that name in the path
 		args = append([]string{args[0], name}, args[1:]...)
 	case nodecleanupcommand.UpstreamName:
 		args = append([]string{args[0], "node-cleanup"}, args[1:]...)
@@ -110,6 +111,7 @@ containers and the real Kubernetes API, and no control plane to install.`,
 	}
 	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "folder that holds everything of this node; the default may be set with HOLDFAST_ROOT_DIR")
 	cmd.AddCommand(newUp(g), newDown(g), newStatus(g), newTop(g), newSources(g), newDiff(g), newCheck(), newDoctor(g), newBackup(g), newRestore(g), newUninstall(g), newRun(g), newExportImage(), newKubectl(g), newKubeconfig(g), kubeletcommand.New("holdfast kubelet"), nodecleanupcommand.New("holdfast node-cleanup"), newVersion())
+	cmd.AddCommand(metricscommand.New("holdfast metrics-server"), newMetrics(g))
 	return cmd
 }
 

@@ -10,10 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
-	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
-	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
-	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/figures"
@@ -21,17 +17,17 @@ import (
 
 // topFlags are the flags of all commands of `holdfast top`.
 type topFlags struct {
-	kubeconfig, context string
-	node                string
-	namespace           string
-	all                 bool
-	sortBy              string
-	watch               bool
-	interval            time.Duration
-	format              cli.Format
+	clusterFlags
+	node     string
+	all      bool
+	sortBy   string
+	watch    bool
+	interval time.Duration
+	format   cli.Format
 
 	nodes   bool // the argument names a node
 	volumes bool // it is asked how they were measured
+	claims  bool // the metrics server is asked
 }
 
 // showReport writes a report for people or programs, sorted.
@@ -123,9 +119,14 @@ driver says so. The age is the figures' own; "stale" means that the last try to
 measure it failed or hangs. Kind and method are not known of nodes with another
 kubelet.
 
+With --claims, and for a user who may not ask kubelets, it shows the persistent
+volumes that Holdfast's metrics server knows: one request for a cluster of any
+size, which the role "view" allows.
+
 Exit code 1 means that a node did not answer; the volumes of others are shown.`,
 		Example: `  holdfast top volumes -A
   holdfast top volumes db-0
+  holdfast top volumes -A --claims --kubeconfig ~/.kube/config
   holdfast top volumes -A --sort-by full --watch
   holdfast top volumes -A -o json | jq '.[] | [.podRef.name, .name, .usedBytes, .inodesUsed]'`,
 		Aliases: []string{"volume"},
@@ -135,14 +136,14 @@ Exit code 1 means that a node did not answer; the volumes of others are shown.`,
 		return figures.PrintVolumes(w, r.Volumes, f.format, time.Now())
 	})
 	f.addNamespace(cmd)
+	cmd.Flags().BoolVar(&f.claims, "claims", false, "show persistent volumes only, from the metrics server")
 	return cmd
 }
 
 // add makes cmd ask and show, with the flags that every table has.
 func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show showReport) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig of the cluster to ask (default the environment variable KUBECONFIG, else this machine's node)")
-	flags.StringVar(&f.context, "context", "", "context of the kubeconfig to use")
+	f.addTo(cmd)
 	if !f.nodes {
 		flags.StringVar(&f.node, "node", "", "ask only this node")
 	}
@@ -177,16 +178,16 @@ func (f *topFlags) addNamespace(cmd *cobra.Command) {
 }
 
 func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showReport) error {
-	config, namespace, err := f.config(g)
+	source, namespace, err := f.source(g)
 	if err != nil {
 		return err
 	}
-	config.QPS = -1 // each node is asked once or twice
-	api, err := corev1.NewForConfig(config)
-	if err != nil {
-		return fmt.Errorf("client of the API: %w", err)
+	ask := source.Report
+	if f.claims {
+		ask = source.Claims
+	} else if f.volumes {
+		ask = source.Volumes
 	}
-	source := figures.New(api)
 	scope := figures.Scope{Node: f.node, Volumes: f.volumes}
 	if !f.all && !f.nodes {
 		scope.Namespace = namespace
@@ -198,12 +199,15 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 		scope.Pod = args[0]
 	}
 	look := func(w io.Writer) error {
-		report, err := source.Report(cmd.Context(), scope)
+		report, err := ask(cmd.Context(), scope)
 		if err != nil {
 			return err
 		}
+		if report.ClaimsOnly && !f.claims {
+			fmt.Fprintln(cmd.ErrOrStderr(), "Showing persistent volumes only, from the metrics server: you may not ask the kubelets.")
+		}
 		err = show(w, report)
-		if err == nil && len(report.Pods) == 0 && f.format != cli.JSON && f.format != cli.YAML {
+		if err == nil && len(report.Pods)+len(report.Volumes) == 0 && f.format != cli.JSON && f.format != cli.YAML {
 			_, err = io.WriteString(w, whyNone(scope))
 		}
 		return errors.Join(append([]error{err}, report.Failed...)...)
@@ -212,40 +216,6 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 		return f.again(cmd, look)
 	}
 	return look(cmd.OutOrStdout())
-}
-
-// config returns how the API is reached, and in which namespace pods are meant: the
-// cluster that the user names, else this machine's node.
-func (f *topFlags) config(g *global) (*rest.Config, string, error) {
-	rules := &clientcmd.ClientConfigLoadingRules{ExplicitPath: f.kubeconfig}
-	if f.kubeconfig == "" && os.Getenv(clientcmd.RecommendedConfigPathEnvVar) != "" {
-		rules = clientcmd.NewDefaultClientConfigLoadingRules()
-	} else if f.kubeconfig == "" {
-		in, err := g.open()
-		if err != nil {
-			return nil, "", err
-		}
-		if _, running := in.Running(); !running {
-			return nil, "", &exitError{exitNotRunning, fmt.Errorf("the node in %s is not running: start it with \"holdfast up --detach%s\", or name a cluster with --kubeconfig", in.Root, rootDirFlag(in))}
-		}
-		rules.ExplicitPath = in.Kubeconfig()
-	}
-	overrides := &clientcmd.ConfigOverrides{CurrentContext: f.context, Context: clientcmdapi.Context{Namespace: f.namespace}}
-	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
-	config, err := loader.ClientConfig()
-	switch {
-	case clientcmd.IsEmptyConfig(err) && rules.ExplicitPath == "":
-		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s, which KUBECONFIG names: correct it, or unset it for this machine's node", strings.Join(rules.GetLoadingPrecedence(), ", "))
-	case clientcmd.IsEmptyConfig(err):
-		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s", rules.ExplicitPath)
-	case err != nil:
-		return nil, "", fmt.Errorf("kubeconfig: %w", err)
-	}
-	namespace, _, err := loader.Namespace()
-	if err != nil {
-		return nil, "", fmt.Errorf("kubeconfig: %w", err)
-	}
-	return config, namespace, nil
 }
 
 // whyNone says why there may be no pods in a report.

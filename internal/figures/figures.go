@@ -4,7 +4,8 @@
 // The figures are those of each kubelet's Summary, asked for through the API, so that it
 // works for every kubelet. What upstream's Summary has no field for, the kind and the
 // method of a volume's figures, comes from a series of our own kubelet's, and is empty
-// for others.
+// for others. Persistent volumes, and the status of scrapes, can be had from the metrics
+// server in one request.
 //
 // A node that does not answer costs its own rows alone. The functions that sort and
 // print are pure.
@@ -77,6 +78,8 @@ type Report struct {
 	Volumes []Volume // of the pods above
 	// Failed names the nodes that did not answer, and why.
 	Failed []error
+	// ClaimsOnly says that it is the metrics server's, and has persistent volumes alone.
+	ClaimsOnly bool
 }
 
 const (

@@ -111,11 +111,7 @@ func (s *Server) genericConfig(a *api) *genericapiserver.Config {
 }
 
 func (s *Server) documents() documents {
-	d := documents{schemes: []*runtime.Scheme{legacyscheme.Scheme}, version: KubernetesVersion}
-	for _, group := range s.cfg.Groups {
-		d.schemes = append(d.schemes, group.Scheme)
-	}
-	return d
+	return documents{extensions: s.extensions, version: KubernetesVersion}
 }
 
 func (s *Server) secureServing() (*genericapiserver.SecureServingInfo, error) {

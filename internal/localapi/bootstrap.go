@@ -29,6 +29,10 @@ const bootstrapWorkers = 16
 // claims, volumes and service accounts, rather than poll them.
 const kubeletRole = "holdfast.dev:kubelet"
 
+// metricsReaderRole lets those who may view read metrics, as in a cluster that has a
+// metrics server.
+const metricsReaderRole = "system:aggregated-metrics-reader"
+
 // absentComponents are upstream's default cluster roles for programs that do
 // not run here.
 var absentComponents = []string{
@@ -129,6 +133,9 @@ func clusterRoles() []rbacv1.ClusterRole {
 			{Verbs: read, APIGroups: []string{""}, Resources: []string{"persistentvolumeclaims", "persistentvolumes", "serviceaccounts"}},
 			{Verbs: read, APIGroups: []string{"storage.k8s.io"}, Resources: []string{"storageclasses"}},
 		},
+	}, rbacv1.ClusterRole{
+		ObjectMeta: metav1.ObjectMeta{Name: metricsReaderRole, Labels: map[string]string{"rbac.authorization.k8s.io/aggregate-to-view": "true"}},
+		Rules:      []rbacv1.PolicyRule{{Verbs: read, APIGroups: []string{"metrics.k8s.io", "metrics.holdfast.dev"}, Resources: []string{rbacv1.ResourceAll}}},
 	})
 }
 

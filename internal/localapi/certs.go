@@ -119,6 +119,16 @@ func (s *Server) KubeletServing(names ...string) (*pki.Leaf, error) {
 // KubeletConfig is the client configuration of this node's kubelet.
 func (s *Server) KubeletConfig() *rest.Config { return s.clientConfig(s.certs.kubelet) }
 
+// KubeletClientConfig is how the API itself reaches the kubelet. It names no host, and
+// its files are replaced when the certificate is renewed.
+func (s *Server) KubeletClientConfig() *rest.Config {
+	pair := s.certs.toNode.Pair()
+	return &rest.Config{
+		Dial:            s.cfg.DialKubelet,
+		TLSClientConfig: rest.TLSClientConfig{CAData: s.pki.CertPEM(), CertFile: pair.CertFile, KeyFile: pair.KeyFile},
+	}
+}
+
 // AdminConfig is the client configuration of an administrator, who may do
 // everything.
 func (s *Server) AdminConfig() *rest.Config { return s.clientConfig(s.certs.admin) }

@@ -1,18 +1,23 @@
 package localapi
 
 import (
+	"encoding/json"
+	"maps"
 	"net/http"
 	"runtime/debug"
 	"sync"
 	"time"
 
-	"k8s.io/apimachinery/pkg/runtime"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	openapinamer "k8s.io/apiserver/pkg/endpoints/openapi"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/apiserver/pkg/server/mux"
 	"k8s.io/apiserver/pkg/server/routes"
 	"k8s.io/apiserver/pkg/util/openapi"
 	openapicommon "k8s.io/kube-openapi/pkg/common"
+	"k8s.io/kube-openapi/pkg/spec3"
+	"k8s.io/kube-openapi/pkg/validation/spec"
+	"k8s.io/kubernetes/pkg/api/legacyscheme"
 	generatedopenapi "k8s.io/kubernetes/pkg/generated/openapi"
 )
 
@@ -25,8 +30,8 @@ const openAPIKept = time.Minute
 // they are built when somebody asks, as kubectl does for explain and apply,
 // and dropped after a while.
 type documents struct {
-	schemes []*runtime.Scheme
-	version string
+	extensions []Extension
+	version    string
 }
 
 // v2Config and v3Config are made anew for each use: they hold the schemas of
@@ -45,7 +50,7 @@ func (d documents) v3Config() *openapicommon.OpenAPIV3Config {
 }
 
 func (d documents) namer() *openapinamer.DefinitionNamer {
-	return openapinamer.NewDefinitionNamer(d.schemes...)
+	return openapinamer.NewDefinitionNamer(legacyscheme.Scheme)
 }
 
 func definitions() openapicommon.GetOpenAPIDefinitions {
@@ -57,12 +62,26 @@ func (d documents) install(server *genericapiserver.GenericAPIServer) {
 	container, paths := server.Handler.GoRestfulContainer, server.Handler.NonGoRestfulMux
 	v2 := &onDemand{build: func() http.Handler {
 		m := mux.NewPathRecorderMux("openapi-v2")
-		routes.OpenAPI{Config: d.v2Config()}.InstallV2(container, m)
+		service, all := routes.OpenAPI{Config: d.v2Config()}.InstallV2(container, m)
+		for _, e := range d.extensions {
+			var more spec.Swagger
+			utilruntime.Must(json.Unmarshal(e.OpenAPIV2(), &more))
+			maps.Copy(all.Paths.Paths, more.Paths.Paths)
+			maps.Copy(all.Definitions, more.Definitions)
+		}
+		utilruntime.Must(service.UpdateSpec(all))
 		return m
 	}}
 	v3 := &onDemand{build: func() http.Handler {
 		m := mux.NewPathRecorderMux("openapi-v3")
-		routes.OpenAPI{V3Config: d.v3Config()}.InstallV3(container, m)
+		service := routes.OpenAPI{V3Config: d.v3Config()}.InstallV3(container, m)
+		for _, e := range d.extensions {
+			for path, data := range e.OpenAPIV3() {
+				var document spec3.OpenAPI
+				utilruntime.Must(json.Unmarshal(data, &document))
+				service.UpdateGroupVersion(path, &document)
+			}
+		}
 		return m
 	}}
 	paths.Handle("/openapi/v2", v2)

@@ -157,8 +157,11 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	if err != nil {
 		return err
 	}
-	if err := server.InstallAPIGroups(append(groups, s.cfg.Groups...)...); err != nil {
+	if err := server.InstallAPIGroups(groups...); err != nil {
 		return fmt.Errorf("install the API groups: %w", err)
+	}
+	for _, e := range s.extensions {
+		installExtension(server, e)
 	}
 	return s.addHooks(server, core, a)
 }

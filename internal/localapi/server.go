@@ -59,9 +59,6 @@ type Config struct {
 	// ServiceCIDR is where services get their cluster IPs from. Default:
 	// 10.96.0.0/16. It cannot be changed once the store was made.
 	ServiceCIDR string
-	// Groups are API groups to serve beside upstream's, such as
-	// metrics.k8s.io. Their types must have upstream's generated OpenAPI.
-	Groups []*genericapiserver.APIGroupInfo
 	// Metrics gets the store's sizes. Default: nobody does.
 	Metrics prometheus.Registerer
 	// Log gets what an operator should see; libraries go to debug level.
@@ -122,6 +119,8 @@ type Server struct {
 	serving   *servingCertificate
 	listeners []net.Listener
 	ready     chan struct{} // closed by Run
+
+	extensions []Extension
 
 	// connections are those of the clients whose configurations are handed out.
 	connections *connrotation.Dialer

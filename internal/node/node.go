@@ -30,6 +30,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/manifest"
 	"github.com/holdfast-dev/holdfast/internal/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 	"github.com/holdfast-dev/holdfast/internal/node/board"
 	"github.com/holdfast-dev/holdfast/internal/node/controlserver"
 	"github.com/holdfast-dev/holdfast/internal/node/servicemanager"
@@ -66,6 +67,7 @@ type node struct {
 	faultEvents *faultevents.Recorder
 	manager     *servicemanager.Notifier
 	metrics     *prometheus.Registry
+	metricsAPI  *metricsserver.Pipeline
 
 	apiListeners    []net.Listener // of the API, beside its own on loopback
 	kubeletListener net.Listener   // of the kubelet's API, on loopback
@@ -169,6 +171,7 @@ func (n *node) run(ctx context.Context) error {
 		parts.AddReady("images", pause, n.host.Ready())
 	}
 	parts.Add(partKubelet, watch(n.board, partKubelet, n.kubelet.Run, n.kubelet.Ready()))
+	parts.Add("metrics API", n.runMetricsAPI)
 	parts.Add("image archives", n.archives.Run)
 	parts.Add(partManifests, watch(n.board, partManifests, n.manifests.Run, nil))
 	if n.manifestURL != nil {

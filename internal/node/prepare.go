@@ -48,6 +48,9 @@ func (n *node) prepare(ctx context.Context) error {
 	if err := n.prepareKubelet(ctx, last, endpoint); err != nil {
 		return err
 	}
+	if err := n.prepareMetricsAPI(); err != nil {
+		return err
+	}
 	if err := n.prepareManifests(); err != nil {
 		return err
 	}

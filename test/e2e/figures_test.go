@@ -110,6 +110,7 @@ func TestFigures(t *testing.T) {
 		"only the newest": testRestartedFigures,
 		"top":             testTop,
 		"cAdvisor":        testCadvisorSeries,
+		"metrics API":     testMetricsAPI,
 	} {
 		t.Run(name, func(t *testing.T) {
 			sub := *n

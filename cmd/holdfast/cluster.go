@@ -1,0 +1,75 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/holdfast-dev/holdfast/internal/figures"
+)
+
+// clusterFlags name the API that a command asks.
+type clusterFlags struct {
+	kubeconfig, context string
+	namespace           string // a flag of the commands that are about pods
+}
+
+func (f *clusterFlags) addTo(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig of the cluster to ask (default the environment variable KUBECONFIG, else this machine's node)")
+	flags.StringVar(&f.context, "context", "", "context of the kubeconfig to use")
+}
+
+// source is config, with the figures of that cluster.
+func (f *clusterFlags) source(g *global) (_ *figures.Source, namespace string, err error) {
+	config, namespace, err := f.config(g)
+	if err != nil {
+		return nil, "", err
+	}
+	config.QPS = -1 // each node is asked once or twice
+	api, err := corev1.NewForConfig(config)
+	if err != nil {
+		return nil, "", fmt.Errorf("client of the API: %w", err)
+	}
+	return figures.New(api), namespace, nil
+}
+
+// config returns how the API is reached, and in which namespace pods are meant: the
+// cluster that the user names, else this machine's node.
+func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
+	rules := &clientcmd.ClientConfigLoadingRules{ExplicitPath: f.kubeconfig}
+	if f.kubeconfig == "" && os.Getenv(clientcmd.RecommendedConfigPathEnvVar) != "" {
+		rules = clientcmd.NewDefaultClientConfigLoadingRules()
+	} else if f.kubeconfig == "" {
+		in, err := g.open()
+		if err != nil {
+			return nil, "", err
+		}
+		if _, running := in.Running(); !running {
+			return nil, "", &exitError{exitNotRunning, fmt.Errorf("the node in %s is not running: start it with \"holdfast up --detach%s\", or name a cluster with --kubeconfig", in.Root, rootDirFlag(in))}
+		}
+		rules.ExplicitPath = in.Kubeconfig()
+	}
+	overrides := &clientcmd.ConfigOverrides{CurrentContext: f.context, Context: clientcmdapi.Context{Namespace: f.namespace}}
+	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
+	config, err := loader.ClientConfig()
+	switch {
+	case clientcmd.IsEmptyConfig(err) && rules.ExplicitPath == "":
+		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s, which KUBECONFIG names: correct it, or unset it for this machine's node", strings.Join(rules.GetLoadingPrecedence(), ", "))
+	case clientcmd.IsEmptyConfig(err):
+		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s", rules.ExplicitPath)
+	case err != nil:
+		return nil, "", fmt.Errorf("kubeconfig: %w", err)
+	}
+	namespace, _, err := loader.Namespace()
+	if err != nil {
+		return nil, "", fmt.Errorf("kubeconfig: %w", err)
+	}
+	return config, namespace, nil
+}

@@ -1,0 +1,41 @@
+package e2e
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+)
+
+// testMetricsAPI asks the metrics server that is built in, about the pod of TestFigures.
+func testMetricsAPI(_ *testing.T, n *node, _ *v1.Pod) {
+	n.kubectl("create", "rolebinding", "viewer", "--clusterrole", "view", "--user", "viewer")
+	for _, tc := range []struct{ line, want string }{
+		{"kubectl top pod figures --containers", `(?s)cpu +[1-9]\d*m .*memory +\d+m +[6-9]\dMi`},
+		{"kubectl top pods --as viewer", `figures +\d+m`},
+		{"kubectl get podmetrics --as stranger", `Forbidden`},
+		{"kubectl top nodes --show-swap", n.name + ` +\d+m +\d+% +[1-9]\d*Mi`},
+		{"kubectl get pods.v1beta1.metrics.k8s.io figures -o yaml", `kind: PodMetrics`},
+		{"kubectl explain nodemetrics.window", `averaged`},
+		{"kubectl explain volumemetrics --output plaintext-openapiv2", `usedBytes`},
+		{"holdfast metrics status", n.name + ` +OK`},
+		{"kubectl get volumemetrics", `figures +6\d\dKi`},
+		{"holdfast top volumes -A --claims", `default +figures +v9 +persistentVolumeClaim +6\d\d`},
+	} {
+		n.eventually(tc.line, func() error {
+			var out string
+			var err error
+			if words := strings.Fields(tc.line); words[0] == "kubectl" {
+				out, err = n.tryKubectl("", words[1:]...)
+			} else {
+				out, err = n.try(words[1:]...)
+			}
+			if got := fmt.Sprintln(out, err); !regexp.MustCompile(tc.want).MatchString(got) {
+				return fmt.Errorf("want %s, got:\n%s", tc.want, got)
+			}
+			return nil
+		})
+	}
+}
