@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
 )
 
-// prepareMetricsAPI makes the metrics server a part of the embedded API. Its periods are
-// those of a cluster with the usual manifests.
+// prepareMetricsAPI makes the metrics server a part of the embedded API. Its resolution is
+// that of a cluster with the usual manifests.
 func (n *node) prepareMetricsAPI() (err error) {
 	kubelet := n.api.KubeletClientConfig()
 	n.metricsAPI, err = metricsserver.NewPipeline(metricsserver.PipelineConfig{
@@ -24,7 +24,7 @@ func (n *node) prepareMetricsAPI() (err error) {
 			Port: n.kubeletPort(), AddressTypes: []corev1.NodeAddressType{corev1.NodeInternalIP},
 		},
 		Nodes:      inventory.Selection{Fields: fields.OneTermEqualSelector("metadata.name", n.cfg.NodeName)},
-		Resolution: 15 * time.Second, Timeout: 10 * time.Second, VolumeResolution: time.Minute,
+		Resolution: 15 * time.Second, Timeout: 10 * time.Second, VolumeResolution: 30 * time.Second,
 		Registry: n.metrics, Log: n.log.With("part", "metrics"),
 	})
 	if err != nil {
