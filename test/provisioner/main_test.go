@@ -56,6 +56,7 @@ func TestProvisioner(t *testing.T) {
 		"deleted by hand":                     testDeletedByHand,
 		"deleted by hand during a wipe":       testInterruptedWipe,
 		"made available during a wipe":        testAvailableDuringWipe,
+		"links swapped under a bound volume":  testSwappedLinks,
 		"jobs":                                testJobs,
 		"upstream's volumes in every phase":   testAdoption,
 		"upstream's two volumes for one disk": testAdoptedTwins,

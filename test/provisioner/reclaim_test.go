@@ -111,6 +111,30 @@ func testWrongDisk(t *testing.T, c *Cluster) {
 	wantSecret(t, other.Path, true)
 }
 
+func testSwappedLinks(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	own, spare := n.addDevice("bound"), n.addDevice("spare")
+	n.Start()
+	bound, free := use(t, n, "bound"), n.AwaitOffer("spare")
+	restartWith := func(atBound, atSpare *disktest.Device) {
+		n.Stop()
+		n.Link(atBound.Path, "bound")
+		n.Link(atSpare.Path, "spare")
+		n.Start()
+	}
+	restartWith(spare, own)
+	writeSecret(t, n.Path("bound"))
+	n.AwaitGone(free)
+	n.AwaitState("bound", lifecycle.StateFailed, "put the volume back")
+	n.awaitRefusal("spare", lifecycle.StateInUse, bound.Name)
+
+	restartWith(own, spare)
+	n.awaitRefusal("spare", lifecycle.StateHeld, "a claim's data")
+	must(t, n.Wipe(t.Context(), n.HostPath("spare")))
+	awaitWiped(t, n, "spare")
+	wantSecret(t, own.Path, true)
+}
+
 func testFailingCleaner(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
 	n.SetClass(`blockCleanerCommand: [sh, -c, 'echo "cannot clean $LOCAL_PV_BLKDEVICE" | tr a-z A-Z; exit 3']`)
@@ -273,7 +297,7 @@ func testDeletedByHand(t *testing.T, c *Cluster) {
 	n.Delete(pv)
 	n.SetClass("dirtyVolumePolicy: Offer")
 	n.Start()
-	n.awaitRefusal("a", lifecycle.StateHeld, "deleted without a wipe")
+	n.awaitRefusal("a", lifecycle.StateHeld, "a claim's data")
 	n.SetClass("dirtyVolumePolicy: Wipe")
 	awaitWiped(t, n, "a", pv)
 }

@@ -163,11 +163,14 @@ func (l *Ledger) load(dir string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range loaded {
-		if other := l.records[s.ID]; other == nil || other.Generation < s.Generation {
-			l.records[s.ID] = s
+		older := cmp.Or(l.records[s.ID], &stored{})
+		if older.Generation > s.Generation {
+			s, older = older, s
 		}
+		l.records[s.ID] = s
+		err = errors.Join(err, s.supersede(older))
 	}
-	return nil
+	return err
 }
 
 func decode(data []byte) (*stored, error) {
@@ -246,16 +249,19 @@ func (l *Ledger) Save(r lifecycle.Record) (lifecycle.Record, error) {
 	l.mu.Lock()
 	l.records[r.ID] = s
 	l.mu.Unlock()
-	if old.file != "" && old.file != s.file && !samePath(old.file, s.file) {
-		return r, remove(old.file)
-	}
-	return r, nil
+	return r, s.supersede(old)
 }
 
-func samePath(a, b string) bool {
-	infoA, errA := os.Stat(a)
-	infoB, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+// supersede removes an older copy of s, provided that s is in another file.
+func (s *stored) supersede(old *stored) error {
+	if old.file == "" || old.file == s.file {
+		return nil
+	}
+	mine, err := os.Stat(s.file)
+	if other, _ := os.Stat(old.file); err != nil || os.SameFile(mine, other) {
+		return nil
+	}
+	return remove(old.file)
 }
 
 func (s *stored) write() error {

@@ -36,6 +36,8 @@ type Facts struct {
 	Record Record
 	// Lookalike is the path of a dirty volume that a new entry cannot be told from.
 	Lookalike string
+	// WasExposed is set if the volume of a PV was [Exposed] to another PV's claim.
+	WasExposed bool
 	// Conflicts are the other users of the same storage.
 	Conflicts []Conflict
 	// Findings are nil until a step has asked for them.
@@ -111,12 +113,15 @@ func withPV(f Facts) Step {
 	if r.Identity == (inventory.Identity{}) {
 		r.Identity = firstIdentity(f)
 	}
+	if reborn(f) {
+		r.Identity = f.Entry.Identity
+	}
 	fault, faulty := mismatch(f.Entry, r.Identity)
 	if fault.Reason == ReasonUnidentified && f.WipeRequested && localpv.Reclaimable(pv) {
 		r.Identity = f.Entry.Identity
 	}
 	claimed := func(c Conflict) bool { return c.PV != nil && !localpv.Unbound(c.PV) }
-	if !faulty && r.Phase == PhaseOffered && slices.ContainsFunc(f.Conflicts, claimed) {
+	if !faulty && r.Phase == PhaseOffered && (f.WasExposed || slices.ContainsFunc(f.Conflicts, claimed)) {
 		r.Phase, r.Proof = PhaseUsed, nil // by way of the other PV
 	}
 
@@ -142,6 +147,22 @@ func withPV(f Facts) Step {
 		return released(f)
 	}
 	return resized(f)
+}
+
+// reborn reports whether a bound tmpfs or zram volume was made anew after a
+// reboot. Its name is all that such a volume keeps, and its claim goes on with it.
+func reborn(f Facts) bool {
+	was, now := f.Record.Identity, f.Entry.Identity
+	return f.Entry.Err == nil && stateOf(f.PV) == StateBound && was.Volatile && now.Volatile && was.Kind == now.Kind && was.Boot != now.Boot
+}
+
+// Exposed reports whether the claim of f.PV may have reached another volume than
+// its own. The kubelet goes by the path, wherever that leads.
+func Exposed(f Facts) bool {
+	r := f.Record
+	settled := localpv.Reclaimable(f.PV) && (r.Phase == PhaseWiping || r.Phase == PhaseWiped) // the claim was gone before
+	return localpv.ClaimUID(f.PV) != "" && !settled && f.Entry.Err == nil && !reborn(f) &&
+		r.Identity.Kind != "" && r.Identity.Compare(f.Entry.Identity) != inventory.Same
 }
 
 // firstIdentity returns the identity of a PV that has no record. Upstream's PVs
@@ -206,6 +227,10 @@ func unbound(f Facts) Step {
 		if c.PV != nil && (!localpv.Unbound(c.PV) || c.PV.Annotations[localpv.AnnProvisionedBy] == "" || c.PV.Name < f.PV.Name) {
 			return withdraw(c.String())
 		}
+	}
+	// With a ClaimUID, an operator has removed the claimRef to pass the data on.
+	if f.Record.Phase == PhaseUsed && f.Record.ClaimUID == "" {
+		return withdraw("may hold a claim's data")
 	}
 	step := resized(f)
 	if step.Reason == ReasonShrunk {
@@ -318,11 +343,11 @@ func judge(f Facts) (_ settings.Policy, why string) {
 	case f.Lookalike != "":
 		return settings.Hold, fmt.Sprintf("cannot be told from the used volume that was at %q; wipe it to have it offered", f.Lookalike)
 	case dirty && r.Retain:
-		return settings.Hold, "may hold data that its last PersistentVolume retained; wipe it to have it offered"
+		return settings.Hold, "may hold data that is to be retained; wipe it to have it offered"
 	case dirty && policy == settings.Wipe, r.Phase == PhaseUnsure && untouched:
 		return settings.Wipe, ""
 	case dirty:
-		return settings.Hold, "may hold a claim's data, as its PersistentVolume was deleted without a wipe; wipe it to have it offered"
+		return settings.Hold, "may hold a claim's data; wipe it to have it offered"
 	case found.Empty && policy != settings.Wipe:
 		return settings.Offer, ""
 	case device && !f.Class.AllowsSignatures(found.Signatures):

@@ -170,7 +170,8 @@ func (p *Populator) watch(ctx context.Context, version string) (string, error) {
 		return afterError(version, err)
 	}
 	defer w.Stop()
-	for event := range w.ResultChan() { // closed when ctx is done
+	defer context.AfterFunc(ctx, w.Stop)()
+	for event := range w.ResultChan() {
 		pv, ok := event.Object.(*v1.PersistentVolume)
 		if !ok {
 			return afterError(version, apierrors.FromObject(event.Object))

@@ -86,7 +86,7 @@ func mayBeVolume(rec *lifecycle.Record, path string, entry *inventory.Entry) boo
 }
 
 // dirtiest returns the record that calls for most caution, or a zero one. A disk
-// has several if it had several PVs when it was adopted.
+// has several if it had several PVs when it was adopted, or was exposed to a claim.
 func dirtiest(records []lifecycle.Record) (worst lifecycle.Record) {
 	order := []lifecycle.Phase{lifecycle.PhaseClean, lifecycle.PhaseOffered, lifecycle.PhaseWiped, lifecycle.PhaseUnsure, lifecycle.PhaseUsed, lifecycle.PhaseWiping}
 	for _, rec := range records {
@@ -113,6 +113,7 @@ func (r *Reconciler) factsWithPV(scan *volumecache.Scan, f lifecycle.Facts, pv *
 		f.Retired = true
 	}
 	f.Conflicts = r.conflicts(scan, f)
+	f.WasExposed = f.Record.Phase == lifecycle.PhaseOffered && r.detachedRecord(f.Entry).Phase == lifecycle.PhaseUsed
 	return f
 }
 

@@ -152,7 +152,10 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 		if f.PV == nil && scan.Entries[f.Path] == nil && !worthFollowing(f) {
 			return outcome{}
 		}
-		var err error
+		err := r.recordExposure(f)
+		if err != nil {
+			return failed(f, err)
+		}
 		switch step := lifecycle.Decide(f); step.Action {
 		case lifecycle.Save:
 			f.Record, err = r.save(ctx, f.Record, step.Record)
@@ -175,6 +178,29 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 		}
 	}
 	return failed(f, ctx.Err())
+}
+
+// recordExposure marks the volume at the path of a claimed PV as used, if it is not
+// that PV's own. It adds a record, as another worker may be writing the one it has.
+func (r *Reconciler) recordExposure(f lifecycle.Facts) error {
+	if f.PV == nil || !lifecycle.Exposed(f) {
+		return nil
+	}
+	known := r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return isVolume(rec, &f.Entry) })
+	if slices.ContainsFunc(known, func(rec lifecycle.Record) bool { return rec.PV == "" && rec.Phase == lifecycle.PhaseUsed }) {
+		return nil
+	}
+	_, err := r.cfg.Ledger.Save(lifecycle.Record{
+		Phase: lifecycle.PhaseUsed, Identity: f.Entry.Identity, Path: f.Path, Class: f.Class,
+		Retain: f.Record.Retain || len(known) == 0, // what else a stranger holds is nobody's to destroy
+	})
+	if err != nil {
+		return err
+	}
+	for _, rec := range known {
+		r.cfg.Cache.Touch(rec.Path)
+	}
+	return nil
 }
 
 // worthFollowing reports whether a volume still matters that has no PV and is not

@@ -1,0 +1,87 @@
+package localpv
+
+import (
+	"strings"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+func TestName(t *testing.T) {
+	for in, want := range map[[3]string]string{
+		{"mount1", "test-node", "sc1"}:   "aaaafef5",
+		{"symlink2", "test-node", "sc1"}: "23645a36",
+		{"t1", "n1", "fast"}:             "e1eb9d45",
+		{"disk-294", "n1", "fast"}:       "285ee5",
+		{"d1", "1.2.3.4", "fast"}:        "e86803be",
+		{"d", "11.2.3.4", "fast"}:        "e86803be",
+	} {
+		if got := Name(in[0], in[1], in[2]); got != "local-pv-"+want {
+			t.Errorf("Name%q = %s, want %s", in, got, want)
+		}
+	}
+	if FallbackName("/d1", "1.2.3.4", "fast") == FallbackName("/d", "11.2.3.4", "fast") {
+		t.Error("the fallback is as ambiguous as the name")
+	}
+}
+
+func TestCapacity(t *testing.T) {
+	for bytes, want := range map[int64]string{
+		12345: "12345", 10<<20 + 5: "10Mi", 63<<20 - 10: "62Mi", 9<<30 + 999<<20: "10215Mi", 13<<30 - 1: "12Gi", 3<<40 + 2<<30 + 1<<20: "3074Gi",
+	} {
+		if got := Capacity(bytes).String(); got != want {
+			t.Errorf("Capacity(%d) = %s, want %s", bytes, got, want)
+		}
+	}
+}
+
+func node(name, hostname, uid string) *v1.Node {
+	return &v1.Node{ObjectMeta: metav1.ObjectMeta{
+		Name: name, UID: types.UID("00000000-0000-0000-0000-00000000000" + uid), Labels: map[string]string{v1.LabelHostname: hostname, "zone": "z"},
+	}}
+}
+
+func TestOwnership(t *testing.T) {
+	me := node("a", "h", "1")
+	inZone := []v1.NodeSelectorTerm{{MatchExpressions: []v1.NodeSelectorRequirement{{Key: "zone", Operator: "Exists"}}}}
+	for name, tc := range map[string]struct {
+		maker    *v1.Node
+		nameOnly bool
+		want     string
+	}{
+		"mine":                       {me, false, "owned"},
+		"useNodeNameOnly":            {me, true, "owned"},
+		"the hostname has changed":   {node("a", "old", "1"), false, "owned"},
+		"the Node was recreated":     {node("a", "h", "2"), false, "inherited"},
+		"my name is a prefix":        {node("a-2", "h", "2"), true, "on the node"},
+		"a selector includes me too": {node("b", "other", "2"), false, "foreign"},
+	} {
+		s := &settings.Settings{UseNodeNameOnly: tc.nameOnly, StorageClassMap: map[string]settings.Class{"": {Selector: inZone}}}
+		got := "owned"
+		switch pv := New(tc.maker, s, &storagev1.StorageClass{}, inventory.Entry{}); {
+		case !OnNode(pv, me):
+			got = "foreign"
+		case !Owned(pv, me):
+			got = "on the node"
+		case Inherited(pv, me):
+			got = "inherited"
+		}
+		if got != tc.want {
+			t.Errorf("%s: %s, want %s", name, got, tc.want)
+		}
+	}
+}
+
+func TestOptions(t *testing.T) {
+	pv := New(node("a", "h", "1"), &settings.Settings{UseAlphaAPI: true, UseNodeNameOnly: true}, &storagev1.StorageClass{}, inventory.Entry{})
+	if pv.Annotations[AnnProvisionedBy] != "local-volume-provisioner-a" || pv.Spec.NodeAffinity == nil ||
+		!strings.HasPrefix(pv.Annotations[AnnAlphaAffinity], `{"requiredDuringSchedulingIgnoredDuringExecution":{"nodeSelectorTerms":`) {
+		t.Errorf("got %v", pv)
+	}
+}

@@ -1,0 +1,41 @@
+package provisioner
+
+import (
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// What a provisioner does is tested in test/provisioner, on real parts.
+func TestNoGoroutineOutlivesRun(t *testing.T) {
+	defer goleak.VerifyNone(t)
+	p, err := New(Config{
+		NodeName: "n",
+		Client: fake.NewClientset(
+			&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", Labels: map[string]string{v1.LabelHostname: "n"}}},
+			&storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "fast"}},
+		),
+		Settings: &settings.Settings{StorageClassMap: map[string]settings.Class{"fast": {HostDir: "/mnt", MountDir: t.TempDir()}}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	goleak.VerifyNone(t) // New starts nothing
+	if p.Ready() == nil {
+		t.Error("ready before it runs")
+	}
+	defer runtest.Start(t, p.Run)()
+	for deadline := time.Now().Add(time.Minute); p.Ready() != nil; time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal(p.Ready())
+		}
+	}
+}

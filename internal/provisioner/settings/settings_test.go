@@ -1,0 +1,120 @@
+package settings
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+func classWith(fields string) map[string]string {
+	return map[string]string{"storageClassMap": "fast: {hostDir: /mnt/disks/, mountDir: /disks, " + fields + "}"}
+}
+
+func TestParse(t *testing.T) {
+	data := classWith("volumemode: Block, selector: [{matchExpressions: [{key: zone, operator: In, values: [1]}]}]")
+	data["labelsForPV"], data["USENODENAMEONLY"], data["minResyncPeriod"], data["jobTolerations"] = "ssd: y", "yes\n", "1h30m", ""
+	got, warnings, err := Parse(data)
+	if err != nil || warnings != nil {
+		t.Fatal(warnings, err)
+	}
+	want := &Settings{
+		StorageClassMap: map[string]Class{"fast": {
+			HostDir: "/mnt/disks", MountDir: "/disks", BlockCleanerCommand: []string{"/scripts/quick_reset.sh"},
+			VolumeMode: "Block", AccessMode: "ReadWriteOnce", NamePattern: "*",
+			Selector:     []v1.NodeSelectorTerm{{MatchExpressions: []v1.NodeSelectorRequirement{{Key: "zone", Operator: "In", Values: []string{"1"}}}}},
+			CleanTimeout: metav1.Duration{Duration: 168 * time.Hour}, DirtyVolumePolicy: Hold,
+		}},
+		LabelsForPV: map[string]string{"ssd": "true"}, UseNodeNameOnly: true,
+		MinResyncPeriod: metav1.Duration{Duration: 90 * time.Minute}, MaxConcurrentCleanings: 4,
+	}
+	if diff := cmp.Diff(got, want); diff != "" {
+		t.Errorf("-got +want:\n%s", diff)
+	}
+	if empty, _, err := Parse(nil); err != nil || empty.MinResyncPeriod.Duration != 5*time.Minute {
+		t.Errorf("of nothing: %+v, %v", empty, err)
+	}
+}
+
+func TestUnknownKeys(t *testing.T) {
+	data := classWith("fsTyp: xfs, blockCleaner: {method: zero, pases: 2}, selector: [{matchLabels: {}}]")
+	data["useJobsForCleaning"] = "true"
+	_, warnings, err := Parse(data)
+	for i := range warnings {
+		warnings[i], _, _ = strings.Cut(warnings[i], " has no effect")
+	}
+	want := []string{
+		`storageClassMap.fast.blockCleaner: unknown key "pases"`,
+		`storageClassMap.fast: unknown key "fsTyp"`,
+		`storageClassMap.fast.selector[0]: unknown key "matchLabels"`,
+		`unknown key "useJobsForCleaning"`,
+	}
+	if diff := cmp.Diff(warnings, want); diff != "" || err != nil {
+		t.Errorf("%v; -got +want:\n%s", err, diff)
+	}
+}
+
+func TestInvalid(t *testing.T) {
+	for want, data := range map[string]map[string]string{
+		"fast.mountDir: an absolute path":    {"storageClassMap": "fast: {hostDir: /a}"},
+		`unknown key "hostPath"`:             {"storageClassMap": "fast: {hostPath: /a, mountDir: /a}"},
+		"line 2":                             {"storageClassMap": "fast:\n\thostDir: /a"},
+		"minResyncPeriod":                    {"minResyncPeriod": "often"},
+		"maxConcurrentCleanings":             {"maxConcurrentCleanings": "-1"},
+		"labelsForPV":                        {"labelsForPV": "a b: c"},
+		"provisionerNotReadyNodeTaintKey":    {"removeNodeNotReadyTaint": "true"},
+		`fast.volumeMode: "Raw"`:             classWith("volumeMode: Raw"),
+		"fast.blockCleanerCommand: is empty": classWith("blockCleanerCommand: []"),
+		`fast.namePattern: "b*["`:            classWith("namePattern: 'a,b*['"),
+		`fast.allow: "inUse"`:                classWith("allow: [inUse]"),
+		"fast.allowedSignatures":             classWith("allowedSignatures: [ext4]"),
+		"melt":                               classWith("blockCleaner: {method: melt}"),
+		"set either":                         classWith("blockCleaner: {method: zero}, blockCleanerCommand: [a]"),
+	} {
+		if _, _, err := Parse(data); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v: got %v, want %q", data, err, want)
+		}
+	}
+}
+
+// The kubelet adds and removes the links of keys after it has swapped ..data.
+func TestLoadDuringAnUpdate(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := errors.Join(
+		os.Mkdir("..2", 0o755), os.WriteFile("..2/setPVOwnerRef", []byte("true"), 0o644),
+		os.Symlink("..2", "..data"), os.Symlink("..data/labelsForPV", "labelsForPV"),
+	); err != nil {
+		t.Fatal(err)
+	}
+	if s, warnings, err := Load("."); err != nil || warnings != nil || !s.SetPVOwnerRef {
+		t.Errorf("got %+v, %v, %v", s, warnings, err)
+	}
+}
+
+func TestMountPath(t *testing.T) {
+	c := Class{HostDir: "/mnt/disks", MountDir: "/disks"}
+	for path, want := range map[string]string{
+		"/mnt/disks/a": "/disks/a", "/mnt/disks": "", "/mnt/disks/": "", "/mnt/disks/..": "", "/mnt/disks2/a": "", "/mnt/disks/a/b": "",
+	} {
+		if got, ok := c.MountPath(path); got != want || ok != (want != "") {
+			t.Errorf("MountPath(%q) = %q, %v, want %q", path, got, ok, want)
+		}
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	f.Add("storageClassMap", classWith("blockCleaner: {method: zero}")["storageClassMap"])
+	f.Add("jobTolerations", "[{key: a}]")
+	f.Fuzz(func(t *testing.T, key, text string) {
+		if s, _, err := Parse(map[string]string{key: text}); err == nil {
+			if err := s.Complete(); err != nil {
+				t.Errorf("valid only once: %v", err)
+			}
+		}
+	})
+}
