@@ -13,10 +13,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/goflags"
 	"github.com/holdfast-dev/holdfast/internal/instance"
 	"github.com/holdfast-dev/holdfast/internal/kubeletcommand"
 	"github.com/holdfast-dev/holdfast/internal/metricscommand"
 	"github.com/holdfast-dev/holdfast/internal/nodecleanupcommand"
+	"github.com/holdfast-dev/holdfast/internal/provisionercommand"
 )
 
 func main() {
@@ -50,6 +52,11 @@ func run(ctx context.Context, args []string) int {
 		args = append([]string{args[0], name}, args[1:]...)
 	case nodecleanupcommand.UpstreamName:
 		args = append([]string{args[0], "node-cleanup"}, args[1:]...)
+	case "local-provisioner", "local-volume-provisioner":
+		args = append([]string{args[0], "provisioner"}, args[1:]...)
+	}
+	if len(args) > 1 && args[1] == "provisioner" {
+		args = goflags.Normalize(args, provisionercommand.New("holdfast provisioner").LocalFlags())
 	}
 	cmd := newCommand()
 	cmd.SetArgs(args[1:])
@@ -110,7 +117,7 @@ containers and the real Kubernetes API, and no control plane to install.`,
 		root = instance.DefaultRoot
 	}
 	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "folder that holds everything of this node; the default may be set with HOLDFAST_ROOT_DIR")
-	cmd.AddCommand(newUp(g), newDown(g), newStatus(g), newTop(g), newSources(g), newDiff(g), newCheck(), newDoctor(g), newBackup(g), newRestore(g), newUninstall(g), newRun(g), newExportImage(), newKubectl(g), newKubeconfig(g), kubeletcommand.New("holdfast kubelet"), nodecleanupcommand.New("holdfast node-cleanup"), newVersion())
+	cmd.AddCommand(newUp(g), newDown(g), newStatus(g), newTop(g), newSources(g), newDiff(g), newCheck(), newDoctor(g), newBackup(g), newRestore(g), newUninstall(g), newRun(g), newExportImage(), newKubectl(g), newKubeconfig(g), kubeletcommand.New("holdfast kubelet"), provisionercommand.New("holdfast provisioner"), nodecleanupcommand.New("holdfast node-cleanup"), newVersion())
 	cmd.AddCommand(metricscommand.New("holdfast metrics-server"), newMetrics(g))
 	return cmd
 }
