@@ -1,0 +1,170 @@
+package provisioner
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/bench/procfs"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/test/controlplane"
+	"github.com/holdfast-dev/holdfast/test/disktest"
+)
+
+// A node is one provisioner with a class of tmpfs mounts. Its records are on the machine's disk.
+type node struct {
+	b         *testing.B
+	api       kubernetes.Interface
+	name, dir string
+	volumes   int
+	cmd       *exec.Cmd
+	changes   <-chan watch.Event   // of its PVs
+	free      *v1.PersistentVolume // one of them
+}
+
+func newNode(b *testing.B, c *controlplane.Test, name string, volumes int) *node {
+	n := &node{b: b, api: c.Admin(), name: name, dir: b.TempDir(), volumes: volumes}
+	meta := metav1.ObjectMeta{Name: name, Labels: map[string]string{v1.LabelHostname: name}}
+	_, err := n.api.CoreV1().Nodes().Create(b.Context(), &v1.Node{ObjectMeta: meta}, metav1.CreateOptions{})
+	must(b, err)
+	_, err = n.api.StorageV1().StorageClasses().Create(b.Context(), &storagev1.StorageClass{ObjectMeta: meta, Provisioner: "kubernetes.io/no-provisioner"}, metav1.CreateOptions{})
+	must(b, err)
+	w, err := n.api.CoreV1().PersistentVolumes().Watch(b.Context(), metav1.ListOptions{LabelSelector: "node=" + name})
+	must(b, err)
+	b.Cleanup(w.Stop)
+	n.changes = w.ResultChan()
+
+	// Each provisioner has a mount namespace of its own that only this folder propagates
+	// into, so that it does not see the mounts of the nodes that come after it.
+	disktest.Tmpfs(b, n.dir)
+	must(b, syscall.Mount("", n.dir, "", syscall.MS_SHARED, ""))
+	for i := range volumes {
+		must(b, disktest.MountTmpfs(filepath.Join(n.dir, fmt.Sprint("disk-", i))))
+	}
+	config := b.TempDir()
+	must(b, os.WriteFile(config+"/storageClassMap", fmt.Appendf(nil, "%s: {hostDir: %q, mountDir: %[2]q}", name, n.dir), 0o644))
+	must(b, os.WriteFile(config+"/labelsForPV", []byte("node: "+name), 0o644))
+	n.cmd = exec.CommandContext(b.Context(), *program, "--kubeconfig", c.Kubeconfig(), "--config-dir", config,
+		"--state-dir", b.TempDir(), "--listen-address=127.0.0.1:0", "--control-socket=")
+	n.cmd.Env = append(os.Environ(), "MY_NODE_NAME="+name)
+	n.cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
+	return n
+}
+
+// start returns how long it takes from starting the program until all PVs exist.
+func (n *node) start() time.Duration {
+	log, err := os.Create(n.b.TempDir() + "/log")
+	must(n.b, err)
+	defer log.Close()
+	n.cmd.Stderr = log
+	start := time.Now()
+	must(n.b, n.cmd.Start())
+	n.b.Cleanup(func() {
+		_ = n.cmd.Wait() // it was killed
+		if text, _ := os.ReadFile(log.Name()); n.b.Failed() {
+			n.b.Logf("%s:\n%s", n.name, text[max(0, len(text)-2000):])
+		}
+	})
+	for range n.volumes {
+		n.free = n.await(watch.Added, func(*v1.PersistentVolume) bool { return true })
+	}
+	return time.Since(start)
+}
+
+func (n *node) await(change watch.EventType, match func(*v1.PersistentVolume) bool) *v1.PersistentVolume {
+	n.b.Helper()
+	for timeout := time.After(time.Minute); ; {
+		select {
+		case event := <-n.changes:
+			pv, ok := event.Object.(*v1.PersistentVolume)
+			if !ok {
+				n.b.Fatalf("the watch ended: %v", event.Object)
+			}
+			if event.Type == change && match(pv) {
+				return pv
+			}
+		case <-timeout:
+			n.b.Fatalf("%s: the PV was not %s within a minute", n.name, change)
+		}
+	}
+}
+
+// mountAndUnmount returns how long a new mount takes to get its PV, and to lose it.
+func (n *node) mountAndUnmount() (offer, withdrawal time.Duration) {
+	path, err := os.MkdirTemp(n.dir, "new-")
+	must(n.b, err)
+	start := time.Now()
+	must(n.b, disktest.MountTmpfs(path))
+	pv := n.await(watch.Added, func(pv *v1.PersistentVolume) bool { return localpv.Path(pv) == path })
+	offer = time.Since(start)
+
+	start = time.Now()
+	must(n.b, syscall.Unmount(path, syscall.MNT_DETACH))
+	n.await(watch.Modified, func(now *v1.PersistentVolume) bool { return now.UID == pv.UID && now.DeletionTimestamp != nil })
+	withdrawal = time.Since(start)
+
+	must(n.b, os.Remove(path))
+	_, err = n.api.CoreV1().PersistentVolumes().Patch(n.b.Context(), pv.Name, types.MergePatchType, []byte(`{"metadata":{"finalizers":null}}`), metav1.PatchOptions{})
+	must(n.b, err) // in place of the controller manager
+	return offer, withdrawal
+}
+
+// turnaround returns how long an empty volume takes from its claim's deletion to being available.
+func (n *node) turnaround() time.Duration {
+	time.Sleep(500 * time.Millisecond) // the controller manager may make 20 requests a second
+	old, claims := n.free, n.api.CoreV1().PersistentVolumeClaims("default")
+	claim, err := claims.Create(n.b.Context(), &v1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{GenerateName: "claim-"},
+		Spec: v1.PersistentVolumeClaimSpec{
+			VolumeName: old.Name, StorageClassName: &n.name, AccessModes: old.Spec.AccessModes,
+			Resources: v1.VolumeResourceRequirements{Requests: old.Spec.Capacity},
+		},
+	}, metav1.CreateOptions{})
+	must(n.b, err)
+	n.await(watch.Modified, func(pv *v1.PersistentVolume) bool { return pv.UID == old.UID && pv.Status.Phase == v1.VolumeBound })
+
+	start := time.Now()
+	must(n.b, claims.Delete(n.b.Context(), claim.Name, metav1.DeleteOptions{}))
+	n.free = n.await(watch.Modified, func(pv *v1.PersistentVolume) bool {
+		return pv.Name == old.Name && pv.UID != old.UID && pv.Status.Phase == v1.VolumeAvailable
+	})
+	return time.Since(start)
+}
+
+func (n *node) usage() procfs.Usage {
+	usage, err := procfs.ReadUsage(n.cmd.Process.Pid)
+	must(n.b, err)
+	return usage
+}
+
+// createForeignPVs makes copies of an existing PV for other nodes, ten for each.
+func createForeignPVs(b *testing.B, c *controlplane.Test, count int) {
+	pvs := c.Admin().CoreV1().PersistentVolumes()
+	existing, err := pvs.List(b.Context(), metav1.ListOptions{Limit: 1})
+	must(b, err)
+	var group errgroup.Group
+	group.SetLimit(16)
+	for i := range count {
+		group.Go(func() error {
+			pv, host := existing.Items[0].DeepCopy(), fmt.Sprint("other-", i/10)
+			pv.ObjectMeta = metav1.ObjectMeta{Name: fmt.Sprint("foreign-", i), Annotations: pv.Annotations}
+			pv.Annotations[localpv.AnnProvisionedBy] = "local-volume-provisioner-" + host
+			pv.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values = []string{host}
+			_, err := pvs.Create(b.Context(), pv, metav1.CreateOptions{})
+			return err
+		})
+	}
+	must(b, group.Wait())
+}
