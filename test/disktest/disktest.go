@@ -132,6 +132,14 @@ func Tmpfs(t testing.TB, dir string) {
 	mount(t, "tmpfs", dir, "tmpfs", 0, "size=64m")
 }
 
+// MountTmpfs is Tmpfs for a caller that unmounts a directory above dir in the end.
+func MountTmpfs(dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	return unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64m")
+}
+
 // Bind mounts the directory source on dir. It creates both.
 func Bind(t testing.TB, source, dir string) {
 	t.Helper()
