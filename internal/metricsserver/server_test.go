@@ -165,7 +165,7 @@ func TestReadyWithoutKubelets(t *testing.T) {
 }
 
 // TestHundredClients lists while nodes are scraped, and pods and nodes come and go. It is
-// for the race detector, and for lists that change between the two passes of protobuf.
+// for the race detector.
 func TestHundredClients(t *testing.T) {
 	t.Parallel()
 	ca := kubeletsim.NewAuthority()

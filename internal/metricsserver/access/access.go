@@ -20,14 +20,21 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/endpoints/request"
+	"k8s.io/client-go/util/flowcontrol"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
+	"github.com/holdfast-dev/holdfast/internal/retry"
 )
 
-// reviewTimeout bounds one review, as upstream's does.
-const reviewTimeout = 10 * time.Second
+const (
+	// reviewTimeout bounds one review with its retries, as upstream's does.
+	reviewTimeout = 10 * time.Second
+	reviewRetries = 3
+	retryPause    = 250 * time.Millisecond // the first
+)
 
 // A Policy is what an operator chooses.
 type Policy struct {
@@ -53,12 +60,13 @@ type Guard struct {
 	chains    *cache[verdict]
 	tokens    *cache[authenticationv1.TokenReviewStatus]
 	decisions *cache[authorizationv1.SubjectAccessReviewStatus]
+	warnings  flowcontrol.PassiveRateLimiter // anybody can cause one
 }
 
 // New returns a Guard.
 func New(cfg Config) *Guard {
 	return &Guard{
-		cfg: cfg, chains: newCache[verdict](),
+		cfg: cfg, chains: newCache[verdict](), warnings: flowcontrol.NewTokenBucketPassiveRateLimiter(1.0/60, 2),
 		tokens: newCache[authenticationv1.TokenReviewStatus](), decisions: newCache[authorizationv1.SubjectAccessReviewStatus](),
 	}
 }
@@ -163,11 +171,20 @@ func (g *Guard) review(ctx context.Context, api apiclient.Client, path string, o
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reviewTimeout)
 	defer cancel()
 	err := api.Create(ctx, path, object)
+	for try := 1; try <= reviewRetries && transient(err) && retry.Sleep(ctx, retry.Pause(try, retryPause, reviewTimeout)); try++ {
+		err = api.Create(ctx, path, object)
+	}
 	if apierrors.IsForbidden(err) {
 		err = fmt.Errorf("%w (bind this server's account to the cluster role system:auth-delegator)", err)
 	}
-	if err != nil {
+	if err != nil && g.warnings.TryAccept() {
 		g.cfg.Log.Warn("a request cannot be reviewed", "path", path, "err", err)
 	}
 	return err
+}
+
+// transient reports whether err is that of an API server that is busy or being replaced.
+func transient(err error) bool {
+	return utilnet.IsProbableEOF(err) || utilnet.IsHTTP2ConnectionLost(err) ||
+		apierrors.IsTooManyRequests(err) || apierrors.IsInternalError(err) || apierrors.IsTimeout(err)
 }

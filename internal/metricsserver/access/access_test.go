@@ -29,12 +29,16 @@ import (
 // real API server is in the tests of the root.
 type reviewer struct {
 	asked int
+	busy  int // for so many requests
 	down  bool
 }
 
 func (v *reviewer) RoundTrip(r *http.Request) (*http.Response, error) {
 	if v.asked++; v.down {
 		return nil, errors.New("refused")
+	}
+	if v.asked <= v.busy {
+		return &http.Response{StatusCode: http.StatusTooManyRequests, Body: http.NoBody}, nil
 	}
 	var review struct {
 		Spec struct {
@@ -175,8 +179,9 @@ func TestAdmit(t *testing.T) {
 		check(admin, podsOf(""), 0, "admitted")
 		check(nobody, request.RequestInfo{Path: "/metrics"}, 0, "admitted")
 		check(nobody, request.RequestInfo{Path: "/apis/x"}, 0, "admitted")
-		api.down = false
-		check(ann, podsOf("hers"), 1, "admitted")
+		api.down, api.busy = false, 2
+		check(ann, podsOf("hers"), 3, "admitted")
+		api.busy = 0
 
 		admin.Header.Set("Impersonate-User", "ann")
 		check(admin, podsOf(""), 0, "BadRequest")

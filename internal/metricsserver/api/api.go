@@ -3,7 +3,7 @@
 // nothing about who may ask.
 //
 // No API object is ever built. Answers are appended from immutable snapshots to a buffer
-// that is sent as it fills, so a list takes no lock for long and the same memory at any
+// that is sent as it fills, so a list takes no lock for long and bounded memory at any
 // size. Tests hold the bytes against those of apimachinery's serializers.
 package api
 
@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/endpoints/request"
@@ -41,6 +42,7 @@ type Handler struct {
 	cfg       Config
 	versions  []groupVersion // the preferred one of a group first
 	freshness prometheus.Histogram
+	spools    *semaphore.Weighted // see spool
 }
 
 type groupVersion struct {
@@ -61,7 +63,7 @@ type resource struct {
 
 // New returns a Handler.
 func New(cfg Config) *Handler {
-	h := &Handler{cfg: cfg, freshness: prometheus.NewHistogram(prometheus.HistogramOpts{
+	h := &Handler{cfg: cfg, spools: semaphore.NewWeighted(spoolBudget), freshness: prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "metrics_server_api_metric_freshness_seconds", Help: "Age of the metrics that are served.",
 		Buckets: prometheus.ExponentialBuckets(1, 1.364, 20),
 	})}
@@ -131,6 +133,6 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 	if err != nil {
 		return err
 	}
-	q.resourceVersion = h.cfg.Store.Version()
+	q.resourceVersion, q.spools = h.cfg.Store.Version(), h.spools
 	return res.serve(w, r, q)
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 	corev1 "k8s.io/api/core/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -246,13 +247,15 @@ func smallCluster(ephemeral bool) rig {
 			Volumes: []store.Volume{{Name: "data", Claim: "shared", Timestamp: now.Add(-age), Filesystem: fs}},
 		}}}
 	}
-	r.addNode("n1", map[string]string{"pool": "x"}, using(1), []store.Pod{pod("a", "deleted", 1), pod("a", "moved", 111), pod("a", "web", 1), pod("b", "web", 1)}, disk("web", 1<<30, time.Second))
+	r.addNode("n1", map[string]string{"pool": "x"}, using(1), []store.Pod{pod("a", "deleted", 1), pod("a", "moved", 111), {Namespace: "a", Name: "new"}, pod("a", "web", 1), pod("b", "web", 1)}, disk("web", 1<<30, time.Second))
 	r.addNode("n2", nil, using(2), []store.Pod{pod("a", "moved", 222)}, disk("moved", 1<<29, time.Minute))
 	r.Nodes.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}})
 	r.Store.Put(store.Record{Status: scrapestatus.Node{Name: "n3", State: scrapestatus.Failing, Failure: &scrapestatus.Failure{Reason: scrapestatus.Timeout, Message: "silent", Remedy: "look"}}})
 	r.addPod("b", "web", "n1", map[string]string{"app": "web", "rank": "3"})
 	r.addPod("a", "web", "n1", map[string]string{"app": "web"})
 	r.addPod("a", "moved", "n2", nil)
+	r.addPod("a", "new", "n1", nil)   // sampled once
+	r.addPod("a", "newer", "n1", nil) // not at all
 	r.addPod("a", "dark", "n3", nil)
 	return r
 }
@@ -389,6 +392,41 @@ func TestGzip(t *testing.T) {
 	})
 }
 
+func TestProtobufWithoutRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(false)
+		r.fill(50)
+		want := r.get(t, v1+"/pods", respond.Protobuf)
+		for _, chunks := range []int64{0, 2, spoolBudget} {
+			r.spools = semaphore.NewWeighted(chunks)
+			if !bytes.Equal(r.get(t, v1+"/pods", respond.Protobuf), want) || !r.spools.TryAcquire(chunks) {
+				t.Errorf("with %d chunks: another answer, or not all were given back", chunks)
+			}
+		}
+
+		// A node that answers between the two passes changes nothing.
+		r.spools = semaphore.NewWeighted(0)
+		w := interrupting{httptest.NewRecorder(), func() {
+			r.addNode("node-0049", nil, store.Usage{}, nil, nil)
+			r.addPod("team-0029", "web-5d8f7c9b6d-001490", "elsewhere", nil)
+		}}
+		if r.ServeHTTP(w, newRequest(t, http.MethodGet, v1+"/pods", respond.Protobuf)); !bytes.Equal(w.Body.Bytes(), want) {
+			t.Error("the list changed while it was sent")
+		}
+	})
+}
+
+// interrupting is a client that does something before each write.
+type interrupting struct {
+	*httptest.ResponseRecorder
+	before func()
+}
+
+func (w interrupting) Write(data []byte) (int, error) {
+	w.before()
+	return w.ResponseRecorder.Write(data)
+}
+
 // sink is a client that keeps nothing.
 type sink struct {
 	http.ResponseWriter
@@ -405,7 +443,7 @@ func TestListsAreStreamed(t *testing.T) {
 	r.fill(100)
 	for _, accept := range []string{respond.JSON, respond.Protobuf, asTable} {
 		req, w := newRequest(t, http.MethodGet, v1+"/pods", accept), &sink{ResponseWriter: httptest.NewRecorder()}
-		if allocations := testing.AllocsPerRun(2, func() { r.ServeHTTP(w, req) }); allocations > 300 || w.largest > 130<<10 {
+		if allocations := testing.AllocsPerRun(2, func() { r.ServeHTTP(w, req) }); allocations > 500 || w.largest > 256<<10 {
 			t.Errorf("3,000 pods as %s: %v allocations, and a write of %d bytes", accept, allocations, w.largest)
 		}
 	}

@@ -79,21 +79,25 @@ func (r *response[T]) empty() bool {
 	return true
 }
 
+func (r *response[T]) count(item T) {
+	if r.c.served != nil {
+		r.c.served(r.q, item)
+	}
+}
+
 // each appends every item to the body, until the client has gone.
 func (r *response[T]) each(appendItem appender[T]) {
 	for m, item := range r.items {
 		r.body.Buf = appendItem(r.body.Buf, m, item)
-		if r.c.served != nil {
-			r.c.served(r.q, item)
-		}
+		r.count(item)
 		if !r.body.Spill() {
 			return
 		}
 	}
 }
 
-// writeProto encodes twice, because the envelope begins with the size of the whole. That is
-// cheaper than to hold the whole for each client.
+// writeProto must know the size of the whole before it sends the first byte. It holds the
+// whole if there is room, and otherwise encodes twice.
 func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 	appendItem := r.appendProto
 	var listMeta []byte
@@ -107,13 +111,23 @@ func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 			return closeField(r.appendProto(b, m, item), start)
 		}
 	}
-	size, scratch := len(listMeta), r.body.Buf
+	held, scratch := spool{budget: r.q.spools}, r.body.Buf
+	defer held.release()
 	for m, item := range r.items {
 		scratch = appendItem(scratch[:0], m, item)
-		size += len(scratch)
+		held.write(scratch)
+		r.count(item)
 	}
-	r.body.Buf = append(respond.AppendEnvelope(scratch[:0], kind, size), listMeta...)
-	r.each(appendItem)
+	r.body.Buf = append(respond.AppendEnvelope(scratch[:0], kind, len(listMeta)+held.size), listMeta...)
+	for piece := range held.all {
+		if r.body.Buf = append(r.body.Buf, piece...); !r.body.Spill() {
+			return
+		}
+	}
+	if held.overflow {
+		r.c.served = nil // all are counted
+		r.each(appendItem)
+	}
 	r.body.Buf = append(r.body.Buf, respond.EnvelopeEnd...)
 }
 

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -37,6 +38,7 @@ type query struct {
 	include         metav1.IncludeObjectPolicy // in the rows of a table
 	now             time.Time
 	resourceVersion uint64
+	spools          *semaphore.Weighted // the budget of all
 }
 
 // parseQuery reads a request. As upstream, it accepts limit, continue and resourceVersion

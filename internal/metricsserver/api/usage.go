@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"sort"
 	"time"
 	"unique"
 
@@ -110,14 +111,34 @@ func pinned[T any](get func(node string) T) func(*inventory.Object) T {
 	}
 }
 
-// samples are what metrics.k8s.io shows of one node. Either may be nil.
+// samples are what metrics.k8s.io shows of one node, for one query. Any field may be nil.
 type samples struct {
 	*store.Snapshot
 	disk *store.Disk
+	rest []store.Pod // those after the last that was found
 }
 
-func (h *Handler) samples(node string) samples {
-	s := samples{Snapshot: h.cfg.Store.Snapshot(node)}
+// pod is Snapshot.Pod. Lists ask in the snapshot's own order, so the next one is tried
+// before a search, whose cache misses would be a third of the cost of a list.
+func (s *samples) pod(namespace, name string) *store.Pod {
+	if len(s.rest) == 0 || s.rest[0].Name != name || s.rest[0].Namespace != namespace {
+		if s.Snapshot == nil {
+			return nil
+		}
+		i, found := sort.Find(len(s.Pods), func(i int) int { return store.ComparePods(namespace, name, s.Pods[i].Namespace, s.Pods[i].Name) })
+		if s.rest = s.Pods[i:]; !found {
+			return nil
+		}
+	}
+	pod := &s.rest[0]
+	if s.rest = s.rest[1:]; len(pod.Containers) == 0 {
+		return nil
+	}
+	return pod
+}
+
+func (h *Handler) samples(node string) *samples {
+	s := &samples{Snapshot: h.cfg.Store.Snapshot(node)}
 	if h.cfg.EphemeralStorage {
 		s.disk = h.cfg.Store.Disk(node)
 	}
@@ -250,7 +271,7 @@ func (h *Handler) podMetrics() resource {
 			samplesOf := pinned(h.samples)
 			return join(q.selected(h.cfg.Pods.View(q.namespace, q.name)...), func(pod *inventory.Object) (podUsage, bool) {
 				s := samplesOf(pod)
-				item := podUsage{s.Pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
+				item := podUsage{s.pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
 				return item, item.Pod != nil
 			})
 		},

@@ -1,0 +1,56 @@
+package api
+
+import (
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+)
+
+const (
+	spoolChunk = 64 << 10
+	// spoolBudget is how many chunks all responses together may hold: the pods of 5,000
+	// nodes, once.
+	spoolBudget = 64 << 20 / spoolChunk
+)
+
+var spoolChunks = sync.Pool{New: func() any { return new([spoolChunk]byte) }}
+
+// A spool counts the bytes written to it, and keeps them if the budget has room for all.
+type spool struct {
+	budget   *semaphore.Weighted // in chunks
+	size     int
+	overflow bool // nothing is kept
+	chunks   []*[spoolChunk]byte
+}
+
+func (s *spool) write(data []byte) {
+	for len(data) > 0 && !s.overflow {
+		if s.size%spoolChunk == 0 {
+			if s.overflow = !s.budget.TryAcquire(1); s.overflow {
+				s.release()
+				break
+			}
+			s.chunks = append(s.chunks, spoolChunks.Get().(*[spoolChunk]byte))
+		}
+		n := copy(s.chunks[len(s.chunks)-1][s.size%spoolChunk:], data)
+		s.size, data = s.size+n, data[n:]
+	}
+	s.size += len(data)
+}
+
+// all yields what is kept, in pieces.
+func (s *spool) all(yield func([]byte) bool) {
+	for i, chunk := range s.chunks {
+		if !yield(chunk[:min(spoolChunk, s.size-i*spoolChunk)]) {
+			return
+		}
+	}
+}
+
+func (s *spool) release() {
+	for _, chunk := range s.chunks {
+		spoolChunks.Put(chunk)
+	}
+	s.budget.Release(int64(len(s.chunks)))
+	s.chunks = nil
+}
