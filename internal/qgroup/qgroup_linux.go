@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -18,6 +19,8 @@ import (
 const (
 	getFSInfo     = 0x8400941f // BTRFS_IOC_FS_INFO
 	getSubvolInfo = 0x81f8943c // BTRFS_IOC_GET_SUBVOL_INFO
+	createSubvol  = 0x5000940e // BTRFS_IOC_SUBVOL_CREATE
+	limitGroup    = 0x8030942b // BTRFS_IOC_QGROUP_LIMIT
 	rootInode     = 256        // BTRFS_FIRST_FREE_OBJECTID: of every subvolume's top
 
 	limitReferenced = 1 // BTRFS_QGROUP_LIMIT_MAX_RFER
@@ -36,26 +39,102 @@ type subvolInfo struct {
 	_  [496]byte
 }
 
-func read(dir string) (Usage, error) {
+// volumeArgs is struct btrfs_ioctl_vol_args.
+type volumeArgs struct {
+	_    int64
+	name [4088]byte
+}
+
+// limitArgs is struct btrfs_ioctl_qgroup_limit_args.
+type limitArgs struct {
+	_                    uint64 // the group; 0 is that of the open subvolume
+	flags, maxReferenced uint64
+	_                    [3]uint64
+}
+
+// openFolder opens a folder that is on btrfs.
+func openFolder(dir string) (*os.File, error) {
 	f, err := os.OpenFile(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0)
 	if errors.Is(err, unix.ENOTDIR) {
-		return Usage{}, ErrNone
+		return nil, ErrNone
 	}
+	if err != nil {
+		return nil, err
+	}
+	var disk unix.Statfs_t
+	if err := unix.Fstatfs(int(f.Fd()), &disk); err != nil {
+		f.Close()
+		return nil, fmt.Errorf("statfs: %w", err)
+	}
+	if disk.Type != unix.BTRFS_SUPER_MAGIC {
+		f.Close()
+		return nil, ErrNone
+	}
+	return f, nil
+}
+
+// openSubvolume opens a folder that is the top of a subvolume.
+func openSubvolume(dir string) (*os.File, error) {
+	f, err := openFolder(dir)
+	if err != nil {
+		return nil, err
+	}
+	var file unix.Stat_t
+	if err := unix.Fstat(int(f.Fd()), &file); err != nil {
+		f.Close()
+		return nil, fmt.Errorf("stat: %w", err)
+	}
+	if file.Ino != rootInode {
+		f.Close()
+		return nil, ErrNone
+	}
+	return f, nil
+}
+
+func create(dir string, limit uint64) error {
+	parent, err := openFolder(filepath.Dir(dir))
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	var args volumeArgs
+	copy(args.name[:len(args.name)-1], filepath.Base(dir))
+	if err := ioctl(parent, createSubvol, unsafe.Pointer(&args)); err != nil {
+		return err
+	}
+	if err := setLimit(dir, limit); err != nil {
+		return errors.Join(err, os.Remove(dir))
+	}
+	return nil
+}
+
+func setLimit(dir string, limit uint64) error {
+	f, err := openSubvolume(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	args := limitArgs{flags: limitReferenced, maxReferenced: limit}
+	if limit == 0 {
+		args.maxReferenced = math.MaxUint64 // the kernel's value for "none"
+	}
+	err = ioctl(f, limitGroup, unsafe.Pointer(&args))
+	if errors.Is(err, unix.ENOTCONN) {
+		return ErrNone // quotas are not enabled
+	}
+	if err != nil {
+		return err
+	}
+	// A limit is written with the next transaction, which fsync does not commit.
+	return os.NewSyscallError("syncfs", unix.Syncfs(int(f.Fd())))
+}
+
+func read(dir string) (Usage, error) {
+	f, err := openSubvolume(dir)
 	if err != nil {
 		return Usage{}, err
 	}
 	defer f.Close()
-	var disk unix.Statfs_t
-	if err := unix.Fstatfs(int(f.Fd()), &disk); err != nil {
-		return Usage{}, fmt.Errorf("statfs: %w", err)
-	}
-	var file unix.Stat_t
-	if err := unix.Fstat(int(f.Fd()), &file); err != nil {
-		return Usage{}, fmt.Errorf("stat: %w", err)
-	}
-	if disk.Type != unix.BTRFS_SUPER_MAGIC || file.Ino != rootInode {
-		return Usage{}, ErrNone
-	}
 	var filesystem fsInfo
 	var subvolume subvolInfo
 	if err := errors.Join(ioctl(f, getFSInfo, unsafe.Pointer(&filesystem)), ioctl(f, getSubvolInfo, unsafe.Pointer(&subvolume))); err != nil {
@@ -74,7 +153,7 @@ func read(dir string) (Usage, error) {
 
 func ioctl(f *os.File, request uintptr, into unsafe.Pointer) error {
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), request, uintptr(into)); errno != 0 {
-		return fmt.Errorf("ask for the subvolume: %w", errno)
+		return os.NewSyscallError("ioctl", errno)
 	}
 	return nil
 }
