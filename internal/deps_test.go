@@ -45,6 +45,8 @@ var kinds = map[string]string{
 	"internal/control":                "leaf",
 	"internal/doctor":                 "leaf",
 	"internal/node":                   "root",
+	"internal/node/diskconfig":        "leaf",
+	"internal/node/storageclasses":    "stage",
 	"internal/node/board":             "state",
 	"internal/node/controlserver":     "stage",
 	"internal/heapkeeper":             "stage",
@@ -111,6 +113,9 @@ var kinds = map[string]string{
 	"internal/mounttree":              "leaf",
 	"internal/localdisk":              "leaf",
 	"internal/provisioner/inventory":  "leaf",
+	"internal/provisioner/dirpool":    "leaf",
+	"internal/provisioner/disklist":   "leaf",
+	"internal/provisioner/ondemand":   "stage",
 	"internal/provisioner/cleaner":    "leaf",
 	"internal/provisioner/hotplug":    "leaf",
 	"internal/manifest":               "leaf",
@@ -210,8 +215,8 @@ var may = map[string][]string{
 
 // alsoMay lists the exceptions, each with its reason in ARCHITECTURE.md.
 var alsoMay = map[string][]string{
-	"internal/node":        {"internal/kubelet", "internal/localapi", "internal/metricsserver"}, // it wires the others
-	"internal/clusternode": {"internal/kubelet"},                                                // likewise
+	"internal/node":        {"internal/kubelet", "internal/localapi", "internal/metricsserver", "internal/provisioner"}, // it wires the others
+	"internal/clusternode": {"internal/kubelet"},                                                                        // likewise
 }
 
 func TestImports(t *testing.T) {

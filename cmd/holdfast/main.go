@@ -117,7 +117,7 @@ containers and the real Kubernetes API, and no control plane to install.`,
 		root = instance.DefaultRoot
 	}
 	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "folder that holds everything of this node; the default may be set with HOLDFAST_ROOT_DIR")
-	cmd.AddCommand(newUp(g), newDown(g), newStatus(g), newTop(g), newSources(g), newDiff(g), newCheck(), newDoctor(g), newBackup(g), newRestore(g), newUninstall(g), newRun(g), newExportImage(), newKubectl(g), newKubeconfig(g), kubeletcommand.New("holdfast kubelet"), provisionercommand.New("holdfast provisioner"), nodecleanupcommand.New("holdfast node-cleanup"), newVersion())
+	cmd.AddCommand(newUp(g), newDown(g), newStatus(g), newTop(g), provisionercommand.NewDisks(g.open), newSources(g), newDiff(g), newCheck(), newDoctor(g), newBackup(g), newRestore(g), newUninstall(g), newRun(g), newExportImage(), newKubectl(g), newKubeconfig(g), kubeletcommand.New("holdfast kubelet"), provisionercommand.New("holdfast provisioner"), nodecleanupcommand.New("holdfast node-cleanup"), newVersion())
 	cmd.AddCommand(metricscommand.New("holdfast metrics-server"), newMetrics(g))
 	return cmd
 }

@@ -18,8 +18,8 @@ func newUninstall(g *global) *cobra.Command {
 		Use:   "uninstall",
 		Short: "Stop the node and remove everything that it made on this machine",
 		Long: `Stops the node and its pods, then removes what the node made: containers and
-images, volumes, the store, credentials, logs, its bridge, firewall chains and
-cgroups. It keeps your manifests, and says so.`,
+images, pods' own volumes, the store, credentials, logs, its bridge, firewall
+chains and cgroups. It keeps your manifests and the data of claims, and says so.`,
 		Example: "  holdfast uninstall\n  holdfast uninstall --yes --root-dir /srv/node",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -32,7 +32,7 @@ cgroups. It keeps your manifests, and says so.`,
 			}
 			out := cmd.OutOrStdout()
 			if !yes {
-				fmt.Fprintf(out, "This stops all pods of the node in %s and removes their volumes, images, logs and the API's objects.\nManifests are kept. Type \"yes\" to go on: ", in.Root)
+				fmt.Fprintf(out, "This stops all pods of the node in %s and removes their own volumes, images, logs and the API's objects.\nManifests and the data of claims are kept. Type \"yes\" to go on: ", in.Root)
 				answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
 				if strings.TrimSpace(answer) != "yes" {
 					return errors.New("nothing was removed (--yes goes on without a question)")

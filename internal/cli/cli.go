@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -98,6 +99,25 @@ func visible(s string) string {
 
 // Flush writes the table.
 func (g *Grid) Flush() error { return g.tab.Flush() }
+
+// Size writes n bytes with two digits at least: 512, 4.0Ki, 37Mi.
+func Size(n uint64) string {
+	value, unit := float64(n), ""
+	for _, next := range []string{"Ki", "Mi", "Gi", "Ti", "Pi", "Ei"} {
+		if value < 1024 {
+			break
+		}
+		value, unit = value/1024, next
+	}
+	switch {
+	case unit == "":
+		return strconv.FormatUint(n, 10)
+	case value < 10:
+		return strconv.FormatFloat(math.Floor(value*10)/10, 'f', 1, 64) + unit
+	default:
+		return strconv.FormatFloat(math.Floor(value), 'f', 0, 64) + unit
+	}
+}
 
 // Age returns how long ago t was, as kubectl writes it, or "" if t is zero.
 func Age(t, now time.Time) string {

@@ -189,26 +189,12 @@ func percent(part float64) string {
 	return strconv.Itoa(int(math.Floor(part*100))) + "%"
 }
 
-// size writes bytes with two digits at least: 512, 4.0Ki, 37Mi.
+// size writes bytes, if they are known.
 func size(n *uint64) string {
 	if n == nil {
 		return ""
 	}
-	value, unit := float64(*n), ""
-	for _, next := range []string{"Ki", "Mi", "Gi", "Ti", "Pi", "Ei"} {
-		if value < 1024 {
-			break
-		}
-		value, unit = value/1024, next
-	}
-	switch {
-	case unit == "":
-		return strconv.FormatUint(*n, 10)
-	case value < 10:
-		return strconv.FormatFloat(math.Floor(value*10)/10, 'f', 1, 64) + unit
-	default:
-		return strconv.FormatFloat(math.Floor(value), 'f', 0, 64) + unit
-	}
+	return cli.Size(*n)
 }
 
 // bar draws how full something is.

@@ -67,6 +67,7 @@ func Backup(ctx context.Context, in *instance.Instance, file string, step func(s
 		return nil, err
 	}
 	files = append(files, backup.File{Name: backupInstance, Mode: 0o644, Data: identity})
+	notes = append(notes, dataNotes(in, last)...)
 	step("writing " + file)
 	return notes, backup.Write(file, backup.Index{
 		Created: time.Now().UTC().Truncate(time.Second), Holdfast: version.Version, StoreFormat: localapi.StoreFormat,

@@ -20,6 +20,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/instance"
 	"github.com/holdfast-dev/holdfast/internal/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/node/diskconfig"
 	"github.com/holdfast-dev/holdfast/internal/registries"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
@@ -90,6 +91,9 @@ type Config struct {
 
 	// Images says how registries are reached: mirrors, credentials, proxies.
 	Images registries.Config `json:"images,omitzero"`
+
+	// Disks says which volumes claims get. Default: directories in <rootDir>/volumes.
+	Disks diskconfig.Config `json:"disks,omitzero"`
 
 	// RuntimeHandlers are ways to run pods beside the bundled runc, which
 	// RuntimeClasses name. Default: none. Not for a runtime that is there already:
@@ -162,7 +166,7 @@ func LoadConfig(path string) (Config, error) {
 
 // fileFields are the fields of a configuration file.
 var fileFields = []string{
-	"apiVersion", "kind", "rootDir", "manifestDir", "manifestURL", "nodeName", "apiPort", "bindAddress", "apiNames", "kubeletPort", "containerRuntimeEndpoint", "podCIDR", "plegThreshold", "kubelet", "images", "runtimeHandlers",
+	"apiVersion", "kind", "rootDir", "manifestDir", "manifestURL", "nodeName", "apiPort", "bindAddress", "apiNames", "kubeletPort", "containerRuntimeEndpoint", "podCIDR", "plegThreshold", "kubelet", "images", "disks", "runtimeHandlers",
 	"imageCredentialProviderConfig", "imageCredentialProviderBinDir",
 }
 
@@ -317,6 +321,9 @@ func (c Config) validate() error {
 		errs = append(errs, fmt.Errorf("runtimeHandlers: they are for the private containerd; configure the runtime at %s itself", c.ContainerRuntimeEndpoint))
 	}
 	if _, err := c.credentialProviders(); err != nil {
+		errs = append(errs, err)
+	}
+	if _, err := c.diskSettings(); err != nil {
 		errs = append(errs, err)
 	}
 	errs = append(errs, c.validateReach()...)

@@ -160,6 +160,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 			return nil, notes, fmt.Errorf("remove what the node made: %w", err)
 		}
 	}
+	notes = append(notes, leaveVolumes(ctx, in, last)...)
 	if err := instance.DefaultRegister.Remove(in); err != nil {
 		return nil, notes, err
 	}

@@ -34,6 +34,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/node/board"
 	"github.com/holdfast-dev/holdfast/internal/node/controlserver"
 	"github.com/holdfast-dev/holdfast/internal/node/servicemanager"
+	"github.com/holdfast-dev/holdfast/internal/node/storageclasses"
+	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 )
@@ -62,6 +64,8 @@ type node struct {
 	kubelet     *kubelet.Kubelet
 	manifests   *manifestdir.Dir
 	manifestURL *manifesturl.URL // nil: none
+	provisioner *provisioner.Provisioner
+	classes     *storageclasses.Installer
 	archives    *imagedir.Dir
 	objects     *objects.Applier
 	faultEvents *faultevents.Recorder
@@ -124,7 +128,7 @@ func (n *node) serve(ctx context.Context) error {
 	var down sync.WaitGroup
 	control := controlserver.New(controlserver.Config{
 		Socket: n.in.ControlSocket(),
-		Report: n.report, Store: n.snapshot,
+		Report: n.report, Store: n.snapshot, Disks: n.serveDisks,
 		Down: func(ctx context.Context, step func(string)) error {
 			down.Add(1) // before stop: serve waits for it once the node has ended
 			defer down.Done()
@@ -164,6 +168,8 @@ func (n *node) run(ctx context.Context) error {
 		parts.Add("api on "+l.Addr().String(), func(ctx context.Context) error { return n.api.Serve(ctx, l) })
 	}
 	parts.Add("fault events", n.faultEvents.Run)
+	// Before the claims of manifests: a claim gets the default class when it is created.
+	parts.AddReady("storage classes", n.classes.Run, n.classes.Tried())
 	parts.Add("objects", n.objects.Run)
 	if n.host != nil {
 		// A pod that starts before the pause image is there fails, and then
@@ -172,6 +178,7 @@ func (n *node) run(ctx context.Context) error {
 	}
 	parts.Add(partKubelet, watch(n.board, partKubelet, n.kubelet.Run, n.kubelet.Ready()))
 	parts.Add("metrics API", n.runMetricsAPI)
+	parts.Add("provisioner", n.provision)
 	parts.Add("image archives", n.archives.Run)
 	parts.Add(partManifests, watch(n.board, partManifests, n.manifests.Run, nil))
 	if n.manifestURL != nil {

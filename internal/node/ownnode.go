@@ -164,7 +164,7 @@ func (run *PodRun) kept(err error) error {
 // finds its images and nothing else.
 func emptyOwn(in *instance.Instance) error {
 	var errs []error
-	for _, dir := range []string{"etcd", "kubelet", "logs"} {
+	for _, dir := range []string{"etcd", "kubelet", "logs", volumesFolder} {
 		errs = append(errs, mounttree.Remove(in.Path(dir)))
 	}
 	return errors.Join(errs...)

@@ -54,6 +54,9 @@ func (n *node) prepare(ctx context.Context) error {
 	if err := n.prepareManifests(); err != nil {
 		return err
 	}
+	if err := n.prepareDisks(); err != nil {
+		return err
+	}
 	n.prepareArchives()
 	if err := n.prepareManager(); err != nil {
 		return err

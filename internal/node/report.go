@@ -57,6 +57,7 @@ func (n *node) report(context.Context) control.Report {
 	for _, f := range faults {
 		r.Faults = append(r.Faults, control.Fault{Object: f.Object, Message: f.Message, Since: f.Since})
 	}
+	r.Faults = append(r.Faults, diskFaults(n.provisioner.Entries())...)
 	r.Images = n.reportArchives()
 	r.Sources = addSourceFaults(n.sources(), faults)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {

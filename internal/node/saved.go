@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/api/equality"
+
 	"github.com/holdfast-dev/holdfast/internal/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/instance"
 )
@@ -93,6 +95,9 @@ func Differences(in *instance.Instance, cfg Config) ([]string, error) {
 	}
 	if !reflect.DeepEqual(last.Images, cfg.Images) {
 		out = append(out, "other settings of the section images")
+	}
+	if !equality.Semantic.DeepEqual(last.Disks, cfg.Disks) {
+		out = append(out, "other settings of the section disks")
 	}
 	return out, nil
 }

@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -26,6 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ledger"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/nodetaint"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/populator"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/proctable"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/reconciler"
@@ -59,8 +61,11 @@ type Config struct {
 	StateDir string
 	// DiscoveryPeriod is the longest time between two scans. Default: 10s.
 	DiscoveryPeriod time.Duration
-	// Namespace (default "default") and JobImage are those of cleanup Jobs.
+	// Namespace (default "default") and JobImage are those of cleanup Jobs. The
+	// capacity for directory volumes is published in Namespace too.
 	Namespace, JobImage string
+	// SingleNode says that the API has no other node; see [ondemand.Config].
+	SingleNode bool
 	// Registerer gets the metrics. Default: nobody.
 	Registerer prometheus.Registerer
 	// Log defaults to none.
@@ -86,6 +91,8 @@ type Provisioner struct {
 	reloaded   []wake.Bell
 	ledger     *ledger.Ledger
 	reconciler *reconciler.Reconciler // nil if there can never be anything to discover
+
+	directories *ondemand.Provisioner
 }
 
 // New returns a provisioner, or what is wrong with its configuration.
@@ -97,6 +104,9 @@ func New(cfg Config) (*Provisioner, error) {
 	p := &Provisioner{cfg: cfg, recorder: &recorder{}, metrics: volumemetrics.New(cfg.Registerer), ledger: ledger.New(cfg.StateDir)}
 	p.events = volumeevents.New(p.recorder, cfg.NodeName, cfg.Log)
 	if err := p.addSettings(); err != nil {
+		return nil, err
+	}
+	if err := p.addDirectories(); err != nil {
 		return nil, err
 	}
 	if cfg.Settings == nil || len(cfg.Settings.StorageClassMap) > 0 || p.ledger.HasState() {
@@ -178,23 +188,27 @@ func (p *Provisioner) Run(ctx context.Context) error {
 // otherwise why not.
 func (p *Provisioner) Ready() error {
 	if p.reconciler == nil {
-		return nil
+		return p.directories.Ready()
 	}
-	return p.reconciler.Ready()
+	return errors.Join(p.reconciler.Ready(), p.directories.Ready())
 }
 
-// Entries returns the status of everything in the discovery directories, by path.
+// Entries returns the status of everything in the discovery directories, by path,
+// and then of directory volumes and their pools.
 func (p *Provisioner) Entries() []lifecycle.Status {
 	if p.reconciler == nil {
-		return nil
+		return p.directories.Entries()
 	}
-	return p.reconciler.Entries()
+	return slices.Concat(p.reconciler.Entries(), p.directories.Entries())
 }
 
 // Wipe orders the wipe of the entry at a host path, which must be held back for
 // its data, or be released and unidentified. It returns once the order is on disk;
 // Entries shows the progress.
 func (p *Provisioner) Wipe(ctx context.Context, path string) error {
+	if slices.ContainsFunc(p.directories.Entries(), func(e lifecycle.Status) bool { return e.Path == path }) {
+		return p.directories.Wipe(ctx, path)
+	}
 	if p.reconciler == nil {
 		return errors.New("no discovery directory is configured")
 	}

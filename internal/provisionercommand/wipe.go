@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/retry"
 )
@@ -60,10 +61,8 @@ func confirm(cmd *cobra.Command, client *controlsocket.Client, path string) erro
 	if shown.State != lifecycle.StateHeld && shown.State != lifecycle.StateFailed {
 		return fmt.Errorf("%q is not waiting to be wiped: its state is %q", path, shown.State)
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "%q is %s: %s.\nDestroy all data on it? Type yes: ", path, shown.Identity.Describe(), shown.Reason)
-	answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // no answer is a no
-	if strings.TrimSpace(answer) != "yes" {
-		return errors.New("nothing was wiped (--yes wipes without asking)")
+	if err := ask(cmd, shown); err != nil {
+		return err
 	}
 	now, err := entryAt(cmd.Context(), client, path)
 	if err == nil && now.Identity != shown.Identity {
@@ -72,11 +71,28 @@ func confirm(cmd *cobra.Command, client *controlsocket.Client, path string) erro
 	return err
 }
 
+// ask returns nil if the user agrees to the wipe of what is shown.
+func ask(cmd *cobra.Command, shown lifecycle.Status) error {
+	what := "a directory volume"
+	if shown.Identity.Kind != "" {
+		what = shown.Identity.Describe()
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, shown.Reason)
+	answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // no answer is a no
+	if strings.TrimSpace(answer) != "yes" {
+		return errors.New("nothing was wiped (--yes wipes without asking)")
+	}
+	return nil
+}
+
 // follow shows the progress of a wipe until it has ended.
 func follow(cmd *cobra.Command, client *controlsocket.Client, path string) error {
 	var shown string
 	for polls := 1; retry.Sleep(cmd.Context(), retry.Pause(polls, 50*time.Millisecond, 2*time.Second)); polls++ {
 		switch e, err := entryAt(cmd.Context(), client, path); {
+		case errors.Is(err, errNoEntry) && dirpool.VolumeAt(path) != "":
+			fmt.Fprintf(cmd.OutOrStdout(), "%q is deleted\n", path)
+			return nil
 		case err != nil:
 			return err
 		case e.LastWipe != nil || e.State == lifecycle.StateBound: // a waiting claim takes it at once
@@ -92,6 +108,8 @@ func follow(cmd *cobra.Command, client *controlsocket.Client, path string) error
 	return cmd.Context().Err()
 }
 
+var errNoEntry = errors.New("not an entry of a discovery directory")
+
 func entryAt(ctx context.Context, client *controlsocket.Client, path string) (lifecycle.Status, error) {
 	entries, err := client.Entries(ctx)
 	if err != nil {
@@ -102,5 +120,5 @@ func entryAt(ctx context.Context, client *controlsocket.Client, path string) (li
 			return e, nil
 		}
 	}
-	return lifecycle.Status{}, fmt.Errorf("%q is not an entry of a discovery directory: \"status\" lists them", path)
+	return lifecycle.Status{}, fmt.Errorf("%q is %w: \"status\" lists them", path, errNoEntry)
 }

@@ -52,6 +52,7 @@ func TestExamples(t *testing.T) {
 			{"logs prepared-edge-1", "prepared before the start"},
 			{"logs prepared-edge-1 -c helper", "serving on"},
 			{"logs -n chores sweep-edge-1", "swept"},
+			{"get pvc notes", "local-path"},
 			{"get pvc ledger", "Bound"},
 			{"exec shelf-edge-1 -- /demo ls /image", "demo"},
 			{"exec shelf-edge-1 -- /demo cat /about/labels", "shelf"},

@@ -40,6 +40,7 @@ var testFunc = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 var parts = []part{
 	{pkg: "internal/testenv"},
 	{pkg: "internal/projectquota"},
+	{pkg: "internal/provisioner/dirpool", run: "TestProjectQuota"},
 	{pkg: "internal/cgroupfs"},
 	{pkg: "internal/kubelet/podcgroup"},
 	{pkg: "internal/kubelet/hoststats"},

@@ -4,8 +4,8 @@
 //
 // It does for local volumes what upstream's expand controller does for volumes
 // that are expanded on the node alone; volumes of CSI drivers are left to their
-// own resizers. That controller is not used because no plugin of its serves a
-// local volume.
+// own resizers, and directory volumes to their provisioner. That controller is not
+// used because no plugin of its serves a local volume.
 //
 // It reads claims and volumes from informers that its caller starts. All of it is
 // done by one goroutine, that of Run.
@@ -30,8 +30,10 @@ import (
 	"k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/passes"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
 // Config says what to work with. All is required.
@@ -92,6 +94,9 @@ func (c *Controller) look(ctx context.Context) error {
 func expansion(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) (size resource.Quantity, ok bool) {
 	if ref := pv.Spec.ClaimRef; pv.Spec.Local == nil || claim.Status.Phase != corev1.ClaimBound || ref == nil || ref.UID != claim.UID {
 		return resource.Quantity{}, false
+	}
+	if pv.Annotations[volume.AnnDynamicallyProvisioned] == dirpool.Provisioner {
+		return resource.Quantity{}, false // its provisioner knows whether there is room
 	}
 	size = claim.Spec.Resources.Requests[corev1.ResourceStorage]
 	if has := claim.Status.Capacity[corev1.ResourceStorage]; size.Cmp(has) <= 0 {

@@ -29,6 +29,9 @@ type Config struct {
 	// Store writes a snapshot of the API's store. It is called concurrently.
 	Store func(io.Writer) error
 
+	// Disks answers what the provisioner is asked (package controlsocket). nil: nobody does.
+	Disks http.HandlerFunc
+
 	// Down stops pods and node, calling step at each step, and returns when
 	// both are gone. It is called at most once at a time.
 	Down func(ctx context.Context, step func(string)) error
@@ -68,6 +71,10 @@ func (s *Server) Run(ctx context.Context) error {
 	mux.HandleFunc("GET /report", s.report)
 	mux.HandleFunc("GET /store", s.store)
 	mux.HandleFunc("POST /down", s.stop)
+	if s.cfg.Disks != nil {
+		mux.Handle("/entries", s.cfg.Disks)
+		mux.Handle("/wipe", s.cfg.Disks)
+	}
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 	done := make(chan error, 1)
 	go func() { done <- server.Serve(listener) }()

@@ -24,6 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
 )
 
@@ -53,6 +54,8 @@ type Settings struct {
 	RemoveNodeNotReadyTaint         bool   `json:"removeNodeNotReadyTaint,omitempty"`
 	ProvisionerNotReadyNodeTaintKey string `json:"provisionerNotReadyNodeTaintKey,omitempty"`
 
+	// DirectoryClassMap says where the volumes of each StorageClass are made on demand.
+	DirectoryClassMap map[string]dirpool.Class `json:"directoryClassMap,omitempty"`
 	// MaxConcurrentCleanings is how many volumes are cleaned at once. Default: 4.
 	MaxConcurrentCleanings int `json:"maxConcurrentCleanings,omitempty"`
 	// CleanBytesPerSecond limits the I/O of all built-in cleaners together.
@@ -131,7 +134,20 @@ func (s *Settings) Complete() error {
 			p = append(p, fmt.Errorf("storageClassMap.%s.%w", name, err))
 		}
 	}
-	return errors.Join(p...)
+	return errors.Join(append(p, s.validateDirectories()...)...)
+}
+
+func (s *Settings) validateDirectories() problems {
+	p := problems{dirpool.CheckClasses("directoryClassMap", s.DirectoryClassMap)}
+	for _, name := range slices.Sorted(maps.Keys(s.DirectoryClassMap)) {
+		for _, other := range s.ClassNames() {
+			p.check(name != other, "directoryClassMap.%s: is in storageClassMap, too", name)
+			// A disk that holds a pool would be offered, and wiped with all its volumes.
+			p.check(!s.DirectoryClassMap[name].Overlaps(s.StorageClassMap[other].HostDir),
+				"directoryClassMap.%s.hostDir: overlaps the discovery directory of class %s", name, other)
+		}
+	}
+	return p
 }
 
 // ClassNames returns the keys of StorageClassMap, sorted.

@@ -1,0 +1,34 @@
+# A pod that keeps its data in a volume which the node makes for it.
+#
+#   holdfast kubectl exec notes-NODE -- /demo write /data/note "still here"
+#   holdfast kubectl get pvc notes
+#   holdfast disks
+#
+# The data outlives the pod, edits of it, and reboots. It is deleted with the claim,
+# and so when this file leaves the folder: docs/disks.md says how to keep it.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: notes
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests:
+      storage: 64Mi
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: notes
+spec:
+  containers:
+    - name: app
+      image: holdfast.local/demo:latest
+      args: [sleep, forever]
+      volumeMounts:
+        - name: data
+          mountPath: /data
+  volumes:
+    - name: data
+      persistentVolumeClaim:
+        claimName: notes

@@ -1,0 +1,148 @@
+// Package diskconfig is the section disks of a node's configuration, and what follows
+// from it: the provisioner's settings and the StorageClasses.
+//
+// Everything here is a value or a pure function.
+package diskconfig
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/component-helpers/storage/volume"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// BuiltIn is the class of directory volumes that every node has. k3s calls its own so,
+// and many manifests name it.
+const BuiltIn = "local-path"
+
+// Config is the section. Its keys are those of the provisioner's ConfigMap that mean
+// something on a node that is alone. The zero value has the class BuiltIn and no other.
+type Config struct {
+	// DefaultClass serves claims that name no class; "" is none. Default: BuiltIn.
+	DefaultClass *string `json:"defaultClass,omitempty"`
+	// DirectoryClassMap has the classes whose volumes are made on demand.
+	DirectoryClassMap map[string]DirectoryClass `json:"directoryClassMap,omitempty"`
+	// StorageClassMap has the classes whose volumes are found in a discovery directory.
+	StorageClassMap map[string]DiskClass `json:"storageClassMap,omitempty"`
+	// MaxConcurrentCleanings and CleanBytesPerSecond are as in [settings.Settings].
+	MaxConcurrentCleanings int               `json:"maxConcurrentCleanings,omitempty"`
+	CleanBytesPerSecond    resource.Quantity `json:"cleanBytesPerSecond,omitzero"`
+}
+
+// A DirectoryClass is a class of directory volumes. That of BuiltIn needs no HostDir.
+type DirectoryClass struct {
+	dirpool.Class
+	// ReclaimPolicy is that of new volumes: Delete (default) or Retain.
+	ReclaimPolicy corev1.PersistentVolumeReclaimPolicy `json:"reclaimPolicy,omitempty"`
+}
+
+// A DiskClass is a class of disks and mount points. MountDir defaults to HostDir. The
+// default cleaner leaves no byte of a device; upstream's only resets its signatures.
+type DiskClass struct {
+	settings.Class
+	// ReclaimPolicy is that of new volumes: Delete (default) or Retain.
+	ReclaimPolicy corev1.PersistentVolumeReclaimPolicy `json:"reclaimPolicy,omitempty"`
+}
+
+// Default returns the name of the default class; "" if there is none.
+func (c Config) Default() string {
+	if c.DefaultClass == nil {
+		return BuiltIn
+	}
+	return *c.DefaultClass
+}
+
+// Settings returns the provisioner's settings, or everything that is wrong with c.
+// pool is where BuiltIn has its volumes unless c says otherwise.
+func (c Config) Settings(pool string) (*settings.Settings, error) {
+	s := &settings.Settings{
+		StorageClassMap: map[string]settings.Class{}, DirectoryClassMap: map[string]dirpool.Class{},
+		MaxConcurrentCleanings: c.MaxConcurrentCleanings, CleanBytesPerSecond: c.CleanBytesPerSecond,
+		UseNodeNameOnly: true, // the Node is made again when somebody deletes it
+	}
+	for name, class := range c.directoryClasses() {
+		if name == BuiltIn {
+			class.HostDir = cmp.Or(class.HostDir, pool)
+		}
+		s.DirectoryClassMap[name] = class.Class
+	}
+	for name, class := range c.StorageClassMap {
+		class.MountDir = cmp.Or(class.MountDir, class.HostDir)
+		if class.BlockCleaner == nil && class.BlockCleanerCommand == nil {
+			class.BlockCleaner = &cleaner.Spec{Method: cleaner.Discard}
+		}
+		s.StorageClassMap[name] = class.Class
+	}
+	if err := errors.Join(s.Complete(), c.checkStorageClasses()); err != nil {
+		return nil, fmt.Errorf("disks: %w", err)
+	}
+	return s, nil
+}
+
+func (c Config) checkStorageClasses() error {
+	var errs []error
+	var names []string
+	for _, class := range c.StorageClasses() {
+		names = append(names, class.Name)
+		if p := *class.ReclaimPolicy; p != corev1.PersistentVolumeReclaimDelete && p != corev1.PersistentVolumeReclaimRetain {
+			errs = append(errs, fmt.Errorf("reclaimPolicy of class %s: %q: want Delete or Retain", class.Name, p))
+		}
+	}
+	if name := c.Default(); name != "" && !slices.Contains(names, name) {
+		errs = append(errs, fmt.Errorf(`defaultClass: %q: want one of %q, or "" for none`, name, names))
+	}
+	return errors.Join(errs...)
+}
+
+// directoryClasses returns DirectoryClassMap with BuiltIn.
+func (c Config) directoryClasses() map[string]DirectoryClass {
+	all := map[string]DirectoryClass{BuiltIn: {}}
+	maps.Copy(all, c.DirectoryClassMap)
+	return all
+}
+
+// Pools returns every folder that may have directory volumes, sorted. pool is as for
+// Settings, and always among them: BuiltIn may have been moved away from it.
+func (c Config) Pools(pool string) []dirpool.Pool {
+	pools := []dirpool.Pool{dirpool.Pool(pool)}
+	for _, class := range c.DirectoryClassMap {
+		if class.HostDir != "" {
+			pools = append(pools, class.Pool())
+		}
+	}
+	slices.Sort(pools)
+	return slices.Compact(pools)
+}
+
+// StorageClasses returns one for each class, ordered by name.
+func (c Config) StorageClasses() []*storagev1.StorageClass {
+	var all []*storagev1.StorageClass
+	add := func(name, provisioner string, policy corev1.PersistentVolumeReclaimPolicy) {
+		all = append(all, &storagev1.StorageClass{
+			ObjectMeta:           metav1.ObjectMeta{Name: name},
+			Provisioner:          provisioner,
+			ReclaimPolicy:        new(cmp.Or(policy, corev1.PersistentVolumeReclaimDelete)),
+			VolumeBindingMode:    new(storagev1.VolumeBindingWaitForFirstConsumer),
+			AllowVolumeExpansion: new(true),
+		})
+	}
+	for name, class := range c.directoryClasses() {
+		add(name, dirpool.Provisioner, class.ReclaimPolicy)
+	}
+	for name, class := range c.StorageClassMap {
+		add(name, volume.NotSupportedProvisioner, class.ReclaimPolicy)
+	}
+	slices.SortFunc(all, func(a, b *storagev1.StorageClass) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}

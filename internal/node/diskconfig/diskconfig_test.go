@@ -1,0 +1,52 @@
+package diskconfig
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+)
+
+// describe returns in one line what follows from a section.
+func describe(text string) string {
+	var c Config
+	if err := yaml.UnmarshalStrict([]byte(text), &c); err != nil {
+		return err.Error()
+	}
+	s, err := c.Settings("/node/volumes")
+	if err != nil {
+		return err.Error()
+	}
+	var line strings.Builder
+	fmt.Fprintf(&line, "default %q", c.Default())
+	for _, class := range c.StorageClasses() {
+		disks := s.StorageClassMap[class.Name]
+		fmt.Fprintf(&line, "; %s %s %s", class.Name, *class.ReclaimPolicy, s.DirectoryClassMap[class.Name].HostDir+disks.MountDir)
+		if disks.BlockCleaner != nil {
+			fmt.Fprint(&line, " ", disks.BlockCleaner.Method)
+		}
+	}
+	return line.String() + "."
+}
+
+func TestSection(t *testing.T) {
+	for _, tc := range []struct{ text, want string }{
+		{`{}`, `default "local-path"; local-path Delete /node/volumes.`},
+		{`defaultClass: ""`, `default ""; local-path Delete /node/volumes.`},
+		{`directoryClassMap: {local-path: {reclaimPolicy: Retain}}`, `local-path Retain /node/volumes.`},
+		{`directoryClassMap: {local-path: {hostDir: /srv}}`, `local-path Delete /srv.`},
+		{`{defaultClass: ssd, storageClassMap: {ssd: {hostDir: /mnt}}}`, `default "ssd"; local-path Delete /node/volumes; ssd Delete /mnt discard.`},
+		{`storageClassMap: {ssd: {hostDir: /mnt, blockCleanerCommand: [/bin/mine]}}`, `ssd Delete /mnt.`},
+		{`defaultClass: ssd`, `disks: defaultClass: "ssd": want one of ["local-path"]`},
+		{`directoryClassMap: {big: {}}`, `disks: directoryClassMap.big.hostDir`},
+		{`directoryClassMap: {big: {hostDir: /srv, size: 1}}`, `unknown field "size"`},
+		{`directoryClassMap: {local-path: {reclaimPolicy: Recycle}}`, `reclaimPolicy of class local-path`},
+		{`storageClassMap: {local-path: {hostDir: /mnt}}`, `is in storageClassMap, too`},
+		{`storageClassMap: {ssd: {hostDir: /node}}`, `overlaps the discovery directory of class ssd`},
+	} {
+		if got := describe(tc.text); !strings.Contains(got, tc.want) {
+			t.Errorf("%s:\n got %s\nwant %s", tc.text, got, tc.want)
+		}
+	}
+}

@@ -1,0 +1,32 @@
+package provisioner
+
+import (
+	"context"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
+)
+
+// addDirectories adds the parts that serve directoryClassMap.
+func (p *Provisioner) addDirectories() (err error) {
+	p.directories, err = ondemand.New(ondemand.Config{
+		Client: p.cfg.Client, NodeName: p.cfg.NodeName, Namespace: p.cfg.Namespace, SingleNode: p.cfg.SingleNode,
+		Events: p.recorder, Registerer: p.cfg.Registerer, Log: p.cfg.Log,
+	})
+	if err != nil {
+		return err
+	}
+	p.directories.SetClasses(p.settings().DirectoryClassMap)
+	reloaded := p.onReload()
+	p.parts.Add("directory volumes", p.directories.Run)
+	p.parts.Add("directory classes", func(ctx context.Context) error {
+		for {
+			select {
+			case <-reloaded:
+				p.directories.SetClasses(p.settings().DirectoryClassMap)
+			case <-ctx.Done():
+				return nil
+			}
+		}
+	})
+	return nil
+}

@@ -1,0 +1,38 @@
+package dirpool
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/test/disktest"
+)
+
+func TestBtrfs(t *testing.T) {
+	testenv.Need(t, "root", "loop", "mkfs.btrfs", "btrfs")
+	device, dir := testenv.LoopDevice(t, 512*mib), t.TempDir()
+	disktest.Mkfs(t, "btrfs", device)
+	disktest.Mount(t, device, dir, "btrfs")
+	btrfs := func(args ...string) {
+		t.Helper()
+		if out, err := exec.Command("btrfs", args...).CombinedOutput(); err != nil {
+			t.Fatalf("btrfs %q: %v\n%s", args, err, out)
+		}
+	}
+	p := Pool(dir)
+	checkUnlimited(t, p)
+	btrfs("quota", "enable", dir)
+	btrfs("quota", "rescan", "-w", dir)
+	checkLimited(t, p, QuotaGroup)
+
+	// A pod may make subvolumes of its own, as container runtimes do.
+	create(t, p, 16*mib, QuotaAuto)
+	nested := filepath.Join(p.Path(name), "nested")
+	btrfs("subvolume", "create", nested)
+	must(t, os.WriteFile(filepath.Join(nested, "file"), nil, 0o600))
+	btrfs("subvolume", "snapshot", "-r", nested, nested+"-snapshot")
+	must(t, errors.Join(p.Discard(name), p.Purge(t.Context(), name)))
+}

@@ -1,0 +1,277 @@
+// Package dirpool keeps volumes as directories in one folder, a pool, each with a
+// hard size where the filesystem offers one: project quota on ext4 and xfs, a
+// subvolume's quota group on btrfs.
+//
+//	POOL/pvc-UID/              mode 0700: other users of the machine stay out
+//	POOL/pvc-UID/volume.json   the Record
+//	POOL/pvc-UID/data/         what pods mount
+//	POOL/.trash/pvc-UID/       a volume that is being made, or deleted
+//
+// A volume is built in the trash and renamed into place, and renamed back before
+// anything in it is deleted. So wherever a process dies, a volume is either whole or
+// in the trash, and all that is in the trash may be purged. No directory serves two
+// claims. Pods reach nothing above data, so the paths down to it can be trusted.
+//
+// Methods may be called by any goroutine, but for one volume by one at a time.
+package dirpool
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
+)
+
+const (
+	// Provisioner is what the StorageClass of such volumes names as its provisioner.
+	// It is a valid name of a CSIDriver, as the scheduler needs to heed capacity.
+	Provisioner = "directory.holdfast.dev"
+	// Prefix begins the name of every volume. Whatever else is in a pool is left alone.
+	Prefix = "pvc-"
+
+	trashDir   = ".trash"
+	dataDir    = "data"
+	recordFile = "volume.json"
+
+	// recordVersion is the format of recordFile; docs/formats.md describes it.
+	recordVersion = 1
+)
+
+// ErrMounted is returned by Discard for a volume that a pod, or anybody, has mounted.
+var ErrMounted = errors.New("the volume is still mounted")
+
+// A Pool is the path of a folder of volumes. It is made with its first volume.
+type Pool string
+
+// A Record is what is kept beside a volume's data.
+type Record struct {
+	Version int    `json:"version"`
+	Claim   string `json:"claim"` // NAMESPACE/NAME of the claim that it was made for
+	Bytes   int64  `json:"bytes"` // the size that was promised
+	Limit   Limit  `json:"limit,omitempty"`
+	Project uint32 `json:"project,omitempty"` // with ProjectQuota
+	// Pending is true from Create until Confirm: there may never have been a
+	// PersistentVolume.
+	Pending bool `json:"pending,omitempty"`
+}
+
+// Path returns the directory that pods mount of the volume name.
+func (p Pool) Path(name string) string { return filepath.Join(p.volume(name), dataDir) }
+
+// VolumeAt undoes Path: it returns the name of the volume, or "" if path is not of that form.
+func VolumeAt(path string) string {
+	if name := filepath.Base(filepath.Dir(path)); filepath.Base(path) == dataDir && strings.HasPrefix(name, Prefix) {
+		return name
+	}
+	return ""
+}
+
+func (p Pool) volume(name string) string { return filepath.Join(string(p), name) }
+
+func (p Pool) trash(name string) string { return filepath.Join(string(p), trashDir, name) }
+
+// Create makes an empty volume of size bytes for a claim. The error matches ErrNoQuota
+// if quota is QuotaRequired and the filesystem has none. With any error the name may
+// be left in the trash, and cannot be used before it is purged.
+func (p Pool) Create(name, claim string, size int64, quota Quota) (Record, error) {
+	r := Record{Version: recordVersion, Claim: claim, Bytes: size, Pending: true}
+	if err := p.create(name, &r, quota); err != nil {
+		return Record{}, fmt.Errorf("create a volume in %s: %w", p, err)
+	}
+	return r, nil
+}
+
+func (p Pool) create(name string, r *Record, quota Quota) error {
+	dir := p.trash(name)
+	data := filepath.Join(dir, dataDir)
+	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	f, err := lock(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := r.makeDirectory(data, quota); err != nil {
+		return err
+	}
+	// As an emptyDir: a pod can write whichever user it runs as.
+	if err := os.Chmod(data, 0o777); err != nil {
+		return err
+	}
+	if err := r.write(dir); err != nil {
+		return err
+	}
+	return p.rename(dir, p.volume(name))
+}
+
+// Confirm records that the volume has a PersistentVolume.
+func (p Pool) Confirm(name string) error {
+	r, err := readRecord(p.volume(name))
+	if err != nil {
+		return err
+	}
+	r.Pending = false
+	return r.write(p.volume(name))
+}
+
+// Resize gives a volume a new size in bytes. It may be in use.
+func (p Pool) Resize(name string, size int64) error {
+	r, err := readRecord(p.volume(name))
+	if err != nil {
+		return err
+	}
+	if err := r.setLimit(p.Path(name), size); err != nil {
+		return err
+	}
+	r.Bytes = size
+	return r.write(p.volume(name))
+}
+
+// Discard moves a volume to the trash. The error matches ErrMounted if this process
+// can see a mount of it or in it.
+func (p Pool) Discard(name string) error {
+	table, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return err
+	}
+	if point, ok := mountOf(string(table), name); ok {
+		return fmt.Errorf("%w at %s", ErrMounted, point)
+	}
+	if err := os.MkdirAll(p.trash(""), 0o700); err != nil {
+		return err
+	}
+	return p.rename(p.volume(name), p.trash(name))
+}
+
+// mountOf finds in a mount table (proc_pid_mountinfo(5)) a mount of, or in, the data of
+// a volume. A name has a UID in it, so it is enough to tell the volume by.
+func mountOf(table, name string) (point string, ok bool) {
+	data := "/" + name + "/" + dataDir + "/"
+	for line := range strings.Lines(table) {
+		if f := strings.Fields(line); len(f) > 4 && (strings.Contains(f[3]+"/", data) || strings.Contains(f[4]+"/", data)) {
+			return f[4], true
+		}
+	}
+	return "", false
+}
+
+// Purge deletes a volume that is in the trash, however long that takes. It follows no
+// link and enters no mount. A call that was cut short is continued by the next.
+func (p Pool) Purge(ctx context.Context, name string) error {
+	dir := p.trash(name)
+	f, err := lock(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	// On btrfs even deleting needs room within the limit. One that cannot be lifted is
+	// no reason to keep the data: it bounds nothing once that is gone.
+	var errLimit error
+	if r, err := readRecord(dir); err == nil {
+		errLimit = r.setLimit(filepath.Join(dir, dataDir), 0)
+	}
+	if err := cleaner.RemoveContents(ctx, f); err != nil {
+		return fmt.Errorf("delete %s: %w", dir, errors.Join(err, errLimit))
+	}
+	return os.Remove(dir)
+}
+
+// Tidy purges and removes the trash, so that nothing but whole volumes stays of a
+// provisioner that has gone for good.
+func (p Pool) Tidy(ctx context.Context) error {
+	names, exists, err := list(p.trash(""))
+	if err != nil || !exists {
+		return err
+	}
+	for _, name := range names {
+		if err := p.Purge(ctx, name); err != nil {
+			return err
+		}
+	}
+	return os.Remove(p.trash(""))
+}
+
+// lock opens an entry of the trash, and has it alone until it is closed. Without that a
+// second provisioner, run by mistake, could go on purging what the first has just moved
+// into place.
+func lock(dir string) (*os.File, error) {
+	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return nil, err
+	}
+	errLock := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	opened, errOpened := f.Stat()
+	named, errNamed := os.Lstat(dir)
+	if err = errors.Join(errLock, errOpened, errNamed); err == nil && !os.SameFile(opened, named) {
+		err = unix.ESTALE
+	}
+	if err != nil {
+		f.Close()
+		return nil, fmt.Errorf("lock %s against other provisioners: %w", dir, err)
+	}
+	return f, nil
+}
+
+// rename moves a volume into or out of the pool, durably.
+func (p Pool) rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	f, err := os.Open(string(p))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return f.Sync()
+}
+
+func (r *Record) write(dir string) error {
+	data, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(filepath.Join(dir, recordFile), append(data, '\n'), 0o600)
+}
+
+func readRecord(dir string) (Record, error) {
+	path := filepath.Join(dir, recordFile)
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return Record{}, err
+	}
+	r, err := parseRecord(data)
+	if err != nil {
+		return Record{}, fmt.Errorf("%s: %w", path, err)
+	}
+	return r, nil
+}
+
+func parseRecord(data []byte) (Record, error) {
+	var r Record
+	switch err := json.Unmarshal(data, &r); {
+	case err != nil:
+		return Record{}, err
+	case r.Version != recordVersion:
+		return Record{}, fmt.Errorf("it has format %d and this program reads %d (use the Holdfast that wrote it)", r.Version, recordVersion)
+	case r.Bytes <= 0:
+		return Record{}, fmt.Errorf("bytes: %d is no size", r.Bytes)
+	default:
+		return r, nil
+	}
+}

@@ -1,0 +1,197 @@
+package dirpool
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/test/deathpoint"
+)
+
+const (
+	name = Prefix + "0b5e7c1a"
+	mib  = 1 << 20
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func read(t *testing.T, p Pool) Contents {
+	t.Helper()
+	c, err := p.Read()
+	must(t, err)
+	return c
+}
+
+func create(t *testing.T, p Pool, size int64, quota Quota) Record {
+	t.Helper()
+	r, err := p.Create(name, "default/data", size, quota)
+	must(t, err)
+	return r
+}
+
+func TestLife(t *testing.T) {
+	p := Pool(filepath.Join(t.TempDir(), "not", "yet"))
+	if c := read(t, p); c.Initialized || len(c.Volumes) > 0 || c.Filesystem.Size == 0 {
+		t.Errorf("a pool that does not exist: %+v; want none but the filesystem above", c)
+	}
+	create(t, p, mib, QuotaNever)
+	want := Volume{Record: Record{Version: 1, Claim: "default/data", Bytes: mib, Pending: true}, Empty: true}
+	if got := *read(t, p).Volumes[name]; got != want {
+		t.Errorf("new: got %+v, want %+v", got, want)
+	}
+	for path, want := range map[string]os.FileMode{p.Path(name): 0o777, p.volume(name): 0o700} {
+		if info, err := os.Stat(path); err != nil || info.Mode().Perm() != want {
+			t.Errorf("%s: %v, %v; want mode %v", path, info, err, want)
+		}
+	}
+
+	outside := filepath.Join(string(p), "theirs", "file")
+	must(t, os.Mkdir(filepath.Dir(outside), 0o700))
+	must(t, os.WriteFile(outside, nil, 0o600))
+	must(t, os.Symlink(filepath.Dir(outside), filepath.Join(p.Path(name), "link")))
+	must(t, errors.Join(p.Confirm(name), p.Resize(name, 2*mib), p.Tidy(t.Context())))
+	want.Pending, want.Empty, want.Bytes = false, false, 2*mib
+	if got := *read(t, p).Volumes[name]; got != want {
+		t.Errorf("in use: got %+v, want %+v", got, want)
+	}
+
+	must(t, errors.Join(p.Discard(name), p.Purge(t.Context(), name)))
+	if c := read(t, p); !c.Initialized || len(c.Volumes)+len(c.Trash) > 0 {
+		t.Errorf("deleted: %+v; want an empty pool", c)
+	}
+	if _, err := os.Stat(outside); err != nil {
+		t.Errorf("what is no volume was not left alone: %v", err)
+	}
+}
+
+func TestDamagedRecord(t *testing.T) {
+	p := Pool(t.TempDir())
+	create(t, p, mib, QuotaNever)
+	must(t, os.WriteFile(filepath.Join(p.volume(name), recordFile), []byte(`{"version":2,"bytes":1,"pending":true}`), 0o600))
+	if v := read(t, p).Volumes[name]; v.Err == nil || v.Pending || v.Empty {
+		t.Errorf("got %+v; want an error, and nothing that makes it look abandoned", v)
+	}
+	must(t, errors.Join(p.Discard(name), p.Purge(t.Context(), name)))
+}
+
+func TestPurgeLeavesWhatAnotherBuilds(t *testing.T) {
+	p := Pool(t.TempDir())
+	must(t, os.MkdirAll(p.trash(name), 0o700))
+	other, err := lock(p.trash(name))
+	must(t, err)
+	if err := p.Purge(t.Context(), name); !errors.Is(err, unix.EWOULDBLOCK) {
+		t.Errorf("got %v, want it refused", err)
+	}
+	must(t, errors.Join(other.Close(), p.Purge(t.Context(), name)))
+}
+
+func TestMountedStays(t *testing.T) {
+	testenv.Need(t, "root")
+	p, elsewhere := Pool(t.TempDir()), t.TempDir()
+	create(t, p, mib, QuotaNever)
+	sub := filepath.Join(p.Path(name), "sub")
+	must(t, os.Mkdir(sub, 0o700))
+	for source, point := range map[string]string{p.Path(name): elsewhere, sub: elsewhere, elsewhere: sub} {
+		must(t, unix.Mount(source, point, "", unix.MS_BIND, ""))
+		if err := p.Discard(name); !errors.Is(err, ErrMounted) {
+			t.Errorf("with %s on %s: %v, want ErrMounted", source, point, err)
+		}
+		must(t, unix.Unmount(point, unix.MNT_DETACH))
+	}
+	must(t, p.Discard(name))
+}
+
+// victimPool names the pool in the process that TestDiesAnywhere kills.
+const victimPool = "DIRPOOL_TEST_VICTIM"
+
+func TestMain(m *testing.M) {
+	if p := Pool(os.Getenv(victimPool)); p != "" {
+		if err := errors.Join(deathpoint.Arm(), live(p)); err != nil {
+			panic(err)
+		}
+		return
+	}
+	m.Run()
+}
+
+// live takes a volume through its life. It has two files from before it is confirmed.
+func live(p Pool) error {
+	_, err := p.Create(name, "default/data", mib, QuotaNever)
+	return errors.Join(err,
+		os.Mkdir(filepath.Join(p.Path(name), "a"), 0o700), os.Mkdir(filepath.Join(p.Path(name), "b"), 0o700),
+		p.Confirm(name), p.Resize(name, 2*mib), p.Discard(name), p.Purge(context.Background(), name))
+}
+
+func TestDiesAnywhere(t *testing.T) {
+	testenv.Need(t, "root")
+	for before := 0; ; before++ {
+		p := Pool(t.TempDir())
+		cmd := exec.Command(os.Args[0])
+		cmd.Env = append(os.Environ(), victimPool+"="+string(p))
+		result, err := deathpoint.Run(deathpoint.Config{Cmd: cmd, Dir: string(p), Before: before})
+		must(t, err)
+		if !result.Died {
+			if before < 10 {
+				t.Errorf("a whole life took only %q", result.Steps)
+			}
+			return
+		}
+		if v := read(t, p).Volumes[name]; v != nil {
+			if files, _ := os.ReadDir(p.Path(name)); v.Err != nil || !v.Pending && len(files) != 2 {
+				t.Fatalf("after %q: %+v with %d files; want a whole volume", result.Steps, v, len(files))
+			}
+			must(t, p.Discard(name))
+		}
+		must(t, p.Purge(t.Context(), name))
+		if create(t, p, mib, QuotaNever); !read(t, p).Volumes[name].Empty {
+			t.Fatalf("after %q: the next volume is not empty", result.Steps)
+		}
+	}
+}
+
+func TestCheckClasses(t *testing.T) {
+	for want, classes := range map[string]map[string]Class{
+		"":                         {"a": {HostDir: "/srv/a"}, "b": {HostDir: "/srv/ab", Quota: QuotaRequired}},
+		"m.A: no name":             {"A": {HostDir: "/srv"}},
+		`m.a.hostDir: "srv"`:       {"a": {HostDir: "srv"}},
+		`m.a.hostDir: "/"`:         {"a": {HostDir: "/"}},
+		"m.a.mountDir":             {"a": {HostDir: "/srv", MountDir: "x"}},
+		"m.a.capacity":             {"a": {HostDir: "/srv", Capacity: new(resource.MustParse("-1"))}},
+		"m.a.quota":                {"a": {HostDir: "/srv", Quota: "true"}},
+		"m.b: its folder overlaps": {"a": {HostDir: "/srv/a/b"}, "b": {HostDir: "/srv/a/"}},
+	} {
+		if err := CheckClasses("m", classes); (err == nil) != (want == "") || err != nil && !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%v: got %v, want %q", classes, err, want)
+		}
+	}
+}
+
+func FuzzRecord(f *testing.F) {
+	f.Add([]byte(`{"version":1,"claim":"a/b","bytes":1048576,"limit":"project quota","project":1073741825}`))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		r, err := parseRecord(data)
+		if err != nil {
+			return
+		}
+		var written bytes.Buffer
+		must(t, json.NewEncoder(&written).Encode(r))
+		if again, err := parseRecord(written.Bytes()); err != nil || again != r || r.Bytes <= 0 {
+			t.Errorf("%+v became %+v, %v", r, again, err)
+		}
+	})
+}

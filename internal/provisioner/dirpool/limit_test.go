@@ -1,0 +1,83 @@
+package dirpool
+
+import (
+	"crypto/rand"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/testenv"
+)
+
+func TestProjectQuota(t *testing.T) {
+	for _, dir := range testenv.QuotaDirs(t) {
+		t.Run(filepath.Base(dir), func(t *testing.T) {
+			checkLimited(t, Pool(filepath.Join(dir, "pool")), ProjectQuota)
+		})
+	}
+}
+
+// checkUnlimited tests a pool on a filesystem that enforces no quota.
+func checkUnlimited(t *testing.T, p Pool) {
+	t.Helper()
+	if _, err := p.Create(name, "default/data", mib, QuotaRequired); !errors.Is(err, ErrNoQuota) {
+		t.Fatalf("with a quota required: %v, want ErrNoQuota", err)
+	}
+	must(t, p.Purge(t.Context(), name))
+	if r := create(t, p, mib, QuotaAuto); r.Limit != "" {
+		t.Errorf("the limit is said to be %q, want none", r.Limit)
+	}
+	must(t, errors.Join(p.Discard(name), p.Purge(t.Context(), name)))
+}
+
+// checkLimited tests that a volume holds its size and no more, that it can be expanded
+// when it is full, and deleted.
+func checkLimited(t *testing.T, p Pool, want Limit) {
+	t.Helper()
+	if r := create(t, p, 8*mib, QuotaRequired); r.Limit != want {
+		t.Fatalf("limit %q, want %q", r.Limit, want)
+	}
+	written := fill(t, filepath.Join(p.Path(name), "first"))
+	if written < 4*mib || written > 8*mib {
+		t.Errorf("a volume of 8 MiB took %d bytes", written)
+	}
+	must(t, p.Resize(name, 16*mib))
+	if v := read(t, p).Volumes[name]; !v.Counted || v.Used < 4*mib {
+		t.Errorf("got %+v, want about %d bytes counted", v, written)
+	}
+	if written += fill(t, filepath.Join(p.Path(name), "second")); written < 10*mib || written > 16*mib {
+		t.Errorf("expanded to 16 MiB it took %d bytes", written)
+	}
+	must(t, errors.Join(p.Discard(name), p.Tidy(t.Context())))
+	if left, err := os.ReadDir(string(p)); len(left) > 0 || err != nil {
+		t.Errorf("got %v, %v; want nothing left", left, err)
+	}
+}
+
+// fill writes a file until there is no room, and returns its size. It does so as root in
+// a container would: without CAP_SYS_RESOURCE, for which ext4 waives limits.
+func fill(t *testing.T, path string) (written int64) {
+	t.Helper()
+	f, err := os.Create(path)
+	must(t, err)
+	defer f.Close()
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		var none [2]unix.CapUserData
+		err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &none[0])
+		if err == nil {
+			written, err = io.CopyN(f, rand.Reader, 32*mib)
+		}
+		done <- err
+	}()
+	if err := <-done; !errors.Is(err, unix.EDQUOT) && !errors.Is(err, unix.ENOSPC) {
+		t.Fatalf("after %d bytes: %v, want no room", written, err)
+	}
+	return written
+}

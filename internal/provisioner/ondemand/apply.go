@@ -1,0 +1,281 @@
+package ondemand
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	helpers "k8s.io/component-helpers/storage/volume"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+)
+
+// finalizer keeps a PersistentVolume until its reclaim policy is carried out. The name
+// is the one that all external provisioners use (KEP-2644).
+const finalizer = helpers.PVDeletionProtectionFinalizer
+
+// errStale is returned when what a step was decided by is no longer so.
+var errStale = errors.New("the volume has changed meanwhile")
+
+// apply takes a step.
+func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*pool) error {
+	if s == purge {
+		return p.purges.ensure(ctx, v.pool.Pool(), v.name)
+	}
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	switch s {
+	case provision:
+		return p.provision(ctx, v, pools)
+	case confirm:
+		return v.pool.Pool().Confirm(v.name)
+	case expand:
+		return p.expand(ctx, v, pools)
+	case discard:
+		return p.discard(ctx, v)
+	case deletePV:
+		return p.deletePV(ctx, v.pv)
+	case letGo:
+		return p.letGo(ctx, v.pv)
+	case report:
+		return v.damage()
+	default:
+		return nil
+	}
+}
+
+// damage says why a PersistentVolume has no usable directory.
+func (v *volume) damage() error {
+	switch {
+	case v.pool == nil:
+		return fmt.Errorf("%s is in the folder of no class: put that back into directoryClassMap", v.pv.Spec.Local.Path)
+	case v.pool.err != nil:
+		return v.pool.err
+	case v.dir == nil:
+		return fmt.Errorf("%s is gone: put it back, or delete the claim to begin anew", v.pv.Spec.Local.Path)
+	default:
+		return v.dir.Err
+	}
+}
+
+func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) error {
+	if p.purges.busy(v.name) {
+		return errStale // it would be built where an earlier attempt is being deleted
+	}
+	class, err := p.cfg.Client.StorageV1().StorageClasses().Get(ctx, helpers.GetPersistentVolumeClaimClass(v.claim), metav1.GetOptions{})
+	if err != nil {
+		return fmt.Errorf("get the claim's class: %w", err)
+	}
+	if err := checkClaim(v.claim, class, p.cfg.SingleNode); err != nil {
+		return err
+	}
+	node, err := p.node(ctx)
+	if err != nil {
+		return err
+	}
+	if v.dir == nil {
+		if err := p.create(ctx, v, pools); err != nil {
+			return errors.Join(err, p.reschedule(ctx, v.claim))
+		}
+	}
+	if v.dir.Err != nil {
+		return v.dir.Err
+	}
+	_, err = p.cfg.Client.CoreV1().PersistentVolumes().Create(ctx, newPV(v, class, node), metav1.CreateOptions{})
+	if apierrors.IsAlreadyExists(err) {
+		return nil // the informer is behind
+	}
+	if err != nil {
+		return fmt.Errorf("create the PersistentVolume: %w", err)
+	}
+	p.cfg.Log.Info("provisioned a directory volume", "volume", v.name, "object", v.dir.Claim, "bytes", v.dir.Bytes, "path", v.pool.HostPath(v.name))
+	p.cfg.Events.Eventf(v.claim, corev1.EventTypeNormal, reasonProvisioned, "Successfully provisioned volume %s (%s)", v.name, describeLimit(v.dir.Limit))
+	return nil
+}
+
+// create makes the directory of a claim, and enters it into what the pass knows, so
+// that the next claim is not promised the same room.
+func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) error {
+	if v.pool == nil {
+		return fmt.Errorf("node %s has no folder for class %s: add it to directoryClassMap", p.cfg.NodeName, helpers.GetPersistentVolumeClaimClass(v.claim))
+	}
+	if v.pool.err != nil {
+		return v.pool.err
+	}
+	size := requested(v.claim)
+	if err := checkRoom(v.pool, pools, size); err != nil {
+		return err
+	}
+	record, err := v.pool.Pool().Create(v.name, v.claim.Namespace+"/"+v.claim.Name, size, v.pool.Quota)
+	if err != nil {
+		return errors.Join(err, v.pool.Pool().Purge(ctx, v.name))
+	}
+	v.dir = &dirpool.Volume{Record: record, Empty: true, Counted: record.Limit != ""}
+	v.pool.Volumes[v.name] = v.dir
+	return nil
+}
+
+// reschedule hands a claim back to the scheduler, which then tries other nodes.
+func (p *Provisioner) reschedule(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+	if p.cfg.SingleNode {
+		return nil
+	}
+	patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"annotations":{%q:null}}}`, claim.ResourceVersion, helpers.AnnSelectedNode)
+	_, err := p.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Patch(ctx, claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	if ignoreNotFound(err) != nil {
+		return fmt.Errorf("hand the claim back to the scheduler: %w", err)
+	}
+	return nil
+}
+
+// node returns the Node, which has a hostname label. That need not be its name.
+func (p *Provisioner) node(ctx context.Context) (*corev1.Node, error) {
+	node, err := p.cfg.Client.CoreV1().Nodes().Get(ctx, p.cfg.NodeName, metav1.GetOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("get the node: %w", err)
+	}
+	if node.Labels[corev1.LabelHostname] == "" {
+		return nil, fmt.Errorf("node %s has no label %s, by which volumes are tied to it", node.Name, corev1.LabelHostname)
+	}
+	return node, nil
+}
+
+// newPV returns the PersistentVolume of a directory, reserved for its claim.
+func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.PersistentVolume {
+	// One that replaces a lost one retains: the policy may have been changed on that.
+	policy := corev1.PersistentVolumeReclaimRetain
+	if v.dir.Pending && v.dir.Empty && class.ReclaimPolicy != nil {
+		policy = *class.ReclaimPolicy
+	}
+	hostname := node.Labels[corev1.LabelHostname]
+	return &corev1.PersistentVolume{
+		ObjectMeta: metav1.ObjectMeta{
+			Name:        v.name,
+			Labels:      map[string]string{nodeLabel: digest(node.Name)},
+			Annotations: map[string]string{helpers.AnnDynamicallyProvisioned: dirpool.Provisioner},
+			Finalizers:  []string{finalizer},
+		},
+		Spec: corev1.PersistentVolumeSpec{
+			PersistentVolumeSource:        corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: v.pool.HostPath(v.name)}},
+			Capacity:                      corev1.ResourceList{corev1.ResourceStorage: *quantity(v.dir.Bytes)},
+			AccessModes:                   v.claim.Spec.AccessModes,
+			PersistentVolumeReclaimPolicy: policy,
+			StorageClassName:              class.Name,
+			MountOptions:                  class.MountOptions,
+			ClaimRef: &corev1.ObjectReference{
+				APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.claim.Namespace, Name: v.claim.Name, UID: v.claim.UID,
+			},
+			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
+				MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{hostname}}},
+			}}}},
+		},
+	}
+}
+
+// expand raises the limit, then the PersistentVolume's capacity, then the claim's.
+// There is no filesystem to grow, so the kubelet has no part in it.
+func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) error {
+	size := max(requested(v.claim), v.dir.Bytes)
+	err := checkRoom(v.pool, pools, size-v.dir.Bytes)
+	if err == nil {
+		err = v.pool.Pool().Resize(v.name, size)
+	}
+	if err != nil {
+		return errors.Join(err, p.setResizeError(ctx, v.claim, err.Error()))
+	}
+	v.dir.Bytes = size
+	patch := fmt.Appendf(nil, `{"metadata":{"uid":%q},"spec":{"capacity":{"storage":%q}}}`, v.pv.UID, quantity(size))
+	if _, err := p.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, v.name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		return fmt.Errorf("raise the capacity of the PersistentVolume: %w", err)
+	}
+	claim := withoutResizeError(v.claim)
+	claim.Status.Capacity = corev1.ResourceList{corev1.ResourceStorage: *quantity(size)}
+	if err := p.updateStatus(ctx, claim); err != nil {
+		return err
+	}
+	p.cfg.Log.Info("expanded a directory volume", "volume", v.name, "bytes", size)
+	p.cfg.Events.Eventf(claim, corev1.EventTypeNormal, reasonResized, "volume %s has grown to %s", v.name, quantity(size))
+	return nil
+}
+
+func (p *Provisioner) setResizeError(ctx context.Context, claim *corev1.PersistentVolumeClaim, message string) error {
+	if i := slices.IndexFunc(claim.Status.Conditions, isResizeError); i >= 0 && claim.Status.Conditions[i].Message == message {
+		return nil
+	}
+	claim = withoutResizeError(claim)
+	claim.Status.Conditions = append(claim.Status.Conditions, corev1.PersistentVolumeClaimCondition{
+		Type: corev1.PersistentVolumeClaimControllerResizeError, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now(), Message: message,
+	})
+	return p.updateStatus(ctx, claim)
+}
+
+func isResizeError(c corev1.PersistentVolumeClaimCondition) bool {
+	return c.Type == corev1.PersistentVolumeClaimControllerResizeError
+}
+
+func withoutResizeError(claim *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeClaim {
+	claim = claim.DeepCopy()
+	claim.Status.Conditions = slices.DeleteFunc(claim.Status.Conditions, isResizeError)
+	return claim
+}
+
+func (p *Provisioner) updateStatus(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+	if _, err := p.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, claim, metav1.UpdateOptions{}); err != nil {
+		return fmt.Errorf("update the status of the claim: %w", err)
+	}
+	return nil
+}
+
+// discard is the point of no return, so it asks the API itself whether the
+// PersistentVolume is still as the informer has it, or still missing.
+func (p *Provisioner) discard(ctx context.Context, v *volume) error {
+	live, err := p.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, v.name, metav1.GetOptions{})
+	if ignoreNotFound(err) != nil {
+		return fmt.Errorf("get the PersistentVolume: %w", err)
+	}
+	if exists := err == nil; exists != (v.pv != nil) || exists && live.ResourceVersion != v.pv.ResourceVersion {
+		return errStale
+	}
+	if err := v.pool.Pool().Discard(v.name); err != nil {
+		return err
+	}
+	p.cfg.Log.Info("deleting a directory volume", "volume", v.name, "object", v.dir.Claim)
+	v.trashed = true
+	p.changed.Ring()
+	return nil
+}
+
+func (p *Provisioner) deletePV(ctx context.Context, pv *corev1.PersistentVolume) error {
+	err := p.cfg.Client.CoreV1().PersistentVolumes().Delete(ctx, pv.Name, metav1.DeleteOptions{
+		Preconditions: &metav1.Preconditions{UID: &pv.UID, ResourceVersion: &pv.ResourceVersion},
+	})
+	if ignoreNotFound(err) != nil {
+		return fmt.Errorf("delete the PersistentVolume: %w", err)
+	}
+	return nil
+}
+
+func (p *Provisioner) letGo(ctx context.Context, pv *corev1.PersistentVolume) error {
+	if !slices.Contains(pv.Finalizers, finalizer) {
+		return nil
+	}
+	patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"$deleteFromPrimitiveList/finalizers":[%q]}}`, pv.ResourceVersion, finalizer)
+	_, err := p.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
+	if ignoreNotFound(err) != nil {
+		return fmt.Errorf("remove the finalizer of the PersistentVolume: %w", err)
+	}
+	return nil
+}
+
+func ignoreNotFound(err error) error {
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	return err
+}

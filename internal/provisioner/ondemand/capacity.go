@@ -1,0 +1,80 @@
+package ondemand
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// publish tells the scheduler how many bytes each class has left, when that has changed
+// and once a period, for objects that somebody deleted.
+func (p *Provisioner) publish(ctx context.Context, left map[string]int64) error {
+	if p.cfg.SingleNode || maps.Equal(left, p.published) && time.Since(p.publishedAt) < period {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
+	defer cancel()
+	p.publishedAt = time.Time{}
+	if err := p.writeCapacities(ctx, left); err != nil {
+		return fmt.Errorf("publish CSIStorageCapacity: %w", err)
+	}
+	p.published, p.publishedAt = left, time.Now()
+	return nil
+}
+
+func (p *Provisioner) writeCapacities(ctx context.Context, left map[string]int64) error {
+	node, err := p.node(ctx)
+	if err != nil {
+		return err
+	}
+	client := p.cfg.Client.StorageV1().CSIStorageCapacities(p.cfg.Namespace)
+	list, err := client.List(ctx, metav1.ListOptions{LabelSelector: p.selector()})
+	if err != nil {
+		return err
+	}
+	missing := map[string]*storagev1.CSIStorageCapacity{}
+	for class, bytes := range left {
+		c := newCapacity(node, class, bytes)
+		missing[c.Name] = c
+	}
+	var errs []error
+	for _, have := range list.Items {
+		switch want := missing[have.Name]; {
+		case want == nil:
+			errs = append(errs, ignoreNotFound(client.Delete(ctx, have.Name, metav1.DeleteOptions{})))
+		case !equality.Semantic.DeepEqual(have.Capacity, want.Capacity):
+			have.Capacity = want.Capacity
+			_, err := client.Update(ctx, &have, metav1.UpdateOptions{})
+			errs = append(errs, err)
+		}
+		delete(missing, have.Name)
+	}
+	for _, want := range missing {
+		_, err := client.Create(ctx, want, metav1.CreateOptions{})
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// newCapacity returns the object for one class, which goes with the Node. All that cannot
+// be updated in it is part of its name.
+func newCapacity(node *corev1.Node, class string, bytes int64) *storagev1.CSIStorageCapacity {
+	hostname := node.Labels[corev1.LabelHostname]
+	return &storagev1.CSIStorageCapacity{
+		ObjectMeta: metav1.ObjectMeta{
+			Name:            "directory-" + digest(string(node.UID)+"/"+hostname+"/"+class),
+			Labels:          map[string]string{nodeLabel: digest(node.Name)},
+			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}},
+		},
+		NodeTopology:     &metav1.LabelSelector{MatchLabels: map[string]string{corev1.LabelHostname: hostname}},
+		StorageClassName: class,
+		Capacity:         quantity(bytes),
+	}
+}

@@ -1,0 +1,224 @@
+package e2e
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/disklist"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/test/disktest"
+)
+
+// TestStorage is the provisioner inside a node. Its steps share the node, and the last
+// one uninstalls it.
+func TestStorage(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4", "mkfs.btrfs", "btrfs")
+	disk, spare, limited := testenv.LoopDevice(t, 32<<20), testenv.LoopDevice(t, 8<<20), testenv.LoopDevice(t, 256<<20)
+	discovery, pool, config := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "node.yaml")
+	disktest.Mkfs(t, "btrfs", limited)
+	disktest.Mount(t, limited, pool, "btrfs")
+	disktest.Run(t, "btrfs", "quota", "enable", pool)
+	disktest.Run(t, "btrfs", "quota", "rescan", "-w", pool)
+	if err := os.WriteFile(config, fmt.Appendf(nil, `apiVersion: holdfast.dev/v1alpha1
+kind: NodeConfiguration
+kubelet: {volumeStatsAggPeriod: 1s}
+disks:
+  storageClassMap:
+    ssd: {hostDir: %s}
+  directoryClassMap:
+    limited: {hostDir: %s, quota: Required, reclaimPolicy: Retain}
+`, discovery, pool), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n := newNode(t)
+	n.flags = []string{"--config", config}
+	n.up()
+	step := func(name string, test func(*node)) {
+		t.Run(name, func(t *testing.T) {
+			sub := *n
+			sub.t = t
+			test(&sub)
+		})
+	}
+	step("a disk is offered, used, measured, wiped and offered again", func(n *node) { testDiskLoop(n, disk, discovery) })
+	step("a disk of no class is wiped only without a volume", func(n *node) { testWipeSpare(n, spare) })
+	step("a directory is limited, expanded and retained", testLimitedDirectory)
+	step("a claim in the manifest folder gets a directory", testDefaultClass)
+}
+
+// claimAndPod is a claim, and a pod of the same name that has it at /data.
+func claimAndPod(name, size, moreOfClaim string) string {
+	return fmt.Sprintf(`apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: %s}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: %s}}, %s}
+---
+`, name, size, moreOfClaim) +
+		demoPod(name, "serve", "    volumeMounts: [{name: v, mountPath: /data}]\n  volumes: [{name: v, persistentVolumeClaim: {claimName: "+name+"}}]\n")
+}
+
+// disk waits until "holdfast disks" shows a device, a path or a claim in a state.
+func (n *node) disk(what string, state lifecycle.State) (row disklist.Row) {
+	n.t.Helper()
+	n.eventually(what+" is "+string(state), func() error {
+		var rows []disklist.Row
+		if err := json.Unmarshal([]byte(n.holdfast("disks", "-o", "json")), &rows); err != nil {
+			return err
+		}
+		for _, row = range rows {
+			if row.State == state && slices.Contains([]string{row.Device, row.Path, row.Claim}, what) {
+				return nil
+			}
+		}
+		return fmt.Errorf("got %+v", rows)
+	})
+	return row
+}
+
+// wipe runs "holdfast disks wipe", answers its question, and compares what it says.
+func (n *node) wipe(name, answer string, succeeds bool, says string) {
+	n.t.Helper()
+	out, err := n.run(answer+"\n", holdfastBin, "--root-dir", n.root, "disks", "wipe", name)
+	if (err == nil) != succeeds || !strings.Contains(out, says) {
+		n.t.Fatalf("wipe %s, answered %q: %v\n%s\nwant %q", name, answer, err, out, says)
+	}
+}
+
+// measured waits until the Summary has the volume of a pod with figures that ok takes.
+func (n *node) measured(pod string, ok func(statsapi.FsStats) error) {
+	n.t.Helper()
+	n.eventually("the volume of "+pod+" is measured", func() error {
+		_, stats, err := n.summary(pod)
+		if err != nil {
+			return err
+		}
+		for _, v := range stats.VolumeStats {
+			if v.PVCRef != nil {
+				return ok(v.FsStats)
+			}
+		}
+		return errors.New("the Summary has no claim")
+	})
+}
+
+func isZero(t *testing.T, device string) bool {
+	t.Helper()
+	data, err := os.ReadFile(device)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return len(bytes.TrimLeft(data, "\x00")) == 0
+}
+
+func absent(path string) error {
+	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+		return errors.Join(errors.New(path+" is there"), err)
+	}
+	return nil
+}
+
+func testDiskLoop(n *node, device, discovery string) {
+	t, link := n.t, filepath.Join(discovery, "one")
+	disktest.Mkfs(t, "ext4", device)
+	disktest.Link(t, device, link)
+	name := n.disk(link, lifecycle.StateHeld).Name
+	if n.wipe(name, "no", false, "nothing was wiped"); isZero(t, device) {
+		t.Fatal("wiped without consent")
+	}
+	n.wipe(name, "yes", true, "is wiped")
+	first := n.disk(device, lifecycle.StateOffered)
+
+	manifest := claimAndPod("tenant", "16Mi", "storageClassName: ssd")
+	n.write("tenant.yaml", manifest)
+	n.running("tenant-edge-1")
+	n.kubectl("exec", "tenant-edge-1", "--", "/demo", "burn", "disk", "/data/secret", "4Mi")
+	n.measured("tenant-edge-1", func(s statsapi.FsStats) error {
+		return errors.Join(near(s.UsedBytes, 4<<20, 8<<20), near(s.CapacityBytes, 16<<20, 32<<20))
+	})
+	n.disk(device, lifecycle.StateBound)
+	n.wipe(name, "yes", false, "claim default/tenant has it")
+
+	n.remove("tenant.yaml")
+	again := n.disk(device, lifecycle.StateOffered)
+	if first.LastWipe == nil || again.LastWipe == nil || !again.LastWipe.Started.After(first.LastWipe.Started) {
+		t.Errorf("the wipes on record: %+v, then %+v; want a new one", first.LastWipe, again.LastWipe)
+	}
+	if !isZero(t, device) {
+		t.Error("the disk is offered again with bytes of its last claim")
+	}
+	n.kubectlIn(claimAndPod("next", "16Mi", "storageClassName: ssd"), "apply", "-f", "-")
+	n.running("next")
+	n.kubectl("delete", "pod/next", "pvc/next")
+	n.disk(device, lifecycle.StateOffered)
+}
+
+func testWipeSpare(n *node, device string) {
+	disktest.Mkfs(n.t, "ext4", device)
+	n.kubectlIn(diskVolume("by-hand", device, "Block", "", "8Mi"), "apply", "-f", "-")
+	n.wipe(device, "yes", false, "is not wiped")
+	n.kubectl("delete", "pvc/by-hand", "pv/by-hand")
+	if n.wipe(device, "yes", true, "is wiped"); !isZero(n.t, device) {
+		n.t.Error("bytes are left")
+	}
+	n.disk(device, lifecycle.StateFree)
+}
+
+func testLimitedDirectory(n *node) {
+	apply := func(size string) {
+		n.kubectlIn(claimAndPod("small", size, "storageClassName: limited"), "apply", "-f", "-")
+	}
+	apply("8Mi")
+	n.running("small")
+	if out, _ := n.tryKubectl("", "exec", "small", "--", "/demo", "burn", "disk", "/data/first", "12Mi"); !strings.Contains(out, "quota exceeded") {
+		n.t.Errorf("12 MiB into a volume of 8: %s", out)
+	}
+	apply("1Ti")
+	n.eventually("status tells that there is no room", func() error { return wants(fmt.Sprint(n.report().Faults), "has no room") })
+	apply("32Mi")
+	n.kubectl("wait", "pvc/small", "--for=jsonpath={.status.capacity.storage}=32Mi", "--timeout=3m")
+	n.kubectl("exec", "small", "--", "/demo", "burn", "disk", "/data/second", "12Mi")
+	n.measured("small", func(s statsapi.FsStats) error { return near(s.CapacityBytes, 32<<20, 32<<20) })
+
+	n.kubectl("delete", "pod/small", "pvc/small")
+	row := n.disk("default/small", lifecycle.StateReleased)
+	n.kubectl("delete", "pv", row.PV)
+	n.disk(row.Path, lifecycle.StateHeld)
+	n.wipe(row.Name, "yes", true, "is deleted")
+	if err := absent(row.Path); err != nil {
+		n.t.Error(err)
+	}
+}
+
+func testDefaultClass(n *node) {
+	n.write("kept.yaml", claimAndPod("kept", "1Mi", ""))
+	n.write("gone.yaml", claimAndPod("gone", "1Mi", ""))
+	n.running("kept-edge-1")
+	n.running("gone-edge-1")
+	n.kubectl("exec", "kept-edge-1", "--", "/demo", "write", "/data/note", "still here")
+	kept, gone := n.disk("default/kept", lifecycle.StateBound), n.disk("default/gone", lifecycle.StateBound)
+
+	kill(n.t, n.report().PID)
+	n.remove("gone.yaml")
+	n.up()
+	n.eventually("the data goes with its claim", func() error { return absent(gone.Path) })
+
+	data := "the data of the directory volumes in " + filepath.Join(n.root, "volumes")
+	errBackup := wants(n.holdfast("backup", n.t.TempDir()), "Left out: "+data)
+	errUninstall := wants(n.holdfast("uninstall", "--yes"), data+" is kept")
+	note, err := os.ReadFile(filepath.Join(kept.Path, "note"))
+	if err := errors.Join(errBackup, errUninstall, err, wants(string(note), "still here")); err != nil {
+		n.t.Error(err)
+	}
+}
