@@ -21,12 +21,18 @@ import (
 // folder, where upstream has that link. The link says that the pod may use the
 // device: as long as it is there, no filesystem of the device is mounted, under
 // whatever name.
-func (h *Host) setUpBlock(_ context.Context, link string, v *podvolumes.Volume) error {
+func (h *Host) setUpBlock(ctx context.Context, link string, v *podvolumes.Volume) error {
 	dev, err := localdisk.Open(v.HostPath)
 	if err != nil {
 		return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
 	}
 	defer func() { _ = dev.Close() }() // nothing was written through it
+	if err := h.checkIdentity(ctx, v, dev.Path); err != nil {
+		if h.leadsToVolume(ctx, v, link) {
+			return nil // the pod keeps the right device, which it has
+		}
+		return err
+	}
 	defer h.locks.lock(deviceKey(dev.Number))()
 	users, err := h.rawUsers(dev.Number)
 	if err != nil {

@@ -31,6 +31,15 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	if err := makeDir(dir); err != nil {
 		return err
 	}
+	isMount, err := mounted(dir)
+	if err != nil {
+		return err
+	}
+	if !isMount {
+		if err := h.checkIdentity(ctx, v, source); err != nil {
+			return err
+		}
+	}
 	options := []string{"bind"}
 	switch {
 	case info.IsDir():
@@ -42,10 +51,6 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 		}
 	default:
 		return fmt.Errorf("local PersistentVolume %s: %s is a %s, and neither a directory nor a block device", v.Dir, v.HostPath, describe(info.Mode()))
-	}
-	isMount, err := mounted(dir)
-	if err != nil {
-		return err
 	}
 	if isMount {
 		return errors.Join(sameFolder(source, dir), mark(h.layout.Ready(v.PodUID, v.ID), v.Name))

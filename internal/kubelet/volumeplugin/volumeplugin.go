@@ -30,6 +30,7 @@ import (
 	"k8s.io/mount-utils"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
 )
 
 const dirMode = 0o750 // of the folders that lead to a volume: upstream's
@@ -59,6 +60,7 @@ type Host struct {
 	mounter mount.Interface
 	locks   locks
 	checks  checks
+	disks   *inventory.Inventory
 
 	nfsPatience time.Duration // with a server, when an export is unmounted
 }
@@ -68,7 +70,7 @@ func New(cfg Config) *Host {
 	if cfg.Events == nil {
 		cfg.Events = nobody{}
 	}
-	return &Host{layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), nfsPatience: nfsPatience}
+	return &Host{layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: inventory.New(), nfsPatience: nfsPatience}
 }
 
 // SetUp makes a volume, or brings one that is there up to date, and returns the

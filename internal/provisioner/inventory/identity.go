@@ -8,6 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Annotation is the key under which a PersistentVolume has its Identity.
+const Annotation = "holdfast.dev/identity"
+
 // An Identity is the evidence by which a volume is recognized. It holds no kernel
 // name such as sdb, because those change. What could not be found out is zero.
 type Identity struct {

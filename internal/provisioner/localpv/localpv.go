@@ -34,7 +34,7 @@ const (
 	// AnnAlphaAffinity is the node affinity as Kubernetes 1.9 read it.
 	AnnAlphaAffinity = "volume.alpha.kubernetes.io/node-affinity"
 	// AnnIdentity is the volume's [inventory.Identity].
-	AnnIdentity = "holdfast.dev/identity"
+	AnnIdentity = inventory.Annotation
 	// AnnLastWipe is the proof of the wipe that preceded this PV, as JSON.
 	AnnLastWipe = "holdfast.dev/last-wipe"
 	// AnnCondition is the reason of what needs attention, as in the event about
