@@ -72,10 +72,16 @@ func testJobs(t *testing.T, c *Cluster) {
 	n.Link(device.Path, "a")
 	awaitNextJob()
 
+	t.Log("one that fails is replaced")
+	_, err = jobs.Patch(t.Context(), job.Name, types.MergePatchType, []byte(`{"spec":{"activeDeadlineSeconds":0}}`), metav1.PatchOptions{})
+	must(t, err)
+	n.AwaitEvent(pv.Name, "VolumeFailedDelete", "deadline")
+	awaitNextJob()
+
 	t.Log("its success is not believed")
 	succeed(t, n, job)
-	n.AwaitEvent(pv.Name, "VolumeFailedDelete", "")
 	awaitNextJob()
+	n.wantSame("a", pv)
 
 	t.Log("it outlives the provisioner")
 	n.Stop()

@@ -247,7 +247,7 @@ func resized(f Facts) Step {
 	case now.Cmp(*was) <= 0:
 		return Step{Action: Rest, State: state}
 	case state == StateBound && (f.StorageClass == nil || !ptr.Deref(f.StorageClass.AllowVolumeExpansion, false)):
-		return rest(state, ReasonGrown, "has grown from %s to %s; set allowVolumeExpansion in StorageClass %q to pass that on to its claim", was, now, f.ClassName)
+		return rest(state, ReasonGrown, "has grown from %s to %s; set allowVolumeExpansion in StorageClass %q to have its capacity raised", was, now, f.ClassName)
 	}
 	step := rest(state, ReasonGrown, "has grown from %s to %s", was, now)
 	step.Capacity = now
