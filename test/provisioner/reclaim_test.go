@@ -137,6 +137,7 @@ func testSwappedLinks(t *testing.T, c *Cluster) {
 
 func testFailingCleaner(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
+	n.Set("cleanBytesPerSecond", "4Mi")
 	n.SetClass(`blockCleanerCommand: [sh, -c, 'echo "cannot clean $LOCAL_PV_BLKDEVICE" | tr a-z A-Z; exit 3']`)
 	n.addDevice("a")
 	n.Start()
@@ -151,7 +152,6 @@ func testFailingCleaner(t *testing.T, c *Cluster) {
 	n.AwaitState("a", lifecycle.StateFailed, "cleanTimeout (100ms)")
 	n.wantSame("a", pv)
 
-	n.Set("cleanBytesPerSecond", "4Mi")
 	n.SetClass("blockCleaner: {method: random, passes: 50}")
 	n.AwaitEvent(pv.Name, "VolumeCleaning", "")
 	n.Stop()

@@ -41,6 +41,9 @@ func (r *Reconciler) probe(ctx context.Context, scan *volumecache.Scan, f *lifec
 // offer creates the PV of a volume.
 func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) outcome {
 	start, node := time.Now(), r.cfg.Cache.Node()
+	if err := r.prune(ctx, f); err != nil {
+		return failed(f, err)
+	}
 	if scan.Settings.SetPVOwnerRef {
 		// The garbage collector deletes at once what an earlier Node owns.
 		now, err := r.cfg.Client.CoreV1().Nodes().Get(ctx, node.Name, metav1.GetOptions{})
@@ -72,7 +75,7 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 	f.PV, f.Record = created, rec
 	r.cfg.Metrics.Discovered(created, start)
 	r.cfg.Log.Info("volume offered", "path", f.Path, "volume", created.Name, "bytes", f.Entry.Size)
-	return outcome{report: newReport(f, step), err: r.prune(f)}
+	return outcome{report: newReport(f, step)}
 }
 
 // create records that a claim may get the volume, and only then creates pv.
@@ -128,20 +131,25 @@ func (r *Reconciler) confirmCollision(ctx context.Context, pv *v1.PersistentVolu
 	return nil
 }
 
-// prune deletes the records that f.Record, just offered or wiped, makes obsolete.
+// prune deletes the records that are obsolete now that the volume is fit to offer.
 // That of a dirty disk that was taken away stays, for the day it comes back.
-func (r *Reconciler) prune(f lifecycle.Facts) (err error) {
+func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
 	for _, rec := range r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
-		if rec.PV != "" || rec.Job != "" || rec.ID == f.Record.ID {
+		if rec.PV != "" || rec.ID == f.Record.ID {
 			return false
 		}
 		tmpfs := rec.Identity.Volatile && rec.Identity.Kind == inventory.Filesystem
 		return isVolume(rec, &f.Entry) ||
 			rec.Path == f.Path && (rec.Phase == lifecycle.PhaseClean || tmpfs || f.Record.Proof != nil && mayBeVolume(rec, f.Path, &f.Entry))
 	}) {
-		err = errors.Join(err, r.cfg.Ledger.Delete(rec.ID))
+		if err := r.stopCleaning(ctx, rec); err != nil {
+			return err
+		}
+		if err := r.cfg.Ledger.Delete(rec.ID); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // patch brings the identity, condition and capacity of a PV up to date. Safety

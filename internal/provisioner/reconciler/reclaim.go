@@ -38,7 +38,7 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 	if err := r.cfg.Tracker.Drop(ctx, f.Record.ID); err != nil {
 		return c, err
 	}
-	return c, r.prune(*f)
+	return c, r.prune(ctx, *f)
 }
 
 // jobName returns the name of the Job that cleans the volume, or "" if it is
