@@ -5,12 +5,14 @@ package main
 import (
 	"os"
 
+	"github.com/holdfast-dev/holdfast/internal/goflags"
 	"github.com/holdfast-dev/holdfast/internal/nodecleanupcommand"
 )
 
 func main() {
 	cmd := nodecleanupcommand.New("holdfast-node-cleanup")
 	cmd.SilenceUsage = true
+	cmd.SetArgs(goflags.Normalize(os.Args[1:], cmd.Flags()))
 	if cmd.Execute() != nil { // it has printed the error
 		os.Exit(1)
 	}

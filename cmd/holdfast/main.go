@@ -55,10 +55,11 @@ func run(ctx context.Context, args []string) int {
 	case "local-provisioner", "local-volume-provisioner":
 		args = append([]string{args[0], "provisioner"}, args[1:]...)
 	}
-	if len(args) > 1 && args[1] == "provisioner" {
-		args = goflags.Normalize(args, provisionercommand.New("holdfast provisioner").LocalFlags())
-	}
 	cmd := newCommand()
+	if len(args) > 1 && (args[1] == "provisioner" || args[1] == "node-cleanup") {
+		sub, _, _ := cmd.Find(args[1:2]) // both exist
+		args = goflags.Normalize(args, sub.LocalFlags())
+	}
 	cmd.SetArgs(args[1:])
 	err := cmd.ExecuteContext(ctx)
 	code := exitCode(err)

@@ -25,7 +25,8 @@ import (
 const UpstreamName = "local-volume-node-cleanup"
 
 // New returns the command. typed is how a user calls it, such as "holdfast
-// node-cleanup"; the last word is its name.
+// node-cleanup"; the last word is its name. Its arguments have to go through
+// [goflags.Normalize].
 func New(typed string) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
@@ -38,8 +39,8 @@ storage classes whose data is lost with the node. No disk is touched.
 It takes the place of upstream's local-volume-node-cleanup, with the same flags.`,
 		Example: "  " + typed + " --kubeconfig ~/.kube/config --storageclass-names nvme --dry-run --pvc-deletion-delay 0s\n" +
 			"  " + typed + " --storageclass-names nvme,scratch --pvc-deletion-delay 5m   # in a pod",
-		DisableFlagParsing: true, // long flags may have one dash
-		RunE:               o.run,
+		Args: cobra.NoArgs,
+		RunE: o.run,
 	}
 	o.addTo(cmd.Flags())
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
@@ -69,18 +70,11 @@ func (o *options) addTo(f *pflag.FlagSet) {
 	o.logging = goflags.AddLogging(f)
 }
 
-func (o *options) run(cmd *cobra.Command, args []string) error {
-	flags := cmd.Flags()
-	if err := flags.Parse(goflags.Normalize(args, flags)); err != nil {
+func (o *options) run(cmd *cobra.Command, _ []string) error {
+	if err := o.validate(); err != nil {
 		return err
 	}
-	if flags.Changed("help") {
-		return cmd.Help()
-	}
-	if err := errors.Join(cobra.NoArgs(cmd, flags.Args()), o.validate()); err != nil {
-		return err
-	}
-	o.MustElect, o.Log = flags.Changed("leader-elect"), o.logging.Logger(cmd.ErrOrStderr())
+	o.MustElect, o.Log = cmd.Flags().Changed("leader-elect"), o.logging.Logger(cmd.ErrOrStderr())
 	if err := o.findCluster(); err != nil {
 		return err
 	}

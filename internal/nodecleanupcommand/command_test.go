@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/goflags"
 )
 
 func TestUpstreamDefaults(t *testing.T) {
@@ -36,7 +38,7 @@ func TestCommandLine(t *testing.T) {
 		var out strings.Builder
 		cmd := New("holdfast node-cleanup")
 		cmd.SilenceUsage, cmd.SilenceErrors = true, true
-		cmd.SetArgs(strings.Fields(args))
+		cmd.SetArgs(goflags.Normalize(strings.Fields(args), cmd.Flags()))
 		cmd.SetOut(&out)
 		cmd.SetErr(t.Output())
 		err := cmd.ExecuteContext(t.Context())
