@@ -17,6 +17,8 @@ GOBUILD     := CGO_ENABLED=0 $(GO) build
 LINT        := $(BIN)/tools/golangci-lint
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
+REGISTRY    := holdfast.local
+TAG         := dev
 
 
 help: ## list the targets
@@ -27,13 +29,14 @@ help: ## list the targets
 up: deps build ## install what is missing, build, and start a node on this machine
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
-test: deps build $(BIN)/tools/kubectl $(BIN)/tools/controlplane ## install what is missing, then run every test
+test: deps build images $(BIN)/tools/helm $(BIN)/tools/kubectl $(BIN)/tools/controlplane ## install what is missing, then run every test
 	@./test/run
 
 deps: ## install the packages that a build and a node need
 	@./hack/deps $(if $(filter test,$(MAKECMDGOALS)),test)
 
-programs := $(BIN)/holdfast $(BIN)/holdfast-kubelet $(BIN)/holdfast-provisioner $(BIN)/holdfast-metrics-server
+addons   := $(BIN)/holdfast-provisioner $(BIN)/holdfast-node-cleanup $(BIN)/holdfast-metrics-server
+programs := $(BIN)/holdfast $(BIN)/holdfast-kubelet $(addons)
 
 build: $(programs) runtime ## build the programs in cmd/ and the runtime beside them
 
@@ -48,6 +51,9 @@ $(programs):
 
 runtime: ## build containerd, its shim, runc and the CNI plugins into bin/runtime
 	@./runtime/build.sh $(BIN)/runtime
+
+images: $(addons) ## build the container images as OCI archives in bin/images (REGISTRY=, TAG=)
+	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -registry '$(REGISTRY)' -tag '$(TAG)'
 
 # BUILT=1 installs what is in bin/ as it is.
 install: $(if $(BUILT),,build) ## install programs, runtime and systemd units (DESTDIR=, PREFIX=/usr)
@@ -64,7 +70,7 @@ install: $(if $(BUILT),,build) ## install programs, runtime and systemd units (D
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/run unit
 
-integration: build $(BIN)/tools/kubectl $(BIN)/tools/controlplane ## tests of the parts on a real runtime (root)
+integration: build images $(BIN)/tools/helm $(BIN)/tools/kubectl $(BIN)/tools/controlplane ## tests of the parts on a real runtime (root)
 	@./test/run integration
 
 e2e: build $(BIN)/tools/kubectl ## black box: the binary, a real containerd, kubectl (root)
@@ -119,6 +125,10 @@ $(BIN)/tools/kubectl: go.mod
 	@mkdir -p $(BIN)/tools
 	@$(GOBUILD) -ldflags '$(KUBEFLAGS)' -o $@ k8s.io/kubernetes/cmd/kubectl
 
+$(BIN)/tools/helm: test/helm/go.mod
+	@echo "Building Helm for the tests (once; about a minute)"
+	@cd test/helm && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) helm.sh/helm/v4/cmd/helm
+
 # The components of a real control plane, for tests.
 $(BIN)/tools/controlplane: test/controlplane/server/go.mod test/controlplane/server/main.go
 	@echo "Building the control plane for the tests (once; about 7 minutes on two cores)"
@@ -134,4 +144,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test deps install build runtime unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test deps install build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean

@@ -1,0 +1,5 @@
+apiVersion: v2
+name: local-static-provisioner
+description: Holdfast's provisioner, which offers local disks and directories as PersistentVolumes
+version: 0.1.0
+appVersion: dev

@@ -1,0 +1,101 @@
+{{/* Names and selector labels follow Helm's conventions. An upgrade cannot change them. */}}
+
+{{- define "provisioner.name" -}}
+{{ .Values.nameOverride | default .Chart.Name | trunc 63 | trimSuffix "-" }}
+{{- end }}
+
+{{- define "provisioner.fullname" -}}
+{{- $name := .Values.nameOverride | default .Chart.Name }}
+{{- $full := contains $name .Release.Name | ternary .Release.Name (print .Release.Name "-" $name) }}
+{{- .Values.fullnameOverride | default $full | trunc 63 | trimSuffix "-" }}
+{{- end }}
+
+{{- define "provisioner.serviceAccount" -}}
+{{ .Values.serviceAccount.name | default (.Values.serviceAccount.create | ternary (include "provisioner.fullname" .) "default") }}
+{{- end }}
+
+{{- define "provisioner.selector" -}}
+app.kubernetes.io/name: {{ include "provisioner.name" . | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "provisioner.labels" -}}
+{{ include "provisioner.selector" . }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+helm.sh/chart: {{ print .Chart.Name "-" .Chart.Version | replace "+" "_" | trunc 63 }}
+{{- end }}
+
+{{/* The entries of a dict that are not empty, as YAML. */}}
+{{- define "provisioner.fields" -}}
+{{- $set := dict }}
+{{- range $key, $value := . }}{{ if $value }}{{ $_ := set $set $key $value }}{{ end }}{{ end }}
+{{- with $set }}{{ toYaml . }}{{ end }}
+{{- end }}
+
+{{/* Grants a role to the service account. Takes the root context, the role's kind and name, the binding's name and, for a Role, its namespace. */}}
+{{- define "provisioner.binding" -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ .kind }}Binding
+metadata:
+  name: {{ .name }}
+  {{- with .namespace }}
+  namespace: {{ . }}
+  {{- end }}
+  labels: {{- include "provisioner.labels" .root | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: {{ .kind }}
+  name: {{ .role }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "provisioner.serviceAccount" .root }}
+    namespace: {{ .root.Release.Namespace }}
+{{- end }}
+
+{{/* A list of classes as the map that the provisioner reads. */}}
+{{- define "provisioner.classMap" -}}
+{{- $map := dict }}
+{{- range . }}
+{{- $name := required "every class needs a name" .name }}
+{{- if hasKey $map $name }}{{ fail (printf "class %s is listed twice" $name) }}{{ end }}
+{{- $hostDir := required (printf "class %s needs a hostDir" $name) .hostDir }}
+{{- $_ := set $map $name (set (omit . "name" "storageClass" "allowedTopologies") "mountDir" (.mountDir | default $hostDir)) }}
+{{- end }}
+{{- toYaml $map }}
+{{- end }}
+
+{{/* Host volumes by mount path; classes may share one. They have upstream's names, which init containers refer to. */}}
+{{- define "provisioner.mounts" -}}
+{{- $mounts := dict }}
+{{- if .Values.mountDevVolume }}{{ $_ := set $mounts "/dev" (dict "name" "provisioner-dev" "hostDir" "/dev") }}{{ end }}
+{{- range concat (.Values.classes | default list) (.Values.directoryClasses | default list) }}
+{{- $name := required "every class needs a name" .name }}
+{{- $hostDir := clean (required (printf "class %s needs a hostDir" $name) .hostDir) }}
+{{- $path := clean (.mountDir | default $hostDir) }}
+{{- if not (hasKey $mounts $path) }}
+{{- $_ := set $mounts $path (dict "name" (replace "." "-" $name) "hostDir" $hostDir) }}
+{{- else if ne (get $mounts $path).hostDir $hostDir }}
+{{- fail (printf "class %s: mountDir %s is taken by another hostDir" $name $path) }}
+{{- end }}
+{{- end }}
+{{- toYaml $mounts }}
+{{- end }}
+
+{{/* The StorageClass of a class. Takes the root context, the class and the default provisioner. */}}
+{{- define "provisioner.storageClass" -}}
+{{- $options := kindIs "map" .class.storageClass | ternary .class.storageClass dict -}}
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: {{ .class.name | quote }}
+  labels: {{- include "provisioner.labels" .root | nindent 4 }}
+  {{- if $options.isDefaultClass }}
+  annotations:
+    storageclass.kubernetes.io/is-default-class: "true"
+  {{- end }}
+provisioner: {{ $options.provisioner | default .provisioner }}
+reclaimPolicy: {{ $options.reclaimPolicy | default "Delete" }}
+volumeBindingMode: WaitForFirstConsumer
+{{ include "provisioner.fields" (pick .class "allowedTopologies") }}
+{{- end }}

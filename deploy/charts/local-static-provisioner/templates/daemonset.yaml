@@ -1,0 +1,78 @@
+{{- if .Values.enableWindows }}
+{{- fail "enableWindows: Holdfast runs on Linux only. Set it to false, and keep upstream's chart for Windows nodes." }}
+{{- end }}
+{{- if or .Values.common .Values.daemonset }}
+{{- fail "common and daemonset are values of upstream's chart before 2.0: move their keys to the top level" }}
+{{- end }}
+{{- $name := include "provisioner.fullname" . }}
+{{- $image := tpl .Values.image . }}
+{{- $mounts := include "provisioner.mounts" . | fromYaml }}
+{{- $tolerations := .Values.tolerations | default list }}
+{{- if .Values.removeNodeNotReadyTaint }}
+{{- $tolerations = append $tolerations (dict "key" .Values.provisionerNotReadyNodeTaintKey "operator" "Exists") }}
+{{- end }}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "provisioner.labels" . | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {{- include "provisioner.selector" . | nindent 6 }}
+  {{- include "provisioner.fields" (pick .Values "updateStrategy") | nindent 2 }}
+  template:
+    {{- /* No checksum of the ConfigMap: it is reloaded, and a restart would interrupt cleanings. */}}
+    metadata:
+      labels: {{- merge (include "provisioner.selector" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      {{- include "provisioner.fields" (dict "annotations" .Values.podAnnotations) | nindent 6 }}
+    spec:
+      serviceAccountName: {{ include "provisioner.serviceAccount" . }}
+      nodeSelector: {{- merge (dict "kubernetes.io/os" "linux") (.Values.nodeSelector | default dict) | toYaml | nindent 8 }}
+      {{- $pod := pick .Values "hostPID" "priorityClassName" "affinity" "imagePullSecrets" "initContainers" }}
+      {{- include "provisioner.fields" (set $pod "tolerations" $tolerations) | nindent 6 }}
+      containers:
+        - name: provisioner
+          image: {{ $image | quote }}
+          args: [--state-dir=/var/lib/holdfast-provisioner]
+          env:
+            - name: MY_NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: MY_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: JOB_CONTAINER_IMAGE
+              value: {{ $image | quote }}
+            {{- with .Values.kubeConfigEnv }}
+            - name: KUBECONFIG
+              value: {{ quote . }}
+            {{- end }}
+          ports:
+            - {name: metrics, containerPort: 8080}
+          securityContext: {{- mergeOverwrite (pick .Values "privileged") (.Values.securityContext | default dict) | toYaml | nindent 12 }}
+          {{- include "provisioner.fields" (pick .Values "imagePullPolicy" "resources" "livenessProbe" "readinessProbe" "startupProbe") | nindent 10 }}
+          volumeMounts:
+            - {name: provisioner-config, mountPath: /etc/provisioner/config, readOnly: true}
+            - {name: provisioner-state, mountPath: /var/lib/holdfast-provisioner}
+            {{- range $path, $volume := $mounts }}
+            - name: {{ $volume.name | quote }}
+              mountPath: {{ quote $path }}
+              {{- if ne $path "/dev" }}
+              mountPropagation: HostToContainer
+              {{- end }}
+            {{- end }}
+            {{- with .Values.additionalVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      volumes:
+        - name: provisioner-config
+          configMap:
+            name: {{ $name }}-config
+        - name: provisioner-state
+          hostPath:
+            path: {{ required "stateDir must name a directory of the host" .Values.stateDir }}/{{ $name }}
+            type: DirectoryOrCreate
+        {{- range $mounts }}
+        - name: {{ quote .name }}
+          hostPath:
+            path: {{ quote .hostDir }}
+            type: DirectoryOrCreate
+        {{- end }}
+        {{- with .Values.additionalVolumes }}{{ toYaml . | nindent 8 }}{{ end }}

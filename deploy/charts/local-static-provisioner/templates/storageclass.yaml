@@ -1,0 +1,25 @@
+{{- range .Values.classes }}
+{{- if .storageClass }}
+---
+{{ include "provisioner.storageClass" (dict "root" $ "class" . "provisioner" "kubernetes.io/no-provisioner") }}
+{{- end }}
+{{- end }}
+{{- range .Values.directoryClasses }}
+{{- if ne (toString .storageClass) "false" }}
+---
+{{ include "provisioner.storageClass" (dict "root" $ "class" . "provisioner" "directory.holdfast.dev") }}
+allowVolumeExpansion: true
+{{- end }}
+{{- end }}
+{{- if .Values.directoryClasses }}
+---
+# No CSI plugin stands behind this. It makes the scheduler heed the published capacity.
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: directory.holdfast.dev
+  labels: {{- include "provisioner.labels" . | nindent 4 }}
+spec:
+  attachRequired: false
+  storageCapacity: true
+{{- end }}

@@ -1,0 +1,99 @@
+# The names are those of upstream's chart, local-static-provisioner, except where
+# a comment says "Holdfast only". docs/provisioner.md explains the settings.
+
+# One entry per storage class of disks. All keys but name, storageClass and
+# allowedTopologies go into the provisioner's storageClassMap as they are.
+classes:
+  - name: fast-disks
+    # The discovery directory: each mount point or link to a device in it is a volume.
+    hostDir: /mnt/fast-disks
+    volumeMode: Filesystem
+    fsType: ext4
+    namePattern: "*"
+    blockCleanerCommand: [/scripts/shred.sh, "2"]
+    # true creates the StorageClass too, and so does a map with any of
+    # reclaimPolicy, isDefaultClass and provisioner.
+    storageClass: false
+
+# Holdfast only. Classes whose volumes are directories made on demand. Their
+# StorageClass is created unless storageClass is false. For example:
+#   - {name: scratch, hostDir: /var/lib/scratch, capacity: 100Gi}
+directoryClasses: []
+
+# Labels for every new volume, and labels of the node to copy to it.
+labelsForPV: {}
+nodeLabels: []
+# Make the Node the owner of its volumes, so that they are deleted with it.
+setPVOwnerRef: false
+# Clean block devices in Jobs instead of in the provisioner's pod.
+useJobForCleaning: false
+# Leave the Node's UID out of the provisioner's name, so that volumes outlive the Node.
+useNodeNameOnly: false
+minResyncPeriod: ""
+# Remove this taint from the node once its volumes are offered.
+removeNodeNotReadyTaint: false
+provisionerNotReadyNodeTaintKey: sig-storage-local-static-provisioner/agent-not-ready
+# Holdfast only. Empty means the provisioner's default.
+maxConcurrentCleanings:
+cleanBytesPerSecond:
+# Holdfast only. The host directory where cleanings are recorded, in a subdirectory
+# per release. It must survive a reboot.
+stateDir: /var/lib/holdfast-provisioner
+
+# "make images" builds this image. The value may be a template.
+image: holdfast.local/local-volume-provisioner:{{ .Chart.AppVersion }}
+imagePullPolicy: ""
+imagePullSecrets: []
+
+nameOverride: ""
+fullnameOverride: ""
+rbac:
+  create: true
+  # Appended to the ClusterRole.
+  extraRules: []
+serviceAccount:
+  create: true
+  name: ""
+# The path of a kubeconfig in the pod, to use instead of the service account.
+kubeConfigEnv: ""
+
+# Block devices need both of these.
+privileged: true
+mountDevVolume: true
+# Lets the provisioner see the mounts of other pods when it checks that a disk is unused.
+hostPID: false
+securityContext: {}
+additionalVolumes: []
+additionalVolumeMounts: []
+initContainers: []
+
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+nodeSelector: {}
+affinity: {}
+# For the cleanup Jobs too.
+tolerations: []
+resources: {}
+updateStrategy:
+  type: RollingUpdate
+  rollingUpdate:
+    maxUnavailable: 1
+livenessProbe:
+  tcpSocket:
+    port: metrics
+  initialDelaySeconds: 10
+  periodSeconds: 60
+  timeoutSeconds: 5
+  failureThreshold: 3
+readinessProbe: {}
+startupProbe: {}
+
+# A Service and a ServiceMonitor for the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 10s
+  # Empty means the release's.
+  namespace: ""
+  additionalLabels: {}
+  relabelings: []

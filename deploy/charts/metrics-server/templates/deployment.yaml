@@ -1,0 +1,78 @@
+{{- if (.Values.addonResizer).enabled }}
+{{- fail "addonResizer.enabled: its formula fits upstream's server, not this one. Set it to false and set resources." }}
+{{- end }}
+{{- $name := include "metrics.fullname" . }}
+{{- $shared := gt (int .Values.replicas) 1 }}
+{{- $secret := include "metrics.tlsSecret" . }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}
+  namespace: {{ include "metrics.namespace" . }}
+  labels: {{- include "metrics.labels" . | nindent 4 }}
+  {{- include "metrics.fields" (dict "annotations" .Values.deploymentAnnotations) | nindent 2 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  {{- if regexMatch "^[0-9]" (toString .Values.revisionHistoryLimit) }}
+  revisionHistoryLimit: {{ .Values.revisionHistoryLimit }}
+  {{- end }}
+  {{- include "metrics.fields" (dict "strategy" .Values.updateStrategy) | nindent 2 }}
+  selector:
+    matchLabels: {{- include "metrics.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- merge (include "metrics.selector" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      {{- include "metrics.fields" (dict "annotations" .Values.podAnnotations) | nindent 6 }}
+    spec:
+      serviceAccountName: {{ include "metrics.serviceAccount" . }}
+      nodeSelector: {{- merge (dict "kubernetes.io/os" "linux") (.Values.nodeSelector | default dict) | toYaml | nindent 8 }}
+      {{- include "metrics.fields" (dict "hostNetwork" .Values.hostNetwork.enabled "securityContext" .Values.podSecurityContext) | nindent 6 }}
+      {{- include "metrics.fields" (pick .Values "priorityClassName" "schedulerName" "affinity" "tolerations" "topologySpreadConstraints" "dnsConfig" "imagePullSecrets") | nindent 6 }}
+      containers:
+        - name: metrics-server
+          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            - --secure-port={{ .Values.containerPort }}
+            {{- with .Values.defaultArgs }}{{ toYaml . | nindent 12 }}{{ end }}
+            {{- if .Values.metrics.enabled }}
+            - --authorization-always-allow-paths=/healthz,/livez,/readyz,/metrics
+            {{- end }}
+            {{- if $secret }}
+            - --tls-cert-file=/etc/metrics-server/tls/tls.crt
+            - --tls-private-key-file=/etc/metrics-server/tls/tls.key
+            {{- end }}
+            {{- if $shared }}
+            - --peer-lease={{ include "metrics.namespace" . }}/{{ $name }}
+            - --peer-address=$(POD_IP)
+            - --peer-port={{ .Values.peerPort }}
+            {{- end }}
+            {{- with .Values.args }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- if $shared }}
+          env:
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+          {{- end }}
+          ports:
+            - name: https
+              containerPort: {{ .Values.containerPort }}
+            {{- if $shared }}
+            - name: peers
+              containerPort: {{ .Values.peerPort }}
+            {{- end }}
+          {{- include "metrics.fields" (pick .Values "resources" "securityContext" "livenessProbe" "readinessProbe") | nindent 10 }}
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+            {{- if $secret }}
+            - {name: certs, mountPath: /etc/metrics-server/tls, readOnly: true}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      volumes:
+        - name: tmp
+          {{- toYaml .Values.tmpVolume | nindent 10 }}
+        {{- with $secret }}
+        - name: certs
+          secret:
+            secretName: {{ . }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}

@@ -1,0 +1,134 @@
+# The names and defaults are those of upstream's chart, metrics-server, except where
+# a comment says otherwise. docs/metrics-server.md explains the flags.
+
+# "make images" builds this image.
+image:
+  repository: holdfast.local/metrics-server
+  # Empty means the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Put your flags in args: they come after defaultArgs.
+args: []
+defaultArgs:
+  - --cert-dir=/tmp
+  - --kubelet-preferred-address-types=InternalIP,ExternalIP,Hostname
+  - --kubelet-use-node-status-port
+  - --metric-resolution=15s
+
+# Several replicas divide the nodes among them and exchange their samples.
+replicas: 1
+# Holdfast only. Where they reach each other.
+peerPort: 10251
+containerPort: 10250
+# For clusters whose API server cannot reach pod addresses.
+hostNetwork:
+  enabled: false
+service:
+  type: ClusterIP
+  port: 443
+  annotations: {}
+  labels: {}
+
+# Registers metrics.k8s.io (v1 and v1beta1) and metrics.holdfast.dev.
+apiService:
+  create: true
+  annotations: {}
+  # Applies only while there is no CA bundle, from here or from tls.
+  insecureSkipTLSVerify: true
+  # In PEM.
+  caBundle: ""
+
+# The serving certificate.
+tls:
+  # Who makes it: metrics-server (self-signed, at start), helm, cert-manager, or
+  # you (existingSecret).
+  type: metrics-server
+  clusterDomain: cluster.local
+  helm:
+    certDurationDays: 365
+    # Keep the certificate over an upgrade.
+    lookup: true
+  certManager:
+    # Have cert-manager write the CA bundle into the APIServices.
+    addInjectorAnnotations: true
+    # Without one, the chart adds a self-signing Issuer.
+    existingIssuer:
+      enabled: false
+      kind: Issuer
+      name: my-issuer
+    duration: ""
+    renewBefore: ""
+    annotations: {}
+    labels: {}
+  existingSecret:
+    name: ""
+    # Take the CA bundle from the Secret.
+    lookup: true
+
+nameOverride: ""
+fullnameOverride: ""
+namespaceOverride: ""
+commonLabels: {}
+rbac:
+  create: true
+serviceAccount:
+  create: true
+  name: ""
+  annotations: {}
+  secrets: []
+
+deploymentAnnotations: {}
+revisionHistoryLimit:
+updateStrategy: {}
+podDisruptionBudget:
+  enabled: false
+  minAvailable:
+  maxUnavailable:
+  unhealthyPodEvictionPolicy:
+
+podAnnotations: {}
+podLabels: {}
+priorityClassName: system-cluster-critical
+schedulerName: ""
+nodeSelector: {}
+affinity: {}
+tolerations: []
+topologySpreadConstraints: []
+dnsConfig: {}
+resources:
+  requests: {cpu: 100m, memory: 200Mi}
+podSecurityContext: {}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities: {drop: [ALL]}
+  seccompProfile: {type: RuntimeDefault}
+tmpVolume:
+  emptyDir: {}
+extraVolumes: []
+extraVolumeMounts: []
+livenessProbe:
+  httpGet: {path: /livez, port: https, scheme: HTTPS}
+  periodSeconds: 10
+  failureThreshold: 3
+# Without upstream's initial delay: this server listens at once.
+readinessProbe:
+  httpGet: {path: /readyz, port: https, scheme: HTTPS}
+  periodSeconds: 10
+  failureThreshold: 3
+
+# Lets anybody who reaches the pod read its own /metrics.
+metrics:
+  enabled: false
+# For the Prometheus Operator; it needs metrics.enabled.
+serviceMonitor:
+  enabled: false
+  interval: 1m
+  scrapeTimeout: 10s
+  additionalLabels: {}
+  relabelings: []
+  metricRelabelings: []

@@ -1,0 +1,20 @@
+# Two metrics servers on different nodes, which divide the scraping between them.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - ../metrics-server
+  - peers.yaml
+patches:
+  - target: {kind: Deployment, name: metrics-server}
+    patch: |
+      - {op: add, path: /spec/replicas, value: 2}
+      - {op: add, path: /spec/strategy/rollingUpdate/maxUnavailable, value: 1}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --peer-lease=kube-system/metrics-server}
+      - {op: add, path: /spec/template/spec/containers/0/ports/-, value: {name: peers, containerPort: 10251}}
+      - op: add
+        path: /spec/template/spec/affinity
+        value:
+          podAntiAffinity:
+            requiredDuringSchedulingIgnoredDuringExecution:
+              - topologyKey: kubernetes.io/hostname
+                labelSelector: {matchLabels: {k8s-app: metrics-server}}

@@ -1,0 +1,49 @@
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: local-static-provisioner
+  namespace: default
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: local-static-provisioner
+      app.kubernetes.io/instance: local-static-provisioner
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: local-static-provisioner
+        app.kubernetes.io/instance: local-static-provisioner
+    spec:
+      serviceAccountName: local-static-provisioner
+      nodeSelector: {kubernetes.io/os: linux}
+      containers:
+        - name: provisioner
+          image: holdfast.local/local-volume-provisioner:dev
+          args: [--state-dir=/var/lib/holdfast-provisioner]
+          env:
+            - name: MY_NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: MY_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+          ports:
+            - {name: metrics, containerPort: 8080}
+          securityContext: {privileged: true}
+          livenessProbe:
+            tcpSocket: {port: metrics}
+            initialDelaySeconds: 10
+            periodSeconds: 60
+            timeoutSeconds: 5
+          volumeMounts:
+            - {name: provisioner-config, mountPath: /etc/provisioner/config, readOnly: true}
+            - {name: provisioner-state, mountPath: /var/lib/holdfast-provisioner}
+            - {name: provisioner-dev, mountPath: /dev}
+            - {name: local-disks, mountPath: /mnt/disks, mountPropagation: HostToContainer}
+      volumes:
+        - name: provisioner-config
+          configMap: {name: local-static-provisioner-config}
+        - name: provisioner-state
+          hostPath: {path: /var/lib/holdfast-provisioner/local-static-provisioner, type: DirectoryOrCreate}
+        - name: provisioner-dev
+          hostPath: {path: /dev}
+        - name: local-disks
+          hostPath: {path: /mnt/disks, type: DirectoryOrCreate}
