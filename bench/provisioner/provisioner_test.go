@@ -43,12 +43,12 @@ func TestMain(m *testing.M) {
 
 func BenchmarkProvisioner(b *testing.B) {
 	testenv.Need(b, "root", *program)
-	head, err := page.Head("provisioner", fmt.Sprintf("One start, %d mounts, %d claims and %v at rest", *mounts, *claims, *idle))
+	head, err := page.Head("provisioner", fmt.Sprintf("One start, %v at rest, claims in %d and mounts in %d", *idle, *claims, *mounts))
 	must(b, err)
 	c := controlplane.Start(b, controlplane.Config{})
 
 	var text strings.Builder
-	text.WriteString(head + "\n\n| | volumes | Holdfast | upstream v2.9.0 (not of this run) |\n|---|---|---|---|\n")
+	text.WriteString(head + "| | volumes | Holdfast | upstream v2.9.0 (not of this run) |\n|---|---|---|---|\n")
 	row := func(what string, volumes int, ours, upstream string) {
 		line := fmt.Sprintf("| %s | %d | %s | %s |\n", what, volumes, ours, upstream)
 		text.WriteString(line)

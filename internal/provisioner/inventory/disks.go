@@ -36,7 +36,7 @@ type Disk struct {
 // unused loop devices. It opens none exclusively, so it disturbs nobody, and does not
 // notice a user that is in no table of the kernel's.
 func (inv *Inventory) Disks(ctx context.Context) ([]Disk, error) {
-	v := newView()
+	v := inv.newView()
 	if _, err := v.mounts(); err != nil {
 		return nil, err
 	}

@@ -35,11 +35,15 @@ func (v *view) openMount(parent, ref *os.File) (*handle, error) {
 	if err != nil {
 		return nil, err
 	}
-	id, err := v.identifyMount(dir, m)
+	var stat unix.Statfs_t
+	if err := unix.Fstatfs(int(dir.Fd()), &stat); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	id, err := v.identifyMount(dir, m, &stat)
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
-	return &handle{file: dir, id: id, mount: m}, nil
+	return &handle{file: dir, id: id, mount: m, stamp: stampOf(dir, &stat)}, nil
 }
 
 func openDirectory(parent *os.File, name string) (*os.File, error) {
@@ -57,25 +61,19 @@ func (v *view) mountAt(parent, dir *os.File) (*mount, error) {
 		return nil, err
 	}
 	if id != outer {
-		// The mount may be newer than the view, and may have the ID of one that is gone.
-		for _, read := range []func() (*mountTable, error){v.mounts, ownMounts} {
-			table, err := read()
-			if err != nil {
-				return nil, err
-			}
-			if m := table.byID[id]; m != nil && filepath.Base(m.point) == filepath.Base(dir.Name()) {
-				return m, nil
-			}
+		table, err := v.current.get() // dir is open, so its ID cannot go to another mount
+		if err != nil {
+			return nil, err
+		}
+		if m := table.byID[id]; m != nil {
+			return m, nil
 		}
 	}
 	return nil, fmt.Errorf("%w: mount a filesystem on it (a container needs mountPropagation HostToContainer to see that)", ErrNotMountPoint)
 }
 
-func (v *view) identifyMount(dir *os.File, m *mount) (Identity, error) {
-	var stat unix.Statfs_t
-	switch err := unix.Fstatfs(int(dir.Fd()), &stat); {
-	case err != nil:
-		return Identity{}, err
+func (v *view) identifyMount(dir *os.File, m *mount, stat *unix.Statfs_t) (Identity, error) {
+	switch {
 	case stat.Blocks == 0:
 		return Identity{}, ErrNoCapacity
 	case stat.Flags&unix.ST_RDONLY != 0:
@@ -87,8 +85,7 @@ func (v *view) identifyMount(dir *os.File, m *mount) (Identity, error) {
 	}
 	id.Kind, id.Size = Filesystem, int64(stat.Blocks)*stat.Bsize
 	id.Boot, id.Superblock = v.boot, m.superblock
-	id.FSType = strings.Clone(m.fsType) // an identity must not keep the whole table's text alive
-	id.Root = (&url.URL{Path: m.root}).EscapedPath()
+	id.FSType, id.Root = escape(m.fsType), escape(m.root)
 	id.Volatile = id.Volatile || m.fsType == "tmpfs"
 	id.FilesystemUUID = mountedUUID(dir, m.fsType)
 	switch m.fsType {
@@ -97,10 +94,14 @@ func (v *view) identifyMount(dir *os.File, m *mount) (Identity, error) {
 			id.FSID = fmt.Sprintf("%08x%08x", uint32(stat.Fsid.Val[0]), uint32(stat.Fsid.Val[1]))
 		}
 	case "nfs", "nfs4", "cifs", "ceph", "virtiofs", "9p":
-		id.FSID = (&url.URL{Path: m.source}).EscapedPath()
+		id.FSID = escape(m.source)
 	}
 	return id, nil
 }
+
+// escape returns a field of the mount table in a form that survives JSON. It is a copy,
+// so that an identity does not keep the text of the whole table alive.
+func escape(field string) string { return strings.Clone((&url.URL{Path: field}).EscapedPath()) }
 
 // mountedUUID asks a mounted filesystem for its UUID, and returns "" if it does not tell.
 func mountedUUID(dir *os.File, fsType string) string {

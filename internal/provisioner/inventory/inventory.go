@@ -69,21 +69,23 @@ func (e Entry) Overlaps(other Entry) bool { return e.Identity.Overlaps(other.Ide
 
 // An Inventory looks at the volumes of this machine.
 type Inventory struct {
-	calls calls
+	calls, rechecks calls
+	scans           sync.Map // folder to the []*stampedEntry of its last scan
+	mounts          mountCache
 	// last is the view of the latest Scan or Inspect. Probe shares it, so that a
-	// thousand new volumes do not read a thousand mounts each.
+	// thousand new volumes do not read the same tables a thousand times.
 	last atomic.Pointer[view]
 }
 
 // New returns an Inventory that waits five seconds for a volume to answer.
 func New() *Inventory {
-	inv := &Inventory{calls: calls{timeout: 5 * time.Second}}
+	inv := &Inventory{calls: calls{timeout: 5 * time.Second}, rechecks: calls{timeout: time.Second}}
 	inv.refresh()
 	return inv
 }
 
 func (inv *Inventory) refresh() *view {
-	v := newView()
+	v := inv.newView()
 	inv.last.Store(v)
 	return v
 }
@@ -97,38 +99,50 @@ func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name stri
 	}
 	listing = slices.DeleteFunc(listing, func(e os.DirEntry) bool { return match != nil && !match(e.Name()) })
 	v := inv.refresh()
-	entries := make([]Entry, len(listing))
-	staggered(len(listing), func(i int) {
-		entries[i] = inv.inspect(ctx, v, filepath.Join(dir, listing[i].Name()))
+	unchanged, scan := inv.unchanged(ctx, v, dir), make([]*stampedEntry, len(listing))
+	var changed []int
+	for i, e := range listing {
+		if scan[i] = unchanged[e.Name()]; scan[i] == nil {
+			changed = append(changed, i)
+		}
+	}
+	staggered(len(changed), func(n int) {
+		i := changed[n]
+		scan[i] = inv.inspect(ctx, v, filepath.Join(dir, listing[i].Name()))
 	})
 	if err := ctx.Err(); err != nil {
 		return nil, err
+	}
+	inv.scans.Store(dir, scan)
+	entries := make([]Entry, len(scan))
+	for i, e := range scan {
+		entries[i] = e.Entry
 	}
 	return entries, nil
 }
 
 // Inspect returns the entry at path.
 func (inv *Inventory) Inspect(ctx context.Context, path string) Entry {
-	return inv.inspect(ctx, inv.refresh(), filepath.Clean(path))
+	return inv.inspect(ctx, inv.refresh(), filepath.Clean(path)).Entry
 }
 
-func (inv *Inventory) inspect(ctx context.Context, v *view, path string) Entry {
-	e := Entry{Name: filepath.Base(path), Path: path}
-	id, err := within(ctx, &inv.calls, v.key(path), func() (Identity, error) {
+func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampedEntry {
+	e := &stampedEntry{Entry: Entry{Name: filepath.Base(path), Path: path}}
+	h, err := within(ctx, &inv.calls, v.key(path), func() (*handle, error) {
 		if !utf8.ValidString(path) {
-			return Identity{}, fmt.Errorf("%w: rename it", ErrBadName)
+			return nil, fmt.Errorf("%w: rename it", ErrBadName)
 		}
 		h, err := v.open(path)
 		if err != nil {
-			return Identity{}, err
+			return nil, err
 		}
-		return h.id, h.file.Close()
+		return h, h.file.Close()
 	}, nil)
 	if err != nil {
 		e.Err = fmt.Errorf("%q: %w", path, err)
 		return e
 	}
-	e.Kind, e.Size, e.Identity = id.Kind, id.Size, id
+	e.Kind, e.Size, e.Identity, e.stamp = h.id.Kind, h.id.Size, h.id, h.stamp
 	return e
 }
 
@@ -136,6 +150,7 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) Entry {
 // is first needed.
 type view struct {
 	boot       string
+	current    *mountCache
 	mounts     func() (*mountTable, error)
 	hostMounts func() *mountTable // nil unless they are visible and not our own
 	serials    func() map[string]int
@@ -144,10 +159,11 @@ type view struct {
 	backing    sync.Map // device number to func() (Identity, error); see backingDevice
 }
 
-func newView() *view {
+func (inv *Inventory) newView() *view {
 	v := &view{
 		boot:       readLine("/proc/sys/kernel/random/boot_id"),
-		mounts:     sync.OnceValues(ownMounts),
+		mounts:     sync.OnceValues(inv.mounts.get),
+		current:    &inv.mounts,
 		hostMounts: sync.OnceValue(hostMounts),
 		serials:    sync.OnceValue(countSerials),
 		loops:      sync.OnceValue(loopsByDevice),
@@ -170,7 +186,9 @@ type handle struct {
 	file *os.File
 	id   Identity
 
-	mount *mount // of a Filesystem
+	// Of a Filesystem only.
+	mount *mount
+	stamp stamp
 }
 
 // open opens and identifies the entry at path. It begins with O_PATH, because really

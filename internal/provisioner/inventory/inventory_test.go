@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -118,6 +119,33 @@ func TestScan(t *testing.T) {
 	for name, want := range map[string]error{"missing": fs.ErrNotExist, "fifo": unix.ENOTDIR} {
 		if _, err := patient().Scan(t.Context(), filepath.Join(dir, name), nil); !errors.Is(err, want) {
 			t.Errorf("scan of %s: got %v, want %v", name, err, want)
+		}
+	}
+}
+
+func TestRescanSeesEveryChange(t *testing.T) {
+	dir, home, inv := t.TempDir(), t.TempDir(), patient()
+	path := dir + "/volume"
+	remount := func(flags uintptr, options string) { must(t, unix.Mount("", path, "", unix.MS_REMOUNT|flags, options)) }
+	d := mountedLoop(t, "ext4", home)
+	for i, change := range []func(){
+		func() { disktest.Tmpfs(t, path) },
+		func() {},
+		func() { remount(0, "size=1m") },
+		func() { disktest.Unmount(t, path); disktest.Tmpfs(t, path); remount(0, "size=1m") },
+		func() { remount(unix.MS_RDONLY, "") },
+		func() { remount(0, "") },
+		func() { disktest.Unmount(t, path) },
+		func() { disktest.Bind(t, home+"/a", path) },
+		func() { disktest.Unmount(t, path); disktest.Bind(t, home+"/b", path) },
+		func() { must(t, os.Rename(home+"/b", home+"/c")); inv.mounts.read = time.Time{} },
+		d.Break,
+	} {
+		change()
+		got, err := inv.Scan(t.Context(), dir, nil)
+		must(t, err)
+		if want := patient().Inspect(t.Context(), path); got[0].Identity != want.Identity {
+			t.Errorf("after change %d: got %v, want %v", i, got[0], want)
 		}
 	}
 }
@@ -371,5 +399,22 @@ func TestDisks(t *testing.T) {
 	}
 	if len(want) > 0 {
 		t.Errorf("not listed: %v", want)
+	}
+}
+
+func BenchmarkScanOfAThousandMounts(b *testing.B) {
+	dir := b.TempDir()
+	disktest.Tmpfs(b, dir)
+	for i := range 1000 {
+		if err := disktest.MountTmpfs(filepath.Join(dir, strconv.Itoa(i))); err != nil {
+			b.Fatal(err)
+		}
+	}
+	inv := New()
+	b.ReportAllocs()
+	for b.Loop() {
+		if entries, err := inv.Scan(b.Context(), dir, nil); err != nil || entries[999].Err != nil {
+			b.Fatal(entries, err)
+		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -33,12 +35,40 @@ type mountTable struct {
 	bySuperblock map[uint64][]*mount
 }
 
-func ownMounts() (*mountTable, error) {
-	text, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return nil, err
+// A mountCache has this process's mount table, and reads it again when the kernel says
+// that it has changed. The zero value is ready; its descriptor is closed by the garbage collector.
+type mountCache struct {
+	mu    sync.Mutex // guards the fields below
+	file  *os.File
+	table *mountTable
+	read  time.Time
+}
+
+// tableLife bounds how long a renamed directory goes unnoticed: it changes the table's
+// text, and the kernel does not say so.
+const tableLife = time.Second
+
+func (c *mountCache) get() (*mountTable, error) {
+	const path = "/proc/self/mountinfo"
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.file == nil {
+		fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0) // not os.Open: Go's poller would take the events
+		if err != nil {
+			return nil, fmt.Errorf("open %s: %w", path, err)
+		}
+		c.file = os.NewFile(uintptr(fd), path)
 	}
-	return parseMounts(string(text))
+	changes, err := unix.Poll([]unix.PollFd{{Fd: int32(c.file.Fd()), Events: unix.POLLPRI}}, 0)
+	if err == nil && changes == 0 && c.table != nil && time.Since(c.read) < tableLife {
+		return c.table, nil
+	}
+	c.table, c.read = nil, time.Now()
+	text, err := os.ReadFile(path)
+	if err == nil {
+		c.table, err = parseMounts(string(text))
+	}
+	return c.table, err
 }
 
 // hostMounts returns the mounts of process 1, or nil if they are ours or hidden.

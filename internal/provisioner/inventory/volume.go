@@ -33,7 +33,7 @@ type Volume struct {
 func (inv *Inventory) Acquire(ctx context.Context, path string, want Identity, allow []HazardKind) (*Volume, error) {
 	path = filepath.Clean(path)
 	volume, err := within(ctx, &inv.calls, inv.last.Load().key(path), func() (*Volume, error) {
-		return newView().acquire(ctx, path, want, allow)
+		return inv.newView().acquire(ctx, path, want, allow)
 	}, (*Volume).Release)
 	if err != nil {
 		return nil, fmt.Errorf("%q: %w", path, err)
