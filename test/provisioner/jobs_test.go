@@ -48,13 +48,18 @@ func testJobs(t *testing.T, c *Cluster) {
 	main := pod.Containers[0]
 	got := []any{
 		job.Labels, job.Annotations["device"], pod.NodeSelector, pod.Tolerations, pod.RestartPolicy,
-		[]string{main.Name, main.Image, main.Command[0], main.Env[0].Name, main.Env[0].Value}, *main.SecurityContext.Privileged,
+		[]string{main.Name, main.Image, main.Command[0], main.Env[0].Name, main.Env[0].Value},
+		*main.SecurityContext.Privileged,
 		[]string{pod.Volumes[0].HostPath.Path, main.VolumeMounts[0].MountPath, pod.Volumes[1].HostPath.Path},
 	}
 	want := []any{
-		map[string]string{v1.LabelHostname: hostname, "pv": pv.Name, "pvuuid": string(pv.UID)}, n.Path("a"),
-		map[string]string{v1.LabelHostname: hostname}, []v1.Toleration{{Key: "storage", Operator: "Exists"}}, v1.RestartPolicyOnFailure,
-		[]string{"cleaner", "holdfast.local/cleaner", "/scripts/blkdiscard.sh", "LOCAL_PV_BLKDEVICE", n.Path("a")}, true,
+		map[string]string{v1.LabelHostname: hostname, "pv": pv.Name, "pvuuid": string(pv.UID)},
+		n.Path("a"),
+		map[string]string{v1.LabelHostname: hostname},
+		[]v1.Toleration{{Key: "storage", Operator: "Exists"}},
+		v1.RestartPolicyOnFailure,
+		[]string{"cleaner", "holdfast.local/cleaner", "/scripts/blkdiscard.sh", "LOCAL_PV_BLKDEVICE", n.Path("a")},
+		true,
 		[]string{n.HostDir, n.Dir, "/dev"},
 	}
 	if diff := cmp.Diff(got, want); diff != "" {
