@@ -41,6 +41,7 @@ var kinds = map[string]string{
 	"internal/cadvisormetrics":        "leaf",
 	"internal/figures":                "leaf",
 	"internal/cli":                    "leaf",
+	"internal/nodeview":               "leaf",
 	"internal/accounts":               "leaf",
 	"internal/control":                "leaf",
 	"internal/doctor":                 "leaf",

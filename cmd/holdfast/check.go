@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/nodeview"
 )
 
 func newCheck() *cobra.Command {
@@ -51,7 +52,7 @@ could not be read.`,
 			}
 			found, err := node.Check(cfg)
 			if err == nil {
-				err = cli.PrintCheck(cmd.OutOrStdout(), found, format)
+				err = nodeview.PrintCheck(cmd.OutOrStdout(), found, format)
 			}
 			if err != nil {
 				return &exitError{exitUsage, err}

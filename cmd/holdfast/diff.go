@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/nodeview"
 )
 
 func newDiff(g *global) *cobra.Command {
@@ -45,7 +46,7 @@ that would not be taken, and 2 if it could not be found out.`,
 			}
 			found, err := node.Diff(in, args, report.Sources)
 			if err == nil {
-				err = cli.PrintDiff(cmd.OutOrStdout(), found, format)
+				err = nodeview.PrintDiff(cmd.OutOrStdout(), found, format)
 			}
 			if err != nil {
 				return &exitError{exitUsage, err}

@@ -6,6 +6,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/doctor"
 	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/nodeview"
 )
 
 func newDoctor(g *global) *cobra.Command {
@@ -36,7 +37,7 @@ does; with --strict, also if there is a warning.`,
 				return err
 			}
 			findings := node.Examine(cmd.Context(), cfg)
-			if err := cli.PrintFindings(cmd.OutOrStdout(), findings, format); err != nil {
+			if err := nodeview.PrintFindings(cmd.OutOrStdout(), findings, format); err != nil {
 				return err
 			}
 			switch worst := doctor.Worst(findings); {

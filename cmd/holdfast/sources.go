@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/control"
+	"github.com/holdfast-dev/holdfast/internal/nodeview"
 )
 
 func newSources(g *global) *cobra.Command {
@@ -39,7 +40,7 @@ The exit code is 0 if every source answers and nothing is wrong, 4 if not, and
 			if err != nil {
 				return err
 			}
-			if err := cli.PrintSources(cmd.OutOrStdout(), report.Sources, format, time.Now()); err != nil {
+			if err := nodeview.PrintSources(cmd.OutOrStdout(), report.Sources, format, time.Now()); err != nil {
 				return err
 			}
 			switch {

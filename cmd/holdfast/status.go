@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/control"
 	"github.com/holdfast-dev/holdfast/internal/instance"
 	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/nodeview"
 )
 
 func newStatus(g *global) *cobra.Command {
@@ -34,7 +35,7 @@ is, and 3 if the node is not running.`,
 			if err != nil {
 				return err
 			}
-			if err := cli.PrintReport(cmd.OutOrStdout(), report, format, time.Now()); err != nil {
+			if err := nodeview.PrintReport(cmd.OutOrStdout(), report, format, time.Now()); err != nil {
 				return err
 			}
 			switch {

@@ -79,7 +79,7 @@ func NewGrid(w io.Writer, heads ...string) *Grid {
 func (g *Grid) Row(cells ...any) {
 	text := make([]string, len(cells))
 	for i, cell := range cells {
-		text[i] = visible(fmt.Sprint(cell))
+		text[i] = Visible(fmt.Sprint(cell))
 		if text[i] == "" {
 			text[i] = "-"
 		}
@@ -87,9 +87,9 @@ func (g *Grid) Row(cells ...any) {
 	fmt.Fprintln(g.tab, strings.Join(text, "\t"))
 }
 
-// visible returns s with its control characters written out: the name of a file
+// Visible returns s with its control characters written out: the name of a file
 // may hold a line break, or a sequence that a terminal obeys.
-func visible(s string) string {
+func Visible(s string) string {
 	if !strings.ContainsFunc(s, unicode.IsControl) {
 		return s
 	}

@@ -1,4 +1,4 @@
-package cli_test
+package nodeview_test
 
 import (
 	"strings"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/control"
+	"github.com/holdfast-dev/holdfast/internal/nodeview"
 )
 
 func TestPrintSources(t *testing.T) {
@@ -92,7 +93,7 @@ Nothing is wrong.
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
-			if err := cli.PrintSources(&out, test.sources, test.format, now); err != nil {
+			if err := nodeview.PrintSources(&out, test.sources, test.format, now); err != nil {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff("\n"+out.String(), test.want); diff != "" {

@@ -1,15 +1,16 @@
-package cli
+package nodeview
 
 import (
 	"fmt"
 	"io"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/control"
 )
 
 // PrintCheck writes what is wrong with manifests, one line a fault, as compilers
 // do; which files are ignored; and a line that sums it up.
-func PrintCheck(w io.Writer, c control.Check, format Format) error {
+func PrintCheck(w io.Writer, c control.Check, format cli.Format) error {
 	if done, err := format.Data(w, c); done {
 		return err
 	}
@@ -21,7 +22,7 @@ func PrintCheck(w io.Writer, c control.Check, format Format) error {
 		fmt.Fprintln(w, line)
 	}
 	for _, i := range c.Ignored {
-		fmt.Fprintf(w, "%s: ignored: %s\n", visible(i.File), i.Reason)
+		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)
 	}
 	sum := fmt.Sprintf("%s in %s", count(c.Documents, "document"), count(c.Files, "file"))
 	if c.Documents == 1 {

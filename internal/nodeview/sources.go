@@ -1,4 +1,4 @@
-package cli
+package nodeview
 
 import (
 	"fmt"
@@ -6,12 +6,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/control"
 )
 
 // PrintSources writes where the node's pods come from: each source, what it
 // delivers, what is wrong with which document, and which files are ignored.
-func PrintSources(w io.Writer, sources []control.Source, format Format, now time.Time) error {
+func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, sources); done {
 		return err
 	}
@@ -24,9 +25,9 @@ func PrintSources(w io.Writer, sources []control.Source, format Format, now time
 	wrong := false
 	for _, s := range sources {
 		if s.Message != "" {
-			fmt.Fprintf(w, "\nSource %s is %s: %s\n", s.Name, s.State, visible(s.Message))
+			fmt.Fprintf(w, "\nSource %s is %s: %s\n", s.Name, s.State, cli.Visible(s.Message))
 			if !s.Since.IsZero() {
-				fmt.Fprintf(w, "  since %s%s\n", Age(s.Since, now), stays(s))
+				fmt.Fprintf(w, "  since %s%s\n", cli.Age(s.Since, now), stays(s))
 			}
 		}
 		wrong = wrong || s.Wrong()
@@ -40,7 +41,7 @@ func PrintSources(w io.Writer, sources []control.Source, format Format, now time
 			fmt.Fprintf(w, "\nIgnored in source %s:\n", s.Name)
 		}
 		for _, i := range s.Ignored {
-			fmt.Fprintf(w, "  %s: %s\n", visible(i.File), i.Reason)
+			fmt.Fprintf(w, "  %s: %s\n", cli.Visible(i.File), i.Reason)
 		}
 	}
 	if !wrong {
@@ -51,7 +52,7 @@ func PrintSources(w io.Writer, sources []control.Source, format Format, now time
 
 // printSources writes one line a source.
 func printSources(w io.Writer, sources []control.Source, now time.Time) error {
-	grid := NewGrid(w, "source", "state", "last good", "pods", "others", "wrong", "place")
+	grid := cli.NewGrid(w, "source", "state", "last good", "pods", "others", "wrong", "place")
 	for _, s := range sources {
 		pods := 0
 		for _, o := range s.Objects {
@@ -59,7 +60,7 @@ func printSources(w io.Writer, sources []control.Source, now time.Time) error {
 				pods++
 			}
 		}
-		lastGood := Age(s.LastGood, now)
+		lastGood := cli.Age(s.LastGood, now)
 		if lastGood != "" {
 			lastGood += " ago"
 		}
@@ -69,9 +70,9 @@ func printSources(w io.Writer, sources []control.Source, now time.Time) error {
 }
 
 // printSourceObjects writes one line an object that is in force.
-func printSourceObjects(w io.Writer, sources []control.Source, format Format) error {
+func printSourceObjects(w io.Writer, sources []control.Source, format cli.Format) error {
 	heads := []string{"source", "object", "from", "note"}
-	if format == Wide {
+	if format == cli.Wide {
 		heads = append(heads, "pod")
 	}
 	var rows [][]any
@@ -82,7 +83,7 @@ func printSourceObjects(w io.Writer, sources []control.Source, format Format) er
 				name = o.Namespace + "/" + name
 			}
 			row := []any{s.Name, o.Kind + " " + name, o.Place, note(s, o)}
-			if format == Wide {
+			if format == cli.Wide {
 				row = append(row, o.Pod)
 			}
 			rows = append(rows, row)
@@ -92,7 +93,7 @@ func printSourceObjects(w io.Writer, sources []control.Source, format Format) er
 		return nil
 	}
 	fmt.Fprintln(w)
-	grid := NewGrid(w, heads...)
+	grid := cli.NewGrid(w, heads...)
 	for _, row := range rows {
 		grid.Row(row...)
 	}
@@ -132,7 +133,7 @@ func printFault(w io.Writer, f control.Fault, now time.Time) {
 		notes = append(notes, f.Reason)
 	}
 	if !f.Since.IsZero() {
-		notes = append(notes, "since "+Age(f.Since, now))
+		notes = append(notes, "since "+cli.Age(f.Since, now))
 	}
 	if len(notes) > 0 {
 		fmt.Fprintf(w, "      %s\n", strings.Join(notes, ", "))

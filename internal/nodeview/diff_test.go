@@ -1,4 +1,4 @@
-package cli_test
+package nodeview_test
 
 import (
 	"strings"
@@ -9,6 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/control"
 	"github.com/holdfast-dev/holdfast/internal/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/nodeview"
 )
 
 func TestPrintDiff(t *testing.T) {
@@ -53,7 +54,7 @@ x.txt: ignored: no manifest
 		t.Run(name, func(t *testing.T) {
 			d.Running = test.running
 			var out strings.Builder
-			if err := cli.PrintDiff(&out, d, test.format); err != nil {
+			if err := nodeview.PrintDiff(&out, d, test.format); err != nil {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff("\n"+out.String(), test.want); diff != "" {

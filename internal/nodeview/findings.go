@@ -1,19 +1,20 @@
-package cli
+package nodeview
 
 import (
 	"fmt"
 	"io"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/doctor"
 )
 
 // PrintFindings prints what the doctor found: a table of everything, then what
 // to do about each warning and error. Wide tells it about notes too.
-func PrintFindings(w io.Writer, findings []doctor.Finding, format Format) error {
+func PrintFindings(w io.Writer, findings []doctor.Finding, format cli.Format) error {
 	if done, err := format.Data(w, findings); done {
 		return err
 	}
-	grid := NewGrid(w, "level", "check", "found")
+	grid := cli.NewGrid(w, "level", "check", "found")
 	var wrong int
 	for _, f := range findings {
 		grid.Row(f.Level, f.ID, f.Found)
@@ -25,7 +26,7 @@ func PrintFindings(w io.Writer, findings []doctor.Finding, format Format) error 
 		return err
 	}
 	for _, f := range findings {
-		if f.Level == doctor.OK || f.Level == doctor.Note && format != Wide {
+		if f.Level == doctor.OK || f.Level == doctor.Note && format != cli.Wide {
 			continue
 		}
 		fmt.Fprintf(w, "\n%s: %s: %s\n  why: %s\n", f.Level, f.ID, f.Found, f.Why)

@@ -1,4 +1,7 @@
-package cli
+// Package nodeview prints what a node reports: its status, sources, differences and
+// findings. It is apart from package cli so that the programs that run no node do not
+// link the validation of manifests and gRPC.
+package nodeview
 
 import (
 	"fmt"
@@ -6,11 +9,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/control"
 )
 
 // PrintReport writes what a node runs and what is wrong with it.
-func PrintReport(w io.Writer, r *control.Report, format Format, now time.Time) error {
+func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, r); done {
 		return err
 	}
@@ -18,15 +22,15 @@ func PrintReport(w io.Writer, r *control.Report, format Format, now time.Time) e
 	case r.PID == 0:
 		fmt.Fprintf(w, "Node %s is not running (root folder %s).\n", r.Node, r.RootDir)
 	case r.Ready:
-		fmt.Fprintf(w, "Node %s is ready: process %d, up %s.\n", r.Node, r.PID, Age(r.Started, now))
+		fmt.Fprintf(w, "Node %s is ready: process %d, up %s.\n", r.Node, r.PID, cli.Age(r.Started, now))
 	default:
-		fmt.Fprintf(w, "Node %s is not ready: process %d, up %s.\n", r.Node, r.PID, Age(r.Started, now))
+		fmt.Fprintf(w, "Node %s is not ready: process %d, up %s.\n", r.Node, r.PID, cli.Age(r.Started, now))
 	}
-	if format == Wide {
+	if format == cli.Wide {
 		fmt.Fprintf(w, "Version      %s\nInstance     %s\nRoot folder  %s\nManifests    %s\nAPI          %s\nKubeconfig   %s\n",
 			r.Version, r.ID, r.RootDir, r.ManifestDir, strings.Join(append([]string{r.API}, r.APIOutside...), " "), r.Kubeconfig)
 	}
-	if format == Wide && len(r.Certificates) > 0 {
+	if format == cli.Wide && len(r.Certificates) > 0 {
 		fmt.Fprintln(w)
 		if err := printCertificates(w, r.Certificates); err != nil {
 			return err
@@ -61,7 +65,7 @@ func PrintReport(w io.Writer, r *control.Report, format Format, now time.Time) e
 }
 
 func printCertificates(w io.Writer, certificates []control.Certificate) error {
-	grid := NewGrid(w, "certificate", "expires", "file")
+	grid := cli.NewGrid(w, "certificate", "expires", "file")
 	for _, c := range certificates {
 		expires := "never"
 		if !c.Expires.IsZero() {
@@ -73,26 +77,26 @@ func printCertificates(w io.Writer, certificates []control.Certificate) error {
 }
 
 func printParts(w io.Writer, parts []control.Part, now time.Time) error {
-	grid := NewGrid(w, "part", "state", "since", "message")
+	grid := cli.NewGrid(w, "part", "state", "since", "message")
 	for _, p := range parts {
-		grid.Row(p.Name, p.State, Age(p.Since, now), p.Message)
+		grid.Row(p.Name, p.State, cli.Age(p.Since, now), p.Message)
 	}
 	return grid.Flush()
 }
 
-func printPods(w io.Writer, pods []control.Pod, format Format, now time.Time) error {
+func printPods(w io.Writer, pods []control.Pod, format cli.Format, now time.Time) error {
 	heads := []string{"namespace", "pod", "source", "ready", "status", "restarts", "age"}
-	if format == Wide {
+	if format == cli.Wide {
 		heads = append(heads, "ip", "message")
 	}
-	grid := NewGrid(w, heads...)
+	grid := cli.NewGrid(w, heads...)
 	for _, p := range pods {
 		status := p.Phase
 		if p.Reason != "" {
 			status = p.Reason
 		}
-		row := []any{p.Namespace, p.Name, p.Source, fmt.Sprintf("%d/%d", p.Ready, p.Total), status, p.Restarts, Age(p.Started, now)}
-		if format == Wide {
+		row := []any{p.Namespace, p.Name, p.Source, fmt.Sprintf("%d/%d", p.Ready, p.Total), status, p.Restarts, cli.Age(p.Started, now)}
+		if format == cli.Wide {
 			row = append(row, p.IP, p.Message)
 		}
 		grid.Row(row...)
@@ -101,7 +105,7 @@ func printPods(w io.Writer, pods []control.Pod, format Format, now time.Time) er
 }
 
 func printImages(w io.Writer, images []control.Image) error {
-	grid := NewGrid(w, "image archive", "state", "images")
+	grid := cli.NewGrid(w, "image archive", "state", "images")
 	for _, i := range images {
 		grid.Row(i.File, i.State, strings.Join(i.Names, " "))
 	}
@@ -124,9 +128,9 @@ func FaultLine(f control.Fault) string {
 	var parts []string
 	switch {
 	case f.File != "" && f.Line > 0:
-		parts = append(parts, fmt.Sprintf("%s:%d", visible(f.File), f.Line))
+		parts = append(parts, fmt.Sprintf("%s:%d", cli.Visible(f.File), f.Line))
 	case f.File != "":
-		parts = append(parts, visible(f.File))
+		parts = append(parts, cli.Visible(f.File))
 	}
 	for _, s := range []string{f.Object, f.Field, f.Message} {
 		if s != "" {

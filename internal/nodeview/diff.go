@@ -1,4 +1,4 @@
-package cli
+package nodeview
 
 import (
 	"encoding/json"
@@ -6,13 +6,14 @@ import (
 	"io"
 	"strings"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/control"
 	"github.com/holdfast-dev/holdfast/internal/manifestdiff"
 )
 
 // PrintDiff writes what manifests would change: each object with its fields,
 // then what would not be taken. Wide lists unchanged objects too.
-func PrintDiff(w io.Writer, d control.Difference, format Format) error {
+func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 	if done, err := format.Data(w, d); done {
 		return err
 	}
@@ -20,11 +21,11 @@ func PrintDiff(w io.Writer, d control.Difference, format Format) error {
 	for _, c := range d.Changes {
 		if c.Action == manifestdiff.Unchanged {
 			unchanged++
-			if format != Wide {
+			if format != cli.Wide {
 				continue
 			}
 		}
-		line := fmt.Sprintf("%-9s  %s  (%s)", strings.ToUpper(string(c.Action)), c.Object, visible(c.Place))
+		line := fmt.Sprintf("%-9s  %s  (%s)", strings.ToUpper(string(c.Action)), c.Object, cli.Visible(c.Place))
 		if c.Effect != "" {
 			line += ": " + c.Effect
 		}
@@ -43,7 +44,7 @@ func PrintDiff(w io.Writer, d control.Difference, format Format) error {
 		}
 	}
 	for _, i := range d.Ignored {
-		fmt.Fprintf(w, "%s: ignored: %s\n", visible(i.File), i.Reason)
+		fmt.Fprintf(w, "%s: ignored: %s\n", cli.Visible(i.File), i.Reason)
 	}
 	line := count(unchanged, "object") + " unchanged"
 	if !d.Running {
@@ -59,10 +60,10 @@ const indent = "             "
 func printField(w io.Writer, f manifestdiff.Field) {
 	before, after := lines(f.Before), lines(f.After)
 	if len(before) <= 1 && len(after) <= 1 {
-		fmt.Fprintf(w, "%s%s: %s -> %s\n", indent[2:], visible(f.Path), value(f.Before), value(f.After))
+		fmt.Fprintf(w, "%s%s: %s -> %s\n", indent[2:], cli.Visible(f.Path), value(f.Before), value(f.After))
 		return
 	}
-	fmt.Fprintf(w, "%s%s:\n", indent[2:], visible(f.Path))
+	fmt.Fprintf(w, "%s%s:\n", indent[2:], cli.Visible(f.Path))
 	same := 0 // lines at the beginning
 	for same < min(len(before), len(after)) && before[same] == after[same] {
 		same++
@@ -72,10 +73,10 @@ func printField(w io.Writer, f manifestdiff.Field) {
 		before, after = before[:len(before)-1], after[:len(after)-1]
 	}
 	for _, line := range before {
-		fmt.Fprintf(w, "%s- %s\n", indent, visible(line))
+		fmt.Fprintf(w, "%s- %s\n", indent, cli.Visible(line))
 	}
 	for _, line := range after {
-		fmt.Fprintf(w, "%s+ %s\n", indent, visible(line))
+		fmt.Fprintf(w, "%s+ %s\n", indent, cli.Visible(line))
 	}
 }
 

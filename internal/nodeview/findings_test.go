@@ -1,4 +1,4 @@
-package cli
+package nodeview
 
 import (
 	"strings"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/doctor"
 )
 
@@ -24,13 +25,13 @@ error   port-api   6443 is taken
 	fault := "\nerror: port-api: 6443 is taken\n  why: the node listens there\n  do:  --api-port 0\n"
 	for name, c := range map[string]struct {
 		findings []doctor.Finding
-		format   Format
+		format   cli.Format
 		want     string
 	}{
-		"table":    {findings, Table, table + fault + "\n1 of these keep a node from running.\n"},
-		"wide":     {findings, Wide, table + note + fault + "\n1 of these keep a node from running.\n"},
-		"all well": {findings[:1], Table, "LEVEL   CHECK   FOUND\nok      root    runs as root\n\nNothing here keeps a node from running.\n"},
-		"json":     {findings[:1], JSON, "[\n  {\n    \"id\": \"root\",\n    \"level\": \"ok\",\n    \"found\": \"runs as root\"\n  }\n]\n"},
+		"table":    {findings, cli.Table, table + fault + "\n1 of these keep a node from running.\n"},
+		"wide":     {findings, cli.Wide, table + note + fault + "\n1 of these keep a node from running.\n"},
+		"all well": {findings[:1], cli.Table, "LEVEL   CHECK   FOUND\nok      root    runs as root\n\nNothing here keeps a node from running.\n"},
+		"json":     {findings[:1], cli.JSON, "[\n  {\n    \"id\": \"root\",\n    \"level\": \"ok\",\n    \"found\": \"runs as root\"\n  }\n]\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
