@@ -20,6 +20,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -104,6 +105,8 @@ type entry struct {
 	pod    *v1.Pod      // as last reported; nil: not yet
 	status v1.PodStatus // as last computed; meaningless while pod is nil
 	api    *v1.Pod      // as the API has it, of a static pod its mirror; nil: not there
+	// early is what status was computed from, while a static pod has no mirror.
+	early *Input
 
 	pending  *allocation.Pending  // a resize that waits; nil: none
 	wanted   *v1.Pod              // with pending: has what it waits for
@@ -156,13 +159,20 @@ func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]
 		e.pending, e.wanted = nil, nil
 	}
 	in.Pending, in.Progress, in.End = e.pending, e.progress, e.end
+	m.computeLocked(e, in)
+	return *e.status.DeepCopy()
+}
+
+func (m *Manager) computeLocked(e *entry, in Input) {
 	now := Compute(in)
 	for i := range now.ContainerStatuses {
 		c := &now.ContainerStatuses[i]
-		c.AllocatedResourcesStatus = m.cfg.Devices(pod.UID, c.Name)
+		c.AllocatedResourcesStatus = m.cfg.Devices(in.Pod.UID, c.Name)
 	}
-	m.setLocked(e, pod, now)
-	return *e.status.DeepCopy()
+	m.setLocked(e, in.Pod, now)
+	if e.api == nil {
+		e.early = &in
+	}
 }
 
 // SetPending says that a pod waits for the resources of wanted, and why. Nil: it
@@ -269,6 +279,20 @@ func (m *Manager) ObserveMirror(static, mirror *v1.Pod) {
 		return
 	}
 	m.observeLocked(e, mirror)
+	// After a restart the folder answers before the API. What the last agent told of
+	// containers that still run counts as if it had been known then: else each restart
+	// would show them unready until their probes have answered again.
+	if in := e.early; in != nil && runsOn(&mirror.Status, &e.status) {
+		in.Previous, in.Others, in.Now = mirror.Status, mirror.Status.Conditions, time.Now()
+		m.computeLocked(e, *in)
+	}
+	e.early = nil
+}
+
+// runsOn reports whether a pod runs in both statuses, with the same containers.
+func runsOn(before, now *v1.PodStatus) bool {
+	return before.Phase == v1.PodRunning && !terminal(now) &&
+		slices.EqualFunc(before.ContainerStatuses, now.ContainerStatuses, func(a, b v1.ContainerStatus) bool { return a.ContainerID == b.ContainerID })
 }
 
 func (m *Manager) observeLocked(e *entry, pod *v1.Pod) {
@@ -327,7 +351,7 @@ func (e *entry) previous(pod *v1.Pod) *v1.PodStatus {
 
 func (m *Manager) setLocked(e *entry, pod *v1.Pod, status v1.PodStatus) {
 	same := e.pod != nil && equality.Semantic.DeepEqual(e.status, status)
-	e.pod, e.status = pod, status
+	e.pod, e.status, e.early = pod, status, nil
 	if !same || e.held {
 		m.dirtyLocked(e)
 	}

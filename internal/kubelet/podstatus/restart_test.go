@@ -5,6 +5,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
 )
@@ -106,6 +107,27 @@ func TestRestartAllContainers(t *testing.T) {
 		}
 		if waiting != step.waiting || ended != step.last {
 			t.Errorf("%s: beside waits with %q and ended with %q, want %q and %q", step.name, waiting, ended, step.waiting, step.last)
+		}
+	}
+}
+
+// TestLateMirror holds that a restart of the agent does not show a static pod as
+// unready, though its status is computed before its mirror is known.
+func TestLateMirror(t *testing.T) {
+	for id, want := range map[string]bool{"containerd://a-0": true, "containerd://older": false} {
+		p := pod(v1.RestartPolicyAlways, "a")
+		p.Spec.Containers[0].StartupProbe, p.Spec.Containers[0].ReadinessProbe = &v1.Probe{}, &v1.Probe{}
+		mirror := p.DeepCopy()
+		mirror.Status = Compute(Input{Pod: p, Observed: seen("a:running"), Runtime: "containerd", Now: now})
+		mirror.Status.ContainerStatuses[0].ContainerID = id
+		static(p)
+
+		m := New(Config{Probes: results{}, Terminating: func(types.UID) bool { return false }})
+		m.Report(p, seen("a:running"), nil)
+		m.ObserveMirror(p, mirror)
+		got, _ := m.Get(p.UID)
+		if c := got.ContainerStatuses[0]; *c.Started != want || c.Ready != want {
+			t.Errorf("the mirror has %s: started %v, ready %v, want %v", id, *c.Started, c.Ready, want)
 		}
 	}
 }

@@ -98,6 +98,9 @@ func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
 	if wait := w.due.Sub(now); wait > 0 {
 		return wait
 	}
+	if w.startedBefore(container) { // a static pod's mirror may have come since adopt
+		return look
+	}
 	w.due = now.Add(w.period())
 	w.ask(ctx, w.ip(status))
 	return max(time.Until(w.due), 0)
@@ -107,13 +110,10 @@ func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
 // while it cannot be told how far the container is.
 func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 	old := !c.StartedAt.IsZero() && c.StartedAt.Before(w.p.began)
-	started := false
 	if old && w.key.kind == startup {
-		told, known := w.p.cfg.Told.Get(w.key.uid)
-		if !known {
+		if _, known := w.p.cfg.Told.Get(w.key.uid); !known {
 			return false
 		}
-		started = toldStarted(&told, w.key.container, c.ID)
 	}
 	w.p.forget(w)
 	w.id, w.onHold, w.row = c.ID, false, 0
@@ -126,11 +126,21 @@ func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 			w.due = spread
 		}
 	}
-	if started {
-		// Its startup is long over; to ask again could kill it.
-		w.onHold = true
-		w.p.set(w, c.ID, true)
+	w.startedBefore(c)
+	return true
+}
+
+// startedBefore ends a startup probe whose container an earlier agent saw start, and
+// reports whether it did. That startup is long over; to ask again could kill it.
+func (w *worker) startedBefore(c *observed.ContainerStatus) bool {
+	if w.key.kind != startup || c.StartedAt.IsZero() || !c.StartedAt.Before(w.p.began) {
+		return false
 	}
+	if told, _ := w.p.cfg.Told.Get(w.key.uid); !toldStarted(&told, w.key.container, c.ID) {
+		return false
+	}
+	w.onHold = true
+	w.p.set(w, c.ID, true)
 	return true
 }
 
