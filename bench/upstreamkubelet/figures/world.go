@@ -97,6 +97,7 @@ func (w *world) ReadDetails(_ string, d *cgroupfs.Details) error {
 func (w *world) Processes(string) ([]int, error) { return []int{1}, nil }
 func (w *world) Group(pod *v1.Pod) string        { return "/kubepods/burstable/pod" + string(pod.UID) }
 func (w *world) Container(pod, id string) string { return pod + "/" + id }
+func (w *world) Cgroup(int) string               { return "" }
 func (w *world) AllPods() string                 { return "/kubepods" }
 
 func (w *world) Free() (statsapi.NodeStats, error) {

@@ -32,11 +32,7 @@ func (h *Host) Network(process int) ([]stats.InterfaceStats, error) {
 // Interfaces returns what the network interfaces that a process has have carried, but for
 // the loopback; 0 is our own process.
 func (h *Host) Interfaces(process int) ([]cadvisormetrics.Interface, error) {
-	who := "self"
-	if process > 0 {
-		who = strconv.Itoa(process)
-	}
-	content, err := os.ReadFile(filepath.Join("/", h.root, "proc", who, "net/dev"))
+	content, err := os.ReadFile(filepath.Join("/", h.root, "proc", procName(process), "net/dev"))
 	if err != nil {
 		return nil, err
 	}

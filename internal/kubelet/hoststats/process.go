@@ -26,10 +26,7 @@ const ticks = 100
 // children; 0 is our own. The processor time has steps of ten milliseconds. The working set
 // is what is resident: what of that could be had back the kernel does not tell of a process.
 func (h *Host) Process(process int) (stats.ContainerStats, error) {
-	who := "self"
-	if process > 0 {
-		who = strconv.Itoa(process)
-	}
+	who := procName(process)
 	dir := filepath.Join("/", h.root, "proc", who)
 	stat, err := os.ReadFile(filepath.Join(dir, "stat"))
 	if err != nil {
@@ -64,6 +61,26 @@ func (h *Host) Process(process int) (stats.ContainerStats, error) {
 		},
 		Swap: &stats.SwapStats{Time: now, SwapUsageBytes: inBytes("VmSwap")},
 	}, nil
+}
+
+// Cgroup returns the group of cgroup v2 that a process is in, 0 our own. It is empty on a
+// machine without that hierarchy, and for a process that has ended.
+func (h *Host) Cgroup(process int) string {
+	groups, _ := os.ReadFile(filepath.Join("/", h.root, "proc", procName(process), "cgroup"))
+	for line := range strings.Lines(string(groups)) {
+		if group, ok := strings.CutPrefix(line, "0::"); ok {
+			return strings.TrimSpace(group)
+		}
+	}
+	return ""
+}
+
+// procName is a process's name in /proc; 0 is our own.
+func procName(process int) string {
+	if process > 0 {
+		return strconv.Itoa(process)
+	}
+	return "self"
 }
 
 // processStat is what is used of /proc/PID/stat.

@@ -49,8 +49,12 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	}
 	pods, workers := c.cfg.Pods(), c.cfg.Workers()
 	ended := map[types.UID]bool{}
+	leaving := 0 // static pods whose manifest is gone, and whose mirror stays until they are
 	for _, w := range workers {
 		ended[w.UID] = w.State >= lifecycle.Terminated
+		if w.Removed && !ended[w.UID] && w.Pod != nil && staticpod.IsStatic(w.Pod) {
+			leaving++
+		}
 	}
 	counts := map[bool]struct{ desired, active int }{}
 	debugged := 0
@@ -68,7 +72,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 		gauge(desired, counts[static].desired, staticLabel(static))
 		gauge(active, counts[static].active, staticLabel(static))
 	}
-	gauge(mirrors, counts[true].active)
+	gauge(mirrors, counts[true].active+leaving)
 	gauge(ephemeral, debugged)
 	countWorkers(workers, gauge)
 }

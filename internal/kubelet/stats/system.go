@@ -11,6 +11,8 @@ import (
 type processes interface {
 	// Process is what one process uses, 0 our own.
 	Process(process int) (statsapi.ContainerStats, error)
+	// Cgroup is the group of cgroup v2 that a process is in, 0 our own; empty: none.
+	Cgroup(process int) string
 	// Listener is the process that listens on a unix socket; 0: it cannot be seen.
 	Listener(ctx context.Context, path string) (process int, err error)
 }
@@ -28,10 +30,10 @@ type process struct {
 func (c *Collector) systemContainers(ctx context.Context, before map[string]cpuReading, boot metav1.Time) []statsapi.ContainerStats {
 	var all []statsapi.ContainerStats
 	if own, err := c.cfg.Machine.Process(0); c.note("own process", err) {
-		all = append(all, c.system(statsapi.SystemContainerKubelet, own, before))
+		all = append(all, c.system(statsapi.SystemContainerKubelet, 0, own, before))
 	}
 	if runtime, ok := c.runtimeProcess(ctx); ok {
-		all = append(all, c.system(statsapi.SystemContainerRuntime, runtime, before))
+		all = append(all, c.system(statsapi.SystemContainerRuntime, c.runtime.id, runtime, before))
 	}
 	if err := c.cfg.Groups.Read(c.cfg.PodGroups.AllPods(), &c.reading); c.noteGroup("cgroup of all pods", err) {
 		all = append(all, statsapi.ContainerStats{
@@ -43,10 +45,14 @@ func (c *Collector) systemContainers(ctx context.Context, before map[string]cpuR
 }
 
 // system completes what was read of a process.
-func (c *Collector) system(name string, s statsapi.ContainerStats, before map[string]cpuReading) statsapi.ContainerStats {
+func (c *Collector) system(name string, process int, s statsapi.ContainerStats, before map[string]cpuReading) statsapi.ContainerStats {
 	now := cpuReading{s.CPU.Time.Time, *s.CPU.UsageCoreNanoSeconds}
 	c.cpu[name] = now // no group has a name without a slash
 	s.Name, s.CPU.UsageNanoCores = name, rate(before[name], now)
+	// The kernel tells pressure only of groups.
+	if group := c.cfg.Machine.Cgroup(process); group != "" && c.cfg.Groups.Read(group, &c.reading) == nil {
+		s.CPU.PSI, s.Memory.PSI, s.IO = psi(c.reading.CPUPressure), psi(c.reading.MemoryPressure), ioStats(&c.reading)
+	}
 	return s
 }
 

@@ -101,6 +101,7 @@ func (w *world) Processes(group string) ([]int, error) {
 
 func (w *world) Group(pod *v1.Pod) string        { return "/pods/pod" + string(pod.UID) }
 func (w *world) Container(pod, id string) string { return pod + "/" + id }
+func (w *world) Cgroup(int) string               { return "" }
 func (w *world) AllPods() string                 { return "/pods" }
 
 func (w *world) Free() (statsapi.NodeStats, error) {
