@@ -84,7 +84,7 @@ type Node struct {
 	metrics   *prometheus.Registry
 	release   func() error // the root folder; nil: it is not taken
 	identity  *identity.Identity
-	clients   func() *x509.CertPool // whose clients the kubelet's API takes
+	clients   func() *x509.CertPool // whose clients the kubelet's API takes; nil: certificates are not looked at
 	sockets   sockets
 	kubelet   *kubelet.Kubelet
 	manifests *manifestdir.Dir // nil: no folder
@@ -128,7 +128,7 @@ func (n *Node) agent() (kubelet.Config, error) {
 	cfg := kubelet.Config{
 		NodeName: n.cfg.Name, Dir: n.cfg.Root, ShutdownName: shutdownName,
 		Listeners: n.sockets.api, HealthListener: n.sockets.health, ReadOnlyListeners: n.sockets.open, Certificate: n.identity.Certificate, ClientCAs: n.clients,
-		CgroupDriver: n.cfg.Kubelet.CgroupDriver, LogLinks: n.cfg.LogLinks,
+		CgroupDriver: n.cfg.Kubelet.CgroupDriver, LogLinks: n.cfg.LogLinks, ImageCredentials: n.imageCredentials,
 		PollClaims: true, Flags: n.cfg.Flags, SetVerbosity: n.cfg.SetVerbosity,
 		Checkpoint: n.cfg.Checkpoint, Metrics: n.metrics, Log: n.log,
 	}

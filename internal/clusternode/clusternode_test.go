@@ -2,8 +2,10 @@ package clusternode
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -83,5 +85,20 @@ func TestSockets(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestImageCredentials(t *testing.T) {
+	root, home := t.TempDir(), t.TempDir()
+	t.Setenv("HOME", home)
+	n := &Node{cfg: Config{Root: root}}
+	// Each goes before those that were written earlier.
+	for _, file := range []string{filepath.Join(root, ".dockercfg"), filepath.Join(home, ".docker", "config.json"), filepath.Join(root, "config.json")} {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte("{}"), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := n.imageCredentials(); err != nil || len(got) != 1 || got[0].Name != file {
+			t.Errorf("got %v, %v, want the secret of %s", got, err, file)
+		}
 	}
 }

@@ -2,7 +2,6 @@ package clusternode
 
 import (
 	"cmp"
-	"crypto/x509"
 	"errors"
 	"net/netip"
 	"path/filepath"
@@ -17,7 +16,6 @@ func (n *Node) openIdentity() (err error) {
 	if n.cfg.Kubeconfig == "" {
 		return errors.New("--kubeconfig is missing: name the file that says how the cluster's API is reached; \"holdfast up\" runs static pods without a cluster")
 	}
-	n.clients = x509.NewCertPool // no client has a certificate that counts
 	if ca := k.Authentication.X509.ClientCAFile; ca != "" {
 		n.clients = certfile.NewPool(ca, nil, identity.Told(n.log, ca)).Authorities
 	}

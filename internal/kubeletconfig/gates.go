@@ -12,7 +12,7 @@ import (
 // checkGates complains of gates that are not known, or that are to be other than
 // they are: nothing here is switched by them. Gates may be named with the value
 // that they have by default.
-func checkGates(gates map[string]bool, wrong complaint) {
+func checkGates(gates map[string]bool, serverTLSBootstrap bool, wrong complaint) {
 	if len(gates) == 0 {
 		return
 	}
@@ -22,6 +22,7 @@ func checkGates(gates map[string]bool, wrong complaint) {
 		gate, ok := known[featuregate.Feature(name)]
 		switch {
 		case name == "AllAlpha" && !on: // as it is
+		case name == "RotateKubeletServerCertificate" && !serverTLSBootstrap: // there is nothing that it would switch
 		case name == "AllAlpha" || name == "AllBeta":
 			wrong(field, "%t is not possible: remove it; every gate is as it is by default", on)
 		case !ok:

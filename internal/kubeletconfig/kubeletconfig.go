@@ -232,7 +232,7 @@ func (l *Loaded) check() error {
 	if err := checkRules(&l.Kubelet, wrong); err != nil {
 		return err
 	}
-	checkGates(l.Kubelet.FeatureGates, wrong)
+	checkGates(l.Kubelet.FeatureGates, l.Kubelet.ServerTLSBootstrap, wrong)
 	validate(&l.Kubelet, wrong)
 	slices.SortFunc(errs, func(a, b error) int { return cmp.Compare(a.Error(), b.Error()) })
 	return errors.Join(errs...)

@@ -154,7 +154,7 @@ var rules = []rule{
 	{field: "logging.options.json.splitStream", flag: "log-json-split-stream", instead: noLogOptions},
 	{field: "logging.options.json.infoBufferSize", flag: "log-json-info-buffer-size", instead: noLogOptions},
 	{field: "enableSystemLogHandler"},
-	{field: "enableSystemLogQuery", instead: onlySafe + "only whole files of logs are given out"},
+	{field: "enableSystemLogQuery", instead: onlySafe + "only whole files of logs are given out", also: []string{"false"}},
 	{field: "shutdownGracePeriod"},
 	{field: "shutdownGracePeriodCriticalPods"},
 	{field: "shutdownGracePeriodByPodPriority"},
