@@ -27,6 +27,15 @@ const hostEnv = "HOLDFAST_CONFORMANCE_HOST"
 // address is the host's, in its own network namespace.
 const address = "198.18.0.1"
 
+// setUp gives the host its address, $0, and its name, $1. Its cable ends in an empty
+// network namespace; the Summary's test wants a megabyte to have gone over it.
+const setUp = `hostname $1; echo "$0 $1" >>/etc/hosts; mkdir /var/lib/manifests
+ip netns add router
+ip link add eth0 up type veth peer name cable netns router
+ip -n router link set cable up; ip -n router address add 198.18.0.2/24 dev cable
+ip address add $0/24 dev eth0; ip route add default via 198.18.0.2
+busybox ping -qA -c 20 -s 60000 198.18.0.2`
+
 // kubeletConfig is as upstream's own runner sets a kubelet up. It lets anybody in,
 // which is nobody: the host's network leads nowhere.
 const kubeletConfig = `apiVersion: kubelet.config.k8s.io/v1beta1
@@ -43,6 +52,16 @@ serializeImagePulls: false
 evictionHard: {memory.available: 250Mi}
 kubeReserved: {cpu: 100m, memory: 100Mi}
 `
+
+// unusedImages are pulled when a test of image garbage collection tidies up, and run by
+// no test of the table. They become names of one empty image, which is pinned.
+var unusedImages = []string{
+	"docker.io/nfvpe/sriov-device-plugin:v3.1", "gcr.io/cadvisor/cadvisor:v0.47.2",
+	"registry.k8s.io/etcd:3.7.0-0", "registry.k8s.io/node-problem-detector/node-problem-detector:v1.35.2",
+	upstreams + "busybox@sha256:a9155b13325b2abef48e71de77bb8ac015412a566829f621d06bfae5c699b1b9",
+	upstreams + "ipc-utils:1.4", upstreams + "perl:5.26", upstreams + "volume/nfs:1.6.0",
+	upstreams + "node-perf/npb-ep:1.6.0", upstreams + "node-perf/npb-is:1.7.0", upstreams + "node-perf/pytorch-wide-deep:1.0.0",
+}
 
 // Inside reports whether this process was started by InHost.
 func Inside() bool { return os.Getenv(hostEnv) != "" }
@@ -62,8 +81,7 @@ func InHost(ctx context.Context, runtimeDir, logFile string, argv []string) (err
 	if err := host.Boot(ctx); err != nil {
 		return err
 	}
-	if _, err := host.Run(ctx, "sh", "-ec", `hostname $1; echo "$0 $1" >>/etc/hosts; mkdir /var/lib/manifests
-ip link add eth0 up type veth peer name cable; ip link set cable up; ip address add $0/24 dev eth0; ip route add default dev eth0`, address, nodeName); err != nil {
+	if _, err := host.Run(ctx, "sh", "-ec", setUp, address, nodeName); err != nil {
 		return err
 	}
 	cmd := host.Command(ctx, argv...)
@@ -92,9 +110,12 @@ func (j *Joined) Run(ctx context.Context, images []ociimage.Image, then func(Acc
 	plane, err := controlplane.New(controlplane.Config{
 		Dir: "/var/lib/controlplane", Program: filepath.Join(j.Bin, "tools", "controlplane"), Address: address,
 		Arguments: map[controlplane.Component][]string{
-			// As upstream's runner has it: the tests count a pod's volumes, and stop the
-			// kubelet for longer than a cluster would bear.
-			controlplane.APIServer:         {"--token-auth-file=" + tokens, "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition"},
+			// As upstream's runner has it: the tests count a pod's volumes, replace the
+			// kubelet's client CA, and stop it for longer than a cluster would bear.
+			controlplane.APIServer: {
+				"--token-auth-file=" + tokens, "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition",
+				"--kubelet-client-certificate=", "--kubelet-client-key=",
+			},
 			controlplane.ControllerManager: {"--node-monitor-grace-period=1h"},
 		},
 	})
@@ -131,11 +152,16 @@ func (j *Joined) startNode(ctx context.Context, plane *controlplane.Cluster, ima
 		os.WriteFile("/etc/units/kubelet-conformance.service", []byte(unit+"RemainAfterExit=yes\n"), 0o644),
 		registries.WriteHosts("/etc/containerd/certs.d", []registries.Mirror{{Registry: "registry.k8s.io", Endpoints: []registries.Endpoint{{URL: j.Mirror}}}}),
 		writeImages("/var/lib/images", images),
+		writeImage("/var/lib/images/unused.tar", ociimage.Image{Refs: unusedImages[:1], Files: map[string]ociimage.File{"/tmp": folder(0o755)}}),
 	); err != nil {
 		return err
 	}
-	const script = `for image in /var/lib/images/*; do "$0" --namespace=k8s.io images import $image; done; systemctl start kubelet-conformance`
-	if out, err := exec.CommandContext(ctx, "sh", "-ec", script, filepath.Join(j.Bin, "runtime", "ctr")).CombinedOutput(); err != nil {
+	const script = `for image in /var/lib/images/*; do "$0" --namespace=k8s.io images import $image; done
+"$0" --namespace=k8s.io images label "$1" io.cri-containerd.pinned=pinned
+"$0" --namespace=k8s.io images tag --local "$@"
+systemctl start kubelet-conformance`
+	args := append([]string{"-ec", script, filepath.Join(j.Bin, "runtime", "ctr")}, unusedImages...)
+	if out, err := exec.CommandContext(ctx, "sh", args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("start the node: %w: %s", err, out)
 	}
 	return nil
