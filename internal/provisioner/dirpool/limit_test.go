@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/test/disktest"
 )
 
 func TestProjectQuota(t *testing.T) {
@@ -20,6 +21,12 @@ func TestProjectQuota(t *testing.T) {
 			checkLimited(t, Pool(filepath.Join(dir, "pool")), ProjectQuota)
 		})
 	}
+	t.Run("counted and not enforced", func(t *testing.T) {
+		device, dir := testenv.LoopDevice(t, 32*mib), t.TempDir()
+		disktest.Run(t, "mkfs.ext4", "-q", "-I", "256", "-O", "quota,project", device)
+		disktest.Mount(t, device, dir, "ext4") // without prjquota
+		checkUnlimited(t, Pool(dir))
+	})
 }
 
 // checkUnlimited tests a pool on a filesystem that enforces no quota.
