@@ -53,6 +53,8 @@ func TestExpansion(t *testing.T) {
 	other.Spec.ClaimRef.UID = "other"
 	csi := local("1Gi")
 	csi.Spec.Local, csi.Spec.CSI = nil, &corev1.CSIPersistentVolumeSource{}
+	directory := local("1Gi")
+	directory.Annotations = map[string]string{"pv.kubernetes.io/provisioned-by": "directory.holdfast.dev"}
 	lost := claimOf("2Gi", "1Gi")
 	lost.Status.Phase = corev1.ClaimLost
 	tests := []struct {
@@ -72,6 +74,7 @@ func TestExpansion(t *testing.T) {
 		{"the node could not, and less is wanted", told(claimOf("1536Mi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizeInfeasible), local("2Gi"), "1536Mi"},
 		{"another's volume", claimOf("2Gi", "1Gi"), other, ""},
 		{"a driver's volume", claimOf("2Gi", "1Gi"), csi, ""},
+		{"a directory volume", claimOf("2Gi", "1Gi"), directory, ""},
 		{"not bound", lost, local("1Gi"), ""},
 	}
 	for _, tt := range tests {
@@ -117,13 +120,15 @@ func TestExpand(t *testing.T) {
 		if diff := cmp.Diff(got.Status, want.Status, cmpopts.IgnoreTypes(metav1.Time{})); diff != "" {
 			t.Errorf("status: got -, want +:\n%s", diff)
 		}
+		// A pass that runs ahead of the informers repeats them, and the fake knows no conflicts.
 		var changes []string
 		for _, action := range client.Actions() {
-			if verb := action.GetVerb(); verb != "list" && verb != "watch" && verb != "get" {
-				changes = append(changes, verb+" "+action.GetResource().Resource)
+			verb := action.GetVerb()
+			if change := verb + " " + action.GetResource().Resource; verb != "list" && verb != "watch" && verb != "get" && !slices.Contains(changes, change) {
+				changes = append(changes, change)
 			}
 		}
-		if diff := cmp.Diff(slices.Compact(changes), []string{"patch persistentvolumes", "update persistentvolumeclaims"}); diff != "" {
+		if diff := cmp.Diff(changes, []string{"patch persistentvolumes", "update persistentvolumeclaims"}); diff != "" {
 			t.Errorf("changes: got -, want +:\n%s", diff)
 		}
 		cancel()
