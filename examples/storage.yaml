@@ -4,8 +4,8 @@
 #   holdfast kubectl get pvc notes
 #   holdfast disks
 #
-# The data outlives the pod, edits of it, and reboots. It is deleted with the claim,
-# and so when this file leaves the folder: docs/disks.md says how to keep it.
+# The data outlives the pod, reboots, and this file. To delete it, remove the file
+# and then the claim: holdfast kubectl delete pvc notes
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

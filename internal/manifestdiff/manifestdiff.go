@@ -68,8 +68,11 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 	}
 	for _, d := range old {
 		c := Change{Action: Remove, Object: d.Key.String(), Place: place(d)}
-		if _, is := d.Object.(*v1.Pod); is {
+		switch d.Object.(type) {
+		case *v1.Pod:
 			c.Effect = "the pod ends"
+		case *v1.PersistentVolumeClaim:
+			c.Effect = "it stays in the API if its data would be destroyed with it"
 		}
 		changes = append(changes, c)
 	}

@@ -140,7 +140,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 	if err := kubelet.WithdrawShutdown(in.ID); err != nil {
 		return nil, notes, fmt.Errorf("take back what logind was told: %w", err)
 	}
-	step("removing volumes, store, credentials and logs")
+	step("removing pods' own volumes, store, credentials and logs")
 	if last.ManifestDir != "" && last.ManifestDir != in.ManifestDir() {
 		kept = append(kept, last.ManifestDir)
 	}

@@ -113,6 +113,17 @@ func (n *node) measured(pod string, ok func(statsapi.FsStats) error) {
 	})
 }
 
+// ended waits until a pod is gone from the API.
+func (n *node) ended(pod string) {
+	n.t.Helper()
+	n.eventually(pod+" is gone", func() error {
+		if n.pod(pod) != nil {
+			return errors.New("it is there")
+		}
+		return nil
+	})
+}
+
 func isZero(t *testing.T, device string) bool {
 	t.Helper()
 	data, err := os.ReadFile(device)
@@ -140,8 +151,7 @@ func testDiskLoop(n *node, device, discovery string) {
 	n.wipe(name, "yes", true, "is wiped")
 	first := n.disk(device, lifecycle.StateOffered)
 
-	manifest := claimAndPod("tenant", "16Mi", "storageClassName: ssd")
-	n.write("tenant.yaml", manifest)
+	n.write("tenant.yaml", claimAndPod("tenant", "16Mi", "storageClassName: ssd"))
 	n.running("tenant-edge-1")
 	n.kubectl("exec", "tenant-edge-1", "--", "/demo", "burn", "disk", "/data/secret", "4Mi")
 	n.measured("tenant-edge-1", func(s statsapi.FsStats) error {
@@ -151,6 +161,8 @@ func testDiskLoop(n *node, device, discovery string) {
 	n.wipe(name, "yes", false, "claim default/tenant has it")
 
 	n.remove("tenant.yaml")
+	n.ended("tenant-edge-1")
+	n.kubectl("delete", "pvc", "tenant")
 	again := n.disk(device, lifecycle.StateOffered)
 	if first.LastWipe == nil || again.LastWipe == nil || !again.LastWipe.Started.After(first.LastWipe.Started) {
 		t.Errorf("the wipes on record: %+v, then %+v; want a new one", first.LastWipe, again.LastWipe)
@@ -211,7 +223,15 @@ func testDefaultClass(n *node) {
 
 	kill(n.t, n.report().PID)
 	n.remove("gone.yaml")
+	n.remove("kept.yaml")
 	n.up()
+	n.ended("kept-edge-1")
+	n.write("kept.yaml", claimAndPod("kept", "1Mi", ""))
+	n.running("kept-edge-1")
+	if err := wants(n.kubectl("exec", "kept-edge-1", "--", "/demo", "cat", "/data/note"), "still here"); err != nil {
+		n.t.Errorf("after its file has left and come back: %v", err)
+	}
+	n.kubectl("delete", "pvc", "gone")
 	n.eventually("the data goes with its claim", func() error { return absent(gone.Path) })
 
 	data := "the data of the directory volumes in " + filepath.Join(n.root, "volumes")

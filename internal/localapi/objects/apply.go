@@ -8,9 +8,12 @@ import (
 	"maps"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/manifest"
 )
@@ -130,6 +133,12 @@ func (a *Applier) prune(ctx context.Context, docs []manifest.Document) bool {
 	// Whoever deleted it, it is to be made again if it comes back.
 	maps.DeleteFunc(a.applied, func(key manifest.Key, _ manifest.Document) bool { return !wanted[key] })
 	done := true
+	holding, err := a.holdingData(ctx)
+	if err != nil {
+		a.logPrune(ctx, "PersistentVolume", err)
+		return false
+	}
+	spared := map[manifest.Key]bool{}
 	for _, kind := range slices.Backward(kinds) { // what needs others goes before them
 		list, err := resources[kind].in(a.cfg.Client, "").List(ctx, metav1.ListOptions{LabelSelector: Label})
 		if err != nil {
@@ -142,13 +151,43 @@ func (a *Applier) prune(ctx context.Context, docs []manifest.Document) bool {
 			if wanted[key] || !ours(&obj) || obj.GetDeletionTimestamp() != nil {
 				continue
 			}
+			if holding[key] && obj.GetLabels()[Label] != LabelAdopted {
+				if !a.spared[key] {
+					a.cfg.Log.Info("kept an object that left the manifest folder, because a volume's data would go with it; delete it with kubectl", "object", key.String())
+				}
+				spared[key] = true
+				continue
+			}
 			if err := a.remove(ctx, key, &obj); err != nil {
 				a.logPrune(ctx, key.String(), err)
 				done = false
 			}
 		}
 	}
+	a.spared = spared
 	return done
+}
+
+// holdingData returns the claims whose deletion would have a provisioner destroy data,
+// and their namespaces.
+func (a *Applier) holdingData(ctx context.Context) (map[manifest.Key]bool, error) {
+	list, err := resources["PersistentVolume"].in(a.cfg.Client, "").List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	holding := map[manifest.Key]bool{}
+	for _, obj := range list.Items {
+		var pv corev1.PersistentVolume
+		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(obj.Object, &pv); err != nil {
+			return nil, err
+		}
+		destroyed := pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete && pv.Annotations[volume.AnnDynamicallyProvisioned] != ""
+		if ref := pv.Spec.ClaimRef; destroyed && ref != nil && pv.Status.Phase != corev1.VolumeReleased {
+			holding[manifest.Key{Kind: "PersistentVolumeClaim", Namespace: ref.Namespace, Name: ref.Name}] = true
+			holding[manifest.Key{Kind: "Namespace", Name: ref.Namespace}] = true
+		}
+	}
+	return holding, nil
 }
 
 func (a *Applier) logPrune(ctx context.Context, what string, err error) {

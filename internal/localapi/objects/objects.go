@@ -6,7 +6,8 @@
 // [Label] and has [Manager] among its field managers; both together, because a
 // label alone can be written by anybody. An object that was there before is
 // adopted: when it leaves the folder, the folder's fields are given up and the
-// object stays.
+// object stays. So does a claim whose data would be destroyed with it, and its
+// namespace: moving a file away and back is how people restart a static pod.
 //
 // An Applier has one goroutine, its Run. It never deletes on the word of a set
 // that nobody has: it waits for the first Update.
@@ -82,6 +83,7 @@ type Applier struct {
 
 	// Run's own.
 	applied map[manifest.Key]manifest.Document // what the API has taken
+	spared  map[manifest.Key]bool              // what has left the folder and was said to stay
 	faults  []manifest.Fault
 }
 

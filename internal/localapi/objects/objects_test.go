@@ -444,3 +444,57 @@ func TestNothingBeforeUpdate(t *testing.T) {
 	r := start(t, nil) // a call would panic
 	r.stop()
 }
+
+func TestDataOutlivesItsManifest(t *testing.T) {
+	client, dyn := api(t)
+	ctx, core := t.Context(), client.CoreV1()
+	volume := func(policy string) string {
+		return `apiVersion: v1
+kind: PersistentVolume
+metadata: {name: disk, annotations: {pv.kubernetes.io/provisioned-by: example.com}}
+spec:
+  capacity: {storage: 1Gi}
+  accessModes: [ReadWriteOnce]
+  hostPath: {path: /srv/disk}
+  claimRef: {namespace: shop, name: claim}
+  persistentVolumeReclaimPolicy: ` + policy
+	}
+	deleted := func(obj metav1.Object, err error) bool {
+		return apierrors.IsNotFound(err) || err == nil && obj.GetDeletionTimestamp() != nil
+	}
+	await := func(want string) {
+		t.Helper()
+		eventually(t, func() string {
+			var left []string
+			if !deleted(core.Namespaces().Get(ctx, "unused", metav1.GetOptions{})) { // pruned last
+				left = append(left, "unused")
+			}
+			if !deleted(core.Namespaces().Get(ctx, "shop", metav1.GetOptions{})) {
+				left = append(left, "shop")
+			}
+			if !deleted(core.PersistentVolumeClaims("shop").Get(ctx, "claim", metav1.GetOptions{})) {
+				left = append(left, "claim")
+			}
+			if got := strings.Join(left, " "); got != want {
+				return "left: " + got + "; want: " + want
+			}
+			return ""
+		})
+	}
+	r := start(t, dyn)
+	r.Update(docs(t, volume("Delete")+`
+---
+{apiVersion: v1, kind: Namespace, metadata: {name: shop}}
+---
+{apiVersion: v1, kind: Namespace, metadata: {name: unused}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: claim, namespace: shop}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}`))
+	await("unused shop claim")
+	r.Update(docs(t, volume("Delete")))
+	await("shop claim")
+	r.Update(docs(t, volume("Retain")))
+	await("")
+}
