@@ -132,7 +132,8 @@ func (e *metaEncoder) appendJSON(b []byte, m *inventory.Meta) []byte {
 			tail = appendString(append(appendString(append(tail, before...), key), ':'), value)
 			before, after = ",", "}}"
 		}
-		e.labels, e.tail = m.Labels, append(tail, after...)
+		tail = append(tail, after...)
+		e.labels, e.tail = m.Labels, tail
 	}
 	b = appendString(append(b, `"metadata":{"name":`...), m.Name)
 	if m.Namespace != "" {

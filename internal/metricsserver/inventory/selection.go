@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// SkipAnnotation, set to "true" on a node, keeps it from being scraped.
+// SkipAnnotation keeps a node from being scraped if it is "true".
 const SkipAnnotation = "metrics.holdfast.dev/skip"
 
 // A Selection says which nodes are scraped. The zero value selects all without SkipAnnotation.
