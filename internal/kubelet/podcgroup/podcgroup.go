@@ -24,7 +24,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -77,6 +79,8 @@ type Manager struct {
 	mu         sync.Mutex          // guards the fields below, and keeps two pods from making a shared parent at once
 	burstable  map[types.UID]int64 // thousandths of a CPU asked for by each burstable pod
 	units      units
+	present    map[types.UID]bool // pods that may have a group
+	listed     time.Time          // when present was last completed from the filesystems
 	resolved   bool
 	topIsReady bool
 }
@@ -98,7 +102,7 @@ func newManager(cfg Config, t tree) (*Manager, error) {
 	if len(t.dirs) == 0 {
 		return nil, errors.New("no cgroup filesystem is mounted")
 	}
-	m := &Manager{cfg: cfg, tree: t, burstable: map[types.UID]int64{}, units: units{told: map[string]properties{}}, resolved: cfg.Driver == nil}
+	m := &Manager{cfg: cfg, tree: t, burstable: map[types.UID]int64{}, present: map[types.UID]bool{}, units: units{told: map[string]properties{}}, resolved: cfg.Driver == nil}
 	m.layout.Store(newLayout(Driver{}, cfg.Parent))
 	return m, nil
 }
@@ -140,6 +144,7 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	if err := m.ensureTopLocked(ctx); err != nil {
 		return "", err
 	}
+	m.present[pod.UID] = true
 	want := limitsOf(pod, m.cfg.PidsLimit)
 	group := m.layout.Load().pod(want.class, pod.UID)
 	if err := m.makeLocked(ctx, group, podProperties(m.V2(), want)); err != nil {
@@ -256,6 +261,7 @@ func (m *Manager) remove(ctx context.Context, uid types.UID) error {
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("remove cgroups of pod %s: %w", uid, err)
 	}
+	delete(m.present, uid)
 	if _, ok := m.burstable[uid]; ok {
 		delete(m.burstable, uid)
 		return m.weighBurstableLocked(ctx)
@@ -288,10 +294,7 @@ func (m *Manager) List() ([]types.UID, error) {
 // Sweep removes the groups of all pods that are not known. One that still has
 // processes is left for the next sweep: its containers are being stopped.
 func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
-	if err := m.Resolve(ctx); err != nil {
-		return err
-	}
-	uids, err := m.List()
+	uids, err := m.withGroups(ctx)
 	if err != nil {
 		return err
 	}
@@ -309,6 +312,30 @@ func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// relistPeriod is how long a group that somebody else made may go unnoticed by Sweep.
+const relistPeriod = 30 * time.Second
+
+// withGroups returns the pods that may have a group. Listing every hierarchy for each
+// sweep would be a seventh of an idle agent's work.
+func (m *Manager) withGroups(ctx context.Context) ([]types.UID, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := m.resolveLocked(ctx); err != nil {
+		return nil, err
+	}
+	if time.Since(m.listed) >= relistPeriod {
+		uids, err := m.List()
+		if err != nil {
+			return nil, err
+		}
+		for _, uid := range uids {
+			m.present[uid] = true
+		}
+		m.listed = time.Now()
+	}
+	return slices.Collect(maps.Keys(m.present)), nil
 }
 
 // RemoveAll removes every group of this instance: its parent and all below,

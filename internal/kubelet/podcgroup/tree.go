@@ -74,6 +74,9 @@ func (t tree) make(group string) error {
 		if !t.unified && mount == t.dirs[""] {
 			continue // hybrid: nothing to limit there; only its removal matters
 		}
+		if !t.unified && mount != t.dirs["cpuset"] && unix.Access(filepath.Join(mount, group), unix.F_OK) == nil {
+			continue // it is there, and needs nothing from those above
+		}
 		dir := mount
 		for part := range strings.SplitSeq(strings.Trim(group, "/"), "/") {
 			if t.unified {
