@@ -326,6 +326,7 @@ func TestErrors(t *testing.T) {
 		{"GET", v1 + "/pods?labelSelector=a+b", "", 400, "unable to parse requirement"},
 		{"GET", v1 + "/pods?limit=many", "", 400, "strconv.ParseInt"},
 		{"GET", v1 + "/pods?fieldSelector=spec.nodeName%3Dn1", "", 400, `"spec.nodeName" is not a known field selector: only "metadata.name", "metadata.namespace"`},
+		{"GET", v1 + "/pods?resourceVersionMatch=Exact", "", 422, `ListOptions.meta.k8s.io "" is invalid`},
 		{"GET", v1 + "/pods?includeObject=All", asTable, 400, "includeObject"},
 		{"GET", v1 + "/pods", "application/cbor", 406, "only the following media types are accepted: application/json, application/yaml, application/vnd.kubernetes.protobuf"},
 		{"GET", v1 + "/pods", respond.Protobuf + ";as=Table;g=meta.k8s.io;v=v1", 406, "only the following"},

@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/apis/meta/internalversion"
+	"k8s.io/apimachinery/pkg/apis/meta/internalversion/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
@@ -59,9 +61,7 @@ func parseQuery(r *http.Request, info *request.RequestInfo, res *resource) (*que
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("includeObject: Invalid value: %q: must be 'Metadata', 'Object', 'None', or empty", q.include))
 	}
 	if q.list {
-		if err := q.parseSelectors(params); err != nil {
-			return nil, apierrors.NewBadRequest(err.Error())
-		}
+		return q, q.parseListOptions(params)
 	}
 	return q, nil
 }
@@ -83,16 +83,22 @@ func (q *query) offers(res *resource, f respond.Format) bool {
 	}
 }
 
-func (q *query) parseSelectors(params url.Values) (err error) {
-	var options metav1.ListOptions
-	if err := metav1.Convert_url_Values_To_v1_ListOptions(&params, &options, nil); err != nil {
-		return err
+func (q *query) parseListOptions(params url.Values) error {
+	var versioned metav1.ListOptions
+	var options internalversion.ListOptions
+	err := metav1.Convert_url_Values_To_v1_ListOptions(&params, &versioned, nil)
+	if err == nil {
+		err = internalversion.Convert_v1_ListOptions_To_internalversion_ListOptions(&versioned, &options, nil)
 	}
-	if q.labels, err = labels.Parse(options.LabelSelector); err != nil {
-		return err
+	if err == nil {
+		q.labels = options.LabelSelector
+		q.fields, err = options.FieldSelector.Transform(runtime.DefaultMetaV1FieldSelectorConversion)
 	}
-	if q.fields, err = fields.ParseAndTransformSelector(options.FieldSelector, runtime.DefaultMetaV1FieldSelectorConversion); err != nil {
-		return err
+	if err != nil {
+		return apierrors.NewBadRequest(err.Error())
+	}
+	if invalid := validation.ValidateListOptions(&options, true); len(invalid) > 0 {
+		return apierrors.NewInvalid(schema.GroupKind{Group: metav1.GroupName, Kind: "ListOptions"}, "", invalid)
 	}
 	if namespace, ok := q.fields.RequiresExactMatch("metadata.namespace"); ok && q.namespace == "" {
 		q.namespace = namespace
