@@ -27,6 +27,7 @@ func TestTwoNodes(t *testing.T) {
 		run  func(*cluster)
 	}{
 		{"workloads run, and pods reach each other", (*cluster).workloads},
+		{"a Job whose container restarts by its own rule completes", (*cluster).restartRule},
 		{"kubectl works", (*cluster).commands},
 		{"objects and tokens reach pods", (*cluster).objects},
 		{"a budget holds evictions back, and a drained node is left", (*cluster).drain},
@@ -253,4 +254,28 @@ func (c *cluster) allowed() {
 	for _, request := range c.refused() {
 		c.t.Errorf("forbidden: %s", request)
 	}
+}
+
+// restartRule holds that the Job controller never sees a pod fail whose container the
+// node starts again.
+func (c *cluster) restartRule() {
+	c.apply(`apiVersion: batch/v1
+kind: Job
+metadata: {name: twice}
+spec:
+  podFailurePolicy:
+    rules: [{action: FailJob, onExitCodes: {operator: In, values: [1]}}]
+  template:
+    spec:
+      restartPolicy: Never
+      containers:
+      - name: main
+        image: ` + busyboxImage + `
+        imagePullPolicy: Never
+        restartPolicy: OnFailure
+        command: [sh, -c, 'test -e /state/ran || { : >/state/ran; exit 1; }']
+        volumeMounts: [{name: state, mountPath: /state}]
+      volumes: [{name: state, emptyDir: {}}]
+`)
+	c.eventually("the Job succeeds and no pod fails", prints("1/"), "get", "job", "twice", "-o", "jsonpath={.status.succeeded}/{.status.failed}")
 }
