@@ -190,7 +190,7 @@ linters:
       - path: _test\.go
         linters: [forbidigo, noctx, unparam]
       # Programs: theirs is the process, its output and its first context.
-      - path: (cmd|bench|test)/.*main\.go
+      - path: (cmd|bench|hack|test)/.*main\.go
         linters: [forbidigo]
 formatters:
   enable: [gofumpt, goimports]
