@@ -135,7 +135,9 @@ func (j *Joined) Run(ctx context.Context, images []ociimage.Image, then func(Acc
 		err = then(Access{Host: plane.URL(), Token: token, Endpoint: "unix:///run/containerd/containerd.sock"})
 	}
 	stop()
-	<-ended
+	if errPlane := <-ended; !errors.Is(errPlane, context.Canceled) {
+		err = errors.Join(err, errPlane)
+	}
 	return err
 }
 
