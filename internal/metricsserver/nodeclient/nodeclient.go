@@ -134,9 +134,10 @@ func (c *Client) Usage(ctx context.Context, t *store.Target) (*store.Report, err
 }
 
 func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.Reader, *reportBuilder) error) (*store.Report, error) {
+	asked := time.Now()
 	err := c.get(ctx, k, &u, func(body io.Reader, header http.Header) error {
 		k.report.begin(time.Now())
-		k.report.URL, k.report.Trust = u.String(), k.conn.trust
+		k.report.URL, k.report.Trust, k.report.Asked = u.String(), k.conn.trust, asked
 		k.report.Clock, _ = http.ParseTime(header.Get("Date")) // optional
 		if err := read(body, &k.report); err != nil {
 			return err

@@ -79,6 +79,7 @@ type step struct {
 
 	first    bool          // there is no earlier report
 	elapsed  time.Duration // since the earlier report, by our clock
+	latency  time.Duration // of this report or the earlier, whichever took longer
 	clockSet bool          // the node's clock jumped meanwhile
 }
 
@@ -137,10 +138,10 @@ func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration
 		return 0, 0, gapNoProgress
 	case used < 0:
 		return 0, 0, gapReset
-	case st.clockSet || window <= 0 || (window-s.BaseAge).Abs() > cacheTolerance:
+	case st.clockSet || window <= 0 || (window-s.BaseAge).Abs() > cacheTolerance+st.latency:
 		// Our clock knows when samples arrived, not when they were taken. It is the
-		// second choice, after the usage that the previous sample gave.
-		if s.Gap == gapNone && s.Window > 0 || s.returned(sample) {
+		// second choice, after holding the last usage once.
+		if s.Gap != gapClock && s.Window > 0 || s.returned(sample) {
 			return 0, 0, gapClock
 		}
 		window = s.BaseAge.Truncate(time.Millisecond)

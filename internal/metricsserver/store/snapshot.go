@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"slices"
 	"sort"
 	"strings"
@@ -10,8 +11,9 @@ import (
 // A Snapshot is the usage of one node and its pods, and all that is needed to compute the
 // next. It is immutable.
 type Snapshot struct {
-	Received time.Time // by our clock
-	Clock    time.Time // see Report
+	Received time.Time     // by our clock
+	Clock    time.Time     // see Report
+	Latency  time.Duration // Clock was read at most so long before Received
 	Node     Series
 	Pods     []Pod // sorted by namespace and name
 }
@@ -119,12 +121,17 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 		prev, st.first = &Snapshot{Received: st.now}, true
 	}
 	st.elapsed = st.now.Sub(prev.Received)
+	latency := st.now.Sub(cmp.Or(r.Asked, st.now))
+	st.latency = max(latency, prev.Latency)
 	if !r.Clock.IsZero() && !prev.Clock.IsZero() {
-		st.clockSet = (r.Clock.Sub(prev.Clock) - st.elapsed).Abs() > clockTolerance
+		// A late answer looks like a clock set back, and the one after it like a clock set forward.
+		gained := r.Clock.Sub(prev.Clock.Add(st.elapsed))
+		st.clockSet = gained < -latency-clockTolerance || gained > prev.Latency+clockTolerance
 	}
 	s := &Snapshot{
 		Received: st.now,
 		Clock:    r.Clock,
+		Latency:  latency,
 		Node:     st.advance(prev.Node, r.Node),
 		Pods:     make([]Pod, 0, min(len(prev.Pods), len(r.Containers))),
 	}

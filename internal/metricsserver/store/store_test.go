@@ -89,6 +89,7 @@ func TestRates(t *testing.T) {
 		"slightly above capacity":       warm(scrape{30, 2515, old, "96000m/15s"}),
 		"clock set back":                warm(scrape{0, 1018, old, held}, scrape{15, 1021, old, "200m/15s"}),
 		"clock set forward":             warm(scrape{3630, 1018, old, held}, scrape{3645, 1021, old, "200m/15s"}),
+		"clock set after a repeat":      warm(scrape{15, 1015, old, held}, scrape{3635, 1035, old, held}),
 		"clock stands still":            {{0, 1000, old, ""}, {0, 1003, old, "200m/15s"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -118,6 +119,24 @@ func TestSmallClockStep(t *testing.T) {
 				t.Errorf("scrape %d: %q", i, got)
 			}
 			time.Sleep(period)
+		}
+	})
+}
+
+// By our clock, the window after an answer that took 40 s is 20 s long, and has a minute of usage.
+func TestLateAnswerIsNoClockStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(Config{Resolution: time.Minute})
+		s.Add(target("a"))
+		for i, delay := range []time.Duration{0, 0, 9 * time.Second, 0, 40 * time.Second, 0} {
+			r := report(container("", sample(float64(60*i), float64(1000+60*i), -9000)))
+			r.Asked, r.Clock = time.Now(), time.Now()
+			time.Sleep(delay)
+			put(s, "a", r)
+			if got := served(s, "a"); i > 0 && got != "1000m/1m0s" {
+				t.Errorf("scrape %d: %q", i, got)
+			}
+			time.Sleep(time.Minute - delay)
 		}
 	})
 }
