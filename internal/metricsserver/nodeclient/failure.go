@@ -107,7 +107,7 @@ func statusFailure(code int, path string, said []byte) *scrapestatus.Failure {
 		return failure(scrapestatus.Unauthorized, "%s", message)
 	case code == http.StatusForbidden:
 		f := failure(scrapestatus.Forbidden, "%s", message)
-		f.Remedy = fmt.Sprintf(`add the rule {apiGroups: [""], resources: [nodes/%s], verbs: [get]} to the metrics server's ClusterRole`, subresource(path))
+		f.Remedy = forbiddenRemedy(path)
 		return f
 	case code == http.StatusNotFound:
 		return failure(scrapestatus.NotFound, "%s", message)
@@ -118,10 +118,11 @@ func statusFailure(code int, path string, said []byte) *scrapestatus.Failure {
 	}
 }
 
-// subresource returns the subresource of nodes by which a kubelet authorizes a path.
-func subresource(path string) string {
+// forbiddenRemedy names the rule by which a kubelet authorizes a path, unless that is
+// nodes/proxy: a node chooses its own path, and receives the token that would gain the right.
+func forbiddenRemedy(path string) string {
 	if first, _, _ := strings.Cut(path[1:], "/"); first == "metrics" || first == "stats" {
-		return first
+		return fmt.Sprintf(`add the rule {apiGroups: [""], resources: [nodes/%s], verbs: [get]} to the metrics server's ClusterRole`, first)
 	}
-	return "proxy"
+	return "put a path below /metrics in the node's annotation metrics.k8s.io/resource-metrics-path; do not grant nodes/proxy, which allows running commands in every pod"
 }

@@ -99,7 +99,7 @@ func (f *fixture) checkReport(r *store.Report) {
 	if got, want := strings.Join(names, " "), "shop/db/sql shop/web/app shop/web/proxy"; got != want {
 		f.t.Errorf("containers %q, want %q", got, want)
 	}
-	if r.Node.CPU == 0 || r.Node.Memory != kubeletsim.NodeMemory || r.Node.Swap != kubeletsim.NodeSwap || r.Clock.IsZero() || r.Warning != nil {
+	if r.Node.CPU == 0 || r.Node.Memory != kubeletsim.NodeMemory || r.Node.Swap != kubeletsim.NodeSwap || r.Clock.IsZero() || r.Asked.IsZero() || r.Warning != nil {
 		f.t.Errorf("node %+v, clock %v, warning %v", r.Node, r.Clock, r.Warning)
 	}
 }
@@ -149,6 +149,8 @@ func TestPathAnnotation(t *testing.T) {
 	f.checkReport(f.usage())
 	f.target.Path = "@example.com/ HTTP/1.1\r\nX: y"
 	f.fails(scrapestatus.NotFound, "https://127.0.0.1:")
+	f.SetFault(kubeletsim.Answer(http.StatusForbidden, ""))
+	f.fails(scrapestatus.Forbidden, "do not grant nodes/proxy")
 }
 
 func TestDisk(t *testing.T) {
