@@ -2,6 +2,7 @@ package serving
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"runtime/debug"
@@ -26,6 +27,10 @@ func newParser() request.RequestInfoFactory {
 // ServeHTTP answers one request.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.logPanic(r)
+	if err := setDeadline(w, time.Now().Add(s.cfg.RequestTimeout)); err != nil {
+		respond.Error(w, r, err)
+		return
+	}
 	id := r.Header.Get("Audit-Id") // the aggregator's, by which its audit log knows the request
 	if id == "" {
 		id = string(uuid.NewUUID())
@@ -64,17 +69,24 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, info *request.Req
 		return apierrors.NewTooManyRequests("Too many requests, please try again later.", 1)
 	}
 	ctx := request.WithRequestInfo(r.Context(), info)
-	if !strings.HasPrefix(r.URL.Path, profilesPath) { // a profile takes as long as it is asked to
-		deadline := time.Now().Add(s.cfg.RequestTimeout)
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, deadline)
-		defer cancel()
-		if err := http.NewResponseController(w).SetWriteDeadline(deadline); err != nil {
+	if strings.HasPrefix(r.URL.Path, profilesPath) { // a profile takes as long as it is asked to
+		if err := setDeadline(w, time.Time{}); err != nil {
 			return err
 		}
+	} else {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, s.cfg.RequestTimeout)
+		defer cancel()
 	}
 	s.mux.ServeHTTP(w, r.WithContext(ctx))
 	return nil
+}
+
+// setDeadline bounds the wait for a client that does not read the response, or does not send
+// the body that it announced: net/http reads a body even if the handler does not.
+func setDeadline(w http.ResponseWriter, deadline time.Time) error {
+	control := http.NewResponseController(w)
+	return errors.Join(control.SetReadDeadline(deadline), control.SetWriteDeadline(deadline))
 }
 
 // logPanic shows what net/http would log at debug level only.

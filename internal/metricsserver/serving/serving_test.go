@@ -236,3 +236,21 @@ func TestClientThatDoesNotRead(t *testing.T) {
 		t.Errorf("got %v, want a deadline", err)
 	}
 }
+
+func TestStrangerThatSendsNoBody(t *testing.T) {
+	r := start(t, func(c *Config) { c.RequestTimeout = 50 * time.Millisecond })
+	for _, path := range []string{"/livez", "/metrics", profilesPath} {
+		conn, err := tls.Dial("tcp", r.address(), r.transport.TLSClientConfig)
+		if err != nil {
+			t.Fatal(err)
+		}
+		fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n", path)
+		if err := conn.SetDeadline(time.Now().Add(time.Minute)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("%s: the server keeps the connection", path)
+		}
+		net.Conn(conn).Close()
+	}
+}
