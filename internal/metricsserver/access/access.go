@@ -8,6 +8,7 @@ package access
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -34,7 +35,16 @@ const (
 	reviewTimeout = 10 * time.Second
 	reviewRetries = 3
 	retryPause    = 250 * time.Millisecond // the first
+
+	// strangerQPS and strangerBurst limit the reviews that anybody can cause: of tokens, and
+	// of anonymous requests. They are upstream's limits for all reviews; here a flood does
+	// not hold up the users whom the front proxy names.
+	strangerQPS   = 200
+	strangerBurst = 400
 )
+
+// errFlood is the answer to a stranger beyond those limits.
+var errFlood = apierrors.NewTooManyRequests("Too many requests, please try again later.", 1)
 
 // A Policy is what an operator chooses.
 type Policy struct {
@@ -61,6 +71,7 @@ type Guard struct {
 	tokens    *cache[authenticationv1.TokenReviewStatus]
 	decisions *cache[authorizationv1.SubjectAccessReviewStatus]
 	warnings  flowcontrol.PassiveRateLimiter // anybody can cause one
+	strangers flowcontrol.PassiveRateLimiter
 }
 
 // New returns a Guard.
@@ -68,6 +79,7 @@ func New(cfg Config) *Guard {
 	return &Guard{
 		cfg: cfg, chains: newCache[verdict](), warnings: flowcontrol.NewTokenBucketPassiveRateLimiter(1.0/60, 2),
 		tokens: newCache[authenticationv1.TokenReviewStatus](), decisions: newCache[authorizationv1.SubjectAccessReviewStatus](),
+		strangers: flowcontrol.NewTokenBucketPassiveRateLimiter(strangerQPS, strangerBurst),
 	}
 }
 
@@ -75,6 +87,9 @@ func New(cfg Config) *Guard {
 // that the user is in system:masters, as the aggregator is when it checks availability.
 func (g *Guard) Admit(r *http.Request, info *request.RequestInfo) (privileged bool, err error) {
 	who, err := g.authenticate(r)
+	if errors.Is(err, errFlood) {
+		return false, errFlood
+	}
 	if err != nil {
 		g.cfg.Log.Debug("request not authenticated", "path", r.URL.Path, "err", err)
 		return false, apierrors.NewUnauthorized("Unauthorized")
@@ -90,6 +105,9 @@ func (g *Guard) Admit(r *http.Request, info *request.RequestInfo) (privileged bo
 		return false, nil
 	}
 	decision, err := g.authorize(r.Context(), question(who, info))
+	if errors.Is(err, errFlood) {
+		return false, errFlood
+	}
 	if err != nil {
 		return false, apierrors.NewServiceUnavailable("the request cannot be authorized: the cluster's API server did not review it (see this server's log)")
 	}
@@ -136,6 +154,9 @@ func (g *Guard) authorize(ctx context.Context, spec authorizationv1.SubjectAcces
 		return status, err
 	}
 	return g.decisions.get(key, func() (authorizationv1.SubjectAccessReviewStatus, time.Duration, error) {
+		if spec.User == user.Anonymous && !g.strangers.TryAccept() {
+			return authorizationv1.SubjectAccessReviewStatus{}, 0, errFlood
+		}
 		review := authorizationv1.SubjectAccessReview{
 			TypeMeta: metav1.TypeMeta{APIVersion: "authorization.k8s.io/v1", Kind: "SubjectAccessReview"}, Spec: spec,
 		}

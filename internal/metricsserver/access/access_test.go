@@ -191,3 +191,26 @@ func TestAdmit(t *testing.T) {
 		check(ann, podsOf("hers"), 0, "Unauthorized")
 	})
 }
+
+func TestStrangersCannotFloodTheAPIServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ca := newAuthority(t)
+		g, api := newGuard(t, TrustConfig{ClientCAFile: ca.CertFile()})
+		for i := range 2 * strangerBurst {
+			r := from(t, nil, "")
+			if i%2 == 0 {
+				r.Header.Set("Authorization", fmt.Sprint("Bearer ", i))
+			}
+			_, err := g.Admit(r, &request.RequestInfo{Path: fmt.Sprint("/", i)})
+			if err == nil || apierrors.IsTooManyRequests(err) != (i >= strangerBurst) {
+				t.Fatalf("request %d: %v", i, err)
+			}
+		}
+		if api.asked != strangerBurst {
+			t.Errorf("%d reviews, want %d", api.asked, strangerBurst)
+		}
+		if _, err := g.Admit(from(t, ca, "ann"), &request.RequestInfo{IsResourceRequest: true, Namespace: "hers"}); err != nil {
+			t.Errorf("a user, meanwhile: %v", err)
+		}
+	})
+}

@@ -127,6 +127,9 @@ func (g *Guard) byToken(r *http.Request) (who authenticationv1.UserInfo, err err
 		return who, nil
 	}
 	status, err := g.tokens.get([]byte(token), func() (authenticationv1.TokenReviewStatus, time.Duration, error) {
+		if !g.strangers.TryAccept() {
+			return authenticationv1.TokenReviewStatus{}, 0, errFlood
+		}
 		review := authenticationv1.TokenReview{
 			TypeMeta: metav1.TypeMeta{APIVersion: "authentication.k8s.io/v1", Kind: "TokenReview"},
 			Spec:     authenticationv1.TokenReviewSpec{Token: token},
