@@ -261,7 +261,7 @@ func (c *cluster) testAccess(t *testing.T) {
 	for _, config := range []*rest.Config{reader, direct(c.server, reader)} {
 		await(t, page(config, own), "200 OK", `"name":"db"`)
 	}
-	for _, path := range []string{metricsV1 + "/namespaces/default/pods/web", metricsV1 + "/nodes", "/metrics"} {
+	for _, path := range []string{metricsV1 + "/namespaces/default/pods/web", metricsV1 + "/nodes", "/metrics", "/metrics/storage"} {
 		if got, want := page(direct(c.server, reader), path)(), page(reader, path)(); got != want || !strings.HasPrefix(got, "403") {
 			t.Errorf("got %s, and kube-apiserver's own denial is %s", got, want)
 		}
@@ -281,7 +281,8 @@ func (c *cluster) testAccess(t *testing.T) {
 func (c *cluster) testObservability(t *testing.T) {
 	c.kubelets["n2"].ShiftClock(time.Minute)
 	c.kubectl(t, "describe node n2", "Warning ClockSkew")
-	await(t, page(direct(c.server, c.admin), "/metrics"), `node="n3"`,
+	await(t, page(direct(c.server, c.admin), "/metrics/storage"), `persistentvolumeclaim="orders"`, `pod="db"`)
+	await(t, page(direct(c.server, c.admin), "/metrics"), `node="n3"`, `!"shop"`,
 		"metrics_server_api_metric_freshness_seconds_count", "!freshness_seconds_count 0", "rest_client_requests_total", "process_cpu_seconds_total")
 }
 

@@ -66,6 +66,8 @@ type PipelineConfig struct {
 type Pipeline struct {
 	// API answers requests that were authorized, at any time: without samples, with empty lists.
 	API *api.Handler
+	// StorageSeries name every pod and claim, so they are not put in the Registry.
+	StorageSeries prometheus.Collector
 
 	cfg     PipelineConfig
 	cluster apiclient.Client
@@ -115,6 +117,7 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	p.pods = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/pods", FieldSelector: "status.phase=Running", Log: cfg.Log}, pods)
 	p.nodes = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/nodes", Log: cfg.Log}, nodes)
 	p.API = api.New(api.Config{Pods: pods, Nodes: nodes, Store: p.store, EphemeralStorage: cfg.EphemeralStorage, Registerer: cfg.Registry})
+	p.StorageSeries = scrape.NewStorageCollector(p.store)
 	return p, nil
 }
 

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
@@ -66,9 +68,12 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	const metadataSync = "metadata-informer-sync"
 	s.https, err = serving.New(ctx, serving.Config{
 		Settings: cfg.Serving, Admit: guard.Admit, Serves: p.API.Serves, Registry: cfg.Registry, Log: cfg.Log,
-		Handlers: map[string]http.Handler{"/apis": p.API, "/apis/": p.API, "/openapi/v2": p.API, "/openapi/v3": p.API, "/openapi/v3/": p.API},
-		Healthy:  []serving.Check{{Name: metadataSync}},
-		Live:     []serving.Check{{Name: "metric-collection-timely", Err: p.scraper.Live}, {Name: metadataSync}},
+		Handlers: map[string]http.Handler{
+			"/apis": p.API, "/apis/": p.API, "/openapi/v2": p.API, "/openapi/v3": p.API, "/openapi/v3/": p.API,
+			"/metrics/storage": storagePage(p.StorageSeries),
+		},
+		Healthy: []serving.Check{{Name: metadataSync}},
+		Live:    []serving.Check{{Name: "metric-collection-timely", Err: p.scraper.Live}, {Name: metadataSync}},
 		Ready: []serving.Check{
 			{Name: "metric-storage-ready", Err: p.warmedUp}, {Name: "metric-informer-sync", Err: s.synced}, {Name: metadataSync, Err: p.pods.Ready},
 		},
@@ -77,6 +82,15 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	return s, nil
+}
+
+// storagePage serves series apart from /metrics, which the Helm value metrics.enabled opens
+// to anybody.
+func storagePage(series prometheus.Collector) http.Handler {
+	const maxReaders = 4 // each holds a series for every pod in memory
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(series)
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxReaders})
 }
 
 func (s *Server) newGuard(authentication, authorization *rest.Config) (*access.Guard, error) {

@@ -31,7 +31,7 @@ func (n *node) prepareMetricsAPI() (err error) {
 		return fmt.Errorf("metrics API: %w", err)
 	}
 	n.api.Extend(n.metricsAPI.API)
-	return nil
+	return n.metrics.Register(n.metricsAPI.StorageSeries)
 }
 
 // runMetricsAPI collects once the kubelet is there: until then the Node is the last run's,

@@ -63,38 +63,33 @@ func (m *metrics) forget(node string) {
 
 // A collector derives series from the store when it is asked, so none outlives its subject.
 type collector struct {
+	descriptions
 	store *store.Store
-	all   []*prometheus.Desc
 
-	points, trust, status, nodePoints, age, ephemeral         *prometheus.Desc
-	used, capacity, available, inodesUsed, inodes, inodesFree *prometheus.Desc
+	points, trust, status, nodePoints, age *prometheus.Desc
 }
 
 func newCollector(s *store.Store) *collector {
 	c := &collector{store: s}
-	describe := func(name, help string, labels ...string) *prometheus.Desc {
-		d := prometheus.NewDesc(name, help, labels, nil)
-		c.all = append(c.all, d)
-		return d
-	}
-	c.points = describe("metrics_server_storage_points", "Nodes and containers whose usage is served.", "type")
-	c.trust = describe("metrics_server_kubelet_trust_nodes", "Nodes by how their certificate was last verified.", "trust")
-	c.status = describe("metrics_server_node_scrape_status", "1 for a node's state, with the reason for its failure or warning.", "node", "state", "reason")
-	c.nodePoints = describe("metrics_server_node_points", "The node and its containers, if their usage is served.", "node")
-	c.age = describe("metrics_server_node_sample_age_seconds", "Time since a node was last scraped successfully.", "node")
-	c.ephemeral = describe("metrics_server_pod_ephemeral_storage_used_bytes", "A pod's writable layers, logs and local volumes.", "node", "namespace", "pod")
-	volume := []string{"node", "namespace", "persistentvolumeclaim"}
-	c.used = describe("metrics_server_volume_used_bytes", "Space used on a persistent volume.", volume...)
-	c.capacity = describe("metrics_server_volume_capacity_bytes", "Size of a persistent volume.", volume...)
-	c.available = describe("metrics_server_volume_available_bytes", "Space left on a persistent volume.", volume...)
-	c.inodesUsed = describe("metrics_server_volume_inodes_used", "Inodes used on a persistent volume.", volume...)
-	c.inodes = describe("metrics_server_volume_inodes", "Inodes of a persistent volume.", volume...)
-	c.inodesFree = describe("metrics_server_volume_inodes_free", "Inodes left on a persistent volume.", volume...)
+	c.points = c.add("metrics_server_storage_points", "Nodes and containers whose usage is served.", "type")
+	c.trust = c.add("metrics_server_kubelet_trust_nodes", "Nodes by how their certificate was last verified.", "trust")
+	c.status = c.add("metrics_server_node_scrape_status", "1 for a node's state, with the reason for its failure or warning.", "node", "state", "reason")
+	c.nodePoints = c.add("metrics_server_node_points", "The node and its containers, if their usage is served.", "node")
+	c.age = c.add("metrics_server_node_sample_age_seconds", "Time since a node was last scraped successfully.", "node")
 	return c
 }
 
-func (c *collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range c.all {
+// descriptions are those of one collector.
+type descriptions []*prometheus.Desc
+
+func (all *descriptions) add(name, help string, labels ...string) *prometheus.Desc {
+	d := prometheus.NewDesc(name, help, labels, nil)
+	*all = append(*all, d)
+	return d
+}
+
+func (all *descriptions) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range *all {
 		out <- d
 	}
 }
@@ -126,9 +121,6 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 			trust[status.Trust]++
 			out.send(c.age, int64(time.Since(status.LastSuccess).Seconds()), status.Name)
 		}
-		if r.Disk != nil {
-			c.collectDisk(out, status.Name, r.Disk)
-		}
 	}
 	out.send(c.points, nodes, "node")
 	out.send(c.points, containers, "container")
@@ -137,7 +129,37 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 	}
 }
 
-func (c *collector) collectDisk(out gauges, node string, disk *store.Disk) {
+type storageCollector struct {
+	descriptions
+	store *store.Store
+
+	ephemeral, used, capacity, available, inodesUsed, inodes, inodesFree *prometheus.Desc
+}
+
+// NewStorageCollector returns the series of volumes and ephemeral storage. Unlike those of
+// a Scraper they name every pod and claim, and grow with their number.
+func NewStorageCollector(s *store.Store) prometheus.Collector {
+	c := &storageCollector{store: s}
+	c.ephemeral = c.add("metrics_server_pod_ephemeral_storage_used_bytes", "A pod's writable layers, logs and local volumes.", "node", "namespace", "pod")
+	volume := []string{"node", "namespace", "persistentvolumeclaim"}
+	c.used = c.add("metrics_server_volume_used_bytes", "Space used on a persistent volume.", volume...)
+	c.capacity = c.add("metrics_server_volume_capacity_bytes", "Size of a persistent volume.", volume...)
+	c.available = c.add("metrics_server_volume_available_bytes", "Space left on a persistent volume.", volume...)
+	c.inodesUsed = c.add("metrics_server_volume_inodes_used", "Inodes used on a persistent volume.", volume...)
+	c.inodes = c.add("metrics_server_volume_inodes", "Inodes of a persistent volume.", volume...)
+	c.inodesFree = c.add("metrics_server_volume_inodes_free", "Inodes left on a persistent volume.", volume...)
+	return c
+}
+
+func (c *storageCollector) Collect(metrics chan<- prometheus.Metric) {
+	for _, r := range c.store.Records() {
+		if r.Disk != nil {
+			c.collectDisk(metrics, r.Status.Name, r.Disk)
+		}
+	}
+}
+
+func (c *storageCollector) collectDisk(out gauges, node string, disk *store.Disk) {
 	sent := map[[3]string]bool{} // pods may share a claim
 	for _, pod := range disk.Pods {
 		out.send(c.ephemeral, pod.EphemeralBytes, node, pod.Namespace, pod.Name)

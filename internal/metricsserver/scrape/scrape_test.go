@@ -348,6 +348,7 @@ func TestDisk(t *testing.T) {
 			t.Errorf("%+v", s)
 		}
 		f.tells("volumes and ephemeral storage are not collected")
+		f.registry.MustRegister(NewStorageCollector(f.store))
 		f.exposes(`metrics_server_volume_used_bytes{namespace="shop",node="a",persistentvolumeclaim="orders"} 7`,
 			`metrics_server_pod_ephemeral_storage_used_bytes{namespace="shop",node="a",pod="db"} 5`, "!metrics_server_volume_inodes{")
 		f.fail("disk b", "")
