@@ -113,7 +113,7 @@ func quantile(samples []time.Duration, q float64) string {
 }
 
 func spread(samples []time.Duration) string {
-	return fmt.Sprintf("p50 %s, p99 %s", quantile(samples, 0.5), quantile(samples, 0.99))
+	return fmt.Sprintf("p50 %s, p99 %s, max %s", quantile(samples, 0.5), quantile(samples, 0.99), quantile(samples, 1))
 }
 
 func megabytes(bytes int64) string { return fmt.Sprintf("%.0f MB", float64(bytes)/1e6) }
