@@ -1,12 +1,14 @@
 package kubeletsim
 
 import (
+	"bytes"
 	"compress/gzip"
 	"fmt"
 	"io"
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/retry"
@@ -26,23 +28,18 @@ func Trickle(w http.ResponseWriter, r *http.Request) {
 }
 
 // Endless is a fault: valid lines come until the client hangs up.
-func Endless(w http.ResponseWriter, _ *http.Request) { flood(w) }
+func Endless(w http.ResponseWriter, _ *http.Request) { flood(w, lines()) }
 
 // Huge is a fault: 2 GiB are announced, and sent.
 func Huge(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Length", strconv.FormatInt(2<<30, 10))
-	flood(w)
+	flood(w, lines())
 }
 
 // Bomb is a fault: Endless, compressed to a few thousandths.
 func Bomb(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Encoding", "gzip")
-	compressor := gzip.NewWriter(w)
-	for lines := floodLines(); ; {
-		if _, err := compressor.Write(lines); err != nil || compressor.Flush() != nil {
-			return
-		}
-	}
+	flood(w, compressedLines())
 }
 
 // Answer returns a fault: the same answer to everything.
@@ -53,11 +50,20 @@ func Answer(code int, body string) http.HandlerFunc {
 	}
 }
 
-func floodLines() []byte { return []byte(strings.Repeat("node_memory_working_set_bytes 1\n", 1024)) }
+func lines() []byte { return []byte(strings.Repeat("node_memory_working_set_bytes 1\n", 1024)) }
 
-func flood(w io.Writer) {
-	for lines := floodLines(); ; {
-		if _, err := w.Write(lines); err != nil {
+// compressedLines is one member of a gzip stream, which may have any number.
+var compressedLines = sync.OnceValue(func() []byte {
+	var member bytes.Buffer
+	compressor := gzip.NewWriter(&member)
+	_, _ = compressor.Write(lines()) // to memory
+	_ = compressor.Close()
+	return member.Bytes()
+})
+
+func flood(w io.Writer, piece []byte) {
+	for {
+		if _, err := w.Write(piece); err != nil {
 			return
 		}
 	}

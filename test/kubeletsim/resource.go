@@ -26,6 +26,7 @@ func (s *series) at(i instant) float64 {
 
 func seriesOf(pods []Pod, started time.Time) []series {
 	var all []series
+	start := float64(started.Unix()) + 0.0001234 // a real one has 17 digits to parse
 	usage := func(level string, cores, memory, swap float64, labels ...string) {
 		all = append(all,
 			series{name: level + "_cpu_usage_seconds_total", labels: labels, cores: cores},
@@ -40,11 +41,11 @@ func seriesOf(pods []Pod, started time.Time) []series {
 			labels := []string{c, p.Name, p.Namespace}
 			usage("container", ContainerCores, ContainerMemory, ContainerSwap, labels...)
 			all = append(all,
-				series{name: "container_start_time_seconds", labels: labels, value: float64(started.Unix()), untimed: true},
+				series{name: "container_start_time_seconds", labels: labels, value: start, untimed: true},
 				series{name: "container_swap_limit_bytes", labels: labels, value: 2 * ContainerSwap})
 		}
 	}
-	return append(all, series{name: "resource_scrape_error", untimed: true})
+	return append(all, series{name: "resource_scrape_error", untimed: true}, series{name: "scrape_error", untimed: true})
 }
 
 type collector struct {

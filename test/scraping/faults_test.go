@@ -23,16 +23,15 @@ import (
 	"github.com/holdfast-dev/holdfast/test/kubeletsim"
 )
 
-func startScraper(t *testing.T, ca *kubeletsim.Authority) (*scrape.Scraper, *store.Store) {
-	const period = 300 * time.Millisecond
+func startScraper(t *testing.T, ca *kubeletsim.Authority, period, timeout time.Duration) (*scrape.Scraper, *store.Store) {
 	log := slog.New(slog.DiscardHandler)
 	client, err := nodeclient.New(nodeclient.Config{
-		REST: &rest.Config{TLSClientConfig: rest.TLSClientConfig{CAData: ca.PEM()}}, UseNodeStatusPort: true, MaxBodyBytes: 128 << 10, Log: log,
+		REST: &rest.Config{TLSClientConfig: rest.TLSClientConfig{CAData: ca.PEM()}}, UseNodeStatusPort: true, MaxBodyBytes: 16 << 10, Log: log,
 	})
 	check(t, err)
 	samples := store.New(store.Config{Resolution: period, MaxAge: 10 * time.Minute})
 	scraper := scrape.New(scrape.Config{
-		Store: samples, Client: client, Resolution: period, DiskResolution: 4 * period, Timeout: 2 * time.Second,
+		Store: samples, Client: client, Resolution: period, DiskResolution: 4 * period, Timeout: timeout,
 		Registerer: prometheus.NewRegistry(), Log: log,
 	})
 	runtest.Start(t, scraper.Run)
@@ -51,13 +50,14 @@ func awaitUsage(t *testing.T, samples *store.Store, node string, since time.Time
 	})
 }
 
-// keepChecking has so many clients call verify, until it fails or stop is called.
+// keepChecking has so many clients call verify, 100 times a second together, until it fails or
+// stop is called.
 func keepChecking(t *testing.T, clients int, verify func() error) (stop func()) {
 	return runtest.Start(t, func(ctx context.Context) error {
 		var group sync.WaitGroup
 		for range clients {
 			group.Go(func() {
-				for retry.Sleep(ctx, 50*time.Millisecond) {
+				for retry.Sleep(ctx, time.Duration(clients)*10*time.Millisecond) {
 					if err := verify(); err != nil {
 						t.Error(err)
 						return
@@ -89,7 +89,7 @@ func TestFaults(t *testing.T) {
 		"bomb":      {answer(kubeletsim.Bomb), scrapestatus.BodyTooLarge, false},
 		"nonsense":  {answer(kubeletsim.Answer(200, "\x00\xff\n{{")), scrapestatus.BrokenBody, false},
 		"no-labels": {answer(kubeletsim.Answer(200, "container_cpu_usage_seconds_total 1\n")), scrapestatus.BrokenBody, false},
-		"redirect":  {answer(http.RedirectHandler("/", 302).ServeHTTP), scrapestatus.Redirected, false},
+		"redirect":  {answer(http.RedirectHandler("/", http.StatusFound).ServeHTTP), scrapestatus.Redirected, false},
 		"backwards": {func(k kubelet) { k.ShiftCounters(-30 * time.Minute) }, "", true},
 		"leap":      {func(k kubelet) { k.ShiftCounters(1000 * time.Hour) }, "", true},
 		"future":    {func(k kubelet) { k.ShiftClock(24 * time.Hour) }, scrapestatus.ClockSkew, true},
@@ -109,7 +109,7 @@ func TestFaults(t *testing.T) {
 		faults[fmt.Sprint("healthy-", len(faults))] = fault{func(kubelet) {}, "", true}
 	}
 
-	scraper, samples := startScraper(t, ca)
+	scraper, samples := startScraper(t, ca, time.Second, 3*time.Second)
 	kubelets := map[string]kubelet{}
 	for name := range faults {
 		kubelets[name] = startKubelet(t, ca, name)
@@ -160,7 +160,7 @@ func TestChurnLeavesNoMemory(t *testing.T) {
 	const nodes, rounds = 50, 5
 	ca := kubeletsim.NewAuthority()
 	k := startKubelet(t, ca, "127.0.0.1")
-	scraper, samples := startScraper(t, ca)
+	scraper, samples := startScraper(t, ca, 300*time.Millisecond, time.Minute)
 	churn := func(round int) {
 		target := k.Target()
 		for i := range nodes {

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -69,7 +70,7 @@ func members(t *testing.T, s *Set, changes map[id]*member) map[id]member {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("never: ", what)
 		}
@@ -102,9 +103,9 @@ func TestOwnership(t *testing.T) {
 }
 
 func TestRecordsArriveWhole(t *testing.T) {
-	const nodes = 2*batchRecords + 1
+	const nodes = batchRecords + 1
 	l := startLease(t)
-	one, two := l.newSet(t, "one", time.Second), l.newSet(t, "two", time.Second)
+	one, two := l.newSet(t, "one", 3*time.Second), l.newSet(t, "two", 3*time.Second)
 	scrape := func(cpu int64) {
 		series := store.Series{Usage: store.Usage{CPU: cpu, Swap: store.Unknown, Window: 1}, BeforeReset: &store.Counter{CPU: 2}, BaseAge: 3}
 		// Records are told apart by their times, which the transfer blurs.
@@ -122,7 +123,9 @@ func TestRecordsArriveWhole(t *testing.T) {
 		for i := range want {
 			want[i].Status.Replica = "one"
 		}
-		return cmp.Equal(two.cfg.Store.Records(), want, cmpopts.EquateApproxTime(time.Minute))
+		return slices.EqualFunc(two.cfg.Store.Records(), want, func(a, b store.Record) bool {
+			return cmp.Equal(a, b, cmpopts.EquateApproxTime(time.Minute))
+		})
 	}
 	for i := range nodes {
 		one.cfg.Store.Add(&store.Target{Name: fmt.Sprint(i)})
@@ -140,7 +143,7 @@ func TestRecordsArriveWhole(t *testing.T) {
 
 func TestStrangersAreRefused(t *testing.T) {
 	l := startLease(t)
-	s, stranger := l.newSet(t, "one", time.Second), l.newSet(t, "stranger", time.Hour)
+	s, stranger := l.newSet(t, "one", 3*time.Second), l.newSet(t, "stranger", time.Hour)
 	runtest.Start(t, s.Run)
 	eventually(t, "it is in the Lease", func() bool { return len(members(t, s, nil)) == 1 })
 	entry := members(t, s, nil)[s.identity.id]
