@@ -9,8 +9,10 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"os/signal"
 	"runtime"
+	"runtime/debug"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -23,6 +25,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
+
+// gcPercent is the default of GOGC. Scraping makes little garbage, so half the usual
+// headroom costs little CPU.
+const gcPercent = 50
 
 // New returns the command. Its words in examples are as typed, such as "holdfast
 // metrics-server"; the last of them is its name.
@@ -61,6 +67,9 @@ func run(cmd *cobra.Command, f *flags) error {
 	}
 	if err := f.loadKubeconfigs(&cfg); err != nil {
 		return err
+	}
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
 	}
 	if f.contentionProfiling && cfg.Serving.Profiling {
 		runtime.SetBlockProfileRate(1)

@@ -94,7 +94,10 @@ func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
 	}
 	if after, ok := s.usualLabels(rest); ok {
 		s.Series = d.last
-		return true, s.number(skipBlanks(after))
+		if after = skipBlanks(after); s.usualNumber(after) {
+			return true, ""
+		}
+		return true, s.number(after)
 	}
 	*s = Sample{Series: d.last}
 	d.text = d.text[:0]

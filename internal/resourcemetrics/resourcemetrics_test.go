@@ -280,3 +280,16 @@ func BenchmarkDecode(b *testing.B) {
 		}
 	}
 }
+
+// FuzzUsualNumber holds the fast way to read numbers against strconv.
+func FuzzUsualNumber(f *testing.F) {
+	for _, text := range []string{"0", "1.", "0.3 1", "1.048576e+06 1700000000123", "13638.443124082 5", "9007199254740.993", "3e+23", "1 99999999999999999999", "18446744073709551617", "1e+", ". 1"} {
+		f.Add([]byte(text))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var got, want Sample
+		if got.usualNumber(text) && (want.number(text) != "" || !cmp.Equal(got, want)) {
+			t.Errorf("%q: got %+v, want %+v", text, got, want)
+		}
+	})
+}

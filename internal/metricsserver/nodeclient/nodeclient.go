@@ -230,10 +230,9 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	stop := context.AfterFunc(ctx, conn.close)
 	buffered := c.buffers.forConn(conn)
 	defer func() {
-		if !stop() || !reusable || buffered.reader.Buffered() > 0 {
+		if unread := c.buffers.release(buffered); !stop() || !reusable || unread > 0 {
 			k.disconnect()
 		}
-		c.buffers.release(buffered)
 	}()
 
 	u.Scheme, u.Host = "https", conn.address
@@ -258,6 +257,7 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	if response.ContentLength > c.cfg.MaxBodyBytes {
 		return errTooLarge
 	}
+	c.buffers.readAhead(conn.socket)
 	buffered.limit.left = 2 * c.cfg.MaxBodyBytes // with the framing of chunks
 	body := &limitedReader{response.Body, c.cfg.MaxBodyBytes}
 	if response.Header.Get("Content-Encoding") == "gzip" {

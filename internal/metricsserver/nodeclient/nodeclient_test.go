@@ -187,7 +187,7 @@ func TestBadAnswers(t *testing.T) {
 		"403":          {kubeletsim.Answer(403, "no"), scrapestatus.Forbidden, "[nodes/metrics]"},
 		"404":          {http.NotFound, scrapestatus.NotFound, "404"},
 		"500":          {kubeletsim.Answer(500, "a\x1b[2J\nb"), scrapestatus.KubeletError, "a [2J b"},
-		"redirect":     {http.RedirectHandler(elsewhere.URL, 307).ServeHTTP, scrapestatus.Redirected, "307"},
+		"redirect":     {http.RedirectHandler(elsewhere.URL, http.StatusTemporaryRedirect).ServeHTTP, scrapestatus.Redirected, "307"},
 		"empty":        {kubeletsim.Answer(200, ""), scrapestatus.EmptyBody, "no samples"},
 		"scrape error": {kubeletsim.Answer(200, "resource_scrape_error 1\n"), scrapestatus.EmptyBody, "could not collect"},
 		"no metrics":   {kubeletsim.Answer(200, "<html>"), scrapestatus.BrokenBody, "line 1"},

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -58,6 +59,18 @@ func TestInvalidLinesAreSkipped(t *testing.T) {
 	}
 	if !strings.Contains(fmt.Sprint(b.Warning), "invalid lines: 6") {
 		t.Errorf("warning: %v", b.Warning)
+	}
+}
+
+func TestAnswerOfUpstreamKubelet(t *testing.T) {
+	file, err := os.Open("../../../test/kubeletsim/testdata/kubelet-v1.37.2.txt")
+	check(t, err)
+	defer file.Close()
+	var b reportBuilder
+	check(t, parse(&b, new(Client).readText, file))
+	const want = "3 <nil> {{default db main} {{1798160904672 28356759} 1798160903903 1335296 0}}"
+	if got := fmt.Sprint(len(b.Containers), b.Warning, b.Containers[0]); got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
 

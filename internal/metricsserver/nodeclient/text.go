@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/resourcemetrics"
 )
 
-// A textBuffer is all the memory that parsing an answer takes, however long the answer is.
-type textBuffer [32 << 10]byte
+// A textBuffer holds the lines being parsed. The longest valid one has under 1 KiB.
+type textBuffer [8 << 10]byte
 
 var errUnusable = errors.New("a sample lacks its labels, or its value is out of range")
 

@@ -10,7 +10,7 @@ import (
 const (
 	// slots is into how many parts a period is divided. Scrapes begin together at the start
 	// of a slot: waking the process for each would cost more than the scrape.
-	slots = 30
+	slots = 15
 	// startStagger is by how much each node lengthens the spread of first scrapes, as upstream.
 	startStagger = 8 * time.Millisecond
 	// kubeletRefresh is the time in which a kubelet usually has a new sample.
@@ -23,8 +23,10 @@ const (
 // same in every replica; the times returned keep their monotonic reading.
 type schedule struct{ period time.Duration }
 
-func slotOf(node string) time.Duration {
-	return time.Duration(crc32.ChecksumIEEE([]byte(node)) % slots)
+// phase returns where a node's slot begins, if all slots together last d.
+func phase(node string, d time.Duration) time.Duration {
+	slot := crc32.ChecksumIEEE([]byte(node)) % slots
+	return d / slots * time.Duration(slot)
 }
 
 // align returns the first time from t on that is phase past a multiple of unit.
@@ -32,13 +34,13 @@ func align(t time.Time, unit, phase time.Duration) time.Time {
 	return t.Add(((phase-time.Duration(t.UnixNano()))%unit + unit) % unit)
 }
 
-// slot returns the start of the first slot from t on.
-func (s schedule) slot(t time.Time) time.Time { return align(t, s.period/slots, 0) }
+// soon rounds t up to half a slot, so that work out of turn is done together too.
+func (s schedule) soon(t time.Time) time.Time { return align(t, s.period/slots/2, 0) }
 
 // first returns when to scrape a new node, one of so many.
 func (s schedule) first(node string, now time.Time, nodes int) time.Time {
 	spread := min(time.Duration(nodes)*startStagger, s.period/5)
-	return s.slot(now.Add(spread * slotOf(node) / slots))
+	return s.soon(now.Add(phase(node, spread)))
 }
 
 // second returns when to take the sample that gives the first rate: within the first period.
@@ -53,7 +55,7 @@ func (s schedule) regular(node string, last time.Time) time.Time {
 
 // turn returns the node's first turn from t on.
 func (s schedule) turn(node string, t time.Time) time.Time {
-	return align(t, s.period, s.period/slots*slotOf(node))
+	return align(t, s.period, phase(node, s.period))
 }
 
 // afterFailure returns when to try again, after so many consecutive failures.
@@ -62,7 +64,7 @@ func (s schedule) afterFailure(node string, now time.Time, failures int, ready b
 	case !ready:
 		return s.regular(node, now.Add(retry.Pause(failures, s.period, maxBackoffPeriods*s.period)-s.period))
 	case failures == 1:
-		return s.slot(now.Add(s.period / 10))
+		return s.soon(now.Add(s.period / 10))
 	default:
 		return s.turn(node, now.Add(s.period/10))
 	}

@@ -8,6 +8,7 @@
 package scrape
 
 import (
+	"container/heap"
 	"context"
 	"fmt"
 	"log/slog"
@@ -64,7 +65,7 @@ type Scraper struct {
 
 	mu      sync.Mutex // guards the fields below, and those of each node
 	nodes   map[string]*node
-	wakeAt  time.Time     // of the next pass
+	waiting queue         // those of nodes that have no work under way
 	began   time.Time     // of the first scrape
 	warm    bool          // the start is over
 	slowest time.Duration // of the scrapes in this period
@@ -72,6 +73,8 @@ type Scraper struct {
 
 // node is the scheduling state of one node.
 type node struct {
+	name    string
+	index   int           // in the queue
 	target  *store.Target // nil once it is removed
 	due     time.Time
 	cancel  context.CancelFunc // of the work under way; nil if there is none
@@ -101,7 +104,7 @@ func (s *Scraper) Set(t store.Target) {
 	defer s.mu.Unlock()
 	n := s.nodes[t.Name]
 	if n == nil {
-		n = &node{}
+		n = &node{name: t.Name}
 		s.nodes[t.Name] = n
 	}
 	old := n.target
@@ -124,7 +127,7 @@ func (s *Scraper) Remove(name string) {
 		n.target = nil
 		s.resetLocked(name, n)
 		s.cfg.Store.Remove(name)
-		s.dueByLocked(n, s.schedule.slot(time.Now()))
+		s.dueByLocked(n, s.schedule.soon(time.Now()))
 	}
 }
 
@@ -159,8 +162,15 @@ func (s *Scraper) dueByLocked(n *node, due time.Time) {
 	if n.due.IsZero() || due.Before(n.due) {
 		n.due = due
 	}
-	if n.due.Before(s.wakeAt) {
-		s.wakeAt = n.due
+	switch {
+	case n.cancel != nil:
+		return // finish queues it
+	case s.waiting.has(n):
+		heap.Fix(&s.waiting, n.index)
+	default:
+		heap.Push(&s.waiting, n)
+	}
+	if s.waiting[0] == n {
 		s.bell.Ring()
 	}
 }
@@ -190,23 +200,20 @@ func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
 	defer s.mu.Unlock()
 	now := time.Now()
 	s.lastPass.Store(&now)
-	s.wakeAt = now.Add(s.cfg.Resolution)
-	for name, n := range s.nodes {
-		switch {
-		case n.cancel != nil:
-		case !n.due.After(now):
-			if s.began.IsZero() {
-				s.began = now
-			}
-			visitCtx, cancel := context.WithCancel(ctx)
-			v := &visit{Scraper: s, name: name, target: n.target, history: n.history, start: now}
-			n.cancel, n.due = cancel, time.Time{}
-			visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
-		case n.due.Before(s.wakeAt):
-			s.wakeAt = n.due
+	for len(s.waiting) > 0 {
+		if due := s.waiting[0].due; due.After(now) {
+			return due
 		}
+		if s.began.IsZero() {
+			s.began = now
+		}
+		n := heap.Pop(&s.waiting).(*node)
+		visitCtx, cancel := context.WithCancel(ctx)
+		v := &visit{Scraper: s, name: n.name, target: n.target, history: n.history, start: now}
+		n.cancel, n.due = cancel, time.Time{}
+		visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
 	}
-	return s.wakeAt
+	return now.Add(s.cfg.Resolution)
 }
 
 func (s *Scraper) finish(ctx context.Context, n *node, v *visit, next time.Time) {
