@@ -22,7 +22,6 @@ func testJobs(t *testing.T, c *Cluster) {
 	n.Set("useJobForCleaning", "true")
 	n.Set("jobTolerations", "[{key: storage, operator: Exists}]")
 	n.Set("typo", "1")
-	n.SetClass("blockCleanerCommand: [/scripts/blkdiscard.sh]")
 	device := n.addDevice("a")
 	disktest.Tmpfs(t, n.Path("mount"))
 	n.Start()

@@ -47,6 +47,7 @@ func TestProvisioner(t *testing.T) {
 		"policies for foreign data":           testForeignData,
 		"capacity":                            testCapacity,
 		"release, wipe, offer":                testTurnaround,
+		"a device that cannot discard":        testNoDiscard,
 		"retained":                            testRetain,
 		"unmounted or replaced when released": testWrongDisk,
 		"a cleaner that fails or hangs":       testFailingCleaner,
@@ -98,7 +99,7 @@ func writeSecret(t *testing.T, path string) {
 	t.Helper()
 	f, err := os.OpenFile(secretFile(path), os.O_WRONLY|os.O_CREATE|os.O_SYNC, 0o600)
 	must(t, err)
-	_, err = f.WriteAt([]byte(secret), deviceSize/4)
+	_, err = f.WriteAt([]byte(secret), deviceSize/2)
 	must(t, errors.Join(err, f.Close()))
 }
 

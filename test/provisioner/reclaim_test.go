@@ -41,13 +41,32 @@ func testTurnaround(t *testing.T, c *Cluster) {
 		`persistentvolume_discovery_total{mode="Filesystem"} 6`,
 		`persistentvolume_discovery_duration_seconds_count{mode="Filesystem"} 6`,
 		`persistentvolume_delete_total{mode="Block",type="process"} 2`,
-		`persistentvolume_delete_duration_seconds_count{capacity="500G",cleanup_command="/scripts/quick_reset.sh",mode="Filesystem",type="process"} 2`,
+		`persistentvolume_delete_duration_seconds_count{capacity="500G",cleanup_command="/scripts/blkdiscard.sh",mode="Filesystem",type="process"} 2`,
 		`apiserver_requests_total{method="create"} 6`,
 		`apiserver_requests_duration_seconds_count{method="delete"}`,
 		`proctable_running 0`, `proctable_succeeded 4`,
 	} {
 		n.awaitMetric("local_volume_provisioner_" + sample)
 	}
+}
+
+func testNoDiscard(t *testing.T, c *Cluster) {
+	n, ramfs := c.NewNode(t), t.TempDir()
+	disktest.Mount(t, "none", ramfs, "ramfs")
+	n.Link(disktest.LoopIn(t, ramfs, deviceSize).Path, "a")
+	n.Start()
+	pv := use(t, n, "a")
+	n.Release(pv)
+	awaitWiped(t, n, "a", pv)
+
+	t.Log("upstream's default is still to be had")
+	n.Stop()
+	n.SetClass("blockCleanerCommand: [/scripts/quick_reset.sh]")
+	n.Start()
+	pv = use(t, n, "a")
+	n.Release(pv)
+	n.AwaitOffer("a", pv)
+	wantSecret(t, n.Path("a"), true)
 }
 
 func testRetain(t *testing.T, c *Cluster) {

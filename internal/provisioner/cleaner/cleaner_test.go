@@ -117,7 +117,7 @@ func TestMkfsThenReset(t *testing.T) {
 			must(t, err)
 			disktest.Mount(t, d.Path, dir, fsType)
 			disktest.Unmount(t, dir)
-			_, err = newCleaner().Clean(t.Context(), request(t, d.Path, Spec{}))
+			_, err = newCleaner().Clean(t.Context(), request(t, d.Path, Spec{Method: Reset}))
 			must(t, err)
 			if found := disktest.Run(t, "wipefs", d.Path); found != "" {
 				t.Errorf("wipefs finds:\n%s", found)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 	mathrand "math/rand/v2"
@@ -29,7 +28,6 @@ type storage interface {
 	io.ReaderAt
 	io.WriterAt
 	Sync() error
-	// Discard returns errors.ErrUnsupported if the device cannot.
 	Discard(offset, length int64) error
 }
 
@@ -80,16 +78,13 @@ func (d *device) reset(ctx context.Context) error {
 func (d *device) discard(ctx context.Context) error { return d.discardAndZero(ctx, d.whole()) }
 
 // discardAndZero discards the whole device and sees to it that extents are zero. A
-// discard is only a hint, which devices ignore in whole or in part.
+// discard is only a hint, which devices ignore in whole or in part, and which some
+// advertise and then reject with an I/O error.
 func (d *device) discardAndZero(ctx context.Context, extents ...extent) error {
 	for offset := int64(0); offset < d.size && ctx.Err() == nil; offset += discardSize {
 		d.progress(Progress{"discarding", offset, d.size})
-		err := d.storage.Discard(offset, min(discardSize, d.size-offset))
-		if errors.Is(err, errors.ErrUnsupported) {
-			break
-		}
-		if err != nil {
-			return fmt.Errorf("discarding at byte %d: %w", offset, err)
+		if d.storage.Discard(offset, min(discardSize, d.size-offset)) != nil {
+			break // if the device is broken, reading it fails too
 		}
 	}
 	for _, e := range extents {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -55,6 +56,19 @@ func TestDeviceIsNotBelieved(t *testing.T) {
 				t.Errorf("wrote %d bytes, want %d and only zeros left", l.written, tc.written)
 			}
 		})
+	}
+}
+
+// A rejecter is a device that advertises discards and fails them.
+type rejecter struct{ liar }
+
+func (*rejecter) Discard(int64, int64) error { return syscall.EREMOTEIO }
+
+func TestFailedDiscardFallsBackToZeros(t *testing.T) {
+	r := &rejecter{liar{data: bytes.Repeat([]byte{1}, mib)}}
+	must(t, newDevice(r, mib, newCleaner().limiter, func(Progress) {}).discard(t.Context()))
+	if !bytes.Equal(r.data, make([]byte, mib)) {
+		t.Error("data is left")
 	}
 }
 

@@ -38,7 +38,7 @@ const (
 
 // A Spec says how to clean.
 type Spec struct {
-	// Method defaults to Command if there is one, or else to Reset or Remove.
+	// Method defaults to Command if there is one, or else to Discard or Remove.
 	Method Method `json:"method,omitempty"`
 	// Passes is how often Zero and Random overwrite. Default 1.
 	Passes int `json:"passes,omitempty"`
@@ -56,7 +56,7 @@ func (s Spec) method(kind inventory.Kind) Method {
 	case len(s.Command) > 0:
 		return Command
 	case kind == inventory.Block:
-		return Reset
+		return Discard
 	}
 	return Remove
 }

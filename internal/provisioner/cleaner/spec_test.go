@@ -19,7 +19,7 @@ func TestResolve(t *testing.T) {
 		spec, want Spec
 		badField   string
 	}{
-		{want: Spec{Method: Reset}},
+		{want: Spec{Method: Discard}},
 		{spec: command("/scripts/quick_reset.sh"), want: Spec{Method: Reset}},
 		{spec: command("/scripts/blkdiscard.sh"), want: Spec{Method: Discard}},
 		{spec: command("/scripts/dd_zero.sh", "2"), want: Spec{Method: Zero, Passes: 2}},
@@ -86,6 +86,36 @@ func TestScripts(t *testing.T) {
 			}
 			_, err := newCleaner().Verify(t.Context(), req)
 			must(t, err)
+		})
+	}
+}
+
+// This is the script that a Job runs by default.
+func TestDiscardScriptLeavesNothing(t *testing.T) {
+	for name, tc := range map[string]struct {
+		fsType     string
+		ignores    bool
+		overwrites bool
+	}{
+		"discards":            {fsType: "tmpfs"},
+		"cannot discard":      {fsType: "ramfs", overwrites: true},
+		"ignores the discard": {fsType: "tmpfs", ignores: true, overwrites: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d, bin := inMemory(t, tc.fsType, 4*mib), t.TempDir()
+			must(t, os.WriteFile(d.Path, append(make([]byte, 3*mib), secret...), 0o600))
+			if tc.ignores {
+				must(t, os.WriteFile(bin+"/blkdiscard", []byte("#!/bin/sh\n"), 0o700))
+			}
+			cmd := exec.Command("scripts/blkdiscard.sh")
+			cmd.Env = []string{"LOCAL_PV_BLKDEVICE=" + d.Path, "PATH=" + bin + ":" + os.Getenv("PATH")}
+			out, err := cmd.CombinedOutput()
+			if err != nil || strings.Contains(string(out), "shred:") != tc.overwrites {
+				t.Errorf("got %q, %v, want it to overwrite: %v", out, err, tc.overwrites)
+			}
+			if holdsSecret(t, d.Path) {
+				t.Error("data is left")
+			}
 		})
 	}
 }

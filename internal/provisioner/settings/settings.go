@@ -70,7 +70,8 @@ type Class struct {
 	// MountDir is the same directory as the provisioner sees it. Required.
 	MountDir string `json:"mountDir"`
 	// BlockCleanerCommand cleans the device named by LOCAL_PV_BLKDEVICE. Default,
-	// unless BlockCleaner is set: /scripts/quick_reset.sh.
+	// unless BlockCleaner is set: /scripts/blkdiscard.sh. Upstream's default,
+	// quick_reset.sh, leaves data on a device that cannot discard.
 	BlockCleanerCommand []string `json:"blockCleanerCommand,omitempty"`
 	// VolumeMode is Filesystem (default) or Block.
 	VolumeMode v1.PersistentVolumeMode `json:"volumeMode,omitempty"`
@@ -160,7 +161,7 @@ func (c Class) withDefaults() Class {
 		c.HostDir, c.MountDir = filepath.Clean(c.HostDir), filepath.Clean(c.MountDir)
 	}
 	if c.BlockCleanerCommand == nil && c.BlockCleaner == nil {
-		c.BlockCleanerCommand = []string{"/scripts/quick_reset.sh"}
+		c.BlockCleanerCommand = []string{"/scripts/blkdiscard.sh"}
 	}
 	c.VolumeMode = cmp.Or(c.VolumeMode, v1.PersistentVolumeFilesystem)
 	c.AccessMode = cmp.Or(c.AccessMode, v1.ReadWriteOnce)

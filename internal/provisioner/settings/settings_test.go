@@ -25,7 +25,7 @@ func TestParse(t *testing.T) {
 	}
 	want := &Settings{
 		StorageClassMap: map[string]Class{"fast": {
-			HostDir: "/mnt/disks", MountDir: "/disks", BlockCleanerCommand: []string{"/scripts/quick_reset.sh"},
+			HostDir: "/mnt/disks", MountDir: "/disks", BlockCleanerCommand: []string{"/scripts/blkdiscard.sh"},
 			VolumeMode: "Block", AccessMode: "ReadWriteOnce", NamePattern: "*",
 			Selector:     []v1.NodeSelectorTerm{{MatchExpressions: []v1.NodeSelectorRequirement{{Key: "zone", Operator: "In", Values: []string{"1"}}}}},
 			CleanTimeout: metav1.Duration{Duration: 168 * time.Hour}, DirtyVolumePolicy: Hold,
