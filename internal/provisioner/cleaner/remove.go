@@ -212,7 +212,9 @@ func makeSubvolumeWritable(dir *os.File) {
 func removeAttributes(dir *os.File) error {
 	list := make([]byte, 64<<10) // XATTR_LIST_MAX
 	n, err := unix.Flistxattr(int(dir.Fd()), list)
-	if errors.Is(err, errors.ErrUnsupported) {
+	// Nobody can list more than that; see BUGS in listxattr(2). To fail would let any
+	// tenant take the volume out of service for good.
+	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, unix.E2BIG) {
 		return nil
 	}
 	if err != nil {

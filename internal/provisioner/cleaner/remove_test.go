@@ -60,6 +60,22 @@ func TestRemoveAfterAHostileTenant(t *testing.T) {
 	}
 }
 
+func TestRemoveWithTooManyAttributesToList(t *testing.T) {
+	d, dir := inMemory(t, "tmpfs", 300*mib), t.TempDir()
+	disktest.Mkfs(t, "xfs", d.Path)
+	disktest.Mount(t, d.Path, dir, "xfs")
+	soil(t, dir+"/file", 64)
+	for i := range 300 {
+		must(t, unix.Setxattr(dir, fmt.Sprintf("user.%0240d", i), []byte{1}, 0))
+	}
+	if _, err := unix.Listxattr(dir, make([]byte, mib)); !errors.Is(err, unix.E2BIG) {
+		t.Fatalf("listing them: got %v, want E2BIG", err)
+	}
+	if report, err := newCleaner().Clean(t.Context(), request(t, dir, Spec{})); err != nil || report.Verified != VerifiedEmpty {
+		t.Errorf("got %+v, %v", report, err)
+	}
+}
+
 // burrow makes a chain of directories that is longer than a path may be.
 func burrow(t *testing.T, dir string, depth int) {
 	t.Helper()
