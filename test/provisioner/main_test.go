@@ -54,6 +54,8 @@ func TestProvisioner(t *testing.T) {
 		"deletion fails":                      testDeleteFails,
 		"retained at the last moment":         testLastMoment,
 		"bound while being withdrawn":         testPreconditions,
+		"claimed through a PV made by hand":   testClaimedByHand,
+		"rescued through a PV made by hand":   testRescuedByHand,
 		"deleted by hand":                     testDeletedByHand,
 		"deleted by hand during a wipe":       testInterruptedWipe,
 		"made available during a wipe":        testAvailableDuringWipe,

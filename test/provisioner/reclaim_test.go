@@ -349,3 +349,39 @@ func testAvailableDuringWipe(t *testing.T, c *Cluster) {
 	g.open()
 	awaitWiped(t, n, "a", pv)
 }
+
+// useByHand has a claim come and go through a PV that is not the provisioner's, and
+// expects the data to be kept.
+func useByHand(t *testing.T, n *Node, entry string) {
+	t.Helper()
+	n.upstreamPV(entry, "1Mi", func(pv *v1.PersistentVolume) {
+		pv.Annotations, pv.Spec.PersistentVolumeReclaimPolicy = nil, v1.PersistentVolumeReclaimRetain
+	})
+	pv := use(t, n, entry)
+	n.Start()
+	n.AwaitState(entry, lifecycle.StateInUse, pv.Name)
+	n.Release(pv)
+	n.Delete(pv)
+	n.awaitRefusal(entry, lifecycle.StateHeld, "retained")
+	wantSecret(t, n.Path(entry), true)
+}
+
+func testClaimedByHand(t *testing.T, c *Cluster) {
+	for _, policy := range []string{"Hold", "Wipe"} { // which would offer, or wipe, a device that looks blank
+		n := c.NewNode(t)
+		n.SetClass("dirtyVolumePolicy: " + policy)
+		n.addDevice("a")
+		useByHand(t, n, "a")
+		must(t, n.Wipe(t.Context(), n.HostPath("a")))
+		awaitWiped(t, n, "a")
+	}
+}
+
+func testRescuedByHand(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	g, pv := startWipe(t, n)
+	n.Stop()
+	n.Delete(pv)
+	useByHand(t, n, "a")
+	g.awaitRuns(1)
+}

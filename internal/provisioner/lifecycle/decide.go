@@ -342,7 +342,7 @@ func judge(f Facts) (_ settings.Policy, why string) {
 		return settings.Offer, ""
 	case f.Lookalike != "":
 		return settings.Hold, fmt.Sprintf("cannot be told from the used volume that was at %q; wipe it to have it offered", f.Lookalike)
-	case dirty && r.Retain:
+	case r.Retain && (dirty || policy == settings.Wipe): // an adopted PV may have had a claim before
 		return settings.Hold, "may hold data that is to be retained; wipe it to have it offered"
 	case dirty && policy == settings.Wipe, r.Phase == PhaseUnsure && untouched:
 		return settings.Wipe, ""

@@ -172,6 +172,9 @@ func TestDecide(t *testing.T) {
 		"root requested":       "rest system VolumeNotOffered",
 		"root allow-root":      "create offered",
 
+		"clean retain Wipe":                "create offered",
+		"clean retain ext4 Wipe allow-all": held,
+
 		"available":               "rest offered",
 		"available dead":          "withdraw vanished VolumeVanished",
 		"available reserved gone": "rest vanished VolumeVanished",

@@ -68,6 +68,9 @@ func (r *Reconciler) syncPath(ctx context.Context, path string, wipe *inventory.
 
 	owned := r.owned(live)
 	if len(owned) == 0 {
+		if err := r.recordForeignClaim(ctx, f, live); err != nil {
+			return failed(f, err)
+		}
 		return r.advance(ctx, scan, r.factsWithoutPV(scan, f))
 	}
 	// Upstream has been known to make two PVs for one path.
@@ -181,18 +184,45 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 }
 
 // recordExposure marks the volume at the path of a claimed PV as used, if it is not
-// that PV's own. It adds a record, as another worker may be writing the one it has.
+// that PV's own.
 func (r *Reconciler) recordExposure(f lifecycle.Facts) error {
 	if f.PV == nil || !lifecycle.Exposed(f) {
 		return nil
 	}
+	return r.recordUse(f, f.Record.Retain)
+}
+
+// recordForeignClaim marks the volume as used if a claim has it through one of pvs,
+// which somebody else has made. When that PV goes, its data is not ours to wipe or offer.
+func (r *Reconciler) recordForeignClaim(ctx context.Context, f lifecycle.Facts, pvs []*v1.PersistentVolume) error {
+	claimed := func(pv *v1.PersistentVolume) bool { return localpv.ClaimUID(pv) != "" }
+	if f.Entry.Err != nil || !slices.ContainsFunc(pvs, claimed) {
+		return nil
+	}
+	for _, rec := range r.recordsAt(f.Path) {
+		if rec.Phase == lifecycle.PhaseWiping && isVolume(&rec, &f.Entry) { // the PV was made to rescue it
+			used := rec
+			used.Phase, used.Retain = lifecycle.PhaseUsed, true
+			if _, err := r.save(ctx, rec, used); err != nil {
+				return err
+			}
+		}
+	}
+	return r.recordUse(f, true)
+}
+
+// recordUse notes that f.Entry may hold a claim's data. It adds a record, as another
+// worker may be writing the one that the volume has.
+func (r *Reconciler) recordUse(f lifecycle.Facts, retain bool) error {
 	known := r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return isVolume(rec, &f.Entry) })
-	if slices.ContainsFunc(known, func(rec lifecycle.Record) bool { return rec.PV == "" && rec.Phase == lifecycle.PhaseUsed }) {
+	if slices.ContainsFunc(known, func(rec lifecycle.Record) bool {
+		return rec.PV == "" && rec.Phase == lifecycle.PhaseUsed && (rec.Retain || !retain)
+	}) {
 		return nil
 	}
 	_, err := r.cfg.Ledger.Save(lifecycle.Record{
 		Phase: lifecycle.PhaseUsed, Identity: f.Entry.Identity, Path: f.Path, Class: f.Class,
-		Retain: f.Record.Retain || len(known) == 0, // what else a stranger holds is nobody's to destroy
+		Retain: retain || len(known) == 0, // what else a stranger holds is nobody's to destroy
 	})
 	if err != nil {
 		return err
