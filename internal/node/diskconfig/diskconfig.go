@@ -17,7 +17,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/volume"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
@@ -47,8 +46,7 @@ type DirectoryClass struct {
 	ReclaimPolicy corev1.PersistentVolumeReclaimPolicy `json:"reclaimPolicy,omitempty"`
 }
 
-// A DiskClass is a class of disks and mount points. MountDir defaults to HostDir. The
-// default cleaner leaves no byte of a device; upstream's only resets its signatures.
+// A DiskClass is a class of disks and mount points. MountDir defaults to HostDir.
 type DiskClass struct {
 	settings.Class
 	// ReclaimPolicy is that of new volumes: Delete (default) or Retain.
@@ -79,9 +77,6 @@ func (c Config) Settings(pool string) (*settings.Settings, error) {
 	}
 	for name, class := range c.StorageClassMap {
 		class.MountDir = cmp.Or(class.MountDir, class.HostDir)
-		if class.BlockCleaner == nil && class.BlockCleanerCommand == nil {
-			class.BlockCleaner = &cleaner.Spec{Method: cleaner.Discard}
-		}
 		s.StorageClassMap[name] = class.Class
 	}
 	if err := errors.Join(s.Complete(), c.checkStorageClasses()); err != nil {

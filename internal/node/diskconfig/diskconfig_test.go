@@ -23,9 +23,6 @@ func describe(text string) string {
 	for _, class := range c.StorageClasses() {
 		disks := s.StorageClassMap[class.Name]
 		fmt.Fprintf(&line, "; %s %s %s", class.Name, *class.ReclaimPolicy, s.DirectoryClassMap[class.Name].HostDir+disks.MountDir)
-		if disks.BlockCleaner != nil {
-			fmt.Fprint(&line, " ", disks.BlockCleaner.Method)
-		}
 	}
 	return line.String() + "."
 }
@@ -36,7 +33,7 @@ func TestSection(t *testing.T) {
 		{`defaultClass: ""`, `default ""; local-path Delete /node/volumes.`},
 		{`directoryClassMap: {local-path: {reclaimPolicy: Retain}}`, `local-path Retain /node/volumes.`},
 		{`directoryClassMap: {local-path: {hostDir: /srv}}`, `local-path Delete /srv.`},
-		{`{defaultClass: ssd, storageClassMap: {ssd: {hostDir: /mnt}}}`, `default "ssd"; local-path Delete /node/volumes; ssd Delete /mnt discard.`},
+		{`{defaultClass: ssd, storageClassMap: {ssd: {hostDir: /mnt}}}`, `default "ssd"; local-path Delete /node/volumes; ssd Delete /mnt.`},
 		{`storageClassMap: {ssd: {hostDir: /mnt, blockCleanerCommand: [/bin/mine]}}`, `ssd Delete /mnt.`},
 		{`defaultClass: ssd`, `disks: defaultClass: "ssd": want one of ["local-path"]`},
 		{`directoryClassMap: {big: {}}`, `disks: directoryClassMap.big.hostDir`},
