@@ -25,6 +25,9 @@ func newStatus(name string, client *controlsocket.Client) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if len(entries) == 0 {
+				cmd.PrintErrln("No entries: the discovery directories are empty or cannot be read, or the provisioner is waiting for its Node. See its log.")
+			}
 			return printEntries(cmd.OutOrStdout(), entries, format)
 		},
 	}

@@ -48,7 +48,8 @@ func (r *Reporter) NodeWarning(reason, message string) {
 func (r *Reporter) event(pv *v1.PersistentVolume, path, kind, reason, message string) {
 	var object runtime.Object = pv
 	if pv == nil {
-		object, message = r.node, fmt.Sprintf("%q: %s", path, message)
+		prefix := fmt.Sprintf("%q: ", path) // with which the error of an entry may begin
+		object, message = r.node, prefix+strings.TrimPrefix(message, prefix)
 	}
 	// File names and a cleaner's output may be any bytes.
 	r.recorder.Event(object, kind, reason, strings.ToValidUTF8(message, "?"))
