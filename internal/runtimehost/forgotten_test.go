@@ -170,7 +170,8 @@ func TestForgottenShims(t *testing.T) {
 		t.Fatalf("processes of the pod: %v, %v", inside, err)
 	}
 	for _, pid := range inside {
-		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+		// The others die with the first process of their PID namespace.
+		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
 			t.Fatal(err)
 		}
 	}
