@@ -62,7 +62,9 @@ func readReport(path string) (specs []Spec, trouble []string, err error) {
 				}
 				continue
 			}
-			name := strings.Join(append(slices.Clone(r.ContainerHierarchyTexts), r.LeafNodeText), " ")
+			// As Ginkgo selects a test: a container without words adds no space.
+			words := slices.DeleteFunc(slices.Clone(r.ContainerHierarchyTexts), func(text string) bool { return text == "" })
+			name := strings.Join(append(words, r.LeafNodeText), " ")
 			_, file, _ := strings.Cut(r.LeafNodeLocation.FileName, "/test/")
 			specs = append(specs, Spec{
 				Name: name, Test: withoutTags(name), Where: fmt.Sprintf("test/%s:%d", file, r.LeafNodeLocation.LineNumber),
