@@ -211,13 +211,20 @@ var may = map[string][]string{
 	"adapter": {"leaf", "state"},
 	"stage":   {"leaf", "state"},
 	"root":    {"leaf", "state", "adapter", "stage"},
-	"cmd":     {"leaf", "root", "cmd"}, // two programs may share a command
+	"cmd":     {"leaf", "root"},
 }
 
 // alsoMay lists the exceptions, each with its reason in ARCHITECTURE.md.
 var alsoMay = map[string][]string{
 	"internal/node":        {"internal/kubelet", "internal/localapi", "internal/metricsserver", "internal/provisioner"}, // it wires the others
 	"internal/clusternode": {"internal/kubelet"},                                                                        // likewise
+
+	// The commands that two programs have.
+	"cmd/holdfast":                {"internal/kubeletcommand", "internal/metricscommand", "internal/nodecleanupcommand", "internal/provisionercommand"},
+	"cmd/holdfast-kubelet":        {"internal/kubeletcommand"},
+	"cmd/holdfast-metrics-server": {"internal/metricscommand"},
+	"cmd/holdfast-node-cleanup":   {"internal/nodecleanupcommand"},
+	"cmd/holdfast-provisioner":    {"internal/provisionercommand"},
 }
 
 func TestImports(t *testing.T) {

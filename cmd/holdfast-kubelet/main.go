@@ -1,5 +1,5 @@
 // Command holdfast-kubelet is "holdfast kubelet" in a program of its own, which takes
-// half the memory: no API server is in it.
+// less memory: no API server is in it.
 package main
 
 import (
