@@ -15,6 +15,8 @@ LDFLAGS      = -s -w -X github.com/holdfast-dev/holdfast/internal/version.Versio
 # The flags are those of "go test" too, so that both share one build cache.
 GOBUILD     := CGO_ENABLED=0 $(GO) build
 LINT        := $(BIN)/tools/golangci-lint
+# Others' programs that the tests run.
+PEERS       := $(addprefix $(BIN)/tools/,helm kubectl controlplane vpa-recommender)
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
 REGISTRY    := holdfast.local
@@ -29,7 +31,7 @@ help: ## list the targets
 up: deps build ## install what is missing, build, and start a node on this machine
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
-test: deps build images $(BIN)/tools/helm $(BIN)/tools/kubectl $(BIN)/tools/controlplane ## install what is missing, then run every test
+test: deps build images $(PEERS) ## install what is missing, then run every test
 	@./test/run
 
 deps: ## install the packages that a build and a node need
@@ -70,7 +72,7 @@ install: $(if $(BUILT),,build) ## install programs, runtime and systemd units (D
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/run unit
 
-integration: build images $(BIN)/tools/helm $(BIN)/tools/kubectl $(BIN)/tools/controlplane ## tests of the parts on a real runtime (root)
+integration: build images $(PEERS) ## tests of the parts on a real runtime (root)
 	@./test/run integration
 
 e2e: build $(BIN)/tools/kubectl ## black box: the binary, a real containerd, kubectl (root)
@@ -128,6 +130,10 @@ $(BIN)/tools/kubectl: go.mod
 $(BIN)/tools/helm: test/helm/go.mod
 	@echo "Building Helm for the tests (once; about a minute)"
 	@cd test/helm && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) helm.sh/helm/v4/cmd/helm
+
+$(BIN)/tools/vpa-recommender: test/vpa/go.mod
+	@echo "Building the Vertical Pod Autoscaler's recommender for the tests (once; about 2 minutes)"
+	@cd test/vpa && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) k8s.io/autoscaler/vertical-pod-autoscaler/pkg/recommender
 
 # The components of a real control plane, for tests.
 $(BIN)/tools/controlplane: test/controlplane/server/go.mod test/controlplane/server/main.go

@@ -142,6 +142,7 @@ func TestCluster(t *testing.T) {
 		{"kubectl", c.testKubectl},
 		{"discovery and OpenAPI", c.testDiscovery},
 		{"the queries of autoscalers", c.testAutoscalers},
+		{"the VPA's recommender", c.testRecommender},
 		{"who may ask", c.testAccess},
 		{"events and series", c.testObservability},
 		{"API server gone and back with watches expired", c.testOutage},
@@ -225,8 +226,6 @@ func (c *cluster) testDiscovery(t *testing.T) {
 }
 
 func (c *cluster) testAutoscalers(t *testing.T) {
-	// The VPA's recommender lists every pod by this client, once a minute, and reads the
-	// timestamp, the window, and millicores and bytes of each container.
 	client := metricsv1beta1.NewForConfigOrDie(c.admin)
 	all, err := client.PodMetricses(metav1.NamespaceAll).List(t.Context(), metav1.ListOptions{})
 	must(t, err)
