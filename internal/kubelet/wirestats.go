@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	v1 "k8s.io/api/core/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/cgroupfs"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/stats"
@@ -18,7 +20,7 @@ func (k *Kubelet) wireStats() error {
 		return err
 	}
 	k.volumeStats = volumestats.New(volumestats.Config{
-		Pods: k.Pods, Paths: volumePaths{k.volumes},
+		Pods: func() []*v1.Pod { return k.loop.Specs() }, Paths: volumePaths{k.volumes},
 		Measurer: volumeMeasurer{volumeplugin.New(volumeplugin.Config{Dir: k.cfg.Dir, Log: k.cfg.Log.With("part", "volumeplugin")}), k.csi},
 		Period:   k.cfg.VolumeStatsPeriod, File: filepath.Join(k.cfg.Dir, "volume-stats.json"), Metrics: k.cfg.Metrics, Events: k.events, Log: k.cfg.Log.With("part", "volumestats"),
 	})

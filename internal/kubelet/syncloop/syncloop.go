@@ -335,12 +335,18 @@ func (l *Loop) Faults() []fault.Fault {
 	return slices.Clone(l.mu.faults)
 }
 
+// Specs is Pods for callers that read no status, and copies nothing. They must not change
+// what it returns.
+func (l *Loop) Specs() []*v1.Pod {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.pods
+}
+
 // Pods returns the pods that are wanted, with their newest status, ordered by
 // namespace and name. Mirrors are not among them.
 func (l *Loop) Pods() []*v1.Pod {
-	l.mu.Lock()
-	pods := l.mu.pods
-	l.mu.Unlock()
+	pods := l.Specs()
 	all := make([]*v1.Pod, 0, len(pods))
 	for _, p := range pods {
 		all = append(all, l.withStatus(p))

@@ -46,7 +46,7 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 	if usage.CapacityBytes == nil && disk.Files == 0 {
 		return podvolumes.Usage{}, podvolumes.ErrNoUsage
 	}
-	own, err := ownFilesystem(path)
+	own, err := h.ownFilesystem(path)
 	if err != nil {
 		return podvolumes.Usage{}, err
 	}
@@ -149,32 +149,47 @@ func measureDevice(path string) (podvolumes.Usage, error) {
 	return podvolumes.Usage{Method: podvolumes.ByDevice, CapacityBytes: &size}, nil
 }
 
+// A mountKey tells a mount from a later one in its place, which may have its ID.
+type mountKey struct {
+	path              string
+	id, device, inode uint64
+}
+
 // ownFilesystem reports whether the whole of a filesystem is mounted at path, and not
-// a part of one.
-func ownFilesystem(path string) (bool, error) {
+// a part of one. That never changes for a mount, and is remembered: to print the mount
+// table of a full node takes the kernel a hundred times as long as the measurement.
+func (h *Host) ownFilesystem(path string) (bool, error) {
 	var s unix.Statx_t
-	if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_NO_AUTOMOUNT, unix.STATX_MNT_ID, &s); err != nil {
+	if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_NO_AUTOMOUNT, unix.STATX_MNT_ID|unix.STATX_INO, &s); err != nil {
 		return false, &fs.PathError{Op: "statx", Path: path, Err: err}
 	}
 	if s.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT != 0 && s.Attributes&unix.STATX_ATTR_MOUNT_ROOT == 0 {
 		return false, nil
 	}
+	key := mountKey{path, s.Mnt_id, unix.Mkdev(s.Dev_major, s.Dev_minor), s.Ino}
+	if whole, known := h.wholeMounts.Get(key); known {
+		return whole.(bool), nil
+	}
 	data, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return false, err
 	}
-	return wholeMount(string(data), s.Mnt_id), nil
+	whole, listed := wholeMount(string(data), s.Mnt_id)
+	if listed {
+		h.wholeMounts.Add(key, whole)
+	}
+	return whole, nil
 }
 
 // wholeMount reports whether a mount, by its number in a mountinfo file (proc(5)),
 // shows its filesystem from its root on.
-func wholeMount(mountinfo string, id uint64) bool {
-	number := fmt.Sprint(id)
+func wholeMount(mountinfo string, id uint64) (whole, listed bool) {
+	number := fmt.Sprint(id, " ")
 	for line := range strings.Lines(mountinfo) {
-		fields := strings.Fields(line)
-		if len(fields) > 4 && fields[0] == number {
-			return fields[3] == "/"
+		if strings.HasPrefix(line, number) {
+			fields := strings.Fields(line)
+			return len(fields) > 4 && fields[3] == "/", true
 		}
 	}
-	return false
+	return false, false
 }

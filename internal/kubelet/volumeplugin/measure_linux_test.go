@@ -115,6 +115,17 @@ func TestMeasureMounts(t *testing.T) {
 	if u.Method != podvolumes.ByWalk || *u.UsedBytes != 2<<20 || *u.InodesUsed != 2 || *u.CapacityBytes != 8<<20 {
 		t.Errorf("a part of one: %s, %d bytes, %d inodes; want its own", u.Method, *u.UsedBytes, *u.InodesUsed)
 	}
+
+	// The kernel gives the ID of a mount to the next one.
+	h := New(Config{Dir: "/", Log: slog.New(slog.DiscardHandler)})
+	for _, source := range []string{whole, sub, whole} {
+		if err := errors.Join(unix.Unmount(part, unix.MNT_DETACH), unix.Mount(source, part, "", unix.MS_BIND, "")); err != nil {
+			t.Fatal(err)
+		}
+		if u, err := h.Measure(t.Context(), part); err != nil || (u.Method == podvolumes.ByFilesystem) != (source == whole) {
+			t.Errorf("%s in place of another mount: measured by %s, %v", source, u.Method, err)
+		}
+	}
 }
 
 // TestMeasureKeepsNothingBusy holds that a volume can be unmounted while it is counted.
@@ -188,7 +199,7 @@ func TestMeasureDevice(t *testing.T) {
 func FuzzWholeMount(f *testing.F) {
 	f.Add("21 1 0:5 / /run rw - tmpfs tmpfs rw\n22 1 0:6 /sub /x rw - ext4 /dev/sda rw\n", uint64(22))
 	f.Fuzz(func(t *testing.T, mountinfo string, id uint64) {
-		if wholeMount(mountinfo, id) && !strings.Contains(mountinfo, "/") {
+		if whole, _ := wholeMount(mountinfo, id); whole && !strings.Contains(mountinfo, "/") {
 			t.Errorf("a root in %q", mountinfo)
 		}
 	})

@@ -28,6 +28,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/mount-utils"
+	"k8s.io/utils/lru"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
@@ -52,6 +53,9 @@ type nobody struct{}
 
 func (nobody) Eventf(runtime.Object, string, string, string, ...any) {}
 
+// rememberedMounts is more than a full node has of volumes that are mounts.
+const rememberedMounts = 2048
+
 // A Host makes volumes on this machine.
 type Host struct {
 	layout  podvolumes.Layout
@@ -62,6 +66,7 @@ type Host struct {
 	checks  checks
 	disks   *inventory.Inventory
 
+	wholeMounts *lru.Cache    // of mountKey to bool; see ownFilesystem
 	nfsPatience time.Duration // with a server, when an export is unmounted
 }
 
@@ -70,7 +75,10 @@ func New(cfg Config) *Host {
 	if cfg.Events == nil {
 		cfg.Events = nobody{}
 	}
-	return &Host{layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: inventory.New(), nfsPatience: nfsPatience}
+	return &Host{
+		layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: inventory.New(),
+		wholeMounts: lru.New(rememberedMounts), nfsPatience: nfsPatience,
+	}
 }
 
 // SetUp makes a volume, or brings one that is there up to date, and returns the
