@@ -1,5 +1,5 @@
 // Package wake is how goroutines tell another one that there is something to
-// do, without saying what: it looks for itself.
+// do, without saying what: it looks for itself. And when to wake for periodic work.
 //
 // A Bell may be used by any goroutine.
 package wake

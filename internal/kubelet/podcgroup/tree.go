@@ -74,8 +74,8 @@ func (t tree) make(group string) error {
 		if !t.unified && mount == t.dirs[""] {
 			continue // hybrid: nothing to limit there; only its removal matters
 		}
-		if !t.unified && mount != t.dirs["cpuset"] && unix.Access(filepath.Join(mount, group), unix.F_OK) == nil {
-			continue // it is there, and needs nothing from those above
+		if !t.unified && t.completeV1(mount, group) {
+			continue
 		}
 		dir := mount
 		for part := range strings.SplitSeq(strings.Trim(group, "/"), "/") {
@@ -102,6 +102,19 @@ func (t tree) make(group string) error {
 		}
 	}
 	return nil
+}
+
+// completeV1 reports whether a group is in a hierarchy, and needs nothing from those above.
+func (t tree) completeV1(mount, group string) bool {
+	if mount != t.dirs["cpuset"] {
+		return unix.Access(filepath.Join(mount, group), unix.F_OK) == nil
+	}
+	for _, name := range []string{"cpuset.cpus", "cpuset.mems"} {
+		if have, _ := os.ReadFile(filepath.Join(mount, group, name)); len(bytes.TrimSpace(have)) == 0 {
+			return false
+		}
+	}
+	return true
 }
 
 // inheritCPUSet fills a new v1 cpuset group: an empty one accepts no process.

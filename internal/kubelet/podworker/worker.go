@@ -292,7 +292,8 @@ func (w *Workers) backoff(k *worker) time.Duration {
 
 // resync returns when to look at a healthy pod again.
 func (w *Workers) resync(k *worker, now time.Time) time.Duration {
-	d := w.cfg.Resync + spread(w.cfg.Resync/2, k.uid, 0)
+	due := now.Add(w.cfg.Resync + spread(w.cfg.Resync/2, k.uid, 0))
+	d := max(due.Truncate(w.cfg.Resync/wake.Slots).Sub(now), w.cfg.Resync) // together with other pods
 	if at, ok := w.cfg.RetryAt(k.pod); ok {
 		d = min(d, max(at.Sub(now), w.cfg.RetryMin))
 	}

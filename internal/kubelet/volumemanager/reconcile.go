@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"maps"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/retry"
+	"github.com/holdfast-dev/holdfast/internal/wake"
 )
 
 const (
@@ -327,15 +327,7 @@ func (m *Manager) pause(failures int, err error) time.Duration {
 func (m *Manager) nextCheck(st *podState) time.Time {
 	for id := range st.volumes {
 		if id.Kind.Renews() && st.intent == wanted {
-			hash := fnv.New32a()
-			hash.Write([]byte(st.uid))
-			spread := time.Duration(hash.Sum32()) % m.cfg.Period
-			now := time.Now()
-			next := now.Truncate(m.cfg.Period).Add(spread)
-			for !next.After(now) {
-				next = next.Add(m.cfg.Period)
-			}
-			return next
+			return wake.Slot(string(st.uid), time.Now(), m.cfg.Period)
 		}
 	}
 	return time.Time{}

@@ -1,13 +1,13 @@
 package volumestats
 
 import (
-	"hash/fnv"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/wake"
 )
 
 const (
@@ -22,13 +22,7 @@ const (
 // nextAt returns when a pod's volume is measured again after a measurement that took
 // so long: at the pod's own moment of a period, and half a period away at least.
 func nextAt(uid types.UID, now time.Time, took, period time.Duration) time.Time {
-	hash := fnv.New64a()
-	_, _ = hash.Write([]byte(uid))                        // never fails
-	phase := time.Duration(hash.Sum64() % uint64(period)) //nolint:gosec // periods are positive
-	earliest := now.Add(max(period/2, pauseFactor*took))
-	since := time.Duration(earliest.UnixNano()) - phase
-	wait := (period - since%period) % period
-	return earliest.Add(wait)
+	return wake.Slot(string(uid), now.Add(max(period/2, pauseFactor*took)), period)
 }
 
 // claimOf returns the claim of a pod's volume, one that was made for it among them.
