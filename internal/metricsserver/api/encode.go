@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -29,10 +30,18 @@ func appendMembers(b []byte, value any) []byte {
 	return b[:len(b)-1]
 }
 
+// unescaped marks bytes that encoding/json writes as they are.
+var unescaped = func() (table [256]bool) {
+	for c := ' '; c <= '~'; c++ {
+		table[c] = !strings.ContainsRune(`"\&<>`, c)
+	}
+	return table
+}()
+
 // appendString appends a JSON string. The names of containers are whatever a kubelet says.
 func appendString(b []byte, s string) []byte {
 	for i := range len(s) {
-		if c := s[i]; c < '\'' || c > '~' || c == '\\' || c == '<' || c == '>' {
+		if !unescaped[s[i]] {
 			return appendMarshaled(b, s)
 		}
 	}

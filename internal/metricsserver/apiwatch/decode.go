@@ -20,6 +20,9 @@ import (
 // maxObject bounds one object in protobuf, in bytes, as client-go bounds a watch event.
 const maxObject = 16 << 20
 
+// readAhead is large because HTTP/2 answers every read with a packet, to open its window.
+const readAhead = 128 << 10
+
 // magic precedes the envelope (runtime.Unknown) of every object in Kubernetes' protobuf.
 const magic = "k8s\x00"
 
@@ -48,7 +51,7 @@ type decoder interface {
 
 func newDecoder(contentType string, body io.Reader) decoder {
 	if strings.HasPrefix(contentType, runtime.ContentTypeProtobuf) {
-		return &protoDecoder{r: bufio.NewReader(body)}
+		return &protoDecoder{r: bufio.NewReaderSize(body, readAhead)}
 	}
 	return jsonDecoder{json.NewDecoder(body)}
 }

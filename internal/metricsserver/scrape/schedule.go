@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// slots is into how many parts a period is divided. Scrapes begin together at the start
-	// of a slot: waking the process for each would cost more than the scrape.
-	slots = 15
+	// A period is divided into slots, as many as give each nodesPerSlot. Scrapes begin together
+	// at the start of a slot: waking the process for each would cost more than the scrape.
+	minSlots, maxSlots, nodesPerSlot = 3, 15, 40
 	// startStagger is by how much each node lengthens the spread of first scrapes, as upstream.
 	startStagger = 8 * time.Millisecond
 	// kubeletRefresh is the time in which a kubelet usually has a new sample.
@@ -21,12 +21,15 @@ const (
 
 // A schedule computes when nodes are due. Phases go by the wall clock, so that they are the
 // same in every replica; the times returned keep their monotonic reading.
-type schedule struct{ period time.Duration }
+type schedule struct {
+	period time.Duration
+	nodes  int // in the cluster
+}
 
 // phase returns where a node's slot begins, if all slots together last d.
-func phase(node string, d time.Duration) time.Duration {
-	slot := crc32.ChecksumIEEE([]byte(node)) % slots
-	return d / slots * time.Duration(slot)
+func (s schedule) phase(node string, d time.Duration) time.Duration {
+	slots := time.Duration(min(max(s.nodes/nodesPerSlot, minSlots), maxSlots))
+	return d / slots * (time.Duration(crc32.ChecksumIEEE([]byte(node))) % slots)
 }
 
 // align returns the first time from t on that is phase past a multiple of unit.
@@ -34,13 +37,13 @@ func align(t time.Time, unit, phase time.Duration) time.Time {
 	return t.Add(((phase-time.Duration(t.UnixNano()))%unit + unit) % unit)
 }
 
-// soon rounds t up to half a slot, so that work out of turn is done together too.
-func (s schedule) soon(t time.Time) time.Time { return align(t, s.period/slots/2, 0) }
+// soon rounds t up to half the shortest slot, so that work out of turn is done together too.
+func (s schedule) soon(t time.Time) time.Time { return align(t, s.period/maxSlots/2, 0) }
 
-// first returns when to scrape a new node, one of so many.
-func (s schedule) first(node string, now time.Time, nodes int) time.Time {
-	spread := min(time.Duration(nodes)*startStagger, s.period/5)
-	return s.soon(now.Add(phase(node, spread)))
+// first returns when to scrape a new node.
+func (s schedule) first(node string, now time.Time) time.Time {
+	spread := min(time.Duration(s.nodes)*startStagger, s.period/8)
+	return s.soon(now.Add(s.phase(node, spread)))
 }
 
 // second returns when to take the sample that gives the first rate: within the first period.
@@ -55,7 +58,7 @@ func (s schedule) regular(node string, last time.Time) time.Time {
 
 // turn returns the node's first turn from t on.
 func (s schedule) turn(node string, t time.Time) time.Time {
-	return align(t, s.period, phase(node, s.period))
+	return align(t, s.period, s.phase(node, s.period))
 }
 
 // afterFailure returns when to try again, after so many consecutive failures.

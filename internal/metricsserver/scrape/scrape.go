@@ -56,7 +56,6 @@ type Config struct {
 // A Scraper scrapes the nodes that it was given.
 type Scraper struct {
 	cfg      Config
-	schedule schedule
 	metrics  *metrics
 	bell     wake.Bell
 	lastPass atomic.Pointer[time.Time]
@@ -90,11 +89,10 @@ func New(cfg Config) *Scraper {
 		cfg.Event = func(*store.Target, string, string, string) {}
 	}
 	return &Scraper{
-		cfg:      cfg,
-		schedule: schedule{cfg.Resolution},
-		metrics:  newMetrics(&cfg),
-		bell:     wake.NewBell(),
-		nodes:    map[string]*node{},
+		cfg:     cfg,
+		metrics: newMetrics(&cfg),
+		bell:    wake.NewBell(),
+		nodes:   map[string]*node{},
 	}
 }
 
@@ -116,7 +114,7 @@ func (s *Scraper) Set(t store.Target) {
 	case old.SameEndpoint(&t) && (old.Ready || !t.Ready):
 		return
 	}
-	s.dueByLocked(n, s.schedule.first(t.Name, time.Now(), len(s.nodes)))
+	s.dueByLocked(n, s.scheduleLocked().first(t.Name, time.Now()))
 }
 
 // Remove drops a node with its samples and its series, at once.
@@ -127,7 +125,7 @@ func (s *Scraper) Remove(name string) {
 		n.target = nil
 		s.resetLocked(name, n)
 		s.cfg.Store.Remove(name)
-		s.dueByLocked(n, s.schedule.soon(time.Now()))
+		s.dueByLocked(n, s.scheduleLocked().soon(time.Now()))
 	}
 }
 
@@ -138,10 +136,12 @@ func (s *Scraper) Rebalance() {
 	defer s.mu.Unlock()
 	for name, n := range s.nodes {
 		if n.history.delegated && s.cfg.Owns(name) && !s.sampledWithin(name, s.cfg.Resolution) {
-			s.dueByLocked(n, s.schedule.first(name, time.Now(), len(s.nodes)))
+			s.dueByLocked(n, s.scheduleLocked().first(name, time.Now()))
 		}
 	}
 }
+
+func (s *Scraper) scheduleLocked() schedule { return schedule{s.cfg.Resolution, len(s.nodes)} }
 
 func (s *Scraper) sampledWithin(name string, d time.Duration) bool {
 	snapshot := s.cfg.Store.Snapshot(name)
@@ -209,7 +209,7 @@ func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
 		}
 		n := heap.Pop(&s.waiting).(*node)
 		visitCtx, cancel := context.WithCancel(ctx)
-		v := &visit{Scraper: s, name: n.name, target: n.target, history: n.history, start: now}
+		v := &visit{Scraper: s, schedule: s.scheduleLocked(), name: n.name, target: n.target, history: n.history, start: now}
 		n.cancel, n.due = cancel, time.Time{}
 		visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
 	}

@@ -374,7 +374,7 @@ func TestNodeOfAnotherReplica(t *testing.T) {
 	scenario(t, func(t *testing.T, f *fixture) {
 		f.disowned.Store(true)
 		f.add("a")
-		wait(3*period + phase("a", period))
+		wait(3*period + schedule{}.phase("a", period))
 		f.take("a")
 		for range 5 {
 			f.store.Merge(store.Record{

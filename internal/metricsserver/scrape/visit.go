@@ -44,9 +44,10 @@ type history struct {
 type visit struct {
 	*Scraper
 	history
-	name   string
-	target *store.Target // nil if the node was removed
-	start  time.Time
+	schedule schedule
+	name     string
+	target   *store.Target // nil if the node was removed
+	start    time.Time
 }
 
 // run does what the node needs, and returns when it is due again.

@@ -69,6 +69,14 @@ func (s *Snapshot) find(namespace, name string) *Pod {
 	return &s.Pods[i]
 }
 
+// findAt is find for a pod that is likely at an index.
+func (s *Snapshot) findAt(i int, namespace, name string) *Pod {
+	if i < len(s.Pods) && s.Pods[i].Name == name && s.Pods[i].Namespace == namespace {
+		return &s.Pods[i]
+	}
+	return s.find(namespace, name)
+}
+
 // Points counts the nodes (0 or 1) and containers that have a usage. s may be nil.
 func (s *Snapshot) Points() (nodes, containers int) {
 	if s == nil {
@@ -138,7 +146,7 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 	all := make([]Container, 0, len(r.Containers)) // one allocation for every pod
 	for rest := r.Containers; len(rest) > 0; {
 		pod := Pod{Namespace: rest[0].Namespace, Name: rest[0].Pod}
-		before, start := prev.find(pod.Namespace, pod.Name), len(all)
+		before, start := prev.findAt(len(s.Pods), pod.Namespace, pod.Name), len(all)
 		for ; len(rest) > 0 && rest[0].Pod == pod.Name && rest[0].Namespace == pod.Namespace; rest = rest[1:] {
 			c := Container{Name: rest[0].Name}
 			// Kubelets list finished containers with no memory. Nothing is kept of those.
