@@ -146,8 +146,12 @@ func (t *trial) measure(ctx context.Context, queries []query) (err error) {
 	if t.result.correct, err = t.countCorrect(ctx); err != nil {
 		return err
 	}
-	for _, q := range queries {
-		if err := t.measureQuery(ctx, q); err != nil {
+	for i, q := range queries {
+		lasts := t.load
+		if i == 0 { // is in the overview: long enough for upstream's collections, which are seconds apart
+			lasts = t.resolution
+		}
+		if err := t.measureQuery(ctx, q, lasts); err != nil {
 			return err
 		}
 	}
@@ -218,7 +222,7 @@ func (t *trial) countCorrect(ctx context.Context) (n int, err error) {
 	return n, nil
 }
 
-func (t *trial) measureQuery(ctx context.Context, q query) error {
+func (t *trial) measureQuery(ctx context.Context, q query, lasts time.Duration) error {
 	var (
 		mu        sync.Mutex // guards l and latencies
 		l         = load{query: q}
@@ -226,7 +230,7 @@ func (t *trial) measureQuery(ctx context.Context, q query) error {
 	)
 	cpu, scrapes, err := t.during(func() error {
 		var clients sync.WaitGroup
-		end := time.Now().Add(t.load)
+		end := time.Now().Add(lasts)
 		for range q.clients {
 			clients.Go(func() {
 				for more := true; more; more = time.Now().Before(end) {

@@ -111,7 +111,8 @@ func (s *server) get(ctx context.Context, q query, body io.Writer) (int64, error
 	if response.StatusCode != http.StatusOK {
 		return 0, fmt.Errorf("GET %s: %s", q.path, response.Status)
 	}
-	return io.Copy(body, response.Body)
+	// Without ReadFrom: in pieces of 32 KiB, as the aggregation layer reads. The server is told of each.
+	return io.Copy(struct{ io.Writer }{body}, response.Body)
 }
 
 // cpu reads the process's CPU clock (clock_getcpuclockid(3)); /proc counts only in ticks.
