@@ -17,13 +17,13 @@ import (
 	"path/filepath"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/identity"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/nodefolder"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/reservation"
 	"github.com/holdfast-dev/holdfast/internal/manifestdir"
@@ -165,17 +165,13 @@ const shutdownName = "kubelet"
 
 // newClient returns a client that sends so much in a second; 0: any amount. What it
 // asks is counted.
-func newClient(asked *restmetrics.Requests, config *rest.Config, qps *int32, burst int32) (*kubernetes.Clientset, error) {
+func newClient(asked *restmetrics.Requests, config *rest.Config, qps *int32, burst int32) (*kubeapi.Client, error) {
 	config.QPS, config.Burst = float32(*qps), int(burst)
 	if config.QPS == 0 {
 		config.QPS = -1
 	}
 	config.Wrap(asked.Wrap)
-	client, err := kubernetes.NewForConfig(config)
-	if err != nil {
-		return nil, fmt.Errorf("client of the cluster's API: %w", err)
-	}
-	return client, nil
+	return kubeapi.New(config)
 }
 
 // stateFolder holds, in the root folder, what sources of static pods last said.

@@ -10,12 +10,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	v1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/kubernetes"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/credentialconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/eviction"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/imagegc"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/nodeshutdown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podsync"
@@ -61,10 +61,10 @@ type Config struct {
 	// is not ours, and nobody is asked.
 	HostPorts *podnet.HostPorts
 
-	Client kubernetes.Interface // with the kubelet's credentials
+	Client *kubeapi.Client // with the kubelet's credentials
 	// EventClient sends events, which then do not use up what Client may send in a
 	// second: upstream's kubelet limits them apart, too. Default: Client.
-	EventClient kubernetes.Interface
+	EventClient *kubeapi.Client
 	// ServiceHost and ServicePort are where pods reach the API. Empty: the
 	// service "kubernetes" of the API.
 	ServiceHost, ServicePort string

@@ -24,6 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/manifest"
@@ -120,7 +121,7 @@ func start(t *testing.T, dir, socket string, api *fake.Clientset) *agent {
 		NodeName: "n1", Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 		Dir: dir, LogDir: filepath.Join(dir, "logs"),
 		RuntimeEndpoint: "unix://" + socket, CgroupParent: cgroupParent,
-		Client: api, AllowAPIReferences: true, Listeners: []net.Listener{listener},
+		Client: kubeapitest.Client(api), AllowAPIReferences: true, Listeners: []net.Listener{listener},
 		Certificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.New("nobody connects") },
 		Metrics:     prometheus.NewRegistry(), Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})

@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata/metrics.txt")
@@ -57,7 +58,7 @@ func metricNames(t *testing.T) []string {
 	k, err := kubelet.New(kubelet.Config{
 		NodeName: "n1", Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Dir: dir, LogDir: filepath.Join(dir, "logs"),
 		RuntimeEndpoint: "unix://" + filepath.Join(dir, "none.sock"), CgroupParent: cgroupParent,
-		Client: newAPI(), Listeners: []net.Listener{listener}, Metrics: registry, Log: slog.New(slog.DiscardHandler),
+		Client: kubeapitest.Client(newAPI()), Listeners: []net.Listener{listener}, Metrics: registry, Log: slog.New(slog.DiscardHandler),
 		Certificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.New("nobody is to come") },
 	})
 	if err != nil {

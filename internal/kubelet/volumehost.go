@@ -32,7 +32,7 @@ func (k *Kubelet) wireVolumes() {
 		Metrics: k.cfg.Metrics,
 	})
 	k.csiNode = csinode.New(csinode.Config{
-		Node: k.cfg.NodeName, Nodes: k.cfg.Client.CoreV1().Nodes(), CSINodes: k.cfg.Client.StorageV1().CSINodes(),
+		Node: k.cfg.NodeName, Nodes: k.cfg.Client.Nodes, CSINodes: k.cfg.Client.CSINodes,
 		Registered: k.node.Registered(), Refresh: k.csi.Refresh, Log: log.With("part", "csinode"),
 	})
 	k.plugins = pluginregistry.New(pluginregistry.Config{
@@ -47,7 +47,7 @@ func (k *Kubelet) wireVolumes() {
 			return podvolumes.Host{Allocatable: k.allocatable(), Labels: k.labels(), Attaches: k.csi.Attaches}
 		},
 		Grower: volumeexpand.New(volumeexpand.Config{
-			Grow: mounts.Grow, Claims: k.cfg.Client.CoreV1(), Events: k.events, Log: log.With("part", "volumeexpand"),
+			Grow: mounts.Grow, Claims: k.cfg.Client.PersistentVolumeClaims, Events: k.events, Log: log.With("part", "volumeexpand"),
 		}),
 		Reported: k.reported, InUseChanged: k.node.Poke,
 	})

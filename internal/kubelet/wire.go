@@ -143,7 +143,7 @@ func (k *Kubelet) wirePods() {
 		HostIP: k.hostIP, Metrics: k.probeMetrics, Log: log.With("part", "prober"),
 	})
 	k.statuses = podstatus.New(podstatus.Config{
-		Log: log.With("part", "podstatus"), Pods: k.cfg.Client.CoreV1(),
+		Log: log.With("part", "podstatus"), Pods: k.cfg.Client.Pods,
 		Terminating:      func(uid types.UID) bool { return k.workers.IsTerminating(uid) },
 		CouldHaveRunning: func(uid types.UID) bool { return k.workers.CouldHaveRunning(uid) },
 		Probes:           k.probes,
@@ -176,7 +176,7 @@ func (k *Kubelet) wirePods() {
 		Metrics: k.cfg.Metrics,
 	})
 	k.mirrors = mirror.New(mirror.Config{
-		Log: log.With("part", "mirror"), Pods: k.cfg.Client.CoreV1(), Node: k.cfg.NodeName, NodeUID: k.nodeUID, Recorder: k.events,
+		Log: log.With("part", "mirror"), Pods: k.cfg.Client.Pods, Node: k.cfg.NodeName, NodeUID: k.nodeUID, Recorder: k.events,
 	})
 	k.loop = syncloop.New(syncloop.Config{
 		Log: log.With("part", "syncloop"), Desired: desired.New(k.sources()...), Workers: k.workers,

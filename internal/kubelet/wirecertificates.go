@@ -9,7 +9,7 @@ import (
 // wireCertificates makes what has certificates issued for pods.
 func (k *Kubelet) wireCertificates() {
 	k.certificates = podcertificate.New(podcertificate.Config{
-		Client: k.cfg.Client.CertificatesV1(), Accounts: k.cfg.Client.CoreV1(), Node: k.cfg.NodeName, NodeUID: k.nodeUID,
+		Requests: k.cfg.Client.PodCertificateRequests, Accounts: k.cfg.Client.ServiceAccounts, Node: k.cfg.NodeName, NodeUID: k.nodeUID,
 		Recorder: k.events, Log: k.cfg.Log.With("part", "podcertificate"),
 	})
 	k.certificates.Subscribe(func(uid types.UID) { k.volumes.Poke(uid) })

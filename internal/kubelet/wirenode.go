@@ -43,7 +43,7 @@ func (k *Kubelet) wireNode() {
 		addresses = nodeaddress.New(nodeaddress.Config{Node: k.cfg.NodeName, Hostname: hostname, IPs: n.IPs, ExternalCloud: n.Registration.ExternalCloud})
 	}
 	k.node = nodestatus.New(nodestatus.Config{
-		Node: k.cfg.NodeName, Nodes: k.cfg.Client.CoreV1().Nodes(), Leases: k.cfg.Client.CoordinationV1().Leases(v1.NamespaceNodeLease),
+		Node: k.cfg.NodeName, Nodes: k.cfg.Client.Nodes, Leases: k.cfg.Client.Leases(v1.NamespaceNodeLease),
 		Runtime: k.runtime, Machine: hoststats.New(k.cfg.Dir), Events: k.events, Log: k.cfg.Log.With("part", "nodestatus"),
 		Hostname: hostname, Addresses: addresses, KubeletPort: k.port(), Version: version.Kubernetes, Registration: n.Registration,
 		MaxPods: n.MaxPods, PodsPerCore: n.PodsPerCore, MaxImages: n.MaxImages, Features: declaredFeatures, Reserved: k.reserved(),

@@ -11,7 +11,7 @@ func (k *Kubelet) wireServer() {
 	k.server = server.New(server.Config{
 		Listeners: k.cfg.Listeners, HealthListener: k.cfg.HealthListener, ReadOnly: k.cfg.ReadOnlyListeners, Policy: k.cfg.API,
 		Certificate: k.cfg.Certificate, ClientCAs: k.cfg.ClientCAs, TLS: k.cfg.TLS,
-		TokenReviews: k.cfg.Client.AuthenticationV1().TokenReviews(), AccessReview: k.cfg.Client.AuthorizationV1().SubjectAccessReviews(),
+		TokenReviews: k.cfg.Client.TokenReviews, AccessReview: k.cfg.Client.SubjectAccessReviews,
 		Node: k.cfg.NodeName, Pods: k.loop, Statuses: k.cache, Relist: k.pleg, Runtime: k.runtime,
 		Checkpoints: k.runtime, CheckpointDir: filepath.Join(k.cfg.Dir, "checkpoints"),
 		LogDir: k.cfg.LogDir, Metrics: k.cfg.Metrics, Probes: k.probeMetrics, Registerer: k.cfg.Metrics, Log: k.cfg.Log.With("part", "server"),

@@ -13,20 +13,22 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/kubernetes/pkg/apis/certificates"
-	certificatesinstall "k8s.io/kubernetes/pkg/apis/certificates/install"
+	certificatesconversion "k8s.io/kubernetes/pkg/apis/certificates/v1"
 	certificatesvalidation "k8s.io/kubernetes/pkg/apis/certificates/validation"
 	"k8s.io/kubernetes/pkg/apis/core"
-	coreinstall "k8s.io/kubernetes/pkg/apis/core/install"
+	coreconversion "k8s.io/kubernetes/pkg/apis/core/v1"
 	"k8s.io/kubernetes/pkg/apis/core/validation"
-	nodeinstall "k8s.io/kubernetes/pkg/apis/node/install"
+	"k8s.io/kubernetes/pkg/apis/node"
+	nodeconversion "k8s.io/kubernetes/pkg/apis/node/v1"
 	nodevalidation "k8s.io/kubernetes/pkg/apis/node/validation"
 	"k8s.io/kubernetes/pkg/apis/scheduling"
-	schedulinginstall "k8s.io/kubernetes/pkg/apis/scheduling/install"
+	schedulingconversion "k8s.io/kubernetes/pkg/apis/scheduling/v1"
 	schedulingvalidation "k8s.io/kubernetes/pkg/apis/scheduling/validation"
 	"k8s.io/kubernetes/pkg/apis/storage"
-	storageinstall "k8s.io/kubernetes/pkg/apis/storage/install"
+	storageconversion "k8s.io/kubernetes/pkg/apis/storage/v1"
 	storagevalidation "k8s.io/kubernetes/pkg/apis/storage/validation"
 	"k8s.io/kubernetes/pkg/capabilities" //nolint:depguard // validation reads this setting of the process, whose default refuses privileged pods
 
@@ -49,11 +51,15 @@ type kind struct {
 func New() *Parser {
 	capabilities.Setup(true, 0)
 	scheme := runtime.NewScheme()
-	coreinstall.Install(scheme)
-	storageinstall.Install(scheme)
-	schedulinginstall.Install(scheme)
-	nodeinstall.Install(scheme)
-	certificatesinstall.Install(scheme)
+	// Not the groups' install packages: they would link the alpha and beta versions too.
+	groups := runtime.NewSchemeBuilder(
+		certificates.AddToScheme, certificatesconversion.AddToScheme,
+		core.AddToScheme, coreconversion.AddToScheme,
+		node.AddToScheme, nodeconversion.AddToScheme,
+		scheduling.AddToScheme, schedulingconversion.AddToScheme,
+		storage.AddToScheme, storageconversion.AddToScheme,
+	)
+	utilruntime.Must(groups.AddToScheme(scheme))
 	return &Parser{scheme: scheme, kinds: supported()}
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/control"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/localapi/faultevents"
 	"github.com/holdfast-dev/holdfast/internal/localapi/objects"
@@ -172,7 +173,7 @@ func (n *node) prepareKubelet(ctx context.Context, last Config, endpoint string)
 	config := n.api.KubeletConfig()
 	config.QPS = -1 // the server is this process and bounds what it takes on
 	config.Wrap(restmetrics.New(n.metrics).Wrap)
-	client, err := kubernetes.NewForConfig(config)
+	client, err := kubeapi.New(config)
 	if err != nil {
 		return err
 	}

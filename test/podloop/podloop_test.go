@@ -28,6 +28,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/desired"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/mirror"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pleg"
@@ -132,7 +133,7 @@ func (w *world) start() {
 
 	a := &agent{}
 	statuses := podstatus.New(podstatus.Config{
-		Log: log, Pods: w.api.CoreV1(), HostIPs: func() []string { return []string{"192.0.2.1"} },
+		Log: log, Pods: kubeapitest.Client(w.api).Pods, HostIPs: func() []string { return []string{"192.0.2.1"} },
 		Terminating:      func(uid types.UID) bool { return a.workers.IsTerminating(uid) },
 		CouldHaveRunning: func(uid types.UID) bool { return a.workers.CouldHaveRunning(uid) },
 	})
@@ -154,7 +155,7 @@ func (w *world) start() {
 		Finished: statuses.SetTerminated,
 	})
 	mirrors := mirror.New(mirror.Config{
-		Log: log, Pods: w.api.CoreV1(), Node: node,
+		Log: log, Pods: kubeapitest.Client(w.api).Pods, Node: node,
 		NodeUID: func(context.Context) (types.UID, error) { return "node-uid", nil },
 	})
 	published := func() {}
@@ -164,7 +165,7 @@ func (w *world) start() {
 		Runtime: generator, Mirrors: mirrors, Recorder: recorder, Events: generator.Events(), Ended: a.workers.Ended(),
 	})
 	var parts rungroup.Group
-	source := podsource.APIConfig{Node: node, Client: w.api, Deliver: a.loop.Deliver, Log: log}
+	source := podsource.APIConfig{Node: node, Client: kubeapitest.Client(w.api), Deliver: a.loop.Deliver, Log: log}
 	if w.keeps {
 		keeper := w.keeper(a, cache, generator)
 		source.Restore, published = keeper.Restore, keeper.Poke

@@ -24,11 +24,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	certificatesv1 "k8s.io/api/certificates/v1"
-	certificatesclient "k8s.io/client-go/kubernetes/typed/certificates/v1"
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/certfile"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/certstore"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeconfigfile"
 )
 
@@ -238,7 +238,7 @@ func (i *Identity) errExpired(c *tls.Certificate) error {
 
 // requests returns how the client certificate is asked for: by the one in use, or
 // by the bootstrap kubeconfig as it is now.
-func (i *Identity) requests(good bool) (certificatesclient.CertificateSigningRequestInterface, error) {
+func (i *Identity) requests(good bool) (kubeapi.CertificateSigningRequests, error) {
 	config := i.Client()
 	if !good {
 		if i.cfg.Bootstrap == "" {
@@ -252,12 +252,12 @@ func (i *Identity) requests(good bool) (certificatesclient.CertificateSigningReq
 	return newRequests(config)
 }
 
-func newRequests(config *rest.Config) (certificatesclient.CertificateSigningRequestInterface, error) {
-	client, err := certificatesclient.NewForConfig(config)
+func newRequests(config *rest.Config) (kubeapi.CertificateSigningRequests, error) {
+	client, err := kubeapi.New(config)
 	if err != nil {
-		return nil, fmt.Errorf("client of the cluster's API: %w", err)
+		return nil, err
 	}
-	return client.CertificateSigningRequests(), nil
+	return client.CertificateSigningRequests, nil
 }
 
 // openServing decides what the kubelet's API is served with: files of others, a
@@ -292,7 +292,7 @@ func (i *Identity) keepServing() error {
 		what: "serving certificate", store: certstore.New(i.cfg.Dir, "kubelet-server"), first: first, renew: true,
 		signer: certificatesv1.KubeletServingSignerName, usage: certificatesv1.UsageServerAuth,
 		template: func() *x509.CertificateRequest { return servingTemplate(i.cfg.Node, i.cfg.Addresses()) },
-		client: func(bool) (certificatesclient.CertificateSigningRequestInterface, error) {
+		client: func(bool) (kubeapi.CertificateSigningRequests, error) {
 			return newRequests(i.Client())
 		},
 		failed:  func(_ bool, err error) error { return err },

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
-	certificatesclient "k8s.io/client-go/kubernetes/typed/certificates/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/certstore"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/retry"
 )
 
@@ -45,7 +45,7 @@ type keeperConfig struct {
 	renew bool
 	// client returns how a certificate is asked for; good is whether the one in
 	// use counts.
-	client func(good bool) (certificatesclient.CertificateSigningRequestInterface, error)
+	client func(good bool) (kubeapi.CertificateSigningRequests, error)
 	// failed says in the words of an operator why asking failed.
 	failed func(good bool, err error) error
 

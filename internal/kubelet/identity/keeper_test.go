@@ -27,9 +27,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
-	certificatesclient "k8s.io/client-go/kubernetes/typed/certificates/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/certstore"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -115,7 +115,7 @@ func (a *authority) pem(t *testing.T, name string, life time.Duration) (cert, ke
 type world struct {
 	t    *testing.T
 	dir  string
-	api  certificatesclient.CertificateSigningRequestInterface
+	api  kubeapi.CertificateSigningRequests
 	auth *authority
 	life time.Duration
 
@@ -155,7 +155,7 @@ func (w *world) keeper(first *tls.Certificate) *keeper {
 			defer w.mu.Unlock()
 			return servingTemplate("n1", w.addresses)
 		},
-		client: func(good bool) (certificatesclient.CertificateSigningRequestInterface, error) {
+		client: func(good bool) (kubeapi.CertificateSigningRequests, error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			if !good {
@@ -214,7 +214,7 @@ func (w *world) approve() {
 
 func (w *world) update(r *certificatesv1.CertificateSigningRequest) {
 	w.t.Helper()
-	if _, err := w.api.UpdateStatus(w.t.Context(), r, metav1.UpdateOptions{}); err != nil {
+	if _, err := w.api.Update(w.t.Context(), r, metav1.UpdateOptions{}); err != nil {
 		w.t.Fatal(err)
 	}
 	synctest.Wait()
@@ -484,7 +484,7 @@ func TestDue(t *testing.T) {
 func TestFailuresAreToldOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		k := w.keeper(nil)
-		k.client = func(bool) (certificatesclient.CertificateSigningRequestInterface, error) {
+		k.client = func(bool) (kubeapi.CertificateSigningRequests, error) {
 			return nil, errors.New("no way there")
 		}
 		defer w.start(k)()

@@ -18,10 +18,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	certificatesclient "k8s.io/client-go/kubernetes/typed/certificates/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/answer"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/certstore"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 )
 
 // patience is how long a request may wait before somebody is told: where requests
@@ -87,7 +87,7 @@ func (k *keeper) obtain(ctx context.Context) error {
 
 // ask makes the request, or finds the one that was made before the agent died, and
 // returns the certificate in PEM.
-func (k *keeper) ask(ctx context.Context, client certificatesclient.CertificateSigningRequestInterface, template *x509.CertificateRequest, key certstore.Key) ([]byte, error) {
+func (k *keeper) ask(ctx context.Context, client kubeapi.CertificateSigningRequests, template *x509.CertificateRequest, key certstore.Key) ([]byte, error) {
 	der, err := x509.CreateCertificateRequest(rand.Reader, template, key.Signer)
 	if err != nil {
 		return nil, fmt.Errorf("make a certificate request: %w", err)
@@ -173,7 +173,7 @@ func parseLeaf(data []byte) (*x509.Certificate, error) {
 
 // await waits for the answer, however long that takes, and tells what to run if
 // nobody gives one.
-func (k *keeper) await(ctx context.Context, client certificatesclient.CertificateSigningRequestInterface, name string) ([]byte, error) {
+func (k *keeper) await(ctx context.Context, client kubeapi.CertificateSigningRequests, name string) ([]byte, error) {
 	tell := time.AfterFunc(patience, func() {
 		waiting := fmt.Errorf("the %s waits for approval: kubectl certificate approve %s", k.what, name)
 		k.mu.Lock()

@@ -26,10 +26,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/record"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/fault"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/retry"
@@ -54,7 +54,7 @@ const patience = 6
 // Config holds what a Keeper needs. Log, Pods, Node and NodeUID are required.
 type Config struct {
 	Log  *slog.Logger
-	Pods typedv1.PodsGetter
+	Pods func(namespace string) kubeapi.Pods
 	Node string // this node's name
 
 	// NodeUID returns the UID of this node in the API, or an error while it is
@@ -260,7 +260,7 @@ func (k *Keeper) create(ctx context.Context, pod *v1.Pod) error {
 	if err != nil {
 		return fmt.Errorf("%w: %s: %w", errNoNode, k.cfg.Node, err)
 	}
-	pods := k.cfg.Pods.Pods(pod.Namespace)
+	pods := k.cfg.Pods(pod.Namespace)
 	_, err = pods.Create(ctx, staticpod.MirrorOf(pod, k.cfg.Node, uid), metav1.CreateOptions{})
 	if err == nil {
 		k.cfg.Log.Info("made mirror pod", "pod", fullName(pod), "podUID", pod.UID)
@@ -289,7 +289,7 @@ func (k *Keeper) create(ctx context.Context, pod *v1.Pod) error {
 }
 
 func (k *Keeper) remove(ctx context.Context, mirror *v1.Pod) error {
-	err := k.cfg.Pods.Pods(mirror.Namespace).Delete(ctx, mirror.Name, metav1.DeleteOptions{
+	err := k.cfg.Pods(mirror.Namespace).Delete(ctx, mirror.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(0)),
 		Preconditions:      metav1.NewUIDPreconditions(string(mirror.UID)),
 	})

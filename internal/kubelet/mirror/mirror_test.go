@@ -17,9 +17,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/record"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
 )
 
@@ -94,7 +94,7 @@ func TestPlan(t *testing.T) {
 
 // fakeAPI keeps pods by name, as far as this package uses the API.
 type fakeAPI struct {
-	typedv1.PodInterface // nil: every other method panics
+	kubeapi.Pods // nil: every other method panics
 
 	mu   sync.Mutex
 	pods map[string]*v1.Pod
@@ -103,7 +103,7 @@ type fakeAPI struct {
 	log  []string
 }
 
-func (f *fakeAPI) Pods(string) typedv1.PodInterface { return f }
+func (f *fakeAPI) in(string) kubeapi.Pods { return f }
 
 func (f *fakeAPI) done(call, name string, err error) error {
 	f.log = append(f.log, strings.TrimSpace(fmt.Sprintf("%s %s %v", call, name, err)))
@@ -166,7 +166,7 @@ type world struct {
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, api: &fakeAPI{pods: map[string]*v1.Pod{}}, recorder: record.NewFakeRecorder(20)}
 	w.Keeper = New(Config{
-		Log: slog.New(slog.DiscardHandler), Pods: w.api, Node: "n1", Recorder: w.recorder,
+		Log: slog.New(slog.DiscardHandler), Pods: w.api.in, Node: "n1", Recorder: w.recorder,
 		NodeUID: func(context.Context) (types.UID, error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
-	nodeutil "k8s.io/component-helpers/node/util"
+	netutils "k8s.io/utils/net"
 )
 
 // ProvidedAnnotation is where a cloud's controller reads which addresses the node
@@ -45,14 +45,19 @@ type Config struct {
 // ParseIPs reads the addresses of --node-ip: one, or a pair "a,b" of both families.
 // What is no address is left out, as by upstream's kubelet, and returned as ignored.
 func ParseIPs(text string) (ips []netip.Addr, ignored []string, err error) {
-	parsed, ignored, err := nodeutil.ParseNodeIPArgument(text, "")
-	if err != nil {
-		return nil, ignored, fmt.Errorf("--node-ip %q: %w", text, err)
+	if text == "" {
+		return nil, nil, nil
 	}
-	for _, ip := range parsed {
-		if addr, ok := netip.AddrFromSlice(ip); ok {
+	for field := range strings.SplitSeq(text, ",") {
+		field = strings.TrimSpace(field)
+		if addr, ok := netip.AddrFromSlice(netutils.ParseIPSloppy(field)); ok {
 			ips = append(ips, addr.Unmap())
+		} else {
+			ignored = append(ignored, field)
 		}
+	}
+	if len(ips) > 2 || len(ips) == 2 && (ips[0].Is4() == ips[1].Is4() || slices.ContainsFunc(ips, netip.Addr.IsUnspecified)) {
+		return nil, ignored, fmt.Errorf("--node-ip %q: give a single IP, or a dual-stack pair of specific addresses", text)
 	}
 	return ips, ignored, nil
 }

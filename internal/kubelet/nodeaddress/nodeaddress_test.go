@@ -3,6 +3,7 @@ package nodeaddress
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	nodeutil "k8s.io/component-helpers/node/util"
 )
 
 // machine is one whose name, interfaces and routes a test chooses.
@@ -138,6 +140,19 @@ func TestParseIPs(t *testing.T) {
 	if err != nil || !slices.Equal(ips, addrs([]string{"10.0.0.1"})) || !slices.Equal(ignored, []string{"nonsense"}) {
 		t.Errorf("got %v, %v, %v", ips, ignored, err)
 	}
+}
+
+func FuzzParseIPsAsUpstream(f *testing.F) {
+	for _, seed := range []string{"", ",", "::", "010.0.0.1", "10.0.0.1, fd00::1", "10.0.0.1,::", "::ffff:10.0.0.1,10.0.0.2", "fe80::1%eth0", "::1,x,1.1.1.1"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		ips, ignored, err := ParseIPs(text)
+		wantIPs, wantIgnored, wantErr := nodeutil.ParseNodeIPArgument(text, "")
+		if got, want := fmt.Sprint(ips, ignored, err == nil), fmt.Sprint(wantIPs, wantIgnored, wantErr == nil); got != want {
+			t.Errorf("ParseIPs(%q) = %s, want %s", text, got, want)
+		}
+	})
 }
 
 func TestProvided(t *testing.T) {

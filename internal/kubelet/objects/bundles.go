@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 )
 
@@ -32,7 +33,7 @@ func (s *Store) TrustBundles(ctx context.Context) (*certificatesv1.ClusterTrustB
 }
 
 // bundlesClient reads and watches all of them.
-func bundlesClient(typed api[*certificatesv1.ClusterTrustBundle, *certificatesv1.ClusterTrustBundleList]) client {
+func bundlesClient(typed kubeapi.ClusterTrustBundles) client {
 	list := func(ctx context.Context) ([]runtime.Object, string, error) {
 		list, err := typed.List(ctx, metav1.ListOptions{})
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 )
 
@@ -20,33 +21,22 @@ type client struct {
 	watch func(ctx context.Context, resourceVersion string) (watch.Interface, error)
 }
 
-// api is what client-go's typed clients have in common.
-type api[T runtime.Object, L interface {
-	runtime.Object
-	metav1.ListInterface
-}] interface {
-	Get(ctx context.Context, name string, opts metav1.GetOptions) (T, error)
-	List(ctx context.Context, opts metav1.ListOptions) (L, error)
-	Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error)
-}
-
 func (s *Store) client(ref podvolumes.Ref) client {
-	core := s.cfg.Client.CoreV1()
 	switch ref.Kind {
 	case podvolumes.RefConfigMap:
-		return clientOf(core.ConfigMaps(ref.Namespace), ref.Name)
+		return clientOf(s.cfg.Client.ConfigMaps(ref.Namespace), ref.Name)
 	case podvolumes.RefSecret:
-		return clientOf(core.Secrets(ref.Namespace), ref.Name)
+		return clientOf(s.cfg.Client.Secrets(ref.Namespace), ref.Name)
 	case podvolumes.RefClaim:
-		return clientOf(core.PersistentVolumeClaims(ref.Namespace), ref.Name)
+		return clientOf(s.cfg.Client.PersistentVolumeClaims(ref.Namespace), ref.Name)
 	case podvolumes.RefPersistentVolume:
-		return clientOf(core.PersistentVolumes(), ref.Name)
+		return clientOf(s.cfg.Client.PersistentVolumes, ref.Name)
 	case podvolumes.RefTrustBundle:
-		return bundlesClient(s.cfg.Client.CertificatesV1().ClusterTrustBundles())
+		return bundlesClient(s.cfg.Client.ClusterTrustBundles)
 	case podvolumes.RefCSIDriver:
-		return clientOf(s.cfg.Client.StorageV1().CSIDrivers(), ref.Name)
+		return clientOf(s.cfg.Client.CSIDrivers, ref.Name)
 	case podvolumes.RefRuntimeClass:
-		return clientOf(s.cfg.Client.NodeV1().RuntimeClasses(), ref.Name)
+		return clientOf(s.cfg.Client.RuntimeClasses, ref.Name)
 	default:
 		panic(fmt.Sprintf("objects: nobody holds a %s", ref.Kind))
 	}
@@ -55,7 +45,7 @@ func (s *Store) client(ref podvolumes.Ref) client {
 func clientOf[T runtime.Object, L interface {
 	runtime.Object
 	metav1.ListInterface
-}](typed api[T, L], name string) client {
+}](typed kubeapi.Resource[T, L], name string) client {
 	// A node of a cluster may list and watch only by name.
 	selector := fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()
 	return client{

@@ -66,7 +66,7 @@ func (s *Store) GetCSIDriver(ctx context.Context, name string) (*storagev1.CSIDr
 // GetVolumeAttachment returns a VolumeAttachment as the API server has it now: a
 // node of a cluster may not watch them.
 func (s *Store) GetVolumeAttachment(ctx context.Context, name string) (*storagev1.VolumeAttachment, error) {
-	return s.cfg.Client.StorageV1().VolumeAttachments().Get(ctx, name, metav1.GetOptions{})
+	return s.cfg.Client.VolumeAttachments.Get(ctx, name, metav1.GetOptions{})
 }
 
 // Token returns a token of a service account for a request, an earlier one
@@ -174,5 +174,5 @@ func (s *Store) direct(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 
 // GetServiceAccount returns a ServiceAccount as the API server has it now.
 func (s *Store) GetServiceAccount(ctx context.Context, namespace, name string) (*v1.ServiceAccount, error) {
-	return s.cfg.Client.CoreV1().ServiceAccounts(namespace).Get(ctx, name, metav1.GetOptions{})
+	return s.cfg.Client.ServiceAccounts(namespace).Get(ctx, name, metav1.GetOptions{})
 }

@@ -23,6 +23,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/checkpointfile"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
 )
@@ -70,7 +71,7 @@ func remembering(t *testing.T, down error, memory memory, body func(t *testing.T
 			}
 			return err != nil, nil, err
 		})
-		w.store = New(Config{Client: w.api, Log: slog.New(slog.DiscardHandler), Memory: memory})
+		w.store = New(Config{Client: kubeapitest.Client(w.api), Log: slog.New(slog.DiscardHandler), Memory: memory})
 		w.store.Subscribe(func(uid types.UID) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -189,7 +190,7 @@ func TestMemoryIsQuick(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := New(Config{Client: client, Log: slog.New(slog.DiscardHandler), Memory: kept{}})
+		s := New(Config{Client: kubeapitest.Client(client), Log: slog.New(slog.DiscardHandler), Memory: kept{}})
 		runtest.Start(t, s.Run)
 		s.Hold(podOf("p", "a"))
 		began := time.Now()

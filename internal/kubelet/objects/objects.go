@@ -30,17 +30,17 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/kubernetes"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/fault"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/wake"
 )
 
 // Config says where a Store gets its objects.
 type Config struct {
-	Client kubernetes.Interface
+	Client *kubeapi.Client
 	Log    *slog.Logger
 
 	// Strategy is how changes of ConfigMaps and Secrets are found: by a watch, or by

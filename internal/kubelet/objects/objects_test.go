@@ -22,6 +22,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -57,7 +59,7 @@ func runWith(t *testing.T, cfg Config, body func(t *testing.T, w *world)) {
 			err := w.count(action)
 			return err != nil, nil, err
 		})
-		cfg.Client, cfg.Log = w.api, slog.New(slog.DiscardHandler)
+		cfg.Client, cfg.Log = kubeapitest.Client(w.api), slog.New(slog.DiscardHandler)
 		w.store = New(cfg)
 		w.store.Subscribe(func(uid types.UID) {
 			w.mu.Lock()
@@ -379,7 +381,7 @@ func TestPollClaims(t *testing.T) {
 
 func TestReadHonoursContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(Config{Client: fake.NewClientset(), Log: slog.New(slog.DiscardHandler)}) // never run
+		s := New(Config{Client: kubeapitest.Client(fake.NewClientset()), Log: slog.New(slog.DiscardHandler)}) // never run
 		s.Hold(podOf("p", "cm"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -15,10 +15,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
-	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/fault"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/retry"
 )
 
@@ -202,8 +202,8 @@ func (s *services) faults() []fault.Fault {
 }
 
 // watch follows the services until ctx is done.
-func (s *services) watch(ctx context.Context, client kubernetes.Interface, longest time.Duration) {
-	all := client.CoreV1().Services(metav1.NamespaceAll)
+func (s *services) watch(ctx context.Context, client *kubeapi.Client, longest time.Duration) {
+	all := client.Services(metav1.NamespaceAll)
 	lw := cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
 			return all.List(ctx, opts)

@@ -13,6 +13,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 )
 
 func (w *world) makeService(namespace, name string) {
@@ -90,7 +92,7 @@ func TestServicesServerAway(t *testing.T) {
 
 func TestServicesNeverAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(Config{Client: fake.NewClientset(), Log: slog.New(slog.DiscardHandler)}) // never run
+		s := New(Config{Client: kubeapitest.Client(fake.NewClientset()), Log: slog.New(slog.DiscardHandler)}) // never run
 		began := time.Now()
 		if _, err := s.Services(t.Context(), "ns"); !errors.Is(err, errNoServices) {
 			t.Errorf("err = %v", err)

@@ -11,15 +11,15 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/checkpointfile"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 )
 
 // tokens keeps service account tokens until they are due for renewal.
 type tokens struct {
-	client   kubernetes.Interface
+	client   *kubeapi.Client
 	log      *slog.Logger
 	memory   memory        // nil: there is none
 	patience time.Duration // with the API server, where memory could serve
@@ -81,7 +81,7 @@ func (t tokens) ask(ctx context.Context, namespace, account string, request *aut
 			defer cancel()
 		}
 	}
-	return t.client.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, account, request, metav1.CreateOptions{})
+	return t.client.ServiceAccounts(namespace).CreateToken(ctx, account, request, metav1.CreateOptions{})
 }
 
 // remembered returns the token that an earlier run kept, in place of an error of

@@ -72,7 +72,7 @@ func (m *Manager) ask(ctx context.Context, p *projection, k privateKey) (*certif
 		return nil, err
 	}
 	name := cmp.Or(pod.Spec.ServiceAccountName, "default")
-	account, err := m.cfg.Accounts.ServiceAccounts(pod.Namespace).Get(ctx, name, metav1.GetOptions{})
+	account, err := m.cfg.Accounts(pod.Namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("get the pod's service account: %w", err)
 	}
@@ -89,7 +89,7 @@ func (m *Manager) ask(ctx context.Context, p *projection, k privateKey) (*certif
 			UnverifiedUserAnnotations: p.source.UserAnnotations,
 		},
 	}
-	made, err := m.cfg.Client.PodCertificateRequests(pod.Namespace).Create(ctx, request, metav1.CreateOptions{})
+	made, err := m.cfg.Requests(pod.Namespace).Create(ctx, request, metav1.CreateOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("create a PodCertificateRequest: %w", err)
 	}
@@ -98,7 +98,7 @@ func (m *Manager) ask(ctx context.Context, p *projection, k privateKey) (*certif
 
 // await waits for the signer's answer, however long that takes.
 func (m *Manager) await(ctx context.Context, asked *certificatesv1.PodCertificateRequest) (*certificatesv1.PodCertificateRequest, error) {
-	client := m.cfg.Client.PodCertificateRequests(asked.Namespace)
+	client := m.cfg.Requests(asked.Namespace)
 	// A node of a cluster may read only those that are its own.
 	selector := fields.Set{"spec.nodeName": m.cfg.Node, metav1.ObjectNameField: asked.Name}.String()
 	return answer.Await(ctx, client, answer.Question[*certificatesv1.PodCertificateRequest]{

@@ -23,10 +23,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
-	certificatesclient "k8s.io/client-go/kubernetes/typed/certificates/v1"
-	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/record"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/retry"
 	"github.com/holdfast-dev/holdfast/internal/wake"
@@ -46,8 +45,8 @@ const (
 
 // Config says whom a Manager asks.
 type Config struct {
-	Client   certificatesclient.PodCertificateRequestsGetter
-	Accounts coreclient.ServiceAccountsGetter
+	Requests func(namespace string) kubeapi.PodCertificateRequests
+	Accounts func(namespace string) kubeapi.ServiceAccounts
 	Node     string
 	// NodeUID returns the node's UID, or an error before the API knows the node.
 	NodeUID  func(ctx context.Context) (types.UID, error)

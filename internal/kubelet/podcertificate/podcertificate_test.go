@@ -24,6 +24,8 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/record"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -50,7 +52,7 @@ func run(t *testing.T, body func(t *testing.T, w *world)) {
 			return w.down != nil, nil, w.down
 		})
 		w.Manager = New(Config{
-			Client: w.api.CertificatesV1(), Accounts: w.api.CoreV1(), Node: "edge-1", Recorder: w.events, Log: slog.New(slog.DiscardHandler),
+			Requests: kubeapitest.Client(w.api).PodCertificateRequests, Accounts: kubeapitest.Client(w.api).ServiceAccounts, Node: "edge-1", Recorder: w.events, Log: slog.New(slog.DiscardHandler),
 			NodeUID: func(context.Context) (types.UID, error) { return "node", nil },
 		})
 		w.Subscribe(func(uid types.UID) {

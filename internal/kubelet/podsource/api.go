@@ -8,10 +8,10 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/desired"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/fault"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/wake"
 )
@@ -21,7 +21,7 @@ type APIConfig struct {
 	// Node is this node's name.
 	Node string
 	// Client lists and watches pods.
-	Client kubernetes.Interface
+	Client *kubeapi.Client
 	// Ready, if given, is closed when pods may be asked for: upstream waits until
 	// the node object is known, without which pods cannot be admitted.
 	Ready <-chan struct{}

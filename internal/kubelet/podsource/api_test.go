@@ -20,6 +20,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/desired"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
 )
 
@@ -55,7 +56,7 @@ type apiRun struct {
 func runAPI(t *testing.T, s *apiServer) *apiRun {
 	t.Helper()
 	r := &apiRun{t: t, said: make(chan desired.Delivery)}
-	r.API = NewAPI(APIConfig{Node: "n1", Client: s.client, Log: log(t), Deliver: func(ctx context.Context, d desired.Delivery) {
+	r.API = NewAPI(APIConfig{Node: "n1", Client: kubeapitest.Client(s.client), Log: log(t), Deliver: func(ctx context.Context, d desired.Delivery) {
 		select {
 		case r.said <- d:
 		case <-ctx.Done():
@@ -311,7 +312,7 @@ func TestAPIFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, down := away("a")
 		delivered := 0
-		api := NewAPI(APIConfig{Node: "n1", Client: client, Log: log(t), Deliver: func(context.Context, desired.Delivery) { delivered++ }})
+		api := NewAPI(APIConfig{Node: "n1", Client: kubeapitest.Client(client), Log: log(t), Deliver: func(context.Context, desired.Delivery) { delivered++ }})
 		began := time.Now()
 		runtest.Start(t, api.Run)
 		time.Sleep(time.Minute)
@@ -362,7 +363,7 @@ func TestAPIRestore(t *testing.T) {
 				var said []string
 				began := time.Now()
 				api := NewAPI(APIConfig{
-					Node: "n1", Client: client, Ready: ready, Log: log(t),
+					Node: "n1", Client: kubeapitest.Client(client), Ready: ready, Log: log(t),
 					Restore: func(context.Context) []*corev1.Pod {
 						asked = append(asked, time.Since(began))
 						return test.remembered
@@ -402,7 +403,7 @@ func TestAPIEmpty(t *testing.T) {
 
 func TestAPIStopsBeforeReady(t *testing.T) {
 	runtest.Start(t, NewAPI(APIConfig{
-		Node: "n1", Client: fake.NewClientset(), Ready: make(chan struct{}), Log: log(t),
+		Node: "n1", Client: kubeapitest.Client(fake.NewClientset()), Ready: make(chan struct{}), Log: log(t),
 		Deliver: func(_ context.Context, d desired.Delivery) { t.Error(fmt.Sprint("delivered ", say(d))) },
 	}).Run)
 }

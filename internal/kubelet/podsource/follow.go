@@ -13,10 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/watch"
-	"k8s.io/client-go/kubernetes"
-	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
-	"k8s.io/client-go/util/watchlist"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/retry"
 )
 
@@ -58,7 +56,7 @@ type listener interface {
 // that is refused, times out or breaks, as on a line that comes and goes, does
 // not, however long.
 type follower struct {
-	client   typedcorev1.PodInterface
+	client   kubeapi.Pods
 	selector string
 	pods     *pending
 	listener listener
@@ -73,12 +71,12 @@ type follower struct {
 	broken  int // watches in a row that broke without news
 }
 
-func newFollower(client kubernetes.Interface, node string, pods *pending, l listener) *follower {
+func newFollower(client *kubeapi.Client, node string, pods *pending, l listener) *follower {
 	return &follower{
-		client:   client.CoreV1().Pods(metav1.NamespaceAll),
+		client:   client.Pods(metav1.NamespaceAll),
 		selector: fields.OneTermEqualSelector("spec.nodeName", node).String(),
 		pods:     pods, listener: l,
-		streams: !watchlist.DoesClientNotSupportWatchListSemantics(client),
+		streams: !client.NoWatchList,
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/desired"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
 )
 
@@ -31,7 +32,7 @@ func TestAPIModel(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		receiver, bad := model{}, make(chan error, 1)
 		state := make(chan model)
-		api := NewAPI(APIConfig{Node: "n1", Client: s.client, Log: log(t), Deliver: func(ctx context.Context, d desired.Delivery) {
+		api := NewAPI(APIConfig{Node: "n1", Client: kubeapitest.Client(s.client), Log: log(t), Deliver: func(ctx context.Context, d desired.Delivery) {
 			if err := receiver.take(d); err != nil {
 				select {
 				case bad <- fmt.Errorf("%s: %w", say(d), err):
@@ -152,7 +153,7 @@ func TestHungServer(t *testing.T) {
 				h := &hung{list: test.list}
 				delivered := 0
 				client, _ := away()
-				api := NewAPI(APIConfig{Node: "n1", Client: client, Log: log(t), Deliver: func(context.Context, desired.Delivery) { delivered++ }})
+				api := NewAPI(APIConfig{Node: "n1", Client: kubeapitest.Client(client), Log: log(t), Deliver: func(context.Context, desired.Delivery) { delivered++ }})
 				api.client.client, api.client.streams = h, true
 				stop := runtest.Start(t, api.Run)
 				time.Sleep(5*time.Minute - time.Second)

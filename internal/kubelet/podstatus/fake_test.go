@@ -14,7 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
-	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 )
 
 // fakeAPI keeps pods as the API does, as far as this package uses it: patches
@@ -74,12 +75,12 @@ func (f *fakeAPI) take() []string {
 	return log
 }
 
-func (f *fakeAPI) Pods(namespace string) typedv1.PodInterface {
+func (f *fakeAPI) in(namespace string) kubeapi.Pods {
 	return &fakePods{fakeAPI: f, namespace: namespace}
 }
 
 type fakePods struct {
-	typedv1.PodInterface // nil: every other method panics
+	kubeapi.Pods // nil: every other method panics
 	*fakeAPI
 	namespace string
 }

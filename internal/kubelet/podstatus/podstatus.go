@@ -29,9 +29,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/resourceversion"
-	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/allocation"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/staticpod"
@@ -41,7 +41,7 @@ import (
 // Config holds what a Manager needs. Log is required.
 type Config struct {
 	Log  *slog.Logger
-	Pods typedv1.PodsGetter // nil: there is no API, statuses are only kept
+	Pods func(namespace string) kubeapi.Pods // nil: there is no API, statuses are only kept
 
 	// Terminating reports whether the end of a pod was asked for, and
 	// CouldHaveRunning whether containers of it may run. Nil: no.

@@ -34,7 +34,7 @@ func newWorld(t *testing.T, pods ...*v1.Pod) *world {
 	w := &world{t: t, api: newFakeAPI(t, pods...)}
 	w.running.Store(true)
 	w.Manager = New(Config{
-		Log: slog.New(slog.DiscardHandler), Pods: w.api,
+		Log: slog.New(slog.DiscardHandler), Pods: w.api.in,
 		Terminating:      func(types.UID) bool { return w.terminating.Load() },
 		CouldHaveRunning: func(types.UID) bool { return w.running.Load() },
 	})

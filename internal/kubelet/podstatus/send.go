@@ -141,7 +141,7 @@ func (m *Manager) failedLocked(j *job, err error) {
 func (m *Manager) bring(ctx context.Context, j *job) (*v1.Pod, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
-	pods := m.cfg.Pods.Pods(j.api.Namespace)
+	pods := m.cfg.Pods(j.api.Namespace)
 	j.running = m.cfg.CouldHaveRunning(j.entry.uid)
 
 	patch, err := statusPatch(j.api, merge(j.api.Status, j.status, j.running))

@@ -12,9 +12,10 @@ import (
 	certificatesv1 "k8s.io/api/certificates/v1"
 	v1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/component-helpers/storage/ephemeral"
-	storage "k8s.io/component-helpers/storage/volume"
 )
 
 // Objects gives the API objects that volumes are made of. A missing object is
@@ -181,10 +182,8 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	if err := SupportedPV(pv); err != nil {
 		return Volume{}, fmt.Errorf("%s: %w", Describe(r.volume.Name), err)
 	}
-	if r.host.Labels != nil {
-		if err := storage.CheckNodeAffinity(pv, r.host.Labels); err != nil {
-			return Volume{}, fmt.Errorf("%s: PersistentVolume %s is not for this node: %w", Describe(r.volume.Name), pv.Name, err)
-		}
+	if err := checkAffinity(pv.Spec.NodeAffinity, r.host.Labels); err != nil {
+		return Volume{}, fmt.Errorf("%s: PersistentVolume %s is not for this node: %w", Describe(r.volume.Name), pv.Name, err)
 	}
 	if err := r.rightUse(pv); err != nil {
 		return Volume{}, err
@@ -287,4 +286,17 @@ func readOnlyModes(modes []v1.PersistentVolumeAccessMode) bool {
 // optional tells whether an absent object leaves its files out.
 func optional(flag *bool, err error) bool {
 	return flag != nil && *flag && apierrors.IsNotFound(err)
+}
+
+// checkAffinity fails if a volume may not be used on a node of these labels, which are nil
+// while they are not known.
+func checkAffinity(affinity *v1.VolumeNodeAffinity, labels map[string]string) error {
+	if labels == nil || affinity == nil || affinity.Required == nil {
+		return nil
+	}
+	matches, err := nodeaffinity.NewLazyErrorNodeSelector(affinity.Required).Match(&v1.Node{ObjectMeta: metav1.ObjectMeta{Labels: labels}})
+	if matches {
+		return nil
+	}
+	return cmp.Or(err, errors.New("no matching NodeSelectorTerms"))
 }

@@ -18,7 +18,7 @@ func (s *Server) serveAttach(w http.ResponseWriter, r *http.Request) {
 	}
 	url, err := s.cfg.Runtime.Attach(r.Context(), &runtimeapi.AttachRequest{
 		ContainerId: id,
-		Stdin:       streams.Stdin, Stdout: streams.Stdout, Stderr: streams.Stderr, Tty: streams.Tty,
+		Stdin:       streams.Stdin, Stdout: streams.Stdout, Stderr: streams.Stderr, Tty: streams.TTY,
 	})
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)

@@ -5,8 +5,9 @@ import (
 	"net/http"
 	"time"
 
-	streamproxy "k8s.io/apiserver/pkg/util/proxy"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/wsbridge"
 )
 
 // runtime starts sessions in containers. Exec, Attach and PortForward return
@@ -37,7 +38,7 @@ func (s *Server) serveExec(w http.ResponseWriter, r *http.Request) {
 	}
 	url, err := s.cfg.Runtime.Exec(r.Context(), &runtimeapi.ExecRequest{
 		ContainerId: id, Cmd: command,
-		Stdin: streams.Stdin, Stdout: streams.Stdout, Stderr: streams.Stderr, Tty: streams.Tty,
+		Stdin: streams.Stdin, Stdout: streams.Stdout, Stderr: streams.Stderr, Tty: streams.TTY,
 	})
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -48,15 +49,15 @@ func (s *Server) serveExec(w http.ResponseWriter, r *http.Request) {
 
 // streamsOf reads which streams a session has. A terminal has no standard
 // error of its own.
-func streamsOf(w http.ResponseWriter, r *http.Request) (streamproxy.Options, bool) {
+func streamsOf(w http.ResponseWriter, r *http.Request) (wsbridge.Streams, bool) {
 	query := r.URL.Query()
-	streams := streamproxy.Options{
+	streams := wsbridge.Streams{
 		Stdin:  query.Get("input") == "1",
 		Stdout: query.Get("output") == "1",
 		Stderr: query.Get("error") == "1",
-		Tty:    query.Get("tty") == "1",
+		TTY:    query.Get("tty") == "1",
 	}
-	streams.Stderr = streams.Stderr && !streams.Tty
+	streams.Stderr = streams.Stderr && !streams.TTY
 	if !streams.Stdin && !streams.Stdout && !streams.Stderr {
 		http.Error(w, "you must specify at least 1 of stdin, stdout, stderr", http.StatusBadRequest)
 		return streams, false

@@ -6,9 +6,10 @@ import (
 	"strconv"
 	"strings"
 
-	streamproxy "k8s.io/apiserver/pkg/util/proxy"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/streaming/pkg/httpstream/wsstream"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/wsbridge"
 )
 
 // servePortForward answers /portForward: connections to ports of a pod. Over
@@ -37,15 +38,11 @@ func (s *Server) servePortForward(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	handler, ok := s.upgrade(w, url)
-	if !ok {
-		return
-	}
+	var via bridge
 	if tunnel {
-		s.metrics.webSockets.WithLabelValues("portforward").Inc()
-		handler = streamproxy.NewTunnelingHandler(handler)
+		via = wsbridge.Tunnel
 	}
-	handler.ServeHTTP(w, withoutCredentials(r))
+	s.proxySession(w, r, url, via)
 }
 
 // portsOf reads ports, given one a parameter or with commas between.

@@ -6,13 +6,14 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/util/proxy"
-	streamproxy "k8s.io/apiserver/pkg/util/proxy"
 	"k8s.io/streaming/pkg/httpstream/wsstream"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/wsbridge"
 )
 
 // running returns the identifier of the target's container, or answers the
@@ -26,34 +27,37 @@ func (t target) running(w http.ResponseWriter) (string, bool) {
 	return container.ID, true
 }
 
-// proxyStreams joins a client with the runtime's session at a URL. Clients
-// that speak the newest WebSocket protocol are translated to SPDY, which is
-// all that runtimes speak.
-func (s *Server) proxyStreams(w http.ResponseWriter, r *http.Request, to string, streams streamproxy.Options) {
+// proxyStreams joins a client with the runtime's exec or attach session at a URL.
+func (s *Server) proxyStreams(w http.ResponseWriter, r *http.Request, to string, streams wsbridge.Streams) {
+	var via bridge
 	if wsstream.IsWebSocketRequestWithStreamCloseProtocol(r) {
-		s.metrics.webSockets.WithLabelValues(bucket(r.URL.Path)).Inc()
-		location, err := url.Parse(to)
-		if err != nil {
-			http.Error(w, "the runtime gave no URL", http.StatusInternalServerError)
-			return
+		via = func(w http.ResponseWriter, r *http.Request, session *url.URL) error {
+			return wsbridge.Command(w, r, session, streams)
 		}
-		streamproxy.NewStreamTranslatorHandler(location, nil, 0, streams).ServeHTTP(w, withoutCredentials(r))
-		return
 	}
-	if handler, ok := s.upgrade(w, to); ok {
-		handler.ServeHTTP(w, withoutCredentials(r))
-	}
+	s.proxySession(w, r, to, via)
 }
 
-// upgrade is a proxy to the runtime's URL for requests that upgrade their
-// connection; others are refused.
-func (s *Server) upgrade(w http.ResponseWriter, to string) (http.Handler, bool) {
-	location, err := url.Parse(to)
+// A bridge serves a client whose protocol the runtime does not speak.
+type bridge func(w http.ResponseWriter, r *http.Request, session *url.URL) error
+
+// proxySession joins a client with the runtime's session at a URL: directly, if via is nil.
+// A request that does not upgrade its connection is refused.
+func (s *Server) proxySession(w http.ResponseWriter, r *http.Request, to string, via bridge) {
+	session, err := url.Parse(to)
 	if err != nil {
 		http.Error(w, "the runtime gave no URL", http.StatusInternalServerError)
-		return nil, false
+		return
 	}
-	return proxy.NewUpgradeAwareHandler(location, nil, false, true, responder{s.log}), true
+	r = withoutCredentials(r)
+	if via == nil {
+		proxy.NewUpgradeAwareHandler(session, nil, false, true, responder{s.log}).ServeHTTP(w, r)
+		return
+	}
+	s.metrics.webSockets.WithLabelValues(strings.ToLower(bucket(r.URL.Path))).Inc()
+	if err := via(w, r, session); err != nil {
+		s.log.Warn("Session with the runtime failed", "err", err)
+	}
 }
 
 type responder struct{ log *slog.Logger }

@@ -18,9 +18,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/tools/record"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/reason"
 )
@@ -34,7 +34,7 @@ type Config struct {
 	// podvolumes.ErrCannotGrow is told to the claim, which then waits for another size;
 	// one that matches podvolumes.ErrGrowsLater is told, and no error of Expander.Grow.
 	Grow   func(ctx context.Context, v *podvolumes.Volume) error
-	Claims typedv1.PersistentVolumeClaimsGetter
+	Claims func(namespace string) kubeapi.PersistentVolumeClaims
 	Events record.EventRecorder
 	Log    *slog.Logger
 }
@@ -90,7 +90,7 @@ func (e *Expander) patch(ctx context.Context, before, after *v1.PersistentVolume
 	if err != nil {
 		return nil, fmt.Errorf("make the patch of claim %s/%s: %w", before.Namespace, before.Name, err)
 	}
-	claim, err := e.cfg.Claims.PersistentVolumeClaims(before.Namespace).Patch(ctx, before.Name, types.StrategicMergePatchType, data, metav1.PatchOptions{}, "status")
+	claim, err := e.cfg.Claims(before.Namespace).Patch(ctx, before.Name, types.StrategicMergePatchType, data, metav1.PatchOptions{}, "status")
 	if err != nil {
 		return nil, fmt.Errorf("tell claim %s/%s: %w", before.Namespace, before.Name, err)
 	}

@@ -17,6 +17,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 	"k8s.io/client-go/tools/record"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 )
 
@@ -106,7 +107,7 @@ func TestGrow(t *testing.T) {
 					}
 					return tt.grow
 				},
-				Claims: client.CoreV1(), Events: events, Log: slog.New(slog.DiscardHandler),
+				Claims: kubeapitest.Client(client).PersistentVolumeClaims, Events: events, Log: slog.New(slog.DiscardHandler),
 			})
 			err := e.Grow(t.Context(), v)
 			if (err == nil) != (tt.err == "") || err != nil && !strings.Contains(err.Error(), tt.err) || err != nil && tt.grow != nil && !errors.Is(err, tt.grow) {

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/mount-utils"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/objects"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumemanager"
@@ -54,7 +55,7 @@ func newNodeIn(t *testing.T, dir string) *node {
 
 func (n *node) start() {
 	log := slog.New(slog.DiscardHandler)
-	store := objects.New(objects.Config{Client: n.api, Log: log})
+	store := objects.New(objects.Config{Client: kubeapitest.Client(n.api), Log: log})
 	host := volumeplugin.New(volumeplugin.Config{Dir: n.dir, Log: log})
 	n.Manager = volumemanager.New(volumemanager.Config{Log: log, Mounts: host, SubPaths: host, Folders: host, Holder: store, Objects: store})
 	store.Subscribe(n.Poke)
@@ -296,7 +297,7 @@ func BenchmarkMount(b *testing.B) {
 	if _, err := api.CoreV1().Secrets("ns").Create(b.Context(), &v1.Secret{ObjectMeta: meta, Data: map[string][]byte{"key": {1}}}, metav1.CreateOptions{}); err != nil {
 		b.Fatal(err)
 	}
-	store := objects.New(objects.Config{Client: api, Log: log})
+	store := objects.New(objects.Config{Client: kubeapitest.Client(api), Log: log})
 	host := volumeplugin.New(volumeplugin.Config{Dir: dir, Log: log})
 	m := volumemanager.New(volumemanager.Config{Log: log, Mounts: host, SubPaths: host, Folders: host, Holder: store, Objects: store})
 	ctx, cancel := context.WithCancel(context.Background())

@@ -1,0 +1,146 @@
+package kubeapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+
+	authenticationv1 "k8s.io/api/authentication/v1"
+	authorizationv1 "k8s.io/api/authorization/v1"
+	certificatesv1 "k8s.io/api/certificates/v1"
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	nodev1 "k8s.io/api/node/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/runtime/serializer"
+	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
+	"k8s.io/client-go/gentype"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/util/flowcontrol"
+)
+
+// Scheme returns the types of a Client. The caller must not change it.
+var Scheme = sync.OnceValue(func() *runtime.Scheme {
+	scheme := runtime.NewScheme()
+	groups := runtime.NewSchemeBuilder(authenticationv1.AddToScheme, authorizationv1.AddToScheme, certificatesv1.AddToScheme,
+		coordinationv1.AddToScheme, corev1.AddToScheme, nodev1.AddToScheme, storagev1.AddToScheme)
+	utilruntime.Must(groups.AddToScheme(scheme))
+	return scheme
+})
+
+// New returns the Client of a configuration. It does not connect. As in a clientset, all
+// resources share the connections, and the rate limit if config sets one.
+func New(config *rest.Config) (*Client, error) {
+	s, err := newServer(*config)
+	if err != nil {
+		return nil, fmt.Errorf("client of the API server: %w", err)
+	}
+	var (
+		authentication = s.group(authenticationv1.SchemeGroupVersion)
+		authorization  = s.group(authorizationv1.SchemeGroupVersion)
+		certificates   = s.group(certificatesv1.SchemeGroupVersion)
+		coordination   = s.group(coordinationv1.SchemeGroupVersion)
+		core           = s.group(corev1.SchemeGroupVersion)
+		node           = s.group(nodev1.SchemeGroupVersion)
+		storage        = s.group(storagev1.SchemeGroupVersion)
+	)
+	if s.err != nil {
+		return nil, fmt.Errorf("client of the API server: %w", s.err)
+	}
+	return &Client{
+		Pods:                   resource[corev1.Pod, corev1.PodList](core, "pods"),
+		ConfigMaps:             resource[corev1.ConfigMap, corev1.ConfigMapList](core, "configmaps"),
+		Secrets:                resource[corev1.Secret, corev1.SecretList](core, "secrets"),
+		Services:               resource[corev1.Service, corev1.ServiceList](core, "services"),
+		Events:                 resource[corev1.Event, corev1.EventList](core, "events"),
+		PersistentVolumeClaims: resource[corev1.PersistentVolumeClaim, corev1.PersistentVolumeClaimList](core, "persistentvolumeclaims"),
+		Leases:                 resource[coordinationv1.Lease, coordinationv1.LeaseList](coordination, "leases"),
+		PodCertificateRequests: resource[certificatesv1.PodCertificateRequest, certificatesv1.PodCertificateRequestList](certificates, "podcertificaterequests"),
+		ServiceAccounts: func(namespace string) ServiceAccounts {
+			return accounts{unlisted[corev1.ServiceAccount](core, "serviceaccounts", namespace)}
+		},
+
+		Nodes:                      resource[corev1.Node, corev1.NodeList](core, "nodes")(""),
+		PersistentVolumes:          resource[corev1.PersistentVolume, corev1.PersistentVolumeList](core, "persistentvolumes")(""),
+		RuntimeClasses:             resource[nodev1.RuntimeClass, nodev1.RuntimeClassList](node, "runtimeclasses")(""),
+		CSIDrivers:                 resource[storagev1.CSIDriver, storagev1.CSIDriverList](storage, "csidrivers")(""),
+		CSINodes:                   resource[storagev1.CSINode, storagev1.CSINodeList](storage, "csinodes")(""),
+		VolumeAttachments:          resource[storagev1.VolumeAttachment, storagev1.VolumeAttachmentList](storage, "volumeattachments")(""),
+		CertificateSigningRequests: resource[certificatesv1.CertificateSigningRequest, certificatesv1.CertificateSigningRequestList](certificates, "certificatesigningrequests")(""),
+		ClusterTrustBundles:        resource[certificatesv1.ClusterTrustBundle, certificatesv1.ClusterTrustBundleList](certificates, "clustertrustbundles")(""),
+		TokenReviews:               unlisted[authenticationv1.TokenReview](authentication, "tokenreviews", ""),
+		SubjectAccessReviews:       unlisted[authorizationv1.SubjectAccessReview](authorization, "subjectaccessreviews", ""),
+	}, nil
+}
+
+// A server is what the clients of all groups share.
+type server struct {
+	config rest.Config
+	http   *http.Client
+	err    error // the first of group
+}
+
+func newServer(config rest.Config) (*server, error) {
+	config.UserAgent = cmp.Or(config.UserAgent, rest.DefaultKubernetesUserAgent())
+	config.NegotiatedSerializer = rest.CodecFactoryForGeneratedClient(Scheme(), serializer.NewCodecFactory(Scheme())).WithoutConversion()
+	if config.RateLimiter == nil && config.QPS > 0 {
+		if config.Burst <= 0 {
+			return nil, errors.New("a limit of queries per second needs a burst above 0")
+		}
+		config.RateLimiter = flowcontrol.NewTokenBucketRateLimiter(config.QPS, config.Burst)
+	}
+	client, err := rest.HTTPClientFor(&config)
+	return &server{config: config, http: client}, err
+}
+
+func (s *server) group(version schema.GroupVersion) rest.Interface {
+	config := s.config
+	config.GroupVersion, config.APIPath = &version, "/apis"
+	if version.Group == corev1.GroupName {
+		config.APIPath = "/api"
+	}
+	client, err := rest.RESTClientForConfigAndClient(&config, s.http)
+	s.err = cmp.Or(s.err, err)
+	return client
+}
+
+// Pointers to an API object, and to a list of them.
+type (
+	object[T any] interface {
+		*T
+		runtime.Object
+		metav1.Object
+	}
+	list[L any] interface {
+		*L
+		runtime.Object
+	}
+)
+
+func resource[T, L any, PT object[T], PL list[L]](group rest.Interface, name string) func(namespace string) Resource[PT, PL] {
+	return func(namespace string) Resource[PT, PL] {
+		return gentype.NewClientWithList(name, group, runtime.NewParameterCodec(Scheme()), namespace,
+			func() PT { return new(T) }, func() PL { return new(L) }, gentype.PrefersProtobuf[PT]())
+	}
+}
+
+func unlisted[T any, PT object[T]](group rest.Interface, name, namespace string) *gentype.Client[PT] {
+	return gentype.NewClient(name, group, runtime.NewParameterCodec(Scheme()), namespace, func() PT { return new(T) }, gentype.PrefersProtobuf[PT]())
+}
+
+type accounts struct {
+	*gentype.Client[*corev1.ServiceAccount]
+}
+
+func (a accounts) CreateToken(ctx context.Context, name string, request *authenticationv1.TokenRequest, opts metav1.CreateOptions) (*authenticationv1.TokenRequest, error) {
+	issued := new(authenticationv1.TokenRequest)
+	return issued, a.GetClient().Post().UseProtobufAsDefault().
+		Namespace(a.GetNamespace()).Resource("serviceaccounts").Name(name).SubResource("token").
+		VersionedParams(&opts, runtime.NewParameterCodec(Scheme())).Body(request).Do(ctx).Into(issued)
+}

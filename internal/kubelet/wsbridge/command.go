@@ -1,0 +1,163 @@
+// Package wsbridge joins clients that speak the WebSocket protocols of KEP-4006 to container
+// runtimes, which speak only SPDY and older WebSocket protocols.
+//
+// Both ends are libraries; this is the joint. k8s.io/apiserver has one too, in a package
+// that links every API group (see package kubeapi). Nothing of the client's request is
+// passed on but the protocols that it offers. Callers authorize requests, and close idle
+// connections.
+package wsbridge
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	protocol "k8s.io/apimachinery/pkg/util/remotecommand"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/remotecommand"
+	"k8s.io/client-go/transport/spdy"
+	"k8s.io/client-go/util/exec"
+	"k8s.io/streaming/pkg/httpstream/wsstream"
+)
+
+// statusTimeout bounds the wait for a client that does not read the exit status.
+const statusTimeout = 10 * time.Second
+
+// Streams says which streams a command has.
+type Streams struct{ Stdin, Stdout, Stderr, TTY bool }
+
+// Command serves a request for v5.channel.k8s.io from the runtime's exec or attach session,
+// and returns when either side has ended. The client is always answered; the error is for
+// the log, and a command's exit code is none.
+func Command(w http.ResponseWriter, r *http.Request, session *url.URL, streams Streams) error {
+	conn := wsstream.NewConn(map[string]wsstream.ChannelProtocolConfig{
+		protocol.StreamProtocolV5Name: {Binary: true, Channels: streams.channels()},
+	})
+	_, channels, err := conn.Open(w, r)
+	if err != nil {
+		return fmt.Errorf("accept the WebSocket: %w", err)
+	}
+	defer conn.Close()
+
+	// An empty message tells the client that the session is open.
+	if _, err := channels[streams.firstOutput()].Write(nil); err != nil {
+		return fmt.Errorf("greet the client: %w", err)
+	}
+	err = run(r.Context(), session, streams.options(channels))
+	result := statusOf(err)
+	conn.SetWriteDeadline(statusTimeout)
+	message, _ := json.Marshal(result)                 // a Status has a JSON form
+	_, _ = channels[protocol.StreamErr].Write(message) // the client may have gone
+	if r.Context().Err() != nil || result.Reason == protocol.NonZeroExitCodeReason {
+		return nil
+	}
+	return err
+}
+
+func run(ctx context.Context, session *url.URL, options remotecommand.StreamOptions) error {
+	transport, upgrader, err := spdy.RoundTripperFor(&rest.Config{Proxy: http.ProxyURL(nil)}) // the runtime is on this machine
+	if err != nil {
+		return err
+	}
+	executor, err := remotecommand.NewSPDYExecutorRejectRedirects(transport, upgrader, http.MethodPost, session)
+	if err != nil {
+		return err
+	}
+	return executor.StreamWithContext(ctx, options)
+}
+
+// channels ignores the streams that nobody reads: one message for them would hold up all others.
+func (s Streams) channels() []wsstream.ChannelType {
+	channels := []wsstream.ChannelType{
+		protocol.StreamStdIn:  wsstream.IgnoreChannel,
+		protocol.StreamStdOut: wsstream.WriteChannel,
+		protocol.StreamStdErr: wsstream.WriteChannel,
+		protocol.StreamErr:    wsstream.WriteChannel,
+		protocol.StreamResize: wsstream.IgnoreChannel,
+	}
+	if s.Stdin {
+		channels[protocol.StreamStdIn] = wsstream.ReadChannel
+	}
+	if s.TTY {
+		channels[protocol.StreamResize] = wsstream.ReadChannel
+	}
+	return channels
+}
+
+func (s Streams) firstOutput() int {
+	switch {
+	case s.Stdout:
+		return protocol.StreamStdOut
+	case s.Stderr:
+		return protocol.StreamStdErr
+	}
+	return protocol.StreamErr
+}
+
+func (s Streams) options(channels []io.ReadWriteCloser) remotecommand.StreamOptions {
+	options := remotecommand.StreamOptions{Tty: s.TTY}
+	if s.Stdin {
+		options.Stdin = channels[protocol.StreamStdIn]
+	}
+	if s.Stdout {
+		options.Stdout = channels[protocol.StreamStdOut]
+	}
+	if s.Stderr {
+		options.Stderr = channels[protocol.StreamStdErr]
+	}
+	if s.TTY {
+		options.TerminalSizeQueue = newSizes(channels[protocol.StreamResize])
+	}
+	return options
+}
+
+// maxSizeBytes bounds one terminal size, which takes 31.
+const maxSizeBytes = 1 << 10
+
+// sizes are those of a terminal, as a stream of JSON objects.
+type sizes struct {
+	limit   *io.LimitedReader
+	decoder *json.Decoder
+}
+
+func newSizes(channel io.Reader) sizes {
+	limit := &io.LimitedReader{R: channel}
+	return sizes{limit, json.NewDecoder(limit)}
+}
+
+// Next returns nil once the channel is closed. What follows an invalid size is dropped.
+func (s sizes) Next() *remotecommand.TerminalSize {
+	var size remotecommand.TerminalSize
+	if s.limit.N = maxSizeBytes; s.decoder.Decode(&size) != nil {
+		_, _ = io.Copy(io.Discard, s.limit.R)
+		return nil
+	}
+	return &size
+}
+
+// statusOf is how v4.channel.k8s.io and later tell the end of a command.
+func statusOf(err error) metav1.Status {
+	if err == nil {
+		return metav1.Status{Status: metav1.StatusSuccess}
+	}
+	if refusal, ok := errors.AsType[*apierrors.StatusError](err); ok {
+		return refusal.Status()
+	}
+	exit, ok := errors.AsType[exec.CodeExitError](err)
+	if !ok {
+		return apierrors.NewInternalError(err).Status()
+	}
+	return metav1.Status{
+		Status: metav1.StatusFailure, Reason: protocol.NonZeroExitCodeReason,
+		Message: "command terminated with non-zero exit code: " + exit.Error(),
+		Details: &metav1.StatusDetails{Causes: []metav1.StatusCause{{Type: protocol.ExitCodeCauseType, Message: strconv.Itoa(exit.Code)}}},
+	}
+}

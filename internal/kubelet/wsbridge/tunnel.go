@@ -1,0 +1,87 @@
+package wsbridge
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+
+	"github.com/gorilla/websocket"
+	protocol "k8s.io/apimachinery/pkg/util/portforward"
+	"k8s.io/apimachinery/pkg/util/proxy"
+	"k8s.io/client-go/tools/portforward"
+	"k8s.io/streaming/pkg/httpstream"
+	"k8s.io/streaming/pkg/httpstream/spdy"
+)
+
+// maxRefusalBytes is how much of a runtime's refusal is passed on.
+const maxRefusalBytes = 4 << 10
+
+// Tunnel carries the runtime's SPDY session, byte for byte, in the WebSocket that r asks
+// for, and returns when either side has ended. The client is always answered; the error is
+// for the log.
+func Tunnel(w http.ResponseWriter, r *http.Request, session *url.URL) error {
+	runtime, err := proxy.DialURL(r.Context(), session, nil)
+	if err != nil {
+		return refuse(w, http.StatusInternalServerError, fmt.Errorf("dial the runtime: %w", err))
+	}
+	defer runtime.Close()
+	defer context.AfterFunc(r.Context(), func() { _ = runtime.Close() })()
+
+	if err := upgradeRequest(r, session).Write(runtime); err != nil {
+		return refuse(w, http.StatusInternalServerError, fmt.Errorf("ask the runtime: %w", err))
+	}
+	fromRuntime := bufio.NewReader(runtime)
+	response, err := http.ReadResponse(fromRuntime, nil) //nolint:bodyclose // the connection is closed
+	if err != nil {
+		return refuse(w, http.StatusInternalServerError, fmt.Errorf("read the runtime's answer: %w", err))
+	}
+	if response.StatusCode != http.StatusSwitchingProtocols {
+		said, _ := io.ReadAll(io.LimitReader(response.Body, maxRefusalBytes)) // the status is enough
+		return refuse(w, max(response.StatusCode, http.StatusBadRequest), fmt.Errorf("the runtime answered %s: %s", response.Status, said))
+	}
+
+	upgrader := websocket.Upgrader{
+		Subprotocols: []string{protocol.WebsocketsSPDYTunnelingPrefix + response.Header.Get(httpstream.HeaderProtocolVersion)},
+		CheckOrigin:  func(*http.Request) bool { return true }, // the API server passes on its clients'
+	}
+	socket, err := upgrader.Upgrade(w, r, nil)
+	if err != nil {
+		return fmt.Errorf("accept the WebSocket: %w", err)
+	}
+	splice(portforward.NewTunnelingConnection("kubelet", socket), runtime, fromRuntime)
+	return nil
+}
+
+// upgradeRequest offers the runtime those protocols that the client wants tunneled.
+func upgradeRequest(r *http.Request, session *url.URL) *http.Request {
+	header := http.Header{httpstream.HeaderConnection: {httpstream.HeaderUpgrade}, httpstream.HeaderUpgrade: {spdy.HeaderSpdy31}}
+	for _, offered := range websocket.Subprotocols(r) {
+		if inner, ok := strings.CutPrefix(offered, protocol.WebsocketsSPDYTunnelingPrefix); ok {
+			header.Add(httpstream.HeaderProtocolVersion, inner)
+		}
+	}
+	return &http.Request{Method: http.MethodPost, URL: session, Header: header}
+}
+
+// splice copies both ways until one ends, and closes both. How a side ended is for SPDY to judge.
+func splice(client, runtime net.Conn, fromRuntime io.Reader) {
+	var copies sync.WaitGroup
+	pump := func(to io.Writer, from io.Reader) {
+		_, _ = io.Copy(to, from)
+		_, _ = client.Close(), runtime.Close()
+	}
+	copies.Go(func() { pump(runtime, client) })
+	pump(client, fromRuntime)
+	copies.Wait()
+}
+
+func refuse(w http.ResponseWriter, code int, err error) error {
+	http.Error(w, err.Error(), code)
+	return err
+}
