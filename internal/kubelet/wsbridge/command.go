@@ -16,7 +16,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -27,9 +26,6 @@ import (
 	"k8s.io/client-go/util/exec"
 	"k8s.io/streaming/pkg/httpstream/wsstream"
 )
-
-// statusTimeout bounds the wait for a client that does not read the exit status.
-const statusTimeout = 10 * time.Second
 
 // Streams says which streams a command has.
 type Streams struct{ Stdin, Stdout, Stderr, TTY bool }
@@ -53,7 +49,7 @@ func Command(w http.ResponseWriter, r *http.Request, session *url.URL, streams S
 	}
 	err = run(r.Context(), session, streams.options(channels))
 	result := statusOf(err)
-	conn.SetWriteDeadline(statusTimeout)
+	// No deadline: a client that is behind, as with a pager, may take a missing status for success.
 	message, _ := json.Marshal(result)                 // a Status has a JSON form
 	_, _ = channels[protocol.StreamErr].Write(message) // the client may have gone
 	if r.Context().Err() != nil || result.Reason == protocol.NonZeroExitCodeReason {

@@ -1,10 +1,12 @@
 package wsbridge_test
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -161,6 +163,27 @@ func TestSilentCommandEndsWithItsClient(t *testing.T) {
 	_ = conn.Close()
 	if err := <-ended; err != nil {
 		t.Errorf("Command = %v, want no error for a client that left", err)
+	}
+}
+
+// A slowClient misses every deadline for writing to it.
+type slowClient struct{ http.ResponseWriter }
+
+func (c slowClient) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, buffers, err := http.NewResponseController(c.ResponseWriter).Hijack()
+	return slowConn{conn}, buffers, err
+}
+
+type slowConn struct{ net.Conn }
+
+func (c slowConn) SetWriteDeadline(time.Time) error { return c.Conn.SetWriteDeadline(time.Unix(1, 0)) }
+
+func TestSlowClientGetsTheExitCode(t *testing.T) {
+	streams := wsbridge.Streams{Stdout: true}
+	runtime := session(t, streams, func(process) error { return exec.CodeExitError{Err: errors.New("exit"), Code: 7} })
+	conn, _ := dial(t, serve(t, func(w http.ResponseWriter, r *http.Request) { _ = wsbridge.Command(slowClient{w}, r, runtime, streams) }), v5)
+	if got := strings.Join(receiveAll(conn), ""); !strings.Contains(got, `"message":"7"`) {
+		t.Errorf("got %q, want the exit code", got)
 	}
 }
 
