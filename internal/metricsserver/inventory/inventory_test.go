@@ -155,3 +155,17 @@ func TestSelection(t *testing.T) {
 		}
 	}
 }
+
+func TestRuns(t *testing.T) {
+	var pods Pods
+	var db PartialPod
+	db.Spec.NodeName, db.Metadata.Namespace, db.Metadata.Name = "n1", "shop", "db"
+	pods.Put(&db)
+	for args, want := range map[[3]string]bool{
+		{"n1", "shop", "db"}: true, {"n2", "shop", "db"}: false, {"n1", "bank", "db"}: false, {"n1", "", "db"}: false, {"n1", "shop", ""}: false,
+	} {
+		if got := pods.Runs(args[0], args[1], args[2]); got != want {
+			t.Errorf("%q: got %t", args, got)
+		}
+	}
+}

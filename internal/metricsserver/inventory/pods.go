@@ -34,6 +34,15 @@ func (p *Pods) View(namespace, name string) [][]Object {
 	return view
 }
 
+// Runs reports whether a pod is known, and bound to node.
+func (p *Pods) Runs(node, namespace, name string) bool {
+	if namespace == "" || name == "" {
+		return false
+	}
+	view := p.View(namespace, name)
+	return len(view) > 0 && view[0][0].Node.Value() == node
+}
+
 // Put adds or updates a pod.
 func (p *Pods) Put(pod *PartialPod) {
 	o := Object{Meta{pod.Metadata.Namespace, pod.Metadata.Name, NewLabels(pod.Metadata.Labels)}, unique.Make(pod.Spec.NodeName)}

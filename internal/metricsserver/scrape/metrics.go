@@ -132,14 +132,16 @@ func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 type storageCollector struct {
 	descriptions
 	store *store.Store
+	runs  func(node, namespace, pod string) bool
 
 	ephemeral, used, capacity, available, inodesUsed, inodes, inodesFree *prometheus.Desc
 }
 
 // NewStorageCollector returns the series of volumes and ephemeral storage. Unlike those of
-// a Scraper they name every pod and claim, and grow with their number.
-func NewStorageCollector(s *store.Store) prometheus.Collector {
-	c := &storageCollector{store: s}
+// a Scraper they name every pod and claim, and grow with their number. A kubelet is believed
+// only about the pods that it runs.
+func NewStorageCollector(s *store.Store, runs func(node, namespace, pod string) bool) prometheus.Collector {
+	c := &storageCollector{store: s, runs: runs}
 	c.ephemeral = c.add("metrics_server_pod_ephemeral_storage_used_bytes", "A pod's writable layers, logs and local volumes.", "node", "namespace", "pod")
 	volume := []string{"node", "namespace", "persistentvolumeclaim"}
 	c.used = c.add("metrics_server_volume_used_bytes", "Space used on a persistent volume.", volume...)
@@ -162,6 +164,9 @@ func (c *storageCollector) Collect(metrics chan<- prometheus.Metric) {
 func (c *storageCollector) collectDisk(out gauges, node string, disk *store.Disk) {
 	sent := map[[3]string]bool{} // pods may share a claim
 	for _, pod := range disk.Pods {
+		if !c.runs(node, pod.Namespace, pod.Name) {
+			continue
+		}
 		out.send(c.ephemeral, pod.EphemeralBytes, node, pod.Namespace, pod.Name)
 		for _, v := range pod.Volumes {
 			labels := [3]string{node, pod.Namespace, v.Claim}

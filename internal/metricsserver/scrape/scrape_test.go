@@ -94,6 +94,7 @@ func (f *fixture) Usage(ctx context.Context, t *store.Target) (*store.Report, er
 func (f *fixture) Disk(ctx context.Context, t *store.Target) (*store.Disk, error) {
 	shared := []store.Volume{{Claim: "orders", Filesystem: store.Filesystem{UsedBytes: 7, Inodes: store.Unknown}}}
 	return &store.Disk{Received: time.Now(), Pods: []store.PodDisk{
+		{Namespace: "bank", Name: "forged", Volumes: shared},
 		{Namespace: "shop", Name: "db", EphemeralBytes: 5, Volumes: shared}, {Namespace: "shop", Name: "dump", Volumes: shared},
 	}}, f.call(ctx, t.Name, "disk "+t.Name)
 }
@@ -348,9 +349,9 @@ func TestDisk(t *testing.T) {
 			t.Errorf("%+v", s)
 		}
 		f.tells("volumes and ephemeral storage are not collected")
-		f.registry.MustRegister(NewStorageCollector(f.store))
+		f.registry.MustRegister(NewStorageCollector(f.store, func(_, namespace, _ string) bool { return namespace == "shop" }))
 		f.exposes(`metrics_server_volume_used_bytes{namespace="shop",node="a",persistentvolumeclaim="orders"} 7`,
-			`metrics_server_pod_ephemeral_storage_used_bytes{namespace="shop",node="a",pod="db"} 5`, "!metrics_server_volume_inodes{")
+			`metrics_server_pod_ephemeral_storage_used_bytes{namespace="shop",node="a",pod="db"} 5`, "!metrics_server_volume_inodes{", "!bank")
 		f.fail("disk b", "")
 		if wait(diskRefusedPause); f.store.Disk("b") == nil || f.status("b").DiskFailure != nil {
 			t.Error("the rule was added, and nothing is collected")
