@@ -49,8 +49,12 @@ func testMetricsServer(c *cluster) {
 		if after := c.run(caBundle); before == "" || after != before {
 			c.t.Errorf("the CA bundle is %q after an upgrade, and was %q", after, before)
 		}
-		if !strings.Contains(c.run(install+",tls.type=existingSecret,tls.existingSecret.name=metrics-server --dry-run=server"), "caBundle: "+before) {
+		const existing = install + ",tls.type=existingSecret,tls.existingSecret.name=metrics-server --dry-run=server"
+		if !strings.Contains(c.run(existing), "caBundle: "+before) {
 			c.t.Error("the CA bundle is not taken from an existing Secret")
+		}
+		if !strings.Contains(c.run(existing, "--set=apiService.caBundle=PEM"), "caBundle: UEVN") {
+			c.t.Error("an existing Secret overrides apiService.caBundle")
 		}
 		c.rolledOut("--namespace=monitoring deployment/metrics-server")
 		c.serves("/apis/coordination.k8s.io/v1/namespaces/monitoring/leases/metrics-server", `:10251.*:10251`)

@@ -64,7 +64,7 @@ tls:
     labels: {}
   existingSecret:
     name: ""
-    # Take the CA bundle from the Secret.
+    # Take the CA bundle from the Secret, unless apiService.caBundle is set.
     lookup: true
 
 nameOverride: ""
@@ -127,6 +127,9 @@ metrics:
 # For the Prometheus Operator; it needs metrics.enabled.
 serviceMonitor:
   enabled: false
+  # Holdfast only. To scrape /metrics/storage too, name a Secret whose key "token" may get
+  # that URL. Let it do nothing else: Prometheus does not verify the server.
+  storageTokenSecret: ""
   interval: 1m
   scrapeTimeout: 10s
   additionalLabels: {}

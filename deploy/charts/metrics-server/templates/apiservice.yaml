@@ -9,7 +9,7 @@
 {{- if $injected }}
 {{- $_ := set $annotations "cert-manager.io/inject-ca-from" (print $namespace "/" $name) }}
 {{- $caBundle = "" }}
-{{- else if and (eq $tls.type "existingSecret") $tls.existingSecret.lookup }}
+{{- else if and (eq $tls.type "existingSecret") $tls.existingSecret.lookup (not $caBundle) }}
 {{- with (lookup "v1" "Secret" $namespace (include "metrics.tlsSecret" .)).data }}
 {{- $caBundle = get . "ca.crt" | default (get . "tls.crt") }}
 {{- end }}

@@ -13,8 +13,15 @@ spec:
   selector:
     matchLabels: {{- include "metrics.selector" . | nindent 6 }}
   endpoints:
-    - port: https
-      scheme: https
-      tlsConfig: {insecureSkipVerify: true}
-      {{- include "metrics.fields" (pick .Values.serviceMonitor "interval" "scrapeTimeout" "relabelings" "metricRelabelings") | nindent 6 }}
+    {{- $common := pick .Values.serviceMonitor "interval" "scrapeTimeout" "relabelings" "metricRelabelings" }}
+    {{- $common = merge (dict "port" "https" "scheme" "https" "tlsConfig" (dict "insecureSkipVerify" true)) $common }}
+    - path: /metrics
+      {{- include "metrics.fields" $common | nindent 6 }}
+    {{- with .Values.serviceMonitor.storageTokenSecret }}
+    - path: /metrics/storage
+      authorization: {credentials: {name: {{ quote . }}, key: token}}
+      # Or the labels namespace and pod would be those of the metrics server.
+      honorLabels: true
+      {{- include "metrics.fields" $common | nindent 6 }}
+    {{- end }}
 {{- end }}

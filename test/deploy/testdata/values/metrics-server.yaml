@@ -49,6 +49,7 @@ readinessProbe: {periodSeconds: 4009}
 metrics: {enabled: true}
 serviceMonitor:
   enabled: true
+  storageTokenSecret: set-storage-token
   interval: 47s
   scrapeTimeout: 46s
   additionalLabels: {a: set-monitor-label}
