@@ -104,12 +104,12 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = fmt.Errorf("the request for %s has no RequestInfo", r.URL.Path)
 	case info.IsResourceRequest:
 		err = h.serveResource(w, r, info)
+	case !strings.HasPrefix(info.Path, "/openapi/"):
+		err = h.serveDiscovery(w, r)
 	case r.Method != http.MethodGet:
 		err = respond.Generic(http.StatusMethodNotAllowed)
-	case strings.HasPrefix(info.Path, "/openapi/"):
-		err = h.serveOpenAPI(w, r)
 	default:
-		err = h.serveDiscovery(w, r)
+		err = h.serveOpenAPI(w, r)
 	}
 	if err != nil {
 		respond.Error(w, r, err)
@@ -120,6 +120,7 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 	res, named := h.find(info), len(info.Parts) > 1
 	switch {
 	case res == nil, len(info.Parts) > 2,
+		strings.HasPrefix(info.Path, "/apis/"+info.APIGroup+"/"+info.APIVersion+"/"+info.Verb+"/"), // the old /watch/ and /proxy/
 		!res.namespaced && info.Namespace != "",
 		res.namespaced && info.Namespace == "" && named:
 		return respond.Generic(http.StatusNotFound)

@@ -316,7 +316,10 @@ func TestErrors(t *testing.T) {
 		{"GET", v1 + "/pods/web", "", 404, unknown},
 		{"GET", v1 + "/namespaces/a/nodes", "", 404, unknown}, // a role in one namespace must not show nodes
 		{"GET", v1 + "/nodes/n1/status", "", 404, unknown},
+		{"GET", v1 + "/watch/pods", "", 404, unknown},
+		{"POST", v1 + "/proxy/nodes/n1", "", 404, unknown},
 		{"GET", v1 + "alpha1", "", 404, unknown},
+		{"POST", v1 + "alpha1", "", 404, unknown},
 		{"GET", "/openapi/v3/apis/x/v1", "", 404, unknown},
 		{"GET", v1 + "/pods?watch=true", "", 405, `watch is not supported on resources of kind "pods.metrics.k8s.io"`},
 		{"GET", v1 + "/nodes?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan", "", 405, "watch is not supported"},

@@ -57,6 +57,9 @@ func (h *Handler) serveDiscovery(w http.ResponseWriter, r *http.Request) error {
 	if document == nil {
 		return respond.Generic(http.StatusNotFound)
 	}
+	if r.Method != http.MethodGet {
+		return respond.Generic(http.StatusMethodNotAllowed)
+	}
 	aggregated := apidiscoveryv2.SchemeGroupVersion.WithKind("APIGroupDiscoveryList")
 	f, err := respond.Negotiate(r, func(f respond.Format) bool { return respond.Plain(f) || path == "/apis" && f.As == aggregated })
 	if err != nil {
