@@ -27,6 +27,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
@@ -230,13 +231,16 @@ func socketPath(dir string) string { return filepath.Join(dir, "etcd.sock") }
 // port when it starts again.
 const firstPort, lastPort = 20000, 29999
 
+// triedPorts keeps control planes that start together in one process from choosing the same.
+var triedPorts atomic.Int32
+
 // freePorts finds a port for each component that listens. They are not held
 // until the component does: whoever takes one meanwhile makes its start fail.
 func freePorts(names ...Component) (map[Component]int, error) {
 	ports := map[Component]int{}
 	offset := os.Getpid() // neighbours begin to look in different places
 	for i := 0; i <= lastPort-firstPort && len(ports) < len(names); i++ {
-		port := firstPort + (offset*97+i)%(lastPort-firstPort+1)
+		port := firstPort + (offset*97+int(triedPorts.Add(1)))%(lastPort-firstPort+1)
 		l, err := net.Listen("tcp4", net.JoinHostPort("", strconv.Itoa(port))) //nolint:noctx // ends at once
 		if err != nil {
 			continue

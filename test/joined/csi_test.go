@@ -29,6 +29,7 @@ import (
 // TestCSI has pods of a real cluster use volumes of CSI drivers: its controllers bind
 // claims, and attach and detach.
 func TestCSI(t *testing.T) {
+	t.Parallel()
 	testenv.Need(t, "root")
 	n := &offline{joined.Start(t, joined.Config{Options: joined.Options{Checkpoint: &kubelet.Checkpoint{KeyFile: keyFile(t, 1)}}}), t}
 	far, near := n.csiDriver("far.example.com", true), n.csiDriver("near.example.com", false)

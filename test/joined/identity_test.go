@@ -25,6 +25,7 @@ import (
 // for a minute; should the machine be too slow for that, the node asks by the token
 // again.
 func TestIdentity(t *testing.T) {
+	t.Parallel()
 	n := joined.Start(t, joined.Config{
 		Options:           joined.Options{Bootstrap: true},
 		ControllerManager: []string{"--cluster-signing-duration=1m"},

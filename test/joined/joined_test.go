@@ -12,6 +12,7 @@ func TestMain(m *testing.M) { joined.Main(m) }
 
 // TestHarness: what the harness promises to other tests.
 func TestHarness(t *testing.T) {
+	t.Parallel()
 	n := joined.Start(t, joined.Config{})
 	pod := n.Run(joined.Pod("web"))
 	n.AwaitSynced()

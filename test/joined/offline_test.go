@@ -37,6 +37,7 @@ type offline struct {
 
 // TestOffline reboots a node while its API server is away.
 func TestOffline(t *testing.T) {
+	t.Parallel()
 	n := &offline{joined.Start(t, joined.Config{Options: joined.Options{Checkpoint: &kubelet.Checkpoint{KeyFile: keyFile(t, 1)}}}), t}
 	n.make("settings", "1")
 	app, gone, ends := n.Run(pod("app")), n.Run(pod("gone")), n.Run(pod("ends"))

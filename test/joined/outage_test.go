@@ -17,6 +17,7 @@ import (
 // TestOutage kills the API server under the agent, and the agent while it is
 // away. No container ends, and the node sees what happens after it.
 func TestOutage(t *testing.T) {
+	t.Parallel()
 	n := joined.Start(t, joined.Config{})
 	n.Run(joined.Pod("web"))
 	n.AwaitSynced()
@@ -107,6 +108,7 @@ func awaitNoOutage(n *joined.Node) {
 
 // TestOlderServer: an API server that has no streaming lists.
 func TestOlderServer(t *testing.T) {
+	t.Parallel()
 	n := joined.Start(t, joined.Config{APIServer: []string{"--feature-gates=WatchList=false"}})
 	n.Run(joined.Pod("web"))
 	patch := []byte(`{"metadata":{"labels":{"colour":"blue"}}}`)

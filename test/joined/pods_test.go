@@ -21,6 +21,7 @@ import (
 // TestPods: what a pod of a real cluster does on this node, with the rights that
 // a node has there.
 func TestPods(t *testing.T) {
+	t.Parallel()
 	n := joined.Start(t, joined.Config{})
 	t.Run("runs where the scheduler bound it and is told to the API", func(t *testing.T) { testStatus(t, n.In(t)) })
 	t.Run("its log comes through the API server", func(t *testing.T) { testLogs(t, n.In(t)) })
