@@ -149,13 +149,15 @@ func (h *Host) killOnce() (left []int, err error) {
 	if err != nil {
 		return nil, err
 	}
+	var parents []int
 	for _, p := range shims {
-		below, err := childrenOf(p.pid)
-		if err != nil {
-			return nil, err
-		}
-		containers = append(containers, below...)
+		parents = append(parents, p.pid)
 	}
+	below, err := childrenOf(parents...)
+	if err != nil {
+		return nil, err
+	}
+	containers = append(containers, below...)
 	var errs []error
 	for _, pid := range containers {
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
@@ -173,8 +175,9 @@ func (h *Host) killOnce() (left []int, err error) {
 	return left, errors.Join(errs...)
 }
 
-// childrenOf returns the direct children of pid that have not ended.
-func childrenOf(pid int) ([]int, error) {
+// childrenOf returns the direct children of parents that have not ended. It reads every
+// process of the machine.
+func childrenOf(parents ...int) ([]int, error) {
 	pids, err := allPIDs()
 	if err != nil {
 		return nil, err
@@ -185,7 +188,7 @@ func childrenOf(pid int) ([]int, error) {
 			return true
 		}
 		state, parent, ok := parseStat(string(stat))
-		return !ok || parent != pid || state == "Z"
+		return !ok || !slices.Contains(parents, parent) || state == "Z"
 	}), nil
 }
 
