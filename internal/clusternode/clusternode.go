@@ -129,7 +129,7 @@ func (n *Node) agent() (kubelet.Config, error) {
 		NodeName: n.cfg.Name, Dir: n.cfg.Root, ShutdownName: shutdownName,
 		Listeners: n.sockets.api, HealthListener: n.sockets.health, ReadOnlyListeners: n.sockets.open, Certificate: n.identity.Certificate, ClientCAs: n.clients,
 		CgroupDriver: n.cfg.Kubelet.CgroupDriver, LogLinks: n.cfg.LogLinks, ImageCredentials: n.imageCredentials,
-		PollClaims: true, Flags: n.cfg.Flags, SetVerbosity: n.cfg.SetVerbosity,
+		NoSwap: true, PollClaims: true, Flags: n.cfg.Flags, SetVerbosity: n.cfg.SetVerbosity,
 		Checkpoint: n.cfg.Checkpoint, Metrics: n.metrics, Log: n.log,
 	}
 	if err := cfg.Configure(n.cfg.Kubelet); err != nil {

@@ -29,7 +29,6 @@ func TestRefuses(t *testing.T) {
 		"programs without folder":  {func(c *Config) { c.ProviderConfig = "/etc/providers.yaml" }, "belong together"},
 		"no address of a node":     {func(c *Config) { c.NodeIP = "somewhere" }, "--node-ip"},
 		"a label that is not ours": {func(c *Config) { c.Labels = map[string]string{"node-role.kubernetes.io/x": ""} }, "unknown 'kubernetes.io' or 'k8s.io' labels"},
-		"no images":                {func(c *Config) { c.Kubelet.NodeStatusMaxImages = new(int32(0)) }, "nodeStatusMaxImages: 0 is not possible"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := defaults.Default()

@@ -1,7 +1,6 @@
 package clusternode
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
@@ -17,11 +16,8 @@ func (n *Node) nodeSettings() (kubelet.NodeSettings, error) {
 		Registration: nodestatus.Registration{
 			Never: !*k.RegisterNode, Labels: n.cfg.Labels, Taints: k.RegisterWithTaints, ProviderID: k.ProviderID, ExternalCloud: n.cfg.ExternalCloud,
 		},
-		MaxPods: int64(k.MaxPods), PodsPerCore: int64(k.PodsPerCore), MaxImages: int(*k.NodeStatusMaxImages),
+		MaxPods: int64(k.MaxPods), PodsPerCore: int64(k.PodsPerCore), MaxImages: new(int(*k.NodeStatusMaxImages)),
 		StatusFrequency: k.NodeStatusUpdateFrequency.Duration, ReportFrequency: k.NodeStatusReportFrequency.Duration,
-	}
-	if s.MaxImages == 0 {
-		return s, errors.New("nodeStatusMaxImages: 0 is not possible: write 1 or more, or -1 for all images")
 	}
 	if err := nodelabels.Check(n.cfg.Labels); err != nil {
 		return s, err

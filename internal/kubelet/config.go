@@ -125,6 +125,7 @@ type Config struct {
 	// 1m; negative: volumes are not measured.
 	VolumeStatsPeriod time.Duration
 	PodPidsLimit      int64 // processes and threads of one pod; 0 or less: no limit
+	NoSwap            bool  // pods are kept out of swap, under cgroup v2
 	// NoCPUQuota leaves limits of CPU unenforced. CPUPeriod is that over which they
 	// count. Default: 100ms.
 	NoCPUQuota bool

@@ -93,7 +93,7 @@ func (k *Kubelet) wireHost() error {
 	}
 	k.cgroups, err = podcgroup.New(podcgroup.Config{
 		Parent: k.cfg.CgroupParent, Driver: k.cgroupDriver, NodeMilliCPU: bounds.MilliCPU, AllMemory: bounds.Memory, AllPIDs: bounds.PIDs,
-		PidsLimit: k.cfg.PodPidsLimit, Log: log.With("part", "podcgroup"),
+		PidsLimit: k.cfg.PodPidsLimit, NoSwap: k.cfg.NoSwap, Log: log.With("part", "podcgroup"),
 	})
 	if err != nil {
 		return err

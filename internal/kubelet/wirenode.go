@@ -24,7 +24,7 @@ type NodeSettings struct {
 
 	MaxPods     int64 // default: 110
 	PodsPerCore int64 // zero: no limit
-	MaxImages   int   // nodeStatusMaxImages; zero: 50, negative: all
+	MaxImages   *int  // nodeStatusMaxImages; nil: 50, negative: all
 
 	StatusFrequency time.Duration // nodeStatusUpdateFrequency; default: 10s
 	ReportFrequency time.Duration // nodeStatusReportFrequency; default: 5m

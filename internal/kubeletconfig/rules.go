@@ -28,7 +28,7 @@ const (
 	noPinning    = onlySafe + "CPUs, memory and NUMA nodes are not given to single containers: keep such pods on nodes that do that"
 	noExporter   = onlySafe + "no traces are sent"
 	noLogOptions = onlySafe + "every line is written to standard error at once"
-	noSwap       = onlySafe + "pods never use swap"
+	noSwap       = onlySafe + "under cgroup v2 pods never use swap"
 	noMemoryQoS  = onlySafe + "containers get no memory.high or memory.min"
 )
 
@@ -121,12 +121,12 @@ var rules = []rule{
 	{field: "mergeDefaultEvictionSettings"},
 	{field: "podsPerCore", flag: "pods-per-core"},
 	{field: "enableControllerAttachDetach", flag: "enable-controller-attach-detach", instead: onlySafe + "volumes are attached by the cluster's controller"},
-	{field: "protectKernelDefaults", flag: "protect-kernel-defaults", instead: onlySafe + "settings of the kernel are neither checked nor changed: set vm.overcommit_memory, kernel.panic and kernel.panic_on_oops with sysctl.d"},
+	{field: "protectKernelDefaults", flag: "protect-kernel-defaults"},
 	{field: "makeIPTablesUtilChains", flag: "make-iptables-util-chains", instead: onlySafe + "no chains of iptables are made for others", also: []string{"false"}},
 	{field: "iptablesMasqueradeBit", instead: onlySafe + "it means nothing in upstream's kubelet either: kube-proxy has a field of that name"},
 	{field: "iptablesDropBit", instead: onlySafe + "it means nothing in upstream's kubelet either"},
 	{field: "featureGates", flag: "feature-gates"},
-	{field: "failSwapOn", flag: "fail-swap-on", instead: "turn swap off with swapoff -a; pods would use it"},
+	{field: "failSwapOn", flag: "fail-swap-on"},
 	{field: "memorySwap.swapBehavior", instead: noSwap, also: []string{`"NoSwap"`}},
 	{field: "containerLogMaxSize", flag: "container-log-max-size"},
 	{field: "containerLogMaxFiles", flag: "container-log-max-files"},

@@ -9,7 +9,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -22,6 +24,15 @@ import (
 type Host struct {
 	CgroupV2 bool     // all controllers are in the unified hierarchy
 	Swaps    []string // files and devices to which memory is swapped
+	// Untuned are those of tunables that the kernel has at another value.
+	Untuned []string
+}
+
+// tunables are the settings of the kernel that the upstream kubelet makes, or under
+// protectKernelDefaults insists on. We never make them: kernel.panic reboots a machine.
+var tunables = []string{
+	"vm.overcommit_memory=1", "vm.panic_on_oom=0", "kernel.panic=10", "kernel.panic_on_oops=1",
+	"kernel.keys.root_maxkeys=1000000", "kernel.keys.root_maxbytes=25000000",
 }
 
 // Read returns what matters of this machine.
@@ -30,7 +41,15 @@ func Read() (Host, error) {
 	if err != nil && !errors.Is(err, os.ErrNotExist) { // a kernel without swap has no such file
 		return Host{}, fmt.Errorf("see whether the machine swaps: %w", err)
 	}
-	return Host{CgroupV2: cgroups.IsCgroup2UnifiedMode(), Swaps: parseSwaps(swaps)}, nil
+	return Host{CgroupV2: cgroups.IsCgroup2UnifiedMode(), Swaps: parseSwaps(swaps), Untuned: untuned(os.DirFS("/proc/sys"))}, nil
+}
+
+func untuned(sysctls fs.FS) []string {
+	return slices.DeleteFunc(slices.Clone(tunables), func(setting string) bool {
+		name, want, _ := strings.Cut(setting, "=")
+		has, err := fs.ReadFile(sysctls, strings.ReplaceAll(name, ".", "/"))
+		return errors.Is(err, fs.ErrNotExist) || strings.TrimSpace(string(has)) == want
+	})
 }
 
 // parseSwaps returns the names in /proc/swaps, whose first line is a head.
@@ -55,17 +74,31 @@ func (h Host) Refuses(k *v1beta1.KubeletConfiguration) error {
 		errs = append(errs, errors.New("singleProcessOOMKill: false is not possible with cgroup v1: leave it out"))
 	}
 	if len(h.Swaps) > 0 && *k.FailSwapOn {
-		errs = append(errs, fmt.Errorf("the machine swaps to %s: turn that off with swapoff -a, and take it out of /etc/fstab", strings.Join(h.Swaps, ", ")))
+		errs = append(errs, fmt.Errorf("the machine swaps to %s: turn that off with swapoff -a and take it out of /etc/fstab, or write failSwapOn: false", strings.Join(h.Swaps, ", ")))
+	}
+	if len(h.Untuned) > 0 && k.ProtectKernelDefaults {
+		errs = append(errs, fmt.Errorf("protectKernelDefaults: %s", h.tune()))
 	}
 	return errors.Join(errs...)
 }
 
 // Warnings returns what an operator is to know of the machine.
 func (h Host) Warnings() []string {
-	if h.CgroupV2 {
-		return nil
+	var all []string
+	if !h.CgroupV2 {
+		all = append(all, "the machine uses cgroup v1, which Kubernetes will not support much longer: boot with cgroup v2")
 	}
-	return []string{"the machine uses cgroup v1, which Kubernetes will not support much longer: boot with cgroup v2"}
+	if !h.CgroupV2 && len(h.Swaps) > 0 {
+		all = append(all, "pods may be swapped out: only cgroup v2 keeps them from that")
+	}
+	if len(h.Untuned) > 0 {
+		all = append(all, h.tune())
+	}
+	return all
+}
+
+func (h Host) tune() string {
+	return fmt.Sprintf("the kernel is not set as on other Kubernetes nodes: write %s into a file in /etc/sysctl.d, and run sysctl --system", strings.Join(h.Untuned, ", "))
 }
 
 // Settle gives this process the OOM score and the number of open files that the

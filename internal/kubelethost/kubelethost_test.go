@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"k8s.io/kubelet/config/v1beta1"
 )
@@ -47,6 +48,23 @@ func TestRefuses(t *testing.T) {
 	}
 	if got := swapping.Warnings(); got != nil {
 		t.Errorf("got warnings %v about cgroup v2", got)
+	}
+}
+
+func TestKernelDefaults(t *testing.T) {
+	host := Host{CgroupV2: true, Untuned: untuned(fstest.MapFS{
+		"vm/overcommit_memory": {Data: []byte("0\n")}, "vm/panic_on_oom": {Data: []byte("0\n")}, "kernel/panic": {Data: []byte("1\n")},
+	})}
+	const want = "write vm.overcommit_memory=1, kernel.panic=10 into"
+	if err, warned := host.Refuses(configuration(nil)), host.Warnings(); err != nil || len(warned) != 1 || !strings.Contains(warned[0], want) {
+		t.Errorf("by default: %v and warnings %q, want only the warning %q", err, warned, want)
+	}
+	protect := configuration(func(k *v1beta1.KubeletConfiguration) { k.ProtectKernelDefaults = true })
+	if err := host.Refuses(protect); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("protected: %v, want %q", err, want)
+	}
+	if err := (Host{CgroupV2: true}).Refuses(protect); err != nil {
+		t.Errorf("protected and tuned: %v", err)
 	}
 }
 

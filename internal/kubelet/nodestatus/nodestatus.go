@@ -122,7 +122,7 @@ type Config struct {
 	MaxPods     int64           // default: 110
 	PodsPerCore int64           // fewer than MaxPods on a machine with few CPUs; default: no such limit
 	Reserved    v1.ResourceList // kept from pods, on top of what is withheld; default: nothing
-	MaxImages   int             // how many images are reported, the largest first; negative: all; default: 50
+	MaxImages   *int            // how many images are reported, the largest first; negative: all; default: 50
 	Features    []string        // that the node declares, in order; default: none
 	Checks      []Check         // default: none
 
@@ -159,7 +159,7 @@ func (c Config) withDefaults() Config {
 	c.ReportFrequency = cmp.Or(c.ReportFrequency, 5*time.Minute)
 	c.LeaseDuration = cmp.Or(c.LeaseDuration, 40*time.Second)
 	c.MaxPods = cmp.Or(c.MaxPods, 110)
-	c.MaxImages = cmp.Or(c.MaxImages, 50)
+	c.MaxImages = cmp.Or(c.MaxImages, new(50))
 	c.Hostname = cmp.Or(c.Hostname, c.Node)
 	if c.Pressure == nil {
 		c.Pressure = func() []v1.NodeConditionType { return nil }
@@ -493,7 +493,7 @@ func (r *Reporter) listImages(ctx context.Context) ([]v1.ContainerImage, error) 
 	if err != nil {
 		return r.images, err
 	}
-	r.images, r.imagesAt = largest(list, r.cfg.MaxImages), time.Now()
+	r.images, r.imagesAt = largest(list, *r.cfg.MaxImages), time.Now()
 	return r.images, nil
 }
 

@@ -26,6 +26,7 @@ type limits struct {
 	memory    int64            // bytes; 0: no limit
 	pids      int64            // 0: no limit
 	hugePages map[string]int64 // bytes by page size, as the kernel writes the size (2MB)
+	noSwap    bool
 }
 
 // limitsOf computes the limits of a pod's group as the upstream kubelet's

@@ -66,6 +66,8 @@ type Config struct {
 	AllMemory, AllPIDs int64
 	// PidsLimit is how many processes a pod may have. 0 or less: no limit.
 	PidsLimit int64
+	// NoSwap keeps pods out of swap. As upstream's swapBehavior of that name, it needs cgroup v2.
+	NoSwap bool
 	// Log gets one line for each pod whose left-over group was removed, at debug level.
 	Log *slog.Logger
 }
@@ -146,6 +148,7 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	}
 	m.present[pod.UID] = true
 	want := limitsOf(pod, m.cfg.PidsLimit)
+	want.noSwap = m.cfg.NoSwap
 	group := m.layout.Load().pod(want.class, pod.UID)
 	if err := m.makeLocked(ctx, group, podProperties(m.V2(), want)); err != nil {
 		return "", err

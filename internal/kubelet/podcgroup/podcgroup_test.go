@@ -67,18 +67,18 @@ func TestLimitsOf(t *testing.T) {
 		pod  *v1.Pod
 		want limits
 	}{
-		{"guaranteed", podWith("u", guaranteed, guaranteed), limits{v1.PodQOSGuaranteed, 1000, 100_000, 128 << 20, 99, none}},
-		{"burstable without limits", podWith("u", asksOnly), limits{v1.PodQOSBurstable, 250, 0, 0, 99, none}},
-		{"burstable, every container bound", podWith("u", bound, bound), limits{v1.PodQOSBurstable, 200, 400_000, 2 << 30, 99, none}},
-		{"burstable, one container unbound", podWith("u", bound, nothing), limits{v1.PodQOSBurstable, 100, 0, 0, 99, none}},
-		{"best effort", podWith("u", nothing), limits{v1.PodQOSBestEffort, 0, 0, 0, 99, none}},
-		{"tiny CPU limit", podWith("u", v1.ResourceRequirements{Limits: list("1m", "")}), limits{v1.PodQOSBurstable, 0, 1000, 0, 99, none}},
-		{"huge pages", huge, limits{v1.PodQOSBurstable, 1000, 0, 0, 99, map[string]int64{"2MB": 4 << 20}}},
-		{"overhead", heavy, limits{v1.PodQOSGuaranteed, 1200, 120_000, 268 << 20, 99, none}},
-		{"overhead, one container unbound", halfBound, limits{v1.PodQOSBurstable, 300, 0, 0, 99, none}},
-		{"overhead and limits of the pod", wholeHeavy, limits{v1.PodQOSBurstable, 1200, 220_000, 268 << 20, 99, none}},
-		{"overhead of a best effort pod", onlyOverhead, limits{v1.PodQOSBestEffort, 0, 0, 0, 99, none}},
-		{"limits of the pod", whole, limits{v1.PodQOSBurstable, 1000, 200_000, 128 << 20, 99, none}},
+		{"guaranteed", podWith("u", guaranteed, guaranteed), limits{v1.PodQOSGuaranteed, 1000, 100_000, 128 << 20, 99, none, false}},
+		{"burstable without limits", podWith("u", asksOnly), limits{v1.PodQOSBurstable, 250, 0, 0, 99, none, false}},
+		{"burstable, every container bound", podWith("u", bound, bound), limits{v1.PodQOSBurstable, 200, 400_000, 2 << 30, 99, none, false}},
+		{"burstable, one container unbound", podWith("u", bound, nothing), limits{v1.PodQOSBurstable, 100, 0, 0, 99, none, false}},
+		{"best effort", podWith("u", nothing), limits{v1.PodQOSBestEffort, 0, 0, 0, 99, none, false}},
+		{"tiny CPU limit", podWith("u", v1.ResourceRequirements{Limits: list("1m", "")}), limits{v1.PodQOSBurstable, 0, 1000, 0, 99, none, false}},
+		{"huge pages", huge, limits{v1.PodQOSBurstable, 1000, 0, 0, 99, map[string]int64{"2MB": 4 << 20}, false}},
+		{"overhead", heavy, limits{v1.PodQOSGuaranteed, 1200, 120_000, 268 << 20, 99, none, false}},
+		{"overhead, one container unbound", halfBound, limits{v1.PodQOSBurstable, 300, 0, 0, 99, none, false}},
+		{"overhead and limits of the pod", wholeHeavy, limits{v1.PodQOSBurstable, 1200, 220_000, 268 << 20, 99, none, false}},
+		{"overhead of a best effort pod", onlyOverhead, limits{v1.PodQOSBestEffort, 0, 0, 0, 99, none, false}},
+		{"limits of the pod", whole, limits{v1.PodQOSBurstable, 1000, 200_000, 128 << 20, 99, none, false}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -127,7 +127,7 @@ func fakeV2(t *testing.T, groups ...string) tree {
 		}
 		for name, content := range map[string]string{
 			"cgroup.controllers": "cpuset cpu memory pids", "cgroup.subtree_control": "cpuset cpu memory",
-			"cpu.weight": "100", "cpu.max": "max 100000", "memory.max": "max", "pids.max": "max", "hugetlb.2MB.max": "max",
+			"cpu.weight": "100", "cpu.max": "max 100000", "memory.max": "max", "memory.swap.max": "max", "pids.max": "max", "hugetlb.2MB.max": "max",
 		} {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte(content+"\n"), 0o644); err != nil {
 				t.Fatal(err)
@@ -149,7 +149,7 @@ func (t tree) value(tb testing.TB, controller, group, name string) string {
 func TestEnsureV2(t *testing.T) {
 	const group = "/hf/kubepods/burstable/podu1"
 	fake := fakeV2(t, "/hf", "/hf/kubepods", "/hf/kubepods/burstable", "/hf/kubepods/besteffort", group)
-	m, err := newManager(Config{Parent: "hf", NodeMilliCPU: 2000, PidsLimit: 50}, fake)
+	m, err := newManager(Config{Parent: "hf", NodeMilliCPU: 2000, PidsLimit: 50, NoSwap: true}, fake)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,6 +160,7 @@ func TestEnsureV2(t *testing.T) {
 		{group, "cpu.weight", number(cpuWeight(102))},
 		{group, "cpu.max", "200000 100000"},
 		{group, "memory.max", "1073741824"},
+		{group, "memory.swap.max", "0"},
 		{group, "pids.max", "50"},
 		{group, "hugetlb.2MB.max", "0"},
 		{group, "cgroup.subtree_control", "+pids"},

@@ -135,6 +135,9 @@ func boundProperties(unified bool, memory, pids int64) properties {
 func podProperties(unified bool, l limits) properties {
 	p := boundProperties(unified, l.memory, l.pids)
 	maps.Copy(p, weightProperties(unified, cpuShares(l.milliCPU)))
+	if unified && l.noSwap {
+		p["MemorySwapMax"] = 0
+	}
 	// Over a reload systemd keeps whole percents of a CPU. Rounded down, the pod
 	// would have less than its containers, which cgroup v1 refuses.
 	const percent = 10_000 // microseconds a second

@@ -93,7 +93,7 @@ func TestSystemd(t *testing.T) {
 		return strings.TrimSpace(string(out))
 	}
 	start := func() *Manager {
-		m, err := New(Config{NodeMilliCPU: 2000, AllMemory: 1 << 30, PidsLimit: 100, Driver: func(context.Context) (Driver, error) { return Driver{Systemd: true}, nil }})
+		m, err := New(Config{NodeMilliCPU: 2000, AllMemory: 1 << 30, PidsLimit: 100, NoSwap: true, Driver: func(context.Context) (Driver, error) { return Driver{Systemd: true}, nil }})
 		must(err)
 		must(m.Bound(t.Context()))
 		return m
@@ -130,6 +130,9 @@ func TestSystemd(t *testing.T) {
 	check("cpu", group, quota, "75000")
 	check("pids", group, "pids.max", "100")
 	check("memory", "/kubepods.slice", memory, "1073741824")
+	if m.V2() {
+		check("memory", group, "memory.swap.max", "0")
+	}
 
 	// A sweep spares a slice with a process in it; the end of its pod does not.
 	must(os.WriteFile("/etc/units/stray.service", []byte("[Service]\nSlice=kubepods-poda_1.slice\nExecStart=/bin/sleep 1000\n"), 0o644))

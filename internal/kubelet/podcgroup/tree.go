@@ -201,6 +201,11 @@ func (t tree) setV1(group string, l limits) error {
 }
 
 func (t tree) setV2(group string, l limits) error {
+	if l.noSwap {
+		if err := t.write("", group, "memory.swap.max", "0"); err != nil {
+			return err
+		}
+	}
 	return errors.Join(
 		t.write("", group, "cpu.max", fmt.Sprintf("%s %d", orElse(l.quota, "max"), quotaPeriod)),
 		t.write("", group, "memory.max", orElse(l.memory, "max")),
