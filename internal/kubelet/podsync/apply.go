@@ -277,6 +277,9 @@ func (r *run) failed(st start, err error) error {
 		r.s.events.container(r.pod, name, v1.EventTypeWarning, reason.Failed, "Error: "+why.event)
 	}
 	if !why.retryAt.IsZero() {
+		if why.err != nil && changed { // without an API server nothing else tells
+			r.s.log.Warn("container cannot start, trying again", "pod", r.name(), "container", name, "err", why)
+		}
 		return nil
 	}
 	return fmt.Errorf("start container %s: %w", name, why)

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podadmit"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podfiles"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/staticpod"
 )
 
 // containerConfig gathers what a container's configuration is made of.
@@ -86,7 +87,9 @@ func (r *run) env(ctx context.Context, c *v1.Container) ([]podfiles.Var, error) 
 	if r.node.WantsServices(r.pod) {
 		var err error
 		services, err = r.s.cfg.Services(ctx, r.pod.Namespace)
-		if err != nil {
+		// In a cluster a static pod does without: it may be the API server.
+		optional := r.node.ServiceHost == "" && staticpod.IsStatic(r.pod)
+		if err != nil && !optional {
 			return nil, fmt.Errorf("services have not been read, cannot construct envvars: %w", err)
 		}
 	}

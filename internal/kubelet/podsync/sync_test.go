@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podfiles"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/staticpod"
 )
 
 func TestStartsAPod(t *testing.T) {
@@ -114,32 +116,42 @@ func TestVolumeDevices(t *testing.T) {
 }
 
 // TestServicesAreAway holds that a container waits for the services of the API
-// only if its environment depends on them.
+// only if its environment depends on them, and never in a static pod of a cluster.
 func TestServicesAreAway(t *testing.T) {
 	tests := []struct {
-		name  string
-		host  string // the node's own service
-		links *bool
-		want  string // what runs
+		name   string
+		host   string // the node's own service
+		links  *bool
+		source string
+		want   string // what runs
 	}{
-		{"the API's own service is needed", "", new(false), ""},
-		{"links are wanted", "10.88.0.1", nil, ""},
-		{"nothing is needed", "10.88.0.1", new(false), "main"},
+		{"the API's own service is needed", "", new(false), "api", ""},
+		{"links are wanted", "10.88.0.1", nil, "api", ""},
+		{"nothing is needed", "10.88.0.1", new(false), "api", "main"},
+		{"a static pod may be the API server", "", nil, "file", "main"},
+		{"the node's own API is no pod", "10.88.0.1", nil, "file", ""},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
+			var log strings.Builder
 			w := newWorld(t, func(c *Config) {
+				c.Log = slog.New(slog.NewTextHandler(&log, nil))
 				c.Services = func(context.Context, string) ([]*v1.Service, error) { return nil, errors.New("away") }
 				node := c.Node()
 				node.ServiceHost = test.host
 				c.Node = func() *podfiles.Node { return node }
 			})
 			w.pod.Spec.EnableServiceLinks = test.links
+			metav1.SetMetaDataAnnotation(&w.pod.ObjectMeta, staticpod.SourceAnnotation, test.source)
 			w.mustSync()
 			w.wantRunning(test.want)
 			if test.want == "" {
 				w.wantWait("main", "CreateContainerConfigError", "services have not been read")
 				w.wantRetry(time.Second)
+				w.mustSync()
+				if got := strings.Count(log.String(), "services have not been read"); got != 1 {
+					t.Errorf("the log tells why %d times, want once:\n%s", got, &log)
+				}
 			}
 		})
 	}
