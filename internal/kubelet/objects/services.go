@@ -209,7 +209,13 @@ func (s *services) watch(ctx context.Context, client *kubeapi.Client, longest ti
 			return all.List(ctx, opts)
 		},
 		WatchFuncWithContext: func(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
-			return all.Watch(ctx, opts)
+			w, err := all.Watch(ctx, opts)
+			if err != nil && opts.SendInitialEvents != nil {
+				// A reflector that recognizes a refusal here tries again by itself: it tells
+				// nobody, and sleeps up to a minute whatever ctx says. So it lists instead.
+				return nil, errors.New(err.Error())
+			}
+			return w, err
 		},
 	}, client)
 	reflector := cache.NewReflectorWithOptions(lw, &v1.Service{}, s.store, cache.ReflectorOptions{Name: "services"})

@@ -5,14 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/fake"
+	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
 )
@@ -87,6 +91,28 @@ func TestServicesServerAway(t *testing.T) {
 		w.fail(away)
 		time.Sleep(time.Hour)
 		w.wantServices("ns", "ns/db")
+	})
+}
+
+// A closed port is told at once, and does not hold up the end.
+func TestServicesRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		set, err := kubernetes.NewForConfig(&rest.Config{Host: "127.0.0.1", Dial: func(context.Context, string, string) (net.Conn, error) {
+			return nil, syscall.ECONNREFUSED
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		s, began := newServices(slog.New(slog.DiscardHandler)), time.Now()
+		s.watch(ctx, kubeapitest.Client(set), time.Second)
+		if took := time.Since(began); took != time.Minute {
+			t.Errorf("the watch ended after %v, want a minute", took)
+		}
+		if _, err := s.get(t.Context(), "ns"); !errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("got %v, want the refusal", err)
+		}
 	})
 }
 
