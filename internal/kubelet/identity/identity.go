@@ -133,6 +133,11 @@ func (i *Identity) openClient() error {
 	case err != nil:
 		i.log.Warn("the certificate of the kubeconfig cannot be used: another is asked for", "err", err)
 	}
+	if i.cfg.Rotate && first != nil && !expired(first) {
+		if err := seed(store, config); err != nil {
+			i.log.Warn("the certificate of the kubeconfig is not copied into the folder", "err", err)
+		}
+	}
 	if has && (i.cfg.Rotate || i.cfg.Bootstrap != "") {
 		return i.keepClient(store, config, first)
 	}
@@ -143,6 +148,18 @@ func (i *Identity) openClient() error {
 		return i.usable(first)
 	}
 	return nil
+}
+
+// seed puts a pair that is written into a kubeconfig into an empty store. "kubeadm init"
+// points the kubeconfig at the store only if it finds one there; else the kubeconfig, which
+// kubeadm uses too, expires after a year.
+func seed(store *certstore.Store, config *rest.Config) error {
+	_, err := store.Current()
+	if empty := errors.Is(err, certstore.ErrNone); !empty || len(config.CertData) == 0 || len(config.KeyData) == 0 {
+		return nil
+	}
+	_, err = store.Put(config.CertData, config.KeyData)
+	return err
 }
 
 // firstBootstrap prepares to ask for the first certificate.

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"encoding/base64"
 	"errors"
 	"log/slog"
 	"net/http"
@@ -81,6 +82,33 @@ func TestBootstrapGoesOn(t *testing.T) {
 			t.Error("another key after a restart")
 		}
 		key = string(k.PEM)
+	}
+}
+
+// TestKubeadmInit holds that the pair in a kubeconfig is where kubeadm looks for it if it
+// is rotated, and never takes the place of one that is there.
+func TestKubeadmInit(t *testing.T) {
+	f := newFolder(t)
+	start := func(rotate bool) (written, current string) {
+		cert, key := f.auth.pem(t, "system:node:n1", time.Hour)
+		encode := base64.StdEncoding.EncodeToString
+		f.kubeconfig(t, "kubelet.conf", "client-certificate-data: "+encode(cert)+", client-key-data: "+encode(key))
+		f.cfg.Rotate = rotate
+		if _, err := f.open(); err != nil {
+			t.Fatal(err)
+		}
+		data, _ := os.ReadFile(filepath.Join(f.cfg.Dir, "kubelet-client-current.pem")) // none: empty
+		return string(cert) + string(key), string(data)
+	}
+	if _, got := start(false); got != "" {
+		t.Error("without rotation a pair is in the folder")
+	}
+	first, got := start(true)
+	if got != first {
+		t.Errorf("the folder has %q, want the kubeconfig's pair", got)
+	}
+	if _, got := start(true); got != first {
+		t.Error("the pair in the folder was replaced")
 	}
 }
 
