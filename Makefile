@@ -16,7 +16,7 @@ LDFLAGS      = -s -w -X github.com/holdfast-dev/holdfast/internal/version.Versio
 GOBUILD     := CGO_ENABLED=0 $(GO) build
 LINT        := $(BIN)/tools/golangci-lint
 # Others' programs that the tests run.
-PEERS       := $(addprefix $(BIN)/tools/,helm kubectl controlplane vpa-recommender)
+PEERS       := $(addprefix $(BIN)/tools/,helm kubectl kubeadm controlplane vpa-recommender)
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
 REGISTRY    := holdfast.local
@@ -62,8 +62,8 @@ install: $(if $(BUILT),,build) ## install programs, runtime and systemd units (D
 	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/bin $(programs)
 	mkdir -p $(DESTDIR)$(PREFIX)/libexec/holdfast
 	cp -RL $(BIN)/runtime/. $(DESTDIR)$(PREFIX)/libexec/holdfast/
-	install -d $(DESTDIR)/lib/systemd/system
-	for unit in holdfast.service holdfast-kubelet.service; do \
+	install -d $(DESTDIR)/lib/systemd/system/holdfast-kubelet.service.d
+	for unit in holdfast.service holdfast-kubelet.service holdfast-kubelet.service.d/20-holdfast.conf; do \
 		sed 's|/usr/bin/holdfast|$(PREFIX)/bin/holdfast|' deploy/systemd/$$unit > $(DESTDIR)/lib/systemd/system/$$unit || exit 1; \
 	done
 
@@ -78,7 +78,7 @@ integration: build images $(PEERS) ## tests of the parts on a real runtime (root
 e2e: build $(BIN)/tools/kubectl ## black box: the binary, a real containerd, kubectl (root)
 	@./test/run e2e
 
-faults: build $(BIN)/tools/kubectl $(BIN)/tools/controlplane ## kill the agent at every step of a pod's life and of its mounts, and more trouble: the whole sweep, an hour (root)
+faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## kill the agent at every step of a pod's life and of its mounts, and more trouble: the whole sweep, an hour (root)
 	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./internal/kubelet/volumemanager -run TestDiesBetweenSteps -count=1 -timeout 30m
 	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./test/cluster -run TestTwoNodes -count=1 -timeout 30m
 	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./test/diskfaults -count=1 -timeout 30m
@@ -139,6 +139,10 @@ $(BIN)/tools/vpa-recommender: test/vpa/go.mod
 $(BIN)/tools/controlplane: test/controlplane/server/go.mod test/controlplane/server/main.go
 	@echo "Building the control plane for the tests (once; about 7 minutes on two cores)"
 	@./test/controlplane/server/build.sh $@
+
+$(BIN)/tools/kubeadm: test/controlplane/server/go.mod
+	@echo "Building kubeadm for the tests (once; about a minute)"
+	@cd test/controlplane/server && $(GOBUILD) -ldflags '-s -w $(KUBEFLAGS)' -o $(abspath $@) k8s.io/kubernetes/cmd/kubeadm
 
 # Upstream's node tests, and what their images are made of.
 $(BIN)/tools/e2e_node.test: test/conformance/upstream/go.mod test/conformance/upstream/build.sh

@@ -32,6 +32,7 @@ var (
 	holdfastBin = mustAbs(filepath.Join("..", "..", "bin", "holdfast"))
 	kubeletBin  = mustAbs(filepath.Join("..", "..", "bin", "holdfast-kubelet"))
 	kubectlBin  = mustAbs(filepath.Join("..", "..", "bin", "tools", "kubectl"))
+	kubeadmBin  = mustAbs(filepath.Join("..", "..", "bin", "tools", "kubeadm"))
 )
 
 const demoImage = runtimehost.DemoImage
@@ -70,9 +71,9 @@ type cluster struct {
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	testenv.Need(t, "root", "iptables", "ip", "runtime", "controlplane", "busybox", "nsenter")
-	for _, program := range []string{holdfastBin, kubeletBin, kubectlBin} {
+	for _, program := range []string{holdfastBin, kubeletBin, kubectlBin, kubeadmBin} {
 		if _, err := os.Stat(program); err != nil {
-			t.Fatalf("%v: make build bin/tools/kubectl", err)
+			t.Fatalf("%v: make build bin/tools/kubectl bin/tools/kubeadm", err)
 		}
 	}
 	c := &cluster{t: t, network: newNetwork(t)}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/internal/version"
 	"github.com/holdfast-dev/holdfast/test/systemdhost"
 )
 
@@ -31,8 +32,8 @@ spec:
     resources: {requests: {cpu: 10m}, limits: {memory: 64Mi}}
 `
 
-// kubeadmHost returns a host that is off and has what "kubeadm join" leaves, with our
-// unit in the place of the kubelet's.
+// kubeadmHost returns a host that is off and has our unit installed beside what stands for
+// the packages of upstream's kubelet and of kubeadm.
 func (c *cluster) kubeadmHost() *systemdhost.Host {
 	c.t.Helper()
 	testenv.Need(c.t, systemdhost.Systemd)
@@ -43,18 +44,19 @@ func (c *cluster) kubeadmHost() *systemdhost.Host {
 			c.t.Errorf("the host's end: %v\n%s", err, host.Logs())
 		}
 	})
-	read := func(file string) string {
-		text, err := os.ReadFile(file)
+	install := func(name string) error {
+		text, err := os.ReadFile("../../deploy/systemd/" + name)
 		c.must(err)
-		return string(text)
+		return host.Write("/etc/units/"+name, strings.Replace(string(text), "/usr/bin/holdfast-kubelet", kubeletBin, 1))
 	}
 	c.must(errors.Join(
 		host.InstallContainerd(testenv.RuntimeDir(c.t), runtimehost.PauseImage, pods),
-		host.Enable("holdfast-kubelet.service", strings.Replace(read("../../deploy/systemd/holdfast-kubelet.service"), "/usr/bin/holdfast-kubelet", kubeletBin, 1)),
-		host.Write("/etc/kubernetes/pki/ca.crt", string(c.CA())),
-		host.Write("/etc/kubernetes/bootstrap-kubelet.conf", read(c.BootstrapKubeconfig())),
-		host.Write("/var/lib/kubelet/config.yaml", read("../../internal/kubeletconfig/testdata/kubeadm.yaml")),
-		host.Write("/var/lib/kubelet/kubeadm-flags.env", "KUBELET_KUBEADM_ARGS=--hostname-override=n3\n"),
+		install("holdfast-kubelet.service"),
+		install("holdfast-kubelet.service.d/20-holdfast.conf"),
+		os.Symlink(kubeletBin, filepath.Join(host.Dir, "kubelet")),
+		host.Write("/etc/units/kubelet.service", "[Service]\nExecStart=/bin/false\n"),
+		host.Write("/etc/units/kubelet.service.d/10-kubeadm.conf", "[Service]\nExecStart=\nExecStart=/bin/false\n"),
+		host.Write("/etc/kubeadm.yaml", "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nkubernetesVersion: "+version.Kubernetes),
 		// A machine that tests may have cgroup v1, a full disk and no systemd-resolved.
 		host.Write("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--pod-checkpoint --fail-cgroupv1=false --resolv-conf= "+
 			"--eviction-hard=memory.available<20Mi --image-gc-high-threshold=100\n"),
@@ -62,12 +64,33 @@ func (c *cluster) kubeadmHost() *systemdhost.Host {
 	return host
 }
 
-// kubeadmNode has a third machine join as kubeadm sets one up: systemd runs the agent and
+// shell runs a script, which must succeed, in a host of kubeadmHost. kubeadm runs nowhere
+// else: it changes the machine.
+func (c *cluster) shell(host *systemdhost.Host, script string) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	defer cancel()
+	path := host.Dir + ":" + filepath.Dir(kubeadmBin) + ":" + os.Getenv("PATH")
+	_, err := host.Run(ctx, "env", "-i", "PATH="+path, "ADMIN="+c.Kubeconfig(), "sh", "-ec", script)
+	c.must(err)
+}
+
+// kubeadmCluster gives the control plane what "kubeadm init" leaves in one.
+const kubeadmCluster = `kubeadm init phase upload-config all --config /etc/kubeadm.yaml --kubeconfig "$ADMIN"
+kubeadm init phase bootstrap-token --config /etc/kubeadm.yaml --kubeconfig "$ADMIN"
+kubeadm token create --print-join-command --kubeconfig "$ADMIN" >/etc/join`
+
+// kubeadmJoin joins whatever kernel and cgroups the machine has.
+const kubeadmJoin = `echo 1 >/proc/sys/net/ipv4/ip_forward
+$(cat /etc/join) --node-name n3 --ignore-preflight-errors SystemVerification`
+
+// kubeadmNode has the real kubeadm join a third machine: systemd runs the agent and
 // makes the cgroups, and all that the node has is a bootstrap token.
 func (c *cluster) kubeadmNode() {
 	ctx, host := c.t.Context(), c.kubeadmHost()
 	ctr := filepath.Join(testenv.RuntimeDir(c.t), "ctr")
 	c.must(host.Boot(ctx))
+	c.shell(host, kubeadmCluster)
 	for _, name := range []string{"pause", "demo"} {
 		var archive bytes.Buffer
 		c.must(runtimehost.ExportImage(&archive, testenv.RuntimeDir(c.t), name))
@@ -83,6 +106,8 @@ func (c *cluster) kubeadmNode() {
 		})
 	}
 
+	c.shell(host, "systemctl enable --now holdfast-kubelet")
+	c.shell(host, kubeadmJoin)
 	c.apply(kubeadmPod)
 	pod := c.awaitPods("sliced", 1, nil)[0]
 	id := strings.TrimPrefix(pod.Status.ContainerStatuses[0].ContainerID, "containerd://")
@@ -92,8 +117,7 @@ func (c *cluster) kubeadmNode() {
 	c.eventually("its use is measured", regexp.MustCompile(`container_memory_working_set_bytes\{.*pod="sliced"} [1-9]`).MatchString,
 		"get", "--raw", "/api/v1/nodes/n3/proxy/metrics/resource")
 
-	_, err := host.Run(ctx, "systemctl", "restart", "holdfast-kubelet")
-	c.must(err)
+	c.shell(host, "systemctl restart kubelet")
 	c.kubectl("patch", "pod", "sliced", "--subresource=resize", "-p", `{"spec":{"containers":[{"name":"main","resources":{"limits":{"memory":"96Mi"}}}]}}`)
 	c.awaitPods("sliced", 1, func(p v1.Pod) bool {
 		s := p.Status.ContainerStatuses[0]
@@ -111,6 +135,13 @@ func (c *cluster) kubeadmNode() {
 	c.kubectl("delete", "pod", "sliced", "--timeout=4m")
 	await("nothing of the pod is left", "", "systemctl list-units --no-legend --state=active "+slice+
 		"; find /sys/fs/cgroup /var/log/containers -name "+slice+" -o -name 'sliced_*'")
+
+	c.shell(host, "kubeadm reset --force")
+	await("the agent is stopped and its folder empty", "inactive", "systemctl is-active holdfast-kubelet; ls -A /var/lib/kubelet")
+	c.kubectl("delete", "node", "n3")
+	c.shell(host, kubeadmJoin)
+	c.apply(kubeadmPod)
+	c.awaitPods("sliced", 1, nil)
 }
 
 func (c *cluster) must(err error) {

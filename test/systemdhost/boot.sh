@@ -12,6 +12,8 @@ EOF
 
 mount -t tmpfs -o mode=755 run /run
 mount -t overlay -o "lowerdir=/etc,upperdir=$dir/etc,workdir=$dir/work" etc /etc
+mkdir -p "$dir/enabled" /etc/systemd/system
+mount -o bind "$dir/enabled" /etc/systemd/system # where "systemctl enable" writes
 mount -o bind "$dir/var/lib" /var/lib
 mount -o bind "$dir/var/log" /var/log
 [ ! -e /dev/console ] || mount -o bind "$dir/var/log/console.log" /dev/console
@@ -36,6 +38,6 @@ mount --make-rshared /
 ip link set lo up
 
 # No unit and no generator of the machine's own runs here.
-exec env -i container=holdfast SYSTEMD_UNIT_PATH=/run/systemd/system.control:/run/systemd/transient:/etc/units \
+exec env -i container=holdfast SYSTEMD_UNIT_PATH=/run/systemd/system.control:/run/systemd/transient:/etc/systemd/system:/etc/units \
 	SYSTEMD_GENERATOR_PATH=/nonexistent SYSTEMD_ENVIRONMENT_GENERATOR_PATH=/nonexistent \
 	"$systemd" --system --unit=multi-user.target --log-target=console --show-status=no
