@@ -28,9 +28,10 @@ func newRecorder(client *kubeapi.Client, node string) *recorder {
 	}
 }
 
-// run sends until ctx is done. Events that were made before it are kept.
+// run sends until ctx is done. Events that were made before it are kept, and
+// one that is under way at the end still arrives.
 func (r *recorder) run(ctx context.Context) error {
-	sending := r.broadcaster.StartRecordingToSink(eventSink(r.client.Events))
+	sending := r.broadcaster.StartRecordingToSink(eventSink{context.WithoutCancel(ctx), r.client.Events})
 	<-ctx.Done()
 	sending.Stop()
 	r.broadcaster.Shutdown()
@@ -38,16 +39,19 @@ func (r *recorder) run(ctx context.Context) error {
 }
 
 // An eventSink is a record.EventSink, whose methods are given no context.
-type eventSink func(namespace string) kubeapi.Events
-
-func (in eventSink) Create(e *v1.Event) (*v1.Event, error) {
-	return in(e.Namespace).Create(context.Background(), e, metav1.CreateOptions{})
+type eventSink struct {
+	ctx context.Context //nolint:containedctx // see above
+	in  func(namespace string) kubeapi.Events
 }
 
-func (in eventSink) Update(e *v1.Event) (*v1.Event, error) {
-	return in(e.Namespace).Update(context.Background(), e, metav1.UpdateOptions{})
+func (s eventSink) Create(e *v1.Event) (*v1.Event, error) {
+	return s.in(e.Namespace).Create(s.ctx, e, metav1.CreateOptions{})
 }
 
-func (in eventSink) Patch(e *v1.Event, patch []byte) (*v1.Event, error) {
-	return in(e.Namespace).Patch(context.Background(), e.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
+func (s eventSink) Update(e *v1.Event) (*v1.Event, error) {
+	return s.in(e.Namespace).Update(s.ctx, e, metav1.UpdateOptions{})
+}
+
+func (s eventSink) Patch(e *v1.Event, patch []byte) (*v1.Event, error) {
+	return s.in(e.Namespace).Patch(s.ctx, e.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
 }

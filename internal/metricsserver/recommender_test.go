@@ -35,7 +35,7 @@ spec: {targetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}
 	for name, used := range map[string]float64{"cpu": kubeletsim.ContainerCores, "memory": kubeletsim.ContainerMemory} {
 		await(t, func() string {
 			out, _ := c.tryKubectl(t, "", "get verticalpodautoscaler web -o jsonpath={.status.recommendation.containerRecommendations[*].target."+name+"}")
-			for _, text := range strings.Fields(out) {
+			for text := range strings.FieldsSeq(out) {
 				if target, err := resource.ParseQuantity(text); err == nil && target.AsApproximateFloat64() >= used && target.AsApproximateFloat64() < 1.2*used {
 					out += " fits"
 				}

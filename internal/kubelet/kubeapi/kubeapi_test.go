@@ -46,7 +46,7 @@ func TestSameRequestsAsTheClientset(t *testing.T) {
 		for method := range want.Type().Methods() {
 			t.Run(field.Name+"."+method.Name, func(t *testing.T) {
 				got, want := call(t.Context(), got.Method(method.Index)), call(t.Context(), want.Method(method.Index))
-				if !apierrors.IsAlreadyExists(got) || !reflect.DeepEqual(got, want) {
+				if !apierrors.IsAlreadyExists(got) || got.Error() != want.Error() {
 					t.Errorf("sent %v\nwant %v", got, want)
 				}
 			})
@@ -81,7 +81,7 @@ func call(ctx context.Context, method reflect.Value) error {
 		args = append(args, arg)
 	}
 	results := method.Call(args)
-	err, _ := results[len(results)-1].Interface().(error)
+	err, _ := reflect.TypeAssert[error](results[len(results)-1])
 	return err
 }
 

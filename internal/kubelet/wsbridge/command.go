@@ -41,7 +41,7 @@ func Command(w http.ResponseWriter, r *http.Request, session *url.URL, streams S
 	if err != nil {
 		return fmt.Errorf("accept the WebSocket: %w", err)
 	}
-	defer conn.Close()
+	defer func() { _ = conn.Close() }() // the client may have been first
 
 	// An empty message tells the client that the session is open.
 	if _, err := channels[streams.firstOutput()].Write(nil); err != nil {

@@ -28,8 +28,9 @@ type schedule struct {
 
 // phase returns where a node's slot begins, if all slots together last d.
 func (s schedule) phase(node string, d time.Duration) time.Duration {
-	slots := time.Duration(min(max(s.nodes/nodesPerSlot, minSlots), maxSlots))
-	return d / slots * (time.Duration(crc32.ChecksumIEEE([]byte(node))) % slots)
+	slots := int64(min(max(s.nodes/nodesPerSlot, minSlots), maxSlots))
+	slot := int64(crc32.ChecksumIEEE([]byte(node))) % slots
+	return time.Duration(int64(d) / slots * slot)
 }
 
 // align returns the first time from t on that is phase past a multiple of unit.

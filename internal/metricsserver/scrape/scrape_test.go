@@ -95,7 +95,8 @@ func (f *fixture) Disk(ctx context.Context, t *store.Target) (*store.Disk, error
 	shared := []store.Volume{{Claim: "orders", Filesystem: store.Filesystem{UsedBytes: 7, Inodes: store.Unknown}}}
 	return &store.Disk{Received: time.Now(), Pods: []store.PodDisk{
 		{Namespace: "bank", Name: "forged", Volumes: shared},
-		{Namespace: "shop", Name: "db", EphemeralBytes: 5, Volumes: shared}, {Namespace: "shop", Name: "dump", Volumes: shared},
+		{Namespace: "shop", Name: "db", EphemeralBytes: 5, Volumes: shared},
+		{Namespace: "shop", Name: "dump", Volumes: shared},
 	}}, f.call(ctx, t.Name, "disk "+t.Name)
 }
 
