@@ -270,6 +270,9 @@ func (c *cluster) refused() []string {
 			bad[key] = fmt.Sprintf("%s %s of %s: %s", e.Verb, e.RequestURI, e.User.Username, e.ResponseStatus.Message)
 		case e.ResponseStatus.Code < http.StatusMultipleChoices:
 			delete(bad, key)
+			if e.Verb == "list" && e.ObjectRef != nil { // by name: that asks again for what a get asked
+				delete(bad, key+"/"+e.ObjectRef.Name)
+			}
 		}
 	}
 	if asked == 0 {
