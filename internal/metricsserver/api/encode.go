@@ -128,42 +128,50 @@ func appendTimeField(b []byte, number byte, t time.Time) []byte {
 // protobuf. As upstream, creationTimestamp is the time of the request.
 type metaEncoder struct {
 	now time.Time
-	// tail is what follows the namespace for these labels. The next item likely has them too.
-	labels inventory.Labels
-	tail   []byte
+	// tail is what follows the name, for this namespace and these labels. The next item likely
+	// has them too.
+	namespace string
+	labels    inventory.Labels
+	tail      []byte
+}
+
+// needsTail reports whether the tail must be made anew for m.
+func (e *metaEncoder) needsTail(m *inventory.Meta) bool {
+	same := e.tail != nil && m.Labels == e.labels && m.Namespace == e.namespace
+	e.namespace, e.labels = m.Namespace, m.Labels
+	return !same
 }
 
 func (e *metaEncoder) appendJSON(b []byte, m *inventory.Meta) []byte {
-	if e.tail == nil || m.Labels != e.labels {
-		tail := appendTime(append(e.tail[:0], `,"creationTimestamp":`...), e.now)
+	if e.needsTail(m) {
+		tail := e.tail[:0]
+		if m.Namespace != "" {
+			tail = appendString(append(tail, `,"namespace":`...), m.Namespace)
+		}
+		tail = appendTime(append(tail, `,"creationTimestamp":`...), e.now)
 		before, after := `,"labels":{`, "}"
 		for key, value := range m.Labels.All {
 			tail = appendString(append(appendString(append(tail, before...), key), ':'), value)
 			before, after = ",", "}}"
 		}
-		tail = append(tail, after...)
-		e.labels, e.tail = m.Labels, tail
+		e.tail = append(tail, after...)
 	}
 	b = appendString(append(b, `"metadata":{"name":`...), m.Name)
-	if m.Namespace != "" {
-		b = appendString(append(b, `,"namespace":`...), m.Namespace)
-	}
 	return append(b, e.tail...)
 }
 
 func (e *metaEncoder) appendProto(b []byte, m *inventory.Meta) []byte {
-	if e.tail == nil || m.Labels != e.labels {
-		// The generated code writes empty fields too: selfLink, uid, resourceVersion, generation.
-		tail := appendTimeField(append(e.tail[:0], "\x22\x00\x2a\x00\x32\x00\x38\x00"...), 8, e.now)
+	if e.needsTail(m) {
+		// The generated code writes empty fields too: generateName, selfLink, uid, resourceVersion, generation.
+		tail := appendStringField(appendStringField(e.tail[:0], 2, ""), 3, m.Namespace)
+		tail = appendTimeField(append(tail, "\x22\x00\x2a\x00\x32\x00\x38\x00"...), 8, e.now)
 		for key, value := range m.Labels.All {
 			entry, start := openField(tail, 11)
 			tail = closeField(appendStringField(appendStringField(entry, 1, key), 2, value), start)
 		}
-		e.labels, e.tail = m.Labels, tail
+		e.tail = tail
 	}
 	b, start := openField(b, 1)
 	b = appendStringField(b, 1, m.Name)
-	b = appendStringField(b, 2, "") // generateName
-	b = appendStringField(b, 3, m.Namespace)
 	return closeField(append(b, e.tail...), start)
 }

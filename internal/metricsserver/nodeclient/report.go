@@ -71,9 +71,7 @@ func (b *reportBuilder) container(namespace, pod, name []byte) (*store.Sample, e
 		if i = len(b.Containers); i == maxItems {
 			return nil, tooManyItems()
 		}
-		// One allocation for the three names: they are compared together.
-		names, n, p := string(namespace)+string(pod)+string(name), len(namespace), len(namespace)+len(pod)
-		ref := store.ContainerRef{Namespace: names[:n], Pod: names[n:p], Name: names[p:]}
+		ref := store.ContainerRef{Namespace: string(namespace), Pod: string(pod), Name: string(name)}
 		b.Containers = append(b.Containers, store.ContainerSample{ContainerRef: ref, Sample: noSample()})
 		b.successor = append(b.successor, 0)
 		b.index[ref], b.added = i, true
@@ -95,6 +93,7 @@ func (b *reportBuilder) finish() error {
 		slices.SortFunc(b.Containers, func(x, y store.ContainerSample) int {
 			return cmp.Or(store.ComparePods(x.Namespace, x.Pod, y.Namespace, y.Pod), strings.Compare(x.Name, y.Name))
 		})
+		packNames(b.Containers)
 		b.successor, b.last = make([]int32, len(b.Containers)), 0
 	}
 	b.index, b.added = nil, false
@@ -109,5 +108,26 @@ func (b *reportBuilder) finish() error {
 		return b.Warning
 	default:
 		return failure(scrapestatus.EmptyBody, "the answer has no samples")
+	}
+}
+
+// packNames moves the names of a node into one allocation, each once. Every scrape and every
+// list reads them all, and scattered over the heap each would be a cache miss.
+func packNames(containers []store.ContainerSample) {
+	names := make([]*string, 0, 3*len(containers))
+	for i := range containers {
+		c := &containers[i]
+		names = append(names, &c.Namespace, &c.Pod, &c.Name)
+	}
+	var text []byte
+	offsets := make(map[string]int, len(containers))
+	for _, name := range names {
+		if _, seen := offsets[*name]; !seen {
+			offsets[*name], text = len(text), append(text, *name...)
+		}
+	}
+	packed := string(text)
+	for _, name := range names {
+		*name = packed[offsets[*name]:][:len(*name)]
 	}
 }
