@@ -154,7 +154,8 @@ func (e *metaEncoder) appendJSON(b []byte, m *inventory.Meta) []byte {
 			tail = appendString(append(appendString(append(tail, before...), key), ':'), value)
 			before, after = ",", "}}"
 		}
-		e.tail = append(tail, after...)
+		tail = append(tail, after...)
+		e.tail = tail
 	}
 	b = appendString(append(b, `"metadata":{"name":`...), m.Name)
 	return append(b, e.tail...)
