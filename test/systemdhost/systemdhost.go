@@ -167,7 +167,7 @@ func (h *Host) Logs() string {
 func (h *Host) CutPower(ctx context.Context) error {
 	if h.first != nil {
 		_ = h.first.Process.Kill() // it may have ended; either way the kernel kills the others
-		<-h.ended
+		h.awaitEnd()
 		h.first = nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
@@ -176,6 +176,27 @@ func (h *Host) CutPower(ctx context.Context) error {
 		err := removeCgroups(h.cgroups)
 		if err == nil || !retry.Sleep(ctx, 50*time.Millisecond) { // busy until all have died
 			return err
+		}
+	}
+}
+
+// awaitEnd waits for a host that was killed, and thaws its groups meanwhile. runc freezes one
+// while it sets limits, and under cgroup v1 a frozen process outlives SIGKILL.
+func (h *Host) awaitEnd() {
+	thaw := func(path string, _ fs.DirEntry, _ error) error {
+		if filepath.Base(path) == "freezer.state" {
+			_ = os.WriteFile(path, []byte("THAWED"), 0) // the group may have gone
+		}
+		return nil
+	}
+	for {
+		select {
+		case <-h.ended:
+			return
+		case <-time.After(time.Second):
+		}
+		for _, group := range h.cgroups {
+			_ = filepath.WalkDir(group, thaw) // thaw returns no error
 		}
 	}
 }
