@@ -3,6 +3,7 @@ package resourcemetrics
 import (
 	"bytes"
 	"fmt"
+	"hash/maphash"
 	"strconv"
 	"unsafe"
 )
@@ -10,21 +11,42 @@ import (
 // A Sample is one line that was read. Its names are good until the next call of Next.
 type Sample struct {
 	Series                    Series
-	Container, Namespace, Pod []byte // empty where the series has none
+	Container, Namespace, Pod []byte // empty where the series has none, or if Expected
 	Value                     float64
-	TimeMillis                int64 // since 1970; 0: it says none
+	TimeMillis                int64       // since 1970; 0: it says none
+	Labels                    Fingerprint // zero if it has none
+	Expected                  bool        // Labels is what Decoder.Expect was given
+}
+
+// A Fingerprint stands for a set of labels as it was written. It is a hash of 64 bits with a
+// seed that is secret to the process.
+type Fingerprint struct {
+	hash uint64
+	size int
+}
+
+var seed = maphash.MakeSeed()
+
+func fingerprint(labels []byte) Fingerprint {
+	return Fingerprint{maphash.Bytes(seed, labels), len(labels)}
+}
+
+// begins reports whether text begins with the labels that f stands for.
+func (f Fingerprint) begins(text []byte) bool {
+	return f.size > 0 && f.size <= len(text) && fingerprint(text[:f.size]) == f
 }
 
 // A Decoder reads the series of one answer. The zero Decoder is ready for Reset; it
 // is for one goroutine.
 type Decoder struct {
-	rest    []byte
-	line    int
-	err     error
-	invalid int
-	last    Series // of the line before, and so most likely of the next
-	ignored [seriesCount]bool
-	text    []byte // what escapes were taken out of
+	rest     []byte
+	line     int
+	err      error
+	invalid  int
+	last     Series // of the line before, and so most likely of the next
+	expected Fingerprint
+	ignored  [seriesCount]bool
+	text     []byte // what escapes were taken out of
 }
 
 // Reset has the decoder read data, which must not change until the last Next.
@@ -39,6 +61,10 @@ func (d *Decoder) Ignore(series ...Series) {
 		d.ignored[s] = true
 	}
 }
+
+// Expect has Next recognize the labels of an earlier sample in place of parsing them.
+// It holds until the next Expect or Reset.
+func (d *Decoder) Expect(labels Fingerprint) { d.expected = labels }
 
 // Err describes the first line that was no Prometheus text. Next passes over such lines.
 func (d *Decoder) Err() error { return d.err }
@@ -92,49 +118,21 @@ func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
 	if d.ignored[d.last] {
 		return false, ""
 	}
-	if after, ok := s.usualLabels(rest); ok {
-		s.Series = d.last
-		if after = skipBlanks(after); s.usualNumber(after) {
-			return true, ""
-		}
-		return true, s.number(after)
-	}
 	*s = Sample{Series: d.last}
-	d.text = d.text[:0]
-	if len(rest) > 0 && rest[0] == '{' {
-		if rest, reason = d.labels(rest[1:], s); reason != "" {
+	switch {
+	case d.expected.begins(rest):
+		s.Labels, s.Expected = d.expected, true
+	case len(rest) > 0 && rest[0] == '{':
+		after, reason := d.labels(rest[1:], s)
+		if reason != "" {
 			return false, reason
 		}
+		s.Labels = fingerprint(rest[:len(rest)-len(after)])
 	}
-	return true, s.number(skipBlanks(rest))
-}
-
-// usualLabels reads a container's labels if they are written as kubelets write them, which
-// is faster than the general way.
-func (s *Sample) usualLabels(rest []byte) (after []byte, ok bool) {
-	if bytes.IndexByte(rest, '\\') >= 0 {
-		return nil, false
+	if rest = skipBlanks(rest[s.Labels.size:]); s.usualNumber(rest) {
+		return true, ""
 	}
-	if s.Container, rest, ok = cutValue(rest, `{container="`); !ok {
-		return nil, false
-	}
-	if s.Namespace, rest, ok = cutValue(rest, `,namespace="`); !ok {
-		return nil, false
-	}
-	if s.Pod, rest, ok = cutValue(rest, `,pod="`); !ok {
-		return nil, false
-	}
-	return cutPrefix(rest, "}")
-}
-
-// cutValue returns what stands between opening and the next quotation mark.
-func cutValue(text []byte, opening string) (value, after []byte, ok bool) {
-	text, ok = cutPrefix(text, opening)
-	end := bytes.IndexByte(text, '"')
-	if !ok || end < 0 {
-		return nil, nil, false
-	}
-	return text[:end], text[end+1:], true
+	return true, s.number(rest)
 }
 
 func cutPrefix(text []byte, prefix string) (after []byte, ok bool) {
@@ -162,7 +160,6 @@ func (s *Sample) number(text []byte) (reason string) {
 	if s.Value, err = strconv.ParseFloat(view(text[:end]), 64); err != nil {
 		return "its value is no number"
 	}
-	s.TimeMillis = 0
 	if at := skipBlanks(text[end:]); len(at) > 0 {
 		if s.TimeMillis, err = strconv.ParseInt(view(at), 10, 64); err != nil {
 			return "its time is no number of milliseconds"
@@ -185,6 +182,7 @@ func seriesOf(name []byte) (Series, bool) {
 
 // labels reads name="value" pairs up to the closing brace, and returns what follows.
 func (d *Decoder) labels(rest []byte, s *Sample) (after []byte, reason string) {
+	d.text = d.text[:0]
 	for {
 		rest = bytes.TrimLeft(rest, " \t,")
 		if len(rest) == 0 {

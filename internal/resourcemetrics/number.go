@@ -1,12 +1,15 @@
 package resourcemetrics
 
-import "math"
+import (
+	"encoding/binary"
+	"math"
+	"math/bits"
+)
 
 // usualNumber reads a value and a time such as "1.048576e+06 1700000000123" in one pass; strconv
-// would be half the decoder's time. It declines whatever it cannot convert exactly: a mantissa
-// below 2^53 and a power of ten up to 1e22 are exact, so their product is rounded correctly.
+// would be half the decoder's time. It declines whatever it cannot round as strconv does.
 func (s *Sample) usualNumber(text []byte) bool {
-	const maxDigits, maxPower = 18, 22
+	const maxDigits = 18
 	mantissa, whole, text := digits(0, text)
 	var fraction, count int
 	if rest, ok := cutPrefix(text, "."); ok {
@@ -21,22 +24,53 @@ func (s *Sample) usualNumber(text []byte) bool {
 	if rest, ok := cutPrefix(text, " "); ok {
 		millis, count, text = digits(0, rest)
 	}
-	power := int(exponent) - fraction
-	if len(text) > 0 || whole == 0 || max(whole+fraction, count) > maxDigits || mantissa >= 1<<53 || power > maxPower {
+	if len(text) > 0 || whole == 0 || max(whole+fraction, count) > maxDigits {
 		return false
 	}
-	if s.TimeMillis = millis; power < 0 {
+	// A mantissa below 2^53 and a power of ten up to 1e22 are exact as floats, so their
+	// product and quotient are rounded only once.
+	switch power, exact := int(exponent)-fraction, mantissa < 1<<53; {
+	case power < 0 && exact:
 		s.Value = float64(mantissa) / math.Pow10(-power)
-	} else {
+	case power < 0: // the start of a container has 17 digits
+		s.Value = quotient(uint64(mantissa), uint64(math.Pow10(-power)))
+	case power <= 22 && exact:
 		s.Value = float64(mantissa) * math.Pow10(power)
+	default:
+		return false
 	}
+	s.TimeMillis = millis
 	return true
+}
+
+// quotient returns the float nearest to a/b. Neither may be zero.
+func quotient(a, b uint64) float64 {
+	shiftA, shiftB := bits.LeadingZeros64(a), bits.LeadingZeros64(b)
+	a, b = a<<shiftA, b<<shiftB
+	q, remainder := bits.Div64(a>>1, a<<63, b)
+	// q has ten bits more than a float. The last stands for the remainder, to break a tie.
+	return math.Ldexp(float64(q|min(remainder, 1)), shiftB-shiftA-63)
 }
 
 // digits appends the digits at the start of text to n, which may overflow.
 func digits(n int64, text []byte) (value int64, count int, rest []byte) {
+	if len(text) >= 8 {
+		if eight, ok := eightDigits(binary.LittleEndian.Uint64(text)); ok {
+			n, count = n*1e8+eight, 8
+		}
+	}
 	for ; count < len(text) && text[count]-'0' <= 9; count++ {
 		n = n*10 + int64(text[count]-'0')
 	}
 	return n, count, text[count:]
+}
+
+// eightDigits converts eight bytes at once, the first in the lowest bits, if all are digits.
+func eightDigits(w uint64) (value int64, ok bool) {
+	const each = 0x0101010101010101
+	w ^= '0' * each
+	ok = (w|(w+6*each))&(0xf0*each) == 0
+	w = (w*10 + w>>8) & 0x00ff00ff00ff00ff
+	w = (w*100 + w>>16) & 0x0000ffff0000ffff
+	return int64(uint32(w*10000 + w>>32)), ok
 }

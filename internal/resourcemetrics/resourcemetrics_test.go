@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -217,8 +218,8 @@ func FuzzRoundTrip(f *testing.F) {
 		var d Decoder
 		d.Reset(Append(nil, s, false))
 		want := []Sample{
-			{ContainerMemory, []byte(container), []byte(namespace), []byte(pod), float64(bytes), when.UnixMilli()},
-			{PodCPU, nil, []byte(namespace), []byte(pod), float64(nanos) / 1e9, when.UnixMilli()},
+			{Series: ContainerMemory, Container: []byte(container), Namespace: []byte(namespace), Pod: []byte(pod), Value: float64(bytes), TimeMillis: when.UnixMilli()},
+			{Series: PodCPU, Namespace: []byte(namespace), Pod: []byte(pod), Value: float64(nanos) / 1e9, TimeMillis: when.UnixMilli()},
 			{Series: ResourceScrapeError},
 		}
 		var got Sample
@@ -283,13 +284,45 @@ func BenchmarkDecode(b *testing.B) {
 
 // FuzzUsualNumber holds the fast way to read numbers against strconv.
 func FuzzUsualNumber(f *testing.F) {
-	for _, text := range []string{"0", "1.", "0.3 1", "1.048576e+06 1700000000123", "13638.443124082 5", "9007199254740.993", "3e+23", "1 99999999999999999999", "18446744073709551617", "1e+", ". 1"} {
+	for _, text := range []string{"0", "1.", "0.3 1", "1.048576e+06 1700000000123", "13638.443124082 5", "9007199254740.993", "3e+23", "1 99999999999999999999", "18446744073709551617", "1e+", ". 1", "1234567:", "/2345678", "1234\xca678"} {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var got, want Sample
-		if got.usualNumber(text) && (want.number(text) != "" || !cmp.Equal(got, want)) {
+		if got.usualNumber(text) && (want.number(text) != "" || got.Value != want.Value || got.TimeMillis != want.TimeMillis) {
 			t.Errorf("%q: got %+v, want %+v", text, got, want)
 		}
 	})
+}
+
+func TestLongNumbersAreRoundedAsByStrconv(t *testing.T) {
+	texts := []string{"9007199254740993.0", "9007199254740993.01", "9007199254740995.0", "0.99999999999999999"} // at and near ties
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 100_000 {
+		text, point := fmt.Sprintf("%018d", random.Int64N(1e18)), 1+random.IntN(17)
+		texts = append(texts, text[:point]+"."+text[point:])
+	}
+	for _, text := range texts {
+		var got, want Sample
+		if !got.usualNumber([]byte(text)) || want.number([]byte(text)) != "" || got.Value != want.Value {
+			t.Fatalf("%s: got %v, want %v", text, got.Value, want.Value)
+		}
+	}
+}
+
+func TestExpect(t *testing.T) {
+	var d Decoder
+	d.Reset([]byte(`pod_swap_usage_bytes{pod="a"} 1
+pod_cpu_usage_seconds_total{pod="a"} 2
+pod_cpu_usage_seconds_total{pod="b"} 3
+pod_cpu_usage_seconds_total{pod="b",namespace="n"} 4
+node_swap_usage_bytes 5
+node_swap_usage_bytes 6`))
+	var got []string
+	for s := (Sample{}); d.Next(&s); d.Expect(s.Labels) {
+		got = append(got, fmt.Sprintf("%v %t %s", s.Value, s.Expected, s.Pod))
+	}
+	if diff := cmp.Diff(got, []string{"1 false a", "2 true ", "3 false b", "4 false b", "5 false ", "6 false "}); diff != "" {
+		t.Errorf("value, Expected and pod (-got +want):\n%s", diff)
+	}
 }

@@ -20,7 +20,6 @@ import (
 
 const (
 	maxHeaderBytes = 64 << 10
-	readAheadBytes = 32 << 10
 	maxErrorBytes  = 512
 	maxAddresses   = 16 // a kubelet writes the list itself
 )
@@ -38,20 +37,6 @@ type conn struct {
 	address string
 	trust   scrapestatus.Trust
 	roots   *x509.CertPool // that it was verified against
-}
-
-// A socket can borrow a buffer to read ahead. A kubelet sends its answer in a dozen small TLS
-// records, and crypto/tls would make a system call for each.
-type socket struct {
-	net.Conn
-	ahead *bufio.Reader // nil unless a body is being read
-}
-
-func (s *socket) Read(p []byte) (int, error) {
-	if s.ahead != nil {
-		return s.ahead.Read(p)
-	}
-	return s.Conn.Read(p)
 }
 
 // close skips TLS's closing alert, whose write could block.
@@ -122,7 +107,7 @@ func (c *Client) connectTo(ctx context.Context, t *store.Target, address string,
 	if err != nil {
 		return nil, err
 	}
-	socket := &socket{Conn: dialed}
+	socket := newSocket(dialed, &c.buffers.sockets)
 	conn := &conn{stream: socket, socket: socket, address: address, trust: scrapestatus.Insecure}
 	if c.cfg.PlainHTTP {
 		return conn, nil
@@ -136,14 +121,13 @@ func (c *Client) connectTo(ctx context.Context, t *store.Target, address string,
 
 // A bufferedConn is a conn for the time of one request.
 type bufferedConn struct {
-	socket *socket
 	limit  limitedReader
 	reader bufio.Reader
 	writer bufio.Writer
 }
 
 // buffers lends memory to the requests that are under way.
-type buffers struct{ conns, sockets, texts sync.Pool }
+type buffers struct{ conns, sockets, reports sync.Pool }
 
 func borrow[T any](pool *sync.Pool) *T {
 	if v, ok := pool.Get().(*T); ok {
@@ -154,30 +138,16 @@ func borrow[T any](pool *sync.Pool) *T {
 
 func (b *buffers) forConn(c *conn) *bufferedConn {
 	buffered := borrow[bufferedConn](&b.conns)
-	buffered.socket, buffered.limit = c.socket, limitedReader{c.stream, maxHeaderBytes}
+	buffered.limit = limitedReader{c.stream, maxHeaderBytes}
 	buffered.reader.Reset(&buffered.limit)
 	buffered.writer.Reset(c.stream)
 	return buffered
 }
 
-// readAhead lends the large buffer. That waits for the headers: a hung kubelet gets none.
-func (b *buffers) readAhead(s *socket) {
-	if s.ahead, _ = b.sockets.Get().(*bufio.Reader); s.ahead == nil {
-		s.ahead = bufio.NewReaderSize(nil, readAheadBytes)
-	}
-	s.ahead.Reset(s.Conn)
-}
-
 // release takes the buffers back, and returns how many unread bytes go with them.
 func (b *buffers) release(c *bufferedConn) (unread int) {
 	unread = c.reader.Buffered()
-	if ahead := c.socket.ahead; ahead != nil {
-		unread += ahead.Buffered()
-		c.socket.ahead = nil
-		ahead.Reset(nil)
-		b.sockets.Put(ahead)
-	}
-	c.socket, c.limit.reader = nil, nil
+	c.limit.reader = nil
 	c.writer.Reset(nil)
 	b.conns.Put(c)
 	return unread

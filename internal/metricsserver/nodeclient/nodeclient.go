@@ -88,7 +88,7 @@ type kubelet struct {
 	addresses    []string // host:port, in the order in which to try them
 	conn         *conn    // nil if there is none
 	summaryUntil time.Time
-	report       reportBuilder
+	roster       roster
 }
 
 // New returns a Client. It fails if a file of cfg cannot be used.
@@ -115,40 +115,45 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Usage reads /metrics/resource, or the Summary API of a node that lacks it. The report
-// is valid until the next call for the node.
-func (c *Client) Usage(ctx context.Context, t *store.Target) (*store.Report, error) {
+// Usage reads /metrics/resource, or the Summary API of a node that lacks it. Unless it
+// fails it calls use, which may keep the report's strings and Warning, but nothing else of it.
+func (c *Client) Usage(ctx context.Context, t *store.Target, use func(*store.Report)) error {
 	k := c.kubelet(t)
 	if time.Now().After(k.summaryUntil) {
-		report, err := c.usage(ctx, k, url.URL{Path: cmp.Or(t.Path, resourcePath)}, c.readText)
+		err := c.usage(ctx, k, url.URL{Path: cmp.Or(t.Path, resourcePath)}, readText, use)
 		if t.Path != "" || reasonOf(err) != scrapestatus.NotFound {
-			return report, err
+			return err
 		}
 		k.summaryUntil = time.Now().Add(fallbackPeriod)
 	}
-	report, err := c.usage(ctx, k, url.URL{Path: summaryPath, RawQuery: "only_cpu_and_memory=true"}, readSummaryUsage)
+	err := c.usage(ctx, k, url.URL{Path: summaryPath, RawQuery: "only_cpu_and_memory=true"}, readSummaryUsage, use)
 	if err != nil {
 		k.summaryUntil = time.Time{}
 	}
-	return report, err
+	return err
 }
 
-func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.Reader, *reportBuilder) error) (*store.Report, error) {
+func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.Reader, *reportBuilder) error, use func(*store.Report)) error {
 	asked := time.Now()
 	err := c.get(ctx, k, &u, func(body io.Reader, header http.Header) error {
-		k.report.begin(time.Now())
-		k.report.URL, k.report.Trust, k.report.Asked = u.String(), k.conn.trust, asked
-		k.report.Clock, _ = http.ParseTime(header.Get("Date")) // optional
-		if err := read(body, &k.report); err != nil {
+		b := borrow[reportBuilder](&c.buffers.reports)
+		defer c.buffers.reports.Put(b)
+		b.begin(&k.roster, time.Now())
+		b.URL, b.Trust, b.Asked = u.String(), k.conn.trust, asked
+		b.Clock, _ = http.ParseTime(header.Get("Date")) // optional
+		if err := read(body, b); err != nil {
 			return err
 		}
-		return k.report.finish()
+		if err := b.finish(); err != nil {
+			return err
+		}
+		use(&b.Report)
+		return nil
 	})
 	if err != nil {
-		k.report = reportBuilder{}
-		return nil, err
+		k.roster = roster{}
 	}
-	return &k.report.Report, nil
+	return err
 }
 
 // Disk reads volumes and ephemeral storage from the Summary API.
@@ -230,7 +235,7 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	stop := context.AfterFunc(ctx, conn.close)
 	buffered := c.buffers.forConn(conn)
 	defer func() {
-		if unread := c.buffers.release(buffered); !stop() || !reusable || unread > 0 {
+		if unread := c.buffers.release(buffered) + len(conn.socket.unread); !stop() || !reusable || unread > 0 {
 			k.disconnect()
 		}
 	}()
@@ -257,7 +262,6 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	if response.ContentLength > c.cfg.MaxBodyBytes {
 		return errTooLarge
 	}
-	c.buffers.readAhead(conn.socket)
 	buffered.limit.left = 2 * c.cfg.MaxBodyBytes // with the framing of chunks
 	body := &limitedReader{response.Body, c.cfg.MaxBodyBytes}
 	if response.Header.Get("Content-Encoding") == "gzip" {

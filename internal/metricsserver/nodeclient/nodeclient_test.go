@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -73,14 +74,17 @@ func (f *fixture) restart(cfg Config) {
 
 func (f *fixture) usage() *store.Report {
 	f.t.Helper()
-	report, err := f.client.Usage(f.t.Context(), new(f.target))
-	check(f.t, err)
-	return report
+	var report store.Report
+	check(f.t, f.client.Usage(f.t.Context(), new(f.target), func(r *store.Report) {
+		report = *r
+		report.Containers = slices.Clone(r.Containers)
+	}))
+	return &report
 }
 
 func (f *fixture) fails(reason scrapestatus.Reason, words string) {
 	f.t.Helper()
-	_, err := f.client.Usage(f.t.Context(), new(f.target))
+	err := f.client.Usage(f.t.Context(), new(f.target), func(*store.Report) { f.t.Error("got a report") })
 	if got, ok := errors.AsType[*scrapestatus.Failure](err); !ok || got.Reason != reason || got.Remedy == "" || !strings.Contains(got.Error(), words) {
 		f.t.Fatalf("got %s: %v; want %s with %q and a remedy", reasonOf(err), err, reason, words)
 	}
@@ -227,7 +231,7 @@ func TestSlowAnswers(t *testing.T) {
 		f.usage()
 		f.SetFault(fault)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		if _, err := f.client.Usage(ctx, &f.target); reasonOf(err) != scrapestatus.Timeout {
+		if err := f.client.Usage(ctx, &f.target, nil); reasonOf(err) != scrapestatus.Timeout {
 			t.Errorf("%s: %v", name, err)
 		}
 		cancel()
@@ -287,7 +291,7 @@ func TestSilentAddressLeavesTimeForTheNext(t *testing.T) {
 		check(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		_, err = c.Usage(ctx, &store.Target{Name: "n", Port: 1, Addresses: []corev1.NodeAddress{{Type: "Hostname", Address: "a"}, {Type: "Hostname", Address: "b"}}})
+		err = c.Usage(ctx, &store.Target{Name: "n", Port: 1, Addresses: []corev1.NodeAddress{{Type: "Hostname", Address: "a"}, {Type: "Hostname", Address: "b"}}}, nil)
 		if got, want := strings.Join(dialed, ", "), "a:10250 at 0s, b:10250 at 5s"; got != want || reasonOf(err) != scrapestatus.Timeout {
 			t.Errorf("dialed %s, want %s; %v", got, want, err)
 		}

@@ -3,11 +3,13 @@ package nodeclient
 import (
 	"cmp"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/resourcemetrics"
 )
 
 const (
@@ -23,61 +25,67 @@ func tooManyItems() error {
 	return f
 }
 
-// A reportBuilder fills the same Report at every scrape of a node. A kubelet lists the same
-// containers in the same order for each metric, and nearly always as it did last time. So the
-// builder remembers which container followed which, and finds most by one comparison and
-// without allocating.
+// A reportBuilder makes the Report of one answer, and brings the node's roster up to date.
+// It may be used again, for any node.
 type reportBuilder struct {
 	store.Report
 	now         int64 // Unix milliseconds, for samples without a time
 	scrapeError bool  // the kubelet reports an error of its own
 
-	successor []int32                    // a guess for each of Containers
-	last      int                        // index of the container found last
-	index     map[store.ContainerRef]int // built when a guess fails
-	added     bool                       // Containers may be out of order
+	roster *roster                    // has a member for each of Containers; of no use if the report is not finished
+	added  map[store.ContainerRef]int // the end of Containers, which is not sorted yet
+	// text holds the lines being parsed. The longest valid one has under 1 KiB.
+	text [8 << 10]byte
 }
 
 // noSample is a Sample of which nothing was read.
 func noSample() store.Sample { return store.Sample{Swap: store.Unknown} }
 
-func (b *reportBuilder) begin(now time.Time) {
-	b.Report = store.Report{Node: noSample(), Containers: b.Containers}
-	b.now, b.scrapeError = now.UnixMilli(), false
-	for i := range b.Containers {
-		b.Containers[i].Sample = noSample()
+func (b *reportBuilder) begin(r *roster, now time.Time) {
+	b.Report = store.Report{Node: noSample(), Containers: b.Containers[:0]}
+	b.roster, b.added, b.now, b.scrapeError = r, nil, now.UnixMilli(), false
+	for i := range r.members {
+		b.Containers = append(b.Containers, store.ContainerSample{ContainerRef: r.ref(&r.members[i]), Sample: noSample()})
 	}
 }
 
-func validName[T string | []byte](name T) bool { return len(name) > 0 && len(name) <= maxNameBytes }
+func validName(name string) bool { return name != "" && len(name) <= maxNameBytes }
 
-// container returns a container's sample, valid until the next call.
-func (b *reportBuilder) container(namespace, pod, name []byte) (*store.Sample, error) {
-	if len(b.Containers) > 0 {
-		guess := int(b.successor[b.last])
-		if c := &b.Containers[guess]; c.Pod == string(pod) && c.Name == string(name) && c.Namespace == string(namespace) {
-			b.last = guess
-			return &c.Sample, nil
-		}
+func compareRefs(a, b *store.ContainerRef) int {
+	return cmp.Or(store.ComparePods(a.Namespace, a.Pod, b.Namespace, b.Pod), strings.Compare(a.Name, b.Name))
+}
+
+// expectedContainer is container for the one that the roster expected.
+func (b *reportBuilder) expectedContainer() *store.Sample {
+	r := b.roster
+	r.last = r.members[r.last].successor
+	return &b.Containers[r.last].Sample
+}
+
+// container returns a container's sample, valid until the next call. Its error is errUnusable
+// for a name that cannot be one.
+func (b *reportBuilder) container(ref store.ContainerRef, labels resourcemetrics.Fingerprint) (*store.Sample, error) {
+	if !validName(ref.Namespace) || !validName(ref.Pod) || !validName(ref.Name) {
+		return nil, errUnusable
 	}
-	if b.index == nil {
-		b.index = make(map[store.ContainerRef]int, len(b.Containers))
-		for i := range b.Containers {
-			b.index[b.Containers[i].ContainerRef] = i
-		}
+	i, known := sort.Find(len(b.Containers)-len(b.added), func(i int) int { return compareRefs(&ref, &b.Containers[i].ContainerRef) })
+	if !known {
+		i, known = b.added[ref]
 	}
-	i, known := b.index[store.ContainerRef{Namespace: string(namespace), Pod: string(pod), Name: string(name)}]
+	r := b.roster
 	if !known {
 		if i = len(b.Containers); i == maxItems {
 			return nil, tooManyItems()
 		}
-		ref := store.ContainerRef{Namespace: string(namespace), Pod: string(pod), Name: string(name)}
+		if b.added == nil {
+			b.added = map[store.ContainerRef]int{}
+		}
+		b.added[ref] = i
 		b.Containers = append(b.Containers, store.ContainerSample{ContainerRef: ref, Sample: noSample()})
-		b.successor = append(b.successor, 0)
-		b.index[ref], b.added = i, true
+		r.members = append(r.members, member{})
 	}
-	b.successor[b.last], b.last = int32(i), i
-	return &b.Containers[i].Sample, nil
+	r.members[i].labels, r.members[r.last].successor = labels, int32(i)
+	return b.expectedContainer(), nil
 }
 
 // skipped notes that some of the answer could not be used.
@@ -87,16 +95,9 @@ func (b *reportBuilder) skipped(lines int, example error) {
 
 // finish drops the containers that were not listed this time, and fails if nothing was.
 func (b *reportBuilder) finish() error {
-	b.Containers = slices.DeleteFunc(b.Containers, func(c store.ContainerSample) bool { return c.Sample == noSample() })
-	if b.added || len(b.Containers) != len(b.successor) {
-		b.Containers = slices.Clone(b.Containers) // without spare capacity
-		slices.SortFunc(b.Containers, func(x, y store.ContainerSample) int {
-			return cmp.Or(store.ComparePods(x.Namespace, x.Pod, y.Namespace, y.Pod), strings.Compare(x.Name, y.Name))
-		})
-		packNames(b.Containers)
-		b.successor, b.last = make([]int32, len(b.Containers)), 0
+	if len(b.added) > 0 || slices.ContainsFunc(b.Containers, unlisted) {
+		b.arrange()
 	}
-	b.index, b.added = nil, false
 	switch {
 	case len(b.Containers) > 0:
 		return nil
@@ -111,23 +112,21 @@ func (b *reportBuilder) finish() error {
 	}
 }
 
-// packNames moves the names of a node into one allocation, each once. Every scrape and every
-// list reads them all, and scattered over the heap each would be a cache miss.
-func packNames(containers []store.ContainerSample) {
-	names := make([]*string, 0, 3*len(containers))
-	for i := range containers {
-		c := &containers[i]
-		names = append(names, &c.Namespace, &c.Pod, &c.Name)
-	}
-	var text []byte
-	offsets := make(map[string]int, len(containers))
-	for _, name := range names {
-		if _, seen := offsets[*name]; !seen {
-			offsets[*name], text = len(text), append(text, *name...)
+func unlisted(c store.ContainerSample) bool { return c.Sample == noSample() }
+
+// arrange leaves the containers that were listed, sorted, in the report and in the roster.
+func (b *reportBuilder) arrange() {
+	found := slices.Clone(b.Containers)
+	order := make([]int32, 0, len(found))
+	for i := range found {
+		if !unlisted(found[i]) {
+			order = append(order, int32(i))
 		}
 	}
-	packed := string(text)
-	for _, name := range names {
-		*name = packed[offsets[*name]:][:len(*name)]
+	slices.SortFunc(order, func(i, j int32) int { return compareRefs(&found[i].ContainerRef, &found[j].ContainerRef) })
+	b.roster.arrange(order, found)
+	b.Containers = b.Containers[:len(order)]
+	for to, from := range order {
+		b.Containers[to] = store.ContainerSample{ContainerRef: b.roster.ref(&b.roster.members[to]), Sample: found[from].Sample}
 	}
 }

@@ -1,10 +1,13 @@
 package nodeclient
 
 import (
+	"bytes"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -18,7 +21,10 @@ import (
 )
 
 func parse(b *reportBuilder, read func(io.Reader, *reportBuilder) error, body io.Reader) error {
-	b.begin(time.UnixMilli(7000))
+	if b.roster == nil {
+		b.roster = new(roster)
+	}
+	b.begin(b.roster, time.UnixMilli(7000))
 	if err := read(body, b); err != nil {
 		*b = reportBuilder{}
 		return err
@@ -53,7 +59,7 @@ node_cpu_usage_seconds_total 4`
 
 func TestInvalidLinesAreSkipped(t *testing.T) {
 	var b reportBuilder
-	check(t, parse(&b, new(Client).readText, strings.NewReader(oddText)))
+	check(t, parse(&b, readText, strings.NewReader(oddText)))
 	if got, want := fmt.Sprint(b.Node, b.Containers), "{{7000 4000000000} 0 0 -1} [{{n p c} {{5000 2000000000} 0 3 -1}}]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -67,7 +73,7 @@ func TestAnswerOfUpstreamKubelet(t *testing.T) {
 	check(t, err)
 	defer file.Close()
 	var b reportBuilder
-	check(t, parse(&b, new(Client).readText, file))
+	check(t, parse(&b, readText, file))
 	const want = "3 <nil> {{default db main} {{1798160904672 28356759} 1798160903903 1335296 0}}"
 	if got := fmt.Sprint(len(b.Containers), b.Warning, b.Containers[0]); got != want {
 		t.Errorf("got %s, want %s", got, want)
@@ -109,16 +115,56 @@ func FuzzText(f *testing.F) {
 	f.Add(simulated(f, resourcePath, 2), simulated(f, resourcePath, 1))
 	f.Add(oddText, simulated(f, resourcePath, 2))
 	f.Add(oddText, oddText)
-	read := new(Client).readText
 	f.Fuzz(func(t *testing.T, before, text string) {
 		var fresh, used reportBuilder
-		_ = parse(&used, read, strings.NewReader(before))
-		got, want := parse(&used, read, iotest.OneByteReader(strings.NewReader(text))), parse(&fresh, read, strings.NewReader(text))
+		_ = parse(&used, readText, strings.NewReader(before))
+		got, want := parse(&used, readText, iotest.OneByteReader(strings.NewReader(text))), parse(&fresh, readText, strings.NewReader(text))
 		if diff := cmp.Diff(used.Report, fresh.Report, cmpopts.EquateEmpty()); diff != "" || (got == nil) != (want == nil) {
 			t.Errorf("%v, want %v; (-got +want):\n%s", got, want, diff)
 		}
 		checkSound(t, &fresh.Report)
 	})
+}
+
+// TestContainersComeAndGo holds that no guess of a roster gives a sample to another container,
+// of this node or of the one that the builder served before.
+func TestContainersComeAndGo(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	var (
+		b     reportBuilder
+		nodes [2]roster
+	)
+	for range 2000 {
+		pods := random.Perm(6)[:random.IntN(7)]
+		text := []byte("node_memory_working_set_bytes 1\n")
+		for _, metric := range []string{"memory_working_set", "swap_usage"} {
+			for _, pod := range pods {
+				text = fmt.Appendf(text, "container_%s_bytes{container=\"c\",namespace=\"n\",pod=\"%d\"} %d\n", metric, pod, pod)
+			}
+		}
+		b.roster = &nodes[random.IntN(2)]
+		check(t, parse(&b, readText, bytes.NewReader(text)))
+		slices.Sort(pods)
+		if !slices.EqualFunc(b.Containers, pods, func(c store.ContainerSample, pod int) bool {
+			return c.Pod == fmt.Sprint(pod) && c.Memory == int64(pod) && c.Swap == int64(pod)
+		}) {
+			t.Fatalf("got %v from:\n%s", b.Containers, text)
+		}
+	}
+}
+
+func TestKnownContainersAllocateNothing(t *testing.T) {
+	text := simulated(t, resourcePath, 30)
+	var (
+		b    reportBuilder
+		body strings.Reader
+	)
+	if allocs := testing.AllocsPerRun(10, func() {
+		body.Reset(text)
+		check(t, parse(&b, readText, &body))
+	}); allocs > 0 {
+		t.Errorf("%v allocations", allocs)
+	}
 }
 
 func FuzzSummary(f *testing.F) {
@@ -140,11 +186,11 @@ func FuzzSummary(f *testing.F) {
 }
 
 func BenchmarkText(b *testing.B) {
-	text, read := simulated(b, resourcePath, 30), new(Client).readText
+	text := simulated(b, resourcePath, 30)
 	var builder reportBuilder
 	b.ReportAllocs()
 	for b.Loop() {
-		check(b, parse(&builder, read, strings.NewReader(text)))
+		check(b, parse(&builder, readText, strings.NewReader(text)))
 	}
 }
 

@@ -2,7 +2,6 @@ package nodeclient
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,8 +10,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/resourcemetrics"
 )
 
 // maxObjectBytes limits the node, or one pod, in a Summary. No more is in memory at a time.
@@ -21,95 +24,112 @@ const maxObjectBytes = 512 << 10
 // The types below are the parts of k8s.io/kubelet/pkg/apis/stats/v1alpha1 that are used.
 // Decoding the rest, with its many timestamps, would be most of the work.
 type (
-	objectRef struct{ Namespace, Name string }
+	objectRef struct {
+		Namespace string `json:"namespace"`
+		Name      string `json:"name"`
+	}
 
 	usageStats struct {
-		Name      string
-		StartTime time.Time
+		Name      string    `json:"name"`
+		StartTime time.Time `json:"startTime"`
 		CPU       struct {
-			Time                 time.Time
-			UsageCoreNanoSeconds uint64
-		}
-		Memory struct{ WorkingSetBytes uint64 }
-		Swap   struct{ SwapUsageBytes *uint64 }
+			Time                 time.Time `json:"time"`
+			UsageCoreNanoSeconds uint64    `json:"usageCoreNanoSeconds"`
+		} `json:"cpu"`
+		Memory struct {
+			WorkingSetBytes uint64 `json:"workingSetBytes"`
+		} `json:"memory"`
+		Swap struct {
+			SwapUsageBytes *uint64 `json:"swapUsageBytes"`
+		} `json:"swap"`
 	}
 	podUsageStats struct {
-		PodRef     objectRef
-		Containers []usageStats
+		PodRef     objectRef    `json:"podRef"`
+		Containers []usageStats `json:"containers"`
 	}
 
-	usedStats struct{ UsedBytes *uint64 }
-	fsStats   struct {
-		UsedBytes, CapacityBytes, AvailableBytes *uint64
-		InodesUsed, Inodes, InodesFree           *uint64
+	usedStats struct {
+		UsedBytes *uint64 `json:"usedBytes"`
+	}
+	fsStats struct {
+		UsedBytes      *uint64 `json:"usedBytes"`
+		CapacityBytes  *uint64 `json:"capacityBytes"`
+		AvailableBytes *uint64 `json:"availableBytes"`
+		InodesUsed     *uint64 `json:"inodesUsed"`
+		Inodes         *uint64 `json:"inodes"`
+		InodesFree     *uint64 `json:"inodesFree"`
+	}
+	nodeDiskStats struct {
+		Fs fsStats `json:"fs"`
 	}
 	podDiskStats struct {
-		PodRef     objectRef
-		StartTime  time.Time
+		PodRef     objectRef `json:"podRef"`
+		StartTime  time.Time `json:"startTime"`
 		Ephemeral  usedStats `json:"ephemeral-storage"`
 		Containers []struct {
-			Name         string
-			Rootfs, Logs usedStats
-		}
+			Name   string    `json:"name"`
+			Rootfs usedStats `json:"rootfs"`
+			Logs   usedStats `json:"logs"`
+		} `json:"containers"`
 		Volume []struct {
 			fsStats
-			Name   string
-			Time   time.Time
-			PVCRef objectRef
-		}
+			Name   string    `json:"name"`
+			Time   time.Time `json:"time"`
+			PVCRef objectRef `json:"pvcRef"`
+		} `json:"volume"`
 	}
 )
 
 // readSummary decodes a Summary's node into node, and calls each for one pod after the other.
 func readSummary[Pod any](body io.Reader, node any, each func(*Pod) error) error {
 	limited := &limitedReader{body, maxObjectBytes}
-	decoder := json.NewDecoder(limited)
-	if token, err := decoder.Token(); errors.Is(err, io.EOF) {
+	// As lenient as encoding/json, which also spares the decoder a set of names for each object.
+	decoder := jsontext.NewDecoder(limited, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	if token, err := decoder.ReadToken(); errors.Is(err, io.EOF) {
 		return failure(scrapestatus.EmptyBody, "the answer is empty")
-	} else if token != json.Delim('{') {
+	} else if token.Kind() != '{' {
 		return cmp.Or(err, errors.New("the answer is not a JSON object"))
 	}
-	for decoder.More() {
+	for {
 		limited.left = maxObjectBytes
-		key, err := decoder.Token()
-		if err != nil {
+		token, err := decoder.ReadToken()
+		if err != nil || token.Kind() == '}' {
 			return err
 		}
+		key := token.String()
 		switch key {
 		case "node":
-			err = decoder.Decode(node)
+			err = json.UnmarshalDecode(decoder, node)
 		case "pods":
 			err = readArray(decoder, func(pod *Pod) error {
 				limited.left = maxObjectBytes
 				return each(pod)
 			})
 		default:
-			err = decoder.Decode(new(json.RawMessage))
+			err = decoder.SkipValue()
 		}
 		if err != nil {
 			return fmt.Errorf("read %q of the Summary: %w", key, err)
 		}
 	}
-	_, err := decoder.Token()
-	return err
 }
 
-func readArray[T any](decoder *json.Decoder, each func(*T) error) error {
-	if token, err := decoder.Token(); token == nil {
+func readArray[T any](decoder *jsontext.Decoder, each func(*T) error) error {
+	if token, err := decoder.ReadToken(); err != nil || token.Kind() == 'n' {
 		return err
-	} else if token != json.Delim('[') {
+	} else if token.Kind() != '[' {
 		return errors.New("not an array")
 	}
-	for decoder.More() {
+	for decoder.PeekKind() != ']' {
 		var element T
-		if err := decoder.Decode(&element); err != nil {
+		if err := json.UnmarshalDecode(decoder, &element); err != nil {
 			return err
 		}
 		if err := each(&element); err != nil {
 			return err
 		}
 	}
-	_, err := decoder.Token()
+	_, err := decoder.ReadToken()
 	return err
 }
 
@@ -120,11 +140,10 @@ func readSummaryUsage(body io.Reader, b *reportBuilder) error {
 	err := readSummary(body, &node, func(pod *podUsageStats) error {
 		for i := range pod.Containers {
 			c := &pod.Containers[i]
-			if !pod.PodRef.valid() || !validName(c.Name) {
+			s, err := b.container(store.ContainerRef{Namespace: pod.PodRef.Namespace, Pod: pod.PodRef.Name, Name: c.Name}, resourcemetrics.Fingerprint{})
+			if errors.Is(err, errUnusable) {
 				continue
-			}
-			s, err := b.container([]byte(pod.PodRef.Namespace), []byte(pod.PodRef.Name), []byte(c.Name))
-			if err != nil {
+			} else if err != nil {
 				return err
 			}
 			// A pod that was recreated under its name may be listed twice.
@@ -154,7 +173,7 @@ func readSummaryDisk(body io.Reader, now time.Time) (*store.Disk, error) {
 		started time.Time
 	}
 	var (
-		node   struct{ Fs fsStats }
+		node   nodeDiskStats
 		latest = map[objectRef]instance{}
 		items  int
 	)

@@ -12,15 +12,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/resourcemetrics"
 )
 
-// A textBuffer holds the lines being parsed. The longest valid one has under 1 KiB.
-type textBuffer [8 << 10]byte
-
 var errUnusable = errors.New("a sample lacks its labels, or its value is out of range")
 
 // readText reads Prometheus text. Invalid lines are counted and skipped.
-func (c *Client) readText(body io.Reader, b *reportBuilder) error {
-	buffer := borrow[textBuffer](&c.buffers.texts)
-	defer c.buffers.texts.Put(buffer)
+func readText(body io.Reader, b *reportBuilder) error {
+	buffer := b.text[:]
 	var (
 		decoder        resourcemetrics.Decoder
 		sample         resourcemetrics.Sample
@@ -37,14 +33,15 @@ func (c *Client) readText(body io.Reader, b *reportBuilder) error {
 		if !ended {
 			whole = bytes.LastIndexByte(text, '\n') + 1
 		}
-		for decoder.Continue(text[:whole]); decoder.Next(&sample); {
+		decoder.Continue(text[:whole])
+		for decoder.Expect(b.roster.expected()); decoder.Next(&sample); decoder.Expect(b.roster.expected()) {
 			if err := b.add(&sample); errors.Is(err, errUnusable) {
 				unusable++
 			} else if err != nil {
 				return err
 			}
 		}
-		if held = copy(buffer[:], text[whole:]); held == len(buffer) {
+		if held = copy(buffer, text[whole:]); held == len(buffer) {
 			return fmt.Errorf("a line is longer than %d bytes", len(buffer))
 		}
 	}
@@ -63,10 +60,12 @@ func (b *reportBuilder) add(line *resourcemetrics.Sample) (err error) {
 	case resourcemetrics.NodeCPU, resourcemetrics.NodeMemory, resourcemetrics.NodeSwap:
 		s = &b.Node
 	default:
-		if !validName(line.Namespace) || !validName(line.Pod) || !validName(line.Container) {
-			return errUnusable
+		if line.Expected {
+			s = b.expectedContainer()
+			break
 		}
-		if s, err = b.container(line.Namespace, line.Pod, line.Container); err != nil {
+		ref := store.ContainerRef{Namespace: string(line.Namespace), Pod: string(line.Pod), Name: string(line.Container)}
+		if s, err = b.container(ref, line.Labels); err != nil {
 			return err
 		}
 	}

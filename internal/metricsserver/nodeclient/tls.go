@@ -111,7 +111,7 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 			return err
 		}
 	}
-	stream := tls.Client(c.socket, config)
+	stream := tls.Client(&recordConn{Conn: c.socket}, config)
 	if err := stream.HandshakeContext(ctx); err != nil {
 		if ctx.Err() != nil || reasonOf(err) != "" {
 			return err

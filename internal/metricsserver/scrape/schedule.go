@@ -47,9 +47,15 @@ func (s schedule) first(node string, now time.Time) time.Time {
 	return s.soon(now.Add(s.phase(node, spread)))
 }
 
-// second returns when to take the sample that gives the first rate: within the first period.
-func (s schedule) second(first time.Time) time.Time {
-	return first.Add(min(s.period*2/3, kubeletRefresh))
+// second returns when to take the sample that gives the first rate: within the first period,
+// unless the first sample came so late that the window would be too short for one. Thousands
+// of handshakes at once take seconds.
+func (s schedule) second(firstDue, answered time.Time) time.Time {
+	due := firstDue.Add(min(s.period*2/3, kubeletRefresh))
+	if earliest := answered.Add(min(s.period, kubeletRefresh) / 4); due.Before(earliest) {
+		return s.soon(earliest)
+	}
+	return due
 }
 
 // regular returns the node's next turn that leaves a useful window after last.

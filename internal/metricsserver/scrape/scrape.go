@@ -12,6 +12,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,13 +23,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/wake"
 )
 
-// stuckPeriods is after how many periods without a pass the scheduler counts as stuck.
-const stuckPeriods = 3
+const (
+	// stuckPeriods is after how many periods without a pass the scheduler counts as stuck.
+	stuckPeriods = 3
+	// visitsPerPass is how many visits start before those under way get the processor.
+	visitsPerPass = 4
+)
 
 // client reaches kubelets. Calls for one node are never concurrent.
 type client interface {
-	// Usage returns a report that is valid until the next call for the node.
-	Usage(context.Context, *store.Target) (*store.Report, error)
+	// Usage either fails or calls use, with a report that is valid during that call.
+	Usage(ctx context.Context, t *store.Target, use func(*store.Report)) error
 	Disk(context.Context, *store.Target) (*store.Disk, error)
 	// Disconnect frees what is held for a node; Forget does so for one that is gone for good.
 	Disconnect(node string)
@@ -183,8 +188,12 @@ func (s *Scraper) Run(ctx context.Context) error {
 	period := time.NewTicker(s.cfg.Resolution)
 	defer period.Stop()
 	for {
+		next := s.pass(ctx, &visits)
+		// If processors are short, nodes wait in the queue, where they take no memory and cannot
+		// time out. Unlike a limit on visits, this makes nobody wait for a kubelet that hangs.
+		runtime.Gosched()
 		select {
-		case <-time.After(time.Until(s.pass(ctx, &visits))):
+		case <-time.After(time.Until(next)):
 		case <-s.bell:
 		case <-period.C:
 			s.endPeriod()
@@ -194,14 +203,14 @@ func (s *Scraper) Run(ctx context.Context) error {
 	}
 }
 
-// pass starts the visits that are due, and returns when the next one is.
+// pass starts some of the visits that are due, and returns when the next one is.
 func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	s.lastPass.Store(&now)
-	for len(s.waiting) > 0 {
-		if due := s.waiting[0].due; due.After(now) {
+	for started := 0; len(s.waiting) > 0; started++ {
+		if due := s.waiting[0].due; due.After(now) || started == visitsPerPass {
 			return due
 		}
 		if s.began.IsZero() {
@@ -209,7 +218,7 @@ func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
 		}
 		n := heap.Pop(&s.waiting).(*node)
 		visitCtx, cancel := context.WithCancel(ctx)
-		v := &visit{Scraper: s, schedule: s.scheduleLocked(), name: n.name, target: n.target, history: n.history, start: now}
+		v := &visit{Scraper: s, schedule: s.scheduleLocked(), name: n.name, target: n.target, history: n.history, due: n.due, start: now}
 		n.cancel, n.due = cancel, time.Time{}
 		visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
 	}

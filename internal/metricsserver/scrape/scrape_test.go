@@ -79,7 +79,10 @@ func (f *fixture) call(ctx context.Context, node, key string) error {
 	return &scrapestatus.Failure{Reason: fault, Message: "trouble", Remedy: "mend it"}
 }
 
-func (f *fixture) Usage(ctx context.Context, t *store.Target) (*store.Report, error) {
+func (f *fixture) Usage(ctx context.Context, t *store.Target, use func(*store.Report)) error {
+	if t.Name == "late" && f.store.Snapshot(t.Name) == nil {
+		time.Sleep(9 * time.Second) // in the handshake
+	}
 	s := store.Sample{Counter: store.Counter{Time: time.Now().UnixMilli(), CPU: int64(time.Since(f.began)) + 1}, Memory: 1}
 	r := &store.Report{Node: s, Containers: []store.ContainerSample{{Sample: s}}, Clock: time.Now(), Trust: scrapestatus.ByAddress}
 	switch t.Name {
@@ -88,7 +91,11 @@ func (f *fixture) Usage(ctx context.Context, t *store.Target) (*store.Report, er
 	case "insecure":
 		r.Trust = scrapestatus.Insecure
 	}
-	return r, f.call(ctx, t.Name, t.Name)
+	err := f.call(ctx, t.Name, t.Name)
+	if err == nil {
+		use(r)
+	}
+	return err
 }
 
 func (f *fixture) Disk(ctx context.Context, t *store.Target) (*store.Disk, error) {
@@ -195,6 +202,16 @@ func TestReadyWithinOnePeriod(t *testing.T) {
 		f.exposes(`metrics_server_storage_points{type="node"} 500`, `metrics_server_storage_points{type="container"} 500`)
 		if f.add("new"); f.Ready() != nil {
 			t.Errorf("a new node ends readiness: %v", f.Ready())
+		}
+	})
+}
+
+func TestLateFirstSampleGivesARateInTheFirstPeriod(t *testing.T) {
+	scenario(t, func(t *testing.T, f *fixture) {
+		f.add("late")
+		wait(period - time.Second)
+		if usage, _ := f.store.Snapshot("late").NodeUsage(); usage.CPU != 1e9 {
+			t.Errorf("sampled at %v: %+v", f.take("late"), usage)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package scrape
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,10 +45,10 @@ type history struct {
 type visit struct {
 	*Scraper
 	history
-	schedule schedule
-	name     string
-	target   *store.Target // nil if the node was removed
-	start    time.Time
+	schedule   schedule
+	name       string
+	target     *store.Target // nil if the node was removed
+	due, start time.Time
 }
 
 // run does what the node needs, and returns when it is due again.
@@ -76,7 +77,7 @@ func (v *visit) run(ctx context.Context) time.Time {
 	case record.Snapshot == nil:
 		return v.schedule.afterFailure(v.name, time.Now(), v.failures, v.target.Ready)
 	case before.Snapshot == nil:
-		return v.schedule.second(v.start)
+		return v.schedule.second(v.due, record.Snapshot.Received)
 	case v.cfg.DiskResolution > 0 && !v.start.Before(v.diskDue):
 		v.publish(ctx, v.scrapeDisk(ctx, record.Status), false)
 	}
@@ -86,7 +87,12 @@ func (v *visit) run(ctx context.Context) time.Time {
 func (v *visit) scrapeUsage(ctx context.Context, status scrapestatus.Node) store.Record {
 	ctx, cancel := context.WithTimeout(ctx, v.cfg.Timeout)
 	defer cancel()
-	report, err := v.cfg.Client.Usage(ctx, v.target)
+	var snapshot *store.Snapshot
+	err := v.cfg.Client.Usage(ctx, v.target, func(report *store.Report) {
+		snapshot = v.cfg.Store.Next(v.target, report)
+		status.URL, status.Trust = report.URL, report.Trust
+		status.Warning = cmp.Or(report.Warning, clockSkew(report, v.start, snapshot.Received))
+	})
 	status.Replica, status.LastScrape, status.Duration.Duration = "", v.start, time.Since(v.start)
 	if err != nil {
 		v.failures++
@@ -97,14 +103,9 @@ func (v *visit) scrapeUsage(ctx context.Context, status scrapestatus.Node) store
 		return store.Record{Status: status}
 	}
 	v.failures = 0
-	snapshot := v.cfg.Store.Next(v.target, report)
 	nodes, containers := snapshot.Points()
 	status.State, status.Failures, status.Failure = scrapestatus.OK, 0, nil
-	status.URL, status.Trust = report.URL, report.Trust
 	status.LastSuccess, status.Points = snapshot.Received, nodes+containers
-	if status.Warning = report.Warning; status.Warning == nil {
-		status.Warning = clockSkew(report, v.start, snapshot.Received)
-	}
 	return store.Record{Status: status, Snapshot: snapshot}
 }
 

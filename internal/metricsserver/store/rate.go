@@ -83,9 +83,9 @@ type step struct {
 	clockSet bool          // the node's clock jumped meanwhile
 }
 
-// advance returns s after one more sample. If the sample gives no usage that can be trusted,
+// advance takes s one sample further. If the sample gives no usage that can be trusted,
 // the last one stays until it is too old.
-func (st *step) advance(s Series, sample Sample) Series {
+func (st *step) advance(s *Series, sample Sample) {
 	s.UsageAge += st.elapsed
 	s.BaseAge += st.elapsed
 	if s.UsageAge > st.maxAge {
@@ -93,9 +93,9 @@ func (st *step) advance(s Series, sample Sample) Series {
 	}
 	if sample.CPU <= 0 || sample.Memory <= 0 {
 		s.Gap = gapNoSample
-		return s
+		return
 	}
-	used, window, gap := st.pair(&s, sample)
+	used, window, gap := st.pair(s, sample)
 	if gap == gapNone {
 		var usage Usage
 		if usage, gap = st.usage(sample, used, window); gap == gapNone {
@@ -104,7 +104,7 @@ func (st *step) advance(s Series, sample Sample) Series {
 	}
 	s.Gap = gap
 	if gap == gapNoProgress {
-		return s
+		return
 	}
 	switch {
 	case gap == gapReset && s.BeforeReset == nil:
@@ -113,7 +113,6 @@ func (st *step) advance(s Series, sample Sample) Series {
 		s.BeforeReset = nil
 	}
 	s.Start, s.Base, s.BaseAge = cmp.Or(sample.Start, s.Start), sample.Counter, 0
-	return s
 }
 
 // pair finds the window that a sample ends, and the core-nanoseconds used in it.

@@ -102,10 +102,13 @@ func (p *Pod) Time() (unixMilli int64, window time.Duration) {
 	return unixMilli, window
 }
 
-// series returns the Series of a container, or a zero one. p may be nil.
-func (p *Pod) series(name string) Series {
+// series returns the Series of a container that is likely at an index, or a zero one. p may be nil.
+func (p *Pod) series(likely int, name string) Series {
 	if p == nil {
 		return Series{}
+	}
+	if likely < len(p.Containers) && p.Containers[likely].Name == name {
+		return p.Containers[likely].Series
 	}
 	for _, list := range [...][]Container{p.Containers, p.Pending} {
 		if i, ok := sort.Find(len(list), func(i int) int { return strings.Compare(name, list[i].Name) }); ok {
@@ -140,9 +143,10 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 		Received: st.now,
 		Clock:    r.Clock,
 		Latency:  latency,
-		Node:     st.advance(prev.Node, r.Node),
+		Node:     prev.Node,
 		Pods:     make([]Pod, 0, min(len(prev.Pods), len(r.Containers))),
 	}
+	st.advance(&s.Node, r.Node)
 	all := make([]Container, 0, len(r.Containers)) // one allocation for every pod
 	for rest := r.Containers; len(rest) > 0; {
 		pod := Pod{Namespace: rest[0].Namespace, Name: rest[0].Pod}
@@ -151,7 +155,8 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 			c := Container{Name: rest[0].Name}
 			// Kubelets list finished containers with no memory. Nothing is kept of those.
 			if rest[0].Memory > 0 {
-				c.Series = st.advance(before.series(c.Name), rest[0].Sample)
+				c.Series = before.series(len(all)-start, c.Name)
+				st.advance(&c.Series, rest[0].Sample)
 			}
 			if c.Window > 0 {
 				all = append(all, c)

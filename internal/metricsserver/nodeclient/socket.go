@@ -1,0 +1,102 @@
+package nodeclient
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"syscall"
+)
+
+// A socketBuffer holds the usage of a node of some fifty pods.
+type socketBuffer [64 << 10]byte
+
+// A socket reads all that has arrived at once. A kubelet sends its answer in a dozen small TLS
+// records, and crypto/tls would make a system call, and cause an ACK, for each.
+//
+// It has a buffer only while that has bytes in it: a kubelet that hangs or trickles holds none.
+type socket struct {
+	net.Conn
+	raw     syscall.RawConn // nil if Conn is not plain TCP, and so is read as it is
+	buffers *sync.Pool
+
+	buffer *socketBuffer
+	unread []byte // in buffer
+}
+
+func newSocket(conn net.Conn, buffers *sync.Pool) *socket {
+	s := &socket{Conn: conn, buffers: buffers}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		s.raw, _ = tcp.SyscallConn() // fails only for a TCPConn that was not dialed
+	}
+	return s
+}
+
+func (s *socket) Read(p []byte) (int, error) {
+	if s.raw == nil {
+		return s.Conn.Read(p)
+	}
+	if len(s.unread) == 0 {
+		if err := s.fill(); err != nil {
+			return 0, err
+		}
+	}
+	n := copy(p, s.unread)
+	s.keep(s.unread[n:])
+	return n, nil
+}
+
+// fill waits until there is something to read.
+func (s *socket) fill() error {
+	var failed error
+	err := s.raw.Read(func(fd uintptr) (done bool) {
+		s.buffer = borrow[socketBuffer](s.buffers)
+		var n int
+		for failed = syscall.EINTR; errors.Is(failed, syscall.EINTR); {
+			n, failed = syscall.Read(int(fd), s.buffer[:])
+		}
+		s.keep(s.buffer[:max(n, 0)])
+		return !errors.Is(failed, syscall.EAGAIN)
+	})
+	switch {
+	case err != nil:
+		return err
+	case failed != nil:
+		return &net.OpError{Op: "read", Net: "tcp", Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: os.NewSyscallError("read", failed)}
+	case len(s.unread) == 0:
+		return io.EOF
+	}
+	return nil
+}
+
+// keep notes what is unread, and gives the buffer back if nothing is.
+func (s *socket) keep(unread []byte) {
+	if s.unread = unread; len(unread) == 0 {
+		s.buffers.Put(s.buffer)
+		s.buffer, s.unread = nil, nil
+	}
+}
+
+// A recordConn ends every Read with a TLS record at the latest. crypto/tls keeps a buffer for as
+// long as the connection lasts, and doubles it to some three records if it can read beyond one.
+type recordConn struct {
+	net.Conn
+	header [5]byte // type, version and length (RFC 8446, 5.1)
+	filled int     // of header
+	left   int     // of the payload
+}
+
+func (c *recordConn) Read(p []byte) (int, error) {
+	if c.left > 0 {
+		n, err := c.Conn.Read(p[:min(len(p), c.left)])
+		c.left -= n
+		return n, err
+	}
+	n, err := c.Conn.Read(p[:min(len(p), len(c.header)-c.filled)])
+	if c.filled += copy(c.header[c.filled:], p[:n]); c.filled == len(c.header) {
+		c.filled, c.left = 0, int(binary.BigEndian.Uint16(c.header[3:]))
+	}
+	return n, err
+}

@@ -1,0 +1,81 @@
+package nodeclient
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+)
+
+func socketPair(t *testing.T) (*socket, *net.TCPConn) {
+	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	check(t, err)
+	defer listener.Close()
+	ours, err := net.DialTCP("tcp", nil, listener.Addr().(*net.TCPAddr))
+	check(t, err)
+	t.Cleanup(func() { ours.Close() })
+	peer, err := listener.AcceptTCP()
+	check(t, err)
+	t.Cleanup(func() { peer.Close() })
+	return newSocket(ours, new(sync.Pool)), peer
+}
+
+func TestSocketIsAReader(t *testing.T) {
+	s, peer := socketPair(t)
+	sent := bytes.Repeat([]byte("0123456"), len(socketBuffer{}))
+	go func() {
+		defer peer.Close()
+		_, _ = peer.Write(sent) // the reader notices
+	}()
+	check(t, iotest.TestReader(s, sent))
+}
+
+func TestSocketWaitsWithoutABuffer(t *testing.T) {
+	s, peer := socketPair(t)
+	_, err := peer.Write([]byte("a trickle"))
+	check(t, err)
+	check(t, s.SetReadDeadline(time.Now().Add(50*time.Millisecond)))
+	if _, err := io.ReadAll(s); !errors.Is(err, os.ErrDeadlineExceeded) || s.buffer != nil {
+		t.Errorf("error %v; holds a buffer: %t", err, s.buffer != nil)
+	}
+}
+
+func TestSocketReset(t *testing.T) {
+	s, peer := socketPair(t)
+	check(t, errors.Join(peer.SetLinger(0), peer.Close()))
+	if _, err := io.ReadAll(s); !errors.Is(err, syscall.ECONNRESET) || explain("", err).Reason != scrapestatus.Unreachable {
+		t.Errorf("got %v, want a reset that counts as an error of the network", err)
+	}
+}
+
+func TestRecordConnStopsAtEachRecord(t *testing.T) {
+	ours, peer := net.Pipe()
+	go func() {
+		defer peer.Close()
+		for _, packet := range []string{"hhh\x00\x03abc" + "hhh\x00\x00" + "hhh\x01", "\x00" + strings.Repeat("x", 256) + "hh"} {
+			_, _ = io.WriteString(peer, packet) // the reader notices
+		}
+	}()
+	var sizes []int
+	for c := (recordConn{Conn: ours}); ; {
+		n, err := c.Read(make([]byte, 200))
+		if err != nil {
+			break
+		}
+		sizes = append(sizes, n)
+	}
+	if diff := cmp.Diff(sizes, []int{5, 3, 5, 4, 1, 200, 56, 2}); diff != "" {
+		t.Errorf("bytes in each read (-got +want):\n%s", diff)
+	}
+}
