@@ -474,3 +474,16 @@ func BenchmarkList(b *testing.B) {
 		})
 	}
 }
+
+func TestTimesAreWrittenAsByPackageTime(t *testing.T) {
+	for d := -time.Second; d < 62*time.Second; d += time.Millisecond / 2 {
+		if got, want := string(appendDuration(nil, d)), `"`+d.String()+`"`; got != want {
+			t.Fatalf("got %s, want %s", got, want)
+		}
+	}
+	for at := time.Unix(0, 0).In(time.FixedZone("", 3600)); at.Year() < 9999; at = at.Add(9_999_991 * time.Second) {
+		if got, want := string(appendTime(nil, at)), `"`+at.UTC().Format(time.RFC3339)+`"`; got != want {
+			t.Fatalf("got %s, want %s", got, want)
+		}
+	}
+}

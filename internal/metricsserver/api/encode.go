@@ -56,12 +56,38 @@ func appendTypeMeta(b []byte, kind schema.GroupVersionKind) []byte {
 	return b
 }
 
+// appendTime appends RFC 3339 in UTC, for the years 0 to 9999. AppendFormat and
+// Duration.String would be a seventh of the cost of encoding a list.
 func appendTime(b []byte, t time.Time) []byte {
-	return append(t.UTC().AppendFormat(append(b, '"'), time.RFC3339), '"')
+	t = t.UTC()
+	year, month, day := t.Date()
+	hour, minute, second := t.Clock()
+	pair := func(b []byte, n int) []byte { return append(b, '0'+byte(n)/10, '0'+byte(n)%10) }
+	b = pair(pair(append(b, '"'), year/100), year%100)
+	b = pair(append(b, '-'), int(month))
+	b = pair(append(b, '-'), day)
+	b = pair(append(b, 'T'), hour)
+	b = pair(append(b, ':'), minute)
+	return append(pair(append(b, ':'), second), 'Z', '"')
 }
 
+// appendDuration appends d.String() in quotes. A window is whole milliseconds.
 func appendDuration(b []byte, d time.Duration) []byte {
-	return append(append(append(b, '"'), d.String()...), '"')
+	b = append(b, '"')
+	if d < time.Second || d >= time.Minute || d%time.Millisecond != 0 {
+		return append(append(b, d.String()...), '"')
+	}
+	millis := uint(d.Milliseconds())
+	if millis >= 10_000 {
+		b = append(b, '0'+byte(millis/10_000))
+	}
+	if b = append(b, '0'+byte(millis/1000%10)); millis%1000 != 0 {
+		b = append(b, '.')
+	}
+	for rest := millis % 1000; rest != 0; rest = rest % 100 * 10 {
+		b = append(b, '0'+byte(rest/100))
+	}
+	return append(b, 's', '"')
 }
 
 // The suffixes of quantities, as far as an int64 reaches.
