@@ -1,5 +1,5 @@
 // Command metrics measures Holdfast's metrics server beside upstream's. Each runs as a
-// process of its own, one after the other, against the same simulated kubelets and API
+// process of its own, in turn and several times, against the same simulated kubelets and API
 // server, with the same flags and the same requests. `bench/run metrics` builds both.
 package main
 
@@ -23,7 +23,7 @@ type options struct {
 	holdfast, upstream, page string
 	sizes                    []int
 	resolution, load         time.Duration
-	rounds, volumeNodes      int
+	runs, rounds             int
 }
 
 func main() {
@@ -34,7 +34,7 @@ func main() {
 	flag.DurationVar(&o.resolution, "resolution", 10*time.Second, "the servers' --metric-resolution")
 	flag.IntVar(&o.rounds, "rounds", 2, "periods over which scraping is measured")
 	flag.DurationVar(&o.load, "load", 400*time.Millisecond, "how long each request is repeated")
-	flag.IntVar(&o.volumeNodes, "volume-nodes", 100, "the size at which ours is also measured with volumes")
+	flag.IntVar(&o.runs, "runs", 3, "how often each server is started and measured at each size")
 	flag.Func("nodes", "cluster `sizes`, ascending (default 100,1000,5000)", func(list string) error {
 		o.sizes = nil
 		for text := range strings.SplitSeq(list, ",") {
@@ -54,9 +54,12 @@ func main() {
 }
 
 func run(o *options) error {
+	if o.runs < 1 {
+		return fmt.Errorf("-runs is %d, and must be at least 1", o.runs)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	head, err := page.Head("metrics", fmt.Sprintf("Scraping every %s, mean of %d", o.resolution, o.rounds))
+	head, err := page.Head("metrics", fmt.Sprintf("Scraping every %s; medians of %d runs, each of %d", o.resolution, o.runs, o.rounds))
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -58,17 +57,21 @@ func queries(nodes int) []query {
 	return list
 }
 
-// A comparison is the results at one size.
+// A comparison is the results at one size, by run. The speed of a shared machine drifts by a
+// third within minutes, so one run says little.
 type comparison struct {
 	nodes          int
-	ours, upstream *result
-	volumes        *result // ours, with volumes collected at every scrape; may be nil
+	ours, upstream runs
+	volumes        runs // ours, with volumes collected at every scrape
 }
 
 // A result is what one server took.
 type result struct {
+	nodes               int
 	ready, cpuPerScrape time.Duration
 	steady, peak        int64 // resident bytes
+	listMemory          int64 // resident bytes above steady, at most, while all pods are listed
+	readyNodes          int   // served once it said that it was ready
 	correct             int   // containers served with the simulated usage
 	loads               []load
 }
@@ -88,17 +91,26 @@ func compare(ctx context.Context, o *options, nodes int, log *slog.Logger) (comp
 		return comparison{}, err
 	}
 	defer cluster.close()
-	c, t := comparison{nodes: nodes}, trial{options: o, cluster: cluster, log: log}
-	if c.ours, err = t.run(ctx, queries(nodes), o.holdfast, "--volume-metric-resolution=0"); err != nil {
-		return c, err
+	c, t := comparison{nodes: nodes}, trial{options: o, cluster: cluster, log: log, result: result{nodes: nodes}}
+	servers := []struct {
+		results *runs
+		queries []query
+		command []string
+	}{
+		{&c.volumes, nil, []string{o.holdfast, "--volume-metric-resolution=" + o.resolution.String()}},
+		{&c.ours, queries(nodes), []string{o.holdfast, "--volume-metric-resolution=0"}},
+		{&c.upstream, queries(nodes), []string{o.upstream}},
 	}
-	if c.upstream, err = t.run(ctx, queries(nodes), o.upstream); err != nil {
-		return c, err
+	for range o.runs {
+		for _, s := range servers {
+			r, err := t.run(ctx, s.queries, s.command...)
+			if err != nil {
+				return c, err
+			}
+			*s.results = append(*s.results, r)
+		}
 	}
-	if nodes == o.volumeNodes {
-		c.volumes, err = t.run(ctx, nil, o.holdfast, "--volume-metric-resolution="+o.resolution.String())
-	}
-	return c, err
+	return c, nil
 }
 
 // A trial is one server's time on a cluster.
@@ -131,31 +143,52 @@ func (t trial) run(ctx context.Context, queries []query, command ...string) (*re
 	return &t.result, os.RemoveAll(dir)
 }
 
-func (t *trial) measure(ctx context.Context, queries []query) (err error) {
+func (t *trial) measure(ctx context.Context, queries []query) error {
 	start := time.Now()
 	if err := t.server.awaitReady(ctx); err != nil {
 		return err
 	}
 	t.result.ready = time.Since(start)
+	var nodes v1beta1.NodeMetricsList
+	if err := t.server.decode(ctx, group+"/nodes", &nodes); err != nil {
+		return err
+	}
+	t.result.readyNodes = len(nodes.Items)
 	t.log.Info("ready; measuring scrapes", "took", t.result.ready, "url", t.server.url)
 	retry.Sleep(ctx, t.resolution) // to settle
 	if err := t.measureScrapes(ctx); err != nil {
 		return err
 	}
+	if len(queries) == 0 {
+		return nil
+	}
 	t.log.Info("measuring requests")
+	return t.measureRequests(ctx, queries)
+}
+
+func (t *trial) measureRequests(ctx context.Context, queries []query) error {
+	starting, err := t.server.takePeak()
+	if err != nil {
+		return err
+	}
 	if t.result.correct, err = t.countCorrect(ctx); err != nil {
 		return err
 	}
-	for i, q := range queries {
-		lasts := t.load
-		if i == 0 { // is in the overview: long enough for upstream's collections, which are seconds apart
-			lasts = t.resolution
-		}
-		if err := t.measureQuery(ctx, q, lasts); err != nil {
+	// The first is in the overview: long enough for upstream's collections, which are seconds apart.
+	if err := t.measureQuery(ctx, queries[0], t.resolution); err != nil {
+		return err
+	}
+	listing, err := t.server.takePeak()
+	if err != nil {
+		return err
+	}
+	for _, q := range queries[1:] {
+		if err := t.measureQuery(ctx, q, t.load); err != nil {
 			return err
 		}
 	}
-	t.result.peak, err = t.server.memory("VmHWM")
+	rest, err := t.server.takePeak()
+	t.result.listMemory, t.result.peak = listing-t.result.steady, max(starting, listing, rest)
 	return err
 }
 
@@ -198,18 +231,8 @@ func (t *trial) measureScrapes(ctx context.Context) error {
 
 // countCorrect checks the work: a server that drops samples would look cheap.
 func (t *trial) countCorrect(ctx context.Context) (n int, err error) {
-	var (
-		body     bytes.Buffer
-		envelope runtime.Unknown
-		list     v1beta1.PodMetricsList
-	)
-	if _, err := t.server.get(ctx, query{path: group + "/pods", accept: runtime.ContentTypeProtobuf}, &body); err != nil {
-		return 0, err
-	}
-	if err := envelope.Unmarshal(bytes.TrimPrefix(body.Bytes(), []byte("k8s\x00"))); err != nil {
-		return 0, err
-	}
-	if err := list.Unmarshal(envelope.Raw); err != nil {
+	var list v1beta1.PodMetricsList
+	if err := t.server.decode(ctx, group+"/pods", &list); err != nil {
 		return 0, err
 	}
 	for i := range list.Items {

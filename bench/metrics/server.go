@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/holdfast-dev/holdfast/internal/retry"
 )
@@ -115,6 +117,19 @@ func (s *server) get(ctx context.Context, q query, body io.Writer) (int64, error
 	return io.Copy(struct{ io.Writer }{body}, response.Body)
 }
 
+// decode gets an object in protobuf.
+func (s *server) decode(ctx context.Context, path string, into interface{ Unmarshal([]byte) error }) error {
+	var body bytes.Buffer
+	if _, err := s.get(ctx, query{path: path, accept: runtime.ContentTypeProtobuf}, &body); err != nil {
+		return err
+	}
+	var envelope runtime.Unknown
+	if err := envelope.Unmarshal(bytes.TrimPrefix(body.Bytes(), []byte("k8s\x00"))); err != nil {
+		return err
+	}
+	return into.Unmarshal(envelope.Raw)
+}
+
 // cpu reads the process's CPU clock (clock_getcpuclockid(3)); /proc counts only in ticks.
 func (s *server) cpu() (time.Duration, error) {
 	const scheduledTime = 2
@@ -136,4 +151,13 @@ func (s *server) memory(field string) (int64, error) {
 	var kibibytes int64
 	_, err = fmt.Sscan(value, &kibibytes)
 	return kibibytes << 10, err
+}
+
+// takePeak returns the most resident bytes since it was last called; see proc_pid_clear_refs(5).
+func (s *server) takePeak() (int64, error) {
+	peak, err := s.memory("VmHWM")
+	if err != nil {
+		return 0, err
+	}
+	return peak, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", s.cmd.Process.Pid), []byte("5"), 0)
 }

@@ -3,8 +3,8 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
-	"time"
 )
 
 const (
@@ -12,43 +12,56 @@ const (
 	extrapolatedNodes = 15_000
 )
 
+// runs are the results of one server at one size.
+type runs []*result
+
+func (rs runs) median(of func(*result) float64) float64 {
+	var values []float64
+	for _, r := range rs {
+		values = append(values, of(r))
+	}
+	slices.Sort(values)
+	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
+}
+
 // A figure is one row of the overview.
 type figure struct {
 	name   string
-	of     func(r *result, nodes int) float64
+	of     func(*result) float64
 	format func(float64) string
 }
 
 var (
-	cpuPerRound  = figure{"CPU per round", func(r *result, nodes int) float64 { return float64(r.cpuPerScrape) * float64(nodes) }, duration[float64]}
-	steadyMemory = figure{"steady memory", func(r *result, _ int) float64 { return float64(r.steady) }, size[float64]}
-	cpuPerList   = figure{"CPU per list of all pods", func(r *result, _ int) float64 { return float64(r.loads[0].cpu) }, duration[float64]}
+	cpuPerRound  = figure{"CPU per round", func(r *result) float64 { return float64(r.cpuPerScrape) * float64(r.nodes) }, duration}
+	steadyMemory = figure{"steady memory", func(r *result) float64 { return float64(r.steady) }, size}
+	cpuPerList   = figure{"CPU per list of all pods", func(r *result) float64 { return float64(r.loads[0].cpu) }, duration}
 	overview     = []figure{
 		cpuPerRound,
-		{"CPU per container", func(r *result, _ int) float64 { return float64(r.cpuPerScrape) / containersPerNode }, duration[float64]},
-		{"time to ready", func(r *result, _ int) float64 { return float64(r.ready) }, duration[float64]},
+		{"CPU per container", func(r *result) float64 { return float64(r.cpuPerScrape) / containersPerNode }, duration},
+		{"time to ready", func(r *result) float64 { return float64(r.ready) }, duration},
+		{"nodes served when ready", func(r *result) float64 { return float64(r.readyNodes) }, count},
 		steadyMemory,
-		{"peak memory", func(r *result, _ int) float64 { return float64(r.peak) }, size[float64]},
+		{"peak memory", func(r *result) float64 { return float64(r.peak) }, size},
 		cpuPerList,
-		{"containers served correctly", func(r *result, _ int) float64 { return float64(r.correct) }, func(n float64) string { return fmt.Sprintf("%.0f", n) }},
+		{"memory added by such lists", func(r *result) float64 { return float64(r.listMemory) }, size},
+		{"containers served correctly", func(r *result) float64 { return float64(r.correct) }, count},
 	}
 )
 
 func tables(all []comparison) string {
 	var b strings.Builder
-	b.WriteString("| nodes | measured | Holdfast | upstream | upstream ÷ Holdfast |\n|--:|---|--:|--:|--:|\n")
+	b.WriteString("| nodes | measured | Holdfast | upstream | upstream ÷ Holdfast | in each run |\n|--:|---|--:|--:|--:|--:|\n")
 	for _, c := range all {
 		for _, f := range overview {
-			ours, theirs := f.of(c.ours, c.nodes), f.of(c.upstream, c.nodes)
-			fmt.Fprintf(&b, "| %d | %s | %s | %s | %.1f |\n", c.nodes, f.name, f.format(ours), f.format(theirs), theirs/ours)
+			var each []string
+			for i := range c.ours {
+				each = append(each, ratio(f.of(c.upstream[i]), f.of(c.ours[i])))
+			}
+			ours, theirs := c.ours.median(f.of), c.upstream.median(f.of)
+			fmt.Fprintf(&b, "| %d | %s | %s | %s | %s | %s |\n", c.nodes, f.name, f.format(ours), f.format(theirs), ratio(theirs, ours), strings.Join(each, ", "))
 		}
 	}
-	for _, c := range all {
-		if c.volumes != nil {
-			fmt.Fprintf(&b, "\nVolumes and ephemeral storage, which upstream lacks, are off above. At %d nodes they add %s of CPU per node each time\nthey are collected (by default once a minute), and steady memory is %s.\n",
-				c.nodes, duration(c.volumes.cpuPerScrape-c.ours.cpuPerScrape), size(c.volumes.steady))
-		}
-	}
+	volumes(&b, all)
 	if n := len(all); n > 1 {
 		extrapolate(&b, all[n-2], all[n-1])
 	}
@@ -58,11 +71,20 @@ func tables(all []comparison) string {
 	return b.String()
 }
 
+func volumes(w io.Writer, all []comparison) {
+	fmt.Fprint(w, "\nVolumes and ephemeral storage, which upstream lacks, are off above. By default they are collected once a minute:\n\n",
+		"| nodes | CPU per node and collection | steady memory | upstream's memory ÷ that |\n|--:|--:|--:|--:|\n")
+	for _, c := range all {
+		cpu, memory := c.volumes.median(cpuPerRound.of)-c.ours.median(cpuPerRound.of), c.volumes.median(steadyMemory.of)
+		fmt.Fprintf(w, "| %d | %s | %s | %s |\n", c.nodes, duration(cpu/float64(c.nodes)), size(memory), ratio(c.upstream.median(steadyMemory.of), memory))
+	}
+}
+
 func extrapolate(w io.Writer, small, large comparison) {
 	fmt.Fprintf(w, "\n**Not measured:** %d nodes, on the line through %d and %d.\n\n| extrapolated | Holdfast | upstream |\n|---|--:|--:|\n", extrapolatedNodes, small.nodes, large.nodes)
 	for _, f := range []figure{cpuPerRound, steadyMemory, cpuPerList} {
-		line := func(a, b *result) string {
-			from, to := f.of(a, small.nodes), f.of(b, large.nodes)
+		line := func(a, b runs) string {
+			from, to := a.median(f.of), b.median(f.of)
 			return f.format(from + (to-from)*float64(extrapolatedNodes-small.nodes)/float64(large.nodes-small.nodes))
 		}
 		fmt.Fprintf(w, "| %s | %s | %s |\n", f.name, line(small.ours, large.ours), line(small.upstream, large.upstream))
@@ -71,31 +93,53 @@ func extrapolate(w io.Writer, small, large comparison) {
 
 func requests(w io.Writer, c comparison) {
 	fmt.Fprintf(w, "\nRequests at %d nodes, Holdfast / upstream:\n\n| request | clients | p50 | p99 | CPU | size | requests |\n|---|--:|--:|--:|--:|--:|--:|\n", c.nodes)
-	for i, a := range c.ours.loads {
-		b := c.upstream.loads[i]
-		fmt.Fprintf(w, "| %s | %d | %s / %s | %s / %s | %s / %s | %s / %s | %s / %s |\n", a.name, a.clients,
-			duration(a.p50), duration(b.p50), duration(a.p99), duration(b.p99), duration(a.cpu), duration(b.cpu), size(a.bytes), size(b.bytes), a.count(), b.count())
+	for i, l := range c.ours[0].loads {
+		fmt.Fprintf(w, "| %s | %d |", l.name, l.clients)
+		for _, f := range []figure{
+			{of: func(r *result) float64 { return float64(r.loads[i].p50) }, format: duration},
+			{of: func(r *result) float64 { return float64(r.loads[i].p99) }, format: duration},
+			{of: func(r *result) float64 { return float64(r.loads[i].cpu) }, format: duration},
+			{of: func(r *result) float64 { return float64(r.loads[i].bytes) }, format: size},
+		} {
+			fmt.Fprintf(w, " %s / %s |", f.format(c.ours.median(f.of)), f.format(c.upstream.median(f.of)))
+		}
+		fmt.Fprintf(w, " %s / %s |\n", c.ours.requests(i), c.upstream.requests(i))
 	}
 }
 
-func (l load) count() string {
-	if l.failed > 0 {
-		return fmt.Sprintf("%d (%d failed)", l.requests, l.failed)
+// requests counts those of one query in all runs.
+func (rs runs) requests(query int) string {
+	var made, failed int
+	for _, r := range rs {
+		made, failed = made+r.loads[query].requests, failed+r.loads[query].failed
 	}
-	return fmt.Sprint(l.requests)
+	if failed > 0 {
+		return fmt.Sprintf("%d (%d failed)", made, failed)
+	}
+	return fmt.Sprint(made)
 }
 
-func duration[T float64 | time.Duration](nanoseconds T) string {
-	if nanoseconds <= 0 {
-		return "–" // a difference that is lost in the noise
+// lost stands for a difference that is lost in the noise.
+const lost = "–"
+
+func ratio(a, b float64) string {
+	if a <= 0 || b <= 0 {
+		return lost
 	}
-	return scaled(float64(nanoseconds), "ns", "µs", "ms", "s")
+	return fmt.Sprintf("%.1f", a/b)
 }
 
-func size[T float64 | int64](bytes T) string { return scaled(float64(bytes), "B", "kB", "MB", "GB") }
+func count(n float64) string { return fmt.Sprintf("%.0f", n) }
+
+func duration(nanoseconds float64) string { return scaled(nanoseconds, "ns", "µs", "ms", "s") }
+
+func size(bytes float64) string { return scaled(bytes, "B", "kB", "MB", "GB") }
 
 // scaled gives three digits, in the unit that fits.
 func scaled(n float64, units ...string) string {
+	if n <= 0 {
+		return lost
+	}
 	for n >= 999.5 && len(units) > 1 {
 		n, units = n/1000, units[1:]
 	}
