@@ -24,6 +24,8 @@ import (
 type Host struct {
 	CgroupV2 bool     // all controllers are in the unified hierarchy
 	Swaps    []string // files and devices to which memory is swapped
+	// NoSwapControl says that the memory controller of cgroup v2 cannot limit swap.
+	NoSwapControl bool
 	// Untuned are those of tunables that the kernel has at another value.
 	Untuned []string
 }
@@ -41,7 +43,17 @@ func Read() (Host, error) {
 	if err != nil && !errors.Is(err, os.ErrNotExist) { // a kernel without swap has no such file
 		return Host{}, fmt.Errorf("see whether the machine swaps: %w", err)
 	}
-	return Host{CgroupV2: cgroups.IsCgroup2UnifiedMode(), Swaps: parseSwaps(swaps), Untuned: untuned(os.DirFS("/proc/sys"))}, nil
+	return Host{
+		CgroupV2: cgroups.IsCgroup2UnifiedMode(), Swaps: parseSwaps(swaps),
+		NoSwapControl: lacksSwapControl(os.DirFS("/sys/fs/cgroup")), Untuned: untuned(os.DirFS("/proc/sys")),
+	}, nil
+}
+
+// lacksSwapControl goes by the groups below the root, which has no limits itself.
+func lacksSwapControl(hierarchy fs.FS) bool {
+	memory, _ := fs.Glob(hierarchy, "*/memory.max") // fails only for a bad pattern
+	swap, _ := fs.Glob(hierarchy, "*/memory.swap.max")
+	return len(memory) > 0 && len(swap) == 0
 }
 
 func untuned(sysctls fs.FS) []string {
@@ -90,6 +102,9 @@ func (h Host) Warnings() []string {
 	}
 	if !h.CgroupV2 && len(h.Swaps) > 0 {
 		all = append(all, "pods may be swapped out: only cgroup v2 keeps them from that")
+	}
+	if h.NoSwapControl && len(h.Swaps) > 0 {
+		all = append(all, "pods may be swapped out, as the kernel does not account for swap: boot with the kernel parameter swapaccount=1")
 	}
 	if len(h.Untuned) > 0 {
 		all = append(all, h.tune())

@@ -51,6 +51,22 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
+func TestWarnsWithoutSwapControl(t *testing.T) {
+	for _, c := range []struct {
+		hierarchy fstest.MapFS
+		warnings  int
+	}{
+		{fstest.MapFS{"init.scope/memory.max": {}}, 1},
+		{fstest.MapFS{"init.scope/memory.max": {}, "init.scope/memory.swap.max": {}}, 0},
+		{fstest.MapFS{"cgroup.procs": {}}, 0}, // there is no telling
+	} {
+		host := Host{CgroupV2: true, Swaps: []string{"/swap"}, NoSwapControl: lacksSwapControl(c.hierarchy)}
+		if got := host.Warnings(); len(got) != c.warnings {
+			t.Errorf("with %v: got %q, want %d warnings", c.hierarchy, got, c.warnings)
+		}
+	}
+}
+
 func TestKernelDefaults(t *testing.T) {
 	host := Host{CgroupV2: true, Untuned: untuned(fstest.MapFS{
 		"vm/overcommit_memory": {Data: []byte("0\n")}, "vm/panic_on_oom": {Data: []byte("0\n")}, "kernel/panic": {Data: []byte("1\n")},
