@@ -15,6 +15,11 @@ func Slot(key string, t time.Time, period time.Duration) time.Time {
 	hash := fnv.New32a()
 	_, _ = hash.Write([]byte(key)) // never fails
 	phase := period / Slots * time.Duration(hash.Sum32()%Slots)
-	past := ((time.Duration(t.UnixNano())-phase)%period + period) % period
-	return t.Add(period - past)
+	return Align(t.Add(time.Nanosecond), period, phase)
+}
+
+// Align returns the first time from t on that is phase past a multiple of unit, by the wall
+// clock. It keeps t's monotonic reading.
+func Align(t time.Time, unit, phase time.Duration) time.Time {
+	return t.Add(((phase-time.Duration(t.UnixNano()))%unit + unit) % unit)
 }

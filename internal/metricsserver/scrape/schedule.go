@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/retry"
+	"github.com/holdfast-dev/holdfast/internal/wake"
 )
 
 const (
@@ -33,13 +34,8 @@ func (s schedule) phase(node string, d time.Duration) time.Duration {
 	return time.Duration(int64(d) / slots * slot)
 }
 
-// align returns the first time from t on that is phase past a multiple of unit.
-func align(t time.Time, unit, phase time.Duration) time.Time {
-	return t.Add(((phase-time.Duration(t.UnixNano()))%unit + unit) % unit)
-}
-
 // soon rounds t up to half the shortest slot, so that work out of turn is done together too.
-func (s schedule) soon(t time.Time) time.Time { return align(t, s.period/maxSlots/2, 0) }
+func (s schedule) soon(t time.Time) time.Time { return wake.Align(t, s.period/maxSlots/2, 0) }
 
 // first returns when to scrape a new node.
 func (s schedule) first(node string, now time.Time) time.Time {
@@ -65,7 +61,7 @@ func (s schedule) regular(node string, last time.Time) time.Time {
 
 // turn returns the node's first turn from t on.
 func (s schedule) turn(node string, t time.Time) time.Time {
-	return align(t, s.period, s.phase(node, s.period))
+	return wake.Align(t, s.period, s.phase(node, s.period))
 }
 
 // afterFailure returns when to try again, after so many consecutive failures.

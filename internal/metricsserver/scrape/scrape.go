@@ -71,6 +71,7 @@ type Scraper struct {
 	nodes   map[string]*node
 	waiting queue         // those of nodes that have no work under way
 	began   time.Time     // of the first scrape
+	lag     time.Duration // the longest that a visit due in the first period waited for its start
 	warm    bool          // the start is over
 	slowest time.Duration // of the scrapes in this period
 }
@@ -217,6 +218,9 @@ func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
 			s.began = now
 		}
 		n := heap.Pop(&s.waiting).(*node)
+		if n.due.Sub(s.began) < s.cfg.Resolution {
+			s.lag = max(s.lag, now.Sub(n.due))
+		}
 		visitCtx, cancel := context.WithCancel(ctx)
 		v := &visit{Scraper: s, schedule: s.scheduleLocked(), name: n.name, target: n.target, history: n.history, due: n.due, start: now}
 		n.cancel, n.due = cancel, time.Time{}
@@ -273,7 +277,7 @@ func (s *Scraper) Ready() error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.warm && (s.began.IsZero() || time.Since(s.began) < s.cfg.Resolution) {
+	if !s.warm && s.inFirstPeriodLocked() {
 		missing := 0
 		for name := range s.nodes {
 			r, known := s.cfg.Store.Record(name)
@@ -287,4 +291,11 @@ func (s *Scraper) Ready() error {
 	}
 	s.warm = true
 	return nil
+}
+
+// inFirstPeriodLocked goes by how far the queue has got: the time that nodes spend waiting for
+// a processor does not count.
+func (s *Scraper) inFirstPeriodLocked() bool {
+	end := s.began.Add(s.lag + s.cfg.Resolution)
+	return s.began.IsZero() || time.Now().Before(end) || len(s.waiting) > 0 && s.waiting[0].due.Before(end)
 }

@@ -26,7 +26,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const period = 15 * time.Second
 
-// A fixture is a running Scraper, and its client, log and recorder of events. The tests in
+// A fixture is a Scraper, and its client, log and recorder of events. The tests in
 // test/scraping use the real client.
 type fixture struct {
 	*Scraper
@@ -43,20 +43,25 @@ type fixture struct {
 	told      []string
 }
 
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{
+		t: t, store: store.New(store.Config{Resolution: period, DiskResolution: time.Minute}), registry: prometheus.NewPedanticRegistry(), began: time.Now(),
+		faults: map[string]scrapestatus.Reason{}, calls: map[string][]time.Duration{}, connected: map[string]bool{},
+	}
+	f.Scraper = New(Config{
+		Store: f.store, Client: f, Resolution: period, DiskResolution: time.Minute, Timeout: 10 * time.Second,
+		Owns: func(string) bool { return !f.disowned.Load() },
+		Event: func(t *store.Target, kind, reason, message string) {
+			fmt.Fprintln(f, "event", t.Name, kind, reason, message)
+		},
+		Registerer: f.registry, Log: slog.New(slog.NewTextHandler(f, nil)),
+	})
+	return f
+}
+
 func scenario(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{
-			t: t, store: store.New(store.Config{Resolution: period, DiskResolution: time.Minute}), registry: prometheus.NewPedanticRegistry(), began: time.Now(),
-			faults: map[string]scrapestatus.Reason{}, calls: map[string][]time.Duration{}, connected: map[string]bool{},
-		}
-		f.Scraper = New(Config{
-			Store: f.store, Client: f, Resolution: period, DiskResolution: time.Minute, Timeout: 10 * time.Second,
-			Owns: func(string) bool { return !f.disowned.Load() },
-			Event: func(t *store.Target, kind, reason, message string) {
-				fmt.Fprintln(f, "event", t.Name, kind, reason, message)
-			},
-			Registerer: f.registry, Log: slog.New(slog.NewTextHandler(f, nil)),
-		})
+		f := newFixture(t)
 		stop := runtest.Start(t, f.Run)
 		test(t, f)
 		if stop(); len(f.connected) > 0 {
@@ -203,6 +208,25 @@ func TestReadyWithinOnePeriod(t *testing.T) {
 		if f.add("new"); f.Ready() != nil {
 			t.Errorf("a new node ends readiness: %v", f.Ready())
 		}
+	})
+}
+
+func TestStartThatIsShortOfProcessors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.add(names(80)...)
+		for f.Ready() != nil {
+			if wait(time.Second); time.Since(f.began) > 5*period {
+				t.Fatal(f.Ready())
+			}
+			var visits sync.WaitGroup
+			f.pass(t.Context(), &visits)
+			visits.Wait()
+		}
+		if took := time.Since(f.began); took < 2*period {
+			t.Errorf("ready after %s: the visits were not paced", took)
+		}
+		f.exposes(`metrics_server_storage_points{type="node"} 80`)
 	})
 }
 
