@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -69,10 +70,11 @@ type comparison struct {
 type result struct {
 	nodes               int
 	ready, cpuPerScrape time.Duration
-	steady, peak        int64 // resident bytes
-	listMemory          int64 // resident bytes above steady, at most, while all pods are listed
-	readyNodes          int   // served once it said that it was ready
-	correct             int   // containers served with the simulated usage
+	steady, peak        int64   // resident bytes
+	listMemory          int64   // how far resident bytes rise while all pods are listed
+	busyScrapes         float64 // in a period, while requests are measured
+	readyNodes          int     // served once it said that it was ready
+	correct             int     // containers served with the simulated usage
 	loads               []load
 }
 
@@ -109,6 +111,7 @@ func compare(ctx context.Context, o *options, nodes int, log *slog.Logger) (comp
 			}
 			*s.results = append(*s.results, r)
 		}
+		slices.Reverse(servers)
 	}
 	return c, nil
 }
@@ -143,7 +146,7 @@ func (t trial) run(ctx context.Context, queries []query, command ...string) (*re
 	return &t.result, os.RemoveAll(dir)
 }
 
-func (t *trial) measure(ctx context.Context, queries []query) error {
+func (t *trial) measure(ctx context.Context, queries []query) (err error) {
 	start := time.Now()
 	if err := t.server.awaitReady(ctx); err != nil {
 		return err
@@ -159,8 +162,11 @@ func (t *trial) measure(ctx context.Context, queries []query) error {
 	if err := t.measureScrapes(ctx); err != nil {
 		return err
 	}
+	if t.result.correct, err = t.countCorrect(ctx); err != nil {
+		return err
+	}
 	if len(queries) == 0 {
-		return nil
+		return t.checkVolumes(ctx)
 	}
 	t.log.Info("measuring requests")
 	return t.measureRequests(ctx, queries)
@@ -171,9 +177,11 @@ func (t *trial) measureRequests(ctx context.Context, queries []query) error {
 	if err != nil {
 		return err
 	}
-	if t.result.correct, err = t.countCorrect(ctx); err != nil {
+	before, err := t.server.memory("VmRSS")
+	if err != nil {
 		return err
 	}
+	began, scrapes := time.Now(), t.cluster.scrapes()
 	// The first is in the overview: long enough for upstream's collections, which are seconds apart.
 	if err := t.measureQuery(ctx, queries[0], t.resolution); err != nil {
 		return err
@@ -187,8 +195,9 @@ func (t *trial) measureRequests(ctx context.Context, queries []query) error {
 			return err
 		}
 	}
+	t.result.busyScrapes = float64(t.cluster.scrapes()-scrapes) * t.resolution.Seconds() / time.Since(began).Seconds()
 	rest, err := t.server.takePeak()
-	t.result.listMemory, t.result.peak = listing-t.result.steady, max(starting, listing, rest)
+	t.result.listMemory, t.result.peak = listing-before, max(starting, listing, rest)
 	return err
 }
 
@@ -243,6 +252,18 @@ func (t *trial) countCorrect(ctx context.Context) (n int, err error) {
 		}
 	}
 	return n, nil
+}
+
+// checkVolumes checks the work of a server that is measured for its volumes alone.
+func (t *trial) checkVolumes(ctx context.Context) error {
+	var page strings.Builder
+	if _, err := t.server.get(ctx, query{path: "/metrics/storage"}, &page); err != nil {
+		return err
+	}
+	if got, want := strings.Count(page.String(), "pod_ephemeral_storage_used_bytes{"), t.result.nodes*podsPerNode; got != want {
+		return fmt.Errorf("the storage of %d pods is served, not of %d", got, want)
+	}
+	return nil
 }
 
 func (t *trial) measureQuery(ctx context.Context, q query, lasts time.Duration) error {

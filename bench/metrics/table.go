@@ -43,7 +43,8 @@ var (
 		steadyMemory,
 		{"peak memory", func(r *result) float64 { return float64(r.peak) }, size},
 		cpuPerList,
-		{"memory added by such lists", func(r *result) float64 { return float64(r.listMemory) }, size},
+		{"rise of memory during those lists", func(r *result) float64 { return float64(r.listMemory) }, size},
+		{"scrapes a period, under requests", func(r *result) float64 { return r.busyScrapes }, count},
 		{"containers served correctly", func(r *result) float64 { return float64(r.correct) }, count},
 	}
 )
@@ -72,7 +73,7 @@ func tables(all []comparison) string {
 }
 
 func volumes(w io.Writer, all []comparison) {
-	fmt.Fprint(w, "\nVolumes and ephemeral storage, which upstream lacks, are off above. By default they are collected once a minute:\n\n",
+	fmt.Fprint(w, "\nVolumes and ephemeral storage, which upstream lacks, are off above. Here they are collected every period (by default: once a minute).\n\n",
 		"| nodes | CPU per node and collection | steady memory | upstream's memory ÷ that |\n|--:|--:|--:|--:|\n")
 	for _, c := range all {
 		cpu, memory := c.volumes.median(cpuPerRound.of)-c.ours.median(cpuPerRound.of), c.volumes.median(steadyMemory.of)
