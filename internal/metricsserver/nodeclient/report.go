@@ -49,6 +49,16 @@ func (b *reportBuilder) begin(r *roster, now time.Time) {
 	}
 }
 
+// end lets go of all that one node could have made large.
+func (b *reportBuilder) end() {
+	const usualContainers = 1024
+	if cap(b.Containers) > usualContainers {
+		b.Containers = nil
+	}
+	clear(b.Containers)
+	b.roster, b.added = nil, nil
+}
+
 func validName(name string) bool { return name != "" && len(name) <= maxNameBytes }
 
 func compareRefs(a, b *store.ContainerRef) int {
@@ -125,7 +135,7 @@ func (b *reportBuilder) arrange() {
 	}
 	slices.SortFunc(order, func(i, j int32) int { return compareRefs(&found[i].ContainerRef, &found[j].ContainerRef) })
 	b.roster.arrange(order, found)
-	b.Containers = b.Containers[:len(order)]
+	b.Containers = slices.Delete(b.Containers, len(order), len(found))
 	for to, from := range order {
 		b.Containers[to] = store.ContainerSample{ContainerRef: b.roster.ref(&b.roster.members[to]), Sample: found[from].Sample}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/test/kubeletsim"
 )
@@ -92,6 +93,30 @@ func TestPodListedTwice(t *testing.T) {
 	check(t, err)
 	if len(b.Containers) != 1 || b.Containers[0].Memory != 2003 || len(disk.Pods) != 1 || disk.Pods[0].EphemeralBytes != 2003 {
 		t.Errorf("want the instance that started last: %+v, %+v", b.Containers, disk.Pods)
+	}
+}
+
+func TestSummaryOfEmptyElements(t *testing.T) {
+	pod := func(containers int) string { return `{"containers":[` + strings.Repeat("{},", containers) + `{}]},` }
+	for name, pods := range map[string]string{
+		"in one pod":    pod(maxItems),
+		"in many pods":  strings.Repeat(pod(maxElements/10), 10),
+		"that are pods": strings.Repeat("{},", maxElements),
+	} {
+		body := `{"pods":[` + pods + `{}]}`
+		_, disk := readSummaryDisk(strings.NewReader(body), time.Now())
+		usage := parse(new(reportBuilder), readSummaryUsage, strings.NewReader(body))
+		if reasonOf(disk) != scrapestatus.BodyTooLarge || reasonOf(usage) != scrapestatus.BodyTooLarge {
+			t.Errorf("%s: got %v and %v", name, disk, usage)
+		}
+	}
+}
+
+func TestBuilderKeepsNothingOfALargeAnswer(t *testing.T) {
+	var b reportBuilder
+	check(t, parse(&b, readText, strings.NewReader(simulated(t, resourcePath, 600))))
+	if b.end(); cap(b.Containers) > 0 || b.added != nil {
+		t.Errorf("keeps room for %d containers, and %d names", cap(b.Containers), len(b.added))
 	}
 }
 

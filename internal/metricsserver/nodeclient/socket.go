@@ -16,7 +16,7 @@ type socketBuffer [64 << 10]byte
 // A socket reads all that has arrived at once. A kubelet sends its answer in a dozen small TLS
 // records, and crypto/tls would make a system call, and cause an ACK, for each.
 //
-// It has a buffer only while that has bytes in it: a kubelet that hangs or trickles holds none.
+// It has a buffer only while that has bytes in it, not while it waits for a kubelet.
 type socket struct {
 	net.Conn
 	raw     syscall.RawConn // nil if Conn is not plain TCP, and so is read as it is

@@ -21,13 +21,13 @@ import (
 func socketPair(t *testing.T) (*socket, *net.TCPConn) {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(t, err)
-	defer listener.Close()
+	t.Cleanup(func() { _ = listener.Close() })
 	ours, err := net.DialTCP("tcp", nil, listener.Addr().(*net.TCPAddr))
 	check(t, err)
-	t.Cleanup(func() { ours.Close() })
+	t.Cleanup(func() { _ = ours.Close() })
 	peer, err := listener.AcceptTCP()
 	check(t, err)
-	t.Cleanup(func() { peer.Close() })
+	t.Cleanup(func() { _ = peer.Close() })
 	return newSocket(ours, new(sync.Pool)), peer
 }
 
@@ -35,8 +35,8 @@ func TestSocketIsAReader(t *testing.T) {
 	s, peer := socketPair(t)
 	sent := bytes.Repeat([]byte("0123456"), len(socketBuffer{}))
 	go func() {
-		defer peer.Close()
 		_, _ = peer.Write(sent) // the reader notices
+		_ = peer.Close()
 	}()
 	check(t, iotest.TestReader(s, sent))
 }

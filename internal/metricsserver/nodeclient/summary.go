@@ -18,8 +18,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/resourcemetrics"
 )
 
-// maxObjectBytes limits the node, or one pod, in a Summary. No more is in memory at a time.
-const maxObjectBytes = 512 << 10
+const (
+	// maxObjectBytes limits the node, or one pod, in a Summary. No more is decoded at a time.
+	maxObjectBytes = 512 << 10
+	// maxElements is maxItems with those that are of no use, such as volumes without a claim.
+	maxElements = 5 * maxItems
+)
 
 // The types below are the parts of k8s.io/kubelet/pkg/apis/stats/v1alpha1 that are used.
 // Decoding the rest, with its many timestamps, would be most of the work.
@@ -44,8 +48,8 @@ type (
 		} `json:"swap"`
 	}
 	podUsageStats struct {
-		PodRef     objectRef    `json:"podRef"`
-		Containers []usageStats `json:"containers"`
+		PodRef     objectRef        `json:"podRef"`
+		Containers list[usageStats] `json:"containers"`
 	}
 
 	usedStats struct {
@@ -63,27 +67,41 @@ type (
 		Fs fsStats `json:"fs"`
 	}
 	podDiskStats struct {
-		PodRef     objectRef `json:"podRef"`
-		StartTime  time.Time `json:"startTime"`
-		Ephemeral  usedStats `json:"ephemeral-storage"`
-		Containers []struct {
-			Name   string    `json:"name"`
-			Rootfs usedStats `json:"rootfs"`
-			Logs   usedStats `json:"logs"`
-		} `json:"containers"`
-		Volume []struct {
-			fsStats
-			Name   string    `json:"name"`
-			Time   time.Time `json:"time"`
-			PVCRef objectRef `json:"pvcRef"`
-		} `json:"volume"`
+		PodRef     objectRef                `json:"podRef"`
+		StartTime  time.Time                `json:"startTime"`
+		Ephemeral  usedStats                `json:"ephemeral-storage"`
+		Containers list[containerDiskStats] `json:"containers"`
+		Volume     list[volumeStats]        `json:"volume"`
+	}
+	containerDiskStats struct {
+		Name   string    `json:"name"`
+		Rootfs usedStats `json:"rootfs"`
+		Logs   usedStats `json:"logs"`
+	}
+	volumeStats struct {
+		fsStats
+		Name   string    `json:"name"`
+		Time   time.Time `json:"time"`
+		PVCRef objectRef `json:"pvcRef"`
 	}
 )
+
+// A list is an array of at most maxItems. The three bytes of "{}," decode to a hundred.
+type list[T any] []T
+
+func (l *list[T]) UnmarshalJSONFrom(decoder *jsontext.Decoder) error {
+	return readArray(decoder, func(element *T) error {
+		if *l = append(*l, *element); len(*l) > maxItems {
+			return tooManyItems()
+		}
+		return nil
+	})
+}
 
 // readSummary decodes a Summary's node into node, and calls each for one pod after the other.
 func readSummary[Pod any](body io.Reader, node any, each func(*Pod) error) error {
 	limited := &limitedReader{body, maxObjectBytes}
-	// As lenient as encoding/json, which also spares the decoder a set of names for each object.
+	// One odd string must not cost the whole, and to find duplicates takes time.
 	decoder := jsontext.NewDecoder(limited, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	if token, err := decoder.ReadToken(); errors.Is(err, io.EOF) {
 		return failure(scrapestatus.EmptyBody, "the answer is empty")
@@ -136,8 +154,14 @@ func readArray[T any](decoder *jsontext.Decoder, each func(*T) error) error {
 func (r objectRef) valid() bool { return validName(r.Namespace) && validName(r.Name) }
 
 func readSummaryUsage(body io.Reader, b *reportBuilder) error {
-	var node usageStats
+	var (
+		node     usageStats
+		elements int
+	)
 	err := readSummary(body, &node, func(pod *podUsageStats) error {
+		if elements += 1 + len(pod.Containers); elements > maxElements {
+			return tooManyItems()
+		}
 		for i := range pod.Containers {
 			c := &pod.Containers[i]
 			s, err := b.container(store.ContainerRef{Namespace: pod.PodRef.Namespace, Pod: pod.PodRef.Name, Name: c.Name}, resourcemetrics.Fingerprint{})
@@ -173,13 +197,14 @@ func readSummaryDisk(body io.Reader, now time.Time) (*store.Disk, error) {
 		started time.Time
 	}
 	var (
-		node   nodeDiskStats
-		latest = map[objectRef]instance{}
-		items  int
+		node            nodeDiskStats
+		latest          = map[objectRef]instance{}
+		items, elements int
 	)
 	err := readSummary(body, &node, func(pod *podDiskStats) error {
 		disk := pod.disk(now)
-		if items += 1 + len(disk.Containers) + len(disk.Volumes); items > maxItems {
+		elements += 1 + len(pod.Containers) + len(pod.Volume)
+		if items += 1 + len(disk.Containers) + len(disk.Volumes); items > maxItems || elements > maxElements {
 			return tooManyItems()
 		}
 		if pod.PodRef.valid() && !pod.StartTime.Before(latest[pod.PodRef].started) {
