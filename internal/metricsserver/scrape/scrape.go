@@ -26,7 +26,10 @@ import (
 const (
 	// stuckPeriods is after how many periods without a pass the scheduler counts as stuck.
 	stuckPeriods = 3
-	// visitsPerPass is how many visits start before those under way get the processor.
+	// visitsPerPass is how many visits of a start begin before those under way get the processor.
+	// If that is short, nodes wait in the queue and not in thousands of handshakes, which would
+	// all time out. Unlike a limit on visits, this makes nobody wait for a kubelet that hangs.
+	// Later visits are not paced, or busy clients of the API would starve them.
 	visitsPerPass = 4
 )
 
@@ -71,7 +74,7 @@ type Scraper struct {
 	nodes   map[string]*node
 	waiting queue         // those of nodes that have no work under way
 	began   time.Time     // of the first scrape
-	lag     time.Duration // the longest that a visit due in the first period waited for its start
+	lag     time.Duration // the longest that a visit of the start was overdue
 	warm    bool          // the start is over
 	slowest time.Duration // of the scrapes in this period
 }
@@ -190,9 +193,9 @@ func (s *Scraper) Run(ctx context.Context) error {
 	defer period.Stop()
 	for {
 		next := s.pass(ctx, &visits)
-		// If processors are short, nodes wait in the queue, where they take no memory and cannot
-		// time out. Unlike a limit on visits, this makes nobody wait for a kubelet that hangs.
-		runtime.Gosched()
+		if !next.After(time.Now()) {
+			runtime.Gosched() // see visitsPerPass
+		}
 		select {
 		case <-time.After(time.Until(next)):
 		case <-s.bell:
@@ -204,21 +207,21 @@ func (s *Scraper) Run(ctx context.Context) error {
 	}
 }
 
-// pass starts some of the visits that are due, and returns when the next one is.
+// pass starts visits that are due, and returns when the next one is.
 func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
 	s.lastPass.Store(&now)
 	for started := 0; len(s.waiting) > 0; started++ {
-		if due := s.waiting[0].due; due.After(now) || started == visitsPerPass {
+		if due := s.waiting[0].due; due.After(now) || started >= visitsPerPass && s.startingLocked(due) {
 			return due
 		}
 		if s.began.IsZero() {
 			s.began = now
 		}
 		n := heap.Pop(&s.waiting).(*node)
-		if n.due.Sub(s.began) < s.cfg.Resolution {
+		if s.startingLocked(n.due) {
 			s.lag = max(s.lag, now.Sub(n.due))
 		}
 		visitCtx, cancel := context.WithCancel(ctx)
@@ -227,6 +230,11 @@ func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
 		visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
 	}
 	return now.Add(s.cfg.Resolution)
+}
+
+// startingLocked reports whether a visit belongs to the start.
+func (s *Scraper) startingLocked(due time.Time) bool {
+	return !s.warm && due.Sub(s.began) < s.cfg.Resolution
 }
 
 func (s *Scraper) finish(ctx context.Context, n *node, v *visit, next time.Time) {

@@ -215,18 +215,24 @@ func TestStartThatIsShortOfProcessors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.add(names(80)...)
+		pass := func() time.Time {
+			var visits sync.WaitGroup
+			defer visits.Wait()
+			return f.pass(t.Context(), &visits)
+		}
 		for f.Ready() != nil {
 			if wait(time.Second); time.Since(f.began) > 5*period {
 				t.Fatal(f.Ready())
 			}
-			var visits sync.WaitGroup
-			f.pass(t.Context(), &visits)
-			visits.Wait()
+			pass()
 		}
-		if took := time.Since(f.began); took < 2*period {
+		if took := time.Since(f.began); took < 80/visitsPerPass*time.Second {
 			t.Errorf("ready after %s: the visits were not paced", took)
 		}
 		f.exposes(`metrics_server_storage_points{type="node"} 80`)
+		if wait(2 * period); !pass().After(time.Now()) {
+			t.Error("visits are paced after the start")
+		}
 	})
 }
 
