@@ -226,6 +226,7 @@ func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
 		}
 		visitCtx, cancel := context.WithCancel(ctx)
 		v := &visit{Scraper: s, schedule: s.scheduleLocked(), name: n.name, target: n.target, history: n.history, due: n.due, start: now}
+		v.hurried = s.lag > s.cfg.Resolution/10 && s.inFirstPeriodLocked()
 		n.cancel, n.due = cancel, time.Time{}
 		visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
 	}

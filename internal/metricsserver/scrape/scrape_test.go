@@ -230,8 +230,15 @@ func TestStartThatIsShortOfProcessors(t *testing.T) {
 			t.Errorf("ready after %s: the visits were not paced", took)
 		}
 		f.exposes(`metrics_server_storage_points{type="node"} 80`)
+		if calls := f.take("disk node-0"); len(calls) > 0 {
+			t.Errorf("storage was collected at %v, before the usage of all", calls)
+		}
 		if wait(2 * period); !pass().After(time.Now()) {
 			t.Error("visits are paced after the start")
+		}
+		wait(period)
+		if pass(); f.store.Disk("node-0") == nil {
+			t.Error("storage is not collected after the start")
 		}
 	})
 }

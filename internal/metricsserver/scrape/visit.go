@@ -49,6 +49,7 @@ type visit struct {
 	name       string
 	target     *store.Target // nil if the node was removed
 	due, start time.Time
+	hurried    bool // the start is behind: storage, which costs thrice what usage does, can wait
 }
 
 // run does what the node needs, and returns when it is due again.
@@ -78,7 +79,7 @@ func (v *visit) run(ctx context.Context) time.Time {
 		return v.schedule.afterFailure(v.name, time.Now(), v.failures, v.target.Ready)
 	case before.Snapshot == nil:
 		return v.schedule.second(v.due, record.Snapshot.Received)
-	case v.cfg.DiskResolution > 0 && !v.start.Before(v.diskDue):
+	case v.cfg.DiskResolution > 0 && !v.start.Before(v.diskDue) && !v.hurried:
 		v.publish(ctx, v.scrapeDisk(ctx, record.Status), false)
 	}
 	return next
