@@ -173,9 +173,9 @@ func (m *Machine) Boot(ctx context.Context) error {
 		if ok && answer.Ready {
 			return nil
 		}
-		err = fmt.Errorf("the machine ended while it booted: %w", m.off())
+		err = errors.Join(errors.New("the machine ended while it booted"), m.off())
 	case <-timer.C:
-		err = fmt.Errorf("the machine did not boot within %v: %w", bootTimeout, m.CutPower())
+		err = errors.Join(fmt.Errorf("the machine did not boot within %v", bootTimeout), m.CutPower())
 	}
 	return m.withConsole(err)
 }
@@ -214,7 +214,9 @@ func (m *Machine) parameters(more string) string {
 	if err != nil {
 		panic(err) // text and numbers always encode
 	}
-	return "console=ttyS0 panic=-1 " + disks + " " + more
+	// A boot under qemu 7.2 has locked up in the self-tests of ciphers, at an instruction that the
+	// kernel patches while the other processor may be running it.
+	return "console=ttyS0 panic=-1 cryptomgr.notests " + disks + " " + more
 }
 
 // withConsole adds the end of the console's log to an error.
