@@ -51,7 +51,7 @@ func (h *Host) Pin(ctx context.Context, ref string, pinned bool) error {
 	if pinned {
 		value = pinValue
 	}
-	return h.ctr(ctx, nil, "images", "label", ref, pinLabel+"="+value)
+	return h.cfg.ctr(ctx, nil, "images", "label", ref, pinLabel+"="+value)
 }
 
 // withImages calls f with a connection to the runtime.
@@ -66,7 +66,7 @@ func (h *Host) withImages(f func(runtimeapi.ImageServiceClient) error) error {
 func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageServiceClient, archive io.Reader, images []ociimage.Named) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, importTimeout, fmt.Errorf("not done after %s", importTimeout))
 	defer cancel()
-	if err := h.ctr(ctx, archive, "images", "import", "--label", pinLabel+"="+pinValue, "-"); err != nil {
+	if err := h.cfg.ctr(ctx, archive, "images", "import", "--label", pinLabel+"="+pinValue, "-"); err != nil {
 		return err
 	}
 	// containerd does not sync what it unpacks here, and goes by its record for
@@ -80,13 +80,13 @@ func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageService
 			continue
 		}
 		// containerd takes a short name as it is; the kubelet asks for the whole.
-		if err := h.ctr(ctx, nil, "images", "tag", "--force", img.Written, img.Ref); err != nil {
+		if err := h.cfg.ctr(ctx, nil, "images", "tag", "--force", img.Written, img.Ref); err != nil {
 			return err
 		}
 		if err := h.Pin(ctx, img.Ref, true); err != nil {
 			return err
 		}
-		if err := h.ctr(ctx, nil, "images", "rm", img.Written); err != nil {
+		if err := h.cfg.ctr(ctx, nil, "images", "rm", img.Written); err != nil {
 			return err
 		}
 	}

@@ -27,8 +27,23 @@ func (c Config) configFile() string    { return filepath.Join(c.containerdDir(),
 func (c Config) certsDir() string      { return filepath.Join(c.containerdDir(), "certs.d") }
 func (c Config) logFile() string       { return filepath.Join(c.RootDir, "logs", "containerd.log") }
 func (c Config) socket() string        { return filepath.Join(c.RunDir, "containerd.sock") }
+func (c Config) stateDir() string      { return filepath.Join(c.RunDir, "containerd") }
+func (c Config) runcRoot() string      { return filepath.Join(c.RunDir, "runc") }
 func (c Config) program(name string) string {
 	return filepath.Join(c.RuntimeDir, name)
+}
+
+// criNamespace is the namespace of containerd that pods are in.
+const criNamespace = "k8s.io"
+
+// bundle is the folder that containerd has for as long as it knows a task.
+func (c Config) bundle(namespace, id string) string {
+	return filepath.Join(c.stateDir(), "io.containerd.runtime.v2.task", namespace, id)
+}
+
+// criState is a path among what containerd's CRI part keeps until the next boot.
+func (c Config) criState(elem ...string) string {
+	return filepath.Join(c.stateDir(), "io.containerd.grpc.v1.cri", filepath.Join(elem...))
 }
 
 // network is the CNI network's name.
@@ -87,10 +102,10 @@ func (c Config) render(restrict bool) ([]byte, error) {
 	var buf bytes.Buffer
 	err = t.Execute(&buf, map[string]any{
 		"Root":       filepath.Join(c.containerdDir(), "root"),
-		"State":      filepath.Join(c.RunDir, "containerd"),
+		"State":      c.stateDir(),
 		"Socket":     c.socket(),
 		"ShimDir":    filepath.Join(c.RunDir, "s"),
-		"RuncRoot":   filepath.Join(c.RunDir, "runc"),
+		"RuncRoot":   c.runcRoot(),
 		"Runc":       c.program("runc"),
 		"Shim":       c.program("containerd-shim-runc-v2"),
 		"CNIBin":     c.program("cni"),

@@ -176,7 +176,7 @@ func TestForgottenShims(t *testing.T) {
 		}
 	}
 	h = New(cfg)
-	h.shimPeriod = 100 * time.Millisecond
+	h.reapPeriod = 100 * time.Millisecond
 	defer start(t, h)()
 	eventually(t, "the shim without containers is ended", func() error {
 		if pid := shimOf(t, cfg, empty); pid != 0 {

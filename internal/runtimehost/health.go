@@ -13,12 +13,7 @@ import (
 
 // watchHealth asks containerd whether it answers, until ctx ends. It returns
 // errHung once containerd has not answered for hungLimit.
-func (h *Host) watchHealth(ctx context.Context) error {
-	conn, err := h.connect()
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }() // nothing was written
+func (h *Host) watchHealth(ctx context.Context, conn *grpc.ClientConn) error {
 	tick := time.NewTicker(h.healthPeriod)
 	defer tick.Stop()
 	answered, well := time.Now(), true

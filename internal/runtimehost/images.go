@@ -144,9 +144,9 @@ func image(ctx context.Context, client runtimeapi.ImageServiceClient, ref string
 }
 
 // ctr runs containerd's own client in the namespace of CRI.
-func (h *Host) ctr(ctx context.Context, stdin io.Reader, args ...string) error {
-	args = append([]string{"--address", h.cfg.socket(), "--namespace", "k8s.io"}, args...)
-	cmd := exec.CommandContext(ctx, h.cfg.program("ctr"), args...)
+func (c Config) ctr(ctx context.Context, stdin io.Reader, args ...string) error {
+	args = append([]string{"--address", c.socket(), "--namespace", criNamespace}, args...)
+	cmd := exec.CommandContext(ctx, c.program("ctr"), args...)
 	cmd.Stdin = stdin
 	out, err := cmd.CombinedOutput()
 	if err != nil {

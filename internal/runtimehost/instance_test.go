@@ -114,13 +114,8 @@ func dial(t *testing.T, h *Host) node {
 func (n node) pod(name string, ports []*runtimeapi.PortMapping, args ...string) (sandbox, container, ip string) {
 	n.t.Helper()
 	ctx := n.t.Context()
-	podConfig := &runtimeapi.PodSandboxConfig{
-		Metadata:     &runtimeapi.PodSandboxMetadata{Name: name, Namespace: "default", Uid: name},
-		Hostname:     name,
-		LogDirectory: filepath.Join(n.cfg.RootDir, "podlogs", name),
-		PortMappings: ports,
-		Linux:        &runtimeapi.LinuxPodSandboxConfig{CgroupParent: n.cfg.CgroupParent + "/" + name},
-	}
+	podConfig := n.podConfig(name)
+	podConfig.PortMappings = ports
 	if err := os.MkdirAll(podConfig.LogDirectory, 0o755); err != nil {
 		n.t.Fatal(err)
 	}
@@ -128,27 +123,48 @@ func (n node) pod(name string, ports []*runtimeapi.PortMapping, args ...string) 
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	made, err := n.CreateContainer(ctx, &runtimeapi.CreateContainerRequest{
-		PodSandboxId: pod.PodSandboxId,
-		Config: &runtimeapi.ContainerConfig{
-			Metadata: &runtimeapi.ContainerMetadata{Name: "demo"},
-			Image:    &runtimeapi.ImageSpec{Image: DemoImage},
-			Args:     args,
-			LogPath:  "demo.log",
-		},
-		SandboxConfig: podConfig,
-	})
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	if _, err := n.StartContainer(ctx, &runtimeapi.StartContainerRequest{ContainerId: made.ContainerId}); err != nil {
+	container = n.create(n.t, pod.PodSandboxId, podConfig, "demo", args...)
+	if err := n.start(ctx, container); err != nil {
 		n.t.Fatal(err)
 	}
 	got, err := n.PodSandboxStatus(ctx, &runtimeapi.PodSandboxStatusRequest{PodSandboxId: pod.PodSandboxId})
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	return pod.PodSandboxId, made.ContainerId, got.GetStatus().GetNetwork().GetIp()
+	return pod.PodSandboxId, container, got.GetStatus().GetNetwork().GetIp()
+}
+
+func (n node) podConfig(name string) *runtimeapi.PodSandboxConfig {
+	return &runtimeapi.PodSandboxConfig{
+		Metadata:     &runtimeapi.PodSandboxMetadata{Name: name, Namespace: "default", Uid: name},
+		Hostname:     name,
+		LogDirectory: filepath.Join(n.cfg.RootDir, "podlogs", name),
+		Linux:        &runtimeapi.LinuxPodSandboxConfig{CgroupParent: n.cfg.CgroupParent + "/" + name},
+	}
+}
+
+// create returns the ID of a new demo container, which is not started.
+func (n node) create(t *testing.T, sandbox string, pod *runtimeapi.PodSandboxConfig, name string, args ...string) string {
+	t.Helper()
+	made, err := n.CreateContainer(t.Context(), &runtimeapi.CreateContainerRequest{
+		PodSandboxId: sandbox,
+		Config: &runtimeapi.ContainerConfig{
+			Metadata: &runtimeapi.ContainerMetadata{Name: name},
+			Image:    &runtimeapi.ImageSpec{Image: DemoImage},
+			Args:     args,
+			LogPath:  name + ".log",
+		},
+		SandboxConfig: pod,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return made.ContainerId
+}
+
+func (n node) start(ctx context.Context, container string) error {
+	_, err := n.StartContainer(ctx, &runtimeapi.StartContainerRequest{ContainerId: container})
+	return err
 }
 
 func (n node) removePod(sandbox string) {

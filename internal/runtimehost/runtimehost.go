@@ -34,6 +34,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
 	"github.com/holdfast-dev/holdfast/internal/podnet"
 	"github.com/holdfast-dev/holdfast/internal/registries"
 )
@@ -145,7 +148,7 @@ type Host struct {
 	answerTimeout time.Duration
 	healthPeriod  time.Duration
 	hungLimit     time.Duration
-	shimPeriod    time.Duration // between two looks for shims that nobody needs
+	reapPeriod    time.Duration // between two looks for what containerd has forgotten
 	// stopTimeout is how long containerd may take to end before it is killed; it
 	// needs a moment to close its database.
 	stopTimeout time.Duration
@@ -159,7 +162,7 @@ func New(cfg Config) *Host {
 		answerTimeout: 10 * time.Second,
 		healthPeriod:  healthPeriod,
 		hungLimit:     hungLimit,
-		shimPeriod:    10 * time.Second,
+		reapPeriod:    10 * time.Second,
 		stopTimeout:   10 * time.Second,
 	}
 }
@@ -279,7 +282,12 @@ func (h *Host) attend(ctx context.Context, hash string) (err error) {
 		<-watched
 	}()
 
-	if err = h.makeReady(ctx, was); err != nil {
+	conn, err := h.connect()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, conn.Close()) }()
+	if err = h.makeReady(ctx, conn, was); err != nil {
 		if errors.Is(context.Cause(ctx), errDied) {
 			err = errDied
 		}
@@ -288,9 +296,9 @@ func (h *Host) attend(ctx context.Context, hash string) (err error) {
 	h.cfg.Down("")
 	var work sync.WaitGroup
 	work.Go(func() { h.upkeep(ctx) })
-	work.Go(func() { h.reapShims(ctx) })
+	work.Go(func() { h.reapForgotten(ctx, runtimeapi.NewRuntimeServiceClient(conn)) })
 	work.Go(func() {
-		if err := h.watchHealth(ctx); err != nil {
+		if err := h.watchHealth(ctx, conn); err != nil {
 			died(err)
 		}
 	})
@@ -315,21 +323,14 @@ var (
 
 // makeReady waits until containerd answers, imports our images, and takes back
 // what an earlier one had begun.
-func (h *Host) makeReady(ctx context.Context, was unfinished) error {
-	conn, err := h.connect()
-	if err != nil {
+func (h *Host) makeReady(ctx context.Context, conn *grpc.ClientConn, was unfinished) error {
+	if err := awaitReady(ctx, conn, readyTimeout); err != nil {
 		return err
 	}
-	err = func() error {
-		if err := awaitReady(ctx, conn, readyTimeout); err != nil {
-			return err
-		}
-		if err := h.takeBack(ctx, conn, was); err != nil {
-			h.cfg.Log.Warn("networks of pods that nobody knows stay until the container runtime starts again", "err", err)
-		}
-		return h.ensureImages(ctx, conn)
-	}()
-	if err := errors.Join(err, conn.Close()); err != nil {
+	if err := h.takeBack(ctx, conn, was); err != nil {
+		h.cfg.Log.Warn("networks of pods that nobody knows stay until the container runtime starts again", "err", err)
+	}
+	if err := h.ensureImages(ctx, conn); err != nil {
 		return err
 	}
 	select {

@@ -1,15 +1,12 @@
 package runtimehost
 
 import (
-	"context"
 	"errors"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 )
 
 // A shimReaper ends shims that nobody needs: containerd has forgotten them, most
@@ -18,27 +15,6 @@ import (
 type shimReaper struct {
 	cfg      Config
 	suspects map[int]string // by process ID: the sandbox of those that looked so the last time
-}
-
-// reapShims ends shims that nobody needs, until ctx ends.
-func (h *Host) reapShims(ctx context.Context) {
-	tick := time.NewTicker(h.shimPeriod)
-	defer tick.Stop()
-	shims := shimReaper{cfg: h.cfg}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		ended, err := shims.look()
-		if err != nil {
-			h.cfg.Log.Warn("shims that the container runtime has forgotten stay for now", "err", err)
-		}
-		for _, sandbox := range ended {
-			h.cfg.Log.Info("ended a shim that the container runtime has forgotten", "object", sandbox)
-		}
-	}
 }
 
 // look ends the shims that looked useless the last time, too: one that starts or
@@ -81,8 +57,7 @@ func (r *shimReaper) useless(pid int) (sandbox string, useless bool, err error) 
 	if id == "" || namespace == "" {
 		return "", false, nil
 	}
-	bundle := filepath.Join(r.cfg.RunDir, "containerd", "io.containerd.runtime.v2.task", namespace, id)
-	if _, err := os.Stat(bundle); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(r.cfg.bundle(namespace, id)); !errors.Is(err, fs.ErrNotExist) {
 		return id, false, err
 	}
 	below, err := childrenOf(pid)

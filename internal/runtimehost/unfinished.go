@@ -76,7 +76,7 @@ func (c Config) leased() ([]string, error) {
 // is. One of a sandbox that has ended is among them: taking it away before its
 // sandbox is stopped does no harm, as a reboot does the same.
 func (c Config) emptyNamespaces() ([]string, error) {
-	dir := filepath.Join(c.RunDir, "containerd", "io.containerd.grpc.v1.cri", "netns")
+	dir := c.criState("netns")
 	files, err := names(dir)
 	if err != nil || len(files) == 0 {
 		return nil, err
