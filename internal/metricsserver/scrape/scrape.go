@@ -72,10 +72,8 @@ type Scraper struct {
 
 	mu      sync.Mutex // guards the fields below, and those of each node
 	nodes   map[string]*node
-	waiting queue         // those of nodes that have no work under way
-	began   time.Time     // of the first scrape
-	lag     time.Duration // the longest that a visit of the start was overdue
-	warm    bool          // the start is over
+	waiting queue // those of nodes that have no work under way
+	startup startup
 	slowest time.Duration // of the scrapes in this period
 }
 
@@ -102,6 +100,7 @@ func New(cfg Config) *Scraper {
 		metrics: newMetrics(&cfg),
 		bell:    wake.NewBell(),
 		nodes:   map[string]*node{},
+		startup: startup{period: cfg.Resolution},
 	}
 }
 
@@ -214,28 +213,18 @@ func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
 	now := time.Now()
 	s.lastPass.Store(&now)
 	for started := 0; len(s.waiting) > 0; started++ {
-		if due := s.waiting[0].due; due.After(now) || started >= visitsPerPass && s.startingLocked(due) {
+		if due := s.waiting[0].due; due.After(now) || started >= visitsPerPass && s.startup.includes(due) {
 			return due
 		}
-		if s.began.IsZero() {
-			s.began = now
-		}
 		n := heap.Pop(&s.waiting).(*node)
-		if s.startingLocked(n.due) {
-			s.lag = max(s.lag, now.Sub(n.due))
-		}
+		s.startup.note(n.due, now)
 		visitCtx, cancel := context.WithCancel(ctx)
 		v := &visit{Scraper: s, schedule: s.scheduleLocked(), name: n.name, target: n.target, history: n.history, due: n.due, start: now}
-		v.hurried = s.lag > s.cfg.Resolution/10 && s.inFirstPeriodLocked()
+		v.hurried = s.startup.behind(s.waiting, now)
 		n.cancel, n.due = cancel, time.Time{}
 		visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
 	}
 	return now.Add(s.cfg.Resolution)
-}
-
-// startingLocked reports whether a visit belongs to the start.
-func (s *Scraper) startingLocked(due time.Time) bool {
-	return !s.warm && due.Sub(s.began) < s.cfg.Resolution
 }
 
 func (s *Scraper) finish(ctx context.Context, n *node, v *visit, next time.Time) {
@@ -286,7 +275,7 @@ func (s *Scraper) Ready() error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.warm && s.inFirstPeriodLocked() {
+	if !s.startup.over && s.startup.lasts(s.waiting, time.Now()) {
 		missing := 0
 		for name := range s.nodes {
 			r, known := s.cfg.Store.Record(name)
@@ -298,13 +287,6 @@ func (s *Scraper) Ready() error {
 			return fmt.Errorf("%d of %d nodes have not been sampled twice yet", missing, len(s.nodes))
 		}
 	}
-	s.warm = true
+	s.startup.over = true
 	return nil
-}
-
-// inFirstPeriodLocked goes by how far the queue has got: the time that nodes spend waiting for
-// a processor does not count.
-func (s *Scraper) inFirstPeriodLocked() bool {
-	end := s.began.Add(s.lag + s.cfg.Resolution)
-	return s.began.IsZero() || time.Now().Before(end) || len(s.waiting) > 0 && s.waiting[0].due.Before(end)
 }
