@@ -31,8 +31,10 @@ func NewLabels(set map[string]string) Labels {
 	if len(set) == 0 {
 		return Labels{}
 	}
-	var packed []byte
-	for _, key := range slices.Sorted(maps.Keys(set)) {
+	keys, packed := make([]string, 0, 16), make([]byte, 0, 512) // the usual set stays on the stack
+	keys = slices.AppendSeq(keys, maps.Keys(set))
+	slices.Sort(keys)
+	for _, key := range keys {
 		for _, s := range [...]string{key, set[key]} {
 			packed = append(binary.AppendUvarint(packed, uint64(len(s))), s...)
 		}
