@@ -7,9 +7,6 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// reapTimeout bounds one look for half-started containers, with their removal.
-const reapTimeout = time.Minute
-
 // reapForgotten takes away the containers and shims that containerd has lost sight
 // of, until ctx ends.
 func (h *Host) reapForgotten(ctx context.Context, cri runtimeapi.RuntimeServiceClient) {
@@ -23,9 +20,7 @@ func (h *Host) reapForgotten(ctx context.Context, cri runtimeapi.RuntimeServiceC
 		case <-tick.C:
 		}
 		// Containers first: they keep their shims in use.
-		look, cancel := context.WithTimeout(ctx, reapTimeout)
-		removed, err := starts.look(look)
-		cancel()
+		removed, err := starts.look(ctx)
 		if ignoreCancel(ctx, err) != nil {
 			h.cfg.Log.Warn("containers whose start broke off stay for now", "err", err)
 		}

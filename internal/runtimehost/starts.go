@@ -11,18 +11,22 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
+// reapTimeout bounds the work on one container, so that one which hangs keeps no other.
+const reapTimeout = 30 * time.Second
+
 // A startReaper removes containers, of sandboxes too, that were created and will
 // never be started. containerd leaves one when a call ends, by a timeout or the
 // agent's death, just as "runc create" succeeds. Its first process then waits for
 // ever and holds cgroups, mounts and the pod's shim.
 //
-// A container whose program was started is never touched.
+// A container whose start has succeeded, or still may, is never touched.
 type startReaper struct {
 	cfg      Config
 	cri      runtimeapi.RuntimeServiceClient
@@ -34,10 +38,9 @@ type startReaper struct {
 type leftover int
 
 const (
-	noLeftover    leftover = iota // it was started, or is being
-	ociContainer                  // only the OCI runtime knows it
-	containerTask                 // containerd has a task, and for that refuses to remove the container
-	sandboxTask                   // containerd has a task and a container, and CRI will remove neither
+	noLeftover   leftover = iota // it is being started, or goes when the kubelet removes it
+	ociContainer                 // only the OCI runtime knows it
+	sandboxTask                  // containerd has a task and a container, and CRI will remove neither
 )
 
 // look removes what was a leftover the last time, too: containerd may be at it
@@ -50,6 +53,7 @@ func (r *startReaper) look(ctx context.Context) (removed []string, err error) {
 		ids, err := oci.unstarted()
 		errs = append(errs, err)
 		for _, id := range ids {
+			ctx, cancel := context.WithTimeout(ctx, reapTimeout)
 			left, err := r.judge(ctx, id)
 			switch {
 			case err != nil || left == noLeftover:
@@ -60,6 +64,7 @@ func (r *startReaper) look(ctx context.Context) (removed []string, err error) {
 					removed = append(removed, id)
 				}
 			}
+			cancel()
 			if err != nil {
 				errs = append(errs, fmt.Errorf("container %s: %w", id, err))
 			}
@@ -74,11 +79,7 @@ func (r *startReaper) judge(ctx context.Context, id string) (leftover, error) {
 	if missing(r.cfg.bundle(criNamespace, id)) {
 		return ociContainer, nil
 	}
-	container, err := r.cri.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: id})
-	switch {
-	case container.GetStatus().GetState() == runtimeapi.ContainerState_CONTAINER_EXITED:
-		return containerTask, nil
-	case status.Code(err) != codes.NotFound:
+	if _, err := r.cri.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: id}); status.Code(err) != codes.NotFound {
 		return noLeftover, err
 	}
 	sandbox, err := r.cri.PodSandboxStatus(ctx, &runtimeapi.PodSandboxStatusRequest{PodSandboxId: id})
@@ -97,13 +98,14 @@ func (r *startReaper) remove(ctx context.Context, oci ociRuntime, id string, lef
 	if left == ociContainer {
 		return oci.delete(ctx, id)
 	}
-	if err := r.cfg.ctr(ctx, nil, "tasks", "delete", "--force", id); err != nil {
+	switch err := r.cfg.ctr(ctx, nil, "tasks", "delete", "--force", id); {
+	case err == nil:
+		return r.cfg.ctr(ctx, nil, "containers", "delete", id)
+	case strings.Contains(err.Error(), "not found"): // the bundle is one that containerd failed to remove
+		return oci.delete(ctx, id)
+	default:
 		return err
 	}
-	if left == sandboxTask {
-		return r.cfg.ctr(ctx, nil, "containers", "delete", id)
-	}
-	return nil
 }
 
 // missing reports whether it is certain that nothing is at path.
@@ -143,7 +145,8 @@ func (o ociRuntime) unstarted() ([]string, error) {
 	}), err
 }
 
-// delete kills a container, and removes its cgroups and its folder.
+// delete kills a container, and removes its folder and its cgroups. Those that runc
+// had not noted yet are empty, and go with the pod's.
 func (o ociRuntime) delete(ctx context.Context, id string) error {
 	out, err := exec.CommandContext(ctx, o.program, "--root", o.root, "delete", "--force", id).CombinedOutput()
 	if err != nil {

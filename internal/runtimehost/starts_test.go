@@ -191,7 +191,7 @@ func TestStartsThatBrokeOff(t *testing.T) {
 		n.cutOff(t, id)
 		n.reaps(t, id)
 	})
-	t.Run("a task keeps its container from being removed", n.testContainerTask)
+	t.Run("a bundle without a task", n.testBundleWithoutTask)
 	t.Run("a sandbox that failed", n.testFailedSandbox)
 	t.Run("a sandbox that CRI has removed", func(t *testing.T) {
 		const id = "lost"
@@ -238,21 +238,16 @@ func (n *riggedNode) testSlowStarts(t *testing.T) {
 	n.running(t, id)
 }
 
-func (n *riggedNode) testContainerTask(t *testing.T) {
-	id := n.create(t, n.sandbox, n.podConfig("web"), "task", "sleep", "forever")
-	unset := n.set(t, "fail-create")
-	if err := n.start(t.Context(), id); err == nil {
-		t.Fatal("it has started")
+func (n *riggedNode) testBundleWithoutTask(t *testing.T) {
+	const id = "stale"
+	state := filepath.Join(n.cfg.runcRoot(), criNamespace, id)
+	if err := errors.Join(os.MkdirAll(state, 0o700), os.Mkdir(n.cfg.bundle(criNamespace, id), 0o700)); err != nil {
+		t.Fatal(err)
 	}
-	unset()
-	n.leaveTask(t, "tasks", "start", "--detach", "--null-io", id)
-	remove := &runtimeapi.RemoveContainerRequest{ContainerId: id}
-	if _, err := n.RemoveContainer(t.Context(), remove); err == nil {
-		t.Fatal("containerd removes it by itself: the reaper need not any more")
-	}
-	n.reaps(t, id)
-	if _, err := n.RemoveContainer(t.Context(), remove); err != nil {
-		t.Error(err)
+	n.look(t)
+	n.look(t, id)
+	if !missing(state) {
+		t.Errorf("%s is left", state)
 	}
 }
 
