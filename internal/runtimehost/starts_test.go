@@ -140,7 +140,9 @@ func (n *riggedNode) cutOff(t *testing.T, id string) {
 	go func() { ended <- n.start(call, id) }()
 	n.awaitHeld(t, 1)
 	cancel()
-	<-ended
+	if err := <-ended; err == nil {
+		t.Fatal("it has started")
+	}
 	eventually(t, "containerd has given it up", func() error {
 		if !missing(n.cfg.bundle(criNamespace, id)) {
 			return errors.New("it has a bundle")
