@@ -10,21 +10,22 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protowire"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// resourceVersion is that of everything: nothing changes.
+// resourceVersion is that of everything in a list. Changes go to a watch alone, so each server
+// starts with the same cluster.
 const resourceVersion = "1"
 
 // handler is as much of an API server as a metrics server needs. A real one with 150,000
 // pods would leave the servers that are measured no processor.
 func (c *cluster) handler() http.Handler {
-	pods := len(c.kubelets) * podsPerNode
-	full := newCollection("v1", "Pod", pods, func(i int) message { return c.pod(i) })
-	metadata := newCollection("meta.k8s.io/v1", "PartialObjectMetadata", pods, func(i int) message {
-		return &metav1.PartialObjectMetadata{ObjectMeta: c.pod(i).ObjectMeta}
+	full := c.pods("v1", "Pod", func(p *corev1.Pod) message { return p })
+	metadata := c.pods("meta.k8s.io/v1", "PartialObjectMetadata", func(p *corev1.Pod) message {
+		return &metav1.PartialObjectMetadata{ObjectMeta: p.ObjectMeta}
 	})
 	mux := http.NewServeMux()
 	mux.Handle("GET /api/v1/nodes", newCollection("v1", "Node", len(c.kubelets), func(i int) message { return c.node(i) }))
@@ -46,6 +47,18 @@ func (c *cluster) handler() http.Handler {
 	return mux
 }
 
+// pods returns the collection of pods in one form.
+func (c *cluster) pods(apiVersion, kind string, form func(*corev1.Pod) message) *collection {
+	all := newCollection(apiVersion, kind, len(c.kubelets)*podsPerNode, func(i int) message { return form(c.pod(i)) })
+	all.changes = c.changes
+	all.encode = func(p *corev1.Pod) []byte {
+		item := marshal(form(p))
+		c.changeBytes.Add(int64(len(item)))
+		return item
+	}
+	return all
+}
+
 type message interface{ Marshal() ([]byte, error) }
 
 func marshal(m message) []byte {
@@ -57,11 +70,13 @@ func marshal(m message) []byte {
 type collection struct {
 	apiVersion, kind string
 	items            [][]byte
+	changes          <-chan *corev1.Pod // nil: nothing changes
+	encode           func(*corev1.Pod) []byte
 }
 
 // newCollection encodes the objects beforehand, so that no server's start includes that.
 func newCollection(apiVersion, kind string, count int, item func(int) message) *collection {
-	c := &collection{apiVersion, kind, make([][]byte, count)}
+	c := &collection{apiVersion: apiVersion, kind: kind, items: make([][]byte, count)}
 	for i := range count {
 		c.items[i] = marshal(item(i))
 	}
@@ -86,8 +101,13 @@ func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			ResourceVersion: resourceVersion, Annotations: map[string]string{metav1.InitialEventsAnnotationKey: "true"},
 		}}))
 	}
-	if out.Flush() == nil && http.NewResponseController(w).Flush() == nil {
-		<-r.Context().Done()
+	for out.Flush() == nil && http.NewResponseController(w).Flush() == nil {
+		select {
+		case pod := <-c.changes:
+			c.event(out, watch.Modified, c.encode(pod))
+		case <-r.Context().Done():
+			return
+		}
 	}
 }
 

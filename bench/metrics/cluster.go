@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -32,10 +33,14 @@ type cluster struct {
 	kubelets []*kubeletsim.Kubelet
 	api      *httptest.Server
 	created  metav1.Time
+
+	changes     chan *corev1.Pod // taken by the one watch of pods
+	changeBytes atomic.Int64     // of the pods that it has sent for them
 }
 
 func startCluster(ctx context.Context, nodes int) (*cluster, error) {
 	c := &cluster{ca: kubeletsim.NewAuthority(), kubelets: make([]*kubeletsim.Kubelet, nodes), created: metav1.NewTime(time.Now().Add(-time.Hour))}
+	c.changes = make(chan *corev1.Pod)
 	var starts errgroup.Group
 	starts.SetLimit(runtime.GOMAXPROCS(0))
 	for node := range nodes {

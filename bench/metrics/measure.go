@@ -70,11 +70,13 @@ type comparison struct {
 type result struct {
 	nodes               int
 	ready, cpuPerScrape time.Duration
-	steady, peak        int64   // resident bytes
-	listMemory          int64   // how far resident bytes rise while all pods are listed
-	busyScrapes         float64 // in a period, while requests are measured
-	readyNodes          int     // served once it said that it was ready
-	correct             int     // containers served with the simulated usage
+	steady, peak        int64         // resident bytes
+	listMemory          int64         // how far resident bytes rise while all pods are listed
+	busyScrapes         float64       // in a period, while requests are measured
+	readyNodes          int           // served once it said that it was ready
+	correct             int           // containers served with the simulated usage
+	cpuPerChange        time.Duration // of a pod
+	bytesPerChange      int64
 	loads               []load
 }
 
@@ -167,6 +169,12 @@ func (t *trial) measure(ctx context.Context, queries []query) (err error) {
 	}
 	if len(queries) == 0 {
 		return t.checkVolumes(ctx)
+	}
+	if t.result.nodes <= maxChangingNodes {
+		t.log.Info("measuring changes of pods")
+		if err := t.measureChanges(ctx); err != nil {
+			return err
+		}
 	}
 	t.log.Info("measuring requests")
 	return t.measureRequests(ctx, queries)

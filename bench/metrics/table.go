@@ -47,13 +47,21 @@ var (
 		{"scrapes a period, under requests", func(r *result) float64 { return r.busyScrapes }, count},
 		{"containers served correctly", func(r *result) float64 { return float64(r.correct) }, count},
 	}
+	ofChanges = []figure{
+		{"CPU per change of a pod", func(r *result) float64 { return float64(r.cpuPerChange) }, duration},
+		{"traffic per change of a pod", func(r *result) float64 { return float64(r.bytesPerChange) }, size},
+	}
 )
 
 func tables(all []comparison) string {
 	var b strings.Builder
 	b.WriteString("| nodes | measured | Holdfast | upstream | upstream ÷ Holdfast | in each run |\n|--:|---|--:|--:|--:|--:|\n")
 	for _, c := range all {
-		for _, f := range overview {
+		figures := overview
+		if c.nodes <= maxChangingNodes {
+			figures = slices.Concat(overview, ofChanges)
+		}
+		for _, f := range figures {
 			var each []string
 			for i := range c.ours {
 				each = append(each, ratio(f.of(c.upstream[i]), f.of(c.ours[i])))
