@@ -2,8 +2,8 @@
 // names the slowest tests, and fails where a test was skipped that need not be.
 //
 // Its arguments are the table of host gaps, see test/host-gaps.txt, and a file to
-// which it adds a line for each test that failed: a run of several layers shows
-// that at its end. The variable HOLDFAST_HOST says which kind of host this is
+// which it adds each test that failed, with its first messages: a run of several layers
+// shows that at its end. The variable HOLDFAST_HOST says which kind of host this is
 // (default vm). In the unit layer (HOLDFAST_LAYER=unit) a test that needs root or
 // a real part may be skipped: the integration layer runs it.
 package main
@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -93,7 +94,7 @@ func (r skipRule) judge(output string) (note string, bad bool) {
 }
 
 // run copies failures to w, and returns an error if anything failed or was
-// skipped without leave. Each such test is a line of failed.
+// skipped without leave. Each such test is written to failed.
 func run(r io.Reader, w, failed io.Writer, rule skipRule) error {
 	t := &tally{w: w, rule: rule, output: map[key][]string{}}
 	lines := bufio.NewScanner(r)
@@ -130,7 +131,7 @@ type tally struct {
 	took   []took           // tests with no test above them
 
 	passed, failed, skipped int
-	bad                     []string // what went wrong, a line each
+	bad                     []string // what went wrong
 }
 
 type took struct {
@@ -164,14 +165,28 @@ func (t *tally) take(e event) {
 			return
 		}
 		t.failed++
-		t.show(k)
 		if !slices.ContainsFunc(t.bad, func(line string) bool { return strings.HasPrefix(line, k.String()+"/") }) {
-			t.bad = append(t.bad, k.String()) // else a test within says it
+			t.bad = append(t.bad, k.String()+firstMessages(t.output[k])) // else a test within says it
 		}
+		t.show(k)
 	case "skip":
 		t.end(e)
 		t.skip(k)
 	}
+}
+
+// message is the first line of what a test logs, error or not.
+var message = regexp.MustCompile(`(?m)^ +(\w+\.go:\d+: .*)$`)
+
+// firstMessages returns how a test's first messages begin, each after a line break. The
+// cause of a failure is among them as a rule, and the logs of daemons that follow it bury it.
+func firstMessages(output []string) string {
+	const many, width = 5, 240
+	var b strings.Builder
+	for _, m := range message.FindAllStringSubmatch(strings.Join(output, ""), many) {
+		fmt.Fprintf(&b, "\n    %.*s", width, m[1])
+	}
+	return b.String()
 }
 
 func (t *tally) show(k key) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -29,6 +30,9 @@ func TestRun(t *testing.T) {
 	skipped := func(capability string) string {
 		return strings.ReplaceAll(skip, "needs root", "needs "+capability)
 	}
+	says := func(text string) string {
+		return fmt.Sprintf(`{"Action":"output","Package":"p","Test":"TestD","Output":%q}`+"\n", text)
+	}
 	table := hostgaps.Table{{Host: "vm", Capability: "quota", Instead: "guest", Reason: "x"}, {Host: "vm", Capability: "nfs", Instead: "nowhere", Reason: "too far"}}
 	for name, test := range map[string]struct {
 		in     string
@@ -37,8 +41,12 @@ func TestRun(t *testing.T) {
 		failed string // what is written of it
 		want   string
 	}{
-		"passed":                          {in: pass, want: "1 passed, 0 failed, 0 skipped\n"},
-		"failed":                          {in: pass + fail + end, failed: "p TestD\n", want: "1 passed, 1 failed, 0 skipped\n"},
+		"passed": {in: pass, want: "1 passed, 0 failed, 0 skipped\n"},
+		"failed": {in: pass + fail + end, failed: "p TestD\n", want: "1 passed, 1 failed, 0 skipped\n"},
+		"failed, and says why": {
+			in:     says("=== RUN   TestD\n") + says("    x_test.go:3: got 1\n") + says("        and more\n") + strings.Repeat(says("    x.go:9: log\n"), 9) + fail,
+			failed: "p TestD\n    x_test.go:3: got 1\n" + strings.Repeat("    x.go:9: log\n", 4), want: "        and more\n",
+		},
 		"failed within":                   {in: above + end, failed: "p TestD/part\n", want: "0 passed, 2 failed"},
 		"failed, of two packages":         {in: fail + strings.ReplaceAll(exits, `"p"`, `"p/q"`), failed: "p TestD\np/q: failed outside of its tests\n"},
 		"does not build":                  {in: build, failed: "p [p.test]: does not build\n", want: "x.go:1: no such thing\n0 passed"},
