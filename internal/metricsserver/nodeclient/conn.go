@@ -25,8 +25,9 @@ const (
 )
 
 var (
-	errNoAnswer = errors.New("no answer")
-	errTooLarge = errors.New("the answer is too large")
+	errNoAnswer       = errors.New("no answer")
+	errTooLarge       = failure(scrapestatus.BodyTooLarge, "the answer is too large")
+	errHeaderTooLarge = fixedLimit("the answer's header is larger than %d KiB", maxHeaderBytes>>10)
 )
 
 // A conn is an HTTP/1.1 connection to a kubelet. Unlike one of http.Transport it has no
@@ -138,7 +139,7 @@ func borrow[T any](pool *sync.Pool) *T {
 
 func (b *buffers) forConn(c *conn) *bufferedConn {
 	buffered := borrow[bufferedConn](&b.conns)
-	buffered.limit = limitedReader{c.stream, maxHeaderBytes}
+	buffered.limit = limitedReader{c.stream, maxHeaderBytes, errHeaderTooLarge}
 	buffered.reader.Reset(&buffered.limit)
 	buffered.writer.Reset(c.stream)
 	return buffered
@@ -174,22 +175,23 @@ func (connTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	return http.ReadResponse(&c.reader, request)
 }
 
-// A limitedReader fails with errTooLarge where io.LimitedReader would feign the end.
+// A limitedReader fails where io.LimitedReader would feign the end.
 type limitedReader struct {
 	reader io.Reader
 	left   int64
+	err    error // of a read beyond the limit
 }
 
 func (l *limitedReader) Read(p []byte) (int, error) {
 	if l.left < 0 {
-		return 0, errTooLarge
+		return 0, l.err
 	}
 	if int64(len(p)) > l.left {
 		p = p[:l.left+1]
 	}
 	n, err := l.reader.Read(p)
 	if l.left -= int64(n); l.left < 0 {
-		return n, errTooLarge
+		return n, l.err
 	}
 	return n, err
 }

@@ -49,6 +49,13 @@ func failure(reason scrapestatus.Reason, format string, args ...any) *scrapestat
 	return &scrapestatus.Failure{Reason: reason, Message: message, Remedy: remedies[reason]}
 }
 
+// fixedLimit is the failure of an answer that exceeds a limit which no flag raises.
+func fixedLimit(format string, args ...any) *scrapestatus.Failure {
+	f := failure(scrapestatus.BodyTooLarge, format, args...)
+	f.Remedy = "check that this port is a kubelet's"
+	return f
+}
+
 // reasonOf returns the reason of the Failure in err, or "".
 func reasonOf(err error) scrapestatus.Reason {
 	if f, ok := errors.AsType[*scrapestatus.Failure](err); ok {
@@ -72,8 +79,6 @@ func explain(where string, err error) *scrapestatus.Failure {
 		return failure(scrapestatus.Timeout, "%s: no complete answer in time", where)
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return failure(scrapestatus.ConnectionRefused, "%s: connection refused", where)
-	case errors.Is(err, errTooLarge):
-		return failure(scrapestatus.BodyTooLarge, "%s: %v", where, err)
 	case isNetwork && op.Op == "remote error": // TLS 1.3 refuses a client's certificate after the handshake
 		return failure(scrapestatus.Unauthorized, "%s: %v", where, op)
 	case isNetwork, errors.Is(err, errNoAnswer):

@@ -255,7 +255,7 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 		return err
 	}
 	if response.StatusCode != http.StatusOK {
-		said, err := io.ReadAll(&limitedReader{response.Body, maxErrorBytes})
+		said, err := io.ReadAll(&limitedReader{response.Body, maxErrorBytes, errTooLarge})
 		// After a 401 the next handshake may have a better client certificate to offer.
 		reusable = err == nil && !response.Close && response.StatusCode > http.StatusUnauthorized
 		return statusFailure(response.StatusCode, u.Path, said)
@@ -263,8 +263,8 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	if response.ContentLength > c.cfg.MaxBodyBytes {
 		return errTooLarge
 	}
-	buffered.limit.left = 2 * c.cfg.MaxBodyBytes // with the framing of chunks
-	body := &limitedReader{response.Body, c.cfg.MaxBodyBytes}
+	buffered.limit.left, buffered.limit.err = 2*c.cfg.MaxBodyBytes, errTooLarge // with the framing of chunks
+	body := &limitedReader{response.Body, c.cfg.MaxBodyBytes, errTooLarge}
 	if response.Header.Get("Content-Encoding") == "gzip" {
 		if body.reader, err = gzip.NewReader(response.Body); err != nil {
 			return err

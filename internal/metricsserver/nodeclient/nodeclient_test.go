@@ -202,7 +202,7 @@ func TestBadAnswers(t *testing.T) {
 		"hang-up":      {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, scrapestatus.Unreachable, "no answer"},
 		"huge header": {func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X", strings.Repeat("x", 1<<17))
-		}, scrapestatus.BodyTooLarge, ""},
+		}, scrapestatus.BodyTooLarge, "header is larger than 64 KiB"},
 		"cut off": {func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "100")
 			fmt.Fprint(w, "node_memory_working_set_bytes 12")

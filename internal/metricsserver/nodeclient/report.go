@@ -17,6 +17,8 @@ const (
 	maxItems = 10_000
 	// maxNameBytes is the longest name of a Kubernetes object.
 	maxNameBytes = 253
+	// maxLineBytes limits a line of text. The longest valid one has under 1 KiB.
+	maxLineBytes = 8 << 10
 )
 
 func tooManyItems() error {
@@ -34,8 +36,7 @@ type reportBuilder struct {
 
 	roster *roster                    // has a member for each of Containers; of no use if the report is not finished
 	added  map[store.ContainerRef]int // the end of Containers, which is not sorted yet
-	// text holds the lines being parsed. The longest valid one has under 1 KiB.
-	text [8 << 10]byte
+	text   [maxLineBytes]byte         // the lines being parsed
 }
 
 // noSample is a Sample of which nothing was read.

@@ -69,6 +69,34 @@ func TestInvalidLinesAreSkipped(t *testing.T) {
 	}
 }
 
+func TestLongLineIsSkipped(t *testing.T) {
+	var b reportBuilder
+	// Its end looks like a line of its own.
+	long := strings.Repeat("x", 2*maxLineBytes) + "node_swap_usage_bytes 9\n"
+	check(t, parse(&b, readText, strings.NewReader("node_cpu_usage_seconds_total 4\n"+long+"node_memory_working_set_bytes 3\n"+long)))
+	if got, want := fmt.Sprint(b.Node), "{{7000 4000000000} 0 3 -1}"; got != want || !strings.Contains(fmt.Sprint(b.Warning), "invalid lines: 2") {
+		t.Errorf("got %s, want %s; warning: %v", got, want, b.Warning)
+	}
+}
+
+func TestContainerListedTwice(t *testing.T) {
+	instance := func(cpu, memory, start, at int) string {
+		return fmt.Sprintf(`container_cpu_usage_seconds_total%[1]s %[2]d %[5]d
+			container_memory_working_set_bytes%[1]s %[3]d %[5]d
+			container_start_time_seconds%[1]s %[4]d
+			container_swap_usage_bytes%[1]s %[3]d %[5]d
+			`, `{container="c",namespace="n",pod="p"}`, cpu, memory, start, at)
+	}
+	ended, running := instance(900, 0, 1, 90_000), instance(2, 5, 95, 99_000)
+	for _, text := range []string{ended + running, running + ended} {
+		var b reportBuilder
+		check(t, parse(&b, readText, strings.NewReader(text)))
+		if got, want := fmt.Sprint(b.Containers), "[{{n p c} {{99000 2000000000} 95000 5 5}}]"; got != want {
+			t.Errorf("got %s, want %s, of:\n%s", got, want, text)
+		}
+	}
+}
+
 func TestAnswerOfUpstreamKubelet(t *testing.T) {
 	file, err := os.Open("../../../test/kubeletsim/testdata/kubelet-v1.37.2.txt")
 	check(t, err)
@@ -109,6 +137,13 @@ func TestSummaryOfEmptyElements(t *testing.T) {
 		if reasonOf(disk) != scrapestatus.BodyTooLarge || reasonOf(usage) != scrapestatus.BodyTooLarge {
 			t.Errorf("%s: got %v and %v", name, disk, usage)
 		}
+	}
+}
+
+func TestSummaryOfAHugePod(t *testing.T) {
+	_, err := readSummaryDisk(strings.NewReader(`{"pods":[{"x":"`+strings.Repeat("x", 2*maxObjectBytes)+`"}]}`), time.Now())
+	if f := explain("", err); f.Reason != scrapestatus.BodyTooLarge || !strings.Contains(f.Message, "512 KiB") || strings.Contains(f.Remedy, "--") {
+		t.Errorf("got %v; want the limit, and no flag, for none raises it", f)
 	}
 }
 

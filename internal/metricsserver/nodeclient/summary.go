@@ -25,6 +25,8 @@ const (
 	maxElements = 5 * maxItems
 )
 
+var errObjectTooLarge = fixedLimit("the Summary of the node, or of one pod, is larger than %d KiB", maxObjectBytes>>10)
+
 // The types below are the parts of k8s.io/kubelet/pkg/apis/stats/v1alpha1 that are used.
 // Decoding the rest, with its many timestamps, would be most of the work.
 type (
@@ -100,7 +102,7 @@ func (l *list[T]) UnmarshalJSONFrom(decoder *jsontext.Decoder) error {
 
 // readSummary decodes a Summary's node into node, and calls each for one pod after the other.
 func readSummary[Pod any](body io.Reader, node any, each func(*Pod) error) error {
-	limited := &limitedReader{body, maxObjectBytes}
+	limited := &limitedReader{body, maxObjectBytes, errObjectTooLarge}
 	// One odd string must not cost the whole, and to find duplicates takes time.
 	decoder := jsontext.NewDecoder(limited, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	if token, err := decoder.ReadToken(); errors.Is(err, io.EOF) {

@@ -12,15 +12,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/resourcemetrics"
 )
 
-var errUnusable = errors.New("a sample lacks its labels, or its value is out of range")
+var (
+	errUnusable = errors.New("a sample lacks its labels, or its value is out of range")
+	errLongLine = fmt.Errorf("a line is longer than %d bytes", maxLineBytes)
+)
 
 // readText reads Prometheus text. Invalid lines are counted and skipped.
 func readText(body io.Reader, b *reportBuilder) error {
 	buffer := b.text[:]
 	var (
-		decoder        resourcemetrics.Decoder
-		sample         resourcemetrics.Sample
-		held, unusable int
+		decoder       resourcemetrics.Decoder
+		sample        resourcemetrics.Sample
+		held, skipped int
+		why           error // the last line was skipped
+		inLongLine    bool
 	)
 	decoder.Ignore(resourcemetrics.ContainerSwapLimit, resourcemetrics.PodCPU, resourcemetrics.PodMemory, resourcemetrics.PodSwap)
 	for ended := false; !ended; {
@@ -29,6 +34,13 @@ func readText(body io.Reader, b *reportBuilder) error {
 			return err
 		}
 		text := buffer[:held+n]
+		if inLongLine {
+			end := bytes.IndexByte(text, '\n')
+			if end < 0 {
+				continue
+			}
+			text, inLongLine = text[end:], false
+		}
 		whole := len(text)
 		if !ended {
 			whole = bytes.LastIndexByte(text, '\n') + 1
@@ -36,17 +48,18 @@ func readText(body io.Reader, b *reportBuilder) error {
 		decoder.Continue(text[:whole])
 		for decoder.Expect(b.roster.expected()); decoder.Next(&sample); decoder.Expect(b.roster.expected()) {
 			if err := b.add(&sample); errors.Is(err, errUnusable) {
-				unusable++
+				skipped, why = skipped+1, err
 			} else if err != nil {
 				return err
 			}
 		}
 		if held = copy(buffer, text[whole:]); held == len(buffer) {
-			return fmt.Errorf("a line is longer than %d bytes", len(buffer))
+			held, inLongLine = 0, true
+			skipped, why = skipped+1, errLongLine
 		}
 	}
-	if lines := decoder.Invalid() + unusable; lines > 0 {
-		b.skipped(lines, cmp.Or(decoder.Err(), errUnusable))
+	if lines := decoder.Invalid() + skipped; lines > 0 {
+		b.skipped(lines, cmp.Or(decoder.Err(), why))
 	}
 	return nil
 }
@@ -69,11 +82,13 @@ func (b *reportBuilder) add(line *resourcemetrics.Sample) (err error) {
 			return err
 		}
 	}
+	// A container that was just replaced may be listed twice. The older lines give way.
+	at := cmp.Or(line.TimeMillis, b.now)
+	older := s.Time != 0 && at < s.Time
 	switch line.Series {
 	case resourcemetrics.NodeCPU, resourcemetrics.ContainerCPU:
-		at := cmp.Or(line.TimeMillis, b.now)
-		if s.Time != 0 && at < s.Time {
-			return nil // the older of two lines
+		if older {
+			return nil
 		}
 		s.Time = at
 		// A node of 400 busy cores passes 2^63 ns within a year. The wrap looks like a reset.
@@ -83,10 +98,16 @@ func (b *reportBuilder) add(line *resourcemetrics.Sample) (err error) {
 		}
 		return assign(&s.CPU, nanoseconds)
 	case resourcemetrics.NodeMemory, resourcemetrics.ContainerMemory:
+		if older && s.Memory != 0 {
+			return nil
+		}
 		return assign(&s.Memory, line.Value)
 	case resourcemetrics.ContainerStartTime:
-		return assign(&s.Start, max(line.Value, 0)*1e3) // some kubelets write the year 1 for none
+		return assign(&s.Start, max(line.Value*1e3, float64(s.Start))) // some kubelets write the year 1 for none
 	default:
+		if older && s.Swap != store.Unknown {
+			return nil
+		}
 		return assign(&s.Swap, line.Value)
 	}
 }
