@@ -12,6 +12,9 @@ const (
 	// cacheTolerance is how far the time between two samples may differ from the time
 	// between their scrapes: cAdvisor samples every 10 to 20 s, whoever asks.
 	cacheTolerance = 20 * time.Second
+	// longestFirstWindow limits the mean since its start by which a container is served when it
+	// first shows up. An older one is not new: the kubelet had left it out of an answer.
+	longestFirstWindow = 10 * time.Minute
 	// overshoot is how far above the capacity a figure may be and still be imprecise
 	// rather than wrong.
 	overshoot = 1.25
@@ -80,7 +83,18 @@ type step struct {
 	first    bool          // there is no earlier report
 	elapsed  time.Duration // since the earlier report, by our clock
 	latency  time.Duration // of this report or the earlier, whichever took longer
-	clockSet bool          // the node's clock jumped meanwhile
+	clockSet time.Time     // see Snapshot
+}
+
+// spansClockStep reports whether the node's clock may have been set after a sample that we
+// got so long ago. One that came soon after the step may have been cached before it.
+func (st *step) spansClockStep(ago time.Duration) bool {
+	return !st.clockSet.IsZero() && st.now.Sub(st.clockSet)-ago < cacheTolerance
+}
+
+// isNew reports whether a container's mean since its start says something about the present.
+func (st *step) isNew(age time.Duration) bool {
+	return age <= st.maxAge || !st.first && age <= longestFirstWindow
 }
 
 // advance takes s one sample further. If the sample gives no usage that can be trusted,
@@ -118,10 +132,9 @@ func (st *step) advance(s *Series, sample Sample) {
 // pair finds the window that a sample ends, and the core-nanoseconds used in it.
 func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration, gap Gap) {
 	if s.Base.CPU == 0 || s.restarted(sample) {
-		// The counter was zero at the start. But the lifetime mean of a container that was
-		// running long before we first looked says nothing about the present.
+		// The counter was zero at the start.
 		age := between(sample.Start, sample.Time)
-		if sample.Start == 0 || age < st.minWindow || st.clockSet || st.first && age > st.maxAge {
+		if sample.Start == 0 || age < st.minWindow || !st.isNew(age) || st.spansClockStep(age) {
 			return 0, 0, gapFirstSample
 		}
 		return sample.CPU, age, gapNone
@@ -137,7 +150,7 @@ func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration
 		return 0, 0, gapNoProgress
 	case used < 0:
 		return 0, 0, gapReset
-	case st.clockSet || window <= 0 || (window-s.BaseAge).Abs() > cacheTolerance+st.latency:
+	case st.spansClockStep(s.BaseAge) || window <= 0 || (window-s.BaseAge).Abs() > cacheTolerance+st.latency:
 		// Our clock knows when samples arrived, not when they were taken. It is the
 		// second choice, after holding the last usage once.
 		if s.Gap != gapClock && s.Window > 0 || s.returned(sample) {

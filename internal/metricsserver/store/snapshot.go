@@ -14,6 +14,7 @@ type Snapshot struct {
 	Received time.Time     // by our clock
 	Clock    time.Time     // see Report
 	Latency  time.Duration // Clock was read at most so long before Received
+	ClockSet time.Time     // when Clock was last seen to have jumped, by our clock; zero: never
 	Node     Series
 	Pods     []Pod // sorted by namespace and name
 }
@@ -133,16 +134,19 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 	}
 	st.elapsed = st.now.Sub(prev.Received)
 	latency := st.now.Sub(cmp.Or(r.Asked, st.now))
-	st.latency = max(latency, prev.Latency)
+	st.latency, st.clockSet = max(latency, prev.Latency), prev.ClockSet
 	if !r.Clock.IsZero() && !prev.Clock.IsZero() {
 		// A late answer looks like a clock set back, and the one after it like a clock set forward.
 		gained := r.Clock.Sub(prev.Clock.Add(st.elapsed))
-		st.clockSet = gained < -latency-clockTolerance || gained > prev.Latency+clockTolerance
+		if gained < -latency-clockTolerance || gained > prev.Latency+clockTolerance {
+			st.clockSet = st.now
+		}
 	}
 	s := &Snapshot{
 		Received: st.now,
 		Clock:    r.Clock,
 		Latency:  latency,
+		ClockSet: st.clockSet,
 		Node:     prev.Node,
 		Pods:     make([]Pod, 0, min(len(prev.Pods), len(r.Containers))),
 	}

@@ -107,16 +107,47 @@ func TestRates(t *testing.T) {
 	}
 }
 
-// A step of 12 s looks like a cached sample, and would give five times the usage.
+// A step of 12 s looks like a cached sample, and would give five times the usage. A kubelet
+// answers from its cache, so the step shows in its samples up to 20 s later than in its clock.
 func TestSmallClockStep(t *testing.T) {
+	const setAt = 29 // just before the third scrape
+	for _, test := range []struct{ step, cached int }{{-12, 0}, {-12, 5}, {-12, 19}, {15, 0}, {15, 5}, {15, 19}} {
+		clock := func(at int) int {
+			if at >= setAt {
+				return at + test.step
+			}
+			return at
+		}
+		t.Run(fmt.Sprintf("%+v", test), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newStore("a")
+				for at := 0; at < 120; at += 15 {
+					r := report(container("", sample(float64(clock(at-test.cached)), float64(1000+at-test.cached), -9000)))
+					r.Clock = time.Now().Add(time.Duration(clock(at)-at) * time.Second)
+					put(s, "a", r)
+					if got := served(s, "a"); at > 0 && got != "1000m/15s" {
+						t.Errorf("at %d s: %q", at, got)
+					}
+					time.Sleep(period)
+				}
+			})
+		})
+	}
+}
+
+// The container was busy for a day, and is nearly idle now.
+func TestContainerMissingFromOneAnswer(t *testing.T) {
+	const day = 86400
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore("a")
-		for i, shift := range []int{0, 0, -12, -12} {
-			r := report(container("", sample(float64(15*i+shift), float64(1000+15*i), -9000)))
-			r.Clock = time.Now().Add(time.Duration(shift) * time.Second)
+		for i, want := range []string{"", "100m/15s", "", "", "100m/15s"} {
+			r := report(container("", sample(float64(15*i), 4*day+1.5*float64(i), -day)))
+			if i == 2 {
+				r = report()
+			}
 			put(s, "a", r)
-			if got := served(s, "a"); i > 0 && got != "1000m/15s" {
-				t.Errorf("scrape %d: %q", i, got)
+			if got := served(s, "a"); got != want {
+				t.Errorf("scrape %d: got %q, want %q", i, got, want)
 			}
 			time.Sleep(period)
 		}
