@@ -179,9 +179,13 @@ func TestDeadReplicaIsPruned(t *testing.T) {
 func TestClocksNeedNotAgree(t *testing.T) {
 	now := time.Now()
 	theirs := now.Add(time.Hour)
-	b := batch{theirs, []store.Record{{Snapshot: &store.Snapshot{Received: theirs.Add(-time.Second)}}}}
+	sampled := theirs.Add(-time.Second)
+	b := batch{theirs, []store.Record{{Snapshot: &store.Snapshot{Received: sampled, ClockSet: sampled}, OwnerSampled: sampled}}}
 	b.localize(now, "one", "two")
-	if r := b.Records[0]; now.Sub(r.Snapshot.Received) != time.Second || !r.Status.LastSuccess.IsZero() {
-		t.Errorf("%+v, %+v", r.Status, r.Snapshot)
+	r := b.Records[0]
+	got := []time.Time{r.Snapshot.Received, r.Snapshot.ClockSet, r.OwnerSampled, r.Status.LastSuccess}
+	ours := now.Add(-time.Second)
+	if diff := cmp.Diff(got, []time.Time{ours, ours, ours, {}}); diff != "" {
+		t.Errorf("(-got +want):\n%s", diff)
 	}
 }

@@ -148,8 +148,10 @@ func (b *batch) localize(now time.Time, sender, receiver string) {
 		}
 		convert(&r.Status.LastScrape)
 		convert(&r.Status.LastSuccess)
+		convert(&r.OwnerSampled)
 		if r.Snapshot != nil {
 			convert(&r.Snapshot.Received)
+			convert(&r.Snapshot.ClockSet)
 		}
 		if r.Disk != nil {
 			convert(&r.Disk.Received)

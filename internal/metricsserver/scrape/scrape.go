@@ -143,7 +143,7 @@ func (s *Scraper) Rebalance() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, n := range s.nodes {
-		if n.history.delegated && s.cfg.Owns(name) && !s.sampledWithin(name, s.cfg.Resolution) {
+		if n.history.delegated && s.cfg.Owns(name) && s.missedTurn(name) {
 			s.dueByLocked(n, s.scheduleLocked().first(name, time.Now()))
 		}
 	}
@@ -151,9 +151,9 @@ func (s *Scraper) Rebalance() {
 
 func (s *Scraper) scheduleLocked() schedule { return schedule{s.cfg.Resolution, len(s.nodes)} }
 
-func (s *Scraper) sampledWithin(name string, d time.Duration) bool {
+func (s *Scraper) missedTurn(name string) bool {
 	snapshot := s.cfg.Store.Snapshot(name)
-	return snapshot != nil && time.Since(snapshot.Received) < d
+	return snapshot == nil || time.Since(snapshot.Received) >= s.cfg.Resolution
 }
 
 // resetLocked discards a node's past, and the result of any work under way.

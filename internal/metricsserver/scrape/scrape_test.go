@@ -432,16 +432,20 @@ func TestNodeOfAnotherReplica(t *testing.T) {
 		f.add("a")
 		wait(3*period + schedule{}.phase("a", period))
 		f.take("a")
-		for range 5 {
-			f.store.Merge(store.Record{
-				Status:   scrapestatus.Node{Name: "a"},
-				Snapshot: &store.Snapshot{Received: time.Now(), Node: store.Series{Usage: store.Usage{Window: period}}},
-			})
-			wait(period)
+		ownerDelivers := func() {
+			for range 5 {
+				f.store.Merge(store.Record{
+					Status:       scrapestatus.Node{Name: "a"},
+					Snapshot:     &store.Snapshot{Received: time.Now(), Node: store.Series{Usage: store.Usage{Window: period}}},
+					OwnerSampled: time.Now(),
+				})
+				wait(period)
+			}
+			if calls := f.take("a"); len(calls) > 0 {
+				t.Errorf("scraped twice, at %v", calls)
+			}
 		}
-		if calls := f.take("a"); len(calls) > 0 {
-			t.Errorf("scraped twice, at %v", calls)
-		}
+		ownerDelivers()
 		f.exposes("!last_request_time")
 
 		// The owner has just missed the node's turn, and is found dead.
@@ -453,10 +457,11 @@ func TestNodeOfAnotherReplica(t *testing.T) {
 
 		// An owner that lives and delivers nothing.
 		f.disowned.Store(true)
-		for range 20 {
-			if wait(period); f.store.Snapshot("a") == nil {
-				t.Fatal("nobody scrapes the node")
-			}
+		wait(2 * period)
+		f.take("a")
+		if wait(20 * period); len(f.take("a")) != 20 {
+			t.Error("not scraped once a period")
 		}
+		ownerDelivers()
 	})
 }

@@ -60,7 +60,9 @@ func (v *visit) run(ctx context.Context) time.Time {
 		return next
 	}
 	// A node's owner may be unable to reach it, or us. Then its samples age, and we step in.
-	v.delegated = !v.cfg.Owns(v.name) && v.sampledWithin(v.name, v.cfg.Resolution*3/2)
+	before, _ := v.cfg.Store.Record(v.name)
+	owned := v.cfg.Owns(v.name)
+	v.delegated = !owned && time.Since(before.OwnerSampled) < v.cfg.Resolution*3/2
 	if v.delegated || v.target.Skip != "" {
 		v.history = history{delegated: v.delegated}
 		v.cfg.Client.Disconnect(v.name)
@@ -68,8 +70,10 @@ func (v *visit) run(ctx context.Context) time.Time {
 		return next
 	}
 
-	before, _ := v.cfg.Store.Record(v.name)
 	record := v.scrapeUsage(ctx, before.Status)
+	if owned && record.Snapshot != nil {
+		record.OwnerSampled = record.Snapshot.Received
+	}
 	if !v.publish(ctx, record, true) {
 		return next
 	}

@@ -51,6 +51,8 @@ type Record struct {
 	Status   scrapestatus.Node
 	Snapshot *Snapshot // may be nil
 	Disk     *Disk     // may be nil
+	// OwnerSampled is when the replica that the node belongs to last got a sample of it.
+	OwnerSampled time.Time
 }
 
 type entry struct {

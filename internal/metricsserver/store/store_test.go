@@ -285,6 +285,25 @@ func TestExchange(t *testing.T) {
 	})
 }
 
+func TestExchangeWithoutUsageOfTheNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner, follower := newStore("a"), newStore("a")
+		for i := range 12 {
+			at := float64(15 * i)
+			r := report(container("app", sample(at, 100+at, -9000)))
+			if i < 2 {
+				r.Node = sample(at, 100+at, -9000)
+			}
+			put(owner, "a", r)
+			records, _ := owner.Since(0)
+			if follower.Merge(records[0]); follower.Snapshot("a") != owner.Snapshot("a") {
+				t.Errorf("scrape %d did not reach the follower", i)
+			}
+			time.Sleep(period)
+		}
+	})
+}
+
 // FuzzNoAbsurdUsage mixes sound samples with any numbers at all.
 func FuzzNoAbsurdUsage(f *testing.F) {
 	for seed := range uint64(20) {

@@ -40,8 +40,8 @@ func (s *Store) Next(t *Target, r *Report) *Snapshot {
 	})
 }
 
-// Put stores the outcome of a scrape by this replica. A nil Snapshot or Disk leaves the
-// last one in place.
+// Put stores the outcome of a scrape by this replica. A nil Snapshot or Disk, or a zero
+// time, leaves the last one in place.
 func (s *Store) Put(r Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,6 +56,9 @@ func (s *Store) Put(r Record) {
 	}
 	if r.Disk != nil {
 		e.Disk, e.diskScraped = r.Disk, s.version
+	}
+	if r.OwnerSampled.After(e.OwnerSampled) {
+		e.OwnerSampled = r.OwnerSampled
 	}
 	e.Record = s.current(e.Record)
 }
@@ -98,16 +101,16 @@ func (s *Store) Merge(r Record) {
 	if r.Disk != nil && (e.Disk == nil || r.Disk.Received.After(e.Disk.Received)) {
 		e.Disk = r.Disk
 	}
+	if r.OwnerSampled.After(e.OwnerSampled) {
+		e.OwnerSampled = r.OwnerSampled
+	}
 }
 
 // supersedes reports whether a is better than b, which may be nil. The first sample of a
 // replica that has just started is newer than the usage that the others have, but no better.
 func supersedes(a, b *Snapshot) bool {
-	if b == nil {
-		return true
+	ahead := func(a, b *Snapshot) bool {
+		return a.Node.Window > 0 && b.Node.Window == 0 && b.Node.Gap == gapFirstSample
 	}
-	if hasA, hasB := a.Node.Window > 0, b.Node.Window > 0; hasA != hasB {
-		return hasA
-	}
-	return a.Received.After(b.Received)
+	return b == nil || ahead(a, b) || !ahead(b, a) && a.Received.After(b.Received)
 }
