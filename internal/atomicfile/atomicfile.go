@@ -13,8 +13,9 @@ import (
 // Write replaces the file at path by data with permissions perm. It writes a
 // temporary file beside it, syncs that and its folder, and renames it.
 func Write(path string, data []byte, perm fs.FileMode) error {
-	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, ".tmp-"+filepath.Base(path)+"-*")
+	const room = 255 - len(".tmp--4294967295") // in a file's name, beside what CreateTemp adds
+	dir, name := filepath.Dir(path), filepath.Base(path)
+	f, err := os.CreateTemp(dir, ".tmp-"+name[:min(len(name), room)]+"-*")
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/atomicfile"
@@ -28,6 +29,12 @@ func TestWrite(t *testing.T) {
 	left, err := filepath.Glob(filepath.Join(filepath.Dir(path), ".tmp-*"))
 	if err != nil || len(left) != 0 {
 		t.Errorf("left behind: %v, %v", left, err)
+	}
+}
+
+func TestWriteLongestName(t *testing.T) {
+	if err := atomicfile.Write(filepath.Join(t.TempDir(), strings.Repeat("n", 255)), nil, 0o600); err != nil {
+		t.Error(err)
 	}
 }
 
