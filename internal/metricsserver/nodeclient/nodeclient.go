@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"net/http"
 	"net/url"
@@ -263,7 +264,7 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	if response.ContentLength > c.cfg.MaxBodyBytes {
 		return errTooLarge
 	}
-	buffered.limit.left, buffered.limit.err = 2*c.cfg.MaxBodyBytes, errTooLarge // with the framing of chunks
+	buffered.limit.left, buffered.limit.err = 2*min(c.cfg.MaxBodyBytes, math.MaxInt64/2), errTooLarge // with the framing of chunks
 	body := &limitedReader{response.Body, c.cfg.MaxBodyBytes, errTooLarge}
 	if response.Header.Get("Content-Encoding") == "gzip" {
 		if body.reader, err = gzip.NewReader(response.Body); err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -222,6 +223,12 @@ func TestBadAnswers(t *testing.T) {
 			f.checkReport(f.usage())
 		})
 	}
+}
+
+func TestLimitThatIsMeantAsNone(t *testing.T) {
+	f := newFixture(t, Config{MaxBodyBytes: math.MaxInt64})
+	f.SetFault(kubeletsim.Answer(200, strings.Repeat("node_memory_working_set_bytes 1\n", 10_000)))
+	f.usage()
 }
 
 func TestSlowAnswers(t *testing.T) {

@@ -79,6 +79,7 @@ func TestLongLineIsSkipped(t *testing.T) {
 	}
 }
 
+// The figures are the latest, and the start the earliest, which can give no rate that is too high.
 func TestContainerListedTwice(t *testing.T) {
 	instance := func(cpu, memory, start, at int) string {
 		return fmt.Sprintf(`container_cpu_usage_seconds_total%[1]s %[2]d %[5]d
@@ -91,7 +92,7 @@ func TestContainerListedTwice(t *testing.T) {
 	for _, text := range []string{ended + running, running + ended} {
 		var b reportBuilder
 		check(t, parse(&b, readText, strings.NewReader(text)))
-		if got, want := fmt.Sprint(b.Containers), "[{{n p c} {{99000 2000000000} 95000 5 5}}]"; got != want {
+		if got, want := fmt.Sprint(b.Containers), "[{{n p c} {{99000 2000000000} 1000 5 5}}]"; got != want {
 			t.Errorf("got %s, want %s, of:\n%s", got, want, text)
 		}
 	}

@@ -103,7 +103,13 @@ func (b *reportBuilder) add(line *resourcemetrics.Sample) (err error) {
 		}
 		return assign(&s.Memory, line.Value)
 	case resourcemetrics.ContainerStartTime:
-		return assign(&s.Start, max(line.Value*1e3, float64(s.Start))) // some kubelets write the year 1 for none
+		// Nothing says which instance the counter is of. With the later start, the earlier one's
+		// would look like a burst.
+		start := max(line.Value, 0) * 1e3 // some kubelets write the year 1 for none
+		if s.Start != 0 && (start == 0 || start > float64(s.Start)) {
+			return nil
+		}
+		return assign(&s.Start, start)
 	default:
 		if older && s.Swap != store.Unknown {
 			return nil
