@@ -8,6 +8,10 @@ import (
 	"time"
 )
 
+// settledReports is after how many reports a node has all its usage: the second comes early,
+// and may repeat samples of the first.
+const settledReports = 3
+
 // A Snapshot is the usage of one node and its pods, and all that is needed to compute the
 // next. It is immutable.
 type Snapshot struct {
@@ -15,6 +19,7 @@ type Snapshot struct {
 	Clock    time.Time     // see Report
 	Latency  time.Duration // Clock was read at most so long before Received
 	ClockSet time.Time     // when Clock was last seen to have jumped, by our clock; zero: never
+	Reports  int           // how many it was computed from, counted up to settledReports
 	Node     Series
 	Pods     []Pod // sorted by namespace and name
 }
@@ -147,6 +152,7 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 		Clock:    r.Clock,
 		Latency:  latency,
 		ClockSet: st.clockSet,
+		Reports:  min(prev.Reports+1, settledReports),
 		Node:     prev.Node,
 		Pods:     make([]Pod, 0, min(len(prev.Pods), len(r.Containers))),
 	}

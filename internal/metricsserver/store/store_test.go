@@ -285,6 +285,30 @@ func TestExchange(t *testing.T) {
 	})
 }
 
+func TestExchangeWithAStarterThatGotOneSampleTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old, starter := newStore("a"), newStore("a")
+		scrape := func(s *Store, nodeAt, containerAt float64) {
+			r := report(container("app", sample(containerAt, 100+containerAt, -9000)))
+			r.Node = sample(nodeAt, 100+nodeAt, -9000)
+			put(s, "a", r)
+			time.Sleep(period)
+		}
+		for _, at := range []float64{0, 15, 30} {
+			scrape(old, at, at)
+		}
+		scrape(starter, 45, 45)
+		scrape(starter, 60, 45)
+		fromOld, _ := old.Since(0)
+		fromStarter, _ := starter.Since(0)
+		old.Merge(fromStarter[0])
+		starter.Merge(fromOld[0])
+		if a, b := served(old, "a"), served(starter, "a"); a != "app 1000m/15s" || b != a {
+			t.Errorf("the usage is lost: %q, %q", a, b)
+		}
+	})
+}
+
 func TestExchangeWithoutUsageOfTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, follower := newStore("a"), newStore("a")

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
@@ -106,11 +107,8 @@ func (s *Store) Merge(r Record) {
 	}
 }
 
-// supersedes reports whether a is better than b, which may be nil. The first sample of a
-// replica that has just started is newer than the usage that the others have, but no better.
+// supersedes reports whether a is better than b, which may be nil. The first samples of a
+// replica that has just started are newer than the usage that the others have, but no better.
 func supersedes(a, b *Snapshot) bool {
-	ahead := func(a, b *Snapshot) bool {
-		return a.Node.Window > 0 && b.Node.Window == 0 && b.Node.Gap == gapFirstSample
-	}
-	return b == nil || ahead(a, b) || !ahead(b, a) && a.Received.After(b.Received)
+	return b == nil || cmp.Or(cmp.Compare(a.Reports, b.Reports), a.Received.Compare(b.Received)) > 0
 }
