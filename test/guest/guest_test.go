@@ -1,6 +1,7 @@
 package guest_test
 
 import (
+	"context"
 	"os"
 	"strings"
 	"testing"
@@ -36,9 +37,10 @@ func newMachine(t *testing.T, cfg guest.Config) *guest.Machine {
 	return m
 }
 
+// boot starts a machine that outlives the test's context, so that a clean-up can look into it.
 func boot(t *testing.T, m *guest.Machine) {
 	t.Helper()
-	if err := m.Boot(t.Context()); err != nil {
+	if err := m.Boot(context.WithoutCancel(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -1,6 +1,7 @@
 package guest_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -84,7 +85,7 @@ func (n *node) dump() {
 		"holdfast status -o wide", "holdfast kubectl get pods,events -A -o wide", "mount; ps; free",
 		"tail -c 8000 /var/lib/holdfast/logs/holdfast.log", "tail -c 4000 /var/lib/holdfast/logs/containerd.log", "dmesg | tail -20",
 	} {
-		result, err := n.m.Run(n.t.Context(), guest.Command{Argv: []string{"sh", "-c", script}})
+		result, err := n.m.Run(context.WithoutCancel(n.t.Context()), guest.Command{Argv: []string{"sh", "-c", script}})
 		n.t.Logf("%s: %v\n%s%s", script, err, result.Stdout, result.Stderr)
 	}
 }
@@ -172,9 +173,10 @@ func TestNode(t *testing.T) {
 	pod = n.again(pod)
 
 	t.Log("reboot, and one pod's file removed meanwhile")
-	if err := n.m.Reboot(t.Context()); err != nil {
+	if err := n.m.ShutDown(); err != nil {
 		t.Fatal(err)
 	}
+	boot(t, n.m)
 	sh(t, n.m, "rm /var/lib/holdfast/manifests/leaver.yaml")
 	n.again(pod)
 	n.eventually("nothing is left of the pod whose file is gone", []string{"sh", "-ec", `
