@@ -12,13 +12,14 @@ import (
 )
 
 // sized is a pod with an emptyDir of 16 MiB. %[1]s is its name, %[2]v whether it has the
-// machine's users.
+// machine's users, %[3]q its priority class.
 const sized = `apiVersion: v1
 kind: Pod
 metadata:
   name: %[1]s
 spec:
   hostUsers: %[2]v
+  priorityClassName: %[3]q
   terminationGracePeriodSeconds: 1
   containers:
     - name: app
@@ -31,32 +32,51 @@ spec:
 
 // TestNodeWithQuota has a node on a disk with project quota: its emptyDirs are not
 // counted file by file, one has the size that it says, and who goes beyond is evicted.
+//
+// How far a pod can write is tried in a critical twin: those are not evicted, and the
+// others may be at any byte past their limit.
 func TestNodeWithQuota(t *testing.T) {
 	n := newNode(t, wire.Disk{MiB: 4096, FS: "ext4", Options: "prjquota", MkfsArgs: []string{"-O", "quota,project", "-E", "quotatype=prjquota"}})
-	n.write("own.yaml", fmt.Sprintf(sized, "own", false))
-	n.write("shared.yaml", fmt.Sprintf(sized, "shared", true))
+	pods := []struct {
+		name      string
+		hostUsers bool
+		writing   string // what comes of 32 MiB
+		volume    string
+	}{
+		{name: "own", writing: "disk quota exceeded"},
+		{name: "shared", hostUsers: true, writing: "all of it"},
+	}
+	for _, p := range pods {
+		n.write(p.name+".yaml", fmt.Sprintf(sized, p.name, p.hostUsers, ""))
+		n.write(p.name+"-twin.yaml", fmt.Sprintf(sized, p.name+"-twin", p.hostUsers, "system-node-critical"))
+	}
 	n.up()
-	for _, name := range []string{"own-edge-1", "shared-edge-1"} {
-		pod := n.running(name, "")
-		volume := fmt.Sprintf("/var/lib/holdfast/kubelet/pods/%s/volumes/kubernetes.io~empty-dir/v", pod.Annotations["kubernetes.io/config.hash"])
+	for i, p := range pods {
+		name := p.name + "-edge-1"
+		volume := fmt.Sprintf("/var/lib/holdfast/kubelet/pods/%s/volumes/kubernetes.io~empty-dir/v", n.running(name, "").Annotations["kubernetes.io/config.hash"])
 		size := sh(t, n.m, "stat -f -c '%b %S' "+volume+" | awk '{ print $1 * $2 }'")
-		if isSized := size == "16777216\n"; isSized != hasOwnUsers(pod) {
+		if isSized := size == "16777216\n"; isSized == p.hostUsers {
 			t.Errorf("%s: statfs says %s bytes", name, size)
 		}
 		n.eventually(name+" is measured by quota", []string{"holdfast", "kubectl", "get", "--raw", "/api/v1/nodes/edge-1/proxy/metrics"}, func(metrics string) bool {
 			return strings.Contains(metrics, fmt.Sprintf(`holdfast_volume_used_bytes{method="quota",namespace="default",pod=%q,source="emptyDir",volume="v"}`, name))
 		})
-		out := sh(t, n.m, "holdfast kubectl exec "+name+" -- /demo burn disk /v/file 64Mi 2>&1 && echo all of it || true")
-		if wrote := strings.Contains(out, "all of it"); wrote == hasOwnUsers(pod) {
-			t.Errorf("%s wrote 64 MiB: %v\n%s", name, wrote, out)
+		pods[i].volume = volume
+	}
+	for _, p := range pods {
+		twin := p.name + "-twin-edge-1"
+		n.running(twin, "")
+		if out := sh(t, n.m, "holdfast kubectl exec "+twin+" -- /demo burn disk /v/file 32Mi 2>&1 && echo all of it || true"); !strings.Contains(out, p.writing) {
+			t.Errorf("%s writes 32 MiB: got %q, want %q", twin, out, p.writing)
 		}
+		sh(t, n.m, "holdfast kubectl exec "+p.name+"-edge-1 -- /demo burn disk /v/file 20Mi || true") // it may not live to say so
+	}
+	for _, p := range pods {
+		name := p.name + "-edge-1"
 		n.eventually(name+" is evicted", []string{"holdfast", "kubectl", "get", "pod", name, "-o", "json"}, func(stdout string) bool {
 			var pod v1.Pod
 			return json.Unmarshal([]byte(stdout), &pod) == nil && pod.Status.Reason == "Evicted" && pod.Status.Message == `Usage of EmptyDir volume "v" exceeds the limit "16Mi". `
 		})
-		n.eventually("the volume of "+name+" is gone", []string{"sh", "-ec", "test ! -e " + volume + " && echo gone"}, func(stdout string) bool { return stdout == "gone\n" })
+		n.eventually("the volume of "+name+" is gone", []string{"sh", "-ec", "test ! -e " + p.volume + " && echo gone"}, func(stdout string) bool { return stdout == "gone\n" })
 	}
 }
-
-// hasOwnUsers reports whether a pod's users are nobody on the machine.
-func hasOwnUsers(pod *v1.Pod) bool { return pod.Spec.HostUsers != nil && !*pod.Spec.HostUsers }
