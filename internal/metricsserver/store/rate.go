@@ -86,10 +86,19 @@ type step struct {
 	clockSet time.Time     // see Snapshot
 }
 
-// spansClockStep reports whether the node's clock may have been set after a sample that we
-// got so long ago. One that came soon after the step may have been cached before it.
-func (st *step) spansClockStep(ago time.Duration) bool {
-	return !st.clockSet.IsZero() && st.now.Sub(st.clockSet)-ago < cacheTolerance
+// clockSetWithin reports whether the node's clock was seen to jump in the last d.
+func (st *step) clockSetWithin(d time.Duration) bool {
+	return !st.clockSet.IsZero() && st.now.Sub(st.clockSet) < d
+}
+
+// trusts reports whether a window by the node's clock can be the time since a sample that we
+// got so long ago.
+func (st *step) trusts(window, ago time.Duration) bool {
+	tolerance := cacheTolerance
+	if st.clockSetWithin(ago + cacheTolerance) { // that sample may have been cached before the jump
+		tolerance = clockTolerance
+	}
+	return window > 0 && !st.clockSetWithin(ago) && (window-ago).Abs() <= tolerance+st.latency
 }
 
 // isNew reports whether a container's mean since its start says something about the present.
@@ -134,7 +143,7 @@ func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration
 	if s.Base.CPU == 0 || s.restarted(sample) {
 		// The counter was zero at the start.
 		age := between(sample.Start, sample.Time)
-		if sample.Start == 0 || age < st.minWindow || !st.isNew(age) || st.spansClockStep(age) {
+		if sample.Start == 0 || age < st.minWindow || !st.isNew(age) || st.clockSetWithin(age+cacheTolerance) {
 			return 0, 0, gapFirstSample
 		}
 		return sample.CPU, age, gapNone
@@ -150,7 +159,7 @@ func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration
 		return 0, 0, gapNoProgress
 	case used < 0:
 		return 0, 0, gapReset
-	case st.spansClockStep(s.BaseAge) || window <= 0 || (window-s.BaseAge).Abs() > cacheTolerance+st.latency:
+	case !st.trusts(window, s.BaseAge):
 		// Our clock knows when samples arrived, not when they were taken. It is the
 		// second choice, after holding the last usage once.
 		if s.Gap != gapClock && s.Window > 0 || s.returned(sample) {

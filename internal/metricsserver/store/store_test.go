@@ -135,6 +135,22 @@ func TestSmallClockStep(t *testing.T) {
 	}
 }
 
+// Our own clock is the less exact: it has the delays of the answers in it.
+func TestWindowAfterAClockStepIsTheKubelets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStore("a")
+		for i, shift := range []int{0, 0, 3600, 3600, 3600} {
+			r := report(container("", sample(float64(15*i+shift), float64(1000+15*i), -9000)))
+			r.Clock = time.Now().Add(time.Duration(shift) * time.Second)
+			put(s, "a", r)
+			if got := served(s, "a"); i > 0 && got != "1000m/15s" {
+				t.Errorf("scrape %d: %q", i, got)
+			}
+			time.Sleep(period + time.Second/2)
+		}
+	})
+}
+
 // The container was busy for a day, and is nearly idle now.
 func TestContainerMissingFromOneAnswer(t *testing.T) {
 	const day = 86400
