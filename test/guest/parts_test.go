@@ -48,7 +48,7 @@ var parts = []part{
 	{pkg: "internal/kubelet"},
 	{pkg: "internal/kubelet/volumeplugin", run: "TestNFS|TestParseNFS|TestHugePages|TestMeasure|TestQuota|TestGrowExt4"},
 	{pkg: "internal/podnet"},
-	{pkg: "internal/runtimehost"},
+	{pkg: "internal/runtimehost", run: "TestLife|TestTwoInstances|TestEverythingKilled|TestForgottenShims|TestStartsThatBrokeOff|TestRemoveFindsNothing"},
 	{pkg: "internal/kubelet/cri/critest", run: "TestBundledContainerd"},
 }
 
