@@ -457,10 +457,13 @@ func TestNodeOfAnotherReplica(t *testing.T) {
 
 		// An owner that lives and delivers nothing.
 		f.disowned.Store(true)
-		wait(2 * period)
-		f.take("a")
-		if wait(20 * period); len(f.take("a")) != 20 {
-			t.Error("not scraped once a period")
+		for i := range 20 {
+			if wait(period); f.store.Snapshot("a") == nil {
+				t.Fatal("nobody scrapes the node")
+			}
+			if calls := f.take("a"); i >= 2 && len(calls) != 1 {
+				t.Errorf("period %d: scraped at %v, want once", i, calls)
+			}
 		}
 		ownerDelivers()
 	})
