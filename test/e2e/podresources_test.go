@@ -18,6 +18,7 @@ func TestPodResources(t *testing.T) {
 	n := startNode(t)
 	n.importBusybox()
 	n.busyboxPod("listed", "sleep 1000", "", "")
+	n.running("listed")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	list, err := n.podResources().List(ctx, &podresourcesv1.ListPodResourcesRequest{})
