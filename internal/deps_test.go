@@ -27,6 +27,7 @@ var kinds = map[string]string{
 
 	"internal/backup":                      "leaf",
 	"internal/atomicfile":                  "leaf",
+	"internal/filelock":                    "leaf",
 	"internal/regularfile":                 "leaf",
 	"internal/certfile":                    "leaf",
 	"internal/docs":                        "leaf", // tests alone

@@ -6,7 +6,7 @@ import (
 	"os"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"github.com/holdfast-dev/holdfast/internal/filelock"
 )
 
 // ErrRunning is returned by Lock when another process runs the instance.
@@ -20,32 +20,26 @@ func (in *Instance) Lock() (release func() error, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("lock the instance: %w", err)
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		holder := in.holder()
-		_ = f.Close() // nothing was written
-		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, fmt.Errorf("%s: %w as process %s (see \"holdfast status --root-dir %s\")", in.Root, ErrRunning, holder, in.Root)
-		}
-		return nil, fmt.Errorf("lock %s: %w", path, err)
+	lock, err := filelock.Take(f)
+	if errors.Is(err, filelock.ErrHeld) {
+		return nil, fmt.Errorf("%s: %w as process %s (see \"holdfast status --root-dir %s\")", in.Root, ErrRunning, in.holder(), in.Root)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("lock the instance: %w", err)
 	}
 	err = f.Truncate(0)
 	if err == nil {
 		_, err = fmt.Fprintf(f, "%d\n", os.Getpid())
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("write %s: %w", path, err), f.Close())
+		return nil, errors.Join(fmt.Errorf("write %s: %w", path, err), lock.Close())
 	}
-	return f.Close, nil
+	return lock.Close, nil
 }
 
 // Running reports whether a process holds the instance, and which.
 func (in *Instance) Running() (pid string, running bool) {
-	f, err := os.Open(in.Path("up.lock"))
-	if err != nil {
-		return "", false
-	}
-	defer f.Close()
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+	if filelock.Held(in.Path("up.lock")) {
 		return in.holder(), true
 	}
 	return "", false

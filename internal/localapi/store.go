@@ -3,15 +3,15 @@ package localapi
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/holdfast-dev/holdfast/internal/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/filelock"
 )
 
 // StoreFormat is the version of what this program writes into the store's
@@ -27,21 +27,21 @@ var (
 )
 
 // openStore makes the store's folder where there is none, locks it, and
-// checks its format. The caller closes the returned file to unlock it.
-func openStore(dir string) (*os.File, error) {
+// checks its format. The caller closes the result to unlock it.
+func openStore(dir string) (io.Closer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make the store's folder: %w", err)
 	}
 	// etcd's own locks wait for ever; this one answers.
-	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open the store's lock: %w", err)
 	}
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		err = errors.Join(err, lock.Close())
-		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, fmt.Errorf("%w: %s (stop it with holdfast down, or choose another root folder)", ErrStoreLocked, dir)
-		}
+	lock, err := filelock.Take(f)
+	if errors.Is(err, filelock.ErrHeld) {
+		return nil, fmt.Errorf("%w: %s (stop it with holdfast down, or choose another root folder)", ErrStoreLocked, dir)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("lock the store: %w", err)
 	}
 	if err := checkFormat(dir); err != nil {

@@ -8,9 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/holdfast-dev/holdfast/internal/control"
+	"github.com/holdfast-dev/holdfast/internal/filelock"
 	"github.com/holdfast-dev/holdfast/internal/instance"
 	"github.com/holdfast-dev/holdfast/internal/logging"
 	"github.com/holdfast-dev/holdfast/internal/mounttree"
@@ -72,23 +71,23 @@ func claimFolder(root string) error {
 // takeTurn waits until no other process runs a pod in the folder, and keeps
 // others waiting until release, or until this process ends.
 func (run *PodRun) takeTurn(ctx context.Context) (release func() error, err error) {
-	f, err := os.OpenFile(filepath.Join(run.Node.RootDir, ownMark), os.O_RDWR, 0)
-	if err != nil {
-		return nil, err
-	}
 	for told := false; ; told = true {
-		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
-		if err == nil {
-			return f.Close, nil
+		f, err := os.OpenFile(filepath.Join(run.Node.RootDir, ownMark), os.O_RDWR, 0)
+		if err != nil {
+			return nil, err
 		}
-		if !errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, errors.Join(fmt.Errorf("lock %s: %w", f.Name(), err), f.Close())
+		lock, err := filelock.Take(f)
+		if err == nil {
+			return lock.Close, nil
+		}
+		if !errors.Is(err, filelock.ErrHeld) {
+			return nil, err
 		}
 		if !told {
 			run.Say("waiting for another process, which runs a pod in " + run.Node.RootDir)
 		}
 		if err := pauseFor(ctx, askPeriod); err != nil {
-			return nil, errors.Join(err, f.Close())
+			return nil, err
 		}
 	}
 }

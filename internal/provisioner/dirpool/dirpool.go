@@ -28,6 +28,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/filelock"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 )
 
@@ -186,7 +187,7 @@ func (p Pool) Purge(ctx context.Context, name string) error {
 	if r, err := readRecord(dir); err == nil {
 		errLimit = r.setLimit(filepath.Join(dir, dataDir), 0)
 	}
-	if err := cleaner.RemoveContents(ctx, f); err != nil {
+	if err := cleaner.RemoveContents(ctx, f.File); err != nil {
 		return fmt.Errorf("delete %s: %w", dir, errors.Join(err, errLimit))
 	}
 	return os.Remove(dir)
@@ -210,22 +211,24 @@ func (p Pool) Tidy(ctx context.Context) error {
 // lock opens an entry of the trash, and has it alone until it is closed. Without that a
 // second provisioner, run by mistake, could go on purging what the first has just moved
 // into place.
-func lock(dir string) (*os.File, error) {
+func lock(dir string) (filelock.Lock, error) {
 	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
-		return nil, err
+		return filelock.Lock{}, err
 	}
-	errLock := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	held, err := filelock.Take(f)
+	if err != nil {
+		return filelock.Lock{}, fmt.Errorf("lock %s against other provisioners: %w", dir, err)
+	}
 	opened, errOpened := f.Stat()
 	named, errNamed := os.Lstat(dir)
-	if err = errors.Join(errLock, errOpened, errNamed); err == nil && !os.SameFile(opened, named) {
+	if err = errors.Join(errOpened, errNamed); err == nil && !os.SameFile(opened, named) {
 		err = unix.ESTALE
 	}
 	if err != nil {
-		f.Close()
-		return nil, fmt.Errorf("lock %s against other provisioners: %w", dir, err)
+		return filelock.Lock{}, errors.Join(fmt.Errorf("%s was moved by another provisioner: %w", dir, err), held.Close())
 	}
-	return f, nil
+	return held, nil
 }
 
 // rename moves a volume into or out of the pool, durably.

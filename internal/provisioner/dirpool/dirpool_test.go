@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/holdfast-dev/holdfast/internal/filelock"
 	"github.com/holdfast-dev/holdfast/internal/testenv"
 	"github.com/holdfast-dev/holdfast/test/deathpoint"
 )
@@ -94,7 +95,7 @@ func TestPurgeLeavesWhatAnotherBuilds(t *testing.T) {
 	must(t, os.MkdirAll(p.trash(name), 0o700))
 	other, err := lock(p.trash(name))
 	must(t, err)
-	if err := p.Purge(t.Context(), name); !errors.Is(err, unix.EWOULDBLOCK) {
+	if err := p.Purge(t.Context(), name); !errors.Is(err, filelock.ErrHeld) {
 		t.Errorf("got %v, want it refused", err)
 	}
 	must(t, errors.Join(other.Close(), p.Purge(t.Context(), name)))

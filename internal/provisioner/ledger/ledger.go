@@ -24,6 +24,7 @@ import (
 	"syscall"
 
 	"github.com/holdfast-dev/holdfast/internal/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/filelock"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/regularfile"
 )
@@ -55,7 +56,7 @@ type Ledger struct {
 	stateDir string
 
 	acquiring sync.Mutex // guards locks
-	locks     []*os.File
+	locks     []filelock.Lock
 
 	mu      sync.RWMutex // guards records
 	records map[string]*stored
@@ -98,19 +99,20 @@ func (l *Ledger) acquireLocked(dir string) error {
 		return err
 	}
 	// Not by name: a directory may have two, or be replaced under one.
-	if slices.ContainsFunc(l.locks, func(held *os.File) bool { return sameFile(held, f) }) {
+	if slices.ContainsFunc(l.locks, func(held filelock.Lock) bool { return sameFile(held.File, f) }) {
 		return f.Close()
 	}
-	switch err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); {
-	case errors.Is(err, syscall.EWOULDBLOCK):
-		err = ErrLocked
-	case err == nil:
-		err = l.load(filepath.Join(dir, Subdir))
+	lock, err := filelock.Take(f)
+	if errors.Is(err, filelock.ErrHeld) {
+		return ErrLocked
 	}
 	if err != nil {
-		return errors.Join(err, f.Close())
+		return err
 	}
-	l.locks = append(l.locks, f)
+	if err := l.load(filepath.Join(dir, Subdir)); err != nil {
+		return errors.Join(err, lock.Close())
+	}
+	l.locks = append(l.locks, lock)
 	return nil
 }
 
@@ -124,8 +126,8 @@ func sameFile(a, b *os.File) bool {
 func (l *Ledger) Close() (err error) {
 	l.acquiring.Lock()
 	defer l.acquiring.Unlock()
-	for _, f := range l.locks {
-		err = errors.Join(err, f.Close())
+	for _, lock := range l.locks {
+		err = errors.Join(err, lock.Close())
 	}
 	l.locks = nil
 	return err
