@@ -120,7 +120,7 @@ func TestFollowLogs(t *testing.T) {
 				}
 			} else {
 				r.writeLog("web/app/1.log", "2026-01-01T00:00:05Z stdout F five\n")
-				status, err := r.node.Get("u1")
+				status, err := r.node.statuses.Get("u1")
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -28,7 +28,6 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
@@ -149,9 +148,8 @@ func (f *fakeAPI) asks() (tokens int, reviews []string) {
 
 // fakeNode is the pods of a node and what their runtime reports.
 type fakeNode struct {
-	mu       sync.Mutex
 	pods     []*v1.Pod
-	statuses map[types.UID]*observed.Status
+	statuses *observed.Cache
 	listed   []observed.Pod
 }
 
@@ -166,20 +164,7 @@ func (f *fakeNode) PodByName(namespace, name string) (*v1.Pod, bool) {
 	return nil, false
 }
 
-func (f *fakeNode) Get(uid types.UID) (*observed.Status, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if status, ok := f.statuses[uid]; ok {
-		return status, nil
-	}
-	return &observed.Status{UID: uid}, nil
-}
-
-func (f *fakeNode) set(status *observed.Status) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.statuses[status.UID] = status
-}
+func (f *fakeNode) set(status *observed.Status) { f.statuses.Set(status.UID, status, nil, time.Now()) }
 
 type fakeRelist struct{ *fakeNode }
 
@@ -214,7 +199,7 @@ func newRig(t *testing.T, change func(*Config)) *rig {
 			Name: "side", State: v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: "ImagePullBackOff", Message: "Back-off pulling image"}},
 		}}},
 	}
-	r.node = &fakeNode{pods: []*v1.Pod{pod}, statuses: map[types.UID]*observed.Status{}}
+	r.node = &fakeNode{pods: []*v1.Pod{pod}, statuses: observed.NewCache()}
 	r.node.set(&observed.Status{
 		UID:       "u1",
 		Sandboxes: []*runtimeapi.PodSandboxStatus{{Id: "sandbox1", State: runtimeapi.PodSandboxState_SANDBOX_READY}},
@@ -229,7 +214,7 @@ func newRig(t *testing.T, change func(*Config)) *rig {
 		Certificate:  func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &serving, nil },
 		ClientCAs:    r.ca.pool,
 		TokenReviews: tokenAPI{r.api}, AccessReview: accessAPI{r.api},
-		Node: "n1", Pods: r.node, Statuses: r.node, Relist: fakeRelist{r.node},
+		Node: "n1", Pods: r.node, Statuses: r.node.statuses, Relist: fakeRelist{r.node},
 		LogDir: r.logDir, Metrics: prometheus.NewRegistry(), Probes: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler),
 	}
 	if change != nil {

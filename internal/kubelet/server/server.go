@@ -61,6 +61,7 @@ type pods interface {
 // an empty status.
 type statuses interface {
 	Get(uid types.UID) (*observed.Status, error)
+	GetNewerThan(ctx context.Context, uid types.UID, t time.Time) (*observed.Status, error)
 }
 
 // relist knows what the runtime has, wanted or not.

@@ -1,9 +1,11 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -11,6 +13,10 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
 )
+
+// firstInspection is how long a request waits for anything to be known of its pod. After
+// a start of the agent, containers run that it has not looked at yet.
+const firstInspection = 30 * time.Second
 
 // A target is the pod, and mostly the container, that a request's path names.
 type target struct {
@@ -44,8 +50,10 @@ func (s *Server) find(w http.ResponseWriter, r *http.Request) (target, bool) {
 		http.Error(w, fmt.Sprintf("container %q not found in pod %q", container, name), http.StatusNotFound)
 		return target{}, false
 	}
-	status, err := s.cfg.Statuses.Get(pod.UID)
-	if err != nil && status == nil {
+	ctx, cancel := context.WithTimeout(r.Context(), firstInspection)
+	defer cancel()
+	status, err := s.cfg.Statuses.GetNewerThan(ctx, pod.UID, time.Time{})
+	if err != nil && len(status.Containers) == 0 && len(status.Sandboxes) == 0 {
 		http.Error(w, fmt.Sprintf("the status of pod %q is not known: %v", name, err), http.StatusInternalServerError)
 		return target{}, false
 	}
