@@ -34,32 +34,34 @@ type outcome struct {
 // sync takes the volume at path as far as it can go now, and publishes the
 // outcome. wipe, if not nil, is the volume that an operator wants wiped.
 func (r *Reconciler) sync(ctx context.Context, path string, wipe *inventory.Identity) outcome {
+	publish := func(out outcome) outcome {
+		if ctx.Err() == nil {
+			r.publish(path, out)
+		}
+		return out
+	}
 	stepCtx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	out := r.syncPath(stepCtx, path, wipe)
-	if ctx.Err() == nil {
-		r.publish(path, out)
-	}
-	return out
-}
-
-func (r *Reconciler) syncPath(ctx context.Context, path string, wipe *inventory.Identity) outcome {
 	scan := r.cfg.Cache.Scan()
 	f, ok := r.locate(scan, path)
 	if !ok {
-		return r.unconfigured(path)
+		return publish(r.unconfigured(path))
 	}
 	if err := r.checkDirectory(scan, f); err != nil {
-		return outcome{report: newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: err.Error()}), poll: true}
+		return publish(outcome{report: newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: err.Error()}), poll: true})
 	}
-	f.Entry = r.entry(ctx, scan, f)
+	f.Entry = r.entry(stepCtx, scan, f)
 	f.WipeRequested = wipe != nil && wipe.Compare(f.Entry.Identity) == inventory.Same
 
-	unlock, err := r.locks.lock(ctx, path, f.Entry)
+	unlock, err := r.locks.lock(stepCtx, path, f.Entry)
 	if err != nil {
-		return failed(f, err)
+		return publish(failed(f, err))
 	}
-	defer unlock()
+	defer unlock() // once it is published, or the outcome of the next look could be overwritten
+	return publish(r.syncLocked(stepCtx, path, scan, f))
+}
+
+func (r *Reconciler) syncLocked(ctx context.Context, path string, scan *volumecache.Scan, f lifecycle.Facts) outcome {
 	live, deleted := r.cfg.Cache.PVsAt(path)
 	if err := r.detachRecords(ctx, path, live, deleted); err != nil {
 		return failed(f, err)
