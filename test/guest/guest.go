@@ -197,7 +197,7 @@ func read(from io.Reader, to chan<- wire.Answer, wait func()) {
 func (m *Machine) arguments() []string {
 	args := []string{
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-nic", "none",
-		"-accel", "tcg,thread=multi", "-cpu", "max,la57=off", "-smp", "2", "-m", strconv.Itoa(m.cfg.MemoryMiB),
+		"-accel", "tcg,thread=multi", "-cpu", "Nehalem", "-smp", "2", "-m", strconv.Itoa(m.cfg.MemoryMiB),
 		"-kernel", m.kernel.image, "-initrd", m.image, "-device", "virtio-rng-pci",
 	}
 	for i := range m.cfg.Disks {
@@ -216,7 +216,11 @@ func (m *Machine) parameters(more string) string {
 	}
 	// A boot under qemu 7.2 has locked up in the self-tests of ciphers, at an instruction that the
 	// kernel patches while the other processor may be running it.
-	return "console=ttyS0 panic=-1 cryptomgr.notests " + disks + " " + more
+	const needed = "console=ttyS0 panic=-1 cryptomgr.notests"
+	// These, and a processor without AVX, save a tenth of the emulation. With two processors the
+	// kernel would distrust the TSC, and ask an emulated device for every reading of the clock.
+	const faster = "tsc=reliable mitigations=off init_on_alloc=0 nokaslr norandmaps audit=0"
+	return strings.Join([]string{needed, faster, disks, more}, " ")
 }
 
 // withConsole adds the end of the console's log to an error.
