@@ -100,10 +100,13 @@ func TestContainersAreCollected(t *testing.T) {
 			}
 			return nil
 		})
-		logs := glob(t, filepath.Join(n.root, "logs", "pods", "default_"+p.name+"_*", "*", "*.log"))
-		if want := p.size * (1 + min(p.restarts, 1)); len(logs) != want {
-			t.Errorf("%s: logs %q, want %d", p.name, logs, want)
-		}
+		n.eventually("the logs of the others have gone after them", func() error {
+			logs := glob(t, filepath.Join(n.root, "logs", "pods", "default_"+p.name+"_*", "*", "*.log"))
+			if want := p.size * (1 + min(p.restarts, 1)); len(logs) != want {
+				return fmt.Errorf("%s: logs %q, want %d", p.name, logs, want)
+			}
+			return nil
+		})
 	}
 	if out := n.kubectl("logs", "often", "-c", "c0", "--previous"); out != "" {
 		t.Errorf("the previous log is %q", out)

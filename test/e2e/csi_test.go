@@ -56,6 +56,10 @@ func TestCSI(t *testing.T) {
 	})
 	disks.Announce(t, filepath.Join(n.root, "kubelet", "plugins_registry"))
 	n.running("one")
+	n.eventually("the first pod has written", func() error { // the second reads but once
+		got, err := os.ReadFile(filepath.Join(disks.Data("handle-disk"), "file"))
+		return errors.Join(err, wants(string(got), "hello"))
+	})
 	n.busyboxPod("two", "cat /disk/file; sleep 1000",
 		"    volumeMounts: [{name: d, mountPath: /disk, readOnly: true}, {name: s, mountPath: /scratch}]\n",
 		"  volumes:\n  - {name: d, persistentVolumeClaim: {claimName: disk}}\n  - {name: s, csi: {driver: disks.example.com}}\n")

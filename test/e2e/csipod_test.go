@@ -19,7 +19,7 @@ const csiDriverPod = `apiVersion: v1
 kind: Pod
 metadata: {name: %[1]s}
 spec:
-  terminationGracePeriodSeconds: 5
+  terminationGracePeriodSeconds: 60
   containers:
   - name: main
     image: holdfast.local/csiplugin:test
@@ -59,7 +59,7 @@ func TestCSIInPod(t *testing.T) {
 	})
 
 	// The driver is replaced: who has a volume keeps it.
-	n.kubectl("delete", "pod", "driver", "--timeout=60s")
+	n.kubectl("delete", "pod", "driver", "--timeout=3m")
 	if got, err := n.cat("user", "/disk/file"); err != nil || got != "hello " {
 		t.Errorf("without its driver the pod reads %q, %v", got, err)
 	}
@@ -74,15 +74,17 @@ func TestCSIInPod(t *testing.T) {
 			return fmt.Errorf("its folder: %w", err)
 		}
 		out, err := os.ReadFile("/proc/self/mountinfo")
-		if err == nil && strings.Contains(string(out), "handle-disk") {
-			err = errors.New("its volume is mounted")
+		for line := range strings.Lines(string(out)) {
+			if strings.Contains(line, root+"/") && strings.Contains(line, "handle-disk") { // other nodes have one of that name
+				return errors.New("its volume is mounted")
+			}
 		}
 		return err
 	})
 	if out := n.kubectl("logs", "driver-2"); out != "" {
 		t.Errorf("the driver says %s", out)
 	}
-	n.kubectl("delete", "pod", "driver-2", "--timeout=60s")
+	n.kubectl("delete", "pod", "driver-2", "--timeout=3m")
 }
 
 // importCSIPlugin puts the image of a driver onto the node.

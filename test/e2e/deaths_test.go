@@ -37,9 +37,18 @@ metadata: {name: oom-sidecar, labels: {deaths: "yes"}}
 spec:
   restartPolicy: Never
   initContainers:
-  - {name: side, image: "holdfast.local/demo:latest", args: [burn, memory, 200Mi], restartPolicy: Always, resources: {limits: {memory: 24Mi}}}
+  - name: side # lives until main runs, which starts only beside it
+    image: %[1]s
+    command: [sh, -c, 'until test -e /v/main; do sleep 0.1; done; test -e /v/once && touch /v/again; touch /v/once; x=x; while :; do x=$x$x; done']
+    restartPolicy: Always
+    resources: {limits: {memory: 24Mi}}
+    volumeMounts: [{name: v, mountPath: /v}]
   containers:
-  - {name: main, image: "holdfast.local/demo:latest", args: [sleep, 3s]}
+  - name: main # lives until side has died
+    image: %[1]s
+    command: [sh, -c, 'touch /v/main; until test -e /v/again; do sleep 0.1; done']
+    volumeMounts: [{name: v, mountPath: /v}]
+  volumes: [{name: v, emptyDir: {}}]
 ---
 apiVersion: v1
 kind: Pod

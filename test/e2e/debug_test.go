@@ -35,8 +35,8 @@ func testDebugShell(t *testing.T, n *node) {
 	before := containers(n.running("looked-at"))
 	s := n.startInTerminal("debug", "looked-at", "-it", "--image="+busyboxImage, "--image-pull-policy=Never", "--target=main", "-c", "shell", "--", "sh")
 	s.expect("# ")
-	s.send("ps; stty size\r")
-	s.expect("/demo serve") // the target's processes
+	s.send("until [ \"$(stty size)\" = 24\\ 80 ]; do sleep 0.1; done; ps; stty size\r") // the size may come after the prompt
+	s.expect("/demo serve")                                                             // the target's processes
 	s.expect("24 80")
 	s.resize(100, 30)
 	s.expect("# ")

@@ -64,14 +64,17 @@ func TestDrain(t *testing.T) {
 		if err == nil || !strings.Contains(out, "cannot delete") || !strings.Contains(out, "use --force to override") {
 			t.Errorf("without --force: %v, %s", err, out)
 		}
-		out, err = n.tryKubectl("", "drain", "edge-1", "--force", "--ignore-daemonsets", "--timeout=12s")
-		if err == nil {
-			t.Error("it did not fail")
-		}
-		if err := wants(out, "evicting pod default/other", "would violate the pod's disruption budget", "will retry"); err != nil {
-			t.Error(err)
-		}
+		said := ""
 		n.eventually("one pod of the budget is left", func() error {
+			// Its time may be over before it has come to every pod.
+			out, err := n.tryKubectl("", "drain", "edge-1", "--force", "--ignore-daemonsets", "--timeout=12s")
+			if err == nil {
+				t.Fatalf("it did not fail:\n%s", out)
+			}
+			said += out
+			if err := wants(said, "evicting pod default/other", "would violate the pod's disruption budget", "will retry"); err != nil {
+				return err
+			}
 			var left []string
 			for _, name := range []string{"web-1", "web-2", "other", "late"} {
 				if n.pod(name) != nil {

@@ -33,10 +33,13 @@ spec:
 // restarts kills the container's process, and waits until it runs once more.
 func (n *faultNode) restarts(s sleeper) {
 	n.t.Helper()
-	pids := pidsOf(n.t, s.time)
-	if len(pids) != 1 {
-		n.t.Fatalf("processes of %s: %v", s.name, pids)
-	}
+	var pids []int
+	n.eventually(s.name+" has its process", func() error { // a container runs a moment before its program does
+		if pids = pidsOf(n.t, s.time); len(pids) != 1 {
+			return fmt.Errorf("processes: %v", pids)
+		}
+		return nil
+	})
 	kill(n.t, pids[0])
 	n.eventually(s.name+" runs again", func() error {
 		status := n.pod(s.name + "-edge-1").Status.ContainerStatuses[0]

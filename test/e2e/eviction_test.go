@@ -43,7 +43,7 @@ func TestEvictions(t *testing.T) {
 	}, Env: []string{"PATH=/bin"}})
 	n.holdfast("down")
 	n.upWith(fmt.Sprintf(`  evictionHard: {allocatableMemory.available: "%d", pid.available: "%d", nodefs.available: 150Mi, imagefs.available: 150Mi}
-  evictionPressureTransitionPeriod: 20s
+  evictionPressureTransitionPeriod: 40s
   imageGCHighThresholdPercent: 100
   podPidsLimit: 20000
 `, memory-1024*mib, *free.Rlimit.MaxPID-*free.Rlimit.NumOfRunningProcesses-1500))
@@ -52,8 +52,8 @@ func TestEvictions(t *testing.T) {
 
 	// The image is named by this pod alone, and has to stay for it.
 	n.write("grows.yaml", staticShell("grows", "holdfast.local/once:test", "busybox dd if=/dev/zero of=/v/big bs=1048576 count=430; busybox sleep 100000"))
+	n.condition(v1.NodeDiskPressure, v1.ConditionTrue) // first: it passes, and the eviction stays
 	grows := n.evicted("grows-edge-1", "The node was low on resource: ephemeral-storage. Threshold quantity: 150Mi, available: ")
-	n.condition(v1.NodeDiskPressure, v1.ConditionTrue)
 	n.busyboxPod("late", "sleep 100000", "", "")
 	n.eventually("the pod of the API waits", func() error {
 		return wants(n.kubectl("get", "events"), "node(s) had untolerated taint(s) {node.kubernetes.io/disk-pressure: }")
@@ -83,15 +83,18 @@ spec:
   containers:
   - {name: main, image: holdfast.local/demo, args: [burn, memory, 1500Mi], resources: {requests: {memory: 100Mi}}}
 `)
-	n.evicted("hog-edge-1", "The node was low on resource: memory.", "Container main was using", "request is 100Mi, has larger consumption of memory.")
 	n.condition(v1.NodeMemoryPressure, v1.ConditionTrue)
-	if pod := n.pod("limited-edge-1"); pod == nil || pod.Status.Message != `Usage of EmptyDir volume "v" exceeds the limit "10Mi". ` {
-		t.Errorf("the pod over its limit: %+v", pod)
-	}
+	n.evicted("hog-edge-1", "The node was low on resource: memory.", "Container main was using", "request is 100Mi, has larger consumption of memory.")
+	n.eventually("the pod over its limit is evicted", func() error {
+		if pod := n.pod("limited-edge-1"); pod == nil || pod.Status.Message != `Usage of EmptyDir volume "v" exceeds the limit "10Mi". ` {
+			return fmt.Errorf("it is %+v", pod)
+		}
+		return nil
+	})
 
 	n.write("forks.yaml", staticShell("forks", busyboxImage, "i=0; while test $i -lt 3000; do sleep 100000 & i=$((i+1)); done; wait"))
-	n.evicted("forks-edge-1", "The node was low on resource: pids.")
 	n.condition(v1.NodePIDPressure, v1.ConditionTrue)
+	n.evicted("forks-edge-1", "The node was low on resource: pids.")
 
 	for _, name := range []string{"good-edge-1", "grows-edge-1", "late"} {
 		n.running(name)

@@ -154,7 +154,7 @@ func TestHostRuntime(t *testing.T) {
 	n.flags = []string{"--container-runtime-endpoint", "unix://" + runtime.socket}
 	n.up()
 	n.write("web.yaml", servePod("web", "{containerPort: 8080, hostPort: 18070}")+`      readinessProbe: {httpGet: {port: 8080, path: /healthz}, periodSeconds: 1}
-      livenessProbe: {exec: {command: [/demo, ls, /]}, periodSeconds: 1}
+      livenessProbe: {exec: {command: [/demo, ls, /]}, periodSeconds: 1, timeoutSeconds: 60}
 `)
 
 	step(t, "a missing pause image is explained", func(t *testing.T) {

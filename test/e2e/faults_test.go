@@ -81,7 +81,7 @@ spec:
       image: holdfast.local/demo:latest
       args: [sleep, 1h]
       restartPolicy: Always
-      startupProbe: {exec: {command: [/demo, echo]}, periodSeconds: 1}
+      startupProbe: {exec: {command: [/demo, echo]}, periodSeconds: 1, timeoutSeconds: 60}
       lifecycle: {preStop: {exec: {command: [/demo, write, /out/side, bye]}}}
       volumeMounts: [{name: out, mountPath: /out}]
   containers:
@@ -389,7 +389,15 @@ func (n *faultNode) dies(ph phase, p point) int {
 			n.unharmed(before)
 			return nil
 		default:
-			return reached()
+			if err := reached(); err != nil || p.call == 0 {
+				return err
+			}
+			// The count is put past the point, so that the agent does not die
+			// when nobody starts it again. It may have been there already.
+			if call := int64(p.call); calls.Add(call)-call >= call {
+				return errors.New("the agent is about to die")
+			}
+			return nil
 		}
 	})
 	return int(calls.Load())

@@ -233,7 +233,8 @@ func near(got *uint64, low, high uint64) error {
 // testProcessorFigures reads the kernel's counter before and after the node has.
 func testProcessorFigures(t *testing.T, n *node, pod *v1.Pod) {
 	process := processOf(t, pod, "cpu")
-	began, low := time.Now(), processorTime(t, process)
+	low := processorTime(t, process)
+	began := time.Now()
 	var c *statsapi.ContainerStats
 	n.eventually("a figure of now", func() error {
 		_, p, err := n.summary("figures")
@@ -246,20 +247,21 @@ func testProcessorFigures(t *testing.T, n *node, pod *v1.Pod) {
 		case c.CPU == nil || c.CPU.UsageNanoCores == nil || !c.CPU.Time.After(began):
 			return fmt.Errorf("processor: %+v", c.CPU)
 		}
+		// A collection that was late has the next one at its heels, and no rate to speak of.
+		if err := near(c.CPU.UsageNanoCores, 1e6, 4e8); err != nil {
+			return fmt.Errorf("a loop that may have 0.3 cores: rate %w", err)
+		}
 		return nil
 	})
 	if err := near(c.CPU.UsageCoreNanoSeconds, low, processorTime(t, process)); err != nil {
 		t.Errorf("processor time %v", err)
-	}
-	if err := near(c.CPU.UsageNanoCores, 1e6, 4e8); err != nil {
-		t.Errorf("a loop that may have 0.3 cores: rate %v", err)
 	}
 	if c.StartTime.IsZero() || c.StartTime.After(time.Now()) {
 		t.Errorf("started at %v", c.StartTime)
 	}
 }
 
-func testMemoryFigures(t *testing.T, n *node, _ *v1.Pod) {
+func testMemoryFigures(_ *testing.T, n *node, _ *v1.Pod) {
 	const held = 64 << 20
 	n.eventually("the memory that is held", func() error {
 		_, p, err := n.summary("figures")
@@ -281,21 +283,25 @@ func testMemoryFigures(t *testing.T, n *node, _ *v1.Pod) {
 			near(p.Memory.WorkingSetBytes, held, 3*held), near(c.Memory.PageFaults, held/4096/512, 1<<40),
 		)
 	})
-	data, err := n.raw("/metrics/resource")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := wants(string(data), `container_memory_working_set_bytes{container="memory",namespace="default",pod="figures"} `,
-		`container_start_time_seconds{container="cpu",`, `pod_cpu_usage_seconds_total{namespace="default",pod="figures"} `,
-		"node_cpu_usage_seconds_total ", "resource_scrape_error 0\n"); err != nil {
-		t.Error(err)
-	}
+	n.eventually("its series", func() error {
+		data, err := n.raw("/metrics/resource")
+		if err != nil {
+			return err
+		}
+		return wants(string(data), `container_memory_working_set_bytes{container="memory",namespace="default",pod="figures"} `,
+			`container_start_time_seconds{container="cpu",`, `pod_cpu_usage_seconds_total{namespace="default",pod="figures"} `,
+			"node_cpu_usage_seconds_total ", "resource_scrape_error 0\n")
+	})
 }
 
 // testNetworkFigures has the pod answer, and reads the counters of its interface where
 // it lives.
 func testNetworkFigures(t *testing.T, n *node, pod *v1.Pod) {
 	path := "http://" + pod.Status.PodIP + ":8080/" + strings.Repeat("x", 2000)
+	n.eventually("the pod listens", func() error {
+		_, err := fetch(t, path)
+		return err
+	})
 	for range 100 {
 		answer, err := http.Get(path)
 		if err != nil {
@@ -396,10 +402,6 @@ func testVolumeFigures(t *testing.T, n *node, pod *v1.Pod) {
 		}
 		return check("data", 3, p)
 	})
-	series, err := n.raw("/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
 	want := []string{
 		`kubelet_volume_stats_used_bytes{namespace="default",persistentvolumeclaim="figures"} `,
 		`kubelet_volume_stats_inodes_used{namespace="default",persistentvolumeclaim="figures"} 2`,
@@ -409,31 +411,43 @@ func testVolumeFigures(t *testing.T, n *node, pod *v1.Pod) {
 	for i := range 9 {
 		want = append(want, fmt.Sprintf(`holdfast_volume_inodes_used{method="walk",namespace="default",pod="figures",source="hostPath",volume="v%d"} 2`, i))
 	}
-	if err := wants(string(series), want...); err != nil {
-		t.Error(err)
-	}
+	n.eventually("their series", func() error {
+		series, err := n.raw("/metrics")
+		if err != nil {
+			return err
+		}
+		return wants(string(series), want...)
+	})
 }
 
 func testNodeFigures(t *testing.T, n *node, _ *v1.Pod) {
-	s, _, err := n.summary("figures")
-	if err != nil {
-		t.Fatal(err)
-	}
-	node := &s.Node
-	if node.CPU == nil || node.Memory == nil || node.Network == nil || node.Fs == nil || node.Rlimit == nil || node.Runtime == nil {
-		t.Fatalf("node: %+v", node)
-	}
+	var node *statsapi.NodeStats
+	system := map[string]*statsapi.ContainerStats{}
+	n.eventually("a collection with the pod, its memory and its images", func() error {
+		s, _, err := n.summary("figures")
+		if err != nil {
+			return err
+		}
+		node = &s.Node
+		if node.CPU == nil || node.Memory == nil || node.Network == nil || node.Fs == nil || node.Rlimit == nil || node.Runtime == nil {
+			return fmt.Errorf("node: %+v", node)
+		}
+		if node.Runtime.ImageFs == nil || near(node.Runtime.ImageFs.UsedBytes, 1<<20, 1<<40) != nil {
+			return fmt.Errorf("images: %+v", node.Runtime.ImageFs)
+		}
+		clear(system)
+		for i := range node.SystemContainers {
+			system[node.SystemContainers[i].Name] = &node.SystemContainers[i]
+		}
+		if pods := system["pods"]; pods == nil || pods.Memory == nil || near(pods.Memory.WorkingSetBytes, 64<<20, 1<<40) != nil {
+			return fmt.Errorf("all pods: %+v", pods)
+		}
+		return nil
+	})
 	_, total, _ := strings.Cut(read(t, "/proc/meminfo"), "MemTotal:")
 	total, _, _ = strings.Cut(total, "kB")
 	if got, want := *node.Memory.AvailableBytes+*node.Memory.WorkingSetBytes, number(t, total)<<10; got != want {
 		t.Errorf("memory that is available and that is not: %d together, the machine has %d", got, want)
-	}
-	if node.Runtime.ImageFs == nil || near(node.Runtime.ImageFs.UsedBytes, 1<<20, 1<<40) != nil {
-		t.Errorf("images: %+v", node.Runtime.ImageFs)
-	}
-	system := map[string]*statsapi.ContainerStats{}
-	for i := range node.SystemContainers {
-		system[node.SystemContainers[i].Name] = &node.SystemContainers[i]
 	}
 	pid := n.report().PID
 	_, containerd, _ := strings.Cut(read(t, filepath.Join(n.root, "logs", "holdfast.log")), "part=containerd pid=")
@@ -449,9 +463,6 @@ func testNodeFigures(t *testing.T, n *node, _ *v1.Pod) {
 		if err := errors.Join(near(got.Memory.WorkingSetBytes, 10<<20, number(t, most)<<10), near(got.CPU.UsageCoreNanoSeconds, 1e7, 1e13), near(got.CPU.UsageNanoCores, 0, 8e9)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-	}
-	if pods := system["pods"]; pods == nil || near(pods.Memory.WorkingSetBytes, 64<<20, 1<<40) != nil {
-		t.Errorf("all pods: %+v", pods)
 	}
 	small, err := n.raw("/stats/summary?only_cpu_and_memory=true")
 	if err != nil {
@@ -497,9 +508,13 @@ func testCadvisorSeries(t *testing.T, n *node, pod *v1.Pod) {
 	} {
 		want = append(want, series+`{container="cpu",`)
 	}
-	if err := wants(string(data), want...); err != nil {
-		t.Error(err)
-	}
+	n.eventually("all series", func() error { // the runtime measures layers in its own time
+		var err error
+		if data, err = n.raw("/metrics/cadvisor"); err != nil {
+			return err
+		}
+		return wants(string(data), want...)
+	})
 	for line := range strings.Lines(string(data)) {
 		if strings.HasPrefix(line, `container_spec_cpu_quota{container="cpu",`) && !strings.HasSuffix(line, "} 30000\n") {
 			t.Errorf("a limit of 300m: %s", line)
@@ -552,39 +567,49 @@ func testTop(t *testing.T, n *node, _ *v1.Pod) {
 		}
 		return wants(out, " figures v9 persistentVolumeClaim 644Ki ", "] 0% 2 walk ")
 	})
-	var volumes []struct {
-		PodRef struct{ Name string }
-		Kind   string
-		statsapi.VolumeStats
-	}
-	out := n.holdfast("top", "volumes", "-A", "-o", "json")
-	if err := json.Unmarshal([]byte(out), &volumes); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	kinds := map[string]string{}
-	for _, v := range volumes {
-		kinds[v.PodRef.Name+"/"+v.Name] = v.Kind
-		if v.UsedBytes == nil || v.Time.IsZero() {
-			t.Errorf("volume without figures: %+v", v)
+	n.eventually("each volume has its kind", func() error {
+		var volumes []struct {
+			PodRef struct{ Name string }
+			Kind   string
+			statsapi.VolumeStats
 		}
-	}
-	if kinds["figures/scratch"] != "emptyDir" || kinds["crashes/data"] != "hostPath" || kinds["figures/v9"] != "persistentVolumeClaim" {
-		t.Errorf("kinds: %v", kinds)
-	}
-	if err := wants(n.holdfast("top", "nodes"), "NODE ", "CPU% ", "edge-1 ", "m ", "i ", "% "); err != nil {
-		t.Error(err)
-	}
+		out, err := n.try("top", "volumes", "-A", "-o", "json")
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		if err := json.Unmarshal([]byte(out), &volumes); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		kinds := map[string]string{}
+		for _, v := range volumes {
+			kinds[v.PodRef.Name+"/"+v.Name] = v.Kind
+			if v.UsedBytes == nil || v.Time.IsZero() {
+				t.Errorf("volume without figures: %+v", v)
+			}
+		}
+		if kinds["figures/scratch"] != "emptyDir" || kinds["crashes/data"] != "hostPath" || kinds["figures/v9"] != "persistentVolumeClaim" {
+			return fmt.Errorf("kinds: %v", kinds)
+		}
+		return nil
+	})
+	n.eventually("the node has a row", func() error {
+		out, err := n.try("top", "nodes")
+		return errors.Join(err, wants(out, "NODE ", "CPU% ", "edge-1 ", "m ", "i ", "% "))
+	})
 	n.eventually("the container that holds memory comes first", func() error {
-		out := strings.Join(strings.Fields(n.holdfast("top", "pods", "figures", "--containers", "--sort-by", "memory")), " ")
-		return wants(out, "STORAGE default figures memory ", " figures cpu ", " figures disk ")
+		out, err := n.try("top", "pods", "figures", "--containers", "--sort-by", "memory")
+		return errors.Join(err, wants(strings.Join(strings.Fields(out), " "), "STORAGE default figures memory ", " figures cpu ", " figures disk "))
 	})
 	// As in a cluster: any kubeconfig, here of an account that may only look.
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	n.holdfast("kubeconfig", "--user", "looks", "--role", "cluster-admin", "--file", file)
-	pods := n.holdfast("top", "pods", "--kubeconfig", file, "--sort-by", "memory")
-	if err := wants(pods, "NAMESPACE ", "default     figures   "); err != nil || strings.Index(pods, "figures") > strings.Index(pods, "crashes") {
-		t.Errorf("%v: %s", err, pods)
-	}
+	n.eventually("the account sees the pods, the larger one first", func() error {
+		pods, err := n.try("top", "pods", "--kubeconfig", file, "--sort-by", "memory")
+		if err == nil && strings.Index(pods, "figures") > strings.Index(pods, "crashes") {
+			err = errors.New(pods)
+		}
+		return errors.Join(err, wants(pods, "NAMESPACE ", "default     figures   "))
+	})
 	n.kubectl("delete", "serviceaccount", "-n", "holdfast-accounts", "looks")
 	if out, err := n.try("top", "pods", "--sort-by", "size"); err == nil || !strings.Contains(out, `"size": want one of name, cpu`) {
 		t.Errorf("an order that is none: %v, %s", err, out)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -100,7 +101,16 @@ func TestLogsAreRotated(t *testing.T) {
 	n := newNode(t)
 	n.upWith("  containerLogMaxSize: 64Ki\n  containerLogMaxFiles: 3\n  containerLogMonitorInterval: 3s\n")
 	n.importBusybox()
-	const lines = 8000
+	// The writer waits before, between and after two halves, each of which is
+	// too much for a file: only the log of a container that runs is rotated.
+	const lines, half = 8000, 4000
+	gates := t.TempDir()
+	pass := func(line int) {
+		t.Helper()
+		if err := os.WriteFile(filepath.Join(gates, strconv.Itoa(line)), nil, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
 	n.write("writer.yaml", fmt.Sprintf(`apiVersion: v1
 kind: Pod
 metadata: {name: writer}
@@ -109,9 +119,11 @@ spec:
   containers:
   - name: main
     image: %s
-    command: [sh, -c, 'echo begin; while [ ! -e /tmp/go ]; do sleep 0.1; done; i=0;
-      while [ $i -lt %d ]; do i=$((i+1)); echo line $i; [ $((i %% 100)) -ne 0 ] || sleep 0.2; done']
-`, busyboxImage, lines))
+    command: [sh, -c, 'gate() { while [ ! -e /gates/$i ]; do sleep 0.1; done; }; echo begin; i=0; gate;
+      while [ $i -lt %d ]; do i=$((i+1)); echo line $i; [ $((i %% 100)) -ne 0 ] || sleep 0.2; [ $((i %% %d)) -ne 0 ] || gate; done']
+    volumeMounts: [{name: gates, mountPath: /gates}]
+  volumes: [{name: gates, hostPath: {path: %q}}]
+`, busyboxImage, lines, half, gates))
 	n.running("writer-edge-1")
 
 	followed := filepath.Join(t.TempDir(), "followed")
@@ -133,7 +145,25 @@ spec:
 		return string(text)
 	}
 	n.eventually("the log is followed", func() error { return wants(got(), "begin\n") })
-	n.kubectl("exec", "writer-edge-1", "--", "touch", "/tmp/go")
+	pass(0)
+	current := filepath.Join(n.root, "logs", "pods", "default_writer-edge-1_*", "main", "0.log")
+	for _, line := range []int{half, lines} {
+		n.eventually(fmt.Sprintf("line %d is followed, and no rotation is due", line), func() error {
+			if text := got(); !strings.HasSuffix(text, fmt.Sprintf("line %d\n", line)) {
+				return fmt.Errorf("followed %d lines", strings.Count(text, "\n"))
+			}
+			found := glob(t, current)
+			if len(found) != 1 {
+				return fmt.Errorf("current logs: %q", found)
+			}
+			info, err := os.Stat(found[0])
+			if err == nil && info.Size() >= 64<<10 {
+				err = fmt.Errorf("the log has %d bytes", info.Size())
+			}
+			return err
+		})
+		pass(line)
+	}
 	if err := follow.Wait(); err != nil {
 		t.Errorf("kubectl logs -f: %v", err)
 	}
@@ -146,7 +176,7 @@ spec:
 		t.Errorf("followed %d lines, want %d; the first difference is at %s", strings.Count(text, "\n"), lines+1, firstDifference(text, want.String()))
 	}
 
-	files, err := filepath.Glob(filepath.Join(n.root, "logs", "pods", "default_writer-edge-1_*", "main", "0.log*"))
+	files, err := filepath.Glob(current + "*")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -178,10 +178,13 @@ func TestHostPortOfTwoNodes(t *testing.T) {
 	two.eventually("the second node says why it does not start the pod", func() error {
 		return wants(two.kubectl("get", "events"), "FailedCreatePodSandBox", "host TCP port 18090 is taken by a pod of another node on this machine, "+in.ID)
 	})
-	out, err := fetch(t, "http://127.0.0.1:18090/")
-	if err := errors.Join(err, wants(out, "hello from first")); err != nil {
-		t.Error(err)
-	}
+	one.eventually("the first pod keeps the port", func() error {
+		out, err := fetch(t, "http://127.0.0.1:18090/")
+		if err == nil && !strings.Contains(out, "hello from first") {
+			t.Fatalf("another one answers: %s", out)
+		}
+		return err
+	})
 	// The first pod goes, with all of its node.
 	one.reboot()
 	two.running("second-edge-1")

@@ -1,13 +1,11 @@
 package e2e
 
 import (
-	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
-
-	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/testenv"
 	"github.com/holdfast-dev/holdfast/test/hangingfs"
@@ -48,7 +46,8 @@ func TestHungFigures(t *testing.T) {
 	dir := t.TempDir()
 	fs := hangingfs.Mount(t, dir)
 	n := newNode(t)
-	n.configure("  volumeStatsAggPeriod: 2s\n")
+	// Figures are stale for seven periods, in which the node has to collect them.
+	n.configure("  volumeStatsAggPeriod: 5s\n")
 	n.up()
 	n.write("hung.yaml", demoPod("hung", "serve", fmt.Sprintf(`    volumeMounts: [{name: bad, mountPath: /bad}, {name: good, mountPath: /good}]
   volumes:
@@ -71,28 +70,26 @@ func TestHungFigures(t *testing.T) {
 		}
 		return nil
 	})
-	var summary statsapi.Summary
-	began := time.Now()
-	if err := json.Unmarshal([]byte(n.kubectl("get", "--raw", "/api/v1/nodes/edge-1/proxy/stats/summary")), &summary); err != nil {
-		t.Fatal(err)
-	}
-	for _, pod := range summary.Pods {
-		if pod.PodRef.Name != "hung-edge-1" {
-			continue
+	n.eventually("the other figures are new", func() error {
+		began := time.Now()
+		_, pod, err := n.summary("hung-edge-1")
+		if err != nil {
+			return err
 		}
 		if len(pod.VolumeStats) == 0 {
-			t.Error("the other volumes have no figures")
+			return errors.New("the other volumes have no figures")
 		}
 		for _, v := range pod.VolumeStats {
 			if age := began.Sub(v.Time.Time); v.Name == "bad" || age > 20*time.Second {
-				t.Errorf("volume %s, figures of %v ago", v.Name, age)
+				return fmt.Errorf("volume %s, figures of %v ago", v.Name, age)
 			}
 		}
 		if pod.Memory == nil || pod.EphemeralStorage == nil {
-			t.Errorf("memory %v, ephemeral storage %v", pod.Memory, pod.EphemeralStorage)
+			return fmt.Errorf("memory %v, ephemeral storage %v", pod.Memory, pod.EphemeralStorage)
 		}
-	}
-	began = time.Now()
+		return nil
+	})
+	began := time.Now()
 	n.holdfast("down")
 	if took := time.Since(began); took > time.Minute {
 		t.Errorf("the node went down in %v", took)

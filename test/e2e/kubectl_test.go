@@ -386,11 +386,14 @@ func testFirewall(t *testing.T, n *node) {
 	_, api, _ := strings.Cut(strings.TrimPrefix(n.api(), "https://"), ":")
 	kubelet := strings.TrimSpace(n.kubectl("get", "node", "edge-1", "-o", "jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}"))
 	for _, port := range []string{api, kubelet} {
-		out, err := n.tryKubectl("", "exec", "inside", "--", "/demo", "get", "https://"+net.JoinHostPort(address, port)+"/healthz")
-		// An answer that the program does not trust is an answer.
-		if err == nil || !strings.Contains(out, "certificate") {
-			t.Errorf("port %s: got %q, %v; want a complaint about the certificate", port, out, err)
-		}
+		n.eventually("port "+port+" answers", func() error { // the program gives up on a slow node
+			out, err := n.tryKubectl("", "exec", "inside", "--", "/demo", "get", "https://"+net.JoinHostPort(address, port)+"/healthz")
+			// An answer that the program does not trust is an answer.
+			if err == nil || !strings.Contains(out, "certificate") {
+				return errors.Join(err, fmt.Errorf("got %q; want a complaint about the certificate", out))
+			}
+			return nil
+		})
 	}
 	n.kubectl("delete", "pod", "inside", "--grace-period=1", "--timeout=3m")
 }
@@ -524,9 +527,12 @@ func testRBAC(t *testing.T, n *node) {
 	n.kubectl("create", "serviceaccount", "viewer")
 	n.kubectl("create", "rolebinding", "viewer", "--clusterrole=view", "--serviceaccount=default:viewer")
 	token := strings.TrimSpace(n.kubectl("create", "token", "viewer"))
-	if code, body := ask(t, n.api()+"/api/v1/namespaces/default/pods", token); code != http.StatusOK {
-		t.Errorf("view pods: %d %s", code, body)
-	}
+	n.eventually("view pods", func() error { // the API learns of a binding some time after it took it
+		if code, body := ask(t, n.api()+"/api/v1/namespaces/default/pods", token); code != http.StatusOK {
+			return fmt.Errorf("%d %s", code, body)
+		}
+		return nil
+	})
 	if code, body := ask(t, n.api()+"/api/v1/namespaces/default/secrets", token); code != http.StatusForbidden {
 		t.Errorf("view secrets: %d %s", code, body)
 	}

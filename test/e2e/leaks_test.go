@@ -114,6 +114,13 @@ func TestLeaksAreFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	uids, err := n.uids()
+	if err != nil {
+		t.Fatal(err)
+	}
+	kill(t, n.report().PID) // a node that runs sweeps such things away
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
 	id, uid := strings.Repeat("0123456789abcdef", 4), "00000000-1111-2222-3333-444444444444"
 	rule := []string{"-j", "RETURN", "-m", "comment", "--comment", fmt.Sprintf("dnat name: \"holdfast-%s\" id: %q", in.ID, id)}
 	iptables := func(do string) {
@@ -133,7 +140,7 @@ func TestLeaksAreFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	iptables("-A")
-	found, err := n.left()
+	found, err := leaks.Left(ctx, n.leakNode(in), uids)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,15 +149,12 @@ func TestLeaksAreFound(t *testing.T) {
 		t.Error(err)
 	}
 	iptables("-D")
-	if err := errors.Join(syscall.Unmount(volume, 0), os.RemoveAll(filepath.Dir(filepath.Dir(volume))), os.Remove(task), os.Remove(lease)); err != nil {
+	if err := errors.Join(syscall.Unmount(volume, 0), os.RemoveAll(filepath.Dir(filepath.Dir(volume))), os.Remove(task), os.Remove(lease),
+		os.Remove(group), os.Remove(logs)); err != nil {
 		t.Fatal(err)
 	}
-	_ = errors.Join(os.Remove(group), os.Remove(logs)) // the node may have been faster
 
 	// A pod whose file is gone while nobody looks is a leak as a whole.
-	kill(t, n.report().PID)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
 	found, err = leaks.Left(ctx, n.leakNode(in), nil)
 	if err != nil {
 		t.Fatal(err)

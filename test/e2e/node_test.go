@@ -231,10 +231,24 @@ func (n *node) remove(name string) {
 	}
 }
 
+// answered is try for a command that asks the node and prints JSON. Such a
+// command gives up on a slow node sooner than a test does: it is run again then.
+func (n *node) answered(args ...string) (out string, err error) {
+	n.t.Helper()
+	n.eventually("the node answers", func() error {
+		out, err = n.try(args...)
+		if err != nil && !json.Valid([]byte(out)) && strings.Contains(out, context.DeadlineExceeded.Error()) {
+			return errors.New(out)
+		}
+		return nil
+	})
+	return out, err
+}
+
 // report returns the node's own report.
 func (n *node) report() control.Report {
 	n.t.Helper()
-	out, err := n.try("status", "-o", "json")
+	out, err := n.answered("status", "-o", "json")
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
 		n.t.Fatal(err)
 	}

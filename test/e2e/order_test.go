@@ -39,8 +39,14 @@ func TestStartOrder(t *testing.T) {
 	n.up()
 	n.write("web.yaml", fmt.Sprintf(orderedPod, "web", "db", ""))
 	n.statusSays("waits for default/db, and no manifest has a pod of that name")
-	n.write("db.yaml", fmt.Sprintf(orderedPod, "db", "", `readinessProbe: {httpGet: {path: /healthz, port: 8080}, initialDelaySeconds: 4, periodSeconds: 1}`))
+	n.write("db.yaml", fmt.Sprintf(orderedPod, "db", "", `readinessProbe: {exec: {command: [/demo, cat, /dev/shm/ready]}, periodSeconds: 1, timeoutSeconds: 60}`))
 	n.statusSays("waits for default/db, which is not ready")
+	n.eventually("db is told to be ready", func() error { // its container may not run yet
+		if out, err := n.tryKubectl("", "exec", "db-edge-1", "--", "/demo", "write", "/dev/shm/ready", "yes"); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	})
 	web, db := n.running("web-edge-1"), n.running("db-edge-1")
 	if started := web.Status.ContainerStatuses[0].State.Running.StartedAt.Time; started.Before(readySince(t, db)) {
 		t.Errorf("web started at %v, before db was ready at %v", started, readySince(t, db))

@@ -66,14 +66,14 @@ spec:
   - name: source
     image: %[1]s
     imagePullPolicy: Never
-    command: [sh, -c, 'test -e /kept/came && exec sleep 1000; touch /kept/came; sleep 1; exit 42']
+    command: [sh, -c, 'test -e /kept/came && exec sleep 1000; touch /kept/came; until test -e /kept/beside; do sleep 0.1; done; sleep 1; exit 42']
     restartPolicy: Never
     restartPolicyRules: [{action: RestartAllContainers, exitCodes: {operator: In, values: [42]}}]
     volumeMounts: [{name: work, mountPath: /kept}]
   - name: beside
     image: %[1]s
     imagePullPolicy: Never
-    command: [sh, -c, 'echo beside >> /kept/order; exec sleep 1000']
+    command: [sh, -c, 'echo beside >> /kept/order; touch /kept/beside; exec sleep 1000']
     volumeMounts: [{name: work, mountPath: /kept}]
 `, busyboxImage), "apply", "-f", "-")
 	ip := ""
@@ -107,9 +107,12 @@ spec:
 	}) {
 		t.Errorf("conditions: got %+v, want AllContainersRestarting False", pod.Status.Conditions)
 	}
-	if got := n.kubectl("exec", "again", "-c", "beside", "--", "cat", "/kept/order"); got != "init\nbeside\ninit\nbeside\n" {
-		t.Errorf("started in the order %q", got)
-	}
+	n.eventually("each has written twice", func() error { // a container that runs may not have written yet
+		if got := n.kubectl("exec", "again", "-c", "beside", "--", "cat", "/kept/order"); got != "init\nbeside\ninit\nbeside\n" {
+			return fmt.Errorf("started in the order %q", got)
+		}
+		return nil
+	})
 	n.hasEvent("again", "killing")
 	n.kubectl("delete", "pod", "again", "--timeout=3m")
 }

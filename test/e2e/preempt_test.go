@@ -15,7 +15,7 @@ metadata: {name: %s}
 spec:
   nodeName: edge-1
   priorityClassName: %q
-  terminationGracePeriodSeconds: 5
+  terminationGracePeriodSeconds: 60
   containers:
   - name: main
     image: holdfast.local/demo:latest

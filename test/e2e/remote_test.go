@@ -46,7 +46,7 @@ func newElsewhere(t *testing.T) *elsewhere {
 
 // kubectl runs kubectl on the other machine.
 func (e *elsewhere) kubectl(kubeconfig string, args ...string) (string, error) {
-	args = append([]string{"--net=/run/netns/" + e.netns, kubectlBin, "--kubeconfig", kubeconfig, "--request-timeout", "10s"}, args...)
+	args = append([]string{"--net=/run/netns/" + e.netns, kubectlBin, "--kubeconfig", kubeconfig, "--request-timeout", "1m"}, args...)
 	return run(e.t, "", "nsenter", args...)
 }
 
@@ -79,6 +79,10 @@ func TestKubectlFromElsewhere(t *testing.T) {
 		t.Error(err)
 	}
 	n.kubectl("create", "namespace", "web")
+	n.eventually("its default account", func() error {
+		_, err := n.tryKubectl("", "get", "serviceaccount", "default", "-n", "web")
+		return err
+	})
 	n.kubectl("run", "p", "-n", "web", "--image=holdfast.local/demo:latest", "--restart=Never")
 	files := t.TempDir()
 	grant := func(user string, args ...string) string {

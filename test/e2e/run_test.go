@@ -175,7 +175,14 @@ func TestRunOnNode(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
 	root := []string{"--root-dir", n.root}
-	before := n.kubectl("get", "pods,configmaps,namespaces", "-A", "-o", "name")
+	var before string
+	n.eventually("each namespace has the authority's certificate", func() error {
+		before = n.kubectl("get", "pods,configmaps,namespaces", "-A", "-o", "name")
+		if strings.Count(before, "configmap/kube-root-ca.crt\n") != strings.Count(before, "namespace/") {
+			return errors.New(before)
+		}
+		return nil
+	})
 
 	var all sync.WaitGroup
 	for _, code := range []int{0, 3} {

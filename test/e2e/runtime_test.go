@@ -15,10 +15,13 @@ import (
 // containerd returns the process ID of the node's private containerd.
 func (n *node) containerd() int {
 	n.t.Helper()
-	pids := pidsOf(n.t, filepath.Join(n.root, "containerd", "config.toml"))
-	if len(pids) != 1 {
-		n.t.Fatalf("containerd is processes %v", pids)
-	}
+	var pids []int
+	n.eventually("containerd is one process", func() error { // a child looks like it until it runs its own program
+		if pids = pidsOf(n.t, filepath.Join(n.root, "containerd", "config.toml")); len(pids) != 1 {
+			return fmt.Errorf("processes %v", pids)
+		}
+		return nil
+	})
 	return pids[0]
 }
 

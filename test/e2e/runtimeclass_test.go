@@ -73,6 +73,10 @@ func TestRuntimeClasses(t *testing.T) {
 		n.kubectlIn(classyPod("brief", "brief"), "apply", "-f", "-")
 		before := containers(n.running("brief"))
 		n.kubectl("delete", "runtimeclass", "brief")
+		n.eventually("admission knows that it is gone", func() error { // it looks into a cache
+			out, _ := n.tryKubectl(classyPod("late", "brief"), "apply", "--dry-run=server", "-f", "-")
+			return wants(out, "pod rejected")
+		})
 		for _, name := range []string{"none", "brief"} {
 			out, err := n.tryKubectl(classyPod("late", name), "apply", "-f", "-")
 			if err == nil || !strings.Contains(out, fmt.Sprintf("pod rejected: RuntimeClass %q not found", name)) {

@@ -108,12 +108,16 @@ func testExec(t *testing.T, n *node) {
 	n.kubectl("delete", "pod", "exec", "--timeout=3m")
 }
 
+// sized is a command that waits until its terminal has its size: that comes on a
+// stream of its own, and may come after the prompt.
+const sized = `until [ "$(stty size)" = '24'' 80' ]; do sleep 0.1; done; `
+
 func testExecTerminal(t *testing.T, n *node) {
 	n.busyboxPod("terminal", "sleep 1000", "", "")
 	n.running("terminal")
 	s := n.startInTerminal("exec", "-it", "terminal", "--", "sh")
 	s.expect("# ")
-	s.send("stty size; echo $((6*7))\r")
+	s.send(sized + "stty size; echo $((6*7))\r")
 	s.expect("24 80")
 	s.expect("42")
 	s.resize(132, 50)
@@ -168,7 +172,7 @@ func testAttachTerminal(t *testing.T, n *node) {
 	s := n.startInTerminal("attach", "-it", "attach-terminal")
 	s.send("\r")
 	s.expect("# ")
-	s.send("stty size\r")
+	s.send(sized + "stty size\r")
 	s.expect("24 80")
 	s.send("exit\r")
 	if out, err := s.wait(); err != nil {
@@ -199,6 +203,7 @@ func testStdinOnce(t *testing.T, n *node) {
 
 func testRunRemove(t *testing.T, n *node) {
 	s := n.startInTerminal("run", "visitor", "-it", "--rm", "--restart=Never", "--image="+busyboxImage, "--image-pull-policy=Never", "--", "sh")
+	s.send("\r") // the first prompt may come before kubectl is attached
 	s.expect("# ")
 	s.send("echo $((6*7)); exit\r")
 	s.expect("42")
@@ -234,11 +239,21 @@ func (s *session) forwarded(port int) string {
 
 func testPortForward(t *testing.T, n *node) {
 	n.kubectlIn(demoPod("ports", "serve", ""), "apply", "-f", "-")
-	n.running("ports")
+	ports := n.running("ports")
 	n.busyboxPod("echo", "nc -ll -p 7000 -e cat", "", "")
-	n.running("echo")
+	echo := n.running("echo")
 	n.busyboxPod("both", "nc -ll -p 7001 -e echo one & nc -ll -p 7002 -e echo two", "", "")
-	n.running("both")
+	both := n.running("both")
+	// A container that runs may not listen yet, and kubectl ends when nobody does.
+	for port, pod := range map[string]*v1.Pod{"8080": ports, "7000": echo, "7001": both, "7002": both} {
+		n.eventually("port "+port+" is open", func() error {
+			conn, err := net.Dial("tcp", net.JoinHostPort(pod.Status.PodIP, port))
+			if err != nil {
+				return err
+			}
+			return conn.Close()
+		})
+	}
 	for protocol, env := range protocols {
 		t.Run(protocol, func(t *testing.T) {
 			sub := *n
@@ -290,7 +305,10 @@ func talk(t *testing.T, address, text string) string {
 	sent := make(chan error, 1)
 	go func() {
 		_, err := io.WriteString(conn, text)
-		sent <- errors.Join(err, conn.(*net.TCPConn).CloseWrite())
+		if text == "" { // not while an echo is under way: the runtime gives it one second more
+			err = errors.Join(err, conn.(*net.TCPConn).CloseWrite())
+		}
+		sent <- err
 	}()
 	got := make([]byte, len(text))
 	if text == "" {
@@ -325,6 +343,10 @@ func testPortForwardNobody(t *testing.T, n *node) {
 func testCopy(t *testing.T, n *node) {
 	n.busyboxPod("files", "mkdir -p /data/deep; sleep 1000", "", "")
 	n.running("files")
+	n.eventually("its folders are made", func() error {
+		_, err := n.tryKubectl("", "exec", "files", "--", "test", "-d", "/data/deep")
+		return err
+	})
 	dir := t.TempDir()
 	content := strings.Repeat("a line of text\n", 100_000)
 	for name, text := range map[string]string{"big.txt": content, "tree/a": "a", "tree/sub/b": "b"} {
@@ -358,7 +380,7 @@ func testCopy(t *testing.T, n *node) {
 }
 
 func testLogs(t *testing.T, n *node) {
-	n.busyboxPod("logs", "echo first; echo second; sleep 3; echo last; sleep 1000", "", `  - name: side
+	n.busyboxPod("logs", "echo first; echo second; until test -e /tmp/go; do sleep 0.1; done; sleep 1; echo last; sleep 1000", "", `  - name: side
     image: `+busyboxImage+`
     imagePullPolicy: Never
     command: [sh, -c, "echo from the side >&2; sleep 1000"]
@@ -369,6 +391,11 @@ func testLogs(t *testing.T, n *node) {
     command: [sh, -c, "echo from init"]
 `)
 	n.running("logs")
+	// A line has the time at which the runtime read it, and the last needs a second of its own.
+	n.eventually("it has begun", func() error {
+		return wants(n.kubectl("logs", "logs", "--all-containers"), "second", "from the side")
+	})
+	n.kubectl("exec", "logs", "-c", "main", "--", "touch", "/tmp/go")
 	n.eventually("all is said", func() error { return wants(n.kubectl("logs", "logs", "-c", "main"), "last") })
 	for _, test := range []struct {
 		args []string

@@ -83,9 +83,12 @@ func TestNodeShutdown(t *testing.T) {
 	machine.SetDown(false)
 	n.upWith(shutdownPeriods)
 	for _, name := range []string{"web", "agent", "log", "later"} { // after the boot
-		if pod := n.running(name + "-edge-1"); hasDisruption(pod) {
-			t.Errorf("%s runs again, and has %+v", name, pod.Status.Conditions)
-		}
+		n.eventually(name+" runs again", func() error { // what the API says may be of the time when it was ending
+			if pod := n.running(name + "-edge-1"); hasDisruption(pod) {
+				return fmt.Errorf("it has %+v", pod.Status.Conditions)
+			}
+			return nil
+		})
 	}
 	n.endedBy("task", "Terminated", shutdownMessage, shutdownMessage)
 	n.statusSays("the login manager cannot be watched")

@@ -35,7 +35,7 @@ func (n *node) exits(code int, args ...string) string {
 // source returns what the node says of one of its sources.
 func (n *node) source(name string) control.Source {
 	n.t.Helper()
-	out, err := n.try("sources", "-o", "json")
+	out, err := n.answered("sources", "-o", "json")
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
 		n.t.Fatal(err)
 	}
@@ -135,10 +135,11 @@ func TestSources(t *testing.T) {
 		n.write("kind.yaml", "apiVersion: v1\nkind: Pod\nmetadata: {name: k}\nspec:\n  resourceClaims: [{name: gpu, resourceClaimName: gpu}]\n  containers:\n  - {name: c, image: holdfast.local/demo:latest}\n")
 		n.write("a.yaml.bak", "")
 		n.eventually("sources shows them", func() error {
-			out := n.exits(4, "sources")
+			out, _ := n.try("sources") // it exits 0 until the node has read them
 			return wants(out, "kept: its document is not good now", "a.yaml:", "argz: unknown field", `did you mean "args"?`, "UnknownField, since",
 				"copy.yaml:", "word.yaml:1 has it too", "a.yaml.bak: its name is not that of a manifest", "spec.resourceClaims: this version does not support it")
 		})
+		n.exits(4, "sources")
 		// The check and the node say the same.
 		out := n.exits(1, "check", "--node-name", n.name, "-o", "json", dir)
 		var checked control.Check

@@ -84,7 +84,7 @@ func (n *node) newSession(env, args []string) *session {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(n.t.Context()), 2*patience)
 	cmd := exec.CommandContext(ctx, kubectlBin, append([]string{"--kubeconfig", filepath.Join(n.root, "admin.kubeconfig")}, args...)...)
 	cmd.Env = append(os.Environ(), env...)
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = patience // what it printed last is read after it has ended
 	s := &session{t: n.t, cmd: cmd, ended: make(chan struct{})}
 	n.t.Cleanup(func() {
 		cancel()

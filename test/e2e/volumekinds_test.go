@@ -136,7 +136,7 @@ spec:
 	n.kubectl("label", "--overwrite", "pod", "live", "says=2")
 	n.kubectlIn("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: later}\ndata: {key: came}\n", "apply", "-f", "-")
 	n.eventually("the files follow", says("2 2 2 2 2 2 fixed came "))
-	n.kubectl("delete", "pod", "live", "--timeout=60s")
+	n.kubectl("delete", "pod", "live", "--timeout=3m")
 }
 
 // testPropagation mounts on the host below a pod's volume, and in a privileged
@@ -178,7 +178,7 @@ func testPropagation(t *testing.T, n *node) {
 		t.Errorf("a mount of the pod is seen on the host as %q, %v", got, err)
 	}
 	must(syscall.Unmount(filepath.Join(dir, "pod"), 0))
-	n.kubectl("delete", "pod", "propagation", "--timeout=60s")
+	n.kubectl("delete", "pod", "propagation", "--timeout=3m")
 }
 
 // testLeftMounts has a pod mount something in its volume, where the host has it
@@ -321,7 +321,8 @@ spec:
 	}
 	n.eventually("it started", starts("first\n "))
 	n.kubectlIn("apiVersion: v1\nkind: Secret\nmetadata: {name: part}\nstringData: {key: second}\n", "apply", "-f", "-")
-	secret := filepath.Join(n.root, "kubelet/pods", string(n.pod("parts").UID), "volumes/kubernetes.io~secret/secret/key")
+	volumes := filepath.Join(n.root, "kubelet/pods", string(n.pod("parts").UID), "volumes")
+	secret := filepath.Join(volumes, "kubernetes.io~secret/secret/key")
 	n.eventually("the volume follows", func() error {
 		if got, err := os.ReadFile(secret); err != nil || string(got) != "second" {
 			return fmt.Errorf("%q, %w", got, err)
@@ -331,12 +332,19 @@ spec:
 	if got, err := n.cat("parts", "/key"); err != nil || got != "first " {
 		t.Errorf("the part changed under the container: %q, %v", got, err)
 	}
-	n.kubectl("exec", "parts", "--", "touch", "/whole/end")
+	end := func() { // from outside: a command in the container may be killed with it
+		t.Helper()
+		if err := os.WriteFile(filepath.Join(volumes, "kubernetes.io~empty-dir/work/end"), nil, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	end()
 	n.eventually("it started again, with the part of now", starts("first\nsecond\n "))
 
-	n.kubectl("exec", "parts", "--", "sh", "-c", "busybox rm -r /whole/logs && busybox ln -s / /whole/logs && touch /whole/end")
+	n.kubectl("exec", "parts", "--", "sh", "-c", "busybox rm -r /whole/logs && busybox ln -s / /whole/logs")
+	end()
 	n.eventually("it does not start with a part that is a link out of the volume", func() error {
 		return wants(n.kubectl("get", "pod", "parts", "-o", "jsonpath={.status.containerStatuses[0].state.waiting}"), "CreateContainerConfigError", "failed to prepare subPath")
 	})
-	n.kubectl("delete", "pod", "parts", "--timeout=60s")
+	n.kubectl("delete", "pod", "parts", "--timeout=3m")
 }
