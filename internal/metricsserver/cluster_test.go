@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 	metricsv1beta1 "k8s.io/metrics/pkg/client/clientset/versioned/typed/metrics/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
@@ -79,6 +80,18 @@ spec: {group: %[1]s, version: %[2]s, groupPriorityMinimum: 100, versionPriority:
 `, group, version, base64.StdEncoding.EncodeToString(ca), c.server.Port()), "apply --server-side --validate=false -f -")
 	must(t, err)
 	await(t, page(c.admin, "/apis/"+group+"/"+version), "200 OK")
+}
+
+// aggregated returns the first answer to a request through the API server. That refuses all
+// of them from one probe of this server that was too slow until the next.
+func aggregated[T any](t *testing.T, ask func() (T, error)) (answer T) {
+	t.Helper()
+	await(t, func() string {
+		var err error
+		answer, err = ask()
+		return fmt.Sprint("error: ", err)
+	}, "error: <nil>")
+	return answer
 }
 
 func (c *cluster) runPod(t *testing.T, node string, p kubeletsim.Pod) {
@@ -227,8 +240,9 @@ func (c *cluster) testDiscovery(t *testing.T) {
 
 func (c *cluster) testAutoscalers(t *testing.T) {
 	client := metricsv1beta1.NewForConfigOrDie(c.admin)
-	all, err := client.PodMetricses(metav1.NamespaceAll).List(t.Context(), metav1.ListOptions{})
-	must(t, err)
+	all := aggregated(t, func() (*v1beta1.PodMetricsList, error) {
+		return client.PodMetricses(metav1.NamespaceAll).List(t.Context(), metav1.ListOptions{})
+	})
 	var got []string
 	for _, pod := range all.Items {
 		for _, container := range pod.Containers {
@@ -270,8 +284,9 @@ func (c *cluster) testAccess(t *testing.T) {
 	c.kubectl(t, "top pod -n shop --as system:serviceaccount:shop:reader", "m 100Mi")
 
 	// `holdfast top volumes` for somebody who may not ask kubelets.
-	report, err := figures.New(kubernetes.NewForConfigOrDie(reader).CoreV1()).Volumes(t.Context(), figures.Scope{Namespace: "shop"})
-	must(t, err)
+	report := aggregated(t, func() (*figures.Report, error) {
+		return figures.New(kubernetes.NewForConfigOrDie(reader).CoreV1()).Volumes(t.Context(), figures.Scope{Namespace: "shop"})
+	})
 	if v := report.Volumes; len(v) != 1 || v[0].PVCRef.Name != "orders" || v[0].NodeName != "n2" || *v[0].UsedBytes != kubeletsim.VolumeUsed {
 		t.Errorf("got %+v", v)
 	}

@@ -252,6 +252,7 @@ func (c *cluster) refused() []string {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+	data = data[:bytes.LastIndexByte(data, '\n')+1] // without a line that is being written
 	bad := map[string]string{}
 	asked := 0
 	for line := range bytes.Lines(data) {

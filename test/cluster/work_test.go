@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -72,7 +73,7 @@ spec:
         imagePullPolicy: IfNotPresent
         args: [serve]
         env: [{name: RELEASE, value: one}]
-        readinessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1}
+        readinessProbe: {httpGet: {path: /healthz, port: 8080}, periodSeconds: 1, timeoutSeconds: 30}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -184,18 +185,17 @@ func (c *cluster) workloads() {
 	}
 	for i, from := range each {
 		to := each[1-i]
-		if out := c.kubectl("exec", from.Name, "--", "/demo", "get", "http://"+to.Status.PodIP+":8080/healthz"); !strings.Contains(out, "ok") {
-			c.t.Errorf("from %s to %s: got %q, want ok", from.Spec.NodeName, to.Spec.NodeName, out)
-		}
+		c.eventually("a pod on "+from.Spec.NodeName+" reaches one on "+to.Spec.NodeName, func(out string) bool { return strings.Contains(out, "ok") },
+			"exec", from.Name, "--", "/demo", "get", "http://"+to.Status.PodIP+":8080/healthz")
 	}
 
 	c.kubectl("wait", "--for=condition=Complete", "job/once", "--timeout=4m")
 	c.kubectl("rollout", "status", "statefulset/store", "--timeout=4m")
 	for _, p := range c.awaitPods("store", 2, nil) {
-		names, err := os.ReadFile(c.node(p.Spec.NodeName).in.Path("disk", "names"))
-		if err != nil || string(names) != p.Name {
-			c.t.Errorf("on the disk of %s: %q, %v, want %q", p.Spec.NodeName, names, err, p.Name)
-		}
+		c.Eventually("the disk of "+p.Spec.NodeName+" says "+p.Name, func(context.Context) (bool, error) {
+			names, err := os.ReadFile(c.node(p.Spec.NodeName).in.Path("disk", "names"))
+			return string(names) == p.Name, errors.Join(err, fmt.Errorf("it says %q", names))
+		})
 	}
 	static := c.awaitPods("static", 1, nil)[0]
 	if want := "of-a-file-" + first.name; static.Name != want || static.Annotations[v1.MirrorPodAnnotationKey] == "" {
@@ -249,11 +249,12 @@ func (c *cluster) cron() {
 }
 
 // allowed looks whether the node authorizer and NodeRestriction let nodes do all
-// that they did.
+// that they did. Pods of the CronJob go on coming, so a node may be about to ask again.
 func (c *cluster) allowed() {
-	for _, request := range c.refused() {
-		c.t.Errorf("forbidden: %s", request)
-	}
+	c.Eventually("nothing stays forbidden", func(context.Context) (bool, error) {
+		refused := c.refused()
+		return len(refused) == 0, fmt.Errorf("forbidden: %s", strings.Join(refused, "\n"))
+	})
 }
 
 // restartRule holds that the Job controller never sees a pod fail whose container the

@@ -47,10 +47,10 @@ func TestCluster(t *testing.T) {
 
 func testHealthy(t *testing.T, c *Test, admin kubernetes.Interface) {
 	for _, path := range []string{"/livez", "/readyz"} {
-		body, err := admin.Discovery().RESTClient().Get().AbsPath(path).DoRaw(t.Context())
-		if err != nil || string(body) != "ok" {
-			t.Errorf("%s: %q, %v", path, body, err)
-		}
+		c.Eventually(path+" is ok", func(ctx context.Context) (bool, error) { // it gives the store two seconds
+			body, err := admin.Discovery().RESTClient().Get().AbsPath(path).DoRaw(ctx)
+			return err == nil && string(body) == "ok", fmt.Errorf("%q, %w", body, err)
+		})
 	}
 	for _, name := range components {
 		if err := c.waitHealthy(t.Context(), name); err != nil {

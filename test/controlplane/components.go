@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/holdfast-dev/holdfast/internal/retry"
 )
 
@@ -169,7 +171,17 @@ func (c *Cluster) KillComponent(name Component) error { return c.stopProcess(nam
 
 // FreezeComponent makes a component hang: its port takes connections, and
 // nobody answers them. ThawComponent lets it go on.
-func (c *Cluster) FreezeComponent(name Component) error { return c.signal(name, syscall.SIGSTOP) }
+func (c *Cluster) FreezeComponent(name Component) error {
+	if err := c.signal(name, syscall.SIGSTOP); err != nil {
+		return err
+	}
+	// One thread takes the signal. Until it gets to run, the others go on answering.
+	var info unix.Siginfo
+	if err := unix.Waitid(unix.P_PID, c.process(name).cmd.Process.Pid, &info, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil); err != nil {
+		return fmt.Errorf("wait until %s is frozen: %w", name, err)
+	}
+	return nil
+}
 
 // ThawComponent ends what FreezeComponent began.
 func (c *Cluster) ThawComponent(name Component) error { return c.signal(name, syscall.SIGCONT) }

@@ -206,13 +206,16 @@ func (n *node) expectFigures() {
 			n.t.Fatalf("%v in %s", err, stdout)
 		}
 		system := slices.ContainsFunc(s.Node.SystemContainers, func(c statsapi.ContainerStats) bool {
-			return c.Name == statsapi.SystemContainerPods && c.CPU.PSI != nil
+			return c.Name == statsapi.SystemContainerPods && c.CPU != nil && c.CPU.PSI != nil
 		})
-		return system && s.Node.CPU.PSI != nil && slices.ContainsFunc(s.Pods, func(p statsapi.PodStats) bool {
+		return system && s.Node.CPU != nil && s.Node.CPU.PSI != nil && slices.ContainsFunc(s.Pods, func(p statsapi.PodStats) bool {
 			if p.PodRef.Name != "talker-edge-1" || len(p.Containers) != 1 || p.CPU == nil || p.Memory == nil || p.IO == nil || p.Network == nil || p.ProcessStats == nil {
 				return false
 			}
 			c := p.Containers[0]
+			if c.CPU == nil || c.Memory == nil || c.Memory.WorkingSetBytes == nil || c.Memory.AvailableBytes == nil || p.ProcessStats.ProcessCount == nil {
+				return false
+			}
 			return p.CPU.PSI != nil && p.Memory.PSI != nil && p.IO.PSI != nil && c.CPU.PSI != nil && c.CPU.UsageNanoCores != nil &&
 				*c.Memory.WorkingSetBytes > 100<<10 && *c.Memory.WorkingSetBytes+*c.Memory.AvailableBytes == 64<<20 && c.Swap != nil && c.Rootfs != nil && *p.ProcessStats.ProcessCount > 0
 		})
@@ -234,6 +237,7 @@ func (n *node) expectFigures() {
 func (n *node) clockSet(before *v1.Pod, by time.Duration) *v1.Pod {
 	n.t.Helper()
 	was := before.Status.ContainerStatuses[0]
+	n.expectWell() // so that what is wrong next comes of the clock
 	sh(n.t, n.m, fmt.Sprintf("date -s @$(($(date +%%s) + %d)); holdfast status", int(by.Seconds())))
 	if now := n.running("talker-edge-1", ""); now.Status.ContainerStatuses[0].ContainerID != was.ContainerID {
 		n.t.Errorf("clock set by %v: container %s, was %s", by, now.Status.ContainerStatuses[0].ContainerID, was.ContainerID)
@@ -248,9 +252,15 @@ func (n *node) clockSet(before *v1.Pod, by time.Duration) *v1.Pod {
 
 func (n *node) expectLog() {
 	n.t.Helper()
-	if got := sh(n.t, n.m, "holdfast kubectl logs talker-edge-1"); !strings.Contains(got, "serving on") {
-		n.t.Errorf("the pod's log: %q", got)
-	}
+	n.eventually("the pod's log says that it serves", []string{"holdfast", "kubectl", "logs", "talker-edge-1"}, func(stdout string) bool {
+		return strings.Contains(stdout, "serving on")
+	})
+}
+
+// expectWell waits until the node is ready and nothing is wrong with it.
+func (n *node) expectWell() {
+	n.t.Helper()
+	n.eventually("nothing is wrong with the node", []string{"holdfast", "status"}, func(string) bool { return true })
 }
 
 // again starts the node on a machine that booted anew, expects the pod that ran
@@ -267,6 +277,6 @@ func (n *node) again(before *v1.Pod) *v1.Pod {
 		n.t.Errorf("restart count %d, was %d", got, was.RestartCount)
 	}
 	n.expectLog()
-	sh(n.t, n.m, "holdfast status")
+	n.expectWell()
 	return pod
 }

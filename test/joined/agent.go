@@ -37,6 +37,8 @@ type Options struct {
 	// Checkpoint is the kubelet's; without Dir it is in the instance's folder
 	// checkpoint.
 	Checkpoint *kubelet.Checkpoint
+	// Env is added to the agent's environment: NAME=value.
+	Env []string
 }
 
 // agentConfig is what an agent is told.

@@ -21,6 +21,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/portforward"
@@ -122,7 +123,11 @@ func testStreams(t *testing.T, n *joined.Node) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.Run(joined.Pod("served", "serve", "--addr", ":8080"))
+	served := joined.Pod("served", "serve", "--addr", ":8080")
+	served.Spec.Containers[0].ReadinessProbe = &v1.Probe{ // it runs before it listens
+		ProbeHandler: v1.ProbeHandler{TCPSocket: &v1.TCPSocketAction{Port: intstr.FromInt32(8080)}}, PeriodSeconds: 1,
+	}
+	n.Run(served)
 	for protocol, dial := range map[string]struct {
 		executor func(*url.URL) (remotecommand.Executor, error)
 		dialer   func(*url.URL) (httpstream.Dialer, error)
@@ -167,6 +172,7 @@ func testStreams(t *testing.T, n *joined.Node) {
 		stream(subresource(n, asks.Name, "attach").VersionedParams(&v1.PodAttachOptions{
 			Container: "main", Stdin: true, Stdout: true,
 		}, scheme.ParameterCodec).URL())
+		n.AwaitNotRunning("default/" + asks.Name + "/main") // later tests compare what runs
 
 		d, err := dial.dialer(subresource(n, "served", "portforward").URL())
 		if err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/checkpoint"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/checkpointfile"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
 	"github.com/holdfast-dev/holdfast/test/controlplane"
 	"github.com/holdfast-dev/holdfast/test/joined"
 )
@@ -113,19 +114,48 @@ func (n *offline) must(err error) {
 
 func (n *offline) dir() string { return n.Instance.Path("checkpoint") }
 
-// awaitKept waits until the pods, and a token of each, are on the disk.
+// kept returns what is on the disk, and whether each can be read. Folder.Files would
+// take away the file that the agent writes at that moment.
+func (n *offline) kept() (map[checkpointfile.Key]bool, error) {
+	files, err := filepath.Glob(filepath.Join(n.dir(), "[^.]*"+checkpointfile.Suffix))
+	if err != nil {
+		return nil, err
+	}
+	folder := checkpoint.New(checkpoint.Config{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
+	kept := map[checkpointfile.Key]bool{}
+	for _, file := range files {
+		data, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		key, _, _ := checkpointfile.Decode(data, nil) // its name is in the clear
+		_, err = folder.Read(key)
+		kept[key] = err == nil
+	}
+	return kept, nil
+}
+
+// awaitKept waits until the pods, a token of each, and what they use are on the disk.
+// A pod may be there first: it is kept before the API has told all that it uses.
 func (n *offline) awaitKept(pods ...*v1.Pod) {
 	n.t.Helper()
-	folder := checkpoint.New(checkpoint.Config{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
+	used := []checkpointfile.Key{{Kind: checkpointfile.Node}, {Kind: checkpointfile.Answer}}
+	for _, p := range pods {
+		used = append(used, checkpointfile.Key{Kind: checkpointfile.Services, Namespace: p.Namespace})
+		for _, ref := range podvolumes.Refs(p) {
+			used = append(used, checkpointfile.Key{Kind: checkpointfile.Kind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name})
+		}
+	}
+	n.awaitKeptObjects(used...)
 	n.Eventually("the pods are kept", func(context.Context) (bool, error) {
-		files, err := folder.Files()
+		files, err := n.kept()
 		if err != nil {
 			return false, err
 		}
 		kept := map[types.UID]int{}
-		for _, f := range files {
-			if f.Err == nil {
-				kept[types.UID(f.Key.Owner())]++
+		for key, readable := range files {
+			if readable {
+				kept[types.UID(key.Owner())]++
 			}
 		}
 		for _, p := range pods {
@@ -275,8 +305,8 @@ func (n *offline) reconnects(app, gone, ends *v1.Pod) {
 	if after := n.Running(); !maps.Equal(before, after) {
 		n.t.Errorf("containers %v, before the API was back %v", after, before)
 	}
-	if r, err := n.Report(n.t.Context()); err != nil || says(r, "checkpoint") {
-		n.t.Errorf("with the API: %v, faults %v", err, r.Faults)
+	if r := n.awaitReport("the agent answers", func(joined.Report) bool { return true }); says(r, "checkpoint") {
+		n.t.Errorf("with the API: faults %v", r.Faults)
 	}
 	n.AwaitNoLeaks(app.UID)
 	n.awaitForgotten(gone, ends)
@@ -286,10 +316,10 @@ func (n *offline) reconnects(app, gone, ends *v1.Pod) {
 func (n *offline) awaitForgotten(pods ...*v1.Pod) {
 	n.t.Helper()
 	n.Eventually("nothing of the pods is kept", func(context.Context) (bool, error) {
-		files, err := checkpoint.New(checkpoint.Config{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile}).Files()
-		for _, f := range files {
-			if slices.ContainsFunc(pods, func(p *v1.Pod) bool { return f.Key.Owner() == string(p.UID) }) {
-				err = fmt.Errorf("%s is kept", f.Key)
+		files, err := n.kept()
+		for key := range files {
+			if slices.ContainsFunc(pods, func(p *v1.Pod) bool { return key.Owner() == string(p.UID) }) {
+				err = fmt.Errorf("%s is kept", key)
 			}
 		}
 		return err == nil, err

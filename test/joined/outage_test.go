@@ -128,10 +128,11 @@ func TestOlderServer(t *testing.T) {
 // TestFrozen: an API server that hangs loses the connections of the node. The
 // watch goes on where it was once the server does.
 func TestFrozen(t *testing.T) {
-	// The agent finds a dead connection sooner than by the defaults, 45 s.
-	t.Setenv("HTTP2_READ_IDLE_TIMEOUT_SECONDS", "2")
-	t.Setenv("HTTP2_PING_TIMEOUT_SECONDS", "2")
-	n := joined.Start(t, joined.Config{})
+	// The agent finds a dead connection sooner than by the defaults, 45 s. It alone:
+	// the test's own client would lose its connection just as the server goes on.
+	n := joined.Start(t, joined.Config{Options: joined.Options{
+		Env: []string{"HTTP2_READ_IDLE_TIMEOUT_SECONDS=2", "HTTP2_PING_TIMEOUT_SECONDS=2"},
+	}})
 	n.Run(joined.Pod("web"))
 	before := n.Running()
 	n.Freeze(controlplane.APIServer)

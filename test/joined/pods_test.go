@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -45,12 +47,15 @@ func checkRights(t *testing.T, requests []joined.Request) {
 	t.Helper()
 	refused := map[string]joined.Request{}
 	for _, r := range requests {
-		path, _, _ := strings.Cut(r.URI, "?")
+		path, query, _ := strings.Cut(r.URI, "?")
 		switch r.Code {
 		case http.StatusForbidden, http.StatusUnauthorized:
 			refused[r.Verb+" "+path] = r
 		default:
 			delete(refused, r.Verb+" "+path)
+			if values, err := url.ParseQuery(query); err == nil && r.Verb == "list" { // by name: that asks again for what a get asked
+				delete(refused, "get "+path+"/"+strings.TrimPrefix(values.Get("fieldSelector"), "metadata.name="))
+			}
 		}
 	}
 	for _, r := range refused {
@@ -189,21 +194,29 @@ func testConfigMap(t *testing.T, n *joined.Node) {
 }
 
 func testGrace(t *testing.T, n *joined.Node) {
+	const hookSeconds = 5
 	p := joined.Pod("slow")
 	p.Spec.TerminationGracePeriodSeconds = new(int64(30))
-	p.Spec.Containers[0].Lifecycle = &v1.Lifecycle{PreStop: &v1.LifecycleHandler{Sleep: &v1.SleepAction{Seconds: 5}}}
+	p.Spec.Containers[0].Lifecycle = &v1.Lifecycle{PreStop: &v1.LifecycleHandler{Sleep: &v1.SleepAction{Seconds: hookSeconds}}}
 	pod := n.Run(p)
 	before := n.Running()["default/slow/main"]
-	n.Delete("slow")
-	n.AwaitPod("slow", "is being deleted", func(pod *v1.Pod) error {
-		if pod.DeletionTimestamp == nil || *pod.DeletionGracePeriodSeconds != 30 {
-			return fmt.Errorf("deletion: %v", pod.DeletionTimestamp)
-		}
-		return nil
-	})
-	if got := n.Running()["default/slow/main"]; got != before {
-		t.Errorf("within its grace %q runs, before %q", got, before)
+	asked := time.Now()
+	var deleted v1.Pod // the answer itself: a look after it may come too late
+	if err := n.Admin.CoreV1().RESTClient().Delete().Resource("pods").Namespace("default").Name("slow").Do(t.Context()).Into(&deleted); err != nil {
+		t.Fatal(err)
 	}
+	if deleted.DeletionTimestamp == nil || *deleted.DeletionGracePeriodSeconds != 30 {
+		t.Errorf("deletion: %+v", deleted.ObjectMeta)
+	}
+	// However late a look comes, none that is over before the hook finds it ended.
+	n.Eventually("its hook has had its time", func(context.Context) (bool, error) {
+		got := n.Running()["default/slow/main"]
+		over := time.Since(asked) >= hookSeconds*time.Second
+		if !over && got != before {
+			t.Fatalf("within its grace %q runs, before %q", got, before)
+		}
+		return over, nil
+	})
 	n.AwaitGone("slow", pod.UID)
 	if got := n.Running()["default/slow/main"]; got != "" {
 		t.Errorf("the API has it no more, and %s runs", got)

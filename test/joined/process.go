@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
 	"syscall"
 	"time"
 
@@ -50,7 +51,7 @@ func (n *Node) StartAgent() {
 	n.must("log of the agent", err)
 	defer log.Close()
 	cmd := exec.Command(os.Args[0]) //nolint:noctx // outlives the call
-	cmd.Env = append(os.Environ(), agentEnv+"="+file)
+	cmd.Env = slices.Concat(os.Environ(), n.Options.Env, []string{agentEnv + "=" + file})
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	stdin, err := cmd.StdinPipe()

@@ -224,7 +224,11 @@ func TestThreeReplicas(t *testing.T) {
 	eventually(t, serveAll(time.Time{}, one, two, three))
 	eventually(t, connections(3))
 	eventually(t, func() error {
-		if rule := "resources: [leases], resourceNames: [metrics-server], verbs: [create, patch]"; strings.Count(one.log(), rule) != 1 {
+		const rule = "resources: [leases], resourceNames: [metrics-server], verbs: [create, patch]"
+		// After another failure, such as a request that timed out, the refusal is news again.
+		log := one.log()
+		named := strings.Count(log, rule)
+		if others := strings.Count(log, "other replicas cannot be found") - named; named == 0 || named > 1+others {
 			return fmt.Errorf("want %q once in the log", rule)
 		}
 		return nil

@@ -118,7 +118,8 @@ func (s *server) run(ctx context.Context, request wire.Request) wire.Answer {
 	cmd.Stderr = &output{s, func(p []byte) wire.Answer { return wire.Answer{Stderr: p} }}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = time.Second
+	// What is still in the pipes after that is lost, and the port can be slow.
+	cmd.WaitDelay = 30 * time.Second
 	err = cmd.Run()
 	answer := wire.Answer{Done: true, Code: -1}
 	if cmd.ProcessState != nil {
