@@ -79,6 +79,11 @@ func newNamespace(t *testing.T, client kubernetes.Interface, name string) {
 	if _, err := client.CoreV1().Namespaces().Create(t.Context(), ns, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
+	// A controller makes it, and the admission of a pod waits for that only a second or two.
+	eventually(t, "default service account", func(ctx context.Context) (bool, error) {
+		_, err := client.CoreV1().ServiceAccounts(name).Get(ctx, "default", metav1.GetOptions{})
+		return err == nil, err
+	})
 }
 
 func testPod(namespace, name string, change func(*corev1.Pod)) *corev1.Pod {

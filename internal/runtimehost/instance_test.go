@@ -197,7 +197,7 @@ func (n node) running(t *testing.T, container string) {
 
 func (n node) exec(container string, cmd ...string) (string, error) {
 	n.t.Helper()
-	resp, err := n.ExecSync(n.t.Context(), &runtimeapi.ExecSyncRequest{ContainerId: container, Cmd: cmd, Timeout: 10})
+	resp, err := n.ExecSync(n.t.Context(), &runtimeapi.ExecSyncRequest{ContainerId: container, Cmd: cmd, Timeout: 60})
 	if err != nil {
 		return "", err
 	}

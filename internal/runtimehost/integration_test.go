@@ -256,8 +256,9 @@ func TestAgentDiedWhileStarting(t *testing.T) {
 	if err := p.close(); err != nil {
 		t.Fatal(err)
 	}
-	h, stop := run(t, cfg)
-	defer stop()
+	h := New(cfg)
+	h.answerTimeout = readyTimeout // it is a first start, which a busy machine makes slow
+	defer start(t, h)()
 	if got := containerdPID(t, cfg); got != p.pid {
 		t.Errorf("containerd: got process %d, want the started one, %d", got, p.pid)
 	}

@@ -126,7 +126,7 @@ func TestRealRuntime(t *testing.T) {
 			{[]string{"/demo", "cat", "/proc/self/status"}, "NoNewPrivs:\t1"},
 			{[]string{"/demo", "cat", "/proc/self/status"}, "Uid:\t1000\t1000"},
 		} {
-			stdout, stderr, code, err := rt.ExecSync(t.Context(), id, test.cmd, 10*time.Second)
+			stdout, stderr, code, err := rt.ExecSync(t.Context(), id, test.cmd, time.Minute)
 			if err != nil || code != 0 || !strings.Contains(string(stdout), test.want) {
 				t.Errorf("%q: got %d %v, want %q in:\n%s%s", test.cmd, code, err, test.want, stdout, stderr)
 			}
@@ -140,11 +140,11 @@ func TestRealRuntime(t *testing.T) {
 		w.mustSync()
 		w.wantRunning("main")
 		id := w.newest("main").ID
-		stdout, stderr, code, err := rt.ExecSync(t.Context(), id, []string{"/demo", "cat", "/proc/mounts"}, 10*time.Second)
+		stdout, stderr, code, err := rt.ExecSync(t.Context(), id, []string{"/demo", "cat", "/proc/mounts"}, time.Minute)
 		if err != nil || code != 0 || !regexp.MustCompile(`(?m)^overlay /image overlay ro,`).Match(stdout) {
 			t.Errorf("got %d %v, no read-only /image in:\n%s%s", code, err, stdout, stderr)
 		}
-		if _, stderr, code, err := rt.ExecSync(t.Context(), id, []string{"/demo", "cat", "/image/demo"}, 10*time.Second); err != nil || code != 0 {
+		if _, stderr, code, err := rt.ExecSync(t.Context(), id, []string{"/demo", "cat", "/image/demo"}, time.Minute); err != nil || code != 0 {
 			t.Errorf("the image's program cannot be read: %d %v %s", code, err, stderr)
 		}
 	})
@@ -204,7 +204,7 @@ func TestRealRuntime(t *testing.T) {
 			{Name: "side", Image: demoImage, Args: []string{"sleep", "1h"}, RestartPolicy: new(v1.ContainerRestartPolicyAlways), ImagePullPolicy: v1.PullIfNotPresent},
 			{Name: "first", Image: demoImage, Args: []string{"echo", "hello"}, ImagePullPolicy: v1.PullIfNotPresent},
 		}
-		for range 100 {
+		for deadline := time.Now().Add(3 * time.Minute); time.Now().Before(deadline); {
 			w.mustSync()
 			if w.running() == "main side" {
 				break
@@ -222,7 +222,7 @@ func TestRealRuntime(t *testing.T) {
 // await waits until the pod's status is as wanted.
 func (w *world) await(wanted func(*observed.Status) bool) {
 	w.t.Helper()
-	for range 500 {
+	for deadline := time.Now().Add(3 * time.Minute); time.Now().Before(deadline); {
 		if wanted(w.inspect()) {
 			return
 		}

@@ -239,11 +239,7 @@ func TestFullDisk(t *testing.T) {
 		return errors.New("it does not")
 	})
 	n.eventually(config, "1") // the old content, and all of it
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	if err := n.WaitForMount(ctx, second); !errors.Is(err, unix.ENOSPC) {
-		t.Errorf("a new pod: %v", err)
-	}
+	n.cannotMount(second, unix.ENOSPC)
 	n.unmount("c")
 
 	empty()
@@ -280,11 +276,7 @@ func TestDeadDisk(t *testing.T) {
 	if _, err := n.SubPath(t.Context(), podvolumes.SubPath{PodUID: "a", Container: "app", Volume: "data", Path: "sub"}); err == nil {
 		t.Error("a part of a volume that nobody wants yet")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	if err := n.WaitForMount(ctx, claimed("b", "other")); !errors.Is(err, unix.EIO) {
-		t.Errorf("a new pod: %v", err)
-	}
+	n.cannotMount(claimed("b", "other"), unix.EIO)
 	n.mount(fourVolumes("c"))
 	for _, uid := range []types.UID{"a", "b", "c"} {
 		n.unmount(uid)

@@ -2,6 +2,7 @@ package volumemanager_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -157,6 +158,23 @@ func (n *node) mount(pod *v1.Pod) {
 	if err := n.WaitForMount(ctx, pod); err != nil {
 		n.t.Fatal(err)
 	}
+}
+
+// cannotMount waits until a try to mount a pod's volumes has failed with want.
+func (n *node) cannotMount(pod *v1.Pod, want error) {
+	n.t.Helper()
+	n.until("a new pod says: "+want.Error(), func() error {
+		ctx, cancel := context.WithTimeout(n.t.Context(), time.Second)
+		defer cancel()
+		err := n.WaitForMount(ctx, pod)
+		if err == nil {
+			n.t.Fatalf("pod %s has its volumes, want %v", pod.Name, want)
+		}
+		if errors.Is(err, want) {
+			return nil
+		}
+		return err
+	})
 }
 
 func (n *node) put(name, value string) {

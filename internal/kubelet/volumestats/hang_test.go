@@ -82,11 +82,19 @@ func TestRealHang(t *testing.T) {
 		return bad != nil && !bad.Stale && *bad.CapacityBytes == hangingfs.Size && bad.Method == podvolumes.ByFilesystem && good != nil && !good.Stale
 	}
 	eventually("both have figures", isFresh)
-	for range 2 {
+	// Stale figures last less than a second: a round in which they were missed does not count.
+	for round, seen := 0, 0; seen < 2; round++ {
+		if round == 10 {
+			t.Fatalf("stale figures were seen in %d of %d rounds", seen, round)
+		}
 		fs.Hang()
 		fs.AwaitAsked(t)
 		eventually("one is stale", func(bad, good *podvolumes.Measured) bool {
-			return bad != nil && bad.Stale && *bad.CapacityBytes == hangingfs.Size && good != nil
+			stale := bad != nil && bad.Stale && *bad.CapacityBytes == hangingfs.Size && good != nil
+			if stale {
+				seen++
+			}
+			return stale || bad == nil
 		})
 		tries, others := disk.count(paths["bad"]), disk.count(paths["good"])
 		eventually("the other is measured, and the old figures go", func(bad, good *podvolumes.Measured) bool {

@@ -109,6 +109,12 @@ func startContainerd(t *testing.T, name, bin, extra string) subject {
 	s := subject{Runtime: cri.New(conn, cri.Config{}), endpoint: endpoint, cgroupParent: cgroup, pause: pauseImage}
 	awaitReady(t, s)
 	importImages(t, filepath.Join(bin, "ctr"), socket, extra)
+	for _, ref := range []string{demoImage, pauseImage} { // its CRI part learns of them by events
+		eventually(t, "containerd shows "+ref, func() bool {
+			image, err := s.Image(t.Context(), ref)
+			return err == nil && image != nil
+		})
+	}
 	t.Cleanup(func() { removePods(t, s) })
 	return s
 }

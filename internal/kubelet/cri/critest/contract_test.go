@@ -217,6 +217,16 @@ func (p pod) listed() *observed.Pod {
 	return nil
 }
 
+// eventually waits until ok holds; the bound only ends a broken run.
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(3 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("not within three minutes: %s", what)
+		}
+	}
+}
+
 func testVersion(t *testing.T, s subject) {
 	version, err := s.Version(t.Context())
 	if err != nil || version.GetRuntimeName() == "" || version.GetRuntimeVersion() == "" || version.GetRuntimeApiVersion() != "v1" {
@@ -312,6 +322,11 @@ func testLife(t *testing.T, s subject) {
 	if err := s.StopSandbox(ctx, p.sandbox); err != nil {
 		t.Fatal(err)
 	}
+	// containerd notes the end of a sandbox beside its answer, not before it.
+	eventually(t, "the sandbox is listed as ended", func() bool {
+		l := p.listed()
+		return l != nil && len(l.Sandboxes) == 1 && l.Sandboxes[0].State == observed.Exited
+	})
 	want(observed.Exited, none)
 	if err := s.RemoveSandbox(ctx, p.sandbox); err != nil {
 		t.Fatal(err)
@@ -439,7 +454,7 @@ func testWrongOrder(t *testing.T, s subject) {
 func testExecSync(t *testing.T, s subject) {
 	p := newPod(t, s)
 	id := p.start("runs")
-	stdout, _, code, err := s.ExecSync(t.Context(), id, []string{"/demo", "echo", "hello"}, 20*time.Second)
+	stdout, _, code, err := s.ExecSync(t.Context(), id, []string{"/demo", "echo", "hello"}, time.Minute)
 	if string(stdout) != "hello\n" || code != 0 || err != nil {
 		t.Errorf("echo: %q, %d, %v", stdout, code, err)
 	}

@@ -46,14 +46,20 @@ func testEvents(t *testing.T, s subject) {
 	if err := s.RemoveContainer(ctx, id); err != nil {
 		t.Fatal(err)
 	}
-	for !slices.Contains(heard[id], "CONTAINER_DELETED_EVENT") {
-		e := <-events
+	want := []string{"CONTAINER_CREATED_EVENT", "CONTAINER_STARTED_EVENT", "CONTAINER_STOPPED_EVENT", "CONTAINER_DELETED_EVENT"}
+	// The end of a container shows before it is told, so its removal may be told first.
+	for slices.ContainsFunc(want, func(kind string) bool { return !slices.Contains(heard[id], kind) }) {
+		var e *runtimeapi.ContainerEventResponse
+		select {
+		case e = <-events:
+		case <-time.After(3 * time.Minute):
+			t.Fatalf("events of a container: %v, want %v", heard[id], want)
+		}
 		note(e)
 		if e.GetContainerId() == id && e.GetPodSandboxStatus().GetLabels()[runtimelabels.PodUID] != string(p.uid) {
 			t.Errorf("event does not name its pod: %v", e)
 		}
 	}
-	want := []string{"CONTAINER_CREATED_EVENT", "CONTAINER_STARTED_EVENT", "CONTAINER_STOPPED_EVENT", "CONTAINER_DELETED_EVENT"}
 	slices.Sort(heard[id]) // a short life's events may overtake each other
 	slices.Sort(want)
 	if diff := cmp.Diff(want, slices.Compact(heard[id])); diff != "" {
