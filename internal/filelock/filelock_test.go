@@ -53,7 +53,7 @@ func TestNotLeftWithAChild(t *testing.T) {
 	must(t, err)
 	inherited, err := unix.Dup(int(lock.Fd()))
 	must(t, err)
-	defer unix.Close(inherited)
+	defer func() { must(t, unix.Close(inherited)) }()
 	must(t, lock.Close())
 	if filelock.Held(dir) {
 		t.Error("held after Close")

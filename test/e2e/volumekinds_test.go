@@ -334,7 +334,7 @@ spec:
 	}
 	end := func() { // from outside: a command in the container may be killed with it
 		t.Helper()
-		if err := os.WriteFile(filepath.Join(volumes, "kubernetes.io~empty-dir/work/end"), nil, 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(volumes, "kubernetes.io~empty-dir", "work", "end"), nil, 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -91,7 +91,7 @@ func (p Pool) Create(name, claim string, size int64, quota Quota) (Record, error
 	return r, nil
 }
 
-func (p Pool) create(name string, r *Record, quota Quota) error {
+func (p Pool) create(name string, r *Record, quota Quota) (err error) {
 	dir := p.trash(name)
 	data := filepath.Join(dir, dataDir)
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
@@ -100,11 +100,11 @@ func (p Pool) create(name string, r *Record, quota Quota) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	f, err := lock(dir)
+	held, err := lock(dir)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
+	defer func() { err = errors.Join(err, held.Close()) }()
 	if err := r.makeDirectory(data, quota); err != nil {
 		return err
 	}
@@ -171,23 +171,23 @@ func mountOf(table, name string) (point string, ok bool) {
 
 // Purge deletes a volume that is in the trash, however long that takes. It follows no
 // link and enters no mount. A call that was cut short is continued by the next.
-func (p Pool) Purge(ctx context.Context, name string) error {
+func (p Pool) Purge(ctx context.Context, name string) (err error) {
 	dir := p.trash(name)
-	f, err := lock(dir)
+	held, err := lock(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	defer f.Close()
+	defer func() { err = errors.Join(err, held.Close()) }()
 	// On btrfs even deleting needs room within the limit. One that cannot be lifted is
 	// no reason to keep the data: it bounds nothing once that is gone.
 	var errLimit error
 	if r, err := readRecord(dir); err == nil {
 		errLimit = r.setLimit(filepath.Join(dir, dataDir), 0)
 	}
-	if err := cleaner.RemoveContents(ctx, f.File); err != nil {
+	if err := cleaner.RemoveContents(ctx, held.File); err != nil {
 		return fmt.Errorf("delete %s: %w", dir, errors.Join(err, errLimit))
 	}
 	return os.Remove(dir)
