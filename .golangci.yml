@@ -81,7 +81,7 @@ linters:
           files: ["**/internal/**", "!**/internal/logging/**", "!**/internal/localapi/**"]
           deny:
             - pkg: k8s.io/klog/v2
-              desc: take a *slog.Logger; klog is bridged in internal/logging
+              desc: take a *slog.Logger; klog is bridged in internal/lib/logging
     errcheck:
       # Closing what was only read loses nothing. What was written is closed
       # with its error joined.

@@ -32,7 +32,7 @@ up: deps build ## install what is missing, build, and start a node on this machi
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
 test: deps build images $(PEERS) ## install what is missing, then run every test
-	@./test/run
+	@./test/runner/run
 
 deps: ## install the packages that a build and a node need
 	@./hack/deps $(if $(filter test,$(MAKECMDGOALS)),test)
@@ -70,35 +70,35 @@ install: $(if $(BUILT),,build) ## install programs, runtime and systemd units (D
 ## ---- for developers
 
 unit: ## tests that need neither root nor a runtime, with the race detector
-	@./test/run unit
+	@./test/runner/run unit
 
 integration: build images $(PEERS) ## tests of the parts on a real runtime (root)
-	@./test/run integration
+	@./test/runner/run integration
 
 e2e: build $(BIN)/tools/kubectl ## black box: the binary, a real containerd, kubectl (root)
-	@./test/run e2e
+	@./test/runner/run e2e
 
 faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## kill the agent at every step of a pod's life and of its mounts, and more trouble: the whole sweep, an hour (root)
-	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./internal/kubelet/volumemanager -run TestDiesBetweenSteps -count=1 -timeout 30m
-	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./test/cluster -run TestTwoNodes -count=1 -timeout 30m
-	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./test/diskfaults -count=1 -timeout 30m
+	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./internal/kubelet/volumes/volumemanager -run TestDiesBetweenSteps -count=1 -timeout 30m
+	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./test/integration/cluster -run TestTwoNodes -count=1 -timeout 30m
+	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./test/integration/diskfaults -count=1 -timeout 30m
 	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=e2e CGO_ENABLED=0 $(GO) test ./test/e2e -run 'TestAgentDiesAnywhere|TestRuntimeTroubleUnderWork|TestManyPods' -count=1 -v -timeout 120m
 
 conformance: build $(BIN)/tools/controlplane $(BIN)/tools/e2e_node.test ## upstream's own tests of a node, as far as they can pass (root; GROUPS=05,06 FOCUS=regexp PROCS=8)
 	@$(GO) run ./test/conformance/cmd -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)'
 
 guest-test: build ## tests in an emulated machine: cgroup v2, quota, reboot, power cut (no root)
-	@./test/run guest
+	@./test/runner/run guest
 
 guest: build ## that machine by hand: a shell on its console
 	@$(GO) run ./test/guest/cmd
 
 controlplane: $(BIN)/tools/controlplane $(BIN)/tools/kubectl ## a real control plane to try things on (ADDRESS=IP: reached from there too)
-	@$(GOBUILD) -o $(BIN)/tools/controlplane-up ./test/controlplane/up
+	@$(GOBUILD) -o $(BIN)/tools/controlplane-up ./test/harness/controlplane/up
 	@$(BIN)/tools/controlplane-up -address '$(ADDRESS)' -dir '$(DIR)'
 
 fuzz: ## every fuzz target for 30 s
-	@./test/run fuzz
+	@./test/runner/run fuzz
 
 bench: build $(BIN)/tools/controlplane ## measure, and write docs/benchmarks.md
 	@./bench/run
@@ -127,22 +127,22 @@ $(BIN)/tools/kubectl: go.mod
 	@mkdir -p $(BIN)/tools
 	@$(GOBUILD) -ldflags '$(KUBEFLAGS)' -o $@ k8s.io/kubernetes/cmd/kubectl
 
-$(BIN)/tools/helm: test/helm/go.mod
+$(BIN)/tools/helm: test/peers/helm/go.mod
 	@echo "Building Helm for the tests (once; about a minute)"
-	@cd test/helm && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) helm.sh/helm/v4/cmd/helm
+	@cd test/peers/helm && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) helm.sh/helm/v4/cmd/helm
 
-$(BIN)/tools/vpa-recommender: test/vpa/go.mod
+$(BIN)/tools/vpa-recommender: test/peers/vpa/go.mod
 	@echo "Building the Vertical Pod Autoscaler's recommender for the tests (once; about 2 minutes)"
-	@cd test/vpa && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) k8s.io/autoscaler/vertical-pod-autoscaler/pkg/recommender
+	@cd test/peers/vpa && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) k8s.io/autoscaler/vertical-pod-autoscaler/pkg/recommender
 
 # The components of a real control plane, for tests.
-$(BIN)/tools/controlplane: test/controlplane/server/go.mod test/controlplane/server/main.go
+$(BIN)/tools/controlplane: test/harness/controlplane/server/go.mod test/harness/controlplane/server/main.go
 	@echo "Building the control plane for the tests (once; about 7 minutes on two cores)"
-	@./test/controlplane/server/build.sh $@
+	@./test/harness/controlplane/server/build.sh $@
 
-$(BIN)/tools/kubeadm: test/controlplane/server/go.mod
+$(BIN)/tools/kubeadm: test/harness/controlplane/server/go.mod
 	@echo "Building kubeadm for the tests (once; about a minute)"
-	@cd test/controlplane/server && $(GOBUILD) -ldflags '-s -w $(KUBEFLAGS)' -o $(abspath $@) k8s.io/kubernetes/cmd/kubeadm
+	@cd test/harness/controlplane/server && $(GOBUILD) -ldflags '-s -w $(KUBEFLAGS)' -o $(abspath $@) k8s.io/kubernetes/cmd/kubeadm
 
 # Upstream's node tests, and what their images are made of.
 $(BIN)/tools/e2e_node.test: test/conformance/upstream/go.mod test/conformance/upstream/build.sh

@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/test/kubeletsim"
+	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 )
 
 // The shape of the cluster: a namespace holds 30 Deployments of 10 replicas.

@@ -16,8 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/bench/podlife"
 	"github.com/holdfast-dev/holdfast/bench/procfs"
-	"github.com/holdfast-dev/holdfast/test/joined"
-	"github.com/holdfast-dev/holdfast/test/leaks"
+	"github.com/holdfast-dev/holdfast/test/harness/leaks"
+	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
 var (

@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	kubeletv1beta1 "k8s.io/kubelet/config/v1beta1"
 
-	"github.com/holdfast-dev/holdfast/test/joined"
+	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
 // tunables are settings of the kernel that the upstream kubelet changes.

@@ -19,8 +19,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
-	"github.com/holdfast-dev/holdfast/test/controlplane"
-	"github.com/holdfast-dev/holdfast/test/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
 
 // A node is one provisioner with a class of tmpfs mounts. Its records are on the machine's disk.

@@ -7,17 +7,17 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/holdfast-dev/holdfast/internal/kubeletcommand"
+	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
 )
 
 func main() {
-	cmd := kubeletcommand.New("holdfast-kubelet")
+	cmd := kubeletcmd.New("holdfast-kubelet")
 	cmd.SilenceUsage, cmd.SilenceErrors = true, true
 	err := cmd.Execute()
 	if err == nil {
 		return
 	}
-	if !errors.Is(err, kubeletcommand.ErrSaid) {
+	if !errors.Is(err, kubeletcmd.ErrSaid) {
 		fmt.Fprintf(os.Stderr, "Error: %v\n", err)
 	}
 	os.Exit(1)

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/holdfast-dev/holdfast/internal/metricscommand"
+	"github.com/holdfast-dev/holdfast/internal/cli/metricscmd"
 )
 
 func main() {
-	cmd := metricscommand.New("holdfast-metrics-server")
+	cmd := metricscmd.New("holdfast-metrics-server")
 	cmd.SilenceUsage, cmd.SilenceErrors = true, true
 	if err := cmd.Execute(); err != nil {
 		fmt.Fprintf(os.Stderr, "Error: %v\n", err)

@@ -5,12 +5,12 @@ package main
 import (
 	"os"
 
-	"github.com/holdfast-dev/holdfast/internal/goflags"
-	"github.com/holdfast-dev/holdfast/internal/nodecleanupcommand"
+	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
 )
 
 func main() {
-	cmd := nodecleanupcommand.New("holdfast-node-cleanup")
+	cmd := nodecleanupcmd.New("holdfast-node-cleanup")
 	cmd.SilenceUsage = true
 	cmd.SetArgs(goflags.Normalize(os.Args[1:], cmd.Flags()))
 	if cmd.Execute() != nil { // it has printed the error

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/holdfast-dev/holdfast/internal/goflags"
-	"github.com/holdfast-dev/holdfast/internal/provisionercommand"
+	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
+	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
 )
 
 func main() {
-	cmd := provisionercommand.New("holdfast-provisioner")
+	cmd := provisionercmd.New("holdfast-provisioner")
 	cmd.SilenceUsage, cmd.SilenceErrors = true, true
 	cmd.SetArgs(goflags.Normalize(os.Args[1:], cmd.LocalFlags()))
 	if err := cmd.Execute(); err != nil {

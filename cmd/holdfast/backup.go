@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/instance"
-	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 func newBackup(g *global) *cobra.Command {
@@ -41,7 +41,7 @@ default it is the current one, and the name says which node and when.`,
 				return err
 			}
 			out := cmd.OutOrStdout()
-			notes, err := node.Backup(cmd.Context(), in, file, func(s string) { fmt.Fprintln(out, s) })
+			notes, err := standalone.Backup(cmd.Context(), in, file, func(s string) { fmt.Fprintln(out, s) })
 			if err != nil {
 				return fmt.Errorf("back up the node in %s: %w", in.Root, err)
 			}

@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/node"
-	"github.com/holdfast-dev/holdfast/internal/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
 )
 
 func newCheck() *cobra.Command {
@@ -40,7 +40,7 @@ could not be read.`,
   holdfast check -o json manifests/ | jq -r '.faults[].file'`,
 		Args: usage(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			cfg := node.CheckConfig{NodeName: nodeName}
+			cfg := standalone.CheckConfig{NodeName: nodeName}
 			cfg.Paths, cfg.Stdin = args, nil
 			if slices.Contains(args, "-") {
 				text, err := readInput(cmd.InOrStdin(), "-")
@@ -50,7 +50,7 @@ could not be read.`,
 				cfg.Stdin = append([]byte{}, text...)
 				cfg.Paths = slices.DeleteFunc(slices.Clone(args), func(path string) bool { return path == "-" })
 			}
-			found, err := node.Check(cfg)
+			found, err := standalone.Check(cfg)
 			if err == nil {
 				err = nodeview.PrintCheck(cmd.OutOrStdout(), found, format)
 			}

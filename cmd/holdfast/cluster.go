@@ -11,7 +11,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	"github.com/holdfast-dev/holdfast/internal/figures"
+	"github.com/holdfast-dev/holdfast/internal/cli/top"
 )
 
 // clusterFlags name the API that a command asks.
@@ -27,7 +27,7 @@ func (f *clusterFlags) addTo(cmd *cobra.Command) {
 }
 
 // source is config, with the figures of that cluster.
-func (f *clusterFlags) source(g *global) (_ *figures.Source, namespace string, err error) {
+func (f *clusterFlags) source(g *global) (_ *top.Source, namespace string, err error) {
 	config, namespace, err := f.config(g)
 	if err != nil {
 		return nil, "", err
@@ -37,7 +37,7 @@ func (f *clusterFlags) source(g *global) (_ *figures.Source, namespace string, e
 	if err != nil {
 		return nil, "", fmt.Errorf("client of the API: %w", err)
 	}
-	return figures.New(api), namespace, nil
+	return top.New(api), namespace, nil
 }
 
 // config returns how the API is reached, and in which namespace pods are meant: the

@@ -15,16 +15,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/control"
-	"github.com/holdfast-dev/holdfast/internal/instance"
-	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // detach starts this command again in a session of its own, without --detach,
 // shows its progress, and returns when the node is ready or has failed. The
 // node's output goes to <root-dir>/logs/up.out and its log to
 // <root-dir>/logs/holdfast.log.
-func detach(cmd *cobra.Command, cfg node.Config, f *upFlags) error {
+func detach(cmd *cobra.Command, cfg standalone.Config, f *upFlags) error {
 	start := time.Now()
 	cfg, err := cfg.Complete()
 	if err != nil {
@@ -33,7 +33,7 @@ func detach(cmd *cobra.Command, cfg node.Config, f *upFlags) error {
 	if in, err := instance.Open(cfg.RootDir); err == nil {
 		if pid, running := in.Running(); running {
 			fmt.Fprintf(cmd.OutOrStdout(), "The node in %s runs already, as process %s.\n", in.Root, pid)
-			different, err := node.Differences(in, cfg)
+			different, err := standalone.Differences(in, cfg)
 			for _, d := range different {
 				fmt.Fprintf(cmd.OutOrStdout(), "It goes on with %s: settings are read when it starts.\n", d)
 			}
@@ -89,7 +89,7 @@ func logPath(root string) string { return filepath.Join(root, "logs", "holdfast.
 // childArgs returns the command line of the process in the background. Paths
 // are absolute: it does not stay in this folder. What has no flag it reads from
 // the file itself.
-func childArgs(cfg node.Config, f *upFlags) ([]string, error) {
+func childArgs(cfg standalone.Config, f *upFlags) ([]string, error) {
 	args := []string{
 		"up", "--detached", "--root-dir", cfg.RootDir, "--manifest-dir", cfg.ManifestDir, "--node-name", cfg.NodeName,
 		"--api-port", strconv.Itoa(*cfg.APIPort), "--kubelet-port", strconv.Itoa(*cfg.KubeletPort),

@@ -4,8 +4,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/node"
-	"github.com/holdfast-dev/holdfast/internal/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
 )
 
 func newDiff(g *global) *cobra.Command {
@@ -44,7 +44,7 @@ that would not be taken, and 2 if it could not be found out.`,
 			if err != nil {
 				return &exitError{exitUsage, err}
 			}
-			found, err := node.Diff(in, args, report.Sources)
+			found, err := standalone.Diff(in, args, report.Sources)
 			if err == nil {
 				err = nodeview.PrintDiff(cmd.OutOrStdout(), found, format)
 			}

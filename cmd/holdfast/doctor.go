@@ -4,9 +4,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/doctor"
-	"github.com/holdfast-dev/holdfast/internal/node"
-	"github.com/holdfast-dev/holdfast/internal/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
 )
 
 func newDoctor(g *global) *cobra.Command {
@@ -36,7 +36,7 @@ does; with --strict, also if there is a warning.`,
 			if err != nil {
 				return err
 			}
-			findings := node.Examine(cmd.Context(), cfg)
+			findings := standalone.Examine(cmd.Context(), cfg)
 			if err := nodeview.PrintFindings(cmd.OutOrStdout(), findings, format); err != nil {
 				return err
 			}

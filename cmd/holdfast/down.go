@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/control"
-	"github.com/holdfast-dev/holdfast/internal/instance"
-	"github.com/holdfast-dev/holdfast/internal/logging"
-	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/lib/logging"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 func newDown(g *global) *cobra.Command {
@@ -54,7 +54,7 @@ func stopNode(ctx context.Context, in *instance.Instance, step func(string)) err
 		if errors.Is(err, control.ErrNotRunning) {
 			// What libraries log is for the log of a node; here the steps and errors tell all.
 			logging.New(io.Discard, slog.LevelError)
-			err = node.Down(ctx, in, step)
+			err = standalone.Down(ctx, in, step)
 		}
 		if err == nil {
 			return nil

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // TestDownWaitsForAnother holds the lock as another "holdfast down" does, until

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
 )
 
 func newExportImage() *cobra.Command {
@@ -38,7 +38,7 @@ a registry, or from here.`,
 			if isTerminal(out) {
 				return errors.New("an archive is nothing for a terminal: name a file")
 			}
-			return node.ExportImage(out, args[0])
+			return standalone.ExportImage(out, args[0])
 		},
 	}
 }
@@ -51,7 +51,7 @@ func exportFile(name, path string) error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(node.ExportImage(f, name), f.Chmod(0o644), f.Close())
+	err = errors.Join(standalone.ExportImage(f, name), f.Chmod(0o644), f.Close())
 	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}

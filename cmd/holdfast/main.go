@@ -13,12 +13,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/goflags"
-	"github.com/holdfast-dev/holdfast/internal/instance"
-	"github.com/holdfast-dev/holdfast/internal/kubeletcommand"
-	"github.com/holdfast-dev/holdfast/internal/metricscommand"
-	"github.com/holdfast-dev/holdfast/internal/nodecleanupcommand"
-	"github.com/holdfast-dev/holdfast/internal/provisionercommand"
+	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
+	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
+	"github.com/holdfast-dev/holdfast/internal/cli/metricscmd"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
+	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 func main() {
@@ -50,7 +50,7 @@ func run(ctx context.Context, args []string) int {
 	switch name := filepath.Base(args[0]); name {
 	case "kubectl", "kubelet", "metrics-server": // a link of that name in the path
 		args = append([]string{args[0], name}, args[1:]...)
-	case nodecleanupcommand.UpstreamName:
+	case nodecleanupcmd.UpstreamName:
 		args = append([]string{args[0], "node-cleanup"}, args[1:]...)
 	case "local-provisioner", "local-volume-provisioner":
 		args = append([]string{args[0], "provisioner"}, args[1:]...)
@@ -66,7 +66,7 @@ func run(ctx context.Context, args []string) int {
 	if e, ok := errors.AsType[*exitError](err); ok {
 		err = e.err
 	}
-	if err != nil && !errors.Is(err, kubeletcommand.ErrSaid) {
+	if err != nil && !errors.Is(err, kubeletcmd.ErrSaid) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Error: %v\n", err)
 	}
 	return code
@@ -118,8 +118,8 @@ containers and the real Kubernetes API, and no control plane to install.`,
 		root = instance.DefaultRoot
 	}
 	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "folder that holds everything of this node; the default may be set with HOLDFAST_ROOT_DIR")
-	cmd.AddCommand(newUp(g), newDown(g), newStatus(g), newTop(g), provisionercommand.NewDisks(g.open), newSources(g), newDiff(g), newCheck(), newDoctor(g), newBackup(g), newRestore(g), newUninstall(g), newRun(g), newExportImage(), newKubectl(g), newKubeconfig(g), kubeletcommand.New("holdfast kubelet"), provisionercommand.New("holdfast provisioner"), nodecleanupcommand.New("holdfast node-cleanup"), newVersion())
-	cmd.AddCommand(metricscommand.New("holdfast metrics-server"), newMetrics(g))
+	cmd.AddCommand(newUp(g), newDown(g), newStatus(g), newTop(g), provisionercmd.NewDisks(g.open), newSources(g), newDiff(g), newCheck(), newDoctor(g), newBackup(g), newRestore(g), newUninstall(g), newRun(g), newExportImage(), newKubectl(g), newKubeconfig(g), kubeletcmd.New("holdfast kubelet"), provisionercmd.New("holdfast provisioner"), nodecleanupcmd.New("holdfast node-cleanup"), newVersion())
+	cmd.AddCommand(metricscmd.New("holdfast metrics-server"), newMetrics(g))
 	return cmd
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/figures"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/cli/top"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
 )
 
 func newMetrics(g *global) *cobra.Command {
@@ -59,7 +59,7 @@ Exit code 4 means that a node is failing. One that is new or not ready is only
 					return fmt.Errorf("the metrics server knows no node %q: leave the name out to see all", args[0])
 				}
 			}
-			if err := figures.PrintScrapes(cmd.OutOrStdout(), nodes, format, time.Now()); err != nil {
+			if err := top.PrintScrapes(cmd.OutOrStdout(), nodes, format, time.Now()); err != nil {
 				return err
 			}
 			if slices.ContainsFunc(nodes, func(n scrapestatus.Node) bool { return n.State == scrapestatus.Failing }) {

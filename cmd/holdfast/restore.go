@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/instance"
-	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 func newRestore(g *global) *cobra.Command {
@@ -44,7 +44,7 @@ an empty one, with the objects of the manifest folder.`,
 				return emptyStore(cmd, g)
 			}
 			out := cmd.OutOrStdout()
-			done, err := node.Restore(cmd.Context(), node.Restoration{
+			done, err := standalone.Restore(cmd.Context(), standalone.Restoration{
 				RootDir: g.rootDir, File: args[0], NewIdentity: newIdentity,
 				Progress: func(s string) { fmt.Fprintln(out, s) },
 			})
@@ -66,7 +66,7 @@ func emptyStore(cmd *cobra.Command, g *global) error {
 	if err != nil {
 		return err
 	}
-	aside, err := node.EmptyStore(in)
+	aside, err := standalone.EmptyStore(in)
 	if err != nil {
 		return fmt.Errorf("empty the store of %s: %w", in.Root, err)
 	}
@@ -74,7 +74,7 @@ func emptyStore(cmd *cobra.Command, g *global) error {
 	return nil
 }
 
-func printRestored(out io.Writer, g *global, done node.Restored) {
+func printRestored(out io.Writer, g *global, done standalone.Restored) {
 	i := done.Index
 	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", i.Node, i.Created.Local().Format("2006-01-02 15:04:05"))
 	if done.Aside != "" {

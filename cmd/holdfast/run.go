@@ -19,8 +19,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/rand"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/manifest"
-	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
 )
 
 // Exit codes of run that are not the pod's own, beside those of package podrun.
@@ -104,7 +104,7 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	if err != nil {
 		return &exitError{exitInvalid, err}
 	}
-	run := node.PodRun{
+	run := standalone.PodRun{
 		Documents: docs, Archives: f.archives, Leave: !f.wait,
 		Out: cmd.OutOrStdout(), Say: func(s string) { fmt.Fprintln(cmd.ErrOrStderr(), s) },
 	}
@@ -137,7 +137,7 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	ctx, again, stop := f.interruptible(cmd)
 	defer stop()
 	ended := make(chan error, 1)
-	go func() { ended <- node.RunPod(ctx, run) }()
+	go func() { ended <- standalone.RunPod(ctx, run) }()
 	select {
 	case err := <-ended:
 		return withCode(err)
@@ -233,11 +233,11 @@ func readInput(stdin io.Reader, file string) ([]byte, error) {
 }
 
 // settings returns those of a node that is started for the pod.
-func (f *runFlags) settings() (node.Config, error) {
+func (f *runFlags) settings() (standalone.Config, error) {
 	if f.config == "" {
-		return node.Config{}, nil
+		return standalone.Config{}, nil
 	}
-	cfg, err := node.LoadConfig(f.config)
+	cfg, err := standalone.LoadConfig(f.config)
 	if err != nil {
 		return cfg, err
 	}
@@ -254,7 +254,7 @@ func (f *runFlags) settings() (node.Config, error) {
 
 // place says where the pod runs: on the node that runs, or in a folder that is
 // named or made.
-func (f *runFlags) place(cmd *cobra.Command, g *global, run *node.PodRun) error {
+func (f *runFlags) place(cmd *cobra.Command, g *global, run *standalone.PodRun) error {
 	named := cmd.Flags().Changed("root-dir") || os.Getenv("HOLDFAST_ROOT_DIR") != ""
 	running := false
 	if in, err := g.open(); err == nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/control"
-	"github.com/holdfast-dev/holdfast/internal/instance"
-	"github.com/holdfast-dev/holdfast/internal/node"
-	"github.com/holdfast-dev/holdfast/internal/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 func newStatus(g *global) *cobra.Command {
@@ -61,7 +61,7 @@ func fetchReport(ctx context.Context, in *instance.Instance) (*control.Report, e
 	if !errors.Is(err, control.ErrNotRunning) {
 		return report, err
 	}
-	if report, err = node.Offline(in); err != nil {
+	if report, err = standalone.Offline(in); err != nil {
 		return nil, err
 	}
 	for i := range report.Faults {

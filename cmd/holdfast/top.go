@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/figures"
+	"github.com/holdfast-dev/holdfast/internal/cli/top"
 )
 
 // topFlags are the flags of all commands of `holdfast top`.
@@ -31,7 +31,7 @@ type topFlags struct {
 }
 
 // showReport writes a report for people or programs, sorted.
-type showReport func(io.Writer, *figures.Report) error
+type showReport func(io.Writer, *top.Report) error
 
 func newTop(g *global) *cobra.Command {
 	cmd := &cobra.Command{
@@ -67,9 +67,9 @@ Exit code 1 means that a node did not answer; the others are shown.`,
   holdfast top nodes -o json | jq '.[].memory.workingSetBytes'`,
 		Aliases: []string{"node"},
 	}
-	f.add(g, cmd, figures.NodeOrders, func(w io.Writer, r *figures.Report) error {
-		figures.SortNodes(r.Nodes, f.sortBy)
-		return figures.PrintNodes(w, r.Nodes, f.format)
+	f.add(g, cmd, top.NodeOrders, func(w io.Writer, r *top.Report) error {
+		top.SortNodes(r.Nodes, f.sortBy)
+		return top.PrintNodes(w, r.Nodes, f.format)
 	})
 	return cmd
 }
@@ -91,14 +91,14 @@ Exit code 1 means that a node did not answer; the pods of others are shown.`,
   holdfast top pods -n web -o json | jq '.[].cpu.usageNanoCores'`,
 		Aliases: []string{"pod"},
 	}
-	f.add(g, cmd, figures.PodOrders, func(w io.Writer, r *figures.Report) error {
+	f.add(g, cmd, top.PodOrders, func(w io.Writer, r *top.Report) error {
 		if containers {
-			all := figures.Containers(r.Pods)
-			figures.SortContainers(all, f.sortBy)
-			return figures.PrintContainers(w, all, f.format)
+			all := top.Containers(r.Pods)
+			top.SortContainers(all, f.sortBy)
+			return top.PrintContainers(w, all, f.format)
 		}
-		figures.SortPods(r.Pods, f.sortBy)
-		return figures.PrintPods(w, r.Pods, f.format)
+		top.SortPods(r.Pods, f.sortBy)
+		return top.PrintPods(w, r.Pods, f.format)
 	})
 	f.addNamespace(cmd)
 	cmd.Flags().BoolVar(&containers, "containers", false, "show each container; its storage is its writable layer and its logs")
@@ -131,9 +131,9 @@ Exit code 1 means that a node did not answer; the volumes of others are shown.`,
   holdfast top volumes -A -o json | jq '.[] | [.podRef.name, .name, .usedBytes, .inodesUsed]'`,
 		Aliases: []string{"volume"},
 	}
-	f.add(g, cmd, figures.VolumeOrders, func(w io.Writer, r *figures.Report) error {
-		figures.SortVolumes(r.Volumes, f.sortBy)
-		return figures.PrintVolumes(w, r.Volumes, f.format, time.Now())
+	f.add(g, cmd, top.VolumeOrders, func(w io.Writer, r *top.Report) error {
+		top.SortVolumes(r.Volumes, f.sortBy)
+		return top.PrintVolumes(w, r.Volumes, f.format, time.Now())
 	})
 	f.addNamespace(cmd)
 	cmd.Flags().BoolVar(&f.claims, "claims", false, "show persistent volumes only, from the metrics server")
@@ -160,7 +160,7 @@ func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show show
 	cmd.Args = cobra.MaximumNArgs(1)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := figures.CheckOrder(f.sortBy, orders); err != nil {
+		if err := top.CheckOrder(f.sortBy, orders); err != nil {
 			return err
 		}
 		if f.interval <= 0 {
@@ -188,7 +188,7 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 	} else if f.volumes {
 		ask = source.Volumes
 	}
-	scope := figures.Scope{Node: f.node, Volumes: f.volumes}
+	scope := top.Scope{Node: f.node, Volumes: f.volumes}
 	if !f.all && !f.nodes {
 		scope.Namespace = namespace
 	}
@@ -219,7 +219,7 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 }
 
 // whyNone says why there may be no pods in a report.
-func whyNone(scope figures.Scope) string {
+func whyNone(scope top.Scope) string {
 	switch {
 	case scope.Namespace == "":
 		return ""

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
 )
 
 func newUninstall(g *global) *cobra.Command {
@@ -42,7 +42,7 @@ chains and cgroups. It keeps your manifests and the data of claims, and says so.
 			if err := stopNode(cmd.Context(), in, step); err != nil {
 				return err
 			}
-			kept, notes, err := node.Uninstall(cmd.Context(), in, step)
+			kept, notes, err := standalone.Uninstall(cmd.Context(), in, step)
 			if err != nil {
 				return fmt.Errorf("remove the node in %s: %w", in.Root, err)
 			}

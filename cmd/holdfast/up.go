@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/instance"
-	"github.com/holdfast-dev/holdfast/internal/logging"
-	"github.com/holdfast-dev/holdfast/internal/node"
+	"github.com/holdfast-dev/holdfast/internal/lib/logging"
+	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // upFlags are the flags of `holdfast up` beside the shared ones.
@@ -83,10 +83,10 @@ func (f *upFlags) bindSettings(cmd *cobra.Command) {
 	flags.StringVar(&f.manifestDir, "manifest-dir", "", `folder to read pods from (default "<root-dir>/manifests")`)
 	flags.StringVar(&f.manifestURL, "manifest-url", "", "URL to read pods from, too: https://, http:// or unix:///path/of/socket:/path (default none)")
 	flags.StringVar(&f.nodeName, "node-name", "", "name of the node (default the host's name)")
-	flags.IntVar(&f.apiPort, "api-port", node.DefaultAPIPort, "port of the Kubernetes API, 0 for any free one")
+	flags.IntVar(&f.apiPort, "api-port", standalone.DefaultAPIPort, "port of the Kubernetes API, 0 for any free one")
 	flags.StringSliceVar(&f.bindAddress, "bind-address", nil, "addresses of this machine where the API is to be reached from other machines, 0.0.0.0 for all of IPv4, :: for all (default none: loopback and pods)")
 	flags.StringSliceVar(&f.apiNames, "api-name", nil, "more names and addresses by which other machines reach the API, for its certificate")
-	flags.IntVar(&f.kubeletPort, "kubelet-port", node.DefaultKubeletPort, "port of the kubelet's API, 0 for any free one")
+	flags.IntVar(&f.kubeletPort, "kubelet-port", standalone.DefaultKubeletPort, "port of the kubelet's API, 0 for any free one")
 	flags.StringVar(&f.runtime, "container-runtime-endpoint", "", "socket of a runtime that is there already, such as unix:///run/containerd/containerd.sock (default a private containerd)")
 	flags.StringVar(&f.podCIDR, "pod-cidr", "", "subnet of the pods' addresses, such as 10.99.0.0/24 (default a free /24, chosen once)")
 	flags.StringVar(&f.providers, "image-credential-provider-config", "", "file or folder that says which programs are asked for credentials of images, as upstream's CredentialProviderConfig (default none)")
@@ -94,11 +94,11 @@ func (f *upFlags) bindSettings(cmd *cobra.Command) {
 }
 
 // settings returns the file's settings with the flags that were given on top.
-func (f *upFlags) settings(cmd *cobra.Command, g *global) (node.Config, error) {
-	var cfg node.Config
+func (f *upFlags) settings(cmd *cobra.Command, g *global) (standalone.Config, error) {
+	var cfg standalone.Config
 	if f.config != "" {
 		var err error
-		if cfg, err = node.LoadConfig(f.config); err != nil {
+		if cfg, err = standalone.LoadConfig(f.config); err != nil {
 			return cfg, err
 		}
 	}
@@ -143,7 +143,7 @@ func (f *upFlags) settings(cmd *cobra.Command, g *global) (node.Config, error) {
 }
 
 // runNode runs the node in this process until a signal or "holdfast down".
-func runNode(cmd *cobra.Command, cfg node.Config, f *upFlags) error {
+func runNode(cmd *cobra.Command, cfg standalone.Config, f *upFlags) error {
 	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
 	defer stop()
 	level := slog.LevelInfo
@@ -168,7 +168,7 @@ func runNode(cmd *cobra.Command, cfg node.Config, f *upFlags) error {
 	if f.detached {
 		cfg.LogFile = logPath(cfg.RootDir)
 	}
-	return node.Run(ctx, cfg)
+	return standalone.Run(ctx, cfg)
 }
 
 // printWelcome says what to try next.

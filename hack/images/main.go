@@ -12,9 +12,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/holdfast-dev/holdfast/internal/atomicfile"
-	"github.com/holdfast-dev/holdfast/internal/ociimage"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
 // A recipe describes one image. Name and entry point are those of upstream's,

@@ -20,17 +20,17 @@ import (
 	"k8s.io/client-go/rest"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
-	"github.com/holdfast-dev/holdfast/internal/heapkeeper"
+	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager"
+	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight/nodefolder"
+	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
+	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics/restmetrics"
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/identity"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodefolder"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/reservation"
-	"github.com/holdfast-dev/holdfast/internal/manifestdir"
-	"github.com/holdfast-dev/holdfast/internal/manifesturl"
-	"github.com/holdfast-dev/holdfast/internal/processmetrics"
-	"github.com/holdfast-dev/holdfast/internal/restmetrics"
-	"github.com/holdfast-dev/holdfast/internal/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup/reservation"
+	"github.com/holdfast-dev/holdfast/internal/lib/heapkeeper"
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 )
 
 // Config says which node this is.
@@ -83,7 +83,7 @@ type Node struct {
 	log       *slog.Logger
 	metrics   *prometheus.Registry
 	release   func() error // the root folder; nil: it is not taken
-	identity  *identity.Identity
+	identity  *certmanager.Identity
 	clients   func() *x509.CertPool // whose clients the kubelet's API takes; nil: certificates are not looked at
 	sockets   sockets
 	kubelet   *kubelet.Kubelet
@@ -95,7 +95,7 @@ type Node struct {
 // up what was taken.
 func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n := &Node{cfg: cfg, log: cfg.Log, metrics: prometheus.NewRegistry()}
-	processmetrics.Register(n.metrics)
+	componentmetrics.Register(n.metrics)
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.Close())

@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
-	defaults "github.com/holdfast-dev/holdfast/internal/kubeletconfig"
+	defaults "github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 )
 
 // TestRefuses holds that a node which cannot do what it is told does not start, and

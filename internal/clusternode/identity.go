@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"path/filepath"
 
-	"github.com/holdfast-dev/holdfast/internal/certfile"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/identity"
+	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager"
+	"github.com/holdfast-dev/holdfast/internal/kube/certfile"
 )
 
 // openIdentity reads by which credentials the node and others know each other.
@@ -17,9 +17,9 @@ func (n *Node) openIdentity() (err error) {
 		return errors.New("--kubeconfig is missing: name the file that says how the cluster's API is reached; \"holdfast up\" runs static pods without a cluster")
 	}
 	if ca := k.Authentication.X509.ClientCAFile; ca != "" {
-		n.clients = certfile.NewPool(ca, nil, identity.Told(n.log, ca)).Authorities
+		n.clients = certfile.NewPool(ca, nil, certmanager.Told(n.log, ca)).Authorities
 	}
-	n.identity, err = identity.New(identity.Config{
+	n.identity, err = certmanager.New(certmanager.Config{
 		Node: n.cfg.Name, Kubeconfig: n.cfg.Kubeconfig, Bootstrap: n.cfg.Bootstrap,
 		Dir:    cmp.Or(n.cfg.CertDir, filepath.Join(n.cfg.Root, "pki")),
 		Rotate: k.RotateCertificates, ServerBootstrap: k.ServerTLSBootstrap, ServingCert: k.TLSCertFile, ServingKey: k.TLSPrivateKeyFile,

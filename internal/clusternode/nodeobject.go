@@ -4,9 +4,9 @@ import (
 	"fmt"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodeaddress"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodelabels"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodestatus"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodeaddress"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodelabels"
 )
 
 // nodeSettings is how the Node object is made and kept.

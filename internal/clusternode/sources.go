@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/credentialconfig"
-	"github.com/holdfast-dev/holdfast/internal/manifest"
-	"github.com/holdfast-dev/holdfast/internal/manifestdir"
-	"github.com/holdfast-dev/holdfast/internal/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider/credentialconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 )
 
 // wireSources makes what reads static pods. Without a folder, no pod comes from one.

@@ -5,7 +5,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podcgroup"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 )
 
 // cgroupDriver asks the runtime who makes cgroups. As upstream has it, its answer

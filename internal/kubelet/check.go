@@ -5,12 +5,12 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podadmit"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podsource"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/reason"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/startorder"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/staticpod"
-	"github.com/holdfast-dev/holdfast/internal/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/startorder"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 )
 
 // SetManifests takes the documents of the manifest folder, all that are in

@@ -12,16 +12,16 @@ import (
 	v1 "k8s.io/api/core/v1"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/credentialconfig"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/eviction"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/imagegc"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/logrotate"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodeshutdown"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podsync"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/reservation"
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider/credentialconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup/reservation"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
-	"github.com/holdfast-dev/holdfast/internal/podnet"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
 // A Config says which node this is and what it works with. Everything is

@@ -9,14 +9,14 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/eviction"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/imagegc"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/imagerights"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/logrotate"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodeshutdown"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podsync"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig/tlsoptions"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/tlsoptions"
 )
 
 // Configure sets what upstream's configuration says of the agent. The configuration
@@ -66,7 +66,7 @@ func (c *Config) Configure(k *kubeletconfig.KubeletConfiguration) error {
 func imagePulls(k *kubeletconfig.KubeletConfiguration) podsync.Pulls {
 	p := podsync.Pulls{
 		QPS: int(*k.RegistryPullQPS), Burst: int(k.RegistryBurst), MaxParallel: 1,
-		Verify: imagerights.Policy{Kind: k.ImagePullCredentialsVerificationPolicy, Allowlist: k.PreloadedImagesVerificationAllowlist},
+		Verify: pullauth.Policy{Kind: k.ImagePullCredentialsVerificationPolicy, Allowlist: k.PreloadedImagesVerificationAllowlist},
 	}
 	if p.QPS == 0 {
 		p.QPS = -1

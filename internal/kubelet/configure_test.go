@@ -8,10 +8,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/eviction"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/imagegc"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/logrotate"
-	defaults "github.com/holdfast-dev/holdfast/internal/kubeletconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
+	defaults "github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 )
 
 // TestConfigureDefaults holds that upstream's defaults are those of the parts.

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/record"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 )
 
 // A recorder sends events to the API: client-go's broadcaster as a part that

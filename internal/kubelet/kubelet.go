@@ -12,38 +12,38 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/checkpointer"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/volumestats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/csi"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/csinode"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/devices"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/eviction"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/hoststats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/imagegc"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/logrotate"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/mirror"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodeshutdown"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodestatus"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/objects"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pleg"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pluginregistry"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podcertificate"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podcgroup"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podfolder"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podresources"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podsource"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podstatus"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podsync"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podworker"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/prober"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pullrecords"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth/pullrecords"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/mirror"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/objects"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/poddir"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podstatus"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podworker"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/prober"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/syncloop"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/pluginregistry"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podresources"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/stats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/syncloop"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumemanager"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumestats"
-	"github.com/holdfast-dev/holdfast/internal/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/csi"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/csinode"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/podcertificate"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 )
 
 // A Kubelet is one node agent.
@@ -72,7 +72,7 @@ type Kubelet struct {
 	events   *recorder
 	resolver *hoststats.Resolver
 	cgroups  *podcgroup.Manager
-	folders  *podfolder.Folders
+	folders  *poddir.Folders
 	images   *imagegc.Collector
 	logs     *logrotate.Rotator
 	pulls    *pullrecords.Store
@@ -92,7 +92,7 @@ type Kubelet struct {
 
 	hiddenPaths []string // that containers do not see
 
-	checkpoint *checkpointer.Checkpointer // nil: nothing is kept
+	checkpoint *checkpoint.Checkpointer // nil: nothing is kept
 
 	probeMetrics *prometheus.Registry // of /metrics/probes
 }

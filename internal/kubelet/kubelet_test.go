@@ -21,14 +21,14 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeapi/kubeapitest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podcgroup"
-	"github.com/holdfast-dev/holdfast/internal/manifest"
-	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

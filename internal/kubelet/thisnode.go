@@ -13,7 +13,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podfiles"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
 // What parts ask about this node, from the Node as the API last had it.
@@ -55,8 +55,8 @@ func (k *Kubelet) nodeReference() *v1.ObjectReference {
 }
 
 // podNode is this node as pods' configurations need it.
-func (k *Kubelet) podNode() *podfiles.Node {
-	n := &podfiles.Node{
+func (k *Kubelet) podNode() *criconfig.Node {
+	n := &criconfig.Node{
 		Name: k.cfg.NodeName, IPs: k.addresses(), Allocatable: k.allocatable(), CgroupV2: k.cgroups.V2(),
 		SingleProcessOOMKill: k.cfg.SingleProcessOOMKill != nil && *k.cfg.SingleProcessOOMKill,
 		ServiceHost:          k.cfg.ServiceHost, ServicePort: k.cfg.ServicePort, HostDNS: k.hostDNS(), PodLogs: k.cfg.LogDir,
@@ -72,9 +72,9 @@ func (k *Kubelet) podNode() *podfiles.Node {
 
 // hostDNS are the resolver settings that pods have from this node. Where no file is
 // to be read, a resolver asks its own machine, which in a pod is the pod.
-func (k *Kubelet) hostDNS() podfiles.DNS {
+func (k *Kubelet) hostDNS() criconfig.DNS {
 	if k.cfg.ResolvConf != nil && *k.cfg.ResolvConf == "" {
-		return podfiles.DNS{Servers: []string{"127.0.0.1"}, Searches: []string{"."}}
+		return criconfig.DNS{Servers: []string{"127.0.0.1"}, Searches: []string{"."}}
 	}
 	return k.resolver.DNS()
 }
@@ -155,7 +155,7 @@ func (k *Kubelet) passProbeResults(ctx context.Context) error {
 // their full names, have just come, not by a pull.
 func (k *Kubelet) ImagesCame(refs []string) {
 	for _, pod := range k.loop.Pods() {
-		for _, image := range podfiles.Images(pod) {
+		for _, image := range criconfig.Images(pod) {
 			ref, err := reference.ParseDockerRef(image)
 			if err == nil && slices.Contains(refs, ref.String()) {
 				k.workers.Poke(pod.UID)

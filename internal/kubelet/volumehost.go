@@ -9,14 +9,14 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/csi"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/csinode"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/devices"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pluginregistry"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumeexpand"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumemanager"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumeplugin"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/pluginregistry"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/csi"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/csinode"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeexpand"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 )
 
 // csiHolder holds the CSIDrivers of the drivers that are registered.

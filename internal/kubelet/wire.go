@@ -11,26 +11,26 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/credentialprovider"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/desired"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/hoststats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/mirror"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/objects"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pleg"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podadmit"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podcgroup"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podfolder"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podsource"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podstatus"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podsync"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podworker"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/probehandler"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/prober"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pullrecords"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/syncloop"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/userids"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth/pullrecords"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/mirror"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/objects"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/poddir"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podstatus"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podworker"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/prober"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/prober/probehandler"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/syncloop"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/userns"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
@@ -104,7 +104,7 @@ func (k *Kubelet) wireHost() error {
 	if single := k.cfg.SingleProcessOOMKill; single != nil && !*single && !k.cgroups.V2() {
 		return errors.New("kubelet.singleProcessOOMKill: false needs cgroup v2, which this machine does not have: leave the field out")
 	}
-	k.folders = podfolder.New(k.cfg.Dir, k.cfg.LogDir).WithLinks(k.cfg.LogLinks)
+	k.folders = poddir.New(k.cfg.Dir, k.cfg.LogDir).WithLinks(k.cfg.LogLinks)
 	k.runtime = cri.New(k.conn, cri.Config{Timeout: k.cfg.RuntimeTimeout, ImageConn: k.imageConn, Log: log.With("part", "cri")})
 	k.wireNode()
 	return nil
@@ -156,7 +156,7 @@ func (k *Kubelet) wirePods() {
 		Devices: k.devices,
 		Node:    k.podNode, NetworkReady: k.node.NetworkErr, Probes: k.probes, Services: k.objects.Services,
 		ImageCredentials: k.cfg.ImageCredentials, Records: k.pulls, Pulls: k.cfg.ImagePulls, MaxCrashBackoff: k.cfg.MaxRestartPeriod, Metrics: k.cfg.Metrics,
-		Users: userids.New(userids.Config{Dir: k.cfg.Dir, PerPod: k.cfg.UserIDsPerPod}),
+		Users: userns.New(userns.Config{Dir: k.cfg.Dir, PerPod: k.cfg.UserIDsPerPod}),
 	}
 	if k.checkpoint != nil {
 		syncer.Offline = k.checkpoint.Restored

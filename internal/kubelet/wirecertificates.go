@@ -3,7 +3,7 @@ package kubelet
 import (
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podcertificate"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/podcertificate"
 )
 
 // wireCertificates makes what has certificates issued for pods.

@@ -9,10 +9,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/checkpoint"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/checkpointer"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/checkpointfile"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint/checkpoint"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 )
 
 // A Checkpoint says how the pods of the API are kept for a start without it.
@@ -32,7 +32,7 @@ func (k *Kubelet) wireCheckpoint() {
 	if k.cfg.Checkpoint == nil {
 		return
 	}
-	k.checkpoint = checkpointer.New(checkpointer.Config{
+	k.checkpoint = checkpoint.New(checkpoint.Config{
 		Folder:  checkpoint.New(checkpoint.Config{Dir: k.cfg.Checkpoint.Dir, KeyFile: k.cfg.Checkpoint.KeyFile}),
 		Objects: keptObjects{k}, Pods: func() ([]*v1.Pod, bool) { return k.loop.Admitted() },
 		Runs: k.runs, Listed: k.listed, Node: k.node.Node, Answered: k.node.Answered,

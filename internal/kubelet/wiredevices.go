@@ -9,11 +9,11 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/sets"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/devices"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pluginregistry"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/reason"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/syncloop"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/syncloop"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/pluginregistry"
 )
 
 // wireDevices makes what gives containers the devices of plugins.

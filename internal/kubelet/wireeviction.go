@@ -5,11 +5,11 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/eviction"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/hoststats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/reason"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 )
 
 // wireEviction makes what keeps the node from running out of memory, disk and

@@ -7,11 +7,11 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/hoststats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/imagegc"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/logrotate"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podfiles"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
 // wireCollectors makes what bounds the disk that images and logs take.
@@ -62,7 +62,7 @@ func (k *Kubelet) wantedImages() (names []string, known bool) {
 		return nil, false
 	}
 	for _, pod := range k.loop.Pods() {
-		names = append(names, podfiles.Images(pod)...)
+		names = append(names, criconfig.Images(pod)...)
 	}
 	return names, true
 }

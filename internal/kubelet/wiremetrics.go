@@ -1,6 +1,6 @@
 package kubelet
 
-import "github.com/holdfast-dev/holdfast/internal/kubelet/podmetrics"
+import "github.com/holdfast-dev/holdfast/internal/kubelet/pods/podworker/podmetrics"
 
 // wireMetrics adds to the metrics what is asked for when somebody looks at them.
 func (k *Kubelet) wireMetrics() {

@@ -7,9 +7,9 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/hoststats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodeaddress"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodestatus"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodeaddress"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 

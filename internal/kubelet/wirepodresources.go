@@ -6,8 +6,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podresources"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podresources"
 )
 
 // wirePodResources makes what tells agents on this machine which pods run here.

@@ -8,12 +8,12 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/logind"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/nodeshutdown"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/reason"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/staticpod"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/syncloop"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown/logind"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/syncloop"
 )
 
 // Upstream's words for pods and a machine that goes down.

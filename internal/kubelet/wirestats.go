@@ -6,11 +6,11 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/cgroupfs"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/hoststats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/stats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumeplugin"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumestats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/volumestats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
+	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
 // wireStats makes what measures what pods and their volumes use.

@@ -21,10 +21,10 @@ import (
 	"k8s.io/kubernetes/pkg/controller/volume/pvprotection"
 	"k8s.io/utils/clock"
 
-	"github.com/holdfast-dev/holdfast/internal/localapi/attachdetach"
-	"github.com/holdfast-dev/holdfast/internal/localapi/binder"
-	"github.com/holdfast-dev/holdfast/internal/localapi/claimexpand"
-	"github.com/holdfast-dev/holdfast/internal/localapi/podgc"
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/attachdetach"
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/binder"
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimexpand"
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/podgc"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/logging"
+	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 )
 
 // childDir makes the test binary be a server in that folder, for the tests

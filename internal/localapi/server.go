@@ -15,8 +15,8 @@ import (
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/util/connrotation"
 
-	"github.com/holdfast-dev/holdfast/internal/localapi/certrenewal"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
+	"github.com/holdfast-dev/holdfast/internal/localapi/pki/certrenewal"
 )
 
 // Config says where one embedded API keeps its things and under which names

@@ -24,12 +24,12 @@ import (
 	metricsv1beta1 "k8s.io/metrics/pkg/client/clientset/versioned/typed/metrics/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/figures"
+	"github.com/holdfast-dev/holdfast/internal/cli/top"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving"
-	"github.com/holdfast-dev/holdfast/internal/testenv"
-	"github.com/holdfast-dev/holdfast/test/controlplane"
-	"github.com/holdfast-dev/holdfast/test/kubeletsim"
+	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
+	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 const metricsV1 = "/apis/metrics.k8s.io/v1"
@@ -202,8 +202,8 @@ func (c *cluster) testStart(t *testing.T) {
 func (c *cluster) status(t *testing.T) func() string {
 	return func() string {
 		var out strings.Builder
-		nodes, err := figures.New(c.client.CoreV1()).Scrapes(t.Context(), "")
-		return fmt.Sprint(errors.Join(err, figures.PrintScrapes(&out, nodes, cli.Wide, time.Now())), "\n", &out)
+		nodes, err := top.New(c.client.CoreV1()).Scrapes(t.Context(), "")
+		return fmt.Sprint(errors.Join(err, top.PrintScrapes(&out, nodes, cli.Wide, time.Now())), "\n", &out)
 	}
 }
 
@@ -284,8 +284,8 @@ func (c *cluster) testAccess(t *testing.T) {
 	c.kubectl(t, "top pod -n shop --as system:serviceaccount:shop:reader", "m 100Mi")
 
 	// `holdfast top volumes` for somebody who may not ask kubelets.
-	report := aggregated(t, func() (*figures.Report, error) {
-		return figures.New(kubernetes.NewForConfigOrDie(reader).CoreV1()).Volumes(t.Context(), figures.Scope{Namespace: "shop"})
+	report := aggregated(t, func() (*top.Report, error) {
+		return top.New(kubernetes.NewForConfigOrDie(reader).CoreV1()).Volumes(t.Context(), top.Scope{Namespace: "shop"})
 	})
 	if v := report.Volumes; len(v) != 1 || v[0].PVCRef.Name != "orders" || v[0].NodeName != "n2" || *v[0].UsedBytes != kubeletsim.VolumeUsed {
 		t.Errorf("got %+v", v)

@@ -21,16 +21,16 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/client-go/rest"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/api"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiwatch"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeevents"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/replicas"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrape"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrape/nodeevents"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/rungroup"
 )
 
 // pathAnnotation replaces /metrics/resource for one node, as upstream.

@@ -7,8 +7,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/holdfast-dev/holdfast/internal/testenv"
-	"github.com/holdfast-dev/holdfast/test/kubeletsim"
+	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // testRecommender has the real recommender of the Vertical Pod Autoscaler size the pod web.

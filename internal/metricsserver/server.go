@@ -11,13 +11,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/access"
+	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
+	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics/restmetrics"
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiwatch"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving"
-	"github.com/holdfast-dev/holdfast/internal/processmetrics"
-	"github.com/holdfast-dev/holdfast/internal/restmetrics"
-	"github.com/holdfast-dev/holdfast/internal/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving/auth"
 )
 
 // Config describes a Server.
@@ -26,8 +26,8 @@ type Config struct {
 	Serving serving.Settings
 	// AuthenticationAPI and AuthorizationAPI review requests. Default: API.
 	AuthenticationAPI, AuthorizationAPI *rest.Config
-	Policy                              access.Policy
-	Trust                               access.TrustConfig
+	Policy                              auth.Policy
+	Trust                               auth.TrustConfig
 	// SkipLookup leaves the cluster's ConfigMap of certificate authorities unread.
 	SkipLookup bool
 	// TolerateLookupFailure lets the server be ready without that ConfigMap.
@@ -45,7 +45,7 @@ type Server struct {
 
 // New opens the port, which Run closes. It starts nothing, and needs no API server yet.
 func New(ctx context.Context, cfg Config) (*Server, error) {
-	processmetrics.Register(cfg.Registry)
+	componentmetrics.Register(cfg.Registry)
 	requests := restmetrics.New(cfg.Registry)
 	counted := func(config *rest.Config) *rest.Config {
 		config = rest.CopyConfig(cmp.Or(config, cfg.API))
@@ -93,9 +93,9 @@ func storagePage(series prometheus.Collector) http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxReaders})
 }
 
-func (s *Server) newGuard(authentication, authorization *rest.Config) (*access.Guard, error) {
+func (s *Server) newGuard(authentication, authorization *rest.Config) (*auth.Guard, error) {
 	cfg := s.cfg
-	trust, err := access.NewTrust(cfg.Trust, cfg.Log)
+	trust, err := auth.NewTrust(cfg.Trust, cfg.Log)
 	if err != nil {
 		return nil, fmt.Errorf("certificate authorities of clients: %w", err)
 	}
@@ -106,17 +106,17 @@ func (s *Server) newGuard(authentication, authorization *rest.Config) (*access.G
 	}
 	if !cfg.SkipLookup && (cfg.Trust.ClientCAFile == "" || cfg.Trust.FrontProxyCAFile == "") {
 		s.lookup = apiwatch.New(apiwatch.Config{
-			API: s.reviewers[0], Path: "/api/v1/namespaces/kube-system/configmaps", FieldSelector: "metadata.name=" + access.ConfigMapName, Log: cfg.Log,
+			API: s.reviewers[0], Path: "/api/v1/namespaces/kube-system/configmaps", FieldSelector: "metadata.name=" + auth.ConfigMapName, Log: cfg.Log,
 		}, trust)
 	}
-	return access.New(access.Config{Policy: cfg.Policy, Authentication: s.reviewers[0], Authorization: s.reviewers[1], Trust: trust, Log: cfg.Log}), nil
+	return auth.New(auth.Config{Policy: cfg.Policy, Authentication: s.reviewers[0], Authorization: s.reviewers[1], Trust: trust, Log: cfg.Log}), nil
 }
 
 // synced says what has not been read from the API server yet.
 func (s *Server) synced() error {
 	err := cmp.Or(s.pipeline.nodes.Ready(), s.pipeline.pods.Ready())
 	if err == nil && s.lookup != nil && !s.cfg.TolerateLookupFailure && s.lookup.Ready() != nil {
-		return fmt.Errorf("the ConfigMap kube-system/%[1]s has not been read: that takes the role %[1]s-reader", access.ConfigMapName)
+		return fmt.Errorf("the ConfigMap kube-system/%[1]s has not been read: that takes the role %[1]s-reader", auth.ConfigMapName)
 	}
 	return err
 }

@@ -23,11 +23,11 @@ import (
 	"k8s.io/client-go/rest"
 	metricsclient "k8s.io/metrics/pkg/client/clientset/versioned/typed/metrics/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving"
-	"github.com/holdfast-dev/holdfast/test/kubeletsim"
+	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -19,25 +19,25 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/cleanupjob"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/deleter"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/discoverer"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/hotplug"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/ledger"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/deleter/cleanupjob"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/deleter/proctable"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/discoverer"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/discoverer/hotplug"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/populator"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/reloader"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/nodetaint"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/populator"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/proctable"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/reconciler"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/reloader"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/reconciler/ledger"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/reconciler/nodetaint"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumeevents"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumemetrics"
-	"github.com/holdfast-dev/holdfast/internal/rungroup"
-	"github.com/holdfast-dev/holdfast/internal/wake"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry/volumeevents"
 )
 
 // Upstream's defaults.
@@ -86,9 +86,9 @@ type Provisioner struct {
 	parts      rungroup.Group
 	recorder   *recorder
 	events     *volumeevents.Reporter
-	metrics    *volumemetrics.Metrics
+	metrics    *telemetry.Metrics
 	settings   func() *settings.Settings
-	reloaded   []wake.Bell
+	reloaded   []notify.Bell
 	ledger     *ledger.Ledger
 	reconciler *reconciler.Reconciler // nil if there can never be anything to discover
 
@@ -101,7 +101,7 @@ func New(cfg Config) (*Provisioner, error) {
 		return nil, errors.New("a provisioner needs a client, a node name, and either settings or their directory")
 	}
 	cfg = cfg.withDefaults()
-	p := &Provisioner{cfg: cfg, recorder: &recorder{}, metrics: volumemetrics.New(cfg.Registerer), ledger: ledger.New(cfg.StateDir)}
+	p := &Provisioner{cfg: cfg, recorder: &recorder{}, metrics: telemetry.New(cfg.Registerer), ledger: ledger.New(cfg.StateDir)}
 	p.events = volumeevents.New(p.recorder, cfg.NodeName, cfg.Log)
 	if err := p.addSettings(); err != nil {
 		return nil, err
@@ -141,15 +141,15 @@ func (p *Provisioner) addSettings() error {
 }
 
 // onReload returns a bell that rings when the settings change.
-func (p *Provisioner) onReload() wake.Bell {
-	bell := wake.NewBell()
+func (p *Provisioner) onReload() notify.Bell {
+	bell := notify.NewBell()
 	p.reloaded = append(p.reloaded, bell)
 	return bell
 }
 
 // addDiscovery adds the parts that serve storageClassMap.
 func (p *Provisioner) addDiscovery() {
-	cfg, cache, disks, rescan := p.cfg, volumecache.New(), inventory.New(), p.onReload()
+	cfg, cache, disks, rescan := p.cfg, volumecache.New(), diskprobe.New(), p.onReload()
 	watcher := hotplug.New(cfg.Log, rescan.Ring)
 	populate := populator.New(cfg.Client, cfg.NodeName, cache, cfg.Log)
 	discover := discoverer.New(discoverer.Config{

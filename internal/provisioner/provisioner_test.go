@@ -10,11 +10,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
 )
 
-// What a provisioner does is tested in test/provisioner, on real parts.
+// What a provisioner does is tested in test/integration/provisioner, on real parts.
 func TestNoGoroutineOutlivesRun(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	p, err := New(Config{

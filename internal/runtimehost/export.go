@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/holdfast-dev/holdfast/internal/ociimage"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
 // ExportImage writes the pause or the demo image as an OCI archive, for a

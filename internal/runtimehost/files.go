@@ -16,9 +16,9 @@ import (
 	"syscall"
 	"text/template"
 
-	"github.com/holdfast-dev/holdfast/internal/atomicfile"
-	"github.com/holdfast-dev/holdfast/internal/podnet"
-	"github.com/holdfast-dev/holdfast/internal/registries"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 )
 
 func (c Config) containerdDir() string { return filepath.Join(c.RootDir, "containerd") }

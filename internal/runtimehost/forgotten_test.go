@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // beginNetwork makes a network for a sandbox, as a containerd does that is killed

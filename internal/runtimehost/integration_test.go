@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
 // A pod of a handler runs under that handler's program, its sandbox and

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
 // cniCache is where libcni keeps what it answered, one file for each pod and

@@ -37,8 +37,8 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/podnet"
-	"github.com/holdfast-dev/holdfast/internal/registries"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 )
 
 // Names of the images that Holdfast brings along.

@@ -10,10 +10,10 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"github.com/holdfast-dev/holdfast/internal/ociimage"
-	"github.com/holdfast-dev/holdfast/internal/registries"
-	"github.com/holdfast-dev/holdfast/test/controlplane"
-	"github.com/holdfast-dev/holdfast/test/systemdhost"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
+	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
+	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
 )
 
 // Some of upstream's tests take the kubelet for the only one of a machine with

@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/registry"
 	imagev1 "github.com/google/go-containerregistry/pkg/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/ociimage"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
 // content is what an archive of one image holds.

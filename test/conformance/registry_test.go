@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/ociimage"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
 func box(ref string) ociimage.Image {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/ociimage"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
 // confiningSettings have the node confine pods more, and less, than by default.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/testenv"
-	"github.com/holdfast-dev/holdfast/test/csidriver"
+	"github.com/holdfast-dev/holdfast/test/fakes/csidriver"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // csiObjects are those of a driver: %[1]s is its name, %[2]s short for it, and

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/ociimage"
-	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // csiDriverPod is a node plugin as real ones are: %[1]s is the pod's name, %[2]s the
@@ -91,7 +91,7 @@ func TestCSIInPod(t *testing.T) {
 func (n *node) importCSIPlugin() {
 	n.t.Helper()
 	path := filepath.Join(n.t.TempDir(), "plugin")
-	cmd := exec.CommandContext(n.t.Context(), "go", "build", "-o", path, "../csidriver/plugin")
+	cmd := exec.CommandContext(n.t.Context(), "go", "build", "-o", path, "../fakes/csidriver/plugin")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		n.t.Fatalf("%v: %s", err, out)

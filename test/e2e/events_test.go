@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/test/faultpoint"
+	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
 )
 
 // sleeper is a pod with one container, and how to know its process.

@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/podnet"
-	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // A hostRuntime is the distribution's containerd, started with folders of its

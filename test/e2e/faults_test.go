@@ -22,10 +22,10 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
-	"github.com/holdfast-dev/holdfast/internal/instance"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
-	"github.com/holdfast-dev/holdfast/test/faultpoint"
-	"github.com/holdfast-dev/holdfast/test/leaks"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
+	"github.com/holdfast-dev/holdfast/test/harness/leaks"
 )
 
 // everything is a pod with one of each thing that has to be made and taken away.

@@ -15,12 +15,12 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/control"
-	"github.com/holdfast-dev/holdfast/internal/instance"
-	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// The programs under test, built by "make build" and test/run.
+// The programs under test, built by "make build" and test/runner/run.
 var (
 	binDir      = filepath.Join("..", "..", "bin")
 	holdfastBin = mustAbs(filepath.Join(binDir, "holdfast"))

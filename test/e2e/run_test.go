@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/instance"
-	"github.com/holdfast-dev/holdfast/internal/testenv"
-	"github.com/holdfast-dev/holdfast/test/leaks"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/test/harness/leaks"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // A podRun is one "holdfast run".

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // class is a RuntimeClass; its overhead is 200m CPU and 140Mi where it has one.

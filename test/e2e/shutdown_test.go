@@ -11,7 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/logindtest"
+	"github.com/holdfast-dev/holdfast/test/fakes/logind"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 // of three classes.
 func TestNodeShutdown(t *testing.T) {
 	t.Parallel()
-	machine := logindtest.Start(t)
+	machine := logind.Start(t)
 	n := newNode(t)
 	n.env = []string{"DBUS_SYSTEM_BUS_ADDRESS=" + machine.Address()}
 	n.upWith(shutdownPeriods)
@@ -119,7 +119,7 @@ func classedPod(name, args, spec string) string {
 }
 
 // held waits until so many inhibitors hold the machine back.
-func (n *node) held(machine *logindtest.Machine, want int) {
+func (n *node) held(machine *logind.Machine, want int) {
 	n.t.Helper()
 	n.eventually(fmt.Sprintf("%d inhibitors", want), func() error {
 		if got := machine.Held(); got != want {

@@ -14,10 +14,10 @@ import (
 
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/disklist"
+	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd/disklist"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/testenv"
-	"github.com/holdfast-dev/holdfast/test/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // TestStorage is the provisioner inside a node. Its steps share the node, and the last

@@ -15,7 +15,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
-	"github.com/holdfast-dev/holdfast/test/faultpoint"
+	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
 )
 
 // crowdSize is how many pods of the folder come and go while there is trouble.

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
 // servePod is the manifest of a pod that answers HTTP on a port of its own; ports

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // TestVolumeKinds is what volumes do for pods that run. The parts are

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/testenv"
 	"github.com/holdfast-dev/holdfast/test/guest"
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // newMachine returns a machine that does not run yet. Its power is cut when the

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/test/guest/initramfs"
-	"github.com/holdfast-dev/holdfast/test/systemdhost"
+	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
 )
 
 // An image is the content of the machine's root file system.

@@ -14,9 +14,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
-	"github.com/holdfast-dev/holdfast/internal/testenv"
 	"github.com/holdfast-dev/holdfast/test/guest"
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 const talker = `apiVersion: v1

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/testenv"
 	"github.com/holdfast-dev/holdfast/test/guest"
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
-	"github.com/holdfast-dev/holdfast/test/hostgaps"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/runner/hostgaps"
 )
 
 // A part is a package whose tests run in the machine too, or those of them that
@@ -38,16 +38,16 @@ var testFunc = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 // parts are those that a host may leave to the guest, and those that its cgroup v2
 // makes different.
 var parts = []part{
-	{pkg: "internal/testenv"},
-	{pkg: "internal/projectquota"},
+	{pkg: "test/harness/testenv"},
+	{pkg: "internal/linux/projectquota"},
 	{pkg: "internal/provisioner/dirpool", run: "TestProjectQuota"},
-	{pkg: "internal/cgroupfs"},
-	{pkg: "internal/kubelet/podcgroup"},
-	{pkg: "internal/kubelet/hoststats"},
-	{pkg: "internal/kubelet/podsync", run: "TestRealRuntime"},
+	{pkg: "internal/linux/cgroupfs"},
+	{pkg: "internal/kubelet/resources/podcgroup"},
+	{pkg: "internal/kubelet/analyzer/hoststats"},
+	{pkg: "internal/kubelet/pods/podsync", run: "TestRealRuntime"},
 	{pkg: "internal/kubelet"},
-	{pkg: "internal/kubelet/volumeplugin", run: "TestNFS|TestParseNFS|TestHugePages|TestMeasure|TestQuota|TestGrowExt4"},
-	{pkg: "internal/podnet"},
+	{pkg: "internal/kubelet/volumes/volumeplugin", run: "TestNFS|TestParseNFS|TestHugePages|TestMeasure|TestQuota|TestGrowExt4"},
+	{pkg: "internal/linux/podnet"},
 	{pkg: "internal/runtimehost", run: "TestLife|TestTwoInstances|TestEverythingKilled|TestForgottenShims|TestStartsThatBrokeOff|TestRemoveFindsNothing"},
 	{pkg: "internal/kubelet/cri/critest", run: "TestBundledContainerd"},
 }
@@ -55,7 +55,7 @@ var parts = []part{
 // TestParts runs tests of packages under cgroup v2, on disks with project quota.
 func TestParts(t *testing.T) {
 	testenv.Need(t, "runtime", "qemu-system-x86_64")
-	table, err := hostgaps.Read(filepath.Join("..", "host-gaps.txt"))
+	table, err := hostgaps.Read(filepath.Join("..", "runner", "host-gaps.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ PASS
 // TestNothingFallsThrough holds that what a host leaves to the guest does run
 // there: every package with a test that needs such a capability is a part.
 func TestNothingFallsThrough(t *testing.T) {
-	table, err := hostgaps.Read(filepath.Join("..", "host-gaps.txt"))
+	table, err := hostgaps.Read(filepath.Join("..", "runner", "host-gaps.txt"))
 	if err != nil {
 		t.Fatal(err)
 	}

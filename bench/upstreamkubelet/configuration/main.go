@@ -1,7 +1,7 @@
 // Command configuration prints what upstream's kubelet takes for its
 // configuration: with "defaults" the fields that have one, as YAML, and with
 // "flags" the names of its flags, each with what it is without a value. Their
-// output is in internal/kubeletconfig/testdata, and holds our reading to it.
+// output is in internal/kubelet/kubeletconfig/testdata, and holds our reading to it.
 package main
 
 import (

@@ -20,9 +20,9 @@ import (
 	"k8s.io/kubernetes/pkg/kubelet/server/stats"
 	"k8s.io/kubernetes/pkg/volume"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumeplugin"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumestats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/volumestats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/qgroup"
+	"github.com/holdfast-dev/holdfast/internal/linux/qgroup"
 )
 
 const groupFiles = 10_000

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/kubernetes/pkg/volume/util/fs"
 
-	"github.com/holdfast-dev/holdfast/internal/diskusage"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
 )
 
 const perFolder = 100

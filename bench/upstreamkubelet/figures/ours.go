@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/stats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
 )
 
 // ours serves from a collector.

@@ -11,7 +11,7 @@ import (
 
 	"k8s.io/kubernetes/pkg/volume"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/fsgroup"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
 )
 
 const (

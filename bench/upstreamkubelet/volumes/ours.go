@@ -8,9 +8,9 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumemanager"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumeplugin"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 )
 
 // ours is our volume manager with our plugins.

@@ -13,8 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtimelabels"
-	"github.com/holdfast-dev/holdfast/internal/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
+	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
 // Upstream's limits, in bytes and lines.

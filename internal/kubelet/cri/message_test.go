@@ -10,7 +10,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtimelabels"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 )
 
 const logHead = "2026-01-02T03:04:05.678901234Z "

@@ -7,7 +7,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/wsbridge"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/server/wsbridge"
 )
 
 // runtime starts sessions in containers. Exec, Attach and PortForward return

@@ -9,7 +9,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	"k8s.io/streaming/pkg/httpstream/wsstream"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/wsbridge"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/server/wsbridge"
 )
 
 // servePortForward answers /portForward: connections to ports of a pod. Over

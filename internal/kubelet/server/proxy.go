@@ -12,8 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/proxy"
 	"k8s.io/streaming/pkg/httpstream/wsstream"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/wsbridge"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/server/wsbridge"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
 // running returns the identifier of the target's container, or answers the

@@ -11,7 +11,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/holdfast-dev/holdfast/internal/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
 // load reads NAME.crt and NAME.key. The error is fs.ErrNotExist only if the

@@ -30,7 +30,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
 // DefaultLife is how long a certificate lives, as kubeadm's.

@@ -20,8 +20,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

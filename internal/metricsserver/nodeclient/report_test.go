@@ -16,9 +16,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/test/kubeletsim"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 )
 
 func parse(b *reportBuilder, read func(io.Reader, *reportBuilder) error, body io.Reader) error {
@@ -99,7 +99,7 @@ func TestContainerListedTwice(t *testing.T) {
 }
 
 func TestAnswerOfUpstreamKubelet(t *testing.T) {
-	file, err := os.Open("../../../test/kubeletsim/testdata/kubelet-v1.37.2.txt")
+	file, err := os.Open("../../../test/fakes/kubeletsim/testdata/kubelet-v1.37.2.txt")
 	check(t, err)
 	defer file.Close()
 	var b reportBuilder

@@ -1,8 +1,8 @@
 package nodeclient
 
 import (
+	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/resourcemetrics"
 )
 
 // A roster is the containers that a node listed last, in the order of a Report. There is one

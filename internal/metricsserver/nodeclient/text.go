@@ -8,8 +8,8 @@ import (
 	"io"
 	"math"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/resourcemetrics"
 )
 
 var (

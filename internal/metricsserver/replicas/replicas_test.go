@@ -19,15 +19,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A fakeLease merges patches of annotations. test/scraping uses a real API server.
+// A fakeLease merges patches of annotations. test/integration/scraping uses a real API server.
 type fakeLease struct {
 	*httptest.Server
 	mu     sync.Mutex

@@ -4,8 +4,8 @@ import (
 	"hash/crc32"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/retry"
-	"github.com/holdfast-dev/holdfast/internal/wake"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 const (
@@ -35,7 +35,7 @@ func (s schedule) phase(node string, d time.Duration) time.Duration {
 }
 
 // soon rounds t up to half the shortest slot, so that work out of turn is done together too.
-func (s schedule) soon(t time.Time) time.Time { return wake.Align(t, s.period/maxSlots/2, 0) }
+func (s schedule) soon(t time.Time) time.Time { return notify.Align(t, s.period/maxSlots/2, 0) }
 
 // first returns when to scrape a new node.
 func (s schedule) first(node string, now time.Time) time.Time {
@@ -61,7 +61,7 @@ func (s schedule) regular(node string, last time.Time) time.Time {
 
 // turn returns the node's first turn from t on.
 func (s schedule) turn(node string, t time.Time) time.Time {
-	return wake.Align(t, s.period, s.phase(node, s.period))
+	return notify.Align(t, s.period, s.phase(node, s.period))
 }
 
 // afterFailure returns when to try again, after so many consecutive failures.

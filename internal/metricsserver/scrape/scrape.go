@@ -19,8 +19,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/wake"
 )
 
 const (
@@ -65,7 +65,7 @@ type Config struct {
 type Scraper struct {
 	cfg      Config
 	metrics  *metrics
-	bell     wake.Bell
+	bell     notify.Bell
 	lastPass atomic.Pointer[time.Time]
 	// Warnings that concern the configuration, and so every node alike.
 	insecureWarning, diskWarning throttle
@@ -98,7 +98,7 @@ func New(cfg Config) *Scraper {
 	return &Scraper{
 		cfg:     cfg,
 		metrics: newMetrics(&cfg),
-		bell:    wake.NewBell(),
+		bell:    notify.NewBell(),
 		nodes:   map[string]*node{},
 		startup: startup{period: cfg.Resolution},
 	}

@@ -17,9 +17,9 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"go.uber.org/goleak"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrapestatus"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -27,7 +27,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 const period = 15 * time.Second
 
 // A fixture is a Scraper, and its client, log and recorder of events. The tests in
-// test/scraping use the real client.
+// test/integration/scraping use the real client.
 type fixture struct {
 	*Scraper
 	t        *testing.T

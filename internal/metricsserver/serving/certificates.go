@@ -13,8 +13,8 @@ import (
 	"k8s.io/client-go/util/cert"
 	cliflag "k8s.io/component-base/cli/flag"
 
-	"github.com/holdfast-dev/holdfast/internal/atomicfile"
-	"github.com/holdfast-dev/holdfast/internal/certfile"
+	"github.com/holdfast-dev/holdfast/internal/kube/certfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
 // Certificates are what the server shows. Files are re-read when they change; while they

@@ -25,7 +25,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
-	"github.com/holdfast-dev/holdfast/internal/retry"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // As k8s.io/apiserver.

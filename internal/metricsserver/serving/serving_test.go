@@ -21,9 +21,9 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 	cliflag "k8s.io/component-base/cli/flag"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 // ErrNotClean is matched by the error for a wipe that ended well and failed verification.
@@ -36,7 +36,7 @@ const (
 
 // Config is what a Cleaner needs.
 type Config struct {
-	Inventory *inventory.Inventory
+	Inventory *diskprobe.Inventory
 	// BytesPerSecond bounds what the built-in methods read and write, on all devices
 	// together. Zero means no bound.
 	BytesPerSecond int64
@@ -46,7 +46,7 @@ type Config struct {
 
 // A Cleaner wipes volumes.
 type Cleaner struct {
-	inventory *inventory.Inventory
+	inventory *diskprobe.Inventory
 	limiter   *rate.Limiter
 	log       *slog.Logger
 }
@@ -70,8 +70,8 @@ func (c *Cleaner) SetBytesPerSecond(n int64) {
 // A Request names a volume and says how to clean it.
 type Request struct {
 	Path     string
-	Identity inventory.Identity     // what must be at Path
-	Allow    []inventory.HazardKind // the hazards that the configuration accepts
+	Identity diskprobe.Identity     // what must be at Path
+	Allow    []diskprobe.HazardKind // the hazards that the configuration accepts
 	Spec     Spec
 	// Confirm, if set, is called by Clean when it holds the volume and has not written
 	// to it yet. An error ends the call. What it finds cannot be outdated by another cleaner.
@@ -103,7 +103,7 @@ type Report struct {
 	Verified string // what was checked: one of the Verified constants
 	Started  time.Time
 	Duration time.Duration
-	Identity inventory.Identity // of the volume afterwards
+	Identity diskprobe.Identity // of the volume afterwards
 	Output   string             // the last lines that a command printed
 }
 
@@ -154,7 +154,7 @@ type wipe struct {
 	cleaner  *Cleaner
 	req      Request
 	spec     Spec // resolved
-	volume   *inventory.Volume
+	volume   *diskprobe.Volume
 	output   string
 	reported time.Time
 }
@@ -214,7 +214,7 @@ func (w *wipe) verify(ctx context.Context) (string, error) {
 		return VerifiedZero, d.verifyZero(ctx, d.whole())
 	}
 	found, err := w.volume.Content()
-	block := w.volume.Identity.Kind == inventory.Block
+	block := w.volume.Identity.Kind == diskprobe.Block
 	switch {
 	case err != nil:
 		return "", err
@@ -229,7 +229,7 @@ func (w *wipe) verify(ctx context.Context) (string, error) {
 }
 
 func (w *wipe) sync() error {
-	if w.volume.Identity.Kind == inventory.Block {
+	if w.volume.Identity.Kind == diskprobe.Block {
 		return w.volume.File.Sync()
 	}
 	return unix.Syncfs(int(w.volume.File.Fd()))

@@ -10,9 +10,9 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
-	"github.com/holdfast-dev/holdfast/internal/testenv"
-	"github.com/holdfast-dev/holdfast/test/disktest"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 const (
@@ -32,11 +32,11 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func newCleaner() *Cleaner { return New(Config{Inventory: inventory.New()}) }
+func newCleaner() *Cleaner { return New(Config{Inventory: diskprobe.New()}) }
 
 func request(t *testing.T, path string, spec Spec) Request {
 	t.Helper()
-	e := inventory.New().Inspect(t.Context(), path)
+	e := diskprobe.New().Inspect(t.Context(), path)
 	must(t, e.Err)
 	return Request{Path: path, Identity: e.Identity, Spec: spec}
 }
@@ -98,7 +98,7 @@ func TestMethodsOnRealDevices(t *testing.T) {
 				if report.Method != string(method) || (report.Verified == VerifiedZero) == (method == Reset) {
 					t.Errorf("got report %+v", report)
 				}
-				if now := request(t, d.path, Spec{}).Identity; report.Identity != now || req.Identity.Compare(now) != inventory.Same {
+				if now := request(t, d.path, Spec{}).Identity; report.Identity != now || req.Identity.Compare(now) != diskprobe.Same {
 					t.Errorf("identity was %v, is %v, is reported as %v", req.Identity, now, report.Identity)
 				}
 				_, err = newCleaner().Verify(t.Context(), req)
@@ -144,14 +144,14 @@ func TestRefusals(t *testing.T) {
 		disktest.Link(t, soiled(t).Path, link)
 		req := request(t, link, Spec{})
 		disktest.Link(t, other.Path, link)
-		refused(t, req, inventory.ErrReplaced, other.Path)
+		refused(t, req, diskprobe.ErrReplaced, other.Path)
 	})
 	t.Run("device mounted", func(t *testing.T) {
 		d, dir := soiled(t), t.TempDir()
 		disktest.Mkfs(t, "ext4", d.Path)
 		disktest.Mount(t, d.Path, dir, "ext4")
 		soil(t, dir+"/file", 64)
-		refused(t, request(t, d.Path, shell(`shred "$LOCAL_PV_BLKDEVICE"`)), inventory.ErrUnsafe, dir+"/file")
+		refused(t, request(t, d.Path, shell(`shred "$LOCAL_PV_BLKDEVICE"`)), diskprobe.ErrUnsafe, dir+"/file")
 	})
 	t.Run("unmounted, then replaced", func(t *testing.T) {
 		dir := t.TempDir()
@@ -159,10 +159,10 @@ func TestRefusals(t *testing.T) {
 		req := request(t, dir, Spec{})
 		disktest.Unmount(t, dir)
 		soil(t, dir+"/file", 64)
-		refused(t, req, inventory.ErrNotMountPoint, dir+"/file")
+		refused(t, req, diskprobe.ErrNotMountPoint, dir+"/file")
 		disktest.Tmpfs(t, dir)
 		soil(t, dir+"/file", 64)
-		refused(t, req, inventory.ErrReplaced, dir+"/file")
+		refused(t, req, diskprobe.ErrReplaced, dir+"/file")
 	})
 	t.Run("not confirmed", func(t *testing.T) {
 		req, bound := request(t, soiled(t).Path, Spec{}), errors.New("bound again")

@@ -16,14 +16,14 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/localdisk"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 // command runs the user's program. What that should leave on a device is not known, but
 // it is certainly not the tenant's filesystem, untouched.
 func (w *wipe) command(ctx context.Context) error {
-	if w.volume.Identity.Kind == inventory.Filesystem {
+	if w.volume.Identity.Kind == diskprobe.Filesystem {
 		return w.run(ctx, w.spec.Command, "LOCAL_PV_FILESYSTEM="+w.req.Path)
 	}
 	found, err := w.volume.Content()
@@ -47,8 +47,8 @@ func (w *wipe) command(ctx context.Context) error {
 // fingerprint returns a digest of both ends of the device.
 func (w *wipe) fingerprint() ([sha256.Size]byte, error) {
 	size := w.volume.Identity.Size
-	edge := min(localdisk.Edge, size)
-	ends, r := make([]byte, 2*edge), localdisk.DirectReader{File: w.volume.File}
+	edge := min(blockdev.Edge, size)
+	ends, r := make([]byte, 2*edge), blockdev.DirectReader{File: w.volume.File}
 	_, headErr := r.ReadAt(ends[:edge], 0)
 	_, tailErr := r.ReadAt(ends[edge:], size-edge)
 	return sha256.Sum256(ends), cmp.Or(headErr, tailErr)

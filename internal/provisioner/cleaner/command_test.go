@@ -12,8 +12,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
-	"github.com/holdfast-dev/holdfast/test/disktest"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
 
 func shell(script string) Spec { return Spec{Command: []string{"sh", "-ec", script}} }
@@ -55,8 +55,8 @@ func TestEscapedProcessKeepsTheVolumeLocked(t *testing.T) {
 	req := request(t, soiled(t).Path, shell(`
 		setsid sh -c 'touch "$FLAG"; while [ -e "$FLAG" ]; do sleep 0.1; done' >/dev/null 2>&1 &
 		until [ -e "$FLAG" ]; do sleep 0.01; done`))
-	if _, err := newCleaner().Clean(t.Context(), req); !errors.Is(err, inventory.ErrUnsafe) {
-		t.Errorf("got %v, want %v", err, inventory.ErrUnsafe)
+	if _, err := newCleaner().Clean(t.Context(), req); !errors.Is(err, diskprobe.ErrUnsafe) {
+		t.Errorf("got %v, want %v", err, diskprobe.ErrUnsafe)
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 
-	"github.com/holdfast-dev/holdfast/internal/localdisk"
+	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
 // How many bytes one system call handles. A wipe can be stopped between two.
@@ -54,7 +54,7 @@ type device struct {
 }
 
 func newDevice(s storage, size int64, limiter *rate.Limiter, progress func(Progress)) *device {
-	return &device{s, size, limiter, progress, localdisk.AlignedBuffer(chunkSize), localdisk.AlignedBuffer(chunkSize)}
+	return &device{s, size, limiter, progress, blockdev.AlignedBuffer(chunkSize), blockdev.AlignedBuffer(chunkSize)}
 }
 
 func (d *device) whole() extent { return extent{0, d.size} }

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/mounttree"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
 // RemoveContents deletes everything in an open directory, and the directory's own
@@ -128,7 +128,7 @@ func (r *remover) ascend() error {
 			return err
 		}
 		if parent.dir = dir; node != parent.inode {
-			return fmt.Errorf("%w: directory %q was moved while it was being removed", inventory.ErrUnsafe, l.name)
+			return fmt.Errorf("%w: directory %q was moved while it was being removed", diskprobe.ErrUnsafe, l.name)
 		}
 	}
 	return r.unlink(parent.dir, l.name, unix.AT_REMOVEDIR)
@@ -156,7 +156,7 @@ func (r *remover) open(dir *os.File, name string, flags int) (*os.File, inode, e
 }
 
 func mountedOn(name string) error {
-	return fmt.Errorf("%w: something is mounted on %q inside it", inventory.ErrUnsafe, name)
+	return fmt.Errorf("%w: something is mounted on %q inside it", diskprobe.ErrUnsafe, name)
 }
 
 func (r *remover) unlink(dir *os.File, name string, flags int) error {

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
-	"github.com/holdfast-dev/holdfast/test/disktest"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
 
 func TestRemoveAfterAHostileTenant(t *testing.T) {
@@ -100,7 +100,7 @@ func TestRemoveStopsAtALateBindMount(t *testing.T) {
 		disktest.Bind(t, disk+"/theirs", volume+"/a/b")
 		soil(t, disk+"/theirs/file", 64)
 	}
-	if _, err := newCleaner().Clean(t.Context(), req); !errors.Is(err, inventory.ErrUnsafe) || !holdsSecret(t, disk+"/theirs/file") {
-		t.Errorf("got %v, want %v and the other's file", err, inventory.ErrUnsafe)
+	if _, err := newCleaner().Clean(t.Context(), req); !errors.Is(err, diskprobe.ErrUnsafe) || !holdsSecret(t, disk+"/theirs/file") {
+		t.Errorf("got %v, want %v and the other's file", err, diskprobe.ErrUnsafe)
 	}
 }

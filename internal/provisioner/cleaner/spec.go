@@ -10,7 +10,7 @@ import (
 	"path"
 	"strconv"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 // A Method is a way to clean a volume.
@@ -49,29 +49,29 @@ type Spec struct {
 	Command []string `json:"command,omitempty"`
 }
 
-func (s Spec) method(kind inventory.Kind) Method {
+func (s Spec) method(kind diskprobe.Kind) Method {
 	switch {
 	case s.Method != "":
 		return s.Method
 	case len(s.Command) > 0:
 		return Command
-	case kind == inventory.Block:
+	case kind == diskprobe.Block:
 		return Discard
 	}
 	return Remove
 }
 
 // Validate returns all that is wrong with the Spec for volumes of a kind.
-func (s Spec) Validate(kind inventory.Kind) error {
+func (s Spec) Validate(kind diskprobe.Kind) error {
 	var errs []error
 	method := s.method(kind)
 	switch method {
 	case Reset, Discard, Zero, Random, Mkfs:
-		if kind != inventory.Block {
+		if kind != diskprobe.Block {
 			errs = append(errs, fmt.Errorf("method: %s is for block devices; use remove or command", method))
 		}
 	case Remove:
-		if kind == inventory.Block {
+		if kind == diskprobe.Block {
 			errs = append(errs, errors.New("method: remove is for mount points; use reset, discard, zero, random, mkfs or command"))
 		}
 	case Command:
@@ -97,7 +97,7 @@ func (s Spec) Validate(kind inventory.Kind) error {
 var mkfsFlags = map[string]string{"ext2": "-qF", "ext3": "-qF", "ext4": "-qF", "xfs": "-qf", "btrfs": "-qf"}
 
 // resolve returns the Spec that is carried out for s, with its Method set.
-func (s Spec) resolve(kind inventory.Kind) (Spec, error) {
+func (s Spec) resolve(kind diskprobe.Kind) (Spec, error) {
 	if err := s.Validate(kind); err != nil {
 		return Spec{}, err
 	}

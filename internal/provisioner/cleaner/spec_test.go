@@ -9,8 +9,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
-	"github.com/holdfast-dev/holdfast/test/disktest"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
 
 func TestResolve(t *testing.T) {
@@ -34,7 +34,7 @@ func TestResolve(t *testing.T) {
 		{spec: Spec{Method: Discard, Passes: 2}, badField: "passes"},
 		{spec: Spec{Method: Mkfs, FSType: "../x"}, badField: "fsType"},
 	} {
-		got, err := tc.spec.resolve(inventory.Block)
+		got, err := tc.spec.resolve(diskprobe.Block)
 		if err != nil && !strings.HasPrefix(err.Error(), tc.badField+":") || err == nil && !cmp.Equal(got, tc.want) {
 			t.Errorf("%+v: got %+v, %v, want %+v or an error about %q", tc.spec, got, err, tc.want, tc.badField)
 		}

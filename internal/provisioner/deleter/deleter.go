@@ -15,14 +15,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumeevents"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumemetrics"
-	"github.com/holdfast-dev/holdfast/internal/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry/volumeevents"
 )
 
 const (
@@ -42,10 +42,10 @@ type jobs interface {
 type Config struct {
 	PVs       typedv1.PersistentVolumeInterface
 	Jobs      jobs
-	Inventory *inventory.Inventory
+	Inventory *diskprobe.Inventory
 	Settings  func() *settings.Settings
 	Events    *volumeevents.Reporter
-	Metrics   *volumemetrics.Metrics
+	Metrics   *telemetry.Metrics
 	Log       *slog.Logger
 }
 
@@ -88,7 +88,7 @@ func (d *Deleter) attempt(ctx context.Context, task lifecycle.Task, progress fun
 		PVUID: r.PVUID, Job: r.Job, Method: report.Method, Verified: report.Verified,
 		Started: report.Started.UTC(), Seconds: report.Duration.Seconds(),
 	}
-	if r.Identity.Kind == inventory.Block {
+	if r.Identity.Kind == diskprobe.Block {
 		task.Entry.Identity = report.Identity
 		found, err := d.cfg.Inventory.Probe(ctx, task.Entry)
 		if err != nil {

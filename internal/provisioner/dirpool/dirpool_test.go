@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/holdfast-dev/holdfast/internal/filelock"
-	"github.com/holdfast-dev/holdfast/internal/testenv"
-	"github.com/holdfast-dev/holdfast/test/deathpoint"
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/test/faults/deathpoint"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/holdfast-dev/holdfast/internal/projectquota"
-	"github.com/holdfast-dev/holdfast/internal/qgroup"
+	"github.com/holdfast-dev/holdfast/internal/linux/projectquota"
+	"github.com/holdfast-dev/holdfast/internal/linux/qgroup"
 )
 
 // A Quota says whether new volumes get a hard size.

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
@@ -20,7 +20,7 @@ import (
 // Facts are all that is known about one host path.
 type Facts struct {
 	Path  string
-	Entry inventory.Entry
+	Entry diskprobe.Entry
 	// Class is the configuration that applies. Retired is set if the PV's own
 	// class no longer covers Path.
 	ClassName string
@@ -41,7 +41,7 @@ type Facts struct {
 	// Conflicts are the other users of the same storage.
 	Conflicts []Conflict
 	// Findings are nil until a step has asked for them.
-	Findings *inventory.Findings
+	Findings *diskprobe.Findings
 	// WipeRequested is set if an operator has asked to wipe this entry.
 	WipeRequested bool
 }
@@ -102,7 +102,7 @@ func rest(state State, reason, format string, args ...any) Step {
 func (f Facts) record() Record {
 	r := f.Record
 	r.Path, r.Class = f.Path, f.Class
-	if f.Entry.Err == nil && r.Identity.Compare(f.Entry.Identity) == inventory.Same {
+	if f.Entry.Err == nil && r.Identity.Compare(f.Entry.Identity) == diskprobe.Same {
 		r.Identity = f.Entry.Identity
 	}
 	return r
@@ -110,7 +110,7 @@ func (f Facts) record() Record {
 
 func withPV(f Facts) Step {
 	pv, r := f.PV, f.record().Observe(f.PV)
-	if r.Identity == (inventory.Identity{}) {
+	if r.Identity == (diskprobe.Identity{}) {
 		r.Identity = firstIdentity(f)
 	}
 	if reborn(f) {
@@ -162,40 +162,40 @@ func Exposed(f Facts) bool {
 	r := f.Record
 	settled := localpv.Reclaimable(f.PV) && (r.Phase == PhaseWiping || r.Phase == PhaseWiped) // the claim was gone before
 	return localpv.ClaimUID(f.PV) != "" && !settled && f.Entry.Err == nil && !reborn(f) &&
-		r.Identity.Kind != "" && r.Identity.Compare(f.Entry.Identity) != inventory.Same
+		r.Identity.Kind != "" && r.Identity.Compare(f.Entry.Identity) != diskprobe.Same
 }
 
 // firstIdentity returns the identity of a PV that has no record. Upstream's PVs
 // carry none, so what is at their path is trusted if it fits their description;
 // otherwise the identity stays zero.
-func firstIdentity(f Facts) inventory.Identity {
+func firstIdentity(f Facts) diskprobe.Identity {
 	if text, ok := f.PV.Annotations[localpv.AnnIdentity]; ok {
-		if id, err := inventory.ParseIdentity(text); err == nil {
+		if id, err := diskprobe.ParseIdentity(text); err == nil {
 			return id
 		}
-		return inventory.Identity{}
+		return diskprobe.Identity{}
 	}
 	capacity := f.PV.Spec.Capacity.Storage()
 	switch {
 	case f.Entry.Err != nil,
-		f.Entry.Kind != inventory.Block && localpv.Mode(f.PV) == v1.PersistentVolumeBlock,
-		f.Entry.Kind == inventory.Block && f.Entry.Size < capacity.Value(),
+		f.Entry.Kind != diskprobe.Block && localpv.Mode(f.PV) == v1.PersistentVolumeBlock,
+		f.Entry.Kind == diskprobe.Block && f.Entry.Size < capacity.Value(),
 		f.Inherited && !localpv.Capacity(f.Entry.Size).Equal(*capacity):
-		return inventory.Identity{}
+		return diskprobe.Identity{}
 	}
 	return f.Entry.Identity
 }
 
 // mismatch reports whether entry is anything but the recorded volume.
-func mismatch(entry inventory.Entry, recorded inventory.Identity) (Step, bool) {
+func mismatch(entry diskprobe.Entry, recorded diskprobe.Identity) (Step, bool) {
 	if entry.Err != nil {
 		return rest(StateVanished, ReasonVanished, "%v", entry.Err), true
 	}
 	switch match := recorded.Compare(entry.Identity); {
-	case recorded == inventory.Identity{} || match == inventory.Unknown:
+	case recorded == diskprobe.Identity{} || match == diskprobe.Unknown:
 		return rest(StateFailed, ReasonUnidentified,
 			"cannot tell whether %s is the volume that was offered; once released, it is wiped only on request", entry.Identity.Describe()), true
-	case match == inventory.Different:
+	case match == diskprobe.Different:
 		return rest(StateFailed, ReasonReplaced,
 			"was %s and is now %s; put the volume back, or delete its PersistentVolume", recorded.Describe(), entry.Identity.Describe()), true
 	}
@@ -291,8 +291,8 @@ func withoutPV(f Facts) Step {
 		return Step{Action: Probe}
 	}
 	if err := f.Findings.Check(f.Class.Allow); err != nil {
-		system := func(h inventory.Hazard) bool {
-			return h.Kind == inventory.SystemDisk && !slices.Contains(f.Class.Allow, h.Kind)
+		system := func(h diskprobe.Hazard) bool {
+			return h.Kind == diskprobe.SystemDisk && !slices.Contains(f.Class.Allow, h.Kind)
 		}
 		if slices.ContainsFunc(f.Findings.Hazards, system) {
 			return rest(StateSystem, ReasonNotOffered, "%v", err)
@@ -319,7 +319,7 @@ func withoutPV(f Facts) Step {
 
 // unusable tells a stray entry from a disk that is broken.
 func unusable(err error) State {
-	for _, stray := range []error{fs.ErrNotExist, inventory.ErrNotMountPoint, inventory.ErrUnsupported, inventory.ErrNoCapacity, inventory.ErrBadName} {
+	for _, stray := range []error{fs.ErrNotExist, diskprobe.ErrNotMountPoint, diskprobe.ErrUnsupported, diskprobe.ErrNoCapacity, diskprobe.ErrBadName} {
 		if errors.Is(err, stray) {
 			return StateIgnored
 		}
@@ -334,7 +334,7 @@ func unusable(err error) State {
 // its ends are read, so its record counts for more than its looks.
 func judge(f Facts) (_ settings.Policy, why string) {
 	r, found, policy := f.Record, f.Findings, f.Class.DirtyVolumePolicy
-	device := f.Entry.Kind == inventory.Block
+	device := f.Entry.Kind == diskprobe.Block
 	untouched := found.Empty || device && r.Proof != nil && r.Proof.Content == found.Content
 	dirty := r.Phase == PhaseUsed || r.Phase == PhaseUnsure
 	switch {

@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
@@ -83,11 +83,11 @@ func TestPhases(t *testing.T) {
 }
 
 func disk() Facts {
-	id := inventory.Identity{Kind: inventory.Block, Size: size, Serial: "A", Boot: "1", Sequence: "1"}
+	id := diskprobe.Identity{Kind: diskprobe.Block, Size: size, Serial: "A", Boot: "1", Sequence: "1"}
 	return Facts{
-		Entry:  inventory.Entry{Kind: id.Kind, Size: size, Identity: id},
+		Entry:  diskprobe.Entry{Kind: id.Kind, Size: size, Identity: id},
 		Record: Record{Identity: id}, Class: settings.Class{DirtyVolumePolicy: settings.Hold},
-		StorageClass: &storagev1.StorageClass{}, Findings: &inventory.Findings{Empty: true},
+		StorageClass: &storagev1.StorageClass{}, Findings: &diskprobe.Findings{Empty: true},
 	}
 }
 
@@ -118,15 +118,15 @@ var changes = map[string]func(*Facts){
 	"block-pv":    func(f *Facts) { f.PV.Spec.VolumeMode = new(v1.PersistentVolumeBlock) },
 	"garbled":     func(f *Facts) { f.PV.Annotations = map[string]string{localpv.AnnIdentity: "?"} },
 	"adopted":     func(f *Facts) { f.Record = Record{} },
-	"gone":        func(f *Facts) { f.Entry = inventory.Entry{Err: fs.ErrNotExist} },
-	"dead":        func(f *Facts) { f.Entry = inventory.Entry{Err: inventory.ErrTimeout} },
+	"gone":        func(f *Facts) { f.Entry = diskprobe.Entry{Err: fs.ErrNotExist} },
+	"dead":        func(f *Facts) { f.Entry = diskprobe.Entry{Err: diskprobe.ErrTimeout} },
 	"replaced":    func(f *Facts) { f.Entry.Identity.Serial = "B" },
 	"anonymous":   func(f *Facts) { f.Entry.Identity.Serial, f.Entry.Identity.Boot = "", "2" },
 	"volatile":    func(f *Facts) { f.Entry.Identity.Volatile, f.Record.Identity.Volatile = true, true },
-	"mount":       func(f *Facts) { f.Entry.Kind = inventory.Filesystem },
+	"mount":       func(f *Facts) { f.Entry.Kind = diskprobe.Filesystem },
 	"shrunk":      func(f *Facts) { f.Entry.Size /= 2 },
-	"ext4":        func(f *Facts) { f.Findings = &inventory.Findings{Signatures: []string{"ext4"}, Content: "ext4"} },
-	"root":        func(f *Facts) { f.Findings.Hazards = []inventory.Hazard{{Kind: inventory.SystemDisk}} },
+	"ext4":        func(f *Facts) { f.Findings = &diskprobe.Findings{Signatures: []string{"ext4"}, Content: "ext4"} },
+	"root":        func(f *Facts) { f.Findings.Hazards = []diskprobe.Hazard{{Kind: diskprobe.SystemDisk}} },
 	"lookalike":   func(f *Facts) { f.Lookalike = "/other" },
 	"exposed":     func(f *Facts) { f.WasExposed = true },
 	"shared":      func(f *Facts) { f.Conflicts = []Conflict{{PV: newPV("Bound", "Delete", "2")}} },
@@ -136,7 +136,7 @@ var changes = map[string]func(*Facts){
 	"wiping":      func(f *Facts) { f.Record.Phase = PhaseWiping },
 	"retain":      func(f *Facts) { f.Record.Retain = true },
 	"block-class": func(f *Facts) { f.Class.VolumeMode = v1.PersistentVolumeBlock },
-	"allow-root":  func(f *Facts) { f.Class.Allow = []inventory.HazardKind{inventory.SystemDisk} },
+	"allow-root":  func(f *Facts) { f.Class.Allow = []diskprobe.HazardKind{diskprobe.SystemDisk} },
 	"allow-all":   func(f *Facts) { f.Class.AllowedSignatures = []string{"*"} },
 	"Wipe":        func(f *Facts) { f.Class.DirtyVolumePolicy = settings.Wipe },
 	"Offer":       func(f *Facts) { f.Class.DirtyVolumePolicy = settings.Offer },

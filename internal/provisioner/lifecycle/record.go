@@ -9,7 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
@@ -44,7 +44,7 @@ type Record struct {
 	// ID names the record. It is empty until the record is first saved.
 	ID       string             `json:"id"`
 	Phase    Phase              `json:"phase"`
-	Identity inventory.Identity `json:"identity"`
+	Identity diskprobe.Identity `json:"identity"`
 	// Path is where the volume was last seen on the host.
 	Path string `json:"path"`
 	// Class is kept so that the volume can be cleaned after its class is removed.
@@ -137,7 +137,7 @@ func (r Record) SameWipe(next Record) bool {
 type Task struct {
 	Record Record
 	// Entry is the volume as the provisioner sees it.
-	Entry inventory.Entry
+	Entry diskprobe.Entry
 	// PV is the released PV, or nil.
 	PV *v1.PersistentVolume
 }
@@ -151,5 +151,5 @@ type Cleaning struct {
 	RetryAt time.Time
 	// Proof is set on success, with the Identity that the volume has now.
 	Proof    *Proof
-	Identity inventory.Identity
+	Identity diskprobe.Identity
 }

@@ -3,7 +3,7 @@ package lifecycle
 import (
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 // A State sums up a volume for people.
@@ -53,7 +53,7 @@ type Status struct {
 	// Path is the entry on the host.
 	Path string `json:"path"`
 	// Identity is that of what is at Path now; zero if nothing usable is.
-	Identity inventory.Identity      `json:"identity,omitzero"`
+	Identity diskprobe.Identity      `json:"identity,omitzero"`
 	Bytes    int64                   `json:"bytes,omitempty"`
 	Mode     v1.PersistentVolumeMode `json:"mode,omitempty"`
 	PV       string                  `json:"pv,omitempty"`

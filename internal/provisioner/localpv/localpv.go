@@ -22,7 +22,7 @@ import (
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
 	"k8s.io/utils/ptr"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
@@ -34,7 +34,7 @@ const (
 	// AnnAlphaAffinity is the node affinity as Kubernetes 1.9 read it.
 	AnnAlphaAffinity = "volume.alpha.kubernetes.io/node-affinity"
 	// AnnIdentity is the volume's [inventory.Identity].
-	AnnIdentity = inventory.Annotation
+	AnnIdentity = diskprobe.Annotation
 	// AnnLastWipe is the proof of the wipe that preceded this PV, as JSON.
 	AnnLastWipe = "holdfast.dev/last-wipe"
 	// AnnCondition is the reason of what needs attention, as in the event about
@@ -77,7 +77,7 @@ func Capacity(bytes int64) *resource.Quantity {
 }
 
 // New returns the PV for entry. s must have a class with the name of sc.
-func New(node *v1.Node, s *settings.Settings, sc *storagev1.StorageClass, entry inventory.Entry) *v1.PersistentVolume {
+func New(node *v1.Node, s *settings.Settings, sc *storagev1.StorageClass, entry diskprobe.Entry) *v1.PersistentVolume {
 	class := s.StorageClassMap[sc.Name]
 	affinity := &v1.NodeSelector{NodeSelectorTerms: append([]v1.NodeSelectorTerm{{
 		MatchExpressions: []v1.NodeSelectorRequirement{{

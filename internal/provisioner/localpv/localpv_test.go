@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
@@ -64,7 +64,7 @@ func TestOwnership(t *testing.T) {
 	} {
 		s := &settings.Settings{UseNodeNameOnly: tc.nameOnly, StorageClassMap: map[string]settings.Class{"": {Selector: inZone}}}
 		got := "owned"
-		switch pv := New(tc.maker, s, &storagev1.StorageClass{}, inventory.Entry{}); {
+		switch pv := New(tc.maker, s, &storagev1.StorageClass{}, diskprobe.Entry{}); {
 		case !OnNode(pv, me):
 			got = "foreign"
 		case !Owned(pv, me):
@@ -79,7 +79,7 @@ func TestOwnership(t *testing.T) {
 }
 
 func TestOptions(t *testing.T) {
-	pv := New(node("a", "h", "1"), &settings.Settings{UseAlphaAPI: true, UseNodeNameOnly: true}, &storagev1.StorageClass{}, inventory.Entry{})
+	pv := New(node("a", "h", "1"), &settings.Settings{UseAlphaAPI: true, UseNodeNameOnly: true}, &storagev1.StorageClass{}, diskprobe.Entry{})
 	if pv.Annotations[AnnProvisionedBy] != "local-volume-provisioner-a" || pv.Spec.NodeAffinity == nil ||
 		!strings.HasPrefix(pv.Annotations[AnnAlphaAffinity], `{"requiredDuringSchedulingIgnoredDuringExecution":{"nodeSelectorTerms":`) {
 		t.Errorf("got %v", pv)

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
-	"github.com/holdfast-dev/holdfast/internal/retry"
-	"github.com/holdfast-dev/holdfast/internal/wake"
 )
 
 // A reader reads pools with a deadline, so that a filesystem that hangs holds up the
@@ -49,7 +49,7 @@ const parallelPurges = 4
 
 // A purger empties the trash in the background. Any goroutine may use it.
 type purger struct {
-	tried   wake.Bell     // rung after each try
+	tried   notify.Bell   // rung after each try
 	slots   chan struct{} // holds a token for each try under way
 	running sync.WaitGroup
 

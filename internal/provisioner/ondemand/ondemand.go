@@ -26,10 +26,10 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/retry"
-	"github.com/holdfast-dev/holdfast/internal/wake"
 )
 
 const (
@@ -61,7 +61,7 @@ type Config struct {
 type Provisioner struct {
 	cfg         Config
 	pvs, claims cache.SharedIndexInformer
-	changed     wake.Bell
+	changed     notify.Bell
 	wipes       chan wipe
 	purges      purger
 	metrics     metrics
@@ -86,7 +86,7 @@ type wipe struct {
 
 // New returns a Provisioner without classes.
 func New(cfg Config) (*Provisioner, error) {
-	changed := wake.NewBell()
+	changed := notify.NewBell()
 	p := &Provisioner{
 		cfg: cfg, changed: changed, wipes: make(chan wipe), metrics: newMetrics(cfg.Registerer),
 		purges:  purger{tried: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},

@@ -25,12 +25,12 @@ import (
 	"k8s.io/client-go/tools/record"
 	helpers "k8s.io/component-helpers/storage/volume"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtest"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/testenv"
-	"github.com/holdfast-dev/holdfast/test/controlplane"
-	"github.com/holdfast-dev/holdfast/test/hangingfs"
+	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
+	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
 )
 
 // TestCluster runs provisioners against the real API server, volume controller and

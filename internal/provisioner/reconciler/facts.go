@@ -8,10 +8,10 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
 )
 
 // locate finds the class that covers path. ClassName stays empty for a class that
@@ -38,7 +38,7 @@ func (r *Reconciler) locate(scan *volumecache.Scan, path string) (lifecycle.Fact
 
 // entry returns what is at f.Path. The scan may be older than the records, so it
 // is believed only where it agrees with them.
-func (r *Reconciler) entry(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) inventory.Entry {
+func (r *Reconciler) entry(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) diskprobe.Entry {
 	if e := scan.Entries[f.Path]; e != nil {
 		disagrees := func(rec lifecycle.Record) bool { return e.Err != nil || rec.Identity != e.Identity }
 		if !slices.ContainsFunc(r.recordsAt(f.Path), disagrees) {
@@ -69,20 +69,20 @@ func (r *Reconciler) recordOf(pv *v1.PersistentVolume) lifecycle.Record {
 }
 
 // detachedRecord returns the record of entry that has no PV, or a zero one.
-func (r *Reconciler) detachedRecord(entry inventory.Entry) lifecycle.Record {
+func (r *Reconciler) detachedRecord(entry diskprobe.Entry) lifecycle.Record {
 	return dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.PV == "" && isVolume(rec, &entry) }))
 }
 
-func isVolume(rec *lifecycle.Record, entry *inventory.Entry) bool {
-	return entry.Err == nil && rec.Identity.Compare(entry.Identity) == inventory.Same
+func isVolume(rec *lifecycle.Record, entry *diskprobe.Entry) bool {
+	return entry.Err == nil && rec.Identity.Compare(entry.Identity) == diskprobe.Same
 }
 
 // mayBeVolume reports whether entry, at path, cannot be told from rec's volume.
-func mayBeVolume(rec *lifecycle.Record, path string, entry *inventory.Entry) bool {
+func mayBeVolume(rec *lifecycle.Record, path string, entry *diskprobe.Entry) bool {
 	if rec.Identity.Kind == "" {
 		return rec.Path == path
 	}
-	return (rec.Path == path || rec.Identity.Size == entry.Size) && rec.Identity.Compare(entry.Identity) == inventory.Unknown
+	return (rec.Path == path || rec.Identity.Size == entry.Size) && rec.Identity.Compare(entry.Identity) == diskprobe.Unknown
 }
 
 // dirtiest returns the record that calls for most caution, or a zero one. A disk
@@ -122,7 +122,7 @@ func (r *Reconciler) factsWithPV(scan *volumecache.Scan, f lifecycle.Facts, pv *
 // gets none.
 func (r *Reconciler) inheritedRecord(f lifecycle.Facts) lifecycle.Record {
 	if text, ok := f.PV.Annotations[localpv.AnnIdentity]; ok {
-		if id, err := inventory.ParseIdentity(text); err != nil || id.Compare(f.Entry.Identity) != inventory.Same {
+		if id, err := diskprobe.ParseIdentity(text); err != nil || id.Compare(f.Entry.Identity) != diskprobe.Same {
 			return lifecycle.Record{}
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
 // storageLocks keep two workers off the same path, and off the same storage under
@@ -17,12 +17,12 @@ type storageLocks struct {
 
 type storageLock struct {
 	path     string
-	entry    inventory.Entry
+	entry    diskprobe.Entry
 	released chan struct{} // closed by unlock
 }
 
 // lock fails only if ctx is done first.
-func (l *storageLocks) lock(ctx context.Context, path string, entry inventory.Entry) (unlock func(), err error) {
+func (l *storageLocks) lock(ctx context.Context, path string, entry diskprobe.Entry) (unlock func(), err error) {
 	mine := &storageLock{path, entry, make(chan struct{})}
 	for other := l.try(mine); other != nil; other = l.try(mine) {
 		select {
@@ -52,6 +52,6 @@ func (l *storageLocks) try(mine *storageLock) *storageLock {
 	return nil
 }
 
-func overlap(a, b *inventory.Entry) bool {
+func overlap(a, b *diskprobe.Entry) bool {
 	return a.Err == nil && b.Err == nil && a.Overlaps(*b)
 }

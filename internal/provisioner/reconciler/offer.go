@@ -14,10 +14,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
 )
 
 // probe looks into a volume that has no PV.
@@ -138,7 +138,7 @@ func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
 		if rec.PV != "" || rec.ID == f.Record.ID {
 			return false
 		}
-		tmpfs := rec.Identity.Volatile && rec.Identity.Kind == inventory.Filesystem
+		tmpfs := rec.Identity.Volatile && rec.Identity.Kind == diskprobe.Filesystem
 		return isVolume(rec, &f.Entry) ||
 			rec.Path == f.Path && (rec.Phase == lifecycle.PhaseClean || tmpfs || f.Record.Proof != nil && mayBeVolume(rec, f.Path, &f.Entry))
 	}) {

@@ -9,10 +9,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
 )
 
 // clean sees to it that the volume is being cleaned. Once that has succeeded, it
@@ -44,7 +44,7 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 // jobName returns the name of the Job that cleans the volume, or "" if it is
 // cleaned in this process.
 func (r *Reconciler) jobName(scan *volumecache.Scan, f lifecycle.Facts) string {
-	if !scan.Settings.UseJobForCleaning || f.Entry.Kind != inventory.Block || f.Class.BlockCleaner != nil {
+	if !scan.Settings.UseJobForCleaning || f.Entry.Kind != diskprobe.Block || f.Class.BlockCleaner != nil {
 		return ""
 	}
 	return cmp.Or(f.Record.Job, "cleanup-"+cmp.Or(f.Record.PV, localpv.Name(f.Entry.Name, r.cfg.Cache.Node().Name, f.ClassName)))

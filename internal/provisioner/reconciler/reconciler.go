@@ -20,11 +20,11 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/util/workqueue"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumeevents"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumemetrics"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry/volumeevents"
 )
 
 const (
@@ -54,7 +54,7 @@ type jobs interface {
 type Config struct {
 	Client    kubernetes.Interface
 	Cache     *volumecache.Cache
-	Inventory *inventory.Inventory
+	Inventory *diskprobe.Inventory
 	Ledger    ledger
 	Tracker   tracker
 	Jobs      jobs
@@ -62,7 +62,7 @@ type Config struct {
 	// step has failed, is looked at again.
 	Period  time.Duration
 	Events  *volumeevents.Reporter
-	Metrics *volumemetrics.Metrics
+	Metrics *telemetry.Metrics
 	Log     *slog.Logger
 }
 

@@ -12,10 +12,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/volumecache"
 )
 
 // errStale is returned when the API is ahead of the cache. It is retried, and
@@ -33,7 +33,7 @@ type outcome struct {
 
 // sync takes the volume at path as far as it can go now, and publishes the
 // outcome. wipe, if not nil, is the volume that an operator wants wiped.
-func (r *Reconciler) sync(ctx context.Context, path string, wipe *inventory.Identity) outcome {
+func (r *Reconciler) sync(ctx context.Context, path string, wipe *diskprobe.Identity) outcome {
 	publish := func(out outcome) outcome {
 		if ctx.Err() == nil {
 			r.publish(path, out)
@@ -51,7 +51,7 @@ func (r *Reconciler) sync(ctx context.Context, path string, wipe *inventory.Iden
 		return publish(outcome{report: newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: err.Error()}), poll: true})
 	}
 	f.Entry = r.entry(stepCtx, scan, f)
-	f.WipeRequested = wipe != nil && wipe.Compare(f.Entry.Identity) == inventory.Same
+	f.WipeRequested = wipe != nil && wipe.Compare(f.Entry.Identity) == diskprobe.Same
 
 	unlock, err := r.locks.lock(stepCtx, path, f.Entry)
 	if err != nil {
@@ -254,7 +254,7 @@ func (r *Reconciler) save(ctx context.Context, old, next lifecycle.Record) (life
 
 func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
 	// A disk that is merely slow to answer may be so because it is being wiped.
-	if (step.Reason != "" || f.Entry.Err != nil) && !errors.Is(f.Entry.Err, inventory.ErrTimeout) {
+	if (step.Reason != "" || f.Entry.Err != nil) && !errors.Is(f.Entry.Err, diskprobe.ErrTimeout) {
 		if err := r.stopCleaning(ctx, f.Record); err != nil {
 			return failed(f, err)
 		}

@@ -12,7 +12,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/holdfast-dev/holdfast/internal/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
 // DefaultDir is where upstream's DaemonSet mounts the ConfigMap.

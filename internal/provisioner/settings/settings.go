@@ -23,9 +23,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/inventory"
 )
 
 // Settings has one field for each key of the ConfigMap.
@@ -99,7 +99,7 @@ type Class struct {
 	// Default: none.
 	AllowedSignatures []string `json:"allowedSignatures,omitempty"`
 	// Allow turns off the safety checks systemDisk and mountedElsewhere.
-	Allow []inventory.HazardKind `json:"allow,omitempty"`
+	Allow []diskprobe.HazardKind `json:"allow,omitempty"`
 }
 
 // A Policy says what happens to a volume that may hold data and has no PV.
@@ -178,7 +178,7 @@ func (c Class) validate(jobs bool) (p problems) {
 	oneOf(&p, "accessMode", c.AccessMode, v1.ReadWriteOnce, v1.ReadWriteOncePod, v1.ReadOnlyMany, v1.ReadWriteMany)
 	oneOf(&p, "dirtyVolumePolicy", c.DirtyVolumePolicy, Hold, Wipe, Offer)
 	for _, hazard := range c.Allow {
-		oneOf(&p, "allow", hazard, inventory.SystemDisk, inventory.MountedElsewhere)
+		oneOf(&p, "allow", hazard, diskprobe.SystemDisk, diskprobe.MountedElsewhere)
 	}
 	for glob := range strings.SplitSeq(c.NamePattern, ",") {
 		_, err := path.Match(glob, "") // unlike filepath's, it checks the whole pattern
@@ -187,7 +187,7 @@ func (c Class) validate(jobs bool) (p problems) {
 	if c.BlockCleaner == nil {
 		p.check(len(c.BlockCleanerCommand) > 0, "blockCleanerCommand: is empty; name a command or leave the key out")
 	} else {
-		err := c.BlockCleaner.Validate(inventory.Block)
+		err := c.BlockCleaner.Validate(diskprobe.Block)
 		p.check(err == nil, "blockCleaner: %w", err)
 		p.check(c.BlockCleanerCommand == nil, "blockCleaner: set either this or blockCleanerCommand")
 		p.check(!jobs, "blockCleaner: a Job runs a command; use blockCleanerCommand or turn useJobForCleaning off")
@@ -209,8 +209,8 @@ func (c Class) Matches(name string) bool {
 }
 
 // Accepts reports whether an entry of that kind can serve the volume mode.
-func (c Class) Accepts(kind inventory.Kind) bool {
-	return kind == inventory.Block || c.VolumeMode != v1.PersistentVolumeBlock
+func (c Class) Accepts(kind diskprobe.Kind) bool {
+	return kind == diskprobe.Block || c.VolumeMode != v1.PersistentVolumeBlock
 }
 
 // MountPath translates the host path of an entry into the provisioner's view.
@@ -223,9 +223,9 @@ func (c Class) MountPath(hostPath string) (string, bool) {
 }
 
 // Cleaner returns how an entry of that kind is cleaned.
-func (c Class) Cleaner(kind inventory.Kind) cleaner.Spec {
+func (c Class) Cleaner(kind diskprobe.Kind) cleaner.Spec {
 	switch {
-	case kind == inventory.Filesystem:
+	case kind == diskprobe.Filesystem:
 		return cleaner.Spec{Command: c.FSCleanerCommand}
 	case c.BlockCleaner != nil:
 		return *c.BlockCleaner

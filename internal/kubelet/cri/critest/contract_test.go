@@ -15,8 +15,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtimelabels"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
 // demoImage is on every runtime under test: /demo with its commands.

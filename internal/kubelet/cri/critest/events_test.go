@@ -10,8 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/runtimelabels"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
 func testEvents(t *testing.T, s subject) {

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pleg"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
 )
 
 // testGenerator follows the life of a pod by the events of a generator alone,

@@ -1,0 +1,127 @@
+// Package metricscmd is the command that runs the metrics server, for the programs that
+// have it: holdfast, and holdfast-metrics-server, which has nothing else in it. Its flags,
+// their defaults and their validation are those of kubernetes-sigs/metrics-server v0.9.0.
+package metricscmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"runtime"
+	"runtime/debug"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/logging"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver"
+	"github.com/holdfast-dev/holdfast/internal/version"
+)
+
+// gcPercent is the default of GOGC. Scraping makes little garbage, so half the usual
+// headroom costs little CPU.
+const gcPercent = 50
+
+// New returns the command. Its words in examples are as typed, such as "holdfast
+// metrics-server"; the last of them is its name.
+func New(typed string) *cobra.Command {
+	var f flags
+	cmd := &cobra.Command{
+		Use:   typed[strings.LastIndex(typed, " ")+1:],
+		Short: "Serve the metrics API of a Kubernetes cluster",
+		Long: `Scrapes the kubelet of every node and serves metrics.k8s.io, for "kubectl top" and
+autoscalers, and the usage of volumes. It takes the place of the upstream
+metrics-server, with the same flags. "holdfast up" has it built in.
+
+"holdfast metrics status" shows how each node is scraped, and why not.`,
+		Example: "  " + typed + ` --secure-port 10250 --cert-dir /tmp --metric-resolution 15s
+  ` + typed + ` --kubeconfig ~/.kube/config --secure-port 4443 --kubelet-pin-dir ./pins`,
+		Args:              cobra.NoArgs,
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE:              func(cmd *cobra.Command, _ []string) error { return run(cmd, &f) },
+	}
+	f.addTo(cmd.Flags())
+	return cmd
+}
+
+func run(cmd *cobra.Command, f *flags) error {
+	if f.version {
+		_, err := fmt.Fprintln(cmd.OutOrStdout(), version.Version)
+		return err
+	}
+	cfg, err := f.config()
+	if err != nil {
+		return err
+	}
+	cfg.Log, cfg.Registry = f.logger(cmd.ErrOrStderr()), prometheus.NewRegistry()
+	if names := inertGiven(cmd.Flags()); len(names) > 0 {
+		cfg.Log.Warn("flags are accepted for compatibility and have no effect", "flags", strings.Join(names, " "))
+	}
+	if err := f.loadKubeconfigs(&cfg); err != nil {
+		return err
+	}
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
+	}
+	if f.contentionProfiling && cfg.Serving.Profiling {
+		runtime.SetBlockProfileRate(1)
+	}
+	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends the process at once
+	server, err := metricsserver.New(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	return server.Run(ctx)
+}
+
+func (f *flags) logger(w io.Writer) *slog.Logger {
+	level := slog.LevelInfo
+	if f.verbosity >= 4 {
+		level = slog.LevelDebug
+	}
+	if f.logFormat == "json" {
+		return logging.NewJSON(w, level)
+	}
+	return logging.New(w, level)
+}
+
+func (f *flags) loadKubeconfigs(cfg *metricsserver.Config) (err error) {
+	if cfg.API, err = loadKubeconfig(f.kubeconfig); errors.Is(err, rest.ErrNotInCluster) {
+		return errors.New("not running in a pod: name the cluster with --kubeconfig")
+	} else if err != nil {
+		return fmt.Errorf("--kubeconfig: %w", err)
+	}
+	// As upstream, reviews go to the pod's own cluster unless their flags say otherwise.
+	// Without one, where upstream gives up, they go to --kubeconfig.
+	if cfg.AuthenticationAPI, err = loadKubeconfig(f.authenticationKubeconfig); err != nil && f.authenticationKubeconfig != "" {
+		return fmt.Errorf("--authentication-kubeconfig: %w", err)
+	}
+	if cfg.AuthorizationAPI, err = loadKubeconfig(f.authorizationKubeconfig); err != nil && f.authorizationKubeconfig != "" {
+		return fmt.Errorf("--authorization-kubeconfig: %w", err)
+	}
+	return nil
+}
+
+// loadKubeconfig reads a file, or the pod's service account if file is empty.
+func loadKubeconfig(file string) (config *rest.Config, err error) {
+	if file == "" {
+		config, err = rest.InClusterConfig()
+	} else {
+		config, err = clientcmd.BuildConfigFromFlags("", file)
+	}
+	if err != nil {
+		return nil, err
+	}
+	config.UserAgent = "holdfast-metrics-server/" + version.Version
+	return config, nil
+}

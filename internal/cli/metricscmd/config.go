@@ -1,0 +1,138 @@
+package metricscmd
+
+import (
+	"cmp"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/validation"
+	cliflag "k8s.io/component-base/cli/flag"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver"
+)
+
+// minResolution is upstream's: kubelets have new samples no more often.
+const minResolution = 10 * time.Second
+
+// addressTypes are all there are, in upstream's order.
+func addressTypes() []string {
+	return []string{"Hostname", "InternalDNS", "InternalIP", "ExternalDNS", "ExternalIP"}
+}
+
+// problems are what is wrong with a command line.
+type problems []error
+
+func (p *problems) when(wrong bool, format string, args ...any) {
+	if wrong {
+		*p = append(*p, fmt.Errorf(format, args...))
+	}
+}
+
+func (p *problems) of(flag string, err error) { p.when(err != nil, "%s: %w", flag, err) }
+
+// config returns what the flags say, or all that is wrong with them. It reads no file.
+func (f *flags) config() (metricsserver.Config, error) {
+	var p problems
+	p.when(f.logFormat != "text" && f.logFormat != "json", "--logging-format %q is not known: write text or json", f.logFormat)
+	f.completeCollection(&p)
+	f.completeKubelets(&p)
+	f.completePeers(&p)
+	f.completeServing(&p)
+	f.checkAccess(&p)
+	return f.cfg, errors.Join(p...)
+}
+
+func (f *flags) completeCollection(p *problems) {
+	c := &f.cfg
+	p.when(c.Resolution < minResolution, "--metric-resolution %v is too short: it must be at least %v", c.Resolution, minResolution)
+	p.when(c.Timeout <= 0, "--kubelet-request-timeout %v must be positive", c.Timeout)
+	p.when(c.Resolution*9/10 < c.Timeout, "--kubelet-request-timeout %v is more than nine tenths of --metric-resolution %v: lower the first or raise the second", c.Timeout, c.Resolution)
+	p.when(c.MaxAge != 0 && c.MaxAge < 2*c.Resolution, "--metric-max-age %v would let samples expire between scrapes: it must be at least twice --metric-resolution", c.MaxAge)
+	p.when(c.VolumeResolution < 0, "--volume-metric-resolution %v must not be negative", c.VolumeResolution)
+	p.when(c.EphemeralStorage && c.VolumeResolution == 0, "--ephemeral-storage-usage needs what --volume-metric-resolution 0 turns off: leave one out")
+	var err error
+	c.Nodes.Labels, err = labels.Parse(f.nodeSelector)
+	p.of("--node-selector", err)
+	c.Nodes.Fields, err = fields.ParseAndTransformSelector(f.nodeFieldSelector, func(field, value string) (string, string, error) {
+		if field != "metadata.name" && field != "spec.unschedulable" {
+			return "", "", fmt.Errorf("%q is not a known field: write metadata.name or spec.unschedulable", field)
+		}
+		return field, value, nil
+	})
+	p.of("--node-field-selector", err)
+}
+
+func (f *flags) completeKubelets(p *problems) {
+	k := &f.cfg.Kubelets
+	p.when(k.Port < 1 || k.Port > math.MaxUint16, "--kubelet-port %d must be between 1 and 65535", k.Port)
+	p.when(k.MaxBodyBytes <= 0, "--kubelet-max-response-bytes %d must be positive", k.MaxBodyBytes)
+	p.when((k.CertFile == "") != (k.KeyFile == ""), "--kubelet-client-certificate and --kubelet-client-key go together: give both or neither")
+	p.when(k.InsecureTLS && k.CAFile != "", "--kubelet-certificate-authority cannot be used with --kubelet-insecure-tls")
+	p.when(k.InsecureTLS && k.PinDir != "", "--kubelet-pin-dir cannot be used with --kubelet-insecure-tls")
+	p.when(k.PlainHTTP && (k.InsecureTLS || cmp.Or(k.CAFile, k.CertFile, k.KeyFile, k.PinDir) != ""),
+		"--deprecated-kubelet-completely-insecure turns TLS off: leave out --kubelet-insecure-tls, --kubelet-certificate-authority, --kubelet-client-* and --kubelet-pin-dir")
+	// Upstream takes any word, and deployments list types that are long gone.
+	p.when(!slices.ContainsFunc(f.addressTypes, func(t string) bool { return slices.Contains(addressTypes(), t) }),
+		"--kubelet-preferred-address-types %q has none of %s", strings.Join(f.addressTypes, ","), strings.Join(addressTypes(), ", "))
+	for _, t := range f.addressTypes {
+		k.AddressTypes = append(k.AddressTypes, corev1.NodeAddressType(t))
+	}
+}
+
+func (f *flags) completePeers(p *problems) {
+	peers := &f.cfg.Peers
+	if f.peerLease == "" {
+		p.when(peers.Host != "", "--peer-address has no effect without --peer-lease: give both or neither")
+		return
+	}
+	peers.Lease.Namespace, peers.Lease.Name, _ = strings.Cut(f.peerLease, "/")
+	p.when(len(validation.IsDNS1123Label(peers.Lease.Namespace))+len(validation.IsDNS1123Subdomain(peers.Lease.Name)) > 0,
+		"--peer-lease %q must be NAMESPACE/NAME, such as kube-system/metrics-server", f.peerLease)
+	ip := net.ParseIP(peers.Host)
+	p.when(peers.Host != "" && (ip == nil || ip.IsUnspecified()), "--peer-address %q must be an IP address that other replicas can reach, such as the pod's", peers.Host)
+	p.when(peers.Port < 0 || peers.Port > math.MaxUint16, "--peer-port %d must be between 0 and 65535", peers.Port)
+	p.when(peers.Port != 0 && peers.Port == f.securePort, "--peer-port %d is also --secure-port: change one", peers.Port)
+	var err error
+	peers.Name, err = os.Hostname()
+	p.of("this replica's name", err)
+}
+
+func (f *flags) completeServing(p *problems) {
+	s := &f.cfg.Serving
+	p.when(f.securePort < 0 || f.securePort > math.MaxUint16, "--secure-port %d must be between 0 and 65535", f.securePort)
+	p.when((s.Certificates.CertFile == "") != (s.Certificates.KeyFile == ""), "--tls-cert-file and --tls-private-key-file go together: give both or neither")
+	p.when(s.MaxInFlight < 0, "--max-requests-inflight %d must not be negative", s.MaxInFlight)
+	p.when(s.RequestTimeout <= 0, "--request-timeout %v must be positive", s.RequestTimeout)
+	p.when(s.ShutdownDelay < 0, "--shutdown-delay-duration %v must not be negative", s.ShutdownDelay)
+	if f.securePort != 0 {
+		s.Address = net.JoinHostPort(f.bindAddress.String(), strconv.Itoa(f.securePort))
+	}
+	s.TLS = &tls.Config{}
+	var err error
+	s.TLS.MinVersion, err = cliflag.TLSVersion(f.tlsMinVersion)
+	p.of("--tls-min-version", err)
+	s.TLS.CipherSuites, err = cliflag.TLSCipherSuites(f.cipherSuites)
+	p.of("--tls-cipher-suites", err)
+	s.TLS.CurvePreferences, err = cliflag.TLSCurvePreferences(f.curves)
+	p.of("--tls-curve-preferences", err)
+}
+
+func (f *flags) checkAccess(p *problems) {
+	for _, path := range f.cfg.Policy.AlwaysAllowPaths {
+		p.when(strings.Contains(strings.TrimSuffix(path, "*"), "*"), "--authorization-always-allow-paths %q: only a trailing * is allowed", path)
+	}
+	proxy := f.cfg.Trust.FrontProxy
+	words := slices.Concat(proxy.AllowedNames, proxy.UsernameHeaders, proxy.UIDHeaders, proxy.GroupHeaders, proxy.ExtraHeaderPrefixes)
+	p.when(slices.ContainsFunc(words, func(w string) bool { return strings.TrimSpace(w) == "" }), "the list of a --requestheader flag has an empty value: remove it")
+}

@@ -1,0 +1,195 @@
+package provisionercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd/disklist"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+var errNodeDown = errors.New(`no node runs, so it is not known which disks are volumes (start it with "holdfast up")`)
+
+// A machine is what "holdfast disks" looks at: the devices, and the node on them.
+type machine struct {
+	open      func() (*instance.Instance, error)
+	inventory *diskprobe.Inventory
+	node      controlsocket.Client // set by rows
+}
+
+// NewDisks returns the command "holdfast disks" for the node that open returns.
+func NewDisks(open func() (*instance.Instance, error)) *cobra.Command {
+	m := &machine{open: open, inventory: diskprobe.New()}
+	var format cli.Format
+	cmd := &cobra.Command{
+		Use:   "disks",
+		Short: "Show every disk and volume folder of this machine, its state, and why",
+		Long: `Shows the machine's disks and partitions, the entries of discovery directories,
+and directory volumes. Without a running node it shows the disks alone.
+
+  system        holds the operating system
+  in use        mounted, or part of something else
+  foreign data  holds data and is no volume; "holdfast disks wipe" destroys that
+  free          blank; of a class's folder, the room that is left
+  offered       has a PersistentVolume that waits for a claim
+  bound         a claim has it
+  released      its claim is gone, its data is not
+  cleaning      is being wiped or deleted
+  failed        needs attention
+  vanished      was a volume and is not there any more
+  ignored       is in a discovery directory, but no disk or mount point`,
+		Example: "  holdfast disks\n  holdfast disks -o wide   # with volumes, paths and last wipes\n  holdfast disks -o json",
+		Args:    cli.NoCommand,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := cli.NeedRoot(cmd); err != nil {
+				return err
+			}
+			rows, err := m.rows(cmd.Context())
+			if errors.Is(err, errNodeDown) {
+				fmt.Fprintln(cmd.ErrOrStderr(), "Note:", err)
+			} else if err != nil {
+				return err
+			}
+			return disklist.Print(cmd.OutOrStdout(), rows, format, time.Now())
+		},
+	}
+	cmd.Flags().VarP(&format, "output", "o", "output format")
+	cmd.AddCommand(newDisksWipe(m))
+	return cmd
+}
+
+func newDisksWipe(m *machine) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "wipe NAME",
+		Short: "Destroy the data on a disk or in a folder that no claim has",
+		Long: `Destroys what "holdfast disks" shows as foreign data, after asking. NAME is a name
+or a path of that table. What is mounted, part of the system, or a claim's is refused.
+
+An entry of a discovery directory is wiped by its class's cleaner and then offered, and
+a directory volume is deleted; both go on if this command is interrupted. Any other disk
+is discarded and read back by this command, which overwrites whatever is not zero.`,
+		Example: "  holdfast disks wipe sdb\n  holdfast disks wipe --yes /mnt/disks/ssd1",
+		Args:    cobra.ExactArgs(1),
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+			if rows, err := m.rows(cmd.Context()); err == nil && len(args) == 0 {
+				for _, row := range slices.DeleteFunc(rows, func(r disklist.Row) bool { return r.State != lifecycle.StateHeld }) {
+					names = append(names, row.Name)
+				}
+			}
+			return names, cobra.ShellCompDirectiveNoFileComp
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := cli.NeedRoot(cmd); err != nil {
+				return err
+			}
+			row, err := m.wipeable(cmd.Context(), args[0])
+			if err == nil && !yes {
+				err = m.confirm(cmd, args[0], row)
+			}
+			if err != nil {
+				return err
+			}
+			if !row.Managed {
+				return m.wipeDevice(cmd, row)
+			}
+			if err := m.node.Wipe(cmd.Context(), row.Path); err != nil {
+				return err
+			}
+			return follow(cmd, &m.node, row.Path)
+		},
+	}
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	return cmd
+}
+
+// rows returns the table. With errNodeDown it returns the devices alone.
+func (m *machine) rows(ctx context.Context) ([]disklist.Row, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	disks, err := m.inventory.Disks(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("list the machine's disks: %w", err)
+	}
+	var running bool
+	in, err := m.open()
+	if err == nil {
+		_, running = in.Running()
+	} else if !errors.Is(err, instance.ErrNone) {
+		return nil, err
+	}
+	if !running {
+		return disklist.Join(disks, nil, nil, nil), errNodeDown
+	}
+	m.node.Socket = in.ControlSocket()
+	entries, err := m.node.Entries(ctx)
+	if err != nil {
+		return nil, err
+	}
+	config, err := clientcmd.BuildConfigFromFlags("", in.Kubeconfig())
+	if err != nil {
+		return nil, err
+	}
+	api, err := typedv1.NewForConfig(config)
+	if err != nil {
+		return nil, err
+	}
+	pvs, err := api.PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
+	}
+	rows := disklist.Join(disks, entries, pvs.Items, func(path string) diskprobe.Identity { return m.inventory.Inspect(ctx, path).Identity })
+	return rows, ctx.Err()
+}
+
+// wipeable returns the row of that name, or why it must not be wiped.
+func (m *machine) wipeable(ctx context.Context, name string) (disklist.Row, error) {
+	rows, err := m.rows(ctx)
+	if err != nil {
+		return disklist.Row{}, err
+	}
+	row, err := disklist.Find(rows, name)
+	if err != nil {
+		return disklist.Row{}, err
+	}
+	return row, row.CheckWipe()
+}
+
+// confirm asks, and then looks again: the answer may have taken any time.
+func (m *machine) confirm(cmd *cobra.Command, name string, shown disklist.Row) error {
+	if err := ask(cmd, shown.Status); err != nil {
+		return err
+	}
+	now, err := m.wipeable(cmd.Context(), name)
+	if err == nil && (now.Identity != shown.Identity || now.Path != shown.Path) {
+		return fmt.Errorf("nothing was wiped: %q has changed in the meantime", name)
+	}
+	return err
+}
+
+// wipeDevice wipes a device that is in no class.
+func (m *machine) wipeDevice(cmd *cobra.Command, row disklist.Row) error {
+	report, err := cleaner.New(cleaner.Config{Inventory: m.inventory, Log: slog.New(slog.DiscardHandler)}).Clean(cmd.Context(), cleaner.Request{
+		Path: row.Device, Identity: row.Identity, Spec: cleaner.Spec{Method: cleaner.Discard},
+		Progress: func(p cleaner.Progress) { fmt.Fprintln(cmd.ErrOrStderr(), p) },
+	})
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(cmd.OutOrStdout(), "%q is wiped: %s\n", row.Device, report.Verified)
+	return nil
+}

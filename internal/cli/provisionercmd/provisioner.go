@@ -1,0 +1,130 @@
+// Package provisionercmd is "holdfast provisioner", for the two programs that
+// have it. It takes the flags and environment of upstream's local-provisioner.
+package provisionercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/spf13/cobra"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
+	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
+	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics/restmetrics"
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/provisioner"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+type options struct {
+	provisioner.Config
+	control                                controlsocket.Client
+	kubeconfig, listenAddress, metricsPath string
+	qps                                    float32
+	burst                                  int
+}
+
+// New returns the command. name is what people type for it. Its arguments have to
+// go through [goflags.Normalize].
+func New(name string) *cobra.Command {
+	o := &options{}
+	cmd := &cobra.Command{
+		Use:   name[strings.LastIndex(name, " ")+1:],
+		Short: "Offer this node's disks as PersistentVolumes, and wipe them after use",
+		Long: `Offers the devices and mount points in the configured directories as local
+PersistentVolumes, wipes each after its release, and offers it again. It replaces
+sig-storage-local-static-provisioner, and takes over its configuration and volumes.
+
+MY_NODE_NAME names the node and is required. Cleanup Jobs run JOB_CONTAINER_IMAGE
+in MY_NAMESPACE. Long flags may be written with one dash.`,
+		Example: fmt.Sprintf(`  MY_NODE_NAME=node-1 %[1]s --kubeconfig admin.conf --config-dir ./config
+  %[1]s status   # every entry, and why it is not offered`, name),
+		Args: cli.NoCommand,
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.listenAddress, "listen-address", ":8080", "address of the metrics, /ready and /healthz; empty for none")
+	f.StringVar(&o.metricsPath, "metrics-path", "/metrics", "URL path of the metrics")
+	f.DurationVar(&o.DiscoveryPeriod, "discovery-period", provisioner.DefaultDiscoveryPeriod, "time between scans for changes that the kernel does not announce")
+	f.DurationVar(&o.ConfigSyncPeriod, "config-sync-period", provisioner.DefaultConfigSyncPeriod, "time between readings of the configuration")
+	f.StringVar(&o.ConfigDir, "config-dir", settings.DefaultDir, "directory with one file for each key of the ConfigMap")
+	f.StringVar(&o.StateDir, "state-dir", "", "directory for the records of volumes, which must survive a reboot (default: each discovery directory)")
+	f.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig file (default: KUBECONFIG, or else the pod's service account)")
+	f.Float32Var(&o.qps, "kube-api-qps", 100, "sustained requests per second to the API")
+	f.IntVar(&o.burst, "kube-api-burst", 500, "requests to the API in a burst")
+	cmd.PersistentFlags().StringVar(&o.control.Socket, "control-socket", "/run/holdfast-provisioner.sock", "socket for the status and wipe commands; empty for none")
+	logging := goflags.AddLogging(f)
+
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		o.NodeName, o.Namespace, o.JobImage = os.Getenv("MY_NODE_NAME"), os.Getenv("MY_NAMESPACE"), os.Getenv("JOB_CONTAINER_IMAGE")
+		if err := o.validate(); err != nil {
+			return err
+		}
+		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+		defer stop()
+		return o.run(ctx, logging.Logger(cmd.ErrOrStderr()))
+	}
+	cmd.AddCommand(newStatus(name, &o.control), newWipe(name, &o.control))
+	return cmd
+}
+
+func (o *options) validate() error {
+	switch {
+	case o.NodeName == "":
+		return errors.New("MY_NODE_NAME is not set: set it to the name of this Node (in a pod, from spec.nodeName)")
+	case o.ConfigDir == "":
+		return errors.New("--config-dir is empty: name the directory, or leave the flag out")
+	case o.DiscoveryPeriod <= 0 || o.ConfigSyncPeriod <= 0:
+		return errors.New("--discovery-period and --config-sync-period must be positive")
+	case o.qps <= 0 || o.burst <= 0:
+		return errors.New("--kube-api-qps and --kube-api-burst must be positive")
+	case !strings.HasPrefix(o.metricsPath, "/") || o.metricsPath == "/ready" || o.metricsPath == "/healthz":
+		return fmt.Errorf("--metrics-path %q must begin with a slash, and be neither /ready nor /healthz", o.metricsPath)
+	}
+	return nil
+}
+
+func (o *options) run(ctx context.Context, log *slog.Logger) (err error) {
+	registry := prometheus.NewRegistry()
+	componentmetrics.Register(registry)
+	o.Log, o.Registerer = log, registry
+	if o.Client, err = o.client(); err != nil {
+		return err
+	}
+	p, err := provisioner.New(o.Config)
+	if err != nil {
+		return err
+	}
+	var parts rungroup.Group
+	if err := o.addServers(ctx, &parts, p, registry); err != nil {
+		return err
+	}
+	parts.Add("provisioner", p.Run)
+	log.Info("provisioner started", "node", o.NodeName, "folder", o.ConfigDir)
+	return parts.Run(ctx)
+}
+
+func (o *options) client() (kubernetes.Interface, error) {
+	// Not ~/.kube/config: a program that wipes disks does not guess its cluster.
+	rules := &clientcmd.ClientConfigLoadingRules{ExplicitPath: o.kubeconfig, Precedence: filepath.SplitList(os.Getenv("KUBECONFIG"))}
+	cfg, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{}).ClientConfig()
+	if clientcmd.IsEmptyConfig(err) {
+		return nil, errors.New("no cluster is configured: outside a pod, give --kubeconfig or set KUBECONFIG")
+	} else if err != nil {
+		return nil, fmt.Errorf("load the kubeconfig: %w", err)
+	}
+	cfg.QPS, cfg.Burst = o.qps, o.burst
+	cfg.Wrap(restmetrics.New(o.Registerer).Wrap)
+	return kubernetes.NewForConfig(cfg)
+}

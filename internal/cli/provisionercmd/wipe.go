@@ -1,0 +1,124 @@
+package provisionercmd
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+)
+
+func newWipe(name string, client *controlsocket.Client) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "wipe PATH",
+		Short: "Destroy the data that keeps an entry from being offered",
+		Long: `Wipes an entry with its class's cleaner, after which it is offered. PATH is as
+"status" shows it. Only an entry that is held back for its data, or a released volume
+that cannot be identified, is wiped. The wipe goes on if this command is interrupted.`,
+		Example: "  " + name + " wipe /mnt/disks/ssd1",
+		Args:    cobra.ExactArgs(1),
+		ValidArgsFunction: func(cmd *cobra.Command, _ []string, _ string) (paths []string, _ cobra.ShellCompDirective) {
+			entries, _ := client.Entries(cmd.Context()) // no provisioner, no suggestions
+			for _, e := range entries {
+				if e.State == lifecycle.StateHeld {
+					paths = append(paths, e.Path)
+				}
+			}
+			return paths, cobra.ShellCompDirectiveNoFileComp
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			path := filepath.Clean(args[0])
+			if !yes {
+				if err := confirm(cmd, client, path); err != nil {
+					return err
+				}
+			}
+			if err := client.Wipe(cmd.Context(), path); err != nil {
+				return err
+			}
+			return follow(cmd, client, path)
+		},
+	}
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	return cmd
+}
+
+func confirm(cmd *cobra.Command, client *controlsocket.Client, path string) error {
+	shown, err := entryAt(cmd.Context(), client, path)
+	if err != nil {
+		return err
+	}
+	if shown.State != lifecycle.StateHeld && shown.State != lifecycle.StateFailed {
+		return fmt.Errorf("%q is not waiting to be wiped: its state is %q", path, shown.State)
+	}
+	if err := ask(cmd, shown); err != nil {
+		return err
+	}
+	now, err := entryAt(cmd.Context(), client, path)
+	if err == nil && now.Identity != shown.Identity {
+		return fmt.Errorf("nothing was wiped: %q has changed in the meantime", path)
+	}
+	return err
+}
+
+// ask returns nil if the user agrees to the wipe of what is shown.
+func ask(cmd *cobra.Command, shown lifecycle.Status) error {
+	what := "a directory volume"
+	if shown.Identity.Kind != "" {
+		what = shown.Identity.Describe()
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, shown.Reason)
+	answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // no answer is a no
+	if strings.TrimSpace(answer) != "yes" {
+		return errors.New("nothing was wiped (--yes wipes without asking)")
+	}
+	return nil
+}
+
+// follow shows the progress of a wipe until it has ended.
+func follow(cmd *cobra.Command, client *controlsocket.Client, path string) error {
+	var shown string
+	for polls := 1; retry.Sleep(cmd.Context(), retry.Pause(polls, 50*time.Millisecond, 2*time.Second)); polls++ {
+		switch e, err := entryAt(cmd.Context(), client, path); {
+		case errors.Is(err, errNoEntry) && dirpool.VolumeAt(path) != "":
+			fmt.Fprintf(cmd.OutOrStdout(), "%q is deleted\n", path)
+			return nil
+		case err != nil:
+			return err
+		case e.LastWipe != nil || e.State == lifecycle.StateBound: // a waiting claim takes it at once
+			fmt.Fprintf(cmd.OutOrStdout(), "%q is wiped\n", path)
+			return nil
+		case e.State != lifecycle.StateCleaning:
+			return fmt.Errorf("%q is not wiped yet, and the provisioner keeps trying: %s", path, e.Reason)
+		case e.Progress != shown:
+			shown = e.Progress
+			fmt.Fprintln(cmd.ErrOrStderr(), shown)
+		}
+	}
+	return cmd.Context().Err()
+}
+
+var errNoEntry = errors.New("not an entry of a discovery directory")
+
+func entryAt(ctx context.Context, client *controlsocket.Client, path string) (lifecycle.Status, error) {
+	entries, err := client.Entries(ctx)
+	if err != nil {
+		return lifecycle.Status{}, err
+	}
+	for _, e := range entries {
+		if e.Path == path {
+			return e, nil
+		}
+	}
+	return lifecycle.Status{}, fmt.Errorf("%q is %w: \"status\" lists them", path, errNoEntry)
+}

@@ -1,0 +1,103 @@
+package top
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+)
+
+// list asks the metrics server for the items of a resource below path.
+func list[T any](ctx context.Context, s *Source, path, namespace, resource, selector string) ([]T, error) {
+	result := s.api.RESTClient().Get().AbsPath(path).NamespaceIfScoped(namespace, namespace != "").Resource(resource).
+		Param("labelSelector", selector).SetHeader("Accept", "application/json").Do(ctx)
+	data, err := result.Raw()
+	switch {
+	case apierrors.IsNotFound(err):
+		return nil, fmt.Errorf("list %s: %w: this needs Holdfast's metrics server and the APIService %s.%s", resource, result.Error(), v1alpha1.Version, v1alpha1.Group)
+	case apierrors.IsServiceUnavailable(err):
+		return nil, fmt.Errorf(`list %s: %w: the metrics server is down or not ready, see "kubectl describe apiservice v1beta1.metrics.k8s.io"`, resource, result.Error())
+	case err != nil:
+		return nil, fmt.Errorf("list %s: %w", resource, result.Error())
+	}
+	var all v1alpha1.List[T]
+	if err := json.Unmarshal(data, &all); err != nil {
+		return nil, fmt.Errorf("list %s: %w", resource, err)
+	}
+	return all.Items, nil
+}
+
+// Scrapes asks the metrics server how it scrapes the nodes that match a label selector.
+func (s *Source) Scrapes(ctx context.Context, selector string) ([]scrapestatus.Node, error) {
+	items, err := list[v1alpha1.NodeScrape](ctx, s, v1alpha1.Path, "", v1alpha1.NodeScrapes, selector)
+	if apierrors.IsNotFound(err) { // upstream's manifests route one version of one group
+		items, err = list[v1alpha1.NodeScrape](ctx, s, "/apis/metrics.k8s.io/v1beta1", "", v1alpha1.NodeScrapes, selector)
+	}
+	nodes := make([]scrapestatus.Node, len(items))
+	for i := range items {
+		nodes[i] = items[i].Status
+	}
+	return nodes, err
+}
+
+// Claims asks the metrics server, once for the whole cluster, what persistent volumes take.
+// The report has nothing else.
+func (s *Source) Claims(ctx context.Context, scope Scope) (*Report, error) {
+	items, err := list[v1alpha1.VolumeMetrics](ctx, s, v1alpha1.Path, scope.Namespace, v1alpha1.Volumes, "")
+	if err != nil {
+		return nil, err
+	}
+	r := &Report{Volumes: []Volume{}, ClaimsOnly: true}
+	for i := range items {
+		for _, m := range items[i].Mounts {
+			if (scope.Node == "" || scope.Node == m.NodeName) && (scope.Pod == "" || scope.Pod == m.PodName) {
+				r.Volumes = append(r.Volumes, claimVolume(&items[i], m))
+			}
+		}
+	}
+	return r, nil
+}
+
+// Volumes is Report, or Claims for a user who may not ask kubelets.
+func (s *Source) Volumes(ctx context.Context, scope Scope) (*Report, error) {
+	r, err := s.Report(ctx, scope)
+	if err == nil && len(r.Nodes) == 0 {
+		if i := slices.IndexFunc(r.Failed, apierrors.IsForbidden); i >= 0 {
+			err = r.Failed[i]
+		}
+	}
+	if !apierrors.IsForbidden(err) {
+		return r, err
+	}
+	r, errClaims := s.Claims(ctx, scope)
+	if errClaims != nil {
+		return nil, errors.Join(err, errClaims)
+	}
+	return r, nil
+}
+
+func claimVolume(v *v1alpha1.VolumeMetrics, m v1alpha1.Mount) Volume {
+	unsigned := func(n *int64) *uint64 {
+		if n == nil {
+			return nil
+		}
+		return new(uint64(*n))
+	}
+	return Volume{
+		NodeName: m.NodeName, PodRef: statsapi.PodReference{Namespace: v.Namespace, Name: m.PodName}, Kind: "persistentVolumeClaim",
+		VolumeStats: statsapi.VolumeStats{
+			Name: m.VolumeName, PVCRef: &statsapi.PVCReference{Namespace: v.Namespace, Name: v.Name},
+			FsStats: statsapi.FsStats{
+				Time: v.Timestamp, UsedBytes: unsigned(v.UsedBytes), CapacityBytes: unsigned(v.CapacityBytes), AvailableBytes: unsigned(v.AvailableBytes),
+				InodesUsed: unsigned(v.InodesUsed), Inodes: unsigned(v.Inodes), InodesFree: unsigned(v.InodesFree),
+			},
+		},
+	}
+}

@@ -1,0 +1,91 @@
+package top
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+)
+
+// PrintScrapes writes how each node is scraped, and then each kind of problem with its
+// remedy: once, however many nodes have it.
+func PrintScrapes(w io.Writer, nodes []scrapestatus.Node, format cli.Format, now time.Time) error {
+	if done, err := format.Data(w, nodes); done {
+		return err
+	}
+	if len(nodes) == 0 {
+		return none(w, "nodes")
+	}
+	heads := []string{"node", "state", "last scrape", "duration", "points", "sample age", "reason"}
+	if format == cli.Wide {
+		heads = append(heads, "failures", "trust", "replica", "url")
+	}
+	grid := cli.NewGrid(w, heads...)
+	for i := range nodes {
+		n := &nodes[i]
+		took := ""
+		if !n.LastScrape.IsZero() {
+			took = n.Duration.Round(100 * time.Microsecond).String()
+		}
+		reason := cmp.Or(n.Failure, n.Warning, &scrapestatus.Failure{}).Reason
+		row := []any{n.Name, string(n.State), cli.Age(n.LastScrape, now), took, n.Points, cli.Age(n.LastSuccess, now), string(reason)}
+		if format == cli.Wide {
+			row = append(row, n.Failures, string(n.Trust), n.Replica, n.URL)
+		}
+		grid.Row(row...)
+	}
+	if err := grid.Flush(); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, scrapeProblems(nodes))
+	return err
+}
+
+func scrapeProblems(nodes []scrapestatus.Node) string {
+	type problem struct {
+		*scrapestatus.Failure        // of the first node that has it
+		node                  string // that one
+		more                  int
+	}
+	problems := map[string]*problem{}
+	note := func(node, about string, f *scrapestatus.Failure) {
+		if f == nil {
+			return
+		}
+		if title := string(f.Reason) + about; problems[title] == nil {
+			problems[title] = &problem{Failure: f, node: node}
+		} else {
+			problems[title].more++
+		}
+	}
+	for i := range nodes {
+		n := &nodes[i]
+		note(n.Name, "", cmp.Or(n.Failure, n.Warning))
+		note(n.Name, " (volumes only)", n.DiskFailure)
+		if n.Trust == scrapestatus.Insecure {
+			note(n.Name, "", &scrapestatus.Failure{
+				Reason: "Insecure", Message: "the kubelet is not verified, so its metrics can be forged",
+				Remedy: "verify kubelets with --kubelet-certificate-authority or --kubelet-pin-dir",
+			})
+		}
+	}
+	var text strings.Builder
+	for _, title := range slices.Sorted(maps.Keys(problems)) {
+		p := problems[title]
+		fmt.Fprintf(&text, "\n%s: %s", title, p.node)
+		if p.more > 0 {
+			fmt.Fprintf(&text, " and %d more", p.more)
+		}
+		fmt.Fprintf(&text, "\n  %s\n", p.Message)
+		if p.Remedy != "" {
+			fmt.Fprintf(&text, "  Remedy: %s\n", p.Remedy)
+		}
+	}
+	return text.String()
+}

@@ -1,0 +1,67 @@
+package objects
+
+import (
+	"context"
+	"fmt"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+)
+
+// client is how one object is read and watched.
+type client struct {
+	get   func(context.Context) (runtime.Object, error)
+	list  func(context.Context) (items []runtime.Object, resourceVersion string, err error)
+	watch func(ctx context.Context, resourceVersion string) (watch.Interface, error)
+}
+
+func (s *Store) client(ref podvolumes.Ref) client {
+	switch ref.Kind {
+	case podvolumes.RefConfigMap:
+		return clientOf(s.cfg.Client.ConfigMaps(ref.Namespace), ref.Name)
+	case podvolumes.RefSecret:
+		return clientOf(s.cfg.Client.Secrets(ref.Namespace), ref.Name)
+	case podvolumes.RefClaim:
+		return clientOf(s.cfg.Client.PersistentVolumeClaims(ref.Namespace), ref.Name)
+	case podvolumes.RefPersistentVolume:
+		return clientOf(s.cfg.Client.PersistentVolumes, ref.Name)
+	case podvolumes.RefTrustBundle:
+		return bundlesClient(s.cfg.Client.ClusterTrustBundles)
+	case podvolumes.RefCSIDriver:
+		return clientOf(s.cfg.Client.CSIDrivers, ref.Name)
+	case podvolumes.RefRuntimeClass:
+		return clientOf(s.cfg.Client.RuntimeClasses, ref.Name)
+	default:
+		panic(fmt.Sprintf("objects: nobody holds a %s", ref.Kind))
+	}
+}
+
+func clientOf[T runtime.Object, L interface {
+	runtime.Object
+	metav1.ListInterface
+}](typed kubeapi.Resource[T, L], name string) client {
+	// A node of a cluster may list and watch only by name.
+	selector := fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()
+	return client{
+		get: func(ctx context.Context) (runtime.Object, error) {
+			return typed.Get(ctx, name, metav1.GetOptions{})
+		},
+		list: func(ctx context.Context) ([]runtime.Object, string, error) {
+			list, err := typed.List(ctx, metav1.ListOptions{FieldSelector: selector})
+			if err != nil {
+				return nil, "", err
+			}
+			items, err := meta.ExtractList(list)
+			return items, list.GetResourceVersion(), err
+		},
+		watch: func(ctx context.Context, version string) (watch.Interface, error) {
+			return typed.Watch(ctx, metav1.ListOptions{FieldSelector: selector, ResourceVersion: version, AllowWatchBookmarks: true})
+		},
+	}
+}

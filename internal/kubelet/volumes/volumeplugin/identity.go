@@ -1,0 +1,51 @@
+package volumeplugin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+)
+
+// skipIdentityCheck, set to "true" on a PersistentVolume, has pods use whatever is at its path.
+const skipIdentityCheck = "holdfast.dev/skip-identity-check"
+
+// recordedIdentity returns what the provisioner wrote on a local volume's PersistentVolume.
+func recordedIdentity(v *podvolumes.Volume) (_ diskprobe.Identity, ok bool) {
+	if v.PV == nil || v.PV.Annotations[skipIdentityCheck] == "true" {
+		return diskprobe.Identity{}, false
+	}
+	id, err := diskprobe.ParseIdentity(v.PV.Annotations[diskprobe.Annotation])
+	return id, err == nil
+}
+
+// checkIdentity fails if path is provably not the disk that a local PersistentVolume was
+// made for: the pod would get somebody else's data, or fill the disk under a missing
+// mount. In doubt the pod gets its volume, as it always does from upstream's kubelet.
+func (h *Host) checkIdentity(ctx context.Context, v *podvolumes.Volume, path string) error {
+	want, ok := recordedIdentity(v)
+	if !ok {
+		return nil
+	}
+	var found string
+	switch e := h.disks.Inspect(ctx, path); {
+	case errors.Is(e.Err, diskprobe.ErrTimeout), ctx.Err() != nil:
+		return errors.Join(e.Err, ctx.Err())
+	case errors.Is(e.Err, diskprobe.ErrNotMountPoint):
+		found = "a directory with nothing mounted on it"
+	case want.Compare(e.Identity) != diskprobe.Different, want.Volatile && e.Identity.Volatile: // new after every boot
+		return nil
+	default:
+		found = e.Identity.Describe()
+	}
+	return fmt.Errorf("local PersistentVolume %s was made for %s, but %s is %s: put the volume back, or annotate the PersistentVolume with %s=true",
+		v.Dir, want.Describe(), v.HostPath, found, skipIdentityCheck)
+}
+
+// leadsToVolume reports whether path is provably the disk of a local PersistentVolume.
+func (h *Host) leadsToVolume(ctx context.Context, v *podvolumes.Volume, path string) bool {
+	want, ok := recordedIdentity(v)
+	return ok && want.Compare(h.disks.Inspect(ctx, path).Identity) == diskprobe.Same
+}

@@ -1,0 +1,77 @@
+package volumeplugin
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+)
+
+func TestWrongDiskIsRefused(t *testing.T) {
+	provisioned := func(t *testing.T, v podvolumes.Volume, path string) podvolumes.Volume {
+		t.Helper()
+		e := diskprobe.New().Inspect(t.Context(), path)
+		must(t, e.Err)
+		v.Dir, v.HostPath, v.PV = "pv-1", path, &v1.PersistentVolume{}
+		v.PV.Annotations = map[string]string{diskprobe.Annotation: e.Identity.String()}
+		return v
+	}
+	given := func(t *testing.T, h *Host, pod types.UID, v podvolumes.Volume) string {
+		t.Helper()
+		path, err := setUpFor(t, h, pod, v)
+		must(t, err)
+		return path
+	}
+	refused := func(t *testing.T, h *Host, pod types.UID, v podvolumes.Volume) {
+		t.Helper()
+		if _, err := setUpFor(t, h, pod, v); err == nil || !strings.Contains(err.Error(), "put the volume back") {
+			t.Fatalf("got %v, want a refusal", err)
+		}
+	}
+
+	t.Run("mount point", func(t *testing.T) {
+		h, dir := newHost(t), t.TempDir()
+		disktest.Tmpfs(t, dir)
+		v := provisioned(t, volume(podvolumes.Local), dir)
+		disktest.Unmount(t, dir)
+		refused(t, h, uid, v)
+		disktest.Tmpfs(t, dir) // as after a boot
+		given(t, h, uid, v)
+		must(t, h.TearDown(t.Context(), uid, v.ID))
+	})
+	t.Run("device to format", func(t *testing.T) {
+		ours, wrong, h, link := disktest.Loop(t, 16<<20), disktest.Loop(t, 16<<20), newHost(t), t.TempDir()+"/disk"
+		disktest.Link(t, ours.Path, link)
+		v := provisioned(t, volume(podvolumes.Local), link)
+		disktest.Link(t, wrong.Path, link)
+		refused(t, h, uid, v)
+
+		disktest.Mkfs(t, "ext4", ours.Path)
+		ours.Grow(32 << 20)
+		ours.Reattach()
+		disktest.Link(t, ours.Path, link)
+		given(t, h, uid, v)
+		must(t, h.TearDown(t.Context(), uid, v.ID))
+	})
+	t.Run("raw device", func(t *testing.T) {
+		ours, wrong, h, link := disktest.Loop(t, 1<<20), disktest.Loop(t, 1<<20), newHost(t), t.TempDir()+"/disk"
+		disktest.Link(t, ours.Path, link)
+		v := provisioned(t, raw("pv-1", link), link)
+		given(t, h, uid, v)
+		disktest.Link(t, wrong.Path, link)
+		refused(t, h, other, v)
+		if got, err := os.Readlink(given(t, h, uid, v)); got != ours.Path {
+			t.Errorf("the running pod's device: got %s, %v, want %s", got, err, ours.Path)
+		}
+		disktest.Link(t, wrong.Path, h.layout.Volume(uid, v.ID)) // as after a boot that swapped the names
+		refused(t, h, uid, v)
+		v.PV.Annotations[skipIdentityCheck] = "true"
+		given(t, h, uid, v)
+	})
+}

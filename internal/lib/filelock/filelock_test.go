@@ -1,0 +1,92 @@
+package filelock_test
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func open(t *testing.T, path string) *os.File {
+	t.Helper()
+	f, err := os.Open(path)
+	must(t, err)
+	return f
+}
+
+func TestOneAtATime(t *testing.T) {
+	dir := t.TempDir()
+	if filelock.Held(dir) || filelock.Held(filepath.Join(dir, "absent")) {
+		t.Error("held before it was taken")
+	}
+	lock, err := filelock.Take(open(t, dir))
+	must(t, err)
+	second := open(t, dir)
+	if _, err := filelock.Take(second); !errors.Is(err, filelock.ErrHeld) || !filelock.Held(dir) {
+		t.Errorf("while it is taken: %v, held %v", err, filelock.Held(dir))
+	}
+	if err := second.Close(); !errors.Is(err, os.ErrClosed) {
+		t.Errorf("the file that was refused is still open: %v", err)
+	}
+	must(t, lock.Close())
+	if filelock.Held(dir) {
+		t.Error("held after Close")
+	}
+}
+
+// A child has a copy of every descriptor from its fork to its exec.
+func TestNotLeftWithAChild(t *testing.T) {
+	dir := t.TempDir()
+	lock, err := filelock.Take(open(t, dir))
+	must(t, err)
+	inherited, err := unix.Dup(int(lock.Fd()))
+	must(t, err)
+	defer func() { must(t, unix.Close(inherited)) }()
+	must(t, lock.Close())
+	if filelock.Held(dir) {
+		t.Error("held after Close")
+	}
+}
+
+// "holdfast status" at the wrong moment must not keep "holdfast up" from starting.
+func TestOnlookers(t *testing.T) {
+	for name, leaves := range map[string]bool{"one who leaves": true, "one who stays": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				dir := t.TempDir()
+				onlooker, f := open(t, dir), open(t, dir)
+				defer onlooker.Close()
+				must(t, unix.Flock(int(onlooker.Fd()), unix.LOCK_SH))
+				taken := make(chan error, 1)
+				go func() {
+					lock, err := filelock.Take(f)
+					if err == nil {
+						err = lock.Close()
+					}
+					taken <- err
+				}()
+				synctest.Wait()
+				want := filelock.ErrHeld
+				if leaves {
+					must(t, unix.Flock(int(onlooker.Fd()), unix.LOCK_UN))
+					want = nil
+				}
+				if err := <-taken; !errors.Is(err, want) {
+					t.Errorf("got %v, want %v", err, want)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,77 @@
+package diskprobe
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// calls keeps track of the work that has missed its deadline and not ended yet.
+type calls struct {
+	timeout time.Duration
+	overdue sync.Map // key to struct{}
+}
+
+// within returns the result of work, or ErrTimeout if that takes too long or earlier
+// work with the same key still hangs. A good result that comes too late is passed to
+// discard, if that is not nil.
+func within[T any](ctx context.Context, c *calls, key string, work func() (T, error), discard func(T)) (T, error) {
+	var none T
+	if err := ctx.Err(); err != nil {
+		return none, err
+	}
+	if _, hangs := c.overdue.Load(key); hangs {
+		return none, ErrTimeout
+	}
+	type result struct {
+		value T
+		err   error
+	}
+	done, abandoned := make(chan result), make(chan struct{})
+	defer close(abandoned)
+	go func() {
+		value, err := work()
+		select {
+		case done <- result{value, err}:
+		case <-abandoned:
+			if err == nil && discard != nil {
+				discard(value)
+			}
+			c.overdue.Delete(key)
+		}
+	}()
+	timer := time.NewTimer(c.timeout)
+	defer timer.Stop()
+	select {
+	case r := <-done:
+		return r.value, r.err
+	case <-ctx.Done():
+		return none, ctx.Err()
+	case <-timer.C:
+		c.overdue.Store(key, struct{}{})
+		return none, ErrTimeout
+	}
+}
+
+// staggered calls work for 0 to n-1 and returns when all calls have. Each begins
+// when the one before has ended or proven slow: healthy volumes need one thread
+// between them, and dead ones wait out their deadlines side by side.
+func staggered(n int, work func(i int)) {
+	const slow = 10 * time.Millisecond
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	timer := time.NewTimer(slow)
+	defer timer.Stop()
+	for i := range n {
+		done := make(chan struct{})
+		wg.Go(func() {
+			defer close(done)
+			work(i)
+		})
+		timer.Reset(slow)
+		select {
+		case <-done:
+		case <-timer.C:
+		}
+	}
+}

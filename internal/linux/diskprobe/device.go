@@ -1,0 +1,229 @@
+package diskprobe
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
+)
+
+// readFlags open a device without the page cache, and without waiting for a medium.
+const readFlags = unix.O_RDONLY | unix.O_DIRECT | unix.O_NONBLOCK
+
+// openDevice opens the block device that ref refers to.
+func (v *view) openDevice(ref *os.File) (*handle, error) {
+	file, err := reopen(ref, readFlags)
+	if errors.Is(err, os.ErrPermission) {
+		return nil, fmt.Errorf("open the device (that needs root, and a container must be privileged): %w", err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open the device: %w", err)
+	}
+	id, err := v.identifyDevice(file)
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return &handle{file: file, id: id}, nil
+}
+
+func (v *view) identifyDevice(file *os.File) (Identity, error) {
+	var stat unix.Stat_t
+	if err := unix.Fstat(int(file.Fd()), &stat); err != nil {
+		return Identity{}, err
+	}
+	size, err := readableSize(file)
+	if err != nil {
+		return Identity{}, err
+	}
+	if readOnly, err := unix.IoctlGetUint32(int(file.Fd()), unix.BLKROGET); err != nil || readOnly != 0 {
+		return Identity{}, cmp.Or(err, ErrReadOnly)
+	}
+	id := v.describeDevice(stat.Rdev)
+	id.Size = size
+	id.FilesystemUUID, err = blockdev.FilesystemUUID(blockdev.DirectReader{File: file}, size)
+	return id, err
+}
+
+// readableSize returns the size of a device in bytes. It reads the last of them,
+// because a dead disk goes on reporting its size.
+func readableSize(file *os.File) (int64, error) {
+	size, err := file.Seek(0, io.SeekEnd)
+	if err != nil || size == 0 {
+		return 0, cmp.Or(err, ErrNoCapacity)
+	}
+	_, err = blockdev.DirectReader{File: file}.ReadAt(make([]byte, 1), size-1)
+	return size, err
+}
+
+// backingDevice describes the device under a filesystem, once for all its mounts. It
+// fails if the device is dead, which the filesystem's caches can hide for long.
+func (v *view) backingDevice(number uint64) (Identity, error) {
+	if number == 0 {
+		return Identity{}, nil
+	}
+	once, _ := v.backing.LoadOrStore(number, sync.OnceValues(func() (Identity, error) {
+		if file := openNumber(number); file != nil {
+			defer file.Close()
+			if _, err := readableSize(file); err != nil {
+				return Identity{}, err
+			}
+		}
+		return v.describeDevice(number), nil
+	}))
+	return once.(func() (Identity, error))()
+}
+
+// describeDevice returns the part of an identity that a device's content has no say in.
+func (v *view) describeDevice(number uint64) Identity {
+	known, disk := blockdev.Identify(number), blockdev.Whole(number)
+	name := deviceName(disk)
+	id := Identity{
+		Kind: Block, Boot: v.boot, Device: number, Sequence: known.Sequence, Start: known.Start,
+		Volatile: strings.HasPrefix(name, "zram") || strings.HasPrefix(name, "ram"),
+	}
+	switch {
+	case known.Serial != "":
+		id.Serial, id.SharedSerial = known.Serial, v.serials()[known.Serial] > 1
+	case strings.HasPrefix(name, "loop"):
+		id.Serial = loopSerial(disk)
+	default:
+		id.Serial = cmp.Or(attribute(disk, "dm/uuid"), attribute(disk, "md/uuid"))
+	}
+	id.Serial = strings.ToValidUTF8(id.Serial, "?") // it has to survive JSON
+	// Before Linux 5.15 there is no diskseq, but each attachment has a new sysfs directory.
+	if stat := new(unix.Stat_t); id.Sequence == "" && unix.Stat(sysfs(disk), stat) == nil {
+		id.Sequence = fmt.Sprint("sysfs-", stat.Ino)
+	}
+	if disk != number {
+		id.Disk, id.PartitionUUID = disk, partitionUUID(disk, number)
+	}
+	return id
+}
+
+// partitionUUID returns "" if the disk's partition table cannot be read.
+func partitionUUID(disk, partition uint64) string {
+	file := openNumber(disk)
+	if file == nil {
+		return ""
+	}
+	defer file.Close()
+	index, _ := strconv.Atoi(attribute(partition, "partition"))
+	uuid, _ := blockdev.PartitionUUID(blockdev.DirectReader{File: file}, deviceSize(disk), index)
+	return uuid
+}
+
+// loopSerial names the file behind a loop device, or returns "" if that is out of
+// sight. The inode alone would not do: a new file often gets that of the one it replaces.
+func loopSerial(number uint64) string {
+	status := loopStatus(number)
+	var stat unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, attribute(number, "loop/backing_file"), 0, unix.STATX_INO|unix.STATX_BTIME, &stat)
+	if err != nil || status == nil || stat.Ino != status.Inode || stat.Mask&unix.STATX_BTIME == 0 {
+		return ""
+	}
+	return fmt.Sprintf("loop-%d-%d.%09d+%d", stat.Ino, stat.Btime.Sec, stat.Btime.Nsec, status.Offset)
+}
+
+// loopStatus returns nil unless number is an attached loop device that can be opened.
+func loopStatus(number uint64) *unix.LoopInfo64 {
+	if attribute(number, "loop/backing_file") == "" {
+		return nil
+	}
+	file := openNumber(number)
+	if file == nil {
+		return nil
+	}
+	defer file.Close()
+	status, err := unix.IoctlLoopGetStatus64(int(file.Fd()))
+	if err != nil {
+		return nil
+	}
+	return status
+}
+
+// loopsByDevice returns the names of the loop devices that sit on other devices, by
+// the numbers of those. That is how a kubelet pins a raw block volume for a pod.
+func loopsByDevice() map[uint64]string {
+	loops := map[uint64]string{}
+	for _, number := range numbers("/sys/block/loop*") {
+		if status := loopStatus(number); status != nil && status.Rdevice != 0 {
+			loops[status.Rdevice] = deviceName(number)
+		}
+	}
+	return loops
+}
+
+// countSerials returns how many disks report each serial number.
+func countSerials() map[string]int {
+	counts := map[string]int{}
+	for _, number := range numbers("/sys/block/*") {
+		if attribute(number, "hidden") != "1" { // one path of a multipath NVMe namespace
+			counts[blockdev.Identify(number).Serial]++
+		}
+	}
+	return counts
+}
+
+// openNumber opens a device by its node in /dev. It returns nil where that is not
+// possible, as in a container without privileges.
+func openNumber(number uint64) *os.File {
+	path := "/dev/" + deviceName(number)
+	var stat unix.Stat_t
+	if unix.Stat(path, &stat) != nil || stat.Mode&unix.S_IFMT != unix.S_IFBLK || stat.Rdev != number {
+		return nil
+	}
+	file, _ := os.OpenFile(path, readFlags, 0)
+	return file
+}
+
+func sysfs(number uint64) string {
+	return fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(number), unix.Minor(number))
+}
+
+// deviceName returns the kernel's name of a device, which is its path below /dev.
+func deviceName(number uint64) string {
+	target, _ := os.Readlink(sysfs(number))
+	return strings.ReplaceAll(filepath.Base(target), "!", "/")
+}
+
+// deviceSize returns the size in bytes. sysfs counts 512-byte sectors on every device.
+func deviceSize(number uint64) int64 {
+	sectors, _ := strconv.ParseInt(attribute(number, "size"), 10, 64)
+	return sectors * 512
+}
+
+// partitions returns the numbers of a disk's partitions.
+func partitions(disk uint64) []uint64 {
+	return numbers(filepath.Join(sysfs(disk), strings.ReplaceAll(deviceName(disk), "/", "!")+"*"))
+}
+
+// numbers returns the numbers of the devices whose sysfs directories match a pattern.
+func numbers(pattern string) []uint64 {
+	dirs, _ := filepath.Glob(pattern) // our patterns are well-formed
+	var found []uint64
+	for _, dir := range dirs {
+		if number, ok := parseNumber(readLine(filepath.Join(dir, "dev"))); ok {
+			found = append(found, number)
+		}
+	}
+	return found
+}
+
+func attribute(number uint64, name string) string {
+	return readLine(filepath.Join(sysfs(number), name))
+}
+
+// readLine returns the content of a file of one line, or "" if it cannot be read.
+func readLine(path string) string {
+	text, _ := os.ReadFile(path)
+	return strings.TrimSpace(string(text))
+}

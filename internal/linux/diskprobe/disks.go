@@ -1,0 +1,97 @@
+package diskprobe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"slices"
+)
+
+// A DiskState says what a device is used for, as far as the machine alone can tell.
+type DiskState string
+
+// The states of a device. The first that applies is taken.
+const (
+	DiskSystem  DiskState = "system"
+	DiskInUse   DiskState = "in use"
+	DiskFailed  DiskState = "failed"
+	DiskForeign DiskState = "foreign data"
+	DiskFree    DiskState = "free"
+)
+
+// A Disk is a block device of the machine.
+type Disk struct {
+	Name     string // the kernel's, such as sdb1
+	Path     string
+	Size     int64 // bytes
+	Model    string
+	Parent   string // the Name of the disk that this is a partition of
+	Identity Identity
+	State    DiskState
+	Reason   string // for State, in words
+}
+
+// Disks returns the machine's disks and partitions by name, without empty drives and
+// unused loop devices. It opens none exclusively, so it disturbs nobody, and does not
+// notice a user that is in no table of the kernel's.
+func (inv *Inventory) Disks(ctx context.Context) ([]Disk, error) {
+	v := inv.newView()
+	if _, err := v.mounts(); err != nil {
+		return nil, err
+	}
+	if _, err := os.Stat("/sys/class/block"); err != nil {
+		return nil, err
+	}
+	devices := slices.DeleteFunc(numbers("/sys/class/block/*"), func(number uint64) bool { return deviceSize(number) == 0 })
+	disks := make([]Disk, len(devices))
+	staggered(len(devices), func(i int) {
+		number, name := devices[i], deviceName(devices[i])
+		listed := Disk{
+			Name: name, Path: "/dev/" + name, Size: deviceSize(number),
+			Model:    cmp.Or(attribute(number, "device/model"), attribute(number, "dm/name")),
+			Identity: Identity{Kind: Block, Device: number},
+		}
+		disk, err := within(ctx, &inv.calls, listed.Path, func() (Disk, error) { return v.examine(listed), nil }, nil)
+		if err != nil {
+			disk = listed
+			disk.State, disk.Reason = DiskFailed, err.Error()
+		}
+		disks[i] = disk
+	})
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	return disks, nil
+}
+
+// examine completes a Disk with what takes opening devices.
+func (v *view) examine(d Disk) Disk {
+	var findings Findings
+	h, err := v.open(d.Path)
+	if err == nil {
+		defer h.file.Close()
+		d.Identity = h.id
+		findings, err = content(h.file, h.id)
+	} else {
+		d.Identity = v.describeDevice(d.Identity.Device)
+	}
+	if d.Identity.Disk != 0 {
+		d.Parent = deviceName(d.Identity.Disk)
+	}
+	switch found := v.deviceHazards(d.Identity.Device); {
+	case found.has(SystemDisk):
+		d.State, d.Reason = DiskSystem, found[0].Detail
+	case found.has(InUse):
+		d.State, d.Reason = DiskInUse, found[0].Detail
+	case errors.Is(err, ErrReadOnly):
+		d.State, d.Reason = DiskForeign, err.Error()
+	case err != nil:
+		d.State, d.Reason = DiskFailed, err.Error()
+	case !findings.Empty:
+		d.State, d.Reason = DiskForeign, "it holds "+findings.Content
+	default:
+		d.State, d.Reason = DiskFree, "no signature, and zeros at both ends"
+	}
+	return d
+}

@@ -1,0 +1,122 @@
+package diskprobe
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+)
+
+// pseudoFilesystems are the kernel's interfaces, which store nobody's files.
+var pseudoFilesystems = []string{
+	"autofs", "binfmt_misc", "bpf", "cgroup", "cgroup2", "configfs", "debugfs", "devpts", "devtmpfs", "efivarfs", "fusectl",
+	"hugetlbfs", "mqueue", "nfsd", "proc", "pstore", "rpc_pipefs", "securityfs", "selinuxfs", "sysfs", "tracefs",
+}
+
+// openMount opens the directory that ref refers to, if it is a mount point in parent.
+func (v *view) openMount(parent, ref *os.File) (*handle, error) {
+	m, err := v.mountAt(parent, ref)
+	if err != nil {
+		return nil, err
+	}
+	if slices.Contains(pseudoFilesystems, m.fsType) {
+		return nil, fmt.Errorf("%w: %s is a pseudo filesystem", ErrUnsupported, m.fsType)
+	}
+	dir, err := openDirectory(ref, ".")
+	if err != nil {
+		return nil, err
+	}
+	var stat unix.Statfs_t
+	if err := unix.Fstatfs(int(dir.Fd()), &stat); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	id, err := v.identifyMount(dir, m, &stat)
+	if err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	return &handle{file: dir, id: id, mount: m, stamp: stampOf(dir, &stat)}, nil
+}
+
+func openDirectory(parent *os.File, name string) (*os.File, error) {
+	fd, err := unix.Openat(int(parent.Fd()), name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(fd), filepath.Join(parent.Name(), name)), nil
+}
+
+func (v *view) mountAt(parent, dir *os.File) (*mount, error) {
+	outer, outerErr := mounttree.MountID(parent)
+	id, err := mounttree.MountID(dir)
+	if err := errors.Join(outerErr, err); err != nil {
+		return nil, err
+	}
+	if id != outer {
+		table, err := v.current.get() // dir is open, so its ID cannot go to another mount
+		if err != nil {
+			return nil, err
+		}
+		if m := table.byID[id]; m != nil {
+			return m, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: mount a filesystem on it (a container needs mountPropagation HostToContainer to see that)", ErrNotMountPoint)
+}
+
+func (v *view) identifyMount(dir *os.File, m *mount, stat *unix.Statfs_t) (Identity, error) {
+	switch {
+	case stat.Blocks == 0:
+		return Identity{}, ErrNoCapacity
+	case stat.Flags&unix.ST_RDONLY != 0:
+		return Identity{}, ErrReadOnly
+	}
+	id, err := v.backingDevice(m.device())
+	if err != nil {
+		return Identity{}, err
+	}
+	id.Kind, id.Size = Filesystem, int64(stat.Blocks)*stat.Bsize
+	id.Boot, id.Superblock = v.boot, m.superblock
+	id.FSType, id.Root = escape(m.fsType), escape(m.root)
+	id.Volatile = id.Volatile || m.fsType == "tmpfs"
+	id.FilesystemUUID = mountedUUID(dir, m.fsType)
+	switch m.fsType {
+	case "ext2", "ext3", "ext4", "btrfs", "tmpfs", "zfs": // others derive it from the device number
+		if stat.Fsid != (unix.Fsid{}) {
+			id.FSID = fmt.Sprintf("%08x%08x", uint32(stat.Fsid.Val[0]), uint32(stat.Fsid.Val[1]))
+		}
+	case "nfs", "nfs4", "cifs", "ceph", "virtiofs", "9p":
+		id.FSID = escape(m.source)
+	}
+	return id, nil
+}
+
+// escape returns a field of the mount table in a form that survives JSON. It is a copy,
+// so that an identity does not keep the text of the whole table alive.
+func escape(field string) string { return strings.Clone((&url.URL{Path: field}).EscapedPath()) }
+
+// mountedUUID asks a mounted filesystem for its UUID, and returns "" if it does not tell.
+func mountedUUID(dir *os.File, fsType string) string {
+	var request, offset uintptr
+	switch fsType {
+	case "xfs":
+		request, offset = 0x80705864, 64 // XFS_IOC_FSGEOMETRY_V1
+	case "btrfs":
+		request, offset = 0x8400941f, 16 // BTRFS_IOC_FS_INFO
+	default:
+		request, offset = 0x80111500, 1 // FS_IOC_GETFSUUID, since Linux 6.9
+	}
+	var answer [1024]byte
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, dir.Fd(), request, uintptr(unsafe.Pointer(&answer))); errno != 0 {
+		return ""
+	}
+	return blockdev.FormatUUID(answer[offset : offset+16])
+}

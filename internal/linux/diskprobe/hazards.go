@@ -1,0 +1,186 @@
+package diskprobe
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
+)
+
+// ErrUnsafe is matched by the error for a volume with a hazard that was not allowed.
+var ErrUnsafe = errors.New("not safe to offer or wipe")
+
+// A HazardKind is a reason to keep away from a volume.
+type HazardKind string
+
+// The kinds of hazards.
+const (
+	// InUse is a device that is mounted, swapped to or part of another, or any volume
+	// that a pod or another cleaner has, or that holds the running system.
+	InUse HazardKind = "inUse"
+	// NestedMount is a mount point with another mount inside it.
+	NestedMount HazardKind = "nestedMount"
+	// SystemDisk is a volume that shares a disk with the operating system.
+	SystemDisk HazardKind = "systemDisk"
+	// MountedElsewhere is a mount point that is, whole or in part, mounted at another
+	// place too. A directory above it may be: that is how one disk is divided.
+	MountedElsewhere HazardKind = "mountedElsewhere"
+)
+
+// Allowable reports whether a configuration may accept hazards of this kind.
+func (k HazardKind) Allowable() bool { return k == SystemDisk || k == MountedElsewhere }
+
+// A Hazard is one reason to keep away from one volume.
+type Hazard struct {
+	Kind   HazardKind
+	Detail string // for people, such as "mounted on /srv"
+}
+
+type hazards []Hazard
+
+func (hs *hazards) addf(kind HazardKind, format string, args ...any) {
+	if h := (Hazard{kind, fmt.Sprintf(format, args...)}); !slices.Contains(*hs, h) {
+		*hs = append(*hs, h)
+	}
+}
+
+func (hs *hazards) has(kind HazardKind) bool {
+	return slices.ContainsFunc(*hs, func(h Hazard) bool { return h.Kind == kind })
+}
+
+// Check returns an error that matches ErrUnsafe and names the hazards, unless each of
+// them is allowable and its kind is in allow.
+func (f Findings) Check(allow []HazardKind) error {
+	const most = 5 // the text goes into events
+	var reasons []string
+	for _, h := range f.Hazards {
+		switch {
+		case !h.Kind.Allowable():
+			reasons = append(reasons, h.Detail)
+		case !slices.Contains(allow, h.Kind):
+			reasons = append(reasons, fmt.Sprintf("%s (if that is intended, allow %s in its class)", h.Detail, h.Kind))
+		}
+	}
+	if len(reasons) == 0 {
+		return nil
+	}
+	if len(reasons) > most {
+		reasons = append(reasons[:most], fmt.Sprintf("and %d more", len(reasons)-most))
+	}
+	return fmt.Errorf("%w: %s", ErrUnsafe, strings.Join(reasons, "; "))
+}
+
+// hazards returns what the kernel's tables have against a volume.
+func (v *view) hazards(h *handle) (hazards, error) {
+	if _, err := v.mounts(); err != nil {
+		return nil, err
+	}
+	if h.id.Kind == Block {
+		return v.deviceHazards(h.id.Device), nil
+	}
+	found := mountHazards(h.mount, v.tables())
+	if !found.has(SystemDisk) {
+		found = append(found, v.systemHazard(h.id.Device)...)
+	}
+	return found, nil
+}
+
+func mountHazards(m *mount, tables []*mountTable) hazards {
+	var found hazards
+	for _, child := range m.children {
+		found.addf(NestedMount, "%q is mounted inside it", child.point)
+	}
+	for _, table := range tables {
+		system := table.systemMounts()
+		for _, other := range table.bySuperblock[m.superblock] {
+			inside := contains(m.root, other.root)
+			switch {
+			case slices.Contains(system, other) && inside:
+				found.addf(InUse, "it holds the system's %s", other.point)
+			case slices.Contains(system, other):
+				found.addf(SystemDisk, "on the same filesystem as %s", other.point)
+			case !inside || other.location() == m.location():
+			case other.forPod():
+				found.addf(InUse, "mounted for a pod on %q", other.point)
+			default:
+				found.addf(MountedElsewhere, "also mounted on %q", other.point)
+			}
+		}
+	}
+	return found
+}
+
+func (v *view) deviceHazards(number uint64) hazards {
+	found := v.systemHazard(number)
+	swaps, _ := os.ReadFile("/proc/swaps") // absent from a kernel that cannot swap
+	related := append(partitions(number), number)
+	if disk := blockdev.Whole(number); disk != number {
+		related = append(related, disk)
+	}
+	for _, device := range related {
+		name := deviceName(device)
+		for _, table := range v.tables() {
+			for _, m := range table.all {
+				switch {
+				case m.device() == device:
+					found.addf(InUse, "%s is mounted on %q", name, m.point)
+				case m.fsType == "devtmpfs" && m.root == "/"+name && m.forPod():
+					found.addf(InUse, "%s is mapped for a pod on %q", name, m.point)
+				}
+			}
+		}
+		for _, holder := range numbers(sysfs(device) + "/holders/*") {
+			found.addf(InUse, "%s is part of %s", name, deviceName(holder))
+		}
+		if loop, ok := v.loops()[device]; ok {
+			found.addf(InUse, "%s is behind %s, as when a pod has it", name, loop)
+		}
+		if strings.Contains(string(swaps), "\n/dev/"+name+" ") {
+			found.addf(InUse, "%s is swap space", name)
+		}
+	}
+	return found
+}
+
+func (v *view) systemHazard(number uint64) hazards {
+	var found hazards
+	for _, disk := range disksUnder(number) {
+		if point, ok := v.system()[disk]; ok {
+			found.addf(SystemDisk, "on %s, the disk that holds %s", deviceName(disk), point)
+		}
+	}
+	return found
+}
+
+// systemDisks returns the disks of the operating system, each with a mount point on it.
+func (v *view) systemDisks() map[uint64]string {
+	disks := map[uint64]string{}
+	for _, table := range v.tables() {
+		for _, m := range slices.Backward(table.systemMounts()) { // so that "/" wins
+			for _, disk := range disksUnder(m.device()) {
+				disks[disk] = m.point
+			}
+		}
+	}
+	return disks
+}
+
+// disksUnder returns the whole disks that a device is stored on, through partitions,
+// LVM, RAID and encryption.
+func disksUnder(number uint64) []uint64 {
+	if number == 0 {
+		return nil
+	}
+	whole := blockdev.Whole(number)
+	var disks []uint64
+	for _, member := range numbers(sysfs(whole) + "/slaves/*") {
+		disks = append(disks, disksUnder(member)...)
+	}
+	if len(disks) == 0 {
+		return []uint64{whole}
+	}
+	return disks
+}

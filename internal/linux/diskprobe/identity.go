@@ -1,0 +1,174 @@
+package diskprobe
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Annotation is the key under which a PersistentVolume has its Identity.
+const Annotation = "holdfast.dev/identity"
+
+// An Identity is the evidence by which a volume is recognized. It holds no kernel
+// name such as sdb, because those change. What could not be found out is zero.
+type Identity struct {
+	Kind Kind  `json:"kind"`
+	Size int64 `json:"size"` // bytes
+	// Volatile says that the data is in memory (tmpfs, zram) and ends with the volume.
+	Volatile bool `json:"volatile,omitempty"`
+
+	// These hold until the machine restarts. Numbers are as stat(2) has them; the
+	// device of a Filesystem is the one that it is on.
+	Boot       string `json:"boot,omitempty"`
+	Device     uint64 `json:"device,omitempty"`
+	Disk       uint64 `json:"disk,omitempty"`       // that Device is a partition of
+	Sequence   string `json:"sequence,omitempty"`   // unique to one attachment of the disk
+	Superblock uint64 `json:"superblock,omitempty"` // the filesystem's number in the mount table
+
+	// Serial is the disk's WWN or serial number, the UUID of a device-mapper or md
+	// device, or the inode and birth time of a loop device's file.
+	Serial string `json:"serial,omitempty"`
+	// SharedSerial says that another disk of the machine reports the same Serial.
+	SharedSerial  bool   `json:"sharedSerial,omitempty"`
+	Start         string `json:"start,omitempty"` // of a partition, in sectors
+	PartitionUUID string `json:"partitionUUID,omitempty"`
+
+	// FilesystemUUID is, for Block, that of whatever the tenant has put on the device.
+	FilesystemUUID string `json:"filesystemUUID,omitempty"`
+	FSType         string `json:"fsType,omitempty"`
+	FSID           string `json:"fsID,omitempty"` // from statfs(2), or a network filesystem's source
+	Root           string `json:"root,omitempty"` // the mounted directory within its filesystem, escaped as in a URL
+}
+
+// A Match is the outcome of comparing identities.
+type Match int
+
+// The outcomes. Only Same permits a write.
+const (
+	Unknown Match = iota // the evidence is missing, or contradicts itself
+	Same
+	Different
+)
+
+func (m Match) String() string { return [...]string{"unknown", "same", "different"}[m] }
+
+// Compare tells whether now is the volume that id was recorded of. Size does not
+// count, since volumes grow.
+func (id Identity) Compare(now Identity) Match {
+	switch {
+	case id.Kind == "" || now.Kind == "":
+		return Unknown
+	case id.Kind != now.Kind || id.Volatile != now.Volatile:
+		return Different
+	case id.Kind == Block:
+		return id.compareDevice(now)
+	}
+	return id.compareMount(now)
+}
+
+func (id Identity) compareDevice(now Identity) Match {
+	// Tenants and cleaners change the filesystem UUID, so it can speak for a match but
+	// never against one. And UUIDs are copied along with a disk.
+	sameUUID := agree(id.PartitionUUID, now.PartitionUUID) || agree(id.FilesystemUUID, now.FilesystemUUID)
+	switch {
+	case id.Start != now.Start || conflict(id.PartitionUUID, now.PartitionUUID):
+		return Different
+	case conflict(id.Serial, now.Serial) && sameUUID:
+		return Unknown // migrated, or somebody's backup
+	case conflict(id.Serial, now.Serial):
+		return Different
+	case agree(id.Boot, now.Boot) && agree(id.Sequence, now.Sequence):
+		return Same
+	case agree(id.Serial, now.Serial) && !id.SharedSerial && !now.SharedSerial:
+		return Same
+	case id.Volatile:
+		return Different
+	case sameUUID && conflict(id.Boot, now.Boot):
+		return Same
+	}
+	return Unknown
+}
+
+func (id Identity) compareMount(now Identity) Match {
+	switch {
+	case id.Root != now.Root || conflict(id.FilesystemUUID, now.FilesystemUUID) || conflict(id.FSID, now.FSID):
+		return Different
+	case agree(id.FilesystemUUID, now.FilesystemUUID) || agree(id.FSID, now.FSID):
+		if conflict(id.Serial, now.Serial) && id.FSType != "btrfs" { // which names any one of its devices
+			return Unknown // migrated, or somebody's backup
+		}
+		return Same
+	case id.FSType != now.FSType:
+		return Different
+	case agree(id.Boot, now.Boot) && id.Superblock == now.Superblock && id.Sequence == now.Sequence:
+		return Same
+	case id.Volatile:
+		return Different
+	}
+	return Unknown
+}
+
+func agree(a, b string) bool    { return a != "" && a == b }
+func conflict(a, b string) bool { return a != "" && b != "" && a != b }
+
+// Overlaps reports whether two volumes that are both present share storage: one
+// device by two names or two paths, a disk and its partition, a device and a mount
+// of it, or a mounted directory and one inside it.
+func (id Identity) Overlaps(other Identity) bool {
+	if id.Kind == Filesystem && other.Kind == Filesystem {
+		return id.Superblock == other.Superblock && (contains(id.Root, other.Root) || contains(other.Root, id.Root))
+	}
+	if id.Device == 0 || other.Device == 0 {
+		return false
+	}
+	return id.Device == other.Device || id.Disk == other.Device || id.Device == other.Disk ||
+		agree(id.Serial, other.Serial) && !conflict(id.Start, other.Start)
+}
+
+// contains reports whether path is dir or beneath it.
+func contains(dir, path string) bool {
+	rest, ok := strings.CutPrefix(path, dir)
+	return ok && (rest == "" || rest[0] == '/' || dir == "/")
+}
+
+// String returns the identity as JSON, for ParseIdentity.
+func (id Identity) String() string {
+	text, _ := json.Marshal(id) // strings and numbers always encode
+	return string(text)
+}
+
+// ParseIdentity reads what String wrote. It ignores fields that a later version added.
+func ParseIdentity(text string) (Identity, error) {
+	var id Identity
+	if err := json.Unmarshal([]byte(text), &id); err != nil {
+		return Identity{}, fmt.Errorf("parse volume identity: %w", err)
+	}
+	if id.Kind != Block && id.Kind != Filesystem {
+		return Identity{}, fmt.Errorf("parse volume identity: kind is %q, want %s or %s", id.Kind, Block, Filesystem)
+	}
+	return id, nil
+}
+
+// Describe returns the identity in words, for events and errors.
+func (id Identity) Describe() string {
+	what := fmt.Sprintf("device %d:%d", unix.Major(id.Device), unix.Minor(id.Device))
+	if id.Kind == Filesystem {
+		what = id.FSType + " filesystem"
+	}
+	facts := []string{fmt.Sprint(id.Size, " bytes")}
+	add := func(name, value string) {
+		if value != "" {
+			facts = append(facts, name+" "+value)
+		}
+	}
+	add("serial", id.Serial)
+	add("partition UUID", id.PartitionUUID)
+	add("filesystem UUID", id.FilesystemUUID)
+	if id.FilesystemUUID == "" {
+		add("filesystem ID", id.FSID)
+	}
+	add("directory", strings.TrimSuffix(id.Root, "/"))
+	return what + " (" + strings.Join(facts, ", ") + ")"
+}

@@ -1,0 +1,91 @@
+package diskprobe
+
+import "testing"
+
+func TestCompare(t *testing.T) {
+	type change func(*Identity)
+	with := func(id Identity, changes ...change) Identity {
+		for _, change := range changes {
+			change(&id)
+		}
+		return id
+	}
+	var (
+		reboot change = func(id *Identity) { id.Boot = "second" }
+		replug change = func(id *Identity) { id.Device, id.Superblock, id.Sequence = 9, 9, "9" }
+		grow   change = func(id *Identity) { id.Size *= 2 }
+		shared change = func(id *Identity) { id.SharedSerial = true }
+		inRAM  change = func(id *Identity) { id.Volatile = true }
+	)
+	serial := func(s string) change { return func(id *Identity) { id.Serial = s } }
+	uuid := func(s string) change { return func(id *Identity) { id.FilesystemUUID = s } }
+	partition := func(start, uuid string) change {
+		return func(id *Identity) { id.Start, id.PartitionUUID = start, uuid }
+	}
+
+	bare := Identity{Kind: Block, Size: 100, Boot: "first", Device: 1, Sequence: "1"}
+	disk := with(bare, serial("A"))
+	fuse := Identity{Kind: Filesystem, Size: 100, Boot: "first", Superblock: 1, FSType: "fuse", Root: "/"}
+	mounted := with(fuse, serial("A"), uuid("u"), func(id *Identity) { id.FSType, id.FSID = "ext4", "f" })
+	for _, tc := range []struct {
+		name     string
+		recorded Identity
+		changes  []change
+		want     Match
+	}{
+		{"nothing recorded", Identity{}, nil, Unknown},
+		{"grown", bare, []change{grow}, Same},
+		{"wiped", with(bare, uuid("u")), []change{uuid("")}, Same},
+		{"formatted anew", with(disk, uuid("u")), []change{reboot, uuid("v")}, Same},
+		{"renamed", disk, []change{replug}, Same},
+		{"renamed by a reboot", disk, []change{reboot, replug}, Same},
+		{"replaced under the same name", disk, []change{reboot, serial("B")}, Different},
+		{"replaced by a clone", with(disk, uuid("u")), []change{replug, serial("B")}, Unknown},
+		{"no serial, same number after a reboot", bare, []change{reboot}, Unknown},
+		{"no serial, same filesystem after a reboot", with(bare, uuid("u")), []change{reboot, replug}, Same},
+		{"no serial, same partition after a reboot", with(bare, partition("8", "p")), []change{reboot, replug}, Same},
+		{"no serial, perhaps a clone", with(bare, uuid("u")), []change{replug}, Unknown},
+		{"one of two with one serial", disk, []change{replug, shared}, Unknown},
+		{"a twin was plugged in", disk, []change{shared}, Same},
+		{"another partition", with(disk, partition("8", "")), []change{partition("16", "")}, Different},
+		{"partitioned anew", with(disk, partition("8", "p")), []change{partition("8", "q")}, Different},
+		{"a partition of it", disk, []change{partition("8", "p")}, Different},
+		{"zram after a reboot", with(bare, inRAM), []change{reboot}, Different},
+		{"mount in place of a device", disk, []change{func(id *Identity) { *id = mounted }}, Different},
+		{"mount after a reboot", mounted, []change{reboot, replug, grow}, Same},
+		{"mount under an older kernel", mounted, []change{reboot, uuid("")}, Same},
+		{"mount formatted anew", mounted, []change{uuid("v")}, Different},
+		{"mount of a clone", mounted, []change{replug, serial("B")}, Unknown},
+		{"mount of another directory", mounted, []change{func(id *Identity) { id.Root = "/a" }}, Different},
+		{"mount without UUID", fuse, nil, Same},
+		{"mount without UUID after a reboot", fuse, []change{reboot}, Unknown},
+		{"tmpfs without UUID after a reboot", with(fuse, inRAM), []change{reboot}, Different},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			if got := tc.recorded.Compare(with(tc.recorded, tc.changes...)); got != tc.want {
+				t.Errorf("got %v, want %v", got, tc.want)
+			}
+		})
+	}
+}
+
+func FuzzParseIdentity(f *testing.F) {
+	f.Add(Identity{Kind: Block, Size: 1, Device: 1 << 60, Serial: `a"b`}.String(), `{"kind":"Filesystem","root":"/","later":1}`)
+	f.Add(`{}`, `{"kind":"Block"`)
+	f.Fuzz(func(t *testing.T, first, second string) {
+		a, errA := ParseIdentity(first)
+		b, errB := ParseIdentity(second)
+		if errA != nil || errB != nil {
+			if a.Compare(b) != Unknown {
+				t.Error("an unreadable identity proves something")
+			}
+			return
+		}
+		if again, err := ParseIdentity(a.String()); again != a || err != nil {
+			t.Errorf("round trip: got %v, %v, want %v", again, err, a)
+		}
+		if a.Overlaps(b) != b.Overlaps(a) {
+			t.Errorf("Overlaps depends on the order of %v and %v", a, b)
+		}
+	})
+}

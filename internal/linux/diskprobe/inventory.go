@@ -1,0 +1,248 @@
+// Package diskprobe tells what the entries of a discovery folder are, whether one
+// is still the volume that it was, and whether it is safe to offer or to wipe.
+//
+// There are three depths of looking:
+//
+//   - Scan and Inspect find kind, size and identity. They disturb nobody, so they
+//     may be repeated on volumes that are in use.
+//   - Probe also finds hazards and content. It is for a volume about to be offered.
+//   - Acquire opens a volume exclusively and repeats the checks through the open
+//     descriptor. It is the only way to a descriptor that can be written to.
+//
+// The package reads /proc, /sys and the volumes, and writes nothing. In a container
+// it needs the host's /dev; it sees the host's mounts only if it shares the host's
+// PID namespace. The kernel refuses the exclusive open of a mounted device either way.
+//
+// An Inventory may be used by any goroutine. A system call on a dead disk cannot be
+// interrupted, so the goroutine that makes it may outlive its caller; while it does,
+// no other is started for the same path.
+package diskprobe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
+)
+
+// The reasons why an entry is no usable volume, as Entry.Err matches them. One that
+// is missing, or a dangling link, matches fs.ErrNotExist.
+var (
+	ErrNotMountPoint = errors.New("not a mount point")
+	ErrUnsupported   = errors.New("not a volume")
+	ErrNoCapacity    = errors.New("its size is zero")
+	ErrReadOnly      = errors.New("it is read-only")
+	ErrBadName       = errors.New("the name is not valid UTF-8, which the path of a PersistentVolume must be")
+	ErrTimeout       = errors.New("it does not answer")
+)
+
+// A Kind says what an entry is, in the words of a PersistentVolume's volumeMode.
+type Kind string
+
+// The kinds of entries.
+const (
+	Block      Kind = "Block"      // a block device, or a link to one
+	Filesystem Kind = "Filesystem" // a mount point
+)
+
+// An Entry is one name in a discovery folder.
+type Entry struct {
+	Name     string
+	Path     string
+	Kind     Kind
+	Size     int64 // bytes: of the device, or of the whole filesystem
+	Identity Identity
+	// Err says why the entry is no usable volume. Only Name and Path are set with it.
+	Err error
+}
+
+// Overlaps reports whether two entries share storage; see Identity.Overlaps.
+func (e Entry) Overlaps(other Entry) bool { return e.Identity.Overlaps(other.Identity) }
+
+// An Inventory looks at the volumes of this machine.
+type Inventory struct {
+	calls, rechecks calls
+	scans           sync.Map // folder to the []*stampedEntry of its last scan
+	mounts          mountCache
+	// last is the view of the latest Scan or Inspect. Probe shares it, so that a
+	// thousand new volumes do not read the same tables a thousand times.
+	last atomic.Pointer[view]
+}
+
+// New returns an Inventory that waits five seconds for a volume to answer.
+func New() *Inventory {
+	inv := &Inventory{calls: calls{timeout: 5 * time.Second}, rechecks: calls{timeout: time.Second}}
+	inv.refresh()
+	return inv
+}
+
+func (inv *Inventory) refresh() *view {
+	v := inv.newView()
+	inv.last.Store(v)
+	return v
+}
+
+// Scan returns the entries of dir whose names match, sorted by name. A nil match
+// takes all. The error is that of the folder itself, or of ctx.
+func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name string) bool) ([]Entry, error) {
+	listing, err := within(ctx, &inv.calls, dir, func() ([]os.DirEntry, error) { return os.ReadDir(dir) }, nil)
+	if err != nil {
+		return nil, fmt.Errorf("list %s: %w", dir, err)
+	}
+	listing = slices.DeleteFunc(listing, func(e os.DirEntry) bool { return match != nil && !match(e.Name()) })
+	v := inv.refresh()
+	unchanged, scan := inv.unchanged(ctx, v, dir), make([]*stampedEntry, len(listing))
+	var changed []int
+	for i, e := range listing {
+		if scan[i] = unchanged[e.Name()]; scan[i] == nil {
+			changed = append(changed, i)
+		}
+	}
+	staggered(len(changed), func(n int) {
+		i := changed[n]
+		scan[i] = inv.inspect(ctx, v, filepath.Join(dir, listing[i].Name()))
+	})
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	inv.scans.Store(dir, scan)
+	entries := make([]Entry, len(scan))
+	for i, e := range scan {
+		entries[i] = e.Entry
+	}
+	return entries, nil
+}
+
+// Inspect returns the entry at path.
+func (inv *Inventory) Inspect(ctx context.Context, path string) Entry {
+	return inv.inspect(ctx, inv.refresh(), filepath.Clean(path)).Entry
+}
+
+func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampedEntry {
+	e := &stampedEntry{Entry: Entry{Name: filepath.Base(path), Path: path}}
+	h, err := within(ctx, &inv.calls, v.key(path), func() (*handle, error) {
+		if !utf8.ValidString(path) {
+			return nil, fmt.Errorf("%w: rename it", ErrBadName)
+		}
+		h, err := v.open(path)
+		if err != nil {
+			return nil, err
+		}
+		return h, h.file.Close()
+	}, nil)
+	if err != nil {
+		e.Err = fmt.Errorf("%q: %w", path, err)
+		return e
+	}
+	e.Kind, e.Size, e.Identity, e.stamp = h.id.Kind, h.id.Size, h.id, h.stamp
+	return e
+}
+
+// A view is what the kernel's tables say at about one moment. Each is read when it
+// is first needed.
+type view struct {
+	boot       string
+	current    *mountCache
+	mounts     func() (*mountTable, error)
+	hostMounts func() *mountTable // nil unless they are visible and not our own
+	serials    func() map[string]int
+	loops      func() map[uint64]string
+	system     func() map[uint64]string
+	backing    sync.Map // device number to func() (Identity, error); see backingDevice
+}
+
+func (inv *Inventory) newView() *view {
+	v := &view{
+		boot:       readLine("/proc/sys/kernel/random/boot_id"),
+		mounts:     sync.OnceValues(inv.mounts.get),
+		current:    &inv.mounts,
+		hostMounts: sync.OnceValue(hostMounts),
+		serials:    sync.OnceValue(countSerials),
+		loops:      sync.OnceValue(loopsByDevice),
+	}
+	v.system = sync.OnceValue(v.systemDisks)
+	return v
+}
+
+// key names what a call for path would hang on, so that a healthy filesystem is not
+// blamed for the dead one that was mounted there before.
+func (v *view) key(path string) string {
+	if table, err := v.mounts(); err == nil && table.byPoint[path] != nil {
+		return fmt.Sprint(path, "\x00", table.byPoint[path].id)
+	}
+	return path
+}
+
+// A handle is a volume that is open for reading.
+type handle struct {
+	file *os.File
+	id   Identity
+
+	// Of a Filesystem only.
+	mount *mount
+	stamp stamp
+}
+
+// open opens and identifies the entry at path. It begins with O_PATH, because really
+// opening a FIFO blocks and opening a character device may do anything.
+func (v *view) open(path string) (*handle, error) {
+	dir, err := unix.Open(filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	parent := os.NewFile(uintptr(dir), filepath.Dir(path))
+	defer parent.Close()
+
+	ref, fileType, err := openPath(parent, path, unix.O_NOFOLLOW)
+	link := fileType == unix.S_IFLNK
+	if link {
+		ref.Close()
+		if ref, fileType, err = openPath(parent, path, 0); err != nil {
+			return nil, fmt.Errorf("follow the link (a container needs the host's /dev): %w", err)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer ref.Close()
+	switch {
+	case fileType == unix.S_IFBLK:
+		return v.openDevice(ref)
+	case fileType != unix.S_IFDIR:
+		return nil, fmt.Errorf("%w: neither a directory nor a block device", ErrUnsupported)
+	case link:
+		return nil, fmt.Errorf("%w: a link to a directory is not followed; use a bind mount", ErrUnsupported)
+	}
+	return v.openMount(parent, ref)
+}
+
+// openPath returns an O_PATH descriptor of the last element of path, which is in
+// parent, and its file type (S_IFMT).
+func openPath(parent *os.File, path string, flags int) (*os.File, uint32, error) {
+	fd, err := unix.Openat(int(parent.Fd()), filepath.Base(path), flags|unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, 0, err
+	}
+	var stat unix.Stat_t
+	if err := unix.Fstat(fd, &stat); err != nil {
+		return nil, 0, errors.Join(err, unix.Close(fd))
+	}
+	return os.NewFile(uintptr(fd), path), stat.Mode & unix.S_IFMT, nil
+}
+
+// reopen opens what file refers to, wherever its path leads by now.
+func reopen(file *os.File, flags int) (*os.File, error) {
+	fd, err := unix.Open(fmt.Sprint("/proc/self/fd/", file.Fd()), flags|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(fd), file.Name()), nil
+}

@@ -1,0 +1,86 @@
+package diskprobe
+
+import (
+	"context"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// A stamp changes whenever a mount point is unmounted, replaced, resized or made
+// read-only. Taking one costs two system calls, an inspection twenty, and nearly every
+// scan finds nearly every mount as it was. Probe and Acquire never rely on stamps.
+type stamp struct {
+	mount, device, inode uint64
+	born                 unix.StatxTimestamp // the three above are all reused
+	fsid                 unix.Fsid
+	blocks               uint64
+	flags                int64
+}
+
+func newStamp(stat *unix.Statx_t, fs *unix.Statfs_t) stamp {
+	if stat.Mask&stampMask != stampMask {
+		return stamp{}
+	}
+	return stamp{stat.Mnt_id, unix.Mkdev(stat.Dev_major, stat.Dev_minor), stat.Ino, stat.Btime, fs.Fsid, fs.Blocks, fs.Flags}
+}
+
+const stampMask = unix.STATX_MNT_ID | unix.STATX_INO | unix.STATX_BTIME
+
+// stampAt returns the zero stamp on any error, and where the kernel tells too little.
+func stampAt(path string) stamp {
+	var stat unix.Statx_t
+	var fs unix.Statfs_t
+	if unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, stampMask, &stat) != nil || unix.Statfs(path, &fs) != nil {
+		return stamp{}
+	}
+	return newStamp(&stat, &fs)
+}
+
+// stampOf is stampAt for an open directory whose filesystem was just measured.
+func stampOf(dir *os.File, fs *unix.Statfs_t) stamp {
+	var stat unix.Statx_t
+	if unix.Statx(int(dir.Fd()), "", unix.AT_EMPTY_PATH, stampMask, &stat) != nil {
+		return stamp{}
+	}
+	return newStamp(&stat, fs)
+}
+
+// A stampedEntry is an entry with the stamp that it had when it was inspected.
+type stampedEntry struct {
+	Entry
+	stamp stamp
+}
+
+// unchanged returns, by name, the mount points of the last scan of dir that need no new
+// inspection. If one of them hangs it returns none, and the inspections find out which.
+func (inv *Inventory) unchanged(ctx context.Context, v *view, dir string) map[string]*stampedEntry {
+	value, _ := inv.scans.Load(dir)
+	last, _ := value.([]*stampedEntry)
+	same, _ := within(ctx, &inv.rechecks, dir, func() (map[string]*stampedEntry, error) {
+		same := make(map[string]*stampedEntry, len(last))
+		for _, e := range last {
+			if v.confirms(e) {
+				same[e.Name] = e
+			}
+		}
+		return same, nil
+	}, nil)
+	return same
+}
+
+func (v *view) confirms(e *stampedEntry) bool {
+	if e.stamp == (stamp{}) || stampAt(e.Path) != e.stamp {
+		return false
+	}
+	id := &e.Identity
+	device, err := v.backingDevice(id.Device)
+	if err != nil || device.Sequence != id.Sequence || device.Serial != id.Serial || device.SharedSerial != id.SharedSerial {
+		return false
+	}
+	if id.Root == "/" {
+		return true
+	}
+	table, err := v.mounts() // the source of a bind mount can be renamed or deleted
+	return err == nil && table.byID[e.stamp.mount] != nil && escape(table.byID[e.stamp.mount].root) == id.Root
+}

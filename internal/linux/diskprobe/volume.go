@@ -1,0 +1,144 @@
+package diskprobe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// ErrReplaced is matched by the error for a volume that is not provably the expected one.
+var ErrReplaced = errors.New("not the volume that was recorded")
+
+var errBusy = errors.New("held by another program, or mounted in another namespace")
+
+// A Volume is a device or a mount point that its holder alone may clean. It is for
+// one goroutine at a time.
+type Volume struct {
+	// File is the device, opened with O_EXCL and O_DIRECT, or the mounted directory.
+	File *os.File
+	// Identity is what the volume was when it was acquired.
+	Identity Identity
+
+	lock *os.File // keeps other cleaners out, also while File is closed
+}
+
+// Acquire opens the volume at path for writing. The error matches ErrReplaced unless
+// what it opened is the Same as want, and ErrUnsafe if that has a hazard that is not
+// allowed or somebody else holds it. The caller must Release the volume.
+func (inv *Inventory) Acquire(ctx context.Context, path string, want Identity, allow []HazardKind) (*Volume, error) {
+	path = filepath.Clean(path)
+	volume, err := within(ctx, &inv.calls, inv.last.Load().key(path), func() (*Volume, error) {
+		return inv.newView().acquire(ctx, path, want, allow)
+	}, (*Volume).Release)
+	if err != nil {
+		return nil, fmt.Errorf("%q: %w", path, err)
+	}
+	return volume, nil
+}
+
+func (v *view) acquire(ctx context.Context, path string, want Identity, allow []HazardKind) (*Volume, error) {
+	h, err := v.open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer h.file.Close()
+	if err := expect(want, h.id); err != nil {
+		return nil, err
+	}
+	found, err := v.hazards(h)
+	if err != nil {
+		return nil, err
+	}
+	if err := (Findings{Hazards: found}).Check(allow); err != nil {
+		return nil, err
+	}
+	volume, err := h.claim(ctx, unix.O_RDWR, time.Second)
+	if errors.Is(err, errBusy) {
+		return nil, fmt.Errorf("%w: %w", ErrUnsafe, err)
+	}
+	return volume, err
+}
+
+func expect(want, got Identity) error {
+	switch want.Compare(got) {
+	case Same:
+		return nil
+	case Different:
+		return fmt.Errorf("%w: it is %s, not %s", ErrReplaced, got.Describe(), want.Describe())
+	default:
+		return fmt.Errorf("%w, as far as can be proven: it is %s, and was %s", ErrReplaced, got.Describe(), want.Describe())
+	}
+}
+
+// claim takes the volume, or returns errBusy when patience runs out. Some holders go
+// within moments: a probe, a killed command, a child of ours between fork and exec.
+func (h *handle) claim(ctx context.Context, access int, patience time.Duration) (*Volume, error) {
+	for wait := time.Millisecond; ; wait *= 2 {
+		volume := &Volume{Identity: h.id}
+		err := volume.take(h.file, access)
+		if err == nil {
+			return volume, nil
+		}
+		volume.Release()
+		if !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.EAGAIN) {
+			return nil, fmt.Errorf("open it exclusively: %w", err)
+		}
+		if wait > patience {
+			return nil, errBusy
+		}
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(wait):
+		}
+	}
+}
+
+// take locks and opens what file refers to. access is O_RDONLY or O_RDWR.
+func (v *Volume) take(file *os.File, access int) (err error) {
+	if v.Identity.Kind == Filesystem {
+		if v.lock, err = openDirectory(file, "."); err != nil {
+			return err
+		}
+		if v.File, err = openDirectory(file, "."); err != nil {
+			return err
+		}
+		return unix.Flock(int(v.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+	}
+	if v.lock, err = reopen(file, access); err != nil {
+		return err
+	}
+	// Not flock(2): udev and "wipefs --lock" take that on devices themselves.
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	if access == unix.O_RDONLY {
+		lock.Type = unix.F_RDLCK
+	}
+	if err := unix.FcntlFlock(v.lock.Fd(), unix.F_OFD_SETLK, &lock); err != nil {
+		return err
+	}
+	v.File, err = reopen(file, access|unix.O_EXCL|unix.O_DIRECT)
+	return err
+}
+
+// Content returns what the volume holds now. The findings have no hazards.
+func (v *Volume) Content() (Findings, error) { return content(v.File, v.Identity) }
+
+// Yield closes File for the sake of a program that wants the exclusive open itself, as
+// mkfs does. It returns another descriptor of the volume, which Release closes. While
+// any process that inherited that one lives, the volume cannot be acquired again.
+func (v *Volume) Yield() *os.File {
+	v.File.Close()
+	return v.lock
+}
+
+// Release gives the volume up. Whoever wrote to it must have synced it. Releasing it
+// again does nothing.
+func (v *Volume) Release() {
+	v.File.Close()
+	v.lock.Close()
+}

@@ -1,0 +1,130 @@
+// Package discoverer scans the discovery directories into the volume cache:
+// whenever the machine or the configuration changes, and once a period for what
+// the kernel does not announce. It decides nothing.
+package discoverer
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// Config is what a Discoverer needs. All fields are required.
+type Config struct {
+	Cache     *volumecache.Cache
+	Inventory *diskprobe.Inventory
+	// Settings returns the configuration in force.
+	Settings func() *settings.Settings
+	// Acquire makes this the only provisioner of the state directory and of dirs.
+	Acquire func(dirs ...string) error
+	// Reserved is the name of an entry that is never a volume.
+	Reserved string
+	// Watch is told the directories whose changes are to ring Changed.
+	Watch   func(dirs []string)
+	Changed notify.Bell
+	Period  time.Duration
+	// Warn reports a problem of the node.
+	Warn func(reason, message string)
+}
+
+// longestRest bounds the pause between two scans while changes keep coming.
+const longestRest = 50 * time.Millisecond
+
+// A Discoverer keeps the machine's side of a cache current.
+type Discoverer struct {
+	cfg     Config
+	scanned chan struct{} // closed by Run
+}
+
+// New returns a discoverer.
+func New(cfg Config) *Discoverer {
+	return &Discoverer{cfg: cfg, scanned: make(chan struct{})}
+}
+
+// Scanned is closed after the first scan.
+func (d *Discoverer) Scanned() <-chan struct{} { return d.scanned }
+
+// Run scans until ctx is done.
+func (d *Discoverer) Run(ctx context.Context) error {
+	// The state directory has the records of classes that are no longer configured.
+	if err := d.cfg.Acquire(); err != nil {
+		d.cfg.Warn(lifecycle.ReasonClassFailed, err.Error())
+	}
+	if d.scan(ctx); ctx.Err() != nil {
+		return nil
+	}
+	close(d.scanned)
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-d.cfg.Changed:
+		case <-time.After(d.cfg.Period):
+		}
+		start := time.Now()
+		d.scan(ctx)
+		// Every pod that starts changes the mount table: do not scan back to back.
+		retry.Sleep(ctx, min(time.Since(start), longestRest))
+	}
+}
+
+func (d *Discoverer) scan(ctx context.Context) {
+	last := d.cfg.Cache.Scan()
+	scan := &volumecache.Scan{
+		Settings: d.cfg.Settings(),
+		Entries:  make(map[string]*volumecache.Entry, len(last.Entries)),
+		Failed:   map[string]error{},
+	}
+	if scan.Settings != last.Settings {
+		var dirs []string
+		for _, class := range scan.Settings.StorageClassMap {
+			dirs = append(dirs, class.MountDir)
+		}
+		d.cfg.Watch(dirs)
+	}
+	for _, name := range scan.Settings.ClassNames() {
+		err := d.scanClass(ctx, scan, name)
+		if ctx.Err() != nil {
+			return // what is missing from this scan has not vanished
+		}
+		if err == nil {
+			continue
+		}
+		err = fmt.Errorf("class %q: %w", name, err)
+		if scan.Failed[name] = err; err.Error() != fmt.Sprint(last.Failed[name]) {
+			d.cfg.Warn(lifecycle.ReasonClassFailed, err.Error())
+		}
+	}
+	d.cfg.Cache.SetScan(scan)
+}
+
+// scanClass adds the entries of a class. An entry that several classes select
+// goes to the first that can use it.
+func (d *Discoverer) scanClass(ctx context.Context, scan *volumecache.Scan, name string) error {
+	class := scan.Settings.StorageClassMap[name]
+	entries, err := d.cfg.Inventory.Scan(ctx, class.MountDir, func(entry string) bool {
+		return entry != d.cfg.Reserved && class.Matches(entry)
+	})
+	if err != nil {
+		return err
+	}
+	// After the scan, which has a deadline and so shows that the directory answers.
+	if err := d.cfg.Acquire(class.MountDir); err != nil {
+		return err
+	}
+	for _, e := range entries {
+		path := filepath.Join(class.HostDir, e.Name)
+		if first := scan.Entries[path]; first == nil || !scan.Settings.StorageClassMap[first.Class].Accepts(e.Kind) {
+			scan.Entries[path] = &volumecache.Entry{Entry: e, Class: name}
+		}
+	}
+	return nil
+}

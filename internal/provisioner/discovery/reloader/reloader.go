@@ -1,0 +1,82 @@
+// Package reloader keeps the provisioner's settings in step with their directory.
+// A configuration that is not valid is reported, and the last good one stays.
+package reloader
+
+import (
+	"context"
+	"log/slog"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// Config is what a Reloader needs. All fields are required.
+type Config struct {
+	Dir    string
+	Period time.Duration
+	// Changed is called after the settings were replaced. It must not block.
+	Changed func()
+	// Warn reports a problem of the node.
+	Warn func(reason, message string)
+	// Valid is set to 0 while the directory is refused, else to 1.
+	Valid prometheus.Gauge
+	Log   *slog.Logger
+}
+
+// A Reloader holds the settings in force.
+type Reloader struct {
+	cfg      Config
+	current  atomic.Pointer[settings.Settings]
+	reported []string
+}
+
+// New loads the settings, and fails if they are not valid.
+func New(cfg Config) (*Reloader, error) {
+	s, _, err := settings.Load(cfg.Dir) // Run reports the warnings
+	if err != nil {
+		return nil, err
+	}
+	r := &Reloader{cfg: cfg}
+	r.current.Store(s)
+	return r, nil
+}
+
+// Settings returns the same pointer for as long as nothing changes. It is safe
+// for concurrent use.
+func (r *Reloader) Settings() *settings.Settings { return r.current.Load() }
+
+// Run reads the directory once a period until ctx is done.
+func (r *Reloader) Run(ctx context.Context) error {
+	for {
+		r.reload()
+		if !retry.Sleep(ctx, r.cfg.Period) {
+			return nil
+		}
+	}
+}
+
+func (r *Reloader) reload() {
+	s, problems, err := settings.Load(r.cfg.Dir)
+	valid := 1.0
+	if err != nil {
+		valid, problems = 0, []string{"the last valid configuration stays in force: " + err.Error()}
+	} else if !reflect.DeepEqual(s, r.Settings()) {
+		r.current.Store(s)
+		r.cfg.Log.Info("configuration reloaded", "folder", r.cfg.Dir)
+		r.cfg.Changed()
+	}
+	r.cfg.Valid.Set(valid)
+	for _, problem := range problems {
+		if !slices.Contains(r.reported, problem) {
+			r.cfg.Warn(lifecycle.ReasonBadConfig, problem)
+		}
+	}
+	r.reported = problems
+}

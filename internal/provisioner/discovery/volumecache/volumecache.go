@@ -1,0 +1,260 @@
+// Package volumecache holds what was last seen of a node's local volumes: their
+// PVs and StorageClasses, which the populator writes, and the entries of the
+// discovery directories, which the discoverer writes. Volumes go by host path.
+//
+// A Cache is safe for concurrent use. What it is given and what it returns is
+// shared, and must not be modified.
+package volumecache
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// A Scan is the result of one pass over all discovery directories.
+type Scan struct {
+	// Settings are those that the pass was made with.
+	Settings *settings.Settings
+	// Entries are by host path.
+	Entries map[string]*Entry
+	// Failed says by class why its directory is missing from Entries.
+	Failed map[string]error
+}
+
+// An Entry is an entry of a discovery directory, with the class that selects it.
+type Entry struct {
+	diskprobe.Entry
+	Class string
+}
+
+func (e *Entry) equal(o *Entry) bool {
+	return o != nil && e.Class == o.Class && e.Size == o.Size && e.Identity == o.Identity &&
+		(e.Err == nil && o.Err == nil || fmt.Sprint(e.Err) == fmt.Sprint(o.Err))
+}
+
+// A Cache remembers which paths have changed, for one consumer.
+type Cache struct {
+	bell notify.Bell
+
+	mu        sync.Mutex // guards the fields below
+	node      *v1.Node
+	scan      *Scan
+	pvs       map[string][]*v1.PersistentVolume // by path; a slice is replaced, never modified
+	deleted   map[string][]*v1.PersistentVolume // final states, by path
+	annotated map[types.UID]*annotatedPV
+	classes   map[string]*storagev1.StorageClass
+	changed   sets.Set[string]
+}
+
+type annotatedPV struct {
+	pv       *v1.PersistentVolume
+	identity diskprobe.Identity
+}
+
+// New returns an empty cache.
+func New() *Cache {
+	return &Cache{
+		bell:      notify.NewBell(),
+		scan:      &Scan{},
+		pvs:       map[string][]*v1.PersistentVolume{},
+		deleted:   map[string][]*v1.PersistentVolume{},
+		classes:   map[string]*storagev1.StorageClass{},
+		annotated: map[types.UID]*annotatedPV{},
+		changed:   sets.New[string](),
+	}
+}
+
+// Changed receives when TakeChanged has something to return.
+func (c *Cache) Changed() <-chan struct{} { return c.bell }
+
+// HasChanged reports whether TakeChanged has something to return.
+func (c *Cache) HasChanged() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.changed) > 0
+}
+
+// TakeChanged returns the paths that have changed since the last call, sorted.
+func (c *Cache) TakeChanged() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer clear(c.changed)
+	return sets.List(c.changed)
+}
+
+// Touch marks a path as changed.
+func (c *Cache) Touch(path string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.touchLocked(path)
+}
+
+// TouchAll marks every path as changed.
+func (c *Cache) TouchAll() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.touchAllLocked()
+}
+
+func (c *Cache) touchLocked(path string) {
+	c.changed.Insert(path)
+	c.bell.Ring()
+}
+
+func (c *Cache) touchAllLocked() {
+	c.changed.Insert(slices.Collect(maps.Keys(c.pvs))...)
+	c.changed.Insert(slices.Collect(maps.Keys(c.scan.Entries))...)
+	c.bell.Ring()
+}
+
+// SetNode stores the Node.
+func (c *Cache) SetNode(node *v1.Node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.node = node
+}
+
+// Node returns the Node, or nil before the populator has read it.
+func (c *Cache) Node() *v1.Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.node
+}
+
+// SetScan replaces the last scan.
+func (c *Cache) SetScan(scan *Scan) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old := c.scan
+	c.scan = scan
+	for path, e := range old.Entries {
+		if !e.equal(scan.Entries[path]) {
+			c.touchLocked(path)
+		}
+	}
+	for path := range scan.Entries {
+		if old.Entries[path] == nil {
+			c.touchLocked(path)
+		}
+	}
+	if old.Settings != scan.Settings {
+		c.touchAllLocked()
+	}
+}
+
+// Scan returns the last scan. Before the first, its Settings are nil.
+func (c *Cache) Scan() *Scan {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.scan
+}
+
+// SetStorageClass stores a StorageClass; nil removes it.
+func (c *Cache) SetStorageClass(name string, sc *storagev1.StorageClass) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.classes[name] = sc; sc == nil {
+		delete(c.classes, name)
+	}
+	for path, e := range c.scan.Entries {
+		if e.Class == name {
+			c.touchLocked(path)
+		}
+	}
+}
+
+// StorageClass returns a StorageClass, or nil.
+func (c *Cache) StorageClass(name string) *storagev1.StorageClass {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.classes[name]
+}
+
+// ReplacePVs replaces all PVs. Those that go this way leave no final state.
+func (c *Cache) ReplacePVs(pvs []*v1.PersistentVolume) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.touchAllLocked()
+	clear(c.pvs)
+	clear(c.annotated)
+	for _, pv := range pvs {
+		c.setLocked(pv)
+	}
+}
+
+// SetPV adds or updates a local PV.
+func (c *Cache) SetPV(pv *v1.PersistentVolume) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.setLocked(pv)
+}
+
+func (c *Cache) setLocked(pv *v1.PersistentVolume) {
+	path := localpv.Path(pv)
+	remove(c.pvs, pv)
+	c.pvs[path] = append(c.pvs[path], pv)
+	delete(c.annotated, pv.UID)
+	if id, err := diskprobe.ParseIdentity(pv.Annotations[localpv.AnnIdentity]); err == nil {
+		c.annotated[pv.UID] = &annotatedPV{pv, id}
+	}
+	c.touchLocked(path)
+}
+
+// DeletePV removes a PV, and keeps its final state until ForgetDeleted.
+func (c *Cache) DeletePV(last *v1.PersistentVolume) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	path := localpv.Path(last)
+	remove(c.pvs, last)
+	delete(c.annotated, last.UID)
+	c.deleted[path] = append(c.deleted[path], last)
+	c.touchLocked(path)
+}
+
+// ForgetDeleted drops final states that PVsAt returned.
+func (c *Cache) ForgetDeleted(pvs []*v1.PersistentVolume) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, pv := range pvs {
+		remove(c.deleted, pv)
+	}
+}
+
+// PVsAt returns the PVs that have a path, and the final states of those that had it.
+func (c *Cache) PVsAt(path string) (live, deleted []*v1.PersistentVolume) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.pvs[path], c.deleted[path]
+}
+
+// PVsWith returns the PVs whose annotation says that they are the volume id.
+func (c *Cache) PVsWith(id diskprobe.Identity) (pvs []*v1.PersistentVolume) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, a := range c.annotated {
+		if a.identity.Compare(id) == diskprobe.Same {
+			pvs = append(pvs, a.pv)
+		}
+	}
+	return pvs
+}
+
+func remove(byPath map[string][]*v1.PersistentVolume, pv *v1.PersistentVolume) {
+	path := localpv.Path(pv)
+	byPath[path] = slices.DeleteFunc(slices.Clone(byPath[path]), func(o *v1.PersistentVolume) bool { return o.UID == pv.UID })
+	if len(byPath[path]) == 0 {
+		delete(byPath, path)
+	}
+}

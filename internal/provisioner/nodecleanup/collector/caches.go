@@ -1,0 +1,61 @@
+package collector
+
+import (
+	"errors"
+	"maps"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	coreinformers "k8s.io/client-go/informers/core/v1"
+	"k8s.io/client-go/metadata/metadatainformer"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+)
+
+var nodesResource = v1.SchemeGroupVersion.WithResource("nodes")
+
+// caches are the cluster as it was last seen.
+type caches struct {
+	nodes, volumes cache.SharedIndexInformer
+}
+
+// newCaches returns informers that ring changed when a node comes, goes, is
+// relabelled or is resynced. Changes of volumes wait for the next interval.
+func (c *Collector) newCaches(changed notify.Bell) (*caches, error) {
+	seen := &caches{
+		nodes:   metadatainformer.NewFilteredMetadataInformer(c.cfg.Metadata, nodesResource, "", c.cfg.Resync, nil, nil).Informer(),
+		volumes: coreinformers.NewPersistentVolumeInformer(c.cfg.Client, c.cfg.Resync, nil),
+	}
+	_, err := seen.nodes.AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc:    func(any) { changed.Ring() },
+		DeleteFunc: func(any) { changed.Ring() },
+		UpdateFunc: func(before, after any) {
+			if before == after || !maps.Equal(before.(metav1.Object).GetLabels(), after.(metav1.Object).GetLabels()) {
+				changed.Ring()
+			}
+		},
+	})
+	return seen, errors.Join(err, seen.nodes.SetTransform(trim), seen.volumes.SetTransform(trim))
+}
+
+// trim drops the bulk of an object, which no decision reads.
+func trim(object any) (any, error) {
+	if o, ok := object.(metav1.Object); ok {
+		o.SetManagedFields(nil)
+	}
+	return object, nil
+}
+
+func (c *caches) nodeSet() nodeSet {
+	return newNodeSet(list[*metav1.PartialObjectMetadata](c.nodes))
+}
+
+func list[T any](informer cache.SharedIndexInformer) []T {
+	objects := informer.GetStore().List()
+	typed := make([]T, len(objects))
+	for i, object := range objects {
+		typed[i] = object.(T)
+	}
+	return typed
+}

@@ -1,0 +1,302 @@
+// Package ledger keeps the records of volumes on the node's disk, one file each,
+// and keeps a second provisioner out of the directories that they are about.
+//
+// Records are not kept in the API, because they have to outlive a PV that is
+// deleted by hand, and because upstream's RBAC does not allow changing a PV. They
+// go to a state directory or, without one, into the discovery directory, which is
+// the only durable place that upstream's DaemonSet has.
+//
+// A Ledger is safe for concurrent use, but each record has one writer at a time.
+package ledger
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+)
+
+// Subdir holds the records in a state directory or a discovery directory.
+const Subdir = ".holdfast"
+
+const (
+	version     = 1
+	maxFileSize = 1 << 20 // bytes
+)
+
+// ErrLocked is returned when another provisioner has a directory.
+var ErrLocked = errors.New("another provisioner on this node uses it; this one takes over when that one stops")
+
+// stored is the content of a file.
+type stored struct {
+	Version int `json:"version"`
+	// Generation counts the saves. It tells the newer of two copies, which a
+	// crash leaves when a record moves to another directory.
+	Generation int64 `json:"generation"`
+	lifecycle.Record
+
+	file string
+}
+
+// A Ledger is the records of all directories that it has acquired.
+type Ledger struct {
+	stateDir string
+
+	acquiring sync.Mutex // guards locks
+	locks     []filelock.Lock
+
+	mu      sync.RWMutex // guards records
+	records map[string]*stored
+}
+
+// New returns a ledger that writes to stateDir, which may be empty.
+func New(stateDir string) *Ledger {
+	return &Ledger{stateDir: stateDir, records: map[string]*stored{}}
+}
+
+// HasState reports whether records were ever written to the state directory.
+func (l *Ledger) HasState() bool {
+	_, err := os.Stat(filepath.Join(l.stateDir, Subdir))
+	return l.stateDir != "" && err == nil
+}
+
+// Acquire locks the state directory and the given discovery directories until
+// Close, and loads their records. It does nothing for those that it has already.
+// Errors match ErrLocked, or fs.ErrNotExist for a missing directory.
+func (l *Ledger) Acquire(dirs ...string) error {
+	l.acquiring.Lock()
+	defer l.acquiring.Unlock()
+	if l.stateDir != "" {
+		if err := os.MkdirAll(l.stateDir, 0o700); err != nil {
+			return fmt.Errorf("make the state directory: %w", err)
+		}
+		dirs = append([]string{l.stateDir}, dirs...)
+	}
+	for _, dir := range dirs {
+		if err := l.acquireLocked(dir); err != nil {
+			return fmt.Errorf("acquire %s: %w", dir, err)
+		}
+	}
+	return nil
+}
+
+func (l *Ledger) acquireLocked(dir string) error {
+	f, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	// Not by name: a directory may have two, or be replaced under one.
+	if slices.ContainsFunc(l.locks, func(held filelock.Lock) bool { return sameFile(held.File, f) }) {
+		return f.Close()
+	}
+	lock, err := filelock.Take(f)
+	if errors.Is(err, filelock.ErrHeld) {
+		return ErrLocked
+	}
+	if err != nil {
+		return err
+	}
+	if err := l.load(filepath.Join(dir, Subdir)); err != nil {
+		return errors.Join(err, lock.Close())
+	}
+	l.locks = append(l.locks, lock)
+	return nil
+}
+
+func sameFile(a, b *os.File) bool {
+	infoA, errA := a.Stat()
+	infoB, errB := b.Stat()
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+// Close releases the directories.
+func (l *Ledger) Close() (err error) {
+	l.acquiring.Lock()
+	defer l.acquiring.Unlock()
+	for _, lock := range l.locks {
+		err = errors.Join(err, lock.Close())
+	}
+	l.locks = nil
+	return err
+}
+
+// load takes all the records of dir, or none.
+func (l *Ledger) load(dir string) error {
+	if err := checkPrivate(dir); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	var loaded []*stored
+	for _, f := range files {
+		id, ok := strings.CutSuffix(f.Name(), ".json")
+		if !ok {
+			continue // a write that was cut short
+		}
+		file := filepath.Join(dir, f.Name())
+		data, _, err := regularfile.ReadAll(file, maxFileSize)
+		if err != nil {
+			return err
+		}
+		s, err := decode(data)
+		if err != nil {
+			return fmt.Errorf("record %s: %w; if you remove it, its volume counts as new", file, err)
+		}
+		s.ID, s.file = id, file
+		loaded = append(loaded, s)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range loaded {
+		older := cmp.Or(l.records[s.ID], &stored{})
+		if older.Generation > s.Generation {
+			s, older = older, s
+		}
+		l.records[s.ID] = s
+		err = errors.Join(err, s.supersede(older))
+	}
+	return err
+}
+
+func decode(data []byte) (*stored, error) {
+	var s stored
+	if err := json.Unmarshal(data, &s); err != nil {
+		return nil, err
+	}
+	if s.Version != version {
+		return nil, fmt.Errorf("has version %d, not %d: run the release that wrote it", s.Version, version)
+	}
+	switch s.Phase {
+	case lifecycle.PhaseClean, lifecycle.PhaseOffered, lifecycle.PhaseUsed, lifecycle.PhaseWiping, lifecycle.PhaseWiped, lifecycle.PhaseUnsure:
+		return &s, nil
+	}
+	return nil, fmt.Errorf("unknown phase %q", s.Phase)
+}
+
+// checkPrivate refuses a directory that others can write to: a record can order
+// a wipe, and names the command for it.
+func checkPrivate(dir string) error {
+	info, err := os.Lstat(dir)
+	if err != nil {
+		return err
+	}
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	if !ok || !info.IsDir() || int(stat.Uid) != os.Geteuid() || info.Mode()&0o022 != 0 {
+		return fmt.Errorf("%s must be a directory that only user %d can write to", dir, os.Geteuid())
+	}
+	return nil
+}
+
+// makePrivate makes dir, durably, unless it exists.
+func makePrivate(dir string) error {
+	if err := os.Mkdir(dir, 0o700); errors.Is(err, fs.ErrExist) {
+		return checkPrivate(dir)
+	} else if err != nil {
+		return err
+	}
+	parent, err := os.Open(filepath.Dir(dir))
+	if err != nil {
+		return err
+	}
+	return errors.Join(parent.Sync(), parent.Close())
+}
+
+// Select returns the records that match, by ID. match must neither keep nor
+// modify its argument.
+func (l *Ledger) Select(match func(*lifecycle.Record) bool) (records []lifecycle.Record) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	for _, s := range l.records {
+		if match(&s.Record) {
+			records = append(records, s.Record)
+		}
+	}
+	slices.SortFunc(records, func(a, b lifecycle.Record) int { return cmp.Compare(a.ID, b.ID) })
+	return records
+}
+
+// Save writes r and returns it with its ID. Once it has returned without an
+// error, the record survives a power cut.
+func (l *Ledger) Save(r lifecycle.Record) (lifecycle.Record, error) {
+	if r.ID == "" {
+		r.ID = rand.Text()
+	}
+	old := l.get(r.ID)
+	dir := filepath.Join(cmp.Or(l.stateDir, r.Class.MountDir), Subdir)
+	s := &stored{Version: version, Generation: old.Generation + 1, Record: r, file: filepath.Join(dir, r.ID+".json")}
+	if err := s.write(); err != nil {
+		// Only the cause: the name of the temporary file differs every time.
+		if errno, ok := errors.AsType[syscall.Errno](err); ok {
+			err = errno
+		}
+		return r, fmt.Errorf("record the volume's state in %s (--state-dir sets the place): %w", dir, err)
+	}
+	l.mu.Lock()
+	l.records[r.ID] = s
+	l.mu.Unlock()
+	return r, s.supersede(old)
+}
+
+// supersede removes an older copy of s, provided that s is in another file.
+func (s *stored) supersede(old *stored) error {
+	if old.file == "" || old.file == s.file {
+		return nil
+	}
+	mine, err := os.Stat(s.file)
+	if other, _ := os.Stat(old.file); err != nil || os.SameFile(mine, other) {
+		return nil
+	}
+	return remove(old.file)
+}
+
+func (s *stored) write() error {
+	data, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	if err := makePrivate(filepath.Dir(s.file)); err != nil {
+		return err
+	}
+	return atomicfile.Write(s.file, data, 0o600)
+}
+
+// Delete removes a record, if it exists.
+func (l *Ledger) Delete(id string) error {
+	if err := remove(l.get(id).file); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.records, id)
+	return nil
+}
+
+func (l *Ledger) get(id string) *stored {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return cmp.Or(l.records[id], &stored{})
+}
+
+func remove(file string) error {
+	if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("remove a record: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,90 @@
+// Package nodetaint removes the taint that keeps pods off a new node until its
+// volumes are offered. It does so once: a taint that is put back later stays.
+package nodetaint
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+const (
+	firstPause     = 50 * time.Millisecond
+	longestPause   = 5 * time.Second
+	requestTimeout = 30 * time.Second
+)
+
+// Config is what a Remover needs. All fields are required.
+type Config struct {
+	Nodes    typedv1.NodeInterface
+	NodeName string
+	// Settings returns the configuration in force; Reloaded rings when it changes.
+	Settings func() *settings.Settings
+	Reloaded notify.Bell
+	// Settled reports whether the volumes of all classes in the settings are offered.
+	Settled func(*settings.Settings) bool
+	Log     *slog.Logger
+}
+
+// A Remover removes the taint of one node.
+type Remover struct{ cfg Config }
+
+// New returns a remover.
+func New(cfg Config) *Remover { return &Remover{cfg} }
+
+// Run works until ctx is done.
+func (r *Remover) Run(ctx context.Context) error {
+	var removed string // the key
+	for tries := 1; ; tries++ {
+		var again <-chan time.Time
+		s := r.cfg.Settings()
+		if key := s.ProvisionerNotReadyNodeTaintKey; s.RemoveNodeNotReadyTaint && key != removed {
+			again = time.After(retry.Pause(tries, firstPause, longestPause))
+			if r.cfg.Settled(s) {
+				if err := r.remove(ctx, key); err == nil {
+					removed = key
+				} else if ctx.Err() == nil {
+					r.cfg.Log.Warn("cannot remove the not-ready taint", "err", err)
+				}
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-again:
+		case <-r.cfg.Reloaded:
+			tries = 0
+		}
+	}
+}
+
+// remove uses update, as upstream's RBAC has no patch. The resource version keeps
+// it from undoing anybody else's change.
+func (r *Remover) remove(ctx context.Context, key string) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	node, err := r.cfg.Nodes.Get(ctx, r.cfg.NodeName, metav1.GetOptions{})
+	if err != nil {
+		return fmt.Errorf("get the Node: %w", err)
+	}
+	ours := func(t v1.Taint) bool { return t.Key == key }
+	if !slices.ContainsFunc(node.Spec.Taints, ours) {
+		return nil
+	}
+	node.Spec.Taints = slices.DeleteFunc(node.Spec.Taints, ours)
+	if _, err := r.cfg.Nodes.Update(ctx, node, metav1.UpdateOptions{}); err != nil {
+		return fmt.Errorf("update the Node: %w", err)
+	}
+	r.cfg.Log.Info("not-ready taint removed", "node", node.Name)
+	return nil
+}

@@ -1,0 +1,54 @@
+package instance
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+)
+
+// ErrRunning is returned by Lock when another process runs the instance.
+var ErrRunning = errors.New("already running")
+
+// Lock takes the instance for this process until it ends, however it ends, or
+// until the returned release is called.
+func (in *Instance) Lock() (release func() error, err error) {
+	path := in.Path("up.lock")
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("lock the instance: %w", err)
+	}
+	lock, err := filelock.Take(f)
+	if errors.Is(err, filelock.ErrHeld) {
+		return nil, fmt.Errorf("%s: %w as process %s (see \"holdfast status --root-dir %s\")", in.Root, ErrRunning, in.holder(), in.Root)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("lock the instance: %w", err)
+	}
+	err = f.Truncate(0)
+	if err == nil {
+		_, err = fmt.Fprintf(f, "%d\n", os.Getpid())
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("write %s: %w", path, err), lock.Close())
+	}
+	return lock.Close, nil
+}
+
+// Running reports whether a process holds the instance, and which.
+func (in *Instance) Running() (pid string, running bool) {
+	if filelock.Held(in.Path("up.lock")) {
+		return in.holder(), true
+	}
+	return "", false
+}
+
+func (in *Instance) holder() string {
+	data, err := os.ReadFile(in.Path("up.lock"))
+	if err != nil || len(data) == 0 {
+		return "unknown"
+	}
+	return strings.TrimSpace(string(data))
+}

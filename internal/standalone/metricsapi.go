@@ -1,0 +1,46 @@
+package standalone
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/fields"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
+)
+
+// prepareMetricsAPI makes the metrics server a part of the embedded API. Its resolution is
+// that of a cluster with the usual manifests.
+func (n *node) prepareMetricsAPI() (err error) {
+	kubelet := n.api.KubeletClientConfig()
+	n.metricsAPI, err = metricsserver.NewPipeline(metricsserver.PipelineConfig{
+		API: n.api.AdminConfig(),
+		Kubelets: nodeclient.Config{
+			REST: kubelet, CertFile: kubelet.CertFile, KeyFile: kubelet.KeyFile,
+			Port: n.kubeletPort(), AddressTypes: []corev1.NodeAddressType{corev1.NodeInternalIP},
+		},
+		Nodes:      inventory.Selection{Fields: fields.OneTermEqualSelector("metadata.name", n.cfg.NodeName)},
+		Resolution: 15 * time.Second, Timeout: 10 * time.Second, VolumeResolution: 30 * time.Second,
+		Registry: n.metrics, Log: n.log.With("part", "metrics"),
+	})
+	if err != nil {
+		return fmt.Errorf("metrics API: %w", err)
+	}
+	n.api.Extend(n.metricsAPI.API)
+	return n.metrics.Register(n.metricsAPI.StorageSeries)
+}
+
+// runMetricsAPI collects once the kubelet is there: until then the Node is the last run's,
+// and says that it is ready.
+func (n *node) runMetricsAPI(ctx context.Context) error {
+	select {
+	case <-n.kubelet.Ready():
+		return n.metricsAPI.Run(ctx)
+	case <-ctx.Done():
+		return nil
+	}
+}

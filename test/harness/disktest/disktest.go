@@ -1,0 +1,226 @@
+// Package disktest makes real block devices and mounts for tests, and does to them what
+// happens to disks. All of it needs root, and is undone when the test ends.
+package disktest
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+// A Device is a loop device. It is for one goroutine at a time.
+type Device struct {
+	Path    string // in /dev; empty while detached
+	Backing string // the file that holds its bytes
+
+	t testing.TB
+}
+
+// Loop returns a loop device of size bytes, all zero.
+func Loop(t testing.TB, size int64) *Device {
+	t.Helper()
+	return LoopIn(t, t.TempDir(), size)
+}
+
+// LoopIn is Loop with the backing file in dir. On ramfs such a device cannot discard.
+func LoopIn(t testing.TB, dir string, size int64) *Device {
+	t.Helper()
+	testenv.Need(t, "root", "loop")
+	file, err := os.CreateTemp(dir, "disk-*.img")
+	must(t, err)
+	must(t, errors.Join(file.Truncate(size), file.Close()))
+	d := &Device{Backing: file.Name(), t: t}
+	d.Reattach()
+	t.Cleanup(d.Detach)
+	return d
+}
+
+// Reattach attaches the same bytes under another name, as a reboot may.
+func (d *Device) Reattach() {
+	d.t.Helper()
+	path := Run(d.t, "losetup", "--find", "--show", "--partscan", d.Backing)
+	d.Detach()
+	d.Path = path
+}
+
+// Detach takes the device away as soon as nobody has it open. Its name may then go to
+// anybody's device, so remove the links to it first.
+func (d *Device) Detach() {
+	d.t.Helper()
+	if d.Path != "" {
+		Run(d.t, "losetup", "--detach", d.Path)
+		d.Path = ""
+	}
+}
+
+// Grow sets the size in bytes. It also shrinks a device, and mends a broken one.
+func (d *Device) Grow(size int64) {
+	d.t.Helper()
+	must(d.t, os.Truncate(d.Backing, size))
+	Run(d.t, "losetup", "--set-capacity", d.Path)
+}
+
+// Break loses the device's bytes, and makes reading them fail with EIO.
+func (d *Device) Break() {
+	d.t.Helper()
+	must(d.t, os.Truncate(d.Backing, 0))
+}
+
+// Partition tells the kernel of a partition, from start for size bytes, and returns its
+// path. It writes no partition table.
+func (d *Device) Partition(number int, start, size int64) string {
+	d.t.Helper()
+	Run(d.t, "addpart", d.Path, fmt.Sprint(number), fmt.Sprint(start/512), fmt.Sprint(size/512))
+	return fmt.Sprint(d.Path, "p", number)
+}
+
+// Zram sets up an unused zram device with size bytes, and returns its path. A machine
+// may have only one, so it waits for other tests to give theirs back.
+func Zram(t testing.TB, size int64) string {
+	t.Helper()
+	testenv.Need(t, "root")
+	dirs, err := filepath.Glob("/sys/block/zram*")
+	must(t, err)
+	var dir string
+	err = whileBusy(func() error {
+		err := os.ErrNotExist
+		for _, dir = range dirs {
+			// The kernel answers EBUSY for a device that has a size, and so may have data.
+			if err = os.WriteFile(dir+"/disksize", fmt.Append(nil, size), 0); err == nil {
+				break
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatalf("no unused zram device (modprobe zram): %v", err)
+	}
+	t.Cleanup(func() { must(t, whileBusy(func() error { return os.WriteFile(dir+"/reset", []byte("1"), 0) })) })
+	return "/dev/" + filepath.Base(dir)
+}
+
+// Mkfs makes a filesystem on a device. XFS needs 300 MiB, btrfs 110 MiB.
+func Mkfs(t testing.TB, fsType, device string) {
+	t.Helper()
+	testenv.Need(t, "mkfs."+fsType)
+	flags := "-qf"
+	if strings.HasPrefix(fsType, "ext") {
+		flags = "-qF"
+	}
+	Run(t, "mkfs."+fsType, flags, device)
+}
+
+// Mount mounts source on dir, which it creates.
+func Mount(t testing.TB, source, dir, fsType string) {
+	t.Helper()
+	mount(t, source, dir, fsType, 0, "")
+}
+
+// Tmpfs mounts a tmpfs of 64 MiB on dir, which it creates.
+func Tmpfs(t testing.TB, dir string) {
+	t.Helper()
+	mount(t, "tmpfs", dir, "tmpfs", 0, "size=64m")
+}
+
+// MountTmpfs is Tmpfs for a caller that unmounts a directory above dir in the end.
+func MountTmpfs(dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	return unix.Mount("tmpfs", dir, "tmpfs", 0, "size=64m")
+}
+
+// Bind mounts the directory source on dir. It creates both.
+func Bind(t testing.TB, source, dir string) {
+	t.Helper()
+	must(t, os.MkdirAll(source, 0o755))
+	mount(t, source, dir, "", unix.MS_BIND, "")
+}
+
+func mount(t testing.TB, source, dir, fsType string, flags uintptr, options string) {
+	t.Helper()
+	testenv.Need(t, "root")
+	must(t, os.MkdirAll(dir, 0o755))
+	if err := whileBusy(func() error { return unix.Mount(source, dir, fsType, flags, options) }); err != nil {
+		t.Fatalf("mount %s on %s: %v", source, dir, err)
+	}
+	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) }) // unless the test did
+}
+
+// Unmount unmounts dir as soon as nobody is looking at it.
+func Unmount(t testing.TB, dir string) {
+	t.Helper()
+	if err := whileBusy(func() error { return unix.Unmount(dir, 0) }); err != nil {
+		t.Fatalf("unmount %s: %v", dir, err)
+	}
+}
+
+// Link makes link lead to target, in one step also if it led elsewhere.
+func Link(t testing.TB, target, link string) {
+	t.Helper()
+	// Made outside of the link's folder, where it could be discovered.
+	staged := filepath.Dir(link) + ".link"
+	must(t, os.Symlink(target, staged))
+	must(t, os.Rename(staged, link))
+}
+
+// Fill creates a file that takes all the space of its filesystem, which must be small.
+func Fill(t testing.TB, path string) {
+	t.Helper()
+	var stat unix.Statfs_t
+	must(t, unix.Statfs(filepath.Dir(path), &stat))
+	if int64(stat.Blocks)*stat.Bsize > 1<<30 {
+		t.Fatalf("%s is not on a filesystem that a test made", path)
+	}
+	file, err := os.Create(path)
+	must(t, err)
+	defer file.Close()
+	for size, step := int64(0), int64(16<<20); step >= 1024; {
+		if err := unix.Fallocate(int(file.Fd()), 0, size, step); errors.Is(err, unix.ENOSPC) {
+			step /= 4
+		} else {
+			must(t, err)
+			size += step
+		}
+	}
+}
+
+// Run runs a program and returns its standard output, trimmed.
+func Run(t testing.TB, program string, args ...string) string {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.Command(program, args...) //nolint:noctx // it also runs in cleanups, when the test's context is done
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", cmd, err, &stderr)
+	}
+	return string(bytes.TrimSpace(out))
+}
+
+func whileBusy(try func() error) error {
+	deadline := time.Now().Add(time.Minute)
+	for {
+		if err := try(); !errors.Is(err, unix.EBUSY) || time.Now().After(deadline) {
+			return err
+		}
+		<-time.After(5 * time.Millisecond)
+	}
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,52 @@
+package disktest
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+)
+
+// Isolate starts this program anew in a mount namespace of its own, and returns only
+// there. Its mounts then end with it however it ends, and no container that starts
+// meanwhile keeps a copy of one, which would keep the device busy. Call it first in main
+// or TestMain. Without root, and in the unit layer, it does nothing.
+func Isolate() {
+	const marker = "HOLDFAST_OWN_MOUNTS"
+	if os.Getenv(marker) != "" || os.Geteuid() != 0 || os.Getenv("HOLDFAST_LAYER") == "unit" {
+		return
+	}
+	runtime.LockOSThread() // a namespace is a thread's until the exec
+	panic(fmt.Errorf("enter a new mount namespace: %w", restart(append(os.Environ(), marker+"=1"))))
+}
+
+func restart(env []string) error {
+	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
+		return err
+	}
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
+		return err
+	}
+	// Our copies of other tests' mounts would keep their devices busy in the same way.
+	// They are private by now, so dropping them leaves the originals alone.
+	mounts, err := os.ReadFile("/proc/thread-self/mounts")
+	if err != nil {
+		return err
+	}
+	for line := range strings.Lines(string(mounts)) {
+		source, rest, _ := strings.Cut(line, " ")
+		point, _, _ := strings.Cut(rest, " ")
+		if strings.HasPrefix(source, "/dev/loop") && strings.Contains(point, "/tmp/") {
+			_ = unix.Unmount(mounttree.Unescape(point), unix.MNT_DETACH) // it may have gone with its parent
+		}
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	return unix.Exec(self, os.Args, env)
+}

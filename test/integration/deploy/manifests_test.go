@@ -1,0 +1,245 @@
+package deploy
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	v1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/serializer"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/kubernetes/scheme"
+	"k8s.io/component-helpers/auth/rbac/validation"
+	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+const (
+	template  = "helm template test --namespace=default " + charts
+	kustomize = "kubectl kustomize " + bases
+)
+
+// A system is one program's manifests.
+type system struct {
+	base, chart string
+	required    string // values without which the chart is refused
+}
+
+var systems = []system{
+	{base: "provisioner", chart: "local-static-provisioner"},
+	{base: "node-cleanup", chart: nodeCleanup, required: " --set=storageClassNames={a}"},
+	{base: "metrics-server", chart: metricsServer},
+}
+
+func (s system) valuesFile() string { return "testdata/values/" + s.chart + ".yaml" }
+func (s system) defaults() string   { return template + s.chart + s.required }
+func (s system) everything() string { return template + s.chart + " --values=" + s.valuesFile() }
+
+func render(t *testing.T, line string) string {
+	t.Helper()
+	out, err := execute(t.Context(), nil, "", line)
+	must(t, err)
+	return out
+}
+
+// decode fails for unknown and duplicate fields. It returns the objects of Kubernetes'
+// own kinds, and their text. Of custom resources only the envelope is checked.
+func decode(t *testing.T, manifest string) (objects []runtime.Object, builtIn string) {
+	t.Helper()
+	kinds := runtime.NewScheme()
+	must(t, scheme.AddToScheme(kinds))
+	must(t, apiregistrationv1.AddToScheme(kinds))
+	strict := serializer.NewCodecFactory(kinds, serializer.EnableStrict).UniversalDeserializer()
+	custom := regexp.MustCompile(`(?m)^apiVersion: (monitoring\.coreos\.com|cert-manager\.io)/v1$`)
+	var texts []string
+	for document := range strings.SplitSeq(manifest, "\n---\n") {
+		if custom.MatchString(document) {
+			var envelope struct {
+				metav1.PartialObjectMetadata
+				Spec map[string]any `json:"spec"`
+			}
+			must(t, yaml.UnmarshalStrict([]byte(document), &envelope))
+			continue
+		}
+		object, _, err := strict.Decode([]byte(document), nil, nil)
+		if config, ok := object.(*v1.ConfigMap); ok && err == nil {
+			err = checkSettings(config.Data)
+		}
+		if err != nil {
+			t.Fatalf("%v in:\n%s", err, document)
+		}
+		objects, texts = append(objects, object), append(texts, document)
+	}
+	return objects, strings.Join(texts, "\n---\n")
+}
+
+func checkSettings(data map[string]string) error {
+	_, unknown, err := settings.Parse(data)
+	if len(unknown) > 0 {
+		return fmt.Errorf("unknown settings: %v", unknown)
+	}
+	return err
+}
+
+func testAccepted(c *cluster) {
+	lines := []string{kustomize + "metrics-server-ha"}
+	for _, s := range systems {
+		lines = append(lines, kustomize+s.base, s.defaults(), s.everything())
+	}
+	var all []string
+	for _, line := range lines {
+		_, builtIn := decode(c.t, render(c.t, line))
+		all = append(all, builtIn)
+	}
+	c.pipe(strings.Join(all, "\n---\n"), "kubectl create --dry-run=server --validate=strict --warnings-as-errors -f -")
+}
+
+// TestNoValueIsIgnored sets every value of a chart and looks for it in the result.
+// A switch must change the result.
+func TestNoValueIsIgnored(t *testing.T) {
+	testenv.Need(t, "helm")
+	for _, s := range systems {
+		t.Run(s.chart, func(t *testing.T) {
+			render(t, "helm lint --strict "+charts+s.chart+s.required)
+			values, result := readValues(t, s.valuesFile()), render(t, s.everything())
+			if diff := cmp.Diff(sets.KeySet(readValues(t, charts+s.chart+"/values.yaml")), sets.KeySet(values)); diff != "" {
+				t.Errorf("values (-chart +test):\n%s", diff)
+			}
+			eachLeaf("", values, func(path string, value any) {
+				if on, ok := value.(bool); ok {
+					// A refusal is a change too.
+					flipped, err := execute(t.Context(), nil, "", s.everything(), fmt.Sprintf("--set=%s=%t", path, !on))
+					if err == nil {
+						decode(t, flipped)
+					}
+					if flipped == result {
+						t.Errorf("%s has no effect", path)
+					}
+				} else if !strings.Contains(result, fmt.Sprint(value)) {
+					t.Errorf("%s: %v is not in the result", path, value)
+				}
+			})
+		})
+	}
+}
+
+func readValues(t *testing.T, file string) (values map[string]any) {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	must(t, err)
+	must(t, yaml.UnmarshalStrict(text, &values))
+	return values
+}
+
+// eachLeaf visits the scalars below value, with their paths as --set takes them.
+func eachLeaf(path string, value any, visit func(string, any)) {
+	switch value := value.(type) {
+	case map[string]any:
+		for key, child := range value {
+			eachLeaf(path+"."+key, child, visit)
+		}
+	case []any:
+		for i, child := range value {
+			eachLeaf(fmt.Sprintf("%s[%d]", path, i), child, visit)
+		}
+	default:
+		visit(strings.TrimPrefix(path, "."), value)
+	}
+}
+
+func TestValues(t *testing.T) {
+	testenv.Need(t, "helm")
+	const disks = "local-static-provisioner"
+	for _, tc := range []struct{ chart, set, want, refusal string }{
+		{chart: disks, set: "classes=null", want: "kind: DaemonSet"},
+		{chart: disks, set: "podLabels=null,nodeSelector=null,securityContext=null,tolerations=null", want: "privileged: true"},
+		{chart: disks, set: "removeNodeNotReadyTaint=true", want: "key: sig-storage-local-static-provisioner/agent-not-ready"},
+		{chart: disks, set: "enableWindows=true", refusal: "Linux only"},
+		{chart: disks, set: "common.useNodeNameOnly=true", refusal: "move their keys"},
+		{chart: disks, set: "classes[0].name=a", refusal: "class a needs a hostDir"},
+		{chart: disks, set: "classes[0].name=a,classes[0].hostDir=/a,classes[0].mountDir=/dev", refusal: "taken by another hostDir"},
+		{chart: nodeCleanup, set: "replicas=1", refusal: "storageClassNames: list the classes"},
+		{chart: metricsServer, set: "revisionHistoryLimit=0", want: "revisionHistoryLimit: 0"},
+		{chart: metricsServer, set: "podDisruptionBudget.enabled=true,podDisruptionBudget.maxUnavailable=0", want: "maxUnavailable: 0"},
+		{chart: metricsServer, set: "addonResizer.enabled=false,rbac.pspEnabled=false", want: "insecureSkipTLSVerify: true"},
+		{chart: metricsServer, set: "apiService.caBundle=PEM", want: "caBundle: UEVN"},
+		{chart: metricsServer, set: "tls.type=helm,tls.helm.lookup=false", want: "tls.key: "},
+		{chart: metricsServer, set: "tls.type=cert-manager", want: "selfSigned: {}"},
+		{chart: metricsServer, set: "tls.type=existingSecret,tls.existingSecret.name=mine", want: "secretName: mine"},
+		{chart: metricsServer, set: "tls.type=existingSecret", refusal: "name the Secret"},
+		{chart: metricsServer, set: "tls.type=vault", refusal: "is none of"},
+		{chart: metricsServer, set: "addonResizer.enabled=true", refusal: "set resources"},
+		{chart: metricsServer, set: "rbac.pspEnabled=true", refusal: "removed PodSecurityPolicy"},
+		{chart: metricsServer, set: "serviceMonitor.enabled=true", refusal: "needs metrics.enabled"},
+	} {
+		t.Run(tc.set, func(t *testing.T) {
+			got, err := execute(t.Context(), nil, "", template+tc.chart, "--set="+tc.set)
+			if tc.refusal != "" {
+				if err == nil || !strings.Contains(err.Error(), tc.refusal) {
+					t.Errorf("got error %v, want %q", err, tc.refusal)
+				}
+				return
+			}
+			must(t, err)
+			decode(t, got)
+			if !strings.Contains(got, tc.want) {
+				t.Errorf("no %q in:\n%s", tc.want, got)
+			}
+		})
+	}
+}
+
+// permissions returns what the roles of a manifest grant, as "RESOURCE.GROUP VERB".
+func permissions(t *testing.T, manifest string) sets.Set[string] {
+	t.Helper()
+	var rules []rbacv1.PolicyRule
+	objects, _ := decode(t, manifest)
+	for _, object := range objects {
+		switch role := object.(type) {
+		case *rbacv1.ClusterRole:
+			rules = append(rules, role.Rules...)
+		case *rbacv1.Role:
+			rules = append(rules, role.Rules...)
+		}
+	}
+	granted := sets.New[string]()
+	for _, rule := range rules {
+		for _, one := range validation.BreakdownRule(rule) {
+			granted.Insert(strings.TrimSuffix(one.Resources[0]+"."+one.APIGroups[0], ".") + " " + one.Verbs[0])
+		}
+	}
+	return granted
+}
+
+// TestRBAC holds that our roles are upstream's plus exactly the table in
+// docs/install.md, and that base and chart agree.
+func TestRBAC(t *testing.T) {
+	testenv.Need(t, "helm", "kubectl")
+	page, err := os.ReadFile("../../../docs/install.md")
+	must(t, err)
+	for _, s := range systems {
+		t.Run(s.base, func(t *testing.T) {
+			want := permissions(t, testdata(t, "upstream/"+s.base+".yaml", "${DISKS}", "/mnt"))
+			for _, row := range regexp.MustCompile(`(?m)^\| `+s.base+" \\| `(\\S+)` \\| ([a-z, ]+) \\|").FindAllStringSubmatch(string(page), -1) {
+				for verb := range strings.SplitSeq(row[2], ", ") {
+					want.Insert(row[1] + " " + verb)
+				}
+			}
+			if diff := cmp.Diff(want, permissions(t, render(t, s.everything()+" --set=rbac.extraRules=null"))); diff != "" {
+				t.Errorf("permissions (-documented +granted):\n%s", diff)
+			}
+			if diff := cmp.Diff(permissions(t, render(t, s.defaults())), permissions(t, render(t, kustomize+s.base))); diff != "" {
+				t.Errorf("permissions (-chart +base):\n%s", diff)
+			}
+		})
+	}
+}

@@ -1,0 +1,84 @@
+package provisionertest
+
+import (
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
+	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+)
+
+// asCommand is the argv[0] under which the test binary is the provisioner.
+const asCommand = "local-provisioner"
+
+func runCommand() {
+	cmd := provisionercmd.New(asCommand)
+	cmd.SetArgs(goflags.Normalize(os.Args[1:], cmd.LocalFlags()))
+	if cmd.Execute() != nil {
+		os.Exit(1)
+	}
+}
+
+func testCommand(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	disktest.Tmpfs(t, n.Path("a"))
+	writeSecret(t, n.Path("a"))
+	dir := t.TempDir()
+	command := func(args ...string) *exec.Cmd {
+		cmd := exec.CommandContext(t.Context(), "/proc/self/exe", append(args, "-control-socket=socket")...)
+		cmd.Args[0], cmd.Dir = asCommand, dir
+		cmd.Env = []string{"MY_NODE_NAME=" + n.Object.Name, "KUBECONFIG=" + c.UpstreamKubeconfig}
+		return cmd
+	}
+	run := func(stdin, want string, args ...string) {
+		t.Helper()
+		cmd := command(args...)
+		cmd.Stdin = strings.NewReader(stdin)
+		if out, err := cmd.CombinedOutput(); !strings.Contains(string(out), want) {
+			t.Fatalf("%v: %v\n%s\nwant %q", args, err, out, want)
+		}
+	}
+	run("", "reach the provisioner", "status")
+	run("", "configuration in /nowhere", "-config-dir", "/nowhere")
+
+	log, err := os.Create(filepath.Join(dir, "log"))
+	must(t, err)
+	defer log.Close()
+	agent := command("-config-dir", n.Config.ConfigDir, "-listen-address=127.0.0.1:0", "-metrics-path", "/m", "-discovery-period", "1s", "-v", "2", "-logtostderr")
+	agent.Stderr = log
+	must(t, agent.Start())
+	var address [][]byte
+	n.Await("it listens", func() bool {
+		text, _ := os.ReadFile(log.Name())
+		address = regexp.MustCompile(`address=(\S+)\n`).FindSubmatch(text)
+		return address != nil
+	})
+	answers := func(path, want string) bool {
+		resp, err := http.Get("http://" + string(address[1]) + path)
+		must(t, err)
+		defer resp.Body.Close()
+		body, err := io.ReadAll(resp.Body)
+		return err == nil && resp.StatusCode == http.StatusOK && strings.Contains(string(body), want)
+	}
+	n.Await("it holds the volume back", func() bool { return answers("/ready", "ok") && answers("/m", `state="foreign data"} 1`) })
+	if info, err := os.Stat(filepath.Join(dir, "socket")); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("the socket: %v, %v", info, err)
+	}
+
+	run("", "foreign data", "status", "-o", "wide")
+	run("y\n", "nothing was wiped", "wipe", n.HostPath("a"))
+	wantSecret(t, n.Path("a"), true)
+	run("yes\n", `" is wiped`, "wipe", n.HostPath("a"))
+	awaitWiped(t, n, "a")
+	run("", `"lastWipe"`, "status", "-o", "json")
+	must(t, agent.Process.Signal(syscall.SIGTERM))
+	must(t, agent.Wait())
+}

@@ -1,0 +1,154 @@
+package provisionertest
+
+import (
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	v1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+)
+
+// patience bounds every wait. It is no measure of speed.
+const patience = 2 * time.Minute
+
+// A Node is a Node object with a StorageClass, a discovery directory and a
+// configuration. What goes wrong fails its test. It is for one goroutine.
+type Node struct {
+	// Provisioner and Metrics are those of the last Start.
+	*provisioner.Provisioner
+	Metrics *prometheus.Registry
+
+	Cluster *Cluster
+	Object  *v1.Node
+	Class   string
+	// Dir is the discovery directory. PVs call it HostDir, which does not exist.
+	Dir, HostDir string
+
+	// Config, Kubeconfig and Intercept may be changed before Start.
+	Config     provisioner.Config
+	Kubeconfig string
+	// Intercept sees the provisioner's requests, from many goroutines.
+	Intercept func(r *http.Request, next http.RoundTripper) (*http.Response, error)
+
+	t    testing.TB
+	stop func()
+}
+
+// NewNode makes a node whose provisioner is not started yet. Its hostname label
+// differs from its name. edit may change the object before it is created.
+func (c *Cluster) NewNode(t testing.TB, edit ...func(*v1.Node)) *Node {
+	t.Helper()
+	id := fmt.Sprint(c.names.Add(1))
+	n := &Node{Cluster: c, Class: "class-" + id, Dir: t.TempDir(), HostDir: "/mnt/disks-" + id, Kubeconfig: c.HoldfastKubeconfig, t: t}
+	node := &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node-" + id, Labels: map[string]string{v1.LabelHostname: "host-" + id}}}
+	for _, e := range edit {
+		e(node)
+	}
+	var err error
+	n.Object, err = c.Client.CoreV1().Nodes().Create(t.Context(), node, metav1.CreateOptions{})
+	must(t, err)
+	n.Config = provisioner.Config{
+		NodeName: node.Name, ConfigDir: t.TempDir(), ConfigSyncPeriod: 50 * time.Millisecond, DiscoveryPeriod: 200 * time.Millisecond,
+		Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+	}
+	n.AddStorageClass(n.Class)
+	n.SetClass()
+	return n
+}
+
+// AddStorageClass creates a StorageClass.
+func (n *Node) AddStorageClass(name string, edit ...func(*storagev1.StorageClass)) {
+	n.t.Helper()
+	sc := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: "kubernetes.io/no-provisioner"}
+	for _, e := range edit {
+		e(sc)
+	}
+	_, err := n.Cluster.Client.StorageV1().StorageClasses().Create(n.t.Context(), sc, metav1.CreateOptions{})
+	must(n.t, err)
+}
+
+// Set writes a key of the configuration.
+func (n *Node) Set(key, value string) {
+	n.t.Helper()
+	must(n.t, atomicfile.Write(filepath.Join(n.Config.ConfigDir, key), []byte(value), 0o644))
+}
+
+// SetClass configures the node's one class with more fields, such as "volumeMode: Block".
+func (n *Node) SetClass(fields ...string) {
+	n.t.Helper()
+	n.Set("storageClassMap", n.ClassYAML(n.Class, fields...))
+}
+
+// ClassYAML returns an entry of storageClassMap for the node's directory.
+func (n *Node) ClassYAML(name string, fields ...string) string {
+	return strings.Join(append([]string{name + ":", "hostDir: " + n.HostDir, "mountDir: " + n.Dir}, fields...), "\n  ") + "\n"
+}
+
+// Path returns the place of an entry in the discovery directory.
+func (n *Node) Path(entry string) string { return filepath.Join(n.Dir, entry) }
+
+// HostPath returns the path that the PV of an entry has.
+func (n *Node) HostPath(entry string) string { return filepath.Join(n.HostDir, entry) }
+
+// Link makes or re-points an entry that leads to a device. The link is removed
+// before the device is, whose name may then go to another test's.
+func (n *Node) Link(device, entry string) {
+	n.t.Helper()
+	disktest.Link(n.t, device, n.Path(entry))
+	n.t.Cleanup(func() { _ = os.Remove(n.Path(entry)) }) // unless the test did
+}
+
+// Start runs a provisioner in this process until Stop, or the end of the test.
+func (n *Node) Start() {
+	n.t.Helper()
+	rest, err := n.Cluster.Config(n.Kubeconfig)
+	must(n.t, err)
+	rest.QPS = -1
+	if intercept := n.Intercept; intercept != nil {
+		rest.Wrap(func(next http.RoundTripper) http.RoundTripper {
+			return roundTripper(func(r *http.Request) (*http.Response, error) { return intercept(r, next) })
+		})
+	}
+	n.Metrics = prometheus.NewRegistry()
+	n.Config.Client, n.Config.Registerer = kubernetes.NewForConfigOrDie(rest), n.Metrics
+	n.Provisioner, err = provisioner.New(n.Config)
+	must(n.t, err)
+	n.stop = runtest.Start(n.t, n.Run)
+}
+
+// Stop returns when the provisioner has ended.
+func (n *Node) Stop() { n.stop() }
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// Await waits until ok reports true.
+func (n *Node) Await(what string, ok func() bool) {
+	n.t.Helper()
+	deadline := time.Now().Add(patience)
+	for tries := 1; !ok(); tries++ {
+		if time.Now().After(deadline) {
+			if n.Provisioner != nil {
+				n.t.Logf("entries: %+v", n.Entries())
+			}
+			n.t.Fatalf("waited %v for this: %s", patience, what)
+		}
+		retry.Sleep(n.t.Context(), retry.Pause(tries, 5*time.Millisecond, 100*time.Millisecond))
+	}
+}

@@ -1,0 +1,57 @@
+// Package scraping tests the collecting half of the metrics server, with its real parts and
+// in real time, against simulated kubelets. What depends on exact times is tested beside
+// the code, with a fake clock.
+package scraping
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
+)
+
+func TestMain(m *testing.M) {
+	if name := os.Getenv(replicaVariable); name != "" {
+		if err := runReplica(name, os.Args[1], os.Args[2]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+	goleak.VerifyTestMain(m)
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func eventually(t *testing.T, condition func() error) {
+	t.Helper()
+	for end := time.Now().Add(90 * time.Second); ; time.Sleep(50 * time.Millisecond) {
+		if err := condition(); err == nil || time.Now().After(end) {
+			check(t, err)
+			return
+		}
+	}
+}
+
+// startKubelet starts a node with one pod of the node's name.
+func startKubelet(t *testing.T, ca *kubeletsim.Authority, name string) *kubeletsim.Kubelet {
+	k, err := kubeletsim.Start(t.Context(), kubeletsim.Config{
+		Name: name, Certificate: ca.Issue(name),
+		Pods: []kubeletsim.Pod{{Namespace: "default", Name: name, Containers: []string{"app"}, Claim: name}},
+	})
+	check(t, err)
+	t.Cleanup(k.Close)
+	return k
+}
+
+func isSimulatedUsage(cores float64) bool { return math.Abs(cores/kubeletsim.ContainerCores-1) < 0.01 }
