@@ -9,7 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 func newMetrics(g *global) *cobra.Command {
@@ -55,14 +55,14 @@ Exit code 4 means that a node is failing. One that is new or not ready is only
 				return err
 			}
 			if len(args) > 0 {
-				if nodes = slices.DeleteFunc(nodes, func(n scrapestatus.Node) bool { return n.Name != args[0] }); len(nodes) == 0 {
+				if nodes = slices.DeleteFunc(nodes, func(n v1alpha1.ScrapeStatus) bool { return n.Name != args[0] }); len(nodes) == 0 {
 					return fmt.Errorf("the metrics server knows no node %q: leave the name out to see all", args[0])
 				}
 			}
 			if err := top.PrintScrapes(cmd.OutOrStdout(), nodes, format, time.Now()); err != nil {
 				return err
 			}
-			if slices.ContainsFunc(nodes, func(n scrapestatus.Node) bool { return n.State == scrapestatus.Failing }) {
+			if slices.ContainsFunc(nodes, func(n v1alpha1.ScrapeStatus) bool { return n.State == v1alpha1.Failing }) {
 				return &exitError{code: exitFaults}
 			}
 			return nil

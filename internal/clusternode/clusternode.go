@@ -21,14 +21,13 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager"
-	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight/nodefolder"
+	"github.com/holdfast-dev/holdfast/internal/clusternode/preflight"
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
-	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics/restmetrics"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup/reservation"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 )
@@ -104,7 +103,7 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.makeFolders(); err != nil {
 		return nil, err
 	}
-	if n.release, err = nodefolder.Take(cfg.Root); err != nil {
+	if n.release, err = preflight.LockRootDir(cfg.Root); err != nil {
 		return nil, err
 	}
 	if err := n.openIdentity(); err != nil {
@@ -139,7 +138,7 @@ func (n *Node) agent() (kubelet.Config, error) {
 	if cfg.Node, err = n.nodeSettings(); err != nil {
 		return cfg, err
 	}
-	kept, err := reservation.Of(n.cfg.Kubelet)
+	kept, err := podcgroup.ReservationOf(n.cfg.Kubelet)
 	if err != nil {
 		return cfg, err
 	}
@@ -152,7 +151,7 @@ func (n *Node) agent() (kubelet.Config, error) {
 			return cfg, fmt.Errorf("take back what logind was told: %w", err)
 		}
 	}
-	asked := restmetrics.New(n.metrics)
+	asked := componentmetrics.NewRequests(n.metrics)
 	if cfg.Client, err = newClient(asked, n.identity.Client(), n.cfg.Kubelet.KubeAPIQPS, n.cfg.Kubelet.KubeAPIBurst); err != nil {
 		return cfg, err
 	}
@@ -165,7 +164,7 @@ const shutdownName = "kubelet"
 
 // newClient returns a client that sends so much in a second; 0: any amount. What it
 // asks is counted.
-func newClient(asked *restmetrics.Requests, config *rest.Config, qps *int32, burst int32) (*kubeapi.Client, error) {
+func newClient(asked *componentmetrics.Requests, config *rest.Config, qps *int32, burst int32) (*kubeapi.Client, error) {
 	config.QPS, config.Burst = float32(*qps), int(burst)
 	if config.QPS == 0 {
 		config.QPS = -1

@@ -5,8 +5,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodeaddress"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodelabels"
 )
 
 // nodeSettings is how the Node object is made and kept.
@@ -19,13 +17,13 @@ func (n *Node) nodeSettings() (kubelet.NodeSettings, error) {
 		MaxPods: int64(k.MaxPods), PodsPerCore: int64(k.PodsPerCore), MaxImages: new(int(*k.NodeStatusMaxImages)),
 		StatusFrequency: k.NodeStatusUpdateFrequency.Duration, ReportFrequency: k.NodeStatusReportFrequency.Duration,
 	}
-	if err := nodelabels.Check(n.cfg.Labels); err != nil {
+	if err := nodestatus.CheckLabels(n.cfg.Labels); err != nil {
 		return s, err
 	}
 	if n.cfg.NodeIP == "" {
 		return s, nil
 	}
-	ips, ignored, err := nodeaddress.ParseIPs(n.cfg.NodeIP)
+	ips, ignored, err := nodestatus.ParseIPs(n.cfg.NodeIP)
 	if err != nil {
 		return s, err
 	}

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider/credentialconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 )
@@ -48,7 +48,7 @@ func (n *Node) wireSources() (err error) {
 }
 
 // providers are the programs that know credentials of images; nil: there are none.
-func providers(cfg Config) (*credentialconfig.Config, error) {
+func providers(cfg Config) (*credentialprovider.ProviderConfig, error) {
 	const file, folder = "--image-credential-provider-config", "--image-credential-provider-bin-dir"
 	switch {
 	case cfg.ProviderConfig == "" && cfg.ProviderBinDir == "":
@@ -56,7 +56,7 @@ func providers(cfg Config) (*credentialconfig.Config, error) {
 	case cfg.ProviderConfig == "" || cfg.ProviderBinDir == "":
 		return nil, fmt.Errorf("%s and %s belong together: give both or none", file, folder)
 	}
-	all, err := credentialconfig.Load(cfg.ProviderConfig, cfg.ProviderBinDir)
+	all, err := credentialprovider.LoadConfig(cfg.ProviderConfig, cfg.ProviderBinDir)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}

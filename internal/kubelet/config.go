@@ -14,12 +14,12 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider/credentialconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup/reservation"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
@@ -50,7 +50,7 @@ type Config struct {
 
 	// Reservation is what of the machine is kept from pods. Nil: nothing, and pods
 	// together have no limit.
-	Reservation *reservation.Reservation
+	Reservation *podcgroup.Reservation
 
 	CgroupParent string // above all pods, such as /holdfast-ab12cd
 	// CgroupDriver, "cgroupfs" or "systemd", counts for a runtime that does not say
@@ -149,7 +149,7 @@ type Config struct {
 	ImageCredentials func() ([]*v1.Secret, error)
 	// CredentialProviders are the programs that are asked for credentials after
 	// that. Nil: there are none.
-	CredentialProviders *credentialconfig.Config
+	CredentialProviders *credentialprovider.ProviderConfig
 
 	// Configuration is what /configz shows. Nil: there is no /configz.
 	Configuration *kubeletconfig.KubeletConfiguration

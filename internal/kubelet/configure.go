@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/resource"
-	kubeletconfig "k8s.io/kubelet/config/v1beta1"
+	"k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig/tlsoptions"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
@@ -23,7 +23,7 @@ import (
 // must be complete, with upstream's defaults, and valid; the caller leaves it alone
 // from then on. What it says of sources of static pods, of sockets and of the
 // client of the API is not the agent's.
-func (c *Config) Configure(k *kubeletconfig.KubeletConfiguration) error {
+func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.Configuration = k
 	c.RuntimeEndpoint, c.ImageEndpoint = k.ContainerRuntimeEndpoint, k.ImageServiceEndpoint
 	c.RuntimeTimeout = k.RuntimeRequestTimeout.Duration
@@ -57,13 +57,13 @@ func (c *Config) Configure(k *kubeletconfig.KubeletConfiguration) error {
 		PodsUnbounded: !slices.Contains(k.EnforceNodeAllocatable, "pods"),
 	})
 	c.LogRotation, c.Eviction = logs, evictions
-	agreed, _, errTLS := tlsoptions.Parse(tlsoptions.Of(k))
+	agreed, _, errTLS := kubeletconfig.ParseTLS(kubeletconfig.TLSSettingsOf(k))
 	c.TLS = agreed
 	return errors.Join(errLogs, errEvictions, errTLS)
 }
 
 // imagePulls is how images are pulled.
-func imagePulls(k *kubeletconfig.KubeletConfiguration) podsync.Pulls {
+func imagePulls(k *v1beta1.KubeletConfiguration) podsync.Pulls {
 	p := podsync.Pulls{
 		QPS: int(*k.RegistryPullQPS), Burst: int(k.RegistryBurst), MaxParallel: 1,
 		Verify: pullauth.Policy{Kind: k.ImagePullCredentialsVerificationPolicy, Allowlist: k.PreloadedImagesVerificationAllowlist},
@@ -81,7 +81,7 @@ func imagePulls(k *kubeletconfig.KubeletConfiguration) podsync.Pulls {
 }
 
 // logRotation is how logs are rotated.
-func logRotation(k *kubeletconfig.KubeletConfiguration) (logrotate.Policy, error) {
+func logRotation(k *v1beta1.KubeletConfiguration) (logrotate.Policy, error) {
 	p := logrotate.Policy{MaxFiles: int(*k.ContainerLogMaxFiles), Workers: int(*k.ContainerLogMaxWorkers), Interval: k.ContainerLogMonitorInterval.Duration}
 	size, err := resource.ParseQuantity(k.ContainerLogMaxSize)
 	if err != nil {
@@ -93,7 +93,7 @@ func logRotation(k *kubeletconfig.KubeletConfiguration) (logrotate.Policy, error
 
 // shutdownPeriods is how long pods get when the machine goes down, by priority;
 // none: they are not ended in order.
-func shutdownPeriods(k *kubeletconfig.KubeletConfiguration) []nodeshutdown.Period {
+func shutdownPeriods(k *v1beta1.KubeletConfiguration) []nodeshutdown.Period {
 	if len(k.ShutdownGracePeriodByPodPriority) == 0 {
 		return nodeshutdown.Periods(k.ShutdownGracePeriod.Duration, k.ShutdownGracePeriodCriticalPods.Duration)
 	}

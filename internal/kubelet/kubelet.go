@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth/pullrecords"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
@@ -75,7 +75,7 @@ type Kubelet struct {
 	folders  *poddir.Folders
 	images   *imagegc.Collector
 	logs     *logrotate.Rotator
-	pulls    *pullrecords.Store
+	pulls    *pullauth.Store
 	shutdown *nodeshutdown.Manager
 
 	evictions *eviction.Manager

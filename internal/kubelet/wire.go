@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth/pullrecords"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/mirror"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/objects"
@@ -25,7 +25,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podworker"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/prober"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/prober/probehandler"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/syncloop"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/userns"
@@ -98,7 +97,7 @@ func (k *Kubelet) wireHost() error {
 	if err != nil {
 		return err
 	}
-	if k.pulls, err = pullrecords.New(k.cfg.Dir, k.cfg.Metrics); err != nil {
+	if k.pulls, err = pullauth.NewStore(k.cfg.Dir, k.cfg.Metrics); err != nil {
 		return err
 	}
 	if single := k.cfg.SingleProcessOOMKill; single != nil && !*single && !k.cgroups.V2() {
@@ -139,7 +138,7 @@ func (k *Kubelet) wirePods() {
 	log := k.cfg.Log
 	k.probeMetrics = prometheus.NewRegistry()
 	k.probes = prober.New(prober.Config{
-		Handler: probehandler.New(k.runtime, version.Kubernetes), Statuses: k.cache, Told: toldStatus(k.told), Events: k.events,
+		Handler: prober.NewHandler(k.runtime, version.Kubernetes), Statuses: k.cache, Told: toldStatus(k.told), Events: k.events,
 		HostIP: k.hostIP, Metrics: k.probeMetrics, Log: log.With("part", "prober"),
 	})
 	k.statuses = podstatus.New(podstatus.Config{

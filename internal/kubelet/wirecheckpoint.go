@@ -11,7 +11,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint/checkpoint"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 )
 
@@ -33,7 +32,7 @@ func (k *Kubelet) wireCheckpoint() {
 		return
 	}
 	k.checkpoint = checkpoint.New(checkpoint.Config{
-		Folder:  checkpoint.New(checkpoint.Config{Dir: k.cfg.Checkpoint.Dir, KeyFile: k.cfg.Checkpoint.KeyFile}),
+		Folder:  checkpoint.NewStore(checkpoint.StoreConfig{Dir: k.cfg.Checkpoint.Dir, KeyFile: k.cfg.Checkpoint.KeyFile}),
 		Objects: keptObjects{k}, Pods: func() ([]*v1.Pod, bool) { return k.loop.Admitted() },
 		Runs: k.runs, Listed: k.listed, Node: k.node.Node, Answered: k.node.Answered,
 		MaxAge: k.cfg.Checkpoint.MaxAge, Log: k.cfg.Log.With("part", "checkpoint"),

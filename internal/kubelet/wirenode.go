@@ -9,7 +9,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodeaddress"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
@@ -38,9 +37,9 @@ var declaredFeatures = []string{"InPlacePodLevelResourcesVerticalScaling", "Rest
 func (k *Kubelet) wireNode() {
 	n := &k.cfg.Node
 	hostname := cmp.Or(n.Hostname, k.cfg.NodeName)
-	addresses := nodeaddress.Fixed(hostname, k.cfg.Addresses...)
+	addresses := nodestatus.FixedAddresses(hostname, k.cfg.Addresses...)
 	if len(k.cfg.Addresses) == 0 {
-		addresses = nodeaddress.New(nodeaddress.Config{Node: k.cfg.NodeName, Hostname: hostname, IPs: n.IPs, ExternalCloud: n.Registration.ExternalCloud})
+		addresses = nodestatus.NewAddressFinder(nodestatus.AddressConfig{Node: k.cfg.NodeName, Hostname: hostname, IPs: n.IPs, ExternalCloud: n.Registration.ExternalCloud})
 	}
 	k.node = nodestatus.New(nodestatus.Config{
 		Node: k.cfg.NodeName, Nodes: k.cfg.Client.Nodes, Leases: k.cfg.Client.Leases(v1.NamespaceNodeLease),

@@ -8,28 +8,28 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup/reservation"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
 // bounds are those of all pods together on this machine. A reservation of more than it
 // has is an error.
-func (k *Kubelet) bounds() (reservation.Bounds, error) {
+func (k *Kubelet) bounds() (podcgroup.Bounds, error) {
 	r := k.cfg.Reservation
 	if r == nil {
-		return reservation.Bounds{MilliCPU: int64(goruntime.NumCPU()) * 1000}, nil
+		return podcgroup.Bounds{MilliCPU: int64(goruntime.NumCPU()) * 1000}, nil
 	}
 	machine := hoststats.New(k.cfg.Dir)
 	capacity, _, err := machine.Machine()
 	if err != nil {
-		return reservation.Bounds{}, err
+		return podcgroup.Bounds{}, err
 	}
 	if err := r.Check(capacity, k.cfg.Eviction.Withheld(capacity)); err != nil {
-		return reservation.Bounds{}, err
+		return podcgroup.Bounds{}, err
 	}
 	free, err := machine.Free()
 	if err != nil {
-		return reservation.Bounds{}, err
+		return podcgroup.Bounds{}, err
 	}
 	var maxPIDs int64
 	if free.Rlimit != nil && free.Rlimit.MaxPID != nil {

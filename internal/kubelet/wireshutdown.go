@@ -12,7 +12,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown/logind"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/syncloop"
 )
 
@@ -27,7 +26,7 @@ func (k *Kubelet) wireShutdown() {
 	k.shutdown = nodeshutdown.New(nodeshutdown.Config{
 		Periods: k.cfg.Shutdown,
 		Open: func(ctx context.Context) (nodeshutdown.Login, error) {
-			return logind.Open(ctx, logind.Config{Name: k.cfg.ShutdownName})
+			return nodeshutdown.OpenLogind(ctx, nodeshutdown.LogindConfig{Name: k.cfg.ShutdownName})
 		},
 		Pods: shutdownPods{k}, Known: k.loop.Synced(), Changed: k.node.Poke,
 		Events: k.events, Node: k.nodeReference(), StateFile: filepath.Join(k.cfg.Dir, "graceful_node_shutdown_state"),
@@ -36,7 +35,9 @@ func (k *Kubelet) wireShutdown() {
 }
 
 // WithdrawShutdown removes what a kubelet of that name has written for logind.
-func WithdrawShutdown(name string) error { return logind.Withdraw(logind.Config{Name: name}) }
+func WithdrawShutdown(name string) error {
+	return nodeshutdown.RemoveLogindOverride(nodeshutdown.LogindConfig{Name: name})
+}
 
 func refusedInShutdown() syncloop.Verdict {
 	return syncloop.Verdict{Reason: reason.NodeShutdown, Message: shutdownRejection}

@@ -16,7 +16,6 @@ import (
 	"k8s.io/client-go/util/connrotation"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
-	"github.com/holdfast-dev/holdfast/internal/localapi/pki/certrenewal"
 )
 
 // Config says where one embedded API keeps its things and under which names
@@ -211,7 +210,7 @@ func (s *Server) runOn(ctx context.Context, store *etcd) error {
 	workerCtx, stopWorkers := context.WithCancel(ctx)
 	defer workers.Wait()
 	defer stopWorkers()
-	renewer := certrenewal.New(certrenewal.Config{
+	renewer := pki.NewRenewer(pki.RenewerConfig{
 		Authority: s.pki, Renewed: s.useRenewed, Every: s.cfg.RenewEvery, Log: s.log,
 	})
 	workers.Go(func() {

@@ -29,7 +29,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/replicas"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrape"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrape/nodeevents"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
@@ -76,7 +75,7 @@ type Pipeline struct {
 	nodes   *apiwatch.Watcher[corev1.Node, *corev1.Node]
 	scraper *scrape.Scraper
 	peers   *replicas.Set // nil: nothing is shared
-	events  *nodeevents.Recorder
+	events  *scrape.EventRecorder
 	warm    atomic.Bool // the wait for the first samples is over
 }
 
@@ -94,7 +93,7 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 		return nil, err
 	}
 	p := &Pipeline{
-		cfg: cfg, cluster: cluster, events: nodeevents.New(cluster, cfg.Log),
+		cfg: cfg, cluster: cluster, events: scrape.NewEventRecorder(cluster, cfg.Log),
 		store: store.New(store.Config{Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, MaxAge: cfg.MaxAge}),
 	}
 	var owns func(node string) bool

@@ -12,7 +12,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
-	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics/restmetrics"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiwatch"
@@ -46,7 +45,7 @@ type Server struct {
 // New opens the port, which Run closes. It starts nothing, and needs no API server yet.
 func New(ctx context.Context, cfg Config) (*Server, error) {
 	componentmetrics.Register(cfg.Registry)
-	requests := restmetrics.New(cfg.Registry)
+	requests := componentmetrics.NewRequests(cfg.Registry)
 	counted := func(config *rest.Config) *rest.Config {
 		config = rest.CopyConfig(cmp.Or(config, cfg.API))
 		config.Wrap(requests.Wrap)

@@ -27,7 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -77,7 +77,7 @@ func startServer(t *testing.T, cfg Config) *Server {
 	t.Helper()
 	s, err := New(t.Context(), cfg)
 	must(t, err)
-	runtest.Start(t, s.Run)
+	testkit.Run(t, s.Run)
 	return s
 }
 

@@ -24,9 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/deleter"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/deleter/cleanupjob"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/deleter/proctable"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/discoverer"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/discoverer/hotplug"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/populator"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/reloader"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
@@ -37,7 +35,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/reconciler/nodetaint"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry/volumeevents"
 )
 
 // Upstream's defaults.
@@ -85,7 +82,7 @@ type Provisioner struct {
 	cfg        Config
 	parts      rungroup.Group
 	recorder   *recorder
-	events     *volumeevents.Reporter
+	events     *telemetry.Reporter
 	metrics    *telemetry.Metrics
 	settings   func() *settings.Settings
 	reloaded   []notify.Bell
@@ -102,7 +99,7 @@ func New(cfg Config) (*Provisioner, error) {
 	}
 	cfg = cfg.withDefaults()
 	p := &Provisioner{cfg: cfg, recorder: &recorder{}, metrics: telemetry.New(cfg.Registerer), ledger: ledger.New(cfg.StateDir)}
-	p.events = volumeevents.New(p.recorder, cfg.NodeName, cfg.Log)
+	p.events = telemetry.NewReporter(p.recorder, cfg.NodeName, cfg.Log)
 	if err := p.addSettings(); err != nil {
 		return nil, err
 	}
@@ -150,14 +147,14 @@ func (p *Provisioner) onReload() notify.Bell {
 // addDiscovery adds the parts that serve storageClassMap.
 func (p *Provisioner) addDiscovery() {
 	cfg, cache, disks, rescan := p.cfg, volumecache.New(), diskprobe.New(), p.onReload()
-	watcher := hotplug.New(cfg.Log, rescan.Ring)
+	watcher := discoverer.NewWatcher(cfg.Log, rescan.Ring)
 	populate := populator.New(cfg.Client, cfg.NodeName, cache, cfg.Log)
 	discover := discoverer.New(discoverer.Config{
 		Cache: cache, Inventory: disks, Settings: p.settings, Acquire: p.ledger.Acquire, Reserved: ledger.Subdir,
 		Watch: watcher.SetFolders, Changed: rescan, Period: cfg.DiscoveryPeriod, Warn: p.events.NodeWarning,
 	})
 	jobs := cleanupjob.New(cfg.Client.BatchV1().Jobs(cfg.Namespace), cfg.JobImage, cache, p.metrics)
-	table := proctable.New(proctable.Config{
+	table := deleter.NewTable(deleter.TableConfig{
 		Clean: deleter.New(deleter.Config{
 			PVs: cfg.Client.CoreV1().PersistentVolumes(), Jobs: jobs, Inventory: disks, Settings: p.settings,
 			Events: p.events, Metrics: p.metrics, Log: cfg.Log,

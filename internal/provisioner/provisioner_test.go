@@ -11,7 +11,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // What a provisioner does is tested in test/integration/provisioner, on real parts.
@@ -32,7 +32,7 @@ func TestNoGoroutineOutlivesRun(t *testing.T) {
 	if p.Ready() == nil {
 		t.Error("ready before it runs")
 	}
-	defer runtest.Start(t, p.Run)()
+	defer testkit.Run(t, p.Run)()
 	for deadline := time.Now().Add(time.Minute); p.Ready() != nil; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal(p.Ready())

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/diskconfig/storageclasses"
+	"github.com/holdfast-dev/holdfast/internal/standalone/diskconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -41,7 +41,7 @@ func (n *node) prepareDisks() error {
 		return err
 	}
 	log := n.log.With("part", "provisioner")
-	n.classes = storageclasses.New(storageclasses.Config{
+	n.classes = diskconfig.NewInstaller(diskconfig.InstallerConfig{
 		Client: client.StorageV1().StorageClasses(), Classes: n.cfg.Disks.StorageClasses(), Default: n.cfg.Disks.Default(), Log: log,
 	})
 	n.provisioner, err = provisioner.New(provisioner.Config{

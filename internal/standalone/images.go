@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider/credentialconfig"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
@@ -46,7 +46,7 @@ func (c *Config) absoluteProviders() error {
 
 // credentialProviders reads which programs are asked for credentials of images,
 // nil for none, and says what is wrong with them.
-func (c Config) credentialProviders() (*credentialconfig.Config, error) {
+func (c Config) credentialProviders() (*credentialprovider.ProviderConfig, error) {
 	const files, programs = "imageCredentialProviderConfig", "imageCredentialProviderBinDir"
 	switch config, bin := c.ImageCredentialProviderConfig, c.ImageCredentialProviderBinDir; {
 	case config == "" && bin == "":
@@ -56,7 +56,7 @@ func (c Config) credentialProviders() (*credentialconfig.Config, error) {
 	case bin == "":
 		return nil, fmt.Errorf("%s: it is missing beside %s", programs, files)
 	}
-	providers, err := credentialconfig.Load(c.ImageCredentialProviderConfig, c.ImageCredentialProviderBinDir)
+	providers, err := credentialprovider.LoadConfig(c.ImageCredentialProviderConfig, c.ImageCredentialProviderBinDir)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", files, err)
 	}

@@ -27,14 +27,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
-	"github.com/holdfast-dev/holdfast/internal/localapi/applier/faultevents"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/board"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/controlserver"
-	"github.com/holdfast-dev/holdfast/internal/standalone/diskconfig/storageclasses"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/diskconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/logfile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/sdnotify"
@@ -56,7 +54,7 @@ type node struct {
 	in      *instance.Instance
 	log     *slog.Logger
 	started time.Time
-	board   *board.Board
+	board   *control.StatusRegistry
 	address netip.Addr // the node's own, as pods reach it
 
 	host        *runtimehost.Host // nil: the user's own runtime
@@ -65,10 +63,10 @@ type node struct {
 	manifests   *manifestdir.Dir
 	manifestURL *manifesturl.URL // nil: none
 	provisioner *provisioner.Provisioner
-	classes     *storageclasses.Installer
+	classes     *diskconfig.Installer
 	archives    *imagedir.Dir
 	objects     *applier.Applier
-	faultEvents *faultevents.Recorder
+	faultEvents *applier.Recorder
 	manager     *sdnotify.Notifier
 	metrics     *prometheus.Registry
 	metricsAPI  *metricsserver.Pipeline
@@ -96,7 +94,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	defer func() { err = errors.Join(err, release()) }()
 	n := &node{
 		cfg: cfg, in: in, log: cfg.Log, started: time.Now(), made: make(chan struct{}), read: make(chan bool, 1), ready: make(chan struct{}),
-		board: board.New(parts(cfg)...),
+		board: control.NewStatusRegistry(parts(cfg)...),
 	}
 	if cfg.ManifestURL.IsSet() {
 		n.readURL = make(chan bool, 1)
@@ -126,7 +124,7 @@ func (n *node) serve(ctx context.Context) error {
 	defer stop()
 	ended := make(chan struct{})
 	var down sync.WaitGroup
-	control := controlserver.New(controlserver.Config{
+	control := control.NewServer(control.ServerConfig{
 		Socket: n.in.ControlSocket(),
 		Report: n.report, Store: n.snapshot, Disks: n.serveDisks,
 		Down: func(ctx context.Context, step func(string)) error {

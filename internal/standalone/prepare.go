@@ -17,7 +17,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
-	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics/restmetrics"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
@@ -26,7 +25,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
-	"github.com/holdfast-dev/holdfast/internal/localapi/applier/faultevents"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
@@ -172,7 +170,7 @@ const leaseDuration = 4 * time.Minute
 func (n *node) prepareKubelet(ctx context.Context, last Config, endpoint string) error {
 	config := n.api.KubeletConfig()
 	config.QPS = -1 // the server is this process and bounds what it takes on
-	config.Wrap(restmetrics.New(n.metrics).Wrap)
+	config.Wrap(componentmetrics.NewRequests(n.metrics).Wrap)
 	client, err := kubeapi.New(config)
 	if err != nil {
 		return err
@@ -275,7 +273,7 @@ func (n *node) prepareManifests() error {
 		return err
 	}
 	n.admin = events.CoreV1().RESTClient()
-	n.faultEvents = faultevents.New(faultevents.Config{
+	n.faultEvents = applier.NewRecorder(applier.RecorderConfig{
 		Node: n.cfg.NodeName, Events: events.CoreV1().Events(metav1.NamespaceDefault), Log: n.log.With("part", "faultevents"),
 	})
 	n.objects = applier.New(applier.Config{

@@ -5,12 +5,11 @@ import (
 	"errors"
 
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/board"
 )
 
 // watch returns run with its life told to the board: starting, running once
 // ready is closed, stopped or failing when it returns. ready may be nil.
-func watch(b *board.Board, name string, run func(context.Context) error, ready <-chan struct{}) func(context.Context) error {
+func watch(b *control.StatusRegistry, name string, run func(context.Context) error, ready <-chan struct{}) func(context.Context) error {
 	return func(ctx context.Context) error {
 		b.SetPart(name, control.Starting, "")
 		ended := make(chan error, 1)

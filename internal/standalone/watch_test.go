@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/control/board"
 )
 
 func TestWatchTellsALife(t *testing.T) {
@@ -21,7 +20,7 @@ func TestWatchTellsALife(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := board.New("store")
+				b := control.NewStatusRegistry("store")
 				is := func(want control.PartState) {
 					t.Helper()
 					synctest.Wait()

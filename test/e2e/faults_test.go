@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -26,6 +25,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
 	"github.com/holdfast-dev/holdfast/test/harness/leaks"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // everything is a pod with one of each thing that has to be made and taken away.
@@ -407,11 +407,7 @@ func (n *faultNode) dies(ph phase, p point) int {
 // what a seed did.
 func seeded(t *testing.T) *rand.Rand {
 	t.Helper()
-	seed, err := strconv.ParseUint(os.Getenv("HOLDFAST_SEED"), 10, 64)
-	if err != nil {
-		seed = rand.Uint64() //nolint:gosec // no secret
-	}
-	t.Logf("HOLDFAST_SEED=%d", seed)
+	seed := testkit.Seed(t)
 	return rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // no secret
 }
 
@@ -419,7 +415,7 @@ func seeded(t *testing.T) *rand.Rand {
 // update and the end of a pod. Whatever it was doing, the next one gets to what
 // is wanted, leaves nothing, and does not touch what already runs.
 //
-// It takes some points by chance; with HOLDFAST_FAULTS=all, every one.
+// It takes some points by chance; in the soak tier, every one.
 func TestAgentDiesAnywhere(t *testing.T) {
 	t.Parallel()
 	n := startFaultNode(t)
@@ -450,7 +446,7 @@ func (n *faultNode) diesAnywhere(sub subject, random *rand.Rand) {
 	n.t.Logf("calls that change something: %v", calls)
 
 	chance := func(limit time.Duration) time.Duration { return time.Duration(random.Int64N(int64(limit))) }
-	if os.Getenv("HOLDFAST_FAULTS") != "all" {
+	if !testkit.Soak {
 		for range 3 {
 			for _, ph := range sub.phases {
 				p := point{call: 1 + random.IntN(calls[ph.name]), when: []string{"before", "during", "after"}[random.IntN(3)], time: chance(50 * time.Millisecond)}

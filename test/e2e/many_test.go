@@ -3,7 +3,6 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/test/harness/leaks"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // manyPods is how many pods a node takes by default.
@@ -167,7 +167,7 @@ func (m many) cycle(n *node) {
 }
 
 // TestManyPods starts as many pods at once as the node takes, and ends them at
-// once. With HOLDFAST_FAULTS=all it does so from the folder alone and from the API
+// once. In the soak tier it does so from the folder alone and from the API
 // alone, too.
 func TestManyPods(t *testing.T) {
 	n := startNode(t)
@@ -179,7 +179,7 @@ func TestManyPods(t *testing.T) {
 		return err
 	})
 	rounds := []many{{manyPods / 2, manyPods - manyPods/2}}
-	if os.Getenv("HOLDFAST_FAULTS") == "all" {
+	if testkit.Soak {
 		rounds = append(rounds, many{static: manyPods}, many{api: manyPods})
 	}
 	for _, m := range rounds {

@@ -14,7 +14,7 @@ import (
 
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
-	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd/disklist"
+	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
@@ -70,10 +70,10 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: %s}}, %s}
 }
 
 // disk waits until "holdfast disks" shows a device, a path or a claim in a state.
-func (n *node) disk(what string, state lifecycle.State) (row disklist.Row) {
+func (n *node) disk(what string, state lifecycle.State) (row provisionercmd.DiskRow) {
 	n.t.Helper()
 	n.eventually(what+" is "+string(state), func() error {
-		var rows []disklist.Row
+		var rows []provisionercmd.DiskRow
 		if err := json.Unmarshal([]byte(n.holdfast("disks", "-o", "json")), &rows); err != nil {
 			return err
 		}

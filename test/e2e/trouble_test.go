@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // crowdSize is how many pods of the folder come and go while there is trouble.
@@ -82,7 +82,7 @@ func (n *node) crowdIs(size int) error {
 type trouble struct {
 	name string
 	make func(n *faultNode, random *rand.Rand) (end func())
-	long bool // left to HOLDFAST_FAULTS=all
+	long bool // left to the soak tier
 }
 
 var troubles = []trouble{
@@ -149,7 +149,7 @@ var proxied = []trouble{
 
 // TestRuntimeTroubleUnderWork has the runtime die, hang and be slow while pods
 // start and while they end. They get there, nothing is left, and a pod that only
-// runs is not touched. Most of it needs HOLDFAST_FAULTS=all.
+// runs is not touched. Most of it needs the soak tier.
 func TestRuntimeTroubleUnderWork(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
@@ -171,7 +171,7 @@ func TestRuntimeTroubleUnderWork(t *testing.T) {
 		n.t = t
 		f.oneHangs("RunPodSandbox", "crowd-0", "FailedCreatePodSandBox", func() { n.crowdComes() }, crowdSize-1, crowdSize)
 	})
-	if os.Getenv("HOLDFAST_FAULTS") == "all" {
+	if testkit.Soak {
 		step(t, "the end of one pod hangs", func(t *testing.T) {
 			n.t = t
 			id := strings.TrimPrefix(n.pod("crowd-0-edge-1").Status.ContainerStatuses[0].ContainerID, "containerd://")
@@ -188,7 +188,7 @@ func TestRuntimeTroubleUnderWork(t *testing.T) {
 // after it begins to go.
 func (n *faultNode) underWork(t *testing.T, tr trouble, random *rand.Rand) {
 	t.Helper()
-	if tr.long && os.Getenv("HOLDFAST_FAULTS") != "all" {
+	if tr.long && !testkit.Soak {
 		return
 	}
 	step(t, tr.name, func(t *testing.T) {

@@ -14,7 +14,6 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd/disklist"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
@@ -64,7 +63,7 @@ and directory volumes. Without a running node it shows the disks alone.
 			} else if err != nil {
 				return err
 			}
-			return disklist.Print(cmd.OutOrStdout(), rows, format, time.Now())
+			return printDisks(cmd.OutOrStdout(), rows, format, time.Now())
 		},
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
@@ -87,7 +86,7 @@ is discarded and read back by this command, which overwrites whatever is not zer
 		Args:    cobra.ExactArgs(1),
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 			if rows, err := m.rows(cmd.Context()); err == nil && len(args) == 0 {
-				for _, row := range slices.DeleteFunc(rows, func(r disklist.Row) bool { return r.State != lifecycle.StateHeld }) {
+				for _, row := range slices.DeleteFunc(rows, func(r DiskRow) bool { return r.State != lifecycle.StateHeld }) {
 					names = append(names, row.Name)
 				}
 			}
@@ -118,7 +117,7 @@ is discarded and read back by this command, which overwrites whatever is not zer
 }
 
 // rows returns the table. With errNodeDown it returns the devices alone.
-func (m *machine) rows(ctx context.Context) ([]disklist.Row, error) {
+func (m *machine) rows(ctx context.Context) ([]DiskRow, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	disks, err := m.inventory.Disks(ctx)
@@ -133,7 +132,7 @@ func (m *machine) rows(ctx context.Context) ([]disklist.Row, error) {
 		return nil, err
 	}
 	if !running {
-		return disklist.Join(disks, nil, nil, nil), errNodeDown
+		return joinDisks(disks, nil, nil, nil), errNodeDown
 	}
 	m.node.Socket = in.ControlSocket()
 	entries, err := m.node.Entries(ctx)
@@ -152,25 +151,25 @@ func (m *machine) rows(ctx context.Context) ([]disklist.Row, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list PersistentVolumes: %w", err)
 	}
-	rows := disklist.Join(disks, entries, pvs.Items, func(path string) diskprobe.Identity { return m.inventory.Inspect(ctx, path).Identity })
+	rows := joinDisks(disks, entries, pvs.Items, func(path string) diskprobe.Identity { return m.inventory.Inspect(ctx, path).Identity })
 	return rows, ctx.Err()
 }
 
 // wipeable returns the row of that name, or why it must not be wiped.
-func (m *machine) wipeable(ctx context.Context, name string) (disklist.Row, error) {
+func (m *machine) wipeable(ctx context.Context, name string) (DiskRow, error) {
 	rows, err := m.rows(ctx)
 	if err != nil {
-		return disklist.Row{}, err
+		return DiskRow{}, err
 	}
-	row, err := disklist.Find(rows, name)
+	row, err := findDisk(rows, name)
 	if err != nil {
-		return disklist.Row{}, err
+		return DiskRow{}, err
 	}
 	return row, row.CheckWipe()
 }
 
 // confirm asks, and then looks again: the answer may have taken any time.
-func (m *machine) confirm(cmd *cobra.Command, name string, shown disklist.Row) error {
+func (m *machine) confirm(cmd *cobra.Command, name string, shown DiskRow) error {
 	if err := ask(cmd, shown.Status); err != nil {
 		return err
 	}
@@ -182,7 +181,7 @@ func (m *machine) confirm(cmd *cobra.Command, name string, shown disklist.Row) e
 }
 
 // wipeDevice wipes a device that is in no class.
-func (m *machine) wipeDevice(cmd *cobra.Command, row disklist.Row) error {
+func (m *machine) wipeDevice(cmd *cobra.Command, row DiskRow) error {
 	report, err := cleaner.New(cleaner.Config{Inventory: m.inventory, Log: slog.New(slog.DiscardHandler)}).Clean(cmd.Context(), cleaner.Request{
 		Path: row.Device, Identity: row.Identity, Spec: cleaner.Spec{Method: cleaner.Discard},
 		Progress: func(p cleaner.Progress) { fmt.Fprintln(cmd.ErrOrStderr(), p) },

@@ -21,7 +21,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
-	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics/restmetrics"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
@@ -125,6 +124,6 @@ func (o *options) client() (kubernetes.Interface, error) {
 		return nil, fmt.Errorf("load the kubeconfig: %w", err)
 	}
 	cfg.QPS, cfg.Burst = o.qps, o.burst
-	cfg.Wrap(restmetrics.New(o.Registerer).Wrap)
+	cfg.Wrap(componentmetrics.NewRequests(o.Registerer).Wrap)
 	return kubernetes.NewForConfig(cfg)
 }

@@ -11,7 +11,6 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
 )
 
 // list asks the metrics server for the items of a resource below path.
@@ -35,12 +34,12 @@ func list[T any](ctx context.Context, s *Source, path, namespace, resource, sele
 }
 
 // Scrapes asks the metrics server how it scrapes the nodes that match a label selector.
-func (s *Source) Scrapes(ctx context.Context, selector string) ([]scrapestatus.Node, error) {
+func (s *Source) Scrapes(ctx context.Context, selector string) ([]v1alpha1.ScrapeStatus, error) {
 	items, err := list[v1alpha1.NodeScrape](ctx, s, v1alpha1.Path, "", v1alpha1.NodeScrapes, selector)
 	if apierrors.IsNotFound(err) { // upstream's manifests route one version of one group
 		items, err = list[v1alpha1.NodeScrape](ctx, s, "/apis/metrics.k8s.io/v1beta1", "", v1alpha1.NodeScrapes, selector)
 	}
-	nodes := make([]scrapestatus.Node, len(items))
+	nodes := make([]v1alpha1.ScrapeStatus, len(items))
 	for i := range items {
 		nodes[i] = items[i].Status
 	}

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // PrintScrapes writes how each node is scraped, and then each kind of problem with its
 // remedy: once, however many nodes have it.
-func PrintScrapes(w io.Writer, nodes []scrapestatus.Node, format cli.Format, now time.Time) error {
+func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, nodes); done {
 		return err
 	}
@@ -33,7 +33,7 @@ func PrintScrapes(w io.Writer, nodes []scrapestatus.Node, format cli.Format, now
 		if !n.LastScrape.IsZero() {
 			took = n.Duration.Round(100 * time.Microsecond).String()
 		}
-		reason := cmp.Or(n.Failure, n.Warning, &scrapestatus.Failure{}).Reason
+		reason := cmp.Or(n.Failure, n.Warning, &v1alpha1.Failure{}).Reason
 		row := []any{n.Name, string(n.State), cli.Age(n.LastScrape, now), took, n.Points, cli.Age(n.LastSuccess, now), string(reason)}
 		if format == cli.Wide {
 			row = append(row, n.Failures, string(n.Trust), n.Replica, n.URL)
@@ -47,14 +47,14 @@ func PrintScrapes(w io.Writer, nodes []scrapestatus.Node, format cli.Format, now
 	return err
 }
 
-func scrapeProblems(nodes []scrapestatus.Node) string {
+func scrapeProblems(nodes []v1alpha1.ScrapeStatus) string {
 	type problem struct {
-		*scrapestatus.Failure        // of the first node that has it
-		node                  string // that one
-		more                  int
+		*v1alpha1.Failure        // of the first node that has it
+		node              string // that one
+		more              int
 	}
 	problems := map[string]*problem{}
-	note := func(node, about string, f *scrapestatus.Failure) {
+	note := func(node, about string, f *v1alpha1.Failure) {
 		if f == nil {
 			return
 		}
@@ -68,8 +68,8 @@ func scrapeProblems(nodes []scrapestatus.Node) string {
 		n := &nodes[i]
 		note(n.Name, "", cmp.Or(n.Failure, n.Warning))
 		note(n.Name, " (volumes only)", n.DiskFailure)
-		if n.Trust == scrapestatus.Insecure {
-			note(n.Name, "", &scrapestatus.Failure{
+		if n.Trust == v1alpha1.Insecure {
+			note(n.Name, "", &v1alpha1.Failure{
 				Reason: "Insecure", Message: "the kubelet is not verified, so its metrics can be forged",
 				Remedy: "verify kubelets with --kubelet-certificate-authority or --kubelet-pin-dir",
 			})

@@ -9,22 +9,22 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 func TestPrintScrapes(t *testing.T) {
 	now := time.Now()
 	then, took := now.Add(-4*time.Second), metav1.Duration{Duration: 1234 * time.Microsecond}
-	refused := &scrapestatus.Failure{Reason: scrapestatus.ConnectionRefused, Message: "nobody listens", Remedy: "start the kubelet"}
+	refused := &v1alpha1.Failure{Reason: v1alpha1.ConnectionRefused, Message: "nobody listens", Remedy: "start the kubelet"}
 	var out strings.Builder
-	err := PrintScrapes(&out, []scrapestatus.Node{
+	err := PrintScrapes(&out, []v1alpha1.ScrapeStatus{
 		{
-			Name: "a", State: scrapestatus.OK, LastScrape: then, LastSuccess: then, Duration: took, Points: 7, Trust: scrapestatus.Insecure,
-			DiskFailure: &scrapestatus.Failure{Reason: scrapestatus.Forbidden, Message: "no nodes/stats"},
+			Name: "a", State: v1alpha1.OK, LastScrape: then, LastSuccess: then, Duration: took, Points: 7, Trust: v1alpha1.Insecure,
+			DiskFailure: &v1alpha1.Failure{Reason: v1alpha1.Forbidden, Message: "no nodes/stats"},
 		},
-		{Name: "b", State: scrapestatus.Failing, LastScrape: then, Duration: took, Failure: refused},
-		{Name: "c", State: scrapestatus.Waiting, LastScrape: then, Duration: took, Failure: refused},
-		{Name: "d", State: scrapestatus.Pending},
+		{Name: "b", State: v1alpha1.Failing, LastScrape: then, Duration: took, Failure: refused},
+		{Name: "c", State: v1alpha1.Waiting, LastScrape: then, Duration: took, Failure: refused},
+		{Name: "d", State: v1alpha1.Pending},
 	}, cli.Table, now)
 	const want = `NODE   STATE     LAST SCRAPE   DURATION   POINTS   SAMPLE AGE   REASON
 a      OK        4s            1.2ms      7        4s           -

@@ -26,8 +26,6 @@ import (
 	certificatesv1 "k8s.io/api/certificates/v1"
 	"k8s.io/client-go/rest"
 
-	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager/certstore"
-	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager/kubeconfigfile"
 	"github.com/holdfast-dev/holdfast/internal/kube/certfile"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 )
@@ -111,12 +109,12 @@ func (i *Identity) Certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 //	missing, or its file of a certificate  there      a new one, asked for by bootstrap
 //	is                                     none       an error
 func (i *Identity) openClient() error {
-	store := certstore.New(i.cfg.Dir, "kubelet-client")
-	config, note, err := kubeconfigfile.Load(i.cfg.Kubeconfig)
+	store := NewStore(i.cfg.Dir, "kubelet-client")
+	config, note, err := LoadKubeconfig(i.cfg.Kubeconfig)
 	if note != "" {
 		i.log.Warn("the kubeconfig can be read by others", "said", note)
 	}
-	unfinished := errors.Is(err, kubeconfigfile.ErrNone) || errors.Is(err, kubeconfigfile.ErrNoCertificate)
+	unfinished := errors.Is(err, ErrNoKubeconfig) || errors.Is(err, ErrNoCertificate)
 	if unfinished && i.cfg.Bootstrap != "" {
 		return i.firstBootstrap(store)
 	}
@@ -153,9 +151,9 @@ func (i *Identity) openClient() error {
 // seed puts a pair that is written into a kubeconfig into an empty store. "kubeadm init"
 // points the kubeconfig at the store only if it finds one there; else the kubeconfig, which
 // kubeadm uses too, expires after a year.
-func seed(store *certstore.Store, config *rest.Config) error {
+func seed(store *Store, config *rest.Config) error {
 	_, err := store.Current()
-	if empty := errors.Is(err, certstore.ErrNone); !empty || len(config.CertData) == 0 || len(config.KeyData) == 0 {
+	if empty := errors.Is(err, ErrEmptyStore); !empty || len(config.CertData) == 0 || len(config.KeyData) == 0 {
 		return nil
 	}
 	_, err = store.Put(config.CertData, config.KeyData)
@@ -163,8 +161,8 @@ func seed(store *certstore.Store, config *rest.Config) error {
 }
 
 // firstBootstrap prepares to ask for the first certificate.
-func (i *Identity) firstBootstrap(store *certstore.Store) error {
-	config, note, err := kubeconfigfile.Load(i.cfg.Bootstrap)
+func (i *Identity) firstBootstrap(store *Store) error {
+	config, note, err := LoadKubeconfig(i.cfg.Bootstrap)
 	if err != nil {
 		return fmt.Errorf("--bootstrap-kubeconfig: %w", err)
 	}
@@ -179,7 +177,7 @@ func (i *Identity) firstBootstrap(store *certstore.Store) error {
 	config = rest.AnonymousClientConfig(config)
 	// As upstream, before there is a certificate: whoever dies now comes here again,
 	// with the key of the same request.
-	if err := kubeconfigfile.Write(i.cfg.Kubeconfig, config, store.CurrentFile()); err != nil {
+	if err := WriteKubeconfig(i.cfg.Kubeconfig, config, store.CurrentFile()); err != nil {
 		return fmt.Errorf("write --kubeconfig: %w", err)
 	}
 	return i.keepClient(store, config, nil)
@@ -187,7 +185,7 @@ func (i *Identity) firstBootstrap(store *certstore.Store) error {
 
 // pairOf returns the client certificate that a kubeconfig holds or names. has is
 // whether it is by one that the kubeconfig knows the node; nil: it is not there yet.
-func pairOf(config *rest.Config, store *certstore.Store) (pair *tls.Certificate, has bool, err error) {
+func pairOf(config *rest.Config, store *Store) (pair *tls.Certificate, has bool, err error) {
 	switch {
 	case len(config.CertData) > 0 && len(config.KeyData) > 0:
 		c, err := tls.X509KeyPair(config.CertData, config.KeyData)
@@ -199,7 +197,7 @@ func pairOf(config *rest.Config, store *certstore.Store) (pair *tls.Certificate,
 		return nil, false, nil
 	case config.CertFile == store.CurrentFile():
 		current, err := store.Current()
-		if errors.Is(err, certstore.ErrNone) {
+		if errors.Is(err, ErrEmptyStore) {
 			err = nil
 		}
 		return current.Certificate, true, err
@@ -212,7 +210,7 @@ func pairOf(config *rest.Config, store *certstore.Store) (pair *tls.Certificate,
 }
 
 // keepClient has a keeper for the client certificate.
-func (i *Identity) keepClient(store *certstore.Store, config *rest.Config, first *tls.Certificate) error {
+func (i *Identity) keepClient(store *Store, config *rest.Config, first *tls.Certificate) error {
 	i.api = rest.AnonymousClientConfig(config)
 	k := newKeeper(keeperConfig{
 		what: "client certificate", store: store, first: first, renew: i.cfg.Rotate,
@@ -262,7 +260,7 @@ func (i *Identity) requests(good bool) (kubeapi.CertificateSigningRequests, erro
 			return nil, i.errExpired(i.client.get())
 		}
 		var err error
-		if config, _, err = kubeconfigfile.Load(i.cfg.Bootstrap); err != nil {
+		if config, _, err = LoadKubeconfig(i.cfg.Bootstrap); err != nil {
 			return nil, fmt.Errorf("--bootstrap-kubeconfig: %w", err)
 		}
 	}
@@ -306,7 +304,7 @@ func (i *Identity) keepServing() error {
 		}
 	}
 	k := newKeeper(keeperConfig{
-		what: "serving certificate", store: certstore.New(i.cfg.Dir, "kubelet-server"), first: first, renew: true,
+		what: "serving certificate", store: NewStore(i.cfg.Dir, "kubelet-server"), first: first, renew: true,
 		signer: certificatesv1.KubeletServingSignerName, usage: certificatesv1.UsageServerAuth,
 		template: func() *x509.CertificateRequest { return servingTemplate(i.cfg.Node, i.cfg.Addresses()) },
 		client: func(bool) (kubeapi.CertificateSigningRequests, error) {

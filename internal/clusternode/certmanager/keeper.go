@@ -15,7 +15,6 @@ import (
 
 	certificatesv1 "k8s.io/api/certificates/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager/certstore"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
@@ -33,7 +32,7 @@ const (
 // keeperConfig says what a keeper keeps.
 type keeperConfig struct {
 	what     string // for people: client certificate
-	store    *certstore.Store
+	store    *Store
 	signer   string
 	usage    certificatesv1.KeyUsage // beside digital signature
 	template func() *x509.CertificateRequest
@@ -80,7 +79,7 @@ func newKeeper(cfg keeperConfig) *keeper {
 	switch {
 	case err == nil:
 		k.takeLater(pair)
-	case errors.Is(err, certstore.ErrNone):
+	case errors.Is(err, ErrEmptyStore):
 	case k.good(): // what is in the folder is not needed
 		k.log.Warn("the folder of certificates holds what cannot be used", "err", err)
 	default:
@@ -92,7 +91,7 @@ func newKeeper(cfg keeperConfig) *keeper {
 
 // takeLater puts a pair of the folder to use if it was issued after the one in
 // use, or that has expired: a kubeconfig may hold one that was made by hand since.
-func (k *keeper) takeLater(pair certstore.Pair) {
+func (k *keeper) takeLater(pair Pair) {
 	current := k.get()
 	if current != nil && current.Leaf.Equal(pair.Leaf) {
 		// The same object stays: another one would mean other connections.

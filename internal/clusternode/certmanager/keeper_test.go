@@ -28,7 +28,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
 
-	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager/certstore"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 )
 
@@ -148,7 +147,7 @@ func newWorld(t *testing.T, dir string) *world {
 // keeper makes one of a serving certificate.
 func (w *world) keeper(first *tls.Certificate) *keeper {
 	return newKeeper(keeperConfig{
-		what: "serving certificate", store: certstore.New(w.dir, "kubelet-server"), first: first, renew: true,
+		what: "serving certificate", store: NewStore(w.dir, "kubelet-server"), first: first, renew: true,
 		signer: certificatesv1.KubeletServingSignerName, usage: certificatesv1.UsageServerAuth,
 		template: func() *x509.CertificateRequest {
 			w.mu.Lock()
@@ -442,7 +441,7 @@ func TestExpired(t *testing.T) {
 		}
 		w.remove() // nobody approves; an operator helps out
 		cert, key := w.auth.pem(t, "by hand", w.life)
-		if _, err := certstore.New(w.dir, "kubelet-server").Put(cert, key); err != nil {
+		if _, err := NewStore(w.dir, "kubelet-server").Put(cert, key); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(firstRetry)

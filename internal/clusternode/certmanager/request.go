@@ -19,9 +19,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
-	"github.com/holdfast-dev/holdfast/internal/clusternode/certmanager/certstore"
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
-	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/answer"
 )
 
 // patience is how long a request may wait before somebody is told: where requests
@@ -87,7 +85,7 @@ func (k *keeper) obtain(ctx context.Context) error {
 
 // ask makes the request, or finds the one that was made before the agent died, and
 // returns the certificate in PEM.
-func (k *keeper) ask(ctx context.Context, client kubeapi.CertificateSigningRequests, template *x509.CertificateRequest, key certstore.Key) ([]byte, error) {
+func (k *keeper) ask(ctx context.Context, client kubeapi.CertificateSigningRequests, template *x509.CertificateRequest, key PendingKey) ([]byte, error) {
 	der, err := x509.CreateCertificateRequest(rand.Reader, template, key.Signer)
 	if err != nil {
 		return nil, fmt.Errorf("make a certificate request: %w", err)
@@ -186,8 +184,8 @@ func (k *keeper) await(ctx context.Context, client kubeapi.CertificateSigningReq
 	})
 	defer tell.Stop()
 	selector := fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()
-	answered, err := answer.Await(ctx, client, answer.Question[*certificatesv1.CertificateSigningRequest]{
-		What: "CertificateSigningRequest " + name, Name: name, Selector: selector, Answered: judge, Deleted: errGone,
+	answered, err := kubeapi.WaitFor(ctx, client, kubeapi.Condition[*certificatesv1.CertificateSigningRequest]{
+		What: "CertificateSigningRequest " + name, Name: name, Selector: selector, Done: judge, Deleted: errGone,
 	})
 	if err != nil {
 		return nil, err

@@ -25,7 +25,6 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig/tlsoptions"
 )
 
 // Kind heads a configuration file, with the API version of v1beta1.
@@ -105,7 +104,7 @@ func Load(s Sources) (*Loaded, error) {
 
 // Warnings says what was given and has no effect or should not be, one line for each.
 func (l *Loaded) Warnings() []string {
-	_, notes, _ := tlsoptions.Parse(tlsoptions.Of(&l.Kubelet)) // Load has validated it
+	_, notes, _ := ParseTLS(TLSSettingsOf(&l.Kubelet)) // Load has validated it
 	return append(l.flags.Warnings(), notes...)
 }
 

@@ -15,7 +15,6 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig/tlsoptions"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 )
 
@@ -176,7 +175,7 @@ func validatePaths(k *v1beta1.KubeletConfiguration, wrong complaint) {
 	if (k.TLSCertFile == "") != (k.TLSPrivateKeyFile == "") {
 		wrong("tlsCertFile", "belongs together with tlsPrivateKeyFile: write both or none")
 	}
-	if _, _, err := tlsoptions.Parse(tlsoptions.Of(k)); err != nil {
+	if _, _, err := ParseTLS(TLSSettingsOf(k)); err != nil {
 		for line := range strings.Lines(err.Error()) {
 			field, why, _ := strings.Cut(strings.TrimSpace(line), " ")
 			wrong(strings.TrimSuffix(field, ":"), "%s", why)

@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // file returns a file of mode 0644.
@@ -235,8 +236,7 @@ func TestWriteOwner(t *testing.T) {
 
 // Random contents one after the other: what is visible is always exactly the last.
 func TestWriteModel(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testkit.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	names := []string{"a", "b", "c", "d/a", "d/b", "e/f/g"}
 	dir := t.TempDir()

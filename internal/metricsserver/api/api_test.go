@@ -34,7 +34,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
 )
 
 const (
@@ -65,7 +64,7 @@ func (r rig) addPod(namespace, name, node string, labels map[string]string) {
 func (r rig) addNode(name string, labels map[string]string, u store.Usage, pods []store.Pod, disk *store.Disk) {
 	r.Nodes.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels}})
 	r.Store.Put(store.Record{
-		Status: scrapestatus.Node{Name: name, State: scrapestatus.OK}, Disk: disk,
+		Status: v1alpha1.ScrapeStatus{Name: name, State: v1alpha1.OK}, Disk: disk,
 		Snapshot: &store.Snapshot{Received: time.Now(), Node: store.Series{Usage: u}, Pods: pods},
 	})
 }
@@ -250,7 +249,7 @@ func smallCluster(ephemeral bool) rig {
 	r.addNode("n1", map[string]string{"pool": "x"}, using(1), []store.Pod{pod("a", "deleted", 1), pod("a", "moved", 111), {Namespace: "a", Name: "new"}, pod("a", "web", 1), pod("b", "web", 1)}, disk("web", 1<<30, time.Second))
 	r.addNode("n2", nil, using(2), []store.Pod{pod("a", "moved", 222)}, disk("moved", 1<<29, time.Minute))
 	r.Nodes.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}})
-	r.Store.Put(store.Record{Status: scrapestatus.Node{Name: "n3", State: scrapestatus.Failing, Failure: &scrapestatus.Failure{Reason: scrapestatus.Timeout, Message: "silent", Remedy: "look"}}})
+	r.Store.Put(store.Record{Status: v1alpha1.ScrapeStatus{Name: "n3", State: v1alpha1.Failing, Failure: &v1alpha1.Failure{Reason: v1alpha1.Timeout, Message: "silent", Remedy: "look"}}})
 	r.addPod("b", "web", "n1", map[string]string{"app": "web", "rank": "3"})
 	r.addPod("a", "web", "n1", map[string]string{"app": "web"})
 	r.addPod("a", "moved", "n2", nil)

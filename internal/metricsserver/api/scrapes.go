@@ -8,24 +8,25 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
 )
 
 func (h *Handler) nodeScrapes() resource {
-	c := collection[scrapestatus.Node]{
-		items: func(q *query) iter.Seq2[*inventory.Meta, scrapestatus.Node] {
-			return join(q.selected(h.cfg.Nodes.View(q.name)), func(node *inventory.Object) (scrapestatus.Node, bool) {
+	c := collection[v1alpha1.ScrapeStatus]{
+		items: func(q *query) iter.Seq2[*inventory.Meta, v1alpha1.ScrapeStatus] {
+			return join(q.selected(h.cfg.Nodes.View(q.name)), func(node *inventory.Object) (v1alpha1.ScrapeStatus, bool) {
 				if record, ok := h.cfg.Store.Record(node.Name); ok {
 					return record.Status, true
 				}
-				return scrapestatus.Node{Name: node.Name, State: scrapestatus.Pending}, true
+				return v1alpha1.ScrapeStatus{Name: node.Name, State: v1alpha1.Pending}, true
 			})
 		},
 		missing: noSuchNode,
-		json:    func(b []byte, s scrapestatus.Node) []byte { return appendMembers(b, v1alpha1.ScrapeResult{Status: s}) },
+		json: func(b []byte, s v1alpha1.ScrapeStatus) []byte {
+			return appendMembers(b, v1alpha1.ScrapeResult{Status: s})
+		},
 		columns: textColumns([]string{"State", "Last scrape", "Duration", "Points", "Last success", "Reason"}, "Message"),
-		cells: func(b []byte, s scrapestatus.Node) []byte {
-			problem := cmp.Or(s.Failure, s.Warning, s.DiskFailure, &scrapestatus.Failure{})
+		cells: func(b []byte, s v1alpha1.ScrapeStatus) []byte {
+			problem := cmp.Or(s.Failure, s.Warning, s.DiskFailure, &v1alpha1.Failure{})
 			return appendCells(b, string(s.State), ago(s.LastScrape), s.Duration.Round(time.Millisecond).String(),
 				strconv.Itoa(s.Points), ago(s.LastSuccess), string(problem.Reason), problem.Error())
 		},

@@ -21,7 +21,7 @@ import (
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -129,7 +129,7 @@ func TestOutages(t *testing.T) {
 				return &http.Response{StatusCode: step.code, Header: http.Header{"Content-Type": {w.MediaType}}, Body: io.NopCloser(bytes.NewReader(step.body))}, nil
 			})
 			watcher = New(Config{API: apiclient.Client{HTTP: &http.Client{Transport: server}}, Path: "/api/v1/nodes", Log: slog.New(slog.DiscardHandler)}, &got)
-			stop := runtest.Start(t, watcher.Run)
+			stop := testkit.Run(t, watcher.Run)
 			time.Sleep(time.Hour)
 			stop()
 			if diff := cmp.Diff(got, want); diff != "" || len(steps) > 0 {

@@ -16,6 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func pod(namespace, name, node string, labels map[string]string) *PartialPod {
@@ -33,7 +35,7 @@ func describe(view [][]Object) (lines []string) {
 
 // TestModel holds random changes and lists against a map, and that no view ever changes.
 func TestModel(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testkit.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	word := func(n int) string { return strconv.Itoa(random.IntN(n)) }
 	var pods Pods

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 
 var (
 	errNoAnswer       = errors.New("no answer")
-	errTooLarge       = failure(scrapestatus.BodyTooLarge, "the answer is too large")
+	errTooLarge       = failure(v1alpha1.BodyTooLarge, "the answer is too large")
 	errHeaderTooLarge = fixedLimit("the answer's header is larger than %d KiB", maxHeaderBytes>>10)
 )
 
@@ -36,7 +36,7 @@ type conn struct {
 	stream  io.ReadWriter // TLS over socket, or socket itself
 	socket  *socket
 	address string
-	trust   scrapestatus.Trust
+	trust   v1alpha1.Trust
 	roots   *x509.CertPool // that it was verified against
 }
 
@@ -78,7 +78,7 @@ func (cfg *Config) addresses(t *store.Target) []string {
 // connect tries the node's addresses in turn, and moves the one that works to the front.
 // If none does, it returns the failure of the one that got furthest.
 func (c *Client) connect(ctx context.Context, k *kubelet) error {
-	var furthest *scrapestatus.Failure
+	var furthest *v1alpha1.Failure
 	for i, address := range k.addresses {
 		conn, err := c.connectTo(ctx, k.target, address, len(k.addresses)-i)
 		if err == nil {
@@ -91,7 +91,7 @@ func (c *Client) connect(ctx context.Context, k *kubelet) error {
 		}
 	}
 	if furthest == nil {
-		return failure(scrapestatus.NoAddress, "the node has no address of the types %v", c.cfg.AddressTypes)
+		return failure(v1alpha1.NoAddress, "the node has no address of the types %v", c.cfg.AddressTypes)
 	}
 	return furthest
 }
@@ -109,7 +109,7 @@ func (c *Client) connectTo(ctx context.Context, t *store.Target, address string,
 		return nil, err
 	}
 	socket := newSocket(dialed, &c.buffers.sockets)
-	conn := &conn{stream: socket, socket: socket, address: address, trust: scrapestatus.Insecure}
+	conn := &conn{stream: socket, socket: socket, address: address, trust: v1alpha1.Insecure}
 	if c.cfg.PlainHTTP {
 		return conn, nil
 	}

@@ -28,7 +28,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // DefaultMaxBodyBytes is some forty times the Summary of a full node.
@@ -122,7 +122,7 @@ func (c *Client) Usage(ctx context.Context, t *store.Target, use func(*store.Rep
 	k := c.kubelet(t)
 	if time.Now().After(k.summaryUntil) {
 		err := c.usage(ctx, k, url.URL{Path: cmp.Or(t.Path, resourcePath)}, readText, use)
-		if t.Path != "" || reasonOf(err) != scrapestatus.NotFound {
+		if t.Path != "" || reasonOf(err) != v1alpha1.NotFound {
 			return err
 		}
 		k.summaryUntil = time.Now().Add(fallbackPeriod)

@@ -24,7 +24,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 )
 
@@ -83,10 +83,10 @@ func (f *fixture) usage() *store.Report {
 	return &report
 }
 
-func (f *fixture) fails(reason scrapestatus.Reason, words string) {
+func (f *fixture) fails(reason v1alpha1.Reason, words string) {
 	f.t.Helper()
 	err := f.client.Usage(f.t.Context(), new(f.target), func(*store.Report) { f.t.Error("got a report") })
-	if got, ok := errors.AsType[*scrapestatus.Failure](err); !ok || got.Reason != reason || got.Remedy == "" || !strings.Contains(got.Error(), words) {
+	if got, ok := errors.AsType[*v1alpha1.Failure](err); !ok || got.Reason != reason || got.Remedy == "" || !strings.Contains(got.Error(), words) {
 		f.t.Fatalf("got %s: %v; want %s with %q and a remedy", reasonOf(err), err, reason, words)
 	}
 }
@@ -153,9 +153,9 @@ func TestPathAnnotation(t *testing.T) {
 	f.target.Path = "/nodes/edge-1/metrics/resource"
 	f.checkReport(f.usage())
 	f.target.Path = "@example.com/ HTTP/1.1\r\nX: y"
-	f.fails(scrapestatus.NotFound, "https://127.0.0.1:")
+	f.fails(v1alpha1.NotFound, "https://127.0.0.1:")
 	f.SetFault(kubeletsim.Answer(http.StatusForbidden, ""))
-	f.fails(scrapestatus.Forbidden, "do not grant nodes/proxy")
+	f.fails(v1alpha1.Forbidden, "do not grant nodes/proxy")
 }
 
 func TestDisk(t *testing.T) {
@@ -185,34 +185,34 @@ func TestBadAnswers(t *testing.T) {
 	defer elsewhere.Close()
 	for name, test := range map[string]struct {
 		fault  http.HandlerFunc
-		reason scrapestatus.Reason
+		reason v1alpha1.Reason
 		words  string
 	}{
-		"401":          {kubeletsim.Answer(401, "Unauthorized"), scrapestatus.Unauthorized, "webhook"},
-		"403":          {kubeletsim.Answer(403, "no"), scrapestatus.Forbidden, "[nodes/metrics]"},
-		"404":          {http.NotFound, scrapestatus.NotFound, "404"},
-		"500":          {kubeletsim.Answer(500, "a\x1b[2J\nb"), scrapestatus.KubeletError, "a [2J b"},
-		"redirect":     {http.RedirectHandler(elsewhere.URL, http.StatusTemporaryRedirect).ServeHTTP, scrapestatus.Redirected, "307"},
-		"empty":        {kubeletsim.Answer(200, ""), scrapestatus.EmptyBody, "no samples"},
-		"scrape error": {kubeletsim.Answer(200, "resource_scrape_error 1\n"), scrapestatus.EmptyBody, "could not collect"},
-		"no metrics":   {kubeletsim.Answer(200, "<html>"), scrapestatus.BrokenBody, "line 1"},
-		"long line":    {kubeletsim.Answer(200, strings.Repeat("x", 1<<16)), scrapestatus.BrokenBody, "longer than"},
-		"endless":      {kubeletsim.Endless, scrapestatus.BodyTooLarge, "--kubelet-max-response-bytes"},
-		"2 GiB":        {kubeletsim.Huge, scrapestatus.BodyTooLarge, ""},
-		"gzip bomb":    {kubeletsim.Bomb, scrapestatus.BodyTooLarge, ""},
-		"hang-up":      {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, scrapestatus.Unreachable, "no answer"},
+		"401":          {kubeletsim.Answer(401, "Unauthorized"), v1alpha1.Unauthorized, "webhook"},
+		"403":          {kubeletsim.Answer(403, "no"), v1alpha1.Forbidden, "[nodes/metrics]"},
+		"404":          {http.NotFound, v1alpha1.NotFound, "404"},
+		"500":          {kubeletsim.Answer(500, "a\x1b[2J\nb"), v1alpha1.KubeletError, "a [2J b"},
+		"redirect":     {http.RedirectHandler(elsewhere.URL, http.StatusTemporaryRedirect).ServeHTTP, v1alpha1.Redirected, "307"},
+		"empty":        {kubeletsim.Answer(200, ""), v1alpha1.EmptyBody, "no samples"},
+		"scrape error": {kubeletsim.Answer(200, "resource_scrape_error 1\n"), v1alpha1.EmptyBody, "could not collect"},
+		"no metrics":   {kubeletsim.Answer(200, "<html>"), v1alpha1.BrokenBody, "line 1"},
+		"long line":    {kubeletsim.Answer(200, strings.Repeat("x", 1<<16)), v1alpha1.BrokenBody, "longer than"},
+		"endless":      {kubeletsim.Endless, v1alpha1.BodyTooLarge, "--kubelet-max-response-bytes"},
+		"2 GiB":        {kubeletsim.Huge, v1alpha1.BodyTooLarge, ""},
+		"gzip bomb":    {kubeletsim.Bomb, v1alpha1.BodyTooLarge, ""},
+		"hang-up":      {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, v1alpha1.Unreachable, "no answer"},
 		"huge header": {func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X", strings.Repeat("x", 1<<17))
-		}, scrapestatus.BodyTooLarge, "header is larger than 64 KiB"},
+		}, v1alpha1.BodyTooLarge, "header is larger than 64 KiB"},
 		"cut off": {func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "100")
 			fmt.Fprint(w, "node_memory_working_set_bytes 12")
-		}, scrapestatus.BrokenBody, "unexpected EOF"},
+		}, v1alpha1.BrokenBody, "unexpected EOF"},
 		"too many containers": {func(w http.ResponseWriter, _ *http.Request) {
 			for i := range maxItems + 1 {
 				fmt.Fprintf(w, "container_swap_usage_bytes{container=\"c\",namespace=\"n\",pod=\"%d\"} 1\n", i)
 			}
-		}, scrapestatus.BodyTooLarge, "more than 10000"},
+		}, v1alpha1.BodyTooLarge, "more than 10000"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, Config{MaxBodyBytes: 1 << 20})
@@ -238,7 +238,7 @@ func TestSlowAnswers(t *testing.T) {
 		f.usage()
 		f.SetFault(fault)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		if err := f.client.Usage(ctx, &f.target, nil); reasonOf(err) != scrapestatus.Timeout {
+		if err := f.client.Usage(ctx, &f.target, nil); reasonOf(err) != v1alpha1.Timeout {
 			t.Errorf("%s: %v", name, err)
 		}
 		cancel()
@@ -265,13 +265,13 @@ func TestAddresses(t *testing.T) {
 		f.target.Addresses = append(f.target.Addresses, corev1.NodeAddress{Type: kind, Address: address})
 	}
 	f.target.Addresses = nil
-	f.fails(scrapestatus.NoAddress, "InternalIP")
+	f.fails(v1alpha1.NoAddress, "InternalIP")
 	add(corev1.NodeHostName, "edge-1")
-	f.fails(scrapestatus.NameUnresolved, "no such host")
+	f.fails(v1alpha1.NameUnresolved, "no such host")
 	add(corev1.NodeInternalIP, "2001:db8::1")
-	f.fails(scrapestatus.Unreachable, "[2001:db8::1]")
+	f.fails(v1alpha1.Unreachable, "[2001:db8::1]")
 	add(corev1.NodeExternalIP, "192.0.2.1")
-	f.fails(scrapestatus.ConnectionRefused, "192.0.2.1")
+	f.fails(v1alpha1.ConnectionRefused, "192.0.2.1")
 	add(corev1.NodeInternalIP, "127.0.0.1")
 	dialed = nil
 	f.usage()
@@ -299,7 +299,7 @@ func TestSilentAddressLeavesTimeForTheNext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		err = c.Usage(ctx, &store.Target{Name: "n", Port: 1, Addresses: []corev1.NodeAddress{{Type: "Hostname", Address: "a"}, {Type: "Hostname", Address: "b"}}}, nil)
-		if got, want := strings.Join(dialed, ", "), "a:10250 at 0s, b:10250 at 5s"; got != want || reasonOf(err) != scrapestatus.Timeout {
+		if got, want := strings.Join(dialed, ", "), "a:10250 at 0s, b:10250 at 5s"; got != want || reasonOf(err) != v1alpha1.Timeout {
 			t.Errorf("dialed %s, want %s; %v", got, want, err)
 		}
 	})
@@ -310,5 +310,5 @@ func TestPlainHTTPHasNoCredentials(t *testing.T) {
 	plain := httptest.NewServer(f.Kubelet)
 	defer plain.Close()
 	f.target.Port = plain.Listener.Addr().(*net.TCPAddr).Port
-	f.fails(scrapestatus.Unauthorized, "http://")
+	f.fails(v1alpha1.Unauthorized, "http://")
 }

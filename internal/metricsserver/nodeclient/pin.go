@@ -15,7 +15,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 const pinVersion = 1
@@ -56,9 +56,9 @@ func (d pinDir) check(t *store.Target, c *x509.Certificate) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
-		return failure(scrapestatus.PinUnavailable, "%v", err)
+		return failure(v1alpha1.PinUnavailable, "%v", err)
 	case pinned.NodeUID == t.UID && pinned != offered:
-		return failure(scrapestatus.PinMismatch, "the kubelet's key is %s, not the one pinned in %s", offered.Key, d.file(t.Name))
+		return failure(v1alpha1.PinMismatch, "the kubelet's key is %s, not the one pinned in %s", offered.Key, d.file(t.Name))
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ func (d pinDir) record(t *store.Target, c *x509.Certificate) error {
 		err = atomicfile.Write(d.file(t.Name), append(data, '\n'), 0o600)
 	}
 	if err != nil {
-		return failure(scrapestatus.PinUnavailable, "%v", err)
+		return failure(v1alpha1.PinUnavailable, "%v", err)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 const (
@@ -22,7 +22,7 @@ const (
 )
 
 func tooManyItems() error {
-	f := failure(scrapestatus.BodyTooLarge, "the answer lists more than %d pods, containers and volumes", maxItems)
+	f := failure(v1alpha1.BodyTooLarge, "the answer lists more than %d pods, containers and volumes", maxItems)
 	f.Remedy = "check that this port is a kubelet's, and remove the node's finished pods"
 	return f
 }
@@ -101,7 +101,7 @@ func (b *reportBuilder) container(ref store.ContainerRef, labels resourcemetrics
 
 // skipped notes that some of the answer could not be used.
 func (b *reportBuilder) skipped(lines int, example error) {
-	b.Warning = failure(scrapestatus.BrokenBody, "%v (invalid lines: %d)", example, lines)
+	b.Warning = failure(v1alpha1.BrokenBody, "%v (invalid lines: %d)", example, lines)
 }
 
 // finish drops the containers that were not listed this time, and fails if nothing was.
@@ -113,13 +113,13 @@ func (b *reportBuilder) finish() error {
 	case len(b.Containers) > 0:
 		return nil
 	case b.scrapeError:
-		return failure(scrapestatus.EmptyBody, "the kubelet reports that it could not collect its statistics")
+		return failure(v1alpha1.EmptyBody, "the kubelet reports that it could not collect its statistics")
 	case b.Node.CPU > 0 || b.Node.Memory > 0:
 		return nil
 	case b.Warning != nil:
 		return b.Warning
 	default:
-		return failure(scrapestatus.EmptyBody, "the answer has no samples")
+		return failure(v1alpha1.EmptyBody, "the answer has no samples")
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 )
 
@@ -135,7 +135,7 @@ func TestSummaryOfEmptyElements(t *testing.T) {
 		body := `{"pods":[` + pods + `{}]}`
 		_, disk := readSummaryDisk(strings.NewReader(body), time.Now())
 		usage := parse(new(reportBuilder), readSummaryUsage, strings.NewReader(body))
-		if reasonOf(disk) != scrapestatus.BodyTooLarge || reasonOf(usage) != scrapestatus.BodyTooLarge {
+		if reasonOf(disk) != v1alpha1.BodyTooLarge || reasonOf(usage) != v1alpha1.BodyTooLarge {
 			t.Errorf("%s: got %v and %v", name, disk, usage)
 		}
 	}
@@ -143,7 +143,7 @@ func TestSummaryOfEmptyElements(t *testing.T) {
 
 func TestSummaryOfAHugePod(t *testing.T) {
 	_, err := readSummaryDisk(strings.NewReader(`{"pods":[{"x":"`+strings.Repeat("x", 2*maxObjectBytes)+`"}]}`), time.Now())
-	if f := explain("", err); f.Reason != scrapestatus.BodyTooLarge || !strings.Contains(f.Message, "512 KiB") || strings.Contains(f.Remedy, "--") {
+	if f := explain("", err); f.Reason != v1alpha1.BodyTooLarge || !strings.Contains(f.Message, "512 KiB") || strings.Contains(f.Remedy, "--") {
 		t.Errorf("got %v; want the limit, and no flag, for none raises it", f)
 	}
 }

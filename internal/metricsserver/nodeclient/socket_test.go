@@ -15,7 +15,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 func socketPair(t *testing.T) (*socket, *net.TCPConn) {
@@ -54,7 +54,7 @@ func TestSocketWaitsWithoutABuffer(t *testing.T) {
 func TestSocketReset(t *testing.T) {
 	s, peer := socketPair(t)
 	check(t, errors.Join(peer.SetLinger(0), peer.Close()))
-	if _, err := io.ReadAll(s); !errors.Is(err, syscall.ECONNRESET) || explain("", err).Reason != scrapestatus.Unreachable {
+	if _, err := io.ReadAll(s); !errors.Is(err, syscall.ECONNRESET) || explain("", err).Reason != v1alpha1.Unreachable {
 		t.Errorf("got %v, want a reset that counts as an error of the network", err)
 	}
 }

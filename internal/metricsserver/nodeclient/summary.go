@@ -15,7 +15,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 const (
@@ -106,7 +106,7 @@ func readSummary[Pod any](body io.Reader, node any, each func(*Pod) error) error
 	// One odd string must not cost the whole, and to find duplicates takes time.
 	decoder := jsontext.NewDecoder(limited, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	if token, err := decoder.ReadToken(); errors.Is(err, io.EOF) {
-		return failure(scrapestatus.EmptyBody, "the answer is empty")
+		return failure(v1alpha1.EmptyBody, "the answer is empty")
 	} else if token.Kind() != '{' {
 		return cmp.Or(err, errors.New("the answer is not a JSON object"))
 	}

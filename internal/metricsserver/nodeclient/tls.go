@@ -17,7 +17,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/certfile"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // bundleCheckPeriod is how often at most the CA file is looked at.
@@ -106,7 +106,7 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 		config.VerifyConnection = func(state tls.ConnectionState) (err error) {
 			c.trust, err = verifyChain(state.PeerCertificates, c.roots, host, t)
 			if err != nil && v.pins != "" {
-				c.trust, err = scrapestatus.ByPin, v.pins.check(t, state.PeerCertificates[0])
+				c.trust, err = v1alpha1.ByPin, v.pins.check(t, state.PeerCertificates[0])
 			}
 			return err
 		}
@@ -116,7 +116,7 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 		if ctx.Err() != nil || reasonOf(err) != "" {
 			return err
 		}
-		return failure(scrapestatus.HandshakeFailed, "%v", err)
+		return failure(v1alpha1.HandshakeFailed, "%v", err)
 	}
 	c.stream = stream
 	if v.insecure || v.pins == "" {
@@ -129,28 +129,28 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 
 // verifyChain accepts a certificate that a known CA has signed for the host that was
 // dialed, or for the node's name or host name.
-func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, host string, t *store.Target) (scrapestatus.Trust, error) {
+func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, host string, t *store.Target) (v1alpha1.Trust, error) {
 	leaf, options := chain[0], x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
 	for _, c := range chain[1:] {
 		options.Intermediates.AddCert(c)
 	}
 	if _, err := leaf.Verify(options); err != nil {
 		if _, invalid := errors.AsType[x509.CertificateInvalidError](err); invalid {
-			return "", failure(scrapestatus.CertificateInvalid, "%v", err)
+			return "", failure(v1alpha1.CertificateInvalid, "%v", err)
 		}
-		return "", failure(scrapestatus.UnknownCA, "the certificate is signed by an unknown authority, %q", leaf.Issuer)
+		return "", failure(v1alpha1.UnknownCA, "the certificate is signed by an unknown authority, %q", leaf.Issuer)
 	}
 	mismatch := leaf.VerifyHostname(host)
 	if mismatch == nil {
-		return scrapestatus.ByAddress, nil
+		return v1alpha1.ByAddress, nil
 	}
 	if leaf.VerifyHostname(t.Name) == nil {
-		return scrapestatus.ByNodeName, nil
+		return v1alpha1.ByNodeName, nil
 	}
 	for _, a := range t.Addresses {
 		if a.Type == corev1.NodeHostName && leaf.VerifyHostname(a.Address) == nil {
-			return scrapestatus.ByNodeName, nil
+			return v1alpha1.ByNodeName, nil
 		}
 	}
-	return "", failure(scrapestatus.NameMismatch, "%v, nor is it for the node's name", mismatch)
+	return "", failure(v1alpha1.NameMismatch, "%v, nor is it for the node's name", mismatch)
 }

@@ -12,7 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 )
 
@@ -22,7 +22,7 @@ func (f *fixture) present(c *tls.Certificate) {
 	f.client.Disconnect("edge-1")
 }
 
-func (f *fixture) trusts(want scrapestatus.Trust) {
+func (f *fixture) trusts(want v1alpha1.Trust) {
 	f.t.Helper()
 	if got := f.usage().Trust; got != want {
 		f.t.Errorf("trust %s, want %s", got, want)
@@ -34,27 +34,27 @@ func selfSigned() *tls.Certificate { return kubeletsim.NewAuthority().Issue("edg
 func TestVerification(t *testing.T) {
 	f := newFixture(t, Config{AddressTypes: []corev1.NodeAddressType{corev1.NodeInternalIP}})
 	f.target.Addresses = append(f.target.Addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: "edge.example"})
-	f.trusts(scrapestatus.ByAddress)
+	f.trusts(v1alpha1.ByAddress)
 	f.present(f.ca.Issue("edge-1"))
-	f.trusts(scrapestatus.ByNodeName)
+	f.trusts(v1alpha1.ByNodeName)
 	f.present(f.ca.Issue("edge.example"))
-	f.trusts(scrapestatus.ByNodeName)
+	f.trusts(v1alpha1.ByNodeName)
 
 	f.SetFault(func(http.ResponseWriter, *http.Request) { t.Error("the token went to a kubelet that is not verified") })
 	f.present(f.ca.Issue("edge-2"))
-	f.fails(scrapestatus.NameMismatch, "IP SANs")
+	f.fails(v1alpha1.NameMismatch, "IP SANs")
 	f.present(f.ca.IssueUntil(time.Now().Add(-time.Hour), "edge-1"))
-	f.fails(scrapestatus.CertificateInvalid, "expired")
+	f.fails(v1alpha1.CertificateInvalid, "expired")
 	f.present(nil)
-	f.fails(scrapestatus.HandshakeFailed, "kubectl get csr")
+	f.fails(v1alpha1.HandshakeFailed, "kubectl get csr")
 	f.present(selfSigned())
 	for _, remedy := range []string{"serverTLSBootstrap", "--kubelet-certificate-authority", "--kubelet-pin-dir"} {
-		f.fails(scrapestatus.UnknownCA, remedy)
+		f.fails(v1alpha1.UnknownCA, remedy)
 	}
 
 	f.SetFault(nil)
 	f.restart(Config{InsecureTLS: true})
-	f.trusts(scrapestatus.Insecure)
+	f.trusts(v1alpha1.Insecure)
 }
 
 func TestBundleIsReread(t *testing.T) {
@@ -65,13 +65,13 @@ func TestBundleIsReread(t *testing.T) {
 		check(t, os.WriteFile(file, content, 0o600))
 		f.client.verifier.checked = time.Now().Add(-bundleCheckPeriod)
 	}
-	f.fails(scrapestatus.UnknownCA, "")
+	f.fails(v1alpha1.UnknownCA, "")
 	write(append(other.PEM(), f.ca.PEM()...))
 	f.usage()
 	write([]byte("half written"))
 	f.usage()
 	write(other.PEM())
-	f.fails(scrapestatus.UnknownCA, "") // though a connection was open
+	f.fails(v1alpha1.UnknownCA, "") // though a connection was open
 }
 
 func TestClientCertificateIsReread(t *testing.T) {
@@ -91,7 +91,7 @@ func TestClientCertificateIsReread(t *testing.T) {
 		}
 		f.ServeHTTP(w, r)
 	})
-	f.fails(scrapestatus.Unauthorized, "")
+	f.fails(v1alpha1.Unauthorized, "")
 	write("renewed")
 	f.usage()
 }
@@ -104,24 +104,24 @@ func TestPinOnFirstUse(t *testing.T) {
 	stolen := selfSigned()
 	stolen.PrivateKey = selfSigned().PrivateKey
 	f.present(stolen)
-	f.fails(scrapestatus.HandshakeFailed, "") // and pins nothing
+	f.fails(v1alpha1.HandshakeFailed, "") // and pins nothing
 
 	f.present(selfSigned())
-	f.trusts(scrapestatus.ByPin)
+	f.trusts(v1alpha1.ByPin)
 	f.restart(cfg)
-	f.trusts(scrapestatus.ByPin)
+	f.trusts(v1alpha1.ByPin)
 	f.present(selfSigned())
-	f.fails(scrapestatus.PinMismatch, file)
+	f.fails(v1alpha1.PinMismatch, file)
 	check(t, os.WriteFile(file, []byte("{"), 0o600))
-	f.fails(scrapestatus.PinUnavailable, file)
+	f.fails(v1alpha1.PinUnavailable, file)
 	check(t, os.Remove(file))
-	f.trusts(scrapestatus.ByPin)
+	f.trusts(v1alpha1.ByPin)
 
 	f.present(selfSigned())
 	f.target.UID = "registered-anew"
-	f.trusts(scrapestatus.ByPin)
+	f.trusts(v1alpha1.ByPin)
 	f.present(f.ca.Issue("edge-1"))
-	f.trusts(scrapestatus.ByNodeName)
+	f.trusts(v1alpha1.ByNodeName)
 
 	f.client.Forget("edge-1")
 	if _, err := os.Stat(file); err == nil {
@@ -129,7 +129,7 @@ func TestPinOnFirstUse(t *testing.T) {
 	}
 
 	// A node that a CA has vouched for has had its first use.
-	f.trusts(scrapestatus.ByNodeName)
+	f.trusts(v1alpha1.ByNodeName)
 	f.present(selfSigned())
-	f.fails(scrapestatus.PinMismatch, file)
+	f.fails(v1alpha1.PinMismatch, file)
 }

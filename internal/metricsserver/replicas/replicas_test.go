@@ -21,8 +21,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -112,7 +112,7 @@ func TestRecordsArriveWhole(t *testing.T) {
 		at := time.Now().Add(time.Duration(cpu-3) * time.Hour)
 		for i := range nodes {
 			one.cfg.Store.Put(store.Record{
-				Status:   scrapestatus.Node{Name: fmt.Sprint(i), LastScrape: at, Warning: &scrapestatus.Failure{Reason: scrapestatus.ClockSkew}},
+				Status:   v1alpha1.ScrapeStatus{Name: fmt.Sprint(i), LastScrape: at, Warning: &v1alpha1.Failure{Reason: v1alpha1.ClockSkew}},
 				Snapshot: &store.Snapshot{Received: at, Node: series, Pods: []store.Pod{{Name: "web", Containers: []store.Container{{Name: "app", Series: series}}}}},
 				Disk:     &store.Disk{Received: at, Pods: []store.PodDisk{{EphemeralBytes: cpu, Volumes: []store.Volume{{Claim: "orders"}}}}},
 			})
@@ -132,8 +132,8 @@ func TestRecordsArriveWhole(t *testing.T) {
 		two.cfg.Store.Add(&store.Target{Name: fmt.Sprint(i)})
 	}
 	scrape(1)
-	stop := runtest.Start(t, one.Run)
-	runtest.Start(t, two.Run)
+	stop := testkit.Run(t, one.Run)
+	testkit.Run(t, two.Run)
 	eventually(t, "what was there arrives", same)
 	scrape(2)
 	eventually(t, "what is new arrives", same)
@@ -144,7 +144,7 @@ func TestRecordsArriveWhole(t *testing.T) {
 func TestStrangersAreRefused(t *testing.T) {
 	l := startLease(t)
 	s, stranger := l.newSet(t, "one", 3*time.Second), l.newSet(t, "stranger", time.Hour)
-	runtest.Start(t, s.Run)
+	testkit.Run(t, s.Run)
 	eventually(t, "it is in the Lease", func() bool { return len(members(t, s, nil)) == 1 })
 	entry := members(t, s, nil)[s.identity.id]
 	reads := func(config *tls.Config) bool {
@@ -172,7 +172,7 @@ func TestStrangersAreRefused(t *testing.T) {
 func TestDeadReplicaIsPruned(t *testing.T) {
 	s := startLease(t).newSet(t, "one", 20*time.Millisecond)
 	members(t, s, map[id]*member{"dead": {Address: "127.0.0.1:1"}})
-	runtest.Start(t, s.Run)
+	testkit.Run(t, s.Run)
 	eventually(t, "it is pruned", func() bool { return members(t, s, nil)["dead"] == member{} && !s.isMember("dead") })
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // metrics are upstream's series about requests, by upstream's names.
@@ -48,11 +48,11 @@ func tickBuckets(period time.Duration) []float64 {
 	return buckets
 }
 
-func (m *metrics) observe(status *scrapestatus.Node) {
+func (m *metrics) observe(status *v1alpha1.ScrapeStatus) {
 	m.duration.WithLabelValues(status.Name).Observe(status.Duration.Seconds())
 	m.lastRequest.WithLabelValues(status.Name).Set(float64(status.LastScrape.Unix()))
-	if status.State != scrapestatus.Waiting {
-		m.requests.WithLabelValues(strconv.FormatBool(status.State == scrapestatus.OK)).Inc()
+	if status.State != v1alpha1.Waiting {
+		m.requests.WithLabelValues(strconv.FormatBool(status.State == v1alpha1.OK)).Inc()
 	}
 }
 
@@ -110,7 +110,7 @@ func (out gauges) send(d *prometheus.Desc, value int64, labels ...string) {
 func (c *collector) Collect(metrics chan<- prometheus.Metric) {
 	out := gauges(metrics)
 	var nodes, containers int64
-	trust := map[scrapestatus.Trust]int64{scrapestatus.Insecure: 0}
+	trust := map[v1alpha1.Trust]int64{v1alpha1.Insecure: 0}
 	for _, r := range c.store.Records() {
 		n, m := r.Snapshot.Points()
 		nodes, containers = nodes+int64(n), containers+int64(m)

@@ -18,8 +18,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -37,8 +37,8 @@ type fixture struct {
 	disowned atomic.Bool
 
 	mu        sync.Mutex
-	faults    map[string]scrapestatus.Reason // by node, or by "disk " and node
-	calls     map[string][]time.Duration     // likewise
+	faults    map[string]v1alpha1.Reason // by node, or by "disk " and node
+	calls     map[string][]time.Duration // likewise
 	connected map[string]bool
 	told      []string
 }
@@ -46,7 +46,7 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{
 		t: t, store: store.New(store.Config{Resolution: period, DiskResolution: time.Minute}), registry: prometheus.NewPedanticRegistry(), began: time.Now(),
-		faults: map[string]scrapestatus.Reason{}, calls: map[string][]time.Duration{}, connected: map[string]bool{},
+		faults: map[string]v1alpha1.Reason{}, calls: map[string][]time.Duration{}, connected: map[string]bool{},
 	}
 	f.Scraper = New(Config{
 		Store: f.store, Client: f, Resolution: period, DiskResolution: time.Minute, Timeout: 10 * time.Second,
@@ -62,7 +62,7 @@ func newFixture(t *testing.T) *fixture {
 func scenario(t *testing.T, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		stop := runtest.Start(t, f.Run)
+		stop := testkit.Run(t, f.Run)
 		test(t, f)
 		if stop(); len(f.connected) > 0 {
 			t.Errorf("connections left: %v", f.connected)
@@ -78,10 +78,10 @@ func (f *fixture) call(ctx context.Context, node, key string) error {
 	if fault == "" {
 		return nil
 	}
-	if fault == scrapestatus.Timeout {
+	if fault == v1alpha1.Timeout {
 		<-ctx.Done()
 	}
-	return &scrapestatus.Failure{Reason: fault, Message: "trouble", Remedy: "mend it"}
+	return &v1alpha1.Failure{Reason: fault, Message: "trouble", Remedy: "mend it"}
 }
 
 func (f *fixture) Usage(ctx context.Context, t *store.Target, use func(*store.Report)) error {
@@ -89,12 +89,12 @@ func (f *fixture) Usage(ctx context.Context, t *store.Target, use func(*store.Re
 		time.Sleep(9 * time.Second) // in the handshake
 	}
 	s := store.Sample{Counter: store.Counter{Time: time.Now().UnixMilli(), CPU: int64(time.Since(f.began)) + 1}, Memory: 1}
-	r := &store.Report{Node: s, Containers: []store.ContainerSample{{Sample: s}}, Clock: time.Now(), Trust: scrapestatus.ByAddress}
+	r := &store.Report{Node: s, Containers: []store.ContainerSample{{Sample: s}}, Clock: time.Now(), Trust: v1alpha1.ByAddress}
 	switch t.Name {
 	case "skewed":
 		r.Clock = r.Clock.Add(-time.Hour)
 	case "insecure":
-		r.Trust = scrapestatus.Insecure
+		r.Trust = v1alpha1.Insecure
 	}
 	err := f.call(ctx, t.Name, t.Name)
 	if err == nil {
@@ -127,7 +127,7 @@ func (f *fixture) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func (f *fixture) fail(key string, reason scrapestatus.Reason) {
+func (f *fixture) fail(key string, reason v1alpha1.Reason) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.faults[key] = reason
@@ -158,7 +158,7 @@ func (f *fixture) add(names ...string) {
 	}
 }
 
-func (f *fixture) status(node string) scrapestatus.Node {
+func (f *fixture) status(node string) v1alpha1.ScrapeStatus {
 	r, _ := f.store.Record(node)
 	return r.Status
 }
@@ -197,7 +197,7 @@ func names(n int) (list []string) {
 
 func TestReadyWithinOnePeriod(t *testing.T) {
 	scenario(t, func(t *testing.T, f *fixture) {
-		f.fail("hung", scrapestatus.Timeout)
+		f.fail("hung", v1alpha1.Timeout)
 		f.add(append(names(500), "hung")...)
 		for f.Ready() != nil {
 			if wait(100 * time.Millisecond); time.Since(f.began) >= period {
@@ -257,7 +257,7 @@ func TestSpreadAndIndependent(t *testing.T) {
 	scenario(t, func(t *testing.T, f *fixture) {
 		all := names(600)
 		for _, name := range all[:60] {
-			f.fail(name, scrapestatus.Timeout)
+			f.fail(name, v1alpha1.Timeout)
 		}
 		f.add(all...)
 		wait(5 * period)
@@ -296,7 +296,7 @@ func TestFailureAndRecovery(t *testing.T) {
 		f.add("a")
 		wait(3 * period)
 		f.take("a")
-		f.fail("a", scrapestatus.ConnectionRefused)
+		f.fail("a", v1alpha1.ConnectionRefused)
 		wait(2 * period)
 		if calls := f.take("a"); len(calls) != 3 || calls[1]-calls[0] != period/10 || f.store.Snapshot("a") == nil {
 			t.Errorf("want one retry and the last usage kept: calls at %v, %+v", calls, f.status("a"))
@@ -311,7 +311,7 @@ func TestFailureAndRecovery(t *testing.T) {
 		f.fail("a", "")
 		wait(2 * period)
 		f.tells("scraped again", "event a Normal ScrapeRecovered")
-		if s := f.status("a"); s.State != scrapestatus.OK || s.Points != 2 || s.Failure != nil {
+		if s := f.status("a"); s.State != v1alpha1.OK || s.Points != 2 || s.Failure != nil {
 			t.Errorf("%+v", s)
 		}
 	})
@@ -319,7 +319,7 @@ func TestFailureAndRecovery(t *testing.T) {
 
 func TestNodeThatIsNotReady(t *testing.T) {
 	scenario(t, func(t *testing.T, f *fixture) {
-		f.fail("a", scrapestatus.ConnectionRefused)
+		f.fail("a", v1alpha1.ConnectionRefused)
 		f.Set(store.Target{Name: "a"})
 		wait(40 * period)
 		if calls := f.take("a"); len(calls) < 10 || len(calls) > 13 {
@@ -329,7 +329,7 @@ func TestNodeThatIsNotReady(t *testing.T) {
 		f.exposes(`state="Waiting"`, `!success="false"`)
 		f.fail("a", "")
 		f.add("a")
-		if wait(time.Second); f.status("a").State != scrapestatus.OK {
+		if wait(time.Second); f.status("a").State != v1alpha1.OK {
 			t.Error("not scraped as soon as it is ready")
 		}
 	})
@@ -337,7 +337,7 @@ func TestNodeThatIsNotReady(t *testing.T) {
 
 func TestNewNode(t *testing.T) {
 	scenario(t, func(_ *testing.T, f *fixture) {
-		f.fail("a", scrapestatus.HandshakeFailed)
+		f.fail("a", v1alpha1.HandshakeFailed)
 		f.Set(store.Target{Name: "a", Ready: true, Created: time.Now()})
 		wait(59 * time.Second)
 		f.tells("waiting for a node")
@@ -362,7 +362,7 @@ func TestSkippedNode(t *testing.T) {
 
 func TestChurnLeavesNothing(t *testing.T) {
 	scenario(t, func(t *testing.T, f *fixture) {
-		f.fail("node-0", scrapestatus.Timeout)
+		f.fail("node-0", v1alpha1.Timeout)
 		for round := range 20 {
 			f.add(names(10)...)
 			wait(time.Duration(round) * time.Second)
@@ -393,14 +393,14 @@ func TestUpstreamMetrics(t *testing.T) {
 
 func TestDisk(t *testing.T) {
 	scenario(t, func(t *testing.T, f *fixture) {
-		f.fail("disk b", scrapestatus.Forbidden)
-		f.fail("disk c", scrapestatus.Forbidden)
+		f.fail("disk b", v1alpha1.Forbidden)
+		f.fail("disk c", v1alpha1.Forbidden)
 		f.add("a", "b", "c")
 		wait(4 * time.Minute)
 		if a, b := f.take("disk a"), f.take("disk b"); len(a) != 4 || len(b) != 1 {
 			t.Errorf("asked at %v, and where it is forbidden at %v", a, b)
 		}
-		if s := f.status("b"); s.State != scrapestatus.OK || reasonOf(s.DiskFailure) != scrapestatus.Forbidden {
+		if s := f.status("b"); s.State != v1alpha1.OK || reasonOf(s.DiskFailure) != v1alpha1.Forbidden {
 			t.Errorf("%+v", s)
 		}
 		f.tells("volumes and ephemeral storage are not collected")
@@ -435,7 +435,7 @@ func TestNodeOfAnotherReplica(t *testing.T) {
 		ownerDelivers := func() {
 			for range 5 {
 				f.store.Merge(store.Record{
-					Status:       scrapestatus.Node{Name: "a"},
+					Status:       v1alpha1.ScrapeStatus{Name: "a"},
 					Snapshot:     &store.Snapshot{Received: time.Now(), Node: store.Series{Usage: store.Usage{Window: period}}},
 					OwnerSampled: time.Now(),
 				})

@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // The reasons of events.
@@ -37,8 +37,8 @@ type history struct {
 	diskDue   time.Time // zero: as soon as the node has a usage
 	delegated bool      // the last turn was left to another replica
 	// What was last logged.
-	state           scrapestatus.State
-	reason, warning scrapestatus.Reason
+	state           v1alpha1.ScrapeState
+	reason, warning v1alpha1.Reason
 }
 
 // A visit is one turn of one node.
@@ -89,7 +89,7 @@ func (v *visit) run(ctx context.Context) time.Time {
 	return next
 }
 
-func (v *visit) scrapeUsage(ctx context.Context, status scrapestatus.Node) store.Record {
+func (v *visit) scrapeUsage(ctx context.Context, status v1alpha1.ScrapeStatus) store.Record {
 	ctx, cancel := context.WithTimeout(ctx, v.cfg.Timeout)
 	defer cancel()
 	var snapshot *store.Snapshot
@@ -101,20 +101,20 @@ func (v *visit) scrapeUsage(ctx context.Context, status scrapestatus.Node) store
 	status.Replica, status.LastScrape, status.Duration.Duration = "", v.start, time.Since(v.start)
 	if err != nil {
 		v.failures++
-		status.State, status.Failures, status.Failure, status.Warning = scrapestatus.Failing, v.failures, asFailure(err), nil
+		status.State, status.Failures, status.Failure, status.Warning = v1alpha1.Failing, v.failures, asFailure(err), nil
 		if !v.target.Ready || v.start.Sub(v.target.Created) < startGrace {
-			status.State = scrapestatus.Waiting
+			status.State = v1alpha1.Waiting
 		}
 		return store.Record{Status: status}
 	}
 	v.failures = 0
 	nodes, containers := snapshot.Points()
-	status.State, status.Failures, status.Failure = scrapestatus.OK, 0, nil
+	status.State, status.Failures, status.Failure = v1alpha1.OK, 0, nil
 	status.LastSuccess, status.Points = snapshot.Received, nodes+containers
 	return store.Record{Status: status, Snapshot: snapshot}
 }
 
-func (v *visit) scrapeDisk(ctx context.Context, status scrapestatus.Node) store.Record {
+func (v *visit) scrapeDisk(ctx context.Context, status v1alpha1.ScrapeStatus) store.Record {
 	ctx, cancel := context.WithTimeout(ctx, v.cfg.Timeout)
 	defer cancel()
 	disk, err := v.cfg.Client.Disk(ctx, v.target)
@@ -123,7 +123,7 @@ func (v *visit) scrapeDisk(ctx context.Context, status scrapestatus.Node) store.
 		return store.Record{Status: status, Disk: disk}
 	}
 	status.DiskFailure = asFailure(err)
-	if reason := status.DiskFailure.Reason; reason == scrapestatus.Forbidden || reason == scrapestatus.NotFound {
+	if reason := status.DiskFailure.Reason; reason == v1alpha1.Forbidden || reason == v1alpha1.NotFound {
 		v.diskDue = v.start.Add(max(diskRefusedPause, v.cfg.DiskResolution))
 		if v.diskWarning.allow() {
 			v.cfg.Log.Warn("volumes and ephemeral storage are not collected", "node", v.name, "err", err)
@@ -150,11 +150,11 @@ func (v *visit) publish(ctx context.Context, r store.Record, count bool) bool {
 }
 
 // announce logs what has changed, and records it as an event.
-func (v *visit) announce(status *scrapestatus.Node) {
-	if status.Trust == scrapestatus.Insecure && v.insecureWarning.allow() {
+func (v *visit) announce(status *v1alpha1.ScrapeStatus) {
+	if status.Trust == v1alpha1.Insecure && v.insecureWarning.allow() {
 		v.cfg.Log.Warn("kubelets are not verified, so whoever intercepts a connection can forge metrics and take any token sent; --kubelet-pin-dir works with self-signed certificates")
 	}
-	if warning := reasonOf(status.Warning); status.State == scrapestatus.OK && warning != v.warning {
+	if warning := reasonOf(status.Warning); status.State == v1alpha1.OK && warning != v.warning {
 		if v.warning = warning; warning != "" {
 			v.cfg.Log.Warn("node is scraped, with a problem", "node", v.name, "reason", warning, "err", status.Warning)
 			v.event(corev1.EventTypeWarning, string(warning), status.Warning.Error())
@@ -162,12 +162,12 @@ func (v *visit) announce(status *scrapestatus.Node) {
 	}
 	switch reason := reasonOf(status.Failure); {
 	case status.State == v.state && reason == v.reason:
-	case status.State == scrapestatus.Failing:
+	case status.State == v1alpha1.Failing:
 		v.cfg.Log.Warn("node cannot be scraped", "node", v.name, "reason", reason, "err", status.Failure)
 		v.event(corev1.EventTypeWarning, reasonFailed, fmt.Sprintf("%s: %v", reason, status.Failure))
-	case status.State == scrapestatus.Waiting:
+	case status.State == v1alpha1.Waiting:
 		v.cfg.Log.Info("waiting for a node that is new or not ready", "node", v.name, "reason", reason, "err", status.Failure)
-	case v.state == scrapestatus.Failing:
+	case v.state == v1alpha1.Failing:
 		v.cfg.Log.Info("node is scraped again", "node", v.name)
 		v.event(corev1.EventTypeNormal, reasonRecovered, "The metrics server scrapes the node again")
 	}
@@ -181,7 +181,7 @@ func (v *visit) event(eventType, reason, message string) {
 }
 
 // clockSkew returns a warning if the node's clock, read between asked and answered, is off.
-func clockSkew(r *store.Report, asked, answered time.Time) *scrapestatus.Failure {
+func clockSkew(r *store.Report, asked, answered time.Time) *v1alpha1.Failure {
 	ahead := max(r.Clock.Sub(answered), time.UnixMilli(r.Node.Time).Sub(answered))
 	var message string
 	switch behind := asked.Sub(r.Clock); {
@@ -192,17 +192,17 @@ func clockSkew(r *store.Report, asked, answered time.Time) *scrapestatus.Failure
 	default:
 		return nil
 	}
-	return &scrapestatus.Failure{Reason: scrapestatus.ClockSkew, Message: message, Remedy: "synchronize both clocks with NTP"}
+	return &v1alpha1.Failure{Reason: v1alpha1.ClockSkew, Message: message, Remedy: "synchronize both clocks with NTP"}
 }
 
-func asFailure(err error) *scrapestatus.Failure {
-	if f, ok := errors.AsType[*scrapestatus.Failure](err); ok {
+func asFailure(err error) *v1alpha1.Failure {
+	if f, ok := errors.AsType[*v1alpha1.Failure](err); ok {
 		return f
 	}
-	return &scrapestatus.Failure{Reason: scrapestatus.Unreachable, Message: err.Error()}
+	return &v1alpha1.Failure{Reason: v1alpha1.Unreachable, Message: err.Error()}
 }
 
-func reasonOf(f *scrapestatus.Failure) scrapestatus.Reason {
+func reasonOf(f *v1alpha1.Failure) v1alpha1.Reason {
 	if f == nil {
 		return ""
 	}

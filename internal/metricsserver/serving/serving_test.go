@@ -23,7 +23,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -68,7 +68,7 @@ func start(t *testing.T, change func(*Config)) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &rig{s, t, &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}, runtest.Start(t, s.Run)}
+	return &rig{s, t, &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}, testkit.Run(t, s.Run)}
 }
 
 func (r *rig) address() string { return r.listener.Addr().String() }

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // Unknown stands for a figure that the kubelet did not report.
@@ -48,9 +48,9 @@ type Report struct {
 	Asked time.Time
 
 	URL   string
-	Trust scrapestatus.Trust
+	Trust v1alpha1.Trust
 	// Warning describes the part of the answer that could not be read, if any.
-	Warning *scrapestatus.Failure
+	Warning *v1alpha1.Failure
 }
 
 // A Sample is one reading of a node or a container. Zero means missing, except for Swap.

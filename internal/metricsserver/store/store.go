@@ -20,7 +20,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // keptPeriods is the default of how many periods a sample outlives.
@@ -48,7 +48,7 @@ type Store struct {
 
 // A Record is all that is known of a node.
 type Record struct {
-	Status   scrapestatus.Node
+	Status   v1alpha1.ScrapeStatus
 	Snapshot *Snapshot // may be nil
 	Disk     *Disk     // may be nil
 	// OwnerSampled is when the replica that the node belongs to last got a sample of it.
@@ -114,9 +114,9 @@ func (s *Store) Records() []Record {
 }
 
 // Statuses returns the status of every node, sorted by name.
-func (s *Store) Statuses() []scrapestatus.Node {
+func (s *Store) Statuses() []v1alpha1.ScrapeStatus {
 	records := s.Records()
-	statuses := make([]scrapestatus.Node, len(records))
+	statuses := make([]v1alpha1.ScrapeStatus, len(records))
 	for i := range records {
 		statuses[i] = records[i].Status
 	}
@@ -161,7 +161,7 @@ func (s *Store) WhyNoNode(node string) string {
 	switch {
 	case !known:
 		return fmt.Sprintf("node %s is not among the nodes that are scraped", node)
-	case r.Status.State == scrapestatus.Skipped:
+	case r.Status.State == v1alpha1.Skipped:
 		return fmt.Sprintf("node %s is skipped: %v", node, r.Status.Failure)
 	case r.Status.Failure != nil:
 		return fmt.Sprintf("node %s cannot be scraped (%s): %v", node, r.Status.Failure.Reason, r.Status.Failure)

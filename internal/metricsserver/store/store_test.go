@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 const period = 15 * time.Second
@@ -28,7 +28,7 @@ func newStore(nodes ...string) *Store {
 }
 
 func put(s *Store, node string, r *Report) {
-	status := scrapestatus.Node{Name: node, LastScrape: time.Now(), LastSuccess: time.Now()}
+	status := v1alpha1.ScrapeStatus{Name: node, LastScrape: time.Now(), LastSuccess: time.Now()}
 	s.Put(Record{Status: status, Snapshot: s.Next(target(node), r)})
 }
 
@@ -230,7 +230,7 @@ func TestBoundedAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore("a")
 		put(s, "a", &Report{Node: sample(0, 1, -10)})
-		s.Put(Record{Status: scrapestatus.Node{Name: "a"}, Disk: &Disk{Received: time.Now()}})
+		s.Put(Record{Status: v1alpha1.ScrapeStatus{Name: "a"}, Disk: &Disk{Received: time.Now()}})
 		time.Sleep(3 * period)
 		if err := s.Ready(); err != nil || s.Snapshot("a") == nil {
 			t.Errorf("gone after three periods: %v", err)
@@ -268,7 +268,7 @@ func TestWhyNoPod(t *testing.T) {
 		says("did not report the pod")
 		time.Sleep(time.Minute)
 		says("older than 45s")
-		s.Put(Record{Status: scrapestatus.Node{Name: "a", Failure: &scrapestatus.Failure{Reason: scrapestatus.UnknownCA, Message: "192.0.2.1"}}})
+		s.Put(Record{Status: v1alpha1.ScrapeStatus{Name: "a", Failure: &v1alpha1.Failure{Reason: v1alpha1.UnknownCA, Message: "192.0.2.1"}}})
 		says("UnknownCA")
 	})
 }

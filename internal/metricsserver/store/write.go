@@ -4,16 +4,16 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
 // Add gives a node an empty record, in place of any that it had. Writes for a node that was
 // not added are dropped, so a late answer cannot bring back a node that is gone.
 func (s *Store) Add(t *Target) {
-	status := scrapestatus.Node{Name: t.Name, State: scrapestatus.Pending}
+	status := v1alpha1.ScrapeStatus{Name: t.Name, State: v1alpha1.Pending}
 	if t.Skip != "" {
-		status.State = scrapestatus.Skipped
-		status.Failure = &scrapestatus.Failure{Reason: scrapestatus.Excluded, Message: t.Skip}
+		status.State = v1alpha1.Skipped
+		status.Failure = &v1alpha1.Failure{Reason: v1alpha1.Excluded, Message: t.Skip}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,7 +89,7 @@ func (s *Store) Merge(r Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.nodes[r.Status.Name]
-	if e == nil || e.Status.State == scrapestatus.Skipped {
+	if e == nil || e.Status.State == v1alpha1.Skipped {
 		return
 	}
 	s.version++

@@ -6,8 +6,6 @@ package v1alpha1
 
 import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
 )
 
 // The group, its version, and where it is served.
@@ -90,5 +88,5 @@ type NodeScrape struct {
 
 // ScrapeResult is the content of a NodeScrape.
 type ScrapeResult struct {
-	Status scrapestatus.Node `json:"status"`
+	Status ScrapeStatus `json:"status"`
 }

@@ -22,7 +22,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry/volumeevents"
 )
 
 const (
@@ -44,7 +43,7 @@ type Config struct {
 	Jobs      jobs
 	Inventory *diskprobe.Inventory
 	Settings  func() *settings.Settings
-	Events    *volumeevents.Reporter
+	Events    *telemetry.Reporter
 	Metrics   *telemetry.Metrics
 	Log       *slog.Logger
 }

@@ -27,6 +27,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
@@ -34,8 +35,7 @@ import (
 
 const (
 	// Provisioner is what the StorageClass of such volumes names as its provisioner.
-	// It is a valid name of a CSIDriver, as the scheduler needs to heed capacity.
-	Provisioner = "directory.holdfast.dev"
+	Provisioner = wellknown.DirectoryProvisioner
 	// Prefix begins the name of every volume. Whatever else is in a pool is left alone.
 	Prefix = "pvc-"
 

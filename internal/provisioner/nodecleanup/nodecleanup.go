@@ -25,7 +25,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
-	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics/restmetrics"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/nodecleanup/collector"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/nodecleanup/election"
@@ -64,7 +63,7 @@ func New(cfg Config) (*Controller, error) {
 	componentmetrics.Register(registry)
 	api := rest.CopyConfig(cfg.REST)
 	api.QPS, api.Burst = 50, 100
-	api.Wrap(restmetrics.New(registry).Wrap)
+	api.Wrap(componentmetrics.NewRequests(registry).Wrap)
 	client, err := kubernetes.NewForConfig(api)
 	if err != nil {
 		return nil, fmt.Errorf("make the API client: %w", err)

@@ -30,7 +30,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestCluster runs provisioners against the real API server, volume controller and
@@ -375,7 +375,7 @@ func (a *agent) start() {
 	})
 	a.f.must(nil, err)
 	p.SetClasses(map[string]dirpool.Class{a.f.class: a.class})
-	a.Provisioner, a.stop = p, runtest.Start(a.f.t, p.Run)
+	a.Provisioner, a.stop = p, testkit.Run(a.f.t, p.Run)
 }
 
 // claim makes a claim as it is once the scheduler has chosen the agent's node.

@@ -24,7 +24,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry/volumeevents"
 )
 
 const (
@@ -61,7 +60,7 @@ type Config struct {
 	// Period is the longest pause before a volume that is held back, or whose
 	// step has failed, is looked at again.
 	Period  time.Duration
-	Events  *volumeevents.Reporter
+	Events  *telemetry.Reporter
 	Metrics *telemetry.Metrics
 	Log     *slog.Logger
 }

@@ -4,7 +4,7 @@
 // The socket is <run folder>/control.sock, mode 0600: who may open it may stop
 // the node. GET /report answers a Report; GET /store a snapshot of the store; POST /down stops pods and node and
 // answers one Progress a line until it is done. Package
-// internal/standalone/control/controlserver is the other end.
+// internal/standalone/control is the other end.
 package control
 
 import (

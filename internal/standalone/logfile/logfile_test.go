@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -53,7 +53,7 @@ func TestBounds(t *testing.T) {
 		log := openLog(t)
 		path := log.Name()
 		write(t, log, "12345") // by an earlier process
-		runtest.Start(t, New(Config{Path: path, File: log, MaxSize: 4, Log: slog.New(slog.DiscardHandler)}).Run)
+		testkit.Run(t, New(Config{Path: path, File: log, MaxSize: 4, Log: slog.New(slog.DiscardHandler)}).Run)
 		for _, step := range []struct {
 			what       string
 			do         func()

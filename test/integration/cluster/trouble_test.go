@@ -14,6 +14,8 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // drain empties the node of a pod that a budget protects.
@@ -98,7 +100,7 @@ spec:
 		ready := condition(node, v1.NodeReady)
 		return ready.Status == v1.ConditionUnknown && len(node.Spec.Taints) > 0, fmt.Errorf("%s: %s", ready.Reason, ready.Message)
 	})
-	if os.Getenv("HOLDFAST_FAULTS") == "all" {
+	if testkit.Soak {
 		time.Sleep(10 * time.Minute)
 	}
 	c.network.set(c.t, m.netns, "up")

@@ -1,7 +1,7 @@
 // Package diskfaults tests the local volume provisioner on real devices and a real
 // control plane while disks, the machine and the provisioner itself fail.
 //
-// HOLDFAST_FAULTS=all tries every crash point and many more random histories.
+// The soak tier tries every crash point and many more random histories.
 package diskfaults
 
 import (
@@ -26,6 +26,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestDiskFaults(t *testing.T) {
@@ -46,7 +47,7 @@ func TestDiskFaults(t *testing.T) {
 	run("a thousand volumes", testThousandVolumes)
 }
 
-func exhaustive() bool { return os.Getenv("HOLDFAST_FAULTS") == "all" }
+func exhaustive() bool { return testkit.Soak }
 
 // agentVariable holds an agentConfig, and makes this program a provisioner that can be killed.
 const agentVariable = "HOLDFAST_TEST_PROVISIONER"

@@ -18,7 +18,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint/checkpoint"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 	"github.com/holdfast-dev/holdfast/test/fakes/csidriver"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
@@ -154,7 +154,7 @@ func (n *offline) attaches(far *csidriver.Driver) {
 // folder takes the file away that the agent writes at that moment, and it tries again.
 func (n *offline) awaitKeptObjects(keys ...checkpointfile.Key) {
 	n.t.Helper()
-	folder := checkpoint.New(checkpoint.Config{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
+	folder := checkpoint.NewStore(checkpoint.StoreConfig{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
 	n.Eventually("what the pod uses is kept", func(context.Context) (bool, error) {
 		var errs []error
 		for _, key := range keys {

@@ -20,7 +20,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint/checkpoint"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
@@ -121,7 +121,7 @@ func (n *offline) kept() (map[checkpointfile.Key]bool, error) {
 	if err != nil {
 		return nil, err
 	}
-	folder := checkpoint.New(checkpoint.Config{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
+	folder := checkpoint.NewStore(checkpoint.StoreConfig{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
 	kept := map[checkpointfile.Key]bool{}
 	for _, file := range files {
 		data, err := os.ReadFile(file)
@@ -171,7 +171,7 @@ func (n *offline) awaitKept(pods ...*v1.Pod) {
 // not be: it may have ended before anybody looked.
 func (n *offline) awaitKeptEnd(pod *v1.Pod) {
 	n.t.Helper()
-	folder := checkpoint.New(checkpoint.Config{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
+	folder := checkpoint.NewStore(checkpoint.StoreConfig{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
 	n.Eventually("the pod's end is kept", func(context.Context) (bool, error) {
 		data, err := folder.Read(checkpointfile.PodKey(pod.Namespace, pod.Name, string(pod.UID)))
 		if err != nil {

@@ -14,7 +14,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint/checkpoint"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
@@ -34,7 +33,7 @@ func (nothingHeld) SeenServices(string) ([]*v1.Service, int64, bool) { return ni
 // keeper keeps the API's pods of an agent.
 func (w *world) keeper(a *agent, cache *observed.Cache, generator *pleg.Generator) *checkpoint.Checkpointer {
 	return checkpoint.New(checkpoint.Config{
-		Folder: checkpoint.New(checkpoint.Config{Dir: w.dir + "/checkpoint"}), Objects: nothingHeld{},
+		Folder: checkpoint.NewStore(checkpoint.StoreConfig{Dir: w.dir + "/checkpoint"}), Objects: nothingHeld{},
 		Pods: func() ([]*v1.Pod, bool) { return a.loop.Admitted() },
 		Runs: func(uid types.UID) bool {
 			status, err := cache.Get(uid)

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // patience bounds every wait. It is no measure of speed.
@@ -128,7 +128,7 @@ func (n *Node) Start() {
 	n.Config.Client, n.Config.Registerer = kubernetes.NewForConfigOrDie(rest), n.Metrics
 	n.Provisioner, err = provisioner.New(n.Config)
 	must(n.t, err)
-	n.stop = runtest.Start(n.t, n.Run)
+	n.stop = testkit.Run(n.t, n.Run)
 }
 
 // Stop returns when the provisioner has ended.

@@ -18,9 +18,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/scrape"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
-	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1/scrapestatus"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func startScraper(t *testing.T, ca *kubeletsim.Authority, period, timeout time.Duration) (*scrape.Scraper, *store.Store) {
@@ -34,7 +34,7 @@ func startScraper(t *testing.T, ca *kubeletsim.Authority, period, timeout time.D
 		Store: samples, Client: client, Resolution: period, DiskResolution: 4 * period, Timeout: timeout,
 		Registerer: prometheus.NewRegistry(), Log: log,
 	})
-	runtest.Start(t, scraper.Run)
+	testkit.Run(t, scraper.Run)
 	return scraper, samples
 }
 
@@ -53,7 +53,7 @@ func awaitUsage(t *testing.T, samples *store.Store, node string, since time.Time
 // keepChecking has so many clients call verify, 100 times a second together, until it fails or
 // stop is called.
 func keepChecking(t *testing.T, clients int, verify func() error) (stop func()) {
-	return runtest.Start(t, func(ctx context.Context) error {
+	return testkit.Run(t, func(ctx context.Context) error {
 		var group sync.WaitGroup
 		for range clients {
 			group.Go(func() {
@@ -78,22 +78,22 @@ func TestFaults(t *testing.T) {
 	ca := kubeletsim.NewAuthority()
 	type fault struct {
 		begin  func(kubelet)
-		reason scrapestatus.Reason
+		reason v1alpha1.Reason
 		serves bool // new usage still comes
 	}
 	faults := map[string]fault{
-		"hung":      {answer(kubeletsim.Hang), scrapestatus.Timeout, false},
-		"trickle":   {answer(kubeletsim.Trickle), scrapestatus.Timeout, false},
-		"endless":   {answer(kubeletsim.Endless), scrapestatus.BodyTooLarge, false},
-		"huge":      {answer(kubeletsim.Huge), scrapestatus.BodyTooLarge, false},
-		"bomb":      {answer(kubeletsim.Bomb), scrapestatus.BodyTooLarge, false},
-		"nonsense":  {answer(kubeletsim.Answer(200, "\x00\xff\n{{")), scrapestatus.BrokenBody, false},
-		"no-labels": {answer(kubeletsim.Answer(200, "container_cpu_usage_seconds_total 1\n")), scrapestatus.BrokenBody, false},
-		"redirect":  {answer(http.RedirectHandler("/", http.StatusFound).ServeHTTP), scrapestatus.Redirected, false},
+		"hung":      {answer(kubeletsim.Hang), v1alpha1.Timeout, false},
+		"trickle":   {answer(kubeletsim.Trickle), v1alpha1.Timeout, false},
+		"endless":   {answer(kubeletsim.Endless), v1alpha1.BodyTooLarge, false},
+		"huge":      {answer(kubeletsim.Huge), v1alpha1.BodyTooLarge, false},
+		"bomb":      {answer(kubeletsim.Bomb), v1alpha1.BodyTooLarge, false},
+		"nonsense":  {answer(kubeletsim.Answer(200, "\x00\xff\n{{")), v1alpha1.BrokenBody, false},
+		"no-labels": {answer(kubeletsim.Answer(200, "container_cpu_usage_seconds_total 1\n")), v1alpha1.BrokenBody, false},
+		"redirect":  {answer(http.RedirectHandler("/", http.StatusFound).ServeHTTP), v1alpha1.Redirected, false},
 		"backwards": {func(k kubelet) { k.ShiftCounters(-30 * time.Minute) }, "", true},
 		"leap":      {func(k kubelet) { k.ShiftCounters(1000 * time.Hour) }, "", true},
-		"future":    {func(k kubelet) { k.ShiftClock(24 * time.Hour) }, scrapestatus.ClockSkew, true},
-		"past":      {func(k kubelet) { k.ShiftClock(-10 * time.Minute) }, scrapestatus.ClockSkew, true},
+		"future":    {func(k kubelet) { k.ShiftClock(24 * time.Hour) }, v1alpha1.ClockSkew, true},
+		"past":      {func(k kubelet) { k.ShiftClock(-10 * time.Minute) }, v1alpha1.ClockSkew, true},
 		"certificate": {func(k kubelet) {
 			k.SetCertificate(ca.Issue("127.0.0.1"))
 			k.SetFault(func(w http.ResponseWriter, r *http.Request) {
@@ -103,7 +103,7 @@ func TestFaults(t *testing.T) {
 		}, "", true},
 	}
 	for i := range 3 {
-		faults[fmt.Sprint("dead-", i)] = fault{kubelet.Close, scrapestatus.ConnectionRefused, false}
+		faults[fmt.Sprint("dead-", i)] = fault{kubelet.Close, v1alpha1.ConnectionRefused, false}
 	}
 	for len(faults) < 30 {
 		faults[fmt.Sprint("healthy-", len(faults))] = fault{func(kubelet) {}, "", true}
@@ -134,7 +134,7 @@ func TestFaults(t *testing.T) {
 	for name, f := range faults {
 		eventually(t, func() error {
 			r, _ := samples.Record(name)
-			if problem := cmp.Or(r.Status.Failure, r.Status.Warning, &scrapestatus.Failure{}); problem.Reason != f.reason {
+			if problem := cmp.Or(r.Status.Failure, r.Status.Warning, &v1alpha1.Failure{}); problem.Reason != f.reason {
 				return fmt.Errorf("%s: %+v, want %q", name, r.Status, f.reason)
 			}
 			return nil
@@ -150,7 +150,7 @@ func TestFaults(t *testing.T) {
 		k.SetFault(nil)
 	}
 	for name, f := range faults {
-		if f.reason != scrapestatus.ConnectionRefused {
+		if f.reason != v1alpha1.ConnectionRefused {
 			awaitUsage(t, samples, name, since)
 		}
 	}

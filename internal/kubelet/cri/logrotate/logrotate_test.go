@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A host is a runtime and the folder that it writes logs to: what it has not
@@ -152,7 +152,7 @@ func start(t *testing.T, h *host, policy Policy) (stop func()) {
 		Policy: policy, Runtime: h, Reader: h, Writer: h, Containers: h.Containers,
 		Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
-	stop = runtest.Start(t, r.Run)
+	stop = testkit.Run(t, r.Run)
 	synctest.Wait()
 	return stop
 }

@@ -31,7 +31,6 @@ import (
 	records "k8s.io/kubelet/config/v1beta1"
 	credentialproviderapi "k8s.io/kubelet/pkg/apis/credentialprovider/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider/credentialconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
@@ -44,7 +43,7 @@ type accounts interface {
 
 // Config says which programs there are. Required but what says otherwise.
 type Config struct {
-	Providers *credentialconfig.Config
+	Providers *ProviderConfig
 	Accounts  accounts
 	Metrics   prometheus.Registerer // nil: nobody takes them
 	Log       *slog.Logger
@@ -113,7 +112,7 @@ func choose(all []entry, repository string) []criconfig.Credential {
 	slices.SortStableFunc(all, func(a, b entry) int { return strings.Compare(b.pattern, a.pattern) })
 	var out []criconfig.Credential
 	for _, e := range all {
-		if credentialconfig.Matches(e.pattern, repository) {
+		if Matches(e.pattern, repository) {
 			out = append(out, e.Credential)
 		}
 	}
@@ -130,7 +129,7 @@ type provider struct {
 }
 
 func (p *provider) isFor(repository string) bool {
-	return slices.ContainsFunc(p.MatchImages, func(pattern string) bool { return credentialconfig.Matches(pattern, repository) })
+	return slices.ContainsFunc(p.MatchImages, func(pattern string) bool { return Matches(pattern, repository) })
 }
 
 // An identity is what a program is told of whom it answers for.

@@ -24,8 +24,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	kubeletconfig "k8s.io/kubelet/config/v1"
 	credentialproviderapi "k8s.io/kubelet/pkg/apis/credentialprovider/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider/credentialconfig"
 )
 
 const version = "credentialprovider.kubelet.k8s.io/v1"
@@ -102,7 +100,7 @@ func newWorld(t *testing.T, providers ...kubeletconfig.CredentialProvider) *worl
 		}
 	}
 	w.Plugins = New(Config{
-		Providers: &credentialconfig.Config{Providers: providers, BinDir: bin, Hash: "sha256:1"},
+		Providers: &ProviderConfig{Providers: providers, BinDir: bin, Hash: "sha256:1"},
 		Accounts:  w, Metrics: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler),
 		Environ: []string{"PATH=" + os.Getenv("PATH"), "LOG=" + w.log, "ANSWER=overwritten"}, Timeout: time.Minute,
 	})

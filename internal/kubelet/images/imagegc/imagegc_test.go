@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/tools/record"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A machine is a runtime with its disk and the pods that are wanted.
@@ -111,7 +111,7 @@ func start(t *testing.T, m *machine, policy Policy) *rig {
 		Policy: policy, Runtime: m, Space: m.space, Wanted: m.wantedImages, Events: r.events,
 		Node: &v1.ObjectReference{Kind: "Node", Name: "n"}, Metrics: r.metrics, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
-	runtest.Start(t, r.Run)
+	testkit.Run(t, r.Run)
 	synctest.Wait()
 	return r
 }

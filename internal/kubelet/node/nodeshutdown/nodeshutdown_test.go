@@ -20,7 +20,7 @@ import (
 	apiruntime "k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -61,7 +61,7 @@ func (w *world) start(periods []Period) {
 		Node: &v1.ObjectReference{Kind: "Node", Name: "n1"}, Changed: func() { w.note("changed to %v", w.Err()) },
 		Metrics: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler),
 	})
-	w.stop = runtest.Start(w.t, w.Run)
+	w.stop = testkit.Run(w.t, w.Run)
 	synctest.Wait()
 }
 

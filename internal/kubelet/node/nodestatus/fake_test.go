@@ -25,8 +25,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodeaddress"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -316,7 +314,7 @@ func newRig() *rig {
 	r := &rig{api: api, runtime: &fakeRuntime{network: true}, machine: &fakeMachine{}, jitter: func() float64 { return 0.5 }}
 	r.cfg = Config{
 		Node: "n1", Nodes: api, Leases: fakeLeases{api}, Runtime: r.runtime, Machine: r.machine, Events: api,
-		Log: slog.New(slog.DiscardHandler), Addresses: nodeaddress.Fixed("n1", netip.MustParseAddr("10.0.0.1")),
+		Log: slog.New(slog.DiscardHandler), Addresses: FixedAddresses("n1", netip.MustParseAddr("10.0.0.1")),
 		KubeletPort: 10250, Version: "v1.37.2", Pressure: r.machine.pressure, Withheld: withheld,
 	}
 	return r

@@ -30,7 +30,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodeaddress"
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
@@ -259,11 +258,11 @@ func (r *Reporter) HostIPs() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.node != nil {
-		if ips := nodeaddress.HostIPs(r.mu.node.Status.Addresses); ips != nil {
+		if ips := HostIPs(r.mu.node.Status.Addresses); ips != nil {
 			return ips
 		}
 	}
-	return nodeaddress.HostIPs(r.mu.found)
+	return HostIPs(r.mu.found)
 }
 
 // Answered returns when the API last answered about the Node; zero: not yet. It

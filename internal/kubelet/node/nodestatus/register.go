@@ -14,8 +14,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodeaddress"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodelabels"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
@@ -95,7 +93,7 @@ func (r *Reporter) tryRegister(ctx context.Context) error {
 	if errGet != nil {
 		return fmt.Errorf("get node: %w", errors.Join(errGet, err))
 	}
-	if existing, err = r.setMetadata(ctx, existing, nodelabels.Reconciled(node.Labels)); err != nil {
+	if existing, err = r.setMetadata(ctx, existing, ReconciledLabels(node.Labels)); err != nil {
 		return err
 	}
 	r.keep(existing)
@@ -106,7 +104,7 @@ func (r *Reporter) tryRegister(ctx context.Context) error {
 func (r *Reporter) newNode() *v1.Node {
 	reg := &r.cfg.Registration
 	node := &v1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: r.cfg.Node, Labels: nodelabels.New(r.cfg.Hostname, reg.Labels), Annotations: map[string]string{}},
+		ObjectMeta: metav1.ObjectMeta{Name: r.cfg.Node, Labels: NewLabels(r.cfg.Hostname, reg.Labels), Annotations: map[string]string{}},
 		Spec:       v1.NodeSpec{Taints: slices.Clone(reg.Taints), ProviderID: reg.ProviderID},
 	}
 	for key, value := range r.annotations() {
@@ -129,7 +127,7 @@ const uninitialized = "node.cloudprovider.kubernetes.io/uninitialized"
 func (r *Reporter) annotations() map[string]string {
 	return map[string]string{
 		"volumes.kubernetes.io/controller-managed-attach-detach": "true",
-		nodeaddress.ProvidedAnnotation:                           r.cfg.Addresses.Provided(),
+		ProvidedAnnotation: r.cfg.Addresses.Provided(),
 	}
 }
 
@@ -139,7 +137,7 @@ func (r *Reporter) mend(ctx context.Context, node *v1.Node) (*v1.Node, error) {
 	if r.cfg.Registration.Never {
 		return node, nil
 	}
-	return r.setMetadata(ctx, node, nodelabels.Platform())
+	return r.setMetadata(ctx, node, PlatformLabels())
 }
 
 func (r *Reporter) setMetadata(ctx context.Context, node *v1.Node, labels map[string]string) (*v1.Node, error) {

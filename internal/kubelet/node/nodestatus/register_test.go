@@ -13,8 +13,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus/nodeaddress"
 )
 
 // TestCreatesNode holds what a Node that we create has of what the node was told.
@@ -59,7 +57,7 @@ func TestCreatesNode(t *testing.T) {
 
 // TestReconciles holds what of a Node that exists is put right, and what is left.
 func TestReconciles(t *testing.T) {
-	const provided = nodeaddress.ProvidedAnnotation
+	const provided = ProvidedAnnotation
 	tests := []struct {
 		name              string
 		labels, wanted    map[string]string // wanted: of the node afterwards, in part; empty: absent
@@ -124,7 +122,7 @@ func TestReconciles(t *testing.T) {
 func TestCloudAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
-		rig.cfg.Addresses = nodeaddress.New(nodeaddress.Config{Node: "n1", Hostname: "n1", ExternalCloud: true})
+		rig.cfg.Addresses = NewAddressFinder(AddressConfig{Node: "n1", Hostname: "n1", ExternalCloud: true})
 		reporter := rig.start(t)
 		<-reporter.Ready()
 		if got := rig.api.current().Status.Addresses; len(got) != 1 || got[0].Type != v1.NodeHostName || reporter.HostIPs() != nil {
@@ -143,7 +141,7 @@ func TestCloudAddresses(t *testing.T) {
 func TestAddressesUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
-		rig.cfg.Addresses = nodeaddress.New(nodeaddress.Config{Node: "n1", Hostname: "n1", IPs: []netip.Addr{netip.MustParseAddr("192.0.2.77")}})
+		rig.cfg.Addresses = NewAddressFinder(AddressConfig{Node: "n1", Hostname: "n1", IPs: []netip.Addr{netip.MustParseAddr("192.0.2.77")}})
 		rig.api.node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Status: v1.NodeStatus{Addresses: []v1.NodeAddress{{Type: v1.NodeInternalIP, Address: "10.0.0.3"}}}}
 		reporter := rig.start(t)
 		<-reporter.Ready()

@@ -22,7 +22,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func same(t *testing.T, what string, got, want any) {
@@ -225,7 +225,7 @@ func TestAnswerIsWrittenRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.online(pod("a"))
-		stop := runtest.Start(t, w.agent().Run)
+		stop := testkit.Run(t, w.agent().Run)
 		answers := func() (n int) {
 			for _, line := range w.disk.changes() {
 				if line == "write Answer" {
@@ -260,7 +260,7 @@ func TestAnswerIsWrittenRarely(t *testing.T) {
 		w.boot() // and it stays away: what was run before counts
 		agent := w.agent()
 		agent.Restore(t.Context())
-		stop = runtest.Start(t, agent.Run)
+		stop = testkit.Run(t, agent.Run)
 		time.Sleep(2 * time.Hour)
 		synctest.Wait()
 		if a := kept(); a.Answered.Sub(last).Abs() > time.Second || a.Offline < 4*time.Hour+20*time.Minute || a.Offline > 5*time.Hour {
@@ -460,7 +460,7 @@ func TestNobodyWaits(t *testing.T) {
 		w := newWorld(t)
 		w.online(pod("a"))
 		c := w.agent()
-		stop := runtest.Start(t, c.Run)
+		stop := testkit.Run(t, c.Run)
 		synctest.Wait()
 		w.disk.changes()
 		time.Sleep(1500 * time.Millisecond)

@@ -20,7 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -118,7 +118,7 @@ func follow(t *testing.T, source Source, change ...func(*Config)) *follower {
 		t.Fatal(err)
 	}
 	f.url = url
-	f.stop = runtest.Start(t, url.Run)
+	f.stop = testkit.Run(t, url.Run)
 	return f
 }
 

@@ -9,7 +9,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // asked runs a URL for so long and returns the pauses between its requests, each
@@ -32,7 +32,7 @@ func asked(t *testing.T, node string, period, long time.Duration, answer func(n 
 		n++
 		return response{body: []byte(twoPods)}, answer(n)
 	}
-	stop := runtest.Start(t, u.Run)
+	stop := testkit.Run(t, u.Run)
 	time.Sleep(long)
 	stop()
 	return pauses
@@ -109,7 +109,7 @@ func TestSlowServerAtStart(t *testing.T) {
 		first := u()
 		first.get = func(context.Context, validators) (response, error) { return response{body: []byte(twoPods)}, nil }
 		began = time.Now()
-		stop := runtest.Start(t, first.Run)
+		stop := testkit.Run(t, first.Run)
 		time.Sleep(time.Second)
 		stop()
 		second := u()
@@ -118,7 +118,7 @@ func TestSlowServerAtStart(t *testing.T) {
 			return response{}, failed("", "too slow")
 		}
 		began = time.Now()
-		stop = runtest.Start(t, second.Run)
+		stop = testkit.Run(t, second.Run)
 		time.Sleep(time.Minute)
 		stop()
 		if len(published) != 2 || published[1] != 2*time.Second {

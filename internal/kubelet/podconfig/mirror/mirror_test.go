@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/tools/record"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -173,7 +173,7 @@ func newWorld(t *testing.T) *world {
 			return "node-uid", w.nodeErr
 		},
 	})
-	runtest.Start(t, w.Run)
+	testkit.Run(t, w.Run)
 	return w
 }
 

@@ -25,7 +25,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // kept is a memory with ConfigMap ns/a, a token and a service.
@@ -77,7 +77,7 @@ func remembering(t *testing.T, down error, memory memory, body func(t *testing.T
 			defer w.mu.Unlock()
 			w.changed = append(w.changed, uid)
 		})
-		stop := runtest.Start(t, w.store.Run)
+		stop := testkit.Run(t, w.store.Run)
 		body(t, w)
 		stop()
 	})
@@ -191,7 +191,7 @@ func TestMemoryIsQuick(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := New(Config{Client: kubeapitest.Client(client), Log: slog.New(slog.DiscardHandler), Memory: kept{}})
-		runtest.Start(t, s.Run)
+		testkit.Run(t, s.Run)
 		s.Hold(podOf("p", "a"))
 		began := time.Now()
 		if cm, token, services := values(t, s); cm != "kept" || token != "kept" || services != 1 {

@@ -21,7 +21,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func pod(name string) *corev1.Pod {
@@ -62,7 +62,7 @@ func runAPI(t *testing.T, s *apiServer) *apiRun {
 		case <-ctx.Done():
 		}
 	}})
-	runtest.Start(t, r.Run)
+	testkit.Run(t, r.Run)
 	return r
 }
 
@@ -314,7 +314,7 @@ func TestAPIFaults(t *testing.T) {
 		delivered := 0
 		api := NewAPI(APIConfig{Node: "n1", Client: kubeapitest.Client(client), Log: log(t), Deliver: func(context.Context, desired.Delivery) { delivered++ }})
 		began := time.Now()
-		runtest.Start(t, api.Run)
+		testkit.Run(t, api.Run)
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if got := api.Faults(); len(got) != 1 || !strings.Contains(got[0].Message, "away") || !got[0].Since.Equal(began) {
@@ -370,7 +370,7 @@ func TestAPIRestore(t *testing.T) {
 					},
 					Deliver: func(_ context.Context, d desired.Delivery) { said = append(said, say(d)) },
 				})
-				runtest.Start(t, api.Run)
+				testkit.Run(t, api.Run)
 				time.Sleep(time.Minute)
 				synctest.Wait()
 				if test.asked != (len(asked) == 1) || test.asked && asked[0] != test.after {
@@ -402,7 +402,7 @@ func TestAPIEmpty(t *testing.T) {
 }
 
 func TestAPIStopsBeforeReady(t *testing.T) {
-	runtest.Start(t, NewAPI(APIConfig{
+	testkit.Run(t, NewAPI(APIConfig{
 		Node: "n1", Client: kubeapitest.Client(fake.NewClientset()), Ready: make(chan struct{}), Log: log(t),
 		Deliver: func(_ context.Context, d desired.Delivery) { t.Error(fmt.Sprint("delivered ", say(d))) },
 	}).Run)

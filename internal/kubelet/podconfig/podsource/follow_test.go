@@ -20,16 +20,14 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // TestAPIModel: whatever happens to pods, connections and the server's memory,
 // and however slow the receiver is, it ends up with what the server has.
 func TestAPIModel(t *testing.T) {
 	both(t, func(t *testing.T, s *apiServer) {
-		seed := rand.Uint64()
-		t.Logf("seed %d", seed)
-		random := rand.New(rand.NewPCG(seed, 0))
+		random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
 		receiver, bad := model{}, make(chan error, 1)
 		state := make(chan model)
 		api := NewAPI(APIConfig{Node: "n1", Client: kubeapitest.Client(s.client), Log: log(t), Deliver: func(ctx context.Context, d desired.Delivery) {
@@ -50,7 +48,7 @@ func TestAPIModel(t *testing.T) {
 				}
 			}
 		}})
-		runtest.Start(t, api.Run)
+		testkit.Run(t, api.Run)
 		there := map[string]types.UID{}
 		for i := range 300 {
 			name := string(rune('a' + random.IntN(8)))
@@ -155,7 +153,7 @@ func TestHungServer(t *testing.T) {
 				client, _ := away()
 				api := NewAPI(APIConfig{Node: "n1", Client: kubeapitest.Client(client), Log: log(t), Deliver: func(context.Context, desired.Delivery) { delivered++ }})
 				api.client.client, api.client.streams = h, true
-				stop := runtest.Start(t, api.Run)
+				stop := testkit.Run(t, api.Run)
 				time.Sleep(5*time.Minute - time.Second)
 				synctest.Wait()
 				faults := api.Faults()

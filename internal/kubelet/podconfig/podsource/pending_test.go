@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A model is what a receiver knows from deliveries, by UID; the value is the
@@ -129,7 +130,7 @@ func FuzzPending(f *testing.F) {
 }
 
 func TestPendingRandom(t *testing.T) {
-	seed := rand.Uint64()
+	seed := testkit.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 2000 {
 		steps := make([]byte, random.IntN(200))

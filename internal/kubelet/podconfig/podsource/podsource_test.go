@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -37,7 +37,7 @@ func (d delivery) names() string {
 func run(t *testing.T, source func(Deliver) func(context.Context) error) <-chan delivery {
 	t.Helper()
 	got := make(chan delivery)
-	runtest.Start(t, source(func(ctx context.Context, d desired.Delivery) {
+	testkit.Run(t, source(func(ctx context.Context, d desired.Delivery) {
 		select {
 		case got <- delivery{d.Source, d.Pods}:
 		case <-ctx.Done():

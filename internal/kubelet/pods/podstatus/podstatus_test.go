@@ -17,7 +17,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/allocation"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // A world is a Manager, its API and what the workers say.
@@ -38,7 +38,7 @@ func newWorld(t *testing.T, pods ...*v1.Pod) *world {
 		Terminating:      func(types.UID) bool { return w.terminating.Load() },
 		CouldHaveRunning: func(types.UID) bool { return w.running.Load() },
 	})
-	w.stop = runtest.Start(t, w.Run)
+	w.stop = testkit.Run(t, w.Run)
 	return w
 }
 

@@ -5,13 +5,13 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // model is a pod and a runtime that does at once what a plan says.
@@ -27,8 +27,7 @@ type model struct {
 // TestRandomPlans lets random things happen to random pods and holds what is
 // true of every plan, and that plans come to an end.
 func TestRandomPlans(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := testkit.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	for range 300 {
 		policy := []string{"Always", "OnFailure", "Never"}[r.IntN(3)]

@@ -14,7 +14,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth/pullrecords"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
@@ -46,7 +45,7 @@ func newRightsWorld(t *testing.T, verify pullauth.Policy, change func(*Config)) 
 
 func (w *rightsWorld) records(t *testing.T) records {
 	t.Helper()
-	store, err := pullrecords.New(w.dir, nil)
+	store, err := pullauth.NewStore(w.dir, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

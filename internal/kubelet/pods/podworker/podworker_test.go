@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // start runs workers until the test's end.
@@ -27,7 +27,7 @@ func start(t *testing.T, cfg Config) *Workers {
 	t.Helper()
 	cfg.Log = slog.New(slog.DiscardHandler)
 	w := New(cfg)
-	runtest.Start(t, w.Run)
+	testkit.Run(t, w.Run)
 	return w
 }
 
@@ -227,8 +227,7 @@ func TestQueriesBeforeAndAfterAllIsKnown(t *testing.T) {
 // TestRandom throws requests at the workers and checks, in the syncer, what
 // must hold at all times, and at the end that everything has ended.
 func TestRandom(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testkit.Seed(t)
 	synctest.Test(t, func(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		m := &model{t: t, lives: map[types.UID]*life{}, rnd: rand.New(rand.NewPCG(seed, 2))}

@@ -19,7 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 var update = flag.Bool("update", false, "rewrite the traces in testdata")
@@ -97,7 +97,7 @@ func runTrace(t *testing.T, text string) string {
 
 func (tr *tracer) start() {
 	tr.workers = New(Config{Log: slog.New(slog.DiscardHandler), Syncer: tr.syncer, Cache: freshCache{}})
-	tr.stop = runtest.Start(tr.t, tr.workers.Run)
+	tr.stop = testkit.Run(tr.t, tr.workers.Run)
 }
 
 func (tr *tracer) do(f []string) []string {

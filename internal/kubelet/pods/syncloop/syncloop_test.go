@@ -24,7 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -64,7 +64,7 @@ func newWorld(t *testing.T, running ...observed.Pod) *world {
 // newWorldOf is newWorld with other sources.
 func newWorldOf(t *testing.T, pods *desired.Pods, running ...observed.Pod) *world {
 	w := newIdleWorld(t, pods, running...)
-	runtest.Start(t, w.Run)
+	testkit.Run(t, w.Run)
 	return w
 }
 
@@ -397,7 +397,7 @@ func TestRuntimeIsListedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newIdleWorld(t, desired.New("file", "api"))
 		w.listErr = errors.New("not yet")
-		runtest.Start(t, w.Run)
+		testkit.Run(t, w.Run)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if w.Healthy() == nil {

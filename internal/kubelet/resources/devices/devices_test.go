@@ -21,7 +21,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
 	"github.com/holdfast-dev/holdfast/test/fakes/deviceplugin"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -41,7 +41,7 @@ func startAgent(t *testing.T, dir string) *agent {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &agent{Manager: m, t: t, stop: runtest.Start(t, m.Run)}
+	return &agent{Manager: m, t: t, stop: testkit.Run(t, m.Run)}
 }
 
 // eventually waits, with patience, until check returns nil.
@@ -123,7 +123,7 @@ func plugin(t *testing.T, dir string, change func(*deviceplugin.Config)) (p *dev
 		change(&cfg)
 	}
 	p = deviceplugin.New(cfg)
-	return p, runtest.Start(t, p.Run)
+	return p, testkit.Run(t, p.Run)
 }
 
 // Pods get devices of their own, and as many as there are.

@@ -23,7 +23,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // Where things are in the tests.
@@ -271,7 +271,7 @@ func startKnown(t *testing.T, h *host, settings Settings, known <-chan struct{})
 		Images: h.removeImages, Containers: h.removeContainers, Changed: func() { h.do(func() { h.say("changed") }) }, Known: known,
 		Recorder: r.events, Node: &v1.ObjectReference{Kind: "Node", Name: "n"}, Metrics: r.metrics, Log: slog.New(slog.DiscardHandler),
 	})
-	runtest.Start(t, r.Run)
+	testkit.Run(t, r.Run)
 	synctest.Wait()
 	return r
 }

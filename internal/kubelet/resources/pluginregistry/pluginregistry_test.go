@@ -18,7 +18,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/pluginregistry"
 	"github.com/holdfast-dev/holdfast/test/fakes/csidriver"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -105,7 +105,7 @@ func start(t *testing.T, change func(*pluginregistry.Config)) *world {
 		change(&cfg)
 	}
 	w.registry = pluginregistry.New(cfg)
-	w.stop = runtest.Start(t, w.registry.Run)
+	w.stop = testkit.Run(t, w.registry.Run)
 	return w
 }
 
@@ -148,7 +148,7 @@ func TestLife(t *testing.T) {
 	w.stop()
 	w.handler.want(t)
 	next := pluginregistry.New(pluginregistry.Config{Dir: w.folder, Handlers: map[string]pluginregistry.Handler{"CSIPlugin": w.handler}, Log: slog.New(slog.DiscardHandler)})
-	runtest.Start(t, next.Run)
+	testkit.Run(t, next.Run)
 	w.handler.want(t, "register a csi.sock 1.1.0,1.0.0")
 	stopAgain() // removes the socket
 	w.handler.want(t, "deregister a")

@@ -25,7 +25,7 @@ import (
 	"k8s.io/kubelet/pkg/apis/podresources/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podresources"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -84,7 +84,7 @@ func start(t *testing.T) (*grpc.ClientConn, *prometheus.Registry, string) {
 	s := podresources.New(podresources.Config{
 		Socket: socket, Pods: n, Active: n.Active, Devices: n.Devices, Allocatable: n.Allocatable, Metrics: registry, Log: slog.New(slog.DiscardHandler),
 	})
-	runtest.Start(t, s.Run)
+	testkit.Run(t, s.Run)
 	conn, err := grpc.NewClient("unix://"+socket, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
 	if err != nil {
 		t.Fatal(err)

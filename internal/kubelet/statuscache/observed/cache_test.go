@@ -15,6 +15,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -197,8 +199,7 @@ func TestForgets(t *testing.T) {
 // TestModel compares the cache with a trivial model, by random operations: per
 // pod, what was stored at which moment.
 func TestModel(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testkit.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	type model struct {
 		name string
@@ -261,8 +262,7 @@ func TestModel(t *testing.T) {
 // which give up, while random things become known. After each of them nobody
 // waits who could be served.
 func TestWakesWhoIsDue(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testkit.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 30 {
 		synctest.Test(t, func(t *testing.T) {

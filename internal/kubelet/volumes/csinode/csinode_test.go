@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -47,7 +47,7 @@ func start(t *testing.T, objects ...runtime.Object) *world {
 		Node: "n1", Nodes: w.client.CoreV1().Nodes(), CSINodes: w.client.StorageV1().CSINodes(), Registered: registered,
 		Log: slog.New(slog.DiscardHandler), FirstRetry: time.Millisecond, MaxRetry: 10 * time.Millisecond,
 	})
-	runtest.Start(t, w.p.Run)
+	testkit.Run(t, w.p.Run)
 	return w
 }
 
@@ -162,7 +162,7 @@ func TestRefresh(t *testing.T) {
 			return time.Hour
 		},
 	})
-	runtest.Start(t, w.p.Run)
+	testkit.Run(t, w.p.Run)
 	w.want(`{"d":"id"}`, nil, storagev1.CSINodeDriver{Name: "d", NodeID: "id", TopologyKeys: nil, Allocatable: &storagev1.VolumeNodeResources{Count: new(int32(3))}})
 	w.eventually(func() error {
 		if n := asked.Load(); n != 4 {

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -203,8 +204,7 @@ func TestSetTwice(t *testing.T) {
 func TestSetRandom(t *testing.T) {
 	testenv.Need(t, "root")
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testkit.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 5 {
 		dir := t.TempDir()

@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/answer"
+	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
@@ -101,8 +101,8 @@ func (m *Manager) await(ctx context.Context, asked *certificatesv1.PodCertificat
 	client := m.cfg.Requests(asked.Namespace)
 	// A node of a cluster may read only those that are its own.
 	selector := fields.Set{"spec.nodeName": m.cfg.Node, metav1.ObjectNameField: asked.Name}.String()
-	return answer.Await(ctx, client, answer.Question[*certificatesv1.PodCertificateRequest]{
-		What: "PodCertificateRequest " + asked.Namespace + "/" + asked.Name, Name: asked.Name, Selector: selector, Answered: judge, Deleted: errDeleted,
+	return kubeapi.WaitFor(ctx, client, kubeapi.Condition[*certificatesv1.PodCertificateRequest]{
+		What: "PodCertificateRequest " + asked.Namespace + "/" + asked.Name, Name: asked.Name, Selector: selector, Done: judge, Deleted: errDeleted,
 	})
 }
 

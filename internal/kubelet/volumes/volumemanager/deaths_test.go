@@ -20,6 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/test/faults/deathpoint"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // mortalDir tells a child of TestDiesBetweenSteps where it works.
@@ -42,7 +43,7 @@ func TestDiesBetweenSteps(t *testing.T) {
 		t.Fatalf("a whole life has %d steps and ends with %q: %v", len(steps), whole.seen, steps)
 	}
 	each := 4
-	if os.Getenv("HOLDFAST_FAULTS") == "all" {
+	if testkit.Soak {
 		each = 1
 	}
 	t.Logf("dies before each %d of %d steps", each, len(steps))

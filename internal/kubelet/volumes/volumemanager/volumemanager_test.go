@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func (w *world) mount(pod *v1.Pod) {
@@ -380,8 +381,7 @@ func TestContextWithoutRun(t *testing.T) {
 // Random pods, failures and restarts: in the end exactly the volumes of the
 // pods that are wanted are there.
 func TestRandom(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := testkit.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {

@@ -32,8 +32,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/component-helpers/storage/volume"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller"
-	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
 // Config says what to work with. All is required.
@@ -95,7 +95,7 @@ func expansion(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume)
 	if ref := pv.Spec.ClaimRef; pv.Spec.Local == nil || claim.Status.Phase != corev1.ClaimBound || ref == nil || ref.UID != claim.UID {
 		return resource.Quantity{}, false
 	}
-	if pv.Annotations[volume.AnnDynamicallyProvisioned] == dirpool.Provisioner {
+	if pv.Annotations[volume.AnnDynamicallyProvisioned] == wellknown.DirectoryProvisioner {
 		return resource.Quantity{}, false // its provisioner knows whether there is room
 	}
 	size = claim.Spec.Resources.Requests[corev1.ResourceStorage]

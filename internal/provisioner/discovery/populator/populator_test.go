@@ -21,7 +21,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func newPV(node, name, version string) *v1.PersistentVolume {
@@ -84,7 +84,7 @@ func TestWatch(t *testing.T) {
 			watches <- w
 			return true, w, nil
 		})
-		runtest.Start(t, p.Run)
+		testkit.Run(t, p.Run)
 		next := func(wantVersion string, wantLive, wantDeleted int) *watch.FakeWatcher {
 			t.Helper()
 			time.Sleep(time.Second)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/telemetry"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestReload(t *testing.T) {
@@ -26,7 +26,7 @@ func TestReload(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		runtest.Start(t, r.Run)
+		testkit.Run(t, r.Run)
 		write := func(key, text string, wantChanges, wantWarnings int32) {
 			t.Helper()
 			synctest.Wait()

@@ -22,7 +22,7 @@ import (
 	metadatafake "k8s.io/client-go/metadata/fake"
 	clienttesting "k8s.io/client-go/testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -77,7 +77,7 @@ func inWorld(t *testing.T, test func(*world)) {
 func (w *world) start() (m *metrics, stop func()) {
 	w.must(errors.Join(w.client.Tracker().Add(w.pv), w.client.Tracker().Add(w.claim)))
 	c := New(w.cfg)
-	return c.metrics, runtest.Start(w.t, c.Run)
+	return c.metrics, testkit.Run(w.t, c.Run)
 }
 
 func (w *world) must(err error) {

@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
 
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -77,9 +77,9 @@ func TestHandOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const longestRetry = 5 * time.Second // with jitter
 		c := newCluster(t)
-		stop := runtest.Start(t, c.candidate("a", longestRetry).Run)
+		stop := testkit.Run(t, c.candidate("a", longestRetry).Run)
 		c.after(0, "a")
-		runtest.Start(t, c.candidate("b", 0).Run)
+		testkit.Run(t, c.candidate("b", 0).Run)
 		c.after(time.Minute, "a")
 		stop()
 		c.after(longestRetry, "b") // before the Lease would have expired
@@ -90,9 +90,9 @@ func TestPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		c.cutOff.Store("a")
-		runtest.Start(t, c.candidate("a", 0).Run)
+		testkit.Run(t, c.candidate("a", 0).Run)
 		c.after(time.Minute, "") // an outage is no missing rule
-		runtest.Start(t, c.candidate("b", 0).Run)
+		testkit.Run(t, c.candidate("b", 0).Run)
 		c.after(0, "b")
 		c.cutOff.Store("b")
 		c.after(time.Minute, "a")
@@ -110,7 +110,7 @@ func TestMissingRule(t *testing.T) {
 		if err := strict.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "leases.coordination.k8s.io in namespace storage") {
 			t.Errorf("Run = %v, want the missing rule", err)
 		}
-		runtest.Start(t, c.candidate("b", 0).Run)
+		testkit.Run(t, c.candidate("b", 0).Run)
 		c.after(0, "b")
 	})
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
-	"github.com/holdfast-dev/holdfast/test/harness/testenv/runtest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestRemover(t *testing.T) {
@@ -33,7 +33,7 @@ func TestRemover(t *testing.T) {
 		var settled atomic.Bool
 		current.Store(&settings.Settings{})
 		nodes, reloaded := client.CoreV1().Nodes(), notify.NewBell()
-		runtest.Start(t, New(Config{
+		testkit.Run(t, New(Config{
 			Nodes: nodes, NodeName: "n", Settings: current.Load, Reloaded: reloaded, Log: slog.New(slog.DiscardHandler),
 			Settled: func(*settings.Settings) bool { return settled.Load() },
 		}).Run)

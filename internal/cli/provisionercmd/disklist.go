@@ -1,0 +1,178 @@
+package provisionercmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+)
+
+// This file is the table of "holdfast disks": the machine's block devices, the
+// provisioner's entries and the PersistentVolumes that were written by hand, joined so
+// that nothing looks unused that one of the three knows a use of.
+//
+// Everything here is a value or a pure function.
+
+// A Row is one disk, partition or folder. Its JSON names are for scripts and stay.
+type DiskRow struct {
+	// Name is the kernel's of a device, the volume's of a directory volume, and
+	// otherwise Path.
+	Name string `json:"name"`
+	lifecycle.Status
+	Device string `json:"device,omitempty"` // its path in /dev
+	Model  string `json:"model,omitempty"`
+	// Managed says that it is an entry of the provisioner's.
+	Managed bool `json:"managed"`
+}
+
+// joinDisks returns the devices in their order, and then all else. inspect tells what is at
+// the path of a PersistentVolume.
+func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.PersistentVolume, inspect func(path string) diskprobe.Identity) []DiskRow {
+	var volumes []DiskRow
+	for _, e := range entries {
+		volumes = append(volumes, DiskRow{Name: cmp.Or(dirpool.VolumeAt(e.Path), e.Path), Status: e, Managed: true})
+	}
+	for _, pv := range pvs {
+		known := slices.ContainsFunc(entries, func(e lifecycle.Status) bool { return e.PV == pv.Name })
+		if path := pathOf(&pv); path != "" && !known {
+			volumes = append(volumes, DiskRow{Name: path, Status: statusOf(&pv, inspect(path))})
+		}
+	}
+	var rows []DiskRow
+	rest := slices.Clone(volumes)
+	for _, d := range disks {
+		row := DiskRow{Status: lifecycle.Status{Path: d.Path, Identity: d.Identity, Bytes: d.Size, State: stateOf(d.State), Reason: d.Reason}}
+		is := func(r DiskRow) bool {
+			return r.Identity.Kind == diskprobe.Block && r.Identity.Device == d.Identity.Device
+		}
+		shares := func(r DiskRow) bool { return r.Identity.Kind != "" && r.Identity.Overlaps(d.Identity) }
+		if i := slices.IndexFunc(rest, is); i >= 0 {
+			row = rest[i]
+			rest = slices.Delete(rest, i, i+1)
+		} else if i := slices.IndexFunc(volumes, shares); i >= 0 && row.unused() {
+			row.State, row.Reason = lifecycle.StateInUse, "it shares its storage with "+volumes[i].Path
+		}
+		row.Name, row.Device, row.Model = d.Name, d.Path, d.Model
+		rows = append(rows, row)
+	}
+	rows = append(rows, rest...)
+	// A directory that was left behind may have been given a new PersistentVolume by hand.
+	for i, row := range rows {
+		within := func(r DiskRow) bool { return r.PV != "" && strings.HasPrefix(filepath.Clean(r.Path)+"/", row.Path+"/") }
+		if j := slices.IndexFunc(volumes, within); j >= 0 && row.State == lifecycle.StateHeld {
+			rows[i].State, rows[i].Reason = lifecycle.StateInUse, "PersistentVolume "+volumes[j].PV+" uses it"
+		}
+	}
+	return rows
+}
+
+// unused reports whether nothing is known to use what a row describes.
+func (r DiskRow) unused() bool {
+	return r.State == lifecycle.StateHeld || r.State == lifecycle.StateFree
+}
+
+// CheckWipe returns why a row is not to be wiped. The provisioner has the last word on
+// its entries, and the cleaner on every device.
+func (r DiskRow) CheckWipe() error {
+	switch {
+	case r.State == lifecycle.StateHeld,
+		r.State == lifecycle.StateFree && !r.Managed,                           // only its ends are known to be blank
+		r.State == lifecycle.StateFailed && r.Managed && r.Identity.Kind != "": // it may be released and unidentified
+		return nil
+	case r.State == lifecycle.StateBound:
+		return fmt.Errorf("%q is not wiped: claim %s has it", r.Name, r.Claim)
+	case r.Reason != "":
+		return fmt.Errorf("%q is not wiped: its state is %q: %s", r.Name, r.State, r.Reason)
+	default:
+		return fmt.Errorf("%q is not wiped: its state is %q", r.Name, r.State)
+	}
+}
+
+func pathOf(pv *corev1.PersistentVolume) string {
+	switch {
+	case pv.Spec.Local != nil:
+		return pv.Spec.Local.Path
+	case pv.Spec.HostPath != nil:
+		return pv.Spec.HostPath.Path
+	default:
+		return ""
+	}
+}
+
+func statusOf(pv *corev1.PersistentVolume, id diskprobe.Identity) lifecycle.Status {
+	s := lifecycle.Status{
+		Class: pv.Spec.StorageClassName, Path: pathOf(pv), Identity: id, Bytes: pv.Spec.Capacity.Storage().Value(), PV: pv.Name,
+		State: lifecycle.StateOffered, Reason: "PersistentVolume " + pv.Name + " is not the provisioner's",
+	}
+	if ref := pv.Spec.ClaimRef; ref != nil && ref.UID != "" {
+		s.State, s.Claim = lifecycle.StateBound, ref.Namespace+"/"+ref.Name
+	}
+	if pv.Status.Phase == corev1.VolumeReleased || pv.Status.Phase == corev1.VolumeFailed {
+		s.State = lifecycle.StateReleased
+	}
+	return s
+}
+
+func stateOf(s diskprobe.DiskState) lifecycle.State {
+	switch s {
+	case diskprobe.DiskSystem:
+		return lifecycle.StateSystem
+	case diskprobe.DiskInUse:
+		return lifecycle.StateInUse
+	case diskprobe.DiskForeign:
+		return lifecycle.StateHeld
+	case diskprobe.DiskFree:
+		return lifecycle.StateFree
+	default:
+		return lifecycle.StateFailed
+	}
+}
+
+// findDisk returns the one row that has name as its name, path, device or PersistentVolume.
+func findDisk(rows []DiskRow, name string) (DiskRow, error) {
+	found := slices.DeleteFunc(slices.Clone(rows), func(r DiskRow) bool {
+		return !slices.Contains([]string{r.Name, r.Path, r.Device, r.PV}, filepath.Clean(name))
+	})
+	switch len(found) {
+	case 0:
+		return DiskRow{}, fmt.Errorf("no disk or folder is called %q (\"holdfast disks\" lists them)", name)
+	case 1:
+		return found[0], nil
+	default:
+		return DiskRow{}, fmt.Errorf("%q may be %q or %q: name it by its path", name, found[0].Path, found[1].Path)
+	}
+}
+
+// printDisks writes rows in a format.
+func printDisks(w io.Writer, rows []DiskRow, format cli.Format, now time.Time) error {
+	if done, err := format.Data(w, append([]DiskRow{}, rows...)); done {
+		return err
+	}
+	heads := []string{"name", "size", "state", "class", "claim"}
+	if format == cli.Wide {
+		heads = append(heads, "volume", "path", "model", "last wipe")
+	}
+	grid := cli.NewGrid(w, append(heads, "why")...)
+	for _, r := range rows {
+		cells := []any{r.Name, cli.Size(uint64(r.Bytes)), r.State, r.Class, r.Claim}
+		if format == cli.Wide {
+			var wipe string
+			if r.LastWipe != nil {
+				wipe = r.LastWipe.Method + ", " + cli.Age(r.LastWipe.Started, now) + " ago"
+			}
+			cells = append(cells, r.PV, r.Path, r.Model, wipe)
+		}
+		grid.Row(append(cells, cmp.Or(r.Progress, r.Reason))...)
+	}
+	return grid.Flush()
+}

@@ -1,0 +1,106 @@
+package internal
+
+import (
+	"fmt"
+	"os/exec"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const prefix = "github.com/holdfast-dev/holdfast/internal/"
+
+// layers orders the directories of internal/. A package may import its own
+// directory and the layers after it.
+var layers = [][]string{
+	{"cli"},
+	{"standalone", "clusternode"},
+	{"kubelet", "provisioner", "metricsserver", "localapi", "runtimehost"},
+	{"kube"},
+	{"linux"},
+	{"lib", "version"},
+}
+
+// kubeletImports lists what a group of internal/kubelet may import besides
+// itself and model.
+var kubeletImports = map[string][]string{
+	"pods":          {"podconfig", "statuscache", "images"},
+	"cri":           {"statuscache"},
+	"analyzer":      {"statuscache"},
+	"server":        {"cri", "statuscache"},
+	"kubeletconfig": {"images", "pods"},
+}
+
+func layer(dir string) int {
+	return slices.IndexFunc(layers, func(dirs []string) bool { return slices.Contains(dirs, dir) })
+}
+
+// checkImport applies the import rule of ARCHITECTURE.md to two paths below internal/.
+func checkImport(from, to string) error {
+	fromDir, fromRest, _ := strings.Cut(from, "/")
+	toDir, toRest, _ := strings.Cut(to, "/")
+	if fromDir != toDir {
+		if layer(toDir) <= layer(fromDir) {
+			return fmt.Errorf("%s is not in a lower layer than %s", toDir, fromDir)
+		}
+		return nil
+	}
+	if fromDir != "kubelet" || fromRest == "" {
+		return nil
+	}
+	fromGroup, _, _ := strings.Cut(fromRest, "/")
+	toGroup, _, _ := strings.Cut(toRest, "/")
+	if toGroup != fromGroup && toGroup != "model" && !slices.Contains(kubeletImports[fromGroup], toGroup) {
+		return fmt.Errorf("%s does not depend on %s; connect them in package kubelet", fromGroup, path.Join("kubelet", toGroup))
+	}
+	return nil
+}
+
+func TestImports(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), "go", "list", "-f", `{{.ImportPath}} {{join .Imports " "}}`, prefix+"...")
+	cmd.Stderr = t.Output()
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(out)) {
+		paths := strings.Fields(line)
+		from, ok := strings.CutPrefix(paths[0], prefix)
+		if !ok {
+			continue // this package
+		}
+		if dir, _, _ := strings.Cut(from, "/"); layer(dir) < 0 {
+			t.Errorf("%s is in no layer", from)
+		}
+		for _, imported := range paths[1:] {
+			if to, ok := strings.CutPrefix(imported, prefix); ok {
+				if err := checkImport(from, to); err != nil {
+					t.Errorf("%s imports %s: %v", from, to, err)
+				}
+			}
+		}
+	}
+}
+
+func TestImportRule(t *testing.T) {
+	for _, tc := range []struct {
+		from, to string
+		allowed  bool
+	}{
+		{"cli/top", "kube/resourcemetrics", true},
+		{"standalone", "kubelet/cri", true},
+		{"standalone", "clusternode", false},
+		{"localapi/applier", "provisioner/dirpool", false},
+		{"lib/retry", "kube/manifest", false},
+		{"kubelet", "kubelet/pods/podsync", true},
+		{"kubelet/volumes/csi", "kubelet/model/reason", true},
+		{"kubelet/pods/podsync", "kubelet/statuscache/observed", true},
+		{"kubelet/statuscache/pleg", "kubelet/pods/podsync", false},
+		{"kubelet/pods/podsync", "kubelet", false},
+	} {
+		if err := checkImport(tc.from, tc.to); (err == nil) != tc.allowed {
+			t.Errorf("checkImport(%q, %q) = %v, want allowed: %t", tc.from, tc.to, err, tc.allowed)
+		}
+	}
+}

@@ -1,0 +1,8 @@
+// Package wellknown has the names by which Holdfast's systems recognize each
+// other's API objects.
+package wellknown
+
+// DirectoryProvisioner is the provisioner in the StorageClass of directory
+// volumes. It is a valid CSIDriver name, which the scheduler requires before it
+// considers storage capacity.
+const DirectoryProvisioner = "directory.holdfast.dev"

@@ -1,0 +1,86 @@
+package scrape
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+)
+
+// This file records events about nodes. Events are best effort: those that come
+// faster than the API server should take them, or while it is away, are dropped.
+
+const (
+	component = "metrics-server"
+	// queueSize is enough for a tenth of the largest cluster to fail at once.
+	queueSize = 500
+	pace      = 200 * time.Millisecond // between two events
+	timeout   = 10 * time.Second
+	// forbiddenPause is how long events stay switched off when RBAC does not allow them.
+	forbiddenPause = 10 * time.Minute
+)
+
+type creator interface {
+	Create(ctx context.Context, path string, object any) error
+}
+
+// A Recorder sends events to one API server.
+type EventRecorder struct {
+	api   creator
+	log   *slog.Logger
+	queue chan *corev1.Event // never closed
+}
+
+// NewEventRecorder returns a Recorder. It sends nothing until it runs.
+func NewEventRecorder(api creator, log *slog.Logger) *EventRecorder {
+	return &EventRecorder{api, log, make(chan *corev1.Event, queueSize)}
+}
+
+// Record queues an event. It never blocks, and any goroutine may call it.
+func (r *EventRecorder) Record(node *store.Target, eventType, reason, message string) {
+	now := metav1.Now()
+	select {
+	case r.queue <- &corev1.Event{
+		TypeMeta:       metav1.TypeMeta{APIVersion: "v1", Kind: "Event"},
+		ObjectMeta:     metav1.ObjectMeta{GenerateName: node.Name + "-"},
+		InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID},
+		Source:         corev1.EventSource{Component: component}, ReportingController: component,
+		Type: eventType, Reason: reason, Message: message, FirstTimestamp: now, LastTimestamp: now, Count: 1,
+	}:
+	default:
+	}
+}
+
+// Run sends events until ctx is done. It returns nil.
+func (r *EventRecorder) Run(ctx context.Context) error {
+	var offUntil time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case event := <-r.queue:
+			if time.Now().Before(offUntil) {
+				continue
+			}
+			if err := r.send(ctx, event); apierrors.IsForbidden(err) {
+				offUntil = time.Now().Add(forbiddenPause)
+				r.log.Warn(`events about nodes are switched off: allow this server to "create" "events" in the namespace default`)
+			} else if err != nil {
+				r.log.Debug("an event was dropped", "node", event.InvolvedObject.Name, "err", err)
+			}
+			retry.Sleep(ctx, pace)
+		}
+	}
+}
+
+func (r *EventRecorder) send(ctx context.Context, event *corev1.Event) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return r.api.Create(ctx, "/api/v1/namespaces/default/events", event)
+}

@@ -1,0 +1,156 @@
+package deleter
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+)
+
+// This file is the cleanup tracker: it runs at most one cleaning for a
+// volume and a bounded number for the node, first come first served, and spaces
+// out the attempts after a failure.
+//
+// The table is in memory. That a cleaning is due is in the volume's record, so one
+// that was interrupted starts again. A Table is safe for concurrent use.
+
+const (
+	firstPause   = time.Second
+	longestPause = 5 * time.Minute
+)
+
+// TableConfig is what a Table needs. All fields are required.
+type TableConfig struct {
+	// Clean makes one attempt, and returns a result with either Err or Proof.
+	Clean func(ctx context.Context, task lifecycle.Task, progress func(string)) lifecycle.Cleaning
+	// Limit returns how many attempts may run at once.
+	Limit func() int
+	// Changed is told the host path of a volume whose cleaning has news.
+	Changed func(path string)
+}
+
+// A Table tracks cleanings by the ID of the volume's record.
+//
+//	queued ─► running ─► succeeded
+//	  ▲          ▼
+//	  └─ pause ─ failed
+type Table struct {
+	cfg  TableConfig
+	bell notify.Bell
+
+	mu      sync.Mutex // guards the fields below, and those of the rows
+	rows    map[string]*row
+	queue   []*row
+	running int
+}
+
+type row struct {
+	task     lifecycle.Task
+	state    lifecycle.Cleaning
+	failures int
+	cancel   context.CancelFunc // set while an attempt runs
+	done     chan struct{}      // closed by the attempt when it ends
+	dropped  bool
+}
+
+// NewTable returns an empty table.
+func NewTable(cfg TableConfig) *Table {
+	return &Table{cfg: cfg, bell: notify.NewBell(), rows: map[string]*row{}}
+}
+
+// Ensure returns how far a task has got. It queues the task if it is new, or if
+// it has failed and either the pause is over or its class was reconfigured.
+func (t *Table) Ensure(task lifecycle.Task) lifecycle.Cleaning {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r, known := t.rows[task.Record.ID]
+	if !known {
+		r = &row{}
+		t.rows[task.Record.ID] = r
+	}
+	due := !time.Now().Before(r.state.RetryAt) || !reflect.DeepEqual(task.Record.Class, r.task.Record.Class)
+	if !known || r.state.Err != nil && due {
+		r.state = lifecycle.Cleaning{Progress: "queued"}
+		t.queue = append(t.queue, r)
+	}
+	r.task = task
+	t.bell.Ring()
+	return r.state
+}
+
+// Drop cancels a cleaning, waits for it to end, and forgets it. It fails only if
+// ctx is done first; the result is discarded even then.
+func (t *Table) Drop(ctx context.Context, id string) error {
+	t.mu.Lock()
+	r := t.rows[id]
+	if r == nil || r.cancel == nil {
+		delete(t.rows, id)
+		t.queue = slices.DeleteFunc(t.queue, func(o *row) bool { return o == r })
+		t.mu.Unlock()
+		return nil
+	}
+	r.dropped = true
+	r.cancel()
+	done := r.done
+	t.mu.Unlock()
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("wait for the cleaner to stop: %w", ctx.Err())
+	}
+}
+
+// Run starts what is queued until ctx is done, which cancels what runs.
+func (t *Table) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.bell:
+		}
+		t.mu.Lock()
+		for len(t.queue) > 0 && t.running < t.cfg.Limit() {
+			r, task := t.queue[0], t.queue[0].task
+			t.queue = t.queue[1:]
+			t.running++
+			attemptCtx, cancel := context.WithCancel(ctx)
+			r.cancel, r.done = cancel, make(chan struct{})
+			wg.Go(func() { t.attempt(attemptCtx, r, task) })
+		}
+		t.mu.Unlock()
+	}
+}
+
+func (t *Table) attempt(ctx context.Context, r *row, task lifecycle.Task) {
+	result := t.cfg.Clean(ctx, task, func(progress string) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		r.state.Progress = progress
+		t.cfg.Changed(r.task.Record.Path)
+	})
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if result.Err != nil {
+		r.failures++
+		result.RetryAt = time.Now().Add(retry.Pause(r.failures, firstPause, longestPause))
+	}
+	r.cancel()
+	r.state, r.cancel = result, nil
+	if r.dropped {
+		delete(t.rows, task.Record.ID)
+	}
+	close(r.done)
+	t.running--
+	t.bell.Ring()
+	t.cfg.Changed(r.task.Record.Path)
+}

@@ -1,0 +1,98 @@
+package deleter
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+func task(id string) lifecycle.Task { return lifecycle.Task{Record: lifecycle.Record{ID: id}} }
+
+// start returns a table of two slots whose cleanings take a minute, come what may,
+// and a function that returns those that have started since it was last called.
+func start(t *testing.T, result lifecycle.Cleaning) (*Table, func() []string) {
+	started := make(chan string, 100)
+	table := NewTable(TableConfig{
+		Limit: func() int { return 2 }, Changed: func(string) {},
+		Clean: func(_ context.Context, task lifecycle.Task, _ func(string)) lifecycle.Cleaning {
+			started <- task.Record.ID
+			time.Sleep(time.Minute)
+			return result
+		},
+	})
+	testkit.Run(t, table.Run)
+	return table, func() (ids []string) {
+		for synctest.Wait(); len(started) > 0; {
+			ids = append(ids, <-started)
+		}
+		slices.Sort(ids)
+		return ids
+	}
+}
+
+func wantStarted(t *testing.T, got []string, want ...string) {
+	t.Helper()
+	if !slices.Equal(got, want) {
+		t.Fatalf("started %v, want %v", got, want)
+	}
+}
+
+func TestLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table, started := start(t, lifecycle.Cleaning{Proof: &lifecycle.Proof{}})
+		for _, id := range []string{"a", "a", "b", "c", "d", "e", "f", "b"} {
+			table.Ensure(task(id))
+		}
+		wantStarted(t, started(), "a", "b")
+		if err := table.Drop(t.Context(), "c"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		wantStarted(t, started(), "d", "e")
+		if table.Ensure(task("a")).Proof == nil {
+			t.Error("the result was not kept")
+		}
+	})
+}
+
+func TestBackOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table, started := start(t, lifecycle.Cleaning{Err: errors.New("exit status 3")})
+		a := task("a")
+		for _, seconds := range []int{1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300} {
+			time.Sleep(time.Millisecond)
+			table.Ensure(a)
+			wantStarted(t, started(), "a")
+			time.Sleep(time.Minute + time.Duration(seconds)*time.Second - time.Millisecond)
+			table.Ensure(a)
+			wantStarted(t, started())
+		}
+		a.Record.Class.BlockCleanerCommand = []string{"mended"}
+		table.Ensure(a)
+		wantStarted(t, started(), "a")
+	})
+}
+
+func TestDroppedSuccessDoesNotCount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table, started := start(t, lifecycle.Cleaning{Proof: &lifecycle.Proof{}})
+		table.Ensure(task("a"))
+		wantStarted(t, started(), "a")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if table.Drop(ctx, "a") == nil {
+			t.Error("Drop succeeded while the cleaner ran")
+		}
+		table.Ensure(task("a"))
+		time.Sleep(time.Hour)
+		wantStarted(t, started())
+		table.Ensure(task("a"))
+		wantStarted(t, started(), "a")
+	})
+}

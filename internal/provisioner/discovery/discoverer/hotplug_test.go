@@ -1,0 +1,106 @@
+package discoverer
+
+import (
+	"bytes"
+	"encoding/binary"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+func TestMain(m *testing.M) {
+	disktest.Isolate()
+	goleak.VerifyTestMain(m)
+}
+
+// watch runs a Watcher whose user looks only when told to. await returns when the
+// user's latest look has given want.
+func watch(t *testing.T, look func() bool) (w *Watcher, await func(want bool)) {
+	var seen atomic.Value
+	w = NewWatcher(slog.New(slog.NewTextHandler(t.Output(), nil)), func() { seen.Store(look()) })
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() {
+		if err := w.Run(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+	return w, func(want bool) {
+		t.Helper()
+		for deadline := time.Now().Add(time.Minute); seen.Load() != want; time.Sleep(time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatal("the change was not announced")
+			}
+		}
+	}
+}
+
+func fileHas(path, text string) func() bool {
+	return func() bool {
+		content, _ := os.ReadFile(path)
+		return bytes.Contains(content, []byte(text))
+	}
+}
+
+func TestFolderThatComesAndGoes(t *testing.T) {
+	top := t.TempDir()
+	entry := top + "/not/yet/entry"
+	w, await := watch(t, func() bool {
+		_, err := os.Lstat(entry)
+		return err == nil
+	})
+	await(false)
+	w.SetFolders([]string{filepath.Dir(entry)})
+	for range 20 {
+		if err := os.MkdirAll(entry, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		await(true)
+		if err := os.RemoveAll(top + "/not"); err != nil {
+			t.Fatal(err)
+		}
+		await(false)
+	}
+}
+
+func TestMount(t *testing.T) {
+	testenv.Need(t, "root")
+	dir := t.TempDir()
+	_, await := watch(t, fileHas("/proc/self/mountinfo", dir))
+	await(false)
+	disktest.Tmpfs(t, dir)
+	await(true)
+	disktest.Unmount(t, dir)
+	await(false)
+}
+
+func TestDeviceGrows(t *testing.T) {
+	d := disktest.Loop(t, 2048*512)
+	_, await := watch(t, fileHas("/sys/block/"+filepath.Base(d.Path)+"/size", "4096"))
+	await(false)
+	d.Grow(4096 * 512)
+	await(true)
+}
+
+func FuzzInotifyEvents(f *testing.F) {
+	f.Add([]byte("awaited\x00"))
+	f.Add([]byte("stranger\x00\x00\x00\x00"))
+	f.Fuzz(func(t *testing.T, padded []byte) {
+		watches := folderWatches{names: map[int][]string{0: {"awaited"}}}
+		watches.relevant(padded) // whatever it is, it does not panic
+		event := append(binary.NativeEndian.AppendUint32(make([]byte, 12), uint32(len(padded))), padded...)
+		name := string(bytes.TrimRight(padded, "\x00"))
+		if got, want := watches.relevant(event), name == "" || name == "awaited"; got != want {
+			t.Errorf("event for %q: got %v, want %v", name, got, want)
+		}
+	})
+}

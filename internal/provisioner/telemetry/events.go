@@ -1,0 +1,57 @@
+package telemetry
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/record"
+)
+
+// This file tells operators what happens to volumes: each thing once
+// in the log, and once as an event. It is safe for concurrent use.
+
+// A Reporter reports on the volumes of one node.
+type Reporter struct {
+	recorder record.EventRecorder
+	node     *v1.ObjectReference
+	log      *slog.Logger
+}
+
+// NewReporter returns a reporter.
+func NewReporter(recorder record.EventRecorder, nodeName string, log *slog.Logger) *Reporter {
+	// The name as UID is the kubelet's convention, which kubectl describe knows.
+	return &Reporter{recorder, &v1.ObjectReference{Kind: "Node", Name: nodeName, UID: types.UID(nodeName)}, log}
+}
+
+// Normal reports on the volume at a host path. The event goes to its PV or, if
+// that is nil, to the Node.
+func (r *Reporter) Normal(pv *v1.PersistentVolume, path, reason, message string) {
+	r.log.Info("volume changed", "path", path, "reason", reason, "why", message)
+	r.event(pv, path, v1.EventTypeNormal, reason, message)
+}
+
+// Warning is like Normal, for what needs attention.
+func (r *Reporter) Warning(pv *v1.PersistentVolume, path, reason, message string) {
+	r.log.Warn("volume needs attention", "path", path, "reason", reason, "why", message)
+	r.event(pv, path, v1.EventTypeWarning, reason, message)
+}
+
+// NodeWarning reports a problem that is not one volume's.
+func (r *Reporter) NodeWarning(reason, message string) {
+	r.log.Warn("provisioner needs attention", "reason", reason, "why", message)
+	r.recorder.Event(r.node, v1.EventTypeWarning, reason, message)
+}
+
+func (r *Reporter) event(pv *v1.PersistentVolume, path, kind, reason, message string) {
+	var object runtime.Object = pv
+	if pv == nil {
+		prefix := fmt.Sprintf("%q: ", path) // with which the error of an entry may begin
+		object, message = r.node, prefix+strings.TrimPrefix(message, prefix)
+	}
+	// File names and a cleaner's output may be any bytes.
+	r.recorder.Event(object, kind, reason, strings.ToValidUTF8(message, "?"))
+}

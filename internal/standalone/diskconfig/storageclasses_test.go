@@ -1,0 +1,88 @@
+package diskconfig
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"go.uber.org/goleak"
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/kubernetes/fake"
+	clienttesting "k8s.io/client-go/testing"
+	storageutil "k8s.io/kubernetes/pkg/apis/storage/util"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// class reads "NAME POLICY [ours] [default]".
+func class(text string) *storagev1.StorageClass {
+	words := strings.Fields(text)
+	c := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: words[0]}, ReclaimPolicy: new(corev1.PersistentVolumeReclaimPolicy(words[1]))}
+	if slices.Contains(words, "ours") {
+		c.Labels = map[string]string{label: "true"}
+	}
+	if slices.Contains(words, "default") {
+		c.Annotations = map[string]string{storageutil.IsDefaultStorageClassAnnotation: "true"}
+	}
+	return c
+}
+
+func TestInstall(t *testing.T) {
+	const installed = "a Delete ours default"
+	for name, tc := range map[string]struct {
+		before, want []string
+		writes       int
+	}{
+		"the first start":        {nil, []string{installed}, 1},
+		"the next start":         {[]string{installed}, []string{installed}, 0},
+		"another policy":         {[]string{"a Retain ours default"}, []string{installed}, 2},
+		"a class has left":       {[]string{installed, "b Delete ours", "c Delete"}, []string{installed, "c Delete"}, 1},
+		"the user has the name":  {[]string{"a Retain"}, []string{"a Retain"}, 0},
+		"the user has a default": {[]string{installed, "b Delete default"}, []string{"a Delete ours", "b Delete default"}, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var before []runtime.Object
+				for _, text := range tc.before {
+					before = append(before, class(text))
+				}
+				client, lists := fake.NewSimpleClientset(before...), 0
+				client.PrependReactor("list", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
+					lists++
+					return lists == 1, nil, errors.New("the first attempt fails")
+				})
+				classes := client.StorageV1().StorageClasses()
+				in := NewInstaller(InstallerConfig{Client: classes, Classes: []*storagev1.StorageClass{class("a Delete")}, Default: "a", Log: slog.New(slog.DiscardHandler)})
+				stop := testkit.Run(t, in.Run)
+				<-in.Tried()
+				time.Sleep(time.Hour)
+				stop()
+
+				if writes := len(client.Actions()) - lists; lists != 2 || writes != tc.writes {
+					t.Errorf("%d lists and %d writes, want 2 and %d", lists, writes, tc.writes)
+				}
+				got, err := classes.List(t.Context(), metav1.ListOptions{})
+				if err != nil {
+					t.Fatal(err)
+				}
+				var want []storagev1.StorageClass
+				for _, text := range tc.want {
+					want = append(want, *class(text))
+				}
+				if diff := cmp.Diff(got.Items, want); diff != "" {
+					t.Errorf("-got +want:\n%s", diff)
+				}
+			})
+		})
+	}
+}
