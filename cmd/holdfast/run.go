@@ -182,7 +182,7 @@ func (f *runFlags) documents(cmd *cobra.Command) ([]manifest.Document, error) {
 	if len(f.files) == 0 {
 		return nil, errors.New("name the pod's manifest with -f FILE, or -f - for standard input")
 	}
-	parser := manifest.New().Naming(func(prefix string) string { return prefix + rand.String(5) })
+	parser := manifest.New().WithNameGenerator(func(prefix string) string { return prefix + rand.String(5) })
 	var docs []manifest.Document
 	for _, file := range f.files {
 		data, err := readInput(cmd.InOrStdin(), file)
@@ -193,9 +193,9 @@ func (f *runFlags) documents(cmd *cobra.Command) ([]manifest.Document, error) {
 			file = "standard input"
 		}
 		reading := parser.Parse(file, data)
-		if len(reading.Faults) > 0 {
+		if len(reading.Problems) > 0 {
 			lines := []error{fmt.Errorf("%s is wrong, and nothing was started", file)}
-			for _, fault := range reading.Faults {
+			for _, fault := range reading.Problems {
 				lines = append(lines, errors.New(fault.String()))
 			}
 			return nil, errors.Join(lines...)

@@ -19,7 +19,7 @@ import (
 func (k *Kubelet) SetManifests(docs []manifest.Document) { k.files.Update(docs) }
 
 // CheckManifest says why a document cannot be a static pod of this node.
-func (k *Kubelet) CheckManifest(d manifest.Document) []manifest.Fault {
+func (k *Kubelet) CheckManifest(d manifest.Document) []manifest.Problem {
 	return checkStatic(k.files, features(), d)
 }
 
@@ -29,24 +29,24 @@ func (k *Kubelet) SetURLManifests(docs []manifest.Document) { k.fromURL.Update(d
 
 // CheckURLManifest says why a document of the manifest URL cannot be a static
 // pod of this node.
-func (k *Kubelet) CheckURLManifest(d manifest.Document) []manifest.Fault {
+func (k *Kubelet) CheckURLManifest(d manifest.Document) []manifest.Problem {
 	return checkStatic(k.fromURL, features(), d)
 }
 
 // NewCheck returns what Kubelet.CheckManifest would say on a node of this name
 // that lets static pods refer to the API's objects, on a machine that can do all
 // that any can.
-func NewCheck(node string) func(d manifest.Document) []manifest.Fault {
+func NewCheck(node string) func(d manifest.Document) []manifest.Problem {
 	static := podsource.NewStatic(podsource.StaticConfig{Source: staticpod.SourceFile, Node: node, AllowAPIReferences: true})
 	have := features()
 	have.AppArmor = true
-	return func(d manifest.Document) []manifest.Fault { return checkStatic(static, have, d) }
+	return func(d manifest.Document) []manifest.Problem { return checkStatic(static, have, d) }
 }
 
 // checkStatic says why a document cannot be a static pod: for what it is, or
 // because the kubelet would refuse it whatever else runs here. A pod that is only
 // refused when it is admitted has ended the one before it.
-func checkStatic(static *podsource.Static, have podadmit.Features, d manifest.Document) []manifest.Fault {
+func checkStatic(static *podsource.Static, have podadmit.Features, d manifest.Document) []manifest.Problem {
 	faults := static.Check(d)
 	pod, ok := d.Object.(*v1.Pod)
 	if !ok || len(faults) > 0 {
@@ -54,7 +54,7 @@ func checkStatic(static *podsource.Static, have podadmit.Features, d manifest.Do
 	}
 	if wrong := startorder.Check(pod, d.Key.Namespace); wrong != "" {
 		field := "metadata.annotations[" + startorder.Annotation + "]"
-		return []manifest.Fault{d.Fault(manifest.ReasonRefused, field, wrong, "")}
+		return []manifest.Problem{d.Problem(manifest.ReasonRejected, field, wrong, "")}
 	}
 	asked := pod.DeepCopy()
 	if asked.UID == "" {
@@ -74,5 +74,5 @@ func checkStatic(static *podsource.Static, have podadmit.Features, d manifest.Do
 		field, _, _ = strings.Cut(field, " ") // spec.volumes[0] (cache)
 		hint = "leave the field out"
 	}
-	return []manifest.Fault{d.Fault(manifest.ReasonRefused, field, message, hint)}
+	return []manifest.Problem{d.Problem(manifest.ReasonRejected, field, message, hint)}
 }

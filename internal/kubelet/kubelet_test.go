@@ -161,8 +161,8 @@ func start(t *testing.T, dir, socket string, api *fake.Clientset) *agent {
 func parse(t *testing.T, text string) []manifest.Document {
 	t.Helper()
 	reading := manifest.New().Parse("web.yaml", []byte(text))
-	if len(reading.Faults) != 0 {
-		t.Fatal(reading.Faults)
+	if len(reading.Problems) != 0 {
+		t.Fatal(reading.Problems)
 	}
 	return reading.Documents
 }

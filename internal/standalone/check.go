@@ -27,5 +27,5 @@ func Check(cfg CheckConfig) (control.Check, error) {
 	if err != nil {
 		return control.Check{}, err
 	}
-	return control.Check{Documents: len(set.Documents), Files: files, Faults: reportFaults(set.Faults), Ignored: ignoredFiles(set.Ignored)}, nil
+	return control.Check{Documents: len(set.Documents), Files: files, Faults: reportFaults(set.Problems), Ignored: ignoredFiles(set.Ignored)}, nil
 }

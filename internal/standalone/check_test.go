@@ -68,7 +68,7 @@ func TestCheckSaysWhatANodeSays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := control.Check{Documents: len(set.Documents), Files: got.Files, Faults: reportFaults(set.Faults), Ignored: ignoredFiles(set.Ignored)}
+	want := control.Check{Documents: len(set.Documents), Files: got.Files, Faults: reportFaults(set.Problems), Ignored: ignoredFiles(set.Ignored)}
 	if diff := cmp.Diff(got, want, cmpopts.IgnoreTypes(time.Time{})); diff != "" {
 		t.Errorf("check (-), node (+):\n%s", diff)
 	}

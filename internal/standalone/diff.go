@@ -48,7 +48,7 @@ func Diff(in *instance.Instance, paths []string, sources []control.Source) (cont
 		return control.Difference{}, err
 	}
 	if folder {
-		cfg.Dir, cfg.InForce = paths[0], inForce
+		cfg.Dir, cfg.Active = paths[0], inForce
 	} else {
 		cfg.Paths = paths
 	}
@@ -66,7 +66,7 @@ func Diff(in *instance.Instance, paths []string, sources []control.Source) (cont
 	tellClashes(changes, set.Documents, sources, complete.NodeName)
 	return control.Difference{
 		Node: complete.NodeName, Running: running, Changes: changes,
-		Faults: reportFaults(set.Faults), Ignored: ignoredFiles(set.Ignored),
+		Faults: reportFaults(set.Problems), Ignored: ignoredFiles(set.Ignored),
 	}, nil
 }
 

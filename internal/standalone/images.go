@@ -67,7 +67,7 @@ func (c Config) credentialProviders() (*credentialprovider.ProviderConfig, error
 func (n *node) prepareArchives() {
 	cfg := imagedir.Config{
 		Dir: n.in.Path(imagesFolder), StateFile: n.in.Path("state", "images.json"),
-		Report:   func(faults []manifest.Fault) { n.setFaults("images", faults) },
+		Report:   func(faults []manifest.Problem) { n.setFaults("images", faults) },
 		Imported: n.kubelet.ImagesCame, Metrics: n.metrics, Log: n.log.With("part", "images"),
 	}
 	if n.host != nil {

@@ -55,7 +55,7 @@ func (n *node) prepareManifestURL(parser *manifest.Parser) (err error) {
 
 // publishURL passes on what the manifest URL says.
 func (n *node) publishURL(_ context.Context, set manifesturl.Set) {
-	n.setFaults("manifest URL", set.Faults)
+	n.setFaults("manifest URL", set.Problems)
 	if set.Known {
 		n.kubelet.SetURLManifests(set.Documents)
 	}
@@ -76,7 +76,7 @@ func urlSource(node string, s manifesturl.State) control.Source {
 	}
 	return control.Source{
 		Name: staticpod.SourceHTTP, Place: s.Address, State: sourceState(answered, s.Failed, s.Known), LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
-		Objects: sourceObjects(s.Documents, s.Kept, node), Faults: reportFaults(s.Faults),
+		Objects: sourceObjects(s.Documents, s.Kept, node), Faults: reportFaults(s.Problems),
 	}
 }
 

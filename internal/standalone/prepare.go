@@ -278,7 +278,7 @@ func (n *node) prepareManifests() error {
 	})
 	n.objects = applier.New(applier.Config{
 		Client: admin, Log: n.log.With("part", "objects"),
-		Report: func(faults []manifest.Fault) { n.setFaults("objects", faults) },
+		Report: func(faults []manifest.Problem) { n.setFaults("objects", faults) },
 	})
 	parser := manifest.New()
 	n.manifests = manifestdir.New(manifestdir.Config{

@@ -111,7 +111,7 @@ func (n *node) runtimeDown(problem string) {
 }
 
 // setFaults puts what a finder found on the board.
-func (n *node) setFaults(finder string, faults []manifest.Fault) {
+func (n *node) setFaults(finder string, faults []manifest.Problem) {
 	n.board.SetFaults(finder, reportFaults(faults))
 	n.faultEvents.Update(finder, faults)
 }

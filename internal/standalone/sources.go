@@ -32,7 +32,7 @@ func (n *node) sources() []control.Source {
 func folderSource(dir, node string, s manifestdir.State) control.Source {
 	source := control.Source{
 		Name: staticpod.SourceFile, Place: dir, State: sourceState(s.LastGood, s.Failed, s.Known), LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
-		Objects: sourceObjects(s.Documents, s.Kept, node), Faults: reportFaults(s.Faults),
+		Objects: sourceObjects(s.Documents, s.Kept, node), Faults: reportFaults(s.Problems),
 		Ignored: ignoredFiles(s.Ignored),
 	}
 	return source
@@ -129,7 +129,7 @@ func sourceState(lastGood time.Time, failed string, known bool) control.SourceSt
 }
 
 // reportFaults makes faults of manifests lines of a report.
-func reportFaults(faults []manifest.Fault) []control.Fault {
+func reportFaults(faults []manifest.Problem) []control.Fault {
 	shown := make([]control.Fault, len(faults))
 	for i, f := range faults {
 		hint := f.Hint
@@ -160,7 +160,7 @@ func manifestState(in *instance.Instance) string { return in.Path("state", "mani
 
 // publish passes on what the manifest folder says.
 func (n *node) publish(_ context.Context, set manifestdir.Set) {
-	n.setFaults("manifests", set.Faults)
+	n.setFaults("manifests", set.Problems)
 	if set.Known {
 		n.kubelet.SetManifests(set.Documents)
 		n.objects.Update(set.Documents)

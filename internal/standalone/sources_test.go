@@ -54,7 +54,7 @@ func TestFolderSource(t *testing.T) {
 	docs := manifest.New().Parse("a.yaml", []byte(twoDocuments)).Documents
 	got := folderSource("/m", "Edge-1", manifestdir.State{LastGood: time.Now(), Set: manifestdir.Set{
 		Known: true, Documents: docs, Kept: []manifest.Key{docs[1].Key}, Ignored: []string{"web.yaml.bak", "more/"},
-		Faults: []manifest.Fault{{File: "b.yaml", Line: 3, Reason: manifest.ReasonUnknownField, Message: "unknown field", Suggestion: "args", Hint: "mend it"}},
+		Problems: []manifest.Problem{{File: "b.yaml", Line: 3, Reason: manifest.ReasonUnknownField, Message: "unknown field", Suggestion: "args", Hint: "mend it"}},
 	}})
 	got.LastGood = time.Time{}
 	want := control.Source{

@@ -20,7 +20,7 @@ var everything = podadmit.Node{Features: podadmit.Features{Probes: true, ActiveD
 func check(t *testing.T, name, text string) {
 	t.Helper()
 	result := manifest.New().Parse(name, []byte(text))
-	for _, fault := range result.Faults {
+	for _, fault := range result.Problems {
 		t.Error(fault)
 	}
 	if len(result.Documents) == 0 {
@@ -91,7 +91,7 @@ func TestFaultsInPages(t *testing.T) {
 	for _, match := range matches {
 		name, text, want := match[1], match[2], match[3]
 		var got strings.Builder
-		for _, fault := range manifest.New().Parse(name, []byte(text)).Faults {
+		for _, fault := range manifest.New().Parse(name, []byte(text)).Problems {
 			got.WriteString(fault.String() + "\n")
 		}
 		if got.String() != want {

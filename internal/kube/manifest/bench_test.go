@@ -18,8 +18,8 @@ func BenchmarkParse(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				if r := p.Parse("a.yaml", data); len(r.Faults) > 0 {
-					b.Fatal(r.Faults)
+				if r := p.Parse("a.yaml", data); len(r.Problems) > 0 {
+					b.Fatal(r.Problems)
 				}
 			}
 		})

@@ -29,7 +29,7 @@ func TestCorpus(t *testing.T) {
 		cases++
 		t.Run(strings.TrimSuffix(in.Name, ".yaml"), func(t *testing.T) {
 			var got bytes.Buffer
-			for _, f := range p.Parse(in.Name, in.Data).Faults {
+			for _, f := range p.Parse(in.Name, in.Data).Problems {
 				if f.Line == 0 {
 					t.Errorf("no line: %s", f)
 				}

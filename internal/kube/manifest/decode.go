@@ -27,7 +27,7 @@ type decoder struct {
 	file    string
 	inherit typeOf // what a list says of its items
 	key     Key    // as far as it is known
-	faults  []Fault
+	faults  []Problem
 }
 
 // typeOf is an object's kind as it is written.
@@ -38,7 +38,7 @@ func (d *decoder) fault(line, col int, reason Reason, path, message, suggestion,
 	if len(d.faults) >= maxFaults {
 		return
 	}
-	d.faults = append(d.faults, Fault{
+	d.faults = append(d.faults, Problem{
 		Line: line, Column: col, Reason: reason,
 		Kind: d.key.Kind, Namespace: d.key.Namespace, Name: d.key.Name,
 		Field: path, Message: message, Suggestion: suggestion, Hint: hint,
@@ -109,7 +109,7 @@ func (d *decoder) document(root *value) (Document, bool) {
 
 // sort puts the faults in the order in which they stand in the file.
 func (d *decoder) sort() {
-	slices.SortStableFunc(d.faults, func(a, b Fault) int {
+	slices.SortStableFunc(d.faults, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Line, b.Line), cmp.Compare(a.Column, b.Column))
 	})
 }

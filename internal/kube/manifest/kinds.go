@@ -155,11 +155,11 @@ var notTaken = map[string]struct{ group, hint string }{
 }
 
 // resolve finds the supported kind for what a document says, or the fault.
-func (p *Parser) resolve(apiVersion, name string) (kind, *Fault) {
+func (p *Parser) resolve(apiVersion, name string) (kind, *Problem) {
 	k, ok := p.kinds[name]
 	if ok {
 		if want := k.gvk.GroupVersion().String(); apiVersion != want {
-			return kind{}, &Fault{
+			return kind{}, &Problem{
 				Reason: ReasonUnsupported, Field: "apiVersion",
 				Message: fmt.Sprintf("%s is not a version of %s", quoteOr(apiVersion, "an empty value"), name), Suggestion: want,
 			}
@@ -168,13 +168,13 @@ func (p *Parser) resolve(apiVersion, name string) (kind, *Fault) {
 	}
 	if other, ok := notTaken[name]; ok {
 		if group, _, _ := cutGroup(apiVersion); group == other.group {
-			return kind{}, &Fault{
+			return kind{}, &Problem{
 				Reason: ReasonUnsupported, Field: "kind",
 				Message: fmt.Sprintf("%s is not supported in the manifest folder", name), Hint: other.hint,
 			}
 		}
 	}
-	f := &Fault{Reason: ReasonUnsupported, Field: "kind", Message: fmt.Sprintf("unknown kind %q of %q", name, apiVersion)}
+	f := &Problem{Reason: ReasonUnsupported, Field: "kind", Message: fmt.Sprintf("unknown kind %q of %q", name, apiVersion)}
 	if name == "List" && apiVersion == "v1" { // one at the top never comes here
 		f.Message, f.Hint = "a list in a list", "put its items into the outer list"
 	} else if near := nearest(name, p.kindNames()); near != "" {

@@ -3,7 +3,7 @@
 //
 // Reading is strict. A field that the API does not know, a field at the wrong
 // place, a key written twice, a value of the wrong type, and whatever upstream's
-// own validation refuses become a [Fault] that names file, line, object and
+// own validation refuses become a [Problem] that names file, line, object and
 // field and says what to do. A faulty document costs only itself.
 //
 // An object that is returned carries upstream's defaults and has passed
@@ -75,10 +75,10 @@ func (d Document) Equal(o Document) bool {
 // Meta returns the object's metadata.
 func (d Document) Meta() metav1.Object { return d.Object.(metav1.Object) }
 
-// Fault returns a fault of this document at a field (in the API's notation,
+// Problem returns a fault of this document at a field (in the API's notation,
 // `spec.volumes[0].secret`), for what a later reader of the document finds.
-func (d Document) Fault(reason Reason, fieldPath, message, hint string) Fault {
-	f := Fault{
+func (d Document) Problem(reason Reason, fieldPath, message, hint string) Problem {
+	f := Problem{
 		File: d.File, Line: d.Line, Reason: reason,
 		Kind: d.Key.Kind, Namespace: d.Key.Namespace, Name: d.Key.Name,
 		Field: fieldPath, Message: message, Hint: hint,
@@ -89,10 +89,10 @@ func (d Document) Fault(reason Reason, fieldPath, message, hint string) Fault {
 	return f
 }
 
-// A Reading is what one file holds.
-type Reading struct {
+// A Result is what one file holds.
+type Result struct {
 	Documents []Document // in the file's order
-	Faults    []Fault    // in the file's order
+	Problems  []Problem  // in the file's order
 	// Lists are the kinds of the lists in the file, also of empty ones: List,
 	// PodList. They tell a list of nothing from a file of comments.
 	Lists []string
@@ -105,26 +105,26 @@ type Parser struct {
 	name   func(prefix string) string // nil: every object is written with its name
 }
 
-// Naming returns a parser that takes generateName, too: name makes a whole name
+// WithNameGenerator returns a parser that takes generateName, too: name makes a whole name
 // of it. It is for files that are read once.
-func (p *Parser) Naming(name func(prefix string) string) *Parser {
+func (p *Parser) WithNameGenerator(name func(prefix string) string) *Parser {
 	return &Parser{scheme: p.scheme, kinds: p.kinds, name: name}
 }
 
 // Parse reads one file. The name is used for messages and to tell JSON
 // (`.json`) from YAML. A file of no bytes or of white space is a fault, not an
 // empty set: it is what a truncated write leaves behind.
-func (p *Parser) Parse(file string, data []byte) Reading {
-	var r Reading
+func (p *Parser) Parse(file string, data []byte) Result {
+	var r Result
 	if len(data) > MaxFileSize {
-		r.Faults = append(r.Faults, Fault{
+		r.Problems = append(r.Problems, Problem{
 			File: file, Line: 1, Reason: ReasonSyntax,
 			Message: fmt.Sprintf("larger than %d MiB", MaxFileSize>>20), Hint: "split it into several files",
 		})
 		return r
 	}
 	if len(bytes.TrimSpace(data)) == 0 {
-		r.Faults = append(r.Faults, Fault{
+		r.Problems = append(r.Problems, Problem{
 			File: file, Line: 1, Reason: ReasonSyntax,
 			Message: "the file is empty", Hint: "delete the file to remove what it held",
 		})
@@ -147,14 +147,14 @@ func (p *Parser) Parse(file string, data []byte) Reading {
 // maxFileFaults is the most faults that one file reports.
 const maxFileFaults = 50
 
-func (r *Reading) addFaults(file string, faults []Fault) {
+func (r *Result) addFaults(file string, faults []Problem) {
 	for _, f := range faults {
 		f.File = file
 		switch {
-		case len(r.Faults) < maxFileFaults:
-			r.Faults = append(r.Faults, f)
-		case len(r.Faults) == maxFileFaults:
-			r.Faults = append(r.Faults, Fault{
+		case len(r.Problems) < maxFileFaults:
+			r.Problems = append(r.Problems, f)
+		case len(r.Problems) == maxFileFaults:
+			r.Problems = append(r.Problems, Problem{
 				File: file, Line: f.Line, Reason: f.Reason,
 				Message: "more faults follow", Hint: "mend those before this line first",
 			})
@@ -163,7 +163,7 @@ func (r *Reading) addFaults(file string, faults []Fault) {
 }
 
 // read adds the object at root, or the items of the list at root, to r.
-func (p *Parser) read(r *Reading, file string, root *value) {
+func (p *Parser) read(r *Result, file string, root *value) {
 	d := decoder{parser: p, file: file}
 	if items, inherit, ok := d.list(root); ok {
 		r.addFaults(file, d.faults)
@@ -178,7 +178,7 @@ func (p *Parser) read(r *Reading, file string, root *value) {
 }
 
 // one adds the single object at root to r.
-func (d *decoder) one(r *Reading, root *value) {
+func (d *decoder) one(r *Result, root *value) {
 	if doc, ok := d.document(root); ok {
 		r.Documents = append(r.Documents, doc)
 		return

@@ -56,7 +56,7 @@ func TestParse(t *testing.T) {
 			if diff := cmp.Diff(got, tt.want); diff != "" {
 				t.Errorf("documents (-got +want):\n%s", diff)
 			}
-			for _, f := range r.Faults {
+			for _, f := range r.Problems {
 				t.Errorf("fault: %s", f)
 			}
 		})
@@ -86,10 +86,10 @@ func TestParseFaultsOfFiles(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			r := p.Parse(tt.file, []byte(tt.in))
-			if len(r.Faults) != 1 || len(r.Documents) != 0 {
-				t.Fatalf("got %v and %d documents, want one fault", r.Faults, len(r.Documents))
+			if len(r.Problems) != 1 || len(r.Documents) != 0 {
+				t.Fatalf("got %v and %d documents, want one fault", r.Problems, len(r.Documents))
 			}
-			if got := r.Faults[0].String(); got != tt.want {
+			if got := r.Problems[0].String(); got != tt.want {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
 			}
 		})
@@ -108,8 +108,8 @@ func TestParseKeepsTheRest(t *testing.T) {
 	if diff := cmp.Diff(got, []string{"Pod default/web", "Pod default/other", "Namespace x"}); diff != "" {
 		t.Errorf("documents (-got +want):\n%s", diff)
 	}
-	if len(r.Faults) != 2 {
-		t.Errorf("got %v, want two faults", r.Faults)
+	if len(r.Problems) != 2 {
+		t.Errorf("got %v, want two faults", r.Problems)
 	}
 }
 
@@ -118,7 +118,7 @@ func TestDocument(t *testing.T) {
 	p := New()
 	r := p.Parse("a.yaml", []byte(in))
 	if len(r.Documents) != 1 {
-		t.Fatal(r.Faults)
+		t.Fatal(r.Problems)
 	}
 	d := r.Documents[0]
 	want := `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","namespace":"default","uid":"abc"},"spec":{"containers":[{"image":"i","name":"c","resources":{"limits":{"cpu":0.5}}}]}}`
@@ -135,7 +135,7 @@ func TestDocument(t *testing.T) {
 	if pod.Status.Phase != "" {
 		t.Errorf("got phase %s from a file", pod.Status.Phase)
 	}
-	if got, want := d.Fault(ReasonRefused, "spec.containers[0].image", "no", "").String(), "a.yaml:10: Pod default/web: spec.containers[0].image: no"; got != want {
+	if got, want := d.Problem(ReasonRejected, "spec.containers[0].image", "no", "").String(), "a.yaml:10: Pod default/web: spec.containers[0].image: no"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 
@@ -189,7 +189,7 @@ func FuzzParse(f *testing.F) {
 	p := New()
 	f.Fuzz(func(t *testing.T, file string, data []byte) {
 		r := p.Parse(file, data)
-		for _, fault := range r.Faults {
+		for _, fault := range r.Problems {
 			if fault.Line < 1 || fault.Message == "" {
 				t.Errorf("a fault without line or message: %+v", fault)
 			}
@@ -205,22 +205,22 @@ func FuzzParse(f *testing.F) {
 
 func TestParseStopsReporting(t *testing.T) {
 	r := New().Parse("a.yaml", []byte(strings.Repeat("---\nkind: Nonsense\n", 1000)))
-	if got, want := len(r.Faults), maxFileFaults+1; got != want {
+	if got, want := len(r.Problems), maxFileFaults+1; got != want {
 		t.Fatalf("got %d faults, want %d", got, want)
 	}
-	if got, want := r.Faults[maxFileFaults].String(), "a.yaml:102: more faults follow; mend those before this line first"; got != want {
+	if got, want := r.Problems[maxFileFaults].String(), "a.yaml:102: more faults follow; mend those before this line first"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
 // A fault is the same one after an edit elsewhere that only moves lines.
 func TestFaultIdentity(t *testing.T) {
-	at := func(line int, message string) Fault {
-		return Fault{File: "a.yaml", Line: line, Message: message}
+	at := func(line int, message string) Problem {
+		return Problem{File: "a.yaml", Line: line, Message: message}
 	}
 	tests := []struct {
 		name string
-		a, b Fault
+		a, b Problem
 		same bool
 	}{
 		{"its own line", at(1, "bad"), at(2, "bad"), true},
@@ -241,10 +241,10 @@ func TestFaultIdentity(t *testing.T) {
 // TestNaming reads a file that is read once.
 func TestNaming(t *testing.T) {
 	const text = "apiVersion: v1\nkind: Pod\nmetadata: {generateName: t-}\nspec: {containers: [{name: app, image: i}]}\n"
-	p := New().Naming(func(prefix string) string { return prefix + "x" })
+	p := New().WithNameGenerator(func(prefix string) string { return prefix + "x" })
 	r := p.Parse("f.yaml", []byte(text))
-	if len(r.Faults) > 0 || len(r.Documents) != 1 {
-		t.Fatalf("got %d documents, %v", len(r.Documents), r.Faults)
+	if len(r.Problems) > 0 || len(r.Documents) != 1 {
+		t.Fatalf("got %d documents, %v", len(r.Documents), r.Problems)
 	}
 	if got, want := r.Documents[0].Key.String(), "Pod default/t-x"; got != want {
 		t.Errorf("got %s, want %s", got, want)

@@ -37,7 +37,7 @@ func (s Settings) Has(field string) bool {
 // ReadSettings reads the one document of a file into the shape of T, a struct:
 // every key must be a field of it, at its place, once, and every value of the
 // field's type. The file's name is for messages, and tells JSON from YAML.
-func ReadSettings[T any](file string, data []byte) (Settings, []Fault) {
+func ReadSettings[T any](file string, data []byte) (Settings, []Problem) {
 	var s Settings
 	d := decoder{file: file}
 	for _, part := range split(file, data) {

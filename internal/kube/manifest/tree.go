@@ -197,7 +197,7 @@ func shorten(s string, most int) string {
 
 // jsonTree reads one JSON value. It has no more forgiveness than JSON: a
 // comment, a trailing comma or a second value is a fault.
-func jsonTree(data []byte) (*value, []Fault) {
+func jsonTree(data []byte) (*value, []Problem) {
 	b := jsonBuilder{data: data, dec: json.NewDecoder(bytes.NewReader(data)), lines: lineStarts(data)}
 	b.dec.UseNumber()
 	v, err := b.value(0)
@@ -211,7 +211,7 @@ func jsonTree(data []byte) (*value, []Fault) {
 	}
 	if err != nil {
 		line, col := b.position(b.dec.InputOffset())
-		return nil, []Fault{{
+		return nil, []Problem{{
 			Line: line, Column: col, Reason: ReasonSyntax,
 			Message: "not valid JSON: " + err.Error(), Hint: "check brackets, commas and quotes near this line",
 		}}

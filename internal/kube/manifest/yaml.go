@@ -59,7 +59,7 @@ func isSeparator(line []byte) bool {
 
 // tree parses the part. No faults and a nil tree mean that it holds only
 // comments and directives.
-func (p part) tree() (*value, []Fault) {
+func (p part) tree() (*value, []Problem) {
 	if p.json {
 		v, faults := jsonTree(p.data)
 		if len(faults) == 0 || !p.yaml {
@@ -81,13 +81,13 @@ func (p part) tree() (*value, []Fault) {
 	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
 		return nil, nil
 	} else if err != nil {
-		return nil, []Fault{p.syntax(err)}
+		return nil, []Problem{p.syntax(err)}
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		if err == nil {
 			err = errors.New("yaml: a second document without a `---` line before it")
 		}
-		return nil, []Fault{p.syntax(err)}
+		return nil, []Problem{p.syntax(err)}
 	}
 	if len(doc.Content) == 0 {
 		return nil, nil
@@ -133,9 +133,9 @@ var syntaxHints = []struct{ message, hint string }{
 }
 
 // syntax translates an error of the YAML parser.
-func (p part) syntax(err error) Fault {
+func (p part) syntax(err error) Problem {
 	msg := strings.TrimPrefix(err.Error(), "yaml: ")
-	f := Fault{Line: p.line + 1, Reason: ReasonSyntax}
+	f := Problem{Line: p.line + 1, Reason: ReasonSyntax}
 	if m := yamlLine.FindStringSubmatch(msg); m != nil {
 		n, _ := strconv.Atoi(m[1])
 		f.Line, msg = p.line+n, msg[len(m[0]):]
@@ -172,11 +172,11 @@ type yamlBuilder struct {
 	inAlias int          // aliases that we are inside of
 	aliased int          // values built inside aliases
 	stop    bool         // a limit was passed: build no more
-	faults  []Fault
+	faults  []Problem
 }
 
 func (b *yamlBuilder) fault(n *yaml.Node, message, hint string) {
-	b.faults = append(b.faults, Fault{
+	b.faults = append(b.faults, Problem{
 		Line: b.line + n.Line, Column: n.Column, Reason: ReasonSyntax, Message: message, Hint: hint,
 	})
 }

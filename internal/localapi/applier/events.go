@@ -68,12 +68,12 @@ type Recorder struct {
 
 	mu struct {
 		sync.Mutex
-		wanted map[string][]manifest.Fault // by where they were found
+		wanted map[string][]manifest.Problem // by where they were found
 	}
 
 	// Run's own.
-	shown map[string]manifest.Fault // by identity: a Warning was written
-	count int                       // events so far, for their names
+	shown map[string]manifest.Problem // by identity: a Warning was written
+	count int                         // events so far, for their names
 }
 
 // NewRecorder returns a Recorder. It starts nothing.
@@ -81,14 +81,14 @@ func NewRecorder(cfg RecorderConfig) *Recorder {
 	if cfg.Retry == 0 {
 		cfg.Retry = 5 * time.Second
 	}
-	r := &Recorder{cfg: cfg, wake: make(chan struct{}, 1), shown: map[string]manifest.Fault{}}
-	r.mu.wanted = map[string][]manifest.Fault{}
+	r := &Recorder{cfg: cfg, wake: make(chan struct{}, 1), shown: map[string]manifest.Problem{}}
+	r.mu.wanted = map[string][]manifest.Problem{}
 	return r
 }
 
 // Update takes all faults that one finder knows of now; another finder's stay.
 // It never blocks.
-func (r *Recorder) Update(finder string, faults []manifest.Fault) {
+func (r *Recorder) Update(finder string, faults []manifest.Problem) {
 	r.mu.Lock()
 	r.mu.wanted[finder] = faults
 	r.mu.Unlock()
@@ -100,10 +100,10 @@ func (r *Recorder) Update(finder string, faults []manifest.Fault) {
 
 // wanted returns the faults of all finders by identity: what they say and
 // where, but for the line, which moves with other edits.
-func (r *Recorder) wanted() map[string]manifest.Fault {
+func (r *Recorder) wanted() map[string]manifest.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := map[string]manifest.Fault{}
+	all := map[string]manifest.Problem{}
 	for _, faults := range r.mu.wanted {
 		for _, f := range faults {
 			all[f.Identity().String()] = f
@@ -159,9 +159,9 @@ func (r *Recorder) write(ctx context.Context) error {
 	return nil
 }
 
-func reasonOf(f manifest.Fault) string {
+func reasonOf(f manifest.Problem) string {
 	switch f.Reason {
-	case manifest.ReasonDuplicate, manifest.ReasonRefused, manifest.ReasonNotApplied, manifest.ReasonInvalid:
+	case manifest.ReasonDuplicate, manifest.ReasonRejected, manifest.ReasonNotApplied, manifest.ReasonInvalid:
 		return ReasonFailedValidation
 	case manifest.ReasonImageArchive:
 		return ReasonImageArchive
@@ -170,7 +170,7 @@ func reasonOf(f manifest.Fault) string {
 	}
 }
 
-func healedOf(f manifest.Fault) string {
+func healedOf(f manifest.Problem) string {
 	if f.Reason == manifest.ReasonImageArchive {
 		return ReasonImageArchiveHealed
 	}

@@ -72,27 +72,27 @@ func TestRecorder(t *testing.T) {
 				t.Errorf("events (-got +want):\n%s", diff)
 			}
 		}
-		fault := manifest.Fault{File: "a.yaml", Line: 3, Reason: manifest.ReasonSyntax, Message: "bad", Since: time.Now()}
-		duplicate := manifest.Fault{File: "b.yaml", Line: 1, Kind: "Pod", Namespace: "default", Name: "web", Reason: manifest.ReasonDuplicate, Message: "twice"}
+		fault := manifest.Problem{File: "a.yaml", Line: 3, Reason: manifest.ReasonSyntax, Message: "bad", Since: time.Now()}
+		duplicate := manifest.Problem{File: "b.yaml", Line: 1, Kind: "Pod", Namespace: "default", Name: "web", Reason: manifest.ReasonDuplicate, Message: "twice"}
 		const warn = "Node n1 Warning InvalidManifest a.yaml:3: bad"
 		const heal = "Node n1 Normal ManifestHealed good again, or gone: a.yaml:3: bad"
 
-		r.Update("folder", []manifest.Fault{fault})
+		r.Update("folder", []manifest.Problem{fault})
 		want(warn)
 		moved := fault
 		moved.Line, moved.Since = 9, time.Now().Add(time.Hour)
-		r.Update("folder", []manifest.Fault{moved})
+		r.Update("folder", []manifest.Problem{moved})
 		want()
-		r.Update("api", []manifest.Fault{duplicate})
+		r.Update("api", []manifest.Problem{duplicate})
 		want("Node n1 Warning FailedValidation b.yaml:1: Pod default/web: twice")
 		r.Update("folder", nil)
 		want(heal)
-		r.Update("folder", []manifest.Fault{fault})
+		r.Update("folder", []manifest.Problem{fault})
 		want(warn)
 
 		// While the API is away nothing is lost, and what healed is not told.
 		events.failWith(errors.New("away"))
-		r.Update("folder", []manifest.Fault{fault, {File: "c.yaml", Message: "brief"}})
+		r.Update("folder", []manifest.Problem{fault, {File: "c.yaml", Message: "brief"}})
 		synctest.Wait()
 		r.Update("folder", nil)
 		want()
@@ -102,7 +102,7 @@ func TestRecorder(t *testing.T) {
 
 		// What it will never take is not tried for ever.
 		events.failWith(apierrors.NewForbidden(corev1.Resource("events"), "x", errors.New("no")))
-		r.Update("folder", []manifest.Fault{fault})
+		r.Update("folder", []manifest.Problem{fault})
 		synctest.Wait()
 		events.failWith(nil)
 		time.Sleep(time.Minute)

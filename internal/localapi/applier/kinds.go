@@ -56,14 +56,14 @@ func order(kind string) int { return slices.Index(kinds, kind) }
 
 // faultsOf translates what the API says about a document, one fault for each
 // field that it names.
-func faultsOf(d manifest.Document, err error) []manifest.Fault {
+func faultsOf(d manifest.Document, err error) []manifest.Problem {
 	var status apierrors.APIStatus
 	if !errors.As(err, &status) || status.Status().Details == nil || len(status.Status().Details.Causes) == 0 {
-		return []manifest.Fault{d.Fault(manifest.ReasonNotApplied, "", "the API did not take it: "+firstLine(err.Error()), hint(d, err))}
+		return []manifest.Problem{d.Problem(manifest.ReasonNotApplied, "", "the API did not take it: "+firstLine(err.Error()), hint(d, err))}
 	}
-	var faults []manifest.Fault
+	var faults []manifest.Problem
 	for _, c := range status.Status().Details.Causes {
-		f := d.Fault(manifest.ReasonNotApplied, c.Field, "the API did not take it: "+firstLine(c.Message), hint(d, errors.New(c.Message)))
+		f := d.Problem(manifest.ReasonNotApplied, c.Field, "the API did not take it: "+firstLine(c.Message), hint(d, errors.New(c.Message)))
 		faults = append(faults, f)
 	}
 	return faults

@@ -55,7 +55,7 @@ type Config struct {
 	Log *slog.Logger
 	// Report receives all faults whenever they are others than before. It is
 	// called from Run. Required.
-	Report func(faults []manifest.Fault)
+	Report func(faults []manifest.Problem)
 }
 
 func (c Config) withDefaults() Config {
@@ -84,7 +84,7 @@ type Applier struct {
 	// Run's own.
 	applied map[manifest.Key]manifest.Document // what the API has taken
 	spared  map[manifest.Key]bool              // what has left the folder and was said to stay
-	faults  []manifest.Fault
+	faults  []manifest.Problem
 }
 
 // New returns an Applier. It starts nothing.
@@ -150,7 +150,7 @@ func (a *Applier) Run(ctx context.Context) error {
 // pass brings the API to docs as far as it goes, and reports whether nothing is
 // left to do.
 func (a *Applier) pass(ctx context.Context, docs []manifest.Document) bool {
-	var faults []manifest.Fault
+	var faults []manifest.Problem
 	for _, d := range docs {
 		if was, ok := a.applied[d.Key]; ok && was.Equal(d) {
 			continue
@@ -175,7 +175,7 @@ func (a *Applier) pass(ctx context.Context, docs []manifest.Document) bool {
 
 // report hands on faults that are others than before, and keeps the time of
 // those that are the same.
-func (a *Applier) report(faults []manifest.Fault) {
+func (a *Applier) report(faults []manifest.Problem) {
 	for i := range faults {
 		faults[i].Since = time.Now()
 		if j := slices.IndexFunc(a.faults, faults[i].Same); j >= 0 {

@@ -88,7 +88,7 @@ func startEvery(t *testing.T, client dynamic.Interface, period time.Duration) *r
 	r.Applier = applier.New(applier.Config{
 		Client: client, Period: period, Retry: 20 * time.Millisecond, MaxRetry: 100 * time.Millisecond,
 		Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
-		Report: func(faults []manifest.Fault) {
+		Report: func(faults []manifest.Problem) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			r.faults = nil
@@ -121,8 +121,8 @@ var parser = manifest.New()
 func docs(t *testing.T, text string) []manifest.Document {
 	t.Helper()
 	r := parser.Parse("a.yaml", []byte(text+"\n# end\n"))
-	if len(r.Faults) > 0 {
-		t.Fatal(r.Faults)
+	if len(r.Problems) > 0 {
+		t.Fatal(r.Problems)
 	}
 	return r.Documents
 }

@@ -74,7 +74,7 @@ type Config struct {
 	Runtime runtime
 	Unused  Unused
 	// Report takes everything that is wrong, whenever that is something else.
-	Report func(faults []manifest.Fault)
+	Report func(faults []manifest.Problem)
 	// Imported is told the full names of images that have just come.
 	Imported func(refs []string)
 	// Metrics takes the collectors; nil means none.
@@ -115,11 +115,11 @@ type Dir struct {
 	// Run's own.
 	files   map[string]sight
 	records map[string]record
-	faults  map[string]manifest.Fault // by file; "" is the folder
-	ignored map[string]bool           // told of, once
-	checked time.Time                 // when the runtime was last asked for the images
-	told    []manifest.Fault          // what Report last took
-	saved   string                    // what the state file holds
+	faults  map[string]manifest.Problem // by file; "" is the folder
+	ignored map[string]bool             // told of, once
+	checked time.Time                   // when the runtime was last asked for the images
+	told    []manifest.Problem          // what Report last took
+	saved   string                      // what the state file holds
 
 	mu struct {
 		sync.Mutex
@@ -131,7 +131,7 @@ type Dir struct {
 func New(cfg Config) *Dir {
 	return &Dir{
 		cfg: cfg, log: cfg.Log.With("folder", cfg.Dir), metrics: newMetrics(cfg.Metrics), watch: watch{open: fsnotify.NewWatcher}, period: period,
-		files: map[string]sight{}, records: map[string]record{}, faults: map[string]manifest.Fault{}, ignored: map[string]bool{},
+		files: map[string]sight{}, records: map[string]record{}, faults: map[string]manifest.Problem{}, ignored: map[string]bool{},
 	}
 }
 
@@ -234,7 +234,7 @@ func (d *Dir) publish(loading string) {
 	d.mu.archives = all
 	d.mu.Unlock()
 
-	var faults []manifest.Fault
+	var faults []manifest.Problem
 	for _, file := range slices.Sorted(maps.Keys(d.faults)) {
 		faults = append(faults, d.faults[file])
 	}

@@ -98,7 +98,7 @@ func newWorld(t *testing.T) *world {
 func (w *world) run() {
 	cfg := Config{
 		Dir: w.dir, StateFile: w.state, Unused: w.unused, Log: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
-		Report: func(faults []manifest.Fault) {
+		Report: func(faults []manifest.Problem) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			w.faults = nil
@@ -450,7 +450,7 @@ func TestEvents(t *testing.T) {
 	came := make(chan []string, 1)
 	d := New(Config{
 		Dir: w.dir, StateFile: w.state, Runtime: w.runtime, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
-		Report: func([]manifest.Fault) {}, Imported: func(refs []string) { came <- refs },
+		Report: func([]manifest.Problem) {}, Imported: func(refs []string) { came <- refs },
 	})
 	d.period = time.Hour // else the events would not be missed
 	// A file that is moved here with an old time is taken at once.

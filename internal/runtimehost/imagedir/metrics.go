@@ -29,7 +29,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-func (m *metrics) observe(imported int, faults []manifest.Fault) {
+func (m *metrics) observe(imported int, faults []manifest.Problem) {
 	m.errors.Reset()
 	for _, f := range faults {
 		m.errors.WithLabelValues(f.File).Inc()

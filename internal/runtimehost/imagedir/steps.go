@@ -178,7 +178,7 @@ func (d *Dir) judge(file string, err error, hint string) {
 		}
 		return
 	}
-	f := manifest.Fault{
+	f := manifest.Problem{
 		File: filepath.Join(filepath.Base(d.cfg.Dir), file), Reason: manifest.ReasonImageArchive, Message: err.Error(), Hint: hint, Since: time.Now(),
 	}
 	if had && old.Same(f) {

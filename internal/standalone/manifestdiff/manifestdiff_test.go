@@ -12,8 +12,8 @@ import (
 func documents(t *testing.T, file, text string) []manifest.Document {
 	t.Helper()
 	r := manifest.New().Parse(file, []byte(text))
-	if len(r.Faults) > 0 {
-		t.Fatal(r.Faults)
+	if len(r.Problems) > 0 {
+		t.Fatal(r.Problems)
 	}
 	return r.Documents
 }

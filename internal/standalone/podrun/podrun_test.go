@@ -48,8 +48,8 @@ type rig struct {
 func newRig(t *testing.T, text string) *rig {
 	t.Helper()
 	reading := manifest.New().Parse("f.yaml", []byte(text))
-	if len(reading.Faults) > 0 {
-		t.Fatal(reading.Faults)
+	if len(reading.Problems) > 0 {
+		t.Fatal(reading.Problems)
 	}
 	r := &rig{client: fake.NewClientset(), objects: dynamicfake.NewSimpleDynamicClient(scheme.Scheme), out: &paper{}}
 	runner, err := New(Config{

@@ -67,8 +67,8 @@ func document(t *testing.T, name string) manifest.Document {
 		t.Fatal(err)
 	}
 	r := manifest.New().Parse(name, data)
-	if len(r.Faults) > 0 || len(r.Documents) != 1 {
-		t.Fatalf("%s: %d documents, %v", name, len(r.Documents), r.Faults)
+	if len(r.Problems) > 0 || len(r.Documents) != 1 {
+		t.Fatalf("%s: %d documents, %v", name, len(r.Documents), r.Problems)
 	}
 	return r.Documents[0]
 }
@@ -146,8 +146,8 @@ func TestUIDWrittenIsKept(t *testing.T) {
 	var got []string
 	for _, image := range texts {
 		r := manifest.New().Parse("a.yaml", fmt.Appendf(nil, "apiVersion: v1\nkind: Pod\nmetadata: {name: web, uid: mine}\nspec:\n  containers:\n  - {name: c, image: %s}\n", image))
-		if len(r.Faults) > 0 {
-			t.Fatal(r.Faults)
+		if len(r.Problems) > 0 {
+			t.Fatal(r.Problems)
 		}
 		static, err := New(r.Documents[0].Object.(*corev1.Pod), r.Documents[0].Written, "n1", SourceFile)
 		if err != nil {

@@ -16,8 +16,8 @@ import (
 func parse(t *testing.T, spec string) *corev1.Pod {
 	t.Helper()
 	r := manifest.New().Parse("a.yaml", []byte("apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec:\n  containers:\n  - name: c\n    image: i\n"+spec))
-	if len(r.Faults) > 0 {
-		t.Fatal(r.Faults)
+	if len(r.Problems) > 0 {
+		t.Fatal(r.Problems)
 	}
 	return r.Documents[0].Object.(*corev1.Pod)
 }

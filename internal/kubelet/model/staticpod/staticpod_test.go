@@ -59,7 +59,7 @@ func TestUIDOfText(t *testing.T) {
 		t.Helper()
 		r := p.Parse(file, []byte(text))
 		if len(r.Documents) != 1 {
-			t.Fatal(r.Faults)
+			t.Fatal(r.Problems)
 		}
 		got, err := UID(r.Documents[0].Written, "n1", SourceFile)
 		if err != nil {

@@ -14,11 +14,11 @@ import (
 
 // A reading is what one look at the folder found.
 type reading struct {
-	failed  *manifest.Fault // the folder could not be read: the rest says nothing
-	absent  bool            // it failed because there is no such folder
-	files   map[string]file // by path from the folder
-	lost    []string        // nested folders that could not be read
-	ignored []string        // files that are no manifests
+	failed  *manifest.Problem // the folder could not be read: the rest says nothing
+	absent  bool              // it failed because there is no such folder
+	files   map[string]file   // by path from the folder
+	lost    []string          // nested folders that could not be read
+	ignored []string          // files that are no manifests
 
 	again    time.Duration // after which a file that may be unfinished is due; 0: none is
 	troubled bool          // something could not be read, though it is there
@@ -35,15 +35,15 @@ func newReading() reading {
 // A file is what one file says.
 type file struct {
 	documents  []manifest.Document
-	faults     []manifest.Fault
+	faults     []manifest.Problem
 	unfinished bool // somebody may still be writing it: it says nothing yet
 }
 
 // state is what fold remembers from one reading to the next.
 type state struct {
 	inForce map[manifest.Key]entry
-	faults  []manifest.Fault // of files, without the folder's own
-	set     Set              // what inForce and faults come to
+	faults  []manifest.Problem // of files, without the folder's own
+	set     Set                // what inForce and faults come to
 }
 
 // An entry is a document in force.
@@ -56,7 +56,7 @@ type entry struct {
 func (s state) equal(o state) bool {
 	return s.set.Known == o.set.Known &&
 		slices.EqualFunc(s.set.Documents, o.set.Documents, manifest.Document.Equal) &&
-		slices.Equal(s.set.Faults, o.set.Faults) &&
+		slices.Equal(s.set.Problems, o.set.Problems) &&
 		slices.Equal(s.set.Kept, o.set.Kept) &&
 		slices.Equal(s.set.Ignored, o.set.Ignored)
 }
@@ -90,7 +90,7 @@ func fold(prev state, r reading, now time.Time, settle time.Duration) (state, ti
 	next.choose(prev, r)
 	wait := next.miss(prev, now, settle)
 	next.hold(prev)
-	next.faults = sinceWhen(next.faults, prev.set.Faults, now)
+	next.faults = sinceWhen(next.faults, prev.set.Problems, now)
 	next.set = next.makeSet(next.faults)
 	next.set.Known = true
 	next.set.Ignored = r.ignored
@@ -99,13 +99,13 @@ func fold(prev state, r reading, now time.Time, settle time.Duration) (state, ti
 
 // unanswered keeps everything and says why. A document that was missing is
 // given its whole time again: it may be back with the folder.
-func (s state) unanswered(f manifest.Fault, now time.Time) state {
+func (s state) unanswered(f manifest.Problem, now time.Time) state {
 	next := state{inForce: map[manifest.Key]entry{}, faults: s.faults}
 	for key, e := range s.inForce {
 		next.inForce[key] = entry{document: e.document, kept: true}
 	}
-	faults := append([]manifest.Fault{f}, s.faults...)
-	next.set = next.makeSet(sinceWhen(faults, s.set.Faults, now))
+	faults := append([]manifest.Problem{f}, s.faults...)
+	next.set = next.makeSet(sinceWhen(faults, s.set.Problems, now))
 	next.set.Known = s.set.Known
 	next.set.Ignored = s.set.Ignored
 	return next
@@ -171,8 +171,8 @@ func strangeness(d, inForce manifest.Document) int {
 	return n
 }
 
-func duplicate(d, winner manifest.Document) manifest.Fault {
-	return d.Fault(manifest.ReasonDuplicate, "metadata.name",
+func duplicate(d, winner manifest.Document) manifest.Problem {
+	return d.Problem(manifest.ReasonDuplicate, "metadata.name",
 		fmt.Sprintf("duplicate %s name: %s:%d has it too, and that one is in force", d.Key.Kind, winner.File, winner.Line),
 		"rename or delete one of the two")
 }
@@ -216,8 +216,8 @@ func (s *state) hold(prev state) {
 }
 
 // sinceWhen sorts faults and gives each the time at which it was first seen.
-func sinceWhen(faults, before []manifest.Fault, now time.Time) []manifest.Fault {
-	since := make(map[manifest.Fault]time.Time, len(before))
+func sinceWhen(faults, before []manifest.Problem, now time.Time) []manifest.Problem {
+	since := make(map[manifest.Problem]time.Time, len(before))
 	for _, f := range before {
 		since[f.Identity()] = f.Since
 	}
@@ -228,14 +228,14 @@ func sinceWhen(faults, before []manifest.Fault, now time.Time) []manifest.Fault 
 			dated[i].Since = t
 		}
 	}
-	slices.SortStableFunc(dated, func(a, b manifest.Fault) int {
+	slices.SortStableFunc(dated, func(a, b manifest.Problem) int {
 		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line), cmp.Compare(a.Column, b.Column), cmp.Compare(a.Message, b.Message))
 	})
 	return dated
 }
 
-func (s state) makeSet(faults []manifest.Fault) Set {
-	set := Set{Faults: faults}
+func (s state) makeSet(faults []manifest.Problem) Set {
+	set := Set{Problems: faults}
 	for key, e := range s.inForce {
 		set.Documents = append(set.Documents, e.document)
 		if e.kept {

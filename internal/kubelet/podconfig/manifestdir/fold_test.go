@@ -32,7 +32,7 @@ func read(t testing.TB, files map[string]string) reading {
 			docs = append(docs, fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {v: %q}\n", key, val))
 		}
 		p := parser.Parse(name, []byte(strings.Join(docs, "\n---\n")+"\n#\n"))
-		r.files[name] = file{documents: p.Documents, faults: p.Faults}
+		r.files[name] = file{documents: p.Documents, faults: p.Problems}
 	}
 	return r
 }
@@ -50,7 +50,7 @@ func show(s state) string {
 		words = append(words, word)
 	}
 	slices.Sort(words)
-	for _, f := range s.set.Faults {
+	for _, f := range s.set.Problems {
 		word := "!" + f.File
 		if f.Reason == manifest.ReasonDuplicate {
 			word += ":duplicate"
@@ -174,7 +174,7 @@ func TestFold(t *testing.T) {
 				now = now.Add(time.Duration(step.after) * time.Millisecond)
 				r := read(t, step.files)
 				if step.files == nil {
-					r = reading{failed: &manifest.Fault{File: "dir", Reason: manifest.ReasonUnreadable}}
+					r = reading{failed: &manifest.Problem{File: "dir", Reason: manifest.ReasonUnreadable}}
 				}
 				s, _ = fold(s, r, now, 2*time.Second)
 				if got := show(s); got != step.want {
@@ -186,7 +186,7 @@ func TestFold(t *testing.T) {
 }
 
 func TestFoldKnown(t *testing.T) {
-	away := reading{failed: &manifest.Fault{File: "dir"}}
+	away := reading{failed: &manifest.Problem{File: "dir"}}
 	s, _ := fold(state{}, away, time.Unix(0, 0), time.Second)
 	if s.set.Known {
 		t.Error("a folder that never answered is known")
@@ -204,7 +204,7 @@ func TestFoldSinceAndWait(t *testing.T) {
 	start := time.Unix(1000, 0)
 	s, _ := fold(state{}, read(t, map[string]string{"a": "x=1 !"}), start, time.Second)
 	s, wait := fold(s, read(t, map[string]string{"a": "x=2 w=1 !"}), start.Add(time.Minute), time.Second)
-	if got := s.set.Faults[0].Since; !got.Equal(start) {
+	if got := s.set.Problems[0].Since; !got.Equal(start) {
 		t.Errorf("since: got %v, want %v", got, start)
 	}
 	if wait != 0 {
@@ -221,7 +221,7 @@ func TestFoldSinceAndWait(t *testing.T) {
 func TestFoldDuplicateText(t *testing.T) {
 	s, _ := fold(state{}, read(t, map[string]string{"a.yaml": "x=1", "b.yaml": "w=1 x=2"}), time.Unix(0, 0), time.Second)
 	want := "b.yaml:9: ConfigMap default/x: metadata.name: duplicate ConfigMap name: a.yaml:1 has it too, and that one is in force; rename or delete one of the two"
-	if got := s.set.Faults[0].String(); got != want {
+	if got := s.set.Problems[0].String(); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
@@ -248,7 +248,7 @@ func TestFoldModel(t *testing.T) {
 			now = now.Add(time.Duration(rnd.IntN(3000)) * time.Millisecond)
 			r := read(t, files)
 			if rnd.IntN(6) == 0 {
-				r = reading{failed: &manifest.Fault{File: "dir"}}
+				r = reading{failed: &manifest.Problem{File: "dir"}}
 			}
 			before := s
 			s, _ = fold(s, r, now, 2*time.Second)

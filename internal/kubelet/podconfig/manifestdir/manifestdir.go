@@ -34,9 +34,9 @@ const (
 type Set struct {
 	// Documents are in force: at most one for each key, ordered by file and line.
 	Documents []manifest.Document
-	// Faults say what is wrong, ordered by file and line, each with the time
+	// Problems say what is wrong, ordered by file and line, each with the time
 	// since when.
-	Faults []manifest.Fault
+	Problems []manifest.Problem
 	// Known is false until the folder was read once, in this run or in an earlier
 	// one that the state file remembers. Until then Documents is empty because
 	// nobody could be asked, and nothing may be removed on its word.
@@ -72,7 +72,7 @@ type Config struct {
 	Parser *manifest.Parser
 	// Check, if given, returns what else is wrong with a good document. One with
 	// faults does not count, as if the parser had refused it.
-	Check func(d manifest.Document) []manifest.Fault
+	Check func(d manifest.Document) []manifest.Problem
 	// Log gets one line for each fault and one when it is gone.
 	Log *slog.Logger
 	// Metrics takes the collectors; nil means none.
@@ -229,13 +229,13 @@ func (d *Dir) read(ctx context.Context) time.Duration {
 
 // report logs what began and what ended.
 func (d *Dir) report(before, now Set) {
-	old, current := identities(before.Faults), identities(now.Faults)
-	for _, f := range now.Faults {
+	old, current := identities(before.Problems), identities(now.Problems)
+	for _, f := range now.Problems {
 		if !old[f.Identity()] {
 			d.log.Warn("a manifest is not good; what ran stays", "fault", f.String())
 		}
 	}
-	for _, f := range before.Faults {
+	for _, f := range before.Problems {
 		if !current[f.Identity()] {
 			d.log.Info("a manifest is good again, or gone", "fault", f.String())
 		}
@@ -247,8 +247,8 @@ func (d *Dir) report(before, now Set) {
 	}
 }
 
-func identities(faults []manifest.Fault) map[manifest.Fault]bool {
-	all := make(map[manifest.Fault]bool, len(faults))
+func identities(faults []manifest.Problem) map[manifest.Problem]bool {
+	all := make(map[manifest.Problem]bool, len(faults))
 	for _, f := range faults {
 		all[f.Identity()] = true
 	}

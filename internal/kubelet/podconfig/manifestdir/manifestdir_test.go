@@ -77,7 +77,7 @@ func (r *running) want(want string) {
 		select {
 		case r.last = <-r.sets:
 		case <-limit:
-			r.t.Fatalf("got  %s\nwant %s\n%v", got, want, r.last.Faults)
+			r.t.Fatalf("got  %s\nwant %s\n%v", got, want, r.last.Problems)
 		}
 	}
 }
@@ -160,8 +160,8 @@ func TestFolderReplaced(t *testing.T) {
 	dir := filepath.Join(top, "manifests")
 	r := start(t, dir)
 	r.last = <-r.sets
-	if r.last.Known || len(r.last.Faults) != 1 {
-		t.Fatalf("a folder that is not there: known %v, faults %v", r.last.Known, r.last.Faults)
+	if r.last.Known || len(r.last.Problems) != 1 {
+		t.Fatalf("a folder that is not there: known %v, faults %v", r.last.Known, r.last.Problems)
 	}
 	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
 	r.want("x=1@a.yaml")
@@ -392,7 +392,7 @@ func TestMetrics(t *testing.T) {
 	want := `# HELP holdfast_manifest_documents Documents of the manifest folder that are in force.
 # TYPE holdfast_manifest_documents gauge
 holdfast_manifest_documents 1
-# HELP holdfast_manifest_errors Faults in the manifest folder now, by file and reason.
+# HELP holdfast_manifest_errors Problems in the manifest folder now, by file and reason.
 # TYPE holdfast_manifest_errors gauge
 holdfast_manifest_errors{file="a.yaml",reason="Syntax"} 1
 holdfast_manifest_errors{file="b.yaml",reason="Duplicate"} 1

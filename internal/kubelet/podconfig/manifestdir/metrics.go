@@ -15,7 +15,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		errors: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_errors",
-			Help: "Faults in the manifest folder now, by file and reason.",
+			Help: "Problems in the manifest folder now, by file and reason.",
 		}, []string{"file", "reason"}),
 		documents: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_documents",
@@ -34,7 +34,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 
 func (m *metrics) observe(s Set) {
 	m.errors.Reset()
-	for _, f := range s.Faults {
+	for _, f := range s.Problems {
 		m.errors.WithLabelValues(f.File, string(f.Reason)).Inc()
 	}
 	m.documents.Set(float64(len(s.Documents)))

@@ -24,13 +24,13 @@ type ReadConfig struct {
 	// Recursive, Parser and Check are those of [Config].
 	Recursive bool
 	Parser    *manifest.Parser
-	Check     func(d manifest.Document) []manifest.Fault
-	// InForce are the documents that are in force before. Nil: none.
-	InForce []manifest.Document
+	Check     func(d manifest.Document) []manifest.Problem
+	// Active are the documents that are in force before. Nil: none.
+	Active []manifest.Document
 }
 
 // Read reads files and folders once and returns what is in force once that has
-// settled, as a [Dir] would publish it that had InForce in force before, and how
+// settled, as a [Dir] would publish it that had Active in force before, and how
 // many manifests there are. What names a Path is read whatever it is called, but
 // one that a folder would not take is a fault.
 //
@@ -41,12 +41,12 @@ func Read(cfg ReadConfig) (set Set, manifests int, err error) {
 		return Set{}, 0, err
 	}
 	before := state{inForce: map[manifest.Key]entry{}}
-	for _, d := range cfg.InForce {
+	for _, d := range cfg.Active {
 		before.inForce[d.Key] = entry{document: d}
 	}
 	after, _ := fold(before, r, time.Now(), 0)
-	for i := range after.set.Faults {
-		after.set.Faults[i].Since = time.Time{} // of this moment, which says nothing
+	for i := range after.set.Problems {
+		after.set.Problems[i].Since = time.Time{} // of this moment, which says nothing
 	}
 	return after.set, len(r.files), nil
 }
@@ -89,8 +89,8 @@ func (w *walk) given(path string) error {
 	case info.IsDir():
 		return w.folder(path, 0)
 	case !manifest.IsManifest(filepath.Base(path)):
-		w.files[path] = file{faults: []manifest.Fault{{
-			File: path, Reason: manifest.ReasonRefused,
+		w.files[path] = file{faults: []manifest.Problem{{
+			File: path, Reason: manifest.ReasonRejected,
 			Message: "a manifest folder ignores a file of this name", Hint: "let its name end in .yaml, .yml or .json, and not begin with a dot",
 		}}}
 	default:

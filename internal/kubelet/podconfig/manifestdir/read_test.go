@@ -40,7 +40,7 @@ func lines(s Set) []string {
 	for _, d := range s.Documents {
 		all = append(all, d.File+" "+d.Key.Name)
 	}
-	for _, f := range s.Faults {
+	for _, f := range s.Problems {
 		all = append(all, "wrong "+f.File+" "+string(f.Reason))
 	}
 	for _, name := range s.Ignored {
@@ -107,7 +107,7 @@ func TestReadNamesTheTrouble(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := map[string]string{}
-	for _, f := range set.Faults {
+	for _, f := range set.Problems {
 		got[f.File] = f.Message + "; " + f.Hint
 	}
 	want := map[string]string{
@@ -127,7 +127,7 @@ func TestReadContinues(t *testing.T) {
 	for name, text := range map[string]string{"a.yaml": word("a"), "copy.yaml": word("b") + "data: {x: one}\n", "gone.yaml": word("c")} {
 		before = append(before, parser.Parse(name, []byte(text)).Documents...)
 	}
-	set, _, err := Read(ReadConfig{Dir: ".", Parser: parser, InForce: before})
+	set, _, err := Read(ReadConfig{Dir: ".", Parser: parser, Active: before})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -28,9 +28,9 @@ type scanner struct {
 	settle    time.Duration
 	fsys      filesystem
 	parser    *manifest.Parser
-	check     func(manifest.Document) []manifest.Fault // may be nil
-	cache     map[string]cached                        // by path from the folder
-	cutOff    map[string]sighting                      // likewise
+	check     func(manifest.Document) []manifest.Problem // may be nil
+	cache     map[string]cached                          // by path from the folder
+	cutOff    map[string]sighting                        // likewise
 }
 
 func newScanner(cfg Config) scanner {
@@ -102,12 +102,12 @@ func (r *reading) has(name string) bool {
 
 // unreadable returns the fault of a file or folder that cannot be read. The
 // end of such a trouble is no event of the folder, so it is looked for.
-func (r *reading) unreadable(name string, err error) *manifest.Fault {
+func (r *reading) unreadable(name string, err error) *manifest.Problem {
 	r.troubled = r.troubled || !errors.Is(err, fs.ErrNotExist)
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		err = fmt.Errorf("%s: %w", path.Op, path.Err)
 	}
-	f := manifest.Fault{
+	f := manifest.Problem{
 		File: name, Reason: manifest.ReasonUnreadable,
 		Message: "cannot be read: " + err.Error(), Hint: "check its permissions; what ran stays",
 	}
@@ -174,7 +174,7 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 	case errors.Is(err, fs.ErrNotExist) && e.Type()&fs.ModeSymlink == 0:
 		// Removed while we looked.
 	case err != nil && manifest.IsManifest(e.Name()):
-		w.files[name] = file{faults: []manifest.Fault{*w.unreadable(name, err)}}
+		w.files[name] = file{faults: []manifest.Problem{*w.unreadable(name, err)}}
 	case err != nil:
 		// It may be a folder, or a link to one, and what its files said stays.
 		if w.recursive {
@@ -191,7 +191,7 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 	case !manifest.IsManifest(e.Name()):
 		w.ignored = append(w.ignored, name)
 	case !info.Mode().IsRegular():
-		w.files[name] = file{faults: []manifest.Fault{{
+		w.files[name] = file{faults: []manifest.Problem{{
 			File: name, Reason: manifest.ReasonUnreadable,
 			Message: "not a regular file", Hint: "move it out of the manifest folder",
 		}}}
@@ -203,7 +203,7 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 // nested records a nested folder that cannot be read: what its files said stays.
 func (w *walk) nested(name string, err error) {
 	w.lost = append(w.lost, name)
-	w.files[name] = file{faults: []manifest.Fault{*w.unreadable(name, err)}}
+	w.files[name] = file{faults: []manifest.Problem{*w.unreadable(name, err)}}
 }
 
 // load returns what a regular file says, from the cache if it has not changed.
@@ -215,7 +215,7 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 	data, err := w.fsys.ReadRegular(path)
 	if err != nil {
 		delete(w.cache, name)
-		return file{faults: []manifest.Fault{*w.unreadable(name, err)}}
+		return file{faults: []manifest.Problem{*w.unreadable(name, err)}}
 	}
 	if left := w.unfinished(name, print, info.ModTime(), data); left > 0 {
 		w.soonest(left)
@@ -235,7 +235,7 @@ func (r *reading) soonest(wait time.Duration) {
 
 func (s *scanner) parse(name string, data []byte) file {
 	r := s.parser.Parse(name, data)
-	f := file{faults: r.Faults}
+	f := file{faults: r.Problems}
 	for _, d := range r.Documents {
 		if s.check != nil {
 			if faults := s.check(d); len(faults) > 0 {

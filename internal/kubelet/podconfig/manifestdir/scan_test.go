@@ -46,7 +46,7 @@ func (l *looker) look() string {
 func (l *looker) want(want string) {
 	l.t.Helper()
 	if got := l.look(); got != want {
-		l.t.Errorf("got  %s\nwant %s\n%v", got, want, l.state.set.Faults)
+		l.t.Errorf("got  %s\nwant %s\n%v", got, want, l.state.set.Problems)
 	}
 }
 
@@ -263,8 +263,8 @@ func TestSuffixes(t *testing.T) {
 	if diff := cmp.Diff(slices.Sorted(slices.Values(l.state.set.Ignored)), ignored); diff != "" {
 		t.Errorf("ignored (-got +want):\n%s", diff)
 	}
-	if len(l.state.set.Faults) != 0 {
-		t.Errorf("faults: %v", l.state.set.Faults)
+	if len(l.state.set.Problems) != 0 {
+		t.Errorf("faults: %v", l.state.set.Problems)
 	}
 }
 
@@ -303,7 +303,7 @@ func TestSpecialFilesAreNotOpened(t *testing.T) {
 		want += " !" + name
 	}
 	l.want(want)
-	for _, f := range l.state.set.Faults {
+	for _, f := range l.state.set.Problems {
 		if f.Message != "not a regular file" {
 			t.Errorf("%s: %s", f.File, f.Message)
 		}
@@ -329,7 +329,7 @@ func TestLargeFile(t *testing.T) {
 	l.want("x=1@a.yaml* !a.yaml")
 	must(t, os.Truncate(l.path("a.yaml"), 1<<33)) // not read to its end
 	l.want("x=1@a.yaml* !a.yaml")
-	if got, want := l.state.set.Faults[0].Message, "larger than 10 MiB"; got != want {
+	if got, want := l.state.set.Problems[0].Message, "larger than 10 MiB"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -399,7 +399,7 @@ func TestSickFilesystem(t *testing.T) {
 					disk.errs[tt.call] = errno
 					for range 3 {
 						l.want(tt.want)
-						if f := l.state.set.Faults[0]; !strings.Contains(f.Message, errno.Error()) || f.Reason != manifest.ReasonUnreadable {
+						if f := l.state.set.Problems[0]; !strings.Contains(f.Message, errno.Error()) || f.Reason != manifest.ReasonUnreadable {
 							t.Errorf("fault %v: want the reason Unreadable, and %v", f, errno)
 						}
 						time.Sleep(time.Minute)

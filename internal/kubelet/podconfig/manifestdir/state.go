@@ -34,7 +34,7 @@ type shown struct {
 
 // put takes what came of a reading at a time. A zero time is that of a set
 // that was restored: nobody has read the folder.
-func (s *shown) put(set Set, failed *manifest.Fault, now time.Time) {
+func (s *shown) put(set Set, failed *manifest.Problem, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.state.Set = set

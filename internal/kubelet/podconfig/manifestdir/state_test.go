@@ -14,13 +14,13 @@ import (
 // TestState follows a folder that is not there, comes, and goes.
 func TestState(t *testing.T) {
 	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
-	missing := &manifest.Fault{Message: "does not exist"}
+	missing := &manifest.Problem{Message: "does not exist"}
 	none, known := Set{}, Set{Known: true}
 	var s shown
 	for _, step := range []struct {
 		name   string
 		set    Set
-		failed *manifest.Fault
+		failed *manifest.Problem
 		now    time.Time
 		want   State
 	}{

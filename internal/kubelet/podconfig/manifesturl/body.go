@@ -15,13 +15,13 @@ func (u *URL) parse(r response) (answer, error) {
 	}
 	// A URL may end in .json and give YAML: its name says nothing.
 	reading := u.cfg.Parser.Parse("", r.body)
-	a := answer{faults: reading.Faults}
+	a := answer{faults: reading.Problems}
 	if r.signature != nil {
 		a.signed = &signed{Body: r.body, Signature: r.signature}
 	}
 	for _, d := range reading.Documents {
 		d.File = u.address
-		var faults []manifest.Fault
+		var faults []manifest.Problem
 		if u.cfg.Check != nil {
 			faults = u.cfg.Check(d)
 		}
@@ -43,7 +43,7 @@ func (u *URL) parse(r response) (answer, error) {
 
 // emptyList reports whether a reading without objects is of lists that may hold
 // pods.
-func emptyList(r manifest.Reading) bool {
+func emptyList(r manifest.Result) bool {
 	return len(r.Lists) > 0 && !slices.ContainsFunc(r.Lists, func(kind string) bool { return kind != "List" && kind != "PodList" })
 }
 
@@ -60,11 +60,11 @@ func doubtful(a answer) bool {
 	if len(a.documents) == 0 && len(a.faults) > 0 {
 		return true
 	}
-	return slices.ContainsFunc(a.faults, func(f manifest.Fault) bool {
+	return slices.ContainsFunc(a.faults, func(f manifest.Problem) bool {
 		switch {
 		case f.Kind == "" || f.Name == "":
 			return true
-		case f.Reason == manifest.ReasonRefused || f.Reason == manifest.ReasonUnsupported:
+		case f.Reason == manifest.ReasonRejected || f.Reason == manifest.ReasonUnsupported:
 			return false
 		default:
 			return f.Line > last

@@ -72,14 +72,14 @@ func TestTLS(t *testing.T) {
 	must(t, err)
 	must(t, os.WriteFile(ca, stranger, 0o600)) // files are read at each request
 	set := f.want("a=1* b=1* !Unreadable")
-	if got := set.Faults[0]; !strings.Contains(got.Message, "certificate") || !strings.Contains(got.Hint, "manifestURL.caFile") {
+	if got := set.Problems[0]; !strings.Contains(got.Message, "certificate") || !strings.Contains(got.Hint, "manifestURL.caFile") {
 		t.Errorf("fault: %v", got)
 	}
 	must(t, os.WriteFile(ca, good, 0o600))
 	f.want("a=1 b=1")
 	must(t, os.WriteFile(ca, nil, 0o600))
 	set = f.want("a=1* b=1* !Unreadable")
-	if got := set.Faults[0]; !strings.Contains(got.Message, "caFile: "+ca) {
+	if got := set.Problems[0]; !strings.Contains(got.Message, "caFile: "+ca) {
 		t.Errorf("fault: %v", got)
 	}
 	must(t, os.WriteFile(ca, good, 0o600))

@@ -13,7 +13,7 @@ import (
 // An answer is what one whole answer of the server says.
 type answer struct {
 	documents []manifest.Document
-	faults    []manifest.Fault
+	faults    []manifest.Problem
 	// doubtful: it may be a part of what was meant, and so takes nothing away.
 	doubtful bool
 	signed   *signed // nil: no signature was wanted
@@ -28,11 +28,11 @@ type signed struct {
 // state is what is remembered from one request to the next.
 type state struct {
 	inForce  map[manifest.Key]entry
-	faults   []manifest.Fault // of the last answer's documents
-	outage   *manifest.Fault  // the last request brought no answer
-	doubtful bool             // so was the last answer
-	known    bool             // there was an answer, in this run or an earlier one
-	set      Set              // what all of it comes to
+	faults   []manifest.Problem // of the last answer's documents
+	outage   *manifest.Problem  // the last request brought no answer
+	doubtful bool               // so was the last answer
+	known    bool               // there was an answer, in this run or an earlier one
+	set      Set                // what all of it comes to
 }
 
 // An entry is a document in force.
@@ -78,19 +78,19 @@ func fold(prev state, a answer, now time.Time) state {
 
 func same(a, b manifest.Document) bool { return bytes.Equal(a.Written, b.Written) }
 
-func duplicate(d, winner manifest.Document) manifest.Fault {
-	return d.Fault(manifest.ReasonDuplicate, "metadata.name",
+func duplicate(d, winner manifest.Document) manifest.Problem {
+	return d.Problem(manifest.ReasonDuplicate, "metadata.name",
 		fmt.Sprintf("duplicate %s name: line %d has it too, and that one is in force", d.Key.Kind, winner.Line),
 		"rename or delete one of the two")
 }
 
 // keyOf returns the key of the pod that a fault is about.
-func keyOf(f manifest.Fault) manifest.Key {
+func keyOf(f manifest.Problem) manifest.Key {
 	return manifest.Key{Kind: f.Kind, Namespace: cmp.Or(f.Namespace, manifest.DefaultNamespace), Name: f.Name}
 }
 
 // unanswered keeps everything and says why.
-func (s state) unanswered(f manifest.Fault, now time.Time) state {
+func (s state) unanswered(f manifest.Problem, now time.Time) state {
 	next := s
 	next.outage = &f
 	return next.finish(s, now)
@@ -109,7 +109,7 @@ func (s state) finish(prev state, now time.Time) state {
 	if s.outage != nil {
 		faults = append(faults, *s.outage)
 	}
-	s.set = Set{Known: s.known, Faults: sinceWhen(faults, prev.set.Faults, now)}
+	s.set = Set{Known: s.known, Problems: sinceWhen(faults, prev.set.Problems, now)}
 	for key, e := range s.inForce {
 		s.set.Documents = append(s.set.Documents, e.document)
 		if e.kept || s.outage != nil {
@@ -125,20 +125,20 @@ func (s state) finish(prev state, now time.Time) state {
 
 // failed says why there is no good answer now, and since when.
 func (s state) failed() (why string, since time.Time) {
-	for _, f := range s.set.Faults {
+	for _, f := range s.set.Problems {
 		if s.outage != nil && f.Same(*s.outage) {
 			return f.Message, f.Since
 		}
 	}
-	if s.doubtful && len(s.set.Faults) > 0 {
-		return "the answer may be cut off, so nothing goes: " + s.set.Faults[0].String(), s.set.Faults[0].Since
+	if s.doubtful && len(s.set.Problems) > 0 {
+		return "the answer may be cut off, so nothing goes: " + s.set.Problems[0].String(), s.set.Problems[0].Since
 	}
 	return "", time.Time{}
 }
 
 // sinceWhen sorts faults and gives each the time at which it was first seen.
-func sinceWhen(faults, before []manifest.Fault, now time.Time) []manifest.Fault {
-	since := make(map[manifest.Fault]time.Time, len(before))
+func sinceWhen(faults, before []manifest.Problem, now time.Time) []manifest.Problem {
+	since := make(map[manifest.Problem]time.Time, len(before))
 	for _, f := range before {
 		since[f.Identity()] = f.Since
 	}
@@ -148,7 +148,7 @@ func sinceWhen(faults, before []manifest.Fault, now time.Time) []manifest.Fault 
 			faults[i].Since = t
 		}
 	}
-	slices.SortStableFunc(faults, func(a, b manifest.Fault) int {
+	slices.SortStableFunc(faults, func(a, b manifest.Problem) int {
 		return cmp.Or(cmp.Compare(a.Line, b.Line), cmp.Compare(a.Column, b.Column), cmp.Compare(a.Message, b.Message))
 	})
 	return faults

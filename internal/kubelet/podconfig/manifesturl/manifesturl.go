@@ -46,9 +46,9 @@ type Set struct {
 	// Documents are in force: at most one for each key, all pods, by line. Their
 	// File is the address that they came from, without secrets.
 	Documents []manifest.Document
-	// Faults say what is wrong, each with the time since when. One without a
+	// Problems say what is wrong, each with the time since when. One without a
 	// line is of the URL as a whole.
-	Faults []manifest.Fault
+	Problems []manifest.Problem
 	// Known is false until there was an answer, in this run or in an earlier one
 	// that the state file remembers.
 	Known bool
@@ -60,7 +60,7 @@ type Set struct {
 func (s Set) equal(o Set) bool {
 	return s.Known == o.Known &&
 		slices.EqualFunc(s.Documents, o.Documents, manifest.Document.Equal) &&
-		slices.Equal(s.Faults, o.Faults) && slices.Equal(s.Kept, o.Kept)
+		slices.Equal(s.Problems, o.Problems) && slices.Equal(s.Kept, o.Kept)
 }
 
 // A State is how the source is now.
@@ -93,7 +93,7 @@ type Config struct {
 	// Parser reads the answers.
 	Parser *manifest.Parser
 	// Check, if given, returns what else is wrong with a good document.
-	Check func(d manifest.Document) []manifest.Fault
+	Check func(d manifest.Document) []manifest.Problem
 	// Log gets one line for each fault and one when it is gone.
 	Log *slog.Logger
 	// Metrics takes the collectors; nil means none.
@@ -236,7 +236,7 @@ func (u *URL) forgetKeys() {
 
 // unanswered is the state after a request that brought no answer.
 func (u *URL) unanswered(err error) state {
-	f := manifest.Fault{File: u.address, Reason: manifest.ReasonUnreadable, Message: err.Error(), Hint: "what ran stays"}
+	f := manifest.Problem{File: u.address, Reason: manifest.ReasonUnreadable, Message: err.Error(), Hint: "what ran stays"}
 	if why, ok := errors.AsType[*failure](err); ok && why.hint != "" {
 		f.Hint = why.hint + "; what ran stays"
 	}
@@ -288,13 +288,13 @@ func (u *URL) note() {
 
 // report logs what began and what ended.
 func (u *URL) report(before, now Set) {
-	for _, f := range now.Faults {
-		if !slices.ContainsFunc(before.Faults, f.Same) {
+	for _, f := range now.Problems {
+		if !slices.ContainsFunc(before.Problems, f.Same) {
 			u.log.Warn("the manifest URL is not good; what ran stays", "fault", f.String())
 		}
 	}
-	for _, f := range before.Faults {
-		if !slices.ContainsFunc(now.Faults, f.Same) {
+	for _, f := range before.Problems {
+		if !slices.ContainsFunc(now.Problems, f.Same) {
 			u.log.Info("the manifest URL is good again, or says it no more", "fault", f.String())
 		}
 	}

@@ -138,7 +138,7 @@ func say(s Set) string {
 		}
 		words = append(words, word)
 	}
-	for _, f := range s.Faults {
+	for _, f := range s.Problems {
 		words = append(words, "!"+string(f.Reason))
 	}
 	if !s.Known {
@@ -165,7 +165,7 @@ func (f *follower) want(want string) Set {
 		select {
 		case <-f.news:
 		case <-time.After(time.Minute):
-			f.t.Fatalf("got  %s\nwant %s\n%v", got, want, last.Faults)
+			f.t.Fatalf("got  %s\nwant %s\n%v", got, want, last.Problems)
 		}
 	}
 }
@@ -264,7 +264,7 @@ func TestNothingRemoves(t *testing.T) {
 					f = follow(t, source, withState(file), withChecks)
 					f.faulty(test.want)
 				}
-				if got := f.url.State(); got.Failed == "" || got.LastGood.IsZero() || got.Restored != (restart && got.Faults[0].Line == 0) {
+				if got := f.url.State(); got.Failed == "" || got.LastGood.IsZero() || got.Restored != (restart && got.Problems[0].Line == 0) {
 					t.Errorf("state: %+v", got)
 				}
 				s.serve(text(twoPods))
@@ -272,7 +272,7 @@ func TestNothingRemoves(t *testing.T) {
 				if set := f.lost("a", "b"); set != "" {
 					t.Errorf("published %q", set)
 				}
-				if got := f.url.State(); got.Failed != "" || got.Restored || len(got.Faults) != 0 {
+				if got := f.url.State(); got.Failed != "" || got.Restored || len(got.Problems) != 0 {
 					t.Errorf("state: %+v", got)
 				}
 			})
@@ -290,7 +290,7 @@ func (f *follower) faulty(want string) {
 			last = f.sets[n-1]
 		}
 		f.mu.Unlock()
-		for _, fault := range last.Faults {
+		for _, fault := range last.Problems {
 			if strings.Contains(fault.String(), want) && !fault.Since.IsZero() && strings.HasPrefix(fault.File, f.url.address) {
 				return
 			}
@@ -298,7 +298,7 @@ func (f *follower) faulty(want string) {
 		select {
 		case <-f.news:
 		case <-time.After(time.Minute):
-			f.t.Fatalf("no fault %q in %v", want, last.Faults)
+			f.t.Fatalf("no fault %q in %v", want, last.Problems)
 		}
 	}
 }
@@ -342,11 +342,11 @@ func TestAnswers(t *testing.T) {
 
 // withChecks refuses what is no pod, as the node does.
 func withChecks(c *Config) {
-	c.Check = func(d manifest.Document) []manifest.Fault {
+	c.Check = func(d manifest.Document) []manifest.Problem {
 		if d.Key.Kind == "Pod" {
 			return nil
 		}
-		return []manifest.Fault{d.Fault(manifest.ReasonRefused, "kind", "pods only", "")}
+		return []manifest.Problem{d.Problem(manifest.ReasonRejected, "kind", "pods only", "")}
 	}
 }
 
@@ -357,7 +357,7 @@ func TestNeverAnswered(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "state.json")
 	f := follow(t, Source{URL: s.URL + "/pods?token=secret"}, withState(file))
 	set := f.want("!Unreadable ?")
-	if got, want := set.Faults[0].String(), s.URL+"/pods: has never answered: the server answers 502 Bad Gateway; what ran stays"; got != want {
+	if got, want := set.Problems[0].String(), s.URL+"/pods: has never answered: the server answers 502 Bad Gateway; what ran stays"; got != want {
 		t.Errorf("fault:\ngot  %s\nwant %s", got, want)
 	}
 	s.serve(text("nonsense"))
@@ -499,7 +499,7 @@ holdfast_manifest_url_documents 2
 # HELP holdfast_manifest_url_documents_kept Documents in force that the last answer of the manifest URL did not have in good order.
 # TYPE holdfast_manifest_url_documents_kept gauge
 holdfast_manifest_url_documents_kept 2
-# HELP holdfast_manifest_url_errors Faults of the manifest URL now, by reason.
+# HELP holdfast_manifest_url_errors Problems of the manifest URL now, by reason.
 # TYPE holdfast_manifest_url_errors gauge
 holdfast_manifest_url_errors{reason="Unreadable"} 1
 `

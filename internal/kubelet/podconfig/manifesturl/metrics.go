@@ -19,7 +19,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		errors: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_url_errors",
-			Help: "Faults of the manifest URL now, by reason.",
+			Help: "Problems of the manifest URL now, by reason.",
 		}, []string{"reason"}),
 		documents: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_url_documents",
@@ -56,7 +56,7 @@ func (m *metrics) good(at time.Time) { m.last.Set(float64(at.Unix())) }
 
 func (m *metrics) observe(s Set) {
 	m.errors.Reset()
-	for _, f := range s.Faults {
+	for _, f := range s.Problems {
 		m.errors.WithLabelValues(string(f.Reason)).Inc()
 	}
 	m.documents.Set(float64(len(s.Documents)))

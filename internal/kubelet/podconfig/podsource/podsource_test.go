@@ -67,8 +67,8 @@ func next(t *testing.T, got <-chan delivery, want string) delivery {
 func documents(t *testing.T, text string) []manifest.Document {
 	t.Helper()
 	r := manifest.New().Parse("a.yaml", []byte(text))
-	if len(r.Faults) > 0 {
-		t.Fatal(r.Faults)
+	if len(r.Problems) > 0 {
+		t.Fatal(r.Problems)
 	}
 	return r.Documents
 }

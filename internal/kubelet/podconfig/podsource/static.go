@@ -134,25 +134,25 @@ func (s *Static) static(pod *corev1.Pod, d manifest.Document) (*corev1.Pod, erro
 // Check returns what makes a document unfit to be a static pod of this node.
 // It is for whoever reads the documents, so that an edit that is refused leaves
 // the last good one in force.
-func (s *Static) Check(d manifest.Document) []manifest.Fault {
+func (s *Static) Check(d manifest.Document) []manifest.Problem {
 	pod, ok := d.Object.(*corev1.Pod)
 	if !ok {
 		return s.notPod(d)
 	}
-	var faults []manifest.Fault
+	var faults []manifest.Problem
 	if bad := apivalidation.NameIsDNSSubdomain(staticpod.Name(pod.Name, s.cfg.Node), false); len(bad) > 0 {
-		faults = append(faults, d.Fault(manifest.ReasonRefused, "metadata.name",
+		faults = append(faults, d.Problem(manifest.ReasonRejected, "metadata.name",
 			fmt.Sprintf("with this node's name it is %q: %s", staticpod.Name(pod.Name, s.cfg.Node), bad[0]), "choose a shorter name"))
 	}
 	if pod.Spec.NodeName != "" && pod.Spec.NodeName != s.cfg.Node {
-		faults = append(faults, d.Fault(manifest.ReasonRefused, "spec.nodeName",
+		faults = append(faults, d.Problem(manifest.ReasonRejected, "spec.nodeName",
 			fmt.Sprintf("static pods here run on node %s, not on %s", s.cfg.Node, pod.Spec.NodeName), "leave the field out"))
 	}
 	if s.cfg.AllowAPIReferences {
 		return faults
 	}
 	for _, ref := range staticpod.References(pod) {
-		faults = append(faults, d.Fault(manifest.ReasonRefused, ref.Field,
+		faults = append(faults, d.Problem(manifest.ReasonRejected, ref.Field,
 			"static pods may not reference "+ref.Resource, "create the pod through the API instead"))
 	}
 	return faults
@@ -160,9 +160,9 @@ func (s *Static) Check(d manifest.Document) []manifest.Fault {
 
 // notPod refuses other kinds from a URL. What a folder says of them is applied
 // to the API by somebody else.
-func (s *Static) notPod(d manifest.Document) []manifest.Fault {
+func (s *Static) notPod(d manifest.Document) []manifest.Problem {
 	if s.cfg.Source != staticpod.SourceHTTP {
 		return nil
 	}
-	return []manifest.Fault{d.Fault(manifest.ReasonRefused, "kind", "a URL gives pods only", "write it to the manifest folder, or apply it with kubectl")}
+	return []manifest.Problem{d.Problem(manifest.ReasonRejected, "kind", "a URL gives pods only", "write it to the manifest folder, or apply it with kubectl")}
 }

@@ -20,13 +20,13 @@ const (
 	ReasonWrongType    Reason = "WrongType"       // a number where text is wanted and the like
 	ReasonInvalid      Reason = "Invalid"         // refused by the API's validation
 	ReasonDuplicate    Reason = "Duplicate"       // an object that another document already defines
-	ReasonRefused      Reason = "Refused"         // good, but not allowed from this source
+	ReasonRejected     Reason = "Refused"         // good, but not allowed from this source
 	ReasonNotApplied   Reason = "NotApplied"      // the API did not take it
 	ReasonImageArchive Reason = "ImageArchive"    // no manifest, but an archive of images beside them
 )
 
-// A Fault is one thing that is wrong with one file, and what to do about it.
-type Fault struct {
+// A Problem is one thing that is wrong with one file, and what to do about it.
+type Problem struct {
 	File   string `json:"file"`
 	Line   int    `json:"line,omitempty"`   // from 1; 0 when the whole file is meant
 	Column int    `json:"column,omitempty"` // from 1; 0 when not known
@@ -47,7 +47,7 @@ type Fault struct {
 }
 
 // Object returns the object as "Kind namespace/name", as far as it is known.
-func (f Fault) Object() string {
+func (f Problem) Object() string {
 	if f.Name == "" || f.Kind == "" {
 		return f.Kind + f.Name
 	}
@@ -56,7 +56,7 @@ func (f Fault) Object() string {
 
 // String returns the fault as one line: place, object, field, what is wrong and
 // what to do.
-func (f Fault) String() string {
+func (f Problem) String() string {
 	var b strings.Builder
 	b.WriteString(f.File)
 	if f.Line > 0 {
@@ -71,7 +71,7 @@ func (f Fault) String() string {
 }
 
 // Text returns the fault without its place and object.
-func (f Fault) Text() string {
+func (f Problem) Text() string {
 	var b strings.Builder
 	if f.Field != "" {
 		b.WriteString(f.Field + ": ")
@@ -89,7 +89,7 @@ func (f Fault) Text() string {
 // Identity returns the fault without what an edit elsewhere in the file may
 // change, lines that its message names among it: two faults are the same one if
 // their identities are equal.
-func (f Fault) Identity() Fault {
+func (f Problem) Identity() Problem {
 	f.Line, f.Column, f.Since = 0, 0, time.Time{}
 	f.Message = lineInText.ReplaceAllString(f.Message, "${1}0")
 	return f
@@ -99,4 +99,4 @@ func (f Fault) Identity() Fault {
 var lineInText = regexp.MustCompile(`(\bline |\.(?:json|ya?ml):)\d+`)
 
 // Same reports whether two faults are the same one.
-func (f Fault) Same(o Fault) bool { return f.Identity() == o.Identity() }
+func (f Problem) Same(o Problem) bool { return f.Identity() == o.Identity() }
