@@ -55,7 +55,7 @@ func (k *Kubelet) boundPods(ctx context.Context) error {
 	}
 	// That the runtime does not answer is told by the Node's conditions.
 	for failures := 1; k.cgroups.Resolve(ctx) != nil; failures++ {
-		if !retry.Sleep(ctx, retry.Pause(failures, 100*time.Millisecond, 2*time.Second)) {
+		if !retry.Sleep(ctx, retry.Backoff(failures, 100*time.Millisecond, 2*time.Second)) {
 			return nil
 		}
 	}

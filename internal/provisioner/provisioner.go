@@ -85,7 +85,7 @@ type Provisioner struct {
 	events     *telemetry.Reporter
 	metrics    *telemetry.Metrics
 	settings   func() *settings.Settings
-	reloaded   []notify.Bell
+	reloaded   []notify.Signal
 	ledger     *ledger.Ledger
 	reconciler *reconciler.Reconciler // nil if there can never be anything to discover
 
@@ -125,7 +125,7 @@ func (p *Provisioner) addSettings() error {
 		Dir: p.cfg.ConfigDir, Period: p.cfg.ConfigSyncPeriod, Warn: p.events.NodeWarning, Valid: p.metrics.ConfigValid, Log: p.cfg.Log,
 		Changed: func() {
 			for _, bell := range p.reloaded {
-				bell.Ring()
+				bell.Notify()
 			}
 		},
 	})
@@ -138,8 +138,8 @@ func (p *Provisioner) addSettings() error {
 }
 
 // onReload returns a bell that rings when the settings change.
-func (p *Provisioner) onReload() notify.Bell {
-	bell := notify.NewBell()
+func (p *Provisioner) onReload() notify.Signal {
+	bell := notify.NewSignal()
 	p.reloaded = append(p.reloaded, bell)
 	return bell
 }
@@ -147,7 +147,7 @@ func (p *Provisioner) onReload() notify.Bell {
 // addDiscovery adds the parts that serve storageClassMap.
 func (p *Provisioner) addDiscovery() {
 	cfg, cache, disks, rescan := p.cfg, volumecache.New(), diskprobe.New(), p.onReload()
-	watcher := discoverer.NewWatcher(cfg.Log, rescan.Ring)
+	watcher := discoverer.NewWatcher(cfg.Log, rescan.Notify)
 	populate := populator.New(cfg.Client, cfg.NodeName, cache, cfg.Log)
 	discover := discoverer.New(discoverer.Config{
 		Cache: cache, Inventory: disks, Settings: p.settings, Acquire: p.ledger.Acquire, Reserved: ledger.Subdir,

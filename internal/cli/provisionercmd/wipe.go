@@ -88,7 +88,7 @@ func ask(cmd *cobra.Command, shown lifecycle.Status) error {
 // follow shows the progress of a wipe until it has ended.
 func follow(cmd *cobra.Command, client *controlsocket.Client, path string) error {
 	var shown string
-	for polls := 1; retry.Sleep(cmd.Context(), retry.Pause(polls, 50*time.Millisecond, 2*time.Second)); polls++ {
+	for polls := 1; retry.Sleep(cmd.Context(), retry.Backoff(polls, 50*time.Millisecond, 2*time.Second)); polls++ {
 		switch e, err := entryAt(cmd.Context(), client, path); {
 		case errors.Is(err, errNoEntry) && dirpool.VolumeAt(path) != "":
 			fmt.Fprintf(cmd.OutOrStdout(), "%q is deleted\n", path)

@@ -198,9 +198,9 @@ func (k *keeper) refresh() {
 
 // pause tells of a failure and says how long to wait.
 func (k *keeper) pause(err error, failures int) time.Duration {
-	wait := retry.Pause(failures, firstRetry, lastRetry)
+	wait := retry.Backoff(failures, firstRetry, lastRetry)
 	if r := (*refusal)(nil); errors.As(err, &r) {
-		wait = retry.Pause(failures, firstRefused, lastRefused)
+		wait = retry.Backoff(failures, firstRefused, lastRefused)
 	}
 	k.mu.Lock()
 	news := k.why == nil || k.why.Error() != err.Error()

@@ -24,7 +24,7 @@ func settle(ctx context.Context, runs func(context.Context) (bool, error)) error
 		if err != nil || !still {
 			return err
 		}
-		if !retry.Sleep(ctx, retry.Pause(asked, 5*time.Millisecond, 500*time.Millisecond)) {
+		if !retry.Sleep(ctx, retry.Backoff(asked, 5*time.Millisecond, 500*time.Millisecond)) {
 			return fmt.Errorf("the runtime stopped it and says that it still runs: %w", ctx.Err())
 		}
 	}

@@ -1,17 +1,15 @@
-// Package atomicdir replaces the content of a folder at one moment, so that a
-// reader sees all of the old files or all of the new ones.
+// Package atomicdir replaces the content of a directory atomically, so that a reader sees either
+// all of the old files or all of the new ones.
 //
-// The layout is the one that the upstream kubelet's volumes have, and that
-// programs watch for:
+// The layout matches the upstream kubelet's volumes, which applications watch:
 //
 //	dir/..2026_01_02_15_04_05.123456789/   the files themselves
-//	dir/..data                             link to that folder; replaced by one rename
-//	dir/NAME                               link to ..data/NAME, one for each top name
+//	dir/..data                             symlink to that directory; replaced by one rename
+//	dir/NAME                               symlink to ..data/NAME, one per top-level name
 //
-// A write that changes nothing touches nothing. A crash at any step leaves the
-// old or the new content complete; what the crashed write left lying is removed
-// by the next one. Nothing is written outside dir, whatever links somebody
-// planted in it. Two writes to one folder must not overlap: the caller sees to that.
+// Writing unchanged content modifies nothing. A crash at any step leaves the old or the new content
+// complete, and the next write removes the leftovers. Nothing is written outside dir, even if dir
+// contains symlinks that point elsewhere. The caller must serialize writes to the same directory.
 package atomicdir
 
 import (
@@ -40,20 +38,19 @@ const (
 type File struct {
 	Data []byte
 	Mode fs.FileMode // permission bits only
-	UID  *int64      // owner; nil: that of the process
+	UID  *int64      // owner; nil means the process's user
 }
 
-// Options says how folders and files come out.
+// Options controls the ownership of the files and directories that Write creates.
 type Options struct {
-	GID *int64 // group of every file and folder, folders also set-group-ID; nil: that of the process
+	GID *int64 // group of every file and directory (directories also get setgid); nil means the process's group
 }
 
-// Write makes files, by their slash-separated paths below dir, the whole
-// content of dir, and reports whether it had to change anything. The folder
-// must exist. Other entries of dir whose names do not start with ".." and that
-// are no links into the content are left alone.
+// Write replaces the content of dir with files, keyed by slash-separated paths relative to dir, and
+// reports whether anything changed. The directory must exist. Other entries of dir are left alone
+// unless their names start with ".." or they are symlinks into the content.
 func Write(dir string, files map[string]File, opts Options) (changed bool, err error) {
-	clean, err := cleaned(files)
+	clean, err := cleanPaths(files)
 	if err != nil {
 		return false, fmt.Errorf("write %s: %w", dir, err)
 	}
@@ -69,14 +66,14 @@ func Write(dir string, files map[string]File, opts Options) (changed bool, err e
 	return changed, nil
 }
 
-// Complete reports whether dir holds a content that some Write published.
+// Complete reports whether dir holds content published by Write.
 func Complete(dir string) bool {
 	info, err := os.Stat(path.Join(dir, dataLink))
 	return err == nil && info.IsDir()
 }
 
-// CheckPath returns an error if name cannot be the path of a file in the
-// content: it must be relative, without "..", and must not start with "..".
+// CheckPath returns an error unless name is a valid key for Write: a relative path that has no ".."
+// element and does not start with "..".
 func CheckPath(name string) error {
 	switch {
 	case name == "":
@@ -86,7 +83,7 @@ func CheckPath(name string) error {
 	case len(name) > maxPath:
 		return fmt.Errorf("file path %.40q... is longer than %d bytes", name, maxPath)
 	case strings.ContainsRune(name, 0):
-		return fmt.Errorf("file path %q holds a null byte", name)
+		return fmt.Errorf("file path %q contains a null byte", name)
 	case strings.HasPrefix(name, ".."), strings.HasPrefix(path.Clean(name), ".."):
 		return fmt.Errorf("file path %q starts with \"..\"", name)
 	case path.Clean(name) == ".":
@@ -103,15 +100,15 @@ func CheckPath(name string) error {
 	return nil
 }
 
-// cleaned returns files by their shortest paths. A file and a folder of one
-// name, or two spellings of one path, cannot both be.
-func cleaned(files map[string]File) (map[string]File, error) {
+// cleanPaths returns files keyed by their cleaned paths. It rejects two spellings of the same path,
+// and a path used as both a file and a directory.
+func cleanPaths(files map[string]File) (map[string]File, error) {
 	clean := make(map[string]File, len(files))
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if err := CheckPath(name); err != nil {
 			return nil, err
 		}
-		if _, twice := clean[path.Clean(name)]; twice {
+		if _, duplicate := clean[path.Clean(name)]; duplicate {
 			return nil, fmt.Errorf("file path %q is given twice", path.Clean(name))
 		}
 		clean[path.Clean(name)] = files[name]
@@ -119,14 +116,14 @@ func cleaned(files map[string]File) (map[string]File, error) {
 	for name := range clean {
 		for parent := path.Dir(name); parent != "."; parent = path.Dir(parent) {
 			if _, ok := clean[parent]; ok {
-				return nil, fmt.Errorf("%q is a file and also the folder of %q", parent, name)
+				return nil, fmt.Errorf("%q is both a file and the parent directory of %q", parent, name)
 			}
 		}
 	}
 	return clean, nil
 }
 
-// writer is one write into the folder root.
+// writer holds the state of one Write.
 type writer struct {
 	root *os.Root
 	opts Options
@@ -155,7 +152,7 @@ func (w writer) write(files map[string]File) (changed bool, err error) {
 	return changed || linked || removed, err
 }
 
-// current returns the name of the published folder, or "" if none is.
+// current returns the name of the published directory, or "" if there is none.
 func (w writer) current() (string, error) {
 	target, err := w.root.Readlink(dataLink)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -165,7 +162,7 @@ func (w writer) current() (string, error) {
 		return "", err
 	}
 	if target != path.Base(target) || !strings.HasPrefix(target, "..") || target == ".." || target == dataLink {
-		return "", nil // not a link of ours: replaced by the next publish
+		return "", nil // not created by Write; the next publish replaces it
 	}
 	if info, err := w.root.Lstat(target); err != nil || !info.IsDir() {
 		return "", nil
@@ -173,17 +170,17 @@ func (w writer) current() (string, error) {
 	return target, nil
 }
 
-// same reports whether the published folder holds exactly files. Whatever
-// cannot be read counts as different, and is written anew.
+// same reports whether the published directory holds exactly files. An unreadable entry counts as
+// different, so it is rewritten.
 func (w writer) same(current string, files map[string]File) bool {
 	left := len(files)
 	err := fs.WalkDir(w.root.FS(), current, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
 		}
-		file, wanted := files[strings.TrimPrefix(name, current+"/")]
-		if !wanted || !w.sameFile(name, file) {
-			return fs.ErrInvalid // any error: not the same
+		file, ok := files[strings.TrimPrefix(name, current+"/")]
+		if !ok || !w.sameFile(name, file) {
+			return fs.ErrInvalid // any error means that the content differs
 		}
 		left--
 		return nil
@@ -207,11 +204,11 @@ func (w writer) sameFile(name string, file File) bool {
 	return errors.Join(err, f.Close()) == nil && bytes.Equal(data, file.Data)
 }
 
-// stage writes files into a new folder and returns its name, which is "" only
-// if the folder could not be made.
+// stage writes files into a new directory and returns its name, which is "" only if the directory
+// could not be created.
 func (w writer) stage(files map[string]File) (string, error) {
 	staged := time.Now().UTC().Format("..2006_01_02_15_04_05.000000000")
-	for n := 0; ; n++ { // a clock that stands still, or was set back, must not stop an update
+	for n := 0; ; n++ { // a clock that is frozen or was set back must not block an update
 		name := staged
 		if n > 0 {
 			name = fmt.Sprintf("%s_%d", staged, n)
@@ -226,7 +223,7 @@ func (w writer) stage(files map[string]File) (string, error) {
 		staged = name
 		break
 	}
-	if err := w.openDir(staged); err != nil {
+	if err := w.setDirPermissions(staged); err != nil {
 		return staged, err
 	}
 	for name, file := range files {
@@ -251,7 +248,7 @@ func (w writer) stageFile(staged, name string, file File) error {
 		if err != nil {
 			return err
 		}
-		if err := w.openDir(full); err != nil {
+		if err := w.setDirPermissions(full); err != nil {
 			return err
 		}
 	}
@@ -261,15 +258,15 @@ func (w writer) stageFile(staged, name string, file File) error {
 		return err
 	}
 	_, err = f.Write(file.Data)
-	// The owner first: a change of owner clears set-ID bits, and content must
-	// not be readable by others before it belongs to whom it should.
+	// Chown before chmod: chown clears set-ID bits, and the content must not be readable by others
+	// until it has the right owner.
 	err = errors.Join(err, f.Chown(id(file.UID), id(w.opts.GID)), f.Chmod(file.Mode.Perm()), f.Close())
 	return err
 }
 
-// openDir gives a new folder its group and lets everybody pass through it:
-// upstream's volumes do, and the permissions of the files decide.
-func (w writer) openDir(name string) error {
+// setDirPermissions sets a new directory's group and makes it world-traversable. As in upstream's
+// volumes, the files' own permissions control access.
+func (w writer) setDirPermissions(name string) error {
 	mode := fs.FileMode(0o755)
 	if w.opts.GID != nil {
 		if err := w.root.Chown(name, -1, id(w.opts.GID)); err != nil {
@@ -280,7 +277,7 @@ func (w writer) openDir(name string) error {
 	return w.root.Chmod(name, mode)
 }
 
-// publish makes the staged folder the content.
+// publish atomically points the data symlink at the staged directory.
 func (w writer) publish(staged string) error {
 	if err := w.root.Remove(newLink); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -298,7 +295,7 @@ func (w writer) removeStaged(staged string) error {
 	return w.root.RemoveAll(staged)
 }
 
-// link makes the names that users see and that do not exist yet.
+// link creates the missing user-visible symlinks.
 func (w writer) link(files map[string]File) (changed bool, err error) {
 	for name := range files {
 		top, _, _ := strings.Cut(name, "/")
@@ -317,9 +314,9 @@ func (w writer) link(files map[string]File) (changed bool, err error) {
 	return changed, nil
 }
 
-// clear makes way for a link: another link goes, and so does an empty folder,
-// which was made where a key was missing that somebody mounted. Whatever else
-// has this name is not ours.
+// clear frees a name for a symlink. It removes another symlink, or an empty directory, which is
+// created when a container mounts a key that does not exist yet. Anything else belongs to the user
+// and is an error.
 func (w writer) clear(top string) error {
 	info, err := w.root.Lstat(top)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -337,7 +334,7 @@ func (w writer) clear(top string) error {
 	return nil
 }
 
-// prune removes the links of files that are gone, and what earlier writes left.
+// prune removes the symlinks of deleted files and the leftovers of earlier writes.
 func (w writer) prune(current string, files map[string]File) (changed bool, err error) {
 	tops := map[string]bool{}
 	for name := range files {
@@ -365,7 +362,7 @@ func (w writer) prune(current string, files map[string]File) (changed bool, err 
 	return changed, err
 }
 
-// id returns n for chown: -1 changes nothing.
+// id converts n to a chown argument, where -1 means unchanged.
 func id(n *int64) int {
 	if n == nil {
 		return -1

@@ -71,8 +71,8 @@ func TestWrite(t *testing.T) {
 		{"mode alone", []step{{both, wantBoth, true}, {map[string]File{"a": {Data: []byte("1"), Mode: 0o600}, "sub/b": both["sub/b"]}, map[string]string{"a": "600 1", "sub/b": "400 2"}, true}}},
 		{"file removed", []step{{both, wantBoth, true}, {map[string]File{"a": file("1")}, map[string]string{"a": "644 1"}, true}}},
 		{"all removed", []step{{both, wantBoth, true}, {nil, map[string]string{}, true}}},
-		{"file added in a folder", []step{{both, wantBoth, true}, {map[string]File{"a": file("1"), "sub/b": both["sub/b"], "sub/c": file("3")}, map[string]string{"a": "644 1", "sub/b": "400 2", "sub/c": "644 3"}, true}}},
-		{"file becomes a folder", []step{{map[string]File{"a": file("1")}, map[string]string{"a": "644 1"}, true}, {map[string]File{"a/b": file("1")}, map[string]string{"a/b": "644 1"}, true}}},
+		{"file added in a directory", []step{{both, wantBoth, true}, {map[string]File{"a": file("1"), "sub/b": both["sub/b"], "sub/c": file("3")}, map[string]string{"a": "644 1", "sub/b": "400 2", "sub/c": "644 3"}, true}}},
+		{"file becomes a directory", []step{{map[string]File{"a": file("1")}, map[string]string{"a": "644 1"}, true}, {map[string]File{"a/b": file("1")}, map[string]string{"a/b": "644 1"}, true}}},
 		{"path is cleaned", []step{{map[string]File{"./a//b": file("1")}, map[string]string{"a/b": "644 1"}, true}}},
 	}
 	for _, tt := range tests {
@@ -94,7 +94,7 @@ func TestWrite(t *testing.T) {
 	}
 }
 
-func TestWriteRefuses(t *testing.T) {
+func TestWriteRejects(t *testing.T) {
 	tests := []struct {
 		name  string
 		files map[string]File
@@ -107,7 +107,7 @@ func TestWriteRefuses(t *testing.T) {
 		{"reserved name", map[string]File{"..data": file("")}, `starts with ".."`},
 		{"nothing", map[string]File{"": file("")}, "empty"},
 		{"dot", map[string]File{".": file("")}, "names no file"},
-		{"file and folder", map[string]File{"a": file(""), "a/b": file("")}, "also the folder"},
+		{"file and directory", map[string]File{"a": file(""), "a/b": file("")}, "both a file and the parent directory"},
 		{"two spellings", map[string]File{"a/b": file("1"), "a//b": file("2")}, "given twice"},
 		{"long name", map[string]File{strings.Repeat("x", 256): file("")}, "more than 255"},
 	}
@@ -125,7 +125,7 @@ func TestWriteRefuses(t *testing.T) {
 	}
 }
 
-// A link that somebody planted in the folder must not lead a write out of it.
+// A symlink in the directory must not redirect a write outside it.
 func TestWritePlantedLinks(t *testing.T) {
 	outside := t.TempDir()
 	if err := os.WriteFile(filepath.Join(outside, "a"), []byte("mine"), 0o600); err != nil {
@@ -163,8 +163,8 @@ func TestWriteInTheWay(t *testing.T) {
 	}
 }
 
-// What a write leaves that was killed at any step does not stop the next one,
-// and does not stay.
+// The leftovers of a write that was killed at any step do not block the next write, which removes
+// them.
 func TestWriteAfterCrash(t *testing.T) {
 	one, two := map[string]File{"a": file("1"), "b": file("1")}, map[string]File{"a": file("2"), "c": file("2")}
 	tests := []struct {
@@ -203,7 +203,7 @@ func TestWriteAfterCrash(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if len(entries) != 4 { // a, c, ..data and the folder
+			if len(entries) != 4 { // a, c, ..data and the timestamped directory
 				t.Errorf("left over: %v", entries)
 			}
 		})
@@ -234,7 +234,7 @@ func TestWriteOwner(t *testing.T) {
 	}
 }
 
-// Random contents one after the other: what is visible is always exactly the last.
+// After each of a series of random writes, exactly the last content is visible.
 func TestWriteModel(t *testing.T) {
 	seed := testkit.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))

@@ -1,5 +1,5 @@
-// Package atomicfile replaces files so that a reader, or a crash, sees the old
-// content or the new and never a part of either.
+// Package atomicfile replaces files atomically: a reader sees the old content or the new, never a
+// partial write, even after a crash.
 package atomicfile
 
 import (
@@ -10,12 +10,12 @@ import (
 	"path/filepath"
 )
 
-// Write replaces the file at path by data with permissions perm. It writes a
-// temporary file beside it, syncs that and its folder, and renames it.
+// Write replaces the file at path with data and permissions perm. It writes and syncs a temporary
+// file in the same directory, renames it, and syncs the directory.
 func Write(path string, data []byte, perm fs.FileMode) error {
-	const room = 255 - len(".tmp--4294967295") // in a file's name, beside what CreateTemp adds
+	const maxBase = 255 - len(".tmp--4294967295") // NAME_MAX minus what the temporary name adds
 	dir, name := filepath.Dir(path), filepath.Base(path)
-	f, err := os.CreateTemp(dir, ".tmp-"+name[:min(len(name), room)]+"-*")
+	f, err := os.CreateTemp(dir, ".tmp-"+name[:min(len(name), maxBase)]+"-*")
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}

@@ -38,7 +38,7 @@ func TestWriteLongestName(t *testing.T) {
 	}
 }
 
-func TestWriteNoFolder(t *testing.T) {
+func TestWriteMissingDir(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "gone", "state.json")
 	if err := atomicfile.Write(path, nil, 0o600); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("got %v, want not exist", err)

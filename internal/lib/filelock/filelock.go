@@ -1,7 +1,7 @@
-// Package filelock keeps two processes from working on the same thing, by flock(2)
-// on a file or a folder. A lock ends with its process, however that ends.
+// Package filelock provides mutual exclusion between processes, using flock(2) on a file or
+// directory. The kernel releases a lock when its process exits for any reason.
 //
-// Any goroutine may call its functions.
+// All functions are safe for concurrent use.
 package filelock
 
 import (
@@ -13,24 +13,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Held takes a shared lock for a moment. Take tries so often, and so far apart, to get past those.
+// Held briefly takes a shared lock, so Take retries while only shared locks are in its way.
 const (
-	attempts = 200
-	pause    = 10 * time.Millisecond
+	maxAttempts   = 200
+	retryInterval = 10 * time.Millisecond
 )
 
-// ErrHeld is returned when somebody else has the lock.
+// ErrHeld is returned when another process holds the lock.
 var ErrHeld = errors.New("locked by another process")
 
 // A Lock is an open file that is locked.
 type Lock struct{ *os.File }
 
-// Take locks f exclusively, or closes it and fails. It does not wait for another
-// Lock to end: that is ErrHeld.
+// Take locks f exclusively. On failure it closes f. If another Lock is held, Take returns ErrHeld
+// without waiting.
 func Take(f *os.File) (Lock, error) {
 	err := flock(f, unix.LOCK_EX)
-	for i := 1; i < attempts && errors.Is(err, ErrHeld) && !exclusive(f); i++ {
-		<-time.After(pause)
+	for i := 1; i < maxAttempts && errors.Is(err, ErrHeld) && !lockedExclusively(f); i++ {
+		<-time.After(retryInterval)
 		err = flock(f, unix.LOCK_EX)
 	}
 	if err != nil {
@@ -39,8 +39,8 @@ func Take(f *os.File) (Lock, error) {
 	return Lock{f}, nil
 }
 
-// Close unlocks the file and closes it. Closing alone would leave the lock with
-// any child of ours that is between fork and exec.
+// Close unlocks and closes the file. Closing alone would leave the lock held by any child process
+// that is between fork and exec.
 func (l Lock) Close() error { return errors.Join(flock(l.File, unix.LOCK_UN), l.File.Close()) }
 
 // Held reports whether there is a Lock on path. It is false if path cannot be opened.
@@ -50,11 +50,11 @@ func Held(path string) bool {
 		return false
 	}
 	defer f.Close()
-	return exclusive(f)
+	return lockedExclusively(f)
 }
 
-// exclusive reports whether somebody else has f locked exclusively.
-func exclusive(f *os.File) bool {
+// lockedExclusively reports whether f is locked exclusively through another descriptor.
+func lockedExclusively(f *os.File) bool {
 	err := flock(f, unix.LOCK_SH)
 	if err == nil {
 		err = flock(f, unix.LOCK_UN)

@@ -38,7 +38,7 @@ func TestOneAtATime(t *testing.T) {
 		t.Errorf("while it is taken: %v, held %v", err, filelock.Held(dir))
 	}
 	if err := second.Close(); !errors.Is(err, os.ErrClosed) {
-		t.Errorf("the file that was refused is still open: %v", err)
+		t.Errorf("the file that could not be locked is still open: %v", err)
 	}
 	must(t, lock.Close())
 	if filelock.Held(dir) {
@@ -60,15 +60,15 @@ func TestNotLeftWithAChild(t *testing.T) {
 	}
 }
 
-// "holdfast status" at the wrong moment must not keep "holdfast up" from starting.
-func TestOnlookers(t *testing.T) {
-	for name, leaves := range map[string]bool{"one who leaves": true, "one who stays": false} {
+// A concurrent "holdfast status" must not prevent "holdfast up" from starting.
+func TestTakeWaitsForSharedLocks(t *testing.T) {
+	for name, released := range map[string]bool{"released": true, "never released": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				dir := t.TempDir()
-				onlooker, f := open(t, dir), open(t, dir)
-				defer onlooker.Close()
-				must(t, unix.Flock(int(onlooker.Fd()), unix.LOCK_SH))
+				reader, f := open(t, dir), open(t, dir)
+				defer reader.Close()
+				must(t, unix.Flock(int(reader.Fd()), unix.LOCK_SH))
 				taken := make(chan error, 1)
 				go func() {
 					lock, err := filelock.Take(f)
@@ -79,8 +79,8 @@ func TestOnlookers(t *testing.T) {
 				}()
 				synctest.Wait()
 				want := filelock.ErrHeld
-				if leaves {
-					must(t, unix.Flock(int(onlooker.Fd()), unix.LOCK_UN))
+				if released {
+					must(t, unix.Flock(int(reader.Fd()), unix.LOCK_UN))
 					want = nil
 				}
 				if err := <-taken; !errors.Is(err, want) {

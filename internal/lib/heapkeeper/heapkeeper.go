@@ -1,14 +1,12 @@
-// Package heapkeeper keeps the process small once the node runs.
+// Package heapkeeper limits the process's resident memory once the node is running.
 //
-// A start makes a hundred megabytes of garbage, and Go's collector, which lets
-// the heap double before it works, would keep the room for it for ever: an idle
-// node allocates so little that it hardly collects again. A Keeper leaves the
-// start alone, for speed, then makes the collector work sooner, and now and
-// then returns to the kernel what can be returned, if it is worth a
-// collection.
+// Startup allocates about 100 MB of garbage. The Go runtime lets the heap double between
+// collections, and an idle node allocates so little that it rarely collects again, so that memory
+// would stay resident indefinitely. A Keeper leaves startup alone, for speed. It then lowers the GC
+// percentage and periodically returns memory to the kernel when enough can be reclaimed.
 //
-// It reads and sets the runtime of the whole process, so a process has one at
-// most. A user's GOGC is left as it is.
+// A Keeper changes process-wide runtime settings, so a process has at most one. An explicit GOGC is
+// respected. Run starts no goroutines.
 package heapkeeper
 
 import (
@@ -21,41 +19,39 @@ import (
 )
 
 const (
-	// gcPercent lets the heap grow by half between two collections: on an
-	// idle node that is one in some minutes, of 30 ms or so.
+	// gcPercent lets the heap grow by half between collections. An idle node then collects every
+	// few minutes, for about 30 ms.
 	gcPercent = 50
-	// worthwhile is how many bytes must be gained for a collection out of
-	// turn.
-	worthwhile = 6 << 20
-	// settle is when the first look is taken: by then the pods that were
-	// adopted or started with the node run.
-	settle = 5 * time.Second
-	// period is from then on.
-	period = time.Minute
+	// minReclaimBytes is the smallest gain that justifies a forced collection.
+	minReclaimBytes = 6 << 20
+	// settleDelay separates the check at readiness from the second one, by which time the pods that
+	// were adopted or started with the node are running.
+	settleDelay = 5 * time.Second
+	// checkInterval separates all later checks.
+	checkInterval = time.Minute
 )
 
-// A Config says when and how loud. Both fields are required.
+// Config configures a Keeper. Both fields are required.
 type Config struct {
-	// Ready is closed when the start is over.
+	// Ready is closed when startup is complete.
 	Ready <-chan struct{}
-	// Log is told what was returned, at debug level.
+	// Log receives the amount of memory returned, at debug level.
 	Log *slog.Logger
 }
 
-// A Keeper keeps one process small.
+// A Keeper periodically returns the process's unused heap to the kernel.
 type Keeper struct {
-	cfg  Config
-	gain func() int64 // about how many bytes free would return
-	free func()
+	cfg         Config
+	reclaimable func() int64 // estimates the bytes that free would return
+	free        func()
 }
 
-// New returns a Keeper that does nothing yet.
+// New returns a Keeper. Call Run to start it.
 func New(cfg Config) *Keeper {
-	return &Keeper{cfg: cfg, gain: gain, free: debug.FreeOSMemory}
+	return &Keeper{cfg: cfg, reclaimable: reclaimable, free: debug.FreeOSMemory}
 }
 
-// Run keeps the process small from the moment that the node is ready until ctx
-// is done. It returns nil.
+// Run waits until the node is ready, then reclaims memory until ctx is done. It returns nil.
 func (k *Keeper) Run(ctx context.Context) error {
 	select {
 	case <-k.cfg.Ready:
@@ -66,8 +62,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 		before := debug.SetGCPercent(gcPercent)
 		defer debug.SetGCPercent(before)
 	}
-	for wait := settle; ; wait = period {
-		k.look()
+	for wait := settleDelay; ; wait = checkInterval {
+		k.reclaim()
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
@@ -76,28 +72,28 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// look returns memory if enough can be returned.
-func (k *Keeper) look() {
-	before := k.gain()
-	if before < worthwhile {
+// reclaim forces a collection if that would return at least minReclaimBytes.
+func (k *Keeper) reclaim() {
+	before := k.reclaimable()
+	if before < minReclaimBytes {
 		return
 	}
 	k.free()
-	k.cfg.Log.Debug("Memory is returned to the kernel", "freed", before-k.gain())
+	k.cfg.Log.Debug("returned memory to the kernel", "freed", before-k.reclaimable())
 }
 
-// measured are the metrics that gain reads.
-var measured = [...]string{
-	"/memory/classes/heap/free:bytes",    // could be returned at once
-	"/memory/classes/heap/objects:bytes", // in use
-	"/gc/heap/live:bytes",                // was in use after the last collection
+// heapMetrics are the runtime metrics that reclaimable reads.
+var heapMetrics = [...]string{
+	"/memory/classes/heap/free:bytes",    // can be returned without a collection
+	"/memory/classes/heap/objects:bytes", // allocated, including garbage
+	"/gc/heap/live:bytes",                // live at the last collection
 }
 
-// gain is about how many bytes a collection would return: what is free, and
-// what came since the last collection, which is mostly garbage.
-func gain() int64 {
-	var samples [len(measured)]metrics.Sample
-	for i, name := range measured {
+// reclaimable estimates the bytes that a collection would return: the free heap plus the
+// allocations since the last collection, which are mostly garbage.
+func reclaimable() int64 {
+	var samples [len(heapMetrics)]metrics.Sample
+	for i, name := range heapMetrics {
 		samples[i].Name = name
 	}
 	metrics.Read(samples[:])

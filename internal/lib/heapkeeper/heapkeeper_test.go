@@ -20,33 +20,33 @@ func newKeeper(ready <-chan struct{}) *Keeper {
 	return New(Config{Ready: ready, Log: slog.New(slog.DiscardHandler)})
 }
 
-// The runtime knows every metric by the name that we use.
+// Every name in heapMetrics is a uint64 metric of the runtime.
 func TestMetricsExist(t *testing.T) {
 	known := map[string]bool{}
 	for _, d := range metrics.All() {
 		known[d.Name] = d.Kind == metrics.KindUint64
 	}
-	for _, name := range measured {
+	for _, name := range heapMetrics {
 		if !known[name] {
-			t.Errorf("the runtime has no number %s", name)
+			t.Errorf("the runtime has no uint64 metric %s", name)
 		}
 	}
 }
 
-func TestGarbageIsGain(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // else the allocation itself may collect
+func TestGarbageIsReclaimable(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // otherwise the allocation itself may trigger a collection
 	k := newKeeper(nil)
 	debug.FreeOSMemory()
-	before := k.gain()
+	before := k.reclaimable()
 	const size = 32 << 20
 	garbage := make([]byte, size)
-	if got := k.gain() - before; got < size/2 {
+	if got := k.reclaimable() - before; got < size/2 {
 		t.Errorf("after %d bytes were allocated a collection would gain %d, want about as many", size, got)
 	}
 	runtime.KeepAlive(garbage)
-	k.look() // garbage is not used any more
-	if got := k.gain(); got >= worthwhile {
-		t.Errorf("after a look a collection would still gain %d bytes, want less than %d", got, worthwhile)
+	k.reclaim() // garbage is unreachable from here on
+	if got := k.reclaimable(); got >= minReclaimBytes {
+		t.Errorf("after reclaim a collection would still gain %d bytes, want less than %d", got, minReclaimBytes)
 	}
 }
 
@@ -57,8 +57,8 @@ func TestRun(t *testing.T) {
 		ready := make(chan struct{})
 		k := newKeeper(ready)
 		var garbage, freed atomic.Int64
-		garbage.Store(worthwhile)
-		k.gain = garbage.Load
+		garbage.Store(minReclaimBytes)
+		k.reclaimable = garbage.Load
 		k.free = func() { freed.Add(1) }
 		done := make(chan error, 1)
 		go func() { done <- k.Run(ctx) }()
@@ -73,13 +73,13 @@ func TestRun(t *testing.T) {
 		if n := freed.Load(); n != 1 || percent() != gcPercent {
 			t.Errorf("when the node was ready: %d collections, GC percent %d; want 1 and %d", n, percent(), gcPercent)
 		}
-		time.Sleep(settle + 10*period)
+		time.Sleep(settleDelay + 10*checkInterval)
 		synctest.Wait()
 		if n := freed.Load(); n != 12 {
 			t.Errorf("after ten minutes with garbage: %d collections, want 12", n)
 		}
-		garbage.Store(worthwhile - 1)
-		time.Sleep(10 * period)
+		garbage.Store(minReclaimBytes - 1)
+		time.Sleep(10 * checkInterval)
 		synctest.Wait()
 		if n := freed.Load(); n != 12 {
 			t.Errorf("after ten more minutes with little garbage: %d collections, want the 12 from before", n)
@@ -89,12 +89,12 @@ func TestRun(t *testing.T) {
 			t.Error(err)
 		}
 		if percent() == gcPercent {
-			t.Error("the GC percent was not put back")
+			t.Error("the GC percent was not restored")
 		}
 	})
 }
 
-// A user's own GOGC stays.
+// An explicit GOGC is left unchanged.
 func TestUsersGOGC(t *testing.T) {
 	t.Setenv("GOGC", "200")
 	defer debug.SetGCPercent(debug.SetGCPercent(200))

@@ -1,5 +1,4 @@
-// Package logging makes the program's one logger and sends what libraries log
-// through klog out by the same door.
+// Package logging creates the process's logger and routes klog output from libraries through it.
 package logging
 
 import (
@@ -11,34 +10,33 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// New returns a logger that writes text lines of at least level to w, and
-// routes klog to it. Libraries that log through klog are chatty and speak to
-// their authors: their information goes out at debug level. What they say at
-// klog's level 5 and above goes nowhere: from level 8 on they write out requests
-// with all that is in them, Secrets and tokens included.
+// New returns a logger that writes text records at or above level to w, and routes klog to it.
+// Libraries are verbose and write for their own developers, so their informational records are
+// demoted to debug level. Records at klog verbosity 5 and above are dropped: from verbosity 8,
+// libraries log whole requests, including Secrets and tokens.
 //
-// A library may end the process (klog.Fatal): the API server does when one of
-// its start hooks fails. That is logged as an error, with what it said last.
+// A library may exit the process with klog.Fatal, as the API server does when a post-start hook
+// fails. That is logged as an error together with the library's last message.
 func New(w io.Writer, level slog.Leveler) *slog.Logger {
-	return of(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level}))
+	return newLogger(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level}))
 }
 
-// NewJSON is New with one JSON object a line.
+// NewJSON is like New but writes one JSON object per line.
 func NewJSON(w io.Writer, level slog.Leveler) *slog.Logger {
-	return of(slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level}))
+	return newLogger(slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level}))
 }
 
-// of returns the logger of a handler, and routes klog to it.
-func of(handler slog.Handler) *slog.Logger {
+// newLogger returns a logger for handler and routes klog to it.
+func newLogger(handler slog.Handler) *slog.Logger {
 	log := slog.New(handler)
-	said := new(atomic.Pointer[string])
-	klog.SetSlogLogger(slog.New(demoted{handler, said}).With("from", "library"))
+	lastMessage := new(atomic.Pointer[string])
+	klog.SetSlogLogger(slog.New(demotingHandler{handler, lastMessage}).With("from", "library"))
 	klog.OsExit = func(code int) {
 		last := "nothing"
-		if text := said.Load(); text != nil {
+		if text := lastMessage.Load(); text != nil {
 			last = *text
 		}
-		log.Error("a library ends the process", "exitCode", code, "said", last)
+		log.Error("fatal error in a library; exiting", "exitCode", code, "said", last)
 		exit(code)
 	}
 	return log
@@ -46,32 +44,32 @@ func of(handler slog.Handler) *slog.Logger {
 
 var exit = klog.OsExit
 
-// demoted lowers every record below warning to debug level. klog's last words
-// before it ends the process are among them, at no level of their own.
-type demoted struct {
+// demotingHandler lowers every record below warning to debug level. That includes the message of
+// klog.Fatal, which has no level of its own.
+type demotingHandler struct {
 	slog.Handler
-	said *atomic.Pointer[string] // the last record, whether or not it is shown
+	lastMessage *atomic.Pointer[string] // recorded even if the level hides it
 }
 
-// Enabled lets information through to Handle, which may have to remember it.
-func (d demoted) Enabled(ctx context.Context, level slog.Level) bool {
+// Enabled always accepts informational records, so that Handle can record the last message.
+func (d demotingHandler) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelInfo || level >= slog.LevelDebug && d.Handler.Enabled(ctx, level)
 }
 
-func (d demoted) Handle(ctx context.Context, r slog.Record) error {
-	d.said.Store(&r.Message)
+func (d demotingHandler) Handle(ctx context.Context, r slog.Record) error {
+	d.lastMessage.Store(&r.Message)
 	if r.Level = demote(r.Level); !d.Handler.Enabled(ctx, r.Level) {
 		return nil
 	}
 	return d.Handler.Handle(ctx, r)
 }
 
-func (d demoted) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return demoted{d.Handler.WithAttrs(attrs), d.said}
+func (d demotingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return demotingHandler{d.Handler.WithAttrs(attrs), d.lastMessage}
 }
 
-func (d demoted) WithGroup(name string) slog.Handler {
-	return demoted{d.Handler.WithGroup(name), d.said}
+func (d demotingHandler) WithGroup(name string) slog.Handler {
+	return demotingHandler{d.Handler.WithGroup(name), d.lastMessage}
 }
 
 func demote(level slog.Level) slog.Level {

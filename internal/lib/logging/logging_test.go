@@ -24,16 +24,16 @@ func TestBodiesAreNeverLogged(t *testing.T) {
 	}
 }
 
-func TestKlogComesOutByTheSameDoor(t *testing.T) {
+func TestKlogIsRouted(t *testing.T) {
 	var out strings.Builder
 	log := logging.New(&out, slog.LevelInfo)
-	log.Info("ours")
+	log.Info("holdfast")
 	klog.InfoS("chatter")
-	klog.ErrorS(nil, "trouble", "pod", "default/web")
+	klog.ErrorS(nil, "failure", "pod", "default/web")
 	klog.Flush()
 
 	got := out.String()
-	for _, want := range []string{"msg=ours", "msg=trouble", "pod=default/web", "from=library"} {
+	for _, want := range []string{"msg=holdfast", "msg=failure", "pod=default/web", "from=library"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in:\n%s", want, got)
 		}
@@ -43,34 +43,34 @@ func TestKlogComesOutByTheSameDoor(t *testing.T) {
 	}
 }
 
-// TestLastWords ends a process as a library does, in a process of its own.
-func TestLastWords(t *testing.T) {
-	if os.Getenv("LAST_WORDS") != "" {
+// The test calls klog.Fatal in a child process.
+func TestKlogFatal(t *testing.T) {
+	if os.Getenv("LOGGING_TEST_FATAL") != "" {
 		logging.New(os.Stdout, slog.LevelInfo)
 		klog.Fatalf("PostStartHook %q failed", "x")
 	}
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestLastWords$")
-	cmd.Env = append(os.Environ(), "LAST_WORDS=1")
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestKlogFatal$")
+	cmd.Env = append(os.Environ(), "LOGGING_TEST_FATAL=1")
 	out, err := cmd.Output()
 	if code := cmd.ProcessState.ExitCode(); code != 255 {
 		t.Errorf("exit code %d (%v), want klog's 255", code, err)
 	}
-	if want := `level=ERROR msg="a library ends the process" exitCode=255 said="PostStartHook \"x\" failed"`; !strings.Contains(string(out), want) {
+	if want := `level=ERROR msg="fatal error in a library; exiting" exitCode=255 said="PostStartHook \"x\" failed"`; !strings.Contains(string(out), want) {
 		t.Errorf("no %s in:\n%s", want, out)
 	}
 }
 
 func TestJSON(t *testing.T) {
 	var out strings.Builder
-	logging.NewJSON(&out, slog.LevelInfo).Info("ours", "pod", "default/web")
-	klog.ErrorS(nil, "trouble")
+	logging.NewJSON(&out, slog.LevelInfo).Info("holdfast", "pod", "default/web")
+	klog.ErrorS(nil, "failure")
 	klog.Flush()
 	for line := range strings.Lines(out.String()) {
 		if !json.Valid([]byte(line)) {
 			t.Errorf("not JSON: %s", line)
 		}
 	}
-	for _, want := range []string{`"msg":"ours","pod":"default/web"`, `"msg":"trouble"`} {
+	for _, want := range []string{`"msg":"holdfast","pod":"default/web"`, `"msg":"failure"`} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("no %s in:\n%s", want, out.String())
 		}

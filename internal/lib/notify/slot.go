@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// Slots is into how many parts Slot divides a period.
+// Slots is the number of slots into which Slot divides a period.
 const Slots = 12
 
-// Slot returns the first time after t at which it is key's turn, which comes once a period.
-// Turns go by the wall clock, so a restart does not move them, and keys are spread over a
-// dozen of them: no more, because to wake an idle process costs more than most chores.
+// Slot returns the first time after t at which key's slot begins, which happens once per period.
+// Slots follow the wall clock, so a restart does not shift them. There are only a dozen because
+// waking an idle process costs more than most periodic tasks.
 func Slot(key string, t time.Time, period time.Duration) time.Time {
 	hash := fnv.New32a()
 	_, _ = hash.Write([]byte(key)) // never fails
@@ -18,8 +18,8 @@ func Slot(key string, t time.Time, period time.Duration) time.Time {
 	return Align(t.Add(time.Nanosecond), period, phase)
 }
 
-// Align returns the first time from t on that is phase past a multiple of unit, by the wall
-// clock. It keeps t's monotonic reading.
+// Align returns the first time at or after t that is phase past a wall-clock multiple of unit. It
+// preserves t's monotonic reading.
 func Align(t time.Time, unit, phase time.Duration) time.Time {
 	return t.Add(((phase-time.Duration(t.UnixNano()))%unit + unit) % unit)
 }

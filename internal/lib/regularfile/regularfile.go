@@ -1,5 +1,5 @@
-// Package regularfile opens files that somebody else may have put in place: a
-// pipe whose other end nobody opens, or a device, must not hold up the reader.
+// Package regularfile opens files at paths that other processes control. A FIFO without a writer,
+// or a device, must not block the reader.
 package regularfile
 
 import (
@@ -11,10 +11,10 @@ import (
 	"syscall"
 )
 
-// Open opens a regular file for reading, without waiting, and returns what it
-// is. It looks at what it opened, as something else may have taken the file's
-// place a moment ago; anything but a regular file is an error that names the
-// path. flags are more of package syscall's, such as O_NOFOLLOW.
+// Open opens a regular file for reading without blocking, and returns its FileInfo. It checks the
+// open descriptor rather than the path, since the file may be replaced concurrently. Anything but a
+// regular file is an error that names the path. flags adds open(2) flags, such as
+// syscall.O_NOFOLLOW.
 func Open(path string, flags int) (*os.File, fs.FileInfo, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOCTTY|flags, 0)
 	if err != nil {
@@ -31,8 +31,8 @@ func Open(path string, flags int) (*os.File, fs.FileInfo, error) {
 	return f, info, nil
 }
 
-// ReadAll reads a regular file of at most limit bytes, as Open opens it. A longer
-// one is an error that names the path.
+// ReadAll opens a regular file as Open does and reads it. A file longer than limit bytes is an
+// error that names the path.
 func ReadAll(path string, limit int64) (data []byte, info fs.FileInfo, err error) {
 	f, info, err := Open(path, 0)
 	if err != nil {

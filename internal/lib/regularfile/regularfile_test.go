@@ -19,13 +19,13 @@ func TestOpen(t *testing.T) {
 	tests := []struct {
 		name, path string
 		flags      int
-		err        string // part of it; "": it opens
+		err        string // substring of the error; "" means success
 	}{
 		{"a file", file, 0, ""},
 		{"a link", link, 0, ""},
 		{"a link that is not followed", link, syscall.O_NOFOLLOW, "symbolic links"},
-		{"a pipe that nobody writes to", pipe, 0, pipe + " is not a regular file"},
-		{"a folder", dir, 0, dir + " is not a regular file"},
+		{"a pipe without a writer", pipe, 0, pipe + " is not a regular file"},
+		{"a directory", dir, 0, dir + " is not a regular file"},
 		{"nothing", filepath.Join(dir, "none"), 0, "no such file"},
 	}
 	for _, tt := range tests {

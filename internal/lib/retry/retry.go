@@ -1,4 +1,4 @@
-// Package retry is how long to wait before something that failed is tried again.
+// Package retry provides exponential backoff and a cancellable sleep.
 package retry
 
 import (
@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// Pause returns the pause after so many failures in a row, from 1: first, and
-// twice as long each time, up to longest.
-func Pause(failures int, first, longest time.Duration) time.Duration {
-	pause := first
-	for range failures - 1 {
-		if pause >= longest/2 {
-			return longest
+// Backoff returns the delay after the given failed attempt, counted from 1. The delay starts at
+// base and doubles with each attempt, up to limit.
+func Backoff(attempt int, base, limit time.Duration) time.Duration {
+	delay := base
+	for range attempt - 1 {
+		if delay >= limit/2 {
+			return limit
 		}
-		pause *= 2
+		delay *= 2
 	}
-	return min(pause, longest)
+	return min(delay, limit)
 }
 
 // Sleep waits for d, and reports false if ctx is done first.

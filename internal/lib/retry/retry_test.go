@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-func TestPause(t *testing.T) {
+func TestBackoff(t *testing.T) {
 	for _, test := range []struct {
-		failures       int
-		first, longest time.Duration
-		want           time.Duration
+		attempt     int
+		base, limit time.Duration
+		want        time.Duration
 	}{
 		{1, time.Second, time.Minute, time.Second},
 		{2, time.Second, time.Minute, 2 * time.Second},
@@ -22,8 +22,8 @@ func TestPause(t *testing.T) {
 		{math.MaxInt, time.Millisecond, math.MaxInt64, math.MaxInt64},
 		{math.MaxInt, time.Millisecond, 10 * time.Second, 10 * time.Second},
 	} {
-		if got := Pause(test.failures, test.first, test.longest); got != test.want {
-			t.Errorf("after %d failures from %v to %v: got %v, want %v", test.failures, test.first, test.longest, got, test.want)
+		if got := Backoff(test.attempt, test.base, test.limit); got != test.want {
+			t.Errorf("after %d failures from %v to %v: got %v, want %v", test.attempt, test.base, test.limit, got, test.want)
 		}
 	}
 }
@@ -38,7 +38,7 @@ func TestSleep(t *testing.T) {
 		defer cancel()
 		began = time.Now()
 		if Sleep(ctx, time.Hour) || time.Since(began) != time.Second {
-			t.Errorf("slept for %v, want that it ends with ctx", time.Since(began))
+			t.Errorf("slept for %v, want it to return when ctx is done", time.Since(began))
 		}
 	})
 }

@@ -1,8 +1,9 @@
-// Package rungroup starts a program's long-lived parts in order and stops them
-// in reverse order.
+// Package rungroup starts a process's long-lived components in order and stops them in reverse
+// order.
 //
-// A part may say when it is ready; the next part starts only then. A Group is
-// built by one goroutine and Run once.
+// A component may signal readiness, in which case the next one starts only after that. A Group is
+// built by one goroutine and run once. Run starts one goroutine per component and waits for all of
+// them.
 package rungroup
 
 import (
@@ -12,69 +13,68 @@ import (
 	"slices"
 )
 
-// A Group is a list of named parts. The zero value is an empty group.
+// A Group is a list of named components. The zero value is an empty group.
 type Group struct {
-	parts []part
+	components []component
 }
 
-type part struct {
+type component struct {
 	name  string
 	run   func(context.Context) error
-	ready <-chan struct{} // nil: ready at once
+	ready <-chan struct{} // nil means ready immediately
 }
 
-// Add appends a part. run must block until ctx is done and everything it
-// started has ended.
+// Add appends a component. run must block until ctx is done and everything it started has stopped.
 func (g *Group) Add(name string, run func(context.Context) error) {
-	g.parts = append(g.parts, part{name: name, run: run})
+	g.components = append(g.components, component{name: name, run: run})
 }
 
-// AddReady appends a part that the parts after it need: they start only once
-// ready is closed.
+// AddReady appends a component that later components depend on: they start only once ready is
+// closed.
 func (g *Group) AddReady(name string, run func(context.Context) error, ready <-chan struct{}) {
-	g.parts = append(g.parts, part{name, run, ready})
+	g.components = append(g.components, component{name, run, ready})
 }
 
-// running is a part that was started.
+// running is a component that has been started.
 type running struct {
-	part
+	component
 	cancel context.CancelFunc
 	done   chan struct{}
 	err    error
 }
 
-// Run starts every part and waits. When ctx is done or a part returns, the
-// parts are stopped one by one, last added first, and Run returns what went
-// wrong. A part that returns early is an error even if it returns nil.
+// Run starts every component and waits. When ctx is done or a component returns, Run stops the
+// components one by one in reverse order and returns their errors. A component that returns early
+// is an error even if it returns nil.
 func (g *Group) Run(ctx context.Context) error {
-	base := context.WithoutCancel(ctx) // parts outlive ctx: each is stopped in its turn
-	ended := make(chan *running, len(g.parts))
+	base := context.WithoutCancel(ctx) // components outlive ctx so that they can be stopped in order
+	exited := make(chan *running, len(g.components))
 	var all []*running
 	early := func() *running {
-		for _, p := range g.parts {
-			pctx, cancel := context.WithCancel(base)
-			r := &running{part: p, cancel: cancel, done: make(chan struct{})}
+		for _, c := range g.components {
+			runCtx, cancel := context.WithCancel(base)
+			r := &running{component: c, cancel: cancel, done: make(chan struct{})}
 			all = append(all, r)
 			go func() {
-				r.err = r.run(pctx)
+				r.err = r.run(runCtx)
 				close(r.done)
-				ended <- r
+				exited <- r
 			}()
-			if p.ready == nil {
+			if c.ready == nil {
 				continue
 			}
 			select {
-			case <-p.ready:
+			case <-c.ready:
 			case <-ctx.Done():
 				return nil
-			case e := <-ended:
+			case e := <-exited:
 				return e
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case e := <-ended:
+		case e := <-exited:
 			return e
 		}
 	}()

@@ -28,7 +28,7 @@ func (tr *trace) add(s string) {
 	tr.lines = append(tr.lines, s)
 }
 
-func (tr *trace) part(name string) func(context.Context) error {
+func (tr *trace) component(name string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		tr.add("start " + name)
 		<-ctx.Done()
@@ -42,8 +42,8 @@ func TestStopsInReverseOrder(t *testing.T) {
 		var tr trace
 		var g rungroup.Group
 		ready := make(chan struct{})
-		g.AddReady("store", tr.part("store"), ready)
-		g.Add("server", tr.part("server"))
+		g.AddReady("store", tr.component("store"), ready)
+		g.Add("server", tr.component("server"))
 
 		ctx, cancel := context.WithCancel(t.Context())
 		result := make(chan error)
@@ -65,7 +65,7 @@ func TestStopsInReverseOrder(t *testing.T) {
 	})
 }
 
-func TestEarlyEndStopsTheRest(t *testing.T) {
+func TestEarlyExitStopsTheRest(t *testing.T) {
 	broken := errors.New("disk full")
 	for name, test := range map[string]struct {
 		err  error
@@ -78,7 +78,7 @@ func TestEarlyEndStopsTheRest(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var tr trace
 				var g rungroup.Group
-				g.Add("server", tr.part("server"))
+				g.Add("server", tr.component("server"))
 				g.Add("store", func(context.Context) error {
 					time.Sleep(time.Second)
 					return test.err
@@ -95,7 +95,7 @@ func TestEarlyEndStopsTheRest(t *testing.T) {
 	}
 }
 
-func TestEndBeforeReady(t *testing.T) {
+func TestExitBeforeReady(t *testing.T) {
 	var g rungroup.Group
 	g.AddReady("store", func(context.Context) error { return errors.New("locked") }, make(chan struct{}))
 	g.Add("server", func(context.Context) error { t.Error("server started without its store"); return nil })

@@ -36,13 +36,13 @@ type Loop struct {
 // Run makes a pass once the informers are filled, one after each change, and
 // returns ctx's error when ctx is done. Changes during a pass lead to one more.
 func (l Loop) Run(ctx context.Context) error {
-	bell := notify.NewBell()
+	bell := notify.NewSignal()
 	changed := cache.ResourceEventHandlerFuncs{
-		AddFunc:    func(any) { bell.Ring() },
-		DeleteFunc: func(any) { bell.Ring() },
+		AddFunc:    func(any) { bell.Notify() },
+		DeleteFunc: func(any) { bell.Notify() },
 		UpdateFunc: func(before, after any) {
 			if l.Matters == nil || l.Matters(before, after) {
-				bell.Ring()
+				bell.Notify()
 			}
 		},
 	}
@@ -65,7 +65,7 @@ func (l Loop) Run(ctx context.Context) error {
 		} else if ctx.Err() == nil {
 			failures++
 			l.Log.Warn("a pass failed; trying again", "err", fmt.Errorf("%s: %w", l.What, err))
-			again = time.After(retry.Pause(failures, firstRetry, maxRetry))
+			again = time.After(retry.Backoff(failures, firstRetry, maxRetry))
 		}
 		select {
 		case <-bell:

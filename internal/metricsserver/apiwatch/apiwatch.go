@@ -129,7 +129,7 @@ func (w *Watcher[T, P]) Run(ctx context.Context) error {
 		if time.Since(began) > longestPause {
 			tries = 1
 		}
-		if !retry.Sleep(ctx, retry.Pause(tries, firstPause, longestPause)) {
+		if !retry.Sleep(ctx, retry.Backoff(tries, firstPause, longestPause)) {
 			return nil
 		}
 	}

@@ -68,7 +68,7 @@ func (s schedule) turn(node string, t time.Time) time.Time {
 func (s schedule) afterFailure(node string, now time.Time, failures int, ready bool) time.Time {
 	switch {
 	case !ready:
-		return s.regular(node, now.Add(retry.Pause(failures, s.period, maxBackoffPeriods*s.period)-s.period))
+		return s.regular(node, now.Add(retry.Backoff(failures, s.period, maxBackoffPeriods*s.period)-s.period))
 	case failures == 1:
 		return s.soon(now.Add(s.period / 10))
 	default:

@@ -65,7 +65,7 @@ type Config struct {
 type Scraper struct {
 	cfg      Config
 	metrics  *metrics
-	bell     notify.Bell
+	bell     notify.Signal
 	lastPass atomic.Pointer[time.Time]
 	// Warnings that concern the configuration, and so every node alike.
 	insecureWarning, diskWarning throttle
@@ -98,7 +98,7 @@ func New(cfg Config) *Scraper {
 	return &Scraper{
 		cfg:     cfg,
 		metrics: newMetrics(&cfg),
-		bell:    notify.NewBell(),
+		bell:    notify.NewSignal(),
 		nodes:   map[string]*node{},
 		startup: startup{period: cfg.Resolution},
 	}
@@ -179,7 +179,7 @@ func (s *Scraper) dueByLocked(n *node, due time.Time) {
 		heap.Push(&s.waiting, n)
 	}
 	if s.waiting[0] == n {
-		s.bell.Ring()
+		s.bell.Notify()
 	}
 }
 

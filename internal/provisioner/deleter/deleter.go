@@ -132,7 +132,7 @@ func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress f
 		if time.Now().After(next) {
 			d.cfg.Events.Normal(task.PV, task.Record.Path, lifecycle.ReasonCleaning, p.String())
 			events++
-			next = time.Now().Add(retry.Pause(events, firstProgress, longestProgress))
+			next = time.Now().Add(retry.Backoff(events, firstProgress, longestProgress))
 		}
 	}
 	d.cfg.Metrics.Running.Inc()

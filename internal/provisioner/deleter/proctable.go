@@ -42,7 +42,7 @@ type TableConfig struct {
 //	  └─ pause ─ failed
 type Table struct {
 	cfg  TableConfig
-	bell notify.Bell
+	bell notify.Signal
 
 	mu      sync.Mutex // guards the fields below, and those of the rows
 	rows    map[string]*row
@@ -61,7 +61,7 @@ type row struct {
 
 // NewTable returns an empty table.
 func NewTable(cfg TableConfig) *Table {
-	return &Table{cfg: cfg, bell: notify.NewBell(), rows: map[string]*row{}}
+	return &Table{cfg: cfg, bell: notify.NewSignal(), rows: map[string]*row{}}
 }
 
 // Ensure returns how far a task has got. It queues the task if it is new, or if
@@ -80,7 +80,7 @@ func (t *Table) Ensure(task lifecycle.Task) lifecycle.Cleaning {
 		t.queue = append(t.queue, r)
 	}
 	r.task = task
-	t.bell.Ring()
+	t.bell.Notify()
 	return r.state
 }
 
@@ -142,7 +142,7 @@ func (t *Table) attempt(ctx context.Context, r *row, task lifecycle.Task) {
 	defer t.mu.Unlock()
 	if result.Err != nil {
 		r.failures++
-		result.RetryAt = time.Now().Add(retry.Pause(r.failures, firstPause, longestPause))
+		result.RetryAt = time.Now().Add(retry.Backoff(r.failures, firstPause, longestPause))
 	}
 	r.cancel()
 	r.state, r.cancel = result, nil
@@ -151,6 +151,6 @@ func (t *Table) attempt(ctx context.Context, r *row, task lifecycle.Task) {
 	}
 	close(r.done)
 	t.running--
-	t.bell.Ring()
+	t.bell.Notify()
 	t.cfg.Changed(r.task.Record.Path)
 }

@@ -247,7 +247,7 @@ func (p *Provisioner) discard(ctx context.Context, v *volume) error {
 	}
 	p.cfg.Log.Info("deleting a directory volume", "volume", v.name, "object", v.dir.Claim)
 	v.trashed = true
-	p.changed.Ring()
+	p.changed.Notify()
 	return nil
 }
 

@@ -49,7 +49,7 @@ const parallelPurges = 4
 
 // A purger empties the trash in the background. Any goroutine may use it.
 type purger struct {
-	tried   notify.Bell   // rung after each try
+	tried   notify.Signal // rung after each try
 	slots   chan struct{} // holds a token for each try under way
 	running sync.WaitGroup
 
@@ -67,7 +67,7 @@ func (p *purger) ensure(ctx context.Context, pool dirpool.Pool, name string) err
 		p.last[name] = nil
 		p.running.Go(func() {
 			for failures := 1; !p.try(ctx, pool, name); failures++ {
-				if !retry.Sleep(ctx, retry.Pause(failures, firstRetry, period)) {
+				if !retry.Sleep(ctx, retry.Backoff(failures, firstRetry, period)) {
 					return
 				}
 			}
@@ -98,6 +98,6 @@ func (p *purger) try(ctx context.Context, pool dirpool.Pool, name string) (done 
 	if p.last[name] = err; err == nil {
 		delete(p.last, name)
 	}
-	p.tried.Ring()
+	p.tried.Notify()
 	return err == nil
 }

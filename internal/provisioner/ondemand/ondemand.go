@@ -61,7 +61,7 @@ type Config struct {
 type Provisioner struct {
 	cfg         Config
 	pvs, claims cache.SharedIndexInformer
-	changed     notify.Bell
+	changed     notify.Signal
 	wipes       chan wipe
 	purges      purger
 	metrics     metrics
@@ -86,7 +86,7 @@ type wipe struct {
 
 // New returns a Provisioner without classes.
 func New(cfg Config) (*Provisioner, error) {
-	changed := notify.NewBell()
+	changed := notify.NewSignal()
 	p := &Provisioner{
 		cfg: cfg, changed: changed, wipes: make(chan wipe), metrics: newMetrics(cfg.Registerer),
 		purges:  purger{tried: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
@@ -105,7 +105,7 @@ func (p *Provisioner) SetClasses(classes map[string]dirpool.Class) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.classes = maps.Clone(classes)
-	p.changed.Ring()
+	p.changed.Notify()
 }
 
 func (p *Provisioner) currentClasses() map[string]dirpool.Class {
@@ -173,7 +173,7 @@ func (p *Provisioner) Run(ctx context.Context) error {
 			failures = 0
 		} else {
 			failures++
-			pause = retry.Pause(failures, firstRetry, period)
+			pause = retry.Backoff(failures, firstRetry, period)
 		}
 		select {
 		case <-p.changed:

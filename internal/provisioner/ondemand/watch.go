@@ -28,9 +28,9 @@ func (p *Provisioner) selector() string { return nodeLabel + "=" + digest(p.cfg.
 // makeInformers makes the informers and has them ring for what concerns this node.
 func (p *Provisioner) makeInformers() error {
 	ring := cache.ResourceEventHandlerFuncs{
-		AddFunc:    func(any) { p.changed.Ring() },
-		UpdateFunc: func(_, _ any) { p.changed.Ring() },
-		DeleteFunc: func(any) { p.changed.Ring() },
+		AddFunc:    func(any) { p.changed.Notify() },
+		UpdateFunc: func(_, _ any) { p.changed.Notify() },
+		DeleteFunc: func(any) { p.changed.Notify() },
 	}
 	p.pvs = coreinformers.NewFilteredPersistentVolumeInformer(p.cfg.Client, 0, nil, func(o *metav1.ListOptions) { o.LabelSelector = p.selector() })
 	p.claims = coreinformers.NewPersistentVolumeClaimInformer(p.cfg.Client, metav1.NamespaceAll, 0, nil)

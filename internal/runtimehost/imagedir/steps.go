@@ -39,7 +39,7 @@ func (d *Dir) load(ctx context.Context, file string) {
 		s.failures, s.again, err = 1, time.Now().Add(patience), nil
 	case errors.Is(err, errRuntime):
 		s.failures++
-		s.again = time.Now().Add(retry.Pause(s.failures, firstRetry, maxRetry))
+		s.again = time.Now().Add(retry.Backoff(s.failures, firstRetry, maxRetry))
 	default:
 		s.failures, s.again = s.failures+1, time.Time{}
 	}

@@ -55,7 +55,7 @@ func (in *Installer) Run(ctx context.Context) error {
 	close(in.tried)
 	for failures := 1; err != nil && ctx.Err() == nil; failures++ {
 		in.cfg.Log.Warn("storage classes are not installed; trying again", "err", err)
-		if retry.Sleep(ctx, retry.Pause(failures, time.Second, time.Minute)) {
+		if retry.Sleep(ctx, retry.Backoff(failures, time.Second, time.Minute)) {
 			err = in.install(ctx)
 		}
 	}

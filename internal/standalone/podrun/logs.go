@@ -49,7 +49,7 @@ func newLogs(folder string, pod *v1.Pod, out io.Writer) *logs {
 			prefix = "[" + name + "] "
 		}
 		l.followers = append(l.followers, &follower{
-			folder: filepath.Join(l.folder, name), name: name, last: -1, bell: notify.NewBell(), lines: &lines{out: l.out, prefix: prefix},
+			folder: filepath.Join(l.folder, name), name: name, last: -1, bell: notify.NewSignal(), lines: &lines{out: l.out, prefix: prefix},
 		})
 	}
 	return l
@@ -96,7 +96,7 @@ func (l *logs) finish() {
 type follower struct {
 	folder, name string
 	lines        *lines
-	bell         notify.Bell
+	bell         notify.Signal
 	last         int // run that was written; run's own
 
 	mu struct {
@@ -110,14 +110,14 @@ func (f *follower) see(status v1.ContainerStatus) {
 	f.mu.Lock()
 	f.mu.status = status
 	f.mu.Unlock()
-	f.bell.Ring()
+	f.bell.Notify()
 }
 
 func (f *follower) finish() {
 	f.mu.Lock()
 	f.mu.final = true
 	f.mu.Unlock()
-	f.bell.Ring()
+	f.bell.Notify()
 }
 
 func (f *follower) run(ctx context.Context) error {

@@ -149,6 +149,6 @@ func (n *Node) Await(what string, ok func() bool) {
 			}
 			n.t.Fatalf("waited %v for this: %s", patience, what)
 		}
-		retry.Sleep(n.t.Context(), retry.Pause(tries, 5*time.Millisecond, 100*time.Millisecond))
+		retry.Sleep(n.t.Context(), retry.Backoff(tries, 5*time.Millisecond, 100*time.Millisecond))
 	}
 }

@@ -17,7 +17,7 @@ import (
 func (a *Analyzer) Refresh(ctx context.Context, age time.Duration, pods ...*v1.Pod) {
 	waiting, ended := a.want(age, pods)
 	for len(waiting) > 0 {
-		a.bell.Ring()
+		a.bell.Notify()
 		select {
 		case <-ctx.Done():
 			return

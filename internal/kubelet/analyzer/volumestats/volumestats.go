@@ -86,7 +86,7 @@ func (c Config) withDefaults() Config {
 type Analyzer struct {
 	cfg  Config
 	off  bool // nothing is measured that nobody asks for
-	bell notify.Bell
+	bell notify.Signal
 	done chan result
 	took *prometheus.HistogramVec
 
@@ -148,7 +148,7 @@ func New(cfg Config) *Analyzer {
 		cfg.Period, cfg.File = 0, ""
 	}
 	a := &Analyzer{
-		cfg: cfg.withDefaults(), off: off, bell: notify.NewBell(), tries: map[string]*try{},
+		cfg: cfg.withDefaults(), off: off, bell: notify.NewSignal(), tries: map[string]*try{},
 		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "kubelet_volume_metric_collection_duration_seconds",
 			Help:    "How long it took to measure a volume, by the method",
@@ -166,7 +166,7 @@ func New(cfg Config) *Analyzer {
 }
 
 // Poke has the pods looked at now: there may be new ones. It never blocks.
-func (a *Analyzer) Poke() { a.bell.Ring() }
+func (a *Analyzer) Poke() { a.bell.Notify() }
 
 // Volumes returns what is known of a pod's volumes, in the order of its spec. A volume
 // of which nothing is known is left out. The size of an emptyDir is its sizeLimit, even

@@ -179,7 +179,7 @@ func (c Config) withDefaults() Config {
 type Reporter struct {
 	cfg   Config
 	log   *slog.Logger
-	poke  notify.Bell   // wakes the reporting goroutine
+	poke  notify.Signal // wakes the reporting goroutine
 	ready chan struct{} // closed when the node was first reported ready
 
 	registered chan struct{} // closed when the API has the node
@@ -213,7 +213,7 @@ func New(cfg Config) *Reporter {
 	r := &Reporter{
 		cfg:   cfg.withDefaults(),
 		log:   cfg.Log.With("node", cfg.Node),
-		poke:  notify.NewBell(),
+		poke:  notify.NewSignal(),
 		ready: make(chan struct{}),
 
 		jitter:     rand.Float64,
@@ -274,7 +274,7 @@ func (r *Reporter) Answered() time.Time {
 }
 
 // Poke asks for a look and a report now. It never blocks.
-func (r *Reporter) Poke() { r.poke.Ring() }
+func (r *Reporter) Poke() { r.poke.Notify() }
 
 // Run registers the node, reports and renews until ctx is done. The Node and
 // its lease stay: pods outlive the agent.

@@ -107,7 +107,7 @@ func (c Config) withDefaults() Config {
 // poked, and has no faults.
 type Checkpointer struct {
 	cfg  Config
-	wake notify.Bell
+	wake notify.Signal
 
 	// Of Run's goroutine alone:
 	kept    map[checkpointfile.Key]kept
@@ -134,7 +134,7 @@ type failure struct {
 // New returns a Checkpointer that has read nothing.
 func New(cfg Config) *Checkpointer {
 	c := &Checkpointer{
-		cfg: cfg.withDefaults(), wake: notify.NewBell(),
+		cfg: cfg.withDefaults(), wake: notify.NewSignal(),
 		kept: map[checkpointfile.Key]kept{}, strange: map[string]bool{},
 	}
 	c.mu.unusable = map[string]unusable{}
@@ -144,7 +144,7 @@ func New(cfg Config) *Checkpointer {
 // Poke has a look taken soon, because something changed. It never blocks.
 func (c *Checkpointer) Poke() {
 	if c != nil {
-		c.wake.Ring()
+		c.wake.Notify()
 	}
 }
 

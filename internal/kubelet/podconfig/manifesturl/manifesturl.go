@@ -254,7 +254,7 @@ func (u *URL) pause(err error) time.Duration {
 		return u.spread(period)
 	}
 	longest := max(period, min(10*period, longestLull))
-	pause := u.spread(retry.Pause(u.failures, min(firstPause, period), longest))
+	pause := u.spread(retry.Backoff(u.failures, min(firstPause, period), longest))
 	if why, ok := errors.AsType[*failure](err); ok {
 		pause = max(pause, why.wait)
 	}

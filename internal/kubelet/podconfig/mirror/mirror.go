@@ -82,7 +82,7 @@ func (c Config) withDefaults() Config {
 // A Keeper keeps the mirrors.
 type Keeper struct {
 	cfg  Config
-	wake notify.Bell
+	wake notify.Signal
 
 	mu      sync.Mutex // guards the fields below
 	picture picture
@@ -104,7 +104,7 @@ type progress struct {
 // New returns a Keeper that does nothing until Run.
 func New(cfg Config) *Keeper {
 	return &Keeper{
-		cfg: cfg.withDefaults(), wake: notify.NewBell(),
+		cfg: cfg.withDefaults(), wake: notify.NewSignal(),
 		faults: map[string]problem.Fault{}, names: map[string]*progress{}, told: map[string]string{},
 	}
 }
@@ -117,7 +117,7 @@ func (k *Keeper) Set(static, ending, mirrors []*v1.Pod, prune bool) {
 	k.mu.Lock()
 	k.picture = picture{static: static, ending: ending, mirrors: mirrors, prune: prune}
 	k.mu.Unlock()
-	k.wake.Ring()
+	k.wake.Notify()
 }
 
 // Poke makes the Keeper try at once what it could not do, such as after the
@@ -126,7 +126,7 @@ func (k *Keeper) Poke() {
 	k.mu.Lock()
 	k.poked = true
 	k.mu.Unlock()
-	k.wake.Ring()
+	k.wake.Notify()
 }
 
 // Faults returns what keeps static pods from having a proper mirror.
@@ -212,7 +212,7 @@ func (k *Keeper) try(ctx context.Context, a *action, p *progress) time.Duration 
 	pause := k.cfg.Settle
 	if err != nil {
 		p.failures++
-		pause = retry.Pause(p.failures, k.cfg.RetryMin, k.cfg.RetryMax)
+		pause = retry.Backoff(p.failures, k.cfg.RetryMin, k.cfg.RetryMax)
 	} else {
 		p.failures = 0
 	}

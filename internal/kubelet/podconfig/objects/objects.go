@@ -89,7 +89,7 @@ type Store struct {
 	cfg      Config
 	tokens   tokens
 	services *services
-	wake     notify.Bell // some watch waits to be started
+	wake     notify.Signal // some watch waits to be started
 
 	mu struct {
 		sync.Mutex
@@ -105,7 +105,7 @@ type Store struct {
 type entry struct {
 	ref   podvolumes.Ref
 	stop  chan struct{} // closed when nobody holds the object any more
-	again notify.Bell   // it is to be read again now; not heard by a watch
+	again notify.Signal // it is to be read again now; not heard by a watch
 
 	known chan struct{} // closed at the first answer, good or bad, that was asked for after born
 	born  time.Time     // when it was made, or wanted again
@@ -122,7 +122,7 @@ type entry struct {
 
 // New makes a Store. It asks for nothing before Run.
 func New(cfg Config) *Store {
-	s := &Store{cfg: cfg.withDefaults(), wake: notify.NewBell()}
+	s := &Store{cfg: cfg.withDefaults(), wake: notify.NewSignal()}
 	s.tokens = newTokens(s.cfg)
 	s.services = newServices(cfg.Log)
 	if cfg.Memory != nil {
@@ -233,12 +233,12 @@ func (s *Store) holdLocked(uid types.UID, ref podvolumes.Ref) {
 	e := s.mu.entries[ref]
 	if e == nil {
 		e = &entry{
-			ref: ref, stop: make(chan struct{}), again: notify.NewBell(), known: make(chan struct{}), born: time.Now(),
+			ref: ref, stop: make(chan struct{}), again: notify.NewSignal(), known: make(chan struct{}), born: time.Now(),
 			asked: true, holders: map[types.UID]bool{},
 		}
 		s.mu.entries[ref] = e
 		s.mu.pending = append(s.mu.pending, e)
-		s.wake.Ring()
+		s.wake.Notify()
 	} else if s.rereads(ref) && !immutable(e.object) {
 		e.wantAgainLocked()
 	}

@@ -32,7 +32,7 @@ func (e *entry) wantAgainLocked() {
 	default: // readers wait already
 	}
 	e.born, e.asked = time.Now(), false
-	e.again.Ring()
+	e.again.Notify()
 }
 
 // learn asks about an object in the way of its kind. It returns nil once there is

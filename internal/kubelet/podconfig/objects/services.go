@@ -92,7 +92,7 @@ func newServices(log *slog.Logger) *services {
 // a few seconds and returns an error then.
 func (s *Store) Services(ctx context.Context, namespace string) ([]*v1.Service, error) {
 	if s.services.want() {
-		s.wake.Ring()
+		s.wake.Notify()
 	}
 	list, err := s.services.get(ctx, namespace)
 	if err == nil || s.cfg.Memory == nil || !silent(err) || ctx.Err() != nil {

@@ -43,7 +43,7 @@ type API struct {
 	client *follower
 	pods   *pending
 	state  outage
-	failed notify.Bell // the server did not answer a question
+	failed notify.Signal // the server did not answer a question
 
 	restored struct {
 		sync.Mutex
@@ -54,7 +54,7 @@ type API struct {
 // NewAPI returns the source. It starts nothing.
 func NewAPI(cfg APIConfig) *API {
 	cfg.RestoreAfter = cmp.Or(cfg.RestoreAfter, 5*time.Second)
-	a := &API{cfg: cfg, pods: newPending(), failed: notify.NewBell()}
+	a := &API{cfg: cfg, pods: newPending(), failed: notify.NewSignal()}
 	a.state.log = cfg.Log.With("source", staticpod.SourceAPI)
 	a.client = newFollower(cfg.Client, cfg.Node, a.pods, a)
 	return a
@@ -137,7 +137,7 @@ func (a *API) waitAnswer(ctx context.Context) bool {
 	defer patience.Stop()
 	select {
 	case <-a.pods.wake:
-		a.pods.wake.Ring() // it still waits
+		a.pods.wake.Notify() // it still waits
 		return true
 	case <-a.failed:
 	case <-patience.C:
@@ -175,5 +175,5 @@ func (a *API) answered() { a.state.good() }
 // silent notes that it does not.
 func (a *API) silent(err error) {
 	a.state.begin(err)
-	a.failed.Ring()
+	a.failed.Notify()
 }

@@ -98,7 +98,7 @@ func (f *follower) follow(ctx context.Context) {
 		}
 		f.listener.silent(err)
 		failures++
-		pause := retry.Pause(failures, firstPause, longestPause)
+		pause := retry.Backoff(failures, firstPause, longestPause)
 		if !retry.Sleep(ctx, pause-rand.N(pause/3)) {
 			return
 		}

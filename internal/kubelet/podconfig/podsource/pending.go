@@ -20,7 +20,7 @@ import (
 //
 // One goroutine changes it, one takes from it.
 type pending struct {
-	wake notify.Bell // something waits
+	wake notify.Signal // something waits
 
 	// mu guards what is below.
 	mu sync.Mutex
@@ -34,7 +34,7 @@ type pending struct {
 }
 
 func newPending() *pending {
-	p := &pending{wake: notify.NewBell(), told: map[types.UID]bool{}}
+	p := &pending{wake: notify.NewSignal(), told: map[types.UID]bool{}}
 	p.clear()
 	return p
 }
@@ -52,7 +52,7 @@ func (p *pending) replace(pods []*corev1.Pod) {
 	for _, pod := range pods {
 		p.pods[pod.UID] = pod
 	}
-	p.wake.Ring()
+	p.wake.Notify()
 }
 
 // set says that a pod is there now, or has changed.
@@ -61,7 +61,7 @@ func (p *pending) set(pod *corev1.Pod) {
 	defer p.mu.Unlock()
 	delete(p.gone, pod.UID)
 	p.pods[pod.UID] = pod
-	p.wake.Ring()
+	p.wake.Notify()
 }
 
 // remove says that a pod is gone.
@@ -72,7 +72,7 @@ func (p *pending) remove(uid types.UID) {
 	if !p.full && p.told[uid] {
 		p.gone[uid] = true
 	}
-	p.wake.Ring()
+	p.wake.Notify()
 }
 
 // take returns what waits, if anything does: it may have vanished again.

@@ -23,17 +23,17 @@ type Deliver func(ctx context.Context, d desired.Delivery)
 type latest[T any] struct {
 	mu    sync.Mutex
 	value T
-	any   bool        // there is one
-	wake  notify.Bell // a value is there
+	any   bool          // there is one
+	wake  notify.Signal // a value is there
 }
 
-func newLatest[T any]() *latest[T] { return &latest[T]{wake: notify.NewBell()} }
+func newLatest[T any]() *latest[T] { return &latest[T]{wake: notify.NewSignal()} }
 
 func (l *latest[T]) put(v T) {
 	l.mu.Lock()
 	l.value, l.any = v, true
 	l.mu.Unlock()
-	l.wake.Ring()
+	l.wake.Notify()
 }
 
 // again has the value got once more, if there is one.
@@ -41,7 +41,7 @@ func (l *latest[T]) again() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.any {
-		l.wake.Ring()
+		l.wake.Notify()
 	}
 }
 

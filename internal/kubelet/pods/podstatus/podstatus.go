@@ -91,7 +91,7 @@ func (c Config) withDefaults() Config {
 // A Manager keeps the status of every pod and brings it to the API.
 type Manager struct {
 	cfg  Config
-	wake notify.Bell // something is to be sent
+	wake notify.Signal // something is to be sent
 
 	mu       sync.Mutex // guards the fields below
 	entries  map[types.UID]*entry
@@ -127,7 +127,7 @@ type entry struct {
 
 // New returns a Manager that sends nothing until Run.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg.withDefaults(), wake: notify.NewBell(), entries: map[types.UID]*entry{}}
+	return &Manager{cfg: cfg.withDefaults(), wake: notify.NewSignal(), entries: map[types.UID]*entry{}}
 }
 
 // Report computes the status of a pod from what was observed of it, keeps it
@@ -367,7 +367,7 @@ func (m *Manager) dirtyLocked(e *entry) {
 			m.queue = append(m.queue, e)
 		}
 	}
-	m.wake.Ring()
+	m.wake.Notify()
 }
 
 // Run sends statuses until ctx is done, and then what is still unsent, for

@@ -121,7 +121,7 @@ func (m *Manager) settle(j *job, api *v1.Pod, err error) {
 	if again {
 		m.dirtyLocked(e)
 	}
-	m.wake.Ring()
+	m.wake.Notify()
 }
 
 func (m *Manager) failedLocked(j *job, err error) {
@@ -130,7 +130,7 @@ func (m *Manager) failedLocked(j *job, err error) {
 	}
 	e := j.entry
 	e.failures++
-	e.after = time.Now().Add(retry.Pause(e.failures, m.cfg.RetryMin, m.cfg.RetryMax))
+	e.after = time.Now().Add(retry.Backoff(e.failures, m.cfg.RetryMin, m.cfg.RetryMax))
 	if e.failures == 1 {
 		m.cfg.Log.Warn("send pod status, trying again", "pod", j.api.Namespace+"/"+j.api.Name, "podUID", e.uid, "err", err)
 	}

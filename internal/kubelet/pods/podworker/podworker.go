@@ -116,8 +116,8 @@ func (c Config) withDefaults() Config {
 type Workers struct {
 	cfg     Config
 	metrics *metrics
-	spawn   notify.Bell // a worker waits for its goroutine
-	ended   notify.Bell // a worker has finished
+	spawn   notify.Signal // a worker waits for its goroutine
+	ended   notify.Signal // a worker has finished
 
 	mu struct {
 		sync.Mutex
@@ -133,8 +133,8 @@ func New(cfg Config) *Workers {
 	w := &Workers{
 		cfg:     cfg.withDefaults(),
 		metrics: newMetrics(cfg.Metrics),
-		spawn:   notify.NewBell(),
-		ended:   notify.NewBell(),
+		spawn:   notify.NewSignal(),
+		ended:   notify.NewSignal(),
 	}
 	w.mu.workers = map[types.UID]*worker{}
 	w.mu.turns = map[string][]*worker{}

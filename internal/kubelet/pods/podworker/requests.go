@@ -69,7 +69,7 @@ func (w *Workers) acceptLocked(k *worker, req *lifecycle.Request) {
 	if interrupt := k.accept(req); interrupt && k.cancel != nil {
 		k.cancel()
 	}
-	k.wake.Ring()
+	k.wake.Notify()
 }
 
 // addLocked makes a worker for a UID that has none.
@@ -79,8 +79,8 @@ func (w *Workers) addLocked(req *lifecycle.Request) *worker {
 		fullName: req.FullName(),
 		orphan:   req.Orphan,
 		asked:    time.Now(),
-		wake:     notify.NewBell(),
-		pokes:    notify.NewBell(),
+		wake:     notify.NewSignal(),
+		pokes:    notify.NewSignal(),
 		done:     make(chan struct{}),
 	}
 	k.accept(req)
@@ -89,7 +89,7 @@ func (w *Workers) addLocked(req *lifecycle.Request) *worker {
 		w.mu.turns[k.fullName] = append(w.mu.turns[k.fullName], k)
 	}
 	w.mu.idle = append(w.mu.idle, k)
-	w.spawn.Ring()
+	w.spawn.Notify()
 	return k
 }
 
@@ -99,7 +99,7 @@ func (w *Workers) Poke(uid types.UID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if k := w.mu.workers[uid]; k != nil {
-		k.pokes.Ring()
+		k.pokes.Notify()
 	}
 }
 

@@ -71,8 +71,8 @@ type worker struct {
 	failure  string             // how the last step failed
 	failing  time.Time          // since when steps fail; zero: they do not
 
-	wake  notify.Bell   // something was asked
-	pokes notify.Bell   // something may have happened
+	wake  notify.Signal // something was asked
+	pokes notify.Signal // something may have happened
 	done  chan struct{} // closed when it has finished
 }
 
@@ -255,7 +255,7 @@ func (w *Workers) finishLocked(k *worker, now time.Time) bool {
 			w.addLocked(k.restart).last = now
 		}
 	}
-	w.ended.Ring()
+	w.ended.Notify()
 	return false
 }
 
@@ -266,7 +266,7 @@ func (w *Workers) leaveTurnLocked(k *worker) {
 		return
 	}
 	w.mu.turns[k.fullName] = turn
-	turn[0].wake.Ring()
+	turn[0].wake.Notify()
 }
 
 // newerStatus waits for a status that shows what the last step did.
@@ -286,7 +286,7 @@ func (w *Workers) newerStatus(j *job) (*observed.Status, error) {
 // backoff returns the pause after that many failures in a row, less up to half
 // of it, so that pods that failed together do not try together.
 func (w *Workers) backoff(k *worker) time.Duration {
-	d := retry.Pause(k.failures, w.cfg.RetryMin, w.cfg.RetryMax)
+	d := retry.Backoff(k.failures, w.cfg.RetryMin, w.cfg.RetryMax)
 	return d - spread(d/2, k.uid, k.failures)
 }
 

@@ -97,7 +97,7 @@ type Prober struct {
 	began   time.Time // containers that started before are from before a restart of the agent
 
 	updates chan types.UID // unbuffered: the state behind it is what counts
-	wake    notify.Bell    // Run has something to start or to announce
+	wake    notify.Signal  // Run has something to start or to announce
 
 	mu        sync.Mutex // guards the fields below
 	workers   map[key]*worker
@@ -113,7 +113,7 @@ func New(cfg Config) *Prober {
 		metrics: newMetrics(cfg.Metrics),
 		began:   time.Now(),
 		updates: make(chan types.UID),
-		wake:    notify.NewBell(),
+		wake:    notify.NewSignal(),
 		workers: map[key]*worker{},
 		answers: map[string]map[kind]bool{},
 	}
@@ -143,14 +143,14 @@ func (p *Prober) addLocked(pod *v1.Pod, c *v1.Container) {
 		}
 		name := key{pod.UID, c.Name, k}
 		if w := p.workers[name]; w != nil {
-			w.wake.Ring()
+			w.wake.Notify()
 			continue
 		}
 		w := newWorker(p, name, pod, c, probe)
 		p.workers[name] = w
 		p.unstarted = append(p.unstarted, w)
 	}
-	p.wake.Ring()
+	p.wake.Notify()
 }
 
 // Terminate ends the probes that could have a container killed: one that is

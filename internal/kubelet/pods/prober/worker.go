@@ -42,7 +42,7 @@ type worker struct {
 	pod   *v1.Pod
 	c     *v1.Container
 	probe *v1.Probe
-	wake  notify.Bell // look again now
+	wake  notify.Signal // look again now
 
 	// p.mu guards these.
 	removed  bool
@@ -58,7 +58,7 @@ type worker struct {
 }
 
 func newWorker(p *Prober, name key, pod *v1.Pod, c *v1.Container, probe *v1.Probe) *worker {
-	return &worker{p: p, key: name, pod: pod, c: c, probe: probe, wake: notify.NewBell()}
+	return &worker{p: p, key: name, pod: pod, c: c, probe: probe, wake: notify.NewSignal()}
 }
 
 func (w *worker) period() time.Duration { return seconds(max(w.probe.PeriodSeconds, 1)) }

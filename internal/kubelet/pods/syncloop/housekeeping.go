@@ -40,7 +40,7 @@ func (l *Loop) keepHouse(orphans bool) {
 		return working || l.pods[uid] != nil
 	})
 	l.setMirrors()
-	l.sweep.Ring()
+	l.sweep.Notify()
 }
 
 // retryRejected asks again about static pods that were not admitted.

@@ -164,7 +164,7 @@ func (noResizes) SetPending(*v1.Pod, *allocation.Pending) {}
 type Loop struct {
 	cfg        Config
 	deliveries chan desired.Delivery // to the loop; no buffer: Deliver returns when it was taken
-	sweep      notify.Bell           // to the sweeper
+	sweep      notify.Signal         // to the sweeper
 
 	synced   chan struct{} // closed by allTaken
 	allTaken func()        // every source was taken
@@ -217,7 +217,7 @@ func New(cfg Config) *Loop {
 		allTaken:   sync.OnceFunc(func() { close(synced) }),
 		cfg:        cfg.withDefaults(),
 		deliveries: make(chan desired.Delivery),
-		sweep:      notify.NewBell(),
+		sweep:      notify.NewSignal(),
 		pods:       map[types.UID]*v1.Pod{},
 		static:     map[string]*v1.Pod{},
 		mirrors:    map[string]*v1.Pod{},

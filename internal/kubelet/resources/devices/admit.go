@@ -45,7 +45,7 @@ func (m *Manager) Admit(pod *v1.Pod, others []*v1.Pod) (known bool, err error) {
 	}
 	m.mu.waiting.Insert(pod.UID)
 	m.mu.jobs = append(m.mu.jobs, j)
-	m.work.Ring()
+	m.work.Notify()
 	return false, nil
 }
 
@@ -115,7 +115,7 @@ func (m *Manager) finish(j *job, err error) {
 	m.mu.waiting.Delete(j.pod.UID)
 	m.mu.verdicts[j.pod.UID] = err
 	m.mu.Unlock()
-	m.decided.Ring()
+	m.decided.Notify()
 }
 
 // give gives the containers of a pod their devices, in the order in which they run.

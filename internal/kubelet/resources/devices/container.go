@@ -62,7 +62,7 @@ func (m *Manager) giveLate(ctx context.Context, pod *v1.Pod, c *v1.Container) er
 	m.mu.Lock()
 	m.mu.jobs = append(m.mu.jobs, &job{pod: pod, only: c.Name, done: done})
 	m.mu.Unlock()
-	m.work.Ring()
+	m.work.Notify()
 	select {
 	case err := <-done:
 		return err

@@ -85,9 +85,9 @@ type Manager struct {
 	cfg     Config
 	metrics *metrics
 
-	connected chan *plugin // to Run, which hears what they say
-	work      notify.Bell  // there are jobs
-	decided   notify.Bell
+	connected chan *plugin  // to Run, which hears what they say
+	work      notify.Signal // there are jobs
+	decided   notify.Signal
 
 	saving sync.Mutex // held while the file is written; taken before mu
 
@@ -138,7 +138,7 @@ func (s *served) plugin() *plugin {
 // an error is returned only if that fails: the containers that have devices would
 // have to share them.
 func New(cfg Config) (*Manager, error) {
-	m := &Manager{cfg: cfg.withDefaults(), metrics: newMetrics(cfg.Metrics), connected: make(chan *plugin), work: notify.NewBell(), decided: notify.NewBell()}
+	m := &Manager{cfg: cfg.withDefaults(), metrics: newMetrics(cfg.Metrics), connected: make(chan *plugin), work: notify.NewSignal(), decided: notify.NewSignal()}
 	m.mu.resources = map[string]*served{}
 	m.mu.waiting = sets.New[types.UID]()
 	m.mu.verdicts = map[types.UID]error{}

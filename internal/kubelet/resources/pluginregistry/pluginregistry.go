@@ -78,7 +78,7 @@ func (c Config) withDefaults() Config {
 // A Registry keeps the plugins of one folder registered.
 type Registry struct {
 	cfg  Config
-	wake notify.Bell
+	wake notify.Signal
 
 	mu struct {
 		sync.Mutex
@@ -108,7 +108,7 @@ type taken struct {
 
 // New makes a Registry. It looks at nothing before Run.
 func New(cfg Config) *Registry {
-	r := &Registry{cfg: cfg.withDefaults(), wake: notify.NewBell()}
+	r := &Registry{cfg: cfg.withDefaults(), wake: notify.NewSignal()}
 	r.mu.sockets = map[string]*socket{}
 	return r
 }
@@ -227,7 +227,7 @@ func (r *Registry) work(ctx context.Context, s *socket) {
 	defer r.mu.Unlock()
 	s.busy, s.taken = false, old
 	r.settleLocked(ctx, s, is, err)
-	r.wake.Ring()
+	r.wake.Notify()
 }
 
 // settleLocked says when a socket is looked at next.
@@ -244,7 +244,7 @@ func (r *Registry) settleLocked(ctx context.Context, s *socket, is identity, err
 		s.due = time.Now()
 	case err != nil:
 		s.fails++
-		s.due = time.Now().Add(retry.Pause(s.fails, r.cfg.FirstRetry, r.cfg.MaxRetry))
+		s.due = time.Now().Add(retry.Backoff(s.fails, r.cfg.FirstRetry, r.cfg.MaxRetry))
 	default:
 		s.fails, s.due = 0, time.Time{}
 	}

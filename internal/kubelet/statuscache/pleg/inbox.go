@@ -12,7 +12,7 @@ import (
 // An inbox is where other goroutines leave what Run's must do. What is left
 // twice is done once, so it never fills up.
 type inbox struct {
-	wake notify.Bell // room for one: something is in the inbox
+	wake notify.Signal // room for one: something is in the inbox
 
 	mu        sync.Mutex          // guards the fields below
 	marks     map[types.UID]mark  // pods to inspect
@@ -36,7 +36,7 @@ type streamState struct {
 
 func newInbox() inbox {
 	return inbox{
-		wake:      notify.NewBell(),
+		wake:      notify.NewSignal(),
 		marks:     map[types.UID]mark{},
 		quiet:     map[types.UID]bool{},
 		strangers: map[string]struct{}{},
@@ -49,7 +49,7 @@ func (i *inbox) tell(uid types.UID) {
 	m.told = true
 	i.marks[uid] = m
 	i.mu.Unlock()
-	i.wake.Ring()
+	i.wake.Notify()
 }
 
 func (i *inbox) ask(uid types.UID) {
@@ -59,7 +59,7 @@ func (i *inbox) ask(uid types.UID) {
 	i.marks[uid] = m
 	delete(i.quiet, uid)
 	i.mu.Unlock()
-	i.wake.Ring()
+	i.wake.Notify()
 }
 
 // hush wakes nobody: it says what to do with what comes.
@@ -73,14 +73,14 @@ func (i *inbox) stranger(id string) {
 	i.mu.Lock()
 	i.strangers[id] = struct{}{}
 	i.mu.Unlock()
-	i.wake.Ring()
+	i.wake.Notify()
 }
 
 func (i *inbox) streamOpened(now time.Time) {
 	i.mu.Lock()
 	i.stream.opened, i.stream.heard = now, time.Time{}
 	i.mu.Unlock()
-	i.wake.Ring()
+	i.wake.Notify()
 }
 
 func (i *inbox) streamHeard(now time.Time) {
@@ -95,7 +95,7 @@ func (i *inbox) streamBroke() {
 	i.mu.Lock()
 	i.stream = streamState{broke: true}
 	i.mu.Unlock()
-	i.wake.Ring()
+	i.wake.Notify()
 }
 
 // A batch is what was in the inbox.

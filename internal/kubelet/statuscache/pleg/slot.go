@@ -229,7 +229,7 @@ func (s *slots) answered(p *slot, err error, asked, now time.Time) {
 			p.failedAt = asked
 		}
 		p.failures++
-		p.retryAt = now.Add(retry.Pause(p.failures, minRetry, maxRetry))
+		p.retryAt = now.Add(retry.Backoff(p.failures, minRetry, maxRetry))
 		s.failing[p.uid] = p
 	}
 	if p.again {

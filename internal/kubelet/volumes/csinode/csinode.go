@@ -79,7 +79,7 @@ func (c Config) withDefaults() Config {
 // A Publisher keeps the API's picture of the node's drivers true.
 type Publisher struct {
 	cfg  Config
-	wake notify.Bell
+	wake notify.Signal
 
 	mu struct {
 		sync.Mutex
@@ -91,7 +91,7 @@ type Publisher struct {
 
 // New makes a Publisher. It writes nothing before Run.
 func New(cfg Config) *Publisher {
-	p := &Publisher{cfg: cfg.withDefaults(), wake: notify.NewBell()}
+	p := &Publisher{cfg: cfg.withDefaults(), wake: notify.NewSignal()}
 	p.mu.drivers = map[string]*Driver{}
 	return p
 }
@@ -106,7 +106,7 @@ func (p *Publisher) Set(drivers []Driver) {
 	for _, d := range drivers {
 		p.mu.drivers[d.Name] = &d
 	}
-	p.wake.Ring()
+	p.wake.Notify()
 }
 
 // Run publishes until ctx is done.
@@ -129,7 +129,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		var again <-chan time.Time
 		if err := p.publish(ctx); err != nil && ctx.Err() == nil {
 			failures++
-			again = time.After(retry.Pause(failures, p.cfg.FirstRetry, p.cfg.MaxRetry))
+			again = time.After(retry.Backoff(failures, p.cfg.FirstRetry, p.cfg.MaxRetry))
 			p.settle(err)
 		} else {
 			failures = 0

@@ -59,7 +59,7 @@ type Config struct {
 // A Manager has certificates issued for the pods that were asked about.
 type Manager struct {
 	cfg  Config
-	wake notify.Bell // some projection waits to be started
+	wake notify.Signal // some projection waits to be started
 
 	mu struct {
 		sync.Mutex
@@ -101,7 +101,7 @@ type projection struct {
 // New makes a Manager. It asks for nothing before Run.
 func New(cfg Config) *Manager {
 	cfg.MaxRetry = cmp.Or(cfg.MaxRetry, time.Minute)
-	m := &Manager{cfg: cfg, wake: notify.NewBell()}
+	m := &Manager{cfg: cfg, wake: notify.NewSignal()}
 	m.mu.projections = map[key]*projection{}
 	return m
 }
@@ -161,7 +161,7 @@ func (m *Manager) PodCertificate(_ context.Context, pod *v1.Pod, volume string, 
 		p = &projection{key: k, owner: pod, source: source}
 		m.mu.projections[k] = p
 		m.mu.pending = append(m.mu.pending, p)
-		m.wake.Ring()
+		m.wake.Notify()
 	}
 	switch {
 	case p.refused != nil:
@@ -222,7 +222,7 @@ func (m *Manager) keep(ctx context.Context, p *projection) {
 			m.mu.Lock()
 			p.failing = err // the volume manager asks again by itself
 			m.mu.Unlock()
-			retry.Sleep(ctx, retry.Pause(failures, firstRetry, m.cfg.MaxRetry))
+			retry.Sleep(ctx, retry.Backoff(failures, firstRetry, m.cfg.MaxRetry))
 			continue
 		}
 		failures = 0

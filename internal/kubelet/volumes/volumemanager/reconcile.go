@@ -127,7 +127,7 @@ func (m *Manager) startDue(ctx context.Context, work *sync.WaitGroup, places cha
 func (m *Manager) work(ctx context.Context, st *podState, places chan struct{}) {
 	giveBack := sync.OnceFunc(func() {
 		<-places
-		m.wake.Ring()
+		m.wake.Notify()
 	})
 	late := time.AfterFunc(slow, func() {
 		giveBack()
@@ -281,7 +281,7 @@ func (m *Manager) settle(ctx context.Context, st *podState, asked uint64, want i
 	defer m.mu.Unlock()
 	st.busy, st.doing = false, doing{}
 	defer st.tell()
-	defer m.wake.Ring() // the pod may be due again, and its place was given back long ago if it was slow
+	defer m.wake.Notify() // the pod may be due again, and its place was given back long ago if it was slow
 	m.tellInUseLocked()
 	if ctx.Err() != nil {
 		return
@@ -317,9 +317,9 @@ func (m *Manager) pause(failures int, err error) time.Duration {
 	if errors.Is(err, podvolumes.ErrWaiting) {
 		// Mostly the API server does not know the new pod everywhere yet, and refuses
 		// its token for a moment.
-		return retry.Pause(failures, firstWaiting, min(m.cfg.MaxRetry, waitingRetry))
+		return retry.Backoff(failures, firstWaiting, min(m.cfg.MaxRetry, waitingRetry))
 	}
-	return retry.Pause(failures, firstRetry, m.cfg.MaxRetry)
+	return retry.Backoff(failures, firstRetry, m.cfg.MaxRetry)
 }
 
 // nextCheck returns when the content of a pod's volumes is compared next; zero

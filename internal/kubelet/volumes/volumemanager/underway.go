@@ -49,7 +49,7 @@ func (m *Manager) bindPart(ctx context.Context, st *podState, p *part) {
 	p.path, p.err = path, err
 	delete(st.parts, p.spec)
 	close(p.done)
-	m.wake.Ring() // the pod may wait for it to be unmounted
+	m.wake.Notify() // the pod may wait for it to be unmounted
 }
 
 // begin notes what is done to a pod from here on.

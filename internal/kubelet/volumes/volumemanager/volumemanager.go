@@ -117,7 +117,7 @@ func (c Config) withDefaults() Config {
 type Manager struct {
 	cfg           Config
 	operations    *prometheus.HistogramVec
-	wake          notify.Bell   // some pod is due
+	wake          notify.Signal // some pod is due
 	reconstructed chan struct{} // closed by Run when it knows what is on disk
 
 	mu struct {
@@ -129,7 +129,7 @@ type Manager struct {
 
 // New makes a Manager. It looks at nothing before Run.
 func New(cfg Config) *Manager {
-	m := &Manager{cfg: cfg.withDefaults(), operations: newOperations(), wake: notify.NewBell(), reconstructed: make(chan struct{})}
+	m := &Manager{cfg: cfg.withDefaults(), operations: newOperations(), wake: notify.NewSignal(), reconstructed: make(chan struct{})}
 	m.mu.pods = map[types.UID]*podState{}
 	if m.cfg.Metrics != nil {
 		m.cfg.Metrics.MustRegister(m.operations, collector{m})

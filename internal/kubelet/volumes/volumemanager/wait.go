@@ -200,7 +200,7 @@ func (m *Manager) SubPath(ctx context.Context, spec podvolumes.SubPath) (string,
 	if p == nil {
 		p = &part{spec: spec, since: time.Now(), done: make(chan struct{})}
 		st.parts[spec] = p
-		m.wake.Ring()
+		m.wake.Notify()
 	}
 	m.mu.Unlock()
 	select {

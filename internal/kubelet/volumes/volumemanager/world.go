@@ -121,7 +121,7 @@ func (m *Manager) askLocked(st *podState) {
 	st.asked++
 	st.failures = 0
 	st.due = time.Now()
-	m.wake.Ring()
+	m.wake.Notify()
 }
 
 // tell wakes who waits for the pod.

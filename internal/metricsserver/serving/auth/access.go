@@ -192,7 +192,7 @@ func (g *Guard) review(ctx context.Context, api apiclient.Client, path string, o
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reviewTimeout)
 	defer cancel()
 	err := api.Create(ctx, path, object)
-	for try := 1; try <= reviewRetries && transient(err) && retry.Sleep(ctx, retry.Pause(try, retryPause, reviewTimeout)); try++ {
+	for try := 1; try <= reviewRetries && transient(err) && retry.Sleep(ctx, retry.Backoff(try, retryPause, reviewTimeout)); try++ {
 		err = api.Create(ctx, path, object)
 	}
 	if apierrors.IsForbidden(err) {

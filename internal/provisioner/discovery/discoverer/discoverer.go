@@ -29,7 +29,7 @@ type Config struct {
 	Reserved string
 	// Watch is told the directories whose changes are to ring Changed.
 	Watch   func(dirs []string)
-	Changed notify.Bell
+	Changed notify.Signal
 	Period  time.Duration
 	// Warn reports a problem of the node.
 	Warn func(reason, message string)

@@ -29,7 +29,7 @@ import (
 type Watcher struct {
 	log     *slog.Logger
 	changed func()
-	reset   notify.Bell // the set of folders changed
+	reset   notify.Signal // the set of folders changed
 
 	mu struct {
 		sync.Mutex
@@ -40,7 +40,7 @@ type Watcher struct {
 // NewWatcher returns a Watcher that calls changed, which must not block, from Run's goroutine:
 // after every change, and whenever it has begun to watch something.
 func NewWatcher(log *slog.Logger, changed func()) *Watcher {
-	return &Watcher{log: log, changed: changed, reset: notify.NewBell()}
+	return &Watcher{log: log, changed: changed, reset: notify.NewSignal()}
 }
 
 // SetFolders replaces the watched folders, which need not exist yet. Any goroutine may
@@ -51,7 +51,7 @@ func (w *Watcher) SetFolders(dirs []string) {
 	defer w.mu.Unlock()
 	if !slices.Equal(w.mu.folders, dirs) {
 		w.mu.folders = dirs
-		w.reset.Ring()
+		w.reset.Notify()
 	}
 }
 

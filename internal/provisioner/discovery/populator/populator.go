@@ -101,7 +101,7 @@ func (p *Populator) persist(ctx context.Context, try func(context.Context) error
 		if err == nil || ctx.Err() != nil {
 			break
 		}
-		pause := wait.Jitter(retry.Pause(failures, firstPause, longestPause), 0.2)
+		pause := wait.Jitter(retry.Backoff(failures, firstPause, longestPause), 0.2)
 		p.log.Warn("cannot read from the API", "err", err, "wait", pause.Round(time.Millisecond))
 		retry.Sleep(ctx, pause)
 	}

@@ -46,7 +46,7 @@ func (e *Entry) equal(o *Entry) bool {
 
 // A Cache remembers which paths have changed, for one consumer.
 type Cache struct {
-	bell notify.Bell
+	bell notify.Signal
 
 	mu        sync.Mutex // guards the fields below
 	node      *v1.Node
@@ -66,7 +66,7 @@ type annotatedPV struct {
 // New returns an empty cache.
 func New() *Cache {
 	return &Cache{
-		bell:      notify.NewBell(),
+		bell:      notify.NewSignal(),
 		scan:      &Scan{},
 		pvs:       map[string][]*v1.PersistentVolume{},
 		deleted:   map[string][]*v1.PersistentVolume{},
@@ -110,13 +110,13 @@ func (c *Cache) TouchAll() {
 
 func (c *Cache) touchLocked(path string) {
 	c.changed.Insert(path)
-	c.bell.Ring()
+	c.bell.Notify()
 }
 
 func (c *Cache) touchAllLocked() {
 	c.changed.Insert(slices.Collect(maps.Keys(c.pvs))...)
 	c.changed.Insert(slices.Collect(maps.Keys(c.scan.Entries))...)
-	c.bell.Ring()
+	c.bell.Notify()
 }
 
 // SetNode stores the Node.

@@ -22,17 +22,17 @@ type caches struct {
 
 // newCaches returns informers that ring changed when a node comes, goes, is
 // relabelled or is resynced. Changes of volumes wait for the next interval.
-func (c *Collector) newCaches(changed notify.Bell) (*caches, error) {
+func (c *Collector) newCaches(changed notify.Signal) (*caches, error) {
 	seen := &caches{
 		nodes:   metadatainformer.NewFilteredMetadataInformer(c.cfg.Metadata, nodesResource, "", c.cfg.Resync, nil, nil).Informer(),
 		volumes: coreinformers.NewPersistentVolumeInformer(c.cfg.Client, c.cfg.Resync, nil),
 	}
 	_, err := seen.nodes.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    func(any) { changed.Ring() },
-		DeleteFunc: func(any) { changed.Ring() },
+		AddFunc:    func(any) { changed.Notify() },
+		DeleteFunc: func(any) { changed.Notify() },
 		UpdateFunc: func(before, after any) {
 			if before == after || !maps.Equal(before.(metav1.Object).GetLabels(), after.(metav1.Object).GetLabels()) {
-				changed.Ring()
+				changed.Notify()
 			}
 		},
 	})

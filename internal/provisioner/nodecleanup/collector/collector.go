@@ -76,7 +76,7 @@ type orphans map[types.UID]*orphan
 // Run collects until ctx is done. It outlasts any outage of the API server, and may
 // be called again after it has returned.
 func (c *Collector) Run(ctx context.Context) error {
-	changed := notify.NewBell()
+	changed := notify.NewSignal()
 	seen, err := c.newCaches(changed)
 	if err != nil {
 		return fmt.Errorf("watch nodes and volumes: %w", err)

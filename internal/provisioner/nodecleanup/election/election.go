@@ -67,7 +67,7 @@ func New(cfg Config) *Candidate {
 func (c *Candidate) Run(ctx context.Context) error {
 	allowed, err := c.allowed(ctx)
 	for failures := 1; err != nil; failures++ {
-		pause := retry.Pause(failures, time.Second, leaseDuration)
+		pause := retry.Backoff(failures, time.Second, leaseDuration)
 		c.cfg.Log.Warn("waiting for the API server", "err", err, "wait", pause)
 		if !retry.Sleep(ctx, pause) {
 			return nil

@@ -30,7 +30,7 @@ type Config struct {
 	NodeName string
 	// Settings returns the configuration in force; Reloaded rings when it changes.
 	Settings func() *settings.Settings
-	Reloaded notify.Bell
+	Reloaded notify.Signal
 	// Settled reports whether the volumes of all classes in the settings are offered.
 	Settled func(*settings.Settings) bool
 	Log     *slog.Logger
@@ -49,7 +49,7 @@ func (r *Remover) Run(ctx context.Context) error {
 		var again <-chan time.Time
 		s := r.cfg.Settings()
 		if key := s.ProvisionerNotReadyNodeTaintKey; s.RemoveNodeNotReadyTaint && key != removed {
-			again = time.After(retry.Pause(tries, firstPause, longestPause))
+			again = time.After(retry.Backoff(tries, firstPause, longestPause))
 			if r.cfg.Settled(s) {
 				if err := r.remove(ctx, key); err == nil {
 					removed = key

@@ -32,7 +32,7 @@ func TestRemover(t *testing.T) {
 		var current atomic.Pointer[settings.Settings]
 		var settled atomic.Bool
 		current.Store(&settings.Settings{})
-		nodes, reloaded := client.CoreV1().Nodes(), notify.NewBell()
+		nodes, reloaded := client.CoreV1().Nodes(), notify.NewSignal()
 		testkit.Run(t, New(Config{
 			Nodes: nodes, NodeName: "n", Settings: current.Load, Reloaded: reloaded, Log: slog.New(slog.DiscardHandler),
 			Settled: func(*settings.Settings) bool { return settled.Load() },
@@ -42,7 +42,7 @@ func TestRemover(t *testing.T) {
 			synctest.Wait()
 			settled.Store(isSettled)
 			current.Store(&settings.Settings{RemoveNodeNotReadyTaint: enabled, ProvisionerNotReadyNodeTaintKey: key})
-			reloaded.Ring()
+			reloaded.Notify()
 			time.Sleep(time.Minute)
 			node, err := nodes.Get(t.Context(), "n", metav1.GetOptions{})
 			if err != nil || len(node.Spec.Taints) != wantTaints || int(updates.Load()) != wantUpdates {
