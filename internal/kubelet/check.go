@@ -6,6 +6,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/startorder"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
@@ -20,7 +21,7 @@ func (k *Kubelet) SetManifests(docs []manifest.Document) { k.files.Update(docs) 
 
 // CheckManifest says why a document cannot be a static pod of this node.
 func (k *Kubelet) CheckManifest(d manifest.Document) []manifest.Problem {
-	return checkStatic(k.files, features(), d)
+	return checkStatic(k.files, hoststats.AppArmor(), d)
 }
 
 // SetURLManifests takes the documents of the manifest URL, as SetManifests does
@@ -30,7 +31,7 @@ func (k *Kubelet) SetURLManifests(docs []manifest.Document) { k.fromURL.Update(d
 // CheckURLManifest says why a document of the manifest URL cannot be a static
 // pod of this node.
 func (k *Kubelet) CheckURLManifest(d manifest.Document) []manifest.Problem {
-	return checkStatic(k.fromURL, features(), d)
+	return checkStatic(k.fromURL, hoststats.AppArmor(), d)
 }
 
 // NewCheck returns what Kubelet.CheckManifest would say on a node of this name
@@ -38,15 +39,13 @@ func (k *Kubelet) CheckURLManifest(d manifest.Document) []manifest.Problem {
 // that any can.
 func NewCheck(node string) func(d manifest.Document) []manifest.Problem {
 	static := podsource.NewStatic(podsource.StaticConfig{Source: staticpod.SourceFile, Node: node, AllowAPIReferences: true})
-	have := features()
-	have.AppArmor = true
-	return func(d manifest.Document) []manifest.Problem { return checkStatic(static, have, d) }
+	return func(d manifest.Document) []manifest.Problem { return checkStatic(static, true, d) }
 }
 
 // checkStatic says why a document cannot be a static pod: for what it is, or
 // because the kubelet would refuse it whatever else runs here. A pod that is only
 // refused when it is admitted has ended the one before it.
-func checkStatic(static *podsource.Static, have podadmit.Features, d manifest.Document) []manifest.Problem {
+func checkStatic(static *podsource.Static, appArmor bool, d manifest.Document) []manifest.Problem {
 	faults := static.Check(d)
 	pod, ok := d.Object.(*v1.Pod)
 	if !ok || len(faults) > 0 {
@@ -64,7 +63,7 @@ func checkStatic(static *podsource.Static, have podadmit.Features, d manifest.Do
 		asked.Annotations = map[string]string{}
 	}
 	asked.Annotations[staticpod.SourceAnnotation] = staticpod.SourceFile
-	refusal := podadmit.Admit(podadmit.Node{Features: have}, asked, nil)
+	refusal := podadmit.Admit(podadmit.Node{AppArmor: appArmor}, asked, nil)
 	if refusal == nil {
 		return nil
 	}

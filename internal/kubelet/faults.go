@@ -6,8 +6,8 @@ import "github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 // from the API, and with pods beyond what their status says.
 func (k *Kubelet) Faults() []problem.Fault {
 	return problem.Join(
-		k.nodeFaults(), k.api.Faults(), k.objects.Faults(),
-		k.loop.Faults(), k.workers.Faults(), k.volumes.Faults(), k.plugins.Faults(), k.csiNode.Faults(), k.mirrors.Faults(), k.checkpoint.Faults(),
+		k.nodeFaults(), k.api.Problems(), k.objects.Problems(),
+		k.loop.Problems(), k.workers.Problems(), k.volumes.Faults(), k.plugins.Faults(), k.csiNode.Faults(), k.mirrors.Problems(), k.checkpoint.Problems(),
 	)
 }
 

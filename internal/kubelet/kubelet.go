@@ -68,11 +68,11 @@ type Kubelet struct {
 	fromURL  *podsource.Static
 	api      *podsource.API
 	server   *server.Server
-	mirrors  *mirror.Keeper
+	mirrors  *mirror.Manager
 	events   *recorder
 	resolver *hoststats.Resolver
 	cgroups  *podcgroup.Manager
-	folders  *poddir.Folders
+	folders  *poddir.Dirs
 	images   *imagegc.Collector
 	logs     *logrotate.Rotator
 	pulls    *pullauth.Store

@@ -132,7 +132,7 @@ func (k *Kubelet) told(uid types.UID) (v1.PodStatus, bool) { return k.statuses.G
 func (k *Kubelet) pokeMirrors(ctx context.Context) error {
 	select {
 	case <-k.node.Registered():
-		k.mirrors.Poke()
+		k.mirrors.Trigger()
 		<-ctx.Done()
 	case <-ctx.Done():
 	}
@@ -144,7 +144,7 @@ func (k *Kubelet) passProbeResults(ctx context.Context) error {
 	for {
 		select {
 		case uid := <-k.probes.Updates():
-			k.workers.Poke(uid)
+			k.workers.Trigger(uid)
 		case <-ctx.Done():
 			return nil
 		}
@@ -158,7 +158,7 @@ func (k *Kubelet) ImagesCame(refs []string) {
 		for _, image := range criconfig.Images(pod) {
 			ref, err := reference.ParseDockerRef(image)
 			if err == nil && slices.Contains(refs, ref.String()) {
-				k.workers.Poke(pod.UID)
+				k.workers.Trigger(pod.UID)
 				break
 			}
 		}

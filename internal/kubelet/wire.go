@@ -122,14 +122,14 @@ func (k *Kubelet) wireRuntime() {
 		Strategy: k.cfg.ChangeDetection, Age: k.cacheAge, PollClaims: k.cfg.PollClaims,
 	}
 	if k.checkpoint != nil {
-		objectsCfg.Memory = k.checkpoint
+		objectsCfg.Checkpoint = k.checkpoint
 	}
 	k.objects = objects.New(objectsCfg)
 	k.wireVolumes()
 	k.objects.Subscribe(func(uid types.UID) {
-		k.checkpoint.Poke()
+		k.checkpoint.Trigger()
 		k.volumes.Poke(uid)
-		k.workers.Poke(uid)
+		k.workers.Trigger(uid)
 	})
 }
 
@@ -138,7 +138,7 @@ func (k *Kubelet) wirePods() {
 	log := k.cfg.Log
 	k.probeMetrics = prometheus.NewRegistry()
 	k.probes = prober.New(prober.Config{
-		Handler: prober.NewHandler(k.runtime, version.Kubernetes), Statuses: k.cache, Told: toldStatus(k.told), Events: k.events,
+		Handler: prober.NewHandler(k.runtime, version.Kubernetes), Statuses: k.cache, Reported: toldStatus(k.told), Events: k.events,
 		HostIP: k.hostIP, Metrics: k.probeMetrics, Log: log.With("part", "prober"),
 	})
 	k.statuses = podstatus.New(podstatus.Config{
@@ -151,7 +151,7 @@ func (k *Kubelet) wirePods() {
 	})
 	syncer := podsync.Config{
 		Log: log.With("part", "podsync"), Recorder: k.events, Runtime: k.runtime, Volumes: k.volumes,
-		Statuses: k.statuses, Cgroups: k.cgroups, Objects: k.objects, Folders: k.folders,
+		Statuses: k.statuses, Cgroups: k.cgroups, Objects: k.objects, Dirs: k.folders,
 		Devices: k.devices,
 		Node:    k.podNode, NetworkReady: k.node.NetworkErr, Probes: k.probes, Services: k.objects.Services,
 		ImageCredentials: k.cfg.ImageCredentials, Records: k.pulls, Pulls: k.cfg.ImagePulls, MaxCrashBackoff: k.cfg.MaxRestartPeriod, Metrics: k.cfg.Metrics,
@@ -171,7 +171,7 @@ func (k *Kubelet) wirePods() {
 	k.syncer = podsync.New(syncer)
 	k.workers = podworker.New(podworker.Config{
 		Log: log.With("part", "podworker"), Syncer: k.syncer, Cache: k.cache, Recorder: k.events,
-		Begins: k.pleg.Quiet, Refresh: k.pleg.Poke, RetryAt: k.retryAt, Finished: k.statuses.SetTerminated,
+		BeforeSync: k.pleg.DeferInspection, Refresh: k.pleg.Trigger, RetryAt: k.retryAt, Finished: k.statuses.SetTerminated,
 		Metrics: k.cfg.Metrics,
 	})
 	k.mirrors = mirror.New(mirror.Config{
@@ -181,7 +181,7 @@ func (k *Kubelet) wirePods() {
 		Log: log.With("part", "syncloop"), Desired: desired.New(k.sources()...), Workers: k.workers,
 		Statuses: k.statuses, Store: k.statuses, Runtime: k.pleg, Mirrors: k.mirrors, Resizes: k.statuses, Recorder: k.events,
 		Node:   k.nodeReference(),
-		Events: k.pleg.Events(), Ended: k.workers.Ended(), Decided: k.devices.Decided(),
+		Events: k.pleg.Events(), PodFinished: k.workers.PodFinished(), Decided: k.devices.Decided(),
 		Admit: k.admit, Sweep: k.sweep, Known: k.workers.Known,
 		Published: k.published, Preempted: countPreemptions(k.cfg.Metrics),
 	})
@@ -202,11 +202,6 @@ func (k *Kubelet) wireSources() {
 	})
 }
 
-// features are what this kubelet and this machine can do.
-func features() podadmit.Features {
-	return podadmit.Features{Probes: true, ActiveDeadline: true, ReadinessGates: true, AppArmor: hoststats.AppArmor()}
-}
-
 // admit asks whether this node takes a pod beside others.
 func (k *Kubelet) admit(pod *v1.Pod, others []*v1.Pod) syncloop.Verdict {
 	if k.shutdown.Err() != nil {
@@ -215,17 +210,17 @@ func (k *Kubelet) admit(pod *v1.Pod, others []*v1.Pod) syncloop.Verdict {
 	if v := k.admitDevices(pod, others); v.Wait || v.Reason != "" {
 		return v
 	}
-	room, refusal := podadmit.AdmitOrPreempt(podadmit.Node{
+	preemption, rejection := podadmit.AdmitOrPreempt(podadmit.Node{
 		Node:     k.nodeFor(pod),
-		Features: features(), UnsafeSysctls: k.cfg.UnsafeSysctls,
+		AppArmor: hoststats.AppArmor(), UnsafeSysctls: k.cfg.UnsafeSysctls,
 		Pressure: k.pressure(),
 	}, pod, others)
 	var v syncloop.Verdict
-	if refusal != nil {
-		v.Reason, v.Message = refusal.Reason, refusal.Message
+	if rejection != nil {
+		v.Reason, v.Message = rejection.Reason, rejection.Message
 	}
-	if room != nil {
-		v.Preempt, v.Lack = room.End, string(room.Lack)
+	if preemption != nil {
+		v.Preempt, v.Resource = preemption.Victims, string(preemption.Resource)
 	}
 	return v
 }

@@ -32,9 +32,9 @@ func (k *Kubelet) wireCheckpoint() {
 		return
 	}
 	k.checkpoint = checkpoint.New(checkpoint.Config{
-		Folder:  checkpoint.NewStore(checkpoint.StoreConfig{Dir: k.cfg.Checkpoint.Dir, KeyFile: k.cfg.Checkpoint.KeyFile}),
+		Store:   checkpoint.NewStore(checkpoint.StoreConfig{Dir: k.cfg.Checkpoint.Dir, KeyFile: k.cfg.Checkpoint.KeyFile}),
 		Objects: keptObjects{k}, Pods: func() ([]*v1.Pod, bool) { return k.loop.Admitted() },
-		Runs: k.runs, Listed: k.listed, Node: k.node.Node, Answered: k.node.Answered,
+		IsRunning: k.runs, RuntimeListed: k.listed, Node: k.node.Node, LastContact: k.node.Answered,
 		MaxAge: k.cfg.Checkpoint.MaxAge, Log: k.cfg.Log.With("part", "checkpoint"),
 	})
 }

@@ -52,7 +52,7 @@ func (k *Kubelet) deviceHolders() (pods sets.Set[types.UID], known bool) {
 func (k *Kubelet) devicesChanged(pods []types.UID) {
 	k.node.Poke()
 	for _, uid := range pods {
-		k.workers.Poke(uid)
+		k.workers.Trigger(uid)
 	}
 }
 

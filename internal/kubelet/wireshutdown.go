@@ -59,7 +59,7 @@ func (k shutdownPods) Active() []*v1.Pod {
 
 // End has a pod end within so many seconds.
 func (k shutdownPods) End(pod *v1.Pod, grace int64) {
-	k.statuses.End(pod.UID, reason.Terminated, shutdownMessage, true)
+	k.statuses.SetKillReason(pod.UID, reason.Terminated, shutdownMessage, true)
 	k.workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: pod, Grace: &grace})
 }
 

@@ -33,6 +33,6 @@ func (k *Kubelet) wireStats() error {
 
 // published tells those who look at the pods that there are others.
 func (k *Kubelet) published() {
-	k.checkpoint.Poke()
+	k.checkpoint.Trigger()
 	k.volumeStats.Poke()
 }

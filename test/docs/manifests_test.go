@@ -13,9 +13,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 )
 
-// everything are the features that a node has on every host.
-var everything = podadmit.Node{Features: podadmit.Features{Probes: true, ActiveDeadline: true, ReadinessGates: true}}
-
 // check fails if text, a manifest, has a fault or a pod that a node refuses.
 func check(t *testing.T, name, text string) {
 	t.Helper()
@@ -33,7 +30,7 @@ func check(t *testing.T, name, text string) {
 		}
 		pod = pod.DeepCopy()
 		pod.UID = "uid"
-		if refusal := podadmit.Admit(everything, pod, nil); refusal != nil {
+		if refusal := podadmit.Admit(podadmit.Node{}, pod, nil); refusal != nil {
 			t.Errorf("%s: pod %s is refused: %s: %s", name, pod.Name, refusal.Reason, refusal.Message)
 		}
 	}

@@ -139,7 +139,7 @@ func (n *offline) kept() (map[checkpointfile.Key]bool, error) {
 // A pod may be there first: it is kept before the API has told all that it uses.
 func (n *offline) awaitKept(pods ...*v1.Pod) {
 	n.t.Helper()
-	used := []checkpointfile.Key{{Kind: checkpointfile.Node}, {Kind: checkpointfile.Answer}}
+	used := []checkpointfile.Key{{Kind: checkpointfile.Node}, {Kind: checkpointfile.LastContact}}
 	for _, p := range pods {
 		used = append(used, checkpointfile.Key{Kind: checkpointfile.Services, Namespace: p.Namespace})
 		for _, ref := range podvolumes.Refs(p) {

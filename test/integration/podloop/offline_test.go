@@ -33,15 +33,15 @@ func (nothingHeld) SeenServices(string) ([]*v1.Service, int64, bool) { return ni
 // keeper keeps the API's pods of an agent.
 func (w *world) keeper(a *agent, cache *observed.Cache, generator *pleg.Generator) *checkpoint.Checkpointer {
 	return checkpoint.New(checkpoint.Config{
-		Folder: checkpoint.NewStore(checkpoint.StoreConfig{Dir: w.dir + "/checkpoint"}), Objects: nothingHeld{},
+		Store: checkpoint.NewStore(checkpoint.StoreConfig{Dir: w.dir + "/checkpoint"}), Objects: nothingHeld{},
 		Pods: func() ([]*v1.Pod, bool) { return a.loop.Admitted() },
-		Runs: func(uid types.UID) bool {
+		IsRunning: func(uid types.UID) bool {
 			status, err := cache.Get(uid)
 			return err == nil && status.Running()
 		},
-		Listed: func() bool { return generator.Healthy() == nil },
-		Node:   func() *v1.Node { return nil },
-		Answered: func() time.Time {
+		RuntimeListed: func() bool { return generator.Healthy() == nil },
+		Node:          func() *v1.Node { return nil },
+		LastContact: func() time.Time {
 			if w.away.Load() {
 				return time.Time{}
 			}

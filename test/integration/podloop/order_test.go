@@ -27,7 +27,7 @@ func container(name, image string) func(*v1.Pod) {
 // faults are what the loop says of pods, in one text.
 func (w *world) faults() string {
 	var all []string
-	for _, f := range w.agent.loop.Faults() {
+	for _, f := range w.agent.loop.Problems() {
 		all = append(all, f.Object+" "+f.Message)
 	}
 	return strings.Join(all, "\n")

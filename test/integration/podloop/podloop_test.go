@@ -139,7 +139,7 @@ func (w *world) start() {
 	})
 	syncer := podsync.New(podsync.Config{
 		Log: log, Recorder: recorder, Runtime: adapter, Volumes: noVolumes{}, Statuses: statuses,
-		Cgroups: noCgroups{}, Objects: noObjects{}, Folders: poddir.New(w.dir, w.dir+"/logs"),
+		Cgroups: noCgroups{}, Objects: noObjects{}, Dirs: poddir.New(w.dir, w.dir+"/logs"),
 		Users: userns.New(userns.Config{Dir: w.dir}),
 		Node: func() *criconfig.Node {
 			return &criconfig.Node{Name: node, IPs: []string{"192.0.2.1"}, PodLogs: w.dir + "/logs"}
@@ -147,10 +147,10 @@ func (w *world) start() {
 	})
 	a.workers = podworker.New(podworker.Config{
 		Log: log, Syncer: syncer, Cache: cache, Recorder: recorder,
-		Begins: generator.Quiet,
+		BeforeSync: generator.DeferInspection,
 		// In a bubble a step takes no time, and what is seen in the same moment is
 		// not newer.
-		Refresh:  func(uid types.UID) { time.AfterFunc(time.Millisecond, func() { generator.Poke(uid) }) },
+		Refresh:  func(uid types.UID) { time.AfterFunc(time.Millisecond, func() { generator.Trigger(uid) }) },
 		RetryAt:  func(p *v1.Pod) (time.Time, bool) { return syncer.RetryAt(p.UID) },
 		Finished: statuses.SetTerminated,
 	})
@@ -162,13 +162,13 @@ func (w *world) start() {
 	a.loop = syncloop.New(syncloop.Config{
 		Published: func() { published() },
 		Log:       log, Desired: desired.New("file", "api"), Workers: a.workers, Statuses: statuses, Store: statuses,
-		Runtime: generator, Mirrors: mirrors, Recorder: recorder, Events: generator.Events(), Ended: a.workers.Ended(),
+		Runtime: generator, Mirrors: mirrors, Recorder: recorder, Events: generator.Events(), PodFinished: a.workers.PodFinished(),
 	})
 	var parts rungroup.Group
 	source := podsource.APIConfig{Node: node, Client: kubeapitest.Client(w.api), Deliver: a.loop.Deliver, Log: log}
 	if w.keeps {
 		keeper := w.keeper(a, cache, generator)
-		source.Restore, published = keeper.Restore, keeper.Poke
+		source.Restore, published = keeper.Restore, keeper.Trigger
 		parts.Add("checkpoint", keeper.Run)
 	}
 	api := podsource.NewAPI(source)

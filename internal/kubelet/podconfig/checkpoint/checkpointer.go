@@ -68,38 +68,38 @@ type objects interface {
 // Config says what is kept, and where. Everything is required but what has a
 // default.
 type Config struct {
-	Folder  folder
+	Store   folder
 	Objects objects
 	// Pods returns the API's pods that were admitted, with their newest status, and
 	// whether the API has said since the start which pods there are.
 	Pods func() (pods []*v1.Pod, seen bool)
-	// Runs reports whether the runtime runs anything of a pod, once Listed reports
+	// IsRunning reports whether the runtime runs anything of a pod, once Listed reports
 	// that this is known.
-	Runs   func(uid types.UID) bool
-	Listed func() bool
+	IsRunning     func(uid types.UID) bool
+	RuntimeListed func() bool
 	// Node returns this node as the API has it, nil before it has answered.
 	Node func() *v1.Node
-	// Answered returns when the API last answered; zero: not since the start.
-	Answered func() time.Time
-	Log      *slog.Logger
+	// LastContact returns when the API last answered; zero: not since the start.
+	LastContact func() time.Time
+	Log         *slog.Logger
 
 	// MaxAge is for how long after the last answer of the API pods are started
 	// without it. Default 7 days; negative: for ever.
 	MaxAge time.Duration
 	// Period is how long a change may go unseen that nobody told of. Default 10 s.
 	Period time.Duration
-	// Pause is the shortest time between two looks. Default 1 s.
-	Pause time.Duration
-	// AnswerPeriod is how often the time of the last answer is written: so much
+	// MinInterval is the shortest time between two looks. Default 1 s.
+	MinInterval time.Duration
+	// ContactPeriod is how often the time of the last answer is written: so much
 	// older than it is the checkpoint may seem. Default 10 min.
-	AnswerPeriod time.Duration
+	ContactPeriod time.Duration
 }
 
 func (c Config) withDefaults() Config {
 	c.MaxAge = cmp.Or(c.MaxAge, 7*24*time.Hour)
 	c.Period = cmp.Or(c.Period, 10*time.Second)
-	c.Pause = cmp.Or(c.Pause, time.Second)
-	c.AnswerPeriod = cmp.Or(c.AnswerPeriod, 10*time.Minute)
+	c.MinInterval = cmp.Or(c.MinInterval, time.Second)
+	c.ContactPeriod = cmp.Or(c.ContactPeriod, 10*time.Minute)
 	return c
 }
 
@@ -141,8 +141,8 @@ func New(cfg Config) *Checkpointer {
 	return c
 }
 
-// Poke has a look taken soon, because something changed. It never blocks.
-func (c *Checkpointer) Poke() {
+// Trigger has a look taken soon, because something changed. It never blocks.
+func (c *Checkpointer) Trigger() {
 	if c != nil {
 		c.wake.Notify()
 	}
@@ -155,7 +155,7 @@ func (c *Checkpointer) Run(ctx context.Context) error {
 	defer timer.Stop()
 	for {
 		c.look()
-		if !retry.Sleep(ctx, c.cfg.Pause) {
+		if !retry.Sleep(ctx, c.cfg.MinInterval) {
 			break
 		}
 		select {

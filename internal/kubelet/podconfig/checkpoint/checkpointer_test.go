@@ -214,7 +214,7 @@ func TestAge(t *testing.T) {
 
 func writeJSON(t *testing.T, d *disk, key checkpointfile.Key, object answer) {
 	t.Helper()
-	data := fmt.Appendf(nil, `{"answered":%q,"offlineNanoseconds":%d}`, object.Answered.Format(time.RFC3339Nano), object.Offline)
+	data := fmt.Appendf(nil, `{"answered":%q,"offlineNanoseconds":%d}`, object.LastContact.Format(time.RFC3339Nano), object.Offline)
 	if err := d.Write(key, data); err != nil {
 		t.Fatal(err)
 	}
@@ -252,8 +252,8 @@ func TestAnswerIsWrittenRarely(t *testing.T) {
 		if n := answers(); n < 15 || n > 20 {
 			t.Errorf("written %d times in three hours", n)
 		}
-		if a := kept(); a.Answered.Sub(last).Abs() > time.Second || a.Offline < 2*time.Hour+40*time.Minute || a.Offline > 3*time.Hour {
-			t.Errorf("kept %v (%v), want %v and about 3 hours", a.Answered, a.Offline, last)
+		if a := kept(); a.LastContact.Sub(last).Abs() > time.Second || a.Offline < 2*time.Hour+40*time.Minute || a.Offline > 3*time.Hour {
+			t.Errorf("kept %v (%v), want %v and about 3 hours", a.LastContact, a.Offline, last)
 		}
 		stop()
 
@@ -263,14 +263,14 @@ func TestAnswerIsWrittenRarely(t *testing.T) {
 		stop = testkit.Run(t, agent.Run)
 		time.Sleep(2 * time.Hour)
 		synctest.Wait()
-		if a := kept(); a.Answered.Sub(last).Abs() > time.Second || a.Offline < 4*time.Hour+20*time.Minute || a.Offline > 5*time.Hour {
-			t.Errorf("after a restart: kept %v (%v), want %v and about 5 hours", a.Answered, a.Offline, last)
+		if a := kept(); a.LastContact.Sub(last).Abs() > time.Second || a.Offline < 4*time.Hour+20*time.Minute || a.Offline > 5*time.Hour {
+			t.Errorf("after a restart: kept %v (%v), want %v and about 5 hours", a.LastContact, a.Offline, last)
 		}
 		w.online(pod("a"))
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if a := kept(); a.Offline != 0 || time.Since(a.Answered) > 2*time.Minute {
-			t.Errorf("the API is back: kept %v (%v)", a.Answered, a.Offline)
+		if a := kept(); a.Offline != 0 || time.Since(a.LastContact) > 2*time.Minute {
+			t.Errorf("the API is back: kept %v (%v)", a.LastContact, a.Offline)
 		}
 		stop()
 	})
@@ -442,7 +442,7 @@ func TestRestoreWaitsForTheRuntime(t *testing.T) {
 		w.look(w.agent())
 		w.boot()
 		listed := time.Now().Add(3 * time.Second)
-		c := w.agent(func(c *Config) { c.Listed = func() bool { return time.Now().After(listed) } })
+		c := w.agent(func(c *Config) { c.RuntimeListed = func() bool { return time.Now().After(listed) } })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		same(t, "gave up", c.Restore(ctx), []*v1.Pod(nil))
@@ -468,7 +468,7 @@ func TestNobodyWaits(t *testing.T) {
 			w.set(func() {
 				w.pods = []*v1.Pod{pod("a", func(p *v1.Pod) { p.Labels = map[string]string{"i": fmt.Sprint(i)} })}
 			})
-			c.Poke()
+			c.Trigger()
 			time.Sleep(10 * time.Millisecond)
 		}
 		synctest.Wait() // a look may be due just now
@@ -483,8 +483,8 @@ func TestNobodyWaits(t *testing.T) {
 
 func TestNil(t *testing.T) {
 	var c *Checkpointer
-	c.Poke()
-	if got := c.Faults(); got != nil {
+	c.Trigger()
+	if got := c.Problems(); got != nil {
 		t.Errorf("faults: %v", got)
 	}
 }
@@ -509,10 +509,10 @@ func TestRandom(t *testing.T) {
 				w.objects = map[podvolumes.Ref]runtime.Object{configMapRef: configMap(fmt.Sprint(rnd.IntN(3))), secretRef: secret("1")}
 			})
 			left := rnd.IntN(20)
-			real := c.cfg.Folder
-			c.cfg.Folder = &dying{folder: real, left: &left}
+			real := c.cfg.Store
+			c.cfg.Store = &dying{folder: real, left: &left}
 			c.look()
-			c.cfg.Folder = real
+			c.cfg.Store = real
 			if rnd.IntN(3) == 0 { // a reboot without the API
 				w.boot()
 				c = w.agent()

@@ -15,7 +15,7 @@ import (
 
 var (
 	nodeKey   = checkpointfile.Key{Kind: checkpointfile.Node}
-	answerKey = checkpointfile.Key{Kind: checkpointfile.Answer}
+	answerKey = checkpointfile.Key{Kind: checkpointfile.LastContact}
 )
 
 func servicesKey(namespace string) checkpointfile.Key {

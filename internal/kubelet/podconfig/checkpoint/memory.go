@@ -83,7 +83,7 @@ func (c *Checkpointer) Node() *v1.Node {
 // read reads an object into one that is empty.
 func read[T any](c *Checkpointer, key checkpointfile.Key, into T) (T, error) {
 	var none T
-	data, err := c.cfg.Folder.Read(key)
+	data, err := c.cfg.Store.Read(key)
 	if err == nil {
 		err = json.Unmarshal(data, into)
 	}

@@ -41,12 +41,12 @@ type unusable struct {
 // Faults tells of them. It waits until it is known what runs; if ctx ends before,
 // it returns none.
 func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
-	for !c.cfg.Listed() {
+	for !c.cfg.RuntimeListed() {
 		if !retry.Sleep(ctx, listPoll) {
 			return nil
 		}
 	}
-	files, err := c.cfg.Folder.Files()
+	files, err := c.cfg.Store.Files()
 	if err != nil {
 		c.cfg.Log.Warn("checkpoint cannot be read", "err", err)
 		c.mu.Lock()
@@ -60,7 +60,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 		f := &files[i]
 		switch {
 		case f.Err != nil:
-		case f.Key.Kind == checkpointfile.Answer:
+		case f.Key.Kind == checkpointfile.LastContact:
 			f.Err = json.Unmarshal(f.Object, &r.answer)
 		case f.Key.Kind == checkpointfile.Pod:
 			pod := &v1.Pod{}
@@ -78,7 +78,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 	})
 	r.age = ageOf(r.answer, r.at)
 	pods = slices.DeleteFunc(pods, func(pod *v1.Pod) bool {
-		refuse := c.tooOld(r) && !c.cfg.Runs(pod.UID) && pod.DeletionTimestamp == nil
+		refuse := c.tooOld(r) && !c.cfg.IsRunning(pod.UID) && pod.DeletionTimestamp == nil
 		if refuse {
 			r.refused = append(r.refused, pod.Namespace+"/"+pod.Name)
 		} else {
@@ -87,7 +87,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 		return refuse
 	})
 	if len(pods)+len(r.refused) > 0 {
-		c.cfg.Log.Warn("the API does not answer: pods run from the checkpoint", "pods", len(pods), "refused", len(r.refused), "answered", r.answer.Answered)
+		c.cfg.Log.Warn("the API does not answer: pods run from the checkpoint", "pods", len(pods), "refused", len(r.refused), "answered", r.answer.LastContact)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -99,13 +99,13 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 // the node has run since, if that is longer. A clock that was set back says
 // nothing.
 func ageOf(a answer, now time.Time) time.Duration {
-	return max(now.Sub(a.Answered), a.Offline)
+	return max(now.Sub(a.LastContact), a.Offline)
 }
 
 // tooOld reports whether nothing may be started. A checkpoint that does not say
 // how old it is, is too old.
 func (c *Checkpointer) tooOld(r restored) bool {
-	return c.cfg.MaxAge > 0 && (r.age > c.cfg.MaxAge || r.answer.Answered.IsZero())
+	return c.cfg.MaxAge > 0 && (r.age > c.cfg.MaxAge || r.answer.LastContact.IsZero())
 }
 
 // Restored reports whether a pod runs as it was kept: the API has not said since
@@ -134,12 +134,12 @@ func (c *Checkpointer) Since() (answered time.Time, ok bool) {
 		return time.Time{}, false
 	}
 	_, seen := c.cfg.Pods()
-	return r.answer.Answered, !seen
+	return r.answer.LastContact, !seen
 }
 
-// Faults tells that pods run from the checkpoint, which could not be started, and
+// Problems tells that pods run from the checkpoint, which could not be started, and
 // what of it cannot be read or written.
-func (c *Checkpointer) Faults() []problem.Fault {
+func (c *Checkpointer) Problems() []problem.Fault {
 	if c == nil {
 		return nil
 	}
@@ -162,8 +162,8 @@ func (c *Checkpointer) Faults() []problem.Fault {
 func (c *Checkpointer) restoredFaults(r restored) []problem.Fault {
 	var faults []problem.Fault
 	when := "a time that is not known"
-	if !r.answer.Answered.IsZero() {
-		when = r.answer.Answered.UTC().Format(time.RFC3339)
+	if !r.answer.LastContact.IsZero() {
+		when = r.answer.LastContact.UTC().Format(time.RFC3339)
 	}
 	if len(r.pods) > 0 {
 		faults = append(faults, problem.Fault{Object: "Pods", Since: r.at, Message: fmt.Sprintf(

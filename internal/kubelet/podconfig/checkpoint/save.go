@@ -41,7 +41,7 @@ func (c *Checkpointer) save() error {
 	if len(wishes) == 0 && len(c.kept) == 0 && !seen {
 		return nil // a node that never had the API
 	}
-	if err := c.cfg.Folder.Check(); err != nil {
+	if err := c.cfg.Store.Check(); err != nil {
 		return err
 	}
 	errs := []error{c.saveAnswer()}
@@ -63,7 +63,7 @@ func (c *Checkpointer) scan() error {
 	if c.scanned {
 		return nil
 	}
-	files, err := c.cfg.Folder.Files()
+	files, err := c.cfg.Store.Files()
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (c *Checkpointer) scan() error {
 		case f.Err != nil:
 			c.strange[f.Name] = true
 			c.unusable(f)
-		case f.Key.Kind == checkpointfile.Answer:
+		case f.Key.Kind == checkpointfile.LastContact:
 			if err := json.Unmarshal(f.Object, &c.answer); err != nil {
 				f.Err = fmt.Errorf("%s: %w", f.Name, err)
 				c.unusable(f)
@@ -210,7 +210,7 @@ func (c *Checkpointer) write(w wish) error {
 	}
 	sum := sha256.Sum256(data)
 	if !there || have.sum != sum {
-		if err := c.cfg.Folder.Write(w.key, data); err != nil {
+		if err := c.cfg.Store.Write(w.key, data); err != nil {
 			return fmt.Errorf("keep %s: %w", w.key, err)
 		}
 		delete(c.strange, w.key.File())
@@ -236,7 +236,7 @@ func (c *Checkpointer) removeUnwanted(wanted map[checkpointfile.Key]bool) error 
 	slices.SortFunc(unwanted, func(a, b checkpointfile.Key) int { return rank(a) - rank(b) })
 	var errs []error
 	for _, key := range unwanted {
-		if err := c.cfg.Folder.Remove(key.File()); err != nil {
+		if err := c.cfg.Store.Remove(key.File()); err != nil {
 			errs = append(errs, err)
 			continue
 		}
@@ -247,7 +247,7 @@ func (c *Checkpointer) removeUnwanted(wanted map[checkpointfile.Key]bool) error 
 		if keep[name] {
 			continue // about to be written, once the API has told what it should hold
 		}
-		if err := c.cfg.Folder.Remove(name); err != nil {
+		if err := c.cfg.Store.Remove(name); err != nil {
 			errs = append(errs, err)
 			continue
 		}
@@ -267,7 +267,7 @@ func rank(key checkpointfile.Key) int {
 
 // An answer is when the API last answered.
 type answer struct {
-	Answered time.Time `json:"answered"`
+	LastContact time.Time `json:"answered"`
 	// Offline is how long the node has run since then without an answer.
 	Offline time.Duration `json:"offlineNanoseconds,omitempty"`
 }
@@ -275,25 +275,25 @@ type answer struct {
 // saveAnswer keeps the time of the last answer, now and then.
 func (c *Checkpointer) saveAnswer() error {
 	now := time.Now()
-	next := answer{Answered: c.cfg.Answered()}
-	switch silent := now.Sub(next.Answered); {
-	case next.Answered.IsZero(), silent > c.cfg.AnswerPeriod: // away
+	next := answer{LastContact: c.cfg.LastContact()}
+	switch silent := now.Sub(next.LastContact); {
+	case next.LastContact.IsZero(), silent > c.cfg.ContactPeriod: // away
 		ran := now.Sub(c.began)
-		if ran < c.cfg.AnswerPeriod || c.answer.Answered.IsZero() && next.Answered.IsZero() {
+		if ran < c.cfg.ContactPeriod || c.answer.LastContact.IsZero() && next.LastContact.IsZero() {
 			return nil
 		}
-		if next.Answered.IsZero() {
-			next.Answered = c.answer.Answered
+		if next.LastContact.IsZero() {
+			next.LastContact = c.answer.LastContact
 		}
 		next.Offline = c.answer.Offline + ran
-	case c.answer.Answered.IsZero(), c.answer.Offline > 0, next.Answered.Before(c.answer.Answered):
-	case next.Answered.Sub(c.answer.Answered) < c.cfg.AnswerPeriod:
+	case c.answer.LastContact.IsZero(), c.answer.Offline > 0, next.LastContact.Before(c.answer.LastContact):
+	case next.LastContact.Sub(c.answer.LastContact) < c.cfg.ContactPeriod:
 		c.began = now
 		return nil
 	}
 	data, err := json.Marshal(next)
 	if err == nil {
-		err = c.cfg.Folder.Write(answerKey, data)
+		err = c.cfg.Store.Write(answerKey, data)
 	}
 	if err != nil {
 		return fmt.Errorf("keep when the API last answered: %w", err)

@@ -129,13 +129,13 @@ func (w *world) SeenServices(namespace string) ([]*v1.Service, int64, bool) {
 // agent returns a checkpointer that does not run.
 func (w *world) agent(change ...func(*Config)) *Checkpointer {
 	cfg := Config{
-		Folder: w.disk, Objects: w,
-		Pods:     func() ([]*v1.Pod, bool) { w.mu.Lock(); defer w.mu.Unlock(); return w.pods, w.seen },
-		Runs:     func(uid types.UID) bool { w.mu.Lock(); defer w.mu.Unlock(); return w.runs[uid] },
-		Listed:   func() bool { return true },
-		Node:     func() *v1.Node { w.mu.Lock(); defer w.mu.Unlock(); return w.node },
-		Answered: func() time.Time { w.mu.Lock(); defer w.mu.Unlock(); return w.answered },
-		Log:      slog.New(slog.NewTextHandler(w.t.Output(), nil)),
+		Store: w.disk, Objects: w,
+		Pods:          func() ([]*v1.Pod, bool) { w.mu.Lock(); defer w.mu.Unlock(); return w.pods, w.seen },
+		IsRunning:     func(uid types.UID) bool { w.mu.Lock(); defer w.mu.Unlock(); return w.runs[uid] },
+		RuntimeListed: func() bool { return true },
+		Node:          func() *v1.Node { w.mu.Lock(); defer w.mu.Unlock(); return w.node },
+		LastContact:   func() time.Time { w.mu.Lock(); defer w.mu.Unlock(); return w.answered },
+		Log:           slog.New(slog.NewTextHandler(w.t.Output(), nil)),
 	}
 	for _, c := range change {
 		c(&cfg)
@@ -227,7 +227,7 @@ func (w *world) look(c *Checkpointer) []string {
 // faults writes the faults of a checkpointer as `object: message`.
 func faults(c *Checkpointer) []string {
 	var lines []string
-	for _, f := range c.Faults() {
+	for _, f := range c.Problems() {
 		lines = append(lines, f.Object+": "+f.Message)
 	}
 	slices.Sort(lines)

@@ -67,7 +67,7 @@ const (
 	Token            Kind = "Token"              // of a service account, for one pod
 	Services         Kind = "Services"           // those of a namespace, as pods' environments name them
 	Node             Kind = "Node"               // this one
-	Answer           Kind = "Answer"             // when the API last answered
+	LastContact      Kind = "Answer"             // when the API last answered
 )
 
 // A Key names what a file holds.

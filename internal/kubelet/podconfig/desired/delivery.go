@@ -27,17 +27,17 @@ type Delivery struct {
 	Source string
 	Kind   Kind
 	Pods   []*corev1.Pod
-	// Gone are the pods that a Delta takes away.
-	Gone []types.UID
-	// Places say, for each of Pods, where a person finds it: web.yaml:3. Nil: the
+	// Removed are the pods that a Delta takes away.
+	Removed []types.UID
+	// Locations say, for each of Pods, where a person finds it: web.yaml:3. Nil: the
 	// source's name says it.
-	Places []string
+	Locations []string
 }
 
 // place returns where a person finds a pod, or "".
 func (d Delivery) place(i int) string {
-	if i < len(d.Places) {
-		return d.Places[i]
+	if i < len(d.Locations) {
+		return d.Locations[i]
 	}
 	return ""
 }

@@ -356,12 +356,12 @@ func TestFaults(t *testing.T) {
 	p := New("file", "api")
 	mirror := annotation(staticpod.MirrorAnnotation, "1")
 	file := full("file", pod("a/1"), pod("a/2"), pod("m/3"), pod("b/3"))
-	file.Places = []string{"web.yaml:1", "web.yaml:9", "m.yaml:1", "b.yaml:1"}
+	file.Locations = []string{"web.yaml:1", "web.yaml:9", "m.yaml:1", "b.yaml:1"}
 	p.Merge(file, now)
 	p.Merge(full("http", pod("a/4")), now)
 	p.Merge(full("api", pod("a/5"), pod("m/6", mirror)), now)
 	faults := func() (got []string) {
-		for _, f := range p.Faults() {
+		for _, f := range p.Problems() {
 			got = append(got, f.Source+" "+string(f.Pod.UID)+" "+f.Message)
 		}
 		return got
@@ -381,12 +381,12 @@ func TestFaults(t *testing.T) {
 	if diff := cmp.Diff(faults(), want); diff != "" {
 		t.Errorf("after a delta of others (-got +want):\n%s", diff)
 	}
-	p.Merge(Delivery{Source: "file", Kind: Delta, Gone: gone("2", "3")}, now)
+	p.Merge(Delivery{Source: "file", Kind: Delta, Removed: gone("2", "3")}, now)
 	if diff := cmp.Diff(faults(), []string{want[0], want[3]}); diff != "" {
 		t.Errorf("after a delta (-got +want):\n%s", diff)
 	}
 	p.Merge(delta("api", nil, pod("m/7")), now)
-	p.Merge(Delivery{Source: "file", Kind: Delta, Pods: []*corev1.Pod{pod("m/8")}, Places: []string{"n.yaml:1"}}, now)
+	p.Merge(Delivery{Source: "file", Kind: Delta, Pods: []*corev1.Pod{pod("m/8")}, Locations: []string{"n.yaml:1"}}, now)
 	if got := faults(); len(got) != 3 || !strings.Contains(got[1], "UID 7 (source \"api\") is left out, as UID 6") {
 		t.Errorf("a second pod of a name in the API: got %q", got)
 	}
@@ -524,7 +524,7 @@ func TestKeep(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			p := New("file", "http", "api")
-			p.Keep(name, tt.keep)
+			p.Reserve(name, tt.keep)
 			for i, d := range tt.steps {
 				if diff := cmp.Diff(show(p.Merge(d, now)), tt.want[i]); diff != "" {
 					t.Errorf("step %d (-got +want):\n%s", i, diff)
@@ -533,15 +533,15 @@ func TestKeep(t *testing.T) {
 		})
 	}
 	p := New("file", "http")
-	p.Keep(name, "http")
+	p.Reserve(name, "http")
 	p.Merge(full("file", pod("a/1")), now)
 	want := `duplicate pod name "default/a": UID 1 (source "file") waits until source "http" has answered, whose pod of that name runs`
-	if got := p.Faults(); len(got) != 1 || got[0].Message != want {
+	if got := p.Problems(); len(got) != 1 || got[0].Message != want {
 		t.Errorf("faults while it waits: %v, want %q", got, want)
 	}
 	p.Merge(full("http"), now)
-	p.Keep(name, "http") // too late: it has answered
-	if got := p.Faults(); len(got) != 0 {
+	p.Reserve(name, "http") // too late: it has answered
+	if got := p.Problems(); len(got) != 0 {
 		t.Errorf("faults: %v", got)
 	}
 	if got, want := show(p.Merge(delta("file", []types.UID{"1"}, pod("a/9")), now)), []string{"file REMOVE a/1", "file ADD a/9"}; !cmp.Equal(got, want) {

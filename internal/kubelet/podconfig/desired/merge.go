@@ -72,7 +72,7 @@ func (p *Pods) takeDelta(s *source, d Delivery, c *changes) {
 		}
 		e.place, e.round = d.place(i), s.round
 	}
-	for _, uid := range d.Gone {
+	for _, uid := range d.Removed {
 		if e := s.entries[uid]; e != nil && e.round != s.round {
 			p.lose(s, e, c)
 		}
@@ -215,12 +215,12 @@ func (p *Pods) fill(now time.Time) []*changes {
 	return filled
 }
 
-// Keep has a name wait for a static source: its pod of that name runs, from an
+// Reserve has a name wait for a static source: its pod of that name runs, from an
 // earlier run of the agent. Until the source has delivered a full set no other
 // static source's pod gets the name, or the order in which sources answer after
 // a restart would decide what goes on running. It says nothing of sources that
 // have delivered, or do not exist.
-func (p *Pods) Keep(name types.NamespacedName, source string) {
+func (p *Pods) Reserve(name types.NamespacedName, source string) {
 	if s := p.sources[source]; s != nil && s.static && !s.seen {
 		p.heirs[name] = s
 	}

@@ -40,7 +40,7 @@ func (m *model) merge(d Delivery) []string {
 		for _, pod := range d.Pods {
 			m.put(d.Source, pod)
 		}
-		for _, uid := range d.Gone {
+		for _, uid := range d.Removed {
 			if !slices.ContainsFunc(d.Pods, func(p *corev1.Pod) bool { return p.UID == uid }) {
 				m.drop(d.Source, func(p *corev1.Pod) bool { return p.UID == uid })
 			}
@@ -193,10 +193,10 @@ func compareAll(t *testing.T, when string, p, twin *Pods, m *model) {
 		t.Fatalf("%s: wanted pods (-got +want):\n%s", when, diff)
 	}
 	var got, other []string
-	for _, f := range p.Faults() {
+	for _, f := range p.Problems() {
 		got = append(got, f.Message)
 	}
-	for _, f := range twin.Faults() {
+	for _, f := range twin.Problems() {
 		other = append(other, f.Message)
 	}
 	// A UID twice is known only from a set; the model's list has it no more.
@@ -224,7 +224,7 @@ func state(p *corev1.Pod) string {
 }
 
 func tell(d Delivery) string {
-	s := fmt.Sprintf("%s kind %d gone %v:", d.Source, d.Kind, d.Gone)
+	s := fmt.Sprintf("%s kind %d gone %v:", d.Source, d.Kind, d.Removed)
 	for _, p := range d.Pods {
 		s += " " + state(p)
 	}
@@ -255,7 +255,7 @@ func randomDelivery(rnd *rand.Rand, m *model) Delivery {
 			func(a, b *corev1.Pod) bool { return a.UID == b.UID })
 		rnd.Shuffle(len(d.Pods), func(i, j int) { d.Pods[i], d.Pods[j] = d.Pods[j], d.Pods[i] })
 		for range rnd.IntN(3) {
-			d.Gone = append(d.Gone, types.UID(fmt.Sprint(rnd.IntN(5))))
+			d.Removed = append(d.Removed, types.UID(fmt.Sprint(rnd.IntN(5))))
 		}
 	}
 	return d

@@ -81,7 +81,7 @@ func show(updates []Update) []string {
 func full(source string, pods ...*corev1.Pod) Delivery { return Delivery{Source: source, Pods: pods} }
 
 func delta(source string, gone []types.UID, pods ...*corev1.Pod) Delivery {
-	return Delivery{Source: source, Kind: Delta, Pods: pods, Gone: gone}
+	return Delivery{Source: source, Kind: Delta, Pods: pods, Removed: gone}
 }
 
 func restored(source string, pods ...*corev1.Pod) Delivery {

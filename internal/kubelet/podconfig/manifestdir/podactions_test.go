@@ -227,7 +227,7 @@ func (w *podWorld) changeAPI() {
 		uid := pick(w, uids)
 		w.note("API: delete %s", uid)
 		delete(w.apiPods, uid)
-		d.Gone = []types.UID{uid}
+		d.Removed = []types.UID{uid}
 	case len(uids) > 0 && w.chance(2):
 		p := w.apiPods[pick(w, uids)].DeepCopy()
 		p.ResourceVersion = fmt.Sprint(w.version)

@@ -80,7 +80,7 @@ func (c Config) withDefaults() Config {
 }
 
 // A Keeper keeps the mirrors.
-type Keeper struct {
+type Manager struct {
 	cfg  Config
 	wake notify.Signal
 
@@ -102,8 +102,8 @@ type progress struct {
 }
 
 // New returns a Keeper that does nothing until Run.
-func New(cfg Config) *Keeper {
-	return &Keeper{
+func New(cfg Config) *Manager {
+	return &Manager{
 		cfg: cfg.withDefaults(), wake: notify.NewSignal(),
 		faults: map[string]problem.Fault{}, names: map[string]*progress{}, told: map[string]string{},
 	}
@@ -113,31 +113,31 @@ func New(cfg Config) *Keeper {
 // ending those that no source has any more and that have not ended yet; mirrors
 // what the API has. prune says that all sources have been seen, so that a mirror
 // of neither is left over. The Keeper keeps the slices.
-func (k *Keeper) Set(static, ending, mirrors []*v1.Pod, prune bool) {
+func (k *Manager) Set(static, ending, mirrors []*v1.Pod, prune bool) {
 	k.mu.Lock()
 	k.picture = picture{static: static, ending: ending, mirrors: mirrors, prune: prune}
 	k.mu.Unlock()
 	k.wake.Notify()
 }
 
-// Poke makes the Keeper try at once what it could not do, such as after the
+// Trigger makes the Keeper try at once what it could not do, such as after the
 // node was registered.
-func (k *Keeper) Poke() {
+func (k *Manager) Trigger() {
 	k.mu.Lock()
 	k.poked = true
 	k.mu.Unlock()
 	k.wake.Notify()
 }
 
-// Faults returns what keeps static pods from having a proper mirror.
-func (k *Keeper) Faults() []problem.Fault {
+// Problems returns what keeps static pods from having a proper mirror.
+func (k *Manager) Problems() []problem.Fault {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Collect(maps.Values(k.faults))
 }
 
 // Run keeps the mirrors until ctx is done.
-func (k *Keeper) Run(ctx context.Context) error {
+func (k *Manager) Run(ctx context.Context) error {
 	for {
 		timer := time.NewTimer(k.turn(ctx))
 		select {
@@ -152,7 +152,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // turn does what is due and returns how long until something else is.
-func (k *Keeper) turn(ctx context.Context) time.Duration {
+func (k *Manager) turn(ctx context.Context) time.Duration {
 	k.mu.Lock()
 	picture, poked := k.picture, k.poked
 	k.poked = false
@@ -184,7 +184,7 @@ func (k *Keeper) turn(ctx context.Context) time.Duration {
 }
 
 // drop forgets the names for which nothing is to be done.
-func (k *Keeper) drop(actions []action) {
+func (k *Manager) drop(actions []action) {
 	due := map[string]bool{}
 	for i := range actions {
 		due[actions[i].name] = true
@@ -197,7 +197,7 @@ func (k *Keeper) drop(actions []action) {
 }
 
 // try does an action and returns when to look at its name again.
-func (k *Keeper) try(ctx context.Context, a *action, p *progress) time.Duration {
+func (k *Manager) try(ctx context.Context, a *action, p *progress) time.Duration {
 	call, cancel := context.WithTimeout(ctx, k.cfg.Timeout)
 	defer cancel()
 	var err error
@@ -225,7 +225,7 @@ func (k *Keeper) try(ctx context.Context, a *action, p *progress) time.Duration 
 	return pause
 }
 
-func (k *Keeper) setFault(name string, err error) {
+func (k *Manager) setFault(name string, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if err == nil {
@@ -240,7 +240,7 @@ func (k *Keeper) setFault(name string, err error) {
 }
 
 // tell tells of a failure once, and again when it changes.
-func (k *Keeper) tell(a *action, err error) {
+func (k *Manager) tell(a *action, err error) {
 	if err == nil {
 		delete(k.told, a.name)
 		return
@@ -255,7 +255,7 @@ func (k *Keeper) tell(a *action, err error) {
 	}
 }
 
-func (k *Keeper) create(ctx context.Context, pod *v1.Pod) error {
+func (k *Manager) create(ctx context.Context, pod *v1.Pod) error {
 	uid, err := k.cfg.NodeUID(ctx)
 	if err != nil {
 		return fmt.Errorf("%w: %s: %w", errNoNode, k.cfg.Node, err)
@@ -288,7 +288,7 @@ func (k *Keeper) create(ctx context.Context, pod *v1.Pod) error {
 	return errOlder
 }
 
-func (k *Keeper) remove(ctx context.Context, mirror *v1.Pod) error {
+func (k *Manager) remove(ctx context.Context, mirror *v1.Pod) error {
 	err := k.cfg.Pods(mirror.Namespace).Delete(ctx, mirror.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(0)),
 		Preconditions:      metav1.NewUIDPreconditions(string(mirror.UID)),

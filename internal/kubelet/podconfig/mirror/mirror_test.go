@@ -155,7 +155,7 @@ func (f *fakeAPI) Delete(_ context.Context, name string, o metav1.DeleteOptions)
 }
 
 type world struct {
-	*Keeper
+	*Manager
 	t        *testing.T
 	api      *fakeAPI
 	recorder *record.FakeRecorder
@@ -165,7 +165,7 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t, api: &fakeAPI{pods: map[string]*v1.Pod{}}, recorder: record.NewFakeRecorder(20)}
-	w.Keeper = New(Config{
+	w.Manager = New(Config{
 		Log: slog.New(slog.DiscardHandler), Pods: w.api.in, Node: "n1", Recorder: w.recorder,
 		NodeUID: func(context.Context) (types.UID, error) {
 			w.mu.Lock()
@@ -264,21 +264,21 @@ func TestNodeNotRegistered(t *testing.T) {
 		if len(w.recorder.Events) != 0 {
 			t.Errorf("event %q while the node is only late", <-w.recorder.Events)
 		}
-		if got := w.Faults(); len(got) != 0 {
+		if got := w.Problems(); len(got) != 0 {
 			t.Errorf("faults %v while the node is only late", got)
 		}
 		time.Sleep(50 * time.Second)
 		w.wantCalls()
-		if got := w.Faults(); len(got) != 1 || got[0].Object != "Pod default/web" || !strings.Contains(got[0].Message, "not registered") {
+		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/web" || !strings.Contains(got[0].Message, "not registered") {
 			t.Errorf("faults = %v", got)
 		}
 		if len(w.recorder.Events) != 1 {
 			t.Errorf("%d events; want one", len(w.recorder.Events))
 		}
 		w.node(nil)
-		w.Poke()
+		w.Trigger()
 		w.wantCalls("create web <nil>")
-		if got := w.Faults(); len(got) != 0 {
+		if got := w.Problems(); len(got) != 0 {
 			t.Errorf("faults = %v", got)
 		}
 	})
@@ -294,12 +294,12 @@ func TestClassIsLate(t *testing.T) {
 		w.Set([]*v1.Pod{pod}, nil, nil, true)
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
-		if n, faults := len(w.recorder.Events), w.Faults(); n != 0 || len(faults) != 0 {
+		if n, faults := len(w.recorder.Events), w.Problems(); n != 0 || len(faults) != 0 {
 			t.Errorf("%d events and faults %v while the class is only late", n, faults)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if n, faults := len(w.recorder.Events), w.Faults(); n != 1 || len(faults) != 1 || !strings.Contains(faults[0].Message, `"gvisor" not found`) {
+		if n, faults := len(w.recorder.Events), w.Problems(); n != 1 || len(faults) != 1 || !strings.Contains(faults[0].Message, `"gvisor" not found`) {
 			t.Errorf("%d events and faults %v, want one of each", n, faults)
 		}
 	})
@@ -342,7 +342,7 @@ func TestNameIsTaken(t *testing.T) {
 			`create web pods "web" already exists`, "delete web <nil>")
 		time.Sleep(250 * time.Millisecond)
 		w.wantCalls(`create db pods "db" already exists`, "create web <nil>")
-		if got := w.Faults(); len(got) != 1 || got[0].Object != "Pod default/db" || !strings.Contains(got[0].Message, "no mirror") {
+		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/db" || !strings.Contains(got[0].Message, "no mirror") {
 			t.Errorf("faults = %v", got)
 		}
 	})

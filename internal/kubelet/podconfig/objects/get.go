@@ -155,9 +155,9 @@ func (s *Store) direct(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 	s.mu.Lock()
 	e := s.mu.entries[ref]
 	s.mu.Unlock()
-	if s.cfg.Memory != nil {
+	if s.cfg.Checkpoint != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, s.cfg.Patience)
+		ctx, cancel = context.WithTimeout(ctx, s.cfg.Timeout)
 		defer cancel()
 	}
 	object, err := s.client(ref).get(ctx)

@@ -39,7 +39,7 @@ func silent(err error) bool {
 // patience returns a channel that tells when to stop waiting for the answer that
 // known tells of and that was wanted then, never where nothing else could serve.
 func (s *Store) patience(known <-chan struct{}, then time.Time) (over <-chan time.Time, stop func()) {
-	if s.cfg.Memory == nil {
+	if s.cfg.Checkpoint == nil {
 		return nil, func() {}
 	}
 	select {
@@ -47,17 +47,17 @@ func (s *Store) patience(known <-chan struct{}, then time.Time) (over <-chan tim
 		return nil, func() {} // or that would be one of two things to choose from
 	default:
 	}
-	timer := time.NewTimer(s.cfg.Patience - time.Since(then))
+	timer := time.NewTimer(s.cfg.Timeout - time.Since(then))
 	return timer.C, func() { timer.Stop() }
 }
 
 // remembered returns what an earlier run kept of an object, in place of an error
 // of the API server.
 func (s *Store) remembered(ref podvolumes.Ref, err error) (runtime.Object, error) {
-	if s.cfg.Memory == nil || !silent(err) {
+	if s.cfg.Checkpoint == nil || !silent(err) {
 		return nil, err
 	}
-	object, kept := s.cfg.Memory.Object(ref)
+	object, kept := s.cfg.Checkpoint.Object(ref)
 	if kept != nil {
 		return nil, both(err, kept)
 	}

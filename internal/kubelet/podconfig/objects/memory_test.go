@@ -71,7 +71,7 @@ func remembering(t *testing.T, down error, memory memory, body func(t *testing.T
 			}
 			return err != nil, nil, err
 		})
-		w.store = New(Config{Client: kubeapitest.Client(w.api), Log: slog.New(slog.DiscardHandler), Memory: memory})
+		w.store = New(Config{Client: kubeapitest.Client(w.api), Log: slog.New(slog.DiscardHandler), Checkpoint: memory})
 		w.store.Subscribe(func(uid types.UID) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -190,7 +190,7 @@ func TestMemoryIsQuick(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := New(Config{Client: kubeapitest.Client(client), Log: slog.New(slog.DiscardHandler), Memory: kept{}})
+		s := New(Config{Client: kubeapitest.Client(client), Log: slog.New(slog.DiscardHandler), Checkpoint: kept{}})
 		testkit.Run(t, s.Run)
 		s.Hold(podOf("p", "a"))
 		began := time.Now()

@@ -57,13 +57,13 @@ type Config struct {
 	// PollClaims is whether claims and PersistentVolumes are of that kind, as the node
 	// authorizer has it. Otherwise that is found out at each try to list one.
 	PollClaims bool
-	// Memory is asked for what the API server has not told since the start, when it
+	// Checkpoint is asked for what the API server has not told since the start, when it
 	// does not answer or takes longer than Patience. An answer, good or bad, ends
 	// that. Nil: there is none.
-	Memory memory
-	// Patience is how long a read waits for the API server where Memory could
+	Checkpoint memory
+	// Timeout is how long a read waits for the API server where Memory could
 	// serve. Default 2 s.
-	Patience time.Duration
+	Timeout time.Duration
 
 	// Certificates has certificates issued for pods. Nil: nobody does.
 	Certificates certificates
@@ -80,7 +80,7 @@ func (c Config) withDefaults() Config {
 	}
 	c.Poll = cmp.Or(c.Poll, 5*time.Second)
 	c.MaxRetry = cmp.Or(c.MaxRetry, 10*time.Second)
-	c.Patience = cmp.Or(c.Patience, 2*time.Second)
+	c.Timeout = cmp.Or(c.Timeout, 2*time.Second)
 	return c
 }
 
@@ -125,8 +125,8 @@ func New(cfg Config) *Store {
 	s := &Store{cfg: cfg.withDefaults(), wake: notify.NewSignal()}
 	s.tokens = newTokens(s.cfg)
 	s.services = newServices(cfg.Log)
-	if cfg.Memory != nil {
-		s.services.patience = s.cfg.Patience
+	if cfg.Checkpoint != nil {
+		s.services.patience = s.cfg.Timeout
 	}
 	s.mu.entries = map[podvolumes.Ref]*entry{}
 	s.mu.held = map[types.UID]map[podvolumes.Ref]bool{}
@@ -146,7 +146,7 @@ func (s *Store) Subscribe(changed func(uid types.UID)) {
 func (s *Store) Run(ctx context.Context) error {
 	var watches sync.WaitGroup
 	defer watches.Wait()
-	if s.cfg.Memory != nil {
+	if s.cfg.Checkpoint != nil {
 		s.services.want() // they are kept for a start without the API server
 	}
 	for {
@@ -308,8 +308,8 @@ func (s *Store) settleLocked(e *entry) {
 	}
 }
 
-// Faults returns which objects cannot be watched: what was last seen serves.
-func (s *Store) Faults() []problem.Fault {
+// Problems returns which objects cannot be watched: what was last seen serves.
+func (s *Store) Problems() []problem.Fault {
 	faults := s.services.faults()
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -136,7 +136,7 @@ func (w *world) wantFaults(want ...string) {
 	w.t.Helper()
 	synctest.Wait()
 	var got []string
-	for _, f := range w.store.Faults() {
+	for _, f := range w.store.Problems() {
 		got = append(got, f.Object)
 		if f.Message == "" || f.Since.IsZero() {
 			w.t.Errorf("fault %+v", f)

@@ -95,10 +95,10 @@ func (s *Store) Services(ctx context.Context, namespace string) ([]*v1.Service, 
 		s.wake.Notify()
 	}
 	list, err := s.services.get(ctx, namespace)
-	if err == nil || s.cfg.Memory == nil || !silent(err) || ctx.Err() != nil {
+	if err == nil || s.cfg.Checkpoint == nil || !silent(err) || ctx.Err() != nil {
 		return list, err
 	}
-	list, kept := s.cfg.Memory.Services(namespace)
+	list, kept := s.cfg.Checkpoint.Services(namespace)
 	if kept != nil {
 		return nil, both(err, kept)
 	}

@@ -35,7 +35,7 @@ type tokensMu struct {
 const clockSlack = time.Minute
 
 func newTokens(cfg Config) tokens {
-	return tokens{cfg.Client, cfg.Log, cfg.Memory, cfg.Patience, &tokensMu{kept: map[checkpointfile.Key]*authenticationv1.TokenRequest{}}}
+	return tokens{cfg.Client, cfg.Log, cfg.Checkpoint, cfg.Timeout, &tokensMu{kept: map[checkpointfile.Key]*authenticationv1.TokenRequest{}}}
 }
 
 // get returns a token. Tokens of static pods are bound to the node and shared by

@@ -60,8 +60,8 @@ func NewAPI(cfg APIConfig) *API {
 	return a
 }
 
-// Faults tells while pods cannot be read from the API.
-func (a *API) Faults() []problem.Fault { return a.state.faults() }
+// Problems tells while pods cannot be read from the API.
+func (a *API) Problems() []problem.Fault { return a.state.faults() }
 
 // A State is how a source is, for people.
 type State struct {

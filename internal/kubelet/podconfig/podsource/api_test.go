@@ -40,7 +40,7 @@ func say(d desired.Delivery) string {
 	for _, p := range d.Pods {
 		words = append(words, p.Name)
 	}
-	for _, uid := range d.Gone {
+	for _, uid := range d.Removed {
 		words = append(words, "-"+string(uid))
 	}
 	return strings.Join(words, " ")
@@ -209,8 +209,8 @@ func TestAPIResumes(t *testing.T) {
 		s.setDown(true)
 		s.put(pod("c"))
 		s.remove("uid-a")
-		until(t, func() bool { return len(r.Faults()) > 0 })
-		f := r.Faults()[0]
+		until(t, func() bool { return len(r.Problems()) > 0 })
+		f := r.Problems()[0]
 		if f.Object != "Pods" || f.Since.Before(began) || f.Since.After(time.Now()) || !strings.Contains(f.Message, "what ran stays") {
 			t.Errorf("fault: %+v", f)
 		}
@@ -219,7 +219,7 @@ func TestAPIResumes(t *testing.T) {
 		}
 		s.setDown(false)
 		r.wantDeltas("c", "-uid-a")
-		if got := r.Faults(); len(got) > 0 {
+		if got := r.Problems(); len(got) > 0 {
 			t.Errorf("faults after the outage: %+v", got)
 		}
 		if got := s.sets(); got != asked {
@@ -270,7 +270,7 @@ func TestAPIUnreadableEvent(t *testing.T) {
 	r.want("full a")
 	s.setWatches("unreadable")
 	r.want("full a")
-	until(t, func() bool { return len(r.Faults()) > 0 })
+	until(t, func() bool { return len(r.Problems()) > 0 })
 	s.setWatches("")
 	s.put(pod("b"))
 	// The last of them may have been on its way.
@@ -285,12 +285,12 @@ func TestAPIShortWatch(t *testing.T) {
 	r := runAPI(t, s)
 	r.want("full a")
 	s.setWatches("short")
-	until(t, func() bool { return len(r.Faults()) > 0 })
+	until(t, func() bool { return len(r.Problems()) > 0 })
 	s.put(pod("b"))
 	s.setWatches("")
 	r.want("delta b")
-	if got := s.sets(); got != 2 || len(r.Faults()) > 0 {
-		t.Errorf("questions %q, faults %v", s.questions(), r.Faults())
+	if got := s.sets(); got != 2 || len(r.Problems()) > 0 {
+		t.Errorf("questions %q, faults %v", s.questions(), r.Problems())
 	}
 }
 
@@ -317,7 +317,7 @@ func TestAPIFaults(t *testing.T) {
 		testkit.Run(t, api.Run)
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if got := api.Faults(); len(got) != 1 || !strings.Contains(got[0].Message, "away") || !got[0].Since.Equal(began) {
+		if got := api.Problems(); len(got) != 1 || !strings.Contains(got[0].Message, "away") || !got[0].Since.Equal(began) {
 			t.Errorf("faults: %+v", got)
 		}
 		if got := len(client.Actions()); got < 8 || got > 20 {
@@ -326,7 +326,7 @@ func TestAPIFaults(t *testing.T) {
 		down.Store(false)
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if got := api.Faults(); len(got) != 0 || delivered != 1 {
+		if got := api.Problems(); len(got) != 0 || delivered != 1 {
 			t.Errorf("%d deliveries, faults: %+v", delivered, got)
 		}
 	})

@@ -156,7 +156,7 @@ func TestHungServer(t *testing.T) {
 				stop := testkit.Run(t, api.Run)
 				time.Sleep(5*time.Minute - time.Second)
 				synctest.Wait()
-				faults := api.Faults()
+				faults := api.Problems()
 				stop()
 				if got := h.asked; !slices.Equal(got, test.asked) {
 					t.Errorf("asked %q, want %q", got, test.asked)

@@ -86,7 +86,7 @@ func (p *pending) take(source string) (d desired.Delivery, ok bool) {
 	if p.full {
 		p.told = make(map[types.UID]bool, len(p.pods))
 	} else {
-		d.Kind, d.Gone = desired.Delta, slices.Sorted(maps.Keys(p.gone))
+		d.Kind, d.Removed = desired.Delta, slices.Sorted(maps.Keys(p.gone))
 	}
 	for uid := range p.pods {
 		p.told[uid] = true

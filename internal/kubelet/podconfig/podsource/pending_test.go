@@ -22,11 +22,11 @@ type model map[types.UID]string
 func (m model) take(d desired.Delivery) error {
 	if d.Kind == desired.Full {
 		clear(m)
-		if len(d.Gone) > 0 {
-			return fmt.Errorf("a full set takes %v away", d.Gone)
+		if len(d.Removed) > 0 {
+			return fmt.Errorf("a full set takes %v away", d.Removed)
 		}
 	}
-	for _, uid := range d.Gone {
+	for _, uid := range d.Removed {
 		if _, ok := m[uid]; !ok {
 			return fmt.Errorf("%s goes and was never there", uid)
 		}

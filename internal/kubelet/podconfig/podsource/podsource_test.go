@@ -116,8 +116,8 @@ func TestStaticURL(t *testing.T) {
 		docs := documents(t, text)
 		docs[0].File = file
 		d := NewStatic(StaticConfig{Source: source, Node: "n1", AllowAPIReferences: true, Log: log(t)}).delivery(docs)
-		if d.Source != source || d.Places[0] != file+":1" {
-			t.Errorf("got source %q, place %q", d.Source, d.Places[0])
+		if d.Source != source || d.Locations[0] != file+":1" {
+			t.Errorf("got source %q, place %q", d.Source, d.Locations[0])
 		}
 		return d.Pods[0]
 	}

@@ -98,7 +98,7 @@ func (s *Static) delivery(docs []manifest.Document) desired.Delivery {
 			}
 		}
 		all.Pods = append(all.Pods, static)
-		all.Places = append(all.Places, fmt.Sprintf("%s:%d", d.File, d.Line))
+		all.Locations = append(all.Locations, fmt.Sprintf("%s:%d", d.File, d.Line))
 	}
 	s.warned = warned
 	return all

@@ -1,55 +1,41 @@
 package podadmit
 
-import "reflect"
-
 // A rule says what becomes of a field.
 type rule struct {
-	whole   bool // what is below the field needs no rule of its own
-	refuses func(value reflect.Value, have Features) (why string)
+	whole       bool // what is below the field needs no rule of its own
+	unsupported bool // a pod that sets the field is rejected
 }
 
-func never(reflect.Value, Features) string { return "" }
-
 // yes: the kubelet acts on it; what is below has rules of its own.
-var yes = rule{refuses: never}
+var yes = rule{}
 
 // all: the kubelet acts on it and on all below.
-var all = rule{whole: true, refuses: never}
+var all = rule{whole: true}
 
 // others: not the kubelet's to act on, upstream's neither: the scheduler's, the
 // API server's or a controller's.
-var others = rule{whole: true, refuses: never}
+var others = rule{whole: true}
 
 // no: this version does not do it.
-var no = rule{whole: true, refuses: func(reflect.Value, Features) string { return "this version does not support it" }}
+var no = rule{whole: true, unsupported: true}
 
 // windows: means nothing on this operating system, upstream's kubelet takes it
 // all the same, so that one pod can be for both.
-var windows = rule{whole: true, refuses: never}
-
-// needs: this version does it where a feature is there.
-func needs(has func(Features) bool) rule {
-	return rule{whole: true, refuses: func(_ reflect.Value, have Features) string {
-		if has(have) {
-			return ""
-		}
-		return "this node does not support it"
-	}}
-}
+var windows = rule{whole: true}
 
 // fields says of every field of a pod's specification what becomes of it. A
 // test holds that none is missing, so that a field that a later API version
 // adds is refused until somebody decides. Fields of containers of all kinds
 // stand under "container", those of lifecycle hooks under "hook".
 var fields = map[string]rule{
-	"volumes":             {whole: true, refuses: never}, // package podvolumes judges them
+	"volumes":             {whole: true}, // package podvolumes judges them
 	"initContainers":      yes,
 	"containers":          yes,
 	"ephemeralContainers": yes,
 	"ephemeralContainers.targetContainerName": yes,
 	"restartPolicy":                            yes,
 	"terminationGracePeriodSeconds":            yes,
-	"activeDeadlineSeconds":                    needs(func(f Features) bool { return f.ActiveDeadline }),
+	"activeDeadlineSeconds":                    all,
 	"dnsPolicy":                                yes,
 	"nodeSelector":                             yes,
 	"serviceAccountName":                       yes,
@@ -87,7 +73,7 @@ var fields = map[string]rule{
 	"priorityClassName":                        others, // whoever admits the pod sets priority by it
 	"priority":                                 yes,
 	"dnsConfig":                                all,
-	"readinessGates":                           needs(func(f Features) bool { return f.ReadinessGates }),
+	"readinessGates":                           all,
 	"runtimeClassName":                         yes,
 	"enableServiceLinks":                       yes,
 	"preemptionPolicy":                         others,
@@ -151,9 +137,9 @@ var fields = map[string]rule{
 	"container.volumeMounts.subPathExpr":                 yes,
 	"container.volumeMounts.bindMountOptions":            no,
 	"container.volumeDevices":                            all,
-	"container.livenessProbe":                            needs(func(f Features) bool { return f.Probes }),
-	"container.readinessProbe":                           needs(func(f Features) bool { return f.Probes }),
-	"container.startupProbe":                             needs(func(f Features) bool { return f.Probes }),
+	"container.livenessProbe":                            all,
+	"container.readinessProbe":                           all,
+	"container.startupProbe":                             all,
 	"container.lifecycle":                                yes,
 	"container.lifecycle.postStart":                      yes,
 	"container.lifecycle.preStop":                        yes,

@@ -51,17 +51,11 @@ func visit(t *testing.T, s reflect.Type, key string, seen map[string]bool) {
 func TestUnsupportedField(t *testing.T) {
 	tests := map[string]struct {
 		change func(*v1.PodSpec)
-		have   Features
 		want   string // beginning of the message; empty: taken
 	}{
 		"plain": {change: func(*v1.PodSpec) {}},
-		"probe without a prober": {
-			change: func(s *v1.PodSpec) { s.Containers[1].LivenessProbe = &v1.Probe{} },
-			want:   "spec.containers[1].livenessProbe: ",
-		},
-		"probe with a prober": {
+		"probe": {
 			change: func(s *v1.PodSpec) { s.Containers[1].LivenessProbe = &v1.Probe{PeriodSeconds: 3} },
-			have:   Features{Probes: true},
 		},
 		"raw device": {
 			change: func(s *v1.PodSpec) {
@@ -111,7 +105,7 @@ func TestUnsupportedField(t *testing.T) {
 			spec := v1.PodSpec{Containers: []v1.Container{{Name: "a", Image: "i"}, {Name: "b", Image: "i"}}, RestartPolicy: v1.RestartPolicyAlways}
 			test.change(&spec)
 			got := ""
-			if err := unsupportedField(&spec, test.have); err != nil {
+			if err := unsupportedField(&spec); err != nil {
 				got = err.Error()
 			}
 			if !strings.HasPrefix(got, test.want) || (test.want == "") != (got == "") {
@@ -128,7 +122,7 @@ func TestEphemeral(t *testing.T) {
 	}}}
 	for name, want := range map[string]string{"fine": "", "another": "", "claim": "spec.ephemeralContainers[1].resources.claims: "} {
 		got := ""
-		if err := Ephemeral(pod, name); err != nil {
+		if err := CheckEphemeral(pod, name); err != nil {
 			got = err.Error()
 		}
 		if !strings.HasPrefix(got, want) || (want == "") != (got == "") {

@@ -19,7 +19,7 @@ import (
 const reasonOutOf = "OutOf"
 
 // resources refuses a pod that asks for more than is left.
-func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Refusal {
+func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	free := n.Node.Status.Allocatable
 	if r := fits(v1.ResourcePods, 1, int64(len(others)), free.Pods().Value()); r != nil {
 		return r
@@ -75,24 +75,24 @@ func amount(name v1.ResourceName, list v1.ResourceList) int64 {
 	return q.Value()
 }
 
-func fits(name v1.ResourceName, asked, used, capacity int64) *Refusal {
+func fits(name v1.ResourceName, asked, used, capacity int64) *Rejection {
 	if used+asked <= capacity {
 		return nil
 	}
-	return &Refusal{
+	return &Rejection{
 		Reason:  reasonOutOf + string(name),
 		Message: fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", name, asked, used, capacity),
 	}
 }
 
 // predicate is a refusal in the form of the scheduler's filters.
-func predicate(name, why string) *Refusal {
-	return &Refusal{Reason: name, Message: fmt.Sprintf("Predicate %s failed: %s", name, why)}
+func predicate(name, why string) *Rejection {
+	return &Rejection{Reason: name, Message: fmt.Sprintf("Predicate %s failed: %s", name, why)}
 }
 
 // placement refuses a pod whose selector, affinity or node name is not this
 // node's.
-func placement(n Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
+func placement(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(n.Node); err != nil {
 		return predicate("NodeAffinity", err.Error())
 	} else if !ok {
@@ -137,7 +137,7 @@ func hostPorts(pod *v1.Pod) []hostPort {
 }
 
 // ports refuses a pod whose host ports are taken.
-func ports(_ Node, pod *v1.Pod, others []*v1.Pod) *Refusal {
+func ports(_ Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	want := hostPorts(pod)
 	if len(want) == 0 {
 		return nil
@@ -154,7 +154,7 @@ func ports(_ Node, pod *v1.Pod, others []*v1.Pod) *Refusal {
 
 // taints refuses a pod that does not tolerate that the node is to be empty.
 // Static pods stay: nobody else could run them.
-func taints(n Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
+func taints(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if isStatic(pod) {
 		return nil
 	}

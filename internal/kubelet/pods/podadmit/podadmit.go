@@ -21,18 +21,9 @@ import (
 )
 
 // A Refusal is why a pod is not taken, in the words of the pod's status.
-type Refusal struct {
+type Rejection struct {
 	Reason  string
 	Message string
-}
-
-// Features are what this kubelet and its host can do beyond what all can. A
-// pod that asks for one that is missing is refused.
-type Features struct {
-	Probes         bool // a prober runs
-	ActiveDeadline bool // activeDeadlineSeconds ends pods
-	ReadinessGates bool // readiness gates are part of the Ready condition
-	AppArmor       bool // the host's kernel enforces AppArmor profiles
 }
 
 // A Node is what pods are admitted to.
@@ -40,8 +31,9 @@ type Node struct {
 	// Node is the node as registered: its labels, taints and allocatable
 	// resources. Nil: it is not registered yet, and only what the pod itself
 	// asks for is judged.
-	Node     *v1.Node
-	Features Features
+	Node *v1.Node
+	// AppArmor is whether the host's kernel enforces AppArmor profiles.
+	AppArmor bool
 	// Pressure are those of MemoryPressure, DiskPressure and PIDPressure that the
 	// node has, whatever is registered.
 	Pressure []v1.NodeConditionType
@@ -53,7 +45,7 @@ type Node struct {
 // Admit returns why the node does not take pod beside others, or nil. others
 // are the pods that hold resources here, without pod itself and without those
 // that have ended.
-func Admit(n Node, pod *v1.Pod, others []*v1.Pod) *Refusal {
+func Admit(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	for _, refuse := range judges(n, resources) {
 		if r := refuse(n, pod, others); r != nil {
 			return r
@@ -77,44 +69,44 @@ func judges(n Node, room judge) []judge {
 }
 
 // A judge refuses a pod for one kind of reason.
-type judge func(n Node, pod *v1.Pod, others []*v1.Pod) *Refusal
+type judge func(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection
 
 // identity refuses a UID that would lead a path out of the pods' folder. The
 // API server makes UIDs itself; a manifest may hold anything.
-func identity(_ Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
+func identity(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if criconfig.IsFolderName(string(pod.UID)) {
 		return nil
 	}
-	return &Refusal{reason.FailedValidation, fmt.Sprintf("metadata.uid: %q cannot be the name of a folder", pod.UID)}
+	return &Rejection{reason.FailedValidation, fmt.Sprintf("metadata.uid: %q cannot be the name of a folder", pod.UID)}
 }
 
 // supported refuses fields that this version does not act on.
-func supported(n Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
-	if f := unsupportedField(&pod.Spec, n.Features); f != nil {
-		return &Refusal{reason.UnsupportedField, f.Error()}
+func supported(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
+	if f := unsupportedField(&pod.Spec); f != nil {
+		return &Rejection{reason.UnsupportedField, f.Error()}
 	}
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
 		if err := podvolumes.Supported(v); err != nil {
-			return &Refusal{reason.UnsupportedField, fmt.Sprintf("spec.volumes[%d] (%s): %v", i, v.Name, err)}
+			return &Rejection{reason.UnsupportedField, fmt.Sprintf("spec.volumes[%d] (%s): %v", i, v.Name, err)}
 		}
 		if field := podvolumes.NeedsAPIPod(v); field != "" && isStatic(pod) {
-			return &Refusal{reason.UnsupportedField, fmt.Sprintf("spec.volumes[%d] (%s): %s: it is made for a pod of the API, which a static pod is not: create the pod with kubectl", i, v.Name, field)}
+			return &Rejection{reason.UnsupportedField, fmt.Sprintf("spec.volumes[%d] (%s): %s: it is made for a pod of the API, which a static pod is not: create the pod with kubectl", i, v.Name, field)}
 		}
 	}
 	return nil
 }
 
-// Ephemeral returns which field of the pod's ephemeral container called name this
+// CheckEphemeral returns which field of the pod's ephemeral container called name this
 // version does not act on, or nil. It comes when its pod has been admitted.
-func Ephemeral(pod *v1.Pod, name string) error {
+func CheckEphemeral(pod *v1.Pod, name string) error {
 	for i := range pod.Spec.EphemeralContainers {
 		c := &pod.Spec.EphemeralContainers[i]
 		if c.Name != name {
 			continue
 		}
 		path := fmt.Sprintf("spec.ephemeralContainers[%d]", i)
-		if err := walk(reflect.ValueOf(c).Elem(), path, "ephemeralContainers", Features{}); err != nil {
+		if err := walk(reflect.ValueOf(c).Elem(), path, "ephemeralContainers"); err != nil {
 			return err
 		}
 	}
@@ -122,35 +114,35 @@ func Ephemeral(pod *v1.Pod, name string) error {
 }
 
 // platform refuses pods for another operating system.
-func platform(_ Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
+func platform(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if os, ok := pod.Labels[v1.LabelOSStable]; ok && os != string(v1.Linux) {
-		return &Refusal{"PodOSSelectorNodeLabelDoesNotMatch", "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label"}
+		return &Rejection{"PodOSSelectorNodeLabelDoesNotMatch", "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label"}
 	}
 	if pod.Spec.OS != nil && pod.Spec.OS.Name != v1.Linux {
-		return &Refusal{"PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"}
+		return &Rejection{"PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"}
 	}
 	return nil
 }
 
 // groups refuses pods whose policy of groups the runtime does not know.
-func groups(n Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
+func groups(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	sc := pod.Spec.SecurityContext
 	if sc == nil || sc.SupplementalGroupsPolicy == nil || *sc.SupplementalGroupsPolicy != v1.SupplementalGroupsPolicyStrict {
 		return nil
 	}
 	if f := n.Node.Status.Features; f == nil || f.SupplementalGroupsPolicy == nil || !*f.SupplementalGroupsPolicy {
-		return &Refusal{"SupplementalGroupsPolicyNotSupported", fmt.Sprintf("SupplementalGroupsPolicy=%s is not supported in this node", v1.SupplementalGroupsPolicyStrict)}
+		return &Rejection{"SupplementalGroupsPolicyNotSupported", fmt.Sprintf("SupplementalGroupsPolicy=%s is not supported in this node", v1.SupplementalGroupsPolicyStrict)}
 	}
 	return nil
 }
 
-func apparmor(n Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
-	if n.Features.AppArmor {
+func apparmor(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
+	if n.AppArmor {
 		return nil
 	}
 	for _, c := range criconfig.Containers(pod) {
 		if criconfig.AppArmor(pod, c) {
-			return &Refusal{"AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host"}
+			return &Rejection{"AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host"}
 		}
 	}
 	return nil

@@ -57,11 +57,11 @@ func TestAdmit(t *testing.T) {
 		pod    func(*v1.Pod)
 		node   func(*Node)
 		others []*v1.Pod
-		want   *Refusal
+		want   *Rejection
 	}{
 		"memory is low, none is asked for": {
 			node: under(v1.NodeMemoryPressure),
-			want: &Refusal{"Evicted", "The node had condition: [MemoryPressure]. "},
+			want: &Rejection{"Evicted", "The node had condition: [MemoryPressure]. "},
 		},
 		"memory is low, some is asked for": {pod: asks("memory", "64Mi"), node: under(v1.NodeMemoryPressure)},
 		"memory is low, which is tolerated": {
@@ -75,27 +75,27 @@ func TestAdmit(t *testing.T) {
 				p.Spec.Tolerations = []v1.Toleration{{Key: "node.kubernetes.io/disk-pressure", Operator: v1.TolerationOpExists}}
 			},
 			node: under(v1.NodeMemoryPressure),
-			want: &Refusal{"Evicted", "The node had condition: [MemoryPressure]. "},
+			want: &Rejection{"Evicted", "The node had condition: [MemoryPressure]. "},
 		},
 		"the disk is low": {
 			pod: asks("memory", "64Mi"), node: under(v1.NodeDiskPressure),
-			want: &Refusal{"Evicted", "The node had condition: [DiskPressure]. "},
+			want: &Rejection{"Evicted", "The node had condition: [DiskPressure]. "},
 		},
 		"the disk is low, which is tolerated": {
 			pod:  func(p *v1.Pod) { p.Spec.Tolerations = []v1.Toleration{{Operator: v1.TolerationOpExists}} },
 			node: under(v1.NodeDiskPressure),
-			want: &Refusal{"Evicted", "The node had condition: [DiskPressure]. "},
+			want: &Rejection{"Evicted", "The node had condition: [DiskPressure]. "},
 		},
 		"process identifiers and memory are low": {
 			pod: asks("memory", "64Mi"), node: under(v1.NodeMemoryPressure, v1.NodePIDPressure),
-			want: &Refusal{"Evicted", "The node had condition: [MemoryPressure PIDPressure]. "},
+			want: &Rejection{"Evicted", "The node had condition: [MemoryPressure PIDPressure]. "},
 		},
 		"the disk is low, the pod is critical": {
 			pod: func(p *v1.Pod) { p.Spec.Priority = new(int32(2_000_000_000)) }, node: under(v1.NodeDiskPressure),
 		},
 		"the disk is low, the pod is important": {
 			pod: func(p *v1.Pod) { p.Spec.Priority = new(int32(1_999_999_999)) }, node: under(v1.NodeDiskPressure),
-			want: &Refusal{"Evicted", "The node had condition: [DiskPressure]. "},
+			want: &Rejection{"Evicted", "The node had condition: [DiskPressure]. "},
 		},
 		"the disk is low, the pod is static": {
 			pod: func(p *v1.Pod) { p.Annotations = map[string]string{"kubernetes.io/config.source": "file"} }, node: under(v1.NodeDiskPressure),
@@ -103,49 +103,49 @@ func TestAdmit(t *testing.T) {
 		"a claim of its own": {pod: withVolume(v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{}}, "api")},
 		"a claim of its own, and static": {
 			pod:  withVolume(v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{}}, "file"),
-			want: &Refusal{"UnsupportedField", "spec.volumes[0] (v): ephemeral: it is made for a pod of the API, which a static pod is not: create the pod with kubectl"},
+			want: &Rejection{"UnsupportedField", "spec.volumes[0] (v): ephemeral: it is made for a pod of the API, which a static pod is not: create the pod with kubectl"},
 		},
 		"fits":      {pod: asks("cpu", "500m", "memory", "64Mi")},
 		"fits just": {pod: asks("cpu", "1500m"), others: []*v1.Pod{newPod("o", asks("cpu", "500m"))}},
 		"too much CPU": {
 			pod: asks("cpu", "1501m", "memory", "5Gi"), others: []*v1.Pod{newPod("o", asks("cpu", "500m"))},
-			want: &Refusal{"OutOfcpu", "Node didn't have enough resource: cpu, requested: 1501, used: 500, capacity: 2000"},
+			want: &Rejection{"OutOfcpu", "Node didn't have enough resource: cpu, requested: 1501, used: 500, capacity: 2000"},
 		},
 		"too much CPU with the overhead of both": {
 			pod:    func(p *v1.Pod) { asks("cpu", "1")(p); p.Spec.Overhead = requests("cpu", "300m") },
 			others: []*v1.Pod{newPod("o", func(p *v1.Pod) { asks("cpu", "500m")(p); p.Spec.Overhead = requests("cpu", "300m") })},
-			want:   &Refusal{"OutOfcpu", "Node didn't have enough resource: cpu, requested: 1300, used: 800, capacity: 2000"},
+			want:   &Rejection{"OutOfcpu", "Node didn't have enough resource: cpu, requested: 1300, used: 800, capacity: 2000"},
 		},
 		"too much memory": {
 			pod:  asks("memory", "5Gi"),
-			want: &Refusal{"OutOfmemory", "Node didn't have enough resource: memory, requested: 5368709120, used: 0, capacity: 1073741824"},
+			want: &Rejection{"OutOfmemory", "Node didn't have enough resource: memory, requested: 5368709120, used: 0, capacity: 1073741824"},
 		},
 		"a device that is not here": {
 			pod:  asks("example.com/gpu", "1"),
-			want: &Refusal{"OutOfexample.com/gpu", "Node didn't have enough resource: example.com/gpu, requested: 1, used: 0, capacity: 0"},
+			want: &Rejection{"OutOfexample.com/gpu", "Node didn't have enough resource: example.com/gpu, requested: 1, used: 0, capacity: 0"},
 		},
 		"too many pods": {
 			others: []*v1.Pod{newPod("a", nil), newPod("b", nil)},
-			want:   &Refusal{"OutOfpods", "Node didn't have enough resource: pods, requested: 1, used: 2, capacity: 2"},
+			want:   &Rejection{"OutOfpods", "Node didn't have enough resource: pods, requested: 1, used: 2, capacity: 2"},
 		},
 		"selector": {
 			pod:  func(p *v1.Pod) { p.Spec.NodeSelector = map[string]string{"disk": "fast"} },
-			want: &Refusal{"NodeAffinity", "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector"},
+			want: &Rejection{"NodeAffinity", "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector"},
 		},
 		"selector that matches": {pod: func(p *v1.Pod) { p.Spec.NodeSelector = map[string]string{"zone": "a"} }},
 		"another node": {
 			pod:  func(p *v1.Pod) { p.Spec.NodeName = "elsewhere" },
-			want: &Refusal{"NodeName", "Predicate NodeName failed: node(s) didn't match the requested node name"},
+			want: &Rejection{"NodeName", "Predicate NodeName failed: node(s) didn't match the requested node name"},
 		},
 		"port taken on all addresses": {
 			pod: takesPort(8080, "10.0.0.1", ""), others: []*v1.Pod{newPod("o", takesPort(8080, "", v1.ProtocolTCP))},
-			want: &Refusal{"NodePorts", "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"},
+			want: &Rejection{"NodePorts", "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"},
 		},
 		"port on another address":  {pod: takesPort(8080, "10.0.0.1", ""), others: []*v1.Pod{newPod("o", takesPort(8080, "10.0.0.2", ""))}},
 		"port of another protocol": {pod: takesPort(53, "", v1.ProtocolUDP), others: []*v1.Pod{newPod("o", takesPort(53, "", v1.ProtocolTCP))}},
 		"taint": {
 			node: func(n *Node) { n.Node.Spec.Taints = []v1.Taint{evict} },
-			want: &Refusal{"TaintToleration", "Predicate TaintToleration failed: node(s) had taints that the pod didn't tolerate"},
+			want: &Rejection{"TaintToleration", "Predicate TaintToleration failed: node(s) had taints that the pod didn't tolerate"},
 		},
 		"taint tolerated": {
 			pod:  func(p *v1.Pod) { p.Spec.Tolerations = []v1.Toleration{{Key: "gone", Operator: v1.TolerationOpExists}} },
@@ -160,13 +160,13 @@ func TestAdmit(t *testing.T) {
 		},
 		"Windows": {
 			pod:  func(p *v1.Pod) { p.Spec.OS = &v1.PodOS{Name: v1.Windows} },
-			want: &Refusal{"PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"},
+			want: &Rejection{"PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS"},
 		},
 		"sysctl": {
 			pod: func(p *v1.Pod) {
 				p.Spec.SecurityContext = &v1.PodSecurityContext{Sysctls: []v1.Sysctl{{Name: "net/core/somaxconn", Value: "1"}}}
 			},
-			want: &Refusal{"SysctlForbidden", `forbidden sysctl: "net.core.somaxconn" not allowlisted`},
+			want: &Rejection{"SysctlForbidden", `forbidden sysctl: "net.core.somaxconn" not allowlisted`},
 		},
 		"sysctl that the node allows": {
 			pod: func(p *v1.Pod) {
@@ -179,14 +179,14 @@ func TestAdmit(t *testing.T) {
 				p.Spec.HostNetwork = true
 				p.Spec.SecurityContext = &v1.PodSecurityContext{Sysctls: []v1.Sysctl{{Name: "net.ipv4.tcp_syncookies", Value: "1"}}}
 			},
-			want: &Refusal{"SysctlForbidden", `forbidden sysctl: "net.ipv4.tcp_syncookies" not allowed with host Net enabled`},
+			want: &Rejection{"SysctlForbidden", `forbidden sysctl: "net.ipv4.tcp_syncookies" not allowed with host Net enabled`},
 		},
 		"sysctl of users, which are the host's": {
 			pod: func(p *v1.Pod) {
 				p.Spec.SecurityContext = &v1.PodSecurityContext{Sysctls: []v1.Sysctl{{Name: "user.max_net_namespaces", Value: "1"}}}
 			},
 			node: func(n *Node) { n.UnsafeSysctls = []string{"user/*"} },
-			want: &Refusal{"SysctlForbidden", `forbidden sysctl: "user.max_net_namespaces" not allowed with host User enabled`},
+			want: &Rejection{"SysctlForbidden", `forbidden sysctl: "user.max_net_namespaces" not allowed with host User enabled`},
 		},
 		"sysctl of users, which are its own": {
 			pod: func(p *v1.Pod) {
@@ -199,17 +199,17 @@ func TestAdmit(t *testing.T) {
 			pod: func(p *v1.Pod) {
 				p.Annotations = map[string]string{"container.apparmor.security.beta.kubernetes.io/c": "runtime/default"}
 			},
-			want: &Refusal{"AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host"},
+			want: &Rejection{"AppArmor", "Cannot enforce AppArmor: AppArmor is not enabled on the host"},
 		},
 		"strict groups": {
 			pod: func(p *v1.Pod) {
 				p.Spec.SecurityContext = &v1.PodSecurityContext{SupplementalGroupsPolicy: new(v1.SupplementalGroupsPolicyStrict)}
 			},
-			want: &Refusal{"SupplementalGroupsPolicyNotSupported", "SupplementalGroupsPolicy=Strict is not supported in this node"},
+			want: &Rejection{"SupplementalGroupsPolicyNotSupported", "SupplementalGroupsPolicy=Strict is not supported in this node"},
 		},
 		"UID that leaves the folder": {
 			pod:  func(p *v1.Pod) { p.UID = "../../etc" },
-			want: &Refusal{"FailedValidation", `metadata.uid: "../../etc" cannot be the name of a folder`},
+			want: &Rejection{"FailedValidation", `metadata.uid: "../../etc" cannot be the name of a folder`},
 		},
 		"a node that is not registered": {
 			pod:  func(p *v1.Pod) { p.Spec.NodeSelector = map[string]string{"disk": "fast"} },
@@ -218,13 +218,13 @@ func TestAdmit(t *testing.T) {
 		"unsupported on a node that is not registered": {
 			pod:  func(p *v1.Pod) { p.Spec.ResourceClaims = []v1.PodResourceClaim{{Name: "gpu"}} },
 			node: func(n *Node) { n.Node = nil },
-			want: &Refusal{"UnsupportedField", "spec.resourceClaims: this version does not support it"},
+			want: &Rejection{"UnsupportedField", "spec.resourceClaims: this version does not support it"},
 		},
 		"unsupported volume": {
 			pod: func(p *v1.Pod) {
 				p.Spec.Volumes = []v1.Volume{{Name: "v", VolumeSource: v1.VolumeSource{ISCSI: &v1.ISCSIVolumeSource{}}}}
 			},
-			want: &Refusal{"UnsupportedField", "spec.volumes[0] (v): iscsi: this version cannot mount such volumes"},
+			want: &Rejection{"UnsupportedField", "spec.volumes[0] (v): iscsi: this version cannot mount such volumes"},
 		},
 	}
 	for name, test := range tests {

@@ -15,9 +15,9 @@ import (
 )
 
 // A Room is what has to be done so that a critical pod fits.
-type Room struct {
-	End  []*v1.Pod       // these end first
-	Lack v1.ResourceName // the first resource of which there was too little
+type Preemption struct {
+	Victims  []*v1.Pod       // these end first
+	Resource v1.ResourceName // the first resource of which there was too little
 }
 
 // AdmitOrPreempt is Admit, but a critical pod that lacks nothing but room is taken
@@ -28,7 +28,7 @@ type Room struct {
 // priority, and so that few end: guaranteed ones only if all others would not do,
 // then burstable ones, and of each class those whose requests come closest to
 // what is missing.
-func AdmitOrPreempt(n Node, pod *v1.Pod, others []*v1.Pod) (*Room, *Refusal) {
+func AdmitOrPreempt(n Node, pod *v1.Pod, others []*v1.Pod) (*Preemption, *Rejection) {
 	refusal := Admit(n, pod, others)
 	if refusal == nil || n.Node == nil || !isCritical(pod) {
 		return nil, refusal
@@ -41,10 +41,10 @@ func AdmitOrPreempt(n Node, pod *v1.Pod, others []*v1.Pod) (*Room, *Refusal) {
 	lack := missing(n, pod, others)
 	end, ok := victims(pod, others, lack)
 	if !ok {
-		return nil, &Refusal{reason.UnexpectedAdmissionError, "Unexpected error while attempting to recover from admission failure: " +
+		return nil, &Rejection{reason.UnexpectedAdmissionError, "Unexpected error while attempting to recover from admission failure: " +
 			"preemption: error finding a set of pods to preempt: no set of running pods found to reclaim resources: " + lack.String()}
 	}
-	return &Room{End: end, Lack: lack[0].name}, refusal
+	return &Preemption{Victims: end, Resource: lack[0].name}, refusal
 }
 
 func isCritical(pod *v1.Pod) bool {

@@ -77,7 +77,7 @@ func TestAdmitOrPreempt(t *testing.T) {
 			for _, text := range tt.others {
 				others = append(others, sized(t, text))
 			}
-			n := Node{Node: &v1.Node{}, Features: Features{}}
+			n := Node{Node: &v1.Node{}}
 			n.Node.Name = "n"
 			n.Node.Status.Allocatable = requests("cpu", "2", "memory", "4Gi", "pods", "4")
 			room, refusal := AdmitOrPreempt(n, sized(t, tt.pod), others)
@@ -90,10 +90,10 @@ func TestAdmitOrPreempt(t *testing.T) {
 					t.Errorf("refusal for now: %v", refusal)
 				}
 				var names []string
-				for _, p := range room.End {
+				for _, p := range room.Victims {
 					names = append(names, p.Name)
 				}
-				got = strings.Join(names, " ") + ": " + string(room.Lack)
+				got = strings.Join(names, " ") + ": " + string(room.Resource)
 			}
 			if diff := cmp.Diff(got, tt.want); diff != "" {
 				t.Errorf("got -, want +:\n%s", diff)
@@ -127,7 +127,7 @@ func TestPreemptionInAnyOrder(t *testing.T) {
 	first, _ := AdmitOrPreempt(n, sized(t, "p burst 900m 64Mi static"), others)
 	slices.Reverse(others)
 	second, _ := AdmitOrPreempt(n, sized(t, "p burst 900m 64Mi static"), others)
-	if diff := cmp.Diff(first, second); diff != "" || len(first.End) != 2 {
+	if diff := cmp.Diff(first, second); diff != "" || len(first.Victims) != 2 {
 		t.Errorf("first %v, second:\n%s", first, diff)
 	}
 }

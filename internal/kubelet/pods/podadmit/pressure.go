@@ -15,7 +15,7 @@ import (
 // memory, pods that ask for none; of anything else, all. Static pods, which
 // nobody else could run, and critical ones are taken, as the upstream kubelet's
 // eviction manager does.
-func pressure(n Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
+func pressure(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if len(n.Pressure) == 0 || isStatic(pod) || staticpod.IsCritical(pod) {
 		return nil
 	}
@@ -25,5 +25,5 @@ func pressure(n Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
 			return nil
 		}
 	}
-	return &Refusal{reason.Evicted, fmt.Sprintf("The node had condition: %v. ", n.Pressure)}
+	return &Rejection{reason.Evicted, fmt.Sprintf("The node had condition: %v. ", n.Pressure)}
 }

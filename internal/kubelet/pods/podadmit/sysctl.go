@@ -32,7 +32,7 @@ var safe = []string{
 }
 
 // sysctls refuses a pod with kernel settings that would reach beyond it.
-func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
+func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if pod.Spec.SecurityContext == nil {
 		return nil
 	}
@@ -50,7 +50,7 @@ func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Refusal {
 			why = fmt.Sprintf("not allowed with host %s enabled", namespace)
 		}
 		if why != "" {
-			return &Refusal{"SysctlForbidden", fmt.Sprintf("forbidden sysctl: %q %s", name, why)}
+			return &Rejection{"SysctlForbidden", fmt.Sprintf("forbidden sysctl: %q %s", name, why)}
 		}
 	}
 	return nil

@@ -33,13 +33,13 @@ var containerTypes = map[reflect.Type]bool{
 
 // unsupportedField returns the first field that is set and not acted on, or
 // nil.
-func unsupportedField(spec *v1.PodSpec, have Features) *fieldError {
-	return walk(reflect.ValueOf(spec).Elem(), "spec", "", have)
+func unsupportedField(spec *v1.PodSpec) *fieldError {
+	return walk(reflect.ValueOf(spec).Elem(), "spec", "")
 }
 
 // walk checks the fields of a struct. path is what a person would call it, key
 // its place in the table.
-func walk(s reflect.Value, path, key string, have Features) *fieldError {
+func walk(s reflect.Value, path, key string) *fieldError {
 	for i := range s.NumField() {
 		field, value := s.Type().Field(i), s.Field(i)
 		name := jsonName(field)
@@ -47,12 +47,12 @@ func walk(s reflect.Value, path, key string, have Features) *fieldError {
 			continue
 		}
 		if name == "" { // embedded
-			if err := walk(value, path, keyOf(value.Type(), key), have); err != nil {
+			if err := walk(value, path, keyOf(value.Type(), key)); err != nil {
 				return err
 			}
 			continue
 		}
-		if err := check(value, path+"."+name, join(key, name), have); err != nil {
+		if err := check(value, path+"."+name, join(key, name)); err != nil {
 			return err
 		}
 	}
@@ -60,31 +60,31 @@ func walk(s reflect.Value, path, key string, have Features) *fieldError {
 }
 
 // check checks one field that is set.
-func check(value reflect.Value, path, key string, have Features) *fieldError {
+func check(value reflect.Value, path, key string) *fieldError {
 	r, ok := fields[key]
 	if !ok {
 		return &fieldError{path, "this version does not know it"}
 	}
-	if why := r.refuses(value, have); why != "" {
-		return &fieldError{path, why}
+	if r.unsupported {
+		return &fieldError{path, "this version does not support it"}
 	}
 	if r.whole {
 		return nil
 	}
-	return descend(value, path, key, have)
+	return descend(value, path, key)
 }
 
 // descend checks what is below a field: the structs that it holds.
-func descend(value reflect.Value, path, key string, have Features) *fieldError {
+func descend(value reflect.Value, path, key string) *fieldError {
 	switch value.Kind() {
 	case reflect.Pointer:
-		return descend(value.Elem(), path, key, have)
+		return descend(value.Elem(), path, key)
 	case reflect.Slice:
 		if !isStruct(value.Type().Elem()) {
 			return nil
 		}
 		for i := range value.Len() {
-			if err := walk(value.Index(i), fmt.Sprintf("%s[%d]", path, i), keyOf(value.Type().Elem(), key), have); err != nil {
+			if err := walk(value.Index(i), fmt.Sprintf("%s[%d]", path, i), keyOf(value.Type().Elem(), key)); err != nil {
 				return err
 			}
 		}
@@ -93,7 +93,7 @@ func descend(value reflect.Value, path, key string, have Features) *fieldError {
 		if !isStruct(value.Type()) {
 			return nil
 		}
-		return walk(value, path, keyOf(value.Type(), key), have)
+		return walk(value, path, keyOf(value.Type(), key))
 	default:
 		return nil
 	}

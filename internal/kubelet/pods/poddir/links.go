@@ -13,13 +13,13 @@ import (
 // WithLinks returns folders that also keep a link to each container's log in dir, as
 // upstream's kubelet does in /var/log/containers. Log shippers find logs there, and
 // read from a link's name whose they are. Empty: there are no links.
-func (f *Folders) WithLinks(dir string) *Folders {
-	return &Folders{root: f.root, logs: f.logs, links: dir}
+func (f *Dirs) WithLinks(dir string) *Dirs {
+	return &Dirs{root: f.root, logs: f.logs, links: dir}
 }
 
 // LinkLog makes the link POD_NAMESPACE_CONTAINER-ID.log to the log at path, which need
 // not be there yet. The link is removed with the log.
-func (f *Folders) LinkLog(pod *v1.Pod, container, id, path string) error {
+func (f *Dirs) LinkLog(pod *v1.Pod, container, id, path string) error {
 	if f.links == "" {
 		return nil
 	}
@@ -42,7 +42,7 @@ func (f *Folders) LinkLog(pod *v1.Pod, container, id, path string) error {
 
 // unlink removes the links to path and to what is below it. Links go before their
 // logs, so that a crash leaves none that nothing would remove.
-func (f *Folders) unlink(path string) error {
+func (f *Dirs) unlink(path string) error {
 	if f.links == "" {
 		return nil
 	}

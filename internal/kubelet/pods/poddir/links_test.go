@@ -18,7 +18,7 @@ func TestLinks(t *testing.T) {
 	link := func(name, uid, id, log string) (path string) {
 		t.Helper()
 		path = filepath.Join(logs, "ns_"+name+"_"+uid, "app", log)
-		if err := f.MakeLogs("ns", name, types.UID(uid), "app"); err != nil {
+		if err := f.CreateLogDir("ns", name, types.UID(uid), "app"); err != nil {
 			t.Fatal(err)
 		}
 		if err := f.LinkLog(&v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: name}}, "app", id, path); err != nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// MakeLogs makes a container's log folder, or with an empty container, the
+// CreateLogDir makes a container's log folder, or with an empty container, the
 // pod's.
-func (f *Folders) MakeLogs(namespace, name string, uid types.UID, container string) error {
+func (f *Dirs) CreateLogDir(namespace, name string, uid types.UID, container string) error {
 	dir, err := f.logFolder(namespace, name, uid)
 	if err != nil {
 		return err
@@ -32,7 +32,7 @@ func (f *Folders) MakeLogs(namespace, name string, uid types.UID, container stri
 
 // LastAttempt returns the highest attempt of a container that has a log,
 // rotated ones included.
-func (f *Folders) LastAttempt(namespace, name string, uid types.UID, container string) (int32, bool) {
+func (f *Dirs) LastAttempt(namespace, name string, uid types.UID, container string) (int32, bool) {
 	dir, err := f.logFolder(namespace, name, uid)
 	if err != nil {
 		return 0, false
@@ -54,7 +54,7 @@ func (f *Folders) LastAttempt(namespace, name string, uid types.UID, container s
 
 // RemoveLog removes one container's log and its rotated parts. A path outside
 // the logs is an error.
-func (f *Folders) RemoveLog(path string) error {
+func (f *Dirs) RemoveLog(path string) error {
 	rel, err := filepath.Rel(f.logs, path)
 	if err != nil || !filepath.IsLocal(rel) {
 		return fmt.Errorf("log %q is outside %q", path, f.logs)
@@ -79,7 +79,7 @@ func (f *Folders) RemoveLog(path string) error {
 }
 
 // RemoveLogs removes a pod's log folder.
-func (f *Folders) RemoveLogs(namespace, name string, uid types.UID) error {
+func (f *Dirs) RemoveLogs(namespace, name string, uid types.UID) error {
 	dir, err := f.logFolder(namespace, name, uid)
 	if err != nil {
 		return err
@@ -87,7 +87,7 @@ func (f *Folders) RemoveLogs(namespace, name string, uid types.UID) error {
 	return f.removeLogFolder(dir)
 }
 
-func (f *Folders) removeLogFolder(dir string) error {
+func (f *Dirs) removeLogFolder(dir string) error {
 	if err := f.unlink(dir); err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (f *Folders) removeLogFolder(dir string) error {
 
 // SweepLogs removes the log folders of all pods that are not known. What is not
 // called as a pod's log folder is left alone.
-func (f *Folders) SweepLogs(known func(types.UID) bool) error {
+func (f *Dirs) SweepLogs(known func(types.UID) bool) error {
 	entries, err := os.ReadDir(f.logs)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -115,7 +115,7 @@ func (f *Folders) SweepLogs(known func(types.UID) bool) error {
 	return errors.Join(errs...)
 }
 
-func (f *Folders) logFolder(namespace, name string, uid types.UID) (string, error) {
+func (f *Dirs) logFolder(namespace, name string, uid types.UID) (string, error) {
 	if err := checkNames(namespace, name, string(uid)); err != nil {
 		return "", err
 	}

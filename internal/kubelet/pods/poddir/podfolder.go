@@ -21,18 +21,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// Folders are the folders of all pods.
-type Folders struct {
+// Dirs are the folders of all pods.
+type Dirs struct {
 	root  string // the kubelet's folder
 	logs  string // the folder of all pods' logs
 	links string // the folder of links to them; empty: there is none
 }
 
 // New returns the folders below the kubelet's folder root and the folder logs.
-func New(root, logs string) *Folders { return &Folders{root: root, logs: logs} }
+func New(root, logs string) *Dirs { return &Dirs{root: root, logs: logs} }
 
-// Make makes a pod's folder with what is in each.
-func (f *Folders) Make(uid types.UID) error {
+// Create makes a pod's folder with what is in each.
+func (f *Dirs) Create(uid types.UID) error {
 	if err := checkNames(string(uid)); err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (f *Folders) Make(uid types.UID) error {
 }
 
 // NodeHosts returns the node's own hosts file; a missing one is empty.
-func (f *Folders) NodeHosts() ([]byte, error) {
+func (f *Dirs) NodeHosts() ([]byte, error) {
 	content, err := os.ReadFile("/etc/hosts")
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -56,7 +56,7 @@ func (f *Folders) NodeHosts() ([]byte, error) {
 
 // WriteHosts writes a pod's hosts file if it is not there as it should be. The
 // file itself is written over, because containers have it mounted.
-func (f *Folders) WriteHosts(uid types.UID, content []byte) (string, error) {
+func (f *Dirs) WriteHosts(uid types.UID, content []byte) (string, error) {
 	if err := checkNames(string(uid)); err != nil {
 		return "", err
 	}
@@ -73,7 +73,7 @@ func (f *Folders) WriteHosts(uid types.UID, content []byte) (string, error) {
 // TerminationLog makes the empty file that a container's run number attempt
 // writes its last words into. Any user may write it: the container's is not
 // known here.
-func (f *Folders) TerminationLog(uid types.UID, container string, attempt int32) (string, error) {
+func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (string, error) {
 	if err := checkNames(string(uid), container); err != nil {
 		return "", err
 	}

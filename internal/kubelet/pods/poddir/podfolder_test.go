@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-func newFolders(t *testing.T) (f *Folders, root string) {
+func newFolders(t *testing.T) (f *Dirs, root string) {
 	t.Helper()
 	root = t.TempDir()
 	f = New(filepath.Join(root, "kubelet"), filepath.Join(root, "logs"))
@@ -44,7 +44,7 @@ func read(t *testing.T, path string) string {
 // containers have mounted.
 func TestHostsFileIsTheSame(t *testing.T) {
 	f, _ := newFolders(t)
-	if err := f.Make("u"); err != nil {
+	if err := f.Create("u"); err != nil {
 		t.Fatal(err)
 	}
 	var inodes []uint64
@@ -102,7 +102,7 @@ func TestLogs(t *testing.T) {
 	if _, ok := f.LastAttempt("ns", "p", "u", "c"); ok {
 		t.Error("a container without logs has an attempt")
 	}
-	if err := f.MakeLogs("ns", "p", "u", "c"); err != nil {
+	if err := f.CreateLogDir("ns", "p", "u", "c"); err != nil {
 		t.Fatal(err)
 	}
 	dir := filepath.Join(root, "logs", "ns_p_u", "c")
@@ -143,8 +143,8 @@ func TestNamesThatLeadOut(t *testing.T) {
 		_, hosts := f.WriteHosts(uid, nil)
 		_, termination := f.TerminationLog(uid, "c", 0)
 		for what, err := range map[string]error{
-			"Make": f.Make(uid), "WriteHosts": hosts, "TerminationLog": termination,
-			"MakeLogs": f.MakeLogs("ns", "p", uid, "c"), "RemoveLogs": f.RemoveLogs("ns", "p", uid),
+			"Make": f.Create(uid), "WriteHosts": hosts, "TerminationLog": termination,
+			"MakeLogs": f.CreateLogDir("ns", "p", uid, "c"), "RemoveLogs": f.RemoveLogs("ns", "p", uid),
 		} {
 			if err == nil {
 				t.Errorf("%s took %q", what, uid)

@@ -13,7 +13,7 @@ import (
 // pod may have put anything there: a link is followed only within dir, and
 // what is no regular file is an error. Only what is seen to be one is opened: a
 // device does things when it is, and pods may make any.
-func (f *Folders) ReadIn(dir, name string, limit int64) (content []byte, err error) {
+func (f *Dirs) ReadIn(dir, name string, limit int64) (content []byte, err error) {
 	file, err := openRegular(dir, name)
 	if err != nil {
 		return nil, err

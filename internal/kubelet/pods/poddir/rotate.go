@@ -15,7 +15,7 @@ import (
 // may have it mounted.
 
 // inLogs calls do with the folder of all logs and a log's path in it.
-func (f *Folders) inLogs(path string, do func(dir *os.Root, name string) error) error {
+func (f *Dirs) inLogs(path string, do func(dir *os.Root, name string) error) error {
 	name, err := filepath.Rel(f.logs, path)
 	if err != nil || !filepath.IsLocal(name) {
 		return fmt.Errorf("log %q is outside %q", path, f.logs)
@@ -29,7 +29,7 @@ func (f *Folders) inLogs(path string, do func(dir *os.Root, name string) error) 
 
 // LogSize returns the size in bytes of a log. One that is not there is
 // fs.ErrNotExist; anything but a regular file is an error.
-func (f *Folders) LogSize(path string) (size int64, err error) {
+func (f *Dirs) LogSize(path string) (size int64, err error) {
 	err = f.inLogs(path, func(dir *os.Root, name string) error {
 		info, err := dir.Lstat(name)
 		if err != nil {
@@ -46,7 +46,7 @@ func (f *Folders) LogSize(path string) (size int64, err error) {
 
 // RotatedLogs returns the paths of the rotated parts of a log, whatever state
 // they are in.
-func (f *Folders) RotatedLogs(path string) (rotated []string, err error) {
+func (f *Dirs) RotatedLogs(path string) (rotated []string, err error) {
 	err = f.inLogs(path, func(dir *os.Root, name string) error {
 		entries, err := fs.ReadDir(dir.FS(), filepath.Dir(name))
 		if err != nil {
@@ -64,7 +64,7 @@ func (f *Folders) RotatedLogs(path string) (rotated []string, err error) {
 
 // RenameLog gives a log another name in its folder. If there is a file of that
 // name it returns an fs.ErrExist and changes nothing.
-func (f *Folders) RenameLog(from, to string) error {
+func (f *Dirs) RenameLog(from, to string) error {
 	return f.inLogs(from, func(dir *os.Root, name string) error {
 		// A link, unlike a rename, never takes another file's place.
 		next := filepath.Join(filepath.Dir(name), filepath.Base(to))
@@ -76,7 +76,7 @@ func (f *Folders) RenameLog(from, to string) error {
 }
 
 // RemoveFile removes a rotated log. One that is not there is no error.
-func (f *Folders) RemoveFile(path string) error {
+func (f *Dirs) RemoveFile(path string) error {
 	return f.inLogs(path, func(dir *os.Root, name string) error {
 		if err := dir.Remove(name); !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -86,7 +86,7 @@ func (f *Folders) RemoveFile(path string) error {
 }
 
 // CompressLog puts path.gz, of the same mode, in the place of path.
-func (f *Folders) CompressLog(path string) error {
+func (f *Dirs) CompressLog(path string) error {
 	return f.inLogs(path, func(dir *os.Root, name string) error {
 		half := name + ".gz.tmp"
 		if err := compress(dir, name, half); err != nil {

@@ -19,7 +19,7 @@ func TestRotatedLogs(t *testing.T) {
 	if err := os.MkdirAll(logs, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.MakeLogs("default", "web", "uid", "app"); err != nil {
+	if err := f.CreateLogDir("default", "web", "uid", "app"); err != nil {
 		t.Fatal(err)
 	}
 	dir := filepath.Join(logs, "default_web_uid", "app")

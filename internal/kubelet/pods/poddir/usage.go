@@ -16,7 +16,7 @@ import (
 
 // LogUsage counts the logs of a pod, by container. When ctx ends it returns what it has
 // counted so far: a pod has at least that.
-func (f *Folders) LogUsage(ctx context.Context, pod *v1.Pod) (map[string]stats.FsStats, error) {
+func (f *Dirs) LogUsage(ctx context.Context, pod *v1.Pod) (map[string]stats.FsStats, error) {
 	dir, err := f.logFolder(pod.Namespace, pod.Name, pod.UID)
 	if err != nil {
 		return nil, err

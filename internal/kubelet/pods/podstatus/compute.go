@@ -26,19 +26,19 @@ type prober interface {
 
 // An Input is all that a pod's status is computed from.
 type Input struct {
-	Pod      *v1.Pod
-	Observed *observed.Status       // nil: nothing is known to run
-	Waits    map[string]reason.Wait // by container name: why it does not run
-	Previous v1.PodStatus           // what was computed last, or else what the API has
-	Pending  *allocation.Pending    // a resize that waits; nil: none
-	Progress *allocation.Progress   // a resize that is being done; nil: none
-	Others   []v1.PodCondition      // what the API has; all but the kubelet's own are kept
-	Ended    bool                   // nothing runs, and nothing will run again
-	End      *End                   // the node ends the pod before its time; nil: it does not
-	Probes   prober                 // nil: containers with probes are judged by whether they run
-	HostIPs  []string               // the node's, the primary one first
-	Runtime  string                 // the scheme of container IDs, such as "containerd"
-	Now      time.Time
+	Pod        *v1.Pod
+	Observed   *observed.Status       // nil: nothing is known to run
+	Waits      map[string]reason.Wait // by container name: why it does not run
+	Previous   v1.PodStatus           // what was computed last, or else what the API has
+	Pending    *allocation.Pending    // a resize that waits; nil: none
+	Progress   *allocation.Progress   // a resize that is being done; nil: none
+	Others     []v1.PodCondition      // what the API has; all but the kubelet's own are kept
+	Ended      bool                   // nothing runs, and nothing will run again
+	KillReason *KillReason            // the node ends the pod before its time; nil: it does not
+	Probes     prober                 // nil: containers with probes are judged by whether they run
+	HostIPs    []string               // the node's, the primary one first
+	Runtime    string                 // the scheme of container IDs, such as "containerd"
+	Now        time.Time
 }
 
 // Reasons and messages that upstream's kubelet has for the same facts.
@@ -72,7 +72,7 @@ func Compute(in Input) v1.PodStatus {
 
 	setPhase(&s, &in)
 	told := s
-	if in.End != nil && in.Observed.Running() {
+	if in.KillReason != nil && in.Observed.Running() {
 		told.Phase = phase(&s, &in) // it serves until it has ended
 	}
 	s.Conditions = conditions(&told, &in)
@@ -108,9 +108,9 @@ func setPhase(s *v1.PodStatus, in *Input) {
 			s.Phase, s.Reason, s.Message = v1.PodFailed, deadlineReason, deadlineMessage
 		}
 	}
-	in.End.apply(s)
+	in.KillReason.apply(s)
 	for _, last := range []*v1.PodStatus{&in.Previous, &in.Pod.Status} {
-		if terminal(last) && (last == &in.Pod.Status || !in.End.told(last)) {
+		if terminal(last) && (last == &in.Pod.Status || !in.KillReason.told(last)) {
 			s.Phase, s.Reason, s.Message = last.Phase, last.Reason, last.Message
 			return
 		}

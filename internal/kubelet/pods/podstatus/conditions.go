@@ -46,9 +46,9 @@ func conditions(s *v1.PodStatus, in *Input) []v1.PodCondition {
 	}
 	made = append(made, restarting(s, in)...)
 	made = append(made, resizes(s, in)...)
-	if in.End != nil && in.End.Disrupted {
+	if in.KillReason != nil && in.KillReason.Disrupted {
 		all = slices.DeleteFunc(all, func(c v1.PodCondition) bool { return c.Type == v1.DisruptionTarget })
-		made = append(made, in.End.condition())
+		made = append(made, in.KillReason.condition())
 	}
 	for i := range made {
 		c := &made[i]

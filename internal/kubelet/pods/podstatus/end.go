@@ -10,13 +10,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// An End is why the node ends a pod before its time.
-type End struct {
+// An KillReason is why the node ends a pod before its time.
+type KillReason struct {
 	Reason, Message string // of the pod's status; its phase is Failed
 	Disrupted       bool   // the condition DisruptionTarget says so, too: it was for the node's sake, not the pod's fault
 }
 
-func (e *End) condition() v1.PodCondition {
+func (e *KillReason) condition() v1.PodCondition {
 	message := e.Message
 	if e.Reason == reason.Preempting { // upstream says it in two ways
 		message = "Pod was preempted by Kubelet to accommodate a critical pod."
@@ -29,7 +29,7 @@ func (e *End) condition() v1.PodCondition {
 
 // apply has a pod fail for e's reason, unless its containers have all succeeded
 // or its deadline is over.
-func (e *End) apply(s *v1.PodStatus) {
+func (e *KillReason) apply(s *v1.PodStatus) {
 	if e != nil && s.Phase != v1.PodSucceeded && s.Reason == "" {
 		s.Phase, s.Reason, s.Message = v1.PodFailed, e.Reason, e.Message
 	}
@@ -37,20 +37,20 @@ func (e *End) apply(s *v1.PodStatus) {
 
 // told reports whether a last phase is e's: one that was set before the
 // containers had ended, so that it does not stay if they succeed.
-func (e *End) told(s *v1.PodStatus) bool {
+func (e *KillReason) told(s *v1.PodStatus) bool {
 	return e != nil && s.Phase == v1.PodFailed && s.Reason == e.Reason && s.Message == e.Message
 }
 
-// End makes a pod Failed for a reason that its containers do not show; as
+// SetKillReason makes a pod Failed for a reason that its containers do not show; as
 // upstream has it, one whose containers then all succeed is Succeeded. Call it
 // before its worker is asked to kill the pod: the API gets the phase, and with
 // disrupted the condition DisruptionTarget, when nothing of the pod runs any
 // more. A pod that has ended stays as it did, and the first reason stays.
-func (m *Manager) End(uid types.UID, reason, message string, disrupted bool) {
+func (m *Manager) SetKillReason(uid types.UID, reason, message string, disrupted bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if e := m.entryLocked(uid); e.end == nil || e.finished {
-		e.end = &End{Reason: reason, Message: message, Disrupted: disrupted}
+		e.end = &KillReason{Reason: reason, Message: message, Disrupted: disrupted}
 	}
 }
 

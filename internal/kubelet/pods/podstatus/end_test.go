@@ -14,11 +14,11 @@ import (
 func TestPhaseOfAnEnd(t *testing.T) {
 	deadline := func(p *v1.Pod) { p.Spec.ActiveDeadlineSeconds = new(int64(0)) }
 	two := func(p *v1.Pod) { p.Spec.Containers = append(p.Spec.Containers, v1.Container{Name: "b"}) }
-	shutdown := &End{Reason: "Terminated", Message: "the node goes down", Disrupted: true}
+	shutdown := &KillReason{Reason: "Terminated", Message: "the node goes down", Disrupted: true}
 	tests := []struct {
 		name string
 		pod  *v1.Pod
-		end  *End
+		end  *KillReason
 		seen []string // one after the other; after the last it has ended
 		want string
 	}{
@@ -29,11 +29,11 @@ func TestPhaseOfAnEnd(t *testing.T) {
 		{"it never started", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{""}, "Failed Terminated False: the node goes down"},
 		{"a static pod that ended well", pod(v1.RestartPolicyAlways, "a", static), shutdown, []string{"a:running", "dead a:0"}, "Failed Terminated False: the node goes down"},
 		{"its deadline was over", pod(v1.RestartPolicyAlways, "a", deadline), shutdown, []string{"a:running", "dead a:137"}, "Failed DeadlineExceeded False: the node goes down"},
-		{"it made room", pod(v1.RestartPolicyAlways, "a"), &End{Reason: "Preempting", Message: "room", Disrupted: true}, []string{"dead a:1"}, "Failed Preempting False: Pod was preempted by Kubelet to accommodate a critical pod."},
+		{"it made room", pod(v1.RestartPolicyAlways, "a"), &KillReason{Reason: "Preempting", Message: "room", Disrupted: true}, []string{"dead a:1"}, "Failed Preempting False: Pod was preempted by Kubelet to accommodate a critical pod."},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			in := Input{Pod: tt.pod, Now: now, End: tt.end}
+			in := Input{Pod: tt.pod, Now: now, KillReason: tt.end}
 			in.Previous = Compute(Input{Pod: tt.pod, Now: now, Observed: seen(tt.seen[0])})
 			for i, state := range tt.seen {
 				in.Observed, in.Ended = seen(state), i == len(tt.seen)-1
@@ -60,7 +60,7 @@ func TestEnd(t *testing.T) {
 		w.Report(p, seen("a:running"), nil)
 		w.wantCalls("patch web Running: <nil>")
 
-		w.End(p.UID, "Evicted", "The node was low on resource: memory. ", true)
+		w.SetKillReason(p.UID, "Evicted", "The node was low on resource: memory. ", true)
 		w.terminating.Store(true)
 		if s := w.Report(p, seen("a:running"), nil); s.Phase != v1.PodFailed || s.Reason != "Evicted" {
 			t.Errorf("phase %s, reason %s; want Failed, Evicted", s.Phase, s.Reason)
@@ -98,7 +98,7 @@ func TestEndByFault(t *testing.T) {
 		p := w.api.get("web")
 		w.Observe(p)
 		w.Report(p, seen("a:running"), nil)
-		w.End(p.UID, "Evicted", "too much", false)
+		w.SetKillReason(p.UID, "Evicted", "too much", false)
 		w.terminating.Store(true)
 		w.running.Store(false)
 		w.Report(p, seen("dead a:137"), nil)
@@ -123,7 +123,7 @@ func TestEndOfAPodThatHasEnded(t *testing.T) {
 		p := w.api.get("web")
 		w.Observe(p)
 		w.Report(p, seen("dead a:0"), nil)
-		w.End(p.UID, "Evicted", "", true)
+		w.SetKillReason(p.UID, "Evicted", "", true)
 		if s := w.Report(p, seen("dead a:0"), nil); s.Phase != v1.PodSucceeded || s.Reason != "" {
 			t.Errorf("phase %s, reason %q; want Succeeded", s.Phase, s.Reason)
 		}
@@ -142,7 +142,7 @@ func TestEndOfAStaticPod(t *testing.T) {
 		w := newWorld(t, mirror)
 		w.ObserveMirror(p, w.api.get("web"))
 		w.Report(p, seen("a:running"), nil)
-		w.End(p.UID, "Evicted", "low", true)
+		w.SetKillReason(p.UID, "Evicted", "low", true)
 		w.terminating.Store(true)
 		w.running.Store(false)
 		w.Report(p, seen("dead a:0"), nil)

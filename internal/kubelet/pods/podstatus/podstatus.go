@@ -111,7 +111,7 @@ type entry struct {
 	pending  *allocation.Pending  // a resize that waits; nil: none
 	wanted   *v1.Pod              // with pending: has what it waits for
 	progress *allocation.Progress // a resize that is being done; nil: none
-	end      *End                 // the node ends it before its time; nil: it does not
+	end      *KillReason          // the node ends it before its time; nil: it does not
 
 	rejected bool // it was not admitted: nothing is observed of it
 	finished bool // nothing is left of it on this node
@@ -158,7 +158,7 @@ func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]
 	if e.pending != nil && !allocation.Differs(pod, e.wanted) {
 		e.pending, e.wanted = nil, nil
 	}
-	in.Pending, in.Progress, in.End = e.pending, e.progress, e.end
+	in.Pending, in.Progress, in.KillReason = e.pending, e.progress, e.end
 	m.computeLocked(e, in)
 	return *e.status.DeepCopy()
 }

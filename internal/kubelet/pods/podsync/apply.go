@@ -114,7 +114,7 @@ func (r *run) remove(ctx context.Context, dead removals) {
 		c := &dead.containers[i]
 		err := r.s.cfg.Runtime.RemoveContainer(ctx, c.ID)
 		if err == nil && c.LogPath != "" {
-			err = r.s.cfg.Folders.RemoveLog(c.LogPath)
+			err = r.s.cfg.Dirs.RemoveLog(c.LogPath)
 		}
 		if err != nil && ctx.Err() == nil {
 			r.s.log.Warn("dead container stays for now", "pod", r.name(), "container", c.Name, "err", err)
@@ -137,7 +137,7 @@ func (r *run) create(ctx context.Context, acts actions) error {
 		return fmt.Errorf("configure sandbox: %w", err)
 	}
 	r.s.events.warnings(r.pod, warnings)
-	if err := r.s.cfg.Folders.MakeLogs(r.pod.Namespace, r.pod.Name, r.pod.UID, ""); err != nil {
+	if err := r.s.cfg.Dirs.CreateLogDir(r.pod.Namespace, r.pod.Name, r.pod.UID, ""); err != nil {
 		return fmt.Errorf("make log folder: %w", err)
 	}
 	r.id, err = r.runSandbox(ctx)
@@ -319,7 +319,7 @@ func (r *run) startOne(ctx context.Context, st start) error {
 	}
 	r.s.events.container(r.pod, st.container.Name, v1.EventTypeNormal, reason.Created, "Container created")
 	// Before the start: a container that runs has its link, wherever the agent dies.
-	if err := r.s.cfg.Folders.LinkLog(r.pod, st.container.Name, id, filepath.Join(r.sandbox.GetLogDirectory(), config.GetLogPath())); err != nil {
+	if err := r.s.cfg.Dirs.LinkLog(r.pod, st.container.Name, id, filepath.Join(r.sandbox.GetLogDirectory(), config.GetLogPath())); err != nil {
 		r.s.log.Warn("log has no link for log shippers", "pod", r.name(), "container", st.container.Name, "err", err)
 	}
 	if err := r.s.cfg.Runtime.StartContainer(ctx, id); err != nil {

@@ -19,7 +19,7 @@ import (
 // containerConfig gathers what a container's configuration is made of.
 func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*runtimeapi.ContainerConfig, error) {
 	c := st.container
-	if err := podadmit.Ephemeral(r.pod, c.Name); err != nil {
+	if err := podadmit.CheckEphemeral(r.pod, c.Name); err != nil {
 		return nil, err
 	}
 	target, err := r.target(st)
@@ -43,7 +43,7 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*run
 	if err != nil {
 		return nil, err
 	}
-	if err := r.s.cfg.Folders.MakeLogs(r.pod.Namespace, r.pod.Name, r.pod.UID, c.Name); err != nil {
+	if err := r.s.cfg.Dirs.CreateLogDir(r.pod.Namespace, r.pod.Name, r.pod.UID, c.Name); err != nil {
 		return nil, err
 	}
 	return r.node.Container(criconfig.ContainerInput{
@@ -64,7 +64,7 @@ func (r *run) attempt(st start) int32 {
 	}
 	// A runtime may forget containers, at a reboot for example; their logs
 	// remember how many there were, and must not be written over.
-	if last, ok := r.s.cfg.Folders.LastAttempt(r.pod.Namespace, r.pod.Name, r.pod.UID, st.container.Name); ok {
+	if last, ok := r.s.cfg.Dirs.LastAttempt(r.pod.Namespace, r.pod.Name, r.pod.UID, st.container.Name); ok {
 		return last + 1
 	}
 	return 0
@@ -113,7 +113,7 @@ func (r *run) envFile(volume, path string) ([]byte, error) {
 	if !ok {
 		return nil, fmt.Errorf("cannot find the volume %q referenced by FileKeyRef", volume)
 	}
-	content, err := r.s.cfg.Folders.ReadIn(dir, path, criconfig.MaxEnvFile)
+	content, err := r.s.cfg.Dirs.ReadIn(dir, path, criconfig.MaxEnvFile)
 	switch {
 	case err == nil:
 		return content, nil
@@ -165,7 +165,7 @@ func (r *run) mounts(ctx context.Context, c *v1.Container, env []criconfig.Var, 
 		out = append(out, criconfig.HostsMount(path))
 	}
 	if c.TerminationMessagePath != "" {
-		path, err := r.s.cfg.Folders.TerminationLog(r.pod.UID, c.Name, attempt)
+		path, err := r.s.cfg.Dirs.TerminationLog(r.pod.UID, c.Name, attempt)
 		if err != nil {
 			return nil, err
 		}
@@ -224,12 +224,12 @@ func (r *run) hosts() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return r.s.cfg.Folders.WriteHosts(r.pod.UID, content)
+	return r.s.cfg.Dirs.WriteHosts(r.pod.UID, content)
 }
 
 func (r *run) hostsContent() ([]byte, error) {
 	if r.pod.Spec.HostNetwork {
-		node, err := r.s.cfg.Folders.NodeHosts()
+		node, err := r.s.cfg.Dirs.NodeHosts()
 		if err != nil {
 			return nil, err
 		}

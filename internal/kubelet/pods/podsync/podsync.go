@@ -128,8 +128,8 @@ type folders interface {
 }
 
 type hostFiles interface {
-	// Make makes the pod's folder.
-	Make(uid types.UID) error
+	// Create makes the pod's folder.
+	Create(uid types.UID) error
 	NodeHosts() ([]byte, error)
 	WriteHosts(uid types.UID, content []byte) (path string, err error)
 	// TerminationLog makes an empty file that any user may write.
@@ -137,8 +137,8 @@ type hostFiles interface {
 }
 
 type logFiles interface {
-	// MakeLogs makes a container's log folder; container may be empty.
-	MakeLogs(namespace, name string, uid types.UID, container string) error
+	// CreateLogDir makes a container's log folder; container may be empty.
+	CreateLogDir(namespace, name string, uid types.UID, container string) error
 	// LinkLog shows the log at path to log shippers, until it is removed.
 	LinkLog(pod *v1.Pod, container, id, path string) error
 	// LastAttempt returns the highest attempt that has a log, or false.
@@ -204,7 +204,7 @@ type Config struct {
 	Statuses statuses
 	Cgroups  cgroups
 	Objects  objects
-	Folders  folders
+	Dirs     folders
 	Users    users
 
 	// Node returns what the node offers now. It is called for each start.

@@ -66,7 +66,7 @@ func (r *run) reset(ctx context.Context, list []observed.ContainerStatus) error 
 			continue
 		}
 		before := filepath.Join(filepath.Dir(c.LogPath), filepath.Base(criconfig.LogPath(c.Name, c.RestartCount-1)))
-		if err := r.s.cfg.Folders.RemoveLog(before); err != nil {
+		if err := r.s.cfg.Dirs.RemoveLog(before); err != nil {
 			r.s.log.Warn("log of an earlier run stays", "pod", r.name(), "container", c.Name, "err", err)
 		}
 	}

@@ -70,7 +70,7 @@ func (p *planner) resize(c *v1.Container, last *observed.ContainerStatus) (resta
 // asksAnew reports whether a container has another memory request than when it was
 // created and wants to be restarted for that. The kernel knows nothing of requests.
 func asksAnew(c *v1.Container, last *observed.ContainerStatus) bool {
-	return last.MemoryAsked != nil && *last.MemoryAsked != c.Resources.Requests.Memory().Value() && criconfig.RestartsFor(c, v1.ResourceMemory)
+	return last.MemoryRequest != nil && *last.MemoryRequest != c.Resources.Requests.Memory().Value() && criconfig.RestartsFor(c, v1.ResourceMemory)
 }
 
 // sortResizes puts those first that give something back.

@@ -88,7 +88,7 @@ func TestPlanResize(t *testing.T) {
 			}
 			status := planStatus(pod, orElse(test.status, "s0:ready a=running b=running"))
 			if a := status.Container("a"); a != nil {
-				a.MemoryAsked = new(test.asked * mib)
+				a.MemoryRequest = new(test.asked * mib)
 			}
 			got := plan(planInput{
 				pod: pod, status: status,

@@ -59,7 +59,7 @@ func (r *run) prepare(ctx context.Context) error {
 		r.s.events.warn(r.pod, reason.FailedToCreatePodContainer, "unable to ensure pod container exists: %v", err)
 		return fmt.Errorf("make cgroup: %w", err)
 	}
-	if err := r.s.cfg.Folders.Make(r.pod.UID); err != nil {
+	if err := r.s.cfg.Dirs.Create(r.pod.UID); err != nil {
 		return fmt.Errorf("make pod folder: %w", err)
 	}
 	return r.s.waitForVolumes(ctx, r.pod)
@@ -154,7 +154,7 @@ func (s *Syncer) RemoveFinished(ctx context.Context, pods []*v1.Pod) error {
 		if status.Running() {
 			continue // it was put back
 		}
-		errs = append(errs, s.removeAll(ctx, status), s.cfg.Folders.RemoveLogs(pod.Namespace, pod.Name, pod.UID))
+		errs = append(errs, s.removeAll(ctx, status), s.cfg.Dirs.RemoveLogs(pod.Namespace, pod.Name, pod.UID))
 	}
 	return errors.Join(errs...)
 }
@@ -170,7 +170,7 @@ func (s *Syncer) SyncRemains(ctx context.Context, pod *v1.Pod, status *observed.
 	if err := s.removeAll(ctx, status); err != nil {
 		return err
 	}
-	if err := s.cfg.Folders.RemoveLogs(pod.Namespace, pod.Name, pod.UID); err != nil {
+	if err := s.cfg.Dirs.RemoveLogs(pod.Namespace, pod.Name, pod.UID); err != nil {
 		return fmt.Errorf("remove logs: %w", err)
 	}
 	return nil
@@ -192,7 +192,7 @@ func (s *Syncer) SyncOrphan(ctx context.Context, orphan observed.Pod) error {
 		return err
 	}
 	if orphan.Namespace != "" && orphan.Name != "" {
-		if err := s.cfg.Folders.RemoveLogs(orphan.Namespace, orphan.Name, orphan.UID); err != nil {
+		if err := s.cfg.Dirs.RemoveLogs(orphan.Namespace, orphan.Name, orphan.UID); err != nil {
 			return fmt.Errorf("remove logs: %w", err)
 		}
 	}

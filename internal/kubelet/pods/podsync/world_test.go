@@ -87,7 +87,7 @@ func newWorld(t *testing.T, change func(*Config)) *world {
 	cfg := Config{
 		Log: slog.New(slog.DiscardHandler), Recorder: w.events, Runtime: w.runtime,
 		Volumes: (*worldVolumes)(w), Statuses: (*worldStatuses)(w), Cgroups: (*worldCgroups)(w), Objects: (*worldObjects)(w),
-		Folders: poddir.New(w.root+"/kubelet", w.root+"/logs"),
+		Dirs: poddir.New(w.root+"/kubelet", w.root+"/logs"),
 		Node: func() *criconfig.Node {
 			return &criconfig.Node{Name: "n", IPs: []string{"192.0.2.1"}, PodLogs: w.root + "/logs"}
 		},

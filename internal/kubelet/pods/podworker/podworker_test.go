@@ -73,7 +73,7 @@ func TestWaitsForNewerStatus(t *testing.T) {
 		synctest.Wait()
 		ended := time.Now()
 		time.Sleep(5 * time.Second)
-		w.Poke("a")
+		w.Trigger("a")
 		synctest.Wait()
 
 		cache.mu.Lock()
@@ -176,14 +176,14 @@ func TestFaults(t *testing.T) {
 		synctest.Wait()
 		want := []problem.Fault{{Object: "Pod default/job", Message: "no cgroup", Since: began}}
 		for range 3 {
-			if diff := cmp.Diff(w.Faults(), want); diff != "" {
+			if diff := cmp.Diff(w.Problems(), want); diff != "" {
 				t.Errorf("faults: got -, want +:\n%s", diff)
 			}
 			time.Sleep(20 * time.Second)
 		}
 		syncer.answer("a sync", "ok")
 		time.Sleep(20 * time.Second)
-		if got := w.Faults(); len(got) != 0 {
+		if got := w.Problems(); len(got) != 0 {
 			t.Errorf("faults: %v", got)
 		}
 	})
@@ -217,7 +217,7 @@ func TestQueriesBeforeAndAfterAllIsKnown(t *testing.T) {
 			t.Error(err)
 		}
 		select {
-		case <-w.Ended():
+		case <-w.PodFinished():
 		case <-time.After(time.Second):
 			t.Error("nobody was told that the pod ended")
 		}
@@ -260,7 +260,7 @@ func TestRandom(t *testing.T) {
 					UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name,
 				}})
 			case op < 10:
-				w.Poke(pod.UID)
+				w.Trigger(pod.UID)
 			default:
 				time.Sleep(time.Duration(rnd.IntN(2000)) * time.Millisecond)
 			}

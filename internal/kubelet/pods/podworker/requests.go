@@ -93,9 +93,9 @@ func (w *Workers) addLocked(req *lifecycle.Request) *worker {
 	return k
 }
 
-// Poke hints that something happened to a pod, so that its worker looks at it
+// Trigger hints that something happened to a pod, so that its worker looks at it
 // again. An unknown UID is ignored.
-func (w *Workers) Poke(uid types.UID) {
+func (w *Workers) Trigger(uid types.UID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if k := w.mu.workers[uid]; k != nil {
@@ -134,8 +134,8 @@ func (w *Workers) Snapshot() []lifecycle.Info {
 	return infos
 }
 
-// Faults returns whose steps fail.
-func (w *Workers) Faults() []problem.Fault {
+// Problems returns whose steps fail.
+func (w *Workers) Problems() []problem.Fault {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var faults []problem.Fault

@@ -105,7 +105,7 @@ func (tr *tracer) do(f []string) []string {
 	case "create", "update", "kill", "remove", "orphan":
 		tr.workers.Update(parseRequest(tr.t, verb, f[1:]))
 	case "poke":
-		tr.workers.Poke(types.UID(f[1]))
+		tr.workers.Trigger(types.UID(f[1]))
 	case "known":
 		tr.workers.SyncKnown(func(uid types.UID) bool { return slices.Contains(f[1:], string(uid)) })
 	case "answer":

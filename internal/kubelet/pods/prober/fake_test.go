@@ -61,7 +61,7 @@ func newStillWorld(t *testing.T) *world {
 		statuses: map[types.UID]*observed.Status{}, told: map[types.UID]v1.PodStatus{},
 	}
 	w.p = New(Config{
-		Handler: w, Statuses: w, Told: toldWorld{w}, Events: w, Metrics: w.reg,
+		Handler: w, Statuses: w, Reported: toldWorld{w}, Events: w, Metrics: w.reg,
 		HostIP: func() string { return "10.0.0.1" }, Log: slog.New(slog.DiscardHandler),
 	})
 	return w

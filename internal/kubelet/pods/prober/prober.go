@@ -53,7 +53,7 @@ type events interface {
 type Config struct {
 	Handler  handler
 	Statuses statuses
-	Told     told
+	Reported told
 	Events   events
 	HostIP   func() string         // address of pods in the node's own network
 	Metrics  prometheus.Registerer // nil: nowhere

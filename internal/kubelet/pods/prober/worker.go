@@ -111,7 +111,7 @@ func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
 func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 	old := !c.StartedAt.IsZero() && c.StartedAt.Before(w.p.began)
 	if old && w.key.kind == startup {
-		if _, known := w.p.cfg.Told.Get(w.key.uid); !known {
+		if _, known := w.p.cfg.Reported.Get(w.key.uid); !known {
 			return false
 		}
 	}
@@ -136,7 +136,7 @@ func (w *worker) startedBefore(c *observed.ContainerStatus) bool {
 	if w.key.kind != startup || c.StartedAt.IsZero() || !c.StartedAt.Before(w.p.began) {
 		return false
 	}
-	if told, _ := w.p.cfg.Told.Get(w.key.uid); !toldStarted(&told, w.key.container, c.ID) {
+	if told, _ := w.p.cfg.Reported.Get(w.key.uid); !toldStarted(&told, w.key.container, c.ID) {
 		return false
 	}
 	w.onHold = true

@@ -149,7 +149,7 @@ func TestResize(t *testing.T) {
 		if got, want := w.pending(), "Deferred: beside other"; got != want {
 			t.Errorf("pending: got %q, want %q", got, want)
 		}
-		if got := w.Faults(); len(got) != 1 || got[0].Object != "Pod default/db" || got[0].Message != "its resize waits: beside other" {
+		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/db" || got[0].Message != "its resize waits: beside other" {
 			t.Errorf("faults: %v", got)
 		}
 		give(sized("4", "2Gi", func(p *v1.Pod) { p.Generation, p.Status.Phase = 3, v1.PodRunning }), other)
@@ -159,7 +159,7 @@ func TestResize(t *testing.T) {
 		w.wantEvents(deferred("3Gi", 4, "beside other"))
 		give(wantsMemory("6", "1Gi", 5), other) // taken back
 		w.wantMemory("1Gi")
-		if got := w.Faults(); len(got) != 0 || w.pending() != "" {
+		if got := w.Problems(); len(got) != 0 || w.pending() != "" {
 			t.Errorf("faults: %v, pending %q", got, w.pending())
 		}
 		give(wantsMemory("7", "2Gi", 6), other)

@@ -16,7 +16,7 @@ type Verdict struct {
 	Reason, Message string    // why not, or not yet; empty: it does
 	Preempt         []*v1.Pod // it does once these have ended
 	Wait            bool      // it is not known yet: to be asked again when Decided rings
-	Lack            string    // the resource of which there is too little, with Preempt
+	Resource        string    // the resource of which there is too little, with Preempt
 }
 
 // preemptMessage is upstream's.
@@ -44,7 +44,7 @@ func (l *Loop) makeRoom(p *v1.Pod, v Verdict) {
 		if at := time.Now().Add(graceOf(victim) * 3 / 2); at.After(r.until) {
 			r.until = at
 		}
-		l.preempt(p, victim, states[victim.UID], v.Lack)
+		l.preempt(p, victim, states[victim.UID], v.Resource)
 	}
 	l.rooms[p.UID] = r
 }
@@ -60,7 +60,7 @@ func (l *Loop) preempt(p, victim *v1.Pod, info lifecycle.Info, lack string) {
 	l.cfg.Preempted(lack)
 	delete(l.turns, victim.UID)
 	delete(l.rooms, victim.UID)
-	l.cfg.Store.End(victim.UID, reason.Preempting, preemptMessage, true)
+	l.cfg.Store.SetKillReason(victim.UID, reason.Preempting, preemptMessage, true)
 	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: victim})
 }
 

@@ -147,7 +147,7 @@ func (l *Loop) settleOne(uid types.UID, r *resize) {
 	r.pending = now
 	l.cfg.Resizes.SetPending(p, &now)
 	if told == now.Generation || l.turns[uid] != nil || l.rooms[uid] != nil || l.asked.Has(uid) {
-		l.cfg.Workers.Poke(uid)
+		l.cfg.Workers.Trigger(uid)
 		return
 	}
 	kept := allocation.Keep(p, l.pods[uid])

@@ -72,7 +72,7 @@ func TestEditEndsTheOldPodFirst(t *testing.T) {
 				if tt.kind == desired.Full {
 					edit.Pods = append(edit.Pods, static("db", "db"))
 				} else {
-					edit.Gone = []types.UID{"old"}
+					edit.Removed = []types.UID{"old"}
 				}
 				w.Loop.Deliver(t.Context(), edit)
 				mirrors := ""
@@ -125,7 +125,7 @@ func TestDeltaIsNoAnswer(t *testing.T) {
 		w.Deliver(t.Context(), "api", []*v1.Pod{pod("a", "db")})
 		time.Sleep(2 * time.Second)
 		w.want("orphan x", "mirrors [] true", "sweep")
-		w.Loop.Deliver(t.Context(), desired.Delivery{Source: "api", Kind: desired.Delta, Gone: []types.UID{"a"}})
+		w.Loop.Deliver(t.Context(), desired.Delivery{Source: "api", Kind: desired.Delta, Removed: []types.UID{"a"}})
 		w.want("remove a")
 	})
 }
@@ -139,7 +139,7 @@ func TestSourcesInParallel(t *testing.T) {
 			for i := range 200 {
 				d := desired.Delivery{Source: source, Pods: []*v1.Pod{static(fmt.Sprint(source, i), source)}}
 				if i > 0 && i%2 == 0 {
-					d.Kind, d.Gone = desired.Delta, []types.UID{types.UID(fmt.Sprint(source, i-1))}
+					d.Kind, d.Removed = desired.Delta, []types.UID{types.UID(fmt.Sprint(source, i-1))}
 				}
 				if source == "api" {
 					d.Pods[0].Annotations = nil

@@ -49,7 +49,7 @@ import (
 // workers run the pods. None of the calls blocks.
 type workers interface {
 	Update(req lifecycle.Request)
-	Poke(uid types.UID)
+	Trigger(uid types.UID)
 	SyncKnown(wanted func(uid types.UID) bool)
 	Snapshot() []lifecycle.Info
 }
@@ -66,8 +66,8 @@ type statuses interface {
 type statusStore interface {
 	Get(uid types.UID) (v1.PodStatus, bool)
 	Forget(keep func(uid types.UID) bool)
-	// End says why a pod is ended that its source still has.
-	End(uid types.UID, reason, message string, disrupted bool)
+	// SetKillReason says why a pod is ended that its source still has.
+	SetKillReason(uid types.UID, reason, message string, disrupted bool)
 }
 
 // runtime is what was last listed. None of the calls blocks.
@@ -91,19 +91,19 @@ type mirrors interface {
 // Config holds what the loop needs. Log, Desired, Workers, Statuses, Store,
 // Runtime, Events and Ended are required.
 type Config struct {
-	Log      *slog.Logger
-	Desired  *desired.Pods // the loop becomes its owner
-	Workers  workers
-	Statuses statuses
-	Store    statusStore
-	Runtime  runtime
-	Mirrors  mirrors               // nil: there is no API
-	Resizes  resizes               // nil: nobody is told
-	Recorder record.EventRecorder  // nil: no events
-	Node     *v1.ObjectReference   // which events about left-overs are about; nil: none are made
-	Events   <-chan observed.Event // changes that the runtime reports
-	Ended    <-chan struct{}       // a worker has finished
-	Decided  <-chan struct{}       // Admit may know more of what it had to wait for; nil: it never waits
+	Log         *slog.Logger
+	Desired     *desired.Pods // the loop becomes its owner
+	Workers     workers
+	Statuses    statuses
+	Store       statusStore
+	Runtime     runtime
+	Mirrors     mirrors               // nil: there is no API
+	Resizes     resizes               // nil: nobody is told
+	Recorder    record.EventRecorder  // nil: no events
+	Node        *v1.ObjectReference   // which events about left-overs are about; nil: none are made
+	Events      <-chan observed.Event // changes that the runtime reports
+	PodFinished <-chan struct{}       // a worker has finished
+	Decided     <-chan struct{}       // Admit may know more of what it had to wait for; nil: it never waits
 
 	// Admit decides whether the node takes a pod beside others, which are the
 	// pods that hold resources. Nil: it takes all.
@@ -267,10 +267,10 @@ func (l *Loop) Run(ctx context.Context) error {
 		case d := <-l.deliveries:
 			l.take(d)
 		case e := <-l.cfg.Events:
-			l.cfg.Workers.Poke(e.UID)
+			l.cfg.Workers.Trigger(e.UID)
 		case <-l.cfg.Decided:
 			l.askAgain()
-		case <-l.cfg.Ended:
+		case <-l.cfg.PodFinished:
 			l.keepHouse(false)
 		case <-housekeeping.C:
 			l.keepHouse(true)
@@ -299,7 +299,7 @@ func (l *Loop) waitForList(ctx context.Context) bool {
 func (l *Loop) keepNames() {
 	for _, o := range l.cfg.Runtime.Pods() {
 		if slices.ContainsFunc(o.Sandboxes, func(s observed.Sandbox) bool { return s.State == observed.Running }) {
-			l.cfg.Desired.Keep(types.NamespacedName{Namespace: o.Namespace, Name: o.Name}, o.Source)
+			l.cfg.Desired.Reserve(types.NamespacedName{Namespace: o.Namespace, Name: o.Name}, o.Source)
 		}
 	}
 }
@@ -327,9 +327,9 @@ func (l *Loop) Healthy() error {
 	return nil
 }
 
-// Faults returns the pods that are left out, clash, or wait for a resize, as
+// Problems returns the pods that are left out, clash, or wait for a resize, as
 // of the last set.
-func (l *Loop) Faults() []problem.Fault {
+func (l *Loop) Problems() []problem.Fault {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.mu.faults)

@@ -78,7 +78,7 @@ func newIdleWorld(t *testing.T, pods *desired.Pods, running ...observed.Pod) *wo
 	w.Loop = New(Config{
 		Log: slog.New(slog.DiscardHandler), Desired: pods,
 		Workers: w, Statuses: w, Store: store{w}, Runtime: runtimeList{w}, Mirrors: w, Resizes: w, Recorder: w.recorder,
-		Events: w.events, Ended: w.ended, Decided: w.decided, Admit: w.admit,
+		Events: w.events, PodFinished: w.ended, Decided: w.decided, Admit: w.admit,
 		Node: &v1.ObjectReference{Kind: "Node", Name: "n"}, Sweep: w.sweepAll, Known: func(uid types.UID) bool { return uid == "known" },
 	})
 	return w
@@ -133,7 +133,7 @@ func (w *world) Update(req lifecycle.Request) {
 	w.infos[req.UID()] = info
 }
 
-func (w *world) Poke(uid types.UID) { w.record("poke %s", uid) }
+func (w *world) Trigger(uid types.UID) { w.record("poke %s", uid) }
 
 func (w *world) SyncKnown(func(types.UID) bool) {}
 
@@ -188,7 +188,7 @@ func (w *world) admit(p *v1.Pod, others []*v1.Pod) Verdict {
 	case "waits":
 		return Verdict{Wait: true}
 	case "victims": // all that are not static
-		v := Verdict{Reason: "OutOfcpu", Lack: "cpu"}
+		v := Verdict{Reason: "OutOfcpu", Resource: "cpu"}
 		for _, o := range others {
 			if !strings.HasPrefix(o.Name, "static") {
 				v.Preempt = append(v.Preempt, o)
@@ -248,7 +248,7 @@ func (s store) Get(uid types.UID) (v1.PodStatus, bool) {
 	return status, ok
 }
 
-func (s store) End(uid types.UID, reason, message string, disrupted bool) {
+func (s store) SetKillReason(uid types.UID, reason, message string, disrupted bool) {
 	s.record("end %s: %s: %s, %v", uid, reason, message, disrupted)
 }
 
@@ -531,7 +531,7 @@ func TestDuplicatesAreToldOnce(t *testing.T) {
 		w := newWorld(t)
 		for range 3 {
 			w.Loop.Deliver(t.Context(), desired.Delivery{
-				Source: "file", Pods: []*v1.Pod{static("a", "web"), static("b", "web")}, Places: []string{"web.yaml:1", "copy.yaml:7"},
+				Source: "file", Pods: []*v1.Pod{static("a", "web"), static("b", "web")}, Locations: []string{"web.yaml:1", "copy.yaml:7"},
 			})
 		}
 		synctest.Wait()
@@ -539,7 +539,7 @@ func TestDuplicatesAreToldOnce(t *testing.T) {
 		if got := <-w.recorder.Events; got != want || len(w.recorder.Events) > 0 {
 			t.Errorf("events: %q and %d more, want %q", got, len(w.recorder.Events), want)
 		}
-		if got := w.Faults(); len(got) != 1 || got[0].Object != "Pod default/web" || !strings.HasPrefix(got[0].Message, "duplicate pod name") || got[0].Since.IsZero() {
+		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/web" || !strings.HasPrefix(got[0].Message, "duplicate pod name") || got[0].Since.IsZero() {
 			t.Errorf("faults = %v", got)
 		}
 	})

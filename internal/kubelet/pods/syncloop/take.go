@@ -145,7 +145,7 @@ func (l *Loop) reconcile(p *v1.Pod) {
 	p = l.allocated(p)
 	l.keep(p)
 	if len(p.Spec.ReadinessGates) > 0 {
-		l.cfg.Workers.Poke(p.UID)
+		l.cfg.Workers.Trigger(p.UID)
 	}
 }
 
@@ -297,7 +297,7 @@ func (l *Loop) allSeen() bool { return l.cfg.Desired.SeenAllSources(l.seen) }
 
 func (l *Loop) faults() []problem.Fault {
 	var faults []problem.Fault
-	for _, f := range l.cfg.Desired.Faults() {
+	for _, f := range l.cfg.Desired.Problems() {
 		faults = append(faults, problem.Fault{Object: problem.Pod(f.Pod.Namespace, f.Pod.Name), Message: f.Message, Since: l.told[keyOf(f)], Source: f.Source})
 	}
 	for uid, r := range l.resizes {
@@ -311,7 +311,7 @@ func (l *Loop) faults() []problem.Fault {
 // tellFaults makes an event of each new fault.
 func (l *Loop) tellFaults() {
 	now := map[faultKey]time.Time{}
-	for _, f := range l.cfg.Desired.Faults() {
+	for _, f := range l.cfg.Desired.Problems() {
 		key := keyOf(f)
 		since, told := l.told[key]
 		if !told {
@@ -324,6 +324,6 @@ func (l *Loop) tellFaults() {
 	l.told = now
 }
 
-func keyOf(f desired.Fault) faultKey { return faultKey{f.Source, f.Message, f.Pod.UID} }
+func keyOf(f desired.Problem) faultKey { return faultKey{f.Source, f.Message, f.Pod.UID} }
 
 func fullName(p *v1.Pod) string { return p.Namespace + "/" + p.Name }

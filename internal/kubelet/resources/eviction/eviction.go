@@ -83,7 +83,7 @@ type workers interface {
 
 // statuses keep why a pod has ended. The call does not block.
 type statuses interface {
-	End(uid types.UID, reason, message string, disrupted bool)
+	SetKillReason(uid types.UID, reason, message string, disrupted bool)
 }
 
 // Config holds what a Manager needs. Required but what says otherwise.

@@ -231,7 +231,7 @@ func (h *host) Snapshot() []lifecycle.Info {
 	return all
 }
 
-func (h *host) End(uid types.UID, reason, _ string, disrupted bool) {
+func (h *host) SetKillReason(uid types.UID, reason, _ string, disrupted bool) {
 	h.do(func() { h.say("%s %s disrupted=%v", reason, h.pods[uid].pod.Name, disrupted) })
 }
 

@@ -145,7 +145,7 @@ type eviction struct {
 func (m *Manager) evict(pod *v1.Pod, e eviction) ending {
 	m.cfg.Log.Warn("pod is evicted", "pod", pod.Namespace+"/"+pod.Name, "podUID", pod.UID, "signal", e.signal, "why", strings.TrimSpace(e.message))
 	m.cfg.Recorder.AnnotatedEventf(pod, e.annotations, v1.EventTypeWarning, reason.Evicted, "%s", e.message)
-	m.cfg.Statuses.End(pod.UID, reason.Evicted, e.message, e.disrupted)
+	m.cfg.Statuses.SetKillReason(pod.UID, reason.Evicted, e.message, e.disrupted)
 	m.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: pod, Grace: &e.grace})
 	m.metrics.evictions.WithLabelValues(e.signal).Inc()
 	return ending{uid: pod.UID, grace: e.grace}

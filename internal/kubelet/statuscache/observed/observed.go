@@ -72,28 +72,28 @@ type Status struct {
 
 // A ContainerStatus is the inspection of one container.
 type ContainerStatus struct {
-	ID           string // the runtime's own, without scheme
-	Name         string
-	SandboxID    string
-	State        State
-	CreatedAt    time.Time
-	StartedAt    time.Time // zero: not started
-	FinishedAt   time.Time // zero: not ended
-	ExitCode     int32
-	Reason       string // the runtime's word, such as OOMKilled
-	Message      string // the termination message, read from its file or log
-	Image        string // as the pod names it
-	ImageID      string // the digested reference in use: what the API shows as imageID
-	ImageRef     string // the runtime's own name of the image on this machine; empty with runtimes before containerd 2
-	Hash         string // of the container's specification, as labelled when it was created
-	RestartCount int32
-	Grace        *time.Duration // what its pod gave it to end when it was created; nil: not known
-	LogPath      string
-	Resources    *runtimeapi.ContainerResources
-	MemoryAsked  *int64 // bytes that it requested when it was created; nil: not known
-	User         *runtimeapi.ContainerUser
-	Mounts       []*runtimeapi.Mount
-	StopSignal   runtimeapi.Signal // that asks it to end; zero: the runtime does not tell
+	ID            string // the runtime's own, without scheme
+	Name          string
+	SandboxID     string
+	State         State
+	CreatedAt     time.Time
+	StartedAt     time.Time // zero: not started
+	FinishedAt    time.Time // zero: not ended
+	ExitCode      int32
+	Reason        string // the runtime's word, such as OOMKilled
+	Message       string // the termination message, read from its file or log
+	Image         string // as the pod names it
+	ImageID       string // the digested reference in use: what the API shows as imageID
+	ImageRef      string // the runtime's own name of the image on this machine; empty with runtimes before containerd 2
+	Hash          string // of the container's specification, as labelled when it was created
+	RestartCount  int32
+	Grace         *time.Duration // what its pod gave it to end when it was created; nil: not known
+	LogPath       string
+	Resources     *runtimeapi.ContainerResources
+	MemoryRequest *int64 // bytes that it requested when it was created; nil: not known
+	User          *runtimeapi.ContainerUser
+	Mounts        []*runtimeapi.Mount
+	StopSignal    runtimeapi.Signal // that asks it to end; zero: the runtime does not tell
 }
 
 // Container returns the newest container called name, or nil.

@@ -213,7 +213,7 @@ func TestFaults(t *testing.T) {
 		}
 	}
 	began := time.Now()
-	w.Poke("1")
+	w.Trigger("1")
 	if _, err := w.cache.GetNewerThan(t.Context(), "1", began); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("status of a pod that hangs: %v", err)
 	}
@@ -257,7 +257,7 @@ func TestSteppedClock(t *testing.T) {
 				first = w.container("0", attempt)
 				w.await(1, observed.Running)
 				began := time.Now()
-				w.Poke("0")
+				w.Trigger("0")
 				got, err := w.cache.GetNewerThan(t.Context(), "0", began)
 				if err != nil {
 					t.Fatal(err)
@@ -311,7 +311,7 @@ func TestWaiters(t *testing.T) {
 		for i := range pods {
 			time.Sleep(time.Millisecond)
 			runtime.drop(types.UID(fmt.Sprint(i)))
-			r.Poke(types.UID(fmt.Sprint(i)))
+			r.Trigger(types.UID(fmt.Sprint(i)))
 		}
 		waiters.Wait()
 		if served.Load() < pods/2 || served.Load()+left.Load() != pods {

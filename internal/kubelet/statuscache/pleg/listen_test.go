@@ -121,7 +121,7 @@ func TestMissingEventOfARestart(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		runtime.set("a", "d", observed.Running)
-		r.Poke("a")
+		r.Trigger("a")
 		r.wantEvents(t, "a changed")
 		time.Sleep(10 * time.Second)
 		synctest.Wait()

@@ -298,7 +298,7 @@ func TestPoke(t *testing.T) {
 		began := time.Now()
 		time.Sleep(time.Millisecond)
 		runtime.set("a", "c", observed.Running)
-		r.Poke("a")
+		r.Trigger("a")
 		got, err := r.cache.GetNewerThan(t.Context(), "a", began)
 		if err != nil || len(got.Containers) != 1 {
 			t.Fatalf("got %v, %v", got, err)
@@ -307,7 +307,7 @@ func TestPoke(t *testing.T) {
 
 		began = time.Now()
 		time.Sleep(time.Millisecond)
-		r.Poke("a")
+		r.Trigger("a")
 		if _, err := r.cache.GetNewerThan(t.Context(), "a", began); err != nil {
 			t.Fatal(err)
 		}
@@ -316,7 +316,7 @@ func TestPoke(t *testing.T) {
 		runtime.drop("a")
 		began = time.Now()
 		time.Sleep(time.Millisecond)
-		r.Poke("a")
+		r.Trigger("a")
 		if got, err := r.cache.GetNewerThan(t.Context(), "a", began); err != nil || len(got.Containers) != 0 {
 			t.Fatalf("got %v, %v, want nothing", got, err)
 		}
@@ -324,7 +324,7 @@ func TestPoke(t *testing.T) {
 
 		began = time.Now()
 		time.Sleep(time.Millisecond)
-		r.Poke("never there")
+		r.Trigger("never there")
 		if _, err := r.cache.GetNewerThan(t.Context(), "never there", began); err != nil {
 			t.Fatal(err)
 		}
@@ -342,12 +342,12 @@ func TestPokeWhileBusy(t *testing.T) {
 	runtime.takes = 100 * time.Millisecond
 	run(t, runtime, func(t *testing.T, r rig) {
 		runtime.set("a", "c", observed.Running)
-		r.Poke("a")
+		r.Trigger("a")
 		time.Sleep(50 * time.Millisecond)
 		runtime.set("a", "c", observed.Exited) // the inspection under way saw it run
 		asked := time.Now()
 		time.Sleep(time.Millisecond)
-		r.Poke("a")
+		r.Trigger("a")
 		got, err := r.cache.GetNewerThan(t.Context(), "a", asked)
 		if err != nil || got.Containers[0].State != observed.Exited {
 			t.Errorf("got %v, %v", got.Containers, err)

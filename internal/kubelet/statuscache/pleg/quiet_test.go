@@ -27,7 +27,7 @@ func TestQuiet(t *testing.T) {
 	runtime.set("b", "c", observed.Running)
 	run(t, runtime, func(t *testing.T, r rig) {
 		steady(t, r, runtime)
-		r.Quiet("a")
+		r.DeferInspection("a")
 		for _, state := range []observed.State{observed.Exited, observed.Running, observed.Exited} {
 			runtime.set("a", "c", state)
 			runtime.tell("a", "c")
@@ -38,7 +38,7 @@ func TestQuiet(t *testing.T) {
 		runtime.tell("b", "c")
 		r.wantEvents(t, "b changed")
 		runtime.takeInspected()
-		r.Poke("a")
+		r.Trigger("a")
 		r.wantEvents(t, "a changed")
 		if n := len(runtime.takeInspected()); n != 1 {
 			t.Errorf("%d inspections, want 1", n)
@@ -56,7 +56,7 @@ func TestQuietEnds(t *testing.T) {
 	runtime.set("a", "c", observed.Running)
 	run(t, runtime, func(t *testing.T, r rig) {
 		steady(t, r, runtime)
-		r.Quiet("a")
+		r.DeferInspection("a")
 		runtime.set("a", "c", observed.Exited)
 		runtime.tell("a", "c")
 		time.Sleep(999 * time.Millisecond)
@@ -69,9 +69,9 @@ func TestQuietEnds(t *testing.T) {
 	})
 	runtime = newScripted()
 	runtime.set("a", "c", observed.Running)
-	runWith(t, Config{Quiet: time.Hour}, runtime, func(t *testing.T, r rig) {
+	runWith(t, Config{MaxDeferral: time.Hour}, runtime, func(t *testing.T, r rig) {
 		steady(t, r, runtime)
-		r.Quiet("a")
+		r.DeferInspection("a")
 		runtime.drop("a")
 		runtime.tell("a", "c")
 		for len(r.received()) == 0 { // a list finds it
@@ -92,15 +92,15 @@ func TestQuietAgain(t *testing.T) {
 	run(t, runtime, func(t *testing.T, r rig) {
 		steady(t, r, runtime)
 		runtime.set("a", "c", observed.Exited)
-		r.Quiet("a")
-		r.Poke("a")
-		r.Quiet("a")
+		r.DeferInspection("a")
+		r.Trigger("a")
+		r.DeferInspection("a")
 		r.wantEvents(t, "a changed")
 		runtime.set("a", "c", observed.Running)
 		runtime.tell("a", "c")
 		time.Sleep(100 * time.Millisecond)
 		r.wantEvents(t)
-		r.Poke("a")
+		r.Trigger("a")
 		r.wantEvents(t, "a changed")
 	})
 }

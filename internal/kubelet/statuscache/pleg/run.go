@@ -210,7 +210,7 @@ func (l *loop) readInbox() {
 	}
 	l.stream = in.stream
 	for uid := range in.quiet {
-		l.quiet.begin(uid, now.Add(l.cfg.Quiet))
+		l.quiet.begin(uid, now.Add(l.cfg.MaxDeferral))
 	}
 	for uid, m := range in.marks {
 		p := l.slots.byUID[uid]
@@ -221,7 +221,7 @@ func (l *loop) readInbox() {
 		case m.asked:
 			l.quiet.end(uid)
 			if in.quiet[uid] { // it began after that
-				l.quiet.begin(uid, now.Add(l.cfg.Quiet))
+				l.quiet.begin(uid, now.Add(l.cfg.MaxDeferral))
 			}
 		case l.quiet.told(uid, now):
 			continue
