@@ -7,7 +7,7 @@ import "github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 func (k *Kubelet) Faults() []problem.Fault {
 	return problem.Join(
 		k.nodeFaults(), k.api.Problems(), k.objects.Problems(),
-		k.loop.Problems(), k.workers.Problems(), k.volumes.Faults(), k.plugins.Faults(), k.csiNode.Faults(), k.mirrors.Problems(), k.checkpoint.Problems(),
+		k.loop.Problems(), k.workers.Problems(), k.volumes.Problems(), k.plugins.Problems(), k.csiNode.Problems(), k.mirrors.Problems(), k.checkpoint.Problems(),
 	)
 }
 
@@ -19,7 +19,7 @@ func (k *Kubelet) nodeFaults() []problem.Fault {
 			faults = append(faults, problem.Fault{Object: "Node " + k.cfg.NodeName, Message: err.Error()})
 		}
 	}
-	for _, text := range k.evictions.Faults() {
+	for _, text := range k.evictions.Problems() {
 		faults = append(faults, problem.Fault{Object: "Node " + k.cfg.NodeName, Message: text})
 	}
 	if k.node.Node() == nil {

@@ -91,7 +91,7 @@ func (k *Kubelet) wireHost() error {
 		return err
 	}
 	k.cgroups, err = podcgroup.New(podcgroup.Config{
-		Parent: k.cfg.CgroupParent, Driver: k.cgroupDriver, NodeMilliCPU: bounds.MilliCPU, AllMemory: bounds.Memory, AllPIDs: bounds.PIDs,
+		Parent: k.cfg.CgroupParent, Driver: k.cgroupDriver, NodeMilliCPU: bounds.MilliCPU, AllocatableMemory: bounds.Memory, AllocatablePIDs: bounds.PIDs,
 		PidsLimit: k.cfg.PodPidsLimit, NoSwap: k.cfg.NoSwap, Log: log.With("part", "podcgroup"),
 	})
 	if err != nil {
@@ -128,7 +128,7 @@ func (k *Kubelet) wireRuntime() {
 	k.wireVolumes()
 	k.objects.Subscribe(func(uid types.UID) {
 		k.checkpoint.Trigger()
-		k.volumes.Poke(uid)
+		k.volumes.Trigger(uid)
 		k.workers.Trigger(uid)
 	})
 }

@@ -12,5 +12,5 @@ func (k *Kubelet) wireCertificates() {
 		Requests: k.cfg.Client.PodCertificateRequests, Accounts: k.cfg.Client.ServiceAccounts, Node: k.cfg.NodeName, NodeUID: k.nodeUID,
 		Recorder: k.events, Log: k.cfg.Log.With("part", "podcertificate"),
 	})
-	k.certificates.Subscribe(func(uid types.UID) { k.volumes.Poke(uid) })
+	k.certificates.Subscribe(func(uid types.UID) { k.volumes.Trigger(uid) })
 }

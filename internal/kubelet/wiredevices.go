@@ -77,7 +77,7 @@ func (k *Kubelet) nodeFor(pod *v1.Pod) *v1.Node {
 		return nil
 	}
 	counted := *node
-	counted.Status.Allocatable = k.devices.Fits(pod.UID, node.Status.Allocatable)
+	counted.Status.Allocatable = k.devices.AdjustAllocatable(pod.UID, node.Status.Allocatable)
 	return &counted
 }
 

@@ -17,7 +17,7 @@ import (
 // wireCollectors makes what bounds the disk that images and logs take.
 func (k *Kubelet) wireCollectors() {
 	k.images = imagegc.New(imagegc.Config{
-		Policy: k.cfg.ImageGC, Runtime: k.runtime, Space: k.imageSpace, Wanted: k.wantedImages,
+		Policy: k.cfg.ImageGC, Runtime: k.runtime, Space: k.imageSpace, DesiredImages: k.wantedImages,
 		Events: k.events, Node: k.nodeReference(), Metrics: k.cfg.Metrics, Log: k.cfg.Log.With("part", "imagegc"),
 		Listed: k.tidyPulls,
 	})
@@ -33,7 +33,7 @@ func (k *Kubelet) DeleteUnusedImages(ctx context.Context) error { return k.image
 
 // tidyPulls drops the records of images that are gone.
 func (k *Kubelet) tidyPulls(images []*runtimeapi.Image, at time.Time) {
-	if err := k.pulls.Tidy(images, at); err != nil {
+	if err := k.pulls.Prune(images, at); err != nil {
 		k.cfg.Log.Warn("records of pulls cannot be tidied", "err", err)
 	}
 }

@@ -24,7 +24,7 @@ func (k *Kubelet) bounds() (podcgroup.Bounds, error) {
 	if err != nil {
 		return podcgroup.Bounds{}, err
 	}
-	if err := r.Check(capacity, k.cfg.Eviction.Withheld(capacity)); err != nil {
+	if err := r.Check(capacity, k.cfg.Eviction.Reservation(capacity)); err != nil {
 		return podcgroup.Bounds{}, err
 	}
 	free, err := machine.Free()
@@ -60,7 +60,7 @@ func (k *Kubelet) boundPods(ctx context.Context) error {
 		}
 	}
 	for {
-		err := k.cgroups.Bound(ctx)
+		err := k.cgroups.EnforceAllocatable(ctx)
 		if err == nil {
 			k.events.Eventf(k.nodeReference(), v1.EventTypeNormal, "NodeAllocatableEnforced", "Updated Node Allocatable limit across pods")
 			<-ctx.Done()

@@ -34,5 +34,5 @@ func (k *Kubelet) wireStats() error {
 // published tells those who look at the pods that there are others.
 func (k *Kubelet) published() {
 	k.checkpoint.Trigger()
-	k.volumeStats.Poke()
+	k.volumeStats.Trigger()
 }

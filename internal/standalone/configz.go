@@ -19,7 +19,7 @@ func inForce(cfg Config, in *instance.Instance, endpoint string, port int) (*kub
 	c.StaticPodPath, c.StaticPodURL = cfg.ManifestDir, cfg.ManifestURL.URL
 	c.PodLogsDir, c.CgroupRoot = in.Path("logs", "pods"), in.CgroupParent()
 	c.NodeLeaseDurationSeconds = int32(leaseDuration.Seconds())
-	c.EvictionHard = cfg.Kubelet.settings().HardInForce()
+	c.EvictionHard = cfg.Kubelet.settings().EffectiveHard()
 	if cfg.Kubelet.HealthzPort == nil {
 		c.HealthzPort = new(int32(0)) // two nodes of one machine could not both have upstream's
 	}

@@ -134,7 +134,7 @@ func (w *world) Interfaces(int) ([]cadvisormetrics.Interface, error) { return ni
 func (w *world) Files(int) (cadvisormetrics.Files, error)            { return cadvisormetrics.Files{}, nil }
 func (w *world) Device(uint32, uint32) string                        { return "" }
 
-func (w *world) DeviceWork(string) (cadvisormetrics.Device, bool, error) {
+func (w *world) DeviceStats(string) (cadvisormetrics.Device, bool, error) {
 	return cadvisormetrics.Device{}, false, nil
 }
 

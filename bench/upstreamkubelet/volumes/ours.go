@@ -23,7 +23,7 @@ type ours struct {
 func startOurs(ctx context.Context, w *world, dir string) side {
 	host := volumeplugin.New(volumeplugin.Config{Dir: dir, Log: slog.New(slog.DiscardHandler)})
 	o := &ours{ended: make(chan error, 1), manager: volumemanager.New(volumemanager.Config{
-		Log: slog.New(slog.DiscardHandler), Mounts: host, SubPaths: host, Folders: host, Holder: nothingHeld{}, Objects: objects{world: w},
+		Log: slog.New(slog.DiscardHandler), Mounts: host, SubPaths: host, Dirs: host, Holder: nothingHeld{}, Objects: objects{world: w},
 	})}
 	ctx, o.cancel = context.WithCancel(ctx)
 	go func() { o.ended <- o.manager.Run(ctx) }()

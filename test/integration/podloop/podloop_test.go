@@ -62,7 +62,7 @@ func (noVolumes) SubPath(context.Context, podvolumes.SubPath) (string, error) {
 type noCgroups struct{}
 
 func (noCgroups) Ensure(context.Context, *v1.Pod) (string, error) { return "", nil }
-func (noCgroups) End(context.Context, types.UID) error            { return nil }
+func (noCgroups) Destroy(context.Context, types.UID) error        { return nil }
 
 type noObjects struct{}
 

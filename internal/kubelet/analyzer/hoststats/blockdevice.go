@@ -22,9 +22,9 @@ func (h *Host) Device(major, minor uint32) string {
 	return "/dev/" + filepath.Base(link)
 }
 
-// DeviceWork returns what a block device, such as /dev/sda1, has done since the machine's
+// DeviceStats returns what a block device, such as /dev/sda1, has done since the machine's
 // start. ok is false for one that there is not.
-func (h *Host) DeviceWork(name string) (work cadvisormetrics.Device, ok bool, err error) {
+func (h *Host) DeviceStats(name string) (work cadvisormetrics.Device, ok bool, err error) {
 	content, err := os.ReadFile(filepath.Join("/", h.root, "proc/diskstats"))
 	if err != nil {
 		return cadvisormetrics.Device{}, false, err

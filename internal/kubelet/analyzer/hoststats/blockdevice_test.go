@@ -20,7 +20,7 @@ const diskstats = `   7       0 loop0 9 9 9 9 9 9 9 9 9 9 9
 
 func TestDeviceWork(t *testing.T) {
 	host := fakeHost(t, map[string]string{"proc/diskstats": diskstats})
-	got, ok, err := host.DeviceWork("/dev/sda1")
+	got, ok, err := host.DeviceStats("/dev/sda1")
 	want := cadvisormetrics.Device{
 		Name: "/dev/sda1", IO: cgroupfs.DeviceIO{Major: 8, Minor: 1, Reads: 10, ReadBytes: 1 << 20, Writes: 20, WriteBytes: 2 << 20},
 		Queue: &cadvisormetrics.Queue{ReadsMerged: 1, WritesMerged: 2, ReadTime: 3 * time.Second, WriteTime: 4 * time.Second, Current: 5, Busy: 6 * time.Second, Weighted: 7 * time.Second},
@@ -29,11 +29,11 @@ func TestDeviceWork(t *testing.T) {
 		t.Errorf("%v, %v (-got +want):\n%s", ok, err, diff)
 	}
 	for _, name := range []string{"/dev/sda2", "/dev/sda3", "/dev/sdb", ""} {
-		if got, ok, err := host.DeviceWork(name); ok || err != nil {
+		if got, ok, err := host.DeviceStats(name); ok || err != nil {
 			t.Errorf("%q: %+v, %v", name, got, err)
 		}
 	}
-	if _, _, err := fakeHost(t, nil).DeviceWork("/dev/sda1"); err == nil {
+	if _, _, err := fakeHost(t, nil).DeviceStats("/dev/sda1"); err == nil {
 		t.Error("no file and no error")
 	}
 }

@@ -24,8 +24,8 @@ type details interface {
 type devices interface {
 	// Device names one by its numbers, empty if there is none.
 	Device(major, minor uint32) string
-	// DeviceWork is what one has done; false: there is none of the name.
-	DeviceWork(name string) (work cadvisormetrics.Device, ok bool, err error)
+	// DeviceStats is what one has done; false: there is none of the name.
+	DeviceStats(name string) (work cadvisormetrics.Device, ok bool, err error)
 }
 
 // target is a control group that cAdvisor's series are read of.
@@ -141,7 +141,7 @@ func (c *Collector) groups(last *Collection) []cadvisormetrics.Group {
 		for _, d := range t.disks {
 			name := c.deviceOf(names, d.path)
 			if t.network == machineNetwork {
-				work, ok, err := c.cfg.Machine.DeviceWork(name)
+				work, ok, err := c.cfg.Machine.DeviceStats(name)
 				c.unreadGroup(err)
 				if ok {
 					g.Devices = append(g.Devices, work)

@@ -160,7 +160,7 @@ func (w *world) Files(process int) (cadvisormetrics.Files, error) {
 
 func (w *world) Device(major, minor uint32) string { return fmt.Sprintf("/dev/%d-%d", major, minor) }
 
-func (w *world) DeviceWork(name string) (cadvisormetrics.Device, bool, error) {
+func (w *world) DeviceStats(name string) (cadvisormetrics.Device, bool, error) {
 	return cadvisormetrics.Device{Name: name, IO: cgroupfs.DeviceIO{ReadBytes: 6}}, true, w.err("work")
 }
 

@@ -135,7 +135,7 @@ func TestRefreshEnds(t *testing.T) {
 		hang := make(chan struct{})
 		w.pods, w.fail["/bad/v"], w.hang["/hung/v"] = []*v1.Pod{bad, hung, other}, errors.New("input/output error"), hang
 		cfg := w.config()
-		cfg.Deadline = 3 * time.Second
+		cfg.Timeout = 3 * time.Second
 		a, stop := run(t, cfg)
 		defer stop()
 		defer close(hang)

@@ -74,7 +74,7 @@ func (a *Analyzer) look(ctx context.Context, now time.Time) time.Time {
 	a.forgetLocked(pods)
 	a.queue = a.queue[:0]
 	for path, t := range a.tries {
-		switch late := t.began.Add(a.cfg.Deadline); {
+		switch late := t.began.Add(a.cfg.Timeout); {
 		case t.late:
 		case !now.Before(late):
 			t.late = true
@@ -127,7 +127,7 @@ func (a *Analyzer) startQueuedLocked(ctx context.Context, now time.Time) (next t
 			v.trying, v.wanted = true, false
 			running++
 			a.startLocked(ctx, first.uid, first.name, v.path)
-			next = earlier(next, now.Add(a.cfg.Deadline))
+			next = earlier(next, now.Add(a.cfg.Timeout))
 		}
 	}
 	return next
@@ -203,7 +203,7 @@ func (a *Analyzer) forgetLocked(pods []*v1.Pod) {
 // startLocked measures a volume in a goroutine that is not waited for: the call may
 // never return.
 func (a *Analyzer) startLocked(ctx context.Context, uid types.UID, name, path string) {
-	within, cancel := context.WithTimeout(ctx, giveUpFactor*a.cfg.Deadline)
+	within, cancel := context.WithTimeout(ctx, giveUpFactor*a.cfg.Timeout)
 	a.tries[path] = &try{cancel: cancel, began: time.Now()}
 	go func() {
 		defer cancel()
@@ -304,7 +304,7 @@ func (a *Analyzer) tellAbnormal(uid types.UID, name, why string) {
 // waited for a device or a server, and so has all that takes long but a count.
 func (a *Analyzer) cost(r result) time.Duration {
 	isCount := r.err == nil && r.usage.Method == podvolumes.ByWalk || errors.Is(r.err, context.DeadlineExceeded)
-	if !isCount || r.took > (giveUpFactor+1)*a.cfg.Deadline {
+	if !isCount || r.took > (giveUpFactor+1)*a.cfg.Timeout {
 		return 0
 	}
 	return r.took

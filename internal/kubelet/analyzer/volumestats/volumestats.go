@@ -64,10 +64,10 @@ type Config struct {
 	// Period is the time from one measurement of a volume to the next. Default 1m;
 	// negative: nothing is measured but what Refresh asks for.
 	Period time.Duration
-	// Deadline is when a measurement that is not over counts as hanging: its figures are
+	// Timeout is when a measurement that is not over counts as hanging: its figures are
 	// stale, and another one has its place. Default 2m, as upstream's for CSI. After ten
 	// times as long it is told to end: a count of very many files is over by then.
-	Deadline time.Duration
+	Timeout  time.Duration
 	Parallel int    // how many volumes are measured at once, beside those that hang; default 2
 	File     string // where figures are kept over a restart; empty: nowhere
 	Metrics  prometheus.Registerer
@@ -77,7 +77,7 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Period = cmp.Or(c.Period, DefaultPeriod)
-	c.Deadline = cmp.Or(c.Deadline, 2*time.Minute)
+	c.Timeout = cmp.Or(c.Timeout, 2*time.Minute)
 	c.Parallel = cmp.Or(c.Parallel, 2)
 	return c
 }
@@ -165,8 +165,8 @@ func New(cfg Config) *Analyzer {
 	return a
 }
 
-// Poke has the pods looked at now: there may be new ones. It never blocks.
-func (a *Analyzer) Poke() { a.bell.Notify() }
+// Trigger has the pods looked at now: there may be new ones. It never blocks.
+func (a *Analyzer) Trigger() { a.bell.Notify() }
 
 // Volumes returns what is known of a pod's volumes, in the order of its spec. A volume
 // of which nothing is known is left out. The size of an emptyDir is its sizeLimit, even

@@ -30,7 +30,7 @@ func TestFirstFiguresComeAtOnce(t *testing.T) {
 		pass(10 * time.Second)
 		late := pod("u", "there", "late")
 		w.set(func() { w.pods, w.hidden["/u/late"] = []*v1.Pod{late}, true })
-		a.Poke()
+		a.Trigger()
 		pass(0)
 		got := a.Volumes(late)
 		if len(got) != 1 || got[0].Name != "there" || *got[0].UsedBytes != 8 || got[0].Stale || got[0].Method != podvolumes.ByWalk || !got[0].Ephemeral || got[0].Source != "emptyDir" {
@@ -42,7 +42,7 @@ func TestFirstFiguresComeAtOnce(t *testing.T) {
 			t.Errorf("two seconds after it was mounted: %+v", got)
 		}
 		w.set(func() { w.pods = nil })
-		a.Poke()
+		a.Trigger()
 		pass(0)
 		if got := a.Volumes(late); len(got) != 0 {
 			t.Errorf("the pod is gone: %+v", got)
@@ -153,7 +153,7 @@ func TestHang(t *testing.T) {
 		p, other := pod("u", "good", "bad"), pod("o", "v")
 		w.pods = []*v1.Pod{p, other}
 		cfg := w.config()
-		cfg.Deadline, cfg.Parallel = 5*time.Second, 1
+		cfg.Timeout, cfg.Parallel = 5*time.Second, 1
 		a, stop := run(t, cfg)
 		defer stop()
 		pass(time.Second)
@@ -261,7 +261,7 @@ func TestOff(t *testing.T) {
 		cfg.Period = -1
 		a, stop := run(t, cfg)
 		defer stop()
-		a.Poke()
+		a.Trigger()
 		pass(time.Hour)
 		if len(a.Volumes(p)) != 0 || len(w.calls) != 0 || !strings.Contains(w.log.String(), "volumeStatsAggPeriod is negative") {
 			t.Errorf("measured %v, log %s", w.calls, &w.log)
@@ -299,7 +299,7 @@ func TestRestart(t *testing.T) {
 		defer stop()
 		pass(5 * time.Second)
 		w.set(func() { w.pods = pods })
-		a.Poke()
+		a.Trigger()
 		pass(0)
 		after := a.Volumes(pods[7])
 		if len(after) != 1 || len(before) != 1 || *after[0].UsedBytes != *before[0].UsedBytes || before[0].Time.Sub(after[0].Time).Abs() > time.Second {

@@ -48,13 +48,13 @@ type Config struct {
 	Runtime runtime
 	// Space returns the filesystem that holds images.
 	Space func(ctx context.Context) (Space, error)
-	// Wanted returns the names of the images that wanted pods name. Not known:
+	// DesiredImages returns the names of the images that wanted pods name. Not known:
 	// not every source of pods has been seen, and nothing is removed.
-	Wanted  func() (names []string, known bool)
-	Events  record.EventRecorder
-	Node    *v1.ObjectReference // which events are about
-	Metrics prometheus.Registerer
-	Log     *slog.Logger
+	DesiredImages func() (names []string, known bool)
+	Events        record.EventRecorder
+	Node          *v1.ObjectReference // which events are about
+	Metrics       prometheus.Registerer
+	Log           *slog.Logger
 
 	// Listed is told at each look which images there were at a time, before any is
 	// removed. Nil: nobody is.
@@ -236,7 +236,7 @@ func (c *Collector) makeRoom(ctx context.Context, candidates []candidate, now ti
 // look brings the records up to date and returns what may go. The caller has
 // the turn.
 func (c *Collector) look(ctx context.Context, now time.Time) ([]candidate, error) {
-	wanted, known := c.cfg.Wanted()
+	wanted, known := c.cfg.DesiredImages()
 	if !known {
 		return nil, errUnknown
 	}

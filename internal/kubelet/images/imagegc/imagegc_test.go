@@ -108,7 +108,7 @@ func start(t *testing.T, m *machine, policy Policy) *rig {
 	t.Helper()
 	r := &rig{machine: m, t: t, events: record.NewFakeRecorder(100), metrics: prometheus.NewRegistry()}
 	r.Collector = New(Config{
-		Policy: policy, Runtime: m, Space: m.space, Wanted: m.wantedImages, Events: r.events,
+		Policy: policy, Runtime: m, Space: m.space, DesiredImages: m.wantedImages, Events: r.events,
 		Node: &v1.ObjectReference{Kind: "Node", Name: "n"}, Metrics: r.metrics, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
 	testkit.Run(t, r.Run)

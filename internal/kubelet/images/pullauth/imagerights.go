@@ -82,10 +82,10 @@ func checkPattern(pattern string) error {
 	return nil
 }
 
-// Verify reports whether a pod has to show that it may have an image of that
+// RequiresVerification reports whether a pod has to show that it may have an image of that
 // name. pulled is whether this node pulled it once, rather than that somebody put
 // it there.
-func (p Policy) Verify(name string, pulled bool) bool {
+func (p Policy) RequiresVerification(name string, pulled bool) bool {
 	switch p.Kind {
 	case kubeletconfig.NeverVerify:
 		return false
@@ -117,10 +117,10 @@ func Name(image string) (string, error) {
 	return image, nil
 }
 
-// Judge reports whether a pod may use an image by its record, and if it may
+// Authorize reports whether a pod may use an image by its record, and if it may
 // whose credentials the record lacks. credentials, the pod's for that image, is
 // called only where they matter. A record may be nil: nobody knows who may.
-func Judge(record *kubeletconfig.ImagePulledRecord, name string, credentials func() []criconfig.Credential) (may bool, learned *kubeletconfig.ImagePullSecret) {
+func Authorize(record *kubeletconfig.ImagePulledRecord, name string, credentials func() []criconfig.Credential) (may bool, learned *kubeletconfig.ImagePullSecret) {
 	if record == nil {
 		return false, nil
 	}
@@ -169,9 +169,9 @@ func sameSecret(a, b kubeletconfig.ImagePullSecret) bool {
 	return a.UID == b.UID && a.Namespace == b.Namespace && a.Name == b.Name
 }
 
-// By returns who may use what was pulled with a credential, nil for none: all
+// AccessFor returns who may use what was pulled with a credential, nil for none: all
 // pods of the node, or those with the same secret or service account.
-func By(c *criconfig.Credential) kubeletconfig.ImagePullCredentials {
+func AccessFor(c *criconfig.Credential) kubeletconfig.ImagePullCredentials {
 	switch {
 	case c != nil && c.Secret != nil:
 		return kubeletconfig.ImagePullCredentials{KubernetesSecrets: []kubeletconfig.ImagePullSecret{*c.Secret}}
@@ -214,10 +214,10 @@ func Add(known, more kubeletconfig.ImagePullCredentials) (sum kubeletconfig.Imag
 // latest cuts off the first ones of a list that is too long.
 func latest[T any](list []T) []T { return list[max(0, len(list)-maxKnown):] }
 
-// Normal returns the name by which a runtime lists an image: with its registry,
+// Normalize returns the name by which a runtime lists an image: with its registry,
 // with the tag latest where it has neither tag nor digest, and without its tag
 // where it has both.
-func Normal(image string) string {
+func Normalize(image string) string {
 	named, err := reference.ParseDockerRef(image)
 	if err != nil {
 		return image

@@ -30,7 +30,7 @@ func TestVerify(t *testing.T) {
 		{Policy{Kind: kubeletconfig.NeverVerifyAllowlistedImages, Allowlist: allow}, "reg.example/teams", true, true},
 	} {
 		t.Run(fmt.Sprintf("%s %s %v", test.policy.Kind, test.name, test.pulled), func(t *testing.T) {
-			if got := test.policy.Verify(test.name, test.pulled); got != test.want {
+			if got := test.policy.RequiresVerification(test.name, test.pulled); got != test.want {
 				t.Errorf("got %v, want %v", got, test.want)
 			}
 		})
@@ -87,7 +87,7 @@ func TestName(t *testing.T) {
 	for image, want := range map[string]string{
 		"busybox": "docker.io/library/busybox:latest", "a.b/c:1": "a.b/c:1", "a.b/c" + digest: "a.b/c" + digest, "A B": "A B",
 	} {
-		if got := Normal(image); got != want {
+		if got := Normalize(image); got != want {
 			t.Errorf("%s: got %q, want %q", image, got, want)
 		}
 	}
@@ -133,7 +133,7 @@ func TestJudge(t *testing.T) {
 		{"another account", record(kubeletconfig.ImagePullCredentials{KubernetesServiceAccounts: []kubeletconfig.ImagePullServiceAccount{account}}), []criconfig.Credential{{Account: &kubeletconfig.ImagePullServiceAccount{UID: "v", Namespace: "ns", Name: "s"}}}, false, nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			may, learned := Judge(test.record, "reg.example/a", func() []criconfig.Credential { return test.have })
+			may, learned := Authorize(test.record, "reg.example/a", func() []criconfig.Credential { return test.have })
 			if may != test.may {
 				t.Errorf("got %v, want %v", may, test.may)
 			}
@@ -142,7 +142,7 @@ func TestJudge(t *testing.T) {
 			}
 		})
 	}
-	may, _ := Judge(secrets(secret("a", "h")), "reg.example/b", func() []criconfig.Credential { return []criconfig.Credential{with(secret("a", "h"))} })
+	may, _ := Authorize(secrets(secret("a", "h")), "reg.example/b", func() []criconfig.Credential { return []criconfig.Credential{with(secret("a", "h"))} })
 	if may {
 		t.Error("a pod may use an image by another name, whose registry may know nothing of its secret")
 	}
@@ -174,7 +174,7 @@ func TestNormal(t *testing.T) {
 		"a": "docker.io/library/a:latest", "a:1": "docker.io/library/a:1", "r.example/a" + digest: "r.example/a" + digest,
 		"r.example/a:1" + digest: "r.example/a" + digest, "A": "A",
 	} {
-		if got := Normal(image); got != want {
+		if got := Normalize(image); got != want {
 			t.Errorf("%s: got %s, want %s", image, got, want)
 		}
 	}
@@ -193,9 +193,9 @@ func TestAdd(t *testing.T) {
 		{"first", creds{}, creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}}, creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}}, true},
 		{"again", creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}}, creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}}, creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}}, false},
 		{"other content", creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}}, creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{secret("a", "i")}}, creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{secret("a", "i")}}, true},
-		{"an account too", creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}}, By(&criconfig.Credential{Account: &account}), creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}, KubernetesServiceAccounts: []kubeletconfig.ImagePullServiceAccount{account}}, true},
-		{"everybody now", creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}}, By(nil), everybody, true},
-		{"everybody stays", everybody, By(&criconfig.Credential{Secret: &a}), everybody, false},
+		{"an account too", creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}}, AccessFor(&criconfig.Credential{Account: &account}), creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}, KubernetesServiceAccounts: []kubeletconfig.ImagePullServiceAccount{account}}, true},
+		{"everybody now", creds{KubernetesSecrets: []kubeletconfig.ImagePullSecret{a}}, AccessFor(nil), everybody, true},
+		{"everybody stays", everybody, AccessFor(&criconfig.Credential{Secret: &a}), everybody, false},
 		{"nothing", creds{}, creds{}, creds{}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -115,12 +115,12 @@ func (s *Store) End(image string, known bool) error {
 	return s.removeLocked(s.pulling, image)
 }
 
-// Look returns the record of the image that the runtime calls id, nil if there is
+// Lookup returns the record of the image that the runtime calls id, nil if there is
 // none, and whether this node pulled it, or is doing so: under the name image, as
 // a pod has it, or under any that the runtime has for it, its names. An image that is there after a pull of which nobody knows the end
 // has a record from then on, of nobody who may use it without being asked: the
 // note of the pull may go.
-func (s *Store) Look(image, id string, names []string) (record *kubeletconfig.ImagePulledRecord, pulled bool, err error) {
+func (s *Store) Lookup(image, id string, names []string) (record *kubeletconfig.ImagePulledRecord, pulled bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	record, err = s.recordLocked(id)
@@ -140,9 +140,9 @@ func (s *Store) Look(image, id string, names []string) (record *kubeletconfig.Im
 // begunLocked reports whether there is a note of a pull of an image under any of
 // its names, and whether all such pulls are over.
 func (s *Store) begunLocked(image string, names []string) (begun, over bool, err error) {
-	wanted := map[string]bool{Normal(image): true}
+	wanted := map[string]bool{Normalize(image): true}
 	for _, name := range names {
-		wanted[Normal(name)] = true
+		wanted[Normalize(name)] = true
 	}
 	files, err := list(s.pulling)
 	if err != nil {
@@ -155,7 +155,7 @@ func (s *Store) begunLocked(image string, names []string) (begun, over bool, err
 		err := read(file, intentKind, &intent)
 		if file == own { // a damaged one, too
 			intent.Image = image
-		} else if err != nil || !wanted[Normal(intent.Image)] {
+		} else if err != nil || !wanted[Normalize(intent.Image)] {
 			continue
 		}
 		if begun = true; s.inFlight[intent.Image] > 0 {
@@ -183,10 +183,10 @@ func (s *Store) Add(id, name string, by kubeletconfig.ImagePullCredentials) erro
 	return s.writeLocked(s.pulled, id, record)
 }
 
-// Tidy removes what is noted of images that are gone. images are those that the
+// Prune removes what is noted of images that are gone. images are those that the
 // runtime had at a time. What an agent that died was pulling and is there now is
 // recorded as pulled, with nobody who may use it without being asked.
-func (s *Store) Tidy(images []*runtimeapi.Image, at time.Time) error {
+func (s *Store) Prune(images []*runtimeapi.Image, at time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ids, named := map[string]bool{}, map[string]string{}
@@ -217,7 +217,7 @@ func (s *Store) tidyIntentsLocked(named map[string]string, at time.Time) error {
 		if s.inFlight[intent.Image] > 0 {
 			continue
 		}
-		if id, ok := named[Normal(intent.Image)]; ok {
+		if id, ok := named[Normalize(intent.Image)]; ok {
 			record, err := s.recordLocked(id)
 			if err == nil && record == nil {
 				err = s.writeLocked(s.pulled, id, newRecord(id))

@@ -37,7 +37,7 @@ func must(t *testing.T, err error) {
 // want checks what is known of the image.
 func want(t *testing.T, s *Store, pulled bool, by *kubeletconfig.ImagePullCredentials) {
 	t.Helper()
-	record, got, err := s.Look(image, id, nil)
+	record, got, err := s.Lookup(image, id, nil)
 	must(t, err)
 	if got != pulled {
 		t.Errorf("pulled: got %v, want %v", got, pulled)
@@ -124,7 +124,7 @@ func TestNoteStays(t *testing.T) {
 		})
 	}
 	s := open(t, t.TempDir())
-	must(t, errors.Join(s.Begin(image), s.End(image, false), s.Tidy(nil, time.Now().Add(time.Minute))))
+	must(t, errors.Join(s.Begin(image), s.End(image, false), s.Prune(nil, time.Now().Add(time.Minute))))
 	want(t, s, false, nil) // it never came
 	must(t, errors.Join(s.Begin(image), s.End(image, true)))
 	want(t, s, false, nil)
@@ -138,18 +138,18 @@ func TestOtherNames(t *testing.T) {
 		for _, ask := range []string{"a:1", "library/a:1", "a" + digest, "a:2" + digest} {
 			s := open(t, t.TempDir())
 			must(t, s.Begin(pull))
-			if record, pulled, err := s.Look(ask, id, names); record != nil || !pulled || err != nil {
+			if record, pulled, err := s.Lookup(ask, id, names); record != nil || !pulled || err != nil {
 				t.Errorf("%s while %s is pulled: got %v, %v, %v", ask, pull, record, pulled, err)
 			}
 			must(t, s.End(pull, false))
-			if _, pulled, err := s.Look(ask, id, names); !pulled || err != nil {
+			if _, pulled, err := s.Lookup(ask, id, names); !pulled || err != nil {
 				t.Errorf("%s after %s was pulled: got %v, %v", ask, pull, pulled, err)
 			}
-			must(t, s.Tidy([]*runtimeapi.Image{{Id: id, RepoTags: names[:1], RepoDigests: names[1:]}}, time.Now().Add(time.Minute)))
-			if record, _, err := s.Look(ask, id, names); record == nil || err != nil {
+			must(t, s.Prune([]*runtimeapi.Image{{Id: id, RepoTags: names[:1], RepoDigests: names[1:]}}, time.Now().Add(time.Minute)))
+			if record, _, err := s.Lookup(ask, id, names); record == nil || err != nil {
 				t.Errorf("%s has no record of %s (%v)", ask, pull, err)
 			}
-			if _, pulled, err := s.Look("b:1", "sha256:9", []string{"docker.io/library/b:1"}); pulled || err != nil {
+			if _, pulled, err := s.Lookup("b:1", "sha256:9", []string{"docker.io/library/b:1"}); pulled || err != nil {
 				t.Errorf("another image is pulled: %v, %v", pulled, err)
 			}
 		}
@@ -168,22 +168,22 @@ func TestTidy(t *testing.T) {
 	must(t, s.Add("sha256:3", "reg.example/b", byAnn))
 	tidy := func(images ...*runtimeapi.Image) {
 		t.Helper()
-		must(t, s.Tidy(images, time.Now().Add(time.Minute)))
+		must(t, s.Prune(images, time.Now().Add(time.Minute)))
 	}
-	must(t, s.Tidy(nil, time.Now().Add(-time.Minute))) // knows less than the records
+	must(t, s.Prune(nil, time.Now().Add(-time.Minute))) // knows less than the records
 	want(t, s, true, &byAnn)
 	tidy(there, &runtimeapi.Image{Id: id})
 	want(t, s, true, &byAnn)
-	if record, pulled, err := s.Look("there", "sha256:2", nil); record == nil || !pulled || err != nil {
+	if record, pulled, err := s.Lookup("there", "sha256:2", nil); record == nil || !pulled || err != nil {
 		t.Errorf("the image of a pull that was broken off has no record (%v)", err)
 	}
-	if _, pulled, err := s.Look("absent", "sha256:9", nil); pulled || err != nil {
+	if _, pulled, err := s.Lookup("absent", "sha256:9", nil); pulled || err != nil {
 		t.Errorf("a pull that was broken off is remembered (%v)", err)
 	}
-	if record, pulled, err := s.Look("goes on", "sha256:9", nil); record != nil || !pulled || err != nil {
+	if record, pulled, err := s.Lookup("goes on", "sha256:9", nil); record != nil || !pulled || err != nil {
 		t.Errorf("a pull that goes on is forgotten (%v)", err)
 	}
-	if _, pulled, err := s.Look("reg.example/b:1", "sha256:3", nil); pulled || err != nil {
+	if _, pulled, err := s.Lookup("reg.example/b:1", "sha256:3", nil); pulled || err != nil {
 		t.Errorf("an image that is gone is remembered (%v)", err)
 	}
 	tidy(there)
@@ -202,7 +202,7 @@ func TestDamage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			must(t, os.WriteFile(path(s.pulled, id), []byte(text), 0o600))
-			if _, pulled, err := s.Look(image, id, nil); err == nil || !pulled {
+			if _, pulled, err := s.Lookup(image, id, nil); err == nil || !pulled {
 				t.Errorf("got pulled %v and error %v, want both", pulled, err)
 			}
 			must(t, s.Add(id, "reg.example/a", byAnn)) // it was pulled again

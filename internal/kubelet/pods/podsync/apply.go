@@ -199,7 +199,7 @@ func (r *run) takeUsers(ctx context.Context) error {
 	if err := r.node.CheckUsers(handler); err != nil {
 		return err
 	}
-	ids, err := r.s.cfg.Users.Of(ctx, r.pod.UID)
+	ids, err := r.s.cfg.Users.Allocate(ctx, r.pod.UID)
 	if err != nil {
 		return fmt.Errorf("create user namespace: %w", err)
 	}

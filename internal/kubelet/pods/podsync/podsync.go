@@ -101,8 +101,8 @@ type statuses interface {
 type cgroups interface {
 	// Ensure returns the pod's cgroup as the runtime names it, with the pod's limits.
 	Ensure(ctx context.Context, pod *v1.Pod) (parent string, err error)
-	// End removes the cgroups of a pod whose containers are gone, with what still runs there.
-	End(ctx context.Context, uid types.UID) error
+	// Destroy removes the cgroups of a pod whose containers are gone, with what still runs there.
+	Destroy(ctx context.Context, uid types.UID) error
 }
 
 // objects reads what pods refer to. A missing object is an error that
@@ -115,7 +115,7 @@ type objects interface {
 
 // users gives pods user IDs of their own. A pod's folder keeps them.
 type users interface {
-	Of(ctx context.Context, uid types.UID) (criconfig.UserIDs, error)
+	Allocate(ctx context.Context, uid types.UID) (criconfig.UserIDs, error)
 }
 
 // folders keeps a pod's own files on the disk.

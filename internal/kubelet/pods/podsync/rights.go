@@ -24,9 +24,9 @@ type records interface {
 	// there now, its record says so, too; else the note stays.
 	Begin(image string) error
 	End(image string, known bool) error
-	// Look returns the record of an image, nil if there is none, and whether this
+	// Lookup returns the record of an image, nil if there is none, and whether this
 	// node pulled it or is doing so, under that name or the runtime's names of it.
-	Look(image, id string, names []string) (record *kubeletconfig.ImagePulledRecord, pulled bool, err error)
+	Lookup(image, id string, names []string) (record *kubeletconfig.ImagePulledRecord, pulled bool, err error)
 	// Add notes who may use an image that this node pulled.
 	Add(id, name string, by kubeletconfig.ImagePullCredentials) error
 }
@@ -36,7 +36,7 @@ type noRecords struct{}
 
 func (noRecords) Begin(string) error     { return nil }
 func (noRecords) End(string, bool) error { return nil }
-func (noRecords) Look(string, string, []string) (*kubeletconfig.ImagePulledRecord, bool, error) {
+func (noRecords) Lookup(string, string, []string) (*kubeletconfig.ImagePulledRecord, bool, error) {
 	return nil, false, nil
 }
 func (noRecords) Add(string, string, kubeletconfig.ImagePullCredentials) error { return nil }
@@ -61,7 +61,7 @@ func (r rights) judge(q *request, image *runtimeapi.Image) (may bool, result str
 	if criconfig.IsLocal(q.ref) {
 		return true, "credentialPolicyAllowed" // there is no registry that could say no
 	}
-	record, pulled, err := r.records.Look(q.c.Image, image.GetId(), slices.Concat(image.GetRepoTags(), image.GetRepoDigests()))
+	record, pulled, err := r.records.Lookup(q.c.Image, image.GetId(), slices.Concat(image.GetRepoTags(), image.GetRepoDigests()))
 	if err != nil {
 		r.log.Warn("record of a pull cannot be read; the image is pulled again", "image", q.c.Image, "err", err)
 		return false, "error"
@@ -71,10 +71,10 @@ func (r rights) judge(q *request, image *runtimeapi.Image) (may bool, result str
 		return false, "error" // the runtime would not have found it
 	}
 	// What is pinned was put there, or is kept there, for all pods.
-	if !r.policy.Verify(name, pulled && !image.GetPinned()) {
+	if !r.policy.RequiresVerification(name, pulled && !image.GetPinned()) {
 		return true, "credentialPolicyAllowed"
 	}
-	may, learned := pullauth.Judge(record, name, q.credentials)
+	may, learned := pullauth.Authorize(record, name, q.credentials)
 	if learned != nil {
 		err := r.records.Add(image.GetId(), name, kubeletconfig.ImagePullCredentials{KubernetesSecrets: []kubeletconfig.ImagePullSecret{*learned}})
 		if err != nil {
@@ -114,7 +114,7 @@ func (r rights) end(q *request, known bool) {
 func (r rights) pulled(q *request, id string, with *criconfig.Credential) {
 	name, err := pullauth.Name(q.c.Image)
 	if err == nil {
-		err = r.records.Add(id, name, pullauth.By(with))
+		err = r.records.Add(id, name, pullauth.AccessFor(with))
 	}
 	if err != nil {
 		r.log.Warn("record of a pull cannot be kept", "image", q.c.Image, "err", err)

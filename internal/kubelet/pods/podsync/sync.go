@@ -213,7 +213,7 @@ func (s *Syncer) release(ctx context.Context, uid types.UID) error {
 	}
 	limited, cancel = context.WithTimeout(ctx, killWait)
 	defer cancel()
-	if err := s.cfg.Cgroups.End(limited, uid); err != nil {
+	if err := s.cfg.Cgroups.Destroy(limited, uid); err != nil {
 		return fmt.Errorf("remove cgroup: %w", err)
 	}
 	return nil

@@ -170,7 +170,7 @@ func (c *worldCgroups) Ensure(_ context.Context, pod *v1.Pod) (string, error) {
 	return "/kubepods/pod" + string(pod.UID), nil
 }
 
-func (c *worldCgroups) End(context.Context, types.UID) error {
+func (c *worldCgroups) Destroy(context.Context, types.UID) error {
 	(*world)(c).note("remove cgroup")
 	return nil
 }

@@ -31,10 +31,10 @@ func (m *Manager) Resources() (capacity, allocatable v1.ResourceList, removed []
 	return capacity, allocatable, removed
 }
 
-// Fits returns what is allocatable as the admission of a pod is to count it: of
+// AdjustAllocatable returns what is allocatable as the admission of a pod is to count it: of
 // devices at least as many as were given. What has devices has passed the count,
 // though the API's Node may not say so yet, or not any more. The list is not changed.
-func (m *Manager) Fits(uid types.UID, allocatable v1.ResourceList) v1.ResourceList {
+func (m *Manager) AdjustAllocatable(uid types.UID, allocatable v1.ResourceList) v1.ResourceList {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.mu.given[uid]) == 0 {

@@ -115,17 +115,17 @@ type Config struct {
 	Metrics  prometheus.Registerer
 	Log      *slog.Logger
 
-	Period    time.Duration // between two looks; default 10 s, as upstream's
-	Timeout   time.Duration // of one question to the runtime; default 5 s
-	CleanWait time.Duration // how long, beyond its grace period, a pod's end is waited for before the next look; default 30 s, as upstream's
-	CleanPoll time.Duration // between two looks whether it has ended; default 1 s, as upstream's
+	Period              time.Duration // between two looks; default 10 s, as upstream's
+	Timeout             time.Duration // of one question to the runtime; default 5 s
+	CleanupTimeout      time.Duration // how long, beyond its grace period, a pod's end is waited for before the next look; default 30 s, as upstream's
+	CleanupPollInterval time.Duration // between two looks whether it has ended; default 1 s, as upstream's
 }
 
 func (c Config) withDefaults() Config {
 	c.Period = cmp.Or(c.Period, 10*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, 5*time.Second)
-	c.CleanWait = cmp.Or(c.CleanWait, 30*time.Second)
-	c.CleanPoll = cmp.Or(c.CleanPoll, time.Second)
+	c.CleanupTimeout = cmp.Or(c.CleanupTimeout, 30*time.Second)
+	c.CleanupPollInterval = cmp.Or(c.CleanupPollInterval, time.Second)
 	return c
 }
 
@@ -189,8 +189,8 @@ func (m *Manager) Conditions() []v1.NodeConditionType {
 	return m.mu.conditions
 }
 
-// Faults returns what is low, and why nothing is done about it, for people.
-func (m *Manager) Faults() []string {
+// Problems returns what is low, and why nothing is done about it, for people.
+func (m *Manager) Problems() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.trouble != "" {

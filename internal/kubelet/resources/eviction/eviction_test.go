@@ -355,7 +355,7 @@ func TestPodsAreNotKnownYet(t *testing.T) {
 				known := make(chan struct{})
 				r := startKnown(t, h, hard("memory.available", "100"), known)
 				r.after(3*time.Second, "MemoryPressure", "changed")
-				if faults := r.Faults(); len(faults) != 1 || strings.Contains(faults[0], "no pod") {
+				if faults := r.Problems(); len(faults) != 1 || strings.Contains(faults[0], "no pod") {
 					t.Errorf("faults %q", faults)
 				}
 				s := subjectOf("big", memory(40))
@@ -380,7 +380,7 @@ func TestOneThingIsHopeless(t *testing.T) {
 		r := start(t, h, hard("nodefs.available", "100", "pid.available", "750"))
 		r.after(time.Second, "DiskPressure PIDPressure", "changed", "remove containers", "Evicted forks disrupted=true", "kill forks in 1s")
 		r.after(10*time.Second, "DiskPressure PIDPressure", "remove containers")
-		if faults := r.Faults(); len(faults) != 1 || !strings.Contains(faults[0], "nodefs.available is 50, less than 100: no pod that may be evicted uses any of it") {
+		if faults := r.Problems(); len(faults) != 1 || !strings.Contains(faults[0], "nodefs.available is 50, less than 100: no pod that may be evicted uses any of it") {
 			t.Errorf("faults %q", faults)
 		}
 	})
@@ -397,7 +397,7 @@ func TestAPodThatDoesNotEnd(t *testing.T) {
 		r.after(31*time.Second, "MemoryPressure", "changed", "Evicted a disrupted=true", "kill a in 1s")
 		r.after(time.Second, "MemoryPressure", "Evicted b disrupted=true", "kill b in 1s")
 		r.after(10*time.Minute, "MemoryPressure")
-		if faults := r.Faults(); len(faults) != 1 || !strings.Contains(faults[0], "memory.available is 30, less than 50: no pod that may be evicted uses any of it") {
+		if faults := r.Problems(); len(faults) != 1 || !strings.Contains(faults[0], "memory.available is 30, less than 50: no pod that may be evicted uses any of it") {
 			t.Errorf("faults %q", faults)
 		}
 		time.Sleep(time.Hour)
@@ -459,7 +459,7 @@ func TestDiskIsLow(t *testing.T) {
 				h.do(func() { test.change(h) })
 				r.after(19*time.Second, "DiskPressure", test.want...)
 				r.after(time.Minute, "DiskPressure")
-				if faults := r.Faults(); len(faults) != 0 {
+				if faults := r.Problems(); len(faults) != 0 {
 					t.Errorf("faults %q", faults)
 				}
 			})
@@ -475,7 +475,7 @@ func TestADiskThatOthersFilled(t *testing.T) {
 		r := start(t, h, hard("nodefs.available", "10%"))
 		h.do(func() { h.others = 940 }) // 20 left, 80 are missing
 		r.after(11*time.Second, "DiskPressure", "changed", "remove containers")
-		if faults := r.Faults(); len(faults) != 1 || !strings.Contains(faults[0], "nodefs.available is 20, less than 100: all pods that may be evicted have only 40 on it") {
+		if faults := r.Problems(); len(faults) != 1 || !strings.Contains(faults[0], "nodefs.available is 20, less than 100: all pods that may be evicted have only 40 on it") {
 			t.Errorf("faults %q", faults)
 		}
 		h.do(func() { h.others = 900 }) // 60 left, 40 are missing

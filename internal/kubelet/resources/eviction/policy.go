@@ -38,8 +38,8 @@ func DefaultHard() map[string]string {
 // DefaultTransitionPeriod is upstream's.
 const DefaultTransitionPeriod = 5 * time.Minute
 
-// HardInForce returns the hard thresholds with what of the defaults counts.
-func (s Settings) HardInForce() map[string]string {
+// EffectiveHard returns the hard thresholds with what of the defaults counts.
+func (s Settings) EffectiveHard() map[string]string {
 	if s.Hard != nil && !s.MergeDefaults {
 		return s.Hard
 	}
@@ -101,7 +101,7 @@ func Parse(s Settings) (Policy, error) {
 	if p.maxPodGrace < 0 {
 		errs = append(errs, fmt.Errorf("evictionMaxPodGracePeriod %d must not be negative", s.MaxPodGracePeriod))
 	}
-	p.thresholds = thresholds("evictionHard", s.HardInForce(), &errs)
+	p.thresholds = thresholds("evictionHard", s.EffectiveHard(), &errs)
 	soft := thresholds("evictionSoft", s.Soft, &errs)
 	setGrace(soft, s, &errs)
 	p.thresholds = append(p.thresholds, soft...)
@@ -250,9 +250,9 @@ func parseAmount(text string) (amount, error) {
 	return amount{quantity: &quantity}, nil
 }
 
-// Withheld returns what is kept from pods of a node's capacity, so that its hard
+// Reservation returns what is kept from pods of a node's capacity, so that its hard
 // thresholds are not crossed by what pods ask for: memory and storage.
-func (p Policy) Withheld(capacity v1.ResourceList) v1.ResourceList {
+func (p Policy) Reservation(capacity v1.ResourceList) v1.ResourceList {
 	kept := v1.ResourceList{}
 	for _, t := range p.thresholds {
 		if t.soft {

@@ -155,15 +155,15 @@ func TestWithheld(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kept := p.Withheld(capacity)
+	kept := p.Reservation(capacity)
 	if got := [2]int64{kept.Memory().Value(), kept.StorageEphemeral().Value()}; got != [2]int64{256 << 20, 100} || len(kept) != 2 {
 		t.Errorf("withheld %v", kept)
 	}
-	kept = DefaultPolicy().Withheld(capacity)
+	kept = DefaultPolicy().Reservation(capacity)
 	if got := [2]int64{kept.Memory().Value(), kept.StorageEphemeral().Value()}; got != [2]int64{100 << 20, 100} {
 		t.Errorf("withheld by default %v", kept)
 	}
-	if kept := (Policy{}).Withheld(capacity); len(kept) != 0 {
+	if kept := (Policy{}).Reservation(capacity); len(kept) != 0 {
 		t.Errorf("withheld by no policy %v", kept)
 	}
 }

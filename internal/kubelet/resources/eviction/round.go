@@ -195,9 +195,9 @@ func (m *Manager) waitForEnd(ctx context.Context, ended []ending) {
 	for _, e := range ended {
 		grace = max(grace, e.grace)
 	}
-	limit := time.NewTimer(time.Duration(grace)*time.Second*3/2 + m.cfg.CleanWait)
+	limit := time.NewTimer(time.Duration(grace)*time.Second*3/2 + m.cfg.CleanupTimeout)
 	defer limit.Stop()
-	poll := time.NewTicker(m.cfg.CleanPoll)
+	poll := time.NewTicker(m.cfg.CleanupPollInterval)
 	defer poll.Stop()
 	for {
 		select {

@@ -56,9 +56,9 @@ type Config struct {
 	Handlers map[string]Handler // by upstream's names of types, such as CSIPlugin
 	Log      *slog.Logger
 
-	// Ask bounds a try to register one plugin but for its handler. Default 10 s,
+	// CallTimeout bounds a try to register one plugin but for its handler. Default 10 s,
 	// upstream's time for the connection.
-	Ask time.Duration
+	CallTimeout time.Duration
 	// Period is how often the folder is listed though nothing was reported.
 	// Default 10 s.
 	Period time.Duration
@@ -68,7 +68,7 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	c.Ask = cmp.Or(c.Ask, 10*time.Second)
+	c.CallTimeout = cmp.Or(c.CallTimeout, 10*time.Second)
 	c.Period = cmp.Or(c.Period, 10*time.Second)
 	c.FirstRetry = cmp.Or(c.FirstRetry, 500*time.Millisecond)
 	c.MaxRetry = cmp.Or(c.MaxRetry, 2*time.Minute)
@@ -250,8 +250,8 @@ func (r *Registry) settleLocked(ctx context.Context, s *socket, is identity, err
 	}
 }
 
-// Faults returns which sockets have a plugin that is not registered, and why.
-func (r *Registry) Faults() []problem.Fault {
+// Problems returns which sockets have a plugin that is not registered, and why.
+func (r *Registry) Problems() []problem.Fault {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var faults []problem.Fault

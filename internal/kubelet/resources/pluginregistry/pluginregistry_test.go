@@ -99,7 +99,7 @@ func start(t *testing.T, change func(*pluginregistry.Config)) *world {
 	w := &world{handler: &handler{changed: make(chan struct{}, 1)}, folder: filepath.Join(t.TempDir(), "reg")}
 	cfg := pluginregistry.Config{
 		Dir: w.folder, Handlers: map[string]pluginregistry.Handler{"CSIPlugin": w.handler}, Log: slog.New(slog.DiscardHandler),
-		FirstRetry: time.Millisecond, MaxRetry: 10 * time.Millisecond, Ask: time.Minute,
+		FirstRetry: time.Millisecond, MaxRetry: 10 * time.Millisecond, CallTimeout: time.Minute,
 	}
 	if change != nil {
 		change(&cfg)
@@ -175,7 +175,7 @@ func TestFolders(t *testing.T) {
 	}
 	// A socket may be seen before its driver listens, which is told until it does.
 	deadline := time.Now().Add(10 * time.Second)
-	for faults := w.registry.Faults(); len(faults) > 0; faults = w.registry.Faults() {
+	for faults := w.registry.Problems(); len(faults) > 0; faults = w.registry.Problems() {
 		if time.Now().After(deadline) {
 			t.Fatal(faults)
 		}
@@ -192,7 +192,7 @@ func TestRefused(t *testing.T) {
 		t.Errorf("the plugin is told %q, want %q", text, want)
 	}
 	eventually(t, nil, func() error {
-		if faults := w.registry.Faults(); len(faults) != 1 || faults[0].Message != want || !strings.HasSuffix(faults[0].Object, "/gpu-reg.sock") {
+		if faults := w.registry.Problems(); len(faults) != 1 || faults[0].Message != want || !strings.HasSuffix(faults[0].Object, "/gpu-reg.sock") {
 			return fmt.Errorf("faults: %v", faults)
 		}
 		return nil
@@ -213,7 +213,7 @@ func TestRefused(t *testing.T) {
 		t.Errorf("the plugin is told %q", text)
 	}
 	eventually(t, nil, func() error {
-		if faults := w.registry.Faults(); len(faults) > 0 {
+		if faults := w.registry.Problems(); len(faults) > 0 {
 			return fmt.Errorf("faults: %v", faults)
 		}
 		return nil
@@ -230,7 +230,7 @@ func TestNotTold(t *testing.T) {
 }
 
 func TestDeadAndHanging(t *testing.T) {
-	w := start(t, func(c *pluginregistry.Config) { c.Ask = 50 * time.Millisecond })
+	w := start(t, func(c *pluginregistry.Config) { c.CallTimeout = 50 * time.Millisecond })
 	if err := os.MkdirAll(w.folder, 0o750); err != nil {
 		t.Fatal(err)
 	}
@@ -261,7 +261,7 @@ func TestDeadAndHanging(t *testing.T) {
 	d.Announce(t, w.folder)
 	w.handler.want(t, "register a csi.sock 1.0.0")
 	eventually(t, nil, func() error {
-		if faults := w.registry.Faults(); len(faults) != 3 {
+		if faults := w.registry.Problems(); len(faults) != 3 {
 			return fmt.Errorf("faults: %v", faults)
 		}
 		return nil
@@ -283,7 +283,7 @@ func TestStopWhileHanging(t *testing.T) {
 		return nil
 	})
 	w.stop()
-	if faults := w.registry.Faults(); len(faults) > 1 {
+	if faults := w.registry.Problems(); len(faults) > 1 {
 		t.Error(faults)
 	}
 }

@@ -44,7 +44,7 @@ func (r *Registry) register(ctx context.Context, path string) (_ *taken, err err
 
 // ask asks a plugin who it is.
 func (r *Registry) ask(ctx context.Context, client registration.RegistrationClient, path string) (p Plugin, kind string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, r.cfg.Ask)
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
 	info, err := client.GetInfo(ctx, &registration.InfoRequest{})
 	if err != nil {
@@ -63,7 +63,7 @@ func (r *Registry) refuse(ctx context.Context, client registration.RegistrationC
 }
 
 func (r *Registry) tell(ctx context.Context, client registration.RegistrationClient, s *registration.RegistrationStatus) error {
-	ctx, cancel := context.WithTimeout(ctx, r.cfg.Ask)
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
 	if _, err := client.NotifyRegistrationStatus(ctx, s); err != nil {
 		return fmt.Errorf("tell the plugin how its registration ended: %s", status.Convert(err).Message())

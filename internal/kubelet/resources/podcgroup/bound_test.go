@@ -24,11 +24,11 @@ func TestBound(t *testing.T) {
 			if err := fake.bound("/hf/kubepods", test.before, test.before); err != nil {
 				t.Fatal(err)
 			}
-			m, err := newManager(Config{Parent: "hf", AllMemory: test.memory, AllPIDs: test.pids}, fake)
+			m, err := newManager(Config{Parent: "hf", AllocatableMemory: test.memory, AllocatablePIDs: test.pids}, fake)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := m.Bound(t.Context()); err != nil {
+			if err := m.EnforceAllocatable(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			for name, want := range map[string]string{"memory.max": test.wantMemory, "pids.max": test.wantPIDs} {
@@ -43,7 +43,7 @@ func TestBound(t *testing.T) {
 // TestBoundOfThisMachine does that with the kernel's own files.
 func TestBoundOfThisMachine(t *testing.T) {
 	testenv.Need(t, "root")
-	cfg := Config{Parent: "/holdfast-bound-" + number(int64(os.Getpid())), AllMemory: 256 << 20, AllPIDs: 1000}
+	cfg := Config{Parent: "/holdfast-bound-" + number(int64(os.Getpid())), AllocatableMemory: 256 << 20, AllocatablePIDs: 1000}
 	m, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -67,12 +67,12 @@ func TestBoundOfThisMachine(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", file, got, want)
 		}
 	}
-	if err := m.Bound(t.Context()); err != nil {
+	if err := m.EnforceAllocatable(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	limit("268435456")
-	m.cfg.AllMemory, m.cfg.AllPIDs = 0, 0
-	if err := m.Bound(t.Context()); err != nil {
+	m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs = 0, 0
+	if err := m.EnforceAllocatable(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	limit(none)

@@ -61,9 +61,9 @@ type Config struct {
 	// pods as a whole get that weight against the rest of the machine. 0
 	// leaves the kernel's weight.
 	NodeMilliCPU int64
-	// AllMemory is how many bytes all pods together may have, and AllPIDs how many
+	// AllocatableMemory is how many bytes all pods together may have, and AllPIDs how many
 	// processes and threads, once Bound was called. 0: no limit.
-	AllMemory, AllPIDs int64
+	AllocatableMemory, AllocatablePIDs int64
 	// PidsLimit is how many processes a pod may have. 0 or less: no limit.
 	PidsLimit int64
 	// NoSwap keeps pods out of swap. As upstream's swapBehavior of that name, it needs cgroup v2.
@@ -179,32 +179,32 @@ func (m *Manager) Container(podGroup, id string) string {
 // AllPods returns the path of the group of all pods.
 func (m *Manager) AllPods() string { return m.layout.Load().pods }
 
-// AllMemory is how many bytes all pods together may have; 0: no limit.
-func (m *Manager) AllMemory() int64 { return m.cfg.AllMemory }
+// AllocatableMemory is how many bytes all pods together may have; 0: no limit.
+func (m *Manager) AllocatableMemory() int64 { return m.cfg.AllocatableMemory }
 
-// Bound sets the limits of all pods together, or takes away those of before. One that
+// EnforceAllocatable sets the limits of all pods together, or takes away those of before. One that
 // is lower than what pods have already is an error until they have less.
-func (m *Manager) Bound(ctx context.Context) error {
+func (m *Manager) EnforceAllocatable(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.ensureTopLocked(ctx); err != nil {
 		return err
 	}
-	if err := m.makeLocked(ctx, m.AllPods(), boundProperties(m.V2(), m.cfg.AllMemory, m.cfg.AllPIDs)); err != nil {
+	if err := m.makeLocked(ctx, m.AllPods(), boundProperties(m.V2(), m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs)); err != nil {
 		return err
 	}
-	if err := m.tree.bound(m.AllPods(), m.cfg.AllMemory, m.cfg.AllPIDs); err != nil {
+	if err := m.tree.bound(m.AllPods(), m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs); err != nil {
 		return fmt.Errorf("limit cgroup %s: %w", m.AllPods(), err)
 	}
 	return nil
 }
 
-// End removes the groups of a pod whose containers are gone, whatever its class,
+// Destroy removes the groups of a pod whose containers are gone, whatever its class,
 // and first kills what still runs in them: a start that broke off can leave a
 // process that no runtime knows, and upstream's kubelet kills such ones here, too.
 // A pod without groups is no error. What has not died when ctx ends gives ErrBusy,
 // and the rest is removed.
-func (m *Manager) End(ctx context.Context, uid types.UID) error {
+func (m *Manager) Destroy(ctx context.Context, uid types.UID) error {
 	for told := false; ; {
 		err := m.remove(ctx, uid)
 		if !errors.Is(err, ErrBusy) {

@@ -182,7 +182,7 @@ func TestRefusesOtherFolders(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, uid := range []types.UID{"", "../x", "a/b", ".."} {
-		if err := m.End(t.Context(), uid); err == nil {
+		if err := m.Destroy(t.Context(), uid); err == nil {
 			t.Errorf("End(%q) = nil, want an error", uid)
 		}
 		if _, err := m.Ensure(t.Context(), podWith(string(uid))); err == nil {
@@ -256,7 +256,7 @@ func TestRealHierarchies(t *testing.T) {
 	died := make(chan error, 1)
 	go func() { died <- process.Wait() }()
 	for _, uid := range []types.UID{"g", "b1", "never-was"} {
-		if err := m.End(t.Context(), uid); err != nil {
+		if err := m.Destroy(t.Context(), uid); err != nil {
 			t.Errorf("End(%s): %v", uid, err)
 		}
 	}

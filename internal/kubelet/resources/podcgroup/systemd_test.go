@@ -93,9 +93,9 @@ func TestSystemd(t *testing.T) {
 		return strings.TrimSpace(string(out))
 	}
 	start := func() *Manager {
-		m, err := New(Config{NodeMilliCPU: 2000, AllMemory: 1 << 30, PidsLimit: 100, NoSwap: true, Driver: func(context.Context) (Driver, error) { return Driver{Systemd: true}, nil }})
+		m, err := New(Config{NodeMilliCPU: 2000, AllocatableMemory: 1 << 30, PidsLimit: 100, NoSwap: true, Driver: func(context.Context) (Driver, error) { return Driver{Systemd: true}, nil }})
 		must(err)
-		must(m.Bound(t.Context()))
+		must(m.EnforceAllocatable(t.Context()))
 		return m
 	}
 	m := start()
@@ -142,7 +142,7 @@ func TestSystemd(t *testing.T) {
 		t.Errorf("after a sweep: %v, %v, want a-1 alone", got, err)
 	}
 	systemctl("is-active", "stray.service")
-	must(m.End(t.Context(), "a-1"))
+	must(m.Destroy(t.Context(), "a-1"))
 	if left := systemctl("list-units", "--no-legend", "--state=active", "*-pod*"); left != "" || m.tree.has(group) {
 		t.Errorf("left are units %q, the group: %v", left, m.tree.has(group))
 	}

@@ -68,10 +68,10 @@ type Users struct {
 // New returns a Users. It looks at nothing yet.
 func New(cfg Config) *Users { return &Users{cfg: cfg.withDefaults()} }
 
-// Of returns the IDs of a pod, whose folder has to be there: those that it had
+// Allocate returns the IDs of a pod, whose folder has to be there: those that it had
 // already, or else the first that no pod has. A file that cannot be read stands
 // in the way of all new ones, as it may hold any.
-func (u *Users) Of(ctx context.Context, uid types.UID) (criconfig.UserIDs, error) {
+func (u *Users) Allocate(ctx context.Context, uid types.UID) (criconfig.UserIDs, error) {
 	if !criconfig.IsFolderName(string(uid)) {
 		return criconfig.UserIDs{}, fmt.Errorf("%q is not a name of a folder", uid)
 	}

@@ -35,7 +35,7 @@ func from(first, count uint32) func(context.Context, uint32) (criconfig.UserIDs,
 
 func of(t *testing.T, u *Users, pod string) criconfig.UserIDs {
 	t.Helper()
-	ids, err := u.Of(t.Context(), types.UID(pod))
+	ids, err := u.Allocate(t.Context(), types.UID(pod))
 	if err != nil {
 		t.Fatalf("%s: %v", pod, err)
 	}
@@ -55,7 +55,7 @@ func TestOf(t *testing.T) {
 	if want := (criconfig.UserIDs{First: 3 * Unit, Count: Unit}); b != want {
 		t.Errorf("the second pod: got %v, want %v", b, want)
 	}
-	if _, err := u.Of(t.Context(), "c"); err == nil || !strings.Contains(err.Error(), "could not find an empty slot") {
+	if _, err := u.Allocate(t.Context(), "c"); err == nil || !strings.Contains(err.Error(), "could not find an empty slot") {
 		t.Errorf("a third pod: got %v", err)
 	}
 	u = New(cfg)
@@ -68,7 +68,7 @@ func TestOf(t *testing.T) {
 	if c := of(t, u, "c"); c != a {
 		t.Errorf("after another has gone: got %v, want %v", c, a)
 	}
-	if _, err := u.Of(t.Context(), "../b"); err == nil {
+	if _, err := u.Allocate(t.Context(), "../b"); err == nil {
 		t.Error("a UID leads out of the pods' folder")
 	}
 	const upstream = `{"uidMappings":[{"hostId":196608,"containerId":0,"length":65536}],"gidMappings":[{"hostId":196608,"containerId":0,"length":65536}]}`
@@ -97,7 +97,7 @@ func TestAtOnce(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, name := range names {
 		wg.Go(func() {
-			ids, err := u.Of(t.Context(), types.UID(name))
+			ids, err := u.Allocate(t.Context(), types.UID(name))
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil || seen[ids.First] {
@@ -118,7 +118,7 @@ func TestDamagedFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, pod := range []types.UID{"damaged", "new"} {
-		if _, err := u.Of(t.Context(), pod); err == nil || !strings.Contains(err.Error(), path) {
+		if _, err := u.Allocate(t.Context(), pod); err == nil || !strings.Contains(err.Error(), path) {
 			t.Errorf("%s: got %v, want an error that names the file", pod, err)
 		}
 	}
@@ -146,7 +146,7 @@ func TestHost(t *testing.T) {
 			u := New(Config{Dir: folders(t, "a"), PerPod: test.perPod, Host: func(context.Context, uint32) (criconfig.UserIDs, error) {
 				return test.host, test.hostIs
 			}})
-			if _, err := u.Of(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), test.want) {
+			if _, err := u.Allocate(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
 		})

@@ -154,8 +154,8 @@ func (p *Publisher) settle(err error) {
 	p.mu.err = err
 }
 
-// Faults returns why the API does not know the node's drivers.
-func (p *Publisher) Faults() []problem.Fault {
+// Problems returns why the API does not know the node's drivers.
+func (p *Publisher) Problems() []problem.Fault {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.err == nil {

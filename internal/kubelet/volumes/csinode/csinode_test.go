@@ -108,7 +108,7 @@ func TestPublish(t *testing.T) {
 	w.down.Store(true)
 	w.p.Set([]Driver{b})
 	w.eventually(func() error {
-		if faults := w.p.Faults(); len(faults) != 1 || faults[0].Object != "CSINode n1" || !strings.Contains(faults[0].Message, "no route") {
+		if faults := w.p.Problems(); len(faults) != 1 || faults[0].Object != "CSINode n1" || !strings.Contains(faults[0].Message, "no route") {
 			return fmt.Errorf("faults %v", faults)
 		}
 		return nil
@@ -118,7 +118,7 @@ func TestPublish(t *testing.T) {
 	w.p.Set(nil)
 	w.want("", zone)
 	w.eventually(func() error {
-		if faults := w.p.Faults(); len(faults) != 0 {
+		if faults := w.p.Problems(); len(faults) != 0 {
 			return fmt.Errorf("faults %v", faults)
 		}
 		return nil
@@ -177,7 +177,7 @@ func TestCollision(t *testing.T) {
 	w.p.Set([]Driver{{Name: "a", NodeID: "node-a", Topology: map[string]string{"zone": "z1"}}, {Name: "b", NodeID: "node-b", Topology: map[string]string{"zone": "z2"}}})
 	w.want(`{"a":"node-a"}`, map[string]string{"zone": "z1"}, storagev1.CSINodeDriver{Name: "a", NodeID: "node-a", TopologyKeys: []string{"zone"}})
 	w.eventually(func() error {
-		if faults := w.p.Faults(); len(faults) != 1 || !strings.Contains(faults[0].Message, "CSI driver b says that the node has zone=z2, and its label says z1") {
+		if faults := w.p.Problems(); len(faults) != 1 || !strings.Contains(faults[0].Message, "CSI driver b says that the node has zone=z2, and its label says z1") {
 			return fmt.Errorf("faults %v", faults)
 		}
 		return nil

@@ -319,9 +319,9 @@ func run(t *testing.T, d *disk, body func(t *testing.T, w *world)) {
 
 func (w *world) start() {
 	w.Manager = New(Config{
-		Log: slog.New(slog.DiscardHandler), Mounts: w.disk, Grower: w.disk, SubPaths: w.disk, Folders: w.disk, Holder: w.api, Objects: w.api, Parallel: 2,
+		Log: slog.New(slog.DiscardHandler), Mounts: w.disk, Grower: w.disk, SubPaths: w.disk, Dirs: w.disk, Holder: w.api, Objects: w.api, Parallel: 2,
 	})
-	w.api.tell = w.Poke
+	w.api.tell = w.Trigger
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()

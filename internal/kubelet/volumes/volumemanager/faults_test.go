@@ -112,7 +112,7 @@ func TestOrphanWithAMount(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.until("a fault names the mount", func() error {
-		faults := n.Faults()
+		faults := n.Problems()
 		if len(faults) != 1 || faults[0].Object != "Pod with UID gone" || !strings.Contains(faults[0].Message, place) {
 			return fmt.Errorf("faults: %v", faults)
 		}
@@ -231,7 +231,7 @@ func TestFullDisk(t *testing.T) {
 	empty := d.fill()
 	n.put("settings", big)
 	n.until("a fault says that the disk is full", func() error {
-		for _, f := range n.Faults() {
+		for _, f := range n.Problems() {
 			if f.Object == "Pod ns/a" && strings.Contains(f.Message, "no space left on device") {
 				return nil
 			}

@@ -58,8 +58,8 @@ func (n *node) start() {
 	log := slog.New(slog.DiscardHandler)
 	store := objects.New(objects.Config{Client: kubeapitest.Client(n.api), Log: log})
 	host := volumeplugin.New(volumeplugin.Config{Dir: n.dir, Log: log})
-	n.Manager = volumemanager.New(volumemanager.Config{Log: log, Mounts: host, SubPaths: host, Folders: host, Holder: store, Objects: store})
-	store.Subscribe(n.Poke)
+	n.Manager = volumemanager.New(volumemanager.Config{Log: log, Mounts: host, SubPaths: host, Dirs: host, Holder: store, Objects: store})
+	store.Subscribe(n.Trigger)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 2)
 	go func() { done <- store.Run(ctx) }()
@@ -145,7 +145,7 @@ func (n *node) until(what string, check func() error) {
 			return
 		}
 		if time.Now().After(deadline) {
-			n.t.Fatalf("not so within a minute: %s: %v; faults: %v", what, err, n.Faults())
+			n.t.Fatalf("not so within a minute: %s: %v; faults: %v", what, err, n.Problems())
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -317,7 +317,7 @@ func BenchmarkMount(b *testing.B) {
 	}
 	store := objects.New(objects.Config{Client: kubeapitest.Client(api), Log: log})
 	host := volumeplugin.New(volumeplugin.Config{Dir: dir, Log: log})
-	m := volumemanager.New(volumemanager.Config{Log: log, Mounts: host, SubPaths: host, Folders: host, Holder: store, Objects: store})
+	m := volumemanager.New(volumemanager.Config{Log: log, Mounts: host, SubPaths: host, Dirs: host, Holder: store, Objects: store})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 2)
 	go func() { done <- store.Run(ctx) }()

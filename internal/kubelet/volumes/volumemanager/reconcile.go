@@ -76,7 +76,7 @@ func (m *Manager) finish(work *sync.WaitGroup) error {
 // reconstruct learns what is on disk. Where it cannot, nothing is lost: to set
 // up a volume that is there is no harm, and what is left over is swept later.
 func (m *Manager) reconstruct(ctx context.Context) {
-	found, err := m.cfg.Folders.Found(ctx)
+	found, err := m.cfg.Dirs.Found(ctx)
 	if err != nil && ctx.Err() == nil {
 		m.cfg.Log.Error("volumes of an earlier run cannot all be listed", "err", err)
 	}
@@ -185,7 +185,7 @@ func (m *Manager) still(st *podState, want intent) bool {
 // resolve finds out what each of the pod's volumes is made of. Where that fails,
 // names say which volume it is if it is there.
 func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]podvolumes.ID) []resolution {
-	ctx, cancel := context.WithTimeout(ctx, m.cfg.Resolve)
+	ctx, cancel := context.WithTimeout(ctx, m.cfg.ResolveTimeout)
 	defer cancel()
 	host := m.cfg.Host()
 	var all []resolution
@@ -252,7 +252,7 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 		delete(st.volumes, s.id)
 		m.mu.Unlock()
 	case removePod:
-		return m.cfg.Folders.RemovePod(ctx, st.uid)
+		return m.cfg.Dirs.RemovePod(ctx, st.uid)
 	}
 	return nil
 }

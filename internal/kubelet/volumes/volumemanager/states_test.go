@@ -256,20 +256,20 @@ func TestGrow(t *testing.T) {
 		w.wantSteps("setUp a disk", "grow a disk 2147483648")
 		w.api.setSizes("3Gi", "1Gi")
 		d.setFail("grow disk", errors.New("no tool"))
-		w.Poke("a")
+		w.Trigger("a")
 		synctest.Wait()
 		w.wantSteps("grow a disk 3221225472")
 		w.mount(pod) // at once: it has its volume
-		if got := w.Faults(); len(got) != 1 || got[0].Message != "no tool" {
+		if got := w.Problems(); len(got) != 1 || got[0].Message != "no tool" {
 			t.Errorf("faults: %v", got)
 		}
 		d.setFail("grow disk", nil)
 		time.Sleep(time.Minute)
 		w.wantSteps("grow a disk 3221225472")
-		w.Poke("a") // the claim does not show it yet
+		w.Trigger("a") // the claim does not show it yet
 		synctest.Wait()
 		w.api.setSizes("3Gi", "3Gi")
-		w.Poke("a")
+		w.Trigger("a")
 		synctest.Wait()
 		w.wantSteps()
 	})
@@ -293,13 +293,13 @@ func TestLongOperations(t *testing.T) {
 		if err := w.mountWithin(pod, time.Second); err == nil || err.Error() != long {
 			t.Errorf("err = %v", err)
 		}
-		if got := w.Faults(); len(got) != 1 || got[0].Object != "Pod ns/pod-a" || got[0].Message != long || time.Since(got[0].Since) != 16*time.Second {
+		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod ns/pod-a" || got[0].Message != long || time.Since(got[0].Since) != 16*time.Second {
 			t.Errorf("faults: %+v", got)
 		}
 		w.wantSteps("setUp a v")
 		close(mount)
 		w.mount(pod)
-		if got := w.Faults(); len(got) != 0 {
+		if got := w.Problems(); len(got) != 0 {
 			t.Errorf("faults: %+v", got)
 		}
 
@@ -311,7 +311,7 @@ func TestLongOperations(t *testing.T) {
 				t.Errorf("err = %v", err)
 			}
 		}
-		if got := w.Faults(); len(got) != 1 || !strings.HasPrefix(got[0].Message, `subPath "part" of volume "v"`) {
+		if got := w.Problems(); len(got) != 1 || !strings.HasPrefix(got[0].Message, `subPath "part" of volume "v"`) {
 			t.Errorf("faults: %+v", got)
 		}
 		w.ask(pod, unwanted)

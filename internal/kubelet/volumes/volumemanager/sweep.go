@@ -15,7 +15,7 @@ func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
 	if err := m.ready(ctx); err != nil {
 		return err
 	}
-	uids, err := m.cfg.Folders.Pods(ctx)
+	uids, err := m.cfg.Dirs.Pods(ctx)
 	for _, uid := range uids {
 		if known(uid) {
 			continue

@@ -67,7 +67,7 @@ type Config struct {
 	Mounts   mounter
 	Grower   grower // nil: no volume grows
 	SubPaths subPaths
-	Folders  folders
+	Dirs     folders
 	Holder   holder
 	Objects  podvolumes.Objects
 	// Host returns what contents may say about the machine. It must not block.
@@ -90,8 +90,8 @@ type Config struct {
 	Period time.Duration
 	// MaxRetry is the longest pause after failures. Default 1 minute.
 	MaxRetry time.Duration
-	// Resolve bounds the reads of API objects for one pod. Default 10 s.
-	Resolve time.Duration
+	// ResolveTimeout bounds the reads of API objects for one pod. Default 10 s.
+	ResolveTimeout time.Duration
 
 	Metrics prometheus.Registerer // nil: nobody sees them
 }
@@ -109,7 +109,7 @@ func (c Config) withDefaults() Config {
 	c.Parallel = cmp.Or(c.Parallel, 16)
 	c.Period = cmp.Or(c.Period, time.Minute)
 	c.MaxRetry = cmp.Or(c.MaxRetry, time.Minute)
-	c.Resolve = cmp.Or(c.Resolve, 10*time.Second)
+	c.ResolveTimeout = cmp.Or(c.ResolveTimeout, 10*time.Second)
 	return c
 }
 

@@ -110,9 +110,9 @@ type stillWrong struct{ err, cause error }
 func (s *stillWrong) Error() string   { return s.err.Error() }
 func (s *stillWrong) Unwrap() []error { return []error{s.err, s.cause} }
 
-// Poke has the volumes of a pod compared at once, because an object that it
+// Trigger has the volumes of a pod compared at once, because an object that it
 // holds has changed. It never blocks, and is nothing for a pod that is not mounted.
-func (m *Manager) Poke(uid types.UID) {
+func (m *Manager) Trigger(uid types.UID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if st := m.mu.pods[uid]; st != nil && st.intent == wanted {
@@ -120,9 +120,9 @@ func (m *Manager) Poke(uid types.UID) {
 	}
 }
 
-// Faults returns which pods' volumes are not in order, wanted or not, and what
+// Problems returns which pods' volumes are not in order, wanted or not, and what
 // has been under way for long.
-func (m *Manager) Faults() []problem.Fault {
+func (m *Manager) Problems() []problem.Fault {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var faults []problem.Fault
