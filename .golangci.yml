@@ -1,6 +1,7 @@
 version: "2"
 run:
-  timeout: 20m
+  timeout: 40m
+  build-tags: [full, guest]
 linters:
   default: none
   enable:

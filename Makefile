@@ -4,7 +4,9 @@ SHELL       := /bin/bash
 .DEFAULT_GOAL := help
 BIN         := bin
 VERSION     := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
-GO          ?= go
+# sudo resets PATH; go.dev's instructions install Go here.
+export PATH := $(PATH):/usr/local/go/bin
+GO          ?= $(or $(shell command -v go),/usr/local/go/bin/go)
 # What kubectl prints and sends as its version, in holdfast and alone. Not ":=":
 # only a build asks for it.
 KUBERNETES   = $(shell $(GO) list -m -f '{{.Version}}' k8s.io/kubernetes)
@@ -15,8 +17,10 @@ LDFLAGS      = -s -w -X github.com/holdfast-dev/holdfast/internal/version.Versio
 # The flags are those of "go test" too, so that both share one build cache.
 GOBUILD     := CGO_ENABLED=0 $(GO) build
 LINT        := $(BIN)/tools/golangci-lint
-# Others' programs that the tests run.
-PEERS       := $(addprefix $(BIN)/tools/,helm kubectl kubeadm controlplane vpa-recommender)
+# Third-party programs that the tests run: in the smoke set, and in the full tier.
+SMOKE_PEERS := $(addprefix $(BIN)/tools/,kubectl controlplane)
+PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm vpa-recommender)
+AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
 REGISTRY    := holdfast.local
@@ -31,11 +35,14 @@ help: ## list the targets
 up: deps build ## install what is missing, build, and start a node on this machine
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
-test: deps build images $(PEERS) ## install what is missing, then run every test
-	@./test/runner/run
+test: $(if $(AS_ROOT),deps-smoke build $(SMOKE_PEERS),deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing
+	@./test/runner/run unit smoke
 
 deps: ## install the packages that a build and a node need
-	@./hack/deps $(if $(filter test,$(MAKECMDGOALS)),test)
+	@./hack/deps
+
+deps-unit deps-smoke deps-test:
+	@./hack/deps $(@:deps-%=%)
 
 addons   := $(BIN)/holdfast-provisioner $(BIN)/holdfast-node-cleanup $(BIN)/holdfast-metrics-server
 programs := $(BIN)/holdfast $(BIN)/holdfast-kubelet $(addons)
@@ -69,20 +76,24 @@ install: $(if $(BUILT),,build) ## install programs, runtime and systemd units (D
 
 ## ---- for developers
 
+test-full: deps-test build images $(PEERS) ## unit, integration and end-to-end tests, then the guest (root)
+	@./test/runner/run unit integration e2e guest
+
+test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
+	@./test/runner/run seeds
+	@$(MAKE) -k -j1 faults fuzz conformance
+
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
 
-integration: build images $(PEERS) ## tests of the parts on a real runtime (root)
+integration: build images $(PEERS) ## tests of components on real parts (root)
 	@./test/runner/run integration
 
-e2e: build $(BIN)/tools/kubectl ## black box: the binary, a real containerd, kubectl (root)
+e2e: build $(PEERS) ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
-faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## kill the agent at every step of a pod's life and of its mounts, and more trouble: the whole sweep, an hour (root)
-	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./internal/kubelet/volumes/volumemanager -run TestDiesBetweenSteps -count=1 -timeout 30m
-	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./test/integration/cluster -run TestTwoNodes -count=1 -timeout 30m
-	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=integration CGO_ENABLED=0 $(GO) test ./test/integration/diskfaults -count=1 -timeout 30m
-	@HOLDFAST_FAULTS=all HOLDFAST_LAYER=e2e CGO_ENABLED=0 $(GO) test ./test/e2e -run 'TestAgentDiesAnywhere|TestRuntimeTroubleUnderWork|TestManyPods' -count=1 -v -timeout 120m
+faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## inject a crash or a runtime fault at every point: an hour (root)
+	@./test/runner/run faults
 
 conformance: build $(BIN)/tools/controlplane $(BIN)/tools/e2e_node.test ## upstream's own tests of a node, as far as they can pass (root; GROUPS=05,06 FOCUS=regexp PROCS=8)
 	@$(GO) run ./test/conformance/cmd -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)'
@@ -90,7 +101,7 @@ conformance: build $(BIN)/tools/controlplane $(BIN)/tools/e2e_node.test ## upstr
 guest-test: build ## tests in an emulated machine: cgroup v2, quota, reboot, power cut (no root)
 	@./test/runner/run guest
 
-guest: build ## that machine by hand: a shell on its console
+guest: build ## open a shell in the emulated machine
 	@$(GO) run ./test/guest/cmd
 
 controlplane: $(BIN)/tools/controlplane $(BIN)/tools/kubectl ## a real control plane to try things on (ADDRESS=IP: reached from there too)
@@ -115,7 +126,7 @@ verify: ## fail if generated files, go.mod or formatting would change
 
 check: lint verify unit ## what to run before sending a change
 
-big: ## the longest files and functions: for talk, not a gate
+big: ## list the longest files and functions
 	@./hack/big
 
 clean: ## remove what was built
@@ -154,4 +165,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test deps install build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-soak faults deps deps-unit deps-smoke deps-test install build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean

@@ -1,3 +1,5 @@
+//go:build full
+
 package e2e
 
 import (
@@ -16,34 +18,6 @@ import (
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
-
-// diskVolume is a PersistentVolume on a device of the node, and its claim.
-func diskVolume(name, device, mode, fsType, size string) string {
-	return fmt.Sprintf(`---
-apiVersion: v1
-kind: PersistentVolume
-metadata: {name: %[1]s}
-spec:
-  capacity: {storage: %[5]s}
-  accessModes: [ReadWriteOnce]
-  persistentVolumeReclaimPolicy: Retain
-  storageClassName: disks
-  volumeMode: %[3]s
-  claimRef: {namespace: default, name: %[1]s}
-  local: {path: %[2]s%[4]s}
-  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [edge-1]}]}]}}
----
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata: {name: %[1]s}
-spec:
-  accessModes: [ReadWriteOnce]
-  storageClassName: disks
-  volumeMode: %[3]s
-  volumeName: %[1]s
-  resources: {requests: {storage: %[5]s}}
-`, name, device, mode, fsType, size)
-}
 
 // TestDisks gives pods a disk of the node as a filesystem and another one as it
 // is, kills the agent under them, and makes the first disk larger.

@@ -1,3 +1,5 @@
+//go:build full
+
 package e2e
 
 import (
@@ -52,23 +54,6 @@ func TestKubectl(t *testing.T) {
 			test(t, &sub)
 		})
 	}
-}
-
-// demoPod returns a manifest of a pod that runs the demo image. spec is more
-// of the pod's specification, indented by two.
-func demoPod(name, args, spec string) string {
-	return fmt.Sprintf(`apiVersion: v1
-kind: Pod
-metadata:
-  name: %s
-spec:
-  terminationGracePeriodSeconds: 2
-  containers:
-  - name: main
-    image: holdfast.local/demo:latest
-    imagePullPolicy: IfNotPresent
-    args: [%s]
-%s`, name, args, spec)
 }
 
 func testRun(t *testing.T, n *node) {

@@ -1,3 +1,5 @@
+//go:build full
+
 package e2e
 
 import (
@@ -51,28 +53,6 @@ func TestSessions(t *testing.T) {
 			test(t, &sub)
 		})
 	}
-}
-
-// busyboxPod starts a pod of the image with a shell, which runs a script.
-// container is more of the container, indented by four. It is killed a second
-// after it was asked to end, where spec does not say otherwise.
-func (n *node) busyboxPod(name, script, container, spec string) {
-	n.t.Helper()
-	if !strings.Contains(spec, "terminationGracePeriodSeconds:") {
-		spec += "  terminationGracePeriodSeconds: 1\n"
-	}
-	n.kubectlIn(fmt.Sprintf(`apiVersion: v1
-kind: Pod
-metadata:
-  name: %s
-spec:
-  restartPolicy: Never
-  containers:
-  - name: main
-    image: %s
-    imagePullPolicy: Never
-    command: [sh, -c, %q]
-%s%s`, name, busyboxImage, script, container, spec), "apply", "-f", "-")
 }
 
 func testExec(t *testing.T, n *node) {

@@ -1,3 +1,5 @@
+//go:build guest
+
 package guest_test
 
 import (

@@ -1,10 +1,9 @@
-// Package testenv says what a test needs of the machine it runs on.
+// Package testenv gives tests root and real parts, where the host has them.
 //
-// A test that needs something the machine lacks is skipped, with the reason.
-// Where the environment variable HOLDFAST_REQUIRE lists that thing
-// (comma-separated), the skip is a failure, so that a test run on a full
-// machine cannot pass by leaving tests out. Where HOLDFAST_LAYER is "unit", every
-// such test is skipped: that layer needs neither root nor any real part.
+// A test that needs something the host lacks is skipped, with the reason;
+// test/runner/report turns the skip into a failure unless test/runner/host-gaps.txt
+// allows it. The environment variable HOLDFAST_REQUIRE (comma-separated) does the same
+// for benchmarks. If HOLDFAST_LAYER is "unit", every such test is skipped.
 package testenv
 
 import (

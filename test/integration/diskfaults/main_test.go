@@ -1,3 +1,5 @@
+//go:build full
+
 // Package diskfaults tests the local volume provisioner on real devices and a real
 // control plane while disks, the machine and the provisioner itself fail.
 //

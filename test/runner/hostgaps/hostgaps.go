@@ -9,6 +9,9 @@ import (
 	"strings"
 )
 
+// Any is the host that runs make, as opposed to the guest.
+const Any = "any"
+
 // Where the test for a missing capability runs instead.
 const (
 	Guest   = "guest"   // in the emulated machine of test/guest
@@ -17,7 +20,7 @@ const (
 
 // A Gap is one line of the table.
 type Gap struct {
-	Host       string // kind of host, as HOLDFAST_HOST names it
+	Host       string // Any or Guest
 	Capability string // as testenv.Need names it
 	Instead    string // Guest or Nowhere
 	Reason     string

@@ -1,11 +1,9 @@
-// Command report reads what "go test -json" writes, shows what failed, counts,
-// names the slowest tests, and fails where a test was skipped that need not be.
+// Command report reads the output of "go test -json", prints failures, counts and the
+// slowest tests, and fails if a test failed or was skipped without a listed reason.
 //
-// Its arguments are the table of host gaps, see test/runner/host-gaps.txt, and a file to
-// which it adds each test that failed, with its first messages: a run of several layers
-// shows that at its end. The variable HOLDFAST_HOST says which kind of host this is
-// (default vm). In the unit layer (HOLDFAST_LAYER=unit) a test that needs root or
-// a real part may be skipped: the integration layer runs it.
+// Its arguments are the table of host gaps and two files to which it appends: the failed
+// tests with their first messages, and, in the unit layer (HOLDFAST_LAYER=unit), the tests
+// that were skipped because they need root or a real part. The smoke layer runs those.
 package main
 
 import (
@@ -42,30 +40,46 @@ func (k key) String() string {
 }
 
 func main() {
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: go test -json ... | report host-gaps.txt failed.txt")
+	if len(os.Args) != 4 {
+		fmt.Fprintln(os.Stderr, "usage: go test -json ... | report host-gaps.txt failed.txt skipped.txt")
 		os.Exit(2)
 	}
-	if err := report(os.Args[1], os.Args[2]); err != nil {
+	if err := report(os.Args[1], os.Args[2], os.Args[3]); err != nil {
 		fmt.Fprintln(os.Stderr, "report:", err)
 		os.Exit(1)
 	}
 }
 
-func report(gaps, failed string) error {
+func report(gaps, failed, deferred string) error {
 	table, err := hostgaps.Read(gaps)
 	if err != nil {
 		return err
 	}
-	rule := skipRule{table: table, host: os.Getenv("HOLDFAST_HOST"), unit: os.Getenv("HOLDFAST_LAYER") == "unit"}
-	if rule.host == "" {
-		rule.host = "vm"
-	}
-	list, err := os.OpenFile(failed, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	rule := skipRule{table: table, host: hostgaps.Any, unit: os.Getenv("HOLDFAST_LAYER") == "unit"}
+	t, err := run(os.Stdin, os.Stdout, rule)
 	if err != nil {
 		return err
 	}
-	return errors.Join(run(os.Stdin, os.Stdout, list, rule), list.Close())
+	if err := errors.Join(appendLines(failed, t.bad), appendLines(deferred, t.deferred)); err != nil {
+		return err
+	}
+	if len(t.bad) > 0 {
+		return errors.New("tests failed")
+	}
+	return nil
+}
+
+func appendLines(path string, lines []string) error {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	var b strings.Builder
+	for _, line := range lines {
+		b.WriteString(line + "\n")
+	}
+	_, err = f.WriteString(b.String())
+	return errors.Join(err, f.Close())
 }
 
 // A skipRule says which tests may be skipped.
@@ -93,9 +107,8 @@ func (r skipRule) judge(output string) (note string, bad bool) {
 	}
 }
 
-// run copies failures to w, and returns an error if anything failed or was
-// skipped without leave. Each such test is written to failed.
-func run(r io.Reader, w, failed io.Writer, rule skipRule) error {
+// run reads events from r and prints failures and a summary to w.
+func run(r io.Reader, w io.Writer, rule skipRule) (*tally, error) {
 	t := &tally{w: w, rule: rule, output: map[key][]string{}}
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, 16<<20)
@@ -107,19 +120,8 @@ func run(r io.Reader, w, failed io.Writer, rule skipRule) error {
 		}
 		t.take(e)
 	}
-	if err := lines.Err(); err != nil {
-		return err
-	}
 	t.sum()
-	for _, line := range t.bad {
-		if _, err := fmt.Fprintln(failed, line); err != nil {
-			return err
-		}
-	}
-	if len(t.bad) > 0 {
-		return errors.New("not all is well")
-	}
-	return nil
+	return t, lines.Err()
 }
 
 // A tally is what is known of the tests so far.
@@ -131,7 +133,8 @@ type tally struct {
 	took   []took           // tests with no test above them
 
 	passed, failed, skipped int
-	bad                     []string // what went wrong
+	bad                     []string // failures and unlisted skips
+	deferred                []string // "PACKAGE TEST" of what the unit layer leaves to the smoke layer
 }
 
 type took struct {
@@ -233,9 +236,13 @@ func (t *tally) skip(k key) {
 	if note != "" {
 		fmt.Fprintf(t.w, "%s: %s\n", note, k)
 	}
-	if bad {
+	switch {
+	case bad:
 		t.show(k)
 		t.bad = append(t.bad, k.String()+": skipped")
+	case t.rule.unit:
+		top, _, _ := strings.Cut(k.test, "/")
+		t.deferred = append(t.deferred, k.pkg+" "+top)
 	}
 	delete(t.output, k)
 }

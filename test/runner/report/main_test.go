@@ -35,11 +35,12 @@ func TestRun(t *testing.T) {
 	}
 	table := hostgaps.Table{{Host: "vm", Capability: "quota", Instead: "guest", Reason: "x"}, {Host: "vm", Capability: "nfs", Instead: "nowhere", Reason: "too far"}}
 	for name, test := range map[string]struct {
-		in     string
-		host   string
-		unit   bool
-		failed string // what is written of it
-		want   string
+		in       string
+		host     string
+		unit     bool
+		failed   string // what is written of it
+		deferred string
+		want     string
 	}{
 		"passed": {in: pass, want: "1 passed, 0 failed, 0 skipped\n"},
 		"failed": {in: pass + fail + end, failed: "p TestD\n", want: "1 passed, 1 failed, 0 skipped\n"},
@@ -57,22 +58,25 @@ func TestRun(t *testing.T) {
 		"not run anywhere":                {in: skipped("nfs"), want: "not run, for want of nfs: too far: p TestB"},
 		"another kind of host":            {in: skipped("nfs"), host: "guest", failed: "p TestB: skipped\n", want: "SKIPPED"},
 		"an unlisted skip":                {in: skip, failed: "p TestB: skipped\n", want: "SKIPPED"},
-		"an unlisted skip of a real part": {in: skip, unit: true, want: "0 passed, 0 failed, 1 skipped"},
+		"an unlisted skip of a real part": {in: strings.ReplaceAll(skip, "TestB", "TestB/part"), unit: true, deferred: "p TestB", want: "0 passed, 0 failed, 1 skipped"},
 		"another skip in the unit layer":  {in: lazy, unit: true, failed: "p TestC: skipped\n", want: "SKIPPED"},
 		"a line that is not test2json's":  {in: "go: no such tool\n" + pass, want: "go: no such tool"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var out, failed strings.Builder
+			var out strings.Builder
 			rule := skipRule{table: table, host: "vm", unit: test.unit}
 			if test.host != "" {
 				rule.host = test.host
 			}
-			err := run(strings.NewReader(test.in), &out, &failed, rule)
-			if (err != nil) != (test.failed != "") {
-				t.Errorf("error %v, of %q", err, test.failed)
+			got, err := run(strings.NewReader(test.in), &out, rule)
+			if err != nil {
+				t.Fatal(err)
 			}
-			if failed.String() != test.failed {
-				t.Errorf("failed: %q, want %q", failed.String(), test.failed)
+			if failed := strings.Join(got.bad, "\n"); failed != strings.TrimSuffix(test.failed, "\n") {
+				t.Errorf("failed: %q, want %q", failed, test.failed)
+			}
+			if deferred := strings.Join(got.deferred, "\n"); deferred != test.deferred {
+				t.Errorf("left to the smoke layer: %q, want %q", deferred, test.deferred)
 			}
 			if !strings.Contains(out.String(), test.want) {
 				t.Errorf("got %q, want %q in it", out.String(), test.want)

@@ -1,0 +1,94 @@
+// Command packages prints the packages that a test layer runs, one per line.
+//
+// Build tags select the tests of a tier; this command only divides the packages
+// among the layers, by what they import.
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+)
+
+const (
+	module  = "github.com/holdfast-dev/holdfast/"
+	testenv = module + "test/harness/testenv"
+	e2e     = module + "test/e2e"
+	guest   = module + "test/guest"
+	// Compiling the API server and upstream's registries a second time, for the race
+	// detector, would double the time and the disk space that a first run takes.
+	registries = "k8s.io/kubernetes/pkg/registry/core/pod"
+)
+
+// A layer is one invocation of go test by test/runner/run.
+type layer struct {
+	tags    string
+	selects func(pkg) bool
+}
+
+var layers = map[string]layer{
+	"race":        {"", func(p pkg) bool { return !p.links(registries) }},
+	"norace":      {"", func(p pkg) bool { return p.links(registries) }},
+	"integration": {"full", func(p pkg) bool { return p.links(testenv) && p.path != e2e && !p.inGuest() }},
+	"e2e":         {"full", func(p pkg) bool { return p.path == e2e }},
+	"guest":       {"guest", pkg.inGuest},
+}
+
+// A pkg is a package that has tests.
+type pkg struct {
+	path string
+	deps []string // of its test binary
+}
+
+func (p pkg) links(path string) bool { return slices.Contains(p.deps, path) }
+func (p pkg) inGuest() bool          { return strings.HasPrefix(p.path+"/", guest+"/") }
+
+func main() {
+	l, ok := layers[os.Args[len(os.Args)-1]]
+	if !ok {
+		fmt.Fprintln(os.Stderr, "usage: packages race|norace|integration|e2e|guest")
+		os.Exit(2)
+	}
+	paths, err := l.packages(context.Background())
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "packages:", err)
+		os.Exit(1)
+	}
+	fmt.Println(strings.Join(paths, "\n"))
+}
+
+func (l layer) packages(ctx context.Context) ([]string, error) {
+	cmd := exec.CommandContext(ctx, "go", "list", "-test", "-tags", l.tags, "-json=ImportPath,Deps", module+"...")
+	cmd.Stderr = os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("go list: %w", err)
+	}
+	var paths []string
+	for dec := json.NewDecoder(bytes.NewReader(out)); dec.More(); {
+		var listed struct {
+			ImportPath string
+			Deps       []string
+		}
+		if err := dec.Decode(&listed); err != nil {
+			return nil, fmt.Errorf("decode the output of go list: %w", err)
+		}
+		path, isTestBinary := strings.CutSuffix(listed.ImportPath, ".test")
+		if !isTestBinary {
+			continue
+		}
+		// A dependency that is recompiled for the test is listed as "PATH [BINARY]".
+		for i, dep := range listed.Deps {
+			listed.Deps[i], _, _ = strings.Cut(dep, " ")
+		}
+		if l.selects(pkg{path, listed.Deps}) {
+			paths = append(paths, path)
+		}
+	}
+	return paths, nil
+}

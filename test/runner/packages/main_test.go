@@ -1,0 +1,58 @@
+package main
+
+import (
+	"go/build"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const root = "../../.."
+
+// upstreamKubelet is the only nested module with tests; test/runner/run runs all
+// of them in the integration layer.
+const upstreamKubelet = "bench/upstreamkubelet/"
+
+// TestEveryTestIsInATier checks that some layer compiles and runs each test file.
+// The tests that the unit layers skip need no check: the smoke layer runs exactly those.
+func TestEveryTestIsInATier(t *testing.T) {
+	selected := map[string][]string{}
+	for name, l := range layers {
+		paths, err := l.packages(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		selected[name] = paths
+	}
+	runs := func(file string) bool {
+		for name, l := range layers {
+			ctxt := build.Default
+			ctxt.BuildTags = []string{l.tags}
+			compiled, err := ctxt.MatchFile(filepath.Join(root, path.Dir(file)), path.Base(file))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if compiled && (slices.Contains(selected[name], module+path.Dir(file)) || strings.HasPrefix(file, upstreamKubelet)) {
+				return true
+			}
+		}
+		return false
+	}
+	files := 0
+	err := fs.WalkDir(os.DirFS(root), ".", func(file string, _ fs.DirEntry, err error) error {
+		if err == nil && strings.HasSuffix(file, "_test.go") {
+			files++
+			if !runs(file) {
+				t.Errorf("no layer runs %s: check its build tag; tests tagged full must use package testenv", file)
+			}
+		}
+		return err
+	})
+	if err != nil || files == 0 {
+		t.Errorf("found %d test files: %v", files, err)
+	}
+}
