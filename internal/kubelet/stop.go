@@ -58,7 +58,7 @@ func stopGroups(pods []observed.Pod, wanted map[types.UID]*v1.Pod) [][]observed.
 		known = append(known, p)
 	}
 	var groups [][]observed.Pod
-	for _, group := range startorder.Stops(known) {
+	for _, group := range startorder.StopOrder(known) {
 		var stops []observed.Pod
 		for _, p := range group {
 			stops = append(stops, seen[p.UID])

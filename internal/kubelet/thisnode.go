@@ -60,7 +60,7 @@ func (k *Kubelet) podNode() *criconfig.Node {
 		Name: k.cfg.NodeName, IPs: k.addresses(), Allocatable: k.allocatable(), CgroupV2: k.cgroups.V2(),
 		SingleProcessOOMKill: k.cfg.SingleProcessOOMKill != nil && *k.cfg.SingleProcessOOMKill,
 		ServiceHost:          k.cfg.ServiceHost, ServicePort: k.cfg.ServicePort, HostDNS: k.hostDNS(), PodLogs: k.cfg.LogDir,
-		SeccompFolder: k.seccompFolder(), SeccompDefault: k.cfg.SeccompDefault, HiddenPaths: k.hiddenPaths,
+		SeccompDir: k.seccompFolder(), SeccompDefault: k.cfg.SeccompDefault, HiddenPaths: k.hiddenPaths,
 		ClusterDNS: k.cfg.ClusterDNS, ClusterDomain: k.cfg.ClusterDomain, NoCPUQuota: k.cfg.NoCPUQuota, CPUPeriod: k.cfg.CPUPeriod,
 	}
 	if node := k.thisNode(); node != nil {

@@ -88,7 +88,7 @@ func apiSource(address string, pods []*v1.Pod, s podsource.State) control.Source
 
 // addSourceFaults adds to each source what the kubelet found wrong with what it
 // delivers: pods that are left out, since another one has their name.
-func addSourceFaults(sources []control.Source, faults []problem.Fault) []control.Source {
+func addSourceFaults(sources []control.Source, faults []problem.Problem) []control.Source {
 	for i := range sources {
 		for _, f := range faults {
 			if f.Source == sources[i].Name {

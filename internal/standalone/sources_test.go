@@ -146,7 +146,7 @@ func TestLeftOutIsMarked(t *testing.T) {
 		{Name: "http", Objects: []control.SourceObject{{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-edge-1"}}},
 		{Name: "api", Objects: []control.SourceObject{{Kind: "Pod", Namespace: "default", Name: "web-edge-1"}}},
 	}
-	faults := []problem.Fault{{Source: "file", Object: "Pod default/web-edge-1", Message: "a"}, {Source: "api", Object: "Pod default/web-edge-1", Message: "b"}}
+	faults := []problem.Problem{{Source: "file", Object: "Pod default/web-edge-1", Message: "a"}, {Source: "api", Object: "Pod default/web-edge-1", Message: "b"}}
 	var got []bool
 	for _, s := range addSourceFaults(sources, faults) {
 		for _, o := range s.Objects {
@@ -184,7 +184,7 @@ func TestManifestFolderIsMadeOnce(t *testing.T) {
 
 func TestSourceFaults(t *testing.T) {
 	since := time.Now()
-	got := addSourceFaults([]control.Source{{Name: "file"}, {Name: "api"}}, []problem.Fault{
+	got := addSourceFaults([]control.Source{{Name: "file"}, {Name: "api"}}, []problem.Problem{
 		{Object: "Pod default/web-edge-1", Message: "left out", Since: since, Source: "api"}, {Object: "Node edge-1", Message: "not well"},
 	})
 	want := []control.Source{{Name: "file"}, {Name: "api", Faults: []control.Fault{

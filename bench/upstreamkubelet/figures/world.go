@@ -31,7 +31,7 @@ type world struct {
 	statuses map[types.UID]*observed.Status
 	layers   []*runtimeapi.ContainerStats
 	logs     map[string]statsapi.FsStats
-	volumes  []podvolumes.Measured
+	volumes  []podvolumes.Measurement
 }
 
 func newWorld() *world {
@@ -57,7 +57,7 @@ func newWorld() *world {
 		w.logs[fmt.Sprintf("container-%d", j)] = statsapi.FsStats{Time: metav1.NewTime(now), UsedBytes: new(uint64(8192)), InodesUsed: new(uint64(2))}
 	}
 	for j := range volumes {
-		w.volumes = append(w.volumes, podvolumes.Measured{
+		w.volumes = append(w.volumes, podvolumes.Measurement{
 			Name: fmt.Sprintf("volume-%d", j), Time: now, Ephemeral: j < 2, Source: "emptyDir",
 			Usage: podvolumes.Usage{
 				Method: podvolumes.ByQuota, CapacityBytes: new(uint64(1 << 40)), AvailableBytes: new(uint64(1 << 39)), UsedBytes: new(uint64(1 << 20)),
@@ -152,4 +152,4 @@ func (w *world) LogUsage(context.Context, *v1.Pod) (map[string]statsapi.FsStats,
 	return w.logs, nil
 }
 
-func (w *world) Volumes(*v1.Pod) []podvolumes.Measured { return w.volumes }
+func (w *world) Volumes(*v1.Pod) []podvolumes.Measurement { return w.volumes }

@@ -35,7 +35,7 @@ type logs struct {
 }
 
 func newLogs(folder string, pod *v1.Pod, out io.Writer) *logs {
-	l := &logs{folder: criconfig.LogFolder(folder, pod.Namespace, pod.Name, pod.UID), out: &console{w: bufio.NewWriter(out)}}
+	l := &logs{folder: criconfig.LogDir(folder, pod.Namespace, pod.Name, pod.UID), out: &console{w: bufio.NewWriter(out)}}
 	var names []string
 	for _, c := range pod.Spec.InitContainers {
 		names = append(names, c.Name)

@@ -47,7 +47,7 @@ func podOf(containers ...string) *v1.Pod {
 // write appends lines to the log of a run, as a runtime does.
 func write(t *testing.T, dir string, pod *v1.Pod, container string, run int, lines ...string) {
 	t.Helper()
-	path := filepath.Join(criconfig.LogFolder(dir, pod.Namespace, pod.Name, pod.UID), criconfig.LogPath(container, int32(run)))
+	path := filepath.Join(criconfig.LogDir(dir, pod.Namespace, pod.Name, pod.UID), criconfig.LogPath(container, int32(run)))
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		t.Fatal(err)
 	}

@@ -155,7 +155,7 @@ type Report struct {
 	// Synced is true once the pods of every source were taken.
 	Synced bool
 	// Faults are what is wrong now.
-	Faults []problem.Fault
+	Faults []problem.Problem
 	// Pods are the node's, with the status that it saw.
 	Pods []*v1.Pod
 }

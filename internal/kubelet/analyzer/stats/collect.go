@@ -22,7 +22,7 @@ func (c *Collector) collect(ctx context.Context) *Collection {
 	c.cpu = make(map[string]cpuReading, len(before))
 	pods := c.cfg.Pods()
 	s := &statsapi.Summary{Node: c.node(ctx, before), Pods: make([]statsapi.PodStats, 0, len(pods))}
-	made := &Collection{Summary: s, Volumes: make([][]podvolumes.Measured, 0, len(pods)), pods: make([]source, 0, len(pods)), layers: c.images[1].path}
+	made := &Collection{Summary: s, Volumes: make([][]podvolumes.Measurement, 0, len(pods)), pods: make([]source, 0, len(pods)), layers: c.images[1].path}
 	c.askLayers(ctx)
 	counting, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()

@@ -12,7 +12,7 @@ import (
 )
 
 // pod reads what one pod uses. status is nil if nothing is known of it.
-func (c *Collector) pod(ctx context.Context, before map[string]cpuReading, pod *v1.Pod, status *observed.Status, measured []podvolumes.Measured, disk *statsapi.FsStats) statsapi.PodStats {
+func (c *Collector) pod(ctx context.Context, before map[string]cpuReading, pod *v1.Pod, status *observed.Status, measured []podvolumes.Measurement, disk *statsapi.FsStats) statsapi.PodStats {
 	p := statsapi.PodStats{
 		PodRef:     statsapi.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)},
 		Containers: make([]statsapi.ContainerStats, 0, len(pod.Spec.Containers)),
@@ -95,7 +95,7 @@ func (c *Collector) podNetwork(group string, status *observed.Status) *statsapi.
 }
 
 // volumeStats is a volume in upstream's form.
-func volumeStats(namespace string, m podvolumes.Measured) statsapi.VolumeStats {
+func volumeStats(namespace string, m podvolumes.Measurement) statsapi.VolumeStats {
 	v := statsapi.VolumeStats{Name: m.Name, FsStats: statsapi.FsStats{
 		Time: metav1.NewTime(m.Time), AvailableBytes: m.AvailableBytes, CapacityBytes: m.CapacityBytes, UsedBytes: m.UsedBytes,
 		InodesFree: m.InodesFree, Inodes: m.Inodes, InodesUsed: m.InodesUsed,

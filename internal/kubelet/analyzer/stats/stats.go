@@ -82,7 +82,7 @@ type logs interface {
 
 // volumes knows what pods' volumes take. The call does not block.
 type volumes interface {
-	Volumes(pod *v1.Pod) []podvolumes.Measured
+	Volumes(pod *v1.Pod) []podvolumes.Measurement
 }
 
 // Config says what to collect from. Required but what says otherwise.
@@ -196,7 +196,7 @@ type Collection struct {
 	// Failed is whether something could not be had.
 	Failed bool
 	// Volumes are those of each pod of the Summary, in its order.
-	Volumes [][]podvolumes.Measured
+	Volumes [][]podvolumes.Measurement
 
 	// For cAdvisor's series: what each pod of the Summary was, in its order, and a path on
 	// the filesystem of writable layers.

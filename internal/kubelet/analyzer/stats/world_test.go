@@ -198,14 +198,14 @@ func (w *world) LogUsage(context.Context, *v1.Pod) (map[string]statsapi.FsStats,
 	return map[string]statsapi.FsStats{"app": {Time: at, UsedBytes: new(uint64(20)), InodesUsed: new(uint64(2))}, "init": {Time: at, UsedBytes: new(uint64(1)), InodesUsed: new(uint64(1))}}, w.err("logs")
 }
 
-func (w *world) Volumes(*v1.Pod) []podvolumes.Measured {
+func (w *world) Volumes(*v1.Pod) []podvolumes.Measurement {
 	at := time.Unix(1_650_000_000, 0)
 	usage := func(bytes uint64) podvolumes.Usage {
 		return podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: new(bytes), InodesUsed: new(uint64(4))}
 	}
 	well := usage(5000)
 	well.Abnormal = new("")
-	return []podvolumes.Measured{
+	return []podvolumes.Measurement{
 		{Name: "scratch", Usage: usage(100), Time: at, Ephemeral: true, Source: "emptyDir"},
 		{Name: "data", Usage: usage(5000), Time: at, Claim: "claim", Source: "persistentVolumeClaim", Stale: true},
 		{Name: "again", Usage: well, Time: at, Claim: "claim", Source: "persistentVolumeClaim"},

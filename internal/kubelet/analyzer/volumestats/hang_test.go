@@ -61,11 +61,11 @@ func TestRealHang(t *testing.T) {
 		Pods: func() []*v1.Pod { return []*v1.Pod{p} }, Paths: paths, Measurer: disk,
 		Period: 100 * time.Millisecond, Timeout: 50 * time.Millisecond, Parallel: 1, Log: slog.New(slog.DiscardHandler),
 	})
-	eventually := func(what string, ok func(bad, good *podvolumes.Measured) bool) {
+	eventually := func(what string, ok func(bad, good *podvolumes.Measurement) bool) {
 		t.Helper()
 		deadline := time.Now().Add(time.Minute)
 		for {
-			known := map[string]*podvolumes.Measured{}
+			known := map[string]*podvolumes.Measurement{}
 			for _, m := range a.Volumes(p) {
 				known[m.Name] = &m
 			}
@@ -78,7 +78,7 @@ func TestRealHang(t *testing.T) {
 			time.Sleep(5 * time.Millisecond)
 		}
 	}
-	isFresh := func(bad, good *podvolumes.Measured) bool {
+	isFresh := func(bad, good *podvolumes.Measurement) bool {
 		return bad != nil && !bad.Stale && *bad.CapacityBytes == hangingfs.Size && bad.Method == podvolumes.ByFilesystem && good != nil && !good.Stale
 	}
 	eventually("both have figures", isFresh)
@@ -89,7 +89,7 @@ func TestRealHang(t *testing.T) {
 		}
 		fs.Hang()
 		fs.AwaitAsked(t)
-		eventually("one is stale", func(bad, good *podvolumes.Measured) bool {
+		eventually("one is stale", func(bad, good *podvolumes.Measurement) bool {
 			stale := bad != nil && bad.Stale && *bad.CapacityBytes == hangingfs.Size && good != nil
 			if stale {
 				seen++
@@ -97,7 +97,7 @@ func TestRealHang(t *testing.T) {
 			return stale || bad == nil
 		})
 		tries, others := disk.count(paths["bad"]), disk.count(paths["good"])
-		eventually("the other is measured, and the old figures go", func(bad, good *podvolumes.Measured) bool {
+		eventually("the other is measured, and the old figures go", func(bad, good *podvolumes.Measurement) bool {
 			return bad == nil && good != nil && !good.Stale && disk.count(paths["good"]) > others+5
 		})
 		if n := disk.count(paths["bad"]); n != tries {

@@ -171,7 +171,7 @@ func (a *Analyzer) Trigger() { a.bell.Notify() }
 // Volumes returns what is known of a pod's volumes, in the order of its spec. A volume
 // of which nothing is known is left out. The size of an emptyDir is its sizeLimit, even
 // where the filesystem does not hold it to that: beyond it the pod is evicted.
-func (a *Analyzer) Volumes(pod *v1.Pod) []podvolumes.Measured {
+func (a *Analyzer) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -179,14 +179,14 @@ func (a *Analyzer) Volumes(pod *v1.Pod) []podvolumes.Measured {
 	if len(known) == 0 {
 		return nil
 	}
-	all := make([]podvolumes.Measured, 0, len(known))
+	all := make([]podvolumes.Measurement, 0, len(known))
 	for i := range pod.Spec.Volumes {
 		source := &pod.Spec.Volumes[i]
 		v := known[source.Name]
 		if v == nil || !v.isWithin(keptPeriods*a.cfg.Period, now) {
 			continue
 		}
-		all = append(all, podvolumes.Measured{
+		all = append(all, podvolumes.Measurement{
 			Name: source.Name, Usage: ofLimit(source, v.usage), Time: v.measured,
 			Stale: v.failed != nil || !v.isWithin(stalePeriods*a.cfg.Period, now),
 			Claim: claimOf(pod, source), Ephemeral: isEphemeral(source), Source: kindOf(source),

@@ -1,13 +1,12 @@
-// Package allocation says which resources a pod has on this node, where that is
-// not what its specification asks for: the API lets them be changed while the
-// pod runs, and the node gives what it has room for.
+// Package allocation supports in-place pod resize by separating the resources that a pod's spec
+// requests from those that the node has allocated to it.
 //
-// What is wanted is the API's specification; what is allocated is what the node
-// has admitted; both become one when the node grants a resize. The containers
-// get there a little later, which is the resize's progress.
+// The desired resources are in the API's spec. The allocated resources are those that the node has
+// admitted; the two agree once the node accepts a resize. The containers are updated afterwards,
+// which is the resize's progress.
 //
-// Everything here is a pure function; any goroutine may call it. Arguments are
-// never changed, and results share with them what is the same.
+// All functions are pure and safe for concurrent use. They never modify their arguments, and
+// results share unchanged data with them.
 package allocation
 
 import (
@@ -20,20 +19,20 @@ import (
 	resourcehelper "k8s.io/component-helpers/resource"
 )
 
-// A Pending is why a resize that is wanted is not allocated.
+// Pending explains why a requested resize has not been allocated.
 type Pending struct {
 	Reason     string // v1.PodReasonDeferred or v1.PodReasonInfeasible
 	Message    string
-	Generation int64 // of the pod that wants it
+	Generation int64 // of the pod that requested the resize
 }
 
-// A Progress is how far a resize has come that is allocated and not yet done.
+// Progress describes a resize that is allocated but not yet applied to the containers.
 type Progress struct {
-	Error      string // why it does not get on; empty: it does
-	Generation int64  // of the pod when it was allocated
+	Error      string // why the resize is stalled; empty if it is not
+	Generation int64  // of the pod when the resize was allocated
 }
 
-// Keep returns pod with the resources of started, an earlier version of it.
+// Keep returns pod with the resources of started, an earlier version of the same pod.
 func Keep(pod, started *v1.Pod) *v1.Pod {
 	if !Differs(pod, started) {
 		return pod
@@ -48,14 +47,14 @@ func Keep(pod, started *v1.Pod) *v1.Pod {
 func keep(containers, started []v1.Container) []v1.Container {
 	kept := slices.Clone(containers)
 	for i := range kept {
-		if was := named(started, kept[i].Name); was != nil {
-			kept[i].Resources = was.Resources
+		if previous := named(started, kept[i].Name); previous != nil {
+			kept[i].Resources = previous.Resources
 		}
 	}
 	return kept
 }
 
-// Differs reports whether two versions of a pod ask for different resources.
+// Differs reports whether two versions of a pod request different resources.
 func Differs(a, b *v1.Pod) bool {
 	return !equality.Semantic.DeepEqual(a.Spec.Resources, b.Spec.Resources) ||
 		differ(a.Spec.InitContainers, b.Spec.InitContainers) || differ(a.Spec.Containers, b.Spec.Containers)
@@ -76,20 +75,19 @@ func named(containers []v1.Container, name string) *v1.Container {
 	return &containers[i]
 }
 
-// FromStatus returns a pod with the resources that its status tells of, which
-// are those that an earlier agent gave it. A container of which the status
-// tells nothing gets what the specification says.
+// FromStatus returns pod with the resources reported in its status, which are those that a previous
+// kubelet allocated. A container without resources in the status keeps those of its spec.
 func FromStatus(pod *v1.Pod) *v1.Pod {
 	p := *pod
 	if pod.Status.Resources != nil {
 		p.Spec.Resources = pod.Status.Resources
 	}
-	p.Spec.InitContainers = told(pod.Spec.InitContainers, pod.Status.InitContainerStatuses)
-	p.Spec.Containers = told(pod.Spec.Containers, pod.Status.ContainerStatuses)
+	p.Spec.InitContainers = withReportedResources(pod.Spec.InitContainers, pod.Status.InitContainerStatuses)
+	p.Spec.Containers = withReportedResources(pod.Spec.Containers, pod.Status.ContainerStatuses)
 	return &p
 }
 
-func told(containers []v1.Container, statuses []v1.ContainerStatus) []v1.Container {
+func withReportedResources(containers []v1.Container, statuses []v1.ContainerStatus) []v1.Container {
 	all := slices.Clone(containers)
 	for i := range all {
 		for j := range statuses {
@@ -101,18 +99,17 @@ func told(containers []v1.Container, statuses []v1.ContainerStatus) []v1.Contain
 	return all
 }
 
-// Grows reports whether a pod asks for more CPU or memory than an earlier
-// version of it.
+// Grows reports whether pod requests more CPU or memory than started, an earlier version of the
+// same pod.
 func Grows(pod, started *v1.Pod) bool {
 	before := resourcehelper.PodRequests(started, resourcehelper.PodResourcesOptions{})
 	after := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
 	return after.Cpu().Cmp(*before.Cpu()) > 0 || after.Memory().Cmp(*before.Memory()) > 0
 }
 
-// Tell writes what an event says of a resize: what happened, then the pod's
-// resources and generation in JSON, with why if it is not empty. The form is
-// that of the upstream kubelet's events.
-func Tell(what string, pod *v1.Pod, why string) string {
+// EventMessage returns the message of a resize event in the upstream kubelet's format: the stage,
+// followed by JSON with the pod's resources, its generation and, if not empty, cause.
+func EventMessage(stage string, pod *v1.Pod, cause string) string {
 	type container struct {
 		Name      string                  `json:"name"`
 		Resources v1.ResourceRequirements `json:"resources,omitzero"`
@@ -129,9 +126,9 @@ func Tell(what string, pod *v1.Pod, why string) string {
 		Containers     []container `json:"containers,omitempty"`
 		Generation     int64       `json:"generation"`
 		Error          string      `json:"error,omitempty"`
-	}{list(pod.Spec.InitContainers), list(pod.Spec.Containers), pod.Generation, why})
+	}{list(pod.Spec.InitContainers), list(pod.Spec.Containers), pod.Generation, cause})
 	if err != nil {
-		return what
+		return stage
 	}
-	return fmt.Sprintf("Pod resize %s: %s", what, text)
+	return fmt.Sprintf("Pod resize %s: %s", stage, text)
 }

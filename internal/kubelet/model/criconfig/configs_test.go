@@ -17,10 +17,10 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-var update = flag.Bool("update", false, "write what was got as what is wanted")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
-// TestConfigs compares what the runtime is given for the pods in testdata with
-// what is beside them. A reviewer reads the difference.
+// TestConfigs compares the CRI configuration of the pods in testdata with the golden files beside
+// them.
 func TestConfigs(t *testing.T) {
 	pods, err := filepath.Glob("testdata/configs/*.pod.yaml")
 	if err != nil || len(pods) == 0 {
@@ -58,12 +58,12 @@ func TestConfigs(t *testing.T) {
 	}
 }
 
-// configs returns a pod's sandbox and containers, one after the other.
+// configs returns a pod's sandbox configuration followed by its containers'.
 func configs(t *testing.T, pod *v1.Pod) []byte {
 	t.Helper()
 	node := testNode()
 	node.CgroupV2 = pod.Name == "guaranteed"
-	node.SeccompFolder = "/var/lib/holdfast/seccomp"
+	node.SeccompDir = "/var/lib/holdfast/seccomp"
 	sandbox, _, err := node.Sandbox(pod, 1, "/kubepods/pod"+string(pod.UID), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -75,7 +75,7 @@ func configs(t *testing.T, pod *v1.Pod) []byte {
 		if err != nil {
 			t.Fatal(err)
 		}
-		own := env[:len(env)-8] // without those of the API server
+		own := env[:len(env)-8] // omit the API server's variables
 		var mounts []*runtimeapi.Mount
 		for i := range c.VolumeMounts {
 			mounts = append(mounts, VolumeMount(pod, &c.VolumeMounts[i], "/volumes/"+c.VolumeMounts[i].Name, false))
@@ -91,8 +91,7 @@ func configs(t *testing.T, pod *v1.Pod) []byte {
 	return out.Bytes()
 }
 
-// stable encodes a message the same way every time, which protojson alone does
-// not promise.
+// stable encodes a message deterministically, which protojson alone does not guarantee.
 func stable(t *testing.T, m proto.Message) []byte {
 	t.Helper()
 	raw, err := protojson.Marshal(m)
@@ -148,7 +147,7 @@ func TestTargetedProcesses(t *testing.T) {
 	}
 }
 
-// TestSingleProcessOOMKill holds which containers end as a whole.
+// TestSingleProcessOOMKill checks which containers are OOM-killed as a group.
 func TestSingleProcessOOMKill(t *testing.T) {
 	for _, test := range []struct {
 		name       string

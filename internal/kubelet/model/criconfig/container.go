@@ -10,24 +10,23 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 )
 
-// ContainerInput is what a container's configuration is made of besides the
-// node.
+// ContainerInput holds the inputs of a container's configuration, other than the Node.
 type ContainerInput struct {
-	Pod       *v1.Pod
-	Container *v1.Container
-	Attempt   int32     // how often it was restarted
-	ImageRef  string    // as the runtime resolved it
-	ImageUser ImageUser // of that image
-	Env       []Var
-	Mounts    []*runtimeapi.Mount
-	Devices   []*runtimeapi.Device
-	Given     Given    // on top of Env, Mounts and Devices
-	Users     *UserIDs // the pod's own; nil: the host's
-	TargetID  string   // container whose processes it sees; empty: by the pod's setting
+	Pod        *v1.Pod
+	Container  *v1.Container
+	Attempt    int32     // restart count
+	ImageRef   string    // as resolved by the runtime
+	ImageUser  ImageUser // the image's default user
+	Env        []Var
+	Mounts     []*runtimeapi.Mount
+	Devices    []*runtimeapi.Device
+	Allocation DeviceAllocation // added to Env, Mounts and Devices
+	Users      *UserIDs         // the pod's user namespace; nil for the host's
+	TargetID   string           // container whose PID namespace to join; empty to follow the pod's setting
 }
 
-// Container returns a container's configuration. An error is a fault of the
-// pod's: its security context asks for what cannot be.
+// Container returns a container's CRI configuration. It fails if the pod's security context cannot
+// be satisfied.
 func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error) {
 	pod, c := in.Pod, in.Container
 	sc, err := n.securityContext(pod, c, in.ImageUser)
@@ -35,9 +34,9 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 		return nil, err
 	}
 	sc.NamespaceOptions.UsernsOptions = userNamespace(in.Users)
-	in.Env = slices.Concat(in.Given.Env, in.Env)
-	in.Mounts = slices.Concat(in.Given.Mounts, in.Mounts)
-	in.Devices = slices.Concat(in.Given.Devices, in.Devices)
+	in.Env = slices.Concat(in.Allocation.Env, in.Env)
+	in.Mounts = slices.Concat(in.Allocation.Mounts, in.Mounts)
+	in.Devices = slices.Concat(in.Allocation.Devices, in.Devices)
 	mapMounts(in.Mounts, in.Users)
 	if in.TargetID != "" && sc.NamespaceOptions.Pid == runtimeapi.NamespaceMode_CONTAINER {
 		sc.NamespaceOptions.Pid = runtimeapi.NamespaceMode_TARGET
@@ -54,10 +53,10 @@ func (n *Node) Container(in ContainerInput) (*runtimeapi.ContainerConfig, error)
 		Args:        expandAll(c.Args, vars),
 		WorkingDir:  c.WorkingDir,
 		Labels:      containerLabels(pod, c),
-		Annotations: in.Given.annotations(containerAnnotations(pod, c, in.Attempt)),
+		Annotations: in.Allocation.annotations(containerAnnotations(pod, c, in.Attempt)),
 		Mounts:      in.Mounts,
 		Devices:     in.Devices,
-		CDIDevices:  in.Given.CDIDevices,
+		CDIDevices:  in.Allocation.CDIDevices,
 		LogPath:     LogPath(c.Name, in.Attempt),
 		Stdin:       c.Stdin,
 		StdinOnce:   c.StdinOnce,
@@ -91,8 +90,8 @@ func containerLabels(pod *v1.Pod, c *v1.Container) map[string]string {
 	}
 }
 
-// RestartsFor reports whether a container wants to be restarted when a resource
-// of it is changed.
+// RestartsFor reports whether a container's resize policy requires a restart when the named
+// resource changes.
 func RestartsFor(c *v1.Container, name v1.ResourceName) bool {
 	return slices.ContainsFunc(c.ResizePolicy, func(p v1.ContainerResizePolicy) bool {
 		return p.ResourceName == name && p.RestartPolicy == v1.RestartContainer

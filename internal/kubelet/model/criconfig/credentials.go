@@ -17,17 +17,17 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 )
 
-// A Credential is worth one try of a pull.
+// A Credential authenticates one attempt to pull an image.
 type Credential struct {
 	Auth *runtimeapi.AuthConfig
-	// Secret or Account is where it comes from, if it is not every pod's on this
-	// node: who has the same may use what was pulled with it.
+	// Secret or Account identifies the credential's origin, unless it is available to every pod on
+	// the node. A pod with the same origin may use the images pulled with it.
 	Secret  *kubeletconfig.ImagePullSecret
 	Account *kubeletconfig.ImagePullServiceAccount
 }
 
-// hub is the registry of a name without one; the keys beside it are what
-// people and tools write for it.
+// hub is the registry of image names that do not specify one. hubKeys are its aliases in registry
+// configurations.
 const hub = "docker.io"
 
 var hubKeys = []string{"docker.io", "index.docker.io", "registry-1.docker.io"}
@@ -42,10 +42,9 @@ type registryAuth struct {
 	RegistryToken string `json:"registrytoken"`
 }
 
-// Credentials returns what the secrets hold for an image, the most specific
-// registry path first; each is worth one try. A secret that is not of a
-// registry's type is skipped; one that does not parse is an error that does not
-// hide the others' result.
+// Credentials returns the credentials in secrets that match an image, most specific registry path
+// first. Secrets of other types are skipped. A malformed secret yields an error along with the
+// credentials from the remaining ones.
 func Credentials(secrets []*v1.Secret, image string) ([]Credential, error) {
 	named, err := reference.ParseNormalizedNamed(image)
 	if err != nil {
@@ -57,11 +56,11 @@ func Credentials(secrets []*v1.Secret, image string) ([]Credential, error) {
 		Credential
 	}
 	var all []found
-	var bad error
+	var lastErr error
 	for _, s := range secrets {
 		auths, err := registryAuths(s)
 		if err != nil {
-			bad = fmt.Errorf("secret %s/%s: %w", s.Namespace, s.Name, err)
+			lastErr = fmt.Errorf("secret %s/%s: %w", s.Namespace, s.Name, err)
 			continue
 		}
 		for key, a := range auths {
@@ -70,7 +69,7 @@ func Credentials(secrets []*v1.Secret, image string) ([]Credential, error) {
 			}
 			auth, err := a.config()
 			if err != nil {
-				bad = fmt.Errorf("secret %s/%s: registry %q: %w", s.Namespace, s.Name, key, err)
+				lastErr = fmt.Errorf("secret %s/%s: registry %q: %w", s.Namespace, s.Name, key, err)
 				continue
 			}
 			all = append(all, found{strip(key), Credential{Auth: auth, Secret: &kubeletconfig.ImagePullSecret{
@@ -85,11 +84,11 @@ func Credentials(secrets []*v1.Secret, image string) ([]Credential, error) {
 	for _, f := range all {
 		out = append(out, f.Credential)
 	}
-	return out, bad
+	return out, lastErr
 }
 
-// Repository returns the name of an image with its registry and without tag and
-// digest, such as docker.io/library/busybox.
+// Repository returns an image's name with its registry and without its tag or digest, such as
+// docker.io/library/busybox.
 func Repository(image string) (string, error) {
 	named, err := reference.ParseNormalizedNamed(image)
 	if err != nil {
@@ -123,7 +122,7 @@ func (a registryAuth) config() (*runtimeapi.AuthConfig, error) {
 	}
 	raw, err := base64.StdEncoding.DecodeString(a.Auth)
 	if err != nil {
-		raw, err = base64.RawStdEncoding.DecodeString(a.Auth) // some tools leave out the padding
+		raw, err = base64.RawStdEncoding.DecodeString(a.Auth) // some tools omit the padding
 	}
 	if err != nil {
 		return nil, fmt.Errorf("auth is not base64")
@@ -136,8 +135,8 @@ func (a registryAuth) config() (*runtimeapi.AuthConfig, error) {
 	return out, nil
 }
 
-// hash tells two credentials apart without keeping them. It is upstream's, so
-// that records of pulls say the same.
+// hash identifies a credential without storing it. It matches upstream's hash, so that image pull
+// records are compatible.
 func (a registryAuth) hash(auth *runtimeapi.AuthConfig) string {
 	data, err := json.Marshal(struct {
 		Username      string `json:"username,omitempty"`
@@ -147,14 +146,14 @@ func (a registryAuth) hash(auth *runtimeapi.AuthConfig) string {
 		RegistryToken string `json:"registrytoken,omitempty"`
 	}{auth.GetUsername(), auth.GetPassword(), a.Email, auth.GetIdentityToken(), auth.GetRegistryToken()})
 	if err != nil {
-		return "" // of strings: it cannot be; an empty hash equals none
+		return "" // unreachable with string fields; an empty hash matches nothing
 	}
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:])
 }
 
-// strip cuts what keys carry over from URLs: the scheme, and the API version of
-// old registries.
+// strip removes the URL parts from a registry key: the scheme, and the API version used by old
+// registries.
 func strip(key string) string {
 	key = strings.TrimPrefix(strings.TrimPrefix(key, "https://"), "http://")
 	key = strings.TrimSuffix(key, "/")
@@ -164,8 +163,8 @@ func strip(key string) string {
 	return key
 }
 
-// matches reports whether a key is for an image: its host, part by part with
-// globs, and its path as a prefix of whole segments.
+// matches reports whether a registry key applies to an image. The host is matched label by label
+// with globs, and the path as a prefix of whole segments.
 func matches(key, host, repo string) bool {
 	keyHost, keyPath, _ := strings.Cut(strip(key), "/")
 	if slices.Contains(hubKeys, keyHost) {

@@ -12,23 +12,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// What resolvers accept, as API validation has it.
+// Resolver limits, as enforced by API validation.
 const (
 	maxServers     = 3
 	maxSearches    = 32
 	maxSearchChars = 2048
 )
 
-// DNS is what a resolv.conf says.
+// DNS holds the settings of a resolv.conf.
 type DNS struct {
 	Servers  []string
 	Searches []string
 	Options  []string
 }
 
-// ParseResolvConf reads the text of a resolv.conf. Lines that it does not know
-// are skipped, as resolvers do; the last search line counts, and the last of
-// each option.
+// ParseResolvConf parses a resolv.conf. Like a resolver, it skips unknown lines and uses the last
+// search line and the last value of each option.
 func ParseResolvConf(text []byte) DNS {
 	var d DNS
 	for line := range strings.Lines(string(text)) {
@@ -42,7 +41,7 @@ func ParseResolvConf(text []byte) DNS {
 		case "search":
 			d.Searches = nil
 			for _, s := range fields[1:] {
-				// A trailing dot is the same domain; a lone dot is none.
+				// A trailing dot is insignificant, and a lone dot is not a domain.
 				if s = strings.TrimSuffix(s, "."); s != "" {
 					d.Searches = append(d.Searches, s)
 				}
@@ -54,7 +53,7 @@ func ParseResolvConf(text []byte) DNS {
 	return d
 }
 
-// mergeOptions appends options, each replacing an earlier one of its name.
+// mergeOptions appends options, replacing earlier ones of the same name.
 func mergeOptions(have, more []string) []string {
 	out := slices.Clone(have)
 	for _, o := range more {
@@ -69,7 +68,7 @@ func mergeOptions(have, more []string) []string {
 	return out
 }
 
-// PodDNS returns a pod's resolver settings by its DNS policy and configuration.
+// PodDNS returns a pod's resolver settings according to its DNS policy and configuration.
 func (n *Node) PodDNS(pod *v1.Pod) (*runtimeapi.DNSConfig, []Warning) {
 	var warnings []Warning
 	base := n.HostDNS
@@ -78,9 +77,8 @@ func (n *Node) PodDNS(pod *v1.Pod) (*runtimeapi.DNSConfig, []Warning) {
 		base = DNS{}
 	case v1.DNSClusterFirst:
 		if len(n.ClusterDNS) == 0 {
-			// Upstream warns at every pod's start here. A node without cluster
-			// DNS is the normal case for a single machine, so it is told only
-			// to a pod that asked for the policy by a name that is no default.
+			// Upstream warns at every pod start here. A standalone node often has no cluster DNS,
+			// so warn only if the pod chose the policy explicitly, by its non-default name.
 			if pod.Spec.DNSPolicy == v1.DNSClusterFirstWithHostNet {
 				warnings = append(warnings, Warning{reason.MissingClusterDNS, fmt.Sprintf("pod: %q. kubelet does not have ClusterDNS IP configured and cannot create Pod using %q policy. Falling back to %q policy.", pod.Namespace+"/"+pod.Name, policy, v1.DNSDefault)})
 			}
@@ -100,8 +98,8 @@ func (n *Node) PodDNS(pod *v1.Pod) (*runtimeapi.DNSConfig, []Warning) {
 	return &runtimeapi.DNSConfig{Servers: base.Servers, Searches: base.Searches, Options: base.Options}, append(warnings, limited...)
 }
 
-// dnsPolicy returns the policy that applies: ClusterFirst means Default on the
-// node's network, and ClusterFirstWithHostNet means ClusterFirst.
+// dnsPolicy returns the effective policy: ClusterFirst means Default on the host network, and
+// ClusterFirstWithHostNet means ClusterFirst.
 func dnsPolicy(pod *v1.Pod) v1.DNSPolicy {
 	switch pod.Spec.DNSPolicy {
 	case v1.DNSNone, v1.DNSDefault:
@@ -136,7 +134,7 @@ func podOptions(options []v1.PodDNSConfigOption) []string {
 	return out
 }
 
-// unique joins the lists without the duplicates.
+// unique concatenates the lists and removes duplicates.
 func unique(lists ...[]string) []string {
 	var out []string
 	for _, s := range slices.Concat(lists...) {
@@ -147,7 +145,8 @@ func unique(lists ...[]string) []string {
 	return out
 }
 
-// limitDNS cuts what resolvers would refuse and says what it cut.
+// limitDNS truncates the settings to the resolver limits and returns a warning for each list that
+// it truncated.
 func limitDNS(d DNS) (DNS, []Warning) {
 	var warnings []Warning
 	if len(d.Servers) > maxServers {
@@ -155,7 +154,7 @@ func limitDNS(d DNS) (DNS, []Warning) {
 		warnings = append(warnings, Warning{reason.DNSConfigForming, "Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: " + strings.Join(d.Servers, " ")})
 	}
 	kept := make([]string, 0, len(d.Searches))
-	chars := -1 // no space before the first
+	chars := -1 // no space precedes the first domain
 	for _, s := range d.Searches {
 		// glibc aborts on a domain that is too long.
 		if len(s) > validation.DNS1123SubdomainMaxLength {

@@ -12,29 +12,28 @@ import (
 	"k8s.io/kubernetes/pkg/fieldpath"
 )
 
-// A Var is one variable of an environment.
+// A Var is an environment variable.
 type Var struct {
 	Name  string
 	Value string
 }
 
-// EnvSources is where the values of an environment come from.
+// EnvSources provides the values that an environment refers to.
 type EnvSources struct {
 	PodIPs   []string // primary first; empty before the sandbox runs
 	Services []*v1.Service
-	// ConfigMap and Secret return an object of the pod's namespace. An error
-	// that apierrors.IsNotFound knows is forgiven to an optional reference.
+	// ConfigMap and Secret return an object in the pod's namespace. An optional reference ignores
+	// errors that satisfy apierrors.IsNotFound.
 	ConfigMap func(name string) (*v1.ConfigMap, error)
 	Secret    func(name string) (*v1.Secret, error)
-	// File reads a file of a volume, at most MaxEnvFile bytes. An error that wraps
-	// fs.ErrNotExist is forgiven to an optional reference.
+	// File reads at most MaxEnvFile bytes of a file in a volume. An optional reference ignores
+	// errors that wrap fs.ErrNotExist.
 	File func(volume, path string) ([]byte, error)
 }
 
-// Env returns a container's environment: envFrom in order, then env in order,
-// then the services'. Later ones of a name replace earlier ones, except that a
-// service never does. It is the same for the same input, unlike upstream's,
-// whose order is random.
+// Env returns a container's environment: envFrom in order, then env in order, then the service
+// variables. A later variable replaces an earlier one of the same name, except that a service
+// variable never does. Unlike upstream's, the order is deterministic.
 func (n *Node) Env(pod *v1.Pod, c *v1.Container, src EnvSources) ([]Var, error) {
 	e := env{value: map[string]string{}}
 	for i := range c.EnvFrom {
@@ -98,7 +97,7 @@ func (e *env) addFrom(from *v1.EnvFromSource, src EnvSources) error {
 	case from.ConfigMapRef != nil:
 		cm, err := src.ConfigMap(from.ConfigMapRef.Name)
 		if err != nil {
-			return forgive(err, from.ConfigMapRef.Optional)
+			return ignoreIfOptional(err, from.ConfigMapRef.Optional)
 		}
 		for _, k := range slices.Sorted(maps.Keys(cm.Data)) {
 			e.set(from.Prefix+k, cm.Data[k])
@@ -106,7 +105,7 @@ func (e *env) addFrom(from *v1.EnvFromSource, src EnvSources) error {
 	case from.SecretRef != nil:
 		secret, err := src.Secret(from.SecretRef.Name)
 		if err != nil {
-			return forgive(err, from.SecretRef.Optional)
+			return ignoreIfOptional(err, from.SecretRef.Optional)
 		}
 		for _, k := range slices.Sorted(maps.Keys(secret.Data)) {
 			e.set(from.Prefix+k, string(secret.Data[k]))
@@ -115,15 +114,15 @@ func (e *env) addFrom(from *v1.EnvFromSource, src EnvSources) error {
 	return nil
 }
 
-// forgive returns nil for a missing object that was optional.
-func forgive(err error, optional *bool) error {
+// ignoreIfOptional returns nil if err reports that an optional object is missing.
+func ignoreIfOptional(err error, optional *bool) error {
 	if optional != nil && *optional && apierrors.IsNotFound(err) {
 		return nil
 	}
 	return err
 }
 
-// valueFrom returns a variable's value; ok is false if an optional one has none.
+// valueFrom returns a variable's value; ok is false if an optional source has none.
 func (n *Node) valueFrom(pod *v1.Pod, c *v1.Container, from *v1.EnvVarSource, src EnvSources) (value string, ok bool, err error) {
 	switch {
 	case from.FieldRef != nil:
@@ -136,7 +135,7 @@ func (n *Node) valueFrom(pod *v1.Pod, c *v1.Container, from *v1.EnvVarSource, sr
 		ref := from.ConfigMapKeyRef
 		cm, err := src.ConfigMap(ref.Name)
 		if err != nil {
-			return "", false, forgive(err, ref.Optional)
+			return "", false, ignoreIfOptional(err, ref.Optional)
 		}
 		value, ok = cm.Data[ref.Key]
 		if !ok && (ref.Optional == nil || !*ref.Optional) {
@@ -149,7 +148,7 @@ func (n *Node) valueFrom(pod *v1.Pod, c *v1.Container, from *v1.EnvVarSource, sr
 		ref := from.SecretKeyRef
 		secret, err := src.Secret(ref.Name)
 		if err != nil {
-			return "", false, forgive(err, ref.Optional)
+			return "", false, ignoreIfOptional(err, ref.Optional)
 		}
 		bytes, ok := secret.Data[ref.Key]
 		if !ok && (ref.Optional == nil || !*ref.Optional) {
@@ -157,7 +156,7 @@ func (n *Node) valueFrom(pod *v1.Pod, c *v1.Container, from *v1.EnvVarSource, sr
 		}
 		return string(bytes), ok, nil
 	default:
-		return "", false, fmt.Errorf("a variable's source is of a kind that is not supported")
+		return "", false, fmt.Errorf("unsupported valueFrom source")
 	}
 }
 

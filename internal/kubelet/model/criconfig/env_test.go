@@ -103,7 +103,7 @@ func testSources() EnvSources {
 			case "login":
 				return &v1.Secret{Data: map[string][]byte{"PASSWORD": []byte("hunter2")}}, nil
 			case "broken":
-				return nil, errors.New("the server is away")
+				return nil, errors.New("the server is unreachable")
 			}
 			return nil, missing("secrets", name)
 		},
@@ -130,7 +130,7 @@ func TestEnv(t *testing.T) {
 		envFrom  []v1.EnvFromSource
 		services []*v1.Service
 		links    *bool
-		want     []Var // without those of the API server
+		want     []Var // without the API server's variables
 		err      string
 	}{
 		"values that refer to earlier ones": {
@@ -184,7 +184,7 @@ func TestEnv(t *testing.T) {
 		"optional from":      {envFrom: []v1.EnvFromSource{{SecretRef: &v1.SecretEnvSource{LocalObjectReference: v1.LocalObjectReference{Name: "none"}, Optional: new(true)}}}},
 		"optional but away": {
 			envFrom: []v1.EnvFromSource{{SecretRef: &v1.SecretEnvSource{LocalObjectReference: v1.LocalObjectReference{Name: "broken"}, Optional: new(true)}}},
-			err:     "the server is away",
+			err:     "the server is unreachable",
 		},
 		"services": {
 			env: []v1.EnvVar{value("DB_SERVICE_PORT", "mine"), value("X", "$(DB_SERVICE_HOST)")},

@@ -9,11 +9,11 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// MaxEnvFile is how long a file of variables may be, in bytes.
+// MaxEnvFile is the maximum size of an env file, in bytes.
 const MaxEnvFile = 1 << 20
 
-// fileKey returns a variable's value in a file of a volume; ok is false if an
-// optional one has none, or if there is no such file.
+// fileKey returns a variable's value from an env file in a volume; ok is false if the reference is
+// optional and the key or the file is missing.
 func fileKey(ref *v1.FileKeySelector, read func(volume, path string) ([]byte, error)) (value string, ok bool, err error) {
 	optional := isTrue(ref.Optional)
 	content, err := read(ref.VolumeName, ref.Path)
@@ -33,27 +33,26 @@ func fileKey(ref *v1.FileKeySelector, read func(volume, path string) ([]byte, er
 	return value, value != "", nil
 }
 
-// envFileValue returns the value of the first variable called key, or nothing.
+// envFileValue returns the value of the first variable named key, or "".
 //
-// The format is upstream's, a part of the shell's: NAME='value', where a value
-// is taken as it stands and may have several lines, and a comment may follow it.
-// A blank after the equals sign makes the value empty, which is none. Lines
-// behind the variable are not looked at.
+// The format is upstream's, a subset of shell syntax: NAME='value'. The value is literal, may span
+// lines, and may be followed by a comment. Whitespace after the equals sign makes the value empty,
+// which counts as unset. Lines after the variable are not parsed.
 func envFileValue(content, key string) (string, error) {
 	lines := strings.Split(content, "\n")
 	for i := 0; i < len(lines); i++ {
-		line := strings.TrimLeft(endless(lines[i]), " \t")
+		line := strings.TrimLeft(trimCR(lines[i]), " \t")
 		if line == "" || line[0] == '#' {
 			continue
 		}
 		name, rest, ok := strings.Cut(line, "=")
 		switch {
 		case !ok:
-			return "", fmt.Errorf("line %d: there is no '='", i+1)
+			return "", fmt.Errorf("line %d: missing '='", i+1)
 		case name == "" || strings.TrimRight(name, " \t") == "":
-			return "", fmt.Errorf("line %d: there is no name before the '='", i+1)
+			return "", fmt.Errorf("line %d: missing name before the '='", i+1)
 		case strings.TrimRight(name, " \t") != name:
-			return "", fmt.Errorf("line %d: there is a blank before the '='", i+1)
+			return "", fmt.Errorf("line %d: whitespace before the '='", i+1)
 		case strings.TrimLeft(rest, " \t") != rest:
 			if name == key {
 				return "", nil
@@ -74,8 +73,8 @@ func envFileValue(content, key string) (string, error) {
 	return "", nil
 }
 
-// quoted returns a value whose opening quote stands before first, in line i,
-// and the line of its closing one.
+// quoted parses a quoted value that starts with first, the rest of line i after the opening quote.
+// It returns the value and the line of the closing quote.
 func quoted(lines []string, i int, first string) (value string, last int, err error) {
 	var out strings.Builder
 	rest := first
@@ -84,7 +83,7 @@ func quoted(lines []string, i int, first string) (value string, last int, err er
 		out.WriteString(text)
 		if ok {
 			if after = strings.TrimLeft(after, " \t"); after != "" && after[0] != '#' {
-				return "", 0, fmt.Errorf("line %d: something stands behind the closing quote", at+1)
+				return "", 0, fmt.Errorf("line %d: unexpected text after the closing quote", at+1)
 			}
 			return out.String(), at, nil
 		}
@@ -92,9 +91,9 @@ func quoted(lines []string, i int, first string) (value string, last int, err er
 			return "", 0, fmt.Errorf("line %d: the quote is not closed", i+1)
 		}
 		out.WriteByte('\n')
-		rest = endless(lines[at+1])
+		rest = trimCR(lines[at+1])
 	}
 }
 
-// endless returns a line without the carriage return at its end, if it has one.
-func endless(line string) string { return strings.TrimSuffix(line, "\r") }
+// trimCR removes a trailing carriage return from line.
+func trimCR(line string) string { return strings.TrimSuffix(line, "\r") }

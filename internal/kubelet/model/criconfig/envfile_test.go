@@ -24,13 +24,13 @@ func TestEnvFileValue(t *testing.T) {
 		"a blank before the value":     {"A= '1'", "", ""},
 		"such a blank of another":      {"B= x\nA='1'", "1", ""},
 		"what follows does not matter": {"A='1'\nrubbish", "1", ""},
-		"no equals sign":               {"# note\nrubbish\nA='1'", "", "line 2: there is no '='"},
-		"no name":                      {" ='1'", "", "line 1: there is no name"},
-		"a blank before the equals":    {"A ='1'", "", "line 1: there is a blank"},
+		"no equals sign":               {"# note\nrubbish\nA='1'", "", "line 2: missing '='"},
+		"no name":                      {" ='1'", "", "line 1: missing name"},
+		"a blank before the equals":    {"A ='1'", "", "line 1: whitespace"},
 		"no quotes":                    {"A=1", "", "line 1: the value is not in single quotes"},
 		"double quotes":                {`A="1"`, "", "line 1: the value is not in single quotes"},
 		"not closed":                   {"B='2'\nA='1\n\n", "", "line 2: the quote is not closed"},
-		"more behind the quote":        {"A='1\n2' 3", "", "line 2: something stands behind"},
+		"more behind the quote":        {"A='1\n2' 3", "", "line 2: unexpected text after"},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -52,7 +52,7 @@ func FuzzEnvFileValue(f *testing.F) {
 			t.Errorf("%q has the value %q, %v", s, value, err)
 		}
 		if err == nil && !strings.ContainsAny(s, "\r") {
-			// What stands before counts: the same variable before all of it wins.
+			// The first definition wins, whatever follows it.
 			if first, err := envFileValue("A='x\ny'\n"+s, "A"); first != "x\ny" || err != nil {
 				t.Errorf("before %q: got %q, %v", s, first, err)
 			}

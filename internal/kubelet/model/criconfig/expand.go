@@ -2,10 +2,9 @@ package criconfig
 
 import "strings"
 
-// Expand replaces each $(NAME) in s by what lookup returns for NAME. A name
-// that lookup does not know stays as it is, $$ becomes $, and a $ before
-// anything else is an ordinary character, as the API describes for command,
-// args and env.
+// Expand replaces each $(NAME) in s with the value that lookup returns for NAME, as the API
+// specifies for command, args and env: a reference to an unknown name is left unchanged, $$ becomes
+// $, and any other $ is literal.
 func Expand(s string, lookup func(name string) (string, bool)) string {
 	if !strings.Contains(s, "$") {
 		return s

@@ -101,7 +101,7 @@ func FuzzParseResolvConf(f *testing.F) {
 	f.Add([]byte("search .\n\x00"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		d := ParseResolvConf(text)
-		// What was read, written again and read again is the same.
+		// Parsing, formatting and parsing again yields the same settings.
 		var b strings.Builder
 		for _, s := range d.Servers {
 			fmt.Fprintf(&b, "nameserver %s\n", s)
@@ -113,7 +113,7 @@ func FuzzParseResolvConf(f *testing.F) {
 		}
 		for _, s := range slices.Concat(d.Servers, d.Searches, d.Options) {
 			if s == "" || strings.ContainsAny(s, " \t\n") {
-				t.Errorf("%q: %q is no word", text, s)
+				t.Errorf("%q: %q is not a single field", text, s)
 			}
 		}
 	})
@@ -202,8 +202,7 @@ func TestPodDNS(t *testing.T) {
 	}
 }
 
-// TestHash holds that hashes stay what they were, and what the upstream
-// kubelet computes: a container is restarted when they change.
+// TestHash pins the hashes to the upstream kubelet's: a changed hash restarts the container.
 func TestHash(t *testing.T) {
 	if got, want := Hash(&v1.Container{Name: "test_container", Image: "foo/image:v1", Command: []string{"x"}}), "8e45cbd0"; got != want {
 		t.Errorf("got %s, want %s", got, want)
@@ -225,7 +224,7 @@ func TestPullPolicyOfTheNodesOwnImages(t *testing.T) {
 
 func TestImage(t *testing.T) {
 	tests := map[string]struct {
-		want   string // empty: refused
+		want   string // empty if rejected
 		policy v1.PullPolicy
 	}{
 		"holdfast.local/demo:latest":          {"holdfast.local/demo:latest", v1.PullIfNotPresent},
@@ -340,7 +339,7 @@ func FuzzCredentials(f *testing.F) {
 		s := &v1.Secret{Type: v1.SecretTypeDockerConfigJson, Data: map[string][]byte{v1.DockerConfigJsonKey: []byte(config)}}
 		got, err := Credentials([]*v1.Secret{s}, image)
 		if _, bad := Image(image); bad != nil && (err == nil || len(got) > 0) {
-			t.Errorf("credentials for %q, which is no image", image)
+			t.Errorf("credentials for %q, which is not a valid image name", image)
 		}
 	})
 }
@@ -361,7 +360,7 @@ func TestSysctlName(t *testing.T) {
 
 func TestPaths(t *testing.T) {
 	uid := types.UID("u")
-	got := []string{PodFolder("/k", uid), ContainerFolder("/k", uid, "c"), HostsPath("/k", uid), LogFolder("/l", "ns", "n", uid), LogPath("c", 3)}
+	got := []string{PodDir("/k", uid), ContainerDir("/k", uid, "c"), HostsPath("/k", uid), LogDir("/l", "ns", "n", uid), LogPath("c", 3)}
 	want := []string{"/k/pods/u", "/k/pods/u/containers/c", "/k/pods/u/etc-hosts", "/l/ns_n_u", "c/3.log"}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("got -, want +:\n%s", diff)

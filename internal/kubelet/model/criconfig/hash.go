@@ -10,9 +10,9 @@ import (
 	"k8s.io/utils/dump"
 )
 
-// Hash returns the hash of the parts of a container whose change restarts it:
-// its name and image. It is the upstream kubelet's value, so that a container
-// that one of the two started is left alone by the other.
+// Hash returns the hash of the fields whose change restarts a container: its name and image. It
+// equals the upstream kubelet's hash, so neither kubelet restarts a container that the other
+// started.
 func Hash(c *v1.Container) string {
 	picked, err := json.Marshal(map[string]string{"name": c.Name, "image": c.Image})
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 // maxHostname is the kernel's limit on a host name, in bytes.
 const maxHostname = 64
 
-// Hostname returns a pod's short host name and its domain; the domain is empty
-// for a pod without subdomain.
+// Hostname returns a pod's short host name and its domain, which is empty if the pod has no
+// subdomain.
 func (n *Node) Hostname(pod *v1.Pod) (name, domain string, err error) {
 	if o := pod.Spec.HostnameOverride; o != nil {
 		if errs := validation.IsDNS1123Subdomain(*o); len(errs) > 0 {
@@ -35,7 +35,7 @@ func (n *Node) Hostname(pod *v1.Pod) (name, domain string, err error) {
 	return name, domain, nil
 }
 
-// kernelHostname returns what the sandbox's kernel is told.
+// kernelHostname returns the host name to set in the sandbox's UTS namespace.
 func kernelHostname(pod *v1.Pod, name, domain string) (string, error) {
 	if pod.Spec.SetHostnameAsFQDN == nil || !*pod.Spec.SetHostnameAsFQDN || domain == "" {
 		return name, nil
@@ -43,12 +43,12 @@ func kernelHostname(pod *v1.Pod, name, domain string) (string, error) {
 	fqdn := name + "." + domain
 	if len(fqdn) > maxHostname {
 		return "", fmt.Errorf("failed to construct FQDN from pod hostname and cluster domain, FQDN %s is too long (%d characters is the max, %d characters requested)",
-			fqdn, maxHostname, len(fqdn)) // upstream's words, for who looks for them
+			fqdn, maxHostname, len(fqdn)) // upstream's message
 	}
 	return fqdn, nil
 }
 
-// truncateLabel cuts a pod's name, which may be 253 long, to a DNS label.
+// truncateLabel shortens a pod name, which may have 253 characters, to a DNS label.
 func truncateLabel(name string) string {
 	if len(name) > validation.DNS1123LabelMaxLength {
 		name = strings.TrimRight(name[:validation.DNS1123LabelMaxLength], "-.")

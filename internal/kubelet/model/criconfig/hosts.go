@@ -9,8 +9,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// The first lines of hosts files: programs and the conformance tests look for
-// them, so they are the upstream kubelet's.
+// Header lines of hosts files. They match the upstream kubelet's because applications and
+// conformance tests search for them.
 const (
 	hostsHeader     = "# Kubernetes-managed hosts file.\n"
 	hostsHeaderNode = "# Kubernetes-managed hosts file (host network).\n"
@@ -26,8 +26,7 @@ var hostsLocal = []string{
 	"fe00::2\tip6-allrouters",
 }
 
-// Hosts returns the hosts file of a pod with a network of its own. domain may
-// be empty.
+// Hosts returns the hosts file of a pod that has its own network namespace. domain may be empty.
 func Hosts(ips []string, hostname, domain string, aliases []v1.HostAlias) []byte {
 	var b bytes.Buffer
 	b.WriteString(hostsHeader)
@@ -45,8 +44,8 @@ func Hosts(ips []string, hostname, domain string, aliases []v1.HostAlias) []byte
 	return b.Bytes()
 }
 
-// NodeHosts returns the hosts file of a pod on the node's network: the node's
-// own with the pod's aliases.
+// NodeHosts returns the hosts file of a host-network pod: the node's file followed by the pod's
+// aliases.
 func NodeHosts(node []byte, aliases []v1.HostAlias) []byte {
 	var b bytes.Buffer
 	b.WriteString(hostsHeaderNode)
@@ -65,10 +64,9 @@ func writeAliases(b *bytes.Buffer, aliases []v1.HostAlias) {
 	}
 }
 
-// WantsHosts reports whether a container gets the managed hosts file: the pod
-// has an address or is on the node's network, and the container mounts nothing
-// of its own there.
-func WantsHosts(pod *v1.Pod, c *v1.Container, ips []string) bool {
+// NeedsHostsFile reports whether a container gets the managed hosts file: the pod has an IP or uses
+// the host network, and the container mounts no volume at /etc/hosts.
+func NeedsHostsFile(pod *v1.Pod, c *v1.Container, ips []string) bool {
 	if len(ips) == 0 && !pod.Spec.HostNetwork {
 		return false
 	}

@@ -8,9 +8,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// Image returns the reference that the runtime is asked for: the pod's, with
-// the tag latest where it has neither tag nor digest. A short name stays short:
-// which registry it means is the runtime's to say.
+// Image returns the reference to pass to the runtime: ref, with the tag latest added if it has
+// neither tag nor digest. A short name is left for the runtime to resolve.
 func Image(ref string) (string, error) {
 	named, err := reference.ParseNormalizedNamed(ref)
 	if err != nil {
@@ -22,8 +21,7 @@ func Image(ref string) (string, error) {
 	return ref, nil
 }
 
-// Images returns the images that a pod names: of its containers and of its
-// volumes, some twice perhaps.
+// Images returns the images of a pod's containers and volumes, possibly with duplicates.
 func Images(pod *v1.Pod) []string {
 	var refs []string
 	for _, list := range [][]v1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
@@ -42,19 +40,19 @@ func Images(pod *v1.Pod) []string {
 	return refs
 }
 
-// localRegistry is the host in the names of images that a node brings along.
-// No registry has that name, so there is nobody to ask for a newer one: Always,
-// which the API defaults the tag latest to, means IfNotPresent for them.
+// localRegistry is the registry host in the names of the images bundled with a node. No such
+// registry exists, so the policy Always, the API's default for the tag latest, means IfNotPresent
+// for these images.
 const localRegistry = "holdfast.local"
 
-// IsLocal reports whether an image is one that nodes bring along.
+// IsLocal reports whether an image is bundled with the node.
 func IsLocal(image string) bool {
 	named, err := reference.ParseNormalizedNamed(image)
 	return err == nil && reference.Domain(named) == localRegistry
 }
 
-// PullPolicy returns a container's pull policy: its own, or by default Always
-// for the tag latest and IfNotPresent for any other.
+// PullPolicy returns a container's effective pull policy. The default is Always for the tag latest
+// and IfNotPresent otherwise.
 func PullPolicy(c *v1.Container) v1.PullPolicy {
 	switch {
 	case c.ImagePullPolicy != "" && c.ImagePullPolicy != v1.PullAlways:

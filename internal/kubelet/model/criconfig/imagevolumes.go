@@ -7,12 +7,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 )
 
-// firstWithImageVolumes is the first containerd that mounts images.
+// firstWithImageVolumes is the first containerd version that supports image volumes.
 const firstWithImageVolumes = "2.1"
 
-// MountsImages returns an error if the runtime is known to have no volumes made of
-// images: it would take the mount for one of no folder, and complain of that.
-func (n *Node) MountsImages() error {
+// CheckImageVolumes returns an error if the runtime is known not to support image volumes. Such a
+// runtime would report a misleading error about an empty host path.
+func (n *Node) CheckImageVolumes() error {
 	text, ok := strings.CutPrefix(n.RuntimeVersion, "containerd://")
 	if !ok {
 		return nil
@@ -21,5 +21,5 @@ func (n *Node) MountsImages() error {
 	if err != nil || v.AtLeast(version.MustParseGeneric(firstWithImageVolumes)) {
 		return nil
 	}
-	return fmt.Errorf("this node's container runtime, containerd %s, cannot mount an image as a volume: it can from %s on", text, firstWithImageVolumes)
+	return fmt.Errorf("this node's container runtime, containerd %s, cannot mount an image as a volume: version %s or later is required", text, firstWithImageVolumes)
 }

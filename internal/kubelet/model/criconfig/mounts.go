@@ -10,9 +10,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// SubPath returns the folder inside the volume that a mount asks for, with
-// subPathExpr expanded; empty is the whole volume. A path that is absolute, or
-// leaves the volume, is an error.
+// SubPath returns a mount's path within its volume, with subPathExpr expanded; "" means the whole
+// volume. It fails if the path is absolute or escapes the volume.
 func SubPath(m *v1.VolumeMount, env []Var) (string, error) {
 	sub := m.SubPath
 	if m.SubPathExpr != "" {
@@ -41,31 +40,31 @@ func SubPath(m *v1.VolumeMount, env []Var) (string, error) {
 	return sub, nil
 }
 
-// RecursiveReadOnly reports whether what is mounted below a read-only mount
-// becomes read-only too. can says whether the runtime is able to. An error is a
-// fault of the pod's, in upstream's words.
-func RecursiveReadOnly(m *v1.VolumeMount, can bool) (bool, error) {
+// RecursiveReadOnly reports whether a read-only mount also applies to its submounts. supported is
+// whether the runtime implements that. An error means that the pod's request cannot be satisfied;
+// its message is upstream's.
+func RecursiveReadOnly(m *v1.VolumeMount, supported bool) (bool, error) {
 	if m.RecursiveReadOnly == nil || *m.RecursiveReadOnly == v1.RecursiveReadOnlyDisabled {
 		return false, nil
 	}
-	const asked = "volume %q requested recursive read-only mode, but it is not "
+	const prefix = "volume %q requested recursive read-only mode, but it is not "
 	switch {
 	case !m.ReadOnly:
-		return false, fmt.Errorf(asked+"read-only", m.Name)
+		return false, fmt.Errorf(prefix+"read-only", m.Name)
 	case m.MountPropagation != nil && *m.MountPropagation != v1.MountPropagationNone:
-		return false, fmt.Errorf(asked+"compatible with propagation %q", m.Name, *m.MountPropagation)
+		return false, fmt.Errorf(prefix+"compatible with propagation %q", m.Name, *m.MountPropagation)
 	case *m.RecursiveReadOnly == v1.RecursiveReadOnlyIfPossible:
-		return can, nil
+		return supported, nil
 	case *m.RecursiveReadOnly != v1.RecursiveReadOnlyEnabled:
 		return false, fmt.Errorf("unknown recursive read-only mode %q", *m.RecursiveReadOnly)
-	case !can:
-		return false, fmt.Errorf(asked+"supported by the runtime", m.Name)
+	case !supported:
+		return false, fmt.Errorf(prefix+"supported by the runtime", m.Name)
 	}
 	return true, nil
 }
 
-// VolumeMount returns the runtime's form of a volume mount whose content lies
-// at hostPath. recursive says whether what is mounted below is read-only too.
+// VolumeMount returns the CRI mount for a volume at hostPath. If recursive is set, submounts are
+// read-only too.
 func VolumeMount(pod *v1.Pod, m *v1.VolumeMount, hostPath string, recursive bool) *runtimeapi.Mount {
 	path := m.MountPath
 	if !filepath.IsAbs(path) {
@@ -82,29 +81,28 @@ func VolumeMount(pod *v1.Pod, m *v1.VolumeMount, hostPath string, recursive bool
 	if i := slices.IndexFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.Name == m.Name }); i >= 0 {
 		v := &pod.Spec.Volumes[i]
 		out.Readonly = out.Readonly || readOnly(v)
-		// What belongs to the pod alone may be given its SELinux label.
-		out.SelinuxRelabel = written(v) || v.EmptyDir != nil
+		// Only volumes private to the pod may get its SELinux label.
+		out.SelinuxRelabel = kubeletWritten(v) || v.EmptyDir != nil
 	}
 	return out
 }
 
-// VolumeDevice returns the runtime's form of a block volume whose device is at
-// hostPath, over links.
+// VolumeDevice returns the CRI device for a block volume. hostPath may be a symlink to the device.
 func VolumeDevice(d *v1.VolumeDevice, hostPath string, readOnly bool) *runtimeapi.Device {
-	out := &runtimeapi.Device{ContainerPath: d.DevicePath, HostPath: hostPath, Permissions: "mrw"} // upstream's
+	out := &runtimeapi.Device{ContainerPath: d.DevicePath, HostPath: hostPath, Permissions: "mrw"} // as upstream
 	if readOnly {
 		out.Permissions = "r"
 	}
 	return out
 }
 
-// readOnly reports whether a volume is read-only whatever its mounts say.
+// readOnly reports whether a volume is read-only regardless of its mounts.
 func readOnly(v *v1.Volume) bool {
-	return written(v) || v.Image != nil || v.NFS != nil && v.NFS.ReadOnly || v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
+	return kubeletWritten(v) || v.Image != nil || v.NFS != nil && v.NFS.ReadOnly || v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly
 }
 
-// written reports whether the kubelet writes what is in a volume.
-func written(v *v1.Volume) bool {
+// kubeletWritten reports whether the kubelet writes a volume's content.
+func kubeletWritten(v *v1.Volume) bool {
 	return v.ConfigMap != nil || v.Secret != nil || v.DownwardAPI != nil || v.Projected != nil
 }
 

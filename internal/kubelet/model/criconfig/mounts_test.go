@@ -38,6 +38,6 @@ func TestRecursiveReadOnly(t *testing.T) {
 		})
 	}
 	if m := VolumeMount(&v1.Pod{}, &v1.VolumeMount{ReadOnly: true}, "/x", true); !m.GetRecursiveReadOnly() {
-		t.Error("the runtime is not told")
+		t.Error("the CRI mount is not recursively read-only")
 	}
 }

@@ -9,34 +9,33 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// PodFolder returns a pod's folder under the kubelet's folder.
-func PodFolder(root string, uid types.UID) string {
+// PodDir returns a pod's directory under the kubelet's root directory.
+func PodDir(root string, uid types.UID) string {
 	return filepath.Join(root, "pods", string(uid))
 }
 
-// ContainerFolder returns where a container's termination message lies.
-func ContainerFolder(root string, uid types.UID, container string) string {
-	return filepath.Join(PodFolder(root, uid), "containers", container)
+// ContainerDir returns the directory of a container's termination message files.
+func ContainerDir(root string, uid types.UID, container string) string {
+	return filepath.Join(PodDir(root, uid), "containers", container)
 }
 
-// HostsPath returns where a pod's /etc/hosts lies on the node.
+// HostsPath returns the host path of a pod's /etc/hosts.
 func HostsPath(root string, uid types.UID) string {
-	return filepath.Join(PodFolder(root, uid), "etc-hosts")
+	return filepath.Join(PodDir(root, uid), "etc-hosts")
 }
 
-// LogFolder returns a pod's log folder under the folder of all pods' logs, as
-// the upstream kubelet names it.
-func LogFolder(logs, namespace, name string, uid types.UID) string {
+// LogDir returns a pod's directory under logs, the pod logs directory. The name follows the
+// upstream kubelet.
+func LogDir(logs, namespace, name string, uid types.UID) string {
 	return filepath.Join(logs, fmt.Sprintf("%s_%s_%s", namespace, name, uid))
 }
 
-// LogPath returns a container's log file, relative to the pod's log folder.
+// LogPath returns a container's log file, relative to the pod's log directory.
 func LogPath(container string, attempt int32) string {
 	return filepath.Join(container, strconv.Itoa(int(attempt))+".log")
 }
 
-// IsFolderName reports whether a name, such as a pod's UID, stays a single
-// element of a path.
-func IsFolderName(name string) bool {
+// IsPathElement reports whether name, such as a pod UID, is a single path element.
+func IsPathElement(name string) bool {
 	return name != "" && name != "." && name != ".." && !strings.ContainsAny(name, "/\x00")
 }

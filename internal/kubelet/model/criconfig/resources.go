@@ -12,26 +12,25 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core/v1/helper/qos"
 )
 
-// The kernel's bounds of CPU shares and of a CFS quota.
+// The kernel's bounds on CPU shares and the CFS quota.
 const (
 	minShares = 2
 	maxShares = 262144
 	minQuota  = time.Millisecond
 )
 
-// OOM scores, as the upstream kubelet gives them: guaranteed containers last,
-// best effort first, burstable between by the part of memory they ask for.
+// OOM score adjustments, as in the upstream kubelet: best-effort containers are killed first and
+// guaranteed ones last. Burstable ones rank in between, by the share of memory that they request.
 const (
 	oomGuaranteed = -997
 	oomBestEffort = 1000
 )
 
-// Resources returns a container's limits as the runtime takes them, at its
-// creation and later.
+// Resources returns a container's CRI resources, for both creation and update.
 func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContainerResources {
 	cpu, memory := *c.Resources.Limits.Cpu(), *c.Resources.Limits.Memory()
 	if r := pod.Spec.Resources; r != nil {
-		// A container without a limit of its own may use the whole pod's.
+		// A container without its own limit may use the pod's.
 		if cpu.IsZero() {
 			cpu = *r.Limits.Cpu()
 		}
@@ -47,15 +46,15 @@ func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContaine
 	out.OomScoreAdj = n.oomScore(pod, c)
 	out.HugepageLimits = hugepages(c.Resources.Limits)
 	if n.CgroupV2 && !n.SingleProcessOOMKill {
-		// One process of a container over its limit ends all of them, so that
-		// none is left without its peers.
+		// An OOM kill takes all processes of the container, so that none keeps running without its
+		// peers.
 		out.Unified = map[string]string{"memory.oom.group": "1"}
 	}
 	return out
 }
 
-// sandboxResources returns what the pod's containers may use together, and
-// what the runtime class adds.
+// sandboxResources returns the combined resources of the pod's containers, and the RuntimeClass
+// overhead.
 func (n *Node) sandboxResources(pod *v1.Pod) (all, overhead *runtimeapi.LinuxContainerResources) {
 	opts := resourcehelper.PodResourcesOptions{ExcludeOverhead: true}
 	limits := resourcehelper.PodLimits(pod, opts)
@@ -87,7 +86,7 @@ func shares(milli int64) int64 {
 	return min(max(milli*1024/1000, minShares), maxShares)
 }
 
-// quota returns a CFS quota in microseconds; zero is no limit.
+// quota returns a CFS quota in microseconds; zero means unlimited.
 func quota(milli int64, period time.Duration) int64 {
 	if milli == 0 {
 		return 0
@@ -126,8 +125,8 @@ func (n *Node) burstable(request int64) int64 {
 	return oomBestEffort - oomBestEffort*request/n.MemoryCapacity
 }
 
-// spareRequest returns each container's part, in bytes, of the memory that the
-// pod requests beyond what its containers do.
+// spareRequest returns each container's share, in bytes, of the memory that the pod requests beyond
+// the sum of its containers' requests.
 func spareRequest(pod *v1.Pod) int64 {
 	if !resourcehelper.IsPodLevelRequestsSet(pod) {
 		return 0
@@ -146,7 +145,7 @@ func spareRequest(pod *v1.Pod) int64 {
 	return max(0, pod.Spec.Resources.Requests.Memory().Value()-sum) / count
 }
 
-// hugepages returns the limits of the page sizes that the container names.
+// hugepages returns the limits of the page sizes that the container specifies.
 func hugepages(limits v1.ResourceList) []*runtimeapi.HugepageLimit {
 	var out []*runtimeapi.HugepageLimit
 	for name, q := range limits {
@@ -154,7 +153,7 @@ func hugepages(limits v1.ResourceList) []*runtimeapi.HugepageLimit {
 		if !ok {
 			continue
 		}
-		// The kernel says 2MB where the API says 2Mi.
+		// The kernel writes 2MB where the API writes 2Mi.
 		out = append(out, &runtimeapi.HugepageLimit{PageSize: strings.TrimSuffix(size, "i") + "B", Limit: uint64(max(0, q.Value()))})
 	}
 	slices.SortFunc(out, func(a, b *runtimeapi.HugepageLimit) int { return strings.Compare(a.GetPageSize(), b.GetPageSize()) })

@@ -11,14 +11,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 )
 
-// Sandbox returns a pod's sandbox configuration. cgroupParent is the pod's own
-// cgroup as the runtime names it, users are its own user IDs, nil for the host's.
+// Sandbox returns a pod's sandbox configuration. cgroupParent is the pod's cgroup in the runtime's
+// notation. users is the pod's user namespace, or nil for the host's.
 func (n *Node) Sandbox(pod *v1.Pod, attempt uint32, cgroupParent string, users *UserIDs) (*runtimeapi.PodSandboxConfig, []Warning, error) {
 	out := &runtimeapi.PodSandboxConfig{
 		Metadata: &runtimeapi.PodSandboxMetadata{
 			Name: pod.Name, Namespace: pod.Namespace, Uid: string(pod.UID), Attempt: attempt,
 		},
-		LogDirectory: LogFolder(n.PodLogs, pod.Namespace, pod.Name, pod.UID),
+		LogDirectory: LogDir(n.PodLogs, pod.Namespace, pod.Name, pod.UID),
 		PortMappings: portMappings(pod),
 		Labels:       sandboxLabels(pod),
 		Annotations:  maps.Clone(pod.Annotations),
@@ -57,8 +57,8 @@ func sandboxLabels(pod *v1.Pod) map[string]string {
 	return out
 }
 
-// portMappings returns the ports of the regular containers, as upstream's do;
-// the runtime acts on those with a host port.
+// portMappings returns the ports of the regular containers, as upstream does. The runtime acts on
+// those with a host port.
 func portMappings(pod *v1.Pod) []*runtimeapi.PortMapping {
 	var out []*runtimeapi.PortMapping
 	for i := range pod.Spec.Containers {
@@ -81,7 +81,7 @@ func portMappings(pod *v1.Pod) []*runtimeapi.PortMapping {
 func sandboxSecurity(pod *v1.Pod) (*runtimeapi.LinuxSandboxSecurityContext, error) {
 	out := &runtimeapi.LinuxSandboxSecurityContext{
 		NamespaceOptions: namespaces(pod),
-		// The sandbox runs only the pause program, whatever the containers want.
+		// The sandbox runs only the pause binary, whatever profiles the containers use.
 		Seccomp: &runtimeapi.SecurityProfile{ProfileType: runtimeapi.SecurityProfile_RuntimeDefault},
 	}
 	for _, c := range Containers(pod) {
@@ -104,8 +104,8 @@ func sandboxSecurity(pod *v1.Pod) (*runtimeapi.LinuxSandboxSecurityContext, erro
 	return out, nil
 }
 
-// sysctls returns the pod's kernel settings with dots as separators, which is
-// what the runtime checks against the namespaces.
+// sysctls returns the pod's sysctls with dots as separators, the form that the runtime validates
+// against the namespaces.
 func sysctls(pod *v1.Pod) map[string]string {
 	out := map[string]string{}
 	if pod.Spec.SecurityContext == nil {
@@ -117,9 +117,8 @@ func sysctls(pod *v1.Pod) map[string]string {
 	return out
 }
 
-// SysctlName returns a kernel setting's name with dots as separators. A name
-// whose first separator is a slash has dots inside its parts, such as an
-// interface's name; they become slashes.
+// SysctlName returns a sysctl name with dots as separators. If the first separator is a slash, dots
+// belong to the components, such as an interface name, and become slashes.
 func SysctlName(name string) string {
 	if i := strings.IndexAny(name, "./"); i < 0 || name[i] == '.' {
 		return name

@@ -10,8 +10,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// What the default proc mount hides and protects, as the runtimes' own default
-// has it. A pod that asks for procMount: Unmasked gets neither.
+// The paths that are masked or read-only by default, matching the runtimes' defaults. Neither list
+// applies with procMount: Unmasked.
 var (
 	maskedPaths = []string{
 		"/proc/asound", "/proc/acpi", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats",
@@ -21,17 +21,17 @@ var (
 	readonlyPaths = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
 )
 
-// apparmorAnnotation is the older form of the AppArmor field, by container.
+// apparmorAnnotation, followed by a container name, is the legacy form of the AppArmor field.
 const apparmorAnnotation = "container.apparmor.security.beta.kubernetes.io/"
 
-// An ImageUser is the user that an image runs as unless the pod says otherwise.
+// An ImageUser is the user that an image runs as unless the pod overrides it.
 type ImageUser struct {
-	UID  *int64 // nil: the image names a user by name, or none
+	UID  *int64 // nil if the image specifies a user by name, or no user
 	Name string
 }
 
-// securityContext returns a container's security context; the container's
-// fields win over the pod's.
+// securityContext returns a container's CRI security context. The container's fields override the
+// pod's.
 func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*runtimeapi.LinuxContainerSecurityContext, error) {
 	sc, psc := c.SecurityContext, pod.Spec.SecurityContext
 	if sc == nil {
@@ -72,8 +72,8 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 	return out, nil
 }
 
-// checkNonRoot refuses a container that must not run as root and would, or
-// might: an image user given by name cannot be judged.
+// checkNonRoot enforces runAsNonRoot. It also rejects a non-numeric image user, which cannot be
+// verified.
 func checkNonRoot(pod *v1.Pod, c *v1.Container, user ImageUser) error {
 	sc, psc := c.SecurityContext, pod.Spec.SecurityContext
 	if sc == nil {
@@ -116,7 +116,7 @@ func supplementalGroups(psc *v1.PodSecurityContext) ([]int64, runtimeapi.Supplem
 }
 
 func namespaces(pod *v1.Pod) *runtimeapi.NamespaceOption {
-	out := &runtimeapi.NamespaceOption{Pid: runtimeapi.NamespaceMode_CONTAINER} // the others' zero is POD
+	out := &runtimeapi.NamespaceOption{Pid: runtimeapi.NamespaceMode_CONTAINER} // the other modes default to POD
 	if pod.Spec.HostNetwork {
 		out.Network = runtimeapi.NamespaceMode_NODE
 	}
@@ -137,18 +137,18 @@ func (n *Node) seccomp(p *v1.SeccompProfile) *runtimeapi.SecurityProfile {
 	case p == nil && n.SeccompDefault, p != nil && p.Type == v1.SeccompProfileTypeRuntimeDefault:
 		return &runtimeapi.SecurityProfile{ProfileType: runtimeapi.SecurityProfile_RuntimeDefault}
 	case p != nil && p.Type == v1.SeccompProfileTypeLocalhost && p.LocalhostProfile != nil:
-		// API validation refuses a path that leaves the folder.
+		// API validation rejects a path that escapes the directory.
 		return &runtimeapi.SecurityProfile{
 			ProfileType:  runtimeapi.SecurityProfile_Localhost,
-			LocalhostRef: filepath.Join(n.SeccompFolder, filepath.Join("/", *p.LocalhostProfile)),
+			LocalhostRef: filepath.Join(n.SeccompDir, filepath.Join("/", *p.LocalhostProfile)),
 		}
 	default:
 		return &runtimeapi.SecurityProfile{ProfileType: runtimeapi.SecurityProfile_Unconfined}
 	}
 }
 
-// appArmorProfile returns the profile that applies to a container: its own
-// field, the older annotation, the pod's field, or nil.
+// appArmorProfile returns a container's effective profile, or nil. In order of precedence: the
+// container's field, the legacy annotation, the pod's field.
 func appArmorProfile(pod *v1.Pod, c *v1.Container) *v1.AppArmorProfile {
 	if c.SecurityContext != nil && c.SecurityContext.AppArmorProfile != nil {
 		return c.SecurityContext.AppArmorProfile
@@ -168,8 +168,8 @@ func appArmorProfile(pod *v1.Pod, c *v1.Container) *v1.AppArmorProfile {
 	return nil
 }
 
-// AppArmor reports whether a container asks for an AppArmor profile, so that
-// it can be refused on a host without AppArmor.
+// AppArmor reports whether a container requires an AppArmor profile, so that a host without
+// AppArmor can reject it.
 func AppArmor(pod *v1.Pod, c *v1.Container) bool {
 	p := appArmorProfile(pod, c)
 	return p != nil && p.Type != v1.AppArmorProfileTypeUnconfined

@@ -10,18 +10,16 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// WantsServices reports whether a pod's environment depends on the services of
-// the API.
-func (n *Node) WantsServices(pod *v1.Pod) bool { return n.ServiceHost == "" || links(pod) }
+// NeedsServices reports whether a pod's environment depends on Service objects.
+func (n *Node) NeedsServices(pod *v1.Pod) bool { return n.ServiceHost == "" || links(pod) }
 
 func links(pod *v1.Pod) bool {
 	return pod.Spec.EnableServiceLinks == nil || *pod.Spec.EnableServiceLinks
 }
 
-// serviceEnv returns the variables by which a pod finds services: the API
-// server's always, those of its own namespace if it asks for service links. A
-// service "kubernetes" of its own namespace hides the API server's, as
-// upstream's kubelet has it.
+// serviceEnv returns a pod's service variables: always the API server's, and those of the Services
+// in its namespace if service links are enabled. As upstream, a Service "kubernetes" in the pod's
+// namespace shadows the API server's.
 func (n *Node) serviceEnv(pod *v1.Pod, services []*v1.Service) map[string]string {
 	var api *v1.Service
 	var linked []*v1.Service
@@ -51,7 +49,7 @@ func (n *Node) serviceEnv(pod *v1.Pod, services []*v1.Service) map[string]string
 // apiServiceName is the API server's service in the namespace "default".
 const apiServiceName = "kubernetes"
 
-// apiService returns the service "kubernetes" as pods on this node reach it.
+// apiService returns the Service "kubernetes" at the address that pods on this node use.
 func (n *Node) apiService() *v1.Service {
 	port, err := strconv.ParseInt(n.ServicePort, 10, 32)
 	if err != nil {
@@ -62,8 +60,8 @@ func (n *Node) apiService() *v1.Service {
 	return s
 }
 
-// addService adds one service's variables: NAME_SERVICE_HOST and _PORT, one
-// for each named port, and the older NAME_PORT family.
+// addService adds one Service's variables: NAME_SERVICE_HOST and _PORT, one for each named port,
+// and the legacy NAME_PORT family.
 func addService(out map[string]string, s *v1.Service) {
 	prefix, host := envName(s.Name), s.Spec.ClusterIP
 	out[prefix+"_SERVICE_HOST"] = host

@@ -7,8 +7,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// The API and the runtime name signals alike, but for the beginning and for
-// those that are counted from another, such as SIGRTMIN+3.
+// CRI signal names equal the API's except for this prefix and for the offsets of real-time signals,
+// such as SIGRTMIN+3.
 const signalPrefix = "SIGNAL_"
 
 var (
@@ -16,8 +16,8 @@ var (
 	toAPI     = strings.NewReplacer("PLUS", "+", "MINUS", "-")
 )
 
-// stopSignal returns the signal that asks a container to end: the runtime's
-// default, which is the image's or SIGTERM, unless the pod names one.
+// stopSignal returns the container's stop signal. If the pod specifies none, the runtime uses the
+// image's or SIGTERM.
 func stopSignal(c *v1.Container) runtimeapi.Signal {
 	if c.Lifecycle == nil || c.Lifecycle.StopSignal == nil {
 		return runtimeapi.Signal_SIGNAL_RUNTIME_DEFAULT
@@ -25,8 +25,7 @@ func stopSignal(c *v1.Container) runtimeapi.Signal {
 	return runtimeapi.Signal(runtimeapi.Signal_value[signalPrefix+toRuntime.Replace(string(*c.Lifecycle.StopSignal))])
 }
 
-// SignalName returns the API's name of a signal, or nil for one that the
-// runtime does not tell.
+// SignalName returns the API name of a signal, or nil if the runtime did not report one.
 func SignalName(s runtimeapi.Signal) *v1.Signal {
 	name, ok := strings.CutPrefix(runtimeapi.Signal_name[int32(s)], signalPrefix)
 	if !ok || s == runtimeapi.Signal_SIGNAL_RUNTIME_DEFAULT {

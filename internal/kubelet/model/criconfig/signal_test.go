@@ -7,14 +7,13 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// TestSignals holds that every signal that a pod may name is one of the
-// runtime's, and comes back from it under the same name.
+// TestSignals checks that every signal a pod may specify round-trips through its CRI value.
 func TestSignals(t *testing.T) {
 	for _, name := range []v1.Signal{v1.SIGTERM, v1.SIGUSR1, v1.SIGCLD, v1.SIGRTMIN, v1.SIGRTMINPLUS15, v1.SIGRTMAXMINUS14, v1.SIGRTMAX} {
 		c := &v1.Container{Lifecycle: &v1.Lifecycle{StopSignal: &name}}
 		signal := stopSignal(c)
 		if signal == runtimeapi.Signal_SIGNAL_RUNTIME_DEFAULT {
-			t.Errorf("%s is no signal of the runtime", name)
+			t.Errorf("%s is not a CRI signal", name)
 		}
 		if back := SignalName(signal); back == nil || *back != name {
 			t.Errorf("%s came back as %v", name, back)

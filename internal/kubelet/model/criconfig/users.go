@@ -8,20 +8,20 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// UserIDs are the host's user and group IDs that those of a pod are mapped to,
-// from the pod's 0 on.
+// UserIDs is the range of host user and group IDs to which a pod's IDs are mapped, starting at the
+// pod's ID 0.
 type UserIDs struct {
 	First, Count uint32
 }
 
-// WantsUserIDs reports whether a pod has user and group IDs of its own.
-func WantsUserIDs(pod *v1.Pod) bool { return pod.Spec.HostUsers != nil && !*pod.Spec.HostUsers }
+// UsesUserNamespace reports whether a pod runs in its own user namespace.
+func UsesUserNamespace(pod *v1.Pod) bool { return pod.Spec.HostUsers != nil && !*pod.Spec.HostUsers }
 
-// CheckUsers returns why a pod cannot have users of its own with the runtime's
-// handler called name, in upstream's words, or nil.
-func (n *Node) CheckUsers(handler string) error {
+// CheckUserNamespace returns upstream's error if the runtime handler does not support user
+// namespaces.
+func (n *Node) CheckUserNamespace(handler string) error {
 	switch {
-	case n.separatesUsers(handler):
+	case n.supportsUserNamespaces(handler):
 		return nil
 	case handler != "":
 		return fmt.Errorf("can't set `spec.hostUsers: false`, RuntimeClass handler %q does not support user namespaces", handler)
@@ -29,7 +29,7 @@ func (n *Node) CheckUsers(handler string) error {
 	return errors.New("can't set `spec.hostUsers: false`, runtime does not support user namespaces")
 }
 
-// userNamespace returns the runtime's form of a pod's IDs; nil: the host's.
+// userNamespace returns the CRI user namespace for ids, or nil for the host's.
 func userNamespace(ids *UserIDs) *runtimeapi.UserNamespace {
 	if ids == nil {
 		return nil
@@ -41,8 +41,8 @@ func idMappings(ids *UserIDs) []*runtimeapi.IDMapping {
 	return []*runtimeapi.IDMapping{{HostId: ids.First, ContainerId: 0, Length: ids.Count}}
 }
 
-// mapMounts has the owners in what is mounted be who they are on the host, seen
-// from the pod: root's files are root's there.
+// mapMounts makes the mounts ID-mapped, so that the pod sees the same file owners as the host:
+// root's files belong to root.
 func mapMounts(mounts []*runtimeapi.Mount, ids *UserIDs) {
 	if ids == nil {
 		return

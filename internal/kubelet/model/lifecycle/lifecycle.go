@@ -1,8 +1,7 @@
-// Package lifecycle holds the words in which the sync loop and the pod workers
-// talk about a pod's life: what is asked of a worker, and how far it is.
+// Package lifecycle defines the types that the sync loop and the pod workers exchange: requests to
+// a worker, and the worker's state.
 //
-// Values are not changed once they are handed over, so any goroutine may read
-// them.
+// Values are immutable once sent, so any goroutine may read them.
 package lifecycle
 
 import (
@@ -10,15 +9,15 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A Kind says what is asked of a pod's worker.
+// A Kind is the type of a request to a pod worker.
 type Kind int
 
-// What can be asked.
+// The kinds of requests.
 const (
-	Create Kind = iota // the source has a pod that it did not have before
+	Create Kind = iota // the source added the pod
 	Update             // the source changed the pod
-	Kill               // stop the pod for good, though its source still has it
-	Remove             // stop the pod: its source has it no more
+	Kill               // terminate the pod permanently although its source still has it
+	Remove             // terminate the pod because its source removed it
 )
 
 // String returns the kind's name, for logs and traces.
@@ -36,24 +35,23 @@ func (k Kind) String() string {
 	return "unknown"
 }
 
-// A Request asks something of the worker of one pod. Exactly one of Pod and
-// Orphan is set.
+// A Request is addressed to the worker of one pod. Exactly one of Pod and Orphan is set.
 type Request struct {
 	Kind   Kind
 	Pod    *v1.Pod
-	Mirror *v1.Pod // of a static pod, as last seen in the API; nil: not known
-	Orphan *Orphan // Kind is Remove
-	Grace  *int64  // seconds, for Kill and Remove; nil: what the pod says
+	Mirror *v1.Pod // a static pod's mirror as last seen in the API; nil if unknown
+	Orphan *Orphan // only with Remove
+	Grace  *int64  // seconds, for Kill and Remove; nil for the pod's own grace period
 }
 
-// An Orphan names a pod of which only the runtime knows.
+// An Orphan identifies a pod that exists only in the runtime.
 type Orphan struct {
 	UID       types.UID
 	Namespace string
 	Name      string
 }
 
-// UID returns the UID of the pod that the request is about.
+// UID returns the UID of the request's pod.
 func (r *Request) UID() types.UID {
 	if r.Pod != nil {
 		return r.Pod.UID
@@ -61,7 +59,7 @@ func (r *Request) UID() types.UID {
 	return r.Orphan.UID
 }
 
-// FullName returns namespace/name of the pod that the request is about.
+// FullName returns the namespace/name of the request's pod.
 func (r *Request) FullName() string {
 	if r.Pod != nil {
 		return r.Pod.Namespace + "/" + r.Pod.Name
@@ -69,16 +67,16 @@ func (r *Request) FullName() string {
 	return r.Orphan.Namespace + "/" + r.Orphan.Name
 }
 
-// A State is how far a pod's worker is. States only grow.
+// A State is a stage in a pod worker's life. A worker never returns to an earlier state.
 type State int
 
 // The states, in order.
 const (
-	Waiting     State = iota // another instance of a static pod has to end first
+	Waiting     State = iota // another instance of the static pod must terminate first
 	Syncing                  // containers are started, restarted and kept running
-	Terminating              // no container starts any more, running ones are stopped
-	Terminated               // nothing runs; volumes and cgroups are released
-	Finished                 // nothing is left to do for this instance
+	Terminating              // no container starts; running ones are stopped
+	Terminated               // no container runs; volumes and cgroups are being released
+	Finished                 // cleanup is complete
 )
 
 // String returns the state's name, for logs and traces.
@@ -98,16 +96,16 @@ func (s State) String() string {
 	return "unknown"
 }
 
-// Terminal reports whether the API has a last phase of a pod, which is told
-// only when nothing of it runs.
+// Terminal reports whether a pod is in a terminal phase, which the kubelet reports only after all
+// its containers have stopped.
 func Terminal(pod *v1.Pod) bool {
 	return pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed
 }
 
-// An Info is what the workers tell of one pod.
+// Info is a snapshot of one pod worker.
 type Info struct {
 	UID     types.UID
 	State   State
-	Removed bool    // its source has it no more
-	Pod     *v1.Pod // nil for a pod that only the runtime knows
+	Removed bool    // the source removed the pod
+	Pod     *v1.Pod // nil for an orphan
 }

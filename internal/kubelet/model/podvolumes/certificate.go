@@ -7,18 +7,18 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// A Certificate is what a signer issued for one pod. Nobody changes it.
+// A Certificate is a credential that a signer issued to one pod. It is immutable.
 type Certificate struct {
 	Key   []byte // PEM, PKCS #8
-	Chain []byte // PEM, the pod's own certificate first
+	Chain []byte // PEM, leaf certificate first
 }
 
-// Certificates returns the certificates of a text in PEM, in order, without what
-// else there is in it.
+// Certificates returns the PEM blocks of text as certificates, in order, without headers or
+// surrounding text.
 func Certificates(text string) []byte { return certificates(blocks([]byte(text))) }
 
-// certificate adds the files of a certificate that is issued for the pod: the key
-// and the certificates in one file, or each in its own.
+// certificate adds the files of a podCertificate source: the key and the chain, bundled or
+// separate.
 func (r resolver) certificate(ctx context.Context, c *content, index int, source *v1.PodCertificateProjection) error {
 	got, err := r.objects.PodCertificate(ctx, r.pod, r.volume.Name, index)
 	if err != nil {

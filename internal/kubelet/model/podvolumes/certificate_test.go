@@ -11,7 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// PodCertificate is what the api holds by the volume and the place in it.
+// PodCertificate returns the certificate stored for a volume and source index.
 func (a api) PodCertificate(_ context.Context, pod *v1.Pod, volume string, source int) (*Certificate, error) {
 	c, ok := a[fmt.Sprintf("%s %s %d", pod.UID, volume, source)].(*Certificate)
 	if !ok {

@@ -21,7 +21,7 @@ func containers(pod *v1.Pod) iter.Seq[*v1.Container] {
 	}
 }
 
-// uses tells how a pod's containers use one of its volumes.
+// uses reports whether a pod's containers use a volume as a mount and as a device.
 func uses(pod *v1.Pod, volume string) (mounts, devices bool) {
 	for c := range containers(pod) {
 		for _, m := range c.VolumeMounts {
@@ -34,15 +34,15 @@ func uses(pod *v1.Pod, volume string) (mounts, devices bool) {
 	return mounts, devices
 }
 
-// relative returns the path of full below base, if it is below.
+// relative returns the path of full relative to base, if it is below base.
 func relative(base, full string) (rel string, below bool) {
 	base = strings.TrimSuffix(path.Clean(base), "/")
 	rel, below = strings.CutPrefix(path.Clean(full), base+"/")
 	return rel, below && rel != ""
 }
 
-// fsUser returns the one user that all containers run as, or nil. Files that
-// hold tokens then belong to that user alone, as upstream's do.
+// fsUser returns the user that all containers run as, or nil if they differ. As upstream, token
+// files are then readable only by that user.
 func fsUser(pod *v1.Pod) *int64 {
 	var user *int64
 	for c := range containers(pod) {

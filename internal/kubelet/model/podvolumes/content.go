@@ -12,16 +12,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicdir"
 )
 
-// content gathers the files of one volume.
+// content collects the files of one volume.
 type content struct {
 	files map[string]atomicdir.File
-	group bool   // the pod has an fsGroup, which must be able to read
-	mode  *int32 // default of the volume; nil: 0644
-	user  *int64 // default of the volume
+	group bool   // the pod has an fsGroup, which needs read permission
+	mode  *int32 // the volume's default; nil means 0644
+	user  *int64 // the volume's default
 }
 
-// put adds a file; a later source of a projected volume replaces an earlier
-// one's file, as upstream's does.
+// put adds a file. As upstream, a later source of a projected volume overwrites an earlier source's
+// file.
 func (c *content) put(name string, data []byte, mode *int32, user *int64) {
 	bits := fs.FileMode(0o644)
 	if c.mode != nil {
@@ -61,7 +61,7 @@ func (r resolver) files(ctx context.Context) (map[string]atomicdir.File, error) 
 	return c.files, err
 }
 
-// projected gathers every source, and tells everything that is missing at once.
+// projected collects the files of every source and reports all errors together.
 func (r resolver) projected(ctx context.Context, c *content, sources []v1.VolumeProjection) error {
 	var errs []error
 	for i, source := range sources {
@@ -110,7 +110,7 @@ func (r resolver) secret(ctx context.Context, c *content, name string, items []v
 	return r.keys(c, Ref{RefSecret, r.pod.Namespace, name}, object.Data, items, opt)
 }
 
-// keys adds all keys of an object, or those that items name.
+// keys adds the keys of an object that items selects, or all keys if items is empty.
 func (r resolver) keys(c *content, ref Ref, data map[string][]byte, items []v1.KeyToPath, opt *bool) error {
 	if len(items) == 0 {
 		for key, value := range data {
@@ -125,7 +125,7 @@ func (r resolver) keys(c *content, ref Ref, data map[string][]byte, items []v1.K
 		case ok:
 			c.put(item.Path, value, item.Mode, item.User)
 		case opt == nil || !*opt:
-			errs = append(errs, &WaitingError{ref, r.volume.Name, fmt.Errorf("it has no key %q", item.Key)})
+			errs = append(errs, &WaitingError{ref, r.volume.Name, fmt.Errorf("key %q not found", item.Key)})
 		}
 	}
 	return Join(errs...)

@@ -10,32 +10,32 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 )
 
-// CSIPlugin is the name of upstream's plugin for the volumes of CSI drivers.
+// CSIPlugin is the name of upstream's volume plugin for CSI.
 const CSIPlugin = "kubernetes.io/csi"
 
-// CSIAttributes is what a CSI driver is told of a volume. Secrets are named, not
-// held.
+// CSIAttributes describes a volume to its CSI driver. It refers to Secrets by name and never holds
+// their data.
 type CSIAttributes struct {
 	Driver    string
-	Handle    string // the driver's name for the volume; of an ephemeral one, made of the pod and its name for it
-	Ephemeral bool   // written into the pod itself
+	Handle    string // the driver's volume ID; for an inline volume, derived from the pod UID and volume name
+	Ephemeral bool   // declared inline in the pod
 	FSType    string
-	Context   map[string]string // "attributes" in the API; never changed in place
+	Context   map[string]string // volumeAttributes in the API; never modified
 	// AccessModes are those of the PersistentVolume; none for an ephemeral volume.
 	AccessModes []v1.PersistentVolumeAccessMode
 
-	StageSecret, PublishSecret, ExpandSecret *v1.SecretReference // nil: none
+	StageSecret, PublishSecret, ExpandSecret *v1.SecretReference // optional
 
-	ServiceAccount string // of the pod
+	ServiceAccount string // the pod's
 }
 
-// CSIUniqueName is how Node.status names the volume of a driver.
+// CSIUniqueName returns the name of a CSI volume in Node.status.
 func CSIUniqueName(driver, handle string) v1.UniqueVolumeName {
 	return v1.UniqueVolumeName(CSIPlugin + "/" + driver + "^" + handle)
 }
 
-// AccessMode is the mode in which the volume is asked for: the first of its
-// PersistentVolume, as upstream has it.
+// AccessMode returns the access mode to request from the driver: as upstream, the
+// PersistentVolume's first.
 func (a *CSIAttributes) AccessMode() v1.PersistentVolumeAccessMode {
 	if len(a.AccessModes) == 0 {
 		return v1.ReadWriteOnce
@@ -43,19 +43,18 @@ func (a *CSIAttributes) AccessMode() v1.PersistentVolumeAccessMode {
 	return a.AccessModes[0]
 }
 
-// CSIAttachment names the VolumeAttachment of a volume to a node, as upstream
-// does.
+// CSIAttachment returns upstream's name for the VolumeAttachment of a volume to a node.
 func CSIAttachment(handle, driver, node string) string {
 	return "csi-" + digest(handle, driver, node)
 }
 
-// digest is upstream's: of all its parts, with nothing between them.
+// digest hashes the concatenation of parts, as upstream does.
 func digest(parts ...string) string {
 	sum := sha256.Sum256([]byte(strings.Join(parts, "")))
 	return hex.EncodeToString(sum[:])
 }
 
-// csiInline makes a volume of one that is written into the pod.
+// csiInline resolves an inline CSI volume.
 func (r resolver) csiInline(out Volume, source *v1.CSIVolumeSource) Volume {
 	out.Kind = CSI
 	out.CSI = &CSIAttributes{
@@ -72,12 +71,12 @@ func (r resolver) csiInline(out Volume, source *v1.CSIVolumeSource) Volume {
 	return out
 }
 
-// csiPersistent makes a volume of a PersistentVolume.
+// csiPersistent resolves a CSI PersistentVolume.
 func (r resolver) csiPersistent(out Volume, claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) Volume {
 	source := pv.Spec.CSI
 	out.ID = ID{Kind: CSI, Dir: pv.Name, Block: isBlock(pv)}
 	if out.Block {
-		out.FSGroup = nil // a device keeps its owner
+		out.FSGroup = nil // fsGroup does not apply to devices
 	}
 	if !out.ReadOnly {
 		out.GrowTo = growTo(claim, pv)
@@ -94,17 +93,16 @@ func (r resolver) csiPersistent(out Volume, claim *v1.PersistentVolumeClaim, pv 
 	return out
 }
 
-// GroupOfCSI reports whether the volume of a driver that cannot do it itself is
-// given to the pod's group, by upstream's rules. policy is that of the CSIDriver
-// object.
-func GroupOfCSI(policy storagev1.FSGroupPolicy, v *Volume) bool {
+// CSIAppliesFSGroup reports whether the kubelet applies the pod's fsGroup to a volume whose driver
+// does not do so itself, following upstream's rules. policy comes from the CSIDriver object.
+func CSIAppliesFSGroup(policy storagev1.FSGroupPolicy, v *Volume) bool {
 	switch {
 	case v.FSGroup == nil || v.ReadOnly || policy == storagev1.NoneFSGroupPolicy:
 		return false
 	case policy == storagev1.FileFSGroupPolicy:
 		return true
 	case v.CSI.FSType == "":
-		return false // it may be shared, and nobody knows what it is
+		return false // an unknown filesystem may be shared
 	case v.CSI.Ephemeral:
 		return true
 	}
@@ -113,6 +111,5 @@ func GroupOfCSI(policy storagev1.FSGroupPolicy, v *Volume) bool {
 	})
 }
 
-// StagedCSI is the name of the folder, below that of the driver, in which a
-// volume is staged.
-func StagedCSI(handle string) string { return digest(handle) }
+// CSIStagingDir returns the name of a volume's staging directory within its driver's directory.
+func CSIStagingDir(handle string) string { return digest(handle) }

@@ -10,12 +10,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Names that upstream computes too, so that both find the same.
+// The names must match upstream's, so that each kubelet finds the other's volumes.
 func TestCSINames(t *testing.T) {
 	if got, want := CSIAttachment("a", "b", "c"), "csi-ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"; got != want {
 		t.Errorf("attachment %s, want %s", got, want) // the digest of "abc" in FIPS 180-2
 	}
-	if got, want := StagedCSI("abc"), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"; got != want {
+	if got, want := CSIStagingDir("abc"), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"; got != want {
 		t.Errorf("staged at %s, want %s", got, want)
 	}
 	if got, want := CSIUniqueName("d", "h/x"), v1.UniqueVolumeName("kubernetes.io/csi/d^h/x"); got != want {
@@ -94,7 +94,7 @@ func TestResolveCSI(t *testing.T) {
 	}
 }
 
-// Upstream's rules of who is given to the pod's group.
+// The cases follow upstream's rules for applying fsGroup.
 func TestGroupOfCSI(t *testing.T) {
 	const byType = storagev1.ReadWriteOnceWithFSTypeFSGroupPolicy
 	once := []v1.PersistentVolumeAccessMode{v1.ReadWriteOnce}
@@ -120,7 +120,7 @@ func TestGroupOfCSI(t *testing.T) {
 			if tt.change != nil {
 				tt.change(v)
 			}
-			if got := GroupOfCSI(tt.policy, v); got != tt.want {
+			if got := CSIAppliesFSGroup(tt.policy, v); got != tt.want {
 				t.Errorf("%v, want %v", got, tt.want)
 			}
 		})

@@ -11,7 +11,7 @@ import (
 	"k8s.io/kubernetes/pkg/fieldpath"
 )
 
-// downward adds the files that tell a pod about itself.
+// downward adds the files of a downward API source.
 func (r resolver) downward(c *content, items []v1.DownwardAPIVolumeFile) error {
 	var errs []error
 	for _, item := range items {
@@ -34,10 +34,9 @@ func (r resolver) downward(c *content, items []v1.DownwardAPIVolumeFile) error {
 	return Join(errs...)
 }
 
-// resourceField returns a container's request or limit in units of the
-// divisor, rounded up. A limit of CPU, memory or ephemeral storage that is not
-// set is the node's allocatable, and a request that is not set is 0, as
-// upstream's downward API has it.
+// resourceField returns a container's request or limit in units of the divisor, rounded up. As
+// upstream, an unset CPU, memory or ephemeral storage limit defaults to the node's allocatable, and
+// an unset request to 0.
 func resourceField(pod *v1.Pod, ref *v1.ResourceFieldSelector, allocatable v1.ResourceList) (string, error) {
 	var own *v1.Container
 	for c := range containers(pod) {
@@ -74,7 +73,7 @@ func resourceField(pod *v1.Pod, ref *v1.ResourceFieldSelector, allocatable v1.Re
 	return inUnits(value, ref.Divisor, resourceName == v1.ResourceCPU), nil
 }
 
-// inUnits divides and rounds up. CPU is counted in thousandths first.
+// inUnits divides value by divisor and rounds up. CPU is converted to millicores first.
 func inUnits(value, divisor resource.Quantity, cpu bool) string {
 	if divisor.IsZero() {
 		divisor = resource.MustParse("1")

@@ -9,13 +9,12 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// IsHugePages reports whether an emptyDir's medium is huge pages of some size.
+// IsHugePages reports whether an emptyDir's medium is huge pages of any size.
 func IsHugePages(medium v1.StorageMedium) bool {
 	return medium == v1.StorageMediumHugePages || strings.HasPrefix(string(medium), string(v1.StorageMediumHugePagesPrefix))
 }
 
-// mediumPageSize returns the page size in bytes that a medium names; 0: it names
-// none and takes what the pod asks for.
+// mediumPageSize returns the page size in bytes that a medium specifies, or 0 if it specifies none.
 func mediumPageSize(medium v1.StorageMedium) (int64, error) {
 	text, named := strings.CutPrefix(string(medium), string(v1.StorageMediumHugePagesPrefix))
 	if !named {
@@ -35,35 +34,34 @@ func pageSize(text string) (int64, error) {
 	return size.Value(), nil
 }
 
-// hugePageSize returns the page size in bytes of an emptyDir of a pod. The pod
-// must ask for pages of that size as a resource, or nobody would count them; a
-// medium without a size takes the one size that the pod asks for. These are
-// upstream's rules.
+// hugePageSize returns the page size in bytes of an emptyDir, following upstream's rules. The pod
+// must request pages of that size, so that they are accounted for. A medium without a size uses the
+// only size that the pod requests.
 func hugePageSize(pod *v1.Pod, medium v1.StorageMedium) (int64, error) {
 	want, err := mediumPageSize(medium)
 	if err != nil {
 		return 0, fmt.Errorf("emptyDir.medium: %w", err)
 	}
-	asked, err := askedPageSizes(pod)
+	requested, err := requestedPageSizes(pod)
 	if err != nil {
 		return 0, err
 	}
 	switch {
-	case want != 0 && asked[want]:
+	case want != 0 && requested[want]:
 		return want, nil
-	case want != 0 || len(asked) == 0:
+	case want != 0 || len(requested) == 0:
 		return 0, fmt.Errorf("emptyDir.medium %s: no container of the pod requests such huge pages: set resources.limits of one", medium)
-	case len(asked) > 1:
+	case len(requested) > 1:
 		return 0, fmt.Errorf("emptyDir.medium %s: the pod requests huge pages of several sizes: name one in the medium, such as HugePages-2Mi", medium)
 	}
-	for size := range asked {
+	for size := range requested {
 		want = size
 	}
 	return want, nil
 }
 
-// askedPageSizes returns the sizes in bytes of the huge pages that a pod requests.
-func askedPageSizes(pod *v1.Pod) (map[int64]bool, error) {
+// requestedPageSizes returns the huge page sizes, in bytes, that a pod requests.
+func requestedPageSizes(pod *v1.Pod) (map[int64]bool, error) {
 	sizes := map[int64]bool{}
 	var errs []error
 	add := func(requests v1.ResourceList) {
@@ -79,7 +77,7 @@ func askedPageSizes(pod *v1.Pod) (map[int64]bool, error) {
 	}
 	if pod.Spec.Resources != nil {
 		add(pod.Spec.Resources.Requests)
-		add(pod.Spec.Resources.Limits) // of which requests are made where they are not set
+		add(pod.Spec.Resources.Limits) // requests default to limits
 	}
 	for c := range containers(pod) {
 		add(c.Resources.Requests)

@@ -2,8 +2,7 @@ package podvolumes
 
 import "strings"
 
-// Join returns the errors that are not nil as one, on one line, as events and
-// conditions show it; nil if there is none.
+// Join is like errors.Join, but formats the errors on one line, for events and conditions.
 func Join(errs ...error) error {
 	var list joined
 	for _, err := range errs {

@@ -7,25 +7,25 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A Layout says where volumes live below the kubelet's folder. It is the
-// upstream kubelet's, so that a node can change from one to the other.
+// A Layout is the kubelet's root directory; its methods return the paths of volumes below it. The
+// paths match the upstream kubelet's, so that a node can switch between the two.
 type Layout string
 
-// Pods returns the folder that has one folder for every pod.
+// Pods returns the parent of all pod directories.
 func (l Layout) Pods() string { return filepath.Join(string(l), "pods") }
 
-// Pod returns the folder of a pod.
+// Pod returns a pod's directory.
 func (l Layout) Pod(uid types.UID) string { return filepath.Join(l.Pods(), string(uid)) }
 
-// Volumes returns the folder that has a folder for every kind of a pod's volumes.
+// Volumes returns the directory of a pod's filesystem volumes, with one subdirectory per kind.
 func (l Layout) Volumes(uid types.UID) string { return filepath.Join(l.Pod(uid), "volumes") }
 
-// VolumeDevices is as Volumes, of the volumes that are raw devices.
+// VolumeDevices is like Volumes, for block volumes.
 func (l Layout) VolumeDevices(uid types.UID) string {
 	return filepath.Join(l.Pod(uid), "volumeDevices")
 }
 
-// Volume returns the folder of a volume, or what leads to its device.
+// Volume returns a volume's directory or, for a block volume, the link to its device.
 func (l Layout) Volume(uid types.UID, id ID) string {
 	if id.Block {
 		return filepath.Join(l.VolumeDevices(uid), string(id.Kind), id.Dir)
@@ -33,22 +33,22 @@ func (l Layout) Volume(uid types.UID, id ID) string {
 	return filepath.Join(l.Volumes(uid), string(id.Kind), id.Dir)
 }
 
-// Ready returns the path of the mark that says that a volume was set up once.
-// An emptyDir's content and permissions are the pod's own from then on; a local
-// PersistentVolume's mark holds the name that the pod has for the volume, and that
-// of a block volume also whether it may only be read.
+// Ready returns the path of the marker file that records that a volume has been set up. From then
+// on, an emptyDir's content and permissions belong to the pod. The marker of a local
+// PersistentVolume holds the volume's name in the pod and, for a block volume, whether it is
+// read-only.
 func (l Layout) Ready(uid types.UID, id ID) string {
 	return filepath.Join(l.Pod(uid), "plugins", string(id.Kind), id.Dir, "ready")
 }
 
-// Disk returns where the filesystem on the device of a local PersistentVolume is
-// mounted, once for all pods.
+// Disk returns the global mount point, shared by all pods, of a device-backed local
+// PersistentVolume.
 func (l Layout) Disk(pv string) string {
 	return filepath.Join(string(l), "plugins/kubernetes.io/local-volume/mounts", pv)
 }
 
-// DeviceMap returns the folder in which an upstream kubelet has a file for every
-// pod that it gave the device of a volume.
+// DeviceMap returns the directory in which the upstream kubelet creates a file for each pod that
+// uses a block volume.
 func (l Layout) DeviceMap(id ID) string {
 	if id.Kind == CSI {
 		return filepath.Join(string(l), "plugins", CSIPlugin, "volumeDevices", id.Dir, "dev")
@@ -56,16 +56,16 @@ func (l Layout) DeviceMap(id ID) string {
 	return filepath.Join(string(l), "plugins", string(id.Kind), "volumeDevices", id.Dir)
 }
 
-// Formatting returns the path of the mark that says that the device of a local
-// PersistentVolume was blank and is being formatted.
+// Formatting returns the path of the marker file that records that a local PersistentVolume's
+// device was blank and is being formatted.
 func (l Layout) Formatting(pv string) string {
 	return filepath.Join(string(l), "plugins/kubernetes.io/local-volume/formatting", pv+".json")
 }
 
-// SubPaths returns the folder of a pod's bind mounts of parts of volumes.
+// SubPaths returns the directory of a pod's subPath bind mounts.
 func (l Layout) SubPaths(uid types.UID) string { return filepath.Join(l.Pod(uid), "volume-subpaths") }
 
-// SubPath returns the target of one of them: the index-th volume mount of a container.
+// SubPath returns the bind mount target for a container's index-th volume mount.
 func (l Layout) SubPath(uid types.UID, volume, container string, index int) string {
 	return filepath.Join(l.SubPaths(uid), volume, container, strconv.Itoa(index))
 }

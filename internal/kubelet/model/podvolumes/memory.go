@@ -5,9 +5,9 @@ import (
 	"k8s.io/component-helpers/resource"
 )
 
-// memorySize returns the size in bytes of an emptyDir in memory: the smallest
-// of its own limit, what the pod may use, and what the node has for pods, as
-// the upstream kubelet's emptyDir sizes it. 0 is for other media.
+// memorySize returns the size in bytes of a memory-backed emptyDir, or 0 for other media. As
+// upstream, it is the smallest of the sizeLimit, the pod's memory limit and the node's allocatable
+// memory.
 func memorySize(pod *v1.Pod, source *v1.EmptyDirVolumeSource, allocatable v1.ResourceList) int64 {
 	if source.Medium != v1.StorageMediumMemory {
 		return 0

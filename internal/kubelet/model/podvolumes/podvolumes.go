@@ -1,9 +1,8 @@
-// Package podvolumes holds what is known about the volumes of a pod without
-// looking at any disk: which kinds there are, where they live, which API
-// objects they refer to and what files they hold. The volume manager decides
-// with it and the volume plugins act on it.
+// Package podvolumes models a pod's volumes without touching the disk: their kinds, their paths,
+// the API objects they refer to and the files they contain. The volume manager plans with these
+// types and the volume plugins act on them.
 //
-// Everything here is a pure function or a value; any goroutine may call it.
+// Everything here is a value or a pure function, and is safe for concurrent use.
 package podvolumes
 
 import (
@@ -16,11 +15,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicdir"
 )
 
-// A Kind is a kind of volume, by the name of upstream's plugin for it with "/"
-// written as "~", as the pod's folder has it.
+// A Kind is a volume type. Its value is the name of upstream's plugin with "/" escaped as "~", as
+// it appears in the pod's directory.
 type Kind string
 
-// The kinds that can be mounted.
+// The supported kinds.
 const (
 	EmptyDir    Kind = "kubernetes.io~empty-dir"
 	HostPath    Kind = "kubernetes.io~host-path"
@@ -28,82 +27,81 @@ const (
 	Secret      Kind = "kubernetes.io~secret"
 	Projected   Kind = "kubernetes.io~projected"
 	DownwardAPI Kind = "kubernetes.io~downward-api"
-	Local       Kind = "kubernetes.io~local-volume" // of a PersistentVolume
-	NFS         Kind = "kubernetes.io~nfs"          // of a pod or a PersistentVolume
-	CSI         Kind = "kubernetes.io~csi"          // of a PersistentVolume, or the pod's own
+	Local       Kind = "kubernetes.io~local-volume" // PersistentVolume only
+	NFS         Kind = "kubernetes.io~nfs"          // inline or PersistentVolume
+	CSI         Kind = "kubernetes.io~csi"          // inline or PersistentVolume
 )
 
-// HasContent reports whether the volumes of a kind hold files that Holdfast
-// writes and keeps up to date. Containers get such a volume read-only.
+// HasContent reports whether the kubelet writes and updates the files of such a volume. Containers
+// mount it read-only.
 func (k Kind) HasContent() bool {
 	return k == ConfigMap || k == Secret || k == Projected || k == DownwardAPI
 }
 
-// Outlasts reports whether a pod can go on with its volume of a kind when the
-// API objects that it was made from cannot be had any more.
-func (k Kind) Outlasts() bool { return k.HasContent() || k == Local || k == NFS || k == CSI }
+// UsableOffline reports whether a pod can keep using such a volume when the API objects that define
+// it are unavailable.
+func (k Kind) UsableOffline() bool { return k.HasContent() || k == Local || k == NFS || k == CSI }
 
-// Renews reports whether the volumes of a kind are set up again and again while
-// the pod runs: their content changes, or may.
-func (k Kind) Renews() bool { return k.HasContent() || k == CSI }
+// RequiresRemount reports whether such a volume is set up repeatedly while the pod runs, because
+// its content may change.
+func (k Kind) RequiresRemount() bool { return k.HasContent() || k == CSI }
 
-// InMemory reports whether the content of a kind is kept off the disk.
-// ConfigMaps are public; all others may be secret.
+// InMemory reports whether such a volume's content is kept off the disk. Only ConfigMaps are known
+// not to be secret.
 func (k Kind) InMemory() bool { return k.HasContent() && k != ConfigMap }
 
-// An ID names one volume of one pod on disk.
+// An ID identifies a volume within a pod's directory.
 type ID struct {
 	Kind Kind
-	Dir  string // last part of its path: the volume's name, or that of its PersistentVolume
-	// Block: it is a raw device and no folder. What lies at its path, among the
-	// pod's volumeDevices, leads to the device.
+	Dir  string // last path element: the volume's name, or its PersistentVolume's
+	// Block marks a raw block volume. Its path, under the pod's volumeDevices directory, leads to
+	// the device.
 	Block bool
 }
 
-// A Volume is one volume of one pod, resolved: everything a plugin needs to
-// set it up.
+// A Volume is a resolved pod volume: everything a plugin needs to set it up.
 type Volume struct {
 	ID
-	Name   string // as the pod names it
+	Name   string // in the pod's spec
 	Pod    types.NamespacedName
 	PodUID types.UID
 
-	Files  map[string]atomicdir.File // content kinds: by path below the volume
-	Nested []string                  // content kinds: folders below the volume on which the pod mounts others
+	Files  map[string]atomicdir.File // content kinds: by path relative to the volume
+	Nested []string                  // content kinds: subdirectories on which the pod mounts other volumes
 
 	Medium    v1.StorageMedium // EmptyDir
-	PageSize  int64            // EmptyDir on huge pages, bytes; 0: it is on none
-	SizeLimit int64            // EmptyDir, bytes; 0: no limit of its own
-	Mode      *int32           // EmptyDir: permission bits of its top; nil: 0777
-	OwnUsers  bool             // EmptyDir: the pod's users are nobody on the machine (hostUsers: false)
+	PageSize  int64            // EmptyDir: huge page size in bytes; 0 for other media
+	SizeLimit int64            // EmptyDir: bytes; 0 means unlimited
+	Mode      *int32           // EmptyDir: permissions of the root directory; nil means 0777
+	OwnUsers  bool             // EmptyDir: the pod has its own user namespace (hostUsers: false)
 
 	HostPath     string          // HostPath, Local: the path on the host
 	HostPathType v1.HostPathType // HostPath
-	MountOptions []string        // Local, NFS, CSI of a PersistentVolume
-	FSType       string          // Local on a device: the filesystem to have; empty: what is there, or ext4
-	NFSServer    string          // NFS: a name or an address
-	NFSPath      string          // NFS: of the export
+	MountOptions []string        // Local, NFS and CSI PersistentVolumes
+	FSType       string          // Local device: the required filesystem; empty means the existing one, or ext4
+	NFSServer    string          // NFS: host name or IP address
+	NFSPath      string          // NFS: the exported path
 	CSI          *CSIAttributes  // CSI
-	FSGroup      *int64          // group that owns the volume; nil: no change
+	FSGroup      *int64          // group that owns the volume; nil leaves it unchanged
 	FSPolicy     v1.PodFSGroupChangePolicy
-	ReadOnly     bool // the volume as a whole is read-only
+	ReadOnly     bool // applies to every mount of the volume
 
-	// Claim and PV are what stands behind a volume that came by a claim; nil for
-	// others. They are the API's own copies: nobody changes them.
+	// Claim and PV are set for a volume that comes from a claim. They are shared with the cache and
+	// must not be modified.
 	Claim *v1.PersistentVolumeClaim
 	PV    *v1.PersistentVolume
-	// OncePod: while a pod has it, no other pod gets it (ReadWriteOncePod).
+	// OncePod restricts the volume to one pod at a time (ReadWriteOncePod).
 	OncePod bool
-	// GrowTo is the size in bytes that the PersistentVolume has and its claim does
-	// not show yet; 0: there is nothing to grow.
+	// GrowTo is the size in bytes to which the node must expand the volume, or 0 if no expansion is
+	// pending.
 	GrowTo int64
-	// InUse is the name by which the node says in its status that it uses the
-	// volume, so that nobody detaches it; empty for what is never attached.
+	// InUse is the volume's name in the node's status.volumesInUse, which prevents it from being
+	// detached. It is empty for volumes that are never attached.
 	InUse v1.UniqueVolumeName
 }
 
-// KindOf returns the kind of a pod's volume; ok is false for one that cannot
-// be mounted. A claim's kind depends on the PersistentVolume that it is bound to.
+// KindOf returns the kind of a pod's volume; ok is false if it is unsupported, or if it is a claim,
+// whose kind depends on the bound PersistentVolume.
 func KindOf(v *v1.Volume) (kind Kind, ok bool) {
 	switch {
 	case v.EmptyDir != nil:
@@ -126,9 +124,8 @@ func KindOf(v *v1.Volume) (kind Kind, ok bool) {
 	return "", false
 }
 
-// nestedMountpoints returns the folders below a volume on which containers
-// mount other volumes. They must exist beforehand where the volume is
-// read-only, because the runtime cannot make them there.
+// nestedMountpoints returns the subdirectories of a volume on which containers mount other volumes.
+// The runtime cannot create them in a read-only volume, so they must exist beforehand.
 func nestedMountpoints(pod *v1.Pod, volume string) []string {
 	var dirs []string
 	for c := range containers(pod) {
@@ -147,35 +144,35 @@ func nestedMountpoints(pod *v1.Pod, volume string) []string {
 	return slices.Compact(dirs)
 }
 
-// Describe names a volume for people.
+// Describe formats a volume name for messages.
 func Describe(name string) string { return fmt.Sprintf("volume %q", name) }
 
-// A Found is a volume that is on disk, whoever made it.
+// Found is a volume discovered on disk, possibly set up by a previous kubelet.
 type Found struct {
 	ID
 	PodUID   types.UID
 	Path     string
-	Name     string              // as the pod names it; empty if that is not known
-	Complete bool                // the pod can use it as it is, whether or not its objects can be had now
-	PV       string              // the PersistentVolume behind it; empty for none
-	InUse    v1.UniqueVolumeName // as of a Volume
-	ReadOnly bool                // of a block volume: containers may not write
+	Name     string              // in the pod's spec; empty if unknown
+	Complete bool                // usable as is, even if its API objects are unavailable
+	PV       string              // name of the PersistentVolume, if any
+	InUse    v1.UniqueVolumeName // see Volume.InUse
+	ReadOnly bool                // block volumes only
 }
 
-// A Device is a block volume as containers get it.
+// A Device is a block volume as passed to containers.
 type Device struct {
-	Path     string // on the host, over links
+	Path     string // on the host; may be a symlink
 	ReadOnly bool
 }
 
-// A SubPath asks for a part of a volume, for one mount of one container.
+// A SubPath requests a path within a volume, for one mount of one container.
 type SubPath struct {
 	PodUID     types.UID
-	Volume     string // as the pod names it
-	VolumePath string // of the volume on the host
-	Path       string // of the part, below the volume
+	Volume     string // name in the pod's spec
+	VolumePath string // host path of the volume
+	Path       string // relative to the volume
 	Container  string
-	Index      int  // of the mount among those of the container
-	ReadOnly   bool // the part is not made if it is missing
-	Content    bool // the volume holds what Holdfast writes; a missing part is an empty folder
+	Index      int  // of the mount in the container's volumeMounts
+	ReadOnly   bool // do not create the path if it is missing
+	Content    bool // the kubelet writes the volume's content; a missing path becomes an empty directory
 }

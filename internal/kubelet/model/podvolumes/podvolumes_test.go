@@ -46,7 +46,7 @@ func (a api) GetPersistentVolume(_ context.Context, name string) (*v1.Persistent
 	return find[*v1.PersistentVolume](a, RefPersistentVolume, "", name)
 }
 
-// Token tells the request in the token.
+// Token encodes the request in the token that it returns.
 func (a api) Token(_ context.Context, namespace, account string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 	if _, ok := a[Ref{RefServiceAccount, namespace, account}.String()]; !ok {
 		return nil, apierrors.NewNotFound(schema.GroupResource{Resource: "serviceaccounts"}, account)
@@ -132,7 +132,7 @@ func TestResolveFiles(t *testing.T) {
 		}), map[string]string{"x/y": "440 1", "z": "600 7 2"}, "", false},
 		{"configMap missing", nil, configMap("no", nil), nil, `waiting for ConfigMap ns/no (volume "v"): not found`, true},
 		{"configMap missing, optional", nil, configMap("no", func(s *v1.ConfigMapVolumeSource) { s.Optional = new(true) }), map[string]string{}, "", false},
-		{"key missing", nil, configMap("cm", func(s *v1.ConfigMapVolumeSource) { s.Items = []v1.KeyToPath{{Key: "q", Path: "q"}} }), nil, `waiting for ConfigMap ns/cm (volume "v"): it has no key "q"`, true},
+		{"key missing", nil, configMap("cm", func(s *v1.ConfigMapVolumeSource) { s.Items = []v1.KeyToPath{{Key: "q", Path: "q"}} }), nil, `waiting for ConfigMap ns/cm (volume "v"): key "q" not found`, true},
 		{"key missing, optional", nil, configMap("cm", func(s *v1.ConfigMapVolumeSource) {
 			s.Items = []v1.KeyToPath{{Key: "q", Path: "q"}, {Key: "a", Path: "a"}}
 			s.Optional = new(true)
@@ -273,8 +273,8 @@ func TestResolveDisk(t *testing.T) {
 		{"hostPath behind a claim", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
 			p.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/data"}}
 		})}, Volume{ID: ID{Kind: HostPath, Dir: "v"}, HostPath: "/data"}, ""},
-		{"hostPath of nowhere", nil, v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "data"}}, nil, Volume{}, `volume "v": hostPath.path "data" is not absolute: begin it with /`},
-		{"local of nowhere", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Local.Path = "disks/1" })}, Volume{}, `volume "v": local.path of PersistentVolume pv "disks/1" is not absolute: begin it with /`},
+		{"hostPath of nowhere", nil, v1.VolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "data"}}, nil, Volume{}, `volume "v": hostPath.path "data" must be an absolute path`},
+		{"local of nowhere", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Local.Path = "disks/1" })}, Volume{}, `volume "v": local.path of PersistentVolume pv "disks/1" must be an absolute path`},
 		{"for one pod at a time", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
 			p.Spec.AccessModes = []v1.PersistentVolumeAccessMode{v1.ReadWriteOncePod}
 		})}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", OncePod: true}, ""},
@@ -339,7 +339,7 @@ func TestResolveDisk(t *testing.T) {
 	}
 }
 
-// Every source that the API has is either resolved or refused by its name.
+// Every volume source in the API is either resolved or rejected by name.
 func TestSupportedNamesEverySource(t *testing.T) {
 	sources := reflect.TypeFor[v1.VolumeSource]()
 	supported := map[string]bool{"hostPath": true, "emptyDir": true, "secret": true, "configMap": true, "projected": true, "downwardAPI": true, "persistentVolumeClaim": true, "ephemeral": true, "image": true, "nfs": true, "csi": true}

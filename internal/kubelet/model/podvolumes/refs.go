@@ -20,19 +20,19 @@ const (
 	RefServiceAccount   RefKind = "ServiceAccount"
 	RefRuntimeClass     RefKind = "RuntimeClass"
 	RefTrustBundle      RefKind = "ClusterTrustBundle"
-	RefPodCertificate   RefKind = "certificate of pod" // named by the pod
+	RefPodCertificate   RefKind = "certificate of pod" // the Ref's name is the pod's
 
 	RefCSIDriver        RefKind = "CSIDriver"
 	RefVolumeAttachment RefKind = "VolumeAttachment"
 	RefNode             RefKind = "Node"
 )
 
-// TrustBundles refers to all ClusterTrustBundles: pods choose among them by
-// signer and labels, and there are few.
+// TrustBundles refers to all ClusterTrustBundles, because pods select them by signer and labels,
+// and there are few.
 var TrustBundles = Ref{Kind: RefTrustBundle}
 
-// A Ref names an API object. Namespace is empty for what is in none. An empty
-// Name stands for all objects of the kind.
+// A Ref identifies an API object. Namespace is empty for cluster-scoped objects. An empty Name
+// means all objects of the kind.
 type Ref struct {
 	Kind      RefKind
 	Namespace string
@@ -49,10 +49,10 @@ func (r Ref) String() string {
 	return fmt.Sprintf("%s %s/%s", r.Kind, r.Namespace, r.Name)
 }
 
-// Refs returns every ConfigMap, Secret and claim that a pod's volumes,
-// environments and image pulls refer to, its RuntimeClass, and TrustBundles if it
-// has some projected, each once, in order. Service accounts are not among them:
-// their tokens are asked for, not watched.
+// Refs returns, sorted and without duplicates, the objects that a pod refers to: the ConfigMaps,
+// Secrets and claims of its volumes, environment and image pulls, its RuntimeClass, and
+// TrustBundles if it projects any. Service accounts are omitted because their tokens are requested,
+// not watched.
 func Refs(pod *v1.Pod) []Ref {
 	var refs []Ref
 	add := func(kind RefKind, name string) {

@@ -18,14 +18,14 @@ import (
 	"k8s.io/component-helpers/storage/ephemeral"
 )
 
-// Objects gives the API objects that volumes are made of. A missing object is
-// an error that apierrors.IsNotFound knows. What it returns must not be changed.
+// Objects provides the API objects that volumes refer to. The error for a missing object satisfies
+// apierrors.IsNotFound. Callers must not modify the results.
 type Objects interface {
 	GetConfigMap(ctx context.Context, namespace, name string) (*v1.ConfigMap, error)
 	GetSecret(ctx context.Context, namespace, name string) (*v1.Secret, error)
 	GetClaim(ctx context.Context, namespace, name string) (*v1.PersistentVolumeClaim, error)
 	GetPersistentVolume(ctx context.Context, name string) (*v1.PersistentVolume, error)
-	// TrustBundles returns all there are.
+	// TrustBundles returns all ClusterTrustBundles.
 	TrustBundles(ctx context.Context) (*certificatesv1.ClusterTrustBundleList, error)
 	// PodCertificate returns the certificate for a source of a pod's projected
 	// volume, without waiting for one to be issued.
@@ -33,19 +33,19 @@ type Objects interface {
 	Token(ctx context.Context, namespace, serviceAccount string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
 }
 
-// Host is what a volume's content may say about the machine.
+// Host holds the node properties that volumes depend on.
 type Host struct {
-	Allocatable v1.ResourceList // of the node; stands in for limits that a container does not set
-	// Labels are the node's, against which a PersistentVolume's node affinity is
-	// held; nil: it is not checked.
+	Allocatable v1.ResourceList // the default for limits that a container does not set
+	// Labels are matched against a PersistentVolume's node affinity. If nil, the affinity is not
+	// checked.
 	Labels map[string]string
-	// Attaches reports whether a controller attaches the volumes of a CSI driver to
-	// the node; nil: those of every driver. It must not block.
+	// Attaches reports whether a CSI driver's volumes must be attached to the node. It must not
+	// block. If nil, all drivers require attachment.
 	Attaches func(driver string) bool
 }
 
-// Resolve makes a Volume of a pod's volume. The error matches ErrWaiting if an
-// API object is missing, not ready or cannot be had now.
+// Resolve resolves a pod's volume against the API objects that it refers to. The error matches
+// ErrWaiting if an object is missing, not ready or unavailable.
 func Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, objects Objects, host Host) (Volume, error) {
 	if err := Supported(v); err != nil {
 		return Volume{}, fmt.Errorf("%s: %w", Describe(v.Name), err)
@@ -85,7 +85,7 @@ func Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, objects Objects, ho
 	return out, nil
 }
 
-// resolver makes one volume of one pod.
+// resolver resolves one volume of one pod.
 type resolver struct {
 	pod     *v1.Pod
 	volume  *v1.Volume
@@ -116,7 +116,7 @@ func (r resolver) hugePages(out Volume) (Volume, error) {
 	return out, nil
 }
 
-// hostPath never changes the ownership of what belongs to the host, as upstream.
+// hostPath resolves a hostPath volume. As upstream, fsGroup does not apply.
 func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume, error) {
 	if err := r.absolute("hostPath.path", source.Path); err != nil {
 		return Volume{}, err
@@ -130,16 +130,15 @@ func (r resolver) hostPath(out Volume, source *v1.HostPathVolumeSource) (Volume,
 	return out, nil
 }
 
-// absolute refuses a path that would be another one for each folder in which a node is
-// started.
+// absolute rejects a relative path, whose meaning would depend on the kubelet's working directory.
 func (r resolver) absolute(field, path string) error {
 	if filepath.IsAbs(path) {
 		return nil
 	}
-	return fmt.Errorf("%s: %s %q is not absolute: begin it with /", Describe(r.volume.Name), field, path)
+	return fmt.Errorf("%s: %s %q must be an absolute path", Describe(r.volume.Name), field, path)
 }
 
-// nfs never changes the ownership of what belongs to the server, as upstream.
+// nfs resolves an NFS volume. As upstream, fsGroup does not apply.
 func (r resolver) nfs(out Volume, source *v1.NFSVolumeSource) Volume {
 	out.Kind = NFS
 	out.NFSServer, out.NFSPath = source.Server, source.Path
@@ -148,12 +147,12 @@ func (r resolver) nfs(out Volume, source *v1.NFSVolumeSource) Volume {
 	return out
 }
 
-// claimProtection is the finalizer that a claim has as long as pods use it. One
-// that is being deleted can still be mounted meanwhile: the pod may be one of
-// those, after a reboot.
+// claimProtection is the finalizer that a claim has while pods use it. A claim that is being
+// deleted can be mounted as long as it has the finalizer, because one of those pods may need it
+// again after a reboot.
 const claimProtection = "kubernetes.io/pvc-protection"
 
-// claim finds the PersistentVolume behind a claim.
+// claim resolves the PersistentVolume that a claim is bound to.
 func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	name := ClaimName(r.pod, r.volume)
 	claim, err := r.objects.GetClaim(ctx, r.pod.Namespace, name)
@@ -161,13 +160,13 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 		return Volume{}, r.waiting(RefClaim, name, err)
 	}
 	if r.volume.Ephemeral != nil {
-		// Somebody else's of the same name holds somebody else's data.
+		// A claim of the same name that the pod does not own holds another workload's data.
 		if err := ephemeral.VolumeIsForPod(r.pod, claim); err != nil {
 			return Volume{}, r.waiting(RefClaim, name, err)
 		}
 	}
 	if claim.DeletionTimestamp != nil && !slices.Contains(claim.Finalizers, claimProtection) {
-		return Volume{}, r.waiting(RefClaim, name, errors.New("it is being deleted; a pod cannot start to use it"))
+		return Volume{}, r.waiting(RefClaim, name, errors.New("the claim is being deleted and cannot be used by a new pod"))
 	}
 	if claim.Status.Phase != v1.ClaimBound || claim.Spec.VolumeName == "" {
 		return Volume{}, r.waiting(RefClaim, name, fmt.Errorf("not bound to a volume yet (phase %s)", cmp.Or(string(claim.Status.Phase), "unknown")))
@@ -185,7 +184,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	if err := checkAffinity(pv.Spec.NodeAffinity, r.host.Labels); err != nil {
 		return Volume{}, fmt.Errorf("%s: PersistentVolume %s is not for this node: %w", Describe(r.volume.Name), pv.Name, err)
 	}
-	if err := r.rightUse(pv); err != nil {
+	if err := r.checkVolumeMode(pv); err != nil {
 		return Volume{}, err
 	}
 	out.ReadOnly = readOnlyModes(pv.Spec.AccessModes)
@@ -210,7 +209,7 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	out.ID = ID{Kind: Local, Dir: pv.Name, Block: isBlock(pv)}
 	out.HostPath = filepath.Clean(pv.Spec.Local.Path)
 	if out.Block {
-		out.FSGroup = nil // a device keeps its owner
+		out.FSGroup = nil // fsGroup does not apply to devices
 	} else {
 		out.MountOptions = pv.Spec.MountOptions
 		if pv.Spec.Local.FSType != nil {
@@ -223,9 +222,9 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	return out, nil
 }
 
-// rightUse returns an error if a container wants a device of a filesystem, or
-// the other way round, in upstream's words.
-func (r resolver) rightUse(pv *v1.PersistentVolume) error {
+// checkVolumeMode returns upstream's error if a container uses a filesystem volume as a device, or
+// the reverse.
+func (r resolver) checkVolumeMode(pv *v1.PersistentVolume) error {
 	mounts, devices := uses(r.pod, r.volume.Name)
 	switch {
 	case isBlock(pv) && mounts:
@@ -240,13 +239,12 @@ func isBlock(pv *v1.PersistentVolume) bool {
 	return pv.Spec.VolumeMode != nil && *pv.Spec.VolumeMode == v1.PersistentVolumeBlock
 }
 
-// growTo returns the size of a PersistentVolume that its claim does not show
-// yet, in bytes, and 0 if it shows it or if the claim does not say that it is the
-// node's turn: upstream's rule for what a node has to grow. Older
-// resizers say it by a condition alone.
+// growTo returns the size in bytes to which the node must expand a volume, or 0. As upstream, the
+// PersistentVolume must be larger than the claim's status capacity, and the claim must show that
+// node expansion is pending. Older resizers signal that only by a condition.
 func growTo(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) int64 {
-	size, shown := pv.Spec.Capacity.Storage(), claim.Status.Capacity.Storage()
-	if shown.IsZero() || size.Cmp(*shown) <= 0 {
+	size, reported := pv.Spec.Capacity.Storage(), claim.Status.Capacity.Storage()
+	if reported.IsZero() || size.Cmp(*reported) <= 0 {
 		return 0
 	}
 	switch claim.Status.AllocatedResourceStatuses[v1.ResourceStorage] {
@@ -257,7 +255,7 @@ func growTo(claim *v1.PersistentVolumeClaim, pv *v1.PersistentVolume) int64 {
 			return 0
 		}
 		return size.Value()
-	default: // the driver's turn, or it was tried and cannot be
+	default: // controller expansion is pending, or the resize is infeasible
 		return 0
 	}
 }
@@ -266,9 +264,8 @@ func isResizePending(c v1.PersistentVolumeClaimCondition) bool {
 	return c.Type == v1.PersistentVolumeClaimFileSystemResizePending && c.Status == v1.ConditionTrue
 }
 
-// ClaimName returns the name of the claim that a pod's volume is of; "" if it is
-// of none. The claim of a generic ephemeral volume is made for the pod and named
-// after it.
+// ClaimName returns the name of the claim that a pod's volume refers to, or "". The claim of a
+// generic ephemeral volume is named after the pod.
 func ClaimName(pod *v1.Pod, v *v1.Volume) string {
 	switch {
 	case v.PersistentVolumeClaim != nil:
@@ -283,13 +280,13 @@ func readOnlyModes(modes []v1.PersistentVolumeAccessMode) bool {
 	return len(modes) == 1 && modes[0] == v1.ReadOnlyMany
 }
 
-// optional tells whether an absent object leaves its files out.
+// optional reports whether err means that an optional object is missing.
 func optional(flag *bool, err error) bool {
 	return flag != nil && *flag && apierrors.IsNotFound(err)
 }
 
-// checkAffinity fails if a volume may not be used on a node of these labels, which are nil
-// while they are not known.
+// checkAffinity returns an error if a volume's node affinity does not match the node's labels. Nil
+// labels are not known yet and match.
 func checkAffinity(affinity *v1.VolumeNodeAffinity, labels map[string]string) error {
 	if labels == nil || affinity == nil || affinity.Required == nil {
 		return nil

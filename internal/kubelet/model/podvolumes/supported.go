@@ -8,10 +8,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// Supported returns nil if a volume of this kind can be mounted, and otherwise
-// an error that names the field that asks for what this version cannot do.
-// Claims are accepted; whether the PersistentVolume behind one can be mounted
-// shows when it is known.
+// Supported returns an error that names the unsupported field if the volume cannot be mounted. It
+// accepts every claim; SupportedPV checks the PersistentVolume once that is known.
 func Supported(v *v1.Volume) error {
 	switch {
 	case v.EmptyDir != nil:
@@ -52,10 +50,10 @@ func supportedProjected(source *v1.ProjectedVolumeSource) error {
 	return nil
 }
 
-// SupportedPV returns nil if the volume behind a claim can be mounted.
+// SupportedPV returns an error if a PersistentVolume cannot be mounted.
 func SupportedPV(pv *v1.PersistentVolume) error {
 	if isBlock(pv) && pv.Spec.Local == nil && pv.Spec.CSI == nil {
-		return fmt.Errorf("PersistentVolume %s: spec.volumeMode: this version gives volumes of mode %s only of local devices and CSI drivers", pv.Name, *pv.Spec.VolumeMode)
+		return fmt.Errorf("PersistentVolume %s: spec.volumeMode: this version supports mode %s only for local and csi volumes", pv.Name, *pv.Spec.VolumeMode)
 	}
 	if pv.Spec.Local != nil || pv.Spec.HostPath != nil || pv.Spec.NFS != nil || pv.Spec.CSI != nil {
 		return nil
@@ -63,9 +61,8 @@ func SupportedPV(pv *v1.PersistentVolume) error {
 	return fmt.Errorf("PersistentVolume %s: spec.%s: this version mounts only local, hostPath, nfs and csi", pv.Name, setField(pv.Spec.PersistentVolumeSource))
 }
 
-// NeedsAPIPod returns the field by which a volume is made of something that the
-// API makes for its pod, by the pod's UID; "" if there is none. A static pod is
-// in the API only as a mirror of another UID, and cannot have such a volume.
+// NeedsAPIPod returns the field, if any, through which a volume depends on an API object tied to
+// its pod's UID. A static pod cannot have such a volume, because its mirror has a different UID.
 func NeedsAPIPod(v *v1.Volume) string {
 	if v.Ephemeral != nil {
 		return "ephemeral"
@@ -80,15 +77,14 @@ func NeedsAPIPod(v *v1.Volume) string {
 	return ""
 }
 
-// ByRuntime reports whether a volume is made by the container runtime: there is
-// nothing for anybody else to mount.
+// ByRuntime reports whether the container runtime, not the kubelet, mounts a volume.
 func ByRuntime(v *v1.Volume) bool { return v.Image != nil }
 
-// sourceField names the source of a volume as the pod's author wrote it.
+// sourceField returns the JSON name of a volume's source.
 func sourceField(v *v1.Volume) string { return setField(v.VolumeSource) }
 
-// setField returns the JSON name of the first pointer field of a union that is
-// set, so that a source that a later API version adds is named too.
+// setField returns the JSON name of the first non-nil pointer field of a union. Reflection covers
+// the sources that later API versions add.
 func setField(union any) string {
 	value := reflect.ValueOf(union)
 	for i := range value.NumField() {

@@ -11,27 +11,27 @@ import (
 
 const (
 	defaultTokenSeconds = 3600
-	maxTokenAge         = 24 * time.Hour // upstream's: no token is kept longer, however long it lives
+	maxTokenAge         = 24 * time.Hour // as upstream: refresh at least this often, whatever the lifetime
 	configSource        = "kubernetes.io/config.source"
 )
 
 // token adds the file of a service account token.
 func (r resolver) token(ctx context.Context, c *content, source *v1.ServiceAccountTokenProjection) error {
 	account := serviceAccount(r.pod)
-	answer, err := r.objects.Token(ctx, r.pod.Namespace, account, TokenRequest(r.pod, source))
+	response, err := r.objects.Token(ctx, r.pod.Namespace, account, TokenRequest(r.pod, source))
 	if err != nil {
 		return r.waiting(RefServiceAccount, account, err)
 	}
-	r.putPrivately(c, source.Path, []byte(answer.Status.Token), source.User)
+	r.putPrivately(c, source.Path, []byte(response.Status.Token), source.User)
 	return nil
 }
 
 // serviceAccount returns the name of the service account of a pod.
 func serviceAccount(pod *v1.Pod) string { return cmp.Or(pod.Spec.ServiceAccountName, "default") }
 
-// TokenRequest asks for the token of one projection. It is bound to the pod, so
-// that it ends with it. A static pod exists in the API only as a mirror with
-// another UID, which may come and go: its token is bound to the node instead.
+// TokenRequest returns the request for a projected token, bound to the pod so that it expires with
+// it. A static pod's token is bound to the node instead, because its mirror has a different UID and
+// may be recreated.
 func TokenRequest(pod *v1.Pod, source *v1.ServiceAccountTokenProjection) *authenticationv1.TokenRequest {
 	seconds := int64(defaultTokenSeconds)
 	if source.ExpirationSeconds != nil {
@@ -50,18 +50,18 @@ func TokenRequest(pod *v1.Pod, source *v1.ServiceAccountTokenProjection) *authen
 	return request
 }
 
-// RefreshAt returns when to ask for a new token in place of this one: at four
-// fifths of its life, or after a day, as the upstream kubelet does.
+// RefreshAt returns when to replace a token: as upstream, after 80% of its lifetime or after a day,
+// whichever comes first.
 func RefreshAt(token *authenticationv1.TokenRequest) time.Time {
-	return IssuedAt(token).Add(min(life(token)*4/5, maxTokenAge))
+	return IssuedAt(token).Add(min(lifetime(token)*4/5, maxTokenAge))
 }
 
-// IssuedAt returns when the token was made, by the clock of who made it.
+// IssuedAt returns when the token was issued, by the API server's clock.
 func IssuedAt(token *authenticationv1.TokenRequest) time.Time {
-	return token.Status.ExpirationTimestamp.Add(-life(token))
+	return token.Status.ExpirationTimestamp.Add(-lifetime(token))
 }
 
-func life(token *authenticationv1.TokenRequest) time.Duration {
+func lifetime(token *authenticationv1.TokenRequest) time.Duration {
 	if token.Spec.ExpirationSeconds != nil {
 		return time.Duration(*token.Spec.ExpirationSeconds) * time.Second
 	}

@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// trustBundle adds the file of the certificates that a pod is to trust: those of
-// one ClusterTrustBundle, or of all of a signer that the labels select.
+// trustBundle adds the file of a clusterTrustBundle source: the certificates of one named bundle,
+// or of a signer's bundles that match the label selector.
 func (r resolver) trustBundle(ctx context.Context, c *content, source *v1.ClusterTrustBundleProjection) error {
 	all, err := r.objects.TrustBundles(ctx)
 	if err != nil {
@@ -32,8 +32,8 @@ func (r resolver) trustBundle(ctx context.Context, c *content, source *v1.Cluste
 	return nil
 }
 
-// errNoBundle is why a pod waits for bundles that nobody has made.
-var errNoBundle = errors.New("there is none")
+// errNoBundle is returned when no bundle matches a required source.
+var errNoBundle = errors.New("no matching bundle")
 
 func describeBundles(source *v1.ClusterTrustBundleProjection) string {
 	if source.Name != nil {
@@ -42,19 +42,19 @@ func describeBundles(source *v1.ClusterTrustBundleProjection) string {
 	return fmt.Sprintf("of signer %q", deref(source.SignerName))
 }
 
-// chooseBundles returns what a projection is made of. No labels select nothing,
-// empty ones everything, as everywhere in the API.
+// chooseBundles returns the bundles that a source selects. As everywhere in the API, a nil selector
+// matches nothing and an empty one everything.
 func chooseBundles(all []certificatesv1.ClusterTrustBundle, source *v1.ClusterTrustBundleProjection) ([]certificatesv1.ClusterTrustBundle, error) {
-	var is func(*certificatesv1.ClusterTrustBundle) bool
+	var selected func(*certificatesv1.ClusterTrustBundle) bool
 	switch {
 	case source.Name != nil:
-		is = func(b *certificatesv1.ClusterTrustBundle) bool { return b.Name == *source.Name }
+		selected = func(b *certificatesv1.ClusterTrustBundle) bool { return b.Name == *source.Name }
 	case source.SignerName != nil:
 		selector, err := metav1.LabelSelectorAsSelector(source.LabelSelector)
 		if err != nil {
 			return nil, fmt.Errorf("labelSelector: %w", err)
 		}
-		is = func(b *certificatesv1.ClusterTrustBundle) bool {
+		selected = func(b *certificatesv1.ClusterTrustBundle) bool {
 			return b.Spec.SignerName == *source.SignerName && selector.Matches(labels.Set(b.Labels))
 		}
 	default:
@@ -62,16 +62,15 @@ func chooseBundles(all []certificatesv1.ClusterTrustBundle, source *v1.ClusterTr
 	}
 	var chosen []certificatesv1.ClusterTrustBundle
 	for i := range all {
-		if is(&all[i]) {
+		if selected(&all[i]) {
 			chosen = append(chosen, all[i])
 		}
 	}
 	return chosen, nil
 }
 
-// anchors returns the certificates of bundles as PEM: each once, in an order of
-// their own, without headers and what else people write between them. Programs
-// thus see the same file until a certificate comes or goes.
+// anchors returns the certificates of bundles as PEM, sorted, deduplicated and without headers or
+// comments, so that the file changes only when the set of certificates does.
 func anchors(bundles []certificatesv1.ClusterTrustBundle) []byte {
 	var all [][]byte
 	for i := range bundles {
@@ -81,7 +80,7 @@ func anchors(bundles []certificatesv1.ClusterTrustBundle) []byte {
 	return certificates(slices.CompactFunc(all, bytes.Equal))
 }
 
-// blocks returns what the PEM blocks of a text hold.
+// blocks returns the contents of the PEM blocks in text.
 func blocks(text []byte) [][]byte {
 	var all [][]byte
 	for {
@@ -93,18 +92,17 @@ func blocks(text []byte) [][]byte {
 	}
 }
 
-// certificates returns PEM of certificates, in order.
+// certificates encodes DER certificates as PEM, in order.
 func certificates(all [][]byte) []byte {
-	out := []byte{} // no certificate is an empty file
+	out := []byte{} // not nil: no certificates yield an empty file
 	for _, one := range all {
 		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: one})...)
 	}
 	return out
 }
 
-// putPrivately adds a file that nobody but who needs it can read, where it is
-// known who that is: the user that it is given to, or the one that the whole pod
-// runs as. Upstream does so too.
+// putPrivately adds a file that only its owner can read, if the owner is known: the explicit user,
+// or the user that all containers run as. Upstream does the same.
 func (r resolver) putPrivately(c *content, path string, data []byte, user *int64) {
 	if user == nil && c.user == nil {
 		user = fsUser(r.pod)

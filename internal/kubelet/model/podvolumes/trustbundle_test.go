@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicdir"
 )
 
-// TrustBundles are those that the api holds, whatever their keys.
+// TrustBundles returns all stored bundles.
 func (a api) TrustBundles(context.Context) (*certificatesv1.ClusterTrustBundleList, error) {
 	list := &certificatesv1.ClusterTrustBundleList{}
 	for _, object := range a {
@@ -29,7 +29,7 @@ func (a api) TrustBundles(context.Context) (*certificatesv1.ClusterTrustBundleLi
 	return list, nil
 }
 
-// pemOf returns certificates of these names, which no parser would take.
+// pemOf returns PEM blocks that contain the names instead of real certificates.
 func pemOf(names ...string) string {
 	var out strings.Builder
 	for _, name := range names {
@@ -68,8 +68,8 @@ func TestTrustBundle(t *testing.T) {
 		{"by name, each once and in order", named("plain", false), bundles, pemOf("ca-1", "ca-2"), "", false},
 		{"all of a signer", signed("example.com/x", &metav1.LabelSelector{}), bundles, pemOf("x-0", "x-1", "x-2"), "", false},
 		{"by labels", signed("example.com/x", &metav1.LabelSelector{MatchLabels: map[string]string{"ring": "x-old"}}), bundles, pemOf("x-0", "x-1"), "", false},
-		{"no labels select nothing", signed("example.com/x", nil), bundles, "", `ClusterTrustBundle of signer "example.com/x" (volume "v"): there is none`, true},
-		{"missing", named("none", false), bundles, "", `waiting for ClusterTrustBundle none (volume "v"): there is none`, true},
+		{"no labels select nothing", signed("example.com/x", nil), bundles, "", `ClusterTrustBundle of signer "example.com/x" (volume "v"): no matching bundle`, true},
+		{"missing", named("none", false), bundles, "", `waiting for ClusterTrustBundle none (volume "v"): no matching bundle`, true},
 		{"missing, optional", named("none", true), bundles, "", "", false},
 		{"cannot be read", named("plain", true), api{"": errors.New("no such kind")}, "", "no such kind", true},
 		{"neither", v1.ClusterTrustBundleProjection{Path: "ca.pem"}, bundles, "", "neither name nor signerName", false},

@@ -5,26 +5,26 @@ import (
 	"time"
 )
 
-// ErrNoUsage is returned by what measures volumes for one that takes no space, such as
-// a hostPath in /proc.
-var ErrNoUsage = errors.New("it is on a filesystem that has no size")
+// ErrNoUsage is returned when measuring a volume that occupies no space, such as a hostPath in
+// /proc.
+var ErrNoUsage = errors.New("the volume is on a filesystem that reports no size")
 
-// A Method is how it came to be known what a volume takes.
+// A Method is the way in which a volume's usage was measured.
 type Method string
 
-// The methods, the best first.
+// The methods, in order of preference.
 const (
-	ByDriver     Method = "driver"     // its CSI driver says so
-	ByQuota      Method = "quota"      // the filesystem counts the volume on its own
-	ByFilesystem Method = "filesystem" // the volume is a filesystem of its own
-	ByDevice     Method = "device"     // a device: only its size is known
-	ByWalk       Method = "walk"       // its files were counted
+	ByDriver     Method = "driver"     // reported by the CSI driver
+	ByQuota      Method = "quota"      // accounted by a filesystem quota
+	ByFilesystem Method = "filesystem" // the volume is an entire filesystem
+	ByDevice     Method = "device"     // a block device: only its size is known
+	ByWalk       Method = "walk"       // summed over a directory walk
 )
 
-// A Usage is what a volume takes, and what there is. What is not known is nil.
+// Usage is a volume's usage and capacity. Unknown values are nil.
 type Usage struct {
 	Method         Method  `json:"method"`
-	Driver         string  `json:"driver,omitempty"` // that said so, if it is ByDriver
+	Driver         string  `json:"driver,omitempty"` // the reporting driver, with ByDriver
 	CapacityBytes  *uint64 `json:"capacityBytes,omitempty"`
 	AvailableBytes *uint64 `json:"availableBytes,omitempty"`
 	UsedBytes      *uint64 `json:"usedBytes,omitempty"`
@@ -32,12 +32,12 @@ type Usage struct {
 	InodesFree     *uint64 `json:"inodesFree,omitempty"`
 	InodesUsed     *uint64 `json:"inodesUsed,omitempty"`
 
-	// Abnormal is what is wrong with the volume, as its driver has it; empty: nothing.
+	// Abnormal is the volume condition that the driver reports; empty if healthy.
 	Abnormal *string `json:"abnormal,omitempty"`
 }
 
-// Within returns what there is for a volume that may take so many bytes on a filesystem
-// that has more: the limit, and what is left of both.
+// Within caps the capacity and the available space at limit bytes, for a volume with a size limit
+// on a larger filesystem.
 func (u Usage) Within(limit uint64) Usage {
 	if u.CapacityBytes != nil && *u.CapacityBytes <= limit {
 		return u
@@ -53,17 +53,16 @@ func (u Usage) Within(limit uint64) Usage {
 	return u
 }
 
-// A Measured is what is known of one volume of a pod.
-type Measured struct {
-	Name string // as the pod names it
+// A Measurement is the latest known usage of one pod volume.
+type Measurement struct {
+	Name string // in the pod's spec
 	Usage
 	Time  time.Time // when it was measured
-	Stale bool      // the last try since then has failed, or hangs
-	// Claim is the name of the claim that it is of, in the pod's namespace; empty: it is
-	// of none.
+	Stale bool      // the latest attempt since then failed or hangs
+	// Claim is the name of the volume's claim in the pod's namespace, if any.
 	Claim string
-	// Ephemeral is whether it is the pod's own data on the node's disk, which counts
-	// as the pod's ephemeral storage.
+	// Ephemeral is set if the volume counts toward the pod's ephemeral storage: it holds the pod's
+	// own data on the node's disk.
 	Ephemeral bool
-	Source    string // as the pod's spec calls it: emptyDir, configMap …
+	Source    string // the source's field name, such as emptyDir or configMap
 }

@@ -7,23 +7,22 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
-// ErrWaiting is matched by the errors of volumes that need an API object which
-// is missing or not ready. Nobody has to do anything but make the object.
+// ErrWaiting matches the error of a volume that needs a missing or unready API object. It clears
+// when the object is created or becomes ready.
 var ErrWaiting = errors.New("waiting for an API object")
 
-// ErrCannotGrow is matched by the error of a volume that cannot have the size that
-// its claim wants, however often it is tried: somebody has to ask for less, or
-// give it a larger device.
+// ErrCannotGrow matches the error of an infeasible expansion. Retrying does not help: the claim
+// must request less, or the device must be enlarged.
 var ErrCannotGrow = errors.New("the volume cannot grow so far")
 
-// ErrGrowsLater is matched by the error of a volume that cannot grow while pods
-// have it: it does when the next one gets it.
+// ErrGrowsLater matches the error of a volume that cannot be expanded online. It is expanded when
+// the next pod mounts it.
 var ErrGrowsLater = errors.New("the volume cannot grow while it is in use")
 
-// A WaitingError says which object a volume waits for, and why.
+// A WaitingError identifies the object that a volume is waiting for.
 type WaitingError struct {
 	Ref    Ref
-	Volume string // as the pod names it
+	Volume string // name in the pod's spec
 	Err    error
 }
 
@@ -31,9 +30,9 @@ func (e *WaitingError) Error() string {
 	return fmt.Sprintf("waiting for %s (%s): %s", e.Ref, Describe(e.Volume), e.Why())
 }
 
-// Why returns what is the matter with the object.
+// Why describes the problem with the object.
 func (e *WaitingError) Why() string {
-	// A token can also lack its pod, and a certificate what it is asked for with.
+	// For a token or a certificate, NotFound may refer to another object: the pod or the request.
 	if apierrors.IsNotFound(e.Err) && e.Ref.Kind != RefServiceAccount && e.Ref.Kind != RefPodCertificate {
 		return "not found"
 	}
@@ -45,9 +44,9 @@ func (e *WaitingError) Is(target error) bool { return target == ErrWaiting }
 
 func (e *WaitingError) Unwrap() error { return e.Err }
 
-// Waiting returns each volume's error within err that waits for an object.
+// Waiting returns every WaitingError in err's tree.
 func Waiting(err error) []*WaitingError {
-	switch e := err.(type) { //nolint:errorlint // it takes the tree apart itself
+	switch e := err.(type) { //nolint:errorlint // it walks the tree itself
 	case nil:
 		return nil
 	case *WaitingError:

@@ -1,9 +1,8 @@
-// Package reason holds the reasons that the API shows: in events, in container
-// states and in conditions. They are the upstream kubelet's words where it has
-// one for the fact.
+// Package reason defines the reasons that appear in events, container states and conditions. They
+// match the upstream kubelet's wherever it has one.
 package reason
 
-// A Wait says why a container does not run.
+// A Wait explains why a container is not running.
 type Wait struct {
 	Reason  string // one of the constants below
 	Message string
@@ -32,17 +31,17 @@ const (
 	RestartingAllContainers    = "RestartingAllContainers"
 )
 
-// Evicted is the reason of a pod that was ended, or not taken, because the node
-// has too little of a resource, and of the event that tells of it.
+// Evicted is the reason of a pod that was terminated or rejected because of node pressure, and of
+// the corresponding event.
 const Evicted = "Evicted"
 
-// Reasons of other pods that the node ended or did not take.
+// Other reasons of pods that the node terminated or rejected.
 const (
-	Terminated = "Terminated" // the machine goes down
-	Preempting = "Preempting" // a critical pod needs the room; of the event, too
+	Terminated = "Terminated" // the node is shutting down
+	Preempting = "Preempting" // preempted by a critical pod; also an event reason
 
-	DeadlineExceeded         = "DeadlineExceeded"         // its activeDeadlineSeconds are over; of the event, too
-	UnexpectedAdmissionError = "UnexpectedAdmissionError" // no room can be made for a critical pod, or no devices allocated
+	DeadlineExceeded         = "DeadlineExceeded"         // activeDeadlineSeconds elapsed; also an event reason
+	UnexpectedAdmissionError = "UnexpectedAdmissionError" // preemption for a critical pod or device allocation failed
 )
 
 // Reasons of events.
@@ -61,7 +60,7 @@ const (
 	FailedSync                       = "FailedSync"
 	FailedCreatePodSandBox           = "FailedCreatePodSandBox"
 	FailedPodSandBoxStatus           = "FailedPodSandBoxStatus"
-	HostPortConflict                 = "HostPortConflict" // ours
+	HostPortConflict                 = "HostPortConflict" // specific to Holdfast
 	FailedKillPod                    = "FailedKillPod"
 	FailedToCreatePodContainer       = "FailedCreatePodContainer"
 	SandboxChanged                   = "SandboxChanged"
@@ -89,19 +88,19 @@ const (
 	ResizeError                      = "ResizeError"
 )
 
-// Reasons of events about what upstream's kubelet has no word for.
+// Reasons of events that are specific to Holdfast.
 const (
-	UnsupportedField = "UnsupportedField" // a pod asks for what this version cannot do
-	WaitingForPod    = "WaitingForPod"    // a static pod starts after another
-	FailedMirrorPod  = "FailedMirrorPod"  // a static pod is not shown in the API; upstream only logs it
+	UnsupportedField = "UnsupportedField" // the pod uses an unsupported feature
+	WaitingForPod    = "WaitingForPod"    // a static pod is waiting for a dependency
+	FailedMirrorPod  = "FailedMirrorPod"  // a mirror pod cannot be created; upstream only logs this
 )
 
-// Reasons of events about volumes that are to grow.
+// Reasons of volume expansion events.
 const (
 	FileSystemResizeSuccessful = "FileSystemResizeSuccessful"
 	VolumeResizeFailed         = "VolumeResizeFailed"
 )
 
-// VolumeConditionAbnormal is the reason of an event about a volume with which
-// something is wrong, as its driver says.
+// VolumeConditionAbnormal is the reason of the event emitted when a CSI driver reports an abnormal
+// volume condition.
 const VolumeConditionAbnormal = "VolumeConditionAbnormal"

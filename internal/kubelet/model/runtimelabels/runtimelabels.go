@@ -1,7 +1,6 @@
-// Package runtimelabels names the labels and annotations that the kubelet puts
-// on sandboxes and containers, by which it knows its own again after a
-// restart. They are the upstream kubelet's, so that crictl and log shippers
-// read them.
+// Package runtimelabels defines the labels and annotations that the kubelet sets on sandboxes and
+// containers to recognize them after a restart. They match the upstream kubelet's, so that crictl
+// and log shippers understand them.
 package runtimelabels
 
 // Labels of sandboxes and containers.
@@ -21,7 +20,7 @@ const (
 	PodGracePeriod         = "io.kubernetes.pod.terminationGracePeriod" // seconds
 	PodDeletionGracePeriod = "io.kubernetes.pod.deletionGracePeriod"    // seconds
 
-	// MemoryRequest is our own: the request in bytes of a container that wants to be
-	// restarted when it changes. The runtime keeps nothing else of it.
+	// MemoryRequest is specific to Holdfast. It records the memory request, in bytes, of a
+	// container that must restart when the request changes, because the runtime does not store it.
 	MemoryRequest = "holdfast.dev/container.memoryRequest"
 )

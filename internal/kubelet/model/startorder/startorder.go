@@ -1,12 +1,11 @@
-// Package startorder says which static pods wait for others, by their annotation
-// holdfast.dev/after, and in which order they stop.
+// Package startorder orders the start and stop of static pods by the dependencies in their
+// holdfast.dev/after annotation.
 //
-// A pod starts once each pod that it names is Ready, in the API's meaning of
-// that condition. The order is one of starts: a pod that runs never stops
-// because another is not Ready. Where several stop at once, a pod stops before
-// those that it names.
+// A pod starts once the Ready condition of each of its dependencies is true. Only starts are gated:
+// a running pod is never stopped because a dependency is not Ready. When several pods stop
+// together, each stops before its dependencies.
 //
-// Everything here is a pure function.
+// All functions are pure.
 package startorder
 
 import (
@@ -22,84 +21,84 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// Annotation names the pods to wait for, with commas between them: by the name
-// in their manifest, and with namespace/ before it if that is another.
+// Annotation lists a pod's dependencies, separated by commas. Each is the pod name in its manifest,
+// prefixed with namespace/ if the namespace differs.
 const Annotation = "holdfast.dev/after"
 
-// after returns the full names, namespace/name as on the node, of the pods
-// that a static pod waits for, in the order in which they are written.
+// after returns a static pod's dependencies in annotation order, as namespace/name with the node
+// suffix.
 func after(pod *v1.Pod) []string {
 	if !staticpod.IsStatic(pod) {
 		return nil
 	}
 	var names []string
-	for word := range strings.SplitSeq(pod.Annotations[Annotation], ",") {
-		word = strings.TrimSpace(word)
-		if word == "" {
+	for entry := range strings.SplitSeq(pod.Annotations[Annotation], ",") {
+		entry = strings.TrimSpace(entry)
+		if entry == "" {
 			continue
 		}
-		namespace, name, found := strings.Cut(word, "/")
+		namespace, name, found := strings.Cut(entry, "/")
 		if !found {
-			namespace, name = pod.Namespace, word
+			namespace, name = pod.Namespace, entry
 		}
 		names = append(names, namespace+"/"+staticpod.Name(name, pod.Spec.NodeName))
 	}
 	return names
 }
 
-// Ordered reports whether a pod waits for any.
-func Ordered(pod *v1.Pod) bool { return len(after(pod)) > 0 }
+// HasDependencies reports whether a pod depends on any other.
+func HasDependencies(pod *v1.Pod) bool { return len(after(pod)) > 0 }
 
-// Names reports whether pod waits for other, or would if it did not run.
-func Names(pod, other *v1.Pod) bool { return slices.Contains(after(pod), fullName(other)) }
+// DependsOn reports whether other is a direct dependency of pod.
+func DependsOn(pod, other *v1.Pod) bool { return slices.Contains(after(pod), fullName(other)) }
 
-// A Wait is why a pod may not start yet.
+// A Wait explains why a pod may not start yet.
 type Wait struct {
-	Why   string // "": it may
-	Wrong bool   // only another manifest ends it
+	Message string // empty if the pod may start
+	Invalid bool   // only a manifest change can end the wait
 }
 
-// Waits returns why a pod that does not run may not start yet. static are the
-// static pods by namespace/name, and status returns what is known of one.
+// Waits returns why a pod that is not running may not start yet. static holds the static pods by
+// namespace/name, and status returns a pod's current status.
 func Waits(pod *v1.Pod, static map[string]*v1.Pod, status func(types.UID) (v1.PodStatus, bool)) Wait {
 	names := after(pod)
 	if len(names) == 0 {
 		return Wait{}
 	}
-	if circle := circle(pod, static); circle != nil {
-		return Wait{fmt.Sprintf("waits for itself: %s; take %s out of one of them", strings.Join(written(pod, circle), " after "), Annotation), true}
+	if cycle := findCycle(pod, static); cycle != nil {
+		return Wait{fmt.Sprintf("waits for itself: %s; remove %s from one of them", strings.Join(manifestNames(pod, cycle), " after "), Annotation), true}
 	}
-	var why []string
-	wrong := false
-	for i, short := range written(pod, names) {
+	var messages []string
+	invalid := false
+	for i, short := range manifestNames(pod, names) {
 		other := static[names[i]]
 		if other == nil {
-			why = append(why, fmt.Sprintf("waits for %s, and no manifest has a pod of that name", short))
-			wrong = true
+			messages = append(messages, fmt.Sprintf("waits for %s, and no manifest has a pod of that name", short))
+			invalid = true
 			continue
 		}
 		s, _ := status(other.UID)
 		if reason := notReady(&s); reason != "" {
-			why = append(why, fmt.Sprintf("waits for %s, which is not ready: %s", short, reason))
+			messages = append(messages, fmt.Sprintf("waits for %s, which is not ready: %s", short, reason))
 		}
 	}
-	return Wait{strings.Join(why, "; "), wrong}
+	return Wait{strings.Join(messages, "; "), invalid}
 }
 
-// Check returns what is wrong with a pod's annotation as its manifest has it,
-// or "". namespace is the pod's own.
+// Check validates the annotation of a pod as written in its manifest, and returns the problem or
+// "". namespace is the pod's namespace.
 func Check(pod *v1.Pod, namespace string) string {
-	for word := range strings.SplitSeq(pod.Annotations[Annotation], ",") {
-		if word = strings.TrimSpace(word); word == "" {
+	for entry := range strings.SplitSeq(pod.Annotations[Annotation], ",") {
+		if entry = strings.TrimSpace(entry); entry == "" {
 			continue
 		}
-		in, name, found := strings.Cut(word, "/")
+		in, name, found := strings.Cut(entry, "/")
 		if !found {
-			in, name = namespace, word
+			in, name = namespace, entry
 		}
 		switch {
 		case len(validation.IsDNS1123Label(in)) > 0, len(validation.IsDNS1123Subdomain(name)) > 0:
-			return fmt.Sprintf("%q is no pod: write its name, or namespace/name", word)
+			return fmt.Sprintf("%q is not a valid pod reference: use name or namespace/name", entry)
 		case in == namespace && name == pod.Name:
 			return "the pod would wait for itself"
 		}
@@ -107,8 +106,8 @@ func Check(pod *v1.Pod, namespace string) string {
 	return ""
 }
 
-// written returns names as manifests have them, with their namespaces.
-func written(pod *v1.Pod, names []string) []string {
+// manifestNames removes the node suffix from names.
+func manifestNames(pod *v1.Pod, names []string) []string {
 	suffix := staticpod.Name("", pod.Spec.NodeName)
 	short := make([]string, len(names))
 	for i, name := range names {
@@ -120,7 +119,7 @@ func written(pod *v1.Pod, names []string) []string {
 // notReady returns why a pod is not Ready, or "".
 func notReady(s *v1.PodStatus) string {
 	if s.Phase == v1.PodSucceeded || s.Phase == v1.PodFailed {
-		return "it has ended (" + string(s.Phase) + "), and a pod that has ended is never ready"
+		return "it has terminated (" + string(s.Phase) + ") and will never become ready"
 	}
 	for _, c := range s.Conditions {
 		if c.Type != v1.PodReady {
@@ -129,14 +128,14 @@ func notReady(s *v1.PodStatus) string {
 		if c.Status == v1.ConditionTrue {
 			return ""
 		}
-		return cmp.Or(c.Message, c.Reason, "it has not said why")
+		return cmp.Or(c.Message, c.Reason, "no reason reported")
 	}
 	return "it has not started"
 }
 
-// circle returns the way from a pod back to itself, or nil. A pod that only
-// waits for one in a circle is in none.
-func circle(pod *v1.Pod, static map[string]*v1.Pod) []string {
+// findCycle returns a dependency path from pod back to itself, or nil. A pod that merely depends on
+// a member of a cycle is not part of it.
+func findCycle(pod *v1.Pod, static map[string]*v1.Pod) []string {
 	start := fullName(pod)
 	seen := map[string]bool{}
 	var walk func(at *v1.Pod) []string
@@ -147,8 +146,8 @@ func circle(pod *v1.Pod, static map[string]*v1.Pod) []string {
 			}
 			if next := static[name]; next != nil && !seen[name] {
 				seen[name] = true
-				if way := walk(next); way != nil {
-					return append([]string{fullName(at)}, way...)
+				if path := walk(next); path != nil {
+					return append([]string{fullName(at)}, path...)
 				}
 			}
 		}
@@ -157,10 +156,10 @@ func circle(pod *v1.Pod, static map[string]*v1.Pod) []string {
 	return walk(pod)
 }
 
-// Stops returns pods in the groups in which they stop, one after the other:
-// those of lower priority first, as upstream does, and before anything else
-// each pod before those that it names. Of pods in a circle all stop at once.
-func Stops(pods []*v1.Pod) [][]*v1.Pod {
+// StopOrder partitions pods into groups that stop one after another. Each pod stops before its
+// dependencies; otherwise lower priorities stop first, as upstream. The members of a cycle stop
+// together.
+func StopOrder(pods []*v1.Pod) [][]*v1.Pod {
 	var groups [][]*v1.Pod
 	for _, w := range Waves(pods, func(priority int32) int { return int(priority) }) {
 		groups = append(groups, w.Pods)
@@ -168,33 +167,32 @@ func Stops(pods []*v1.Pod) [][]*v1.Pod {
 	return groups
 }
 
-// A Wave is pods that stop at once.
+// A Wave is a group of pods that stop together.
 type Wave struct {
-	Class int // the highest of the pods and of those that wait for them
+	Class int // the highest class among the pods and their dependents
 	Pods  []*v1.Pod
 }
 
-// Waves returns pods in the order of Stops, where class says which priorities
-// are one: those of a lower class stop first.
+// Waves is like StopOrder, but class maps priorities to classes, and lower classes stop first.
 func Waves(pods []*v1.Pod, class func(priority int32) int) []Wave {
 	byName := map[string]*v1.Pod{}
 	for _, p := range pods {
 		byName[fullName(p)] = p
 	}
 	type rank struct {
-		class int // the highest of the pod and those that wait for it
-		depth int // the longest way from a pod that waits for it
+		class int // the highest among the pod and its dependents
+		depth int // the longest path from a dependent
 	}
 	ranks := map[string]rank{}
 	for _, p := range pods {
 		ranks[fullName(p)] = rank{class: class(priority(p))}
 	}
-	// As many rounds as there are pods settle every chain; a circle would go on.
+	// len(pods) rounds settle every chain. Cycles would never settle and are skipped.
 	for range pods {
 		settled := true
 		for _, p := range pods {
-			mine := ranks[fullName(p)]
-			if circle(p, byName) != nil {
+			own := ranks[fullName(p)]
+			if findCycle(p, byName) != nil {
 				continue
 			}
 			for _, name := range after(p) {
@@ -202,7 +200,7 @@ func Waves(pods []*v1.Pod, class func(priority int32) int) []Wave {
 				if !known {
 					continue
 				}
-				if next := (rank{max(r.class, mine.class), max(r.depth, mine.depth+1)}); next != r {
+				if next := (rank{max(r.class, own.class), max(r.depth, own.depth+1)}); next != r {
 					ranks[name], settled = next, false
 				}
 			}

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// pod returns a static pod of the node n1 that comes after others.
+// pod returns a static pod on node n1 with the given dependencies.
 func pod(name, after string) *v1.Pod {
 	return &v1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
@@ -57,21 +57,21 @@ func TestWaits(t *testing.T) {
 		"it is not":         {pod("web", "db,cache"), "waits for default/cache, which is not ready: containers with unready status: [app]"},
 		"nothing known":     {pod("web", "new"), "waits for default/new, which is not ready: it has not started"},
 		"another namespace": {pod("web", "data/db"), "waits for data/db, which is not ready: it has not started"},
-		"it has ended":      {pod("web", "job"), "waits for default/job, which is not ready: it has ended (Succeeded), and a pod that has ended is never ready"},
+		"it has ended":      {pod("web", "job"), "waits for default/job, which is not ready: it has terminated (Succeeded) and will never become ready"},
 		"no such pod":       {pod("web", "dbb,db"), "waits for default/dbb, and no manifest has a pod of that name"},
 		"two reasons":       {pod("web", "dbb,new"), "waits for default/dbb, and no manifest has a pod of that name; waits for default/new, which is not ready: it has not started"},
-		"itself":            {pod("self", "self"), "waits for itself: default/self after default/self; take holdfast.dev/after out of one of them"},
-		"a circle":          {pod("a", "b"), "waits for itself: default/a after default/b after default/a; take holdfast.dev/after out of one of them"},
+		"itself":            {pod("self", "self"), "waits for itself: default/self after default/self; remove holdfast.dev/after from one of them"},
+		"a circle":          {pod("a", "b"), "waits for itself: default/a after default/b after default/a; remove holdfast.dev/after from one of them"},
 		"after a circle":    {pod("late", "a"), "waits for default/a, which is not ready: it has not started"},
 		"a pod of the API":  {api, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := Waits(test.pod, static, func(uid types.UID) (v1.PodStatus, bool) { s, ok := statuses[uid]; return s, ok })
-			if got.Why != test.want {
-				t.Errorf("got %q\nwant %q", got.Why, test.want)
+			if got.Message != test.want {
+				t.Errorf("got %q\nwant %q", got.Message, test.want)
 			}
-			if want := strings.Contains(test.want, "no manifest") || strings.Contains(test.want, "for itself"); got.Wrong != want {
-				t.Errorf("wrong: got %v, want %v", got.Wrong, want)
+			if want := strings.Contains(test.want, "no manifest") || strings.Contains(test.want, "for itself"); got.Invalid != want {
+				t.Errorf("wrong: got %v, want %v", got.Invalid, want)
 			}
 		})
 	}
@@ -96,7 +96,7 @@ func TestStops(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var got [][]string
-			for _, group := range Stops(test.pods) {
+			for _, group := range StopOrder(test.pods) {
 				var names []string
 				for _, p := range group {
 					names = append(names, string(p.UID))
@@ -115,8 +115,8 @@ func TestCheck(t *testing.T) {
 		"":            "",
 		"db, data/db": "",
 		"data/web":    "",
-		"db web":      `"db web" is no pod: write its name, or namespace/name`,
-		"a/b/c":       `"a/b/c" is no pod: write its name, or namespace/name`,
+		"db web":      `"db web" is not a valid pod reference: use name or namespace/name`,
+		"a/b/c":       `"a/b/c" is not a valid pod reference: use name or namespace/name`,
 		"db,web":      "the pod would wait for itself",
 	} {
 		written := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web", Annotations: map[string]string{Annotation: after}}}

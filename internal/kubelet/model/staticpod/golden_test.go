@@ -16,10 +16,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// TestUIDsOfReleases computes the UIDs that each release gave to the documents
-// in testdata/uids/documents. One that changes here restarts that pod of every
-// user at their next upgrade, so a file of UIDs is never edited: a release that
-// brings new documents adds a file of its own, `UID FILE NODE SOURCE` a line.
+// TestUIDsOfReleases checks the UIDs that each release gave to the manifests in
+// testdata/uids/documents. A changed UID restarts that pod for every user on upgrade, so a UID file
+// is never edited: a release that adds manifests adds its own file, with one `UID FILE NODE SOURCE`
+// per line.
 func TestUIDsOfReleases(t *testing.T) {
 	releases, err := filepath.Glob("testdata/uids/*.txt")
 	if err != nil || len(releases) == 0 {
@@ -73,8 +73,8 @@ func document(t *testing.T, name string) manifest.Document {
 	return r.Documents[0]
 }
 
-// TestUIDOfNewerDefaults gives every field that is empty a value, as a release
-// would that defaults them all: not one UID may change.
+// TestUIDOfNewerDefaults fills every empty field, as a release with new defaults might. No UID may
+// change.
 func TestUIDOfNewerDefaults(t *testing.T) {
 	documents, err := filepath.Glob("testdata/uids/documents/*")
 	if err != nil {
@@ -139,8 +139,7 @@ func fill(v reflect.Value, depth int) (n int) {
 	return 1
 }
 
-// An upgrade may also default what is there: the pod's own UID does not come
-// from what it is turned into.
+// An upgrade may also change defaulted values. The UID must not depend on the defaulted pod.
 func TestUIDWrittenIsKept(t *testing.T) {
 	texts := []string{"i", "j"}
 	var got []string

@@ -8,26 +8,24 @@ import (
 	"k8s.io/kubernetes/pkg/apis/scheduling"
 )
 
-// classes are the priority classes that every cluster has, with their values.
+// classes maps the built-in priority classes to their values.
 var classes = map[string]int32{
 	scheduling.SystemNodeCritical:    scheduling.SystemCriticalPriority + 1000,
 	scheduling.SystemClusterCritical: scheduling.SystemCriticalPriority,
 }
 
-// setPriority gives a static pod that names one of the system's priority classes
-// the class's value. Upstream leaves that to the API server, which a static pod
-// never meets, and so stops and evicts such a pod first rather than last.
+// setPriority resolves a built-in priority class to its value. Upstream leaves that to API
+// admission, which static pods bypass, and so stops and evicts such a pod first instead of last.
 func setPriority(p *corev1.Pod) {
 	if value, ok := classes[p.Spec.PriorityClassName]; ok && p.Spec.Priority == nil {
 		p.Spec.Priority = &value
 	}
 }
 
-// ApplyPriorityClass gives a pod that New returned what its priority class adds, as
-// the API server does for pods of its own: the value and whether others end for
-// it, where the pod does not say so itself. A pod with neither class nor priority
-// gets the default class, the lowest if there are several. A class that is not
-// among those given adds nothing.
+// ApplyPriorityClass sets the priority and preemption policy of a pod returned by New from its
+// priority class, as API admission does, unless the pod sets them. A pod with neither class nor
+// priority gets the global default class, the lowest if there are several. A class that is not in
+// among has no effect.
 func ApplyPriorityClass(p *corev1.Pod, among []*schedulingv1.PriorityClass) {
 	if p.Spec.PriorityClassName == "" && p.Spec.Priority == nil {
 		p.Spec.PriorityClassName = defaultClass(among)
@@ -58,16 +56,14 @@ func defaultClass(among []*schedulingv1.PriorityClass) string {
 	return found.Name
 }
 
-// IsCritical reports whether a pod, static or not, has the priority of what a
-// node or a cluster cannot do without.
+// IsCritical reports whether a pod, static or not, has a system-critical priority.
 func IsCritical(pod *corev1.Pod) bool {
 	return pod.Spec.Priority != nil && *pod.Spec.Priority >= scheduling.SystemCriticalPriority
 }
 
-// PriorityWarning says what a pod's priority and its class come to where that
-// is not what they seem to say; "" if it is. among are the classes that are known
-// beside the system's. As in the upstream kubelet it is a matter of telling, and
-// the pod runs.
+// PriorityWarning returns a warning if a pod's priority and priority class do not have the effect
+// that they suggest, or "". among lists the known classes other than the built-in ones. As
+// upstream, the pod runs regardless.
 func PriorityWarning(pod *corev1.Pod, among []*schedulingv1.PriorityClass) string {
 	name, priority := pod.Spec.PriorityClassName, pod.Spec.Priority
 	value, known := classes[name]
@@ -80,14 +76,14 @@ func PriorityWarning(pod *corev1.Pod, among []*schedulingv1.PriorityClass) strin
 	case name == "" && priority == nil:
 		return ""
 	case name == "":
-		return fmt.Sprintf("spec.priority %d counts on this node alone: without spec.priorityClassName the API refuses the mirror", *priority)
+		return fmt.Sprintf("spec.priority %d applies only on this node: without spec.priorityClassName the API rejects the mirror pod", *priority)
 	case known && (priority == nil || *priority == value):
 		return ""
 	case known:
-		return fmt.Sprintf("spec.priority %d counts on this node alone: class %s is %d and the API refuses the mirror; leave spec.priority out", *priority, name, value)
+		return fmt.Sprintf("spec.priority %d applies only on this node: class %s is %d and the API rejects the mirror pod; remove spec.priority", *priority, name, value)
 	case priority == nil:
-		return fmt.Sprintf("spec.priorityClassName %q has no value for a static pod, so its priority is 0; put the PriorityClass into the manifest folder, or write spec.priority beside it", name)
+		return fmt.Sprintf("spec.priorityClassName %q has no value for a static pod, so its priority is 0; add the PriorityClass to the manifest directory, or set spec.priority", name)
 	default:
-		return fmt.Sprintf("spec.priority %d counts on this node alone: the API refuses the mirror unless class %s has that value", *priority, name)
+		return fmt.Sprintf("spec.priority %d applies only on this node: the API rejects the mirror pod unless class %s has that value", *priority, name)
 	}
 }

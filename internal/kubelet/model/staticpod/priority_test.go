@@ -21,22 +21,22 @@ func TestPriority(t *testing.T) {
 		name, class string
 		written     *int32
 		want        *int32
-		warning     string // its beginning; "" for none
+		warning     string // prefix of the warning; "" for none
 		among       []*schedulingv1.PriorityClass
 	}{
 		{"neither", "", nil, nil, "", nil},
 		{"the node's class", "system-node-critical", nil, new(int32(node)), "", nil},
 		{"the cluster's class", "system-cluster-critical", nil, new(int32(cluster)), "", nil},
 		{"a class and its value", "system-node-critical", new(int32(node)), new(int32(node)), "", nil},
-		{"a class and another value", "system-node-critical", new(int32(7)), new(int32(7)), "spec.priority 7 counts on this node alone: class system-node-critical is 2000001000", nil},
-		{"a value without a class", "", new(int32(7)), new(int32(7)), "spec.priority 7 counts on this node alone: without spec.priorityClassName", nil},
+		{"a class and another value", "system-node-critical", new(int32(7)), new(int32(7)), "spec.priority 7 applies only on this node: class system-node-critical is 2000001000", nil},
+		{"a value without a class", "", new(int32(7)), new(int32(7)), "spec.priority 7 applies only on this node: without spec.priorityClassName", nil},
 		{"a class without a value", "mine", nil, nil, `spec.priorityClassName "mine" has no value`, nil},
-		{"a class of the user and a value", "mine", new(int32(7)), new(int32(7)), "spec.priority 7 counts on this node alone: the API refuses the mirror unless", nil},
+		{"a class of the user and a value", "mine", new(int32(7)), new(int32(7)), "spec.priority 7 applies only on this node: the API rejects the mirror pod unless", nil},
 		{"a class that is known", "mine", nil, new(int32(50)), "", mine},
 		{"a class that is known, and its value", "mine", new(int32(50)), new(int32(50)), "", mine},
-		{"a class that is known, and another value", "mine", new(int32(7)), new(int32(7)), "spec.priority 7 counts on this node alone: class mine is 50", mine},
+		{"a class that is known, and another value", "mine", new(int32(7)), new(int32(7)), "spec.priority 7 applies only on this node: class mine is 50", mine},
 		{"the default class", "", nil, new(int32(10)), "", []*schedulingv1.PriorityClass{class("high", 20, true), class("low", 10, true), class("lower", 5, false)}},
-		{"a priority, and no default class", "", new(int32(7)), new(int32(7)), "spec.priority 7 counts on this node alone: without", []*schedulingv1.PriorityClass{class("low", 10, true)}},
+		{"a priority, and no default class", "", new(int32(7)), new(int32(7)), "spec.priority 7 applies only on this node: without", []*schedulingv1.PriorityClass{class("low", 10, true)}},
 		{"the node's class, and a default one", "system-node-critical", nil, new(int32(node)), "", []*schedulingv1.PriorityClass{class("low", 10, true)}},
 	}
 	for _, tt := range tests {

@@ -6,16 +6,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// A Reference is a place at which a pod names an object of the API.
+// A Reference is a field through which a pod refers to an API object.
 type Reference struct {
 	Field    string // `spec.volumes[0].secret`
-	Resource string // what is named: `secrets`
+	Resource string // the resource referred to: `secrets`
 }
 
-// References returns the places at which a pod names objects of the API that
-// its node would have to ask for. Under a control plane a static pod may have
-// none, as the upstream kubelet has it: whoever writes to the folder could
-// otherwise read every Secret of the cluster.
+// References returns a pod's references to API objects that its node would have to fetch. As
+// upstream, a static pod on a cluster node may have none: otherwise anyone who can write to the
+// manifest directory could read every Secret in the cluster.
 func References(pod *corev1.Pod) []Reference {
 	var refs references
 	spec := &pod.Spec
@@ -40,8 +39,8 @@ type references []Reference
 
 func (r *references) add(field, resource string) { *r = append(*r, Reference{field, resource}) }
 
-func (r *references) addIf(is bool, field, resource string) {
-	if is {
+func (r *references) addIf(present bool, field, resource string) {
+	if present {
 		r.add(field, resource)
 	}
 }

@@ -22,7 +22,7 @@ func parse(t *testing.T, spec string) *corev1.Pod {
 	return r.Documents[0].Object.(*corev1.Pod)
 }
 
-// TestReferences also asks upstream's own check, which stops at the first.
+// TestReferences also compares with upstream's check, which stops at the first reference.
 func TestReferences(t *testing.T) {
 	tests := []struct{ name, spec, field, resource string }{
 		{"none", "", "", ""},
@@ -69,7 +69,7 @@ func TestAddToken(t *testing.T) {
 	const mount = "    volumeMounts: [{name: mine, mountPath: /var/run/secrets/kubernetes.io/serviceaccount}]\n  volumes: [{name: mine, emptyDir: {}}]\n"
 	tests := []struct {
 		name, spec string
-		volume     string // name of the token volume, if one is wanted
+		volume     string // name of the expected token volume, if any
 		mounts     int    // of the token volume
 	}{
 		{"no service account", "", "", 0},
@@ -86,7 +86,7 @@ func TestAddToken(t *testing.T) {
 			p := parse(t, tt.spec)
 			p.UID = "0123456789"
 			AddToken(p)
-			AddToken(p) // changes nothing more
+			AddToken(p) // idempotent
 			volume, mounts := "", 0
 			for _, v := range p.Spec.Volumes {
 				if v.Projected != nil {

@@ -8,13 +8,12 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 )
 
-// ApplyRuntimeClass gives a static pod what its runtime class adds to pods: an
-// overhead that the pod does not write itself, a node selector and tolerations.
-// Upstream leaves that to the API server, which a static pod never meets: it
-// has no overhead there, and its mirror is said to have one.
+// ApplyRuntimeClass adds a RuntimeClass's overhead (unless the pod sets one), node selector and
+// tolerations to a static pod. Upstream leaves that to API admission, which static pods bypass, so
+// there the mirror shows an overhead that the pod does not have.
 //
-// The API server refuses a pod that selects other nodes than its class does.
-// Here the pod must find both: no node takes it.
+// The API server rejects a pod whose node selector conflicts with its class. Here the pod gets both
+// requirements, so no node admits it.
 func ApplyRuntimeClass(pod *corev1.Pod, class *nodev1.RuntimeClass) {
 	if class.Overhead != nil && len(pod.Spec.Overhead) == 0 {
 		pod.Spec.Overhead = class.Overhead.PodFixed.DeepCopy()
@@ -39,7 +38,7 @@ func ApplyRuntimeClass(pod *corev1.Pod, class *nodev1.RuntimeClass) {
 	}
 }
 
-// require has the pod take only nodes with a label, beside all that it asks for.
+// require adds a node label to the pod's required node affinity.
 func require(pod *corev1.Pod, name, value string) {
 	if pod.Spec.Affinity == nil {
 		pod.Spec.Affinity = &corev1.Affinity{}
@@ -52,7 +51,7 @@ func require(pod *corev1.Pod, name, value string) {
 		affinity.RequiredDuringSchedulingIgnoredDuringExecution = &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{}}}
 	}
 	terms := affinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
-	for i := range terms { // one of them is enough
+	for i := range terms { // terms are ORed, so each needs the label
 		terms[i].MatchExpressions = append(terms[i].MatchExpressions, corev1.NodeSelectorRequirement{
 			Key: name, Operator: corev1.NodeSelectorOpIn, Values: []string{value},
 		})

@@ -66,8 +66,7 @@ func TestApplyRuntimeClass(t *testing.T) {
 	}
 }
 
-// A pod that may run in one of two places, and whose class wants a third, may
-// run in none.
+// If a pod allows two zones and its class requires a third, no node matches.
 func TestConflictInEveryTerm(t *testing.T) {
 	in := func(key, value string) corev1.NodeSelectorRequirement {
 		return corev1.NodeSelectorRequirement{Key: key, Operator: corev1.NodeSelectorOpIn, Values: []string{value}}

@@ -1,11 +1,11 @@
-// Package staticpod says what a static pod is: a pod that comes from a file or
-// a URL rather than from the API, and the mirror pod that shows it there.
+// Package staticpod defines static pods, which come from a file or URL instead of the API, and the
+// mirror pods that represent them in the API.
 //
-// Names, annotations and the toleration are those of the upstream kubelet. The
-// UID is not: it comes from the text of the document, so that neither moving a
-// file nor a release with new API defaults changes what a running pod is.
+// Names, annotations and the toleration match the upstream kubelet's. The UID does not: it is
+// derived from the manifest as written, so that neither moving a file nor a release with new API
+// defaults restarts a pod.
 //
-// Everything here is a pure function.
+// All functions are pure.
 package staticpod
 
 import (
@@ -18,12 +18,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Annotations of pods, upstream's names.
+// Pod annotations, with upstream's names.
 const (
 	// SourceAnnotation holds the source that a pod came from.
 	SourceAnnotation = "kubernetes.io/config.source"
-	// HashAnnotation holds a static pod's UID, and is how a mirror is told
-	// from the mirror of an older version.
+	// HashAnnotation holds a static pod's UID. It distinguishes the current mirror from that of an
+	// older version.
 	HashAnnotation = "kubernetes.io/config.hash"
 	// SeenAnnotation holds when the node first saw the pod, as [TimeFormat].
 	SeenAnnotation = "kubernetes.io/config.seen"
@@ -31,11 +31,11 @@ const (
 	MirrorAnnotation = "kubernetes.io/config.mirror"
 )
 
-// TimeFormat is RFC 3339 with all nanoseconds, as the upstream kubelet writes
-// its own times.
+// TimeFormat is RFC 3339 with fixed-width nanoseconds, the format of the upstream kubelet's
+// timestamps.
 const TimeFormat = "2006-01-02T15:04:05.000000000Z07:00"
 
-// Sources of pods, upstream's names.
+// Pod sources, with upstream's names.
 const (
 	SourceFile = "file"
 	SourceHTTP = "http"
@@ -43,9 +43,8 @@ const (
 	SourceAll  = "*"
 )
 
-// New returns the pod that this node runs for a document of a source: a changed
-// copy of pod, which is the document decoded and defaulted. written is the
-// document as JSON; see [UID].
+// New returns the pod that the node runs for a manifest. It is a modified copy of pod, the decoded
+// and defaulted manifest. written is the manifest as JSON; see [UID].
 func New(pod *corev1.Pod, written []byte, node, source string) (*corev1.Pod, error) {
 	p := pod.DeepCopy()
 	if p.UID == "" {
@@ -64,7 +63,7 @@ func New(pod *corev1.Pod, written []byte, node, source string) (*corev1.Pod, err
 	if p.Annotations == nil {
 		p.Annotations = map[string]string{}
 	}
-	maps.DeleteFunc(p.Annotations, func(name, _ string) bool { return ours(name) })
+	maps.DeleteFunc(p.Annotations, func(name, _ string) bool { return isKubeletAnnotation(name) })
 	p.Annotations[SourceAnnotation] = source
 	p.Annotations[HashAnnotation] = string(p.UID)
 
@@ -79,14 +78,13 @@ func New(pod *corev1.Pod, written []byte, node, source string) (*corev1.Pod, err
 	return p, nil
 }
 
-// ours reports whether an annotation belongs to the node. One that stands in a
-// file was copied from a running pod and would make this one a mirror.
-func ours(annotation string) bool {
+// isKubeletAnnotation reports whether the kubelet owns an annotation. Such an annotation in a
+// manifest was copied from a running pod, and could make the new pod look like a mirror.
+func isKubeletAnnotation(annotation string) bool {
 	return slices.Contains([]string{SourceAnnotation, HashAnnotation, SeenAnnotation, MirrorAnnotation}, annotation)
 }
 
-// tolerateAll keeps node problems from evicting the pod: nobody would bring it
-// back.
+// tolerateAll prevents taint-based eviction, because no controller would recreate the pod.
 func tolerateAll(p *corev1.Pod) {
 	all := corev1.Toleration{Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute}
 	if !slices.Contains(p.Spec.Tolerations, all) {
@@ -94,26 +92,26 @@ func tolerateAll(p *corev1.Pod) {
 	}
 }
 
-// Name returns the name that a document's pod has on a node.
+// Name returns the name of a manifest's pod on a node.
 func Name(name, node string) string { return name + "-" + strings.ToLower(node) }
 
-// IsStatic reports whether a pod came from another source than the API.
+// IsStatic reports whether a pod came from a source other than the API.
 func IsStatic(pod *corev1.Pod) bool {
 	source := Source(pod)
 	return source != "" && source != SourceAPI
 }
 
-// IsMirror reports whether a pod of the API stands for a static pod.
+// IsMirror reports whether an API pod is the mirror of a static pod.
 func IsMirror(pod *corev1.Pod) bool {
 	_, ok := pod.Annotations[MirrorAnnotation]
 	return ok
 }
 
-// Source returns where a pod came from, or "" where nothing says so.
+// Source returns a pod's source, or "" if it is not annotated with one.
 func Source(pod *corev1.Pod) string { return pod.Annotations[SourceAnnotation] }
 
-// MirrorOf returns the mirror of a static pod, to be created in the API. Its
-// owner is the node, so that it goes with it.
+// MirrorOf returns the mirror pod to create for a static pod. The Node owns it, so that it is
+// garbage-collected with the Node.
 func MirrorOf(pod *corev1.Pod, node string, nodeUID types.UID) *corev1.Pod {
 	m := pod.DeepCopy()
 	m.UID = ""
@@ -126,7 +124,7 @@ func MirrorOf(pod *corev1.Pod, node string, nodeUID types.UID) *corev1.Pod {
 	return m
 }
 
-// Mirrors reports whether mirror stands for this version of the static pod.
+// Mirrors reports whether mirror represents this version of the static pod.
 func Mirrors(mirror, pod *corev1.Pod) bool {
 	hash, ok := mirror.Annotations[MirrorAnnotation]
 	return ok && hash == pod.Annotations[HashAnnotation] && mirror.Name == pod.Name && mirror.Namespace == pod.Namespace

@@ -11,8 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// TestUIDGolden holds the recipe: a value that changes here restarts every
-// static pod of every user at their next upgrade.
+// TestUIDGolden pins the algorithm: a changed value restarts every user's static pods on upgrade.
 func TestUIDGolden(t *testing.T) {
 	tests := []struct{ name, written, node, source, want string }{
 		{"pod", `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web","namespace":"default"},"spec":{"containers":[{"image":"i","name":"c"}]}}`, "n1", SourceFile, "43f91270172a8668241e5dc1ae270dd4"},
@@ -33,7 +32,7 @@ func TestUIDGolden(t *testing.T) {
 	}
 }
 
-// TestUIDOfText checks what of a file's text is identity and what is not.
+// TestUIDOfText checks which differences between manifests change the UID.
 func TestUIDOfText(t *testing.T) {
 	const pod = "apiVersion: v1\nkind: Pod\nmetadata:\n  name: web\nspec:\n  containers:\n  - name: c\n    image: i\n"
 	tests := []struct {
@@ -148,12 +147,12 @@ func TestMirror(t *testing.T) {
 		t.Errorf("mirror: %+v", m.ObjectMeta)
 	}
 	if !Mirrors(m, pod) {
-		t.Error("the mirror does not stand for its pod")
+		t.Error("the mirror does not match its pod")
 	}
 	changed := pod.DeepCopy()
 	changed.Annotations[HashAnnotation] = "u2"
 	if Mirrors(m, changed) || Mirrors(pod, pod) {
-		t.Error("stands for another version, or is no mirror at all")
+		t.Error("matches another version, or a pod that is not a mirror")
 	}
 	if api := (&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{SourceAnnotation: SourceAPI}}}); IsStatic(api) || IsStatic(&corev1.Pod{}) {
 		t.Error("a pod of the API is not static")

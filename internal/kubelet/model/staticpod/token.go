@@ -7,19 +7,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// What the API's ServiceAccount admission uses.
+// The values that the ServiceAccount admission plugin uses.
 const (
 	tokenVolumePrefix = "kube-api-access-"
 	tokenMountPath    = "/var/run/secrets/kubernetes.io/serviceaccount"
-	tokenSeconds      = 3607 // marks a token that admission asked for, and not a user
+	tokenSeconds      = 3607 // marks a token requested by admission, not by a user
 	rootCAConfigMap   = "kube-root-ca.crt"
 )
 
-// AddToken gives a static pod that names a service account the volume and
-// mounts through which its containers reach the API, as admission does for pods
-// of the API. It changes pod and does nothing if the pod declines, or if a
-// container has a mount of its own there. The volume's name comes from the
-// pod's UID, so that it is the same each time.
+// AddToken adds the service account token volume and its mounts to a static pod that names a
+// service account, as admission does for API pods. It modifies pod. It does nothing if automounting
+// is disabled, and skips containers that have their own mount at that path. The volume name is
+// derived from the pod's UID, so it is stable.
 func AddToken(pod *corev1.Pod) {
 	spec := &pod.Spec
 	automount := spec.AutomountServiceAccountToken
@@ -42,7 +41,7 @@ func AddToken(pod *corev1.Pod) {
 	}
 }
 
-// mountToken adds the mount and reports whether the container had none there.
+// mountToken adds the token mount unless the path is taken, and reports whether it did.
 func mountToken(c *corev1.Container, volume string) bool {
 	if slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.MountPath == tokenMountPath }) {
 		return false

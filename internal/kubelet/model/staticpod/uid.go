@@ -13,45 +13,43 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// UID returns the UID of a document's pod: 128 bits, in hexadecimal, of the
-// node, the source (`file`, or the address of a URL) and the document's fields
-// as written. Spelling does not count: the order of keys, comments, YAML or
-// JSON, and a field that is null or empty, which says the same as one that is
-// not there. Nor do status and the node's own annotations. The file's path and
-// everything that an API version defaults do not come into it at all.
+// UID returns the UID of a manifest's pod: a 128-bit hexadecimal hash of the node, the source
+// (`file`, or the URL) and the manifest's fields as written. It ignores formatting (key order,
+// comments, YAML or JSON), null and empty fields, the status and the kubelet's own annotations.
+// Neither the file's path nor API defaults affect it.
 //
-// It fails if written is not one JSON object.
+// It fails if written is not a single JSON object.
 func UID(written []byte, node, source string) (types.UID, error) {
 	dec := json.NewDecoder(bytes.NewReader(written))
-	dec.UseNumber() // numbers count as written
+	dec.UseNumber() // hash numbers as written
 	var doc map[string]any
 	if err := dec.Decode(&doc); err != nil {
-		return "", fmt.Errorf("identify a pod: %w", err)
+		return "", fmt.Errorf("compute pod UID: %w", err)
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return "", errors.New("identify a pod: text after the object")
+		return "", errors.New("compute pod UID: unexpected data after the object")
 	}
 	delete(doc, "status")
 	if meta, ok := doc["metadata"].(map[string]any); ok {
 		if annotations, ok := meta["annotations"].(map[string]any); ok {
-			maps.DeleteFunc(annotations, func(name string, _ any) bool { return ours(name) })
+			maps.DeleteFunc(annotations, func(name string, _ any) bool { return isKubeletAnnotation(name) })
 		}
 	}
 	canonical, err := json.Marshal(prune(doc)) // sorts keys
 	if err != nil {
-		return "", fmt.Errorf("identify a pod: %w", err)
+		return "", fmt.Errorf("compute pod UID: %w", err)
 	}
 
 	h := sha256.New()
-	// The first line is the version of this recipe. Changing the recipe
-	// recreates every static pod of every user.
+	// The first line versions the algorithm. Changing the algorithm recreates every user's static
+	// pods.
 	fmt.Fprintf(h, "holdfast static pod 1\nnode %q\nsource %q\n", node, source)
 	h.Write(canonical)
 	return types.UID(hex.EncodeToString(h.Sum(nil)[:16])), nil
 }
 
-// prune drops the keys of mappings whose value is null or empty. Items of lists
-// stay: their number and place mean something.
+// prune removes map entries whose value is null or empty. It keeps list items, whose count and
+// position are significant.
 func prune(v any) any {
 	switch t := v.(type) {
 	case map[string]any:

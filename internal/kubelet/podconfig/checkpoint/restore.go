@@ -139,38 +139,38 @@ func (c *Checkpointer) Since() (answered time.Time, ok bool) {
 
 // Problems tells that pods run from the checkpoint, which could not be started, and
 // what of it cannot be read or written.
-func (c *Checkpointer) Problems() []problem.Fault {
+func (c *Checkpointer) Problems() []problem.Problem {
 	if c == nil {
 		return nil
 	}
 	_, seen := c.cfg.Pods()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var faults []problem.Fault
+	var faults []problem.Problem
 	if r := c.mu.restored; !seen {
 		faults = append(faults, c.restoredFaults(r)...)
 	}
 	for name, u := range c.mu.unusable {
-		faults = append(faults, problem.Fault{Object: cmp.Or(u.key.String(), "File "+name), Message: "what is kept of it cannot be used: " + explain(u.err), Since: u.since})
+		faults = append(faults, problem.Problem{Object: cmp.Or(u.key.String(), "File "+name), Message: "what is kept of it cannot be used: " + explain(u.err), Since: u.since})
 	}
 	if f := c.mu.failure; f.err != nil {
-		faults = append(faults, problem.Fault{Object: "Checkpoint", Message: "cannot be kept up to date: " + f.err.Error(), Since: f.since})
+		faults = append(faults, problem.Problem{Object: "Checkpoint", Message: "cannot be kept up to date: " + f.err.Error(), Since: f.since})
 	}
 	return faults
 }
 
-func (c *Checkpointer) restoredFaults(r restored) []problem.Fault {
-	var faults []problem.Fault
+func (c *Checkpointer) restoredFaults(r restored) []problem.Problem {
+	var faults []problem.Problem
 	when := "a time that is not known"
 	if !r.answer.LastContact.IsZero() {
 		when = r.answer.LastContact.UTC().Format(time.RFC3339)
 	}
 	if len(r.pods) > 0 {
-		faults = append(faults, problem.Fault{Object: "Pods", Since: r.at, Message: fmt.Sprintf(
+		faults = append(faults, problem.Problem{Object: "Pods", Since: r.at, Message: fmt.Sprintf(
 			"%d of them run from the checkpoint of %s, as the API has not answered since the start", len(r.pods), when)})
 	}
 	if len(r.refused) > 0 {
-		faults = append(faults, problem.Fault{Object: "Checkpoint", Since: r.at, Message: fmt.Sprintf(
+		faults = append(faults, problem.Problem{Object: "Checkpoint", Since: r.at, Message: fmt.Sprintf(
 			"it is of %s, %v old, and pods are started from it for %v only; not started: %s. They start when the API answers, or with a longer maxAge",
 			when, r.age.Round(time.Minute), c.cfg.MaxAge, strings.Join(r.refused, ", "))})
 	}

@@ -87,7 +87,7 @@ type Manager struct {
 	mu      sync.Mutex // guards the fields below
 	picture picture
 	poked   bool
-	faults  map[string]problem.Fault // by namespace/name: why it has no proper mirror
+	faults  map[string]problem.Problem // by namespace/name: why it has no proper mirror
 
 	names map[string]*progress // by namespace/name; Run's alone
 	told  map[string]string    // faults that were told, by namespace/name; Run's alone
@@ -105,7 +105,7 @@ type progress struct {
 func New(cfg Config) *Manager {
 	return &Manager{
 		cfg: cfg.withDefaults(), wake: notify.NewSignal(),
-		faults: map[string]problem.Fault{}, names: map[string]*progress{}, told: map[string]string{},
+		faults: map[string]problem.Problem{}, names: map[string]*progress{}, told: map[string]string{},
 	}
 }
 
@@ -130,7 +130,7 @@ func (k *Manager) Trigger() {
 }
 
 // Problems returns what keeps static pods from having a proper mirror.
-func (k *Manager) Problems() []problem.Fault {
+func (k *Manager) Problems() []problem.Problem {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Collect(maps.Values(k.faults))
@@ -193,7 +193,7 @@ func (k *Manager) drop(actions []action) {
 	maps.DeleteFunc(k.told, func(name, _ string) bool { return !due[name] })
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	maps.DeleteFunc(k.faults, func(name string, _ problem.Fault) bool { return !due[name] })
+	maps.DeleteFunc(k.faults, func(name string, _ problem.Problem) bool { return !due[name] })
 }
 
 // try does an action and returns when to look at its name again.
@@ -236,7 +236,7 @@ func (k *Manager) setFault(name string, err error) {
 	if before, ok := k.faults[name]; ok {
 		since = before.Since
 	}
-	k.faults[name] = problem.Fault{Object: "Pod " + name, Message: "not shown in the API: " + err.Error(), Since: since}
+	k.faults[name] = problem.Problem{Object: "Pod " + name, Message: "not shown in the API: " + err.Error(), Since: since}
 }
 
 // tell tells of a failure once, and again when it changes.

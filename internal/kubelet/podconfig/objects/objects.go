@@ -309,13 +309,13 @@ func (s *Store) settleLocked(e *entry) {
 }
 
 // Problems returns which objects cannot be watched: what was last seen serves.
-func (s *Store) Problems() []problem.Fault {
+func (s *Store) Problems() []problem.Problem {
 	faults := s.services.faults()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for ref, e := range s.mu.entries {
 		if e.outage != nil {
-			faults = append(faults, problem.Fault{Object: ref.String(), Message: e.outage.Error(), Since: e.failing})
+			faults = append(faults, problem.Problem{Object: ref.String(), Message: e.outage.Error(), Since: e.failing})
 		}
 	}
 	return faults

@@ -192,13 +192,13 @@ func (s *services) settle(err error) {
 	}
 }
 
-func (s *services) faults() []problem.Fault {
+func (s *services) faults() []problem.Problem {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err == nil {
 		return nil
 	}
-	return []problem.Fault{{Object: "Services", Message: s.err.Error(), Since: s.since}}
+	return []problem.Problem{{Object: "Services", Message: s.err.Error(), Since: s.since}}
 }
 
 // watch follows the services until ctx is done.

@@ -61,7 +61,7 @@ func NewAPI(cfg APIConfig) *API {
 }
 
 // Problems tells while pods cannot be read from the API.
-func (a *API) Problems() []problem.Fault { return a.state.faults() }
+func (a *API) Problems() []problem.Problem { return a.state.faults() }
 
 // A State is how a source is, for people.
 type State struct {

@@ -42,13 +42,13 @@ func (o *outage) good() {
 	}
 }
 
-func (o *outage) faults() []problem.Fault {
+func (o *outage) faults() []problem.Problem {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.err == nil {
 		return nil
 	}
-	return []problem.Fault{{Object: "Pods", Message: o.messageLocked(), Since: o.since}}
+	return []problem.Problem{{Object: "Pods", Message: o.messageLocked(), Since: o.since}}
 }
 
 func (o *outage) messageLocked() string {

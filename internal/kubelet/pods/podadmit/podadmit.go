@@ -74,7 +74,7 @@ type judge func(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection
 // identity refuses a UID that would lead a path out of the pods' folder. The
 // API server makes UIDs itself; a manifest may hold anything.
 func identity(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
-	if criconfig.IsFolderName(string(pod.UID)) {
+	if criconfig.IsPathElement(string(pod.UID)) {
 		return nil
 	}
 	return &Rejection{reason.FailedValidation, fmt.Sprintf("metadata.uid: %q cannot be the name of a folder", pod.UID)}

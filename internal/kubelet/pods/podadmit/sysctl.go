@@ -37,7 +37,7 @@ func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 		return nil
 	}
 	shared := map[sysctl.Namespace]bool{
-		sysctl.NetNamespace: pod.Spec.HostNetwork, sysctl.IPCNamespace: pod.Spec.HostIPC, sysctl.UserNamespace: !criconfig.WantsUserIDs(pod),
+		sysctl.NetNamespace: pod.Spec.HostNetwork, sysctl.IPCNamespace: pod.Spec.HostIPC, sysctl.UserNamespace: !criconfig.UsesUserNamespace(pod),
 	}
 	for _, s := range pod.Spec.SecurityContext.Sysctls {
 		name := criconfig.SysctlName(s.Name)

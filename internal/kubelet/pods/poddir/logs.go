@@ -119,5 +119,5 @@ func (f *Dirs) logFolder(namespace, name string, uid types.UID) (string, error) 
 	if err := checkNames(namespace, name, string(uid)); err != nil {
 		return "", err
 	}
-	return criconfig.LogFolder(f.logs, namespace, name, uid), nil
+	return criconfig.LogDir(f.logs, namespace, name, uid), nil
 }

@@ -36,7 +36,7 @@ func (f *Dirs) Create(uid types.UID) error {
 	if err := checkNames(string(uid)); err != nil {
 		return err
 	}
-	dir := criconfig.PodFolder(f.root, uid)
+	dir := criconfig.PodDir(f.root, uid)
 	for _, sub := range []string{"volumes", "plugins", "containers"} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o750); err != nil {
 			return err
@@ -77,7 +77,7 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 	if err := checkNames(string(uid), container); err != nil {
 		return "", err
 	}
-	dir := criconfig.ContainerFolder(f.root, uid, container)
+	dir := criconfig.ContainerDir(f.root, uid, container)
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return "", err
 	}
@@ -96,7 +96,7 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 // checkNames refuses what is no plain name of a file.
 func checkNames(names ...string) error {
 	for _, name := range names {
-		if !criconfig.IsFolderName(name) {
+		if !criconfig.IsPathElement(name) {
 			return fmt.Errorf("%q is not a name of a folder", name)
 		}
 	}

@@ -74,7 +74,7 @@ func TestTerminationLog(t *testing.T) {
 	f, root := newFolders(t)
 	outside := filepath.Join(root, "outside")
 	write(t, outside, "keep")
-	dir := criconfig.ContainerFolder(filepath.Join(root, "kubelet"), "u", "c")
+	dir := criconfig.ContainerDir(filepath.Join(root, "kubelet"), "u", "c")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}

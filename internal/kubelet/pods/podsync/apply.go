@@ -189,14 +189,14 @@ func (r *run) runSandbox(ctx context.Context) (id string, err error) {
 
 // takeUsers learns which of the host's users are the pod's, if it has its own.
 func (r *run) takeUsers(ctx context.Context) error {
-	if !criconfig.WantsUserIDs(r.pod) || r.users != nil {
+	if !criconfig.UsesUserNamespace(r.pod) || r.users != nil {
 		return nil
 	}
 	handler, err := r.handler(ctx)
 	if err != nil {
 		return err
 	}
-	if err := r.node.CheckUsers(handler); err != nil {
+	if err := r.node.CheckUserNamespace(handler); err != nil {
 		return err
 	}
 	ids, err := r.s.cfg.Users.Allocate(ctx, r.pod.UID)

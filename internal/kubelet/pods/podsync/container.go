@@ -49,7 +49,7 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*run
 	return r.node.Container(criconfig.ContainerInput{
 		Pod: r.pod, Container: c, Attempt: attempt,
 		ImageRef: image.ref, ImageUser: image.user,
-		Env: env, Mounts: mounts, Devices: devices, Given: given, TargetID: target, Users: r.users,
+		Env: env, Mounts: mounts, Devices: devices, Allocation: given, TargetID: target, Users: r.users,
 	})
 }
 
@@ -84,7 +84,7 @@ func (r *run) target(st start) (string, error) {
 
 func (r *run) env(ctx context.Context, c *v1.Container) ([]criconfig.Var, error) {
 	var services []*v1.Service
-	if r.node.WantsServices(r.pod) {
+	if r.node.NeedsServices(r.pod) {
 		var err error
 		services, err = r.s.cfg.Services(ctx, r.pod.Namespace)
 		// In a cluster a static pod does without: it may be the API server.
@@ -157,7 +157,7 @@ func (r *run) mounts(ctx context.Context, c *v1.Container, env []criconfig.Var, 
 		}
 		out = append(out, mount)
 	}
-	if criconfig.WantsHosts(r.pod, c, r.status.IPs) {
+	if criconfig.NeedsHostsFile(r.pod, c, r.status.IPs) {
 		path, err := r.hosts()
 		if err != nil {
 			return nil, err
@@ -200,7 +200,7 @@ func (r *run) recursiveReadOnly(ctx context.Context, m *v1.VolumeMount) (bool, e
 	if err != nil {
 		return false, err
 	}
-	return criconfig.RecursiveReadOnly(m, r.node.ReadsOnlyRecursively(handler))
+	return criconfig.RecursiveReadOnly(m, r.node.SupportsRecursiveReadOnly(handler))
 }
 
 // subPath makes a part of a volume ready to be mounted. The details of a failure

@@ -26,7 +26,7 @@ func (r *run) pullVolumes(ctx context.Context, c *v1.Container) error {
 		if source == nil {
 			continue
 		}
-		if err := r.node.MountsImages(); err != nil {
+		if err := r.node.CheckImageVolumes(); err != nil {
 			return &startError{
 				wait:    reason.Wait{Reason: reason.CreateContainerConfigError, Message: err.Error()},
 				retryAt: time.Now().Add(r.s.cfg.ConfigRetry), event: err.Error(), err: err,

@@ -180,14 +180,14 @@ type hostPorts interface {
 type machineDevices interface {
 	// Container returns what a container's devices bring into it. It is called
 	// before each start.
-	Container(ctx context.Context, pod *v1.Pod, container *v1.Container) (criconfig.Given, error)
+	Container(ctx context.Context, pod *v1.Pod, container *v1.Container) (criconfig.DeviceAllocation, error)
 }
 
 // noDevices is a machine without any.
 type noDevices struct{}
 
-func (noDevices) Container(context.Context, *v1.Pod, *v1.Container) (criconfig.Given, error) {
-	return criconfig.Given{}, nil
+func (noDevices) Container(context.Context, *v1.Pod, *v1.Container) (criconfig.DeviceAllocation, error) {
+	return criconfig.DeviceAllocation{}, nil
 }
 
 // doer sends the HTTP requests of lifecycle hooks.

@@ -214,10 +214,10 @@ func (r *run) resize(ctx context.Context, acts actions) error {
 	case err == nil && (m.progress == nil || acts.restarts):
 	case err == nil:
 		m.progress = nil
-		r.s.events.normal(r.pod, reason.ResizeCompleted, "%s", allocation.Tell("completed", r.pod, ""))
+		r.s.events.normal(r.pod, reason.ResizeCompleted, "%s", allocation.EventMessage("completed", r.pod, ""))
 	case m.progress == nil || m.progress.Error != why:
 		m.progress = &allocation.Progress{Error: why, Generation: r.pod.Generation}
-		r.s.events.warn(r.pod, reason.ResizeError, "%s", allocation.Tell("error", r.pod, why))
+		r.s.events.warn(r.pod, reason.ResizeError, "%s", allocation.EventMessage("error", r.pod, why))
 	}
 	return nil
 }

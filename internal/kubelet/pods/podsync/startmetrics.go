@@ -72,7 +72,7 @@ func newStartMetrics(to prometheus.Registerer) *startMetrics {
 
 // pod counts a sandbox that was to be started; err: it was not.
 func (m *startMetrics) pod(pod *v1.Pod, err error) {
-	own := criconfig.WantsUserIDs(pod)
+	own := criconfig.UsesUserNamespace(pod)
 	m.pods.Inc()
 	if own {
 		m.ownUsers.Inc()

@@ -174,7 +174,7 @@ func TestFaults(t *testing.T) {
 		w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("a", "job")})
 		w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("b", "fine")})
 		synctest.Wait()
-		want := []problem.Fault{{Object: "Pod default/job", Message: "no cgroup", Since: began}}
+		want := []problem.Problem{{Object: "Pod default/job", Message: "no cgroup", Since: began}}
 		for range 3 {
 			if diff := cmp.Diff(w.Problems(), want); diff != "" {
 				t.Errorf("faults: got -, want +:\n%s", diff)

@@ -135,13 +135,13 @@ func (w *Workers) Snapshot() []lifecycle.Info {
 }
 
 // Problems returns whose steps fail.
-func (w *Workers) Problems() []problem.Fault {
+func (w *Workers) Problems() []problem.Problem {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var faults []problem.Fault
+	var faults []problem.Problem
 	for _, k := range w.mu.workers {
 		if k.failure != "" {
-			faults = append(faults, problem.Fault{Object: "Pod " + k.fullName, Message: k.failure, Since: k.failing})
+			faults = append(faults, problem.Problem{Object: "Pod " + k.fullName, Message: k.failure, Since: k.failing})
 		}
 	}
 	return faults

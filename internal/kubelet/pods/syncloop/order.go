@@ -32,7 +32,7 @@ func (l *Loop) start(p *v1.Pod) {
 	if l.rooms[p.UID] != nil {
 		return // it starts when there is room
 	}
-	if !startorder.Ordered(p) || l.runsNamed(p) {
+	if !startorder.HasDependencies(p) || l.runsNamed(p) {
 		delete(l.turns, p.UID)
 		l.create(p)
 		return
@@ -64,7 +64,7 @@ func (l *Loop) keepOrder() (changed bool) {
 			continue
 		}
 		why := startorder.Waits(p, l.static, l.cfg.Store.Get)
-		if why.Why == "" {
+		if why.Message == "" {
 			delete(l.turns, uid)
 			l.cfg.Log.Debug("the pods before it are ready", "pod", fullName(p), "podUID", uid)
 			l.create(p)
@@ -87,16 +87,16 @@ func (l *Loop) keepOrder() (changed bool) {
 
 func (l *Loop) tellTurn(p *v1.Pod, why startorder.Wait) {
 	kind := v1.EventTypeNormal
-	if why.Wrong {
+	if why.Invalid {
 		kind = v1.EventTypeWarning
 	}
-	l.cfg.Log.Info("pod waits for its turn", "pod", fullName(p), "podUID", p.UID, "why", why.Why)
-	l.cfg.Recorder.Event(p, kind, reason.WaitingForPod, why.Why)
+	l.cfg.Log.Info("pod waits for its turn", "pod", fullName(p), "podUID", p.UID, "why", why.Message)
+	l.cfg.Recorder.Event(p, kind, reason.WaitingForPod, why.Message)
 }
 
 // removeAll removes pods, each before those that it comes after.
 func (l *Loop) removeAll(pods []*v1.Pod) {
-	for _, group := range startorder.Stops(pods) {
+	for _, group := range startorder.StopOrder(pods) {
 		for _, p := range group {
 			l.remove(p)
 		}
@@ -110,23 +110,23 @@ func (l *Loop) endsBefore(p *v1.Pod) bool {
 		return false
 	}
 	for _, other := range l.held {
-		if startorder.Names(other, p) {
+		if startorder.DependsOn(other, p) {
 			return true
 		}
 	}
 	for _, other := range l.ending(lifecycle.Terminated - 1) {
-		if startorder.Names(other, p) {
+		if startorder.DependsOn(other, p) {
 			return true
 		}
 	}
 	return false
 }
 
-func (l *Loop) turnFaults() []problem.Fault {
-	var faults []problem.Fault
+func (l *Loop) turnFaults() []problem.Problem {
+	var faults []problem.Problem
 	for uid, t := range l.turns {
-		if p := l.pods[uid]; p != nil && t.why.Why != "" {
-			faults = append(faults, problem.Fault{Object: problem.Pod(p.Namespace, p.Name), Message: t.why.Why, Since: t.since})
+		if p := l.pods[uid]; p != nil && t.why.Message != "" {
+			faults = append(faults, problem.Problem{Object: problem.Pod(p.Namespace, p.Name), Message: t.why.Message, Since: t.since})
 		}
 	}
 	return faults

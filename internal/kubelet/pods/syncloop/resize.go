@@ -131,7 +131,7 @@ func (l *Loop) settleOne(uid types.UID, r *resize) {
 		l.forgetResize(p)
 		l.keep(p)
 		l.cfg.Log.Info("resize starts", "pod", fullName(p), "podUID", uid)
-		l.cfg.Recorder.Event(p, v1.EventTypeNormal, reason.ResizeStarted, allocation.Tell("started", p, ""))
+		l.cfg.Recorder.Event(p, v1.EventTypeNormal, reason.ResizeStarted, allocation.EventMessage("started", p, ""))
 		l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Update, Pod: p})
 		return
 	}
@@ -141,7 +141,7 @@ func (l *Loop) settleOne(uid types.UID, r *resize) {
 	}
 	if r.pending.Generation != now.Generation || r.pending.Reason != now.Reason {
 		l.cfg.Log.Warn("resize waits", "pod", fullName(p), "podUID", uid, "why", v.Message)
-		l.cfg.Recorder.Event(p, v1.EventTypeWarning, reason.ResizeDeferred, allocation.Tell(now.Reason, p, v.Message))
+		l.cfg.Recorder.Event(p, v1.EventTypeWarning, reason.ResizeDeferred, allocation.EventMessage(now.Reason, p, v.Message))
 	}
 	told := r.pending.Generation
 	r.pending = now

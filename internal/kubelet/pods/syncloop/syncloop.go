@@ -191,8 +191,8 @@ type Loop struct {
 		seen bool      // the API has said which pods there are
 
 		rejected map[types.UID]rejection
-		faults   []problem.Fault // as of the last set
-		turned   time.Time       // when the loop last turned; zero: not yet
+		faults   []problem.Problem // as of the last set
+		turned   time.Time         // when the loop last turned; zero: not yet
 	}
 }
 
@@ -329,7 +329,7 @@ func (l *Loop) Healthy() error {
 
 // Problems returns the pods that are left out, clash, or wait for a resize, as
 // of the last set.
-func (l *Loop) Problems() []problem.Fault {
+func (l *Loop) Problems() []problem.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.mu.faults)

@@ -295,14 +295,14 @@ func (l *Loop) setMirrors() {
 
 func (l *Loop) allSeen() bool { return l.cfg.Desired.SeenAllSources(l.seen) }
 
-func (l *Loop) faults() []problem.Fault {
-	var faults []problem.Fault
+func (l *Loop) faults() []problem.Problem {
+	var faults []problem.Problem
 	for _, f := range l.cfg.Desired.Problems() {
-		faults = append(faults, problem.Fault{Object: problem.Pod(f.Pod.Namespace, f.Pod.Name), Message: f.Message, Since: l.told[keyOf(f)], Source: f.Source})
+		faults = append(faults, problem.Problem{Object: problem.Pod(f.Pod.Namespace, f.Pod.Name), Message: f.Message, Since: l.told[keyOf(f)], Source: f.Source})
 	}
 	for uid, r := range l.resizes {
 		if p := l.pods[uid]; p != nil && r.pending.Message != "" {
-			faults = append(faults, problem.Fault{Object: problem.Pod(p.Namespace, p.Name), Message: "its resize waits: " + r.pending.Message, Since: r.since})
+			faults = append(faults, problem.Problem{Object: problem.Pod(p.Namespace, p.Name), Message: "its resize waits: " + r.pending.Message, Since: r.since})
 		}
 	}
 	return append(faults, l.turnFaults()...)

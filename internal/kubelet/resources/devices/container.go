@@ -19,11 +19,11 @@ import (
 // Container returns what the devices of a container bring into it. It asks their
 // plugins to prepare them, where these want that before each start. A container that
 // was given none, as its pod was not admitted but restored, gets them now.
-func (m *Manager) Container(ctx context.Context, pod *v1.Pod, c *v1.Container) (criconfig.Given, error) {
+func (m *Manager) Container(ctx context.Context, pod *v1.Pod, c *v1.Container) (criconfig.DeviceAllocation, error) {
 	wants, missing := m.wants(pod.UID, c)
 	if missing {
 		if err := m.giveLate(ctx, pod, c); err != nil {
-			return criconfig.Given{}, err
+			return criconfig.DeviceAllocation{}, err
 		}
 	}
 	var given merged
@@ -32,14 +32,14 @@ func (m *Manager) Container(ctx context.Context, pod *v1.Pod, c *v1.Container) (
 		g, ok := m.mu.given.get(pod.UID, c.Name, resource)
 		m.mu.Unlock()
 		if !ok {
-			return criconfig.Given{}, fmt.Errorf("no devices of %s are given to container %s", resource, c.Name)
+			return criconfig.DeviceAllocation{}, fmt.Errorf("no devices of %s are given to container %s", resource, c.Name)
 		}
 		if err := m.preStart(ctx, resource, g.ids()); err != nil {
-			return criconfig.Given{}, fmt.Errorf("device plugin PreStartContainer rpc failed with err: %w", err)
+			return criconfig.DeviceAllocation{}, fmt.Errorf("device plugin PreStartContainer rpc failed with err: %w", err)
 		}
 		given.add(g.answer)
 	}
-	return given.Given, nil
+	return given.DeviceAllocation, nil
 }
 
 // wants returns the resources of which a container asks for devices, in order, and
@@ -92,7 +92,7 @@ func (m *Manager) preStart(ctx context.Context, resource string, ids []string) e
 // merged adds up the answers of the plugins of a container. The first that says
 // something of a name wins.
 type merged struct {
-	criconfig.Given
+	criconfig.DeviceAllocation
 	seen map[string]bool
 }
 

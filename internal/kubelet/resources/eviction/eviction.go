@@ -72,7 +72,7 @@ type analyzer interface {
 	// waits for that until ctx is done.
 	Refresh(ctx context.Context, age time.Duration, pods ...*v1.Pod)
 	// Volumes returns what is known of a pod's volumes. It does not block.
-	Volumes(pod *v1.Pod) []podvolumes.Measured
+	Volumes(pod *v1.Pod) []podvolumes.Measurement
 }
 
 // workers run the pods. None of the calls blocks.

@@ -56,9 +56,9 @@ type host struct {
 type hosted struct {
 	subject
 	state  lifecycle.State
-	leaves int64                 // bytes of its layer that stay when it has ended
-	known  []podvolumes.Measured // of its volumes
-	stale  bool                  // what is known of them
+	leaves int64                    // bytes of its layer that stay when it has ended
+	known  []podvolumes.Measurement // of its volumes
+	stale  bool                     // what is known of them
 }
 
 func newHost(subjects ...subject) *host {
@@ -195,7 +195,7 @@ func (h *host) Refresh(ctx context.Context, _ time.Duration, pods ...*v1.Pod) {
 		}
 		p.known = nil
 		for _, v := range p.usage.VolumeStats {
-			p.known = append(p.known, podvolumes.Measured{
+			p.known = append(p.known, podvolumes.Measurement{
 				Name: v.Name, Usage: podvolumes.Usage{UsedBytes: v.UsedBytes, InodesUsed: v.InodesUsed}, Time: time.Now(),
 				Stale: p.stale, Ephemeral: true, Source: "emptyDir",
 			})
@@ -203,7 +203,7 @@ func (h *host) Refresh(ctx context.Context, _ time.Duration, pods ...*v1.Pod) {
 	}
 }
 
-func (h *host) Volumes(pod *v1.Pod) []podvolumes.Measured {
+func (h *host) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.pods[pod.UID].known

@@ -251,13 +251,13 @@ func (r *Registry) settleLocked(ctx context.Context, s *socket, is identity, err
 }
 
 // Problems returns which sockets have a plugin that is not registered, and why.
-func (r *Registry) Problems() []problem.Fault {
+func (r *Registry) Problems() []problem.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var faults []problem.Fault
+	var faults []problem.Problem
 	for path, s := range r.mu.sockets {
 		if s.err != nil {
-			faults = append(faults, problem.Fault{Object: "plugin " + path, Message: s.err.Error(), Since: s.failing})
+			faults = append(faults, problem.Problem{Object: "plugin " + path, Message: s.err.Error(), Since: s.failing})
 		}
 	}
 	return faults

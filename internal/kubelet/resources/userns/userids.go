@@ -72,12 +72,12 @@ func New(cfg Config) *Users { return &Users{cfg: cfg.withDefaults()} }
 // already, or else the first that no pod has. A file that cannot be read stands
 // in the way of all new ones, as it may hold any.
 func (u *Users) Allocate(ctx context.Context, uid types.UID) (criconfig.UserIDs, error) {
-	if !criconfig.IsFolderName(string(uid)) {
+	if !criconfig.IsPathElement(string(uid)) {
 		return criconfig.UserIDs{}, fmt.Errorf("%q is not a name of a folder", uid)
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	path := filepath.Join(criconfig.PodFolder(u.cfg.Dir, uid), fileName)
+	path := filepath.Join(criconfig.PodDir(u.cfg.Dir, uid), fileName)
 	ids, err := read(path)
 	if err == nil || !errors.Is(err, fs.ErrNotExist) {
 		return ids, err
@@ -120,13 +120,13 @@ func (u *Users) host(ctx context.Context) (criconfig.UserIDs, error) {
 // taken returns the IDs that pods have. Folders without the file are pods'
 // with the host's users.
 func (u *Users) taken() ([]criconfig.UserIDs, error) {
-	pods, err := os.ReadDir(filepath.Dir(criconfig.PodFolder(u.cfg.Dir, "any")))
+	pods, err := os.ReadDir(filepath.Dir(criconfig.PodDir(u.cfg.Dir, "any")))
 	if err != nil {
 		return nil, err
 	}
 	var all []criconfig.UserIDs
 	for _, pod := range pods {
-		ids, err := read(filepath.Join(criconfig.PodFolder(u.cfg.Dir, types.UID(pod.Name())), fileName))
+		ids, err := read(filepath.Join(criconfig.PodDir(u.cfg.Dir, types.UID(pod.Name())), fileName))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}

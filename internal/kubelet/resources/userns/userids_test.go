@@ -20,7 +20,7 @@ func folders(t *testing.T, pods ...string) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "with [brackets]")
 	for _, pod := range pods {
-		if err := os.MkdirAll(criconfig.PodFolder(dir, types.UID(pod)), 0o750); err != nil {
+		if err := os.MkdirAll(criconfig.PodDir(dir, types.UID(pod)), 0o750); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -62,7 +62,7 @@ func TestOf(t *testing.T) {
 	if again := of(t, u, "b"); again != b {
 		t.Errorf("after a restart: got %v, want %v", again, b)
 	}
-	if err := os.RemoveAll(criconfig.PodFolder(dir, "a")); err != nil {
+	if err := os.RemoveAll(criconfig.PodDir(dir, "a")); err != nil {
 		t.Fatal(err)
 	}
 	if c := of(t, u, "c"); c != a {
@@ -72,7 +72,7 @@ func TestOf(t *testing.T) {
 		t.Error("a UID leads out of the pods' folder")
 	}
 	const upstream = `{"uidMappings":[{"hostId":196608,"containerId":0,"length":65536}],"gidMappings":[{"hostId":196608,"containerId":0,"length":65536}]}`
-	if text, err := os.ReadFile(filepath.Join(criconfig.PodFolder(dir, "b"), "userns")); err != nil || string(text) != upstream {
+	if text, err := os.ReadFile(filepath.Join(criconfig.PodDir(dir, "b"), "userns")); err != nil || string(text) != upstream {
 		t.Errorf("got %s, %v; want upstream's form %s", text, err, upstream)
 	}
 }
@@ -113,7 +113,7 @@ func TestDamagedFile(t *testing.T) {
 	dir := folders(t, "old", "damaged", "new")
 	u := New(Config{Dir: dir, Host: from(Unit, 200*Unit)})
 	old := of(t, u, "old")
-	path := filepath.Join(criconfig.PodFolder(dir, "damaged"), "userns")
+	path := filepath.Join(criconfig.PodDir(dir, "damaged"), "userns")
 	if err := os.WriteFile(path, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}

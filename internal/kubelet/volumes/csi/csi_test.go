@@ -67,11 +67,11 @@ func TestRecords(t *testing.T) {
 	attachment := podvolumes.CSIAttachment("handle-of-pv", driverName, "n1")
 	got := w.files()
 	want := map[string]string{
-		"plugins/kubernetes.io/csi/disks.example.com/" + podvolumes.StagedCSI("handle-of-pv") + "/vol_data.json": `{"volumeHandle":"handle-of-pv","driverName":"disks.example.com"}` + "\n",
-		"pods/a/volumes/kubernetes.io~csi/pv/vol_data.json":                                                      `{"specVolID":"pv","volumeHandle":"handle-of-pv","driverName":"disks.example.com","nodeName":"n1","attachmentID":"` + attachment + `","volumeLifecycleMode":"Persistent"}` + "\n",
-		"pods/a/plugins/kubernetes.io~csi/pv/ready":                                                              "data",
-		"pods/a/volumes/kubernetes.io~csi/scratch/vol_data.json":                                                 `{"specVolID":"scratch","volumeHandle":"csi-of-ascratch","driverName":"disks.example.com","nodeName":"n1","attachmentID":"` + podvolumes.CSIAttachment("csi-of-ascratch", driverName, "n1") + `","volumeLifecycleMode":"Ephemeral"}` + "\n",
-		"pods/a/plugins/kubernetes.io~csi/scratch/ready":                                                         "scratch",
+		"plugins/kubernetes.io/csi/disks.example.com/" + podvolumes.CSIStagingDir("handle-of-pv") + "/vol_data.json": `{"volumeHandle":"handle-of-pv","driverName":"disks.example.com"}` + "\n",
+		"pods/a/volumes/kubernetes.io~csi/pv/vol_data.json":                                                          `{"specVolID":"pv","volumeHandle":"handle-of-pv","driverName":"disks.example.com","nodeName":"n1","attachmentID":"` + attachment + `","volumeLifecycleMode":"Persistent"}` + "\n",
+		"pods/a/plugins/kubernetes.io~csi/pv/ready":                                                                  "data",
+		"pods/a/volumes/kubernetes.io~csi/scratch/vol_data.json":                                                     `{"specVolID":"scratch","volumeHandle":"csi-of-ascratch","driverName":"disks.example.com","nodeName":"n1","attachmentID":"` + podvolumes.CSIAttachment("csi-of-ascratch", driverName, "n1") + `","volumeLifecycleMode":"Ephemeral"}` + "\n",
+		"pods/a/plugins/kubernetes.io~csi/scratch/ready":                                                             "scratch",
 	}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("files (-got +want):\n%s", diff)
@@ -179,7 +179,7 @@ func TestRequests(t *testing.T) {
 			}
 			got := w.driver.Calls("NodePublishVolume")[0].Request.(*spec.NodePublishVolumeRequest)
 			tt.want.VolumeId, tt.want.TargetPath = "handle-of-pv", target
-			tt.want.StagingTargetPath = filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.StagedCSI("handle-of-pv"), "globalmount")
+			tt.want.StagingTargetPath = filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.CSIStagingDir("handle-of-pv"), "globalmount")
 			if diff := cmp.Diff(got, tt.want, protocmp.Transform()); diff != "" {
 				t.Errorf("(-got +want):\n%s", diff)
 			}
@@ -421,7 +421,7 @@ func TestKilledWhileRemoving(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	staging := filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.StagedCSI("handle-of-pv"))
+	staging := filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.CSIStagingDir("handle-of-pv"))
 	w.tearDown(v)
 	for _, state := range []func() error{
 		func() error { return os.MkdirAll(dir, 0o750) },

@@ -64,5 +64,5 @@ func (l layout) staging(v volume, id podvolumes.ID) string {
 	if id.Block {
 		return filepath.Join(l.devices(), "staging", id.Dir)
 	}
-	return filepath.Join(l.plugin(), v.driver, podvolumes.StagedCSI(v.handle), "globalmount")
+	return filepath.Join(l.plugin(), v.driver, podvolumes.CSIStagingDir(v.handle), "globalmount")
 }

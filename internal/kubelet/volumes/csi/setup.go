@@ -169,7 +169,7 @@ func (j *job) run(ctx context.Context, vol volume) error {
 	if j.again {
 		return nil
 	}
-	if !j.d.groups() && podvolumes.GroupOfCSI(j.want.group, j.v) {
+	if !j.d.groups() && podvolumes.CSIAppliesFSGroup(j.want.group, j.v) {
 		if err := j.h.cfg.SetGroup(ctx, j.target, j.v); err != nil {
 			return err
 		}

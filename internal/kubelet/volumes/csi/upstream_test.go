@@ -33,7 +33,7 @@ func TestUpstreamsRecords(t *testing.T) {
 		os.RemoveAll(filepath.Join(w.dir, "pods/a/plugins")),
 		write(filepath.Dir(target), `{"attachmentID":"csi-0","driverName":"disks.example.com","nodeName":"n1","specVolID":"pv","volumeHandle":"handle-of-pv","volumeLifecycleMode":"Persistent"}`),
 		write(filepath.Dir(inTarget), `{"attachmentID":"csi-0","driverName":"disks.example.com","nodeName":"n1","seLinuxMountContext":"","specVolID":"scratch","volumeHandle":"csi-of-ascratch","volumeLifecycleMode":"Ephemeral"}`),
-		write(filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.StagedCSI("handle-of-pv")), `{"driverName":"disks.example.com","volumeHandle":"handle-of-pv"}`),
+		write(filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.CSIStagingDir("handle-of-pv")), `{"driverName":"disks.example.com","volumeHandle":"handle-of-pv"}`),
 	)
 	if err != nil {
 		t.Fatal(err)
@@ -175,5 +175,5 @@ func TestMounted(t *testing.T) {
 }
 
 func (w *world) staging(pv string) string {
-	return filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.StagedCSI("handle-of-"+pv), "globalmount")
+	return filepath.Join(w.dir, "plugins/kubernetes.io/csi", driverName, podvolumes.CSIStagingDir("handle-of-"+pv), "globalmount")
 }

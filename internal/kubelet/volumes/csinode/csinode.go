@@ -155,13 +155,13 @@ func (p *Publisher) settle(err error) {
 }
 
 // Problems returns why the API does not know the node's drivers.
-func (p *Publisher) Problems() []problem.Fault {
+func (p *Publisher) Problems() []problem.Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.err == nil {
 		return nil
 	}
-	return []problem.Fault{{Object: "CSINode " + p.cfg.Node, Message: p.mu.err.Error(), Since: p.mu.failing}}
+	return []problem.Problem{{Object: "CSINode " + p.cfg.Node, Message: p.mu.err.Error(), Since: p.mu.failing}}
 }
 
 // publish writes what is not as it should be.

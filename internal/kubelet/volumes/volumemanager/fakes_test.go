@@ -134,7 +134,7 @@ func (d *disk) Found(context.Context) ([]podvolumes.Found, error) {
 		if id.Kind == podvolumes.Local {
 			name, pv = "disk", id.Dir
 		}
-		found = append(found, podvolumes.Found{PodUID: types.UID(parts[2]), ID: id, Path: p, Name: name, Complete: id.Kind.Outlasts(), PV: pv})
+		found = append(found, podvolumes.Found{PodUID: types.UID(parts[2]), ID: id, Path: p, Name: name, Complete: id.Kind.UsableOffline(), PV: pv})
 	}
 	return found, nil
 }

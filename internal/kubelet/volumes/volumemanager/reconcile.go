@@ -219,7 +219,7 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 		}
 		m.note(st, s.id, func(before volumeState) volumeState {
 			now := noted(s.volume)
-			now.path, now.readOnly, now.complete, now.verified, now.grown = path, s.volume.ReadOnly, s.id.Kind.Outlasts(), true, before.grown
+			now.path, now.readOnly, now.complete, now.verified, now.grown = path, s.volume.ReadOnly, s.id.Kind.UsableOffline(), true, before.grown
 			return now
 		})
 		m.name(st, s.name, s.id)
@@ -326,7 +326,7 @@ func (m *Manager) pause(failures int, err error) time.Duration {
 // if it has none. Pods spread over the period by their UID.
 func (m *Manager) nextCheck(st *podState) time.Time {
 	for id := range st.volumes {
-		if id.Kind.Renews() && st.intent == wanted {
+		if id.Kind.RequiresRemount() && st.intent == wanted {
 			return notify.Slot(string(st.uid), time.Now(), m.cfg.Period)
 		}
 	}

@@ -122,18 +122,18 @@ func (m *Manager) Trigger(uid types.UID) {
 
 // Problems returns which pods' volumes are not in order, wanted or not, and what
 // has been under way for long.
-func (m *Manager) Problems() []problem.Fault {
+func (m *Manager) Problems() []problem.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var faults []problem.Fault
+	var faults []problem.Problem
 	for _, st := range m.mu.pods {
 		for _, d := range st.underWayLocked() {
 			if time.Since(d.since) >= long {
-				faults = append(faults, problem.Fault{Object: st.object(), Message: (&longError{d}).Error(), Since: d.since})
+				faults = append(faults, problem.Problem{Object: st.object(), Message: (&longError{d}).Error(), Since: d.since})
 			}
 		}
 		if st.err != nil {
-			faults = append(faults, problem.Fault{Object: st.object(), Message: st.err.Error(), Since: st.failing})
+			faults = append(faults, problem.Problem{Object: st.object(), Message: st.err.Error(), Since: st.failing})
 		}
 	}
 	return faults
