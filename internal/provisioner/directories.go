@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/ondemand"
 )
 
-// addDirectories adds the parts that serve directoryClassMap.
+// addDirectories adds the components that serve directoryClassMap.
 func (p *Provisioner) addDirectories() (err error) {
 	p.directories, err = ondemand.New(ondemand.Config{
 		Client: p.cfg.Client, NodeName: p.cfg.NodeName, Namespace: p.cfg.Namespace, SingleNode: p.cfg.SingleNode,
@@ -17,8 +17,8 @@ func (p *Provisioner) addDirectories() (err error) {
 	}
 	p.directories.SetClasses(p.settings().DirectoryClassMap)
 	reloaded := p.onReload()
-	p.parts.Add("directory volumes", p.directories.Run)
-	p.parts.Add("directory classes", func(ctx context.Context) error {
+	p.components.Add("directory volumes", p.directories.Run)
+	p.components.Add("directory classes", func(ctx context.Context) error {
 		for {
 			select {
 			case <-reloaded:

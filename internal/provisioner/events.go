@@ -8,14 +8,14 @@ import (
 	"k8s.io/client-go/tools/record"
 )
 
-// A recorder can be handed to the parts before it is started, which a
-// broadcaster's own cannot.
+// A recorder is an event recorder that can be passed to components before its broadcaster is
+// started.
 type recorder struct{ record.EventRecorder }
 
 // start must be called before the first event.
 func (r *recorder) start(client kubernetes.Interface, node string) (stop func()) {
 	b := record.NewBroadcaster(record.WithCorrelatorOptions(record.CorrelatorOptions{
-		// By reason too, so that progress reports cannot crowd out a failure.
+		// Rate-limit per reason, so that progress events cannot crowd out a failure.
 		SpamKeyFunc: func(e *v1.Event) string { return string(e.InvolvedObject.UID) + "/" + e.Reason },
 	}))
 	b.StartRecordingToSink(&typedv1.EventSinkImpl{Interface: client.CoreV1().Events("")})

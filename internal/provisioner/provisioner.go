@@ -43,13 +43,13 @@ const (
 	DefaultConfigSyncPeriod = 5 * time.Second
 )
 
-// Config describes a provisioner.
+// Config configures a Provisioner.
 type Config struct {
 	// Client and NodeName are required.
 	Client   kubernetes.Interface
 	NodeName string
-	// Exactly one of Settings and ConfigDir is required. New completes Settings;
-	// ConfigDir is read again every ConfigSyncPeriod (default 5s).
+	// Exactly one of Settings and ConfigDir is required. New applies the defaults to Settings;
+	// ConfigDir is reloaded every ConfigSyncPeriod (default 5s).
 	Settings         *settings.Settings
 	ConfigDir        string
 	ConfigSyncPeriod time.Duration
@@ -58,14 +58,14 @@ type Config struct {
 	StateDir string
 	// DiscoveryPeriod is the longest time between two scans. Default: 10s.
 	DiscoveryPeriod time.Duration
-	// Namespace (default "default") and JobImage are those of cleanup Jobs. The
-	// capacity for directory volumes is published in Namespace too.
+	// Namespace (default "default") and JobImage are used for cleanup Jobs. The capacity for
+	// directory volumes is also published in Namespace.
 	Namespace, JobImage string
-	// SingleNode says that the API has no other node; see [ondemand.Config].
+	// SingleNode indicates that the cluster has no other node; see [ondemand.Config].
 	SingleNode bool
-	// Registerer gets the metrics. Default: nobody.
+	// Registerer registers the metrics. Default: they are not registered.
 	Registerer prometheus.Registerer
-	// Log defaults to none.
+	// Log defaults to a logger that discards everything.
 	Log *slog.Logger
 }
 
@@ -80,19 +80,19 @@ func (c Config) withDefaults() Config {
 // A Provisioner serves one node. Its methods are safe for concurrent use.
 type Provisioner struct {
 	cfg        Config
-	parts      rungroup.Group
+	components rungroup.Group
 	recorder   *recorder
 	events     *telemetry.Reporter
 	metrics    *telemetry.Metrics
 	settings   func() *settings.Settings
 	reloaded   []notify.Signal
 	ledger     *ledger.Ledger
-	reconciler *reconciler.Reconciler // nil if there can never be anything to discover
+	reconciler *reconciler.Reconciler // nil if discovery can never be needed
 
 	directories *ondemand.Provisioner
 }
 
-// New returns a provisioner, or what is wrong with its configuration.
+// New validates cfg and returns a provisioner. It starts nothing.
 func New(cfg Config) (*Provisioner, error) {
 	if cfg.Client == nil || cfg.NodeName == "" || (cfg.Settings == nil) == (cfg.ConfigDir == "") {
 		return nil, errors.New("a provisioner needs a client, a node name, and either settings or their directory")
@@ -109,7 +109,7 @@ func New(cfg Config) (*Provisioner, error) {
 	if cfg.Settings == nil || len(cfg.Settings.StorageClassMap) > 0 || p.ledger.HasState() {
 		p.addDiscovery()
 	}
-	p.parts.Add("taint remover", nodetaint.New(nodetaint.Config{
+	p.components.Add("taint remover", nodetaint.New(nodetaint.Config{
 		Nodes: cfg.Client.CoreV1().Nodes(), NodeName: cfg.NodeName, Settings: p.settings, Reloaded: p.onReload(), Log: cfg.Log,
 		Settled: func(s *settings.Settings) bool { return p.reconciler == nil || p.reconciler.Settled(s) },
 	}).Run)
@@ -124,8 +124,8 @@ func (p *Provisioner) addSettings() error {
 	r, err := reloader.New(reloader.Config{
 		Dir: p.cfg.ConfigDir, Period: p.cfg.ConfigSyncPeriod, Warn: p.events.NodeWarning, Valid: p.metrics.ConfigValid, Log: p.cfg.Log,
 		Changed: func() {
-			for _, bell := range p.reloaded {
-				bell.Notify()
+			for _, signal := range p.reloaded {
+				signal.Notify()
 			}
 		},
 	})
@@ -133,25 +133,25 @@ func (p *Provisioner) addSettings() error {
 		return err
 	}
 	p.settings = r.Settings
-	p.parts.Add("reloader", r.Run)
+	p.components.Add("reloader", r.Run)
 	return nil
 }
 
-// onReload returns a bell that rings when the settings change.
+// onReload returns a signal that fires when the settings change.
 func (p *Provisioner) onReload() notify.Signal {
-	bell := notify.NewSignal()
-	p.reloaded = append(p.reloaded, bell)
-	return bell
+	signal := notify.NewSignal()
+	p.reloaded = append(p.reloaded, signal)
+	return signal
 }
 
-// addDiscovery adds the parts that serve storageClassMap.
+// addDiscovery adds the components that serve storageClassMap.
 func (p *Provisioner) addDiscovery() {
 	cfg, cache, disks, rescan := p.cfg, volumecache.New(), diskprobe.New(), p.onReload()
 	watcher := discoverer.NewWatcher(cfg.Log, rescan.Notify)
 	populate := populator.New(cfg.Client, cfg.NodeName, cache, cfg.Log)
 	discover := discoverer.New(discoverer.Config{
 		Cache: cache, Inventory: disks, Settings: p.settings, Acquire: p.ledger.Acquire, Reserved: ledger.Subdir,
-		Watch: watcher.SetFolders, Changed: rescan, Period: cfg.DiscoveryPeriod, Warn: p.events.NodeWarning,
+		Watch: watcher.SetDirs, Changed: rescan, Period: cfg.DiscoveryPeriod, Warn: p.events.NodeWarning,
 	})
 	jobs := cleanupjob.New(cfg.Client.BatchV1().Jobs(cfg.Namespace), cfg.JobImage, cache, p.metrics)
 	table := deleter.NewTable(deleter.TableConfig{
@@ -166,23 +166,23 @@ func (p *Provisioner) addDiscovery() {
 		Client: cfg.Client, Cache: cache, Inventory: disks, Ledger: p.ledger, Tracker: table, Jobs: jobs,
 		Period: cfg.DiscoveryPeriod, Events: p.events, Metrics: p.metrics, Log: cfg.Log,
 	})
-	p.parts.AddReady("populator", populate.Run, populate.Synced())
-	p.parts.Add("hotplug watcher", watcher.Run)
-	p.parts.AddReady("discoverer", discover.Run, discover.Scanned())
-	p.parts.Add("process table", table.Run)
-	p.parts.Add("reconciler", p.reconciler.Run)
+	p.components.AddReady("populator", populate.Run, populate.Synced())
+	p.components.Add("hotplug watcher", watcher.Run)
+	p.components.AddReady("discoverer", discover.Run, discover.Scanned())
+	p.components.Add("process table", table.Run)
+	p.components.Add("reconciler", p.reconciler.Run)
 }
 
-// Run works until ctx is done, and is called once. PVs and cleanup Jobs outlive
-// it; a cleaning in this process is stopped, and starts again with the next run.
+// Run blocks until ctx is done and must be called once. PVs and cleanup Jobs outlive it; an
+// in-process cleaning is interrupted and continues in the next run.
 func (p *Provisioner) Run(ctx context.Context) error {
 	stop := p.recorder.start(p.cfg.Client, p.cfg.NodeName)
 	defer stop()
-	return errors.Join(p.parts.Run(ctx), p.ledger.Close())
+	return errors.Join(p.components.Run(ctx), p.ledger.Close())
 }
 
-// Ready returns nil after the first discovery while at least one class works, and
-// otherwise why not.
+// Ready returns nil once the first discovery has finished and at least one class is usable.
+// Otherwise it returns the reason.
 func (p *Provisioner) Ready() error {
 	if p.reconciler == nil {
 		return p.directories.Ready()
@@ -190,8 +190,8 @@ func (p *Provisioner) Ready() error {
 	return errors.Join(p.reconciler.Ready(), p.directories.Ready())
 }
 
-// Entries returns the status of everything in the discovery directories, by path,
-// and then of directory volumes and their pools.
+// Entries returns the status of all discovery directory entries, sorted by path, followed by that
+// of directory volumes and their pools.
 func (p *Provisioner) Entries() []lifecycle.Status {
 	if p.reconciler == nil {
 		return p.directories.Entries()
@@ -199,9 +199,9 @@ func (p *Provisioner) Entries() []lifecycle.Status {
 	return slices.Concat(p.reconciler.Entries(), p.directories.Entries())
 }
 
-// Wipe orders the wipe of the entry at a host path, which must be held back for
-// its data, or be released and unidentified. It returns once the order is on disk;
-// Entries shows the progress.
+// Wipe requests the wipe of the entry at a host path, which must be held because of its data, or be
+// released and unidentified. It returns once the request is persisted; Entries reports the
+// progress.
 func (p *Provisioner) Wipe(ctx context.Context, path string) error {
 	if slices.ContainsFunc(p.directories.Entries(), func(e lifecycle.Status) bool { return e.Path == path }) {
 		return p.directories.Wipe(ctx, path)

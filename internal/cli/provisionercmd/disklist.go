@@ -17,26 +17,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-// This file is the table of "holdfast disks": the machine's block devices, the
-// provisioner's entries and the PersistentVolumes that were written by hand, joined so
-// that nothing looks unused that one of the three knows a use of.
-//
-// Everything here is a value or a pure function.
-
-// A Row is one disk, partition or folder. Its JSON names are for scripts and stay.
+// A DiskRow is one disk, partition or directory in the table of "holdfast disks". Scripts depend on
+// its JSON keys.
 type DiskRow struct {
-	// Name is the kernel's of a device, the volume's of a directory volume, and
-	// otherwise Path.
+	// Name is the kernel name of a device, the volume name of a directory volume, and otherwise
+	// Path.
 	Name string `json:"name"`
 	lifecycle.Status
 	Device string `json:"device,omitempty"` // its path in /dev
 	Model  string `json:"model,omitempty"`
-	// Managed says that it is an entry of the provisioner's.
+	// Managed indicates that the row is an entry of the provisioner.
 	Managed bool `json:"managed"`
 }
 
-// joinDisks returns the devices in their order, and then all else. inspect tells what is at
-// the path of a PersistentVolume.
+// joinDisks joins the host's block devices, the provisioner's entries and manually created
+// PersistentVolumes, so that nothing appears unused that any of the three uses. Devices come first,
+// in order. inspect identifies the volume at the path of a PersistentVolume.
 func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.PersistentVolume, inspect func(path string) diskprobe.Identity) []DiskRow {
 	var volumes []DiskRow
 	for _, e := range entries {
@@ -66,7 +62,7 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 		rows = append(rows, row)
 	}
 	rows = append(rows, rest...)
-	// A directory that was left behind may have been given a new PersistentVolume by hand.
+	// A leftover directory may have been given a new PersistentVolume manually.
 	for i, row := range rows {
 		within := func(r DiskRow) bool { return r.PV != "" && strings.HasPrefix(filepath.Clean(r.Path)+"/", row.Path+"/") }
 		if j := slices.IndexFunc(volumes, within); j >= 0 && row.State == lifecycle.StateHeld {
@@ -81,8 +77,8 @@ func (r DiskRow) unused() bool {
 	return r.State == lifecycle.StateHeld || r.State == lifecycle.StateFree
 }
 
-// CheckWipe returns why a row is not to be wiped. The provisioner has the last word on
-// its entries, and the cleaner on every device.
+// CheckWipe returns the reason why a row must not be wiped, if any. The provisioner checks its
+// entries again, and the cleaner every device.
 func (r DiskRow) CheckWipe() error {
 	switch {
 	case r.State == lifecycle.StateHeld,
@@ -145,7 +141,7 @@ func findDisk(rows []DiskRow, name string) (DiskRow, error) {
 	})
 	switch len(found) {
 	case 0:
-		return DiskRow{}, fmt.Errorf("no disk or folder is called %q (\"holdfast disks\" lists them)", name)
+		return DiskRow{}, fmt.Errorf("no disk or directory is named %q (\"holdfast disks\" lists them)", name)
 	case 1:
 		return found[0], nil
 	default:

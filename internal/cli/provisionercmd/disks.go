@@ -23,8 +23,8 @@ import (
 
 var errNodeDown = errors.New(`no node runs, so it is not known which disks are volumes (start it with "holdfast up")`)
 
-// A machine is what "holdfast disks" looks at: the devices, and the node on them.
-type machine struct {
+// A host is what "holdfast disks" inspects: the block devices and the running node.
+type host struct {
 	open      func() (*instance.Instance, error)
 	inventory *diskprobe.Inventory
 	node      controlsocket.Client // set by rows
@@ -32,18 +32,18 @@ type machine struct {
 
 // NewDisks returns the command "holdfast disks" for the node that open returns.
 func NewDisks(open func() (*instance.Instance, error)) *cobra.Command {
-	m := &machine{open: open, inventory: diskprobe.New()}
+	m := &host{open: open, inventory: diskprobe.New()}
 	var format cli.Format
 	cmd := &cobra.Command{
 		Use:   "disks",
-		Short: "Show every disk and volume folder of this machine, its state, and why",
-		Long: `Shows the machine's disks and partitions, the entries of discovery directories,
+		Short: "Show every disk and volume directory of this host, with its state and the reason",
+		Long: `Shows the host's disks and partitions, the entries of discovery directories,
 and directory volumes. Without a running node it shows the disks alone.
 
   system        holds the operating system
   in use        mounted, or part of something else
   foreign data  holds data and is no volume; "holdfast disks wipe" destroys that
-  free          blank; of a class's folder, the room that is left
+  free          blank; for a class's directory, its free space
   offered       has a PersistentVolume that waits for a claim
   bound         a claim has it
   released      its claim is gone, its data is not
@@ -71,17 +71,17 @@ and directory volumes. Without a running node it shows the disks alone.
 	return cmd
 }
 
-func newDisksWipe(m *machine) *cobra.Command {
+func newDisksWipe(m *host) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "wipe NAME",
-		Short: "Destroy the data on a disk or in a folder that no claim has",
+		Short: "Destroy the data on a disk or in a directory that no claim uses",
 		Long: `Destroys what "holdfast disks" shows as foreign data, after asking. NAME is a name
-or a path of that table. What is mounted, part of the system, or a claim's is refused.
+or a path of that table. What is mounted, part of the system, or used by a claim is rejected.
 
 An entry of a discovery directory is wiped by its class's cleaner and then offered, and
-a directory volume is deleted; both go on if this command is interrupted. Any other disk
-is discarded and read back by this command, which overwrites whatever is not zero.`,
+a directory volume is deleted; both continue if this command is interrupted. Any other disk
+is zeroed and verified by this command.`,
 		Example: "  holdfast disks wipe sdb\n  holdfast disks wipe --yes /mnt/disks/ssd1",
 		Args:    cobra.ExactArgs(1),
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
@@ -112,17 +112,17 @@ is discarded and read back by this command, which overwrites whatever is not zer
 			return follow(cmd, &m.node, row.Path)
 		},
 	}
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not prompt for confirmation")
 	return cmd
 }
 
-// rows returns the table. With errNodeDown it returns the devices alone.
-func (m *machine) rows(ctx context.Context) ([]DiskRow, error) {
+// rows returns the table. With errNodeDown it returns only the devices.
+func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	disks, err := m.inventory.Disks(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("list the machine's disks: %w", err)
+		return nil, fmt.Errorf("list the host's disks: %w", err)
 	}
 	var running bool
 	in, err := m.open()
@@ -155,8 +155,8 @@ func (m *machine) rows(ctx context.Context) ([]DiskRow, error) {
 	return rows, ctx.Err()
 }
 
-// wipeable returns the row of that name, or why it must not be wiped.
-func (m *machine) wipeable(ctx context.Context, name string) (DiskRow, error) {
+// wipeable returns the row of that name, or the reason why it must not be wiped.
+func (m *host) wipeable(ctx context.Context, name string) (DiskRow, error) {
 	rows, err := m.rows(ctx)
 	if err != nil {
 		return DiskRow{}, err
@@ -168,9 +168,9 @@ func (m *machine) wipeable(ctx context.Context, name string) (DiskRow, error) {
 	return row, row.CheckWipe()
 }
 
-// confirm asks, and then looks again: the answer may have taken any time.
-func (m *machine) confirm(cmd *cobra.Command, name string, shown DiskRow) error {
-	if err := ask(cmd, shown.Status); err != nil {
+// confirm prompts the user and then checks again, because the prompt can take arbitrarily long.
+func (m *host) confirm(cmd *cobra.Command, name string, shown DiskRow) error {
+	if err := prompt(cmd, shown.Status); err != nil {
 		return err
 	}
 	now, err := m.wipeable(cmd.Context(), name)
@@ -181,7 +181,7 @@ func (m *machine) confirm(cmd *cobra.Command, name string, shown DiskRow) error 
 }
 
 // wipeDevice wipes a device that is in no class.
-func (m *machine) wipeDevice(cmd *cobra.Command, row DiskRow) error {
+func (m *host) wipeDevice(cmd *cobra.Command, row DiskRow) error {
 	report, err := cleaner.New(cleaner.Config{Inventory: m.inventory, Log: slog.New(slog.DiscardHandler)}).Clean(cmd.Context(), cleaner.Request{
 		Path: row.Device, Identity: row.Identity, Spec: cleaner.Spec{Method: cleaner.Discard},
 		Progress: func(p cleaner.Progress) { fmt.Fprintln(cmd.ErrOrStderr(), p) },

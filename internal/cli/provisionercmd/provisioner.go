@@ -1,5 +1,5 @@
-// Package provisionercmd is "holdfast provisioner", for the two programs that
-// have it. It takes the flags and environment of upstream's local-provisioner.
+// Package provisionercmd implements "holdfast provisioner" and "holdfast disks". The provisioner
+// accepts the flags and environment of upstream's local-provisioner.
 package provisionercmd
 
 import (
@@ -35,8 +35,8 @@ type options struct {
 	burst                                  int
 }
 
-// New returns the command. name is what people type for it. Its arguments have to
-// go through [goflags.Normalize].
+// New returns the provisioner command. name is the command line that invokes it. Its arguments must
+// be passed through [goflags.Normalize].
 func New(name string) *cobra.Command {
 	o := &options{}
 	cmd := &cobra.Command{
@@ -55,8 +55,8 @@ in MY_NAMESPACE. Long flags may be written with one dash.`,
 	f := cmd.Flags()
 	f.StringVar(&o.listenAddress, "listen-address", ":8080", "address of the metrics, /ready and /healthz; empty for none")
 	f.StringVar(&o.metricsPath, "metrics-path", "/metrics", "URL path of the metrics")
-	f.DurationVar(&o.DiscoveryPeriod, "discovery-period", provisioner.DefaultDiscoveryPeriod, "time between scans for changes that the kernel does not announce")
-	f.DurationVar(&o.ConfigSyncPeriod, "config-sync-period", provisioner.DefaultConfigSyncPeriod, "time between readings of the configuration")
+	f.DurationVar(&o.DiscoveryPeriod, "discovery-period", provisioner.DefaultDiscoveryPeriod, "time between scans for changes that the kernel does not report")
+	f.DurationVar(&o.ConfigSyncPeriod, "config-sync-period", provisioner.DefaultConfigSyncPeriod, "time between reloads of the configuration")
 	f.StringVar(&o.ConfigDir, "config-dir", settings.DefaultDir, "directory with one file for each key of the ConfigMap")
 	f.StringVar(&o.StateDir, "state-dir", "", "directory for the records of volumes, which must survive a reboot (default: each discovery directory)")
 	f.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig file (default: KUBECONFIG, or else the pod's service account)")
@@ -105,17 +105,17 @@ func (o *options) run(ctx context.Context, log *slog.Logger) (err error) {
 	if err != nil {
 		return err
 	}
-	var parts rungroup.Group
-	if err := o.addServers(ctx, &parts, p, registry); err != nil {
+	var components rungroup.Group
+	if err := o.addServers(ctx, &components, p, registry); err != nil {
 		return err
 	}
-	parts.Add("provisioner", p.Run)
+	components.Add("provisioner", p.Run)
 	log.Info("provisioner started", "node", o.NodeName, "folder", o.ConfigDir)
-	return parts.Run(ctx)
+	return components.Run(ctx)
 }
 
 func (o *options) client() (kubernetes.Interface, error) {
-	// Not ~/.kube/config: a program that wipes disks does not guess its cluster.
+	// Not ~/.kube/config: a process that wipes disks must not guess its cluster.
 	rules := &clientcmd.ClientConfigLoadingRules{ExplicitPath: o.kubeconfig, Precedence: filepath.SplitList(os.Getenv("KUBECONFIG"))}
 	cfg, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{}).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {

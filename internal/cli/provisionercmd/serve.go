@@ -16,21 +16,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
 )
 
-func (o *options) addServers(ctx context.Context, parts *rungroup.Group, p *provisioner.Provisioner, metrics prometheus.Gatherer) error {
+func (o *options) addServers(ctx context.Context, components *rungroup.Group, p *provisioner.Provisioner, metrics prometheus.Gatherer) error {
 	if o.listenAddress != "" {
 		l, err := new(net.ListenConfig).Listen(ctx, "tcp", o.listenAddress)
 		if err != nil {
 			return fmt.Errorf("--listen-address: %w", err)
 		}
 		o.Log.Info("serving metrics", "address", l.Addr().String())
-		parts.Add("metrics", serve(l, o.handler(p.Ready, promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))))
+		components.Add("metrics", serve(l, o.handler(p.Ready, promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))))
 	}
 	if o.control.Socket != "" {
-		// Not fatal: upstream runs on a read-only root filesystem, so this must too.
+		// Not fatal: upstream runs on a read-only root filesystem, so this binary must too.
 		if l, err := controlsocket.Listen(ctx, o.control.Socket); err != nil {
 			o.Log.Warn("the status and wipe commands will not work: give another --control-socket", "err", err)
 		} else {
-			parts.Add("control socket", serve(l, controlsocket.Handler(p)))
+			components.Add("control socket", serve(l, controlsocket.Handler(p)))
 		}
 	}
 	return nil
@@ -43,7 +43,7 @@ func (o *options) handler(ready func() error, metrics http.Handler) http.Handler
 			metrics.ServeHTTP(w, r)
 		case "/ready":
 			if err := ready(); err != nil {
-				http.Error(w, err.Error(), http.StatusInternalServerError) // upstream's code
+				http.Error(w, err.Error(), http.StatusInternalServerError) // upstream's status code
 				return
 			}
 			fmt.Fprintln(w, "ok")

@@ -17,7 +17,7 @@ func newStatus(name string, client *controlsocket.Client) *cobra.Command {
 	var format cli.Format
 	cmd := &cobra.Command{
 		Use:     "status",
-		Short:   "Show every entry of the discovery directories, its state, and why",
+		Short:   "Show every entry of the discovery directories, with its state and the reason",
 		Example: "  " + name + " status -o wide   # with claims and last wipes",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

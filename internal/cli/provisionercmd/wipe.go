@@ -24,11 +24,11 @@ func newWipe(name string, client *controlsocket.Client) *cobra.Command {
 		Short: "Destroy the data that keeps an entry from being offered",
 		Long: `Wipes an entry with its class's cleaner, after which it is offered. PATH is as
 "status" shows it. Only an entry that is held back for its data, or a released volume
-that cannot be identified, is wiped. The wipe goes on if this command is interrupted.`,
+that cannot be identified, is wiped. The wipe continues if this command is interrupted.`,
 		Example: "  " + name + " wipe /mnt/disks/ssd1",
 		Args:    cobra.ExactArgs(1),
 		ValidArgsFunction: func(cmd *cobra.Command, _ []string, _ string) (paths []string, _ cobra.ShellCompDirective) {
-			entries, _ := client.Entries(cmd.Context()) // no provisioner, no suggestions
+			entries, _ := client.Entries(cmd.Context()) // no suggestions without a provisioner
 			for _, e := range entries {
 				if e.State == lifecycle.StateHeld {
 					paths = append(paths, e.Path)
@@ -49,7 +49,7 @@ that cannot be identified, is wiped. The wipe goes on if this command is interru
 			return follow(cmd, client, path)
 		},
 	}
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not prompt for confirmation")
 	return cmd
 }
 
@@ -61,7 +61,7 @@ func confirm(cmd *cobra.Command, client *controlsocket.Client, path string) erro
 	if shown.State != lifecycle.StateHeld && shown.State != lifecycle.StateFailed {
 		return fmt.Errorf("%q is not waiting to be wiped: its state is %q", path, shown.State)
 	}
-	if err := ask(cmd, shown); err != nil {
+	if err := prompt(cmd, shown); err != nil {
 		return err
 	}
 	now, err := entryAt(cmd.Context(), client, path)
@@ -71,14 +71,14 @@ func confirm(cmd *cobra.Command, client *controlsocket.Client, path string) erro
 	return err
 }
 
-// ask returns nil if the user agrees to the wipe of what is shown.
-func ask(cmd *cobra.Command, shown lifecycle.Status) error {
+// prompt returns nil if the user confirms the wipe of the shown entry.
+func prompt(cmd *cobra.Command, shown lifecycle.Status) error {
 	what := "a directory volume"
 	if shown.Identity.Kind != "" {
 		what = shown.Identity.Describe()
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, shown.Reason)
-	answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // no answer is a no
+	answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // EOF counts as no
 	if strings.TrimSpace(answer) != "yes" {
 		return errors.New("nothing was wiped (--yes wipes without asking)")
 	}
@@ -95,7 +95,7 @@ func follow(cmd *cobra.Command, client *controlsocket.Client, path string) error
 			return nil
 		case err != nil:
 			return err
-		case e.LastWipe != nil || e.State == lifecycle.StateBound: // a waiting claim takes it at once
+		case e.LastWipe != nil || e.State == lifecycle.StateBound: // a pending claim binds it immediately
 			fmt.Fprintf(cmd.OutOrStdout(), "%q is wiped\n", path)
 			return nil
 		case e.State != lifecycle.StateCleaning:

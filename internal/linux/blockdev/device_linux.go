@@ -13,21 +13,21 @@ import (
 	"k8s.io/mount-utils"
 )
 
-// ErrNoDevice is matched by Open's error for a path that is no block device.
+// ErrNoDevice is matched by Open's error for a path that is not a block device.
 var ErrNoDevice = errors.New("not a block device")
 
-// A Device is a block device that is open for reading. As long as it is open,
-// the kernel gives its number to no other.
+// A Device is a block device that is open for reading. The kernel does not reuse its number while
+// it is open.
 type Device struct {
-	Path     string // without links; it may lead to another device when this one is gone
-	Number   uint64 // as stat(2) has it
+	Path     string // links resolved; may refer to another device after this one is removed
+	Number   uint64 // encoded as in stat(2)
 	Size     int64  // bytes
-	ReadOnly bool   // the kernel refuses to write to it
+	ReadOnly bool   // the kernel rejects writes
 
 	file *os.File
 }
 
-// Open opens the device that path leads to, over links.
+// Open opens the device at path, following links.
 func Open(path string) (*Device, error) {
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {
@@ -37,7 +37,7 @@ func Open(path string) (*Device, error) {
 	if err != nil {
 		return nil, err
 	}
-	if info.Mode().Type() != os.ModeDevice { // to open anything else could wait for ever
+	if info.Mode().Type() != os.ModeDevice { // opening anything else could block forever
 		return nil, fmt.Errorf("%s is %w", path, ErrNoDevice)
 	}
 	file, err := os.OpenFile(real, os.O_RDONLY|unix.O_NONBLOCK, 0)
@@ -45,13 +45,13 @@ func Open(path string) (*Device, error) {
 		return nil, err
 	}
 	d := &Device{Path: real, file: file}
-	if err := d.look(); err != nil {
-		return nil, errors.Join(fmt.Errorf("look at %s: %w", path, err), file.Close())
+	if err := d.readProperties(); err != nil {
+		return nil, errors.Join(fmt.Errorf("inspect %s: %w", path, err), file.Close())
 	}
 	return d, nil
 }
 
-func (d *Device) look() error {
+func (d *Device) readProperties() error {
 	var stat unix.Stat_t
 	if err := unix.Fstat(int(d.file.Fd()), &stat); err != nil {
 		return err
@@ -73,20 +73,19 @@ func (d *Device) look() error {
 // Close closes the device.
 func (d *Device) Close() error { return d.file.Close() }
 
-// Scan tells what is on the device.
+// Scan returns the content of the device.
 func (d *Device) Scan() (Content, error) {
 	content, err := Scan(d.file, d.Size)
 	if err != nil {
-		return Content{}, fmt.Errorf("find out what is on %s: %w", d.Path, err)
+		return Content{}, fmt.Errorf("scan %s: %w", d.Path, err)
 	}
 	return content, nil
 }
 
-// Busy returns an error that says who uses the device, whole or in part, if the
-// kernel would let nobody have it alone: it is mounted somewhere, also where this
-// process cannot see it, or part of something else, or a program formats it.
+// Busy returns an error that names the users of the device if it cannot be opened exclusively: it
+// or a partition is mounted in any namespace, is a member of another device, or is being formatted.
 func (d *Device) Busy() error {
-	file, err := d.alone(os.O_RDONLY)
+	file, err := d.openExclusive(os.O_RDONLY)
 	if err == nil {
 		return file.Close()
 	}
@@ -96,8 +95,8 @@ func (d *Device) Busy() error {
 	return err
 }
 
-// alone opens the device once more, so that nobody else has it meanwhile.
-func (d *Device) alone(flags int) (*os.File, error) {
+// openExclusive opens the device again with O_EXCL.
+func (d *Device) openExclusive(flags int) (*os.File, error) {
 	file, err := os.OpenFile(d.Path, flags|unix.O_EXCL, 0)
 	if err != nil {
 		return nil, err
@@ -112,17 +111,17 @@ func (d *Device) alone(flags int) (*os.File, error) {
 	return file, nil
 }
 
-// users names what can be seen of who uses the device.
+// users describes the visible users of the device.
 func (d *Device) users() string {
 	var users []string
-	infos, _ := mount.ParseMountInfo("/proc/self/mountinfo") // what is in use is so whoever can be named
+	infos, _ := mount.ParseMountInfo("/proc/self/mountinfo") // best effort: only the message depends on it
 	for _, info := range infos {
 		if info.Source == d.Path || unix.Mkdev(uint32(info.Major), uint32(info.Minor)) == d.Number {
 			users = append(users, "mounted on "+info.MountPoint)
 		}
 	}
-	for _, folder := range []string{"holders", "*/holders"} { // those of its partitions too
-		holders, _ := filepath.Glob(filepath.Join(d.sysfs(), folder, "*"))
+	for _, dir := range []string{"holders", "*/holders"} { // including those of its partitions
+		holders, _ := filepath.Glob(filepath.Join(d.sysfs(), dir, "*"))
 		for _, holder := range holders {
 			users = append(users, "part of "+filepath.Base(holder))
 		}
@@ -138,25 +137,24 @@ func (d *Device) users() string {
 	return ": " + strings.Join(users, ", ")
 }
 
-// sysfs returns the kernel's folder about the device.
+// sysfs returns the device's sysfs directory.
 func (d *Device) sysfs() string { return sysfs(d.Number) }
 
 func sysfs(number uint64) string {
 	return fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(number), unix.Minor(number))
 }
 
-// Whole returns the number of the disk that a device is a partition of; of any
-// other device its own. Two devices share bytes only if they share this number
-// and one of them is the whole.
+// Whole returns the number of the disk that a partition belongs to, or number itself for any other
+// device.
 func Whole(number uint64) uint64 {
-	folder, err := filepath.EvalSymlinks(sysfs(number))
+	dir, err := filepath.EvalSymlinks(sysfs(number))
 	if err != nil {
 		return number
 	}
-	if _, err := os.Stat(filepath.Join(folder, "partition")); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, "partition")); err != nil {
 		return number
 	}
-	text, err := os.ReadFile(filepath.Join(filepath.Dir(folder), "dev"))
+	text, err := os.ReadFile(filepath.Join(filepath.Dir(dir), "dev"))
 	if err != nil {
 		return number
 	}
@@ -172,11 +170,10 @@ func Overlap(a, b uint64) bool {
 	return a == b || Whole(a) == b || a == Whole(b)
 }
 
-// Wipe zeroes the first and the last MiB, so that no signature is left. The
-// caller knows that nothing on the device is worth keeping. It is an error if
-// anybody uses it.
+// Wipe zeroes the first and the last MiB, which removes all signatures. The caller must know that
+// the device holds no valuable data. It fails if the device is in use.
 func (d *Device) Wipe() (err error) {
-	file, err := d.alone(os.O_WRONLY)
+	file, err := d.openExclusive(os.O_WRONLY)
 	if err != nil {
 		return fmt.Errorf("wipe %s: %w", d.Path, err)
 	}
@@ -190,47 +187,47 @@ func (d *Device) Wipe() (err error) {
 	return file.Sync()
 }
 
-// An Identity tells whether a device is the one that it was, over a restart of
-// the agent, and over one of the machine if the device has a serial number.
+// An Identity identifies a device across restarts of the process, and across reboots if the device
+// has a serial number.
 type Identity struct {
 	Size     int64  `json:"size"`               // bytes
-	Boot     string `json:"boot"`               // of the kernel
-	Number   uint64 `json:"number"`             // as stat(2) has it; good while Boot is
-	Sequence string `json:"sequence,omitempty"` // no two attachments of a medium in one boot share it
-	Serial   string `json:"serial,omitempty"`   // the disk's own
+	Boot     string `json:"boot"`               // the kernel's boot ID
+	Number   uint64 `json:"number"`             // encoded as in stat(2); valid within Boot
+	Sequence string `json:"sequence,omitempty"` // unique per attachment of a medium within Boot
+	Serial   string `json:"serial,omitempty"`   // of the whole disk
 	Start    string `json:"start,omitempty"`    // of a partition, in sectors
 }
 
-// Identity returns the device's.
+// Identity returns the identity of the device.
 func (d *Device) Identity() Identity {
 	id := Identify(d.Number)
 	id.Size = d.Size
 	return id
 }
 
-// Identify returns the identity of the device with a number, without its size.
-// It asks sysfs and does not open the device.
+// Identify returns the identity of the device with the given number, without its size. It reads
+// sysfs and does not open the device.
 func Identify(number uint64) Identity {
-	folder, err := filepath.EvalSymlinks(sysfs(number))
+	dir, err := filepath.EvalSymlinks(sysfs(number))
 	if err != nil {
-		folder = sysfs(number)
+		dir = sysfs(number)
 	}
-	id := Identity{Boot: line("/proc/sys/kernel/random/boot_id"), Number: number}
-	disk := folder
-	if _, err := os.Stat(filepath.Join(folder, "partition")); err == nil {
-		id.Start = line(filepath.Join(folder, "start"))
-		disk = filepath.Dir(folder)
+	id := Identity{Boot: readLine("/proc/sys/kernel/random/boot_id"), Number: number}
+	disk := dir
+	if _, err := os.Stat(filepath.Join(dir, "partition")); err == nil {
+		id.Start = readLine(filepath.Join(dir, "start"))
+		disk = filepath.Dir(dir)
 	}
-	id.Sequence = line(filepath.Join(disk, "diskseq"))
+	id.Sequence = readLine(filepath.Join(disk, "diskseq"))
 	for _, name := range []string{"wwid", "device/wwid", "serial", "device/serial"} {
 		if id.Serial == "" {
-			id.Serial = line(filepath.Join(disk, name))
+			id.Serial = readLine(filepath.Join(disk, name))
 		}
 	}
 	return id
 }
 
-// Same reports whether two identities are surely one device's.
+// Same reports whether two identities provably belong to the same device.
 func (a Identity) Same(b Identity) bool {
 	if a.Size != b.Size || a.Start != b.Start || a.Serial != b.Serial {
 		return false
@@ -239,8 +236,8 @@ func (a Identity) Same(b Identity) bool {
 	return thisBoot || a.Serial != ""
 }
 
-// line returns what is in a file of one line; nothing if it cannot be read.
-func line(path string) string {
+// readLine returns the content of a one-line file, or "" if it cannot be read.
+func readLine(path string) string {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return ""

@@ -18,8 +18,8 @@ func AlignedBuffer(size int) []byte {
 	return buf[skip : skip+size]
 }
 
-// A DirectReader reads any range of a device that was opened with O_DIRECT. What
-// it returns is what the device holds, never what the page cache remembers.
+// A DirectReader reads any range of a device that was opened with O_DIRECT, bypassing the page
+// cache.
 type DirectReader struct{ File *os.File }
 
 // ReadAt implements io.ReaderAt.

@@ -2,16 +2,16 @@ package blockdev
 
 const btrfsOffset = 0x10040
 
-// A signature stands at fixed places: from the start of the device, or where
-// negative from its end.
+// A signature is a magic string at fixed offsets. A negative offset is relative to the end of the
+// device.
 type signature struct {
 	name    string
 	magic   string
 	offsets []int64
 }
 
-// signatures are those of what people keep on devices. Some are short, and may
-// be found by chance: then a device is refused that could have been formatted.
+// signatures lists the known on-disk formats. Short ones can match by chance, which only rejects a
+// device that could have been formatted.
 var signatures = []signature{
 	// Whole devices: tables, encryption, volume managers, RAID, caches.
 	{"gpt", "EFI PART", []int64{512, 4096, -512, -4096}},
@@ -38,7 +38,7 @@ var signatures = []signature{
 	{"sgi", "\x0b\xe5\xa9\x41", []int64{0}},
 	{"mac", "PM\x00\x00", []int64{512}},
 
-	// Filesystems. ext, FAT and those that are found elsewhere have functions.
+	// Filesystems. ext, FAT and those without fixed offsets are detected by scanner methods.
 	{"xfs", "XFSB", []int64{0}},
 	{"btrfs", "_BHRfS_M", []int64{btrfsOffset}},
 	{"f2fs", "\x10\x20\xf5\xf2", []int64{1024}},

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// FilesystemUUID returns the UUID of the ext, XFS or btrfs filesystem on a device
-// of size bytes, or "" if it holds none of these. An error is that of reading.
+// FilesystemUUID returns the UUID of the ext, XFS or btrfs filesystem on a device of size bytes, or
+// "" if it holds none of these. It returns only read errors.
 func FilesystemUUID(r io.ReaderAt, size int64) (string, error) {
 	s := &scanner{r: r, size: size}
 	var uuid []byte
@@ -23,9 +23,9 @@ func FilesystemUUID(r io.ReaderAt, size int64) (string, error) {
 	return FormatUUID(uuid), s.err
 }
 
-// PartitionUUID returns what blkid calls the PARTUUID of a partition, counted from
-// 1, of a disk of size bytes, or "" if the disk's table has none for it. An error
-// is that of reading. The layouts are those of the UEFI specification, chapter 5.
+// PartitionUUID returns the PARTUUID, as blkid calls it, of a partition (counted from 1) of a disk
+// of size bytes, or "" if the partition table has none. It returns only read errors. The layouts
+// are defined in the UEFI specification, chapter 5.
 func PartitionUUID(disk io.ReaderAt, size int64, partition int) (string, error) {
 	s := &scanner{r: disk, size: size}
 	le := binary.LittleEndian
@@ -50,7 +50,7 @@ func PartitionUUID(disk io.ReaderAt, size int64, partition int) (string, error) 
 	return "", s.err
 }
 
-// FormatUUID returns the usual text of a UUID, or "" if it is zero or not 16 bytes long.
+// FormatUUID returns the canonical form of a UUID, or "" if it is zero or not 16 bytes long.
 func FormatUUID(uuid []byte) string {
 	if len(uuid) != 16 || [16]byte(uuid) == [16]byte{} {
 		return ""

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// calls keeps track of the work that has missed its deadline and not ended yet.
+// calls tracks operations that have timed out and are still blocked.
 type calls struct {
 	timeout time.Duration
 	overdue sync.Map // key to struct{}
 }
 
-// within returns the result of work, or ErrTimeout if that takes too long or earlier
-// work with the same key still hangs. A good result that comes too late is passed to
-// discard, if that is not nil.
-func within[T any](ctx context.Context, c *calls, key string, work func() (T, error), discard func(T)) (T, error) {
+// withTimeout returns the result of work, or ErrTimeout if work times out or an earlier call with
+// the same key is still blocked. A successful result that arrives too late is passed to discard, if
+// that is not nil.
+func withTimeout[T any](ctx context.Context, c *calls, key string, work func() (T, error), discard func(T)) (T, error) {
 	var none T
 	if err := ctx.Err(); err != nil {
 		return none, err
@@ -53,9 +53,9 @@ func within[T any](ctx context.Context, c *calls, key string, work func() (T, er
 	}
 }
 
-// staggered calls work for 0 to n-1 and returns when all calls have. Each begins
-// when the one before has ended or proven slow: healthy volumes need one thread
-// between them, and dead ones wait out their deadlines side by side.
+// staggered calls work for 0 to n-1 and waits for all calls. Each starts when the previous one has
+// finished or turned out to be slow: healthy volumes share one thread, and unresponsive ones time
+// out concurrently.
 func staggered(n int, work func(i int)) {
 	const slow = 10 * time.Millisecond
 	var wg sync.WaitGroup

@@ -16,7 +16,7 @@ func TestDeadVolumesCostOneDeadline(t *testing.T) {
 		var started, discarded atomic.Int32
 		scan := func(want error) {
 			staggered(20, func(i int) {
-				_, err := within(t.Context(), c, fmt.Sprint(i), func() (int, error) {
+				_, err := withTimeout(t.Context(), c, fmt.Sprint(i), func() (int, error) {
 					started.Add(1)
 					<-answer
 					return i, nil

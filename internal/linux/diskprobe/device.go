@@ -53,8 +53,8 @@ func (v *view) identifyDevice(file *os.File) (Identity, error) {
 	return id, err
 }
 
-// readableSize returns the size of a device in bytes. It reads the last of them,
-// because a dead disk goes on reporting its size.
+// readableSize returns the size of a device in bytes. It reads the last byte, because a failed disk
+// continues to report its size.
 func readableSize(file *os.File) (int64, error) {
 	size, err := file.Seek(0, io.SeekEnd)
 	if err != nil || size == 0 {
@@ -64,8 +64,8 @@ func readableSize(file *os.File) (int64, error) {
 	return size, err
 }
 
-// backingDevice describes the device under a filesystem, once for all its mounts. It
-// fails if the device is dead, which the filesystem's caches can hide for long.
+// backingDevice describes the device under a filesystem, once for all its mounts. It returns an
+// error if the device has failed, which the filesystem's caches can hide for a long time.
 func (v *view) backingDevice(number uint64) (Identity, error) {
 	if number == 0 {
 		return Identity{}, nil
@@ -82,7 +82,7 @@ func (v *view) backingDevice(number uint64) (Identity, error) {
 	return once.(func() (Identity, error))()
 }
 
-// describeDevice returns the part of an identity that a device's content has no say in.
+// describeDevice returns the fields of an identity that do not depend on the device's content.
 func (v *view) describeDevice(number uint64) Identity {
 	known, disk := blockdev.Identify(number), blockdev.Whole(number)
 	name := deviceName(disk)
@@ -98,7 +98,7 @@ func (v *view) describeDevice(number uint64) Identity {
 	default:
 		id.Serial = cmp.Or(attribute(disk, "dm/uuid"), attribute(disk, "md/uuid"))
 	}
-	id.Serial = strings.ToValidUTF8(id.Serial, "?") // it has to survive JSON
+	id.Serial = strings.ToValidUTF8(id.Serial, "?") // it must survive a JSON round trip
 	// Before Linux 5.15 there is no diskseq, but each attachment has a new sysfs directory.
 	if stat := new(unix.Stat_t); id.Sequence == "" && unix.Stat(sysfs(disk), stat) == nil {
 		id.Sequence = fmt.Sprint("sysfs-", stat.Ino)
@@ -121,8 +121,8 @@ func partitionUUID(disk, partition uint64) string {
 	return uuid
 }
 
-// loopSerial names the file behind a loop device, or returns "" if that is out of
-// sight. The inode alone would not do: a new file often gets that of the one it replaces.
+// loopSerial identifies the backing file of a loop device, or returns "" if the file is not
+// visible. The inode number is not sufficient: a new file often reuses that of the one it replaces.
 func loopSerial(number uint64) string {
 	status := loopStatus(number)
 	var stat unix.Statx_t
@@ -150,8 +150,8 @@ func loopStatus(number uint64) *unix.LoopInfo64 {
 	return status
 }
 
-// loopsByDevice returns the names of the loop devices that sit on other devices, by
-// the numbers of those. That is how a kubelet pins a raw block volume for a pod.
+// loopsByDevice returns the names of the loop devices that are backed by other devices, keyed by
+// the backing device's number. The upstream kubelet pins a pod's raw block volume this way.
 func loopsByDevice() map[uint64]string {
 	loops := map[uint64]string{}
 	for _, number := range numbers("/sys/block/loop*") {
@@ -208,7 +208,7 @@ func partitions(disk uint64) []uint64 {
 
 // numbers returns the numbers of the devices whose sysfs directories match a pattern.
 func numbers(pattern string) []uint64 {
-	dirs, _ := filepath.Glob(pattern) // our patterns are well-formed
+	dirs, _ := filepath.Glob(pattern) // the patterns are well-formed
 	var found []uint64
 	for _, dir := range dirs {
 		if number, ok := parseNumber(readLine(filepath.Join(dir, "dev"))); ok {

@@ -8,10 +8,10 @@ import (
 	"slices"
 )
 
-// A DiskState says what a device is used for, as far as the machine alone can tell.
+// A DiskState describes the use of a device, as far as the kernel reports it.
 type DiskState string
 
-// The states of a device. The first that applies is taken.
+// The states of a device, in order of precedence.
 const (
 	DiskSystem  DiskState = "system"
 	DiskInUse   DiskState = "in use"
@@ -20,21 +20,21 @@ const (
 	DiskFree    DiskState = "free"
 )
 
-// A Disk is a block device of the machine.
+// A Disk is a block device of the host.
 type Disk struct {
-	Name     string // the kernel's, such as sdb1
+	Name     string // kernel name, such as sdb1
 	Path     string
 	Size     int64 // bytes
 	Model    string
 	Parent   string // the Name of the disk that this is a partition of
 	Identity Identity
 	State    DiskState
-	Reason   string // for State, in words
+	Reason   string // human-readable explanation of State
 }
 
-// Disks returns the machine's disks and partitions by name, without empty drives and
-// unused loop devices. It opens none exclusively, so it disturbs nobody, and does not
-// notice a user that is in no table of the kernel's.
+// Disks returns the host's disks and partitions by name, omitting empty drives and unused loop
+// devices. It opens none exclusively, so it does not interfere with their users, and does not
+// detect a user that the kernel's tables do not list.
 func (inv *Inventory) Disks(ctx context.Context) ([]Disk, error) {
 	v := inv.newView()
 	if _, err := v.mounts(); err != nil {
@@ -52,7 +52,7 @@ func (inv *Inventory) Disks(ctx context.Context) ([]Disk, error) {
 			Model:    cmp.Or(attribute(number, "device/model"), attribute(number, "dm/name")),
 			Identity: Identity{Kind: Block, Device: number},
 		}
-		disk, err := within(ctx, &inv.calls, listed.Path, func() (Disk, error) { return v.examine(listed), nil }, nil)
+		disk, err := withTimeout(ctx, &inv.calls, listed.Path, func() (Disk, error) { return v.examine(listed), nil }, nil)
 		if err != nil {
 			disk = listed
 			disk.State, disk.Reason = DiskFailed, err.Error()
@@ -65,7 +65,7 @@ func (inv *Inventory) Disks(ctx context.Context) ([]Disk, error) {
 	return disks, nil
 }
 
-// examine completes a Disk with what takes opening devices.
+// examine fills in the fields of a Disk that require opening the device.
 func (v *view) examine(d Disk) Disk {
 	var findings Findings
 	h, err := v.open(d.Path)

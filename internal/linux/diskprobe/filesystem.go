@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
-// pseudoFilesystems are the kernel's interfaces, which store nobody's files.
+// pseudoFilesystems are kernel interfaces, which store no files.
 var pseudoFilesystems = []string{
 	"autofs", "binfmt_misc", "bpf", "cgroup", "cgroup2", "configfs", "debugfs", "devpts", "devtmpfs", "efivarfs", "fusectl",
 	"hugetlbfs", "mqueue", "nfsd", "proc", "pstore", "rpc_pipefs", "securityfs", "selinuxfs", "sysfs", "tracefs",
@@ -61,7 +61,7 @@ func (v *view) mountAt(parent, dir *os.File) (*mount, error) {
 		return nil, err
 	}
 	if id != outer {
-		table, err := v.current.get() // dir is open, so its ID cannot go to another mount
+		table, err := v.current.get() // dir is open, so its mount ID cannot be reused
 		if err != nil {
 			return nil, err
 		}
@@ -99,11 +99,11 @@ func (v *view) identifyMount(dir *os.File, m *mount, stat *unix.Statfs_t) (Ident
 	return id, nil
 }
 
-// escape returns a field of the mount table in a form that survives JSON. It is a copy,
-// so that an identity does not keep the text of the whole table alive.
+// escape encodes a field of the mount table so that it survives a JSON round trip. It returns a
+// copy, so that an identity does not pin the text of the whole table.
 func escape(field string) string { return strings.Clone((&url.URL{Path: field}).EscapedPath()) }
 
-// mountedUUID asks a mounted filesystem for its UUID, and returns "" if it does not tell.
+// mountedUUID returns the UUID of a mounted filesystem, or "" if it reports none.
 func mountedUUID(dir *os.File, fsType string) string {
 	var request, offset uintptr
 	switch fsType {
@@ -114,9 +114,9 @@ func mountedUUID(dir *os.File, fsType string) string {
 	default:
 		request, offset = 0x80111500, 1 // FS_IOC_GETFSUUID, since Linux 6.9
 	}
-	var answer [1024]byte
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, dir.Fd(), request, uintptr(unsafe.Pointer(&answer))); errno != 0 {
+	var result [1024]byte
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, dir.Fd(), request, uintptr(unsafe.Pointer(&result))); errno != 0 {
 		return ""
 	}
-	return blockdev.FormatUUID(answer[offset : offset+16])
+	return blockdev.FormatUUID(result[offset : offset+16])
 }

@@ -13,30 +13,30 @@ import (
 // ErrUnsafe is matched by the error for a volume with a hazard that was not allowed.
 var ErrUnsafe = errors.New("not safe to offer or wipe")
 
-// A HazardKind is a reason to keep away from a volume.
+// A HazardKind is a reason not to offer or wipe a volume.
 type HazardKind string
 
 // The kinds of hazards.
 const (
-	// InUse is a device that is mounted, swapped to or part of another, or any volume
-	// that a pod or another cleaner has, or that holds the running system.
+	// InUse is a device that is mounted, used as swap or a member of another device, or any volume
+	// that a pod or another cleaner uses, or that holds the running system.
 	InUse HazardKind = "inUse"
 	// NestedMount is a mount point with another mount inside it.
 	NestedMount HazardKind = "nestedMount"
 	// SystemDisk is a volume that shares a disk with the operating system.
 	SystemDisk HazardKind = "systemDisk"
-	// MountedElsewhere is a mount point that is, whole or in part, mounted at another
-	// place too. A directory above it may be: that is how one disk is divided.
+	// MountedElsewhere is a mount point that is also mounted, wholly or partly, at another path. A
+	// parent directory may be mounted elsewhere: that is how one disk is divided into volumes.
 	MountedElsewhere HazardKind = "mountedElsewhere"
 )
 
 // Allowable reports whether a configuration may accept hazards of this kind.
 func (k HazardKind) Allowable() bool { return k == SystemDisk || k == MountedElsewhere }
 
-// A Hazard is one reason to keep away from one volume.
+// A Hazard is one reason not to offer or wipe a specific volume.
 type Hazard struct {
 	Kind   HazardKind
-	Detail string // for people, such as "mounted on /srv"
+	Detail string // human-readable, such as "mounted on /srv"
 }
 
 type hazards []Hazard
@@ -54,7 +54,7 @@ func (hs *hazards) has(kind HazardKind) bool {
 // Check returns an error that matches ErrUnsafe and names the hazards, unless each of
 // them is allowable and its kind is in allow.
 func (f Findings) Check(allow []HazardKind) error {
-	const most = 5 // the text goes into events
+	const maxReasons = 5 // the text goes into events
 	var reasons []string
 	for _, h := range f.Hazards {
 		switch {
@@ -67,13 +67,13 @@ func (f Findings) Check(allow []HazardKind) error {
 	if len(reasons) == 0 {
 		return nil
 	}
-	if len(reasons) > most {
-		reasons = append(reasons[:most], fmt.Sprintf("and %d more", len(reasons)-most))
+	if len(reasons) > maxReasons {
+		reasons = append(reasons[:maxReasons], fmt.Sprintf("and %d more", len(reasons)-maxReasons))
 	}
 	return fmt.Errorf("%w: %s", ErrUnsafe, strings.Join(reasons, "; "))
 }
 
-// hazards returns what the kernel's tables have against a volume.
+// hazards returns the hazards of a volume that the kernel's tables show.
 func (v *view) hazards(h *handle) (hazards, error) {
 	if _, err := v.mounts(); err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func mountHazards(m *mount, tables []*mountTable) hazards {
 
 func (v *view) deviceHazards(number uint64) hazards {
 	found := v.systemHazard(number)
-	swaps, _ := os.ReadFile("/proc/swaps") // absent from a kernel that cannot swap
+	swaps, _ := os.ReadFile("/proc/swaps") // absent on a kernel without swap support
 	related := append(partitions(number), number)
 	if disk := blockdev.Whole(number); disk != number {
 		related = append(related, disk)

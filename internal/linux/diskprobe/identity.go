@@ -8,19 +8,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Annotation is the key under which a PersistentVolume has its Identity.
+// Annotation is the PersistentVolume annotation that holds the Identity.
 const Annotation = "holdfast.dev/identity"
 
-// An Identity is the evidence by which a volume is recognized. It holds no kernel
-// name such as sdb, because those change. What could not be found out is zero.
+// An Identity is the evidence by which a volume is recognized. It contains no kernel name such as
+// sdb, because those change. Fields that cannot be determined are zero.
 type Identity struct {
 	Kind Kind  `json:"kind"`
 	Size int64 `json:"size"` // bytes
-	// Volatile says that the data is in memory (tmpfs, zram) and ends with the volume.
+	// Volatile indicates that the data is in memory (tmpfs, zram) and disappears with the volume.
 	Volatile bool `json:"volatile,omitempty"`
 
-	// These hold until the machine restarts. Numbers are as stat(2) has them; the
-	// device of a Filesystem is the one that it is on.
+	// These fields are valid until the host reboots. Device numbers are encoded as in stat(2); the
+	// Device of a Filesystem is its backing device.
 	Boot       string `json:"boot,omitempty"`
 	Device     uint64 `json:"device,omitempty"`
 	Disk       uint64 `json:"disk,omitempty"`       // that Device is a partition of
@@ -30,12 +30,13 @@ type Identity struct {
 	// Serial is the disk's WWN or serial number, the UUID of a device-mapper or md
 	// device, or the inode and birth time of a loop device's file.
 	Serial string `json:"serial,omitempty"`
-	// SharedSerial says that another disk of the machine reports the same Serial.
+	// SharedSerial indicates that another disk of the host reports the same Serial.
 	SharedSerial  bool   `json:"sharedSerial,omitempty"`
 	Start         string `json:"start,omitempty"` // of a partition, in sectors
 	PartitionUUID string `json:"partitionUUID,omitempty"`
 
-	// FilesystemUUID is, for Block, that of whatever the tenant has put on the device.
+	// FilesystemUUID is, for Block, the UUID of the filesystem that the tenant created on the
+	// device.
 	FilesystemUUID string `json:"filesystemUUID,omitempty"`
 	FSType         string `json:"fsType,omitempty"`
 	FSID           string `json:"fsID,omitempty"` // from statfs(2), or a network filesystem's source
@@ -54,8 +55,8 @@ const (
 
 func (m Match) String() string { return [...]string{"unknown", "same", "different"}[m] }
 
-// Compare tells whether now is the volume that id was recorded of. Size does not
-// count, since volumes grow.
+// Compare reports whether now is the volume that id was recorded for. Size is ignored, because
+// volumes grow.
 func (id Identity) Compare(now Identity) Match {
 	switch {
 	case id.Kind == "" || now.Kind == "":
@@ -69,14 +70,14 @@ func (id Identity) Compare(now Identity) Match {
 }
 
 func (id Identity) compareDevice(now Identity) Match {
-	// Tenants and cleaners change the filesystem UUID, so it can speak for a match but
-	// never against one. And UUIDs are copied along with a disk.
+	// Tenants and cleaners change the filesystem UUID, so it can support a match but never refute
+	// one. UUIDs are also copied when a disk is cloned.
 	sameUUID := agree(id.PartitionUUID, now.PartitionUUID) || agree(id.FilesystemUUID, now.FilesystemUUID)
 	switch {
 	case id.Start != now.Start || conflict(id.PartitionUUID, now.PartitionUUID):
 		return Different
 	case conflict(id.Serial, now.Serial) && sameUUID:
-		return Unknown // migrated, or somebody's backup
+		return Unknown // migrated, or a backup
 	case conflict(id.Serial, now.Serial):
 		return Different
 	case agree(id.Boot, now.Boot) && agree(id.Sequence, now.Sequence):
@@ -96,8 +97,8 @@ func (id Identity) compareMount(now Identity) Match {
 	case id.Root != now.Root || conflict(id.FilesystemUUID, now.FilesystemUUID) || conflict(id.FSID, now.FSID):
 		return Different
 	case agree(id.FilesystemUUID, now.FilesystemUUID) || agree(id.FSID, now.FSID):
-		if conflict(id.Serial, now.Serial) && id.FSType != "btrfs" { // which names any one of its devices
-			return Unknown // migrated, or somebody's backup
+		if conflict(id.Serial, now.Serial) && id.FSType != "btrfs" { // btrfs reports an arbitrary one of its devices
+			return Unknown // migrated, or a backup
 		}
 		return Same
 	case id.FSType != now.FSType:
@@ -151,7 +152,7 @@ func ParseIdentity(text string) (Identity, error) {
 	return id, nil
 }
 
-// Describe returns the identity in words, for events and errors.
+// Describe returns a human-readable description, for events and errors.
 func (id Identity) Describe() string {
 	what := fmt.Sprintf("device %d:%d", unix.Major(id.Device), unix.Minor(id.Device))
 	if id.Kind == Filesystem {

@@ -1,21 +1,20 @@
-// Package diskprobe tells what the entries of a discovery folder are, whether one
-// is still the volume that it was, and whether it is safe to offer or to wipe.
+// Package diskprobe identifies the entries of a discovery directory, checks whether an entry is
+// still the same volume, and whether it is safe to offer or to wipe.
 //
-// There are three depths of looking:
+// There are three levels of inspection:
 //
-//   - Scan and Inspect find kind, size and identity. They disturb nobody, so they
-//     may be repeated on volumes that are in use.
-//   - Probe also finds hazards and content. It is for a volume about to be offered.
-//   - Acquire opens a volume exclusively and repeats the checks through the open
-//     descriptor. It is the only way to a descriptor that can be written to.
+//   - Scan and Inspect determine kind, size and identity. They do not interfere with other users,
+//     so they may be repeated on volumes that are in use.
+//   - Probe also determines hazards and content. It is for a volume about to be offered.
+//   - Acquire opens a volume exclusively and repeats the checks through the open descriptor. It is
+//     the only way to obtain a writable descriptor.
 //
-// The package reads /proc, /sys and the volumes, and writes nothing. In a container
-// it needs the host's /dev; it sees the host's mounts only if it shares the host's
-// PID namespace. The kernel refuses the exclusive open of a mounted device either way.
+// The package reads /proc, /sys and the volumes, and writes nothing. In a container it needs the
+// host's /dev; it sees all of the host's mounts only if it shares the host's PID namespace. The
+// kernel rejects the exclusive open of a mounted device either way.
 //
-// An Inventory may be used by any goroutine. A system call on a dead disk cannot be
-// interrupted, so the goroutine that makes it may outlive its caller; while it does,
-// no other is started for the same path.
+// An Inventory is safe for concurrent use. A system call on a failed disk cannot be interrupted, so
+// its goroutine may outlive the caller; until it returns, no other is started for the same path.
 package diskprobe
 
 import (
@@ -33,8 +32,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The reasons why an entry is no usable volume, as Entry.Err matches them. One that
-// is missing, or a dangling link, matches fs.ErrNotExist.
+// Errors that Entry.Err matches when an entry is not a usable volume. A missing entry or a dangling
+// link matches fs.ErrNotExist.
 var (
 	ErrNotMountPoint = errors.New("not a mount point")
 	ErrUnsupported   = errors.New("not a volume")
@@ -44,7 +43,7 @@ var (
 	ErrTimeout       = errors.New("it does not answer")
 )
 
-// A Kind says what an entry is, in the words of a PersistentVolume's volumeMode.
+// A Kind is the type of an entry. The values are those of a PersistentVolume's volumeMode.
 type Kind string
 
 // The kinds of entries.
@@ -53,31 +52,32 @@ const (
 	Filesystem Kind = "Filesystem" // a mount point
 )
 
-// An Entry is one name in a discovery folder.
+// An Entry is one name in a discovery directory.
 type Entry struct {
 	Name     string
 	Path     string
 	Kind     Kind
 	Size     int64 // bytes: of the device, or of the whole filesystem
 	Identity Identity
-	// Err says why the entry is no usable volume. Only Name and Path are set with it.
+	// Err is the reason why the entry is not a usable volume. If it is set, only Name and Path are
+	// valid.
 	Err error
 }
 
 // Overlaps reports whether two entries share storage; see Identity.Overlaps.
 func (e Entry) Overlaps(other Entry) bool { return e.Identity.Overlaps(other.Identity) }
 
-// An Inventory looks at the volumes of this machine.
+// An Inventory inspects the volumes of this host.
 type Inventory struct {
 	calls, rechecks calls
-	scans           sync.Map // folder to the []*stampedEntry of its last scan
+	scans           sync.Map // directory to the []*stampedEntry of its last scan
 	mounts          mountCache
 	// last is the view of the latest Scan or Inspect. Probe shares it, so that a
 	// thousand new volumes do not read the same tables a thousand times.
 	last atomic.Pointer[view]
 }
 
-// New returns an Inventory that waits five seconds for a volume to answer.
+// New returns an Inventory that waits five seconds for a volume to respond.
 func New() *Inventory {
 	inv := &Inventory{calls: calls{timeout: 5 * time.Second}, rechecks: calls{timeout: time.Second}}
 	inv.refresh()
@@ -90,10 +90,10 @@ func (inv *Inventory) refresh() *view {
 	return v
 }
 
-// Scan returns the entries of dir whose names match, sorted by name. A nil match
-// takes all. The error is that of the folder itself, or of ctx.
+// Scan returns the entries of dir whose names match, sorted by name. A nil match selects all. The
+// error concerns the directory itself, or ctx.
 func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name string) bool) ([]Entry, error) {
-	listing, err := within(ctx, &inv.calls, dir, func() ([]os.DirEntry, error) { return os.ReadDir(dir) }, nil)
+	listing, err := withTimeout(ctx, &inv.calls, dir, func() ([]os.DirEntry, error) { return os.ReadDir(dir) }, nil)
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", dir, err)
 	}
@@ -128,7 +128,7 @@ func (inv *Inventory) Inspect(ctx context.Context, path string) Entry {
 
 func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampedEntry {
 	e := &stampedEntry{Entry: Entry{Name: filepath.Base(path), Path: path}}
-	h, err := within(ctx, &inv.calls, v.key(path), func() (*handle, error) {
+	h, err := withTimeout(ctx, &inv.calls, v.key(path), func() (*handle, error) {
 		if !utf8.ValidString(path) {
 			return nil, fmt.Errorf("%w: rename it", ErrBadName)
 		}
@@ -146,13 +146,12 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 	return e
 }
 
-// A view is what the kernel's tables say at about one moment. Each is read when it
-// is first needed.
+// A view is an approximate snapshot of the kernel's tables. Each table is read lazily.
 type view struct {
 	boot       string
 	current    *mountCache
 	mounts     func() (*mountTable, error)
-	hostMounts func() *mountTable // nil unless they are visible and not our own
+	hostMounts func() *mountTable // nil unless they are visible and in another namespace
 	serials    func() map[string]int
 	loops      func() map[uint64]string
 	system     func() map[uint64]string
@@ -172,8 +171,8 @@ func (inv *Inventory) newView() *view {
 	return v
 }
 
-// key names what a call for path would hang on, so that a healthy filesystem is not
-// blamed for the dead one that was mounted there before.
+// key identifies what a call for path would block on, so that a healthy filesystem is not affected
+// by a hung one that was previously mounted there.
 func (v *view) key(path string) string {
 	if table, err := v.mounts(); err == nil && table.byPoint[path] != nil {
 		return fmt.Sprint(path, "\x00", table.byPoint[path].id)
@@ -186,13 +185,13 @@ type handle struct {
 	file *os.File
 	id   Identity
 
-	// Of a Filesystem only.
+	// Set for a Filesystem only.
 	mount *mount
 	stamp stamp
 }
 
-// open opens and identifies the entry at path. It begins with O_PATH, because really
-// opening a FIFO blocks and opening a character device may do anything.
+// open opens and identifies the entry at path. It uses O_PATH first, because opening a FIFO blocks
+// and opening a character device can have side effects.
 func (v *view) open(path string) (*handle, error) {
 	dir, err := unix.Open(filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -238,7 +237,7 @@ func openPath(parent *os.File, path string, flags int) (*os.File, uint32, error)
 	return os.NewFile(uintptr(fd), path), stat.Mode & unix.S_IFMT, nil
 }
 
-// reopen opens what file refers to, wherever its path leads by now.
+// reopen opens the object that file refers to, even if its path has changed.
 func reopen(file *os.File, flags int) (*os.File, error) {
 	fd, err := unix.Open(fmt.Sprint("/proc/self/fd/", file.Fd()), flags|unix.O_CLOEXEC, 0)
 	if err != nil {

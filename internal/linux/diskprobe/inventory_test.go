@@ -42,8 +42,8 @@ func kindsOf(found []Hazard) []HazardKind {
 	return slices.Compact(kinds)
 }
 
-// patient returns an Inventory that a loaded machine does not make give up.
-func patient() *Inventory {
+// slowHostInventory returns an Inventory that does not time out on a loaded host.
+func slowHostInventory() *Inventory {
 	inv := New()
 	inv.calls.timeout = time.Minute
 	return inv
@@ -51,7 +51,7 @@ func patient() *Inventory {
 
 func usable(t *testing.T, path string) Entry {
 	t.Helper()
-	e := patient().Inspect(t.Context(), path)
+	e := slowHostInventory().Inspect(t.Context(), path)
 	must(t, e.Err)
 	return e
 }
@@ -97,7 +97,7 @@ func TestScan(t *testing.T) {
 	must(t, os.Symlink(dead.Path, entry("dead", unix.EIO)))
 	mountedLoop(t, "ext4", entry("dead mount", unix.EIO)).Break()
 
-	entries, err := patient().Scan(t.Context(), dir+"/", func(name string) bool { return name != "unmatched" })
+	entries, err := slowHostInventory().Scan(t.Context(), dir+"/", func(name string) bool { return name != "unmatched" })
 	must(t, err)
 	if len(entries) != len(want) {
 		t.Errorf("got %d entries, want %d", len(entries), len(want))
@@ -117,14 +117,14 @@ func TestScan(t *testing.T) {
 		}
 	}
 	for name, want := range map[string]error{"missing": fs.ErrNotExist, "fifo": unix.ENOTDIR} {
-		if _, err := patient().Scan(t.Context(), filepath.Join(dir, name), nil); !errors.Is(err, want) {
+		if _, err := slowHostInventory().Scan(t.Context(), filepath.Join(dir, name), nil); !errors.Is(err, want) {
 			t.Errorf("scan of %s: got %v, want %v", name, err, want)
 		}
 	}
 }
 
 func TestRescanSeesEveryChange(t *testing.T) {
-	dir, home, inv := t.TempDir(), t.TempDir(), patient()
+	dir, home, inv := t.TempDir(), t.TempDir(), slowHostInventory()
 	path := dir + "/volume"
 	remount := func(flags uintptr, options string) { must(t, unix.Mount("", path, "", unix.MS_REMOUNT|flags, options)) }
 	d := mountedLoop(t, "ext4", home)
@@ -144,7 +144,7 @@ func TestRescanSeesEveryChange(t *testing.T) {
 		change()
 		got, err := inv.Scan(t.Context(), dir, nil)
 		must(t, err)
-		if want := patient().Inspect(t.Context(), path); got[0].Identity != want.Identity {
+		if want := slowHostInventory().Inspect(t.Context(), path); got[0].Identity != want.Identity {
 			t.Errorf("after change %d: got %v, want %v", i, got[0], want)
 		}
 	}
@@ -310,7 +310,7 @@ func TestHazards(t *testing.T) {
 		}},
 		{"being cleaned", InUse, func(t *testing.T, dir string) string {
 			disktest.Tmpfs(t, dir)
-			volume, err := patient().Acquire(t.Context(), dir, usable(t, dir).Identity, nil)
+			volume, err := slowHostInventory().Acquire(t.Context(), dir, usable(t, dir).Identity, nil)
 			must(t, err)
 			t.Cleanup(volume.Release)
 			return dir
@@ -324,7 +324,7 @@ func TestHazards(t *testing.T) {
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inv := patient()
+			inv := slowHostInventory()
 			e := inv.Inspect(t.Context(), tc.setUp(t, t.TempDir()))
 			found, err := inv.Probe(t.Context(), e)
 			must(t, err)
@@ -363,7 +363,7 @@ func TestContent(t *testing.T) {
 	dir := t.TempDir()
 	check := func(path, want string) {
 		t.Helper()
-		found, err := patient().Probe(t.Context(), usable(t, path))
+		found, err := slowHostInventory().Probe(t.Context(), usable(t, path))
 		if err != nil || found.Content != want || found.Empty != (want == "nothing") {
 			t.Errorf("got %+v, %v, want %s", found, err, want)
 		}
@@ -389,7 +389,7 @@ func TestDisks(t *testing.T) {
 		boot.Path: DiskSystem, boot.Path + "p1": DiskSystem, foreign.Path: DiskForeign, dead.Path: DiskFailed,
 		mountedLoop(t, "ext4", t.TempDir()).Path: DiskInUse, disktest.Zram(t, mib): DiskFree,
 	}
-	disks, err := patient().Disks(t.Context())
+	disks, err := slowHostInventory().Disks(t.Context())
 	must(t, err)
 	for _, d := range disks {
 		if state, ours := want[d.Path]; ours && (d.State != state || d.Reason == "" || (d.Parent != "") != (d.Path == boot.Path+"p1")) {

@@ -14,27 +14,27 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
-// Findings are what a close look at a volume shows.
+// Findings are the result of probing a volume.
 type Findings struct {
 	Hazards []Hazard
-	// Empty says that a mount point holds at most an empty lost+found, or that a device
-	// has no signature and its first and last MiB are zero. It is no proof of a wipe.
+	// Empty indicates that a mount point holds at most an empty lost+found, or that a device has no
+	// signature and its first and last MiB are zero. It does not prove a wipe.
 	Empty      bool
 	Signatures []string // on a device, by blkid's names
-	Content    string   // for people, such as "ext4" or "nothing"
+	Content    string   // human-readable, such as "ext4" or "nothing"
 }
 
-// Probe looks for the hazards and the content of an entry of the latest Scan or Inspect.
-// The error matches ErrReplaced if the entry has become another volume since.
+// Probe returns the hazards and the content of an entry of the latest Scan or Inspect. The error
+// matches ErrReplaced if the entry has become another volume since.
 //
-// It opens a device exclusively for an instant, which would fail a mount or a mkfs that
-// began just then: do not probe a volume that a pod may be about to use.
+// It briefly opens a device exclusively, which would fail a concurrent mount or mkfs: do not probe
+// a volume that a pod may be about to use.
 func (inv *Inventory) Probe(ctx context.Context, e Entry) (Findings, error) {
 	if e.Err != nil {
 		return Findings{}, e.Err
 	}
 	v := inv.last.Load()
-	findings, err := within(ctx, &inv.calls, v.key(e.Path), func() (Findings, error) { return v.probe(ctx, e) }, nil)
+	findings, err := withTimeout(ctx, &inv.calls, v.key(e.Path), func() (Findings, error) { return v.probe(ctx, e) }, nil)
 	if err != nil {
 		return Findings{}, fmt.Errorf("probe %q: %w", e.Path, err)
 	}
@@ -85,7 +85,7 @@ func content(file *os.File, id Identity) (Findings, error) {
 		}
 	}
 	if len(names) > 0 {
-		return Findings{Content: "files"}, nil // their names are the tenant's data too
+		return Findings{Content: "files"}, nil // file names are tenant data too
 	}
 	return Findings{Empty: true, Content: "nothing"}, nil
 }

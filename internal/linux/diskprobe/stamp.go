@@ -12,7 +12,7 @@ import (
 // scan finds nearly every mount as it was. Probe and Acquire never rely on stamps.
 type stamp struct {
 	mount, device, inode uint64
-	born                 unix.StatxTimestamp // the three above are all reused
+	born                 unix.StatxTimestamp // the three fields above can all be reused
 	fsid                 unix.Fsid
 	blocks               uint64
 	flags                int64
@@ -27,7 +27,7 @@ func newStamp(stat *unix.Statx_t, fs *unix.Statfs_t) stamp {
 
 const stampMask = unix.STATX_MNT_ID | unix.STATX_INO | unix.STATX_BTIME
 
-// stampAt returns the zero stamp on any error, and where the kernel tells too little.
+// stampAt returns the zero stamp on any error, and if the kernel omits a required field.
 func stampAt(path string) stamp {
 	var stat unix.Statx_t
 	var fs unix.Statfs_t
@@ -52,12 +52,12 @@ type stampedEntry struct {
 	stamp stamp
 }
 
-// unchanged returns, by name, the mount points of the last scan of dir that need no new
-// inspection. If one of them hangs it returns none, and the inspections find out which.
+// unchanged returns, by name, the entries of the last scan of dir that need no new inspection. If
+// one of them hangs it returns none, and the inspections determine which.
 func (inv *Inventory) unchanged(ctx context.Context, v *view, dir string) map[string]*stampedEntry {
 	value, _ := inv.scans.Load(dir)
 	last, _ := value.([]*stampedEntry)
-	same, _ := within(ctx, &inv.rechecks, dir, func() (map[string]*stampedEntry, error) {
+	same, _ := withTimeout(ctx, &inv.rechecks, dir, func() (map[string]*stampedEntry, error) {
 		same := make(map[string]*stampedEntry, len(last))
 		for _, e := range last {
 			if v.confirms(e) {

@@ -14,25 +14,25 @@ import (
 // ErrReplaced is matched by the error for a volume that is not provably the expected one.
 var ErrReplaced = errors.New("not the volume that was recorded")
 
-var errBusy = errors.New("held by another program, or mounted in another namespace")
+var errBusy = errors.New("held by another process, or mounted in another namespace")
 
-// A Volume is a device or a mount point that its holder alone may clean. It is for
-// one goroutine at a time.
+// A Volume is a device or a mount point that is held exclusively for cleaning. It is not safe for
+// concurrent use.
 type Volume struct {
 	// File is the device, opened with O_EXCL and O_DIRECT, or the mounted directory.
 	File *os.File
-	// Identity is what the volume was when it was acquired.
+	// Identity is the volume's identity when it was acquired.
 	Identity Identity
 
-	lock *os.File // keeps other cleaners out, also while File is closed
+	lock *os.File // excludes other cleaners, also while File is closed
 }
 
-// Acquire opens the volume at path for writing. The error matches ErrReplaced unless
-// what it opened is the Same as want, and ErrUnsafe if that has a hazard that is not
-// allowed or somebody else holds it. The caller must Release the volume.
+// Acquire opens the volume at path for writing. The error matches ErrReplaced unless the opened
+// volume is the Same as want, and ErrUnsafe if it has a hazard that is not allowed or another
+// process holds it. The caller must Release the volume.
 func (inv *Inventory) Acquire(ctx context.Context, path string, want Identity, allow []HazardKind) (*Volume, error) {
 	path = filepath.Clean(path)
-	volume, err := within(ctx, &inv.calls, inv.last.Load().key(path), func() (*Volume, error) {
+	volume, err := withTimeout(ctx, &inv.calls, inv.last.Load().key(path), func() (*Volume, error) {
 		return inv.newView().acquire(ctx, path, want, allow)
 	}, (*Volume).Release)
 	if err != nil {
@@ -75,12 +75,12 @@ func expect(want, got Identity) error {
 	}
 }
 
-// claim takes the volume, or returns errBusy when patience runs out. Some holders go
-// within moments: a probe, a killed command, a child of ours between fork and exec.
-func (h *handle) claim(ctx context.Context, access int, patience time.Duration) (*Volume, error) {
+// claim opens the volume exclusively, or returns errBusy after timeout. Some holders are transient:
+// a probe, a killed command, a child process between fork and exec.
+func (h *handle) claim(ctx context.Context, access int, timeout time.Duration) (*Volume, error) {
 	for wait := time.Millisecond; ; wait *= 2 {
 		volume := &Volume{Identity: h.id}
-		err := volume.take(h.file, access)
+		err := volume.lockAndOpen(h.file, access)
 		if err == nil {
 			return volume, nil
 		}
@@ -88,7 +88,7 @@ func (h *handle) claim(ctx context.Context, access int, patience time.Duration) 
 		if !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.EAGAIN) {
 			return nil, fmt.Errorf("open it exclusively: %w", err)
 		}
-		if wait > patience {
+		if wait > timeout {
 			return nil, errBusy
 		}
 		select {
@@ -99,8 +99,8 @@ func (h *handle) claim(ctx context.Context, access int, patience time.Duration) 
 	}
 }
 
-// take locks and opens what file refers to. access is O_RDONLY or O_RDWR.
-func (v *Volume) take(file *os.File, access int) (err error) {
+// lockAndOpen locks and opens the object that file refers to. access is O_RDONLY or O_RDWR.
+func (v *Volume) lockAndOpen(file *os.File, access int) (err error) {
 	if v.Identity.Kind == Filesystem {
 		if v.lock, err = openDirectory(file, "."); err != nil {
 			return err
@@ -125,19 +125,18 @@ func (v *Volume) take(file *os.File, access int) (err error) {
 	return err
 }
 
-// Content returns what the volume holds now. The findings have no hazards.
+// Content returns the volume's current content. The findings contain no hazards.
 func (v *Volume) Content() (Findings, error) { return content(v.File, v.Identity) }
 
-// Yield closes File for the sake of a program that wants the exclusive open itself, as
-// mkfs does. It returns another descriptor of the volume, which Release closes. While
-// any process that inherited that one lives, the volume cannot be acquired again.
+// Yield closes File for a program that needs the exclusive open itself, such as mkfs. It returns
+// another descriptor of the volume, which Release closes. The volume cannot be acquired again while
+// any process that inherited that descriptor is running.
 func (v *Volume) Yield() *os.File {
 	v.File.Close()
 	return v.lock
 }
 
-// Release gives the volume up. Whoever wrote to it must have synced it. Releasing it
-// again does nothing.
+// Release closes the volume. A caller that wrote to it must sync first. Release is idempotent.
 func (v *Volume) Release() {
 	v.File.Close()
 	v.lock.Close()

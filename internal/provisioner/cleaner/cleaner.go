@@ -1,12 +1,11 @@
 // Package cleaner wipes a volume and verifies the result.
 //
-// Nothing is written before the volume is open exclusively and has been recognized
-// through that descriptor; the built-in methods then use no path at all. Devices are
-// written and read back without the page cache. Every method may be interrupted at any
-// point and started again.
+// Nothing is written before the volume is open exclusively and has been identified through that
+// descriptor; the built-in methods use no path after that. Devices are written and read back
+// without the page cache. Every method may be interrupted at any point and restarted.
 //
-// A Cleaner may be used by any goroutine. It keeps no state about volumes: when to
-// clean, for how long and how many at once is for its caller to decide.
+// A Cleaner is safe for concurrent use. It holds no per-volume state: scheduling, timeouts and
+// concurrency are the caller's responsibility.
 package cleaner
 
 import (
@@ -23,7 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-// ErrNotClean is matched by the error for a wipe that ended well and failed verification.
+// ErrNotClean is matched by the error for a wipe that completed but failed verification.
 var ErrNotClean = errors.New("the volume is not clean")
 
 // The values of Report.Verified.
@@ -34,11 +33,11 @@ const (
 	VerifiedExitStatus  = "exit status only"
 )
 
-// Config is what a Cleaner needs.
+// Config configures a Cleaner.
 type Config struct {
 	Inventory *diskprobe.Inventory
-	// BytesPerSecond bounds what the built-in methods read and write, on all devices
-	// together. Zero means no bound.
+	// BytesPerSecond limits the combined reads and writes of the built-in methods on all devices.
+	// Zero means no limit.
 	BytesPerSecond int64
 	// Log receives the output of commands, line by line. Nil discards it.
 	Log *slog.Logger
@@ -58,7 +57,7 @@ func New(cfg Config) *Cleaner {
 	return c
 }
 
-// SetBytesPerSecond changes Config.BytesPerSecond, also for the wipes under way.
+// SetBytesPerSecond changes Config.BytesPerSecond, also for wipes in progress.
 func (c *Cleaner) SetBytesPerSecond(n int64) {
 	limit := rate.Inf
 	if n > 0 {
@@ -67,20 +66,20 @@ func (c *Cleaner) SetBytesPerSecond(n int64) {
 	c.limiter.SetLimit(limit)
 }
 
-// A Request names a volume and says how to clean it.
+// A Request identifies a volume and its cleaning method.
 type Request struct {
 	Path     string
-	Identity diskprobe.Identity     // what must be at Path
+	Identity diskprobe.Identity     // the expected volume at Path
 	Allow    []diskprobe.HazardKind // the hazards that the configuration accepts
 	Spec     Spec
-	// Confirm, if set, is called by Clean when it holds the volume and has not written
-	// to it yet. An error ends the call. What it finds cannot be outdated by another cleaner.
+	// Confirm, if set, is called by Clean after it has acquired the volume and before the first
+	// write, so no other cleaner can invalidate the result. An error aborts the wipe.
 	Confirm func(context.Context) error
 	// Progress, if set, is called on the caller's goroutine, at most once a second.
 	Progress func(Progress)
 }
 
-// Progress says how far a wipe has come.
+// Progress describes the progress of a wipe.
 type Progress struct {
 	Step string
 	// Done and Total are the step's bytes. Where Total is zero, Done counts files.
@@ -99,7 +98,7 @@ func (p Progress) String() string {
 
 // A Report is the record of a verified wipe.
 type Report struct {
-	Method   string // the Method that was carried out
+	Method   string // the Method that was executed
 	Verified string // what was checked: one of the Verified constants
 	Started  time.Time
 	Duration time.Duration
@@ -107,28 +106,27 @@ type Report struct {
 	Output   string             // the last lines that a command printed
 }
 
-// Clean wipes a volume, makes that durable and verifies it. It fails as
-// inventory.Acquire does, or with ErrNotClean, an I/O error, or a command's exit status
-// and last lines. It returns soon after ctx is done, unless a system call hangs: it
-// never leaves a write of its own behind.
+// Clean wipes a volume, syncs it and verifies the result. It returns the errors of
+// [diskprobe.Inventory.Acquire], ErrNotClean, an I/O error, or a command's exit status and last
+// output. It returns soon after ctx is done, unless a system call hangs: no write is in flight
+// after it returns.
 func (c *Cleaner) Clean(ctx context.Context, req Request) (Report, error) {
-	return c.holding(ctx, req, (*wipe).clean)
+	return c.withVolume(ctx, req, (*wipe).clean)
 }
 
-// Check returns the error with which Clean would refuse to begin. It writes nothing.
+// Check returns the error that would prevent Clean from starting. It writes nothing.
 func (c *Cleaner) Check(ctx context.Context, req Request) error {
-	_, err := c.holding(ctx, req, func(*wipe, context.Context) (string, error) { return "", nil })
+	_, err := c.withVolume(ctx, req, func(*wipe, context.Context) (string, error) { return "", nil })
 	return err
 }
 
-// Verify is Clean for a volume on which somebody else, such as a Job, has carried out
-// the Spec. It changes nothing.
+// Verify verifies a volume on which another process, such as a Job, has executed the Spec.
 func (c *Cleaner) Verify(ctx context.Context, req Request) (Report, error) {
-	return c.holding(ctx, req, (*wipe).verify)
+	return c.withVolume(ctx, req, (*wipe).verify)
 }
 
-// holding does work, which returns what it verified, while it holds the volume.
-func (c *Cleaner) holding(ctx context.Context, req Request, work func(*wipe, context.Context) (string, error)) (Report, error) {
+// withVolume acquires the volume and calls work, which returns what it verified.
+func (c *Cleaner) withVolume(ctx context.Context, req Request, work func(*wipe, context.Context) (string, error)) (Report, error) {
 	started := time.Now()
 	spec, err := req.Spec.resolve(req.Identity.Kind)
 	if err != nil {
@@ -203,8 +201,8 @@ func (w *wipe) cleanDevice(ctx context.Context) (verified string, err error) {
 	return verified, err
 }
 
-// verify makes what was done to the volume durable, so that a power cut cannot bring
-// the data back, and checks what the method promises.
+// verify syncs the volume, so that a power loss cannot restore the data, and checks the method's
+// postcondition.
 func (w *wipe) verify(ctx context.Context) (string, error) {
 	if err := w.sync(); err != nil {
 		return "", fmt.Errorf("sync: %w", err)
@@ -235,8 +233,8 @@ func (w *wipe) sync() error {
 	return unix.Syncfs(int(w.volume.File.Fd()))
 }
 
-// forgetPartitions has the kernel drop the partitions that a tenant made. The call
-// fails on devices that can have none, and no data depends on it.
+// forgetPartitions makes the kernel drop the partitions that a tenant created. The ioctl fails on
+// devices that do not support partitions, and no data depends on it.
 func (w *wipe) forgetPartitions() { _ = unix.IoctlSetInt(int(w.volume.File.Fd()), unix.BLKRRPART, 0) }
 
 func (w *wipe) device() *device {

@@ -20,8 +20,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-// command runs the user's program. What that should leave on a device is not known, but
-// it is certainly not the tenant's filesystem, untouched.
+// command runs the user's cleaner. Its intended result on a device is unknown, but it must not
+// leave the tenant's filesystem unchanged.
 func (w *wipe) command(ctx context.Context) error {
 	if w.volume.Identity.Kind == diskprobe.Filesystem {
 		return w.run(ctx, w.spec.Command, "LOCAL_PV_FILESYSTEM="+w.req.Path)
@@ -54,7 +54,7 @@ func (w *wipe) fingerprint() ([sha256.Size]byte, error) {
 	return sha256.Sum256(ends), cmp.Or(headErr, tailErr)
 }
 
-// mkfs names the device by the inherited descriptor, which no changed link can redirect.
+// mkfs passes the device as an inherited descriptor, which a changed link cannot redirect.
 func (w *wipe) mkfs(ctx context.Context) error {
 	fsType := cmp.Or(w.spec.FSType, "ext4")
 	if err := w.run(ctx, []string{"mkfs." + fsType, mkfsFlags[fsType], "/proc/self/fd/3"}); err != nil {
@@ -70,9 +70,9 @@ func (w *wipe) mkfs(ctx context.Context) error {
 	return w.sync()
 }
 
-// run lends the volume to a program, whose descriptor 3 is the volume's lock. Acquiring
-// the volume again then shows that the path still leads to it and that nothing the
-// program started still has it.
+// run executes a program with the volume's lock as descriptor 3. Acquiring the volume again
+// afterwards proves that the path still leads to it and that no child of the program still holds
+// it.
 func (w *wipe) run(ctx context.Context, argv []string, env ...string) error {
 	w.progress(Progress{Step: "running " + argv[0]})
 	out := &output{log: w.cleaner.log.With("path", w.req.Path)}
@@ -98,11 +98,11 @@ func (w *wipe) run(ctx context.Context, argv []string, env ...string) error {
 	return nil
 }
 
-// runTethered runs cmd in a process group that is killed when cmd ends, when ctx is
-// done, or when this process dies, even by SIGKILL.
+// runTethered runs cmd in a process group that is killed when cmd exits, when ctx is done, or when
+// this process dies, even by SIGKILL.
 //
-// A parent-death signal would reach a script but not the dd that it started. So the
-// group is led by a shell that waits for the end of a pipe which only we hold open.
+// A parent-death signal would reach a script but not the dd that it started. So the group leader is
+// a shell that waits for EOF on a pipe that only this process holds open.
 func runTethered(ctx context.Context, cmd *exec.Cmd) error {
 	guard := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", "trap '' HUP INT TERM; read -r _; kill -s KILL 0")
 	guard.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -115,20 +115,20 @@ func runTethered(ctx context.Context, cmd *exec.Cmd) error {
 	group := guard.Process.Pid // not reused before the guard is waited for
 	killGroup := func() error { return syscall.Kill(-group, syscall.SIGKILL) }
 
-	// The death signal is for a command that leaves the group. It is sent when the thread
-	// that started the command ends, so that thread is kept (go.dev/issue/27505).
+	// The death signal covers a command that leaves the group. It is sent when the thread that
+	// started the command exits, so that thread is pinned (go.dev/issue/27505).
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: group, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = killGroup
-	cmd.WaitDelay = 2 * time.Second // for its output, which a straggler may keep open
+	cmd.WaitDelay = 2 * time.Second // a leftover child may keep the output pipe open
 	err := cmd.Run()
 	if errors.Is(err, exec.ErrWaitDelay) {
 		err = errors.New("it exited while a process that it started was still running")
 	}
 	err = errors.Join(err, killGroup())
 	_ = guard.Wait() // it was killed
-	// Where this process is a container's first, the group's orphans are its to reap.
+	// As PID 1 of a container, this process must reap the group's orphans.
 	for {
 		if _, waitErr := syscall.Wait4(-group, nil, 0, nil); waitErr != nil {
 			return err
@@ -136,14 +136,14 @@ func runTethered(ctx context.Context, cmd *exec.Cmd) error {
 	}
 }
 
-// output logs what a program prints, line by line, and keeps the end of it.
+// output logs a program's output line by line and retains its tail.
 type output struct {
 	log  *slog.Logger
-	line []byte // not ended yet
+	line []byte // the incomplete last line
 	last []byte
 }
 
-// tailSize leaves room for the rest of an event's message, which may have 1,024 bytes.
+// tailSize leaves space for the rest of an event message, which is limited to 1,024 bytes.
 const tailSize = 512
 
 func (o *output) Write(p []byte) (int, error) {
@@ -167,7 +167,7 @@ func (o *output) flush() {
 	o.line = o.line[:0]
 }
 
-// tail returns the last lines, as valid UTF-8. The program must have ended.
+// tail returns the last lines as valid UTF-8. The program must have exited.
 func (o *output) tail() string {
 	o.flush()
 	return strings.TrimSpace(strings.ToValidUTF8(string(o.last), "?"))

@@ -61,7 +61,7 @@ func TestEscapedProcessKeepsTheVolumeLocked(t *testing.T) {
 }
 
 func TestChildrenDie(t *testing.T) {
-	// Each process of the family holds the pipe that is its output, so the pipe ends with the last.
+	// Each descendant holds the output pipe, so the pipe reaches EOF when the last one exits.
 	family := func(ctx context.Context, out *os.File) error {
 		cmd := exec.CommandContext(ctx, "sh", "-c", "trap '' TERM; sleep 120 & echo; wait")
 		cmd.Stdout = out

@@ -52,8 +52,8 @@ func removeContents(ctx context.Context, dir *os.File, progress func(removed int
 	return nil
 }
 
-// openLevels is how many directories a remover keeps open. It returns to those further
-// up through "..".
+// openLevels is the number of directories that a remover keeps open. It returns to higher ones
+// through "..".
 const openLevels = 32
 
 // A remover deletes a tree depth first.
@@ -66,9 +66,9 @@ type remover struct {
 type level struct {
 	dir     *os.File // nil while more than openLevels up
 	inode   inode
-	name    string   // in the level above
+	name    string   // within the parent directory
 	pending []string // read, and not yet removed
-	changed bool     // since reading began, which may make the reading skip names
+	changed bool     // since the listing started, which may cause it to skip names
 }
 
 type inode struct{ device, number uint64 }
@@ -162,7 +162,7 @@ func mountedOn(name string) error {
 func (r *remover) unlink(dir *os.File, name string, flags int) error {
 	err := unix.Unlinkat(int(dir.Fd()), name, flags)
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EROFS) {
-		if len(r.path) > 1 { // a read-only top is the operator's doing
+		if len(r.path) > 1 { // a read-only root is the operator's choice
 			makeSubvolumeWritable(dir)
 		}
 		unprotect(dir)

@@ -36,16 +36,16 @@ const (
 	Command Method = "command"
 )
 
-// A Spec says how to clean.
+// A Spec describes how to clean a volume.
 type Spec struct {
 	// Method defaults to Command if there is one, or else to Discard or Remove.
 	Method Method `json:"method,omitempty"`
-	// Passes is how often Zero and Random overwrite. Default 1.
+	// Passes is the number of overwrite passes of Zero and Random. Default 1.
 	Passes int `json:"passes,omitempty"`
-	// FSType is what Mkfs makes: ext2, ext3, ext4 (the default), xfs or btrfs.
+	// FSType is the filesystem that Mkfs creates: ext2, ext3, ext4 (the default), xfs or btrfs.
 	FSType string `json:"fsType,omitempty"`
-	// Command is a program and its arguments. Upstream's scripts in /scripts stand for
-	// the built-in methods, unless somebody has put a file of their own there.
+	// Command is a program and its arguments. Upstream's scripts in /scripts map to the built-in
+	// methods, unless the user has installed a different file there.
 	Command []string `json:"command,omitempty"`
 }
 
@@ -61,7 +61,7 @@ func (s Spec) method(kind diskprobe.Kind) Method {
 	return Remove
 }
 
-// Validate returns all that is wrong with the Spec for volumes of a kind.
+// Validate returns all errors of the Spec for volumes of a kind.
 func (s Spec) Validate(kind diskprobe.Kind) error {
 	var errs []error
 	method := s.method(kind)
@@ -93,10 +93,10 @@ func (s Spec) Validate(kind diskprobe.Kind) error {
 	return errors.Join(errs...)
 }
 
-// mkfsFlags make each mkfs quiet and keep it from asking.
+// mkfsFlags make each mkfs quiet and non-interactive.
 var mkfsFlags = map[string]string{"ext2": "-qF", "ext3": "-qF", "ext4": "-qF", "xfs": "-qf", "btrfs": "-qf"}
 
-// resolve returns the Spec that is carried out for s, with its Method set.
+// resolve returns the Spec that is executed for s, with its Method set.
 func (s Spec) resolve(kind diskprobe.Kind) (Spec, error) {
 	if err := s.Validate(kind); err != nil {
 		return Spec{}, err
@@ -117,7 +117,7 @@ func (s Spec) resolve(kind diskprobe.Kind) (Spec, error) {
 	return builtin, builtin.Validate(kind)
 }
 
-// scriptSpecs say what upstream's scripts do without arguments.
+// scriptSpecs are the built-in equivalents of upstream's scripts without arguments.
 var scriptSpecs = map[string]Spec{
 	"/scripts/quick_reset.sh": {Method: Reset},
 	"/scripts/blkdiscard.sh":  {Method: Discard},
@@ -126,8 +126,8 @@ var scriptSpecs = map[string]Spec{
 	"/scripts/fsclean.sh":     {Method: Remove},
 }
 
-// stockScript reports whether program names one of upstream's scripts, and the file is
-// missing or the one that we ship.
+// stockScript reports whether program names one of upstream's scripts, and the file is missing or
+// is the one that Holdfast ships.
 func stockScript(program string, readFile func(string) ([]byte, error)) bool {
 	if _, known := scriptSpecs[program]; !known {
 		return false
@@ -136,15 +136,15 @@ func stockScript(program string, readFile func(string) ([]byte, error)) bool {
 	if err != nil {
 		return errors.Is(err, fs.ErrNotExist)
 	}
-	ours, err := fs.ReadFile(Scripts(), path.Base(program))
-	return err == nil && bytes.Equal(installed, ours)
+	shipped, err := fs.ReadFile(Scripts(), path.Base(program))
+	return err == nil && bytes.Equal(installed, shipped)
 }
 
 //go:embed scripts/*.sh
 var scripts embed.FS
 
-// Scripts returns the files for /scripts in the container image, where cleanup Jobs and
-// people's own commands call them.
+// Scripts returns the files for /scripts in the container image, where cleanup Jobs and users'
+// commands call them.
 func Scripts() fs.FS {
 	dir, _ := fs.Sub(scripts, "scripts") // the name is valid
 	return dir

@@ -44,16 +44,17 @@ func TestResolve(t *testing.T) {
 func TestReplacedScriptIsRun(t *testing.T) {
 	for program := range scriptSpecs {
 		if !stockScript(program, func(string) ([]byte, error) { return os.ReadFile("." + program) }) {
-			t.Errorf("our own %s is not recognized", program)
+			t.Errorf("the shipped %s is not recognized", program)
 		}
 		if stockScript(program, func(string) ([]byte, error) { return []byte("#!/bin/sh\n"), nil }) ||
 			stockScript(program, func(string) ([]byte, error) { return nil, fs.ErrPermission }) {
-			t.Errorf("somebody's own %s is taken for ours", program)
+			t.Errorf("a user's %s is mistaken for the shipped one", program)
 		}
 	}
 }
 
-// TestScripts runs the files as a cleanup Job does, and verifies them as the agent then does.
+// TestScripts runs the scripts as a cleanup Job does, and verifies the result as the provisioner
+// does.
 func TestScripts(t *testing.T) {
 	for program, spec := range scriptSpecs {
 		t.Run(program[len("/scripts/"):], func(t *testing.T) {

@@ -1,6 +1,6 @@
-// Package controlsocket is how commands talk to the provisioner on their node:
-// HTTP over a Unix socket that only its user can open. The metrics port is open to
-// the cluster, and so is no place to order a wipe.
+// Package controlsocket connects CLI commands to the provisioner on their node: HTTP over a Unix
+// socket that only its owner can open. The metrics port is reachable from the cluster, so it must
+// not accept wipe requests.
 package controlsocket
 
 import (
@@ -25,16 +25,16 @@ type provisioner interface {
 	Wipe(ctx context.Context, path string) error
 }
 
-// Listen opens the socket. It replaces one that a crash has left.
+// Listen opens the socket, replacing a stale one left by a crash.
 func Listen(ctx context.Context, path string) (net.Listener, error) {
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() == fs.ModeSocket {
 		if conn, err := dial(ctx, path); err == nil {
 			conn.Close()
 		} else if errors.Is(err, syscall.ECONNREFUSED) {
-			_ = os.Remove(path) // if it stays, listening fails and says so
+			_ = os.Remove(path) // if removal fails, Listen reports the error
 		}
 	}
-	// The file gets the mode that the socket has when it is bound.
+	// The file inherits the mode that the socket has when it is bound.
 	private := func(_, _ string, conn syscall.RawConn) error {
 		var chmodErr error
 		err := conn.Control(func(fd uintptr) { chmodErr = syscall.Fchmod(int(fd), 0o600) })
@@ -47,11 +47,11 @@ func dial(ctx context.Context, path string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "unix", path)
 }
 
-// Handler serves what a [Client] asks.
+// Handler serves the requests of a [Client].
 func Handler(p provisioner) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /entries", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(p.Entries()) // fails only if the client has gone
+		_ = json.NewEncoder(w).Encode(p.Entries()) // fails only if the client has disconnected
 	})
 	mux.HandleFunc("POST /wipe", func(w http.ResponseWriter, r *http.Request) {
 		if err := p.Wipe(r.Context(), r.URL.Query().Get("path")); err != nil {
@@ -61,7 +61,7 @@ func Handler(p provisioner) http.Handler {
 	return mux
 }
 
-// A Client asks the provisioner that listens at Socket.
+// A Client calls the provisioner that listens on Socket.
 type Client struct{ Socket string }
 
 // Entries returns the status of every volume.
@@ -73,7 +73,7 @@ func (c Client) Entries(ctx context.Context) (entries []lifecycle.Status, err er
 	return entries, err
 }
 
-// Wipe orders the wipe of the entry at a host path.
+// Wipe requests the wipe of the entry at a host path.
 func (c Client) Wipe(ctx context.Context, path string) error {
 	_, err := c.do(ctx, http.MethodPost, "/wipe?path="+url.QueryEscape(path))
 	return err

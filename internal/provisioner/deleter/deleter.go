@@ -26,8 +26,7 @@ import (
 
 const (
 	requestTimeout = 30 * time.Second
-	// Events about progress grow rarer, to stay within client-go's limit of one
-	// in five minutes.
+	// Progress events back off, to stay within client-go's limit of one in five minutes.
 	firstProgress   = 2 * time.Second
 	longestProgress = 15 * time.Minute
 )
@@ -37,7 +36,7 @@ type jobs interface {
 	Remove(ctx context.Context, name string) error
 }
 
-// Config is what a Deleter needs. All fields are required.
+// Config configures a Deleter. All fields are required.
 type Config struct {
 	PVs       typedv1.PersistentVolumeInterface
 	Jobs      jobs
@@ -59,8 +58,8 @@ func New(cfg Config) *Deleter {
 	return &Deleter{cfg: cfg, cleaner: cleaner.New(cleaner.Config{Inventory: cfg.Inventory, Log: cfg.Log})}
 }
 
-// Clean makes one attempt at a task, and reports the outcome as an event. When ctx
-// is done a cleaner in this process is stopped, and a Job goes on.
+// Clean makes one attempt at a task and emits the outcome as an event. When ctx is done an
+// in-process cleaner is stopped, and a Job continues.
 func (d *Deleter) Clean(ctx context.Context, task lifecycle.Task, progress func(string)) lifecycle.Cleaning {
 	result, err := d.attempt(ctx, task, progress)
 	if err != nil && ctx.Err() == nil {
@@ -104,8 +103,8 @@ func (d *Deleter) attempt(ctx context.Context, task lifecycle.Task, progress fun
 	return lifecycle.Cleaning{Proof: proof, Identity: report.Identity}, nil
 }
 
-// confirm reads the PV from the API: the cache may be behind, and the task may
-// have been queued for hours.
+// confirm reads the PV from the API: the cache may be stale, and the task may have been queued for
+// hours.
 func (d *Deleter) confirm(ctx context.Context, task lifecycle.Task) error {
 	if task.PV == nil {
 		return nil
@@ -137,7 +136,7 @@ func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress f
 	}
 	d.cfg.Metrics.Running.Inc()
 	defer d.cfg.Metrics.Running.Dec()
-	report, err := withinLimit(ctx, task, func(ctx context.Context) (cleaner.Report, error) {
+	report, err := withTimeout(ctx, task, func(ctx context.Context) (cleaner.Report, error) {
 		return d.cleaner.Clean(ctx, req)
 	})
 	if err != nil {
@@ -151,7 +150,7 @@ func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress f
 func (d *Deleter) inJob(ctx context.Context, task lifecycle.Task, progress func(string)) (cleaner.Report, error) {
 	progress("in Job " + task.Record.Job)
 	req := request(task)
-	report, err := withinLimit(ctx, task, func(ctx context.Context) (cleaner.Report, error) {
+	report, err := withTimeout(ctx, task, func(ctx context.Context) (cleaner.Report, error) {
 		started, err := d.cfg.Jobs.Complete(ctx, task, func() error { return errors.Join(d.cleaner.Check(ctx, req), d.confirm(ctx, task)) })
 		if err != nil {
 			return cleaner.Report{}, err
@@ -166,8 +165,8 @@ func (d *Deleter) inJob(ctx context.Context, task lifecycle.Task, progress func(
 	return report, errors.Join(err, d.cfg.Jobs.Remove(ctx, task.Record.Job))
 }
 
-// withinLimit calls clean under the class's time limit.
-func withinLimit(ctx context.Context, task lifecycle.Task, clean func(context.Context) (cleaner.Report, error)) (cleaner.Report, error) {
+// withTimeout calls clean with the class's cleanTimeout.
+func withTimeout(ctx context.Context, task lifecycle.Task, clean func(context.Context) (cleaner.Report, error)) (cleaner.Report, error) {
 	limit := task.Record.Class.CleanTimeout.Duration
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -13,36 +13,35 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-// This file is the cleanup tracker: it runs at most one cleaning for a
-// volume and a bounded number for the node, first come first served, and spaces
-// out the attempts after a failure.
-//
-// The table is in memory. That a cleaning is due is in the volume's record, so one
-// that was interrupted starts again. A Table is safe for concurrent use.
+// Backoff between failed cleaning attempts.
 
 const (
-	firstPause   = time.Second
-	longestPause = 5 * time.Minute
+	initialBackoff = time.Second
+	maxBackoff     = 5 * time.Minute
 )
 
-// TableConfig is what a Table needs. All fields are required.
+// TableConfig configures a Table. All fields are required.
 type TableConfig struct {
 	// Clean makes one attempt, and returns a result with either Err or Proof.
 	Clean func(ctx context.Context, task lifecycle.Task, progress func(string)) lifecycle.Cleaning
-	// Limit returns how many attempts may run at once.
+	// Limit returns the maximum number of concurrent attempts.
 	Limit func() int
-	// Changed is told the host path of a volume whose cleaning has news.
+	// Changed is called with the host path of a volume whose cleaning state has changed.
 	Changed func(path string)
 }
 
-// A Table tracks cleanings by the ID of the volume's record.
+// A Table is the cleanup tracker. It runs at most one cleaning per record ID and a bounded number
+// per node, in FIFO order, and backs off after a failure.
 //
 //	queued ─► running ─► succeeded
-//	  ▲          ▼
-//	  └─ pause ─ failed
+//	   ▲          ▼
+//	   └─ backoff ─ failed
+//
+// The table is in memory. A due cleaning is persisted in the volume's record, so an interrupted one
+// is queued again after a restart. A Table is safe for concurrent use.
 type Table struct {
 	cfg  TableConfig
-	bell notify.Signal
+	wake notify.Signal
 
 	mu      sync.Mutex // guards the fields below, and those of the rows
 	rows    map[string]*row
@@ -61,11 +60,11 @@ type row struct {
 
 // NewTable returns an empty table.
 func NewTable(cfg TableConfig) *Table {
-	return &Table{cfg: cfg, bell: notify.NewSignal(), rows: map[string]*row{}}
+	return &Table{cfg: cfg, wake: notify.NewSignal(), rows: map[string]*row{}}
 }
 
-// Ensure returns how far a task has got. It queues the task if it is new, or if
-// it has failed and either the pause is over or its class was reconfigured.
+// Ensure returns the state of a task. It queues the task if it is new, or if it has failed and
+// either the backoff has expired or its class was reconfigured.
 func (t *Table) Ensure(task lifecycle.Task) lifecycle.Cleaning {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -80,12 +79,12 @@ func (t *Table) Ensure(task lifecycle.Task) lifecycle.Cleaning {
 		t.queue = append(t.queue, r)
 	}
 	r.task = task
-	t.bell.Notify()
+	t.wake.Notify()
 	return r.state
 }
 
-// Drop cancels a cleaning, waits for it to end, and forgets it. It fails only if
-// ctx is done first; the result is discarded even then.
+// Drop cancels a cleaning, waits for it to stop, and removes it. It fails only if ctx is done
+// first; the result is discarded even then.
 func (t *Table) Drop(ctx context.Context, id string) error {
 	t.mu.Lock()
 	r := t.rows[id]
@@ -107,7 +106,7 @@ func (t *Table) Drop(ctx context.Context, id string) error {
 	}
 }
 
-// Run starts what is queued until ctx is done, which cancels what runs.
+// Run starts queued tasks until ctx is done, which cancels the running ones.
 func (t *Table) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -115,7 +114,7 @@ func (t *Table) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.bell:
+		case <-t.wake:
 		}
 		t.mu.Lock()
 		for len(t.queue) > 0 && t.running < t.cfg.Limit() {
@@ -142,7 +141,7 @@ func (t *Table) attempt(ctx context.Context, r *row, task lifecycle.Task) {
 	defer t.mu.Unlock()
 	if result.Err != nil {
 		r.failures++
-		result.RetryAt = time.Now().Add(retry.Backoff(r.failures, firstPause, longestPause))
+		result.RetryAt = time.Now().Add(retry.Backoff(r.failures, initialBackoff, maxBackoff))
 	}
 	r.cancel()
 	r.state, r.cancel = result, nil
@@ -151,6 +150,6 @@ func (t *Table) attempt(ctx context.Context, r *row, task lifecycle.Task) {
 	}
 	close(r.done)
 	t.running--
-	t.bell.Notify()
+	t.wake.Notify()
 	t.cfg.Changed(r.task.Record.Path)
 }

@@ -14,8 +14,8 @@ import (
 
 func task(id string) lifecycle.Task { return lifecycle.Task{Record: lifecycle.Record{ID: id}} }
 
-// start returns a table of two slots whose cleanings take a minute, come what may,
-// and a function that returns those that have started since it was last called.
+// start returns a table of two slots whose cleanings take a minute even if cancelled, and a
+// function that returns those started since its last call.
 func start(t *testing.T, result lifecycle.Cleaning) (*Table, func() []string) {
 	started := make(chan string, 100)
 	table := NewTable(TableConfig{

@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
-// Facts are all that is known about one host path.
+// Facts are the inputs of [Decide] for one host path.
 type Facts struct {
 	Path  string
 	Entry diskprobe.Entry
@@ -34,19 +34,19 @@ type Facts struct {
 	// Record is that of the PV or, without a PV, of the entry's identity. It is
 	// zero for a new volume.
 	Record Record
-	// Lookalike is the path of a dirty volume that a new entry cannot be told from.
+	// Lookalike is the path of a dirty volume that is indistinguishable from this new entry.
 	Lookalike string
 	// WasExposed is set if the volume of a PV was [Exposed] to another PV's claim.
 	WasExposed bool
 	// Conflicts are the other users of the same storage.
 	Conflicts []Conflict
-	// Findings are nil until a step has asked for them.
+	// Findings is nil until a Probe step has been executed.
 	Findings *diskprobe.Findings
-	// WipeRequested is set if an operator has asked to wipe this entry.
+	// WipeRequested is set if an operator has requested the wipe of this entry.
 	WipeRequested bool
 }
 
-// A Conflict is another entry or PV that reaches some of the same bytes.
+// A Conflict is another entry or PV whose storage overlaps the volume's.
 type Conflict struct {
 	Path string
 	// PV is nil if none is known on this node.
@@ -60,29 +60,29 @@ func (c Conflict) String() string {
 	return fmt.Sprintf("shares its storage with PersistentVolume %s at %q", c.PV.Name, c.Path)
 }
 
-// An Action is what a [Step] asks for.
+// An Action is the operation that a [Step] requests from the reconciler.
 type Action string
 
-// The actions. After Save and Probe, [Decide] is asked again.
+// The actions. After Save and Probe the reconciler calls [Decide] again.
 const (
-	Rest     Action = "rest"     // nothing, until the facts change
-	Save     Action = "save"     // write Step.Record
-	Probe    Action = "probe"    // get Facts.Findings
+	Rest     Action = "rest"     // do nothing until the facts change
+	Save     Action = "save"     // persist Step.Record
+	Probe    Action = "probe"    // fill in Facts.Findings
 	Create   Action = "create"   // create the PV
 	Withdraw Action = "withdraw" // delete the unbound PV
-	Clean    Action = "clean"    // start the cleaning, or go on with it
+	Clean    Action = "clean"    // start or continue the cleaning
 	Delete   Action = "delete"   // delete the released PV of a wiped volume
 )
 
-// A Step is what to do next, and how to report the volume meanwhile.
+// A Step is the next action for a volume and the status to report meanwhile.
 type Step struct {
 	Action Action
 	Record Record
 	State  State
-	// Reason is that of the event to send, if any.
+	// Reason is the reason of the event to emit, if any.
 	Reason  string
 	Message string
-	// Capacity, if set, is what the PV's capacity is to be raised to.
+	// Capacity, if set, is the new, larger capacity of the PV.
 	Capacity *resource.Quantity
 }
 
@@ -98,7 +98,7 @@ func rest(state State, reason, format string, args ...any) Step {
 	return Step{Action: Rest, State: state, Reason: reason, Message: fmt.Sprintf(format, args...)}
 }
 
-// record returns f.Record brought up to date with the entry and the class.
+// record returns f.Record updated with the current entry and class.
 func (f Facts) record() Record {
 	r := f.Record
 	r.Path, r.Class = f.Path, f.Class
@@ -113,34 +113,34 @@ func withPV(f Facts) Step {
 	if r.Identity == (diskprobe.Identity{}) {
 		r.Identity = firstIdentity(f)
 	}
-	if reborn(f) {
+	if recreated(f) {
 		r.Identity = f.Entry.Identity
 	}
-	fault, faulty := mismatch(f.Entry, r.Identity)
-	if fault.Reason == ReasonUnidentified && f.WipeRequested && localpv.Reclaimable(pv) {
+	problem, mismatched := mismatch(f.Entry, r.Identity)
+	if problem.Reason == ReasonUnidentified && f.WipeRequested && localpv.Reclaimable(pv) {
 		r.Identity = f.Entry.Identity
 	}
 	claimed := func(c Conflict) bool { return c.PV != nil && !localpv.Unbound(c.PV) }
-	if !faulty && r.Phase == PhaseOffered && (f.WasExposed || slices.ContainsFunc(f.Conflicts, claimed)) {
-		r.Phase, r.Proof = PhaseUsed, nil // by way of the other PV
+	if !mismatched && r.Phase == PhaseOffered && (f.WasExposed || slices.ContainsFunc(f.Conflicts, claimed)) {
+		r.Phase, r.Proof = PhaseUsed, nil // through the other PV
 	}
 
 	switch {
 	case !reflect.DeepEqual(r, f.Record):
 		return Step{Action: Save, Record: r}
-	case pv.DeletionTimestamp != nil && faulty:
-		return fault
+	case pv.DeletionTimestamp != nil && mismatched:
+		return problem
 	case pv.DeletionTimestamp != nil:
 		return rest(stateOf(pv), "", "its PersistentVolume is being deleted")
 	case r.Phase == PhaseWiped:
 		return Step{Action: Delete, State: StateCleaning}
-	case faulty:
-		// What a tmpfs or zram device held has gone with it.
-		evaporated := fault.Reason == ReasonReplaced && r.Identity.Volatile && localpv.Reclaimable(pv)
-		if localpv.Unbound(pv) || evaporated {
-			fault.Action = Withdraw
+	case mismatched:
+		// The data of a tmpfs or zram device disappeared with the device.
+		dataGone := problem.Reason == ReasonReplaced && r.Identity.Volatile && localpv.Reclaimable(pv)
+		if localpv.Unbound(pv) || dataGone {
+			problem.Action = Withdraw
 		}
-		return fault
+		return problem
 	case localpv.Unbound(pv):
 		return unbound(f)
 	case stateOf(pv) == StateReleased:
@@ -149,25 +149,25 @@ func withPV(f Facts) Step {
 	return resized(f)
 }
 
-// reborn reports whether a bound tmpfs or zram volume was made anew after a
-// reboot. Its name is all that such a volume keeps, and its claim goes on with it.
-func reborn(f Facts) bool {
+// recreated reports whether a bound tmpfs or zram volume was recreated after a reboot. Such a
+// volume retains only its path, and its claim continues to use it.
+func recreated(f Facts) bool {
 	was, now := f.Record.Identity, f.Entry.Identity
 	return f.Entry.Err == nil && stateOf(f.PV) == StateBound && was.Volatile && now.Volatile && was.Kind == now.Kind && was.Boot != now.Boot
 }
 
-// Exposed reports whether the claim of f.PV may have reached another volume than
-// its own. The kubelet goes by the path, wherever that leads.
+// Exposed reports whether the claim of f.PV may have accessed a volume other than its own: the
+// kubelet follows the path without checking where it leads.
 func Exposed(f Facts) bool {
 	r := f.Record
-	settled := localpv.Reclaimable(f.PV) && (r.Phase == PhaseWiping || r.Phase == PhaseWiped) // the claim was gone before
-	return localpv.ClaimUID(f.PV) != "" && !settled && f.Entry.Err == nil && !reborn(f) &&
+	settled := localpv.Reclaimable(f.PV) && (r.Phase == PhaseWiping || r.Phase == PhaseWiped) // the claim was deleted earlier
+	return localpv.ClaimUID(f.PV) != "" && !settled && f.Entry.Err == nil && !recreated(f) &&
 		r.Identity.Kind != "" && r.Identity.Compare(f.Entry.Identity) != diskprobe.Same
 }
 
-// firstIdentity returns the identity of a PV that has no record. Upstream's PVs
-// carry none, so what is at their path is trusted if it fits their description;
-// otherwise the identity stays zero.
+// firstIdentity returns the identity of a PV that has no record. Upstream's PVs have no identity
+// annotation, so the volume at their path is trusted if it matches their mode and capacity;
+// otherwise the identity is zero.
 func firstIdentity(f Facts) diskprobe.Identity {
 	if text, ok := f.PV.Annotations[localpv.AnnIdentity]; ok {
 		if id, err := diskprobe.ParseIdentity(text); err == nil {
@@ -186,7 +186,7 @@ func firstIdentity(f Facts) diskprobe.Identity {
 	return f.Entry.Identity
 }
 
-// mismatch reports whether entry is anything but the recorded volume.
+// mismatch reports whether entry is not provably the recorded volume.
 func mismatch(entry diskprobe.Entry, recorded diskprobe.Identity) (Step, bool) {
 	if entry.Err != nil {
 		return rest(StateVanished, ReasonVanished, "%v", entry.Err), true
@@ -217,13 +217,13 @@ func unbound(f Facts) Step {
 		return Step{Action: Withdraw, State: StateOffered, Reason: ReasonWithdrawn, Message: why}
 	}
 	if f.Record.Phase == PhaseWiping {
-		return withdraw("was made available before its wipe had finished")
+		return withdraw("became available before its wipe had finished")
 	}
 	if f.Retired {
 		return withdraw(fmt.Sprintf("class %q is no longer configured for it", f.ClassName))
 	}
 	for _, c := range f.Conflicts {
-		// Of two unbound PVs one stays: the one made by hand, else the first by name.
+		// Of two unbound PVs one is retained: the manually created one, else the first by name.
 		if c.PV != nil && (!localpv.Unbound(c.PV) || c.PV.Annotations[localpv.AnnProvisionedBy] == "" || c.PV.Name < f.PV.Name) {
 			return withdraw(c.String())
 		}
@@ -247,7 +247,7 @@ func resized(f Facts) Step {
 	case now.Cmp(*was) <= 0:
 		return Step{Action: Rest, State: state}
 	case state == StateBound && (f.StorageClass == nil || !ptr.Deref(f.StorageClass.AllowVolumeExpansion, false)):
-		return rest(state, ReasonGrown, "has grown from %s to %s; set allowVolumeExpansion in StorageClass %q to have its capacity raised", was, now, f.ClassName)
+		return rest(state, ReasonGrown, "has grown from %s to %s; set allowVolumeExpansion in StorageClass %q to raise its capacity", was, now, f.ClassName)
 	}
 	step := rest(state, ReasonGrown, "has grown from %s to %s", was, now)
 	step.Capacity = now
@@ -300,7 +300,7 @@ func withoutPV(f Facts) Step {
 		return rest(StateInUse, ReasonNotOffered, "%v", err)
 	}
 
-	policy, why := judge(f)
+	policy, why := evaluate(f)
 	switch {
 	case policy == settings.Wipe, policy == settings.Hold && f.WipeRequested:
 		r := f.record()
@@ -317,7 +317,7 @@ func withoutPV(f Facts) Step {
 	return Step{Action: Create, Record: r, State: StateOffered}
 }
 
-// unusable tells a stray entry from a disk that is broken.
+// unusable distinguishes a stray entry from a broken disk.
 func unusable(err error) State {
 	for _, stray := range []error{fs.ErrNotExist, diskprobe.ErrNotMountPoint, diskprobe.ErrUnsupported, diskprobe.ErrNoCapacity, diskprobe.ErrBadName} {
 		if errors.Is(err, stray) {
@@ -327,12 +327,12 @@ func unusable(err error) State {
 	return StateFailed
 }
 
-// judge decides by content and history whether a volume without a PV is offered,
-// wiped first, or held, and why it would be held.
+// evaluate decides from content and history whether a volume without a PV is offered, wiped first,
+// or held, and returns the reason for holding it.
 //
-// An empty filesystem is known to be empty. A device only looks empty, as just
-// its ends are read, so its record counts for more than its looks.
-func judge(f Facts) (_ settings.Policy, why string) {
+// An empty filesystem is known to be empty. A device only appears empty, because only its ends are
+// read, so its record takes precedence over the probe.
+func evaluate(f Facts) (_ settings.Policy, why string) {
 	r, found, policy := f.Record, f.Findings, f.Class.DirtyVolumePolicy
 	device := f.Entry.Kind == diskprobe.Block
 	untouched := found.Empty || device && r.Proof != nil && r.Proof.Content == found.Content
@@ -341,7 +341,7 @@ func judge(f Facts) (_ settings.Policy, why string) {
 	case !device && found.Empty, r.Phase == PhaseClean && untouched:
 		return settings.Offer, ""
 	case f.Lookalike != "":
-		return settings.Hold, fmt.Sprintf("cannot be told from the used volume that was at %q; wipe it to have it offered", f.Lookalike)
+		return settings.Hold, fmt.Sprintf("is indistinguishable from the used volume that was at %q; wipe it to have it offered", f.Lookalike)
 	case r.Retain && (dirty || policy == settings.Wipe): // an adopted PV may have had a claim before
 		return settings.Hold, "may hold data that is to be retained; wipe it to have it offered"
 	case dirty && policy == settings.Wipe, r.Phase == PhaseUnsure && untouched:

@@ -1,6 +1,6 @@
-// Package lifecycle is the state machine of a local volume: what is recorded
-// about it, and the next step that follows from the facts. Everything here is
-// pure; the reconciler gathers the facts and carries out the steps.
+// Package lifecycle is the state machine of a local volume: its persistent record, and the next
+// step that follows from the observed facts. All functions are pure; the reconciler gathers the
+// facts and executes the steps.
 package lifecycle
 
 import (
@@ -31,49 +31,48 @@ type Phase string
 // The phases.
 const (
 	PhaseClean   Phase = "Clean"   // no PV, and no claim since the last wipe
-	PhaseOffered Phase = "Offered" // a PV exists or is about to; no claim was seen
-	PhaseUsed    Phase = "Used"    // a claim had it, and nobody has given up its data
-	PhaseWiping  Phase = "Wiping"  // its data is to be destroyed, and may be in part
+	PhaseOffered Phase = "Offered" // a PV exists or is being created; no claim was observed
+	PhaseUsed    Phase = "Used"    // a claim has used it, and its data must be preserved
+	PhaseWiping  Phase = "Wiping"  // its data is to be destroyed, and may be partly destroyed
 	PhaseWiped   Phase = "Wiped"   // the wipe is verified; the released PV still exists
-	PhaseUnsure  Phase = "Unsure"  // its PV went while nobody watched: a claim may have had it
+	PhaseUnsure  Phase = "Unsure"  // its PV was deleted unobserved: a claim may have used it
 )
 
 // A Record is the durable state of one volume. It follows the volume's identity,
 // and so outlives its PV and its name.
 type Record struct {
-	// ID names the record. It is empty until the record is first saved.
+	// ID identifies the record. It is empty until the record is first saved.
 	ID       string             `json:"id"`
 	Phase    Phase              `json:"phase"`
 	Identity diskprobe.Identity `json:"identity"`
 	// Path is where the volume was last seen on the host.
 	Path string `json:"path"`
-	// Class is kept so that the volume can be cleaned after its class is removed.
+	// Class is stored so that the volume can be cleaned after its class is removed.
 	Class settings.Class `json:"class"`
-	// PV is the name of its PV, empty once that is known to be gone. PVUID is
-	// empty while the PV is being created.
+	// PV is the name of the volume's PV, empty once that is known to be deleted. PVUID is empty
+	// while the PV is being created.
 	PV       string    `json:"pv,omitempty"`
 	PVUID    types.UID `json:"pvUID,omitempty"`
 	ClaimUID types.UID `json:"claimUID,omitempty"`
-	// Retain is set if the last reclaim policy seen was not Delete.
+	// Retain is set if the last observed reclaim policy was not Delete.
 	Retain bool `json:"retain,omitempty"`
 	// Job names a cleanup Job that may exist.
 	Job string `json:"job,omitempty"`
-	// Proof is that of the last wipe, if no claim was seen since.
+	// Proof describes the last wipe, if no claim was observed since.
 	Proof *Proof `json:"proof,omitempty"`
 }
 
 // A Proof describes a verified wipe.
 type Proof struct {
-	// PVUID is that of the released PV, if there was one.
+	// PVUID is the UID of the released PV, if there was one.
 	PVUID    types.UID `json:"pvUID,omitempty"`
 	Method   string    `json:"method"`
 	Verified string    `json:"verified"`
 	Started  time.Time `json:"started"`
 	Seconds  float64   `json:"seconds"`
-	// Job names the Job that did it, if one did.
+	// Job names the Job that performed the wipe, if any.
 	Job string `json:"job,omitempty"`
-	// Content is what a device looked like afterwards: a cleaner may leave a new
-	// filesystem.
+	// Content describes the device after the wipe: a cleaner may leave a new filesystem.
 	Content string `json:"content,omitempty"`
 }
 
@@ -85,7 +84,7 @@ func (r Record) Describes(pv *v1.PersistentVolume) bool {
 	return pv.Name == r.PV && pv.Annotations[localpv.AnnIdentity] == r.Identity.String()
 }
 
-// Observe returns the record after its PV was seen as pv.
+// Observe returns the record updated for the observed state of its PV.
 func (r Record) Observe(pv *v1.PersistentVolume) Record {
 	claim := localpv.ClaimUID(pv)
 	r.PV, r.PVUID = pv.Name, pv.UID
@@ -103,8 +102,8 @@ func (r Record) Observe(pv *v1.PersistentVolume) Record {
 	return r
 }
 
-// Detach returns the record after its PV has gone. last is the PV's final state,
-// or nil if its deletion was not seen.
+// Detach returns the record after its PV was deleted. last is the PV's final state, or nil if the
+// deletion was not observed.
 func (r Record) Detach(last *v1.PersistentVolume) Record {
 	if last != nil {
 		r = r.Observe(last)
@@ -119,7 +118,7 @@ func (r Record) Detach(last *v1.PersistentVolume) Record {
 	return r
 }
 
-// Wiped returns the record after a cleaning that succeeded.
+// Wiped returns the record after a successful cleaning.
 func (r Record) Wiped(c Cleaning) Record {
 	r.Phase, r.Proof, r.Identity, r.Job = PhaseWiped, c.Proof, c.Identity, ""
 	if r.PV == "" {
@@ -128,12 +127,12 @@ func (r Record) Wiped(c Cleaning) Record {
 	return r
 }
 
-// SameWipe reports whether a cleaning that began under r still counts under next.
+// SameWipe reports whether a cleaning that started under r is still valid under next.
 func (r Record) SameWipe(next Record) bool {
 	return r.Phase == PhaseWiping && next.Phase == PhaseWiping && r.ClaimUID == next.ClaimUID
 }
 
-// A Task asks for the cleaning of a volume in [PhaseWiping].
+// A Task requests the cleaning of a volume in [PhaseWiping].
 type Task struct {
 	Record Record
 	// Entry is the volume as the provisioner sees it.
@@ -142,14 +141,14 @@ type Task struct {
 	PV *v1.PersistentVolume
 }
 
-// A Cleaning is how far a [Task] has got.
+// A Cleaning is the state of a [Task].
 type Cleaning struct {
-	// Progress is for people. It is empty unless the task is queued or running.
+	// Progress is human-readable. It is empty unless the task is queued or running.
 	Progress string
-	// Err is why the last attempt failed. The next is due at RetryAt.
+	// Err is the error of the last attempt. The next attempt is due at RetryAt.
 	Err     error
 	RetryAt time.Time
-	// Proof is set on success, with the Identity that the volume has now.
+	// Proof is set on success, together with the volume's Identity after the wipe.
 	Proof    *Proof
 	Identity diskprobe.Identity
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-// A State sums up a volume for people.
+// A State summarizes a volume for operators.
 type State string
 
 // The states.
@@ -14,8 +14,8 @@ const (
 	StateIgnored  State = "ignored"      // the entry is not a volume
 	StateSystem   State = "system"       // part of the root disk
 	StateInUse    State = "in use"       // by something else, or under another name
-	StateHeld     State = "foreign data" // may hold data; an operator may have it wiped
-	StateFree     State = "free"         // fit to be offered, but has no PV yet
+	StateHeld     State = "foreign data" // may hold data; an operator can request a wipe
+	StateFree     State = "free"         // can be offered, but has no PV yet
 	StateOffered  State = "offered"
 	StateBound    State = "bound"
 	StateReleased State = "released"
@@ -52,7 +52,7 @@ type Status struct {
 	Class string `json:"class"`
 	// Path is the entry on the host.
 	Path string `json:"path"`
-	// Identity is that of what is at Path now; zero if nothing usable is.
+	// Identity identifies the volume currently at Path; zero if there is none.
 	Identity diskprobe.Identity      `json:"identity,omitzero"`
 	Bytes    int64                   `json:"bytes,omitempty"`
 	Mode     v1.PersistentVolumeMode `json:"mode,omitempty"`
@@ -60,7 +60,7 @@ type Status struct {
 	// Claim is NAMESPACE/NAME.
 	Claim string `json:"claim,omitempty"`
 	State State  `json:"state"`
-	// Reason says why, and what to do, where State does not speak for itself.
+	// Reason explains State and names the remedy, where one is needed.
 	Reason   string `json:"reason,omitempty"`
 	Progress string `json:"progress,omitempty"`
 	LastWipe *Proof `json:"lastWipe,omitempty"`

@@ -28,17 +28,17 @@ import (
 
 // Annotations of a PV.
 const (
-	// AnnProvisionedBy names the provisioner. It also keeps the controller
-	// manager from failing a released PV for want of a deleter.
+	// AnnProvisionedBy names the provisioner. It also prevents the controller manager from failing
+	// a released PV because no plugin can delete it.
 	AnnProvisionedBy = "pv.kubernetes.io/provisioned-by"
 	// AnnAlphaAffinity is the node affinity as Kubernetes 1.9 read it.
 	AnnAlphaAffinity = "volume.alpha.kubernetes.io/node-affinity"
-	// AnnIdentity is the volume's [inventory.Identity].
+	// AnnIdentity is the volume's [diskprobe.Identity].
 	AnnIdentity = diskprobe.Annotation
 	// AnnLastWipe is the proof of the wipe that preceded this PV, as JSON.
 	AnnLastWipe = "holdfast.dev/last-wipe"
-	// AnnCondition is the reason of what needs attention, as in the event about
-	// it. The status of a PV has no conditions.
+	// AnnCondition is the reason of the warning event about the PV's current problem. The status of
+	// a PV has no conditions field.
 	AnnCondition = "holdfast.dev/condition"
 )
 
@@ -117,14 +117,14 @@ func New(node *v1.Node, s *settings.Settings, sc *storagev1.StorageClass, entry 
 		pv.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}}
 	}
 	if s.UseAlphaAPI {
-		// In addition to the field, without which the API refuses a local PV.
+		// In addition to the field, without which the API rejects a local PV.
 		text, _ := json.Marshal(v1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: affinity}) // only strings: cannot fail
 		pv.Annotations[AnnAlphaAffinity] = string(text)
 	}
 	return pv
 }
 
-// OnNode reports whether pv is a local volume on node, whoever made it.
+// OnNode reports whether pv is a local volume on node, regardless of its creator.
 func OnNode(pv *v1.PersistentVolume, node *v1.Node) bool {
 	by := pv.Annotations[AnnProvisionedBy]
 	switch {
@@ -145,14 +145,14 @@ func OnNode(pv *v1.PersistentVolume, node *v1.Node) bool {
 
 var uidSuffix = regexp.MustCompile(`^(-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$`)
 
-// Owned reports whether a provisioner made pv for this Node, or for an earlier
-// Node of the same name. pv must be [OnNode].
+// Owned reports whether a provisioner created pv for this Node, or for an earlier Node of the same
+// name. pv must be [OnNode].
 func Owned(pv *v1.PersistentVolume, node *v1.Node) bool {
 	rest, ok := strings.CutPrefix(pv.Annotations[AnnProvisionedBy], ProvisionerName(node, true))
 	return ok && (rest == "-"+string(node.UID) || uidSuffix.MatchString(rest))
 }
 
-// Inherited reports whether an [Owned] pv was made for an earlier Node.
+// Inherited reports whether an [Owned] pv was created for an earlier Node.
 func Inherited(pv *v1.PersistentVolume, node *v1.Node) bool {
 	return !slices.Contains([]string{ProvisionerName(node, false), ProvisionerName(node, true)}, pv.Annotations[AnnProvisionedBy])
 }
@@ -180,7 +180,7 @@ func Unbound(pv *v1.PersistentVolume) bool {
 	return pv.Spec.ClaimRef == nil && pv.Status.Phase != v1.VolumeBound
 }
 
-// Reclaimable reports whether pv's claim is gone and its data is to be destroyed.
+// Reclaimable reports whether pv's claim is deleted and its data is to be destroyed.
 func Reclaimable(pv *v1.PersistentVolume) bool {
 	return pv.Status.Phase == v1.VolumeReleased && ClaimUID(pv) != "" &&
 		pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete

@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
-// locate finds the class that covers path. ClassName stays empty for a class that
-// only a record remembers.
+// locate finds the class that covers path. ClassName is left empty for a class that exists only in
+// a record.
 func (r *Reconciler) locate(scan *volumecache.Scan, path string) (lifecycle.Facts, bool) {
 	classes := scan.Settings.StorageClassMap
 	if e := scan.Entries[path]; e != nil {
@@ -36,8 +36,8 @@ func (r *Reconciler) locate(scan *volumecache.Scan, path string) (lifecycle.Fact
 	return lifecycle.Facts{}, false
 }
 
-// entry returns what is at f.Path. The scan may be older than the records, so it
-// is believed only where it agrees with them.
+// entry returns the volume at f.Path. The scan may be older than the records, so it is used only
+// where it agrees with them.
 func (r *Reconciler) entry(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) diskprobe.Entry {
 	if e := scan.Entries[f.Path]; e != nil {
 		disagrees := func(rec lifecycle.Record) bool { return e.Err != nil || rec.Identity != e.Identity }
@@ -53,8 +53,8 @@ func (r *Reconciler) recordsAt(path string) []lifecycle.Record {
 	return r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.Path == path })
 }
 
-// owned returns those of pvs that are this provisioner's, by annotation or, after
-// the node was renamed, by record.
+// owned returns the PVs that belong to this provisioner, by annotation or, after the node was
+// renamed, by record.
 func (r *Reconciler) owned(pvs []*v1.PersistentVolume) (owned []*v1.PersistentVolume) {
 	for _, pv := range pvs {
 		if localpv.Owned(pv, r.cfg.Cache.Node()) || r.recordOf(pv).ID != "" {
@@ -77,7 +77,7 @@ func isVolume(rec *lifecycle.Record, entry *diskprobe.Entry) bool {
 	return entry.Err == nil && rec.Identity.Compare(entry.Identity) == diskprobe.Same
 }
 
-// mayBeVolume reports whether entry, at path, cannot be told from rec's volume.
+// mayBeVolume reports whether entry, at path, is indistinguishable from rec's volume.
 func mayBeVolume(rec *lifecycle.Record, path string, entry *diskprobe.Entry) bool {
 	if rec.Identity.Kind == "" {
 		return rec.Path == path
@@ -85,8 +85,8 @@ func mayBeVolume(rec *lifecycle.Record, path string, entry *diskprobe.Entry) boo
 	return (rec.Path == path || rec.Identity.Size == entry.Size) && rec.Identity.Compare(entry.Identity) == diskprobe.Unknown
 }
 
-// dirtiest returns the record that calls for most caution, or a zero one. A disk
-// has several if it had several PVs when it was adopted, or was exposed to a claim.
+// dirtiest returns the record that requires the most caution, or a zero record. A disk has several
+// if it had several PVs when it was adopted, or was exposed to a claim.
 func dirtiest(records []lifecycle.Record) (worst lifecycle.Record) {
 	order := []lifecycle.Phase{lifecycle.PhaseClean, lifecycle.PhaseOffered, lifecycle.PhaseWiped, lifecycle.PhaseUnsure, lifecycle.PhaseUsed, lifecycle.PhaseWiping}
 	for _, rec := range records {
@@ -117,9 +117,9 @@ func (r *Reconciler) factsWithPV(scan *volumecache.Scan, f lifecycle.Facts, pv *
 	return f
 }
 
-// inheritedRecord returns the volume's history for a PV that somebody else has
-// created, such as upstream after a rollback. A PV that names another volume
-// gets none.
+// inheritedRecord returns the volume's history for a PV that another process created, such as
+// upstream after a rollback. It returns a zero record for a PV that is annotated with another
+// volume's identity.
 func (r *Reconciler) inheritedRecord(f lifecycle.Facts) lifecycle.Record {
 	if text, ok := f.PV.Annotations[localpv.AnnIdentity]; ok {
 		if id, err := diskprobe.ParseIdentity(text); err != nil || id.Compare(f.Entry.Identity) != diskprobe.Same {
@@ -135,20 +135,20 @@ func (r *Reconciler) factsWithoutPV(scan *volumecache.Scan, f lifecycle.Facts) l
 		return f
 	}
 	f.StorageClass = r.cfg.Cache.StorageClass(f.ClassName)
-	// Conflicts before the record. Another worker may be detaching that from the
-	// PV of the volume's old name, and it must show up as one or the other.
+	// Read the conflicts before the record. Another worker may be detaching the record from the PV
+	// at the volume's old path, and it must appear in one of the two.
 	f.Conflicts = r.conflicts(scan, f)
 	f.Record = r.detachedRecord(f.Entry)
 	switch {
 	case len(f.Conflicts) > 0 && f.Record.Path != f.Path:
-		f.Record = lifecycle.Record{} // it is the other entry's
+		f.Record = lifecycle.Record{} // it belongs to the other entry
 	case f.Record.ID == "":
 		f.Lookalike = dirtiest(r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
 			if rec.Phase == lifecycle.PhaseClean || !mayBeVolume(rec, f.Path, &f.Entry) {
 				return false
 			}
 			there := scan.Entries[rec.Path]
-			return there == nil || !isVolume(rec, &there.Entry) // or else it is accounted for
+			return there == nil || !isVolume(rec, &there.Entry) // otherwise that volume is present elsewhere
 		})).Path
 	}
 	return f

@@ -8,8 +8,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-// storageLocks keep two workers off the same path, and off the same storage under
-// two paths. The zero value is ready for use.
+// storageLocks serialize workers on the same path, and on the same storage under different paths.
+// The zero value is ready for use.
 type storageLocks struct {
 	mu   sync.Mutex
 	held []*storageLock
@@ -23,8 +23,8 @@ type storageLock struct {
 
 // lock fails only if ctx is done first.
 func (l *storageLocks) lock(ctx context.Context, path string, entry diskprobe.Entry) (unlock func(), err error) {
-	mine := &storageLock{path, entry, make(chan struct{})}
-	for other := l.try(mine); other != nil; other = l.try(mine) {
+	want := &storageLock{path, entry, make(chan struct{})}
+	for other := l.tryLock(want); other != nil; other = l.tryLock(want) {
 		select {
 		case <-other.released:
 		case <-ctx.Done():
@@ -34,21 +34,21 @@ func (l *storageLocks) lock(ctx context.Context, path string, entry diskprobe.En
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.held = slices.DeleteFunc(l.held, func(o *storageLock) bool { return o == mine })
-		close(mine.released)
+		l.held = slices.DeleteFunc(l.held, func(o *storageLock) bool { return o == want })
+		close(want.released)
 	}, nil
 }
 
-// try takes the lock, or returns the one that is in its way.
-func (l *storageLocks) try(mine *storageLock) *storageLock {
+// tryLock acquires the lock, or returns the conflicting lock.
+func (l *storageLocks) tryLock(want *storageLock) *storageLock {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, other := range l.held {
-		if other.path == mine.path || overlap(&mine.entry, &other.entry) {
+		if other.path == want.path || overlap(&want.entry, &other.entry) {
 			return other
 		}
 	}
-	l.held = append(l.held, mine)
+	l.held = append(l.held, want)
 	return nil
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
-// probe looks into a volume that has no PV.
+// probe fills in f.Findings.
 func (r *Reconciler) probe(ctx context.Context, scan *volumecache.Scan, f *lifecycle.Facts) error {
 	if job := r.jobName(scan, *f); job != "" && f.Record.ID == "" {
 		// Upstream was cleaning it when its PV was deleted.
@@ -45,7 +45,7 @@ func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecy
 		return failed(f, err)
 	}
 	if scan.Settings.SetPVOwnerRef {
-		// The garbage collector deletes at once what an earlier Node owns.
+		// The garbage collector would immediately delete a PV owned by a previous Node object.
 		now, err := r.cfg.Client.CoreV1().Nodes().Get(ctx, node.Name, metav1.GetOptions{})
 		if err != nil {
 			return failed(f, fmt.Errorf("get the Node that is to own the PersistentVolume: %w", err))
@@ -93,7 +93,7 @@ func (r *Reconciler) create(ctx context.Context, pv *v1.PersistentVolume, old, r
 	}
 	var undoErr error
 	switch {
-	case !refused(err): // it may exist all the same, so the record stays
+	case !rejected(err): // the PV may exist despite the error, so the record is retained
 	case old.ID == "":
 		undoErr = r.cfg.Ledger.Delete(rec.ID)
 	default:
@@ -105,15 +105,15 @@ func (r *Reconciler) create(ctx context.Context, pv *v1.PersistentVolume, old, r
 	return nil, old, fmt.Errorf("create PersistentVolume %s: %w", pv.Name, err)
 }
 
-// refused reports whether a request has certainly had no effect.
-func refused(err error) bool {
+// rejected reports whether a request certainly had no effect.
+func rejected(err error) bool {
 	if status, ok := errors.AsType[*apierrors.StatusError](err); ok {
 		return status.Status().Code < http.StatusInternalServerError
 	}
 	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// confirmCollision fails unless the name of pv is taken by another volume.
+// confirmCollision returns an error unless another volume uses the name of pv.
 func (r *Reconciler) confirmCollision(ctx context.Context, pv *v1.PersistentVolume) error {
 	other, err := r.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, pv.Name, metav1.GetOptions{})
 	switch node := r.cfg.Cache.Node(); {
@@ -126,13 +126,13 @@ func (r *Reconciler) confirmCollision(ctx context.Context, pv *v1.PersistentVolu
 	case localpv.OnNode(other, node):
 		return errStale
 	case localpv.Owned(other, node):
-		return fmt.Errorf("its PersistentVolume %s was made for another hostname; delete that to free the volume", pv.Name)
+		return fmt.Errorf("its PersistentVolume %s was created for another hostname; delete that to free the volume", pv.Name)
 	}
 	return nil
 }
 
-// prune deletes the records that are obsolete now that the volume is fit to offer.
-// That of a dirty disk that was taken away stays, for the day it comes back.
+// prune deletes the records that are obsolete once the volume can be offered. The record of a
+// removed dirty disk is retained in case the disk returns.
 func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
 	for _, rec := range r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
 		if rec.PV != "" || rec.ID == f.Record.ID {
@@ -152,8 +152,8 @@ func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
 	return nil
 }
 
-// patch brings the identity, condition and capacity of a PV up to date. Safety
-// does not depend on it, as upstream's RBAC does not allow it.
+// patch updates the identity, condition and capacity of a PV. Safety does not depend on it, because
+// upstream's RBAC does not permit it.
 func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) error {
 	if f.PV == nil || f.PV.DeletionTimestamp != nil || r.patchDenied.Load() {
 		return nil
@@ -185,7 +185,7 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	}
 	_, err = r.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, f.PV.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 	switch {
-	case err == nil, apierrors.IsConflict(err), apierrors.IsNotFound(err): // the watch brings the newer version
+	case err == nil, apierrors.IsConflict(err), apierrors.IsNotFound(err): // the watch delivers the newer version
 	case !apierrors.IsForbidden(err):
 		return fmt.Errorf("patch PersistentVolume %s: %w", f.PV.Name, err)
 	case !r.patchDenied.Swap(true):

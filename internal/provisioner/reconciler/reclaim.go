@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 )
 
-// clean sees to it that the volume is being cleaned. Once that has succeeded, it
-// records the proof and updates f.
+// clean ensures that the volume is being cleaned. After a successful cleaning it records the proof
+// and updates f.
 func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifecycle.Facts) (c lifecycle.Cleaning, err error) {
 	if job := r.jobName(scan, *f); job != f.Record.Job {
 		if err := r.stopCleaning(ctx, f.Record); err != nil {
@@ -30,7 +30,7 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 	if c = r.cfg.Tracker.Ensure(lifecycle.Task{Record: f.Record, Entry: f.Entry, PV: f.PV}); c.Proof == nil {
 		return c, nil
 	}
-	// The tracker keeps the result until it is on disk.
+	// The tracker retains the result until it is persisted.
 	if f.Record, err = r.cfg.Ledger.Save(f.Record.Wiped(c)); err != nil {
 		return c, err
 	}
@@ -57,7 +57,7 @@ func (r *Reconciler) awaitCleaning(ctx context.Context, f lifecycle.Facts, c lif
 		return out
 	}
 	return outcome{
-		report:  newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: c.Err.Error()}), // the deleter has sent the event
+		report:  newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: c.Err.Error()}), // the deleter has emitted the event
 		err:     r.patch(ctx, f, lifecycle.Step{Reason: lifecycle.ReasonFailedDelete}),
 		retryAt: c.RetryAt,
 	}
@@ -71,8 +71,8 @@ func (r *Reconciler) stopCleaning(ctx context.Context, rec lifecycle.Record) err
 	return r.cfg.Jobs.Remove(ctx, rec.Job)
 }
 
-// remove deletes the PV, provided that it is still the very version that the
-// decision was made on. The record follows when the watch shows the PV gone.
+// remove deletes the PV if it is still the version that the decision was based on. The record is
+// updated when the watch reports the deletion.
 func (r *Reconciler) remove(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
 	start := time.Now()
 	err := r.cfg.Client.CoreV1().PersistentVolumes().Delete(ctx, f.PV.Name, metav1.DeleteOptions{

@@ -1,9 +1,9 @@
-// Package reconciler moves each volume through its life: it gathers the facts
-// about a host path that has changed, asks [lifecycle.Decide], and carries out
-// the step. It alone writes records and PVs.
+// Package reconciler drives each volume through its lifecycle: it gathers the facts about a changed
+// host path, calls [lifecycle.Decide], and executes the step. It is the only writer of records and
+// PVs.
 //
-// Workers handle different paths at the same time, but never two paths that lead
-// to the same storage. All methods are safe for concurrent use.
+// Workers process different paths concurrently, but never two paths that lead to the same storage.
+// All methods are safe for concurrent use.
 package reconciler
 
 import (
@@ -27,9 +27,9 @@ import (
 )
 
 const (
-	workers     = 8 // they mostly wait, for fsync and for the API
-	syncTimeout = time.Minute
-	firstPause  = 50 * time.Millisecond
+	workers        = 8 // they mostly wait for fsync and the API
+	syncTimeout    = time.Minute
+	initialBackoff = 50 * time.Millisecond
 )
 
 type ledger interface {
@@ -49,7 +49,7 @@ type jobs interface {
 	Remove(ctx context.Context, name string) error
 }
 
-// Config is what a Reconciler needs. All fields are required.
+// Config configures a Reconciler. All fields are required.
 type Config struct {
 	Client    kubernetes.Interface
 	Cache     *volumecache.Cache
@@ -57,25 +57,25 @@ type Config struct {
 	Ledger    ledger
 	Tracker   tracker
 	Jobs      jobs
-	// Period is the longest pause before a volume that is held back, or whose
-	// step has failed, is looked at again.
+	// Period is the maximum backoff before a held volume, or one whose step failed, is synced
+	// again.
 	Period  time.Duration
 	Events  *telemetry.Reporter
 	Metrics *telemetry.Metrics
 	Log     *slog.Logger
 }
 
-// A Reconciler looks after the volumes of one node.
+// A Reconciler manages the volumes of one node.
 type Reconciler struct {
 	cfg         Config
 	locks       storageLocks
 	patchDenied atomic.Bool // until the next resync
 
-	mu      sync.Mutex // guards the fields below
-	running bool
-	reports map[string]report
-	unseen  sets.Set[string] // paths of the first pass that have not been tried yet
-	pending sets.Set[string] // paths that are queued, or whose last step failed
+	mu       sync.Mutex // guards the fields below
+	running  bool
+	reports  map[string]report
+	unsynced sets.Set[string] // paths of the first scan that have not been synced yet
+	pending  sets.Set[string] // paths that are queued, or whose last step failed
 }
 
 // New returns a reconciler.
@@ -85,15 +85,15 @@ func New(cfg Config) *Reconciler {
 
 type queue = workqueue.TypedRateLimitingInterface[string]
 
-// Run works until ctx is done. The cache must have been populated and scanned.
+// Run blocks until ctx is done. The cache must have been populated and scanned.
 func (r *Reconciler) Run(ctx context.Context) error {
-	q := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[string](firstPause, r.cfg.Period))
+	q := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[string](initialBackoff, r.cfg.Period))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer q.ShutDown()
 	defer r.setRunning(false)
 
-	// A volume may have lost both its entry and its PV while nobody ran.
+	// A volume may have lost both its entry and its PV while the provisioner was down.
 	for _, rec := range r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.Phase != lifecycle.PhaseClean }) {
 		r.cfg.Cache.Touch(rec.Path)
 	}
@@ -124,7 +124,7 @@ func (r *Reconciler) Run(ctx context.Context) error {
 func (r *Reconciler) setRunning(running bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.running, r.unseen = running, r.pending.Clone()
+	r.running, r.unsynced = running, r.pending.Clone()
 }
 
 func (r *Reconciler) enqueue(q queue) {
@@ -155,21 +155,21 @@ func (r *Reconciler) work(ctx context.Context, q queue) {
 	}
 }
 
-// Wipe orders the wipe of a volume that is held back for its data, or of a
-// released one that cannot be identified. It returns once the order is on disk.
-// It refuses any other volume, and one that was replaced since it was last listed.
+// Wipe requests the wipe of a volume that is held because of its data, or of a released one that
+// cannot be identified. It returns once the request is persisted. It rejects any other volume, and
+// one that was replaced since it was last reported.
 func (r *Reconciler) Wipe(ctx context.Context, path string) error {
 	r.mu.Lock()
-	shown, running := r.reports[path], r.running
+	reported, running := r.reports[path], r.running
 	r.mu.Unlock()
 	switch {
 	case !running:
 		return errNotRunning
-	case shown.State == "":
+	case reported.State == "":
 		return fmt.Errorf("%q is not an entry of a discovery directory", path)
 	}
 	defer r.cfg.Cache.Touch(path)
-	out := r.sync(ctx, path, &shown.Identity)
+	out := r.sync(ctx, path, &reported.Identity)
 	if out.err != nil || out.State == lifecycle.StateCleaning {
 		return out.err
 	}

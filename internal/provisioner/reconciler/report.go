@@ -13,10 +13,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
-// A report is what people are told about a path. The zero report says nothing.
+// A report is the published status of a path. The zero report means that there is no volume.
 type report struct {
 	lifecycle.Status
-	event  string // its reason, if there is one
+	event  string // the event reason, if any
 	pv     *v1.PersistentVolume
 	record lifecycle.Record
 }
@@ -35,12 +35,11 @@ func newReport(f lifecycle.Facts, step lifecycle.Step) report {
 	return report{Status: s, event: step.Reason, pv: f.PV, record: f.Record}
 }
 
-// publish makes an outcome visible. It sends an event for a change, not for
-// every look.
+// publish stores an outcome. It emits an event only when the outcome has changed.
 func (r *Reconciler) publish(path string, out outcome) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.unseen.Delete(path)
+	r.unsynced.Delete(path)
 	switch {
 	case out.err == nil:
 		r.pending.Delete(path)
@@ -78,16 +77,16 @@ func (r *Reconciler) Entries() []lifecycle.Status {
 	return entries
 }
 
-// Ready returns nil once every entry of the first scan has been tried, as long as
-// at least one class works. No single entry affects it.
+// Ready returns nil once every entry of the first scan has been synced, as long as at least one
+// class is usable. No single entry affects it.
 func (r *Reconciler) Ready() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
 	case !r.running:
 		return errNotRunning
-	case len(r.unseen) > 0:
-		return fmt.Errorf("%d entries have not been looked at yet", len(r.unseen))
+	case len(r.unsynced) > 0:
+		return fmt.Errorf("%d entries have not been synced yet", len(r.unsynced))
 	}
 	if problems, classes := r.classProblems(); len(problems) == classes {
 		return errors.Join(problems...)
@@ -95,8 +94,8 @@ func (r *Reconciler) Ready() error {
 	return nil
 }
 
-// Settled reports whether every class of s works, and every volume that can be offered
-// now has its PV.
+// Settled reports whether every class of s is usable and every volume that can be offered has its
+// PV.
 func (r *Reconciler) Settled(s *settings.Settings) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

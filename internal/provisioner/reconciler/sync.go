@@ -22,17 +22,17 @@ import (
 // not reported.
 var errStale = errors.New("the PersistentVolume has just changed; try again")
 
-// An outcome is what came of one look at a path.
+// An outcome is the result of one sync of a path.
 type outcome struct {
 	report
 	err error
-	// poll is set if the volume waits for something that nobody will announce.
+	// poll is set if the volume waits for a change that produces no notification.
 	poll    bool
 	retryAt time.Time
 }
 
-// sync takes the volume at path as far as it can go now, and publishes the
-// outcome. wipe, if not nil, is the volume that an operator wants wiped.
+// sync advances the volume at path as far as possible and publishes the outcome. wipe, if not nil,
+// identifies a volume whose wipe an operator has requested.
 func (r *Reconciler) sync(ctx context.Context, path string, wipe *diskprobe.Identity) outcome {
 	publish := func(out outcome) outcome {
 		if ctx.Err() == nil {
@@ -75,7 +75,7 @@ func (r *Reconciler) syncLocked(ctx context.Context, path string, scan *volumeca
 		}
 		return r.advance(ctx, scan, r.factsWithoutPV(scan, f))
 	}
-	// Upstream has been known to make two PVs for one path.
+	// Upstream can create two PVs for one path.
 	var out outcome
 	for _, pv := range owned {
 		if next := r.advance(ctx, scan, r.factsWithPV(scan, f, pv)); out.err == nil {
@@ -86,21 +86,21 @@ func (r *Reconciler) syncLocked(ctx context.Context, path string, scan *volumeca
 	return out
 }
 
-// checkDirectory fails unless this provisioner is the one in charge of a volume's
-// discovery directory.
+// checkDirectory returns an error unless this provisioner holds the lock of the volume's discovery
+// directory.
 func (r *Reconciler) checkDirectory(scan *volumecache.Scan, f lifecycle.Facts) error {
 	err := scan.Failed[f.ClassName]
 	if f.ClassName == "" {
-		err = r.cfg.Ledger.Acquire(f.Class.MountDir) // no scan does
+		err = r.cfg.Ledger.Acquire(f.Class.MountDir) // the discoverer does not scan it
 	}
 	if errors.Is(err, fs.ErrNotExist) && len(r.recordsAt(f.Path)) > 0 {
-		return nil // it was there once, so its volumes have vanished
+		return nil // the directory existed earlier, so its volumes have vanished
 	}
 	return err
 }
 
-// unconfigured is the outcome for a path that no class covers or ever covered.
-// Its PV may belong to a second provisioner with other classes, and is left alone.
+// unconfigured is the outcome for a path that no class covers or ever covered. Its PV may belong to
+// a second provisioner with other classes, and is left unchanged.
 func (r *Reconciler) unconfigured(path string) outcome {
 	live, deleted := r.cfg.Cache.PVsAt(path)
 	r.cfg.Cache.ForgetDeleted(deleted)
@@ -115,7 +115,7 @@ func (r *Reconciler) unconfigured(path string) outcome {
 	return outcome{}
 }
 
-// detachRecords updates the records at path whose PVs have gone.
+// detachRecords updates the records at path whose PVs were deleted.
 func (r *Reconciler) detachRecords(ctx context.Context, path string, live, deleted []*v1.PersistentVolume) error {
 	for _, rec := range r.recordsAt(path) {
 		if rec.PV == "" || slices.ContainsFunc(live, rec.Describes) {
@@ -126,7 +126,7 @@ func (r *Reconciler) detachRecords(ctx context.Context, path string, live, delet
 			last = deleted[i]
 		} else if err := r.confirmGone(ctx, rec); err != nil {
 			return err
-		} else if err := r.stopCleaning(ctx, rec); err != nil { // a claim may have come and gone during it
+		} else if err := r.stopCleaning(ctx, rec); err != nil { // a claim may have been bound and deleted during the cleaning
 			return err
 		}
 		if _, err := r.save(ctx, rec, rec.Detach(last)); err != nil {
@@ -146,15 +146,15 @@ func (r *Reconciler) confirmGone(ctx context.Context, rec lifecycle.Record) erro
 	case rec.Describes(pv) && localpv.OnNode(pv, r.cfg.Cache.Node()):
 		return errStale
 	case pv.UID == rec.PVUID:
-		return fmt.Errorf("its PersistentVolume %s was made for another node name; delete that to free the volume", pv.Name)
+		return fmt.Errorf("its PersistentVolume %s was created for another node name; delete that to free the volume", pv.Name)
 	}
 	return nil
 }
 
-// advance carries out steps until one has to wait.
+// advance executes steps until one has to wait.
 func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) outcome {
 	for ctx.Err() == nil {
-		if f.PV == nil && scan.Entries[f.Path] == nil && !worthFollowing(f) {
+		if f.PV == nil && scan.Entries[f.Path] == nil && !needsTracking(f) {
 			return outcome{}
 		}
 		err := r.recordExposure(f)
@@ -202,7 +202,7 @@ func (r *Reconciler) recordForeignClaim(ctx context.Context, f lifecycle.Facts, 
 		return nil
 	}
 	for _, rec := range r.recordsAt(f.Path) {
-		if rec.Phase == lifecycle.PhaseWiping && isVolume(&rec, &f.Entry) { // the PV was made to rescue it
+		if rec.Phase == lifecycle.PhaseWiping && isVolume(&rec, &f.Entry) { // the PV was created to rescue the data
 			used := rec
 			used.Phase, used.Retain = lifecycle.PhaseUsed, true
 			if _, err := r.save(ctx, rec, used); err != nil {
@@ -213,8 +213,8 @@ func (r *Reconciler) recordForeignClaim(ctx context.Context, f lifecycle.Facts, 
 	return r.recordUse(f, true)
 }
 
-// recordUse notes that f.Entry may hold a claim's data. It adds a record, as another
-// worker may be writing the one that the volume has.
+// recordUse records that f.Entry may hold a claim's data. It adds a record, because another worker
+// may be writing the volume's existing one.
 func (r *Reconciler) recordUse(f lifecycle.Facts, retain bool) error {
 	known := r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return isVolume(rec, &f.Entry) })
 	if slices.ContainsFunc(known, func(rec lifecycle.Record) bool {
@@ -224,7 +224,7 @@ func (r *Reconciler) recordUse(f lifecycle.Facts, retain bool) error {
 	}
 	_, err := r.cfg.Ledger.Save(lifecycle.Record{
 		Phase: lifecycle.PhaseUsed, Identity: f.Entry.Identity, Path: f.Path, Class: f.Class,
-		Retain: retain || len(known) == 0, // what else a stranger holds is nobody's to destroy
+		Retain: retain || len(known) == 0, // an unknown volume may hold other data, which must not be destroyed
 	})
 	if err != nil {
 		return err
@@ -235,13 +235,13 @@ func (r *Reconciler) recordUse(f lifecycle.Facts, retain bool) error {
 	return nil
 }
 
-// worthFollowing reports whether a volume still matters that has no PV and is not
-// in the scan: its wipe is due, or it has vanished from a configured class.
-func worthFollowing(f lifecycle.Facts) bool {
+// needsTracking reports whether a volume that has no PV and is not in the scan must still be
+// reported: its wipe is due, or it has vanished from a configured class.
+func needsTracking(f lifecycle.Facts) bool {
 	return f.Record.Phase == lifecycle.PhaseWiping || f.Record.Phase != "" && f.Entry.Err != nil && f.ClassName != ""
 }
 
-// save replaces the record old. A cleaning that no longer counts is stopped first.
+// save replaces the record old. A cleaning that the change invalidates is stopped first.
 func (r *Reconciler) save(ctx context.Context, old, next lifecycle.Record) (lifecycle.Record, error) {
 	if !old.SameWipe(next) {
 		if err := r.stopCleaning(ctx, old); err != nil {
@@ -253,7 +253,7 @@ func (r *Reconciler) save(ctx context.Context, old, next lifecycle.Record) (life
 }
 
 func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
-	// A disk that is merely slow to answer may be so because it is being wiped.
+	// A disk may be slow to respond because it is being wiped.
 	if (step.Reason != "" || f.Entry.Err != nil) && !errors.Is(f.Entry.Err, diskprobe.ErrTimeout) {
 		if err := r.stopCleaning(ctx, f.Record); err != nil {
 			return failed(f, err)
@@ -266,8 +266,8 @@ func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle
 	}
 }
 
-// differsFromScan reports whether the entry was seen in a state that the scans
-// have missed, so that they would not announce its end either.
+// differsFromScan reports whether the entry was observed in a state that the scans missed, in which
+// case they would not report the end of that state either.
 func (r *Reconciler) differsFromScan(f lifecycle.Facts) bool {
 	scanned := r.cfg.Cache.Scan().Entries[f.Path]
 	return scanned != nil && (scanned.Identity != f.Entry.Identity || (scanned.Err == nil) != (f.Entry.Err == nil))

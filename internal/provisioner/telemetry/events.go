@@ -11,10 +11,8 @@ import (
 	"k8s.io/client-go/tools/record"
 )
 
-// This file tells operators what happens to volumes: each thing once
-// in the log, and once as an event. It is safe for concurrent use.
-
-// A Reporter reports on the volumes of one node.
+// A Reporter reports on the volumes of one node, once in the log and once as an event. It is safe
+// for concurrent use.
 type Reporter struct {
 	recorder record.EventRecorder
 	node     *v1.ObjectReference
@@ -23,7 +21,7 @@ type Reporter struct {
 
 // NewReporter returns a reporter.
 func NewReporter(recorder record.EventRecorder, nodeName string, log *slog.Logger) *Reporter {
-	// The name as UID is the kubelet's convention, which kubectl describe knows.
+	// Using the name as UID is the kubelet's convention, which kubectl describe relies on.
 	return &Reporter{recorder, &v1.ObjectReference{Kind: "Node", Name: nodeName, UID: types.UID(nodeName)}, log}
 }
 
@@ -34,13 +32,13 @@ func (r *Reporter) Normal(pv *v1.PersistentVolume, path, reason, message string)
 	r.event(pv, path, v1.EventTypeNormal, reason, message)
 }
 
-// Warning is like Normal, for what needs attention.
+// Warning is like Normal, for problems.
 func (r *Reporter) Warning(pv *v1.PersistentVolume, path, reason, message string) {
 	r.log.Warn("volume needs attention", "path", path, "reason", reason, "why", message)
 	r.event(pv, path, v1.EventTypeWarning, reason, message)
 }
 
-// NodeWarning reports a problem that is not one volume's.
+// NodeWarning reports a problem that is not specific to one volume.
 func (r *Reporter) NodeWarning(reason, message string) {
 	r.log.Warn("provisioner needs attention", "reason", reason, "why", message)
 	r.recorder.Event(r.node, v1.EventTypeWarning, reason, message)
@@ -49,7 +47,7 @@ func (r *Reporter) NodeWarning(reason, message string) {
 func (r *Reporter) event(pv *v1.PersistentVolume, path, kind, reason, message string) {
 	var object runtime.Object = pv
 	if pv == nil {
-		prefix := fmt.Sprintf("%q: ", path) // with which the error of an entry may begin
+		prefix := fmt.Sprintf("%q: ", path) // an entry's error may already start with it
 		object, message = r.node, prefix+strings.TrimPrefix(message, prefix)
 	}
 	// File names and a cleaner's output may be any bytes.

@@ -1,5 +1,5 @@
-// Package cleanupjob is the Job controller: it cleans a block device in a Job of
-// the same shape as upstream's, so that either can finish what the other began.
+// Package cleanupjob is the Job controller: it cleans a block device in a Job with the same spec as
+// upstream's, so that either provisioner can complete the other's Jobs.
 //
 // A Controller is safe for concurrent use with different Jobs.
 package cleanupjob
@@ -30,10 +30,10 @@ const (
 	labelPV    = "pv"
 	labelPVUID = "pvuuid"
 
-	// Few Jobs exist, and seldom, so they are polled: a watch would cost every
-	// node a connection all the time.
+	// Jobs are few and rare, so they are polled: a watch would cost every node a permanent
+	// connection.
 	firstPoll      = 50 * time.Millisecond
-	longestPoll    = 3 * time.Second
+	maxPoll        = 3 * time.Second
 	requestTimeout = 30 * time.Second
 )
 
@@ -50,9 +50,9 @@ func New(jobs typedbatchv1.JobInterface, image string, cache *volumecache.Cache,
 	return &Controller{jobs: jobs, image: image, cache: cache, metrics: metrics}
 }
 
-// Complete waits until the task's Job has ended, and returns when it was created.
-// If there is none yet, it creates one, provided that check passes. The Job stays,
-// also when ctx is done.
+// Complete waits until the task's Job has finished, and returns its creation time. If there is no
+// Job yet it creates one, provided that check passes. The Job is never deleted, even when ctx is
+// done.
 func (c *Controller) Complete(ctx context.Context, task lifecycle.Task, check func() error) (time.Time, error) {
 	job, err := c.get(ctx, task.Record.Job)
 	if err == nil && (job == nil || job.DeletionTimestamp != nil || job.Labels[labelPVUID] != owner(task.Record)) {
@@ -65,11 +65,11 @@ func (c *Controller) Complete(ctx context.Context, task lifecycle.Task, check fu
 		if err := failure(job); err != nil {
 			return time.Time{}, err
 		}
-		if !retry.Sleep(ctx, retry.Backoff(polls, firstPoll, longestPoll)) {
+		if !retry.Sleep(ctx, retry.Backoff(polls, firstPoll, maxPoll)) {
 			return time.Time{}, ctx.Err()
 		}
 		switch now, err := c.get(ctx, job.Name); {
-		case err != nil: // the Job goes on while the API is away
+		case err != nil: // the Job continues while the API is unreachable
 		case now == nil || now.UID != job.UID:
 			return time.Time{}, fmt.Errorf("job %s was deleted before it had finished", job.Name)
 		default:
@@ -123,7 +123,7 @@ func (c *Controller) Remove(ctx context.Context, name string) error {
 				return fmt.Errorf("delete Job %s: %w", name, err)
 			}
 		}
-		if !retry.Sleep(ctx, retry.Backoff(polls, firstPoll, longestPoll)) {
+		if !retry.Sleep(ctx, retry.Backoff(polls, firstPoll, maxPoll)) {
 			return fmt.Errorf("wait for the pods of Job %s to end: %w", name, ctx.Err())
 		}
 	}
@@ -152,7 +152,7 @@ func failure(job *batchv1.Job) error {
 	return nil
 }
 
-// owner identifies what a Job cleans for: the PV, or the record if there is none.
+// owner returns the UID of the PV that a Job cleans, or the record ID if there is no PV.
 func owner(r lifecycle.Record) string { return cmp.Or(string(r.PVUID), r.ID) }
 
 func (c *Controller) newJob(task lifecycle.Task, now time.Time) *batchv1.Job {
@@ -201,5 +201,5 @@ func (c *Controller) newJob(task lifecycle.Task, now time.Time) *batchv1.Job {
 	}}
 }
 
-// literal keeps the kubelet from expanding $(NAME) and $$ in a variable's value.
+// literal prevents the kubelet from expanding $(NAME) and $$ in a variable's value.
 func literal(s string) string { return strings.ReplaceAll(s, "$", "$$") }

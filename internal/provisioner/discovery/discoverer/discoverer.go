@@ -1,6 +1,6 @@
-// Package discoverer scans the discovery directories into the volume cache:
-// whenever the machine or the configuration changes, and once a period for what
-// the kernel does not announce. It decides nothing.
+// Package discoverer scans the discovery directories into the volume cache: whenever the host's
+// devices, mounts or the configuration change, and periodically for changes that the kernel does
+// not report. It makes no decisions.
 package discoverer
 
 import (
@@ -17,17 +17,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
-// Config is what a Discoverer needs. All fields are required.
+// Config configures a Discoverer. All fields are required.
 type Config struct {
 	Cache     *volumecache.Cache
 	Inventory *diskprobe.Inventory
-	// Settings returns the configuration in force.
+	// Settings returns the active configuration.
 	Settings func() *settings.Settings
-	// Acquire makes this the only provisioner of the state directory and of dirs.
+	// Acquire locks the state directory and dirs against other provisioners.
 	Acquire func(dirs ...string) error
 	// Reserved is the name of an entry that is never a volume.
 	Reserved string
-	// Watch is told the directories whose changes are to ring Changed.
+	// Watch receives the directories whose changes must trigger Changed.
 	Watch   func(dirs []string)
 	Changed notify.Signal
 	Period  time.Duration
@@ -35,10 +35,10 @@ type Config struct {
 	Warn func(reason, message string)
 }
 
-// longestRest bounds the pause between two scans while changes keep coming.
-const longestRest = 50 * time.Millisecond
+// maxScanDelay bounds the delay between two scans while changes keep arriving.
+const maxScanDelay = 50 * time.Millisecond
 
-// A Discoverer keeps the machine's side of a cache current.
+// A Discoverer keeps the discovery entries in a cache up to date.
 type Discoverer struct {
 	cfg     Config
 	scanned chan struct{} // closed by Run
@@ -72,7 +72,7 @@ func (d *Discoverer) Run(ctx context.Context) error {
 		start := time.Now()
 		d.scan(ctx)
 		// Every pod that starts changes the mount table: do not scan back to back.
-		retry.Sleep(ctx, min(time.Since(start), longestRest))
+		retry.Sleep(ctx, min(time.Since(start), maxScanDelay))
 	}
 }
 
@@ -93,7 +93,7 @@ func (d *Discoverer) scan(ctx context.Context) {
 	for _, name := range scan.Settings.ClassNames() {
 		err := d.scanClass(ctx, scan, name)
 		if ctx.Err() != nil {
-			return // what is missing from this scan has not vanished
+			return // an incomplete scan would report entries as vanished
 		}
 		if err == nil {
 			continue
@@ -106,8 +106,8 @@ func (d *Discoverer) scan(ctx context.Context) {
 	d.cfg.Cache.SetScan(scan)
 }
 
-// scanClass adds the entries of a class. An entry that several classes select
-// goes to the first that can use it.
+// scanClass adds the entries of a class. An entry that several classes select is assigned to the
+// first that can use it.
 func (d *Discoverer) scanClass(ctx context.Context, scan *volumecache.Scan, name string) error {
 	class := scan.Settings.StorageClassMap[name]
 	entries, err := d.cfg.Inventory.Scan(ctx, class.MountDir, func(entry string) bool {
@@ -116,7 +116,7 @@ func (d *Discoverer) scanClass(ctx context.Context, scan *volumecache.Scan, name
 	if err != nil {
 		return err
 	}
-	// After the scan, which has a deadline and so shows that the directory answers.
+	// After the scan, which has a timeout and so proves that the directory responds.
 	if err := d.cfg.Acquire(class.MountDir); err != nil {
 		return err
 	}

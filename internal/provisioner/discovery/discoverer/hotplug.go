@@ -17,54 +17,52 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// This file tells when the volumes of a machine may have changed: something was
-// mounted or unmounted, a block device came, went or was resized, or a name appeared
-// or disappeared in a discovery folder.
+// A Watcher signals when the host's volumes may have changed: a filesystem was mounted or
+// unmounted, a block device was added, removed or resized, or a name appeared or disappeared in a
+// discovery directory.
 //
-// It never says what changed, and it misses what the kernel does not announce, such as
-// a filesystem that grows or a disk that begins to fail. Its user looks for itself, and
-// looks periodically too. For that reason a source that is unavailable is only logged.
-
-// A Watcher watches the mount table, block uevents and a set of folders.
+// It does not report what changed, and it misses changes without a kernel notification, such as a
+// growing filesystem or a failing disk. The caller rescans on each signal and also periodically, so
+// an unavailable event source is only logged.
 type Watcher struct {
 	log     *slog.Logger
 	changed func()
-	reset   notify.Signal // the set of folders changed
+	reset   notify.Signal // the set of directories changed
 
 	mu struct {
 		sync.Mutex
-		folders []string
+		dirs []string
 	}
 }
 
 // NewWatcher returns a Watcher that calls changed, which must not block, from Run's goroutine:
-// after every change, and whenever it has begun to watch something.
+// after every change, and whenever it starts a new watch.
 func NewWatcher(log *slog.Logger, changed func()) *Watcher {
 	return &Watcher{log: log, changed: changed, reset: notify.NewSignal()}
 }
 
-// SetFolders replaces the watched folders, which need not exist yet. Any goroutine may
-// call it, before or during Run.
-func (w *Watcher) SetFolders(dirs []string) {
+// SetDirs replaces the watched directories, which need not exist yet. It may be called from any
+// goroutine, before or during Run.
+func (w *Watcher) SetDirs(dirs []string) {
 	dirs = slices.Sorted(slices.Values(dirs))
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !slices.Equal(w.mu.folders, dirs) {
-		w.mu.folders = dirs
+	if !slices.Equal(w.mu.dirs, dirs) {
+		w.mu.dirs = dirs
 		w.reset.Notify()
 	}
 }
 
-func (w *Watcher) folders() []string {
+func (w *Watcher) dirs() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.mu.folders
+	return w.mu.dirs
 }
 
 // Run watches until ctx is done, and then returns nil.
 func (w *Watcher) Run(ctx context.Context) error {
-	// The mount table signals with POLLPRI, which Go's poller cannot wait for. So this
-	// goroutine sits in poll(2), and another one interrupts it through an eventfd.
+	// The mount table signals with POLLPRI, which Go's poller cannot wait for. So this goroutine
+	// blocks in poll(2), and another one interrupts it through an eventfd.
 	fd, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err != nil {
 		return fmt.Errorf("create an eventfd: %w", err)
@@ -102,11 +100,11 @@ func (w *Watcher) poll(ctx context.Context, interrupt int) error {
 		{Fd: int32(inotify), Events: unix.POLLIN},
 		{Fd: int32(interrupt), Events: unix.POLLIN},
 	}
-	watches := folderWatches{log: w.log, inotify: inotify}
+	watches := dirWatches{log: w.log, inotify: inotify}
 	buf := make([]byte, 16<<10)
 	for changed := true; ctx.Err() == nil; {
 		if changed {
-			watches.set(w.folders()) // a folder may have been created, replaced or mounted over
+			watches.set(w.dirs()) // a directory may have been created, replaced or mounted over
 			w.changed()
 		}
 		if _, err := unix.Poll(fds, -1); err != nil && !errors.Is(err, unix.EINTR) {
@@ -137,7 +135,7 @@ func openMountTable() (int, error) {
 func openInotify() (int, error) { return unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK) }
 
 func openUevents() (int, error) {
-	// udev repeats an event when it has made the links in /dev/disk.
+	// udev repeats an event after it has created the links in /dev/disk.
 	const kernel, udev = 1, 2
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_KOBJECT_UEVENT)
 	if err != nil {
@@ -165,44 +163,44 @@ func drain(fd int, buf []byte, relevant func([]byte) bool) bool {
 	}
 }
 
-// folderWatches are the inotify watches for a set of folders. A folder that is missing
-// is awaited in its nearest ancestor.
-type folderWatches struct {
+// dirWatches are the inotify watches for a set of directories. For a missing directory, its nearest
+// existing ancestor is watched.
+type dirWatches struct {
 	log     *slog.Logger
 	inotify int
-	names   map[int][]string // that matter, by watch descriptor; "" stands for all
-	failed  map[string]bool  // folders that were logged
+	names   map[int][]string // relevant names by watch descriptor; "" matches all
+	failed  map[string]bool  // directories whose failure was logged
 }
 
-func (f *folderWatches) set(folders []string) {
+func (f *dirWatches) set(dirs []string) {
 	if f.inotify < 0 {
 		return
 	}
 	old, failed := f.names, map[string]bool{}
 	f.names = map[int][]string{}
-	for _, folder := range folders {
-		err := f.add(filepath.Clean(folder), "")
-		if failed[folder] = err != nil && !missing(err); failed[folder] && !f.failed[folder] {
-			f.log.Warn("new entries of a folder will be found by the periodic scan only", "folder", folder, "err", err)
+	for _, dir := range dirs {
+		err := f.add(filepath.Clean(dir), "")
+		if failed[dir] = err != nil && !missing(err); failed[dir] && !f.failed[dir] {
+			f.log.Warn("new entries of a directory will be found by the periodic scan only", "folder", dir, "err", err)
 		}
 	}
 	f.failed = failed
 	for watch := range old {
 		if f.names[watch] == nil {
-			_, _ = unix.InotifyRmWatch(f.inotify, uint32(watch)) // it may have ended with its folder
+			_, _ = unix.InotifyRmWatch(f.inotify, uint32(watch)) // it may have been removed with its directory
 		}
 	}
 }
 
 // add watches dir for name.
-func (f *folderWatches) add(dir, name string) error {
+func (f *dirWatches) add(dir, name string) error {
 	const mask = unix.IN_CREATE | unix.IN_DELETE | unix.IN_MOVE | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF | unix.IN_ONLYDIR
 	watch, err := unix.InotifyAddWatch(f.inotify, dir, mask)
 	if parent := filepath.Dir(dir); missing(err) && parent != dir {
 		if err := f.add(parent, filepath.Base(dir)); err != nil {
 			return err
 		}
-		watch, err = unix.InotifyAddWatch(f.inotify, dir, mask) // in case it came meanwhile
+		watch, err = unix.InotifyAddWatch(f.inotify, dir, mask) // it may have been created meanwhile
 	}
 	if err == nil {
 		f.names[watch] = append(f.names[watch], name)
@@ -212,9 +210,9 @@ func (f *folderWatches) add(dir, name string) error {
 
 func missing(err error) bool { return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) }
 
-// relevant reports whether any of a series of inotify events is about a name that
-// matters, about a watched folder itself, or says that events were lost.
-func (f *folderWatches) relevant(events []byte) bool {
+// relevant reports whether any of a series of inotify events concerns a relevant name or a watched
+// directory itself, or indicates that events were lost.
+func (f *dirWatches) relevant(events []byte) bool {
 	for len(events) >= unix.SizeofInotifyEvent {
 		names := f.names[int(int32(binary.NativeEndian.Uint32(events)))]
 		end := min(unix.SizeofInotifyEvent+int(binary.NativeEndian.Uint32(events[12:])), len(events))

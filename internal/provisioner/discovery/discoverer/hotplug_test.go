@@ -22,8 +22,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// watch runs a Watcher whose user looks only when told to. await returns when the
-// user's latest look has given want.
+// watch runs a Watcher whose consumer polls only when signalled. await returns when the latest poll
+// has returned want.
 func watch(t *testing.T, look func() bool) (w *Watcher, await func(want bool)) {
 	var seen atomic.Value
 	w = NewWatcher(slog.New(slog.NewTextHandler(t.Output(), nil)), func() { seen.Store(look()) })
@@ -59,7 +59,7 @@ func TestFolderThatComesAndGoes(t *testing.T) {
 		return err == nil
 	})
 	await(false)
-	w.SetFolders([]string{filepath.Dir(entry)})
+	w.SetDirs([]string{filepath.Dir(entry)})
 	for range 20 {
 		if err := os.MkdirAll(entry, 0o755); err != nil {
 			t.Fatal(err)
@@ -95,7 +95,7 @@ func FuzzInotifyEvents(f *testing.F) {
 	f.Add([]byte("awaited\x00"))
 	f.Add([]byte("stranger\x00\x00\x00\x00"))
 	f.Fuzz(func(t *testing.T, padded []byte) {
-		watches := folderWatches{names: map[int][]string{0: {"awaited"}}}
+		watches := dirWatches{names: map[int][]string{0: {"awaited"}}}
 		watches.relevant(padded) // whatever it is, it does not panic
 		event := append(binary.NativeEndian.AppendUint32(make([]byte, 12), uint32(len(padded))), padded...)
 		name := string(bytes.TrimRight(padded, "\x00"))

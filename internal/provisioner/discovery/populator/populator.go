@@ -1,9 +1,9 @@
-// Package populator fills the volume cache from the API: the Node, the
-// StorageClasses, and the local PVs of this node.
+// Package populator fills the volume cache from the API: the Node, the StorageClasses, and the
+// local PVs of this node.
 //
-// The API cannot select PVs by node, and an informer would hold all of the
-// cluster's. So the list is read page by page, and what belongs to other nodes is
-// dropped at once: memory does not grow with the cluster.
+// The API cannot select PVs by node, and an informer would cache all PVs of the cluster. So the
+// list is read page by page and other nodes' PVs are dropped immediately: memory does not grow with
+// the cluster.
 package populator
 
 import (
@@ -32,11 +32,11 @@ const (
 	pageSize       = 250
 	requestTimeout = time.Minute
 	watchTimeout   = 5 * time.Minute
-	firstPause     = 100 * time.Millisecond
-	longestPause   = 10 * time.Second
+	initialBackoff = 100 * time.Millisecond
+	maxBackoff     = 10 * time.Second
 )
 
-// A Populator keeps the API's side of a cache current.
+// A Populator keeps the API objects in a cache up to date.
 type Populator struct {
 	client   kubernetes.Interface
 	nodeName string
@@ -53,10 +53,10 @@ func New(client kubernetes.Interface, nodeName string, c *volumecache.Cache, log
 // Synced is closed once the cache is complete for the first time.
 func (p *Populator) Synced() <-chan struct{} { return p.synced }
 
-// Run works until ctx is done. It waits for an API that is away and for a Node
-// that is not registered yet.
+// Run blocks until ctx is done. It waits for an unreachable API and for a Node that is not
+// registered yet.
 func (p *Populator) Run(ctx context.Context) error {
-	if !p.persist(ctx, p.readNode) {
+	if !p.retryUntilDone(ctx, p.readNode) {
 		return nil
 	}
 	classes := storageinformers.NewStorageClassInformer(p.client, 0, nil)
@@ -77,7 +77,7 @@ func (p *Populator) Run(ctx context.Context) error {
 		version, err = p.list(ctx)
 		return err
 	}
-	if !p.persist(ctx, list) || !cache.WaitFor(ctx, "", handler.HasSyncedChecker()) {
+	if !p.retryUntilDone(ctx, list) || !cache.WaitFor(ctx, "", handler.HasSyncedChecker()) {
 		return nil
 	}
 	close(p.synced)
@@ -88,22 +88,22 @@ func (p *Populator) Run(ctx context.Context) error {
 		version, err = p.watch(ctx, version)
 		return err
 	}
-	for p.persist(ctx, follow) {
-		retry.Sleep(ctx, firstPause) // in case the server ends every watch at once
+	for p.retryUntilDone(ctx, follow) {
+		retry.Sleep(ctx, initialBackoff) // in case the server ends every watch at once
 	}
 	return nil
 }
 
-// persist calls try until it succeeds, and reports false if ctx is done first.
-func (p *Populator) persist(ctx context.Context, try func(context.Context) error) bool {
+// retryUntilDone calls attempt until it succeeds, and returns false if ctx is done first.
+func (p *Populator) retryUntilDone(ctx context.Context, attempt func(context.Context) error) bool {
 	for failures := 1; ctx.Err() == nil; failures++ {
-		err := try(ctx)
+		err := attempt(ctx)
 		if err == nil || ctx.Err() != nil {
 			break
 		}
-		pause := wait.Jitter(retry.Backoff(failures, firstPause, longestPause), 0.2)
-		p.log.Warn("cannot read from the API", "err", err, "wait", pause.Round(time.Millisecond))
-		retry.Sleep(ctx, pause)
+		backoff := wait.Jitter(retry.Backoff(failures, initialBackoff, maxBackoff), 0.2)
+		p.log.Warn("cannot read from the API", "err", err, "wait", backoff.Round(time.Millisecond))
+		retry.Sleep(ctx, backoff)
 	}
 	return ctx.Err() == nil
 }
@@ -136,7 +136,7 @@ func (p *Populator) deleteClass(obj any) {
 
 // list replaces the cached PVs and returns the resource version to watch from.
 func (p *Populator) list(ctx context.Context) (string, error) {
-	var mine []*v1.PersistentVolume
+	var local []*v1.PersistentVolume
 	options := metav1.ListOptions{Limit: pageSize}
 	for {
 		pageCtx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -148,18 +148,18 @@ func (p *Populator) list(ctx context.Context) (string, error) {
 		for i := range page.Items {
 			if pv := &page.Items[i]; localpv.OnNode(pv, p.cache.Node()) {
 				pv.ManagedFields = nil
-				mine = append(mine, pv.DeepCopy()) // a pointer into the page would keep all of it
+				local = append(local, pv.DeepCopy()) // a pointer into the page would pin all of it
 			}
 		}
 		if options.Continue = page.Continue; options.Continue == "" {
-			p.cache.ReplacePVs(mine)
+			p.cache.ReplacePVs(local)
 			return page.ResourceVersion, nil
 		}
 	}
 }
 
-// watch applies changes until the server ends the watch. It returns the version
-// to go on from, which is empty if a new list is needed.
+// watch applies changes until the server ends the watch. It returns the resource version to resume
+// from, which is empty if a relist is needed.
 func (p *Populator) watch(ctx context.Context, version string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, watchTimeout+requestTimeout)
 	defer cancel()
@@ -188,8 +188,8 @@ func (p *Populator) watch(ctx context.Context, version string) (string, error) {
 	return version, nil
 }
 
-// afterError keeps the version if it can: only a watch shows the final state of
-// a deleted PV.
+// afterError retains the resource version if possible: only a watch delivers the final state of a
+// deleted PV.
 func afterError(version string, err error) (string, error) {
 	if apierrors.IsResourceExpired(err) || apierrors.IsGone(err) || apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge) {
 		return "", nil

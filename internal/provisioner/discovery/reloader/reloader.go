@@ -1,5 +1,5 @@
-// Package reloader keeps the provisioner's settings in step with their directory.
-// A configuration that is not valid is reported, and the last good one stays.
+// Package reloader reloads the provisioner's settings from their directory. An invalid
+// configuration is reported, and the last valid one remains active.
 package reloader
 
 import (
@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
-// Config is what a Reloader needs. All fields are required.
+// Config configures a Reloader. All fields are required.
 type Config struct {
 	Dir    string
 	Period time.Duration
@@ -25,12 +25,12 @@ type Config struct {
 	Changed func()
 	// Warn reports a problem of the node.
 	Warn func(reason, message string)
-	// Valid is set to 0 while the directory is refused, else to 1.
+	// Valid is set to 0 while the configuration on disk is invalid, else to 1.
 	Valid prometheus.Gauge
 	Log   *slog.Logger
 }
 
-// A Reloader holds the settings in force.
+// A Reloader holds the active settings.
 type Reloader struct {
 	cfg      Config
 	current  atomic.Pointer[settings.Settings]
@@ -52,7 +52,7 @@ func New(cfg Config) (*Reloader, error) {
 // for concurrent use.
 func (r *Reloader) Settings() *settings.Settings { return r.current.Load() }
 
-// Run reads the directory once a period until ctx is done.
+// Run reloads the directory periodically until ctx is done.
 func (r *Reloader) Run(ctx context.Context) error {
 	for {
 		r.reload()
@@ -66,7 +66,7 @@ func (r *Reloader) reload() {
 	s, problems, err := settings.Load(r.cfg.Dir)
 	valid := 1.0
 	if err != nil {
-		valid, problems = 0, []string{"the last valid configuration stays in force: " + err.Error()}
+		valid, problems = 0, []string{"keeping the last valid configuration: " + err.Error()}
 	} else if !reflect.DeepEqual(s, r.Settings()) {
 		r.current.Store(s)
 		r.cfg.Log.Info("configuration reloaded", "folder", r.cfg.Dir)

@@ -1,9 +1,9 @@
-// Package volumecache holds what was last seen of a node's local volumes: their
-// PVs and StorageClasses, which the populator writes, and the entries of the
-// discovery directories, which the discoverer writes. Volumes go by host path.
+// Package volumecache holds the last observed state of a node's local volumes: their PVs and
+// StorageClasses, which the populator writes, and the entries of the discovery directories, which
+// the discoverer writes. Volumes are keyed by host path.
 //
-// A Cache is safe for concurrent use. What it is given and what it returns is
-// shared, and must not be modified.
+// A Cache is safe for concurrent use. Its arguments and results are shared and must not be
+// modified.
 package volumecache
 
 import (
@@ -23,13 +23,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
-// A Scan is the result of one pass over all discovery directories.
+// A Scan is the result of scanning all discovery directories.
 type Scan struct {
-	// Settings are those that the pass was made with.
+	// Settings are the settings that the scan used.
 	Settings *settings.Settings
-	// Entries are by host path.
+	// Entries are keyed by host path.
 	Entries map[string]*Entry
-	// Failed says by class why its directory is missing from Entries.
+	// Failed holds, by class, the error that excluded its directory from Entries.
 	Failed map[string]error
 }
 
@@ -44,9 +44,9 @@ func (e *Entry) equal(o *Entry) bool {
 		(e.Err == nil && o.Err == nil || fmt.Sprint(e.Err) == fmt.Sprint(o.Err))
 }
 
-// A Cache remembers which paths have changed, for one consumer.
+// A Cache also tracks which paths have changed, for one consumer.
 type Cache struct {
-	bell notify.Signal
+	signal notify.Signal
 
 	mu        sync.Mutex // guards the fields below
 	node      *v1.Node
@@ -66,7 +66,7 @@ type annotatedPV struct {
 // New returns an empty cache.
 func New() *Cache {
 	return &Cache{
-		bell:      notify.NewSignal(),
+		signal:    notify.NewSignal(),
 		scan:      &Scan{},
 		pvs:       map[string][]*v1.PersistentVolume{},
 		deleted:   map[string][]*v1.PersistentVolume{},
@@ -77,7 +77,7 @@ func New() *Cache {
 }
 
 // Changed receives when TakeChanged has something to return.
-func (c *Cache) Changed() <-chan struct{} { return c.bell }
+func (c *Cache) Changed() <-chan struct{} { return c.signal }
 
 // HasChanged reports whether TakeChanged has something to return.
 func (c *Cache) HasChanged() bool {
@@ -110,13 +110,13 @@ func (c *Cache) TouchAll() {
 
 func (c *Cache) touchLocked(path string) {
 	c.changed.Insert(path)
-	c.bell.Notify()
+	c.signal.Notify()
 }
 
 func (c *Cache) touchAllLocked() {
 	c.changed.Insert(slices.Collect(maps.Keys(c.pvs))...)
 	c.changed.Insert(slices.Collect(maps.Keys(c.scan.Entries))...)
-	c.bell.Notify()
+	c.signal.Notify()
 }
 
 // SetNode stores the Node.
@@ -182,7 +182,7 @@ func (c *Cache) StorageClass(name string) *storagev1.StorageClass {
 	return c.classes[name]
 }
 
-// ReplacePVs replaces all PVs. Those that go this way leave no final state.
+// ReplacePVs replaces all PVs. No final state is recorded for PVs that are dropped.
 func (c *Cache) ReplacePVs(pvs []*v1.PersistentVolume) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -212,7 +212,7 @@ func (c *Cache) setLocked(pv *v1.PersistentVolume) {
 	c.touchLocked(path)
 }
 
-// DeletePV removes a PV, and keeps its final state until ForgetDeleted.
+// DeletePV removes a PV and retains its final state until ForgetDeleted.
 func (c *Cache) DeletePV(last *v1.PersistentVolume) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -232,14 +232,14 @@ func (c *Cache) ForgetDeleted(pvs []*v1.PersistentVolume) {
 	}
 }
 
-// PVsAt returns the PVs that have a path, and the final states of those that had it.
+// PVsAt returns the PVs with the given path, and the final states of deleted ones.
 func (c *Cache) PVsAt(path string) (live, deleted []*v1.PersistentVolume) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.pvs[path], c.deleted[path]
 }
 
-// PVsWith returns the PVs whose annotation says that they are the volume id.
+// PVsWith returns the PVs whose identity annotation matches id.
 func (c *Cache) PVsWith(id diskprobe.Identity) (pvs []*v1.PersistentVolume) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

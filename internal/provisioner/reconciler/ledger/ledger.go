@@ -1,10 +1,9 @@
-// Package ledger keeps the records of volumes on the node's disk, one file each,
-// and keeps a second provisioner out of the directories that they are about.
+// Package ledger persists the records of volumes on the node's disk, one file each, and locks the
+// discovery directories against a second provisioner.
 //
-// Records are not kept in the API, because they have to outlive a PV that is
-// deleted by hand, and because upstream's RBAC does not allow changing a PV. They
-// go to a state directory or, without one, into the discovery directory, which is
-// the only durable place that upstream's DaemonSet has.
+// Records are not stored in the API, because they must outlive a manually deleted PV, and because
+// upstream's RBAC does not permit changing a PV. They are written to a state directory or, without
+// one, to the discovery directory, which is the only durable location in upstream's DaemonSet.
 //
 // A Ledger is safe for concurrent use, but each record has one writer at a time.
 package ledger
@@ -37,21 +36,21 @@ const (
 	maxFileSize = 1 << 20 // bytes
 )
 
-// ErrLocked is returned when another provisioner has a directory.
+// ErrLocked is returned when another provisioner holds the lock of a directory.
 var ErrLocked = errors.New("another provisioner on this node uses it; this one takes over when that one stops")
 
 // stored is the content of a file.
 type stored struct {
 	Version int `json:"version"`
-	// Generation counts the saves. It tells the newer of two copies, which a
-	// crash leaves when a record moves to another directory.
+	// Generation counts the saves. It identifies the newer of the two copies that a crash can leave
+	// when a record moves to another directory.
 	Generation int64 `json:"generation"`
 	lifecycle.Record
 
 	file string
 }
 
-// A Ledger is the records of all directories that it has acquired.
+// A Ledger holds the records of all directories that it has acquired.
 type Ledger struct {
 	stateDir string
 
@@ -73,15 +72,15 @@ func (l *Ledger) HasState() bool {
 	return l.stateDir != "" && err == nil
 }
 
-// Acquire locks the state directory and the given discovery directories until
-// Close, and loads their records. It does nothing for those that it has already.
-// Errors match ErrLocked, or fs.ErrNotExist for a missing directory.
+// Acquire locks the state directory and the given discovery directories until Close, and loads
+// their records. Directories that are already locked are skipped. Errors match ErrLocked, or
+// fs.ErrNotExist for a missing directory.
 func (l *Ledger) Acquire(dirs ...string) error {
 	l.acquiring.Lock()
 	defer l.acquiring.Unlock()
 	if l.stateDir != "" {
 		if err := os.MkdirAll(l.stateDir, 0o700); err != nil {
-			return fmt.Errorf("make the state directory: %w", err)
+			return fmt.Errorf("create the state directory: %w", err)
 		}
 		dirs = append([]string{l.stateDir}, dirs...)
 	}
@@ -98,7 +97,7 @@ func (l *Ledger) acquireLocked(dir string) error {
 	if err != nil {
 		return err
 	}
-	// Not by name: a directory may have two, or be replaced under one.
+	// Compare by inode: a directory may have two paths, or be replaced at one.
 	if slices.ContainsFunc(l.locks, func(held filelock.Lock) bool { return sameFile(held.File, f) }) {
 		return f.Close()
 	}
@@ -133,7 +132,7 @@ func (l *Ledger) Close() (err error) {
 	return err
 }
 
-// load takes all the records of dir, or none.
+// load loads all records of dir, or none on error.
 func (l *Ledger) load(dir string) error {
 	if err := checkPrivate(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -148,7 +147,7 @@ func (l *Ledger) load(dir string) error {
 	for _, f := range files {
 		id, ok := strings.CutSuffix(f.Name(), ".json")
 		if !ok {
-			continue // a write that was cut short
+			continue // left by an interrupted write
 		}
 		file := filepath.Join(dir, f.Name())
 		data, _, err := regularfile.ReadAll(file, maxFileSize)
@@ -190,8 +189,8 @@ func decode(data []byte) (*stored, error) {
 	return nil, fmt.Errorf("unknown phase %q", s.Phase)
 }
 
-// checkPrivate refuses a directory that others can write to: a record can order
-// a wipe, and names the command for it.
+// checkPrivate rejects a directory that other users can write to: a record can trigger a wipe and
+// names the command to run.
 func checkPrivate(dir string) error {
 	info, err := os.Lstat(dir)
 	if err != nil {
@@ -204,8 +203,8 @@ func checkPrivate(dir string) error {
 	return nil
 }
 
-// makePrivate makes dir, durably, unless it exists.
-func makePrivate(dir string) error {
+// createPrivate durably creates dir unless it exists.
+func createPrivate(dir string) error {
 	if err := os.Mkdir(dir, 0o700); errors.Is(err, fs.ErrExist) {
 		return checkPrivate(dir)
 	} else if err != nil {
@@ -218,8 +217,8 @@ func makePrivate(dir string) error {
 	return errors.Join(parent.Sync(), parent.Close())
 }
 
-// Select returns the records that match, by ID. match must neither keep nor
-// modify its argument.
+// Select returns the matching records, sorted by ID. match must neither retain nor modify its
+// argument.
 func (l *Ledger) Select(match func(*lifecycle.Record) bool) (records []lifecycle.Record) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -242,7 +241,7 @@ func (l *Ledger) Save(r lifecycle.Record) (lifecycle.Record, error) {
 	dir := filepath.Join(cmp.Or(l.stateDir, r.Class.MountDir), Subdir)
 	s := &stored{Version: version, Generation: old.Generation + 1, Record: r, file: filepath.Join(dir, r.ID+".json")}
 	if err := s.write(); err != nil {
-		// Only the cause: the name of the temporary file differs every time.
+		// Report only the errno: the name of the temporary file differs every time.
 		if errno, ok := errors.AsType[syscall.Errno](err); ok {
 			err = errno
 		}
@@ -271,7 +270,7 @@ func (s *stored) write() error {
 	if err != nil {
 		return err
 	}
-	if err := makePrivate(filepath.Dir(s.file)); err != nil {
+	if err := createPrivate(filepath.Dir(s.file)); err != nil {
 		return err
 	}
 	return atomicfile.Write(s.file, data, 0o600)

@@ -1,5 +1,5 @@
-// Package nodetaint removes the taint that keeps pods off a new node until its
-// volumes are offered. It does so once: a taint that is put back later stays.
+// Package nodetaint removes the taint that keeps pods off a new node until its volumes are offered.
+// It does so once: a taint that is added again is left in place.
 package nodetaint
 
 import (
@@ -19,16 +19,16 @@ import (
 )
 
 const (
-	firstPause     = 50 * time.Millisecond
-	longestPause   = 5 * time.Second
+	initialBackoff = 50 * time.Millisecond
+	maxBackoff     = 5 * time.Second
 	requestTimeout = 30 * time.Second
 )
 
-// Config is what a Remover needs. All fields are required.
+// Config configures a Remover. All fields are required.
 type Config struct {
 	Nodes    typedv1.NodeInterface
 	NodeName string
-	// Settings returns the configuration in force; Reloaded rings when it changes.
+	// Settings returns the active configuration; Reloaded fires when it changes.
 	Settings func() *settings.Settings
 	Reloaded notify.Signal
 	// Settled reports whether the volumes of all classes in the settings are offered.
@@ -42,14 +42,14 @@ type Remover struct{ cfg Config }
 // New returns a remover.
 func New(cfg Config) *Remover { return &Remover{cfg} }
 
-// Run works until ctx is done.
+// Run blocks until ctx is done.
 func (r *Remover) Run(ctx context.Context) error {
 	var removed string // the key
-	for tries := 1; ; tries++ {
+	for attempts := 1; ; attempts++ {
 		var again <-chan time.Time
 		s := r.cfg.Settings()
 		if key := s.ProvisionerNotReadyNodeTaintKey; s.RemoveNodeNotReadyTaint && key != removed {
-			again = time.After(retry.Backoff(tries, firstPause, longestPause))
+			again = time.After(retry.Backoff(attempts, initialBackoff, maxBackoff))
 			if r.cfg.Settled(s) {
 				if err := r.remove(ctx, key); err == nil {
 					removed = key
@@ -63,13 +63,13 @@ func (r *Remover) Run(ctx context.Context) error {
 			return nil
 		case <-again:
 		case <-r.cfg.Reloaded:
-			tries = 0
+			attempts = 0
 		}
 	}
 }
 
-// remove uses update, as upstream's RBAC has no patch. The resource version keeps
-// it from undoing anybody else's change.
+// remove uses update, because upstream's RBAC does not permit patch. The resource version prevents
+// it from reverting a concurrent change.
 func (r *Remover) remove(ctx context.Context, key string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -77,11 +77,11 @@ func (r *Remover) remove(ctx context.Context, key string) error {
 	if err != nil {
 		return fmt.Errorf("get the Node: %w", err)
 	}
-	ours := func(t v1.Taint) bool { return t.Key == key }
-	if !slices.ContainsFunc(node.Spec.Taints, ours) {
+	matches := func(t v1.Taint) bool { return t.Key == key }
+	if !slices.ContainsFunc(node.Spec.Taints, matches) {
 		return nil
 	}
-	node.Spec.Taints = slices.DeleteFunc(node.Spec.Taints, ours)
+	node.Spec.Taints = slices.DeleteFunc(node.Spec.Taints, matches)
 	if _, err := r.cfg.Nodes.Update(ctx, node, metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("update the Node: %w", err)
 	}

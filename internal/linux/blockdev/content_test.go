@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// device is what a device holds: bytes at offsets, from the end where negative.
+// device describes a device's content: bytes at offsets, relative to the end if negative.
 func device(size int64, at map[int64]string) *bytes.Reader {
 	data := make([]byte, size)
 	for offset, text := range at {
@@ -94,7 +94,7 @@ func TestScan(t *testing.T) {
 	}
 }
 
-// Devices smaller than the places where signatures stand are no trouble.
+// Scan handles devices that are smaller than the signature offsets.
 func TestScanSmall(t *testing.T) {
 	for _, size := range []int64{1, 511, 512, 1080, 4096, 4097, 65536, Edge - 1, Edge, Edge + 1} {
 		if got, err := Scan(device(size, nil), size); err != nil || !got.Blank() {
@@ -124,7 +124,7 @@ func (f failing) ReadAt(p []byte, offset int64) (int, error) {
 	return f.ReaderAt.ReadAt(p, offset)
 }
 
-// What cannot be read is never blank.
+// An unreadable device is never blank.
 func TestScanUnreadable(t *testing.T) {
 	const size = 4 << 20
 	for _, from := range []int64{0, 1024, Edge - 1, size - 1} {

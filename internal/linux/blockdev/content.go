@@ -1,13 +1,12 @@
-// Package blockdev tells what is on a block device, and who uses it, so that
-// nothing is ever written over data that somebody has.
+// Package blockdev detects the content and the users of a block device, so that callers never
+// overwrite data that is in use.
 //
-// A device is blank only if that is proven: no signature of any filesystem,
-// volume manager, RAID, encryption, swap or partition table is on it, and its
-// first and last MiB are zero. The upstream kubelet asks for the first half
-// (what blkid finds) and not for the second; a database that writes to a raw
-// device has no signature. Scan is a pure function of what it reads.
+// A device is blank only if it has no signature of any filesystem, volume manager, RAID,
+// encryption, swap or partition table, and its first and last MiB are zero. The upstream kubelet
+// checks only the former (through blkid), but a database that writes to a raw device has no
+// signature. Scan is a pure function of the bytes that it reads.
 //
-// Everything may be called by any goroutine; a Device by one at a time.
+// All functions are safe for concurrent use; a Device is not.
 package blockdev
 
 import (
@@ -20,26 +19,25 @@ import (
 	"strings"
 )
 
-// Edge is how much at either end of a blank device is zero, in bytes.
+// Edge is the number of bytes that are zero at each end of a blank device.
 const Edge = 1 << 20
 
-// A Content is what a device holds, as far as signatures tell.
+// A Content describes a device's content as far as signatures identify it.
 type Content struct {
-	// Names are what was found, by blkid's names where it has one, the outermost
-	// first; empty if nothing is known.
+	// Names are the detected signatures, outermost first, using blkid's names where they exist.
 	Names []string
-	// Unfinished says that Names[0] is a filesystem that its mkfs did not finish;
-	// it cannot be mounted, and never could.
+	// Unfinished indicates that Names[0] is a filesystem whose mkfs was interrupted; it has never
+	// been mountable.
 	Unfinished bool
-	// Zero says that the first and the last MiB hold nothing but zeros.
+	// Zero indicates that the first and the last MiB contain only zeros.
 	Zero bool
 }
 
 // Blank reports whether nothing can be lost by formatting the device.
 func (c Content) Blank() bool { return len(c.Names) == 0 && c.Zero }
 
-// Filesystem returns the one filesystem that the device holds and that can be
-// mounted, or nothing if it holds none, another thing or several.
+// Filesystem returns the type of the mountable filesystem on the device, or "" if there is none, or
+// there are other signatures too.
 func (c Content) Filesystem() string {
 	if len(c.Names) != 1 || c.Unfinished || !slices.Contains(mountable, c.Names[0]) {
 		return ""
@@ -47,7 +45,7 @@ func (c Content) Filesystem() string {
 	return c.Names[0]
 }
 
-// String describes the content for people.
+// String returns a human-readable description.
 func (c Content) String() string {
 	switch {
 	case c.Blank():
@@ -60,11 +58,11 @@ func (c Content) String() string {
 	return strings.Join(c.Names, " and ")
 }
 
-// mountable are the filesystems that are a volume as they are.
+// mountable lists the signatures of mountable filesystems.
 var mountable = []string{"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "vfat", "exfat", "ntfs", "jfs", "nilfs2", "reiserfs", "squashfs", "erofs", "iso9660", "udf", "bcachefs"}
 
-// Scan reads what a device of size bytes holds. An error is that of reading: what
-// cannot be read is not known to be blank.
+// Scan returns the content of a device of size bytes. A read error is returned as such: an
+// unreadable device is not known to be blank.
 func Scan(r io.ReaderAt, size int64) (Content, error) {
 	if size <= 0 {
 		return Content{}, errors.New("the device has no size: is a medium in it?")
@@ -84,7 +82,7 @@ func Scan(r io.ReaderAt, size int64) (Content, error) {
 	return Content{Names: s.names, Unfinished: unfinished && len(s.names) == 1, Zero: zero}, nil
 }
 
-// scanner gathers what it finds. The first error ends it.
+// scanner accumulates signatures. It stops reading after the first error.
 type scanner struct {
 	r     io.ReaderAt
 	size  int64
@@ -92,7 +90,7 @@ type scanner struct {
 	err   error
 }
 
-// at returns n bytes from an offset; nil if the device does not reach that far.
+// at returns n bytes from an offset, or nil if the range is outside the device.
 func (s *scanner) at(offset int64, n int) []byte {
 	if s.err != nil || offset < 0 || offset > s.size-int64(n) {
 		return nil
@@ -102,7 +100,7 @@ func (s *scanner) at(offset int64, n int) []byte {
 		s.err = err
 		return nil
 	} else if err != nil {
-		s.err = io.ErrUnexpectedEOF // the size is what the device says of itself
+		s.err = io.ErrUnexpectedEOF // the device is shorter than the size it reports
 		return nil
 	}
 	return data
@@ -118,20 +116,20 @@ func (s *scanner) found(name string) {
 	}
 }
 
-// zero reports whether the MiB from offset is zero, or what there is of it.
+// zero reports whether the MiB from offset, clipped to the device, is zero.
 func (s *scanner) zero(offset int64) bool {
 	data := s.at(offset, int(min(Edge, s.size-offset)))
 	return len(bytes.TrimLeft(data, "\x00")) == 0
 }
 
-// table looks for what stands at fixed places.
+// table checks the signatures that have fixed offsets.
 func (s *scanner) table() {
 	const superStart, superEnd = 1024, 2048
 	ext := len(s.names) > 0
 	for _, sig := range signatures {
 		for _, offset := range sig.offsets {
 			if ext && offset >= superStart && offset < superEnd {
-				continue // there its superblock has counters, of any value
+				continue // the ext superblock has counters here, which can match by chance
 			}
 			if offset < 0 {
 				offset += s.size
@@ -143,7 +141,7 @@ func (s *scanner) table() {
 	}
 }
 
-// ext tells the three ext filesystems apart by their features, as blkid does.
+// ext distinguishes the three ext filesystems by their features, as blkid does.
 func (s *scanner) ext() {
 	const start = 1024
 	if !s.has(start+0x38, "\x53\xef") {
@@ -160,7 +158,7 @@ func (s *scanner) ext() {
 		hasJournal   = 0x4
 		journalDev   = 0x8
 		ext3Incompat = 0x2 | 0x4 | 0x10 // file types, recovery, meta block groups
-		ext3ReadOnly = 0x1 | 0x2 | 0x4  // sparse superblocks, large files, hashed folders
+		ext3ReadOnly = 0x1 | 0x2 | 0x4  // sparse superblocks, large files, hashed directories
 	)
 	switch {
 	case incompat&journalDev != 0:
@@ -174,7 +172,7 @@ func (s *scanner) ext() {
 	}
 }
 
-// swap looks at the end of the first page, of every size that pages have.
+// swap checks the end of the first page for every possible page size.
 func (s *scanner) swap() {
 	for page := int64(4096); page <= 65536; page *= 2 {
 		tail := string(s.at(page-10, 10))
@@ -187,13 +185,12 @@ func (s *scanner) swap() {
 	}
 }
 
-// raid looks for members of RAID sets that keep their superblock at the end, at
-// a place that the size decides.
+// raid detects RAID members whose superblock is at a size-dependent offset near the end.
 func (s *scanner) raid() {
 	const (
 		sector  = 512
 		md      = "\xfc\x4e\x2b\xa9"
-		mdOther = "\xa9\x2b\x4e\xfc" // version 0.9 of a machine of the other byte order
+		mdOther = "\xa9\x2b\x4e\xfc" // version 0.9 written with the other byte order
 	)
 	v09 := s.size&^(64<<10-1) - 64<<10
 	v10 := ((s.size/sector - 16) &^ 7) * sector
@@ -208,7 +205,7 @@ func (s *scanner) raid() {
 	}
 }
 
-// zfs looks for an uberblock in each of the four labels.
+// zfs searches each of the four labels for an uberblock.
 func (s *scanner) zfs() {
 	const label = 256 << 10
 	end := s.size &^ (label - 1)
@@ -222,8 +219,8 @@ func (s *scanner) zfs() {
 	}
 }
 
-// bootSector looks for what shares the mark at the end of the first sector: a
-// table of partitions, FAT, or only a loader.
+// bootSector classifies a first sector that ends in 0x55aa: a partition table, FAT, or only a boot
+// loader.
 func (s *scanner) bootSector() {
 	first := s.at(0, 512)
 	if first == nil || first[510] != 0x55 || first[511] != 0xaa {
@@ -238,16 +235,16 @@ func (s *scanner) bootSector() {
 		s.found("vfat")
 	case partitions(first[446:510]):
 		s.found("dos")
-	case len(s.names) == 0: // otherwise the loader of what was found
+	case len(s.names) == 0: // otherwise it is the boot loader of the detected filesystem
 		s.found("boot sector")
 	}
 }
 
-// partitions reports whether the four entries of a table say so of themselves.
+// partitions reports whether the four entries form a valid, non-empty MBR partition table.
 func partitions(table []byte) bool {
 	used := false
 	for ; len(table) > 0; table = table[16:] {
-		if table[0]&0x7f != 0 { // active, or not
+		if table[0]&0x7f != 0 { // only the boot flag may be set
 			return false
 		}
 		used = used || table[4] != 0
@@ -255,9 +252,9 @@ func partitions(table []byte) bool {
 	return used
 }
 
-// unfinished reports whether a filesystem says of itself that it is being made.
+// unfinished reports whether a filesystem is marked as still being created.
 func (s *scanner) unfinished() bool {
-	const inProgress = 126 // of the superblock of XFS
+	const inProgress = 126 // offset in the XFS superblock
 	if s.has(btrfsOffset, "!BHRfS_M") {
 		s.found("btrfs")
 		return true

@@ -1,4 +1,4 @@
-// Package telemetry has the provisioner's metrics: upstream's, under their
+// Package telemetry provides the provisioner's events and metrics: upstream's metrics with their
 // names and labels, and the state of the volumes. It is safe for concurrent use.
 package telemetry
 
@@ -17,11 +17,11 @@ import (
 
 const upstream = "local_volume_provisioner_"
 
-// Metrics are those of one provisioner.
+// Metrics holds the metrics of one provisioner.
 type Metrics struct {
-	// Cleanings in this process. As upstream, the last two only grow.
+	// In-process cleanings. As upstream, the last two only increase.
 	Running, Succeeded, Failed prometheus.Gauge
-	// ConfigValid is 0 while the configuration on disk is refused, else 1.
+	// ConfigValid is 0 while the configuration on disk is invalid, else 1.
 	ConfigValid prometheus.Gauge
 
 	capacity, volumes, volumeBytes                              *prometheus.GaugeVec
@@ -55,7 +55,7 @@ func New(to prometheus.Registerer) *Metrics {
 		requestsFailed: counter(upstream+"apiserver_requests_failed_total", "Requests to create or delete an object that failed.", "method"),
 		requestTime:    histogram(upstream+"apiserver_requests_duration_seconds", "Duration of requests to create or delete an object.", "method"),
 
-		ConfigValid: gauge("holdfast_provisioner_config_valid", "Whether the configuration on disk is the one in force.").With(nil),
+		ConfigValid: gauge("holdfast_provisioner_config_valid", "Whether the configuration on disk is the active one.").With(nil),
 		volumes:     gauge("holdfast_provisioner_volumes", "Entries of the discovery directories, and volumes that have vanished.", "class", "state"),
 		volumeBytes: gauge("holdfast_provisioner_volume_bytes", "Size of the entries of the discovery directories.", "class", "state"),
 	}
@@ -63,7 +63,7 @@ func New(to prometheus.Registerer) *Metrics {
 	return m
 }
 
-// StatusChanged moves a volume between the gauges. A zero status is no volume.
+// StatusChanged moves a volume between the gauges. A zero status means no volume.
 func (m *Metrics) StatusChanged(from, to lifecycle.Status) {
 	m.add(from, -1)
 	m.add(to, 1)
