@@ -71,6 +71,8 @@ linters:
             - k8s.io/kubernetes/pkg/kubelet/client
             - k8s.io/kubernetes/pkg/printers
             - k8s.io/kubernetes/pkg/registry/
+            - k8s.io/kubernetes/pkg/quota/
+            - k8s.io/kubernetes/pkg/routes
             - k8s.io/kubernetes/pkg/serviceaccount
             - k8s.io/kubernetes/plugin/pkg/admission/
             - k8s.io/kubernetes/plugin/pkg/auth/

@@ -6,18 +6,18 @@ import (
 	"io"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/admission/initializer"
 	"k8s.io/apiserver/pkg/admission/plugin/namespace/lifecycle"
+	"k8s.io/apiserver/pkg/admission/plugin/resourcequota"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
-	"k8s.io/client-go/discovery/cached/memory"
-	"k8s.io/client-go/restmapper"
 	core "k8s.io/kubernetes/pkg/apis/core"
+	controlplaneadmission "k8s.io/kubernetes/pkg/controlplane/apiserver/admission"
 	"k8s.io/kubernetes/plugin/pkg/admission/certificates/ctbattest"
 	"k8s.io/kubernetes/plugin/pkg/admission/limitranger"
+	"k8s.io/kubernetes/plugin/pkg/admission/network/defaultingressclass"
 	"k8s.io/kubernetes/plugin/pkg/admission/podresize"
 	"k8s.io/kubernetes/plugin/pkg/admission/priority"
 	"k8s.io/kubernetes/plugin/pkg/admission/runtimeclass"
@@ -43,7 +43,9 @@ var admissionOrder = []string{
 	resize.PluginName,
 	runtimeclass.PluginName,
 	ctbattest.PluginName,
+	defaultingressclass.PluginName,
 	podresize.PluginName,
+	resourcequota.PluginName,
 }
 
 // systemNamespaces are made at the start and cannot be deleted.
@@ -56,7 +58,7 @@ func (s *Server) admission(ctx context.Context, cfg *genericapiserver.Config, a 
 	for _, register := range []func(*admission.Plugins){
 		limitranger.Register, podsecurity.Register, priority.Register, setdefault.Register,
 		storageobjectinuseprotection.Register, resize.Register, runtimeclass.Register,
-		ctbattest.Register, podresize.Register,
+		ctbattest.Register, podresize.Register, defaultingressclass.Register, resourcequota.Register,
 	} {
 		register(plugins)
 	}
@@ -67,18 +69,18 @@ func (s *Server) admission(ctx context.Context, cfg *genericapiserver.Config, a 
 		return &mirrorPods{serviceaccount.NewServiceAccount(), NodeUser(s.cfg.NodeName)}, nil
 	})
 	init := initializer.New(a.client, nil, a.informers, cfg.Authorization.Authorizer,
-		utilfeature.DefaultFeatureGate, cfg.EffectiveVersion, ctx.Done(), a.mapper())
-	chain, err := plugins.NewFromPlugins(admissionOrder, noConfig{}, init, admission.Decorators{})
+		utilfeature.DefaultFeatureGate, cfg.EffectiveVersion, ctx.Done(), a.mapper)
+	upstream := controlplaneadmission.Config{LoopbackClientConfig: a.loopback, ExternalInformers: a.informers, APIResourceConfig: cfg.MergedResourceConfig}
+	initializers, err := upstream.New(proxyTransport(), nil, nil, cfg.TracerProvider)
+	if err != nil {
+		return fmt.Errorf("set up admission: %w", err)
+	}
+	chain, err := plugins.NewFromPlugins(admissionOrder, noConfig{}, append(admission.PluginInitializers{init}, initializers...), admission.Decorators{})
 	if err != nil {
 		return fmt.Errorf("set up admission: %w", err)
 	}
 	cfg.AdmissionControl = chain
 	return nil
-}
-
-// mapper finds kinds by discovery, on demand.
-func (a *api) mapper() meta.ResettableRESTMapper {
-	return restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(a.client.Discovery()))
 }
 
 // noConfig gives every check its defaults.

@@ -14,9 +14,12 @@ import (
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/apiserver/pkg/server/dynamiccertificates"
 	"k8s.io/apiserver/pkg/server/filters"
+	"k8s.io/apiserver/pkg/util/proxy"
+	"k8s.io/client-go/discovery/cached/memory"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/restmapper"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 	"k8s.io/kubernetes/pkg/capabilities"
 )
@@ -27,13 +30,15 @@ const informerResync = 10 * time.Minute
 
 // api is a built API server with its client and informers.
 type api struct {
-	prepared  preparedServer
-	secure    *genericapiserver.SecureServingInfo
-	client    *kubernetes.Clientset // of group system:masters, by loopback
-	loopback  *rest.Config
-	informers informers.SharedInformerFactory
-	stop      <-chan struct{} // closed when the server stops
-	storages  *storages
+	prepared       preparedServer
+	secure         *genericapiserver.SecureServingInfo
+	client         *kubernetes.Clientset // of group system:masters, by loopback
+	loopback       *rest.Config
+	informers      informers.SharedInformerFactory
+	stop           <-chan struct{} // closed when the server stops
+	storages       *storages
+	mapper         meta.ResettableRESTMapper // by discovery, on demand
+	endpointSlices proxy.EndpointSliceGetter
 }
 
 // preparedServer is upstream's own unexported prepared server.
@@ -59,6 +64,10 @@ func (s *Server) newAPI(ctx context.Context, store *etcd) (*api, error) {
 		return nil, fmt.Errorf("make the loopback client: %w", err)
 	}
 	a.informers = informers.NewSharedInformerFactoryWithOptions(a.client, informerResync, informers.WithTransform(trim))
+	a.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(a.client.Discovery()))
+	if a.endpointSlices, err = proxy.NewEndpointSliceIndexerGetter(a.informers.Discovery().V1().EndpointSlices()); err != nil {
+		return nil, fmt.Errorf("index EndpointSlices: %w", err)
+	}
 
 	cfg := s.genericConfig(a)
 	factory, err := storageFactory(cfg, store.endpoint())
@@ -132,6 +141,7 @@ func (s *Server) loopbackConfig() *rest.Config {
 		QPS:                -1, // no limit on calls within one process
 		DisableCompression: true,
 		ContentConfig:      protobuf(),
+		WarningHandler:     rest.NoWarnings{},
 	}
 }
 
@@ -142,10 +152,6 @@ func protobuf() rest.ContentConfig {
 		AcceptContentTypes: runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON,
 	}
 }
-
-// startInformers starts those that were registered since the last call. They
-// live as long as the server: it authorizes by them.
-func (a *api) startInformers() { a.informers.Start(a.stop) }
 
 // trim drops what no informer here reads and what is most of a small object.
 func trim(obj any) (any, error) {

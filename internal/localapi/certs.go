@@ -89,6 +89,10 @@ func (s *Server) servingNames() []string {
 	names := []string{
 		"localhost", "127.0.0.1", "::1", s.cfg.NodeName,
 		"kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local",
+		s.ServiceIP().String(),
+	}
+	if s.cfg.AdvertiseAddress.IsValid() {
+		names = append(names, s.cfg.AdvertiseAddress.String())
 	}
 	for _, l := range s.listeners {
 		if ip := l.Addr().(*net.TCPAddr).IP; !ip.IsUnspecified() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -63,6 +64,6 @@ func serveIn(dir string) error {
 func testConfig(dir string, log *slog.Logger) Config {
 	return Config{
 		DataDir: filepath.Join(dir, "etcd"), PKIDir: filepath.Join(dir, "pki"), RunDir: filepath.Join(dir, "run"),
-		Listen: []string{"127.0.0.1:0"}, NodeName: "node1", Log: log,
+		Listen: []string{"127.0.0.1:0"}, NodeName: "node1", AdvertiseAddress: netip.MustParseAddr("192.0.2.1"), Log: log,
 	}
 }

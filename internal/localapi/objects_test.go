@@ -171,7 +171,7 @@ func testOpenAPI(t *testing.T, s *Server) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, gv := range []string{"api/v1", "apis/storage.k8s.io/v1", "apis/rbac.authorization.k8s.io/v1"} {
+	for _, gv := range []string{"api/v1", "apis/apps/v1", "apis/batch/v1", "apis/storage.k8s.io/v1", "apis/rbac.authorization.k8s.io/v1"} {
 		if paths[gv] == nil {
 			t.Errorf("OpenAPI v3 lacks %s", gv)
 			continue
@@ -293,11 +293,10 @@ func testService(t *testing.T, s *Server) {
 func testRefusedKinds(t *testing.T, s *Server) {
 	client := clientFor(t, s.AdminConfig())
 	for _, gvr := range []schema.GroupVersionResource{
-		{Group: "apps", Version: "v1", Resource: "deployments"},
-		{Group: "batch", Version: "v1", Resource: "jobs"},
-		{Group: "networking.k8s.io", Version: "v1", Resource: "networkpolicies"},
-		{Group: "", Version: "v1", Resource: "resourcequotas"},
-		{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"},
+		{Group: "storage.k8s.io", Version: "v1", Resource: "volumeattributesclasses"},
+		{Group: "resource.k8s.io", Version: "v1", Resource: "resourceclaims"},
+		{Group: "flowcontrol.apiserver.k8s.io", Version: "v1", Resource: "flowschemas"},
+		{Group: "", Version: "v1", Resource: "componentstatuses"},
 	} {
 		path := "/apis/" + gvr.Group + "/v1/" + gvr.Resource
 		if gvr.Group == "" {

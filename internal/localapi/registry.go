@@ -7,8 +7,12 @@ import (
 	"net/http"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
+	autoscalingv1 "k8s.io/api/autoscaling/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
 	certificatesv1 "k8s.io/api/certificates/v1"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -30,8 +34,11 @@ import (
 	"k8s.io/apiserver/pkg/storage/storagebackend"
 	"k8s.io/kubernetes/pkg/kubeapiserver"
 	kubeletclient "k8s.io/kubernetes/pkg/kubelet/client"
+	appsrest "k8s.io/kubernetes/pkg/registry/apps/rest"
 	authenticationrest "k8s.io/kubernetes/pkg/registry/authentication/rest"
 	authorizationrest "k8s.io/kubernetes/pkg/registry/authorization/rest"
+	autoscalingrest "k8s.io/kubernetes/pkg/registry/autoscaling/rest"
+	batchrest "k8s.io/kubernetes/pkg/registry/batch/rest"
 	certificatesrest "k8s.io/kubernetes/pkg/registry/certificates/rest"
 	coordinationrest "k8s.io/kubernetes/pkg/registry/coordination/rest"
 	corerest "k8s.io/kubernetes/pkg/registry/core/rest"
@@ -46,9 +53,11 @@ import (
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
 	// The groups that are served: each puts its types into upstream's scheme.
+	_ "k8s.io/kubernetes/pkg/apis/apps/install"
 	_ "k8s.io/kubernetes/pkg/apis/authentication/install"
 	_ "k8s.io/kubernetes/pkg/apis/authorization/install"
-	_ "k8s.io/kubernetes/pkg/apis/autoscaling/install" // the core group's scale subresources convert to it
+	_ "k8s.io/kubernetes/pkg/apis/autoscaling/install"
+	_ "k8s.io/kubernetes/pkg/apis/batch/install"
 	_ "k8s.io/kubernetes/pkg/apis/certificates/install"
 	_ "k8s.io/kubernetes/pkg/apis/coordination/install"
 	_ "k8s.io/kubernetes/pkg/apis/core/install"
@@ -95,20 +104,15 @@ func resources() *serverstorage.ResourceConfig {
 		coordinationv1.SchemeGroupVersion, discoveryv1.SchemeGroupVersion, eventsv1.SchemeGroupVersion,
 		nodev1.SchemeGroupVersion, policyv1.SchemeGroupVersion, rbacv1.SchemeGroupVersion,
 		schedulingv1.SchemeGroupVersion, storagev1.SchemeGroupVersion, networkingv1.SchemeGroupVersion,
-		certificatesv1.SchemeGroupVersion,
+		certificatesv1.SchemeGroupVersion, appsv1.SchemeGroupVersion, batchv1.SchemeGroupVersion,
+		autoscalingv1.SchemeGroupVersion, autoscalingv2.SchemeGroupVersion,
 	)
-	core, storage, networking := corev1.SchemeGroupVersion, storagev1.SchemeGroupVersion, networkingv1.SchemeGroupVersion
+	core, storage := corev1.SchemeGroupVersion, storagev1.SchemeGroupVersion
 	c.DisableResources(
-		core.WithResource("replicationcontrollers"),
-		core.WithResource("podtemplates"),
 		core.WithResource("componentstatuses"),
-		core.WithResource("resourcequotas"),
 		certificatesv1.SchemeGroupVersion.WithResource("certificatesigningrequests"), // nobody signs
 		storage.WithResource("csistoragecapacities"),
 		storage.WithResource("volumeattributesclasses"),
-		networking.WithResource("ingresses"),
-		networking.WithResource("ingressclasses"),
-		networking.WithResource("networkpolicies"),
 	)
 	return c
 }
@@ -172,8 +176,11 @@ func otherGroups(cfg *genericapiserver.Config) ([]*genericapiserver.APIGroupInfo
 	authz := cfg.Authorization.Authorizer
 	var groups []*genericapiserver.APIGroupInfo
 	for _, p := range []provider{
+		appsrest.StorageProvider{},
 		authenticationrest.RESTStorageProvider{Authenticator: cfg.Authentication.Authenticator, APIAudiences: cfg.Authentication.APIAudiences},
 		authorizationrest.RESTStorageProvider{Authorizer: authz, RuleResolver: cfg.RuleResolver},
+		autoscalingrest.RESTStorageProvider{},
+		batchrest.RESTStorageProvider{},
 		certificatesrest.RESTStorageProvider{Authorizer: authz},
 		coordinationrest.RESTStorageProvider{},
 		discoveryrest.StorageProvider{},
@@ -224,7 +231,8 @@ func (s *Server) coreProvider(cfg *genericapiserver.Config, factory serverstorag
 		Services: corerest.ServicesConfig{
 			ClusterIPRange: *services, NodePortRange: nodePorts, IPRepairInterval: repairInterval,
 		},
-		Authorizer: cfg.Authorization.Authorizer,
+		EndpointSliceGetter: a.endpointSlices,
+		Authorizer:          cfg.Authorization.Authorizer,
 	}, cfg.Authorization.Authorizer)
 	if err != nil {
 		return nil, fmt.Errorf("make the core group: %w", err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -15,6 +16,8 @@ import (
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/util/connrotation"
 
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/kubernetesservice"
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/manager"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
@@ -58,6 +61,10 @@ type Config struct {
 	// ServiceCIDR is where services get their cluster IPs from. Default:
 	// 10.96.0.0/16. It cannot be changed once the store was made.
 	ServiceCIDR string
+	// AdvertiseAddress is the IPv4 address at which pods reach the API, on the port of
+	// the first listener; the caller serves it (see Serve). It is the endpoint of the
+	// Service "kubernetes". If it is unset or loopback, that Service has no endpoint.
+	AdvertiseAddress netip.Addr
 	// Metrics gets the store's sizes. Default: nobody does.
 	Metrics prometheus.Registerer
 	// Log gets what an operator should see; libraries go to debug level.
@@ -103,7 +110,7 @@ func (c Config) validate() error {
 	} else if ip := net.ParseIP(host); ip == nil || !ip.IsLoopback() && !ip.IsUnspecified() {
 		errs = append(errs, fmt.Errorf("listen address %q: the first must be a loopback IP address, or 0.0.0.0 or :: for all addresses", c.Listen[0]))
 	}
-	if _, _, err := net.ParseCIDR(c.ServiceCIDR); err != nil {
+	if _, err := netip.ParsePrefix(c.ServiceCIDR); err != nil {
 		errs = append(errs, fmt.Errorf("service CIDR: %w", err))
 	}
 	return errors.Join(errs...)
@@ -193,6 +200,10 @@ func (s *Server) runOn(ctx context.Context, store *etcd) error {
 	if err != nil {
 		return errors.Join(err, s.Close())
 	}
+	controllers, err := s.newControllerManager(a)
+	if err != nil {
+		return errors.Join(err, a.storages.close(), s.Close())
+	}
 	s.publish(a)
 
 	var servers, workers sync.WaitGroup
@@ -222,8 +233,15 @@ func (s *Server) runOn(ctx context.Context, store *etcd) error {
 		if !a.waitReady(workerCtx) {
 			return
 		}
-		if err := s.runControllers(workerCtx, a, func() { s.setReady(store) }); err != nil {
+		if err := controllers.Run(workerCtx); err != nil {
 			errs <- err
+		}
+	})
+	workers.Go(func() {
+		select {
+		case <-controllers.Ready():
+			s.setReady(store)
+		case <-workerCtx.Done():
 		}
 	})
 	workers.Go(func() { store.keepHouse(workerCtx) })
@@ -237,6 +255,23 @@ func (s *Server) runOn(ctx context.Context, store *etcd) error {
 	case err := <-storeEnded:
 		return err
 	}
+}
+
+func (s *Server) newControllerManager(a *api) (*manager.Manager, error) {
+	return manager.New(manager.Config{
+		Client: a.client, REST: a.loopback, Informers: a.informers, InformersStop: a.stop, Mapper: a.mapper,
+		Served: resources().ResourceEnabled, Usage: a.storages.usage,
+		Node: s.cfg.NodeName, RootCA: s.pki.CertPEM(), Log: s.log,
+		APIService: kubernetesservice.Endpoint{
+			ClusterIP: s.ServiceIP(), Target: netip.AddrPortFrom(s.cfg.AdvertiseAddress, uint16(s.Port())),
+		},
+	})
+}
+
+// ServiceIP returns the cluster IP of the Service "kubernetes", which is the
+// first address of the Service range.
+func (s *Server) ServiceIP() netip.Addr {
+	return netip.MustParsePrefix(s.cfg.ServiceCIDR).Masked().Addr().Next()
 }
 
 func (s *Server) setReady(store *etcd) {

@@ -3,6 +3,7 @@ package localapi
 import (
 	"errors"
 	"fmt"
+	"path"
 	"sync"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -29,6 +30,7 @@ type storages struct {
 	generic.RESTOptionsGetter
 	client    *kubernetes.Client
 	compactor compactor
+	usage     *usage
 
 	mu      sync.Mutex
 	destroy []factory.DestroyFunc // guarded by mu
@@ -50,6 +52,7 @@ func newStorages(getter generic.RESTOptionsGetter, client *clientv3.Client, guar
 	return &storages{
 		RESTOptionsGetter: getter,
 		client:            shared,
+		usage:             newUsage(client),
 		compactor:         etcd3.NewCompactor(client, compactInterval, clock.RealClock{}, nil),
 	}
 }
@@ -71,7 +74,9 @@ func (s *storages) newStorage(
 		transformer = identity.NewEncryptCheckTransformer()
 	}
 	versioner := storage.APIObjectVersioner{}
-	made, err := etcd3.New(s.client, s.compactor, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
+	client := &kubernetes.Client{Client: s.client.Client}
+	client.Kubernetes = s.usage.track(s.client.Kubernetes, cfg.GroupResource, path.Join(cfg.Prefix, prefix))
+	made, err := etcd3.New(client, s.compactor, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
 		transformer, cfg.LeaseManagerConfig, etcd3.NewDefaultDecoder(cfg.Codec, versioner), versioner)
 	if err != nil {
 		return nil, nil, fmt.Errorf("make the storage of %s: %w", cfg.GroupResource, err)

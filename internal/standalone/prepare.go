@@ -132,7 +132,7 @@ func (n *node) newAPI(ports []int) (api *localapi.Server, err error) {
 		api, err = localapi.New(localapi.Config{
 			DataDir: n.in.Path("etcd"), PKIDir: n.in.Path("pki"), RunDir: n.in.Run(),
 			Listen: []string{net.JoinHostPort(host, strconv.Itoa(port))}, Names: n.apiNames(), MoreNames: n.changingNames,
-			NodeName: n.cfg.NodeName, DialKubelet: n.dialKubelet, AdminRenewed: n.writeKubeconfig, Metrics: n.metrics, Log: n.log.With("part", partAPI),
+			AdvertiseAddress: n.address, NodeName: n.cfg.NodeName, DialKubelet: n.dialKubelet, AdminRenewed: n.writeKubeconfig, Metrics: n.metrics, Log: n.log.With("part", partAPI),
 		})
 		if !errors.Is(err, syscall.EADDRINUSE) {
 			return api, err

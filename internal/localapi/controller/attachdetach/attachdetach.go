@@ -76,7 +76,7 @@ func New(cfg Config) *Controller {
 
 // Run attaches and detaches until ctx is done.
 func (c *Controller) Run(ctx context.Context) error {
-	return controller.Loop{What: "attach and detach volumes", Log: c.log, Informers: c.informers, Matters: matters, Pass: c.pass}.Run(ctx)
+	return controller.Loop{Name: "attach and detach volumes", Log: c.log, Informers: c.informers, Predicate: matters, Reconcile: c.pass}.Run(ctx)
 }
 
 // matters reports whether an update may change what is to be attached.

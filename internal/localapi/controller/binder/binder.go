@@ -94,5 +94,5 @@ func (b *Binder) Run(ctx context.Context) error {
 	broadcaster.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: b.client.CoreV1().Events("")})
 	b.events = broadcaster.NewRecorder(scheme.Scheme, corev1.EventSource{Component: corev1.DefaultSchedulerName})
 
-	return controller.Loop{What: "bind pods", Log: b.log, Informers: b.informers, Matters: matters, Pass: b.pass}.Run(ctx)
+	return controller.Loop{Name: "bind pods", Log: b.log, Informers: b.informers, Predicate: matters, Reconcile: b.pass}.Run(ctx)
 }

@@ -65,7 +65,7 @@ func New(cfg Config) *Controller {
 
 // Run works until ctx is done.
 func (c *Controller) Run(ctx context.Context) error {
-	return controller.Loop{What: "expand claims", Log: c.log, Informers: c.informers, Pass: c.look}.Run(ctx)
+	return controller.Loop{Name: "expand claims", Log: c.log, Informers: c.informers, Reconcile: c.look}.Run(ctx)
 }
 
 // look does what is to do for every claim.

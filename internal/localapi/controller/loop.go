@@ -19,18 +19,18 @@ const (
 	maxRetry   = 10 * time.Second
 )
 
-// A Loop says what is looked at, and how. All but Matters is required.
+// A Loop says what is looked at, and how. All but Predicate is required.
 type Loop struct {
 	// What is done, for people, as in "bind pods".
-	What string
+	Name string
 	Log  *slog.Logger // gets failures (warn)
 	// Informers are watched; the caller starts them.
 	Informers []cache.SharedIndexInformer
-	// Matters reports whether an update may change what a pass does. nil: each may.
-	Matters func(before, after any) bool
-	// Pass does what is to do now. It is called by one goroutine at a time, and
+	// Predicate reports whether an update may change what a pass does. nil: each may.
+	Predicate func(before, after any) bool
+	// Reconcile does what is to do now. It is called by one goroutine at a time, and
 	// again after a pause if it fails.
-	Pass func(ctx context.Context) error
+	Reconcile func(ctx context.Context) error
 }
 
 // Run makes a pass once the informers are filled, one after each change, and
@@ -41,7 +41,7 @@ func (l Loop) Run(ctx context.Context) error {
 		AddFunc:    func(any) { bell.Notify() },
 		DeleteFunc: func(any) { bell.Notify() },
 		UpdateFunc: func(before, after any) {
-			if l.Matters == nil || l.Matters(before, after) {
+			if l.Predicate == nil || l.Predicate(before, after) {
 				bell.Notify()
 			}
 		},
@@ -50,7 +50,7 @@ func (l Loop) Run(ctx context.Context) error {
 	for _, informer := range l.Informers {
 		handler, err := informer.AddEventHandler(changed)
 		if err != nil {
-			return fmt.Errorf("%s: watch: %w", l.What, err)
+			return fmt.Errorf("%s: watch: %w", l.Name, err)
 		}
 		defer func() { _ = informer.RemoveEventHandler(handler) }() // fails for no handler of ours
 		synced = append(synced, handler.HasSynced)
@@ -60,11 +60,11 @@ func (l Loop) Run(ctx context.Context) error {
 	}
 	for failures := 0; ; {
 		var again <-chan time.Time
-		if err := l.Pass(ctx); err == nil {
+		if err := l.Reconcile(ctx); err == nil {
 			failures = 0
 		} else if ctx.Err() == nil {
 			failures++
-			l.Log.Warn("a pass failed; trying again", "err", fmt.Errorf("%s: %w", l.What, err))
+			l.Log.Warn("a pass failed; trying again", "err", fmt.Errorf("%s: %w", l.Name, err))
 			again = time.After(retry.Backoff(failures, firstRetry, maxRetry))
 		}
 		select {

@@ -19,7 +19,7 @@ func TestRun(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var passes atomic.Int32
 		ended := make(chan error, 1)
-		loop := Loop{What: "try", Log: slog.New(slog.DiscardHandler), Pass: func(context.Context) error {
+		loop := Loop{Name: "try", Log: slog.New(slog.DiscardHandler), Reconcile: func(context.Context) error {
 			if passes.Add(1) < 3 {
 				return errors.New("not yet")
 			}

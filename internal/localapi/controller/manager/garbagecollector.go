@@ -1,0 +1,105 @@
+package manager
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/discovery"
+	"k8s.io/client-go/informers"
+	"k8s.io/controller-manager/pkg/informerfactory"
+	"k8s.io/kubernetes/pkg/controller/garbagecollector"
+)
+
+const (
+	gcWorkers = 2
+	// gcSyncTimeout is how long the collector waits for its informers before it
+	// starts without those that do not sync.
+	gcSyncTimeout = 30 * time.Second
+)
+
+// garbageCollector is upstream's, but it watches only the resources in use: a
+// resource without objects has neither owners nor dependents.
+func (m *Manager) garbageCollector(ctx context.Context, _ informers.SharedInformerFactory) (runFunc, error) {
+	gc, err := garbagecollector.NewGarbageCollector(ctx, m.cfg.Client, m.metadata, m.cfg.Mapper,
+		garbagecollector.DefaultIgnoredResources(), serverInformers{m.anyInformers, m.cfg.InformersStop}, m.ready)
+	if err != nil {
+		return nil, err
+	}
+	return loops(
+		func(ctx context.Context) { gc.Run(ctx, gcWorkers, gcSyncTimeout) },
+		func(ctx context.Context) { m.syncMonitors(ctx, gc) },
+	), nil
+}
+
+// syncMonitors keeps the collector's set of watched resources current. Sync
+// only polls, so it is restarted whenever another resource comes into use.
+func (m *Manager) syncMonitors(ctx context.Context, gc *garbagecollector.GarbageCollector) {
+	client := m.cfg.Client.Discovery()
+	used := preferredResources{client, func() ([]*metav1.APIResourceList, error) {
+		// Lists accompany an error if only some groups failed.
+		lists, discoveryErr := client.ServerPreferredResources()
+		lists, err := filterInUse(ctx, m.cfg.Usage, lists)
+		if err != nil {
+			return nil, err
+		}
+		return lists, discoveryErr
+	}}
+	for ctx.Err() == nil {
+		changed := m.cfg.Usage.Changed()
+		syncCtx, cancel := context.WithCancel(ctx)
+		var wg sync.WaitGroup
+		wg.Go(func() { gc.Sync(syncCtx, used, discoveryPeriod) })
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		cancel()
+		wg.Wait()
+	}
+}
+
+func filterInUse(ctx context.Context, usage Usage, lists []*metav1.APIResourceList) ([]*metav1.APIResourceList, error) {
+	var filtered []*metav1.APIResourceList
+	for _, list := range lists {
+		gv, err := schema.ParseGroupVersion(list.GroupVersion)
+		if err != nil {
+			continue // the collector ignores it too
+		}
+		kept := &metav1.APIResourceList{GroupVersion: list.GroupVersion}
+		for _, resource := range list.APIResources {
+			used, err := usage.InUse(ctx, gv.WithResource(resource.Name).GroupResource())
+			if err != nil {
+				return nil, err
+			}
+			if used {
+				kept.APIResources = append(kept.APIResources, resource)
+			}
+		}
+		filtered = append(filtered, kept)
+	}
+	return filtered, nil
+}
+
+// preferredResources replaces the one discovery method that the collector calls.
+type preferredResources struct {
+	discovery.ServerResourcesInterface
+
+	list func() ([]*metav1.APIResourceList, error)
+}
+
+func (p preferredResources) ServerPreferredResources() ([]*metav1.APIResourceList, error) {
+	return p.list()
+}
+
+// serverInformers starts informers for the lifetime of the API server, which
+// shares them, rather than that of the calling controller.
+type serverInformers struct {
+	informerfactory.InformerFactory
+
+	stop <-chan struct{}
+}
+
+func (s serverInformers) Start(<-chan struct{}) { s.InformerFactory.Start(s.stop) }

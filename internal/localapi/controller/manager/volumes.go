@@ -1,0 +1,86 @@
+package manager
+
+import (
+	"context"
+	"time"
+
+	"k8s.io/client-go/informers"
+	"k8s.io/klog/v2"
+	"k8s.io/kubernetes/pkg/controller/volume/ephemeral"
+	"k8s.io/kubernetes/pkg/controller/volume/persistentvolume"
+	"k8s.io/kubernetes/pkg/controller/volume/pvcprotection"
+	"k8s.io/kubernetes/pkg/controller/volume/pvprotection"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/attachdetach"
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimexpand"
+)
+
+// volumeResync bounds how long a claim waits for a volume that was created after
+// it: the volume controller retries only at a resync. Upstream's is 15 s; on one
+// node a resync reads a handful of cached objects.
+const volumeResync = 5 * time.Second
+
+func (m *Manager) volumeControllers() []descriptor {
+	storage := on("persistentvolumeclaims", "persistentvolumes")
+	return []descriptor{
+		{"volumeBinding", storage, m.volumeBinding},
+		{"claimProtection", storage, m.claimProtection},
+		{"volumeProtection", storage, m.volumeProtection},
+		{"claimExpansion", storage, m.claimExpansion},
+		{"ephemeralVolumes", on("pods"), m.ephemeralVolumes},
+		{"attachDetach", on("pods", "persistentvolumes", "volumeattachments.storage.k8s.io"), m.attachDetach},
+	}
+}
+
+// volumeBinding has no volume plugins: provisioning, deleting and recycling are
+// a provisioner's work. A released volume whose policy is Delete is left to the
+// provisioner that created it.
+func (m *Manager) volumeBinding(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+	core := f.Core().V1()
+	c, err := persistentvolume.NewController(ctx, persistentvolume.ControllerParameters{
+		KubeClient:                m.cfg.Client,
+		SyncPeriod:                volumeResync,
+		VolumeInformer:            core.PersistentVolumes(),
+		ClaimInformer:             core.PersistentVolumeClaims(),
+		ClassInformer:             f.Storage().V1().StorageClasses(),
+		PodInformer:               core.Pods(),
+		NodeInformer:              core.Nodes(),
+		EnableDynamicProvisioning: true,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return loops(c.Run), nil
+}
+
+func (m *Manager) claimProtection(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+	c, err := pvcprotection.NewPVCProtectionController(klog.FromContext(ctx), f.Core().V1().PersistentVolumeClaims(), f.Core().V1().Pods(), m.cfg.Client)
+	if err != nil {
+		return nil, err
+	}
+	return loops(workers(c.Run, 1)), nil
+}
+
+func (m *Manager) volumeProtection(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+	c, err := pvprotection.NewPVProtectionController(klog.FromContext(ctx), f.Core().V1().PersistentVolumes(), m.cfg.Client)
+	if err != nil {
+		return nil, err
+	}
+	return loops(workers(c.Run, 1)), nil
+}
+
+func (m *Manager) claimExpansion(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+	return claimexpand.New(claimexpand.Config{Client: m.cfg.Client, Informers: f, Log: m.cfg.Log}).Run, nil
+}
+
+func (m *Manager) ephemeralVolumes(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+	c, err := ephemeral.NewController(ctx, m.cfg.Client, f.Core().V1().Pods(), f.Core().V1().PersistentVolumeClaims())
+	if err != nil {
+		return nil, err
+	}
+	return loops(workers(c.Run, 1)), nil
+}
+
+func (m *Manager) attachDetach(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+	return attachdetach.New(attachdetach.Config{Client: m.cfg.Client, Informers: f, Log: m.cfg.Log}).Run, nil
+}

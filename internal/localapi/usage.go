@@ -1,0 +1,95 @@
+package localapi
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"sync"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/kubernetes"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+)
+
+// usage tracks which resources have objects, so that controllers and informers
+// start only when they are needed. It observes the store rather than watching
+// the API, because a watch per resource is the cost to be avoided. Its methods
+// may be called concurrently.
+type usage struct {
+	store clientv3.KV
+
+	mu       sync.Mutex                      // guards the fields below
+	prefixes map[schema.GroupResource]string // key prefixes of the storages created so far
+	used     map[schema.GroupResource]bool   // no entry: the store was not queried yet
+	changed  chan struct{}
+}
+
+func newUsage(store clientv3.KV) *usage {
+	return &usage{
+		store: store, changed: make(chan struct{}),
+		prefixes: map[schema.GroupResource]string{}, used: map[schema.GroupResource]bool{},
+	}
+}
+
+// track returns store for the storage of a resource whose keys are below prefix.
+func (u *usage) track(store kubernetes.Interface, resource schema.GroupResource, prefix string) kubernetes.Interface {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.prefixes[resource] = prefix
+	return trackedStore{store, func() { u.markUsed(resource) }}
+}
+
+// InUse reports whether the resource has had an object since the server started.
+func (u *usage) InUse(ctx context.Context, resource schema.GroupResource) (bool, error) {
+	u.mu.Lock()
+	used, known := u.used[resource]
+	prefix, ok := u.prefixes[resource]
+	u.mu.Unlock()
+	if known {
+		return used, nil
+	}
+	if !ok { // a custom resource, whose storage is created by the first request
+		prefix = path.Join(storePrefix, resource.Group, resource.Resource)
+	}
+	found, err := u.store.Get(ctx, prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(1), clientv3.WithSerializable())
+	if err != nil {
+		return false, fmt.Errorf("check the store for %s: %w", resource, err)
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.used[resource] = u.used[resource] || len(found.Kvs) > 0
+	return u.used[resource], nil
+}
+
+// Changed returns a channel that is closed when another resource comes into use.
+func (u *usage) Changed() <-chan struct{} {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.changed
+}
+
+func (u *usage) markUsed(resource schema.GroupResource) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if !u.used[resource] {
+		u.used[resource] = true
+		close(u.changed)
+		u.changed = make(chan struct{})
+	}
+}
+
+// trackedStore reports the creations of one resource.
+type trackedStore struct {
+	kubernetes.Interface
+
+	creating func()
+}
+
+// OptimisticPut reports a creation before the write, because a write that
+// returns an error may still be committed.
+func (s trackedStore) OptimisticPut(ctx context.Context, key string, value []byte, expectedRevision int64, opts kubernetes.PutOptions) (kubernetes.PutResponse, error) {
+	if expectedRevision == 0 {
+		s.creating()
+	}
+	return s.Interface.OptimisticPut(ctx, key, value, expectedRevision, opts)
+}
