@@ -14,7 +14,7 @@ func (k *Kubelet) Faults() []problem.Problem {
 // nodeFaults returns what keeps the node from running pods, or soon will.
 func (k *Kubelet) nodeFaults() []problem.Problem {
 	var faults []problem.Problem
-	for _, err := range []error{k.node.RuntimeErr(), k.node.NetworkErr(), k.pleg.Healthy(), k.loop.Healthy(), k.images.Err(), k.shutdown.Fault()} {
+	for _, err := range []error{k.node.RuntimeErr(), k.node.NetworkErr(), k.pleg.Healthy(), k.loop.Healthy(), k.images.Err(), k.shutdown.Problem()} {
 		if err != nil {
 			faults = append(faults, problem.Problem{Object: "Node " + k.cfg.NodeName, Message: err.Error()})
 		}

@@ -49,7 +49,7 @@ func (k *Kubelet) wireVolumes() {
 		Grower: volumeexpand.New(volumeexpand.Config{
 			Grow: mounts.Grow, Claims: k.cfg.Client.PersistentVolumeClaims, Events: k.events, Log: log.With("part", "volumeexpand"),
 		}),
-		Reported: k.reported, InUseChanged: k.node.Poke,
+		Reported: k.reported, InUseChanged: k.node.Trigger,
 	})
 }
 

@@ -34,7 +34,7 @@ func (k *Kubelet) wireCheckpoint() {
 	k.checkpoint = checkpoint.New(checkpoint.Config{
 		Store:   checkpoint.NewStore(checkpoint.StoreConfig{Dir: k.cfg.Checkpoint.Dir, KeyFile: k.cfg.Checkpoint.KeyFile}),
 		Objects: keptObjects{k}, Pods: func() ([]*v1.Pod, bool) { return k.loop.Admitted() },
-		IsRunning: k.runs, RuntimeListed: k.listed, Node: k.node.Node, LastContact: k.node.Answered,
+		IsRunning: k.runs, RuntimeListed: k.listed, Node: k.node.Node, LastContact: k.node.LastContact,
 		MaxAge: k.cfg.Checkpoint.MaxAge, Log: k.cfg.Log.With("part", "checkpoint"),
 	})
 }

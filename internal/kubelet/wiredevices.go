@@ -50,7 +50,7 @@ func (k *Kubelet) deviceHolders() (pods sets.Set[types.UID], known bool) {
 // devicesChanged has the node reported, and the pods whose devices are well or ill
 // now.
 func (k *Kubelet) devicesChanged(pods []types.UID) {
-	k.node.Poke()
+	k.node.Trigger()
 	for _, uid := range pods {
 		k.workers.Trigger(uid)
 	}

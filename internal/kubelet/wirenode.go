@@ -46,7 +46,7 @@ func (k *Kubelet) wireNode() {
 		Runtime: k.runtime, Machine: hoststats.New(k.cfg.Dir), Events: k.events, Log: k.cfg.Log.With("part", "nodestatus"),
 		Hostname: hostname, Addresses: addresses, KubeletPort: k.port(), Version: version.Kubernetes, Registration: n.Registration,
 		MaxPods: n.MaxPods, PodsPerCore: n.PodsPerCore, MaxImages: n.MaxImages, Features: declaredFeatures, Reserved: k.reserved(),
-		Pressure: k.pressure, Withheld: k.cfg.Eviction.Reservation, PressureTaints: k.cfg.PressureTaints,
+		Pressure: k.pressure, EvictionReserve: k.cfg.Eviction.Reservation, PressureTaints: k.cfg.PressureTaints,
 		VolumesInUse:    func() []v1.UniqueVolumeName { return k.volumes.InUse() },
 		Devices:         func() (capacity, allocatable v1.ResourceList, removed []string) { return k.devices.Resources() },
 		StatusFrequency: n.StatusFrequency, ReportFrequency: n.ReportFrequency, LeaseDuration: k.cfg.LeaseDuration,

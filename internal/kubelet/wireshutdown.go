@@ -28,7 +28,7 @@ func (k *Kubelet) wireShutdown() {
 		Open: func(ctx context.Context) (nodeshutdown.Login, error) {
 			return nodeshutdown.OpenLogind(ctx, nodeshutdown.LogindConfig{Name: k.cfg.ShutdownName})
 		},
-		Pods: shutdownPods{k}, Known: k.loop.Synced(), Changed: k.node.Poke,
+		Pods: shutdownPods{k}, Known: k.loop.Synced(), Changed: k.node.Trigger,
 		Events: k.events, Node: k.nodeReference(), StateFile: filepath.Join(k.cfg.Dir, "graceful_node_shutdown_state"),
 		Metrics: k.cfg.Metrics, Log: k.cfg.Log.With("part", "nodeshutdown"),
 	})
@@ -58,7 +58,7 @@ func (k shutdownPods) Active() []*v1.Pod {
 }
 
 // End has a pod end within so many seconds.
-func (k shutdownPods) End(pod *v1.Pod, grace int64) {
+func (k shutdownPods) Terminate(pod *v1.Pod, grace int64) {
 	k.statuses.SetKillReason(pod.UID, reason.Terminated, shutdownMessage, true)
 	k.workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: pod, Grace: &grace})
 }

@@ -9,13 +9,12 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 )
 
-// defaultEvictionHard are the amounts of what is available below which upstream's
-// kubelet ends pods where nothing is said, on Linux.
+// defaultEvictionHard holds the upstream kubelet's default hard eviction thresholds on Linux.
 var defaultEvictionHard = map[string]string{
 	"memory.available": "100Mi", "nodefs.available": "10%", "nodefs.inodesFree": "5%", "imagefs.available": "15%", "imagefs.inodesFree": "5%",
 }
 
-// hardEvictions returns evictionHard with what counts where it says nothing.
+// hardEvictions returns evictionHard with defaults applied.
 func hardEvictions(k *v1beta1.KubeletConfiguration) map[string]string {
 	switch {
 	case k.EvictionHard == nil:
@@ -29,7 +28,7 @@ func hardEvictions(k *v1beta1.KubeletConfiguration) map[string]string {
 	}
 }
 
-// setDefault gives a field its default where it has no value.
+// setDefault sets a field to value if it is zero.
 func setDefault[T comparable](field *T, value T) {
 	var none T
 	if *field == none {
@@ -37,7 +36,7 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-// setPointer is setDefault for a field in which zero says something.
+// setPointer is setDefault for a field whose zero value is meaningful.
 func setPointer[T any](field **T, value T) {
 	if *field == nil {
 		*field = new(value)
@@ -46,9 +45,7 @@ func setPointer[T any](field **T, value T) {
 
 func seconds(n int) metav1.Duration { return metav1.Duration{Duration: time.Duration(n) * time.Second} }
 
-// SetDefaults sets what upstream's kubelet 1.37 takes for a field that is not
-// written, or is written as zero where zero says nothing. The amounts at which pods
-// are evicted are not among them.
+// SetDefaults applies the defaults of upstream's kubelet 1.37, except for the eviction thresholds.
 func SetDefaults(k *v1beta1.KubeletConfiguration) {
 	k.APIVersion, k.Kind = v1beta1.SchemeGroupVersion.String(), Kind
 	setServingDefaults(k)
@@ -58,7 +55,7 @@ func SetDefaults(k *v1beta1.KubeletConfiguration) {
 	logsapi.SetRecommendedLoggingConfiguration(&k.Logging)
 }
 
-// Default returns the configuration of a kubelet that is told nothing.
+// Default returns the default configuration.
 func Default() v1beta1.KubeletConfiguration {
 	var k v1beta1.KubeletConfiguration
 	SetDefaults(&k)
@@ -66,8 +63,7 @@ func Default() v1beta1.KubeletConfiguration {
 	return k
 }
 
-// setServingDefaults sets those of what the kubelet serves, and of how it asks the
-// API.
+// setServingDefaults sets the defaults of the kubelet's server and API client.
 func setServingDefaults(k *v1beta1.KubeletConfiguration) {
 	setPointer(&k.EnableServer, true)
 	setDefault(&k.Address, "0.0.0.0")
@@ -92,10 +88,10 @@ func setServingDefaults(k *v1beta1.KubeletConfiguration) {
 	setPointer(&k.EnableDebugFlagsHandler, true)
 }
 
-// setNodeDefaults sets those of the Node and of the process.
+// setNodeDefaults sets the defaults of the Node and the process.
 func setNodeDefaults(k *v1beta1.KubeletConfiguration) {
 	setPointer(&k.OOMScoreAdj, -999)
-	setDefault(&k.NodeStatusReportFrequency, k.NodeStatusUpdateFrequency) // upstream: to be as before that field was there
+	setDefault(&k.NodeStatusReportFrequency, k.NodeStatusUpdateFrequency) // upstream's backward compatibility
 	setDefault(&k.NodeStatusReportFrequency, seconds(300))
 	setDefault(&k.NodeStatusUpdateFrequency, seconds(10))
 	setDefault(&k.NodeLeaseDurationSeconds, 40)
@@ -113,7 +109,7 @@ func setNodeDefaults(k *v1beta1.KubeletConfiguration) {
 	setDefault(&k.HairpinMode, v1beta1.PromiscuousBridge)
 }
 
-// setPodDefaults sets those of sources of pods, their images, logs and objects.
+// setPodDefaults sets the defaults of pod sources, images, logs and referenced objects.
 func setPodDefaults(k *v1beta1.KubeletConfiguration) {
 	setDefault(&k.SyncFrequency, seconds(60))
 	setDefault(&k.FileCheckFrequency, seconds(20))
@@ -138,7 +134,7 @@ func setPodDefaults(k *v1beta1.KubeletConfiguration) {
 	setPointer(&k.CrashLoopBackOff.MaxContainerRestartPeriod, seconds(300))
 }
 
-// setResourceDefaults sets those of what pods may use.
+// setResourceDefaults sets the defaults of resource management.
 func setResourceDefaults(k *v1beta1.KubeletConfiguration) {
 	setPointer(&k.CgroupsPerQOS, true)
 	setDefault(&k.CgroupDriver, "cgroupfs")

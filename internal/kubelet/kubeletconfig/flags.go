@@ -11,76 +11,73 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 )
 
-// Flags are those of upstream's kubelet: those that name a field of the
-// configuration, and those that have no field. The zero value is ready for AddTo.
-// They are not for concurrent use.
+// Flags holds the upstream kubelet's command-line flags, both those that set a configuration field
+// and those that have none. The zero value is ready for AddTo. It is not safe for concurrent use.
 type Flags struct {
-	ConfigFile string // --config; empty: there is none
-	ConfigDir  string // --config-dir; empty: there is none
+	ConfigFile string // --config; optional
+	ConfigDir  string // --config-dir; optional
 
-	Kubeconfig          string // how the API is reached, and as whom
-	BootstrapKubeconfig string // by which a client certificate is asked for; empty: none is
-	CertDir             string // of certificates; empty: the folder pki of RootDir
-	RootDir             string // of pods' volumes and of what the kubelet keeps
+	Kubeconfig          string // address of and credentials for the API server
+	BootstrapKubeconfig string // credentials for requesting a client certificate; optional
+	CertDir             string // certificate directory; default: pki in RootDir
+	RootDir             string // holds pod volumes and the kubelet's state
 
-	HostnameOverride string // of the Node; empty: the machine's
-	NodeIP           string // one address, or two of two families with a comma; empty: the route's
+	HostnameOverride string // the Node's name; default: the host name
+	NodeIP           string // one address or a dual-stack pair; default: by the default route
 	CloudProvider    string // empty or "external"
 	NodeLabels       map[string]string
 
-	CredentialProviderConfig string // file of the programs that know credentials of images
-	CredentialProviderBinDir string // where those programs are
+	CredentialProviderConfig string // configuration of the image credential providers
+	CredentialProviderBinDir string // directory of the credential provider binaries
 
-	fields map[string]fieldFlag // by field, those that were given
+	fields map[string]fieldFlag // the flags that were set, by field
 	others []otherFlag
 }
 
-// A fieldFlag is a flag that was given for a field.
+// A fieldFlag is a flag that was set for a configuration field.
 type fieldFlag struct {
 	name  string
-	value any // as encoding/json would read it
+	value any // as encoding/json would decode it
 }
 
-// An otherFlag is one that has no field and no effect.
+// An otherFlag is a flag that has no field and no effect.
 type otherFlag struct {
 	name, value string
 }
 
-// unusedFlags are those flags without a field that cannot be set, by the one value
-// that says nothing. Those without a reason come from a library, and are taken
-// with a warning.
+// unusedFlags lists the unsupported flags that have no field. A flag with a remedy accepts only its
+// default value. The others come from upstream's libraries and are accepted with a warning.
 var unusedFlags = map[string]struct {
 	only, instead string
 	boolean       bool
 }{
-	"lock-file":                             {instead: "the folder of --root-dir has a lock of its own: leave it out"},
-	"exit-on-lock-contention":               {only: "false", boolean: true, instead: "leave it out: the folder of --root-dir has a lock of its own"},
+	"lock-file":                             {instead: "remove it; the root directory has its own lock"},
+	"exit-on-lock-contention":               {only: "false", boolean: true, instead: "remove it; the root directory has its own lock"},
 	"minimum-container-ttl-duration":        {only: "0s", instead: "use evictionHard or evictionSoft"},
 	"maximum-dead-containers-per-container": {only: "1", instead: "use evictionHard or evictionSoft"},
 	"maximum-dead-containers":               {only: "-1", instead: "use evictionHard or evictionSoft"},
-	"experimental-mounter-path":             {instead: "leave it out: mounts are made without another program"},
+	"experimental-mounter-path":             {instead: "remove it; no external mounter is used"},
 	"experimental-allocatable-ignore-eviction": {
-		only: "false", boolean: true, instead: "leave it out: what is allocatable is less by evictionHard",
+		only: "false", boolean: true, instead: "remove it; evictionHard is always subtracted from allocatable",
 	},
-	"runtime-cgroups":       {instead: "leave it out: what the runtime uses is not told apart"},
+	"runtime-cgroups":       {instead: "remove it; the runtime's usage is not reported separately"},
 	"housekeeping-interval": {only: "10s"},
 }
 
-// AddTo adds the flags to a command's. Those that stand for a field of the
-// configuration say so.
+// AddTo registers the flags in fs.
 func (f *Flags) AddTo(fs *pflag.FlagSet) {
 	fs.StringVar(&f.ConfigFile, "config", f.ConfigFile, "file with a KubeletConfiguration")
-	fs.StringVar(&f.ConfigDir, "config-dir", f.ConfigDir, "folder of files *.conf, whose fields take the place of the file's")
-	fs.StringVar(&f.Kubeconfig, "kubeconfig", f.Kubeconfig, "how the cluster's API is reached")
-	fs.StringVar(&f.BootstrapKubeconfig, "bootstrap-kubeconfig", f.BootstrapKubeconfig, "how a client certificate is asked for while there is no file of --kubeconfig")
-	fs.StringVar(&f.CertDir, "cert-dir", f.CertDir, "folder of the node's certificates (default pki in that of --root-dir)")
-	fs.StringVar(&f.RootDir, "root-dir", "/var/lib/kubelet", "folder of pods' volumes and of the node's state")
-	fs.StringVar(&f.HostnameOverride, "hostname-override", f.HostnameOverride, "name of the Node (default the machine's)")
-	fs.StringVar(&f.NodeIP, "node-ip", f.NodeIP, "address of the Node, or two of two families with a comma (default that of the route)")
-	fs.StringVar(&f.CloudProvider, "cloud-provider", f.CloudProvider, "external where a cloud controller completes the Node")
-	fs.StringToStringVar(&f.NodeLabels, "node-labels", f.NodeLabels, "labels that the Node gets")
-	fs.StringVar(&f.CredentialProviderConfig, "image-credential-provider-config", f.CredentialProviderConfig, "file, or folder of files, that say which programs know credentials of images")
-	fs.StringVar(&f.CredentialProviderBinDir, "image-credential-provider-bin-dir", f.CredentialProviderBinDir, "folder of those programs")
+	fs.StringVar(&f.ConfigDir, "config-dir", f.ConfigDir, "directory of *.conf drop-in files that override --config")
+	fs.StringVar(&f.Kubeconfig, "kubeconfig", f.Kubeconfig, "kubeconfig file for connecting to the API server")
+	fs.StringVar(&f.BootstrapKubeconfig, "bootstrap-kubeconfig", f.BootstrapKubeconfig, "kubeconfig file for requesting a client certificate if the --kubeconfig file does not exist")
+	fs.StringVar(&f.CertDir, "cert-dir", f.CertDir, "directory of the node's certificates (default pki under --root-dir)")
+	fs.StringVar(&f.RootDir, "root-dir", "/var/lib/kubelet", "directory of pod volumes and node state")
+	fs.StringVar(&f.HostnameOverride, "hostname-override", f.HostnameOverride, "name of the Node (default the host name)")
+	fs.StringVar(&f.NodeIP, "node-ip", f.NodeIP, "IP address of the Node, or a comma-separated dual-stack pair (default by the default route)")
+	fs.StringVar(&f.CloudProvider, "cloud-provider", f.CloudProvider, "set to external if a cloud controller initializes the Node")
+	fs.StringToStringVar(&f.NodeLabels, "node-labels", f.NodeLabels, "labels to register the Node with")
+	fs.StringVar(&f.CredentialProviderConfig, "image-credential-provider-config", f.CredentialProviderConfig, "file or directory that configures the image credential providers")
+	fs.StringVar(&f.CredentialProviderBinDir, "image-credential-provider-bin-dir", f.CredentialProviderBinDir, "directory of the image credential provider binaries")
 	for _, r := range rules {
 		if r.flag != "" {
 			f.addField(fs, r)
@@ -95,27 +92,26 @@ func (f *Flags) AddTo(fs *pflag.FlagSet) {
 	}
 }
 
-// Sources returns where the configuration comes from, once the flags were parsed.
+// Sources returns the configuration's sources. Call it after the flags are parsed.
 func (f *Flags) Sources() Sources {
 	return Sources{File: f.ConfigFile, Dir: f.ConfigDir, Flags: f}
 }
 
-// addField adds the flag of a field.
+// addField registers the flag of a configuration field.
 func (f *Flags) addField(fs *pflag.FlagSet, r rule) {
-	value := &fieldValue{flags: f, rule: r, is: typeOf(r.field)}
+	value := &fieldValue{flags: f, rule: r, typ: typeOf(r.field)}
 	shorthand := ""
 	if r.flag == "v" {
 		shorthand = "v"
 	}
 	added := fs.VarPF(value, r.flag, shorthand, "field "+r.field+" of the configuration")
 	added.Hidden = r.instead != ""
-	if value.is.Kind() == reflect.Bool {
+	if value.typ.Kind() == reflect.Bool {
 		added.NoOptDefVal = "true"
 	}
 }
 
-// setting returns the name of the flag that was given for a field, or for one
-// around it; empty: none was.
+// setting returns the name of the flag that set a field or one of its parents, or "".
 func (f *Flags) setting(field string) string {
 	if f == nil {
 		return ""
@@ -128,8 +124,8 @@ func (f *Flags) setting(field string) string {
 	return ""
 }
 
-// apply sets in a document what was given by flags. As upstream has it, a list or
-// a mapping takes the place of the file's, but gates are added to it.
+// apply writes the flags' values into document. As upstream, a list or map replaces the file's,
+// except that feature gates are merged.
 func (f *Flags) apply(document map[string]any) {
 	if f == nil {
 		return
@@ -145,7 +141,7 @@ func (f *Flags) apply(document map[string]any) {
 	}
 }
 
-// Warnings says which flags were given and have no effect, one line for each.
+// Warnings returns one line for each flag that was set and has no effect.
 func (f *Flags) Warnings() []string {
 	if f == nil {
 		return nil
@@ -153,29 +149,29 @@ func (f *Flags) Warnings() []string {
 	var warnings []string
 	for _, o := range f.others {
 		if unusedFlags[o.name].instead == "" {
-			warnings = append(warnings, fmt.Sprintf("--%s has no effect: upstream has it from a library that is not used here", o.name))
+			warnings = append(warnings, fmt.Sprintf("--%s has no effect: it belongs to an upstream library that Holdfast does not use", o.name))
 		}
 	}
 	return warnings
 }
 
-// A fieldValue is the flag of a field, as pflag has it.
+// A fieldValue is the pflag.Value of a configuration field.
 type fieldValue struct {
 	flags *Flags
 	rule  rule
-	is    reflect.Type
+	typ   reflect.Type
 	text  string // as given, for String
 	given bool
 }
 
 func (v *fieldValue) String() string { return v.text }
 
-// Type names what is wanted, for the help.
-func (v *fieldValue) Type() string { return typeName(v.is) }
+// Type implements pflag.Value.
+func (v *fieldValue) Type() string { return typeName(v.typ) }
 
-// Set takes a value. Lists and mappings grow when the flag is given again.
+// Set implements pflag.Value. Lists and maps accumulate when the flag is repeated.
 func (v *fieldValue) Set(text string) error {
-	value, err := parse(v.is, v.rule, text)
+	value, err := parse(v.typ, v.rule, text)
 	if err != nil {
 		return err
 	}
@@ -193,8 +189,8 @@ func (v *fieldValue) Set(text string) error {
 	return nil
 }
 
-// joined returns two values of one flag as one: the later one but for lists and
-// mappings.
+// joined combines two values of a repeated flag. Lists and maps are merged; otherwise the later
+// value wins.
 func joined(before, after any) any {
 	switch after := after.(type) {
 	case []any:
@@ -206,7 +202,7 @@ func joined(before, after any) any {
 	}
 }
 
-// An unusedValue is a flag of unusedFlags, as pflag has it.
+// An unusedValue is the pflag.Value of a flag in unusedFlags.
 type unusedValue struct {
 	flags      *Flags
 	name, text string
@@ -214,7 +210,7 @@ type unusedValue struct {
 
 func (v *unusedValue) String() string { return v.text }
 
-// Type names what is wanted, for the help.
+// Type implements pflag.Value.
 func (v *unusedValue) Type() string {
 	if unusedFlags[v.name].boolean {
 		return "bool"
@@ -222,19 +218,19 @@ func (v *unusedValue) Type() string {
 	return "string"
 }
 
-// Set takes the value that says nothing.
+// Set implements pflag.Value. It rejects a value that would have an effect upstream.
 func (v *unusedValue) Set(text string) error {
 	u := unusedFlags[v.name]
 	if u.instead != "" && text != u.only {
-		return fmt.Errorf("not possible: %s", u.instead)
+		return fmt.Errorf("not supported: %s", u.instead)
 	}
 	v.flags.others = append(v.flags.others, otherFlag{v.name, text})
 	v.text = text
 	return nil
 }
 
-// typeOf returns the type of a field, below pointers. It panics if the type of the
-// configuration has no such field: a rule names one.
+// typeOf returns a field's type, without pointers. It panics if there is no such field, which is a
+// bug in rules.
 func typeOf(field string) reflect.Type {
 	t := reflect.TypeFor[v1beta1.KubeletConfiguration]()
 	for step := range strings.SplitSeq(field, ".") {
@@ -246,20 +242,20 @@ func typeOf(field string) reflect.Type {
 	return t
 }
 
-// fieldType returns the type of one field of a struct by its name in JSON, below
-// pointers, and whether there is one.
+// fieldType returns the type, without pointers, of the struct field with the given JSON name, and
+// whether it exists.
 func fieldType(t reflect.Type, name string) (reflect.Type, bool) {
 	for f := range t.Fields() {
 		tag, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		is := f.Type
-		for is.Kind() == reflect.Pointer {
-			is = is.Elem()
+		typ := f.Type
+		for typ.Kind() == reflect.Pointer {
+			typ = typ.Elem()
 		}
 		if tag == name {
-			return is, true
+			return typ, true
 		}
 		if tag == "" && f.Anonymous {
-			if within, ok := fieldType(is, name); ok {
+			if within, ok := fieldType(typ, name); ok {
 				return within, true
 			}
 		}

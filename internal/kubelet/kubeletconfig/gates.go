@@ -9,10 +9,9 @@ import (
 	_ "k8s.io/kubernetes/pkg/features" // makes the gates known
 )
 
-// checkGates complains of gates that are not known, or that are to be other than
-// they are: nothing here is switched by them. Gates may be named with the value
-// that they have by default.
-func checkGates(gates map[string]bool, serverTLSBootstrap bool, wrong complaint) {
+// checkGates reports feature gates that are unknown or differ from their default. Holdfast switches
+// nothing by feature gates.
+func checkGates(gates map[string]bool, serverTLSBootstrap bool, report reportFunc) {
 	if len(gates) == 0 {
 		return
 	}
@@ -21,24 +20,23 @@ func checkGates(gates map[string]bool, serverTLSBootstrap bool, wrong complaint)
 		field := "featureGates." + name
 		gate, ok := known[featuregate.Feature(name)]
 		switch {
-		case name == "AllAlpha" && !on: // as it is
-		case name == "RotateKubeletServerCertificate" && !serverTLSBootstrap: // there is nothing that it would switch
+		case name == "AllAlpha" && !on: // the default
+		case name == "RotateKubeletServerCertificate" && !serverTLSBootstrap: // has no effect without serverTLSBootstrap
 		case name == "AllAlpha" || name == "AllBeta":
-			wrong(field, "%t is not possible: remove it; every gate is as it is by default", on)
+			report(field, "%t is not supported: remove it; feature gates cannot be changed", on)
 		case !ok:
-			wrong(field, "there is no gate of this name in Kubernetes %s: remove it%s", upstreamVersion, meant(name, known))
+			report(field, "unknown feature gate in Kubernetes %s: remove it%s", upstreamVersion, suggestGate(name, known))
 		case on != gate.Default:
-			wrong(field, "%t is not possible: remove it; every gate is as it is by default, and this one is %t", on, gate.Default)
+			report(field, "%t is not supported: remove it; feature gates cannot be changed, and this one is %t", on, gate.Default)
 		}
 	}
 }
 
-// upstreamVersion is that of the kubelet whose configuration this is.
+// upstreamVersion is the Kubernetes version whose configuration this package reads.
 const upstreamVersion = "1.37"
 
-// meant returns a hint to the gate whose name is written wrong, if one differs
-// by case alone.
-func meant(name string, known map[featuregate.Feature]featuregate.FeatureSpec) string {
+// suggestGate returns a hint if a known gate differs from name only in case.
+func suggestGate(name string, known map[featuregate.Feature]featuregate.FeatureSpec) string {
 	var names []string
 	for gate := range known {
 		if strings.EqualFold(string(gate), name) {

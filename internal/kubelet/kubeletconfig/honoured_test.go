@@ -13,10 +13,9 @@ import (
 	"k8s.io/kubelet/config/v1beta1"
 )
 
-// TestHonouredFieldsAreRead holds that somebody reads each field which has a rule
-// that it is honoured, and each flag without a field: its name, behind that of the
-// field which it is in, is selected in the packages that make a node of a
-// configuration.
+// TestHonouredFieldsAreRead checks that some code reads each supported field and each flag without
+// a field: its name, qualified by its parent's, must appear in a selector in the packages that
+// build a node.
 func TestHonouredFieldsAreRead(t *testing.T) {
 	read := map[string]bool{}
 	for _, dir := range []string{"clusternode", "kubelet", "cli/kubeletcmd"} {
@@ -27,7 +26,7 @@ func TestHonouredFieldsAreRead(t *testing.T) {
 		case r.instead != "":
 			continue
 		case r.field == "featureGates" || r.field == "mergeDefaultEvictionSettings":
-			continue // Load does what they say
+			continue // Load implements these
 		}
 		of, name := reflect.TypeFor[v1beta1.KubeletConfiguration](), ""
 		for step := range strings.SplitSeq(r.field, ".") {
@@ -38,17 +37,17 @@ func TestHonouredFieldsAreRead(t *testing.T) {
 			of, _ = fieldType(of, step)
 		}
 		if steps := strings.Split(name, "."); !read[strings.Join(steps[max(0, len(steps)-2):], ".")] {
-			t.Errorf("nobody reads %s (%s): have it do something, or say in rules what to do instead", r.field, name)
+			t.Errorf("no code reads %s (%s): implement it, or mark it as unsupported in rules", r.field, name)
 		}
 	}
 	for f := range reflect.TypeFor[Flags]().Fields() {
 		if f.IsExported() && f.Name != "ConfigFile" && f.Name != "ConfigDir" && !read[f.Name] {
-			t.Errorf("nobody reads Flags.%s: have it do something, or put the flag into unusedFlags", f.Name)
+			t.Errorf("no code reads Flags.%s: implement it, or add the flag to unusedFlags", f.Name)
 		}
 	}
 }
 
-// goName returns the name in Go of a struct's field by its name in JSON.
+// goName returns the Go name of the struct field with the given JSON name.
 func goName(of reflect.Type, name string) string {
 	for f := range of.Fields() {
 		if tag, _, _ := strings.Cut(f.Tag.Get("json"), ","); tag == name {
@@ -58,8 +57,7 @@ func goName(of reflect.Type, name string) string {
 	return name
 }
 
-// selected collects the names that are selected in the Go files of a folder and
-// those below it, but in tests: as NAME, and as BEFORE.NAME.
+// selected collects the selectors in the non-test Go files under dir, as NAME and as PARENT.NAME.
 func selected(t *testing.T, dir string, names map[string]bool) {
 	t.Helper()
 	files := token.NewFileSet()

@@ -1,12 +1,11 @@
-// Package kubeletconfig reads what configures a kubelet: upstream's
-// KubeletConfiguration (kubelet.config.k8s.io/v1beta1) from a file and a folder of
-// drop-ins, and upstream's flags.
+// Package kubeletconfig loads the kubelet's configuration: upstream's KubeletConfiguration
+// (kubelet.config.k8s.io/v1beta1) from a file and a drop-in directory, and upstream's flags.
 //
-// Every field of that type has a rule: it is honoured, or refused where it is set
-// to anything but its default. None is accepted and ignored. What wins is, in this
-// order: a flag, the last drop-in that sets the field, the file, the default.
+// Every field has a rule: it is either supported, or rejected unless it has its default value. No
+// field is accepted and ignored. In order of precedence, a value comes from a flag, the last
+// drop-in that sets it, the file, or the default.
 //
-// The package reads the files that it is told to, and no more. It has no state.
+// The package has no state, and reads only the files that the caller names.
 package kubeletconfig
 
 import (
@@ -27,33 +26,33 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// Kind heads a configuration file, with the API version of v1beta1.
+// Kind is the kind of a configuration file, whose API version is v1beta1.
 const Kind = "KubeletConfiguration"
 
-// Sources say where a configuration comes from. Each may be missing.
+// Sources lists where a configuration comes from. All fields are optional.
 type Sources struct {
-	File  string // of --config; empty: none
-	Dir   string // of --config-dir: drop-ins, *.conf in it and in its folders, in the order of their paths
-	Flags *Flags // nil: none
+	File  string // --config
+	Dir   string // --config-dir: *.conf files in the tree, in path order
+	Flags *Flags
 }
 
-// Loaded is a configuration, and where its fields were set.
+// Loaded is a configuration together with the origin of each field.
 type Loaded struct {
-	// Kubelet has a value in every field that has a default.
+	// Kubelet has all defaults applied.
 	Kubelet v1beta1.KubeletConfiguration
 
 	layers []layer // later ones win
 	flags  *Flags
 }
 
-// A layer is one file.
+// A layer is one configuration file.
 type layer struct {
 	file     string
 	settings manifest.Settings
 }
 
-// Place says where a field such as `authentication.x509.clientCAFile` was set: as
-// FILE:LINE or --FLAG; empty: nowhere, it has its default.
+// Place returns where a field such as `authentication.x509.clientCAFile` was set, as FILE:LINE or
+// --FLAG. It returns "" for a defaulted field.
 func (l *Loaded) Place(field string) string {
 	if flag := l.flags.setting(field); flag != "" {
 		return "--" + flag
@@ -66,8 +65,8 @@ func (l *Loaded) Place(field string) string {
 	return ""
 }
 
-// Load reads a configuration, completes it with upstream's defaults and checks it
-// by the rules. The error has everything that is wrong, one line for each.
+// Load reads a configuration, applies upstream's defaults and validates it. The error lists every
+// problem, one per line.
 func Load(s Sources) (*Loaded, error) {
 	l := &Loaded{flags: s.Flags}
 	written := map[string]any{}
@@ -75,8 +74,8 @@ func Load(s Sources) (*Loaded, error) {
 	if s.File != "" {
 		err := l.add(s.File, &written)
 		if err == nil {
-			// As upstream has it, defaults that depend on other fields are set by
-			// the file, before the drop-ins.
+			// As upstream, defaults that depend on other fields are derived from the file, before
+			// the drop-ins apply.
 			err = complete(&written, true)
 		}
 		errs = append(errs, err)
@@ -102,17 +101,17 @@ func Load(s Sources) (*Loaded, error) {
 	return l, nil
 }
 
-// Warnings says what was given and has no effect or should not be, one line for each.
+// Warnings returns one line for each setting that is ineffective or discouraged.
 func (l *Loaded) Warnings() []string {
 	_, notes, _ := ParseTLS(TLSSettingsOf(&l.Kubelet)) // Load has validated it
 	return append(l.flags.Warnings(), notes...)
 }
 
-// add reads a file and merges it into what is written so far.
+// add reads a file and merges it into written.
 func (l *Loaded) add(file string, written *map[string]any) error {
 	data, err := os.ReadFile(file)
 	if err != nil {
-		return fmt.Errorf("configuration of the kubelet: %w", err)
+		return fmt.Errorf("kubelet configuration: %w", err)
 	}
 	settings, err := read(file, data)
 	if err != nil {
@@ -127,25 +126,25 @@ func (l *Loaded) add(file string, written *map[string]any) error {
 	return nil
 }
 
-// read reads the content of one file.
+// read parses the content of one file.
 func read(file string, data []byte) (manifest.Settings, error) {
-	settings, faults := manifest.ReadSettings[v1beta1.KubeletConfiguration](file, data)
+	settings, problems := manifest.ReadSettings[v1beta1.KubeletConfiguration](file, data)
 	var errs []error
-	for _, f := range faults {
+	for _, f := range problems {
 		errs = append(errs, errors.New(f.String()))
 	}
 	if len(errs) > 0 {
 		return settings, errors.Join(errs...)
 	}
 	if v := v1beta1.SchemeGroupVersion.String(); settings.APIVersion != v || settings.Kind != Kind {
-		return settings, fmt.Errorf("%s:%d: apiVersion is %q and kind is %q: write apiVersion: %s and kind: %s",
+		return settings, fmt.Errorf("%s:%d: apiVersion is %q and kind is %q: set apiVersion: %s and kind: %s",
 			file, settings.Line("kind"), settings.APIVersion, settings.Kind, v, Kind)
 	}
 	return settings, nil
 }
 
-// complete sets the defaults of what is written, and in first, the file, those of
-// the amounts at which pods are evicted.
+// complete applies the defaults to written. With first, which is for the main file, it also merges
+// the default eviction thresholds.
 func complete(written *map[string]any, first bool) error {
 	var k v1beta1.KubeletConfiguration
 	if err := convert(*written, &k); err != nil {
@@ -163,7 +162,7 @@ func complete(written *map[string]any, first bool) error {
 	return nil
 }
 
-// dropIns returns the files of a folder that count, in the order of their paths.
+// dropIns returns the drop-in files under dir, in path order.
 func dropIns(dir string) ([]string, error) {
 	if dir == "" {
 		return nil, nil
@@ -176,13 +175,13 @@ func dropIns(dir string) ([]string, error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("drop-ins of --config-dir: %w", err)
+		return nil, fmt.Errorf("read --config-dir: %w", err)
 	}
 	return files, nil
 }
 
-// merged returns a document with a patch applied to it as RFC 7396 has it: what
-// is null in the patch goes, mappings are merged, all else is replaced.
+// merged returns document with an RFC 7396 merge patch applied: null deletes a key, maps are
+// merged, and other values are replaced.
 func merged(document, patch map[string]any) map[string]any {
 	out := make(map[string]any, len(document)+len(patch))
 	maps.Copy(out, document)
@@ -200,19 +199,19 @@ func merged(document, patch map[string]any) map[string]any {
 	return out
 }
 
-// convert brings a configuration from one form to another, by way of JSON.
+// convert converts a configuration between representations through JSON.
 func convert(from, to any) error {
 	data, err := json.Marshal(from)
 	if err == nil {
 		err = json.Unmarshal(data, to)
 	}
 	if err != nil {
-		return fmt.Errorf("configuration of the kubelet: %w", err)
+		return fmt.Errorf("kubelet configuration: %w", err)
 	}
 	return nil
 }
 
-// generic reads JSON into what encoding/json makes of it, with exact numbers.
+// generic decodes a JSON object, preserving numbers exactly.
 func generic(data []byte) (map[string]any, error) {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.UseNumber()
@@ -221,23 +220,23 @@ func generic(data []byte) (map[string]any, error) {
 	return out, err
 }
 
-// check returns what is wrong by the rules of fields and by upstream's validation,
-// each error with the field's place.
+// check applies the field rules and upstream's validation. Each error names where the field was
+// set.
 func (l *Loaded) check() error {
 	var errs []error
-	wrong := func(field, format string, args ...any) {
+	report := func(field, format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%s%s: %s", prefix(l.Place(field)), field, fmt.Sprintf(format, args...)))
 	}
-	if err := checkRules(&l.Kubelet, wrong); err != nil {
+	if err := checkRules(&l.Kubelet, report); err != nil {
 		return err
 	}
-	checkGates(l.Kubelet.FeatureGates, l.Kubelet.ServerTLSBootstrap, wrong)
-	validate(&l.Kubelet, wrong)
+	checkGates(l.Kubelet.FeatureGates, l.Kubelet.ServerTLSBootstrap, report)
+	validate(&l.Kubelet, report)
 	slices.SortFunc(errs, func(a, b error) int { return cmp.Compare(a.Error(), b.Error()) })
 	return errors.Join(errs...)
 }
 
-// prefix returns how a message about a place begins.
+// prefix formats place as a message prefix.
 func prefix(place string) string {
 	if place == "" {
 		return ""
@@ -245,7 +244,7 @@ func prefix(place string) string {
 	return place + ": "
 }
 
-// lookup returns the value at a path of a document, and whether there is one.
+// lookup returns the value at a dotted path of document, and whether it exists.
 func lookup(document map[string]any, field string) (any, bool) {
 	var at any = document
 	for step := range strings.SplitSeq(field, ".") {
@@ -260,7 +259,7 @@ func lookup(document map[string]any, field string) (any, bool) {
 	return at, true
 }
 
-// store sets the value at a path of a document.
+// store sets the value at a dotted path of document.
 func store(document map[string]any, field string, value any) {
 	steps := strings.Split(field, ".")
 	for _, step := range steps[:len(steps)-1] {

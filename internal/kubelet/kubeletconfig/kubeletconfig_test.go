@@ -19,7 +19,7 @@ import (
 
 const head = "apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"
 
-// write writes a file of a test and returns its path.
+// write creates a test file and returns its path.
 func write(t *testing.T, path, text string) string {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -31,7 +31,7 @@ func write(t *testing.T, path, text string) string {
 	return path
 }
 
-// load loads a configuration of fields, which head is put before, and of flags.
+// load loads a configuration from fields, prefixed with head, and flags.
 func load(t *testing.T, fields string, args ...string) (*Loaded, error) {
 	t.Helper()
 	flags, err := parsed(args...)
@@ -45,7 +45,7 @@ func load(t *testing.T, fields string, args ...string) (*Loaded, error) {
 	return Load(s)
 }
 
-// parsed returns flags after a command line.
+// parsed returns the Flags for a command line.
 func parsed(args ...string) (*Flags, error) {
 	flags := new(Flags)
 	fs := pflag.NewFlagSet("kubelet", pflag.ContinueOnError)
@@ -53,8 +53,8 @@ func parsed(args ...string) (*Flags, error) {
 	return flags, fs.Parse(args)
 }
 
-// TestEveryFieldHasARule holds that nothing of upstream's type is forgotten, that
-// nothing is named that is not there, and that each flag stands for one field.
+// TestEveryFieldHasARule checks that rules and upstream's type have the same fields, and that each
+// flag sets one field.
 func TestEveryFieldHasARule(t *testing.T) {
 	used := map[string]bool{}
 	var walk func(of reflect.Type, above string)
@@ -65,7 +65,7 @@ func TestEveryFieldHasARule(t *testing.T) {
 			for is.Kind() == reflect.Pointer {
 				is = is.Elem()
 			}
-			if name == "" { // inline: what all objects have
+			if name == "" { // the embedded TypeMeta
 				if f.Name != "TypeMeta" {
 					walk(is, above)
 				}
@@ -76,7 +76,7 @@ func TestEveryFieldHasARule(t *testing.T) {
 				continue
 			}
 			if is.Kind() != reflect.Struct {
-				t.Errorf("%s%s has no rule: say in rules that it is honoured, or why it cannot be set and what to do instead", above, name)
+				t.Errorf("%s%s has no rule: add it to rules as supported, or with a reason and a remedy", above, name)
 				continue
 			}
 			walk(is, above+name+".")
@@ -95,7 +95,7 @@ func TestEveryFieldHasARule(t *testing.T) {
 			t.Errorf("--%s stands for %s and for %s", r.flag, other, r.field)
 		}
 		flags[r.flag] = r.field
-		typeOf(r.field) // panics if there is none
+		typeOf(r.field) // panics if the field does not exist
 	}
 }
 
@@ -104,8 +104,7 @@ func TestEveryFieldHasARule(t *testing.T) {
 //go:embed testdata/kubeadm.yaml
 var kubeadm string
 
-// TestKubeadm holds that a node which kubeadm made starts, and that zero is the
-// default in its file.
+// TestKubeadm checks that kubeadm's configuration loads, and that its zero values mean the default.
 func TestKubeadm(t *testing.T) {
 	flags, err := parsed("--register-with-taints=node-role.kubernetes.io/control-plane:NoSchedule", "--hostname-override=n1")
 	if err != nil {
@@ -145,8 +144,7 @@ func asJSON(t *testing.T, k v1beta1.KubeletConfiguration) map[string]any {
 	return out
 }
 
-// TestWhatWins holds the order of the sources, and that the place of each field is
-// known.
+// TestWhatWins checks the precedence of the sources and the recorded origin of each field.
 func TestWhatWins(t *testing.T) {
 	dir := t.TempDir()
 	file := write(t, filepath.Join(dir, "config.yaml"), head+`maxPods: 10
@@ -192,53 +190,52 @@ clusterDomain: one
 	}
 }
 
-// TestRefused holds the messages about what cannot be: each names the place, the
-// field and what to do.
+// TestRefused checks that each rejection names the location, the field and the remedy.
 func TestRefused(t *testing.T) {
 	for name, c := range map[string]struct {
 		fields string
 		args   []string
 		want   string
 	}{
-		"a policy":             {fields: "cpuManagerPolicy: static\n", want: `config.yaml:3: cpuManagerPolicy: "static" is not possible: leave it out`},
-		"a policy by a flag":   {args: []string{"--cpu-manager-policy=static"}, want: `--cpu-manager-policy: cpuManagerPolicy: "static" is not possible: leave it out`},
-		"a type without text":  {args: []string{"--reserved-memory=0:memory=1Gi"}, want: "not possible: leave it out"},
-		"below another":        {fields: "memorySwap:\n  swapBehavior: LimitedSwap\n", want: `config.yaml:4: memorySwap.swapBehavior: "LimitedSwap" is not possible`},
+		"a policy":             {fields: "cpuManagerPolicy: static\n", want: `config.yaml:3: cpuManagerPolicy: "static" is not supported: remove it`},
+		"a policy by a flag":   {args: []string{"--cpu-manager-policy=static"}, want: `--cpu-manager-policy: cpuManagerPolicy: "static" is not supported: remove it`},
+		"a type without text":  {args: []string{"--reserved-memory=0:memory=1Gi"}, want: "not supported: remove it"},
+		"below another":        {fields: "memorySwap:\n  swapBehavior: LimitedSwap\n", want: `config.yaml:4: memorySwap.swapBehavior: "LimitedSwap" is not supported`},
 		"all of one":           {fields: "tracing:\n  samplingRatePerMillion: 100\n", want: "config.yaml:3: tracing: "},
-		"a gate":               {fields: "featureGates:\n  MemoryQoS: false\n", want: "config.yaml:4: featureGates.MemoryQoS: false is not possible"},
-		"all gates":            {fields: "featureGates:\n  AllAlpha: true\n", want: "featureGates.AllAlpha: true is not possible"},
+		"a gate":               {fields: "featureGates:\n  MemoryQoS: false\n", want: "config.yaml:4: featureGates.MemoryQoS: false is not supported"},
+		"all gates":            {fields: "featureGates:\n  AllAlpha: true\n", want: "featureGates.AllAlpha: true is not supported"},
 		"no gate":              {fields: "featureGates:\n  memoryqos: true\n", want: "remove it; did you mean MemoryQoS?"},
 		"an unknown field":     {fields: "maxPod: 1\n", want: `config.yaml:3: maxPod: unknown field; did you mean "maxPods"?`},
 		"a wrong type":         {fields: "maxPods: many\n", want: "config.yaml:3: maxPods: an integer is wanted"},
-		"no length of time":    {fields: "syncFrequency: 10\n", want: "config.yaml:3: syncFrequency: a length of time is wanted"},
+		"not a duration":       {fields: "syncFrequency: 10\n", want: "config.yaml:3: syncFrequency: a length of time is wanted"},
 		"twice":                {fields: "maxPods: 1\nmaxPods: 2\n", want: "config.yaml:4: maxPods: duplicate key, first written at line 3"},
 		"two documents":        {fields: "---\nmaxPods: 1\n", want: "a second document"},
 		"another flag":         {args: []string{"--maximum-dead-containers=5"}, want: "use evictionHard or evictionSoft"},
-		"a flag of no kind":    {args: []string{"--node-status-update-frequency=soon"}, want: "no length of time"},
+		"a flag of no kind":    {args: []string{"--node-status-update-frequency=soon"}, want: "not a duration"},
 		"an amount":            {args: []string{"--eviction-hard=memory.available=1Gi"}, want: `is not of the form name<value`},
-		"a taint":              {args: []string{"--register-with-taints=a=b"}, want: "is no taint"},
-		"an effect":            {args: []string{"--register-with-taints=a=b:Never"}, want: `--register-with-taints: registerWithTaints: effect "Never" of a is not known`},
+		"a taint":              {args: []string{"--register-with-taints=a=b"}, want: "is not a taint"},
+		"an effect":            {args: []string{"--register-with-taints=a=b:Never"}, want: `--register-with-taints: registerWithTaints: effect "Never" of a is unknown`},
 		"a port":               {fields: "port: 70000\n", want: "config.yaml:3: port: 70000 must be from 1 to 65535"},
-		"too few":              {fields: "containerLogMaxFiles: 1\n", want: "containerLogMaxFiles: 1 is too few: at least 2"},
-		"too short":            {fields: "containerLogMonitorInterval: 1s\n", want: "containerLogMonitorInterval: 1s is too short: at least 3s"},
-		"too long":             {fields: "cpuCFSQuotaPeriod: 2s\n", want: "cpuCFSQuotaPeriod: 2s is too long: at most 1s"},
+		"too few":              {fields: "containerLogMaxFiles: 1\n", want: "containerLogMaxFiles: 1 must be at least 2"},
+		"too short":            {fields: "containerLogMonitorInterval: 1s\n", want: "containerLogMonitorInterval: 1s must be at least 3s"},
+		"too long":             {fields: "cpuCFSQuotaPeriod: 2s\n", want: "cpuCFSQuotaPeriod: 2s must be at most 1s"},
 		"negative":             {fields: "imageMinimumGCAge: -1s\n", want: "imageMinimumGCAge: -1s must not be negative"},
-		"a mode":               {fields: "authorization: {mode: RBAC}\n", want: `authorization.mode: "RBAC" is not known: AlwaysAllow, Webhook`},
-		"an address":           {fields: "clusterDNS: [dns]\n", want: `clusterDNS: "dns" is no address`},
+		"a mode":               {fields: "authorization: {mode: RBAC}\n", want: `authorization.mode: "RBAC" is unknown: use one of AlwaysAllow, Webhook`},
+		"an address":           {fields: "clusterDNS: [dns]\n", want: `clusterDNS: "dns" is not an IP address`},
 		"a relative path":      {fields: "staticPodPath: manifests\n", want: `staticPodPath: "manifests" must be an absolute path`},
-		"half of a pair":       {fields: "tlsCertFile: /a\n", want: "tlsCertFile: belongs together with tlsPrivateKeyFile"},
+		"half of a pair":       {fields: "tlsCertFile: /a\n", want: "tlsCertFile: must be set together with tlsPrivateKeyFile"},
 		"low over high":        {fields: "imageGCLowThresholdPercent: 90\n", want: "90 must be less than imageGCHighThresholdPercent, which is 85"},
-		"pulls":                {fields: "maxParallelImagePulls: 3\nserializeImagePulls: true\n", want: "write serializeImagePulls: false"},
-		"a shutdown":           {fields: "shutdownGracePeriodCriticalPods: 5s\n", want: "5s is a part of shutdownGracePeriod"},
+		"pulls":                {fields: "maxParallelImagePulls: 3\nserializeImagePulls: true\n", want: "set serializeImagePulls: false"},
+		"a shutdown":           {fields: "shutdownGracePeriodCriticalPods: 5s\n", want: "5s must not exceed shutdownGracePeriod"},
 		"a reservation":        {fields: "kubeReserved: {gpu: 1}\n", want: "kubeReserved.gpu"},
 		"a reserved thing":     {fields: "kubeReserved: {gpu: \"1\"}\n", want: `kubeReserved: "gpu" cannot be reserved`},
-		"an enforcement":       {fields: "enforceNodeAllocatable: [pods, kube-reserved]\n", want: `"kube-reserved" is not possible`},
+		"an enforcement":       {fields: "enforceNodeAllocatable: [pods, kube-reserved]\n", want: `"kube-reserved" is not supported`},
 		"user IDs":             {fields: "userNamespaces: {idsPerPod: 1000}\n", want: "1000 must be a multiple of 65536"},
-		"a size":               {fields: "containerLogMaxSize: big\n", want: `containerLogMaxSize: "big" is no quantity of bytes`},
+		"a size":               {fields: "containerLogMaxSize: big\n", want: `containerLogMaxSize: "big" is not a size`},
 		"a strategy":           {fields: "configMapAndSecretChangeDetectionStrategy: Poll\n", want: "Get, Cache, Watch"},
 		"a flag of a library":  {args: []string{"--housekeeping-interval=1s", "--port=0"}, want: "port: 0 must be from 1 to 65535"},
 		"no true":              {args: []string{"--fail-swap-on=maybe"}, want: "neither true nor false"},
-		"too large for a flag": {args: []string{"--max-pods=99999999999"}, want: "no integer of this size"},
+		"too large for a flag": {args: []string{"--max-pods=99999999999"}, want: "not an integer in range"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := load(t, c.fields, c.args...)
@@ -262,7 +259,7 @@ func TestRefused(t *testing.T) {
 	})
 }
 
-// TestFlags holds the forms of upstream's flags.
+// TestFlags checks the syntax of upstream's flags.
 func TestFlags(t *testing.T) {
 	l, err := load(t, "", "--address=::", "--register-node=false", "--cluster-dns=10.0.0.1,10.0.0.2", "--cluster-dns", "10.0.0.3",
 		"--eviction-hard=memory.available<1Gi,nodefs.available<5%", "--system-reserved=cpu=200m", "--system-reserved=memory=1Gi",
@@ -295,8 +292,7 @@ func TestFlags(t *testing.T) {
 	}
 }
 
-// FuzzRead reads files that may be anything: what is taken must be taken again
-// when it is written out.
+// FuzzRead checks that every accepted file is accepted again after re-encoding.
 func FuzzRead(f *testing.F) {
 	f.Add([]byte(kubeadm))
 	f.Add([]byte(head + "evictionHard: {memory.available: 1Gi}\n"))
@@ -316,8 +312,8 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-// TestDefaultsAreUpstreams compares them with those that upstream's kubelet sets.
-// Those of evictions it sets elsewhere.
+// TestDefaultsAreUpstreams compares the defaults with the upstream kubelet's, except for the
+// eviction thresholds, which upstream sets elsewhere.
 func TestDefaultsAreUpstreams(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("testdata", "upstream-defaults.yaml"))
 	if err != nil {
@@ -337,8 +333,8 @@ func TestDefaultsAreUpstreams(t *testing.T) {
 	}
 }
 
-// TestFlagsAreUpstreams compares the names of flags with those of upstream's
-// kubelet, and what a flag is without a value. --version is the command's.
+// TestFlagsAreUpstreams compares flag names and no-argument values with the upstream kubelet's.
+// --version belongs to the command.
 func TestFlagsAreUpstreams(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("testdata", "upstream-flags.tsv"))
 	if err != nil {
@@ -350,7 +346,7 @@ func TestFlagsAreUpstreams(t *testing.T) {
 		want[name] = bare
 	}
 	delete(want, "version")
-	// What wrote the list lacks upstream's JSON logger, which adds these.
+	// The list was generated without upstream's JSON logger, which adds these.
 	want["log-json-split-stream"], want["log-json-info-buffer-size"] = "true", ""
 	got := map[string]string{}
 	fs := pflag.NewFlagSet("kubelet", pflag.ContinueOnError)
@@ -359,4 +355,14 @@ func TestFlagsAreUpstreams(t *testing.T) {
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("ours (-), upstream's (+):\n%s", diff)
 	}
+}
+
+// ruleOf returns the rule for a field or for one of its parents.
+func ruleOf(field string) (rule, bool) {
+	for _, r := range rules {
+		if r.field == field || strings.HasPrefix(field, r.field+".") {
+			return r, true
+		}
+	}
+	return rule{}, false
 }

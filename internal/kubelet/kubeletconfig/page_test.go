@@ -15,18 +15,18 @@ import (
 
 //go:generate go test -count=1 -run ^TestPage$ . -update
 
-var update = flag.Bool("update", false, "write the generated page anew")
+var update = flag.Bool("update", false, "rewrite the generated page")
 
 const pageHead = `<!-- Generated from the rules by "go generate ./internal/kubelet/kubeletconfig". Do not edit. -->
 
-# Look up what a field of the kubelet's configuration does
+# Kubelet configuration
 
 ` + "`holdfast kubelet`" + ` reads upstream's ` + "`KubeletConfiguration`" + ` (` + "`kubelet.config.k8s.io/v1beta1`" + `) and upstream's flags:
-[cluster.md](cluster.md). A field that is honoured does what it does in upstream's kubelet. Any other may have its
-default, and is refused with anything else, with its file and line.
+[cluster.md](cluster.md). A supported field behaves as in the upstream kubelet. An unsupported field may have its
+default value; any other value is rejected with its file and line.
 `
 
-// TestPage holds that docs/kubelet-configuration.md says what the rules say.
+// TestPage checks that docs/kubelet-configuration.md matches the rules.
 func TestPage(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(pageHead)
@@ -44,28 +44,28 @@ func TestPage(t *testing.T) {
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s |%s\n", r.field, byFlag, value, rest)
 	}
-	b.WriteString("\n## Honoured\n\n| field | flag | default |\n|---|---|---|\n")
+	b.WriteString("\n## Supported fields\n\n| field | flag | default |\n|---|---|---|\n")
 	for _, r := range rules {
 		if r.instead == "" {
 			row(r, "")
 		}
 	}
-	b.WriteString("\n## Refused with anything but the default\n\n| field | flag | default | what to do |\n|---|---|---|---|\n")
+	b.WriteString("\n## Unsupported fields\n\n| field | flag | default | what to do |\n|---|---|---|---|\n")
 	for _, r := range rules {
 		if r.instead == "" {
 			continue
 		}
 		rest := r.instead
 		if len(r.also) > 0 {
-			rest += " (" + strings.Trim(strings.Join(r.also, ", "), `"`) + " may be written too)"
+			rest += " (" + strings.Trim(strings.Join(r.also, ", "), `"`) + " is also accepted)"
 		}
 		row(r, " "+strings.ReplaceAll(rest, "|", `\|`)+" |")
 	}
-	b.WriteString("\n## Flags without a field that have no effect\n\nThose with a remedy are refused with anything but what says nothing; the others are taken with a warning.\n\n| flag | what to do |\n|---|---|\n")
+	b.WriteString("\n## Unsupported flags without a field\n\nA flag with a remedy is rejected unless it has its default value. The others are accepted with a warning.\n\n| flag | what to do |\n|---|---|\n")
 	for _, name := range slices.Sorted(maps.Keys(unusedFlags)) {
 		rest := unusedFlags[name].instead
 		if rest == "" {
-			rest = "nothing: upstream has it from a library that is not used here"
+			rest = "nothing: it belongs to an upstream library that Holdfast does not use"
 		}
 		fmt.Fprintf(&b, "| `--%s` | %s |\n", name, rest)
 	}
@@ -81,6 +81,6 @@ func TestPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(got), b.String()); diff != "" {
-		t.Errorf("docs/kubelet-configuration.md is not what the rules say (go generate ./internal/kubelet/kubeletconfig):\n%s", diff)
+		t.Errorf("docs/kubelet-configuration.md does not match the rules (go generate ./internal/kubelet/kubeletconfig):\n%s", diff)
 	}
 }

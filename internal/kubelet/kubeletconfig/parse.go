@@ -13,14 +13,14 @@ import (
 	logsapi "k8s.io/component-base/logs/api/v1"
 )
 
-// parse reads the text of a field's flag, in upstream's form for a type, into what
-// encoding/json would read.
+// parse converts a flag's text, in upstream's syntax for type t, to the value that encoding/json
+// would decode.
 func parse(t reflect.Type, r rule, text string) (any, error) {
 	switch t {
 	case reflect.TypeFor[metav1.Duration](), reflect.TypeFor[logsapi.TimeOrMetaDuration]():
 		d, err := time.ParseDuration(text)
 		if err != nil {
-			return nil, fmt.Errorf("%q is no length of time, such as 30s or 1m30s", text)
+			return nil, fmt.Errorf("%q is not a duration such as 30s or 1m30s", text)
 		}
 		return d.String(), nil
 	case reflect.TypeFor[[]v1.Taint]():
@@ -37,8 +37,8 @@ func parse(t reflect.Type, r rule, text string) (any, error) {
 		return b, nil
 	case reflect.Int32, reflect.Int64, reflect.Uint32:
 		n, err := strconv.ParseInt(text, 0, 64)
-		if err != nil || t.Kind() == reflect.Int32 && n != int64(int32(n)) || t.Kind() == reflect.Uint32 && n != int64(uint32(n)) { //nolint:gosec // that is what is asked
-			return nil, fmt.Errorf("%q is no integer of this size", text)
+		if err != nil || t.Kind() == reflect.Int32 && n != int64(int32(n)) || t.Kind() == reflect.Uint32 && n != int64(uint32(n)) { //nolint:gosec // the conversions are the range check
+			return nil, fmt.Errorf("%q is not an integer in range", text)
 		}
 		return n, nil
 	case reflect.String:
@@ -51,10 +51,10 @@ func parse(t reflect.Type, r rule, text string) (any, error) {
 		}
 	default:
 	}
-	return nil, fmt.Errorf("not possible: %s", r.instead) // no other is in a field that is honoured
+	return nil, fmt.Errorf("not supported: %s", r.instead) // no supported field has another type
 }
 
-// typeName names what parse wants, for the help.
+// typeName returns the name of t in the help text.
 func typeName(t reflect.Type) string {
 	switch {
 	case t == reflect.TypeFor[metav1.Duration](), t == reflect.TypeFor[logsapi.TimeOrMetaDuration]():
@@ -72,7 +72,7 @@ func typeName(t reflect.Type) string {
 	}
 }
 
-// parseList reads `a,b`.
+// parseList parses `a,b`.
 func parseList(text string) []any {
 	list := []any{}
 	for item := range strings.SplitSeq(text, ",") {
@@ -83,17 +83,17 @@ func parseList(text string) []any {
 	return list
 }
 
-// parseMap reads `a=b,c=d`, or `a<b,c<d` for amounts of evictions.
+// parseMap parses `a=b,c=d`, or `a<b,c<d` for eviction thresholds.
 func parseMap(t reflect.Type, r rule, text string) (map[string]any, error) {
-	between := "="
+	separator := "="
 	if r.field == "evictionHard" || r.field == "evictionSoft" {
-		between = "<"
+		separator = "<"
 	}
 	all := map[string]any{}
 	for _, item := range parseList(text) {
-		name, value, ok := strings.Cut(item.(string), between)
+		name, value, ok := strings.Cut(item.(string), separator)
 		if name, value = strings.TrimSpace(name), strings.TrimSpace(value); !ok || name == "" {
-			return nil, fmt.Errorf("%q is not of the form name%svalue", item, between)
+			return nil, fmt.Errorf("%q is not of the form name%svalue", item, separator)
 		}
 		if t.Elem().Kind() != reflect.Bool {
 			all[name] = value
@@ -108,13 +108,13 @@ func parseMap(t reflect.Type, r rule, text string) (map[string]any, error) {
 	return all, nil
 }
 
-// parseHeaders reads `Name:value,Name:value`.
+// parseHeaders parses `Name:value,Name:value`.
 func parseHeaders(text string) (map[string]any, error) {
 	all := map[string]any{}
 	for _, item := range parseList(text) {
 		name, value, ok := strings.Cut(item.(string), ":")
 		if !ok || name == "" {
-			return nil, errors.New("a header is not of the form Name:value") // its value may be a secret
+			return nil, errors.New("a header is not of the form Name:value") // omit the value, which may be secret
 		}
 		before, _ := all[name].([]any)
 		all[name] = append(before, value)
@@ -122,13 +122,13 @@ func parseHeaders(text string) (map[string]any, error) {
 	return all, nil
 }
 
-// parseTaints reads `key=value:effect,key:effect`.
+// parseTaints parses `key=value:effect,key:effect`.
 func parseTaints(text string) ([]any, error) {
 	taints := []any{}
 	for _, item := range parseList(text) {
 		rest, effect, ok := strings.Cut(item.(string), ":")
 		if !ok || rest == "" || effect == "" {
-			return nil, fmt.Errorf("%q is no taint, such as dedicated=gpu:NoSchedule", item)
+			return nil, fmt.Errorf("%q is not a taint such as dedicated=gpu:NoSchedule", item)
 		}
 		taint := map[string]any{"effect": effect}
 		key, value, ok := strings.Cut(rest, "=")

@@ -4,41 +4,39 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 
 	"k8s.io/kubelet/config/v1beta1"
 )
 
-// A rule says what becomes of one field of the configuration, or of all fields
-// below it.
+// A rule says whether a configuration field, including its subfields, is supported.
 type rule struct {
 	field string // `authentication.x509.clientCAFile`
-	flag  string // upstream's flag for the field, without dashes; empty: there is none
+	flag  string // upstream's flag for the field, without dashes; may be empty
 
-	// instead is why the field cannot be set, and what to do. Empty: it is honoured.
+	// instead explains why the field is unsupported and what to do. It is empty for a supported
+	// field.
 	instead string
-	// also are values, as JSON, that a field which cannot be set may have beside its
-	// default.
+	// also lists, as JSON, the values other than the default that an unsupported field may have.
 	also []string
 }
 
-// What stands in rules about fields that belong together.
+// Explanations shared by several rules.
 const (
-	onlySafe     = "leave it out; "
-	noPinning    = onlySafe + "CPUs, memory and NUMA nodes are not given to single containers: keep such pods on nodes that do that"
-	noExporter   = onlySafe + "no traces are sent"
-	noLogOptions = onlySafe + "every line is written to standard error at once"
-	noSwap       = onlySafe + "under cgroup v2 pods never use swap"
-	noMemoryQoS  = onlySafe + "containers get no memory.high or memory.min"
+	removeIt     = "remove it; "
+	noPinning    = removeIt + "CPU, memory and NUMA pinning are not implemented: run such pods on other nodes"
+	noExporter   = removeIt + "tracing is not implemented"
+	noLogOptions = removeIt + "logs are written to standard error unbuffered"
+	noSwap       = removeIt + "under cgroup v2 pods never use swap"
+	noMemoryQoS  = removeIt + "containers get no memory.high or memory.min"
 )
 
-// rules has every field of KubeletConfiguration, in the order of that type, but
-// apiVersion and kind.
+// rules covers every field of KubeletConfiguration except apiVersion and kind, in declaration
+// order.
 var rules = []rule{
-	{field: "enableServer", flag: "enable-server", instead: onlySafe + "the cluster asks the node for logs, commands and figures"},
+	{field: "enableServer", flag: "enable-server", instead: removeIt + "the cluster needs the server for logs, exec and metrics"},
 	{field: "staticPodPath", flag: "pod-manifest-path"},
 	{field: "podLogsDir"},
-	{field: "syncFrequency", flag: "sync-frequency", instead: onlySafe + "a pod is looked at when something changes, and once a minute"},
+	{field: "syncFrequency", flag: "sync-frequency", instead: removeIt + "pods are synced on every change and once a minute"},
 	{field: "fileCheckFrequency", flag: "file-check-frequency"},
 	{field: "httpCheckFrequency", flag: "http-check-frequency"},
 	{field: "staticPodURL", flag: "manifest-url"},
@@ -82,10 +80,10 @@ var rules = []rule{
 	{field: "imageGCHighThresholdPercent", flag: "image-gc-high-threshold"},
 	{field: "imageGCLowThresholdPercent", flag: "image-gc-low-threshold"},
 	{field: "volumeStatsAggPeriod", flag: "volume-stats-agg-period"},
-	{field: "kubeletCgroups", flag: "kubelet-cgroups", instead: "write Slice= into the systemd unit, and leave it out here"},
-	{field: "systemCgroups", flag: "system-cgroups", instead: onlySafe + "processes of the system are not moved"},
+	{field: "kubeletCgroups", flag: "kubelet-cgroups", instead: "remove it; set Slice= in the systemd unit"},
+	{field: "systemCgroups", flag: "system-cgroups", instead: removeIt + "system processes are not moved between cgroups"},
 	{field: "cgroupRoot", flag: "cgroup-root"},
-	{field: "cgroupsPerQOS", flag: "cgroups-per-qos", instead: onlySafe + "pods always have cgroups of their own"},
+	{field: "cgroupsPerQOS", flag: "cgroups-per-qos", instead: removeIt + "pods always have cgroups of their own"},
 	{field: "cgroupDriver", flag: "cgroup-driver"},
 	{field: "cpuManagerPolicy", flag: "cpu-manager-policy", instead: noPinning},
 	{field: "singleProcessOOMKill"},
@@ -95,19 +93,19 @@ var rules = []rule{
 	{field: "topologyManagerPolicy", flag: "topology-manager-policy", instead: noPinning},
 	{field: "topologyManagerScope", flag: "topology-manager-scope", instead: noPinning},
 	{field: "topologyManagerPolicyOptions", flag: "topology-manager-policy-options", instead: noPinning},
-	{field: "qosReserved", flag: "qos-reserved", instead: onlySafe + "nothing is reserved for a class of pods"},
+	{field: "qosReserved", flag: "qos-reserved", instead: removeIt + "no resources are reserved per QoS class"},
 	{field: "runtimeRequestTimeout", flag: "runtime-request-timeout"},
-	{field: "hairpinMode", flag: "hairpin-mode", instead: onlySafe + "the network of pods is the runtime's: write hairpinMode into its CNI configuration"},
+	{field: "hairpinMode", flag: "hairpin-mode", instead: removeIt + "the runtime manages the pod network: set hairpinMode in its CNI configuration"},
 	{field: "maxPods", flag: "max-pods"},
-	{field: "podCIDR", flag: "pod-cidr", instead: onlySafe + "the addresses of pods come from the Node, or from the runtime's CNI configuration"},
+	{field: "podCIDR", flag: "pod-cidr", instead: removeIt + "pod addresses come from the Node, or from the runtime's CNI configuration"},
 	{field: "podPidsLimit", flag: "pod-max-pids"},
 	{field: "resolvConf", flag: "resolv-conf"},
-	{field: "runOnce", flag: "runonce", instead: onlySafe + "write `holdfast run` to run one pod to its end"},
+	{field: "runOnce", flag: "runonce", instead: removeIt + "use `holdfast run` to run one pod to completion"},
 	{field: "cpuCFSQuota", flag: "cpu-cfs-quota"},
 	{field: "cpuCFSQuotaPeriod", flag: "cpu-cfs-quota-period"},
 	{field: "nodeStatusMaxImages", flag: "node-status-max-images"},
 	{field: "maxOpenFiles", flag: "max-open-files"},
-	{field: "contentType", flag: "kube-api-content-type", instead: onlySafe + "the API is asked for protobuf where it has it"},
+	{field: "contentType", flag: "kube-api-content-type", instead: removeIt + "protobuf is used wherever the API supports it"},
 	{field: "kubeAPIQPS", flag: "kube-api-qps"},
 	{field: "kubeAPIBurst", flag: "kube-api-burst"},
 	{field: "serializeImagePulls", flag: "serialize-image-pulls"},
@@ -120,11 +118,11 @@ var rules = []rule{
 	{field: "evictionMinimumReclaim", flag: "eviction-minimum-reclaim"},
 	{field: "mergeDefaultEvictionSettings"},
 	{field: "podsPerCore", flag: "pods-per-core"},
-	{field: "enableControllerAttachDetach", flag: "enable-controller-attach-detach", instead: onlySafe + "volumes are attached by the cluster's controller"},
+	{field: "enableControllerAttachDetach", flag: "enable-controller-attach-detach", instead: removeIt + "volumes are attached by the cluster's controller"},
 	{field: "protectKernelDefaults", flag: "protect-kernel-defaults"},
-	{field: "makeIPTablesUtilChains", flag: "make-iptables-util-chains", instead: onlySafe + "no chains of iptables are made for others", also: []string{"false"}},
-	{field: "iptablesMasqueradeBit", instead: onlySafe + "it means nothing in upstream's kubelet either: kube-proxy has a field of that name"},
-	{field: "iptablesDropBit", instead: onlySafe + "it means nothing in upstream's kubelet either"},
+	{field: "makeIPTablesUtilChains", flag: "make-iptables-util-chains", instead: removeIt + "no iptables utility chains are created", also: []string{"false"}},
+	{field: "iptablesMasqueradeBit", instead: removeIt + "the upstream kubelet ignores it too: kube-proxy has a field of that name"},
+	{field: "iptablesDropBit", instead: removeIt + "the upstream kubelet ignores it too"},
 	{field: "featureGates", flag: "feature-gates"},
 	{field: "failSwapOn", flag: "fail-swap-on"},
 	{field: "memorySwap.swapBehavior", instead: noSwap, also: []string{`"NoSwap"`}},
@@ -136,25 +134,25 @@ var rules = []rule{
 	{field: "systemReserved", flag: "system-reserved"},
 	{field: "kubeReserved", flag: "kube-reserved"},
 	{field: "reservedSystemCPUs", flag: "reserved-cpus", instead: noPinning},
-	{field: "showHiddenMetricsForVersion", instead: onlySafe + "no metrics are hidden"},
-	{field: "systemReservedCgroup", flag: "system-reserved-cgroup", instead: onlySafe + "limits of the system's cgroup are systemd's: write MemoryMax= and CPUQuota= for its slice"},
-	{field: "kubeReservedCgroup", flag: "kube-reserved-cgroup", instead: onlySafe + "limits of the kubelet's cgroup are systemd's: write MemoryMax= and CPUQuota= into its unit"},
+	{field: "showHiddenMetricsForVersion", instead: removeIt + "no metrics are hidden"},
+	{field: "systemReservedCgroup", flag: "system-reserved-cgroup", instead: removeIt + "systemd limits the system cgroup: set MemoryMax= and CPUQuota= on its slice"},
+	{field: "kubeReservedCgroup", flag: "kube-reserved-cgroup", instead: removeIt + "systemd limits the kubelet's cgroup: set MemoryMax= and CPUQuota= in its unit"},
 	{field: "enforceNodeAllocatable", flag: "enforce-node-allocatable"},
 	{field: "allowedUnsafeSysctls", flag: "allowed-unsafe-sysctls"},
-	{field: "defaultPodSysctls", instead: onlySafe + "write securityContext.sysctls into the pods"},
-	{field: "volumePluginDir", flag: "volume-plugin-dir", instead: onlySafe + "FlexVolume is not possible: use a CSI driver"},
+	{field: "defaultPodSysctls", instead: removeIt + "set securityContext.sysctls in the pods"},
+	{field: "volumePluginDir", flag: "volume-plugin-dir", instead: removeIt + "FlexVolume is not supported: use a CSI driver"},
 	{field: "providerID", flag: "provider-id"},
-	{field: "kernelMemcgNotification", flag: "kernel-memcg-notification", instead: onlySafe + "memory is measured every ten seconds"},
+	{field: "kernelMemcgNotification", flag: "kernel-memcg-notification", instead: removeIt + "memory is measured every ten seconds"},
 	{field: "logging.format", flag: "logging-format"},
 	{field: "logging.flushFrequency", flag: "log-flush-frequency", instead: noLogOptions},
 	{field: "logging.verbosity", flag: "v"},
-	{field: "logging.vmodule", flag: "vmodule", instead: onlySafe + "write logging.verbosity, which is for all"},
+	{field: "logging.vmodule", flag: "vmodule", instead: removeIt + "use logging.verbosity, which applies to all components"},
 	{field: "logging.options.text.splitStream", flag: "log-text-split-stream", instead: noLogOptions},
 	{field: "logging.options.text.infoBufferSize", flag: "log-text-info-buffer-size", instead: noLogOptions},
 	{field: "logging.options.json.splitStream", flag: "log-json-split-stream", instead: noLogOptions},
 	{field: "logging.options.json.infoBufferSize", flag: "log-json-info-buffer-size", instead: noLogOptions},
 	{field: "enableSystemLogHandler"},
-	{field: "enableSystemLogQuery", instead: onlySafe + "only whole files of logs are given out", also: []string{"false"}},
+	{field: "enableSystemLogQuery", instead: removeIt + "only whole log files are served", also: []string{"false"}},
 	{field: "shutdownGracePeriod"},
 	{field: "shutdownGracePeriodCriticalPods"},
 	{field: "shutdownGracePeriodByPodPriority"},
@@ -168,21 +166,21 @@ var rules = []rule{
 	{field: "registerWithTaints", flag: "register-with-taints"},
 	{field: "registerNode", flag: "register-node"},
 	{field: "tracing", instead: noExporter},
-	{field: "localStorageCapacityIsolation", flag: "local-storage-capacity-isolation", instead: onlySafe + "what pods store is always counted"},
+	{field: "localStorageCapacityIsolation", flag: "local-storage-capacity-isolation", instead: removeIt + "ephemeral storage is always accounted"},
 	{field: "containerRuntimeEndpoint", flag: "container-runtime-endpoint"},
 	{field: "imageServiceEndpoint", flag: "image-service-endpoint"},
 	{field: "failCgroupV1", flag: "fail-cgroupv1"},
 	{field: "userNamespaces.idsPerPod"},
 }
 
-// A complaint takes one thing that is wrong with a field.
-type complaint func(field, format string, args ...any)
+// A reportFunc records one problem with a field.
+type reportFunc func(field, format string, args ...any)
 
-// checkRules complains of what is set and is not honoured.
-func checkRules(k *v1beta1.KubeletConfiguration, wrong complaint) error {
-	var is, byDefault map[string]any
+// checkRules reports the unsupported fields that are set.
+func checkRules(k *v1beta1.KubeletConfiguration, report reportFunc) error {
+	var actual, byDefault map[string]any
 	standard := Default()
-	if err := convert(k, &is); err != nil {
+	if err := convert(k, &actual); err != nil {
 		return err
 	}
 	if err := convert(&standard, &byDefault); err != nil {
@@ -192,7 +190,7 @@ func checkRules(k *v1beta1.KubeletConfiguration, wrong complaint) error {
 		if r.instead == "" {
 			continue
 		}
-		got, err := r.value(is)
+		got, err := r.value(actual)
 		if err != nil {
 			return err
 		}
@@ -201,13 +199,13 @@ func checkRules(k *v1beta1.KubeletConfiguration, wrong complaint) error {
 			return err
 		}
 		if got != want && !slices.Contains(r.also, got) {
-			wrong(r.field, "%s is not possible: %s", got, r.instead)
+			report(r.field, "%s is not supported: %s", got, r.instead)
 		}
 	}
 	return nil
 }
 
-// value returns the field's value in a document, as JSON; empty: it has none.
+// value returns the field's value in document as JSON, or "" if it is absent.
 func (r rule) value(document map[string]any) (string, error) {
 	value, ok := lookup(document, r.field)
 	if !ok {
@@ -218,14 +216,4 @@ func (r rule) value(document map[string]any) (string, error) {
 		return "", fmt.Errorf("field %s: %w", r.field, err)
 	}
 	return string(data), nil
-}
-
-// ruleOf returns the rule for a field, which may be that of one around it.
-func ruleOf(field string) (rule, bool) {
-	for _, r := range rules {
-		if r.field == field || strings.HasPrefix(field, r.field+".") {
-			return r, true
-		}
-	}
-	return rule{}, false
 }

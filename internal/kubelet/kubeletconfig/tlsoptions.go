@@ -12,20 +12,15 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 )
 
-// This file reads the fields of a KubeletConfiguration that say what the
-// kubelet's API agrees to with its clients: versions, cipher suites and key
-// exchanges of TLS.
-//
-// Everything here is a pure function.
-
-// TLSSettings are the fields, as upstream has them.
+// TLSSettings holds the KubeletConfiguration fields that select the TLS versions, cipher suites and
+// key exchanges of the kubelet's API.
 type TLSSettings struct {
-	MinVersion       string   // tlsMinVersion: VersionTLS12 and so on; empty: that
-	CipherSuites     []string // tlsCipherSuites: of TLS 1.2 and before, by Go's names; none: Go's choice
-	CurvePreferences []int32  // tlsCurvePreferences: by number; none: Go's choice
+	MinVersion       string   // tlsMinVersion; default VersionTLS12
+	CipherSuites     []string // tlsCipherSuites: Go's names, for TLS 1.2 and earlier; default: Go's
+	CurvePreferences []int32  // tlsCurvePreferences: numeric IDs; default: Go's
 }
 
-// TLSSettingsOf returns the settings of a configuration.
+// TLSSettingsOf returns the TLS settings of a configuration.
 func TLSSettingsOf(k *kubeletconfig.KubeletConfiguration) TLSSettings {
 	return TLSSettings{MinVersion: k.TLSMinVersion, CipherSuites: k.TLSCipherSuites, CurvePreferences: k.TLSCurvePreferences}
 }
@@ -37,20 +32,19 @@ var versions = map[string]uint16{
 	"VersionTLS13": tls.VersionTLS13,
 }
 
-// ParseTLS returns a configuration that holds what the settings say and nothing else,
-// or all that is wrong with them; each message begins with the field. notes are
-// what is allowed, and should not be done.
+// ParseTLS returns a tls.Config with only these settings. The error lists every problem, each
+// starting with the field's name. notes warns about settings that are valid but discouraged.
 func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 	c = &tls.Config{MinVersion: tls.VersionTLS12}
 	var errs []error
 	if s.MinVersion != "" {
 		version, known := versions[s.MinVersion]
 		if !known {
-			errs = append(errs, fmt.Errorf("tlsMinVersion %q is not known: write one of %s", s.MinVersion, strings.Join(slices.Sorted(maps.Keys(versions)), ", ")))
+			errs = append(errs, fmt.Errorf("tlsMinVersion %q is unknown: use one of %s", s.MinVersion, strings.Join(slices.Sorted(maps.Keys(versions)), ", ")))
 		}
 		c.MinVersion = version
 		if known && version < tls.VersionTLS12 {
-			notes = append(notes, "tlsMinVersion "+s.MinVersion+" allows a version that is not secure: VersionTLS12 is what every client can do")
+			notes = append(notes, "tlsMinVersion "+s.MinVersion+" allows an insecure version: every client supports VersionTLS12")
 		}
 	}
 	suites, insecure := cipherSuites()
@@ -58,9 +52,9 @@ func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 		id, known := suites[name]
 		switch {
 		case !known && isTLS13(name):
-			errs = append(errs, fmt.Errorf("tlsCipherSuites: %s is of TLS 1.3, whose suites cannot be chosen: leave it out", name))
+			errs = append(errs, fmt.Errorf("tlsCipherSuites: %s belongs to TLS 1.3, whose suites are not configurable: remove it", name))
 		case !known:
-			errs = append(errs, fmt.Errorf("tlsCipherSuites: %q is not known: known are %s", name, strings.Join(slices.Sorted(maps.Keys(suites)), ", ")))
+			errs = append(errs, fmt.Errorf("tlsCipherSuites: %q is unknown: use one of %s", name, strings.Join(slices.Sorted(maps.Keys(suites)), ", ")))
 		default:
 			c.CipherSuites = append(c.CipherSuites, id)
 		}
@@ -69,7 +63,7 @@ func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 		}
 	}
 	if c.MinVersion == tls.VersionTLS13 && len(s.CipherSuites) > 0 {
-		notes = append(notes, "tlsCipherSuites has no effect with tlsMinVersion VersionTLS13: the suites of TLS 1.3 cannot be chosen")
+		notes = append(notes, "tlsCipherSuites has no effect with tlsMinVersion VersionTLS13: TLS 1.3 suites are not configurable")
 	}
 	curves, err := curves(s.CurvePreferences)
 	c.CurvePreferences = curves
@@ -79,11 +73,10 @@ func ParseTLS(s TLSSettings) (c *tls.Config, notes []string, err error) {
 	return c, notes, nil
 }
 
-// cipherSuites returns those that can be chosen, by name, and which of them are
-// not secure.
+// cipherSuites returns the configurable suites by name, and which of them are insecure.
 func cipherSuites() (ids map[string]uint16, insecure map[string]bool) {
 	ids = map[string]uint16{
-		// Go's names of before, which upstream takes.
+		// Legacy Go names that upstream accepts.
 		"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305":   tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 		"TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305": tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
 	}
@@ -111,9 +104,9 @@ func curves(numbers []int32) (ids []tls.CurveID, err error) {
 		known := n > 0 && n <= math.MaxUint16 && !strings.HasPrefix(tls.CurveID(n).String(), "CurveID(")
 		switch {
 		case !known:
-			errs = append(errs, fmt.Errorf("tlsCurvePreferences: %d is not known: write numbers of Go's crypto/tls, such as 29 (X25519), 23 (P-256) or 4588 (X25519MLKEM768)", n))
+			errs = append(errs, fmt.Errorf("tlsCurvePreferences: %d is unknown: use curve IDs from Go's crypto/tls, such as 29 (X25519), 23 (P-256) or 4588 (X25519MLKEM768)", n))
 		case slices.Contains(numbers[:i], n):
-			errs = append(errs, fmt.Errorf("tlsCurvePreferences: %d is there twice: leave one out", n))
+			errs = append(errs, fmt.Errorf("tlsCurvePreferences: %d is listed twice", n))
 		default:
 			ids = append(ids, tls.CurveID(n))
 		}

@@ -18,37 +18,37 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 )
 
-// A Wrong is one thing that is wrong with a field.
-type Wrong struct {
+// A FieldError is one problem with a configuration field.
+type FieldError struct {
 	Field   string // `authentication.x509.clientCAFile`
-	Message string // what is wrong, and what to do; it follows the name of the field
+	Message string // the problem and its remedy; follows the field's name
 }
 
-// Validate returns what upstream's kubelet would not start with, and values that
-// would mean nothing. k has its defaults. What is said of evictions is
-// read by those who act by it.
-func Validate(k *v1beta1.KubeletConfiguration) []Wrong {
-	var all []Wrong
+// Validate returns the values that the upstream kubelet would reject, and those that are
+// meaningless. k must have its defaults applied. Eviction settings are validated where they are
+// parsed.
+func Validate(k *v1beta1.KubeletConfiguration) []FieldError {
+	var all []FieldError
 	validate(k, func(field, format string, args ...any) {
-		all = append(all, Wrong{field, fmt.Sprintf(format, args...)})
+		all = append(all, FieldError{field, fmt.Sprintf(format, args...)})
 	})
 	return all
 }
 
-// validate is Validate that complains.
-func validate(k *v1beta1.KubeletConfiguration, wrong complaint) {
-	validateNumbers(k, wrong)
-	validateChoices(k, wrong)
-	validateTimes(k, wrong)
-	validateAddresses(k, wrong)
-	validatePaths(k, wrong)
-	validateImages(k, wrong)
-	validateShutdown(k, wrong)
-	validateTaints(k.RegisterWithTaints, wrong)
-	validateReserved(k, wrong)
+// validate is Validate with a callback.
+func validate(k *v1beta1.KubeletConfiguration, report reportFunc) {
+	validateNumbers(k, report)
+	validateChoices(k, report)
+	validateTimes(k, report)
+	validateAddresses(k, report)
+	validatePaths(k, report)
+	validateImages(k, report)
+	validateShutdown(k, report)
+	validateTaints(k.RegisterWithTaints, report)
+	validateReserved(k, report)
 }
 
-func validateNumbers(k *v1beta1.KubeletConfiguration, wrong complaint) {
+func validateNumbers(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	const most, port = math.MaxInt64, 65535
 	for _, n := range []struct {
 		field            string
@@ -78,19 +78,19 @@ func validateNumbers(k *v1beta1.KubeletConfiguration, wrong complaint) {
 		switch {
 		case n.value >= n.low && n.value <= n.high:
 		case n.high == most:
-			wrong(n.field, "%d is too few: at least %d", n.value, n.low)
+			report(n.field, "%d must be at least %d", n.value, n.low)
 		default:
-			wrong(n.field, "%d must be from %d to %d", n.value, n.low, n.high)
+			report(n.field, "%d must be from %d to %d", n.value, n.low, n.high)
 		}
 	}
 	if k.UserNamespaces != nil && k.UserNamespaces.IDsPerPod != nil {
 		if n := *k.UserNamespaces.IDsPerPod; n < 65536 || n%65536 != 0 || n > math.MaxUint32 {
-			wrong("userNamespaces.idsPerPod", "%d must be a multiple of 65536, and less than 1<<32", n)
+			report("userNamespaces.idsPerPod", "%d must be a multiple of 65536, and less than 1<<32", n)
 		}
 	}
 }
 
-func validateChoices(k *v1beta1.KubeletConfiguration, wrong complaint) {
+func validateChoices(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	for _, c := range []struct {
 		field, value string
 		choices      []string
@@ -101,23 +101,23 @@ func validateChoices(k *v1beta1.KubeletConfiguration, wrong complaint) {
 		{"configMapAndSecretChangeDetectionStrategy", string(k.ConfigMapAndSecretChangeDetectionStrategy), []string{"Get", "Cache", "Watch"}},
 	} {
 		if !slices.Contains(c.choices, c.value) {
-			wrong(c.field, "%q is not known: %s", c.value, strings.Join(c.choices, ", "))
+			report(c.field, "%q is unknown: use one of %s", c.value, strings.Join(c.choices, ", "))
 		}
 	}
 	if k.ContainerRuntimeEndpoint == "" {
-		wrong("containerRuntimeEndpoint", "is empty: name the runtime's socket, such as unix:///run/containerd/containerd.sock")
+		report("containerRuntimeEndpoint", "is empty: name the runtime's socket, such as unix:///run/containerd/containerd.sock")
 	}
 	if size, err := resource.ParseQuantity(k.ContainerLogMaxSize); err != nil {
-		wrong("containerLogMaxSize", "%q is no quantity of bytes, such as 10Mi", k.ContainerLogMaxSize)
+		report("containerLogMaxSize", "%q is not a size such as 10Mi", k.ContainerLogMaxSize)
 	} else if size.IsZero() {
-		wrong("containerLogMaxSize", "0 would rotate logs all the time: a size such as 10Mi, or a negative one for never")
+		report("containerLogMaxSize", "0 would rotate logs constantly: use a size such as 10Mi, or a negative one to disable rotation")
 	}
 }
 
-func validateTimes(k *v1beta1.KubeletConfiguration, wrong complaint) {
+func validateTimes(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	for _, d := range []struct {
 		field            string
-		value, low, high time.Duration // high 0: no bound
+		value, low, high time.Duration // high 0 means unbounded
 	}{
 		{"fileCheckFrequency", k.FileCheckFrequency.Duration, time.Second, 0},
 		{"httpCheckFrequency", k.HTTPCheckFrequency.Duration, time.Second, 0},
@@ -136,19 +136,19 @@ func validateTimes(k *v1beta1.KubeletConfiguration, wrong complaint) {
 	} {
 		switch {
 		case d.value < d.low && d.low == 0:
-			wrong(d.field, "%v must not be negative", d.value)
+			report(d.field, "%v must not be negative", d.value)
 		case d.value < d.low:
-			wrong(d.field, "%v is too short: at least %v", d.value, d.low)
+			report(d.field, "%v must be at least %v", d.value, d.low)
 		case d.high != 0 && d.value > d.high:
-			wrong(d.field, "%v is too long: at most %v", d.value, d.high)
+			report(d.field, "%v must be at most %v", d.value, d.high)
 		}
 	}
 }
 
-func validateAddresses(k *v1beta1.KubeletConfiguration, wrong complaint) {
+func validateAddresses(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	address := func(field, value string) {
 		if _, err := netip.ParseAddr(value); err != nil {
-			wrong(field, "%q is no address, such as 127.0.0.1", value)
+			report(field, "%q is not an IP address such as 127.0.0.1", value)
 		}
 	}
 	address("address", k.Address)
@@ -157,84 +157,84 @@ func validateAddresses(k *v1beta1.KubeletConfiguration, wrong complaint) {
 		address("clusterDNS", server)
 	}
 	if k.ClusterDomain != "" {
-		for _, why := range validation.IsDNS1123Subdomain(k.ClusterDomain) {
-			wrong("clusterDomain", "%q is no name of a domain: %s", k.ClusterDomain, why)
+		for _, msg := range validation.IsDNS1123Subdomain(k.ClusterDomain) {
+			report("clusterDomain", "%q is not a valid domain name: %s", k.ClusterDomain, msg)
 		}
 	}
 }
 
-func validatePaths(k *v1beta1.KubeletConfiguration, wrong complaint) {
+func validatePaths(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	for field, path := range map[string]string{
 		"staticPodPath": k.StaticPodPath, "podLogsDir": k.PodLogsDir, "tlsCertFile": k.TLSCertFile, "tlsPrivateKeyFile": k.TLSPrivateKeyFile,
 		"authentication.x509.clientCAFile": k.Authentication.X509.ClientCAFile, "resolvConf": *k.ResolverConfig,
 	} {
 		if path != "" && (!filepath.IsAbs(path) || filepath.Clean(path) != strings.TrimRight(path, "/")) {
-			wrong(field, "%q must be an absolute path without . and ..", path)
+			report(field, "%q must be an absolute path without . and ..", path)
 		}
 	}
 	if (k.TLSCertFile == "") != (k.TLSPrivateKeyFile == "") {
-		wrong("tlsCertFile", "belongs together with tlsPrivateKeyFile: write both or none")
+		report("tlsCertFile", "must be set together with tlsPrivateKeyFile")
 	}
 	if _, _, err := ParseTLS(TLSSettingsOf(k)); err != nil {
 		for line := range strings.Lines(err.Error()) {
-			field, why, _ := strings.Cut(strings.TrimSpace(line), " ")
-			wrong(strings.TrimSuffix(field, ":"), "%s", why)
+			field, msg, _ := strings.Cut(strings.TrimSpace(line), " ")
+			report(strings.TrimSuffix(field, ":"), "%s", msg)
 		}
 	}
 }
 
-func validateImages(k *v1beta1.KubeletConfiguration, wrong complaint) {
+func validateImages(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	if low, high := *k.ImageGCLowThresholdPercent, *k.ImageGCHighThresholdPercent; low >= high {
-		wrong("imageGCLowThresholdPercent", "%d must be less than imageGCHighThresholdPercent, which is %d", low, high)
+		report("imageGCLowThresholdPercent", "%d must be less than imageGCHighThresholdPercent, which is %d", low, high)
 	}
 	if least, most := k.ImageMinimumGCAge.Duration, k.ImageMaximumGCAge.Duration; most > 0 && most <= least {
-		wrong("imageMaximumGCAge", "%v must be more than imageMinimumGCAge, which is %v", most, least)
+		report("imageMaximumGCAge", "%v must be more than imageMinimumGCAge, which is %v", most, least)
 	}
 	if n := k.MaxParallelImagePulls; n != nil {
 		switch {
 		case *n < 1:
-			wrong("maxParallelImagePulls", "%d is too few: at least 1", *n)
+			report("maxParallelImagePulls", "%d must be at least 1", *n)
 		case *n > 1 && *k.SerializeImagePulls:
-			wrong("maxParallelImagePulls", "%d is more than serializeImagePulls leaves: write serializeImagePulls: false", *n)
+			report("maxParallelImagePulls", "%d conflicts with serializeImagePulls: set serializeImagePulls: false", *n)
 		}
 	}
-	rights := pullauth.Policy{Kind: k.ImagePullCredentialsVerificationPolicy, Allowlist: k.PreloadedImagesVerificationAllowlist}
-	if err := rights.Check(); err != nil {
-		field, why, _ := strings.Cut(err.Error(), " ")
-		wrong(field, "%s", why)
+	policy := pullauth.Policy{Kind: k.ImagePullCredentialsVerificationPolicy, Allowlist: k.PreloadedImagesVerificationAllowlist}
+	if err := policy.Check(); err != nil {
+		field, msg, _ := strings.Cut(err.Error(), " ")
+		report(field, "%s", msg)
 	}
 	if err := podadmit.CheckSysctls(k.AllowedUnsafeSysctls); err != nil {
-		wrong("allowedUnsafeSysctls", "%v", err)
+		report("allowedUnsafeSysctls", "%v", err)
 	}
 }
 
-func validateShutdown(k *v1beta1.KubeletConfiguration, wrong complaint) {
+func validateShutdown(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	total, critical := k.ShutdownGracePeriod.Duration, k.ShutdownGracePeriodCriticalPods.Duration
 	for field, period := range map[string]time.Duration{"shutdownGracePeriod": total, "shutdownGracePeriodCriticalPods": critical} {
 		if period != 0 && period < time.Second {
-			wrong(field, "%v must be 0, or 1s or more", period)
+			report(field, "%v must be 0, or 1s or more", period)
 		}
 	}
 	if critical > total {
-		wrong("shutdownGracePeriodCriticalPods", "%v is a part of shutdownGracePeriod, which is %v: it must not be more", critical, total)
+		report("shutdownGracePeriodCriticalPods", "%v must not exceed shutdownGracePeriod, which is %v", critical, total)
 	}
 	if len(k.ShutdownGracePeriodByPodPriority) > 0 && (total != 0 || critical != 0) {
-		wrong("shutdownGracePeriodByPodPriority", "takes the place of shutdownGracePeriod and shutdownGracePeriodCriticalPods: leave these out, or the other")
+		report("shutdownGracePeriodByPodPriority", "cannot be combined with shutdownGracePeriod or shutdownGracePeriodCriticalPods")
 	}
 	seen := map[int32]bool{}
 	for i, p := range k.ShutdownGracePeriodByPodPriority {
 		field := fmt.Sprintf("shutdownGracePeriodByPodPriority[%d]", i)
 		if p.ShutdownGracePeriodSeconds < 0 {
-			wrong(field, "shutdownGracePeriodSeconds %d must not be negative", p.ShutdownGracePeriodSeconds)
+			report(field, "shutdownGracePeriodSeconds %d must not be negative", p.ShutdownGracePeriodSeconds)
 		}
 		if seen[p.Priority] {
-			wrong(field, "priority %d is written twice", p.Priority)
+			report(field, "priority %d is listed twice", p.Priority)
 		}
 		seen[p.Priority] = true
 	}
 }
 
-func validateTaints(taints []v1.Taint, wrong complaint) {
+func validateTaints(taints []v1.Taint, report reportFunc) {
 	const field = "registerWithTaints"
 	type identity struct {
 		key    string
@@ -242,38 +242,38 @@ func validateTaints(taints []v1.Taint, wrong complaint) {
 	}
 	seen := map[identity]bool{}
 	for _, t := range taints {
-		for _, why := range validation.IsQualifiedName(t.Key) {
-			wrong(field, "key %q: %s", t.Key, why)
+		for _, msg := range validation.IsQualifiedName(t.Key) {
+			report(field, "key %q: %s", t.Key, msg)
 		}
-		for _, why := range validation.IsValidLabelValue(t.Value) {
-			wrong(field, "value %q of %s: %s", t.Value, t.Key, why)
+		for _, msg := range validation.IsValidLabelValue(t.Value) {
+			report(field, "value %q of %s: %s", t.Value, t.Key, msg)
 		}
 		switch t.Effect {
 		case v1.TaintEffectNoSchedule, v1.TaintEffectPreferNoSchedule, v1.TaintEffectNoExecute:
 		default:
-			wrong(field, "effect %q of %s is not known: NoSchedule, PreferNoSchedule, NoExecute", t.Effect, t.Key)
+			report(field, "effect %q of %s is unknown: use one of NoSchedule, PreferNoSchedule, NoExecute", t.Effect, t.Key)
 		}
 		if t.TimeAdded != nil {
-			wrong(field, "timeAdded of %s is the cluster's to write: remove it", t.Key)
+			report(field, "timeAdded of %s is set by the cluster: remove it", t.Key)
 		}
 		if id := (identity{t.Key, t.Effect}); seen[id] {
-			wrong(field, "%s:%s is written twice", t.Key, t.Effect)
+			report(field, "%s:%s is listed twice", t.Key, t.Effect)
 		} else {
 			seen[id] = true
 		}
 	}
 }
 
-func validateReserved(k *v1beta1.KubeletConfiguration, wrong complaint) {
+func validateReserved(k *v1beta1.KubeletConfiguration, report reportFunc) {
 	for field, amounts := range map[string]map[string]string{"kubeReserved": k.KubeReserved, "systemReserved": k.SystemReserved} {
 		for name, amount := range amounts {
 			switch name {
 			case "cpu", "memory", "ephemeral-storage", "pid":
 			default:
-				wrong(field, "%q cannot be reserved: cpu, memory, ephemeral-storage and pid can", name)
+				report(field, "%q cannot be reserved: cpu, memory, ephemeral-storage and pid can", name)
 			}
 			if q, err := resource.ParseQuantity(amount); err != nil || q.Sign() < 0 {
-				wrong(field, "%q of %s is no quantity, such as 500m or 1Gi", amount, name)
+				report(field, "%q of %s is not a quantity such as 500m or 1Gi", amount, name)
 			}
 		}
 	}
@@ -281,14 +281,14 @@ func validateReserved(k *v1beta1.KubeletConfiguration, wrong complaint) {
 	for _, part := range k.EnforceNodeAllocatable {
 		switch {
 		case seen[part]:
-			wrong("enforceNodeAllocatable", "%q is written twice", part)
+			report("enforceNodeAllocatable", "%q is listed twice", part)
 		case part == "none" && len(k.EnforceNodeAllocatable) > 1:
-			wrong("enforceNodeAllocatable", `"none" stands alone: leave out the others, or it`)
+			report("enforceNodeAllocatable", `"none" cannot be combined with other values`)
 		case part == "pods", part == "none":
 		case slices.Contains([]string{"kube-reserved", "system-reserved", "kube-reserved-compressible", "system-reserved-compressible"}, part):
-			wrong("enforceNodeAllocatable", "%q is not possible: limits of the node's own processes are systemd's; write MemoryMax= and CPUQuota= for them", part)
+			report("enforceNodeAllocatable", "%q is not supported: systemd limits the node's own processes; set MemoryMax= and CPUQuota= for them", part)
 		default:
-			wrong("enforceNodeAllocatable", "%q is not known: pods, none", part)
+			report("enforceNodeAllocatable", "%q is unknown: use one of pods, none", part)
 		}
 		seen[part] = true
 	}

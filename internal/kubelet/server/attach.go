@@ -6,7 +6,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// serveAttach answers /attach: the streams of a container's own process.
+// serveAttach handles /attach, which connects to the streams of a container's main process.
 func (s *Server) serveAttach(w http.ResponseWriter, r *http.Request) {
 	streams, ok := streamsOf(w, r)
 	if !ok {

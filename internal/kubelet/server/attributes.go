@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// verbs maps methods to the API's verbs; others have none, which nobody may.
+// verbs maps HTTP methods to API verbs. Other methods get the empty verb.
 var verbs = map[string]string{
 	http.MethodPost:   "create",
 	http.MethodGet:    "get",
@@ -14,8 +14,8 @@ var verbs = map[string]string{
 	http.MethodDelete: "delete",
 }
 
-// subresources says which subresources of the node open a path and all below
-// it; one of them is enough. Paths that are not listed need proxy.
+// subresources lists, for each path prefix, the Node subresources that grant access; any one is
+// enough. Unlisted paths require proxy.
 var subresources = []struct {
 	path string
 	need []string
@@ -33,8 +33,8 @@ var subresources = []struct {
 	{"/configz", []string{"configz", "proxy"}},
 }
 
-// attributes maps a request to what its sender must be allowed, as the
-// upstream kubelet's GetRequestAttributes does.
+// attributes returns the authorization attributes of a request, like the upstream kubelet's
+// GetRequestAttributes.
 func attributes(method, path string) (verb string, need []string) {
 	for _, row := range subresources {
 		if below, ok := strings.CutPrefix(path, row.path); ok && (below == "" || below[0] == '/') {

@@ -15,37 +15,36 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// reviewTimeout bounds one question to the API.
+// reviewTimeout bounds one TokenReview or SubjectAccessReview.
 const reviewTimeout = 10 * time.Second
 
-// tokenReviews asks the API whose a bearer token is.
+// tokenReviews authenticates bearer tokens through the API.
 type tokenReviews interface {
 	Create(ctx context.Context, review *authenticationv1.TokenReview, opts metav1.CreateOptions) (*authenticationv1.TokenReview, error)
 }
 
-// accessReviews asks the API whether somebody may do something.
+// accessReviews authorizes requests through the API.
 type accessReviews interface {
 	Create(ctx context.Context, review *authorizationv1.SubjectAccessReview, opts metav1.CreateOptions) (*authorizationv1.SubjectAccessReview, error)
 }
 
-// user is who sent a request.
+// user is the identity of a request's sender.
 type user = authenticationv1.UserInfo
 
-// What is remembered has a hash for its key: no token is kept in memory longer
-// than its request.
+// The caches are keyed by hash, so that no token stays in memory after its request.
 type (
-	hash      = [sha256.Size]byte
-	userCache = cache[hash, user]
-	gateCache = cache[hash, bool]
+	hash          = [sha256.Size]byte
+	userCache     = cache[hash, user]
+	decisionCache = cache[hash, bool]
 )
 
-// admit lets those requests through that come from somebody known who may make
-// them. Its answers are the upstream kubelet's.
-func (s *Server) admit(handler http.Handler) http.Handler {
+// withAuth passes only authenticated and authorized requests to handler. Its error responses match
+// the upstream kubelet's.
+func (s *Server) withAuth(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, err := s.authenticate(r)
 		if err != nil {
-			s.log.Debug("Request without identity", "path", r.URL.Path, "err", err)
+			s.log.Debug("rejected unauthenticated request", "path", r.URL.Path, "err", err)
 			http.Error(w, "Unauthorized", http.StatusUnauthorized)
 			return
 		}
@@ -53,7 +52,7 @@ func (s *Server) admit(handler http.Handler) http.Handler {
 		for _, subresource := range subresources {
 			ok, err := s.authorize(r.Context(), who, verb, subresource)
 			if err != nil {
-				s.log.Warn("Access could not be reviewed", "user", who.Username, "err", err)
+				s.log.Warn("cannot review access", "user", who.Username, "err", err)
 				http.Error(w, fmt.Sprintf("Authorization error (user=%s, verb=%s, resource=nodes, subresource=%s)",
 					who.Username, verb, subresource), http.StatusInternalServerError)
 				return
@@ -63,21 +62,20 @@ func (s *Server) admit(handler http.Handler) http.Handler {
 				return
 			}
 		}
-		s.log.Debug("Request refused", "path", r.URL.Path, "user", who.Username, "verb", verb)
+		s.log.Debug("rejected unauthorized request", "path", r.URL.Path, "user", who.Username, "verb", verb)
 		http.Error(w, fmt.Sprintf("Forbidden (user=%s, verb=%s, resource=nodes, subresource(s)=%v)\n",
 			who.Username, verb, subresources), http.StatusForbidden)
 	})
 }
 
-// errNoCredentials is wrapped by what authenticate returns to a request with
-// neither a certificate nor a token.
+// errNoCredentials is wrapped by authenticate's error for a request with neither a certificate nor
+// a token.
 var errNoCredentials = errors.New("no credentials")
 
-// anonymous is who sends a request without credentials, where that is allowed.
+// anonymous is the identity of a request without credentials, if the Policy allows those.
 var anonymous = user{Username: "system:anonymous", Groups: []string{"system:unauthenticated"}}
 
-// authenticate finds out who sent a request: by its client certificate, else
-// by its token.
+// authenticate identifies a request's sender by client certificate, or else by token.
 func (s *Server) authenticate(r *http.Request) (user, error) {
 	who, certErr := s.byCertificate(r)
 	if certErr == nil {
@@ -127,8 +125,8 @@ func (s *Server) byToken(r *http.Request) (user, error) {
 	if who, ok := s.users.get(key); ok {
 		return who, nil
 	}
-	if _, refused := s.strangers.get(key); refused {
-		return user{}, errors.New("bearer token: not accepted a moment ago")
+	if _, rejected := s.invalidTokens.get(key); rejected {
+		return user{}, errors.New("bearer token: recently rejected")
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), reviewTimeout)
 	defer cancel()
@@ -139,14 +137,14 @@ func (s *Server) byToken(r *http.Request) (user, error) {
 		return user{}, fmt.Errorf("review token: %w", err)
 	}
 	if !review.Status.Authenticated {
-		s.strangers.put(key, user{}, s.policy.TokenTTL)
+		s.invalidTokens.put(key, user{}, s.policy.TokenTTL)
 		return user{}, fmt.Errorf("bearer token: not accepted: %s", review.Status.Error)
 	}
 	s.users.put(key, review.Status.User, s.policy.TokenTTL)
 	return review.Status.User, nil
 }
 
-// authorize asks whether somebody may use one subresource of this node.
+// authorize reports whether a user may access one subresource of this Node.
 func (s *Server) authorize(ctx context.Context, who user, verb, subresource string) (bool, error) {
 	if s.policy.AlwaysAllow {
 		return true, nil
@@ -155,23 +153,23 @@ func (s *Server) authorize(ctx context.Context, who user, verb, subresource stri
 	for name, values := range who.Extra {
 		extra[name] = authorizationv1.ExtraValue(values)
 	}
-	question := authorizationv1.SubjectAccessReviewSpec{
+	spec := authorizationv1.SubjectAccessReviewSpec{
 		User: who.Username, UID: who.UID, Groups: who.Groups, Extra: extra,
 		ResourceAttributes: &authorizationv1.ResourceAttributes{
 			Verb: verb, Version: "v1", Resource: "nodes", Subresource: subresource, Name: s.cfg.Node,
 		},
 	}
-	text, err := json.Marshal(question)
+	text, err := json.Marshal(spec)
 	if err != nil {
 		return false, fmt.Errorf("review access: %w", err)
 	}
 	key := sha256.Sum256(text)
-	if ok, known := s.gates.get(key); known {
+	if ok, known := s.decisions.get(key); known {
 		return ok, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
-	review, err := s.cfg.AccessReview.Create(ctx, &authorizationv1.SubjectAccessReview{Spec: question}, metav1.CreateOptions{})
+	review, err := s.cfg.AccessReview.Create(ctx, &authorizationv1.SubjectAccessReview{Spec: spec}, metav1.CreateOptions{})
 	if err != nil {
 		return false, fmt.Errorf("review access: %w", err)
 	}
@@ -180,6 +178,6 @@ func (s *Server) authorize(ctx context.Context, who user, verb, subresource stri
 	if ok {
 		ttl = s.policy.AllowTTL
 	}
-	s.gates.put(key, ok, ttl)
+	s.decisions.put(key, ok, ttl)
 	return ok, nil
 }

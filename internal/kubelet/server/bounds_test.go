@@ -66,7 +66,7 @@ func (nopConn) Close() error { return nil }
 func TestLargeHeader(t *testing.T) {
 	r := newRig(t, nil)
 	client := r.client()
-	// Over HTTP/1.1: HTTP/2 ends the stream, without an answer.
+	// Use HTTP/1.1: HTTP/2 resets the stream without a response.
 	client.Transport.(*http.Transport).TLSClientConfig.NextProtos = []string{"http/1.1"}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, r.url+"/healthz", http.NoBody)
 	if err != nil {
@@ -75,7 +75,7 @@ func TestLargeHeader(t *testing.T) {
 	req.Header.Set("X-Large", strings.Repeat("x", 2*maxHeaderBytes))
 	resp, err := client.Do(req)
 	if err != nil {
-		return // the connection was closed while the client still wrote
+		return // the connection was closed while the client was still writing
 	}
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
@@ -83,8 +83,8 @@ func TestLargeHeader(t *testing.T) {
 	}
 }
 
-// TestIdleSessions checks that sessions are closed when nothing goes over them,
-// and other connections, which the HTTP server closes, are not.
+// TestIdleSessions checks that idle sessions are closed, and that other connections are left to the
+// HTTP server.
 func TestIdleSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &conns{open: map[*conn]struct{}{}}
@@ -137,7 +137,7 @@ func TestRequestsAreCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := `
-# HELP kubelet_http_requests_total Requests to the kubelet's API since it began.
+# HELP kubelet_http_requests_total Number of HTTP requests received since the server started.
 # TYPE kubelet_http_requests_total counter
 kubelet_http_requests_total{long_running="false",method="GET",path="other",server_type="readwrite"} 1
 kubelet_http_requests_total{long_running="false",method="GET",path="pods",server_type="readwrite"} 1
@@ -166,7 +166,7 @@ func TestHealthIsCounted(t *testing.T) {
 			t.Errorf("/metrics/slis has no %s:\n%s", line, body)
 		}
 	}
-	if code, _, body := r.ask(http.MethodDelete, "/metrics/slis", "", http.NoBody); gotten(code, body) != "200 metrics reset" {
+	if code, _, body := r.ask(http.MethodDelete, "/metrics/slis", "", http.NoBody); statusAndBody(code, body) != "200 metrics reset" {
 		t.Errorf("DELETE /metrics/slis = %d %q", code, body)
 	}
 	if _, body := r.get("/metrics/slis"); strings.Contains(body, "ping") {

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// maxCached bounds a cache: past it, the cache starts anew.
+// maxCached bounds the size of a cache. A full cache is cleared.
 const maxCached = 1000
 
-// cache keeps answers for a while. It may be used by many goroutines.
+// cache is a map with expiring entries. It is safe for concurrent use.
 type cache[K comparable, V any] struct {
 	mu      sync.Mutex // guards entries
 	entries map[K]cached[V]

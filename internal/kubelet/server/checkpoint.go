@@ -11,17 +11,17 @@ import (
 	"time"
 )
 
-// maxCheckpoint bounds the time that one checkpoint may take.
+// maxCheckpoint bounds the duration of one checkpoint.
 const maxCheckpoint = time.Hour
 
-// checkpoints writes a container's state into a file. A runtime that cannot
-// returns an error that says so; 0 is its own timeout.
+// checkpoints writes a container's state to a file, or fails if the runtime does not support that.
+// A timeout of 0 means the runtime's default.
 type checkpoints interface {
 	CheckpointContainer(ctx context.Context, id, file string, timeout time.Duration) error
 }
 
-// serveCheckpoint answers /checkpoint: it has the runtime write the state of a
-// container into a file, and names that.
+// serveCheckpoint handles /checkpoint. It makes the runtime checkpoint a container and responds
+// with the file's path.
 func (s *Server) serveCheckpoint(w http.ResponseWriter, r *http.Request) {
 	timeout, err := checkpointTimeout(r.URL.Query()["timeout"])
 	if err != nil {
@@ -36,7 +36,7 @@ func (s *Server) serveCheckpoint(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	// Upstream's name of the file.
+	// The file name follows upstream.
 	file := filepath.Join(s.cfg.CheckpointDir, fmt.Sprintf("checkpoint-%s_%s-%s-%s.tar",
 		target.pod.Name, target.pod.Namespace, target.container, time.Now().Format(time.RFC3339)))
 	if err = os.MkdirAll(s.cfg.CheckpointDir, 0o700); err == nil {
@@ -50,7 +50,7 @@ func (s *Server) serveCheckpoint(w http.ResponseWriter, r *http.Request) {
 	s.writeJSON(w, map[string][]string{"items": {file}})
 }
 
-// checkpointTimeout reads seconds, of which the last given counts.
+// checkpointTimeout parses the timeout parameter, in seconds. The last value wins.
 func checkpointTimeout(given []string) (time.Duration, error) {
 	if len(given) == 0 {
 		return 0, nil

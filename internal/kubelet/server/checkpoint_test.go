@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// fakeCheckpoints remembers what was asked for.
+// fakeCheckpoints records the last request.
 type fakeCheckpoints struct {
 	mu      sync.Mutex
 	err     error
@@ -55,17 +55,17 @@ func TestCheckpoint(t *testing.T) {
 		t.Errorf("file = %q", file)
 	}
 	if info, err := os.Stat(r.cfg.CheckpointDir); err != nil || info.Mode().Perm() != 0o700 {
-		t.Errorf("folder of checkpoints: %v, %v, want mode 0700", info, err)
+		t.Errorf("checkpoint directory: %v, %v, want mode 0700", info, err)
 	}
 	for path, want := range map[string]string{
 		"/checkpoint/default/web/app?timeout=x":  "404 cannot parse value of timeout parameter",
 		"/checkpoint/default/web/app?timeout=-1": "404 cannot parse value of timeout parameter",
 		"/checkpoint/default/none/app":           `404 pod "none" does not exist`,
 		"/checkpoint/default/web/none":           `404 container "none" not found in pod "web"`,
-		"/checkpoint/default/web/side":           `404 container not found ("side")`, // it does not run
+		"/checkpoint/default/web/side":           `404 container not found ("side")`, // not running
 	} {
-		if code, body := post(path); gotten(code, body) != want {
-			t.Errorf("POST %s = %q, want %q", path, gotten(code, body), want)
+		if code, body := post(path); statusAndBody(code, body) != want {
+			t.Errorf("POST %s = %q, want %q", path, statusAndBody(code, body), want)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestCheckpointRefused(t *testing.T) {
 	})
 	code, _, body := r.do(r.client(), http.MethodPost, r.url+"/checkpoint/default/web/app", "admin-token")
 	want := "500 checkpointing of default/web/app failed (the container runtime cannot checkpoint containers)"
-	if got := gotten(code, strings.TrimSpace(body)); got != want {
+	if got := statusAndBody(code, strings.TrimSpace(body)); got != want {
 		t.Errorf("POST = %q, want %q", got, want)
 	}
 }

@@ -2,8 +2,7 @@ package server
 
 import "net/http"
 
-// serveConfigz answers /configz: the configuration in force, under the name of
-// its component, as the upstream kubelet's does.
+// serveConfigz handles /configz, which shows the active configuration in upstream's format.
 func (s *Server) serveConfigz(w http.ResponseWriter, _ *http.Request) {
 	s.writeJSON(w, map[string]any{"kubeletconfig": s.cfg.Configuration})
 }

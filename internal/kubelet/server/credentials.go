@@ -9,15 +9,15 @@ import (
 	"k8s.io/streaming/pkg/httpstream/wsstream"
 )
 
-// Browsers cannot set headers of WebSocket requests but this one, so the API's
-// clients may send their token in it: this, and the token in unpadded base64url.
+// Browsers can set no other header on a WebSocket request, so clients may send their token as a
+// subprotocol: bearerProtocol followed by the token in unpadded base64url.
 const (
-	protocolHeader = "Sec-Websocket-Protocol" // as net/http spells it
+	protocolHeader = "Sec-Websocket-Protocol" // in net/http's canonical form
 	bearerProtocol = "base64url.bearer.authorization.k8s.io."
 )
 
-// tokenOf returns the bearer token of a request: of its header Authorization or,
-// for a WebSocket, of its list of protocols. Empty: it has none.
+// tokenOf returns the bearer token in a request's Authorization header or WebSocket subprotocols,
+// or "".
 func tokenOf(r *http.Request) string {
 	scheme, token, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " ")
 	if token = strings.TrimSpace(token); strings.EqualFold(scheme, "bearer") && token != "" {
@@ -30,9 +30,8 @@ func tokenOf(r *http.Request) string {
 	return token
 }
 
-// splitProtocols takes the token out of lists of WebSocket protocols. A list that
-// names two, that names nothing beside, or whose token is no text has none:
-// upstream refuses such a request too.
+// splitProtocols separates the token from lists of WebSocket subprotocols. As upstream, it returns
+// no token if there are two, if there is no other protocol, or if the token is not printable text.
 func splitProtocols(lists []string) (token string, others []string) {
 	bad := false
 	for _, list := range lists {
@@ -56,8 +55,8 @@ func splitProtocols(lists []string) (token string, others []string) {
 	return token, others
 }
 
-// withoutCredentials is a request as the runtime may see it: who sent it is
-// settled, and a token is nothing for a third party.
+// withoutCredentials returns a copy of r without the client's credentials, for forwarding to the
+// runtime.
 func withoutCredentials(r *http.Request) *http.Request {
 	clone := r.Clone(r.Context())
 	clone.Header.Del("Authorization")

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// serveProfile answers /debug/pprof.
+// serveProfile handles /debug/pprof.
 func serveProfile(w http.ResponseWriter, r *http.Request) {
 	switch r.PathValue("profile") {
 	case "profile":
@@ -24,8 +24,8 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveVerbosity answers /debug/flags/v: a number that is put there is what is
-// logged from then on. Its answers are upstream's.
+// serveVerbosity handles /debug/flags/v, where a PUT sets the log verbosity. The responses match
+// upstream's.
 func (s *Server) serveVerbosity(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPut {
 		http.Error(w, "unsupported http method", http.StatusNotAcceptable)

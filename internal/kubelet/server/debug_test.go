@@ -16,12 +16,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// gotten is the status and the body of an answer in one line.
-func gotten(code int, body string) string {
+// statusAndBody formats a response on one line.
+func statusAndBody(code int, body string) string {
 	return strings.TrimSpace(fmt.Sprintf("%d %s", code, body))
 }
 
-// ask sends a request with a body or a header Accept.
+// ask sends a request with a body or an Accept header.
 func (r *rig) ask(method, path, accept string, body io.Reader) (code int, header http.Header, text string) {
 	r.t.Helper()
 	req, err := http.NewRequestWithContext(r.t.Context(), method, r.url+path, body)
@@ -65,7 +65,7 @@ func TestVerbosity(t *testing.T) {
 	for _, tt := range tests {
 		told.Store("")
 		code, _, body := r.ask(tt.method, "/debug/flags/v", "", strings.NewReader(tt.body))
-		if got := gotten(code, body); got != tt.want || told.Load() != tt.told {
+		if got := statusAndBody(code, body); got != tt.want || told.Load() != tt.told {
 			t.Errorf("%s %.10q = %q and told %q, want %q and %q", tt.method, tt.body, got, told.Load(), tt.want, tt.told)
 		}
 	}

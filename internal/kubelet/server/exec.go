@@ -10,9 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server/wsbridge"
 )
 
-// runtime starts sessions in containers. Exec, Attach and PortForward return
-// the URL at which the runtime waits for the session; ExecSync runs a command
-// to its end.
+// runtime starts streaming sessions. Exec, Attach and PortForward return the session's URL on the
+// runtime's streaming server. ExecSync runs a command to completion.
 type runtime interface {
 	Exec(ctx context.Context, req *runtimeapi.ExecRequest) (url string, err error)
 	Attach(ctx context.Context, req *runtimeapi.AttachRequest) (url string, err error)
@@ -20,8 +19,7 @@ type runtime interface {
 	ExecSync(ctx context.Context, id string, cmd []string, timeout time.Duration) (stdout, stderr []byte, exitCode int32, err error)
 }
 
-// serveExec answers /exec: a command in a container, its streams over SPDY or
-// WebSocket.
+// serveExec handles /exec, which runs a command in a container and streams over SPDY or WebSocket.
 func (s *Server) serveExec(w http.ResponseWriter, r *http.Request) {
 	streams, ok := streamsOf(w, r)
 	if !ok {
@@ -47,8 +45,7 @@ func (s *Server) serveExec(w http.ResponseWriter, r *http.Request) {
 	s.proxyStreams(w, r, url, streams)
 }
 
-// streamsOf reads which streams a session has. A terminal has no standard
-// error of its own.
+// streamsOf parses which streams a session has. A terminal has no separate standard error.
 func streamsOf(w http.ResponseWriter, r *http.Request) (wsbridge.Streams, bool) {
 	query := r.URL.Query()
 	streams := wsbridge.Streams{

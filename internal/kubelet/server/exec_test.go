@@ -25,14 +25,13 @@ import (
 	"k8s.io/streaming/pkg/httpstream"
 )
 
-// fakeRuntime is the streaming server that runtimes embed, with commands of
-// our own: cat copies its input, exit ends with its argument's code, wait
-// waits for its input to end and says so.
+// fakeRuntime is the streaming server that runtimes embed, with fake commands: cat copies its
+// input, exit exits with its argument, and wait reports when its input ends.
 type fakeRuntime struct {
 	streaming.Server
 
 	mu   sync.Mutex
-	last string // what was asked for last
+	last string // the last request
 }
 
 func newFakeRuntime(t *testing.T) *fakeRuntime {
@@ -53,7 +52,7 @@ func newFakeRuntime(t *testing.T) *fakeRuntime {
 	return f
 }
 
-// noCredentials fails the test if the kubelet hands credentials on.
+// noCredentials fails the test if the kubelet forwards credentials.
 type noCredentials struct {
 	t *testing.T
 	http.Handler
@@ -327,7 +326,7 @@ func TestStopEndsSessions(t *testing.T) {
 	}
 	_ = typed.Close()
 	_ = out.Close()
-	t.Logf("the client was told: %v", <-done) // however it takes the loss
+	t.Logf("the client received: %v", <-done) // any error is acceptable
 }
 
 func TestPortsOf(t *testing.T) {

@@ -6,12 +6,11 @@ import (
 	"strings"
 )
 
-// serveHealth answers /healthz with ok or the checks that fail, and
-// /healthz/{check} with that check alone. What is wrong goes to the log: the
-// health port has no credentials.
+// serveHealth handles /healthz and /healthz/{check}. It logs the cause of a failure instead of
+// returning it, because the health port is unauthenticated.
 func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
-	well := func() error { return nil }
-	checks := append([]Check{{"ping", well}, {"log", well}}, s.cfg.Checks...) // nothing is buffered on its way to the log
+	alwaysHealthy := func() error { return nil }
+	checks := append([]Check{{"ping", alwaysHealthy}, {"log", alwaysHealthy}}, s.cfg.Checks...) // logging is unbuffered and cannot fall behind
 	if name := r.PathValue("check"); name != "" {
 		checks = named(checks, name)
 		if len(checks) == 0 {
@@ -26,7 +25,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 		s.checks.observe(check.Name, err)
 		if err != nil {
 			healthy = false
-			s.log.Info("Health check failed", "check", check.Name, "err", err)
+			s.log.Info("health check failed", "check", check.Name, "err", err)
 			fmt.Fprintf(&report, "[-]%s failed: reason withheld\n", check.Name)
 			continue
 		}

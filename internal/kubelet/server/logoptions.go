@@ -12,12 +12,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// errDecode is wrapped by what logOptions returns for a query that cannot be
-// read; other errors are of a query that was read and asks for what cannot be.
+// errDecode is wrapped by logOptions' error for a malformed query, as opposed to an invalid one.
 var errDecode = errors.New("unable to decode query")
 
-// logOptions reads the parameters of /containerLogs: those of PodLogOptions,
-// and tail, which is what tailLines was called once.
+// logOptions parses the parameters of /containerLogs: those of PodLogOptions, and tail, the legacy
+// name of tailLines.
 func logOptions(query url.Values) (*v1.PodLogOptions, error) {
 	d := decoder{query: query}
 	opts := &v1.PodLogOptions{
@@ -45,7 +44,7 @@ func logOptions(query url.Values) (*v1.PodLogOptions, error) {
 	return opts, validLogOptions(opts)
 }
 
-// validLogOptions holds the API's rules for PodLogOptions.
+// validLogOptions applies the API's validation of PodLogOptions.
 func validLogOptions(opts *v1.PodLogOptions) error {
 	var errs []error
 	if opts.TailLines != nil && *opts.TailLines < 0 {
@@ -63,21 +62,21 @@ func validLogOptions(opts *v1.PodLogOptions) error {
 	case v1.LogStreamAll:
 	case v1.LogStreamStdout, v1.LogStreamStderr:
 		if opts.TailLines != nil {
-			errs = append(errs, errors.New("tailLines and a single stream exclude each other"))
+			errs = append(errs, errors.New("tailLines cannot be combined with a single stream"))
 		}
 	default:
-		errs = append(errs, fmt.Errorf("stream: %q is none of All, Stdout and Stderr", *opts.Stream))
+		errs = append(errs, fmt.Errorf("stream: %q is not one of All, Stdout, Stderr", *opts.Stream))
 	}
 	return errors.Join(errs...)
 }
 
-// decoder reads query parameters and keeps the first error.
+// decoder parses query parameters and records the first error.
 type decoder struct {
 	query url.Values
 	err   error
 }
 
-// boolean reads as the API does: a parameter without value is true.
+// boolean follows the API: a parameter without a value is true.
 func (d *decoder) boolean(name string) bool {
 	if !d.query.Has(name) {
 		return false

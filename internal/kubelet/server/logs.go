@@ -18,8 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// serveLogs answers /containerLogs: what a container wrote. A followed log
-// ends when its container has.
+// serveLogs handles /containerLogs. A followed log ends when its container exits.
 func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
 	opts, err := logOptions(r.URL.Query())
 	switch {
@@ -47,28 +46,28 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
 	defer func() { _ = dir.Close() }()
 	name, err := filepath.Rel(s.cfg.LogDir, container.LogPath)
 	if err != nil || !filepath.IsLocal(name) {
-		s.log.Warn("Log file is outside the log folder", "container", container.ID)
-		http.Error(w, fmt.Sprintf("container %q has no log file of ours", target.container), http.StatusInternalServerError)
+		s.log.Warn("log file is outside the pod logs directory", "container", container.ID)
+		http.Error(w, fmt.Sprintf("container %q has no log file in the pod logs directory", target.container), http.StatusInternalServerError)
 		return
 	}
-	wrote := &answer{ResponseWriter: w}
-	err = crilog.Read(r.Context(), s.readOptions(target, container, opts, wrote, func() (*os.File, error) { return dir.Open(name) }))
+	out := &logWriter{ResponseWriter: w}
+	err = crilog.Read(r.Context(), s.readOptions(target, container, opts, out, func() (*os.File, error) { return dir.Open(name) }))
 	switch {
 	case err == nil || errors.Is(err, context.Canceled):
-	case errors.Is(err, fs.ErrNotExist) && !wrote.begun:
+	case errors.Is(err, fs.ErrNotExist) && !out.startTime:
 		http.Error(w, fmt.Sprintf("container %q in pod %q has no log", target.container, target.pod.Name), http.StatusNotFound)
-	case !wrote.begun:
+	case !out.startTime:
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 	default:
-		s.log.Debug("Log was not written to its end", "container", container.ID, "err", err)
-		panic(http.ErrAbortHandler) // so that the client does not take a part for the whole
+		s.log.Debug("log stream was interrupted", "container", container.ID, "err", err)
+		panic(http.ErrAbortHandler) // so that the client does not mistake a partial log for a complete one
 	}
 }
 
-func (s *Server) readOptions(t target, container *observed.ContainerStatus, opts *v1.PodLogOptions, w *answer, open func() (*os.File, error)) crilog.Options {
+func (s *Server) readOptions(t target, container *observed.ContainerStatus, opts *v1.PodLogOptions, w *logWriter, open func() (*os.File, error)) crilog.Options {
 	read := crilog.Options{
 		Open: open, Flush: w.flush, Tail: opts.TailLines, Limit: opts.LimitBytes, Timestamps: opts.Timestamps,
-		Bad: func(err error) { s.log.Debug("Log line was left out", "container", container.ID, "err", err) },
+		Bad: func(err error) { s.log.Debug("skipped malformed log line", "container", container.ID, "err", err) },
 	}
 	if *opts.Stream != v1.LogStreamStderr {
 		read.Stdout = w
@@ -88,8 +87,8 @@ func (s *Server) readOptions(t target, container *observed.ContainerStatus, opts
 	return read
 }
 
-// isRunning reports whether a container still writes. While its pod cannot be
-// inspected it is taken to.
+// isRunning reports whether a container is still running. It assumes so while the pod cannot be
+// inspected.
 func (s *Server) isRunning(t target, id string) bool {
 	status, err := s.cfg.Statuses.Get(t.pod.UID)
 	if err != nil {
@@ -99,9 +98,8 @@ func (s *Server) isRunning(t target, id string) bool {
 	return i >= 0 && status.Containers[i].State == observed.Running
 }
 
-// instance picks the container whose log is wanted: the newest that has run,
-// or the one before. The errors are the upstream kubelet's, which tools show
-// to their users.
+// instance returns the container instance whose log is requested: the newest that has started, or
+// the previous one. The errors are upstream's, which tools show to users.
 func instance(t target, previous bool) (*observed.ContainerStatus, error) {
 	var started []*observed.ContainerStatus // newest first
 	for i := range t.status.Containers {
@@ -111,7 +109,7 @@ func instance(t target, previous bool) (*observed.ContainerStatus, error) {
 		}
 	}
 	if previous {
-		// A container that waits for its next start has its last run behind it.
+		// While a container waits to restart, its newest instance is the previous one.
 		last := 1
 		if isWaiting, _ := waiting(t.pod, t.container); isWaiting {
 			last = 0
@@ -128,8 +126,7 @@ func instance(t target, previous bool) (*observed.ContainerStatus, error) {
 	return started[0], nil
 }
 
-// waiting reports whether a container waits, and for what, as its pod's status
-// has it.
+// waiting reports whether a container is waiting according to its pod's status, and why.
 func waiting(pod *v1.Pod, name string) (isWaiting bool, why string) {
 	for _, status := range slices.Concat(pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses, pod.Status.EphemeralContainerStatuses) {
 		state := status.State.Waiting
@@ -141,25 +138,25 @@ func waiting(pod *v1.Pod, name string) (isWaiting bool, why string) {
 	return false, "it was not created yet"
 }
 
-// answer is a response that knows whether it has begun.
-type answer struct {
+// logWriter is a ResponseWriter that tracks whether the response has started.
+type logWriter struct {
 	http.ResponseWriter
-	begun bool
+	startTime bool
 }
 
-// Write is that of an http.ResponseWriter. Logs are text, whatever they look like.
-func (a *answer) Write(p []byte) (int, error) {
-	if !a.begun {
-		a.begun = true
-		a.Header().Set("Content-Type", "text/plain; charset=utf-8")
-		a.Header().Set("X-Content-Type-Options", "nosniff")
+// Write implements http.ResponseWriter. It disables content sniffing, because logs are always text.
+func (w *logWriter) Write(p []byte) (int, error) {
+	if !w.startTime {
+		w.startTime = true
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
 	}
-	return a.ResponseWriter.Write(p)
+	return w.ResponseWriter.Write(p)
 }
 
-// flush sends what was written. A log of which nothing is written yet is begun
-// too: its follower knows then that it is being followed.
-func (a *answer) flush() {
-	_, _ = a.Write(nil)
-	_ = http.NewResponseController(a.ResponseWriter).Flush() // a client that is gone shows at the next write
+// flush sends buffered output. It also sends the headers of an empty log, so that the client knows
+// that following has started.
+func (w *logWriter) flush() {
+	_, _ = w.Write(nil)
+	_ = http.NewResponseController(w.ResponseWriter).Flush() // the next write detects a disconnected client
 }

@@ -12,8 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// serveMetrics answers with what the kubelet's parts registered: /metrics with
-// most of it, /metrics/probes with what has a series for each probe of a pod.
+// serveMetrics serves the metrics of a registry.
 func serveMetrics(from prometheus.Gatherer) http.HandlerFunc {
 	return promhttp.HandlerFor(from, promhttp.HandlerOpts{
 		// One broken collector must not hide all other values.
@@ -21,8 +20,8 @@ func serveMetrics(from prometheus.Gatherer) http.HandlerFunc {
 	}).ServeHTTP
 }
 
-// metrics count requests under upstream's names. Their label path is the first
-// part of a path that is known, so that no client can make series.
+// metrics counts requests under upstream's names. The path label holds only known prefixes, so that
+// clients cannot create series.
 type metrics struct {
 	requests   *prometheus.CounterVec
 	inflight   *prometheus.GaugeVec
@@ -34,16 +33,16 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	labels := []string{"method", "path", "server_type", "long_running"}
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "kubelet_http_requests_total", Help: "Requests to the kubelet's API since it began.",
+			Name: "kubelet_http_requests_total", Help: "Number of HTTP requests received since the server started.",
 		}, labels),
 		inflight: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "kubelet_http_inflight_requests", Help: "Requests that the kubelet's API answers now.",
+			Name: "kubelet_http_inflight_requests", Help: "Number of HTTP requests in flight.",
 		}, labels),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "kubelet_http_requests_duration_seconds", Help: "How long an answer of the kubelet's API took.", Buckets: prometheus.DefBuckets,
+			Name: "kubelet_http_requests_duration_seconds", Help: "Duration of HTTP requests in seconds.", Buckets: prometheus.DefBuckets,
 		}, labels),
 		webSockets: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "kubelet_websocket_streaming_requests_total", Help: "Sessions over WebSocket that were translated for the runtime.",
+			Name: "kubelet_websocket_streaming_requests_total", Help: "Number of WebSocket streaming sessions translated for the runtime.",
 		}, []string{"subresource"}),
 	}
 	if reg != nil {
@@ -52,7 +51,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-// count counts the requests that handler answers.
+// count instruments handler.
 func (m *metrics) count(server string, handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := bucket(r.URL.Path)
@@ -62,8 +61,8 @@ func (m *metrics) count(server string, handler http.Handler) http.Handler {
 		inflight := m.inflight.WithLabelValues(labels...)
 		inflight.Inc()
 		defer inflight.Dec()
-		began := time.Now()
-		defer func() { m.duration.WithLabelValues(labels...).Observe(time.Since(began).Seconds()) }()
+		start := time.Now()
+		defer func() { m.duration.WithLabelValues(labels...).Observe(time.Since(start).Seconds()) }()
 		handler.ServeHTTP(w, r)
 	})
 }
@@ -77,7 +76,7 @@ func methodBucket(method string) string {
 	}
 }
 
-// bucket returns the first part of a path that is known, with the second one of
+// bucket returns the path label: the first element of a known path, or the first two under
 // /metrics.
 func bucket(path string) string {
 	first, rest, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
@@ -100,9 +99,9 @@ func bucket(path string) string {
 	}
 }
 
-// checkMetrics count the results of health checks, for /metrics/slis.
+// checkMetrics counts the results of health checks, for /metrics/slis.
 type checkMetrics struct {
-	mu       sync.Mutex // a check and DELETE do not meet
+	mu       sync.Mutex // serializes observations with DELETE
 	gather   *prometheus.Registry
 	last     *prometheus.GaugeVec
 	outcomes *prometheus.CounterVec
@@ -112,10 +111,10 @@ func newCheckMetrics() *checkMetrics {
 	c := &checkMetrics{
 		gather: prometheus.NewRegistry(),
 		last: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "kubernetes_healthcheck", Help: "1 if a health check was well when it was last asked, else 0.",
+			Name: "kubernetes_healthcheck", Help: "Result of the last health check: 1 if healthy, otherwise 0.",
 		}, []string{"name", "type"}),
 		outcomes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "kubernetes_healthchecks_total", Help: "Answers of health checks.",
+			Name: "kubernetes_healthchecks_total", Help: "Number of health checks by result.",
 		}, []string{"name", "type", "status"}),
 	}
 	c.gather.MustRegister(c.last, c.outcomes)
@@ -133,7 +132,7 @@ func (c *checkMetrics) observe(check string, err error) {
 	c.outcomes.WithLabelValues(check, "healthz", status).Inc()
 }
 
-// serveCheckMetrics answers /metrics/slis. DELETE begins anew.
+// serveCheckMetrics handles /metrics/slis. DELETE resets the metrics.
 func (s *Server) serveCheckMetrics(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodDelete {
 		s.checks.mu.Lock()

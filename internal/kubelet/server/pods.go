@@ -9,8 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// servePods answers /pods: the pods that this node is to run, with their
-// status.
+// servePods handles /pods, which lists the node's desired pods with their status.
 func (s *Server) servePods(w http.ResponseWriter, _ *http.Request) {
 	list := podList()
 	for _, pod := range s.cfg.Pods.Pods() {
@@ -19,8 +18,8 @@ func (s *Server) servePods(w http.ResponseWriter, _ *http.Request) {
 	s.writeJSON(w, list)
 }
 
-// serveAllocatedPods answers /allocatedPods: the pods that were admitted, with the
-// resources that they have here, without their status.
+// serveAllocatedPods handles /allocatedPods, which lists the admitted pods with their allocated
+// resources and without status.
 func (s *Server) serveAllocatedPods(w http.ResponseWriter, _ *http.Request) {
 	list := podList()
 	for _, pod := range s.cfg.Pods.Pods() {
@@ -31,7 +30,7 @@ func (s *Server) serveAllocatedPods(w http.ResponseWriter, _ *http.Request) {
 	s.writeJSON(w, list)
 }
 
-// serveAllocatedPod answers /allocatedPods for one of them.
+// serveAllocatedPod handles /allocatedPods for a single pod.
 func (s *Server) serveAllocatedPod(w http.ResponseWriter, r *http.Request) {
 	pod, ok := s.cfg.Pods.PodByName(r.PathValue("namespace"), r.PathValue("pod"))
 	if uid := types.UID(r.PathValue("uid")); !ok || !allocated(pod) || uid != "" && uid != pod.UID {
@@ -43,8 +42,7 @@ func (s *Server) serveAllocatedPod(w http.ResponseWriter, r *http.Request) {
 	s.writeJSON(w, one)
 }
 
-// allocated reports whether a pod has resources of this node: one that was
-// refused, or has ended, has none.
+// allocated reports whether a pod holds node resources. Rejected and terminated pods do not.
 func allocated(pod *v1.Pod) bool {
 	return pod.Status.Phase != v1.PodFailed && pod.Status.Phase != v1.PodSucceeded
 }
@@ -67,6 +65,6 @@ func (s *Server) writeJSON(w http.ResponseWriter, value any) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	if _, err := w.Write(data); err != nil {
-		s.log.Debug("Answer was not written", "err", err)
+		s.log.Debug("cannot write response", "err", err)
 	}
 }

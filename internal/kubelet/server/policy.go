@@ -7,36 +7,35 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 )
 
-// A Policy says whom the API lets in and what it shows. The zero value is the
-// upstream kubelet's default: whoever has a client certificate or a token, and
-// whom the cluster's API allows it.
+// A Policy controls access to the API and which endpoints it serves. The zero value is the upstream
+// kubelet's default: clients authenticate with a certificate or token, and the cluster's API
+// authorizes them.
 type Policy struct {
-	// Anonymous lets requests without any credentials come as system:anonymous;
-	// those with bad ones are still refused. What they may do is authorized as ever.
+	// Anonymous treats requests without credentials as system:anonymous, still subject to
+	// authorization. Invalid credentials are rejected regardless.
 	Anonymous bool
-	// NoTokens takes client certificates alone: bearer tokens are not looked at.
+	// NoTokens ignores bearer tokens and accepts only client certificates.
 	NoTokens bool
-	// AlwaysAllow asks nobody what somebody who is known may do: everything.
+	// AlwaysAllow skips authorization for authenticated clients.
 	AlwaysAllow bool
-	// TokenTTL is how long an answer about a token is believed; default 2m.
-	// AllowTTL and RefuseTTL are for those about access; default 5m and 30s.
+	// TokenTTL is how long a token review is cached; default 2m. AllowTTL and RefuseTTL apply to
+	// access reviews; default 5m and 30s.
 	TokenTTL, AllowTTL, RefuseTTL time.Duration
 
-	// NoDebugging leaves only what the read-only port has: no logs, commands,
-	// forwarded ports or configuration. NoSystemLogs, NoProfiling and NoDebugFlags
-	// leave out /logs, /debug/pprof and /debug/flags. All answer 405 then, or 404.
+	// NoDebugging serves only the read-only port's routes: no logs, exec, port forwarding or
+	// configuration. NoSystemLogs, NoProfiling and NoDebugFlags disable /logs, /debug/pprof and
+	// /debug/flags. Disabled routes respond with 405 or 404.
 	NoDebugging, NoSystemLogs, NoProfiling, NoDebugFlags bool
-	// ContentionProfiling has the whole process remember where goroutines wait, for
-	// /debug/pprof/block. It costs time.
+	// ContentionProfiling enables the process-wide block profile for /debug/pprof/block, at some
+	// CPU cost.
 	ContentionProfiling bool
 
-	// StreamIdle is how long a command or a forwarded port may be silent before its
-	// connection is closed. Default 4h; negative: any time.
+	// StreamIdle is the idle timeout of exec, attach and port-forward connections. Default 4h;
+	// negative disables it.
 	StreamIdle time.Duration
 }
 
-// PolicyOf is what upstream's configuration says of the API; fields that are not
-// set mean upstream's defaults.
+// PolicyOf returns the Policy of a KubeletConfiguration. Unset fields have upstream's defaults.
 func PolicyOf(c *kubeletconfig.KubeletConfiguration) Policy {
 	off := func(field *bool) bool { return field != nil && !*field }
 	on := func(field *bool) bool { return field != nil && *field }

@@ -17,7 +17,7 @@ func TestPolicy(t *testing.T) {
 	tests := []struct {
 		name   string
 		policy Policy
-		cert   string // of whom
+		cert   string // the client's identity
 		token  string
 		path   string
 		want   string
@@ -40,7 +40,7 @@ func TestPolicy(t *testing.T) {
 				certs = append(certs, r.ca.issue(tt.cert, x509.ExtKeyUsageClientAuth))
 			}
 			code, _, body := r.do(r.client(certs...), http.MethodGet, r.url+tt.path, tt.token)
-			if got := gotten(code, ""); got != tt.want {
+			if got := statusAndBody(code, ""); got != tt.want {
 				t.Errorf("GET %s = %d %q, want %s", tt.path, code, body, tt.want)
 			}
 		})
@@ -121,8 +121,7 @@ func TestTokenOf(t *testing.T) {
 	}
 }
 
-// FuzzProtocols checks that a token in a list of protocols never goes on to the
-// runtime.
+// FuzzProtocols checks that a token in a protocol list is never forwarded to the runtime.
 func FuzzProtocols(f *testing.F) {
 	f.Add("v5.channel.k8s.io", bearerProtocol+"c2VjcmV0")
 	f.Add(bearerProtocol+"c2VjcmV0, x", "")

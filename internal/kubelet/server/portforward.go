@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server/wsbridge"
 )
 
-// servePortForward answers /portForward: connections to ports of a pod. Over
-// SPDY the ports come with the streams; over plain WebSocket with the request.
+// servePortForward handles /portForward. With SPDY, each stream names its port; with plain
+// WebSocket, the request lists the ports.
 func (s *Server) servePortForward(w http.ResponseWriter, r *http.Request) {
 	tunnel := wsstream.IsWebSocketRequestWithTunnelingProtocol(r)
 	var ports []int32
@@ -45,14 +45,14 @@ func (s *Server) servePortForward(w http.ResponseWriter, r *http.Request) {
 	s.proxySession(w, r, url, via)
 }
 
-// portsOf reads ports, given one a parameter or with commas between.
+// portsOf parses ports from repeated or comma-separated parameters.
 func portsOf(params []string) ([]int32, error) {
 	var ports []int32
 	for _, param := range params {
 		for text := range strings.SplitSeq(param, ",") {
 			port, err := strconv.ParseUint(text, 10, 16)
 			if err != nil || port == 0 {
-				return nil, fmt.Errorf("%q is no port", text)
+				return nil, fmt.Errorf("%q is not a valid port", text)
 			}
 			ports = append(ports, int32(port))
 		}

@@ -16,8 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// running returns the identifier of the target's container, or answers the
-// request if it does not run.
+// running returns the ID of the target's container. If the container is not running, it writes an
+// error response and returns false.
 func (t target) running(w http.ResponseWriter) (string, bool) {
 	container := t.status.Container(t.container)
 	if container == nil || container.State != observed.Running {
@@ -27,7 +27,7 @@ func (t target) running(w http.ResponseWriter) (string, bool) {
 	return container.ID, true
 }
 
-// proxyStreams joins a client with the runtime's exec or attach session at a URL.
+// proxyStreams connects a client to the runtime's exec or attach session at a URL.
 func (s *Server) proxyStreams(w http.ResponseWriter, r *http.Request, to string, streams wsbridge.Streams) {
 	var via bridge
 	if wsstream.IsWebSocketRequestWithStreamCloseProtocol(r) {
@@ -41,12 +41,12 @@ func (s *Server) proxyStreams(w http.ResponseWriter, r *http.Request, to string,
 // A bridge serves a client whose protocol the runtime does not speak.
 type bridge func(w http.ResponseWriter, r *http.Request, session *url.URL) error
 
-// proxySession joins a client with the runtime's session at a URL: directly, if via is nil.
-// A request that does not upgrade its connection is refused.
+// proxySession connects a client to the runtime's session at a URL, directly if via is nil. It
+// rejects a request that does not upgrade its connection.
 func (s *Server) proxySession(w http.ResponseWriter, r *http.Request, to string, via bridge) {
 	session, err := url.Parse(to)
 	if err != nil {
-		http.Error(w, "the runtime gave no URL", http.StatusInternalServerError)
+		http.Error(w, "the runtime returned an invalid streaming URL", http.StatusInternalServerError)
 		return
 	}
 	r = withoutCredentials(r)
@@ -56,20 +56,19 @@ func (s *Server) proxySession(w http.ResponseWriter, r *http.Request, to string,
 	}
 	s.metrics.webSockets.WithLabelValues(strings.ToLower(bucket(r.URL.Path))).Inc()
 	if err := via(w, r, session); err != nil {
-		s.log.Warn("Session with the runtime failed", "err", err)
+		s.log.Warn("streaming session failed", "err", err)
 	}
 }
 
 type responder struct{ log *slog.Logger }
 
-// Error answers a request whose session could not be reached, or that asks for
-// none.
+// Error responds to a request whose session is unreachable, or that is not an upgrade request.
 func (r responder) Error(w http.ResponseWriter, _ *http.Request, err error) {
 	code := http.StatusInternalServerError
 	if status, ok := errors.AsType[*apierrors.StatusError](err); ok && status.Status().Code != 0 {
 		code = int(status.Status().Code)
 	} else {
-		r.log.Warn("Session with the runtime failed", "err", err)
+		r.log.Warn("streaming session failed", "err", err)
 	}
 	http.Error(w, err.Error(), code)
 }

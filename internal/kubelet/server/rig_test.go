@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m,
 		// client-go keeps its klog flusher for the life of the process.
 		goleak.IgnoreTopFunction("k8s.io/klog/v2.(*flushDaemon).run.func1"),
-		// A closed SPDY connection waits up to a second for somebody to take its error.
+		// A closed SPDY connection waits up to a second for a reader of its error.
 		goleak.IgnoreTopFunction("github.com/moby/spdystream.(*Connection).shutdown"))
 }
 
@@ -103,8 +103,8 @@ type fakeAPI struct {
 	down    bool
 	tokens  map[string]user
 	allowed map[string][]string // "verb subresource" by user
-	reviews []string            // access reviews asked for
-	asked   int                 // token reviews asked for
+	reviews []string            // access reviews received
+	asked   int                 // token reviews received
 }
 
 type tokenAPI struct{ *fakeAPI }
@@ -170,7 +170,7 @@ type fakeRelist struct{ *fakeNode }
 
 func (f fakeRelist) Pods() []observed.Pod { return f.listed }
 
-// rig is a running Server among fakes.
+// rig is a running Server with fake dependencies.
 type rig struct {
 	t      *testing.T
 	ca     *ca
@@ -180,7 +180,7 @@ type rig struct {
 	url    string // https://127.0.0.1:port
 	health string // http://127.0.0.1:port
 	cfg    Config
-	stop   func() error // stops the server and returns what Run did
+	stop   func() error // stops the server and returns Run's error
 }
 
 func newRig(t *testing.T, change func(*Config)) *rig {
@@ -280,7 +280,7 @@ func (r *rig) get(path string) (int, string) {
 	return code, strings.TrimSpace(body)
 }
 
-// writeLog puts a log file into the log folder.
+// writeLog creates a file in the log directory.
 func (r *rig) writeLog(name, content string) {
 	r.t.Helper()
 	path := filepath.Join(r.logDir, name)

@@ -8,9 +8,9 @@ import (
 
 // A route is one path of the API.
 type route struct {
-	pattern string // of an http.ServeMux
-	// methods are those that are answered; others get 405 and are told these. Empty:
-	// the handler sees all.
+	pattern string // an http.ServeMux pattern
+	// methods lists the allowed methods; others get 405 with an Allow header. If empty, the handler
+	// receives all methods.
 	methods []string
 	handler http.HandlerFunc
 }
@@ -23,7 +23,7 @@ var (
 	getOrDelete = []string{http.MethodGet, http.MethodDelete}
 )
 
-// mux serves routes and nothing else.
+// mux returns a handler for exactly these routes.
 func mux(routes ...route) http.Handler {
 	m := http.NewServeMux()
 	for _, r := range routes {
@@ -32,7 +32,7 @@ func mux(routes ...route) http.Handler {
 	return m
 }
 
-// only answers other methods with 405 and the methods that would do.
+// only responds to all other methods with 405 and an Allow header.
 func only(handler http.HandlerFunc, methods []string) http.Handler {
 	if len(methods) == 0 {
 		return handler
@@ -47,7 +47,7 @@ func only(handler http.HandlerFunc, methods []string) http.Handler {
 	})
 }
 
-// healthRoutes are those of the health port.
+// healthRoutes returns the routes of the health port.
 func (s *Server) healthRoutes() []route {
 	return []route{
 		{"/healthz", getAndHead, s.serveHealth},
@@ -55,9 +55,8 @@ func (s *Server) healthRoutes() []route {
 	}
 }
 
-// routes are what upstream's kubelet serves on its read-only port too, and more
-// beside. Nothing new belongs here but in debugging: the read-only port asks for
-// no credentials.
+// routes returns the routes of upstream's read-only port, followed by more. Add new routes to
+// debugging, not here: the read-only port is unauthenticated.
 func (s *Server) routes(more []route) []route {
 	routes := append(s.healthRoutes(),
 		route{"/metrics/slis", getOrDelete, s.serveCheckMetrics},
@@ -81,8 +80,8 @@ func (s *Server) routes(more []route) []route {
 	return append(routes, more...)
 }
 
-// debugging are the routes that only those see who were let in. Paths with a UID
-// address that very pod; paths without address whichever has the name.
+// debugging returns the routes that require authentication. A path with a UID addresses that pod
+// instance; one without addresses whichever pod has the name.
 func (s *Server) debugging() []route {
 	if s.policy.NoDebugging {
 		return debuggingOff()
@@ -131,7 +130,7 @@ func (s *Server) debugging() []route {
 	return append(routes, route{"/statusz", nil, s.serveStatusz})
 }
 
-// debuggingOff are the routes of upstream's kubelet where these handlers are off.
+// debuggingOff returns the upstream kubelet's routes with enableDebuggingHandlers: false.
 func debuggingOff() []route {
 	var routes []route
 	for _, path := range []string{"/run/", "/exec/", "/attach/", "/portForward/", "/containerLogs/", "/runningpods/", "/debug/pprof/", "/logs/"} {
@@ -140,7 +139,7 @@ func debuggingOff() []route {
 	return routes
 }
 
-// disabled answers as the upstream kubelet for what its configuration forbids.
+// disabled returns a route that responds as upstream does for a disabled endpoint.
 func disabled(text, path string) route {
 	return route{path, nil, func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, text, http.StatusMethodNotAllowed)

@@ -16,7 +16,7 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 )
 
-// withEverything configures all that can be served.
+// withEverything enables every optional route.
 func withEverything(cfg *Config) {
 	cfg.Stats = fakeStats{}
 	cfg.Configuration = &kubeletconfig.KubeletConfiguration{}
@@ -24,8 +24,8 @@ func withEverything(cfg *Config) {
 	cfg.SetVerbosity = func(string) error { return nil }
 }
 
-// allRoutes are what the API serves: pattern, methods, and whether the read-only
-// port has it. Whoever adds a path adds it here, and looks at attributes.
+// allRoutes lists every route: pattern, methods, and whether the read-only port serves it. When
+// adding a route, also check attributes.
 var allRoutes = []string{
 	"/allocatedPods GET",
 	"/allocatedPods/{$} GET",
@@ -90,8 +90,8 @@ func example(pattern string) string {
 	return wildcard.ReplaceAllString(strings.TrimSuffix(pattern, "{$}"), "a")
 }
 
-// TestNobodyGetsIn asks for every route with every method and no credentials, and
-// with those of somebody who may nothing.
+// TestNobodyGetsIn requests every route with every method, without credentials and as a user
+// without permissions.
 func TestNobodyGetsIn(t *testing.T) {
 	r := newRig(t, withEverything)
 	client := r.client()
@@ -106,7 +106,7 @@ func TestNobodyGetsIn(t *testing.T) {
 				t.Errorf("%s %s without credentials = %d, want 401", method, path, code)
 			}
 			if code, _, _ := r.do(client, method, r.url+path, "nobody-token"); code != http.StatusForbidden {
-				t.Errorf("%s %s without rights = %d, want 403", method, path, code)
+				t.Errorf("%s %s without permission = %d, want 403", method, path, code)
 			}
 		}
 	}
@@ -150,7 +150,7 @@ func TestOff(t *testing.T) {
 	tests := []struct {
 		name   string
 		policy Policy
-		want   map[string]string // answers by path, their beginnings
+		want   map[string]string // response prefixes by path
 	}{
 		{"nothing", Policy{}, map[string]string{"/debug/pprof/cmdline": "200 ", "/logs/": "200 ", "/debug/flags/v": "406 unsupported http method", "/configz": "200 "}},
 		{"debugging", Policy{NoDebugging: true}, map[string]string{
@@ -178,8 +178,8 @@ func TestOff(t *testing.T) {
 	}
 }
 
-// FuzzPath checks that no path is served for less than what it needs: what is
-// asked of the API goes by the same path as what answers.
+// FuzzPath checks that authorization and routing agree on the path, so that no route is served with
+// weaker permissions than it requires.
 func FuzzPath(f *testing.F) {
 	for _, seed := range []string{
 		"/pods", "/stats/../exec/a/b/c", "/metrics%2f..%2fexec/a/b/c", "//exec/a/b/c", "/%65xec/a/b/c", "/logs/../../etc/shadow",

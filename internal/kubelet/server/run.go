@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// serveRun answers /run: a command to its end, its output at once. The command
-// is split at spaces, as the upstream kubelet does.
+// serveRun handles /run, which runs a command to completion and returns its output. As upstream,
+// the command is split at spaces.
 func (s *Server) serveRun(w http.ResponseWriter, r *http.Request) {
 	command := strings.Split(r.URL.Query().Get("cmd"), " ")
 	if command[0] == "" {
@@ -33,7 +33,7 @@ func (s *Server) serveRun(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	for _, part := range [][]byte{stdout, stderr} {
 		if _, err := w.Write(part); err != nil {
-			s.log.Debug("Answer was not written", "err", err)
+			s.log.Debug("cannot write response", "err", err)
 			return
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// serveRunningPods answers /runningpods: the pods of which something runs,
-// wanted or not, with the names of their running containers.
+// serveRunningPods handles /runningpods, which lists the pods running in the runtime, desired or
+// not, with the names of their running containers.
 func (s *Server) serveRunningPods(w http.ResponseWriter, _ *http.Request) {
 	list := podList()
 	for _, pod := range s.cfg.Relist.Pods() {

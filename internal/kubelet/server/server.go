@@ -1,18 +1,16 @@
-// Package server is the kubelet's HTTP API: logs of containers, commands in
-// them, forwarded ports, the pods, health and metrics, at the paths and with
-// the answers that API servers and other clients of the upstream kubelet
-// expect.
+// Package server implements the kubelet's HTTP API: container logs, exec, attach, port forwarding,
+// the pod list, health and metrics. Paths and responses are those that API servers and other
+// clients expect of the upstream kubelet.
 //
-// Every request to the main listeners is authenticated (client certificate or
-// bearer token) and authorized by the API; nothing is served to strangers,
-// unless the Policy says so. The health listener serves health alone, the
-// read-only ones what upstream's serves; they ask for nothing.
+// Unless the [Policy] says otherwise, every request to the main listeners is authenticated by
+// client certificate or bearer token, and authorized by the cluster's API. The health listener
+// serves only health checks, and the read-only listeners serve upstream's read-only routes; neither
+// authenticates.
 //
-// The package reads pods, their last known status and log files; it writes
-// nothing, but has the runtime write checkpoints. Each request runs in the HTTP
-// server's goroutine; what the fields of Config hold is called from many at
-// once. Requests are bounded in size, time and number. Run ends the sessions
-// that are open when it is told to stop.
+// The package reads pods, their cached status and log files. It writes no files itself; the runtime
+// writes checkpoints. Each request runs in its own goroutine, so the dependencies in [Config] are
+// called concurrently. Requests are bounded in size, duration and number. Run closes open sessions
+// when it stops.
 package server
 
 import (
@@ -37,129 +35,126 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// The bounds of a request, as for the upstream kubelet.
+// Request limits, as in the upstream kubelet.
 const (
 	idleTimeout     = 90 * time.Second
-	requestTimeout  = 4 * time.Hour // logs may be followed that long
+	requestTimeout  = 4 * time.Hour // the longest that a log can be followed
 	headerTimeout   = 30 * time.Second
 	shutdownTimeout = 2 * time.Second
 
-	maxHeaderBytes = 1 << 20 // the command of /exec is among them
-	maxBodyBytes   = 1 << 20 // no endpoint reads more than a word
-	maxRequests    = 1000    // at once: answers, logs that are followed, commands, forwarded ports
-	maxConnections = 4000    // at once, of all listeners, whether or not anybody is known at their other end
+	maxHeaderBytes = 1 << 20 // includes the command of /exec
+	maxBodyBytes   = 1 << 20 // no endpoint reads a large body
+	maxRequests    = 1000    // concurrent, including followed logs and streaming sessions
+	maxConnections = 4000    // concurrent, across all listeners, authenticated or not
 )
 
-// pods knows the pods that this node runs, with their last status. What it
-// returns is not changed by either side.
+// pods provides the node's pods with their last status. Neither side modifies the results.
 type pods interface {
 	Pods() []*v1.Pod
 	PodByName(namespace, name string) (*v1.Pod, bool)
 }
 
-// statuses knows what the runtime last reported of a pod. An unknown pod gives
-// an empty status.
+// statuses provides the runtime's last known status of a pod. The status of an unknown pod is
+// empty.
 type statuses interface {
 	Get(uid types.UID) (*observed.Status, error)
 	GetNewerThan(ctx context.Context, uid types.UID, t time.Time) (*observed.Status, error)
 }
 
-// relist knows what the runtime has, wanted or not.
+// relist provides the pods in the runtime, desired or not.
 type relist interface {
 	Pods() []observed.Pod
 }
 
-// statistics knows what the node and its pods use. Calls wait only until there is
-// anything at all; nobody changes what they return.
+// statistics provides node and pod usage. Calls block only until the first sample exists. Callers
+// must not modify the results.
 type statistics interface {
 	SummaryJSON(ctx context.Context, cpuAndMemory bool) ([]byte, error)
 	ResourceMetrics(ctx context.Context) ([]byte, error)
 	CadvisorMetrics(ctx context.Context) ([]byte, error)
 }
 
-// A Check is one part of /healthz.
+// A Check is one check of /healthz.
 type Check struct {
 	Name string
-	Err  func() error // nil: healthy; must not block
+	Err  func() error // nil if healthy; must not block
 }
 
-// Config says what to serve, where and to whom.
+// Config configures a Server.
 type Config struct {
-	Listeners      []net.Listener // of the API, without TLS; closed by Run
-	HealthListener net.Listener   // serves /healthz without TLS or credentials; nil: none. Closed by Run
-	// ReadOnly serve, without TLS or credentials, what upstream's read-only port
-	// does: health, pods, metrics, the Summary. Closed by Run.
+	Listeners      []net.Listener // for the API, not yet wrapped in TLS; closed by Run
+	HealthListener net.Listener   // serves /healthz without TLS or authentication; optional; closed by Run
+	// ReadOnly listeners serve upstream's read-only routes (health, pods, metrics and the Summary
+	// API) without TLS or authentication. Run closes them.
 	ReadOnly []net.Listener
 	Policy   Policy
 
-	Certificate  func(*tls.ClientHelloInfo) (*tls.Certificate, error) // the serving certificate, asked for at each handshake
-	TLS          *tls.Config                                          // versions, cipher suites and key exchanges; nil: TLS 1.2 and later, as Go chooses
-	ClientCAs    func() *x509.CertPool                                // sign client certificates, asked for at each handshake and request; nil: none are accepted
-	TokenReviews tokenReviews                                         // nil: no bearer token is accepted
+	Certificate  func(*tls.ClientHelloInfo) (*tls.Certificate, error) // returns the serving certificate; called at each handshake
+	TLS          *tls.Config                                          // versions, cipher suites and key exchanges; nil means TLS 1.2 or later with Go's defaults
+	ClientCAs    func() *x509.CertPool                                // called at each handshake and request; if nil, no client certificate is accepted
+	TokenReviews tokenReviews                                         // if nil, no bearer token is accepted
 	AccessReview accessReviews
 
-	Node     string // the Node's name: what access is asked for
+	Node     string // the Node against which requests are authorized
 	Pods     pods
 	Statuses statuses
 	Relist   relist
 	Runtime  runtime
-	LogDir   string // no log file outside it is read
-	// SystemLogs is the folder that /logs shows; nothing outside it is read.
-	// Default: /var/log.
+	LogDir   string // container logs are read only below this directory
+	// SystemLogs is the directory that /logs serves; nothing outside it is read. Default: /var/log.
 	SystemLogs string
-	// CheckpointDir is the folder of containers' checkpoints, made by the first one.
+	// CheckpointDir holds container checkpoints. It is created on first use.
 	CheckpointDir string
 	Checkpoints   checkpoints
-	Metrics       prometheus.Gatherer // /metrics; nil: there is none
-	Probes        prometheus.Gatherer // /metrics/probes; nil: there is none
-	Stats         statistics          // /stats/summary, /metrics/resource and /metrics/cadvisor; nil: there are none
-	Checks        []Check             // of /healthz, beside ping
-	// Configuration is what /configz shows; nil: there is none. Nobody changes it.
+	Metrics       prometheus.Gatherer // /metrics; optional
+	Probes        prometheus.Gatherer // /metrics/probes; optional
+	Stats         statistics          // /stats/summary, /metrics/resource and /metrics/cadvisor; optional
+	Checks        []Check             // for /healthz, in addition to ping and log
+	// Configuration is served at /configz, if not nil. It must not be modified.
 	Configuration *kubeletconfig.KubeletConfiguration
-	// Flags are what /flagz shows, by name; nil: there is no /flagz.
+	// Flags is served at /flagz, if not nil.
 	Flags map[string]string
-	// SetVerbosity is told what was sent to /debug/flags/v, and returns what is
-	// wrong with it; nil: there is no such path.
+	// SetVerbosity applies the level sent to /debug/flags/v. If nil, the route does not exist.
 	SetVerbosity func(level string) error
 
-	Registerer prometheus.Registerer // takes this package's metrics; nil: nobody sees them
+	Registerer prometheus.Registerer // for this package's metrics; optional
 	Log        *slog.Logger
 }
 
 // A Server serves one kubelet's API.
 type Server struct {
-	cfg    Config
-	policy Policy
-	log    *slog.Logger
-	begun  time.Time
+	cfg       Config
+	policy    Policy
+	log       *slog.Logger
+	startTime time.Time
 
-	users     *userCache
-	strangers *userCache // tokens that are nobody's
-	gates     *gateCache
+	users         *userCache
+	invalidTokens *userCache // tokens that failed review
+	decisions     *decisionCache
 
 	metrics  *metrics
 	checks   *checkMetrics
 	sessions sessions
 }
 
-// New prepares a Server; Run starts it.
+// New returns a Server. It does nothing until Run is called.
 func New(cfg Config) *Server {
 	cfg.SystemLogs = cmp.Or(cfg.SystemLogs, "/var/log")
 	return &Server{
-		cfg:       cfg,
-		policy:    cfg.Policy.withDefaults(),
-		log:       cfg.Log,
-		begun:     time.Now(),
-		users:     newCache[hash, user](),
-		strangers: newCache[hash, user](),
-		gates:     newCache[hash, bool](),
-		metrics:   newMetrics(cfg.Registerer),
-		checks:    newCheckMetrics(),
-		sessions:  sessions{idle: make(chan struct{})},
+		cfg:           cfg,
+		policy:        cfg.Policy.withDefaults(),
+		log:           cfg.Log,
+		startTime:     time.Now(),
+		users:         newCache[hash, user](),
+		invalidTokens: newCache[hash, user](),
+		decisions:     newCache[hash, bool](),
+		metrics:       newMetrics(cfg.Registerer),
+		checks:        newCheckMetrics(),
+		sessions:      sessions{idle: make(chan struct{})},
 	}
 }
 
-// Run serves until ctx is done, then closes what is open and returns.
+// Run serves until ctx is done, then closes all connections and returns.
 func (s *Server) Run(ctx context.Context) error {
 	base, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -168,12 +163,12 @@ func (s *Server) Run(ctx context.Context) error {
 		defer goruntime.SetBlockProfileRate(0)
 	}
 	conns := &conns{open: map[*conn]struct{}{}}
-	api := s.httpServer(base, s.metrics.count("readwrite", s.sessions.count(s.admit(mux(s.routes(s.debugging())...)))))
+	api := s.httpServer(base, s.metrics.count("readwrite", s.sessions.count(s.withAuth(mux(s.routes(s.debugging())...)))))
 	api.TLSConfig = s.tlsConfig()
 	api.ConnState = conns.state
 	readOnly := s.httpServer(base, s.metrics.count("readonly", s.sessions.count(mux(s.routes(debuggingOff())...))))
 	servers := []*http.Server{api, readOnly}
-	failed := make(chan error, len(s.cfg.Listeners)+len(s.cfg.ReadOnly)+1) // one for each that serves
+	failed := make(chan error, len(s.cfg.Listeners)+len(s.cfg.ReadOnly)+1) // one slot per listener
 	var wg sync.WaitGroup
 	wg.Go(func() { conns.closeIdle(base, s.policy.StreamIdle) })
 	for _, l := range s.cfg.Listeners {
@@ -194,7 +189,7 @@ func (s *Server) Run(ctx context.Context) error {
 	case err = <-failed:
 		err = fmt.Errorf("serve the kubelet API: %w", err)
 	}
-	cancel() // ends those who follow a log
+	cancel() // ends followed logs
 	s.sessions.close()
 	grace, stop := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer stop()
@@ -203,7 +198,7 @@ func (s *Server) Run(ctx context.Context) error {
 			err = errors.Join(err, server.Close())
 		}
 	}
-	conns.closeAll() // commands and forwarded ports: the server has let go of their connections
+	conns.closeAll() // hijacked connections, which Shutdown does not close
 	<-s.sessions.idle
 	wg.Wait()
 	return err
@@ -214,14 +209,14 @@ func (s *Server) tlsConfig() *tls.Config {
 	if s.cfg.TLS != nil {
 		config = s.cfg.TLS.Clone()
 	}
-	config.NextProtos = []string{"h2", "http/1.1"} // of those made below too, which the HTTP server does not complete
+	config.NextProtos = []string{"h2", "http/1.1"} // net/http does not add these to the per-client configs below
 	config.GetCertificate = s.cfg.Certificate
-	config.ClientAuth = tls.RequestClientCert // checked in authenticate: a bad one may come with a good token
+	config.ClientAuth = tls.RequestClientCert // verified in authenticate: an invalid certificate may come with a valid token
 	if s.cfg.ClientCAs != nil {
 		static := config.Clone()
 		config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 			now := static.Clone()
-			now.ClientCAs = s.cfg.ClientCAs() // which the client is told, to choose one of its certificates by
+			now.ClientCAs = s.cfg.ClientCAs() // advertised to the client, which selects its certificate by them
 			return now, nil
 		}
 	}
@@ -241,7 +236,7 @@ func (s *Server) httpServer(base context.Context, handler http.Handler) *http.Se
 	}
 }
 
-// bounded lets no body through that is larger than any that is wanted.
+// bounded limits the size of request bodies.
 func bounded(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ContentLength != 0 {

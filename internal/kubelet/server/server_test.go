@@ -116,7 +116,7 @@ func TestEveryListener(t *testing.T) {
 	}
 }
 
-// TestTLS checks that nobody is served in the clear or by old TLS.
+// TestTLS checks that plaintext and old TLS versions are rejected.
 func TestTLS(t *testing.T) {
 	r := newRig(t, nil)
 	code, _, _ := r.do(r.client(), http.MethodGet, strings.Replace(r.url, "https", "http", 1)+"/healthz", "admin-token")

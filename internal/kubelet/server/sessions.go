@@ -10,22 +10,21 @@ import (
 	"time"
 )
 
-// sessions counts the requests under way, among them those that took their
-// connection out of the HTTP server's hands.
+// sessions counts the requests in flight, including those that hijacked their connection.
 type sessions struct {
-	idle chan struct{} // closed once close was called and no request is left
+	idle chan struct{} // closed after close is called and the last request ends
 
 	mu     sync.Mutex // guards the fields below
 	n      int
 	closed bool
 }
 
-// count lets requests through to handler until close is called.
+// count passes requests to handler until close is called.
 func (s *sessions) count(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if why := s.enter(); why != "" {
+		if reason := s.enter(); reason != "" {
 			w.Header().Set("Retry-After", "1")
-			http.Error(w, why, http.StatusServiceUnavailable)
+			http.Error(w, reason, http.StatusServiceUnavailable)
 			return
 		}
 		defer s.leave()
@@ -33,15 +32,15 @@ func (s *sessions) count(handler http.Handler) http.Handler {
 	})
 }
 
-// enter returns why a request cannot be let in; empty: it is.
-func (s *sessions) enter() (why string) {
+// enter admits a request, or returns the reason for rejecting it.
+func (s *sessions) enter() (reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case s.closed:
 		return "the kubelet is stopping"
 	case s.n >= maxRequests:
-		return "the kubelet answers too many requests: try again"
+		return "too many concurrent requests: try again later"
 	}
 	s.n++
 	return ""
@@ -55,7 +54,7 @@ func (s *sessions) leave() {
 	}
 }
 
-// close lets no more requests in. It is called once.
+// close rejects all further requests. It must be called only once.
 func (s *sessions) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -64,20 +63,19 @@ func (s *sessions) close() {
 	}
 }
 
-// conns remembers the open connections, so that those can be closed which the
-// HTTP server no longer knows, and those which nobody uses.
+// conns tracks open connections, so that hijacked and idle ones can be closed.
 type conns struct {
 	mu   sync.Mutex // guards open
 	open map[*conn]struct{}
 }
 
-// listener adds what it accepts to conns, and closes at once what is too much.
+// listener adds accepted connections to conns, and closes those over the limit.
 type listener struct {
 	net.Listener
 	to *conns
 }
 
-// Accept is that of a net.Listener.
+// Accept implements net.Listener.
 func (l listener) Accept() (net.Conn, error) {
 	for {
 		raw, err := l.Listener.Accept()
@@ -87,11 +85,11 @@ func (l listener) Accept() (net.Conn, error) {
 		if c := l.to.add(raw); c != nil {
 			return c, nil
 		}
-		_ = raw.Close() // nobody was told of it yet
+		_ = raw.Close() // never handed to the server
 	}
 }
 
-// add returns nil for a connection that is too much.
+// add tracks a connection, or returns nil if the limit is reached.
 func (c *conns) add(raw net.Conn) *conn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,12 +105,11 @@ func (c *conns) closeAll() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for open := range c.open {
-		_ = open.Conn.Close() // its user sees the error
+		_ = open.Conn.Close() // its handler sees the error
 	}
 }
 
-// state is told what the HTTP server does with a connection. One that it has let
-// go of is a session.
+// state is the http.Server's ConnState hook. It marks hijacked connections as sessions.
 func (c *conns) state(of net.Conn, state http.ConnState) {
 	if state != http.StateHijacked {
 		return
@@ -126,8 +123,8 @@ func (c *conns) state(of net.Conn, state http.ConnState) {
 	}
 }
 
-// closeIdle closes sessions over which nothing has gone for that long, and up to
-// a quarter of it longer; negative: it closes none.
+// closeIdle closes sessions that have been idle for the given time, at most a quarter of it late. A
+// negative time disables it.
 func (c *conns) closeIdle(ctx context.Context, idle time.Duration) {
 	if idle < 0 {
 		return
@@ -149,22 +146,22 @@ func (c *conns) closeBefore(then time.Time) {
 	defer c.mu.Unlock()
 	for open := range c.open {
 		if open.session.Load() && open.used.Load() < then.UnixNano() {
-			_ = open.Conn.Close() // its user sees the error
+			_ = open.Conn.Close() // its handler sees the error
 		}
 	}
 }
 
-// A conn is a connection, and when something last went over it.
+// A conn is a connection that records its last activity.
 type conn struct {
 	net.Conn
 	of      *conns
-	session atomic.Bool  // the HTTP server has let go of it
+	session atomic.Bool  // hijacked from the HTTP server
 	used    atomic.Int64 // Unix time in nanoseconds
 }
 
 func (c *conn) touch() { c.used.Store(time.Now().UnixNano()) }
 
-// Read is that of a net.Conn.
+// Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
@@ -173,7 +170,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write is that of a net.Conn.
+// Write implements net.Conn.
 func (c *conn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if n > 0 {
@@ -182,7 +179,7 @@ func (c *conn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Close is that of a net.Conn.
+// Close implements net.Conn.
 func (c *conn) Close() error {
 	c.of.mu.Lock()
 	delete(c.of.open, c)

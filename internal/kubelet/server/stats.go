@@ -5,29 +5,28 @@ import (
 	"net/http"
 )
 
-// serveSummary answers /stats/summary: what the node and its pods use. Upstream's
-// kubelet takes only_cpu_and_memory for meant if it is exactly "true".
+// serveSummary handles /stats/summary. As upstream, only_cpu_and_memory must be exactly "true".
 func (s *Server) serveSummary(w http.ResponseWriter, r *http.Request) {
-	small := r.URL.Query().Get("only_cpu_and_memory") == "true"
-	s.serveFigures(w, r, "application/json", func(ctx context.Context) ([]byte, error) {
-		return s.cfg.Stats.SummaryJSON(ctx, small)
+	onlyCPUAndMemory := r.URL.Query().Get("only_cpu_and_memory") == "true"
+	s.serveStats(w, r, "application/json", func(ctx context.Context) ([]byte, error) {
+		return s.cfg.Stats.SummaryJSON(ctx, onlyCPUAndMemory)
 	})
 }
 
-// prometheusText is the type of Prometheus' text format.
+// prometheusText is the content type of the Prometheus text format.
 const prometheusText = "text/plain; version=0.0.4; charset=utf-8"
 
-// serveResourceMetrics answers /metrics/resource.
+// serveResourceMetrics handles /metrics/resource.
 func (s *Server) serveResourceMetrics(w http.ResponseWriter, r *http.Request) {
-	s.serveFigures(w, r, prometheusText, s.cfg.Stats.ResourceMetrics)
+	s.serveStats(w, r, prometheusText, s.cfg.Stats.ResourceMetrics)
 }
 
-// serveCadvisorMetrics answers /metrics/cadvisor.
+// serveCadvisorMetrics handles /metrics/cadvisor.
 func (s *Server) serveCadvisorMetrics(w http.ResponseWriter, r *http.Request) {
-	s.serveFigures(w, r, prometheusText, s.cfg.Stats.CadvisorMetrics)
+	s.serveStats(w, r, prometheusText, s.cfg.Stats.CadvisorMetrics)
 }
 
-func (s *Server) serveFigures(w http.ResponseWriter, r *http.Request, contentType string, get func(context.Context) ([]byte, error)) {
+func (s *Server) serveStats(w http.ResponseWriter, r *http.Request, contentType string, get func(context.Context) ([]byte, error)) {
 	data, err := get(r.Context())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
@@ -35,6 +34,6 @@ func (s *Server) serveFigures(w http.ResponseWriter, r *http.Request, contentTyp
 	}
 	w.Header().Set("Content-Type", contentType)
 	if _, err := w.Write(data); err != nil {
-		s.log.Debug("Answer was not written", "err", err)
+		s.log.Debug("cannot write response", "err", err)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// fakeStats answers with what was asked.
+// fakeStats echoes the request.
 type fakeStats struct{ err error }
 
 func (f fakeStats) SummaryJSON(_ context.Context, cpuAndMemory bool) ([]byte, error) {
@@ -34,7 +34,7 @@ func TestStats(t *testing.T) {
 	broken := newRig(t, func(c *Config) { c.Stats = fakeStats{errors.New("not yet")} })
 	for _, path := range []string{"/stats/summary", "/metrics/resource", "/metrics/cadvisor"} {
 		if code, _ := broken.get(path); code != http.StatusInternalServerError {
-			t.Errorf("GET %s without figures = %d", path, code)
+			t.Errorf("GET %s without stats = %d", path, code)
 		}
 	}
 }

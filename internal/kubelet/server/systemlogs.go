@@ -9,32 +9,31 @@ import (
 	"syscall"
 )
 
-// serveSystemLogs answers /logs: the files and folders of the machine's logs, and
-// nothing outside them, wherever links point.
+// serveSystemLogs handles /logs, which serves the host's log directory. Symlinks cannot escape it.
 func (s *Server) serveSystemLogs(w http.ResponseWriter, r *http.Request) {
 	root, err := os.OpenRoot(s.cfg.SystemLogs)
 	if err != nil {
-		s.log.Info("Logs of the machine cannot be read", "err", err)
-		http.Error(w, "the logs of the machine cannot be read", http.StatusInternalServerError)
+		s.log.Info("cannot open the system log directory", "err", err)
+		http.Error(w, "cannot read the system logs", http.StatusInternalServerError)
 		return
 	}
-	defer func() { _ = root.Close() }() // nothing was written
-	http.StripPrefix("/logs", http.FileServerFS(logFolder{root})).ServeHTTP(w, r)
+	defer func() { _ = root.Close() }() // read-only
+	http.StripPrefix("/logs", http.FileServerFS(logFS{root})).ServeHTTP(w, r)
 }
 
-// A logFolder is a folder whose regular files and folders can be opened, without
-// waiting, by any path that stays in it.
-type logFolder struct{ root *os.Root }
+// logFS is an fs.FS that opens only regular files and directories inside its root, and never blocks
+// in open.
+type logFS struct{ root *os.Root }
 
-// Open is that of an fs.FS.
-func (l logFolder) Open(name string) (fs.File, error) {
+// Open implements fs.FS.
+func (l logFS) Open(name string) (fs.File, error) {
 	if !fs.ValidPath(name) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
 	}
 	f, err := l.open(name)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		// A Root follows no absolute link, not even one into itself, as those in
-		// /var/log/containers are.
+		// A Root rejects absolute symlinks even if they point into it, as those in
+		// /var/log/containers do.
 		if target, ok := l.resolve(name); ok {
 			f, err = l.open(target)
 		}
@@ -45,7 +44,7 @@ func (l logFolder) Open(name string) (fs.File, error) {
 	return f, nil
 }
 
-func (l logFolder) open(name string) (*os.File, error) {
+func (l logFS) open(name string) (*os.File, error) {
 	f, err := l.root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOCTTY, 0)
 	if err != nil {
 		return nil, err
@@ -55,15 +54,15 @@ func (l logFolder) open(name string) (*os.File, error) {
 		err = &fs.PathError{Op: "open", Path: name, Err: fs.ErrPermission}
 	}
 	if err != nil {
-		_ = f.Close() // nothing was written
+		_ = f.Close() // read-only
 		return nil, err
 	}
 	return f, nil
 }
 
-// resolve returns the path without links of what is in the folder. Whether it
-// still is when it is opened is for the Root to say.
-func (l logFolder) resolve(name string) (string, bool) {
+// resolve returns the symlink-free path of name, if that is inside the root. The Root checks again
+// when the path is opened.
+func (l logFS) resolve(name string) (string, bool) {
 	dir, err := filepath.EvalSymlinks(l.root.Name())
 	if err != nil {
 		return "", false

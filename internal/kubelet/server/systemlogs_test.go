@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// logTree is a folder of the machine's logs with what may be in one, beside a
-// file that is nobody's business.
+// logTree creates a system log directory with all kinds of entries, and a file outside it that must
+// not be served.
 func logTree(t *testing.T) string {
 	t.Helper()
 	top := t.TempDir()
@@ -67,7 +67,7 @@ func TestSystemLogs(t *testing.T) {
 		t.Run(tt.path, func(t *testing.T) {
 			code, body := r.get(tt.path)
 			if tt.code == 404 && code >= 400 && !strings.Contains(body, "secret\n") && body != "secret" {
-				return // how it is refused does not matter
+				return // any rejection will do
 			}
 			if code != tt.code || body != tt.body {
 				t.Errorf("GET %s = %d %q, want %d %q", tt.path, code, body, tt.code, tt.body)
@@ -83,11 +83,11 @@ func TestSystemLogFolders(t *testing.T) {
 	}
 	gone := newRig(t, func(cfg *Config) { cfg.SystemLogs = filepath.Join(t.TempDir(), "none") })
 	if code, _ := gone.get("/logs/"); code != http.StatusInternalServerError {
-		t.Errorf("GET /logs/ without a folder = %d, want 500", code)
+		t.Errorf("GET /logs/ without a directory = %d, want 500", code)
 	}
 }
 
-// FuzzSystemLogs checks that no path opens what is outside the folder.
+// FuzzSystemLogs checks that no path opens a file outside the directory.
 func FuzzSystemLogs(f *testing.F) {
 	for _, seed := range []string{"syslog", "up", "out", "../secret", "folder/secret", "pods/../../secret", "inside", "loop", "", ".", "/etc/passwd", "pipe"} {
 		f.Add(seed)
@@ -98,7 +98,7 @@ func FuzzSystemLogs(f *testing.F) {
 			t.Fatal(err)
 		}
 		defer func() { _ = root.Close() }()
-		file, err := logFolder{root}.Open(name)
+		file, err := logFS{root}.Open(name)
 		if err != nil {
 			return
 		}

@@ -14,28 +14,27 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// firstInspection is how long a request waits for anything to be known of its pod. After
-// a start of the agent, containers run that it has not looked at yet.
+// firstInspection is how long a request waits for its pod's first status. After a kubelet restart,
+// running containers may not have been inspected yet.
 const firstInspection = 30 * time.Second
 
-// A target is the pod, and mostly the container, that a request's path names.
+// A target is the pod, and usually the container, that a request addresses.
 type target struct {
 	pod       *v1.Pod
 	container string
 	status    *observed.Status
 }
 
-// find looks up what a request's path names, or answers the request and
-// returns false.
+// find returns a request's target. On failure it writes an error response and returns false.
 func (s *Server) find(w http.ResponseWriter, r *http.Request) (target, bool) {
 	namespace, name, container := r.PathValue("namespace"), r.PathValue("pod"), r.PathValue("container")
-	bad := slices.Concat(validation.IsDNS1123Label(namespace), validation.IsDNS1123Subdomain(name))
+	invalid := slices.Concat(validation.IsDNS1123Label(namespace), validation.IsDNS1123Subdomain(name))
 	hasContainer := r.Pattern != "/portForward/{namespace}/{pod}" && r.Pattern != "/portForward/{namespace}/{pod}/{uid}"
 	if hasContainer {
-		bad = append(bad, validation.IsDNS1123Label(container)...)
+		invalid = append(invalid, validation.IsDNS1123Label(container)...)
 	}
-	if len(bad) > 0 {
-		http.Error(w, fmt.Sprintf("the path names no pod: %s", bad[0]), http.StatusBadRequest)
+	if len(invalid) > 0 {
+		http.Error(w, fmt.Sprintf("invalid pod or container name: %s", invalid[0]), http.StatusBadRequest)
 		return target{}, false
 	}
 	pod, ok := s.cfg.Pods.PodByName(namespace, name)
@@ -60,8 +59,8 @@ func (s *Server) find(w http.ResponseWriter, r *http.Request) (target, bool) {
 	return target{pod, container, status}, true
 }
 
-// findRunning looks up the ID of the container that a request's path names and
-// that has to run, or answers the request and returns false.
+// findRunning returns the ID of the running container that a request addresses. On failure it
+// writes an error response and returns false.
 func (s *Server) findRunning(w http.ResponseWriter, r *http.Request) (id string, ok bool) {
 	target, ok := s.find(w, r)
 	if !ok {
@@ -70,7 +69,7 @@ func (s *Server) findRunning(w http.ResponseWriter, r *http.Request) (id string,
 	return target.running(w)
 }
 
-// declares reports whether a pod has a container of that name, of any kind.
+// declares reports whether a pod has an init, regular or ephemeral container of that name.
 func declares(pod *v1.Pod, name string) bool {
 	for _, containers := range [][]v1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {
 		for i := range containers {

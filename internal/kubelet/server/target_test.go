@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// An agent that has just started is ready before it has inspected each pod. That is no
-// reason to say that a container is not there.
+// A kubelet that has just started is ready before it has inspected every pod. It must not report
+// such a container as missing.
 func TestRequestBeforeTheFirstInspection(t *testing.T) {
 	running := &observed.Status{UID: "u1", Containers: []observed.ContainerStatus{{ID: "c1", Name: "app", State: observed.Running}}}
 	broken := errors.New("the runtime is broken")

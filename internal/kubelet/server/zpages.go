@@ -13,8 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
-// The pages for people who look for faults: text, or an object of the API for
-// those that ask for one.
+// The z-pages are debugging pages, served as text or, on request, as API objects.
 const (
 	component = "kubelet"
 	pageGroup = "config.k8s.io"
@@ -24,12 +23,12 @@ Warning: This endpoint is not meant to be machine parseable, has no formatting c
 `
 )
 
-// pageHead begins the object that a page is.
+// pageHead returns the common fields of a page's API object.
 func pageHead(kind, ver string) map[string]any {
 	return map[string]any{"kind": kind, "apiVersion": pageGroup + "/" + ver, "metadata": map[string]any{"name": component}}
 }
 
-// serveFlagz answers /flagz: the flags in force.
+// serveFlagz handles /flagz, which shows the active flags.
 func (s *Server) serveFlagz(w http.ResponseWriter, r *http.Request) {
 	s.servePage(w, r, "Flagz", func(text *strings.Builder) {
 		for _, name := range slices.Sorted(maps.Keys(s.cfg.Flags)) {
@@ -38,22 +37,22 @@ func (s *Server) serveFlagz(w http.ResponseWriter, r *http.Request) {
 	}, func(object map[string]any) { object["flags"] = s.cfg.Flags })
 }
 
-// serveStatusz answers /statusz: what runs, since when, and its paths.
+// serveStatusz handles /statusz, which shows versions, uptime and served paths.
 func (s *Server) serveStatusz(w http.ResponseWriter, r *http.Request) {
-	up := time.Since(s.begun)
+	up := time.Since(s.startTime)
 	paths := s.paths()
 	s.servePage(w, r, "Statusz", func(text *strings.Builder) {
 		seconds := int64(up.Seconds())
 		fmt.Fprintf(text, "Started: %s\nUp: %d hr %02d min %02d sec\nGo version: %s\nBinary version: %s\nPaths: %s\n",
-			s.begun.Format(time.UnixDate), seconds/3600, seconds/60%60, seconds%60, goruntime.Version(), version.Kubernetes, strings.Join(paths, " "))
+			s.startTime.Format(time.UnixDate), seconds/3600, seconds/60%60, seconds%60, goruntime.Version(), version.Kubernetes, strings.Join(paths, " "))
 	}, func(object map[string]any) {
-		object["startTime"] = s.begun.UTC().Format(time.RFC3339)
+		object["startTime"] = s.startTime.UTC().Format(time.RFC3339)
 		object["uptimeSeconds"] = int64(up.Seconds())
 		object["goVersion"], object["binaryVersion"], object["paths"] = goruntime.Version(), strings.TrimPrefix(version.Kubernetes, "v"), paths
 	})
 }
 
-// paths are the first parts of all paths that are served.
+// paths returns the first element of every served path.
 func (s *Server) paths() []string {
 	var paths []string
 	for _, r := range s.routes(s.debugging()) {
@@ -85,8 +84,7 @@ func (s *Server) servePage(w http.ResponseWriter, r *http.Request, kind string, 
 	}
 }
 
-// acceptedPage reads a header Accept: in which form a page of that kind is wanted,
-// by the first form in it that there is.
+// acceptedPage returns the first format in an Accept header that the page supports.
 func acceptedPage(accept, kind string) (ver string, text, ok bool) {
 	if strings.TrimSpace(accept) == "" {
 		return "", true, true

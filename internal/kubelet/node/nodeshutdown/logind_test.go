@@ -24,8 +24,8 @@ func open(t *testing.T, m *logind.Machine, dir string) *Logind {
 	return l
 }
 
-// TestWatch holds that the first word is how it is, that every change follows,
-// and that the end of the bus is seen.
+// TestWatch checks that Watch sends the current state, then every change, and notices when the bus
+// stops.
 func TestWatch(t *testing.T) {
 	m := logind.Start(t)
 	m.SetDown(true)
@@ -51,7 +51,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// TestCloseEndsWatch holds that nothing is left, though nobody takes what is sent.
+// TestCloseEndsWatch checks that Close leaks no goroutine when the channel has no reader.
 func TestCloseEndsWatch(t *testing.T) {
 	l := open(t, logind.Start(t), t.TempDir())
 	if _, err := l.Watch(t.Context()); err != nil {
@@ -78,13 +78,13 @@ func TestInhibit(t *testing.T) {
 	if err := release(); err != nil {
 		t.Error(err)
 	}
-	for m.Held() != 0 { // the test's own deadline ends it
+	for m.Held() != 0 { // bounded by the test's deadline
 		time.Sleep(10 * time.Millisecond)
 	}
 	m.Refuse(true)
 	l = open(t, m, t.TempDir())
 	if _, err := l.Inhibit(t.Context()); err == nil {
-		t.Error("no error where logind refuses")
+		t.Error("no error although logind rejects the call")
 	}
 	if err := l.Close(); err != nil {
 		t.Error(err)
@@ -104,7 +104,7 @@ func TestAllow(t *testing.T) {
 	}
 	tests := []struct {
 		name   string
-		before []string // files that are there
+		before []string // existing files
 		wait   time.Duration
 		want   []string
 		err    error
@@ -155,12 +155,11 @@ func TestAllow(t *testing.T) {
 	}
 }
 
-// TestNoBus holds that a machine without a bus is an error, and an ended context
-// no hang.
+// TestNoBus checks that a missing bus is an error and that a cancelled context does not hang.
 func TestNoBus(t *testing.T) {
 	t.Setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path="+filepath.Join(t.TempDir(), "none"))
 	if _, err := OpenLogind(t.Context(), LogindConfig{Name: "ab12"}); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("got %v, want that there is none", err)
+		t.Errorf("got %v, want a not-exist error", err)
 	}
 	m := logind.Start(t)
 	l := open(t, m, t.TempDir())
@@ -174,8 +173,7 @@ func TestNoBus(t *testing.T) {
 	}
 }
 
-// TestSilentBus holds that a bus that takes the connection and says nothing is
-// given up, in words that say so.
+// TestSilentBus checks that connecting to an unresponsive bus times out with a clear error.
 func TestSilentBus(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "bus")
 	silent, err := net.Listen("unix", path)
@@ -184,8 +182,8 @@ func TestSilentBus(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = silent.Close() })
 	t.Setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path="+path)
-	_, err = OpenLogind(t.Context(), LogindConfig{Name: "ab12", Limit: 50 * time.Millisecond})
-	const want = "connect to the system's message bus: no answer for 50ms: context deadline exceeded"
+	_, err = OpenLogind(t.Context(), LogindConfig{Name: "ab12", Timeout: 50 * time.Millisecond})
+	const want = "connect to the system bus: no response for 50ms: context deadline exceeded"
 	if err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}

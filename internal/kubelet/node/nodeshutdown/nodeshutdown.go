@@ -1,24 +1,24 @@
-// Package nodeshutdown ends pods in order when the machine goes down.
+// Package nodeshutdown implements graceful node shutdown: it terminates pods in order before the
+// host powers off or reboots.
 //
-// It reads from the login manager (systemd-logind) that the machine is about to
-// go down, and holds that back, by an inhibitor of the kind "delay", until the
-// pods have ended or their time is over. It writes an event about the node, when
-// the last shutdown began and ended, and asks for the end of pods. As upstream's
-// node shutdown manager it takes the pods in groups by priority, each group with
-// a time of its own; in a group each pod ends before those that it comes after.
+// The [Manager] holds a delay inhibitor from systemd-logind. When logind announces a shutdown, the
+// manager terminates the pods and releases the inhibitor once they have stopped or their time is
+// up. It also emits an event about the Node and records when the shutdown started and ended. As
+// upstream, pods are grouped by priority and each group has its own grace period. Within a group, a
+// pod stops before its dependencies.
 //
-//	             ┌───────────────────────────────────────────────┐
-//	             ▼                                               │ connection lost:
-//	Open ─► Watch ─► up: Allow, Inhibit ──────── false ◄──────┐  │ again in a second
-//	             │          │ true                            │  │
-//	             └─► down: end the pods, then release ────────┴──┘
+//	 ┌───────────────────────────────────────────────────┐
+//	 ▼                                                   │ connection lost:
+//	Open ─► Watch ─► running: Allow, Inhibit ◄─ false ─┐ │ retry in a second
+//	           │        │ true                         │ │
+//	           └─► shutting down: terminate, release ──┴─┘
 //
-// It promises: while the machine goes down Err is not nil, from before the first
-// pod ends; a shutdown that is called off stops the ending of pods at once; a
-// connection that breaks meanwhile does not. A cancelled context undoes nothing,
-// and lets the machine go.
+// Err is non-nil throughout a shutdown, from before the first pod is terminated. A cancelled
+// shutdown stops the termination immediately; a lost connection does not. Cancelling Run's context
+// undoes nothing and releases the inhibitor.
 //
-// One goroutine watches and one ends pods. Err, Fault may be called from any.
+// One goroutine watches logind and another terminates pods. Err and Problem are safe for concurrent
+// use.
 package nodeshutdown
 
 import (
@@ -39,88 +39,85 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// A Login is one connection to the login manager. Its calls come one after the
-// other.
+// A Login is a connection to the login manager. The Manager does not call its methods concurrently.
 type Login interface {
-	// Watch sends whether the machine goes down, now and at each change. The
-	// channel is closed when the connection ends.
+	// Watch sends whether the host is shutting down: first the current state, then every change.
+	// The channel is closed when the connection is lost.
 	Watch(ctx context.Context) (<-chan bool, error)
-	// Allow has the manager wait for so long, or longer, for who inhibits.
+	// Allow ensures that inhibitors are honored for at least wait.
 	Allow(ctx context.Context, wait time.Duration) error
-	// Inhibit has the manager wait until release is called; release may be called
-	// after Close.
+	// Inhibit delays shutdowns until release is called, which may be after Close.
 	Inhibit(ctx context.Context) (release func() error, err error)
-	// Close ends the connection.
+	// Close closes the connection.
 	Close() error
 }
 
-// pods are those that run here.
+// pods controls the node's pods.
 type pods interface {
-	// Active returns the pods that have not ended.
+	// Active returns the pods that have not terminated.
 	Active() []*v1.Pod
-	// End asks for the end of a pod within so many seconds, and does not wait.
-	End(pod *v1.Pod, grace int64)
-	// WaitFinished waits until nothing of a pod runs and its volumes are unmounted.
+	// Terminate requests a pod's termination with a grace period in seconds. It does not wait.
+	Terminate(pod *v1.Pod, grace int64)
+	// WaitFinished waits until a pod's containers have stopped and its volumes are unmounted.
 	WaitFinished(ctx context.Context, uid types.UID) error
-	// Resume has those start again that End ended and nobody else would start.
-	Resume(ended []*v1.Pod)
+	// Resume restarts the terminated pods that no controller would recreate.
+	Resume(terminated []*v1.Pod)
 }
 
-// events records events; a record.EventRecorder is one.
+// events is the part of record.EventRecorder that the Manager uses.
 type events interface {
 	Event(object apiruntime.Object, kind, reason, message string)
 }
 
-// Config says how pods end with the machine. All is required but what has a
-// default.
+// Config configures a Manager. Fields without a default are required.
 type Config struct {
-	Periods   []Period // one for each priority at most; none: nothing is watched
+	Periods   []Period // at most one per priority; empty disables graceful shutdown
 	Open      func(ctx context.Context) (Login, error)
 	Pods      pods
 	Events    events
 	Node      *v1.ObjectReference
-	Known     <-chan struct{}       // closed once all pods that run are known; nil: they are
+	Known     <-chan struct{}       // closed once all running pods are known; default: they are
 	Changed   func()                // called after each change of Err; must not block
-	StateFile string                // keeps when the last shutdown began and ended
+	StateFile string                // records when the last shutdown started and ended
 	Metrics   prometheus.Registerer // default: none
 	Log       *slog.Logger
 
-	Reconnect time.Duration // pause before another connection; default 1s, as upstream's
+	Reconnect time.Duration // delay before reconnecting; default 1s, as upstream
 }
 
-// A Manager ends the pods of one node.
+// A Manager terminates the pods of one node when its host shuts down.
 type Manager struct {
 	cfg     Config
 	metrics *metrics
 
-	release func() error // of the inhibitor; Run's own; nil: there is none
-	ending  *ending      // Run's own; nil: the machine does not go down
+	release     func() error // releases the inhibitor, if one is held; owned by Run
+	termination *termination // nil unless the host is shutting down; owned by Run
 
 	mu struct {
 		sync.Mutex
-		down  bool
-		fault error
+		down    bool
+		problem error
 	}
 }
 
-// An ending is the end of all pods.
-type ending struct {
-	stop  context.CancelFunc
-	done  chan struct{} // closed when it has ended; then ended may be read
-	ended []*v1.Pod     // that were asked to end
+// A termination is a running call of terminatePods.
+type termination struct {
+	stop       context.CancelFunc
+	done       chan struct{} // closed when the call has returned and terminated is set
+	terminated []*v1.Pod     // the pods whose termination was requested
 }
 
-// errDown is upstream's message of the node that is not ready.
+// errDown is upstream's message in the node's Ready condition.
 var errDown = errors.New("node is shutting down")
 
-// New returns a Manager that does nothing until Run.
+// New returns a Manager. It does nothing until Run is called.
 func New(cfg Config) *Manager {
 	cfg.Reconnect = cmp.Or(cfg.Reconnect, time.Second)
 	cfg.Periods = slices.SortedFunc(slices.Values(cfg.Periods), func(a, b Period) int { return cmp.Compare(a.Priority, b.Priority) })
 	return &Manager{cfg: cfg, metrics: newMetrics(cfg.Metrics)}
 }
 
-// Err returns upstream's words for a machine that goes down, or nil.
+// Err returns an error while the host is shutting down.
 func (m *Manager) Err() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -130,63 +127,62 @@ func (m *Manager) Err() error {
 	return nil
 }
 
-// Fault returns why pods would not end in order, or not in time, or nil.
-func (m *Manager) Fault() error {
+// Problem returns why a shutdown would not be graceful, or nil.
+func (m *Manager) Problem() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.mu.fault
+	return m.mu.problem
 }
 
 // Run watches the login manager until ctx is done.
 func (m *Manager) Run(ctx context.Context) error {
 	if err := m.metrics.load(m.cfg.StateFile); err != nil {
-		m.cfg.Log.Warn("read when the machine last went down", "err", err)
+		m.cfg.Log.Warn("cannot load graceful shutdown state", "err", err)
 	}
 	if len(m.cfg.Periods) == 0 {
 		<-ctx.Done()
 		return nil
 	}
-	defer m.letGo()
-	defer m.stopEnding()
+	defer m.releaseInhibitor()
+	defer m.stopTermination()
 	for {
 		err := m.watch(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		m.setFault(fmt.Errorf("pods will not be ended in order when the machine goes down, as the login manager cannot be watched: %w", err))
-		if !m.pause(ctx) {
+		m.setProblem(fmt.Errorf("graceful node shutdown is unavailable: cannot watch the login manager: %w", err))
+		if !m.backoff(ctx) {
 			return nil
 		}
 	}
 }
 
-// pause waits until it is time for another connection, and reports false when
-// ctx is done.
-func (m *Manager) pause(ctx context.Context) bool {
-	pause := time.NewTimer(m.cfg.Reconnect)
-	defer pause.Stop()
+// backoff waits until it is time to reconnect. It returns false if ctx is done.
+func (m *Manager) backoff(ctx context.Context) bool {
+	backoff := time.NewTimer(m.cfg.Reconnect)
+	defer backoff.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return false
-		case <-m.held():
-			m.letGo()
-		case <-pause.C:
+		case <-m.releasable():
+			m.releaseInhibitor()
+		case <-backoff.C:
 			return true
 		}
 	}
 }
 
-// held returns what is closed when nothing holds the machine back any more, or
-// nil.
-func (m *Manager) held() <-chan struct{} {
-	if m.ending == nil || m.release == nil {
+// releasable returns a channel that is closed when the inhibitor can be released, or nil if there
+// is nothing to wait for.
+func (m *Manager) releasable() <-chan struct{} {
+	if m.termination == nil || m.release == nil {
 		return nil
 	}
-	return m.ending.done
+	return m.termination.done
 }
 
-// watch follows one connection to its end.
+// watch handles one connection until it is lost.
 func (m *Manager) watch(ctx context.Context) (err error) {
 	login, err := m.cfg.Open(ctx)
 	if err != nil {
@@ -201,89 +197,89 @@ func (m *Manager) watch(ctx context.Context) (err error) {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-m.held():
-			m.letGo()
+		case <-m.releasable():
+			m.releaseInhibitor()
 		case down, ok := <-changes:
 			if !ok {
-				return errors.New("the connection has ended")
+				return errors.New("connection lost")
 			}
-			if err := m.turn(ctx, login, down); err != nil {
+			if err := m.handle(ctx, login, down); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// turn takes in whether the machine goes down.
-func (m *Manager) turn(ctx context.Context, login Login, down bool) error {
+// handle reacts to a change of the host's shutdown state.
+func (m *Manager) handle(ctx context.Context, login Login, down bool) error {
 	if down {
-		m.setFault(nil)
+		m.setProblem(nil)
 		m.begin(ctx)
 		return nil
 	}
-	m.callOff()
-	allowed := login.Allow(ctx, total(m.cfg.Periods))
+	m.cancelShutdown()
+	errAllow := login.Allow(ctx, total(m.cfg.Periods))
 	release, err := login.Inhibit(ctx)
 	if err != nil {
 		return err
 	}
-	m.letGo() // of the one before, which an earlier connection may have left
+	m.releaseInhibitor() // the previous one, possibly from an earlier connection
 	m.release = release
-	if allowed != nil {
-		allowed = fmt.Errorf("pods may not get their time when the machine goes down: %w", allowed)
+	if errAllow != nil {
+		errAllow = fmt.Errorf("pods may not get their full grace period at host shutdown: %w", errAllow)
 	}
-	m.setFault(allowed)
+	m.setProblem(errAllow)
 	return nil
 }
 
-// begin ends the pods, beside what goes on.
+// begin starts terminating the pods in the background.
 func (m *Manager) begin(ctx context.Context) {
-	if m.ending != nil {
-		return // it was known before the connection broke
+	if m.termination != nil {
+		return // already started before a reconnect
 	}
-	m.cfg.Log.Info("the machine goes down, ending pods")
+	m.cfg.Log.Info("host is shutting down; terminating pods")
 	m.setDown(true)
 	m.cfg.Events.Event(m.cfg.Node, v1.EventTypeNormal, reason.NodeShutdown, "Shutdown manager detected shutdown event")
 	ctx, stop := context.WithCancel(ctx)
-	e := &ending{stop: stop, done: make(chan struct{})}
-	m.ending = e
+	e := &termination{stop: stop, done: make(chan struct{})}
+	m.termination = e
 	go func() {
 		defer close(e.done)
-		e.ended = m.endPods(ctx)
+		e.terminated = m.terminatePods(ctx)
 	}()
 }
 
-// callOff has pods go on after a shutdown that does not take place.
-func (m *Manager) callOff() {
-	if m.ending == nil {
+// cancelShutdown resumes the pods after a cancelled shutdown.
+func (m *Manager) cancelShutdown() {
+	if m.termination == nil {
 		return
 	}
-	m.cfg.Log.Info("the machine does not go down after all")
+	m.cfg.Log.Info("host shutdown was cancelled")
 	m.cfg.Events.Event(m.cfg.Node, v1.EventTypeNormal, reason.NodeShutdown, "Shutdown manager detected shutdown cancellation")
-	ended := m.stopEnding()
+	terminated := m.stopTermination()
 	m.setDown(false)
-	m.cfg.Pods.Resume(ended)
+	m.cfg.Pods.Resume(terminated)
 }
 
-// stopEnding ends what begin began, and returns the pods that were asked to end.
-func (m *Manager) stopEnding() []*v1.Pod {
-	if m.ending == nil {
+// stopTermination stops the termination, if any, and returns the pods that it reached.
+func (m *Manager) stopTermination() []*v1.Pod {
+	if m.termination == nil {
 		return nil
 	}
-	m.ending.stop()
-	<-m.ending.done
-	ended := m.ending.ended
-	m.ending = nil
-	return ended
+	m.termination.stop()
+	<-m.termination.done
+	terminated := m.termination.terminated
+	m.termination = nil
+	return terminated
 }
 
-// letGo releases the inhibitor.
-func (m *Manager) letGo() {
+// releaseInhibitor lets the shutdown proceed.
+func (m *Manager) releaseInhibitor() {
 	if m.release == nil {
 		return
 	}
 	if err := m.release(); err != nil {
-		m.cfg.Log.Warn("release the inhibitor of the machine's shutdown", "err", err)
+		m.cfg.Log.Warn("cannot release shutdown inhibitor", "err", err)
 	}
 	m.release = nil
 }
@@ -295,15 +291,15 @@ func (m *Manager) setDown(down bool) {
 	m.cfg.Changed()
 }
 
-func (m *Manager) setFault(fault error) {
+func (m *Manager) setProblem(problem error) {
 	m.mu.Lock()
-	before := m.mu.fault
-	m.mu.fault = fault
+	before := m.mu.problem
+	m.mu.problem = problem
 	m.mu.Unlock()
 	switch {
-	case fault == nil && before != nil:
-		m.cfg.Log.Info("the machine's shutdown is watched")
-	case fault != nil && (before == nil || before.Error() != fault.Error()):
-		m.cfg.Log.Warn("the machine's shutdown", "err", fault)
+	case problem == nil && before != nil:
+		m.cfg.Log.Info("graceful node shutdown is available")
+	case problem != nil && (before == nil || before.Error() != problem.Error()):
+		m.cfg.Log.Warn("graceful node shutdown is impaired", "err", problem)
 	}
 }

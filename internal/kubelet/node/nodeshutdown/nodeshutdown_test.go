@@ -25,8 +25,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A world is a machine with pods that end when they are asked to, and a login
-// manager.
+// A world is a fake host with a login manager and pods that terminate on request.
 type world struct {
 	*Manager
 	t     *testing.T
@@ -36,20 +35,20 @@ type world struct {
 	known chan struct{} // nil: all pods are known
 
 	mu      sync.Mutex
-	log     []string // what was done, and after how many seconds
+	log     []string // actions with their time offsets
 	active  []*v1.Pod
-	takes   map[types.UID]time.Duration // how long a pod takes to end; default: no time
+	takes   map[types.UID]time.Duration // how long a pod takes to terminate; default 0
 	gone    map[types.UID]chan struct{}
 	down    bool
-	changes chan bool // of the connection; nil: there is none
-	refused map[string]error
+	changes chan bool // nil while disconnected
+	dialErr map[string]error
 	held    int
 }
 
 func newWorld(t *testing.T, periods []Period, texts string) *world {
 	w := &world{
 		t: t, began: time.Now(), state: filepath.Join(t.TempDir(), "state"), active: podsOf(texts),
-		takes: map[types.UID]time.Duration{}, gone: map[types.UID]chan struct{}{}, refused: map[string]error{},
+		takes: map[types.UID]time.Duration{}, gone: map[types.UID]chan struct{}{}, dialErr: map[string]error{},
 	}
 	w.start(periods)
 	return w
@@ -71,7 +70,7 @@ func (w *world) note(format string, args ...any) {
 	w.log = append(w.log, fmt.Sprintf("%v ", time.Since(w.began).Round(time.Second))+fmt.Sprintf(format, args...))
 }
 
-// want compares what was done since the last time.
+// want compares the actions since the previous call.
 func (w *world) want(want ...string) {
 	w.t.Helper()
 	synctest.Wait()
@@ -90,14 +89,14 @@ func (w *world) Event(_ apiruntime.Object, _, reason, message string) {
 func (w *world) open(context.Context) (Login, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err := w.refused["open"]; err != nil {
+	if err := w.dialErr["open"]; err != nil {
 		return nil, err
 	}
 	w.changes = make(chan bool, 10)
 	return &fakeLogin{w, w.changes}, nil
 }
 
-// turn says whether the machine goes down.
+// turn announces or cancels a shutdown.
 func (w *world) turn(down bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -107,11 +106,11 @@ func (w *world) turn(down bool) {
 	}
 }
 
-// drop breaks the connection; while err is not nil there is no other.
+// drop breaks the connection. Reconnecting fails with err, if not nil.
 func (w *world) drop(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.refused["open"] = err
+	w.dialErr["open"] = err
 	close(w.changes)
 	w.changes = nil
 }
@@ -130,13 +129,13 @@ func (l *fakeLogin) Watch(context.Context) (<-chan bool, error) {
 
 func (l *fakeLogin) Allow(_ context.Context, wait time.Duration) error {
 	l.w.note("allow %v", wait)
-	return l.w.refused["allow"]
+	return l.w.dialErr["allow"]
 }
 
 func (l *fakeLogin) Inhibit(context.Context) (func() error, error) {
 	l.w.mu.Lock()
 	defer l.w.mu.Unlock()
-	if err := l.w.refused["inhibit"]; err != nil {
+	if err := l.w.dialErr["inhibit"]; err != nil {
 		return nil, err
 	}
 	l.w.held++
@@ -169,7 +168,7 @@ func (f fakePods) Active() []*v1.Pod {
 	return f.w.active
 }
 
-func (f fakePods) End(p *v1.Pod, grace int64) {
+func (f fakePods) Terminate(p *v1.Pod, grace int64) {
 	f.w.note("end %s in %ds", p.UID, grace)
 	f.w.mu.Lock()
 	defer f.w.mu.Unlock()
@@ -194,9 +193,9 @@ func (f fakePods) WaitFinished(ctx context.Context, uid types.UID) error {
 	}
 }
 
-func (f fakePods) Resume(ended []*v1.Pod) {
+func (f fakePods) Resume(terminated []*v1.Pod) {
 	var names []string
-	for _, p := range ended {
+	for _, p := range terminated {
 		names = append(names, string(p.UID))
 	}
 	f.w.note("resume %s", strings.Join(names, " "))
@@ -209,9 +208,8 @@ const (
 	isUp      = "changed to <nil>"
 )
 
-// TestShutdown holds the order and the times: each group is waited for, one that
-// has ended makes the next one start at once, and one that hangs costs its period
-// and no more.
+// TestShutdown checks order and timing: groups run in sequence, the next starts as soon as one
+// finishes, and a hung group costs only its period.
 func TestShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, byPriority, "a b:10 db:1000 web:1000>db crit:2000001000")
@@ -222,7 +220,7 @@ func TestShutdown(t *testing.T) {
 		w.turn(true)
 		synctest.Wait()
 		if w.Err() == nil {
-			t.Error("the node is not told to go down")
+			t.Error("the node does not report the shutdown")
 		}
 		time.Sleep(time.Minute)
 		w.want("0s "+goesDown, "0s "+detected, "0s end a in 10s", "0s end b in 5s",
@@ -241,8 +239,8 @@ func TestShutdown(t *testing.T) {
 	})
 }
 
-// TestCancelled holds that a shutdown that is called off ends no more pods, that
-// those that were ended are told of, and that the next one is held back again.
+// TestCancelled checks that a cancelled shutdown terminates no more pods, resumes the terminated
+// ones, and inhibits the next shutdown.
 func TestCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, byPriority, "a b:1000")
@@ -262,9 +260,9 @@ func TestCancelled(t *testing.T) {
 	})
 }
 
-// TestConnectionLost holds that the bus may restart at any time: before a
-// shutdown another inhibitor takes the place of the old one, during one the pods
-// go on to end and the machine is let go, and what was missed is made up for.
+// TestConnectionLost checks that the bus may restart at any time. Before a shutdown, a new
+// inhibitor replaces the old one. During one, termination continues and the inhibitor is released.
+// Missed changes are handled on reconnect.
 func TestConnectionLost(t *testing.T) {
 	away := errors.New("no bus")
 	synctest.Test(t, func(t *testing.T) {
@@ -272,14 +270,14 @@ func TestConnectionLost(t *testing.T) {
 		w.takes["a"] = 5 * time.Second
 		w.drop(nil)
 		synctest.Wait()
-		if err := w.Fault(); err == nil {
-			t.Error("nobody is told")
+		if err := w.Problem(); err == nil {
+			t.Error("no problem is reported")
 		}
 		w.wantHeld(1)
 		time.Sleep(2 * time.Second)
 		w.want("0s allow 1m40s", "1s allow 1m40s", "1s release")
 		w.wantHeld(1)
-		if err := w.Fault(); err != nil {
+		if err := w.Problem(); err != nil {
 			t.Errorf("fault is %v", err)
 		}
 		w.turn(true)
@@ -289,7 +287,7 @@ func TestConnectionLost(t *testing.T) {
 		w.want("2s "+goesDown, "2s "+detected, "2s end a in 10s", "7s release")
 		w.turn(false)
 		w.mu.Lock()
-		w.refused["open"] = nil
+		w.dialErr["open"] = nil
 		w.mu.Unlock()
 		time.Sleep(2 * time.Second)
 		w.want("14s "+cancelled, "14s "+isUp, "14s resume a", "14s allow 1m40s")
@@ -297,8 +295,8 @@ func TestConnectionLost(t *testing.T) {
 	})
 }
 
-// TestStartedLate holds that an agent that starts while the machine goes down
-// ends its pods, though nobody waits for it.
+// TestStartedLate checks that a kubelet started during a shutdown terminates its pods, although it
+// holds no inhibitor.
 func TestStartedLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, nil, "a")
@@ -307,38 +305,37 @@ func TestStartedLate(t *testing.T) {
 		known := make(chan struct{})
 		w.known = known
 		w.start(byPriority)
-		w.want("0s "+goesDown, "0s "+detected) // which pods there are is not known yet
+		w.want("0s "+goesDown, "0s "+detected) // the pods are not known yet
 		close(known)
 		w.want("0s end a in 10s")
 		w.wantHeld(0)
 	})
 }
 
-// TestFaults holds that what fails is told and tried again, and that a machine
-// whose manager does not wait long enough is held back all the same.
+// TestFaults checks that failures are reported and retried, and that the inhibitor is taken even if
+// logind's delay is too short.
 func TestFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, nil, "a")
 		w.want() // off
 		w.stop()
-		w.refused["inhibit"] = errors.New("too many")
+		w.dialErr["inhibit"] = errors.New("too many")
 		w.start(byPriority)
-		if err := w.Fault(); err == nil || !strings.Contains(err.Error(), "too many") {
+		if err := w.Problem(); err == nil || !strings.Contains(err.Error(), "too many") {
 			t.Errorf("fault is %v", err)
 		}
 		w.mu.Lock()
-		w.refused = map[string]error{"allow": errors.New("read-only")}
+		w.dialErr = map[string]error{"allow": errors.New("read-only")}
 		w.mu.Unlock()
 		time.Sleep(2 * time.Second)
 		w.wantHeld(1)
-		if err := w.Fault(); err == nil || !strings.Contains(err.Error(), "read-only") {
+		if err := w.Problem(); err == nil || !strings.Contains(err.Error(), "read-only") {
 			t.Errorf("fault is %v", err)
 		}
 	})
 }
 
-// TestStopped holds that an agent that stops lets the machine go and ends no
-// more pods.
+// TestStopped checks that a stopping kubelet releases the inhibitor and terminates no more pods.
 func TestStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, byPriority, "a b:1000")

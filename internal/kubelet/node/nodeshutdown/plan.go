@@ -9,19 +9,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/startorder"
 )
 
-// criticalPriority is that of the class system-cluster-critical, from which on
-// pods are critical.
+// criticalPriority is the priority of system-cluster-critical, the lowest that counts as critical.
 const criticalPriority = 2_000_000_000
 
-// A Period is how long pods get that are of a priority, or of a higher one that
-// has no period of its own.
+// A Period is the grace period of the pods whose priority is at least Priority and below that of
+// the next Period.
 type Period struct {
 	Priority int32
 	Grace    time.Duration // whole seconds
 }
 
-// Periods returns the two periods that upstream makes of the total time of a
-// shutdown and of the part of it that is for critical pods; none of 0.
+// Periods converts upstream's shutdownGracePeriod and shutdownGracePeriodCriticalPods to two
+// periods. It returns nil if total is 0.
 func Periods(total, critical time.Duration) []Period {
 	if total == 0 {
 		return nil
@@ -32,7 +31,7 @@ func Periods(total, critical time.Duration) []Period {
 	}
 }
 
-// total is how long a shutdown may take.
+// total returns the maximum duration of a shutdown.
 func total(periods []Period) time.Duration {
 	var sum time.Duration
 	for _, p := range periods {
@@ -41,17 +40,16 @@ func total(periods []Period) time.Duration {
 	return sum
 }
 
-// A group is the pods that share a period.
+// A group holds the pods that share a period.
 type group struct {
 	Period
-	waves [][]*v1.Pod // one after the other
+	waves [][]*v1.Pod // terminated one after another
 }
 
-// plan returns in which order pods stop: group after group, the least important
-// first, and in a group each pod before those that it comes after. periods are
-// ordered by priority. A priority below all of them has the first, as upstream's
-// node shutdown manager has it; a pod that others come after stops no earlier
-// than they. Groups without pods are left out: nobody waits for them.
+// plan returns the groups in which pods stop, lowest priority first. Within a group, each pod stops
+// before its dependencies, and a dependency never stops before its dependents. periods must be
+// sorted by priority. As upstream, a priority below all periods uses the first. Empty groups are
+// omitted.
 func plan(periods []Period, pods []*v1.Pod) []group {
 	var groups []group
 	last := -1
@@ -66,7 +64,7 @@ func plan(periods []Period, pods []*v1.Pod) []group {
 	return groups
 }
 
-// periodOf returns the index of the period of a priority.
+// periodOf returns the index of the period that applies to a priority.
 func periodOf(periods []Period, priority int32) int {
 	i, found := slices.BinarySearchFunc(periods, priority, func(p Period, priority int32) int {
 		switch {
@@ -83,8 +81,8 @@ func periodOf(periods []Period, priority int32) int {
 	return i - 1
 }
 
-// grace returns how many seconds a pod gets of the time that its wave has: no
-// more than it asks for.
+// grace returns a pod's grace period in seconds: the time left for its wave, capped by the pod's
+// own setting.
 func grace(pod *v1.Pod, left time.Duration) int64 {
 	seconds := int64(max(left.Round(time.Second), 0) / time.Second)
 	if own := pod.Spec.TerminationGracePeriodSeconds; own != nil {

@@ -15,8 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// pod returns a static pod of the node n1. "web:100>db" has the priority 100 and
-// comes after db.
+// pod returns a static pod on node n1. "web:100>db" has priority 100 and depends on db.
 func pod(text string) *v1.Pod {
 	text, after, _ := strings.Cut(text, ">")
 	name, priority, has := strings.Cut(text, ":")
@@ -51,7 +50,7 @@ func TestPlan(t *testing.T) {
 		name    string
 		periods []Period
 		pods    string
-		want    []string // of each group: its time, and its waves
+		want    []string // each group's period and waves
 	}{
 		{"nothing runs", byPriority, "", nil},
 		{"two periods", Periods(30*time.Second, 10*time.Second), "a b:2000000000 c:2000001000 d:5", []string{"20s a d", "10s b c"}},

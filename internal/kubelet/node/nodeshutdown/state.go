@@ -13,13 +13,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// A state is the content of the state file, upstream's of the same name.
+// state is the content of the state file, in upstream's format.
 type state struct {
 	StartTime time.Time `json:"startTime"`
-	EndTime   time.Time `json:"endTime"` // zero: it has not ended, or was cut off
+	EndTime   time.Time `json:"endTime"` // zero if the shutdown is in progress or was interrupted
 }
 
-// metrics are upstream's.
+// metrics holds upstream's graceful shutdown gauges.
 type metrics struct {
 	start, end prometheus.Gauge
 }
@@ -50,7 +50,7 @@ func seconds(t time.Time) float64 {
 	return float64(t.Unix())
 }
 
-// load reads what an earlier process kept; a missing file is none.
+// load restores the gauges from the state file, if it exists.
 func (m *metrics) load(path string) error {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -67,8 +67,8 @@ func (m *metrics) load(path string) error {
 	return nil
 }
 
-// keep writes the file, whole or not at all.
-func (m *metrics) keep(path string, s state) error {
+// save sets the gauges and writes the state file atomically.
+func (m *metrics) save(path string, s state) error {
 	m.set(s)
 	data, err := json.Marshal(s)
 	if err != nil {

@@ -16,35 +16,27 @@ import (
 	netutils "k8s.io/utils/net"
 )
 
-// This file finds the addresses that a node is reported with.
-//
-// It asks the machine's interfaces, its resolver and its routes, and keeps what it
-// found for a minute. The rules are the upstream kubelet's (its --node-ip,
-// --hostname-override and --cloud-provider).
-
-// ProvidedAnnotation is where a cloud's controller reads which addresses the node
-// was told to have.
+// ProvidedAnnotation passes the addresses of --node-ip to the cloud controller.
 const ProvidedAnnotation = "alpha.kubernetes.io/provided-node-ip"
 
 const (
-	keepFor     = time.Minute     // an answer of the resolver or the routes
-	lookupLimit = 2 * time.Second // of one question to the resolver
+	addressTTL    = time.Minute     // for an address found through DNS or the default route
+	lookupTimeout = 2 * time.Second // for one DNS lookup
 )
 
-// AddressConfig says what the node was told of its addresses.
+// AddressConfig holds the settings that determine a node's addresses.
 type AddressConfig struct {
-	Node     string // its name, which the resolver is asked for
-	Hostname string // reported as Hostname; an address in its form is used like IPs
-	// IPs are none, one, or one of each family, the primary first. An unspecified one
-	// (0.0.0.0 or ::) says which family is preferred.
+	Node     string // the node's name, which is looked up in DNS
+	Hostname string // reported as Hostname; used like IPs if it is an IP address
+	// IPs holds at most one address per family, primary first. An unspecified address (0.0.0.0 or
+	// ::) selects the preferred family.
 	IPs []netip.Addr
-	// ExternalCloud leaves the addresses to a cloud's controller: those that are
-	// there stay.
+	// ExternalCloud leaves the addresses to the cloud controller: existing ones are left unchanged.
 	ExternalCloud bool
 }
 
-// ParseIPs reads the addresses of --node-ip: one, or a pair "a,b" of both families.
-// What is no address is left out, as by upstream's kubelet, and returned as ignored.
+// ParseIPs parses --node-ip: one address, or a dual-stack pair "a,b". As upstream, invalid entries
+// are skipped; they are returned as ignored.
 func ParseIPs(text string) (ips []netip.Addr, ignored []string, err error) {
 	if text == "" {
 		return nil, nil, nil
@@ -58,43 +50,44 @@ func ParseIPs(text string) (ips []netip.Addr, ignored []string, err error) {
 		}
 	}
 	if len(ips) > 2 || len(ips) == 2 && (ips[0].Is4() == ips[1].Is4() || slices.ContainsFunc(ips, netip.Addr.IsUnspecified)) {
-		return nil, ignored, fmt.Errorf("--node-ip %q: give a single IP, or a dual-stack pair of specific addresses", text)
+		return nil, ignored, fmt.Errorf("--node-ip %q: specify a single IP, or a dual-stack pair of specific addresses", text)
 	}
 	return ips, ignored, nil
 }
 
-// A Finder finds one node's addresses. It may be used by several goroutines.
+// An AddressFinder determines a node's addresses from the host's interfaces, DNS and routes,
+// following the upstream kubelet's rules for --node-ip, --hostname-override and --cloud-provider.
+// It is safe for concurrent use.
 type AddressFinder struct {
 	cfg   AddressConfig
 	host  host
-	fixed bool // the addresses are not looked at
+	fixed bool // report cfg.IPs without inspecting the host
 
 	mu    sync.Mutex // guards the fields below
-	found netip.Addr // last looked for
+	found netip.Addr // cached result of discover
 	at    time.Time
 }
 
-// host is what the machine is asked. Its calls may be slow, but end with ctx.
+// host queries the host's network. Its calls may be slow.
 type host struct {
 	local  func() ([]netip.Addr, error) // addresses of interfaces
 	lookup func(ctx context.Context, name string) ([]netip.Addr, error)
-	route  func(preferred net.IP) (net.IP, error) // of the interface with the default route
+	route  func(preferred net.IP) (net.IP, error) // address of the interface with the default route
 }
 
-// NewAddressFinder returns a Finder. It asks nothing.
+// NewAddressFinder returns an AddressFinder for this host. It performs no I/O.
 func NewAddressFinder(cfg AddressConfig) *AddressFinder {
 	return &AddressFinder{cfg: cfg, host: host{local: interfaces, lookup: func(ctx context.Context, name string) ([]netip.Addr, error) {
 		return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
 	}, route: utilnet.ResolveBindAddress}}
 }
 
-// FixedAddresses returns a Finder for a node whose addresses are known, the primary first,
-// whatever the machine has.
+// FixedAddresses returns an AddressFinder that always reports ips, primary first.
 func FixedAddresses(hostname string, ips ...netip.Addr) *AddressFinder {
 	return &AddressFinder{cfg: AddressConfig{Hostname: hostname, IPs: ips}, fixed: true}
 }
 
-// Provided is the value of ProvidedAnnotation; empty: the node does not have it.
+// Provided returns the value of ProvidedAnnotation, or "" if the node should not have it.
 func (f *AddressFinder) Provided() string {
 	if !f.cfg.ExternalCloud || !f.specified() {
 		return ""
@@ -110,8 +103,8 @@ func (f *AddressFinder) specified() bool {
 	return len(f.cfg.IPs) > 0 && !f.cfg.IPs[0].IsUnspecified()
 }
 
-// Find returns the addresses to report of a node that is reported with have now. The
-// order is InternalIP, primary first, then Hostname.
+// Find returns the addresses to report, given those that the Node currently has. InternalIPs come
+// first, starting with the primary, then Hostname.
 func (f *AddressFinder) Find(ctx context.Context, have []v1.NodeAddress) ([]v1.NodeAddress, error) {
 	if f.fixed {
 		return f.report(f.cfg.IPs...), nil
@@ -135,7 +128,7 @@ func (f *AddressFinder) Find(ctx context.Context, have []v1.NodeAddress) ([]v1.N
 	if ip, err := netip.ParseAddr(f.cfg.Hostname); err == nil {
 		return f.report(ip), nil
 	}
-	ip, err := f.look(ctx)
+	ip, err := f.runtimeState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -150,15 +143,15 @@ func (f *AddressFinder) report(ips ...netip.Addr) []v1.NodeAddress {
 	return append(all, v1.NodeAddress{Type: v1.NodeHostName, Address: f.cfg.Hostname})
 }
 
-// check refuses addresses that nobody reaches this machine by.
+// check rejects addresses at which the host is not reachable.
 func (f *AddressFinder) check(ips []netip.Addr) error {
 	local, err := f.host.local()
 	if err != nil {
-		return fmt.Errorf("read the machine's addresses: %w", err)
+		return fmt.Errorf("list host addresses: %w", err)
 	}
 	for _, ip := range ips {
 		if err := usable(ip, local); err != nil {
-			return fmt.Errorf("failed to validate nodeIP: %w: give --node-ip an address that one of the machine's interfaces has", err)
+			return fmt.Errorf("failed to validate nodeIP: %w: set --node-ip to an address of one of the host's interfaces", err)
 		}
 	}
 	return nil
@@ -180,34 +173,34 @@ func usable(ip netip.Addr, local []netip.Addr) error {
 	return nil
 }
 
-// look finds an address by the node's name, or else by the default route. What was
-// found is good for a minute, and as long as nothing else is found.
-func (f *AddressFinder) look(ctx context.Context) (netip.Addr, error) {
+// discover finds an address by the node's name, or else by the default route. The result is cached
+// for addressTTL, and for longer while discovery fails.
+func (f *AddressFinder) runtimeState(ctx context.Context) (netip.Addr, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.found.IsValid() && time.Since(f.at) < keepFor {
+	if f.found.IsValid() && time.Since(f.at) < addressTTL {
 		return f.found, nil
 	}
-	ip, err := f.lookAnew(ctx)
+	ip, err := f.discoverUncached(ctx)
 	if err != nil {
 		if f.found.IsValid() {
 			return f.found, nil
 		}
-		return netip.Addr{}, fmt.Errorf("can't get ip address of node %s: %w: write --node-ip", f.cfg.Node, err)
+		return netip.Addr{}, fmt.Errorf("can't get ip address of node %s: %w: set --node-ip", f.cfg.Node, err)
 	}
 	f.found, f.at = ip, time.Now()
 	return ip, nil
 }
 
-func (f *AddressFinder) lookAnew(ctx context.Context) (netip.Addr, error) {
+func (f *AddressFinder) discoverUncached(ctx context.Context) (netip.Addr, error) {
 	preferV6 := len(f.cfg.IPs) > 0 && f.cfg.IPs[0].Is6()
 	local, err := f.host.local()
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("read the machine's addresses: %w", err)
+		return netip.Addr{}, fmt.Errorf("list host addresses: %w", err)
 	}
-	lookupCtx, cancel := context.WithTimeout(ctx, lookupLimit)
+	lookupCtx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	named, _ := f.host.lookup(lookupCtx, f.cfg.Node) // a name that nobody knows is common
+	named, _ := f.host.lookup(lookupCtx, f.cfg.Node) // node names often do not resolve
 	var second netip.Addr
 	for _, ip := range named {
 		ip = ip.Unmap()
@@ -234,12 +227,12 @@ func (f *AddressFinder) lookAnew(ctx context.Context) (netip.Addr, error) {
 	}
 	ip, ok := netip.AddrFromSlice(routed)
 	if !ok {
-		return netip.Addr{}, fmt.Errorf("the default route gives %v, which is no address", routed)
+		return netip.Addr{}, fmt.Errorf("the default route has the invalid address %v", routed)
 	}
 	return ip.Unmap(), nil
 }
 
-// interfaces returns the addresses of the machine's interfaces.
+// interfaces returns the addresses of the host's interfaces.
 func interfaces() ([]netip.Addr, error) {
 	networks, err := net.InterfaceAddrs()
 	if err != nil {
@@ -254,9 +247,8 @@ func interfaces() ([]netip.Addr, error) {
 	return all, nil
 }
 
-// HostIPs returns the addresses that pods see as their node's: the first that is
-// reported, and the first of the other family if there is one. Internal ones go
-// before external ones.
+// HostIPs returns the node addresses that pods see: the first reported one, and the first of the
+// other family, if any. Internal addresses take precedence over external ones.
 func HostIPs(reported []v1.NodeAddress) []string {
 	var all []netip.Addr
 	for _, kind := range []v1.NodeAddressType{v1.NodeInternalIP, v1.NodeExternalIP} {

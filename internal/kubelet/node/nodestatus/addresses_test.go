@@ -16,7 +16,7 @@ import (
 	nodeutil "k8s.io/component-helpers/node/util"
 )
 
-// fakeHost is one whose name, interfaces and routes a test chooses.
+// fakeHost is a host whose DNS records, interfaces and routes the test sets.
 type fakeHost struct {
 	local, named []string
 	v4, v6       string // by the default route
@@ -172,8 +172,8 @@ func TestProvided(t *testing.T) {
 	}
 }
 
-// TestKept holds that the resolver is not asked all the time, that a change is seen,
-// and that what was found stays while nothing is.
+// TestKept checks that lookups are cached, that a change is noticed, and that the last address is
+// retained while discovery fails.
 func TestKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &fakeHost{local: []string{"10.0.0.1", "10.0.0.2"}, named: []string{"10.0.0.1"}}
@@ -190,10 +190,10 @@ func TestKept(t *testing.T) {
 		if m.asked != 1 {
 			t.Errorf("asked %d times", m.asked)
 		}
-		time.Sleep(keepFor)
+		time.Sleep(addressTTL)
 		want("a minute later", "10.0.0.2")
 		m.named = nil
-		time.Sleep(keepFor)
+		time.Sleep(addressTTL)
 		want("nothing answers", "10.0.0.2")
 	})
 }

@@ -35,7 +35,7 @@ var errDown = errors.New("connection refused")
 type fakeAPI struct {
 	mu   sync.Mutex
 	down bool
-	// mayNotCreate refuses to create nodes.
+	// mayNotCreate rejects the creation of nodes.
 	mayNotCreate bool
 
 	node   *v1.Node
@@ -192,14 +192,14 @@ func (f fakeLeases) Update(_ context.Context, lease *coordinationv1.Lease, _ met
 	return lease, nil
 }
 
-// fakeRuntime answers what it is told to.
+// fakeRuntime returns canned responses.
 type fakeRuntime struct {
 	mu      sync.Mutex
 	err     error
 	hang    bool
 	network bool
 	images  []*runtimeapi.Image
-	cidrs   []string // as told
+	cidrs   []string // as received
 }
 
 func (f *fakeRuntime) Images(context.Context) ([]*runtimeapi.Image, error) {
@@ -253,7 +253,7 @@ func (f *fakeRuntime) Status(ctx context.Context) (*runtimeapi.StatusResponse, e
 	}, nil
 }
 
-// fakeMachine is a machine that can get low on something.
+// fakeMachine is a host that can come under pressure.
 type fakeMachine struct {
 	mu   sync.Mutex
 	low  []v1.NodeConditionType
@@ -292,7 +292,7 @@ func (f *fakeMachine) setPressure(low ...v1.NodeConditionType) {
 	f.low = low
 }
 
-// withheld keeps 100 MiB of memory and a tenth of the disk.
+// withheld reserves 100 MiB of memory and a tenth of the disk.
 func withheld(capacity v1.ResourceList) v1.ResourceList {
 	return v1.ResourceList{
 		v1.ResourceMemory:           resource.MustParse("100Mi"),
@@ -300,7 +300,7 @@ func withheld(capacity v1.ResourceList) v1.ResourceList {
 	}
 }
 
-// rig is a Reporter among fakes.
+// rig is a Reporter with fake dependencies.
 type rig struct {
 	api     *fakeAPI
 	runtime *fakeRuntime
@@ -315,7 +315,7 @@ func newRig() *rig {
 	r.cfg = Config{
 		Node: "n1", Nodes: api, Leases: fakeLeases{api}, Runtime: r.runtime, Machine: r.machine, Events: api,
 		Log: slog.New(slog.DiscardHandler), Addresses: FixedAddresses("n1", netip.MustParseAddr("10.0.0.1")),
-		KubeletPort: 10250, Version: "v1.37.2", Pressure: r.machine.pressure, Withheld: withheld,
+		KubeletPort: 10250, Version: "v1.37.2", Pressure: r.machine.pressure, EvictionReserve: withheld,
 	}
 	return r
 }

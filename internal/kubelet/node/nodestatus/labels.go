@@ -13,13 +13,8 @@ import (
 	kubeletapis "k8s.io/kubelet/pkg/apis"
 )
 
-// This file says which labels a node agent gives its Node object.
-//
-// Everything here is a pure function; any goroutine may call it.
-
-// CheckLabels returns what is wrong with labels that somebody wants the node to register
-// with (--node-labels), or nil. In the domains kubernetes.io and k8s.io a kubelet may
-// set those alone that the admission plugin NodeRestriction lets it set.
+// CheckLabels validates --node-labels. In the kubernetes.io and k8s.io domains, a kubelet may set
+// only the labels that the NodeRestriction admission plugin allows.
 func CheckLabels(labels map[string]string) error {
 	var unknown []string
 	var errs []error
@@ -27,11 +22,11 @@ func CheckLabels(labels map[string]string) error {
 		if isKubernetes(key) && !kubeletapis.IsKubeletLabel(key) {
 			unknown = append(unknown, key)
 		}
-		if wrong := validation.IsQualifiedName(key); len(wrong) > 0 {
-			errs = append(errs, fmt.Errorf("invalid node labels: '%s' - %s", key, strings.Join(wrong, ", ")))
+		if msgs := validation.IsQualifiedName(key); len(msgs) > 0 {
+			errs = append(errs, fmt.Errorf("invalid node labels: '%s' - %s", key, strings.Join(msgs, ", ")))
 		}
-		if wrong := validation.IsValidLabelValue(labels[key]); len(wrong) > 0 {
-			errs = append(errs, fmt.Errorf("invalid node labels: '%s' - %s", labels[key], strings.Join(wrong, ", ")))
+		if msgs := validation.IsValidLabelValue(labels[key]); len(msgs) > 0 {
+			errs = append(errs, fmt.Errorf("invalid node labels: '%s' - %s", labels[key], strings.Join(msgs, ", ")))
 		}
 	}
 	if len(unknown) > 0 {
@@ -42,7 +37,7 @@ func CheckLabels(labels map[string]string) error {
 	return errors.Join(errs...)
 }
 
-// isKubernetes reports whether a key is in one of the domains of Kubernetes.
+// isKubernetes reports whether a key is in a Kubernetes domain.
 func isKubernetes(key string) bool {
 	domain, _, prefixed := strings.Cut(key, "/")
 	if !prefixed {
@@ -56,25 +51,22 @@ func isKubernetes(key string) bool {
 	return false
 }
 
-// NewLabels returns the labels of a node that is created: those that every node has, and
-// what more is wanted, which goes before.
-func NewLabels(hostname string, more map[string]string) map[string]string {
+// NewLabels returns the labels of a new Node: the standard ones, overridden by extra.
+func NewLabels(hostname string, extra map[string]string) map[string]string {
 	labels := PlatformLabels()
 	labels[v1.LabelHostname] = hostname
 	labels[kubeletapis.LabelOS], labels[kubeletapis.LabelArch] = goruntime.GOOS, goruntime.GOARCH
-	maps.Copy(labels, more)
+	maps.Copy(labels, extra)
 	return labels
 }
 
-// PlatformLabels returns the labels that are put right whenever they are not what the
-// machine is.
+// PlatformLabels returns the labels that are corrected whenever they differ from the host.
 func PlatformLabels() map[string]string {
 	return map[string]string{v1.LabelOSStable: goruntime.GOOS, v1.LabelArchStable: goruntime.GOARCH}
 }
 
-// reconciled are the labels that a node which exists is given, too, as upstream's
-// kubelet does: all others are there only for a node that it creates, so that what
-// an administrator changed since stays.
+// reconciled lists the labels that are also set on an existing Node, as upstream does. All others
+// are set only at creation, so that an administrator's changes persist.
 var reconciled = []string{
 	v1.LabelHostname,
 	v1.LabelTopologyZone, v1.LabelTopologyRegion,
@@ -84,7 +76,7 @@ var reconciled = []string{
 	kubeletapis.LabelOS, kubeletapis.LabelArch,
 }
 
-// ReconciledLabels returns those of a new node's labels that one which exists is given.
+// ReconciledLabels returns the subset of labels to set on an existing Node.
 func ReconciledLabels(labels map[string]string) map[string]string {
 	all := map[string]string{}
 	for _, key := range reconciled {

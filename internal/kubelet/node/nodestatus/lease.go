@@ -12,12 +12,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// renew renews the node's lease at a quarter of its duration until ctx is
-// done. While that fails it tries more often, and says so once.
+// renew renews the node's Lease every quarter of its duration until ctx is done. After a failure it
+// retries with backoff, and logs only the first one.
 func (r *Reporter) renew(ctx context.Context) {
-	var lease *coordinationv1.Lease // as last written; nil: read it first
+	var lease *coordinationv1.Lease // as last written; nil if it must be read first
 	failing := false
-	wait := firstRetry
+	backoff := initialBackoff
 	for {
 		next, err := r.tryRenew(ctx, lease)
 		switch {
@@ -25,27 +25,26 @@ func (r *Reporter) renew(ctx context.Context) {
 			return
 		case err != nil && !failing:
 			failing = true
-			r.log.Warn("Node lease was not renewed, will retry", "err", err)
+			r.log.Warn("cannot renew node lease; will retry", "err", err)
 		case err == nil && failing:
 			failing = false
-			r.log.Info("Node lease is renewed again")
+			r.log.Info("node lease renewal recovered")
 		}
 		lease = next
-		pauseFor := r.cfg.LeaseDuration / 4
+		delay := r.cfg.LeaseDuration / 4
 		if err != nil {
-			pauseFor, wait = wait, min(2*wait, lastRetry)
+			delay, backoff = backoff, min(2*backoff, maxBackoff)
 		} else {
-			wait = firstRetry
+			backoff = initialBackoff
 		}
-		if !retry.Sleep(ctx, pauseFor) {
+		if !retry.Sleep(ctx, delay) {
 			return
 		}
 	}
 }
 
-// tryRenew writes the lease with the present time. It returns what the next
-// renewal starts from: nil after an error, which may mean that somebody else
-// wrote or deleted the lease.
+// tryRenew updates the Lease's renew time and returns the Lease. After an error it returns nil,
+// because another client may have changed or deleted the Lease.
 func (r *Reporter) tryRenew(ctx context.Context, have *coordinationv1.Lease) (*coordinationv1.Lease, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
@@ -69,8 +68,8 @@ func (r *Reporter) tryRenew(ctx context.Context, have *coordinationv1.Lease) (*c
 	return updated, nil
 }
 
-// leaseFrom is the lease to write next: it belongs to the Node, so that it
-// goes with it.
+// leaseFrom returns the next version of the Lease. The Node owns it, so that it is
+// garbage-collected with the Node.
 func (r *Reporter) leaseFrom(have *coordinationv1.Lease) *coordinationv1.Lease {
 	lease := have.DeepCopy()
 	if lease == nil {

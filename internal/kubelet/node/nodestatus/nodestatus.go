@@ -1,14 +1,13 @@
-// Package nodestatus keeps the API's picture of this machine true: it
-// registers the Node, reports its status and renews its lease.
+// Package nodestatus registers the Node, reports its status and renews its Lease.
 //
-// It reads the runtime's own report, the machine and what it is low on; it writes
-// one Node and one Lease. Two goroutines run: one looks and reports, one renews
-// the lease, so that a runtime that hangs makes the node not ready but never
-// makes it look dead. What the last look saw may be asked from any goroutine.
+// The [Reporter] reads the runtime's status, the host's capacity and the node's pressure
+// conditions, and writes one Node and one Lease. One goroutine polls and reports while another
+// renews the Lease, so a hung runtime makes the node NotReady but never makes it appear dead. The
+// accessors are safe for concurrent use.
 //
-//	start ─► look at the runtime ─► register ─► report Ready=False ─► … ─► Ready
-//	            ▲ every 0.2 s until ready, then every 5 s
-//	report: when something changed, and every 5 minutes
+//	start ─► poll the runtime ─► register ─► report Ready=False ─► … ─► Ready
+//	         ▲ every 0.2s until ready, then every 5s
+//	report: on every change, and every 5 minutes
 package nodestatus
 
 import (
@@ -33,75 +32,72 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// runtime is the container runtime. Calls end with their context.
+// runtime is the container runtime. Calls return when their context is done.
 type runtime interface {
 	Version(ctx context.Context) (*runtimeapi.VersionResponse, error)
 	Status(ctx context.Context) (*runtimeapi.StatusResponse, error)
 	Images(ctx context.Context) ([]*runtimeapi.Image, error)
-	// SetPodCIDR tells the runtime which networks, separated by commas, the cluster
-	// gave the node's pods.
+	// SetPodCIDR passes the node's comma-separated pod CIDRs to the runtime.
 	SetPodCIDR(ctx context.Context, cidrs string) error
 }
 
-// addresses are the node's; a nodeaddress.Finder is one.
+// addresses is implemented by AddressFinder.
 type addresses interface {
-	// Find returns what to report of a node that is reported with have now.
+	// Find returns the addresses to report, given the current ones.
 	Find(ctx context.Context, have []v1.NodeAddress) ([]v1.NodeAddress, error)
-	// Provided is the value of the annotation by which a cloud's controller learns
-	// which addresses the node was told to have; empty: none.
+	// Provided returns the value of ProvidedAnnotation, or "".
 	Provided() string
 }
 
-// machine is what we run on. Its answers are the caller's to keep.
+// machine describes the host. The caller owns the results.
 type machine interface {
 	Machine() (v1.ResourceList, v1.NodeSystemInfo, error)
 }
 
-// nodes is the part of the API's Node client that is used.
+// nodes is the part of the Node client that the Reporter uses.
 type nodes interface {
 	Get(ctx context.Context, name string, opts metav1.GetOptions) (*v1.Node, error)
 	Create(ctx context.Context, node *v1.Node, opts metav1.CreateOptions) (*v1.Node, error)
 	Patch(ctx context.Context, name string, kind types.PatchType, data []byte, opts metav1.PatchOptions, subresources ...string) (*v1.Node, error)
 }
 
-// leases is the part of the API's Lease client, in the namespace
-// kube-node-lease, that is used.
+// leases is the part of the Lease client, for the namespace kube-node-lease, that the Reporter
+// uses.
 type leases interface {
 	Get(ctx context.Context, name string, opts metav1.GetOptions) (*coordinationv1.Lease, error)
 	Create(ctx context.Context, lease *coordinationv1.Lease, opts metav1.CreateOptions) (*coordinationv1.Lease, error)
 	Update(ctx context.Context, lease *coordinationv1.Lease, opts metav1.UpdateOptions) (*coordinationv1.Lease, error)
 }
 
-// events records events; a record.EventRecorder is one.
+// events is the part of record.EventRecorder that the Reporter uses.
 type events interface {
 	Eventf(object apiruntime.Object, eventType, reason, format string, args ...any)
 }
 
-// A Registration says how the Node object is made. The zero value makes one of this
-// machine alone.
+// Registration configures how the Node is created. The zero value creates a Node with only the
+// standard labels.
 type Registration struct {
-	// Never waits for a Node that somebody else makes, and leaves its labels and
-	// annotations alone (registerNode: false).
+	// Never makes the Reporter wait for another party to create the Node, and leave its labels and
+	// annotations unchanged (registerNode: false).
 	Never bool
-	// Labels come on top of hostname, OS and architecture. One that exists already is
-	// given those that nodelabels.Reconciled says.
+	// Labels are added to the hostname, OS and architecture labels. An existing Node gets only
+	// those that ReconciledLabels selects.
 	Labels map[string]string
-	Taints []v1.Taint // put on a node that we create, never on one that exists
-	// ProviderID names the machine for its cloud, as kind://…; for a node that we create.
+	Taints []v1.Taint // set only at creation
+	// ProviderID identifies the host to its cloud provider, as kind://…. It is set only at
+	// creation.
 	ProviderID string
-	// ExternalCloud taints a node that we create until its cloud's controller has
-	// completed it.
+	// ExternalCloud taints a new Node until the cloud controller has initialized it.
 	ExternalCloud bool
 }
 
-// A Check is a part of the kubelet that the node's readiness depends on.
+// A Check is a kubelet component that the node's readiness depends on.
 type Check struct {
-	Name string       // as shown in the condition: "PLEG" reads `PLEG is not healthy: …`; empty: the error alone is
-	Err  func() error // nil: healthy; called from one goroutine, must not block
+	Name string       // "PLEG" yields `PLEG is not healthy: …`; if empty, only the error is shown
+	Err  func() error // nil if healthy; called from one goroutine, must not block
 }
 
-// Config says which node this is and what it is made of. All fields are
-// needed but those with a default.
+// Config configures a Reporter. Fields without a default are required.
 type Config struct {
 	Node    string // the Node's name
 	Nodes   nodes
@@ -111,47 +107,47 @@ type Config struct {
 	Events  events
 	Log     *slog.Logger
 
-	Hostname    string // label of that name; default: Node
+	Hostname    string // value of the hostname label; default: Node
 	Addresses   addresses
 	KubeletPort int    // of the kubelet's HTTPS API
-	Version     string // reported as kubeletVersion: the Kubernetes version we behave as
+	Version     string // the Kubernetes version to report as kubeletVersion
 
 	Registration Registration
 
 	MaxPods     int64           // default: 110
-	PodsPerCore int64           // fewer than MaxPods on a machine with few CPUs; default: no such limit
-	Reserved    v1.ResourceList // kept from pods, on top of what is withheld; default: nothing
-	MaxImages   *int            // how many images are reported, the largest first; negative: all; default: 50
-	Features    []string        // that the node declares, in order; default: none
+	PodsPerCore int64           // lowers MaxPods on a host with few CPUs; default: no limit
+	Reserved    v1.ResourceList // subtracted from allocatable, in addition to EvictionReserve; default: none
+	MaxImages   *int            // number of images to report, largest first; negative means all; default: 50
+	Features    []string        // declared features, sorted; default: none
 	Checks      []Check         // default: none
 
-	// Devices returns what device plugins offer, by name, and the names of those
-	// that are gone. It must not block. Default: none.
+	// Devices returns the device plugins' resources, and the names of removed ones. It must not
+	// block. Default: none.
 	Devices func() (capacity, allocatable v1.ResourceList, removed []string)
 
-	// Pressure returns which of MemoryPressure, DiskPressure and PIDPressure the
-	// node has. It must not block. Default: none.
+	// Pressure returns which of MemoryPressure, DiskPressure and PIDPressure apply. It must not
+	// block. Default: none.
 	Pressure func() []v1.NodeConditionType
-	// Withheld returns what of a capacity is kept from pods so that pressure does
-	// not come of what they ask for. Default: nothing.
-	Withheld func(capacity v1.ResourceList) v1.ResourceList
-	// VolumesInUse returns the volumes that nobody may detach from the node, in
-	// order. It must not block. Default: none.
+	// EvictionReserve returns the part of capacity that is not allocatable because of eviction
+	// thresholds. Default: none.
+	EvictionReserve func(capacity v1.ResourceList) v1.ResourceList
+	// VolumesInUse returns, sorted, the volumes that must not be detached. It must not block.
+	// Default: none.
 	VolumesInUse func() []v1.UniqueVolumeName
-	// PressureTaints keeps, by taints, new pods from a node that has pressure. It
-	// is for a node without a node lifecycle controller, whose work that is.
+	// PressureTaints makes the Reporter taint the Node while it is under pressure. Set it only
+	// where no node lifecycle controller does that.
 	PressureTaints bool
 
-	LookPeriod      time.Duration // between looks at the runtime; default: 5s
-	StartPeriod     time.Duration // the same until the node is ready; default: 200ms
-	CallTimeout     time.Duration // of one call to the runtime or the API; default: 10s
+	PollPeriod      time.Duration // between runtime polls; default: 5s
+	StartPeriod     time.Duration // replaces PollPeriod until the node is ready; default: 200ms
+	CallTimeout     time.Duration // for one call to the runtime or the API; default: 10s
 	StatusFrequency time.Duration // between comparisons with the API's Node; default: 10s
 	ReportFrequency time.Duration // between reports of an unchanged status; default: 5m
-	LeaseDuration   time.Duration // after which others take the node for dead; renewed at a quarter; default: 40s
+	LeaseDuration   time.Duration // renewed every quarter of it; default: 40s
 }
 
 func (c Config) withDefaults() Config {
-	c.LookPeriod = cmp.Or(c.LookPeriod, 5*time.Second)
+	c.PollPeriod = cmp.Or(c.PollPeriod, 5*time.Second)
 	c.StartPeriod = cmp.Or(c.StartPeriod, 200*time.Millisecond)
 	c.CallTimeout = cmp.Or(c.CallTimeout, 10*time.Second)
 	c.StatusFrequency = cmp.Or(c.StatusFrequency, 10*time.Second)
@@ -169,91 +165,91 @@ func (c Config) withDefaults() Config {
 	if c.Devices == nil {
 		c.Devices = func() (capacity, allocatable v1.ResourceList, removed []string) { return nil, nil, nil }
 	}
-	if c.Withheld == nil {
-		c.Withheld = func(v1.ResourceList) v1.ResourceList { return nil }
+	if c.EvictionReserve == nil {
+		c.EvictionReserve = func(v1.ResourceList) v1.ResourceList { return nil }
 	}
 	return c
 }
 
 // A Reporter keeps one Node up to date.
 type Reporter struct {
-	cfg   Config
-	log   *slog.Logger
-	poke  notify.Signal // wakes the reporting goroutine
-	ready chan struct{} // closed when the node was first reported ready
+	cfg     Config
+	log     *slog.Logger
+	trigger notify.Signal // wakes the reporting goroutine
+	ready   chan struct{} // closed when the node is first reported ready
 
-	registered chan struct{} // closed when the API has the node
+	registered chan struct{} // closed when the Node exists in the API
 
 	mu struct {
 		sync.Mutex
-		look look
-		node *v1.Node // as last read or written; never changed in place
+		runtimeState runtimeState
+		node         *v1.Node // as last read or written; never modified
 
-		answered time.Time        // when the API last answered; zero: never
-		found    []v1.NodeAddress // last
+		lastContact time.Time        // time of the API's last response; zero if there was none
+		found       []v1.NodeAddress // the addresses last found
 	}
 
-	jitter func() float64 // 0 up to 1
+	jitter func() float64 // returns a value in [0, 1)
 
-	// Of the goroutine that registers and then reports alone:
-	reportedAt    time.Time
-	delay         time.Duration // on top of ReportFrequency, until the next report
-	lastErr       string        // of the last report, to log changes only
-	lastHalfErr   string        // of what a report went on without
-	lastCIDRErr   string        // of what the runtime was told of pods' networks
-	images        []v1.ContainerImage
-	imagesAt      time.Time // when they were asked for
-	podCIDRs      string    // that the runtime was told
-	unschedulable bool      // as last told
-	rebootTold    bool
+	// The fields below are owned by Run's goroutine.
+	reportedAt     time.Time
+	delay          time.Duration // jitter added to ReportFrequency for the next report
+	lastErr        string        // last report error; only changes are logged
+	lastPartialErr string        // last error that left the status incomplete
+	lastCIDRErr    string        // last error from SetPodCIDR
+	images         []v1.ContainerImage
+	imagesAt       time.Time // when images was fetched
+	podCIDRs       string    // as last passed to the runtime
+	unschedulable  bool      // as last announced by an event
+	rebootReported bool
 }
 
-// New prepares a Reporter; Run starts it.
+// New returns a Reporter. It does nothing until Run is called.
 func New(cfg Config) *Reporter {
 	r := &Reporter{
-		cfg:   cfg.withDefaults(),
-		log:   cfg.Log.With("node", cfg.Node),
-		poke:  notify.NewSignal(),
-		ready: make(chan struct{}),
+		cfg:     cfg.withDefaults(),
+		log:     cfg.Log.With("node", cfg.Node),
+		trigger: notify.NewSignal(),
+		ready:   make(chan struct{}),
 
 		jitter:     rand.Float64,
 		registered: make(chan struct{}),
 	}
-	r.mu.look = look{runtimeErr: errRuntimeDown, networkErr: errNetworkUnknown}
+	r.mu.runtimeState = runtimeState{runtimeErr: errRuntimeDown, networkErr: errNetworkUnknown}
 	return r
 }
 
-// Ready is closed once the API has the node as ready for the first time.
+// Ready returns a channel that is closed when the node is first reported ready.
 func (r *Reporter) Ready() <-chan struct{} { return r.ready }
 
-// Registered is closed once the API has the node, ready or not: Node is not
-// nil then.
+// Registered returns a channel that is closed when the Node exists in the API, ready or not. From
+// then on, Node does not return nil.
 func (r *Reporter) Registered() <-chan struct{} { return r.registered }
 
-// RuntimeErr says why the runtime cannot run pods, or nil.
+// RuntimeErr returns why the runtime cannot run pods, or nil.
 func (r *Reporter) RuntimeErr() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.look.runtimeErr
+	return r.mu.runtimeState.runtimeErr
 }
 
-// NetworkErr says why pods with a network of their own cannot start, or nil.
+// NetworkErr returns why pods outside the host network cannot start, or nil.
 func (r *Reporter) NetworkErr() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.look.networkErr
+	return r.mu.runtimeState.networkErr
 }
 
-// Node returns the Node as the API last had it, or nil before registration.
-// The caller must not change it.
+// Node returns the Node as last seen in the API, or nil before registration. The caller must not
+// modify it.
 func (r *Reporter) Node() *v1.Node {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.node
 }
 
-// HostIPs returns the node's addresses as pods see them, the primary first, as the API
-// has them or, before that, as they were found. None: there are none yet.
+// HostIPs returns the node addresses that pods see, primary first. They come from the API's Node
+// or, before registration, from local discovery. The result is empty until either is available.
 func (r *Reporter) HostIPs() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -265,22 +261,22 @@ func (r *Reporter) HostIPs() []string {
 	return HostIPs(r.mu.found)
 }
 
-// Answered returns when the API last answered about the Node; zero: not yet. It
-// is asked every few seconds.
-func (r *Reporter) Answered() time.Time {
+// LastContact returns when the API last responded about the Node, or the zero time. The Reporter
+// queries it every few seconds.
+func (r *Reporter) LastContact() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.mu.answered
+	return r.mu.lastContact
 }
 
-// Poke asks for a look and a report now. It never blocks.
-func (r *Reporter) Poke() { r.poke.Notify() }
+// Trigger requests an immediate poll and report. It never blocks.
+func (r *Reporter) Trigger() { r.trigger.Notify() }
 
-// Run registers the node, reports and renews until ctx is done. The Node and
-// its lease stay: pods outlive the agent.
+// Run registers the node, then reports its status and renews its Lease until ctx is done. It
+// deletes neither object, because pods outlive the kubelet.
 func (r *Reporter) Run(ctx context.Context) error {
 	r.cfg.Events.Eventf(r.reference(), v1.EventTypeNormal, "Starting", "Starting kubelet.")
-	r.lookAtRuntime(ctx)
+	r.pollRuntime(ctx)
 	if err := r.register(ctx); err != nil {
 		return err
 	}
@@ -297,37 +293,36 @@ func (r *Reporter) reportLoop(ctx context.Context) {
 	wasReady := r.report(ctx)
 	comparedAt := time.Now()
 	for {
-		period := r.cfg.LookPeriod
+		period := r.cfg.PollPeriod
 		if !wasReady {
 			period = r.cfg.StartPeriod
 		}
 		timer := time.NewTimer(period)
-		poked := false
+		triggered := false
 		select {
 		case <-ctx.Done():
 			timer.Stop()
 			return
-		case <-r.poke:
+		case <-r.trigger:
 			timer.Stop()
-			poked = true
+			triggered = true
 		case <-timer.C:
 		}
-		changed := r.lookAtRuntime(ctx)
-		if changed || poked || r.readinessDiffers() || time.Since(comparedAt) >= r.cfg.StatusFrequency {
-			wasReady = r.report(ctx) || wasReady // slow looks for good, once it was ready
+		changed := r.pollRuntime(ctx)
+		if changed || triggered || r.readinessDiffers() || time.Since(comparedAt) >= r.cfg.StatusFrequency {
+			wasReady = r.report(ctx) || wasReady // once ready, keep the slower period
 			comparedAt = time.Now()
 		}
 	}
 }
 
-// readinessDiffers reports whether a check has changed its mind since the last
-// report.
+// readinessDiffers reports whether the node's readiness differs from the last report.
 func (r *Reporter) readinessDiffers() bool {
 	node := r.Node()
 	return node == nil || isReady(node) != (r.notReady(nil) == nil)
 }
 
-// report brings the API's Node up to date and returns whether it is ready.
+// report updates the Node's status and returns whether the node is ready.
 func (r *Reporter) report(ctx context.Context) bool {
 	ready, err := r.tryReport(ctx)
 	if ctx.Err() != nil {
@@ -340,9 +335,9 @@ func (r *Reporter) report(ctx context.Context) bool {
 	if text != r.lastErr {
 		r.lastErr = text
 		if err != nil {
-			r.log.Warn("Node status was not reported, will retry", "err", err)
+			r.log.Warn("cannot report node status; will retry", "err", err)
 		} else {
-			r.log.Info("Node status is reported again")
+			r.log.Info("node status reporting recovered")
 		}
 	}
 	if ready {
@@ -358,29 +353,29 @@ func (r *Reporter) report(ctx context.Context) bool {
 func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	callCtx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
-	// Version 0: any state the API has at hand will do, as for the upstream kubelet.
+	// As upstream, read from the API server's cache.
 	node, err := r.cfg.Nodes.Get(callCtx, r.cfg.Node, metav1.GetOptions{ResourceVersion: "0"})
 	if isNotFound(err) && !r.cfg.Registration.Never {
-		r.log.Warn("Node object is gone, registering again")
+		r.log.Warn("Node object was deleted; registering again")
 		return false, r.tryRegister(callCtx)
 	} else if err != nil {
 		return false, fmt.Errorf("get node: %w", err)
 	}
-	if node, err = r.mend(callCtx, node); err != nil {
+	if node, err = r.reconcileMetadata(callCtx, node); err != nil {
 		return false, err
 	}
 	if node, err = r.taint(callCtx, node); err != nil {
 		return false, err
 	}
-	r.tellPodCIDR(callCtx, node)
-	wanted := node.DeepCopy()
-	told := r.fill(callCtx, wanted)
-	changed := !sameStatus(&node.Status, &wanted.Status)
+	r.syncPodCIDR(callCtx, node)
+	desired := node.DeepCopy()
+	reasons := r.fill(callCtx, desired)
+	changed := !sameStatus(&node.Status, &desired.Status)
 	if !changed && time.Since(r.reportedAt) < r.cfg.ReportFrequency+r.delay {
-		r.keep(node)
+		r.setNode(node)
 		return isReady(node), nil
 	}
-	data, err := statusPatch(node, wanted)
+	data, err := statusPatch(node, desired)
 	if err != nil {
 		return false, fmt.Errorf("compute the status patch: %w", err)
 	}
@@ -388,20 +383,20 @@ func (r *Reporter) tryReport(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("patch node status: %w", err)
 	}
-	// After a change, or a start, which many nodes may have had at once, the next
-	// report is up to a half earlier or later; from then on it is regular.
+	// Many nodes may change or start at once, so jitter the next report by up to half a period.
+	// Later reports are regular.
 	spread := changed || r.reportedAt.IsZero()
 	r.reportedAt, r.delay = time.Now(), 0
 	if spread {
 		r.delay = time.Duration((r.jitter() - 0.5) * float64(r.cfg.ReportFrequency))
 	}
-	r.keep(node)
-	r.tell(node, told)
+	r.setNode(node)
+	r.emitEvents(node, reasons)
 	return isReady(node), nil
 }
 
-// tell tells, by events, what changed.
-func (r *Reporter) tell(node *v1.Node, reasons []string) {
+// emitEvents emits an event for each reason, and for a change of spec.unschedulable.
+func (r *Reporter) emitEvents(node *v1.Node, reasons []string) {
 	if node.Spec.Unschedulable != r.unschedulable {
 		r.unschedulable = node.Spec.Unschedulable
 		reason := "NodeSchedulable"
@@ -411,14 +406,14 @@ func (r *Reporter) tell(node *v1.Node, reasons []string) {
 		reasons = append(reasons, reason)
 	}
 	for _, reason := range reasons {
-		r.log.Info("Node condition changed", "reason", reason)
+		r.log.Info("node condition changed", "reason", reason)
 		r.cfg.Events.Eventf(r.reference(), v1.EventTypeNormal, reason, "Node %s status is now: %s", r.cfg.Node, reason)
 	}
 }
 
-// tellPodCIDR tells the runtime the networks of the node's pods when the cluster has
-// given others: a runtime may make its network's configuration of them.
-func (r *Reporter) tellPodCIDR(ctx context.Context, node *v1.Node) {
+// syncPodCIDR passes changed pod CIDRs to the runtime, which may derive its network configuration
+// from them.
+func (r *Reporter) syncPodCIDR(ctx context.Context, node *v1.Node) {
 	cidrs := strings.Join(node.Spec.PodCIDRs, ",")
 	if cidrs == "" || cidrs == r.podCIDRs {
 		return
@@ -429,32 +424,32 @@ func (r *Reporter) tellPodCIDR(ctx context.Context, node *v1.Node) {
 	}
 	if text := textOf(err); text != r.lastCIDRErr {
 		r.lastCIDRErr = text
-		r.log.Info("Runtime was told the networks of the node's pods; what it refuses is tried again", "err", text)
+		r.log.Info("sent pod CIDRs to the runtime; failures are retried", "err", text)
 	}
 }
 
-func (r *Reporter) keep(node *v1.Node) {
+func (r *Reporter) setNode(node *v1.Node) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.node, r.mu.answered = node, time.Now()
+	r.mu.node, r.mu.lastContact = node, time.Now()
 }
 
-// imagesPeriod is how old the list of images may be, as upstream's.
+// imagesPeriod is the maximum age of the image list, as upstream.
 const imagesPeriod = 30 * time.Second
 
-// fill writes this machine into node, and returns the reasons of conditions that
-// changed. What cannot be found out stays as it was there.
+// fill computes the node's status and returns the event reasons of the conditions that changed.
+// Values that cannot be determined are left unchanged.
 func (r *Reporter) fill(ctx context.Context, node *v1.Node) []string {
 	r.mu.Lock()
-	seen := r.mu.look
+	seen := r.mu.runtimeState
 	r.mu.Unlock()
 	f := facts{now: metav1.Now(), pressure: r.cfg.Pressure(), inUse: r.cfg.VolumesInUse()}
 	has, info, errMachine := r.cfg.Machine.Machine()
 	if errMachine != nil {
-		errMachine = fmt.Errorf("read the machine: %w", errMachine)
+		errMachine = fmt.Errorf("read host info: %w", errMachine)
 		info = node.Status.NodeInfo
 	}
-	f.has, f.info = has, info
+	f.capacity, f.info = has, info
 	f.info.ContainerRuntimeVersion, f.info.KubeletVersion = seen.version, r.cfg.Version
 	f.handlers, f.features = seen.handlers, seen.features
 	f.deviceCapacity, f.deviceAllocatable, f.deviceRemoved = r.cfg.Devices()
@@ -471,19 +466,18 @@ func (r *Reporter) fill(ctx context.Context, node *v1.Node) []string {
 	var errImages error
 	f.images, errImages = r.listImages(ctx)
 	f.notReady = r.notReady(errMachine)
-	if before := node.Status.NodeInfo.BootID; before != "" && before != f.info.BootID && !r.rebootTold {
-		r.rebootTold = true
+	if before := node.Status.NodeInfo.BootID; before != "" && before != f.info.BootID && !r.rebootReported {
+		r.rebootReported = true
 		r.cfg.Events.Eventf(r.reference(), v1.EventTypeWarning, "Rebooted", "Node %s has been rebooted, boot id: %s", r.cfg.Node, f.info.BootID)
 	}
-	if text := textOf(errors.Join(errMachine, errAddresses, errImages)); text != r.lastHalfErr && ctx.Err() == nil {
-		r.lastHalfErr = text
-		r.log.Warn("Not all of the node's status is known", "err", cmp.Or(text, "it is again"))
+	if text := textOf(errors.Join(errMachine, errAddresses, errImages)); text != r.lastPartialErr && ctx.Err() == nil {
+		r.lastPartialErr = text
+		r.log.Warn("node status is incomplete", "err", cmp.Or(text, "recovered"))
 	}
 	return apply(&node.Status, r.cfg, f)
 }
 
-// listImages returns the images that are reported. While the runtime does not answer
-// they are the last ones.
+// listImages returns the images to report, or the previous list while the runtime is unavailable.
 func (r *Reporter) listImages(ctx context.Context) ([]v1.ContainerImage, error) {
 	if time.Since(r.imagesAt) < imagesPeriod || r.RuntimeErr() != nil {
 		return r.images, nil
@@ -496,7 +490,7 @@ func (r *Reporter) listImages(ctx context.Context) ([]v1.ContainerImage, error) 
 	return r.images, nil
 }
 
-// notReady returns all that keeps the node from being ready, in upstream's order.
+// notReady returns every reason why the node is not ready, in upstream's order.
 func (r *Reporter) notReady(machine error) []error {
 	var runtime, others []error
 	for _, check := range r.cfg.Checks {
@@ -517,8 +511,8 @@ func (r *Reporter) notReady(machine error) []error {
 	return errs
 }
 
-// reference names the Node in events. Its UID is its name, as the upstream
-// kubelet has it, so that events of one node go together over re-registration.
+// reference returns the Node's reference for events. As upstream, the UID is the name, so that
+// events stay associated across re-registration.
 func (r *Reporter) reference() *v1.ObjectReference {
 	return &v1.ObjectReference{Kind: "Node", APIVersion: "v1", Name: r.cfg.Node, UID: types.UID(r.cfg.Node)}
 }

@@ -23,7 +23,7 @@ func find(t *testing.T, node *v1.Node, kind v1.NodeConditionType) v1.NodeConditi
 	return v1.NodeCondition{}
 }
 
-// attachedByController is what a cluster's controller attaches volumes by.
+// attachedByController is the annotation that enables the attach/detach controller.
 const attachedByController = "volumes.kubernetes.io/controller-managed-attach-detach"
 
 func TestRegistersAndBecomesReady(t *testing.T) {
@@ -72,7 +72,7 @@ func TestRegistersAndBecomesReady(t *testing.T) {
 		if got := node.Status.DaemonEndpoints.KubeletEndpoint.Port; got != 10250 {
 			t.Errorf("kubelet port = %d", got)
 		}
-		// The event follows the patch that tells of readiness.
+		// The event follows the patch that reports readiness.
 		synctest.Wait()
 		if got := rig.api.told(); got != "Starting NodeHasSufficientMemory NodeHasNoDiskPressure NodeHasSufficientPID NodeReady" {
 			t.Errorf("events = %q", got)
@@ -233,8 +233,7 @@ func TestSurvivesTheAPI(t *testing.T) {
 		}
 		<-reporter.Ready()
 
-		// The Node is deleted behind our back: it is registered anew, and the
-		// lease follows it.
+		// When the Node is deleted, it is registered again and the Lease gets the new owner.
 		rig.api.set(func() { rig.api.node, rig.api.lease = nil, nil })
 		after(time.Minute)
 		node := rig.api.current()
@@ -251,8 +250,8 @@ func TestSurvivesTheAPI(t *testing.T) {
 	})
 }
 
-// TestPressureTaints holds that a node is tainted while it has pressure, where
-// that is our work, and that others' taints stay.
+// TestPressureTaints checks that PressureTaints taints the node while it is under pressure, and
+// preserves other taints.
 func TestPressureTaints(t *testing.T) {
 	theirs := v1.Taint{Key: "theirs", Effect: v1.TaintEffectNoSchedule}
 	taint := func(key string) v1.Taint { return v1.Taint{Key: key, Effect: v1.TaintEffectNoSchedule} }
@@ -274,7 +273,7 @@ func TestPressureTaints(t *testing.T) {
 					t.Errorf("%d patches without pressure", patches)
 				}
 				rig.machine.setPressure(v1.NodeDiskPressure, v1.NodeMemoryPressure)
-				reporter.Poke()
+				reporter.Trigger()
 				after(time.Minute)
 				if diff := cmp.Diff(test.during, reporter.Node().Spec.Taints); diff != "" {
 					t.Errorf("under pressure (-want +got):\n%s", diff)
@@ -283,7 +282,7 @@ func TestPressureTaints(t *testing.T) {
 					t.Errorf("%d patches in a minute of pressure, want 1", got)
 				}
 				rig.machine.setPressure()
-				reporter.Poke()
+				reporter.Trigger()
 				after(time.Second)
 				if diff := cmp.Diff([]v1.Taint{theirs}, reporter.Node().Spec.Taints); diff != "" {
 					t.Errorf("after it (-want +got):\n%s", diff)
@@ -303,7 +302,7 @@ func TestAllocatable(t *testing.T) {
 	tests := []struct {
 		name string
 		has  v1.ResourceList
-		want [3]int64 // CPU in thousandths, memory and disk in bytes
+		want [3]int64 // CPU in millicores, memory and disk in bytes
 	}{
 		{"thresholds and reservation", v1.ResourceList{v1.ResourceCPU: has[v1.ResourceCPU], v1.ResourceMemory: has[v1.ResourceMemory], v1.ResourceEphemeralStorage: has[v1.ResourceEphemeralStorage]}, [3]int64{1500, 924 << 20, 900}},
 		{"huge pages take all memory", has, [3]int64{1500, 0, 900}},
@@ -323,8 +322,8 @@ func TestAllocatable(t *testing.T) {
 	}
 }
 
-// TestLooksWithoutTheAPI holds that the runtime is looked at also while the node
-// cannot register: pods that are known from before may start then.
+// TestLooksWithoutTheAPI checks that the runtime is polled while the node cannot register, so that
+// already known pods can start.
 func TestLooksWithoutTheAPI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
@@ -332,8 +331,8 @@ func TestLooksWithoutTheAPI(t *testing.T) {
 		rig.api.set(func() { rig.api.down = true })
 		reporter := rig.start(t)
 		after(time.Minute)
-		if reporter.NetworkErr() == nil || !reporter.Answered().IsZero() {
-			t.Fatalf("network %v, answered %v", reporter.NetworkErr(), reporter.Answered())
+		if reporter.NetworkErr() == nil || !reporter.LastContact().IsZero() {
+			t.Fatalf("network %v, answered %v", reporter.NetworkErr(), reporter.LastContact())
 		}
 		rig.runtime.set(nil, false, true)
 		after(time.Second)
@@ -342,14 +341,13 @@ func TestLooksWithoutTheAPI(t *testing.T) {
 		}
 		rig.api.set(func() { rig.api.down = false })
 		after(time.Minute)
-		if reporter.Node() == nil || time.Since(reporter.Answered()) > 15*time.Second {
-			t.Errorf("node %v, answered %v", reporter.Node(), reporter.Answered())
+		if reporter.Node() == nil || time.Since(reporter.LastContact()) > 15*time.Second {
+			t.Errorf("node %v, answered %v", reporter.Node(), reporter.LastContact())
 		}
 	})
 }
 
-// What is in use is said as soon as somebody asks for it; what a controller
-// attached is the controller's.
+// Volumes in use are reported on Trigger, and volumesAttached is left to the controller.
 func TestVolumesInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
@@ -365,7 +363,7 @@ func TestVolumesInUse(t *testing.T) {
 		rig.api.set(func() { rig.api.node.Status.VolumesAttached = attached })
 		for _, want := range [][]v1.UniqueVolumeName{{"a", "b"}, {"b"}, nil} {
 			rig.api.set(func() { use = want })
-			reporter.Poke()
+			reporter.Trigger()
 			synctest.Wait()
 			status := rig.api.current().Status
 			if !slices.Equal(status.VolumesInUse, want) || !slices.Equal(status.VolumesAttached, attached) {

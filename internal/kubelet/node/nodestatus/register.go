@@ -17,78 +17,77 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// The waits between attempts to register, as for the upstream kubelet.
+// The backoff between registration attempts, as upstream.
 const (
-	firstRetry = 100 * time.Millisecond
-	lastRetry  = 7 * time.Second
+	initialBackoff = 100 * time.Millisecond
+	maxBackoff     = 7 * time.Second
 )
 
-// register makes sure that the API has this node, however long that takes.
-// Meanwhile others may start pods that they know of already: the runtime goes on
-// being looked at.
+// register retries until the Node exists in the API. It keeps polling the runtime meanwhile,
+// because pods that are already known may start before registration.
 func (r *Reporter) register(ctx context.Context) error {
-	looking, done := context.WithCancel(ctx)
-	var looker sync.WaitGroup
-	defer looker.Wait()
+	pollCtx, done := context.WithCancel(ctx)
+	var poller sync.WaitGroup
+	defer poller.Wait()
 	defer done()
-	looker.Go(func() {
-		for retry.Sleep(looking, r.lookPeriod()) {
-			r.lookAtRuntime(looking)
+	poller.Go(func() {
+		for retry.Sleep(pollCtx, r.pollPeriod()) {
+			r.pollRuntime(pollCtx)
 		}
 	})
-	for wait, failed := firstRetry, false; ; wait = min(2*wait, lastRetry) {
+	for backoff, failed := initialBackoff, false; ; backoff = min(2*backoff, maxBackoff) {
 		callCtx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 		err := r.tryRegister(callCtx)
 		cancel()
 		if err == nil {
-			r.log.Info("Node is registered")
+			r.log.Info("node registered")
 			return nil
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if !failed {
-			r.log.Warn("Node is not registered, will retry", "err", err)
+			r.log.Warn("cannot register node; will retry", "err", err)
 			failed = true
 		}
-		if !retry.Sleep(ctx, wait) {
+		if !retry.Sleep(ctx, backoff) {
 			return ctx.Err()
 		}
 	}
 }
 
-// lookPeriod is short until the runtime can run pods.
-func (r *Reporter) lookPeriod() time.Duration {
+// pollPeriod is short until the runtime can run pods.
+func (r *Reporter) pollPeriod() time.Duration {
 	if r.RuntimeErr() != nil || r.NetworkErr() != nil {
 		return r.cfg.StartPeriod
 	}
-	return r.cfg.LookPeriod
+	return r.cfg.PollPeriod
 }
 
-// tryRegister creates the Node, or adopts the one that exists: the labels that say
-// what this machine is and our annotations are put right, its taints and whatever else
-// others gave it stay. A Node that somebody else is to make is only looked for.
+// tryRegister creates the Node or adopts an existing one. Adoption corrects the standard labels and
+// the kubelet's annotations, and leaves taints and everything else unchanged. With
+// Registration.Never it only fetches the Node.
 func (r *Reporter) tryRegister(ctx context.Context) error {
 	if r.cfg.Registration.Never {
 		existing, err := r.cfg.Nodes.Get(ctx, r.cfg.Node, metav1.GetOptions{})
 		if err != nil {
-			return fmt.Errorf("get node, which somebody else is to register (registerNode: false): %w", err)
+			return fmt.Errorf("get node, which must be registered externally (registerNode: false): %w", err)
 		}
-		r.keep(existing)
+		r.setNode(existing)
 		return nil
 	}
 	node := r.newNode()
-	told := r.fill(ctx, node)
+	reasons := r.fill(ctx, node)
 	created, err := r.cfg.Nodes.Create(ctx, node, metav1.CreateOptions{})
 	if err == nil {
-		r.keep(created)
-		r.tell(created, told)
+		r.setNode(created)
+		r.emitEvents(created, reasons)
 		return nil
 	}
 	if !apierrors.IsAlreadyExists(err) && !apierrors.IsForbidden(err) {
 		return fmt.Errorf("create node: %w", err)
 	}
-	// Who may not make one may have one.
+	// A kubelet that may not create a Node may still adopt one.
 	existing, errGet := r.cfg.Nodes.Get(ctx, r.cfg.Node, metav1.GetOptions{})
 	if errGet != nil {
 		return fmt.Errorf("get node: %w", errors.Join(errGet, err))
@@ -96,11 +95,11 @@ func (r *Reporter) tryRegister(ctx context.Context) error {
 	if existing, err = r.setMetadata(ctx, existing, ReconciledLabels(node.Labels)); err != nil {
 		return err
 	}
-	r.keep(existing)
+	r.setNode(existing)
 	return nil
 }
 
-// newNode is the Node to create, without its status.
+// newNode returns the Node to create, without a status.
 func (r *Reporter) newNode() *v1.Node {
 	reg := &r.cfg.Registration
 	node := &v1.Node{
@@ -118,12 +117,11 @@ func (r *Reporter) newNode() *v1.Node {
 	return node
 }
 
-// uninitialized is the taint that a cloud's controller takes away.
+// uninitialized is the taint that the cloud controller removes.
 const uninitialized = "node.cloudprovider.kubernetes.io/uninitialized"
 
-// annotations are those that we keep; one that is empty is not to be there. The first
-// says that a controller attaches volumes to this node, and not the node itself, as
-// upstream's does: a cluster's leaves the node alone without.
+// annotations returns the annotations that the kubelet maintains; an empty value means absent.
+// Without the first, the attach/detach controller would ignore the node.
 func (r *Reporter) annotations() map[string]string {
 	return map[string]string{
 		"volumes.kubernetes.io/controller-managed-attach-detach": "true",
@@ -131,9 +129,9 @@ func (r *Reporter) annotations() map[string]string {
 	}
 }
 
-// mend puts back labels and annotations that the node needs while it runs, if somebody
-// took them away or the machine is another one. All others stay.
-func (r *Reporter) mend(ctx context.Context, node *v1.Node) (*v1.Node, error) {
+// reconcileMetadata restores the platform labels and the kubelet's annotations if they were removed
+// or the host changed.
+func (r *Reporter) reconcileMetadata(ctx context.Context, node *v1.Node) (*v1.Node, error) {
 	if r.cfg.Registration.Never {
 		return node, nil
 	}
@@ -152,14 +150,14 @@ func (r *Reporter) setMetadata(ctx context.Context, node *v1.Node, labels map[st
 	return node, nil
 }
 
-// metadataPatch computes what is missing of labels and annotations on node, and what
-// is there of annotations that are not to be; nil: nothing.
+// metadataPatch returns the patch that gives node the labels and annotations, or nil if it has
+// them.
 func metadataPatch(node *v1.Node, labels, annotations map[string]string) ([]byte, error) {
 	missing := map[string]any{}
-	if m := lacks(node.Labels, labels); len(m) > 0 {
+	if m := changedEntries(node.Labels, labels); len(m) > 0 {
 		missing["labels"] = m
 	}
-	if m := lacks(node.Annotations, annotations); len(m) > 0 {
+	if m := changedEntries(node.Annotations, annotations); len(m) > 0 {
 		missing["annotations"] = m
 	}
 	if len(missing) == 0 {
@@ -173,9 +171,9 @@ func metadataPatch(node *v1.Node, labels, annotations map[string]string) ([]byte
 	return data, nil
 }
 
-// lacks returns what of want is not in have, or is otherwise there; nil stands for
-// what is to go, which is empty in want.
-func lacks(have, want map[string]string) map[string]*string {
+// changedEntries returns the merge patch that applies want to have. An empty value in want deletes
+// the key.
+func changedEntries(have, want map[string]string) map[string]*string {
 	missing := map[string]*string{}
 	for key, value := range want {
 		now, ok := have[key]

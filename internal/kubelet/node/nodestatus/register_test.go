@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestCreatesNode holds what a Node that we create has of what the node was told.
+// TestCreatesNode checks that a new Node reflects the Registration.
 func TestCreatesNode(t *testing.T) {
 	ours := v1.Taint{Key: "ours", Effect: v1.TaintEffectNoSchedule}
 	tests := []struct {
@@ -55,12 +55,12 @@ func TestCreatesNode(t *testing.T) {
 	}
 }
 
-// TestReconciles holds what of a Node that exists is put right, and what is left.
+// TestReconciles checks which parts of an existing Node are corrected and which are preserved.
 func TestReconciles(t *testing.T) {
 	const provided = ProvidedAnnotation
 	tests := []struct {
 		name              string
-		labels, wanted    map[string]string // wanted: of the node afterwards, in part; empty: absent
+		labels, wanted    map[string]string // expected subset afterwards; an empty value means absent
 		annotations, left map[string]string
 	}{
 		{
@@ -105,20 +105,20 @@ func TestReconciles(t *testing.T) {
 					t.Errorf("spec %+v", node.Spec)
 				}
 				if got := rig.runtime.told(); !slices.Equal(got, []string{"10.1.0.0/24,fd01::/64"}) {
-					t.Errorf("the runtime was told the networks %q", got)
+					t.Errorf("the runtime received the pod CIDRs %q", got)
 				}
-				// What the node needs comes back while it runs; the rest is others'.
+				// Required metadata is restored at run time; the rest is left unchanged.
 				rig.api.set(func() { rig.api.node.Labels = map[string]string{"kubernetes.io/os": "plan9"} })
 				after(15 * time.Second)
 				if labels := rig.api.current().Labels; labels["kubernetes.io/os"] != "linux" || labels["kubernetes.io/arch"] == "" || labels["site"] != "" {
-					t.Errorf("labels after somebody else's change: %v", labels)
+					t.Errorf("labels after an external change: %v", labels)
 				}
 			})
 		})
 	}
 }
 
-// TestCloudAddresses holds that a cloud's addresses stay, and that pods have them.
+// TestCloudAddresses checks that the cloud controller's addresses are preserved and passed to pods.
 func TestCloudAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
@@ -137,7 +137,7 @@ func TestCloudAddresses(t *testing.T) {
 	})
 }
 
-// TestAddressesUnknown holds that all else is reported while no address is found.
+// TestAddressesUnknown checks that the rest of the status is reported while no address is found.
 func TestAddressesUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
@@ -151,8 +151,8 @@ func TestAddressesUnknown(t *testing.T) {
 	})
 }
 
-// TestNeverRegisters holds that a Node is waited for that somebody else makes, and that
-// its status and lease are kept then.
+// TestNeverRegisters checks that the Reporter waits for an externally created Node, then maintains
+// its status and Lease.
 func TestNeverRegisters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
@@ -179,7 +179,8 @@ func TestNeverRegisters(t *testing.T) {
 	})
 }
 
-// TestAdoptsWithoutTheRightToCreate holds that who may not create a Node may have one.
+// TestAdoptsWithoutTheRightToCreate checks that a kubelet that may not create a Node adopts an
+// existing one.
 func TestAdoptsWithoutTheRightToCreate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
@@ -194,7 +195,7 @@ func TestAdoptsWithoutTheRightToCreate(t *testing.T) {
 	})
 }
 
-// TestOtherResources holds that resources of others stay, and go where nothing is free.
+// TestOtherResources checks that other owners' resources are preserved, and stale ones removed.
 func TestOtherResources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
@@ -223,7 +224,7 @@ func TestOtherResources(t *testing.T) {
 	})
 }
 
-// TestRebooted holds that another boot is told once, and none where nothing was known.
+// TestRebooted checks that a new boot ID causes one event, and none if no boot ID was known.
 func TestRebooted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
@@ -244,8 +245,8 @@ func TestRebooted(t *testing.T) {
 	})
 }
 
-// TestMachineUnreadable holds that a node of which nothing is known is not ready, says
-// why, and keeps what was known.
+// TestMachineUnreadable checks that unreadable host info makes the node NotReady with the cause,
+// and preserves the previous values.
 func TestMachineUnreadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
@@ -254,7 +255,7 @@ func TestMachineUnreadable(t *testing.T) {
 		rig.machine.set("", errors.New("no meminfo"))
 		after(15 * time.Second)
 		node := rig.api.current()
-		if c := find(t, node, v1.NodeReady); c.Status != v1.ConditionFalse || c.Message != "read the machine: no meminfo" {
+		if c := find(t, node, v1.NodeReady); c.Status != v1.ConditionFalse || c.Message != "read host info: no meminfo" {
 			t.Errorf("Ready = %+v", c)
 		}
 		if node.Status.Capacity.Cpu().Value() != 2 || node.Status.NodeInfo.KernelVersion != "6.1" {

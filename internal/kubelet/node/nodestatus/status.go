@@ -17,10 +17,10 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// facts is all that a status is computed from.
+// facts holds the inputs of a node status.
 type facts struct {
 	now       metav1.Time
-	has       v1.ResourceList // nil: it could not be read
+	capacity  v1.ResourceList // nil if it could not be read
 	info      v1.NodeSystemInfo
 	addresses []v1.NodeAddress
 	images    []v1.ContainerImage
@@ -28,18 +28,17 @@ type facts struct {
 	deviceCapacity, deviceAllocatable v1.ResourceList
 	deviceRemoved                     []string
 
-	pressure []v1.NodeConditionType // of the three, those that the node has
+	pressure []v1.NodeConditionType // the pressure conditions that are true
 	notReady []error
 	handlers []v1.NodeRuntimeHandler
 	features *v1.NodeFeatures
-	inUse    []v1.UniqueVolumeName // in order
+	inUse    []v1.UniqueVolumeName // sorted
 }
 
-// apply writes the facts into a status, leaving what others own in it
-// (resources and conditions that we do not know), and returns the reasons of
-// the conditions that changed, for events.
+// apply writes the facts into status and returns the event reasons of the conditions that changed.
+// It preserves resources and conditions that other components own.
 func apply(status *v1.NodeStatus, cfg Config, f facts) []string {
-	if f.has != nil {
+	if f.capacity != nil {
 		setResources(status, cfg, f)
 	}
 	status.Addresses = f.addresses
@@ -49,20 +48,19 @@ func apply(status *v1.NodeStatus, cfg Config, f facts) []string {
 	status.RuntimeHandlers = f.handlers
 	status.Features = f.features
 	status.DeclaredFeatures = cfg.Features
-	status.VolumesInUse = f.inUse // volumesAttached is the controller's that attaches
+	status.VolumesInUse = f.inUse // the attach/detach controller owns volumesAttached
 
-	var told []string
+	var reasons []string
 	for _, c := range conditions(f) {
 		if setCondition(status, c.NodeCondition) {
-			told = append(told, c.event)
+			reasons = append(reasons, c.event)
 		}
 	}
-	return told
+	return reasons
 }
 
-// setResources writes capacity and allocatable. Those of other owners stay, but not
-// sizes of huge pages that the machine does not have, nor an extended resource that
-// can be allocated without a capacity.
+// setResources sets capacity and allocatable. It preserves other owners' resources, except for huge
+// page sizes that the host lacks and extended resources that are allocatable without a capacity.
 func setResources(status *v1.NodeStatus, cfg Config, f facts) {
 	if status.Capacity == nil {
 		status.Capacity = v1.ResourceList{}
@@ -71,16 +69,16 @@ func setResources(status *v1.NodeStatus, cfg Config, f facts) {
 		status.Allocatable = v1.ResourceList{}
 	}
 	for name := range status.Capacity {
-		if _, has := f.has[name]; !has && isHugePages(name) {
+		if _, has := f.capacity[name]; !has && isHugePages(name) {
 			delete(status.Capacity, name)
 			delete(status.Allocatable, name)
 		}
 	}
-	maps.Copy(status.Capacity, f.has)
-	status.Capacity[v1.ResourcePods] = *resource.NewQuantity(maxPods(cfg, f.has), resource.DecimalSI)
+	maps.Copy(status.Capacity, f.capacity)
+	status.Capacity[v1.ResourcePods] = *resource.NewQuantity(maxPods(cfg, f.capacity), resource.DecimalSI)
 	maps.Copy(status.Capacity, f.deviceCapacity)
 	for _, name := range f.deviceRemoved {
-		// None, and not absent: it is the plugin's that was here, and nobody else's.
+		// Zero instead of absent shows that a device plugin owns the resource.
 		status.Capacity[v1.ResourceName(name)] = *resource.NewQuantity(0, resource.DecimalSI)
 	}
 	for name := range status.Allocatable {
@@ -88,11 +86,11 @@ func setResources(status *v1.NodeStatus, cfg Config, f facts) {
 			delete(status.Allocatable, name)
 		}
 	}
-	maps.Copy(status.Allocatable, allocatable(status.Capacity, cfg.Reserved, cfg.Withheld(status.Capacity)))
+	maps.Copy(status.Allocatable, allocatable(status.Capacity, cfg.Reserved, cfg.EvictionReserve(status.Capacity)))
 	maps.Copy(status.Allocatable, f.deviceAllocatable)
 }
 
-// maxPods is how many pods the node takes.
+// maxPods returns the node's pod capacity.
 func maxPods(cfg Config, has v1.ResourceList) int64 {
 	if cfg.PodsPerCore > 0 {
 		return min(cfg.MaxPods, cfg.PodsPerCore*has.Cpu().Value())
@@ -104,41 +102,41 @@ func isHugePages(name v1.ResourceName) bool {
 	return strings.HasPrefix(string(name), v1.ResourceHugePagesPrefix)
 }
 
-// isExtended reports whether a resource is one that Kubernetes itself does not know,
-// in a domain of its own.
+// isExtended reports whether a resource is an extended resource: one outside the kubernetes.io
+// domain.
 func isExtended(name v1.ResourceName) bool {
 	text := string(name)
 	return strings.Contains(text, "/") && !strings.Contains(text, v1.ResourceDefaultNamespacePrefix) && !strings.HasPrefix(text, v1.DefaultResourceRequestsPrefix)
 }
 
-// maxNames is how many names of one image are reported, as upstream's.
+// maxNames limits the names reported per image, as upstream.
 const maxNames = 5
 
-// largest returns the largest images as they are reported; a negative most is all. Of
-// the same size, the one with the greater ID goes first, as upstream has it.
-func largest(list []*runtimeapi.Image, most int) []v1.ContainerImage {
+// largest returns the limit largest images, or all if limit is negative. As upstream, ties are
+// broken by descending ID.
+func largest(list []*runtimeapi.Image, limit int) []v1.ContainerImage {
 	list = slices.Clone(list)
 	slices.SortFunc(list, func(a, b *runtimeapi.Image) int {
 		return cmp.Or(cmp.Compare(b.GetSize(), a.GetSize()), strings.Compare(b.GetId(), a.GetId()))
 	})
-	if most >= 0 && most < len(list) {
-		list = list[:most]
+	if limit >= 0 && limit < len(list) {
+		list = list[:limit]
 	}
 	var all []v1.ContainerImage
 	for _, image := range list {
 		names := slices.Concat(image.GetRepoDigests(), image.GetRepoTags())
 		all = append(all, v1.ContainerImage{
 			Names:     names[:min(len(names), maxNames)],
-			SizeBytes: int64(image.GetSize()), //nolint:gosec // not eight exabytes
+			SizeBytes: int64(image.GetSize()), //nolint:gosec // no image is 8 EiB
 		})
 	}
 	return all
 }
 
-// allocatable is what pods may ask for of a capacity.
-func allocatable(capacity, reserved, withheld v1.ResourceList) v1.ResourceList {
+// allocatable returns the part of capacity that pods may request.
+func allocatable(capacity, reserved, evictionReserve v1.ResourceList) v1.ResourceList {
 	free := capacity.DeepCopy()
-	take := func(name v1.ResourceName, amount resource.Quantity) {
+	subtract := func(name v1.ResourceName, amount resource.Quantity) {
 		left, ok := free[name]
 		if !ok {
 			return
@@ -149,27 +147,26 @@ func allocatable(capacity, reserved, withheld v1.ResourceList) v1.ResourceList {
 		}
 		free[name] = left
 	}
-	for _, list := range []v1.ResourceList{reserved, withheld} {
+	for _, list := range []v1.ResourceList{reserved, evictionReserve} {
 		for name, amount := range list {
-			take(name, amount)
+			subtract(name, amount)
 		}
 	}
 	for name, amount := range capacity {
 		if isHugePages(name) {
-			take(v1.ResourceMemory, amount) // the kernel took them out of it already
+			subtract(v1.ResourceMemory, amount) // huge pages are preallocated from memory
 		}
 	}
 	return free
 }
 
-// condition is a condition with the reason of the event that tells of it.
+// condition is a node condition with the reason of its event.
 type condition struct {
 	v1.NodeCondition
 	event string
 }
 
-// conditions computes the four conditions of a node; Ready is last, as the
-// upstream kubelet orders them.
+// conditions computes the four node conditions. Ready is last, as upstream.
 func conditions(f facts) []condition {
 	all := []condition{
 		pressure(v1.NodeMemoryPressure, f.pressure,
@@ -189,15 +186,15 @@ func conditions(f facts) []condition {
 	return all
 }
 
-// pressure is one of the three pressure conditions; the words are the upstream
-// kubelet's: reason, message and event where there is pressure, then where not.
-func pressure(kind v1.NodeConditionType, has []v1.NodeConditionType, words ...string) condition {
+// pressure returns one pressure condition. texts holds upstream's reason, message and event reason
+// for True, followed by those for False.
+func pressure(kind v1.NodeConditionType, has []v1.NodeConditionType, texts ...string) condition {
 	status := v1.ConditionTrue
 	if !slices.Contains(has, kind) {
 		status = v1.ConditionFalse
-		words = words[3:]
+		texts = texts[3:]
 	}
-	return condition{v1.NodeCondition{Type: kind, Status: status, Reason: words[0], Message: words[1]}, words[2]}
+	return condition{v1.NodeCondition{Type: kind, Status: status, Reason: texts[0], Message: texts[1]}, texts[2]}
 }
 
 func ready(notReady []error) condition {
@@ -211,9 +208,8 @@ func ready(notReady []error) condition {
 	}, "NodeReady"}
 }
 
-// setCondition puts a condition into a status, keeping the time of its last
-// transition, and reports whether others are to be told that its status changed: not
-// of a new node's readiness, as upstream's kubelet does not.
+// setCondition sets a condition, preserving its last transition time, and reports whether an event
+// is due. As upstream, none is for a new node's Ready condition.
 func setCondition(status *v1.NodeStatus, c v1.NodeCondition) bool {
 	i := slices.IndexFunc(status.Conditions, func(have v1.NodeCondition) bool { return have.Type == c.Type })
 	if i < 0 {
@@ -237,7 +233,7 @@ func isReady(node *v1.Node) bool {
 	return false
 }
 
-// sameStatus compares two statuses but for the times of heartbeats.
+// sameStatus compares two statuses, ignoring heartbeat times.
 func sameStatus(a, b *v1.NodeStatus) bool {
 	a, b = a.DeepCopy(), b.DeepCopy()
 	for _, status := range []*v1.NodeStatus{a, b} {
@@ -248,14 +244,13 @@ func sameStatus(a, b *v1.NodeStatus) bool {
 	return equality.Semantic.DeepEqual(a, b)
 }
 
-// statusPatch computes the patch that makes node's status wanted's, of this
-// very Node.
+// statusPatch returns the patch from node's status to desired's, conditional on node's UID.
 //
-// The API merges addresses by type, which cannot hold two of one type, so
-// changed addresses are replaced as a whole.
-func statusPatch(node, wanted *v1.Node) ([]byte, error) {
+// The API merges addresses by type and so cannot patch two of the same type. Changed addresses are
+// therefore replaced as a whole.
+func statusPatch(node, desired *v1.Node) ([]byte, error) {
 	next := node.DeepCopy()
-	next.Status = *wanted.Status.DeepCopy()
+	next.Status = *desired.Status.DeepCopy()
 	replace := len(node.Status.Addresses) > 0 && !slices.Equal(node.Status.Addresses, next.Status.Addresses)
 	if replace {
 		next.Status.Addresses = node.Status.Addresses
@@ -283,7 +278,7 @@ func statusPatch(node, wanted *v1.Node) ([]byte, error) {
 			patch["status"] = status
 		}
 		addresses := []any{map[string]string{"$patch": "replace"}}
-		for _, address := range wanted.Status.Addresses {
+		for _, address := range desired.Status.Addresses {
 			addresses = append(addresses, address)
 		}
 		status["addresses"] = addresses

@@ -37,8 +37,8 @@ func TestLargest(t *testing.T) {
 	}
 }
 
-// TestImagesFollow holds that new images are reported within a minute, and that those
-// known stay while the runtime does not answer.
+// TestImagesFollow checks that new images are reported within a minute, and that the list is
+// retained while the runtime is unresponsive.
 func TestImagesFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
@@ -69,7 +69,7 @@ func TestDevices(t *testing.T) {
 	q := resource.MustParse
 	status := &v1.NodeStatus{Allocatable: v1.ResourceList{"example.org/b": q("3")}, Capacity: v1.ResourceList{"example.org/b": q("3")}}
 	apply(status, Config{}.withDefaults(), facts{
-		has:            v1.ResourceList{v1.ResourceCPU: q("2")},
+		capacity:            v1.ResourceList{v1.ResourceCPU: q("2")},
 		deviceCapacity: v1.ResourceList{"example.org/a": q("4")}, deviceAllocatable: v1.ResourceList{"example.org/a": q("3")}, deviceRemoved: []string{"example.org/b"},
 	})
 	for name, want := range map[v1.ResourceName][2]int64{"example.org/a": {4, 3}, "example.org/b": {0, 0}, "pods": {110, 110}} {
@@ -90,8 +90,8 @@ func TestIsExtended(t *testing.T) {
 	}
 }
 
-// TestSpreadReports holds that reports of an unchanged status are spread after a
-// change, and regular after that.
+// TestSpreadReports checks that the first periodic report after a change is jittered, and later
+// ones are regular.
 func TestSpreadReports(t *testing.T) {
 	for jitter, want := range map[float64]time.Duration{0: 150 * time.Second, 0.999: 450 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {

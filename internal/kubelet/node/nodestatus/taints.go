@@ -11,28 +11,28 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// pressureTaints are the taints that upstream's node lifecycle controller gives
-// a node with a condition.
+// pressureTaints maps conditions to the taints that upstream's node lifecycle controller sets for
+// them.
 var pressureTaints = map[v1.NodeConditionType]string{
 	v1.NodeMemoryPressure: v1.TaintNodeMemoryPressure,
 	v1.NodeDiskPressure:   v1.TaintNodeDiskPressure,
 	v1.NodePIDPressure:    v1.TaintNodePIDPressure,
 }
 
-// taint gives the API's Node the taints of the pressure that there is, and takes
-// those away of which there is none, if that is our work. Others' taints stay.
+// taint reconciles the Node's pressure taints if PressureTaints is set. Other taints are left
+// unchanged.
 func (r *Reporter) taint(ctx context.Context, node *v1.Node) (*v1.Node, error) {
 	if !r.cfg.PressureTaints {
 		return node, nil
 	}
-	wanted := withPressureTaints(node.Spec.Taints, r.cfg.Pressure())
-	if len(wanted) == len(node.Spec.Taints) && !slices.ContainsFunc(wanted, func(t v1.Taint) bool { return !hasTaint(node.Spec.Taints, t) }) {
+	desired := withPressureTaints(node.Spec.Taints, r.cfg.Pressure())
+	if len(desired) == len(node.Spec.Taints) && !slices.ContainsFunc(desired, func(t v1.Taint) bool { return !hasTaint(node.Spec.Taints, t) }) {
 		return node, nil
 	}
-	// The version keeps us from taking away what somebody else adds meanwhile.
+	// The resource version prevents overwriting a concurrent change to the taints.
 	data, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"uid": node.UID, "resourceVersion": node.ResourceVersion},
-		"spec":     map[string]any{"taints": wanted},
+		"spec":     map[string]any{"taints": desired},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode taints: %w", err)

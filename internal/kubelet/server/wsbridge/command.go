@@ -1,10 +1,10 @@
-// Package wsbridge joins clients that speak the WebSocket protocols of KEP-4006 to container
+// Package wsbridge connects clients that speak the WebSocket protocols of KEP-4006 to container
 // runtimes, which speak only SPDY and older WebSocket protocols.
 //
-// Both ends are libraries; this is the joint. k8s.io/apiserver has one too, in a package
-// that links every API group (see package kubeapi). Nothing of the client's request is
-// passed on but the protocols that it offers. Callers authorize requests, and close idle
-// connections.
+// Libraries implement both ends; this package connects them. k8s.io/apiserver has an equivalent,
+// but in a package that links every API group (see package kubeapi). Nothing of the client's
+// request is forwarded except the protocols that it offers. Callers must authorize requests and
+// close idle connections.
 package wsbridge
 
 import (
@@ -30,9 +30,9 @@ import (
 // Streams says which streams a command has.
 type Streams struct{ Stdin, Stdout, Stderr, TTY bool }
 
-// Command serves a request for v5.channel.k8s.io from the runtime's exec or attach session,
-// and returns when either side has ended. The client is always answered; the error is for
-// the log, and a command's exit code is none.
+// Command serves a v5.channel.k8s.io request from the runtime's exec or attach session, and returns
+// when either side closes. It always responds to the client; the error is for logging, and a
+// non-zero exit code is not an error.
 func Command(w http.ResponseWriter, r *http.Request, session *url.URL, streams Streams) error {
 	conn := wsstream.NewConn(map[string]wsstream.ChannelProtocolConfig{
 		protocol.StreamProtocolV5Name: {Binary: true, Channels: streams.channels()},
@@ -41,7 +41,7 @@ func Command(w http.ResponseWriter, r *http.Request, session *url.URL, streams S
 	if err != nil {
 		return fmt.Errorf("accept the WebSocket: %w", err)
 	}
-	defer func() { _ = conn.Close() }() // the client may have been first
+	defer func() { _ = conn.Close() }() // the client may have closed it first
 
 	// An empty message tells the client that the session is open.
 	if _, err := channels[streams.firstOutput()].Write(nil); err != nil {
@@ -50,8 +50,8 @@ func Command(w http.ResponseWriter, r *http.Request, session *url.URL, streams S
 	err = run(r.Context(), session, streams.options(channels))
 	result := statusOf(err)
 	// No deadline: a client that is behind, as with a pager, may take a missing status for success.
-	message, _ := json.Marshal(result)                 // a Status has a JSON form
-	_, _ = channels[protocol.StreamErr].Write(message) // the client may have gone
+	message, _ := json.Marshal(result)                 // a Status always encodes
+	_, _ = channels[protocol.StreamErr].Write(message) // the client may have disconnected
 	if r.Context().Err() != nil || result.Reason == protocol.NonZeroExitCodeReason {
 		return nil
 	}
@@ -59,7 +59,7 @@ func Command(w http.ResponseWriter, r *http.Request, session *url.URL, streams S
 }
 
 func run(ctx context.Context, session *url.URL, options remotecommand.StreamOptions) error {
-	transport, upgrader, err := spdy.RoundTripperFor(&rest.Config{Proxy: http.ProxyURL(nil)}) // the runtime is on this machine
+	transport, upgrader, err := spdy.RoundTripperFor(&rest.Config{Proxy: http.ProxyURL(nil)}) // the runtime is on this host
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func run(ctx context.Context, session *url.URL, options remotecommand.StreamOpti
 	return executor.StreamWithContext(ctx, options)
 }
 
-// channels ignores the streams that nobody reads: one message for them would hold up all others.
+// channels ignores unused input streams, because one unread message would block all others.
 func (s Streams) channels() []wsstream.ChannelType {
 	channels := []wsstream.ChannelType{
 		protocol.StreamStdIn:  wsstream.IgnoreChannel,
@@ -115,10 +115,10 @@ func (s Streams) options(channels []io.ReadWriteCloser) remotecommand.StreamOpti
 	return options
 }
 
-// maxSizeBytes bounds one terminal size, which takes 31.
+// maxSizeBytes bounds one encoded terminal size, which needs 31 bytes.
 const maxSizeBytes = 1 << 10
 
-// sizes are those of a terminal, as a stream of JSON objects.
+// sizes decodes terminal sizes from a stream of JSON objects.
 type sizes struct {
 	limit   *io.LimitedReader
 	decoder *json.Decoder
@@ -129,7 +129,7 @@ func newSizes(channel io.Reader) sizes {
 	return sizes{limit, json.NewDecoder(limit)}
 }
 
-// Next returns nil once the channel is closed. What follows an invalid size is dropped.
+// Next returns nil once the channel is closed. Everything after an invalid size is discarded.
 func (s sizes) Next() *remotecommand.TerminalSize {
 	var size remotecommand.TerminalSize
 	if s.limit.N = maxSizeBytes; s.decoder.Decode(&size) != nil {
@@ -139,13 +139,13 @@ func (s sizes) Next() *remotecommand.TerminalSize {
 	return &size
 }
 
-// statusOf is how v4.channel.k8s.io and later tell the end of a command.
+// statusOf returns the Status that reports a command's result in v4.channel.k8s.io and later.
 func statusOf(err error) metav1.Status {
 	if err == nil {
 		return metav1.Status{Status: metav1.StatusSuccess}
 	}
-	if refusal, ok := errors.AsType[*apierrors.StatusError](err); ok {
-		return refusal.Status()
+	if statusErr, ok := errors.AsType[*apierrors.StatusError](err); ok {
+		return statusErr.Status()
 	}
 	exit, ok := errors.AsType[exec.CodeExitError](err)
 	if !ok {

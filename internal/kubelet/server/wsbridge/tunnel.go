@@ -19,36 +19,35 @@ import (
 	"k8s.io/streaming/pkg/httpstream/spdy"
 )
 
-// maxRefusalBytes is how much of a runtime's refusal is passed on.
-const maxRefusalBytes = 4 << 10
+// maxErrorBodyBytes limits how much of the runtime's error response is forwarded.
+const maxErrorBodyBytes = 4 << 10
 
-// Tunnel carries the runtime's SPDY session, byte for byte, in the WebSocket that r asks
-// for, and returns when either side has ended. The client is always answered; the error is
-// for the log.
+// Tunnel carries the runtime's SPDY session unmodified over the WebSocket that r requests, and
+// returns when either side closes. It always responds to the client; the error is for logging.
 func Tunnel(w http.ResponseWriter, r *http.Request, session *url.URL) error {
 	runtime, err := proxy.DialURL(r.Context(), session, nil)
 	if err != nil {
-		return refuse(w, http.StatusInternalServerError, fmt.Errorf("dial the runtime: %w", err))
+		return reject(w, http.StatusInternalServerError, fmt.Errorf("dial the runtime: %w", err))
 	}
 	defer runtime.Close()
 	defer context.AfterFunc(r.Context(), func() { _ = runtime.Close() })()
 
 	if err := upgradeRequest(r, session).Write(runtime); err != nil {
-		return refuse(w, http.StatusInternalServerError, fmt.Errorf("ask the runtime: %w", err))
+		return reject(w, http.StatusInternalServerError, fmt.Errorf("send the upgrade request to the runtime: %w", err))
 	}
 	fromRuntime := bufio.NewReader(runtime)
 	response, err := http.ReadResponse(fromRuntime, nil) //nolint:bodyclose // the connection is closed
 	if err != nil {
-		return refuse(w, http.StatusInternalServerError, fmt.Errorf("read the runtime's answer: %w", err))
+		return reject(w, http.StatusInternalServerError, fmt.Errorf("read the runtime's response: %w", err))
 	}
 	if response.StatusCode != http.StatusSwitchingProtocols {
-		said, _ := io.ReadAll(io.LimitReader(response.Body, maxRefusalBytes)) // the status is enough
-		return refuse(w, max(response.StatusCode, http.StatusBadRequest), fmt.Errorf("the runtime answered %s: %s", response.Status, said))
+		body, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorBodyBytes)) // the status is enough
+		return reject(w, max(response.StatusCode, http.StatusBadRequest), fmt.Errorf("the runtime responded %s: %s", response.Status, body))
 	}
 
 	upgrader := websocket.Upgrader{
 		Subprotocols: []string{protocol.WebsocketsSPDYTunnelingPrefix + response.Header.Get(httpstream.HeaderProtocolVersion)},
-		CheckOrigin:  func(*http.Request) bool { return true }, // the API server passes on its clients'
+		CheckOrigin:  func(*http.Request) bool { return true }, // the API server forwards its clients' Origin
 	}
 	socket, err := upgrader.Upgrade(w, r, nil)
 	if err != nil {
@@ -58,7 +57,7 @@ func Tunnel(w http.ResponseWriter, r *http.Request, session *url.URL) error {
 	return nil
 }
 
-// upgradeRequest offers the runtime those protocols that the client wants tunneled.
+// upgradeRequest offers the runtime the protocols that the client wants tunneled.
 func upgradeRequest(r *http.Request, session *url.URL) *http.Request {
 	header := http.Header{httpstream.HeaderConnection: {httpstream.HeaderUpgrade}, httpstream.HeaderUpgrade: {spdy.HeaderSpdy31}}
 	for _, offered := range websocket.Subprotocols(r) {
@@ -69,7 +68,8 @@ func upgradeRequest(r *http.Request, session *url.URL) *http.Request {
 	return &http.Request{Method: http.MethodPost, URL: session, Header: header}
 }
 
-// splice copies both ways until one ends, and closes both. How a side ended is for SPDY to judge.
+// splice copies in both directions until one ends, then closes both connections. Errors are left
+// for SPDY to detect.
 func splice(client, runtime net.Conn, fromRuntime io.Reader) {
 	var copies sync.WaitGroup
 	pump := func(to io.Writer, from io.Reader) {
@@ -81,7 +81,7 @@ func splice(client, runtime net.Conn, fromRuntime io.Reader) {
 	copies.Wait()
 }
 
-func refuse(w http.ResponseWriter, code int, err error) error {
+func reject(w http.ResponseWriter, code int, err error) error {
 	http.Error(w, err.Error(), code)
 	return err
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server/wsbridge"
 )
 
-// Package server tests both bridges with client-go's clients. Here are the messages themselves.
+// Package server tests both bridges with client-go's clients. These tests check the raw messages.
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -68,7 +68,7 @@ func receiveAll(conn *websocket.Conn) (messages []string) {
 	}
 }
 
-// A process is what a command has.
+// A process holds the streams of a command.
 type process struct {
 	in       io.Reader
 	out, err io.Writer

@@ -9,13 +9,13 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// patience is how long a runtime may fail to answer before the node stops
-// being ready, as for the upstream kubelet: a restart of containerd is shorter.
-const patience = 30 * time.Second
+// runtimeDownTimeout is how long the runtime may be unresponsive before the node becomes NotReady.
+// As upstream, it is longer than a restart of containerd.
+const runtimeDownTimeout = 30 * time.Second
 
-// look is what the last look at the runtime saw.
-type look struct {
-	at         time.Time // when the runtime last answered; zero: never
+// runtimeState is the result of the last runtime poll.
+type runtimeState struct {
+	at         time.Time // of the last response; zero if there was none
 	version    string    // containerd://2.2.1
 	runtimeErr error
 	networkErr error
@@ -23,50 +23,49 @@ type look struct {
 	features   *v1.NodeFeatures
 }
 
-// lookAtRuntime asks the runtime how it is and reports whether its or the
-// network's readiness changed.
-func (r *Reporter) lookAtRuntime(ctx context.Context) bool {
+// pollRuntime updates the runtime state and reports whether the readiness of the runtime or the
+// network changed.
+func (r *Reporter) pollRuntime(ctx context.Context) bool {
 	r.mu.Lock()
-	before := r.mu.look
+	before := r.mu.runtimeState
 	r.mu.Unlock()
 
-	now, err := r.ask(ctx, before)
+	now, err := r.queryRuntime(ctx, before)
 	if ctx.Err() != nil {
 		return false
 	}
 	if err != nil {
 		now = before
-		if before.at.IsZero() || time.Since(before.at) > patience {
+		if before.at.IsZero() || time.Since(before.at) > runtimeDownTimeout {
 			now.runtimeErr = fmt.Errorf("%w: %w", errRuntimeDown, err)
 		}
 	}
 	r.mu.Lock()
-	r.mu.look = now
+	r.mu.runtimeState = now
 	r.mu.Unlock()
 
 	changed := textOf(before.runtimeErr) != textOf(now.runtimeErr) || textOf(before.networkErr) != textOf(now.networkErr)
 	if changed {
-		r.log.Info("Runtime readiness changed", "runtime", now.version, "runtimeErr", textOf(now.runtimeErr), "networkErr", textOf(now.networkErr))
+		r.log.Info("runtime readiness changed", "runtime", now.version, "runtimeErr", textOf(now.runtimeErr), "networkErr", textOf(now.networkErr))
 	}
 	return changed
 }
 
-func (r *Reporter) ask(ctx context.Context, before look) (look, error) {
+func (r *Reporter) queryRuntime(ctx context.Context, before runtimeState) (runtimeState, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
-	now := look{version: before.version}
-	// The version is asked again after each time the runtime was away: it may
-	// have been upgraded meanwhile.
-	if before.version == "" || before.runtimeErr != nil || time.Since(before.at) > 2*r.cfg.LookPeriod {
+	now := runtimeState{version: before.version}
+	// Query the version again after an outage, during which the runtime may have been upgraded.
+	if before.version == "" || before.runtimeErr != nil || time.Since(before.at) > 2*r.cfg.PollPeriod {
 		version, err := r.cfg.Runtime.Version(ctx)
 		if err != nil {
-			return look{}, err
+			return runtimeState{}, err
 		}
 		now.version = version.GetRuntimeName() + "://" + version.GetRuntimeVersion()
 	}
 	status, err := r.cfg.Runtime.Status(ctx)
 	if err != nil {
-		return look{}, err
+		return runtimeState{}, err
 	}
 	now.at = time.Now()
 	now.runtimeErr = conditionErr(status.GetStatus(), runtimeapi.RuntimeReady, "container runtime not ready")
@@ -75,8 +74,7 @@ func (r *Reporter) ask(ctx context.Context, before look) (look, error) {
 	return now, nil
 }
 
-// conditionErr reads one condition of the runtime's report; the wording is the
-// upstream kubelet's, which people search for.
+// conditionErr returns an error, with upstream's message, unless the runtime condition is true.
 func conditionErr(status *runtimeapi.RuntimeStatus, kind, what string) error {
 	for _, c := range status.GetConditions() {
 		if c.GetType() != kind {
