@@ -147,7 +147,7 @@ func (n *Node) agent() (kubelet.Config, error) {
 		return cfg, err
 	}
 	if len(cfg.Shutdown) == 0 { // an earlier configuration may have wanted it
-		if err := kubelet.WithdrawShutdown(shutdownName); err != nil {
+		if err := kubelet.RemoveLogindOverride(shutdownName); err != nil {
 			return cfg, fmt.Errorf("take back what logind was told: %w", err)
 		}
 	}

@@ -4,7 +4,7 @@ import "github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 
 // Faults returns what is wrong now, by object: with the node, with what is read
 // from the API, and with pods beyond what their status says.
-func (k *Kubelet) Faults() []problem.Problem {
+func (k *Kubelet) Problems() []problem.Problem {
 	return problem.Join(
 		k.nodeFaults(), k.api.Problems(), k.objects.Problems(),
 		k.loop.Problems(), k.workers.Problems(), k.volumes.Problems(), k.plugins.Problems(), k.csiNode.Problems(), k.mirrors.Problems(), k.checkpoint.Problems(),

@@ -176,7 +176,7 @@ func (k *Kubelet) Pods() []*v1.Pod { return k.loop.Pods() }
 
 // Ending reports whether a pod is being ended: one that is wanted starts anew
 // after that.
-func (k *Kubelet) Ending(uid types.UID) bool { return k.workers.IsTerminating(uid) }
+func (k *Kubelet) IsTerminating(uid types.UID) bool { return k.workers.IsTerminating(uid) }
 
 // Close ends the connections to the runtime.
 func (k *Kubelet) Close() error {

@@ -151,9 +151,9 @@ func (k *Kubelet) passProbeResults(ctx context.Context) error {
 	}
 }
 
-// ImagesCame has pods looked at that may have waited for images: these, by
+// OnImagesImported has pods looked at that may have waited for images: these, by
 // their full names, have just come, not by a pull.
-func (k *Kubelet) ImagesCame(refs []string) {
+func (k *Kubelet) OnImagesImported(refs []string) {
 	for _, pod := range k.loop.Pods() {
 		for _, image := range criconfig.Images(pod) {
 			ref, err := reference.ParseDockerRef(image)

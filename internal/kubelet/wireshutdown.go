@@ -34,8 +34,8 @@ func (k *Kubelet) wireShutdown() {
 	})
 }
 
-// WithdrawShutdown removes what a kubelet of that name has written for logind.
-func WithdrawShutdown(name string) error {
+// RemoveLogindOverride removes what a kubelet of that name has written for logind.
+func RemoveLogindOverride(name string) error {
 	return nodeshutdown.RemoveLogindOverride(nodeshutdown.LogindConfig{Name: name})
 }
 

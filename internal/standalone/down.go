@@ -137,7 +137,7 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 	if err != nil {
 		return nil, notes, err
 	}
-	if err := kubelet.WithdrawShutdown(in.ID); err != nil {
+	if err := kubelet.RemoveLogindOverride(in.ID); err != nil {
 		return nil, notes, fmt.Errorf("take back what logind was told: %w", err)
 	}
 	step("removing pods' own volumes, store, credentials and logs")

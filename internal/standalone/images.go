@@ -68,7 +68,7 @@ func (n *node) prepareArchives() {
 	cfg := imagedir.Config{
 		Dir: n.in.Path(imagesFolder), StateFile: n.in.Path("state", "images.json"),
 		Report:   func(faults []manifest.Problem) { n.setFaults("images", faults) },
-		Imported: n.kubelet.ImagesCame, Metrics: n.metrics, Log: n.log.With("part", "images"),
+		Imported: n.kubelet.OnImagesImported, Metrics: n.metrics, Log: n.log.With("part", "images"),
 	}
 	if n.host != nil {
 		cfg.Runtime = n.host

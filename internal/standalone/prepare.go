@@ -215,7 +215,7 @@ func (n *node) prepareKubelet(ctx context.Context, last Config, endpoint string)
 		return err
 	}
 	if len(agent.Shutdown) == 0 { // an earlier configuration may have wanted it
-		if err := kubelet.WithdrawShutdown(n.in.ID); err != nil {
+		if err := kubelet.RemoveLogindOverride(n.in.ID); err != nil {
 			return fmt.Errorf("take back what logind was told: %w", err)
 		}
 	}

@@ -44,7 +44,7 @@ func (n *node) report(context.Context) control.Report {
 	}
 	r.Faults = append(r.Faults, n.kubeletTLS.faults()...)
 	for _, pod := range n.kubelet.Pods() {
-		p := reportPod(pod, n.kubelet.Ending(pod.UID))
+		p := reportPod(pod, n.kubelet.IsTerminating(pod.UID))
 		r.Pods = append(r.Pods, p)
 		if p.Reason != "" && p.Message != "" {
 			r.Faults = append(r.Faults, control.Fault{Object: "Pod " + p.Namespace + "/" + p.Name, Message: p.Reason + ": " + p.Message})
@@ -53,7 +53,7 @@ func (n *node) report(context.Context) control.Report {
 	if shortage := n.api.Shortage(); shortage != "" {
 		r.Faults = append(r.Faults, control.Fault{Object: "Node " + n.cfg.NodeName, Message: shortage})
 	}
-	faults := n.kubelet.Faults()
+	faults := n.kubelet.Problems()
 	for _, f := range faults {
 		r.Faults = append(r.Faults, control.Fault{Object: f.Object, Message: f.Message, Since: f.Since})
 	}

@@ -161,7 +161,7 @@ type Report struct {
 }
 
 func (a *agent) answer(w http.ResponseWriter, _ *http.Request) {
-	r := Report{Faults: a.node.Kubelet().Faults(), Pods: a.node.Kubelet().Pods()}
+	r := Report{Faults: a.node.Kubelet().Problems(), Pods: a.node.Kubelet().Pods()}
 	select {
 	case <-a.node.Kubelet().Synced():
 		r.Synced = true

@@ -69,7 +69,7 @@ func TestDevices(t *testing.T) {
 	q := resource.MustParse
 	status := &v1.NodeStatus{Allocatable: v1.ResourceList{"example.org/b": q("3")}, Capacity: v1.ResourceList{"example.org/b": q("3")}}
 	apply(status, Config{}.withDefaults(), facts{
-		capacity:            v1.ResourceList{v1.ResourceCPU: q("2")},
+		capacity:       v1.ResourceList{v1.ResourceCPU: q("2")},
 		deviceCapacity: v1.ResourceList{"example.org/a": q("4")}, deviceAllocatable: v1.ResourceList{"example.org/a": q("3")}, deviceRemoved: []string{"example.org/b"},
 	})
 	for name, want := range map[v1.ResourceName][2]int64{"example.org/a": {4, 3}, "example.org/b": {0, 0}, "pods": {110, 110}} {
