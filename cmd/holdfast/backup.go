@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -19,13 +19,14 @@ func newBackup(g *global) *cobra.Command {
 	return &cobra.Command{
 		Use:   "backup [FILE]",
 		Short: "Write the node's objects, keys, manifests and settings to a file",
-		Long: `Writes one archive with what nobody can make again: the API's objects, keys and
-certificates, the manifests, the settings and the node's identity. The node may
-run meanwhile, or be stopped. Images, containers, logs and the contents of
-volumes are not in it.
+		Long: `Writes the node's non-reproducible state to one archive: API objects, keys and
+certificates, manifests, settings and the node's identity. The node may be
+running or stopped. Images, containers, logs and the contents of volumes are not
+included.
 
-The file has mode 0600: who reads it owns the node. FILE may be a folder; by
-default it is the current one, and the name says which node and when.`,
+The file has mode 0600: anyone who can read it has full access to the node. FILE
+may be a directory, by default the current one; the file is then named after the
+node's ID and the time.`,
 		Example: "  holdfast backup\n  holdfast backup /mnt/usb/node.tar.gz\n  holdfast backup --root-dir /srv/node /mnt/usb",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -41,24 +42,24 @@ default it is the current one, and the name says which node and when.`,
 				return err
 			}
 			out := cmd.OutOrStdout()
-			notes, err := standalone.Backup(cmd.Context(), in, file, func(s string) { fmt.Fprintln(out, s) })
+			notes, err := backup.Create(cmd.Context(), in, file, func(s string) { fmt.Fprintln(out, s) })
 			if err != nil {
 				return fmt.Errorf("back up the node in %s: %w", in.Root, err)
 			}
 			for _, note := range notes {
-				fmt.Fprintln(out, "Left out: "+note)
+				fmt.Fprintln(out, "Skipped: "+note)
 			}
 			info, err := os.Stat(file)
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(out, "The backup is whole: %s, %.1f MiB. It holds keys and Secrets: keep it as safe as the node.\n", file, float64(info.Size())/(1<<20))
+			fmt.Fprintf(out, "Backup complete: %s, %.1f MiB. It contains keys and Secrets: protect it like the node itself.\n", file, float64(info.Size())/(1<<20))
 			return nil
 		},
 	}
 }
 
-// backupFile returns where the backup goes.
+// backupFile returns the path of the backup to write.
 func backupFile(in *instance.Instance, args []string, now time.Time) (string, error) {
 	path := "."
 	if len(args) == 1 {
@@ -69,7 +70,7 @@ func backupFile(in *instance.Instance, args []string, now time.Time) (string, er
 	case err == nil && info.IsDir():
 		path = filepath.Join(path, fmt.Sprintf("holdfast-%s-%s.tar.gz", in.ID, now.UTC().Format("20060102T150405Z")))
 	case err == nil && !info.Mode().IsRegular():
-		return "", fmt.Errorf("%s is no file: name a file or a folder", path)
+		return "", fmt.Errorf("%s is not a regular file or a directory", path)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return "", err
 	}

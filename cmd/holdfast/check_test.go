@@ -30,17 +30,17 @@ func TestCheck(t *testing.T) {
 		want  string
 		code  int
 	}{
-		"good":                {args: []string{"good.yaml"}, want: "1 document in 1 file is good\n"},
-		"a folder":            {args: []string{"."}, code: 1, want: "bad.yaml:4: Pod default/bad: spec.containerz: unknown field; did you mean \"containers\"?\nnote.txt: ignored: its name is not that of a manifest: those end in .yaml, .yml or .json\n1 document in 2 files is good, 1 fault\n"},
-		"standard input":      {stdin: goodPod + "---\n" + goodPod, args: []string{"-"}, code: 1, want: "-:10: Pod default/web: metadata.name: duplicate Pod name: -:1 has it too, and that one is in force; rename or delete one of the two\n1 document in 1 file is good, 1 fault\n"},
-		"nothing on it":       {args: []string{"-"}, code: 1, want: "-:1: the file is empty; delete the file to remove what it held\n0 documents in 1 file are good, 1 fault\n"},
-		"both":                {stdin: goodPod, args: []string{"-", "good.yaml"}, code: 1, want: "good.yaml:3: Pod default/web: metadata.name: duplicate Pod name: -:1 has it too, and that one is in force; rename or delete one of the two\n1 document in 2 files is good, 1 fault\n"},
+		"good":                {args: []string{"good.yaml"}, want: "1 document in 1 file is valid\n"},
+		"a directory":         {args: []string{"."}, code: 1, want: "bad.yaml:4: Pod default/bad: spec.containerz: unknown field; did you mean \"containers\"?\nnote.txt: ignored: not a manifest: the name must end in .yaml, .yml or .json\n1 document in 2 files is valid, 1 problem\n"},
+		"standard input":      {stdin: goodPod + "---\n" + goodPod, args: []string{"-"}, code: 1, want: "-:10: Pod default/web: metadata.name: duplicate Pod name: -:1 has it too, and that one is in force; rename or delete one of the two\n1 document in 1 file is valid, 1 problem\n"},
+		"nothing on it":       {args: []string{"-"}, code: 1, want: "-:1: the file is empty; delete the file to remove what it held\n0 documents in 1 file are valid, 1 problem\n"},
+		"both":                {stdin: goodPod, args: []string{"-", "good.yaml"}, code: 1, want: "good.yaml:3: Pod default/web: metadata.name: duplicate Pod name: -:1 has it too, and that one is in force; rename or delete one of the two\n1 document in 2 files is valid, 1 problem\n"},
 		"a name for no node":  {args: []string{"good.yaml", "--node-name", "A_B"}, code: 2},
 		"no such file":        {args: []string{"none.yaml"}, code: 2},
 		"nothing given":       {args: []string{}, code: 2},
 		"no such flag":        {args: []string{"--frobnicate"}, code: 2},
 		"no such format":      {args: []string{"-o", "xml", "good.yaml"}, code: 2},
-		"a file that is none": {args: []string{"note.txt"}, code: 1, want: "note.txt: a manifest folder ignores a file of this name; let its name end in .yaml, .yml or .json, and not begin with a dot\n0 documents in 1 file are good, 1 fault\n"},
+		"a file that is none": {args: []string{"note.txt"}, code: 1, want: "note.txt: a manifest folder ignores a file of this name; let its name end in .yaml, .yml or .json, and not begin with a dot\n0 documents in 1 file are valid, 1 problem\n"},
 		"as data": {args: []string{"good.yaml", "-o", "json"}, want: `{
   "documents": 1,
   "files": 1,

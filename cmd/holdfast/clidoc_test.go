@@ -29,7 +29,7 @@ Every command finds its node by ` + "`--root-dir`" + `, or by the environment va
 binary, by a link say, is ` + "`holdfast kubectl`" + ` or ` + "`holdfast kubelet`" + `.
 `
 
-// TestCommandReference holds that docs/cli.md says what the commands say.
+// TestCommandReference checks that docs/cli.md matches the help texts.
 func TestCommandReference(t *testing.T) {
 	t.Setenv("HOLDFAST_ROOT_DIR", "") // it is a default that is printed
 	root := newCommand()
@@ -53,7 +53,7 @@ func TestCommandReference(t *testing.T) {
 	}
 }
 
-// TestEveryCommandIsExplained holds that nothing in the reference is empty.
+// Every command and flag has a help text.
 func TestEveryCommandIsExplained(t *testing.T) {
 	for _, cmd := range newCommand().Commands() {
 		if cmd.Hidden {
@@ -70,8 +70,8 @@ func TestEveryCommandIsExplained(t *testing.T) {
 	}
 }
 
-// writeReference writes cmd and the commands below it. The shells that the
-// completion command knows are not pages of their own.
+// writeReference writes cmd and its subcommands. The shells of the completion
+// command get no sections of their own.
 func writeReference(w io.Writer, cmd *cobra.Command) {
 	fmt.Fprintf(w, "\n## %s\n\n", cmd.CommandPath())
 	completion := cmd.Name() == "completion"
@@ -126,13 +126,13 @@ func writeFlags(w io.Writer, cmd *cobra.Command) {
 	fmt.Fprintf(w, "\n| flag | default | meaning |\n|---|---|---|\n%s\n", strings.Join(rows, "\n"))
 }
 
-// escape keeps a browser from taking <root-dir> for markup.
+// escape keeps a browser from parsing <root-dir> as markup.
 func escape(text string) string { return strings.ReplaceAll(text, "<", "\\<") }
 
-// cell keeps a bar from ending a table's cell.
+// cell escapes the bars in a table cell.
 func cell(text string) string { return strings.ReplaceAll(text, "|", "\\|") }
 
-// dedent takes two spaces, which help texts have, from every line.
+// dedent removes the help texts' two-space indent from every line.
 func dedent(text string) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {

@@ -14,34 +14,34 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
 )
 
-// clusterFlags name the API that a command asks.
+// clusterFlags select the API that a command queries.
 type clusterFlags struct {
 	kubeconfig, context string
-	namespace           string // a flag of the commands that are about pods
+	namespace           string // bound only by commands about pods
 }
 
 func (f *clusterFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig of the cluster to ask (default the environment variable KUBECONFIG, else this machine's node)")
+	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig of the cluster to query (default $KUBECONFIG, else this host's node)")
 	flags.StringVar(&f.context, "context", "", "context of the kubeconfig to use")
 }
 
-// source is config, with the figures of that cluster.
+// source returns a source of usage stats for the cluster that config selects.
 func (f *clusterFlags) source(g *global) (_ *top.Source, namespace string, err error) {
 	config, namespace, err := f.config(g)
 	if err != nil {
 		return nil, "", err
 	}
-	config.QPS = -1 // each node is asked once or twice
+	config.QPS = -1 // each node is queried only once or twice
 	api, err := corev1.NewForConfig(config)
 	if err != nil {
-		return nil, "", fmt.Errorf("client of the API: %w", err)
+		return nil, "", fmt.Errorf("create the API client: %w", err)
 	}
 	return top.New(api), namespace, nil
 }
 
-// config returns how the API is reached, and in which namespace pods are meant: the
-// cluster that the user names, else this machine's node.
+// config returns the client configuration and namespace of the cluster that the user selected, or
+// else of this host's node.
 func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
 	rules := &clientcmd.ClientConfigLoadingRules{ExplicitPath: f.kubeconfig}
 	if f.kubeconfig == "" && os.Getenv(clientcmd.RecommendedConfigPathEnvVar) != "" {
@@ -61,7 +61,7 @@ func (f *clusterFlags) config(g *global) (*rest.Config, string, error) {
 	config, err := loader.ClientConfig()
 	switch {
 	case clientcmd.IsEmptyConfig(err) && rules.ExplicitPath == "":
-		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s, which KUBECONFIG names: correct it, or unset it for this machine's node", strings.Join(rules.GetLoadingPrecedence(), ", "))
+		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s, which KUBECONFIG names: correct it, or unset it for this host's node", strings.Join(rules.GetLoadingPrecedence(), ", "))
 	case clientcmd.IsEmptyConfig(err):
 		return nil, "", fmt.Errorf("kubeconfig: no cluster in %s", rules.ExplicitPath)
 	case err != nil:

@@ -15,16 +15,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// detach starts this command again in a session of its own, without --detach,
-// shows its progress, and returns when the node is ready or has failed. The
-// node's output goes to <root-dir>/logs/up.out and its log to
-// <root-dir>/logs/holdfast.log.
-func detach(cmd *cobra.Command, cfg standalone.Config, f *upFlags) error {
+// detach re-executes this command without --detach in a new session, shows its progress, and
+// returns when the node is ready or has failed. The node's output goes to <root-dir>/logs/up.out
+// and its log to <root-dir>/logs/holdfast.log.
+func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 	start := time.Now()
 	cfg, err := cfg.Complete()
 	if err != nil {
@@ -32,17 +31,17 @@ func detach(cmd *cobra.Command, cfg standalone.Config, f *upFlags) error {
 	}
 	if in, err := instance.Open(cfg.RootDir); err == nil {
 		if pid, running := in.Running(); running {
-			fmt.Fprintf(cmd.OutOrStdout(), "The node in %s runs already, as process %s.\n", in.Root, pid)
-			different, err := standalone.Differences(in, cfg)
+			fmt.Fprintf(cmd.OutOrStdout(), "The node in %s is already running as process %s.\n", in.Root, pid)
+			different, err := nodeconfig.Differences(in, cfg)
 			for _, d := range different {
-				fmt.Fprintf(cmd.OutOrStdout(), "It goes on with %s: settings are read when it starts.\n", d)
+				fmt.Fprintf(cmd.OutOrStdout(), "It continues with %s: settings are read only at startup.\n", d)
 			}
 			return err
 		}
 	}
 	logs := filepath.Join(cfg.RootDir, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
-		return fmt.Errorf("folder for logs: %w", err)
+		return fmt.Errorf("create the log directory: %w", err)
 	}
 	out, err := os.Create(filepath.Join(logs, "up.out"))
 	if err != nil {
@@ -62,7 +61,7 @@ func detach(cmd *cobra.Command, cfg standalone.Config, f *upFlags) error {
 	if err != nil {
 		return err
 	}
-	// The child outlives this command: it is not tied to its context.
+	// The child outlives this command, so it must not inherit its cancellation.
 	child := exec.CommandContext(context.WithoutCancel(cmd.Context()), self, args...)
 	child.Stdout, child.Stderr = out, log
 	child.Dir = "/"
@@ -86,10 +85,9 @@ func detach(cmd *cobra.Command, cfg standalone.Config, f *upFlags) error {
 // logPath is the log of a node that runs in the background.
 func logPath(root string) string { return filepath.Join(root, "logs", "holdfast.log") }
 
-// childArgs returns the command line of the process in the background. Paths
-// are absolute: it does not stay in this folder. What has no flag it reads from
-// the file itself.
-func childArgs(cfg standalone.Config, f *upFlags) ([]string, error) {
+// childArgs returns the arguments of the background process. Paths are absolute because it runs in
+// /. It reads settings that have no flag from the configuration file.
+func childArgs(cfg nodeconfig.Config, f *upFlags) ([]string, error) {
 	args := []string{
 		"up", "--detached", "--root-dir", cfg.RootDir, "--manifest-dir", cfg.ManifestDir, "--node-name", cfg.NodeName,
 		"--api-port", strconv.Itoa(*cfg.APIPort), "--kubelet-port", strconv.Itoa(*cfg.KubeletPort),
@@ -128,8 +126,7 @@ func childArgs(cfg standalone.Config, f *upFlags) ([]string, error) {
 	return args, nil
 }
 
-// follow copies the child's output until the node says that it is ready, or
-// ends.
+// follow copies the child's output until the node is ready or the child exits.
 func follow(cmd *cobra.Command, root, output string, ended <-chan error) error {
 	shown, err := os.Open(output)
 	if err != nil {
@@ -143,12 +140,12 @@ func follow(cmd *cobra.Command, root, output string, ended <-chan error) error {
 		case <-tick.C:
 		case err := <-ended:
 			_, copied := io.Copy(cmd.OutOrStdout(), shown)
-			return errors.Join(fmt.Errorf("the node ended while it started: %w; the last lines of its log:\n%s",
+			return errors.Join(fmt.Errorf("the node exited during startup: %w; the last lines of its log:\n%s",
 				err, tail(logPath(root), 2048)), copied)
 		case <-cmd.Context().Done():
 			return cmd.Context().Err()
 		}
-		ready := isReady(cmd.Context(), root) // before the copy: its steps are all printed
+		ready := isReady(cmd.Context(), root) // before the copy, so that no step is lost
 		if _, err := io.Copy(cmd.OutOrStdout(), shown); err != nil {
 			return err
 		}
@@ -158,7 +155,7 @@ func follow(cmd *cobra.Command, root, output string, ended <-chan error) error {
 	}
 }
 
-// isReady reports whether the node says that it is ready.
+// isReady reports whether the node in root reports itself ready.
 func isReady(ctx context.Context, root string) bool {
 	in, err := instance.Open(root)
 	if err != nil {

@@ -5,32 +5,32 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
-	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
 func newDiff(g *global) *cobra.Command {
 	var format cli.Format
 	cmd := &cobra.Command{
-		Use:   "diff [FOLDER|FILE...]",
+		Use:   "diff [DIR|FILE...]",
 		Short: "Show what manifests would change on the node",
-		Long: `Compares manifests with what is in force on the node, and changes nothing. Each
-object that would be added, updated or removed is shown, with the fields that
-change and what that does to its pod: a pod from a file whose content changes is
-another pod, so the old one ends before the new one starts, unless its UID is
-written. Values of Secrets are masked.
+		Long: `Compares manifests with the node's applied state, and changes nothing. It shows
+each object that would be added, updated or removed, with the changed fields and
+the effect on its pod. A static pod whose content changes is a new pod unless
+the manifest sets its UID, so the old pod terminates before the new one starts.
+Values of Secrets are masked.
 
-A folder stands for the whole manifest folder: what is not in it goes, and what
-stands in a broken file there stays. Files take the place of the documents that
-define the same objects, and nothing else is removed. With neither, it is the
-node's manifest folder as it is now, so what is shown is what is written there
-and not in force.
+A directory stands for the whole manifest directory: objects that it lacks are
+removed, and those in an invalid file are retained. Files replace the documents
+that define the same objects, and remove nothing else. Without arguments it
+compares the node's own manifest directory, showing edits that are not applied.
 
-What is in force is read from the root folder, so that the node need not run. If it
-does, a new pod is told whose name a pod of another source has.
+The applied state is read from the root directory, so the node need not be
+running. If it is, diff also reports new pods whose name conflicts with a pod
+from another source.
 
-The exit code is 0 if there is no difference, 1 if there is one, or something
-that would not be taken, and 2 if it could not be found out.`,
-		Example: `  holdfast diff                     # what is written and not in force
+The exit code is 0 if there is no difference, 1 if there is one or a document
+would be rejected, and 2 if the comparison failed.`,
+		Example: `  holdfast diff                     # edits that are not applied
   holdfast diff ~/new-manifests
   holdfast diff web.yaml
   holdfast diff -o json | jq '.changes[] | select(.action == "remove")'`,
@@ -44,7 +44,7 @@ that would not be taken, and 2 if it could not be found out.`,
 			if err != nil {
 				return &exitError{exitUsage, err}
 			}
-			found, err := standalone.Diff(in, args, report.Sources)
+			found, err := inspect.Diff(in, args, report.Sources)
 			if err == nil {
 				err = nodeview.PrintDiff(cmd.OutOrStdout(), found, format)
 			}

@@ -5,8 +5,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
-	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
 func newDoctor(g *global) *cobra.Command {
@@ -17,13 +17,13 @@ func newDoctor(g *global) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Find out what keeps a node from running on this machine",
-		Long: `Looks at this machine as "holdfast up" with the same flags would use it, and
-says what keeps a node from running, what may trouble it, and what to do. It
-changes nothing, and may be asked before a node is started or while it runs.
+		Short: "Check whether this host can run a node",
+		Long: `Checks this host as "holdfast up" with the same flags would use it. It reports
+what prevents a node from running, what may cause problems, and the remedies. It
+changes nothing, and works before a node is started or while one is running.
 
-The exit code is 0 if nothing keeps a node from running, and 4 if something
-does; with --strict, also if there is a warning.`,
+The exit code is 0 if a node can run and 4 if it cannot; with --strict, a
+warning also gives 4.`,
 		Example: `  sudo holdfast doctor
   sudo holdfast doctor --config node.yaml
   sudo holdfast doctor -o json | jq '.[] | select(.level == "error")'`,
@@ -36,13 +36,13 @@ does; with --strict, also if there is a warning.`,
 			if err != nil {
 				return err
 			}
-			findings := standalone.Examine(cmd.Context(), cfg)
+			findings := inspect.Host(cmd.Context(), cfg)
 			if err := nodeview.PrintFindings(cmd.OutOrStdout(), findings, format); err != nil {
 				return err
 			}
 			switch worst := doctor.Worst(findings); {
 			case worst == doctor.Error, strict && worst == doctor.Warning:
-				return &exitError{code: exitFaults}
+				return &exitError{code: exitProblems}
 			default:
 				return nil
 			}

@@ -12,19 +12,19 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
-	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
 func newDown(g *global) *cobra.Command {
 	return &cobra.Command{
 		Use:   "down",
 		Short: "Stop the node's pods, then the node",
-		Long: `Stops every pod, giving each its grace period, then the node and its private
+		Long: `Stops every pod, honouring its grace period, then the node and its private
 container runtime. Nothing is deleted: "holdfast up" starts the same pods again.
 
-(SIGTERM to "holdfast up" stops the node alone: its pods go on.)`,
+(SIGTERM to "holdfast up" stops only the agent; its pods keep running.)`,
 		Example: "  holdfast down\n  holdfast down --root-dir /srv/node",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -45,16 +45,16 @@ container runtime. Nothing is deleted: "holdfast up" starts the same pods again.
 	}
 }
 
-// stopNode stops an instance's pods and then the instance: the process that
-// runs it does, or, where there is none, this one. It waits for a process that
-// has the instance and does not listen.
+// stopNode stops an instance's pods and then the instance. It delegates to the running agent or, if
+// there is none, does the work itself. It waits for a process that holds the instance's lock
+// without listening.
 func stopNode(ctx context.Context, in *instance.Instance, step func(string)) error {
-	for told := false; ; told = true {
+	for reported := false; ; reported = true {
 		err := control.NewClient(in.ControlSocket()).Down(ctx, step)
 		if errors.Is(err, control.ErrNotRunning) {
-			// What libraries log is for the log of a node; here the steps and errors tell all.
+			// Silence library logs: the steps and the error are the command's whole output.
 			logging.New(io.Discard, slog.LevelError)
-			err = standalone.Down(ctx, in, step)
+			err = teardown.Down(ctx, in, step)
 		}
 		if err == nil {
 			return nil
@@ -62,10 +62,10 @@ func stopNode(ctx context.Context, in *instance.Instance, step func(string)) err
 		if !errors.Is(err, instance.ErrRunning) {
 			return fmt.Errorf("stop the node in %s: %w", in.Root, err)
 		}
-		if pid, running := in.Running(); running && !told {
-			step(fmt.Sprintf("waiting for process %s, which starts or stops the node", pid))
+		if pid, running := in.Running(); running && !reported {
+			step(fmt.Sprintf("waiting for process %s, which is starting or stopping the node", pid))
 		}
-		select { // that process answers soon, or ends: another "holdfast down", for example
+		select { // that process soon listens or exits; it may be another "holdfast down"
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(200 * time.Millisecond):

@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// TestDownWaitsForAnother holds the lock as another "holdfast down" does, until
-// this one says that it waits.
+// The test holds the lock, like a concurrent "holdfast down", until stopNode
+// reports that it is waiting.
 func TestDownWaitsForAnother(t *testing.T) {
 	in, err := instance.OpenOrCreate(t.TempDir(), func() (netip.Prefix, error) { return netip.MustParsePrefix("10.77.0.0/24"), nil })
 	if err != nil {

@@ -14,18 +14,18 @@ import (
 func newExportImage() *cobra.Command {
 	return &cobra.Command{
 		Use:   "export-image pause|demo [FILE]",
-		Short: "Write an image that Holdfast brings along as an archive",
+		Short: "Write a bundled image as an OCI archive",
 		Long: `Writes the pause or the demo image as an OCI archive, to FILE or to standard
 output.
 
-The private container runtime has both. A runtime of your own, used with
-"holdfast up --container-runtime-endpoint", needs a pause image and gets it from
-a registry, or from here.`,
+The private container runtime has both. An external runtime, used with
+"holdfast up --container-runtime-endpoint", needs a pause image from a registry
+or from this command.`,
 		Example: `  holdfast export-image pause | ctr --namespace k8s.io images import -
   holdfast export-image demo demo.tar`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) < 1 || len(args) > 2 {
-				return errors.New("name one image, pause or demo, and a file if it is to go to one")
+				return errors.New("name one image, pause or demo, and optionally a file")
 			}
 			return nil
 		},
@@ -36,7 +36,7 @@ a registry, or from here.`,
 			}
 			out := cmd.OutOrStdout()
 			if isTerminal(out) {
-				return errors.New("an archive is nothing for a terminal: name a file")
+				return errors.New("cannot write an archive to a terminal: name a file")
 			}
 			return standalone.ExportImage(out, args[0])
 		},
@@ -46,7 +46,7 @@ a registry, or from here.`,
 func exportFile(name, path string) error {
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-")
 	if pathErr, ok := errors.AsType[*os.PathError](err); ok {
-		return fmt.Errorf("write %s: %w", path, pathErr.Err) // not the name that it has meanwhile
+		return fmt.Errorf("write %s: %w", path, pathErr.Err) // report the destination, not the temporary file
 	}
 	if err != nil {
 		return err

@@ -24,7 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// defaultExpires is how long a token lives.
+// defaultExpires is the default lifetime of a token.
 const defaultExpires = 30 * 24 * time.Hour
 
 // apiTimeout bounds each command's work with the API.
@@ -45,23 +45,23 @@ func newKubeconfig(g *global) *cobra.Command {
 	var f kubeconfigFlags
 	cmd := &cobra.Command{
 		Use:   "kubeconfig",
-		Short: "Make a kubeconfig for another machine, or take it back",
-		Long: `Writes a kubeconfig for kubectl on another machine. The node must be reachable
+		Short: "Create or revoke a kubeconfig for another host",
+		Long: `Writes a kubeconfig for kubectl on another host. The API must be reachable from
 there: see --bind-address of "holdfast up".
 
-With --user it holds a token of a limited account, which is made if it is not
-there: a service account in the namespace ` + accounts.Namespace + ` that is bound to
-one cluster role, in one namespace with --namespace, else in all. The token ends
-after --expires; --revoke ends all tokens of an account.
+With --user it contains a token of a limited account, which is created if
+needed: a service account in the namespace ` + accounts.Namespace + `, bound to one
+cluster role in the namespace --namespace, or else in all namespaces. The token
+expires after --expires; --revoke invalidates all tokens of an account.
 
-With --service-account it holds a token of a service account that is there
-already. With neither it holds the administrator's own credentials, which
-cannot be revoked.
+With --service-account it contains a token of an existing service account. With
+neither flag it contains the administrator's credentials, which cannot be
+revoked.
 
-The roles view, edit, admin and cluster-admin are Kubernetes' own. Who may make
-pods (edit and above) can become root on this machine, unless the namespace
-forbids it with the label pod-security.kubernetes.io/enforce.`,
-		Example: `  holdfast kubeconfig --user anna --file anna.kubeconfig           # may look at everything but Secrets
+The roles view, edit, admin and cluster-admin are the Kubernetes defaults. A user
+who can create pods (edit and above) can become root on this host, unless the
+namespace's label pod-security.kubernetes.io/enforce prevents it.`,
+		Example: `  holdfast kubeconfig --user anna --file anna.kubeconfig           # can read everything except Secrets
   holdfast kubeconfig --user ci --role edit --namespace web --expires 24h
   holdfast kubeconfig --user anna --server edge.example.com        # by that name
   holdfast kubeconfig --service-account web/deployer
@@ -86,11 +86,11 @@ forbids it with the label pod-security.kubernetes.io/enforce.`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.user, "user", "", "name of the account: lower-case letters, digits and dashes")
-	flags.StringVar(&f.role, "role", "view", "cluster role of the account: view, edit, admin, cluster-admin, or one of yours")
-	flags.StringVarP(&f.namespace, "namespace", "n", "", "where the account has the role (default all namespaces)")
-	flags.StringVar(&f.serviceAccount, "service-account", "", "service account that is there, as NAMESPACE/NAME")
-	flags.DurationVar(&f.expires, "expires", defaultExpires, "how long the token lives, such as 24h")
-	flags.StringVar(&f.server, "server", "auto", "address or name by which the other machine reaches the API, with or without a port; auto picks one that the API listens on")
+	flags.StringVar(&f.role, "role", "view", "cluster role of the account: view, edit, admin, cluster-admin, or a custom one")
+	flags.StringVarP(&f.namespace, "namespace", "n", "", "namespace in which the role is bound (default all namespaces)")
+	flags.StringVar(&f.serviceAccount, "service-account", "", "existing service account, as NAMESPACE/NAME")
+	flags.DurationVar(&f.expires, "expires", defaultExpires, "lifetime of the token, such as 24h")
+	flags.StringVar(&f.server, "server", "auto", "address or name by which the other host reaches the API, with or without a port; auto picks one that the API listens on")
 	flags.StringVarP(&f.file, "file", "f", "", "file to write, with mode 0600 (default standard output)")
 	flags.BoolVar(&f.list, "list", false, "list the accounts")
 	flags.StringVar(&f.revoke, "revoke", "", "delete the account of this name, and with it all its tokens")
@@ -99,12 +99,12 @@ forbids it with the label pod-security.kubernetes.io/enforce.`,
 	return cmd
 }
 
-// validate refuses flags that would have no effect.
+// validate rejects flags that would have no effect.
 func (f *kubeconfigFlags) validate(cmd *cobra.Command) error {
 	given := cmd.Flags().Changed
 	need := func(flag string, others ...string) error {
 		if given(flag) && !slices.ContainsFunc(others, given) {
-			return fmt.Errorf("--%s has no meaning without --%s", flag, strings.Join(others, " or --"))
+			return fmt.Errorf("--%s requires --%s", flag, strings.Join(others, " or --"))
 		}
 		return nil
 	}
@@ -114,7 +114,7 @@ func (f *kubeconfigFlags) validate(cmd *cobra.Command) error {
 	if given("list") || given("revoke") {
 		for _, flag := range []string{"server", "file"} {
 			if given(flag) {
-				errs = append(errs, fmt.Errorf("--%s has no meaning with --list or --revoke", flag))
+				errs = append(errs, fmt.Errorf("--%s cannot be used with --list or --revoke", flag))
 			}
 		}
 	}
@@ -141,34 +141,34 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 	if err != nil {
 		return err
 	}
-	keeper := accounts.New(client)
+	manager := accounts.New(client)
 	switch {
 	case f.list:
-		return listAccounts(ctx, cmd.OutOrStdout(), keeper, f.format)
+		return listAccounts(ctx, cmd.OutOrStdout(), manager, f.format)
 	case f.revoke != "":
-		if err := keeper.Revoke(ctx, f.revoke); err != nil {
+		if err := manager.Revoke(ctx, f.revoke); err != nil {
 			return fmt.Errorf("revoke %w (see \"holdfast kubeconfig --list%s\")", err, rootDirFlag(in))
 		}
-		fmt.Fprintf(cmd.OutOrStdout(), "Account %s is revoked: its tokens end within ten seconds.\n", f.revoke)
+		fmt.Fprintf(cmd.OutOrStdout(), "Account %s is revoked: its tokens stop working within ten seconds.\n", f.revoke)
 		return nil
 	}
-	cluster, err := reach(f.server, report, cmd.ErrOrStderr())
+	cluster, err := clusterEntry(f.server, report, cmd.ErrOrStderr())
 	if err != nil {
 		return err
 	}
 	current := admin.Contexts[admin.CurrentContext]
 	cluster.CertificateAuthorityData = admin.Clusters[current.Cluster].CertificateAuthorityData
-	who, auth, err := f.credentials(ctx, cmd.ErrOrStderr(), keeper, admin.AuthInfos[current.AuthInfo])
+	who, auth, err := f.credentials(ctx, cmd.ErrOrStderr(), manager, admin.AuthInfos[current.AuthInfo])
 	if err != nil {
 		return err
 	}
 	return f.write(cmd.OutOrStdout(), kubeconfig(report.Node, who, f.namespace, cluster, auth))
 }
 
-// credentials returns who the kubeconfig is for, and what proves it.
-func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, keeper *accounts.Keeper, admin *clientcmdapi.AuthInfo) (string, *clientcmdapi.AuthInfo, error) {
+// credentials returns the kubeconfig's user name and credentials.
+func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, manager *accounts.Keeper, admin *clientcmdapi.AuthInfo) (string, *clientcmdapi.AuthInfo, error) {
 	if f.user == "" && f.serviceAccount == "" {
-		fmt.Fprintln(notes, "Note: these are the administrator's credentials, which may do everything and cannot be revoked; --user makes limited ones.")
+		fmt.Fprintln(notes, "Note: these are the administrator's credentials, which have full access and cannot be revoked; --user creates limited ones.")
 		return "admin", admin, nil
 	}
 	if err := pki.CheckClock(time.Now()); err != nil {
@@ -178,32 +178,31 @@ func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, keep
 	var err error
 	who := f.user
 	if f.user != "" {
-		token, err = keeper.Grant(ctx, accounts.Account{Name: f.user, Role: f.role, Namespace: f.namespace}, f.expires)
+		token, err = manager.Grant(ctx, accounts.Account{Name: f.user, Role: f.role, Namespace: f.namespace}, f.expires)
 	} else {
 		namespace, name, ok := strings.Cut(f.serviceAccount, "/")
 		if !ok || namespace == "" || name == "" {
 			return "", nil, fmt.Errorf("--service-account %q: want NAMESPACE/NAME", f.serviceAccount)
 		}
 		who = namespace + "-" + name
-		token, err = keeper.Token(ctx, namespace, name, f.expires)
+		token, err = manager.Token(ctx, namespace, name, f.expires)
 	}
 	if err != nil {
 		return "", nil, err
 	}
-	fmt.Fprintf(notes, "Note: the token of %s ends on %s.\n", who, token.Expires.UTC().Format(time.DateTime+" UTC"))
+	fmt.Fprintf(notes, "Note: the token of %s expires on %s.\n", who, token.Expires.UTC().Format(time.DateTime+" UTC"))
 	return who, &clientcmdapi.AuthInfo{Token: token.Secret}, nil
 }
 
-// reach returns how another machine reaches the API by the address or name that
-// the user gave.
-func reach(server string, report *control.Report, notes io.Writer) (*clientcmdapi.Cluster, error) {
+// clusterEntry returns the kubeconfig's cluster for the value of --server.
+func clusterEntry(server string, report *control.Report, notes io.Writer) (*clientcmdapi.Cluster, error) {
 	local, err := url.Parse(report.API)
 	if err != nil || local.Port() == "" {
-		return nil, fmt.Errorf("the node says that its API is at %q; see \"holdfast status\"", report.API)
+		return nil, fmt.Errorf("the node reports an unusable API address %q; see \"holdfast status\"", report.API)
 	}
 	if server == "auto" {
 		if len(report.APIOutside) == 0 {
-			fmt.Fprintln(notes, `Note: the API listens on this machine alone, and so the kubeconfig works here alone; see --bind-address of "holdfast up".`)
+			fmt.Fprintln(notes, `Note: the API listens only on this host, so the kubeconfig works only here; see --bind-address of "holdfast up".`)
 			return &clientcmdapi.Cluster{Server: report.API}, nil
 		}
 		return &clientcmdapi.Cluster{Server: "https://" + report.APIOutside[0]}, nil
@@ -218,8 +217,7 @@ func reach(server string, report *control.Report, notes io.Writer) (*clientcmdap
 	}
 	cluster := &clientcmdapi.Cluster{Server: "https://" + net.JoinHostPort(host, port)}
 	if !certified(host, report.Certificates) {
-		// A client may expect another name than it calls: as good, since the
-		// authority is the node's own.
+		// Verifying the node's name instead is equally safe, because the CA is private to the node.
 		cluster.TLSServerName = report.Node
 		fmt.Fprintf(notes, "Note: the API's certificate does not name %s: the kubeconfig expects the name %s in it instead. For other clients name it with --api-name of \"holdfast up\".\n", host, report.Node)
 	}
@@ -240,7 +238,8 @@ func certified(host string, certificates []control.Certificate) bool {
 	return false
 }
 
-// kubeconfig makes a file whose names tell the nodes apart when several are merged.
+// kubeconfig builds a kubeconfig whose entry names stay distinct when those of several nodes are
+// merged.
 func kubeconfig(node, who, namespace string, cluster *clientcmdapi.Cluster, auth *clientcmdapi.AuthInfo) *clientcmdapi.Config {
 	c := clientcmdapi.NewConfig()
 	user := who + "@" + node
@@ -263,8 +262,8 @@ func (f *kubeconfigFlags) write(out io.Writer, c *clientcmdapi.Config) error {
 	return atomicfile.Write(f.file, data, 0o600)
 }
 
-func listAccounts(ctx context.Context, out io.Writer, keeper *accounts.Keeper, format cli.Format) error {
-	list, err := keeper.List(ctx)
+func listAccounts(ctx context.Context, out io.Writer, manager *accounts.Keeper, format cli.Format) error {
+	list, err := manager.List(ctx)
 	if err != nil {
 		return err
 	}
@@ -282,7 +281,7 @@ func listAccounts(ctx context.Context, out io.Writer, keeper *accounts.Keeper, f
 		switch {
 		case a.Expires.IsZero():
 		case a.Expires.Before(now):
-			expires = "ended"
+			expires = "expired"
 		default:
 			expires = a.Expires.UTC().Format(time.DateTime)
 		}

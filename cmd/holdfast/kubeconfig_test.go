@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-func TestReach(t *testing.T) {
+func TestClusterEntry(t *testing.T) {
 	certificates := []control.Certificate{
 		{Name: "ca", Names: []string{"unknown.example.com"}},
 		{Name: "apiserver", Names: []string{"edge-1", "192.0.2.1", "2001:db8::1", "*.example.com"}},
@@ -27,7 +27,7 @@ func TestReach(t *testing.T) {
 		wantNote string
 	}{
 		"the first one":       {server: "auto", outside: outside, want: "https://192.0.2.1:6443"},
-		"none":                {server: "auto", want: "https://127.0.0.1:6443", wantNote: "on this machine alone"},
+		"none":                {server: "auto", want: "https://127.0.0.1:6443", wantNote: "only on this host"},
 		"an address":          {server: "192.0.2.1", outside: outside, want: "https://192.0.2.1:6443"},
 		"with a port":         {server: "192.0.2.1:8443", outside: outside, want: "https://192.0.2.1:8443"},
 		"IPv6":                {server: "2001:db8::1", outside: outside, want: "https://[2001:db8::1]:6443"},
@@ -39,7 +39,7 @@ func TestReach(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var notes bytes.Buffer
 			report := &control.Report{Node: "edge-1", API: "https://127.0.0.1:6443", APIOutside: test.outside, Certificates: certificates}
-			got, err := reach(test.server, report, &notes)
+			got, err := clusterEntry(test.server, report, &notes)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -52,25 +52,25 @@ func TestReach(t *testing.T) {
 		})
 	}
 	for _, bad := range []string{"", "https://", "a/b", "root@host"} {
-		if _, err := reach(bad, &control.Report{API: "https://127.0.0.1:6443"}, &bytes.Buffer{}); err == nil {
+		if _, err := clusterEntry(bad, &control.Report{API: "https://127.0.0.1:6443"}, &bytes.Buffer{}); err == nil {
 			t.Errorf("%q was taken", bad)
 		}
 	}
 }
 
-// Flags that would have no effect are refused.
+// Flags that would have no effect are rejected.
 func TestKubeconfigFlags(t *testing.T) {
 	for args, want := range map[string]string{
-		"--role edit":                       "--role has no meaning without --user",
-		"--namespace web":                   "--namespace has no meaning without --user",
-		"--expires 1h":                      "--expires has no meaning without --user or --service-account",
+		"--role edit":                       "--role requires --user",
+		"--namespace web":                   "--namespace requires --user",
+		"--expires 1h":                      "--expires requires --user or --service-account",
 		"--user a --service-account b/c":    "none of the others can be",
 		"--list --revoke x":                 "none of the others can be",
-		"--list --file x":                   "--file has no meaning with --list",
-		"--user a -o json":                  "--output has no meaning without --list",
-		"--revoke a --server 192.0.2.1":     "--server has no meaning with --list or --revoke",
+		"--list --file x":                   "--file cannot be used with --list",
+		"--user a -o json":                  "--output requires --list",
+		"--revoke a --server 192.0.2.1":     "--server cannot be used with --list or --revoke",
 		"--user=":                           "--user is empty",
-		"--service-account a/b --role view": "--role has no meaning without --user",
+		"--service-account a/b --role view": "--role requires --user",
 	} {
 		t.Run(args, func(t *testing.T) {
 			in := t.TempDir()
@@ -88,7 +88,7 @@ func TestKubeconfigFlags(t *testing.T) {
 	}
 }
 
-// writeInstance makes a root folder that a command takes for a node's.
+// writeInstance creates a root directory that commands accept as an instance.
 func writeInstance(root string) error {
 	return os.WriteFile(filepath.Join(root, "instance.json"), []byte(`{"version": 1, "id": "abcdef", "subnet": "192.0.2.0/24"}`), 0o644)
 }

@@ -13,14 +13,14 @@ import (
 	"k8s.io/kubectl/pkg/cmd/util"
 )
 
-// newKubectl returns kubectl itself, pointed at this node unless the user
-// names another cluster.
+// newKubectl returns the embedded kubectl, pointed at this node unless the user selects another
+// cluster.
 func newKubectl(g *global) *cobra.Command {
 	return &cobra.Command{
 		Use:   "kubectl [ARGUMENTS]",
 		Short: "kubectl, for this node",
-		Long: `Runs the kubectl inside this binary with the administrator's credentials for
-this node, unless --kubeconfig, --server or the environment variable KUBECONFIG names another cluster. Flags of
+		Long: `Runs the embedded kubectl with the administrator's credentials for this node,
+unless --kubeconfig, --server or $KUBECONFIG selects another cluster. Flags of
 holdfast itself go before "kubectl".`,
 		Example: `  holdfast kubectl get pods -A
   holdfast kubectl logs -f web-edge-1
@@ -32,7 +32,7 @@ holdfast itself go before "kubectl".`,
 				if err != nil {
 					return err
 				}
-				if _, running := in.Running(); !running { // help and the like work all the same
+				if _, running := in.Running(); !running { // help and other offline commands still work
 					fmt.Fprintf(c.ErrOrStderr(), "Note: the node in %s is not running: start it with \"holdfast up --detach%s\"\n", in.Root, rootDirFlag(in))
 				}
 				if err := os.Setenv("KUBECONFIG", in.Kubeconfig()); err != nil {
@@ -44,9 +44,8 @@ holdfast itself go before "kubectl".`,
 	}
 }
 
-// runKubectl runs kubectl's own command tree as its main function does: it
-// reads os.Args, to set up logging early and to find its plugins, and ends the
-// process itself if something goes wrong, with kubectl's words and exit code.
+// runKubectl runs kubectl's command tree as its main function does. kubectl reads os.Args to set up
+// logging and find plugins, and on error exits the process with its own message and code.
 func runKubectl(ctx context.Context, args []string) error {
 	os.Args = append([]string{"kubectl"}, args...)
 	if _, err := logs.GlogSetter(cmd.GetLogVerbosity(os.Args)); err != nil {
@@ -60,7 +59,7 @@ func runKubectl(ctx context.Context, args []string) error {
 	return nil
 }
 
-// namesCluster reports whether kubectl's own arguments say which cluster.
+// namesCluster reports whether kubectl's arguments select a cluster.
 func namesCluster(args []string) bool {
 	for _, arg := range args {
 		for _, flag := range []string{"--kubeconfig", "--server", "-s"} {

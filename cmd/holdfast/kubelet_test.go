@@ -8,8 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
-// TestKubeletVersion holds the form that kubeadm reads of a program of that name, in
-// a process of its own.
+// TestKubeletVersion pins the output that kubeadm parses. It runs in a subprocess.
 func TestKubeletVersion(t *testing.T) {
 	if os.Getenv("KUBELET_VERSION") != "" {
 		os.Exit(run(t.Context(), []string{"/usr/bin/kubelet", "--version"}))

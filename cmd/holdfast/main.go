@@ -28,15 +28,15 @@ func main() {
 // Exit codes.
 const (
 	exitFailed     = 1
-	exitUsage      = 2 // of check and diff, whose 1 is an answer: they could not look
-	exitNotRunning = 3 // of status and sources: as systemctl's for a unit that does not run
-	exitFaults     = 4 // of status and sources: the node runs and something is wrong
+	exitUsage      = 2 // check and diff could not run; their 1 is a result
+	exitNotRunning = 3 // status and sources: as systemctl's code for an inactive unit
+	exitProblems   = 4 // status, sources and doctor found problems
 )
 
-// exitError is an error with an exit code of its own.
+// exitError is an error with a specific exit code.
 type exitError struct {
 	code int
-	err  error // nil: all is said already
+	err  error // nil if there is nothing more to print
 }
 
 func (e *exitError) Error() string {
@@ -48,7 +48,7 @@ func (e *exitError) Error() string {
 
 func run(ctx context.Context, args []string) int {
 	switch name := filepath.Base(args[0]); name {
-	case "kubectl", "kubelet", "metrics-server": // a link of that name in the path
+	case "kubectl", "kubelet", "metrics-server": // invoked through a link of that name
 		args = append([]string{args[0], name}, args[1:]...)
 	case nodecleanupcmd.UpstreamName:
 		args = append([]string{args[0], "node-cleanup"}, args[1:]...)
@@ -72,7 +72,7 @@ func run(ctx context.Context, args []string) int {
 	return code
 }
 
-// exitCode returns the exit code of a command that ended with err.
+// exitCode returns the exit code of a command that returned err.
 func exitCode(err error) int {
 	if err == nil {
 		return 0
@@ -93,19 +93,19 @@ func newCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "holdfast",
 		Short: "A Kubernetes node in one binary",
-		Long: `Holdfast runs pods on this machine from a folder of manifests, with real
+		Long: `Holdfast runs pods on this host from a directory of manifests, with real
 containers and the real Kubernetes API, and no control plane to install.`,
 		Example: `  holdfast up --detach                     # start a node
   cp web.yaml /var/lib/holdfast/manifests  # run a pod
-  holdfast status                          # what runs, and what is wrong
-  holdfast kubectl get pods -A             # the Kubernetes API, as anywhere`,
-		TraverseChildren: true, // flags before "kubectl" are ours
+  holdfast status                          # pods and problems
+  holdfast kubectl get pods -A             # the standard Kubernetes API`,
+		TraverseChildren: true, // flags before "kubectl" belong to holdfast
 		SilenceUsage:     true,
 		SilenceErrors:    true,
 		Args:             cli.NoCommand,
 		PersistentPreRunE: func(*cobra.Command, []string) error {
-			if g.rootDir == "" { // of a variable that is not set, most likely
-				return errors.New("--root-dir is empty: name the node's folder, or leave the flag out")
+			if g.rootDir == "" { // most likely an unset shell variable
+				return errors.New("--root-dir is empty: give the node's directory, or omit the flag")
 			}
 			return nil
 		},
@@ -117,19 +117,18 @@ containers and the real Kubernetes API, and no control plane to install.`,
 	if root == "" {
 		root = instance.DefaultRoot
 	}
-	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "folder that holds everything of this node; the default may be set with HOLDFAST_ROOT_DIR")
+	cmd.PersistentFlags().StringVar(&g.rootDir, "root-dir", root, "directory that holds all of the node's state; HOLDFAST_ROOT_DIR sets the default")
 	cmd.AddCommand(newUp(g), newDown(g), newStatus(g), newTop(g), provisionercmd.NewDisks(g.open), newSources(g), newDiff(g), newCheck(), newDoctor(g), newBackup(g), newRestore(g), newUninstall(g), newRun(g), newExportImage(), newKubectl(g), newKubeconfig(g), kubeletcmd.New("holdfast kubelet"), provisionercmd.New("holdfast provisioner"), nodecleanupcmd.New("holdfast node-cleanup"), newVersion())
 	cmd.AddCommand(metricscmd.New("holdfast metrics-server"), newMetrics(g))
 	return cmd
 }
 
-// open returns the instance that the command is about.
+// open returns the instance that the command acts on.
 func (g *global) open() (*instance.Instance, error) {
 	return instance.Open(g.rootDir)
 }
 
-// rootDirFlag returns what to add to a command in a hint so that it is about
-// the same instance.
+// rootDirFlag returns the flag that makes a suggested command act on the same instance.
 func rootDirFlag(in *instance.Instance) string {
 	if in.Root == instance.DefaultRoot {
 		return ""
@@ -139,7 +138,7 @@ func rootDirFlag(in *instance.Instance) string {
 
 var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
-// shellWord returns s as one word of a shell's command line.
+// shellWord quotes s as one shell word.
 func shellWord(s string) string {
 	if plainWord.MatchString(s) {
 		return s

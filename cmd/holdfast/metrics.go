@@ -16,7 +16,7 @@ func newMetrics(g *global) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "metrics",
 		Short:   "Inspect the metrics server",
-		Long:    `Inspects the metrics server of this machine's node, or of a cluster.`,
+		Long:    `Inspects the metrics server of this host's node, or of a cluster.`,
 		Example: `  holdfast metrics status`,
 		Args:    cli.NoCommand,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -33,7 +33,7 @@ func newMetricsStatus(g *global) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "status [NODE]",
-		Short: "Show how each node is scraped, and why not",
+		Short: "Show the scrape status of each node",
 		Long: `Shows for each node when the metrics server last scraped it, how long that took,
 how many points it serves (the node and its containers) and how old they are.
 Below the table, each kind of problem is explained with its remedy.
@@ -56,14 +56,14 @@ Exit code 4 means that a node is failing. One that is new or not ready is only
 			}
 			if len(args) > 0 {
 				if nodes = slices.DeleteFunc(nodes, func(n v1alpha1.ScrapeStatus) bool { return n.Name != args[0] }); len(nodes) == 0 {
-					return fmt.Errorf("the metrics server knows no node %q: leave the name out to see all", args[0])
+					return fmt.Errorf("the metrics server knows no node %q: omit the name to list all nodes", args[0])
 				}
 			}
 			if err := top.PrintScrapes(cmd.OutOrStdout(), nodes, format, time.Now()); err != nil {
 				return err
 			}
 			if slices.ContainsFunc(nodes, func(n v1alpha1.ScrapeStatus) bool { return n.State == v1alpha1.Failing }) {
-				return &exitError{code: exitFaults}
+				return &exitError{code: exitProblems}
 			}
 			return nil
 		},
@@ -71,7 +71,7 @@ Exit code 4 means that a node is failing. One that is new or not ready is only
 	cluster.addTo(cmd)
 	cmd.Flags().StringVarP(&selector, "selector", "l", "", "show only the nodes that match this label selector")
 	cmd.Flags().VarP(&format, "output", "o", "output format")
-	// The flag is there: it cannot fail.
+	// This cannot fail: the flag exists.
 	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions([]string{string(cli.JSON), string(cli.YAML), string(cli.Wide)}, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }

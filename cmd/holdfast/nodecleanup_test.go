@@ -1,6 +1,8 @@
 package main
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestNodeCleanupNames(t *testing.T) {
 	for _, name := range [][]string{{"/local-volume-node-cleanup"}, {"holdfast", "node-cleanup"}} {

@@ -1,6 +1,8 @@
 package main
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestProvisionerNames(t *testing.T) {
 	for _, name := range [][]string{{"/local-provisioner"}, {"local-volume-provisioner"}, {"holdfast", "provisioner"}} {

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/backup"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -16,17 +16,17 @@ func newRestore(g *global) *cobra.Command {
 	var empty, newIdentity bool
 	cmd := &cobra.Command{
 		Use:   "restore (FILE | --empty)",
-		Short: "Put a backup into the root folder of a node that does not run",
-		Long: `Puts back what "holdfast backup" wrote, into an empty root folder or in place of
-what a stopped node has. Everything is read and compared with its checksums
-first; then all of it is replaced, or, if that is interrupted before, nothing.
-What was replaced is kept beside it, in replaced-TIME.
+		Short: "Restore a backup into the root directory of a stopped node",
+		Long: `Restores an archive from "holdfast backup" into an empty root directory, or over
+the state of a stopped node. The archive is verified against its checksums
+first; the state is then replaced atomically. The replaced files are moved to
+replaced-TIME in the root directory.
 
-A root folder that has an identity keeps it; an empty one takes the backup's,
-or a new one with --new-identity, for a second node on the same machine.
+A root directory that has an identity keeps it. An empty one gets the backup's,
+or with --new-identity a new one, for a second node on the same host.
 
---empty takes no backup: it moves a damaged store away, and the next start makes
-an empty one, with the objects of the manifest folder.`,
+--empty needs no backup: it moves a damaged store aside. The next start creates
+an empty store and applies the manifest directory to it.`,
 		Example: "  holdfast restore holdfast-3f9a1c-20270102T150405Z.tar.gz\n" +
 			"  holdfast restore --root-dir /srv/second --new-identity node.tar.gz\n" +
 			"  holdfast restore --empty",
@@ -44,7 +44,7 @@ an empty one, with the objects of the manifest folder.`,
 				return emptyStore(cmd, g)
 			}
 			out := cmd.OutOrStdout()
-			done, err := standalone.Restore(cmd.Context(), standalone.Restoration{
+			done, err := backup.Restore(cmd.Context(), backup.RestoreConfig{
 				RootDir: g.rootDir, File: args[0], NewIdentity: newIdentity,
 				Progress: func(s string) { fmt.Fprintln(out, s) },
 			})
@@ -55,8 +55,8 @@ an empty one, with the objects of the manifest folder.`,
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&empty, "empty", false, "move the store away and begin with an empty one")
-	cmd.Flags().BoolVar(&newIdentity, "new-identity", false, "do not take the backup's ID and subnet; the first start chooses others")
+	cmd.Flags().BoolVar(&empty, "empty", false, "move the store aside and start with an empty one")
+	cmd.Flags().BoolVar(&newIdentity, "new-identity", false, "discard the backup's ID and subnet; the first start chooses new ones")
 	cmd.MarkFlagsMutuallyExclusive("empty", "new-identity")
 	return cmd
 }
@@ -66,7 +66,7 @@ func emptyStore(cmd *cobra.Command, g *global) error {
 	if err != nil {
 		return err
 	}
-	aside, err := standalone.EmptyStore(in)
+	aside, err := backup.EmptyStore(in)
 	if err != nil {
 		return fmt.Errorf("empty the store of %s: %w", in.Root, err)
 	}
@@ -74,11 +74,11 @@ func emptyStore(cmd *cobra.Command, g *global) error {
 	return nil
 }
 
-func printRestored(out io.Writer, g *global, done standalone.Restored) {
+func printRestored(out io.Writer, g *global, done backup.Restored) {
 	i := done.Index
 	fmt.Fprintf(out, "Node %s is restored, as of %s.\n", i.Node, i.Created.Local().Format("2006-01-02 15:04:05"))
 	if done.Aside != "" {
-		fmt.Fprintf(out, "What it replaced is in %s; remove that when all is well.\n", done.Aside)
+		fmt.Fprintf(out, "The replaced files are in %s; remove them once the node works.\n", done.Aside)
 	}
 	if i.ManifestDir != (&instance.Instance{Root: i.RootDir}).ManifestDir() {
 		fmt.Fprintf(out, "Its manifests came from %s and are in %s now: that is where \"holdfast up\" reads unless --manifest-dir says otherwise.\n",
@@ -87,7 +87,7 @@ func printRestored(out io.Writer, g *global, done standalone.Restored) {
 	fmt.Fprint(out, upHint(g.rootDir, i.Node))
 }
 
-// upHint says how to start the node.
+// upHint returns the command that starts the restored node.
 func upHint(root, name string) string {
 	command := "holdfast up --detach" + rootDirFlag(&instance.Instance{Root: root})
 	if name != "" {

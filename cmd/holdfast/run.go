@@ -20,7 +20,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/oneshot"
 )
 
 // Exit codes of run that are not the pod's own, beside those of package podrun.
@@ -104,7 +105,7 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	if err != nil {
 		return &exitError{exitInvalid, err}
 	}
-	run := standalone.PodRun{
+	run := oneshot.Config{
 		Documents: docs, Archives: f.archives, Leave: !f.wait,
 		Out: cmd.OutOrStdout(), Say: func(s string) { fmt.Fprintln(cmd.ErrOrStderr(), s) },
 	}
@@ -137,7 +138,7 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	ctx, again, stop := f.interruptible(cmd)
 	defer stop()
 	ended := make(chan error, 1)
-	go func() { ended <- standalone.RunPod(ctx, run) }()
+	go func() { ended <- oneshot.Run(ctx, run) }()
 	select {
 	case err := <-ended:
 		return withCode(err)
@@ -233,11 +234,11 @@ func readInput(stdin io.Reader, file string) ([]byte, error) {
 }
 
 // settings returns those of a node that is started for the pod.
-func (f *runFlags) settings() (standalone.Config, error) {
+func (f *runFlags) settings() (nodeconfig.Config, error) {
 	if f.config == "" {
-		return standalone.Config{}, nil
+		return nodeconfig.Config{}, nil
 	}
-	cfg, err := standalone.LoadConfig(f.config)
+	cfg, err := nodeconfig.Load(f.config)
 	if err != nil {
 		return cfg, err
 	}
@@ -254,7 +255,7 @@ func (f *runFlags) settings() (standalone.Config, error) {
 
 // place says where the pod runs: on the node that runs, or in a folder that is
 // named or made.
-func (f *runFlags) place(cmd *cobra.Command, g *global, run *standalone.PodRun) error {
+func (f *runFlags) place(cmd *cobra.Command, g *global, run *oneshot.Config) error {
 	named := cmd.Flags().Changed("root-dir") || os.Getenv("HOLDFAST_ROOT_DIR") != ""
 	running := false
 	if in, err := g.open(); err == nil {

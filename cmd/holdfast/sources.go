@@ -16,17 +16,19 @@ func newSources(g *global) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sources",
 		Short: "Show where the node's pods come from",
-		Long: `Shows each source of pods: whether it answers, when it was last good, what it
-delivers and from which file and line, what is wrong with which document, and
-which files are ignored and why.
+		Long: `Shows each source of pods: its state, its last successful read, the objects that
+it provides with file and line, problems in its documents, and ignored files.
 
-A source that does not answer takes nothing away: what it last said stays in
-force. Its states are ok; failing, which means that it answered before and does
-not now; restored, that it has not answered since the node started and what was
-in force before is known from the disk; and silent, that it never has.
+An unavailable source removes nothing: its last valid content remains applied.
+The states are:
 
-The exit code is 0 if every source answers and nothing is wrong, 4 if not, and
-3 if the node is not running; then what the disk knows is shown.`,
+  ok         the last read succeeded
+  failing    a read has succeeded, but the last one failed
+  restored   no read has succeeded since the node started; the content is from disk
+  silent     no read has ever succeeded
+
+The exit code is 0 if every source is ok and has no problems, 4 if not, and 3 if
+the node is not running; the saved state is then shown.`,
 		Example: `  holdfast sources
   holdfast sources -o wide
   holdfast sources -o json | jq '.[].faults[]'`,
@@ -46,8 +48,8 @@ The exit code is 0 if every source answers and nothing is wrong, 4 if not, and
 			switch {
 			case report.PID == 0:
 				return &exitError{code: exitNotRunning}
-			case slices.ContainsFunc(report.Sources, control.Source.Wrong):
-				return &exitError{code: exitFaults}
+			case slices.ContainsFunc(report.Sources, control.Source.Unhealthy):
+				return &exitError{code: exitProblems}
 			default:
 				return nil
 			}

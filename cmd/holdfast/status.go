@@ -9,8 +9,8 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodeview"
-	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -18,12 +18,12 @@ func newStatus(g *global) *cobra.Command {
 	var format cli.Format
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show what the node runs and what is wrong with it",
-		Long: `Shows the node's parts, its pods, and everything that is wrong, with object,
-file and line.
+		Short: "Show the node's components, pods and problems",
+		Long: `Shows the node's components, its pods, and every problem with its object, file
+and line.
 
-The exit code is 0 if the node is ready and nothing is wrong, 4 if something
-is, and 3 if the node is not running.`,
+The exit code is 0 if the node is ready and has no problems, 4 if it is not ready
+or has problems, and 3 if it is not running.`,
 		Example: "  holdfast status\n  holdfast status -o wide\n  holdfast status -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -41,8 +41,8 @@ is, and 3 if the node is not running.`,
 			switch {
 			case report.PID == 0:
 				return &exitError{code: exitNotRunning}
-			case len(report.Faults) > 0 || !report.Ready:
-				return &exitError{code: exitFaults}
+			case len(report.Problems) > 0 || !report.Ready:
+				return &exitError{code: exitProblems}
 			default:
 				return nil
 			}
@@ -52,8 +52,7 @@ is, and 3 if the node is not running.`,
 	return cmd
 }
 
-// fetchReport asks the node for its report, or makes the one of a node that
-// does not run.
+// fetchReport fetches the node's report, or builds it from disk if the node is not running.
 func fetchReport(ctx context.Context, in *instance.Instance) (*control.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -61,11 +60,11 @@ func fetchReport(ctx context.Context, in *instance.Instance) (*control.Report, e
 	if !errors.Is(err, control.ErrNotRunning) {
 		return report, err
 	}
-	if report, err = standalone.Offline(in); err != nil {
+	if report, err = inspect.Offline(in); err != nil {
 		return nil, err
 	}
-	for i := range report.Faults {
-		report.Faults[i].Hint = `start it with "holdfast up --detach` + rootDirFlag(in) + `"`
+	for i := range report.Problems {
+		report.Problems[i].Hint = `start it with "holdfast up --detach` + rootDirFlag(in) + `"`
 	}
 	return report, nil
 }

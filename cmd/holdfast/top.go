@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
 )
 
-// topFlags are the flags of all commands of `holdfast top`.
+// topFlags are the flags of the `holdfast top` subcommands.
 type topFlags struct {
 	clusterFlags
 	node     string
@@ -26,23 +26,23 @@ type topFlags struct {
 	format   cli.Format
 
 	nodes   bool // the argument names a node
-	volumes bool // it is asked how they were measured
-	claims  bool // the metrics server is asked
+	volumes bool // also query how volumes were measured
+	claims  bool // query the metrics server
 }
 
-// showReport writes a report for people or programs, sorted.
+// showReport sorts and writes a report.
 type showReport func(io.Writer, *top.Report) error
 
 func newTop(g *global) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Show what nodes, pods and volumes use",
-		Long: `Shows what nodes, pods and volumes use now, as their kubelets say. Nothing has to be
-installed for it.
+		Short: "Show the resource usage of nodes, pods and volumes",
+		Long: `Shows the current usage of nodes, pods and volumes, as their kubelets report it.
+No add-on is needed.
 
-It asks this machine's node, or the cluster that --kubeconfig or the environment
-variable KUBECONFIG names: there each node through the API, which takes the
-right to "get" of "nodes/proxy".`,
+It queries this host's node, or the cluster that --kubeconfig or $KUBECONFIG
+selects. A cluster's nodes are queried through the API, which requires the
+permission "get" on "nodes/proxy".`,
 		Example: `  holdfast top nodes
   holdfast top pods -A --sort-by memory
   holdfast top volumes -A --sort-by full --watch`,
@@ -57,11 +57,11 @@ func newTopNodes(g *global) *cobra.Command {
 	f := topFlags{nodes: true}
 	cmd := &cobra.Command{
 		Use:   "nodes [NAME]",
-		Short: "Show what nodes use",
-		Long: `Shows what each node uses: processors, also in percent of what it has for pods;
-memory that cannot be had back at once; and the disk of its kubelet's folder.
+		Short: "Show the resource usage of nodes",
+		Long: `Shows each node's CPU usage, also as a percentage of its allocatable CPU; its
+memory working set; and the usage of the filesystem of its kubelet directory.
 
-Exit code 1 means that a node did not answer; the others are shown.`,
+Exit code 1 means that a node did not respond; the others are shown.`,
 		Example: `  holdfast top nodes
   holdfast top nodes --sort-by disk -o wide
   holdfast top nodes -o json | jq '.[].memory.workingSetBytes'`,
@@ -79,12 +79,11 @@ func newTopPods(g *global) *cobra.Command {
 	var containers bool
 	cmd := &cobra.Command{
 		Use:   "pods [NAME]",
-		Short: "Show what pods use",
-		Long: `Shows what each pod uses: processors; memory that cannot be had back at once; and
-storage, which is what it has on the node's disk: its containers' layers and
-logs, and volumes that are its own.
+		Short: "Show the resource usage of pods",
+		Long: `Shows each pod's CPU usage, memory working set and ephemeral storage: its
+containers' writable layers and logs, and its ephemeral volumes.
 
-Exit code 1 means that a node did not answer; the pods of others are shown.`,
+Exit code 1 means that a node did not respond; the other nodes' pods are shown.`,
 		Example: `  holdfast top pods
   holdfast top pods -A --sort-by cpu --watch
   holdfast top pods web-edge-1 --containers
@@ -109,21 +108,26 @@ func newTopVolumes(g *global) *cobra.Command {
 	f := topFlags{volumes: true}
 	cmd := &cobra.Command{
 		Use:   "volumes [POD]",
-		Short: "Show what volumes take",
-		Long: `Shows what each volume of each pod takes. A folder that shares a disk with others
-shows what is in it; its size is the disk's unless it has a limit. FULL is what
-is used, of that and what is left, as df has it. The method says how it was
-measured: quota, the filesystem counts it; filesystem, it is one of its own;
-walk, its files were counted; device, only its size is known; driver, its CSI
-driver says so. The age is the figures' own; "stale" means that the last try to
-measure it failed or hangs. Kind and method are not known of nodes with another
-kubelet.
+		Short: "Show the disk usage of volumes",
+		Long: `Shows the usage of each volume of each pod. For a directory on a shared
+filesystem, usage is that of its content, and size is the filesystem's unless the
+volume has a limit. FULL is used / (used + available), as in df. The method is
+how usage was measured:
 
-With --claims, and for a user who may not ask kubelets, it shows the persistent
-volumes that Holdfast's metrics server knows: one request for a cluster of any
-size, which the role "view" allows.
+  quota        from the filesystem's quota accounting
+  filesystem   the volume is a filesystem of its own
+  walk         by walking its files
+  device       a block device; only its size is known
+  driver       reported by its CSI driver
 
-Exit code 1 means that a node did not answer; the volumes of others are shown.`,
+The age is that of the measurement; "stale" means that the last attempt failed
+or is hanging. Kind and method are unknown on nodes that run another kubelet.
+
+With --claims, or for a user who is not authorized to query kubelets, it shows
+the persistent volumes known to Holdfast's metrics server. That is one request
+for a cluster of any size, and the role "view" allows it.
+
+Exit code 1 means that a node did not respond; the other nodes' volumes are shown.`,
 		Example: `  holdfast top volumes -A
   holdfast top volumes db-0
   holdfast top volumes -A --claims --kubeconfig ~/.kube/config
@@ -140,19 +144,19 @@ Exit code 1 means that a node did not answer; the volumes of others are shown.`,
 	return cmd
 }
 
-// add makes cmd ask and show, with the flags that every table has.
+// add gives cmd the common flags and a RunE that queries the stats and calls show.
 func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show showReport) {
 	flags := cmd.Flags()
 	f.addTo(cmd)
 	if !f.nodes {
-		flags.StringVar(&f.node, "node", "", "ask only this node")
+		flags.StringVar(&f.node, "node", "", "query only this node")
 	}
-	flags.StringVar(&f.sortBy, "sort-by", orders[0], "what to sort by: "+strings.Join(orders, ", "))
-	flags.BoolVarP(&f.watch, "watch", "w", false, "show it again and again until interrupted")
-	flags.DurationVar(&f.interval, "interval", 10*time.Second, "time between two looks of --watch; kubelets have new figures every ten seconds")
+	flags.StringVar(&f.sortBy, "sort-by", orders[0], "sort key: "+strings.Join(orders, ", "))
+	flags.BoolVarP(&f.watch, "watch", "w", false, "refresh until interrupted")
+	flags.DurationVar(&f.interval, "interval", 10*time.Second, "refresh interval of --watch; kubelets update their stats every ten seconds")
 	flags.VarP(&f.format, "output", "o", "output format")
 	complete := func(flag string, words ...string) {
-		// The flag is there: it cannot fail.
+		// This cannot fail: the flag exists.
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
 	}
 	complete("sort-by", orders...)
@@ -164,13 +168,13 @@ func (f *topFlags) add(g *global, cmd *cobra.Command, orders []string, show show
 			return err
 		}
 		if f.interval <= 0 {
-			return fmt.Errorf("--interval %v: it must be more than nothing", f.interval)
+			return fmt.Errorf("--interval %v: must be positive", f.interval)
 		}
 		return f.run(g, cmd, args, show)
 	}
 }
 
-// addNamespace adds those of tables of pods.
+// addNamespace adds the namespace flags.
 func (f *topFlags) addNamespace(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "", "namespace of the pods (default the kubeconfig's)")
 	cmd.Flags().BoolVarP(&f.all, "all-namespaces", "A", false, "pods of all namespaces")
@@ -182,11 +186,11 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 	if err != nil {
 		return err
 	}
-	ask := source.Report
+	query := source.Report
 	if f.claims {
-		ask = source.Claims
+		query = source.Claims
 	} else if f.volumes {
-		ask = source.Volumes
+		query = source.Volumes
 	}
 	scope := top.Scope{Node: f.node, Volumes: f.volumes}
 	if !f.all && !f.nodes {
@@ -198,13 +202,13 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 	case len(args) > 0:
 		scope.Pod = args[0]
 	}
-	look := func(w io.Writer) error {
-		report, err := ask(cmd.Context(), scope)
+	refresh := func(w io.Writer) error {
+		report, err := query(cmd.Context(), scope)
 		if err != nil {
 			return err
 		}
 		if report.ClaimsOnly && !f.claims {
-			fmt.Fprintln(cmd.ErrOrStderr(), "Showing persistent volumes only, from the metrics server: you may not ask the kubelets.")
+			fmt.Fprintln(cmd.ErrOrStderr(), "Showing persistent volumes only, from the metrics server: you are not authorized to query the kubelets.")
 		}
 		err = show(w, report)
 		if err == nil && len(report.Pods)+len(report.Volumes) == 0 && f.format != cli.JSON && f.format != cli.YAML {
@@ -213,35 +217,34 @@ func (f *topFlags) run(g *global, cmd *cobra.Command, args []string, show showRe
 		return errors.Join(append([]error{err}, report.Failed...)...)
 	}
 	if f.watch {
-		return f.again(cmd, look)
+		return f.repeat(cmd, refresh)
 	}
-	return look(cmd.OutOrStdout())
+	return refresh(cmd.OutOrStdout())
 }
 
-// whyNone says why there may be no pods in a report.
+// whyNone explains an empty report.
 func whyNone(scope top.Scope) string {
 	switch {
 	case scope.Namespace == "":
 		return ""
 	case scope.Pod != "":
-		return "If the pod runs, figures of it come within ten seconds.\n"
+		return "If the pod is running, its stats appear within ten seconds.\n"
 	}
-	return fmt.Sprintf("Only namespace %s was looked at: -A shows all.\n", scope.Namespace)
+	return fmt.Sprintf("Only namespace %s was queried: -A shows all.\n", scope.Namespace)
 }
 
-// clearScreen has a terminal begin a page anew.
+// clearScreen clears a terminal and its scrollback.
 const clearScreen = "\x1b[H\x1b[2J\x1b[3J"
 
-// again shows it each interval until the command's context is done. Trouble is shown and
-// tried again, but for the first time: then the command is wrong more likely than the
-// cluster.
-func (f *topFlags) again(cmd *cobra.Command, look func(io.Writer) error) error {
+// repeat calls refresh at each interval until the command's context is done. Errors are printed and
+// retried, except at the first attempt, when the command line is a likelier cause than the cluster.
+func (f *topFlags) repeat(cmd *cobra.Command, refresh func(io.Writer) error) error {
 	out, terminal := cmd.OutOrStdout(), isTerminal(cmd.OutOrStdout())
 	tick := time.NewTicker(f.interval)
 	defer tick.Stop()
 	for first := true; ; first = false {
-		var page strings.Builder // so that a page does not flicker
-		err := look(&page)
+		var page strings.Builder // buffered to avoid flicker
+		err := refresh(&page)
 		if err != nil && page.Len() == 0 && first {
 			return err
 		}
@@ -249,7 +252,7 @@ func (f *topFlags) again(cmd *cobra.Command, look func(io.Writer) error) error {
 			fmt.Fprintf(out, "%s%s\n\n", clearScreen, time.Now().Format(time.DateTime))
 		}
 		if _, err := io.WriteString(out, page.String()); err != nil {
-			return err // nobody reads any more
+			return err // the reader has gone away
 		}
 		if err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "Error: %v\n", err)
@@ -265,7 +268,7 @@ func (f *topFlags) again(cmd *cobra.Command, look func(io.Writer) error) error {
 	}
 }
 
-// separator stands between two looks in a file.
+// separator returns the line between two reports in a file.
 func (f *topFlags) separator() string {
 	if f.format == cli.YAML {
 		return "---"
@@ -273,7 +276,7 @@ func (f *topFlags) separator() string {
 	return ""
 }
 
-// isTerminal reports whether what is written to w is seen at once.
+// isTerminal reports whether w is a terminal.
 func isTerminal(w io.Writer) bool {
 	file, ok := w.(*os.File)
 	if !ok {

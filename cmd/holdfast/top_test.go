@@ -20,8 +20,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli/top"
 )
 
-// TestTopWatch holds that it looks once an interval, that a look that fails later is
-// shown and tried again, and that one that fails first ends it.
+// --watch refreshes once per interval. A later failure is shown and retried; a
+// failure of the first attempt ends the command.
 func TestTopWatch(t *testing.T) {
 	watch := func(f topFlags, looks ...error) (stdout, stderr string, took time.Duration, err error) {
 		synctest.Test(t, func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestTopWatch(t *testing.T) {
 			cmd.SetOut(&out)
 			cmd.SetErr(&errs)
 			began, n := time.Now(), 0
-			err = f.again(cmd, func(w io.Writer) error {
+			err = f.repeat(cmd, func(w io.Writer) error {
 				n++
 				if n == len(looks) {
 					cancel()
@@ -63,15 +63,15 @@ func TestTopWatch(t *testing.T) {
 	}
 }
 
-// TestTopRefuses holds what is refused before anything is asked.
-func TestTopRefuses(t *testing.T) {
+// Invalid arguments are rejected before any request is sent.
+func TestTopRejects(t *testing.T) {
 	t.Setenv("KUBECONFIG", "")
 	for args, want := range map[string]string{
 		"top pods --sort-by used":           `--sort-by "used": want one of name, cpu, memory, storage`,
-		"top volumes --watch --interval 0s": "--interval 0s: it must be more than nothing",
+		"top volumes --watch --interval 0s": "--interval 0s: must be positive",
 		"top pods -n web -A":                "[namespace all-namespaces]",
 		"top nodes a b":                     "at most 1 arg",
-		"top disks":                         `"disks" is no command of top`,
+		"top disks":                         `"disks" is not a command of top`,
 		"top nodes":                         "no Holdfast instance here",
 	} {
 		cmd := newCommand()
@@ -84,8 +84,8 @@ func TestTopRefuses(t *testing.T) {
 	}
 }
 
-// TestTopKubeconfig holds that a kubeconfig without a cluster is named, and where it is
-// named from.
+// The error for a kubeconfig without a cluster names the file and what selected
+// it.
 func TestTopKubeconfig(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "config")
 	empty := filepath.Join(t.TempDir(), "config")
@@ -117,8 +117,8 @@ func TestWhyNone(t *testing.T) {
 		want  string
 	}{
 		"all":           {top.Scope{}, ""},
-		"one namespace": {top.Scope{Namespace: "web"}, "Only namespace web was looked at: -A shows all.\n"},
-		"one pod":       {top.Scope{Namespace: "web", Pod: "db-0"}, "If the pod runs, figures of it come within ten seconds.\n"},
+		"one namespace": {top.Scope{Namespace: "web"}, "Only namespace web was queried: -A shows all.\n"},
+		"one pod":       {top.Scope{Namespace: "web", Pod: "db-0"}, "If the pod is running, its stats appear within ten seconds.\n"},
 	} {
 		if got := whyNone(test.scope); got != test.want {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)

@@ -9,17 +9,17 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/holdfast-dev/holdfast/internal/cli"
-	"github.com/holdfast-dev/holdfast/internal/standalone"
+	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
 func newUninstall(g *global) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "uninstall",
-		Short: "Stop the node and remove everything that it made on this machine",
-		Long: `Stops the node and its pods, then removes what the node made: containers and
-images, pods' own volumes, the store, credentials, logs, its bridge, firewall
-chains and cgroups. It keeps your manifests and the data of claims, and says so.`,
+		Short: "Stop the node and remove everything that it created on this host",
+		Long: `Stops the node and its pods, then removes what the node created: containers,
+images, ephemeral volumes, the store, credentials, logs, the bridge, firewall
+chains and cgroups. It retains manifests and the data of claims, and lists them.`,
 		Example: "  holdfast uninstall\n  holdfast uninstall --yes --root-dir /srv/node",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -32,17 +32,17 @@ chains and cgroups. It keeps your manifests and the data of claims, and says so.
 			}
 			out := cmd.OutOrStdout()
 			if !yes {
-				fmt.Fprintf(out, "This stops all pods of the node in %s and removes their own volumes, images, logs and the API's objects.\nManifests and the data of claims are kept. Type \"yes\" to go on: ", in.Root)
+				fmt.Fprintf(out, "This stops all pods of the node in %s and removes their ephemeral volumes, images, logs and the API's objects.\nManifests and the data of claims are kept. Type \"yes\" to continue: ", in.Root)
 				answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
 				if strings.TrimSpace(answer) != "yes" {
-					return errors.New("nothing was removed (--yes goes on without a question)")
+					return errors.New("nothing was removed (--yes skips the confirmation)")
 				}
 			}
 			step := func(s string) { fmt.Fprintln(out, s) }
 			if err := stopNode(cmd.Context(), in, step); err != nil {
 				return err
 			}
-			kept, notes, err := standalone.Uninstall(cmd.Context(), in, step)
+			kept, notes, err := teardown.Uninstall(cmd.Context(), in, step)
 			if err != nil {
 				return fmt.Errorf("remove the node in %s: %w", in.Root, err)
 			}
@@ -56,6 +56,6 @@ chains and cgroups. It keeps your manifests and the data of claims, and says so.
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }

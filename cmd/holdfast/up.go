@@ -14,9 +14,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 	"github.com/holdfast-dev/holdfast/internal/standalone"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// upFlags are the flags of `holdfast up` beside the shared ones.
+// upFlags are the flags of `holdfast up`, besides the global ones.
 type upFlags struct {
 	config      string
 	manifestDir string
@@ -31,7 +32,7 @@ type upFlags struct {
 	providers   string // configuration of image credential providers
 	providerBin string
 	detach      bool
-	detached    bool // this is the process in the background
+	detached    bool // this is the background process
 	verbose     bool
 }
 
@@ -39,18 +40,18 @@ func newUp(g *global) *cobra.Command {
 	var f upFlags
 	cmd := &cobra.Command{
 		Use:   "up",
-		Short: "Run a node on this machine",
-		Long: `Runs a node: a private container runtime, the Kubernetes API and a kubelet that
-runs the pods in the manifest folder. It stays in the foreground unless
+		Short: "Run a node on this host",
+		Long: `Runs a node: a private container runtime, the Kubernetes API, and a kubelet that
+runs the pods in the manifest directory. It stays in the foreground unless
 --detach is given.
 
-SIGTERM, a crash or an upgrade leaves the pods running; the next "holdfast up"
-takes them over. "holdfast down" stops them.`,
+Pods keep running through SIGTERM, a crash or an upgrade; the next "holdfast up"
+adopts them. "holdfast down" stops them.`,
 		Example: `  holdfast up --detach
   holdfast up --root-dir /srv/node --manifest-dir /srv/pods
   holdfast up --manifest-url https://config.example.com/edge-1.yaml
   holdfast up --api-port 0 --kubelet-port 0        # any free ports
-  holdfast up --bind-address 192.168.1.5           # kubectl from other machines
+  holdfast up --bind-address 192.168.1.5           # kubectl from other hosts
   holdfast up --config node.yaml`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -72,33 +73,33 @@ takes them over. "holdfast down" stops them.`,
 	flags.BoolVar(&f.detach, "detach", false, "run in the background, and return when the node is ready")
 	flags.BoolVar(&f.detached, "detached", false, "")
 	flags.Lookup("detached").Hidden = true
-	flags.BoolVarP(&f.verbose, "verbose", "v", false, "log decisions too")
+	flags.BoolVarP(&f.verbose, "verbose", "v", false, "enable debug logging")
 	return cmd
 }
 
-// bindSettings gives cmd the flags that say what the node is.
+// bindSettings adds the flags that configure the node.
 func (f *upFlags) bindSettings(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.config, "config", "", "file with these settings, see docs/configuration.md; flags win over it")
-	flags.StringVar(&f.manifestDir, "manifest-dir", "", `folder to read pods from (default "<root-dir>/manifests")`)
-	flags.StringVar(&f.manifestURL, "manifest-url", "", "URL to read pods from, too: https://, http:// or unix:///path/of/socket:/path (default none)")
-	flags.StringVar(&f.nodeName, "node-name", "", "name of the node (default the host's name)")
-	flags.IntVar(&f.apiPort, "api-port", standalone.DefaultAPIPort, "port of the Kubernetes API, 0 for any free one")
-	flags.StringSliceVar(&f.bindAddress, "bind-address", nil, "addresses of this machine where the API is to be reached from other machines, 0.0.0.0 for all of IPv4, :: for all (default none: loopback and pods)")
-	flags.StringSliceVar(&f.apiNames, "api-name", nil, "more names and addresses by which other machines reach the API, for its certificate")
-	flags.IntVar(&f.kubeletPort, "kubelet-port", standalone.DefaultKubeletPort, "port of the kubelet's API, 0 for any free one")
-	flags.StringVar(&f.runtime, "container-runtime-endpoint", "", "socket of a runtime that is there already, such as unix:///run/containerd/containerd.sock (default a private containerd)")
+	flags.StringVar(&f.config, "config", "", "configuration file (kind NodeConfiguration); flags override it")
+	flags.StringVar(&f.manifestDir, "manifest-dir", "", `directory to read manifests from (default "<root-dir>/manifests")`)
+	flags.StringVar(&f.manifestURL, "manifest-url", "", "additional URL to read pods from: https://, http:// or unix:///path/of/socket:/path (default none)")
+	flags.StringVar(&f.nodeName, "node-name", "", "name of the node (default the host name)")
+	flags.IntVar(&f.apiPort, "api-port", nodeconfig.DefaultAPIPort, "port of the Kubernetes API, 0 for any free one")
+	flags.StringSliceVar(&f.bindAddress, "bind-address", nil, "host addresses on which to expose the API to other hosts, 0.0.0.0 for all IPv4 addresses, :: for all (default none: loopback and pods)")
+	flags.StringSliceVar(&f.apiNames, "api-name", nil, "additional names and addresses for the API's certificate")
+	flags.IntVar(&f.kubeletPort, "kubelet-port", nodeconfig.DefaultKubeletPort, "port of the kubelet's API, 0 for any free one")
+	flags.StringVar(&f.runtime, "container-runtime-endpoint", "", "socket of an external runtime, such as unix:///run/containerd/containerd.sock (default a private containerd)")
 	flags.StringVar(&f.podCIDR, "pod-cidr", "", "subnet of the pods' addresses, such as 10.99.0.0/24 (default a free /24, chosen once)")
-	flags.StringVar(&f.providers, "image-credential-provider-config", "", "file or folder that says which programs are asked for credentials of images, as upstream's CredentialProviderConfig (default none)")
-	flags.StringVar(&f.providerBin, "image-credential-provider-bin-dir", "", "folder of those programs (default none)")
+	flags.StringVar(&f.providers, "image-credential-provider-config", "", "file or directory with the CredentialProviderConfig of image credential provider plugins (default none)")
+	flags.StringVar(&f.providerBin, "image-credential-provider-bin-dir", "", "directory of the image credential provider plugins (default none)")
 }
 
-// settings returns the file's settings with the flags that were given on top.
-func (f *upFlags) settings(cmd *cobra.Command, g *global) (standalone.Config, error) {
-	var cfg standalone.Config
+// settings returns the configuration file's settings, overridden by the flags that were given.
+func (f *upFlags) settings(cmd *cobra.Command, g *global) (nodeconfig.Config, error) {
+	var cfg nodeconfig.Config
 	if f.config != "" {
 		var err error
-		if cfg, err = standalone.LoadConfig(f.config); err != nil {
+		if cfg, err = nodeconfig.Load(f.config); err != nil {
 			return cfg, err
 		}
 	}
@@ -143,7 +144,7 @@ func (f *upFlags) settings(cmd *cobra.Command, g *global) (standalone.Config, er
 }
 
 // runNode runs the node in this process until a signal or "holdfast down".
-func runNode(cmd *cobra.Command, cfg standalone.Config, f *upFlags) error {
+func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
 	defer stop()
 	level := slog.LevelInfo
@@ -161,7 +162,7 @@ func runNode(cmd *cobra.Command, cfg standalone.Config, f *upFlags) error {
 		return err
 	}
 	cfg.Ready = func(in *instance.Instance) {
-		if !f.detached { // else the process in the foreground says it
+		if !f.detached { // otherwise the foreground process prints it
 			printWelcome(out, in, cfg.ManifestDir, time.Since(start))
 		}
 	}
@@ -171,7 +172,7 @@ func runNode(cmd *cobra.Command, cfg standalone.Config, f *upFlags) error {
 	return standalone.Run(ctx, cfg)
 }
 
-// printWelcome says what to try next.
+// printWelcome prints the ready message and suggests next steps.
 func printWelcome(w io.Writer, in *instance.Instance, manifestDir string, took time.Duration) {
 	flag := rootDirFlag(in)
 	fmt.Fprintf(w, `

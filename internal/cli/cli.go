@@ -30,21 +30,21 @@ const (
 // String returns the format as written on a command line.
 func (f *Format) String() string { return string(*f) }
 
-// Set takes a format from a command line.
+// Set parses a format from the command line.
 func (f *Format) Set(s string) error {
 	switch Format(s) {
 	case Table, Wide, JSON, YAML:
 		*f = Format(s)
 		return nil
 	default:
-		return fmt.Errorf("%q is no output format: json, yaml or wide", s)
+		return fmt.Errorf("unknown output format %q: want json, yaml or wide", s)
 	}
 }
 
 // Type names the flag's value in help texts.
 func (*Format) Type() string { return "json|yaml|wide" }
 
-// Data writes v as JSON or YAML and reports whether f is one of them.
+// Data writes v if f is JSON or YAML, and reports whether it was.
 func (f *Format) Data(w io.Writer, v any) (done bool, err error) {
 	switch *f {
 	case JSON:
@@ -63,19 +63,19 @@ func (f *Format) Data(w io.Writer, v any) (done bool, err error) {
 	return false, nil
 }
 
-// A Grid is a table in the manner of kubectl: upper-case heads, three spaces.
+// A Grid is a table in kubectl's style: upper-case headers, three spaces between columns.
 type Grid struct {
 	tab *tabwriter.Writer
 }
 
-// NewGrid starts a table with these heads.
-func NewGrid(w io.Writer, heads ...string) *Grid {
+// NewGrid starts a table with the given headers.
+func NewGrid(w io.Writer, headers ...string) *Grid {
 	g := &Grid{tabwriter.NewWriter(w, 0, 8, 3, ' ', 0)}
-	fmt.Fprintln(g.tab, strings.ToUpper(strings.Join(heads, "\t")))
+	fmt.Fprintln(g.tab, strings.ToUpper(strings.Join(headers, "\t")))
 	return g
 }
 
-// Row adds a row. A cell of nothing is shown as a dash.
+// Row adds a row. An empty cell is shown as a dash.
 func (g *Grid) Row(cells ...any) {
 	text := make([]string, len(cells))
 	for i, cell := range cells {
@@ -87,8 +87,8 @@ func (g *Grid) Row(cells ...any) {
 	fmt.Fprintln(g.tab, strings.Join(text, "\t"))
 }
 
-// Visible returns s with its control characters written out: the name of a file
-// may hold a line break, or a sequence that a terminal obeys.
+// Visible escapes the control characters in s. A file name may contain a line break or a terminal
+// escape sequence.
 func Visible(s string) string {
 	if !strings.ContainsFunc(s, unicode.IsControl) {
 		return s
@@ -100,7 +100,7 @@ func Visible(s string) string {
 // Flush writes the table.
 func (g *Grid) Flush() error { return g.tab.Flush() }
 
-// Size writes n bytes with two digits at least: 512, 4.0Ki, 37Mi.
+// Size formats n bytes with at least two significant digits: 512, 4.0Ki, 37Mi.
 func Size(n uint64) string {
 	value, unit := float64(n), ""
 	for _, next := range []string{"Ki", "Mi", "Gi", "Ti", "Pi", "Ei"} {
@@ -119,7 +119,7 @@ func Size(n uint64) string {
 	}
 }
 
-// Age returns how long ago t was, as kubectl writes it, or "" if t is zero.
+// Age formats the time since t as kubectl does, or returns "" if t is zero.
 func Age(t, now time.Time) string {
 	if t.IsZero() {
 		return ""

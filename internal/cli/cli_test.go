@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/cli"
 )
 
-func TestFormatRefusesOthers(t *testing.T) {
+func TestFormatRejectsUnknown(t *testing.T) {
 	var f cli.Format
 	if err := f.Set("xml"); err == nil || !strings.Contains(err.Error(), "json, yaml or wide") {
 		t.Errorf("got %v", err)

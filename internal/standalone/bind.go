@@ -11,61 +11,19 @@ import (
 	"strconv"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/util/validation"
-
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// validateReach returns what is wrong with where and under which names the API
-// is to be reached.
-func (c Config) validateReach() []error {
-	var errs []error
-	for _, text := range c.BindAddress {
-		ip, err := netip.ParseAddr(text)
-		if err != nil || ip.Zone() != "" || ip.IsMulticast() {
-			errs = append(errs, fmt.Errorf("bindAddress %q: want an IP address of this machine, 0.0.0.0 for all of IPv4, or :: for all", text))
-		}
+// listenOnExtraAddresses listens on the node's own address, for pods, and on the configured bind
+// addresses.
+func (n *node) listenOnExtraAddresses(ctx context.Context) error {
+	addresses, wildcard := n.cfg.BindAddresses()
+	if !wildcard.IsValid() && !slices.Contains(addresses, n.address) {
+		addresses = append(addresses, n.address)
 	}
-	for _, name := range c.APINames {
-		_, err := netip.ParseAddr(name)
-		if err != nil && len(validation.IsDNS1123Subdomain(name)) > 0 && len(validation.IsWildcardDNS1123Subdomain(name)) > 0 {
-			errs = append(errs, fmt.Errorf("apiNames %q: want a host name in lower case, such as edge.example.com or *.example.com, or an IP address", name))
-		}
-	}
-	return errs
-}
-
-// bound returns the addresses outside loopback on which the API is to listen;
-// every is the one that stands for all of them, if there is one.
-func (c Config) bound() (each []netip.Addr, every netip.Addr) {
-	for _, text := range c.BindAddress {
-		ip, err := netip.ParseAddr(text)
-		switch {
-		case err != nil: // validated before
-		case ip.IsUnspecified():
-			if !every.IsValid() || ip.Is6() {
-				every = ip // :: takes IPv4 too
-			}
-		case ip.Unmap() != netip.AddrFrom4([4]byte{127, 0, 0, 1}) && !slices.Contains(each, ip.Unmap()):
-			each = append(each, ip.Unmap())
-		}
-	}
-	if every.IsValid() {
-		each = nil
-	}
-	return each, every
-}
-
-// listenForPods listens on the node's own address, and where the user wants the
-// API to be reached from other machines.
-func (n *node) listenForPods(ctx context.Context) error {
-	each, every := n.cfg.bound()
-	if !every.IsValid() && !slices.Contains(each, n.address) {
-		each = append(each, n.address)
-	}
-	for _, address := range each {
+	for _, address := range addresses {
 		if address == netip.AddrFrom4([4]byte{127, 0, 0, 1}) {
-			continue // no network: the first listener is there
+			continue // no network: the loopback listener exists already
 		}
 		l, err := listen(ctx, address, n.api.Port())
 		if err != nil {
@@ -85,63 +43,65 @@ func closeAll(listeners []net.Listener) error {
 	return errors.Join(errs...)
 }
 
-// tellReach says that the API is reachable from outside, and where it is not yet.
-func (n *node) tellReach() {
-	each, every := n.cfg.bound()
-	have := n.machineAddresses()
-	if every.IsValid() {
-		each, have = append(each, every), append(have, every.String())
+// logExternalAccess reports the addresses on which the API is exposed to other hosts, and those
+// that are not available yet.
+func (n *node) logExternalAccess() {
+	addresses, wildcard := n.cfg.BindAddresses()
+	have := n.hostAddresses()
+	if wildcard.IsValid() {
+		addresses, have = append(addresses, wildcard), append(have, wildcard.String())
 	}
-	for _, address := range each {
+	for _, address := range addresses {
 		if address.IsLoopback() || !slices.Contains(have, address.String()) {
 			continue
 		}
 		at := netip.AddrPortFrom(address, uint16(n.api.Port())).String()
-		n.cfg.Progress("the Kubernetes API can now be reached from other machines, at " + at + "; it answers to who has credentials")
-		n.log.Warn("the API can be reached from other machines", "address", at)
+		n.cfg.Progress("the Kubernetes API is reachable from other hosts at " + at + "; clients need credentials")
+		n.log.Warn("API is reachable from other hosts", "address", at)
 	}
-	for _, f := range n.reachFaults() {
+	for _, f := range n.bindProblems() {
 		n.cfg.Progress(f.Field + ": " + f.Message + " (" + f.Hint + ")")
-		n.log.Warn("the API cannot be reached at an address", "address", f.Field, "why", f.Message)
+		n.log.Warn("API is not reachable at a bind address", "address", f.Field, "why", f.Message)
 	}
 }
 
-// reachFaults names the addresses that the machine has not. They may come yet,
-// with a network that is slow: then the API answers there at once.
-func (n *node) reachFaults() []control.Fault {
-	each, _ := n.cfg.bound()
-	if len(each) == 0 {
+// bindProblems reports bind addresses that no interface has. A slow network may assign them later;
+// the API is then reachable there at once.
+func (n *node) bindProblems() []control.Problem {
+	addresses, _ := n.cfg.BindAddresses()
+	if len(addresses) == 0 {
 		return nil
 	}
-	have := n.machineAddresses()
-	var faults []control.Fault
-	for _, address := range each {
+	have := n.hostAddresses()
+	var problems []control.Problem
+	for _, address := range addresses {
 		if !slices.Contains(have, address.String()) && !address.IsLoopback() {
-			faults = append(faults, control.Fault{
+			problems = append(problems, control.Problem{
 				Field:   "bindAddress " + address.String(),
-				Message: "no interface of this machine has this address: the API answers there once one has",
-				Hint:    "the machine has " + strings.Join(have, ", "),
+				Message: "no interface of this host has this address; the API becomes reachable there once it is assigned",
+				Hint:    "the host has " + strings.Join(have, ", "),
 			})
 		}
 	}
-	return faults
+	return problems
 }
 
-// outside returns where other machines may reach the API, the best first.
-func (n *node) outside() []string {
-	each, every := n.cfg.bound()
-	hosts := make([]string, 0, len(each))
-	for _, address := range each {
+// externalEndpoints returns the host:port pairs at which other hosts may reach the API, in order of
+// preference.
+func (n *node) externalEndpoints() []string {
+	addresses, wildcard := n.cfg.BindAddresses()
+	hosts := make([]string, 0, len(addresses))
+	for _, address := range addresses {
 		if !address.IsLoopback() {
 			hosts = append(hosts, address.String())
 		}
 	}
-	if every.IsValid() {
+	if wildcard.IsValid() {
 		if up, err := uplink(); err == nil && !up.IsLoopback() {
 			hosts = append(hosts, up.String())
 		}
-		for _, host := range n.machineAddresses() {
-			if ip := netip.MustParseAddr(host); (every.Is6() || ip.Is4()) && ip != n.address && !slices.Contains(hosts, host) {
+		for _, host := range n.hostAddresses() {
+			if ip := netip.MustParseAddr(host); (wildcard.Is6() || ip.Is4()) && ip != n.address && !slices.Contains(hosts, host) {
 				hosts = append(hosts, host)
 			}
 		}
@@ -152,14 +112,14 @@ func (n *node) outside() []string {
 	return hosts
 }
 
-// apiNames are the names of the API's certificate that do not change.
+// apiNames returns the static subject alternative names of the API's certificate.
 func (n *node) apiNames() []string {
 	names := append([]string{n.address.String()}, n.cfg.APINames...)
-	each, every := n.cfg.bound()
-	for _, address := range each {
+	addresses, wildcard := n.cfg.BindAddresses()
+	for _, address := range addresses {
 		names = append(names, address.String())
 	}
-	if len(each) > 0 || every.IsValid() {
+	if len(addresses) > 0 || wildcard.IsValid() {
 		if host, err := os.Hostname(); err == nil {
 			names = append(names, strings.ToLower(host))
 		}
@@ -167,21 +127,20 @@ func (n *node) apiNames() []string {
 	return names
 }
 
-// changingNames are those that come and go: the machine's addresses, if the API
-// listens on all of them.
-func (n *node) changingNames() []string {
-	if _, every := n.cfg.bound(); every.IsValid() {
-		return n.machineAddresses()
+// dynamicAPINames returns the subject alternative names that may change: the host's addresses, if
+// the API listens on a wildcard.
+func (n *node) dynamicAPINames() []string {
+	if _, wildcard := n.cfg.BindAddresses(); wildcard.IsValid() {
+		return n.hostAddresses()
 	}
 	return nil
 }
 
-// machineAddresses returns this machine's addresses but loopback and link-local
-// ones. Where they cannot be read there are none.
-func (n *node) machineAddresses() []string {
+// hostAddresses returns the host's global unicast addresses, or none if they cannot be listed.
+func (n *node) hostAddresses() []string {
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
-		n.log.Warn("this machine's addresses cannot be read", "err", err)
+		n.log.Warn("cannot list the host's addresses", "err", err)
 	}
 	var found []string
 	for _, a := range addresses {

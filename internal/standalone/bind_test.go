@@ -14,66 +14,23 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-func TestBound(t *testing.T) {
-	for name, test := range map[string]struct {
-		given []string
-		each  string
-		every string
-	}{
-		"none":                 {nil, "", "invalid IP"},
-		"two":                  {[]string{"192.0.2.1", "2001:db8::1"}, "192.0.2.1 2001:db8::1", "invalid IP"},
-		"one twice":            {[]string{"192.0.2.1", "::ffff:192.0.2.1"}, "192.0.2.1", "invalid IP"},
-		"loopback is there":    {[]string{"127.0.0.1", "::1"}, "::1", "invalid IP"},
-		"all of IPv4":          {[]string{"0.0.0.0"}, "", "0.0.0.0"},
-		"all":                  {[]string{"::", "0.0.0.0"}, "", "::"},
-		"all, and one of them": {[]string{"192.0.2.1", "0.0.0.0"}, "", "0.0.0.0"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			each, every := Config{BindAddress: test.given}.bound()
-			var texts []string
-			for _, a := range each {
-				texts = append(texts, a.String())
-			}
-			if got := strings.Join(texts, " "); got != test.each || every.String() != test.every {
-				t.Errorf("got %q and %v, want %q and %s", got, every, test.each, test.every)
-			}
-		})
-	}
-}
-
-func TestValidateReach(t *testing.T) {
-	good := Config{BindAddress: []string{"0.0.0.0", "::", "192.0.2.1"}, APINames: []string{"edge.example.com", "*.example.com", "192.0.2.9", "edge"}}
-	if errs := good.validateReach(); len(errs) > 0 {
-		t.Error(errs)
-	}
-	bad := Config{BindAddress: []string{"eth0", "192.0.2.1:6443", "fe80::1%eth0", "224.0.0.1"}, APINames: []string{"Edge", "https://edge", ""}}
-	errs := bad.validateReach()
-	if got, want := len(errs), len(bad.BindAddress)+len(bad.APINames); got != want {
-		t.Errorf("%d problems, want %d: %v", got, want, errs)
-	}
-	for i, value := range append(bad.BindAddress, bad.APINames...) {
-		if i < len(errs) && !strings.Contains(errs[i].Error(), strconv.Quote(value)) {
-			t.Errorf("no %q in %v", value, errs[i])
-		}
-	}
-}
-
-// reachNode is a node with an API that does not run.
-func reachNode(t *testing.T, cfg Config) *node {
+// idleNode returns a node whose API is created but not running.
+func idleNode(t *testing.T, cfg nodeconfig.Config) *node {
 	t.Helper()
 	cfg.Progress = func(string) {}
 	n := &node{cfg: cfg, log: slog.New(slog.DiscardHandler), address: netip.MustParseAddr("127.0.0.1")}
 	dir := t.TempDir()
 	host := "127.0.0.1"
-	if _, every := cfg.bound(); every.IsValid() {
-		host = every.String()
+	if _, wildcard := cfg.BindAddresses(); wildcard.IsValid() {
+		host = wildcard.String()
 	}
 	var err error
 	n.api, err = localapi.New(localapi.Config{
 		DataDir: dir, PKIDir: dir, RunDir: dir, NodeName: "n", Log: n.log,
-		Listen: []string{net.JoinHostPort(host, "0")}, Names: n.apiNames(), MoreNames: n.changingNames,
+		Listen: []string{net.JoinHostPort(host, "0")}, Names: n.apiNames(), MoreNames: n.dynamicAPINames,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -86,21 +43,21 @@ func reachNode(t *testing.T, cfg Config) *node {
 	return n
 }
 
-// The certificate names what the API is bound to, and every address of the
-// machine if it is bound to all.
+// The certificate names the bind addresses, and every host address if the API
+// listens on a wildcard.
 func TestNamesInCertificate(t *testing.T) {
-	addresses := (&node{log: slog.New(slog.DiscardHandler)}).machineAddresses
+	addresses := (&node{log: slog.New(slog.DiscardHandler)}).hostAddresses
 	machine := addresses()
 	for name, test := range map[string]struct {
-		cfg  Config
+		cfg  nodeconfig.Config
 		want []string
 	}{
-		"one":        {Config{BindAddress: []string{"127.0.0.7"}}, []string{"127.0.0.7"}},
-		"more names": {Config{APINames: []string{"edge.example.com", "192.0.2.9"}}, []string{"edge.example.com", "192.0.2.9"}},
-		"all":        {Config{BindAddress: []string{"0.0.0.0"}}, machine},
+		"one":        {nodeconfig.Config{BindAddress: []string{"127.0.0.7"}}, []string{"127.0.0.7"}},
+		"more names": {nodeconfig.Config{APINames: []string{"edge.example.com", "192.0.2.9"}}, []string{"edge.example.com", "192.0.2.9"}},
+		"all":        {nodeconfig.Config{BindAddress: []string{"0.0.0.0"}}, machine},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := reachNode(t, test.cfg)
+			n := idleNode(t, test.cfg)
 			names := map[string]bool{}
 			for _, c := range n.api.Certificates() {
 				if c.Name == "apiserver" {
@@ -109,7 +66,7 @@ func TestNamesInCertificate(t *testing.T) {
 					}
 				}
 			}
-			still := addresses() // interfaces of others come and go
+			still := addresses() // other tests add and remove interfaces
 			for _, want := range append(test.want, "127.0.0.1", "localhost") {
 				went := slices.Contains(machine, want) && !slices.Contains(still, want)
 				if !names[want] && !went {
@@ -123,22 +80,22 @@ func TestNamesInCertificate(t *testing.T) {
 	}
 }
 
-// A port that is taken on one of the addresses is named; an address that no
-// interface has is a fault and keeps nothing from starting.
-func TestListenForPods(t *testing.T) {
-	n := reachNode(t, Config{BindAddress: []string{"127.0.0.7", "192.0.2.77"}})
+// A port conflict names the address. An address that no interface has is reported
+// as a problem and does not fail the start.
+func TestListenOnExtraAddresses(t *testing.T) {
+	n := idleNode(t, nodeconfig.Config{BindAddress: []string{"127.0.0.7", "192.0.2.77"}})
 	taken, err := net.Listen("tcp", net.JoinHostPort("127.0.0.7", strconv.Itoa(n.api.Port())))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.listenForPods(t.Context()); !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), "127.0.0.7") {
+	if err := n.listenOnExtraAddresses(t.Context()); !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), "127.0.0.7") {
 		t.Errorf("got %v, want an error that names the address", err)
 	}
 	n.apiListeners = nil
 	if err := taken.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.listenForPods(t.Context()); err != nil {
+	if err := n.listenOnExtraAddresses(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	var at []string
@@ -148,11 +105,11 @@ func TestListenForPods(t *testing.T) {
 	if diff := cmp.Diff(at, []string{"127.0.0.7", "192.0.2.77"}); diff != "" {
 		t.Error(diff)
 	}
-	faults := n.reachFaults()
-	if len(faults) != 1 || faults[0].Field != "bindAddress 192.0.2.77" {
-		t.Errorf("got %+v, want 192.0.2.77 alone", faults)
+	problems := n.bindProblems()
+	if len(problems) != 1 || problems[0].Field != "bindAddress 192.0.2.77" {
+		t.Errorf("got %+v, want 192.0.2.77 alone", problems)
 	}
-	if diff := cmp.Diff(n.outside(), []string{"192.0.2.77:" + strconv.Itoa(n.api.Port())}); diff != "" {
+	if diff := cmp.Diff(n.externalEndpoints(), []string{"192.0.2.77:" + strconv.Itoa(n.api.Port())}); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -11,9 +11,10 @@ import (
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// at is a connection that was made to a listener of a network.
+// at is a connection accepted on the given local address.
 type at struct {
 	net.Conn
 	local net.Addr
@@ -21,8 +22,8 @@ type at struct {
 
 func (a at) LocalAddr() net.Addr { return a.local }
 
-// TestKubeletTLS checks which certificate the kubelet's API shows to whom, and
-// whose clients it takes, while the files come, break and change.
+// TestKubeletTLS checks the serving certificate and the client CAs while the files
+// appear, become invalid and change.
 func TestKubeletTLS(t *testing.T) {
 	authority := func() *pki.Authority {
 		a, err := pki.Open(pki.Config{Dir: t.TempDir()})
@@ -41,7 +42,7 @@ func TestKubeletTLS(t *testing.T) {
 	own, others := authority(), authority()
 	ownLeaf, firstLeaf, secondLeaf := issue(own, "own"), issue(others, "first"), issue(others, "second")
 	dir := t.TempDir()
-	s := TLSSettings{TLSCertFile: filepath.Join(dir, "tls.crt"), TLSPrivateKeyFile: filepath.Join(dir, "tls.key")}
+	s := nodeconfig.TLSSettings{TLSCertFile: filepath.Join(dir, "tls.crt"), TLSPrivateKeyFile: filepath.Join(dir, "tls.key")}
 	s.Authentication.X509.ClientCAFile = filepath.Join(dir, "ca.crt")
 	put := func(from, to string) {
 		data, err := os.ReadFile(from)
@@ -58,7 +59,7 @@ func TestKubeletTLS(t *testing.T) {
 		put(pair.KeyFile, s.TLSPrivateKeyFile)
 	}
 	k := newKubeletTLS(s, ownLeaf, own.CertPEM(), slog.New(slog.DiscardHandler))
-	check := func(step, certificate string, bothCAs bool, faults ...string) {
+	check := func(step, certificate string, bothCAs bool, problems ...string) {
 		t.Helper()
 		for network, want := range map[string]string{"tcp": certificate, "unix": "own"} {
 			var local net.Addr = &net.TCPAddr{}
@@ -82,11 +83,11 @@ func TestKubeletTLS(t *testing.T) {
 		if !k.clientCAs().Equal(pool) {
 			t.Errorf("%s: other authorities than wanted", step)
 		}
-		got := k.faults()
-		if len(got) != len(faults) {
-			t.Fatalf("%s: faults %v, want %q", step, got, faults)
+		got := k.problems()
+		if len(got) != len(problems) {
+			t.Fatalf("%s: faults %v, want %q", step, got, problems)
 		}
-		for i, want := range faults {
+		for i, want := range problems {
 			if !strings.Contains(got[i].Field+": "+got[i].Message, want) {
 				t.Errorf("%s: fault %v, want %q in it", step, got[i], want)
 			}
@@ -101,6 +102,6 @@ func TestKubeletTLS(t *testing.T) {
 	put2(secondLeaf)
 	check("another", "second", true)
 
-	k = newKubeletTLS(TLSSettings{}, ownLeaf, own.CertPEM(), slog.New(slog.DiscardHandler))
+	k = newKubeletTLS(nodeconfig.TLSSettings{}, ownLeaf, own.CertPEM(), slog.New(slog.DiscardHandler))
 	check("nothing is set", "own", false)
 }

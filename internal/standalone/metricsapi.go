@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
 )
 
-// prepareMetricsAPI makes the metrics server a part of the embedded API. Its resolution is
-// that of a cluster with the usual manifests.
+// prepareMetricsAPI adds the metrics server to the embedded API, with the resolution that
+// upstream's manifests configure.
 func (n *node) prepareMetricsAPI() (err error) {
 	kubelet := n.api.KubeletClientConfig()
 	n.metricsAPI, err = metricsserver.NewPipeline(metricsserver.PipelineConfig{
@@ -34,8 +34,8 @@ func (n *node) prepareMetricsAPI() (err error) {
 	return n.metrics.Register(n.metricsAPI.StorageSeries)
 }
 
-// runMetricsAPI collects once the kubelet is there: until then the Node is the last run's,
-// and says that it is ready.
+// runMetricsAPI starts scraping once the kubelet is ready. Until then the Node object is left over
+// from the previous run and claims to be ready.
 func (n *node) runMetricsAPI(ctx context.Context) error {
 	select {
 	case <-n.kubelet.Ready():

@@ -1,8 +1,12 @@
-// Package standalone wires one whole node, `holdfast up`: the private container
-// runtime, the embedded API, the manifest folder and the kubelet.
+// Package standalone wires and runs a whole node, `holdfast up`: the private container runtime, the
+// embedded API, the manifest sources, the kubelet, the provisioner and the metrics server.
 //
-// A node that stops leaves its pods and its containerd running and adopts them
-// at the next start; only Down stops pods.
+// An agent that exits leaves its pods and containerd running, and adopts them at the next start.
+// Only `holdfast down` stops pods.
+//
+// Start with node.go, which lists the components in start order; prepare.go creates them. The
+// configuration is in package nodeconfig, and operations on a stopped node are in packages inspect,
+// backup and teardown.
 package standalone
 
 import (
@@ -35,71 +39,72 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/diskconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/logfile"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/sdnotify"
+	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 
-// The parts of a node, as its report names them.
+// Component names, as they appear in the status report.
 const (
-	partRuntime   = "containerd"
-	partAPI       = "api"
-	partManifests = "manifests"
-	partKubelet   = "kubelet"
+	componentRuntime   = "containerd"
+	componentAPI       = "api"
+	componentManifests = "manifests"
+	componentKubelet   = "kubelet"
 
-	partManifestURL = "manifest URL" // if there is one
+	componentManifestURL = "manifest URL" // only if configured
 )
 
-// A node is one node of one process.
+// A node holds the components of a running node.
 type node struct {
-	cfg     Config
+	cfg     nodeconfig.Config
 	in      *instance.Instance
 	log     *slog.Logger
 	started time.Time
-	board   *control.StatusRegistry
-	address netip.Addr // the node's own, as pods reach it
+	status  *control.StatusRegistry
+	address netip.Addr // the address at which pods reach the node
 
-	host        *runtimehost.Host // nil: the user's own runtime
-	api         *localapi.Server
-	kubelet     *kubelet.Kubelet
-	manifests   *manifestdir.Dir
-	manifestURL *manifesturl.URL // nil: none
-	provisioner *provisioner.Provisioner
-	classes     *diskconfig.Installer
-	archives    *imagedir.Dir
-	objects     *applier.Applier
-	faultEvents *applier.Recorder
-	manager     *sdnotify.Notifier
-	metrics     *prometheus.Registry
-	metricsAPI  *metricsserver.Pipeline
+	host          *runtimehost.Host // nil with an external runtime
+	api           *localapi.Server
+	kubelet       *kubelet.Kubelet
+	manifests     *manifestdir.Dir
+	manifestURL   *manifesturl.URL // nil unless configured
+	provisioner   *provisioner.Provisioner
+	classes       *diskconfig.Installer
+	archives      *imagedir.Dir
+	objects       *applier.Applier
+	problemEvents *applier.Recorder
+	notifier      *sdnotify.Notifier
+	metrics       *prometheus.Registry
+	metricsAPI    *metricsserver.Pipeline
 
-	apiListeners    []net.Listener // of the API, beside its own on loopback
-	kubeletListener net.Listener   // of the kubelet's API, on loopback
+	apiListeners    []net.Listener // in addition to the API's own loopback listener
+	kubeletListener net.Listener   // the kubelet API's loopback listener
 	kubeletTLS      *kubeletTLS
 
-	admin rest.Interface // of the API, as the administrator
+	admin rest.Interface // the administrator's client of the API
 
-	made    chan struct{} // closed when every part is there to be asked
-	read    chan bool     // gets once whether the manifest folder could be read
-	readURL chan bool     // likewise of the manifest URL; nil: there is none
-	ready   chan struct{} // closed by announce
+	prepared chan struct{} // closed once all components exist
+	read     chan bool     // receives once whether the manifest directory's content is known
+	readURL  chan bool     // the same for the manifest URL; nil unless configured
+	ready    chan struct{} // closed by announceReady
 }
 
-// Run runs the node described by cfg, which must be complete, until ctx is
-// done or somebody asks it to go down. It returns what kept it from working;
-// nil after a stop that was asked for.
-func Run(ctx context.Context, cfg Config) (err error) {
-	in, release, err := open(cfg)
+// Run runs the node described by cfg, which must be complete, until ctx is done or `holdfast down`
+// is requested. It returns nil after a requested stop.
+func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
+	in, release, err := openInstance(cfg)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, release()) }()
 	n := &node{
-		cfg: cfg, in: in, log: cfg.Log, started: time.Now(), made: make(chan struct{}), read: make(chan bool, 1), ready: make(chan struct{}),
-		board: control.NewStatusRegistry(parts(cfg)...),
+		cfg: cfg, in: in, log: cfg.Log, started: time.Now(), prepared: make(chan struct{}), read: make(chan bool, 1), ready: make(chan struct{}),
+		status: control.NewStatusRegistry(componentNames(cfg)...),
 	}
 	if cfg.ManifestURL.IsSet() {
 		n.readURL = make(chan bool, 1)
 	}
-	if err := n.makeFolders(); err != nil {
+	if err := n.createDirs(); err != nil {
 		return err
 	}
 	cfg.Progress(fmt.Sprintf("starting node %s in %s", cfg.NodeName, in.Root))
@@ -107,28 +112,27 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	return n.serve(ctx)
 }
 
-// parts are the parts that the node's report names.
-func parts(cfg Config) []string {
-	all := []string{partRuntime, partAPI, partManifests, partKubelet}
+// componentNames returns the components that the status report lists.
+func componentNames(cfg nodeconfig.Config) []string {
+	all := []string{componentRuntime, componentAPI, componentManifests, componentKubelet}
 	if cfg.ManifestURL.IsSet() {
-		all = append(all, partManifestURL)
+		all = append(all, componentManifestURL)
 	}
 	return all
 }
 
-// serve runs the node and its control socket. The socket answers from the
-// first moment to the last: it tells how the start goes, and, after an order
-// to go down, that everything has been stopped.
+// serve runs the node and its control socket. The socket opens before the components start and
+// closes after they stop, so that it can report the progress of both.
 func (n *node) serve(ctx context.Context) error {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	ended := make(chan struct{})
 	var down sync.WaitGroup
-	control := control.NewServer(control.ServerConfig{
+	server := control.NewServer(control.ServerConfig{
 		Socket: n.in.ControlSocket(),
 		Report: n.report, Store: n.snapshot, Disks: n.serveDisks,
 		Down: func(ctx context.Context, step func(string)) error {
-			down.Add(1) // before stop: serve waits for it once the node has ended
+			down.Add(1) // before stop, because serve waits once the node has returned
 			defer down.Done()
 			step("stopping the agent")
 			stop()
@@ -136,89 +140,101 @@ func (n *node) serve(ctx context.Context) error {
 			return n.stopPods(ctx, step)
 		},
 	})
-	answering, hangUp := context.WithCancel(context.WithoutCancel(ctx))
-	defer hangUp()
-	answered := make(chan error, 1)
+	controlCtx, stopControl := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopControl()
+	controlErr := make(chan error, 1)
 	go func() {
-		err := control.Run(answering)
+		err := server.Run(controlCtx)
 		stop()
-		answered <- err
+		controlErr <- err
 	}()
 	err := n.run(running)
 	close(ended)
 	down.Wait()
-	hangUp()
-	return errors.Join(err, <-answered)
+	stopControl()
+	return errors.Join(err, <-controlErr)
 }
 
-// run wires the parts and runs them until ctx is done or one of them fails.
+// run creates the components and runs them until ctx is done or one of them fails.
 func (n *node) run(ctx context.Context) error {
 	if err := n.prepare(ctx); err != nil {
 		return err
 	}
-	close(n.made)
-	var parts rungroup.Group
+	close(n.prepared)
+	var componentNames rungroup.Group
 	if n.host != nil {
-		parts.Add(partRuntime, watch(n.board, partRuntime, n.host.Run, n.host.Ready()))
+		componentNames.Add(componentRuntime, trackState(n.status, componentRuntime, n.host.Run, n.host.Ready()))
 	}
-	parts.AddReady(partAPI, watch(n.board, partAPI, n.api.Run, n.api.Ready()), n.api.Ready())
+	componentNames.AddReady(componentAPI, trackState(n.status, componentAPI, n.api.Run, n.api.Ready()), n.api.Ready())
 	for _, l := range n.apiListeners {
-		parts.Add("api on "+l.Addr().String(), func(ctx context.Context) error { return n.api.Serve(ctx, l) })
+		componentNames.Add("api on "+l.Addr().String(), func(ctx context.Context) error { return n.api.Serve(ctx, l) })
 	}
-	parts.Add("fault events", n.faultEvents.Run)
-	// Before the claims of manifests: a claim gets the default class when it is created.
-	parts.AddReady("storage classes", n.classes.Run, n.classes.Tried())
-	parts.Add("objects", n.objects.Run)
+	componentNames.Add("fault events", n.problemEvents.Run)
+	// Before manifests are applied: a claim gets the default class at creation.
+	componentNames.AddReady("storage classes", n.classes.Run, n.classes.Tried())
+	componentNames.Add("objects", n.objects.Run)
 	if n.host != nil {
-		// A pod that starts before the pause image is there fails, and then
-		// waits out a back-off many times as long.
-		parts.AddReady("images", pause, n.host.Ready())
+		// A pod that starts before the pause image is imported fails, and its backoff is much
+		// longer than the import.
+		componentNames.AddReady("images", idle, n.host.Ready())
 	}
-	parts.Add(partKubelet, watch(n.board, partKubelet, n.kubelet.Run, n.kubelet.Ready()))
-	parts.Add("metrics API", n.runMetricsAPI)
-	parts.Add("provisioner", n.provision)
-	parts.Add("image archives", n.archives.Run)
-	parts.Add(partManifests, watch(n.board, partManifests, n.manifests.Run, nil))
+	componentNames.Add(componentKubelet, trackState(n.status, componentKubelet, n.kubelet.Run, n.kubelet.Ready()))
+	componentNames.Add("metrics API", n.runMetricsAPI)
+	componentNames.Add("provisioner", n.runProvisioner)
+	componentNames.Add("image archives", n.archives.Run)
+	componentNames.Add(componentManifests, trackState(n.status, componentManifests, n.manifests.Run, nil))
 	if n.manifestURL != nil {
-		parts.Add(partManifestURL, watch(n.board, partManifestURL, n.manifestURL.Run, nil))
+		componentNames.Add(componentManifestURL, trackState(n.status, componentManifestURL, n.manifestURL.Run, nil))
 	}
-	parts.Add("readiness", n.announce)
+	componentNames.Add("readiness", n.announceReady)
 	if n.cfg.LogFile != "" {
-		parts.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.log.With("part", "logfile")}).Run)
+		componentNames.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.log.With("part", "logfile")}).Run)
 	}
-	parts.Add("service manager", n.manager.Run)
-	parts.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.ready, Log: n.log.With("part", "heap")}).Run)
-	return parts.Run(ctx)
+	componentNames.Add("service manager", n.notifier.Run)
+	componentNames.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.ready, Log: n.log.With("part", "heap")}).Run)
+	return componentNames.Run(ctx)
 }
 
-// pause is a part that does nothing: it is there to be waited for.
-func pause(ctx context.Context) error {
+// idle is a component that only carries a readiness gate.
+func idle(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
 
-func (n *node) makeFolders() error {
+func (n *node) createDirs() error {
 	for path, mode := range map[string]os.FileMode{
 		n.in.Path("logs", "pods"): 0o755, n.in.Path("kubelet"): 0o750, n.in.Path("state"): 0o700, n.in.Run(): 0o711,
-		n.in.Path(imagesFolder): 0o755,
+		n.in.Path(imagesDir): 0o755,
 	} {
 		if err := os.MkdirAll(path, mode); err != nil {
-			return fmt.Errorf("make the node's folders: %w", err)
+			return fmt.Errorf("create the node's directories: %w", err)
 		}
 	}
-	return n.makeManifestFolder()
+	return n.createManifestDir()
 }
 
-// makeManifestFolder makes the node's own manifest folder at the first start.
-func (n *node) makeManifestFolder() error {
+// createManifestDir creates the default manifest directory at the first start.
+func (n *node) createManifestDir() error {
 	if n.cfg.ManifestDir != n.in.ManifestDir() {
-		return nil // the user's own folder: it may come later, from a mount perhaps
+		return nil // a user's directory may appear later, for example as a mount
 	}
-	if docs, _ := manifestdir.Saved(manifestState(n.in), manifest.New()); len(docs) > 0 {
-		return nil // one that is away: an empty one in its place would end what runs
+	if docs, _ := manifestdir.Saved(n.in.ManifestState(), manifest.New()); len(docs) > 0 {
+		return nil // it has gone missing, and an empty replacement would remove the running pods
 	}
 	if err := os.MkdirAll(n.cfg.ManifestDir, 0o755); err != nil {
-		return fmt.Errorf("make the manifest folder: %w", err)
+		return fmt.Errorf("create the manifest directory: %w", err)
 	}
 	return nil
+}
+
+// stopPods stops the pods and the private containerd after the node's components have returned.
+func (n *node) stopPods(ctx context.Context, step func(string)) error {
+	stop := func(ctx context.Context) error { return n.kubelet.StopPods(ctx, step) }
+	if n.kubelet == nil {
+		stop = func(context.Context) error { return nil } // startup failed before the kubelet was created
+	}
+	if n.host == nil {
+		return stop(ctx)
+	}
+	return teardown.StopRuntime(ctx, n.in, n.log, step, stop)
 }

@@ -8,14 +8,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/sdnotify"
 )
 
-// patience is how long a start may take before it says what it waits for, and
-// the pause until it says so again.
-const patience = 10 * time.Second
+// progressInterval is how often a slow start reports what it is waiting for.
+const progressInterval = 10 * time.Second
 
-// announce says once that the node is ready for pods, and until then what keeps
-// it from that. It is ready when its parts are, and the pods of every source
-// were taken: what ran before is known again by then.
-func (n *node) announce(ctx context.Context) error {
+// announceReady signals once that the node is ready, and until then reports what blocks it. The
+// node is ready when its components are and the kubelet has synced the pods of every source, by
+// which time it has adopted the pods that were already running.
+func (n *node) announceReady(ctx context.Context) error {
 	waits := []<-chan struct{}{n.kubelet.Ready()}
 	if n.host != nil {
 		waits = append(waits, n.host.Ready())
@@ -24,7 +23,7 @@ func (n *node) announce(ctx context.Context) error {
 	if n.readURL != nil {
 		unread = append(unread, n.readURL)
 	}
-	tick := time.NewTicker(patience)
+	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()
 	for len(waits)+len(unread) > 0 {
 		var next <-chan struct{}
@@ -38,13 +37,13 @@ func (n *node) announce(ctx context.Context) error {
 		select {
 		case <-next:
 			waits = waits[1:]
-		case answered := <-read:
-			unread, known = unread[1:], known && answered
-			if len(unread) == 0 && known { // else its pods are awaited in vain
+		case ok := <-read:
+			unread, known = unread[1:], known && ok
+			if len(unread) == 0 && known { // otherwise the kubelet would never report Synced
 				waits = append(waits, n.kubelet.Synced())
 			}
 		case <-tick.C:
-			n.cfg.Progress("still waiting: " + obstacle(n.report(ctx)))
+			n.cfg.Progress("still waiting: " + blocker(n.report(ctx)))
 		case <-ctx.Done():
 			return nil
 		}
@@ -55,34 +54,34 @@ func (n *node) announce(ctx context.Context) error {
 	return nil
 }
 
-// prepareManager makes what tells the service manager how the node is.
-func (n *node) prepareManager() error {
+// prepareNotifier creates the systemd notifier.
+func (n *node) prepareNotifier() error {
 	cfg, err := sdnotify.FromEnvironment()
 	if err != nil {
 		return err
 	}
-	cfg.Ready, cfg.Healthy, cfg.Status, cfg.Log = n.ready, n.healthy, n.oneLine, n.log.With("part", "servicemanager")
-	n.manager = sdnotify.New(cfg)
+	cfg.Ready, cfg.Healthy, cfg.Status, cfg.Log = n.ready, n.healthy, n.statusLine, n.log.With("part", "servicemanager")
+	n.notifier = sdnotify.New(cfg)
 	return nil
 }
 
-// healthy returns an error if the node does not do its work any more, and a new
-// start may help. A runtime that hangs is not the fault of this process.
+// healthy returns an error if the agent is stuck and a restart may help. A hanging runtime does not
+// count.
 func (n *node) healthy(ctx context.Context) error {
 	if err := n.kubelet.Healthy(); err != nil {
 		return err
 	}
 	if err := n.admin.Get().AbsPath("/livez").Do(ctx).Error(); err != nil {
-		return fmt.Errorf("the API is not well: %w", err)
+		return fmt.Errorf("the API is unhealthy: %w", err)
 	}
 	return nil
 }
 
-// oneLine is the report for whoever has room for one line.
-func (n *node) oneLine(ctx context.Context) string {
+// statusLine summarizes the report in one line, for systemd.
+func (n *node) statusLine(ctx context.Context) string {
 	r := n.report(ctx)
 	if !r.Ready {
-		return "starting: " + obstacle(r)
+		return "starting: " + blocker(r)
 	}
 	running := 0
 	for _, p := range r.Pods {
@@ -91,8 +90,8 @@ func (n *node) oneLine(ctx context.Context) string {
 		}
 	}
 	line := fmt.Sprintf("%d of %d pods ready", running, len(r.Pods))
-	if len(r.Faults) > 0 {
-		line += fmt.Sprintf(", %d things wrong: see holdfast status", len(r.Faults))
+	if len(r.Problems) > 0 {
+		line += fmt.Sprintf(", %d problems: see holdfast status", len(r.Problems))
 	}
 	return line
 }

@@ -3,6 +3,7 @@ package standalone
 import (
 	"cmp"
 	"context"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -12,21 +13,23 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
-// report tells how the node is now.
+// report returns the node's current status.
 func (n *node) report(context.Context) control.Report {
 	r := control.Report{
 		Node: n.cfg.NodeName, RootDir: n.in.Root, ID: n.in.ID, PID: os.Getpid(), Version: version.Version, Started: n.started,
 		Kubeconfig: n.in.Kubeconfig(), ManifestDir: n.cfg.ManifestDir,
-		Parts: n.board.Parts(), Faults: n.board.Faults(), Sources: []control.Source{}, Pods: []control.Pod{}, Images: []control.Image{},
+		Components: n.status.Components(), Problems: n.status.Problems(), Sources: []control.Source{}, Pods: []control.Pod{}, Images: []control.Image{},
 	}
 	select {
-	case <-n.made:
+	case <-n.prepared:
 	default:
-		return r // nobody may ask the parts yet
+		return r // the components do not exist yet
 	}
 	select {
 	case <-n.ready:
@@ -34,41 +37,41 @@ func (n *node) report(context.Context) control.Report {
 	default:
 	}
 	r.API = "https://" + n.api.Address()
-	r.APIOutside = n.outside()
-	r.Faults = append(r.Faults, n.reachFaults()...)
+	r.APIOutside = n.externalEndpoints()
+	r.Problems = append(r.Problems, n.bindProblems()...)
 	for _, c := range n.api.Certificates() {
 		r.Certificates = append(r.Certificates, control.Certificate{Name: c.Name, File: c.File, Expires: c.Expires, Names: c.Names})
 	}
 	for _, err := range n.api.CertificateFaults() {
-		r.Faults = append(r.Faults, control.Fault{Message: err.Error()})
+		r.Problems = append(r.Problems, control.Problem{Message: err.Error()})
 	}
-	r.Faults = append(r.Faults, n.kubeletTLS.faults()...)
+	r.Problems = append(r.Problems, n.kubeletTLS.problems()...)
 	for _, pod := range n.kubelet.Pods() {
 		p := reportPod(pod, n.kubelet.IsTerminating(pod.UID))
 		r.Pods = append(r.Pods, p)
 		if p.Reason != "" && p.Message != "" {
-			r.Faults = append(r.Faults, control.Fault{Object: "Pod " + p.Namespace + "/" + p.Name, Message: p.Reason + ": " + p.Message})
+			r.Problems = append(r.Problems, control.Problem{Object: "Pod " + p.Namespace + "/" + p.Name, Message: p.Reason + ": " + p.Message})
 		}
 	}
 	if shortage := n.api.Shortage(); shortage != "" {
-		r.Faults = append(r.Faults, control.Fault{Object: "Node " + n.cfg.NodeName, Message: shortage})
+		r.Problems = append(r.Problems, control.Problem{Object: "Node " + n.cfg.NodeName, Message: shortage})
 	}
-	faults := n.kubelet.Problems()
-	for _, f := range faults {
-		r.Faults = append(r.Faults, control.Fault{Object: f.Object, Message: f.Message, Since: f.Since})
+	problems := n.kubelet.Problems()
+	for _, f := range problems {
+		r.Problems = append(r.Problems, control.Problem{Object: f.Object, Message: f.Message, Since: f.Since})
 	}
-	r.Faults = append(r.Faults, diskFaults(n.provisioner.Entries())...)
+	r.Problems = append(r.Problems, diskProblems(n.provisioner.Entries())...)
 	r.Images = n.reportArchives()
-	r.Sources = addSourceFaults(n.sources(), faults)
+	r.Sources = inspect.AddSourceProblems(n.sources(), problems)
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	return r
 }
 
-// reportPod makes a line of the report from a pod and its status. ending is
-// whether its containers are being ended, by order.
-func reportPod(pod *v1.Pod, ending bool) control.Pod {
+// reportPod summarizes a pod for the report. terminating is whether the kubelet is stopping its
+// containers.
+func reportPod(pod *v1.Pod, terminating bool) control.Pod {
 	p := control.Pod{
 		Namespace: pod.Namespace, Name: pod.Name, Source: staticpod.Source(pod),
 		Phase: string(pod.Status.Phase), Reason: pod.Status.Reason, Message: pod.Status.Message,
@@ -88,46 +91,55 @@ func reportPod(pod *v1.Pod, ending bool) control.Pod {
 			p.Ready++
 		}
 	}
-	if over := pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed; ending && !over {
-		// Of a pod that left and came back, the status is still that of the one
-		// before.
+	if terminal := pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed; terminating && !terminal {
+		// A pod that was removed and added again still shows its predecessor's status.
 		p.Reason, p.Message = "Terminating", ""
 	}
 	return p
 }
 
-// runtimeDown says what is wrong with the private containerd; "" that nothing is.
-func (n *node) runtimeDown(problem string) {
+// onRuntimeProblem records a problem of the private containerd; "" clears it.
+func (n *node) onRuntimeProblem(problem string) {
 	if problem == "" {
-		n.board.SetPart(partRuntime, control.Running, "")
-		n.board.SetFaults(partRuntime, nil)
+		n.status.SetComponent(componentRuntime, control.Running, "")
+		n.status.SetProblems(componentRuntime, nil)
 		return
 	}
-	n.board.SetPart(partRuntime, control.Failing, problem)
-	n.board.SetFaults(partRuntime, []control.Fault{{
+	n.status.SetComponent(componentRuntime, control.Failing, problem)
+	n.status.SetProblems(componentRuntime, []control.Problem{{
 		Object: "Node " + n.cfg.NodeName, Message: "containerd: " + problem, Since: time.Now(),
-		Hint: "pods run on; none is started, stopped or probed by a command until it is back",
+		Hint: "pods keep running, but cannot be started, stopped or exec-probed until containerd recovers",
 	}})
 }
 
-// setFaults puts what a finder found on the board.
-func (n *node) setFaults(finder string, faults []manifest.Problem) {
-	n.board.SetFaults(finder, reportFaults(faults))
-	n.faultEvents.Update(finder, faults)
+// setProblems publishes one reporter's problems in the status report and as events.
+func (n *node) setProblems(reporter string, problems []manifest.Problem) {
+	n.status.SetProblems(reporter, inspect.ManifestProblems(problems))
+	n.problemEvents.Update(reporter, problems)
 }
 
-// obstacle says what keeps a node from being ready: what is wrong with the node
-// itself, or else which part does not run yet.
-func obstacle(r control.Report) string {
-	for _, f := range r.Faults {
+// blocker returns why a node is not ready: a problem of the Node itself, or else the first
+// component that is not running.
+func blocker(r control.Report) string {
+	for _, f := range r.Problems {
 		if f.Object == "Node "+r.Node {
 			return f.Message
 		}
 	}
-	for _, p := range r.Parts {
+	for _, p := range r.Components {
 		if p.State != control.Running && p.State != control.External {
 			return strings.TrimSpace(p.Name + " is " + string(p.State) + " " + p.Message)
 		}
 	}
-	return "all parts run"
+	return "all components are running"
+}
+
+// snapshot writes a snapshot of the running node's store.
+func (n *node) snapshot(w io.Writer) error {
+	select {
+	case <-n.prepared:
+		return n.api.Snapshot(w)
+	default:
+		return localapi.ErrNoStore
+	}
 }

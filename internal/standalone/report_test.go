@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
 func TestReportPod(t *testing.T) {
@@ -22,6 +24,24 @@ func TestReportPod(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			if got := reportPod(&v1.Pod{Status: test.status}, test.ending); got.Reason != test.reason || got.Message != test.message {
 				t.Errorf("got %q, %q; want %q, %q", got.Reason, got.Message, test.reason, test.message)
+			}
+		})
+	}
+}
+
+func TestBlocker(t *testing.T) {
+	parts := []control.Component{{Name: "containerd", State: control.Running}, {Name: "kubelet", State: control.Starting}}
+	for name, test := range map[string]struct {
+		report control.Report
+		want   string
+	}{
+		"the node's own fault": {control.Report{Node: "a", Components: parts, Problems: []control.Problem{{Object: "Pod x", Message: "no"}, {Object: "Node a", Message: "no network"}}}, "no network"},
+		"a part":               {control.Report{Node: "a", Components: parts, Problems: []control.Problem{{Object: "Pod x", Message: "no"}}}, "kubelet is starting"},
+		"nothing known":        {control.Report{Node: "a", Components: parts[:1]}, "all components are running"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if got := blocker(test.report); got != test.want {
+				t.Errorf("got %q, want %q", got, test.want)
 			}
 		})
 	}

@@ -1,172 +1,89 @@
 package standalone
 
 import (
-	"cmp"
 	"context"
-	"fmt"
-	"slices"
-	"strings"
-	"time"
 
-	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
-	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
 )
 
-// sources tells about every source of pods, in the order in which they win.
+// sources describes every pod source, in order of precedence.
 func (n *node) sources() []control.Source {
-	all := []control.Source{folderSource(n.cfg.ManifestDir, n.cfg.NodeName, n.manifests.State())}
+	all := []control.Source{inspect.DirSource(n.cfg.ManifestDir, n.cfg.NodeName, n.manifests.State())}
 	if n.manifestURL != nil {
-		all = append(all, urlSource(n.cfg.NodeName, n.manifestURL.State()))
+		all = append(all, inspect.URLSource(n.cfg.NodeName, n.manifestURL.State()))
 	}
-	return append(all, apiSource(n.api.Address(), n.kubelet.Pods(), n.kubelet.APISource()))
+	return append(all, inspect.APISource(n.api.Address(), n.kubelet.Pods(), n.kubelet.APISource()))
 }
 
-// folderSource tells about the manifest folder.
-func folderSource(dir, node string, s manifestdir.State) control.Source {
-	source := control.Source{
-		Name: staticpod.SourceFile, Place: dir, State: sourceState(s.LastGood, s.Failed, s.Known), LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
-		Objects: sourceObjects(s.Documents, s.Kept, node), Faults: reportFaults(s.Problems),
-		Ignored: ignoredFiles(s.Ignored),
-	}
-	return source
-}
-
-// ignoredFiles says why files and folders are no manifests.
-func ignoredFiles(names []string) []control.IgnoredFile {
-	files := make([]control.IgnoredFile, len(names))
-	for i, name := range names {
-		files[i] = control.IgnoredFile{File: name, Reason: "its name is not that of a manifest: those end in .yaml, .yml or .json"}
-		if strings.HasSuffix(name, "/") {
-			files[i].Reason = "nested folders are not read here"
-		}
-	}
-	return files
-}
-
-// sourceObjects lists documents that are in force.
-func sourceObjects(docs []manifest.Document, kept []manifest.Key, node string) []control.SourceObject {
-	objects := make([]control.SourceObject, len(docs))
-	for i, d := range docs {
-		objects[i] = control.SourceObject{
-			Kind: d.Key.Kind, Namespace: d.Key.Namespace, Name: d.Key.Name,
-			Place: fmt.Sprintf("%s:%d", d.File, d.Line), Kept: slices.Contains(kept, d.Key),
-		}
-		if _, ok := d.Object.(*v1.Pod); ok {
-			objects[i].Pod = staticpod.Name(d.Key.Name, node)
-		}
-	}
-	return objects
-}
-
-// apiSource tells about the API's pods that are bound to this node.
-func apiSource(address string, pods []*v1.Pod, s podsource.State) control.Source {
-	source := control.Source{
-		Name: staticpod.SourceAPI, Place: "https://" + address, State: sourceState(s.LastGood, s.Failed, s.Restored),
-		LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
-		Objects: []control.SourceObject{}, Faults: []control.Fault{},
-	}
-	if source.State == control.SourceRestored && !s.RestoredFrom.IsZero() {
-		source.Message = fmt.Sprintf("pods run from the checkpoint of %s: %s", s.RestoredFrom.UTC().Format(time.RFC3339), cmp.Or(s.Failed, "no answer yet"))
-	}
-	for _, pod := range pods {
-		if staticpod.Source(pod) == staticpod.SourceAPI {
-			source.Objects = append(source.Objects, control.SourceObject{Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name})
-		}
-	}
-	slices.SortFunc(source.Objects, func(a, b control.SourceObject) int {
-		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
-	})
-	return source
-}
-
-// addSourceFaults adds to each source what the kubelet found wrong with what it
-// delivers: pods that are left out, since another one has their name.
-func addSourceFaults(sources []control.Source, faults []problem.Problem) []control.Source {
-	for i := range sources {
-		for _, f := range faults {
-			if f.Source == sources[i].Name {
-				leaveOut(sources[i].Objects, f.Object)
-				sources[i].Faults = append(sources[i].Faults, control.Fault{
-					Reason: string(manifest.ReasonDuplicate), Object: f.Object, Message: f.Message, Since: f.Since,
-				})
-			}
-		}
-	}
-	return sources
-}
-
-// leaveOut marks the static pod that a fault is of. Pods of the API have no
-// such name: they run beside the one they clash with.
-func leaveOut(objects []control.SourceObject, pod string) {
-	for i, o := range objects {
-		if o.Pod != "" && pod == "Pod "+o.Namespace+"/"+o.Pod {
-			objects[i].LeftOut = true
-		}
-	}
-}
-
-// sourceState says how a source is that last answered in this run at lastGood,
-// if it did, and fails now, if it does; known is whether an earlier run
-// remembers what it said.
-func sourceState(lastGood time.Time, failed string, known bool) control.SourceState {
-	switch {
-	case !lastGood.IsZero() && failed != "":
-		return control.SourceFailing
-	case !lastGood.IsZero():
-		return control.SourceGood
-	case known:
-		return control.SourceRestored
-	default:
-		return control.SourceSilent
-	}
-}
-
-// reportFaults makes faults of manifests lines of a report.
-func reportFaults(faults []manifest.Problem) []control.Fault {
-	shown := make([]control.Fault, len(faults))
-	for i, f := range faults {
-		hint := f.Hint
-		if f.Suggestion != "" {
-			hint = strings.TrimSuffix(fmt.Sprintf("did you mean %q? %s", f.Suggestion, f.Hint), " ")
-		}
-		shown[i] = control.Fault{
-			File: f.File, Line: f.Line, Reason: string(f.Reason), Object: f.Object(), Field: f.Field, Message: f.Message, Hint: hint, Since: f.Since,
-		}
-	}
-	return shown
-}
-
-// offlineSources tells what the disk knows of the sources of a node that no
-// process runs.
-func offlineSources(in *instance.Instance, dir, node string) []control.Source {
-	docs, err := manifestdir.Saved(manifestState(in), manifest.New())
-	source := folderSource(dir, node, manifestdir.State{Set: manifestdir.Set{Documents: docs, Known: docs != nil}})
-	source.Message = "no process runs this node"
-	if err != nil {
-		source.Message = err.Error()
-	}
-	return []control.Source{source}
-}
-
-// manifestState is where the documents in force are remembered.
-func manifestState(in *instance.Instance) string { return in.Path("state", "manifests.json") }
-
-// publish passes on what the manifest folder says.
+// publish passes the manifest directory's documents to the kubelet and the applier.
 func (n *node) publish(_ context.Context, set manifestdir.Set) {
-	n.setFaults("manifests", set.Problems)
+	n.setProblems("manifests", set.Problems)
 	if set.Known {
 		n.kubelet.SetManifests(set.Documents)
 		n.objects.Update(set.Documents)
 	}
 	select {
 	case n.read <- set.Known:
-	default: // it was read before
+	default: // only the first read is awaited
 	}
+}
+
+// prepareManifestURL creates the poller of the manifest URL, if one is configured.
+func (n *node) prepareManifestURL(parser *manifest.Parser) (err error) {
+	if !n.cfg.ManifestURL.IsSet() {
+		return nil
+	}
+	n.manifestURL, err = manifesturl.New(manifesturl.Config{
+		Source: n.cfg.ManifestURL, Node: n.cfg.NodeName, StateFile: n.in.ManifestURLState(),
+		Parser: parser, Check: n.kubelet.CheckURLManifest, Log: n.log.With("part", componentManifestURL), Metrics: n.metrics, Publish: n.publishURL,
+	})
+	return err
+}
+
+// publishURL passes the manifest URL's documents to the kubelet.
+func (n *node) publishURL(_ context.Context, set manifesturl.Set) {
+	n.setProblems("manifest URL", set.Problems)
+	if set.Known {
+		n.kubelet.SetURLManifests(set.Documents)
+	}
+	select {
+	case n.readURL <- set.Known:
+	default: // only the first read is awaited
+	}
+}
+
+// prepareManifests creates the manifest directory's reader, the applier of its objects, and the
+// recorder of events for its problems.
+func (n *node) prepareManifests() error {
+	admin, err := dynamic.NewForConfig(n.api.AdminConfig())
+	if err != nil {
+		return err
+	}
+	events, err := kubernetes.NewForConfig(n.api.AdminConfig())
+	if err != nil {
+		return err
+	}
+	n.admin = events.CoreV1().RESTClient()
+	n.problemEvents = applier.NewRecorder(applier.RecorderConfig{
+		Node: n.cfg.NodeName, Events: events.CoreV1().Events(metav1.NamespaceDefault), Log: n.log.With("part", "faultevents"),
+	})
+	n.objects = applier.New(applier.Config{
+		Client: admin, Log: n.log.With("part", "objects"),
+		Report: func(problems []manifest.Problem) { n.setProblems("objects", problems) },
+	})
+	parser := manifest.New()
+	n.manifests = manifestdir.New(manifestdir.Config{
+		Dir: n.cfg.ManifestDir, Recursive: true, StateFile: n.in.ManifestState(), Period: n.cfg.Kubelet.FileCheckFrequency.Duration,
+		Parser: parser, Check: n.kubelet.CheckManifest, Log: n.log.With("part", componentManifests), Metrics: n.metrics, Publish: n.publish,
+	})
+	return n.prepareManifestURL(parser)
 }

@@ -36,8 +36,8 @@ func TestKubeletCertificate(t *testing.T) {
 			t.Errorf("by the API, /configz says: %s", out)
 		}
 		n.eventually(fmt.Sprintf("%d faults are told", faults), func() error {
-			if r := n.report(); len(r.Faults) != faults {
-				return fmt.Errorf("faults %v", r.Faults)
+			if r := n.report(); len(r.Problems) != faults {
+				return fmt.Errorf("faults %v", r.Problems)
 			}
 			return nil
 		})

@@ -31,7 +31,7 @@ func TestExamples(t *testing.T) {
 	n.eventually("every pod runs or is done", func() error {
 		r := n.report()
 		var wrong []error
-		for _, f := range r.Faults {
+		for _, f := range r.Problems {
 			wrong = append(wrong, fmt.Errorf("%s: %s", f.Object, f.Message))
 		}
 		if len(r.Pods) != len(paths) { // one each

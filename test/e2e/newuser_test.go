@@ -47,7 +47,7 @@ func TestNewUser(t *testing.T) {
 		n.write("web.yaml", web)
 		n.running("web-edge-1")
 		r := n.report()
-		if !r.Ready || len(r.Faults) != 0 || len(r.Pods) != 1 || r.Pods[0].Source != "file" {
+		if !r.Ready || len(r.Problems) != 0 || len(r.Pods) != 1 || r.Pods[0].Source != "file" {
 			t.Errorf("status: %+v", r)
 		}
 	})

@@ -77,7 +77,7 @@ func TestKubectlFromElsewhere(t *testing.T) {
 		args := []string{"up", "--detach", "--node-name", n.name, "--api-port", "0", "--kubelet-port", "0", "--api-name", "edge.example.com"}
 		return n.holdfast(append(args, bind...)...)
 	}
-	if err := wants(up("--bind-address", other.here), "can now be reached from other machines, at "+other.here); err != nil {
+	if err := wants(up("--bind-address", other.here), "is reachable from other hosts at "+other.here); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("create", "namespace", "web")
@@ -91,7 +91,7 @@ func TestKubectlFromElsewhere(t *testing.T) {
 		t.Helper()
 		file := filepath.Join(files, user)
 		out := n.holdfast(append([]string{"kubeconfig", "--user", user, "--file", file}, args...)...)
-		if err := wants(out, "the token of "+user+" ends on"); err != nil {
+		if err := wants(out, "the token of "+user+" expires on"); err != nil {
 			t.Error(err)
 		}
 		info, err := os.Stat(file)

@@ -114,7 +114,7 @@ func TestRunWithoutNode(t *testing.T) {
 		"its time is over":  {manifest: oneContainer("slow", `args: [sleep, forever]`), args: []string{"--timeout", "4s"}, code: 124, errOuts: "--timeout"},
 		"nobody's archive":  {manifest: oneContainer("tar", `args: [echo]`), args: []string{"--image-archive", "/none.tar"}, code: 121, errOuts: "/none.tar"},
 		"a wrong flag":      {args: []string{"--nosuch"}, code: 125, errOuts: "nosuch"},
-		"left without node": {manifest: oneContainer("leave", `args: [echo]`), args: []string{"--wait=false", "--root-dir", "/nonexistent/node"}, code: 125, errOuts: "no node runs"},
+		"left without node": {manifest: oneContainer("leave", `args: [echo]`), args: []string{"--wait=false", "--root-dir", "/nonexistent/node"}, code: 125, errOuts: "no node is running"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -241,7 +241,7 @@ spec:
 		if err := os.Remove(filepath.Join(programs, "containerd")); err != nil {
 			t.Fatal(err)
 		}
-		if err := wants(n.holdfast("down"), "containerd cannot be started", "lacks containerd"); err != nil {
+		if err := wants(n.holdfast("down"), "cannot start containerd", "lacks containerd"); err != nil {
 			t.Error(err)
 		}
 		if _, err := os.Stat(note); err != nil {

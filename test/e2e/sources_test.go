@@ -67,10 +67,10 @@ func TestSources(t *testing.T) {
 			return errors.Join(err, wants(out, "Nothing is wrong.", "Pod default/a", "a.yaml:1", "Secret default/word", dir, "https://127.0.0.1:"))
 		})
 		n.exits(0, "diff")
-		if err := wants(n.exits(0, "check", "--node-name", n.name, dir), "2 documents in 2 files are good"); err != nil {
+		if err := wants(n.exits(0, "check", "--node-name", n.name, dir), "2 documents in 2 files are valid"); err != nil {
 			t.Error(err)
 		}
-		if s := n.source("api"); s.State != control.SourceGood || s.LastGood.IsZero() {
+		if s := n.source("api"); s.State != control.SourceOK || s.LastGood.IsZero() {
 			t.Errorf("api: %+v", s)
 		}
 	})
@@ -107,12 +107,12 @@ func TestSources(t *testing.T) {
 		if err := os.WriteFile(same, []byte(demoPod("b", "serve", "")), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if err := wants(n.exits(1, "diff", same), "ADD", "Pod default/b", "the API does not show it"); err != nil {
+		if err := wants(n.exits(1, "diff", same), "ADD", "Pod default/b", "gets no mirror pod"); err != nil {
 			t.Error(err)
 		}
 		n.write("b.yaml", demoPod("b", "serve", ""))
 		n.eventually("the source says so", func() error {
-			if s := n.source("api"); len(s.Faults) != 1 || wants(s.Faults[0].Message, "b-edge-1", "b.yaml:1") != nil {
+			if s := n.source("api"); len(s.Problems) != 1 || wants(s.Problems[0].Message, "b-edge-1", "b.yaml:1") != nil {
 				return fmt.Errorf("got %+v", s)
 			}
 			return nil
@@ -136,8 +136,8 @@ func TestSources(t *testing.T) {
 		n.write("a.yaml.bak", "")
 		n.eventually("sources shows them", func() error {
 			out, _ := n.try("sources") // it exits 0 until the node has read them
-			return wants(out, "kept: its document is not good now", "a.yaml:", "argz: unknown field", `did you mean "args"?`, "UnknownField, since",
-				"copy.yaml:", "word.yaml:1 has it too", "a.yaml.bak: its name is not that of a manifest", "spec.resourceClaims: this version does not support it")
+			return wants(out, "kept: its document is invalid", "a.yaml:", "argz: unknown field", `did you mean "args"?`, "UnknownField, since",
+				"copy.yaml:", "word.yaml:1 has it too", "a.yaml.bak: not a manifest", "spec.resourceClaims: this version does not support it")
 		})
 		n.exits(4, "sources")
 		// The check and the node say the same.
@@ -146,7 +146,7 @@ func TestSources(t *testing.T) {
 		if err := json.Unmarshal([]byte(out), &checked); err != nil {
 			t.Fatal(err)
 		}
-		lines := func(faults []control.Fault) []string {
+		lines := func(faults []control.Problem) []string {
 			var all []string
 			for _, f := range faults {
 				all = append(all, fmt.Sprintf("%s:%d: %s: %s: %s; %s", strings.TrimPrefix(f.File, dir+"/"), f.Line, f.Object, f.Field, f.Message, f.Hint))
@@ -154,19 +154,19 @@ func TestSources(t *testing.T) {
 			slices.Sort(all)
 			return all
 		}
-		shown := n.source("file").Faults
-		for i := range checked.Faults { // of a copy; which of two counts, only history says
-			checked.Faults[i].Message = strings.ReplaceAll(checked.Faults[i].Message, dir+"/", "")
+		shown := n.source("file").Problems
+		for i := range checked.Problems { // of a copy; which of two counts, only history says
+			checked.Problems[i].Message = strings.ReplaceAll(checked.Problems[i].Message, dir+"/", "")
 		}
-		if !slices.ContainsFunc(checked.Faults, func(f control.Fault) bool { return f.Reason == "Duplicate" }) {
+		if !slices.ContainsFunc(checked.Problems, func(f control.Problem) bool { return f.Reason == "Duplicate" }) {
 			t.Errorf("check found no duplicate: %s", out)
 		}
-		notCopy := func(f control.Fault) bool { return f.Reason == "Duplicate" }
-		if diff := cmp.Diff(lines(slices.DeleteFunc(checked.Faults, notCopy)), lines(slices.DeleteFunc(shown, notCopy))); diff != "" {
+		notCopy := func(f control.Problem) bool { return f.Reason == "Duplicate" }
+		if diff := cmp.Diff(lines(slices.DeleteFunc(checked.Problems, notCopy)), lines(slices.DeleteFunc(shown, notCopy))); diff != "" {
 			t.Errorf("check (-), node (+):\n%s", diff)
 		}
 		out = n.exits(1, "diff")
-		if err := wants(out, "KEEP", "Pod default/a", "Not taken:", "copy.yaml:", "argz", "1 object unchanged"); err != nil {
+		if err := wants(out, "KEEP", "Pod default/a", "Rejected:", "copy.yaml:", "argz", "1 object unchanged"); err != nil {
 			t.Error(err)
 		}
 		if strings.Contains(out, "hidden") {
@@ -189,7 +189,7 @@ func TestSources(t *testing.T) {
 			}
 			return nil
 		})
-		if err := wants(n.exits(4, "sources"), "Source file is failing: the manifest folder", "what it last said stays in force"); err != nil {
+		if err := wants(n.exits(4, "sources"), "Source file is failing: the manifest folder", "its last valid content remains applied"); err != nil {
 			t.Error(err)
 		}
 		kill(t, n.report().PID)
@@ -204,7 +204,7 @@ func TestSources(t *testing.T) {
 		n.remove("copy.yaml")
 		n.remove("kind.yaml")
 		n.eventually("it is good", func() error {
-			if s := n.source("file"); s.State != control.SourceGood || len(s.Faults) != 1 {
+			if s := n.source("file"); s.State != control.SourceOK || len(s.Problems) != 1 {
 				return fmt.Errorf("got %+v", s)
 			}
 			return nil
@@ -214,7 +214,7 @@ func TestSources(t *testing.T) {
 	step(t, "of a node that does not run", func(t *testing.T) {
 		n.t = t
 		kill(t, n.report().PID)
-		if err := wants(n.exits(3, "sources"), "restored", "no process runs this node", "Pod default/a", "Secret default/word"); err != nil {
+		if err := wants(n.exits(3, "sources"), "restored", "the node is not running", "Pod default/a", "Secret default/word"); err != nil {
 			t.Error(err)
 		}
 		if err := wants(n.exits(1, "diff"), "KEEP", "argz", "node edge-1 is not running"); err != nil {

@@ -197,7 +197,7 @@ func testLimitedDirectory(n *node) {
 		n.t.Errorf("12 MiB into a volume of 8: %s", out)
 	}
 	apply("1Ti")
-	n.eventually("status tells that there is no room", func() error { return wants(fmt.Sprint(n.report().Faults), "has no room") })
+	n.eventually("status tells that there is no room", func() error { return wants(fmt.Sprint(n.report().Problems), "has no room") })
 	apply("32Mi")
 	n.kubectl("wait", "pvc/small", "--for=jsonpath={.status.capacity.storage}=32Mi", "--timeout=3m")
 	n.kubectl("exec", "small", "--", "/demo", "burn", "disk", "/data/second", "12Mi")
@@ -235,7 +235,7 @@ func testDefaultClass(n *node) {
 	n.eventually("the data goes with its claim", func() error { return absent(gone.Path) })
 
 	data := "the data of the directory volumes in " + filepath.Join(n.root, "volumes")
-	errBackup := wants(n.holdfast("backup", n.t.TempDir()), "Left out: "+data)
+	errBackup := wants(n.holdfast("backup", n.t.TempDir()), "Skipped: "+data)
 	errUninstall := wants(n.holdfast("uninstall", "--yes"), data+" is kept")
 	note, err := os.ReadFile(filepath.Join(kept.Path, "note"))
 	if err := errors.Join(errBackup, errUninstall, err, wants(string(note), "still here")); err != nil {

@@ -8,14 +8,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// PrintCheck writes what is wrong with manifests, one line a fault, as compilers
-// do; which files are ignored; and a line that sums it up.
+// PrintCheck writes one line per problem, as a compiler does, then the ignored files and a summary.
 func PrintCheck(w io.Writer, c control.Check, format cli.Format) error {
 	if done, err := format.Data(w, c); done {
 		return err
 	}
-	for _, f := range c.Faults {
-		line := FaultLine(f)
+	for _, f := range c.Problems {
+		line := ProblemLine(f)
 		if f.Hint != "" {
 			line += "; " + f.Hint
 		}
@@ -26,12 +25,12 @@ func PrintCheck(w io.Writer, c control.Check, format cli.Format) error {
 	}
 	sum := fmt.Sprintf("%s in %s", count(c.Documents, "document"), count(c.Files, "file"))
 	if c.Documents == 1 {
-		sum += " is good"
+		sum += " is valid"
 	} else {
-		sum += " are good"
+		sum += " are valid"
 	}
-	if len(c.Faults) > 0 {
-		sum += ", " + count(len(c.Faults), "fault")
+	if len(c.Problems) > 0 {
+		sum += ", " + count(len(c.Problems), "problem")
 	}
 	_, err := fmt.Fprintln(w, sum)
 	return err

@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifestdiff"
 )
 
-// PrintDiff writes what manifests would change: each object with its fields,
-// then what would not be taken. Wide lists unchanged objects too.
+// PrintDiff writes each changed object with its fields, then the documents that would be rejected.
+// The wide format includes unchanged objects.
 func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 	if done, err := format.Data(w, d); done {
 		return err
@@ -34,11 +34,11 @@ func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 			printField(w, f)
 		}
 	}
-	if len(d.Faults) > 0 {
-		fmt.Fprintln(w, "Not taken:")
+	if len(d.Problems) > 0 {
+		fmt.Fprintln(w, "Rejected:")
 	}
-	for _, f := range d.Faults {
-		fmt.Fprintf(w, "  %s\n", FaultLine(f))
+	for _, f := range d.Problems {
+		fmt.Fprintf(w, "  %s\n", ProblemLine(f))
 		if f.Hint != "" {
 			fmt.Fprintf(w, "      %s\n", f.Hint)
 		}
@@ -48,7 +48,7 @@ func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 	}
 	line := count(unchanged, "object") + " unchanged"
 	if !d.Running {
-		line += fmt.Sprintf("; node %s is not running, so this is against what was in force last", d.Node)
+		line += fmt.Sprintf("; node %s is not running, so this compares with its last applied state", d.Node)
 	}
 	_, err := fmt.Fprintln(w, line)
 	return err
@@ -56,7 +56,7 @@ func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 
 const indent = "             "
 
-// printField writes how a field changes: in lines, if a value has several.
+// printField writes the change of one field, as a line diff if a value has several lines.
 func printField(w io.Writer, f manifestdiff.Field) {
 	before, after := lines(f.Before), lines(f.After)
 	if len(before) <= 1 && len(after) <= 1 {
@@ -64,7 +64,7 @@ func printField(w io.Writer, f manifestdiff.Field) {
 		return
 	}
 	fmt.Fprintf(w, "%s%s:\n", indent[2:], cli.Visible(f.Path))
-	same := 0 // lines at the beginning
+	same := 0 // length of the common prefix
 	for same < min(len(before), len(after)) && before[same] == after[same] {
 		same++
 	}
@@ -80,8 +80,7 @@ func printField(w io.Writer, f manifestdiff.Field) {
 	}
 }
 
-// lines returns the lines of a value that is text. Another value has one, and
-// one that is not there none.
+// lines splits a string value into lines. Any other value is one line, and nil is none.
 func lines(v any) []string {
 	if v == nil {
 		return nil
@@ -93,7 +92,7 @@ func lines(v any) []string {
 	return strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 }
 
-// value returns a value as JSON; "(none)" for one that is not there.
+// value formats v as JSON, or "(none)" if it is nil.
 func value(v any) string {
 	if v == nil {
 		return "(none)"

@@ -25,8 +25,8 @@ func TestPrintDiff(t *testing.T) {
 				{Path: "spec.containers[0].image", Before: "a<b", After: "b"}, {Path: "spec.hostNetwork", After: true},
 			}},
 		},
-		Faults:  []control.Fault{{File: "bad.yaml", Line: 2, Message: "not good", Hint: "mend it"}},
-		Ignored: []control.IgnoredFile{{File: "x.txt", Reason: "no manifest"}},
+		Problems: []control.Problem{{File: "bad.yaml", Line: 2, Message: "not good", Hint: "mend it"}},
+		Ignored:  []control.IgnoredFile{{File: "x.txt", Reason: "no manifest"}},
 	}
 	const body = `
 UPDATE     ConfigMap default/conf  (web.yaml:9)
@@ -37,7 +37,7 @@ ADD        Pod default/new  (new.yaml:1): the pod starts
 UPDATE     Pod default/web  (web.yaml:1): the pod is recreated
            spec.containers[0].image: "a<b" -> "b"
            spec.hostNetwork: (none) -> true
-Not taken:
+Rejected:
   bad.yaml:2: not good
       mend it
 x.txt: ignored: no manifest
@@ -48,7 +48,7 @@ x.txt: ignored: no manifest
 		want    string
 	}{
 		"running": {cli.Table, true, body + "1 object unchanged\n"},
-		"stopped": {cli.Table, false, body + "1 object unchanged; node edge-1 is not running, so this is against what was in force last\n"},
+		"stopped": {cli.Table, false, body + "1 object unchanged; node edge-1 is not running, so this compares with its last applied state\n"},
 		"wide":    {cli.Wide, true, strings.Replace(body, "UPDATE     Pod", "UNCHANGED  Pod default/old  (old.yaml:1)\nUPDATE     Pod", 1) + "1 object unchanged\n"},
 	} {
 		t.Run(name, func(t *testing.T) {

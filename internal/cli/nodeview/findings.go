@@ -8,18 +8,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
 )
 
-// PrintFindings prints what the doctor found: a table of everything, then what
-// to do about each warning and error. Wide tells it about notes too.
+// PrintFindings writes a table of all findings, then the reason and remedy of each warning and
+// error. The wide format explains notes too.
 func PrintFindings(w io.Writer, findings []doctor.Finding, format cli.Format) error {
 	if done, err := format.Data(w, findings); done {
 		return err
 	}
 	grid := cli.NewGrid(w, "level", "check", "found")
-	var wrong int
+	var blocking int
 	for _, f := range findings {
 		grid.Row(f.Level, f.ID, f.Found)
 		if f.Level == doctor.Error {
-			wrong++
+			blocking++
 		}
 	}
 	if err := grid.Flush(); err != nil {
@@ -34,10 +34,10 @@ func PrintFindings(w io.Writer, findings []doctor.Finding, format cli.Format) er
 			fmt.Fprintf(w, "  do:  %s\n", f.Remedy)
 		}
 	}
-	if wrong == 0 {
-		_, err := fmt.Fprintln(w, "\nNothing here keeps a node from running.")
+	if blocking == 0 {
+		_, err := fmt.Fprintln(w, "\nNothing prevents a node from running.")
 		return err
 	}
-	_, err := fmt.Fprintf(w, "\n%d of these keep a node from running.\n", wrong)
+	_, err := fmt.Fprintf(w, "\n%d of these prevent a node from running.\n", blocking)
 	return err
 }

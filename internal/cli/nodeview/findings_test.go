@@ -28,9 +28,9 @@ error   port-api   6443 is taken
 		format   cli.Format
 		want     string
 	}{
-		"table":    {findings, cli.Table, table + fault + "\n1 of these keep a node from running.\n"},
-		"wide":     {findings, cli.Wide, table + note + fault + "\n1 of these keep a node from running.\n"},
-		"all well": {findings[:1], cli.Table, "LEVEL   CHECK   FOUND\nok      root    runs as root\n\nNothing here keeps a node from running.\n"},
+		"table":    {findings, cli.Table, table + fault + "\n1 of these prevent a node from running.\n"},
+		"wide":     {findings, cli.Wide, table + note + fault + "\n1 of these prevent a node from running.\n"},
+		"all well": {findings[:1], cli.Table, "LEVEL   CHECK   FOUND\nok      root    runs as root\n\nNothing prevents a node from running.\n"},
 		"json":     {findings[:1], cli.JSON, "[\n  {\n    \"id\": \"root\",\n    \"level\": \"ok\",\n    \"found\": \"runs as root\"\n  }\n]\n"},
 	} {
 		t.Run(name, func(t *testing.T) {

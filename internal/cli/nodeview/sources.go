@@ -10,8 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// PrintSources writes where the node's pods come from: each source, what it
-// delivers, what is wrong with which document, and which files are ignored.
+// PrintSources writes each pod source with its objects, problems and ignored files.
 func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, sources); done {
 		return err
@@ -22,20 +21,20 @@ func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now 
 	if err := printSourceObjects(w, sources, format); err != nil {
 		return err
 	}
-	wrong := false
+	unhealthy := false
 	for _, s := range sources {
 		if s.Message != "" {
 			fmt.Fprintf(w, "\nSource %s is %s: %s\n", s.Name, s.State, cli.Visible(s.Message))
 			if !s.Since.IsZero() {
-				fmt.Fprintf(w, "  since %s%s\n", cli.Age(s.Since, now), stays(s))
+				fmt.Fprintf(w, "  since %s%s\n", cli.Age(s.Since, now), retentionNote(s))
 			}
 		}
-		wrong = wrong || s.Wrong()
-		if len(s.Faults) > 0 {
-			fmt.Fprintf(w, "\nWrong in source %s:\n", s.Name)
+		unhealthy = unhealthy || s.Unhealthy()
+		if len(s.Problems) > 0 {
+			fmt.Fprintf(w, "\nProblems in source %s:\n", s.Name)
 		}
-		for _, f := range s.Faults {
-			printFault(w, f, now)
+		for _, f := range s.Problems {
+			printProblem(w, f, now)
 		}
 		if len(s.Ignored) > 0 {
 			fmt.Fprintf(w, "\nIgnored in source %s:\n", s.Name)
@@ -44,15 +43,15 @@ func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now 
 			fmt.Fprintf(w, "  %s: %s\n", cli.Visible(i.File), i.Reason)
 		}
 	}
-	if !wrong {
+	if !unhealthy {
 		fmt.Fprintln(w, "\nNothing is wrong.")
 	}
 	return nil
 }
 
-// printSources writes one line a source.
+// printSources writes one line per source.
 func printSources(w io.Writer, sources []control.Source, now time.Time) error {
-	grid := cli.NewGrid(w, "source", "state", "last good", "pods", "others", "wrong", "place")
+	grid := cli.NewGrid(w, "source", "state", "last success", "pods", "others", "problems", "place")
 	for _, s := range sources {
 		pods := 0
 		for _, o := range s.Objects {
@@ -64,16 +63,16 @@ func printSources(w io.Writer, sources []control.Source, now time.Time) error {
 		if lastGood != "" {
 			lastGood += " ago"
 		}
-		grid.Row(s.Name, s.State, lastGood, pods, len(s.Objects)-pods, len(s.Faults), s.Place)
+		grid.Row(s.Name, s.State, lastGood, pods, len(s.Objects)-pods, len(s.Problems), s.Place)
 	}
 	return grid.Flush()
 }
 
-// printSourceObjects writes one line an object that is in force.
+// printSourceObjects writes one line per applied object.
 func printSourceObjects(w io.Writer, sources []control.Source, format cli.Format) error {
-	heads := []string{"source", "object", "from", "note"}
+	headers := []string{"source", "object", "from", "note"}
 	if format == cli.Wide {
-		heads = append(heads, "pod")
+		headers = append(headers, "pod")
 	}
 	var rows [][]any
 	for _, s := range sources {
@@ -93,38 +92,38 @@ func printSourceObjects(w io.Writer, sources []control.Source, format cli.Format
 		return nil
 	}
 	fmt.Fprintln(w)
-	grid := cli.NewGrid(w, heads...)
+	grid := cli.NewGrid(w, headers...)
 	for _, row := range rows {
 		grid.Row(row...)
 	}
 	return grid.Flush()
 }
 
-// stays says that a source takes nothing away, if it ever gave something.
-func stays(s control.Source) string {
+// retentionNote says that a failing source's content remains applied, if it ever had any.
+func retentionNote(s control.Source) string {
 	if s.State == control.SourceSilent {
 		return ""
 	}
-	return "; what it last said stays in force"
+	return "; its last valid content remains applied"
 }
 
-// note says what is special about an object that a source delivers.
+// note returns the NOTE column of an object.
 func note(s control.Source, o control.SourceObject) string {
 	switch {
 	case o.LeftOut:
-		return "left out: see what is wrong"
+		return "skipped: see the problems below"
 	case o.Kept && s.Message != "":
-		return "kept: the source does not give it now"
+		return "kept: the source is unavailable"
 	case o.Kept:
-		return "kept: its document is not good now"
+		return "kept: its document is invalid"
 	default:
 		return ""
 	}
 }
 
-// printFault writes a fault with what to do, what kind it is and its age.
-func printFault(w io.Writer, f control.Fault, now time.Time) {
-	fmt.Fprintf(w, "  %s\n", FaultLine(f))
+// printProblem writes a problem with its remedy, reason and age.
+func printProblem(w io.Writer, f control.Problem, now time.Time) {
+	fmt.Fprintf(w, "  %s\n", ProblemLine(f))
 	if f.Hint != "" {
 		fmt.Fprintf(w, "      %s\n", f.Hint)
 	}

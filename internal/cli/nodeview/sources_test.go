@@ -20,12 +20,12 @@ func TestPrintSources(t *testing.T) {
 				{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-edge-1", Place: "web.yaml:1", Kept: true},
 				{Kind: "StorageClass", Name: "fast", Place: "a/class.yaml:4"},
 			},
-			Faults: []control.Fault{{
+			Problems: []control.Problem{{
 				File: "web.yaml", Line: 7, Reason: "UnknownField", Object: "Pod default/web", Field: "spec.argz", Message: "unknown field", Hint: `did you mean "args"?`, Since: now.Add(-5 * time.Minute),
 			}},
 			Ignored: []control.IgnoredFile{{File: "web.yaml.bak\x1b", Reason: "no manifest"}},
 		},
-		{Name: "api", Place: "https://127.0.0.1:6443", State: control.SourceGood, LastGood: now, Objects: []control.SourceObject{{Kind: "Pod", Namespace: "lab", Name: "x"}}},
+		{Name: "api", Place: "https://127.0.0.1:6443", State: control.SourceOK, LastGood: now, Objects: []control.SourceObject{{Kind: "Pod", Namespace: "lab", Name: "x"}}},
 	}
 	for name, test := range map[string]struct {
 		sources []control.Source
@@ -33,19 +33,19 @@ func TestPrintSources(t *testing.T) {
 		want    string
 	}{
 		"broken": {broken, cli.Wide, `
-SOURCE   STATE     LAST GOOD   PODS   OTHERS   WRONG   PLACE
-file     failing   60s ago     1      1        1       /srv/pods
-api      ok        0s ago      1      0        0       https://127.0.0.1:6443
+SOURCE   STATE     LAST SUCCESS   PODS   OTHERS   PROBLEMS   PLACE
+file     failing   60s ago        1      1        1          /srv/pods
+api      ok        0s ago         1      0        0          https://127.0.0.1:6443
 
-SOURCE   OBJECT              FROM             NOTE                                    POD
-file     Pod default/web     web.yaml:1       kept: the source does not give it now   web-edge-1
-file     StorageClass fast   a/class.yaml:4   -                                       -
-api      Pod lab/x           -                -                                       -
+SOURCE   OBJECT              FROM             NOTE                              POD
+file     Pod default/web     web.yaml:1       kept: the source is unavailable   web-edge-1
+file     StorageClass fast   a/class.yaml:4   -                                 -
+api      Pod lab/x           -                -                                 -
 
 Source file is failing: cannot be read: permission denied
-  since 50s; what it last said stays in force
+  since 50s; its last valid content remains applied
 
-Wrong in source file:
+Problems in source file:
   web.yaml:7: Pod default/web: spec.argz: unknown field
       did you mean "args"?
       UnknownField, since 5m
@@ -55,35 +55,35 @@ Ignored in source file:
 `},
 		"good, and not all of it": {[]control.Source{
 			{
-				Name: "file", Place: "/srv/pods", State: control.SourceGood, Objects: []control.SourceObject{
+				Name: "file", Place: "/srv/pods", State: control.SourceOK, Objects: []control.SourceObject{
 					{Kind: "Pod", Namespace: "default", Name: "db", Pod: "db-edge-1", Place: "db.yaml:1", LeftOut: true},
 					{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-edge-1", Place: "web.yaml:1", Kept: true},
 				},
-				Faults: []control.Fault{{File: "web.yaml", Line: 7, Message: "unknown field"}},
+				Problems: []control.Problem{{File: "web.yaml", Line: 7, Message: "unknown field"}},
 			},
 			{Name: "http", Place: "https://h/pods", State: control.SourceSilent, Message: "has never answered", Since: now.Add(-time.Minute)},
 		}, cli.Table, `
-SOURCE   STATE    LAST GOOD   PODS   OTHERS   WRONG   PLACE
-file     ok       -           2      0        1       /srv/pods
-http     silent   -           0      0        0       https://h/pods
+SOURCE   STATE    LAST SUCCESS   PODS   OTHERS   PROBLEMS   PLACE
+file     ok       -              2      0        1          /srv/pods
+http     silent   -              0      0        0          https://h/pods
 
 SOURCE   OBJECT            FROM         NOTE
-file     Pod default/db    db.yaml:1    left out: see what is wrong
-file     Pod default/web   web.yaml:1   kept: its document is not good now
+file     Pod default/db    db.yaml:1    skipped: see the problems below
+file     Pod default/web   web.yaml:1   kept: its document is invalid
 
-Wrong in source file:
+Problems in source file:
   web.yaml:7: unknown field
 
 Source http is silent: has never answered
   since 60s
 `},
-		"empty": {[]control.Source{{Name: "file", Place: "/srv/pods", State: control.SourceGood}}, cli.Table, `
-SOURCE   STATE   LAST GOOD   PODS   OTHERS   WRONG   PLACE
-file     ok      -           0      0        0       /srv/pods
+		"empty": {[]control.Source{{Name: "file", Place: "/srv/pods", State: control.SourceOK}}, cli.Table, `
+SOURCE   STATE   LAST SUCCESS   PODS   OTHERS   PROBLEMS   PLACE
+file     ok      -              0      0        0          /srv/pods
 
 Nothing is wrong.
 `},
-		"yaml": {[]control.Source{{Name: "file", Place: "/srv/pods", State: control.SourceSilent, Objects: []control.SourceObject{}, Faults: []control.Fault{}}}, cli.YAML, `
+		"yaml": {[]control.Source{{Name: "file", Place: "/srv/pods", State: control.SourceSilent, Objects: []control.SourceObject{}, Problems: []control.Problem{}}}, cli.YAML, `
 - faults: []
   name: file
   objects: []

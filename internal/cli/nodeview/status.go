@@ -1,6 +1,5 @@
-// Package nodeview prints what a node reports: its status, sources, differences and
-// findings. It is apart from package cli so that the programs that run no node do not
-// link the validation of manifests and gRPC.
+// Package nodeview prints a node's status, sources, manifest differences and doctor findings. It is
+// separate from package cli so that the add-on binaries do not link manifest validation and gRPC.
 package nodeview
 
 import (
@@ -13,21 +12,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// PrintReport writes what a node runs and what is wrong with it.
+// PrintReport writes a node's status.
 func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, r); done {
 		return err
 	}
 	switch {
 	case r.PID == 0:
-		fmt.Fprintf(w, "Node %s is not running (root folder %s).\n", r.Node, r.RootDir)
+		fmt.Fprintf(w, "Node %s is not running (root directory %s).\n", r.Node, r.RootDir)
 	case r.Ready:
 		fmt.Fprintf(w, "Node %s is ready: process %d, up %s.\n", r.Node, r.PID, cli.Age(r.Started, now))
 	default:
 		fmt.Fprintf(w, "Node %s is not ready: process %d, up %s.\n", r.Node, r.PID, cli.Age(r.Started, now))
 	}
 	if format == cli.Wide {
-		fmt.Fprintf(w, "Version      %s\nInstance     %s\nRoot folder  %s\nManifests    %s\nAPI          %s\nKubeconfig   %s\n",
+		fmt.Fprintf(w, "Version      %s\nInstance     %s\nRoot dir     %s\nManifests    %s\nAPI          %s\nKubeconfig   %s\n",
 			r.Version, r.ID, r.RootDir, r.ManifestDir, strings.Join(append([]string{r.API}, r.APIOutside...), " "), r.Kubeconfig)
 	}
 	if format == cli.Wide && len(r.Certificates) > 0 {
@@ -36,9 +35,9 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 			return err
 		}
 	}
-	if len(r.Parts) > 0 {
+	if len(r.Components) > 0 {
 		fmt.Fprintln(w)
-		if err := printParts(w, r.Parts, now); err != nil {
+		if err := printComponents(w, r.Components, now); err != nil {
 			return err
 		}
 	}
@@ -60,7 +59,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 			return err
 		}
 	}
-	printFaults(w, r.Faults, now)
+	printProblems(w, r.Problems, now)
 	return nil
 }
 
@@ -76,20 +75,20 @@ func printCertificates(w io.Writer, certificates []control.Certificate) error {
 	return grid.Flush()
 }
 
-func printParts(w io.Writer, parts []control.Part, now time.Time) error {
-	grid := cli.NewGrid(w, "part", "state", "since", "message")
-	for _, p := range parts {
+func printComponents(w io.Writer, components []control.Component, now time.Time) error {
+	grid := cli.NewGrid(w, "component", "state", "since", "message")
+	for _, p := range components {
 		grid.Row(p.Name, p.State, cli.Age(p.Since, now), p.Message)
 	}
 	return grid.Flush()
 }
 
 func printPods(w io.Writer, pods []control.Pod, format cli.Format, now time.Time) error {
-	heads := []string{"namespace", "pod", "source", "ready", "status", "restarts", "age"}
+	headers := []string{"namespace", "pod", "source", "ready", "status", "restarts", "age"}
 	if format == cli.Wide {
-		heads = append(heads, "ip", "message")
+		headers = append(headers, "ip", "message")
 	}
-	grid := cli.NewGrid(w, heads...)
+	grid := cli.NewGrid(w, headers...)
 	for _, p := range pods {
 		status := p.Phase
 		if p.Reason != "" {
@@ -112,19 +111,19 @@ func printImages(w io.Writer, images []control.Image) error {
 	return grid.Flush()
 }
 
-func printFaults(w io.Writer, faults []control.Fault, now time.Time) {
-	if len(faults) == 0 {
+func printProblems(w io.Writer, problems []control.Problem, now time.Time) {
+	if len(problems) == 0 {
 		fmt.Fprintln(w, "\nNothing is wrong.")
 		return
 	}
-	fmt.Fprintln(w, "\nWrong:")
-	for _, f := range faults {
-		printFault(w, f, now)
+	fmt.Fprintln(w, "\nProblems:")
+	for _, f := range problems {
+		printProblem(w, f, now)
 	}
 }
 
-// FaultLine writes a fault on one line: place, object, field, what is wrong.
-func FaultLine(f control.Fault) string {
+// ProblemLine formats a problem on one line: location, object, field, message.
+func ProblemLine(f control.Problem) string {
 	var parts []string
 	switch {
 	case f.File != "" && f.Line > 0:

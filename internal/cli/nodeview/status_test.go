@@ -17,8 +17,8 @@ var now = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 func report() *control.Report {
 	return &control.Report{
 		Node: "edge-1", RootDir: "/var/lib/holdfast", PID: 4711, Ready: true, Started: now.Add(-time.Hour),
-		Parts:   []control.Part{{Name: "containerd", State: control.Running, Since: now.Add(-time.Hour)}},
-		Sources: []control.Source{{Name: "file", State: control.SourceGood, LastGood: now.Add(-5 * time.Second), Place: "/srv/pods", Objects: []control.SourceObject{{Kind: "Pod"}, {Kind: "Secret"}}}},
+		Components: []control.Component{{Name: "containerd", State: control.Running, Since: now.Add(-time.Hour)}},
+		Sources:    []control.Source{{Name: "file", State: control.SourceOK, LastGood: now.Add(-5 * time.Second), Place: "/srv/pods", Objects: []control.SourceObject{{Kind: "Pod"}, {Kind: "Secret"}}}},
 		Pods: []control.Pod{
 			{Namespace: "default", Name: "web-edge-1", Source: "file", Phase: "Running", Ready: 1, Total: 1, Started: now.Add(-time.Minute), IP: "10.85.0.2"},
 			{Namespace: "default", Name: "job", Source: "api", Phase: "Pending", Reason: "ErrImagePull", Total: 2, Message: "no such image"},
@@ -27,7 +27,7 @@ func report() *control.Report {
 			{File: "app.tar", State: "imported", Names: []string{"reg.example/app:1", "reg.example/app:2"}},
 			{File: "new.tar", State: "waiting"},
 		},
-		Faults: []control.Fault{{
+		Problems: []control.Problem{{
 			File: "web.yaml", Line: 7, Object: "Pod default/web", Field: "spec.containers[0].imag",
 			Message: "unknown field", Hint: `did you mean "image"?`, Since: now.Add(-5 * time.Minute),
 		}},
@@ -43,11 +43,11 @@ func TestPrintReport(t *testing.T) {
 		"table": {want: `
 Node edge-1 is ready: process 4711, up 60m.
 
-PART         STATE     SINCE   MESSAGE
+COMPONENT    STATE     SINCE   MESSAGE
 containerd   running   60m     -
 
-SOURCE   STATE   LAST GOOD   PODS   OTHERS   WRONG   PLACE
-file     ok      5s ago      1      1        0       /srv/pods
+SOURCE   STATE   LAST SUCCESS   PODS   OTHERS   PROBLEMS   PLACE
+file     ok      5s ago         1      1        0          /srv/pods
 
 NAMESPACE   POD          SOURCE   READY   STATUS         RESTARTS   AGE
 default     web-edge-1   file     1/1     Running        0          60s
@@ -57,18 +57,18 @@ IMAGE ARCHIVE   STATE      IMAGES
 app.tar         imported   reg.example/app:1 reg.example/app:2
 new.tar         waiting    -
 
-Wrong:
+Problems:
   web.yaml:7: Pod default/web: spec.containers[0].imag: unknown field
       did you mean "image"?
       since 5m
 `},
 		"not running": {edit: func(r *control.Report) { *r = control.Report{Node: "edge-1", RootDir: "/srv/node"} }, want: `
-Node edge-1 is not running (root folder /srv/node).
+Node edge-1 is not running (root directory /srv/node).
 
 Nothing is wrong.
 `},
 		"certificates": {format: cli.Wide, edit: func(r *control.Report) {
-			r.Pods, r.Faults, r.Parts, r.Sources, r.Images = nil, nil, nil, nil, nil
+			r.Pods, r.Problems, r.Components, r.Sources, r.Images = nil, nil, nil, nil, nil
 			r.Certificates = []control.Certificate{
 				{Name: "ca", File: "/pki/ca.crt"}, {Name: "admin", File: "/pki/admin.crt", Expires: now.AddDate(1, 0, 0)},
 			}
@@ -76,7 +76,7 @@ Nothing is wrong.
 Node edge-1 is ready: process 4711, up 60m.
 Version      
 Instance     
-Root folder  /var/lib/holdfast
+Root dir     /var/lib/holdfast
 Manifests    
 API          
 Kubeconfig   
@@ -87,7 +87,9 @@ admin         2027-05-01   /pki/admin.crt
 
 Nothing is wrong.
 `},
-		"json": {format: cli.JSON, edit: func(r *control.Report) { r.Pods, r.Faults, r.Parts, r.Sources, r.Images = nil, nil, nil, nil, nil }, want: `
+		"json": {format: cli.JSON, edit: func(r *control.Report) {
+			r.Pods, r.Problems, r.Components, r.Sources, r.Images = nil, nil, nil, nil, nil
+		}, want: `
 {
   "node": "edge-1",
   "rootDir": "/var/lib/holdfast",
@@ -121,10 +123,10 @@ Nothing is wrong.
 	}
 }
 
-func TestControlCharactersAreWrittenOut(t *testing.T) {
+func TestControlCharactersAreEscaped(t *testing.T) {
 	report := &control.Report{
 		Node: "edge-1", PID: 1, Images: []control.Image{{File: "a\nb\x1b[2J.tar", State: "wrong"}},
-		Faults: []control.Fault{{File: "c\nd \"e\".yaml", Line: 3, Message: "not good"}},
+		Problems: []control.Problem{{File: "c\nd \"e\".yaml", Line: 3, Message: "not good"}},
 	}
 	var out strings.Builder
 	if err := nodeview.PrintReport(&out, report, cli.Table, time.Now()); err != nil {

@@ -12,49 +12,47 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// stageName is the folder of a restore under way, in the root folder.
+// stageName is the directory of a restore in progress, under the root directory.
 const stageName = ".restore"
 
-// A plan is .restore/plan.json. Once it is there the restore goes on to its
-// end, by whoever comes next; without it the folder is rubbish.
+// A plan is the content of .restore/plan.json. Writing it commits the restore, which the next
+// process completes if necessary. Without it, the stage is garbage.
 type plan struct {
 	Version int      `json:"version"`
-	Paths   []string `json:"paths"` // below the root folder, to be replaced in this order
-	Aside   string   `json:"aside"` // below the root folder: where what they replace goes
+	Paths   []string `json:"paths"` // relative to the root directory; replaced in this order
+	Aside   string   `json:"aside"` // relative to the root directory; receives the replaced files
 }
 
-// A Stage is where a restore puts files together.
+// A Stage is the directory in which a restore assembles its files.
 type Stage struct {
 	root string
 }
 
-// NewStage returns an empty stage in the folder root. What an earlier restore
-// that was not finished left is removed.
+// NewStage returns an empty stage under root, removing any left by an uncommitted restore.
 func NewStage(root string) (*Stage, error) {
 	s := &Stage{root}
-	if err := os.RemoveAll(s.folder()); err != nil {
+	if err := os.RemoveAll(s.dir()); err != nil {
 		return nil, fmt.Errorf("remove an earlier restore: %w", err)
 	}
 	if err := os.MkdirAll(s.Path(), 0o700); err != nil {
-		return nil, fmt.Errorf("make a folder to restore into: %w", err)
+		return nil, fmt.Errorf("create the staging directory: %w", err)
 	}
 	return s, nil
 }
 
-func (s *Stage) folder() string { return filepath.Join(s.root, stageName) }
+func (s *Stage) dir() string { return filepath.Join(s.root, stageName) }
 
-// Path returns a path on the stage.
+// Path returns a path in the stage.
 func (s *Stage) Path(elem ...string) string {
-	return filepath.Join(append([]string{s.folder(), "new"}, elem...)...)
+	return filepath.Join(append([]string{s.dir(), "new"}, elem...)...)
 }
 
-// Discard removes the stage. Nothing outside it was touched.
-func (s *Stage) Discard() error { return os.RemoveAll(s.folder()) }
+// Discard removes the stage.
+func (s *Stage) Discard() error { return os.RemoveAll(s.dir()) }
 
-// Commit replaces paths, below the root folder, by what is on the stage under
-// the same names, and moves what they replace to the folder aside, below the
-// root folder too. From the moment that the plan is written the restore is
-// done, even if Finish must be called again after a crash.
+// Commit replaces paths, relative to the root directory, with their staged versions, and moves the
+// originals to the directory aside. The restore is committed once the plan is written; after a
+// crash, Finish completes it.
 func (s *Stage) Commit(paths []string, now time.Time) (aside string, err error) {
 	p := plan{Version: FormatVersion, Paths: paths, Aside: asideName(now)}
 	data, err := json.MarshalIndent(p, "", "  ")
@@ -64,7 +62,7 @@ func (s *Stage) Commit(paths []string, now time.Time) (aside string, err error) 
 	if err := syncTree(s.Path()); err != nil {
 		return "", fmt.Errorf("write the restored files: %w", err)
 	}
-	if err := atomicfile.Write(filepath.Join(s.folder(), "plan.json"), append(data, '\n'), 0o600); err != nil {
+	if err := atomicfile.Write(filepath.Join(s.dir(), "plan.json"), append(data, '\n'), 0o600); err != nil {
 		return "", err
 	}
 	return filepath.Join(s.root, p.Aside), Finish(s.root)
@@ -72,11 +70,10 @@ func (s *Stage) Commit(paths []string, now time.Time) (aside string, err error) 
 
 func asideName(now time.Time) string { return "replaced-" + now.UTC().Format("20060102T150405Z") }
 
-// Finish ends a restore of the folder root that was committed, and does
-// nothing where there is none.
+// Finish completes a committed restore of root. It does nothing if there is none.
 func Finish(root string) error {
 	s := &Stage{root}
-	data, err := os.ReadFile(filepath.Join(s.folder(), "plan.json"))
+	data, err := os.ReadFile(filepath.Join(s.dir(), "plan.json"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -85,7 +82,7 @@ func Finish(root string) error {
 	}
 	var p plan
 	if err := json.Unmarshal(data, &p); err != nil {
-		return fmt.Errorf("finish the restore: %s is damaged: %w (remove the folder and restore again)", filepath.Join(s.folder(), "plan.json"), err)
+		return fmt.Errorf("finish the restore: %s is damaged: %w (remove the directory and restore again)", filepath.Join(s.dir(), "plan.json"), err)
 	}
 	if p.Version > FormatVersion {
 		return fmt.Errorf("finish the restore: %w", ErrNewer)
@@ -95,11 +92,10 @@ func Finish(root string) error {
 			return fmt.Errorf("finish the restore: %w", err)
 		}
 	}
-	return errors.Join(syncFolder(root), s.Discard())
+	return errors.Join(syncDir(root), s.Discard())
 }
 
-// swap moves target aside and staged in its place. Called again after a crash
-// it does what is left to do.
+// swap moves target to aside and staged to target. It can be repeated after a crash.
 func swap(staged, target, aside string) error {
 	if _, err := os.Lstat(staged); errors.Is(err, fs.ErrNotExist) {
 		return nil // moved already
@@ -115,7 +111,7 @@ func swap(staged, target, aside string) error {
 	return os.Rename(staged, target)
 }
 
-// moveAside moves path, if it is there, to aside.
+// moveAside moves path, if it exists, to aside.
 func moveAside(path, aside string) error {
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -128,14 +124,13 @@ func moveAside(path, aside string) error {
 	return os.Rename(path, aside)
 }
 
-// Aside moves path, below the folder root, out of the way, and returns where
-// it is then.
+// Aside moves path, relative to root, out of the way and returns its new location.
 func Aside(root, path string, now time.Time) (string, error) {
 	aside := filepath.Join(root, asideName(now), path)
 	if err := moveAside(filepath.Join(root, path), aside); err != nil {
 		return "", err
 	}
-	return aside, syncFolder(root)
+	return aside, syncDir(root)
 }
 
 // syncTree makes everything in dir durable.
@@ -144,6 +139,6 @@ func syncTree(dir string) error {
 		if err != nil {
 			return err
 		}
-		return syncFolder(path) // a file is synced in the same way
+		return syncDir(path) // works for regular files too
 	})
 }

@@ -2,29 +2,29 @@ package control
 
 import "github.com/holdfast-dev/holdfast/internal/standalone/manifestdiff"
 
-// A Check says what is wrong with manifests that no node has read.
+// A Check is the result of validating manifests without a node.
 type Check struct {
-	Documents int           `json:"documents"` // that are good
-	Files     int           `json:"files"`     // that were read
-	Faults    []Fault       `json:"faults"`
+	Documents int           `json:"documents"` // number of valid documents
+	Files     int           `json:"files"`     // number of files read
+	Problems  []Problem     `json:"faults"`
 	Ignored   []IgnoredFile `json:"ignored"`
 }
 
-// A Difference is between what manifests say and what is in force on a node.
+// A Difference compares manifests with a node's applied state.
 type Difference struct {
-	Node    string                `json:"node"`
-	Running bool                  `json:"running"` // whether a process runs the node
-	Changes []manifestdiff.Change `json:"changes"` // by object
-	Faults  []Fault               `json:"faults"`  // of what would not be taken
-	Ignored []IgnoredFile         `json:"ignored"`
+	Node     string                `json:"node"`
+	Running  bool                  `json:"running"` // whether the node is running
+	Changes  []manifestdiff.Change `json:"changes"` // sorted by object
+	Problems []Problem             `json:"faults"`  // of documents that would be rejected
+	Ignored  []IgnoredFile         `json:"ignored"`
 }
 
-// None reports whether the manifests say what is in force, and nothing else.
+// None reports whether the manifests are valid and match the applied state.
 func (d Difference) None() bool {
 	for _, c := range d.Changes {
 		if c.Action != manifestdiff.Unchanged {
 			return false
 		}
 	}
-	return len(d.Faults) == 0
+	return len(d.Problems) == 0
 }

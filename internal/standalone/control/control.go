@@ -1,10 +1,12 @@
-// Package control is how commands talk to the process that runs a node: the
-// report it gives of itself, and a client for its control socket.
+// Package control is the protocol between commands and a running node: the status report, and the
+// client and server of the control socket.
 //
-// The socket is <run folder>/control.sock, mode 0600: who may open it may stop
-// the node. GET /report answers a Report; GET /store a snapshot of the store; POST /down stops pods and node and
-// answers one Progress a line until it is done. Package
-// internal/standalone/control is the other end.
+// The socket is <run directory>/control.sock. Its mode is 0600 because any client can stop the
+// node.
+//
+//	GET  /report  a Report
+//	GET  /store   a snapshot of the store
+//	POST /down    stops the pods and the node; streams one Progress per line
 package control
 
 import (
@@ -22,101 +24,101 @@ import (
 	"time"
 )
 
-// A Report says what a node runs and what is wrong. It is printed by
-// "holdfast status"; the JSON names are for scripts and stay.
+// A Report is a node's status, as printed by "holdfast status". Its JSON names are a stable
+// interface for scripts.
 type Report struct {
-	Node        string    `json:"node"`
-	RootDir     string    `json:"rootDir"`
-	ID          string    `json:"id"`
-	PID         int       `json:"pid,omitempty"` // 0: no process runs the node
-	Version     string    `json:"version,omitempty"`
-	Started     time.Time `json:"started,omitzero"`
-	Ready       bool      `json:"ready"`
-	API         string    `json:"api,omitempty"`        // https://address:port
-	APIOutside  []string  `json:"apiOutside,omitempty"` // address:port, for other machines; the best first
-	Kubeconfig  string    `json:"kubeconfig"`
-	ManifestDir string    `json:"manifestDir"`
-	Parts       []Part    `json:"parts"`
-	Sources     []Source  `json:"sources"`
-	Pods        []Pod     `json:"pods"`
-	Images      []Image   `json:"images"`
-	Faults      []Fault   `json:"faults"`
+	Node        string      `json:"node"`
+	RootDir     string      `json:"rootDir"`
+	ID          string      `json:"id"`
+	PID         int         `json:"pid,omitempty"` // 0 if the node is not running
+	Version     string      `json:"version,omitempty"`
+	Started     time.Time   `json:"started,omitzero"`
+	Ready       bool        `json:"ready"`
+	API         string      `json:"api,omitempty"`        // https://address:port
+	APIOutside  []string    `json:"apiOutside,omitempty"` // address:port for other hosts, in order of preference
+	Kubeconfig  string      `json:"kubeconfig"`
+	ManifestDir string      `json:"manifestDir"`
+	Components  []Component `json:"parts"`
+	Sources     []Source    `json:"sources"`
+	Pods        []Pod       `json:"pods"`
+	Images      []Image     `json:"images"`
+	Problems    []Problem   `json:"faults"`
 
-	Certificates []Certificate `json:"certificates,omitempty"` // the authority first
+	Certificates []Certificate `json:"certificates,omitempty"` // the CA first
 }
 
-// A Certificate is one that the node keeps.
+// A Certificate describes one of the node's certificates.
 type Certificate struct {
 	Name    string    `json:"name"`
 	File    string    `json:"file"`
-	Expires time.Time `json:"expires,omitzero"` // zero: never
-	Names   []string  `json:"names,omitempty"`  // hosts and addresses that a server's is for
+	Expires time.Time `json:"expires,omitzero"` // zero if it does not expire
+	Names   []string  `json:"names,omitempty"`  // subject alternative names of a serving certificate
 }
 
-// A Part is one long-lived part of the node.
-type Part struct {
-	Name    string    `json:"name"`
-	State   PartState `json:"state"`
-	Since   time.Time `json:"since,omitzero"`
-	Message string    `json:"message,omitempty"`
+// A Component is one long-running component of the node.
+type Component struct {
+	Name    string         `json:"name"`
+	State   ComponentState `json:"state"`
+	Since   time.Time      `json:"since,omitzero"`
+	Message string         `json:"message,omitempty"`
 }
 
-// A PartState says how a part is.
-type PartState string
+// ComponentState is the lifecycle state of a Component.
+type ComponentState string
 
-// The states of a part.
+// The states of a component.
 const (
-	Waiting  PartState = "waiting" // for a part before it
-	Starting PartState = "starting"
-	Running  PartState = "running"
-	Failing  PartState = "failing" // runs, and reports an error
-	Stopped  PartState = "stopped"
-	External PartState = "external" // the user runs it; what is wrong with it is a fault
+	Waiting  ComponentState = "waiting" // for an earlier component
+	Starting ComponentState = "starting"
+	Running  ComponentState = "running"
+	Failing  ComponentState = "failing" // running, but reporting an error
+	Stopped  ComponentState = "stopped"
+	External ComponentState = "external" // managed by the user; its errors are reported as problems
 )
 
 // A Pod is one pod in a report.
 type Pod struct {
 	Namespace string    `json:"namespace"`
 	Name      string    `json:"name"`
-	Source    string    `json:"source"` // file or api
+	Source    string    `json:"source"` // file, http or api
 	Phase     string    `json:"phase"`
 	Reason    string    `json:"reason,omitempty"` // why it is not ready
 	Message   string    `json:"message,omitempty"`
-	Ready     int       `json:"ready"`      // containers ready
-	Total     int       `json:"containers"` // containers in all
+	Ready     int       `json:"ready"`      // number of ready containers
+	Total     int       `json:"containers"` // number of containers
 	Restarts  int32     `json:"restarts"`
 	IP        string    `json:"ip,omitempty"`
 	Started   time.Time `json:"started,omitzero"`
 }
 
-// An Image is one archive of the folder of images.
+// An Image is one archive in the images directory.
 type Image struct {
 	File  string   `json:"file"`
 	State string   `json:"state"` // waiting, importing, imported or wrong
-	Names []string `json:"names"` // of the images that came from it
+	Names []string `json:"names"` // the images imported from it
 }
 
-// A Fault is something wrong that a person can mend, with the place to do it.
-type Fault struct {
+// A Problem is an error that an operator can fix, and its location.
+type Problem struct {
 	File    string    `json:"file,omitempty"`
-	Line    int       `json:"line,omitempty"`   // from 1; 0: the whole file
-	Reason  string    `json:"reason,omitempty"` // "UnknownField", of a manifest
+	Line    int       `json:"line,omitempty"`   // 1-based; 0 for the whole file
+	Reason  string    `json:"reason,omitempty"` // for manifests, such as "UnknownField"
 	Object  string    `json:"object,omitempty"` // "Pod default/web"
 	Field   string    `json:"field,omitempty"`  // "spec.containers[0].image"
 	Message string    `json:"message"`
-	Hint    string    `json:"hint,omitempty"` // what to do
+	Hint    string    `json:"hint,omitempty"` // the remedy
 	Since   time.Time `json:"since,omitzero"`
 }
 
-// Progress is one line of a long answer. The last has Done or Error.
+// Progress is one line of a streamed response. The last line has Done or Error set.
 type Progress struct {
 	Step  string `json:"step,omitempty"`
 	Done  bool   `json:"done,omitempty"`
 	Error string `json:"error,omitempty"`
 }
 
-// ErrNotRunning is returned when nothing answers at the control socket.
-var ErrNotRunning = errors.New("no process runs this node")
+// ErrNotRunning is returned when no process listens on the control socket.
+var ErrNotRunning = errors.New("the node is not running")
 
 // A Client talks to one control socket. Its methods may be called concurrently.
 type Client struct {
@@ -134,7 +136,7 @@ func NewClient(path string) *Client {
 	}}}
 }
 
-// Report asks the node for its report.
+// Report fetches the node's status.
 func (c *Client) Report(ctx context.Context) (*Report, error) {
 	body, err := c.do(ctx, http.MethodGet, "/report")
 	if err != nil {
@@ -161,8 +163,8 @@ func (c *Client) Store(ctx context.Context, w io.Writer) error {
 	return nil
 }
 
-// Down stops the node's pods and then the node. It calls step with each line
-// of progress and returns when the node says that it is done.
+// Down stops the node's pods and then the node. It calls step with each progress message and
+// returns when the node reports completion.
 func (c *Client) Down(ctx context.Context, step func(string)) error {
 	body, err := c.do(ctx, http.MethodPost, "/down")
 	if err != nil {
@@ -184,7 +186,7 @@ func (c *Client) Down(ctx context.Context, step func(string)) error {
 			step(p.Step)
 		}
 	}
-	return errors.Join(lines.Err(), errors.New("the node ended before it said that it was done; see \"holdfast status\""))
+	return errors.Join(lines.Err(), errors.New("the node exited before it finished stopping; see \"holdfast status\""))
 }
 
 func (c *Client) do(ctx context.Context, method, path string) (io.ReadCloser, error) {
@@ -196,10 +198,10 @@ func (c *Client) do(ctx context.Context, method, path string) (io.ReadCloser, er
 	if err != nil {
 		switch {
 		case errors.Is(err, syscall.ENOENT), errors.Is(err, syscall.ECONNREFUSED),
-			errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF): // it ended this moment
+			errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF): // it has just exited
 			return nil, fmt.Errorf("%w: %w", ErrNotRunning, err)
 		case errors.Is(err, fs.ErrPermission):
-			return nil, fmt.Errorf("%w (the node answers to root alone: use sudo)", err)
+			return nil, fmt.Errorf("%w (only root can use the control socket: use sudo)", err)
 		default:
 			return nil, err
 		}

@@ -24,7 +24,7 @@ func TestNotRunning(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { // takes what is asked and ends
+	go func() { // reads the request and exits
 		if conn, err := l.Accept(); err == nil {
 			_, _ = conn.Read(make([]byte, 1))
 			_ = conn.Close()

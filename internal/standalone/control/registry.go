@@ -7,63 +7,58 @@ import (
 	"time"
 )
 
-// This file keeps what the parts of a node say about themselves, for its
-// report: how each part is, and what is wrong that a person can mend.
-//
-// Each part writes its own entry; anybody may read at any time.
-
-// A Board holds parts and faults. The zero value is not usable; call New.
+// A StatusRegistry collects component states and problems for the node's report. Each component
+// writes its own entry. It is safe for concurrent use; the zero value is not usable.
 type StatusRegistry struct {
-	mu     sync.Mutex // guards the fields below
-	parts  []Part
-	faults map[string][]Fault // by who found them
+	mu         sync.Mutex // guards the fields below
+	components []Component
+	problems   map[string][]Problem // by reporter
 }
 
-// NewStatusRegistry returns a board of parts that wait to be started, in this order.
-func NewStatusRegistry(parts ...string) *StatusRegistry {
-	b := &StatusRegistry{faults: map[string][]Fault{}}
-	for _, name := range parts {
-		b.parts = append(b.parts, Part{Name: name, State: Waiting})
+// NewStatusRegistry returns a registry of the named components, in start order, all Waiting.
+func NewStatusRegistry(components ...string) *StatusRegistry {
+	r := &StatusRegistry{problems: map[string][]Problem{}}
+	for _, name := range components {
+		r.components = append(r.components, Component{Name: name, State: Waiting})
 	}
-	return b
+	return r
 }
 
-// SetPart says how a part is. The time of the change is kept while state and
-// message stay the same.
-func (b *StatusRegistry) SetPart(name string, state PartState, message string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for i := range b.parts {
-		p := &b.parts[i]
-		if p.Name == name && (p.State != state || p.Message != message) {
-			*p = Part{Name: name, State: state, Since: time.Now(), Message: message}
+// SetComponent records a component's state. Since changes only if the state or the message does.
+func (r *StatusRegistry) SetComponent(name string, state ComponentState, message string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i := range r.components {
+		c := &r.components[i]
+		if c.Name == name && (c.State != state || c.Message != message) {
+			*c = Component{Name: name, State: state, Since: time.Now(), Message: message}
 		}
 	}
 }
 
-// SetFaults replaces everything that one finder found.
-func (b *StatusRegistry) SetFaults(finder string, faults []Fault) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.faults[finder] = faults
+// SetProblems replaces all problems of one reporter.
+func (r *StatusRegistry) SetProblems(reporter string, problems []Problem) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.problems[reporter] = problems
 }
 
-// Parts returns every part, in the order in which they start.
-func (b *StatusRegistry) Parts() []Part {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.Clone(b.parts)
+// Components returns all components in start order.
+func (r *StatusRegistry) Components() []Component {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.components)
 }
 
-// Faults returns everything that is wrong, by file and line. It is never nil.
-func (b *StatusRegistry) Faults() []Fault {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	all := []Fault{}
-	for _, faults := range b.faults {
-		all = append(all, faults...)
+// Problems returns all problems, sorted by file and line. The result is never nil.
+func (r *StatusRegistry) Problems() []Problem {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := []Problem{}
+	for _, problems := range r.problems {
+		all = append(all, problems...)
 	}
-	slices.SortFunc(all, func(x, y Fault) int {
+	slices.SortFunc(all, func(x, y Problem) int {
 		return cmp.Or(cmp.Compare(x.File, y.File), cmp.Compare(x.Line, y.Line), cmp.Compare(x.Object, y.Object), cmp.Compare(x.Message, y.Message))
 	})
 	return all

@@ -14,32 +14,28 @@ import (
 	"time"
 )
 
-// This file answers at a node's control socket: what runs, what is
-// wrong, and the order to stop. Package internal/standalone/control documents the
-// protocol and has the client.
-
-// A Config says where to listen and whom to ask.
+// ServerConfig configures a Server.
 type ServerConfig struct {
-	Socket string // path of the unix socket; its folder is made, 0700
+	Socket string // path of the unix socket; its directory is created with mode 0700
 
-	// Report returns the node as it is now. It is called concurrently.
+	// Report returns the node's current status. It is called concurrently.
 	Report func(context.Context) Report
 
 	// Store writes a snapshot of the API's store. It is called concurrently.
 	Store func(io.Writer) error
 
-	// Disks answers what the provisioner is asked (package controlsocket). nil: nobody does.
+	// Disks serves the provisioner's requests (package controlsocket). It may be nil.
 	Disks http.HandlerFunc
 
-	// Down stops pods and node, calling step at each step, and returns when
-	// both are gone. It is called at most once at a time.
+	// Down stops the pods and the node, calling step to report progress, and returns when both have
+	// stopped. Calls do not overlap.
 	Down func(ctx context.Context, step func(string)) error
 }
 
-// A Server answers at one socket.
+// A Server serves one control socket.
 type Server struct {
 	cfg  ServerConfig
-	down chan struct{} // holds a token while nobody stops the node
+	down chan struct{} // holds a token unless a stop is in progress
 }
 
 // NewServer returns a server that does not listen yet.
@@ -49,8 +45,8 @@ func NewServer(cfg ServerConfig) *Server {
 	return s
 }
 
-// Run listens until ctx is done. A socket file that an earlier process left is
-// replaced: the instance's lock says that nobody uses it.
+// Run serves until ctx is done. It replaces a socket file left by an earlier process; the instance
+// lock guarantees that the file is stale.
 func (s *Server) Run(ctx context.Context) error {
 	if err := os.MkdirAll(filepath.Dir(s.cfg.Socket), 0o700); err != nil {
 		return fmt.Errorf("control socket: %w", err)
@@ -82,7 +78,7 @@ func (s *Server) Run(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
-	// Answers under way are let finish: the last one may say that all is done.
+	// Let responses in flight finish: one may be reporting a completed stop.
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 	defer cancel()
 	err = server.Shutdown(grace)
@@ -94,11 +90,11 @@ func (s *Server) Run(ctx context.Context) error {
 
 func (s *Server) report(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(s.cfg.Report(r.Context())) // the client has gone: nobody to tell
+	_ = json.NewEncoder(w).Encode(s.cfg.Report(r.Context())) // fails only if the client has disconnected
 }
 
-// store sends a snapshot of the store. An answer that fails half-way is cut
-// off, which the client sees.
+// store sends a snapshot of the store. After a failure midway it aborts the connection, so that the
+// client sees an error.
 func (s *Server) store(w http.ResponseWriter, _ *http.Request) {
 	out := &counter{w: w}
 	err := s.cfg.Store(out)
@@ -111,7 +107,7 @@ func (s *Server) store(w http.ResponseWriter, _ *http.Request) {
 	}
 }
 
-// A counter counts what is written to w.
+// A counter counts the bytes written to w.
 type counter struct {
 	w io.Writer
 	n int
@@ -119,7 +115,7 @@ type counter struct {
 
 func (c *counter) Write(p []byte) (int, error) {
 	if len(p) == 0 {
-		return 0, nil // it would send the head of an answer that is fine
+		return 0, nil // an empty write would commit the status 200
 	}
 	n, err := c.w.Write(p)
 	c.n += n
@@ -131,18 +127,18 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) {
 	case <-s.down:
 		defer func() { s.down <- struct{}{} }()
 	default:
-		http.Error(w, "the node is being stopped already", http.StatusConflict)
+		http.Error(w, "the node is already stopping", http.StatusConflict)
 		return
 	}
 	out := json.NewEncoder(w)
-	say := func(p Progress) {
-		_ = out.Encode(p) // the client has gone: the node stops all the same
+	send := func(p Progress) {
+		_ = out.Encode(p) // the node stops even if the client has disconnected
 		_ = http.NewResponseController(w).Flush()
 	}
-	err := s.cfg.Down(context.WithoutCancel(r.Context()), func(step string) { say(Progress{Step: step}) })
+	err := s.cfg.Down(context.WithoutCancel(r.Context()), func(step string) { send(Progress{Step: step}) })
 	if err != nil {
-		say(Progress{Error: err.Error()})
+		send(Progress{Error: err.Error()})
 		return
 	}
-	say(Progress{Done: true})
+	send(Progress{Done: true})
 }

@@ -47,7 +47,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestStoreIsWholeOrAnError(t *testing.T) {
+func TestStoreIsCompleteOrFails(t *testing.T) {
 	for name, test := range map[string]struct {
 		sent string
 		err  error
@@ -73,7 +73,7 @@ func TestStoreIsWholeOrAnError(t *testing.T) {
 	}
 }
 
-func TestDownTellsEachStep(t *testing.T) {
+func TestDownReportsEachStep(t *testing.T) {
 	for name, want := range map[string]error{"done": nil, "failed": errors.New("pod default/web does not stop")} {
 		t.Run(name, func(t *testing.T) {
 			client := start(t, control.ServerConfig{
@@ -96,7 +96,7 @@ func TestDownTellsEachStep(t *testing.T) {
 	}
 }
 
-func TestNobodyThere(t *testing.T) {
+func TestNoListener(t *testing.T) {
 	_, err := control.NewClient(filepath.Join(t.TempDir(), "none.sock")).Report(t.Context())
 	if !errors.Is(err, control.ErrNotRunning) {
 		t.Errorf("got %v, want ErrNotRunning", err)

@@ -2,54 +2,55 @@ package control
 
 import "time"
 
-// A Source is one that says which pods run on the node.
+// A Source is a source of the node's pods.
 type Source struct {
 	Name  string      `json:"name"`            // file, http or api
-	Place string      `json:"place,omitempty"` // the folder, the URL without credentials, the API's address
+	Place string      `json:"place,omitempty"` // the directory, the URL without credentials, or the API's address
 	State SourceState `json:"state"`
 
-	// LastGood is when it last answered; zero: not in this run, or not known.
+	// LastGood is the time of the last successful read; zero if there was none in this run, or if
+	// it is unknown.
 	LastGood time.Time `json:"lastGood,omitzero"`
 
-	// Message says why the state is not SourceGood, and Since since when.
+	// Message says why the state is not SourceOK, and Since when that began.
 	Message string    `json:"message,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
 
-	Objects []SourceObject `json:"objects"`
-	Faults  []Fault        `json:"faults"` // of its documents
-	Ignored []IgnoredFile  `json:"ignored,omitempty"`
+	Objects  []SourceObject `json:"objects"`
+	Problems []Problem      `json:"faults"` // of its documents
+	Ignored  []IgnoredFile  `json:"ignored,omitempty"`
 }
 
-// A SourceState says how a source is. What it last said stays in force in each.
+// SourceState is the health of a source. In every state, its last valid content remains applied.
 type SourceState string
 
 // The states of a source.
 const (
-	SourceGood     SourceState = "ok"       // it answers
-	SourceFailing  SourceState = "failing"  // it answered, and does not now
-	SourceSilent   SourceState = "silent"   // it has never answered, in no run
-	SourceRestored SourceState = "restored" // it has not answered in this run; an earlier one remembers
+	SourceOK       SourceState = "ok"       // the last read succeeded
+	SourceFailing  SourceState = "failing"  // a read succeeded in this run, but the last one failed
+	SourceSilent   SourceState = "silent"   // no read has ever succeeded
+	SourceRestored SourceState = "restored" // no read has succeeded in this run; the content is from an earlier one
 )
 
-// A SourceObject is an object that a source delivers.
+// A SourceObject is an object that a source provides.
 type SourceObject struct {
 	Kind      string `json:"kind"`
 	Namespace string `json:"namespace,omitempty"`
 	Name      string `json:"name"`
-	Pod       string `json:"pod,omitempty"`   // the name that a static pod has on the node
-	Place     string `json:"place,omitempty"` // of its document: web.yaml:3
-	Kept      bool   `json:"kept,omitempty"`  // it is not given, or its document is not good, now; the last good one is in force
+	Pod       string `json:"pod,omitempty"`   // a static pod's name on the node
+	Place     string `json:"place,omitempty"` // location of its document: web.yaml:3
+	Kept      bool   `json:"kept,omitempty"`  // its document is unavailable or invalid; the last valid version is applied
 
-	// LeftOut says that the pod does not run, since another one has its name or
-	// UID. A fault of the source says which.
+	// LeftOut is set if the pod is skipped because another pod has its name or UID. One of the
+	// source's problems names that pod.
 	LeftOut bool `json:"leftOut,omitempty"`
 }
 
-// An IgnoredFile is one that is no manifest.
+// An IgnoredFile is a file that was not read as a manifest.
 type IgnoredFile struct {
 	File   string `json:"file"`
 	Reason string `json:"reason"`
 }
 
-// Wrong reports whether the source does not answer or says something wrong.
-func (s Source) Wrong() bool { return s.State != SourceGood || len(s.Faults) > 0 }
+// Unhealthy reports whether the source is unavailable or has problems.
+func (s Source) Unhealthy() bool { return s.State != SourceOK || len(s.Problems) > 0 }

@@ -1,7 +1,6 @@
-// Package diskconfig is the section disks of a node's configuration, and what follows
-// from it: the provisioner's settings and the StorageClasses.
-//
-// Everything here is a value or a pure function.
+// Package diskconfig defines the disks section of a node's configuration. It derives the
+// provisioner's settings and the StorageClasses from it, and installs those classes in the embedded
+// API.
 package diskconfig
 
 import (
@@ -21,35 +20,35 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
-// BuiltIn is the class of directory volumes that every node has. k3s calls its own so,
-// and many manifests name it.
+// BuiltIn is the class of directory volumes that every node has. The name is the one that k3s uses,
+// and that many manifests therefore request.
 const BuiltIn = "local-path"
 
-// Config is the section. Its keys are those of the provisioner's ConfigMap that mean
-// something on a node that is alone. The zero value has the class BuiltIn and no other.
+// Config is the disks section. Its keys are those of the provisioner's ConfigMap that apply to a
+// standalone node. The zero value defines only the class BuiltIn.
 type Config struct {
-	// DefaultClass serves claims that name no class; "" is none. Default: BuiltIn.
+	// DefaultClass serves claims that name no class; "" disables it. Default: BuiltIn.
 	DefaultClass *string `json:"defaultClass,omitempty"`
-	// DirectoryClassMap has the classes whose volumes are made on demand.
+	// DirectoryClassMap lists the classes whose volumes are created on demand.
 	DirectoryClassMap map[string]DirectoryClass `json:"directoryClassMap,omitempty"`
-	// StorageClassMap has the classes whose volumes are found in a discovery directory.
+	// StorageClassMap lists the classes whose volumes are discovered in a directory.
 	StorageClassMap map[string]DiskClass `json:"storageClassMap,omitempty"`
 	// MaxConcurrentCleanings and CleanBytesPerSecond are as in [settings.Settings].
 	MaxConcurrentCleanings int               `json:"maxConcurrentCleanings,omitempty"`
 	CleanBytesPerSecond    resource.Quantity `json:"cleanBytesPerSecond,omitzero"`
 }
 
-// A DirectoryClass is a class of directory volumes. That of BuiltIn needs no HostDir.
+// A DirectoryClass is a class of directory volumes. HostDir is optional for BuiltIn.
 type DirectoryClass struct {
 	dirpool.Class
-	// ReclaimPolicy is that of new volumes: Delete (default) or Retain.
+	// ReclaimPolicy applies to new volumes: Delete (default) or Retain.
 	ReclaimPolicy corev1.PersistentVolumeReclaimPolicy `json:"reclaimPolicy,omitempty"`
 }
 
 // A DiskClass is a class of disks and mount points. MountDir defaults to HostDir.
 type DiskClass struct {
 	settings.Class
-	// ReclaimPolicy is that of new volumes: Delete (default) or Retain.
+	// ReclaimPolicy applies to new volumes: Delete (default) or Retain.
 	ReclaimPolicy corev1.PersistentVolumeReclaimPolicy `json:"reclaimPolicy,omitempty"`
 }
 
@@ -61,13 +60,13 @@ func (c Config) Default() string {
 	return *c.DefaultClass
 }
 
-// Settings returns the provisioner's settings, or everything that is wrong with c.
-// pool is where BuiltIn has its volumes unless c says otherwise.
+// Settings returns the provisioner's settings, or all errors in c. pool is the default HostDir of
+// BuiltIn.
 func (c Config) Settings(pool string) (*settings.Settings, error) {
 	s := &settings.Settings{
 		StorageClassMap: map[string]settings.Class{}, DirectoryClassMap: map[string]dirpool.Class{},
 		MaxConcurrentCleanings: c.MaxConcurrentCleanings, CleanBytesPerSecond: c.CleanBytesPerSecond,
-		UseNodeNameOnly: true, // the Node is made again when somebody deletes it
+		UseNodeNameOnly: true, // the Node is recreated, with a new UID, if it is deleted
 	}
 	for name, class := range c.directoryClasses() {
 		if name == BuiltIn {
@@ -107,8 +106,8 @@ func (c Config) directoryClasses() map[string]DirectoryClass {
 	return all
 }
 
-// Pools returns every folder that may have directory volumes, sorted. pool is as for
-// Settings, and always among them: BuiltIn may have been moved away from it.
+// Pools returns every directory that may hold directory volumes, sorted. pool is as for Settings,
+// and is always included because BuiltIn may have used it earlier.
 func (c Config) Pools(pool string) []dirpool.Pool {
 	pools := []dirpool.Pool{dirpool.Pool(pool)}
 	for _, class := range c.DirectoryClassMap {
@@ -120,7 +119,7 @@ func (c Config) Pools(pool string) []dirpool.Pool {
 	return slices.Compact(pools)
 }
 
-// StorageClasses returns one for each class, ordered by name.
+// StorageClasses returns a StorageClass for each class, sorted by name.
 func (c Config) StorageClasses() []*storagev1.StorageClass {
 	var all []*storagev1.StorageClass
 	add := func(name, provisioner string, policy corev1.PersistentVolumeReclaimPolicy) {

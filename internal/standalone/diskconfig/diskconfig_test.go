@@ -8,7 +8,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// describe returns in one line what follows from a section.
+// describe summarizes in one line the settings and classes derived from a section.
 func describe(text string) string {
 	var c Config
 	if err := yaml.UnmarshalStrict([]byte(text), &c); err != nil {

@@ -17,16 +17,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// This file puts the StorageClasses of a node's configuration into its API
-// at each start, and takes out those that have left the configuration.
-//
-// A class that somebody else made is never touched, even if it has the name of one of
-// ours; and while such a class is the default, none of ours is.
-
-// label marks the classes that are ours.
+// label marks the classes that an Installer manages.
 const label = "holdfast.dev/configured"
 
-// InstallerConfig says what to install. All but Default is required.
+// InstallerConfig configures an Installer. All fields but Default are required.
 type InstallerConfig struct {
 	Client  typedv1.StorageClassInterface
 	Classes []*storagev1.StorageClass
@@ -34,27 +28,31 @@ type InstallerConfig struct {
 	Log     *slog.Logger
 }
 
-// An Installer installs the classes of one configuration.
+// An Installer creates the configured StorageClasses at each start, and deletes those that were
+// removed from the configuration.
+//
+// It never modifies a class that it did not create, even one with a configured name. While such a
+// class is the default, no managed class is.
 type Installer struct {
 	cfg   InstallerConfig
 	tried chan struct{}
 }
 
-// NewInstaller returns an Installer that has done nothing yet.
+// NewInstaller returns an Installer; call Run to install the classes.
 func NewInstaller(cfg InstallerConfig) *Installer {
 	return &Installer{cfg: cfg, tried: make(chan struct{})}
 }
 
-// Tried is closed after the first attempt, whatever came of it: a store on a full disk
-// must not keep pods from starting.
+// Tried is closed after the first attempt, even a failed one: a store on a full disk must not
+// prevent pods from starting.
 func (in *Installer) Tried() <-chan struct{} { return in.tried }
 
-// Run tries until it has succeeded, and returns nil when ctx is done.
+// Run retries until the classes are installed, and returns nil when ctx is done.
 func (in *Installer) Run(ctx context.Context) error {
 	err := in.install(ctx)
 	close(in.tried)
 	for failures := 1; err != nil && ctx.Err() == nil; failures++ {
-		in.cfg.Log.Warn("storage classes are not installed; trying again", "err", err)
+		in.cfg.Log.Warn("cannot install storage classes; retrying", "err", err)
 		if retry.Sleep(ctx, retry.Backoff(failures, time.Second, time.Minute)) {
 			err = in.install(ctx)
 		}
@@ -70,17 +68,17 @@ func (in *Installer) install(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list storage classes: %w", err)
 	}
-	missing := in.wanted(list.Items)
+	missing := in.desired(list.Items)
 	var errs []error
 	for _, have := range list.Items {
 		want := missing[have.Name]
 		switch {
-		case ours(have) && (want == nil || !same(have, *want)):
-			// Little of a class can be updated, and its volumes do not depend on it.
+		case isManaged(have) && (want == nil || !same(have, *want)):
+			// Most fields of a class are immutable, and existing volumes do not depend on it.
 			errs = append(errs, in.cfg.Client.Delete(ctx, have.Name, *metav1.NewPreconditionDeleteOptions(string(have.UID))))
 			continue
 		case want != nil && !same(have, *want):
-			in.cfg.Log.Warn("a storage class differs from the section disks, and stays as it is because the node did not make it", "object", have.Name)
+			in.cfg.Log.Warn("storage class differs from the disks section; leaving it unchanged because the node did not create it", "object", have.Name)
 		}
 		delete(missing, have.Name)
 	}
@@ -91,9 +89,9 @@ func (in *Installer) install(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// wanted returns the classes as they are to be beside those that exist, by name.
-func (in *Installer) wanted(existing []storagev1.StorageClass) map[string]*storagev1.StorageClass {
-	otherDefault := slices.ContainsFunc(existing, func(c storagev1.StorageClass) bool { return !ours(c) && isDefault(c) })
+// desired returns the desired classes by name, given the existing ones.
+func (in *Installer) desired(existing []storagev1.StorageClass) map[string]*storagev1.StorageClass {
+	otherDefault := slices.ContainsFunc(existing, func(c storagev1.StorageClass) bool { return !isManaged(c) && isDefault(c) })
 	all := map[string]*storagev1.StorageClass{}
 	for _, class := range in.cfg.Classes {
 		class = class.DeepCopy()
@@ -106,11 +104,11 @@ func (in *Installer) wanted(existing []storagev1.StorageClass) map[string]*stora
 	return all
 }
 
-func ours(c storagev1.StorageClass) bool { return metav1.HasLabel(c.ObjectMeta, label) }
+func isManaged(c storagev1.StorageClass) bool { return metav1.HasLabel(c.ObjectMeta, label) }
 
 func isDefault(c storagev1.StorageClass) bool { return storageutil.IsDefaultAnnotation(c.ObjectMeta) }
 
-// same compares what the configuration can say of a class.
+// same compares the fields that the configuration determines.
 func same(a, b storagev1.StorageClass) bool {
 	return a.Provisioner == b.Provisioner && equality.Semantic.DeepEqual(a.ReclaimPolicy, b.ReclaimPolicy) && isDefault(a) == isDefault(b)
 }

@@ -1,10 +1,9 @@
-// Package instance says where one Holdfast instance keeps its things, and
-// keeps two processes from running the same one.
+// Package instance defines the paths and names of one Holdfast instance, and prevents two processes
+// from running the same one.
 //
-// An instance is a root folder. It has an identity of its own, made at its
-// first start, from which every name outside the folder is derived: the run
-// folder, the bridge, the cgroup parent, the firewall chains. Two instances
-// therefore run side by side, and removing one is exact.
+// An instance is a root directory. Its ID, generated at the first start, determines every name
+// outside that directory: the run directory, the bridge, the cgroup parent and the firewall chains.
+// Instances therefore coexist on a host, and each can be removed without affecting the others.
 package instance
 
 import (
@@ -21,38 +20,38 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// DefaultRoot is the root folder where none is named.
+// DefaultRoot is the default root directory.
 const DefaultRoot = "/var/lib/holdfast"
 
-// ErrNone is returned by Open when the root folder holds no instance.
+// ErrNone is returned by Open when the root directory contains no instance.
 var ErrNone = errors.New("no Holdfast instance here")
 
-// ErrNewer is returned by Open when a newer Holdfast wrote the root folder.
+// ErrNewer is returned by Open when a newer Holdfast wrote the root directory.
 var ErrNewer = errors.New("written by a newer Holdfast")
 
-// formatVersion is that of instance.json and of the folder layout it stands for.
+// formatVersion is the version of instance.json and of the directory layout.
 const formatVersion = 1
 
-// An Instance is one root folder and its identity. It does not change.
+// An Instance is a root directory and its identity. It is immutable.
 type Instance struct {
 	Root   string       // absolute
 	ID     string       // six hexadecimal digits
-	Subnet netip.Prefix // of the pods
+	Subnet netip.Prefix // the pod subnet
 }
 
-// record is instance.json. docs/formats.md describes it.
+// record is the content of instance.json.
 type record struct {
 	Version int          `json:"version"`
 	ID      string       `json:"id"`
 	Subnet  netip.Prefix `json:"subnet"`
 }
 
-// Open returns the instance in the folder root. The error is ErrNone where
-// there is none, ErrNewer where this Holdfast is too old for it.
+// Open returns the instance in the directory root. It returns ErrNone if there is none, and
+// ErrNewer if its format is too new.
 func Open(root string) (*Instance, error) {
 	root, err := filepath.Abs(root)
 	if err != nil {
-		return nil, fmt.Errorf("root folder: %w", err)
+		return nil, fmt.Errorf("root directory: %w", err)
 	}
 	path := filepath.Join(root, "instance.json")
 	data, err := os.ReadFile(path)
@@ -64,10 +63,10 @@ func Open(root string) (*Instance, error) {
 	}
 	var r record
 	if err := json.Unmarshal(data, &r); err != nil {
-		return nil, fmt.Errorf("%s is damaged: %w (restore it from a backup, or remove %s and start anew)", path, err, root)
+		return nil, fmt.Errorf("%s is damaged: %w (restore it from a backup, or remove %s and start again)", path, err, root)
 	}
 	if r.Version > formatVersion {
-		return nil, fmt.Errorf("%s has format %d and this program reads up to %d: %w (use that newer version)", path, r.Version, formatVersion, ErrNewer)
+		return nil, fmt.Errorf("%s has format %d and this binary reads up to %d: %w (use that newer version)", path, r.Version, formatVersion, ErrNewer)
 	}
 	if r.ID == "" || !r.Subnet.IsValid() {
 		return nil, fmt.Errorf("%s is damaged: it lacks an id or a subnet (restore it from a backup)", path)
@@ -75,8 +74,8 @@ func Open(root string) (*Instance, error) {
 	return &Instance{Root: root, ID: r.ID, Subnet: r.Subnet}, nil
 }
 
-// OpenOrCreate is Open, and makes the instance where there is none. pick
-// chooses the subnet of a new one.
+// OpenOrCreate is like Open, but creates the instance if there is none. pick chooses a new
+// instance's subnet.
 func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, error) {
 	in, err := Open(root)
 	if !errors.Is(err, ErrNone) {
@@ -84,7 +83,7 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 	}
 	root, err = filepath.Abs(root)
 	if err != nil {
-		return nil, fmt.Errorf("root folder: %w", err)
+		return nil, fmt.Errorf("root directory: %w", err)
 	}
 	subnet, err := pick()
 	if err != nil {
@@ -92,12 +91,12 @@ func OpenOrCreate(root string, pick func() (netip.Prefix, error)) (*Instance, er
 	}
 	in = &Instance{Root: root, ID: newID(), Subnet: subnet}
 	if err := os.MkdirAll(root, 0o755); err != nil {
-		return nil, fmt.Errorf("make the root folder: %w", err)
+		return nil, fmt.Errorf("create the root directory: %w", err)
 	}
 	return in, in.write()
 }
 
-// Move returns the instance with another subnet. Nothing of it may run.
+// Move persists another subnet and returns the updated instance. No pod may be running.
 func (in *Instance) Move(subnet netip.Prefix) (*Instance, error) {
 	moved := &Instance{Root: in.Root, ID: in.ID, Subnet: subnet}
 	return moved, moved.write()
@@ -117,31 +116,46 @@ func newID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// Path returns a path below the root folder.
+// Path returns a path under the root directory.
 func (in *Instance) Path(elem ...string) string {
 	return filepath.Join(append([]string{in.Root}, elem...)...)
 }
 
-// Run returns a path below the folder of sockets and other things that do not
-// outlive the machine's run. It is short: socket paths end at 107 bytes.
+// Run returns a path under the directory for sockets and other files that do not survive a reboot.
+// The directory is short because socket paths are limited to 107 bytes.
 func (in *Instance) Run(elem ...string) string {
 	return filepath.Join(append([]string{"/run/holdfast", in.ID}, elem...)...)
 }
 
-// ManifestDir is where pods are read from unless the user names another folder.
+// ManifestDir is the default manifest directory.
 func (in *Instance) ManifestDir() string { return in.Path("manifests") }
 
-// Kubeconfig is the administrator's credentials for the embedded API, mode 0600.
+// ManifestState is the file that persists the manifest directory's applied documents.
+func (in *Instance) ManifestState() string { return in.Path("state", "manifests.json") }
+
+// ManifestURLState is the file that persists the manifest URL's last valid response.
+func (in *Instance) ManifestURLState() string { return in.Path("state", "manifest-url.json") }
+
+// VolumesDir is the default pool of directory volumes. Backups omit it, and
+// uninstall retains it.
+func (in *Instance) VolumesDir() string { return in.Path("volumes") }
+
+// DiskRecordsDir holds the provisioner's records of what is on each disk.
+// Uninstall retains it. Backups omit it, because an outdated record could
+// declare a used disk clean.
+func (in *Instance) DiskRecordsDir() string { return in.Path("disk-records") }
+
+// Kubeconfig is the administrator's kubeconfig for the embedded API, mode 0600.
 func (in *Instance) Kubeconfig() string { return in.Path("admin.kubeconfig") }
 
-// ControlSocket is where the running process answers status and down.
+// ControlSocket is the socket of package control.
 func (in *Instance) ControlSocket() string { return in.Run("control.sock") }
 
-// Bridge is the name of the pods' bridge.
+// Bridge is the name of the pod bridge.
 func (in *Instance) Bridge() string { return "hf-" + in.ID }
 
-// CgroupParent is the cgroup above all pods of the instance.
+// CgroupParent is the parent cgroup of the instance's pods.
 func (in *Instance) CgroupParent() string { return "/holdfast-" + in.ID }
 
-// Gateway is the node's own address on the pods' bridge.
+// Gateway is the node's address on the pod bridge.
 func (in *Instance) Gateway() netip.Addr { return in.Subnet.Masked().Addr().Next() }

@@ -16,10 +16,10 @@ import (
 
 func pick() (netip.Prefix, error) { return netip.MustParsePrefix("10.85.7.0/24"), nil }
 
-func TestIdentityIsMadeOnce(t *testing.T) {
+func TestIdentityIsCreatedOnce(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "node")
 	if _, err := instance.Open(root); !errors.Is(err, instance.ErrNone) {
-		t.Errorf("Open of an empty folder: %v, want ErrNone", err)
+		t.Errorf("Open of an empty directory: %v, want ErrNone", err)
 	}
 	made, err := instance.OpenOrCreate(root, pick)
 	if err != nil {
@@ -64,7 +64,7 @@ func TestMoveKeepsTheIdentity(t *testing.T) {
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejects(t *testing.T) {
 	for name, test := range map[string]struct{ content, want string }{
 		"no JSON":        {"{", "is damaged"},
 		"nothing in it":  {"{}", "lacks an id or a subnet"},

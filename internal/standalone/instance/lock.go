@@ -12,8 +12,7 @@ import (
 // ErrRunning is returned by Lock when another process runs the instance.
 var ErrRunning = errors.New("already running")
 
-// Lock takes the instance for this process until it ends, however it ends, or
-// until the returned release is called.
+// Lock locks the instance until release is called or this process exits.
 func (in *Instance) Lock() (release func() error, err error) {
 	path := in.Path("up.lock")
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
@@ -37,7 +36,7 @@ func (in *Instance) Lock() (release func() error, err error) {
 	return lock.Close, nil
 }
 
-// Running reports whether a process holds the instance, and which.
+// Running reports whether a process holds the instance's lock, and its PID.
 func (in *Instance) Running() (pid string, running bool) {
 	if filelock.Held(in.Path("up.lock")) {
 		return in.holder(), true

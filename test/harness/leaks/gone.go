@@ -29,7 +29,7 @@ func Gone(ctx context.Context, n Node) ([]string, error) {
 			l.leak("process %d: %s", pid, strings.Join(words, " "))
 		}
 	}
-	paths := append(cgroupRoots(in), in.Run(), filepath.Join(string(instance.DefaultRegister), in.ID), in.Kubeconfig())
+	paths := append(cgroupRoots(in), in.Run(), filepath.Join(string(instance.DefaultRegistry), in.ID), in.Kubeconfig())
 	for _, name := range []string{"containerd", "etcd", "instance.json", "kubelet", "logs", "pki", "state", "up.lock"} {
 		paths = append(paths, in.Path(name))
 	}

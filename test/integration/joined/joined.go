@@ -123,12 +123,12 @@ func newInstance(t testing.TB, root string) *instance.Instance {
 }
 
 func makeInstance(root string) (in *instance.Instance, err error) {
-	unlock, err := instance.DefaultRegister.Lock()
+	unlock, err := instance.DefaultRegistry.Lock()
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	others, err := instance.DefaultRegister.Others(root)
+	others, err := instance.DefaultRegistry.Others(root)
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +145,7 @@ func makeInstance(root string) (in *instance.Instance, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return in, instance.DefaultRegister.Add(in)
+	return in, instance.DefaultRegistry.Add(in)
 }
 
 // ManifestDir is the folder of the node's static pods.
@@ -159,7 +159,7 @@ func (n *Node) remove() {
 	for _, note := range notes {
 		n.t.Log(note)
 	}
-	err = errors.Join(err, mounttree.Remove(n.Instance.Root), instance.DefaultRegister.Remove(n.Instance))
+	err = errors.Join(err, mounttree.Remove(n.Instance.Root), instance.DefaultRegistry.Remove(n.Instance))
 	if err != nil {
 		n.t.Errorf("remove the node: %v", err)
 		return

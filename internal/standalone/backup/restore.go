@@ -1,0 +1,171 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// RestoreConfig says which backup to restore, and where.
+type RestoreConfig struct {
+	RootDir     string // default: /var/lib/holdfast
+	File        string // the backup
+	NewIdentity bool   // choose a new ID and subnet instead of the backup's
+
+	Progress func(step string)
+}
+
+// Restored is the result of Restore.
+type Restored struct {
+	Index Index
+	ID    string // the node's ID; "" if its first start will choose one
+	Aside string // where the replaced files were moved; "" if there were none
+}
+
+// ErrIdentityInUse is returned when another node on this host has the backup's identity.
+var ErrIdentityInUse = errors.New("another node on this host has this identity")
+
+// Restore restores a backup into a root directory that is empty or whose node is stopped. Existing
+// files are untouched until the backup is extracted and verified and the store is built; they are
+// then replaced atomically.
+func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
+	root, release, err := lockRoot(r.RootDir)
+	if err != nil {
+		return done, err
+	}
+	defer func() { err = errors.Join(err, release()) }()
+	stage, err := NewStage(root)
+	if err != nil {
+		return done, err
+	}
+	r.Progress("reading " + r.File)
+	if done.Index, err = Extract(r.File, stage.Path()); err == nil && done.Index.StoreFormat > localapi.StoreFormat {
+		err = fmt.Errorf("%w: format %d, this binary reads up to %d: restore it with that version, %s",
+			localapi.ErrNewerStore, done.Index.StoreFormat, localapi.StoreFormat, done.Index.Holdfast)
+	}
+	if err == nil {
+		done.ID, err = chooseIdentity(stage, root, r.NewIdentity)
+	}
+	if err == nil {
+		err = relocate(stage, root)
+	}
+	if err == nil {
+		r.Progress("building the store")
+		err = buildStore(ctx, stage)
+	}
+	if err != nil {
+		return done, errors.Join(err, stage.Discard())
+	}
+	r.Progress("replacing the contents of " + root)
+	now := time.Now()
+	aside, err := stage.Commit(slices.Concat([]string{backupInstance, "etcd", backupManifests}, backupDirs), now)
+	if _, missing := os.Stat(aside); missing == nil {
+		done.Aside = aside
+	}
+	return done, err
+}
+
+// EmptyStore moves a stopped node's store aside and returns its new path. The next start creates an
+// empty store.
+func EmptyStore(in *instance.Instance) (aside string, err error) {
+	root, release, err := lockRoot(in.Root)
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, release()) }()
+	if _, err := os.Stat(in.Path("etcd")); err != nil {
+		return "", fmt.Errorf("there is no store to move aside: %w", err)
+	}
+	return Aside(root, "etcd", time.Now())
+}
+
+// lockRoot creates the root directory if needed, locks it, and completes any committed restore that
+// was interrupted.
+func lockRoot(root string) (abs string, release func() error, err error) {
+	if abs, err = filepath.Abs(root); err != nil {
+		return "", nil, fmt.Errorf("root directory: %w", err)
+	}
+	if err := os.MkdirAll(abs, 0o755); err != nil {
+		return "", nil, fmt.Errorf("create the root directory: %w", err)
+	}
+	release, err = (&instance.Instance{Root: abs}).Lock()
+	if errors.Is(err, instance.ErrRunning) {
+		err = fmt.Errorf("%w: stop it first, with \"holdfast down\"", err)
+	}
+	if err != nil {
+		return "", nil, err
+	}
+	if err := Finish(abs); err != nil {
+		return "", nil, errors.Join(err, release())
+	}
+	return abs, release, nil
+}
+
+// chooseIdentity decides the node's identity, and removes the backup's from the stage if it is not
+// used. An existing identity wins, because that node's bridge and containers are named after it.
+func chooseIdentity(stage *Stage, root string, newIdentity bool) (id string, err error) {
+	saved, err := instance.Open(stage.Path())
+	if err != nil {
+		return "", err
+	}
+	here, err := instance.Open(root)
+	switch {
+	case err == nil:
+		return here.ID, os.Remove(stage.Path(backupInstance))
+	case !errors.Is(err, instance.ErrNone):
+		return "", err
+	case newIdentity:
+		return "", os.Remove(stage.Path(backupInstance))
+	}
+	others, err := instance.DefaultRegistry.Others(root)
+	if err != nil {
+		return "", err
+	}
+	for _, other := range others {
+		if other.ID == saved.ID {
+			return "", fmt.Errorf("%w: the one in %s (uninstall that, or restore with --new-identity)", ErrIdentityInUse, other.Root)
+		}
+	}
+	return saved.ID, nil
+}
+
+// relocate rewrites the staged settings for a node in root. Manifests are always restored to the
+// default manifest directory.
+func relocate(stage *Stage, root string) error {
+	staged, here := &instance.Instance{Root: stage.Path()}, &instance.Instance{Root: root}
+	last, err := nodeconfig.LoadSaved(staged)
+	if err != nil {
+		return err
+	}
+	if last.RootDir != "" {
+		last.RootDir, last.ManifestDir = root, here.ManifestDir()
+		if err := nodeconfig.Save(staged, last); err != nil {
+			return err
+		}
+	}
+	// Images are not backed up, so the archives must be imported again.
+	if err := os.Remove(stage.Path("state", "images.json")); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	// Stage the directory even if it is empty, so that it replaces the existing one.
+	return os.MkdirAll(stage.Path(backupManifests), 0o755)
+}
+
+// buildStore converts the staged snapshot into an etcd data directory.
+func buildStore(ctx context.Context, stage *Stage) error {
+	snapshot := stage.Path(backupStore)
+	if err := localapi.BuildStore(ctx, stage.Path("etcd"), snapshot, time.Now(), slog.New(slog.DiscardHandler)); err != nil {
+		return err
+	}
+	return os.Remove(snapshot)
+}

@@ -1,0 +1,118 @@
+package inspect
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/manifestdiff"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// Diff reports what would change if a directory replaced the instance's manifest directory, or if
+// files replaced the documents that define the same objects. Without paths it compares the manifest
+// directory itself.
+//
+// The applied state is read from disk, so the node need not be running. sources, from a running
+// node's report, are used to detect pods whose name conflicts with a pod from another source.
+func Diff(in *instance.Instance, paths []string, sources []control.Source) (control.Difference, error) {
+	last, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return control.Difference{}, err
+	}
+	EffectiveKubelet, err := manifestdir.Saved(in.ManifestState(), manifest.New())
+	if errors.Is(err, fs.ErrPermission) {
+		err = fmt.Errorf("%w (the applied state contains Secrets and is readable only by root: use sudo)", err)
+	}
+	if err != nil {
+		return control.Difference{}, fmt.Errorf("read the applied state: %w", err)
+	}
+	if len(paths) == 0 {
+		paths = []string{cmp.Or(last.ManifestDir, in.ManifestDir())}
+	}
+	complete, err := nodeconfig.Config{NodeName: last.NodeName}.Complete()
+	if err != nil {
+		return control.Difference{}, err
+	}
+	cfg := manifestdir.ReadConfig{Recursive: true, Parser: manifest.New(), Check: kubelet.NewCheck(complete.NodeName)}
+	wholeDir, err := isSingleDir(paths)
+	if err != nil {
+		return control.Difference{}, err
+	}
+	if wholeDir {
+		cfg.Dir, cfg.Active = paths[0], EffectiveKubelet
+	} else {
+		cfg.Paths = paths
+	}
+	set, _, err := manifestdir.Read(cfg)
+	if err != nil {
+		return control.Difference{}, err
+	}
+	if !wholeDir { // objects that the files do not define are not compared
+		EffectiveKubelet = slices.DeleteFunc(EffectiveKubelet, func(d manifest.Document) bool {
+			return !slices.ContainsFunc(set.Documents, func(now manifest.Document) bool { return now.Key == d.Key })
+		})
+	}
+	_, running := in.Running()
+	changes := manifestdiff.Compare(EffectiveKubelet, set.Documents, set.Kept, complete.NodeName)
+	noteNameConflicts(changes, set.Documents, sources, complete.NodeName)
+	return control.Difference{
+		Node: complete.NodeName, Running: running, Changes: changes,
+		Problems: ManifestProblems(set.Problems), Ignored: ignoredFiles(set.Ignored),
+	}, nil
+}
+
+// isSingleDir reports whether paths is one directory. A directory among several paths is an error.
+func isSingleDir(paths []string) (bool, error) {
+	for _, path := range paths {
+		info, err := os.Stat(path)
+		if err != nil {
+			return false, err
+		}
+		if info.IsDir() && len(paths) > 1 {
+			return false, fmt.Errorf("%s is a directory: give either one directory, which stands for the whole manifest directory, or files", path)
+		}
+		if info.IsDir() {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// noteNameConflicts sets the effect of each added pod whose name conflicts with a pod from another
+// source.
+func noteNameConflicts(changes []manifestdiff.Change, docs []manifest.Document, sources []control.Source, node string) {
+	owners := map[string]string{} // source name by namespace/name on the node
+	for _, s := range sources {
+		for _, o := range s.Objects {
+			if s.Name != staticpod.SourceFile && o.Kind == "Pod" {
+				owners[o.Namespace+"/"+cmp.Or(o.Pod, o.Name)] = s.Name
+			}
+		}
+	}
+	names := map[string]string{} // namespace/name on the node by object key
+	for _, d := range docs {
+		names[d.Key.String()] = d.Key.Namespace + "/" + staticpod.Name(d.Key.Name, node)
+	}
+	for i, c := range changes {
+		if c.Action != manifestdiff.Add {
+			continue
+		}
+		switch owner := owners[names[c.Object]]; owner {
+		case "":
+		case staticpod.SourceAPI:
+			changes[i].Effect = fmt.Sprintf("the pod starts, but gets no mirror pod because the API already has a pod %s", names[c.Object])
+		default:
+			changes[i].Effect = fmt.Sprintf("the pod is skipped because source %s already provides a pod %s", owner, names[c.Object])
+		}
+	}
+}

@@ -1,0 +1,29 @@
+package inspect
+
+import (
+	"context"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// Host checks whether this host can run the node described by cfg, which must be complete. The node
+// may already be running.
+func Host(ctx context.Context, cfg nodeconfig.Config) []doctor.Finding {
+	c := doctor.Config{
+		Root: cfg.RootDir, Endpoint: cfg.ContainerRuntimeEndpoint, Programs: runtimehost.Programs(),
+		APIPort: *cfg.APIPort, KubeletPort: *cfg.KubeletPort,
+	}
+	c.RuntimeDir, c.RuntimeErr = runtimehost.FindRuntimeDir()
+	if in, err := instance.Open(cfg.RootDir); err == nil {
+		// Only a node that responds is treated as the owner of its ports.
+		if r, err := control.NewClient(in.ControlSocket()).Report(ctx); err == nil {
+			c.NodePID = r.PID
+		}
+	}
+	return doctor.Examine(ctx, c, time.Now())
+}

@@ -1,0 +1,65 @@
+package inspect
+
+import (
+	"cmp"
+	"log/slog"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// Offline builds the report of a stopped instance from its saved state. The report's only problem
+// says whether pods are still running.
+func Offline(in *instance.Instance) (*control.Report, error) {
+	last, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return nil, err
+	}
+	left, err := runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)).Left()
+	if err != nil {
+		return nil, err
+	}
+	message := "the node is not running, and neither are its pods"
+	switch {
+	case last.ContainerRuntimeEndpoint != "":
+		message = "the node is not running; its pods may still be running on " + last.ContainerRuntimeEndpoint
+	case left:
+		message = "the node is not running; its pods are still running"
+	}
+	name, dir := cmp.Or(last.NodeName, in.ID), cmp.Or(last.ManifestDir, in.ManifestDir())
+	return &control.Report{
+		Node: name, RootDir: in.Root, ID: in.ID, Kubeconfig: in.Kubeconfig(), ManifestDir: dir,
+		Sources:    append(offlineSources(in, dir, name), offlineURL(in, last.ManifestURL, name)...),
+		Components: []control.Component{}, Pods: []control.Pod{}, Images: []control.Image{}, Problems: []control.Problem{{Message: message}},
+	}, nil
+}
+
+// offlineURL describes the manifest URL of a stopped node from its saved state.
+func offlineURL(in *instance.Instance, url manifesturl.Source, node string) []control.Source {
+	if !url.IsSet() {
+		return nil
+	}
+	saved, err := manifesturl.Saved(in.ManifestURLState(), manifest.New())
+	source := URLSource(node, saved)
+	source.Place, source.Message = url.Address(), "the node is not running"
+	if err != nil {
+		source.Message = err.Error()
+	}
+	return []control.Source{source}
+}
+
+// offlineSources describes the manifest directory of a stopped node from its saved state.
+func offlineSources(in *instance.Instance, dir, node string) []control.Source {
+	docs, err := manifestdir.Saved(in.ManifestState(), manifest.New())
+	source := DirSource(dir, node, manifestdir.State{Set: manifestdir.Set{Documents: docs, Known: docs != nil}})
+	source.Message = "the node is not running"
+	if err != nil {
+		source.Message = err.Error()
+	}
+	return []control.Source{source}
+}

@@ -1,0 +1,145 @@
+package inspect
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+// DirSource describes the manifest directory for a report.
+func DirSource(dir, node string, s manifestdir.State) control.Source {
+	source := control.Source{
+		Name: staticpod.SourceFile, Place: dir, State: sourceState(s.LastGood, s.Failed, s.Known), LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
+		Objects: sourceObjects(s.Documents, s.Kept, node), Problems: ManifestProblems(s.Problems),
+		Ignored: ignoredFiles(s.Ignored),
+	}
+	return source
+}
+
+// ignoredFiles explains why files and directories were not read as manifests.
+func ignoredFiles(names []string) []control.IgnoredFile {
+	files := make([]control.IgnoredFile, len(names))
+	for i, name := range names {
+		files[i] = control.IgnoredFile{File: name, Reason: "not a manifest: the name must end in .yaml, .yml or .json"}
+		if strings.HasSuffix(name, "/") {
+			files[i].Reason = "subdirectories are not read"
+		}
+	}
+	return files
+}
+
+// sourceObjects lists a source's applied documents.
+func sourceObjects(docs []manifest.Document, kept []manifest.Key, node string) []control.SourceObject {
+	objects := make([]control.SourceObject, len(docs))
+	for i, d := range docs {
+		objects[i] = control.SourceObject{
+			Kind: d.Key.Kind, Namespace: d.Key.Namespace, Name: d.Key.Name,
+			Place: fmt.Sprintf("%s:%d", d.File, d.Line), Kept: slices.Contains(kept, d.Key),
+		}
+		if _, ok := d.Object.(*v1.Pod); ok {
+			objects[i].Pod = staticpod.Name(d.Key.Name, node)
+		}
+	}
+	return objects
+}
+
+// APISource describes the API as a source of the pods bound to this node.
+func APISource(address string, pods []*v1.Pod, s podsource.State) control.Source {
+	source := control.Source{
+		Name: staticpod.SourceAPI, Place: "https://" + address, State: sourceState(s.LastGood, s.Failed, s.Restored),
+		LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
+		Objects: []control.SourceObject{}, Problems: []control.Problem{},
+	}
+	if source.State == control.SourceRestored && !s.RestoredFrom.IsZero() {
+		source.Message = fmt.Sprintf("pods run from the checkpoint of %s: %s", s.RestoredFrom.UTC().Format(time.RFC3339), cmp.Or(s.Failed, "no response yet"))
+	}
+	for _, pod := range pods {
+		if staticpod.Source(pod) == staticpod.SourceAPI {
+			source.Objects = append(source.Objects, control.SourceObject{Kind: "Pod", Namespace: pod.Namespace, Name: pod.Name})
+		}
+	}
+	slices.SortFunc(source.Objects, func(a, b control.SourceObject) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	return source
+}
+
+// AddSourceProblems attaches to each source the kubelet's problems with its pods: those that are
+// skipped because another pod has their name.
+func AddSourceProblems(sources []control.Source, problems []problem.Problem) []control.Source {
+	for i := range sources {
+		for _, f := range problems {
+			if f.Source == sources[i].Name {
+				markLeftOut(sources[i].Objects, f.Object)
+				sources[i].Problems = append(sources[i].Problems, control.Problem{
+					Reason: string(manifest.ReasonDuplicate), Object: f.Object, Message: f.Message, Since: f.Since,
+				})
+			}
+		}
+	}
+	return sources
+}
+
+// markLeftOut marks the static pod that a problem refers to. API pods are never marked: they run
+// beside the pod that they conflict with.
+func markLeftOut(objects []control.SourceObject, pod string) {
+	for i, o := range objects {
+		if o.Pod != "" && pod == "Pod "+o.Namespace+"/"+o.Pod {
+			objects[i].LeftOut = true
+		}
+	}
+}
+
+// sourceState derives a source's state from its last success in this run (zero if none), its
+// current error ("" if none), and whether its content is known from an earlier run.
+func sourceState(lastGood time.Time, failed string, known bool) control.SourceState {
+	switch {
+	case !lastGood.IsZero() && failed != "":
+		return control.SourceFailing
+	case !lastGood.IsZero():
+		return control.SourceOK
+	case known:
+		return control.SourceRestored
+	default:
+		return control.SourceSilent
+	}
+}
+
+// Problems converts manifest problems for a report.
+func ManifestProblems(problems []manifest.Problem) []control.Problem {
+	shown := make([]control.Problem, len(problems))
+	for i, f := range problems {
+		hint := f.Hint
+		if f.Suggestion != "" {
+			hint = strings.TrimSuffix(fmt.Sprintf("did you mean %q? %s", f.Suggestion, f.Hint), " ")
+		}
+		shown[i] = control.Problem{
+			File: f.File, Line: f.Line, Reason: string(f.Reason), Object: f.Object(), Field: f.Field, Message: f.Message, Hint: hint, Since: f.Since,
+		}
+	}
+	return shown
+}
+
+// URLSource describes the manifest URL for a report.
+func URLSource(node string, s manifesturl.State) control.Source {
+	lastGood := s.LastGood
+	if s.Restored {
+		lastGood = time.Time{} // the response is from an earlier run
+	}
+	return control.Source{
+		Name: staticpod.SourceHTTP, Place: s.Address, State: sourceState(lastGood, s.Failed, s.Known), LastGood: s.LastGood, Message: s.Failed, Since: s.Since,
+		Objects: sourceObjects(s.Documents, s.Kept, node), Problems: ManifestProblems(s.Problems),
+	}
+}

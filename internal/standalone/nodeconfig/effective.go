@@ -1,0 +1,36 @@
+package nodeconfig
+
+import (
+	"time"
+
+	kubeletconfig "k8s.io/kubelet/config/v1beta1"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+)
+
+// EffectiveKubelet returns the kubelet's configuration in upstream's type, as /configz shows it:
+// the user's settings, the values that the node decides, and upstream's defaults.
+func EffectiveKubelet(cfg Config, in *instance.Instance, endpoint string, port int) (*kubeletconfig.KubeletConfiguration, error) {
+	c, err := cfg.Kubelet.complete()
+	if err != nil {
+		return nil, err
+	}
+	c.Address, c.Port = localhost, int32(port)
+	c.ContainerRuntimeEndpoint = endpoint
+	c.StaticPodPath, c.StaticPodURL = cfg.ManifestDir, cfg.ManifestURL.URL
+	c.PodLogsDir, c.CgroupRoot = in.Path("logs", "pods"), in.CgroupParent()
+	c.NodeLeaseDurationSeconds = int32(leaseDuration.Seconds())
+	c.EvictionHard = cfg.Kubelet.settings().EffectiveHard()
+	if cfg.Kubelet.HealthzPort == nil {
+		c.HealthzPort = new(int32(0)) // two nodes on one host cannot share upstream's default port
+	}
+	c.FailSwapOn, c.FailCgroupV1 = new(false), new(false)
+	// A standalone node does not apply these.
+	c.OOMScoreAdj, c.MaxOpenFiles, c.MakeIPTablesUtilChains = nil, 0, nil
+	c.KubeAPIQPS, c.KubeAPIBurst, c.EventRecordQPS, c.EventBurst = nil, 0, nil, 0
+	return c, nil
+}
+
+// leaseDuration is longer than upstream's 40s. No controller watches this node's lease, since the
+// API dies with the node, and every renewal, at a quarter of the duration, is a disk write.
+const leaseDuration = 4 * time.Minute

@@ -1,0 +1,62 @@
+package nodeconfig
+
+import (
+	"fmt"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
+)
+
+// EvictionSettings are the fields of KubeletSettings that define when the node is under memory,
+// disk or PID pressure, and how pods are then evicted. Map keys are signals: memory.available,
+// allocatableMemory.available, nodefs.available, nodefs.inodesFree, imagefs.available,
+// imagefs.inodesFree, containerfs.available, containerfs.inodesFree and pid.available. A threshold
+// is a quantity or a percentage of capacity.
+type EvictionSettings struct {
+	// EvictionHard are the thresholds below which a pod is evicted immediately. Default
+	// memory.available 100Mi, nodefs.available 10%, nodefs.inodesFree 5%, imagefs.available 15%,
+	// imagefs.inodesFree 5%. Setting it replaces all defaults; 0% and 100% disable a threshold.
+	EvictionHard map[string]string `json:"evictionHard,omitempty"`
+	// MergeDefaultEvictionSettings adds the default thresholds of the signals that EvictionHard
+	// omits. Default false.
+	MergeDefaultEvictionSettings *bool `json:"mergeDefaultEvictionSettings,omitempty"`
+	// EvictionSoft are the thresholds below which a pod is evicted after a grace period. Default
+	// none.
+	EvictionSoft map[string]string `json:"evictionSoft,omitempty"`
+	// EvictionSoftGracePeriod is that grace period, such as 2m, for each signal of EvictionSoft.
+	EvictionSoftGracePeriod map[string]string `json:"evictionSoftGracePeriod,omitempty"`
+	// EvictionMinimumReclaim is how far above its threshold a signal must recover before the
+	// pressure ends. Default 0.
+	EvictionMinimumReclaim map[string]string `json:"evictionMinimumReclaim,omitempty"`
+	// EvictionPressureTransitionPeriod is how long a pressure condition persists after the pressure
+	// has ended. 0 means the default, 5m.
+	EvictionPressureTransitionPeriod metav1.Duration `json:"evictionPressureTransitionPeriod,omitzero"`
+	// EvictionMaxPodGracePeriod caps, in seconds, the termination grace period of a pod evicted at
+	// a soft threshold. Default 0: the minimum, as at a hard threshold.
+	EvictionMaxPodGracePeriod int32 `json:"evictionMaxPodGracePeriod,omitempty"`
+}
+
+// policy returns the eviction policy, or all errors in the settings.
+func (e *EvictionSettings) policy() (eviction.Policy, error) { return eviction.Parse(e.settings()) }
+
+func (e *EvictionSettings) settings() eviction.Settings {
+	return eviction.Settings{
+		Hard: e.EvictionHard, MergeDefaults: e.MergeDefaultEvictionSettings != nil && *e.MergeDefaultEvictionSettings,
+		Soft: e.EvictionSoft, SoftGracePeriod: e.EvictionSoftGracePeriod, MinimumReclaim: e.EvictionMinimumReclaim,
+		TransitionPeriod: e.EvictionPressureTransitionPeriod.Duration, MaxPodGracePeriod: int64(e.EvictionMaxPodGracePeriod),
+	}
+}
+
+func (e *EvictionSettings) validate() []error {
+	_, err := e.policy()
+	if err == nil {
+		return nil
+	}
+	var errs []error
+	for line := range strings.Lines(err.Error()) {
+		errs = append(errs, fmt.Errorf("kubelet.%s", strings.TrimSuffix(line, "\n")))
+	}
+	return errs
+}

@@ -1,0 +1,183 @@
+package nodeconfig
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	kubeletconfig "k8s.io/kubelet/config/v1beta1"
+
+	settings "github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
+)
+
+// KubeletSettings are the fields of upstream's KubeletConfiguration (kubelet.config.k8s.io/v1beta1)
+// that a standalone node supports, with upstream's names, units and defaults. Setting any other
+// field is an error.
+type KubeletSettings struct {
+	// CgroupDriver must be cgroupfs, the default.
+	CgroupDriver string `json:"cgroupDriver,omitempty"`
+
+	// FileCheckFrequency is the interval at which the manifest directory is rescanned in the
+	// absence of inotify events. 0 means the default, 20s; at least 1s.
+	FileCheckFrequency metav1.Duration `json:"fileCheckFrequency,omitzero"`
+
+	// HealthzPort serves /healthz without TLS or authentication. Default 0, disabled: two nodes on
+	// one host cannot share upstream's default, 10248.
+	HealthzPort *int32 `json:"healthzPort,omitempty"`
+	// HealthzBindAddress is the address of HealthzPort. Default 127.0.0.1.
+	HealthzBindAddress string `json:"healthzBindAddress,omitempty"`
+	// SingleProcessOOMKill kills only the offending process, not the whole container, at the memory
+	// limit. Default false with cgroup v2; always true with v1.
+	SingleProcessOOMKill *bool `json:"singleProcessOOMKill,omitempty"`
+	// RuntimeRequestTimeout bounds every CRI call except image pulls. Starting a sandbox may take
+	// twice as long, and stopping a container adds its grace period. 0 means the default, 2m; at
+	// least 1s.
+	RuntimeRequestTimeout metav1.Duration `json:"runtimeRequestTimeout,omitzero"`
+
+	// ImageMinimumGCAge is how long an unused image is retained even if the disk is full. 0 means
+	// the default, 2m.
+	ImageMinimumGCAge metav1.Duration `json:"imageMinimumGCAge,omitzero"`
+	// ImageMaximumGCAge is how long an image may be unused before it is removed; it must exceed
+	// ImageMinimumGCAge. Default 0: no limit.
+	ImageMaximumGCAge metav1.Duration `json:"imageMaximumGCAge,omitzero"`
+	// ImageGCHighThresholdPercent is the disk usage above which unused images are removed. Default
+	// 85; 100 disables the removal.
+	ImageGCHighThresholdPercent *int32 `json:"imageGCHighThresholdPercent,omitempty"`
+	// ImageGCLowThresholdPercent is the disk usage that the removal aims for. Default 80; it must
+	// be below the high threshold.
+	ImageGCLowThresholdPercent *int32 `json:"imageGCLowThresholdPercent,omitempty"`
+
+	// RegistryPullQPS limits the image pulls started per second. Default 5; 0 is unlimited.
+	// RegistryBurst is the burst size; 0 means the default, 10. A pull over the limit fails and is
+	// retried.
+	RegistryPullQPS *int32 `json:"registryPullQPS,omitempty"`
+	RegistryBurst   int32  `json:"registryBurst,omitempty"`
+	// SerializeImagePulls pulls one image at a time. Default true, unless MaxParallelImagePulls is
+	// above 1.
+	SerializeImagePulls *bool `json:"serializeImagePulls,omitempty"`
+	// MaxParallelImagePulls limits concurrent pulls when SerializeImagePulls is false. Default:
+	// unlimited.
+	MaxParallelImagePulls *int32 `json:"maxParallelImagePulls,omitempty"`
+	// ImagePullCredentialsVerificationPolicy selects the cached images for which a pod must prove
+	// access. Default NeverVerifyPreloadedImages.
+	ImagePullCredentialsVerificationPolicy kubeletconfig.ImagePullCredentialsVerificationPolicy `json:"imagePullCredentialsVerificationPolicy,omitempty"`
+	// PreloadedImagesVerificationAllowlist names images for the policy
+	// NeverVerifyAllowlistedImages. Default: none.
+	PreloadedImagesVerificationAllowlist []string `json:"preloadedImagesVerificationAllowlist,omitempty"`
+
+	// CrashLoopBackOff caps the restart backoff of a crashing container. Default 300s, at least 1s.
+	CrashLoopBackOff kubeletconfig.CrashLoopBackOffConfig `json:"crashLoopBackOff,omitzero"`
+
+	// SeccompDefault applies the runtime's default seccomp profile to containers that name none.
+	// Default false: they are unconfined.
+	SeccompDefault bool `json:"seccompDefault,omitempty"`
+	// AllowedUnsafeSysctls lists the unsafe sysctls that pods may set, by name (net.core.somaxconn)
+	// or prefix (net.*). Default: none.
+	AllowedUnsafeSysctls []string `json:"allowedUnsafeSysctls,omitempty"`
+	// UserNamespaces configures ID allocation for pods with hostUsers: false.
+	UserNamespaces UserNamespaceSettings `json:"userNamespaces,omitzero"`
+
+	// ContainerLogMaxSize is the size, as a quantity, at which a container's log is rotated.
+	// Default 10Mi; a negative value disables rotation.
+	ContainerLogMaxSize string `json:"containerLogMaxSize,omitempty"`
+	// ContainerLogMaxFiles is the number of log files retained per container. Default 5, at least
+	// 2.
+	ContainerLogMaxFiles *int32 `json:"containerLogMaxFiles,omitempty"`
+	// ContainerLogMaxWorkers is how many logs are rotated at once. Default 1.
+	ContainerLogMaxWorkers *int32 `json:"containerLogMaxWorkers,omitempty"`
+	// ContainerLogMonitorInterval is the interval at which log sizes are checked. Default 10s, at
+	// least 3s.
+	ContainerLogMonitorInterval *metav1.Duration `json:"containerLogMonitorInterval,omitempty"`
+
+	// ShutdownGracePeriod is the total time that pods get to terminate when the host shuts down; at
+	// least 1s. Default 0: no graceful node shutdown.
+	ShutdownGracePeriod metav1.Duration `json:"shutdownGracePeriod,omitzero"`
+	// ShutdownGracePeriodCriticalPods is the share of that time reserved for critical pods, which
+	// terminate last. Default 0; at least 1s.
+	ShutdownGracePeriodCriticalPods metav1.Duration `json:"shutdownGracePeriodCriticalPods,omitzero"`
+	// ShutdownGracePeriodByPodPriority replaces both fields with one grace period per priority
+	// range. Lower priorities terminate first.
+	ShutdownGracePeriodByPodPriority []kubeletconfig.ShutdownGracePeriodByPodPriority `json:"shutdownGracePeriodByPodPriority,omitempty"`
+
+	// ConfigMapAndSecretChangeDetectionStrategy is Watch (the default), Cache or Get.
+	ConfigMapAndSecretChangeDetectionStrategy kubeletconfig.ResourceChangeDetectionStrategy `json:"configMapAndSecretChangeDetectionStrategy,omitempty"`
+
+	// VolumeStatsAggPeriod is the interval at which volume usage is measured. 0 means the default,
+	// 1m. If negative, volumes are measured only to enforce pod limits and under disk pressure.
+	VolumeStatsAggPeriod metav1.Duration `json:"volumeStatsAggPeriod,omitzero"`
+
+	EvictionSettings
+	TLSSettings
+
+	// PodPidsLimit limits the processes and threads of one pod. -1 (the default) and 0 mean no
+	// limit.
+	PodPidsLimit *int64 `json:"podPidsLimit,omitempty"`
+}
+
+// UserNamespaceSettings are upstream's UserNamespaces.
+type UserNamespaceSettings struct {
+	// IDsPerPod is the number of user and group IDs of a pod with hostUsers: false, a multiple of
+	// 65536. Default 65536. Running pods are unaffected by a change.
+	IDsPerPod *int64 `json:"idsPerPod,omitempty"`
+}
+
+const localhost = "127.0.0.1"
+
+// validate returns all errors in k, by the rules of `holdfast kubelet`.
+func (k *KubeletSettings) validate() []error {
+	full, err := k.complete()
+	if err != nil {
+		return []error{err}
+	}
+	var errs []error
+	if k.CgroupDriver == "systemd" {
+		errs = append(errs, errors.New(`kubelet.cgroupDriver: "systemd" is not supported: a standalone node manages pod cgroups without systemd; remove the field`))
+	}
+	if k.PodPidsLimit != nil && *k.PodPidsLimit < -1 {
+		errs = append(errs, fmt.Errorf("kubelet.podPidsLimit: %d is invalid: want a positive number, or -1 for no limit", *k.PodPidsLimit))
+	}
+	for _, w := range settings.Validate(full) {
+		errs = append(errs, fmt.Errorf("kubelet.%s: %s", w.Field, w.Message))
+	}
+	return append(errs, k.EvictionSettings.validate()...)
+}
+
+// complete returns the settings as a full KubeletConfiguration with upstream's defaults.
+func (k *KubeletSettings) complete() (*kubeletconfig.KubeletConfiguration, error) {
+	full := new(kubeletconfig.KubeletConfiguration)
+	written, err := json.Marshal(k)
+	if err == nil {
+		err = json.Unmarshal(written, full)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("kubelet: %w", err)
+	}
+	settings.SetDefaults(full)
+	return full, nil
+}
+
+// TLSSettings are the fields of KubeletSettings that configure the kubelet API's certificates. The
+// files are reloaded when they change. While they are invalid or missing, the last valid ones are
+// used, and initially the node's own.
+type TLSSettings struct {
+	// TLSCertFile and TLSPrivateKeyFile hold the serving certificate, with its chain, and its key,
+	// in PEM. Set both or neither. Default: a certificate from the node's CA, which the embedded
+	// API is always served.
+	TLSCertFile       string `json:"tlsCertFile,omitempty"`
+	TLSPrivateKeyFile string `json:"tlsPrivateKeyFile,omitempty"`
+	// Authentication configures which client certificates are accepted.
+	Authentication AuthenticationSettings `json:"authentication,omitzero"`
+}
+
+// AuthenticationSettings are upstream's KubeletAuthentication.
+type AuthenticationSettings struct {
+	X509 X509Settings `json:"x509,omitzero"`
+}
+
+// X509Settings are upstream's KubeletX509Authentication.
+type X509Settings struct {
+	// ClientCAFile holds CA certificates, in PEM, that are trusted in addition to the node's CA.
+	// Default: none.
+	ClientCAFile string `json:"clientCAFile,omitempty"`
+}

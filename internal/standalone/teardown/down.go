@@ -1,0 +1,96 @@
+// Package teardown stops the pods and the private containerd of a standalone
+// node (`holdfast down`), and removes the node from its host (`holdfast
+// uninstall`).
+package teardown
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// StopRuntime stops the pods of a private containerd by calling stop, and then stops containerd. If
+// containerd has exited or does not respond, it is started first, so that pods get their grace
+// period.
+func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, step func(string), stop func(context.Context) error) error {
+	last, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return err
+	}
+	cfg := nodeconfig.RuntimeHost(in, log, step)
+	cfg.Handlers = last.RuntimeHandlers // must match the configuration of a running containerd
+	var errFind error
+	cfg.RuntimeDir, errFind = runtimehost.FindRuntimeDir()
+	host := runtimehost.New(cfg)
+	left, err := host.Left()
+	if err != nil {
+		return err
+	}
+	if left {
+		err = errFind
+		started := false
+		if err == nil {
+			started, err = host.Lend(ctx, stop)
+		}
+		if ctx.Err() != nil {
+			return errors.Join(ctx.Err(), err)
+		}
+		if !started {
+			step(fmt.Sprintf("cannot start containerd; signalling the containers directly: %v", err))
+			err = host.Terminate(ctx, defaultGrace)
+		}
+	}
+	step("stopping containerd")
+	return errors.Join(err, host.Stop(ctx))
+}
+
+// defaultGrace is the grace period of containers whose own cannot be read.
+const defaultGrace = 30 * time.Second
+
+// Down stops the pods and the private containerd of an instance whose agent is not running, for
+// example after a crash.
+func Down(ctx context.Context, in *instance.Instance, step func(string)) error {
+	release, err := in.Lock()
+	if err != nil {
+		return err
+	}
+	return errors.Join(downLocked(ctx, in, step), release())
+}
+
+func downLocked(ctx context.Context, in *instance.Instance, step func(string)) error {
+	last, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return err
+	}
+	if external := last.ContainerRuntimeEndpoint; external != "" {
+		if !isListening(ctx, external) {
+			step("no runtime is listening at " + external + "; its containers are left as they are")
+			return nil
+		}
+		return kubelet.StopAll(ctx, external, step) // an external runtime keeps running
+	}
+	endpoint := runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)).Endpoint()
+	return StopRuntime(ctx, in, slog.New(slog.DiscardHandler), step, func(ctx context.Context) error {
+		return kubelet.StopAll(ctx, endpoint, step)
+	})
+}
+
+// isListening reports whether a runtime accepts connections at endpoint.
+func isListening(ctx context.Context, endpoint string) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", strings.TrimPrefix(endpoint, "unix://"))
+	if err != nil {
+		return false
+	}
+	return conn.Close() == nil
+}

@@ -1,0 +1,110 @@
+package teardown
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet"
+	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+)
+
+// Uninstall removes everything that a node created on this host. Call Down first. It returns the
+// paths that it retained, and notes on what else was left and why.
+func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (kept, notes []string, err error) {
+	last, err := nodeconfig.LoadSaved(in)
+	if err != nil {
+		return nil, nil, err
+	}
+	if external := last.ContainerRuntimeEndpoint; external != "" && isListening(ctx, external) {
+		step("removing pods from " + external)
+		if err := kubelet.RemoveAll(ctx, external); err != nil {
+			return nil, nil, err
+		}
+	}
+	step("removing network, mounts and cgroups")
+	notes, err = runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), step)).Remove(ctx)
+	if err != nil {
+		return nil, notes, err
+	}
+	if err := kubelet.RemoveLogindOverride(in.ID); err != nil {
+		return nil, notes, fmt.Errorf("remove the logind configuration: %w", err)
+	}
+	step("removing ephemeral volumes, store, credentials and logs")
+	if last.ManifestDir != "" && last.ManifestDir != in.ManifestDir() {
+		kept = append(kept, last.ManifestDir)
+	}
+	replaced, err := filepath.Glob(in.Path("replaced-*"))
+	if err != nil {
+		return nil, notes, err
+	}
+	for _, dir := range replaced { // left by restores; their manifests are retained
+		for _, name := range []string{"etcd", "pki", "state", "kubelet", "containerd", "instance.json"} {
+			if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+				return nil, notes, fmt.Errorf("remove the node's state: %w", err)
+			}
+		}
+	}
+	for _, dir := range []string{"kubelet", "logs", "etcd", "pki", "state"} {
+		if err := mounttree.Remove(in.Path(dir)); err != nil {
+			return nil, notes, fmt.Errorf("remove the node's state: %w", err)
+		}
+	}
+	notes = append(notes, releaseVolumes(ctx, in, last)...)
+	if err := instance.DefaultRegistry.Remove(in); err != nil {
+		return nil, notes, err
+	}
+	// Remove the identity last, so that an interrupted uninstall can be repeated.
+	for _, path := range []string{in.Kubeconfig(), in.Path("up.lock"), in.Path("instance.json")} {
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, notes, fmt.Errorf("remove the node's state: %w", err)
+		}
+	}
+	more, err := leftovers(in.Root)
+	return append(kept, more...), notes, err
+}
+
+// leftovers removes empty directories from root and returns the remaining entries.
+func leftovers(root string) ([]string, error) {
+	entries, err := os.ReadDir(root)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	var kept []string
+	for _, e := range entries {
+		path := filepath.Join(root, e.Name())
+		if e.IsDir() && os.Remove(path) == nil {
+			continue // it was empty
+		}
+		kept = append(kept, path)
+	}
+	_ = os.Remove(root) // fails if anything is retained
+	return kept, nil
+}
+
+// releaseVolumes completes interrupted volume deletions and returns notes on the data that is
+// retained.
+func releaseVolumes(ctx context.Context, in *instance.Instance, last nodeconfig.Config) (notes []string) {
+	for _, pool := range last.Disks.Pools(in.VolumesDir()) {
+		if err := pool.Tidy(ctx); err != nil {
+			notes = append(notes, err.Error())
+		}
+	}
+	for _, data := range last.DataNotes(in) {
+		notes = append(notes, data+" is kept; remove it manually if it is no longer needed")
+	}
+	if len(last.Disks.StorageClassMap) > 0 {
+		notes = append(notes, "no disk was wiped; "+in.DiskRecordsDir()+" records for the next node which of them hold data")
+	}
+	return notes
+}
