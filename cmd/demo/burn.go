@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// burn uses up one resource, to show limits and metrics at work.
+// burn consumes one resource, to demonstrate limits and metrics.
 func burn(ctx context.Context, args []string, out io.Writer) error {
 	if len(args) == 0 {
 		return fmt.Errorf("burn takes cpu, memory or disk: %w", errUsage)
@@ -56,7 +56,7 @@ func burnCPU(ctx context.Context, args []string) error {
 
 func burnMemory(ctx context.Context, args []string, out io.Writer) error {
 	if len(args) < 1 || len(args) > 2 {
-		return fmt.Errorf("burn memory takes a size and maybe a duration: %w", errUsage)
+		return fmt.Errorf("burn memory takes a size and an optional duration: %w", errUsage)
 	}
 	size, err := parseSize(args[0])
 	if err != nil {
@@ -73,7 +73,7 @@ func burnMemory(ctx context.Context, args []string, out io.Writer) error {
 	fmt.Fprintf(out, "holding %d bytes\n", size)
 	err = pauseFor(ctx, d)
 	for _, piece := range held {
-		piece[0]++ // used after the wait, so that it is not collected before
+		piece[0]++ // keep the memory reachable until the wait is over
 	}
 	return err
 }
@@ -83,7 +83,7 @@ func burnMemory(ctx context.Context, args []string, out io.Writer) error {
 func hold(size int64) ([][]byte, error) {
 	const piece, page = 4 << 20, 4 << 10
 	if size > math.MaxInt64/2 {
-		return nil, fmt.Errorf("size of %d bytes is more than any machine has: %w", size, errUsage)
+		return nil, fmt.Errorf("size of %d bytes is more than any host has: %w", size, errUsage)
 	}
 	var held [][]byte
 	for size > 0 {

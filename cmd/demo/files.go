@@ -67,7 +67,7 @@ func listOne(path string, out io.Writer) error {
 	for _, e := range entries {
 		info, err := e.Info()
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // gone since the folder was read
+			continue // removed since the directory was read
 		}
 		if err == nil {
 			err = listLine(out, filepath.Join(path, e.Name()), e.Name(), info)

@@ -1,11 +1,9 @@
-// Command demo is the program of the image holdfast.local/demo, and the entry
-// of the pause image.
+// Command demo is the entrypoint of the image holdfast.local/demo and of the pause image.
 //
-// It does one small thing per command, so that a manifest can show probes,
-// volumes, limits and exit codes on a machine that can pull no image. It is
-// static and needs nothing in its image but itself. It runs as process 1 of a
-// container: there a signal without a handler is ignored and orphans become
-// its children, so every command that waits handles SIGTERM, and pause reaps.
+// Each subcommand does one small thing, so that a manifest can demonstrate probes, volumes, limits
+// and exit codes on a host that cannot pull images. The binary is static and needs nothing else in
+// its image. It runs as PID 1 of a container, where signals without a handler are ignored and
+// orphans become its children; so every subcommand that waits handles SIGTERM, and pause reaps.
 package main
 
 import (
@@ -22,28 +20,28 @@ import (
 
 const usage = `demo: small things to run in a container
 
-  demo serve [--addr ADDR]     answer HTTP on ADDR (default :$PORT or :8080); /healthz says ok
+  demo serve [--addr ADDR]     serve HTTP on ADDR (default :$PORT or :8080); /healthz returns ok
   demo echo [TEXT...]          print TEXT
   demo sleep DURATION          wait (30, 1.5s, 10m, forever); SIGTERM ends it at once
   demo write PATH TEXT         replace the file at PATH by TEXT and a newline
   demo cat PATH...             print files
-  demo ls PATH...              list files or folders: mode, owner, size, name
+  demo ls PATH...              list files or directories: mode, owner, size, name
   demo env [NAME...]           print the environment, or the named variables
   demo mounts                  print this container's mount table
-  demo get URL                 print what an HTTP server answers; not 2xx is an error
-  demo exit CODE               end with CODE (0 to 255)
+  demo get URL                 print an HTTP response body; any status but 2xx is an error
+  demo exit CODE               exit with CODE (0 to 255)
   demo burn cpu [DURATION]             keep one core busy (default forever)
   demo burn memory SIZE [DURATION]     hold SIZE bytes of memory (64Mi, 1G)
   demo burn disk PATH SIZE             write SIZE bytes to the file at PATH
   demo pause                   wait for SIGTERM or SIGINT, reaping orphans
 `
 
-// An exitError ends the program with a code of its own.
+// An exitError exits the process with a specific code.
 type exitError int
 
 func (e exitError) Error() string { return "exit code " + strconv.Itoa(int(e)) }
 
-// errUsage is returned for a command line that makes no sense.
+// errUsage is returned for an invalid command line.
 var errUsage = errors.New("see demo --help")
 
 func main() {
@@ -53,7 +51,7 @@ func main() {
 	os.Exit(exitCode(err, os.Stderr))
 }
 
-// exitCode says err on w and returns the code to end with.
+// exitCode prints err to w and returns the process's exit code.
 func exitCode(err error, w io.Writer) int {
 	var exit exitError
 	switch {

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// serve answers HTTP until ctx ends, then lets requests in flight finish.
+// serve serves HTTP until ctx is done, then lets requests in flight finish.
 func serve(ctx context.Context, args []string, out io.Writer) error {
 	addr, err := serveAddr(args, os.Getenv("PORT"))
 	if err != nil {
@@ -25,7 +25,7 @@ func serve(ctx context.Context, args []string, out io.Writer) error {
 	fmt.Fprintf(out, "serving on %s\n", listener.Addr())
 
 	server := &http.Server{Handler: handler(), ReadHeaderTimeout: 10 * time.Second}
-	ended := make(chan error, 1) // 1: the sender never waits for the reader
+	ended := make(chan error, 1) // buffered so that the sender never blocks
 	go func() { ended <- server.Serve(listener) }()
 	select {
 	case err := <-ended:
@@ -44,7 +44,7 @@ func serve(ctx context.Context, args []string, out io.Writer) error {
 	return err
 }
 
-// get asks an HTTP server, as one pod does another.
+// get sends an HTTP request and prints the response body.
 func get(ctx context.Context, args []string, out io.Writer) error {
 	if len(args) != 1 {
 		return fmt.Errorf("get takes one URL: %w", errUsage)
@@ -62,7 +62,7 @@ func get(ctx context.Context, args []string, out io.Writer) error {
 	_, err = io.Copy(out, resp.Body)
 	err = errors.Join(err, resp.Body.Close())
 	if resp.StatusCode/100 != 2 {
-		err = errors.Join(err, fmt.Errorf("%s answers %s", args[0], resp.Status))
+		err = errors.Join(err, fmt.Errorf("%s returned %s", args[0], resp.Status))
 	}
 	return err
 }
@@ -92,8 +92,8 @@ func handler() http.Handler {
 	return mux
 }
 
-// self is the pod's name where the manifest passes it as POD_NAME, or the
-// host's name, which is the same unless the pod sets another.
+// self returns $POD_NAME, or else the host name, which is the pod's name unless the pod overrides
+// it.
 func self() string {
 	if name := os.Getenv("POD_NAME"); name != "" {
 		return name

@@ -23,22 +23,21 @@ func sleep(ctx context.Context, args []string) error {
 	return pauseFor(ctx, d)
 }
 
-// pauseFor is pause with an end.
+// pauseFor is pause with a timeout.
 func pauseFor(ctx context.Context, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	return pause(ctx)
 }
 
-// pause waits until ctx ends. As process 1 it collects the children that it
-// inherits, which would otherwise stay zombies and use up the pod's process
-// limit.
+// pause waits until ctx is done. As PID 1 it reaps the children that it inherits, which would
+// otherwise remain zombies and count against the pod's PID limit.
 func pause(ctx context.Context) error {
 	if os.Getpid() != 1 {
 		<-ctx.Done()
 		return nil
 	}
-	child := make(chan os.Signal, 1) // 1: one wake-up collects all who ended
+	child := make(chan os.Signal, 1) // one wake-up reaps all exited children
 	signal.Notify(child, syscall.SIGCHLD)
 	defer signal.Stop(child)
 	for {
@@ -51,7 +50,7 @@ func pause(ctx context.Context) error {
 	}
 }
 
-// reap collects every child that has ended.
+// reap collects every child that has exited.
 func reap() {
 	for {
 		pid, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil)

@@ -1,5 +1,5 @@
-// Command holdfast-kubelet is "holdfast kubelet" in a program of its own, which takes
-// less memory: no API server is in it.
+// Command holdfast-kubelet is "holdfast kubelet" as a separate binary, which uses less memory
+// because it does not link the API server.
 package main
 
 import (
@@ -17,7 +17,7 @@ func main() {
 	if err == nil {
 		return
 	}
-	if !errors.Is(err, kubeletcmd.ErrSaid) {
+	if !errors.Is(err, kubeletcmd.ErrReported) {
 		fmt.Fprintf(os.Stderr, "Error: %v\n", err)
 	}
 	os.Exit(1)

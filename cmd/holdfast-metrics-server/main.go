@@ -1,5 +1,5 @@
-// Command holdfast-metrics-server is "holdfast metrics-server" in a program of its own, for
-// the container image: without the node and the API server it takes far less memory.
+// Command holdfast-metrics-server is "holdfast metrics-server" as a separate binary for the
+// container image. Without the node and the API server it uses far less memory.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// Command holdfast-node-cleanup is "holdfast node-cleanup" in a program of its own,
-// for its container image.
+// Command holdfast-node-cleanup is "holdfast node-cleanup" as a separate binary for its container
+// image.
 package main
 
 import (
@@ -13,7 +13,7 @@ func main() {
 	cmd := nodecleanupcmd.New("holdfast-node-cleanup")
 	cmd.SilenceUsage = true
 	cmd.SetArgs(goflags.Normalize(os.Args[1:], cmd.Flags()))
-	if cmd.Execute() != nil { // it has printed the error
+	if cmd.Execute() != nil { // cobra has printed the error
 		os.Exit(1)
 	}
 }

@@ -1,5 +1,5 @@
-// Command holdfast-provisioner is "holdfast provisioner" in a program of its own,
-// which is smaller: no API server or kubelet is in it.
+// Command holdfast-provisioner is "holdfast provisioner" as a separate binary, which is smaller
+// because it links neither the API server nor the kubelet.
 package main
 
 import (

@@ -166,7 +166,7 @@ func (f *kubeconfigFlags) run(ctx context.Context, cmd *cobra.Command, in *insta
 }
 
 // credentials returns the kubeconfig's user name and credentials.
-func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, manager *accounts.Keeper, admin *clientcmdapi.AuthInfo) (string, *clientcmdapi.AuthInfo, error) {
+func (f *kubeconfigFlags) credentials(ctx context.Context, notes io.Writer, manager *accounts.Manager, admin *clientcmdapi.AuthInfo) (string, *clientcmdapi.AuthInfo, error) {
 	if f.user == "" && f.serviceAccount == "" {
 		fmt.Fprintln(notes, "Note: these are the administrator's credentials, which have full access and cannot be revoked; --user creates limited ones.")
 		return "admin", admin, nil
@@ -262,7 +262,7 @@ func (f *kubeconfigFlags) write(out io.Writer, c *clientcmdapi.Config) error {
 	return atomicfile.Write(f.file, data, 0o600)
 }
 
-func listAccounts(ctx context.Context, out io.Writer, manager *accounts.Keeper, format cli.Format) error {
+func listAccounts(ctx context.Context, out io.Writer, manager *accounts.Manager, format cli.Format) error {
 	list, err := manager.List(ctx)
 	if err != nil {
 		return err

@@ -66,7 +66,7 @@ func run(ctx context.Context, args []string) int {
 	if e, ok := errors.AsType[*exitError](err); ok {
 		err = e.err
 	}
-	if err != nil && !errors.Is(err, kubeletcmd.ErrSaid) {
+	if err != nil && !errors.Is(err, kubeletcmd.ErrReported) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Error: %v\n", err)
 	}
 	return code

@@ -1,10 +1,9 @@
-// Package clusternode wires `holdfast kubelet`: the node agent as a node of a
-// Kubernetes cluster, on a container runtime that is there already, in place of the
-// upstream kubelet.
+// Package clusternode wires `holdfast kubelet`: a replacement for the upstream kubelet that joins a
+// Kubernetes cluster and uses an existing container runtime.
 //
-// It reads the folder and the URL of static pods, a kubeconfig and certificates; it
-// writes below its root folder and the folders of logs. A node that stops leaves its
-// pods running, and the next one adopts them.
+// It reads the static pod directory and URL, a kubeconfig and certificates. It writes under its
+// root directory and the log directories. An agent that exits leaves its pods running, and the next
+// one adopts them.
 package clusternode
 
 import (
@@ -32,45 +31,44 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 )
 
-// Config says which node this is.
+// Config configures a Node.
 type Config struct {
-	// Kubelet is upstream's configuration, complete and valid, as kubeletconfig.Load
-	// returns it. Port 0 stands for any free port. Nobody changes it any more.
+	// Kubelet is upstream's configuration, defaulted and valid, as kubeletconfig.Load returns it.
+	// Port 0 selects a free port. It must not be modified afterwards.
 	Kubelet *kubeletconfig.KubeletConfiguration
-	// Kubeconfig is the file that says how the cluster's API is reached, and as whom.
+	// Kubeconfig is the path of the kubeconfig for the cluster's API.
 	Kubeconfig string
-	// Bootstrap is the kubeconfig by which a client certificate is asked for while
-	// there is none that is good. Empty: there is none.
+	// Bootstrap is the kubeconfig used to request a client certificate while the node has no valid
+	// one. Optional.
 	Bootstrap string
-	// Root is the folder of pods' volumes and of the node's state; absolute, made if
-	// it is not there.
+	// Root is the absolute directory of pod volumes and node state. It is created if needed.
 	Root string
-	// CertDir is the folder of certificates. Empty: pki in Root.
+	// CertDir is the certificate directory. Default: pki in Root.
 	CertDir string
-	// LogLinks gets a link to each container's log, for log shippers. Empty: none.
+	// LogLinks is the directory that gets a symlink to each container's log, for log shippers.
+	// Optional.
 	LogLinks string
-	// Name is the Node's.
+	// Name is the name of the Node object.
 	Name string
-	// NodeIP is what --node-ip says: one address, or two of two families with a
-	// comma. Empty: that of the route.
+	// NodeIP is the value of --node-ip: one address, or a comma-separated dual-stack pair. Default:
+	// the address of the default route.
 	NodeIP string
-	// Labels are those that the Node gets beside what every Node has.
+	// Labels are added to the Node's standard labels.
 	Labels map[string]string
-	// ExternalCloud leaves the Node's addresses to a cloud's controller, and the Node
-	// tainted until that has seen it.
+	// ExternalCloud leaves the Node's addresses to a cloud controller manager, and taints the Node
+	// until that has initialized it.
 	ExternalCloud bool
 
-	// ProviderConfig and ProviderBinDir are where programs that know credentials of
-	// images are configured, and where they are. Both or none.
+	// ProviderConfig and ProviderBinDir locate the configuration and the binaries of image
+	// credential provider plugins. Set both or neither.
 	ProviderConfig, ProviderBinDir string
-	// Checkpoint says where the cluster's pods are kept for a start without its API.
-	// Nil: they are not.
+	// Checkpoint persists the cluster's pods for a start without the API. Nil disables it.
 	Checkpoint *kubelet.Checkpoint
 
-	// Flags are those that the node was started with, by name, for /flagz.
+	// Flags are the command's flag values by name, for /flagz.
 	Flags map[string]string
-	// SetVerbosity changes what is logged, to a number as of --v; its error says what
-	// is wrong with that. Nil: it cannot be changed.
+	// SetVerbosity sets the log verbosity to a value of --v, or returns why that is invalid. If
+	// nil, the verbosity is fixed.
 	SetVerbosity func(level string) error
 
 	Log *slog.Logger
@@ -81,17 +79,17 @@ type Node struct {
 	cfg       Config
 	log       *slog.Logger
 	metrics   *prometheus.Registry
-	release   func() error // the root folder; nil: it is not taken
+	release   func() error // unlocks the root directory; nil until it is locked
 	identity  *certmanager.Identity
-	clients   func() *x509.CertPool // whose clients the kubelet's API takes; nil: certificates are not looked at
+	clients   func() *x509.CertPool // client CAs of the kubelet API; nil disables client certificate authentication
 	sockets   sockets
 	kubelet   *kubelet.Kubelet
-	manifests *manifestdir.Dir // nil: no folder
-	url       *manifesturl.URL // nil: none
+	manifests *manifestdir.Dir // nil unless configured
+	url       *manifesturl.URL // nil unless configured
 }
 
-// New wires a node and takes its ports. It starts nothing: Run does, or Close gives
-// up what was taken.
+// New wires a node, locks its root directory and binds its ports. It starts nothing: call Run, or
+// Close to release them.
 func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n := &Node{cfg: cfg, log: cfg.Log, metrics: prometheus.NewRegistry()}
 	componentmetrics.Register(n.metrics)
@@ -100,7 +98,7 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 			err = errors.Join(err, n.Close())
 		}
 	}()
-	if err := n.makeFolders(); err != nil {
+	if err := n.createDirs(); err != nil {
 		return nil, err
 	}
 	if n.release, err = preflight.LockRootDir(cfg.Root); err != nil {
@@ -112,7 +110,7 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 	if err := n.sockets.listen(ctx, cfg.Kubelet); err != nil {
 		return nil, err
 	}
-	agent, err := n.agent()
+	agent, err := n.kubeletConfig()
 	if err != nil {
 		return nil, err
 	}
@@ -122,11 +120,11 @@ func New(ctx context.Context, cfg Config) (_ *Node, err error) {
 	return n, n.wireSources()
 }
 
-// agent is what the node agent works with.
-func (n *Node) agent() (kubelet.Config, error) {
+// kubeletConfig assembles the kubelet's configuration.
+func (n *Node) kubeletConfig() (kubelet.Config, error) {
 	cfg := kubelet.Config{
 		NodeName: n.cfg.Name, Dir: n.cfg.Root, ShutdownName: shutdownName,
-		Listeners: n.sockets.api, HealthListener: n.sockets.health, ReadOnlyListeners: n.sockets.open, Certificate: n.identity.Certificate, ClientCAs: n.clients,
+		Listeners: n.sockets.api, HealthListener: n.sockets.health, ReadOnlyListeners: n.sockets.readOnly, Certificate: n.identity.Certificate, ClientCAs: n.clients,
 		CgroupDriver: n.cfg.Kubelet.CgroupDriver, LogLinks: n.cfg.LogLinks, ImageCredentials: n.imageCredentials,
 		NoSwap: true, PollClaims: true, Flags: n.cfg.Flags, SetVerbosity: n.cfg.SetVerbosity,
 		Checkpoint: n.cfg.Checkpoint, Metrics: n.metrics, Log: n.log,
@@ -138,72 +136,71 @@ func (n *Node) agent() (kubelet.Config, error) {
 	if cfg.Node, err = n.nodeSettings(); err != nil {
 		return cfg, err
 	}
-	kept, err := podcgroup.ReservationOf(n.cfg.Kubelet)
+	reservation, err := podcgroup.ReservationOf(n.cfg.Kubelet)
 	if err != nil {
 		return cfg, err
 	}
-	cfg.Reservation = &kept
+	cfg.Reservation = &reservation
 	if cfg.CredentialProviders, err = providers(n.cfg); err != nil {
 		return cfg, err
 	}
-	if len(cfg.Shutdown) == 0 { // an earlier configuration may have wanted it
+	if len(cfg.Shutdown) == 0 { // an earlier configuration may have enabled graceful shutdown
 		if err := kubelet.RemoveLogindOverride(shutdownName); err != nil {
-			return cfg, fmt.Errorf("take back what logind was told: %w", err)
+			return cfg, fmt.Errorf("remove the logind configuration: %w", err)
 		}
 	}
-	asked := componentmetrics.NewRequests(n.metrics)
-	if cfg.Client, err = newClient(asked, n.identity.Client(), n.cfg.Kubelet.KubeAPIQPS, n.cfg.Kubelet.KubeAPIBurst); err != nil {
+	requests := componentmetrics.NewRequests(n.metrics)
+	if cfg.Client, err = newClient(requests, n.identity.Client(), n.cfg.Kubelet.KubeAPIQPS, n.cfg.Kubelet.KubeAPIBurst); err != nil {
 		return cfg, err
 	}
-	cfg.EventClient, err = newClient(asked, n.identity.Client(), n.cfg.Kubelet.EventRecordQPS, n.cfg.Kubelet.EventBurst)
+	cfg.EventClient, err = newClient(requests, n.identity.Client(), n.cfg.Kubelet.EventRecordQPS, n.cfg.Kubelet.EventBurst)
 	return cfg, err
 }
 
-// shutdownName tells this kubelet from others in what is written for logind.
+// shutdownName distinguishes this kubelet's logind override from those of other instances.
 const shutdownName = "kubelet"
 
-// newClient returns a client that sends so much in a second; 0: any amount. What it
-// asks is counted.
-func newClient(asked *componentmetrics.Requests, config *rest.Config, qps *int32, burst int32) (*kubeapi.Client, error) {
+// newClient returns an instrumented client limited to qps requests per second; 0 is unlimited.
+func newClient(requests *componentmetrics.Requests, config *rest.Config, qps *int32, burst int32) (*kubeapi.Client, error) {
 	config.QPS, config.Burst = float32(*qps), int(burst)
 	if config.QPS == 0 {
 		config.QPS = -1
 	}
-	config.Wrap(asked.Wrap)
+	config.Wrap(requests.Wrap)
 	return kubeapi.New(config)
 }
 
-// stateFolder holds, in the root folder, what sources of static pods last said.
-const stateFolder = "state"
+// stateDir, under the root directory, persists the last valid content of the static pod sources.
+const stateDir = "state"
 
-func (n *Node) makeFolders() error {
+func (n *Node) createDirs() error {
 	for path, mode := range map[string]os.FileMode{
-		n.cfg.Root: 0o750, filepath.Join(n.cfg.Root, stateFolder): 0o700, n.cfg.Kubelet.PodLogsDir: 0o755,
+		n.cfg.Root: 0o750, filepath.Join(n.cfg.Root, stateDir): 0o700, n.cfg.Kubelet.PodLogsDir: 0o755,
 	} {
 		if err := os.MkdirAll(path, mode); err != nil {
-			return fmt.Errorf("make the node's folders: %w", err)
+			return fmt.Errorf("create the node's directories: %w", err)
 		}
 	}
 	return nil
 }
 
-// Run runs the node until ctx is done. Pods go on after that. It closes what New
-// took, and is called once.
+// Run runs the node until ctx is done, and then releases what New acquired. Pods keep running. It
+// must be called only once.
 func (n *Node) Run(ctx context.Context) error {
-	var parts rungroup.Group
-	parts.Add("certificates", n.identity.Run)
-	parts.Add("kubelet", n.kubelet.Run)
-	parts.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.kubelet.Synced(), Log: n.log.With("part", "heap")}).Run)
+	var components rungroup.Group
+	components.Add("certificates", n.identity.Run)
+	components.Add("kubelet", n.kubelet.Run)
+	components.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.kubelet.Synced(), Log: n.log.With("part", "heap")}).Run)
 	if n.manifests != nil {
-		parts.Add("folder of static pods", n.manifests.Run)
+		components.Add("static pod directory", n.manifests.Run)
 	}
 	if n.url != nil {
-		parts.Add("URL of static pods", n.url.Run)
+		components.Add("static pod URL", n.url.Run)
 	}
-	return errors.Join(parts.Run(ctx), n.kubelet.Close(), n.release())
+	return errors.Join(components.Run(ctx), n.kubelet.Close(), n.release())
 }
 
-// Close gives up what New took, for a node that does not run.
+// Close releases what New acquired, for a node that is never run.
 func (n *Node) Close() error {
 	err := n.sockets.close()
 	if n.kubelet != nil {
@@ -215,5 +212,5 @@ func (n *Node) Close() error {
 	return err
 }
 
-// Kubelet is the node agent, to be asked how it is.
+// Kubelet returns the node's kubelet, for status queries.
 func (n *Node) Kubelet() *kubelet.Kubelet { return n.kubelet }

@@ -16,19 +16,18 @@ import (
 	defaults "github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 )
 
-// TestRefuses holds that a node which cannot do what it is told does not start, and
-// says why.
-func TestRefuses(t *testing.T) {
+// A node with an unusable configuration does not start, and gives the reason.
+func TestNewRejects(t *testing.T) {
 	for name, test := range map[string]struct {
 		change func(*Config)
 		want   string
 	}{
-		"no API":                   {func(c *Config) { c.Kubeconfig = "" }, "--kubeconfig is missing"},
-		"no file of the API":       {func(*Config) {}, "there is no such kubeconfig"},
-		"no file to bootstrap by":  {func(c *Config) { c.Bootstrap = c.Kubeconfig + ".bootstrap" }, "--bootstrap-kubeconfig: kubeconfig"},
-		"programs without folder":  {func(c *Config) { c.ProviderConfig = "/etc/providers.yaml" }, "belong together"},
-		"no address of a node":     {func(c *Config) { c.NodeIP = "somewhere" }, "--node-ip"},
-		"a label that is not ours": {func(c *Config) { c.Labels = map[string]string{"node-role.kubernetes.io/x": ""} }, "unknown 'kubernetes.io' or 'k8s.io' labels"},
+		"no API":                            {func(c *Config) { c.Kubeconfig = "" }, "--kubeconfig is missing"},
+		"no file of the API":                {func(*Config) {}, "no such kubeconfig"},
+		"no file to bootstrap by":           {func(c *Config) { c.Bootstrap = c.Kubeconfig + ".bootstrap" }, "--bootstrap-kubeconfig: kubeconfig"},
+		"providers without a bin directory": {func(c *Config) { c.ProviderConfig = "/etc/providers.yaml" }, "go together"},
+		"no address of a node":              {func(c *Config) { c.NodeIP = "somewhere" }, "--node-ip"},
+		"a label that is not ours":          {func(c *Config) { c.Labels = map[string]string{"node-role.kubernetes.io/x": ""} }, "unknown 'kubernetes.io' or 'k8s.io' labels"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := defaults.Default()
@@ -48,7 +47,7 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
-// TestSockets holds which ports are taken, and that all are given up.
+// TestSockets checks which ports are bound, and that all are released.
 func TestSockets(t *testing.T) {
 	taken, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -58,13 +57,13 @@ func TestSockets(t *testing.T) {
 	port := int32(taken.Addr().(*net.TCPAddr).Port) //nolint:gosec // a port
 	for name, test := range map[string]struct {
 		change func(*kubeletconfig.KubeletConfiguration)
-		want   string // in the error; empty: there is none
+		want   string // a substring of the error; empty for none
 	}{
 		"the API alone":        {func(*kubeletconfig.KubeletConfiguration) {}, ""},
 		"a port that is taken": {func(k *kubeletconfig.KubeletConfiguration) { k.Port = port }, "port"},
 		"health is taken":      {func(k *kubeletconfig.KubeletConfiguration) { k.HealthzPort = &port }, "healthzPort"},
 		"read-only is taken":   {func(k *kubeletconfig.KubeletConfiguration) { k.ReadOnlyPort = port }, "readOnlyPort"},
-		"no address":           {func(k *kubeletconfig.KubeletConfiguration) { k.Address = "here" }, `address "here" is no address`},
+		"no address":           {func(k *kubeletconfig.KubeletConfiguration) { k.Address = "here" }, `address "here" is not an IP address`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := defaults.Default()
@@ -91,7 +90,7 @@ func TestImageCredentials(t *testing.T) {
 	root, home := t.TempDir(), t.TempDir()
 	t.Setenv("HOME", home)
 	n := &Node{cfg: Config{Root: root}}
-	// Each goes before those that were written earlier.
+	// Each file takes precedence over those written before it.
 	for _, file := range []string{filepath.Join(root, ".dockercfg"), filepath.Join(home, ".docker", "config.json"), filepath.Join(root, "config.json")} {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte("{}"), 0o600)); err != nil {
 			t.Fatal(err)

@@ -11,9 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// imageCredentials returns the node's own pull secret, read anew for each pull from
-// where upstream's kubelet looks ("Configuring nodes to authenticate to a private
-// registry" in Kubernetes' documentation). The first file that is there counts.
+// imageCredentials returns the node's own pull secret. It is read again for each pull, from the
+// paths that upstream's kubelet searches ("Configuring nodes to authenticate to a private registry"
+// in the Kubernetes documentation). The first file that exists is used.
 func (n *Node) imageCredentials() ([]*v1.Secret, error) {
 	home := os.Getenv("HOME")
 	for _, format := range []struct {

@@ -10,14 +10,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/certfile"
 )
 
-// openIdentity reads by which credentials the node and others know each other.
+// openIdentity loads the node's client and serving credentials, and the client CAs.
 func (n *Node) openIdentity() (err error) {
 	k := n.cfg.Kubelet
 	if n.cfg.Kubeconfig == "" {
-		return errors.New("--kubeconfig is missing: name the file that says how the cluster's API is reached; \"holdfast up\" runs static pods without a cluster")
+		return errors.New("--kubeconfig is missing: give the kubeconfig of the cluster's API; \"holdfast up\" runs static pods without a cluster")
 	}
 	if ca := k.Authentication.X509.ClientCAFile; ca != "" {
-		n.clients = certfile.NewPool(ca, nil, certmanager.Told(n.log, ca)).Authorities
+		n.clients = certfile.NewPool(ca, nil, certmanager.LogReload(n.log, ca)).Authorities
 	}
 	n.identity, err = certmanager.New(certmanager.Config{
 		Node: n.cfg.Name, Kubeconfig: n.cfg.Kubeconfig, Bootstrap: n.cfg.Bootstrap,
@@ -28,8 +28,8 @@ func (n *Node) openIdentity() (err error) {
 	return err
 }
 
-// addresses are the node's, as far as they are known. The agent is there before
-// anybody asks.
+// addresses returns the node's addresses, if they are known yet. It is first called after the
+// kubelet is created.
 func (n *Node) addresses() []netip.Addr {
 	var all []netip.Addr
 	for _, text := range n.kubelet.HostIPs() {

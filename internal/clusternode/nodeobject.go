@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
 )
 
-// nodeSettings is how the Node object is made and kept.
+// nodeSettings returns the settings for registering and updating the Node object.
 func (n *Node) nodeSettings() (kubelet.NodeSettings, error) {
 	k := n.cfg.Kubelet
 	s := kubelet.NodeSettings{
@@ -28,10 +28,10 @@ func (n *Node) nodeSettings() (kubelet.NodeSettings, error) {
 		return s, err
 	}
 	if len(ips) == 0 {
-		return s, fmt.Errorf("--node-ip %q: there is no address in it", n.cfg.NodeIP)
+		return s, fmt.Errorf("--node-ip %q: no valid IP address", n.cfg.NodeIP)
 	}
 	for _, text := range ignored {
-		n.log.Warn("what --node-ip says is no address", "address", text)
+		n.log.Warn("--node-ip is not a valid IP address", "address", text)
 	}
 	s.IPs = ips
 	return s, nil

@@ -13,14 +13,14 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 )
 
-// sockets are what the node listens on.
+// sockets are the node's listeners.
 type sockets struct {
-	api    []net.Listener // of the kubelet's API
-	health net.Listener   // of /healthz; nil: none
-	open   []net.Listener // of the read-only port; none: there is none
+	api      []net.Listener // the kubelet API
+	health   net.Listener   // /healthz; nil if disabled
+	readOnly []net.Listener // the read-only port; empty if disabled
 }
 
-// listen takes the ports that the configuration names.
+// listen binds the configured ports.
 func (s *sockets) listen(ctx context.Context, k *kubeletconfig.KubeletConfiguration) error {
 	api, err := listen(ctx, "address", k.Address, "port", k.Port)
 	if err != nil {
@@ -28,11 +28,11 @@ func (s *sockets) listen(ctx context.Context, k *kubeletconfig.KubeletConfigurat
 	}
 	s.api = []net.Listener{api}
 	if k.ReadOnlyPort != 0 {
-		open, err := listen(ctx, "address", k.Address, "readOnlyPort", k.ReadOnlyPort)
+		readOnly, err := listen(ctx, "address", k.Address, "readOnlyPort", k.ReadOnlyPort)
 		if err != nil {
 			return err
 		}
-		s.open = []net.Listener{open}
+		s.readOnly = []net.Listener{readOnly}
 	}
 	if *k.HealthzPort != 0 {
 		s.health, err = listen(ctx, "healthzBindAddress", k.HealthzBindAddress, "healthzPort", *k.HealthzPort)
@@ -40,12 +40,12 @@ func (s *sockets) listen(ctx context.Context, k *kubeletconfig.KubeletConfigurat
 	return err
 }
 
-// listen listens on an address that the machine may not have yet: a bridge of pods
-// comes with them.
+// listen listens on an address that the host may not have yet: a pod bridge is created with the
+// first pod.
 func listen(ctx context.Context, addressField, address, portField string, port int32) (net.Listener, error) {
 	addr, err := netip.ParseAddr(address)
 	if err != nil {
-		return nil, fmt.Errorf("%s %q is no address", addressField, address)
+		return nil, fmt.Errorf("%s %q is not an IP address", addressField, address)
 	}
 	cfg := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) (err error) {
 		errControl := raw.Control(func(fd uintptr) {
@@ -55,18 +55,18 @@ func listen(ctx context.Context, addressField, address, portField string, port i
 	}}
 	at := netip.AddrPortFrom(addr, uint16(port)).String() //nolint:gosec // valid
 	if addr == netip.IPv4Unspecified() {
-		at = fmt.Sprintf(":%d", port) // as upstream's: both families
+		at = fmt.Sprintf(":%d", port) // both families, as upstream
 	}
 	l, err := cfg.Listen(ctx, "tcp", at)
 	if err != nil {
-		return nil, fmt.Errorf("%s %d of %s: %w (an upstream kubelet may run here: stop it)", portField, port, address, err)
+		return nil, fmt.Errorf("%s %d of %s: %w (if an upstream kubelet is running, stop it)", portField, port, address, err)
 	}
 	return l, nil
 }
 
-// close closes what was taken. A socket that is closed already is no error.
+// close closes all listeners, ignoring those that are already closed.
 func (s *sockets) close() error {
-	all := slices.Concat(s.api, s.open)
+	all := slices.Concat(s.api, s.readOnly)
 	if s.health != nil {
 		all = append(all, s.health)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 )
 
-// wireSources makes what reads static pods. Without a folder, no pod comes from one.
+// wireSources creates the static pod sources. Without a directory, the file source is empty.
 func (n *Node) wireSources() (err error) {
 	k := n.cfg.Kubelet
 	parser := manifest.New()
@@ -19,7 +19,7 @@ func (n *Node) wireSources() (err error) {
 		n.kubelet.SetManifests(nil)
 	} else {
 		n.manifests = manifestdir.New(manifestdir.Config{
-			Dir: k.StaticPodPath, Optional: true, Period: k.FileCheckFrequency.Duration, StateFile: filepath.Join(n.cfg.Root, stateFolder, "manifests.json"),
+			Dir: k.StaticPodPath, Optional: true, Period: k.FileCheckFrequency.Duration, StateFile: filepath.Join(n.cfg.Root, stateDir, "manifests.json"),
 			Parser: parser, Check: n.kubelet.CheckManifest, Log: n.log.With("part", "manifests"), Metrics: n.metrics,
 			Publish: func(_ context.Context, set manifestdir.Set) {
 				if set.Known {
@@ -33,7 +33,7 @@ func (n *Node) wireSources() (err error) {
 	}
 	n.url, err = manifesturl.New(manifesturl.Config{
 		Source: manifesturl.Source{URL: k.StaticPodURL, Headers: k.StaticPodURLHeader, Period: k.HTTPCheckFrequency},
-		Node:   n.cfg.Name, StateFile: filepath.Join(n.cfg.Root, stateFolder, "manifest-url.json"),
+		Node:   n.cfg.Name, StateFile: filepath.Join(n.cfg.Root, stateDir, "manifest-url.json"),
 		Parser: parser, Check: n.kubelet.CheckURLManifest, Log: n.log.With("part", "manifest URL"), Metrics: n.metrics,
 		Publish: func(_ context.Context, set manifesturl.Set) {
 			if set.Known {
@@ -47,14 +47,15 @@ func (n *Node) wireSources() (err error) {
 	return nil
 }
 
-// providers are the programs that know credentials of images; nil: there are none.
+// providers loads the configuration of the image credential provider plugins. It returns nil if
+// none is configured.
 func providers(cfg Config) (*credentialprovider.ProviderConfig, error) {
-	const file, folder = "--image-credential-provider-config", "--image-credential-provider-bin-dir"
+	const file, dir = "--image-credential-provider-config", "--image-credential-provider-bin-dir"
 	switch {
 	case cfg.ProviderConfig == "" && cfg.ProviderBinDir == "":
 		return nil, nil //nolint:nilnil // there are none
 	case cfg.ProviderConfig == "" || cfg.ProviderBinDir == "":
-		return nil, fmt.Errorf("%s and %s belong together: give both or none", file, folder)
+		return nil, fmt.Errorf("%s and %s go together: give both or neither", file, dir)
 	}
 	all, err := credentialprovider.LoadConfig(cfg.ProviderConfig, cfg.ProviderBinDir)
 	if err != nil {

@@ -1,8 +1,8 @@
-// Package version names the build.
+// Package version identifies the build.
 package version
 
 // Version is set by the linker; see the Makefile.
 var Version = "unknown"
 
-// Kubernetes is the version of the Kubernetes API and libraries inside.
+// Kubernetes is the version of the linked Kubernetes API and libraries.
 const Kubernetes = "v1.37.2"

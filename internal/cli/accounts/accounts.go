@@ -1,10 +1,9 @@
-// Package accounts keeps limited accounts of the embedded API, for people and
-// programs on other machines.
+// Package accounts manages limited accounts of the embedded API, for users and automation on other
+// hosts.
 //
-// An account is a service account in a namespace of its own with one binding to
-// a cluster role; both carry the label holdfast.dev/account. Its credentials
-// are tokens that end by themselves, and all at once when the account is
-// deleted. (A client certificate could not be taken back.)
+// An account is a service account in a dedicated namespace with one binding to a cluster role; both
+// have the label holdfast.dev/account. Its credentials are expiring tokens, which deleting the
+// account invalidates. (A client certificate could not be revoked.)
 package accounts
 
 import (
@@ -26,29 +25,29 @@ import (
 )
 
 const (
-	// Namespace is where the accounts are.
+	// Namespace contains the service accounts.
 	Namespace = "holdfast-accounts"
 
 	label = "holdfast.dev/account"
-	// expiresKey is an annotation: when the last token ends, in RFC 3339.
+	// expiresKey is the annotation with the latest token expiry, in RFC 3339.
 	expiresKey = "holdfast.dev/expires"
-	// bindingPrefix is that of a binding's name; the account's name follows.
+	// bindingPrefix precedes the account's name in the name of its binding.
 	bindingPrefix = "holdfast.dev:account:"
 )
 
-// MinExpires is the shortest life of a token that the API gives.
+// MinExpires is the shortest token lifetime that the API accepts.
 const MinExpires = 10 * time.Minute
 
 // ErrNone is returned by Revoke when there is no such account.
 var ErrNone = errors.New("no such account")
 
-// An Account is one account and what it may do.
+// An Account is one account and its permissions.
 type Account struct {
 	Name      string    `json:"name"`
 	Role      string    `json:"role"`                // a cluster role
-	Namespace string    `json:"namespace,omitempty"` // where it may; empty: everywhere
+	Namespace string    `json:"namespace,omitempty"` // the scope of the role; empty for all namespaces
 	Created   time.Time `json:"created,omitzero"`
-	Expires   time.Time `json:"expires,omitzero"` // when its last token ends
+	Expires   time.Time `json:"expires,omitzero"` // the latest token expiry
 }
 
 // A Token is a credential.
@@ -57,65 +56,64 @@ type Token struct {
 	Expires time.Time
 }
 
-// A Keeper makes, lists and deletes accounts. Its methods may be called concurrently.
-type Keeper struct {
+// A Manager creates, lists and revokes accounts. It is safe for concurrent use.
+type Manager struct {
 	api kubernetes.Interface
 }
 
-// New returns a Keeper that works with the rights of client, an administrator's.
-func New(client kubernetes.Interface) *Keeper { return &Keeper{client} }
+// New returns a Manager. client must have an administrator's permissions.
+func New(client kubernetes.Interface) *Manager { return &Manager{client} }
 
-// Grant returns a new token for an account, and makes the account if there is
-// none. It refuses to change what an account may do, for that would change
-// what its earlier tokens may do.
-func (k *Keeper) Grant(ctx context.Context, a Account, life time.Duration) (Token, error) {
+// Grant returns a new token for an account, creating the account if needed. It rejects a change of
+// permissions, which would also apply to earlier tokens.
+func (m *Manager) Grant(ctx context.Context, a Account, lifetime time.Duration) (Token, error) {
 	if problems := validation.IsDNS1123Label(a.Name); len(problems) > 0 {
 		return Token{}, fmt.Errorf("account %q: %s", a.Name, strings.Join(problems, "; "))
 	}
-	if err := checkLife(life); err != nil {
+	if err := checkLifetime(lifetime); err != nil {
 		return Token{}, err
 	}
-	if err := k.check(ctx, a); err != nil {
+	if err := m.check(ctx, a); err != nil {
 		return Token{}, err
 	}
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: Namespace}}
-	if _, err := k.api.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
-		return Token{}, fmt.Errorf("make namespace %s: %w", Namespace, err)
+	if _, err := m.api.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
+		return Token{}, fmt.Errorf("create namespace %s: %w", Namespace, err)
 	}
 	meta := metav1.ObjectMeta{Name: a.Name, Labels: map[string]string{label: a.Name}}
-	_, err := k.api.CoreV1().ServiceAccounts(Namespace).Create(ctx, &corev1.ServiceAccount{ObjectMeta: meta}, metav1.CreateOptions{})
+	_, err := m.api.CoreV1().ServiceAccounts(Namespace).Create(ctx, &corev1.ServiceAccount{ObjectMeta: meta}, metav1.CreateOptions{})
 	if err != nil && !apierrors.IsAlreadyExists(err) {
-		return Token{}, fmt.Errorf("make account %q: %w", a.Name, err)
+		return Token{}, fmt.Errorf("create account %q: %w", a.Name, err)
 	}
-	if err := k.bind(ctx, a); err != nil {
+	if err := m.bind(ctx, a); err != nil {
 		return Token{}, err
 	}
-	token, err := k.Token(ctx, Namespace, a.Name, life)
+	token, err := m.Token(ctx, Namespace, a.Name, lifetime)
 	if err != nil {
 		return Token{}, err
 	}
-	return token, k.note(ctx, a.Name, token.Expires)
+	return token, m.recordExpiry(ctx, a.Name, token.Expires)
 }
 
-// check refuses what could not be given, before anything is made.
-func (k *Keeper) check(ctx context.Context, a Account) error {
-	_, err := k.api.RbacV1().ClusterRoles().Get(ctx, a.Role, metav1.GetOptions{})
+// check rejects an account that cannot be granted, before anything is created.
+func (m *Manager) check(ctx context.Context, a Account) error {
+	_, err := m.api.RbacV1().ClusterRoles().Get(ctx, a.Role, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		return fmt.Errorf("role %q: there is no such cluster role (the usual ones are view, edit, admin and cluster-admin)", a.Role)
+		return fmt.Errorf("role %q: no such cluster role (the usual ones are view, edit, admin and cluster-admin)", a.Role)
 	}
 	if err != nil {
 		return fmt.Errorf("role %q: %w", a.Role, err)
 	}
 	if a.Namespace != "" {
-		_, err := k.api.CoreV1().Namespaces().Get(ctx, a.Namespace, metav1.GetOptions{})
+		_, err := m.api.CoreV1().Namespaces().Get(ctx, a.Namespace, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
-			return fmt.Errorf("namespace %q: there is none of this name", a.Namespace)
+			return fmt.Errorf("namespace %q: not found", a.Namespace)
 		}
 		if err != nil {
 			return fmt.Errorf("namespace %q: %w", a.Namespace, err)
 		}
 	}
-	all, err := k.List(ctx)
+	all, err := m.List(ctx)
 	if err != nil {
 		return err
 	}
@@ -134,49 +132,49 @@ func scope(a Account) string {
 	return "in namespace " + a.Namespace
 }
 
-func (k *Keeper) bind(ctx context.Context, a Account) (err error) {
+func (m *Manager) bind(ctx context.Context, a Account) (err error) {
 	meta := metav1.ObjectMeta{Name: bindingPrefix + a.Name, Labels: map[string]string{label: a.Name}}
 	role := rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: a.Role}
 	subjects := []rbacv1.Subject{{Kind: rbacv1.ServiceAccountKind, Namespace: Namespace, Name: a.Name}}
 	if a.Namespace == "" {
-		_, err = k.api.RbacV1().ClusterRoleBindings().Create(ctx,
+		_, err = m.api.RbacV1().ClusterRoleBindings().Create(ctx,
 			&rbacv1.ClusterRoleBinding{ObjectMeta: meta, RoleRef: role, Subjects: subjects}, metav1.CreateOptions{})
 	} else {
-		_, err = k.api.RbacV1().RoleBindings(a.Namespace).Create(ctx,
+		_, err = m.api.RbacV1().RoleBindings(a.Namespace).Create(ctx,
 			&rbacv1.RoleBinding{ObjectMeta: meta, RoleRef: role, Subjects: subjects}, metav1.CreateOptions{})
 	}
 	if err != nil && !apierrors.IsAlreadyExists(err) {
-		return fmt.Errorf("give account %q the role %s: %w", a.Name, a.Role, err)
+		return fmt.Errorf("bind account %q to the role %s: %w", a.Name, a.Role, err)
 	}
 	return nil
 }
 
-// Token returns a token for a service account that is there.
-func (k *Keeper) Token(ctx context.Context, namespace, account string, life time.Duration) (Token, error) {
-	if err := checkLife(life); err != nil {
+// Token returns a token for an existing service account.
+func (m *Manager) Token(ctx context.Context, namespace, account string, lifetime time.Duration) (Token, error) {
+	if err := checkLifetime(lifetime); err != nil {
 		return Token{}, err
 	}
-	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: new(int64(life / time.Second))}}
-	got, err := k.api.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, account, request, metav1.CreateOptions{})
+	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{ExpirationSeconds: new(int64(lifetime / time.Second))}}
+	got, err := m.api.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, account, request, metav1.CreateOptions{})
 	if apierrors.IsNotFound(err) {
-		return Token{}, fmt.Errorf("service account %s/%s: there is none of this name", namespace, account)
+		return Token{}, fmt.Errorf("service account %s/%s: not found", namespace, account)
 	}
 	if err != nil {
-		return Token{}, fmt.Errorf("make a token of %s/%s: %w", namespace, account, err)
+		return Token{}, fmt.Errorf("create a token for %s/%s: %w", namespace, account, err)
 	}
 	return Token{got.Status.Token, got.Status.ExpirationTimestamp.Time}, nil
 }
 
-func checkLife(life time.Duration) error {
-	if life < MinExpires {
-		return fmt.Errorf("a token cannot live for %v: %v at least", life, MinExpires)
+func checkLifetime(lifetime time.Duration) error {
+	if lifetime < MinExpires {
+		return fmt.Errorf("token lifetime %v is too short: at least %v", lifetime, MinExpires)
 	}
 	return nil
 }
 
-// note keeps when the last token of an account ends.
-func (k *Keeper) note(ctx context.Context, name string, expires time.Time) error {
-	api := k.api.CoreV1().ServiceAccounts(Namespace)
+// recordExpiry persists the latest token expiry of an account.
+func (m *Manager) recordExpiry(ctx context.Context, name string, expires time.Time) error {
+	api := m.api.CoreV1().ServiceAccounts(Namespace)
 	account, err := api.Get(ctx, name, metav1.GetOptions{})
 	if err == nil {
 		if old, _ := time.Parse(time.RFC3339, account.Annotations[expiresKey]); old.After(expires) {
@@ -186,30 +184,30 @@ func (k *Keeper) note(ctx context.Context, name string, expires time.Time) error
 		_, err = api.Update(ctx, account, metav1.UpdateOptions{})
 	}
 	if err != nil {
-		return fmt.Errorf("note when the token of %q ends: %w", name, err)
+		return fmt.Errorf("record the token expiry of %q: %w", name, err)
 	}
 	return nil
 }
 
-// List returns every account by name. One without a role lost its binding.
-func (k *Keeper) List(ctx context.Context) ([]Account, error) {
+// List returns all accounts, sorted by name. Role is empty if the binding was deleted.
+func (m *Manager) List(ctx context.Context) ([]Account, error) {
 	opts := metav1.ListOptions{LabelSelector: label}
-	list, err := k.api.CoreV1().ServiceAccounts(Namespace).List(ctx, opts)
+	list, err := m.api.CoreV1().ServiceAccounts(Namespace).List(ctx, opts)
 	if err != nil {
 		return nil, fmt.Errorf("list accounts: %w", err)
 	}
-	roles, err := k.api.RbacV1().RoleBindings(metav1.NamespaceAll).List(ctx, opts)
+	roles, err := m.api.RbacV1().RoleBindings(metav1.NamespaceAll).List(ctx, opts)
 	if err != nil {
 		return nil, fmt.Errorf("list the accounts' roles: %w", err)
 	}
-	clusterRoles, err := k.api.RbacV1().ClusterRoleBindings().List(ctx, opts)
+	clusterRoles, err := m.api.RbacV1().ClusterRoleBindings().List(ctx, opts)
 	if err != nil {
 		return nil, fmt.Errorf("list the accounts' roles: %w", err)
 	}
 	found := make([]Account, 0, len(list.Items))
 	for _, item := range list.Items {
 		a := Account{Name: item.Name, Created: item.CreationTimestamp.Time}
-		a.Expires, _ = time.Parse(time.RFC3339, item.Annotations[expiresKey]) // zero: unknown
+		a.Expires, _ = time.Parse(time.RFC3339, item.Annotations[expiresKey]) // zero if unknown
 		for _, b := range roles.Items {
 			if b.Labels[label] == a.Name {
 				a.Role, a.Namespace = b.RoleRef.Name, b.Namespace
@@ -226,10 +224,10 @@ func (k *Keeper) List(ctx context.Context) ([]Account, error) {
 	return found, nil
 }
 
-// Revoke deletes an account: first what it may do, then itself and with it all
-// its tokens. The API lets a token pass for ten more seconds, without rights.
-func (k *Keeper) Revoke(ctx context.Context, name string) error {
-	all, err := k.List(ctx)
+// Revoke deletes an account's binding, and then the account and with it all its tokens. The API's
+// cache authenticates them for ten more seconds, without permissions.
+func (m *Manager) Revoke(ctx context.Context, name string) error {
+	all, err := m.List(ctx)
 	if err != nil {
 		return err
 	}
@@ -239,14 +237,14 @@ func (k *Keeper) Revoke(ctx context.Context, name string) error {
 	}
 	binding := bindingPrefix + name
 	if ns := all[i].Namespace; ns != "" {
-		err = k.api.RbacV1().RoleBindings(ns).Delete(ctx, binding, metav1.DeleteOptions{})
+		err = m.api.RbacV1().RoleBindings(ns).Delete(ctx, binding, metav1.DeleteOptions{})
 	} else {
-		err = k.api.RbacV1().ClusterRoleBindings().Delete(ctx, binding, metav1.DeleteOptions{})
+		err = m.api.RbacV1().ClusterRoleBindings().Delete(ctx, binding, metav1.DeleteOptions{})
 	}
 	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("take the role from account %q: %w", name, err)
+		return fmt.Errorf("delete the role binding of account %q: %w", name, err)
 	}
-	if err := k.api.CoreV1().ServiceAccounts(Namespace).Delete(ctx, name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+	if err := m.api.CoreV1().ServiceAccounts(Namespace).Delete(ctx, name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("delete account %q: %w", name, err)
 	}
 	return nil

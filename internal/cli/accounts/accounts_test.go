@@ -19,8 +19,8 @@ import (
 
 var now = time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// newKeeper returns a Keeper on an API that has the roles view and edit.
-func newKeeper(t *testing.T) (*Keeper, *fake.Clientset) {
+// newManager returns a Manager for an API that has the roles view and edit.
+func newManager(t *testing.T) (*Manager, *fake.Clientset) {
 	t.Helper()
 	api := fake.NewClientset(
 		&rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: "view"}}, &rbacv1.ClusterRole{ObjectMeta: metav1.ObjectMeta{Name: "edit"}},
@@ -38,8 +38,8 @@ func newKeeper(t *testing.T) (*Keeper, *fake.Clientset) {
 	return New(api), api
 }
 
-func TestLifeOfAnAccount(t *testing.T) {
-	k, api := newKeeper(t)
+func TestAccountLifecycle(t *testing.T) {
+	k, api := newManager(t)
 	ctx := t.Context()
 	for _, step := range []struct {
 		a    Account
@@ -47,7 +47,7 @@ func TestLifeOfAnAccount(t *testing.T) {
 	}{
 		{Account{Name: "ci", Role: "edit", Namespace: "web"}, 48 * time.Hour},
 		{Account{Name: "anna", Role: "view"}, time.Hour},
-		{Account{Name: "ci", Role: "edit", Namespace: "web"}, time.Hour}, // for another machine
+		{Account{Name: "ci", Role: "edit", Namespace: "web"}, time.Hour}, // for another host
 	} {
 		token, err := k.Grant(ctx, step.a, step.life)
 		if err != nil {
@@ -100,22 +100,22 @@ func TestLifeOfAnAccount(t *testing.T) {
 	}
 }
 
-// A refusal says why and makes nothing.
-func TestGrantRefuses(t *testing.T) {
+// A rejected grant gives its reason and creates nothing.
+func TestGrantRejects(t *testing.T) {
 	for name, test := range map[string]struct {
 		a    Account
 		life time.Duration
 		want string
 	}{
-		"no role of this name":      {Account{Name: "x", Role: "vew"}, time.Hour, `role "vew": there is no such cluster role`},
-		"no namespace of this name": {Account{Name: "x", Role: "view", Namespace: "wbe"}, time.Hour, `namespace "wbe": there is none`},
+		"no role of this name":      {Account{Name: "x", Role: "vew"}, time.Hour, `role "vew": no such cluster role`},
+		"no namespace of this name": {Account{Name: "x", Role: "view", Namespace: "wbe"}, time.Hour, `namespace "wbe": not found`},
 		"another role":              {Account{Name: "ci", Role: "edit"}, time.Hour, `account "ci" has role view in all namespaces: revoke it first`},
 		"another place":             {Account{Name: "ci", Role: "view", Namespace: "web"}, time.Hour, "revoke it first"},
-		"a moment":                  {Account{Name: "x", Role: "view"}, time.Minute, "10m0s at least"},
+		"a moment":                  {Account{Name: "x", Role: "view"}, time.Minute, "at least 10m0s"},
 		"a wrong name":              {Account{Name: "Anna B", Role: "view"}, time.Hour, `account "Anna B"`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			k, api := newKeeper(t)
+			k, api := newManager(t)
 			if _, err := k.Grant(t.Context(), Account{Name: "ci", Role: "view"}, time.Hour); err != nil {
 				t.Fatal(err)
 			}
@@ -134,8 +134,8 @@ func TestGrantRefuses(t *testing.T) {
 }
 
 func TestShortToken(t *testing.T) {
-	k, _ := newKeeper(t)
-	if _, err := k.Token(t.Context(), "web", "default", time.Minute); err == nil || !strings.Contains(err.Error(), "10m0s at least") {
+	k, _ := newManager(t)
+	if _, err := k.Token(t.Context(), "web", "default", time.Minute); err == nil || !strings.Contains(err.Error(), "at least 10m0s") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -1,5 +1,5 @@
-// Package goflags lets a command take the command line of a program that uses
-// Go's flag package and klog: long flags with one dash, and the logging flags.
+// Package goflags lets a command accept the command line of a binary that uses Go's flag package
+// and klog: long flags with one dash, and the logging flags.
 package goflags
 
 import (

@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 )
 
-// checkpointFlags are the flags that upstream's kubelet lacks. They are no fields, so
-// that one configuration file serves nodes of both kinds.
+// checkpointFlags have no upstream counterpart. They are flags rather than configuration fields so
+// that one configuration file serves both kinds of kubelet.
 type checkpointFlags struct {
 	on      bool
 	keyFile string
@@ -19,13 +19,13 @@ type checkpointFlags struct {
 }
 
 func (f *checkpointFlags) addTo(fs *pflag.FlagSet) {
-	fs.BoolVar(&f.on, "pod-checkpoint", false, "keep the cluster's pods and their Secrets on disk, and start them after a boot without the API server")
+	fs.BoolVar(&f.on, "pod-checkpoint", false, "persist the cluster's pods and their Secrets on disk, and start them after a boot without the API server")
 	fs.StringVar(&f.keyFile, "pod-checkpoint-key-file", "", "file with 32 bytes in base64, mode 0600, that encrypt the checkpoint")
-	fs.DurationVar(&f.maxAge, "pod-checkpoint-max-age", 0, "how long after the API server's last answer pods are started without it; negative: for ever (default 168h)")
+	fs.DurationVar(&f.maxAge, "pod-checkpoint-max-age", 0, "how long after the last contact with the API server pods may start from the checkpoint; negative for no limit (default 168h)")
 }
 
-// in returns the checkpoint of a node with that root folder; nil: it has none.
-func (f *checkpointFlags) in(root string) (*kubelet.Checkpoint, error) {
+// config returns the checkpoint settings for a root directory, or nil if checkpoints are disabled.
+func (f *checkpointFlags) config(root string) (*kubelet.Checkpoint, error) {
 	if f.on {
 		return &kubelet.Checkpoint{Dir: filepath.Join(root, "pod-checkpoint"), KeyFile: f.keyFile, MaxAge: f.maxAge}, nil
 	}

@@ -11,14 +11,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/kubeletconfig"
 )
 
-// newConfig returns the commands about the configuration that flags, which
-// are the kubelet's and are parsed before, lead to.
+// newConfig returns the config subcommands. flags are the kubelet's persistent flags.
 func newConfig(typed string, flags *kubeletconfig.Flags) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "config",
-		Short: "Check a kubelet's configuration, or print what it comes to",
-		Long: `Reads the configuration of a kubelet as it would itself: the file, the folder of
-drop-ins and the flags. It needs neither a node nor root, and changes nothing.`,
+		Short: "Validate or print a kubelet's configuration",
+		Long: `Loads a kubelet's configuration as the kubelet would: the file, the drop-in
+directory and the flags. It needs neither a node nor root, and changes nothing.`,
 		Example: "  " + typed + ` validate /var/lib/kubelet/config.yaml
   ` + typed + ` print --config /var/lib/kubelet/config.yaml --max-pods 50`,
 		Args: cli.NoCommand,
@@ -32,10 +31,10 @@ func newPrint(typed string, flags *kubeletconfig.Flags) *cobra.Command {
 	format := cli.YAML
 	cmd := &cobra.Command{
 		Use:   "print",
-		Short: "Print the configuration that counts",
-		Long: `Prints the configuration that the file, the drop-ins and the flags come to, with
-every default. It is itself a file for --config. Headers of staticPodURLHeader
-are in it as they were written.`,
+		Short: "Print the effective configuration",
+		Long: `Prints the configuration that results from the file, the drop-ins and the flags,
+with every default. The output is a valid file for --config. The headers in
+staticPodURLHeader are not masked.`,
 		Example: "  " + typed + ` --config /var/lib/kubelet/config.yaml
   ` + typed + ` --config-dir /etc/kubernetes/kubelet.conf.d -o json`,
 		Args: cobra.NoArgs,
@@ -44,7 +43,7 @@ are in it as they were written.`,
 			if err != nil {
 				return err
 			}
-			warnOf(cmd, loaded)
+			printWarnings(cmd, loaded)
 			done, err := format.Data(cmd.OutOrStdout(), loaded.Kubelet)
 			if err == nil && !done {
 				err = fmt.Errorf("-o %s: a configuration is printed as yaml or json", format)
@@ -59,12 +58,12 @@ are in it as they were written.`,
 func newValidate(typed string, flags *kubeletconfig.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "validate [FILE ...]",
-		Short: "Say everything that is wrong with a configuration",
-		Long: `Prints what a kubelet would not start with: one line each, with file and line or
-flag, the field, what is wrong and what to do. Each file is taken as that of
---config, with the drop-ins and flags that are given.
+		Short: "Report all errors in a configuration",
+		Long: `Prints each error that would prevent a kubelet from starting, one per line, with
+its file and line or flag, the field, and the remedy. Each file is treated as the
+value of --config, combined with the given drop-ins and flags.
 
-The exit code is 0 if nothing is wrong, and 1 if something is.`,
+The exit code is 0 if the configuration is valid, and 1 if it is not.`,
 		Example: "  " + typed + ` /var/lib/kubelet/config.yaml
   ` + typed + ` --config config.yaml --config-dir conf.d --max-pods 50`,
 		RunE: func(cmd *cobra.Command, files []string) error {
@@ -77,14 +76,14 @@ The exit code is 0 if nothing is wrong, and 1 if something is.`,
 				sources.File = file
 				loaded, err := kubeletconfig.Load(sources)
 				if err == nil {
-					warnOf(cmd, loaded)
+					printWarnings(cmd, loaded)
 					err = new(kubelet.Config).Configure(&loaded.Kubelet)
 				}
 				errs = append(errs, err)
 			}
 			if err := errors.Join(errs...); err != nil {
 				fmt.Fprintln(cmd.ErrOrStderr(), err)
-				return ErrSaid
+				return ErrReported
 			}
 			return nil
 		},
@@ -92,8 +91,8 @@ The exit code is 0 if nothing is wrong, and 1 if something is.`,
 	}
 }
 
-// warnOf prints what was given and has no effect.
-func warnOf(cmd *cobra.Command, loaded *kubeletconfig.Loaded) {
+// printWarnings prints the settings that were given and have no effect.
+func printWarnings(cmd *cobra.Command, loaded *kubeletconfig.Loaded) {
 	for _, warning := range loaded.Warnings() {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Warning: "+warning)
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// runConfig runs a command about a kubelet's configuration.
+// runConfig runs a config subcommand.
 func runConfig(args ...string) (stdout, stderr string, err error) {
 	cmd := New("kubelet")
 	var out, errOut bytes.Buffer
@@ -21,8 +21,8 @@ func runConfig(args ...string) (stdout, stderr string, err error) {
 	return out.String(), errOut.String(), err
 }
 
-// TestKubeletConfig holds that what is printed is a configuration again, with what
-// files and flags say, and that all that is wrong is told at once.
+// The printed configuration reflects files and flags and is itself a valid configuration, and all
+// errors are reported at once.
 func TestKubeletConfig(t *testing.T) {
 	dir := t.TempDir()
 	put := func(name, text string) string {
@@ -64,15 +64,15 @@ func TestKubeletConfig(t *testing.T) {
 	}
 
 	old := put("old.yaml", "tlsMinVersion: VersionTLS11\n")
-	if _, stderr, err := runConfig("validate", old); err != nil || !strings.Contains(stderr, "Warning: tlsMinVersion VersionTLS11 allows a version that is not secure") {
+	if _, stderr, err := runConfig("validate", old); err != nil || !strings.Contains(stderr, "Warning: tlsMinVersion VersionTLS11 allows an insecure version") {
 		t.Errorf("an old version of TLS: %v, %s", err, stderr)
 	}
 	if _, stderr, err := runConfig("validate", good, again); err != nil || stderr != "" {
 		t.Errorf("good files: %v, %s", err, stderr)
 	}
 	_, stderr, err = runConfig("validate", bad, worse, good, evictions)
-	if !errors.Is(err, ErrSaid) {
-		t.Errorf("got %v, want %v", err, ErrSaid)
+	if !errors.Is(err, ErrReported) {
+		t.Errorf("got %v, want %v", err, ErrReported)
 	}
 	for _, want := range []string{bad + ":4: port: an integer is wanted", worse + ":3: cpuManagerPolicy: ", worse + ":4: runOnce: ", `evictionHard: memory.available: "much" is no quantity`} {
 		if !strings.Contains(stderr, want) {

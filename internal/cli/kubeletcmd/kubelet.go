@@ -1,6 +1,5 @@
-// Package kubeletcmd is the command that runs this machine as a node of a cluster,
-// for the programs that have it: holdfast, and holdfast-kubelet, which has nothing else
-// in it and so takes 40 MiB less memory.
+// Package kubeletcmd is the command that runs this host as a node of a cluster. It is part of
+// holdfast and of holdfast-kubelet, which contains nothing else and so uses 40 MiB less memory.
 package kubeletcmd
 
 import (
@@ -26,25 +25,25 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
-// ErrSaid is returned by a command that has printed what is wrong.
-var ErrSaid = errors.New("what is wrong was printed")
+// ErrReported is returned by a command that has already printed its errors.
+var ErrReported = errors.New("errors were already reported")
 
-// New returns the command. Its words in examples are as typed, such as "holdfast
-// kubelet"; the last of them is its name.
+// New returns the command. typed is how a user invokes it, such as "holdfast kubelet"; the last
+// word is its name.
 func New(typed string) *cobra.Command {
-	flags, keep := new(kubeletconfig.Flags), new(checkpointFlags)
+	flags, checkpointing := new(kubeletconfig.Flags), new(checkpointFlags)
 	var printVersion bool
 	cmd := &cobra.Command{
 		Use:   typed[strings.LastIndex(typed, " ")+1:],
-		Short: "Run this machine as a node of a Kubernetes cluster",
-		Long: `Runs the node agent of a Kubernetes cluster in the place of the upstream kubelet:
-with its configuration file, its flags and its ports, on the container runtime of
-this machine. It stays in the foreground; SIGTERM leaves the pods running.`,
+		Short: "Run this host as a node of a Kubernetes cluster",
+		Long: `Runs the node agent of a Kubernetes cluster as a replacement for the upstream
+kubelet, with the same configuration file, flags and ports, on this host's
+container runtime. It stays in the foreground; SIGTERM leaves the pods running.`,
 		Example: "  " + typed + ` --config /var/lib/kubelet/config.yaml --kubeconfig /etc/kubernetes/kubelet.conf
   ` + typed + ` config validate /var/lib/kubelet/config.yaml`,
 		Args: cli.NoCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if printVersion { // kubeadm reads it so, and compares it with the cluster's
+			if printVersion { // kubeadm parses this format and compares the version with the cluster's
 				_, err := fmt.Fprintln(cmd.OutOrStdout(), "Kubernetes", version.Kubernetes)
 				return err
 			}
@@ -55,38 +54,38 @@ this machine. It stays in the foreground; SIGTERM leaves the pods running.`,
 			if err != nil {
 				return err
 			}
-			warnOf(cmd, loaded)
-			return runKubelet(cmd, flags, keep, loaded)
+			printWarnings(cmd, loaded)
+			return runKubelet(cmd, flags, checkpointing, loaded)
 		},
 	}
 	flags.AddTo(cmd.PersistentFlags())
-	keep.addTo(cmd.Flags())
-	// Not cobra's own flag, whose text takes a template: with text/template in a
-	// program the linker keeps every exported method of every type.
+	checkpointing.addTo(cmd.Flags())
+	// Not cobra's version flag, which uses a template: text/template makes the linker retain every
+	// exported method of every type.
 	cmd.Flags().BoolVar(&printVersion, "version", false, "print the version of Kubernetes")
 	cmd.AddCommand(newConfig(typed+" config", flags))
 	return cmd
 }
 
-// logLinks is where log shippers look, wherever podLogsDir is.
+// logLinks is where log shippers expect container logs, regardless of podLogsDir.
 const logLinks = "/var/log/containers"
 
 // runKubelet runs the node in this process until a signal.
-func runKubelet(cmd *cobra.Command, flags *kubeletconfig.Flags, keep *checkpointFlags, loaded *kubeletconfig.Loaded) error {
+func runKubelet(cmd *cobra.Command, flags *kubeletconfig.Flags, checkpointing *checkpointFlags, loaded *kubeletconfig.Loaded) error {
 	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
 	defer stop()
 	k := &loaded.Kubelet
-	var shown slog.LevelVar
-	shown.Set(level(int(k.Logging.Verbosity)))
+	var logLevel slog.LevelVar
+	logLevel.Set(level(int(k.Logging.Verbosity)))
 	newLog := logging.New
 	if k.Logging.Format == "json" {
 		newLog = logging.NewJSON
 	}
-	log := newLog(cmd.ErrOrStderr(), &shown)
+	log := newLog(cmd.ErrOrStderr(), &logLevel)
 	if c := flags.CloudProvider; c != "" && c != "external" {
-		return fmt.Errorf("--cloud-provider %q is not known: write external, or leave it out", c)
+		return fmt.Errorf("--cloud-provider %q is unknown: use external, or omit the flag", c)
 	}
-	if err := settle(k, log); err != nil {
+	if err := prepareHost(k, log); err != nil {
 		return err
 	}
 	name, err := nodeName(flags.HostnameOverride)
@@ -97,7 +96,7 @@ func runKubelet(cmd *cobra.Command, flags *kubeletconfig.Flags, keep *checkpoint
 	if err != nil {
 		return fmt.Errorf("--root-dir: %w", err)
 	}
-	checkpoint, err := keep.in(root)
+	checkpoint, err := checkpointing.config(root)
 	if err != nil {
 		return err
 	}
@@ -105,7 +104,7 @@ func runKubelet(cmd *cobra.Command, flags *kubeletconfig.Flags, keep *checkpoint
 		Kubelet: k, Kubeconfig: flags.Kubeconfig, Bootstrap: flags.BootstrapKubeconfig, Root: root, CertDir: flags.CertDir, Name: name, NodeIP: flags.NodeIP,
 		Labels: flags.NodeLabels, ExternalCloud: flags.CloudProvider == "external", LogLinks: logLinks, Checkpoint: checkpoint,
 		ProviderConfig: flags.CredentialProviderConfig, ProviderBinDir: flags.CredentialProviderBinDir,
-		Flags: given(cmd), SetVerbosity: verbosity(&shown), Log: log,
+		Flags: flagValues(cmd), SetVerbosity: verbosity(&logLevel), Log: log,
 	})
 	if err != nil {
 		return err
@@ -113,26 +112,26 @@ func runKubelet(cmd *cobra.Command, flags *kubeletconfig.Flags, keep *checkpoint
 	return node.Run(ctx)
 }
 
-// settle sees whether the machine is one for the configuration, and gives this
-// process what that says.
-func settle(k *v1beta1.KubeletConfiguration, log *slog.Logger) error {
+// prepareHost checks that the host suits the configuration, and applies the configured process
+// limits.
+func prepareHost(k *v1beta1.KubeletConfiguration, log *slog.Logger) error {
 	host, err := preflight.Read()
 	if err == nil {
-		err = host.Refuses(k)
+		err = host.Check(k)
 	}
 	if err != nil {
 		return err
 	}
 	for _, warning := range host.Warnings() {
-		log.Warn("the machine is not as it should be", "reason", warning)
+		log.Warn("host is not configured as recommended", "reason", warning)
 	}
-	for _, err := range preflight.Settle(k) {
-		log.Warn("the process cannot have what is configured", "err", err)
+	for _, err := range preflight.ApplyProcessLimits(k) {
+		log.Warn("cannot apply process limits", "err", err)
 	}
 	return nil
 }
 
-// level is what is logged at a verbosity as upstream's: decisions from 4 on.
+// level maps a klog verbosity to a log level.
 func level(verbosity int) slog.Level {
 	if verbosity >= 4 {
 		return slog.LevelDebug
@@ -140,36 +139,36 @@ func level(verbosity int) slog.Level {
 	return slog.LevelInfo
 }
 
-// verbosity returns what changes a level to a verbosity that is written as a number.
-func verbosity(shown *slog.LevelVar) func(string) error {
+// verbosity returns a function that sets logLevel from a klog verbosity in decimal.
+func verbosity(logLevel *slog.LevelVar) func(string) error {
 	return func(text string) error {
 		v, err := strconv.ParseUint(text, 10, 31)
 		if err != nil {
-			return fmt.Errorf("verbosity %q is no number, such as 4", text)
+			return fmt.Errorf("verbosity %q is not a number, such as 4", text)
 		}
-		shown.Set(level(int(v)))
+		logLevel.Set(level(int(v)))
 		return nil
 	}
 }
 
-// given are the flags of a command and their values, by name.
-func given(cmd *cobra.Command) map[string]string {
+// flagValues returns the values of a command's flags by name.
+func flagValues(cmd *cobra.Command) map[string]string {
 	all := map[string]string{}
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { all[f.Name] = f.Value.String() })
 	return all
 }
 
-// nodeName is the Node's: what is given, or the machine's, as upstream writes both.
+// nodeName returns the override or else the host name, normalized as upstream does.
 func nodeName(override string) (string, error) {
 	name := override
 	if name == "" {
 		var err error
 		if name, err = os.Hostname(); err != nil {
-			return "", fmt.Errorf("name of the node: %w (name one with --hostname-override)", err)
+			return "", fmt.Errorf("node name: %w (set one with --hostname-override)", err)
 		}
 	}
 	if name = strings.ToLower(strings.TrimSpace(name)); name == "" {
-		return "", fmt.Errorf("name of the node: %q is empty (name one with --hostname-override)", override)
+		return "", fmt.Errorf("node name: %q is empty (set one with --hostname-override)", override)
 	}
 	return name, nil
 }

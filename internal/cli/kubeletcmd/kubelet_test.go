@@ -25,8 +25,8 @@ func TestNodeName(t *testing.T) {
 	}
 }
 
-// TestVerbosity holds from which number on decisions are logged, also when it is
-// changed while the node runs.
+// TestVerbosity checks the verbosity that enables debug logging, also when it is changed at run
+// time.
 func TestVerbosity(t *testing.T) {
 	var shown slog.LevelVar
 	change := verbosity(&shown)

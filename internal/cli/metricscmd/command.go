@@ -1,6 +1,6 @@
-// Package metricscmd is the command that runs the metrics server, for the programs that
-// have it: holdfast, and holdfast-metrics-server, which has nothing else in it. Its flags,
-// their defaults and their validation are those of kubernetes-sigs/metrics-server v0.9.0.
+// Package metricscmd is the command that runs the metrics server. It is part of holdfast and of
+// holdfast-metrics-server, which contains nothing else. Its flags, their defaults and their
+// validation are those of kubernetes-sigs/metrics-server v0.9.0.
 package metricscmd
 
 import (
@@ -26,22 +26,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
-// gcPercent is the default of GOGC. Scraping makes little garbage, so half the usual
-// headroom costs little CPU.
+// gcPercent is the default of GOGC. Scraping produces little garbage, so half the usual headroom
+// costs little CPU.
 const gcPercent = 50
 
-// New returns the command. Its words in examples are as typed, such as "holdfast
-// metrics-server"; the last of them is its name.
+// New returns the command. typed is how a user invokes it, such as "holdfast metrics-server"; the
+// last word is its name.
 func New(typed string) *cobra.Command {
 	var f flags
 	cmd := &cobra.Command{
 		Use:   typed[strings.LastIndex(typed, " ")+1:],
 		Short: "Serve the metrics API of a Kubernetes cluster",
 		Long: `Scrapes the kubelet of every node and serves metrics.k8s.io, for "kubectl top" and
-autoscalers, and the usage of volumes. It takes the place of the upstream
+autoscalers, and the usage of volumes. It replaces the upstream
 metrics-server, with the same flags. "holdfast up" has it built in.
 
-"holdfast metrics status" shows how each node is scraped, and why not.`,
+"holdfast metrics status" shows the scrape status of each node.`,
 		Example: "  " + typed + ` --secure-port 10250 --cert-dir /tmp --metric-resolution 15s
   ` + typed + ` --kubeconfig ~/.kube/config --secure-port 4443 --kubelet-pin-dir ./pins`,
 		Args:              cobra.NoArgs,
@@ -101,8 +101,8 @@ func (f *flags) loadKubeconfigs(cfg *metricsserver.Config) (err error) {
 	} else if err != nil {
 		return fmt.Errorf("--kubeconfig: %w", err)
 	}
-	// As upstream, reviews go to the pod's own cluster unless their flags say otherwise.
-	// Without one, where upstream gives up, they go to --kubeconfig.
+	// As upstream, reviews go to the pod's own cluster unless their flags say otherwise. Outside a
+	// pod, where upstream fails, they go to --kubeconfig.
 	if cfg.AuthenticationAPI, err = loadKubeconfig(f.authenticationKubeconfig); err != nil && f.authenticationKubeconfig != "" {
 		return fmt.Errorf("--authentication-kubeconfig: %w", err)
 	}

@@ -22,29 +22,29 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 )
 
-// minResolution is upstream's: kubelets have new samples no more often.
+// minResolution is upstream's minimum: kubelets do not refresh their samples more often.
 const minResolution = 10 * time.Second
 
-// addressTypes are all there are, in upstream's order.
+// addressTypes returns all node address types, in upstream's order.
 func addressTypes() []string {
 	return []string{"Hostname", "InternalDNS", "InternalIP", "ExternalDNS", "ExternalIP"}
 }
 
-// problems are what is wrong with a command line.
+// problems collects the errors of a command line.
 type problems []error
 
-func (p *problems) when(wrong bool, format string, args ...any) {
-	if wrong {
+func (p *problems) when(invalid bool, format string, args ...any) {
+	if invalid {
 		*p = append(*p, fmt.Errorf(format, args...))
 	}
 }
 
 func (p *problems) of(flag string, err error) { p.when(err != nil, "%s: %w", flag, err) }
 
-// config returns what the flags say, or all that is wrong with them. It reads no file.
+// config returns the configuration that the flags describe, or all their errors. It reads no file.
 func (f *flags) config() (metricsserver.Config, error) {
 	var p problems
-	p.when(f.logFormat != "text" && f.logFormat != "json", "--logging-format %q is not known: write text or json", f.logFormat)
+	p.when(f.logFormat != "text" && f.logFormat != "json", "--logging-format %q is unknown: use text or json", f.logFormat)
 	f.completeCollection(&p)
 	f.completeKubelets(&p)
 	f.completePeers(&p)
@@ -60,13 +60,13 @@ func (f *flags) completeCollection(p *problems) {
 	p.when(c.Resolution*9/10 < c.Timeout, "--kubelet-request-timeout %v is more than nine tenths of --metric-resolution %v: lower the first or raise the second", c.Timeout, c.Resolution)
 	p.when(c.MaxAge != 0 && c.MaxAge < 2*c.Resolution, "--metric-max-age %v would let samples expire between scrapes: it must be at least twice --metric-resolution", c.MaxAge)
 	p.when(c.VolumeResolution < 0, "--volume-metric-resolution %v must not be negative", c.VolumeResolution)
-	p.when(c.EphemeralStorage && c.VolumeResolution == 0, "--ephemeral-storage-usage needs what --volume-metric-resolution 0 turns off: leave one out")
+	p.when(c.EphemeralStorage && c.VolumeResolution == 0, "--ephemeral-storage-usage needs the collection that --volume-metric-resolution 0 disables: omit one of them")
 	var err error
 	c.Nodes.Labels, err = labels.Parse(f.nodeSelector)
 	p.of("--node-selector", err)
 	c.Nodes.Fields, err = fields.ParseAndTransformSelector(f.nodeFieldSelector, func(field, value string) (string, string, error) {
 		if field != "metadata.name" && field != "spec.unschedulable" {
-			return "", "", fmt.Errorf("%q is not a known field: write metadata.name or spec.unschedulable", field)
+			return "", "", fmt.Errorf("%q is not a known field: use metadata.name or spec.unschedulable", field)
 		}
 		return field, value, nil
 	})
@@ -81,8 +81,8 @@ func (f *flags) completeKubelets(p *problems) {
 	p.when(k.InsecureTLS && k.CAFile != "", "--kubelet-certificate-authority cannot be used with --kubelet-insecure-tls")
 	p.when(k.InsecureTLS && k.PinDir != "", "--kubelet-pin-dir cannot be used with --kubelet-insecure-tls")
 	p.when(k.PlainHTTP && (k.InsecureTLS || cmp.Or(k.CAFile, k.CertFile, k.KeyFile, k.PinDir) != ""),
-		"--deprecated-kubelet-completely-insecure turns TLS off: leave out --kubelet-insecure-tls, --kubelet-certificate-authority, --kubelet-client-* and --kubelet-pin-dir")
-	// Upstream takes any word, and deployments list types that are long gone.
+		"--deprecated-kubelet-completely-insecure disables TLS: omit --kubelet-insecure-tls, --kubelet-certificate-authority, --kubelet-client-* and --kubelet-pin-dir")
+	// Upstream accepts any type, and deployments still list long-removed ones.
 	p.when(!slices.ContainsFunc(f.addressTypes, func(t string) bool { return slices.Contains(addressTypes(), t) }),
 		"--kubelet-preferred-address-types %q has none of %s", strings.Join(f.addressTypes, ","), strings.Join(addressTypes(), ", "))
 	for _, t := range f.addressTypes {
@@ -133,6 +133,6 @@ func (f *flags) checkAccess(p *problems) {
 		p.when(strings.Contains(strings.TrimSuffix(path, "*"), "*"), "--authorization-always-allow-paths %q: only a trailing * is allowed", path)
 	}
 	proxy := f.cfg.Trust.FrontProxy
-	words := slices.Concat(proxy.AllowedNames, proxy.UsernameHeaders, proxy.UIDHeaders, proxy.GroupHeaders, proxy.ExtraHeaderPrefixes)
-	p.when(slices.ContainsFunc(words, func(w string) bool { return strings.TrimSpace(w) == "" }), "the list of a --requestheader flag has an empty value: remove it")
+	values := slices.Concat(proxy.AllowedNames, proxy.UsernameHeaders, proxy.UIDHeaders, proxy.GroupHeaders, proxy.ExtraHeaderPrefixes)
+	p.when(slices.ContainsFunc(values, func(w string) bool { return strings.TrimSpace(w) == "" }), "the list of a --requestheader flag has an empty value: remove it")
 }

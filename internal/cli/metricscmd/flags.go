@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
 )
 
-// flags are the command line: what goes into the configuration as it is, and the rest.
+// flags holds the command line. Values that need no conversion are bound directly to cfg.
 type flags struct {
 	cfg metricsserver.Config
 
@@ -35,9 +35,9 @@ type flags struct {
 func (f *flags) addTo(fs *pflag.FlagSet) {
 	fs.SetNormalizeFunc(cliflag.WordSepNormalizeFunc)
 	fs.BoolVar(&f.version, "version", false, "print the version and exit")
-	fs.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig of the cluster, whose credentials are for kubelets too (default the pod's service account)")
+	fs.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig of the cluster, whose credentials are also used for kubelets (default the pod's service account)")
 	fs.StringVar(&f.logFormat, "logging-format", "text", "format of the log: text or json")
-	fs.Uint32VarP(&f.verbosity, "v", "v", 0, "verbosity of the log: from 4 on it shows decisions")
+	fs.Uint32VarP(&f.verbosity, "v", "v", 0, "log verbosity; 4 or more adds debug messages")
 	f.addCollection(fs)
 	f.addKubelets(fs)
 	f.addPeers(fs)
@@ -65,19 +65,19 @@ func (f *flags) addKubelets(fs *pflag.FlagSet) {
 	fs.DurationVar(&f.cfg.Timeout, "kubelet-request-timeout", 10*time.Second, "time limit of one request to a kubelet; at most nine tenths of --metric-resolution")
 	fs.BoolVar(&k.InsecureTLS, "kubelet-insecure-tls", false, "do not verify the certificates of kubelets; see --kubelet-pin-dir first")
 	fs.StringVar(&k.CAFile, "kubelet-certificate-authority", "", "CA bundle that verifies kubelets, re-read when it changes (default the cluster's)")
-	fs.StringVar(&k.CertFile, "kubelet-client-certificate", "", "client certificate to show to kubelets")
+	fs.StringVar(&k.CertFile, "kubelet-client-certificate", "", "client certificate to present to kubelets")
 	fs.StringVar(&k.KeyFile, "kubelet-client-key", "", "key of --kubelet-client-certificate")
 	fs.BoolVar(&k.PlainHTTP, "deprecated-kubelet-completely-insecure", false, "scrape over plain HTTP, without credentials")
-	fs.StringVar(&k.PinDir, "kubelet-pin-dir", "", "trust a kubelet that no CA vouches for on first use, and remember its key in this folder")
+	fs.StringVar(&k.PinDir, "kubelet-pin-dir", "", "trust a kubelet that no CA vouches for on first use, and remember its key in this directory")
 	fs.Int64Var(&k.MaxBodyBytes, "kubelet-max-response-bytes", 16<<20, "size limit of a kubelet's response, after decompression")
-	fs.BoolVar(&k.Gzip, "kubelet-compression", false, "ask kubelets for gzip: less traffic, for more CPU at both ends")
+	fs.BoolVar(&k.Gzip, "kubelet-compression", false, "request gzip from kubelets: less traffic, for more CPU at both ends")
 	fs.StringVar(&k.LocalNode, "kubelet-local-node", "", "name of a node that is also tried on loopback, for a server on its host's network")
 }
 
 func (f *flags) addPeers(fs *pflag.FlagSet) {
 	fs.StringVar(&f.peerLease, "peer-lease", "", "NAMESPACE/NAME of a Lease by which replicas find each other to share the scraping (default each scrapes all nodes)")
 	fs.StringVar(&f.cfg.Peers.Host, "peer-address", "", "IP address at which other replicas reach this one (default the one that reaches the API server)")
-	fs.IntVar(&f.cfg.Peers.Port, "peer-port", 10251, "port for other replicas; 0 means any that is free")
+	fs.IntVar(&f.cfg.Peers.Port, "peer-port", 10251, "port for other replicas; 0 means any free port")
 }
 
 func (f *flags) addServing(fs *pflag.FlagSet) {
@@ -86,7 +86,7 @@ func (f *flags) addServing(fs *pflag.FlagSet) {
 	fs.IntVar(&f.securePort, "secure-port", 443, "port to serve HTTPS on; 0 serves nothing")
 	fs.BoolVar(&s.SharePort, "permit-port-sharing", false, "listen with SO_REUSEPORT")
 	fs.BoolVar(&s.ShareAddress, "permit-address-sharing", false, "listen with SO_REUSEADDR")
-	fs.StringVar(&s.Certificates.Dir, "cert-dir", "apiserver.local.config/certificates", "folder of the self-signed certificate that is made if there is no --tls-cert-file")
+	fs.StringVar(&s.Certificates.Dir, "cert-dir", "apiserver.local.config/certificates", "directory of the self-signed certificate that is generated if there is no --tls-cert-file")
 	fs.StringVar(&s.Certificates.CertFile, "tls-cert-file", "", "serving certificate with its chain, re-read when it changes")
 	fs.StringVar(&s.Certificates.KeyFile, "tls-private-key-file", "", "key of --tls-cert-file")
 	fs.Var(cliflag.NewNamedCertKeyArray(&s.Certificates.SNI), "tls-sni-cert-key", "CERT,KEY or CERT,KEY:NAME,...: a certificate for certain server names; may be repeated")
@@ -97,9 +97,9 @@ func (f *flags) addServing(fs *pflag.FlagSet) {
 	fs.IntVar(&s.MaxStreams, "http2-max-streams-per-connection", 0, "limit of requests on one HTTP/2 connection (default Go's)")
 	fs.IntVar(&s.MaxInFlight, "max-requests-inflight", 400, "limit of requests served at once; 0 means none")
 	fs.DurationVar(&s.RequestTimeout, "request-timeout", time.Minute, "time limit of a request")
-	fs.DurationVar(&s.ShutdownDelay, "shutdown-delay-duration", 0, "how long to go on serving after SIGTERM, with /readyz failing")
-	fs.BoolVar(&s.ShutdownRetryAfter, "shutdown-send-retry-after", false, "while the last requests end, answer new ones with status 429 rather than close the port")
-	fs.BoolVar(&s.Profiling, "profiling", true, "serve /debug/pprof to those who are authorized")
+	fs.DurationVar(&s.ShutdownDelay, "shutdown-delay-duration", 0, "how long to keep serving after SIGTERM, with /readyz failing")
+	fs.BoolVar(&s.ShutdownRetryAfter, "shutdown-send-retry-after", false, "while requests drain, reject new ones with status 429 rather than close the port")
+	fs.BoolVar(&s.Profiling, "profiling", true, "serve /debug/pprof to authorized users")
 	fs.BoolVar(&f.contentionProfiling, "contention-profiling", false, "collect the block profile too")
 	fs.StringVar(&s.DebugSocket, "debug-socket-path", "", "Unix socket that serves /debug/pprof without credentials")
 }
@@ -118,7 +118,7 @@ func (f *flags) addAccess(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&proxy.GroupHeaders, "requestheader-group-headers", []string{"x-remote-group"}, "headers in which the front proxy names the user's groups")
 	fs.StringSliceVar(&proxy.ExtraHeaderPrefixes, "requestheader-extra-headers-prefix", []string{"x-remote-extra-"}, "prefixes of the headers with the user's extra attributes")
 	fs.StringVar(&f.authorizationKubeconfig, "authorization-kubeconfig", "", "kubeconfig for SubjectAccessReviews (default the pod's service account, else --kubeconfig)")
-	fs.StringSliceVar(&c.Policy.AlwaysAllowPaths, "authorization-always-allow-paths", []string{"/healthz", "/readyz", "/livez"}, "paths that anybody may get; the probes always are among them")
+	fs.StringSliceVar(&c.Policy.AlwaysAllowPaths, "authorization-always-allow-paths", []string{"/healthz", "/readyz", "/livez"}, "paths that need no authorization; the health probes are always included")
 	fs.DurationVar(&c.Policy.AllowTTL, "authorization-webhook-cache-authorized-ttl", 10*time.Second, "how long a permission is cached")
 	fs.DurationVar(&c.Policy.DenyTTL, "authorization-webhook-cache-unauthorized-ttl", 10*time.Second, "how long a denial is cached")
 }

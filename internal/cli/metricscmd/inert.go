@@ -34,7 +34,7 @@ func inert[T any](define func(name string, value T, usage string) *T, names ...s
 	}
 }
 
-// inertGiven returns those that are on the command line.
+// inertGiven returns the inert flags that are on the command line.
 func inertGiven(fs *pflag.FlagSet) (names []string) {
 	fs.Visit(func(f *pflag.Flag) {
 		if f.Usage == inertUsage {

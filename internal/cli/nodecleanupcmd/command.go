@@ -1,5 +1,5 @@
-// Package nodecleanupcmd is the command line of the node cleanup controller, for
-// the programs that have it: holdfast, and holdfast-node-cleanup, which has nothing else.
+// Package nodecleanupcmd is the command line of the node cleanup controller. It is part of holdfast
+// and of holdfast-node-cleanup, which contains nothing else.
 package nodecleanupcmd
 
 import (
@@ -21,12 +21,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/nodecleanup"
 )
 
-// UpstreamName is the name of upstream's program, to which holdfast answers too.
+// UpstreamName is the name of upstream's binary. holdfast runs this command when invoked by that
+// name.
 const UpstreamName = "local-volume-node-cleanup"
 
-// New returns the command. typed is how a user calls it, such as "holdfast
-// node-cleanup"; the last word is its name. Its arguments have to go through
-// [goflags.Normalize].
+// New returns the command. typed is how a user invokes it, such as "holdfast node-cleanup"; the
+// last word is its name. Its arguments must go through [goflags.Normalize].
 func New(typed string) *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
@@ -36,7 +36,7 @@ func New(typed string) *cobra.Command {
 the claims bound to them, so that their pods can start on other nodes. Name only
 storage classes whose data is lost with the node. No disk is touched.
 
-It takes the place of upstream's local-volume-node-cleanup, with the same flags.`,
+It replaces upstream's local-volume-node-cleanup, with the same flags.`,
 		Example: "  " + typed + " --kubeconfig ~/.kube/config --storageclass-names nvme --dry-run --pvc-deletion-delay 0s\n" +
 			"  " + typed + " --storageclass-names nvme,scratch --pvc-deletion-delay 5m   # in a pod",
 		Args: cobra.NoArgs,
@@ -57,11 +57,11 @@ func (o *options) addTo(f *pflag.FlagSet) {
 	f.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig file; without it, the pod's service account is used")
 	f.StringVar(&o.endpoint, "kube-api-endpoint", "", "URL of the API server, in place of the one configured")
 	f.StringSliceVar(&o.Classes, "storageclass-names", nil, "storage classes whose volumes and claims may be deleted")
-	f.DurationVar(&o.ClaimDelay, "pvc-deletion-delay", time.Minute, "how long a node must stay deleted before claims on its volumes are")
+	f.DurationVar(&o.ClaimDelay, "pvc-deletion-delay", time.Minute, "how long a node must stay deleted before the claims on its volumes are deleted")
 	f.DurationVar(&o.Interval, "stale-pv-discovery-interval", 10*time.Second, "how often unbound volumes of deleted nodes are deleted")
 	f.DurationVar(&o.Resync, "resync", 10*time.Minute, "resync period of the informers")
 	f.IntVar(&o.Workers, "worker-threads", 10, "how many deletions run at once")
-	f.StringVar(&o.ListenAddress, "listen-address", ":8080", "where metrics and /healthz are served; empty for nowhere")
+	f.StringVar(&o.ListenAddress, "listen-address", ":8080", "where metrics and /healthz are served; empty disables them")
 	f.StringVar(&o.MetricsPath, "metrics-path", "/metrics", "path of the metrics")
 	f.BoolVar(&o.DryRun, "dry-run", false, "log what would be deleted, and write nothing to the cluster")
 	f.BoolVar(&o.Elect, "leader-elect", true, "work in one replica at a time; without access to Leases, fail if this flag is given and warn if not")
@@ -108,8 +108,8 @@ func (o *options) validate() error {
 	return errors.Join(problems...)
 }
 
-// findCluster reads neither $KUBECONFIG nor ~/.kube/config: a program that deletes
-// claims does not guess where.
+// findCluster reads neither $KUBECONFIG nor ~/.kube/config: a controller that deletes claims must
+// not guess the cluster.
 func (o *options) findCluster() (err error) {
 	loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(
 		&clientcmd.ClientConfigLoadingRules{ExplicitPath: o.kubeconfig},

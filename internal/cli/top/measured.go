@@ -7,20 +7,20 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// measuredSeries is our kubelet's series with a sample for each volume: its labels say
-// how the volume was measured, its value is 1 if the figures are old.
+// measuredSeries is the metric of Holdfast's kubelet with one sample per volume. Its labels say how
+// the volume was measured, and its value is 1 if the stats are stale.
 const measuredSeries = "holdfast_volume_stale"
 
 type volumeKey struct{ namespace, pod, volume string }
 
-// measured is how a volume's figures came to be.
+// measured describes how a volume was measured.
 type measured struct {
 	kind, method string
 	stale        bool
 }
 
-// parseMeasured reads the series out of a kubelet's /metrics. The rest, which is most,
-// is passed over; what cannot be read has no entries.
+// parseMeasured extracts measuredSeries from a kubelet's /metrics, without parsing the other lines.
+// Malformed input yields no entries.
 func parseMeasured(metrics []byte) map[volumeKey]measured {
 	var own bytes.Buffer
 	for line := range bytes.Lines(metrics) {

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// list asks the metrics server for the items of a resource below path.
+// list fetches the items of a resource under path from the metrics server.
 func list[T any](ctx context.Context, s *Source, path, namespace, resource, selector string) ([]T, error) {
 	result := s.api.RESTClient().Get().AbsPath(path).NamespaceIfScoped(namespace, namespace != "").Resource(resource).
 		Param("labelSelector", selector).SetHeader("Accept", "application/json").Do(ctx)
@@ -33,7 +33,7 @@ func list[T any](ctx context.Context, s *Source, path, namespace, resource, sele
 	return all.Items, nil
 }
 
-// Scrapes asks the metrics server how it scrapes the nodes that match a label selector.
+// Scrapes returns the metrics server's scrape status of the nodes that match a label selector.
 func (s *Source) Scrapes(ctx context.Context, selector string) ([]v1alpha1.ScrapeStatus, error) {
 	items, err := list[v1alpha1.NodeScrape](ctx, s, v1alpha1.Path, "", v1alpha1.NodeScrapes, selector)
 	if apierrors.IsNotFound(err) { // upstream's manifests route one version of one group
@@ -46,8 +46,8 @@ func (s *Source) Scrapes(ctx context.Context, selector string) ([]v1alpha1.Scrap
 	return nodes, err
 }
 
-// Claims asks the metrics server, once for the whole cluster, what persistent volumes take.
-// The report has nothing else.
+// Claims fetches the usage of persistent volumes from the metrics server, in one request. The
+// report has only volumes.
 func (s *Source) Claims(ctx context.Context, scope Scope) (*Report, error) {
 	items, err := list[v1alpha1.VolumeMetrics](ctx, s, v1alpha1.Path, scope.Namespace, v1alpha1.Volumes, "")
 	if err != nil {
@@ -64,7 +64,7 @@ func (s *Source) Claims(ctx context.Context, scope Scope) (*Report, error) {
 	return r, nil
 }
 
-// Volumes is Report, or Claims for a user who may not ask kubelets.
+// Volumes is Report, falling back to Claims if the user is not authorized to query kubelets.
 func (s *Source) Volumes(ctx context.Context, scope Scope) (*Report, error) {
 	r, err := s.Report(ctx, scope)
 	if err == nil && len(r.Nodes) == 0 {

@@ -9,22 +9,22 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
-// The words of --sort-by, for each table. Names go up, figures go down, and what is not
-// known comes last.
+// The values of --sort-by for each table. Names sort ascending, numbers descending, and unknown
+// values last.
 var (
 	NodeOrders   = []string{"name", "cpu", "memory", "disk"}
 	PodOrders    = []string{"name", "cpu", "memory", "storage"}
 	VolumeOrders = []string{"name", "used", "size", "full", "inodes", "age"}
 )
 
-// figure is a number, if it is known.
-type figure struct {
+// value is a number that may be unknown.
+type value struct {
 	n     float64
 	known bool
 }
 
-// down compares two figures so that the larger one is first.
-func down(a, b figure) int {
+// descending orders larger values first and unknown ones last.
+func descending(a, b value) int {
 	switch {
 	case a.known != b.known && a.known:
 		return -1
@@ -34,14 +34,14 @@ func down(a, b figure) int {
 	return cmp.Compare(b.n, a.n)
 }
 
-func of(n *uint64) figure {
+func of(n *uint64) value {
 	if n == nil {
-		return figure{}
+		return value{}
 	}
-	return figure{float64(*n), true}
+	return value{float64(*n), true}
 }
 
-// CheckOrder returns an error for a word that is none of a table's.
+// CheckOrder returns an error if by is not one of orders.
 func CheckOrder(by string, orders []string) error {
 	if slices.Contains(orders, by) {
 		return nil
@@ -51,7 +51,7 @@ func CheckOrder(by string, orders []string) error {
 
 // SortNodes sorts by one of NodeOrders.
 func SortNodes(all []Node, by string) {
-	key := func(n *Node) figure {
+	key := func(n *Node) value {
 		switch by {
 		case "cpu":
 			return of(cores(n.CPU))
@@ -60,17 +60,17 @@ func SortNodes(all []Node, by string) {
 		case "disk":
 			return full(n.Fs)
 		default:
-			return figure{}
+			return value{}
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Node) int {
-		return cmp.Or(down(key(&a), key(&b)), strings.Compare(a.NodeName, b.NodeName))
+		return cmp.Or(descending(key(&a), key(&b)), strings.Compare(a.NodeName, b.NodeName))
 	})
 }
 
 // SortPods sorts by one of PodOrders.
 func SortPods(all []Pod, by string) {
-	key := func(p *Pod) figure {
+	key := func(p *Pod) value {
 		switch by {
 		case "cpu":
 			return of(cores(p.CPU))
@@ -79,17 +79,17 @@ func SortPods(all []Pod, by string) {
 		case "storage":
 			return of(usedBytes(p.EphemeralStorage))
 		default:
-			return figure{}
+			return value{}
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Pod) int {
-		return cmp.Or(down(key(&a), key(&b)), byPod(a.PodRef, b.PodRef))
+		return cmp.Or(descending(key(&a), key(&b)), byPod(a.PodRef, b.PodRef))
 	})
 }
 
 // SortContainers sorts by one of PodOrders.
 func SortContainers(all []Container, by string) {
-	key := func(c *Container) figure {
+	key := func(c *Container) value {
 		switch by {
 		case "cpu":
 			return of(cores(c.CPU))
@@ -98,17 +98,17 @@ func SortContainers(all []Container, by string) {
 		case "storage":
 			return of(c.storage())
 		default:
-			return figure{}
+			return value{}
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Container) int {
-		return cmp.Or(down(key(&a), key(&b)), byPod(a.PodRef, b.PodRef), strings.Compare(a.Name, b.Name))
+		return cmp.Or(descending(key(&a), key(&b)), byPod(a.PodRef, b.PodRef), strings.Compare(a.Name, b.Name))
 	})
 }
 
 // SortVolumes sorts by one of VolumeOrders.
 func SortVolumes(all []Volume, by string) {
-	key := func(v *Volume) figure {
+	key := func(v *Volume) value {
 		switch by {
 		case "used":
 			return of(v.UsedBytes)
@@ -119,17 +119,17 @@ func SortVolumes(all []Volume, by string) {
 		case "inodes":
 			return of(v.InodesUsed)
 		case "age":
-			return figure{-float64(v.Time.UnixNano()), !v.Time.IsZero()}
+			return value{-float64(v.Time.UnixNano()), !v.Time.IsZero()}
 		default:
-			return figure{}
+			return value{}
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Volume) int {
-		return cmp.Or(down(key(&a), key(&b)), byPod(a.PodRef, b.PodRef), strings.Compare(a.Name, b.Name))
+		return cmp.Or(descending(key(&a), key(&b)), byPod(a.PodRef, b.PodRef), strings.Compare(a.Name, b.Name))
 	})
 }
 
-// storage is what a container's layer and logs take; nil: neither is known.
+// storage is the size of a container's writable layer and logs, or nil if both are unknown.
 func (c *Container) storage() *uint64 {
 	layer, logs := usedBytes(c.Rootfs), usedBytes(c.Logs)
 	if layer == nil || logs == nil {
@@ -142,18 +142,17 @@ func byPod(a, b statsapi.PodReference) int {
 	return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 }
 
-// full is the part of what could be used that is: what is used of that and what is left,
-// as df has it. For a folder that shares a disk both are what they are for it: others'
-// use is in neither.
-func full(f *statsapi.FsStats) figure {
+// full returns used / (used + available), as df does. For a directory on a shared filesystem, the
+// usage of others counts in neither.
+func full(f *statsapi.FsStats) value {
 	if f == nil || f.UsedBytes == nil || f.AvailableBytes == nil {
-		return figure{}
+		return value{}
 	}
 	all := float64(*f.UsedBytes) + float64(*f.AvailableBytes)
 	if all == 0 {
-		return figure{}
+		return value{}
 	}
-	return figure{float64(*f.UsedBytes) / all, true}
+	return value{float64(*f.UsedBytes) / all, true}
 }
 
 func cores(c *statsapi.CPUStats) *uint64 {

@@ -21,11 +21,11 @@ func PrintNodes(w io.Writer, all []Node, format cli.Format) error {
 	if len(all) == 0 {
 		return none(w, "nodes")
 	}
-	heads := []string{"node", "cpu", "cpu%", "memory", "memory%", "disk", "size", "full"}
+	headers := []string{"node", "cpu", "cpu%", "memory", "memory%", "disk", "size", "full"}
 	if format == cli.Wide {
-		heads = append(heads, "inodes", "images", "processes", "swap")
+		headers = append(headers, "inodes", "images", "processes", "swap")
 	}
-	grid := cli.NewGrid(w, heads...)
+	grid := cli.NewGrid(w, headers...)
 	for i := range all {
 		n := &all[i]
 		disk := orNone(n.Fs)
@@ -59,11 +59,11 @@ func PrintPods(w io.Writer, all []Pod, format cli.Format) error {
 	if len(all) == 0 {
 		return none(w, "pods")
 	}
-	heads := []string{"namespace", "pod", "cpu", "memory", "storage"}
+	headers := []string{"namespace", "pod", "cpu", "memory", "storage"}
 	if format == cli.Wide {
-		heads = append(heads, "inodes", "swap", "processes", "received", "sent", "node")
+		headers = append(headers, "inodes", "swap", "processes", "received", "sent", "node")
 	}
-	grid := cli.NewGrid(w, heads...)
+	grid := cli.NewGrid(w, headers...)
 	for i := range all {
 		p := &all[i]
 		storage := orNone(p.EphemeralStorage)
@@ -92,11 +92,11 @@ func PrintContainers(w io.Writer, all []Container, format cli.Format) error {
 	if len(all) == 0 {
 		return none(w, "containers")
 	}
-	heads := []string{"namespace", "pod", "container", "cpu", "memory", "storage"}
+	headers := []string{"namespace", "pod", "container", "cpu", "memory", "storage"}
 	if format == cli.Wide {
-		heads = append(heads, "swap", "node")
+		headers = append(headers, "swap", "node")
 	}
-	grid := cli.NewGrid(w, heads...)
+	grid := cli.NewGrid(w, headers...)
 	for i := range all {
 		c := &all[i]
 		row := []any{c.PodRef.Namespace, c.PodRef.Name, c.Name, milli(cores(c.CPU)), size(workingSet(c.Memory)), size(c.storage())}
@@ -116,11 +116,11 @@ func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) e
 	if len(all) == 0 {
 		return none(w, "volumes")
 	}
-	heads := []string{"namespace", "pod", "volume", "kind", "used", "size", "full", "inodes", "method", "age"}
+	headers := []string{"namespace", "pod", "volume", "kind", "used", "size", "full", "inodes", "method", "age"}
 	if format == cli.Wide {
-		heads = append(heads, "available", "inodes free", "claim", "node")
+		headers = append(headers, "available", "inodes free", "claim", "node")
 	}
-	grid := cli.NewGrid(w, heads...)
+	grid := cli.NewGrid(w, headers...)
 	for i := range all {
 		v := &all[i]
 		age := cli.Age(v.Time.Time, now)
@@ -143,7 +143,7 @@ func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) e
 }
 
 func none(w io.Writer, what string) error {
-	_, err := fmt.Fprintf(w, "No figures of %s.\n", what)
+	_, err := fmt.Fprintf(w, "No stats for %s.\n", what)
 	return err
 }
 
@@ -161,7 +161,7 @@ func swap(s *statsapi.SwapStats) *uint64 {
 	return s.SwapUsageBytes
 }
 
-// milli writes thousandths of a processor, of nanocores.
+// milli formats nanocores as millicores.
 func milli(n *uint64) string {
 	if n == nil {
 		return ""
@@ -176,7 +176,7 @@ func count(n *uint64) string {
 	return strconv.FormatUint(*n, 10)
 }
 
-// share writes a part of a whole in percent.
+// share formats n as a percentage of whole.
 func share(n *uint64, whole float64) string {
 	if n == nil || whole <= 0 {
 		return ""
@@ -184,12 +184,12 @@ func share(n *uint64, whole float64) string {
 	return percent(float64(*n) / whole)
 }
 
-// percent writes a part, never rounded up to all.
-func percent(part float64) string {
-	return strconv.Itoa(int(math.Floor(part*100))) + "%"
+// percent formats a fraction, rounding down so that 100% means full.
+func percent(fraction float64) string {
+	return strconv.Itoa(int(math.Floor(fraction*100))) + "%"
 }
 
-// size writes bytes, if they are known.
+// size formats a number of bytes, or returns "" if it is unknown.
 func size(n *uint64) string {
 	if n == nil {
 		return ""
@@ -197,8 +197,8 @@ func size(n *uint64) string {
 	return cli.Size(*n)
 }
 
-// bar draws how full something is.
-func bar(f figure) string {
+// bar draws a fraction as a bar.
+func bar(f value) string {
 	const width = 10
 	if !f.known {
 		return ""

@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// PrintScrapes writes how each node is scraped, and then each kind of problem with its
-// remedy: once, however many nodes have it.
+// PrintScrapes writes each node's scrape status, and then each kind of problem once, with its
+// remedy.
 func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format, now time.Time) error {
 	if done, err := format.Data(w, nodes); done {
 		return err
@@ -22,11 +22,11 @@ func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format,
 	if len(nodes) == 0 {
 		return none(w, "nodes")
 	}
-	heads := []string{"node", "state", "last scrape", "duration", "points", "sample age", "reason"}
+	headers := []string{"node", "state", "last scrape", "duration", "points", "sample age", "reason"}
 	if format == cli.Wide {
-		heads = append(heads, "failures", "trust", "replica", "url")
+		headers = append(headers, "failures", "trust", "replica", "url")
 	}
-	grid := cli.NewGrid(w, heads...)
+	grid := cli.NewGrid(w, headers...)
 	for i := range nodes {
 		n := &nodes[i]
 		took := ""
@@ -50,7 +50,7 @@ func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format,
 func scrapeProblems(nodes []v1alpha1.ScrapeStatus) string {
 	type problem struct {
 		*v1alpha1.Failure        // of the first node that has it
-		node              string // that one
+		node              string // the name of that node
 		more              int
 	}
 	problems := map[string]*problem{}

@@ -8,19 +8,19 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
-// explain says in the words of an operator why a client certificate could not be
-// asked for; good is whether it was asked for by the one in use.
-func (i *Identity) explain(good bool, err error) error {
-	var authority x509.UnknownAuthorityError
+// explain adds a remedy to the error of a client certificate request that was sent with the
+// bootstrap credentials. valid is whether the current certificate was used instead.
+func (i *Identity) explain(valid bool, err error) error {
+	var testCA x509.UnknownAuthorityError
 	switch {
-	case good || err == nil:
+	case valid || err == nil:
 		return err
 	case apierrors.IsUnauthorized(err):
-		return fmt.Errorf("the API does not take the credentials in %s, a token may have expired: make another (kubeadm token create) and write it into that file, which is read at each try: %w", i.cfg.Bootstrap, err)
+		return fmt.Errorf("the API rejects the credentials in %s, the token may have expired: create another (kubeadm token create) and write it into that file, which is read at each attempt: %w", i.cfg.Bootstrap, err)
 	case apierrors.IsForbidden(err):
-		return fmt.Errorf("whoever %s names may not ask for certificates: give the group system:bootstrappers the ClusterRole system:node-bootstrapper (kubectl create clusterrolebinding node-bootstrap --clusterrole=system:node-bootstrapper --group=system:bootstrappers): %w", i.cfg.Bootstrap, err)
-	case errors.As(err, &authority):
-		return fmt.Errorf("the API's certificate is not of the authority in %s: write the cluster's into certificate-authority-data: %w", i.cfg.Bootstrap, err)
+		return fmt.Errorf("the user in %s is not authorized to request certificates: give the group system:bootstrappers the ClusterRole system:node-bootstrapper (kubectl create clusterrolebinding node-bootstrap --clusterrole=system:node-bootstrapper --group=system:bootstrappers): %w", i.cfg.Bootstrap, err)
+	case errors.As(err, &testCA):
+		return fmt.Errorf("the API's certificate is not signed by the CA in %s: put the cluster's CA into certificate-authority-data: %w", i.cfg.Bootstrap, err)
 	}
 	return err
 }

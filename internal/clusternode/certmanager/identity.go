@@ -1,14 +1,13 @@
-// Package certmanager keeps by which credentials a node of a cluster and others know
-// each other: the certificate, or what else a kubeconfig says, by which it asks the
-// API, and the certificate that its own API is served with.
+// Package certmanager manages a cluster node's credentials: the client certificate, or other
+// kubeconfig credentials, for the API, and the serving certificate of the kubelet API.
 //
-// It reads kubeconfigs and certificates; it writes below the folder of certificates,
-// in upstream's layout (package certstore), and the kubeconfig of a node that had
-// only one to bootstrap by. Certificates are asked for by CertificateSigningRequests,
-// with one key and one object a request however often the agent dies meanwhile, and
-// again before they are due. Nobody waits for that but requests to the API.
+// It reads kubeconfigs and certificates. It writes the certificate directory, in upstream's layout
+// (see Store), and the kubeconfig of a node that had only a bootstrap kubeconfig. It requests
+// certificates through CertificateSigningRequests and renews them before they expire. A request has
+// one key and one object, however often the agent restarts. Only API requests block while a
+// certificate is pending.
 //
-// All methods of an Identity may be called from any goroutine, Run once.
+// The methods of an Identity are safe for concurrent use; Run must be called only once.
 package certmanager
 
 import (
@@ -30,48 +29,46 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 )
 
-// Config says who the node is.
+// Config configures an Identity.
 type Config struct {
 	Node string
-	// Kubeconfig says how the API is reached, and as whom. It may be missing where
-	// there is Bootstrap.
+	// Kubeconfig is the path of the node's kubeconfig. The file may be missing if Bootstrap is set.
 	Kubeconfig string
-	// Bootstrap is the kubeconfig by which a first certificate is asked for, read at
-	// each try. Empty: there is none.
+	// Bootstrap is the kubeconfig used to request the first certificate. It is read at each
+	// attempt. Optional.
 	Bootstrap string
-	// Dir is the folder of certificates; made if it is not there.
+	// Dir is the certificate directory. It is created if needed.
 	Dir string
 	// Rotate is upstream's rotateCertificates.
 	Rotate bool
 	// ServerBootstrap is upstream's serverTLSBootstrap.
 	ServerBootstrap bool
-	// ServingCert and ServingKey are files of PEM, taken up when they change; both
-	// or none. With ServerBootstrap they serve until a certificate is issued.
+	// ServingCert and ServingKey are PEM files, reloaded when they change. Set both or neither.
+	// With ServerBootstrap they are served until a certificate is issued.
 	ServingCert, ServingKey string
-	// Addresses are the node's, for its serving certificate; asked by Run alone.
+	// Addresses returns the node's addresses, for its serving certificate. Only Run calls it.
 	Addresses func() []netip.Addr
 
 	Metrics prometheus.Registerer
 	Log     *slog.Logger
 }
 
-// An Identity is a node's.
+// An Identity holds a node's credentials.
 type Identity struct {
 	cfg     Config
 	log     *slog.Logger
-	api     *rest.Config // to be copied
-	client  *keeper      // nil: the kubeconfig is used as it is
-	server  *keeper      // nil: serving tells
+	api     *rest.Config // copy before modifying
+	client  *manager     // nil if the kubeconfig is used unchanged
+	server  *manager     // nil unless the cluster issues the serving certificate
 	serving func() (*tls.Certificate, error)
-	stopped chan struct{} // closed at the end of Run
+	stopped chan struct{} // closed when Run returns
 }
 
-// New reads the node's credentials, and makes those that need nobody else. It
-// starts nothing.
+// New loads the node's credentials and generates those that need no signer. It starts nothing.
 func New(cfg Config) (*Identity, error) {
 	i := &Identity{cfg: cfg, log: cfg.Log.With("part", "certificates"), stopped: make(chan struct{})}
 	if err := os.MkdirAll(cfg.Dir, 0o755); err != nil {
-		return nil, fmt.Errorf("folder of certificates: %w", err)
+		return nil, fmt.Errorf("create the certificate directory: %w", err)
 	}
 	if err := i.openClient(); err != nil {
 		return nil, err
@@ -79,47 +76,46 @@ func New(cfg Config) (*Identity, error) {
 	return i, i.openServing()
 }
 
-// Run keeps the certificates until ctx is done.
+// Run requests and renews the certificates until ctx is done.
 func (i *Identity) Run(ctx context.Context) error {
 	defer close(i.stopped)
-	var keepers sync.WaitGroup
-	for _, k := range []*keeper{i.client, i.server} {
-		if k != nil {
-			keepers.Go(func() { k.run(ctx) })
+	var wg sync.WaitGroup
+	for _, m := range []*manager{i.client, i.server} {
+		if m != nil {
+			wg.Go(func() { m.run(ctx) })
 		}
 	}
 	<-ctx.Done()
-	keepers.Wait()
+	wg.Wait()
 	return nil
 }
 
-// Client returns how the API is reached. The caller may change the copy.
+// Client returns a copy of the API client configuration.
 func (i *Identity) Client() *rest.Config { return rest.CopyConfig(i.api) }
 
-// Certificate is what the kubelet's API is served with.
+// Certificate returns the serving certificate of the kubelet API.
 func (i *Identity) Certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) { return i.serving() }
 
-// openClient decides by which credentials the API is asked:
+// openClient selects the credentials for the API:
 //
-//	kubeconfig  its credentials            bootstrap  what counts
-//	there       a good certificate, or     any        they
-//	            none (a token, a program)
-//	there       an expired certificate     there      a new one, asked for by bootstrap
-//	there       an expired certificate     none       an error
-//	missing, or its file of a certificate  there      a new one, asked for by bootstrap
-//	is                                     none       an error
+//	kubeconfig                        bootstrap  result
+//	valid certificate, token or exec  any        the kubeconfig's credentials
+//	expired certificate               set        request a new certificate
+//	expired certificate               unset      error
+//	file or its certificate missing   set        request a new certificate
+//	file or its certificate missing   unset      error
 func (i *Identity) openClient() error {
 	store := NewStore(i.cfg.Dir, "kubelet-client")
 	config, note, err := LoadKubeconfig(i.cfg.Kubeconfig)
 	if note != "" {
-		i.log.Warn("the kubeconfig can be read by others", "said", note)
+		i.log.Warn("kubeconfig is readable by other users", "said", note)
 	}
 	unfinished := errors.Is(err, ErrNoKubeconfig) || errors.Is(err, ErrNoCertificate)
 	if unfinished && i.cfg.Bootstrap != "" {
 		return i.firstBootstrap(store)
 	}
 	if unfinished {
-		return fmt.Errorf("%w: write one (kubeadm join does), or name one with a token in --bootstrap-kubeconfig, by which the node asks for a certificate", err)
+		return fmt.Errorf("%w: write one (kubeadm join does), or give one with a token in --bootstrap-kubeconfig, so that the node can request a certificate", err)
 	}
 	if err != nil {
 		return err
@@ -129,18 +125,18 @@ func (i *Identity) openClient() error {
 	case err != nil && i.cfg.Bootstrap == "":
 		return fmt.Errorf("kubeconfig %s: %w", i.cfg.Kubeconfig, err)
 	case err != nil:
-		i.log.Warn("the certificate of the kubeconfig cannot be used: another is asked for", "err", err)
+		i.log.Warn("cannot use the kubeconfig's certificate; requesting a new one", "err", err)
 	}
 	if i.cfg.Rotate && first != nil && !expired(first) {
 		if err := seed(store, config); err != nil {
-			i.log.Warn("the certificate of the kubeconfig is not copied into the folder", "err", err)
+			i.log.Warn("cannot copy the kubeconfig's certificate into the certificate directory", "err", err)
 		}
 	}
 	if has && (i.cfg.Rotate || i.cfg.Bootstrap != "") {
-		return i.keepClient(store, config, first)
+		return i.manageClient(store, config, first)
 	}
-	// Everything else client-go keeps by itself: a token or a file of one, a
-	// program, files of a certificate.
+	// client-go reloads everything else itself: tokens, token files, exec plugins and certificate
+	// files.
 	i.api = config
 	if has {
 		return i.usable(first)
@@ -148,9 +144,9 @@ func (i *Identity) openClient() error {
 	return nil
 }
 
-// seed puts a pair that is written into a kubeconfig into an empty store. "kubeadm init"
-// points the kubeconfig at the store only if it finds one there; else the kubeconfig, which
-// kubeadm uses too, expires after a year.
+// seed copies a pair embedded in a kubeconfig into an empty store. "kubeadm init" points the
+// kubeconfig at the store only if it finds a pair there; otherwise the kubeconfig, which kubeadm
+// uses too, expires after a year.
 func seed(store *Store, config *rest.Config) error {
 	_, err := store.Current()
 	if empty := errors.Is(err, ErrEmptyStore); !empty || len(config.CertData) == 0 || len(config.KeyData) == 0 {
@@ -160,31 +156,30 @@ func seed(store *Store, config *rest.Config) error {
 	return err
 }
 
-// firstBootstrap prepares to ask for the first certificate.
+// firstBootstrap prepares to request the first certificate.
 func (i *Identity) firstBootstrap(store *Store) error {
 	config, note, err := LoadKubeconfig(i.cfg.Bootstrap)
 	if err != nil {
 		return fmt.Errorf("--bootstrap-kubeconfig: %w", err)
 	}
 	if note != "" {
-		i.log.Warn("the kubeconfig can be read by others", "said", note)
+		i.log.Warn("kubeconfig is readable by other users", "said", note)
 	}
-	// Whoever took the kubeconfig away wants another identity, maybe of another
-	// cluster.
+	// Removing the kubeconfig asks for a new identity, possibly in another cluster.
 	if err := store.Clear(); err != nil {
 		return err
 	}
 	config = rest.AnonymousClientConfig(config)
-	// As upstream, before there is a certificate: whoever dies now comes here again,
-	// with the key of the same request.
+	// As upstream, write the kubeconfig before the certificate exists. After a crash the agent
+	// resumes the same request, with the same key.
 	if err := WriteKubeconfig(i.cfg.Kubeconfig, config, store.CurrentFile()); err != nil {
 		return fmt.Errorf("write --kubeconfig: %w", err)
 	}
-	return i.keepClient(store, config, nil)
+	return i.manageClient(store, config, nil)
 }
 
-// pairOf returns the client certificate that a kubeconfig holds or names. has is
-// whether it is by one that the kubeconfig knows the node; nil: it is not there yet.
+// pairOf returns the client certificate that a kubeconfig embeds or names. has is whether the
+// kubeconfig authenticates by certificate; pair is nil if that is not issued yet.
 func pairOf(config *rest.Config, store *Store) (pair *tls.Certificate, has bool, err error) {
 	switch {
 	case len(config.CertData) > 0 && len(config.KeyData) > 0:
@@ -209,10 +204,10 @@ func pairOf(config *rest.Config, store *Store) (pair *tls.Certificate, has bool,
 	return c, true, nil
 }
 
-// keepClient has a keeper for the client certificate.
-func (i *Identity) keepClient(store *Store, config *rest.Config, first *tls.Certificate) error {
+// manageClient creates the manager of the client certificate.
+func (i *Identity) manageClient(store *Store, config *rest.Config, first *tls.Certificate) error {
 	i.api = rest.AnonymousClientConfig(config)
-	k := newKeeper(keeperConfig{
+	m := newManager(managerConfig{
 		what: "client certificate", store: store, first: first, renew: i.cfg.Rotate,
 		signer: certificatesv1.KubeAPIServerClientKubeletSignerName, usage: certificatesv1.UsageClientAuth,
 		template: func() *x509.CertificateRequest { return &x509.CertificateRequest{Subject: subject(i.cfg.Node)} },
@@ -220,26 +215,26 @@ func (i *Identity) keepClient(store *Store, config *rest.Config, first *tls.Cert
 		metrics: clientMetrics(i.cfg.Metrics), log: i.log.With("source", "client"),
 	})
 	if i.cfg.Bootstrap == "" {
-		if err := i.usable(k.get()); err != nil {
+		if err := i.usable(m.get()); err != nil {
 			return err
 		}
 	}
-	i.client = k
-	t, err := newTransport(k, i.stopped, i.api)
+	i.client = m
+	t, err := newTransport(m, i.stopped, i.api)
 	if err != nil {
 		return err
 	}
 	i.api.Transport = t
-	i.api.TLSClientConfig = rest.TLSClientConfig{} // the transport has it
+	i.api.TLSClientConfig = rest.TLSClientConfig{} // the transport carries the TLS configuration
 	i.api.Dial, i.api.Proxy = nil, nil
 	return nil
 }
 
-// usable says why a client certificate is of no use; nil: it is not there.
+// usable returns an error if c is nil or expired.
 func (i *Identity) usable(c *tls.Certificate) error {
 	switch {
 	case c == nil:
-		return fmt.Errorf("the client certificate of kubeconfig %s is not there: name a kubeconfig with a token in --bootstrap-kubeconfig (kubeadm token create), by which the node asks for one", i.cfg.Kubeconfig)
+		return fmt.Errorf("the client certificate of kubeconfig %s does not exist: give a kubeconfig with a token in --bootstrap-kubeconfig (kubeadm token create), so that the node can request one", i.cfg.Kubeconfig)
 	case expired(c):
 		return i.errExpired(c)
 	}
@@ -247,15 +242,15 @@ func (i *Identity) usable(c *tls.Certificate) error {
 }
 
 func (i *Identity) errExpired(c *tls.Certificate) error {
-	return fmt.Errorf("the client certificate of kubeconfig %s expired on %s: name a kubeconfig with a token in --bootstrap-kubeconfig (kubeadm token create), by which the node asks for another",
+	return fmt.Errorf("the client certificate of kubeconfig %s expired on %s: give a kubeconfig with a token in --bootstrap-kubeconfig (kubeadm token create), so that the node can request a new one",
 		i.cfg.Kubeconfig, c.Leaf.NotAfter.UTC().Format("2006-01-02 15:04:05 MST"))
 }
 
-// requests returns how the client certificate is asked for: by the one in use, or
-// by the bootstrap kubeconfig as it is now.
-func (i *Identity) requests(good bool) (kubeapi.CertificateSigningRequests, error) {
+// requests returns the client for requesting a client certificate. It authenticates with the
+// current certificate if that is valid, else with the bootstrap kubeconfig, read again.
+func (i *Identity) requests(valid bool) (kubeapi.CertificateSigningRequests, error) {
 	config := i.Client()
-	if !good {
+	if !valid {
 		if i.cfg.Bootstrap == "" {
 			return nil, i.errExpired(i.client.get())
 		}
@@ -275,15 +270,15 @@ func newRequests(config *rest.Config) (kubeapi.CertificateSigningRequests, error
 	return client.CertificateSigningRequests, nil
 }
 
-// openServing decides what the kubelet's API is served with: files of others, a
-// certificate that the cluster issues, or one that the node signs itself.
+// openServing selects the serving certificate: issued by the cluster, from configured files, or
+// self-signed.
 func (i *Identity) openServing() error {
 	c := i.cfg
 	switch {
 	case c.ServerBootstrap:
-		return i.keepServing()
+		return i.manageServing()
 	case c.ServingCert != "":
-		pair := certfile.NewPair(c.ServingCert, c.ServingKey, Told(c.Log, c.ServingCert))
+		pair := certfile.NewPair(c.ServingCert, c.ServingKey, LogReload(c.Log, c.ServingCert))
 		if pair.Certificate() == nil {
 			return fmt.Errorf("tlsCertFile and tlsPrivateKeyFile: %w", pair.Err())
 		}
@@ -295,7 +290,7 @@ func (i *Identity) openServing() error {
 	return err
 }
 
-func (i *Identity) keepServing() error {
+func (i *Identity) manageServing() error {
 	var first *tls.Certificate
 	if i.cfg.ServingCert != "" {
 		var err error
@@ -303,7 +298,7 @@ func (i *Identity) keepServing() error {
 			return fmt.Errorf("tlsCertFile and tlsPrivateKeyFile: %w", err)
 		}
 	}
-	k := newKeeper(keeperConfig{
+	m := newManager(managerConfig{
 		what: "serving certificate", store: NewStore(i.cfg.Dir, "kubelet-server"), first: first, renew: true,
 		signer: certificatesv1.KubeletServingSignerName, usage: certificatesv1.UsageServerAuth,
 		template: func() *x509.CertificateRequest { return servingTemplate(i.cfg.Node, i.cfg.Addresses()) },
@@ -313,24 +308,24 @@ func (i *Identity) keepServing() error {
 		failed:  func(_ bool, err error) error { return err },
 		metrics: serverMetrics(i.cfg.Metrics), log: i.log.With("source", "server"),
 	})
-	i.server = k
+	i.server = m
 	i.serving = func() (*tls.Certificate, error) {
-		if c := k.get(); c != nil {
+		if c := m.get(); c != nil {
 			return c, nil
 		}
-		return nil, k.state()
+		return nil, m.state()
 	}
 	return nil
 }
 
-// Told returns what logs the fate of a file of certificates, for package certfile.
-func Told(log *slog.Logger, file string) func(error) {
+// LogReload returns a callback for package certfile that logs each reload of file.
+func LogReload(log *slog.Logger, file string) func(error) {
 	log = log.With("part", "certificates", "file", file)
 	return func(err error) {
 		if err != nil {
-			log.Warn("certificates cannot be taken up: the ones before count", "err", err)
+			log.Warn("cannot reload certificates; keeping the previous ones", "err", err)
 			return
 		}
-		log.Info("certificates taken up")
+		log.Info("reloaded certificates")
 	}
 }

@@ -16,24 +16,24 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// A folder is what a node has on disk.
-type folder struct {
+// A nodeDir is a node's files on disk.
+type nodeDir struct {
 	dir  string
 	cfg  Config
-	auth *authority
+	auth *testCA
 }
 
-func newFolder(t *testing.T) *folder {
+func newNodeDir(t *testing.T) *nodeDir {
 	t.Helper()
 	dir := t.TempDir()
-	return &folder{dir, Config{
+	return &nodeDir{dir, Config{
 		Node: "n1", Kubeconfig: filepath.Join(dir, "kubelet.conf"), Dir: filepath.Join(dir, "pki"), Rotate: true,
 		Log: slog.New(slog.DiscardHandler),
-	}, newAuthority(t)}
+	}, newCA(t)}
 }
 
-// kubeconfig writes one of a user.
-func (f *folder) kubeconfig(t *testing.T, name, user string) string {
+// kubeconfig writes a kubeconfig for a user.
+func (f *nodeDir) kubeconfig(t *testing.T, name, user string) string {
 	t.Helper()
 	path := filepath.Join(f.dir, name)
 	content := "current-context: c\nclusters: [{name: c, cluster: {server: \"https://127.0.0.1:1\", insecure-skip-tls-verify: true}}]\n" +
@@ -44,8 +44,8 @@ func (f *folder) kubeconfig(t *testing.T, name, user string) string {
 	return path
 }
 
-// files writes a client certificate and returns the user of it.
-func (f *folder) files(t *testing.T, life time.Duration) (user string) {
+// files writes a client certificate and returns the kubeconfig user that names it.
+func (f *nodeDir) files(t *testing.T, life time.Duration) (user string) {
 	t.Helper()
 	cert, key := f.auth.pem(t, "system:node:n1", life)
 	path := filepath.Join(f.dir, "client.pem")
@@ -55,15 +55,15 @@ func (f *folder) files(t *testing.T, life time.Duration) (user string) {
 	return "client-certificate: client.pem, client-key: client.pem"
 }
 
-func (f *folder) open() (*Identity, error) {
+func (f *nodeDir) open() (*Identity, error) {
 	f.cfg.Metrics = prometheus.NewRegistry()
 	return New(f.cfg)
 }
 
-// TestBootstrapGoesOn holds that a node which nobody has let in yet starts as often
-// as it is started, with the key of the one request.
-func TestBootstrapGoesOn(t *testing.T) {
-	f := newFolder(t)
+// A node whose first request is pending can be restarted any number of times, and reuses the
+// request's key.
+func TestBootstrapResumes(t *testing.T) {
+	f := newNodeDir(t)
 	f.cfg.Bootstrap = f.kubeconfig(t, "bootstrap.conf", "token: abc")
 	var key string
 	for range 3 {
@@ -71,7 +71,7 @@ func TestBootstrapGoesOn(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if i.client == nil || i.client.good() {
+		if i.client == nil || i.client.valid() {
 			t.Error("no certificate is kept, or one is there before it was issued")
 		}
 		k, err := i.client.store.Key()
@@ -85,10 +85,10 @@ func TestBootstrapGoesOn(t *testing.T) {
 	}
 }
 
-// TestKubeadmInit holds that the pair in a kubeconfig is where kubeadm looks for it if it
-// is rotated, and never takes the place of one that is there.
+// With rotation, a kubeconfig's embedded pair is copied to where kubeadm looks for it, but never
+// replaces an existing one.
 func TestKubeadmInit(t *testing.T) {
-	f := newFolder(t)
+	f := newNodeDir(t)
 	start := func(rotate bool) (written, current string) {
 		cert, key := f.auth.pem(t, "system:node:n1", time.Hour)
 		encode := base64.StdEncoding.EncodeToString
@@ -101,43 +101,43 @@ func TestKubeadmInit(t *testing.T) {
 		return string(cert) + string(key), string(data)
 	}
 	if _, got := start(false); got != "" {
-		t.Error("without rotation a pair is in the folder")
+		t.Error("without rotation a pair is in the directory")
 	}
 	first, got := start(true)
 	if got != first {
-		t.Errorf("the folder has %q, want the kubeconfig's pair", got)
+		t.Errorf("the directory has %q, want the kubeconfig's pair", got)
 	}
 	if _, got := start(true); got != first {
-		t.Error("the pair in the folder was replaced")
+		t.Error("the pair in the directory was replaced")
 	}
 }
 
 func TestOpen(t *testing.T) {
 	for name, test := range map[string]struct {
-		make func(f *folder)
-		kept bool   // whether the client certificate is kept
-		good bool   // whether it counts
-		err  string // part of it; empty: there is none
+		make  func(f *nodeDir)
+		kept  bool   // whether the client certificate is managed
+		valid bool   // whether it is valid
+		err   string // a substring of the error; empty for none
 	}{
-		"a token":              {func(f *folder) { f.kubeconfig(t, "kubelet.conf", "token: abc") }, false, false, ""},
-		"a certificate":        {func(f *folder) { f.kubeconfig(t, "kubelet.conf", f.files(t, time.Hour)) }, true, true, ""},
-		"without rotation":     {func(f *folder) { f.kubeconfig(t, "kubelet.conf", f.files(t, time.Hour)); f.cfg.Rotate = false }, false, false, ""},
-		"expired":              {func(f *folder) { f.kubeconfig(t, "kubelet.conf", f.files(t, -time.Minute)) }, false, false, "expired on "},
-		"expired, no rotation": {func(f *folder) { f.kubeconfig(t, "kubelet.conf", f.files(t, -time.Minute)); f.cfg.Rotate = false }, false, false, "expired on "},
-		"expired, with a token": {func(f *folder) {
+		"a token":              {func(f *nodeDir) { f.kubeconfig(t, "kubelet.conf", "token: abc") }, false, false, ""},
+		"a certificate":        {func(f *nodeDir) { f.kubeconfig(t, "kubelet.conf", f.files(t, time.Hour)) }, true, true, ""},
+		"without rotation":     {func(f *nodeDir) { f.kubeconfig(t, "kubelet.conf", f.files(t, time.Hour)); f.cfg.Rotate = false }, false, false, ""},
+		"expired":              {func(f *nodeDir) { f.kubeconfig(t, "kubelet.conf", f.files(t, -time.Minute)) }, false, false, "expired on "},
+		"expired, no rotation": {func(f *nodeDir) { f.kubeconfig(t, "kubelet.conf", f.files(t, -time.Minute)); f.cfg.Rotate = false }, false, false, "expired on "},
+		"expired, with a token": {func(f *nodeDir) {
 			f.kubeconfig(t, "kubelet.conf", f.files(t, -time.Minute))
 			f.cfg.Bootstrap = f.kubeconfig(t, "bootstrap.conf", "token: abc")
 		}, true, false, ""},
-		"nothing":        {func(*folder) {}, false, false, "--bootstrap-kubeconfig"},
-		"no certificate": {func(f *folder) { f.kubeconfig(t, "kubelet.conf", "client-certificate: x.pem, client-key: x.pem") }, false, false, "is not there"},
-		"no bootstrap":   {func(f *folder) { f.cfg.Bootstrap = filepath.Join(f.dir, "none") }, false, false, "--bootstrap-kubeconfig: kubeconfig"},
-		"no serving file": {func(f *folder) {
+		"nothing":        {func(*nodeDir) {}, false, false, "--bootstrap-kubeconfig"},
+		"no certificate": {func(f *nodeDir) { f.kubeconfig(t, "kubelet.conf", "client-certificate: x.pem, client-key: x.pem") }, false, false, "does not exist"},
+		"no bootstrap":   {func(f *nodeDir) { f.cfg.Bootstrap = filepath.Join(f.dir, "none") }, false, false, "--bootstrap-kubeconfig: kubeconfig"},
+		"no serving file": {func(f *nodeDir) {
 			f.kubeconfig(t, "kubelet.conf", "token: abc")
 			f.cfg.ServingCert, f.cfg.ServingKey = "/none", "/none"
 		}, false, false, "tlsCertFile"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFolder(t)
+			f := newNodeDir(t)
 			test.make(f)
 			i, err := f.open()
 			if test.err != "" {
@@ -149,8 +149,8 @@ func TestOpen(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if (i.client != nil) != test.kept || i.client != nil && i.client.good() != test.good {
-				t.Errorf("kept: %v, want %v, good: %v", i.client != nil, test.kept, test.good)
+			if (i.client != nil) != test.kept || i.client != nil && i.client.valid() != test.valid {
+				t.Errorf("kept: %v, want %v, good: %v", i.client != nil, test.kept, test.valid)
 			}
 		})
 	}
@@ -158,7 +158,7 @@ func TestOpen(t *testing.T) {
 
 // A node without files signs its own certificate once.
 func TestSelfSigned(t *testing.T) {
-	f := newFolder(t)
+	f := newNodeDir(t)
 	f.kubeconfig(t, "kubelet.conf", "token: abc")
 	var first []byte
 	for range 2 {
@@ -185,9 +185,9 @@ func TestExplain(t *testing.T) {
 	i := &Identity{cfg: Config{Bootstrap: "/b.conf"}}
 	forbidden := apierrors.NewForbidden(schema.GroupResource{}, "", errors.New("no"))
 	for name, test := range map[string]struct {
-		good bool
-		err  error
-		want string
+		valid bool
+		err   error
+		want  string
 	}{
 		"bad token":                 {false, apierrors.NewUnauthorized("no"), "kubeadm token create"},
 		"no right":                  {false, forbidden, "system:node-bootstrapper"},
@@ -195,7 +195,7 @@ func TestExplain(t *testing.T) {
 		"anything else stays as is": {false, http.ErrServerClosed, http.ErrServerClosed.Error()},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := i.explain(test.good, test.err); !strings.Contains(got.Error(), test.want) || !errors.Is(got, test.err) {
+			if got := i.explain(test.valid, test.err); !strings.Contains(got.Error(), test.want) || !errors.Is(got, test.err) {
 				t.Errorf("got %v, want %q in it", got, test.want)
 			}
 		})

@@ -17,27 +17,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
-// This file reads and writes the kubeconfigs of a node agent. Every
-// form that clientcmd knows is good: certificates in the file or in files of their
-// own, a token or a file of one, a program that is asked.
-//
-// Everything may be called from any goroutine.
-
-// The errors of Load, for errors.Is.
+// The errors of LoadKubeconfig, for errors.Is.
 var (
-	// ErrNoKubeconfig is returned when there is no file.
-	ErrNoKubeconfig = errors.New("there is no such kubeconfig")
-	// ErrNoCertificate is returned when the file names a client certificate that is
-	// not there, as that of a node does which nobody has let in yet.
-	ErrNoCertificate = errors.New("the client certificate that it names is not there")
+	// ErrNoKubeconfig is returned when the file does not exist.
+	ErrNoKubeconfig = errors.New("no such kubeconfig")
+	// ErrNoCertificate is returned when the file names a client certificate that does not exist, as
+	// on a node whose first request is still pending.
+	ErrNoCertificate = errors.New("the client certificate that it names does not exist")
 )
 
-// maxKubeconfigSize is how many bytes a file may have; one with certificates has 10 KiB.
+// maxKubeconfigSize limits the file's size in bytes. One with certificates has about 10 KiB.
 const maxKubeconfigSize = 1 << 20
 
-// LoadKubeconfig reads the file and what it refers to: its current context, and files that
-// it names, relative to its folder, are there. Errors name the file and what to do.
-// ErrNone: it is not there. note is what should not be as it is; empty: nothing.
+// LoadKubeconfig loads a kubeconfig with any credentials that clientcmd supports. It checks that
+// the current context and the files it names, relative to the kubeconfig's directory, exist. Errors
+// name the file and the remedy. note is a warning about the file's permissions, or empty.
 func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 	data, info, err := regularfile.ReadAll(path, maxKubeconfigSize)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -47,7 +41,7 @@ func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 		return nil, "", fmt.Errorf("kubeconfig: %w", err)
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		note = fmt.Sprintf("others than its owner may read %s (mode %04o), which holds credentials or leads to them: chmod 600 %s", path, info.Mode().Perm(), path)
+		note = fmt.Sprintf("%s (mode %04o) contains or refers to credentials and is readable by other users: chmod 600 %s", path, info.Mode().Perm(), path)
 	}
 	if len(bytes.TrimSpace(data)) == 0 {
 		return nil, "", fmt.Errorf("kubeconfig %s is empty: write one as kubeadm join or kubectl config does", path)
@@ -75,18 +69,18 @@ func LoadKubeconfig(path string) (c *rest.Config, note string, err error) {
 	return c, note, nil
 }
 
-// check looks for what clientcmd would pass over, or tell without a name.
+// check reports the errors that clientcmd ignores or reports without a name.
 func check(path string, config *clientcmdapi.Config) error {
 	current, ok := config.Contexts[config.CurrentContext]
 	if config.CurrentContext == "" || !ok {
-		return fmt.Errorf("kubeconfig %s: its current-context is %q, which is no context of it: kubectl config use-context NAME --kubeconfig %s", path, config.CurrentContext, path)
+		return fmt.Errorf("kubeconfig %s: its current-context is %q, which it does not define: kubectl config use-context NAME --kubeconfig %s", path, config.CurrentContext, path)
 	}
 	cluster, ok := config.Clusters[current.Cluster]
 	if !ok {
-		return fmt.Errorf("kubeconfig %s: its current context names the cluster %q, which is not in it: kubectl config set-cluster %[2]s --kubeconfig %[1]s …", path, current.Cluster)
+		return fmt.Errorf("kubeconfig %s: its current context names the cluster %q, which it does not define: kubectl config set-cluster %[2]s --kubeconfig %[1]s …", path, current.Cluster)
 	}
 	if current.AuthInfo != "" && config.AuthInfos[current.AuthInfo] == nil {
-		return fmt.Errorf("kubeconfig %s: its current context names the user %q, who is not in it: kubectl config set-credentials %[2]s --kubeconfig %[1]s …", path, current.AuthInfo)
+		return fmt.Errorf("kubeconfig %s: its current context names the user %q, which it does not define: kubectl config set-credentials %[2]s --kubeconfig %[1]s …", path, current.AuthInfo)
 	}
 	if user := config.AuthInfos[current.AuthInfo]; user != nil && user.ClientCertificate != "" && len(user.ClientCertificateData) == 0 {
 		if _, err := os.Stat(user.ClientCertificate); errors.Is(err, fs.ErrNotExist) {
@@ -99,14 +93,14 @@ func check(path string, config *clientcmdapi.Config) error {
 	return nil
 }
 
-// WriteKubeconfig writes a kubeconfig for the API of c, with the certificate and key that
-// are in the file pair. It may be read by its owner alone.
+// WriteKubeconfig writes a kubeconfig, mode 0600, for the API of c, with the certificate and key in
+// the file pair.
 func WriteKubeconfig(path string, c *rest.Config, pair string) error {
 	ca := c.CAData
 	if len(ca) == 0 && c.CAFile != "" {
 		data, _, err := regularfile.ReadAll(c.CAFile, maxKubeconfigSize)
 		if err != nil {
-			return fmt.Errorf("authorities of the API: %w", err)
+			return fmt.Errorf("read the API's CA: %w", err)
 		}
 		ca = data
 	}
@@ -114,7 +108,7 @@ func WriteKubeconfig(path string, c *rest.Config, pair string) error {
 		Server: c.Host + c.APIPath, InsecureSkipTLSVerify: c.Insecure,
 		CertificateAuthorityData: ca, TLSServerName: c.ServerName,
 	}
-	if c.Proxy != nil { // clientcmd makes it of the one address in proxy-url
+	if c.Proxy != nil { // clientcmd builds it from the constant proxy-url
 		if u, err := c.Proxy(nil); err == nil && u != nil {
 			cluster.ProxyURL = u.String()
 		}
@@ -130,7 +124,7 @@ func WriteKubeconfig(path string, c *rest.Config, pair string) error {
 		return fmt.Errorf("encode a kubeconfig: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return fmt.Errorf("folder of the kubeconfig: %w", err)
+		return fmt.Errorf("create the kubeconfig's directory: %w", err)
 	}
 	return atomicfile.Write(path, data, 0o600)
 }

@@ -10,7 +10,7 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// a good kubeconfig, by the user's part.
+// text returns a valid kubeconfig with the given user section.
 func text(user string) string {
 	return `apiVersion: v1
 kind: Config
@@ -65,15 +65,15 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-func TestLoadRefuses(t *testing.T) {
-	good := text("token: abc")
+func TestLoadRejects(t *testing.T) {
+	valid := text("token: abc")
 	for name, test := range map[string]struct{ content, want string }{
 		"empty":           {"\n", "is empty"},
 		"no kubeconfig":   {"- a", "is not a kubeconfig"},
-		"no context":      {strings.Replace(good, "current-context: here", "current-context: there", 1), `current-context is "there"`},
-		"another cluster": {strings.Replace(good, "cluster: c,", "cluster: d,", 1), `names the cluster "d"`},
-		"another user":    {strings.Replace(good, "user: u}}", "user: v}}", 1), `names the user "v"`},
-		"no server":       {strings.Replace(good, "https://10.0.0.1:6443", "", 1), `the server of the cluster "c" is ""`},
+		"no context":      {strings.Replace(valid, "current-context: here", "current-context: there", 1), `current-context is "there"`},
+		"another cluster": {strings.Replace(valid, "cluster: c,", "cluster: d,", 1), `names the cluster "d"`},
+		"another user":    {strings.Replace(valid, "user: u}}", "user: v}}", 1), `names the user "v"`},
+		"no server":       {strings.Replace(valid, "https://10.0.0.1:6443", "", 1), `the server of the cluster "c" is ""`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := write(t, test.content, 0o600)
@@ -84,9 +84,9 @@ func TestLoadRefuses(t *testing.T) {
 		})
 	}
 	if _, _, err := LoadKubeconfig(filepath.Join(t.TempDir(), "none")); !errors.Is(err, ErrNoKubeconfig) {
-		t.Errorf("no file: got %v, want ErrNone", err)
+		t.Errorf("no file: got %v, want ErrEmptyStore", err)
 	}
-	if _, note, err := LoadKubeconfig(write(t, good, 0o644)); err != nil || !strings.Contains(note, "chmod 600") {
+	if _, note, err := LoadKubeconfig(write(t, valid, 0o644)); err != nil || !strings.Contains(note, "chmod 600") {
 		t.Errorf("others may read it: got %q, %v, want what to run", note, err)
 	}
 }

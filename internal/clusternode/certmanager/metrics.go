@@ -8,29 +8,29 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// keeperMetrics are those of one certificate. The zero value counts nothing.
-type keeperMetrics struct {
+// managerMetrics are the metrics of one certificate. The zero value records nothing.
+type managerMetrics struct {
 	registry prometheus.Registerer
-	ttl      string               // name of what tells the rest of its life
-	errors   prometheus.Counter   // tries that failed
-	lived    prometheus.Histogram // seconds for which the one before was good
+	ttl      string               // name of the remaining lifetime gauge
+	errors   prometheus.Counter   // failed attempts
+	lived    prometheus.Histogram // the previous certificate's age at rotation, in seconds
 }
 
-// Upstream's names. Those of the client and the server are not alike there either.
-func clientMetrics(r prometheus.Registerer) keeperMetrics {
-	return registered(keeperMetrics{
+// The names are upstream's, which differ in form between client and server.
+func clientMetrics(r prometheus.Registerer) managerMetrics {
+	return registered(managerMetrics{
 		registry: r, ttl: "kubelet_certificate_manager_client_ttl_seconds",
 		errors: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "kubelet_certificate_manager_client_expiration_renew_errors", Help: "Times a new client certificate could not be had.",
+			Name: "kubelet_certificate_manager_client_expiration_renew_errors", Help: "Failed attempts to renew the client certificate.",
 		}),
 	})
 }
 
-func serverMetrics(r prometheus.Registerer) keeperMetrics {
-	return registered(keeperMetrics{
+func serverMetrics(r prometheus.Registerer) managerMetrics {
+	return registered(managerMetrics{
 		registry: r, ttl: "kubelet_certificate_manager_server_ttl_seconds",
 		errors: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "kubelet_server_expiration_renew_errors", Help: "Times a new serving certificate could not be had.",
+			Name: "kubelet_server_expiration_renew_errors", Help: "Failed attempts to renew the serving certificate.",
 		}),
 		lived: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "kubelet_certificate_manager_server_rotation_seconds", Help: "Seconds from the start of a serving certificate's life to the next one's.",
@@ -39,7 +39,7 @@ func serverMetrics(r prometheus.Registerer) keeperMetrics {
 	})
 }
 
-func registered(m keeperMetrics) keeperMetrics {
+func registered(m managerMetrics) managerMetrics {
 	m.registry.MustRegister(m.errors)
 	if m.lived != nil {
 		m.registry.MustRegister(m.lived)
@@ -47,15 +47,15 @@ func registered(m keeperMetrics) keeperMetrics {
 	return m
 }
 
-// observe shows how long the certificate of a keeper is good.
-func (m keeperMetrics) observe(k *keeper) {
+// observe registers the gauge of the certificate's remaining lifetime.
+func (m managerMetrics) observe(mgr *manager) {
 	if m.registry == nil {
 		return
 	}
 	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: m.ttl, Help: "Seconds until the certificate expires; negative since it has; +Inf without one.",
+		Name: m.ttl, Help: "Seconds until the certificate expires; negative once it has; +Inf without one.",
 	}, func() float64 {
-		c := k.get()
+		c := mgr.get()
 		if c == nil {
 			return math.Inf(1)
 		}
@@ -63,13 +63,13 @@ func (m keeperMetrics) observe(k *keeper) {
 	}))
 }
 
-func (m keeperMetrics) failed() {
+func (m managerMetrics) failed() {
 	if m.errors != nil {
 		m.errors.Inc()
 	}
 }
 
-func (m keeperMetrics) renewed(before *tls.Certificate) {
+func (m managerMetrics) renewed(before *tls.Certificate) {
 	if m.lived != nil && before != nil {
 		m.lived.Observe(time.Since(before.Leaf.NotBefore).Seconds())
 	}

@@ -22,25 +22,25 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 )
 
-// patience is how long a request may wait before somebody is told: where requests
-// are approved by a controller, they are at once.
-const patience = 10 * time.Second
+// approvalWarningDelay is how long a request may be pending before a warning is logged. A
+// controller that approves requests does so immediately.
+const approvalWarningDelay = 10 * time.Second
 
-// errGone is returned when a request was deleted before it was answered. The API
-// removes those that nobody answered for a day.
-var errGone = errors.New("the CertificateSigningRequest was deleted before it was answered")
+// errDeleted is returned when a pending request was deleted. The API garbage-collects requests that
+// are pending for a day.
+var errDeleted = errors.New("the CertificateSigningRequest was deleted while pending")
 
-// errUsed is returned for a request that cannot be gone on with.
-var errUsed = errors.New("the CertificateSigningRequest of this key is of no use any more")
+// errUnusable is returned for an existing request that cannot be resumed.
+var errUnusable = errors.New("the CertificateSigningRequest of this key is unusable")
 
-// A refusal is somebody's word that there will be no certificate.
-type refusal struct {
+// A rejection is a CertificateSigningRequest that was denied or failed.
+type rejection struct {
 	request         string // name
 	kind            certificatesv1.RequestConditionType
 	reason, message string
 }
 
-func (r *refusal) Error() string {
+func (r *rejection) Error() string {
 	verb := "was denied"
 	if r.kind == certificatesv1.CertificateFailed {
 		verb = "failed"
@@ -48,49 +48,48 @@ func (r *refusal) Error() string {
 	return fmt.Sprintf("CertificateSigningRequest %s %s (reason %q, message %q): see kubectl describe certificatesigningrequest %[1]s", r.request, verb, r.reason, r.message)
 }
 
-// obtain asks for a certificate and puts it to use. It waits for as long as the
-// answer takes.
-func (k *keeper) obtain(ctx context.Context) error {
-	template := k.template()
+// obtain requests a certificate and switches to it. It waits for approval without a timeout.
+func (m *manager) obtain(ctx context.Context) error {
+	template := m.template()
 	if template == nil {
-		return fmt.Errorf("the %s cannot be asked for before the node has an address", k.what)
+		return fmt.Errorf("the %s cannot be requested before the node has an address", m.what)
 	}
-	key, err := k.store.Key()
+	key, err := m.store.Key()
 	if err != nil {
 		return err
 	}
-	good := k.good()
-	client, err := k.client(good)
+	valid := m.valid()
+	client, err := m.client(valid)
 	if err != nil {
 		return err
 	}
-	issued, err := k.ask(ctx, client, template, key)
+	issued, err := m.request(ctx, client, template, key)
 	if err != nil {
-		if r := (*refusal)(nil); errors.As(err, &r) || errors.Is(err, errUsed) {
-			return errors.Join(err, k.store.DropKey()) // the same request would have the same answer
+		if r := (*rejection)(nil); errors.As(err, &r) || errors.Is(err, errUnusable) {
+			return errors.Join(err, m.store.DropKey()) // the same request would be rejected again
 		}
-		return k.failed(good, err)
+		return m.failed(valid, err)
 	}
-	pair, err := k.store.Put(issued, key.PEM)
+	pair, err := m.store.Put(issued, key.PEM)
 	if pair.Certificate == nil {
-		return errors.Join(err, k.store.DropKey())
+		return errors.Join(err, m.store.DropKey())
 	}
 	if err != nil {
-		k.log.Warn("old certificates stay", "err", err)
+		m.log.Warn("cannot remove old certificates", "err", err)
 	}
-	k.use(pair.Certificate, pair.Since)
-	k.log.Info("certificate issued", "file", k.store.CurrentFile(), "expires", pair.Leaf.NotAfter)
+	m.use(pair.Certificate, pair.Since)
+	m.log.Info("certificate issued", "file", m.store.CurrentFile(), "expires", pair.Leaf.NotAfter)
 	return nil
 }
 
-// ask makes the request, or finds the one that was made before the agent died, and
-// returns the certificate in PEM.
-func (k *keeper) ask(ctx context.Context, client kubeapi.CertificateSigningRequests, template *x509.CertificateRequest, key PendingKey) ([]byte, error) {
+// request creates the CertificateSigningRequest, or resumes one from before a restart, and returns
+// the certificate in PEM.
+func (m *manager) request(ctx context.Context, client kubeapi.CertificateSigningRequests, template *x509.CertificateRequest, key PendingKey) ([]byte, error) {
 	der, err := x509.CreateCertificateRequest(rand.Reader, template, key.Signer)
 	if err != nil {
-		return nil, fmt.Errorf("make a certificate request: %w", err)
+		return nil, fmt.Errorf("create a certificate request: %w", err)
 	}
-	name, err := requestName(k.signer, der)
+	name, err := requestName(m.signer, der)
 	if err != nil {
 		return nil, err
 	}
@@ -98,36 +97,35 @@ func (k *keeper) ask(ctx context.Context, client kubeapi.CertificateSigningReque
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec: certificatesv1.CertificateSigningRequestSpec{
 			Request:    pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}),
-			SignerName: k.signer,
-			Usages:     []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature, k.usage},
+			SignerName: m.signer,
+			Usages:     []certificatesv1.KeyUsage{certificatesv1.UsageDigitalSignature, m.usage},
 		},
 	}, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
-		var there *certificatesv1.CertificateSigningRequest
-		if there, err = client.Get(ctx, name, metav1.GetOptions{}); err == nil {
-			err = same(there, der)
+		var existing *certificatesv1.CertificateSigningRequest
+		if existing, err = client.Get(ctx, name, metav1.GetOptions{}); err == nil {
+			err = checkSameKey(existing, der)
 		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("create CertificateSigningRequest %s: %w", name, err)
 	}
-	issued, err := k.await(ctx, client, name)
+	issued, err := m.await(ctx, client, name)
 	if err != nil {
 		return nil, err
 	}
 	if leaf, err := parseLeaf(issued); err != nil || !time.Now().Before(leaf.NotAfter) {
-		return nil, fmt.Errorf("%s has no certificate that is good now: %w", name, errors.Join(errUsed, err))
+		return nil, fmt.Errorf("%s has no currently valid certificate: %w", name, errors.Join(errUnusable, err))
 	}
 	return issued, nil
 }
 
-// requestName is the same for the same key, subject, names and signer, so that
-// asking twice makes one object. (The bytes of a request differ each time: they are
-// signed.)
+// requestName derives a name from the key, subject, names and signer, so that repeating a request
+// creates only one object. The request's bytes cannot serve: its signature differs each time.
 func requestName(signer string, der []byte) (string, error) {
 	request, err := x509.ParseCertificateRequest(der)
 	if err != nil {
-		return "", fmt.Errorf("make a certificate request: %w", err)
+		return "", fmt.Errorf("create a certificate request: %w", err)
 	}
 	names := slices.Clone(request.DNSNames)
 	for _, ip := range request.IPAddresses {
@@ -139,19 +137,19 @@ func requestName(signer string, der []byte) (string, error) {
 	return "node-csr-" + hex.EncodeToString(h.Sum(nil))[:32], nil
 }
 
-// same holds that a request that was there is ours: of our key.
-func same(request *certificatesv1.CertificateSigningRequest, der []byte) error {
-	ours, err := x509.ParseCertificateRequest(der)
+// checkSameKey verifies that an existing request is for the key of der.
+func checkSameKey(request *certificatesv1.CertificateSigningRequest, der []byte) error {
+	own, err := x509.ParseCertificateRequest(der)
 	if err != nil {
 		return err
 	}
 	block, _ := pem.Decode(request.Spec.Request)
 	if block == nil {
-		return fmt.Errorf("the one that is there holds no PEM: %w", errUsed)
+		return fmt.Errorf("the existing request contains no PEM: %w", errUnusable)
 	}
-	theirs, err := x509.ParseCertificateRequest(block.Bytes)
-	if err != nil || !slices.Equal(theirs.RawSubjectPublicKeyInfo, ours.RawSubjectPublicKeyInfo) {
-		return fmt.Errorf("the one that is there is of another key: %w", errUsed)
+	other, err := x509.ParseCertificateRequest(block.Bytes)
+	if err != nil || !slices.Equal(other.RawSubjectPublicKeyInfo, own.RawSubjectPublicKeyInfo) {
+		return fmt.Errorf("the existing request is for another key: %w", errUnusable)
 	}
 	return nil
 }
@@ -160,7 +158,7 @@ func parseLeaf(data []byte) (*x509.Certificate, error) {
 	for {
 		block, rest := pem.Decode(data)
 		if block == nil {
-			return nil, errors.New("there is no certificate in PEM in it")
+			return nil, errors.New("no PEM certificate found")
 		}
 		if block.Type == "CERTIFICATE" {
 			return x509.ParseCertificate(block.Bytes)
@@ -169,38 +167,38 @@ func parseLeaf(data []byte) (*x509.Certificate, error) {
 	}
 }
 
-// await waits for the answer, however long that takes, and tells what to run if
-// nobody gives one.
-func (k *keeper) await(ctx context.Context, client kubeapi.CertificateSigningRequests, name string) ([]byte, error) {
-	tell := time.AfterFunc(patience, func() {
-		waiting := fmt.Errorf("the %s waits for approval: kubectl certificate approve %s", k.what, name)
-		k.mu.Lock()
-		news := k.why == nil || k.why.Error() != waiting.Error()
-		k.why = waiting
-		k.mu.Unlock()
-		if news {
-			k.log.Warn("a certificate request waits for approval", "object", name, "said", "kubectl certificate approve "+name)
+// await waits until the request is issued or rejected. If it remains pending, await logs the
+// command that approves it.
+func (m *manager) await(ctx context.Context, client kubeapi.CertificateSigningRequests, name string) ([]byte, error) {
+	warn := time.AfterFunc(approvalWarningDelay, func() {
+		waiting := fmt.Errorf("the %s waits for approval: kubectl certificate approve %s", m.what, name)
+		m.mu.Lock()
+		changed := m.lastErr == nil || m.lastErr.Error() != waiting.Error()
+		m.lastErr = waiting
+		m.mu.Unlock()
+		if changed {
+			m.log.Warn("a certificate request waits for approval", "object", name, "said", "kubectl certificate approve "+name)
 		}
 	})
-	defer tell.Stop()
+	defer warn.Stop()
 	selector := fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()
-	answered, err := kubeapi.WaitFor(ctx, client, kubeapi.Condition[*certificatesv1.CertificateSigningRequest]{
-		What: "CertificateSigningRequest " + name, Name: name, Selector: selector, Done: judge, Deleted: errGone,
+	result, err := kubeapi.WaitFor(ctx, client, kubeapi.Condition[*certificatesv1.CertificateSigningRequest]{
+		What: "CertificateSigningRequest " + name, Name: name, Selector: selector, Done: isIssued, Deleted: errDeleted,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return answered.Status.Certificate, nil
+	return result.Status.Certificate, nil
 }
 
-// judge reads what was said of a request; nil and nil: nothing yet.
-func judge(request *certificatesv1.CertificateSigningRequest) (issued bool, err error) {
+// isIssued reports whether a request has a certificate, or returns its rejection.
+func isIssued(request *certificatesv1.CertificateSigningRequest) (issued bool, err error) {
 	for _, c := range request.Status.Conditions {
 		if c.Status == corev1.ConditionFalse || c.Status == corev1.ConditionUnknown {
 			continue
 		}
 		if c.Type == certificatesv1.CertificateDenied || c.Type == certificatesv1.CertificateFailed {
-			return false, &refusal{request.Name, c.Type, c.Reason, strings.TrimSpace(c.Message)}
+			return false, &rejection{request.Name, c.Type, c.Reason, strings.TrimSpace(c.Message)}
 		}
 	}
 	return len(request.Status.Certificate) > 0, nil

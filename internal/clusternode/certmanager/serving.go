@@ -18,17 +18,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
-// renewBefore is how much life a certificate that we signed ourselves has to have
-// at a start; it has a year when it is made.
+// renewBefore is the remaining lifetime below which a self-signed certificate is replaced at
+// startup. A new one is valid for a year.
 const renewBefore = 30 * 24 * time.Hour
 
-// subject is how a node is named by the cluster's authority.
+// subject returns the subject of a node's certificates.
 func subject(node string) pkix.Name {
 	return pkix.Name{CommonName: "system:node:" + node, Organization: []string{"system:nodes"}}
 }
 
-// servingTemplate is what a serving certificate is to say: the node's name and
-// addresses. Nil: it has none yet.
+// servingTemplate returns the request for the node's name and addresses, or nil if it has no
+// address yet.
 func servingTemplate(node string, addresses []netip.Addr) *x509.CertificateRequest {
 	if len(addresses) == 0 {
 		return nil
@@ -40,9 +40,8 @@ func servingTemplate(node string, addresses []netip.Addr) *x509.CertificateReque
 	return r
 }
 
-// selfSigned returns the certificate in dir that this node signed itself, under
-// upstream's names kubelet.crt and kubelet.key, and makes one if there is none that
-// is good for a while. Whoever made it, it is used as it is.
+// selfSigned returns the pair kubelet.crt and kubelet.key in dir, upstream's names, whoever created
+// it. It generates a self-signed pair if there is none or it expires soon.
 func selfSigned(dir, node string) (*tls.Certificate, error) {
 	certFile, keyFile := filepath.Join(dir, "kubelet.crt"), filepath.Join(dir, "kubelet.key")
 	pair, err := readPair(certFile, keyFile)
@@ -50,14 +49,14 @@ func selfSigned(dir, node string) (*tls.Certificate, error) {
 		return pair, nil
 	}
 	if path := (*fs.PathError)(nil); errors.As(err, &path) && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("certificate of the kubelet's API: %w", err) // what cannot be read is not replaced
+		return nil, fmt.Errorf("certificate of the kubelet's API: %w", err) // do not replace a file that is merely unreadable
 	}
 	cert, key, err := certutil.GenerateSelfSignedCertKey(node, nil, nil)
 	if err != nil {
 		return nil, fmt.Errorf("sign a certificate of the kubelet's API: %w", err)
 	}
-	// The key first: with the certificate before it, it makes no pair, and the next
-	// start makes both anew.
+	// Write the key first. After a crash it does not match the old certificate, so the next start
+	// regenerates both.
 	if err := atomicfile.Write(keyFile, key, 0o600); err != nil {
 		return nil, err
 	}

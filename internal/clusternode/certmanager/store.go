@@ -23,62 +23,57 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
-// This file keeps a certificate with its key in a folder, laid out as the
-// upstream kubelet lays out its own, so that each can go on with what the other
-// left there:
-//
-//	NAME-2026-11-29-15-04-05.pem  a certificate, its chain and its key, in PEM
-//	NAME-current.pem              a link to the one in use
-//	NAME.key.tmp                  the key of a request that is not answered yet
-//
-// Whoever dies in the middle of a change leaves the pair before it in use. The
-// folder may be shared by stores of different names. A Store is for one goroutine
-// at a time.
-
-// ErrEmptyStore is returned by Current when the folder holds no certificate.
+// ErrEmptyStore is returned by Current when the directory has no certificate.
 var ErrEmptyStore = errors.New("there is no certificate yet")
 
 const (
-	// maxSize is how many bytes a file may have.
+	// maxSize limits a file's size in bytes.
 	maxSize = 1 << 20
-	// kept is how many pairs stay: the one in use and the one before it, to which
-	// an operator can go back.
-	kept = 2
-	// stamp is how upstream writes the time into names; it sorts.
+	// retainedPairs covers the current pair and the previous one, to which an operator can roll
+	// back.
+	retainedPairs = 2
+	// stamp is upstream's timestamp format in file names. It sorts chronologically.
 	stamp = "2006-01-02-15-04-05"
 )
 
 // A Pair is a certificate with its key.
 type Pair struct {
-	*tls.Certificate // with its Leaf; nobody may change it
-	// Since is when it was put into the folder.
+	*tls.Certificate // with Leaf set; read-only
+	// Since is when the pair was stored.
 	Since time.Time
 }
 
-// A Store is one name in one folder.
+// A Store persists a certificate and its key in the upstream kubelet's layout, so that either
+// kubelet can continue from the other's directory:
+//
+//	NAME-2026-11-29-15-04-05.pem  a certificate, its chain and its key, in PEM
+//	NAME-current.pem              a symlink to the pair in use
+//	NAME.key.tmp                  the key of a pending request
+//
+// A crash during a change leaves the previous pair in use. Stores with different names may share a
+// directory. A Store is not safe for concurrent use.
 type Store struct {
 	dir, name string
-	stamped   *regexp.Regexp // names of pairs
+	stamped   *regexp.Regexp // matches the file names of pairs
 }
 
-// NewStore returns the store of that name, such as kubelet-client, in dir, which need
-// not be there yet.
+// NewStore returns the store with the given name, such as kubelet-client, in dir, which need not
+// exist yet.
 func NewStore(dir, name string) *Store {
 	return &Store{dir: dir, name: name, stamped: regexp.MustCompile(`^` + regexp.QuoteMeta(name) + `-\d{4}(-\d\d){5}\.pem$`)}
 }
 
-// CurrentFile is the path that always leads to the pair in use.
+// CurrentFile returns the path of the symlink to the pair in use.
 func (s *Store) CurrentFile() string { return s.path(s.name + "-current.pem") }
 
 func (s *Store) path(file string) string { return filepath.Join(s.dir, file) }
 
-// Current returns the pair in use, whether it has expired or not. ErrNone: there
-// is none.
+// Current returns the pair in use, even if it has expired, or ErrEmptyStore.
 func (s *Store) Current() (Pair, error) {
 	file := s.CurrentFile()
 	data, info, err := regularfile.ReadAll(file, maxSize)
 	if errors.Is(err, fs.ErrNotExist) {
-		// Upstream's kubelet takes the link away before it puts the next in place.
+		// Upstream's kubelet removes the link before it renames the new one into place.
 		file = s.path(s.name + "-updated.pem")
 		data, info, err = regularfile.ReadAll(file, maxSize)
 	}
@@ -95,15 +90,15 @@ func (s *Store) Current() (Pair, error) {
 	return Pair{&pair, info.ModTime()}, nil
 }
 
-// Put makes a certificate with its chain, and its key, both PEM, the pair in use,
-// and removes the key that was kept for its request.
+// Put stores a certificate chain and its key, both PEM, as the pair in use, and removes the pending
+// key.
 func (s *Store) Put(cert, key []byte) (Pair, error) {
 	data := slices.Concat(onlyCertificates(cert), key)
 	if _, err := tls.X509KeyPair(data, data); err != nil {
 		return Pair{}, fmt.Errorf("the certificate that was issued: %w", err)
 	}
 	if err := os.MkdirAll(s.dir, 0o755); err != nil {
-		return Pair{}, fmt.Errorf("folder of certificates: %w", err)
+		return Pair{}, fmt.Errorf("create the certificate directory: %w", err)
 	}
 	file := s.name + "-" + time.Now().Format(stamp) + ".pem"
 	if err := atomicfile.Write(s.path(file), data, 0o600); err != nil {
@@ -116,7 +111,7 @@ func (s *Store) Put(cert, key []byte) (Pair, error) {
 	return pair, errors.Join(err, s.DropKey(), s.clean(file))
 }
 
-// onlyCertificates leaves out what a signer wrote between certificates.
+// onlyCertificates drops anything that a signer wrote between the certificates.
 func onlyCertificates(data []byte) []byte {
 	var out []byte
 	for {
@@ -130,19 +125,18 @@ func onlyCertificates(data []byte) []byte {
 	}
 }
 
-// link has CurrentFile lead to a file of the folder, at once: there is no moment
-// at which it leads nowhere.
+// link atomically points CurrentFile at a file in the directory.
 func (s *Store) link(file string) error {
 	next := s.path(s.name + "-updated.pem")
-	if err := os.Remove(next); err != nil && !errors.Is(err, fs.ErrNotExist) { // of somebody who died
-		return fmt.Errorf("put the certificate to use: %w", err)
+	if err := os.Remove(next); err != nil && !errors.Is(err, fs.ErrNotExist) { // left by a crash
+		return fmt.Errorf("link the current certificate: %w", err)
 	}
 	err := os.Symlink(file, next)
 	if err == nil {
 		err = os.Rename(next, s.CurrentFile())
 	}
 	if err != nil {
-		return fmt.Errorf("put the certificate to use: %w", err)
+		return fmt.Errorf("link the current certificate: %w", err)
 	}
 	return s.sync()
 }
@@ -168,23 +162,23 @@ func (s *Store) clean(current string) error {
 		}
 	}
 	var errs []error
-	for _, name := range pairs[:max(0, len(pairs)-kept+1)] {
+	for _, name := range pairs[:max(0, len(pairs)-retainedPairs+1)] {
 		errs = append(errs, os.Remove(s.path(name)))
 	}
 	return errors.Join(errs...)
 }
 
-// Clear takes the pair out of use. Its file stays.
+// Clear removes the link to the pair in use. The pair's file is retained.
 func (s *Store) Clear() error {
 	for _, file := range []string{s.CurrentFile(), s.path(s.name + "-updated.pem")} {
 		if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("take the certificate out of use: %w", err)
+			return fmt.Errorf("unlink the current certificate: %w", err)
 		}
 	}
 	return nil
 }
 
-// A Key is one that a certificate is being asked for.
+// A PendingKey is the key of a pending certificate request.
 type PendingKey struct {
 	crypto.Signer
 	PEM []byte
@@ -192,21 +186,20 @@ type PendingKey struct {
 
 func (s *Store) keyFile() string { return s.path(s.name + ".key.tmp") }
 
-// PendingKey returns the key of the request that is under way, and makes one if there is
-// none: ECDSA on P-256, as upstream's. It is on disk before it is returned, so that
-// whoever comes after a crash can go on with the same request.
+// Key returns the key of the pending request, or generates one: ECDSA P-256, as upstream. The key
+// is on disk before Key returns, so that the request can be resumed after a crash.
 func (s *Store) Key() (PendingKey, error) {
 	data, _, err := regularfile.ReadAll(s.keyFile(), maxSize)
 	if err == nil {
 		if key, err := parseKey(data); err == nil {
 			return key, nil
-		} // one that is damaged is of no use to anybody
+		} // a corrupt key is replaced
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return PendingKey{}, fmt.Errorf("read the key of a certificate request: %w", err)
 	}
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return PendingKey{}, fmt.Errorf("make a key: %w", err)
+		return PendingKey{}, fmt.Errorf("generate a key: %w", err)
 	}
 	der, err := x509.MarshalECPrivateKey(private)
 	if err != nil {
@@ -214,7 +207,7 @@ func (s *Store) Key() (PendingKey, error) {
 	}
 	key := PendingKey{private, pem.EncodeToMemory(&pem.Block{Type: keyutil.ECPrivateKeyBlockType, Bytes: der})}
 	if err := os.MkdirAll(s.dir, 0o755); err != nil {
-		return PendingKey{}, fmt.Errorf("folder of certificates: %w", err)
+		return PendingKey{}, fmt.Errorf("create the certificate directory: %w", err)
 	}
 	return key, atomicfile.Write(s.keyFile(), key.PEM, 0o600)
 }
@@ -231,8 +224,7 @@ func parseKey(data []byte) (PendingKey, error) {
 	return PendingKey{signer, data}, nil
 }
 
-// DropKey forgets the key of the request that is under way: the next one gets
-// another.
+// DropKey removes the pending key, so that the next request gets a new one.
 func (s *Store) DropKey() error {
 	if err := os.Remove(s.keyFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the key of a certificate request: %w", err)

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// issue signs a key by itself.
+// issue returns a self-signed certificate for a key.
 func issue(t *testing.T, key PendingKey, name string) []byte {
 	t.Helper()
 	template := &x509.Certificate{
@@ -55,10 +55,10 @@ func current(t *testing.T, s *Store) string {
 
 func TestPut(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "pki")
-	synctest.Test(t, func(t *testing.T) { // each pair has a time of its own
+	synctest.Test(t, func(t *testing.T) { // each pair needs its own timestamp
 		s := NewStore(dir, "kubelet-client")
 		if _, err := s.Current(); !errors.Is(err, ErrEmptyStore) {
-			t.Errorf("an empty folder: %v, want ErrNone", err)
+			t.Errorf("an empty directory: %v, want ErrEmptyStore", err)
 		}
 		put(t, NewStore(dir, "kubelet-server"), "other")
 		for _, name := range []string{"one", "two", "three"} {
@@ -72,8 +72,8 @@ func TestPut(t *testing.T) {
 			t.Errorf("the other store has %s", got)
 		}
 		pairs, err := filepath.Glob(filepath.Join(dir, "kubelet-client-2*.pem"))
-		if err != nil || len(pairs) != kept {
-			t.Errorf("pairs: %q, %v, want %d", pairs, err, kept)
+		if err != nil || len(pairs) != retainedPairs {
+			t.Errorf("pairs: %q, %v, want %d", pairs, err, retainedPairs)
 		}
 		for _, file := range pairs {
 			info, err := os.Stat(file)
@@ -88,12 +88,12 @@ func TestPut(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := s.Current(); !errors.Is(err, ErrEmptyStore) {
-			t.Errorf("cleared: %v, want ErrNone", err)
+			t.Errorf("cleared: %v, want ErrEmptyStore", err)
 		}
 	})
 }
 
-// A request that is not answered keeps its key over restarts.
+// A pending request's key survives restarts.
 func TestKey(t *testing.T) {
 	dir := t.TempDir()
 	first, err := NewStore(dir, "kubelet-client").Key()
@@ -119,8 +119,8 @@ func TestKey(t *testing.T) {
 	}
 }
 
-// What the upstream kubelet leaves, wherever it died, is taken up.
-func TestUpstreamsFolder(t *testing.T) {
+// The store reads whatever the upstream kubelet leaves, at any crash point.
+func TestUpstreamDirectory(t *testing.T) {
 	for name, move := range map[string]func(dir string) error{
 		"an absolute link": func(dir string) error {
 			target, err := os.Readlink(filepath.Join(dir, "kubelet-client-current.pem"))

@@ -12,15 +12,14 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// transport sends requests with the certificate that is in use then. Requests wait
-// while there is none. When there is another, new requests go over new connections;
-// what is under way, such as a watch, ends in its own time over the old ones, which
-// then close: no request is broken off by a rotation.
+// transport sends each request with the current certificate, and blocks requests until there is
+// one. After a rotation, new requests use new connections. Requests in flight, such as watches,
+// finish on the old connections, which then close; a rotation interrupts nothing.
 //
-// It may be used from any goroutine.
+// It is safe for concurrent use.
 type transport struct {
-	keeper  *keeper
-	stopped <-chan struct{} // closed: there will be no other certificate
+	manager *manager
+	stopped <-chan struct{} // closed when no further certificate will be issued
 	base    *tls.Config
 	config  *rest.Config
 
@@ -29,7 +28,7 @@ type transport struct {
 	http *http.Transport
 }
 
-func newTransport(k *keeper, stopped <-chan struct{}, config *rest.Config) (*transport, error) {
+func newTransport(m *manager, stopped <-chan struct{}, config *rest.Config) (*transport, error) {
 	base, err := rest.TLSConfigFor(config)
 	if err != nil {
 		return nil, fmt.Errorf("TLS with the cluster's API: %w", err)
@@ -37,38 +36,38 @@ func newTransport(k *keeper, stopped <-chan struct{}, config *rest.Config) (*tra
 	if base == nil {
 		base = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
-	return &transport{keeper: k, stopped: stopped, base: base, config: config}, nil
+	return &transport{manager: m, stopped: stopped, base: base, config: config}, nil
 }
 
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	select {
-	case <-t.keeper.has:
+	case <-t.manager.has:
 	default:
 		if err := t.wait(r); err != nil {
 			if r.Body != nil {
-				_ = r.Body.Close() // as RoundTrip must; nobody reads it
+				_ = r.Body.Close() // RoundTrip must close the body even on error
 			}
 			return nil, err
 		}
 	}
-	return t.now().RoundTrip(r)
+	return t.current().RoundTrip(r)
 }
 
 // wait waits for the first certificate.
 func (t *transport) wait(r *http.Request) error {
 	select {
-	case <-t.keeper.has:
+	case <-t.manager.has:
 		return nil
 	case <-r.Context().Done():
-		return fmt.Errorf("%w: %w", t.keeper.state(), r.Context().Err())
+		return fmt.Errorf("%w: %w", t.manager.state(), r.Context().Err())
 	case <-t.stopped:
-		return t.keeper.state()
+		return t.manager.state()
 	}
 }
 
-// now returns the transport of the certificate in use.
-func (t *transport) now() *http.Transport {
-	cert := t.keeper.get()
+// current returns the transport of the current certificate.
+func (t *transport) current() *http.Transport {
+	cert := t.manager.get()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.http != nil && t.cert == cert {
@@ -95,7 +94,7 @@ func (t *transport) now() *http.Transport {
 	return t.http
 }
 
-// CloseIdleConnections closes those that nobody uses.
+// CloseIdleConnections closes the current transport's idle connections.
 func (t *transport) CloseIdleConnections() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -17,62 +17,56 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
-// This file guards the root folder of a node agent (--root-dir): one that
-// the upstream kubelet uses is refused rather than half adopted, a newer Holdfast's
-// as well, and one agent at a time has it.
-//
-// Taking a folder writes into it holdfast.json, the mark with a version, and
-// holdfast.lock. Everything may be called from any goroutine.
-
-// The errors of Take, for errors.Is.
+// The errors of LockRootDir, for errors.Is.
 var (
-	// ErrUpstream is returned for a folder that an upstream kubelet used.
-	ErrUpstream = errors.New("an upstream kubelet has used this folder")
-	// ErrNewer is returned for a folder that a newer Holdfast used.
+	// ErrUpstream is returned for a directory that an upstream kubelet used.
+	ErrUpstream = errors.New("an upstream kubelet has used this directory")
+	// ErrNewer is returned for a directory that a newer Holdfast used.
 	ErrNewer = errors.New("written by a newer Holdfast")
-	// ErrRunning is returned for a folder that another process has.
-	ErrRunning = errors.New("another node agent runs here")
+	// ErrRunning is returned for a directory that another process has locked.
+	ErrRunning = errors.New("another node agent is running here")
 )
 
 const (
 	markFile = "holdfast.json"
 	lockFile = "holdfast.lock"
-	// version is of the folder's layout.
+	// version is the version of the directory layout.
 	version = 1
 	maxMark = 4 << 10 // bytes
 )
 
-// mark is markFile.
+// mark is the content of markFile.
 type mark struct {
 	Version int `json:"version"`
 }
 
-// traces are what an upstream kubelet leaves in its root folder, by the path below
-// it. What kubeadm and packages put there before a first start (config.yaml,
-// kubeadm-flags.env, pki) is none.
+// traces are the paths that an upstream kubelet leaves in its root directory. Files that kubeadm
+// and packages create before the first start (config.yaml, kubeadm-flags.env, pki) do not count.
 var traces = []struct {
 	path string
-	// entry is whether an empty folder is none.
-	entry bool
-	// ever is whether our agent never writes it, so that it shows an upstream
-	// kubelet even in a folder that has our mark.
-	ever bool
+	// nonEmpty is set for a directory that counts only if it has entries.
+	nonEmpty bool
+	// upstreamOnly is set if Holdfast never writes the path, so that it counts even in a directory
+	// with Holdfast's marker.
+	upstreamOnly bool
 }{
-	{path: "cpu_manager_state", ever: true},
-	{path: "memory_manager_state", ever: true},
-	{path: "dra_manager_state", ever: true},
-	{path: "allocated_pods_state", ever: true},
-	{path: "actuated_pods_state", ever: true},
+	{path: "cpu_manager_state", upstreamOnly: true},
+	{path: "memory_manager_state", upstreamOnly: true},
+	{path: "dra_manager_state", upstreamOnly: true},
+	{path: "allocated_pods_state", upstreamOnly: true},
+	{path: "actuated_pods_state", upstreamOnly: true},
 	{path: "device-plugins/kubelet_internal_checkpoint"},
-	{path: "pods", entry: true},
-	{path: "plugins_registry", entry: true},
-	{path: "plugins", entry: true},
-	{path: "pod-resources", entry: true},
+	{path: "pods", nonEmpty: true},
+	{path: "plugins_registry", nonEmpty: true},
+	{path: "plugins", nonEmpty: true},
+	{path: "pod-resources", nonEmpty: true},
 }
 
-// LockRootDir takes the folder dir, which exists, for this process until it ends,
-// however it ends, or until release is called. The errors name the folder, what
-// was found and what to do.
+// LockRootDir locks the existing directory dir until release is called or this process exits. It
+// creates holdfast.lock and the versioned marker holdfast.json.
+//
+// It rejects a directory that an upstream kubelet or a newer Holdfast has used, rather than adopt
+// it partially. Errors name the directory, the finding and the remedy.
 func LockRootDir(dir string) (release func() error, err error) {
 	lock, err := takeLock(dir)
 	if err != nil {
@@ -84,16 +78,15 @@ func LockRootDir(dir string) (release func() error, err error) {
 	return lock.Close, nil
 }
 
-// CheckRootDir says why Take would refuse the folder, whoever has it now. It writes
-// nothing.
+// CheckRootDir returns why LockRootDir would reject dir, ignoring the lock. It writes nothing.
 func CheckRootDir(dir string) error {
-	_, err := look(dir)
+	_, err := inspect(dir)
 	return err
 }
 
 func adopt(dir string) error {
-	ours, err := look(dir)
-	if err != nil || ours {
+	marked, err := inspect(dir)
+	if err != nil || marked {
 		return err
 	}
 	data, err := json.Marshal(mark{version})
@@ -103,49 +96,49 @@ func adopt(dir string) error {
 	return atomicfile.Write(filepath.Join(dir, markFile), append(data, '\n'), 0o644)
 }
 
-// look reports whether the folder has our mark.
-func look(dir string) (ours bool, err error) {
+// inspect validates dir and reports whether it has Holdfast's marker.
+func inspect(dir string) (marked bool, err error) {
 	path := filepath.Join(dir, markFile)
 	data, _, err := regularfile.ReadAll(path, maxMark)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		return false, fmt.Errorf("root folder: %w", err)
+		return false, fmt.Errorf("root directory: %w", err)
 	default:
-		ours = true
+		marked = true
 		if err := readMark(path, data); err != nil {
 			return false, err
 		}
 	}
-	found, err := findTraces(dir, ours)
+	found, err := findTraces(dir, marked)
 	if err != nil {
-		return false, fmt.Errorf("root folder: %w", err)
+		return false, fmt.Errorf("root directory: %w", err)
 	}
 	if len(found) > 0 {
-		return false, fmt.Errorf("%s: %w: it holds %s. Take another folder (--root-dir /var/lib/holdfast-kubelet), or drain the node, stop that kubelet, move the folder away (mv %s %s.upstream) and start again",
+		return false, fmt.Errorf("%s: %w: it contains %s. Use another directory (--root-dir /var/lib/holdfast-kubelet), or drain the node, stop that kubelet, move the directory away (mv %s %s.upstream) and start again",
 			dir, ErrUpstream, strings.Join(found, ", "), dir, filepath.Clean(dir))
 	}
-	return ours, nil
+	return marked, nil
 }
 
 func readMark(path string, data []byte) error {
 	var m mark
 	if err := json.Unmarshal(data, &m); err != nil || m.Version < 1 {
-		return fmt.Errorf("%s is damaged (%.60q): write {\"version\":%d} into it if Holdfast alone has used this folder", path, data, version)
+		return fmt.Errorf("%s is damaged (%.60q): write {\"version\":%d} into it if Holdfast alone has used this directory", path, data, version)
 	}
 	if m.Version > version {
-		return fmt.Errorf("%s has version %d and this program reads up to %d: %w (use that newer version)", path, m.Version, version, ErrNewer)
+		return fmt.Errorf("%s has version %d and this binary reads up to %d: %w (use that newer version)", path, m.Version, version, ErrNewer)
 	}
 	return nil
 }
 
-func findTraces(dir string, ours bool) (found []string, err error) {
+func findTraces(dir string, marked bool) (found []string, err error) {
 	for _, t := range traces {
-		if ours && !t.ever {
+		if marked && !t.upstreamOnly {
 			continue
 		}
 		path := filepath.Join(dir, filepath.FromSlash(t.path))
-		if t.entry {
+		if t.nonEmpty {
 			entries, err := os.ReadDir(path)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return nil, err
@@ -169,15 +162,15 @@ func takeLock(dir string) (io.Closer, error) {
 	path := filepath.Join(dir, lockFile)
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("lock the root folder: %w", err)
+		return nil, fmt.Errorf("lock the root directory: %w", err)
 	}
 	lock, err := filelock.Take(f)
 	if errors.Is(err, filelock.ErrHeld) {
-		holder, _, _ := regularfile.ReadAll(path, 32) // for people
+		holder, _, _ := regularfile.ReadAll(path, 32) // only for the message
 		return nil, fmt.Errorf("%s: %w as process %s: stop that one, or give this one another --root-dir", dir, ErrRunning, strings.TrimSpace(string(holder)))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("lock the root folder: %w", err)
+		return nil, fmt.Errorf("lock the root directory: %w", err)
 	}
 	err = f.Truncate(0)
 	if err == nil {

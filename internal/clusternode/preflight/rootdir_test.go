@@ -20,11 +20,11 @@ func write(t *testing.T, dir, path string) {
 	}
 }
 
-func TestTake(t *testing.T) {
+func TestLockRootDir(t *testing.T) {
 	for name, test := range map[string]struct {
 		files []string
 		mark  string // empty: none
-		want  error  // nil: it is taken
+		want  error  // nil if the lock succeeds
 		says  string
 	}{
 		"empty":                       {},
@@ -71,7 +71,7 @@ func TestTake(t *testing.T) {
 			if err := release(); err != nil {
 				t.Fatal(err)
 			}
-			write(t, dir, "pods/1234/etc-hosts") // ours
+			write(t, dir, "pods/1234/etc-hosts") // written by Holdfast
 			release, err = LockRootDir(dir)
 			if err != nil {
 				t.Fatalf("a second start: %v", err)
@@ -95,7 +95,7 @@ func TestDamagedMark(t *testing.T) {
 	}
 }
 
-func TestNoFolder(t *testing.T) {
+func TestMissingDir(t *testing.T) {
 	if _, err := LockRootDir(filepath.Join(t.TempDir(), "none")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v", err)
 	}

@@ -17,8 +17,8 @@ import (
 
 var created = time.Date(2027, 1, 2, 15, 4, 5, 0, time.UTC)
 
-// made writes a backup and returns where it is.
-func made(t *testing.T) string {
+// writeBackup writes a backup and returns its path.
+func writeBackup(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	big := filepath.Join(dir, "store")
@@ -38,7 +38,7 @@ func made(t *testing.T) string {
 }
 
 func TestRoundTrip(t *testing.T) {
-	path := made(t)
+	path := writeBackup(t)
 	info, err := os.Stat(path)
 	if err != nil || info.Mode() != 0o600 {
 		t.Errorf("mode %v, %v; want 0600", info.Mode(), err)
@@ -67,7 +67,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// archived packs an index and files as they are.
+// archived packs an index and files without validating them.
 func archived(t *testing.T, index any, files map[string]string) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -97,7 +97,7 @@ func archived(t *testing.T, index any, files map[string]string) []byte {
 }
 
 func TestExtractRejects(t *testing.T) {
-	whole, err := os.ReadFile(made(t))
+	whole, err := os.ReadFile(writeBackup(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,8 +152,7 @@ func TestExtractRejects(t *testing.T) {
 	}
 }
 
-// FuzzExtract holds that no archive makes Extract write outside its folder or
-// panic.
+// FuzzExtract checks that no archive makes Extract panic or write outside its directory.
 func FuzzExtract(f *testing.F) {
 	f.Add([]byte("hello"))
 	f.Fuzz(func(t *testing.T, data []byte) {

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// tree makes files of a map, path to content.
+// tree creates files from a map of path to content.
 func tree(t *testing.T, root string, files map[string]string) {
 	t.Helper()
 	for path, data := range files {
@@ -72,8 +72,7 @@ func TestCommit(t *testing.T) {
 	}
 }
 
-// A restore that is killed has happened as a whole or not at all, whatever it
-// was doing.
+// A restore that is killed at any point is applied completely or not at all.
 func TestKilled(t *testing.T) {
 	rename := func(t *testing.T, root, from, to string) {
 		t.Helper()

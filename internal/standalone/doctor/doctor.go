@@ -1,9 +1,7 @@
-// Package doctor looks at a machine and says what keeps a node from running
-// on it, what will trouble it, and what to do.
+// Package doctor checks whether a host can run a node, and reports blockers, risks and remedies.
 //
-// Read only reads, and takes a few hundred milliseconds; Judge is pure. A
-// machine that lacks something is never an error of this package: it is a
-// finding.
+// Read inspects the host without changing it, in a few hundred milliseconds; Evaluate is pure. A
+// missing prerequisite is a finding, never an error.
 package doctor
 
 import (
@@ -11,44 +9,44 @@ import (
 	"time"
 )
 
-// A Level says how bad a finding is.
+// A Level is the severity of a finding.
 type Level string
 
 // The levels.
 const (
 	OK      Level = "ok"
-	Note    Level = "note"    // good to know; nothing to do
-	Warning Level = "warning" // a node runs, and something may go wrong
-	Error   Level = "error"   // a node does not start, or its pods do not
+	Note    Level = "note"    // informational; no action is needed
+	Warning Level = "warning" // a node runs, but may have problems
+	Error   Level = "error"   // a node or its pods cannot start
 )
 
-// A Finding is one thing that was looked at.
+// A Finding is the result of one check.
 type Finding struct {
-	ID     string `json:"id"` // does not change between releases
+	ID     string `json:"id"` // stable across releases
 	Level  Level  `json:"level"`
 	Found  string `json:"found"`
-	Why    string `json:"why,omitempty"`    // it matters
-	Remedy string `json:"remedy,omitempty"` // a command where there is one
+	Why    string `json:"why,omitempty"`    // why it matters
+	Remedy string `json:"remedy,omitempty"` // a command, if there is one
 }
 
-// A Config says which node is meant.
+// Config describes the node that the host is checked for.
 type Config struct {
-	Root        string   // the node's folder; need not exist
+	Root        string   // the root directory; need not exist
 	NodePID     int      // of the running node; 0 if there is none
-	RuntimeDir  string   // of containerd and its company; empty if it was not found
+	RuntimeDir  string   // the directory of containerd, runc and the CNI plugins; empty if not found
 	RuntimeErr  error    // why it was not found
-	Programs    []string // that RuntimeDir must hold
-	Endpoint    string   // a runtime of the user's own, in place of RuntimeDir
-	APIPort     int      // 0: any free one
-	KubeletPort int      // likewise
+	Programs    []string // the binaries that RuntimeDir must contain
+	Endpoint    string   // an external runtime, used instead of RuntimeDir
+	APIPort     int      // 0 for any free port
+	KubeletPort int      // 0 for any free port
 }
 
-// Examine is Read, judged.
+// Examine reads the host and evaluates it.
 func Examine(ctx context.Context, cfg Config, now time.Time) []Finding {
-	return Judge(Read(ctx, cfg, now))
+	return Evaluate(Read(ctx, cfg, now))
 }
 
-// Worst returns the worst level among findings; OK of none.
+// Worst returns the highest level among findings, or OK if there are none.
 func Worst(findings []Finding) Level {
 	order := map[Level]int{OK: 0, Note: 1, Warning: 2, Error: 3}
 	worst := OK

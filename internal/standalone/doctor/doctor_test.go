@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// good is a machine on which nothing is wrong: a Debian with cgroup v2.
-func good() Host {
+// healthyHost is a Debian host with cgroup v2 and no findings.
+func healthyHost() Host {
 	return Host{
 		Config:       Config{RuntimeDir: "/usr/libexec/holdfast"},
 		Capabilities: 1<<41 - 1,
@@ -29,32 +29,32 @@ func good() Host {
 		Ports:        []Port{{Name: "--api-port", Number: 6443}, {Name: "--kubelet-port", Number: 10250}},
 		Forwarding:   "1", Iptables: Program{Path: "/usr/sbin/iptables", Version: "iptables v1.8.9"}, ForwardPolicy: "ACCEPT",
 		Filesystems: "nodev\tproc\n\text4\n", Modules: "kernel/fs/overlayfs/overlay.ko.xz: \nkernel/net/bridge/bridge.ko\n",
-		Seccomp: true, AppArmor: true, UserNamespaces: 15000, InotifyWatches: 65536, InotifyUsers: 1024, PIDs: 32768, OpenFiles: 65536,
+		Seccomp: true, AppArmor: true, UserNamespaces: 15000, InotifyWatches: 65536, InotifyInstances: 1024, PIDs: 32768, OpenFiles: 65536,
 		Nameservers: []string{"192.0.2.1"},
 	}
 }
 
-func TestGoodMachine(t *testing.T) {
-	for _, f := range Judge(good()) {
+func TestHealthyHost(t *testing.T) {
+	for _, f := range Evaluate(healthyHost()) {
 		if f.Level != OK {
 			t.Errorf("%+v", f)
 		}
 	}
 }
 
-// TestJudge changes one thing about a good machine and wants just one finding.
-func TestJudge(t *testing.T) {
+// TestEvaluate changes one fact of a healthy host and expects exactly one finding.
+func TestEvaluate(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*Host)
 		id     string
 		level  Level
-		found  string // a part of it
+		found  string // a substring
 	}{
 		{"not root", func(h *Host) { h.EUID, h.Capabilities = 1000, 0 }, "root", Error, "user 1000"},
 		{"in a container", func(h *Host) { h.Capabilities &^= 1 << 21 }, "capabilities", Error, "CAP_SYS_ADMIN"},
 		{"no CAP_SYS_RESOURCE", func(h *Host) { h.Capabilities &^= 1 << 24 }, "oom-scores", Note, "CAP_SYS_RESOURCE"},
-		{"no runtime folder", func(h *Host) { h.RuntimeDir, h.RuntimeErr = "", errors.New("no containerd beside the binary") }, "runtime", Error, "beside"},
+		{"no runtime directory", func(h *Host) { h.RuntimeDir, h.RuntimeErr = "", errors.New("no containerd beside the binary") }, "runtime", Error, "beside"},
 		{"a plugin is missing", func(h *Host) { h.Programs[1].Err = os.ErrNotExist }, "runtime", Error, "cni/bridge"},
 		{"cgroup v1", func(h *Host) { h.Cgroups = Cgroups{V1: strings.Fields("blkio cpu memory pids"), Known: true} }, "cgroups", Note, "cgroup v1"},
 		{
@@ -97,10 +97,10 @@ func TestJudge(t *testing.T) {
 		{"DNS stub", func(h *Host) { h.Nameservers = []string{"127.0.0.53"} }, "dns", Note, "127.0.0.53"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			h := good()
+			h := healthyHost()
 			c.change(&h)
 			var wrong []Finding
-			for _, f := range Judge(h) {
+			for _, f := range Evaluate(h) {
 				if f.Level != OK {
 					wrong = append(wrong, f)
 				}
@@ -116,35 +116,35 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestOwnRuntime(t *testing.T) {
-	h := good()
+func TestExternalRuntime(t *testing.T) {
+	h := healthyHost()
 	h.Endpoint, h.RuntimeDir, h.Programs = "unix:///run/containerd/containerd.sock", "", nil
 	h.Runtime = Endpoint{Name: "containerd", Version: "1.6.20", API: "v1"}
-	h.Iptables, h.Forwarding = Program{Err: os.ErrNotExist}, "0" // that runtime's matter
-	if worst := Worst(Judge(h)); worst != Note {
-		t.Errorf("got %s, want a note about the network: %+v", worst, Judge(h))
+	h.Iptables, h.Forwarding = Program{Err: os.ErrNotExist}, "0" // irrelevant with an external runtime
+	if worst := Worst(Evaluate(h)); worst != Note {
+		t.Errorf("got %s, want a note about the network: %+v", worst, Evaluate(h))
 	}
 	h.Runtime.API = "v1alpha2"
-	if worst := Worst(Judge(h)); worst != Error {
+	if worst := Worst(Evaluate(h)); worst != Error {
 		t.Errorf("an old CRI: got %s", worst)
 	}
 	h.Runtime = Endpoint{Err: errors.New("connection refused")}
-	if worst := Worst(Judge(h)); worst != Error {
+	if worst := Worst(Evaluate(h)); worst != Error {
 		t.Errorf("a runtime that does not answer: got %s", worst)
 	}
 }
 
 func TestRunningNodeOwnsItsPorts(t *testing.T) {
-	h := good()
+	h := healthyHost()
 	h.Ports[0].Owner, h.Ports[0].Ours = "holdfast (PID 9)", true
-	if worst := Worst(Judge(h)); worst != OK {
+	if worst := Worst(Evaluate(h)); worst != OK {
 		t.Errorf("got %s", worst)
 	}
 }
 
 func TestIDsAreUnique(t *testing.T) {
 	seen := map[string]bool{}
-	for _, f := range Judge(good()) {
+	for _, f := range Evaluate(healthyHost()) {
 		if seen[f.ID] {
 			t.Errorf("%s twice", f.ID)
 		}
@@ -152,7 +152,7 @@ func TestIDsAreUnique(t *testing.T) {
 	}
 }
 
-// TestRead reads this machine, whatever it is.
+// TestRead must work on any host.
 func TestRead(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -192,8 +192,8 @@ func TestPrograms(t *testing.T) {
 	}
 }
 
-func TestAskRuntime(t *testing.T) {
-	if e := askRuntime(t.Context(), "unix://"+t.TempDir()+"/none.sock"); e.Err == nil {
+func TestQueryRuntime(t *testing.T) {
+	if e := queryRuntime(t.Context(), "unix://"+t.TempDir()+"/none.sock"); e.Err == nil {
 		t.Errorf("got %+v of a socket that is not there", e)
 	}
 	hung := filepath.Join(t.TempDir(), "hung.sock")
@@ -204,7 +204,7 @@ func TestAskRuntime(t *testing.T) {
 	defer func() { _ = l.Close() }()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	if e := askRuntime(ctx, "unix://"+hung); e.Err == nil || !strings.Contains(e.Err.Error(), "no answer") {
+	if e := queryRuntime(ctx, "unix://"+hung); e.Err == nil || !strings.Contains(e.Err.Error(), "no response") {
 		t.Errorf("got %+v of a socket that nobody answers at", e)
 	}
 }
@@ -249,7 +249,7 @@ func TestParsers(t *testing.T) {
 	}
 }
 
-// TestDisk looks at filesystems that every machine has.
+// TestDisk uses filesystems that every host has.
 func TestDisk(t *testing.T) {
 	if d := disk("/proc/none/at/all"); d.Path != "/proc" || d.Err != nil {
 		t.Errorf("got %+v", d)
@@ -262,7 +262,7 @@ func TestDisk(t *testing.T) {
 	}
 }
 
-// FuzzParsers holds that nothing that a kernel says makes the doctor panic.
+// FuzzParsers checks that no procfs content causes a panic.
 func FuzzParsers(f *testing.F) {
 	f.Add("31 30 0:27 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n")
 	f.Add("   0: 0100007F:192B 00000000:0000 0A 0:0 0:0 0 0 0 4711 1\n")

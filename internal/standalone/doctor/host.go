@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// A Host is what was read of a machine. What could not be read has its zero
-// value, which Judge takes for "not known" wherever it could mislead.
+// Host holds the facts read from a host. A fact that could not be read has its zero value, which
+// Evaluate treats as unknown wherever it could mislead.
 type Host struct {
 	Config
 
@@ -22,56 +22,56 @@ type Host struct {
 	Swap    int64 // bytes
 
 	Now      time.Time
-	Unsynced bool // no time service keeps the clock right
+	Unsynced bool // no time service synchronizes the clock
 
 	Disk  Disk
 	Ports []Port
 
 	Forwarding    string // /proc/sys/net/ipv4/ip_forward
 	Iptables      Program
-	ForwardPolicy string   // of the chain FORWARD: ACCEPT or DROP
-	Neighbours    []string // programs that run here and may share ports or rules: "dockerd (PID 12)"
+	ForwardPolicy string   // of the FORWARD chain: ACCEPT or DROP
+	Neighbours    []string // processes that may compete for ports or firewall rules: "dockerd (PID 12)"
 
-	Filesystems    string // /proc/filesystems
-	Modules        string // every module that the kernel has built in or can load
-	Seccomp        bool
-	AppArmor       bool
-	UserNamespaces int64 // how many may exist
-	InotifyWatches int64
-	InotifyUsers   int64 // instances a user
-	PIDs           int64 // the largest
-	OpenFiles      uint64
-	Nameservers    []string
+	Filesystems      string
+	Modules          string // the kernel's built-in and loadable modules
+	Seccomp          bool
+	AppArmor         bool
+	UserNamespaces   int64 // user.max_user_namespaces
+	InotifyWatches   int64
+	InotifyInstances int64 // fs.inotify.max_user_instances
+	PIDs             int64 // kernel.pid_max
+	OpenFiles        uint64
+	Nameservers      []string
 }
 
-// A Program is a program that a node needs.
+// A Program is a binary that a node needs.
 type Program struct {
 	Name    string
 	Path    string
-	Version string // its first line, where it was asked
-	Err     error  // it is not there, or does not run
+	Version string // the first line of its version output, if it has one
+	Err     error  // set if it is missing or does not run
 }
 
-// An Endpoint is the answer of a container runtime.
+// An Endpoint is a container runtime's response to Version.
 type Endpoint struct {
 	Name, Version, API string
 	Err                error
 }
 
-// Cgroups are the controllers of both hierarchies.
+// Cgroups describes the mounted cgroup hierarchies.
 type Cgroups struct {
 	V1, V2    []string // controllers
 	V2Only    bool     // /sys/fs/cgroup is the unified hierarchy
-	V2Mounted bool     // anywhere
+	V2Mounted bool     // the unified hierarchy is mounted anywhere
 	Known     bool
 }
 
-// A Disk is the filesystem of the node's folder.
+// A Disk describes the filesystem of the root directory.
 type Disk struct {
-	Path       string // the folder, or the nearest one above it that exists
+	Path       string // the root directory, or its nearest existing ancestor
 	Type       string
 	Free       int64 // bytes, for the superuser
-	FreeFiles  int64 // inodes; -1 where the filesystem has no bound
+	FreeFiles  int64 // inodes; -1 if the filesystem has no limit
 	ReadOnly   bool
 	NoExec     bool
 	NoSUID     bool
@@ -80,23 +80,23 @@ type Disk struct {
 	Persistent bool // survives a reboot
 }
 
-// A Port is a port that the node wants.
+// A Port is a port that the node needs.
 type Port struct {
-	Name   string // of the flag that sets it
+	Name   string // the flag that sets it
 	Number int
-	Owner  string // who listens there: "nginx (PID 12)"; empty if nobody does
-	Ours   bool   // it is the node itself
+	Owner  string // the listening process, such as "nginx (PID 12)"; empty if the port is free
+	Ours   bool   // the owner is the node itself
 }
 
-// Read reads the machine. ctx bounds how long it waits for programs and for a
-// runtime, each of which it gives five seconds at most.
+// Read inspects the host. Each subprocess and the runtime get five seconds to respond, or until ctx
+// is done.
 func Read(ctx context.Context, cfg Config, now time.Time) Host {
 	h := Host{Config: cfg, EUID: os.Geteuid(), Now: now}
 	h.Capabilities = capabilities(text("/proc/self/status"))
 	if cfg.Endpoint == "" {
 		h.Programs = runtimePrograms(ctx, cfg.RuntimeDir, cfg.Programs)
 	} else {
-		h.Runtime = askRuntime(ctx, cfg.Endpoint)
+		h.Runtime = queryRuntime(ctx, cfg.Endpoint)
 	}
 	h.Cgroups = cgroups(text("/proc/self/mountinfo"), text("/proc/cgroups"), text("/sys/fs/cgroup/cgroup.controllers"))
 	h.Memory, h.Swap = memory(text("/proc/meminfo"))
@@ -121,7 +121,7 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 	h.AppArmor = strings.HasPrefix(text("/sys/module/apparmor/parameters/enabled"), "Y")
 	h.UserNamespaces = number("/proc/sys/user/max_user_namespaces")
 	h.InotifyWatches = number("/proc/sys/fs/inotify/max_user_watches")
-	h.InotifyUsers = number("/proc/sys/fs/inotify/max_user_instances")
+	h.InotifyInstances = number("/proc/sys/fs/inotify/max_user_instances")
 	h.PIDs = number("/proc/sys/kernel/pid_max")
 	h.OpenFiles = openFiles()
 	h.Nameservers = nameservers(text("/etc/resolv.conf"))

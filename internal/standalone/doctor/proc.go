@@ -9,10 +9,11 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
-// text returns what a file of the kernel says; nothing if there is none.
+// text returns the content of a file, or "" if it cannot be read.
 func text(file string) string {
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -21,7 +22,7 @@ func text(file string) string {
 	return string(data)
 }
 
-// number returns the number in a file; -1 where there is none.
+// number returns the number in a file, or -1 if there is none.
 func number(file string) int64 {
 	n, err := strconv.ParseInt(strings.TrimSpace(text(file)), 10, 64)
 	if err != nil {
@@ -30,11 +31,11 @@ func number(file string) int64 {
 	return n
 }
 
-// capabilities returns the effective ones of /proc/PID/status.
+// capabilities returns the effective capability set in /proc/PID/status.
 func capabilities(status string) uint64 {
 	for line := range strings.Lines(status) {
 		if hex, ok := strings.CutPrefix(line, "CapEff:"); ok {
-			bits, _ := strconv.ParseUint(strings.TrimSpace(hex), 16, 64) // 0: none
+			bits, _ := strconv.ParseUint(strings.TrimSpace(hex), 16, 64) // 0 on error
 			return bits
 		}
 	}
@@ -48,7 +49,7 @@ func memory(meminfo string) (mem, swap int64) {
 		if len(fields) < 2 {
 			continue
 		}
-		kib, _ := strconv.ParseInt(fields[1], 10, 64) // 0: not known
+		kib, _ := strconv.ParseInt(fields[1], 10, 64) // 0 on error
 		switch fields[0] {
 		case "MemTotal:":
 			mem = kib << 10
@@ -59,24 +60,23 @@ func memory(meminfo string) (mem, swap int64) {
 	return mem, swap
 }
 
-// cgroups says which controllers are in which hierarchy.
-func cgroups(mountinfo, controllers, unified string) Cgroups {
+// cgroups determines which controllers are in which hierarchy.
+func cgroups(mountTable, controllers, unified string) Cgroups {
+	mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(mountTable), mountinfo.FSTypeFilter("cgroup", "cgroup2"))
+	if err != nil {
+		return Cgroups{}
+	}
 	var c Cgroups
-	for line := range strings.Lines(mountinfo) {
-		before, after, ok := strings.Cut(line, " - ")
-		fields, kind := strings.Fields(before), strings.Fields(after)
-		if !ok || len(fields) < 5 || len(kind) < 3 {
-			continue
-		}
-		switch kind[0] {
+	for _, m := range mounts {
+		switch m.FSType {
 		case "cgroup2":
 			c.Known, c.V2Mounted = true, true
-			if fields[4] == "/sys/fs/cgroup" {
+			if m.Mountpoint == "/sys/fs/cgroup" {
 				c.V2Only, c.V2 = true, strings.Fields(unified)
 			}
 		case "cgroup":
 			c.Known = true
-			for option := range strings.SplitSeq(kind[2], ",") {
+			for option := range strings.SplitSeq(m.VFSOptions, ",") {
 				if isController(controllers, option) {
 					c.V1 = append(c.V1, option)
 				}
@@ -87,7 +87,7 @@ func cgroups(mountinfo, controllers, unified string) Cgroups {
 	return c
 }
 
-// isController reports whether name heads a line of /proc/cgroups.
+// isController reports whether /proc/cgroups lists name.
 func isController(controllers, name string) bool {
 	for line := range strings.Lines(controllers) {
 		if head, _, _ := strings.Cut(line, "\t"); head == name {
@@ -108,24 +108,22 @@ func nameservers(conf string) []string {
 	return servers
 }
 
-// known are programs that share ports or firewall rules with a node, or run
-// pods themselves.
-var known = []string{"dockerd", "containerd", "kubelet", "k3s", "k0s", "microk8s", "crio", "podman", "firewalld", "ufw"}
+// competitors are programs that share ports or firewall rules with a node, or run pods themselves.
+var competitors = []string{"dockerd", "containerd", "kubelet", "k3s", "k0s", "microk8s", "crio", "podman", "firewalld", "ufw"}
 
-// neighbours returns those of the known programs that run, but for what runs
-// for the node in the folder root.
+// neighbours returns the running competitors, except those that belong to the node in root.
 func neighbours(root string) []string {
 	var list []string
 	for _, pid := range processes() {
 		ours := strings.Contains(text(filepath.Join("/proc", strconv.Itoa(pid), "cmdline")), root+"/")
-		if !ours && slices.Contains(known, command(pid)) {
+		if !ours && slices.Contains(competitors, command(pid)) {
 			list = append(list, describe(pid))
 		}
 	}
 	return list
 }
 
-// listening returns who listens on which TCP port; 0 where it cannot be seen.
+// listening maps each listening TCP port to its owner's PID, or to 0 if the owner is not visible.
 func listening() map[int]int {
 	sockets := map[string]int{} // inode → port
 	for _, file := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
@@ -136,7 +134,7 @@ func listening() map[int]int {
 		owners[port] = 0
 	}
 	for _, pid := range processes() {
-		links, _ := filepath.Glob(filepath.Join("/proc", strconv.Itoa(pid), "fd", "*")) // none: it has ended
+		links, _ := filepath.Glob(filepath.Join("/proc", strconv.Itoa(pid), "fd", "*")) // empty if the process has exited
 		for _, link := range links {
 			target, _ := os.Readlink(link)
 			inode, ok := strings.CutPrefix(target, "socket:[")
@@ -148,7 +146,7 @@ func listening() map[int]int {
 	return owners
 }
 
-// listeners returns the sockets of a /proc/net/tcp that listen, by inode.
+// listeners maps the inode of each listening socket in /proc/net/tcp to its port.
 func listeners(table string) map[string]int {
 	const stateListen, columns = "0A", 10
 	found := map[string]int{}
@@ -186,13 +184,12 @@ func command(pid int) string {
 // describe names a process.
 func describe(pid int) string {
 	if pid == 0 {
-		return "a program that cannot be seen from here"
+		return "a process that is not visible from here"
 	}
 	return fmt.Sprintf("%s (PID %d)", command(pid), pid)
 }
 
-// modules returns the names of what the running kernel has built in, has
-// loaded, or can load.
+// modules lists the running kernel's built-in, loaded and loadable modules.
 func modules() string {
 	var release unix.Utsname
 	if unix.Uname(&release) != nil {
@@ -210,7 +207,7 @@ func openFiles() uint64 {
 	return limit.Max
 }
 
-// unsynced reports whether the kernel says that nobody keeps its clock right.
+// unsynced reports whether the kernel considers its clock unsynchronized.
 func unsynced() bool {
 	var t unix.Timex
 	state, err := unix.Adjtimex(&t)

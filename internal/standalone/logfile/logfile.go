@@ -1,9 +1,8 @@
-// Package logfile bounds the file that this process logs to, its standard
-// error.
+// Package logfile rotates the file that this process's standard error is redirected to.
 //
-// When the file has grown too large it gets the end .1, in the place of the one
-// before, and a new file takes its place under the same descriptor: no line is
-// lost or cut. What is started by this process later logs to the new file.
+// A file that exceeds its size limit is renamed with the suffix .1, replacing the previous one, and
+// a new file is installed under the same descriptor. No line is lost or split. Subprocesses started
+// later log to the new file.
 package logfile
 
 import (
@@ -19,35 +18,35 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Config says which file it is. Required but what says otherwise.
+// Config configures a Rotator. Fields without a default are required.
 type Config struct {
-	Path string   // of the file; absolute
-	File *os.File // is written to: standard error, but in tests
+	Path string   // absolute
+	File *os.File // the descriptor to redirect: standard error, except in tests
 	Log  *slog.Logger
 
 	MaxSize int64         // in bytes; default 16 MiB
-	Period  time.Duration // between two looks at the size; default 30 s
+	Period  time.Duration // between size checks; default 30s
 }
 
-// A Bound keeps one file within its size.
-type Bound struct{ cfg Config }
+// A Rotator keeps one file within its size limit.
+type Rotator struct{ cfg Config }
 
-// New returns a Bound that does nothing until Run.
-func New(cfg Config) *Bound {
+// New returns a Rotator; call Run to start it.
+func New(cfg Config) *Rotator {
 	cfg.MaxSize = cmp.Or(cfg.MaxSize, 16<<20)
 	cfg.Period = cmp.Or(cfg.Period, 30*time.Second)
-	return &Bound{cfg}
+	return &Rotator{cfg}
 }
 
-// Run looks at once and then once a period, until ctx is done.
-func (b *Bound) Run(ctx context.Context) error {
-	tick := time.NewTicker(b.cfg.Period)
+// Run checks the file immediately and then once per period, until ctx is done.
+func (r *Rotator) Run(ctx context.Context) error {
+	tick := time.NewTicker(r.cfg.Period)
 	defer tick.Stop()
 	failing := false
 	for {
-		err := b.look()
+		err := r.check()
 		if err != nil && !failing {
-			b.cfg.Log.Warn("the log grows without bound, trying again", "path", b.cfg.Path, "err", err)
+			r.cfg.Log.Warn("cannot rotate the log file; retrying", "path", r.cfg.Path, "err", err)
 		}
 		failing = err != nil
 		select {
@@ -58,38 +57,38 @@ func (b *Bound) Run(ctx context.Context) error {
 	}
 }
 
-// look replaces the file if it is too large, or not at its place any more.
-func (b *Bound) look() error {
-	open, err := b.cfg.File.Stat()
+// check replaces the file if it is too large or is no longer at its path.
+func (r *Rotator) check() error {
+	open, err := r.cfg.File.Stat()
 	if err != nil {
 		return err
 	}
-	there, err := os.Stat(b.cfg.Path)
+	current, err := os.Stat(r.cfg.Path)
 	switch {
-	case errors.Is(err, fs.ErrNotExist): // somebody else moved it
-		return b.replace()
+	case errors.Is(err, fs.ErrNotExist): // another process moved or removed it
+		return r.replace()
 	case err != nil:
 		return err
-	case !os.SameFile(open, there):
-		return b.replace()
-	case open.Size() <= b.cfg.MaxSize:
+	case !os.SameFile(open, current):
+		return r.replace()
+	case open.Size() <= r.cfg.MaxSize:
 		return nil
 	}
-	if err := os.Rename(b.cfg.Path, b.cfg.Path+".1"); err != nil {
+	if err := os.Rename(r.cfg.Path, r.cfg.Path+".1"); err != nil {
 		return err
 	}
-	return b.replace()
+	return r.replace()
 }
 
-// replace has the descriptor write to the file at the path.
-func (b *Bound) replace() error {
-	next, err := os.OpenFile(b.cfg.Path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
+// replace redirects the descriptor to the file at the path, creating it if needed.
+func (r *Rotator) replace() error {
+	next, err := os.OpenFile(r.cfg.Path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
 	if err != nil {
 		return err
 	}
 	defer next.Close()
-	if err := unix.Dup3(int(next.Fd()), int(b.cfg.File.Fd()), 0); err != nil {
-		return fmt.Errorf("put the new log in the place of the old: %w", err)
+	if err := unix.Dup3(int(next.Fd()), int(r.cfg.File.Fd()), 0); err != nil {
+		return fmt.Errorf("redirect the log to the new file: %w", err)
 	}
 	return nil
 }

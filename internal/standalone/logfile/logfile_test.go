@@ -48,7 +48,7 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-func TestBounds(t *testing.T) {
+func TestRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := openLog(t)
 		path := log.Name()
@@ -111,10 +111,10 @@ func TestNothingIsLost(t *testing.T) {
 			running = false
 		default:
 		}
-		if err := b.look(); err != nil {
+		if err := b.check(); err != nil {
 			t.Fatal(err)
 		}
-		// Kept, as the next one takes its place. None is there if the log was empty.
+		// Save it before the next rotation replaces it. It is missing if the log was empty.
 		if err := os.Rename(log.Name()+".1", fmt.Sprintf("%s.part%d", log.Name(), turn)); err != nil && !os.IsNotExist(err) {
 			t.Fatal(err)
 		}

@@ -1,14 +1,11 @@
-// Package top asks the kubelets of a cluster what their nodes, pods and volumes use,
-// and prints it.
+// Package top queries and prints the resource usage of a cluster's nodes, pods and volumes.
 //
-// The figures are those of each kubelet's Summary, asked for through the API, so that it
-// works for every kubelet. What upstream's Summary has no field for, the kind and the
-// method of a volume's figures, comes from a series of our own kubelet's, and is empty
-// for others. Persistent volumes, and the status of scrapes, can be had from the metrics
-// server in one request.
+// The stats are each kubelet's Summary, fetched through the API server's node proxy, so any kubelet
+// works. A volume's kind and measurement method have no Summary field; they come from a metric of
+// Holdfast's kubelet and are empty for others. Persistent volume usage and scrape status are
+// available from the metrics server in one request.
 //
-// A node that does not answer costs its own rows alone. The functions that sort and
-// print are pure.
+// An unresponsive node loses only its own rows. The sorting and printing functions are pure.
 package top
 
 import (
@@ -26,29 +23,29 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
-// A Node is what one node uses.
+// A Node is the usage of one node.
 type Node struct {
 	statsapi.NodeStats
-	// Allocatable is what the node has for pods.
+	// Allocatable is the capacity available to pods.
 	Allocatable v1.ResourceList `json:"allocatable,omitempty"`
 }
 
-// A Pod is what one pod uses.
+// A Pod is the usage of one pod.
 type Pod struct {
 	NodeName string `json:"nodeName"`
 	statsapi.PodStats
 }
 
-// A Container is what one container of a pod uses.
+// A Container is the usage of one container.
 type Container struct {
 	NodeName string                `json:"nodeName"`
 	PodRef   statsapi.PodReference `json:"podRef"`
 	statsapi.ContainerStats
 }
 
-// Containers returns those of pods, in their order.
+// Containers returns the containers of pods, in order.
 func Containers(pods []Pod) []Container {
-	all := []Container{} // in JSON none is a list, too
+	all := []Container{} // encode as [] rather than null
 	for i := range pods {
 		for _, c := range pods[i].Containers {
 			all = append(all, Container{pods[i].NodeName, pods[i].PodRef, c})
@@ -57,79 +54,80 @@ func Containers(pods []Pod) []Container {
 	return all
 }
 
-// A Volume is what one volume of one pod takes.
+// A Volume is the usage of one volume of one pod.
 type Volume struct {
 	NodeName string                `json:"nodeName"`
 	PodRef   statsapi.PodReference `json:"podRef"`
-	// Kind is what it is called in the pod's spec, such as emptyDir. Empty: the kubelet
-	// does not tell.
+	// Kind is the volume source in the pod's spec, such as emptyDir. It is empty if the kubelet
+	// does not report it.
 	Kind string `json:"kind,omitempty"`
-	// Method is how it came to be measured, such as quota. Empty: as above.
+	// Method is how the volume was measured, such as quota. It is empty if the kubelet does not
+	// report it.
 	Method string `json:"method,omitempty"`
-	// Stale is whether the last try to measure it has failed, or hangs.
+	// Stale is set if the last measurement failed or is hanging.
 	Stale bool `json:"stale,omitempty"`
 	statsapi.VolumeStats
 }
 
-// A Report is what the nodes say, each at its own time.
+// A Report combines the stats of several nodes, each sampled at its own time.
 type Report struct {
 	Nodes   []Node
 	Pods    []Pod
 	Volumes []Volume // of the pods above
-	// Failed names the nodes that did not answer, and why.
+	// Failed has an error for each node that did not respond.
 	Failed []error
-	// ClaimsOnly says that it is the metrics server's, and has persistent volumes alone.
+	// ClaimsOnly is set if the report is from the metrics server and has only persistent volumes.
 	ClaimsOnly bool
 }
 
 const (
-	// nodeTimeout bounds the questions to one node. A kubelet answers from memory.
+	// nodeTimeout bounds the requests to one node. A kubelet responds from memory.
 	nodeTimeout = 15 * time.Second
-	// parallel is how many nodes are asked at once.
+	// parallel is the number of nodes queried concurrently.
 	parallel = 16
 )
 
-// A Source asks one cluster. It may be used by several goroutines.
+// A Source queries one cluster. It is safe for concurrent use.
 type Source struct {
 	api corev1.CoreV1Interface
 }
 
-// New returns a Source for an API. It asks nothing. The API's client should not bound how
-// many requests it makes in a second: each node is asked twice.
+// New returns a Source. The client should not be rate-limited: a report sends up to two requests
+// per node.
 func New(api corev1.CoreV1Interface) *Source { return &Source{api} }
 
-// A Scope says whom to ask and what to keep of the answers.
+// A Scope selects the nodes to query and the pods to report.
 type Scope struct {
-	Node      string // only this node is asked; empty: all are
-	Namespace string // of pods; empty: of all namespaces
-	Pod       string // its name; empty: any
-	Volumes   bool   // also ask how volumes were measured
+	Node      string // empty for all nodes
+	Namespace string // empty for all namespaces
+	Pod       string // empty for all pods
+	Volumes   bool   // also query how volumes were measured
 }
 
-// Report asks the nodes. An error means that not even which nodes there are is known, or
-// that the scope names a pod that is not there.
+// Report queries the nodes. It returns an error only if they cannot be listed, or if the scope
+// names a pod that does not exist.
 func (s *Source) Report(ctx context.Context, scope Scope) (*Report, error) {
 	nodes, err := s.nodes(ctx, scope.Node)
 	if err != nil {
 		return nil, err
 	}
-	answers := make([]answer, len(nodes))
-	places := make(chan struct{}, parallel)
-	var asking sync.WaitGroup
+	responses := make([]response, len(nodes))
+	slots := make(chan struct{}, parallel)
+	var wg sync.WaitGroup
 	for i := range nodes {
-		asking.Go(func() {
-			places <- struct{}{}
-			defer func() { <-places }()
-			answers[i] = s.ask(ctx, nodes[i].Name, scope.Volumes)
+		wg.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
+			responses[i] = s.query(ctx, nodes[i].Name, scope.Volumes)
 		})
 	}
-	asking.Wait()
-	r := &Report{Nodes: []Node{}, Pods: []Pod{}, Volumes: []Volume{}} // in JSON none is a list, too
-	for i := range answers {
-		r.add(&nodes[i], &answers[i], scope)
+	wg.Wait()
+	r := &Report{Nodes: []Node{}, Pods: []Pod{}, Volumes: []Volume{}} // encode as [] rather than null
+	for i := range responses {
+		r.add(&nodes[i], &responses[i], scope)
 	}
 	if len(r.Pods) == 0 && scope.Pod != "" && scope.Namespace != "" {
-		// Whoever may not see pods may still see what they use.
+		// Ignore other errors: a user may be allowed to read usage but not pods.
 		if _, err := s.api.Pods(scope.Namespace).Get(ctx, scope.Pod, metav1.GetOptions{}); apierrors.IsNotFound(err) {
 			return nil, fmt.Errorf("get pod %s/%s: %w", scope.Namespace, scope.Pod, err)
 		}
@@ -152,26 +150,26 @@ func (s *Source) nodes(ctx context.Context, name string) ([]v1.Node, error) {
 	return list.Items, nil
 }
 
-// answer is what one node says.
-type answer struct {
+// response is the result of querying one node.
+type response struct {
 	summary statsapi.Summary
 	how     map[volumeKey]measured
 	err     error
 }
 
-func (s *Source) ask(ctx context.Context, node string, volumes bool) answer {
+func (s *Source) query(ctx context.Context, node string, volumes bool) response {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	var a answer
+	var a response
 	data, err := s.get(ctx, node, "stats/summary")
 	if err == nil {
 		err = json.Unmarshal(data, &a.summary)
 	}
 	if err != nil {
-		return answer{err: fmt.Errorf("node %s: %w", node, err)}
+		return response{err: fmt.Errorf("node %s: %w", node, err)}
 	}
 	if volumes {
-		// Another kubelet has no such series, or does not let us see it: no fault.
+		// Other kubelets lack the metric or deny access to it, which is not an error.
 		if data, err := s.get(ctx, node, "metrics"); err == nil {
 			a.how = parseMeasured(data)
 		}
@@ -182,13 +180,13 @@ func (s *Source) ask(ctx context.Context, node string, volumes bool) answer {
 func (s *Source) get(ctx context.Context, node, path string) ([]byte, error) {
 	data, err := s.api.RESTClient().Get().Resource("nodes").Name(node).SubResource("proxy").Suffix(path).Do(ctx).Raw()
 	if err != nil && ctx.Err() != nil {
-		err = errors.New("it has not answered in time")
+		err = errors.New("request timed out")
 	}
 	return data, err
 }
 
-// add takes one node's answer into the report.
-func (r *Report) add(node *v1.Node, a *answer, scope Scope) {
+// add merges one node's response into the report.
+func (r *Report) add(node *v1.Node, a *response, scope Scope) {
 	if a.err != nil {
 		r.Failed = append(r.Failed, a.err)
 		return

@@ -31,8 +31,8 @@ func listen(t *testing.T, name string) manager {
 	return manager{conn}
 }
 
-// hear returns the next datagram.
-func (m manager) hear(t *testing.T) string {
+// receive returns the next datagram.
+func (m manager) receive(t *testing.T) string {
 	t.Helper()
 	if err := m.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
@@ -45,21 +45,21 @@ func (m manager) hear(t *testing.T) string {
 	return string(buf[:n])
 }
 
-func TestLife(t *testing.T) {
+func TestLifecycle(t *testing.T) {
 	for name, socket := range map[string]string{
 		"path": filepath.Join(t.TempDir(), "notify"), "abstract": fmt.Sprintf("@holdfast-test-%d", os.Getpid()),
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := listen(t, socket)
 			ready := make(chan struct{})
-			var ill atomic.Bool
-			asked := make(chan struct{}, 100)
+			var unhealthy atomic.Bool
+			checked := make(chan struct{}, 100)
 			n := New(Config{
 				Socket: socket, Watchdog: 20 * time.Millisecond, Ready: ready, Log: slog.New(slog.DiscardHandler),
 				Status: func(context.Context) string { return "2 pods" },
 				Healthy: func(context.Context) error {
-					if ill.Load() {
-						asked <- struct{}{}
+					if unhealthy.Load() {
+						checked <- struct{}{}
 						return errors.New("stuck")
 					}
 					return nil
@@ -69,27 +69,27 @@ func TestLife(t *testing.T) {
 			done := make(chan error)
 			go func() { done <- n.Run(ctx) }()
 			const alive = "WATCHDOG=1\nSTATUS=2 pods"
-			if got := m.hear(t); got != alive {
+			if got := m.receive(t); got != alive {
 				t.Errorf("while it starts: got %q", got)
 			}
 			close(ready)
-			for got := m.hear(t); got != "READY=1\nSTATUS=2 pods"; got = m.hear(t) {
+			for got := m.receive(t); got != "READY=1\nSTATUS=2 pods"; got = m.receive(t) {
 				if got != alive {
 					t.Fatalf("before it is ready: got %q", got)
 				}
 			}
-			if got := m.hear(t); got != alive {
+			if got := m.receive(t); got != alive {
 				t.Errorf("once ready: got %q", got)
 			}
-			ill.Store(true)
-			<-asked
-			<-asked // one more period: what was sent before it fell ill has arrived
+			unhealthy.Store(true)
+			<-checked
+			<-checked // one more period, so that all earlier pings have arrived
 			cancel()
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
 			var last string
-			for last = m.hear(t); last == alive; last = m.hear(t) {
+			for last = m.receive(t); last == alive; last = m.receive(t) {
 			}
 			if last != "STOPPING=1" {
 				t.Errorf("at the end: got %q", last)
@@ -98,18 +98,18 @@ func TestLife(t *testing.T) {
 	}
 }
 
-// TestIll holds that a node that is ready and not well gives no sign of life.
-func TestIll(t *testing.T) {
+// A node that is ready and unhealthy sends no pings.
+func TestUnhealthy(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "notify")
 	m := listen(t, socket)
 	ready := make(chan struct{})
 	close(ready)
-	asked := make(chan struct{})
+	checked := make(chan struct{})
 	n := New(Config{
 		Socket: socket, Watchdog: 2 * time.Millisecond, Ready: ready, Log: slog.New(slog.DiscardHandler),
 		Status: func(context.Context) string { return "" },
 		Healthy: func(context.Context) error {
-			asked <- struct{}{}
+			checked <- struct{}{}
 			return errors.New("stuck")
 		},
 	})
@@ -117,21 +117,21 @@ func TestIll(t *testing.T) {
 	defer cancel()
 	done := make(chan error)
 	go func() { done <- n.Run(ctx) }()
-	for m.hear(t) != "READY=1\nSTATUS=" { // a first tick may come before
+	for m.receive(t) != "READY=1\nSTATUS=" { // a first tick may come before
 	}
 	for range 3 {
-		<-asked
+		<-checked
 	}
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	if got := m.hear(t); got != "STOPPING=1" {
+	if got := m.receive(t); got != "STOPPING=1" {
 		t.Errorf("got %q, want silence until the end", got)
 	}
 }
 
-func TestNobodyListens(t *testing.T) {
+func TestNoListener(t *testing.T) {
 	n := New(Config{Log: slog.New(slog.DiscardHandler)})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -147,21 +147,21 @@ func TestFromEnvironment(t *testing.T) {
 	for name, c := range map[string]struct {
 		usec, pid string
 		want      time.Duration
-		wrong     bool
+		wantErr   bool
 	}{
 		"none":              {},
 		"for everybody":     {usec: "30000000", want: 30 * time.Second},
 		"for us":            {usec: "1000", pid: strconv.Itoa(os.Getpid()), want: time.Millisecond},
 		"for somebody else": {usec: "1000", pid: "1"},
-		"no number":         {usec: "soon", wrong: true},
-		"negative":          {usec: "-1", wrong: true},
+		"no number":         {usec: "soon", wantErr: true},
+		"negative":          {usec: "-1", wantErr: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("NOTIFY_SOCKET", "/run/x")
 			t.Setenv("WATCHDOG_USEC", c.usec)
 			t.Setenv("WATCHDOG_PID", c.pid)
 			cfg, err := FromEnvironment()
-			if (err != nil) != c.wrong || cfg.Watchdog != c.want || cfg.Socket != "/run/x" {
+			if (err != nil) != c.wantErr || cfg.Watchdog != c.want || cfg.Socket != "/run/x" {
 				t.Errorf("got %+v, %v", cfg, err)
 			}
 			for _, name := range []string{"NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"} {

@@ -25,7 +25,7 @@ var now = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 
 func ago(d time.Duration) metav1.Time { return metav1.NewTime(now.Add(-d)) }
 
-// summaries are those of two nodes; a third does not answer.
+// summaries returns the stats of two nodes; a third does not respond.
 func summaries() map[string]*statsapi.Summary {
 	pod := func(name string, nanoCores, memory, storage uint64, volumes ...statsapi.VolumeStats) statsapi.PodStats {
 		return statsapi.PodStats{
@@ -113,8 +113,7 @@ func cluster(t *testing.T) *Source {
 	return New(api)
 }
 
-// TestReport holds what is asked for, and that a node that does not answer costs its
-// own rows.
+// TestReport checks each scope, and that an unresponsive node loses only its own rows.
 func TestReport(t *testing.T) {
 	source := cluster(t)
 	for name, test := range map[string]struct {
@@ -164,13 +163,13 @@ func TestReport(t *testing.T) {
 		t.Errorf("a pod that is not there: %v", err)
 	}
 	if r, err := source.Report(t.Context(), Scope{Namespace: "default", Pod: "new"}); err != nil || len(r.Pods) != 0 {
-		t.Errorf("a pod that has no figures yet: %v, %v; want none, and no error", r, err)
+		t.Errorf("a pod that has no stats yet: %v, %v; want none, and no error", r, err)
 	}
 }
 
-// TestPrint holds the tables, each in an order of its own.
+// TestPrint pins the tables, each with a different sort order.
 func TestPrint(t *testing.T) {
-	var r *Report // of each case its own: they sort it
+	var r *Report // one per case, because sorting modifies it
 	source := cluster(t)
 	for name, test := range map[string]struct {
 		print func(*bytes.Buffer) error
@@ -235,7 +234,7 @@ default     web   config    configMap               4.0Ki   100Gi   [#---------]
 NAMESPACE   POD   VOLUME   KIND                    USED   SIZE    FULL               INODES   METHOD   AGE   AVAILABLE   INODES FREE   CLAIM     NODE
 default     db    data     persistentVolumeClaim   30Gi   100Gi   [########--] 75%   30720    -        60s   10Gi        1000          data-db   a
 `},
-		"none": {func(b *bytes.Buffer) error { return PrintVolumes(b, nil, cli.Table, now) }, "\nNo figures of volumes.\n"},
+		"none": {func(b *bytes.Buffer) error { return PrintVolumes(b, nil, cli.Table, now) }, "\nNo stats for volumes.\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var err error
@@ -253,7 +252,7 @@ default     db    data     persistentVolumeClaim   30Gi   100Gi   [########--] 7
 	}
 }
 
-// TestJSON holds that the fields are the Summary's own.
+// The JSON fields are those of the Summary API.
 func TestJSON(t *testing.T) {
 	r, err := cluster(t).Report(t.Context(), Scope{Volumes: true})
 	if err != nil {
@@ -332,16 +331,16 @@ func TestSize(t *testing.T) {
 
 func TestBar(t *testing.T) {
 	for part, want := range map[float64]string{0: "[----------] 0%", 0.001: "[#---------] 0%", 0.5: "[#####-----] 50%", 0.999: "[##########] 99%", 1: "[##########] 100%"} {
-		if got := bar(figure{part, true}); got != want {
+		if got := bar(value{part, true}); got != want {
 			t.Errorf("%v: %s, want %s", part, got, want)
 		}
 	}
-	if got := bar(figure{}); got != "" {
+	if got := bar(value{}); got != "" {
 		t.Errorf("what is not known is %q", got)
 	}
 }
 
-// FuzzParseMeasured holds that nothing that a kubelet says ends the program.
+// FuzzParseMeasured checks that no kubelet response causes a panic.
 func FuzzParseMeasured(f *testing.F) {
 	f.Add([]byte(metricsOfA))
 	f.Add([]byte("holdfast_volume_stale{} 1\nholdfast_volume_stale{volume=\"a\"} NaN\n"))

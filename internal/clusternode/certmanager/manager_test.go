@@ -33,13 +33,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// An authority signs what it is asked to.
-type authority struct {
+// A testCA signs every request.
+type testCA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-func newAuthority(t *testing.T) *authority {
+func newCA(t *testing.T) *testCA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -57,12 +57,11 @@ func newAuthority(t *testing.T) *authority {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &authority{cert, key}
+	return &testCA{cert, key}
 }
 
-// sign issues a certificate for a request in PEM, from five minutes ago on, as
-// upstream's signer does.
-func (a *authority) sign(t *testing.T, request []byte, life time.Duration) []byte {
+// sign issues a certificate for a PEM request, backdated five minutes as by upstream's signer.
+func (a *testCA) sign(t *testing.T, request []byte, life time.Duration) []byte {
 	t.Helper()
 	block, _ := pem.Decode(request)
 	r, err := x509.ParseCertificateRequest(block.Bytes)
@@ -72,7 +71,7 @@ func (a *authority) sign(t *testing.T, request []byte, life time.Duration) []byt
 	return a.issue(t, r, life)
 }
 
-func (a *authority) issue(t *testing.T, r *x509.CertificateRequest, life time.Duration) []byte {
+func (a *testCA) issue(t *testing.T, r *x509.CertificateRequest, life time.Duration) []byte {
 	t.Helper()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: r.Subject, DNSNames: r.DNSNames, IPAddresses: r.IPAddresses,
@@ -87,7 +86,7 @@ func (a *authority) issue(t *testing.T, r *x509.CertificateRequest, life time.Du
 }
 
 // pair issues a certificate of a name with its key.
-func (a *authority) pair(t *testing.T, name string, life time.Duration) *tls.Certificate {
+func (a *testCA) pair(t *testing.T, name string, life time.Duration) *tls.Certificate {
 	t.Helper()
 	cert, key := a.pem(t, name, life)
 	pair, err := tls.X509KeyPair(cert, key)
@@ -97,7 +96,7 @@ func (a *authority) pair(t *testing.T, name string, life time.Duration) *tls.Cer
 	return &pair
 }
 
-func (a *authority) pem(t *testing.T, name string, life time.Duration) (cert, key []byte) {
+func (a *testCA) pem(t *testing.T, name string, life time.Duration) (cert, key []byte) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -110,28 +109,28 @@ func (a *authority) pem(t *testing.T, name string, life time.Duration) (cert, ke
 	return a.issue(t, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, PublicKey: private.Public()}, life), pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})
 }
 
-// A world is an API with a signer, and a node's folder of certificates.
+// A world is an API with a signer, and a node's certificate directory.
 type world struct {
 	t    *testing.T
 	dir  string
 	api  kubeapi.CertificateSigningRequests
-	auth *authority
+	auth *testCA
 	life time.Duration
 
 	mu         sync.Mutex // guards the fields below
 	log        bytes.Buffer
 	addresses  []netip.Addr
-	bootstraps int // how often asking was by the bootstrap credentials
+	bootstraps int // requests sent with the bootstrap credentials
 }
 
-// Write is of the log.
+// Write collects the log.
 func (w *world) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.log.Write(p)
 }
 
-func (w *world) said() string {
+func (w *world) logged() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.log.String()
@@ -140,13 +139,13 @@ func (w *world) said() string {
 func newWorld(t *testing.T, dir string) *world {
 	return &world{
 		t: t, dir: dir, api: fake.NewClientset().CertificatesV1().CertificateSigningRequests(),
-		auth: newAuthority(t), life: 10 * time.Hour, addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")},
+		auth: newCA(t), life: 10 * time.Hour, addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")},
 	}
 }
 
-// keeper makes one of a serving certificate.
-func (w *world) keeper(first *tls.Certificate) *keeper {
-	return newKeeper(keeperConfig{
+// manager creates the manager of a serving certificate.
+func (w *world) manager(first *tls.Certificate) *manager {
+	return newManager(managerConfig{
 		what: "serving certificate", store: NewStore(w.dir, "kubelet-server"), first: first, renew: true,
 		signer: certificatesv1.KubeletServingSignerName, usage: certificatesv1.UsageServerAuth,
 		template: func() *x509.CertificateRequest {
@@ -154,10 +153,10 @@ func (w *world) keeper(first *tls.Certificate) *keeper {
 			defer w.mu.Unlock()
 			return servingTemplate("n1", w.addresses)
 		},
-		client: func(good bool) (kubeapi.CertificateSigningRequests, error) {
+		client: func(valid bool) (kubeapi.CertificateSigningRequests, error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			if !good {
+			if !valid {
 				w.bootstraps++
 			}
 			return w.api, nil
@@ -167,8 +166,8 @@ func (w *world) keeper(first *tls.Certificate) *keeper {
 	})
 }
 
-// start runs a keeper until stop is called.
-func (w *world) start(k *keeper) (stop func()) {
+// start runs a manager until stop is called.
+func (w *world) start(k *manager) (stop func()) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan struct{})
 	go func() {
@@ -182,7 +181,7 @@ func (w *world) start(k *keeper) (stop func()) {
 	}
 }
 
-// requests returns the requests that there are.
+// requests lists the existing requests.
 func (w *world) requests() []certificatesv1.CertificateSigningRequest {
 	w.t.Helper()
 	list, err := w.api.List(w.t.Context(), metav1.ListOptions{})
@@ -192,7 +191,7 @@ func (w *world) requests() []certificatesv1.CertificateSigningRequest {
 	return list.Items
 }
 
-// only returns the one request that there is.
+// only returns the only request.
 func (w *world) only() *certificatesv1.CertificateSigningRequest {
 	w.t.Helper()
 	all := w.requests()
@@ -202,7 +201,7 @@ func (w *world) only() *certificatesv1.CertificateSigningRequest {
 	return &all[0]
 }
 
-// approve signs the one request that there is.
+// approve signs the only request.
 func (w *world) approve() {
 	w.t.Helper()
 	r := w.only()
@@ -227,7 +226,7 @@ func (w *world) remove() {
 	synctest.Wait()
 }
 
-// bubble runs a test in a bubble of time, with a world.
+// bubble runs a test with a world in a synctest bubble.
 func bubble(t *testing.T, test func(t *testing.T, w *world)) {
 	t.Helper()
 	dir := t.TempDir()
@@ -236,7 +235,7 @@ func bubble(t *testing.T, test func(t *testing.T, w *world)) {
 
 func TestFirstCertificate(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
-		k := w.keeper(nil)
+		k := w.manager(nil)
 		stop := w.start(k)
 		r := w.only()
 		if want := []certificatesv1.KeyUsage{"digital signature", "server auth"}; !slices.Equal(r.Spec.Usages, want) || r.Spec.SignerName != "kubernetes.io/kubelet-serving" {
@@ -245,9 +244,9 @@ func TestFirstCertificate(t *testing.T) {
 		if k.get() != nil {
 			t.Error("a certificate before one was issued")
 		}
-		time.Sleep(2 * patience)
-		if want := "kubectl certificate approve " + r.Name; strings.Count(w.said(), want) != 1 || !strings.Contains(k.state().Error(), want) {
-			t.Errorf("said %s and %v, want %q once", w.said(), k.state(), want)
+		time.Sleep(2 * approvalWarningDelay)
+		if want := "kubectl certificate approve " + r.Name; strings.Count(w.logged(), want) != 1 || !strings.Contains(k.state().Error(), want) {
+			t.Errorf("said %s and %v, want %q once", w.logged(), k.state(), want)
 		}
 		w.approve()
 		leaf := k.get().Leaf
@@ -258,7 +257,7 @@ func TestFirstCertificate(t *testing.T) {
 			t.Errorf("state %v, want none", k.state())
 		}
 		stop()
-		again := w.keeper(nil)
+		again := w.manager(nil)
 		stop = w.start(again)
 		defer stop()
 		if again.get() == nil || !again.get().Leaf.Equal(leaf) || len(w.requests()) != 1 {
@@ -267,37 +266,37 @@ func TestFirstCertificate(t *testing.T) {
 	})
 }
 
-// An agent that dies while nobody has answered goes on with the same request.
+// An agent that restarts while its request is pending resumes that request.
 func TestResume(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		for range 5 {
-			w.start(w.keeper(nil))()
+			w.start(w.manager(nil))()
 		}
-		stop := w.start(w.keeper(nil))
+		stop := w.start(w.manager(nil))
 		w.approve() // of the only one
 		stop()
-		k := w.keeper(nil)
-		if !k.good() {
+		k := w.manager(nil)
+		if !k.valid() {
 			t.Error("no certificate after it was issued")
 		}
-		// One that was issued while the agent was away.
+		// The certificate is issued while the agent is down.
 		w.remove()
 		next := newWorld(t, t.TempDir())
-		next.start(next.keeper(nil))()
+		next.start(next.manager(nil))()
 		next.approve()
-		k = next.keeper(nil)
+		k = next.manager(nil)
 		defer next.start(k)()
-		if !k.good() {
+		if !k.valid() {
 			t.Error("what was issued meanwhile was not taken")
 		}
 	})
 }
 
-func TestRefusal(t *testing.T) {
+func TestRejection(t *testing.T) {
 	for _, kind := range []certificatesv1.RequestConditionType{certificatesv1.CertificateDenied, certificatesv1.CertificateFailed} {
 		t.Run(string(kind), func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
-				k := w.keeper(nil)
+				k := w.manager(nil)
 				defer w.start(k)()
 				r := w.only()
 				r.Status.Conditions = append(r.Status.Conditions, certificatesv1.CertificateSigningRequestCondition{Type: kind, Status: corev1.ConditionTrue, Reason: "Because", Message: "no such node"})
@@ -307,7 +306,7 @@ func TestRefusal(t *testing.T) {
 						t.Errorf("state %v, want %q in it", err, want)
 					}
 				}
-				time.Sleep(firstRefused - time.Second)
+				time.Sleep(rejectedBase - time.Second)
 				if len(w.requests()) != 1 {
 					t.Error("asked again at once")
 				}
@@ -320,7 +319,7 @@ func TestRefusal(t *testing.T) {
 					t.Fatal(err)
 				}
 				w.approve()
-				if !k.good() {
+				if !k.valid() {
 					t.Error("no certificate after the second request was approved")
 				}
 			})
@@ -328,42 +327,42 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// The API removes requests that nobody answers.
+// The API garbage-collects requests that stay pending.
 func TestRequestIsRemoved(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
-		k := w.keeper(nil)
+		k := w.manager(nil)
 		defer w.start(k)()
 		name := w.only().Name
 		w.remove()
-		time.Sleep(firstRetry)
+		time.Sleep(retryBase)
 		synctest.Wait()
 		if again := w.only().Name; again != name {
 			t.Errorf("asked by %s, want %s: the key is the same", again, name)
 		}
 		w.approve()
-		if !k.good() {
+		if !k.valid() {
 			t.Error("no certificate")
 		}
 	})
 }
 
-// Somebody else may have made an object of the name that we would take.
+// Another client may have created an object with the request's name.
 func TestRequestOfAnotherKey(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
-		w.start(w.keeper(nil))()
+		w.start(w.manager(nil))()
 		r := w.only()
 		other := newWorld(t, t.TempDir())
-		other.start(other.keeper(nil))()
+		other.start(other.manager(nil))()
 		r.Spec.Request = other.only().Spec.Request
 		if _, err := w.api.Update(t.Context(), r, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		k := w.keeper(nil)
+		k := w.manager(nil)
 		defer w.start(k)()
 		if k.state() == nil || !strings.Contains(k.state().Error(), "another key") {
 			t.Errorf("state %v", k.state())
 		}
-		time.Sleep(firstRetry)
+		time.Sleep(retryBase)
 		synctest.Wait()
 		if len(w.requests()) != 2 {
 			t.Errorf("%d requests, want a second one of another name", len(w.requests()))
@@ -373,13 +372,13 @@ func TestRequestOfAnotherKey(t *testing.T) {
 
 func TestRotation(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
-		k := w.keeper(nil)
+		k := w.manager(nil)
 		defer w.start(k)()
 		for range 3 {
 			w.approve()
 			before := k.get()
 			w.remove()
-			const backdate = 5 * time.Minute // counts as life, for files have the machine's time
+			const backdate = 5 * time.Minute // the backdating counts as lifetime, because file times are outside the bubble
 			time.Sleep(w.life*7/10 - backdate)
 			synctest.Wait()
 			if len(w.requests()) != 0 {
@@ -394,8 +393,8 @@ func TestRotation(t *testing.T) {
 				t.Error("the one before does not serve while another is asked for")
 			}
 		}
-		if strings.Count(w.said(), "certificate issued") != 3 {
-			t.Errorf("said %s", w.said())
+		if strings.Count(w.logged(), "certificate issued") != 3 {
+			t.Errorf("said %s", w.logged())
 		}
 	})
 }
@@ -405,7 +404,7 @@ func TestOtherAddresses(t *testing.T) {
 		w.mu.Lock()
 		w.addresses = nil
 		w.mu.Unlock()
-		k := w.keeper(nil)
+		k := w.manager(nil)
 		defer w.start(k)()
 		if len(w.requests()) != 0 || !strings.Contains(k.state().Error(), "address") {
 			t.Errorf("%d requests, %v, want none before there is an address", len(w.requests()), k.state())
@@ -413,14 +412,14 @@ func TestOtherAddresses(t *testing.T) {
 		w.mu.Lock()
 		w.addresses = []netip.Addr{netip.MustParseAddr("10.0.0.1")}
 		w.mu.Unlock()
-		time.Sleep(lastRetry)
+		time.Sleep(retryLimit)
 		synctest.Wait()
 		w.approve()
 		w.remove()
 		w.mu.Lock()
 		w.addresses = []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")}
 		w.mu.Unlock()
-		time.Sleep(look)
+		time.Sleep(renewalCheckInterval)
 		synctest.Wait()
 		block, _ := pem.Decode(w.only().Spec.Request)
 		r, err := x509.ParseCertificateRequest(block.Bytes)
@@ -430,23 +429,23 @@ func TestOtherAddresses(t *testing.T) {
 	})
 }
 
-// What somebody puts into the folder is taken up, and an expired certificate is
-// replaced without being used to ask.
+// A pair that an operator puts into the directory is loaded, and an expired certificate is never
+// used to request its replacement.
 func TestExpired(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
-		k := w.keeper(w.auth.pair(t, "old", -time.Minute))
+		k := w.manager(w.auth.pair(t, "old", -time.Minute))
 		defer w.start(k)()
-		if k.good() || w.bootstraps != 1 {
-			t.Errorf("an expired certificate is good: %v; asked by others %d times, want 1", k.good(), w.bootstraps)
+		if k.valid() || w.bootstraps != 1 {
+			t.Errorf("an expired certificate is good: %v; asked by others %d times, want 1", k.valid(), w.bootstraps)
 		}
-		w.remove() // nobody approves; an operator helps out
+		w.remove() // the request stays pending; an operator supplies a pair
 		cert, key := w.auth.pem(t, "by hand", w.life)
 		if _, err := NewStore(w.dir, "kubelet-server").Put(cert, key); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(firstRetry)
+		time.Sleep(retryBase)
 		synctest.Wait()
-		if !k.good() || k.get().Leaf.Subject.CommonName != "by hand" {
+		if !k.valid() || k.get().Leaf.Subject.CommonName != "by hand" {
 			t.Errorf("in use: %v", k.get().Leaf.Subject)
 		}
 	})
@@ -458,10 +457,10 @@ func TestDue(t *testing.T) {
 		since    time.Time
 		from, to time.Duration // after start
 	}{
-		"its start counts":             {time.Time{}, 70 * time.Minute, 90 * time.Minute},
-		"it was issued later":          {start.Add(50 * time.Minute), 85 * time.Minute, 95 * time.Minute},
-		"the folder was copied since":  {start.Add(200 * time.Minute), 70 * time.Minute, 90 * time.Minute},
-		"the folder says before it is": {start.Add(-time.Hour), 70 * time.Minute, 90 * time.Minute},
+		"its start counts":                {time.Time{}, 70 * time.Minute, 90 * time.Minute},
+		"it was issued later":             {start.Add(50 * time.Minute), 85 * time.Minute, 95 * time.Minute},
+		"the directory was copied since":  {start.Add(200 * time.Minute), 70 * time.Minute, 90 * time.Minute},
+		"the directory says before it is": {start.Add(-time.Hour), 70 * time.Minute, 90 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			seen := map[time.Time]bool{}
@@ -479,16 +478,16 @@ func TestDue(t *testing.T) {
 	}
 }
 
-// A failure is told of once.
-func TestFailuresAreToldOnce(t *testing.T) {
+// A repeated failure is logged once.
+func TestFailuresAreLoggedOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
-		k := w.keeper(nil)
+		k := w.manager(nil)
 		k.client = func(bool) (kubeapi.CertificateSigningRequests, error) {
 			return nil, errors.New("no way there")
 		}
 		defer w.start(k)()
 		time.Sleep(time.Hour)
-		if n := strings.Count(w.said(), "no way there"); n != 1 {
+		if n := strings.Count(w.logged(), "no way there"); n != 1 {
 			t.Errorf("told %d times, want once", n)
 		}
 	})

@@ -25,7 +25,7 @@ func forwarding(h Host) Finding {
 	case h.Forwarding == "1":
 		return ok("ip-forward", "on")
 	}
-	return Finding{"ip-forward", Note, "off", "pods reach other machines by it; a node turns it on, and back off when it is uninstalled", ""}
+	return Finding{"ip-forward", Note, "off", "pods need it to reach other hosts; a node enables it, and uninstall disables it again", ""}
 }
 
 func iptables(h Host) Finding {
@@ -33,11 +33,11 @@ func iptables(h Host) Finding {
 	case h.Endpoint != "":
 		return Finding{}
 	case h.Iptables.Path == "":
-		return Finding{"iptables", Error, "not found", "pods' addresses are translated, and their ports opened, by it", "apt-get install iptables"}
+		return Finding{"iptables", Error, "not found", "it implements NAT and host ports for pods", "apt-get install iptables"}
 	case h.Iptables.Err != nil:
 		return Finding{
 			"iptables", Error, fmt.Sprintf("%s: %v", h.Iptables.Path, h.Iptables.Err),
-			"pods' addresses are translated, and their ports opened, by it",
+			"it implements NAT and host ports for pods",
 			"load its modules (modprobe ip_tables, or nf_tables), or choose the other back end: update-alternatives --config iptables",
 		}
 	}
@@ -53,12 +53,12 @@ func forwardPolicy(h Host) Finding {
 	}
 	return Finding{
 		"forward-policy", Note, h.ForwardPolicy,
-		"as Docker and firewalls set it; a node lets its own pods' packets through by a chain of its own", "",
+		"typically set by Docker or a firewall; a node accepts its pods' packets in a chain of its own", "",
 	}
 }
 
-// feature judges something that the kernel has built in, or loads when it is
-// wanted. Where its modules cannot be seen, as in a container, nothing is said.
+// feature checks for a kernel feature that is built in or loaded on demand. It yields no finding if
+// the module list is unavailable, as in a container.
 func feature(h Host, id, module, why string) Finding {
 	if h.Modules == "" {
 		return Finding{}
@@ -69,8 +69,7 @@ func feature(h Host, id, module, why string) Finding {
 	return Finding{id, Error, "the kernel has no " + module, why, "modprobe " + module + ", or a kernel that has it"}
 }
 
-// hasModule reports whether a list of modules, of files or of /proc/modules,
-// names one.
+// hasModule reports whether module appears in a list of module files or in /proc/modules.
 func hasModule(list, module string) bool {
 	for line := range strings.Lines(list) {
 		name, _, _ := strings.Cut(strings.TrimSpace(line), " ")
@@ -88,13 +87,13 @@ func bridge(h Host) Finding {
 	if h.Endpoint != "" {
 		return Finding{}
 	}
-	return feature(h, "bridge", "bridge", "pods are joined by one")
+	return feature(h, "bridge", "bridge", "pods are connected by a bridge")
 }
 
-// names judges the name servers that pods are given.
-func names(h Host) Finding {
+// dns checks the name servers that pods are given.
+func dns(h Host) Finding {
 	if len(h.Nameservers) == 0 {
-		return Finding{"dns", Note, "/etc/resolv.conf names no server", "pods find nobody by name", "name one, if there is one"}
+		return Finding{"dns", Note, "/etc/resolv.conf names no server", "pods cannot resolve external names", "add a nameserver line, if a server is available"}
 	}
 	loopback := slices.ContainsFunc(h.Nameservers, func(s string) bool {
 		addr, err := netip.ParseAddr(s)
@@ -103,7 +102,7 @@ func names(h Host) Finding {
 	if loopback {
 		return Finding{
 			"dns", Note, strings.Join(h.Nameservers, ", "),
-			"a pod's loopback is its own: a node gives pods the servers that systemd-resolved asks, if it runs", "",
+			"pods cannot reach the host's loopback: a node gives them the upstream servers of systemd-resolved, if it runs", "",
 		}
 	}
 	return ok("dns", "%s", strings.Join(h.Nameservers, ", "))

@@ -17,14 +17,14 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// patience is how long one program or a runtime may take to answer.
-const patience = 5 * time.Second
+// probeTimeout bounds one subprocess or one request to a runtime.
+const probeTimeout = 5 * time.Second
 
-// asked are the programs that say their version, and how they are asked: one
-// of another architecture is there, and does not run.
-var asked = map[string]string{"containerd": "--version", "runc": "--version", "containerd-shim-runc-v2": "-v"}
+// versionFlags lists the binaries that are run to print their version. Running them detects a
+// binary built for another architecture.
+var versionFlags = map[string]string{"containerd": "--version", "runc": "--version", "containerd-shim-runc-v2": "-v"}
 
-// runtimePrograms looks for what the private container runtime consists of.
+// runtimePrograms checks the binaries of the private container runtime.
 func runtimePrograms(ctx context.Context, dir string, names []string) []Program {
 	if dir == "" {
 		return nil
@@ -32,8 +32,8 @@ func runtimePrograms(ctx context.Context, dir string, names []string) []Program 
 	var list []Program
 	for _, name := range names {
 		p := Program{Name: name, Path: filepath.Join(dir, name)}
-		if how, ok := asked[name]; ok {
-			p.Version, p.Err = output(ctx, p.Path, how)
+		if flag, ok := versionFlags[name]; ok {
+			p.Version, p.Err = output(ctx, p.Path, flag)
 		} else {
 			p.Err = executable(p.Path)
 		}
@@ -50,16 +50,16 @@ func executable(path string) error {
 	return err
 }
 
-// output runs a program and returns its first line.
+// output runs a binary and returns the first line of its output.
 func output(ctx context.Context, path string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, path, args...).CombinedOutput()
 	line, _, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
 	return strings.TrimRight(line, ":"), err
 }
 
-// firewall finds iptables, tries it, and reads the policy of forwarding.
+// firewall finds iptables, checks that it works, and reads the FORWARD policy.
 func firewall(ctx context.Context) (p Program, policy string) {
 	p.Name = "iptables"
 	if p.Path, p.Err = exec.LookPath("iptables"); p.Err != nil {
@@ -84,9 +84,9 @@ func firewall(ctx context.Context) (p Program, policy string) {
 	return p, strings.TrimPrefix(line, "-P FORWARD ")
 }
 
-// askRuntime asks a container runtime for its version.
-func askRuntime(ctx context.Context, endpoint string) (e Endpoint) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// queryRuntime requests a container runtime's version.
+func queryRuntime(ctx context.Context, endpoint string) (e Endpoint) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	conn, err := grpc.NewClient(endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -94,7 +94,7 @@ func askRuntime(ctx context.Context, endpoint string) (e Endpoint) {
 	}
 	v, err := runtimeapi.NewRuntimeServiceClient(conn).Version(ctx, &runtimeapi.VersionRequest{})
 	if err != nil && ctx.Err() != nil {
-		err = fmt.Errorf("no answer within %v", patience)
+		err = fmt.Errorf("no response within %v", probeTimeout)
 	}
 	if err = errors.Join(err, conn.Close()); err != nil {
 		return Endpoint{Err: err}
@@ -102,7 +102,7 @@ func askRuntime(ctx context.Context, endpoint string) (e Endpoint) {
 	return Endpoint{Name: v.RuntimeName, Version: v.RuntimeVersion, API: v.RuntimeApiVersion}
 }
 
-// filesystems are those that a node may meet, by their magic number (statfs(2)).
+// filesystems maps statfs(2) magic numbers to names.
 var filesystems = map[int64]string{
 	unix.EXT4_SUPER_MAGIC: "ext4", unix.XFS_SUPER_MAGIC: "xfs", unix.BTRFS_SUPER_MAGIC: "btrfs", 0x2fc12fc1: "zfs",
 	unix.F2FS_SUPER_MAGIC: "f2fs", unix.TMPFS_MAGIC: "tmpfs", unix.RAMFS_MAGIC: "ramfs", unix.OVERLAYFS_SUPER_MAGIC: "overlay",
@@ -110,7 +110,7 @@ var filesystems = map[int64]string{
 	unix.MSDOS_SUPER_MAGIC: "vfat", unix.SQUASHFS_MAGIC: "squashfs", unix.ECRYPTFS_SUPER_MAGIC: "ecryptfs",
 }
 
-// disk looks at the filesystem of a folder that may be there later.
+// disk describes the filesystem of a directory that may not exist yet.
 func disk(path string) Disk {
 	var st unix.Statfs_t
 	for {
@@ -129,7 +129,7 @@ func disk(path string) Disk {
 		NoSUID: st.Flags&unix.ST_NOSUID != 0, NoDev: st.Flags&unix.ST_NODEV != 0,
 	}
 	if st.Files == 0 {
-		d.FreeFiles = -1 // btrfs makes inodes as they are wanted
+		d.FreeFiles = -1 // btrfs allocates inodes on demand
 	}
 	d.Persistent = d.Type != "tmpfs" && d.Type != "ramfs"
 	return d

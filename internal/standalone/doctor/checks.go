@@ -8,19 +8,19 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
-// judges are asked in this order: what a node cannot do without comes first.
-var judges = []func(Host) Finding{
+// checks run in this order, hard requirements first.
+var checks = []func(Host) Finding{
 	root, privileges, oomScores, programs, endpoint, network, controllers, storage, inodes, overlay,
 	clock, clockService, forwarding, iptables, forwardPolicy, bridge, seccomp, appArmor, userNamespaces,
-	memorySize, swap, inotify, pids, openFileLimit, names, company,
+	memorySize, swap, inotify, pids, openFileLimit, dns, otherRuntimes,
 }
 
-// Judge says of everything that was read what it means for a node. A question
-// that the machine does not raise has no finding.
-func Judge(h Host) []Finding {
+// Evaluate turns the facts about a host into findings. A check that does not apply to the host
+// yields none.
+func Evaluate(h Host) []Finding {
 	var list []Finding
-	for _, judge := range judges {
-		if f := judge(h); f.ID != "" {
+	for _, check := range checks {
+		if f := check(h); f.ID != "" {
 			list = append(list, f)
 		}
 	}
@@ -40,13 +40,12 @@ func root(h Host) Finding {
 	}
 	return Finding{
 		"root", Error, fmt.Sprintf("runs as user %d", h.EUID),
-		"containers, mounts and the network are root's; some of what follows cannot be seen either", "sudo holdfast doctor",
+		"containers, mounts and networking need root; some of the following checks do too", "sudo holdfast doctor",
 	}
 }
 
-// needed are the capabilities without which pods do not start
-// (capabilities(7)): their bits and names.
-var needed = []struct {
+// requiredCapabilities are the capabilities(7) without which pods cannot start.
+var requiredCapabilities = []struct {
 	bit  uint
 	name string
 }{
@@ -66,20 +65,20 @@ var needed = []struct {
 
 func privileges(h Host) Finding {
 	var missing []string
-	for _, c := range needed {
+	for _, c := range requiredCapabilities {
 		if h.Capabilities&(1<<c.bit) == 0 {
 			missing = append(missing, c.name)
 		}
 	}
 	switch {
 	case h.EUID != 0:
-		return Finding{} // said already
+		return Finding{} // reported by the root check
 	case len(missing) == 0:
-		return ok("capabilities", "has what containers need")
+		return ok("capabilities", "has the capabilities that containers need")
 	}
 	return Finding{
 		"capabilities", Error, "lacks " + strings.Join(missing, ", "),
-		"this root is not the machine's: a container or a unit has taken them away", "start it outside the container, or without CapabilityBoundingSet=",
+		"a container or a systemd unit has dropped them", "start it outside the container, or without CapabilityBoundingSet=",
 	}
 }
 
@@ -93,7 +92,7 @@ func oomScores(h Host) Finding {
 	}
 	return Finding{
 		"oom-scores", Note, "lacks CAP_SYS_RESOURCE",
-		"scores for the OOM killer cannot be lowered, so a node's own programs are as likely to be killed as a pod; the private containerd is told", "",
+		"OOM scores cannot be lowered, so the node's own processes are as likely to be killed as a pod; the private containerd is configured accordingly", "",
 	}
 }
 
@@ -101,22 +100,22 @@ func programs(h Host) Finding {
 	if h.Endpoint != "" {
 		return Finding{}
 	}
-	const remedy = `build them ("make runtime"), or set HOLDFAST_RUNTIME_DIR to their folder`
+	const remedy = `build them ("make runtime"), or set HOLDFAST_RUNTIME_DIR to their directory`
 	if h.RuntimeDir == "" {
 		return Finding{"runtime", Error, fmt.Sprint(h.RuntimeErr), "containerd, runc and the CNI plugins run the pods", remedy}
 	}
-	var wrong []string
+	var broken []string
 	version := ""
 	for _, p := range h.Programs {
 		if p.Err != nil {
-			wrong = append(wrong, fmt.Sprintf("%s (%v)", p.Name, p.Err))
+			broken = append(broken, fmt.Sprintf("%s (%v)", p.Name, p.Err))
 		}
 		if p.Name == "containerd" {
 			version = p.Version
 		}
 	}
-	if len(wrong) > 0 {
-		return Finding{"runtime", Error, fmt.Sprintf("in %s: %s", h.RuntimeDir, strings.Join(wrong, "; ")), "they run the pods", remedy}
+	if len(broken) > 0 {
+		return Finding{"runtime", Error, fmt.Sprintf("in %s: %s", h.RuntimeDir, strings.Join(broken, "; ")), "they run the pods", remedy}
 	}
 	return ok("runtime", "%s: %s", h.RuntimeDir, version)
 }
@@ -128,7 +127,7 @@ func endpoint(h Host) Finding {
 	case h.Runtime.Err != nil:
 		return Finding{
 			"runtime", Error, fmt.Sprintf("%s: %v", h.Endpoint, h.Runtime.Err), "it runs the pods",
-			"start it, or leave --container-runtime-endpoint away to use the private containerd",
+			"start it, or omit --container-runtime-endpoint to use the private containerd",
 		}
 	case h.Runtime.API != "v1":
 		return Finding{
@@ -139,16 +138,17 @@ func endpoint(h Host) Finding {
 	return ok("runtime", "%s: %s %s", h.Endpoint, h.Runtime.Name, h.Runtime.Version)
 }
 
-// network is about the CNI plugins, which programs has looked for.
+// network notes that an external runtime brings its own pod network. The bundled CNI plugins are
+// checked by programs.
 func network(h Host) Finding {
 	if h.Endpoint == "" {
 		return Finding{}
 	}
-	return Finding{"network", Note, "the pods' network is that runtime's own", "a node makes a bridge and rules only for its private containerd", ""}
+	return Finding{"network", Note, "the external runtime provides the pod network", "a node creates a bridge and firewall rules only for its private containerd", ""}
 }
 
-// controllers a node uses, and whether pods run without.
-var wanted = []struct {
+// usedControllers are the cgroup controllers that a node uses.
+var usedControllers = []struct {
 	name     string
 	required bool
 }{{"cpu", true}, {"memory", true}, {"pids", true}, {"cpuset", false}, {"io", false}, {"hugetlb", false}}
@@ -157,7 +157,7 @@ func controllers(h Host) Finding {
 	c := h.Cgroups
 	if !c.Known {
 		return Finding{
-			"cgroups", Error, "no cgroup hierarchy is mounted", "pods are kept apart by cgroups",
+			"cgroups", Error, "no cgroup hierarchy is mounted", "cgroups isolate pods",
 			"mount -t cgroup2 cgroup2 /sys/fs/cgroup",
 		}
 	}
@@ -169,14 +169,14 @@ func controllers(h Host) Finding {
 		mode = "hybrid"
 	}
 	have = append(slices.Clone(have), alias(have)...)
-	var missing, lesser []string
-	for _, w := range wanted {
+	var missing, optional []string
+	for _, w := range usedControllers {
 		switch {
 		case slices.Contains(have, w.name):
 		case w.required:
 			missing = append(missing, w.name)
 		default:
-			lesser = append(lesser, w.name)
+			optional = append(optional, w.name)
 		}
 	}
 	found := fmt.Sprintf("cgroup %s: %s", mode, strings.Join(have, " "))
@@ -184,18 +184,18 @@ func controllers(h Host) Finding {
 	case len(missing) > 0:
 		return Finding{
 			"cgroups", Error, fmt.Sprintf("cgroup %s lacks %s", mode, strings.Join(missing, ", ")),
-			"requests and limits of pods are set there",
+			"these controllers enforce the requests and limits of pods",
 			"boot with cgroup_enable=memory (some boards), or delegate the controllers to the container or unit that this runs in (Delegate=yes)",
 		}
 	case mode != "v2":
 		return Finding{"cgroups", Note, found, "cgroup v1 works, and gets no new features upstream", "boot with systemd.unified_cgroup_hierarchy=1"}
-	case len(lesser) > 0:
-		return Finding{"cgroups", Note, found + "; lacks " + strings.Join(lesser, ", "), "settings of these kinds have no effect", ""}
+	case len(optional) > 0:
+		return Finding{"cgroups", Note, found + "; lacks " + strings.Join(optional, ", "), "settings that need these controllers have no effect", ""}
 	}
 	return ok("cgroups", "%s", found)
 }
 
-// alias returns what version 2 calls a controller of version 1.
+// alias returns the cgroup v2 names of v1 controllers that were renamed.
 func alias(v1 []string) []string {
 	if slices.Contains(v1, "blkio") {
 		return []string{"io"}
@@ -208,7 +208,7 @@ func memorySize(h Host) Finding {
 	if h.Memory >= small {
 		return ok("memory", "%d MiB", h.Memory>>20)
 	}
-	return Finding{"memory", Warning, fmt.Sprintf("%d MiB", h.Memory>>20), "a node with a few pods takes about 150 MiB", "add memory, or swap: a node runs with it"}
+	return Finding{"memory", Warning, fmt.Sprintf("%d MiB", h.Memory>>20), "a node with a few pods uses about 150 MiB", "add memory or swap"}
 }
 
 func swap(h Host) Finding {
@@ -217,30 +217,30 @@ func swap(h Host) Finding {
 	}
 	return Finding{
 		"swap", Note, fmt.Sprintf("%d MiB", h.Swap>>20),
-		"pods may be swapped out, so memory limits bind later than they say; upstream's kubelet refuses to start, a node of Holdfast does not", "swapoff -a",
+		"pods may be swapped out, so memory limits take effect late; unlike upstream's kubelet, Holdfast starts anyway", "swapoff -a",
 	}
 }
 
 func clock(h Host) Finding {
 	if err := pki.CheckClock(h.Now); err != nil {
-		return Finding{"clock", Warning, err.Error(), "other machines refuse this one's certificates and tokens", "date -s …, or a time service"}
+		return Finding{"clock", Warning, err.Error(), "other hosts reject this host's certificates and tokens", "date -s …, or a time service"}
 	}
 	return ok("clock", "%s", h.Now.UTC().Format("2006-01-02 15:04:05 UTC"))
 }
 
 func clockService(h Host) Finding {
 	if !h.Unsynced {
-		return ok("time-service", "the kernel's clock is kept right")
+		return ok("time-service", "the clock is synchronized")
 	}
-	return Finding{"time-service", Note, "nobody keeps the clock right", "time stamps drift; a node runs all the same", "install chrony or systemd-timesyncd where there is a network"}
+	return Finding{"time-service", Note, "the clock is not synchronized", "timestamps drift, but a node still runs", "install chrony or systemd-timesyncd where there is a network"}
 }
 
-func company(h Host) Finding {
+func otherRuntimes(h Host) Finding {
 	if len(h.Neighbours) == 0 {
 		return ok("neighbours", "no other container runtime, kubelet or firewall service runs")
 	}
 	return Finding{
 		"neighbours", Note, strings.Join(h.Neighbours, ", "),
-		"a node leaves them alone; what they may share with it are ports and the policy of forwarding", "",
+		"a node does not touch them, but shares ports and the forwarding policy with them", "",
 	}
 }

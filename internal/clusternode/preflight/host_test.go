@@ -19,25 +19,25 @@ func configuration(change func(*v1beta1.KubeletConfiguration)) *v1beta1.KubeletC
 	return k
 }
 
-func TestRefuses(t *testing.T) {
+func TestCheck(t *testing.T) {
 	old, swapping := Host{}, Host{CgroupV2: true, Swaps: []string{"/dev/sda2", "/swap"}}
 	for name, c := range map[string]struct {
 		host   Host
 		change func(*v1beta1.KubeletConfiguration)
-		want   string // empty: nothing is refused
+		want   string // empty if the host is accepted
 	}{
 		"a machine of today":    {host: Host{CgroupV2: true}},
 		"cgroup v1":             {host: old, want: "kubelet is configured to not run on a host using cgroup v1"},
 		"cgroup v1 is wanted":   {host: old, change: func(k *v1beta1.KubeletConfiguration) { k.FailCgroupV1 = new(false) }},
-		"swap":                  {host: swapping, want: "the machine swaps to /dev/sda2, /swap"},
+		"swap":                  {host: swapping, want: "swap is enabled on /dev/sda2, /swap"},
 		"swap does not matter":  {host: swapping, change: func(k *v1beta1.KubeletConfiguration) { k.FailSwapOn = new(false) }},
 		"whole containers, v2":  {host: Host{CgroupV2: true}, change: func(k *v1beta1.KubeletConfiguration) { k.SingleProcessOOMKill = new(false) }},
 		"single processes, v1":  {host: old, change: func(k *v1beta1.KubeletConfiguration) { k.FailCgroupV1, k.SingleProcessOOMKill = new(false), new(true) }},
 		"whole containers, v1":  {host: old, change: func(k *v1beta1.KubeletConfiguration) { k.FailCgroupV1, k.SingleProcessOOMKill = new(false), new(false) }, want: "singleProcessOOMKill: false is not possible"},
-		"both are said at once": {host: Host{Swaps: []string{"/swap"}}, want: "failCgroupV1: false\nthe machine swaps"},
+		"both are said at once": {host: Host{Swaps: []string{"/swap"}}, want: "failCgroupV1: false\nswap is enabled"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := c.host.Refuses(configuration(c.change))
+			err := c.host.Check(configuration(c.change))
 			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
@@ -58,7 +58,7 @@ func TestWarnsWithoutSwapControl(t *testing.T) {
 	}{
 		{fstest.MapFS{"init.scope/memory.max": {}}, 1},
 		{fstest.MapFS{"init.scope/memory.max": {}, "init.scope/memory.swap.max": {}}, 0},
-		{fstest.MapFS{"cgroup.procs": {}}, 0}, // there is no telling
+		{fstest.MapFS{"cgroup.procs": {}}, 0}, // cannot be determined
 	} {
 		host := Host{CgroupV2: true, Swaps: []string{"/swap"}, NoSwapControl: lacksSwapControl(c.hierarchy)}
 		if got := host.Warnings(); len(got) != c.warnings {
@@ -72,14 +72,14 @@ func TestKernelDefaults(t *testing.T) {
 		"vm/overcommit_memory": {Data: []byte("0\n")}, "vm/panic_on_oom": {Data: []byte("0\n")}, "kernel/panic": {Data: []byte("1\n")},
 	})}
 	const want = "write vm.overcommit_memory=1, kernel.panic=10 into"
-	if err, warned := host.Refuses(configuration(nil)), host.Warnings(); err != nil || len(warned) != 1 || !strings.Contains(warned[0], want) {
+	if err, warned := host.Check(configuration(nil)), host.Warnings(); err != nil || len(warned) != 1 || !strings.Contains(warned[0], want) {
 		t.Errorf("by default: %v and warnings %q, want only the warning %q", err, warned, want)
 	}
 	protect := configuration(func(k *v1beta1.KubeletConfiguration) { k.ProtectKernelDefaults = true })
-	if err := host.Refuses(protect); err == nil || !strings.Contains(err.Error(), want) {
+	if err := host.Check(protect); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("protected: %v, want %q", err, want)
 	}
-	if err := (Host{CgroupV2: true}).Refuses(protect); err != nil {
+	if err := (Host{CgroupV2: true}).Check(protect); err != nil {
 		t.Errorf("protected and tuned: %v", err)
 	}
 }
@@ -106,7 +106,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestSetOOMScore holds that a score which is there already needs no right.
+// A score that is already set needs no permission.
 func TestSetOOMScore(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "oom_score_adj")
 	if err := os.WriteFile(file, []byte("-999\n"), 0o600); err != nil {

@@ -1,0 +1,128 @@
+package doctor
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Free space thresholds. The store preallocates 64 MiB for its log, and images need the rest.
+const (
+	minDisk   = 256 << 20
+	lowDisk   = 2 << 30
+	minInodes = 10_000
+)
+
+func storage(h Host) Finding {
+	d := h.Disk
+	found := fmt.Sprintf("%s: %s, %d MiB free", d.Path, orUnknown(d.Type), d.Free>>20)
+	switch {
+	case d.Err != nil:
+		return Finding{"disk", Error, fmt.Sprintf("%s: %v", d.Path, d.Err), "all of the node's state is stored there", "--root-dir with another directory"}
+	case d.ReadOnly:
+		return Finding{"disk", Error, d.Path + " is mounted read-only", "all of the node's state is stored there", "mount -o remount,rw, or --root-dir with another directory"}
+	case d.NoExec:
+		return Finding{"disk", Error, d.Path + " is mounted noexec", "binaries in containers cannot be executed from there", "mount -o remount,exec, or --root-dir with another directory"}
+	case d.NoDev || d.NoSUID:
+		return Finding{"disk", Warning, d.Path + " is mounted nodev or nosuid", "devices and set-user-ID binaries in containers do not work from there", "mount -o remount,dev,suid, or --root-dir with another directory"}
+	case d.Free < minDisk:
+		return Finding{"disk", Error, found, "the store alone preallocates 64 MiB", "free some space, or --root-dir on another disk"}
+	case d.Free < lowDisk:
+		return Finding{"disk", Warning, found, "images, logs and volumes of pods are stored there", "free some space, or --root-dir on another disk"}
+	case !d.Persistent:
+		return Finding{"disk", Warning, found, "it is in memory: all of the node's state is lost at a reboot", "--root-dir on a disk"}
+	}
+	return ok("disk", "%s", found)
+}
+
+func orUnknown(s string) string {
+	if s == "" {
+		return "unknown filesystem"
+	}
+	return s
+}
+
+func inodes(h Host) Finding {
+	switch {
+	case h.Disk.Err != nil || h.Disk.FreeFiles < 0:
+		return Finding{}
+	case h.Disk.FreeFiles < minInodes:
+		return Finding{"inodes", Warning, fmt.Sprintf("%d free in %s", h.Disk.FreeFiles, h.Disk.Path), "an image has thousands of files", "remove small files, or --root-dir on another disk"}
+	}
+	return ok("inodes", "%d free", h.Disk.FreeFiles)
+}
+
+// noUpper lists the filesystems that overlayfs does not support as its upper directory
+// (Documentation/filesystems/overlayfs in the kernel's sources).
+var noUpper = []string{"overlay", "nfs", "cifs", "fuse", "vfat", "ecryptfs", "squashfs"}
+
+func overlay(h Host) Finding {
+	if h.Endpoint != "" {
+		return Finding{} // an external runtime stores its images elsewhere
+	}
+	for _, kind := range noUpper {
+		if h.Disk.Type == kind {
+			return Finding{"overlay", Error, fmt.Sprintf("%s is %s", h.Disk.Path, kind), "overlayfs does not support it as an upper directory", "--root-dir on ext4, xfs or btrfs"}
+		}
+	}
+	if strings.Contains(h.Filesystems, "\toverlay\n") || hasModule(h.Modules, "overlay") {
+		return ok("overlay", "the kernel has it")
+	}
+	return Finding{"overlay", Error, "the kernel has no overlay filesystem", "a container's root filesystem is an overlay on its image", "modprobe overlay, or a kernel that has it"}
+}
+
+func seccomp(h Host) Finding {
+	if h.Seccomp {
+		return ok("seccomp", "the kernel has it")
+	}
+	return Finding{"seccomp", Warning, "the kernel has no seccomp filters", "a pod with a seccompProfile does not start", "a kernel with CONFIG_SECCOMP_FILTER"}
+}
+
+func appArmor(h Host) Finding {
+	if h.AppArmor {
+		return ok("apparmor", "on")
+	}
+	return Finding{"apparmor", Note, "off", "a pod with an appArmorProfile other than Unconfined is rejected", ""}
+}
+
+func userNamespaces(h Host) Finding {
+	if h.UserNamespaces > 0 {
+		return ok("user-namespaces", "%d at most", h.UserNamespaces)
+	}
+	return Finding{"user-namespaces", Note, "none are allowed", "processes in pods that create their own, such as browsers and builders, do not work", "sysctl user.max_user_namespaces=15000"}
+}
+
+func inotify(h Host) Finding {
+	const watches, instances = 8192, 128
+	switch {
+	case h.InotifyWatches < 0:
+		return Finding{"inotify", Warning, "the kernel has no inotify", "new files are noticed only by periodic scans", "a kernel with CONFIG_INOTIFY_USER"}
+	case h.InotifyWatches < watches || h.InotifyInstances < instances:
+		return Finding{
+			"inotify", Warning, fmt.Sprintf("%d watches, %d instances", h.InotifyWatches, h.InotifyInstances),
+			"they are shared by everything that root runs, in pods too", fmt.Sprintf("sysctl fs.inotify.max_user_watches=%d fs.inotify.max_user_instances=%d", 8*watches, 8*instances),
+		}
+	}
+	return ok("inotify", "%d watches, %d instances", h.InotifyWatches, h.InotifyInstances)
+}
+
+func pids(h Host) Finding {
+	const low = 4096
+	switch {
+	case h.PIDs < 0:
+		return Finding{}
+	case h.PIDs < low:
+		return Finding{"pids", Warning, fmt.Sprintf("%d at most", h.PIDs), "all pods share them", "sysctl kernel.pid_max=32768"}
+	}
+	return ok("pids", "%d at most", h.PIDs)
+}
+
+func openFileLimit(h Host) Finding {
+	const low = 4096
+	switch {
+	case h.OpenFiles == 0:
+		return Finding{}
+	case h.OpenFiles < low:
+		return Finding{"open-files", Warning, fmt.Sprintf("%d at most", h.OpenFiles), "each pod needs about a dozen", "ulimit -n 65536, or LimitNOFILE= in the unit"}
+	}
+	return ok("open-files", "%d at most", h.OpenFiles)
+}

@@ -1,0 +1,109 @@
+// Package sdnotify reports the node's readiness, liveness and shutdown to the service manager that
+// started the process, such as systemd (sd_notify(3)). Without a service manager it does nothing.
+package sdnotify
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+)
+
+// Config configures a Notifier.
+type Config struct {
+	// Socket is the service manager's socket: a path, or an abstract name that begins with "@".
+	// Empty disables all notifications.
+	Socket string
+	// Watchdog is how long the service manager waits for a ping before it kills the process. 0
+	// disables pings.
+	Watchdog time.Duration
+	// Ready is closed when the node is ready. Required.
+	Ready <-chan struct{}
+	// Healthy is called before each ping, with a timeout of half of Watchdog. An error suppresses
+	// the ping. Required.
+	Healthy func(ctx context.Context) error
+	// Status returns a one-line, human-readable status. Required.
+	Status func(ctx context.Context) string
+	// Log is required.
+	Log *slog.Logger
+}
+
+// FromEnvironment reads the service manager's variables (sd_notify(3), sd_watchdog_enabled(3)) and
+// unsets them, so that subprocesses do not inherit them.
+func FromEnvironment() (cfg Config, err error) {
+	cfg.Socket = os.Getenv("NOTIFY_SOCKET")
+	cfg.Watchdog, err = daemon.SdWatchdogEnabled(true)
+	return cfg, errors.Join(err, os.Unsetenv("NOTIFY_SOCKET"))
+}
+
+// A Notifier reports one node's state to the service manager.
+type Notifier struct {
+	cfg Config
+}
+
+// New returns a Notifier; call Run to start it.
+func New(cfg Config) *Notifier { return &Notifier{cfg} }
+
+// Run sends notifications until ctx is done, and then reports the shutdown. A failure to send is
+// only logged, because it does not affect the node.
+func (n *Notifier) Run(ctx context.Context) error {
+	if n.cfg.Socket == "" {
+		<-ctx.Done()
+		return nil
+	}
+	var live <-chan time.Time
+	if n.cfg.Watchdog > 0 {
+		tick := time.NewTicker(n.cfg.Watchdog / 2)
+		defer tick.Stop()
+		live = tick.C
+	}
+	for ready := n.cfg.Ready; ; {
+		select {
+		case <-ready:
+			ready = nil
+			n.notify(daemon.SdNotifyReady, "STATUS="+n.cfg.Status(ctx))
+		case <-live:
+			n.ping(ctx, ready == nil)
+		case <-ctx.Done():
+			n.notify(daemon.SdNotifyStopping)
+			return nil
+		}
+	}
+}
+
+// ping pings the watchdog, unless the node is ready and unhealthy. Health is not checked during
+// startup, which the service manager bounds by a separate timeout.
+func (n *Notifier) ping(ctx context.Context, ready bool) {
+	limited, cancel := context.WithTimeout(ctx, n.cfg.Watchdog/2)
+	defer cancel()
+	if ready {
+		if err := n.cfg.Healthy(limited); err != nil {
+			n.cfg.Log.Error("node is unhealthy; withholding the watchdog ping", "err", err)
+			return
+		}
+	}
+	n.notify(daemon.SdNotifyWatchdog, "STATUS="+n.cfg.Status(limited))
+}
+
+func (n *Notifier) notify(assignments ...string) {
+	if err := send(n.cfg.Socket, strings.Join(assignments, "\n")); err != nil {
+		n.cfg.Log.Warn("cannot notify the service manager", "err", err)
+	}
+}
+
+// send sends one datagram. It stands in for [daemon.SdNotify], which needs NOTIFY_SOCKET to remain
+// in the environment of every subprocess.
+func send(socket, text string) (err error) {
+	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: socket, Net: "unixgram"})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, conn.Close()) }()
+	_, err = conn.Write([]byte(text))
+	return err
+}
