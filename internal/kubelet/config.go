@@ -10,13 +10,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	v1 "k8s.io/api/core/v1"
-	kubeletconfig "k8s.io/kubelet/config/v1beta1"
+	"k8s.io/kubelet/config/v1beta1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/credentialprovider"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
@@ -24,141 +25,182 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
-// A Config says which node this is and what it works with. Everything is
-// required but what says otherwise.
+// Config configures a Kubelet. A field is required unless its comment gives a default or a meaning
+// for the zero value. [Config.Configure] fills in most fields from a KubeletConfiguration.
 type Config struct {
+	// The node.
+
 	NodeName string
-	// Addresses are the node's own, the primary one first. None: they are found by
-	// what Node says.
+	// Addresses are the node's IP addresses, primary first. If empty, they are discovered according
+	// to Node.
 	Addresses []netip.Addr
-	// Node is how the Node object is made and kept. Zero: as by upstream's defaults.
+	// Node configures the Node object. The zero value means upstream's defaults.
 	Node NodeSettings
-
-	// Dir holds pods' volumes and files, and in its folder seccomp, which New
-	// makes, the profiles that pods name by localhostProfile. Absolute, exists.
-	Dir    string
-	LogDir string // logs of all pods; absolute, exists
-	// LogLinks gets a link to each container's log, for log shippers. Empty: none.
-	LogLinks string
-
-	RuntimeEndpoint string        // of a CRI v1 runtime: unix:///path
-	RuntimeTimeout  time.Duration // of its calls; default: 2m
-	ImageEndpoint   string        // of its image service; empty: the runtime is one
-	// SingleProcessOOMKill is upstream's field of that name. Nil: all processes of
-	// a container end, where cgroup v2 can do that. False needs cgroup v2.
-	SingleProcessOOMKill *bool
-
-	// Reservation is what of the machine is kept from pods. Nil: nothing, and pods
-	// together have no limit.
-	Reservation *podcgroup.Reservation
-
-	CgroupParent string // above all pods, such as /holdfast-ab12cd
-	// CgroupDriver, "cgroupfs" or "systemd", counts for a runtime that does not say
-	// its own. Empty: cgroupfs, and the runtime is not asked.
-	CgroupDriver string
-
-	// HostPorts knows who else has ports of the host. Nil: the runtime's network
-	// is not ours, and nobody is asked.
-	HostPorts *podnet.HostPorts
-
-	Client *kubeapi.Client // with the kubelet's credentials
-	// EventClient sends events, which then do not use up what Client may send in a
-	// second: upstream's kubelet limits them apart, too. Default: Client.
-	EventClient *kubeapi.Client
-	// ServiceHost and ServicePort are where pods reach the API. Empty: the
-	// service "kubernetes" of the API.
-	ServiceHost, ServicePort string
-	// ClusterDNS are the servers that pods with the policy ClusterFirst ask, and
-	// ClusterDomain is the cluster's. Empty: there are none.
-	ClusterDNS    []string
-	ClusterDomain string
-	// ResolvConf is the file with the resolver settings that pods get from the node.
-	// Nil: the machine's; empty: pods ask nobody, as resolvConf: "" has it.
-	ResolvConf *string
-	// ChangeDetection is how changes of ConfigMaps and Secrets are found. Default:
-	// Watch.
-	ChangeDetection kubeletconfig.ResourceChangeDetectionStrategy
-	// PollClaims is for an API whose node authorizer lets nobody watch claims.
-	PollClaims bool
-	// AllowAPIReferences lets static pods refer to objects of the API.
-	AllowAPIReferences bool
-	// ManifestURL is whether there is a source "http": SetURLManifests will be
-	// called. Until it is, nothing that runs is taken for unwanted.
-	ManifestURL bool
-
-	PLEGThreshold time.Duration // age of the last good list of pods at which the node is not ready; default: 3m
-	// Checkpoint says where the pods of the API are kept for a start without it.
-	// Nil: they are not. The API of a node that serves its own is always there.
-	Checkpoint *Checkpoint
-
-	LeaseDuration time.Duration // of the node's lease, renewed at a quarter; default: 40s
-
-	Listeners      []net.Listener // of the kubelet's API; closed by Run
-	HealthListener net.Listener   // of /healthz without credentials; closed by Run. Nil: none
-	// ReadOnlyListeners serve what upstream's read-only port does, without TLS or
-	// credentials; closed by Run. None: nobody is served so.
-	ReadOnlyListeners []net.Listener
-	// API says whom the kubelet's API lets in and what it shows; server.PolicyOf makes
-	// it of a KubeletConfiguration. Zero: upstream's defaults.
-	API         server.Policy
-	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
-	// TLS holds the versions, cipher suites and key exchanges that are agreed to.
-	// Nil: TLS 1.2 and later, as Go chooses.
-	TLS       *tls.Config
-	ClientCAs func() *x509.CertPool // asked for at each handshake and request
-
-	// Shutdown is how long pods get, by priority, when the machine goes down. None:
-	// nothing is known of that. ShutdownName tells several kubelets apart in what is
-	// written for logind.
-	Shutdown     []nodeshutdown.Period
+	// LeaseDuration is the duration of the node's Lease, which is renewed every quarter of it.
+	// Default: 40s.
+	LeaseDuration time.Duration
+	// PressureTaints taints the Node while it is under pressure. Set it only where no node lifecycle
+	// controller does that.
+	PressureTaints bool
+	// Shutdown holds the pods' grace periods, by priority, when the host shuts down. If empty,
+	// graceful node shutdown is disabled.
+	Shutdown []nodeshutdown.Period
+	// ShutdownName distinguishes this kubelet's logind drop-in file from those of others on the host.
 	ShutdownName string
 
-	ImageGC     imagegc.Policy   // which images go; zero: upstream's defaults
-	LogRotation logrotate.Policy // of containers' logs; zero: upstream's defaults
-	// Eviction says when the node has too little memory, disk or process
-	// identifiers. Zero: it never has; upstream's is eviction.DefaultPolicy.
+	// Directories. The paths are absolute.
+
+	// Dir is the existing root directory, which holds pod volumes and the kubelet's state. New
+	// creates the subdirectory seccomp for the profiles that pods name in localhostProfile.
+	Dir string
+	// LogDir is the existing directory of pod logs.
+	LogDir string
+	// LogLinks, if not empty, gets a symlink to each container's log, for log shippers.
+	LogLinks string
+
+	// The container runtime.
+
+	RuntimeEndpoint string        // CRI v1 endpoint, as unix:///path
+	ImageEndpoint   string        // of the image service; default: RuntimeEndpoint
+	RuntimeTimeout  time.Duration // for one call; default: 2m
+	PLEGThreshold   time.Duration // age of the last relist at which the node becomes NotReady; default: 3m
+
+	// The API server and the pod sources.
+
+	// Client has the kubelet's credentials.
+	Client *kubeapi.Client
+	// EventClient sends events, so that they have their own rate limit, as upstream. Default: Client.
+	EventClient *kubeapi.Client
+	// ChangeDetection selects how changes to ConfigMaps and Secrets are detected. Default: Watch.
+	ChangeDetection v1beta1.ResourceChangeDetectionStrategy
+	// PollClaims polls claims, for API servers whose node authorizer forbids watching them.
+	PollClaims bool
+	// AllowAPIReferences lets static pods refer to API objects.
+	AllowAPIReferences bool
+	// ManifestURL enables the source "http". No running pod is removed as undesired until
+	// SetURLManifests has been called.
+	ManifestURL bool
+	// Checkpoint, if not nil, stores the API's pods so that they can start while the API is
+	// unreachable. A node that hosts its own API does not need it.
+	Checkpoint *Checkpoint
+
+	// Pod networking.
+
+	// HostPorts detects conflicts on host ports. It is nil if Holdfast does not manage the runtime's
+	// network.
+	HostPorts *podnet.HostPorts
+	// ServiceHost and ServicePort are the API server's address for pods. Default: that of the
+	// Service "kubernetes".
+	ServiceHost, ServicePort string
+	// ClusterDNS and ClusterDomain apply to pods with the DNS policy ClusterFirst. Both may be empty.
+	ClusterDNS    []string
+	ClusterDomain string
+	// ResolvConf is the file of resolver settings that pods inherit. Nil means the host's; an empty
+	// string means none, as resolvConf: "" does.
+	ResolvConf *string
+
+	// Resources.
+
+	// CgroupParent is the parent cgroup of all pods, such as /holdfast-ab12cd.
+	CgroupParent string
+	// CgroupDriver, "cgroupfs" or "systemd", applies if the runtime does not report its driver. If
+	// empty, cgroupfs is used and the runtime is not queried.
+	CgroupDriver string
+	// Reservation holds the resources that pods may not use. If nil, the pods have no common limit.
+	Reservation *podcgroup.Reservation
+	// Eviction holds the thresholds of node pressure. The zero value has none; upstream's default is
+	// eviction.DefaultPolicy.
 	Eviction eviction.Policy
-	// PressureTaints keeps new pods from a node that has pressure, by taints. It is
-	// for a node without a node lifecycle controller.
-	PressureTaints bool
-	// VolumeStatsPeriod is the time from one measurement of a volume to the next. Zero:
-	// 1m; negative: volumes are not measured.
-	VolumeStatsPeriod time.Duration
-	PodPidsLimit      int64 // processes and threads of one pod; 0 or less: no limit
-	NoSwap            bool  // pods are kept out of swap, under cgroup v2
-	// NoCPUQuota leaves limits of CPU unenforced. CPUPeriod is that over which they
-	// count. Default: 100ms.
+	// SingleProcessOOMKill is upstream's field of that name. If nil, an OOM kill takes the whole
+	// container where cgroup v2 supports that. False requires cgroup v2.
+	SingleProcessOOMKill *bool
+	// PodPidsLimit limits the processes and threads of one pod. Zero or less means unlimited.
+	PodPidsLimit int64
+	// NoSwap prevents pods from using swap, with cgroup v2.
+	NoSwap bool
+	// NoCPUQuota leaves CPU limits unenforced.
 	NoCPUQuota bool
-	CPUPeriod  time.Duration
+	// CPUPeriod is the CFS quota period. Default: 100ms.
+	CPUPeriod time.Duration
+	// VolumeStatsPeriod is the interval between measurements of a volume. Default: 1m; a negative
+	// value disables them.
+	VolumeStatsPeriod time.Duration
 
-	ImagePulls podsync.Pulls // how images are pulled; zero: upstream's defaults
-	// MaxRestartPeriod is the longest pause before a container that crashed starts
-	// again. Default: 5m.
+	// Containers.
+
+	// MaxRestartPeriod is the maximum crash loop backoff. Default: 5m.
 	MaxRestartPeriod time.Duration
-	// UserIDsPerPod is how many user IDs a pod with a user namespace gets, a
-	// multiple of 65536. Zero: 65536.
+	// UserIDsPerPod is the size of a pod's user namespace, a multiple of 65536. Default: 65536.
 	UserIDsPerPod uint32
-	// SeccompDefault gives the runtime's profile to containers that name none.
+	// SeccompDefault applies the runtime's default profile to containers that specify none.
 	SeccompDefault bool
-	// UnsafeSysctls are kernel settings that pods may have beside the safe ones;
-	// an ending * stands for any.
+	// UnsafeSysctls lists the sysctls that pods may set in addition to the safe ones. A trailing *
+	// matches any suffix.
 	UnsafeSysctls []string
+	// LogRotation applies to container logs. The zero value means upstream's defaults.
+	LogRotation logrotate.Policy
 
-	// ImageCredentials returns the node's own pull secrets, used after a pod's.
-	// Nil: it has none.
+	// Images.
+
+	ImagePulls podsync.Pulls  // the zero value means upstream's defaults
+	ImageGC    imagegc.Policy // the zero value means upstream's defaults
+	// ImageCredentials, if not nil, returns the node's pull secrets, which are tried after a pod's.
 	ImageCredentials func() ([]*v1.Secret, error)
-	// CredentialProviders are the programs that are asked for credentials after
-	// that. Nil: there are none.
+	// CredentialProviders, if not nil, configures the plugins that are tried after those.
 	CredentialProviders *credentialprovider.ProviderConfig
 
-	// Configuration is what /configz shows. Nil: there is no /configz.
-	Configuration *kubeletconfig.KubeletConfiguration
-	// Flags are what /flagz shows, by name. Nil: there is no /flagz.
+	// The kubelet's HTTP API. Run closes the listeners.
+
+	// Listeners serve the API over TLS. The first one's port is published in the Node's status.
+	Listeners []net.Listener
+	// HealthListener, if not nil, serves /healthz without TLS or authentication.
+	HealthListener net.Listener
+	// ReadOnlyListeners, if any, serve upstream's read-only routes without TLS or authentication.
+	ReadOnlyListeners []net.Listener
+	// API controls access and the set of routes. The zero value means upstream's defaults.
+	API server.Policy
+	// Certificate returns the serving certificate. It is called at each handshake.
+	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+	// ClientCAs verifies client certificates. It is called at each handshake and request.
+	ClientCAs func() *x509.CertPool
+	// TLS selects versions, cipher suites and key exchanges. Default: TLS 1.2 or later.
+	TLS *tls.Config
+	// Configuration, if not nil, is served at /configz.
+	Configuration *v1beta1.KubeletConfiguration
+	// Flags, if not nil, is served at /flagz.
 	Flags map[string]string
-	// SetVerbosity changes what is logged, to a number as of the flag --v, for
-	// /debug/flags/v; its error says what is wrong. Nil: there is no such path.
+	// SetVerbosity, if not nil, applies a level sent to /debug/flags/v, in the syntax of --v.
 	SetVerbosity func(level string) error
 
-	Metrics *prometheus.Registry // /metrics shows it
+	Metrics *prometheus.Registry // served at /metrics
 	Log     *slog.Logger
+}
+
+// logger returns the logger of the named component.
+func (c *Config) logger(component string) *slog.Logger { return c.Log.With("part", component) }
+
+// NodeSettings configures how the Node object is created and updated.
+type NodeSettings struct {
+	Registration nodestatus.Registration
+	Hostname     string       // --hostname-override; default: the node's name
+	IPs          []netip.Addr // --node-ip, as parsed by nodestatus.ParseIPs
+
+	MaxPods     int64 // default: 110
+	PodsPerCore int64 // default: no limit
+	MaxImages   *int  // nodeStatusMaxImages; negative means all; default: 50
+
+	StatusFrequency time.Duration // nodeStatusUpdateFrequency; default: 10s
+	ReportFrequency time.Duration // nodeStatusReportFrequency; default: 5m
+}
+
+// Checkpoint configures where the API's pods are stored for a start without the API.
+type Checkpoint struct {
+	// Dir is an absolute path. It is created with mode 0700.
+	Dir string
+	// KeyFile, if not empty, holds the key that encrypts the checkpoint: 32 bytes in base64, with
+	// mode 0600. While the file is unusable, nothing is saved or restored.
+	KeyFile string
+	// MaxAge is how long after the last contact with the API stopped pods are still started from the
+	// checkpoint. Default: 7 days; negative means forever.
+	MaxAge time.Duration
 }

@@ -19,10 +19,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
 )
 
-// Configure sets what upstream's configuration says of the agent. The configuration
-// must be complete, with upstream's defaults, and valid; the caller leaves it alone
-// from then on. What it says of sources of static pods, of sockets and of the
-// client of the API is not the agent's.
+// Configure sets the fields of c that a KubeletConfiguration determines. k must be defaulted and
+// valid, and must not be modified afterwards. The caller applies the settings of static pod
+// sources, listeners and the API client.
 func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.Configuration = k
 	c.RuntimeEndpoint, c.ImageEndpoint = k.ContainerRuntimeEndpoint, k.ImageServiceEndpoint
@@ -46,7 +45,7 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.NoCPUQuota, c.CPUPeriod = !*k.CPUCFSQuota, k.CPUCFSQuotaPeriod.Duration
 	c.SeccompDefault, c.UnsafeSysctls = *k.SeccompDefault, k.AllowedUnsafeSysctls
 	if k.UserNamespaces != nil && k.UserNamespaces.IDsPerPod != nil {
-		c.UserIDsPerPod = uint32(*k.UserNamespaces.IDsPerPod) //nolint:gosec // valid
+		c.UserIDsPerPod = uint32(*k.UserNamespaces.IDsPerPod) //nolint:gosec // the range is validated
 	}
 	c.Shutdown = shutdownPeriods(k)
 
@@ -57,12 +56,12 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 		PodsUnbounded: !slices.Contains(k.EnforceNodeAllocatable, "pods"),
 	})
 	c.LogRotation, c.Eviction = logs, evictions
-	agreed, _, errTLS := kubeletconfig.ParseTLS(kubeletconfig.TLSSettingsOf(k))
-	c.TLS = agreed
+	tlsConfig, _, errTLS := kubeletconfig.ParseTLS(kubeletconfig.TLSSettingsOf(k))
+	c.TLS = tlsConfig
 	return errors.Join(errLogs, errEvictions, errTLS)
 }
 
-// imagePulls is how images are pulled.
+// imagePulls returns the image pull settings of k.
 func imagePulls(k *v1beta1.KubeletConfiguration) podsync.Pulls {
 	p := podsync.Pulls{
 		QPS: int(*k.RegistryPullQPS), Burst: int(k.RegistryBurst), MaxParallel: 1,
@@ -80,19 +79,19 @@ func imagePulls(k *v1beta1.KubeletConfiguration) podsync.Pulls {
 	return p
 }
 
-// logRotation is how logs are rotated.
+// logRotation returns the container log rotation policy of k.
 func logRotation(k *v1beta1.KubeletConfiguration) (logrotate.Policy, error) {
 	p := logrotate.Policy{MaxFiles: int(*k.ContainerLogMaxFiles), Workers: int(*k.ContainerLogMaxWorkers), Interval: k.ContainerLogMonitorInterval.Duration}
 	size, err := resource.ParseQuantity(k.ContainerLogMaxSize)
 	if err != nil {
-		return p, fmt.Errorf("containerLogMaxSize %q is no quantity of bytes, such as 10Mi: %w", k.ContainerLogMaxSize, err)
+		return p, fmt.Errorf("containerLogMaxSize %q is not a size such as 10Mi: %w", k.ContainerLogMaxSize, err)
 	}
 	p.MaxSize = size.Value()
 	return p, nil
 }
 
-// shutdownPeriods is how long pods get when the machine goes down, by priority;
-// none: they are not ended in order.
+// shutdownPeriods returns the grace periods for a node shutdown, or nil if graceful shutdown is
+// disabled.
 func shutdownPeriods(k *v1beta1.KubeletConfiguration) []nodeshutdown.Period {
 	if len(k.ShutdownGracePeriodByPodPriority) == 0 {
 		return nodeshutdown.Periods(k.ShutdownGracePeriod.Duration, k.ShutdownGracePeriodCriticalPods.Duration)

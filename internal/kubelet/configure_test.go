@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
 )
 
-// TestConfigureDefaults holds that upstream's defaults are those of the parts.
+// TestConfigureDefaults checks that the components' defaults equal upstream's.
 func TestConfigureDefaults(t *testing.T) {
 	k := defaults.Default()
 	var c Config

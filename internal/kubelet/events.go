@@ -11,26 +11,25 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 )
 
-// A recorder sends events to the API: client-go's broadcaster as a part that
-// ends.
-type recorder struct {
+// An eventRecorder sends events to the API. It wraps client-go's broadcaster as a component that
+// can be stopped.
+type eventRecorder struct {
 	record.EventRecorder
 	broadcaster record.EventBroadcaster
 	client      *kubeapi.Client
 }
 
-func newRecorder(client *kubeapi.Client, node string) *recorder {
+func newEventRecorder(client *kubeapi.Client, node string) *eventRecorder {
 	b := record.NewBroadcaster()
-	return &recorder{
+	return &eventRecorder{
 		EventRecorder: b.NewRecorder(kubeapi.Scheme(), v1.EventSource{Component: "kubelet", Host: node}),
 		broadcaster:   b,
 		client:        client,
 	}
 }
 
-// run sends until ctx is done. Events that were made before it are kept, and
-// one that is under way at the end still arrives.
-func (r *recorder) run(ctx context.Context) error {
+// run sends events until ctx is done. A request that is in flight then is not cancelled.
+func (r *eventRecorder) run(ctx context.Context) error {
 	sending := r.broadcaster.StartRecordingToSink(eventSink{context.WithoutCancel(ctx), r.client.Events})
 	<-ctx.Done()
 	sending.Stop()
@@ -38,20 +37,21 @@ func (r *recorder) run(ctx context.Context) error {
 	return nil
 }
 
-// An eventSink is a record.EventSink, whose methods are given no context.
+// An eventSink is a record.EventSink. It stores a context because the interface's methods take
+// none.
 type eventSink struct {
-	ctx context.Context //nolint:containedctx // see above
-	in  func(namespace string) kubeapi.Events
+	ctx    context.Context //nolint:containedctx // see above
+	client func(namespace string) kubeapi.Events
 }
 
 func (s eventSink) Create(e *v1.Event) (*v1.Event, error) {
-	return s.in(e.Namespace).Create(s.ctx, e, metav1.CreateOptions{})
+	return s.client(e.Namespace).Create(s.ctx, e, metav1.CreateOptions{})
 }
 
 func (s eventSink) Update(e *v1.Event) (*v1.Event, error) {
-	return s.in(e.Namespace).Update(s.ctx, e, metav1.UpdateOptions{})
+	return s.client(e.Namespace).Update(s.ctx, e, metav1.UpdateOptions{})
 }
 
 func (s eventSink) Patch(e *v1.Event, patch []byte) (*v1.Event, error) {
-	return s.in(e.Namespace).Patch(s.ctx, e.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
+	return s.client(e.Namespace).Patch(s.ctx, e.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
 }

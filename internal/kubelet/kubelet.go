@@ -1,188 +1,178 @@
-// Package kubelet wires the node agent: it runs the pods of its sources on a
-// container runtime and tells the API about them.
 package kubelet
 
 import (
 	"context"
 	"errors"
-	"fmt"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/volumestats"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/logrotate"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/images/pullauth"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeshutdown"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/mirror"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/objects"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/poddir"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podstatus"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podsync"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podworker"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/prober"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/syncloop"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/eviction"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/pluginregistry"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podresources"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/server"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/csi"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/csinode"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/podcertificate"
-	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
 )
 
-// A Kubelet is one node agent.
+// A Kubelet is the agent of one node. Call Run once, and Close after it has returned. The other
+// methods are safe for concurrent use, before and during Run.
 type Kubelet struct {
-	cfg  Config
-	conn *grpc.ClientConn
-
-	imageConn *grpc.ClientConn // nil: the runtime has the images
-
-	runtime  *cri.Runtime
-	cache    *observed.Cache
-	pleg     *pleg.Generator
-	objects  *objects.Store
-	volumes  *volumemanager.Manager
-	statuses *podstatus.Manager
-	syncer   *podsync.Syncer
-	workers  *podworker.Workers
-	loop     *syncloop.Loop
-	probes   *prober.Prober
-	node     *nodestatus.Reporter
-	files    *podsource.Static
-	fromURL  *podsource.Static
-	api      *podsource.API
-	server   *server.Server
-	mirrors  *mirror.Manager
-	events   *recorder
-	resolver *hoststats.Resolver
-	cgroups  *podcgroup.Manager
-	folders  *poddir.Dirs
-	images   *imagegc.Collector
-	logs     *logrotate.Rotator
-	pulls    *pullauth.Store
-	shutdown *nodeshutdown.Manager
-
-	evictions *eviction.Manager
-	plugins   *pluginregistry.Registry
-	csi       *csi.Host
-	csiNode   *csinode.Publisher
-
-	certificates *podcertificate.Manager
-	podResources *podresources.Server
-	devices      *devices.Manager
-
-	volumeStats *volumestats.Analyzer
-	stats       *stats.Collector
-
-	hiddenPaths []string // that containers do not see
-
-	checkpoint *checkpoint.Checkpointer // nil: nothing is kept
-
-	probeMetrics *prometheus.Registry // of /metrics/probes
+	env       *env
+	objects   *objectGroup
+	resources *resourceGroup
+	volumes   *volumeGroup
+	pods      *podGroup
+	sources   *sourceGroup
+	analyzer  *analyzerGroup
+	reclaim   *reclaimGroup
+	node      *nodeGroup
+	servers   *serverGroup
 }
 
-// New wires a kubelet. It starts nothing.
-func New(cfg Config) (*Kubelet, error) {
-	conn, err := cri.Dial(cfg.RuntimeEndpoint, cri.NewOperations(cfg.Metrics).Option())
+// New constructs a Kubelet. No component starts before Run is called.
+func New(cfg Config) (_ *Kubelet, err error) {
+	env, err := newEnv(cfg)
 	if err != nil {
-		return nil, fmt.Errorf("container runtime %s: %w", cfg.RuntimeEndpoint, err)
+		return nil, err
 	}
-	k := &Kubelet{cfg: cfg, conn: conn}
-	if cfg.ImageEndpoint != "" && cfg.ImageEndpoint != cfg.RuntimeEndpoint {
-		if k.imageConn, err = cri.Dial(cfg.ImageEndpoint); err != nil {
-			return nil, errors.Join(fmt.Errorf("image service %s: %w", cfg.ImageEndpoint, err), conn.Close())
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, env.runtime.close())
+		}
+	}()
+
+	// Each group depends only on the groups above it.
+	objects := newObjectGroup(env)
+	resources, err := newResourceGroup(env)
+	if err != nil {
+		return nil, err
+	}
+	volumes := newVolumeGroup(env, objects, resources)
+	pods, err := newPodGroup(env, objects, resources, volumes)
+	if err != nil {
+		return nil, err
+	}
+	sources := newSourceGroup(env, objects, pods)
+	analyzer, err := newAnalyzerGroup(env, resources, volumes, pods)
+	if err != nil {
+		return nil, err
+	}
+	reclaim := newReclaimGroup(env, resources, pods, analyzer)
+	node := newNodeGroup(env, resources, volumes, pods, reclaim)
+	servers := newServerGroup(env, resources, pods, analyzer)
+
+	// The first handler that does not admit a pod decides. As upstream, devices are allocated
+	// before the pod is checked against the node's resources.
+	pods.admission.Append(
+		podadmit.ShutdownHandler(node.shutdown.Err),
+		podadmit.DeviceHandler(resources.devices),
+		podadmit.NodeHandler(podadmit.NodeSource{
+			Node:          env.nodeInfo.Node,
+			Devices:       resources.devices,
+			Pressure:      reclaim.evictions.Conditions,
+			AppArmor:      hoststats.AppArmor,
+			UnsafeSysctls: cfg.UnsafeSysctls,
+		}),
+	)
+
+	return &Kubelet{
+		env: env, objects: objects, resources: resources, volumes: volumes, pods: pods,
+		sources: sources, analyzer: analyzer, reclaim: reclaim, node: node, servers: servers,
+	}, nil
+}
+
+// Run runs the node's pods until ctx is done or a component fails. It returns after every
+// component has stopped. The pods keep running.
+func (k *Kubelet) Run(ctx context.Context) error {
+	// Components start without waiting for each other, and stop one by one from the bottom up. Each
+	// is therefore listed before the components that give it work.
+	var components rungroup.Group
+
+	// These stop last, to record what the others do while stopping. The checkpointer saves once
+	// more before it returns.
+	components.Add("events", k.env.events.run)
+	if k.env.checkpointer != nil {
+		components.Add("checkpoint", k.env.checkpointer.Run)
+	}
+
+	// These do not depend on the sync loop, and serve the pod workers until those have stopped. The
+	// pod status manager then flushes the workers' last statuses.
+	components.Add("node allocatable", k.resources.allocatable.Run)
+	components.Add("objects", k.objects.store.Run)
+	components.Add("pod certificates", k.objects.certificates.Run)
+	components.Add("node status", k.node.reporter.Run)
+	components.Add("pod status", k.pods.statuses.Run)
+	components.Add("mirror pods", k.pods.mirrors.Run)
+	components.Add("node registration", k.pods.triggerMirrorsOn(k.env.nodeState.Registered()))
+	components.Add("CSI node", k.volumes.csiNode.Run)
+	components.Add("volumes", k.volumes.manager.Run)
+	components.Add("plugins", k.volumes.plugins.Run)
+	components.Add("devices", k.resources.devices.Run)
+
+	// A worker waits for a fresh status before each sync, so the PLEG must outlive the workers.
+	components.Add("PLEG", k.env.runtime.pleg.Run)
+	components.Add("pod workers", k.pods.workers.Run)
+
+	// These observe the pods or send requests to the workers, and stop before the workers do.
+	components.Add("evictions", k.reclaim.evictions.Run)
+	components.Add("volume stats", k.analyzer.volumeStats.Run)
+	components.Add("stats", k.analyzer.stats.Run)
+	components.Add("probes", k.pods.prober.Run)
+	components.Add("probe results", k.pods.forwardProbeResults)
+	components.Add("sync loop", k.pods.loop.Run)
+	components.Add("node shutdown", k.node.shutdown.Run)
+	components.Add("image GC", k.reclaim.images.Run)
+	components.Add("log rotation", k.reclaim.logs.Run)
+
+	// The inputs stop first, so that no new work arrives. A source blocks until the sync loop
+	// accepts its delivery, so the loop must outlive the sources.
+	components.Add("file source", k.sources.file.Run)
+	components.Add("URL source", k.sources.url.Run)
+	components.Add("API source", k.sources.api.Run)
+	components.Add("server", k.servers.http.Run)
+	components.Add("pod resources", k.servers.podResources.Run)
+
+	return components.Run(ctx)
+}
+
+// Close closes the connections to the runtime.
+func (k *Kubelet) Close() error { return k.env.runtime.close() }
+
+// Ready returns a channel that is closed when the node is first reported ready.
+func (k *Kubelet) Ready() <-chan struct{} { return k.env.nodeState.Ready() }
+
+// Synced returns a channel that is closed when the sync loop has handled the first delivery of
+// every source: running pods have been adopted and missing ones are being started.
+func (k *Kubelet) Synced() <-chan struct{} { return k.pods.loop.Synced() }
+
+// Healthy returns an error if the sync loop has stalled.
+func (k *Kubelet) Healthy() error { return k.pods.loop.Healthy() }
+
+// HostIPs returns the node's addresses, primary first. It is empty until they are known.
+func (k *Kubelet) HostIPs() []string { return k.env.nodeInfo.HostIPs() }
+
+// Pods returns the node's pods with their latest status.
+func (k *Kubelet) Pods() []*v1.Pod { return k.pods.loop.Pods() }
+
+// IsTerminating reports whether a pod is being terminated. If it is still desired, it starts again
+// afterwards.
+func (k *Kubelet) IsTerminating(uid types.UID) bool { return k.pods.workers.IsTerminating(uid) }
+
+// APISource returns the state of the pod source "api".
+func (k *Kubelet) APISource() podsource.State {
+	state := k.sources.api.State()
+	if lastContact, ok := k.env.checkpointer.Since(); ok {
+		state.RestoredFrom = lastContact
+	}
+	return state
+}
+
+// OnImagesImported triggers a sync of the pods that use any of refs, the fully qualified names of
+// images that were added to the runtime without a pull.
+func (k *Kubelet) OnImagesImported(refs []string) {
+	for _, pod := range k.pods.loop.Pods() {
+		if criconfig.UsesAnyImage(pod, refs) {
+			k.pods.workers.Trigger(pod.UID)
 		}
 	}
-	if err := k.wire(); err != nil {
-		return nil, errors.Join(err, k.Close())
-	}
-	return k, nil
-}
-
-// Run runs the node's pods until ctx is done. Pods go on after that.
-func (k *Kubelet) Run(ctx context.Context) error {
-	var parts rungroup.Group
-	parts.Add("events", k.events.run)
-	if k.checkpoint != nil {
-		parts.Add("checkpoint", k.checkpoint.Run)
-	}
-	parts.Add("limits of all pods", k.boundPods)
-	parts.Add("objects", k.objects.Run)
-	parts.Add("pod certificates", k.certificates.Run)
-	parts.Add("node status", k.node.Run)
-	parts.Add("pod status", k.statuses.Run)
-	parts.Add("mirror pods", k.mirrors.Run)
-	parts.Add("registration", k.pokeMirrors)
-	parts.Add("CSI node", k.csiNode.Run)
-	parts.Add("volumes", k.volumes.Run)
-	parts.Add("plugins", k.plugins.Run)
-	parts.Add("devices", k.devices.Run)
-	parts.Add("lifecycle events", k.pleg.Run)
-	parts.Add("workers", k.workers.Run)
-	parts.Add("evictions", k.evictions.Run)
-	parts.Add("figures of volumes", k.volumeStats.Run)
-	parts.Add("figures", k.stats.Run)
-	parts.Add("probes", k.probes.Run)
-	parts.Add("probe results", k.passProbeResults)
-	parts.Add("sync loop", k.loop.Run)
-	parts.Add("node shutdown", k.shutdown.Run)
-	parts.Add("images", k.images.Run)
-	parts.Add("logs", k.logs.Run)
-	parts.Add("static pods", k.files.Run)
-	parts.Add("static pods of a URL", k.fromURL.Run)
-	parts.Add("API pods", k.api.Run)
-	parts.Add("server", k.server.Run)
-	parts.Add("pod resources", k.podResources.Run)
-	return parts.Run(ctx)
-}
-
-// Ready is closed once the API has the node as ready.
-func (k *Kubelet) Ready() <-chan struct{} { return k.node.Ready() }
-
-// Synced is closed once the pods of every source were taken: what ran before is
-// known, and what is missing is being started.
-func (k *Kubelet) Synced() <-chan struct{} { return k.loop.Synced() }
-
-// Healthy returns an error if the sync loop does not turn.
-func (k *Kubelet) Healthy() error { return k.loop.Healthy() }
-
-// APISource tells how the source "api" is.
-func (k *Kubelet) APISource() podsource.State {
-	s := k.api.State()
-	if answered, ok := k.checkpoint.Since(); ok {
-		s.RestoredFrom = answered
-	}
-	return s
-}
-
-// Pods returns the node's pods with their status as last computed.
-func (k *Kubelet) Pods() []*v1.Pod { return k.loop.Pods() }
-
-// Ending reports whether a pod is being ended: one that is wanted starts anew
-// after that.
-func (k *Kubelet) IsTerminating(uid types.UID) bool { return k.workers.IsTerminating(uid) }
-
-// Close ends the connections to the runtime.
-func (k *Kubelet) Close() error {
-	err := k.conn.Close()
-	if k.imageConn != nil {
-		err = errors.Join(err, k.imageConn.Close())
-	}
-	return err
 }

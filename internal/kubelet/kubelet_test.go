@@ -10,7 +10,6 @@ import (
 	"net/netip"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
@@ -29,6 +28,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -46,8 +46,8 @@ spec:
   volumes: [{name: scratch, emptyDir: {}}]
 `
 
-// TestWholeKubelet runs the wired agent on a runtime and an API in memory: a
-// static pod is started, kept over a restart of the agent, and stopped.
+// TestWholeKubelet runs a complete kubelet against an in-memory runtime and API. A static pod is
+// started, survives a restart of the kubelet, and is stopped.
 func TestWholeKubelet(t *testing.T) {
 	testenv.Need(t, "root") // cgroups
 	runtime := crifake.Start(t)
@@ -65,7 +65,7 @@ func TestWholeKubelet(t *testing.T) {
 
 	second := start(t, dir, socket, api)
 	second.SetManifests(parse(t, webPod))
-	waitFor(t, func() error {
+	testkit.Eventually(t, "the pod is running", func() error {
 		if len(second.Pods()) != 1 || second.Pods()[0].Status.Phase != v1.PodRunning {
 			return fmt.Errorf("pods: %v", second.Pods())
 		}
@@ -91,21 +91,21 @@ func TestWholeKubelet(t *testing.T) {
 	}
 }
 
-// newAPI returns an API in memory that gives out UIDs, as a server does.
+// newAPI returns an in-memory API that assigns UIDs, as a real server does.
 func newAPI() *fake.Clientset {
 	api := fake.NewClientset()
-	made := 0 // guarded by the API's lock
+	created := 0 // guarded by the API's lock
 	api.PrependReactor("create", "*", func(a clienttesting.Action) (bool, runtime.Object, error) {
 		if object, ok := a.(clienttesting.CreateAction).GetObject().(metav1.Object); ok && object.GetUID() == "" {
-			made++
-			object.SetUID(types.UID(fmt.Sprintf("made-%d", made)))
+			created++
+			object.SetUID(types.UID(fmt.Sprintf("made-%d", created)))
 		}
 		return false, nil, nil
 	})
 	return api
 }
 
-// An agent is a kubelet that runs.
+// An agent is a running kubelet.
 type agent struct {
 	*kubelet.Kubelet
 	stop func()
@@ -122,8 +122,10 @@ func start(t *testing.T, dir, socket string, api *fake.Clientset) *agent {
 		Dir: dir, LogDir: filepath.Join(dir, "logs"),
 		RuntimeEndpoint: "unix://" + socket, CgroupParent: cgroupParent,
 		Client: kubeapitest.Client(api), AllowAPIReferences: true, Listeners: []net.Listener{listener},
-		Certificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.New("nobody connects") },
-		Metrics:     prometheus.NewRegistry(), Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Certificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return nil, errors.New("no connection is expected")
+		},
+		Metrics: prometheus.NewRegistry(), Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -160,17 +162,17 @@ func start(t *testing.T, dir, socket string, api *fake.Clientset) *agent {
 
 func parse(t *testing.T, text string) []manifest.Document {
 	t.Helper()
-	reading := manifest.New().Parse("web.yaml", []byte(text))
-	if len(reading.Problems) != 0 {
-		t.Fatal(reading.Problems)
+	result := manifest.New().Parse("web.yaml", []byte(text))
+	if len(result.Problems) != 0 {
+		t.Fatal(result.Problems)
 	}
-	return reading.Documents
+	return result.Documents
 }
 
 func waitReady(t *testing.T, api *fake.Clientset) *v1.Pod {
 	t.Helper()
 	var pod *v1.Pod
-	waitFor(t, func() (err error) {
+	testkit.Eventually(t, "the mirror pod is ready", func() (err error) {
 		pod, err = api.CoreV1().Pods("default").Get(t.Context(), "web-n1", metav1.GetOptions{})
 		if err == nil && (len(pod.Status.ContainerStatuses) == 0 || !pod.Status.ContainerStatuses[0].Ready) {
 			err = fmt.Errorf("status: %+v", pod.Status)
@@ -178,20 +180,4 @@ func waitReady(t *testing.T, api *fake.Clientset) *v1.Pod {
 		return err
 	})
 	return pod
-}
-
-// waitFor waits until check returns nil; the bound only ends a broken run.
-func waitFor(t *testing.T, check func() error) {
-	t.Helper()
-	deadline := time.Now().Add(3 * time.Minute)
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
 }

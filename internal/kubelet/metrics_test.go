@@ -24,8 +24,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata/metrics.txt")
 
-// TestMetricNames compares what /metrics may show, with labels and help, with a
-// list: alerts and dashboards go by these names.
+// TestMetricNames compares the names, labels and help texts of /metrics with a golden file, because
+// alerts and dashboards depend on them.
 func TestMetricNames(t *testing.T) {
 	got := metricNames(t)
 	const file = "testdata/metrics.txt"
@@ -39,13 +39,13 @@ func TestMetricNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(strings.Split(strings.TrimSpace(string(want)), "\n"), got); diff != "" {
-		t.Errorf("metrics (-listed +there); go test -update rewrites the list:\n%s", diff)
+		t.Errorf("metrics (-want +got); go test -update rewrites the list:\n%s", diff)
 	}
 }
 
 var description = regexp.MustCompile(`^Desc\{fqName: "(.*)", help: "(.*?)"(?:, unit: ".*")?, constLabels: \{(.*)\}, variableLabels: \{(.*)\}\}$`)
 
-// metricNames describes the metrics of a kubelet that hardly ran, sorted.
+// metricNames returns the sorted descriptions of the metrics that a new kubelet registers.
 func metricNames(t *testing.T) []string {
 	t.Helper()
 	dir := t.TempDir()
@@ -59,14 +59,16 @@ func metricNames(t *testing.T) []string {
 		NodeName: "n1", Addresses: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Dir: dir, LogDir: filepath.Join(dir, "logs"),
 		RuntimeEndpoint: "unix://" + filepath.Join(dir, "none.sock"), CgroupParent: cgroupParent,
 		Client: kubeapitest.Client(newAPI()), Listeners: []net.Listener{listener}, Metrics: registry, Log: slog.New(slog.DiscardHandler),
-		Certificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, errors.New("nobody is to come") },
+		Certificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return nil, errors.New("no connection is expected")
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := errors.Join(k.Run(ctx), k.Close()); err != nil { // ends what New began
+	if err := errors.Join(k.Run(ctx), k.Close()); err != nil { // Run stops the event broadcaster
 		t.Error(err)
 	}
 	descriptions := make(chan *prometheus.Desc)

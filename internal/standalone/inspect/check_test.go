@@ -85,8 +85,8 @@ func TestCheckNamesTheField(t *testing.T) {
 	dir := corpus(t)
 	t.Chdir(dir)
 	for file, want := range map[string]control.Problem{
-		"pod-unsupported.yaml": {File: "pod-unsupported.yaml", Line: 5, Reason: "Refused", Object: "Pod default/u", Field: "spec.resourceClaims", Message: "this version does not support it", Hint: "leave the field out"},
-		"pod-volume.yaml":      {File: "pod-volume.yaml", Line: 6, Reason: "Refused", Object: "Pod default/v", Field: "spec.volumes[0]", Message: "iscsi: this version cannot mount such volumes", Hint: "leave the field out"},
+		"pod-unsupported.yaml": {File: "pod-unsupported.yaml", Line: 5, Reason: "Refused", Object: "Pod default/u", Field: "spec.resourceClaims", Message: "this version does not support it", Hint: "remove the field"},
+		"pod-volume.yaml":      {File: "pod-volume.yaml", Line: 6, Reason: "Refused", Object: "Pod default/v", Field: "spec.volumes[0]", Message: "iscsi: this version cannot mount such volumes", Hint: "remove the field"},
 		"pod-sysctl.yaml":      {File: "pod-sysctl.yaml", Line: 1, Reason: "Refused", Object: "Pod default/s", Message: `forbidden sysctl: "net.core.somaxconn" not allowlisted`},
 	} {
 		got, err := Check(CheckConfig{NodeName: "edge-1", Paths: []string{file}})

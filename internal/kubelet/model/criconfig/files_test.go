@@ -366,3 +366,16 @@ func TestPaths(t *testing.T) {
 		t.Errorf("got -, want +:\n%s", diff)
 	}
 }
+
+func TestUsesAnyImage(t *testing.T) {
+	pod := &v1.Pod{Spec: v1.PodSpec{Containers: []v1.Container{{Image: "not a name"}, {Image: "busybox"}}}}
+	for ref, want := range map[string]bool{
+		"docker.io/library/busybox:latest": true,
+		"docker.io/library/busybox:1":      false,
+		"example.com/busybox:latest":       false,
+	} {
+		if got := UsesAnyImage(pod, []string{ref}); got != want {
+			t.Errorf("%s: got %t, want %t", ref, got, want)
+		}
+	}
+}

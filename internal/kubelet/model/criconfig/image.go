@@ -2,6 +2,7 @@ package criconfig
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/distribution/reference"
@@ -38,6 +39,14 @@ func Images(pod *v1.Pod) []string {
 		}
 	}
 	return refs
+}
+
+// UsesAnyImage reports whether a pod uses any of refs, which are fully qualified image names.
+func UsesAnyImage(pod *v1.Pod, refs []string) bool {
+	return slices.ContainsFunc(Images(pod), func(image string) bool {
+		ref, err := reference.ParseDockerRef(image)
+		return err == nil && slices.Contains(refs, ref.String())
+	})
 }
 
 // localRegistry is the registry host in the names of the images bundled with a node. No such

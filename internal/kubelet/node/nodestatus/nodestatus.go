@@ -28,8 +28,6 @@ import (
 	apiruntime "k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
-
-	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
 // runtime is the container runtime. Calls return when their context is done.
@@ -99,6 +97,9 @@ type Check struct {
 
 // Config configures a Reporter. Fields without a default are required.
 type Config struct {
+	// State receives what the Reporter learns. No other Reporter may use it. Default: a new one.
+	State *State
+
 	Node    string // the Node's name
 	Nodes   nodes
 	Leases  leases
@@ -156,6 +157,9 @@ func (c Config) withDefaults() Config {
 	c.MaxPods = cmp.Or(c.MaxPods, 110)
 	c.MaxImages = cmp.Or(c.MaxImages, new(50))
 	c.Hostname = cmp.Or(c.Hostname, c.Node)
+	if c.State == nil {
+		c.State = NewState()
+	}
 	if c.Pressure == nil {
 		c.Pressure = func() []v1.NodeConditionType { return nil }
 	}
@@ -171,24 +175,12 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Reporter keeps one Node up to date.
+// A Reporter keeps one Node up to date, and publishes what it learns in its State.
 type Reporter struct {
-	cfg     Config
-	log     *slog.Logger
-	trigger notify.Signal // wakes the reporting goroutine
-	ready   chan struct{} // closed when the node is first reported ready
+	*State
 
-	registered chan struct{} // closed when the Node exists in the API
-
-	mu struct {
-		sync.Mutex
-		runtimeState runtimeState
-		node         *v1.Node // as last read or written; never modified
-
-		lastContact time.Time        // time of the API's last response; zero if there was none
-		found       []v1.NodeAddress // the addresses last found
-	}
-
+	cfg    Config
+	log    *slog.Logger
 	jitter func() float64 // returns a value in [0, 1)
 
 	// The fields below are owned by Run's goroutine.
@@ -206,71 +198,9 @@ type Reporter struct {
 
 // New returns a Reporter. It does nothing until Run is called.
 func New(cfg Config) *Reporter {
-	r := &Reporter{
-		cfg:     cfg.withDefaults(),
-		log:     cfg.Log.With("node", cfg.Node),
-		trigger: notify.NewSignal(),
-		ready:   make(chan struct{}),
-
-		jitter:     rand.Float64,
-		registered: make(chan struct{}),
-	}
-	r.mu.runtimeState = runtimeState{runtimeErr: errRuntimeDown, networkErr: errNetworkUnknown}
-	return r
+	cfg = cfg.withDefaults()
+	return &Reporter{State: cfg.State, cfg: cfg, log: cfg.Log.With("node", cfg.Node), jitter: rand.Float64}
 }
-
-// Ready returns a channel that is closed when the node is first reported ready.
-func (r *Reporter) Ready() <-chan struct{} { return r.ready }
-
-// Registered returns a channel that is closed when the Node exists in the API, ready or not. From
-// then on, Node does not return nil.
-func (r *Reporter) Registered() <-chan struct{} { return r.registered }
-
-// RuntimeErr returns why the runtime cannot run pods, or nil.
-func (r *Reporter) RuntimeErr() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.runtimeState.runtimeErr
-}
-
-// NetworkErr returns why pods outside the host network cannot start, or nil.
-func (r *Reporter) NetworkErr() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.runtimeState.networkErr
-}
-
-// Node returns the Node as last seen in the API, or nil before registration. The caller must not
-// modify it.
-func (r *Reporter) Node() *v1.Node {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.node
-}
-
-// HostIPs returns the node addresses that pods see, primary first. They come from the API's Node
-// or, before registration, from local discovery. The result is empty until either is available.
-func (r *Reporter) HostIPs() []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.mu.node != nil {
-		if ips := HostIPs(r.mu.node.Status.Addresses); ips != nil {
-			return ips
-		}
-	}
-	return HostIPs(r.mu.found)
-}
-
-// LastContact returns when the API last responded about the Node, or the zero time. The Reporter
-// queries it every few seconds.
-func (r *Reporter) LastContact() time.Time {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.lastContact
-}
-
-// Trigger requests an immediate poll and report. It never blocks.
-func (r *Reporter) Trigger() { r.trigger.Notify() }
 
 // Run registers the node, then reports its status and renews its Lease until ctx is done. It
 // deletes neither object, because pods outlive the kubelet.

@@ -10,13 +10,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
 )
 
-// TestStopAllStopsDeadSandboxes: a sandbox that died by itself still has its
-// network until it is stopped.
+// A sandbox that exited on its own holds its network until it is stopped.
 func TestStopAllStopsDeadSandboxes(t *testing.T) {
 	runtime := crifake.Start(t)
 	socket := filepath.Join(t.TempDir(), "cri.sock")
 	runtime.Listen(t, socket)
-	made, err := runtimeapi.NewRuntimeServiceClient(runtime.Conn()).RunPodSandbox(t.Context(), &runtimeapi.RunPodSandboxRequest{
+	sandbox, err := runtimeapi.NewRuntimeServiceClient(runtime.Conn()).RunPodSandbox(t.Context(), &runtimeapi.RunPodSandboxRequest{
 		Config: &runtimeapi.PodSandboxConfig{
 			Metadata: &runtimeapi.PodSandboxMetadata{Name: "web", Namespace: "default", Uid: "u1"},
 			Labels: map[string]string{
@@ -27,7 +26,7 @@ func TestStopAllStopsDeadSandboxes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := runtime.KillSandbox(made.PodSandboxId); err != nil {
+	if err := runtime.KillSandbox(sandbox.PodSandboxId); err != nil {
 		t.Fatal(err)
 	}
 	if err := kubelet.StopAll(t.Context(), "unix://"+socket, func(string) {}); err != nil {

@@ -12,7 +12,7 @@ import (
 
 func TestCgroupDriver(t *testing.T) {
 	for name, test := range map[string]struct {
-		said        *runtimeapi.CgroupDriver
+		reported    *runtimeapi.CgroupDriver
 		configured  string
 		wantSystemd bool
 	}{
@@ -23,11 +23,11 @@ func TestCgroupDriver(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runtime := crifake.Start(t)
-			if test.said != nil {
-				runtime.SetCgroupDriver(*test.said)
+			if test.reported != nil {
+				runtime.SetCgroupDriver(*test.reported)
 			}
-			k := &Kubelet{cfg: Config{CgroupDriver: test.configured}, runtime: cri.New(runtime.Conn(), cri.Config{Log: slog.New(slog.DiscardHandler)})}
-			if got, err := k.cgroupDriver(t.Context()); err != nil || got.Systemd != test.wantSystemd {
+			g := &runtimeGroup{client: cri.New(runtime.Conn(), cri.Config{Log: slog.New(slog.DiscardHandler)})}
+			if got, err := g.cgroupDriver(t.Context(), test.configured); err != nil || got.Systemd != test.wantSystemd {
 				t.Errorf("got %+v, %v, want Systemd %v", got, err, test.wantSystemd)
 			}
 		})

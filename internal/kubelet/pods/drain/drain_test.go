@@ -1,4 +1,4 @@
-package kubelet
+package drain
 
 import (
 	"context"
@@ -18,14 +18,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// A slowStopper notes the priorities that it stops, and whether one of another
-// priority was being stopped meanwhile.
+// A slowStopper records the order in which it stops priorities, and whether two of them overlapped.
 type slowStopper struct {
 	mu      sync.Mutex
 	order   []string
 	now     map[int32]int
 	overlap atomic.Bool
-	twins   chan struct{} // passed by two at once
+	twins   chan struct{} // a rendezvous of two pods
 }
 
 func (s *slowStopper) SyncTerminating(_ context.Context, pod *v1.Pod, _ *observed.Status, _ *int64) error {
@@ -37,7 +36,7 @@ func (s *slowStopper) SyncTerminating(_ context.Context, pod *v1.Pod, _ *observe
 	}
 	s.mu.Unlock()
 	if pod.Spec.PriorityClassName == "" {
-		select { // the two of one group are stopped at once: each waits for the other
+		select { // the pods of one group stop concurrently: each waits for the other
 		case s.twins <- struct{}{}:
 		case <-s.twins:
 		}
@@ -50,11 +49,11 @@ func (s *slowStopper) SyncTerminating(_ context.Context, pod *v1.Pod, _ *observe
 	return nil
 }
 
-// TestStopOrder stops static pods of the system's classes and of none: those
-// without first, the node's own last, and each group after the one before ended.
+// TestStopOrder checks that static pods without a priority class stop first and node-critical ones
+// last, each group after the previous one has finished.
 func TestStopOrder(t *testing.T) {
 	runtime := crifake.Start(t)
-	wanted := map[types.UID]*v1.Pod{}
+	var desired []*v1.Pod
 	for name, class := range map[string]string{"a": "system-node-critical", "b": "", "c": "system-cluster-critical", "d": ""} {
 		pod, err := staticpod.New(&v1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}, Spec: v1.PodSpec{PriorityClassName: class},
@@ -62,7 +61,7 @@ func TestStopOrder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		wanted[pod.UID] = pod
+		desired = append(desired, pod)
 		_, err = runtimeapi.NewRuntimeServiceClient(runtime.Conn()).RunPodSandbox(t.Context(), &runtimeapi.RunPodSandboxRequest{
 			Config: &runtimeapi.PodSandboxConfig{
 				Metadata: &runtimeapi.PodSandboxMetadata{Name: pod.Name, Namespace: pod.Namespace, Uid: name},
@@ -76,14 +75,15 @@ func TestStopOrder(t *testing.T) {
 		}
 	}
 	stopper := &slowStopper{now: map[int32]int{}, twins: make(chan struct{})}
-	if err := stopPods(t.Context(), cri.New(runtime.Conn(), cri.Config{}), stopper, wanted, func(string) {}); err != nil {
+	d := Drainer{Runtime: cri.New(runtime.Conn(), cri.Config{}), Syncer: stopper, Desired: desired}
+	if err := d.Stop(t.Context(), func(string) {}); err != nil {
 		t.Fatal(err)
 	}
 	if want := []string{"", "", "system-cluster-critical", "system-node-critical"}; !slices.Equal(stopper.order, want) {
 		t.Errorf("stopped %q, want %q", stopper.order, want)
 	}
 	if stopper.overlap.Load() {
-		t.Error("a group was stopped before the one before it had ended")
+		t.Error("a group started to stop before the previous one had finished")
 	}
 }
 

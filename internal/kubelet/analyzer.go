@@ -1,0 +1,71 @@
+package kubelet
+
+import (
+	"path/filepath"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/volumestats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumehost"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
+	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
+)
+
+// analyzerGroup measures the resource usage of the node, its pods and their volumes.
+type analyzerGroup struct {
+	volumeStats *volumestats.Analyzer
+	stats       *stats.Collector
+}
+
+func newAnalyzerGroup(e *env, resources *resourceGroup, volumes *volumeGroup, pods *podGroup) (*analyzerGroup, error) {
+	cgroups, err := cgroupfs.New()
+	if err != nil {
+		return nil, err
+	}
+
+	inTree := volumeplugin.New(volumeplugin.Config{Dir: e.Dir, Log: e.logger("volumeplugin")})
+	volumeStats := volumestats.New(volumestats.Config{
+		Pods:     pods.loop.Specs,
+		Paths:    volumePaths{volumes.manager},
+		Measurer: volumehost.New(inTree, volumes.csi),
+		Period:   e.VolumeStatsPeriod,
+		File:     filepath.Join(e.Dir, "volume-stats.json"),
+		Events:   e.events,
+		Metrics:  e.Metrics,
+		Log:      e.logger("volumestats"),
+	})
+	pods.changed.subscribe(volumeStats.Trigger)
+
+	collector := stats.New(stats.Config{
+		Node:          e.NodeName,
+		Dir:           e.Dir,
+		Machine:       hoststats.New(e.Dir),
+		Runtime:       e.runtime.client,
+		RuntimeSocket: strings.TrimPrefix(e.RuntimeEndpoint, "unix://"),
+		Statuses:      e.runtime.cache,
+		Pods:          pods.loop.Pods,
+		Groups:        cgroups,
+		PodGroups:     resources.cgroups,
+		Logs:          pods.dirs,
+		Volumes:       volumeStats,
+		Metrics:       e.Metrics,
+		Log:           e.logger("stats"),
+	})
+	return &analyzerGroup{volumeStats: volumeStats, stats: collector}, nil
+}
+
+// volumePaths provides the paths of both filesystem and block volumes.
+type volumePaths struct{ manager *volumemanager.Manager }
+
+// Paths returns the host paths of a pod's volumes, by volume name.
+func (p volumePaths) Paths(uid types.UID) map[string]string {
+	paths := p.manager.Paths(uid)
+	for name, device := range p.manager.Devices(uid) {
+		paths[name] = device.Path
+	}
+	return paths
+}

@@ -1,0 +1,57 @@
+package kubelet
+
+import (
+	"cmp"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodeinfo"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/node/nodestatus"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpoint"
+)
+
+// env holds what all groups share: the configuration, the connections to the outside, and the
+// current view of the node.
+type env struct {
+	Config
+
+	events       *eventRecorder
+	runtime      *runtimeGroup
+	checkpointer *checkpoint.Checkpointer // nil if Config.Checkpoint is
+
+	nodeState *nodestatus.State // written by the node status reporter
+	nodeInfo  *nodeinfo.Info    // reads nodeState, or the checkpoint while the API is unreachable
+
+	podView    *podView
+	objectView *objectView
+}
+
+func newEnv(cfg Config) (*env, error) {
+	runtime, err := newRuntimeGroup(&cfg)
+	if err != nil {
+		return nil, err
+	}
+	e := &env{
+		Config:     cfg,
+		events:     newEventRecorder(cmp.Or(cfg.EventClient, cfg.Client), cfg.NodeName),
+		runtime:    runtime,
+		nodeState:  nodestatus.NewState(),
+		podView:    new(podView),
+		objectView: new(objectView),
+	}
+	info := nodeinfo.Config{Name: cfg.NodeName, IPs: cfg.Addresses, State: e.nodeState}
+	if c := cfg.Checkpoint; c != nil {
+		e.checkpointer = checkpoint.New(checkpoint.Config{
+			Store:         checkpoint.NewStore(checkpoint.StoreConfig{Dir: c.Dir, KeyFile: c.KeyFile}),
+			MaxAge:        c.MaxAge,
+			Pods:          e.podView.admitted,
+			Objects:       e.objectView,
+			Node:          e.nodeState.Node,
+			LastContact:   e.nodeState.LastContact,
+			IsRunning:     runtime.isRunning,
+			RuntimeListed: runtime.listed,
+			Log:           cfg.logger("checkpoint"),
+		})
+		info.Restored = e.checkpointer.Node
+	}
+	e.nodeInfo = nodeinfo.New(info)
+	return e, nil
+}

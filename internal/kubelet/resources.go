@@ -1,0 +1,72 @@
+package kubelet
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/allocatable"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
+)
+
+// resourceGroup hands out the node's CPU, memory, process IDs and devices to pods.
+type resourceGroup struct {
+	cgroups     *podcgroup.Manager
+	allocatable *allocatable.Enforcer
+	devices     *devices.Manager
+
+	deviceHealthChanged *podTopic
+}
+
+func newResourceGroup(e *env) (*resourceGroup, error) {
+	bounds, err := allocatable.Bounds(hoststats.New(e.Dir), e.Reservation, e.Eviction.Reservation)
+	if err != nil {
+		return nil, err
+	}
+	cgroups, err := podcgroup.New(podcgroup.Config{
+		Parent: e.CgroupParent,
+		Driver: func(ctx context.Context) (podcgroup.Driver, error) {
+			return e.runtime.cgroupDriver(ctx, e.CgroupDriver)
+		},
+		NodeMilliCPU:      bounds.MilliCPU,
+		AllocatableMemory: bounds.Memory,
+		AllocatablePIDs:   bounds.PIDs,
+		PidsLimit:         e.PodPidsLimit,
+		NoSwap:            e.NoSwap,
+		Log:               e.logger("podcgroup"),
+	})
+	if err != nil {
+		return nil, err
+	}
+	if single := e.SingleProcessOOMKill; single != nil && !*single && !cgroups.V2() {
+		return nil, errors.New("kubelet.singleProcessOOMKill: false needs cgroup v2, which this host does not use: remove the field")
+	}
+	enforcer := &allocatable.Enforcer{
+		Enabled:  e.Reservation != nil,
+		Cgroups:  cgroups,
+		Recorder: e.events,
+		Node:     e.nodeInfo.Reference(),
+	}
+
+	healthChanged := new(podTopic)
+	deviceManager, err := devices.New(devices.Config{
+		Dir:     filepath.Join(e.Dir, "device-plugins"),
+		Holders: e.podView.deviceHolders,
+		Changed: func(affected []types.UID) {
+			e.nodeState.Trigger()
+			for _, uid := range affected {
+				healthChanged.publish(uid)
+			}
+		},
+		Metrics: e.Metrics,
+		Log:     e.logger("devices"),
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &resourceGroup{cgroups: cgroups, allocatable: enforcer, devices: deviceManager, deviceHealthChanged: healthChanged}, nil
+}

@@ -1,0 +1,121 @@
+package kubelet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc"
+	"k8s.io/apimachinery/pkg/types"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/images/imagegc"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/podcgroup"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
+)
+
+// runtimeGroup holds the client of the container runtime and the state observed through it.
+type runtimeGroup struct {
+	conn      *grpc.ClientConn
+	imageConn *grpc.ClientConn // nil if the runtime is also the image service
+
+	client *cri.Runtime
+	cache  *observed.Cache
+	pleg   *pleg.Generator
+}
+
+func newRuntimeGroup(cfg *Config) (*runtimeGroup, error) {
+	conn, err := cri.Dial(cfg.RuntimeEndpoint, cri.NewOperations(cfg.Metrics).Option())
+	if err != nil {
+		return nil, fmt.Errorf("container runtime %s: %w", cfg.RuntimeEndpoint, err)
+	}
+	var imageConn *grpc.ClientConn
+	if cfg.ImageEndpoint != "" && cfg.ImageEndpoint != cfg.RuntimeEndpoint {
+		if imageConn, err = cri.Dial(cfg.ImageEndpoint); err != nil {
+			return nil, errors.Join(fmt.Errorf("image service %s: %w", cfg.ImageEndpoint, err), conn.Close())
+		}
+	}
+	client := cri.New(conn, cri.Config{Timeout: cfg.RuntimeTimeout, ImageConn: imageConn, Log: cfg.logger("cri")})
+	cache := observed.NewCache()
+	generator := pleg.New(pleg.Config{
+		Runtime:    client,
+		Cache:      cache,
+		Threshold:  cfg.PLEGThreshold,
+		Registerer: cfg.Metrics,
+		Log:        cfg.logger("pleg"),
+	})
+	return &runtimeGroup{conn: conn, imageConn: imageConn, client: client, cache: cache, pleg: generator}, nil
+}
+
+func (g *runtimeGroup) close() error {
+	err := g.conn.Close()
+	if g.imageConn != nil {
+		err = errors.Join(err, g.imageConn.Close())
+	}
+	return err
+}
+
+// listed reports whether the runtime was relisted recently, so that the cache can be trusted.
+func (g *runtimeGroup) listed() bool { return g.pleg.Healthy() == nil }
+
+// isRunning reports whether any part of a pod is running.
+func (g *runtimeGroup) isRunning(uid types.UID) bool {
+	status, err := g.cache.Get(uid)
+	return err == nil && status.Running()
+}
+
+// runningContainers returns the cached status of every running container.
+func (g *runtimeGroup) runningContainers() []observed.ContainerStatus {
+	var running []observed.ContainerStatus
+	for _, pod := range g.pleg.Pods() {
+		status, err := g.cache.Get(pod.UID)
+		if err != nil {
+			continue // the PLEG reports failed inspections
+		}
+		for _, c := range status.Containers {
+			if c.State == observed.Running {
+				running = append(running, c)
+			}
+		}
+	}
+	return running
+}
+
+// errNoImageFS is returned by imageSpace while the runtime is still starting.
+var errNoImageFS = errors.New("the container runtime reports no image filesystem")
+
+// imageSpace returns the capacity and free space of the image filesystem.
+func (g *runtimeGroup) imageSpace(ctx context.Context) (imagegc.Space, error) {
+	info, err := g.client.ImageFS(ctx)
+	if err != nil {
+		return imagegc.Space{}, err
+	}
+	filesystems := info.GetImageFilesystems()
+	if len(filesystems) == 0 {
+		return imagegc.Space{}, errNoImageFS
+	}
+	var space imagegc.Space
+	space.Capacity, space.Available, err = hoststats.Space(filesystems[0].GetFsId().GetMountpoint())
+	return space, err
+}
+
+// cgroupDriver returns the cgroup driver to use. As upstream, the runtime's driver takes precedence
+// over the configured one. If none is configured, the runtime is not queried.
+func (g *runtimeGroup) cgroupDriver(ctx context.Context, configured string) (podcgroup.Driver, error) {
+	if configured == "" {
+		return podcgroup.Driver{}, nil
+	}
+	info, err := g.client.Version(ctx)
+	if err != nil {
+		return podcgroup.Driver{}, err
+	}
+	driver := podcgroup.Driver{Runtime: info.GetRuntimeName(), Systemd: configured == "systemd"}
+	reported, known, err := g.client.CgroupDriver(ctx)
+	if known {
+		driver.Systemd = reported == runtimeapi.CgroupDriver_SYSTEMD
+	}
+	return driver, err
+}

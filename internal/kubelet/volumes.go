@@ -1,0 +1,121 @@
+package kubelet
+
+import (
+	"context"
+	"path/filepath"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/devices"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/pluginregistry"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/csi"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/csinode"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeexpand"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumehost"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
+)
+
+// volumeGroup mounts the pods' volumes. It includes the plugin registry, through which both CSI
+// drivers and device plugins register.
+type volumeGroup struct {
+	manager *volumemanager.Manager
+	csi     *csi.Host
+	csiNode *csinode.Publisher
+	plugins *pluginregistry.Registry
+}
+
+func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *volumeGroup {
+	inTree := volumeplugin.New(volumeplugin.Config{Dir: e.Dir, Events: e.events, Log: e.logger("volumeplugin")})
+
+	driversChanged := new(topic)
+	csiHost := csi.New(csi.Config{
+		Dir:      e.Dir,
+		Node:     e.NodeName,
+		Objects:  objects.store,
+		SetGroup: inTree.SetGroup,
+		Unmap:    inTree.Unmap,
+		Changed:  driversChanged.publish,
+		Metrics:  e.Metrics,
+		Log:      e.logger("csi"),
+	})
+	csiNode := csinode.New(csinode.Config{
+		Node:       e.NodeName,
+		Nodes:      e.Client.Nodes,
+		CSINodes:   e.Client.CSINodes,
+		Registered: e.nodeState.Registered(),
+		Refresh:    csiHost.Refresh,
+		Log:        e.logger("csinode"),
+	})
+	driversChanged.subscribe(func() { publishCSIDrivers(csiHost.Drivers(), objects, csiNode) })
+
+	plugins := pluginregistry.New(pluginregistry.Config{
+		Dir: filepath.Join(e.Dir, "plugins_registry"),
+		Handlers: map[string]pluginregistry.Handler{
+			csi.PluginType:     pluginHandler{csiHost},
+			devices.PluginType: pluginHandler{resources.devices},
+		},
+		Log: e.logger("pluginregistry"),
+	})
+
+	host := volumehost.New(inTree, csiHost)
+	expander := volumeexpand.New(volumeexpand.Config{
+		Grow:   host.Grow,
+		Claims: e.Client.PersistentVolumeClaims,
+		Events: e.events,
+		Log:    e.logger("volumeexpand"),
+	})
+	manager := volumemanager.New(volumemanager.Config{
+		Mounts:   host,
+		SubPaths: host,
+		Dirs:     host,
+		Grower:   expander,
+		Holder:   objects.store,
+		Objects:  objects.store,
+		Host: func() podvolumes.Host {
+			return podvolumes.Host{Allocatable: e.nodeInfo.Allocatable(), Labels: e.nodeInfo.Labels(), Attaches: csiHost.Attaches}
+		},
+		Reported:     e.nodeInfo.VolumeInUse,
+		InUseChanged: e.nodeState.Trigger,
+		Metrics:      e.Metrics,
+		Log:          e.logger("volumemanager"),
+	})
+	objects.store.Subscribe(manager.Trigger)
+	objects.certificates.Subscribe(manager.Trigger)
+
+	return &volumeGroup{manager: manager, csi: csiHost, csiNode: csiNode, plugins: plugins}
+}
+
+// csiDriversHolder takes the place of a pod UID when the object store watches CSIDrivers.
+const csiDriversHolder = types.UID("CSI drivers")
+
+// publishCSIDrivers watches the CSIDriver objects of the registered drivers and lists the drivers
+// in the CSINode.
+func publishCSIDrivers(registered []csi.Driver, objects *objectGroup, csiNode *csinode.Publisher) {
+	var names []string
+	var drivers []csinode.Driver
+	for _, d := range registered {
+		names = append(names, d.Name)
+		drivers = append(drivers, csinode.Driver(d))
+	}
+	objects.store.HoldCSIDrivers(csiDriversHolder, names)
+	csiNode.Set(drivers)
+}
+
+// A pluginHost manages the plugins of one type.
+type pluginHost interface {
+	Register(ctx context.Context, name, endpoint string, versions []string) error
+	Deregister(name, endpoint string)
+}
+
+// pluginHandler adapts a pluginHost to pluginregistry.Handler.
+type pluginHandler struct{ host pluginHost }
+
+// Register implements pluginregistry.Handler.
+func (h pluginHandler) Register(ctx context.Context, p pluginregistry.Plugin) error {
+	return h.host.Register(ctx, p.Name, p.Endpoint, p.Versions)
+}
+
+// Deregister implements pluginregistry.Handler.
+func (h pluginHandler) Deregister(p pluginregistry.Plugin) { h.host.Deregister(p.Name, p.Endpoint) }
