@@ -144,8 +144,8 @@ func asJSON(t *testing.T, k v1beta1.KubeletConfiguration) map[string]any {
 	return out
 }
 
-// TestWhatWins checks the precedence of the sources and the recorded origin of each field.
-func TestWhatWins(t *testing.T) {
+// TestPrecedence checks the precedence of the sources and the recorded origin of each field.
+func TestPrecedence(t *testing.T) {
 	dir := t.TempDir()
 	file := write(t, filepath.Join(dir, "config.yaml"), head+`maxPods: 10
 podsPerCore: 1
@@ -190,8 +190,8 @@ clusterDomain: one
 	}
 }
 
-// TestRefused checks that each rejection names the location, the field and the remedy.
-func TestRefused(t *testing.T) {
+// TestRejected checks that each rejection names the location, the field and the remedy.
+func TestRejected(t *testing.T) {
 	for name, c := range map[string]struct {
 		fields string
 		args   []string
@@ -325,11 +325,11 @@ func TestDefaultsAreUpstreams(t *testing.T) {
 	}
 	is := Default()
 	got := asJSON(t, is)
-	for _, ours := range []string{"apiVersion", "kind", "evictionHard"} {
-		delete(got, ours)
+	for _, key := range []string{"apiVersion", "kind", "evictionHard"} {
+		delete(got, key)
 	}
 	if diff := cmp.Diff(got, want); diff != "" {
-		t.Errorf("ours (-), upstream's (+):\n%s", diff)
+		t.Errorf("Holdfast (-), upstream (+):\n%s", diff)
 	}
 }
 
@@ -353,7 +353,7 @@ func TestFlagsAreUpstreams(t *testing.T) {
 	new(Flags).AddTo(fs)
 	fs.VisitAll(func(f *pflag.Flag) { got[f.Name] = f.NoOptDefVal })
 	if diff := cmp.Diff(got, want); diff != "" {
-		t.Errorf("ours (-), upstream's (+):\n%s", diff)
+		t.Errorf("Holdfast (-), upstream (+):\n%s", diff)
 	}
 }
 

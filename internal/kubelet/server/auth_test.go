@@ -49,7 +49,7 @@ func TestAttributes(t *testing.T) {
 	}
 }
 
-func TestWhoGetsIn(t *testing.T) {
+func TestAuth(t *testing.T) {
 	r := newRig(t, nil)
 	r.api.allowed["group readers"] = []string{"get pods"}
 	r.api.allowed["proxier"] = []string{"get proxy"}
@@ -64,12 +64,12 @@ func TestWhoGetsIn(t *testing.T) {
 		body   string
 	}{
 		{"nobody", nil, "", "GET", "/pods", 401, "Unauthorized"},
-		{"nobody asks for health", nil, "", "GET", "/healthz", 401, "Unauthorized"},
-		{"nobody asks for what does not exist", nil, "", "GET", "/x", 401, "Unauthorized"},
+		{"health without credentials", nil, "", "GET", "/healthz", 401, "Unauthorized"},
+		{"unknown path without credentials", nil, "", "GET", "/x", 401, "Unauthorized"},
 		{"unknown token", nil, "forged", "GET", "/pods", 401, "Unauthorized"},
 		{"token", nil, "admin-token", "GET", "/healthz", 200, "ok"},
-		{"token without rights", nil, "nobody-token", "GET", "/pods", 403, "Forbidden (user=nobody, verb=get, resource=nodes, subresource(s)=[pods proxy])"},
-		{"token without rights for a command", nil, "nobody-token", "POST", "/exec/default/web/app", 403, "Forbidden (user=nobody, verb=create, resource=nodes, subresource(s)=[proxy])"},
+		{"token without permission", nil, "nobody-token", "GET", "/pods", 403, "Forbidden (user=nobody, verb=get, resource=nodes, subresource(s)=[pods proxy])"},
+		{"token without permission to exec", nil, "nobody-token", "POST", "/exec/default/web/app", 403, "Forbidden (user=nobody, verb=create, resource=nodes, subresource(s)=[proxy])"},
 		{"certificate", []tls.Certificate{r.ca.issue("admin", x509.ExtKeyUsageClientAuth)}, "", "GET", "/healthz", 200, "ok"},
 		{"certificate's group", []tls.Certificate{r.ca.issue("jane", x509.ExtKeyUsageClientAuth, "readers")}, "", "GET", "/pods", 200, `{"kind":"PodList"`},
 		{"certificate's group elsewhere", []tls.Certificate{r.ca.issue("jane", x509.ExtKeyUsageClientAuth, "readers")}, "", "GET", "/metrics", 403, "Forbidden"},
@@ -106,14 +106,14 @@ func TestAPIDown(t *testing.T) {
 	}
 }
 
-func TestReviewsAreRemembered(t *testing.T) {
+func TestReviewsAreCached(t *testing.T) {
 	r := newRig(t, nil)
 	for range 3 {
 		if code, _ := r.get("/pods"); code != 200 {
 			t.Fatalf("GET /pods = %d", code)
 		}
 	}
-	tokens, reviews := r.api.asks()
+	tokens, reviews := r.api.received()
 	if tokens != 1 {
 		t.Errorf("%d token reviews, want 1", tokens)
 	}

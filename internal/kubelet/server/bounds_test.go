@@ -44,7 +44,7 @@ func TestTooManyConnections(t *testing.T) {
 	var last *conn
 	for i := range maxConnections {
 		if last = c.add(nopConn{}); last == nil {
-			t.Fatalf("connection %d was refused", i)
+			t.Fatalf("connection %d was rejected", i)
 		}
 	}
 	if c.add(nopConn{}) != nil {
@@ -54,7 +54,7 @@ func TestTooManyConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.add(nopConn{}) == nil {
-		t.Error("a connection was refused after another one's end")
+		t.Error("a connection was rejected after another one's end")
 	}
 }
 
@@ -166,7 +166,7 @@ func TestHealthIsCounted(t *testing.T) {
 			t.Errorf("/metrics/slis has no %s:\n%s", line, body)
 		}
 	}
-	if code, _, body := r.ask(http.MethodDelete, "/metrics/slis", "", http.NoBody); statusAndBody(code, body) != "200 metrics reset" {
+	if code, _, body := r.send(http.MethodDelete, "/metrics/slis", "", http.NoBody); statusAndBody(code, body) != "200 metrics reset" {
 		t.Errorf("DELETE /metrics/slis = %d %q", code, body)
 	}
 	if _, body := r.get("/metrics/slis"); strings.Contains(body, "ping") {

@@ -28,7 +28,7 @@ func (f *fakeCheckpoints) CheckpointContainer(_ context.Context, id, file string
 	return f.err
 }
 
-func (f *fakeCheckpoints) asked() (id, file string, timeout time.Duration) {
+func (f *fakeCheckpoints) requested() (id, file string, timeout time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.id, f.file, f.timeout
@@ -44,12 +44,12 @@ func TestCheckpoint(t *testing.T) {
 		return code, strings.TrimSpace(body)
 	}
 	code, body := post("/checkpoint/default/web/app?timeout=5&timeout=90")
-	id, file, timeout := fake.asked()
+	id, file, timeout := fake.requested()
 	if code != 200 || body != `{"items":["`+file+`"]}` {
 		t.Errorf("POST = %d %q, want the name %s", code, body, file)
 	}
 	if id != "c2" || timeout != 90*time.Second {
-		t.Errorf("asked for %s within %s, want c2 within 1m30s", id, timeout)
+		t.Errorf("requested %s within %s, want c2 within 1m30s", id, timeout)
 	}
 	if dir, name := filepath.Split(file); filepath.Clean(dir) != r.cfg.CheckpointDir || !strings.HasPrefix(name, "checkpoint-web_default-app-") {
 		t.Errorf("file = %q", file)

@@ -21,8 +21,8 @@ func statusAndBody(code int, body string) string {
 	return strings.TrimSpace(fmt.Sprintf("%d %s", code, body))
 }
 
-// ask sends a request with a body or an Accept header.
-func (r *rig) ask(method, path, accept string, body io.Reader) (code int, header http.Header, text string) {
+// send sends a request with a body or an Accept header.
+func (r *rig) send(method, path, accept string, body io.Reader) (code int, header http.Header, text string) {
 	r.t.Helper()
 	req, err := http.NewRequestWithContext(r.t.Context(), method, r.url+path, body)
 	if err != nil {
@@ -45,17 +45,17 @@ func (r *rig) ask(method, path, accept string, body io.Reader) (code int, header
 }
 
 func TestVerbosity(t *testing.T) {
-	var told atomic.Value
+	var applied atomic.Value
 	r := newRig(t, func(cfg *Config) {
 		cfg.SetVerbosity = func(level string) error {
-			told.Store(level)
+			applied.Store(level)
 			if level == "much" {
 				return errors.New("much is no number")
 			}
 			return nil
 		}
 	})
-	tests := []struct{ method, body, want, told string }{
+	tests := []struct{ method, body, want, applied string }{
 		{"GET", "", "406 unsupported http method", ""},
 		{"POST", "4", "406 unsupported http method", ""},
 		{"PUT", "4\n", "200 successfully set klog.logging.verbosity to 4", "4"},
@@ -63,10 +63,10 @@ func TestVerbosity(t *testing.T) {
 		{"PUT", strings.Repeat("4", maxBodyBytes+1), "400 error reading request body: http: request body too large", ""},
 	}
 	for _, tt := range tests {
-		told.Store("")
-		code, _, body := r.ask(tt.method, "/debug/flags/v", "", strings.NewReader(tt.body))
-		if got := statusAndBody(code, body); got != tt.want || told.Load() != tt.told {
-			t.Errorf("%s %.10q = %q and told %q, want %q and %q", tt.method, tt.body, got, told.Load(), tt.want, tt.told)
+		applied.Store("")
+		code, _, body := r.send(tt.method, "/debug/flags/v", "", strings.NewReader(tt.body))
+		if got := statusAndBody(code, body); got != tt.want || applied.Load() != tt.applied {
+			t.Errorf("%s %.10q = %q and applied %q, want %q and %q", tt.method, tt.body, got, applied.Load(), tt.want, tt.applied)
 		}
 	}
 }
@@ -92,21 +92,21 @@ func TestPages(t *testing.T) {
 		"/statusz": {"kubelet statusz", "Started: ", "Up: 0 hr 00 min ", "Go version: go1", "Paths: ", " /pods ", " /statusz"},
 	} {
 		for _, accept := range []string{"", "*/*", "text/plain;q=0.9", "x/y, text/plain"} {
-			code, _, body := r.ask("GET", path, accept, http.NoBody)
+			code, _, body := r.send("GET", path, accept, http.NoBody)
 			for _, part := range want {
 				if code != http.StatusOK || !strings.Contains(body, part) {
 					t.Errorf("GET %s, Accept %q = %d %q, want %q in it", path, accept, code, body, part)
 				}
 			}
 		}
-		if code, _, _ := r.ask("GET", path, "application/json", http.NoBody); code != http.StatusNotAcceptable {
+		if code, _, _ := r.send("GET", path, "application/json", http.NoBody); code != http.StatusNotAcceptable {
 			t.Errorf("GET %s as plain JSON = %d, want 406", path, code)
 		}
 	}
 	for path, want := range map[string]string{"/flagz": "apiVersion flags kind metadata", "/statusz": "apiVersion binaryVersion goVersion kind metadata paths startTime uptimeSeconds"} {
 		kind := strings.ToUpper(path[1:2]) + path[2:]
 		for ver, warned := range map[string]bool{"v1beta1": false, "v1alpha1": true} {
-			code, header, body := r.ask("GET", path, "application/json;as="+kind+";g=config.k8s.io;v="+ver, http.NoBody)
+			code, header, body := r.send("GET", path, "application/json;as="+kind+";g=config.k8s.io;v="+ver, http.NoBody)
 			var object map[string]any
 			if err := json.Unmarshal([]byte(body), &object); code != http.StatusOK || err != nil {
 				t.Fatalf("GET %s as %s = %d %q: %v", path, ver, code, body, err)

@@ -202,14 +202,14 @@ func TestSessions(t *testing.T) {
 					t.Errorf("output %q, %q, want %q, %q", out.String(), errOut.String(), tt.out, tt.err)
 				}
 				if got := runtime.noted(); got != tt.noted {
-					t.Errorf("the runtime was asked for %q, want %q", got, tt.noted)
+					t.Errorf("the runtime received %q, want %q", got, tt.noted)
 				}
 			})
 		}
 	}
 }
 
-func TestRefusedSessions(t *testing.T) {
+func TestRejectedSessions(t *testing.T) {
 	r, _, _ := streamRig(t)
 	tests := []struct {
 		name, method, path string
@@ -281,12 +281,12 @@ func TestPortForward(t *testing.T) {
 			if _, err := io.WriteString(conn, "ping"); err != nil {
 				t.Fatal(err)
 			}
-			answer := make([]byte, 4)
-			if _, err := io.ReadFull(conn, answer); err != nil || string(answer) != "ping" {
-				t.Errorf("answer %q, %v", answer, err)
+			reply := make([]byte, 4)
+			if _, err := io.ReadFull(conn, reply); err != nil || string(reply) != "ping" {
+				t.Errorf("reply %q, %v", reply, err)
 			}
 			if got := runtime.noted(); got != "forward sandbox1 8080" {
-				t.Errorf("the runtime was asked for %q", got)
+				t.Errorf("the runtime received %q", got)
 			}
 			_ = conn.Close()
 			close(stop)
@@ -319,7 +319,7 @@ func TestStopEndsSessions(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := runtime.noted(); got != "exec c2 tty=false" {
-		t.Errorf("the runtime was asked for %q", got)
+		t.Errorf("the runtime received %q", got)
 	}
 	if err := r.stop(); err != nil {
 		t.Errorf("Run: %v", err)

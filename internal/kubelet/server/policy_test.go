@@ -23,7 +23,7 @@ func TestPolicy(t *testing.T) {
 		want   string
 	}{
 		{"anonymous may nothing by itself", Policy{Anonymous: true}, "", "", "/pods", "403"},
-		{"anonymous with rights", Policy{Anonymous: true}, "", "", "/healthz", "200"},
+		{"anonymous with permission", Policy{Anonymous: true}, "", "", "/healthz", "200"},
 		{"anonymous with a bad token", Policy{Anonymous: true}, "", "forged", "/healthz", "401"},
 		{"all may all", Policy{AlwaysAllow: true}, "", "nobody-token", "/pods", "200"},
 		{"all may all, but strangers", Policy{AlwaysAllow: true}, "", "", "/pods", "401"},

@@ -99,12 +99,12 @@ func (c *ca) pool() *x509.CertPool {
 
 // fakeAPI reviews tokens and access.
 type fakeAPI struct {
-	mu      sync.Mutex
-	down    bool
-	tokens  map[string]user
-	allowed map[string][]string // "verb subresource" by user
-	reviews []string            // access reviews received
-	asked   int                 // token reviews received
+	mu        sync.Mutex
+	down      bool
+	tokens    map[string]user
+	allowed   map[string][]string // "verb subresource" by user
+	reviews   []string            // access reviews received
+	requested int                 // token reviews received
 }
 
 type tokenAPI struct{ *fakeAPI }
@@ -112,7 +112,7 @@ type tokenAPI struct{ *fakeAPI }
 func (f tokenAPI) Create(_ context.Context, review *authenticationv1.TokenReview, _ metav1.CreateOptions) (*authenticationv1.TokenReview, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.asked++
+	f.requested++
 	if f.down {
 		return nil, errors.New("connection refused")
 	}
@@ -140,10 +140,10 @@ func (f accessAPI) Create(_ context.Context, review *authorizationv1.SubjectAcce
 	return review, nil
 }
 
-func (f *fakeAPI) asks() (tokens int, reviews []string) {
+func (f *fakeAPI) received() (tokens int, reviews []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.asked, slices.Clone(f.reviews)
+	return f.requested, slices.Clone(f.reviews)
 }
 
 // fakeNode is the pods of a node and what their runtime reports.

@@ -90,9 +90,9 @@ func example(pattern string) string {
 	return wildcard.ReplaceAllString(strings.TrimSuffix(pattern, "{$}"), "a")
 }
 
-// TestNobodyGetsIn requests every route with every method, without credentials and as a user
+// TestEveryRouteRequiresAuth requests every route with every method, without credentials and as a user
 // without permissions.
-func TestNobodyGetsIn(t *testing.T) {
+func TestEveryRouteRequiresAuth(t *testing.T) {
 	r := newRig(t, withEverything)
 	client := r.client()
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -200,7 +200,7 @@ func FuzzPath(f *testing.F) {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", http.NoBody)
 		r.Method, r.URL, r.RequestURI = method, u, raw
 		handler, pattern := m.Handler(r)
-		if _, ours := handler.(http.HandlerFunc); !ours || pattern == "" {
+		if _, registered := handler.(http.HandlerFunc); !registered || pattern == "" {
 			return // a redirect to the same path, cleaned, or nothing
 		}
 		_, got := attributes(method, u.Path)

@@ -76,7 +76,7 @@ func TestSystemLogs(t *testing.T) {
 	}
 }
 
-func TestSystemLogFolders(t *testing.T) {
+func TestSystemLogDirs(t *testing.T) {
 	r := newRig(t, func(cfg *Config) { cfg.SystemLogs = logTree(t) })
 	if code, body := r.get("/logs/pods/"); code != http.StatusOK || !strings.Contains(body, `<a href="a/">a/</a>`) {
 		t.Errorf("GET /logs/pods/ = %d %q, want a list of what is in it", code, body)

@@ -153,7 +153,7 @@ func TestSingleProcessOOMKill(t *testing.T) {
 		name       string
 		v2, single bool
 		want       string
-	}{{"cgroup v2", true, false, "1"}, {"not wanted", true, true, ""}, {"cgroup v1", false, false, ""}} {
+	}{{"cgroup v2", true, false, "1"}, {"single process", true, true, ""}, {"cgroup v1", false, false, ""}} {
 		t.Run(test.name, func(t *testing.T) {
 			node := testNode()
 			node.CgroupV2, node.SingleProcessOOMKill = test.v2, test.single

@@ -17,7 +17,7 @@ func TestRecursiveReadOnly(t *testing.T) {
 		want  bool
 		err   string
 	}{
-		"not asked for":          {v1.VolumeMount{ReadOnly: true}, true, false, ""},
+		"not requested":          {v1.VolumeMount{ReadOnly: true}, true, false, ""},
 		"disabled":               {v1.VolumeMount{ReadOnly: true, RecursiveReadOnly: &off}, true, false, ""},
 		"enabled":                {v1.VolumeMount{ReadOnly: true, RecursiveReadOnly: &on, MountPropagation: &none}, true, true, ""},
 		"if possible, it is":     {v1.VolumeMount{ReadOnly: true, RecursiveReadOnly: &maybe}, true, true, ""},

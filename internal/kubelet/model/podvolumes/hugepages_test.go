@@ -9,7 +9,7 @@ import (
 )
 
 func TestHugePages(t *testing.T) {
-	asks := func(sizes ...string) func(*v1.Pod) {
+	requesting := func(sizes ...string) func(*v1.Pod) {
 		return func(p *v1.Pod) {
 			limits := v1.ResourceList{}
 			for _, size := range sizes {
@@ -31,18 +31,18 @@ func TestHugePages(t *testing.T) {
 		size   int64
 		err    string
 	}{
-		{"the one size that is asked for", "HugePages", "", asks("2Mi"), 2 * mi, 0, ""},
-		{"the same size, written otherwise", "HugePages-2048Ki", "", asks("2Mi"), 2 * mi, 0, ""},
-		{"one of two sizes", "HugePages-1Gi", "", asks("2Mi", "1Gi"), gi, 0, ""},
+		{"the only requested size", "HugePages", "", requesting("2Mi"), 2 * mi, 0, ""},
+		{"the same size, written otherwise", "HugePages-2048Ki", "", requesting("2Mi"), 2 * mi, 0, ""},
+		{"one of two sizes", "HugePages-1Gi", "", requesting("2Mi", "1Gi"), gi, 0, ""},
 		{"of the pod as a whole", "HugePages", "", podLevel, gi, 0, ""},
-		{"with a limit", "HugePages-2Mi", "8Mi", asks("2Mi"), 2 * mi, 8 * mi, ""},
-		{"none is asked for", "HugePages", "", nil, 0, 0, "no container of the pod requests"},
-		{"another size is asked for", "HugePages-1Gi", "", asks("2Mi"), 0, 0, "no container of the pod requests"},
-		{"two sizes and none named", "HugePages", "", asks("2Mi", "1Gi"), 0, 0, "several sizes"},
-		{"no size at all", "HugePages-", "", asks("2Mi"), 0, 0, "emptyDir.medium"},
-		{"a negative size", "HugePages--2Mi", "", asks("2Mi"), 0, 0, "not positive"},
+		{"with a limit", "HugePages-2Mi", "8Mi", requesting("2Mi"), 2 * mi, 8 * mi, ""},
+		{"no size is requested", "HugePages", "", nil, 0, 0, "no container of the pod requests"},
+		{"another size is requested", "HugePages-1Gi", "", requesting("2Mi"), 0, 0, "no container of the pod requests"},
+		{"two sizes and none named", "HugePages", "", requesting("2Mi", "1Gi"), 0, 0, "several sizes"},
+		{"no size at all", "HugePages-", "", requesting("2Mi"), 0, 0, "emptyDir.medium"},
+		{"a negative size", "HugePages--2Mi", "", requesting("2Mi"), 0, 0, "not positive"},
 		{"another medium", "Paper", "", nil, 0, 0, `cannot mount medium "Paper"`},
-		{"a resource that is no size", "HugePages", "", asks("big"), 0, 0, `page size "big"`},
+		{"a resource that is no size", "HugePages", "", requesting("big"), 0, 0, `page size "big"`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -164,7 +164,7 @@ func TestResolveFiles(t *testing.T) {
 			v1.VolumeProjection{DownwardAPI: &v1.DownwardAPIProjection{Items: []v1.DownwardAPIVolumeFile{field("n", "metadata.namespace")}}},
 			v1.VolumeProjection{Secret: &v1.SecretProjection{LocalObjectReference: v1.LocalObjectReference{Name: "no"}, Optional: new(true)}},
 		), map[string]string{"x": "444 1", "password": "444 x", "n": "444 ns"}, "", false},
-		{"projected tells all that is missing", nil, projected(nil,
+		{"projected reports every missing object", nil, projected(nil,
 			v1.VolumeProjection{ConfigMap: &v1.ConfigMapProjection{LocalObjectReference: v1.LocalObjectReference{Name: "no1"}}},
 			v1.VolumeProjection{Secret: &v1.SecretProjection{LocalObjectReference: v1.LocalObjectReference{Name: "no2"}}},
 		), nil, "waiting for ConfigMap ns/no1 (volume \"v\"): not found; waiting for Secret ns/no2 (volume \"v\"): not found", true},
@@ -280,12 +280,12 @@ func TestResolveDisk(t *testing.T) {
 		})}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", OncePod: true}, ""},
 		{"grown", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(turn(v1.PersistentVolumeClaimNodeResizePending)), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", GrowTo: 2 << 30}, ""},
 		{"grown in part", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(turn(v1.PersistentVolumeClaimNodeResizeInProgress)), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", GrowTo: 2 << 30}, ""},
-		{"grown, and it is not our turn", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(turn(v1.PersistentVolumeClaimControllerResizeInProgress)), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
+		{"grown, controller resize pending", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(turn(v1.PersistentVolumeClaimControllerResizeInProgress)), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"grown, as an older resizer says it", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) {
 			c.Status.Capacity = storage("1Gi")
 			c.Status.Conditions = []v1.PersistentVolumeClaimCondition{{Type: v1.PersistentVolumeClaimFileSystemResizePending, Status: v1.ConditionTrue}}
 		}), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1", GrowTo: 2 << 30}, ""},
-		{"grown, and nobody says whose turn it is", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) { c.Status.Capacity = storage("1Gi") }), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
+		{"grown, without a resize status", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) { c.Status.Capacity = storage("1Gi") }), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"grown too far", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(turn(v1.PersistentVolumeClaimNodeResizeInfeasible)), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"grown and shown", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) { c.Status.Capacity = storage("2Gi") }), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) { p.Spec.Capacity = storage("2Gi") })}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"claim in its last use", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) {
@@ -294,7 +294,7 @@ func TestResolveDisk(t *testing.T) {
 		{"the pod's own claim", nil, ofOwn, api{"PersistentVolumeClaim ns/web-v": claim(owned("uid")), "PersistentVolume pv": pv(nil)}, Volume{ID: ID{Kind: Local, Dir: "pv"}, HostPath: "/mnt/disks/1"}, ""},
 		{"the pod's own claim is not made yet", nil, ofOwn, nil, Volume{}, `waiting for PersistentVolumeClaim ns/web-v (volume "v"): not found`},
 		{"another pod's claim", nil, ofOwn, api{"PersistentVolumeClaim ns/web-v": claim(owned("other")), "PersistentVolume pv": pv(nil)}, Volume{}, "PVC ns/web-v was not created for pod ns/web (pod is not owner)"},
-		{"nobody's claim", nil, ofOwn, api{"PersistentVolumeClaim ns/web-v": claim(func(c *v1.PersistentVolumeClaim) { c.Name = "web-v" }), "PersistentVolume pv": pv(nil)}, Volume{}, "PVC ns/web-v was not created for pod ns/web (pod is not owner)"},
+		{"claim without an owner", nil, ofOwn, api{"PersistentVolumeClaim ns/web-v": claim(func(c *v1.PersistentVolumeClaim) { c.Name = "web-v" }), "PersistentVolume pv": pv(nil)}, Volume{}, "PVC ns/web-v was not created for pod ns/web (pod is not owner)"},
 		{"no claim", nil, withClaim, nil, Volume{}, `waiting for PersistentVolumeClaim ns/c (volume "v"): not found`},
 		{"claim pending", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) { c.Status.Phase = v1.ClaimPending })}, Volume{}, "not bound to a volume yet (phase Pending)"},
 		{"claim being deleted", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(func(c *v1.PersistentVolumeClaim) { c.DeletionTimestamp = &metav1.Time{} })}, Volume{}, "being deleted"},
@@ -308,7 +308,7 @@ func TestResolveDisk(t *testing.T) {
 		{"block volume", used(nil, []v1.VolumeDevice{{Name: "v"}}), withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(block)}, Volume{ID: ID{Kind: Local, Dir: "pv", Block: true}, HostPath: "/mnt/disks/1"}, ""},
 		{"block volume, mounted", used([]v1.VolumeMount{{Name: "v"}}, nil), withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(block)}, Volume{}, "volume v has volumeMode Block, but is specified in volumeMounts"},
 		{"filesystem as a device", used(nil, []v1.VolumeDevice{{Name: "v"}}), withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(nil)}, Volume{}, "volume v has volumeMode Filesystem, but is specified in volumeDevices"},
-		{"block volume of a folder", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
+		{"block volume of a directory", nil, withClaim, api{"PersistentVolumeClaim ns/c": claim(nil), "PersistentVolume pv": pv(func(p *v1.PersistentVolume) {
 			block(p)
 			p.Spec.PersistentVolumeSource = v1.PersistentVolumeSource{HostPath: &v1.HostPathVolumeSource{Path: "/data"}}
 		})}, Volume{}, "spec.volumeMode"},

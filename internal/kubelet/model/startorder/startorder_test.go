@@ -61,8 +61,8 @@ func TestWaits(t *testing.T) {
 		"no such pod":       {pod("web", "dbb,db"), "waits for default/dbb, and no manifest has a pod of that name"},
 		"two reasons":       {pod("web", "dbb,new"), "waits for default/dbb, and no manifest has a pod of that name; waits for default/new, which is not ready: it has not started"},
 		"itself":            {pod("self", "self"), "waits for itself: default/self after default/self; remove holdfast.dev/after from one of them"},
-		"a circle":          {pod("a", "b"), "waits for itself: default/a after default/b after default/a; remove holdfast.dev/after from one of them"},
-		"after a circle":    {pod("late", "a"), "waits for default/a, which is not ready: it has not started"},
+		"a cycle":           {pod("a", "b"), "waits for itself: default/a after default/b after default/a; remove holdfast.dev/after from one of them"},
+		"after a cycle":     {pod("late", "a"), "waits for default/a, which is not ready: it has not started"},
 		"a pod of the API":  {api, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestWaits(t *testing.T) {
 				t.Errorf("got %q\nwant %q", got.Message, test.want)
 			}
 			if want := strings.Contains(test.want, "no manifest") || strings.Contains(test.want, "for itself"); got.Invalid != want {
-				t.Errorf("wrong: got %v, want %v", got.Invalid, want)
+				t.Errorf("invalid: got %v, want %v", got.Invalid, want)
 			}
 		})
 	}
@@ -91,7 +91,7 @@ func TestStops(t *testing.T) {
 		"the order before the priority": {
 			[]*v1.Pod{pod("db", ""), withPriority(pod("web", "db"), 100), pod("low", "")}, [][]string{{"low"}, {"web"}, {"db"}},
 		},
-		"a circle":    {[]*v1.Pod{pod("a", "b"), pod("b", "a"), pod("c", "")}, [][]string{{"a", "b", "c"}}},
+		"a cycle":     {[]*v1.Pod{pod("a", "b"), pod("b", "a"), pod("c", "")}, [][]string{{"a", "b", "c"}}},
 		"not with us": {[]*v1.Pod{pod("web", "db")}, [][]string{{"web"}}},
 	} {
 		t.Run(name, func(t *testing.T) {

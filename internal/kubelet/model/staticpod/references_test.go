@@ -77,7 +77,7 @@ func TestAddToken(t *testing.T) {
 		{"init container too", "  serviceAccountName: me\n" + initContainer, "kube-api-access-56789", 2},
 		{"the older field", "  serviceAccount: me\n", "kube-api-access-56789", 1},
 		{"declined", "  serviceAccountName: me\n  automountServiceAccountToken: false\n", "", 0},
-		{"asked for", "  serviceAccountName: me\n  automountServiceAccountToken: true\n", "kube-api-access-56789", 1},
+		{"automount requested", "  serviceAccountName: me\n  automountServiceAccountToken: true\n", "kube-api-access-56789", 1},
 		{"a mount of its own", mount + "  serviceAccountName: me\n", "", 0},
 		{"one of two has its own mount", mount + "  serviceAccountName: me\n" + initContainer, "kube-api-access-56789", 1},
 	}

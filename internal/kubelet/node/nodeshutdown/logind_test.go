@@ -112,7 +112,7 @@ func TestAllow(t *testing.T) {
 		{name: "logind waits longer", wait: 5 * time.Second},
 		{name: "it is made to", wait: 1500 * time.Millisecond * 10, want: []string{"99-zz-holdfast-000015-ab12.conf"}},
 		{
-			name: "in the place of what was asked before", before: []string{"99-zz-holdfast-000007-ab12.conf", "99-kubelet.conf"}, wait: time.Minute,
+			name: "replaces the previous drop-in", before: []string{"99-zz-holdfast-000007-ab12.conf", "99-kubelet.conf"}, wait: time.Minute,
 			want: []string{"99-kubelet.conf", "99-zz-holdfast-000060-ab12.conf"},
 		},
 		{
@@ -120,7 +120,7 @@ func TestAllow(t *testing.T) {
 			want: []string{"99-zz-holdfast-000007-ff00.conf", "99-zz-holdfast-000060-ab12.conf"},
 		},
 		{
-			name: "somebody else's word is the last", before: []string{"99-zzz.conf"}, wait: time.Minute,
+			name: "another drop-in sorts last", before: []string{"99-zzz.conf"}, wait: time.Minute,
 			want: []string{"99-zz-holdfast-000060-ab12.conf", "99-zzz.conf"}, err: errTooShort,
 		},
 	}

@@ -278,7 +278,7 @@ func TestConnectionLost(t *testing.T) {
 		w.want("0s allow 1m40s", "1s allow 1m40s", "1s release")
 		w.wantHeld(1)
 		if err := w.Problem(); err != nil {
-			t.Errorf("fault is %v", err)
+			t.Errorf("problem is %v", err)
 		}
 		w.turn(true)
 		time.Sleep(time.Second)
@@ -312,9 +312,9 @@ func TestStartedLate(t *testing.T) {
 	})
 }
 
-// TestFaults checks that failures are reported and retried, and that the inhibitor is taken even if
+// TestProblems checks that failures are reported and retried, and that the inhibitor is taken even if
 // logind's delay is too short.
-func TestFaults(t *testing.T) {
+func TestProblems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, nil, "a")
 		w.want() // off
@@ -322,7 +322,7 @@ func TestFaults(t *testing.T) {
 		w.dialErr["inhibit"] = errors.New("too many")
 		w.start(byPriority)
 		if err := w.Problem(); err == nil || !strings.Contains(err.Error(), "too many") {
-			t.Errorf("fault is %v", err)
+			t.Errorf("problem is %v", err)
 		}
 		w.mu.Lock()
 		w.dialErr = map[string]error{"allow": errors.New("read-only")}
@@ -330,7 +330,7 @@ func TestFaults(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		w.wantHeld(1)
 		if err := w.Problem(); err == nil || !strings.Contains(err.Error(), "read-only") {
-			t.Errorf("fault is %v", err)
+			t.Errorf("problem is %v", err)
 		}
 	})
 }

@@ -60,7 +60,7 @@ func TestPlan(t *testing.T) {
 		{"above all of them", byPriority[:2], "a:5000", []string{"20s a"}},
 		{"one period", byPriority[3:], "a b:2000001000", []string{"40s a b"}},
 		{"what comes after others ends first", byPriority, "db app>db web>app,db other", []string{"10s web other | app | db"}},
-		{"what others lean on ends with the most important of them", byPriority, "db web:100000>db low", []string{"10s low", "30s web | db"}},
+		{"a dependency stops with its highest dependent", byPriority, "db web:100000>db low", []string{"10s low", "30s web | db"}},
 		{"in a group the priority does not count", byPriority, "a:5 b:500", []string{"10s a b"}},
 	}
 	for _, tt := range tests {

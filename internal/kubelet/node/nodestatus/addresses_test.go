@@ -20,7 +20,7 @@ import (
 type fakeHost struct {
 	local, named []string
 	v4, v6       string // by the default route
-	asked        int    // lookups of the name
+	lookups      int    // lookups of the name
 }
 
 func (m *fakeHost) finder(cfg AddressConfig) *AddressFinder {
@@ -28,7 +28,7 @@ func (m *fakeHost) finder(cfg AddressConfig) *AddressFinder {
 	f.host = host{
 		local: func() ([]netip.Addr, error) { return addrs(m.local), nil },
 		lookup: func(context.Context, string) ([]netip.Addr, error) {
-			m.asked++
+			m.lookups++
 			if m.named == nil {
 				return nil, errors.New("no such host")
 			}
@@ -82,7 +82,7 @@ func TestFind(t *testing.T) {
 		{name: "by the route", v4: "10.0.0.1", v6: "fd00::1", want: "InternalIP=10.0.0.1 Hostname=n1"},
 		{name: "by the name", named: []string{"10.0.0.2"}, v4: "10.0.0.1", want: "InternalIP=10.0.0.2 Hostname=n1"},
 		{name: "a name of loopback", named: []string{"127.0.0.1"}, v4: "10.0.0.1", want: "InternalIP=10.0.0.1 Hostname=n1"},
-		{name: "a name of another machine", named: []string{"10.9.9.9"}, v4: "10.0.0.1", want: "InternalIP=10.0.0.1 Hostname=n1"},
+		{name: "a name of another host", named: []string{"10.9.9.9"}, v4: "10.0.0.1", want: "InternalIP=10.0.0.1 Hostname=n1"},
 		{name: "IPv4 of a name before IPv6", named: []string{"fd00::1", "10.0.0.2"}, want: "InternalIP=10.0.0.2 Hostname=n1"},
 		{name: "IPv6 of a name if there is no other", named: []string{"fd00::1"}, v4: "10.0.0.1", want: "InternalIP=fd00::1 Hostname=n1"},
 		{name: "IPv6 preferred", nodeIP: "::", v4: "10.0.0.1", v6: "fd00::1", want: "InternalIP=fd00::1 Hostname=n1"},
@@ -93,11 +93,11 @@ func TestFind(t *testing.T) {
 		{name: "a hostname that is an address", hostname: "10.0.0.9", v4: "10.0.0.1", want: "InternalIP=10.0.0.9 Hostname=10.0.0.9"},
 		{name: "changed", v4: "10.0.0.1", have: []v1.NodeAddress{{Type: v1.NodeInternalIP, Address: "10.0.0.7"}}, want: "InternalIP=10.0.0.1 Hostname=n1"},
 		{name: "nothing", wantErr: "can't get ip address of node n1: no default routes"},
-		{name: "another machine's", nodeIP: "10.9.9.9", wantErr: `node IP: "10.9.9.9" not found in the host's network interfaces`},
+		{name: "another host's", nodeIP: "10.9.9.9", wantErr: `node IP: "10.9.9.9" not found in the host's network interfaces`},
 		{name: "loopback", nodeIP: "127.0.0.1", wantErr: "nodeIP can't be loopback address"},
 		{name: "link-local", nodeIP: "fe80::1", wantErr: "nodeIP can't be a link-local unicast address"},
 		{name: "multicast", nodeIP: "224.0.0.1", wantErr: "nodeIP can't be a multicast address"},
-		{name: "the second is not ours", nodeIP: "10.0.0.1,fd00::9", wantErr: `"fd00::9" not found`},
+		{name: "the second is not local", nodeIP: "10.0.0.1,fd00::9", wantErr: `"fd00::9" not found`},
 		{name: "a cloud's stay", external: true, have: cloud, v4: "10.0.0.1", want: "ExternalIP=192.0.2.1"},
 		{name: "a cloud's stay though one is said", external: true, nodeIP: "10.0.0.2", have: cloud, want: "ExternalIP=192.0.2.1"},
 		{name: "none until the cloud says", external: true, v4: "10.0.0.1", want: "Hostname=n1"},
@@ -172,9 +172,9 @@ func TestProvided(t *testing.T) {
 	}
 }
 
-// TestKept checks that lookups are cached, that a change is noticed, and that the last address is
+// TestAddressCache checks that lookups are cached, that a change is noticed, and that the last address is
 // retained while discovery fails.
-func TestKept(t *testing.T) {
+func TestAddressCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &fakeHost{local: []string{"10.0.0.1", "10.0.0.2"}, named: []string{"10.0.0.1"}}
 		f := m.finder(AddressConfig{Node: "n1", Hostname: "n1"})
@@ -187,14 +187,14 @@ func TestKept(t *testing.T) {
 		want("first", "10.0.0.1")
 		m.named = []string{"10.0.0.2"}
 		want("at once", "10.0.0.1")
-		if m.asked != 1 {
-			t.Errorf("asked %d times", m.asked)
+		if m.lookups != 1 {
+			t.Errorf("%d lookups", m.lookups)
 		}
 		time.Sleep(addressTTL)
 		want("a minute later", "10.0.0.2")
 		m.named = nil
 		time.Sleep(addressTTL)
-		want("nothing answers", "10.0.0.2")
+		want("discovery fails", "10.0.0.2")
 	})
 }
 

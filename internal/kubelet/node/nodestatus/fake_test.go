@@ -148,7 +148,7 @@ func (f *fakeAPI) count(call string) int {
 	return f.calls[call]
 }
 
-func (f *fakeAPI) told() string {
+func (f *fakeAPI) recorded() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return strings.Join(f.events, " ")
@@ -215,7 +215,7 @@ func (f *fakeRuntime) SetPodCIDR(_ context.Context, cidrs string) error {
 	return f.err
 }
 
-func (f *fakeRuntime) told() []string {
+func (f *fakeRuntime) recorded() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.cidrs)

@@ -421,7 +421,7 @@ func (r *Reporter) listImages(ctx context.Context) ([]v1.ContainerImage, error) 
 }
 
 // notReady returns every reason why the node is not ready, in upstream's order.
-func (r *Reporter) notReady(machine error) []error {
+func (r *Reporter) notReady(errMachine error) []error {
 	var runtime, others []error
 	for _, check := range r.cfg.Checks {
 		switch err := check.Err(); {
@@ -433,7 +433,7 @@ func (r *Reporter) notReady(machine error) []error {
 		}
 	}
 	var errs []error
-	for _, err := range slices.Concat([]error{r.RuntimeErr()}, runtime, []error{r.NetworkErr()}, others, []error{machine}) {
+	for _, err := range slices.Concat([]error{r.RuntimeErr()}, runtime, []error{r.NetworkErr()}, others, []error{errMachine}) {
 		if err != nil {
 			errs = append(errs, err)
 		}

@@ -74,7 +74,7 @@ func TestRegistersAndBecomesReady(t *testing.T) {
 		}
 		// The event follows the patch that reports readiness.
 		synctest.Wait()
-		if got := rig.api.told(); got != "Starting NodeHasSufficientMemory NodeHasNoDiskPressure NodeHasSufficientPID NodeReady" {
+		if got := rig.api.recorded(); got != "Starting NodeHasSufficientMemory NodeHasNoDiskPressure NodeHasSufficientPID NodeReady" {
 			t.Errorf("events = %q", got)
 		}
 	})
@@ -138,7 +138,7 @@ func TestConditionsFollow(t *testing.T) {
 			6 * time.Second,
 		},
 		{
-			"somebody else writes Unknown", func(r *rig) {
+			"a controller writes Unknown", func(r *rig) {
 				r.api.set(func() { r.api.node.Status.Conditions[3].Status = v1.ConditionUnknown })
 			},
 			v1.NodeReady,
@@ -256,7 +256,7 @@ func TestPressureTaints(t *testing.T) {
 	theirs := v1.Taint{Key: "theirs", Effect: v1.TaintEffectNoSchedule}
 	taint := func(key string) v1.Taint { return v1.Taint{Key: key, Effect: v1.TaintEffectNoSchedule} }
 	for name, test := range map[string]struct {
-		ours   bool
+		own    bool
 		during []v1.Taint
 	}{
 		"ours":           {true, []v1.Taint{theirs, taint("node.kubernetes.io/disk-pressure"), taint("node.kubernetes.io/memory-pressure")}},
@@ -265,7 +265,7 @@ func TestPressureTaints(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				rig := newRig()
-				rig.cfg.Registration.Taints, rig.cfg.PressureTaints = []v1.Taint{theirs}, test.ours
+				rig.cfg.Registration.Taints, rig.cfg.PressureTaints = []v1.Taint{theirs}, test.own
 				reporter := rig.start(t)
 				after(20 * time.Second)
 				patches := rig.api.count("patch node")
@@ -278,7 +278,7 @@ func TestPressureTaints(t *testing.T) {
 				if diff := cmp.Diff(test.during, reporter.Node().Spec.Taints); diff != "" {
 					t.Errorf("under pressure (-want +got):\n%s", diff)
 				}
-				if got := rig.api.count("patch node"); test.ours && got != 1 {
+				if got := rig.api.count("patch node"); test.own && got != 1 {
 					t.Errorf("%d patches in a minute of pressure, want 1", got)
 				}
 				rig.machine.setPressure()
@@ -322,9 +322,9 @@ func TestAllocatable(t *testing.T) {
 	}
 }
 
-// TestLooksWithoutTheAPI checks that the runtime is polled while the node cannot register, so that
+// TestPollsWithoutTheAPI checks that the runtime is polled while the node cannot register, so that
 // already known pods can start.
-func TestLooksWithoutTheAPI(t *testing.T) {
+func TestPollsWithoutTheAPI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
 		rig.runtime.set(nil, false, false)
@@ -332,7 +332,7 @@ func TestLooksWithoutTheAPI(t *testing.T) {
 		reporter := rig.start(t)
 		after(time.Minute)
 		if reporter.NetworkErr() == nil || !reporter.LastContact().IsZero() {
-			t.Fatalf("network %v, answered %v", reporter.NetworkErr(), reporter.LastContact())
+			t.Fatalf("network %v, last contact %v", reporter.NetworkErr(), reporter.LastContact())
 		}
 		rig.runtime.set(nil, false, true)
 		after(time.Second)
@@ -342,7 +342,7 @@ func TestLooksWithoutTheAPI(t *testing.T) {
 		rig.api.set(func() { rig.api.down = false })
 		after(time.Minute)
 		if reporter.Node() == nil || time.Since(reporter.LastContact()) > 15*time.Second {
-			t.Errorf("node %v, answered %v", reporter.Node(), reporter.LastContact())
+			t.Errorf("node %v, last contact %v", reporter.Node(), reporter.LastContact())
 		}
 	})
 }

@@ -17,16 +17,16 @@ import (
 
 // TestCreatesNode checks that a new Node reflects the Registration.
 func TestCreatesNode(t *testing.T) {
-	ours := v1.Taint{Key: "ours", Effect: v1.TaintEffectNoSchedule}
+	own := v1.Taint{Key: "ours", Effect: v1.TaintEffectNoSchedule}
 	tests := []struct {
 		name   string
 		reg    Registration
 		taints []v1.Taint
 	}{
 		{"nothing", Registration{}, nil},
-		{"taints", Registration{Taints: []v1.Taint{ours}, ProviderID: "kind://a/b"}, []v1.Taint{ours}},
-		{"a cloud", Registration{Taints: []v1.Taint{ours}, ExternalCloud: true}, []v1.Taint{
-			ours, {Key: "node.cloudprovider.kubernetes.io/uninitialized", Value: "true", Effect: v1.TaintEffectNoSchedule},
+		{"taints", Registration{Taints: []v1.Taint{own}, ProviderID: "kind://a/b"}, []v1.Taint{own}},
+		{"a cloud", Registration{Taints: []v1.Taint{own}, ExternalCloud: true}, []v1.Taint{
+			own, {Key: "node.cloudprovider.kubernetes.io/uninitialized", Value: "true", Effect: v1.TaintEffectNoSchedule},
 		}},
 	}
 	for _, tt := range tests {
@@ -59,22 +59,22 @@ func TestCreatesNode(t *testing.T) {
 func TestReconciles(t *testing.T) {
 	const provided = ProvidedAnnotation
 	tests := []struct {
-		name              string
-		labels, wanted    map[string]string // expected subset afterwards; an empty value means absent
-		annotations, left map[string]string
+		name               string
+		labels, wantLabels map[string]string // expected subset afterwards; an empty value means absent
+		annotations, left  map[string]string
 	}{
 		{
-			name:   "labels of the machine",
-			labels: map[string]string{"kubernetes.io/hostname": "wrong", "beta.kubernetes.io/arch": "wrong"},
-			wanted: map[string]string{"kubernetes.io/hostname": "n1", "beta.kubernetes.io/os": "linux", "topology.kubernetes.io/zone": "z"},
+			name:       "standard labels",
+			labels:     map[string]string{"kubernetes.io/hostname": "wrong", "beta.kubernetes.io/arch": "wrong"},
+			wantLabels: map[string]string{"kubernetes.io/hostname": "n1", "beta.kubernetes.io/os": "linux", "topology.kubernetes.io/zone": "z"},
 		},
 		{
-			name:   "no others, and nobody else's go",
-			labels: map[string]string{"site": "b", "node-role.kubernetes.io/worker": ""},
-			wanted: map[string]string{"site": "b", "rack": ""},
+			name:       "other labels are unchanged",
+			labels:     map[string]string{"site": "b", "node-role.kubernetes.io/worker": ""},
+			wantLabels: map[string]string{"site": "b", "rack": ""},
 		},
 		{
-			name:        "an address that it is not told any more",
+			name:        "a stale provided address",
 			annotations: map[string]string{provided: "10.0.0.9", "theirs": "x"},
 			left:        map[string]string{provided: "", "theirs": "x", attachedByController: "true"},
 		},
@@ -91,7 +91,7 @@ func TestReconciles(t *testing.T) {
 				reporter := rig.start(t)
 				<-reporter.Ready()
 				node := rig.api.current()
-				for key, want := range tt.wanted {
+				for key, want := range tt.wantLabels {
 					if node.Labels[key] != want {
 						t.Errorf("label %s is %q, want %q", key, node.Labels[key], want)
 					}
@@ -104,7 +104,7 @@ func TestReconciles(t *testing.T) {
 				if node.Spec.PodCIDR != "10.1.0.0/24" || node.Spec.ProviderID != "theirs://x" {
 					t.Errorf("spec %+v", node.Spec)
 				}
-				if got := rig.runtime.told(); !slices.Equal(got, []string{"10.1.0.0/24,fd01::/64"}) {
+				if got := rig.runtime.recorded(); !slices.Equal(got, []string{"10.1.0.0/24,fd01::/64"}) {
 					t.Errorf("the runtime received the pod CIDRs %q", got)
 				}
 				// Required metadata is restored at run time; the rest is left unchanged.
@@ -179,9 +179,9 @@ func TestNeverRegisters(t *testing.T) {
 	})
 }
 
-// TestAdoptsWithoutTheRightToCreate checks that a kubelet that may not create a Node adopts an
+// TestAdoptsWithoutCreatePermission checks that a kubelet that may not create a Node adopts an
 // existing one.
-func TestAdoptsWithoutTheRightToCreate(t *testing.T) {
+func TestAdoptsWithoutCreatePermission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig := newRig()
 		rig.api.mayNotCreate = true
@@ -232,15 +232,15 @@ func TestRebooted(t *testing.T) {
 		reporter := rig.start(t)
 		<-reporter.Ready()
 		after(time.Minute)
-		if n := strings.Count(rig.api.told(), "Rebooted"); n != 1 {
-			t.Errorf("told %d times: %s", n, rig.api.told())
+		if n := strings.Count(rig.api.recorded(), "Rebooted"); n != 1 {
+			t.Errorf("%d events: %s", n, rig.api.recorded())
 		}
 		rig.api.set(func() { rig.api.node.Spec.Unschedulable = true })
 		after(10 * time.Minute)
 		rig.api.set(func() { rig.api.node.Spec.Unschedulable = false })
 		after(10 * time.Minute)
-		if told := rig.api.told(); !strings.HasSuffix(told, "NodeNotSchedulable NodeSchedulable") {
-			t.Errorf("events %q", told)
+		if recorded := rig.api.recorded(); !strings.HasSuffix(recorded, "NodeNotSchedulable NodeSchedulable") {
+			t.Errorf("events %q", recorded)
 		}
 	})
 }
