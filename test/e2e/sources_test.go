@@ -189,7 +189,7 @@ func TestSources(t *testing.T) {
 			}
 			return nil
 		})
-		if err := wants(n.exits(4, "sources"), "Source file is failing: the manifest folder", "its last valid content remains applied"); err != nil {
+		if err := wants(n.exits(4, "sources"), "Source file is failing: the manifest directory", "its last valid content remains applied"); err != nil {
 			t.Error(err)
 		}
 		kill(t, n.report().PID)

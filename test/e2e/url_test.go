@@ -133,9 +133,9 @@ func TestManifestURL(t *testing.T) {
 	step(t, "an empty answer keeps them", func(t *testing.T) {
 		n.t = t
 		server.serve("")
-		shows(server.URL+"/pods", "the answer is empty")
+		shows(server.URL+"/pods", "the response is empty")
 		n.eventually("an event says it", func() error {
-			return wants(n.kubectl("get", "events"), "InvalidManifest", "the answer is empty")
+			return wants(n.kubectl("get", "events"), "InvalidManifest", "the response is empty")
 		})
 		server.serve(both)
 		healthy()
@@ -214,7 +214,7 @@ func TestManifestURL(t *testing.T) {
 		if err == nil {
 			t.Error("status finds nothing wrong")
 		}
-		if err := wants(out, "http://127.0.0.1:1/pods", "has never answered", "connection refused"); err != nil {
+		if err := wants(out, "http://127.0.0.1:1/pods", "has never responded", "connection refused"); err != nil {
 			t.Error(err)
 		}
 		other.remove("f.yaml")

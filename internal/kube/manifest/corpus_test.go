@@ -11,12 +11,12 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 )
 
-var update = flag.Bool("update", false, "rewrite the answers in testdata")
+var update = flag.Bool("update", false, "rewrite the expected output in testdata")
 
 const corpusFile = "testdata/corpus.txtar"
 
-// TestCorpus gives the parser manifests with one mistake each. Every one must
-// be refused, in lines that say where it is and what to do.
+// TestCorpus parses manifests with one mistake each. Each must be rejected with a position and a
+// remedy.
 func TestCorpus(t *testing.T) {
 	corpus, err := txtar.ParseFile(corpusFile)
 	if err != nil {
@@ -34,7 +34,7 @@ func TestCorpus(t *testing.T) {
 					t.Errorf("no line: %s", f)
 				}
 				if f.Suggestion == "" && f.Hint == "" && f.Reason != ReasonInvalid {
-					t.Errorf("nothing to do: %s", f)
+					t.Errorf("no remedy: %s", f)
 				}
 				got.WriteString(f.String() + "\n")
 			}

@@ -17,76 +17,75 @@ import (
 	kjson "sigs.k8s.io/json"
 )
 
-// maxFaults is the most faults that one document reports: the first ones are
-// what the reader can act on.
-const maxFaults = 20
+// maxProblems limits the problems reported for one document.
+const maxProblems = 20
 
-// A decoder reads one document, or one item of a list.
+// A decoder decodes one document, or one item of a list.
 type decoder struct {
-	parser  *Parser
-	file    string
-	inherit typeOf // what a list says of its items
-	key     Key    // as far as it is known
-	faults  []Problem
+	parser   *Parser
+	file     string
+	inherit  typeMeta // the type of the enclosing list's items
+	key      Key      // filled in as far as it is known
+	problems []Problem
 }
 
-// typeOf is an object's kind as it is written.
-type typeOf struct{ apiVersion, kind string }
+// typeMeta is an object's apiVersion and kind as written.
+type typeMeta struct{ apiVersion, kind string }
 
-// fault adds a fault at a path of the document.
-func (d *decoder) fault(line, col int, reason Reason, path, message, suggestion, hint string) {
-	if len(d.faults) >= maxFaults {
+// report records a problem at a field path of the document.
+func (d *decoder) report(line, col int, reason Reason, path, message, suggestion, hint string) {
+	if len(d.problems) >= maxProblems {
 		return
 	}
-	d.faults = append(d.faults, Problem{
+	d.problems = append(d.problems, Problem{
 		Line: line, Column: col, Reason: reason,
 		Kind: d.key.Kind, Namespace: d.key.Namespace, Name: d.key.Name,
 		Field: path, Message: message, Suggestion: suggestion, Hint: hint,
 	})
 }
 
-// list reports whether root is a list of objects, and returns its items and
-// what they inherit. `List` holds any kind, `PodList` and its like only one.
-func (d *decoder) list(root *value) (items []*value, inherit typeOf, ok bool) {
+// list reports whether root is a list of objects, and returns its items and their default type. A
+// `List` holds any kind; a `PodList` and the like hold one.
+func (d *decoder) list(root *value) (items []*value, inherit typeMeta, ok bool) {
 	name := root.str("kind")
 	single, isList := strings.CutSuffix(name, "List")
 	k, known := d.parser.kinds[single]
 	switch {
 	case !isList:
-		return nil, typeOf{}, false
+		return nil, typeMeta{}, false
 	case single == "" && root.str("apiVersion") == "v1":
 	case known && root.str("apiVersion") == k.gvk.GroupVersion().String():
-		inherit = typeOf{root.str("apiVersion"), single}
+		inherit = typeMeta{root.str("apiVersion"), single}
 	default:
-		return nil, typeOf{}, false
+		return nil, typeMeta{}, false
 	}
 	d.key.Kind = name
 	for _, f := range root.fields {
 		if !slices.Contains([]string{"apiVersion", "kind", "metadata", "items"}, f.name) {
-			d.fault(f.line, f.col, ReasonUnknownField, f.name, "unknown field", nearest(f.name, []string{"metadata", "items"}), "")
+			d.report(f.line, f.col, ReasonUnknownField, f.name, "unknown field", nearest(f.name, []string{"metadata", "items"}), "")
 		}
 	}
 	d.duplicates(root, "")
 	list := root.get("items")
 	switch {
 	case list == nil:
-		d.fault(root.line, root.col, ReasonInvalid, "items", "required", "", "write `items: []` for an empty list")
+		d.report(root.line, root.col, ReasonInvalid, "items", "required", "", "write `items: []` for an empty list")
 	case list.shape != sequence:
-		d.fault(list.line, list.col, ReasonWrongType, "items", "a list is wanted, not "+list.describe(), "", "")
+		d.report(list.line, list.col, ReasonWrongType, "items", "expected a list, got "+list.describe(), "", "")
 	default:
 		items = list.items
 	}
 	return items, inherit, true
 }
 
-// document reads the object at root. It reports false if there are faults.
+// document decodes the object at root. It reports false if there are problems.
 func (d *decoder) document(root *value) (Document, bool) {
 	k, ok := d.identify(root)
 	if !ok {
 		return Document{}, false
 	}
 	d.check(root, k.object)
-	if len(d.faults) > 0 {
+	if len(d.problems) > 0 {
 		d.sort()
 		return Document{}, false
 	}
@@ -96,29 +95,29 @@ func (d *decoder) document(root *value) (Document, bool) {
 	}
 	obj, err := d.parser.typed(k, written)
 	if err != nil {
-		d.fault(root.line, root.col, ReasonWrongType, "", err.Error(), "", "")
+		d.report(root.line, root.col, ReasonWrongType, "", err.Error(), "", "")
 		return Document{}, false
 	}
 	doc.Object = obj
-	if d.validate(k, obj, root); len(d.faults) > 0 {
+	if d.validate(k, obj, root); len(d.problems) > 0 {
 		d.sort()
 		return Document{}, false
 	}
 	return doc, true
 }
 
-// sort puts the faults in the order in which they stand in the file.
+// sort orders the problems by their position in the file.
 func (d *decoder) sort() {
-	slices.SortStableFunc(d.faults, func(a, b Problem) int {
+	slices.SortStableFunc(d.problems, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Line, b.Line), cmp.Compare(a.Column, b.Column))
 	})
 }
 
-// identify finds out what object root is. It reports false if that cannot be
-// said.
+// identify determines the kind and key of the object at root. It reports false if either is missing
+// or unsupported.
 func (d *decoder) identify(root *value) (kind, bool) {
 	if root.shape != mapping {
-		d.fault(root.line, root.col, ReasonSyntax, "", "an object is wanted, not "+root.describe(), "", "begin with `apiVersion:` and `kind:`")
+		d.report(root.line, root.col, ReasonSyntax, "", "expected an object, got "+root.describe(), "", "begin with `apiVersion:` and `kind:`")
 		return kind{}, false
 	}
 	meta := root.get("metadata")
@@ -133,15 +132,15 @@ func (d *decoder) identify(root *value) (kind, bool) {
 		}
 		guess, hint := d.guess(root, missing), ""
 		if guess == "" {
-			hint = "every document begins with `apiVersion:` and `kind:`"
+			hint = "every document needs `apiVersion:` and `kind:`"
 		}
-		d.fault(root.line, root.col, ReasonUnsupported, missing, "required", guess, hint)
+		d.report(root.line, root.col, ReasonUnsupported, missing, "required", guess, hint)
 		return kind{}, false
 	}
 	k, f := d.parser.resolve(apiVersion, name)
 	if f != nil {
 		line, col := root.locate(f.Field)
-		d.fault(line, col, f.Reason, f.Field, f.Message, f.Suggestion, f.Hint)
+		d.report(line, col, f.Reason, f.Field, f.Message, f.Suggestion, f.Hint)
 		return kind{}, false
 	}
 	d.key.Group = k.gvk.Group
@@ -153,13 +152,13 @@ func (d *decoder) identify(root *value) (kind, bool) {
 	}
 	if d.key.Name == "" {
 		line, col := root.locate("metadata.name")
-		d.fault(line, col, ReasonInvalid, "metadata.name", "required", "", d.nameHint(root))
+		d.report(line, col, ReasonInvalid, "metadata.name", "required", "", d.nameHint(root))
 		return kind{}, false
 	}
 	return k, true
 }
 
-// guess returns what is missing, where the rest of the document says it.
+// guess suggests the missing apiVersion or kind, if the rest of the document implies it.
 func (d *decoder) guess(root *value, missing string) string {
 	for _, f := range root.fields {
 		if f.name != missing && strings.EqualFold(f.name, missing) {
@@ -174,19 +173,19 @@ func (d *decoder) guess(root *value, missing string) string {
 
 func (d *decoder) nameHint(root *value) string {
 	if meta := root.get("metadata"); meta != nil && meta.get("generateName") != nil {
-		return "a file is read again and again, so generateName cannot be used"
+		return "generateName cannot be used in a file that is read repeatedly"
 	}
 	if n := root.get("metadata").get("name"); n != nil && n.shape == scalar && n.data != nil && n.data != "" {
-		return "a name is text: put " + n.text + " in quotes"
+		return "a name is a string: put " + n.text + " in quotes"
 	}
 	return "every object in a file needs a name"
 }
 
-// serverFields are the metadata that only a server may set. They come along
-// when somebody saves `kubectl get -o yaml`, and mean nothing here.
+// serverFields are the metadata fields that only the API server sets. They appear in the output of
+// `kubectl get -o yaml` and are dropped.
 var serverFields = []string{"creationTimestamp", "generation", "managedFields", "resourceVersion", "selfLink"}
 
-// written returns the document as it was written; see Document.Written.
+// written returns the value of [Document.Written].
 func (d *decoder) written(root *value, k kind) json.RawMessage {
 	data := root.generic().(map[string]any)
 	delete(data, "status")
@@ -201,15 +200,15 @@ func (d *decoder) written(root *value, k kind) json.RawMessage {
 		meta["name"] = d.key.Name
 	}
 	var b bytes.Buffer
-	enc := json.NewEncoder(&b) // sorts the keys of maps
+	enc := json.NewEncoder(&b) // sorts map keys
 	enc.SetEscapeHTML(false)
 	if err := enc.Encode(data); err != nil {
-		panic(err) // the tree holds nothing that JSON cannot
+		panic(err) // the tree holds only JSON values
 	}
 	return bytes.TrimSpace(b.Bytes())
 }
 
-// typed decodes a document and sets upstream's defaults.
+// typed decodes a document and applies upstream's defaults.
 func (p *Parser) typed(k kind, written []byte) (runtime.Object, error) {
 	obj, err := p.scheme.New(k.gvk)
 	if err != nil {
@@ -223,29 +222,29 @@ func (p *Parser) typed(k kind, written []byte) (runtime.Object, error) {
 	return obj, nil
 }
 
-// validate runs upstream's validation and maps what it says to lines.
+// validate runs upstream's validation and maps its errors to lines.
 func (d *decoder) validate(k kind, obj runtime.Object, root *value) {
 	internal, err := d.parser.scheme.ConvertToVersion(obj.DeepCopyObject(), schema.GroupVersion{Group: k.gvk.Group, Version: runtime.APIVersionInternal})
 	if err != nil {
-		d.fault(root.line, root.col, ReasonInvalid, "", err.Error(), "", "")
+		d.report(root.line, root.col, ReasonInvalid, "", err.Error(), "", "")
 		return
 	}
 	if uid := string(internal.(metav1.Object).GetUID()); strings.ContainsAny(uid, "/\\") || uid == "." || uid == ".." {
 		line, col := root.locate("metadata.uid")
-		d.fault(line, col, ReasonInvalid, "metadata.uid", "may not contain a path", "", "leave it out")
+		d.report(line, col, ReasonInvalid, "metadata.uid", "may not contain a path", "", "remove the field")
 	}
 	if internal.(metav1.Object).GetDeletionTimestamp() != nil {
 		line, col := root.locate("metadata.deletionTimestamp")
-		d.fault(line, col, ReasonInvalid, "metadata.deletionTimestamp", "is set by the API alone", "", "leave it out")
+		d.report(line, col, ReasonInvalid, "metadata.deletionTimestamp", "only the API server may set it", "", "remove the field")
 	}
 	for _, e := range k.validate(internal) {
 		line, col := root.locate(e.Field)
 		suggestion, hint := advise(e)
-		d.fault(line, col, ReasonInvalid, e.Field, shorten(message(e), 400), suggestion, hint)
+		d.report(line, col, ReasonInvalid, e.Field, shorten(message(e), 400), suggestion, hint)
 	}
 }
 
-// message returns what a validation error says.
+// message returns the text of a validation error, without the field.
 func message(e *field.Error) string {
 	body := e.ErrorBody()
 	if e.Type == field.ErrorTypeRequired && e.Detail == "" {
@@ -257,14 +256,14 @@ func message(e *field.Error) string {
 	return lowerFirst(body)
 }
 
-// advise returns the nearest supported value, or what to do about an error.
+// advise returns the nearest supported value, or a remedy for the error.
 func advise(e *field.Error) (suggestion, hint string) {
 	bad := fmt.Sprint(e.BadValue)
 	switch e.Type {
 	case field.ErrorTypeNotSupported:
 		return nearest(bad, quoted(e.Detail)), ""
 	case field.ErrorTypeRequired:
-		return "", "write this field"
+		return "", "add this field"
 	case field.ErrorTypeForbidden:
 		if strings.HasPrefix(e.Detail, "may not be set for containers with empty `spec.os.name`") {
 			return "", "write spec.os.name: linux"
@@ -272,13 +271,13 @@ func advise(e *field.Error) (suggestion, hint string) {
 		if strings.HasPrefix(e.Detail, "SizeLimit field must be") {
 			return "", "write a size, such as 64Mi"
 		}
-		return "", "leave this field out"
+		return "", "remove this field"
 	default:
 		return "", ""
 	}
 }
 
-// quoted returns the parts of s that stand in double quotes.
+// quoted returns the double-quoted substrings of s.
 func quoted(s string) []string {
 	var found []string
 	parts := strings.Split(s, `"`)

@@ -96,7 +96,7 @@ func validatePod(obj runtime.Object) field.ErrorList {
 	errs := withoutEchoes(pod, validation.ValidatePodCreate(pod, opts))
 	if len(pod.Spec.SchedulingGates) > 0 {
 		errs = append(errs, field.Forbidden(field.NewPath("spec", "schedulingGates"),
-			"a pod from a file is on its node already, so nothing would wait for them"))
+			"a static pod is not scheduled, so the gates would have no effect"))
 	}
 	return errs
 }
@@ -149,7 +149,7 @@ var notTaken = map[string]struct{ group, hint string }{
 	"Event":                    {"", "leave it out: events come from the system"},
 	"Lease":                    {"coordination.k8s.io", "apply it with kubectl"},
 	"LimitRange":               {"", "write the resources into each pod"},
-	"ResourceQuota":            {"", "leave it out"},
+	"ResourceQuota":            {"", "remove the field"},
 	"PodTemplate":              {"", "write its template as a Pod"},
 	"CustomResourceDefinition": {"apiextensions.k8s.io", "leave it out: only built-in kinds are served"},
 }

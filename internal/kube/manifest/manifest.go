@@ -1,18 +1,15 @@
-// Package manifest reads Kubernetes objects from the bytes of a file: YAML with
-// any number of documents, JSON, and lists of either.
+// Package manifest decodes Kubernetes objects from the contents of a file: multi-document YAML,
+// JSON, and lists in either.
 //
-// Reading is strict. A field that the API does not know, a field at the wrong
-// place, a key written twice, a value of the wrong type, and whatever upstream's
-// own validation refuses become a [Problem] that names file, line, object and
-// field and says what to do. A faulty document costs only itself.
+// Decoding is strict. An unknown, misplaced or duplicate field, a value of the wrong type, and
+// every error of upstream's validation become a [Problem] that names the file, line, object, field
+// and remedy. An invalid document does not affect the other documents of its file.
 //
-// An object that is returned carries upstream's defaults and has passed
-// upstream's validation. Beside it stands the document as it was written, which
-// is what server-side apply sends and what identity is computed from: neither
-// may change because a newer release knows one more default.
+// A returned object has upstream's defaults and has passed upstream's validation. The document is
+// also retained as written, because server-side apply and the UID of a static pod use that form:
+// neither may change when a release adds a default.
 //
-// The package does no I/O. A [Parser] is read-only after [New] and may be used
-// by several goroutines at once.
+// The package does no I/O. A [Parser] is immutable and safe for concurrent use.
 package manifest
 
 import (
@@ -27,17 +24,17 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// MaxFileSize is the most bytes that one file may have; upstream's limit for
-// static pod files.
+// MaxFileSize is the size limit of one file, in bytes. It equals upstream's limit for static pod
+// files.
 const MaxFileSize = 10 << 20
 
-// A Key is the identity of an object inside one cluster.
+// A Key identifies an object within a cluster.
 type Key struct {
 	Group, Kind     string
-	Namespace, Name string // Namespace is empty for a cluster-wide kind
+	Namespace, Name string // Namespace is empty for a cluster-scoped kind
 }
 
-// String returns "Kind namespace/name", or "Kind name" for a cluster-wide kind.
+// String returns "Kind namespace/name", or "Kind name" for a cluster-scoped kind.
 func (k Key) String() string {
 	if k.Namespace == "" {
 		return k.Kind + " " + k.Name
@@ -45,11 +42,11 @@ func (k Key) String() string {
 	return k.Kind + " " + k.Namespace + "/" + k.Name
 }
 
-// A Document is one object that was read and found good. Its contents are
-// shared: a reader that wants to change Object or Written copies it first.
+// A Document is one valid object. Its contents are shared: copy Object or Written before modifying
+// them.
 type Document struct {
-	File string // as given to Parse
-	Line int    // of the document's first key, from 1
+	File string // as passed to Parse
+	Line int    // of the document's first key, starting at 1
 	Key  Key
 	GVK  schema.GroupVersionKind
 
@@ -57,17 +54,16 @@ type Document struct {
 	// with upstream's defaults.
 	Object runtime.Object
 
-	// Written is the document as JSON with sorted keys, nothing defaulted and
-	// nothing left out but what only a server may set: status and, in the
-	// metadata, creationTimestamp, generation, managedFields, resourceVersion,
-	// selfLink and the UID of anything but a pod. The effective namespace is
-	// filled in.
+	// Written is the document as JSON with sorted keys and without defaults. The effective
+	// namespace is filled in. The fields that only the API server sets are removed: status and, in
+	// the metadata, creationTimestamp, generation, managedFields, resourceVersion, selfLink and,
+	// except for a Pod, uid.
 	Written json.RawMessage
 
-	root *value // positions; nil when the document was restored
+	root *value // source positions; nil for a restored document
 }
 
-// Equal reports whether two documents say the same and stand at the same place.
+// Equal reports whether two documents have the same content and position.
 func (d Document) Equal(o Document) bool {
 	return d.File == o.File && d.Line == o.Line && d.Key == o.Key && bytes.Equal(d.Written, o.Written)
 }
@@ -75,8 +71,8 @@ func (d Document) Equal(o Document) bool {
 // Meta returns the object's metadata.
 func (d Document) Meta() metav1.Object { return d.Object.(metav1.Object) }
 
-// Problem returns a fault of this document at a field (in the API's notation,
-// `spec.volumes[0].secret`), for what a later reader of the document finds.
+// Problem returns a problem located at a field of the document, such as `spec.volumes[0].secret`.
+// It is for checks that run after parsing.
 func (d Document) Problem(reason Reason, fieldPath, message, hint string) Problem {
 	f := Problem{
 		File: d.File, Line: d.Line, Reason: reason,
@@ -89,31 +85,31 @@ func (d Document) Problem(reason Reason, fieldPath, message, hint string) Proble
 	return f
 }
 
-// A Result is what one file holds.
+// A Result holds the documents and problems of one file.
 type Result struct {
-	Documents []Document // in the file's order
-	Problems  []Problem  // in the file's order
-	// Lists are the kinds of the lists in the file, also of empty ones: List,
-	// PodList. They tell a list of nothing from a file of comments.
+	Documents []Document // in file order
+	Problems  []Problem  // in file order
+	// Lists holds the kind (List, PodList) of each list in the file. It distinguishes an empty list
+	// from a file of comments.
 	Lists []string
 }
 
-// A Parser reads files.
+// A Parser decodes manifest files.
 type Parser struct {
 	scheme *runtime.Scheme
 	kinds  map[string]kind
-	name   func(prefix string) string // nil: every object is written with its name
+	name   func(prefix string) string // nil if generateName is not allowed
 }
 
-// WithNameGenerator returns a parser that takes generateName, too: name makes a whole name
-// of it. It is for files that are read once.
+// WithNameGenerator returns a parser that accepts metadata.generateName and calls name to complete
+// it. It is for files that are read only once.
 func (p *Parser) WithNameGenerator(name func(prefix string) string) *Parser {
 	return &Parser{scheme: p.scheme, kinds: p.kinds, name: name}
 }
 
-// Parse reads one file. The name is used for messages and to tell JSON
-// (`.json`) from YAML. A file of no bytes or of white space is a fault, not an
-// empty set: it is what a truncated write leaves behind.
+// Parse decodes one file. The name appears in problems and selects JSON (`.json`) or YAML. An empty
+// or blank file is a problem rather than an empty set, because an interrupted write leaves such a
+// file.
 func (p *Parser) Parse(file string, data []byte) Result {
 	var r Result
 	if len(data) > MaxFileSize {
@@ -126,37 +122,37 @@ func (p *Parser) Parse(file string, data []byte) Result {
 	if len(bytes.TrimSpace(data)) == 0 {
 		r.Problems = append(r.Problems, Problem{
 			File: file, Line: 1, Reason: ReasonSyntax,
-			Message: "the file is empty", Hint: "delete the file to remove what it held",
+			Message: "the file is empty", Hint: "delete the file to remove its objects",
 		})
 		return r
 	}
-	for _, part := range split(file, data) {
-		root, faults := part.tree()
-		if len(faults) > 0 {
-			r.addFaults(file, faults)
+	for _, chunk := range split(file, data) {
+		root, problems := chunk.tree()
+		if len(problems) > 0 {
+			r.addProblems(file, problems)
 			continue
 		}
 		if root == nil || root.isNull() {
-			continue // a document of comments
+			continue // only comments
 		}
 		p.read(&r, file, root)
 	}
 	return r
 }
 
-// maxFileFaults is the most faults that one file reports.
-const maxFileFaults = 50
+// maxFileProblems limits the problems reported for one file.
+const maxFileProblems = 50
 
-func (r *Result) addFaults(file string, faults []Problem) {
-	for _, f := range faults {
+func (r *Result) addProblems(file string, problems []Problem) {
+	for _, f := range problems {
 		f.File = file
 		switch {
-		case len(r.Problems) < maxFileFaults:
+		case len(r.Problems) < maxFileProblems:
 			r.Problems = append(r.Problems, f)
-		case len(r.Problems) == maxFileFaults:
+		case len(r.Problems) == maxFileProblems:
 			r.Problems = append(r.Problems, Problem{
 				File: file, Line: f.Line, Reason: f.Reason,
-				Message: "more faults follow", Hint: "mend those before this line first",
+				Message: "too many problems", Hint: "fix the ones before this line first",
 			})
 		}
 	}
@@ -166,7 +162,7 @@ func (r *Result) addFaults(file string, faults []Problem) {
 func (p *Parser) read(r *Result, file string, root *value) {
 	d := decoder{parser: p, file: file}
 	if items, inherit, ok := d.list(root); ok {
-		r.addFaults(file, d.faults)
+		r.addProblems(file, d.problems)
 		r.Lists = append(r.Lists, d.key.Kind)
 		for _, item := range items {
 			d := decoder{parser: p, file: file, inherit: inherit}
@@ -183,21 +179,21 @@ func (d *decoder) one(r *Result, root *value) {
 		r.Documents = append(r.Documents, doc)
 		return
 	}
-	r.addFaults(d.file, d.faults)
+	r.addProblems(d.file, d.problems)
 }
 
-// Restore makes a document from what an earlier reading wrote down. It is
-// decoded and defaulted, but neither checked strictly nor validated: it passed
-// when it was written, and a newer release must not take down what runs.
+// Restore rebuilds a document from its saved [Document.Written]. It decodes and defaults the object
+// but does not validate it: the document was valid when it was saved, and a stricter release must
+// not stop what is running.
 func (p *Parser) Restore(file string, line int, written []byte) (Document, error) {
-	root, faults := jsonTree(written)
-	if len(faults) > 0 {
-		return Document{}, fmt.Errorf("restore a document of %s: %s", file, faults[0].Message)
+	root, problems := jsonTree(written)
+	if len(problems) > 0 {
+		return Document{}, fmt.Errorf("restore a document of %s: %s", file, problems[0].Message)
 	}
 	d := decoder{parser: p, file: file}
 	k, ok := d.identify(root)
 	if !ok {
-		return Document{}, fmt.Errorf("restore a document of %s: %s", file, d.faults[0].Message)
+		return Document{}, fmt.Errorf("restore a document of %s: %s", file, d.problems[0].Message)
 	}
 	doc := Document{File: file, Line: line, Key: d.key, GVK: k.gvk, Written: d.written(root, k)}
 	obj, err := p.typed(k, doc.Written)
@@ -208,9 +204,9 @@ func (p *Parser) Restore(file string, line int, written []byte) (Document, error
 	return doc, nil
 }
 
-// IsManifest reports whether a file of this base name is read at all: `.yaml`,
-// `.yml` and `.json`, but neither hidden files nor what an editor or a copy
-// leaves beside a manifest (`web.yaml~`, `web.yaml.bak`, `#web.yaml#`, `.web.yaml.swp`).
+// IsManifest reports whether a file with this base name is a manifest: `.yaml`, `.yml` or `.json`,
+// excluding hidden files and editor or backup copies (`web.yaml~`, `web.yaml.bak`, `#web.yaml#`,
+// `.web.yaml.swp`).
 func IsManifest(base string) bool {
 	if strings.HasPrefix(base, ".") || strings.HasPrefix(base, "#") {
 		return false

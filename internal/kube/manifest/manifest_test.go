@@ -65,20 +65,20 @@ func TestParse(t *testing.T) {
 
 func itoa(n int) string { b, _ := json.Marshal(n); return string(b) }
 
-func TestParseFaultsOfFiles(t *testing.T) {
+func TestParseFileProblems(t *testing.T) {
 	tests := []struct{ name, file, in, want string }{
-		{"empty", "a.yaml", "", "a.yaml:1: the file is empty; delete the file to remove what it held"},
-		{"white space", "a.yaml", " \n\n", "a.yaml:1: the file is empty; delete the file to remove what it held"},
+		{"empty", "a.yaml", "", "a.yaml:1: the file is empty; delete the file to remove its objects"},
+		{"white space", "a.yaml", " \n\n", "a.yaml:1: the file is empty; delete the file to remove its objects"},
 		{"too large", "a.yaml", strings.Repeat("#", MaxFileSize+1), "a.yaml:1: larger than 10 MiB; split it into several files"},
-		{"json cut off", "a.json", "{\n\"kind\":\n\"Pod\"", "a.json:3: not valid JSON: the text ends too early; check brackets, commas and quotes near this line"},
+		{"json cut off", "a.json", "{\n\"kind\":\n\"Pod\"", "a.json:3: not valid JSON: unexpected end of input; check brackets, commas and quotes near this line"},
 		{"text after json", "a.json", "{}\n{}", "a.json:1: not valid JSON: text after the JSON value; check brackets, commas and quotes near this line"},
 		{"json is not yaml", "a.json", "{kind: Pod}", "a.json:1: not valid JSON: invalid character 'k'; check brackets, commas and quotes near this line"},
-		{"broken json in a YAML file", "a.yaml", "{\n\"kind\":\n\"Pod\"", "a.yaml:3: not valid JSON: the text ends too early; check brackets, commas and quotes near this line"},
+		{"broken json in a YAML file", "a.yaml", "{\n\"kind\":\n\"Pod\"", "a.yaml:3: not valid JSON: unexpected end of input; check brackets, commas and quotes near this line"},
 		{"a workload in braces", "a.yaml", "{apiVersion: apps/v1, kind: Deployment, metadata: {name: d}}", "a.yaml:1: Deployment d: kind: Deployment is not supported in the manifest folder; write its spec.template as a Pod"},
-		{"gates", "a.yaml", webPod + "  schedulingGates: [{name: example.com/x}]\n", "a.yaml:9: Pod default/web: spec.schedulingGates: forbidden: a pod from a file is on its node already, so nothing would wait for them; leave this field out"},
+		{"gates", "a.yaml", webPod + "  schedulingGates: [{name: example.com/x}]\n", "a.yaml:9: Pod default/web: spec.schedulingGates: forbidden: a static pod is not scheduled, so the gates would have no effect; remove this field"},
 		{"stop signal without os", "a.yaml", webPod + "    lifecycle: {stopSignal: SIGINT}\n", "a.yaml:9: Pod default/web: spec.containers[0].lifecycle.stopSignal: forbidden: may not be set for containers with empty `spec.os.name`; write spec.os.name: linux"},
-		{"mounts for the host without privileges", "a.yaml", webPod + "    volumeMounts:\n    - {name: v, mountPath: /v, mountPropagation: Bidirectional}\n  volumes: [{name: v, emptyDir: {}}]\n", "a.yaml:9: Pod default/web: spec.containers[0].volumeMounts.mountPropagation: forbidden: Bidirectional mount propagation is available only to privileged containers; leave this field out"},
-		{"copy of what ends", "a.yaml", strings.Replace(webPod, "  name: web\n", "  name: web\n  deletionTimestamp: \"2020-01-01T00:00:00Z\"\n", 1), "a.yaml:5: Pod default/web: metadata.deletionTimestamp: is set by the API alone; leave it out"},
+		{"mounts for the host without privileges", "a.yaml", webPod + "    volumeMounts:\n    - {name: v, mountPath: /v, mountPropagation: Bidirectional}\n  volumes: [{name: v, emptyDir: {}}]\n", "a.yaml:9: Pod default/web: spec.containers[0].volumeMounts.mountPropagation: forbidden: Bidirectional mount propagation is available only to privileged containers; remove this field"},
+		{"copy of what ends", "a.yaml", strings.Replace(webPod, "  name: web\n", "  name: web\n  deletionTimestamp: \"2020-01-01T00:00:00Z\"\n", 1), "a.yaml:5: Pod default/web: metadata.deletionTimestamp: only the API server may set it; remove the field"},
 		{"json duplicate", "a.json", "{\"apiVersion\":\"v1\",\n\"kind\":\"Namespace\",\n\"kind\":\"Namespace\",\"metadata\":{\"name\":\"x\"}}", "a.json:3: Namespace x: kind: duplicate key, first written at line 2; keep one of the two"},
 		{"infinite", "a.yaml", "a: .inf\n", "a.yaml:1: the number .inf has no JSON form; write a finite number, or quotes around text"},
 	}
@@ -87,7 +87,7 @@ func TestParseFaultsOfFiles(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			r := p.Parse(tt.file, []byte(tt.in))
 			if len(r.Problems) != 1 || len(r.Documents) != 0 {
-				t.Fatalf("got %v and %d documents, want one fault", r.Problems, len(r.Documents))
+				t.Fatalf("got %v and %d documents, want one problem", r.Problems, len(r.Documents))
 			}
 			if got := r.Problems[0].String(); got != tt.want {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
@@ -96,7 +96,7 @@ func TestParseFaultsOfFiles(t *testing.T) {
 	}
 }
 
-// A mistake in one document or item costs only itself.
+// An invalid document or list item does not affect the others.
 func TestParseKeepsTheRest(t *testing.T) {
 	in := webPod + "---\n\tbroken\n---\n" + strings.ReplaceAll(webPod, "web", "other") +
 		"---\napiVersion: v1\nkind: List\nitems:\n- apiVersion: v1\n  kind: Namespace\n  metadata: {name: x}\n- kind: Nonsense\n"
@@ -109,7 +109,7 @@ func TestParseKeepsTheRest(t *testing.T) {
 		t.Errorf("documents (-got +want):\n%s", diff)
 	}
 	if len(r.Problems) != 2 {
-		t.Errorf("got %v, want two faults", r.Problems)
+		t.Errorf("got %v, want two problems", r.Problems)
 	}
 }
 
@@ -151,7 +151,7 @@ func TestDocument(t *testing.T) {
 	}
 }
 
-// What an older release wrote down comes back even if it would be refused now.
+// A document saved by an older release is restored even if it is no longer valid.
 func TestRestoreIsForgiving(t *testing.T) {
 	d, err := New().Restore("a.yaml", 3, []byte(`{"apiVersion":"v1","kind":"Pod","metadata":{"name":"web"},"spec":{"gone":1,"containers":[{"name":"BAD NAME"}]}}`))
 	if err != nil {
@@ -177,8 +177,8 @@ func TestIsManifest(t *testing.T) {
 	}
 }
 
-// FuzzParse checks that no input makes the parser fail other than by a fault,
-// and that what it accepts can be written down and restored.
+// FuzzParse checks that invalid input yields only problems, and that every accepted document can be
+// restored.
 func FuzzParse(f *testing.F) {
 	f.Add("a.yaml", []byte(webPod+"---\n"+webPod))
 	f.Add("a.json", []byte(`{"apiVersion":"v1","kind":"PodList","items":[{"metadata":{"name":"a"}}]}`))
@@ -189,9 +189,9 @@ func FuzzParse(f *testing.F) {
 	p := New()
 	f.Fuzz(func(t *testing.T, file string, data []byte) {
 		r := p.Parse(file, data)
-		for _, fault := range r.Problems {
-			if fault.Line < 1 || fault.Message == "" {
-				t.Errorf("a fault without line or message: %+v", fault)
+		for _, report := range r.Problems {
+			if report.Line < 1 || report.Message == "" {
+				t.Errorf("a problem without line or message: %+v", report)
 			}
 		}
 		for _, d := range r.Documents {
@@ -205,16 +205,16 @@ func FuzzParse(f *testing.F) {
 
 func TestParseStopsReporting(t *testing.T) {
 	r := New().Parse("a.yaml", []byte(strings.Repeat("---\nkind: Nonsense\n", 1000)))
-	if got, want := len(r.Problems), maxFileFaults+1; got != want {
+	if got, want := len(r.Problems), maxFileProblems+1; got != want {
 		t.Fatalf("got %d faults, want %d", got, want)
 	}
-	if got, want := r.Problems[maxFileFaults].String(), "a.yaml:102: more faults follow; mend those before this line first"; got != want {
+	if got, want := r.Problems[maxFileProblems].String(), "a.yaml:102: too many problems; fix the ones before this line first"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
 
-// A fault is the same one after an edit elsewhere that only moves lines.
-func TestFaultIdentity(t *testing.T) {
+// A problem keeps its identity when an unrelated edit shifts line numbers.
+func TestProblemIdentity(t *testing.T) {
 	at := func(line int, message string) Problem {
 		return Problem{File: "a.yaml", Line: line, Message: message}
 	}
@@ -238,8 +238,8 @@ func TestFaultIdentity(t *testing.T) {
 	}
 }
 
-// TestNaming reads a file that is read once.
-func TestNaming(t *testing.T) {
+// TestNameGenerator checks that generateName is completed.
+func TestNameGenerator(t *testing.T) {
 	const text = "apiVersion: v1\nkind: Pod\nmetadata: {generateName: t-}\nspec: {containers: [{name: app, image: i}]}\n"
 	p := New().WithNameGenerator(func(prefix string) string { return prefix + "x" })
 	r := p.Parse("f.yaml", []byte(text))

@@ -7,29 +7,29 @@ import (
 	"time"
 )
 
-// A Reason groups faults, for metrics and for events.
+// A Reason classifies a problem, for metrics and events.
 type Reason string
 
-// The reasons of faults.
+// Problem reasons.
 const (
-	ReasonUnreadable   Reason = "Unreadable"      // the file or folder could not be read
-	ReasonSyntax       Reason = "Syntax"          // not YAML or JSON, or empty
-	ReasonUnsupported  Reason = "UnsupportedKind" // an API version or kind that is not taken from a file
-	ReasonUnknownField Reason = "UnknownField"    // a field that the API does not know at this place
-	ReasonDuplicateKey Reason = "DuplicateKey"    // a key written twice in one mapping
-	ReasonWrongType    Reason = "WrongType"       // a number where text is wanted and the like
-	ReasonInvalid      Reason = "Invalid"         // refused by the API's validation
-	ReasonDuplicate    Reason = "Duplicate"       // an object that another document already defines
-	ReasonRejected     Reason = "Refused"         // good, but not allowed from this source
-	ReasonNotApplied   Reason = "NotApplied"      // the API did not take it
-	ReasonImageArchive Reason = "ImageArchive"    // no manifest, but an archive of images beside them
+	ReasonUnreadable   Reason = "Unreadable"      // the file or directory cannot be read
+	ReasonSyntax       Reason = "Syntax"          // empty, or not valid YAML or JSON
+	ReasonUnsupported  Reason = "UnsupportedKind" // an unsupported apiVersion or kind
+	ReasonUnknownField Reason = "UnknownField"    // an unknown or misplaced field
+	ReasonDuplicateKey Reason = "DuplicateKey"    // a key appears twice in one mapping
+	ReasonWrongType    Reason = "WrongType"       // a value has the wrong type
+	ReasonInvalid      Reason = "Invalid"         // rejected by upstream's validation
+	ReasonDuplicate    Reason = "Duplicate"       // another document defines the same object
+	ReasonRejected     Reason = "Refused"         // valid, but not allowed from this source
+	ReasonNotApplied   Reason = "NotApplied"      // rejected by the API server
+	ReasonImageArchive Reason = "ImageArchive"    // an image archive cannot be imported
 )
 
-// A Problem is one thing that is wrong with one file, and what to do about it.
+// A Problem describes one error in one file, and its remedy.
 type Problem struct {
 	File   string `json:"file"`
-	Line   int    `json:"line,omitempty"`   // from 1; 0 when the whole file is meant
-	Column int    `json:"column,omitempty"` // from 1; 0 when not known
+	Line   int    `json:"line,omitempty"`   // starts at 1; 0 means the whole file
+	Column int    `json:"column,omitempty"` // starts at 1; 0 if unknown
 	Reason Reason `json:"reason"`
 
 	// The object, as far as it is known.
@@ -38,11 +38,11 @@ type Problem struct {
 	Name      string `json:"name,omitempty"`
 
 	Field      string `json:"field,omitempty"`      // `spec.containers[0].image`
-	Message    string `json:"message"`              // what is wrong
-	Suggestion string `json:"suggestion,omitempty"` // the right spelling, where one is near
-	Hint       string `json:"hint,omitempty"`       // what to do
+	Message    string `json:"message"`              // the error
+	Suggestion string `json:"suggestion,omitempty"` // the probable correct spelling
+	Hint       string `json:"hint,omitempty"`       // the remedy
 
-	// Since is when the fault was first seen; zero where nobody keeps track.
+	// Since is when the problem was first seen, or zero if that is not tracked.
 	Since time.Time `json:"since,omitzero"`
 }
 
@@ -54,8 +54,7 @@ func (f Problem) Object() string {
 	return Key{Kind: f.Kind, Namespace: f.Namespace, Name: f.Name}.String()
 }
 
-// String returns the fault as one line: place, object, field, what is wrong and
-// what to do.
+// String formats the problem as one line: position, object, field, error and remedy.
 func (f Problem) String() string {
 	var b strings.Builder
 	b.WriteString(f.File)
@@ -70,7 +69,7 @@ func (f Problem) String() string {
 	return b.String()
 }
 
-// Text returns the fault without its place and object.
+// Text is like String, without the position and object.
 func (f Problem) Text() string {
 	var b strings.Builder
 	if f.Field != "" {
@@ -86,17 +85,16 @@ func (f Problem) Text() string {
 	return b.String()
 }
 
-// Identity returns the fault without what an edit elsewhere in the file may
-// change, lines that its message names among it: two faults are the same one if
-// their identities are equal.
+// Identity returns the problem without its time and line numbers, including those in its message,
+// which unrelated edits shift. Two problems with equal identities are the same problem.
 func (f Problem) Identity() Problem {
 	f.Line, f.Column, f.Since = 0, 0, time.Time{}
 	f.Message = lineInText.ReplaceAllString(f.Message, "${1}0")
 	return f
 }
 
-// lineInText is a line as messages name it: `at line 7`, `web.yaml:7`.
+// lineInText matches a line number in a message: `at line 7`, `web.yaml:7`.
 var lineInText = regexp.MustCompile(`(\bline |\.(?:json|ya?ml):)\d+`)
 
-// Same reports whether two faults are the same one.
+// Same reports whether two problems have the same identity.
 func (f Problem) Same(o Problem) bool { return f.Identity() == o.Identity() }

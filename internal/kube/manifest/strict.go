@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// check compares the document with the API's type: every key must be a field,
-// at its place, once, and every value of the field's type.
+// check compares the document with a Go type: every key must be a field of the type and appear
+// once, and every value must have the field's type.
 func (d *decoder) check(root *value, t reflect.Type) {
 	c := checker{decoder: d, root: t}
 	c.value(root, t, "")
@@ -26,25 +26,25 @@ type checker struct {
 	root reflect.Type
 }
 
-func (c *checker) wrong(v *value, path, want, hint string) {
+func (c *checker) wrongType(v *value, path, want, hint string) {
 	is := v.describe()
 	if c.private(path) {
 		is = v.describeKind()
 	}
-	c.fault(v.line, v.col, ReasonWrongType, path, fmt.Sprintf("%s is wanted, not %s", want, is), "", hint)
+	c.report(v.line, v.col, ReasonWrongType, path, fmt.Sprintf("expected %s, got %s", want, is), "", hint)
 }
 
-// private reports whether the value at path may be a secret: faults are logged
-// and become events, which more people read than Secrets.
+// private reports whether the value at path may be a secret. Problems end up in logs and events,
+// which more users can read than Secrets.
 func (c *checker) private(path string) bool {
 	return c.key.Kind == "Secret" || strings.HasSuffix(path, ".value") && strings.Contains(path, ".env[")
 }
 
 // duplicates reports the keys that a mapping has more than once.
 func (d *decoder) duplicates(v *value, path string) {
-	for _, m := range v.again {
+	for _, m := range v.repeated {
 		first := v.fields[v.index[m.name]].line
-		d.fault(m.line, m.col, ReasonDuplicateKey, child(path, m.name),
+		d.report(m.line, m.col, ReasonDuplicateKey, child(path, m.name),
 			fmt.Sprintf("duplicate key, first written at line %d", first), "", "keep one of the two")
 	}
 }
@@ -56,7 +56,7 @@ func (c *checker) value(v *value, t reflect.Type, path string) {
 	}
 	switch {
 	case v.isNull():
-		return // says nothing, as the API has it
+		return // the API treats null as absent
 	case reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()):
 		c.special(v, t, path)
 		return
@@ -75,13 +75,13 @@ func (c *checker) value(v *value, t reflect.Type, path string) {
 	case reflect.Int, reflect.Int32, reflect.Int64, reflect.Int8, reflect.Int16, reflect.Uint8:
 		c.integer(v, t, path)
 	default:
-		// No other kind is in these APIs; decoding would refuse a wrong value.
+		// The API types use no other kind; decoding would reject a wrong value.
 	}
 }
 
 func (c *checker) object(v *value, t reflect.Type, path string) {
 	if v.shape != mapping {
-		c.wrong(v, path, "a mapping", c.mappingHint(v, t))
+		c.wrongType(v, path, "a mapping", c.mappingHint(v, t))
 		return
 	}
 	known := fieldsOf(t)
@@ -91,7 +91,7 @@ func (c *checker) object(v *value, t reflect.Type, path string) {
 			continue
 		}
 		suggestion, hint := c.advise(m, t, path)
-		c.fault(m.line, m.col, ReasonUnknownField, child(path, m.name), "unknown field", suggestion, hint)
+		c.report(m.line, m.col, ReasonUnknownField, child(path, m.name), "unknown field", suggestion, hint)
 	}
 }
 
@@ -108,7 +108,7 @@ func (c *checker) mappingHint(v *value, t reflect.Type) string {
 
 func (c *checker) dictionary(v *value, t reflect.Type, path string) {
 	if v.shape != mapping {
-		c.wrong(v, path, "a mapping", "write `name: value` lines below it")
+		c.wrongType(v, path, "a mapping", "write `name: value` lines below it")
 		return
 	}
 	for _, m := range v.fields {
@@ -124,9 +124,9 @@ func (c *checker) list(v *value, t reflect.Type, path string) {
 	if v.shape != sequence {
 		hint := "begin each item with \"- \""
 		if v.shape == scalar && !c.private(path) {
-			hint = "write [" + v.text + "], or one line a value that begins with \"- \""
+			hint = "write [" + v.text + "], or one item per line, starting with \"- \""
 		}
-		c.wrong(v, path, "a list", hint)
+		c.wrongType(v, path, "a list", hint)
 		return
 	}
 	for i, item := range v.items {
@@ -136,7 +136,7 @@ func (c *checker) list(v *value, t reflect.Type, path string) {
 
 func (c *checker) text(v *value, path string) {
 	if v.shape != scalar {
-		c.wrong(v, path, "text", "begin a text of several lines with \"|\" after the colon")
+		c.wrongType(v, path, "a string", "begin a multi-line string with \"|\" after the colon")
 		return
 	}
 	if _, ok := v.data.(string); ok {
@@ -146,7 +146,7 @@ func (c *checker) text(v *value, path string) {
 	if !c.private(path) {
 		hint += fmt.Sprintf(": %q", v.text)
 	}
-	c.wrong(v, path, "text", hint)
+	c.wrongType(v, path, "a string", hint)
 }
 
 func (c *checker) boolean(v *value, path string) {
@@ -159,7 +159,7 @@ func (c *checker) boolean(v *value, path string) {
 	if v.text == "true" || v.text == "false" {
 		hint = "write " + v.text + " without quotes"
 	}
-	c.wrong(v, path, "a boolean", hint)
+	c.wrongType(v, path, "a boolean", hint)
 }
 
 func (c *checker) integer(v *value, t reflect.Type, path string) {
@@ -171,7 +171,7 @@ func (c *checker) integer(v *value, t reflect.Type, path string) {
 		}
 		hint = fmt.Sprintf("it has at most %d bits", t.Bits())
 	case float64:
-		// kubectl takes 1.0 for 1.
+		// kubectl accepts 1.0 for 1.
 		if n == math.Trunc(n) && math.Abs(n) < 1<<53 && !reflect.Zero(t).OverflowInt(int64(n)) {
 			return
 		}
@@ -180,26 +180,26 @@ func (c *checker) integer(v *value, t reflect.Type, path string) {
 			hint = "write " + n + " without quotes"
 		}
 	}
-	c.wrong(v, path, "an integer", hint)
+	c.wrongType(v, path, "an integer", hint)
 }
 
 func (c *checker) binary(v *value, path string) {
 	s, ok := v.data.(string)
 	if v.shape != scalar || !ok {
-		c.wrong(v, path, "base64 text", "")
+		c.wrongType(v, path, "a base64 string", "")
 		return
 	}
 	if _, err := base64.StdEncoding.DecodeString(strings.NewReplacer("\n", "", "\r", "").Replace(s)); err != nil {
-		// The value may be a secret that was written in the wrong field: not shown.
+		// The value is omitted: it may be a secret written in the wrong field.
 		hint := "encode it with `base64`"
 		if c.key.Kind == "Secret" {
 			hint = "encode it with `base64`, or write plain text under `stringData`"
 		}
-		c.fault(v.line, v.col, ReasonWrongType, path, "not base64", "", hint)
+		c.report(v.line, v.col, ReasonWrongType, path, "not base64", "", hint)
 	}
 }
 
-// special checks a type with a JSON form of its own.
+// special checks a value whose type implements json.Unmarshaler.
 func (c *checker) special(v *value, t reflect.Type, path string) {
 	data, err := json.Marshal(v.generic())
 	if err == nil {
@@ -210,14 +210,14 @@ func (c *checker) special(v *value, t reflect.Type, path string) {
 	}
 	switch t {
 	case reflect.TypeFor[resource.Quantity]():
-		c.wrong(v, path, "a quantity", "such as 500m, 2 or 64Mi")
+		c.wrongType(v, path, "a quantity", "such as 500m, 2 or 64Mi")
 	case reflect.TypeFor[intstr.IntOrString]():
-		c.wrong(v, path, "a number or text", "such as 80 or \"http\"")
+		c.wrongType(v, path, "a number or string", "such as 80 or \"http\"")
 	case reflect.TypeFor[metav1.Time](), reflect.TypeFor[metav1.MicroTime]():
-		c.wrong(v, path, "a time", "such as 2026-01-02T15:04:05Z")
+		c.wrongType(v, path, "a time", "such as 2026-01-02T15:04:05Z")
 	case reflect.TypeFor[metav1.Duration]():
-		c.wrong(v, path, "a length of time", "such as 30s or 1m30s, with its unit")
+		c.wrongType(v, path, "a duration", "such as 30s or 1m30s, with its unit")
 	default:
-		c.wrong(v, path, "a "+t.Name(), "")
+		c.wrongType(v, path, "a "+t.Name(), "")
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// fields are the JSON fields of a struct, in the API's order.
+// fields are the JSON fields of a struct, in declaration order.
 type fields struct {
 	names  []string
 	byName map[string]reflect.StructField
@@ -43,7 +43,7 @@ func deref(t reflect.Type) reflect.Type {
 	return t
 }
 
-// nearest returns the candidate that is a plausible misspelling away, or "".
+// nearest returns the candidate that name most plausibly misspells, or "".
 func nearest(name string, candidates []string) string {
 	best, bestDistance := "", -1
 	lower := strings.ToLower(name)
@@ -87,8 +87,8 @@ func distance(a, b string) int {
 	return prev[len(b)]
 }
 
-// foreign are words of neighbouring tools and kinds whose field here has another
-// name or place, seen from the struct in which they are usually written.
+// foreign maps field names of other tools and kinds to the equivalent path here, relative to the
+// struct in which users usually write them.
 var foreign = map[string]string{
 	"environment": "env", "entrypoint": "command", "cmd": "args",
 	"env_file": "envFrom", "healthcheck": "livenessProbe", "cap_add": "securityContext.capabilities.add",
@@ -98,8 +98,8 @@ var foreign = map[string]string{
 	"pvc": "persistentVolumeClaim", "targetport": "containerPort", "storage": "resources.requests.storage",
 }
 
-// advise says what to write instead of an unknown key: a field of this struct
-// that is spelt nearly so, or where the field belongs.
+// advise suggests a replacement for an unknown key: a similarly spelled field of this struct, or
+// the place where the field belongs.
 func (c *checker) advise(m member, t reflect.Type, path string) (suggestion, hint string) {
 	names := fieldsOf(t).names
 	near := nearest(m.name, names)
@@ -134,8 +134,8 @@ func has(t reflect.Type, path string) bool {
 	return ok
 }
 
-// extended returns the only field of which the key is the beginning or the last
-// word, and that takes its value: initialDelay for initialDelaySeconds, name for secretName.
+// extended returns the only field that starts or ends with the key and accepts its value:
+// initialDelaySeconds for initialDelay, secretName for name.
 func extended(m member, t reflect.Type) string {
 	if len(m.name) < 4 {
 		return ""
@@ -145,7 +145,7 @@ func extended(m member, t reflect.Type) string {
 	var found []string
 	for _, c := range known.names {
 		longer := strings.HasPrefix(strings.ToLower(c), strings.ToLower(m.name)) || strings.HasSuffix(c, last)
-		if longer && takes(known.byName[c].Type, m.value) {
+		if longer && accepts(known.byName[c].Type, m.value) {
 			found = append(found, c)
 		}
 	}
@@ -155,27 +155,27 @@ func extended(m member, t reflect.Type) string {
 	return found[0]
 }
 
-// belongs looks for another place in the object that has a field of this name,
-// give or take some letters, and takes such a value.
+// belongs searches the object's type for another field that accepts the value and whose name is
+// within the given edit distance.
 func (c *checker) belongs(m member, path string, letters int) (string, bool) {
 	return c.search(path, func(name string) bool {
 		return distance(strings.ToLower(name), strings.ToLower(m.name)) <= letters
 	}, m)
 }
 
-// A place is a struct in the tree of a kind's type.
+// A place is the location of a field in a kind's type.
 type place struct {
 	steps    []string // list items as "[]"
 	name     string   // of the field
-	required bool     // every step is a field that must be written
+	required bool     // every step is a required field
 }
 
-// search returns where a field that fits the value belongs: the place nearest
-// to where it was written, required parents first.
+// search returns a hint naming the matching field nearest to path. Fields with required parents win
+// ties.
 func (c *checker) search(path string, fits func(name string) bool, m member) (string, bool) {
 	var found []place
 	collect(c.root, nil, true, map[reflect.Type]bool{}, func(p place, t reflect.Type) {
-		if fits(p.name) && takes(t, m.value) {
+		if fits(p.name) && accepts(t, m.value) {
 			p.steps = slices.Clone(p.steps)
 			found = append(found, p)
 		}
@@ -202,8 +202,8 @@ func (c *checker) search(path string, fits func(name string) bool, m member) (st
 	return "it belongs in " + where, true
 }
 
-// collect visits every field below a struct. A type is not entered inside
-// itself, and status is left out: nobody writes it.
+// collect visits every field below a struct. It does not recurse into a type from within itself,
+// and skips fields that users do not write, such as status.
 func collect(t reflect.Type, steps []string, required bool, inside map[reflect.Type]bool, visit func(place, reflect.Type)) {
 	t = deref(t)
 	for t.Kind() == reflect.Slice && t.Elem().Kind() != reflect.Uint8 {
@@ -226,8 +226,8 @@ func collect(t reflect.Type, steps []string, required bool, inside map[reflect.T
 	}
 }
 
-// takes reports whether a field of type t can hold such a value at all.
-func takes(t reflect.Type, v *value) bool {
+// accepts reports whether a field of type t can hold a value of this shape.
+func accepts(t reflect.Type, v *value) bool {
 	t = deref(t)
 	switch {
 	case v.isNull():

@@ -14,10 +14,10 @@ import (
 
 const (
 	maxDepth   = 100    // levels of nesting; the API has about a dozen
-	maxAliased = 10_000 // values of one document that stand there by alias
+	maxAliased = 10_000 // values that aliases may expand to in one document
 )
 
-// shape is what kind of value stands in a document.
+// shape is the structural type of a value.
 type shape int
 
 const (
@@ -26,15 +26,15 @@ const (
 	sequence
 )
 
-// A value is one node of a document: data as JSON knows it, with its place.
+// A value is one node of a document: JSON data and its source position.
 type value struct {
 	shape     shape
 	line, col int
 	data      any            // scalar: nil, bool, int64, uint64, float64 or string
 	text      string         // scalar: as written
-	fields    []member       // mapping; of a key written twice, the first
-	again     []member       // mapping: keys that were written before
-	index     map[string]int // mapping: from name to fields
+	fields    []member       // mapping; the first occurrence of each key
+	repeated  []member       // mapping: repeated keys
+	index     map[string]int // mapping: key to position in fields
 	items     []*value       // sequence
 }
 
@@ -80,7 +80,7 @@ func (v *value) describe() string {
 	return "the " + kind + " " + text
 }
 
-// describeKind names what kind of value it is, and not the value.
+// describeKind names the value's type without revealing the value.
 func (v *value) describeKind() string {
 	switch v.shape {
 	case mapping:
@@ -95,14 +95,13 @@ func (v *value) describeKind() string {
 	case bool:
 		return "a boolean"
 	case string:
-		return "a text"
+		return "a string"
 	default:
 		return "a number"
 	}
 }
 
-// generic returns the value as encoding/json would decode it, but for integers,
-// which stay exact.
+// generic returns the value as encoding/json would decode it, except that integers stay exact.
 func (v *value) generic() any {
 	switch v.shape {
 	case mapping:
@@ -122,9 +121,8 @@ func (v *value) generic() any {
 	return v.data
 }
 
-// locate returns the line and column of a field path in the API's notation, or
-// of the nearest enclosing value that is written. Columns and lines are those of
-// the key where there is one.
+// locate returns the position of a field path, or of the nearest enclosing value that is present.
+// For a mapping entry it is the position of the key.
 func (v *value) locate(path string) (line, col int) {
 	line, col = v.line, v.col
 	for _, step := range pathSteps(path) {
@@ -187,16 +185,16 @@ func child(path, name string) string {
 
 func index(path string, i int) string { return fmt.Sprintf("%s[%d]", path, i) }
 
-func shorten(s string, most int) string {
+func shorten(s string, limit int) string {
 	r := []rune(s)
-	if len(r) <= most {
+	if len(r) <= limit {
 		return s
 	}
-	return string(r[:most]) + "…"
+	return string(r[:limit]) + "…"
 }
 
-// jsonTree reads one JSON value. It has no more forgiveness than JSON: a
-// comment, a trailing comma or a second value is a fault.
+// jsonTree parses exactly one JSON value. A comment, a trailing comma or a second value is a
+// problem.
 func jsonTree(data []byte) (*value, []Problem) {
 	b := jsonBuilder{data: data, dec: json.NewDecoder(bytes.NewReader(data)), lines: lineStarts(data)}
 	b.dec.UseNumber()
@@ -207,7 +205,7 @@ func jsonTree(data []byte) (*value, []Problem) {
 		}
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New("the text ends too early")
+		err = errors.New("unexpected end of input")
 	}
 	if err != nil {
 		line, col := b.position(b.dec.InputOffset())
@@ -290,7 +288,7 @@ func (b *jsonBuilder) members(v *value, depth int) error {
 		if err != nil {
 			return err
 		}
-		name, _ := tok.(string) // the decoder takes nothing else for a key
+		name, _ := tok.(string) // the decoder allows only string keys
 		c, err := b.value(depth + 1)
 		if err != nil {
 			return err
@@ -313,11 +311,10 @@ func (b *jsonBuilder) elements(v *value, depth int) error {
 	return err
 }
 
-// add appends a member. A key that is there already is put aside: it becomes a
-// fault once the path to it is known.
+// add appends a member. A repeated key is set aside and reported once its path is known.
 func (v *value) add(m member) {
 	if _, ok := v.index[m.name]; ok {
-		v.again = append(v.again, m)
+		v.repeated = append(v.repeated, m)
 		return
 	}
 	if v.index == nil {

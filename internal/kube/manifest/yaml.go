@@ -15,24 +15,24 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// A part is the text of one document of a file.
-type part struct {
+// A chunk is the text of one document of a file.
+type chunk struct {
 	data []byte
-	line int // lines of the file before it
+	line int // number of preceding lines in the file
 	json bool
-	yaml bool // with json: YAML if it is no JSON
+	yaml bool // with json: fall back to YAML
 }
 
-// split cuts a file at its `---` lines. It is done before parsing, so that a
-// syntax error ends one document and not the rest of the file.
-func split(file string, data []byte) []part {
+// split cuts a file at its `---` lines before parsing, so that a syntax error affects only one
+// document.
+func split(file string, data []byte) []chunk {
 	if filepath.Ext(file) == ".json" {
-		return []part{{data: data, json: true}}
+		return []chunk{{data: data, json: true}}
 	}
 	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) && !hasSeparator(data) {
-		return []part{{data: data, json: true, yaml: true}}
+		return []chunk{{data: data, json: true, yaml: true}}
 	}
-	var parts []part
+	var chunks []chunk
 	start, startLine, line := 0, 0, 0
 	for off := 0; off < len(data); line++ {
 		end := len(data)
@@ -40,12 +40,12 @@ func split(file string, data []byte) []part {
 			end = off + i + 1
 		}
 		if off > start && isSeparator(data[off:end]) {
-			parts = append(parts, part{data: data[start:off], line: startLine})
+			chunks = append(chunks, chunk{data: data[start:off], line: startLine})
 			start, startLine = off, line
 		}
 		off = end
 	}
-	return append(parts, part{data: data[start:], line: startLine})
+	return append(chunks, chunk{data: data[start:], line: startLine})
 }
 
 func hasSeparator(data []byte) bool {
@@ -57,21 +57,21 @@ func isSeparator(line []byte) bool {
 	return ok && (len(rest) == 0 || bytes.IndexByte([]byte(" \t\r\n"), rest[0]) >= 0)
 }
 
-// tree parses the part. No faults and a nil tree mean that it holds only
-// comments and directives.
-func (p part) tree() (*value, []Problem) {
+// tree parses the chunk. It returns a nil tree and no problems if the chunk holds only comments and
+// directives.
+func (p chunk) tree() (*value, []Problem) {
 	if p.json {
-		v, faults := jsonTree(p.data)
-		if len(faults) == 0 || !p.yaml {
-			return v, faults
+		v, problems := jsonTree(p.data)
+		if len(problems) == 0 || !p.yaml {
+			return v, problems
 		}
-		// Braces begin YAML's own short form too. JSON comes first, because it
-		// may be indented with tabs.
-		asYAML := part{data: p.data, line: p.line}
+		// A brace may also start a YAML flow mapping. JSON is tried first because it may be
+		// indented with tabs.
+		asYAML := chunk{data: p.data, line: p.line}
 		if v, more := asYAML.tree(); len(more) == 0 || !startsAsJSON(p.data) {
 			return v, more
 		}
-		return nil, faults
+		return nil, problems
 	}
 	if p.blank() {
 		return nil, nil
@@ -94,19 +94,19 @@ func (p part) tree() (*value, []Problem) {
 	}
 	b := yamlBuilder{line: p.line}
 	v := b.value(doc.Content[0], 0)
-	return v, b.faults
+	return v, b.problems
 }
 
-// startsAsJSON reports whether text in braces begins with a quoted key, as
-// somebody writes who means JSON.
+// startsAsJSON reports whether the text starts with a brace and a quoted key, which suggests that
+// JSON was intended.
 func startsAsJSON(data []byte) bool {
 	inside := bytes.TrimSpace(bytes.TrimPrefix(bytes.TrimSpace(data), []byte("{")))
 	return bytes.HasPrefix(inside, []byte(`"`))
 }
 
-// blank reports whether the part has nothing but white space, comments,
-// directives and markers.
-func (p part) blank() bool {
+// blank reports whether the chunk holds only white space, comments, directives and document
+// markers.
+func (p chunk) blank() bool {
 	for line := range bytes.Lines(p.data) {
 		line = bytes.TrimSpace(line)
 		if isSeparator(line) || bytes.Equal(line, []byte("...")) {
@@ -121,7 +121,7 @@ func (p part) blank() bool {
 
 var yamlLine = regexp.MustCompile(`^line (\d+): `)
 
-// syntaxHints says what to do about the parser's most frequent complaints.
+// syntaxHints holds remedies for the YAML parser's most frequent errors.
 var syntaxHints = []struct{ message, hint string }{
 	{"mapping values are not allowed", "a value that contains \": \" needs quotes, or the indentation is wrong"},
 	{"did not find expected key", "check the indentation of this line and of the one before it"},
@@ -133,7 +133,7 @@ var syntaxHints = []struct{ message, hint string }{
 }
 
 // syntax translates an error of the YAML parser.
-func (p part) syntax(err error) Problem {
+func (p chunk) syntax(err error) Problem {
 	msg := strings.TrimPrefix(err.Error(), "yaml: ")
 	f := Problem{Line: p.line + 1, Reason: ReasonSyntax}
 	if m := yamlLine.FindStringSubmatch(msg); m != nil {
@@ -152,8 +152,8 @@ func (p part) syntax(err error) Problem {
 	return f
 }
 
-// tabbed returns the first line, from 1, that is indented with a tab.
-func (p part) tabbed() (int, bool) {
+// tabbed returns the number of the first line that is indented with a tab.
+func (p chunk) tabbed() (int, bool) {
 	n := 0
 	for line := range bytes.Lines(p.data) {
 		n++
@@ -164,19 +164,19 @@ func (p part) tabbed() (int, bool) {
 	return 0, false
 }
 
-// yamlBuilder turns the YAML parser's nodes into our tree: aliases and merge
-// keys followed, scalars resolved as kubectl resolves them.
+// yamlBuilder converts YAML nodes to values. It expands aliases and merge keys, and resolves
+// scalars as kubectl does.
 type yamlBuilder struct {
-	line    int
-	open    []*yaml.Node // anchors whose value is being built
-	inAlias int          // aliases that we are inside of
-	aliased int          // values built inside aliases
-	stop    bool         // a limit was passed: build no more
-	faults  []Problem
+	line     int
+	open     []*yaml.Node // anchors whose value is being built
+	inAlias  int          // depth of alias expansion
+	aliased  int          // values built inside aliases
+	stop     bool         // a limit was exceeded
+	problems []Problem
 }
 
-func (b *yamlBuilder) fault(n *yaml.Node, message, hint string) {
-	b.faults = append(b.faults, Problem{
+func (b *yamlBuilder) report(n *yaml.Node, message, hint string) {
+	b.problems = append(b.problems, Problem{
 		Line: b.line + n.Line, Column: n.Column, Reason: ReasonSyntax, Message: message, Hint: hint,
 	})
 }
@@ -195,7 +195,7 @@ func (b *yamlBuilder) value(n *yaml.Node, depth int) *value {
 		b.inAlias++
 		c := *b.value(n.Alias, depth+1)
 		b.inAlias--
-		c.line, c.col = v.line, v.col // a fault is shown where the alias is used
+		c.line, c.col = v.line, v.col // report problems where the alias is used
 		return &c
 	case yaml.MappingNode:
 		v.shape = mapping
@@ -212,7 +212,7 @@ func (b *yamlBuilder) value(n *yaml.Node, depth int) *value {
 	return v
 }
 
-// limit stops at what a small file can blow up without end.
+// limit stops the build at excessive nesting or alias expansion, and at alias cycles.
 func (b *yamlBuilder) limit(n *yaml.Node, depth int) {
 	if b.inAlias > 0 {
 		b.aliased++
@@ -220,19 +220,19 @@ func (b *yamlBuilder) limit(n *yaml.Node, depth int) {
 	switch {
 	case b.stop:
 	case depth > maxDepth:
-		b.fault(n, fmt.Sprintf("nested deeper than %d levels", maxDepth), "flatten it")
+		b.report(n, fmt.Sprintf("nested deeper than %d levels", maxDepth), "flatten it")
 		b.stop = true
 	case b.aliased > maxAliased:
-		b.fault(n, fmt.Sprintf("aliases (*name) stand for more than %d values", maxAliased), "write fewer of them")
+		b.report(n, fmt.Sprintf("aliases (*name) expand to more than %d values", maxAliased), "write fewer of them")
 		b.stop = true
 	case n.Kind == yaml.AliasNode && slices.Contains(b.open, n.Alias):
-		b.fault(n, "the alias *"+n.Value+" stands for a value that contains it", "remove the alias")
+		b.report(n, "the alias *"+n.Value+" refers to a value that contains it", "remove the alias")
 		b.stop = true
 	}
 }
 
-// members fills a mapping. Keys of its own win over merged ones, wherever the
-// merge key stands.
+// members fills a mapping. The mapping's own keys override merged ones, regardless of the merge
+// key's position.
 func (b *yamlBuilder) members(v *value, n *yaml.Node, depth int) {
 	var merges []*yaml.Node
 	for i := 0; i+1 < len(n.Content); i += 2 {
@@ -242,7 +242,7 @@ func (b *yamlBuilder) members(v *value, n *yaml.Node, depth int) {
 		}
 		switch {
 		case k.Kind != yaml.ScalarNode:
-			b.fault(k, "a key must be text", "")
+			b.report(k, "a key must be a string", "")
 		case k.ShortTag() == "!!merge":
 			merges = append(merges, c)
 		default:
@@ -262,7 +262,7 @@ func (b *yamlBuilder) merge(v *value, n *yaml.Node, depth int) {
 	}
 	for _, s := range sources {
 		if s.shape != mapping {
-			b.fault(n, "a merge key (<<) wants a mapping", "")
+			b.report(n, "a merge key (<<) requires a mapping", "")
 			return
 		}
 		for _, f := range s.fields {
@@ -273,8 +273,7 @@ func (b *yamlBuilder) merge(v *value, n *yaml.Node, depth int) {
 	}
 }
 
-// booleans are the words that kubectl's YAML takes for booleans beside true and
-// false.
+// booleans are the YAML 1.1 spellings that kubectl accepts besides true and false.
 var booleans = map[string]bool{
 	"y": true, "Y": true, "yes": true, "Yes": true, "YES": true, "on": true, "On": true, "ON": true,
 	"n": false, "N": false, "no": false, "No": false, "NO": false, "off": false, "Off": false, "OFF": false,
@@ -293,30 +292,30 @@ func (b *yamlBuilder) scalar(v *value, n *yaml.Node) {
 	case "!!bool", "!!int", "!!float":
 		var data any
 		if err := n.Decode(&data); err != nil {
-			b.fault(n, "not valid YAML: "+strings.TrimPrefix(err.Error(), "yaml: "), "")
+			b.report(n, "not valid YAML: "+strings.TrimPrefix(err.Error(), "yaml: "), "")
 			return
 		}
 		v.data = b.exact(n, data)
 	default:
-		b.fault(n, "the tag "+tag+" is not supported", "write a plain value")
+		b.report(n, "the tag "+tag+" is not supported", "write a plain value")
 	}
 }
 
-// exact brings a decoded scalar to the types of value.data.
+// exact converts a decoded scalar to one of the types of value.data.
 func (b *yamlBuilder) exact(n *yaml.Node, data any) any {
 	switch t := data.(type) {
 	case int:
 		return int64(t)
 	case float64:
 		if math.IsInf(t, 0) || math.IsNaN(t) {
-			b.fault(n, "the number "+n.Value+" has no JSON form", "write a finite number, or quotes around text")
+			b.report(n, "the number "+n.Value+" has no JSON form", "write a finite number, or quotes around text")
 			return nil
 		}
 		return t
 	case bool, int64, uint64, string:
 		return t
 	default:
-		b.fault(n, "not a value that JSON can hold", "")
+		b.report(n, "not a value that JSON can hold", "")
 		return nil
 	}
 }

@@ -17,63 +17,57 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// This file shows what is wrong with manifests as events of the node:
-// a Warning when a fault begins, a Normal one when it has healed.
-//
-// It writes events and nothing else. A Recorder has one goroutine, its Run; an
-// event that the API does not take is tried again, unless its fault has healed
-// meanwhile.
-
 // Event reasons.
 const (
-	// ReasonInvalid is for a file or document that cannot be used as it is.
+	// ReasonInvalid reports a file or document that cannot be decoded.
 	ReasonInvalid = "InvalidManifest"
-	// ReasonFailedValidation is upstream's: the object is good in itself, and is
-	// a duplicate, or refused here.
+	// ReasonFailedValidation is upstream's reason for an object that is invalid, a duplicate, or
+	// rejected by this node.
 	ReasonFailedValidation = "FailedValidation"
-	// ReasonHealed is for a fault that is gone.
+	// ReasonHealed reports a resolved problem.
 	ReasonHealed = "ManifestHealed"
-	// ReasonImageArchive and ReasonImageArchiveHealed are for archives of images.
+	// ReasonImageArchive and ReasonImageArchiveHealed are the equivalents for image archives.
 	ReasonImageArchive       = "InvalidImageArchive"
 	ReasonImageArchiveHealed = "ImageArchiveHealed"
 )
 
 const (
 	component  = "holdfast"
-	maxMessage = 1024 // bytes; the API refuses a longer one
+	maxMessage = 1024 // bytes; the API server's limit
 )
 
-// creator creates events; client-go's CoreV1().Events(namespace) is one.
+// creator creates events. client-go's CoreV1().Events(namespace) implements it.
 type creator interface {
 	Create(ctx context.Context, event *corev1.Event, opts metav1.CreateOptions) (*corev1.Event, error)
 }
 
-// RecorderConfig says where events go.
+// RecorderConfig configures a Recorder.
 type RecorderConfig struct {
-	// Node is the node's name; the events are about it.
+	// Node is the name of the node that the events refer to.
 	Node string
-	// Events creates events in the namespace "default", where upstream puts those
-	// of nodes.
+	// Events creates events in the namespace "default", where upstream puts node events.
 	Events creator
-	// Retry is the pause after an event was not taken. Default 5 s.
+	// Retry is the delay after a failed write. The default is 5 s.
 	Retry time.Duration
-	// Log is told when events cannot be written.
+	// Log receives write errors.
 	Log *slog.Logger
 }
 
-// A Recorder turns changes of faults into events.
+// A Recorder publishes manifest problems as node events: a Warning when a problem appears and a
+// Normal event when it is resolved. A failed write is retried unless its problem has been resolved
+// in the meantime. Run is its only goroutine.
 type Recorder struct {
 	cfg  RecorderConfig
-	wake chan struct{} // capacity 1: faults changed
+	wake chan struct{} // capacity 1; signals changed problems
 
 	mu struct {
 		sync.Mutex
-		wanted map[string][]manifest.Problem // by where they were found
+		current map[string][]manifest.Problem // by source
 	}
 
-	// Run's own.
-	shown map[string]manifest.Problem // by identity: a Warning was written
-	count int                         // events so far, for their names
+	// Owned by Run.
+	reported map[string]manifest.Problem // by identity; a Warning has been written
+	count    int                         // events written, for unique names
 }
 
 // NewRecorder returns a Recorder. It starts nothing.
@@ -81,16 +75,15 @@ func NewRecorder(cfg RecorderConfig) *Recorder {
 	if cfg.Retry == 0 {
 		cfg.Retry = 5 * time.Second
 	}
-	r := &Recorder{cfg: cfg, wake: make(chan struct{}, 1), shown: map[string]manifest.Problem{}}
-	r.mu.wanted = map[string][]manifest.Problem{}
+	r := &Recorder{cfg: cfg, wake: make(chan struct{}, 1), reported: map[string]manifest.Problem{}}
+	r.mu.current = map[string][]manifest.Problem{}
 	return r
 }
 
-// Update takes all faults that one finder knows of now; another finder's stay.
-// It never blocks.
-func (r *Recorder) Update(finder string, faults []manifest.Problem) {
+// Update replaces the problems of one source. It never blocks.
+func (r *Recorder) Update(source string, problems []manifest.Problem) {
 	r.mu.Lock()
-	r.mu.wanted[finder] = faults
+	r.mu.current[source] = problems
 	r.mu.Unlock()
 	select {
 	case r.wake <- struct{}{}:
@@ -98,21 +91,20 @@ func (r *Recorder) Update(finder string, faults []manifest.Problem) {
 	}
 }
 
-// wanted returns the faults of all finders by identity: what they say and
-// where, but for the line, which moves with other edits.
-func (r *Recorder) wanted() map[string]manifest.Problem {
+// current returns the problems of all sources by identity.
+func (r *Recorder) current() map[string]manifest.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all := map[string]manifest.Problem{}
-	for _, faults := range r.mu.wanted {
-		for _, f := range faults {
+	for _, problems := range r.mu.current {
+		for _, f := range problems {
 			all[f.Identity().String()] = f
 		}
 	}
 	return all
 }
 
-// Run writes events until ctx is done. It returns nil then.
+// Run writes events until ctx is done and then returns nil.
 func (r *Recorder) Run(ctx context.Context) error {
 	failing := false
 	for {
@@ -122,7 +114,7 @@ func (r *Recorder) Run(ctx context.Context) error {
 			again = time.After(r.cfg.Retry)
 		}
 		if err != nil && !failing && ctx.Err() == nil {
-			r.cfg.Log.Warn("write events about manifests", "err", err)
+			r.cfg.Log.Warn("cannot write manifest events", "err", err)
 		}
 		failing = err != nil
 		select {
@@ -134,27 +126,26 @@ func (r *Recorder) Run(ctx context.Context) error {
 	}
 }
 
-// write writes the events that are due, and stops at the first that is not
-// taken for now.
+// write writes the pending events and stops at the first retriable error.
 func (r *Recorder) write(ctx context.Context) error {
-	wanted := r.wanted()
-	for _, id := range slices.Sorted(maps.Keys(wanted)) {
-		if _, ok := r.shown[id]; ok {
+	current := r.current()
+	for _, id := range slices.Sorted(maps.Keys(current)) {
+		if _, ok := r.reported[id]; ok {
 			continue
 		}
-		if err := r.create(ctx, corev1.EventTypeWarning, reasonOf(wanted[id]), wanted[id].String()); err != nil {
+		if err := r.create(ctx, corev1.EventTypeWarning, reasonOf(current[id]), current[id].String()); err != nil {
 			return err
 		}
-		r.shown[id] = wanted[id]
+		r.reported[id] = current[id]
 	}
-	for _, id := range slices.Sorted(maps.Keys(r.shown)) {
-		if _, ok := wanted[id]; ok {
+	for _, id := range slices.Sorted(maps.Keys(r.reported)) {
+		if _, ok := current[id]; ok {
 			continue
 		}
-		if err := r.create(ctx, corev1.EventTypeNormal, healedOf(r.shown[id]), "good again, or gone: "+r.shown[id].String()); err != nil {
+		if err := r.create(ctx, corev1.EventTypeNormal, healedOf(r.reported[id]), "resolved: "+r.reported[id].String()); err != nil {
 			return err
 		}
-		delete(r.shown, id)
+		delete(r.reported, id)
 	}
 	return nil
 }
@@ -177,39 +168,37 @@ func healedOf(f manifest.Problem) string {
 	return ReasonHealed
 }
 
-// create writes one event. One that the API can never take is dropped, with a
-// log line.
+// create writes one event. It logs and drops an event that the API server can never accept.
 func (r *Recorder) create(ctx context.Context, kind, reason, message string) error {
 	now := metav1.Now()
 	r.count++
 	_, err := r.cfg.Events.Create(ctx, &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: metav1.NamespaceDefault,
-			// As upstream's recorder names them; the count keeps two of one moment
-			// apart.
+			// Upstream's naming scheme, with a counter to separate simultaneous events.
 			Name: fmt.Sprintf("%s.%x.%d", r.cfg.Node, now.UnixNano(), r.count),
 		},
 		InvolvedObject: corev1.ObjectReference{Kind: "Node", Name: r.cfg.Node, UID: types.UID(r.cfg.Node)},
-		Type:           kind, Reason: reason, Message: cut(message),
+		Type:           kind, Reason: reason, Message: truncate(message),
 		Source:         corev1.EventSource{Component: component, Host: r.cfg.Node},
 		FirstTimestamp: now, LastTimestamp: now, Count: 1,
 	}, metav1.CreateOptions{})
 	if apierrors.IsInvalid(err) || apierrors.IsForbidden(err) {
-		r.cfg.Log.Error("write an event about a manifest", "err", err)
+		r.cfg.Log.Error("dropping a manifest event that the API server rejects", "err", err)
 		return nil
 	}
 	return err
 }
 
-// cut shortens a message to what an event may hold.
-func cut(message string) string {
+// truncate shortens a message to the size limit of an event.
+func truncate(message string) string {
 	if len(message) <= maxMessage {
 		return message
 	}
 	const mark = "…"
 	end := maxMessage - len(mark)
 	for end > 0 && message[end]&0xc0 == 0x80 {
-		end-- // not inside a character
+		end-- // do not split a UTF-8 sequence
 	}
 	return message[:end] + mark
 }

@@ -22,7 +22,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeEvents keeps events, and fails as told.
+// fakeEvents stores events, or returns a configured error.
 type fakeEvents struct {
 	mu     sync.Mutex
 	fail   error
@@ -75,7 +75,7 @@ func TestRecorder(t *testing.T) {
 		fault := manifest.Problem{File: "a.yaml", Line: 3, Reason: manifest.ReasonSyntax, Message: "bad", Since: time.Now()}
 		duplicate := manifest.Problem{File: "b.yaml", Line: 1, Kind: "Pod", Namespace: "default", Name: "web", Reason: manifest.ReasonDuplicate, Message: "twice"}
 		const warn = "Node n1 Warning InvalidManifest a.yaml:3: bad"
-		const heal = "Node n1 Normal ManifestHealed good again, or gone: a.yaml:3: bad"
+		const heal = "Node n1 Normal ManifestHealed resolved: a.yaml:3: bad"
 
 		r.Update("folder", []manifest.Problem{fault})
 		want(warn)
@@ -90,7 +90,8 @@ func TestRecorder(t *testing.T) {
 		r.Update("folder", []manifest.Problem{fault})
 		want(warn)
 
-		// While the API is away nothing is lost, and what healed is not told.
+		// No event is lost while the API is down, but a problem resolved in the meantime is not
+		// reported.
 		events.failWith(errors.New("away"))
 		r.Update("folder", []manifest.Problem{fault, {File: "c.yaml", Message: "brief"}})
 		synctest.Wait()
@@ -100,7 +101,7 @@ func TestRecorder(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		want(heal)
 
-		// What it will never take is not tried for ever.
+		// An event that the API can never accept is not retried.
 		events.failWith(apierrors.NewForbidden(corev1.Resource("events"), "x", errors.New("no")))
 		r.Update("folder", []manifest.Problem{fault})
 		synctest.Wait()
@@ -115,7 +116,7 @@ func TestRecorder(t *testing.T) {
 	})
 }
 
-func TestCut(t *testing.T) {
+func TestTruncate(t *testing.T) {
 	for _, s := range []string{"short", strings.Repeat("é", 600), strings.Repeat("a", 1021) + "éé"} {
 		got := cut(s)
 		if len(got) > maxMessage || !utf8.ValidString(got) {

@@ -12,16 +12,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A Field is one field that is different. A value is as in JSON; nil where the
-// field is not there.
+// A Field is one changed field. Its values are JSON values, nil where the field is absent.
 type Field struct {
 	Path   string `json:"path"` // spec.containers[0].image; the index is the new one
 	Before any    `json:"before,omitempty"`
 	After  any    `json:"after,omitempty"`
 }
 
-// fields returns the fields in which two documents of one object differ, by
-// path.
+// fields returns the fields that differ between two versions of an object, ordered by path.
 func fields(before, after manifest.Document) []Field {
 	old, now := decode(before.Written), decode(after.Written)
 	if after.Key.Kind == "Secret" {
@@ -32,13 +30,13 @@ func fields(before, after manifest.Document) []Field {
 	return d
 }
 
-// decode returns a document as JSON values, with numbers as they were written.
+// decode returns a document as JSON values, with numbers as written.
 func decode(written []byte) map[string]any {
 	dec := json.NewDecoder(bytes.NewReader(written))
 	dec.UseNumber()
 	var doc map[string]any
 	if err := dec.Decode(&doc); err != nil {
-		return nil // Written is an object that was encoded by us
+		return nil // Written is always a JSON object
 	}
 	return doc
 }
@@ -79,8 +77,8 @@ func (d *differ) mappings(path string, before, after map[string]any) {
 
 var plainName = regexp.MustCompile(`^[\w-]+$`)
 
-// below returns the path of a field of a mapping. A name that is no field's,
-// such as a label's, stands in brackets.
+// below returns the path of a mapping key. A key that is not a plain name, such as a label key, is
+// put in brackets.
 func below(path, name string) string {
 	switch {
 	case !plainName.MatchString(name):
@@ -92,8 +90,7 @@ func below(path, name string) string {
 	}
 }
 
-// lists compares items of the same name, where all have one, or else of the same
-// place.
+// lists matches items by name if every item has one, and by index otherwise.
 func (d *differ) lists(path string, before, after []any) {
 	oldNames, named := names(before)
 	nowNames, alsoNamed := names(after)
@@ -128,7 +125,7 @@ func at(list []any, i int) any {
 	return list[i]
 }
 
-// names returns the names of a list's items, and whether each has one of its own.
+// names returns the names of a list's items, and whether each has a unique name.
 func names(list []any) ([]any, bool) {
 	all := []any{}
 	for _, v := range list {

@@ -1,8 +1,8 @@
-// Package manifestdiff says what becomes of objects when other documents take
-// the place of those in force: which are new, changed or gone, in which fields,
-// and what that does to their pods. Values of Secrets are masked.
+// Package manifestdiff compares new documents with the active ones: which objects would be added,
+// updated or removed, which fields change, and the effect on running pods. Secret values are
+// masked.
 //
-// Everything here is a pure function; any goroutine may call it.
+// All functions are pure and safe for concurrent use.
 package manifestdiff
 
 import (
@@ -19,30 +19,31 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// An Action is what becomes of an object.
+// An Action is what would happen to an object.
 type Action string
 
-// The actions.
+// Actions.
 const (
 	Add       Action = "add"
 	Update    Action = "update"
 	Remove    Action = "remove"
-	Keep      Action = "keep" // its document is not good: the one in force stays
+	Keep      Action = "keep" // the new document is invalid, so the active one is retained
 	Unchanged Action = "unchanged"
 )
 
-// A Change is what becomes of one object.
+// A Change describes what would happen to one object.
 type Change struct {
 	Action Action `json:"action"`
 	Object string `json:"object"` // "Pod default/web"
-	// Place is where its document is, web.yaml:3; of one that goes, where it was.
+	// Place is the document's position, such as web.yaml:3. For a removal it is the former
+	// position.
 	Place  string  `json:"place"`
-	Effect string  `json:"effect,omitempty"` // on what runs
+	Effect string  `json:"effect,omitempty"` // on running pods and stored data
 	Fields []Field `json:"fields,omitempty"` // of an update
 }
 
-// Compare returns what becomes of the objects of one node, by object. Those of
-// kept are in after as they were before.
+// Compare returns the changes from before to after on one node, ordered by object. kept lists the
+// documents that after retains from before.
 func Compare(before, after []manifest.Document, kept []manifest.Key, node string) []Change {
 	changes := []Change{}
 	old := map[manifest.Key]manifest.Document{}
@@ -55,7 +56,7 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 		c := Change{Object: d.Key.String(), Place: place(d)}
 		switch {
 		case ok && slices.Contains(kept, d.Key):
-			c.Action, c.Effect = Keep, "its document is not good: what is in force stays"
+			c.Action, c.Effect = Keep, "its document is invalid; the active version is retained"
 		case ok:
 			c.update(was, d, node)
 		default:
@@ -70,9 +71,9 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 		c := Change{Action: Remove, Object: d.Key.String(), Place: place(d)}
 		switch d.Object.(type) {
 		case *v1.Pod:
-			c.Effect = "the pod ends"
+			c.Effect = "the pod stops"
 		case *v1.PersistentVolumeClaim:
-			c.Effect = "it stays in the API if its data would be destroyed with it"
+			c.Effect = "it is retained if deleting it would destroy data"
 		}
 		changes = append(changes, c)
 	}
@@ -82,7 +83,7 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 
 func place(d manifest.Document) string { return fmt.Sprintf("%s:%d", d.File, d.Line) }
 
-// update says what an object's new document changes.
+// update fills in the change between two versions of a document.
 func (c *Change) update(before, after manifest.Document, node string) {
 	c.Action = Unchanged
 	if bytes.Equal(before.Written, after.Written) {
@@ -93,9 +94,9 @@ func (c *Change) update(before, after manifest.Document, node string) {
 		now := after.Object.(*v1.Pod)
 		switch {
 		case uid(before, was, node) != uid(after, now, node):
-			c.Effect = "the pod is recreated: the old one ends before the new one starts"
+			c.Effect = "the pod is recreated: the old one stops before the new one starts"
 		case now.UID == "":
-			return // another spelling of the same
+			return // a different spelling of the same pod
 		default:
 			c.Effect = restarts(was, now)
 		}
@@ -104,8 +105,8 @@ func (c *Change) update(before, after manifest.Document, node string) {
 	c.Fields = fields(before, after)
 }
 
-// uid returns the identity of a document's pod. One that no UID can be made of
-// is another each time, by its own text.
+// uid returns the UID of a document's static pod. If none can be computed, the document's text
+// stands in for it.
 func uid(d manifest.Document, pod *v1.Pod, node string) string {
 	if pod.UID != "" {
 		return string(pod.UID)
@@ -117,7 +118,7 @@ func uid(d manifest.Document, pod *v1.Pod, node string) string {
 	return string(id)
 }
 
-// restarts says which containers a change of a pod that keeps its UID restarts.
+// restarts describes which containers restart when a pod with a fixed UID changes.
 func restarts(before, after *v1.Pod) string {
 	hashes := map[string]string{}
 	for _, c := range before.Spec.Containers {
@@ -131,7 +132,7 @@ func restarts(before, after *v1.Pod) string {
 		delete(hashes, c.Name)
 	}
 	if len(names) > 0 {
-		return "the pod stays, for its UID is written; these containers start anew: " + strings.Join(names, ", ")
+		return "the pod has a fixed UID and is updated in place; these containers restart: " + strings.Join(names, ", ")
 	}
-	return "the pod stays, for its UID is written; no container restarts, and each takes the change when it starts next"
+	return "the pod has a fixed UID and is updated in place; containers see the change at their next start"
 }

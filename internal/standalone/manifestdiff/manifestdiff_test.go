@@ -24,7 +24,7 @@ func pod(name, meta, spec string) string {
 
 func TestActions(t *testing.T) {
 	const object = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: m}\n---\n"
-	const recreated = "the pod is recreated: the old one ends before the new one starts"
+	const recreated = "the pod is recreated: the old one stops before the new one starts"
 	const b = "  - {name: b, image: one}\n"
 	for name, test := range map[string]struct {
 		before, after string
@@ -32,20 +32,20 @@ func TestActions(t *testing.T) {
 		effect        string
 	}{
 		"new pod":             {"", pod("p", "", ""), Add, "the pod starts"},
-		"gone":                {pod("p", "", ""), "", Remove, "the pod ends"},
+		"gone":                {pod("p", "", ""), "", Remove, "the pod stops"},
 		"new object":          {"", object, Add, ""},
 		"object gone":         {object, "", Remove, ""},
 		"same":                {pod("p", "", ""), pod("p", "", ""), Unchanged, ""},
 		"another place":       {pod("p", "", ""), "# a comment\n" + pod("p", "", ""), Unchanged, ""},
 		"another spelling":    {pod("p", "", ""), pod("p", ", annotations: {}", ""), Unchanged, ""},
 		"a label":             {pod("p", "", ""), pod("p", ", labels: {a: b}", ""), Update, recreated},
-		"UID, a label":        {pod("p", ", uid: u", ""), pod("p", ", uid: u, labels: {a: b}", ""), Update, "the pod stays, for its UID is written; no container restarts, and each takes the change when it starts next"},
-		"UID, an image":       {pod("p", ", uid: u", b), pod("p", ", uid: u", strings.Replace(b, "one", "two", 1)), Update, "the pod stays, for its UID is written; these containers start anew: b"},
-		"UID, a container":    {pod("p", ", uid: u", ""), pod("p", ", uid: u", b), Update, "the pod stays, for its UID is written; these containers start anew: b"},
+		"UID, a label":        {pod("p", ", uid: u", ""), pod("p", ", uid: u, labels: {a: b}", ""), Update, "the pod has a fixed UID and is updated in place; containers see the change at their next start"},
+		"UID, an image":       {pod("p", ", uid: u", b), pod("p", ", uid: u", strings.Replace(b, "one", "two", 1)), Update, "the pod has a fixed UID and is updated in place; these containers restart: b"},
+		"UID, a container":    {pod("p", ", uid: u", ""), pod("p", ", uid: u", b), Update, "the pod has a fixed UID and is updated in place; these containers restart: b"},
 		"another UID":         {pod("p", ", uid: u", ""), pod("p", ", uid: v", ""), Update, recreated},
 		"an object's field":   {object, strings.Replace(object, "---", "data: {a: one}\n---", 1), Update, ""},
 		"UID written anew":    {pod("p", "", ""), pod("p", ", uid: u", ""), Update, recreated},
-		"UID, other spelling": {pod("p", ", uid: u", ""), pod("p", ", uid: u, annotations: {}", ""), Update, "the pod stays, for its UID is written; no container restarts, and each takes the change when it starts next"},
+		"UID, other spelling": {pod("p", ", uid: u", ""), pod("p", ", uid: u, annotations: {}", ""), Update, "the pod has a fixed UID and is updated in place; containers see the change at their next start"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var before, after []manifest.Document

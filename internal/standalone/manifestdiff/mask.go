@@ -2,11 +2,10 @@ package manifestdiff
 
 import "reflect"
 
-// lastApplied is where kubectl keeps the whole object, values and all.
+// lastApplied is the annotation in which kubectl stores the whole object, including its values.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
-// mask takes the values out of two versions of a Secret, and leaves which of
-// them differ.
+// mask hides the values in two versions of a Secret, preserving which of them differ.
 func mask(before, after map[string]any) {
 	for _, name := range []string{"data", "stringData"} {
 		maskValues(mapping(before[name]), mapping(after[name]), func(string) bool { return true })
@@ -36,7 +35,7 @@ func maskValues(before, after map[string]any, secret func(name string) bool) {
 	}
 }
 
-// mapping returns v as a mapping; an empty one if it is none.
+// mapping returns v as a mapping, or nil if it is not one.
 func mapping(v any) map[string]any {
 	m, _ := v.(map[string]any)
 	return m

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// BenchmarkRead reads folders of many files: as they were, and with one edited.
+// BenchmarkRead scans directories of many files, unchanged and with one file edited.
 func BenchmarkRead(b *testing.B) {
 	for _, n := range []int{100, 5000} {
 		dir := b.TempDir()
@@ -19,7 +19,7 @@ func BenchmarkRead(b *testing.B) {
 			if err := os.WriteFile(path, []byte(configMap(fmt.Sprintf("c%d", i), "1")), 0o600); err != nil {
 				b.Fatal(err)
 			}
-			if err := os.Chtimes(path, time.Unix(1, 0), time.Unix(1, 0)); err != nil { // young files are read again
+			if err := os.Chtimes(path, time.Unix(1, 0), time.Unix(1, 0)); err != nil { // recently modified files are always read
 				b.Fatal(err)
 			}
 		}
@@ -27,10 +27,10 @@ func BenchmarkRead(b *testing.B) {
 			Dir: dir, Parser: parser, StateFile: filepath.Join(b.TempDir(), "state"),
 			Log: slog.New(slog.DiscardHandler), Publish: func(context.Context, Set) {},
 		})
-		d.read(b.Context())
+		d.sync(b.Context())
 		b.Run(fmt.Sprintf("unchanged/%d", n), func(b *testing.B) {
 			for b.Loop() {
-				d.read(b.Context())
+				d.sync(b.Context())
 			}
 		})
 		b.Run(fmt.Sprintf("one changed/%d", n), func(b *testing.B) {
@@ -38,7 +38,7 @@ func BenchmarkRead(b *testing.B) {
 				if err := os.WriteFile(filepath.Join(dir, "7.yaml"), []byte(configMap("c7", fmt.Sprint(i))), 0o600); err != nil {
 					b.Fatal(err)
 				}
-				d.read(b.Context())
+				d.sync(b.Context())
 			}
 		})
 		b.Run(fmt.Sprintf("check for replaced folders/%d", n), func(b *testing.B) {

@@ -9,13 +9,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
-// filesystem is what the scanner asks of the disk. All but tests use osFiles.
+// filesystem is the scanner's access to the disk. Tests replace it to inject errors.
 type filesystem interface {
-	// Stat follows links and opens nothing.
+	// Stat follows symlinks and does not open the file.
 	Stat(path string) (fs.FileInfo, error)
 	ReadDir(path string) ([]fs.DirEntry, error)
-	// ReadRegular reads a regular file, or one byte more than the most that a
-	// manifest may have. It never waits: what is no regular file is an error.
+	// ReadRegular reads up to manifest.MaxFileSize+1 bytes of a regular file. Any other file type
+	// is an error, so the call cannot block on a FIFO.
 	ReadRegular(path string) ([]byte, error)
 }
 

@@ -12,45 +12,45 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A reading is what one look at the folder found.
-type reading struct {
-	failed  *manifest.Problem // the folder could not be read: the rest says nothing
-	absent  bool              // it failed because there is no such folder
-	files   map[string]file   // by path from the folder
-	lost    []string          // nested folders that could not be read
-	ignored []string          // files that are no manifests
+// A scanResult is the outcome of one scan of the directory.
+type scanResult struct {
+	failed  *manifest.Problem // the directory is unreadable; the documents are unknown
+	absent  bool              // the directory does not exist
+	files   map[string]file   // by path relative to the directory
+	lost    []string          // subdirectories whose contents are unknown
+	ignored []string          // files that are not manifests
 
-	again    time.Duration // after which a file that may be unfinished is due; 0: none is
-	troubled bool          // something could not be read, though it is there
+	again     time.Duration // when to rescan a possibly incomplete file; 0 if there is none
+	readError bool          // an existing path could not be read
 
-	watch   map[string]bool        // real folders whose events matter: all, or those of names in look
-	look    map[string]fingerprint // names whose meaning matters, by lookAt
-	folders map[string]fingerprint // folders that were read, links followed
+	watch map[string]bool        // resolved directories to watch; false if only the entries in paths matter
+	paths map[string]fingerprint // paths whose replacement changes the result, with their lstat fingerprints
+	dirs  map[string]fingerprint // scanned directories, with symlinks resolved
 }
 
-func newReading() reading {
-	return reading{files: map[string]file{}, watch: map[string]bool{}, look: map[string]fingerprint{}, folders: map[string]fingerprint{}}
+func newScanResult() scanResult {
+	return scanResult{files: map[string]file{}, watch: map[string]bool{}, paths: map[string]fingerprint{}, dirs: map[string]fingerprint{}}
 }
 
-// A file is what one file says.
+// A file is the parsed content of one file.
 type file struct {
 	documents  []manifest.Document
-	faults     []manifest.Problem
-	unfinished bool // somebody may still be writing it: it says nothing yet
+	problems   []manifest.Problem
+	unfinished bool // possibly still being written, and not parsed
 }
 
-// state is what fold remembers from one reading to the next.
+// state is what fold carries from one scan to the next.
 type state struct {
-	inForce map[manifest.Key]entry
-	faults  []manifest.Problem // of files, without the folder's own
-	set     Set                // what inForce and faults come to
+	active   map[manifest.Key]entry
+	problems []manifest.Problem // of files, not of the directory itself
+	set      Set                // derived from active and problems
 }
 
-// An entry is a document in force.
+// An entry is an active document.
 type entry struct {
-	document manifest.Document
-	gone     time.Time // when it was first missed; zero if it is there
-	kept     bool      // it was not found good, and stays
+	document     manifest.Document
+	missingSince time.Time // when the document was first missing; zero if it is present
+	kept         bool      // retained because its file is invalid or unreadable
 }
 
 func (s state) equal(o state) bool {
@@ -61,67 +61,64 @@ func (s state) equal(o state) bool {
 		slices.Equal(s.set.Ignored, o.set.Ignored)
 }
 
-// fold decides what is in force after a reading. The rules:
+// fold computes the active documents after a scan:
 //
-//   - A folder that cannot be read changes nothing.
-//   - A file with a fault takes nothing away: its good documents count, and what
-//     it said before stays where it says nothing now. So does what a file said
-//     that somebody may still be writing.
-//   - Of documents with one key, that from the file in force counts, else the
-//     one that says the same, else the first by file and line; the others are
-//     faults. So a copy never takes over,
-//     and a document that moved to another file is no change but of its place.
-//   - A document that is nowhere goes once it has been gone for the settle time.
-//   - A document that is new to a file, while one of its kind is missing from
-//     there, waits for what becomes of that: it may be a new name for the same
-//     thing, and the two must not run side by side.
+//   - An unreadable directory changes nothing.
+//   - A file with a problem removes nothing: its valid documents are applied and its other
+//     documents are retained. A file that may still be being written retains all of its documents.
+//   - Among documents with the same key, the one in the active document's file wins, then one with
+//     the active content, then the first by file and line. The others are problems. A copy
+//     therefore never takes over, and moving a document to another file changes only its position.
+//   - A missing document is removed after the settle time.
+//   - A new document is held back while a document of the same kind is missing from the same file.
+//     It may be a rename, and the two must not run at once.
 //
-// It returns the next state and after how long a missing document is due; 0 if
-// none is.
-func fold(prev state, r reading, now time.Time, settle time.Duration) (state, time.Duration) {
+// It returns the next state and the time until a missing document is due for removal, or 0 if none
+// is missing.
+func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state, time.Duration) {
 	if r.failed != nil {
-		return prev.unanswered(*r.failed, now), 0
+		return prev.scanFailed(*r.failed, now), 0
 	}
-	next := state{inForce: map[manifest.Key]entry{}}
+	next := state{active: map[manifest.Key]entry{}}
 	for _, name := range slices.Sorted(maps.Keys(r.files)) {
-		next.faults = append(next.faults, r.files[name].faults...)
+		next.problems = append(next.problems, r.files[name].problems...)
 	}
 	next.keepBroken(prev, r)
 	next.choose(prev, r)
-	wait := next.miss(prev, now, settle)
-	next.hold(prev)
-	next.faults = sinceWhen(next.faults, prev.set.Problems, now)
-	next.set = next.makeSet(next.faults)
+	wait := next.keepMissing(prev, now, settle)
+	next.holdRenames(prev)
+	next.problems = withSince(next.problems, prev.set.Problems, now)
+	next.set = next.makeSet(next.problems)
 	next.set.Known = true
 	next.set.Ignored = r.ignored
 	return next, wait
 }
 
-// unanswered keeps everything and says why. A document that was missing is
-// given its whole time again: it may be back with the folder.
-func (s state) unanswered(f manifest.Problem, now time.Time) state {
-	next := state{inForce: map[manifest.Key]entry{}, faults: s.faults}
-	for key, e := range s.inForce {
-		next.inForce[key] = entry{document: e.document, kept: true}
+// scanFailed retains every document and adds the problem. It resets the settle time of missing
+// documents, which may return with the directory.
+func (s state) scanFailed(f manifest.Problem, now time.Time) state {
+	next := state{active: map[manifest.Key]entry{}, problems: s.problems}
+	for key, e := range s.active {
+		next.active[key] = entry{document: e.document, kept: true}
 	}
-	faults := append([]manifest.Problem{f}, s.faults...)
-	next.set = next.makeSet(sinceWhen(faults, s.set.Problems, now))
+	problems := append([]manifest.Problem{f}, s.problems...)
+	next.set = next.makeSet(withSince(problems, s.set.Problems, now))
 	next.set.Known = s.set.Known
 	next.set.Ignored = s.set.Ignored
 	return next
 }
 
-// broken reports whether the file is there and not wholly good.
-func (r reading) broken(name string) bool {
-	return len(r.files[name].faults) > 0 || r.files[name].unfinished ||
+// broken reports whether the file exists but is invalid, incomplete or unreadable.
+func (r scanResult) broken(name string) bool {
+	return len(r.files[name].problems) > 0 || r.files[name].unfinished ||
 		slices.ContainsFunc(r.lost, func(dir string) bool { return strings.HasPrefix(name, dir+"/") })
 }
 
-// keepBroken keeps what broken files said and do not say now.
-func (s *state) keepBroken(prev state, r reading) {
-	for key, e := range prev.inForce {
+// keepBroken retains the active documents that a broken file does not define.
+func (s *state) keepBroken(prev state, r scanResult) {
+	for key, e := range prev.active {
 		if r.broken(e.document.File) && !r.files[e.document.File].has(key) {
-			s.inForce[key] = entry{document: e.document, kept: !r.files[e.document.File].unfinished}
+			s.active[key] = entry{document: e.document, kept: !r.files[e.document.File].unfinished}
 		}
 	}
 }
@@ -130,8 +127,8 @@ func (f file) has(key manifest.Key) bool {
 	return slices.ContainsFunc(f.documents, func(d manifest.Document) bool { return d.Key == key })
 }
 
-// choose puts one good document of each key in force.
-func (s *state) choose(prev state, r reading) {
+// choose activates one valid document for each key.
+func (s *state) choose(prev state, r scanResult) {
 	found := map[manifest.Key][]manifest.Document{}
 	for _, name := range slices.Sorted(maps.Keys(r.files)) {
 		for _, d := range r.files[name].documents {
@@ -139,33 +136,33 @@ func (s *state) choose(prev state, r reading) {
 		}
 	}
 	for key, docs := range found {
-		winner, kept := s.inForce[key]
+		winner, kept := s.active[key]
 		if !kept {
-			winner.document = prefer(docs, prev.inForce[key].document)
-			s.inForce[key] = winner
+			winner.document = prefer(docs, prev.active[key].document)
+			s.active[key] = winner
 		}
 		for _, d := range docs {
 			if d.File != winner.document.File || d.Line != winner.document.Line {
-				s.faults = append(s.faults, duplicate(d, winner.document))
+				s.problems = append(s.problems, duplicate(d, winner.document))
 			}
 		}
 	}
 }
 
-// prefer returns the document that continues the one in force: from the same
-// file rather than from another, unchanged rather than changed, else the first.
-func prefer(docs []manifest.Document, inForce manifest.Document) manifest.Document {
+// prefer returns the document closest to the active one: the same file counts more than the same
+// content, and ties go to the first.
+func prefer(docs []manifest.Document, active manifest.Document) manifest.Document {
 	return slices.MinFunc(docs, func(a, b manifest.Document) int {
-		return cmp.Compare(strangeness(a, inForce), strangeness(b, inForce))
+		return cmp.Compare(distance(a, active), distance(b, active))
 	})
 }
 
-func strangeness(d, inForce manifest.Document) int {
+func distance(d, active manifest.Document) int {
 	n := 0
-	if d.File != inForce.File {
+	if d.File != active.File {
 		n += 2
 	}
-	if !bytes.Equal(d.Written, inForce.Written) {
+	if !bytes.Equal(d.Written, active.Written) {
 		n++
 	}
 	return n
@@ -173,17 +170,17 @@ func strangeness(d, inForce manifest.Document) int {
 
 func duplicate(d, winner manifest.Document) manifest.Problem {
 	return d.Problem(manifest.ReasonDuplicate, "metadata.name",
-		fmt.Sprintf("duplicate %s name: %s:%d has it too, and that one is in force", d.Key.Kind, winner.File, winner.Line),
+		fmt.Sprintf("duplicate %s name: %s:%d already defines it", d.Key.Kind, winner.File, winner.Line),
 		"rename or delete one of the two")
 }
 
-// miss keeps what is nowhere until it has been gone for the settle time.
-func (s *state) miss(prev state, now time.Time, settle time.Duration) (wait time.Duration) {
-	for key, e := range prev.inForce {
-		if _, ok := s.inForce[key]; ok {
+// keepMissing retains missing documents for the settle time.
+func (s *state) keepMissing(prev state, now time.Time, settle time.Duration) (wait time.Duration) {
+	for key, e := range prev.active {
+		if _, ok := s.active[key]; ok {
 			continue
 		}
-		gone := e.gone
+		gone := e.missingSince
 		if gone.IsZero() {
 			gone = now
 		}
@@ -191,7 +188,7 @@ func (s *state) miss(prev state, now time.Time, settle time.Duration) (wait time
 		if left <= 0 {
 			continue
 		}
-		s.inForce[key] = entry{document: e.document, gone: gone}
+		s.active[key] = entry{document: e.document, missingSince: gone}
 		if wait == 0 || left < wait {
 			wait = left
 		}
@@ -199,29 +196,29 @@ func (s *state) miss(prev state, now time.Time, settle time.Duration) (wait time
 	return wait
 }
 
-// hold leaves out new documents that may be missing ones by another name. What
-// is missing always is in force itself, so that the wait is known.
-func (s *state) hold(prev state) {
+// holdRenames withholds new documents that may be renames of missing ones. The missing document is
+// still active, so a rescan is already scheduled.
+func (s *state) holdRenames(prev state) {
 	type origin struct{ file, kind string }
 	missing := map[origin]bool{}
-	for key, e := range s.inForce {
-		if !e.gone.IsZero() {
+	for key, e := range s.active {
+		if !e.missingSince.IsZero() {
 			missing[origin{e.document.File, key.Kind}] = true
 		}
 	}
-	maps.DeleteFunc(s.inForce, func(key manifest.Key, e entry) bool {
-		_, known := prev.inForce[key]
+	maps.DeleteFunc(s.active, func(key manifest.Key, e entry) bool {
+		_, known := prev.active[key]
 		return !known && missing[origin{e.document.File, key.Kind}]
 	})
 }
 
-// sinceWhen sorts faults and gives each the time at which it was first seen.
-func sinceWhen(faults, before []manifest.Problem, now time.Time) []manifest.Problem {
+// withSince sorts problems and sets the time at which each was first seen.
+func withSince(problems, before []manifest.Problem, now time.Time) []manifest.Problem {
 	since := make(map[manifest.Problem]time.Time, len(before))
 	for _, f := range before {
 		since[f.Identity()] = f.Since
 	}
-	dated := slices.Clone(faults)
+	dated := slices.Clone(problems)
 	for i, f := range dated {
 		dated[i].Since = now
 		if t, ok := since[f.Identity()]; ok {
@@ -234,9 +231,9 @@ func sinceWhen(faults, before []manifest.Problem, now time.Time) []manifest.Prob
 	return dated
 }
 
-func (s state) makeSet(faults []manifest.Problem) Set {
-	set := Set{Problems: faults}
-	for key, e := range s.inForce {
+func (s state) makeSet(problems []manifest.Problem) Set {
+	set := Set{Problems: problems}
+	for key, e := range s.active {
 		set.Documents = append(set.Documents, e.document)
 		if e.kept {
 			set.Kept = append(set.Kept, key)

@@ -16,11 +16,11 @@ import (
 
 var parser = manifest.New()
 
-// read makes a reading of files whose text is a list of words: `a=1` is the
-// ConfigMap a with the value 1, `!` is a syntax error.
-func read(t testing.TB, files map[string]string) reading {
+// read builds a scan result from a shorthand: `a=1` is the ConfigMap a with the value 1, and `!` is
+// a syntax error.
+func read(t testing.TB, files map[string]string) scanResult {
 	t.Helper()
-	r := reading{files: map[string]file{}}
+	r := scanResult{files: map[string]file{}}
 	for name, words := range files {
 		var docs []string
 		for word := range strings.FieldsSeq(words) {
@@ -32,12 +32,12 @@ func read(t testing.TB, files map[string]string) reading {
 			docs = append(docs, fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: %s}\ndata: {v: %q}\n", key, val))
 		}
 		p := parser.Parse(name, []byte(strings.Join(docs, "\n---\n")+"\n#\n"))
-		r.files[name] = file{documents: p.Documents, faults: p.Problems}
+		r.files[name] = file{documents: p.Documents, problems: p.Problems}
 	}
 	return r
 }
 
-// show writes a state as `a=1@file` words, faults as `!file`, kept ones with *.
+// show formats a state: documents as `a=1@file`, kept ones with *, and problems as `!file`.
 func show(s state) string {
 	var words []string
 	for _, d := range s.set.Documents {
@@ -63,7 +63,7 @@ func show(s state) string {
 func TestFold(t *testing.T) {
 	type step struct {
 		after int64             // milliseconds
-		files map[string]string // nil: the folder cannot be read
+		files map[string]string // nil if the directory is unreadable
 		want  string
 	}
 	type m = map[string]string
@@ -174,7 +174,7 @@ func TestFold(t *testing.T) {
 				now = now.Add(time.Duration(step.after) * time.Millisecond)
 				r := read(t, step.files)
 				if step.files == nil {
-					r = reading{failed: &manifest.Problem{File: "dir", Reason: manifest.ReasonUnreadable}}
+					r = scanResult{failed: &manifest.Problem{File: "dir", Reason: manifest.ReasonUnreadable}}
 				}
 				s, _ = fold(s, r, now, 2*time.Second)
 				if got := show(s); got != step.want {
@@ -186,7 +186,7 @@ func TestFold(t *testing.T) {
 }
 
 func TestFoldKnown(t *testing.T) {
-	away := reading{failed: &manifest.Problem{File: "dir"}}
+	away := scanResult{failed: &manifest.Problem{File: "dir"}}
 	s, _ := fold(state{}, away, time.Unix(0, 0), time.Second)
 	if s.set.Known {
 		t.Error("a folder that never answered is known")
@@ -217,18 +217,18 @@ func TestFoldSinceAndWait(t *testing.T) {
 	}
 }
 
-// The names of both files stand in the fault.
+// The problem names both files.
 func TestFoldDuplicateText(t *testing.T) {
 	s, _ := fold(state{}, read(t, map[string]string{"a.yaml": "x=1", "b.yaml": "w=1 x=2"}), time.Unix(0, 0), time.Second)
-	want := "b.yaml:9: ConfigMap default/x: metadata.name: duplicate ConfigMap name: a.yaml:1 has it too, and that one is in force; rename or delete one of the two"
+	want := "b.yaml:9: ConfigMap default/x: metadata.name: duplicate ConfigMap name: a.yaml:1 already defines it; rename or delete one of the two"
 	if got := s.set.Problems[0].String(); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 
-// TestFoldModel edits a folder at random and checks the promises: what was
-// continuously written well in one file is never missing, what is in force was
-// written by somebody, and in the end what is in force is what is written.
+// TestFoldModel edits a directory at random and checks that a document that stays valid in one file
+// is never missing, that every active document was written at some point, and that the active
+// documents converge on the files.
 func TestFoldModel(t *testing.T) {
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
@@ -248,12 +248,12 @@ func TestFoldModel(t *testing.T) {
 			now = now.Add(time.Duration(rnd.IntN(3000)) * time.Millisecond)
 			r := read(t, files)
 			if rnd.IntN(6) == 0 {
-				r = reading{failed: &manifest.Problem{File: "dir"}}
+				r = scanResult{failed: &manifest.Problem{File: "dir"}}
 			}
 			before := s
 			s, _ = fold(s, r, now, 2*time.Second)
-			for key, e := range before.inForce {
-				_, still := s.inForce[key]
+			for key, e := range before.active {
+				_, still := s.active[key]
 				gone := r.failed == nil && files[e.document.File] != "!" && !strings.HasPrefix(files[e.document.File], key.Name+"=")
 				if !still && !gone {
 					t.Fatalf("seed %d: %s left though %q says %q", seed, key, e.document.File, files[e.document.File])

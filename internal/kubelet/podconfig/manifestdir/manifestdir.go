@@ -1,14 +1,13 @@
-// Package manifestdir watches a folder of manifests and publishes, each time it
-// changes, the full set of documents that are in force and what is wrong.
+// Package manifestdir watches a directory of manifests and, on every change, publishes the full set
+// of active documents and problems.
 //
-// It reads the folder and, at start, the state file; it writes only the state
-// file. Its one promise is that nothing leaves the set by mistake: a file that
-// stops being readable or valid keeps what it last said, a folder that cannot be
-// read keeps everything, and a document that is gone must stay gone for a while.
-// The state file makes that promise hold over a restart of the agent.
+// No document leaves the set by accident: a file that becomes unreadable or invalid retains its
+// last valid documents, an unreadable directory retains everything, and a document must be missing
+// for a settle time before it is removed. A state file, the only file that the package writes,
+// preserves this across restarts.
 //
-// What to do is decided by the pure function [fold]. Run owns all state, in one
-// goroutine; Publish is called from it, one call at a time.
+// The pure function [fold] makes the decisions. Run owns all state in one goroutine and calls
+// Publish from it.
 package manifestdir
 
 import (
@@ -24,61 +23,55 @@ import (
 )
 
 const (
-	quiet   = 30 * time.Millisecond  // this long without an event, and the folder is read
-	noisy   = 300 * time.Millisecond // a folder that never falls quiet is read this often
-	suspect = time.Second            // how often watched folders are checked for having been replaced
+	debounceGap          = 30 * time.Millisecond  // a scan starts after this long without an event
+	debounceLimit        = 300 * time.Millisecond // or after this long if events keep arriving
+	replaceCheckInterval = time.Second            // how often to check whether a watched directory was replaced
 )
 
-// A Set is everything the folder says. It is the receiver's to keep and to read;
-// its contents are shared and never changed.
+// A Set is the full content of the directory. The receiver may retain it but must not modify it.
 type Set struct {
-	// Documents are in force: at most one for each key, ordered by file and line.
+	// Documents are the active documents, at most one per key, ordered by file and line.
 	Documents []manifest.Document
-	// Problems say what is wrong, ordered by file and line, each with the time
-	// since when.
+	// Problems are ordered by file and line. Each has its Since set.
 	Problems []manifest.Problem
-	// Known is false until the folder was read once, in this run or in an earlier
-	// one that the state file remembers. Until then Documents is empty because
-	// nobody could be asked, and nothing may be removed on its word.
+	// Known is false until the directory has been read once, in this run or in one recorded in the
+	// state file. Until then Documents is empty, and the receiver must not remove anything.
 	Known bool
-	// Kept are the documents in force that were not found good at the last
-	// reading, because their file is broken or the folder could not be read.
+	// Kept lists the active documents that are retained because their file is invalid or the
+	// directory is unreadable.
 	Kept []manifest.Key
-	// Ignored are the files that are neither manifests nor hidden, from the
-	// folder down.
+	// Ignored lists the files that are neither manifests nor hidden, relative to the directory.
 	Ignored []string
 }
 
-// Config says what to watch.
+// Config configures a Dir.
 type Config struct {
-	// Dir is the folder. It need not exist.
+	// Dir is the directory. It need not exist.
 	Dir string
-	// Optional takes a folder that does not exist for an empty one, as upstream does,
-	// unless documents are in force: those stay, as ever.
+	// Optional treats a missing directory as empty, as upstream does, unless there are active
+	// documents.
 	Optional bool
-	// Recursive reads nested folders too. Upstream leaves them alone.
+	// Recursive also reads subdirectories, which upstream ignores.
 	Recursive bool
-	// Period is how often the folder is read without any event. Default 20 s, as
+	// Period is the interval between scans in the absence of events. The default is 20 s, like
 	// upstream's fileCheckFrequency.
 	Period time.Duration
-	// Settle is how long a document must be gone before it leaves the set.
-	// Default 2 s.
+	// Settle is how long a document must be missing before it is removed. The default is 2 s.
 	Settle time.Duration
-	// StateFile remembers what is in force over a restart. Its folder must
-	// exist; the file is written with mode 0600, because it holds Secrets.
-	// Without one, a file that is broken at start says nothing.
+	// StateFile persists the active documents across restarts. Its directory must exist. It is
+	// written with mode 0600 because it holds Secrets. Without it, a file that is invalid at
+	// startup provides no documents.
 	StateFile string
-	// Parser reads the files.
+	// Parser decodes the files.
 	Parser *manifest.Parser
-	// Check, if given, returns what else is wrong with a good document. One with
-	// faults does not count, as if the parser had refused it.
+	// Check, if set, returns further problems of a parsed document. A document with problems is
+	// treated as invalid.
 	Check func(d manifest.Document) []manifest.Problem
-	// Log gets one line for each fault and one when it is gone.
+	// Log receives one line when a problem appears and one when it is resolved.
 	Log *slog.Logger
-	// Metrics takes the collectors; nil means none.
+	// Metrics registers the collectors. It may be nil.
 	Metrics prometheus.Registerer
-	// Publish receives the set whenever it is another one. It should not block:
-	// the folder is not read meanwhile.
+	// Publish receives every changed set. It should not block, because it delays the next scan.
 	Publish func(ctx context.Context, s Set)
 }
 
@@ -92,7 +85,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Dir watches one folder.
+// A Dir watches one directory.
 type Dir struct {
 	cfg     Config
 	log     *slog.Logger
@@ -101,18 +94,18 @@ type Dir struct {
 	metrics *metrics
 
 	state     state
-	published bool      // at least one set
-	began     time.Time // the first reading
+	published bool      // Publish has been called
+	began     time.Time // time of the first scan
 	saved     []manifest.Document
 
-	shown shown
+	shared sharedState
 }
 
 // New returns a watcher of cfg.Dir. It starts nothing.
 func New(cfg Config) *Dir {
 	cfg = cfg.withDefaults()
 	if abs, err := filepath.Abs(cfg.Dir); err == nil {
-		cfg.Dir = abs // file events name whole paths
+		cfg.Dir = abs // file events carry absolute paths
 	}
 	log := cfg.Log.With("folder", cfg.Dir)
 	return &Dir{
@@ -124,20 +117,20 @@ func New(cfg Config) *Dir {
 	}
 }
 
-// Run watches until ctx is done. It returns nil then. A state file of a newer
-// release is an error: writing it over would lose what that release kept.
+// Run watches until ctx is done and then returns nil. It fails if the state file was written by a
+// newer release, whose data it would otherwise overwrite.
 func (d *Dir) Run(ctx context.Context) error {
 	defer d.watch.close()
 	if err := d.restore(); err != nil {
 		return err
 	}
-	d.shown.put(d.state.set, nil, time.Time{})
+	d.shared.put(d.state.set, nil, time.Time{})
 	period := time.NewTicker(d.cfg.Period)
 	defer period.Stop()
-	check := time.NewTicker(suspect)
+	check := time.NewTicker(replaceCheckInterval)
 	defer check.Stop()
 
-	due := after(d.read(ctx))
+	due := after(d.sync(ctx))
 	for {
 		select {
 		case <-ctx.Done():
@@ -146,27 +139,27 @@ func (d *Dir) Run(ctx context.Context) error {
 		case <-due:
 		case <-check.C:
 			if d.watch.replaced() {
-				d.log.Debug("a watched folder was replaced")
+				d.log.Debug("a watched directory was replaced")
 				d.watch.close()
-			} else if !d.watch.read.troubled {
+			} else if !d.watch.read.readError {
 				continue
 			}
 		case e := <-d.watch.events():
 			if !d.watch.matters(e.Name) {
 				continue
 			}
-			if !d.settleDown(ctx) {
+			if !d.debounce(ctx) {
 				return nil
 			}
 		case err := <-d.watch.errors():
-			// Events were lost: read everything.
-			d.log.Debug("watch the folder", "err", err)
+			// Events were lost, so rescan.
+			d.log.Debug("file events were lost", "err", err)
 		}
-		due = after(d.read(ctx))
+		due = after(d.sync(ctx))
 	}
 }
 
-// after is time.After, or never for 0.
+// after is like time.After, but never fires for 0.
 func after(wait time.Duration) <-chan time.Time {
 	if wait <= 0 {
 		return nil
@@ -174,10 +167,10 @@ func after(wait time.Duration) <-chan time.Time {
 	return time.After(wait)
 }
 
-// settleDown waits for a pause between events: a save is several, and the first
-// may be a truncation. It reports whether ctx goes on.
-func (d *Dir) settleDown(ctx context.Context) bool {
-	end := time.After(noisy)
+// debounce waits for a gap between events: saving a file emits several, and the first may be a
+// truncation. It reports false if ctx is done.
+func (d *Dir) debounce(ctx context.Context) bool {
+	end := time.After(debounceLimit)
 	for {
 		select {
 		case <-ctx.Done():
@@ -185,17 +178,17 @@ func (d *Dir) settleDown(ctx context.Context) bool {
 		case <-d.watch.events():
 		case <-end:
 			return true
-		case <-time.After(quiet):
+		case <-time.After(debounceGap):
 			return true
 		}
 	}
 }
 
-// read reads the folder, decides, and publishes and saves what came of it. It
-// returns after how long a decision is due even if nothing happens; 0 is never.
-func (d *Dir) read(ctx context.Context) time.Duration {
+// sync scans the directory, then saves and publishes the result. It returns the time until the next
+// scan is due regardless of events, or 0.
+func (d *Dir) sync(ctx context.Context) time.Duration {
 	r := d.scanner.scan()
-	// What was found may lie in folders that were not watched while it was read.
+	// A newly watched directory may have changed before its watch was added.
 	if d.watch.update(r) {
 		r = d.scanner.scan()
 		d.watch.update(r)
@@ -204,12 +197,13 @@ func (d *Dir) read(ctx context.Context) time.Duration {
 	if d.began.IsZero() {
 		d.began = now
 	}
-	if r.absent && d.cfg.Optional && len(d.state.inForce) == 0 {
+	if r.absent && d.cfg.Optional && len(d.state.active) == 0 {
 		r.failed = nil
 	}
 	next, wait := fold(d.state, r, now, d.cfg.Settle)
-	// What went while nobody looked must not be started for the settle time. What
-	// runs goes on meanwhile: nobody takes it for unwanted before the first set.
+	// A pod whose manifest was deleted while the agent was stopped must not start for the length of
+	// the settle time, so the first set is delayed. Running pods are unaffected: nothing is removed
+	// before the first set.
 	if wait == 0 || r.again > 0 && r.again < wait {
 		wait = r.again
 	}
@@ -217,7 +211,7 @@ func (d *Dir) read(ctx context.Context) time.Duration {
 	changed := !waits && (!next.equal(d.state) || !d.published)
 	d.report(d.state.set, next.set)
 	d.state = next
-	d.shown.put(next.set, r.failed, now)
+	d.shared.put(next.set, r.failed, now)
 	d.save()
 	if changed {
 		d.published = true
@@ -227,29 +221,29 @@ func (d *Dir) read(ctx context.Context) time.Duration {
 	return wait
 }
 
-// report logs what began and what ended.
+// report logs new and resolved problems.
 func (d *Dir) report(before, now Set) {
 	old, current := identities(before.Problems), identities(now.Problems)
 	for _, f := range now.Problems {
 		if !old[f.Identity()] {
-			d.log.Warn("a manifest is not good; what ran stays", "fault", f.String())
+			d.log.Warn("invalid manifest; keeping the last valid version", "fault", f.String())
 		}
 	}
 	for _, f := range before.Problems {
 		if !current[f.Identity()] {
-			d.log.Info("a manifest is good again, or gone", "fault", f.String())
+			d.log.Info("manifest problem resolved", "fault", f.String())
 		}
 	}
 	for _, name := range now.Ignored {
 		if !slices.Contains(before.Ignored, name) {
-			d.log.Info("not a manifest: ignored", "file", name)
+			d.log.Info("ignoring a file that is not a manifest", "file", name)
 		}
 	}
 }
 
-func identities(faults []manifest.Problem) map[manifest.Problem]bool {
-	all := make(map[manifest.Problem]bool, len(faults))
-	for _, f := range faults {
+func identities(problems []manifest.Problem) map[manifest.Problem]bool {
+	all := make(map[manifest.Problem]bool, len(problems))
+	for _, f := range problems {
 		all[f.Identity()] = true
 	}
 	return all

@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A running folder, and what it publishes.
+// running is a running Dir and the sets that it publishes.
 type running struct {
 	t    *testing.T
 	dir  string
@@ -32,8 +32,8 @@ type running struct {
 	last Set
 }
 
-// start watches dir with a period that never comes, so that only events and the
-// check for replaced folders count.
+// start watches dir with a period that never elapses, so only events and the replacement check
+// trigger scans.
 func start(t *testing.T, dir string, change ...func(*Config)) *running {
 	t.Helper()
 	r := &running{t: t, dir: dir, sets: make(chan Set)}
@@ -65,7 +65,7 @@ func start(t *testing.T, dir string, change ...func(*Config)) *running {
 	return r
 }
 
-// want waits until the published set shows this, as fold_test's show.
+// want waits until the published set matches, in the format of show.
 func (r *running) want(want string) {
 	r.t.Helper()
 	limit := time.After(2 * time.Minute)
@@ -154,8 +154,8 @@ func TestNotRecursive(t *testing.T) {
 	}
 }
 
-// A folder that is replaced, linked or away: no period helps here.
-func TestFolderReplaced(t *testing.T) {
+// A replaced, symlinked or missing directory is detected without the periodic scan.
+func TestDirectoryReplaced(t *testing.T) {
 	top := t.TempDir()
 	dir := filepath.Join(top, "manifests")
 	r := start(t, dir)
@@ -174,7 +174,7 @@ func TestFolderReplaced(t *testing.T) {
 	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "3"))
 	r.want("x=3@a.yaml")
 
-	// The folder becomes a link, and the link is pointed elsewhere.
+	// The directory becomes a symlink, which is then retargeted.
 	write(t, filepath.Join(top, "v1", "a.yaml"), configMap("x", "4"))
 	write(t, filepath.Join(top, "v2", "a.yaml"), configMap("x", "5"))
 	must(t, os.RemoveAll(dir))
@@ -187,7 +187,7 @@ func TestFolderReplaced(t *testing.T) {
 	r.want("x=6@a.yaml")
 }
 
-// A volume made from a ConfigMap swaps `..data`.
+// A ConfigMap volume is updated by swapping `..data`.
 func TestDataSwap(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "..1", "a.yaml"), configMap("x", "1"))
@@ -216,7 +216,7 @@ func TestLinkToFileElsewhere(t *testing.T) {
 	r.want("x=3@b.yaml")
 }
 
-// A chain of links, a link to a folder among it: each may be changed.
+// Each link in a chain of symlinks, including one to a directory, may change.
 func TestLinkChain(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
 	write(t, filepath.Join(other, "v1", "a.yaml"), configMap("x", "1"))
@@ -241,7 +241,7 @@ func TestLinkChain(t *testing.T) {
 	r.want("x=3@a.yaml !nested/b.yaml:duplicate")
 	must(t, os.Remove(filepath.Join(dir, "a.yaml")))
 	r.want("x=3@nested/b.yaml")
-	// The link to the folder is pointed at another, and that is replaced.
+	// The directory symlink is retargeted, and the new target is replaced.
 	link(filepath.Join(other, "v1"), filepath.Join(dir, "nested"))
 	r.want("x=1@nested/a.yaml")
 	must(t, os.Rename(filepath.Join(other, "v1"), filepath.Join(other, "v0")))
@@ -249,8 +249,8 @@ func TestLinkChain(t *testing.T) {
 	r.want("x=2@nested/a.yaml")
 }
 
-// TestRemovedWhileDown reads the first set of a restart: what went meanwhile is
-// not in it, not even for the settle time.
+// TestRemovedWhileDown checks that the first set after a restart omits documents deleted in the
+// meantime.
 func TestRemovedWhileDown(t *testing.T) {
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "manifests.json")
 	withState := func(c *Config) { c.StateFile = file }
@@ -282,14 +282,14 @@ func TestRestart(t *testing.T) {
 		t.Errorf("mode of the state file: got %v, want %v", got, want)
 	}
 
-	// Broken, and deleted, while nobody looked.
+	// One file is broken and one deleted while the agent is stopped.
 	write(t, a, "\t[")
 	must(t, os.Remove(filepath.Join(dir, "b.yaml")))
 	r = start(t, dir, withState)
 	r.want("x=<1>@a.yaml* z=1@a.yaml* !a.yaml")
 	r.stop()
 
-	// The folder is away at start.
+	// The directory is missing at startup.
 	must(t, os.Rename(dir, dir+"-away"))
 	r = start(t, dir, withState)
 	r.want("x=<1>@a.yaml* z=1@a.yaml* !" + filepath.Base(dir))
@@ -297,7 +297,7 @@ func TestRestart(t *testing.T) {
 	r.want("x=<1>@a.yaml* z=1@a.yaml* !a.yaml")
 	r.stop()
 
-	// Repaired, and the state file is nonsense.
+	// The files are fixed, and the state file is corrupt.
 	write(t, a, configMap("x", "2"))
 	for _, text := range []string{`{"version":0}`, "{", ""} {
 		write(t, file, text)
@@ -332,7 +332,7 @@ func TestNewerStateFileIsLeftAlone(t *testing.T) {
 
 func TestUnreadable(t *testing.T) {
 	if os.Geteuid() == 0 {
-		// Root reads everything: a folder in the place of a file does as well.
+		// Root can read any file, so put a directory in its place.
 		dir := t.TempDir()
 		a := filepath.Join(dir, "a.yaml")
 		write(t, a, configMap("x", "1"))
@@ -354,8 +354,8 @@ func TestUnreadable(t *testing.T) {
 	must(t, os.Chmod(filepath.Join(dir, "sub"), 0o755)) // so that it can be removed
 }
 
-// A nested folder that cannot be listed keeps what its files said.
-func TestLostFolder(t *testing.T) {
+// An unreadable subdirectory retains its documents.
+func TestUnreadableSubdirectory(t *testing.T) {
 	s, _ := fold(state{}, read(t, map[string]string{"sub/a": "x=1", "subway": "w=1"}), time.Unix(0, 0), time.Second)
 	lost := read(t, nil)
 	lost.lost = []string{"sub"}
@@ -368,9 +368,9 @@ func TestLostFolder(t *testing.T) {
 	}
 }
 
-// TestOptionalFolder holds that a worker node, whose staticPodPath often names no
-// folder, has an answer from this source: sweeps and resizes wait for one.
-func TestOptionalFolder(t *testing.T) {
+// TestOptionalDirectory checks that a missing staticPodPath, common on worker nodes, yields a known
+// set: cleanup and resizes wait for one.
+func TestOptionalDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "manifests")
 	r := start(t, dir, func(c *Config) { c.Optional = true })
 	r.want("")
@@ -389,10 +389,10 @@ func TestMetrics(t *testing.T) {
 	r := start(t, dir, func(c *Config) { c.Metrics = reg })
 	r.want("x=1@a.yaml !a.yaml !b.yaml:duplicate")
 	r.stop()
-	want := `# HELP holdfast_manifest_documents Documents of the manifest folder that are in force.
+	want := `# HELP holdfast_manifest_documents Number of active documents in the manifest directory.
 # TYPE holdfast_manifest_documents gauge
 holdfast_manifest_documents 1
-# HELP holdfast_manifest_errors Problems in the manifest folder now, by file and reason.
+# HELP holdfast_manifest_errors Number of problems in the manifest directory, by file and reason.
 # TYPE holdfast_manifest_errors gauge
 holdfast_manifest_errors{file="a.yaml",reason="Syntax"} 1
 holdfast_manifest_errors{file="b.yaml",reason="Duplicate"} 1
@@ -402,8 +402,8 @@ holdfast_manifest_errors{file="b.yaml",reason="Duplicate"} 1
 	}
 }
 
-// FuzzLoad checks that no state file makes a start fail but one of a newer
-// release, and that what is read of it is written the same again.
+// FuzzLoad checks that only a state file from a newer release fails startup, and that loaded
+// documents round-trip.
 func FuzzLoad(f *testing.F) {
 	doc := `{"file":"a.yaml","line":3,"written":{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"c","namespace":"default"}}}`
 	f.Add([]byte(`{"version":1,"documents":[` + doc + `]}`))
@@ -431,9 +431,9 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			t.Fatalf("load what was saved: %v", err)
 		}
-		again := state{inForce: map[manifest.Key]entry{}}
+		again := state{active: map[manifest.Key]entry{}}
 		for _, doc := range docs {
-			again.inForce[doc.Key] = entry{document: doc}
+			again.active[doc.Key] = entry{document: doc}
 		}
 		if got := again.makeSet(nil).Documents; !slices.EqualFunc(got, first, manifest.Document.Equal) {
 			t.Errorf("saved %v, read before %v", got, first)

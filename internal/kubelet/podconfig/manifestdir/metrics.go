@@ -4,7 +4,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics are the folder's numbers.
 type metrics struct {
 	errors    *prometheus.GaugeVec
 	documents prometheus.Gauge
@@ -15,15 +14,15 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		errors: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_errors",
-			Help: "Problems in the manifest folder now, by file and reason.",
+			Help: "Number of problems in the manifest directory, by file and reason.",
 		}, []string{"file", "reason"}),
 		documents: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_documents",
-			Help: "Documents of the manifest folder that are in force.",
+			Help: "Number of active documents in the manifest directory.",
 		}),
 		kept: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_documents_kept",
-			Help: "Documents in force whose file is broken or cannot be read.",
+			Help: "Number of active documents whose file is invalid or unreadable.",
 		}),
 	}
 	if reg != nil {

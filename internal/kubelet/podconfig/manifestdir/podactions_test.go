@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
 )
 
-// act does one thing at random.
+// act performs one random action.
 func (w *podWorld) act() {
 	name := pick(w, filePaths)
 	switch w.rnd.IntN(19) {
@@ -34,42 +34,42 @@ func (w *podWorld) act() {
 	case 8:
 		w.saveInPlace(name)
 	case 9:
-		w.moveFolder()
+		w.moveDir()
 	case 10:
 		sick := pick(w, append([]string{"sub"}, filePaths...))
 		w.sick[sick] = !w.sick[sick]
-		w.note("%s is sick: %v", sick, w.sick[sick])
+		w.track("%s is sick: %v", sick, w.sick[sick])
 	case 11, 16:
 		w.crash()
 	case 17:
 		w.reboot()
 	case 18:
-		w.saveAnew(name)
+		w.recreate(name)
 	case 12:
 		w.urlDocs = w.some(urlNames)
-		w.note("URL: %v", w.urlDocs)
+		w.track("URL: %v", w.urlDocs)
 		w.answerURL()
 	case 13:
 		w.urlDown = !w.urlDown
-		w.note("URL down: %v", w.urlDown)
+		w.track("URL down: %v", w.urlDown)
 		w.answerURL()
 	case 14:
 		w.changeAPI()
 	case 15:
 		w.apiDown = !w.apiDown
-		w.note("API down: %v", w.apiDown)
+		w.track("API down: %v", w.apiDown)
 		if !w.apiDown {
 			w.apiAnswers(desired.Delivery{Source: "api", Pods: slices.Collect(maps.Values(w.apiPods))})
 		}
 	}
 }
 
-// write writes a file in one of the ways in which files are.
+// write writes a file using a random save pattern.
 func (w *podWorld) write(name string, c contents) {
 	if w.away {
 		return
 	}
-	w.note("write %s: %v", name, c)
+	w.track("write %s: %v", name, c)
 	if w.chance(2) {
 		write(w.t, w.path(name), c.text())
 	} else {
@@ -88,7 +88,7 @@ func (w *podWorld) remove(name string) {
 	if _, there := w.files[name]; !there || w.away {
 		return
 	}
-	w.note("remove %s", name)
+	w.track("remove %s", name)
 	must(w.t, os.Remove(w.path(name)))
 	delete(w.files, name)
 }
@@ -97,7 +97,7 @@ func (w *podWorld) spoil(name string) {
 	if w.away {
 		return
 	}
-	w.note("spoil %s", name)
+	w.track("spoil %s", name)
 	write(w.t, w.path(name), pick(w, []string{"", "\t[\n", "kind: Pod\n", "<html>\n", "{\"kind\": \"Pod\",\n"}))
 	w.files[name] = nil
 }
@@ -107,28 +107,28 @@ func (w *podWorld) rename(from, to string) {
 		return
 	}
 	if w.chance(4) { // a copy
-		w.note("copy %s to %s", from, to)
+		w.track("copy %s to %s", from, to)
 		data, err := os.ReadFile(w.path(from))
 		must(w.t, err)
 		write(w.t, w.path(to), string(data))
 		w.files[to] = w.files[from]
 		return
 	}
-	w.note("rename %s to %s", from, to)
+	w.track("rename %s to %s", from, to)
 	must(w.t, os.Rename(w.path(from), w.path(to)))
 	w.files[to] = w.files[from]
 	delete(w.files, from)
 }
 
-// touch changes how a file is written, and not what it says.
+// touch changes a file's formatting but not its content.
 func (w *podWorld) touch(name string) {
 	if c := w.files[name]; c != nil && !w.away {
-		w.note("touch %s", name)
+		w.track("touch %s", name)
 		write(w.t, w.path(name), strings.Repeat("# moved down\n", w.rnd.IntN(4))+c.text())
 	}
 }
 
-// saveInPlace is seen half-done by the agent.
+// saveInPlace lets the agent scan a half-written file.
 func (w *podWorld) saveInPlace(name string) {
 	if w.away {
 		return
@@ -137,12 +137,12 @@ func (w *podWorld) saveInPlace(name string) {
 	text := c.text()
 	cut := w.rnd.IntN(len(text))
 	if w.chance(2) {
-		cut = len(text) - 2 // inside the version, and good YAML
+		cut = len(text) - 2 // inside the version, which leaves valid YAML
 	}
 	for cut > 0 && text[cut-1] == '\n' {
 		cut-- // not at the end of a line
 	}
-	w.note("save %s in place, seen after %d bytes: %v", name, cut, c)
+	w.track("save %s in place, seen after %d bytes: %v", name, cut, c)
 	write(w.t, w.path(name), text[:cut])
 	w.files[name] = nil
 	w.read()
@@ -150,14 +150,13 @@ func (w *podWorld) saveInPlace(name string) {
 	w.files[name] = c
 }
 
-// saveAnew takes the file away and makes it anew a moment later, as some editors
-// do.
-func (w *podWorld) saveAnew(name string) {
+// recreate deletes the file and creates it again, as some editors do.
+func (w *podWorld) recreate(name string) {
 	c, there := w.files[name]
 	if !there || c == nil || w.away {
 		return
 	}
-	w.note("remove %s, seen, and make it anew: %v", name, c)
+	w.track("remove %s, seen, and make it anew: %v", name, c)
 	must(w.t, os.Remove(w.path(name)))
 	delete(w.files, name)
 	w.read()
@@ -167,9 +166,9 @@ func (w *podWorld) saveAnew(name string) {
 	w.read()
 }
 
-func (w *podWorld) moveFolder() {
+func (w *podWorld) moveDir() {
 	w.away = !w.away
-	w.note("folder away: %v", w.away)
+	w.track("folder away: %v", w.away)
 	dir := filepath.Join(w.top, "manifests")
 	if w.away {
 		must(w.t, os.Rename(dir, dir+".away"))
@@ -178,10 +177,9 @@ func (w *podWorld) moveFolder() {
 	}
 }
 
-// crash loses everything but what is on the disk. Which of two sources of one
-// name is asked first is chance then.
+// crash loses all state that is not on disk. Sources then deliver in random order.
 func (w *podWorld) crash() {
-	w.note("crash")
+	w.track("crash")
 	w.agent.stop()
 	for uid, name := range w.running {
 		if strings.HasPrefix(name, sharedName+"=") {
@@ -191,10 +189,9 @@ func (w *podWorld) crash() {
 	w.start()
 }
 
-// reboot is a crash after which nothing runs. What the disk remembers of the URL
-// and the API starts without them.
+// reboot is a crash that also stops all pods. Saved URL and API pods start without their sources.
 func (w *podWorld) reboot() {
-	w.note("reboot")
+	w.track("reboot")
 	maps.DeleteFunc(w.held, func(_ types.UID, why string) bool { return strings.HasPrefix(why, "file ") })
 	clear(w.running)
 	w.crash()
@@ -225,14 +222,14 @@ func (w *podWorld) changeAPI() {
 	switch {
 	case len(uids) > 0 && w.chance(3):
 		uid := pick(w, uids)
-		w.note("API: delete %s", uid)
+		w.track("API: delete %s", uid)
 		delete(w.apiPods, uid)
 		d.Removed = []types.UID{uid}
 	case len(uids) > 0 && w.chance(2):
 		p := w.apiPods[pick(w, uids)].DeepCopy()
 		p.ResourceVersion = fmt.Sprint(w.version)
 		p.Labels = map[string]string{"v": p.ResourceVersion}
-		w.note("API: label %s", p.UID)
+		w.track("API: label %s", p.UID)
 		w.apiPods[p.UID] = p
 		d.Pods = []*corev1.Pod{p}
 	default:
@@ -240,7 +237,7 @@ func (w *podWorld) changeAPI() {
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprintf("api%d", w.version), UID: types.UID(fmt.Sprintf("api-%d", w.version)), ResourceVersion: fmt.Sprint(w.version)},
 			Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "demo:v1"}}},
 		}
-		w.note("API: create %s", p.UID)
+		w.track("API: create %s", p.UID)
 		w.apiPods[p.UID] = p
 		d.Pods = []*corev1.Pod{p}
 	}

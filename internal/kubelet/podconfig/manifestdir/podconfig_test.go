@@ -29,14 +29,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
 )
 
-// TestPodConfiguration runs the whole pod configuration against a simple model:
-// a real folder, a URL and an API, merged, and a consumer that starts and ends
-// pods. Files are edited, renamed, copied, broken and half-written, the folder
-// and the disk fail, sources fall silent, and the agent dies, at random. Then:
-//
-//   - A pod whose document was continuously written well, or stood in a file
-//     that nobody could read any more, was never ended.
-//   - In the end what runs is what is written.
+// TestPodConfiguration checks the merged pod configuration against a simple model: a real
+// directory, a URL, an API, and a consumer that starts and stops pods. Files are edited, renamed,
+// copied, broken and half-written; the directory, the disk and the sources fail; and the agent
+// crashes. No pod may stop while a document still requires it, and the running pods must converge
+// on the documents.
 func TestPodConfiguration(t *testing.T) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -64,7 +61,7 @@ func TestPodConfiguration(t *testing.T) {
 const (
 	seeds = uint64(60)
 
-	sharedName = "p0"  // may stand in the folder and at the URL
+	sharedName = "p0"  // may appear in both the directory and the URL
 	fixedName  = "uid" // its document has a UID, so that an edit keeps the pod
 	url        = "https://pods.example/edge"
 )
@@ -90,7 +87,7 @@ func (c contents) text() string {
 	return "#\n" + strings.Join(docs, "---\n")
 }
 
-// A podWorld is what is written, what of it was seen, and what runs.
+// A podWorld models the written documents, the agent's view of them, and the running pods.
 type podWorld struct {
 	t       *testing.T
 	rnd     *rand.Rand
@@ -98,11 +95,11 @@ type podWorld struct {
 	log     []string
 	version int
 
-	files map[string]contents  // that are there; nil contents: broken
-	seen  map[string]contents  // the last that could be read
-	gone  map[string]time.Time // files that were missed, and since when
-	away  bool                 // the folder is
-	sick  map[string]bool      // files that cannot be read, and `sub`
+	files map[string]contents  // existing files; nil contents mean a broken file
+	seen  map[string]contents  // last readable contents
+	gone  map[string]time.Time // missing files, and since when
+	away  bool                 // the directory is missing
+	sick  map[string]bool      // unreadable files, and `sub`
 
 	urlDocs, urlSaid contents // written, and last delivered
 	urlDown          bool
@@ -110,12 +107,12 @@ type podWorld struct {
 	apiDown          bool
 
 	agent   *podAgent
-	inForce map[types.UID]origin // of the folder, when it was last read
+	active  map[types.UID]origin // the directory's documents at the last scan
 	running map[types.UID]string // name=version
-	held    map[types.UID]string // pods that a document holds, and why
+	held    map[types.UID]string // pods that must keep running, with the reason
 }
 
-// An origin is where a document stands.
+// An origin is the location of a document.
 type origin struct{ name, file string }
 
 // A podAgent is one run of the agent.
@@ -133,7 +130,7 @@ type podAgent struct {
 func newPodWorld(t *testing.T, seed uint64) *podWorld {
 	w := &podWorld{
 		t: t, rnd: rand.New(rand.NewPCG(seed, 2)), top: t.TempDir(),
-		files: map[string]contents{}, seen: map[string]contents{}, gone: map[string]time.Time{}, inForce: map[types.UID]origin{}, sick: map[string]bool{},
+		files: map[string]contents{}, seen: map[string]contents{}, gone: map[string]time.Time{}, active: map[types.UID]origin{}, sick: map[string]bool{},
 		urlDocs: contents{}, apiPods: map[types.UID]*corev1.Pod{}, apiSaid: map[types.UID]*corev1.Pod{},
 		running: map[types.UID]string{}, held: map[types.UID]string{},
 	}
@@ -145,7 +142,7 @@ func newPodWorld(t *testing.T, seed uint64) *podWorld {
 
 func (w *podWorld) path(name string) string { return filepath.Join(w.top, "manifests", name) }
 
-func (w *podWorld) note(format string, args ...any) {
+func (w *podWorld) track(format string, args ...any) {
 	w.log = append(w.log, fmt.Sprintf(format, args...))
 }
 
@@ -153,7 +150,7 @@ func (w *podWorld) chance(oneIn int) bool { return w.rnd.IntN(oneIn) == 0 }
 
 func pick[T any](w *podWorld, from []T) T { return from[w.rnd.IntN(len(from))] }
 
-// start starts an agent, whose sources answer if they can.
+// start starts an agent. Its reachable sources deliver their pods.
 func (w *podWorld) start() {
 	a := &podAgent{pods: desired.New("file", "http", "api"), taken: sets.New[string]()}
 	log := slog.New(slog.DiscardHandler)
@@ -183,7 +180,7 @@ func (w *podWorld) start() {
 	}
 	w.agent = a
 	must(w.t, a.dir.restore())
-	// A URL's last good copy is on the disk; of the API that is the checkpoint.
+	// The URL's last valid documents and the API checkpoint are on disk.
 	if w.urlSaid != nil {
 		a.fromURL.Update(w.urlDocuments(w.urlSaid))
 	}
@@ -195,7 +192,7 @@ func (w *podWorld) start() {
 
 func (w *podWorld) stop() { w.agent.stop() }
 
-// modelDisk fails as the world says.
+// modelDisk injects the world's disk errors.
 type modelDisk struct {
 	osFiles
 	world *podWorld
@@ -215,7 +212,7 @@ func (d *modelDisk) ReadRegular(path string) ([]byte, error) {
 	return d.osFiles.ReadRegular(path)
 }
 
-// answer lets the sources that are not down say what is written.
+// answer delivers the current pods of every reachable source.
 func (w *podWorld) answer() {
 	if !w.urlDown {
 		w.urlSaid = maps.Clone(w.urlDocs)
@@ -236,8 +233,8 @@ func (w *podWorld) urlDocuments(c contents) []manifest.Document {
 	return docs
 }
 
-// deliver is the consumer: it starts what is new and ends what is gone, and,
-// once all sources were seen, what nobody wants.
+// deliver is the consumer. It starts added pods and stops removed ones and, once all sources are
+// ready, orphaned ones.
 func (w *podWorld) deliver(a *podAgent, d desired.Delivery) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -276,14 +273,14 @@ func (w *podWorld) end(uid types.UID, why string) {
 	if _, ok := w.running[uid]; !ok {
 		return
 	}
-	w.note("    end %s: %s", w.running[uid], why)
+	w.track("    end %s: %s", w.running[uid], why)
 	if held, ok := w.held[uid]; ok {
 		w.t.Errorf("%s was ended, though %s", w.running[uid], held)
 	}
 	delete(w.running, uid)
 }
 
-// step does one thing, lets the agent look, and checks what became of it.
+// step performs one action, lets the agent scan, and checks the invariants.
 func (w *podWorld) step() {
 	w.act()
 	if !w.chance(4) {
@@ -297,11 +294,11 @@ func (w *podWorld) step() {
 	}
 }
 
-// read lets the agent read the folder, and works out which pods must outlive it.
+// read lets the agent scan and computes which pods must survive the scan.
 func (w *podWorld) read() {
 	stay := map[types.UID]string{}
-	w.look()
-	for uid, from := range w.inForce {
+	w.observe()
+	for uid, from := range w.active {
 		if _, ok := w.running[uid]; !ok || from.name == sharedName && w.held[uid] == "" {
 			continue
 		}
@@ -311,22 +308,22 @@ func (w *podWorld) read() {
 	}
 	maps.DeleteFunc(w.held, func(uid types.UID, why string) bool { return strings.HasPrefix(why, "file ") && stay[uid] == "" })
 	maps.Copy(w.held, stay)
-	w.agent.dir.read(w.t.Context())
+	w.agent.dir.sync(w.t.Context())
 	synctest.Wait()
-	// What is in force from now on is held from now on.
-	clear(w.inForce)
-	for key, e := range w.agent.dir.state.inForce {
+	// Newly active pods must survive from here on.
+	clear(w.active)
+	for key, e := range w.agent.dir.state.active {
 		uid := w.uidOf(e)
-		w.inForce[uid] = origin{key.Name, e.document.File}
-		if _, ok := w.running[uid]; ok && e.gone.IsZero() && key.Name != sharedName {
+		w.active[uid] = origin{key.Name, e.document.File}
+		if _, ok := w.running[uid]; ok && e.missingSince.IsZero() && key.Name != sharedName {
 			w.held[uid] = "file " + e.document.File + " says so"
 		}
 	}
 }
 
-// look takes what can be read of the files now. A file that is missed says what
-// it said for the settle time.
-func (w *podWorld) look() {
+// observe records the readable contents of the files. A missing file keeps its contents for the
+// settle time.
+func (w *podWorld) observe() {
 	if w.away {
 		clear(w.gone)
 		return
@@ -349,11 +346,10 @@ func (w *podWorld) look() {
 	}
 }
 
-// lost reports whether the file's folder cannot be looked at.
+// lost reports whether the file's directory is unreadable.
 func (w *podWorld) lost(name string) bool { return w.sick["sub"] && strings.HasPrefix(name, "sub/") }
 
-// holds says which document keeps a pod that is in force from a file; "" if none
-// does, so that it may go.
+// holds returns why an active pod from a file must keep running, or "" if it may stop.
 func (w *podWorld) holds(name, running, from string) string {
 	same := func(c contents) bool {
 		version, ok := c[name]
@@ -364,7 +360,7 @@ func (w *podWorld) holds(name, running, from string) string {
 		if same(w.seen[from]) {
 			return "file " + from + " says so, or nobody can tell"
 		}
-		return "" // it says something else
+		return "" // the file changed
 	}
 	elsewhere := false
 	for _, other := range filePaths {
@@ -398,11 +394,11 @@ func (w *podWorld) some(names []string) contents {
 	return c
 }
 
-// heal ends every trouble, and lets the agent see it.
+// heal clears every injected failure and lets the agent scan.
 func (w *podWorld) heal() {
-	w.note("heal")
+	w.track("heal")
 	if w.away {
-		w.moveFolder()
+		w.moveDir()
 	}
 	clear(w.sick)
 	for _, name := range filePaths {
@@ -419,8 +415,8 @@ func (w *podWorld) heal() {
 	}
 }
 
-// wantWritten checks that what runs is what is written. Of documents of one name
-// any one may count, but only one.
+// wantWritten checks that the running pods match the documents. Of several documents with one name,
+// exactly one must run.
 func (w *podWorld) wantWritten() {
 	written := map[string][]string{}
 	add := func(c contents) {

@@ -12,47 +12,46 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// ReadConfig says what to read once.
+// ReadConfig configures [Read].
 type ReadConfig struct {
-	// Dir is a folder, whose files are named from there as by a watched one.
-	// Empty: there is none, and Paths count.
+	// Dir is a directory to read like a watched one, with file names relative to it. If it is
+	// empty, Paths is used.
 	Dir string
-	// Paths are folders and files, whose names begin with the path as given.
+	// Paths are directories and files. File names start with the path as given.
 	Paths []string
-	// Stdin, if it is not nil, is read as a file named "-".
+	// Stdin, if not nil, is read as a file named "-".
 	Stdin []byte
-	// Recursive, Parser and Check are those of [Config].
+	// Recursive, Parser and Check are as in [Config].
 	Recursive bool
 	Parser    *manifest.Parser
 	Check     func(d manifest.Document) []manifest.Problem
-	// Active are the documents that are in force before. Nil: none.
+	// Active holds the previously active documents, if any.
 	Active []manifest.Document
 }
 
-// Read reads files and folders once and returns what is in force once that has
-// settled, as a [Dir] would publish it that had Active in force before, and how
-// many manifests there are. What names a Path is read whatever it is called, but
-// one that a folder would not take is a fault.
+// Read reads files and directories once. It returns the set that a [Dir] would publish after
+// settling, and the number of manifest files. A file in Paths whose name a Dir would ignore is a
+// problem.
 //
-// The error is of a folder or path that is not there.
+// It returns an error if a directory or path does not exist.
 func Read(cfg ReadConfig) (set Set, manifests int, err error) {
 	r, err := cfg.read()
 	if err != nil {
 		return Set{}, 0, err
 	}
-	before := state{inForce: map[manifest.Key]entry{}}
+	before := state{active: map[manifest.Key]entry{}}
 	for _, d := range cfg.Active {
-		before.inForce[d.Key] = entry{document: d}
+		before.active[d.Key] = entry{document: d}
 	}
 	after, _ := fold(before, r, time.Now(), 0)
 	for i := range after.set.Problems {
-		after.set.Problems[i].Since = time.Time{} // of this moment, which says nothing
+		after.set.Problems[i].Since = time.Time{} // meaningless for a single read
 	}
 	return after.set, len(r.files), nil
 }
 
-func (c ReadConfig) read() (reading, error) {
-	// Nobody is waited for: a settle time of none.
+func (c ReadConfig) read() (scanResult, error) {
+	// A settle time of zero does not wait for writers.
 	s := newScanner(Config{Dir: c.Dir, Recursive: c.Recursive, Parser: c.Parser, Check: c.Check})
 	if c.Dir != "" {
 		r := s.scan()
@@ -61,17 +60,17 @@ func (c ReadConfig) read() (reading, error) {
 		}
 		return r, nil
 	}
-	r := newReading()
-	w := walk{scanner: &s, reading: &r, above: map[fingerprint]bool{}}
+	r := newScanResult()
+	w := walk{scanner: &s, scanResult: &r, ancestors: map[fingerprint]bool{}}
 	for _, path := range c.Paths {
-		if path == "" { // a variable that is not set, and no name for this folder
-			return r, errors.New("a path is empty: name a file or a folder")
+		if path == "" { // probably an unset shell variable, not the current directory
+			return r, errors.New("empty path: specify a file or directory")
 		}
-		if err := w.given(filepath.Clean(path)); err != nil {
+		if err := w.readPath(filepath.Clean(path)); err != nil {
 			return r, err
 		}
 	}
-	slices.Sort(r.ignored) // a folder may be named twice
+	slices.Sort(r.ignored) // a directory may be listed twice
 	r.ignored = slices.Compact(r.ignored)
 	if c.Stdin != nil {
 		r.files["-"] = s.parse("-", c.Stdin)
@@ -79,19 +78,19 @@ func (c ReadConfig) read() (reading, error) {
 	return r, nil
 }
 
-// given reads what somebody named.
-func (w *walk) given(path string) error {
+// readPath reads one of ReadConfig.Paths.
+func (w *walk) readPath(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
 	switch {
 	case info.IsDir():
-		return w.folder(path, 0)
+		return w.readDir(path, 0)
 	case !manifest.IsManifest(filepath.Base(path)):
-		w.files[path] = file{faults: []manifest.Problem{{
+		w.files[path] = file{problems: []manifest.Problem{{
 			File: path, Reason: manifest.ReasonRejected,
-			Message: "a manifest folder ignores a file of this name", Hint: "let its name end in .yaml, .yml or .json, and not begin with a dot",
+			Message: "a manifest directory ignores files with this name", Hint: "use a name that ends in .yaml, .yml or .json and does not start with a dot",
 		}}}
 	default:
 		w.entry(path, fs.FileInfoToDirEntry(info), 0)

@@ -13,12 +13,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// word is a manifest.
+// word returns a manifest.
 func word(name string) string {
 	return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: " + name + "}\n"
 }
 
-// tree writes files and returns the folder, which is also the current one.
+// tree writes files to a temporary directory, changes to it and returns it.
 func tree(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -34,7 +34,7 @@ func tree(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-// lines shows a set as documents in force, then faults, then what is ignored.
+// lines formats a set: active documents, then problems, then ignored files.
 func lines(s Set) []string {
 	var all []string
 	for _, d := range s.Documents {
@@ -83,12 +83,12 @@ func TestRead(t *testing.T) {
 	}
 }
 
-func TestReadOfWhatIsNotThere(t *testing.T) {
+func TestReadMissingPath(t *testing.T) {
 	tree(t, nil)
 	if _, _, err := Read(ReadConfig{Paths: []string{"none.yaml"}, Parser: parser}); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a file: %v", err)
 	}
-	if _, _, err := Read(ReadConfig{Paths: []string{""}, Parser: parser}); err == nil || !strings.Contains(err.Error(), "a path is empty") {
+	if _, _, err := Read(ReadConfig{Paths: []string{""}, Parser: parser}); err == nil || !strings.Contains(err.Error(), "empty path") {
 		t.Errorf("no name: %v", err)
 	}
 	if _, _, err := Read(ReadConfig{Dir: "none", Parser: parser}); err == nil || !strings.Contains(err.Error(), "does not exist") {
@@ -96,9 +96,8 @@ func TestReadOfWhatIsNotThere(t *testing.T) {
 	}
 }
 
-// TestReadNamesTheTrouble holds that what is said to do about a path that
-// cannot be read is about that trouble.
-func TestReadNamesTheTrouble(t *testing.T) {
+// TestReadNamesTheCause checks that the remedy for an unreadable path fits its cause.
+func TestReadNamesTheCause(t *testing.T) {
 	dir := tree(t, nil)
 	must(t, os.Symlink("nowhere.yaml", filepath.Join(dir, "away.yaml")))
 	must(t, os.Symlink("loop.yaml", filepath.Join(dir, "loop.yaml")))
@@ -111,16 +110,16 @@ func TestReadNamesTheTrouble(t *testing.T) {
 		got[f.File] = f.Message + "; " + f.Hint
 	}
 	want := map[string]string{
-		"away.yaml": "a link to a file that is not there; bring the file back or remove the link; what ran stays",
-		"loop.yaml": "cannot be read: stat: too many levels of symbolic links; it is a link that leads back to itself: remove it; what ran stays",
+		"away.yaml": "dangling symlink; restore the target or remove the symlink; keeping the last valid version",
+		"loop.yaml": "cannot be read: stat: too many levels of symbolic links; remove the symlink loop; keeping the last valid version",
 	}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("got (-), want (+):\n%s", diff)
 	}
 }
 
-// TestReadContinues holds that what is in force stays where its file is broken,
-// and goes at once where its document is gone.
+// TestReadContinues checks that an active document is retained if its file is broken, and removed
+// at once if it is missing.
 func TestReadContinues(t *testing.T) {
 	tree(t, map[string]string{"a.yaml": word("a") + "dta: {}\n", "b.yaml": word("b"), "copy.yaml": word("b") + "data: {x: one}\n"})
 	var before []manifest.Document

@@ -14,14 +14,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// maxDepth is how deep nested folders are read.
+// maxDepth limits the nesting of subdirectories.
 const maxDepth = 16
 
-// fresh is how young a file must be to be read again though it looks unchanged:
-// two writes inside one tick of the filesystem's clock leave the same times.
-const fresh = 2 * time.Second
+// racyWindow is the age below which a file is read again even if its fingerprint is unchanged: two
+// writes within one tick of the filesystem's clock leave the same timestamps.
+const racyWindow = 2 * time.Second
 
-// A scanner reads the folder. It parses a file only when it changed.
+// A scanner scans the directory. It parses only the files that changed.
 type scanner struct {
 	dir       string
 	recursive bool
@@ -29,7 +29,7 @@ type scanner struct {
 	fsys      filesystem
 	parser    *manifest.Parser
 	check     func(manifest.Document) []manifest.Problem // may be nil
-	cache     map[string]cached                          // by path from the folder
+	cache     map[string]cached                          // by path relative to the directory
 	cutOff    map[string]sighting                        // likewise
 }
 
@@ -40,23 +40,23 @@ func newScanner(cfg Config) scanner {
 	}
 }
 
-// cached is what a file said when it looked like this.
+// cached is the parsed content of a file with a given fingerprint.
 type cached struct {
-	print fingerprint
-	file  file
+	version fingerprint
+	file    file
 }
 
-// A fingerprint tells whether a file is the one that was read.
+// A fingerprint identifies one version of a file.
 type fingerprint struct {
 	dev, ino     uint64
 	size         int64
 	mtime, ctime int64 // nanoseconds
 }
 
-// lookAt returns the fingerprint of what stands at path, all zero if nothing
-// does. A link is not followed. Of a folder it is only who it is: entries come
-// and go in the folders above ours.
-func lookAt(path string) fingerprint {
+// lstatFingerprint returns the fingerprint of path without following a symlink, or zero if path
+// does not exist. For a directory it holds only the identity, because the entries of parent
+// directories change for unrelated reasons.
+func lstatFingerprint(path string) fingerprint {
 	info, err := os.Lstat(path)
 	if err != nil {
 		return fingerprint{}
@@ -76,17 +76,17 @@ func fingerprintOf(info fs.FileInfo) fingerprint {
 	return p
 }
 
-// scan looks at the whole folder once.
-func (s *scanner) scan() reading {
-	r := newReading()
+// scan scans the whole directory once.
+func (s *scanner) scan() scanResult {
+	r := newScanResult()
 	r.follow(s.dir)
-	w := walk{scanner: s, reading: &r, above: map[fingerprint]bool{}}
-	if err := w.folder("", 0); err != nil {
+	w := walk{scanner: s, scanResult: &r, ancestors: map[fingerprint]bool{}}
+	if err := w.readDir("", 0); err != nil {
 		r.failed = r.unreadable(filepath.Base(s.dir), err)
 		if errors.Is(err, fs.ErrNotExist) {
 			r.absent = true
-			r.failed.Message = "the manifest folder " + s.dir + " does not exist"
-			r.failed.Hint = "bring it back: what ran stays until then; an empty folder in its place ends it"
+			r.failed.Message = "the manifest directory " + s.dir + " does not exist"
+			r.failed.Hint = "restore it, or create it empty to remove its objects; keeping the last valid version"
 		}
 		return r
 	}
@@ -95,42 +95,42 @@ func (s *scanner) scan() reading {
 	return r
 }
 
-func (r *reading) has(name string) bool {
+func (r *scanResult) has(name string) bool {
 	_, ok := r.files[name]
 	return ok
 }
 
-// unreadable returns the fault of a file or folder that cannot be read. The
-// end of such a trouble is no event of the folder, so it is looked for.
-func (r *reading) unreadable(name string, err error) *manifest.Problem {
-	r.troubled = r.troubled || !errors.Is(err, fs.ErrNotExist)
+// unreadable returns the problem for an unreadable file or directory. Recovery from a read error
+// emits no file event, so it also requests polling.
+func (r *scanResult) unreadable(name string, err error) *manifest.Problem {
+	r.readError = r.readError || !errors.Is(err, fs.ErrNotExist)
 	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		err = fmt.Errorf("%s: %w", path.Op, path.Err)
 	}
 	f := manifest.Problem{
 		File: name, Reason: manifest.ReasonUnreadable,
-		Message: "cannot be read: " + err.Error(), Hint: "check its permissions; what ran stays",
+		Message: "cannot be read: " + err.Error(), Hint: "check its permissions; keeping the last valid version",
 	}
 	switch {
-	case errors.Is(err, fs.ErrNotExist): // only a link is there and not to be found
-		f.Message, f.Hint = "a link to a file that is not there", "bring the file back or remove the link; what ran stays"
+	case errors.Is(err, fs.ErrNotExist): // a listed entry that does not exist is a dangling symlink
+		f.Message, f.Hint = "dangling symlink", "restore the target or remove the symlink; keeping the last valid version"
 	case errors.Is(err, syscall.ELOOP):
-		f.Hint = "it is a link that leads back to itself: remove it; what ran stays"
+		f.Hint = "remove the symlink loop; keeping the last valid version"
 	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.ESTALE):
-		f.Hint = "look at the disk or the network that it is on; what ran stays"
+		f.Hint = "check the disk or network filesystem; keeping the last valid version"
 	}
 	return &f
 }
 
-// A walk is one pass over the folder.
+// A walk is one traversal of the directory.
 type walk struct {
 	*scanner
-	*reading
-	above map[fingerprint]bool // folders that we are inside of
+	*scanResult
+	ancestors map[fingerprint]bool // ancestors of the current directory
 }
 
-// folder reads one folder, named from the top.
-func (w *walk) folder(name string, depth int) error {
+// readDir reads one directory, named relative to the root.
+func (w *walk) readDir(name string, depth int) error {
 	path := filepath.Join(w.dir, name)
 	info, err := w.fsys.Stat(path)
 	if err != nil {
@@ -141,12 +141,12 @@ func (w *walk) folder(name string, depth int) error {
 	}
 	id := fingerprintOf(info)
 	id = fingerprint{dev: id.dev, ino: id.ino}
-	if w.above[id] || depth > maxDepth {
-		return nil // a link to a folder that it is in
+	if w.ancestors[id] || depth > maxDepth {
+		return nil // a symlink cycle
 	}
-	w.above[id] = true
-	defer delete(w.above, id)
-	w.folders[path] = fingerprintOf(info)
+	w.ancestors[id] = true
+	defer delete(w.ancestors, id)
+	w.dirs[path] = fingerprintOf(info)
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		w.watch[real] = true
 	}
@@ -163,20 +163,20 @@ func (w *walk) folder(name string, depth int) error {
 	return nil
 }
 
-// entry reads what stands in a folder under a name that is not hidden.
+// entry reads one directory entry that is not hidden.
 func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 	path := filepath.Join(w.dir, name)
 	if e.Type()&fs.ModeSymlink != 0 {
 		w.follow(path)
 	}
-	info, err := w.fsys.Stat(path) // follows links, opens nothing
+	info, err := w.fsys.Stat(path) // follows symlinks without opening the file
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && e.Type()&fs.ModeSymlink == 0:
-		// Removed while we looked.
+		// Removed during the scan.
 	case err != nil && manifest.IsManifest(e.Name()):
-		w.files[name] = file{faults: []manifest.Problem{*w.unreadable(name, err)}}
+		w.files[name] = file{problems: []manifest.Problem{*w.unreadable(name, err)}}
 	case err != nil:
-		// It may be a folder, or a link to one, and what its files said stays.
+		// It may be a directory or a symlink to one, so retain the documents below it.
 		if w.recursive {
 			w.nested(name, err)
 		}
@@ -185,49 +185,49 @@ func (w *walk) entry(name string, e fs.DirEntry, depth int) {
 			w.ignored = append(w.ignored, name+"/")
 			return
 		}
-		if err := w.folder(name, depth+1); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := w.readDir(name, depth+1); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			w.nested(name, err)
 		}
 	case !manifest.IsManifest(e.Name()):
 		w.ignored = append(w.ignored, name)
 	case !info.Mode().IsRegular():
-		w.files[name] = file{faults: []manifest.Problem{{
+		w.files[name] = file{problems: []manifest.Problem{{
 			File: name, Reason: manifest.ReasonUnreadable,
-			Message: "not a regular file", Hint: "move it out of the manifest folder",
+			Message: "not a regular file", Hint: "move it out of the manifest directory",
 		}}}
 	default:
 		w.files[name] = w.load(name, path, info)
 	}
 }
 
-// nested records a nested folder that cannot be read: what its files said stays.
+// nested records an unreadable subdirectory, whose documents are retained.
 func (w *walk) nested(name string, err error) {
 	w.lost = append(w.lost, name)
-	w.files[name] = file{faults: []manifest.Problem{*w.unreadable(name, err)}}
+	w.files[name] = file{problems: []manifest.Problem{*w.unreadable(name, err)}}
 }
 
-// load returns what a regular file says, from the cache if it has not changed.
+// load returns the parsed content of a regular file, from the cache if it is unchanged.
 func (w *walk) load(name, path string, info fs.FileInfo) file {
-	print := fingerprintOf(info)
-	if c, ok := w.cache[name]; ok && c.print == print && time.Since(info.ModTime()) > fresh {
+	version := fingerprintOf(info)
+	if c, ok := w.cache[name]; ok && c.version == version && time.Since(info.ModTime()) > racyWindow {
 		return c.file
 	}
 	data, err := w.fsys.ReadRegular(path)
 	if err != nil {
 		delete(w.cache, name)
-		return file{faults: []manifest.Problem{*w.unreadable(name, err)}}
+		return file{problems: []manifest.Problem{*w.unreadable(name, err)}}
 	}
-	if left := w.unfinished(name, print, info.ModTime(), data); left > 0 {
-		w.soonest(left)
+	if left := w.unfinished(name, version, info.ModTime(), data); left > 0 {
+		w.rescanWithin(left)
 		return file{unfinished: true}
 	}
 	f := w.parse(name, data)
-	w.cache[name] = cached{print, f}
+	w.cache[name] = cached{version, f}
 	return f
 }
 
-// soonest asks for another reading after a while.
-func (r *reading) soonest(wait time.Duration) {
+// rescanWithin requests another scan within the given time.
+func (r *scanResult) rescanWithin(wait time.Duration) {
 	if r.again == 0 || wait < r.again {
 		r.again = wait
 	}
@@ -235,11 +235,11 @@ func (r *reading) soonest(wait time.Duration) {
 
 func (s *scanner) parse(name string, data []byte) file {
 	r := s.parser.Parse(name, data)
-	f := file{faults: r.Problems}
+	f := file{problems: r.Problems}
 	for _, d := range r.Documents {
 		if s.check != nil {
-			if faults := s.check(d); len(faults) > 0 {
-				f.faults = append(f.faults, faults...)
+			if problems := s.check(d); len(problems) > 0 {
+				f.problems = append(f.problems, problems...)
 				continue
 			}
 		}
@@ -248,16 +248,16 @@ func (s *scanner) parse(name string, data []byte) file {
 	return f
 }
 
-// follow notes what would change the meaning of a path: every symbolic link on
-// the way, and the name at the end.
-func (r *reading) follow(path string) {
-	const most = 40 // links, as the kernel's own limit
+// follow tracks everything that determines what path refers to: each symlink along it and its final
+// component.
+func (r *scanResult) follow(path string) {
+	const most = 40 // the kernel's limit on symlinks in a path
 	for range most {
 		link := firstLink(path)
 		if link == "" {
 			break
 		}
-		r.note(link)
+		r.track(link)
 		target, err := os.Readlink(link)
 		if err != nil {
 			return
@@ -267,25 +267,25 @@ func (r *reading) follow(path string) {
 		}
 		path = filepath.Join(target, strings.TrimPrefix(path, link))
 	}
-	// Of a path that is not there, note the first part that is missing.
+	// If the path does not exist, track its first missing component.
 	for path != "/" {
 		if info, err := os.Stat(filepath.Dir(path)); err == nil && info.IsDir() {
 			break
 		}
 		path = filepath.Dir(path)
 	}
-	r.note(path)
+	r.track(path)
 }
 
-// note wants to know when the name at path becomes another thing.
-func (r *reading) note(path string) {
+// track requests a scan when path is created, removed or replaced.
+func (r *scanResult) track(path string) {
 	if dir := filepath.Dir(path); !r.watch[dir] {
-		r.watch[dir] = false // events of other names do not matter
+		r.watch[dir] = false // events for other entries do not matter
 	}
-	r.look[path] = lookAt(path)
+	r.paths[path] = lstatFingerprint(path)
 }
 
-// firstLink returns the first part of an absolute path that is a link, or "".
+// firstLink returns the shortest prefix of an absolute path that is a symlink, or "".
 func firstLink(path string) string {
 	for i := 1; i <= len(path); i++ {
 		if i < len(path) && path[i] != '/' {

@@ -23,34 +23,34 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A looker reads a real folder whenever a test says so, by the test's clock.
-type looker struct {
+// A manualDir scans a real directory when the test says so, on the test's clock.
+type manualDir struct {
 	t       *testing.T
 	dir     string
 	scanner scanner
 	state   state
 }
 
-func newLooker(t *testing.T) *looker {
+func newManualDir(t *testing.T) *manualDir {
 	dir := t.TempDir()
-	return &looker{t: t, dir: dir, scanner: newScanner(Config{Dir: dir, Recursive: true, Parser: parser}.withDefaults())}
+	return &manualDir{t: t, dir: dir, scanner: newScanner(Config{Dir: dir, Recursive: true, Parser: parser}.withDefaults())}
 }
 
-func (l *looker) path(name string) string { return filepath.Join(l.dir, name) }
+func (l *manualDir) path(name string) string { return filepath.Join(l.dir, name) }
 
-func (l *looker) look() string {
+func (l *manualDir) scan() string {
 	l.state, _ = fold(l.state, l.scanner.scan(), time.Now(), l.scanner.settle)
 	return show(l.state)
 }
 
-func (l *looker) want(want string) {
+func (l *manualDir) want(want string) {
 	l.t.Helper()
-	if got := l.look(); got != want {
+	if got := l.scan(); got != want {
 		l.t.Errorf("got  %s\nwant %s\n%v", got, want, l.state.set.Problems)
 	}
 }
 
-// appendTo writes at the end of a file, as a writer does that has more to come.
+// appendTo appends to a file, like a writer that has not finished.
 func appendTo(t *testing.T, path, text string) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
@@ -59,99 +59,98 @@ func appendTo(t *testing.T, path, text string) {
 	must(t, errors.Join(err, f.Close()))
 }
 
-// TestSavePatterns saves one edit as editors and copying programs do. The folder
-// is read after every step, the worst that can happen: the document must change
-// once, from the old text to the new, and never be missing.
+// TestSavePatterns saves one edit the way various editors and copy tools do, and scans after every
+// step, which is the worst case. The document must change exactly once and never be missing.
 func TestSavePatterns(t *testing.T) {
 	was, next := configMap("x", "1"), configMap("x", "2")
 	half := next[:len(next)-8]
-	rename := func(l *looker, from, to string) { must(l.t, os.Rename(l.path(from), l.path(to))) }
-	file := func(l *looker, name, text string) { write(l.t, l.path(name), text) }
-	remove := func(l *looker, name string) { must(l.t, os.Remove(l.path(name))) }
-	more := func(l *looker, name, text string) { appendTo(l.t, l.path(name), text) }
-	type step = func(*looker)
+	rename := func(l *manualDir, from, to string) { must(l.t, os.Rename(l.path(from), l.path(to))) }
+	file := func(l *manualDir, name, text string) { write(l.t, l.path(name), text) }
+	remove := func(l *manualDir, name string) { must(l.t, os.Remove(l.path(name))) }
+	more := func(l *manualDir, name, text string) { appendTo(l.t, l.path(name), text) }
+	type step = func(*manualDir)
 	tests := []struct {
 		name  string
 		steps []step
 	}{
 		{"vim", []step{
-			func(l *looker) { file(l, ".a.yaml.swp", "b0VIM") },
-			func(l *looker) { file(l, "4913", "") },
-			func(l *looker) { remove(l, "4913") },
-			func(l *looker) { rename(l, "a.yaml", "a.yaml~") },
-			func(l *looker) { file(l, "a.yaml", "") },
-			func(l *looker) { more(l, "a.yaml", next) },
-			func(l *looker) { remove(l, "a.yaml~") },
+			func(l *manualDir) { file(l, ".a.yaml.swp", "b0VIM") },
+			func(l *manualDir) { file(l, "4913", "") },
+			func(l *manualDir) { remove(l, "4913") },
+			func(l *manualDir) { rename(l, "a.yaml", "a.yaml~") },
+			func(l *manualDir) { file(l, "a.yaml", "") },
+			func(l *manualDir) { more(l, "a.yaml", next) },
+			func(l *manualDir) { remove(l, "a.yaml~") },
 		}},
 		{"vim with backupcopy", []step{
-			func(l *looker) { file(l, "a.yaml~", was) },
-			func(l *looker) { file(l, "a.yaml", "") },
-			func(l *looker) { more(l, "a.yaml", next) },
+			func(l *manualDir) { file(l, "a.yaml~", was) },
+			func(l *manualDir) { file(l, "a.yaml", "") },
+			func(l *manualDir) { more(l, "a.yaml", next) },
 		}},
 		{"emacs", []step{
-			func(l *looker) { must(l.t, os.Symlink("me@host.7:1", l.path(".#a.yaml"))) },
-			func(l *looker) { file(l, "#a.yaml#", half) },
-			func(l *looker) { rename(l, "a.yaml", "a.yaml~") },
-			func(l *looker) { file(l, "a.yaml", next) },
-			func(l *looker) { remove(l, "#a.yaml#") },
-			func(l *looker) { remove(l, ".#a.yaml") },
+			func(l *manualDir) { must(l.t, os.Symlink("me@host.7:1", l.path(".#a.yaml"))) },
+			func(l *manualDir) { file(l, "#a.yaml#", half) },
+			func(l *manualDir) { rename(l, "a.yaml", "a.yaml~") },
+			func(l *manualDir) { file(l, "a.yaml", next) },
+			func(l *manualDir) { remove(l, "#a.yaml#") },
+			func(l *manualDir) { remove(l, ".#a.yaml") },
 		}},
 		{"truncated and written", []step{
-			func(l *looker) { file(l, "a.yaml", "") },
-			func(l *looker) { file(l, "a.yaml", half) },
-			func(l *looker) { file(l, "a.yaml", next) },
+			func(l *manualDir) { file(l, "a.yaml", "") },
+			func(l *manualDir) { file(l, "a.yaml", half) },
+			func(l *manualDir) { file(l, "a.yaml", next) },
 		}},
 		{"temporary file with another ending", []step{
-			func(l *looker) { file(l, "a.yaml.tmp", half) },
-			func(l *looker) { more(l, "a.yaml.tmp", next[len(half):]) },
-			func(l *looker) { rename(l, "a.yaml.tmp", "a.yaml") },
+			func(l *manualDir) { file(l, "a.yaml.tmp", half) },
+			func(l *manualDir) { more(l, "a.yaml.tmp", next[len(half):]) },
+			func(l *manualDir) { rename(l, "a.yaml.tmp", "a.yaml") },
 		}},
 		{"temporary file that looks like a manifest", []step{
-			func(l *looker) { file(l, "a.new.yaml", half) },
-			func(l *looker) { more(l, "a.new.yaml", next[len(half):]) },
-			func(l *looker) { rename(l, "a.new.yaml", "a.yaml") },
+			func(l *manualDir) { file(l, "a.new.yaml", half) },
+			func(l *manualDir) { more(l, "a.new.yaml", next[len(half):]) },
+			func(l *manualDir) { rename(l, "a.new.yaml", "a.yaml") },
 		}},
 		{"sed -i", []step{
-			func(l *looker) { file(l, "sedQX7d2a", next) },
-			func(l *looker) { rename(l, "sedQX7d2a", "a.yaml") },
+			func(l *manualDir) { file(l, "sedQX7d2a", next) },
+			func(l *manualDir) { rename(l, "sedQX7d2a", "a.yaml") },
 		}},
 		{"rsync", []step{
-			func(l *looker) { file(l, ".a.yaml.Ab12Cd", half) },
-			func(l *looker) { more(l, ".a.yaml.Ab12Cd", next[len(half):]) },
-			func(l *looker) { must(l.t, os.Chtimes(l.path(".a.yaml.Ab12Cd"), time.Unix(1, 0), time.Unix(1, 0))) },
-			func(l *looker) { rename(l, ".a.yaml.Ab12Cd", "a.yaml") },
+			func(l *manualDir) { file(l, ".a.yaml.Ab12Cd", half) },
+			func(l *manualDir) { more(l, ".a.yaml.Ab12Cd", next[len(half):]) },
+			func(l *manualDir) { must(l.t, os.Chtimes(l.path(".a.yaml.Ab12Cd"), time.Unix(1, 0), time.Unix(1, 0))) },
+			func(l *manualDir) { rename(l, ".a.yaml.Ab12Cd", "a.yaml") },
 		}},
 		{"unlinked and made anew", []step{
-			func(l *looker) { remove(l, "a.yaml") },
-			func(l *looker) { file(l, "a.yaml", "") },
-			func(l *looker) { more(l, "a.yaml", next) },
+			func(l *manualDir) { remove(l, "a.yaml") },
+			func(l *manualDir) { file(l, "a.yaml", "") },
+			func(l *manualDir) { more(l, "a.yaml", next) },
 		}},
 		{"moved away and back with an edit", []step{
-			func(l *looker) { rename(l, "a.yaml", "../a.yaml") },
-			func(l *looker) { file(l, "../a.yaml", next) },
-			func(l *looker) { rename(l, "../a.yaml", "a.yaml") },
+			func(l *manualDir) { rename(l, "a.yaml", "../a.yaml") },
+			func(l *manualDir) { file(l, "../a.yaml", next) },
+			func(l *manualDir) { rename(l, "../a.yaml", "a.yaml") },
 		}},
 		{"same size and same time", []step{
-			func(l *looker) { must(l.t, os.Chtimes(l.path("a.yaml"), time.Unix(1, 0), time.Unix(1, 0))) },
-			func(l *looker) { file(l, "b.tmp", next) },
-			func(l *looker) { must(l.t, os.Chtimes(l.path("b.tmp"), time.Unix(1, 0), time.Unix(1, 0))) },
-			func(l *looker) { rename(l, "b.tmp", "a.yaml") },
+			func(l *manualDir) { must(l.t, os.Chtimes(l.path("a.yaml"), time.Unix(1, 0), time.Unix(1, 0))) },
+			func(l *manualDir) { file(l, "b.tmp", next) },
+			func(l *manualDir) { must(l.t, os.Chtimes(l.path("b.tmp"), time.Unix(1, 0), time.Unix(1, 0))) },
+			func(l *manualDir) { rename(l, "b.tmp", "a.yaml") },
 		}},
 		{"swapped by a link", []step{
-			func(l *looker) { file(l, "..1/a.yaml", was) },
-			func(l *looker) { must(l.t, os.Symlink("..1", l.path("..data"))) },
-			func(l *looker) { must(l.t, os.Symlink("..data/a.yaml", l.path("tmp"))) },
-			func(l *looker) { rename(l, "tmp", "a.yaml") },
-			func(l *looker) { file(l, "..2/a.yaml", next) },
-			func(l *looker) { must(l.t, os.Symlink("..2", l.path("..tmp"))) },
-			func(l *looker) { rename(l, "..tmp", "..data") },
-			func(l *looker) { must(l.t, os.RemoveAll(l.path("..1"))) },
+			func(l *manualDir) { file(l, "..1/a.yaml", was) },
+			func(l *manualDir) { must(l.t, os.Symlink("..1", l.path("..data"))) },
+			func(l *manualDir) { must(l.t, os.Symlink("..data/a.yaml", l.path("tmp"))) },
+			func(l *manualDir) { rename(l, "tmp", "a.yaml") },
+			func(l *manualDir) { file(l, "..2/a.yaml", next) },
+			func(l *manualDir) { must(l.t, os.Symlink("..2", l.path("..tmp"))) },
+			func(l *manualDir) { rename(l, "..tmp", "..data") },
+			func(l *manualDir) { must(l.t, os.RemoveAll(l.path("..1"))) },
 		}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLooker(t)
+				l := newManualDir(t)
 				file(l, "sub/b.yaml", configMap("b", "1"))
 				file(l, "a.yaml", was)
 				l.want("b=1@sub/b.yaml x=1@a.yaml")
@@ -159,7 +158,7 @@ func TestSavePatterns(t *testing.T) {
 				for i, s := range tt.steps {
 					time.Sleep(100 * time.Millisecond)
 					s(l)
-					words := strings.Fields(l.look())
+					words := strings.Fields(l.scan())
 					if !slices.Contains(words, "b=1@sub/b.yaml") {
 						t.Errorf("step %d: the other file's document: %v", i, words)
 					}
@@ -174,7 +173,7 @@ func TestSavePatterns(t *testing.T) {
 					}
 				}
 				if diff := cmp.Diff(seen, []string{"x=1", "x=2"}); diff != "" {
-					t.Errorf("what was in force (-got +want):\n%s", diff)
+					t.Errorf("active documents (-got +want):\n%s", diff)
 				}
 				time.Sleep(time.Minute)
 				l.want("b=1@sub/b.yaml x=2@a.yaml")
@@ -183,9 +182,9 @@ func TestSavePatterns(t *testing.T) {
 	}
 }
 
-// TestCutOffAnywhere writes a file in two halves, cut at every byte, with a read
-// between them. What is cut inside a line is never taken, though much of it is
-// good YAML; at the end of a line nobody can tell.
+// TestCutOffAnywhere writes a file in two parts, split at every byte, and scans in between. A file
+// cut inside a line is never applied, although it is often valid YAML. A cut at the end of a line
+// is undetectable.
 func TestCutOffAnywhere(t *testing.T) {
 	next := configMap("x", "12") + "---\n" + configMap("w", "34") + "immutable: true\n"
 	for i := range len(next) {
@@ -193,11 +192,11 @@ func TestCutOffAnywhere(t *testing.T) {
 			continue
 		}
 		synctest.Test(t, func(t *testing.T) {
-			l := newLooker(t)
+			l := newManualDir(t)
 			write(t, l.path("a.yaml"), configMap("x", "1")+"---\n"+configMap("w", "1"))
 			l.want("w=1@a.yaml x=1@a.yaml")
 			write(t, l.path("a.yaml"), next[:i])
-			if got := strings.ReplaceAll(l.look(), "*", ""); got != "w=1@a.yaml x=1@a.yaml" && got != "w=1@a.yaml x=1@a.yaml !a.yaml" {
+			if got := strings.ReplaceAll(l.scan(), "*", ""); got != "w=1@a.yaml x=1@a.yaml" && got != "w=1@a.yaml x=1@a.yaml !a.yaml" {
 				t.Errorf("cut after %q: %s", next[:i], got)
 			}
 			appendTo(t, l.path("a.yaml"), next[i:])
@@ -206,10 +205,10 @@ func TestCutOffAnywhere(t *testing.T) {
 	}
 }
 
-// A last line that never gets an end is taken after the settle time.
+// A file without a final newline is applied after the settle time.
 func TestNoEndOfLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLooker(t)
+		l := newManualDir(t)
 		text := strings.TrimSpace(configMap("x", "1"))
 		write(t, l.path("a.yaml"), text)
 		l.want("")
@@ -223,24 +222,24 @@ func TestNoEndOfLine(t *testing.T) {
 		l.want("")
 		time.Sleep(time.Nanosecond)
 		l.want("x=1@a.yaml")
-		l.want("x=1@a.yaml") // and it stays
+		l.want("x=1@a.yaml") // and remains active
 		if got := l.scanner.scan().again; got != 0 {
 			t.Errorf("nothing is unfinished, and a reading is due after %v", got)
 		}
 		write(t, l.path("b.json"), `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"b"},"data":{"v":"1"}}`)
 		write(t, l.path("c.yaml"), `{apiVersion: v1, kind: ConfigMap, metadata: {name: c}, data: {"v":"1"}}`)
-		l.want("b=1@b.json c=1@c.yaml x=1@a.yaml") // it says where it ends
+		l.want("b=1@b.json c=1@c.yaml x=1@a.yaml") // JSON is self-delimiting
 	})
-	// What was written long ago is nobody's work in progress.
-	l := newLooker(t)
+	// An old file is not being written.
+	l := newManualDir(t)
 	write(t, l.path("a.yaml"), strings.TrimSpace(configMap("x", "1")))
 	must(t, os.Chtimes(l.path("a.yaml"), time.Unix(1, 0), time.Unix(1, 0)))
 	l.want("x=1@a.yaml")
 }
 
-// TestSuffixes says by name which files are read.
+// TestSuffixes checks which file names are read.
 func TestSuffixes(t *testing.T) {
-	l := newLooker(t)
+	l := newManualDir(t)
 	read := []string{"a.yaml", "b.yml", "c.json", "d.pod.yaml", "e f.yaml"}
 	for i, name := range read {
 		write(t, l.path(name), fmt.Sprintf(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"c%d"}}`, i))
@@ -252,7 +251,7 @@ func TestSuffixes(t *testing.T) {
 	for _, name := range append([]string{".a.yaml", ".a.yaml.swp", ".hidden/a.yaml", "..data/a.yaml", ".git/a.yaml"}, ignored...) {
 		write(t, l.path(name), configMap("wrong", "1"))
 	}
-	l.look()
+	l.scan()
 	var got []string
 	for _, d := range l.state.set.Documents {
 		got = append(got, d.File)
@@ -268,8 +267,7 @@ func TestSuffixes(t *testing.T) {
 	}
 }
 
-// specials makes one of each kind of file that is not regular, and returns
-// their paths.
+// specials creates one of each kind of special file and returns their paths.
 func specials(t *testing.T, dir string) []string {
 	t.Helper()
 	must(t, syscall.Mkfifo(filepath.Join(dir, "fifo.yaml"), 0o600))
@@ -295,7 +293,7 @@ func (f neverOpens) ReadRegular(path string) ([]byte, error) {
 }
 
 func TestSpecialFilesAreNotOpened(t *testing.T) {
-	l := newLooker(t)
+	l := newManualDir(t)
 	l.scanner.fsys = neverOpens{t: t}
 	write(t, l.path("a.yaml"), configMap("x", "1"))
 	want := "x=1@a.yaml"
@@ -310,8 +308,8 @@ func TestSpecialFilesAreNotOpened(t *testing.T) {
 	}
 }
 
-// One that takes the place of a regular file after it was looked at is opened,
-// but neither waited for nor read.
+// A special file that replaces a regular one after the stat is opened without blocking, and not
+// read.
 func TestReadRegular(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range append(specials(t, dir), ".") {
@@ -322,7 +320,7 @@ func TestReadRegular(t *testing.T) {
 }
 
 func TestLargeFile(t *testing.T) {
-	l := newLooker(t)
+	l := newManualDir(t)
 	write(t, l.path("a.yaml"), configMap("x", "1"))
 	l.want("x=1@a.yaml")
 	appendTo(t, l.path("a.yaml"), strings.Repeat("#\n", manifest.MaxFileSize/2))
@@ -334,28 +332,28 @@ func TestLargeFile(t *testing.T) {
 	}
 }
 
-// A sick filesystem answers some calls with errors.
-type sick struct {
+// A faultyFS returns errors from selected calls.
+type faultyFS struct {
 	osFiles
 	errs map[string]error // by operation and name: `read a.yaml`
 }
 
-func (f *sick) fail(op, path string) error {
+func (f *faultyFS) fail(op, path string) error {
 	if err := f.errs[op+" "+filepath.Base(path)]; err != nil {
 		return &fs.PathError{Op: op, Path: path, Err: err}
 	}
 	return nil
 }
 
-func (f *sick) Stat(path string) (fs.FileInfo, error) {
+func (f *faultyFS) Stat(path string) (fs.FileInfo, error) {
 	if err := f.fail("stat", path); err != nil {
 		return nil, err
 	}
 	return f.osFiles.Stat(path)
 }
 
-// ReadDir returns some entries beside its error, as the real one may.
-func (f *sick) ReadDir(path string) ([]fs.DirEntry, error) {
+// ReadDir returns some entries along with its error, as os.ReadDir may.
+func (f *faultyFS) ReadDir(path string) ([]fs.DirEntry, error) {
 	entries, err := f.osFiles.ReadDir(path)
 	if sick := f.fail("list", path); sick != nil {
 		return entries[:1], sick
@@ -363,16 +361,15 @@ func (f *sick) ReadDir(path string) ([]fs.DirEntry, error) {
 	return entries, err
 }
 
-func (f *sick) ReadRegular(path string) ([]byte, error) {
+func (f *faultyFS) ReadRegular(path string) ([]byte, error) {
 	if err := f.fail("read", path); err != nil {
 		return nil, err
 	}
 	return f.osFiles.ReadRegular(path)
 }
 
-// TestSickFilesystem holds that an error of the disk or of the network takes
-// nothing away, however long it lasts.
-func TestSickFilesystem(t *testing.T) {
+// TestFilesystemErrors checks that a disk or network error removes nothing, however long it lasts.
+func TestFilesystemErrors(t *testing.T) {
 	const all = "w=1@sub/deep/w.yaml x=1@a.yaml z=1@z.yaml"
 	tests := []struct{ name, call, want string }{
 		{"a file that cannot be read", "read a.yaml", "w=1@sub/deep/w.yaml x=1@a.yaml* z=1@z.yaml !a.yaml"},
@@ -387,10 +384,10 @@ func TestSickFilesystem(t *testing.T) {
 		for _, errno := range []error{syscall.EIO, syscall.ESTALE, syscall.EACCES, syscall.ENOTCONN, syscall.ETIMEDOUT} {
 			t.Run(tt.name+"/"+errno.Error(), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					l := newLooker(t)
+					l := newManualDir(t)
 					l.dir = l.path("top")
 					l.scanner.dir = l.dir
-					disk := &sick{errs: map[string]error{}}
+					disk := &faultyFS{errs: map[string]error{}}
 					l.scanner.fsys = disk
 					write(t, l.path("a.yaml"), configMap("x", "1"))
 					write(t, l.path("z.yaml"), configMap("z", "1"))
@@ -412,10 +409,10 @@ func TestSickFilesystem(t *testing.T) {
 	}
 }
 
-// A link to a folder that is away for a while, as a mount may be.
-func TestDanglingLinkToFolder(t *testing.T) {
+// A symlink to a directory that is temporarily missing, such as a mount.
+func TestDanglingLinkToDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLooker(t)
+		l := newManualDir(t)
 		other := filepath.Join(t.TempDir(), "mnt")
 		write(t, filepath.Join(other, "a.yaml"), configMap("x", "1"))
 		must(t, os.Symlink(other, l.path("linked")))
@@ -434,8 +431,8 @@ func TestDanglingLinkToFolder(t *testing.T) {
 	})
 }
 
-// The end of a disk's trouble is no event, and is seen all the same.
-func TestTroubleEnds(t *testing.T) {
+// Recovery from a disk error is detected although it emits no event.
+func TestRecoveryFromReadError(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
 	sets := make(chan Set)
@@ -448,38 +445,38 @@ func TestTroubleEnds(t *testing.T) {
 			}
 		},
 	})
-	disk := &ailing{}
-	disk.ill.Store(true)
+	disk := &flakyFS{}
+	disk.failing.Store(true)
 	d.scanner.fsys = disk
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- d.Run(ctx) }()
 	if got, want := show(state{set: <-sets}), "!a.yaml"; got != want {
-		t.Errorf("while it is ill: %s, want %s", got, want)
+		t.Errorf("while it fails: %s, want %s", got, want)
 	}
-	disk.ill.Store(false)
+	disk.failing.Store(false)
 	if got, want := show(state{set: <-sets}), "x=1@a.yaml"; got != want {
-		t.Errorf("when it is well: %s, want %s", got, want)
+		t.Errorf("after recovery: %s, want %s", got, want)
 	}
 	cancel()
 	must(t, <-done)
 }
 
-type ailing struct {
+type flakyFS struct {
 	osFiles
-	ill atomic.Bool
+	failing atomic.Bool
 }
 
-func (f *ailing) ReadRegular(path string) ([]byte, error) {
-	if f.ill.Load() {
+func (f *flakyFS) ReadRegular(path string) ([]byte, error) {
+	if f.failing.Load() {
 		return nil, &fs.PathError{Op: "read", Path: path, Err: syscall.EIO}
 	}
 	return f.osFiles.ReadRegular(path)
 }
 
-// One log line for a fault, however often the folder is read, and one when it
-// is gone; so too for a folder that does not exist.
-func TestFaultsAreLoggedOnce(t *testing.T) {
+// A problem is logged once when it appears and once when it is resolved, including a missing
+// directory.
+func TestProblemsAreLoggedOnce(t *testing.T) {
 	var lines bytes.Buffer
 	dir := filepath.Join(t.TempDir(), "manifests")
 	d := New(Config{Dir: dir, Parser: parser, Log: slog.New(slog.NewTextHandler(&lines, nil)), Publish: func(context.Context, Set) {}})
@@ -487,12 +484,12 @@ func TestFaultsAreLoggedOnce(t *testing.T) {
 	want := func(what string, begun, ended int) {
 		t.Helper()
 		for range 5 {
-			d.read(t.Context())
+			d.sync(t.Context())
 		}
 		text := lines.String()
 		lines.Reset()
-		if b, e := strings.Count(text, "level=WARN"), strings.Count(text, "good again, or gone"); b != begun || e != ended {
-			t.Errorf("%s: %d lines of faults and %d of their ends, want %d and %d:\n%s", what, b, e, begun, ended, text)
+		if b, e := strings.Count(text, "level=WARN"), strings.Count(text, "problem resolved, or gone"); b != begun || e != ended {
+			t.Errorf("%s: %d problems and %d resolutions logged, want %d and %d:\n%s", what, b, e, begun, ended, text)
 		}
 	}
 	want("no folder", 1, 0)

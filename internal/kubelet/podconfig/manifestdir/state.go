@@ -7,34 +7,32 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A State is what a folder last said, and whether it says anything now.
+// A State is the latest set and the health of the directory.
 type State struct {
 	Set
-	// LastGood is when the folder could last be read; zero: not in this run.
+	// LastGood is the time of the last successful scan in this run, or zero.
 	LastGood time.Time
-	// Failed is why the folder cannot be read now, and Since since when; empty
-	// and zero while it can.
+	// Failed is the reason why the directory is unreadable, and Since is when that began. Both are
+	// zero while it is readable.
 	Failed string
 	Since  time.Time
 }
 
-// State returns what the folder last said. It may be called at any time, from
-// any goroutine.
+// State returns the current state. It is safe for concurrent use.
 func (d *Dir) State() State {
-	d.shown.mu.Lock()
-	defer d.shown.mu.Unlock()
-	return d.shown.state
+	d.shared.mu.Lock()
+	defer d.shared.mu.Unlock()
+	return d.shared.state
 }
 
-// shown is a State that is written by Run and read by anybody.
-type shown struct {
+// sharedState is a State that Run writes and other goroutines read.
+type sharedState struct {
 	mu    sync.Mutex
 	state State
 }
 
-// put takes what came of a reading at a time. A zero time is that of a set
-// that was restored: nobody has read the folder.
-func (s *shown) put(set Set, failed *manifest.Problem, now time.Time) {
+// put records the result of a scan. A zero time marks a set restored from the state file.
+func (s *sharedState) put(set Set, failed *manifest.Problem, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.state.Set = set

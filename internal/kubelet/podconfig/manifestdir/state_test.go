@@ -11,12 +11,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// TestState follows a folder that is not there, comes, and goes.
+// TestState follows a directory that is missing, appears and disappears.
 func TestState(t *testing.T) {
 	at := func(seconds int64) time.Time { return time.Unix(seconds, 0) }
 	missing := &manifest.Problem{Message: "does not exist"}
 	none, known := Set{}, Set{Known: true}
-	var s shown
+	var s sharedState
 	for _, step := range []struct {
 		name   string
 		set    Set
@@ -31,17 +31,17 @@ func TestState(t *testing.T) {
 		{"back", known, nil, at(5), State{Set: known, LastGood: at(5)}},
 	} {
 		s.put(step.set, step.failed, step.now)
-		if diff := cmp.Diff((&Dir{shown: shown{state: s.state}}).State(), step.want); diff != "" {
+		if diff := cmp.Diff((&Dir{shared: sharedState{state: s.state}}).State(), step.want); diff != "" {
 			t.Errorf("%s: got (-), want (+):\n%s", step.name, diff)
 		}
 	}
 }
 
-// TestStateOfARun asks while the folder is read.
+// TestStateOfARun calls State concurrently with Run.
 func TestStateOfARun(t *testing.T) {
 	d := New(Config{Dir: t.TempDir(), Parser: parser, Log: slog.New(slog.DiscardHandler), Publish: func(context.Context, Set) {}})
 	defer d.watch.close()
-	d.read(t.Context())
+	d.sync(t.Context())
 	if s := d.State(); !s.Known || s.LastGood.IsZero() || s.Failed != "" {
 		t.Errorf("got %+v", s)
 	}

@@ -15,7 +15,7 @@ import (
 // stateVersion is the version of the state file.
 const stateVersion = 1
 
-// stateFile is what is in force, on disk.
+// stateFile is the on-disk form of the active documents.
 type stateFile struct {
 	Version   int             `json:"version"`
 	Documents []savedDocument `json:"documents"`
@@ -27,9 +27,9 @@ type savedDocument struct {
 	Written json.RawMessage `json:"written"`
 }
 
-// restore brings back what was in force when the agent last ran. What cannot be
-// brought back is logged: files that are good will say it again. The error is
-// errNewer, if any: what a newer release kept is not written over.
+// restore loads the documents that were active when the agent last ran. It only logs documents that
+// cannot be restored, because valid files provide them again. The only error it returns is
+// errNewer.
 func (d *Dir) restore() error {
 	if d.cfg.StateFile == "" {
 		return nil
@@ -42,14 +42,14 @@ func (d *Dir) restore() error {
 	case errors.Is(err, errNewer):
 		return err
 	default:
-		d.log.Warn("restore the last good manifests", "err", err)
+		d.log.Warn("cannot restore the saved manifests", "err", err)
 	}
 	if docs == nil {
 		return nil
 	}
-	d.state.inForce = map[manifest.Key]entry{}
+	d.state.active = map[manifest.Key]entry{}
 	for _, doc := range docs {
-		d.state.inForce[doc.Key] = entry{document: doc}
+		d.state.active[doc.Key] = entry{document: doc}
 	}
 	d.state.set = d.state.makeSet(nil)
 	d.state.set.Known = true
@@ -57,12 +57,11 @@ func (d *Dir) restore() error {
 	return nil
 }
 
-// errNewer is returned for a state file that this release cannot read.
-var errNewer = errors.New("start the release that wrote it, or delete the file if every manifest is good")
+// errNewer is returned for a state file written by a newer release.
+var errNewer = errors.New("run the release that wrote it, or delete the file if all manifests are valid")
 
-// Saved returns the documents that a state file remembers: what was in force
-// when an agent last wrote it. With an error it returns what could be read; nil
-// if that is nothing, as it is where no agent has ever read the folder.
+// Saved returns the documents in a state file, or nil if the file does not exist. On error it also
+// returns the documents that could be restored.
 func Saved(path string, parser *manifest.Parser) ([]manifest.Document, error) {
 	docs, err := load(path, parser)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -71,21 +70,21 @@ func Saved(path string, parser *manifest.Parser) ([]manifest.Document, error) {
 	return docs, err
 }
 
-// load reads a state file. With an error it returns what could be read, and nil
-// if that is nothing.
+// load reads a state file. On error it also returns the documents that could be restored, or nil if
+// the file is unusable.
 func load(path string, parser *manifest.Parser) ([]manifest.Document, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
-	var head struct { // of every version, whatever else it holds
+	var head struct { // common to all versions
 		Version int `json:"version"`
 	}
 	if err := json.Unmarshal(data, &head); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	if head.Version < stateVersion {
-		return nil, fmt.Errorf("%s has no version that this release reads: %d", path, head.Version)
+		return nil, fmt.Errorf("%s has unsupported version %d", path, head.Version)
 	}
 	if head.Version > stateVersion {
 		return nil, fmt.Errorf("%s has version %d, and this release reads %d: %w", path, head.Version, stateVersion, errNewer)
@@ -107,8 +106,8 @@ func load(path string, parser *manifest.Parser) ([]manifest.Document, error) {
 	return docs, errors.Join(errs...)
 }
 
-// save writes what is in force, if that changed. A failure is logged and tried
-// again at the next reading.
+// save writes the active documents if they changed. A failure is logged and retried after the next
+// scan.
 func (d *Dir) save() {
 	docs := d.state.set.Documents
 	if d.cfg.StateFile == "" || !d.state.set.Known || d.saved != nil && slices.EqualFunc(d.saved, docs, manifest.Document.Equal) {
@@ -123,7 +122,7 @@ func (d *Dir) save() {
 		err = atomicfile.Write(d.cfg.StateFile, data, 0o600)
 	}
 	if err != nil {
-		d.log.Error("save the last good manifests", "err", err)
+		d.log.Error("cannot save the active manifests", "err", err)
 		return
 	}
 	d.saved = slices.Clone(docs)

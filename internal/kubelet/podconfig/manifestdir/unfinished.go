@@ -8,28 +8,27 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A sighting is when a file that ends inside a line was first seen like this.
+// A sighting records when a version of a file without a final newline was first seen.
 type sighting struct {
-	print fingerprint
-	since time.Time
+	version fingerprint
+	since   time.Time
 }
 
-// unfinished returns for how long a file must still be left alone because it
-// may be half-written; 0 if it may be taken.
+// unfinished returns how long to wait before parsing a file that may be half-written, or 0 if it
+// can be parsed.
 //
-// A YAML file that is cut off is mostly good YAML: only a value is shorter, or
-// fields are missing. Writers write in blocks, which hardly ever end with a
-// line. So a file that ends inside a line is taken when it has stood still for
-// the settle time.
-func (s *scanner) unfinished(name string, print fingerprint, modified time.Time, data []byte) time.Duration {
+// Truncated YAML is usually still valid, with a shorter value or missing fields. Writers write in
+// blocks, which rarely end at a newline. A file without a final newline is therefore parsed only
+// after it has been unchanged for the settle time.
+func (s *scanner) unfinished(name string, version fingerprint, modified time.Time, data []byte) time.Duration {
 	if !endsInsideLine(name, data) {
 		delete(s.cutOff, name)
 		return 0
 	}
 	seen, ok := s.cutOff[name]
-	if !ok || seen.print != print {
-		seen = sighting{print: print, since: time.Now()}
-		// What was last written long ago need not be watched.
+	if !ok || seen.version != version {
+		seen = sighting{version: version, since: time.Now()}
+		// An old file is not being written.
 		if age := time.Since(modified); age > s.settle {
 			seen.since = seen.since.Add(-s.settle)
 		}
@@ -38,8 +37,8 @@ func (s *scanner) unfinished(name string, print fingerprint, modified time.Time,
 	return max(0, s.settle-time.Since(seen.since))
 }
 
-// endsInsideLine reports whether the last line has no end and might go on. JSON
-// says itself where it ends, and what is too large is so however it ends.
+// endsInsideLine reports whether the last line lacks a newline and might continue. It is false for
+// JSON, which is self-delimiting, and for a file that is already too large.
 func endsInsideLine(name string, data []byte) bool {
 	text := bytes.TrimSpace(data)
 	if len(text) == 0 || len(data) > manifest.MaxFileSize || path.Ext(name) == ".json" || text[0] == '{' && text[len(text)-1] == '}' {

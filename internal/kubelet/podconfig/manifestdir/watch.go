@@ -9,14 +9,14 @@ import (
 	"github.com/fsnotify/fsnotify"
 )
 
-// A watch tells when something happens in a set of folders. Where the kernel
-// gives no events, changes are still seen by replaced, and by the period.
+// A watch delivers file events for a set of directories. Without inotify, changes are still
+// detected by replaced and by the periodic scan.
 type watch struct {
 	log     *slog.Logger
 	begin   func() (*fsnotify.Watcher, error)
-	watcher *fsnotify.Watcher // nil: not started, or not to be had
-	dirs    map[string]bool   // watched, and whether every name in it matters
-	read    reading           // what was last read
+	watcher *fsnotify.Watcher // nil if not started or unavailable
+	dirs    map[string]bool   // watched directories; true if all entries matter
+	read    scanResult        // the latest scan
 	warned  bool
 }
 
@@ -38,9 +38,8 @@ func (w *watch) errors() <-chan error {
 	return w.watcher.Errors
 }
 
-// update watches what a reading wants and nothing else. It reports whether a
-// folder was not watched before.
-func (w *watch) update(r reading) (added bool) {
+// update watches exactly the directories that a scan requests. It reports whether it added one.
+func (w *watch) update(r scanResult) (added bool) {
 	if w.watcher == nil {
 		w.open()
 	}
@@ -52,7 +51,7 @@ func (w *watch) update(r reading) (added bool) {
 	}
 	for dir := range w.dirs {
 		if _, ok := r.watch[dir]; !ok && w.watcher != nil {
-			// It may be gone by itself, which is as good.
+			// The watch may have been removed with the directory.
 			_ = w.watcher.Remove(dir)
 		}
 	}
@@ -60,12 +59,12 @@ func (w *watch) update(r reading) (added bool) {
 	return added
 }
 
-// matters reports whether an event of this path may change a reading.
+// matters reports whether an event for path may change the next scan.
 func (w *watch) matters(path string) bool {
 	if w.dirs[filepath.Dir(path)] || w.dirs[path] {
 		return true
 	}
-	_, ok := w.read.look[path]
+	_, ok := w.read.paths[path]
 	return ok
 }
 
@@ -87,24 +86,23 @@ func (w *watch) add(dir string) {
 	}
 }
 
-// warn says once that changes will be seen late.
+// warn logs, once, that changes will be detected late.
 func (w *watch) warn(err error) {
 	if !w.warned {
 		w.warned = true
-		w.log.Warn("no file events: edits are seen at the next periodic reading", "err", err)
+		w.log.Warn("cannot watch for file events; changes are detected by the periodic scan", "err", err)
 	}
 }
 
-// replaced reports whether a folder or link is another than was read, or a
-// folder has other entries. The kernel's events follow the folder and not its
-// name, and so miss the first.
+// replaced reports whether a directory or symlink was replaced, or a directory's entries changed,
+// since the last scan. inotify follows inodes rather than names and so misses replacements.
 func (w *watch) replaced() bool {
-	for path, was := range w.read.look {
-		if lookAt(path) != was {
+	for path, was := range w.read.paths {
+		if lstatFingerprint(path) != was {
 			return true
 		}
 	}
-	for path, was := range w.read.folders {
+	for path, was := range w.read.dirs {
 		if info, err := os.Stat(path); err != nil || fingerprintOf(info) != was {
 			return true
 		}
@@ -112,10 +110,10 @@ func (w *watch) replaced() bool {
 	return false
 }
 
-// close stops watching; update begins anew.
+// close stops watching until the next update.
 func (w *watch) close() {
 	if w.watcher != nil {
-		// Its only failure is to have been closed before.
+		// Close fails only if the watcher is already closed.
 		_ = w.watcher.Close()
 		w.watcher = nil
 	}

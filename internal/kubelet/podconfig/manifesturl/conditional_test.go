@@ -34,7 +34,7 @@ func TestConditional(t *testing.T) {
 			f.want("a=1 b=1")
 			s.serve(status(500))
 			f.want("a=1* b=1* !Unreadable")
-			s.serve(good) // 304: it counts again
+			s.serve(good) // a 304 ends the outage
 			f.want("a=1 b=1")
 			f.stop()
 			f = follow(t, Source{URL: s.URL}, withState(file))
@@ -49,9 +49,9 @@ func TestConditional(t *testing.T) {
 	}
 }
 
-// An answer with a fault is asked for again as a whole: after a restart nobody
-// would know the fault.
-func TestNoConditionOnFaults(t *testing.T) {
+// A response with a problem is fetched again in full, because the problem is not saved across
+// restarts.
+func TestNoConditionAfterProblems(t *testing.T) {
 	s := newSite(t, httptest.NewServer)
 	s.serve(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("If-None-Match") != "" {
@@ -62,14 +62,14 @@ func TestNoConditionOnFaults(t *testing.T) {
 	})
 	f := follow(t, Source{URL: s.URL})
 	f.want("b=1 !Invalid")
-	asked := s.asked.Load()
-	for s.asked.Load() < asked+3 {
+	requests := s.requests.Load()
+	for s.requests.Load() < requests+3 {
 		time.Sleep(time.Millisecond)
 	}
 }
 
-// TestConditionOfAnotherRequest: "not modified" would be about another document.
-// The one that is asked for now is the older.
+// TestConditionOfAnotherRequest checks that validators are not reused for a different request,
+// whose document here is the older one.
 func TestConditionOfAnotherRequest(t *testing.T) {
 	newer, older := time.Unix(2000000, 0), time.Unix(1000000, 0)
 	serve := func(w http.ResponseWriter, r *http.Request, name string, modified time.Time) {

@@ -23,22 +23,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
-// maxMessage is how long, in bytes, the text of a failure may be.
+// maxMessage limits the length of a failure's message, in bytes.
 const maxMessage = 1 << 10
 
 // maxRedirects is how many redirects one request may follow.
 const maxRedirects = 5
 
-// validators say which answer a conditional request is about.
+// validators identify the response that a conditional request refers to.
 type validators struct {
 	ETag         string `json:"etag,omitempty"`
 	LastModified string `json:"lastModified,omitempty"`
-	// Request is a hash of what was asked for, after redirects. To another request
-	// "not modified" would be about another document.
+	// Request is a hash of the final request, after redirects. For any other request, "not
+	// modified" would refer to a different document.
 	Request string `json:"request,omitempty"`
 }
 
-// of returns v if it is about a request, or else nothing.
+// of returns v if it belongs to the request, and the zero value otherwise.
 func (v validators) of(request string) validators {
 	if v.Request != request {
 		return validators{}
@@ -46,25 +46,25 @@ func (v validators) of(request string) validators {
 	return v
 }
 
-// A response is what the server said, whole and, with a key, verified.
+// A response is a complete response, verified if keys are configured.
 type response struct {
-	unchanged  bool // 304: the rest is empty
+	unchanged  bool // 304; the other fields are empty
 	body       []byte
-	signature  []byte // nil: none is wanted
+	signature  []byte // nil if no signature is required
 	validators validators
 }
 
-// A failure is why a request brought nothing. Its text is the same each time for
-// the same thing, so that it is told once.
+// A failure is the reason why a request yielded no usable response. The same cause always has the
+// same message, so that it is reported once.
 type failure struct {
 	message, hint string
-	wait          time.Duration // what the server asked for; 0: nothing
+	wait          time.Duration // from Retry-After, or 0
 }
 
 func (f *failure) Error() string { return f.message }
 
-// failed makes a failure. What a server says may be in it, and is cut: logs and
-// reports repeat it.
+// failed returns a failure. The message may include text from the server and is truncated, because
+// logs and reports repeat it.
 func failed(hint, format string, args ...any) *failure {
 	message := fmt.Sprintf(format, args...)
 	if len(message) > maxMessage {
@@ -73,20 +73,19 @@ func failed(hint, format string, args ...any) *failure {
 	return &failure{message: message, hint: hint}
 }
 
-// A client asks one URL.
+// A client fetches one URL.
 type client struct {
 	source Source
 	target target
 }
 
-// get asks for the document, and for its signature if there are keys. All errors
-// are failures.
+// get fetches the document and, if keys are configured, its signature. Every error is a *failure.
 func (c *client) get(ctx context.Context, known validators) (response, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.source.timeout())
 	defer cancel()
 	keys, err := c.source.keys()
 	if err != nil {
-		return response{}, failed(mendFile, "%v", err)
+		return response{}, failed(hintFixFile, "%v", err)
 	}
 	r, err := c.request(ctx, c.target, known, c.source.maxBytes())
 	if err != nil || r.unchanged || keys == nil {
@@ -97,14 +96,14 @@ func (c *client) get(ctx context.Context, known validators) (response, error) {
 		return response{}, &failure{"the signature " + c.target.signature().address + ": " + f.message, f.hint, f.wait}
 	}
 	if err := keys.verify(r.body, sig.body); err != nil {
-		return response{}, failed("sign what is served, and put the signature at "+c.target.signature().address, "%v", err)
+		return response{}, failed("sign the document and serve the signature at "+c.target.signature().address, "%v", err)
 	}
 	r.signature = sig.body
 	return r, nil
 }
 
-// request makes one GET and follows its redirects.
-func (c *client) request(ctx context.Context, to target, known validators, most int64) (response, error) {
+// request sends one GET and follows its redirects.
+func (c *client) request(ctx context.Context, to target, known validators, limit int64) (response, error) {
 	next := to.url
 	for range maxRedirects + 1 {
 		id := c.identity(next)
@@ -113,22 +112,22 @@ func (c *client) request(ctx context.Context, to target, known validators, most 
 			return response{}, err
 		}
 		if !isRedirect(resp.StatusCode) {
-			r, err := take(ctx, resp, known.of(id), most)
+			r, err := readResponse(ctx, resp, known.of(id), limit)
 			if r.validators != (validators{}) {
 				r.validators.Request = id
 			}
 			return r, err
 		}
-		resp.Body.Close() // its content does not matter
+		resp.Body.Close() // the body is not needed
 		if next, err = redirected(to, next, resp); err != nil {
 			return response{}, err
 		}
 	}
-	return response{}, failed("give the address that it ends at", "more than %d redirects", maxRedirects)
+	return response{}, failed("use the final URL", "more than %d redirects", maxRedirects)
 }
 
-// identity is a hash of what an answer depends on: the URL with its query and
-// user, and the headers.
+// identity hashes everything that a response depends on: the URL with its query and user, and the
+// headers.
 func (c *client) identity(next *url.URL) string {
 	text := fmt.Appendf(nil, "%q", next)
 	for _, name := range slices.Sorted(maps.Keys(c.source.Headers)) {
@@ -138,8 +137,8 @@ func (c *client) identity(next *url.URL) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// hop makes one request, without a redirect. The connection is not kept: the
-// next request is far away, and may have other certificates.
+// hop sends one request without following redirects. The connection is not reused: the next request
+// is much later and may use rotated certificates.
 func (c *client) hop(ctx context.Context, to target, next *url.URL, known validators) (*http.Response, error) {
 	req, err := c.prepare(ctx, to, next, known)
 	if err != nil {
@@ -147,7 +146,7 @@ func (c *client) hop(ctx context.Context, to target, next *url.URL, known valida
 	}
 	transport, err := c.transport(to, to.sameOrigin(next))
 	if err != nil {
-		return nil, failed(mendFile, "%v", err)
+		return nil, failed(hintFixFile, "%v", err)
 	}
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
@@ -156,7 +155,7 @@ func (c *client) hop(ctx context.Context, to target, next *url.URL, known valida
 	return resp, nil
 }
 
-const mendFile = "mend the file: it is read again at each request"
+const hintFixFile = "fix the file; it is read for each request"
 
 func isRedirect(status int) bool {
 	switch status {
@@ -166,19 +165,19 @@ func isRedirect(status int) bool {
 	return false
 }
 
-// redirected returns where a redirect leads.
+// redirected returns the target of a redirect.
 func redirected(to target, from *url.URL, resp *http.Response) (*url.URL, error) {
 	location, err := url.Parse(resp.Header.Get("Location"))
 	if err != nil || resp.Header.Get("Location") == "" {
-		return nil, failed("", "the server answers %d without saying where to", resp.StatusCode)
+		return nil, failed("", "the server returned %d without a valid Location", resp.StatusCode)
 	}
 	next := from.ResolveReference(location)
 	next.Fragment, next.User = "", nil
 	switch {
 	case next.Scheme != "http" && next.Scheme != "https" || next.Host == "":
-		return nil, failed("", "a redirect leads to no http or https URL")
+		return nil, failed("", "redirect to a URL that is not http or https")
 	case from.Scheme == "https" && next.Scheme == "http":
-		return nil, failed("give an https:// URL that is not redirected", "a redirect leads from https to http, on %s", next.Host)
+		return nil, failed("use an https:// URL that does not redirect", "a redirect leads from https to http, on %s", next.Host)
 	case to.socket != "" && !to.sameOrigin(next):
 		return nil, failed("", "a redirect leads away from the socket, to %s", next.Host)
 	}
@@ -188,8 +187,8 @@ func redirected(to target, from *url.URL, resp *http.Response) (*url.URL, error)
 	return next, nil
 }
 
-// transport reads the files and makes what carries one request. Only to the host
-// of the URL the client shows its certificate.
+// transport loads the TLS files and returns a transport for one request. The client certificate is
+// presented only to the URL's own origin.
 func (c *client) transport(to target, trusted bool) (*http.Transport, error) {
 	t := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, DisableKeepAlives: true, MaxResponseHeaderBytes: 256 << 10}
 	if to.socket != "" {
@@ -209,12 +208,11 @@ func (c *client) transport(to target, trusted bool) (*http.Transport, error) {
 	return t, nil
 }
 
-// prepare makes the request. What the user wants sent, and who the user is, goes
-// to the host of the URL and to no other.
+// prepare builds the request. Custom headers and credentials are sent only to the URL's own origin.
 func (c *client) prepare(ctx context.Context, to target, next *url.URL, known validators) (*http.Request, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, next.String(), nil)
 	if err != nil {
-		return nil, failed("", "a request cannot be made of the URL")
+		return nil, failed("", "cannot build a request for the URL")
 	}
 	req.Header.Set("User-Agent", "holdfast/"+version.Version)
 	req.Header.Set("Accept", "application/yaml, application/json;q=0.9, */*;q=0.5")
@@ -228,7 +226,7 @@ func (c *client) prepare(ctx context.Context, to target, next *url.URL, known va
 		}
 		token, err := c.source.token()
 		if err != nil {
-			return nil, failed(mendFile, "%v", err)
+			return nil, failed(hintFixFile, "%v", err)
 		}
 		if token != "" {
 			req.Header.Set("Authorization", "Bearer "+token)
@@ -246,75 +244,75 @@ func (c *client) prepare(ctx context.Context, to target, next *url.URL, known va
 	return req, nil
 }
 
-// take takes an answer in, or says why it is none.
-func take(ctx context.Context, resp *http.Response, known validators, most int64) (response, error) {
+// readResponse reads and validates a response.
+func readResponse(ctx context.Context, resp *http.Response, known validators, limit int64) (response, error) {
 	defer resp.Body.Close()
 	switch {
 	case resp.StatusCode == http.StatusNotModified && known != (validators{}):
 		return response{unchanged: true}, nil
 	case resp.StatusCode != http.StatusOK:
-		return response{}, refused(resp)
-	case resp.ContentLength > most:
-		return response{}, tooLarge(most)
+		return response{}, statusFailure(resp)
+	case resp.ContentLength > limit:
+		return response{}, tooLarge(limit)
 	}
-	body, err := io.ReadAll(io.LimitReader(resp.Body, most+1))
-	if int64(len(body)) > most {
-		return response{}, tooLarge(most)
+	body, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
+	if int64(len(body)) > limit {
+		return response{}, tooLarge(limit)
 	}
 	if err != nil {
 		if errors.Is(err, io.ErrUnexpectedEOF) {
-			return response{}, failed("see what the server, or a proxy before it, does", "the answer is cut off")
+			return response{}, failed("check the server and any proxy", "the response is truncated")
 		}
 		return response{}, failed(hintOf(err), "%s", describe(ctx, err))
 	}
 	if len(bytes.TrimSpace(body)) == 0 {
-		return response{}, failed("serve an empty list to remove every pod: {apiVersion: v1, kind: List, items: []}", "the answer is empty")
+		return response{}, failed("serve an empty list to remove every pod: {apiVersion: v1, kind: List, items: []}", "the response is empty")
 	}
 	if endUnknown(resp) && !json.Valid(body) {
-		return response{}, failed("have the server send Content-Length, or serve JSON",
-			"the answer has no length: YAML that is cut off could not be told from whole")
+		return response{}, failed("configure the server to send Content-Length, or serve JSON",
+			"the response has no length, so truncated YAML would go undetected")
 	}
 	return response{body: body, validators: validators{ETag: resp.Header.Get("ETag"), LastModified: resp.Header.Get("Last-Modified")}}, nil
 }
 
-// endUnknown reports whether an answer ended because the connection did, so that
-// a part of it looks like the whole.
+// endUnknown reports whether the body is delimited only by the connection closing, which makes
+// truncation undetectable.
 func endUnknown(resp *http.Response) bool {
 	return resp.ProtoMajor < 2 && resp.ContentLength < 0 && len(resp.TransferEncoding) == 0 && !resp.Uncompressed
 }
 
-func tooLarge(most int64) *failure {
-	return failed("serve fewer pods, or raise manifestURL.maxBytes", "the answer is larger than %d bytes", most)
+func tooLarge(limit int64) *failure {
+	return failed("serve fewer pods, or raise manifestURL.maxBytes", "the response is larger than %d bytes", limit)
 }
 
-// refused says what an answer means that is no success.
-func refused(resp *http.Response) *failure {
+// statusFailure returns the failure for an unsuccessful status code.
+func statusFailure(resp *http.Response) *failure {
 	hint := ""
 	switch resp.StatusCode {
 	case http.StatusUnauthorized, http.StatusForbidden:
-		hint = "see headers, bearerTokenFile and certFile of the section manifestURL"
+		hint = "check headers, bearerTokenFile and certFile in the manifestURL section"
 	case http.StatusNotFound:
-		hint = "see the path of manifestURL.url"
+		hint = "check the path of manifestURL.url"
 	}
-	text := cmp.Or(http.StatusText(resp.StatusCode), "no known status")
-	f := failed(hint, "the server answers %d %s", resp.StatusCode, text)
+	text := cmp.Or(http.StatusText(resp.StatusCode), "unknown status")
+	f := failed(hint, "the server returned %d %s", resp.StatusCode, text)
 	f.wait = retryAfter(resp.Header.Get("Retry-After"), time.Now())
 	return f
 }
 
-// retryAfter reads a number of seconds or a date; 0 if it is neither.
+// retryAfter parses a number of seconds or a date. It returns 0 for anything else.
 func retryAfter(text string, now time.Time) time.Duration {
 	if seconds, err := strconv.Atoi(text); err == nil {
-		return time.Duration(min(max(seconds, 0), int(longestWait.Seconds()))) * time.Second
+		return time.Duration(min(max(seconds, 0), int(maxRetryAfter.Seconds()))) * time.Second
 	}
 	if at, err := http.ParseTime(text); err == nil {
-		return min(max(at.Sub(now), 0), longestWait)
+		return min(max(at.Sub(now), 0), maxRetryAfter)
 	}
 	return 0
 }
 
-// describe says what an error of the network is, without what differs from one
-// time to the next: ports of ours, the time of day.
+// describe formats a network error without the details that vary between attempts, such as local
+// ports and the current time.
 func describe(ctx context.Context, err error) string {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
 		return "the server's certificate has expired, or is not valid yet"
@@ -326,7 +324,7 @@ func describe(ctx context.Context, err error) string {
 		return "the address of " + dns.Name + " cannot be looked up"
 	}
 	if slow, ok := errors.AsType[net.Error](err); errors.Is(ctx.Err(), context.DeadlineExceeded) || ok && slow.Timeout() {
-		return "no whole answer in time"
+		return "the request timed out"
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		where := ""
@@ -338,15 +336,15 @@ func describe(ctx context.Context, err error) string {
 	return err.Error()
 }
 
-// hintOf says what to do about an error of the network.
+// hintOf returns the remedy for a network error.
 func hintOf(err error) string {
 	_, authority := errors.AsType[x509.UnknownAuthorityError](err)
 	_, host := errors.AsType[x509.HostnameError](err)
 	switch {
 	case authority:
-		return "name the authority of the server's certificate in manifestURL.caFile"
+		return "set manifestURL.caFile to the server's CA certificate"
 	case host:
-		return "give the URL a name that is in the server's certificate"
+		return "use a host name that the server's certificate lists"
 	default:
 		return ""
 	}

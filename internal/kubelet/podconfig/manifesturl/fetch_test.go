@@ -23,7 +23,7 @@ import (
 
 func bytesOf(n int64) *resource.Quantity { return resource.NewQuantity(n, resource.BinarySI) }
 
-// packed answers with gzip, without its last bytes.
+// packed serves a gzip body without its last bytes.
 func packed(body string, cut int) http.HandlerFunc {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
@@ -45,7 +45,7 @@ func TestGzip(t *testing.T) {
 	follow(t, Source{URL: s.URL}).want("a=1 b=1")
 }
 
-// JSON ends where it ends, so that it needs no length.
+// JSON is self-delimiting and so needs no Content-Length.
 func TestJSONWithoutLength(t *testing.T) {
 	s := newSite(t, httptest.NewServer)
 	s.serve(raw("HTTP/1.0 200 OK\r\n\r\n" + podJSON("a", "1")))
@@ -59,7 +59,7 @@ func writePEM(t *testing.T, name, kind string, der []byte) string {
 	return path
 }
 
-// TestTLS: an authority of one's own, and an outage of trust in the middle.
+// TestTLS uses a private CA that is temporarily untrusted.
 func TestTLS(t *testing.T) {
 	s := newSite(t, httptest.NewTLSServer)
 	s.serve(text(twoPods))
@@ -86,8 +86,8 @@ func TestTLS(t *testing.T) {
 	f.want("a=1 b=1")
 }
 
-// TestClientCertificate: the server wants one, and a redirect to another server
-// does not get it.
+// TestClientCertificate checks that the certificate is presented to the server but not to a
+// redirect's target.
 func TestClientCertificate(t *testing.T) {
 	var strangers atomic.Int32
 	other := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -102,7 +102,7 @@ func TestClientCertificate(t *testing.T) {
 		return s
 	})
 	s.serve(text(twoPods))
-	// The certificate and key that httptest has for servers do for a client.
+	// httptest's server certificate also works as a client certificate.
 	pair := s.TLS.Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	must(t, err)
@@ -147,12 +147,12 @@ func TestUnixSocket(t *testing.T) {
 	s.serve(func(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, "http://192.0.2.1/", http.StatusFound)
 	})
-	f.faulty("a redirect leads away from the socket, to 192.0.2.1")
+	f.invalid("a redirect leads away from the socket, to 192.0.2.1")
 	s.Close()
-	f.faulty("socket")
+	f.invalid("socket")
 }
 
-// TestCredentials: what is sent to the URL's own host, and to no other.
+// TestCredentials checks that credentials are sent only to the URL's own origin.
 func TestCredentials(t *testing.T) {
 	got := make(chan http.Header, 1)
 	record := func(w http.ResponseWriter, r *http.Request) {
@@ -197,9 +197,9 @@ func TestCredentials(t *testing.T) {
 		t.Errorf("headers at the redirect's host (-got +want):\n%s", diff)
 	}
 	must(t, os.Remove(token))
-	f.faulty("bearerTokenFile: open " + token)
+	f.invalid("bearerTokenFile: open " + token)
 	must(t, os.WriteFile(token, nil, 0o600))
-	f.faulty("bearerTokenFile: " + token + " is empty")
+	f.invalid("bearerTokenFile: " + token + " is empty")
 }
 
 func TestUserInURL(t *testing.T) {
@@ -223,14 +223,14 @@ func TestRedirectToPlain(t *testing.T) {
 	s := newSite(t, httptest.NewTLSServer)
 	s.serve(func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, plain.URL, http.StatusFound) })
 	f := follow(t, Source{URL: s.URL, CAFile: writePEM(t, "ca.crt", "CERTIFICATE", s.Certificate().Raw)})
-	f.faulty("a redirect leads from https to http")
+	f.invalid("a redirect leads from https to http")
 }
 
 func TestRetryAfter(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for text, want := range map[string]time.Duration{
-		"": 0, "0": 0, "7": 7 * time.Second, "-3": 0, "soon": 0, "999999999999": longestWait, "86400": longestWait,
-		"Fri, 02 Jan 2026 03:05:05 GMT": time.Minute, "Fri, 02 Jan 2026 03:00:00 GMT": 0, "Fri, 02 Jan 2099 03:00:00 GMT": longestWait,
+		"": 0, "0": 0, "7": 7 * time.Second, "-3": 0, "soon": 0, "999999999999": maxRetryAfter, "86400": maxRetryAfter,
+		"Fri, 02 Jan 2026 03:05:05 GMT": time.Minute, "Fri, 02 Jan 2026 03:00:00 GMT": 0, "Fri, 02 Jan 2099 03:00:00 GMT": maxRetryAfter,
 	} {
 		if got := retryAfter(text, now); got != want {
 			t.Errorf("%q: got %v, want %v", text, got, want)
@@ -248,26 +248,26 @@ func TestCheck(t *testing.T) {
 	empty, key := file("empty", ""), file("key", "-----BEGIN EC PRIVATE KEY-----\nAAAA\n-----END EC PRIVATE KEY-----\n")
 	for name, test := range map[string]struct {
 		source Source
-		want   string // a part; "" for none
+		want   string // a substring, or "" for no error
 	}{
 		"none":                   {Source{}, ""},
 		"plain":                  {Source{URL: "http://10.0.0.1/pods"}, ""},
 		"socket":                 {Source{URL: "unix:///run/x.sock:/pods"}, ""},
-		"settings without a URL": {Source{Timeout: metav1.Duration{Duration: time.Second}}, "manifestURL.url: it is missing"},
-		"no URL":                 {Source{URL: "http://us er:secret@h/"}, "manifestURL.url: it is no URL: want https://host/path"},
+		"settings without a URL": {Source{Timeout: metav1.Duration{Duration: time.Second}}, "manifestURL.url: required"},
+		"no URL":                 {Source{URL: "http://us er:secret@h/"}, "manifestURL.url: not a URL: want https://host/path"},
 		"no scheme":              {Source{URL: "pods.example/x"}, `manifestURL.url: it has no scheme: want https://host/path`},
-		"another scheme":         {Source{URL: "ftp://h/x"}, `manifestURL.url: "ftp" is not possible`},
-		"no host":                {Source{URL: "https:///x"}, "manifestURL.url: it names no host"},
-		"a fragment":             {Source{URL: "https://h/x#y"}, "manifestURL.url: a part after #"},
+		"another scheme":         {Source{URL: "ftp://h/x"}, `manifestURL.url: unsupported scheme "ftp"`},
+		"no host":                {Source{URL: "https:///x"}, "manifestURL.url: it has no host"},
+		"a fragment":             {Source{URL: "https://h/x#y"}, "manifestURL.url: a fragment (#)"},
 		"no socket":              {Source{URL: "unix://run/x.sock"}, "manifestURL.url: want unix:// with the whole path"},
-		"a header's name":        {Source{URL: "https://h", Headers: map[string][]string{"a b": nil}}, `manifestURL.headers: "a b": it is no name of a header`},
+		"a header's name":        {Source{URL: "https://h", Headers: map[string][]string{"a b": nil}}, `manifestURL.headers: "a b": invalid header name`},
 		"a header's value":       {Source{URL: "https://h", Headers: map[string][]string{"a": {"b\r\nc: d"}}}, "a line break"},
-		"a header of ours":       {Source{URL: "https://h", Headers: map[string][]string{"if-none-match": {"x"}}}, "it is set for each request"},
-		"two authorizations":     {Source{URL: "https://h", BearerTokenFile: "/x", Headers: map[string][]string{"authorization": {"x"}}}, "leave one of the two out"},
-		"a CA without TLS":       {Source{URL: "http://h", CAFile: empty}, "manifestURL.caFile: it has no meaning with http"},
+		"a header of ours":       {Source{URL: "https://h", Headers: map[string][]string{"if-none-match": {"x"}}}, "the client sets this header"},
+		"two authorizations":     {Source{URL: "https://h", BearerTokenFile: "/x", Headers: map[string][]string{"authorization": {"x"}}}, "remove one of the two"},
+		"a CA without TLS":       {Source{URL: "http://h", CAFile: empty}, "manifestURL.caFile: not used with http"},
 		"no such CA":             {Source{URL: "https://h", CAFile: dir + "/none"}, "manifestURL.caFile: open " + dir + "/none: no such file"},
 		"an empty CA":            {Source{URL: "https://h", CAFile: empty}, "holds no certificate in PEM"},
-		"a certificate alone":    {Source{URL: "https://h", CertFile: empty}, "manifestURL.certFile: it goes with keyFile"},
+		"a certificate alone":    {Source{URL: "https://h", CertFile: empty}, "manifestURL.certFile: must be set together with keyFile"},
 		"an empty pair":          {Source{URL: "https://h", CertFile: empty, KeyFile: empty}, "manifestURL.certFile, keyFile: "},
 		"a token in the clear":   {Source{URL: "http://h", BearerTokenFile: "/x"}, "manifestURL.bearerTokenFile: the token would cross the network in the clear"},
 		"a token on loopback":    {Source{URL: "http://127.0.0.1:80", BearerTokenFile: "/x"}, ""},
@@ -277,8 +277,8 @@ func TestCheck(t *testing.T) {
 		"a private key":          {Source{URL: "http://h", SignatureKeyFile: key}, "it holds a EC PRIVATE KEY: want PUBLIC KEY"},
 		"a short period":         {Source{URL: "http://h", Period: metav1.Duration{Duration: time.Millisecond}}, "manifestURL.period: 1ms is too short"},
 		"a negative timeout":     {Source{URL: "http://h", Timeout: metav1.Duration{Duration: -1}}, "manifestURL.timeout: -1ns is too short"},
-		"too many bytes":         {Source{URL: "http://h", MaxBytes: bytesOf(11 << 20)}, "manifestURL.maxBytes: 11Mi is not possible"},
-		"no bytes":               {Source{URL: "http://h", MaxBytes: bytesOf(0)}, "manifestURL.maxBytes: 0 is not possible"},
+		"too many bytes":         {Source{URL: "http://h", MaxBytes: bytesOf(11 << 20)}, "manifestURL.maxBytes: 11Mi is out of range"},
+		"no bytes":               {Source{URL: "http://h", MaxBytes: bytesOf(0)}, "manifestURL.maxBytes: 0 is out of range"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := test.source.Check("manifestURL")

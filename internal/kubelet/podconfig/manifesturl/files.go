@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// tlsConfig reads the files for https. An error begins with the field.
+// tlsConfig loads the TLS files. An error starts with the field name.
 func (s Source) tlsConfig() (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
 	if s.CAFile != "" {
@@ -33,7 +33,7 @@ func (s Source) tlsConfig() (*tls.Config, error) {
 	return cfg, nil
 }
 
-// token reads the bearer token; "" if there is to be none.
+// token reads the bearer token. It returns "" if none is configured.
 func (s Source) token() (string, error) {
 	if s.BearerTokenFile == "" {
 		return "", nil
@@ -52,7 +52,7 @@ func (s Source) token() (string, error) {
 	return token, nil
 }
 
-// keyFile reads the file of public keys; nil if answers are not signed.
+// keyFile reads the public key file. It returns nil if none is configured.
 func (s Source) keyFile() ([]byte, error) {
 	if s.SignatureKeyFile == "" {
 		return nil, nil
@@ -64,7 +64,7 @@ func (s Source) keyFile() ([]byte, error) {
 	return data, nil
 }
 
-// keys reads the public keys; nil if answers are not signed.
+// keys parses the public keys. It returns nil if none are configured.
 func (s Source) keys() (keys, error) {
 	data, err := s.keyFile()
 	if err != nil || data == nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// FuzzBody gives bodies to a URL that has two pods in force. What it decides
-// must hold together, and pods go only for what was read.
+// FuzzBody feeds bodies to a URL with two active pods. The result must be consistent, and only a
+// valid body may remove pods.
 func FuzzBody(f *testing.F) {
 	for _, seed := range []string{
 		twoPods, emptyPods, pod("a", ""), podJSON("a", "2"), "# only comments\n", "<html>", "{", "---\n---\n", "kind: List\napiVersion: v1\n",
@@ -28,7 +28,7 @@ func FuzzBody(f *testing.F) {
 		before := fold(state{}, first, time.Unix(1, 0))
 		a, err := u.parse(response{body: body})
 		if err != nil {
-			return // nothing was said
+			return // the body was rejected
 		}
 		after := fold(before, a, time.Unix(2, 0))
 		named := map[manifest.Key]bool{}
@@ -38,17 +38,17 @@ func FuzzBody(f *testing.F) {
 				t.Errorf("took %s of %s", d.Key, d.File)
 			}
 		}
-		for key := range before.inForce {
-			if e, there := after.inForce[key]; !there && a.doubtful || there && !named[key] != e.kept {
-				t.Errorf("%s: in force %v, kept %v, named %v, doubtful %v", key, there, e.kept, named[key], a.doubtful)
+		for key := range before.active {
+			if e, there := after.active[key]; !there && a.partial || there && !named[key] != e.kept {
+				t.Errorf("%s: in force %v, kept %v, named %v, doubtful %v", key, there, e.kept, named[key], a.partial)
 			}
 		}
-		if len(after.inForce) == 0 && len(a.faults) == len(a.documents) && len(a.faults) != 0 {
-			t.Error("faults alone took every pod away")
+		if len(after.active) == 0 && len(a.problems) == len(a.documents) && len(a.problems) != 0 {
+			t.Error("problems alone removed every pod")
 		}
 		for key := range named {
-			if _, there := after.inForce[key]; !there {
-				t.Errorf("%s was read and is not in force", key)
+			if _, there := after.active[key]; !there {
+				t.Errorf("%s was read and is not active", key)
 			}
 		}
 		if !after.equalTo(after.unchanged(time.Unix(3, 0))) {

@@ -1,20 +1,17 @@
-// Package manifesturl asks a URL for manifests of pods and publishes, each time
-// it changes, the full set of documents that are in force and what is wrong.
+// Package manifesturl polls a URL for pod manifests and, on every change, publishes the full set of
+// active documents and problems.
 //
-// It reads the URL, the files that its source names and, at start, the state
-// file; it writes only the state file. Its one promise is that no pod leaves the
-// set by mistake. A pod goes when a whole and good answer, with 200 and at least
-// one document or an explicit empty list, does not name it. Nothing else removes
-// one: no empty, cut or garbled body, no web page, no error of the server or the
-// network, no wrong signature, and no restart, as the state file keeps the last
-// good documents.
+// No pod leaves the set by accident. A pod is removed only when it is missing from a complete 200
+// response that holds at least one valid document or an explicit empty list. An empty, truncated or
+// garbled body, a web page, a server or network error and a bad signature remove nothing. Neither
+// does a restart, because a state file, the only file that the package writes, holds the last valid
+// documents.
 //
-// Until there was an answer, in this run or in an earlier one, the set is not
-// known: nothing is removed on its word.
+// The set is unknown until the first response, in this run or an earlier one, and the receiver must
+// not remove anything until then.
 //
-// What to do is decided by the pure function [fold]. Run owns all state, in one
-// goroutine; Publish is called from it, one call at a time. State may be called
-// by anybody at any time.
+// The pure function [fold] makes the decisions. Run owns all state in one goroutine and calls
+// Publish from it. State is safe for concurrent use.
 package manifesturl
 
 import (
@@ -34,26 +31,23 @@ import (
 )
 
 const (
-	firstPause  = time.Second     // after a first failure
-	longestWait = time.Hour       // that a server may ask for
-	longestLull = 5 * time.Minute // between two tries, unless the period is longer
-	head        = 2 * time.Second // what the server is given at a start, before the last good copy is used
+	initialBackoff = time.Second     // after the first failure
+	maxRetryAfter  = time.Hour       // limit on Retry-After
+	maxBackoff     = 5 * time.Minute // unless the period is longer
+	startupTimeout = 2 * time.Second // timeout of the first request if saved documents are available
 )
 
-// A Set is everything the URL says. It is the receiver's to keep and to read;
-// its contents are shared and never changed.
+// A Set is the full content of the URL. The receiver may retain it but must not modify it.
 type Set struct {
-	// Documents are in force: at most one for each key, all pods, by line. Their
-	// File is the address that they came from, without secrets.
+	// Documents are the active pods, at most one per key, ordered by line. Their File is the URL
+	// without credentials.
 	Documents []manifest.Document
-	// Problems say what is wrong, each with the time since when. One without a
-	// line is of the URL as a whole.
+	// Problems have their Since set. A problem without a line concerns the URL as a whole.
 	Problems []manifest.Problem
-	// Known is false until there was an answer, in this run or in an earlier one
-	// that the state file remembers.
+	// Known is false until the first response, in this run or in one recorded in the state file.
 	Known bool
-	// Kept are the documents in force that the last answer did not have in good
-	// order; all of them if the last request brought no answer.
+	// Kept lists the active documents that the last response did not provide in valid form, or all
+	// of them if the last request failed.
 	Kept []manifest.Key
 }
 
@@ -63,47 +57,46 @@ func (s Set) equal(o Set) bool {
 		slices.Equal(s.Problems, o.Problems) && slices.Equal(s.Kept, o.Kept)
 }
 
-// A State is how the source is now.
+// A State is the latest set and the health of the source.
 type State struct {
 	Set
-	// Address is the URL without secrets.
+	// Address is the URL without credentials.
 	Address string
-	// Failed is why there is no good answer now: none came, or one that may be a
-	// part of what was meant. Since is since when. Empty and zero: there is one.
+	// Failed is the reason why the last request failed or its response may be truncated, and Since
+	// is when that began. Both are zero otherwise.
 	Failed string
 	Since  time.Time
-	// Restored is whether the documents are the last good copy from the disk: the
-	// URL has not answered since the start.
+	// Restored is set while the documents come from the state file because the URL has not
+	// responded since startup.
 	Restored bool
-	// LastGood is when the URL last answered well, in an earlier run perhaps;
-	// zero: never. After a restart it is when the documents were last changed.
+	// LastGood is the time of the last valid response, or zero if there has been none. After a
+	// restart it is when the documents last changed.
 	LastGood time.Time
-	// ETag is that of the last good answer, if it had one.
+	// ETag is the entity tag of the last valid response, if any.
 	ETag string
 }
 
-// Config says what to ask.
+// Config configures a URL.
 type Config struct {
 	Source Source
-	// Node spreads the requests of many nodes: what it is does not matter.
+	// Node seeds the jitter that spreads the requests of many nodes.
 	Node string
-	// StateFile keeps the last good documents over a restart. Its folder must
-	// exist; the file is written with mode 0600. Empty: nothing is kept.
+	// StateFile, if set, persists the last valid documents across restarts. Its directory must
+	// exist. It is written with mode 0600.
 	StateFile string
-	// Parser reads the answers.
+	// Parser decodes the responses.
 	Parser *manifest.Parser
-	// Check, if given, returns what else is wrong with a good document.
+	// Check, if set, returns further problems of a parsed document.
 	Check func(d manifest.Document) []manifest.Problem
-	// Log gets one line for each fault and one when it is gone.
+	// Log receives one line when a problem appears and one when it is resolved.
 	Log *slog.Logger
-	// Metrics takes the collectors; nil means none.
+	// Metrics registers the collectors. It may be nil.
 	Metrics prometheus.Registerer
-	// Publish receives the set whenever it is another one. It should not block:
-	// the URL is not asked meanwhile.
+	// Publish receives every changed set. It should not block, because it delays the next request.
 	Publish func(ctx context.Context, s Set)
 }
 
-// A URL follows one URL.
+// A URL polls one URL.
 type URL struct {
 	cfg     Config
 	log     *slog.Logger
@@ -111,13 +104,13 @@ type URL struct {
 	get     func(ctx context.Context, known validators) (response, error)
 	metrics *metrics
 
-	// Run's own.
+	// Owned by Run.
 	state     state
 	published bool
-	known     validators        // of the answer that is in force as a whole
-	parsed    [sha256.Size]byte // the answer that state is of
-	failures  int               // in a row
-	asked     int
+	known     validators        // of the last response, if it was entirely valid
+	parsed    [sha256.Size]byte // hash of the response that state reflects
+	failures  int               // consecutive
+	requests  int
 	keySum    [sha256.Size]byte // of the public keys
 	saved     []byte
 
@@ -127,8 +120,7 @@ type URL struct {
 	}
 }
 
-// New returns a follower of cfg.Source, which must have been found good by its
-// Check. It starts nothing.
+// New returns a poller of cfg.Source, which must have passed [Source.Check]. It starts nothing.
 func New(cfg Config) (*URL, error) {
 	to, err := parseTarget(cfg.Source.URL)
 	if err != nil {
@@ -142,37 +134,37 @@ func New(cfg Config) (*URL, error) {
 	return u, nil
 }
 
-// State tells how the source is.
+// State returns the current state.
 func (u *URL) State() State {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.mu.state
 }
 
-// Run asks until ctx is done. It returns nil then. A state file of a newer
-// release is an error: writing it over would lose what that release kept.
+// Run polls until ctx is done and then returns nil. It fails if the state file was written by a
+// newer release, whose data it would otherwise overwrite.
 func (u *URL) Run(ctx context.Context) error {
 	if err := u.restore(); err != nil {
 		return err
 	}
 	within := u.cfg.Source.timeout()
 	if u.state.known {
-		within = min(within, head) // the pods of the copy do not wait long for news
+		within = min(within, startupTimeout) // do not delay the saved pods for long
 	}
-	pause := u.ask(ctx, within)
-	for retry.Sleep(ctx, pause) {
-		pause = u.ask(ctx, u.cfg.Source.timeout())
+	delay := u.poll(ctx, within)
+	for retry.Sleep(ctx, delay) {
+		delay = u.poll(ctx, u.cfg.Source.timeout())
 	}
 	return nil
 }
 
-// ask asks once, decides, saves and publishes, and returns the pause until the
-// next time.
-func (u *URL) ask(ctx context.Context, within time.Duration) time.Duration {
-	u.asked++
+// poll sends one request, then saves and publishes the result. It returns the delay before the next
+// request.
+func (u *URL) poll(ctx context.Context, within time.Duration) time.Duration {
+	u.requests++
 	next, err := u.next(ctx, within)
 	if ctx.Err() != nil {
-		return 0 // stopped meanwhile: that is no fault of the server
+		return 0 // cancellation is not a server failure
 	}
 	u.failures++
 	if err == nil {
@@ -185,18 +177,18 @@ func (u *URL) ask(ctx context.Context, within time.Duration) time.Duration {
 	if err == nil {
 		u.save()
 	}
-	u.note()
+	u.updateState()
 	if changed {
 		u.published = true
 		u.metrics.observe(next.set)
 		u.cfg.Publish(ctx, next.set)
 	}
-	return u.pause(err)
+	return u.delay(err)
 }
 
-// next returns the state after one request, and why it brought no answer.
+// next returns the state after one request, and the request's error.
 func (u *URL) next(ctx context.Context, within time.Duration) (state, error) {
-	u.forgetKeys()
+	u.checkKeyRotation()
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	r, err := u.get(ctx, u.known)
@@ -204,74 +196,73 @@ func (u *URL) next(ctx context.Context, within time.Duration) (state, error) {
 		return u.state.unchanged(time.Now()), nil
 	}
 	if err != nil {
-		return u.unanswered(err), err
+		return u.requestFailed(err), err
 	}
 	next := u.state.unchanged(time.Now())
 	if sum := sha256.Sum256(slices.Concat(r.body, r.signature)); sum != u.parsed {
 		a, err := u.parse(r)
 		if err != nil {
-			return u.unanswered(err), err
+			return u.requestFailed(err), err
 		}
 		u.parsed = sum
 		next = fold(u.state, a, time.Now())
 	}
 	u.known = validators{}
-	if len(next.faults) == 0 {
-		u.known = r.validators // else "the same again" would say too little after a restart
+	if len(next.problems) == 0 {
+		u.known = r.validators // otherwise a 304 after a restart would hide the problems
 	}
 	return next, nil
 }
 
-// forgetKeys asks for the whole answer once after the public keys have become
-// others, so that what is in force is signed by one of these.
-func (u *URL) forgetKeys() {
+// checkKeyRotation forces an unconditional request after the public keys change, so that the active
+// documents are verified with the new keys.
+func (u *URL) checkKeyRotation() {
 	data, err := u.cfg.Source.keyFile()
 	if err != nil {
-		return // the request will say it
+		return // the request reports the error
 	}
 	if sum := sha256.Sum256(data); sum != u.keySum {
 		u.keySum, u.known = sum, validators{}
 	}
 }
 
-// unanswered is the state after a request that brought no answer.
-func (u *URL) unanswered(err error) state {
-	f := manifest.Problem{File: u.address, Reason: manifest.ReasonUnreadable, Message: err.Error(), Hint: "what ran stays"}
+// requestFailed returns the state after a failed request.
+func (u *URL) requestFailed(err error) state {
+	f := manifest.Problem{File: u.address, Reason: manifest.ReasonUnreadable, Message: err.Error(), Hint: "keeping the last valid version"}
 	if why, ok := errors.AsType[*failure](err); ok && why.hint != "" {
-		f.Hint = why.hint + "; what ran stays"
+		f.Hint = why.hint + "; keeping the last valid version"
 	}
 	if !u.state.known {
-		f.Message = "has never answered: " + f.Message
+		f.Message = "has never responded: " + f.Message
 	}
-	return u.state.unanswered(f, time.Now())
+	return u.state.requestFailed(f, time.Now())
 }
 
-// pause returns how long to wait after a request: the period, or after failures
-// a second, twice as long each time, and what the server asks for.
-func (u *URL) pause(err error) time.Duration {
+// delay returns the time until the next request: the period after a success, and otherwise an
+// exponential backoff or the server's Retry-After, whichever is longer.
+func (u *URL) delay(err error) time.Duration {
 	period := u.cfg.Source.period()
 	if err == nil {
-		return u.spread(period)
+		return u.jitter(period)
 	}
-	longest := max(period, min(10*period, longestLull))
-	pause := u.spread(retry.Backoff(u.failures, min(firstPause, period), longest))
+	longest := max(period, min(10*period, maxBackoff))
+	delay := u.jitter(retry.Backoff(u.failures, min(initialBackoff, period), longest))
 	if why, ok := errors.AsType[*failure](err); ok {
-		pause = max(pause, why.wait)
+		delay = max(delay, why.wait)
 	}
-	return pause
+	return delay
 }
 
-// spread makes a pause up to a tenth longer or shorter, so that many nodes do
-// not ask at one moment. It comes from a hash of who asks, and so is the same in
-// each run.
-func (u *URL) spread(pause time.Duration) time.Duration {
-	h := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(u.cfg.Node), uint64(u.asked)))
+// jitter varies a delay by up to 10% so that nodes do not poll in step. It is derived from the node
+// name and request count, and so is reproducible.
+func (u *URL) jitter(delay time.Duration) time.Duration {
+	h := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(u.cfg.Node), uint64(u.requests)))
 	part := float64(binary.BigEndian.Uint64(h[:])>>11) / (1 << 53) // 0 to 1
-	return time.Duration(float64(pause) * (0.9 + 0.2*part))
+	return time.Duration(float64(delay) * (0.9 + 0.2*part))
 }
 
-// note keeps what State tells.
-func (u *URL) note() {
+// updateState updates the value that State returns.
+func (u *URL) updateState() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	s := &u.mu.state
@@ -286,16 +277,16 @@ func (u *URL) note() {
 	}
 }
 
-// report logs what began and what ended.
+// report logs new and resolved problems.
 func (u *URL) report(before, now Set) {
 	for _, f := range now.Problems {
 		if !slices.ContainsFunc(before.Problems, f.Same) {
-			u.log.Warn("the manifest URL is not good; what ran stays", "fault", f.String())
+			u.log.Warn("invalid manifest URL response; keeping the last valid version", "fault", f.String())
 		}
 	}
 	for _, f := range before.Problems {
 		if !slices.ContainsFunc(now.Problems, f.Same) {
-			u.log.Info("the manifest URL is good again, or says it no more", "fault", f.String())
+			u.log.Info("manifest URL problem resolved", "fault", f.String())
 		}
 	}
 }

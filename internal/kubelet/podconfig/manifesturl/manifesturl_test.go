@@ -39,11 +39,11 @@ const emptyPods = "apiVersion: v1\nkind: PodList\nitems: []\n"
 
 var twoPods = pod("a", "1") + "---\n" + pod("b", "1")
 
-// A site is a server whose answer can be exchanged.
+// A site is a server with a replaceable handler.
 type site struct {
 	*httptest.Server
-	handler atomic.Pointer[http.HandlerFunc]
-	asked   atomic.Int32 // requests that an answer was begun for
+	handler  atomic.Pointer[http.HandlerFunc]
+	requests atomic.Int32 // requests received
 }
 
 func newSite(t *testing.T, start func(http.Handler) *httptest.Server) *site {
@@ -51,7 +51,7 @@ func newSite(t *testing.T, start func(http.Handler) *httptest.Server) *site {
 	s := &site{}
 	s.serve(text(""))
 	s.Server = start(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		s.asked.Add(1)
+		s.requests.Add(1)
 		(*s.handler.Load())(w, r)
 	}))
 	t.Cleanup(s.Close)
@@ -68,7 +68,7 @@ func status(code int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }
 }
 
-// raw answers with these bytes and hangs up.
+// raw writes these bytes and closes the connection.
 func raw(answer string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, err := http.NewResponseController(w).Hijack()
@@ -80,7 +80,7 @@ func raw(answer string) http.HandlerFunc {
 	}
 }
 
-// A follower is a URL that runs, and what it publishes.
+// A follower is a running URL and the sets that it publishes.
 type follower struct {
 	t    *testing.T
 	url  *URL
@@ -91,7 +91,7 @@ type follower struct {
 	news chan struct{}
 }
 
-// follow asks again after milliseconds.
+// follow polls every few milliseconds.
 func follow(t *testing.T, source Source, change ...func(*Config)) *follower {
 	t.Helper()
 	if source.Period.Duration == 0 {
@@ -124,8 +124,7 @@ func follow(t *testing.T, source Source, change ...func(*Config)) *follower {
 
 func withState(file string) func(*Config) { return func(c *Config) { c.StateFile = file } }
 
-// say writes a set in short: "a=1 b=2* !Syntax" is pod a with image 1, pod b kept,
-// and a fault.
+// say formats a set: "a=1 b=2* !Syntax" is pod a with image 1, pod b kept, and a problem.
 func say(s Set) string {
 	var words []string
 	for _, d := range s.Documents {
@@ -147,7 +146,7 @@ func say(s Set) string {
 	return strings.Join(words, " ")
 }
 
-// want waits until the last set is this one.
+// want waits until the last set matches.
 func (f *follower) want(want string) Set {
 	f.t.Helper()
 	for {
@@ -170,7 +169,7 @@ func (f *follower) want(want string) Set {
 	}
 }
 
-// lost names a set that lacks one of the documents.
+// lost describes a published set that lacks one of the documents.
 func (f *follower) lost(names ...string) string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -184,7 +183,7 @@ func (f *follower) lost(names ...string) string {
 	return ""
 }
 
-// bad are answers that remove nothing, with a part of what is told of them.
+// bad returns responses that must remove nothing, each with a substring of its problem.
 func bad() map[string]struct {
 	handler http.HandlerFunc
 	want    string
@@ -195,12 +194,12 @@ func bad() map[string]struct {
 	}
 	head := "HTTP/1.1 200 OK\r\nContent-Type: application/yaml\r\n"
 	return map[string]answer{
-		"no bytes":                      {text(""), "the answer is empty"},
-		"white space":                   {text(" \n\t\n"), "the answer is empty"},
-		"comments":                      {text("# nothing\n---\n# here\n"), "the answer names no pod"},
-		"shorter than its length":       {raw(head + "Content-Length: 400\r\n\r\n" + pod("a", "1")), "the answer is cut off"},
-		"a chunk missing":               {raw(head + "Transfer-Encoding: chunked\r\n\r\n5\r\nkind:\r\n"), "the answer is cut off"},
-		"YAML without a length":         {raw("HTTP/1.0 200 OK\r\n\r\n" + pod("a", "1")), "the answer has no length"},
+		"no bytes":                      {text(""), "the response is empty"},
+		"white space":                   {text(" \n\t\n"), "the response is empty"},
+		"comments":                      {text("# nothing\n---\n# here\n"), "the response contains no pods"},
+		"shorter than its length":       {raw(head + "Content-Length: 400\r\n\r\n" + pod("a", "1")), "the response is truncated"},
+		"a chunk missing":               {raw(head + "Transfer-Encoding: chunked\r\n\r\n5\r\nkind:\r\n"), "the response is truncated"},
+		"YAML without a length":         {raw("HTTP/1.0 200 OK\r\n\r\n" + pod("a", "1")), "the response has no length"},
 		"no answer":                     {raw(""), "EOF"},
 		"no HTTP, at length":            {raw(strings.Repeat("x", 3000) + "\r\n"), "..."},
 		"no HTTP":                       {raw("220 mail.example ESMTP\r\n"), "malformed HTTP"},
@@ -210,10 +209,10 @@ func bad() map[string]struct {
 		"YAML cut after another name":   {text(pod("a", "1") + "---\napiVersion: v1\nkind: Pod\nmetadata:\n  name: bb"), "default/bb"},
 		"JSON cut":                      {text(`{"apiVersion":"v1","kind":"PodList","items":[` + podJSON("a", "1") + `,{"apiV`), "JSON"},
 		"garbage":                       {text("\x00\x01\x02 \xff"), "YAML"},
-		"text":                          {text("it works!"), "an object is wanted"},
+		"text":                          {text("it works!"), "expected an object"},
 		"a web page":                    {text("<!DOCTYPE html><html><body>please log in</body></html>"), "a web page"},
 		"a status":                      {text(`{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","code":404}`), "Status"},
-		"an empty list of other things": {text("apiVersion: v1\nkind: ConfigMapList\nitems: []\n"), "the answer names no pod"},
+		"an empty list of other things": {text("apiVersion: v1\nkind: ConfigMapList\nitems: []\n"), "the response contains no pods"},
 		"a list without items":          {text("apiVersion: v1\nkind: List\n"), "items"},
 		"a list of null":                {text("apiVersion: v1\nkind: List\nitems:\n"), "items"},
 		"only another kind":             {text("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\n"), "pods only"},
@@ -226,26 +225,26 @@ func bad() map[string]struct {
 		}, "304"},
 		"204":               {status(http.StatusNoContent), "204"},
 		"206":               {status(http.StatusPartialContent), "206"},
-		"401":               {status(http.StatusUnauthorized), "401 Unauthorized; see headers"},
+		"401":               {status(http.StatusUnauthorized), "401 Unauthorized; check headers"},
 		"404":               {status(http.StatusNotFound), "404"},
 		"500":               {status(http.StatusInternalServerError), "500"},
 		"503":               {status(http.StatusServiceUnavailable), "503"},
 		"a redirect round":  {func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "/", http.StatusFound) }, "more than 5 redirects"},
-		"a redirect to nil": {status(http.StatusFound), "without saying where to"},
+		"a redirect to nil": {status(http.StatusFound), "without a valid Location"},
 		"too large":         {text("# " + strings.Repeat("x", 5000) + "\n" + twoPods), "larger than 4096 bytes"},
 		"too large packed":  {packed("# "+strings.Repeat("x", 5000)+"\n"+twoPods, 0), "larger than 4096 bytes"},
-		"packed and cut":    {packed(twoPods, 10), "cut off"},
-		"too slow":          {func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "no whole answer in time"},
+		"packed and cut":    {packed(twoPods, 10), "truncated"},
+		"too slow":          {func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "the request timed out"},
 		"too slow halfway": {func(w http.ResponseWriter, r *http.Request) {
 			_, _ = w.Write([]byte(pod("a", "1")))
 			_ = http.NewResponseController(w).Flush()
 			<-r.Context().Done()
-		}, "no whole answer in time"},
+		}, "the request timed out"},
 	}
 }
 
-// TestNothingRemoves is the table of what a server may say without meaning that
-// the pods go: then the same bytes again, and over a restart.
+// TestNothingRemoves checks that no bad response removes a pod, also when it is repeated and across
+// a restart.
 func TestNothingRemoves(t *testing.T) {
 	for name, test := range bad() {
 		for _, restart := range []bool{false, true} {
@@ -258,11 +257,11 @@ func TestNothingRemoves(t *testing.T) {
 				f := follow(t, source, withState(file), withChecks)
 				f.want("a=1 b=1")
 				s.serve(test.handler)
-				f.faulty(test.want)
+				f.invalid(test.want)
 				if restart {
 					f.stop()
 					f = follow(t, source, withState(file), withChecks)
-					f.faulty(test.want)
+					f.invalid(test.want)
 				}
 				if got := f.url.State(); got.Failed == "" || got.LastGood.IsZero() || got.Restored != (restart && got.Problems[0].Line == 0) {
 					t.Errorf("state: %+v", got)
@@ -280,8 +279,8 @@ func TestNothingRemoves(t *testing.T) {
 	}
 }
 
-// faulty waits for a set with a fault of which want is a part.
-func (f *follower) faulty(want string) {
+// invalid waits for a set with a problem that contains want.
+func (f *follower) invalid(want string) {
 	f.t.Helper()
 	for {
 		f.mu.Lock()
@@ -303,8 +302,8 @@ func (f *follower) faulty(want string) {
 	}
 }
 
-// TestAnswers is what takes effect.
-func TestAnswers(t *testing.T) {
+// TestResponses checks the responses that change the set.
+func TestResponses(t *testing.T) {
 	list := func(items ...string) string {
 		return `{"apiVersion":"v1","kind":"List","items":[` + strings.Join(items, ",") + `]}`
 	}
@@ -340,7 +339,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// withChecks refuses what is no pod, as the node does.
+// withChecks rejects kinds other than Pod, as the node does.
 func withChecks(c *Config) {
 	c.Check = func(d manifest.Document) []manifest.Problem {
 		if d.Key.Kind == "Pod" {
@@ -350,14 +349,14 @@ func withChecks(c *Config) {
 	}
 }
 
-// TestNeverAnswered: nothing is known on no word, and the first good one counts.
-func TestNeverAnswered(t *testing.T) {
+// TestNeverResponded checks that the set is unknown until the first valid response.
+func TestNeverResponded(t *testing.T) {
 	s := newSite(t, httptest.NewServer)
 	s.serve(status(http.StatusBadGateway))
 	file := filepath.Join(t.TempDir(), "state.json")
 	f := follow(t, Source{URL: s.URL + "/pods?token=secret"}, withState(file))
 	set := f.want("!Unreadable ?")
-	if got, want := set.Problems[0].String(), s.URL+"/pods: has never answered: the server answers 502 Bad Gateway; what ran stays"; got != want {
+	if got, want := set.Problems[0].String(), s.URL+"/pods: has never responded: the server returned 502 Bad Gateway; keeping the last valid version"; got != want {
 		t.Errorf("fault:\ngot  %s\nwant %s", got, want)
 	}
 	s.serve(text("nonsense"))
@@ -369,13 +368,14 @@ func TestNeverAnswered(t *testing.T) {
 	f.want("")
 	f.stop()
 	s.Close()
-	// That there is nothing is known after a restart, too.
+	// An empty set is also known after a restart.
 	f = follow(t, Source{URL: s.URL + "/pods?token=secret"}, withState(file))
 	f.want("!Unreadable")
 }
 
-// TestOneGoodOfABadFirstAnswer: a bad pod costs only itself, at first sight too.
-func TestOneGoodOfABadFirstAnswer(t *testing.T) {
+// TestPartlyValidFirstResponse checks that an invalid pod affects only itself in the first response
+// too.
+func TestPartlyValidFirstResponse(t *testing.T) {
 	s := newSite(t, httptest.NewServer)
 	s.serve(text(pod("a", "1") + "---\n" + pod("b", "")))
 	follow(t, Source{URL: s.URL}).want("a=1 !Invalid")
@@ -405,7 +405,7 @@ func TestRestart(t *testing.T) {
 		t.Errorf("nothing saved: %+v, %v", got, err)
 	}
 
-	// News that came while nobody looked: what went is never published.
+	// A pod removed while the agent was stopped is never published.
 	other := newSite(t, httptest.NewServer)
 	other.serve(text(pod("b", "1")))
 	f = follow(t, Source{URL: other.URL}, withState(file))
@@ -415,8 +415,8 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// Another URL leaves the pods of the former one alone until it answers: their
-// File, and with it their UID, is the former address.
+// After a change of URL, the pods keep the old address as their File, and so their UID, until the
+// new URL responds.
 func TestAnotherURL(t *testing.T) {
 	s := newSite(t, httptest.NewServer)
 	s.serve(func(w http.ResponseWriter, _ *http.Request) {
@@ -472,11 +472,11 @@ func TestNewerStateFileIsLeftAlone(t *testing.T) {
 	must(t, os.WriteFile(file, []byte(`{"version":2}`), 0o600))
 	u, err := New(Config{Source: Source{URL: "http://localhost:1"}, StateFile: file, Parser: parser, Log: slog.New(slog.DiscardHandler)})
 	must(t, err)
-	if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "start the release that wrote it") {
+	if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "run the release that wrote it") {
 		t.Errorf("got %v", err)
 	}
 	must(t, os.WriteFile(file, []byte(content), 0o600))
-	if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "start the release that wrote it") {
+	if err := u.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "run the release that wrote it") {
 		t.Errorf("got %v", err)
 	}
 	if got, _ := os.ReadFile(file); string(got) != content {
@@ -493,13 +493,13 @@ func TestMetrics(t *testing.T) {
 	s.serve(status(500))
 	f.want("a=1* b=1* !Unreadable")
 	f.stop()
-	want := `# HELP holdfast_manifest_url_documents Documents of the manifest URL that are in force.
+	want := `# HELP holdfast_manifest_url_documents Number of active documents from the manifest URL.
 # TYPE holdfast_manifest_url_documents gauge
 holdfast_manifest_url_documents 2
-# HELP holdfast_manifest_url_documents_kept Documents in force that the last answer of the manifest URL did not have in good order.
+# HELP holdfast_manifest_url_documents_kept Number of active documents that the last response of the manifest URL did not provide in valid form.
 # TYPE holdfast_manifest_url_documents_kept gauge
 holdfast_manifest_url_documents_kept 2
-# HELP holdfast_manifest_url_errors Problems of the manifest URL now, by reason.
+# HELP holdfast_manifest_url_errors Number of problems of the manifest URL, by reason.
 # TYPE holdfast_manifest_url_errors gauge
 holdfast_manifest_url_errors{reason="Unreadable"} 1
 `
@@ -516,7 +516,7 @@ holdfast_manifest_url_errors{reason="Unreadable"} 1
 	}
 }
 
-// A fault is logged when it begins and when it ends, and no more.
+// A problem is logged once when it appears and once when it is resolved.
 func TestLogOnce(t *testing.T) {
 	s := newSite(t, httptest.NewServer)
 	s.serve(text(twoPods))
@@ -525,13 +525,13 @@ func TestLogOnce(t *testing.T) {
 	f.want("a=1 b=1")
 	s.serve(raw("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc"))
 	f.want("a=1* b=1* !Unreadable")
-	for asked := s.asked.Load(); s.asked.Load() < asked+5; {
+	for requests := s.requests.Load(); s.requests.Load() < requests+5; {
 		time.Sleep(time.Millisecond)
 	}
 	s.serve(text(twoPods))
 	f.want("a=1 b=1")
 	f.stop()
-	if got := log.String(); strings.Count(got, "is not good; what ran stays") != 1 || strings.Count(got, "is good again") != 1 {
+	if got := log.String(); strings.Count(got, "response; keeping the last valid version") != 1 || strings.Count(got, "problem resolved") != 1 {
 		t.Errorf("log:\n%s", got)
 	}
 }

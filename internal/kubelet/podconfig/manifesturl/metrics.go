@@ -6,7 +6,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics are the URL's numbers.
 type metrics struct {
 	errors    *prometheus.GaugeVec
 	documents prometheus.Gauge
@@ -19,15 +18,15 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		errors: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_url_errors",
-			Help: "Problems of the manifest URL now, by reason.",
+			Help: "Number of problems of the manifest URL, by reason.",
 		}, []string{"reason"}),
 		documents: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_url_documents",
-			Help: "Documents of the manifest URL that are in force.",
+			Help: "Number of active documents from the manifest URL.",
 		}),
 		kept: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_url_documents_kept",
-			Help: "Documents in force that the last answer of the manifest URL did not have in good order.",
+			Help: "Number of active documents that the last response of the manifest URL did not provide in valid form.",
 		}),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "holdfast_manifest_url_requests_total",
@@ -35,7 +34,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 		}, []string{"result"}),
 		last: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_manifest_url_last_answer_timestamp_seconds",
-			Help: "When the manifest URL last answered well, in seconds since 1970; 0: not since the start.",
+			Help: "Unix time of the last valid response of the manifest URL, or 0 if there was none since startup.",
 		}),
 	}
 	if reg != nil {

@@ -14,14 +14,14 @@ import (
 	"fmt"
 )
 
-// maxSignature is the most bytes that a signature may have, spelt as text.
+// maxSignature limits the size of an encoded signature, in bytes.
 const maxSignature = 4096
 
-// keys are those of which one must have signed an answer.
+// keys are the public keys, one of which must have signed a response.
 type keys []crypto.PublicKey
 
-// parseKeys reads every public key of a PEM file. A private key is refused: it
-// has no business on a node.
+// parseKeys parses every public key in a PEM file. It rejects a private key, which does not belong
+// on a node.
 func parseKeys(data []byte) (keys, error) {
 	var found keys
 	for {
@@ -41,18 +41,17 @@ func parseKeys(data []byte) (keys, error) {
 		case ed25519.PublicKey:
 		case *ecdsa.PublicKey:
 			if k.Curve != elliptic.P256() {
-				return nil, fmt.Errorf("a key on %s is not possible: want P-256 or Ed25519", k.Curve.Params().Name)
+				return nil, fmt.Errorf("unsupported curve %s: want P-256 or Ed25519", k.Curve.Params().Name)
 			}
 		default:
-			return nil, fmt.Errorf("a key of type %T is not possible: want ECDSA on P-256, or Ed25519", key)
+			return nil, fmt.Errorf("unsupported key type %T: want ECDSA on P-256, or Ed25519", key)
 		}
 		found = append(found, key)
 	}
 }
 
-// verify returns an error unless signature, which may be in base64, is that of
-// body by one of the keys: Ed25519 of the bytes themselves, ECDSA (ASN.1) of
-// their SHA-256.
+// verify checks that signature, raw or in base64, signs body with one of the keys: Ed25519 over the
+// body, or ECDSA (ASN.1) over its SHA-256.
 func (ks keys) verify(body, signature []byte) error {
 	if len(bytes.TrimSpace(signature)) == 0 {
 		return errors.New("the signature is empty")
@@ -77,5 +76,5 @@ func (ks keys) verify(body, signature []byte) error {
 			}
 		}
 	}
-	return errors.New("the signature is not that of this document by a key of signatureKeyFile")
+	return errors.New("the signature does not match the document and any key in signatureKeyFile")
 }

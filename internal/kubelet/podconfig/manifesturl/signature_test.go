@@ -96,15 +96,15 @@ func TestSignature(t *testing.T) {
 			f.want("a=1 b=1")
 			news := pod("c", "1")
 			put(news, nil)
-			f.faulty("the signature " + s.URL + "/pods.sig: the server answers 404 Not Found")
-			put(news, sign(t, key, twoPods)) // between two requests one of the two changed
-			f.faulty("the signature is not that of this document")
+			f.invalid("the signature " + s.URL + "/pods.sig: the server returned 404 Not Found")
+			put(news, sign(t, key, twoPods)) // the body or the signature changed between the two requests
+			f.invalid("the signature does not match the document")
 			put(news, sign(t, other, news))
-			f.faulty("the signature is not that of this document")
+			f.invalid("the signature does not match the document")
 			put(news, []byte("\n"))
-			f.faulty("the answer is empty")
+			f.invalid("the response is empty")
 			put(news, []byte(strings.Repeat("A", maxSignature+1)))
-			f.faulty("larger than")
+			f.invalid("larger than")
 			if set := f.lost("a", "b"); set != "" {
 				t.Errorf("published %q", set)
 			}
@@ -118,7 +118,7 @@ func TestSignature(t *testing.T) {
 	}
 }
 
-// TestOpenSSL verifies what the commands of the documentation make.
+// TestOpenSSL verifies signatures created with the documented commands.
 func TestOpenSSL(t *testing.T) {
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Log("no openssl here: its signatures are those of TestSignature")
@@ -169,7 +169,7 @@ func TestParseKeys(t *testing.T) {
 		want string
 	}{
 		"RSA":        {public(t, big.Public()), "want ECDSA on P-256, or Ed25519"},
-		"P-384":      {public(t, p384.Public()), "a key on P-384 is not possible"},
+		"P-384":      {public(t, p384.Public()), "unsupported curve P-384"},
 		"not a key":  {[]byte("-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n"), "asn1"},
 		"two others": {public(t, newKey(t, "p256").Public(), p384.Public()), "P-384"},
 	} {
@@ -179,7 +179,7 @@ func TestParseKeys(t *testing.T) {
 	}
 }
 
-// TestSignedCopy: the last good copy is verified again after a restart.
+// TestSignedCopy checks that saved documents are verified again after a restart.
 func TestSignedCopy(t *testing.T) {
 	key := newKey(t, "ed25519")
 	keyFile := filepath.Join(t.TempDir(), "key.pub")
@@ -191,7 +191,7 @@ func TestSignedCopy(t *testing.T) {
 	source := Source{URL: s.URL + "/pods", SignatureKeyFile: keyFile}
 	f := follow(t, source, withState(state))
 	f.want("a=1 b=1")
-	// b is from an older answer than a now; both are signed.
+	// b is from an older response than a; both are signed.
 	mixed := pod("a", "2") + "---\n" + pod("b", "")
 	put(mixed, sign(t, key, mixed))
 	f.want("a=2 b=1* !Invalid")
@@ -203,7 +203,7 @@ func TestSignedCopy(t *testing.T) {
 	restarted := func() string {
 		t.Helper()
 		f := follow(t, source, withState(state))
-		f.faulty("connection refused")
+		f.invalid("connection refused")
 		f.stop()
 		return say(f.sets[0])
 	}
@@ -243,8 +243,7 @@ func TestSignedCopy(t *testing.T) {
 	}
 }
 
-// A key that becomes another makes the node ask for the whole answer once, with
-// its new signature.
+// A rotated key forces one unconditional request, which fetches the new signature.
 func TestKeyRotation(t *testing.T) {
 	old, key := newKey(t, "p256"), newKey(t, "p256")
 	keyFile := filepath.Join(t.TempDir(), "key.pub")

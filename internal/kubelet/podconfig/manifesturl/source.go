@@ -21,36 +21,34 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// A Source says where documents are asked for, and how. The JSON names are those
-// of the section `manifestURL` of a node's configuration. Files are read again
-// at each request, so that what is in them may be rotated.
+// A Source specifies where and how to fetch manifests. The JSON names are the keys of the
+// `manifestURL` section of the node configuration. Files are read for each request, so their
+// contents can be rotated.
 type Source struct {
-	// URL is http://, https:// or unix:// with the path of a socket, and after a
-	// colon that of the request: unix:///run/pods.sock:/pods. Empty: there is no
-	// URL, and nothing else may be set.
+	// URL is an http://, https:// or unix:// URL. The last holds a socket path and a request path:
+	// unix:///run/pods.sock:/pods. If URL is empty, no other field may be set.
 	URL string `json:"url,omitempty"`
-	// Headers are sent with each request, to the host of URL alone.
+	// Headers are sent with each request, only to the URL's own origin.
 	Headers map[string][]string `json:"headers,omitempty"`
-	// CAFile holds the authorities, PEM, that may have signed the server's
-	// certificate. Default: those of the machine.
+	// CAFile holds the PEM CA certificates for verifying the server. The default is the host's
+	// trust store.
 	CAFile string `json:"caFile,omitempty"`
-	// CertFile and KeyFile hold the client's certificate and its key, PEM.
+	// CertFile and KeyFile hold the PEM client certificate and key.
 	CertFile string `json:"certFile,omitempty"`
 	KeyFile  string `json:"keyFile,omitempty"`
-	// BearerTokenFile holds a token. It is never sent in the clear to another
-	// machine. It need not be there at the start.
+	// BearerTokenFile holds a token, which is never sent unencrypted to another host. The file need
+	// not exist at startup.
 	BearerTokenFile string `json:"bearerTokenFile,omitempty"`
-	// SignatureKeyFile holds one or more public keys, PEM: Ed25519 or ECDSA on
-	// P-256. With it an answer counts only if what stands at URL.sig is its
-	// signature by one of them.
+	// SignatureKeyFile holds one or more PEM public keys, Ed25519 or ECDSA P-256. If it is set, a
+	// response is accepted only if URL.sig holds its signature by one of them.
 	SignatureKeyFile string `json:"signatureKeyFile,omitempty"`
-	// Period is the time between two requests, give or take a tenth. Default
-	// 20s, as upstream's httpCheckFrequency; at least 1s.
+	// Period is the interval between requests, with 10% jitter. The default is 20s, like upstream's
+	// httpCheckFrequency; the minimum is 1s.
 	Period metav1.Duration `json:"period,omitzero"`
-	// Timeout is for one request as a whole, its redirects and the signature
-	// with it. Default 10s, as upstream's; at least 1s.
+	// Timeout covers one request, including redirects and the signature. The default is 10s, like
+	// upstream's; the minimum is 1s.
 	Timeout metav1.Duration `json:"timeout,omitzero"`
-	// MaxBytes is how large an answer may be, unpacked. Default, and most, 10Mi.
+	// MaxBytes limits the decompressed size of a response. The default and maximum is 10Mi.
 	MaxBytes *resource.Quantity `json:"maxBytes,omitempty"`
 }
 
@@ -67,7 +65,7 @@ func (s Source) maxBytes() int64 {
 	return s.MaxBytes.Value()
 }
 
-// Absolute returns s with the paths of its files absolute.
+// Absolute returns s with absolute file paths.
 func (s Source) Absolute() (Source, error) {
 	var errs []error
 	for _, file := range []*string{&s.CAFile, &s.CertFile, &s.KeyFile, &s.BearerTokenFile, &s.SignatureKeyFile} {
@@ -81,8 +79,8 @@ func (s Source) Absolute() (Source, error) {
 	return s, errors.Join(errs...)
 }
 
-// Address returns the URL as people may see it: without user, password and
-// query, any of which may be a secret. It is empty if there is no URL.
+// Address returns the URL for display, without the user, password and query, which may be secret.
+// It is empty if there is no URL.
 func (s Source) Address() string {
 	t, err := parseTarget(s.URL)
 	switch {
@@ -95,48 +93,48 @@ func (s Source) Address() string {
 	}
 }
 
-// Equal reports whether two sources are the same, however they are spelt.
+// Equal reports whether two sources are equivalent.
 func (s Source) Equal(o Source) bool {
 	a, errA := json.Marshal(s)
 	b, errB := json.Marshal(o)
 	return errA == nil && errB == nil && bytes.Equal(a, b)
 }
 
-// Check returns everything that is wrong with s, each with its field, what is in
-// its files included. field is what s is called: "manifestURL".
+// Check validates s and the files that it names, and returns all errors. field is the prefix for
+// field names, such as "manifestURL".
 func (s Source) Check(field string) error {
 	if !s.IsSet() {
 		return s.checkUnset(field)
 	}
 	var errs []error
-	wrong := func(name, format string, args ...any) {
+	report := func(name, format string, args ...any) {
 		errs = append(errs, fmt.Errorf(field+"."+name+": "+format, args...))
 	}
 	t, err := parseTarget(s.URL)
 	if err != nil {
-		wrong("url", "%w", err)
-		return errors.Join(errs...) // the rest depends on it
+		report("url", "%w", err)
+		return errors.Join(errs...) // the other checks need the URL
 	}
 	for name := range s.Headers {
 		if why := badHeader(name, s.Headers[name]); why != "" {
-			wrong("headers", "%q: %s", name, why)
+			report("headers", "%q: %s", name, why)
 		}
 		if s.BearerTokenFile != "" && strings.EqualFold(name, "Authorization") {
-			wrong("headers", "%q: bearerTokenFile sets it, too; leave one of the two out", name)
+			report("headers", "%q: bearerTokenFile also sets it; remove one of the two", name)
 		}
 	}
 	if t.url.Scheme != "https" {
 		for name, file := range map[string]string{"caFile": s.CAFile, "certFile": s.CertFile, "keyFile": s.KeyFile} {
 			if file != "" {
-				wrong(name, "it has no meaning with %s: write an https:// URL, or leave it out", t.url.Scheme)
+				report(name, "not used with %s: use an https:// URL, or remove the field", t.url.Scheme)
 			}
 		}
 	}
 	if (s.CertFile == "") != (s.KeyFile == "") {
-		wrong("certFile", "it goes with keyFile: write both, or none")
+		report("certFile", "must be set together with keyFile")
 	}
 	if s.BearerTokenFile != "" && t.inTheClear() {
-		wrong("bearerTokenFile", "the token would cross the network in the clear: write an https:// URL")
+		report("bearerTokenFile", "the token would cross the network in the clear: use an https:// URL")
 	}
 	if len(errs) == 0 {
 		if _, err := s.tlsConfig(); err != nil {
@@ -147,37 +145,36 @@ func (s Source) Check(field string) error {
 		}
 	}
 	if s.period() < time.Second {
-		wrong("period", "%v is too short: at least 1s", s.period())
+		report("period", "%v is too short: at least 1s", s.period())
 	}
 	if s.timeout() < time.Second {
-		wrong("timeout", "%v is too short: at least 1s", s.timeout())
+		report("timeout", "%v is too short: at least 1s", s.timeout())
 	}
 	if n := s.maxBytes(); n < 1 || n > manifest.MaxFileSize {
-		wrong("maxBytes", "%v is not possible: 1 to 10Mi", s.MaxBytes)
+		report("maxBytes", "%v is out of range: 1 to 10Mi", s.MaxBytes)
 	}
 	return errors.Join(errs...)
 }
 
-// checkUnset refuses what would be ignored.
+// checkUnset rejects settings that would be ignored without a URL.
 func (s Source) checkUnset(field string) error {
 	if len(s.Headers) == 0 && s.CAFile+s.CertFile+s.KeyFile+s.BearerTokenFile+s.SignatureKeyFile == "" &&
 		s.Period.Duration == 0 && s.Timeout.Duration == 0 && s.MaxBytes == nil {
 		return nil
 	}
-	return fmt.Errorf("%s.url: it is missing, and the section has no meaning without it", field)
+	return fmt.Errorf("%s.url: required when the section has other settings", field)
 }
 
-// reserved are the headers that say what a request is, and so are not the
-// user's.
+// reserved are the headers that the client sets itself.
 var reserved = []string{"Connection", "Content-Length", "If-Modified-Since", "If-None-Match", "Range", "Te", "Trailer", "Transfer-Encoding", "Accept-Encoding"}
 
 func badHeader(name string, values []string) string {
 	const token = "!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	switch {
 	case name == "" || strings.Trim(name, token) != "":
-		return "it is no name of a header"
+		return "invalid header name"
 	case slices.Contains(reserved, http.CanonicalHeaderKey(name)):
-		return "it is set for each request; leave it out"
+		return "the client sets this header; remove it"
 	case slices.ContainsFunc(values, func(v string) bool { return strings.ContainsAny(v, "\r\n\x00") }):
 		return "its value holds a line break"
 	default:
@@ -185,31 +182,31 @@ func badHeader(name string, values []string) string {
 	}
 }
 
-// A target is a URL taken apart.
+// A target is a parsed URL.
 type target struct {
-	url     *url.URL // what is requested; for a socket, of a host "localhost"
-	socket  string   // path; "" if there is none
-	address string   // for people, without secrets
+	url     *url.URL // the request URL; its host is "localhost" for a socket
+	socket  string   // socket path, or ""
+	address string   // for display, without credentials
 }
 
 func parseTarget(text string) (target, error) {
 	const want = "want https://host/path, http://host/path, or unix:///path/of/socket:/path"
 	u, err := url.Parse(text)
 	if err != nil {
-		// The error repeats the URL, and with it what may be a secret.
-		return target{}, errors.New("it is no URL: " + want)
+		// The parse error includes the URL, which may contain a secret.
+		return target{}, errors.New("not a URL: " + want)
 	}
 	switch {
 	case u.Fragment != "":
-		return target{}, errors.New("a part after # is never sent: leave it out")
+		return target{}, errors.New("a fragment (#) is never sent; remove it")
 	case u.Scheme == "unix":
 		return parseSocket(u)
 	case u.Scheme == "":
 		return target{}, errors.New("it has no scheme: " + want)
 	case u.Scheme != "http" && u.Scheme != "https":
-		return target{}, fmt.Errorf("%q is not possible: %s", u.Scheme, want)
+		return target{}, fmt.Errorf("unsupported scheme %q: %s", u.Scheme, want)
 	case u.Hostname() == "":
-		return target{}, errors.New("it names no host: " + want)
+		return target{}, errors.New("it has no host: " + want)
 	}
 	u.Host = strings.ToLower(u.Host)
 	shown := url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}
@@ -228,7 +225,7 @@ func parseSocket(u *url.URL) (target, error) {
 	return target{url: request, socket: socket, address: "unix://" + socket + ":" + path}, nil
 }
 
-// inTheClear reports whether a request can be read by others than the server.
+// inTheClear reports whether requests cross the network unencrypted.
 func (t target) inTheClear() bool {
 	if t.url.Scheme == "https" || t.socket != "" || t.url.Hostname() == "localhost" {
 		return false
@@ -237,7 +234,7 @@ func (t target) inTheClear() bool {
 	return err != nil || !ip.IsLoopback()
 }
 
-// signature returns where the signature stands: the path and ".sig".
+// signature returns the target of the signature: the path with ".sig" appended.
 func (t target) signature() target {
 	u := *t.url
 	u.Path += ".sig"

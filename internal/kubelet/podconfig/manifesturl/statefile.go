@@ -17,15 +17,14 @@ import (
 // stateVersion is the version of the state file.
 const stateVersion = 1
 
-// stateFile is the last good copy, on disk.
+// stateFile is the on-disk form of the active documents.
 type stateFile struct {
 	Version    int             `json:"version"`
 	Address    string          `json:"address"`
 	Answered   time.Time       `json:"answered,omitzero"` // when the file was written
-	validators                 // of an answer that was good as a whole
+	validators                 // of an entirely valid response
 	Documents  []savedDocument `json:"documents"`
-	// Signed are the answers that documents in force are from, where answers are
-	// signed.
+	// Signed holds the responses that provided the active documents, if signatures are required.
 	Signed []*signed `json:"signed,omitempty"`
 }
 
@@ -33,29 +32,29 @@ type savedDocument struct {
 	File    string          `json:"file"`
 	Line    int             `json:"line"`
 	Written json.RawMessage `json:"written"`
-	Signed  *int            `json:"signed,omitempty"` // index of Signed
+	Signed  *int            `json:"signed,omitempty"` // index into stateFile.Signed
 }
 
-// errNewer is returned for a state file that this release cannot read.
-var errNewer = errors.New("start the release that wrote it, or delete the file if the URL answers well")
+// errNewer is returned for a state file written by a newer release.
+var errNewer = errors.New("run the release that wrote it, or delete the file if the URL is reachable")
 
-// restore brings back the last good copy. What cannot be used is logged: then
-// nothing is known until the URL answers. The error is errNewer, if any.
+// restore loads the saved documents. If they are unusable it logs the error, and the set stays
+// unknown until the URL responds. The only error it returns is errNewer.
 func (u *URL) restore() error {
 	if u.cfg.StateFile == "" {
 		return nil
 	}
-	saved, inForce, err := u.load()
+	saved, active, err := u.load()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case errors.Is(err, errNewer):
 		return err
 	case err != nil:
-		u.log.Warn("the last good copy is not used; what runs stays until the URL answers", "err", err)
+		u.log.Warn("cannot use the saved manifests; running pods are left unchanged until the URL responds", "err", err)
 		return nil
 	}
-	u.state = state{inForce: inForce, known: true}
+	u.state = state{active: active, known: true}
 	u.state = u.state.finish(state{}, time.Time{})
 	if saved.Address == u.address {
 		u.known = saved.validators
@@ -70,9 +69,8 @@ func (u *URL) restore() error {
 	return nil
 }
 
-// Saved returns what a state file remembers, for a node that no process runs: the
-// documents, their address and when it last answered. Without a file nothing is
-// known.
+// Saved returns the content of a state file, for a node that is not running. If the file does not
+// exist, the set is unknown.
 func Saved(path string, parser *manifest.Parser) (State, error) {
 	s, err := read(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -98,7 +96,7 @@ func read(path string) (stateFile, error) {
 	if err != nil {
 		return s, err
 	}
-	// The version first: what follows is its own.
+	// The version determines the format of the rest.
 	var head struct {
 		Version int `json:"version"`
 	}
@@ -109,7 +107,7 @@ func read(path string) (stateFile, error) {
 		return s, fmt.Errorf("%s has version %d, and this release reads %d: %w", path, head.Version, stateVersion, errNewer)
 	}
 	if head.Version < 1 {
-		return s, fmt.Errorf("%s has no version that this release reads: %d", path, head.Version)
+		return s, fmt.Errorf("%s has unsupported version %d", path, head.Version)
 	}
 	if err := json.Unmarshal(data, &s); err != nil {
 		return s, fmt.Errorf("%s: %w", path, err)
@@ -117,46 +115,45 @@ func read(path string) (stateFile, error) {
 	return s, nil
 }
 
-// load reads the state file, all of it or nothing.
+// load restores all documents of the state file, or none.
 func (u *URL) load() (stateFile, map[manifest.Key]entry, error) {
 	s, err := read(u.cfg.StateFile)
 	if err != nil {
 		return s, nil, err
 	}
-	answers, err := u.verify(s.Signed)
+	responses, err := u.verify(s.Signed)
 	if err != nil {
 		return s, nil, fmt.Errorf("%s: %w", u.cfg.StateFile, err)
 	}
-	if answers != nil && len(s.Documents) == 0 {
-		return s, nil, fmt.Errorf("%s holds nothing that is signed", u.cfg.StateFile)
+	if responses != nil && len(s.Documents) == 0 {
+		return s, nil, fmt.Errorf("%s holds no signed documents", u.cfg.StateFile)
 	}
-	inForce := map[manifest.Key]entry{}
+	active := map[manifest.Key]entry{}
 	for _, sd := range s.Documents {
-		e, err := u.revive(sd, answers)
+		e, err := u.restoreEntry(sd, responses)
 		if err != nil {
 			return s, nil, fmt.Errorf("%s: %w", u.cfg.StateFile, err)
 		}
-		inForce[e.document.Key] = e
+		active[e.document.Key] = e
 	}
-	return s, inForce, nil
+	return s, active, nil
 }
 
-// verified is a signed answer whose signature holds, with what it says.
+// verified is a response with a valid signature, and its documents.
 type verified struct {
 	*signed
 	documents map[manifest.Key]manifest.Document
 }
 
-// verify checks the signatures of saved answers again: the key may be another by
-// now, and the disk is not to be trusted more than the server. Nil means that
-// answers are not signed.
-func (u *URL) verify(answers []*signed) ([]verified, error) {
+// verify checks the signatures of saved responses again, because the keys may have changed and the
+// disk is trusted no more than the server. It returns nil if signatures are not required.
+func (u *URL) verify(responses []*signed) ([]verified, error) {
 	keys, err := u.cfg.Source.keys()
 	if keys == nil || err != nil {
 		return nil, err
 	}
 	all := []verified{}
-	for _, a := range answers {
+	for _, a := range responses {
 		if err := keys.verify(a.Body, a.Signature); err != nil {
 			return nil, err
 		}
@@ -169,28 +166,28 @@ func (u *URL) verify(answers []*signed) ([]verified, error) {
 	return all, nil
 }
 
-// revive makes a document in force of a saved one. Of a signed one, the signed
-// answer must say the same.
-func (u *URL) revive(sd savedDocument, answers []verified) (entry, error) {
+// restoreEntry restores a saved document. If signatures are required, the document must match its
+// signed response.
+func (u *URL) restoreEntry(sd savedDocument, responses []verified) (entry, error) {
 	d, err := u.cfg.Parser.Restore(sd.File, sd.Line, sd.Written)
 	if err != nil {
 		return entry{}, err
 	}
-	if answers == nil {
+	if responses == nil {
 		return entry{document: d}, nil
 	}
-	if sd.Signed == nil || *sd.Signed < 0 || *sd.Signed >= len(answers) {
+	if sd.Signed == nil || *sd.Signed < 0 || *sd.Signed >= len(responses) {
 		return entry{}, fmt.Errorf("%s is not signed", d.Key)
 	}
-	from := answers[*sd.Signed]
+	from := responses[*sd.Signed]
 	if was, ok := from.documents[d.Key]; !ok || !same(was, d) {
-		return entry{}, fmt.Errorf("%s is not what was signed", d.Key)
+		return entry{}, fmt.Errorf("%s differs from the signed document", d.Key)
 	}
 	return entry{document: d, signed: from.signed}, nil
 }
 
-// save writes what is in force, if that changed. A failure is logged and tried
-// again after the next request.
+// save writes the active documents if they changed. A failure is logged and retried after the next
+// request.
 func (u *URL) save() {
 	if u.cfg.StateFile == "" || !u.state.known {
 		return
@@ -199,7 +196,7 @@ func (u *URL) save() {
 	index := map[*signed]int{}
 	for _, d := range u.state.set.Documents {
 		sd := savedDocument{File: d.File, Line: d.Line, Written: d.Written}
-		if from := u.state.inForce[d.Key].signed; from != nil {
+		if from := u.state.active[d.Key].signed; from != nil {
 			if _, ok := index[from]; !ok {
 				index[from] = len(s.Signed)
 				s.Signed = append(s.Signed, from)
@@ -218,7 +215,7 @@ func (u *URL) save() {
 		err = atomicfile.Write(u.cfg.StateFile, data, 0o600)
 	}
 	if err != nil {
-		u.log.Error("save the last good copy of the manifest URL", "err", err)
+		u.log.Error("cannot save the documents of the manifest URL", "err", err)
 		return
 	}
 	u.saved = content

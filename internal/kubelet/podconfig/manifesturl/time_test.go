@@ -12,9 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// asked runs a URL for so long and returns the pauses between its requests, each
-// of which ends as it is told to.
-func asked(t *testing.T, node string, period, long time.Duration, answer func(n int) error) []time.Duration {
+// requestTimes runs a URL for the given time and returns the delays between its requests.
+func requestTimes(t *testing.T, node string, period, long time.Duration, answer func(n int) error) []time.Duration {
 	t.Helper()
 	u, err := New(Config{
 		Source: Source{URL: "http://localhost", Period: metav1.Duration{Duration: period}}, Node: node, Parser: parser,
@@ -41,7 +40,7 @@ func asked(t *testing.T, node string, period, long time.Duration, answer func(n 
 func TestPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		good := func(int) error { return nil }
-		pauses := asked(t, "n1", 0, time.Hour, good)
+		pauses := requestTimes(t, "n1", 0, time.Hour, good)
 		least, most, sum := time.Hour, time.Duration(0), time.Duration(0)
 		for _, p := range pauses {
 			least, most, sum = min(least, p), max(most, p), sum+p
@@ -50,7 +49,7 @@ func TestPeriod(t *testing.T) {
 		if least < 18*time.Second || most > 22*time.Second || most-least < time.Second || mean < 19500*time.Millisecond || mean > 20500*time.Millisecond {
 			t.Errorf("pauses from %v to %v, %v in the mean; want 20 s give or take a tenth", least, most, mean)
 		}
-		again, other := asked(t, "n1", 0, time.Minute, good), asked(t, "n2", 0, time.Minute, good)
+		again, other := requestTimes(t, "n1", 0, time.Minute, good), requestTimes(t, "n2", 0, time.Minute, good)
 		if again[0] != pauses[0] || other[0] == pauses[0] {
 			t.Errorf("first pauses %v, %v, and %v of another node", pauses[0], again[0], other[0])
 		}
@@ -69,7 +68,7 @@ func TestBackOff(t *testing.T) {
 			}
 			return nil
 		}
-		pauses := asked(t, "n1", 0, time.Hour, away)
+		pauses := requestTimes(t, "n1", 0, time.Hour, away)
 		for i, want := range []int{1, 2, 4, 8, 16, 32, 64, 128, 200, 200, 200, 20, 20, 300, 20} {
 			if want := time.Duration(want) * time.Second; !near(pauses[i], want) {
 				t.Errorf("pause %d: got %v, want about %v", i+1, pauses[i], want)
@@ -81,18 +80,19 @@ func TestBackOff(t *testing.T) {
 	})
 	synctest.Test(t, func(t *testing.T) {
 		always := func(int) error { return failed("", "away") }
-		pauses := asked(t, "n1", 2*time.Minute, 2*time.Hour, always)
+		pauses := requestTimes(t, "n1", 2*time.Minute, 2*time.Hour, always)
 		if last := pauses[len(pauses)-1]; !near(last, 5*time.Minute) {
 			t.Errorf("a period of 2m: last pause %v, want about 5m", last)
 		}
-		pauses = asked(t, "n1", time.Hour, 10*time.Hour, always)
+		pauses = requestTimes(t, "n1", time.Hour, 10*time.Hour, always)
 		if last := pauses[len(pauses)-1]; !near(last, time.Hour) {
 			t.Errorf("a period of 1h: last pause %v, want about 1h", last)
 		}
 	})
 }
 
-// TestSlowServerAtStart: the last good copy waits two seconds for news, not more.
+// TestSlowServerAtStart checks that a slow server delays the saved documents by at most two
+// seconds.
 func TestSlowServerAtStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := t.TempDir() + "/state.json"
