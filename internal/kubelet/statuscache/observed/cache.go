@@ -10,57 +10,55 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A Cache keeps the last inspection of every pod and lets readers wait for a
-// newer one. Any goroutine may call any method; the writing methods are
-// called by one goroutine at a time.
+// A Cache stores the last inspection of every pod and lets readers wait for a newer one. It is safe
+// for concurrent use, but expects a single writer.
 //
-// What is known of a pod is known as of a moment: that of its last inspection,
-// or the global time if that is later, as a list of all pods at the global
-// time showed nothing new of the pod. Of a pod that has no entry it is known
-// that, at the global time, the runtime had nothing of it. Hold takes a pod
-// out of the global time for as long as its inspection lasts.
+// Each entry is current as of some time: that of its last inspection, or the global time if that is
+// later, because the relist at the global time showed no change to the pod. A pod without an entry
+// did not exist in the runtime at the global time. Hold exempts a pod from the global time while it
+// is being inspected.
 //
-// A reader that wants data newer than t is served when that moment is after t.
-// The same rule, ready, serves those who ask and those who wait.
+// A reader that needs data newer than t is served once that time is after t. readyLocked applies
+// this rule to new and waiting readers alike.
 //
-//	             Set
+//	              Set
 //	no entry ────────────► status
-//	    ▲                  │    ▲
-//	    │ UpdateTime Delete│    │Set
-//	    │                  ▼    │
-//	    └─────────────── nothing as of a moment
+//	   ▲                    │  ▲
+//	   │ UpdateTime   Delete│  │Set
+//	   │                    ▼  │
+//	   └────────────────── tombstone
 //
-// Hold and SetObservedTime make an entry of nothing where there is none.
+// Hold and SetObservedTime create a tombstone for a pod without an entry.
 //
 // The zero Cache is not usable; call NewCache.
 type Cache struct {
 	mu sync.Mutex // guards the fields below
 
-	entries map[types.UID]*entry
-	nothing map[types.UID]struct{} // the entries without status: kept until the global time says as much
-	global  time.Time
-	waiters map[types.UID][]*waiter
-	// soonest is not after what any waiter waits for, if there is one: until the
-	// global time is after it, it wakes nobody.
-	soonest time.Time
+	entries    map[types.UID]*entry
+	tombstones map[types.UID]struct{} // entries without a status, retained until the global time covers them
+	global     time.Time
+	waiters    map[types.UID][]*waiter
+	// earliest is a lower bound on newerThan across all waiters. UpdateTime wakes no waiter until
+	// the global time is after it.
+	earliest time.Time
 }
 
-// An entry is what is known of one pod.
+// An entry is the cached state of one pod.
 type entry struct {
-	status   *Status // nil: the runtime had nothing of the pod
-	err      error   // of the last inspection
+	status   *Status // nil if the pod did not exist in the runtime
+	err      error   // from the last inspection
 	modified time.Time
-	seen     time.Time // the last moment at which the entry was known to be right
-	held     time.Time // zero: not held
+	seen     time.Time // the last time at which the entry was known to be current
+	held     time.Time // zero unless held
 }
 
-// A waiter is one call that waits.
+// A waiter is one blocked call to GetNewerThan.
 type waiter struct {
 	newerThan time.Time
-	answer    chan answer // room for one, so that waking never blocks
+	result    chan result // buffered, so that waking never blocks
 }
 
-type answer struct {
+type result struct {
 	status *Status
 	err    error
 }
@@ -68,55 +66,53 @@ type answer struct {
 // NewCache returns an empty cache whose global time is zero.
 func NewCache() *Cache {
 	return &Cache{
-		entries: map[types.UID]*entry{},
-		nothing: map[types.UID]struct{}{},
-		waiters: map[types.UID][]*waiter{},
+		entries:    map[types.UID]*entry{},
+		tombstones: map[types.UID]struct{}{},
+		waiters:    map[types.UID][]*waiter{},
 	}
 }
 
-// Get returns the last known status of a pod and the error of its last
-// inspection. It never blocks. Of an unknown pod it returns a status with only
-// the UID and no error. The status is never nil; after a failed inspection it
-// is the one from before.
+// Get returns a pod's last known status and the error from its last inspection. It never blocks and
+// the status is never nil: an unknown pod has a status with only the UID, and a failed inspection
+// leaves the previous status.
 func (c *Cache) Get(uid types.UID) (*Status, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	got := c.answerLocked(uid)
+	got := c.resultLocked(uid)
 	return got.status, got.err
 }
 
-// GetNewerThan is Get, but waits until what it returns is known as of a moment
-// after t. It gives up with ctx's error when ctx is done; the status it then
-// returns may be older than t.
+// GetNewerThan is like Get, but waits until the status is current as of a time after t. If ctx is
+// done first, it returns ctx's error and a status that may be older.
 func (c *Cache) GetNewerThan(ctx context.Context, uid types.UID, t time.Time) (*Status, error) {
 	w, got := c.wait(uid, t)
 	if w == nil {
 		return got.status, got.err
 	}
 	select {
-	case got := <-w.answer:
+	case got := <-w.result:
 		return got.status, got.err
 	case <-ctx.Done():
 	}
-	c.leave(uid, w)
+	c.removeWaiter(uid, w)
 	select {
-	case got := <-w.answer: // it came while we left
+	case got := <-w.result: // the result raced with the cancellation
 		return got.status, got.err
 	default:
 		return got.status, fmt.Errorf("wait for a newer status of pod %s: %w", uid, context.Cause(ctx))
 	}
 }
 
-// Set stores the inspection of a pod that began at t, wakes who waits for it
-// and reports whether it stored. It does not if something newer is known
-// already. With an error and a nil status the status from before is kept.
+// Set stores the result of an inspection that began at t and wakes the pod's waiters. If the cache
+// already has newer data, it does nothing and returns false. An error with a nil status retains the
+// previous status.
 func (c *Cache) Set(uid types.UID, status *Status, err error, t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.entries[uid]
 	if e == nil {
 		if t.Before(c.global) {
-			return false // a later list had nothing of this pod
+			return false // a later relist did not show this pod
 		}
 		e = &entry{}
 		c.entries[uid] = e
@@ -134,15 +130,14 @@ func (c *Cache) Set(uid types.UID, status *Status, err error, t time.Time) bool 
 	return true
 }
 
-// Delete records that at t the runtime had nothing of the pod, and wakes who
-// waits for that. It does nothing and returns false if something newer is
-// known. What remains in memory goes with the next UpdateTime after t.
+// Delete records that the pod did not exist in the runtime at t and wakes its waiters. If the cache
+// already has newer data, it does nothing and returns false. The next UpdateTime after t removes
+// the tombstone.
 func (c *Cache) Delete(uid types.UID, t time.Time) bool {
 	return c.Set(uid, nil, nil, t)
 }
 
-// SetObservedTime records that what is known of the pod was still right at t,
-// and wakes who waits for that.
+// SetObservedTime records that the pod's entry was still current at t and wakes its waiters.
 func (c *Cache) SetObservedTime(uid types.UID, t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -155,9 +150,8 @@ func (c *Cache) SetObservedTime(uid types.UID, t time.Time) {
 	c.wakeLocked(uid)
 }
 
-// Hold says that the pod is found changed at t and will be inspected: until an
-// inspection that began at t or later is Set, the global time says nothing
-// about it.
+// Hold records that the pod was found changed at t and will be inspected. The global time does not
+// apply to the pod until an inspection that began at or after t is Set.
 func (c *Cache) Hold(uid types.UID, t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -165,16 +159,15 @@ func (c *Cache) Hold(uid types.UID, t time.Time) {
 	if e == nil {
 		e = &entry{seen: c.global}
 		c.entries[uid] = e
-		c.nothing[uid] = struct{}{}
+		c.tombstones[uid] = struct{}{}
 	}
 	if t.After(e.held) && !e.seen.After(t) {
 		e.held = t
 	}
 }
 
-// UpdateTime sets the global time: at t, everything in the cache that is not
-// held was right. It wakes who waits for that. The global time never goes
-// back.
+// UpdateTime sets the global time, declaring every entry that is not held current as of t, and
+// wakes the waiters that this satisfies. The global time never moves backwards.
 func (c *Cache) UpdateTime(t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -182,37 +175,35 @@ func (c *Cache) UpdateTime(t time.Time) {
 		return
 	}
 	c.global = t
-	for uid := range c.nothing {
+	for uid := range c.tombstones {
 		if e := c.entries[uid]; e.held.IsZero() && !e.seen.After(t) {
-			delete(c.nothing, uid)
+			delete(c.tombstones, uid)
 			delete(c.entries, uid)
 		}
 	}
-	if len(c.waiters) == 0 || !t.After(c.soonest) {
+	if len(c.waiters) == 0 || !t.After(c.earliest) {
 		return
 	}
 	for uid := range c.waiters {
 		c.wakeLocked(uid)
 	}
-	c.soonest = c.soonestLocked()
+	c.earliest = c.earliestLocked()
 }
 
-// soonestLocked returns the earliest moment that anybody waits for; zero if
-// nobody does.
-func (c *Cache) soonestLocked() (soonest time.Time) {
+// earliestLocked returns the earliest time that any waiter waits for, or zero if there are none.
+func (c *Cache) earliestLocked() (earliest time.Time) {
 	first := true
 	for _, waiting := range c.waiters {
 		for _, w := range waiting {
-			if first || w.newerThan.Before(soonest) {
-				soonest, first = w.newerThan, false
+			if first || w.newerThan.Before(earliest) {
+				earliest, first = w.newerThan, false
 			}
 		}
 	}
-	return soonest
+	return earliest
 }
 
-// touchLocked moves the moment as of which e is known to t, ends a hold from
-// before it, and keeps the index of entries without status.
+// touchLocked marks e as current at t, releases an earlier hold, and updates the tombstone index.
 func (c *Cache) touchLocked(uid types.UID, e *entry, t time.Time) {
 	if t.After(e.seen) {
 		e.seen = t
@@ -221,14 +212,13 @@ func (c *Cache) touchLocked(uid types.UID, e *entry, t time.Time) {
 		e.held = time.Time{}
 	}
 	if e.status == nil && e.err == nil {
-		c.nothing[uid] = struct{}{}
+		c.tombstones[uid] = struct{}{}
 	} else {
-		delete(c.nothing, uid)
+		delete(c.tombstones, uid)
 	}
 }
 
-// readyLocked is the rule of the cache: what is known of the pod is known as of
-// a moment after t.
+// readyLocked reports whether the pod's entry is current as of a time after t.
 func (c *Cache) readyLocked(uid types.UID, t time.Time) bool {
 	e := c.entries[uid]
 	if e == nil {
@@ -237,58 +227,58 @@ func (c *Cache) readyLocked(uid types.UID, t time.Time) bool {
 	return e.seen.After(t) || e.held.IsZero() && c.global.After(t)
 }
 
-func (c *Cache) answerLocked(uid types.UID) answer {
+func (c *Cache) resultLocked(uid types.UID) result {
 	e := c.entries[uid]
 	switch {
 	case e == nil:
-		return answer{&Status{UID: uid}, nil}
+		return result{&Status{UID: uid}, nil}
 	case e.status == nil:
-		return answer{&Status{UID: uid}, e.err}
+		return result{&Status{UID: uid}, e.err}
 	default:
-		return answer{e.status, e.err}
+		return result{e.status, e.err}
 	}
 }
 
-// wait returns the answer, and a registered waiter if that is not new enough.
-func (c *Cache) wait(uid types.UID, t time.Time) (*waiter, answer) {
+// wait returns the current result and, if that is not newer than t, a registered waiter.
+func (c *Cache) wait(uid types.UID, t time.Time) (*waiter, result) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	got := c.answerLocked(uid)
+	got := c.resultLocked(uid)
 	if c.readyLocked(uid, t) {
 		return nil, got
 	}
-	w := &waiter{newerThan: t, answer: make(chan answer, 1)}
-	if len(c.waiters) == 0 || t.Before(c.soonest) {
-		c.soonest = t
+	w := &waiter{newerThan: t, result: make(chan result, 1)}
+	if len(c.waiters) == 0 || t.Before(c.earliest) {
+		c.earliest = t
 	}
 	c.waiters[uid] = append(c.waiters[uid], w)
 	return w, got
 }
 
-// leave forgets a waiter that gave up.
-func (c *Cache) leave(uid types.UID, w *waiter) {
+// removeWaiter unregisters a cancelled waiter.
+func (c *Cache) removeWaiter(uid types.UID, w *waiter) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.keepLocked(uid, slices.DeleteFunc(c.waiters[uid], func(other *waiter) bool { return other == w }))
+	c.setWaitersLocked(uid, slices.DeleteFunc(c.waiters[uid], func(other *waiter) bool { return other == w }))
 }
 
-// wakeLocked answers the waiters of one pod that are ready.
+// wakeLocked sends the result to those waiters of a pod that are ready.
 func (c *Cache) wakeLocked(uid types.UID) {
 	waiting := c.waiters[uid]
 	if len(waiting) == 0 {
 		return
 	}
-	c.keepLocked(uid, slices.DeleteFunc(waiting, func(w *waiter) bool {
+	c.setWaitersLocked(uid, slices.DeleteFunc(waiting, func(w *waiter) bool {
 		if !c.readyLocked(uid, w.newerThan) {
 			return false
 		}
-		w.answer <- c.answerLocked(uid)
+		w.result <- c.resultLocked(uid)
 		return true
 	}))
 }
 
-// keepLocked makes a pod's waiters those that are left.
-func (c *Cache) keepLocked(uid types.UID, left []*waiter) {
+// setWaitersLocked replaces a pod's waiters.
+func (c *Cache) setWaitersLocked(uid types.UID, left []*waiter) {
 	if len(left) == 0 {
 		delete(c.waiters, uid)
 	} else {

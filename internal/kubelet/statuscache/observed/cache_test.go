@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// at is a moment, seconds after some beginning.
+// at returns a time, in seconds after a fixed origin.
 func at(seconds int) time.Time { return time.Unix(1_000_000+int64(seconds), 0) }
 
 // An op changes a cache.
@@ -37,14 +37,14 @@ func global(t int) op          { return func(c *Cache) { c.UpdateTime(at(t)) } }
 func gone(t int) op            { return func(c *Cache) { c.Delete("a", at(t)) } }
 func hold(t int) op            { return func(c *Cache) { c.Hold("a", at(t)) } }
 
-// TestGetNewerThan asks every case twice: of a cache that is in that state, and
-// of one that gets there while the reader waits. One rule serves both.
+// TestGetNewerThan runs each case twice: against a cache that is already in that state, and against
+// one that reaches it while the reader waits.
 func TestGetNewerThan(t *testing.T) {
 	broken := errors.New("runtime broke")
 	for _, test := range []struct {
 		name  string
 		ops   []op
-		newer int // than what the reader wants
+		newer int // than the time that the reader requests
 		want  string
 		err   error
 		waits bool
@@ -65,16 +65,16 @@ func TestGetNewerThan(t *testing.T) {
 		{name: "unknown pod observed, then global time", ops: []op{seen(2), global(2)}, newer: 1, want: ""},
 		{name: "failed inspection", ops: []op{set("x", 0), fail(broken, 2)}, newer: 1, want: "x", err: broken},
 		{name: "failed inspection of an unknown pod", ops: []op{fail(broken, 2)}, newer: 1, want: "", err: broken},
-		{name: "failed inspection, then a good one", ops: []op{fail(broken, 2), set("x", 3)}, newer: 2, want: "x"},
+		{name: "failed inspection, then a successful one", ops: []op{fail(broken, 2), set("x", 3)}, newer: 2, want: "x"},
 		{name: "older inspection comes later", ops: []op{set("x", 3), set("old", 2)}, newer: 1, want: "x"},
 		{name: "older failure comes later", ops: []op{set("x", 3), fail(broken, 2)}, newer: 1, want: "x"},
 		{name: "same moment twice", ops: []op{set("x", 2), set("y", 2)}, newer: 1, want: "y"},
 		{name: "deleted", ops: []op{set("x", 0), gone(2)}, newer: 1, want: ""},
-		{name: "deleted before what is wanted", ops: []op{set("x", 0), gone(1)}, newer: 1, waits: true},
+		{name: "deleted before the requested time", ops: []op{set("x", 0), gone(1)}, newer: 1, waits: true},
 		{name: "older deletion comes later", ops: []op{set("x", 3), gone(2)}, newer: 1, want: "x"},
 		{name: "inspection from before the deletion comes later", ops: []op{gone(3), set("old", 2)}, newer: 1, want: ""},
 		{name: "inspection from before a list without the pod comes later", ops: []op{global(3), set("old", 2)}, newer: 1, want: ""},
-		{name: "deleted and put back", ops: []op{set("x", 0), gone(2), set("y", 3)}, newer: 2, want: "y"},
+		{name: "deleted and added again", ops: []op{set("x", 0), gone(2), set("y", 3)}, newer: 2, want: "y"},
 		{name: "held, global time newer", ops: []op{set("x", 0), hold(2), global(2)}, newer: 1, waits: true},
 		{name: "new and held, global time newer", ops: []op{hold(2), global(2)}, newer: 1, waits: true},
 		{name: "held, then inspected", ops: []op{set("x", 0), hold(2), global(2), set("y", 3)}, newer: 1, want: "y"},
@@ -91,7 +91,7 @@ func TestGetNewerThan(t *testing.T) {
 					op(c)
 				}
 				ctx, cancel := context.WithCancel(t.Context())
-				cancel() // whoever would wait gives up
+				cancel() // a reader that would block returns at once
 				got, err := c.GetNewerThan(ctx, "a", at(test.newer))
 				if waited := errors.Is(err, context.Canceled); waited != test.waits {
 					t.Fatalf("waited = %v, want %v", waited, test.waits)
@@ -174,7 +174,7 @@ func TestGaveUp(t *testing.T) {
 	}
 }
 
-// TestForgets holds that pods that went leave nothing behind.
+// TestForgets checks that removed pods leave nothing behind.
 func TestForgets(t *testing.T) {
 	c := NewCache()
 	for i := range 1000 {
@@ -191,26 +191,26 @@ func TestForgets(t *testing.T) {
 		}
 	}
 	c.UpdateTime(at(2))
-	if len(c.entries) != 0 || len(c.nothing) != 0 || len(c.waiters) != 0 {
-		t.Errorf("left: %d entries, %d of nothing, %d with waiters", len(c.entries), len(c.nothing), len(c.waiters))
+	if len(c.entries) != 0 || len(c.tombstones) != 0 || len(c.waiters) != 0 {
+		t.Errorf("left: %d entries, %d tombstones, %d with waiters", len(c.entries), len(c.tombstones), len(c.waiters))
 	}
 }
 
-// TestModel compares the cache with a trivial model, by random operations: per
-// pod, what was stored at which moment.
+// TestModel applies random operations and compares the cache with a trivial model of what was
+// stored for each pod, and when.
 func TestModel(t *testing.T) {
 	seed := testkit.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	type model struct {
 		name string
 		mod  int // of the data
-		asOf int // when it was known to be right
+		asOf int // when the data was last known to be current
 	}
 	for range 300 {
 		c, pods, globalTime := NewCache(), map[types.UID]model{}, 0
 		c.UpdateTime(at(0))
 		know := func(uid types.UID) model {
-			m := pods[uid] // unknown: nothing, as of 0
+			m := pods[uid] // an unknown pod is absent as of 0
 			m.asOf = max(m.asOf, globalTime)
 			return m
 		}
@@ -219,8 +219,8 @@ func TestModel(t *testing.T) {
 			m := know(uid)
 			switch random.IntN(4) {
 			case 0:
-				// The model refuses what is older than the data, and, of a pod
-				// without data, older than the moment that is known of.
+				// The model rejects writes older than the data or, for a pod without data, older
+				// than the time at which it was known to be absent.
 				if when < m.mod || m.name == "" && when < m.asOf {
 					break
 				}
@@ -229,7 +229,7 @@ func TestModel(t *testing.T) {
 				pods[uid] = model{name, when, max(m.asOf, when)}
 			case 1:
 				if when < m.asOf {
-					break // as pleg, which deletes by a list newer than all it knows
+					break // like pleg, which deletes only on a relist newer than all its data
 				}
 				c.Delete(uid, at(when))
 				pods[uid] = model{"", when, when}
@@ -258,10 +258,9 @@ func TestModel(t *testing.T) {
 	}
 }
 
-// TestWakesWhoIsDue has readers of random pods wait for random moments, some of
-// which give up, while random things become known. After each of them nobody
-// waits who could be served.
-func TestWakesWhoIsDue(t *testing.T) {
+// TestWakesReadyWaiters has readers wait for random pods and times, some of them cancelling, during
+// random writes. After each write, no reader that could be served may still be waiting.
+func TestWakesReadyWaiters(t *testing.T) {
 	seed := testkit.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 30 {
@@ -276,7 +275,7 @@ func TestWakesWhoIsDue(t *testing.T) {
 			var readers []*reader
 			come := func() {
 				r := &reader{uid: types.UID(fmt.Sprint(random.IntN(4)))}
-				if random.IntN(4) > 0 { // else the zero time, as of a worker that knows nothing
+				if random.IntN(4) > 0 { // otherwise the zero time, as for a new worker
 					r.wanted = at(random.IntN(40))
 				}
 				ctx, cancel := context.WithCancel(t.Context())
@@ -327,8 +326,8 @@ func TestWakesWhoIsDue(t *testing.T) {
 	}
 }
 
-// TestStress has thousands of waiters of a thousand pods, a third of which give
-// up at random, and a writer. Every other one is served, and nothing is left.
+// TestStress runs one writer and thousands of waiters on a thousand pods. A third cancel at random;
+// all others must be served, and nothing may leak.
 func TestStress(t *testing.T) {
 	const pods, waiters = 1000, 5000
 	c := NewCache()
@@ -374,7 +373,7 @@ func TestStress(t *testing.T) {
 	c.UpdateTime(end)
 	readers.Wait()
 	if served.Load() < waiters*2/3 {
-		t.Errorf("%d served, %d gave up: some gave up that were not told to", served.Load(), left.Load())
+		t.Errorf("%d served, %d gave up: some gave up that were not cancelled", served.Load(), left.Load())
 	}
 	if len(c.entries) != 0 || len(c.waiters) != 0 {
 		t.Errorf("left: %d entries, %d with waiters", len(c.entries), len(c.waiters))

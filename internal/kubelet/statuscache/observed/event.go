@@ -2,19 +2,18 @@ package observed
 
 import "k8s.io/apimachinery/pkg/types"
 
-// An Event says that the cache has news of a pod. It carries no state: whoever
-// receives it reads the cache, which was written before.
+// An Event reports that a pod's cache entry has changed. It carries no state: the receiver reads
+// the cache, which is updated first.
 type Event struct {
 	UID  types.UID
 	Kind EventKind
 }
 
-// An EventKind says how a pod changed.
+// An EventKind describes how a pod changed.
 type EventKind string
 
-// The kinds of events. Of several changes of one pod that nobody has received
-// yet, the last one counts.
+// The event kinds. Undelivered events for one pod are coalesced, and the last kind wins.
 const (
-	PodChanged EventKind = "changed" // a sandbox or container came, went or changed its state
-	PodGone    EventKind = "gone"    // the runtime has nothing of the pod any more
+	PodChanged EventKind = "changed" // a sandbox or container was added, was removed or changed state
+	PodGone    EventKind = "gone"    // the pod no longer exists in the runtime
 )

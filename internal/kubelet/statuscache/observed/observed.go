@@ -1,13 +1,12 @@
-// Package observed holds what the container runtime reports: the short list of
-// every pod, the inspection of one pod, and the status cache that keeps the
-// last inspection of each.
+// Package observed holds the state that the container runtime reports: a summary of each pod
+// ([Pod]), the detailed inspection of one pod ([Status]), and the status cache, which stores the
+// last inspection of each pod ([Cache]).
 //
-// Values are snapshots: whoever made one does not change it afterwards, so any
-// goroutine may read it. The one writer of the cache is package pleg; any
-// goroutine may read it or wait in it.
+// Values are immutable snapshots, so any goroutine may read them. Package pleg is the cache's only
+// writer. This package starts no goroutines.
 //
-// Moments are compared by their monotonic clock reading, so they come from
-// time.Now of this process and a stepped wall clock changes nothing.
+// Times are compared by their monotonic clock reading. They must come from time.Now in this
+// process, and steps of the wall clock have no effect.
 package observed
 
 import (
@@ -29,21 +28,20 @@ const (
 	Unknown State = "unknown"
 )
 
-// A Pod is what a relist tells of one pod: which sandboxes and containers the
-// runtime has for it. It comes from labels, so it may name a pod that nobody
-// wants any more.
+// A Pod is one pod in a relist: its sandboxes and containers in the runtime. It is derived from
+// labels, so the pod may no longer be desired.
 type Pod struct {
 	UID        types.UID
 	Name       string
 	Namespace  string
-	Source     string      // where the pod came from when its sandbox was made; empty: not known
+	Source     string      // the pod's source when its sandbox was created; empty if unknown
 	Sandboxes  []Sandbox   // newest first, by attempt
-	Containers []Container // of each name, newest first
+	Containers []Container // newest first for each name
 }
 
 // A Sandbox is one sandbox of a Pod.
 type Sandbox struct {
-	ID        string // the runtime's own, without scheme
+	ID        string // the runtime's ID, without scheme
 	Attempt   uint32
 	State     State
 	CreatedAt time.Time
@@ -51,7 +49,7 @@ type Sandbox struct {
 
 // A Container is one container of a Pod.
 type Container struct {
-	ID        string // the runtime's own, without scheme
+	ID        string // the runtime's ID, without scheme
 	Name      string
 	SandboxID string
 	Attempt   uint32
@@ -66,37 +64,37 @@ type Status struct {
 	Namespace  string
 	IPs        []string                       // of the newest ready sandbox; the first is the primary
 	Sandboxes  []*runtimeapi.PodSandboxStatus // newest first, by attempt
-	Containers []ContainerStatus              // of each name, newest first
-	Time       time.Time                      // when the runtime was asked
+	Containers []ContainerStatus              // newest first for each name
+	Time       time.Time                      // when the runtime was queried
 }
 
 // A ContainerStatus is the inspection of one container.
 type ContainerStatus struct {
-	ID            string // the runtime's own, without scheme
+	ID            string // the runtime's ID, without scheme
 	Name          string
 	SandboxID     string
 	State         State
 	CreatedAt     time.Time
-	StartedAt     time.Time // zero: not started
-	FinishedAt    time.Time // zero: not ended
+	StartedAt     time.Time // zero if not started
+	FinishedAt    time.Time // zero if not exited
 	ExitCode      int32
-	Reason        string // the runtime's word, such as OOMKilled
+	Reason        string // from the runtime, such as OOMKilled
 	Message       string // the termination message, read from its file or log
-	Image         string // as the pod names it
-	ImageID       string // the digested reference in use: what the API shows as imageID
-	ImageRef      string // the runtime's own name of the image on this machine; empty with runtimes before containerd 2
-	Hash          string // of the container's specification, as labelled when it was created
+	Image         string // as in the pod spec
+	ImageID       string // the digest reference in use, shown as imageID in the API
+	ImageRef      string // the runtime's local image ID; empty before containerd 2
+	Hash          string // hash of the container's spec, from the label set at creation
 	RestartCount  int32
-	Grace         *time.Duration // what its pod gave it to end when it was created; nil: not known
+	Grace         *time.Duration // the pod's grace period at creation; nil if unknown
 	LogPath       string
 	Resources     *runtimeapi.ContainerResources
-	MemoryRequest *int64 // bytes that it requested when it was created; nil: not known
+	MemoryRequest *int64 // in bytes, at creation; nil if unknown
 	User          *runtimeapi.ContainerUser
 	Mounts        []*runtimeapi.Mount
-	StopSignal    runtimeapi.Signal // that asks it to end; zero: the runtime does not tell
+	StopSignal    runtimeapi.Signal // zero if the runtime does not report it
 }
 
-// Container returns the newest container called name, or nil.
+// Container returns the newest container with that name, or nil.
 func (s *Status) Container(name string) *ContainerStatus {
 	if s == nil {
 		return nil
@@ -117,7 +115,7 @@ func (s *Status) ReadySandbox() *runtimeapi.PodSandboxStatus {
 	return s.Sandboxes[0]
 }
 
-// Running reports whether any container or sandbox of the pod still runs.
+// Running reports whether any container or sandbox of the pod is running.
 func (s *Status) Running() bool {
 	if s == nil {
 		return false

@@ -18,11 +18,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A wired is a generator that runs over the real adapter and the fake runtime,
-// in real time. Its tests wait for what must come, and fail by the test's
-// deadline if it does not.
+// A wired is a generator on the real CRI adapter and the fake runtime, in real time. Its tests wait
+// for conditions and fail at the test deadline.
 type wired struct {
 	*Generator
 	t       *testing.T
@@ -85,27 +85,27 @@ func (w wired) container(uid string, attempt uint32) string {
 	return id
 }
 
-// await receives events until the cache says of every pod that its container
-// is in that state. A reader that goes by events alone must get there.
+// await receives events until the cache shows every pod's container in that state. A reader that
+// relies on events alone must get there.
 func (w wired) await(pods int, state observed.State) {
 	w.t.Helper()
 	missing := map[types.UID]bool{}
 	for i := range pods {
 		missing[types.UID(fmt.Sprint(i))] = true
 	}
-	look := func(uid types.UID) {
+	check := func(uid types.UID) {
 		got, err := w.cache.Get(uid)
 		if c := got.Container("main"); err == nil && c != nil && c.State == state {
 			delete(missing, uid)
 		}
 	}
 	for uid := range missing {
-		look(uid)
+		check(uid)
 	}
 	for len(missing) > 0 {
 		select {
 		case e := <-w.Events():
-			look(e.UID)
+			check(e.UID)
 		case <-w.t.Context().Done():
 			w.t.Fatalf("%d pods missing", len(missing))
 		case <-time.After(time.Minute):
@@ -114,7 +114,7 @@ func (w wired) await(pods int, state observed.State) {
 	}
 }
 
-// TestWired ends all containers at once, over the wire.
+// TestWired exits all containers at once, over gRPC.
 func TestWired(t *testing.T) {
 	const pods = 200
 	w := wire(t, Config{Period: 50 * time.Millisecond, SlowPeriod: 200 * time.Millisecond})
@@ -131,13 +131,13 @@ func TestWired(t *testing.T) {
 	w.await(pods, observed.Exited)
 }
 
-// TestAllExitAtOnce ends a thousand containers at once, with a stream, without
-// one, and with one that forgets to tell.
+// TestAllExitAtOnce exits a thousand containers at once: with an event stream, without one, and
+// with one that drops events.
 func TestAllExitAtOnce(t *testing.T) {
 	const pods = 1000
 	for _, test := range []struct {
-		name         string
-		stream, told bool
+		name             string
+		stream, reported bool
 	}{{"stream", true, true}, {"no stream", false, false}, {"silent stream", true, false}} {
 		t.Run(test.name, func(t *testing.T) {
 			runtime := newScripted()
@@ -153,9 +153,9 @@ func TestAllExitAtOnce(t *testing.T) {
 				for i := range pods {
 					runtime.set(types.UID(fmt.Sprint(i)), fmt.Sprint("c", i), observed.Exited)
 				}
-				if test.told {
+				if test.reported {
 					for i := range pods {
-						runtime.tell(types.UID(fmt.Sprint(i)), fmt.Sprint("c", i))
+						runtime.sendEvent(types.UID(fmt.Sprint(i)), fmt.Sprint("c", i))
 					}
 				} else {
 					time.Sleep(90 * time.Second)
@@ -173,8 +173,8 @@ func TestAllExitAtOnce(t *testing.T) {
 	}
 }
 
-// TestFaults has the runtime killed, hung, slow and wrong, one after another.
-// In the end the cache tells the truth, and no call of ours changed anything.
+// TestFaults kills, hangs, slows and corrupts the runtime in turn. In the end the cache must be
+// correct, and the generator must not have modified the runtime.
 func TestFaults(t *testing.T) {
 	const pods = 20
 	w := wire(t, Config{Period: 20 * time.Millisecond, SlowPeriod: 100 * time.Millisecond, InspectTimeout: 200 * time.Millisecond})
@@ -187,7 +187,7 @@ func TestFaults(t *testing.T) {
 
 	w.fake.Restart()
 	w.fake.Stop()
-	if err := w.fake.Exit(ids[0], 1); err != nil { // while nobody can be asked
+	if err := w.fake.Exit(ids[0], 1); err != nil { // while the runtime is down
 		t.Fatal(err)
 	}
 	w.fake.Restart()
@@ -197,7 +197,7 @@ func TestFaults(t *testing.T) {
 		}
 	}
 
-	// Two inspections hang; the others' pods are served meanwhile.
+	// Two inspections hang; the other pods are served meanwhile.
 	takeBack := w.fake.Inject(crifake.Fault{Op: "ContainerStatus", Hang: true, Match: func(req any) bool {
 		status, ok := req.(*runtimeapi.ContainerStatusRequest)
 		return ok && (status.GetContainerId() == ids[1] || status.GetContainerId() == ids[2])
@@ -240,8 +240,8 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// TestSteppedClock sets the machine's clock back and ahead between the runs of
-// a container: the newest run counts all the same, and what is waited for comes.
+// TestSteppedClock steps the wall clock back and forward between the runs of a container. The
+// newest run must still win, and waiters must be served.
 func TestSteppedClock(t *testing.T) {
 	for _, step := range []time.Duration{-24 * time.Hour, 24 * time.Hour} {
 		t.Run(step.String(), func(t *testing.T) {
@@ -269,7 +269,7 @@ func TestSteppedClock(t *testing.T) {
 			if err := w.Healthy(); err != nil {
 				t.Error(err)
 			}
-			// Our own moments do not go by the wall clock, which nobody can set here.
+			// The generator's own times must be monotonic; the test cannot set the real wall clock.
 			got, _ := w.cache.Get("0")
 			for what, moment := range map[string]time.Time{"the last list": w.health.lastList(), "the status": got.Time} {
 				if !strings.Contains(moment.String(), " m=") {
@@ -280,8 +280,8 @@ func TestSteppedClock(t *testing.T) {
 	}
 }
 
-// TestWaiters has a waiter for each of a thousand pods, of which half give up
-// at random, while their pods go. The others are served, and nobody is left.
+// TestWaiters has one waiter for each of a thousand pods while the pods are removed. Half cancel at
+// random; the others must be served, and none may leak.
 func TestWaiters(t *testing.T) {
 	const pods = 1000
 	runtime := newScripted()
@@ -292,12 +292,14 @@ func TestWaiters(t *testing.T) {
 		r.received()
 		var served, left atomic.Int64
 		var waiters sync.WaitGroup
+		random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
 		for i := range pods {
+			cancelAfter := time.Duration(random.Int64N(int64(time.Second)))
 			waiters.Go(func() {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				if i%2 == 0 {
-					time.AfterFunc(rand.N(time.Second), cancel)
+					time.AfterFunc(cancelAfter, cancel)
 				}
 				for range 5 {
 					if _, err := r.cache.GetNewerThan(ctx, types.UID(fmt.Sprint(i)), time.Now()); err != nil {
@@ -318,7 +320,7 @@ func TestWaiters(t *testing.T) {
 			t.Errorf("%d served, %d left", served.Load(), left.Load())
 		}
 		if n := len(r.received()); n != pods {
-			t.Errorf("%d events of pods that went, want %d", n, pods)
+			t.Errorf("%d events for removed pods, want %d", n, pods)
 		}
 	})
 }

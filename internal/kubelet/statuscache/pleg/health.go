@@ -13,39 +13,39 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A Call is a call to the runtime that has had no good answer yet.
-type Call struct {
-	Name  string    // listCall or inspectCall
-	Pod   types.UID // empty: all
-	PodIs string    // namespace/name of Pod, if it is known
-	Since time.Time // when it began, or the first of those that failed in a row
+// A Call is a runtime call that has not succeeded yet.
+type pendingCall struct {
+	Name    string    // listCall or inspectCall
+	Pod     types.UID // empty for listCall
+	PodName string    // namespace/name of Pod, if known
+	Since   time.Time // start of the call, or of the first consecutive failure
 }
 
-func (c Call) String() string {
+func (c pendingCall) String() string {
 	name := c.Name
 	switch {
-	case c.PodIs != "":
-		name += fmt.Sprintf(" %s (%s)", c.PodIs, c.Pod)
+	case c.PodName != "":
+		name += fmt.Sprintf(" %s (%s)", c.PodName, c.Pod)
 	case c.Pod != "":
 		name += " " + string(c.Pod)
 	}
-	return fmt.Sprintf("%s: no good answer since %s (%v)", name, c.Since.Format(time.TimeOnly), time.Since(c.Since).Round(time.Second))
+	return fmt.Sprintf("%s: no successful response since %s (%v)", name, c.Since.Format(time.TimeOnly), time.Since(c.Since).Round(time.Second))
 }
 
-// health is what the other goroutines may see of Run's work.
+// health is the part of Run's state that other goroutines may read.
 type health struct {
 	threshold time.Duration
-	name      func(types.UID) string // of a pod, or ""
+	name      func(types.UID) string // returns a pod's name, or ""
 
 	mu       sync.Mutex // guards the fields below
-	listed   time.Time  // when the last good list began
-	unlisted time.Time  // when the first of the bad lists since then began; zero: none
+	listed   time.Time  // start of the last successful relist
+	unlisted time.Time  // start of the first failed relist since; zero if none
 	calls    map[call]time.Time
 	failing  map[types.UID]time.Time // pods whose inspections fail, and since when
 	pods     int
 }
 
-// A call is the key of one call under way. There is one of each at a time.
+// A call identifies a call in progress. There is at most one per key.
 type call struct {
 	name string
 	pod  types.UID
@@ -61,10 +61,9 @@ func newHealth(threshold time.Duration) health {
 	return health{threshold: threshold, name: func(types.UID) string { return "" }, calls: map[call]time.Time{}, failing: map[types.UID]time.Time{}}
 }
 
-// Healthy returns nil while the runtime can be listed, and otherwise an error
-// in upstream's words that names the calls that hang. A few pods that cannot
-// be inspected do not make it unhealthy, more than half of them for longer
-// than the threshold do.
+// Healthy returns nil while relists succeed. Otherwise it returns upstream's error, extended with
+// the calls that hang. Failing inspections make the generator unhealthy only if more than half of
+// the pods have failed for longer than the threshold.
 func (g *Generator) Healthy() error {
 	h := &g.health
 	h.mu.Lock()
@@ -76,34 +75,26 @@ func (g *Generator) Healthy() error {
 		return fmt.Errorf("pleg was last seen active %v ago; threshold is %v%s",
 			age.Round(time.Millisecond), h.threshold, h.hangingLocked(0))
 	}
-	lost := 0
+	failed := 0
 	for _, since := range h.failing {
 		if time.Since(since) >= h.threshold {
-			lost++
+			failed++
 		}
 	}
-	if lost > 0 && 2*lost > h.pods {
-		return fmt.Errorf("%d of %d pods could not be inspected for %v%s", lost, h.pods, h.threshold, h.hangingLocked(h.threshold))
+	if failed > 0 && 2*failed > h.pods {
+		return fmt.Errorf("%d of %d pods could not be inspected for %v%s", failed, h.pods, h.threshold, h.hangingLocked(h.threshold))
 	}
 	return nil
 }
 
-// Hanging returns the calls that have had no answer for at least d, and the
-// inspections that have failed for as long, oldest first.
-func (g *Generator) Hanging(d time.Duration) []Call {
-	g.health.mu.Lock()
-	defer g.health.mu.Unlock()
-	return g.health.callsLocked(d)
-}
-
-// failing returns how many pods' last inspection failed.
+// failing returns the number of pods whose last inspection failed.
 func (g *Generator) failing() int {
 	g.health.mu.Lock()
 	defer g.health.mu.Unlock()
 	return len(g.health.failing)
 }
 
-// age returns how old the last good list is, or 0 if there was none.
+// age returns the age of the last successful relist, or 0 if there was none.
 func (g *Generator) age() time.Duration {
 	listed := g.health.lastList()
 	if listed.IsZero() {
@@ -112,14 +103,14 @@ func (g *Generator) age() time.Duration {
 	return time.Since(listed)
 }
 
-// lastList returns when the last good list began, or zero if there was none.
+// lastList returns the start of the last successful relist, or zero if there was none.
 func (h *health) lastList() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.listed
 }
 
-func (h *health) callsLocked(d time.Duration) []Call {
+func (h *health) callsLocked(d time.Duration) []pendingCall {
 	oldest := maps.Clone(h.calls)
 	if !h.unlisted.IsZero() {
 		oldest[call{name: listCall}] = h.unlisted
@@ -127,28 +118,28 @@ func (h *health) callsLocked(d time.Duration) []Call {
 	for uid, since := range h.failing {
 		oldest[call{inspectCall, uid}] = since
 	}
-	var calls []Call
+	var calls []pendingCall
 	for c, since := range oldest {
 		if time.Since(since) >= d {
-			calls = append(calls, Call{c.name, c.pod, h.name(c.pod), since})
+			calls = append(calls, pendingCall{c.name, c.pod, h.name(c.pod), since})
 		}
 	}
-	slices.SortFunc(calls, func(a, b Call) int {
+	slices.SortFunc(calls, func(a, b pendingCall) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Pod, b.Pod))
 	})
 	return calls
 }
 
-// hangingLocked returns the text that names the oldest calls.
+// hangingLocked formats the oldest pending calls as a suffix for an error.
 func (h *health) hangingLocked(d time.Duration) string {
-	const most = 3
+	const maxCalls = 3
 	calls := h.callsLocked(d)
 	var text strings.Builder
-	for _, c := range calls[:min(len(calls), most)] {
+	for _, c := range calls[:min(len(calls), maxCalls)] {
 		text.WriteString("; " + c.String())
 	}
-	if len(calls) > most {
-		fmt.Fprintf(&text, "; and %d more", len(calls)-most)
+	if len(calls) > maxCalls {
+		fmt.Fprintf(&text, "; and %d more", len(calls)-maxCalls)
 	}
 	return text.String()
 }
@@ -179,7 +170,7 @@ func (h *health) setUnlisted(began time.Time) {
 	}
 }
 
-// setFailing notes since when inspections of a pod fail; zero: they do not.
+// setFailing records since when a pod's inspections have failed; zero clears that.
 func (h *health) setFailing(uid types.UID, since time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -41,8 +41,8 @@ func TestHealth(t *testing.T) {
 		hung := time.Now()
 		time.Sleep(2 * time.Minute)
 		want()
-		time.Sleep(5 * time.Minute) // the first list that hangs was given up, and another hangs
-		want("pleg was last seen active 7m", "threshold is 3m0s", "list pods: no good answer since")
+		time.Sleep(5 * time.Minute) // the first hung relist has timed out, and the next one hangs
+		want("pleg was last seen active 7m", "threshold is 3m0s", "list pods: no successful response since")
 		if calls := r.Hanging(0); len(calls) != 1 || calls[0].Since.Sub(hung) > 2*time.Second {
 			t.Errorf("hanging = %v, want one since %v", calls, hung)
 		}
@@ -75,7 +75,7 @@ func TestMostPodsFail(t *testing.T) {
 	})
 }
 
-// TestRuntimeGone holds that pods stay known while the runtime cannot be asked.
+// TestRuntimeGone checks that pods stay known while the runtime is unreachable.
 func TestRuntimeGone(t *testing.T) {
 	runtime := newScripted()
 	runtime.noEvents = true
@@ -95,8 +95,8 @@ func TestRuntimeGone(t *testing.T) {
 	})
 }
 
-// TestThreshold holds that the age at which a list counts as lost can be set,
-// and that lists come often enough for it.
+// TestThreshold checks that the health threshold is configurable and that relists are frequent
+// enough for it.
 func TestThreshold(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
@@ -105,7 +105,7 @@ func TestThreshold(t *testing.T) {
 		for range 600 {
 			time.Sleep(time.Second)
 			if err := r.Healthy(); err != nil {
-				t.Fatalf("a runtime that answers is unhealthy: %v", err)
+				t.Fatalf("a responsive runtime is unhealthy: %v", err)
 			}
 		}
 		runtime.do(func() { runtime.listHangs = true })
@@ -116,7 +116,7 @@ func TestThreshold(t *testing.T) {
 	})
 }
 
-// TestMetrics holds the names: dashboards and alerts go by them.
+// TestMetrics pins the metric names, on which dashboards and alerts depend.
 func TestMetrics(t *testing.T) {
 	runtime := newScripted()
 	runtime.noEvents = true
@@ -174,7 +174,7 @@ kubelet_running_pods 1
 	})
 }
 
-// listAge returns the age of the last list, as the metrics have it.
+// listAge returns the age of the last relist according to the metrics.
 func listAge(t *testing.T, from prometheus.Gatherer) float64 {
 	t.Helper()
 	families, err := from.Gather()

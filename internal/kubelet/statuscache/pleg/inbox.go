@@ -9,85 +9,85 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// An inbox is where other goroutines leave what Run's must do. What is left
-// twice is done once, so it never fills up.
+// An inbox passes work from other goroutines to Run's. Duplicate requests are coalesced, so it
+// never fills up.
 type inbox struct {
-	wake notify.Signal // room for one: something is in the inbox
+	wake notify.Signal // the inbox is not empty
 
-	mu        sync.Mutex          // guards the fields below
-	marks     map[types.UID]mark  // pods to inspect
-	quiet     map[types.UID]bool  // pods that somebody began to work on, and of which nobody asked for an inspection since
-	strangers map[string]struct{} // sandboxes and containers that changed, of whose pod the event said nothing
-	stream    streamState
+	mu       sync.Mutex          // guards the fields below
+	marks    map[types.UID]mark  // pods to inspect
+	deferred map[types.UID]bool  // pods passed to DeferInspection and not to Trigger since
+	unowned  map[string]struct{} // changed sandboxes and containers whose event named no pod
+	stream   streamState
 }
 
-// A mark says why a pod is to be inspected.
+// A mark is the reason for inspecting a pod.
 type mark struct {
-	told  bool // the event stream named it
-	asked bool // somebody wants to know
+	streamed  bool // the event stream reported a change
+	requested bool // Trigger was called
 }
 
-// A streamState says whether the event stream can be relied on.
+// A streamState is used to decide whether the event stream is reliable.
 type streamState struct {
-	opened time.Time // zero: not open
-	heard  time.Time // when it brought its first event
-	broke  bool      // it was open and broke since the inbox was last emptied
+	opened     time.Time // zero if closed
+	firstEvent time.Time // time of the first event
+	broke      bool      // the stream broke since the inbox was last drained
 }
 
 func newInbox() inbox {
 	return inbox{
-		wake:      notify.NewSignal(),
-		marks:     map[types.UID]mark{},
-		quiet:     map[types.UID]bool{},
-		strangers: map[string]struct{}{},
+		wake:     notify.NewSignal(),
+		marks:    map[types.UID]mark{},
+		deferred: map[types.UID]bool{},
+		unowned:  map[string]struct{}{},
 	}
 }
 
-func (i *inbox) tell(uid types.UID) {
+func (i *inbox) markStreamed(uid types.UID) {
 	i.mu.Lock()
 	m := i.marks[uid]
-	m.told = true
+	m.streamed = true
 	i.marks[uid] = m
 	i.mu.Unlock()
 	i.wake.Notify()
 }
 
-func (i *inbox) ask(uid types.UID) {
+func (i *inbox) request(uid types.UID) {
 	i.mu.Lock()
 	m := i.marks[uid]
-	m.asked = true
+	m.requested = true
 	i.marks[uid] = m
-	delete(i.quiet, uid)
+	delete(i.deferred, uid)
 	i.mu.Unlock()
 	i.wake.Notify()
 }
 
-// hush wakes nobody: it says what to do with what comes.
-func (i *inbox) hush(uid types.UID) {
+// deferInspection does not wake Run: it only affects later events.
+func (i *inbox) deferInspection(uid types.UID) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.quiet[uid] = true
+	i.deferred[uid] = true
 }
 
-func (i *inbox) stranger(id string) {
+func (i *inbox) markUnowned(id string) {
 	i.mu.Lock()
-	i.strangers[id] = struct{}{}
+	i.unowned[id] = struct{}{}
 	i.mu.Unlock()
 	i.wake.Notify()
 }
 
 func (i *inbox) streamOpened(now time.Time) {
 	i.mu.Lock()
-	i.stream.opened, i.stream.heard = now, time.Time{}
+	i.stream.opened, i.stream.firstEvent = now, time.Time{}
 	i.mu.Unlock()
 	i.wake.Notify()
 }
 
-func (i *inbox) streamHeard(now time.Time) {
+func (i *inbox) streamReceived(now time.Time) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.stream.heard.IsZero() {
-		i.stream.heard = now
+	if i.stream.firstEvent.IsZero() {
+		i.stream.firstEvent = now
 	}
 }
 
@@ -98,28 +98,27 @@ func (i *inbox) streamBroke() {
 	i.wake.Notify()
 }
 
-// A batch is what was in the inbox.
+// A batch is the drained contents of an inbox.
 type batch struct {
-	marks     map[types.UID]mark
-	quiet     map[types.UID]bool
-	strangers map[string]struct{}
-	stream    streamState
+	marks    map[types.UID]mark
+	deferred map[types.UID]bool
+	unowned  map[string]struct{}
+	stream   streamState
 }
 
-// empty returns what is in the inbox and empties it; the state of the stream
-// stays.
-func (i *inbox) empty() batch {
+// drain empties the inbox and returns its contents. The stream state is retained.
+func (i *inbox) drain() batch {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	b := batch{stream: i.stream}
 	if len(i.marks) > 0 {
 		b.marks, i.marks = i.marks, map[types.UID]mark{}
 	}
-	if len(i.quiet) > 0 {
-		b.quiet, i.quiet = i.quiet, map[types.UID]bool{}
+	if len(i.deferred) > 0 {
+		b.deferred, i.deferred = i.deferred, map[types.UID]bool{}
 	}
-	if len(i.strangers) > 0 {
-		b.strangers, i.strangers = i.strangers, map[string]struct{}{}
+	if len(i.unowned) > 0 {
+		b.unowned, i.unowned = i.unowned, map[string]struct{}{}
 	}
 	i.stream.broke = false
 	return b

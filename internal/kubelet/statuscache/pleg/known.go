@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// known is what the runtime has, as of the last list and the inspections since.
+// known holds the runtime's pods as of the last relist and later inspections.
 type known struct {
 	mu   sync.Mutex // guards pods
 	pods map[types.UID]observed.Pod
@@ -31,7 +31,7 @@ func (k *known) drop(uid types.UID) {
 	delete(k.pods, uid)
 }
 
-// name returns a pod's namespace and name, or "" if it is not known.
+// name returns a pod's namespace/name, or "" if the pod is unknown.
 func (k *known) name(uid types.UID) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()

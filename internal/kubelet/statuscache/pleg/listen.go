@@ -12,11 +12,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// How long to wait before the event stream is opened again.
+// Backoff for reopening the event stream.
 const (
 	minReconnect = 100 * time.Millisecond
 	maxReconnect = 5 * time.Second
-	noEventsWait = time.Minute // the runtime may be replaced by a newer one
+	noEventsWait = time.Minute // the runtime may be upgraded
 )
 
 // listen keeps the event stream open until ctx is done.
@@ -25,20 +25,20 @@ func (g *Generator) listen(ctx context.Context) {
 	for {
 		opened := time.Now()
 		g.inbox.streamOpened(opened)
-		heard := false
+		received := false
 		err := g.cfg.Runtime.Events(ctx, func(e *runtimeapi.ContainerEventResponse) {
-			if !heard {
+			if !received {
 				g.metrics.streams.Inc()
-				heard = true
+				received = true
 			}
-			g.hear(e)
+			g.handleEvent(e)
 		})
 		g.inbox.streamBroke()
 		if ctx.Err() != nil {
 			return
 		}
-		if heard || time.Since(opened) > maxReconnect {
-			wait, was = minReconnect, nil // it worked: what comes now is a new trouble
+		if received || time.Since(opened) > maxReconnect {
+			wait, was = minReconnect, nil // the stream worked, so this is a new failure
 		}
 		g.logStreamEnd(err, was)
 		was = err
@@ -56,32 +56,31 @@ func (g *Generator) listen(ctx context.Context) {
 	}
 }
 
-// logStreamEnd logs the first of several failures in a row.
+// logStreamEnd logs the first of consecutive failures.
 func (g *Generator) logStreamEnd(err, was error) {
 	switch {
 	case errors.Is(err, observed.ErrNoEvents) && !errors.Is(was, observed.ErrNoEvents):
-		g.log.Info("runtime has no event stream; listing its pods more often instead")
+		g.log.Info("runtime has no event stream; relisting more often instead")
 	case was == nil:
-		g.log.Warn("event stream of the runtime broke; opening it again", "err", err)
+		g.log.Warn("runtime event stream failed; reconnecting", "err", err)
 	}
 }
 
-// hear notes which pod an event is about. What the event says of its state is
-// not believed: it may be old.
-func (g *Generator) hear(e *runtimeapi.ContainerEventResponse) {
+// handleEvent marks the event's pod for inspection. The state in the event is ignored, because it
+// may be stale.
+func (g *Generator) handleEvent(e *runtimeapi.ContainerEventResponse) {
 	now := time.Now()
-	g.inbox.streamHeard(now)
-	// The runtime's moment is of the wall clock, which may have been set back since.
+	g.inbox.streamReceived(now)
+	// The runtime's timestamp is wall clock time, which may have been set back since.
 	g.metrics.latency.Observe(max(0, now.Sub(time.Unix(0, e.GetCreatedAt()))).Seconds())
 	if uid := podUID(e); uid != "" {
-		g.inbox.tell(uid)
+		g.inbox.markStreamed(uid)
 	} else {
-		g.inbox.stranger(e.GetContainerId())
+		g.inbox.markUnowned(e.GetContainerId())
 	}
 }
 
-// podUID returns the pod that an event is about, or "" if it does not say, as
-// when a sandbox was removed.
+// podUID returns the event's pod, or "" if the event names none, as after a sandbox was removed.
 func podUID(e *runtimeapi.ContainerEventResponse) types.UID {
 	if uid := e.GetPodSandboxStatus().GetLabels()[runtimelabels.PodUID]; uid != "" {
 		return types.UID(uid)

@@ -13,8 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// TestStream holds that with a stream a change is seen at once, and that lists
-// are slow then.
+// TestStream checks that with an event stream, changes are seen immediately and relists are slow.
 func TestStream(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
@@ -30,7 +29,7 @@ func TestStream(t *testing.T) {
 		}
 		began := time.Now()
 		runtime.set("a", "c", observed.Exited)
-		runtime.tell("a", "c")
+		runtime.sendEvent("a", "c")
 		r.wantEvents(t, "a changed")
 		if took := time.Since(began); took != 0 {
 			t.Errorf("took %v", took)
@@ -38,8 +37,8 @@ func TestStream(t *testing.T) {
 	})
 }
 
-// TestStreamAtStart holds that what changed before the stream could be relied
-// on is found within a period.
+// TestStreamAtStart checks that a change made before the stream became reliable is found within one
+// period.
 func TestStreamAtStart(t *testing.T) {
 	runtime := newScripted()
 	run(t, runtime, func(t *testing.T, r rig) {
@@ -53,7 +52,7 @@ func TestStreamAtStart(t *testing.T) {
 	})
 }
 
-// TestWrongEvents holds that events do no harm, whatever they say.
+// TestWrongEvents checks that incorrect events are harmless.
 func TestWrongEvents(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
@@ -62,27 +61,27 @@ func TestWrongEvents(t *testing.T) {
 		runtime.takeInspected()
 		runtime.do(func() { runtime.takes = time.Millisecond })
 		for range 100 {
-			runtime.tell("a", "c")    // doubled
-			runtime.tell("gone", "x") // about a pod that is gone
-			runtime.tell("", "y")     // about nobody knows what
+			runtime.sendEvent("a", "c")    // duplicate
+			runtime.sendEvent("gone", "x") // for a removed pod
+			runtime.sendEvent("", "y")     // for an unknown container
 		}
 		time.Sleep(10 * time.Millisecond)
 		r.wantEvents(t)
-		if n := len(runtime.takeInspected()); n > 4 { // two a pod: one that was under way, and one after
-			t.Errorf("%d inspections: events of one pod are not made one", n)
+		if n := len(runtime.takeInspected()); n > 4 { // two per pod: the one in progress and one more
+			t.Errorf("%d inspections: events of one pod are not coalesced", n)
 		}
 		if n := len(r.Pods()); n != 1 {
 			t.Errorf("knows %d pods, want 1", n)
 		}
 		runtime.drop("a")
-		runtime.tell("", "c") // as when the last sandbox was removed
+		runtime.sendEvent("", "c") // as when the last sandbox was removed
 		time.Sleep(10 * time.Millisecond)
 		r.wantEvents(t, "a gone")
 	})
 }
 
-// TestMissingEvents holds that lists find what the stream does not tell, that
-// this is counted, and that lists are frequent for a while then.
+// TestMissingEvents checks that relists find and count what the stream misses, and then run
+// frequently for a while.
 func TestMissingEvents(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
@@ -108,15 +107,15 @@ func TestMissingEvents(t *testing.T) {
 	})
 }
 
-// TestMissingEventOfARestart holds that a missing event counts although the
-// pod's worker, which a list woke, changes the pod again before the next list.
+// TestMissingEventOfARestart checks that a missed event is counted even if the pod's worker, woken
+// by a relist, changes the pod again before the next relist.
 func TestMissingEventOfARestart(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
 	run(t, runtime, func(t *testing.T, r rig) {
 		r.received()
 		time.Sleep(10 * time.Minute)
-		runtime.set("a", "c", observed.Exited) // nobody tells
+		runtime.set("a", "c", observed.Exited) // no event
 		for len(r.received()) == 0 {
 			time.Sleep(time.Second)
 		}
@@ -131,8 +130,8 @@ func TestMissingEventOfARestart(t *testing.T) {
 	})
 }
 
-// TestListPace holds how the lists slow down while the stream tells
-// everything, and that one thing that it does not tell brings them back.
+// TestListPace checks that relists slow down while the stream reports everything, and speed up
+// after one missed event.
 func TestListPace(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
@@ -144,14 +143,14 @@ func TestListPace(t *testing.T) {
 			synctest.Wait()
 			return runtime.listCount() - before
 		}
-		time.Sleep(4*time.Second + time.Millisecond) // the stream has settled, and a list has been since
+		time.Sleep(4*time.Second + time.Millisecond) // the stream is reliable, and a relist has run since
 		got := []int{lists(10 * time.Second), lists(20 * time.Second), lists(40 * time.Second), lists(80 * time.Second), lists(90 * time.Second)}
 		if diff := cmp.Diff([]int{1, 1, 1, 1, 1}, got); diff != "" {
 			t.Errorf("lists while nothing is missing (-want +got):\n%s", diff)
 		}
-		time.Sleep(20 * time.Second) // the next one is far
+		time.Sleep(20 * time.Second) // the next relist is far off
 		runtime.set("a", "d", observed.Running)
-		runtime.tell("a", "d")
+		runtime.sendEvent("a", "d")
 		r.wantEvents(t, "a changed")
 		got = []int{lists(9500 * time.Millisecond), lists(time.Second), lists(19 * time.Second), lists(time.Second)}
 		if diff := cmp.Diff([]int{0, 1, 0, 1}, got); diff != "" {
@@ -163,7 +162,7 @@ func TestListPace(t *testing.T) {
 		}
 		got = []int{lists(8 * time.Second), lists(2 * time.Second)}
 		if diff := cmp.Diff([]int{0, 1}, got); diff != "" {
-			t.Errorf("lists after one found what no event had told (-want +got):\n%s", diff)
+			t.Errorf("lists after one found an unreported change (-want +got):\n%s", diff)
 		}
 		if n := lists(time.Minute); n < 58 {
 			t.Errorf("%d lists in the minute after an event was known to be missing", n)
@@ -171,8 +170,8 @@ func TestListPace(t *testing.T) {
 	})
 }
 
-// TestLateEvent holds that an event that comes after a list showed the change
-// is not missing.
+// TestLateEvent checks that an event that arrives after a relist showed the change does not count
+// as missed.
 func TestLateEvent(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
@@ -184,7 +183,7 @@ func TestLateEvent(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		time.Sleep(time.Second)
-		runtime.tell("a", "c") // before the next list, which comes 10 s after
+		runtime.sendEvent("a", "c") // before the next list, which comes 10 s after
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if n := testutil.ToFloat64(r.metrics.missed); n != 0 {
@@ -193,8 +192,8 @@ func TestLateEvent(t *testing.T) {
 	})
 }
 
-// TestStreamBreaks holds that a stream is opened again for ever, and that what
-// happened in between is found at once.
+// TestStreamBreaks checks that the stream is reopened indefinitely and that changes in between are
+// found immediately.
 func TestStreamBreaks(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
@@ -204,13 +203,13 @@ func TestStreamBreaks(t *testing.T) {
 			time.Sleep(time.Minute)
 			synctest.Wait()
 			state := []observed.State{observed.Exited, observed.Running}[i%2]
-			runtime.set("a", "c", state) // nobody tells
+			runtime.set("a", "c", state) // no event
 			runtime.breakStreams()
 			r.wantEvents(t, "a changed")
 		}
 		time.Sleep(time.Second)
 		runtime.set("a", "c", observed.Unknown)
-		runtime.tell("a", "c")
+		runtime.sendEvent("a", "c")
 		r.wantEvents(t, "a changed")
 		if n := testutil.ToFloat64(r.metrics.streamErrors); n != 50 {
 			t.Errorf("%v streams broke, want 50", n)
@@ -218,7 +217,7 @@ func TestStreamBreaks(t *testing.T) {
 	})
 }
 
-// TestStreamComesLater has a runtime that is replaced by one with a stream.
+// TestStreamComesLater replaces a runtime without an event stream by one that has it.
 func TestStreamComesLater(t *testing.T) {
 	runtime := newScripted()
 	runtime.noEvents = true
@@ -231,7 +230,7 @@ func TestStreamComesLater(t *testing.T) {
 		runtime.do(func() { runtime.noEvents = false })
 		time.Sleep(2 * time.Minute)
 		runtime.set("a", "c", observed.Running)
-		runtime.tell("a", "c")
+		runtime.sendEvent("a", "c")
 		r.wantEvents(t, "a changed")
 		if n := testutil.ToFloat64(r.metrics.streams); n != 1 {
 			t.Errorf("%v streams brought events, want 1", n)
@@ -239,8 +238,8 @@ func TestStreamComesLater(t *testing.T) {
 	})
 }
 
-// TestEventOvertakesList has a list that was asked before a change and is
-// answered after the change's event: the list's old news does not undo it.
+// TestEventOvertakesList checks that a relist that starts before a change and returns after its
+// event does not undo the change.
 func TestEventOvertakesList(t *testing.T) {
 	began := time.Now()
 	l := &loop{
@@ -252,13 +251,13 @@ func TestEventOvertakesList(t *testing.T) {
 	if l.slots.take() != p {
 		t.Fatal("not taken")
 	}
-	l.takeInspection(inspectAnswer{p, &observed.Status{UID: "a", Containers: []observed.ContainerStatus{{ID: "c", State: observed.Exited}}}, nil, began.Add(2)})
+	l.handleInspection(inspectResult{p, &observed.Status{UID: "a", Containers: []observed.ContainerStatus{{ID: "c", State: observed.Exited}}}, nil, began.Add(2)})
 	l.out.pop()
-	l.takeList(listAnswer{[]observed.Pod{{UID: "a", Containers: []observed.Container{{ID: "c", State: observed.Running}}}}, nil, began.Add(1)})
+	l.handleList(listResult{[]observed.Pod{{UID: "a", Containers: []observed.Container{{ID: "c", State: observed.Running}}}}, nil, began.Add(1)})
 	if p.due {
-		t.Error("an older list asks for an inspection")
+		t.Error("an older list triggers an inspection")
 	}
-	l.takeList(listAnswer{nil, nil, began.Add(1)})
+	l.handleList(listResult{nil, nil, began.Add(1)})
 	if got, err := l.cfg.Cache.Get("a"); err != nil || len(got.Containers) != 1 {
 		t.Errorf("an older list without the pod deleted it: %v, %v", got, err)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// metrics has upstream's names for upstream's facts.
+// metrics are the generator's metrics, named as upstream where it has them.
 type metrics struct {
 	listTime     prometheus.Histogram
 	listInterval prometheus.Histogram
@@ -23,29 +23,29 @@ func newMetrics(g *Generator) *metrics {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: prometheus.DefBuckets})
 	}
 	m := &metrics{
-		listTime:     histogram("kubelet_pleg_relist_duration_seconds", "Time that a list of all pods took."),
-		listInterval: histogram("kubelet_pleg_relist_interval_seconds", "Time between the beginnings of two lists of all pods."),
-		inspectTime:  histogram("kubelet_pleg_pod_relist_duration_seconds", "Time that the inspection of one pod took."),
+		listTime:     histogram("kubelet_pleg_relist_duration_seconds", "Duration of a relist."),
+		listInterval: histogram("kubelet_pleg_relist_interval_seconds", "Interval between the starts of consecutive relists."),
+		inspectTime:  histogram("kubelet_pleg_pod_relist_duration_seconds", "Duration of the inspection of one pod."),
 		lastSeen: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "kubelet_pleg_last_seen_seconds", Help: "Unix time of the last good list of all pods.",
+			Name: "kubelet_pleg_last_seen_seconds", Help: "Unix time of the last successful relist.",
 		}),
 		streams: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "kubelet_evented_pleg_connection_success_count", Help: "Event streams of the runtime that brought events.",
+			Name: "kubelet_evented_pleg_connection_success_count", Help: "Number of runtime event streams that delivered an event.",
 		}),
 		streamErrors: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "kubelet_evented_pleg_connection_error_count", Help: "Event streams of the runtime that broke.",
+			Name: "kubelet_evented_pleg_connection_error_count", Help: "Number of runtime event streams that failed.",
 		}),
-		latency: histogram("kubelet_evented_pleg_connection_latency_seconds", "Age of an event of the runtime when it came."),
+		latency: histogram("kubelet_evented_pleg_connection_latency_seconds", "Age of a runtime event on arrival."),
 		missed: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "holdfast_pleg_missed_events_total", Help: "Changes of pods that a list found while there was an event stream, which had not told.",
+			Name: "holdfast_pleg_missed_events_total", Help: "Number of pod changes found by a relist that the event stream did not report.",
 		}),
 	}
 	if reg := g.cfg.Registerer; reg != nil {
 		reg.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "kubelet_pleg_discard_events", Help: "Events that were discarded: none ever is. It is here for alerts that ask.",
+			Name: "kubelet_pleg_discard_events", Help: "Number of discarded events. Always 0; exported for existing alerts.",
 		}), m.listTime, m.listInterval, m.inspectTime, m.lastSeen, m.streams, m.streamErrors, m.latency, m.missed, running{&g.known},
 			prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-				Name: "holdfast_pleg_relist_age_seconds", Help: "Age of the last good list of all pods; it grows while a list hangs.",
+				Name: "holdfast_pleg_relist_age_seconds", Help: "Age of the last successful relist; grows while a relist hangs.",
 			}, func() float64 { return g.age().Seconds() }),
 			prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 				Name: "holdfast_pleg_failing_pods", Help: "Pods whose last inspection failed.",
@@ -54,7 +54,7 @@ func newMetrics(g *Generator) *metrics {
 	return m
 }
 
-// running counts, when asked, what the runtime has.
+// running collects the numbers of running pods and containers at scrape time.
 type running struct{ known *known }
 
 var (

@@ -1,25 +1,24 @@
-// Package pleg is the pod lifecycle event generator: it watches the container
-// runtime and keeps the status cache true.
+// Package pleg is the pod lifecycle event generator (PLEG). It watches the container runtime and
+// keeps the status cache current.
 //
-// It reads the runtime's list of all pods at every relist, its stream of
-// container events where it has one, and inspects each pod that changed. It
-// writes the status cache, of which it is the one writer, and sends an event
-// for each pod whose sandboxes or containers changed. It promises:
+// It relists all pods periodically, follows the runtime's event stream if there is one, and
+// inspects each pod that changed. It is the status cache's only writer, and sends an event for each
+// pod whose sandboxes or containers changed. It guarantees:
 //
-//   - The cache is written before the event is sent, and the event carries no
-//     state.
-//   - Events are level-triggered. A pod has one slot: what changes before its
-//     event is received is one event, and none is ever lost.
-//   - Inspections run side by side, a bounded number of them, each with a
-//     deadline. Pods whose inspection ran out of time share a quarter of the
-//     places, so that they delay nobody. What failed is repeated until it works.
-//   - The event stream is only a hint about what to inspect: events that are
-//     missing, doubled, out of order or about pods that are gone do no harm. A
-//     broken stream is opened again for ever. Relists find what it misses.
+//   - The cache is updated before the event is sent. Events carry no state.
+//   - Events are level-triggered. Changes to a pod are coalesced until its event
+//     is received, and none is lost.
+//   - Inspections run concurrently, bounded in number and duration. Pods whose
+//     last inspection timed out share a quarter of the concurrency, so they do
+//     not delay the others. Failed inspections are retried until they succeed.
+//   - The event stream is only a hint. Missing, duplicate, reordered and stale
+//     events are harmless, and relists find what it misses. A broken stream is
+//     reopened indefinitely.
 //
-// One goroutine, Run's, owns all slots; the list, each inspection and the
-// stream have one goroutine each, which hand their answers to it. All other
-// methods may be called from any goroutine.
+// Run's goroutine owns all per-pod state and writes the cache. It starts one goroutine for the
+// event stream, one per relist and one per inspection (at most Config.Inspections), which pass
+// their results back to it. All stop when the context is done. The other methods are safe for
+// concurrent use.
 package pleg
 
 import (
@@ -35,45 +34,42 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// A runtime is what this package asks. All methods may be called at the same
-// time, return when their context is done, and leave their answers to the
-// caller.
+// runtime is the container runtime. All methods may be called concurrently and return when their
+// context is done. The caller owns the results.
 type runtime interface {
 	// Pods lists all pods.
 	Pods(ctx context.Context) ([]observed.Pod, error)
-	// Inspect returns a status with only the UID for a pod that is not there.
+	// Inspect returns a status with only the UID for a pod that does not exist.
 	Inspect(ctx context.Context, uid types.UID) (*observed.Status, error)
-	// Events blocks while the stream lasts. It returns observed.ErrNoEvents if
-	// the runtime has none.
-	Events(ctx context.Context, take func(*runtimeapi.ContainerEventResponse)) error
+	// Events blocks until the stream ends. It returns observed.ErrNoEvents if the runtime has no
+	// stream.
+	Events(ctx context.Context, handle func(*runtimeapi.ContainerEventResponse)) error
 }
 
-// Config is what a Generator needs.
+// Config configures a Generator.
 type Config struct {
 	Runtime runtime         // required
 	Cache   *observed.Cache // required
-	Log     *slog.Logger    // default: nothing is logged
-	// Registerer takes the metrics. Default: they are not shown.
+	Log     *slog.Logger    // optional
+	// Registerer registers the metrics. Optional.
 	Registerer prometheus.Registerer
-	// Period is the time from the end of a list to the next one while there is
-	// no event stream, or while it misses events. Default 1 second, as
-	// upstream.
+	// Period is the time from the end of a relist to the next one while the event stream is absent
+	// or misses events. The default is 1 second, as upstream.
 	Period time.Duration
-	// SlowPeriod is Period while there is an event stream. It doubles with every
-	// list that finds nothing that the stream did not tell, up to IdlePeriod, the
-	// longest that a missing event stays unseen, and begins anew when a pod
-	// changes. Default 10 and 90 seconds, but half of Threshold at most.
+	// SlowPeriod replaces Period while the event stream is reliable. It doubles after each relist
+	// that finds no missed event, up to IdlePeriod, and is reset when a pod changes. IdlePeriod
+	// thus bounds how long a missed event goes unnoticed. The defaults are 10 and 90 seconds,
+	// capped at half of Threshold.
 	SlowPeriod, IdlePeriod time.Duration
-	// Threshold is the age of the last good list from which on Healthy returns
-	// an error. Default 3 minutes, as upstream. A value below twice Period
-	// makes the node flap.
+	// Threshold is the age of the last successful relist at which Healthy fails. The default is 3
+	// minutes, as upstream. A value below twice Period makes the node flap.
 	Threshold time.Duration
-	// InspectTimeout bounds the inspection of one pod. Default 30 seconds.
+	// InspectTimeout bounds the inspection of one pod. The default is 30 seconds.
 	InspectTimeout time.Duration
-	// Quiet is how long the events of a pod that somebody works on may wait; see
-	// the method Quiet. Default 1 second, as the lists of a runtime without events.
+	// MaxDeferral bounds the effect of DeferInspection. The default is 1 second, the relist period
+	// of a runtime without events.
 	MaxDeferral time.Duration
-	// Inspections is how many pods are inspected at a time. Default 16; at least 2.
+	// Inspections limits concurrent inspections. The default is 16, the minimum 2.
 	Inspections int
 }
 
@@ -104,14 +100,13 @@ type Generator struct {
 	known   known
 }
 
-// New returns a generator that does nothing until Run. It panics if the
-// metrics are registered already.
+// New returns a Generator. Call Run to start it. New panics if the metrics are already registered.
 func New(cfg Config) *Generator {
 	cfg = cfg.withDefaults()
 	g := &Generator{
 		cfg:    cfg,
 		log:    cfg.Log,
-		events: make(chan observed.Event), // no buffer: the slots are the queue
+		events: make(chan observed.Event), // unbuffered: the outbox is the queue
 		inbox:  newInbox(),
 		health: newHealth(cfg.Threshold),
 		known:  newKnown(),
@@ -121,20 +116,18 @@ func New(cfg Config) *Generator {
 	return g
 }
 
-// Events returns the channel on which Run sends an event for each pod that
-// changed. It is never closed. It has one receiver.
+// Events returns the channel on which Run sends an event for each changed pod. It supports one
+// receiver and is never closed.
 func (g *Generator) Events() <-chan observed.Event { return g.events }
 
-// Trigger asks for an inspection of one pod that begins after this call, as after
-// a sync that changed it. It does not block. The cache tells when it was done;
-// an event comes only if something changed.
-func (g *Generator) Trigger(uid types.UID) { g.inbox.ask(uid) }
+// Trigger requests an inspection of a pod that starts after this call, typically after a sync. It
+// does not block. The cache reflects the inspection; an event is sent only if the pod changed.
+func (g *Generator) Trigger(uid types.UID) { g.inbox.request(uid) }
 
-// Quiet says that the caller begins to change a pod and calls Poke when that is
-// done. Until then, but for Config.MaxDeferral at most, what the event stream tells of the
-// pod brings no inspection. It does not block.
-func (g *Generator) DeferInspection(uid types.UID) { g.inbox.hush(uid) }
+// DeferInspection announces that the caller is about to change a pod and will call Trigger
+// afterwards. Until then, and for at most Config.MaxDeferral, stream events for the pod cause no
+// inspection. It does not block.
+func (g *Generator) DeferInspection(uid types.UID) { g.inbox.deferInspection(uid) }
 
-// Pods returns what the runtime is known to have, sorted by UID; none before
-// the first list.
+// Pods returns the runtime's known pods, sorted by UID. It is empty before the first relist.
 func (g *Generator) Pods() []observed.Pod { return g.known.all() }

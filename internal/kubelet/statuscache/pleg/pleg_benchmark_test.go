@@ -11,8 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// BenchmarkRelist measures two lists and everything until the last event of
-// what changed is received, without a wire.
+// BenchmarkRelist measures two relists up to the receipt of the last event, without gRPC.
 func BenchmarkRelist(b *testing.B) {
 	for _, pods := range []int{110, 500, 2000} {
 		for _, takes := range []time.Duration{0, 2 * time.Millisecond} {
@@ -50,8 +49,8 @@ func benchmarkRelist(b *testing.B, pods, changed int, takes time.Duration) {
 		for _, uid := range uids[:changed] {
 			runtime.set(uid, "container-"+string(uid[len("pod-"):]), state)
 		}
-		// The list that waits at the gate began before this round, so what it
-		// shows may be older than what is known; the next one counts.
+		// The relist waiting at the gate began before this round and may be stale, so the next one
+		// counts.
 		runtime.gate <- struct{}{}
 		runtime.gate <- struct{}{}
 		for range changed {

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// TestTransitions goes through what a container may do between two lists.
+// TestTransitions covers the state changes of a container between two relists.
 func TestTransitions(t *testing.T) {
 	const none = observed.State("")
 	for _, test := range []struct {
@@ -69,7 +69,7 @@ func TestTransitions(t *testing.T) {
 	}
 }
 
-// TestSandboxes holds that sandboxes count as containers do.
+// TestSandboxes checks that sandbox changes cause events like container changes.
 func TestSandboxes(t *testing.T) {
 	runtime := newScripted()
 	runtime.noEvents = true
@@ -83,7 +83,7 @@ func TestSandboxes(t *testing.T) {
 			{"nothing", func() {}, nil},
 			{"it ends", func() { runtime.setSandbox("a", "s0", observed.Exited) }, []string{"a changed"}},
 			{"another one", func() { runtime.setSandbox("a", "s1", observed.Running) }, []string{"a changed"}},
-			{"the first goes", func() { runtime.do(func() { delete(runtime.sandboxes["a"], "s0") }) }, []string{"a changed"}},
+			{"the first is removed", func() { runtime.do(func() { delete(runtime.sandboxes["a"], "s0") }) }, []string{"a changed"}},
 			{"all go", func() { runtime.drop("a") }, []string{"a gone"}},
 		} {
 			step.change()
@@ -95,8 +95,8 @@ func TestSandboxes(t *testing.T) {
 	})
 }
 
-// TestPeriod holds that a period counts from the end of a list, however long
-// that took, so that a slow runtime is not asked all the time.
+// TestPeriod checks that the period counts from the end of a relist, so that a slow runtime is not
+// queried continuously.
 func TestPeriod(t *testing.T) {
 	runtime := newScripted()
 	runtime.noEvents, runtime.listTakes = true, 4*time.Second
@@ -128,8 +128,8 @@ func TestInspectsOnlyWhatChanged(t *testing.T) {
 	})
 }
 
-// TestNothingLost changes far more pods at once than upstream has room for,
-// twice, while nobody receives. Each pod's last change comes.
+// TestNothingLost changes far more pods than fit in upstream's event buffer, twice, while no event
+// is received. Each pod's last change must arrive.
 func TestNothingLost(t *testing.T) {
 	const pods = 2000
 	runtime := newScripted()
@@ -155,14 +155,14 @@ func TestNothingLost(t *testing.T) {
 	})
 }
 
-// TestCacheFirst holds that whoever receives an event finds it in the cache.
+// TestCacheFirst checks that the cache is updated before an event is received.
 func TestCacheFirst(t *testing.T) {
 	runtime := newScripted()
 	run(t, runtime, func(t *testing.T, r rig) {
 		for i := range 50 {
 			state := []observed.State{observed.Running, observed.Exited}[i%2]
 			runtime.set("a", "c", state)
-			runtime.tell("a", "c")
+			runtime.sendEvent("a", "c")
 			<-r.Events()
 			if got, err := r.cache.Get("a"); err != nil || got.Containers[0].State != state {
 				t.Fatalf("after the event: %v, %v, want %s", got.Containers, err, state)
@@ -186,15 +186,15 @@ func TestParallel(t *testing.T) {
 			t.Errorf("took %v", took)
 		}
 		runtime.do(func() {
-			if runtime.most != 16 {
-				t.Errorf("%d inspections at a time, want 16", runtime.most)
+			if runtime.maxCalls != 16 {
+				t.Errorf("%d inspections at a time, want 16", runtime.maxCalls)
 			}
 		})
 	})
 }
 
-// TestHungPods has more pods that hang than places: once each is known to
-// hang, the others are inspected at once.
+// TestHungPods has more hung pods than the concurrency limit. Once each has timed out, the other
+// pods are inspected without delay.
 func TestHungPods(t *testing.T) {
 	runtime := newScripted()
 	runtime.noEvents = true
@@ -228,8 +228,8 @@ func TestHungPods(t *testing.T) {
 	})
 }
 
-// TestOneHungPod holds that a pod that hangs keeps nobody from being served
-// and the node from being unhealthy, and that it is named.
+// TestOneHungPod checks that a hung pod neither delays other pods nor makes the node unhealthy, and
+// that it is named.
 func TestOneHungPod(t *testing.T) {
 	runtime := newScripted()
 	runtime.noEvents = true
@@ -254,7 +254,7 @@ func TestOneHungPod(t *testing.T) {
 			t.Errorf("unhealthy: %v", err)
 		}
 		calls := r.Hanging(time.Minute)
-		if len(calls) == 1 && !strings.HasPrefix(calls[0].String(), "inspect pod ns/name-hung (hung): no good answer since ") {
+		if len(calls) == 1 && !strings.HasPrefix(calls[0].String(), "inspect pod ns/name-hung (hung): no successful response since ") {
 			t.Errorf("hanging = %v, want the pod's name", calls[0])
 		}
 		if len(calls) != 1 || calls[0].Pod != "hung" || time.Since(calls[0].Since) < 10*time.Minute {
@@ -273,7 +273,7 @@ func TestInspectionFailsOnce(t *testing.T) {
 		runtime.do(func() { runtime.broken["a"] = broken })
 		runtime.set("a", "c", observed.Exited)
 		time.Sleep(time.Second)
-		r.wantEvents(t) // an error is no event
+		r.wantEvents(t) // an error causes no event
 		got, err := r.cache.Get("a")
 		if !errors.Is(err, broken) || got.Containers[0].State != observed.Running {
 			t.Errorf("cached %v, %v, want the last status and the error", got.Containers, err)
@@ -290,10 +290,10 @@ func TestInspectionFailsOnce(t *testing.T) {
 	})
 }
 
-func TestPoke(t *testing.T) {
+func TestTrigger(t *testing.T) {
 	runtime := newScripted()
 	run(t, runtime, func(t *testing.T, r rig) {
-		time.Sleep(5*time.Second + time.Millisecond) // the stream counts as open; the next list is far
+		time.Sleep(5*time.Second + time.Millisecond) // the stream counts as open; the next relist is far off
 		synctest.Wait()
 		began := time.Now()
 		time.Sleep(time.Millisecond)
@@ -335,20 +335,20 @@ func TestPoke(t *testing.T) {
 	})
 }
 
-// TestPokeWhileBusy holds that a poke is never answered by an inspection that
-// began before it.
-func TestPokeWhileBusy(t *testing.T) {
+// TestTriggerWhileBusy checks that a Trigger is never satisfied by an inspection that began before
+// it.
+func TestTriggerWhileBusy(t *testing.T) {
 	runtime := newScripted()
 	runtime.takes = 100 * time.Millisecond
 	run(t, runtime, func(t *testing.T, r rig) {
 		runtime.set("a", "c", observed.Running)
 		r.Trigger("a")
 		time.Sleep(50 * time.Millisecond)
-		runtime.set("a", "c", observed.Exited) // the inspection under way saw it run
-		asked := time.Now()
+		runtime.set("a", "c", observed.Exited) // the inspection in progress saw it running
+		requested := time.Now()
 		time.Sleep(time.Millisecond)
 		r.Trigger("a")
-		got, err := r.cache.GetNewerThan(t.Context(), "a", asked)
+		got, err := r.cache.GetNewerThan(t.Context(), "a", requested)
 		if err != nil || got.Containers[0].State != observed.Exited {
 			t.Errorf("got %v, %v", got.Containers, err)
 		}

@@ -11,47 +11,46 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// distrust is how long a missed event makes lists as frequent as without a
-// stream.
+// distrust is how long relists run at Config.Period after a missed event.
 const distrust = time.Minute
 
-// A loop is the state of Run, which no other goroutine touches.
+// A loop is the state that only Run's goroutine accesses.
 type loop struct {
 	*Generator
-	slots  *slots
-	quiet  quiet
-	out    outbox
-	stream streamState
+	slots    *slots
+	deferred deferrals
+	out      outbox
+	stream   streamState
 
-	listing     bool
-	listed      bool      // the last list succeeded
-	number      int       // of good lists until now
-	listBegan   time.Time // of the last list, good or not
-	listEnded   time.Time
-	distrustTil time.Time
-	slow        time.Duration // from a list to the next while the stream is relied on
-	slowly      bool          // the last list was waited for as long as that
-	notBefore   time.Time     // slow lists do not come earlier
+	listing       bool
+	listed        bool      // the last relist succeeded
+	number        int       // successful relists so far
+	listBegan     time.Time // start of the last relist, successful or not
+	listEnded     time.Time
+	distrustUntil time.Time
+	slow          time.Duration // the current relist period while the stream is reliable
+	slowly        bool          // the last relist was scheduled with the slow period
+	notBefore     time.Time     // earliest time of the next slow relist
 
-	lists       chan listAnswer    // unbuffered, as the next one
-	inspections chan inspectAnswer // the loop outlives who sends here, or their ctx is done
+	lists       chan listResult    // unbuffered
+	inspections chan inspectResult // unbuffered; senders give up when ctx is done
 }
 
-type listAnswer struct {
+type listResult struct {
 	pods  []observed.Pod
 	err   error
 	began time.Time
 }
 
-type inspectAnswer struct {
+type inspectResult struct {
 	slot   *slot
 	status *observed.Status
 	err    error
 	began  time.Time
 }
 
-// Run watches the runtime until ctx is done, and returns nil when everything
-// it started has ended. It is called once.
+// Run watches the runtime until ctx is done, and returns nil once all its goroutines have exited.
+// It must be called only once.
 func (g *Generator) Run(ctx context.Context) error {
 	var calls sync.WaitGroup
 	defer calls.Wait()
@@ -62,11 +61,11 @@ func (g *Generator) Run(ctx context.Context) error {
 	l := &loop{
 		Generator:   g,
 		slots:       newSlots(g.cfg.Inspections),
-		quiet:       quiet{},
+		deferred:    deferrals{},
 		listed:      true, // so that a first failure is logged
 		slow:        g.cfg.SlowPeriod,
-		lists:       make(chan listAnswer),
-		inspections: make(chan inspectAnswer),
+		lists:       make(chan listResult),
+		inspections: make(chan inspectResult),
 	}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -80,17 +79,16 @@ func (g *Generator) Run(ctx context.Context) error {
 			l.out.pop()
 		case <-g.inbox.wake:
 			l.readInbox()
-		case answer := <-l.lists:
-			l.takeList(answer)
-		case answer := <-l.inspections:
-			l.takeInspection(answer)
+		case result := <-l.lists:
+			l.handleList(result)
+		case result := <-l.inspections:
+			l.handleInspection(result)
 		case <-timer.C:
 		}
 	}
 }
 
-// start starts every call whose time has come and returns how long to sleep
-// when nothing else happens.
+// start starts all calls that are due and returns the time until the next one is.
 func (l *loop) start(ctx context.Context, calls *sync.WaitGroup) time.Duration {
 	now := time.Now()
 	sleep := time.Hour
@@ -102,7 +100,7 @@ func (l *loop) start(ctx context.Context, calls *sync.WaitGroup) time.Duration {
 	if retry := l.slots.retry(now); !retry.IsZero() {
 		sleep = min(sleep, retry.Sub(now))
 	}
-	due, next := l.quiet.over(now)
+	due, next := l.deferred.expire(now)
 	for _, uid := range due {
 		l.slots.mark(l.slots.get(uid))
 	}
@@ -115,9 +113,9 @@ func (l *loop) start(ctx context.Context, calls *sync.WaitGroup) time.Duration {
 	return sleep
 }
 
-// nextList returns when the next list is due.
+// nextList returns when the next relist is due.
 func (l *loop) nextList(now time.Time) time.Time {
-	if !l.relies(now) {
+	if !l.reliesOnStream(now) {
 		return l.listEnded.Add(l.cfg.Period)
 	}
 	if due := l.listEnded.Add(l.slow); due.After(l.notBefore) {
@@ -126,9 +124,9 @@ func (l *loop) nextList(now time.Time) time.Time {
 	return l.notBefore
 }
 
-// quicken makes lists as frequent as when the stream was new: something
-// happens, and that is when an event may be missing. It brings no list at once.
-func (l *loop) quicken(now time.Time) {
+// resetSlowPeriod resets the relist period to SlowPeriod, because events are most likely to be
+// missed while pods are changing. It does not cause an immediate relist.
+func (l *loop) resetSlowPeriod(now time.Time) {
 	if l.slow == l.cfg.SlowPeriod {
 		return
 	}
@@ -139,23 +137,23 @@ func (l *loop) quicken(now time.Time) {
 	l.slow = l.cfg.SlowPeriod
 }
 
-// relies reports whether lists are slow: there is a stream that can be relied
-// on, and a list began since then.
-func (l *loop) relies(now time.Time) bool {
+// reliesOnStream reports whether the slow period applies: the stream is reliable, and a relist has
+// started since it became so.
+func (l *loop) reliesOnStream(now time.Time) bool {
 	reliable := l.reliableSince(now)
-	return !reliable.IsZero() && l.listed && l.listBegan.After(reliable) && now.After(l.distrustTil)
+	return !reliable.IsZero() && l.listed && l.listBegan.After(reliable) && now.After(l.distrustUntil)
 }
 
-// reliableSince returns the moment from which on the event stream tells of
-// every change, as far as can be known, or zero. A stream says nothing when it
-// begins, so it counts from its first event, or when it has lasted for a while.
+// reliableSince returns the time from which the event stream is assumed to report every change, or
+// zero. The stream has no handshake, so it counts from its first event or after it has stayed open
+// for two periods.
 func (l *loop) reliableSince(now time.Time) time.Time {
 	settled := l.stream.opened.Add(2 * l.cfg.Period)
 	switch {
 	case l.stream.opened.IsZero():
 		return time.Time{}
-	case !l.stream.heard.IsZero() && l.stream.heard.Before(settled):
-		return l.stream.heard
+	case !l.stream.firstEvent.IsZero() && l.stream.firstEvent.Before(settled):
+		return l.stream.firstEvent
 	case settled.Before(now):
 		return settled
 	default:
@@ -167,7 +165,7 @@ func (l *loop) startList(ctx context.Context, calls *sync.WaitGroup, now time.Ti
 	if !l.listBegan.IsZero() {
 		l.metrics.listInterval.Observe(now.Sub(l.listBegan).Seconds())
 	}
-	l.slowly = l.relies(now)
+	l.slowly = l.reliesOnStream(now)
 	l.listing, l.listBegan = true, now
 	l.health.began(call{name: listCall}, now)
 	calls.Go(func() {
@@ -175,10 +173,10 @@ func (l *loop) startList(ctx context.Context, calls *sync.WaitGroup, now time.Ti
 		defer cancel()
 		pods, err := l.cfg.Runtime.Pods(listCtx)
 		if ctx.Err() != nil {
-			return // not an answer
+			return // cancelled, so not a result
 		}
 		select {
-		case l.lists <- listAnswer{pods, err, now}:
+		case l.lists <- listResult{pods, err, now}:
 		case <-ctx.Done():
 		}
 	})
@@ -192,76 +190,75 @@ func (l *loop) startInspection(ctx context.Context, calls *sync.WaitGroup, p *sl
 		defer cancel()
 		status, err := l.cfg.Runtime.Inspect(inspectCtx, uid)
 		if ctx.Err() != nil {
-			return // not an answer
+			return // cancelled, so not a result
 		}
 		select {
-		case l.inspections <- inspectAnswer{p, status, err, began}:
+		case l.inspections <- inspectResult{p, status, err, began}:
 		case <-ctx.Done():
 		}
 	})
 }
 
 func (l *loop) readInbox() {
-	in := l.inbox.empty()
+	in := l.inbox.drain()
 	now := time.Now()
 	if in.stream.broke && !l.reliableSince(now).IsZero() {
-		l.listEnded = l.listEnded.Add(-l.cfg.Period) // list at once: events may be lost
+		l.listEnded = l.listEnded.Add(-l.cfg.Period) // events may have been lost: relist now
 		l.slow = l.cfg.SlowPeriod
 	}
 	l.stream = in.stream
-	for uid := range in.quiet {
-		l.quiet.begin(uid, now.Add(l.cfg.MaxDeferral))
+	for uid := range in.deferred {
+		l.deferred.begin(uid, now.Add(l.cfg.MaxDeferral))
 	}
 	for uid, m := range in.marks {
 		p := l.slots.byUID[uid]
-		if m.told && p != nil {
-			p.heard()
+		if m.streamed && p != nil {
+			p.sawStreamEvent()
 		}
 		switch {
-		case m.asked:
-			l.quiet.end(uid)
-			if in.quiet[uid] { // it began after that
-				l.quiet.begin(uid, now.Add(l.cfg.MaxDeferral))
+		case m.requested:
+			l.deferred.end(uid)
+			if in.deferred[uid] { // a new sync began after the Trigger
+				l.deferred.begin(uid, now.Add(l.cfg.MaxDeferral))
 			}
-		case l.quiet.told(uid, now):
+		case l.deferred.absorb(uid, now):
 			continue
 		}
 		l.slots.mark(l.slots.get(uid))
 	}
-	if len(in.strangers) > 0 {
-		l.markOwners(in.strangers, now)
+	if len(in.unowned) > 0 {
+		l.markOwners(in.unowned, now)
 	}
 }
 
-// markOwners marks the pods that have one of the sandboxes or containers. Any
-// that nobody has is new, and the event of its sandbox will come or has come,
-// or is gone.
+// markOwners marks the pods that own any of the sandboxes or containers in ids. An ID without an
+// owner is either already removed, or new and covered by its sandbox's event.
 func (l *loop) markOwners(ids map[string]struct{}, now time.Time) {
 	for _, p := range l.slots.byUID {
 		if slices.ContainsFunc(p.seen, func(r recorded) bool { _, ok := ids[r.id]; return ok }) {
-			p.heard()
-			if !l.quiet.told(p.uid, now) {
+			p.sawStreamEvent()
+			if !l.deferred.absorb(p.uid, now) {
 				l.slots.mark(p)
 			}
 		}
 	}
 }
 
-func (l *loop) takeList(answer listAnswer) {
+func (l *loop) handleList(result listResult) {
 	now := time.Now()
 	l.listing, l.listEnded = false, now
 	l.health.ended(call{name: listCall})
-	l.metrics.listTime.Observe(now.Sub(answer.began).Seconds())
-	if answer.err != nil {
+	l.metrics.listTime.Observe(now.Sub(result.began).Seconds())
+	if result.err != nil {
 		if l.listed {
-			l.log.Warn("runtime cannot list its pods; trying again", "err", answer.err)
+			l.log.Warn("cannot list pods in the runtime; retrying", "err", result.err)
 		}
 		l.listed = false
-		l.health.setUnlisted(answer.began)
+		l.health.setUnlisted(result.began)
 		return
 	}
 	if !l.listed {
-		l.log.Info("runtime lists its pods again")
+		l.log.Info("pod relist recovered")
 	}
 	l.listed = true
 	l.metrics.lastSeen.Set(float64(now.Unix()))
@@ -270,134 +267,132 @@ func (l *loop) takeList(answer listAnswer) {
 	}
 
 	l.number++
-	for i := range answer.pods {
-		p := l.slots.get(answer.pods[i].UID)
+	for i := range result.pods {
+		p := l.slots.get(result.pods[i].UID)
 		p.listed = l.number
-		l.compare(p, &answer.pods[i], answer.began)
+		l.compare(p, &result.pods[i], result.began)
 	}
 	for _, p := range l.slots.byUID {
-		if p.unheard {
+		if p.unreported {
 			l.missedEvent(p)
 		}
 		if p.listed != l.number {
-			l.absent(p, answer.began)
+			l.absent(p, result.began)
 		}
 	}
-	l.health.setListed(answer.began, len(answer.pods))
-	l.cfg.Cache.UpdateTime(answer.began) // who changed is on hold
+	l.health.setListed(result.began, len(result.pods))
+	l.cfg.Cache.UpdateTime(result.began) // changed pods are on hold
 }
 
-// compare marks a pod that a list, begun at a moment, shows changed since its
+// compare marks a pod for inspection if the relist that started at began differs from the pod's
 // last inspection.
 func (l *loop) compare(p *slot, pod *observed.Pod, began time.Time) {
-	if p.askedAt.After(began) {
-		return // what we know is newer
+	if p.inspectedAt.After(began) {
+		return // the inspection is newer
 	}
 	if p.seen != nil && p.seen.matches(pod) {
 		return
 	}
 	l.known.put(*pod)
 	if p.failures > 0 && !p.busy {
-		return // will be asked at its retry time
+		return // inspected at its retry time
 	}
-	if !p.busy && !p.due && !l.quiet.waits(p.uid) && !l.reliableSince(began).IsZero() {
+	if !p.busy && !p.due && !l.deferred.pending(p.uid) && !l.reliableSince(began).IsZero() {
 		p.byList = true
-		l.slow = l.cfg.SlowPeriod // until it is known whether the event was late or missing
+		l.slow = l.cfg.SlowPeriod // until it is known whether the event was late or missed
 	}
 	l.cfg.Cache.Hold(pod.UID, began)
 	l.slots.mark(p)
 }
 
-// absent deals with a slot whose pod a list, begun at a moment, does not show.
+// absent handles a pod that the relist that started at began did not show.
 func (l *loop) absent(p *slot, began time.Time) {
 	switch {
-	case p.askedAt.After(began):
-	case p.busy || p.due || l.quiet.waits(p.uid):
-		l.slots.mark(p) // the inspection will tell
+	case p.inspectedAt.After(began):
+	case p.busy || p.due || l.deferred.pending(p.uid):
+		l.slots.mark(p) // let an inspection decide
 	default:
-		if p.told && !l.reliableSince(began).IsZero() {
+		if p.notified && !l.reliableSince(began).IsZero() {
 			l.missedEvent(p)
 		}
 		l.gone(p, began)
 	}
 }
 
-func (l *loop) takeInspection(answer inspectAnswer) {
-	p, now := answer.slot, time.Now()
+func (l *loop) handleInspection(result inspectResult) {
+	p, now := result.slot, time.Now()
 	l.health.ended(call{inspectCall, p.uid})
-	l.metrics.inspectTime.Observe(now.Sub(answer.began).Seconds())
+	l.metrics.inspectTime.Observe(now.Sub(result.began).Seconds())
 	failedBefore := p.failures > 0
-	l.slots.answered(p, answer.err, answer.began, now)
+	l.slots.complete(p, result.err, result.began, now)
 	l.health.setFailing(p.uid, p.failedAt)
-	if answer.err != nil {
+	if result.err != nil {
 		if !failedBefore {
-			l.log.Warn("pod cannot be inspected; trying again", "podUID", p.uid, "err", answer.err)
+			l.log.Warn("cannot inspect pod; retrying", "podUID", p.uid, "err", result.err)
 		}
-		l.cfg.Cache.Set(p.uid, nil, answer.err, answer.began)
+		l.cfg.Cache.Set(p.uid, nil, result.err, result.began)
 		return
 	}
 	if failedBefore {
-		l.log.Info("pod can be inspected again", "podUID", p.uid)
+		l.log.Info("pod inspection recovered", "podUID", p.uid)
 	}
-	pod := podOf(answer.status)
+	pod := podOf(result.status)
 	if len(pod.Sandboxes)+len(pod.Containers) == 0 {
-		l.gone(p, answer.began)
+		l.gone(p, result.began)
 		return
 	}
 	changed := p.seen == nil || !p.seen.matches(&pod)
 	if changed {
-		p.unheard = p.unheard || p.byList
+		p.unreported = p.unreported || p.byList
 		p.seen = recordOf(&pod)
 		l.known.put(pod)
 	}
 	p.byList = false
-	l.cfg.Cache.Set(p.uid, l.keepIPs(answer.status), nil, answer.began)
+	l.cfg.Cache.Set(p.uid, l.keepIPs(result.status), nil, result.began)
 	if changed || failedBefore {
-		l.quicken(now)
-		p.told = true
+		l.resetSlowPeriod(now)
+		p.notified = true
 		l.out.push(observed.Event{UID: p.uid, Kind: observed.PodChanged})
 	}
 }
 
-// gone records that at a moment the runtime had nothing of the pod.
+// gone records that the pod did not exist in the runtime at the given time.
 func (l *loop) gone(p *slot, at time.Time) {
 	l.cfg.Cache.Delete(p.uid, at)
 	l.health.setFailing(p.uid, time.Time{})
 	l.known.drop(p.uid)
-	if p.told {
-		l.quicken(time.Now())
+	if p.notified {
+		l.resetSlowPeriod(time.Now())
 		l.out.push(observed.Event{UID: p.uid, Kind: observed.PodGone})
 	}
-	p.seen, p.told = nil, false
-	p.heard()
+	p.seen, p.notified = nil, false
+	p.sawStreamEvent()
 	if !p.due && !p.busy {
 		l.slots.drop(p)
 	}
 }
 
-// missedEvent notes that the event stream did not tell of a change that a list
-// found.
+// missedEvent records that a relist found a change that the event stream did not report.
 func (l *loop) missedEvent(p *slot) {
-	p.heard()
+	p.sawStreamEvent()
 	l.metrics.missed.Inc()
-	l.distrustTil, l.slow = time.Now().Add(distrust), l.cfg.SlowPeriod
-	l.log.Debug("event stream did not tell of a change; listing more often for a while", "podUID", p.uid)
+	l.distrustUntil, l.slow = time.Now().Add(distrust), l.cfg.SlowPeriod
+	l.log.Debug("event stream missed a change; relisting more often for a while", "podUID", p.uid)
 }
 
-// keepIPs returns a status with the addresses from before, if it has none
-// because its sandbox does not run any more: upstream shows them until the pod
-// is gone.
+// keepIPs fills in the previous IPs if the status has none because the sandbox has stopped.
+// Upstream also reports them until the pod is removed.
 func (l *loop) keepIPs(s *observed.Status) *observed.Status {
 	if len(s.IPs) > 0 || s.ReadySandbox() != nil {
 		return s
 	}
-	old, _ := l.cfg.Cache.Get(s.UID) // the error of an inspection in between does not matter here
+	old, _ := l.cfg.Cache.Get(s.UID) // an error from an intervening inspection does not matter
 	kept := *s
 	kept.IPs = old.IPs
 	return &kept
 }
 
-// An outbox holds the events that nobody has received yet, one a pod.
+// An outbox holds the undelivered events, at most one per pod.
 type outbox struct {
 	order []types.UID
 	kinds map[types.UID]observed.EventKind
@@ -413,8 +408,8 @@ func (o *outbox) push(e observed.Event) {
 	o.kinds[e.UID] = e.Kind
 }
 
-// head returns the oldest event and the channel to send it on: nil, on which
-// nothing is ever sent, if there is no event.
+// head returns the oldest event and the channel to send it on. The channel is nil if the outbox is
+// empty, which disables the select case.
 func (o *outbox) head(events chan<- observed.Event) (chan<- observed.Event, observed.Event) {
 	if len(o.order) == 0 {
 		return nil, observed.Event{}

@@ -22,24 +22,24 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A scripted is a runtime in memory, without a wire, so that it lives in a
-// synctest bubble. Its containers are the state that a test says.
+// A scripted is an in-memory runtime without gRPC, so that it works in a synctest bubble. Tests set
+// its containers' states directly.
 type scripted struct {
-	mu         sync.Mutex
-	containers map[types.UID]map[string]observed.State // by pod, then container
-	sandboxes  map[types.UID]map[string]observed.State
-	listErr    error
-	listHangs  bool
-	listTakes  time.Duration
-	broken     map[types.UID]error // inspections that fail
-	hung       map[types.UID]bool  // inspections that hang
-	takes      time.Duration       // an inspection
-	noEvents   bool
-	gate       chan struct{} // if there is one, a list begins when something comes of it
-	streams    []chan *runtimeapi.ContainerEventResponse
-	lists      int
-	inspected  []types.UID
-	busy, most int // inspections at a time
+	mu             sync.Mutex
+	containers     map[types.UID]map[string]observed.State // by pod, then container
+	sandboxes      map[types.UID]map[string]observed.State
+	listErr        error
+	listHangs      bool
+	listTakes      time.Duration
+	broken         map[types.UID]error // inspections that fail
+	hung           map[types.UID]bool  // inspections that hang
+	takes          time.Duration       // duration of an inspection
+	noEvents       bool
+	gate           chan struct{} // if set, each relist waits for a value from it
+	streams        []chan *runtimeapi.ContainerEventResponse
+	lists          int
+	inspected      []types.UID
+	busy, maxCalls int // concurrent inspections
 }
 
 func newScripted() *scripted {
@@ -76,16 +76,16 @@ func (s *scripted) drop(uid types.UID) {
 	delete(s.sandboxes, uid)
 }
 
-// do changes the faults.
+// do changes the injected faults.
 func (s *scripted) do(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change()
 }
 
-// tell sends an event about a pod on the open streams; with an empty UID, one
-// that says only which container it is about.
-func (s *scripted) tell(uid types.UID, container string) {
+// sendEvent sends an event for a pod on the open streams. With an empty UID, the event names
+// only the container.
+func (s *scripted) sendEvent(uid types.UID, container string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := &runtimeapi.ContainerEventResponse{ContainerId: container, CreatedAt: time.Now().UnixNano()}
@@ -170,7 +170,7 @@ func (s *scripted) Inspect(ctx context.Context, uid types.UID) (*observed.Status
 	s.mu.Lock()
 	s.inspected = append(s.inspected, uid)
 	s.busy++
-	s.most = max(s.most, s.busy)
+	s.maxCalls = max(s.maxCalls, s.busy)
 	takes := s.takes
 	if s.hung[uid] {
 		takes = 1 << 60
@@ -223,14 +223,14 @@ func (s *scripted) Events(ctx context.Context, take func(*runtimeapi.ContainerEv
 	}
 }
 
-// A rig is a generator that runs, and what came out of it.
+// A rig is a running generator with its runtime and cache.
 type rig struct {
 	*Generator
 	runtime *scripted
 	cache   *observed.Cache
 }
 
-// run calls test in a bubble, with a generator that runs beside it.
+// run calls test in a bubble with a running generator.
 func run(t *testing.T, runtime *scripted, test func(*testing.T, rig)) {
 	runWith(t, Config{}, runtime, test)
 }
@@ -253,8 +253,7 @@ func runWith(t *testing.T, cfg Config, runtime *scripted, test func(*testing.T, 
 	})
 }
 
-// received returns the events that are there to be received, as "uid kind", in
-// order of UID.
+// received returns the pending events as "uid kind", sorted by UID.
 func (r rig) received() []string {
 	var got []string
 	for {

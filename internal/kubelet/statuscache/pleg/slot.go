@@ -13,15 +13,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// How long a pod whose inspection failed waits for the next one, unless
-// something asks for it earlier.
+// Backoff after a failed inspection. An event or Trigger cuts it short.
 const (
 	minRetry = time.Second
 	maxRetry = 10 * time.Second
 )
 
-// A record says in which state each sandbox and container of a pod was. It is a
-// list, not a map: a pod has few, and mostly in the order of the last time.
+// A record holds the state of each sandbox and container of a pod. It is a slice rather than a map
+// because a pod has few, and their order rarely changes.
 type record []recorded
 
 type recorded struct {
@@ -40,8 +39,8 @@ func recordOf(p *observed.Pod) record {
 	return r
 }
 
-// matches reports whether r is p's record, whatever the order, without making
-// one: a relist asks it of every pod.
+// matches reports whether r equals p's record in any order. It does not allocate, because a relist
+// calls it for every pod.
 func (r record) matches(p *observed.Pod) bool {
 	if len(r) != len(p.Sandboxes)+len(p.Containers) {
 		return false
@@ -59,8 +58,7 @@ func (r record) matches(p *observed.Pod) bool {
 	return true
 }
 
-// has reports whether one with that ID, probably the one at place, is in r in
-// that state.
+// has reports whether r contains id in that state. place is its likely index.
 func (r record) has(place int, id string, state observed.State) bool {
 	if r[place].id == id {
 		return r[place].state == state
@@ -68,7 +66,7 @@ func (r record) has(place int, id string, state observed.State) bool {
 	return slices.Contains(r, recorded{id, state})
 }
 
-// podOf is what a list would tell of an inspected pod.
+// podOf converts an inspection to the form that a relist returns.
 func podOf(s *observed.Status) observed.Pod {
 	p := observed.Pod{
 		UID: s.UID, Name: s.Name, Namespace: s.Namespace,
@@ -100,60 +98,60 @@ func podOf(s *observed.Status) observed.Pod {
 	return p
 }
 
-// A slot is one pod's place.
+// A slot is the inspection state of one pod.
 //
-//	         mark                   take
-//	quiet ────────► due (in a queue) ────► busy ──┐
-//	  ▲              ▲                      │ │   │ mark: once more
-//	  │              └── mark, retry time ──┼─┼───┘
-//	  └────────────── answered ─────────────┘ │
-//	                 (failed: retry time set) ◄┘
+//	       mark                    take
+//	idle ────────► due (queued) ────────► busy
+//	 ▲              ▲                      │ complete
+//	 │              └─ marked while busy ──┤
+//	 └─────────────────────────────────────┘
 //
-// A slot goes away when the runtime has nothing of its pod any more.
+// After a failure the slot is marked again at its retry time. It is dropped when its pod no longer
+// exists in the runtime.
 type slot struct {
-	uid     types.UID
-	listed  int       // the number of the last list that showed the pod
-	seen    record    // as of the last good inspection; nil: none yet
-	askedAt time.Time // when that began
+	uid         types.UID
+	listed      int       // number of the last relist that showed the pod
+	seen        record    // as of the last successful inspection; nil if none
+	inspectedAt time.Time // start of that inspection
 
 	due   bool
 	busy  bool
 	again bool // marked while busy
 
-	byList  bool // a list found the pod changed, and no event has told of it
-	unheard bool // and the inspection agreed: the event may still come before the next list
-	told    bool // somebody was sent an event about the pod
+	byList     bool // a relist found a change that no stream event has reported
+	unreported bool // an inspection confirmed that; the event may still arrive before the next relist
+	notified   bool // an event for the pod was queued for the receiver
 
-	failures int       // inspections that failed in a row
-	failedAt time.Time // when the first of them began
+	failures int       // consecutive failed inspections
+	failedAt time.Time // start of the first of them
 	retryAt  time.Time
-	suspect  bool // the last inspection ran out of time
+	suspect  bool // the last inspection timed out
 }
 
-// heard notes that the event stream told of the pod.
-func (p *slot) heard() { p.byList, p.unheard = false, false }
+// sawStreamEvent records that the event stream reported the pod.
+func (p *slot) sawStreamEvent() { p.byList, p.unreported = false, false }
 
-// slots is all slots and the two queues of those that are due. It is one
-// goroutine's, and does nothing by itself.
+// slots holds all slots and the two queues of due ones. It is passive and not safe for concurrent
+// use.
 type slots struct {
 	byUID   map[types.UID]*slot
-	failing map[types.UID]*slot // those that wait for their retry time
+	failing map[types.UID]*slot // waiting for their retry time
 
 	queue, suspects         []*slot // due, in order
-	places, suspectPlaces   int     // how many may be busy
-	running, suspectRunning int     // how many are
+	limit, suspectLimit     int     // maximum number of busy slots
+	running, suspectRunning int     // current number of busy slots
 }
 
-func newSlots(places int) *slots {
+func newSlots(limit int) *slots {
 	return &slots{
-		byUID:         map[types.UID]*slot{},
-		failing:       map[types.UID]*slot{},
-		places:        places,
-		suspectPlaces: max(1, places/4),
+		byUID:        map[types.UID]*slot{},
+		failing:      map[types.UID]*slot{},
+		limit:        limit,
+		suspectLimit: max(1, limit/4),
 	}
 }
 
-// get returns the pod's slot, made if need be.
+// get returns the pod's slot, creating it if necessary.
 func (s *slots) get(uid types.UID) *slot {
 	if s.byUID[uid] == nil {
 		s.byUID[uid] = &slot{uid: uid}
@@ -176,8 +174,7 @@ func (s *slots) mark(p *slot) {
 	}
 }
 
-// retry marks the slots whose retry time has come and returns when the next
-// one's does, or the zero time.
+// retry marks the slots whose backoff has expired and returns the next retry time, or zero.
 func (s *slots) retry(now time.Time) (next time.Time) {
 	for _, p := range s.failing {
 		switch {
@@ -191,17 +188,17 @@ func (s *slots) retry(now time.Time) (next time.Time) {
 	return next
 }
 
-// take returns the next slot to inspect and makes it busy, or nil if there is
-// none or no place for it.
+// take returns the next slot to inspect and makes it busy. It returns nil if none is due or the
+// concurrency limit is reached.
 func (s *slots) take() *slot {
-	if s.running >= s.places {
+	if s.running >= s.limit {
 		return nil
 	}
 	var p *slot
 	switch {
 	case len(s.queue) > 0:
 		p, s.queue = s.queue[0], s.queue[1:]
-	case len(s.suspects) > 0 && s.suspectRunning < s.suspectPlaces:
+	case len(s.suspects) > 0 && s.suspectRunning < s.suspectLimit:
 		p, s.suspects = s.suspects[0], s.suspects[1:]
 		s.suspectRunning++
 	default:
@@ -212,9 +209,9 @@ func (s *slots) take() *slot {
 	return p
 }
 
-// answered ends an inspection that began at asked. With an error the slot is
-// due again after a while, which grows with every failure in a row.
-func (s *slots) answered(p *slot, err error, asked, now time.Time) {
+// complete finishes an inspection that started at began. After an error the slot is retried with
+// exponential backoff.
+func (s *slots) complete(p *slot, err error, began, now time.Time) {
 	s.running--
 	if p.suspect {
 		s.suspectRunning--
@@ -222,11 +219,11 @@ func (s *slots) answered(p *slot, err error, asked, now time.Time) {
 	p.busy = false
 	p.suspect = errors.Is(err, context.DeadlineExceeded)
 	if err == nil {
-		p.failures, p.failedAt, p.askedAt = 0, time.Time{}, asked
+		p.failures, p.failedAt, p.inspectedAt = 0, time.Time{}, began
 		delete(s.failing, p.uid)
 	} else {
 		if p.failures == 0 {
-			p.failedAt = asked
+			p.failedAt = began
 		}
 		p.failures++
 		p.retryAt = now.Add(retry.Backoff(p.failures, minRetry, maxRetry))

@@ -10,8 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// steady returns a generator's runtime that has pod "a", once the stream is relied
-// on and nothing is due.
+// steady sets up a runtime with pod "a" and waits until the stream is reliable and nothing is due.
 func steady(t *testing.T, r rig, runtime *scripted) {
 	t.Helper()
 	time.Sleep(time.Minute)
@@ -19,9 +18,9 @@ func steady(t *testing.T, r rig, runtime *scripted) {
 	runtime.takeInspected()
 }
 
-// TestQuiet holds that what the stream tells of a pod that somebody works on
-// brings one inspection, when that is done.
-func TestQuiet(t *testing.T) {
+// TestDeferral checks that stream events for a pod being synced cause one inspection, at the end of
+// the sync.
+func TestDeferral(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
 	runtime.set("b", "c", observed.Running)
@@ -30,12 +29,12 @@ func TestQuiet(t *testing.T) {
 		r.DeferInspection("a")
 		for _, state := range []observed.State{observed.Exited, observed.Running, observed.Exited} {
 			runtime.set("a", "c", state)
-			runtime.tell("a", "c")
-			runtime.tell("", "c") // as of a sandbox that was removed
+			runtime.sendEvent("a", "c")
+			runtime.sendEvent("", "c") // as for a removed sandbox
 			time.Sleep(50 * time.Millisecond)
 		}
 		runtime.set("b", "c", observed.Exited)
-		runtime.tell("b", "c")
+		runtime.sendEvent("b", "c")
 		r.wantEvents(t, "b changed")
 		runtime.takeInspected()
 		r.Trigger("a")
@@ -44,27 +43,27 @@ func TestQuiet(t *testing.T) {
 			t.Errorf("%d inspections, want 1", n)
 		}
 		runtime.set("a", "c", observed.Running)
-		runtime.tell("a", "c") // nobody works on it any more
+		runtime.sendEvent("a", "c") // the deferral is over
 		r.wantEvents(t, "a changed")
 	})
 }
 
-// TestQuietEnds holds that what the stream tells does not wait for a long step, and
-// is no missing event when a list sees it first.
-func TestQuietEnds(t *testing.T) {
+// TestDeferralExpires checks that stream events do not wait for a long sync, and do not count as
+// missed when a relist sees the change first.
+func TestDeferralExpires(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
 	run(t, runtime, func(t *testing.T, r rig) {
 		steady(t, r, runtime)
 		r.DeferInspection("a")
 		runtime.set("a", "c", observed.Exited)
-		runtime.tell("a", "c")
+		runtime.sendEvent("a", "c")
 		time.Sleep(999 * time.Millisecond)
 		r.wantEvents(t)
 		time.Sleep(time.Millisecond)
 		r.wantEvents(t, "a changed")
 		runtime.set("a", "c", observed.Running)
-		runtime.tell("a", "c") // the step goes on
+		runtime.sendEvent("a", "c") // the sync continues
 		r.wantEvents(t, "a changed")
 	})
 	runtime = newScripted()
@@ -73,7 +72,7 @@ func TestQuietEnds(t *testing.T) {
 		steady(t, r, runtime)
 		r.DeferInspection("a")
 		runtime.drop("a")
-		runtime.tell("a", "c")
+		runtime.sendEvent("a", "c")
 		for len(r.received()) == 0 { // a list finds it
 			time.Sleep(time.Second)
 		}
@@ -85,8 +84,8 @@ func TestQuietEnds(t *testing.T) {
 	})
 }
 
-// TestQuietAgain holds the order of a step's end and the next one's beginning.
-func TestQuietAgain(t *testing.T) {
+// TestConsecutiveDeferrals checks the order of one sync's end and the next one's start.
+func TestConsecutiveDeferrals(t *testing.T) {
 	runtime := newScripted()
 	runtime.set("a", "c", observed.Running)
 	run(t, runtime, func(t *testing.T, r rig) {
@@ -97,7 +96,7 @@ func TestQuietAgain(t *testing.T) {
 		r.DeferInspection("a")
 		r.wantEvents(t, "a changed")
 		runtime.set("a", "c", observed.Running)
-		runtime.tell("a", "c")
+		runtime.sendEvent("a", "c")
 		time.Sleep(100 * time.Millisecond)
 		r.wantEvents(t)
 		r.Trigger("a")
