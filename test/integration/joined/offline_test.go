@@ -260,7 +260,7 @@ func (n *offline) reconnects(app, gone, ends *v1.Pod) {
 	n.Stop(controlplane.APIServer)
 	n.StartAgent()
 	r := n.awaitReport("the pods are ready", readies("app ready", "ends ready", "gone ready"))
-	if !says(r, "Pods: 3 of them run from the checkpoint of "+time.Now().UTC().Format("2006-01-")) {
+	if !says(r, "Pods: 3 running from the checkpoint of "+time.Now().UTC().Format("2006-01-")) {
 		n.t.Errorf("faults: %v", r.Faults)
 	}
 	if r.Synced {
@@ -434,7 +434,7 @@ func (n *offline) anotherKey(app *v1.Pod) {
 	n.Options.Checkpoint.KeyFile = keyFile(n.t, 2)
 	n.bootWithoutAPI()
 	n.awaitReport("it is told why", func(r joined.Report) bool {
-		return says(r, "Pod default/app: ", "another key") && len(r.Pods) == 0
+		return says(r, "Pod default/app: ", "a different key") && len(r.Pods) == 0
 	})
 	if running := n.Running(); len(running) > 0 {
 		n.t.Errorf("running: %v", running)

@@ -11,26 +11,25 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 )
 
-// What of each object is kept.
+// This file reduces each kind of object to the fields that are stored.
 
 var (
-	nodeKey   = checkpointfile.Key{Kind: checkpointfile.Node}
-	answerKey = checkpointfile.Key{Kind: checkpointfile.LastContact}
+	nodeKey    = checkpointfile.Key{Kind: checkpointfile.Node}
+	contactKey = checkpointfile.Key{Kind: checkpointfile.LastContact}
 )
 
 func servicesKey(namespace string) checkpointfile.Key {
 	return checkpointfile.Key{Kind: checkpointfile.Services, Namespace: namespace}
 }
 
-// refKey names what a pod refers to. The kinds have the same names.
+// refKey returns the key of a referenced object. Both types use the same kind names.
 func refKey(ref podvolumes.Ref) checkpointfile.Key {
 	return checkpointfile.Key{Kind: checkpointfile.Kind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name}
 }
 
-// podForm is a pod without what changes all the time and is found out anew:
-// whether its containers are ready, and its addresses. The versions that the API
-// gave it go too: what is kept is not one of them, as it has the status that the
-// node saw and the resources that the node gave.
+// podForm returns a pod without the volatile fields that are recomputed after a restart: readiness
+// and addresses. It also drops the resource version and generation, because the stored pod matches
+// no version in the API: it has the node's status and allocated resources.
 func podForm(pod *v1.Pod) *v1.Pod {
 	p := *pod
 	p.ManagedFields, p.ResourceVersion, p.Generation = nil, "", 0
@@ -51,8 +50,8 @@ func podForm(pod *v1.Pod) *v1.Pod {
 	return &p
 }
 
-// conditionsOfOthers are those that the node does not find out itself: the
-// scheduler's, and readiness gates.
+// conditionsOfOthers returns the conditions that the node does not recompute, such as the
+// scheduler's and readiness gates.
 func conditionsOfOthers(all []v1.PodCondition) []v1.PodCondition {
 	return slices.DeleteFunc(slices.Clone(all), func(c v1.PodCondition) bool {
 		switch c.Type {
@@ -69,14 +68,14 @@ func containersForm(all []v1.ContainerStatus) []v1.ContainerStatus {
 	for _, c := range all {
 		c.Ready, c.Started = false, nil
 		if c.State.Waiting != nil {
-			c.State = v1.ContainerState{} // why it waits changes at each try
+			c.State = v1.ContainerState{} // the waiting reason changes with each attempt
 		}
 		forms = append(forms, c)
 	}
 	return forms
 }
 
-// nodeForm is what admission and pods' configurations ask of a Node.
+// nodeForm returns the fields of a Node that admission and container configuration use.
 func nodeForm(node *v1.Node) *v1.Node {
 	return &v1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: node.Name, UID: node.UID, Labels: node.Labels},
@@ -88,7 +87,7 @@ func nodeForm(node *v1.Node) *v1.Node {
 	}
 }
 
-// servicesForm is what environments tell of services.
+// servicesForm returns the fields of services that environment variables use.
 func servicesForm(services []*v1.Service) []v1.Service {
 	forms := make([]v1.Service, 0, len(services))
 	for _, s := range services {

@@ -17,29 +17,28 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// listPoll is the time between two looks whether the runtime was listed.
+// listPoll is the poll interval while waiting for the first relist.
 const listPoll = 20 * time.Millisecond
 
-// restored is what Restore gave back.
+// restored is the outcome of Restore.
 type restored struct {
-	answer  answer
+	contact contact
 	pods    map[types.UID]bool
-	refused []string // pods that are too old to be started, by namespace/name
+	skipped []string // namespace/name of the pods not started because the checkpoint is too old
 	age     time.Duration
-	at      time.Time // when Restore was called; zero: never
+	at      time.Time // when Restore was called; zero if never
 }
 
-// unusable is a file that is there and cannot be used.
+// unusable describes a file that exists and cannot be used.
 type unusable struct {
 	key checkpointfile.Key
 	failure
 }
 
-// Restore returns the pods that the node ran when the API last answered, to be
-// run as they were, without a new admission. A pod whose file cannot be read is
-// left out, and so is each that does not run yet if the checkpoint is too old:
-// Faults tells of them. It waits until it is known what runs; if ctx ends before,
-// it returns none.
+// Restore returns the pods that the node ran at the last contact, to be run without a new
+// admission. It omits pods whose file is unreadable and, if the checkpoint is too old, pods that
+// are not already running; Problems reports both. It waits for the first relist, and returns nil if
+// ctx is done before that.
 func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 	for !c.cfg.RuntimeListed() {
 		if !retry.Sleep(ctx, listPoll) {
@@ -48,7 +47,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 	}
 	files, err := c.cfg.Store.Files()
 	if err != nil {
-		c.cfg.Log.Warn("checkpoint cannot be read", "err", err)
+		c.cfg.Log.Warn("cannot read checkpoint", "err", err)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.mu.failure = failure{err, time.Now()}
@@ -61,7 +60,7 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 		switch {
 		case f.Err != nil:
 		case f.Key.Kind == checkpointfile.LastContact:
-			f.Err = json.Unmarshal(f.Object, &r.answer)
+			f.Err = json.Unmarshal(f.Object, &r.contact)
 		case f.Key.Kind == checkpointfile.Pod:
 			pod := &v1.Pod{}
 			if f.Err = json.Unmarshal(f.Object, pod); f.Err == nil {
@@ -69,25 +68,25 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 			}
 		}
 		if f.Err != nil {
-			c.cfg.Log.Warn("part of the checkpoint cannot be used", "object", f.Key.String(), "file", f.Name, "err", f.Err)
+			c.cfg.Log.Warn("cannot use checkpoint file", "object", f.Key.String(), "file", f.Name, "err", f.Err)
 			c.unusable(*f)
 		}
 	}
 	slices.SortFunc(pods, func(a, b *v1.Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.UID, b.UID))
 	})
-	r.age = ageOf(r.answer, r.at)
+	r.age = ageOf(r.contact, r.at)
 	pods = slices.DeleteFunc(pods, func(pod *v1.Pod) bool {
-		refuse := c.tooOld(r) && !c.cfg.IsRunning(pod.UID) && pod.DeletionTimestamp == nil
-		if refuse {
-			r.refused = append(r.refused, pod.Namespace+"/"+pod.Name)
+		skip := c.tooOld(r) && !c.cfg.IsRunning(pod.UID) && pod.DeletionTimestamp == nil
+		if skip {
+			r.skipped = append(r.skipped, pod.Namespace+"/"+pod.Name)
 		} else {
 			r.pods[pod.UID] = true
 		}
-		return refuse
+		return skip
 	})
-	if len(pods)+len(r.refused) > 0 {
-		c.cfg.Log.Warn("the API does not answer: pods run from the checkpoint", "pods", len(pods), "refused", len(r.refused), "answered", r.answer.LastContact)
+	if len(pods)+len(r.skipped) > 0 {
+		c.cfg.Log.Warn("API server is unreachable; running pods from the checkpoint", "pods", len(pods), "refused", len(r.skipped), "answered", r.contact.LastContact)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,50 +94,49 @@ func (c *Checkpointer) Restore(ctx context.Context) []*v1.Pod {
 	return pods
 }
 
-// ageOf returns how long ago the API last answered: by the clock, or as long as
-// the node has run since, if that is longer. A clock that was set back says
-// nothing.
-func ageOf(a answer, now time.Time) time.Duration {
+// ageOf returns the time since the last contact: by the wall clock, or the node's uptime without
+// contact if that is longer. The latter covers a clock that was set back.
+func ageOf(a contact, now time.Time) time.Duration {
 	return max(now.Sub(a.LastContact), a.Offline)
 }
 
-// tooOld reports whether nothing may be started. A checkpoint that does not say
-// how old it is, is too old.
+// tooOld reports whether the checkpoint is too old to start pods from. An unknown age counts as too
+// old.
 func (c *Checkpointer) tooOld(r restored) bool {
-	return c.cfg.MaxAge > 0 && (r.age > c.cfg.MaxAge || r.answer.LastContact.IsZero())
+	return c.cfg.MaxAge > 0 && (r.age > c.cfg.MaxAge || r.contact.LastContact.IsZero())
 }
 
-// Restored reports whether a pod runs as it was kept: the API has not said since
-// the start what became of it.
+// Restored reports whether a pod runs from the checkpoint: it was restored, and the API server has
+// not delivered the node's pods since.
 func (c *Checkpointer) Restored(uid types.UID) bool {
 	c.mu.Lock()
-	here := c.mu.restored.pods[uid]
+	current := c.mu.restored.pods[uid]
 	c.mu.Unlock()
-	if !here {
+	if !current {
 		return false
 	}
 	_, seen := c.cfg.Pods()
 	return !seen
 }
 
-// Since returns as of when the node runs its pods from the checkpoint. ok is
-// false if it does not, because the API has answered.
-func (c *Checkpointer) Since() (answered time.Time, ok bool) {
+// Since returns the time of the checkpoint from which the node runs its pods. ok is false if none
+// were restored or the API server has responded since.
+func (c *Checkpointer) Since() (lastContact time.Time, ok bool) {
 	if c == nil {
 		return time.Time{}, false
 	}
 	c.mu.Lock()
 	r := c.mu.restored
 	c.mu.Unlock()
-	if r.at.IsZero() || len(r.pods)+len(r.refused) == 0 {
+	if r.at.IsZero() || len(r.pods)+len(r.skipped) == 0 {
 		return time.Time{}, false
 	}
 	_, seen := c.cfg.Pods()
-	return r.answer.LastContact, !seen
+	return r.contact.LastContact, !seen
 }
 
-// Problems tells that pods run from the checkpoint, which could not be started, and
-// what of it cannot be read or written.
+// Problems reports pods that run from the checkpoint, pods that were not started from it, and files
+// that cannot be read or written.
 func (c *Checkpointer) Problems() []problem.Problem {
 	if c == nil {
 		return nil
@@ -146,35 +144,35 @@ func (c *Checkpointer) Problems() []problem.Problem {
 	_, seen := c.cfg.Pods()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var faults []problem.Problem
+	var problems []problem.Problem
 	if r := c.mu.restored; !seen {
-		faults = append(faults, c.restoredFaults(r)...)
+		problems = append(problems, c.restoredProblems(r)...)
 	}
 	for name, u := range c.mu.unusable {
-		faults = append(faults, problem.Problem{Object: cmp.Or(u.key.String(), "File "+name), Message: "what is kept of it cannot be used: " + explain(u.err), Since: u.since})
+		problems = append(problems, problem.Problem{Object: cmp.Or(u.key.String(), "File "+name), Message: "cannot use its checkpoint: " + explain(u.err), Since: u.since})
 	}
 	if f := c.mu.failure; f.err != nil {
-		faults = append(faults, problem.Problem{Object: "Checkpoint", Message: "cannot be kept up to date: " + f.err.Error(), Since: f.since})
+		problems = append(problems, problem.Problem{Object: "Checkpoint", Message: "cannot be updated: " + f.err.Error(), Since: f.since})
 	}
-	return faults
+	return problems
 }
 
-func (c *Checkpointer) restoredFaults(r restored) []problem.Problem {
-	var faults []problem.Problem
-	when := "a time that is not known"
-	if !r.answer.LastContact.IsZero() {
-		when = r.answer.LastContact.UTC().Format(time.RFC3339)
+func (c *Checkpointer) restoredProblems(r restored) []problem.Problem {
+	var problems []problem.Problem
+	when := "an unknown time"
+	if !r.contact.LastContact.IsZero() {
+		when = r.contact.LastContact.UTC().Format(time.RFC3339)
 	}
 	if len(r.pods) > 0 {
-		faults = append(faults, problem.Problem{Object: "Pods", Since: r.at, Message: fmt.Sprintf(
-			"%d of them run from the checkpoint of %s, as the API has not answered since the start", len(r.pods), when)})
+		problems = append(problems, problem.Problem{Object: "Pods", Since: r.at, Message: fmt.Sprintf(
+			"%d running from the checkpoint of %s because the API server has not responded since startup", len(r.pods), when)})
 	}
-	if len(r.refused) > 0 {
-		faults = append(faults, problem.Problem{Object: "Checkpoint", Since: r.at, Message: fmt.Sprintf(
-			"it is of %s, %v old, and pods are started from it for %v only; not started: %s. They start when the API answers, or with a longer maxAge",
-			when, r.age.Round(time.Minute), c.cfg.MaxAge, strings.Join(r.refused, ", "))})
+	if len(r.skipped) > 0 {
+		problems = append(problems, problem.Problem{Object: "Checkpoint", Since: r.at, Message: fmt.Sprintf(
+			"taken at %s, %v old, which exceeds the limit of %v; not started: %s. They start when the API server responds, or with a longer maxAge",
+			when, r.age.Round(time.Minute), c.cfg.MaxAge, strings.Join(r.skipped, ", "))})
 	}
-	return faults
+	return problems
 }
 
 func (c *Checkpointer) unusable(f checkpointfile.File) {

@@ -14,39 +14,39 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 )
 
-// kept is what is known of a file on the disk.
-type kept struct {
+// storedFile is the cached state of a file on disk.
+type storedFile struct {
 	sum     [sha256.Size]byte // of the object
-	edition any               // of the object when it was last compared; nil: it was not
+	version any               // the object's version at the last comparison; nil if never compared
 }
 
-// A wish is one object that is to be on the disk.
-type wish struct {
+// An item is an object that belongs in the checkpoint.
+type item struct {
 	key checkpointfile.Key
-	// edition is comparable, and another whenever the object is. Nil: not known.
-	edition any
-	// object makes what is kept; it is only called for a new edition. Nil: what is
-	// on the disk, if anything, stays.
+	// version is a comparable value that changes whenever the object does; nil if unknown.
+	version any
+	// object builds the value to store, and is called only for a new version. If it is nil, any
+	// existing file is left unchanged.
 	object func() any
 }
 
-// save brings the disk up to date. Objects are written before the pods that use
-// them and removed after them, so that a pod on the disk finds what it needs.
+// save updates the files. Objects are written before the pods that use them and removed after them,
+// so that a stored pod always finds its dependencies.
 func (c *Checkpointer) save() error {
 	if err := c.scan(); err != nil {
 		return err
 	}
 	pods, seen := c.cfg.Pods()
-	wishes := c.wishes(pods)
-	if len(wishes) == 0 && len(c.kept) == 0 && !seen {
-		return nil // a node that never had the API
+	items := c.items(pods)
+	if len(items) == 0 && len(c.stored) == 0 && !seen {
+		return nil // the node has never reached the API server
 	}
 	if err := c.cfg.Store.Check(); err != nil {
 		return err
 	}
-	errs := []error{c.saveAnswer()}
-	wanted := make(map[checkpointfile.Key]bool, len(wishes))
-	for _, w := range wishes {
+	errs := []error{c.saveContact()}
+	wanted := make(map[checkpointfile.Key]bool, len(items))
+	for _, w := range items {
 		wanted[w.key] = true
 		if err := c.write(w); err != nil {
 			errs = append(errs, err)
@@ -58,7 +58,7 @@ func (c *Checkpointer) save() error {
 	return errors.Join(errs...)
 }
 
-// scan reads, once, what is on the disk.
+// scan reads the existing files, once.
 func (c *Checkpointer) scan() error {
 	if c.scanned {
 		return nil
@@ -70,45 +70,44 @@ func (c *Checkpointer) scan() error {
 	for _, f := range files {
 		switch {
 		case f.Err != nil:
-			c.strange[f.Name] = true
+			c.unreadable[f.Name] = true
 			c.unusable(f)
 		case f.Key.Kind == checkpointfile.LastContact:
-			if err := json.Unmarshal(f.Object, &c.answer); err != nil {
+			if err := json.Unmarshal(f.Object, &c.contact); err != nil {
 				f.Err = fmt.Errorf("%s: %w", f.Name, err)
 				c.unusable(f)
 			}
 		default:
-			c.kept[f.Key] = kept{sum: sha256.Sum256(f.Object)}
+			c.stored[f.Key] = storedFile{sum: sha256.Sum256(f.Object)}
 		}
 	}
 	c.scanned, c.began = true, time.Now()
 	return nil
 }
 
-// wishes returns what is to be on the disk, pods last.
-func (c *Checkpointer) wishes(pods []*v1.Pod) []wish {
-	var wishes []wish
+// items returns what belongs in the checkpoint, pods last.
+func (c *Checkpointer) items(pods []*v1.Pod) []item {
+	var items []item
 	if node := c.cfg.Node(); node != nil {
-		wishes = append(wishes, wish{nodeKey, node, func() any { return nodeForm(node) }})
+		items = append(items, item{nodeKey, node, func() any { return nodeForm(node) }})
 	} else {
-		wishes = append(wishes, wish{key: nodeKey})
+		items = append(items, item{key: nodeKey})
 	}
-	wishes = append(wishes, c.objectWishes(pods)...)
-	wishes = append(wishes, c.tokenWishes(pods)...)
-	wishes = append(wishes, c.serviceWishes(pods)...)
+	items = append(items, c.objectItems(pods)...)
+	items = append(items, c.tokenItems(pods)...)
+	items = append(items, c.serviceItems(pods)...)
 	for _, pod := range pods {
 		key := checkpointfile.PodKey(pod.Namespace, pod.Name, string(pod.UID))
-		wishes = append(wishes, wish{key, nil, func() any { return podForm(pod) }})
+		items = append(items, item{key, nil, func() any { return podForm(pod) }})
 	}
-	return wishes
+	return items
 }
 
-// objectWishes returns everything that the pods refer to. Claims name their
-// PersistentVolumes, and these their CSI drivers: until all are known, those that are
-// on the disk stay.
-func (c *Checkpointer) objectWishes(pods []*v1.Pod) []wish {
+// objectItems returns the objects that the pods reference. Claims lead to PersistentVolumes and
+// those to CSIDrivers; stored ones are retained until these chains are fully known.
+func (c *Checkpointer) objectItems(pods []*v1.Pod) []item {
 	seen := c.cfg.Objects.Seen()
-	var wishes []wish
+	var items []item
 	known, knownDrivers, done := true, true, map[podvolumes.Ref]bool{}
 	add := func(ref podvolumes.Ref) {
 		if done[ref] {
@@ -117,11 +116,11 @@ func (c *Checkpointer) objectWishes(pods []*v1.Pod) []wish {
 		done[ref] = true
 		object, ok := seen[ref]
 		switch {
-		case ok && object == nil: // the API says that there is none
+		case ok && object == nil: // the object does not exist
 		case ok:
-			wishes = append(wishes, wish{refKey(ref), object, func() any { return object }})
+			items = append(items, item{refKey(ref), object, func() any { return object }})
 		default:
-			wishes = append(wishes, wish{key: refKey(ref)})
+			items = append(items, item{key: refKey(ref)})
 		}
 	}
 	for _, pod := range pods {
@@ -150,85 +149,85 @@ func (c *Checkpointer) objectWishes(pods []*v1.Pod) []wish {
 			}
 		}
 	}
-	for key := range c.kept {
+	for key := range c.stored {
 		if key.Kind == checkpointfile.PersistentVolume && !known || key.Kind == checkpointfile.CSIDriver && (!known || !knownDrivers) {
-			wishes = append(wishes, wish{key: key})
+			items = append(items, item{key: key})
 		}
 	}
-	return wishes
+	return items
 }
 
-// tokenWishes returns the tokens of the pods. Those that are on the disk stay as
-// long as their pod: they are asked for again only when they are due.
-func (c *Checkpointer) tokenWishes(pods []*v1.Pod) []wish {
-	here := make(map[string]bool, len(pods))
+// tokenItems returns the pods' tokens. A stored token is retained as long as its pod, because it is
+// requested again only when it is due for renewal.
+func (c *Checkpointer) tokenItems(pods []*v1.Pod) []item {
+	current := make(map[string]bool, len(pods))
 	for _, pod := range pods {
-		here[string(pod.UID)] = true
+		current[string(pod.UID)] = true
 	}
-	var wishes []wish
+	var items []item
 	tokens := c.cfg.Objects.Tokens()
 	for key, token := range tokens {
-		if here[key.Owner()] {
-			wishes = append(wishes, wish{key, token, func() any { return token }})
+		if current[key.Owner()] {
+			items = append(items, item{key, token, func() any { return token }})
 		}
 	}
-	for key := range c.kept {
-		if key.Kind == checkpointfile.Token && here[key.Owner()] && tokens[key] == nil {
-			wishes = append(wishes, wish{key: key})
+	for key := range c.stored {
+		if key.Kind == checkpointfile.Token && current[key.Owner()] && tokens[key] == nil {
+			items = append(items, item{key: key})
 		}
 	}
-	return wishes
+	return items
 }
 
-// serviceWishes returns the services of the pods' namespaces.
-func (c *Checkpointer) serviceWishes(pods []*v1.Pod) []wish {
+// serviceItems returns the services of the pods' namespaces.
+func (c *Checkpointer) serviceItems(pods []*v1.Pod) []item {
 	var namespaces []string
 	for _, pod := range pods {
 		namespaces = append(namespaces, pod.Namespace)
 	}
 	slices.Sort(namespaces)
-	var wishes []wish
+	var items []item
 	for _, namespace := range slices.Compact(namespaces) {
-		w := wish{key: servicesKey(namespace)}
-		if list, edition, ok := c.cfg.Objects.SeenServices(namespace); ok {
-			w.edition, w.object = edition, func() any { return servicesForm(list) }
+		w := item{key: servicesKey(namespace)}
+		if list, version, ok := c.cfg.Objects.SeenServices(namespace); ok {
+			w.version, w.object = version, func() any { return servicesForm(list) }
 		}
-		wishes = append(wishes, w)
+		items = append(items, w)
 	}
-	return wishes
+	return items
 }
 
-// write writes an object if it is not the one that is on the disk.
-func (c *Checkpointer) write(w wish) error {
-	have, there := c.kept[w.key]
-	if w.object == nil || there && w.edition != nil && have.edition == w.edition {
+// write writes an object if it differs from the stored one.
+func (c *Checkpointer) write(w item) error {
+	have, exists := c.stored[w.key]
+	if w.object == nil || exists && w.version != nil && have.version == w.version {
 		return nil
 	}
 	data, err := json.Marshal(w.object())
 	if err != nil {
-		return fmt.Errorf("keep %s: %w", w.key, err)
+		return fmt.Errorf("store %s: %w", w.key, err)
 	}
 	sum := sha256.Sum256(data)
-	if !there || have.sum != sum {
+	if !exists || have.sum != sum {
 		if err := c.cfg.Store.Write(w.key, data); err != nil {
-			return fmt.Errorf("keep %s: %w", w.key, err)
+			return fmt.Errorf("store %s: %w", w.key, err)
 		}
-		delete(c.strange, w.key.File())
+		delete(c.unreadable, w.key.File())
 		c.usable(w.key.File())
 	}
-	c.kept[w.key] = kept{sum, w.edition}
+	c.stored[w.key] = storedFile{sum, w.version}
 	return nil
 }
 
-// removeUnwanted removes what nobody uses, and what cannot be read: all that is
-// used is known by now. Pods go first.
+// removeUnwanted removes unused and unreadable files, pods first. The caller ensures that wanted is
+// complete.
 func (c *Checkpointer) removeUnwanted(wanted map[checkpointfile.Key]bool) error {
 	var unwanted []checkpointfile.Key
-	keep := map[string]bool{answerKey.File(): true}
+	keep := map[string]bool{contactKey.File(): true}
 	for key := range wanted {
 		keep[key.File()] = true
 	}
-	for key := range c.kept {
+	for key := range c.stored {
 		if !wanted[key] {
 			unwanted = append(unwanted, key)
 		}
@@ -240,18 +239,18 @@ func (c *Checkpointer) removeUnwanted(wanted map[checkpointfile.Key]bool) error 
 			errs = append(errs, err)
 			continue
 		}
-		delete(c.kept, key)
+		delete(c.stored, key)
 		c.usable(key.File())
 	}
-	for name := range c.strange {
+	for name := range c.unreadable {
 		if keep[name] {
-			continue // about to be written, once the API has told what it should hold
+			continue // overwritten once the API server has delivered the object
 		}
 		if err := c.cfg.Store.Remove(name); err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		delete(c.strange, name)
+		delete(c.unreadable, name)
 		c.usable(name)
 	}
 	return errors.Join(errs...)
@@ -265,40 +264,40 @@ func rank(key checkpointfile.Key) int {
 	return 1
 }
 
-// An answer is when the API last answered.
-type answer struct {
+// A contact records when the API server last responded.
+type contact struct {
 	LastContact time.Time `json:"answered"`
-	// Offline is how long the node has run since then without an answer.
+	// Offline is how long the node has run without contact since then.
 	Offline time.Duration `json:"offlineNanoseconds,omitempty"`
 }
 
-// saveAnswer keeps the time of the last answer, now and then.
-func (c *Checkpointer) saveAnswer() error {
+// saveContact writes the time of the last contact, about once per ContactPeriod.
+func (c *Checkpointer) saveContact() error {
 	now := time.Now()
-	next := answer{LastContact: c.cfg.LastContact()}
+	next := contact{LastContact: c.cfg.LastContact()}
 	switch silent := now.Sub(next.LastContact); {
-	case next.LastContact.IsZero(), silent > c.cfg.ContactPeriod: // away
+	case next.LastContact.IsZero(), silent > c.cfg.ContactPeriod: // the API server is unreachable
 		ran := now.Sub(c.began)
-		if ran < c.cfg.ContactPeriod || c.answer.LastContact.IsZero() && next.LastContact.IsZero() {
+		if ran < c.cfg.ContactPeriod || c.contact.LastContact.IsZero() && next.LastContact.IsZero() {
 			return nil
 		}
 		if next.LastContact.IsZero() {
-			next.LastContact = c.answer.LastContact
+			next.LastContact = c.contact.LastContact
 		}
-		next.Offline = c.answer.Offline + ran
-	case c.answer.LastContact.IsZero(), c.answer.Offline > 0, next.LastContact.Before(c.answer.LastContact):
-	case next.LastContact.Sub(c.answer.LastContact) < c.cfg.ContactPeriod:
+		next.Offline = c.contact.Offline + ran
+	case c.contact.LastContact.IsZero(), c.contact.Offline > 0, next.LastContact.Before(c.contact.LastContact):
+	case next.LastContact.Sub(c.contact.LastContact) < c.cfg.ContactPeriod:
 		c.began = now
 		return nil
 	}
 	data, err := json.Marshal(next)
 	if err == nil {
-		err = c.cfg.Store.Write(answerKey, data)
+		err = c.cfg.Store.Write(contactKey, data)
 	}
 	if err != nil {
-		return fmt.Errorf("keep when the API last answered: %w", err)
+		return fmt.Errorf("store time of last API contact: %w", err)
 	}
-	c.usable(answerKey.File())
-	c.answer, c.began = next, now
+	c.usable(contactKey.File())
+	c.contact, c.began = next, now
 	return nil
 }

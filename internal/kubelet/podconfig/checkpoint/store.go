@@ -14,45 +14,41 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// This file is the folder in which a node keeps what it needs to start
-// its pods while the API server is away. Package checkpointfile has the format
-// of its files, one an object.
-//
-// The folder has mode 0700 and its files 0600. Each is replaced as a whole, so
-// that a crash at any moment leaves the old one or the new. Where a key file is
-// configured and cannot be used, nothing is written, and nothing that is
-// encrypted can be read, until it can: nothing is ever written in the clear then.
-//
-// A Folder may be used by any goroutine.
-
-// StoreConfig says where the folder is.
+// StoreConfig configures a Store.
 type StoreConfig struct {
-	// Dir is the folder, made if it is missing. Absolute.
+	// Dir is the absolute path of the directory, which is created if missing.
 	Dir string
-	// KeyFile holds the key that encrypts the files: 32 bytes in base64, readable
-	// for its owner alone. Empty: they are not encrypted.
+	// KeyFile holds the encryption key: 32 bytes in base64, readable only by its owner. If empty,
+	// files are not encrypted.
 	KeyFile string
 }
 
-// A Folder keeps objects on the disk.
+// A Store is the checkpoint directory, with one file per object in the format of package
+// checkpointfile.
+//
+// The directory has mode 0700 and its files 0600. Files are replaced atomically, so a crash leaves
+// either the old or the new version. While a configured key file is unusable, nothing is written
+// and no encrypted file can be read; the Store never falls back to plaintext.
+//
+// A Store is safe for concurrent use.
 type Store struct {
 	cfg StoreConfig
 
-	writing sync.Mutex // held while there is a temporary file
+	writing sync.Mutex // held while a temporary file exists
 
 	mu     sync.Mutex             // guards the field below
-	cipher *checkpointfile.Cipher // nil: not read yet, or none is configured
+	cipher *checkpointfile.Cipher // nil if not loaded yet or not configured
 }
 
-// NewStore returns a Folder. It touches nothing.
+// NewStore returns a Store. It does not access the disk.
 func NewStore(cfg StoreConfig) *Store { return &Store{cfg: cfg} }
 
-// Files reads all files of the folder. Those that cannot be read have an error.
-// What a write that was killed left behind is removed.
-func (f *Store) Files() ([]checkpointfile.File, error) {
-	f.writing.Lock()
-	defer f.writing.Unlock()
-	entries, err := os.ReadDir(f.cfg.Dir)
+// Files reads all files in the directory, setting Err on those that are unusable. It removes
+// temporary files left by interrupted writes.
+func (s *Store) Files() ([]checkpointfile.File, error) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	entries, err := os.ReadDir(s.cfg.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -63,36 +59,36 @@ func (f *Store) Files() ([]checkpointfile.File, error) {
 	for _, entry := range entries {
 		switch name := entry.Name(); {
 		case strings.HasPrefix(name, ".tmp-"):
-			if err := os.Remove(filepath.Join(f.cfg.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return nil, fmt.Errorf("remove what is left of a write: %w", err)
+			if err := os.Remove(filepath.Join(s.cfg.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return nil, fmt.Errorf("remove temporary file: %w", err)
 			}
 		case strings.HasSuffix(name, checkpointfile.Suffix):
-			files = append(files, f.file(name))
+			files = append(files, s.file(name))
 		}
 	}
 	return files, nil
 }
 
-// file reads a file. One that lies under another object's name is damaged.
-func (f *Store) file(name string) checkpointfile.File {
+// file reads one file. A file stored under another object's name is damaged.
+func (s *Store) file(name string) checkpointfile.File {
 	file := checkpointfile.File{Name: name}
-	data, err := f.read(name)
+	data, err := s.read(name)
 	if err == nil {
-		file.Key, file.Object, err = f.decode(data)
+		file.Key, file.Object, err = s.decode(data)
 	}
 	if err == nil && file.Key.File() != name {
 		file.Object, err = nil, checkpointfile.ErrDamaged
 	}
 	if err != nil {
-		file.Err = fmt.Errorf("%s: %w", filepath.Join(f.cfg.Dir, name), err)
+		file.Err = fmt.Errorf("%s: %w", filepath.Join(s.cfg.Dir, name), err)
 	}
 	return file
 }
 
-// read reads at most what a file may have. A link that leaves the folder is not
-// followed, and one inside leads to another object, which Decode's key tells.
-func (f *Store) read(name string) (data []byte, err error) {
-	root, err := os.OpenRoot(f.cfg.Dir)
+// read reads a file up to the size limit. Symlinks that leave the directory are not followed; one
+// that points to another object is detected by the key that Decode returns.
+func (s *Store) read(name string) (data []byte, err error) {
+	root, err := os.OpenRoot(s.cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -105,8 +101,8 @@ func (f *Store) read(name string) (data []byte, err error) {
 	return io.ReadAll(io.LimitReader(file, checkpointfile.MaxSize+1))
 }
 
-func (f *Store) decode(data []byte) (checkpointfile.Key, []byte, error) {
-	c, err := f.key()
+func (s *Store) decode(data []byte) (checkpointfile.Key, []byte, error) {
+	c, err := s.key()
 	if err != nil {
 		key, _, _ := checkpointfile.Decode(data, nil)
 		return key, nil, err
@@ -114,16 +110,16 @@ func (f *Store) decode(data []byte) (checkpointfile.Key, []byte, error) {
 	return checkpointfile.Decode(data, c)
 }
 
-// Read returns what the folder has of an object. The error is fs.ErrNotExist if
-// that is nothing, and one of checkpointfile's if it cannot be used.
-func (f *Store) Read(key checkpointfile.Key) ([]byte, error) {
-	file := f.file(key.File())
+// Read returns a stored object. The error matches fs.ErrNotExist if there is none, or one of
+// checkpointfile's errors if the file is unusable.
+func (s *Store) Read(key checkpointfile.Key) ([]byte, error) {
+	file := s.file(key.File())
 	return file.Object, file.Err
 }
 
-// Write keeps an object.
-func (f *Store) Write(key checkpointfile.Key, object []byte) error {
-	c, err := f.key()
+// Write stores an object.
+func (s *Store) Write(key checkpointfile.Key, object []byte) error {
+	c, err := s.key()
 	if err != nil {
 		return err
 	}
@@ -131,67 +127,66 @@ func (f *Store) Write(key checkpointfile.Key, object []byte) error {
 	if err != nil {
 		return err
 	}
-	f.writing.Lock()
-	defer f.writing.Unlock()
-	if err := f.make(); err != nil {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	if err := s.ensureDir(); err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(f.cfg.Dir, key.File()), data, 0o600)
+	return atomicfile.Write(filepath.Join(s.cfg.Dir, key.File()), data, 0o600)
 }
 
-// make makes the folder, and closes one that is open to others.
-func (f *Store) make() error {
-	if err := os.MkdirAll(f.cfg.Dir, 0o700); err != nil {
-		return fmt.Errorf("make the folder of the checkpoint: %w", err)
+// ensureDir creates the directory, or restricts the mode of an existing one to 0700.
+func (s *Store) ensureDir() error {
+	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
+		return fmt.Errorf("create checkpoint directory: %w", err)
 	}
-	info, err := os.Stat(f.cfg.Dir)
+	info, err := os.Stat(s.cfg.Dir)
 	if err == nil && info.Mode().Perm() != 0o700 {
-		err = os.Chmod(f.cfg.Dir, 0o700)
+		err = os.Chmod(s.cfg.Dir, 0o700)
 	}
 	if err != nil {
-		return fmt.Errorf("folder of the checkpoint: %w", err)
+		return fmt.Errorf("checkpoint directory: %w", err)
 	}
 	return nil
 }
 
-// Remove removes a file, by its name in the folder. One that is not there is no
-// error.
-func (f *Store) Remove(name string) error {
-	if err := os.Remove(filepath.Join(f.cfg.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+// Remove removes a file by its name in the directory. A missing file is not an error.
+func (s *Store) Remove(name string) error {
+	if err := os.Remove(filepath.Join(s.cfg.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove from the checkpoint: %w", err)
 	}
 	return nil
 }
 
-// Check returns why nothing can be read or written now, or nil.
-func (f *Store) Check() error {
-	_, err := f.key()
+// Check returns an error if nothing can currently be read or written.
+func (s *Store) Check() error {
+	_, err := s.key()
 	return err
 }
 
-// key returns the cipher of the configured key, nil if none is. The key file is
-// read until that works.
-func (f *Store) key() (*checkpointfile.Cipher, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.cipher != nil || f.cfg.KeyFile == "" {
-		return f.cipher, nil
+// key returns the cipher for the configured key, or nil if there is none. The key file is read on
+// each call until that succeeds.
+func (s *Store) key() (*checkpointfile.Cipher, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.cipher != nil || s.cfg.KeyFile == "" {
+		return s.cipher, nil
 	}
-	info, err := os.Stat(f.cfg.KeyFile)
+	info, err := os.Stat(s.cfg.KeyFile)
 	if err != nil {
-		return nil, fmt.Errorf("key of the checkpoint: %w", err)
+		return nil, fmt.Errorf("checkpoint key: %w", err)
 	}
 	if open := info.Mode().Perm() & 0o077; open != 0 {
-		return nil, fmt.Errorf("key of the checkpoint: %s is open to others (mode %04o): run chmod 600 on it", f.cfg.KeyFile, info.Mode().Perm())
+		return nil, fmt.Errorf("checkpoint key: %s is accessible to other users (mode %04o): run chmod 600 on it", s.cfg.KeyFile, info.Mode().Perm())
 	}
-	text, err := os.ReadFile(f.cfg.KeyFile)
+	text, err := os.ReadFile(s.cfg.KeyFile)
 	if err != nil {
-		return nil, fmt.Errorf("key of the checkpoint: %w", err)
+		return nil, fmt.Errorf("checkpoint key: %w", err)
 	}
 	c, err := checkpointfile.ParseKey(text)
 	if err != nil {
-		return nil, fmt.Errorf("key of the checkpoint: %s: %w", f.cfg.KeyFile, err)
+		return nil, fmt.Errorf("checkpoint key: %s: %w", s.cfg.KeyFile, err)
 	}
-	f.cipher = c
+	s.cipher = c
 	return c, nil
 }

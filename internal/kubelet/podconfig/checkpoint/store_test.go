@@ -24,7 +24,7 @@ import (
 
 var storedConfigMap = checkpointfile.Key{Kind: checkpointfile.ConfigMap, Namespace: "default", Name: "c"}
 
-// writerEnv has the test binary write into that folder until it is killed.
+// writerEnv makes the test binary write to that directory until it is killed.
 const writerEnv = "HOLDFAST_TEST_CHECKPOINT"
 
 func TestMain(m *testing.M) {
@@ -50,7 +50,7 @@ func write(t *testing.T, f *checkpoint.Store, key checkpointfile.Key, object str
 	}
 }
 
-// show writes files as `ConfigMap default/c = x`, or with their error's last part.
+// show formats files as `ConfigMap default/c = x`, or with the last part of their error.
 func show(t *testing.T, f *checkpoint.Store) []string {
 	t.Helper()
 	files, err := f.Files()
@@ -69,7 +69,7 @@ func show(t *testing.T, f *checkpoint.Store) []string {
 	return lines
 }
 
-func TestFolder(t *testing.T) {
+func TestStore(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "checkpoint")
 	f := checkpoint.NewStore(checkpoint.StoreConfig{Dir: dir})
 	if _, err := f.Read(storedConfigMap); !errors.Is(err, fs.ErrNotExist) {
@@ -111,7 +111,7 @@ func TestModes(t *testing.T) {
 	}
 }
 
-// TestStoreDamage holds that a damaged file costs only the object that was in it.
+// TestStoreDamage checks that a damaged file affects only its own object.
 func TestStoreDamage(t *testing.T) {
 	dir := t.TempDir()
 	f := checkpoint.NewStore(checkpoint.StoreConfig{Dir: dir})
@@ -134,7 +134,7 @@ func TestStoreDamage(t *testing.T) {
 			t.Errorf("%s: the other object: %q, %v", name, got, err)
 		}
 	}
-	if err := os.Rename(filepath.Join(dir, other.File()), path); err != nil { // under another's name
+	if err := os.Rename(filepath.Join(dir, other.File()), path); err != nil { // under another object's name
 		t.Fatal(err)
 	}
 	if _, err := f.Read(storedConfigMap); !errors.Is(err, checkpointfile.ErrDamaged) {
@@ -142,7 +142,7 @@ func TestStoreDamage(t *testing.T) {
 	}
 }
 
-// TestLink holds that nothing outside of the folder is read.
+// TestLink checks that nothing outside the directory is read.
 func TestLink(t *testing.T) {
 	dir := t.TempDir()
 	outside := checkpoint.NewStore(checkpoint.StoreConfig{Dir: t.TempDir()})
@@ -155,18 +155,18 @@ func TestLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := checkpoint.NewStore(checkpoint.StoreConfig{Dir: dir}).Read(storedConfigMap); err == nil {
-		t.Errorf("a link out of the folder was followed: %q", got)
+		t.Errorf("a link out of the directory was followed: %q", got)
 	}
 }
 
 func TestKeys(t *testing.T) {
 	dir := t.TempDir()
 	one, two := keyFile(t, 1, 0o600), keyFile(t, 2, 0o600)
-	folder := func(key string) *checkpoint.Store {
+	storage := func(key string) *checkpoint.Store {
 		return checkpoint.NewStore(checkpoint.StoreConfig{Dir: dir, KeyFile: key})
 	}
-	write(t, folder(one), storedConfigMap, "x")
-	if got, err := folder(one).Read(storedConfigMap); string(got) != "x" || err != nil {
+	write(t, storage(one), storedConfigMap, "x")
+	if got, err := storage(one).Read(storedConfigMap); string(got) != "x" || err != nil {
 		t.Errorf("the same key: %q, %v", got, err)
 	}
 	missing := filepath.Join(t.TempDir(), "key")
@@ -174,16 +174,16 @@ func TestKeys(t *testing.T) {
 		key  string
 		want error
 	}{"another": {two, checkpointfile.ErrKey}, "none": {"", checkpointfile.ErrNoKey}, "lost": {missing, fs.ErrNotExist}} {
-		if _, err := folder(tt.key).Read(storedConfigMap); !errors.Is(err, tt.want) {
+		if _, err := storage(tt.key).Read(storedConfigMap); !errors.Is(err, tt.want) {
 			t.Errorf("%s: %v, want %v", name, err, tt.want)
 		}
-		if want := []string{"ConfigMap default/c = "}; !strings.HasPrefix(show(t, folder(tt.key))[0], want[0]) {
-			t.Errorf("%s: the object is not named: %v", name, show(t, folder(tt.key)))
+		if want := []string{"ConfigMap default/c = "}; !strings.HasPrefix(show(t, storage(tt.key))[0], want[0]) {
+			t.Errorf("%s: the object is not named: %v", name, show(t, storage(tt.key)))
 		}
 	}
 
-	// While the key is lost nothing is written, least of all in the clear.
-	lost := folder(missing)
+	// While the key is missing nothing is written, in particular no plaintext.
+	lost := storage(missing)
 	if err := lost.Write(storedConfigMap, []byte("y")); !errors.Is(err, fs.ErrNotExist) || lost.Check() == nil {
 		t.Errorf("write without the key: %v, %v", err, lost.Check())
 	}
@@ -198,8 +198,8 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-// TestKilledWrite holds, for every point at which a write may be killed, that the
-// folder has the old object or the new, and in the end no more than that.
+// TestKilledWrite checks, for each point at which a write can be killed, that the directory has the
+// old or the new object and eventually no leftovers.
 func TestKilledWrite(t *testing.T) {
 	old, fresh := t.TempDir(), t.TempDir()
 	write(t, checkpoint.NewStore(checkpoint.StoreConfig{Dir: old}), storedConfigMap, "old")
@@ -231,8 +231,7 @@ func TestKilledWrite(t *testing.T) {
 	}
 }
 
-// TestKill kills a process that writes all the time: whatever it was at, each
-// object can be read.
+// TestKill kills a process that writes continuously. Every object must remain readable.
 func TestKill(t *testing.T) {
 	dir := t.TempDir()
 	self, err := os.Executable()
@@ -248,22 +247,22 @@ func TestKill(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		folder := checkpoint.NewStore(checkpoint.StoreConfig{Dir: dir})
+		storage := checkpoint.NewStore(checkpoint.StoreConfig{Dir: dir})
 		deadline := time.Now().Add(time.Minute)
 		for { // until it writes
-			if got, err := folder.Read(writerKey(0)); err == nil && strings.HasPrefix(string(got), fmt.Sprint(cmd.Process.Pid)) {
+			if got, err := storage.Read(writerKey(0)); err == nil && strings.HasPrefix(string(got), fmt.Sprint(cmd.Process.Pid)) {
 				break
 			}
 			if time.Now().After(deadline) {
 				t.Fatal("the writer does not write")
 			}
 		}
-		time.Sleep(time.Duration(round) * 500 * time.Microsecond) // another step each time
+		time.Sleep(time.Duration(round) * 500 * time.Microsecond) // a different step each time
 		if err := cmd.Process.Kill(); err != nil {
 			t.Fatal(err)
 		}
 		_ = cmd.Wait() // it was killed
-		files, err := folder.Files()
+		files, err := storage.Files()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -284,7 +283,7 @@ func writerKey(i int) checkpointfile.Key {
 }
 
 func writeForEver(dir string) {
-	go func() { // whoever wants to kill it may be gone
+	go func() { // the parent that should kill it may have exited
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		os.Exit(0)
 	}()

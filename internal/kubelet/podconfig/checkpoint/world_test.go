@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 )
 
-// disk is a folder in memory.
+// disk is an in-memory store.
 type disk struct {
 	mu     sync.Mutex
 	files  map[string]checkpointfile.File
@@ -87,21 +87,21 @@ func (d *disk) changes() []string {
 	return log
 }
 
-// A world is what a checkpointer reads. Its fields are guarded by the lock.
+// A world holds a checkpointer's inputs. Its fields are guarded by mu.
 type world struct {
 	t    *testing.T
 	disk *disk
 
-	mu       sync.Mutex
-	pods     []*v1.Pod
-	seen     bool
-	objects  map[podvolumes.Ref]runtime.Object
-	tokens   map[checkpointfile.Key]*authenticationv1.TokenRequest
-	services map[string][]*v1.Service
-	edition  int64
-	runs     map[types.UID]bool
-	node     *v1.Node
-	answered time.Time
+	mu          sync.Mutex
+	pods        []*v1.Pod
+	seen        bool
+	objects     map[podvolumes.Ref]runtime.Object
+	tokens      map[checkpointfile.Key]*authenticationv1.TokenRequest
+	services    map[string][]*v1.Service
+	version     int64
+	runs        map[types.UID]bool
+	node        *v1.Node
+	lastContact time.Time
 }
 
 func newWorld(t *testing.T) *world {
@@ -123,18 +123,18 @@ func (w *world) Tokens() map[checkpointfile.Key]*authenticationv1.TokenRequest {
 func (w *world) SeenServices(namespace string) ([]*v1.Service, int64, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.services[namespace], w.edition, w.services != nil
+	return w.services[namespace], w.version, w.services != nil
 }
 
-// agent returns a checkpointer that does not run.
-func (w *world) agent(change ...func(*Config)) *Checkpointer {
+// checkpointer returns a checkpointer that is not running.
+func (w *world) checkpointer(change ...func(*Config)) *Checkpointer {
 	cfg := Config{
 		Store: w.disk, Objects: w,
 		Pods:          func() ([]*v1.Pod, bool) { w.mu.Lock(); defer w.mu.Unlock(); return w.pods, w.seen },
 		IsRunning:     func(uid types.UID) bool { w.mu.Lock(); defer w.mu.Unlock(); return w.runs[uid] },
 		RuntimeListed: func() bool { return true },
 		Node:          func() *v1.Node { w.mu.Lock(); defer w.mu.Unlock(); return w.node },
-		LastContact:   func() time.Time { w.mu.Lock(); defer w.mu.Unlock(); return w.answered },
+		LastContact:   func() time.Time { w.mu.Lock(); defer w.mu.Unlock(); return w.lastContact },
 		Log:           slog.New(slog.NewTextHandler(w.t.Output(), nil)),
 	}
 	for _, c := range change {
@@ -153,7 +153,7 @@ func (w *world) set(change func()) {
 // boot forgets everything but the disk, as a reboot without the API does.
 func (w *world) boot() {
 	w.set(func() {
-		w.pods, w.seen, w.objects, w.tokens, w.services, w.node, w.answered, w.runs = nil, false, nil, nil, nil, nil, time.Time{}, nil
+		w.pods, w.seen, w.objects, w.tokens, w.services, w.node, w.lastContact, w.runs = nil, false, nil, nil, nil, nil, time.Time{}, nil
 	})
 	w.disk.changes()
 }
@@ -200,10 +200,10 @@ func tokenOf(uid, value string) *authenticationv1.TokenRequest {
 	return token
 }
 
-// online makes the API answer, with this pod and all that it uses.
+// online makes the API server available, with this pod and all that it uses.
 func (w *world) online(pods ...*v1.Pod) {
 	w.set(func() {
-		w.pods, w.seen, w.answered = pods, true, time.Now()
+		w.pods, w.seen, w.lastContact = pods, true, time.Now()
 		w.node = &v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", Labels: map[string]string{"zone": "z"}}}
 		w.objects = map[podvolumes.Ref]runtime.Object{configMapRef: configMap("1"), secretRef: secret("1")}
 		w.services = map[string][]*v1.Service{"default": {{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "kubernetes"}, Spec: v1.ServiceSpec{ClusterIP: "10.0.0.1"}}}}
@@ -214,18 +214,18 @@ func (w *world) online(pods ...*v1.Pod) {
 	})
 }
 
-// look has a checkpointer look once, and returns what it changed on the disk.
-func (w *world) look(c *Checkpointer) []string {
+// sync runs one sync and returns its changes to the disk.
+func (w *world) sync(c *Checkpointer) []string {
 	w.t.Helper()
-	c.look()
+	c.sync()
 	if err := c.mu.failure.err; err != nil {
-		w.t.Errorf("look: %v", err)
+		w.t.Errorf("sync: %v", err)
 	}
 	return w.disk.changes()
 }
 
-// faults writes the faults of a checkpointer as `object: message`.
-func faults(c *Checkpointer) []string {
+// problems formats a checkpointer's problems as `object: message`.
+func problems(c *Checkpointer) []string {
 	var lines []string
 	for _, f := range c.Problems() {
 		lines = append(lines, f.Object+": "+f.Message)

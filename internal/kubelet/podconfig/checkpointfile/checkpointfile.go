@@ -1,13 +1,12 @@
-// Package checkpointfile is the format of the files in which a node keeps what
-// it needs to start its pods while the API server is away: one file an object.
+// Package checkpointfile defines the format of checkpoint files, each of which holds one object.
 //
-// A file is a header, one line of JSON, and the object's JSON after it. Without
-// a key the header holds the object's SHA-256, so that damage is seen. With a key
-// the object is encrypted and authenticated by AES-256-GCM under a random nonce,
-// together with its kind, namespace and name: a file cannot be passed off as
-// another object's. These three stay readable, for people to know what a file is.
+// A file consists of a one-line JSON header followed by the object's JSON. Without a key, the
+// header holds the object's SHA-256 to detect corruption. With a key, the object is encrypted with
+// AES-256-GCM under a random nonce. Its kind, namespace and name are authenticated too, so that a
+// file cannot be passed off as another object's, but remain readable so that an operator can
+// identify the file.
 //
-// Everything here is a pure function or a value; any goroutine may call it.
+// The package does no I/O and is safe for concurrent use.
 package checkpointfile
 
 import (
@@ -26,35 +25,33 @@ import (
 // version is the version of the format.
 const version = 1
 
-// magic tells our files from others.
+// magic identifies checkpoint files.
 const magic = "holdfast checkpoint"
 
-// MaxSize is the size in bytes of the largest file that is read or written: more
-// than twice of what the API server takes as one object.
+// MaxSize is the maximum file size in bytes, more than twice the API server's limit for one object.
 const MaxSize = 4 << 20
 
-// maxHeader is the size in bytes of the longest header: its names are at most
-// 253 bytes each.
+// maxHeader is the maximum header size in bytes. Each name in it has at most 253 bytes.
 const maxHeader = 4 << 10
 
 var (
-	// ErrDamaged is returned for a file that is not what was written.
+	// ErrDamaged is returned for a corrupt file.
 	ErrDamaged = errors.New("the file is damaged")
-	// ErrKey is returned for a file that was encrypted with another key.
-	ErrKey = errors.New("the file is encrypted with another key than the configured one")
-	// ErrNoKey is returned for a file that is encrypted where no key is configured.
+	// ErrKey is returned for a file that was encrypted with a different key.
+	ErrKey = errors.New("the file is encrypted with a different key than the configured one")
+	// ErrNoKey is returned for an encrypted file when no key is configured.
 	ErrNoKey = errors.New("the file is encrypted, and no key is configured")
-	// ErrPlain is returned for a file that is not encrypted where a key is
-	// configured: anybody may have written it.
+	// ErrPlain is returned for an unencrypted file when a key is configured. Such a file is not
+	// authenticated.
 	ErrPlain = errors.New("the file is not encrypted, and a key is configured")
-	// ErrNewer is returned for a file of a newer release.
-	ErrNewer = errors.New("the file is of a newer release")
+	// ErrNewer is returned for a file written by a newer release.
+	ErrNewer = errors.New("the file was written by a newer release")
 )
 
-// A Kind is what a file holds.
+// A Kind is the type of object in a file.
 type Kind string
 
-// The kinds.
+// The kinds. Their values are part of the file format.
 const (
 	Pod              Kind = "Pod"
 	ConfigMap        Kind = "ConfigMap"
@@ -63,20 +60,20 @@ const (
 	PersistentVolume Kind = "PersistentVolume"
 	CSIDriver        Kind = "CSIDriver"
 	RuntimeClass     Kind = "RuntimeClass"
-	TrustBundles     Kind = "ClusterTrustBundle" // all of them, without a name
-	Token            Kind = "Token"              // of a service account, for one pod
-	Services         Kind = "Services"           // those of a namespace, as pods' environments name them
-	Node             Kind = "Node"               // this one
-	LastContact      Kind = "Answer"             // when the API last answered
+	TrustBundles     Kind = "ClusterTrustBundle" // all bundles in one file, without a name
+	Token            Kind = "Token"              // a service account token for one pod
+	Services         Kind = "Services"           // the services of one namespace
+	Node             Kind = "Node"               // this node
+	LastContact      Kind = "Answer"             // when the API server last responded
 )
 
-// A Key names what a file holds.
+// A Key identifies the object in a file.
 type Key struct {
 	Kind            Kind
 	Namespace, Name string
 }
 
-// String names the object for people.
+// String formats the key for messages.
 func (k Key) String() string {
 	name, _, _ := strings.Cut(k.Name, "/")
 	switch {
@@ -88,27 +85,27 @@ func (k Key) String() string {
 	return strings.TrimSuffix(string(k.Kind)+" "+k.Namespace+"/"+name, "/")
 }
 
-// File returns the name of the file of an object. It is a hash, as a name of the
-// API may be as long as a name of a file.
+// File returns the object's file name. It is a hash, because an API name alone can reach the length
+// limit for file names.
 func (k Key) File() string {
 	sum := sha256.Sum256(k.identity())
 	return strings.ToLower(string(k.Kind)) + "-" + hex.EncodeToString(sum[:16]) + Suffix
 }
 
-// Suffix ends the names of all files.
+// Suffix is the extension of all checkpoint files.
 const Suffix = ".checkpoint"
 
-// identity is what encryption binds the object to.
+// identity returns the additional authenticated data for the object.
 func (k Key) identity() []byte {
 	return []byte(magic + "\x00" + string(k.Kind) + "\x00" + k.Namespace + "\x00" + k.Name)
 }
 
-// PodKey names a pod: by its UID, too, as there may be two of one name for a while.
+// PodKey returns a pod's key. It includes the UID, because two pods can briefly share a name.
 func PodKey(namespace, name, uid string) Key {
 	return Key{Pod, namespace, name + "/" + uid}
 }
 
-// TokenKey names the token that a request for a service account gives.
+// TokenKey returns the key of the token issued for a request.
 func TokenKey(namespace, account string, request *authenticationv1.TokenRequest) Key {
 	var seconds int64
 	if request.Spec.ExpirationSeconds != nil {
@@ -122,7 +119,7 @@ func TokenKey(namespace, account string, request *authenticationv1.TokenRequest)
 	return Key{Token, namespace, string(to.UID) + "/" + hex.EncodeToString(sum[:16])}
 }
 
-// Owner returns the UID of the pod that a Pod or a Token is of, or "".
+// Owner returns the pod UID in the key of a Pod or a Token, or "".
 func (k Key) Owner() string {
 	switch k.Kind {
 	case Pod:
@@ -136,12 +133,12 @@ func (k Key) Owner() string {
 	}
 }
 
-// A File is one that was found on the disk.
+// A File is a checkpoint file read from disk.
 type File struct {
-	Name   string // in its folder
-	Key    Key    // as the header says it; zero if that cannot be read
+	Name   string // the base name
+	Key    Key    // from the header; zero if that is unreadable
 	Object []byte
-	Err    error // why it cannot be used; nil: it can
+	Err    error // non-nil if the file is unusable
 }
 
 // header is the first line of a file.
@@ -151,12 +148,12 @@ type header struct {
 	Kind      Kind   `json:"kind"`
 	Namespace string `json:"namespace,omitempty"`
 	Name      string `json:"name,omitempty"`
-	SHA256    string `json:"sha256,omitempty"` // of the object; plain files only
-	KeyID     string `json:"keyID,omitempty"`  // encrypted files only, as is the next
+	SHA256    string `json:"sha256,omitempty"` // of the object; unencrypted files only
+	KeyID     string `json:"keyID,omitempty"`  // encrypted files only, like Nonce
 	Nonce     []byte `json:"nonce,omitempty"`
 }
 
-// Encode returns the file of an object. c is nil where no key is configured.
+// Encode returns the file contents for an object. c is nil if no key is configured.
 func Encode(key Key, object []byte, c *Cipher) ([]byte, error) {
 	h := header{Magic: magic, Version: version, Kind: key.Kind, Namespace: key.Namespace, Name: key.Name}
 	body := object
@@ -172,13 +169,13 @@ func Encode(key Key, object []byte, c *Cipher) ([]byte, error) {
 		return nil, fmt.Errorf("encode %s: %w", key, err)
 	}
 	if len(line) > maxHeader || len(line)+1+len(body) > MaxSize {
-		return nil, fmt.Errorf("encode %s: %d bytes are too many", key, len(line)+1+len(body))
+		return nil, fmt.Errorf("encode %s: size of %d bytes exceeds the limit", key, len(line)+1+len(body))
 	}
 	return slices.Concat(line, []byte{'\n'}, body), nil
 }
 
-// Decode reads a file. With an error key is what the header says, if it could be
-// read: it may not be true. The errors match those above.
+// Decode parses a file. On error, key is the unverified key from the header, if that was readable.
+// Errors match one of this package's sentinels.
 func Decode(data []byte, c *Cipher) (key Key, object []byte, err error) {
 	line, body, found := bytes.Cut(data, []byte{'\n'})
 	if !found || len(line) > maxHeader || len(data) > MaxSize {

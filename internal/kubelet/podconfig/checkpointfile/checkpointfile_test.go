@@ -17,7 +17,7 @@ var (
 	object = []byte(`{"data":{"password":"aHVudGVyMg=="}}`)
 )
 
-// cipher makes one whose key is this byte over and over.
+// cipher returns a Cipher whose key repeats one byte.
 func cipher(t testing.TB, b byte) *checkpointfile.Cipher {
 	t.Helper()
 	c, err := checkpointfile.ParseKey([]byte(base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{b}, 32)) + "\n"))
@@ -51,7 +51,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestNonce holds that the same object is never encrypted to the same bytes.
+// TestNonce checks that the same object is never encrypted to the same bytes.
 func TestNonce(t *testing.T) {
 	c := cipher(t, 1)
 	if bytes.Equal(encode(t, secret, c), encode(t, secret, c)) {
@@ -59,7 +59,7 @@ func TestNonce(t *testing.T) {
 	}
 }
 
-func TestDecodeRefuses(t *testing.T) {
+func TestDecodeRejects(t *testing.T) {
 	plain, one := encode(t, secret, nil), encode(t, secret, cipher(t, 1))
 	flip := func(data []byte, at int) []byte {
 		data = bytes.Clone(data)
@@ -98,7 +98,7 @@ func TestDecodeRefuses(t *testing.T) {
 	}
 }
 
-func TestEncodeRefusesWhatNobodyReads(t *testing.T) {
+func TestEncodeRejectsOversizedObject(t *testing.T) {
 	if _, err := checkpointfile.Encode(secret, make([]byte, checkpointfile.MaxSize), nil); err == nil {
 		t.Error("an object of 4 MiB was encoded")
 	}
@@ -181,7 +181,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		again, err := checkpointfile.Encode(key, object, c)
 		if err != nil {
-			// Only names that no object has: they grow when they are quoted.
+			// Only invalid names get here: they grow when quoted.
 			if len(key.Kind)+len(key.Namespace)+len(key.Name) < 600 {
 				t.Errorf("%v was read and cannot be written: %v", key, err)
 			}

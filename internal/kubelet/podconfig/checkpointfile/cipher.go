@@ -18,14 +18,13 @@ const keySize = 32
 // A Cipher encrypts and decrypts with one key.
 type Cipher struct {
 	aead cipher.AEAD
-	id   string // tells keys apart and nothing of the key
+	id   string // identifies the key without revealing it
 }
 
-// errKeyFile is returned by ParseKey, which never tells what it read.
+// errKeyFile is returned by ParseKey, which never includes its input in an error.
 var errKeyFile = errors.New("want 32 random bytes in base64, as `head -c 32 /dev/urandom | base64` prints them")
 
-// ParseKey reads the content of a key file: 32 bytes in base64, with space
-// around.
+// ParseKey parses a key file: 32 bytes in base64, with optional surrounding whitespace.
 func ParseKey(text []byte) (*Cipher, error) {
 	key, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(text)))
 	if err != nil || len(key) != keySize {
@@ -33,11 +32,11 @@ func ParseKey(text []byte) (*Cipher, error) {
 	}
 	block, err := aes.NewCipher(key)
 	if err != nil {
-		return nil, fmt.Errorf("make a cipher: %w", err)
+		return nil, fmt.Errorf("create cipher: %w", err)
 	}
 	aead, err := cipher.NewGCM(block)
 	if err != nil {
-		return nil, fmt.Errorf("make a cipher: %w", err)
+		return nil, fmt.Errorf("create cipher: %w", err)
 	}
 	sum := sha256.Sum256(append([]byte(magic+" key\x00"), key...))
 	return &Cipher{aead, hex.EncodeToString(sum[:8])}, nil
@@ -45,7 +44,7 @@ func ParseKey(text []byte) (*Cipher, error) {
 
 func (c *Cipher) seal(key Key, object []byte) (nonce, body []byte) {
 	nonce = make([]byte, c.aead.NonceSize())
-	rand.Read(nonce) // never fails, as its documentation has it
+	rand.Read(nonce) // documented never to fail
 	return nonce, c.aead.Seal(nil, nonce, object, key.identity())
 }
 

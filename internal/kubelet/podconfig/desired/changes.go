@@ -7,30 +7,30 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// changes are what one delivery changed in one source.
+// changes collects the effect of one delivery on one source.
 type changes struct {
 	source *source
-	first  bool // it is the first full set of the source
-	added  Op   // what is said of new pods: OpAdd or OpRestore
-	byOp   [OpSet][]placed
+	first  bool // the delivery is the source's first full set
+	added  Op   // the operation for new pods: OpAdd or OpRestore
+	byOp   [OpSet][]orderedPod
 }
 
-// A placed pod knows where it stands in the set of its source.
-type placed struct {
+// An orderedPod is a pod with its position in the source's set.
+type orderedPod struct {
 	order int
 	pod   *corev1.Pod
 }
 
 func (c *changes) note(op Op, e *entry) {
-	c.byOp[op] = append(c.byOp[op], placed{e.order, e.stored})
+	c.byOp[op] = append(c.byOp[op], orderedPod{e.order, e.stored})
 }
 
 func (c *changes) has(ops ...Op) bool {
 	return slices.ContainsFunc(ops, func(op Op) bool { return len(c.byOp[op]) > 0 })
 }
 
-// append appends the updates of these operations. Pods come in the order of
-// their set, and those that are gone by their names.
+// append appends the updates for ops. Removed pods are sorted by name, all others by their position
+// in the set.
 func (c *changes) append(updates []Update, ops ...Op) []Update {
 	announce := c.first && !c.has(OpAdd, OpUpdate, OpDelete)
 	for _, op := range ops {
@@ -43,10 +43,10 @@ func (c *changes) append(updates []Update, ops ...Op) []Update {
 	return updates
 }
 
-func sorted(of []placed, names bool) []*corev1.Pod {
-	compare := func(a, b placed) int { return cmp.Compare(a.order, b.order) }
+func sorted(of []orderedPod, names bool) []*corev1.Pod {
+	compare := func(a, b orderedPod) int { return cmp.Compare(a.order, b.order) }
 	if names {
-		compare = func(a, b placed) int { return byName(a.pod, b.pod) }
+		compare = func(a, b orderedPod) int { return byName(a.pod, b.pod) }
 	}
 	if !slices.IsSortedFunc(of, compare) {
 		slices.SortStableFunc(of, compare)

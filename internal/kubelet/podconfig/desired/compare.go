@@ -13,7 +13,7 @@ import (
 
 // adopt returns the stored form of a new pod.
 func adopt(pod *corev1.Pod, source string, now time.Time) *corev1.Pod {
-	p := *pod // what lies below is shared and never changed
+	p := *pod // shallow copy: nested values are shared and immutable
 	p.Annotations = make(map[string]string, len(pod.Annotations)+2)
 	maps.Copy(p.Annotations, pod.Annotations)
 	p.Annotations[staticpod.SourceAnnotation] = source
@@ -21,16 +21,16 @@ func adopt(pod *corev1.Pod, source string, now time.Time) *corev1.Pod {
 	return &p
 }
 
-// sameVersion reports whether two deliveries of a pod are the same by what the
-// source itself promises: the API server gives every version of an object
-// another resourceVersion. The one in a document is only text.
+// sameVersion reports whether two deliveries of a pod are known to be identical without comparing
+// them. The API server gives each version a new resourceVersion; the one in a manifest means
+// nothing.
 func (s *source) sameVersion(a, b *corev1.Pod) bool {
 	return a == b || !s.static && a.ResourceVersion != "" && a.ResourceVersion == b.ResourceVersion
 }
 
-// change compares a pod with what is stored of it, and returns what is to be
-// stored and what to say of it. Of the metadata only labels, annotations and the
-// deletion count.
+// change compares a delivered pod with the stored one, and returns the pod to store and the
+// operation: UPDATE, DELETE or RECONCILE. Of the metadata, only labels, annotations and the
+// deletion fields are compared.
 func (s *source) change(stored, pod *corev1.Pod) (current *corev1.Pod, op Op, changed bool) {
 	differs := !s.sameButStatus(stored, pod)
 	if !differs && sameStatus(&stored.Status, &pod.Status) {
@@ -56,23 +56,22 @@ func (s *source) change(stored, pod *corev1.Pod) (current *corev1.Pod, op Op, ch
 
 func (s *source) sameButStatus(a, b *corev1.Pod) bool {
 	return a.DeletionTimestamp.Equal(b.DeletionTimestamp) &&
-		samePointed(a.DeletionGracePeriodSeconds, b.DeletionGracePeriodSeconds) &&
+		equalPointers(a.DeletionGracePeriodSeconds, b.DeletionGracePeriodSeconds) &&
 		maps.Equal(a.Labels, b.Labels) &&
 		sameForeign(a.Annotations, b.Annotations) &&
 		(s.sameGeneration(a, b) || apiequality.Semantic.DeepEqual(&a.Spec, &b.Spec))
 }
 
-// sameGeneration reports whether two versions of a pod have the same spec by
-// their generation. API servers raise a pod's generation with each change of its
-// spec since Kubernetes 1.35, and without a way to turn it off; a kubelet is
-// never newer than its server. 0 is a pod that was made before. The generation
-// in a document is only text.
+// sameGeneration reports whether the generations prove that two versions have the same spec. Since
+// Kubernetes 1.35 the API server always increments a pod's generation when its spec changes, and a
+// kubelet is never newer than its server. Pods created earlier have generation 0. The generation in
+// a manifest means nothing.
 func (s *source) sameGeneration(a, b *corev1.Pod) bool {
 	return !s.static && a.Generation != 0 && a.Generation == b.Generation
 }
 
-// sameStatus compares two statuses. What nearly always differs, if anything does,
-// is looked at first: a comparison by reflection makes a hundred small objects.
+// sameStatus compares two statuses. It checks the fields that usually differ first, because a
+// comparison by reflection makes about a hundred allocations.
 func sameStatus(a, b *corev1.PodStatus) bool {
 	return a.Phase == b.Phase && a.Reason == b.Reason && a.Message == b.Message && a.ObservedGeneration == b.ObservedGeneration &&
 		slices.EqualFunc(a.Conditions, b.Conditions, sameCondition) &&
@@ -85,17 +84,17 @@ func sameCondition(a, b corev1.PodCondition) bool {
 		a.LastTransitionTime.Equal(&b.LastTransitionTime) && a.LastProbeTime.Equal(&b.LastProbeTime)
 }
 
-// sameRun reports whether two statuses of a container may be the same.
+// sameRun is a fast check that returns false for most container statuses that differ.
 func sameRun(a, b corev1.ContainerStatus) bool {
 	return a.RestartCount == b.RestartCount && a.ContainerID == b.ContainerID && a.Ready == b.Ready && a.ImageID == b.ImageID &&
 		(a.State.Running == nil) == (b.State.Running == nil) && (a.State.Waiting == nil) == (b.State.Waiting == nil)
 }
 
-func samePointed[T comparable](a, b *T) bool {
+func equalPointers[T comparable](a, b *T) bool {
 	return a == b || a != nil && b != nil && *a == *b
 }
 
-// local are the annotations that the node sets and no source knows.
+// local lists the annotations that the node sets and sources do not know.
 var local = [...]string{staticpod.SourceAnnotation, staticpod.MirrorAnnotation, staticpod.SeenAnnotation}
 
 func isLocal(name string) bool { return name == local[0] || name == local[1] || name == local[2] }

@@ -5,37 +5,37 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A Kind says what a delivery holds.
+// A Kind describes the contents of a delivery.
 type Kind int
 
 // The kinds of delivery.
 const (
-	// Full is every pod of the source: one that is not in it is gone.
+	// Full is the source's complete set of pods. A pod that is not in it was removed.
 	Full Kind = iota
-	// Delta is what changed since the source's last delivery: new and changed
-	// pods, each once, and those that are gone. What is gone and comes again under
-	// the same UID is only among the pods.
+	// Delta holds the changes since the source's last delivery: new and changed pods, each once,
+	// and removed ones. A pod that was removed and added again under the same UID appears only in
+	// Pods.
 	Delta
-	// Restored is what an earlier run remembers of a source that has not
-	// answered yet. It does not count as an answer.
+	// Restored holds checkpointed pods of a source that has not reported yet. It does not mark the
+	// source as seen.
 	Restored
 )
 
-// A Delivery is what a source says. Its pods are the receiver's to keep and to
-// read, but not to change.
+// A Delivery is one message from a source. The receiver may retain its pods but must not modify
+// them.
 type Delivery struct {
 	Source string
 	Kind   Kind
 	Pods   []*corev1.Pod
-	// Removed are the pods that a Delta takes away.
+	// Removed lists the pods that a Delta removes.
 	Removed []types.UID
-	// Locations say, for each of Pods, where a person finds it: web.yaml:3. Nil: the
-	// source's name says it.
+	// Locations holds the origin of each of Pods for messages, such as web.yaml:3. If nil, messages
+	// use the UID.
 	Locations []string
 }
 
-// place returns where a person finds a pod, or "".
-func (d Delivery) place(i int) string {
+// location returns the origin of the i'th pod, or "".
+func (d Delivery) location(i int) string {
 	if i < len(d.Locations) {
 		return d.Locations[i]
 	}

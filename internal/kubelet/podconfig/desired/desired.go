@@ -1,19 +1,20 @@
-// Package desired holds the pods that this node should run: what all sources
-// deliver merged, and what changed as ordered updates. It is upstream's pod
-// configuration, with its older modes besides the incremental one.
+// Package desired holds the pods that this node should run. It merges the deliveries of all sources
+// and turns each into ordered updates: ADD, UPDATE, DELETE, REMOVE and RECONCILE. It corresponds to
+// upstream's PodConfig, including the older snapshot modes.
 //
-// Everything is a computation on memory: no clock, no I/O, no goroutine. A
-// [Pods] has one owner and is not safe for concurrent use. A pod that it took or
-// gave is never changed afterwards, by either side: a change is another object.
+// [Pods.Merge] is the entry point. merge.go works out which pods were added, retained or removed,
+// and compare.go classifies the changes to a retained pod.
 //
-// A delta costs what changed. A full set costs a glance at each pod, and the
-// comparison of those that are other objects than last time.
+// The package has no clock, I/O or goroutines. A [Pods] is not safe for concurrent use. Pods passed
+// in or out are immutable: every change is a new object.
 //
-// Names are kept apart by rule. Of two pods of one name in one source the first
-// of its set is in force. Of two static pods of one name in two sources the one
-// that is in force stays, and the other takes its place once it is gone. A pod
-// of the API is in force beside a static one: the server keeps its names unique,
-// so that only the mirror of the static pod suffers.
+// The cost of a delta is proportional to its size. A full set costs one pointer or version check
+// per pod, plus a comparison of the pods that fail it.
+//
+// Name conflicts are resolved by rule. Within one source, the first pod in the set is active.
+// Between static sources, the active pod is retained, and the other replaces it once it is removed.
+// An API pod is active alongside a static pod of the same name; only the static pod's mirror is
+// then missing, because names are unique in the API.
 package desired
 
 import (
@@ -28,26 +29,26 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// Pods are the pods of all sources.
+// Pods holds the pods of all sources.
 type Pods struct {
 	mode    Mode
 	sources map[string]*source
 	ordered []*source // by name
 
-	holders map[types.NamespacedName]*source // the source whose static pod of a name is in force
-	freed   []types.NamespacedName           // names that lost their holder in this delivery
-	heirs   map[types.NamespacedName]*source // static sources that have not answered yet, and whose pod of a name runs
-	clashes map[types.NamespacedName]bool    // names in force both in the API and in a static source
-	touched []*entry                         // of this delivery; kept for its memory
+	holders  map[types.NamespacedName]*source // for each name, the source of the active static pod
+	freed    []types.NamespacedName           // names that lost their holder in this delivery
+	reserved map[types.NamespacedName]*source // names of running pods whose static source has not reported yet
+	clashes  map[types.NamespacedName]bool    // names that are active both in the API and in a static source
+	touched  []*entry                         // in this delivery; a field so that its storage is reused
 }
 
-// New returns the empty state of these sources, in the mode [Incremental].
+// New returns an empty Pods for the given sources, in [Incremental] mode.
 func New(sources ...string) *Pods {
 	p := &Pods{
-		sources: map[string]*source{},
-		holders: map[types.NamespacedName]*source{},
-		clashes: map[types.NamespacedName]bool{},
-		heirs:   map[types.NamespacedName]*source{},
+		sources:  map[string]*source{},
+		holders:  map[types.NamespacedName]*source{},
+		clashes:  map[types.NamespacedName]bool{},
+		reserved: map[types.NamespacedName]*source{},
 	}
 	for _, name := range sources {
 		p.sources[name] = newSource(name)
@@ -56,19 +57,18 @@ func New(sources ...string) *Pods {
 	return p
 }
 
-// NewInMode returns the empty state of these sources, which tells changes as the
-// mode says. A mode that does not exist is an error.
+// NewInMode is like New, but with the given notification mode. An unknown mode is an error.
 func NewInMode(mode Mode, sources ...string) (*Pods, error) {
 	if !mode.valid() {
-		return nil, fmt.Errorf("notification mode %d is not known", mode)
+		return nil, fmt.Errorf("unknown notification mode %d", mode)
 	}
 	p := New(sources...)
 	p.mode = mode
 	return p, nil
 }
 
-// SeenAllSources reports whether every source has delivered a set and its
-// updates have been taken: seen holds the sources of the updates that were.
+// SeenAllSources reports whether every source has delivered a full set and is in seen, the sources
+// whose updates the caller has applied.
 func (p *Pods) SeenAllSources(seen sets.Set[string]) bool {
 	for _, s := range p.ordered {
 		if !s.seen || !seen.Has(s.name) {
@@ -78,7 +78,7 @@ func (p *Pods) SeenAllSources(seen sets.Set[string]) bool {
 	return true
 }
 
-// All returns every pod that is wanted, ordered by namespace and name.
+// All returns the desired pods, ordered by namespace and name.
 func (p *Pods) All() []*corev1.Pod {
 	var all []*corev1.Pod
 	for _, s := range p.ordered {
@@ -92,39 +92,37 @@ func (p *Pods) All() []*corev1.Pod {
 	return all
 }
 
-// Snapshot returns every pod that is wanted as one update, whose source is "*".
+// Snapshot returns the desired pods as one SET update with the source "*".
 func (p *Pods) Snapshot() Update {
 	return Update{OpSet, staticpod.SourceAll, p.All()}
 }
 
-// Merge takes what a source delivers and returns what changed. A source that
-// was not given to New is added. now becomes the annotation config.seen of new
-// pods.
+// Merge applies a delivery and returns the resulting updates. A source that was not passed to New
+// is added. now becomes the config.seen annotation of new pods.
 //
-// Updates of other sources follow where their pods had given way to one that
-// is gone.
+// Updates for other sources follow if the delivery frees a name that their pods were waiting for.
 func (p *Pods) Merge(d Delivery, now time.Time) []Update {
 	s := p.source(d.Source)
 	c := &changes{source: s, added: OpAdd}
 	s.round++
 	switch d.Kind {
 	case Full:
-		p.takeFull(s, d, c)
+		p.applyFull(s, d, c)
 		c.first, s.seen = !s.seen, true
 	case Delta:
-		p.takeDelta(s, d, c)
+		p.applyDelta(s, d, c)
 	case Restored:
 		if s.seen {
-			return nil // what the source says itself is newer
+			return nil // the source's own data is newer
 		}
 		c.added = OpRestore
-		p.takeRestored(s, d)
+		p.applyRestored(s, d)
 	}
-	p.settle(c, now)
+	p.resolveTouched(c, now)
 	if c.first {
-		p.disinherit(s)
+		p.releaseReservations(s)
 	}
-	return p.updates(append([]*changes{c}, p.fill(now)...))
+	return p.updates(append([]*changes{c}, p.promoteWaiting(now)...))
 }
 
 func (p *Pods) source(name string) *source {

@@ -62,7 +62,7 @@ func TestMerge(t *testing.T) {
 			{full("api", pod("a", running, image("j"))), []string{"api UPDATE a"}},
 			{full("api", pod("a", running, image("j"))), nil},
 		}},
-		{"the same, decoded anew", []step{
+		{"the same, decoded again", []step{
 			{full("file", pod("a", label, annotation("x", "1"), running)), []string{"file ADD a"}},
 			{full("file", pod("a", label, annotation("x", "1"), running)), nil},
 		}},
@@ -106,7 +106,7 @@ func TestMerge(t *testing.T) {
 			{full("file", pod("a/1"), pod("a/2"), pod("b")), []string{"file ADD a/1 b"}},
 			{full("file", pod("a/2"), pod("b")), []string{"file REMOVE a/1", "file ADD a/2"}},
 		}},
-		{"a duplicate across static sources: the one in force counts, and the other follows", []step{
+		{"a duplicate across static sources: the active one counts, and the other follows", []step{
 			{full("http", pod("a/1")), []string{"http ADD a/1"}},
 			{full("file", pod("a/2"), pod("b")), []string{"file ADD b"}},
 			{full("http", pod("a/1", image("j"))), []string{"http UPDATE a/1"}},
@@ -125,7 +125,7 @@ func TestMerge(t *testing.T) {
 			{delta("api", nil), nil},
 			{full("api", pod("b", image("j")), pod("c", running), pod("d", deleted)), nil},
 		}},
-		{"a delta before the first set is taken, and the source still announced", []step{
+		{"a delta before the first set is applied, and the source still announced", []step{
 			{delta("api", nil, pod("a")), []string{"api ADD a"}},
 			{full("api", pod("a")), []string{"api ADD"}},
 			{full("api"), []string{"api REMOVE a"}},
@@ -138,12 +138,12 @@ func TestMerge(t *testing.T) {
 			{full("api", pod("a")), []string{"api ADD a"}},
 			{delta("api", gone("a"), pod("a", label)), []string{"api UPDATE a"}},
 		}},
-		{"a delta that takes the winner brings the loser of its own source back", []step{
+		{"a delta that removes the winner brings the loser of its own source back", []step{
 			{full("file", pod("a/1"), pod("a/2"), pod("a/3")), []string{"file ADD a/1"}},
 			{delta("file", gone("2")), nil},
 			{delta("file", gone("1")), []string{"file REMOVE a/1", "file ADD a/3"}},
 		}},
-		{"a delta that takes the winner brings the loser of another source back", []step{
+		{"a delta that removes the winner brings the loser of another source back", []step{
 			{full("http", pod("a/1"), pod("b/4")), []string{"http ADD a/1 b/4"}},
 			{full("file", pod("a/2"), pod("b/6"), pod("b/3")), []string{"file ADD"}},
 			{delta("http", gone("1"), pod("b/5")), []string{"http REMOVE a/1", "file ADD a/2"}},
@@ -169,7 +169,7 @@ func TestMerge(t *testing.T) {
 			{delta("file", nil, pod("c/1")), []string{"file REMOVE b/1", "file ADD c/1"}},
 			{full("file", pod("c/1"), pod("x")), nil},
 		}},
-		{"any namespace, even one that the API would refuse", []step{
+		{"any namespace, even one that the API would reject", []step{
 			{full("api", pod("a/1", namespace("new")), pod("a/2", namespace("")), pod("a/3", namespace(".not/valid."))), []string{"api ADD a/1 a/2 a/3"}},
 		}},
 		{"the same name in two namespaces are two pods", []step{
@@ -200,7 +200,7 @@ func TestMerge(t *testing.T) {
 			{restored("api", pod("a", label)), nil},
 			{restored("api", pod("a/2"), pod("b")), []string{"api RESTORE b"}},
 		}},
-		{"restored: too late once the source has answered", []step{
+		{"restored: too late once the source has reported", []step{
 			{full("api", pod("a")), []string{"api ADD a"}},
 			{restored("api", pod("a", label), pod("b")), nil},
 			{full("api", pod("a")), nil},
@@ -210,7 +210,7 @@ func TestMerge(t *testing.T) {
 			{delta("api", nil, pod("a/2"), pod("b", label)), []string{"api REMOVE a/1", "api ADD a/2", "api UPDATE b"}},
 			{restored("api", pod("a/1"), pod("b")), nil},
 		}},
-		{"restored: a static pod gives way to one that is in force", []step{
+		{"restored: a static pod gives way to an active one", []step{
 			{full("file", pod("a/1")), []string{"file ADD a/1"}},
 			{restored("http", pod("a/2"), pod("b")), []string{"http RESTORE b"}},
 			{full("file"), []string{"file REMOVE a/1", "http ADD a/2"}},
@@ -290,9 +290,9 @@ func TestSnapshot(t *testing.T) {
 	}
 }
 
-// TestPromisesOfTheServer holds what resourceVersion and generation spare, and
-// that they do so for the API alone: in a document they are only text.
-func TestPromisesOfTheServer(t *testing.T) {
+// TestVersionShortcuts checks which comparisons resourceVersion and generation skip, and that they
+// do so only for the API source.
+func TestVersionShortcuts(t *testing.T) {
 	version := func(v string, generation int64) func(*corev1.Pod) {
 		return func(p *corev1.Pod) { p.ResourceVersion, p.Generation = v, generation }
 	}
@@ -328,7 +328,7 @@ func TestPromisesOfTheServer(t *testing.T) {
 	}
 }
 
-// What is stored of a pod, through an add and an update.
+// The stored annotations of a pod, after an add and an update.
 func TestAnnotations(t *testing.T) {
 	p := New("file")
 	added := p.Merge(full("file", pod("a", annotation("x", "1"))), now)[0].Pods[0]
@@ -342,7 +342,7 @@ func TestAnnotations(t *testing.T) {
 		t.Errorf("changed pod (-got +want):\n%s", diff)
 	}
 	if updated.Status.Phase != corev1.PodRunning || updated.Generation != 3 {
-		t.Errorf("status and generation were not taken: %s, %d", updated.Status.Phase, updated.Generation)
+		t.Errorf("status and generation were not applied: %s, %d", updated.Status.Phase, updated.Generation)
 	}
 	if added.Annotations["x"] != "1" {
 		t.Error("a pod that was handed out was changed")
@@ -352,7 +352,7 @@ func TestAnnotations(t *testing.T) {
 	}
 }
 
-func TestFaults(t *testing.T) {
+func TestProblems(t *testing.T) {
 	p := New("file", "api")
 	mirror := annotation(staticpod.MirrorAnnotation, "1")
 	file := full("file", pod("a/1"), pod("a/2"), pod("m/3"), pod("b/3"))
@@ -360,49 +360,49 @@ func TestFaults(t *testing.T) {
 	p.Merge(file, now)
 	p.Merge(full("http", pod("a/4")), now)
 	p.Merge(full("api", pod("a/5"), pod("m/6", mirror)), now)
-	faults := func() (got []string) {
+	problems := func() (got []string) {
 		for _, f := range p.Problems() {
 			got = append(got, f.Source+" "+string(f.Pod.UID)+" "+f.Message)
 		}
 		return got
 	}
 	want := []string{
-		`api 5 duplicate pod name "default/a": UID 5 (source "api") runs beside web.yaml:1 (source "file"), which the API does not show; give one of them another name`,
-		`file 2 duplicate pod name "default/a": web.yaml:9 (source "file") is left out, as web.yaml:1 (source "file") comes first; give one of them another name`,
-		`file 3 duplicate pod UID "3": b.yaml:1 (source "file") is left out, as m.yaml:1 (source "file") comes first; leave metadata.uid out of one of them`,
-		`http 4 duplicate pod name "default/a": UID 4 (source "http") is left out, as web.yaml:1 (source "file") is in force; give one of them another name`,
+		`api 5 duplicate pod name "default/a": UID 5 (source "api") runs alongside web.yaml:1 (source "file"), which therefore has no mirror pod; rename one of them`,
+		`file 2 duplicate pod name "default/a": web.yaml:9 (source "file") is ignored because web.yaml:1 (source "file") comes first; rename one of them`,
+		`file 3 duplicate pod UID "3": b.yaml:1 (source "file") is ignored because m.yaml:1 (source "file") comes first; remove metadata.uid from one of them`,
+		`http 4 duplicate pod name "default/a": UID 4 (source "http") is ignored because web.yaml:1 (source "file") is active; rename one of them`,
 	}
-	if diff := cmp.Diff(faults(), want); diff != "" {
-		t.Errorf("faults (-got +want):\n%s", diff)
+	if diff := cmp.Diff(problems(), want); diff != "" {
+		t.Errorf("problems (-got +want):\n%s", diff)
 	}
 
-	// A delta that touches the pods of a fault changes it; another one does not.
+	// A delta changes a problem only if it touches the pods involved.
 	p.Merge(delta("file", nil, pod("x")), now)
-	if diff := cmp.Diff(faults(), want); diff != "" {
+	if diff := cmp.Diff(problems(), want); diff != "" {
 		t.Errorf("after a delta of others (-got +want):\n%s", diff)
 	}
 	p.Merge(Delivery{Source: "file", Kind: Delta, Removed: gone("2", "3")}, now)
-	if diff := cmp.Diff(faults(), []string{want[0], want[3]}); diff != "" {
+	if diff := cmp.Diff(problems(), []string{want[0], want[3]}); diff != "" {
 		t.Errorf("after a delta (-got +want):\n%s", diff)
 	}
 	p.Merge(delta("api", nil, pod("m/7")), now)
 	p.Merge(Delivery{Source: "file", Kind: Delta, Pods: []*corev1.Pod{pod("m/8")}, Locations: []string{"n.yaml:1"}}, now)
-	if got := faults(); len(got) != 3 || !strings.Contains(got[1], "UID 7 (source \"api\") is left out, as UID 6") {
+	if got := problems(); len(got) != 3 || !strings.Contains(got[1], "UID 7 (source \"api\") is ignored because UID 6") {
 		t.Errorf("a second pod of a name in the API: got %q", got)
 	}
 	p.Merge(delta("api", gone("6")), now)
-	if got := faults(); len(got) != 3 || !strings.Contains(got[1], "UID 7 (source \"api\") runs beside n.yaml:1 (source \"file\")") {
+	if got := problems(); len(got) != 3 || !strings.Contains(got[1], "UID 7 (source \"api\") runs alongside n.yaml:1 (source \"file\")") {
 		t.Errorf("its mirror is gone: got %q", got)
 	}
 	p.Merge(full("http"), now)
 	p.Merge(full("api"), now)
-	if got := faults(); len(got) != 0 {
+	if got := problems(); len(got) != 0 {
 		t.Errorf("healed: got %q", got)
 	}
 }
 
-// TestCost holds that what did not change is not made anew, and that a delta
-// makes as much for a few pods as for many.
+// TestCost checks that unchanged pods cause no allocations, and that a delta allocates the same for
+// few pods as for many.
 func TestCost(t *testing.T) {
 	costs := func(n int) (unchanged, listedAnew, oneOfAll, oneAsDelta float64) {
 		version := 1
@@ -449,7 +449,7 @@ func TestCost(t *testing.T) {
 		t.Errorf("allocations with 5,000 pods (-) are not those with 10 (+):\n%s", diff)
 	}
 	if many[0] > 5 || many[1] > 5 {
-		t.Errorf("a set without a change makes %.0f objects, one that is listed anew %.0f; want next to none", many[0], many[1])
+		t.Errorf("a set without a change makes %.0f objects, one that is relisted %.0f; want next to none", many[0], many[1])
 	}
 }
 
@@ -465,23 +465,22 @@ func TestSeenAllSources(t *testing.T) {
 	}
 	p.Merge(full("api"), now)
 	if p.SeenAllSources(sets.New("file")) {
-		t.Error("the updates of the API were not taken yet")
+		t.Error("the updates of the API were not applied yet")
 	}
 	if !p.SeenAllSources(both) {
-		t.Error("both were delivered and taken")
+		t.Error("both were delivered and applied")
 	}
 	if !New().SeenAllSources(nil) {
 		t.Error("no source: nothing to wait for")
 	}
 }
 
-// The pod of a name that runs over a restart of the agent goes on, whichever
-// source answers first.
-func TestKeep(t *testing.T) {
+// A pod that runs across a kubelet restart keeps its name, whichever source reports first.
+func TestReserve(t *testing.T) {
 	name := types.NamespacedName{Namespace: "default", Name: "a"}
 	tests := []struct {
 		name  string
-		keep  string // the source whose pod runs
+		keep  string // the source whose pod is running
 		steps []Delivery
 		want  [][]string
 	}{
@@ -496,7 +495,7 @@ func TestKeep(t *testing.T) {
 			[][]string{{"file ADD"}, {"http ADD", "file ADD a/1"}},
 		},
 		{
-			"the other lets go before", "http",
+			"the other source removes it first", "http",
 			[]Delivery{full("file", pod("a/1")), full("file"), full("http")},
 			[][]string{{"file ADD"}, nil, {"http ADD"}},
 		},
@@ -535,14 +534,14 @@ func TestKeep(t *testing.T) {
 	p := New("file", "http")
 	p.Reserve(name, "http")
 	p.Merge(full("file", pod("a/1")), now)
-	want := `duplicate pod name "default/a": UID 1 (source "file") waits until source "http" has answered, whose pod of that name runs`
+	want := `duplicate pod name "default/a": UID 1 (source "file") is waiting for source "http", which has a running pod of that name`
 	if got := p.Problems(); len(got) != 1 || got[0].Message != want {
-		t.Errorf("faults while it waits: %v, want %q", got, want)
+		t.Errorf("problems while it waits: %v, want %q", got, want)
 	}
 	p.Merge(full("http"), now)
-	p.Reserve(name, "http") // too late: it has answered
+	p.Reserve(name, "http") // too late: the source has reported
 	if got := p.Problems(); len(got) != 0 {
-		t.Errorf("faults: %v", got)
+		t.Errorf("problems: %v", got)
 	}
 	if got, want := show(p.Merge(delta("file", []types.UID{"1"}, pod("a/9")), now)), []string{"file REMOVE a/1", "file ADD a/9"}; !cmp.Equal(got, want) {
 		t.Errorf("after all: got %v, want %v", got, want)

@@ -9,15 +9,15 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// takeFull makes the entries of a source those of a full set.
-func (p *Pods) takeFull(s *source, d Delivery, c *changes) {
-	s.twins = nil
+// applyFull replaces a source's entries with a full set.
+func (p *Pods) applyFull(s *source, d Delivery, c *changes) {
+	s.duplicates = nil
 	kept, known := 0, len(s.entries)
 	s.next = 0
 	for i, pod := range d.Pods {
 		e := s.find(s.next, pod)
 		if e != nil && e.round == s.round {
-			s.twins = append(s.twins, twin{pod, d.place(i)})
+			s.duplicates = append(s.duplicates, duplicate{pod, d.location(i)})
 			continue
 		}
 		if e != nil && (e.pod == pod || nameOf(e.pod) == nameOf(pod)) {
@@ -26,19 +26,19 @@ func (p *Pods) takeFull(s *source, d Delivery, c *changes) {
 			e.order = s.next
 			s.next++
 		} else {
-			if e != nil { // a new name: another pod
+			if e != nil { // a renamed pod is a new pod
 				known--
-				p.lose(s, e, c)
+				p.remove(s, e, c)
 			}
 			e = p.put(s, pod)
 		}
-		e.place, e.round = d.place(i), s.round
+		e.location, e.round = d.location(i), s.round
 		s.remember(e)
 	}
 	if kept < known {
 		for _, e := range s.entries {
 			if e.round != s.round {
-				p.lose(s, e, c)
+				p.remove(s, e, c)
 			}
 		}
 	}
@@ -49,59 +49,58 @@ func (p *Pods) takeFull(s *source, d Delivery, c *changes) {
 	}
 }
 
-// trim returns the first n of a list, and lets go of the others.
+// trim returns the first n elements of list and clears the rest.
 func trim(list []*entry, n int) []*entry {
 	clear(list[n:])
 	return list[:n]
 }
 
-// takeDelta changes the entries that a delta names. What is gone and comes again
-// in one delta was never away.
-func (p *Pods) takeDelta(s *source, d Delivery, c *changes) {
+// applyDelta updates the entries named in a delta. A pod that is both removed and added in one
+// delta is retained.
+func (p *Pods) applyDelta(s *source, d Delivery, c *changes) {
 	for i, pod := range d.Pods {
 		e := s.entries[pod.UID]
-		if e != nil && nameOf(e.pod) != nameOf(pod) { // another pod
-			p.lose(s, e, c)
+		if e != nil && nameOf(e.pod) != nameOf(pod) { // a renamed pod is a new pod
+			p.remove(s, e, c)
 			e = nil
 		}
 		if e == nil {
-			p.loseRestored(s, nameOf(pod), c)
+			p.removeRestored(s, nameOf(pod), c)
 			e = p.put(s, pod)
 		} else {
 			p.renew(s, e, pod)
 		}
-		e.place, e.round = d.place(i), s.round
+		e.location, e.round = d.location(i), s.round
 	}
 	for _, uid := range d.Removed {
 		if e := s.entries[uid]; e != nil && e.round != s.round {
-			p.lose(s, e, c)
+			p.remove(s, e, c)
 		}
 	}
-	s.twins = slices.DeleteFunc(s.twins, func(t twin) bool {
+	s.duplicates = slices.DeleteFunc(s.duplicates, func(t duplicate) bool {
 		e := s.entries[t.pod.UID]
 		return e == nil || e.round == s.round
 	})
 }
 
-// takeRestored adds the pods of which the source has not spoken itself.
-func (p *Pods) takeRestored(s *source, d Delivery) {
+// applyRestored adds the pods that the source has not delivered itself.
+func (p *Pods) applyRestored(s *source, d Delivery) {
 	for i, pod := range d.Pods {
 		if s.entries[pod.UID] == nil && s.names[nameOf(pod)] == nil {
 			e := p.put(s, pod)
-			e.place, e.round, e.restored = d.place(i), s.round, true
+			e.location, e.round, e.restored = d.location(i), s.round, true
 		}
 	}
 }
 
-// loseRestored lets go of a restored pod whose name the source now gives to
-// another.
-func (p *Pods) loseRestored(s *source, name types.NamespacedName, c *changes) {
+// removeRestored removes a restored pod whose name the source now uses for another pod.
+func (p *Pods) removeRestored(s *source, name types.NamespacedName, c *changes) {
 	if e := s.names[name]; e != nil && e.restored {
-		p.lose(s, e, c)
+		p.remove(s, e, c)
 	}
 }
 
-// put adds a pod behind the others of its source.
+// put appends a pod to its source.
 func (p *Pods) put(s *source, pod *corev1.Pod) *entry {
 	e := s.put(pod, s.next)
 	s.next++
@@ -109,7 +108,7 @@ func (p *Pods) put(s *source, pod *corev1.Pod) *entry {
 	return e
 }
 
-// renew takes a pod that is known.
+// renew records a new delivery of a known pod.
 func (p *Pods) renew(s *source, e *entry, pod *corev1.Pod) {
 	e.restored = false
 	if !s.sameVersion(e.pod, pod) {
@@ -118,8 +117,8 @@ func (p *Pods) renew(s *source, e *entry, pod *corev1.Pod) {
 	}
 }
 
-// lose takes an entry away.
-func (p *Pods) lose(s *source, e *entry, c *changes) {
+// remove removes an entry.
+func (p *Pods) remove(s *source, e *entry, c *changes) {
 	name := nameOf(e.pod)
 	if e.stored != nil {
 		c.note(OpRemove, e)
@@ -138,11 +137,11 @@ func (p *Pods) lose(s *source, e *entry, c *changes) {
 	}
 }
 
-// settle decides what of the touched pods is in force, and notes what changed.
-func (p *Pods) settle(c *changes, now time.Time) {
+// resolveTouched decides which of the touched pods are active and records the changes.
+func (p *Pods) resolveTouched(c *changes, now time.Time) {
 	for _, e := range p.touched {
 		switch {
-		case e.pod == nil: // it was lost later
+		case e.pod == nil: // removed later in the same delivery
 		case e.stored != nil && len(c.source.shared) == 0:
 			p.compare(c, e)
 		default:
@@ -153,7 +152,7 @@ func (p *Pods) settle(c *changes, now time.Time) {
 	p.touched = p.touched[:0]
 }
 
-// resolve decides which pod of a name is in force.
+// resolve decides which pod with a given name is active.
 func (p *Pods) resolve(c *changes, name types.NamespacedName, now time.Time) {
 	s := c.source
 	first := s.names[name]
@@ -168,7 +167,7 @@ func (p *Pods) resolve(c *changes, name types.NamespacedName, now time.Time) {
 		return
 	}
 	if s.static {
-		if holder := cmp.Or(p.holders[name], p.heirs[name]); holder != nil && holder != s {
+		if holder := cmp.Or(p.holders[name], p.reserved[name]); holder != nil && holder != s {
 			s.waiting[name] = true
 			return
 		}
@@ -180,7 +179,7 @@ func (p *Pods) resolve(c *changes, name types.NamespacedName, now time.Time) {
 	p.checkClash(name)
 }
 
-// compare notes what changed of a pod that is in force.
+// compare records the change to an active pod, if any.
 func (p *Pods) compare(c *changes, e *entry) {
 	if !e.fresh {
 		return
@@ -194,12 +193,12 @@ func (p *Pods) compare(c *changes, e *entry) {
 	}
 }
 
-// fill puts pods that had given way in the place of those that are gone.
-func (p *Pods) fill(now time.Time) []*changes {
+// promoteWaiting activates the pods that were waiting for a freed name.
+func (p *Pods) promoteWaiting(now time.Time) []*changes {
 	if len(p.freed) == 0 {
 		return nil
 	}
-	var filled []*changes
+	var promoted []*changes
 	for _, s := range p.ordered {
 		c := &changes{source: s, added: OpAdd}
 		for _, name := range p.freed {
@@ -208,30 +207,28 @@ func (p *Pods) fill(now time.Time) []*changes {
 			}
 		}
 		if c.has(OpAdd) {
-			filled = append(filled, c)
+			promoted = append(promoted, c)
 		}
 	}
 	p.freed = nil
-	return filled
+	return promoted
 }
 
-// Reserve has a name wait for a static source: its pod of that name runs, from an
-// earlier run of the agent. Until the source has delivered a full set no other
-// static source's pod gets the name, or the order in which sources answer after
-// a restart would decide what goes on running. It says nothing of sources that
-// have delivered, or do not exist.
+// Reserve reserves a name for a static source whose pod with that name is still running from a
+// previous kubelet process. No other static source gets the name until this one has delivered a
+// full set. Otherwise the order in which sources report after a restart would decide which pod
+// keeps running. Reserve ignores sources that are unknown or have already reported.
 func (p *Pods) Reserve(name types.NamespacedName, source string) {
 	if s := p.sources[source]; s != nil && s.static && !s.seen {
-		p.heirs[name] = s
+		p.reserved[name] = s
 	}
 }
 
-// disinherit lets others have the names that were kept for a source, now that it
-// has answered.
-func (p *Pods) disinherit(s *source) {
-	for name, heir := range p.heirs {
-		if heir == s {
-			delete(p.heirs, name)
+// releaseReservations frees the names reserved for a source, once it has reported.
+func (p *Pods) releaseReservations(s *source) {
+	for name, owner := range p.reserved {
+		if owner == s {
+			delete(p.reserved, name)
 			p.freed = append(p.freed, name)
 		}
 	}

@@ -13,20 +13,19 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A model is the merge as somebody would write it who has time: it keeps lists,
-// and works everything out anew for each delivery.
+// A model is a naive merge: it keeps lists and recomputes everything for each delivery.
 type model struct {
 	lists    map[string][]*corev1.Pod // as delivered, in order
 	restored map[*corev1.Pod]bool
 	seen     map[string]bool
-	force    map[string][]*corev1.Pod // of lists: those in force
+	force    map[string][]*corev1.Pod // the active pods in lists
 }
 
 func newModel() *model {
 	return &model{map[string][]*corev1.Pod{}, map[*corev1.Pod]bool{}, map[string]bool{}, map[string][]*corev1.Pod{}}
 }
 
-// merge returns what is to be said, as show writes it.
+// merge returns the expected updates in the format of show.
 func (m *model) merge(d Delivery) []string {
 	first, added := false, "ADD"
 	switch d.Kind {
@@ -75,14 +74,14 @@ func (m *model) put(source string, pod *corev1.Pod) {
 	i := slices.IndexFunc(list, func(p *corev1.Pod) bool { return p.UID == pod.UID })
 	if i >= 0 && nameOf(list[i]) == nameOf(pod) {
 		m.drop(source, func(p *corev1.Pod) bool { return p.UID == pod.UID })
-		m.lists[source] = slices.Insert(m.lists[source], i, pod) // the first of its UID: none before it went
+		m.lists[source] = slices.Insert(m.lists[source], i, pod) // the first with its UID: no earlier one was removed
 		return
 	}
 	m.drop(source, func(p *corev1.Pod) bool { return p.UID == pod.UID || m.restored[p] && nameOf(p) == nameOf(pod) })
 	m.lists[source] = append(m.lists[source], pod)
 }
 
-// diff works out which pods of a source are in force, and what is new of that.
+// diff computes a source's active pods and how they changed.
 func (m *model) diff(source string, first bool, added string) []string {
 	taken := map[types.NamespacedName]bool{}
 	if source != "api" {
@@ -146,36 +145,36 @@ func (m *model) diff(source string, first bool, added string) []string {
 	return show(updates)
 }
 
-// full is the set of a source as one delivery.
+// full returns a source's set as one delivery.
 func (m *model) full(source string) Delivery {
 	return Delivery{Source: source, Pods: m.lists[source]}
 }
 
-// TestModel merges random deliveries of three sources, and compares what is
-// said and what is wanted with the model. Beside them a twin is given full sets
-// in the place of deltas: it must say the same.
+// TestModel merges random deliveries from three sources and compares the updates and the desired
+// pods with the model. A second Pods gets full sets instead of deltas and must produce the same
+// updates.
 func TestModel(t *testing.T) {
 	for seed := range uint64(400) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
-		p, twin, m := New("file", "http", "api"), New("file", "http", "api"), newModel()
+		p, duplicate, m := New("file", "http", "api"), New("file", "http", "api"), newModel()
 		for step := range 25 {
 			d := randomDelivery(rnd, m)
 			want := m.merge(d)
 			if diff := gocmp.Diff(show(p.Merge(d, now)), want); diff != "" {
-				t.Fatalf("seed %d, step %d, %s (-got +want):\n%s", seed, step, tell(d), diff)
+				t.Fatalf("seed %d, step %d, %s (-got +want):\n%s", seed, step, describe(d), diff)
 			}
 			if d.Kind == Delta && m.seen[d.Source] {
 				d = m.full(d.Source)
 			}
-			if diff := gocmp.Diff(show(twin.Merge(d, now)), want); diff != "" {
-				t.Fatalf("seed %d, step %d, full set %s (-got +want):\n%s", seed, step, tell(d), diff)
+			if diff := gocmp.Diff(show(duplicate.Merge(d, now)), want); diff != "" {
+				t.Fatalf("seed %d, step %d, full set %s (-got +want):\n%s", seed, step, describe(d), diff)
 			}
-			compareAll(t, fmt.Sprintf("seed %d, step %d", seed, step), p, twin, m)
+			compareAll(t, fmt.Sprintf("seed %d, step %d", seed, step), p, duplicate, m)
 		}
 	}
 }
 
-func compareAll(t *testing.T, when string, p, twin *Pods, m *model) {
+func compareAll(t *testing.T, when string, p, duplicate *Pods, m *model) {
 	t.Helper()
 	var want []*corev1.Pod
 	for _, pods := range m.force {
@@ -196,12 +195,12 @@ func compareAll(t *testing.T, when string, p, twin *Pods, m *model) {
 	for _, f := range p.Problems() {
 		got = append(got, f.Message)
 	}
-	for _, f := range twin.Problems() {
+	for _, f := range duplicate.Problems() {
 		other = append(other, f.Message)
 	}
-	// A UID twice is known only from a set; the model's list has it no more.
+	// A duplicate UID can only come from a full set; the model's list has dropped it.
 	if diff := gocmp.Diff(got, other); diff != "" {
-		t.Fatalf("%s: faults after deltas and after sets differ:\n%s", when, diff)
+		t.Fatalf("%s: problems after deltas and after sets differ:\n%s", when, diff)
 	}
 	left := 0
 	for source, list := range m.lists {
@@ -215,7 +214,7 @@ func compareAll(t *testing.T, when string, p, twin *Pods, m *model) {
 		}
 	}
 	if len(got) != left {
-		t.Fatalf("%s: %d faults, want %d:\n%q", when, len(got), left, got)
+		t.Fatalf("%s: %d problems, want %d:\n%q", when, len(got), left, got)
 	}
 }
 
@@ -223,7 +222,7 @@ func state(p *corev1.Pod) string {
 	return fmt.Sprint(p.Namespace, p.Name, p.UID, p.Spec.Containers[0].Image, p.Status.Phase, p.DeletionTimestamp)
 }
 
-func tell(d Delivery) string {
+func describe(d Delivery) string {
 	s := fmt.Sprintf("%s kind %d gone %v:", d.Source, d.Kind, d.Removed)
 	for _, p := range d.Pods {
 		s += " " + state(p)
@@ -231,8 +230,8 @@ func tell(d Delivery) string {
 	return s
 }
 
-// randomDelivery makes one of few names and UIDs, so that they meet, partly of
-// the objects that the source delivered before.
+// randomDelivery builds a delivery from few names and UIDs, so that they collide, and reuses some
+// previously delivered objects.
 func randomDelivery(rnd *rand.Rand, m *model) Delivery {
 	d := Delivery{Source: []string{"file", "http", "api"}[rnd.IntN(3)], Kind: []Kind{Full, Delta, Delta, Restored}[rnd.IntN(4)]}
 	for range rnd.IntN(5) {
@@ -250,7 +249,7 @@ func randomDelivery(rnd *rand.Rand, m *model) Delivery {
 		}
 		d.Pods = append(d.Pods, p)
 	}
-	if d.Kind == Delta { // it names a UID once
+	if d.Kind == Delta { // a delta names each UID once
 		d.Pods = slices.CompactFunc(slices.SortedStableFunc(slices.Values(d.Pods), func(a, b *corev1.Pod) int { return cmp.Compare(a.UID, b.UID) }),
 			func(a, b *corev1.Pod) bool { return a.UID == b.UID })
 		rnd.Shuffle(len(d.Pods), func(i, j int) { d.Pods[i], d.Pods[j] = d.Pods[j], d.Pods[i] })

@@ -11,7 +11,7 @@ import (
 
 var now = time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
 
-// pod makes a pod `name` or `name/uid`; without a UID, that is its name.
+// pod builds a pod from `name` or `name/uid`. The UID defaults to the name.
 func pod(name string, change ...func(*corev1.Pod)) *corev1.Pod {
 	name, uid, ok := strings.Cut(name, "/")
 	if !ok {
@@ -60,7 +60,7 @@ func irrelevant(p *corev1.Pod) {
 	p.Generation = 3
 }
 
-// show writes updates as `file ADD a b`.
+// show formats updates as `file ADD a b`.
 func show(updates []Update) []string {
 	var lines []string
 	for _, u := range updates {
@@ -77,7 +77,7 @@ func show(updates []Update) []string {
 	return lines
 }
 
-// full, delta and restored make deliveries.
+// full, delta and restored build deliveries.
 func full(source string, pods ...*corev1.Pod) Delivery { return Delivery{Source: source, Pods: pods} }
 
 func delta(source string, gone []types.UID, pods ...*corev1.Pod) Delivery {

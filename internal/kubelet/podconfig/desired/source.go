@@ -9,40 +9,40 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// A source is what one source said last. Its indexes are kept so that a change
-// costs what changed: nothing walks over all pods but the taking of a full set.
+// A source holds the latest pods of one source. Its indexes keep the cost of a change proportional
+// to its size: only applyFull iterates over all pods.
 type source struct {
 	name   string
-	static bool // its pods are static pods, of which one of a name runs on the node
-	seen   bool // it has delivered a full set
+	static bool // delivers static pods, whose names must be unique on the node
+	seen   bool // has delivered a full set
 
-	entries map[types.UID]*entry
-	names   map[types.NamespacedName]*entry // the first of a name, linked to the others
-	shared  map[types.NamespacedName]bool   // names that more than one entry has
-	waiting map[types.NamespacedName]bool   // names whose first entry gives way to another source
-	twins   []twin                          // pods whose UID an earlier one of their set has
+	entries    map[types.UID]*entry
+	names      map[types.NamespacedName]*entry // head of the list of entries with each name
+	shared     map[types.NamespacedName]bool   // names with more than one entry
+	waiting    map[types.NamespacedName]bool   // names whose first entry is blocked by another source
+	duplicates []duplicate                     // pods whose UID occurs earlier in the same set
 
-	last  []*entry // as the last full set had them, to find them again quickly; some may be gone
+	last  []*entry // in the order of the last full set, to speed up find; some may be removed
 	next  int      // order of the next new entry
-	round int      // counts the deliveries
+	round int      // number of deliveries
 }
 
-// An entry is a pod of a source.
+// An entry is one pod of a source.
 type entry struct {
-	pod      *corev1.Pod // as delivered; nil once it is gone
-	stored   *corev1.Pod // as handed out; nil while it gives way to another
-	place    string
-	order    int    // in the set
-	round    int    // of the last delivery that had it
-	fresh    bool   // pod was delivered and not compared with stored
-	restored bool   // the source has not spoken of it itself
-	next     *entry // of the same name, by order
+	pod      *corev1.Pod // as delivered; nil once removed
+	stored   *corev1.Pod // as returned to callers; nil while inactive
+	location string
+	order    int    // position in the set
+	round    int    // the last delivery that contained the pod
+	fresh    bool   // pod has not been compared with stored yet
+	restored bool   // from the checkpoint, not yet delivered by the source
+	next     *entry // the next entry with the same name, by order
 }
 
-// A twin is a pod that is left out, as an earlier one of its set has its UID.
-type twin struct {
-	pod   *corev1.Pod
-	place string
+// A duplicate is a pod that is ignored because its UID occurs earlier in the same set.
+type duplicate struct {
+	pod      *corev1.Pod
+	location string
 }
 
 func newSource(name string) *source {
@@ -56,16 +56,16 @@ func newSource(name string) *source {
 	}
 }
 
-// where returns where a person finds a pod of the source.
+// where describes the origin of a pod for messages.
 func (s *source) where(e *entry) string {
-	if e.place == "" {
+	if e.location == "" {
 		return fmt.Sprintf("UID %s (source %q)", e.pod.UID, s.name)
 	}
-	return fmt.Sprintf("%s (source %q)", e.place, s.name)
+	return fmt.Sprintf("%s (source %q)", e.location, s.name)
 }
 
-// find returns the entry of a pod, or nil. i is its order in a full set: sets
-// seldom differ much from the last one.
+// find returns a pod's entry, or nil. i is the pod's position in a full set, which is tried first
+// because consecutive sets rarely differ much.
 func (s *source) find(i int, pod *corev1.Pod) *entry {
 	if i < len(s.last) {
 		if e := s.last[i]; e.pod != nil && (e.pod == pod || e.pod.UID == pod.UID) {
@@ -75,7 +75,7 @@ func (s *source) find(i int, pod *corev1.Pod) *entry {
 	return s.entries[pod.UID]
 }
 
-// remember keeps the place of an entry in a full set, for find.
+// remember records an entry's position in a full set, for find.
 func (s *source) remember(e *entry) {
 	if e.order < len(s.last) {
 		s.last[e.order] = e
@@ -92,14 +92,14 @@ func (s *source) put(pod *corev1.Pod, order int) *entry {
 	return e
 }
 
-// drop takes an entry away. It stays linked to nothing.
+// drop removes and unlinks an entry.
 func (s *source) drop(e *entry) {
 	delete(s.entries, e.pod.UID)
 	s.unlink(e)
 	e.pod = nil
 }
 
-// link makes an entry known under its name, by its order.
+// link inserts an entry into the list for its name, by order.
 func (s *source) link(e *entry) {
 	name := nameOf(e.pod)
 	first := s.names[name]
@@ -141,7 +141,7 @@ func (s *source) unlink(e *entry) {
 	}
 }
 
-// reorder links the entries of a name anew, after their order has changed.
+// reorder sorts the entries for a name after their order has changed.
 func (s *source) reorder(name types.NamespacedName) {
 	var all []*entry
 	for e := s.names[name]; e != nil; e = e.next {

@@ -6,21 +6,21 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// An Op is what an update says of its pods.
+// An Op is the operation of an update.
 type Op int
 
-// The operations. Those of one delivery come in this order.
+// The operations, in the order in which one delivery emits them.
 const (
-	OpRemove    Op = iota // the pods are gone from their source: end them
+	OpRemove    Op = iota // the pods were removed from their source: terminate them
 	OpAdd                 // the pods are new
 	OpUpdate              // the pods' spec, labels or annotations changed
-	OpDelete              // the pods are marked for deletion: end them gracefully
-	OpReconcile           // only the status that the API has changed
-	OpRestore             // the pods were here in an earlier run, which admitted them; their source has not answered
-	OpSet                 // the pods are all that are wanted, of all sources
+	OpDelete              // the pods are marked for deletion: terminate them gracefully
+	OpReconcile           // only the status in the API changed
+	OpRestore             // the pods come from the checkpoint and are already admitted
+	OpSet                 // the pods are the complete desired state, across all sources
 )
 
-// String returns upstream's name of the operation.
+// String returns upstream's name for the operation.
 func (o Op) String() string {
 	switch o {
 	case OpRemove:
@@ -50,27 +50,27 @@ type Update struct {
 	Pods   []*corev1.Pod
 }
 
-// A Mode says in which form changes are told. They are those that upstream's
-// pod configuration had up to release 1.36; later ones know [Incremental] alone.
+// A Mode selects the form of updates. Upstream's PodConfig had these modes up to release 1.36;
+// later releases have only [Incremental].
 type Mode int
 
 // The modes.
 const (
-	// Incremental tells what changed: REMOVE, ADD, UPDATE, DELETE, RECONCILE, and
-	// RESTORE. It is the default.
+	// Incremental emits changes as REMOVE, ADD, UPDATE, DELETE, RECONCILE and RESTORE. It is the
+	// default.
 	Incremental Mode = iota
-	// Snapshot tells everything, as one SET, whenever a pod is new, changed,
-	// marked for deletion or gone, or a source is first seen.
+	// Snapshot emits all pods as one SET whenever a pod is added, changed, marked for deletion or
+	// removed, or a source is first seen.
 	Snapshot
-	// SnapshotAndUpdates tells everything, as one SET, whenever a pod is new or
-	// gone, or a source is first seen; and what changed as UPDATE and DELETE.
+	// SnapshotAndUpdates emits all pods as one SET whenever a pod is added or removed, or a source
+	// is first seen, and other changes as UPDATE and DELETE.
 	SnapshotAndUpdates
 )
 
 func (m Mode) valid() bool { return m >= Incremental && m <= SnapshotAndUpdates }
 
-// updates puts what one delivery changed, source by source and the one that
-// delivered first, into the form of the mode.
+// updates converts the changes of one delivery to the form of the mode, source by source, starting
+// with the one that delivered.
 func (p *Pods) updates(changes []*changes) []Update {
 	var updates []Update
 	if p.mode == Incremental {
@@ -88,7 +88,7 @@ func (p *Pods) updates(changes []*changes) []Update {
 	}
 	if p.mode == SnapshotAndUpdates {
 		for _, c := range changes {
-			c.first = false // the set has said it
+			c.first = false // the SET has announced the source
 			updates = c.append(updates, OpUpdate, OpDelete)
 		}
 	}

@@ -1,14 +1,13 @@
-// Package mirror keeps a mirror in the API of each static pod, so that kubectl
-// and everybody else sees it.
+// Package mirror maintains a mirror pod in the API for each static pod, so that kubectl and other
+// clients can see it.
 //
-// It reads which static pods and mirrors there are (Set) and whether the node is
-// registered, as the node owns its mirrors; it creates and deletes pods. It
-// promises: a mirror that is deleted or is of another version comes back; a
-// mirror is deleted by its UID, at once, and only when its static pod has ended;
-// what fails is tried again with back-off, and told once. Nothing depends on a
-// mirror: a static pod runs without one.
+// Its inputs are the static and mirror pods (Set) and the UID of the Node, which owns the mirror
+// pods. A mirror pod that is deleted or outdated is recreated. An obsolete one is deleted by UID,
+// without a grace period, and only after its static pod has terminated. Failures are retried with
+// backoff and reported once. A static pod does not depend on its mirror and runs without one.
 //
-// All methods may be called from any goroutine.
+// Run's goroutine makes all API calls and owns the retry state; it stops when the context is done.
+// All methods are safe for concurrent use.
 package mirror
 
 import (
@@ -37,40 +36,40 @@ import (
 )
 
 // errNoNode is returned while the node is not registered.
-var errNoNode = errors.New("node is not known to the API")
+var errNoNode = errors.New("node is not registered")
 
-// errOlder is returned when the API had the mirror of an older version, which
-// the watch has not shown: it was removed, and the new one comes next.
-var errOlder = errors.New("the mirror pod of an older version was in the way")
+// errOutdated is returned after removing an outdated mirror pod that the watch had not shown yet.
+// The next attempt creates the new one.
+var errOutdated = errors.New("an outdated mirror pod still existed")
 
-// errNoClass is returned when the API forbids a pod with a runtime class: most
-// often the class is on its way there, from the same file.
-var errNoClass = errors.New("the API does not take its runtime class")
+// errNoClass is returned when the API server forbids a pod with a RuntimeClass. Usually the class
+// is defined in the same manifest and has not been applied yet.
+var errNoClass = errors.New("the API server rejects its runtime class")
 
-// patience is how many times in a row these may come before that is told:
-// for a moment, they are the way of things.
-const patience = 6
+// maxTransientFailures is how many consecutive errNoNode, errOutdated or errNoClass failures go
+// unreported, because they are expected for a short time.
+const maxTransientFailures = 6
 
-// Config holds what a Keeper needs. Log, Pods, Node and NodeUID are required.
+// Config configures a Manager. Log, Pods, Node and NodeUID are required.
 type Config struct {
 	Log  *slog.Logger
 	Pods func(namespace string) kubeapi.Pods
 	Node string // this node's name
 
-	// NodeUID returns the UID of this node in the API, or an error while it is
-	// not registered. Call Poke when that changes.
+	// NodeUID returns the UID of this node, or an error while it is not registered. Call Trigger
+	// when that changes.
 	NodeUID  func(ctx context.Context) (types.UID, error)
 	Recorder record.EventRecorder // nil: no events
 
-	RetryMin time.Duration // first pause after a failure; default 200 ms, doubled each time
-	RetryMax time.Duration // longest pause after a failure; default 30 s
-	Settle   time.Duration // how long what was done may stay unseen before it is done again; default 30 s
-	Timeout  time.Duration // of one call of the API; default 10 s
+	RetryMin time.Duration // initial backoff; default 200 ms, doubled each time
+	RetryMax time.Duration // maximum backoff; default 30 s
+	Settle   time.Duration // how long the watch may lag before a successful action is repeated; default 30 s
+	Timeout  time.Duration // for one action; default 10 s
 }
 
 func (c Config) withDefaults() Config {
 	if c.Recorder == nil {
-		c.Recorder = &record.FakeRecorder{} // without a channel it discards
+		c.Recorder = &record.FakeRecorder{} // discards events when it has no channel
 	}
 	c.RetryMin = cmp.Or(c.RetryMin, 200*time.Millisecond)
 	c.RetryMax = cmp.Or(c.RetryMax, 30*time.Second)
@@ -79,191 +78,189 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Keeper keeps the mirrors.
+// A Manager creates and deletes mirror pods.
 type Manager struct {
 	cfg  Config
 	wake notify.Signal
 
-	mu      sync.Mutex // guards the fields below
-	picture picture
-	poked   bool
-	faults  map[string]problem.Problem // by namespace/name: why it has no proper mirror
+	mu        sync.Mutex // guards the fields below
+	snapshot  snapshot
+	triggered bool
+	problems  map[string]problem.Problem // by namespace/name: why the mirror pod is missing or outdated
 
-	names map[string]*progress // by namespace/name; Run's alone
-	told  map[string]string    // faults that were told, by namespace/name; Run's alone
+	names    map[string]*progress // by namespace/name; accessed only by Run
+	reported map[string]string    // last reported error by namespace/name; accessed only by Run
 }
 
-// A progress is how far the Keeper is with one name.
+// A progress is the retry state for one name.
 type progress struct {
 	key      string    // of the last action
-	done     bool      // it succeeded
-	after    time.Time // not again before
+	done     bool      // the last action succeeded
+	after    time.Time // earliest time of the next attempt
 	failures int
 }
 
-// New returns a Keeper that does nothing until Run.
+// New returns a Manager. Call Run to start it.
 func New(cfg Config) *Manager {
 	return &Manager{
 		cfg: cfg.withDefaults(), wake: notify.NewSignal(),
-		faults: map[string]problem.Problem{}, names: map[string]*progress{}, told: map[string]string{},
+		problems: map[string]problem.Problem{}, names: map[string]*progress{}, reported: map[string]string{},
 	}
 }
 
-// Set replaces what is known. static are the static pods that sources have;
-// ending those that no source has any more and that have not ended yet; mirrors
-// what the API has. prune says that all sources have been seen, so that a mirror
-// of neither is left over. The Keeper keeps the slices.
-func (k *Manager) Set(static, ending, mirrors []*v1.Pod, prune bool) {
-	k.mu.Lock()
-	k.picture = picture{static: static, ending: ending, mirrors: mirrors, prune: prune}
-	k.mu.Unlock()
-	k.wake.Notify()
+// Set replaces the Manager's input. static holds the desired static pods, terminating the removed
+// ones that have not finished yet, and mirrors the mirror pods in the API. prune means that all
+// sources have been seen, so any other mirror pod is an orphan. The Manager retains the slices.
+func (m *Manager) Set(static, terminating, mirrors []*v1.Pod, prune bool) {
+	m.mu.Lock()
+	m.snapshot = snapshot{static: static, terminating: terminating, mirrors: mirrors, prune: prune}
+	m.mu.Unlock()
+	m.wake.Notify()
 }
 
-// Trigger makes the Keeper try at once what it could not do, such as after the
-// node was registered.
-func (k *Manager) Trigger() {
-	k.mu.Lock()
-	k.poked = true
-	k.mu.Unlock()
-	k.wake.Notify()
+// Trigger retries failed actions immediately, for example after the node was registered.
+func (m *Manager) Trigger() {
+	m.mu.Lock()
+	m.triggered = true
+	m.mu.Unlock()
+	m.wake.Notify()
 }
 
-// Problems returns what keeps static pods from having a proper mirror.
-func (k *Manager) Problems() []problem.Problem {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return slices.Collect(maps.Values(k.faults))
+// Problems returns the static pods whose mirror pod is missing or outdated because of an error.
+func (m *Manager) Problems() []problem.Problem {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Collect(maps.Values(m.problems))
 }
 
-// Run keeps the mirrors until ctx is done.
-func (k *Manager) Run(ctx context.Context) error {
+// Run maintains the mirror pods until ctx is done.
+func (m *Manager) Run(ctx context.Context) error {
 	for {
-		timer := time.NewTimer(k.turn(ctx))
+		timer := time.NewTimer(m.reconcile(ctx))
 		select {
 		case <-ctx.Done():
 			timer.Stop()
 			return nil
-		case <-k.wake:
+		case <-m.wake:
 		case <-timer.C:
 		}
 		timer.Stop()
 	}
 }
 
-// turn does what is due and returns how long until something else is.
-func (k *Manager) turn(ctx context.Context) time.Duration {
-	k.mu.Lock()
-	picture, poked := k.picture, k.poked
-	k.poked = false
-	k.mu.Unlock()
+// reconcile performs the actions that are due and returns the time until the next one is.
+func (m *Manager) reconcile(ctx context.Context) time.Duration {
+	m.mu.Lock()
+	snapshot, triggered := m.snapshot, m.triggered
+	m.triggered = false
+	m.mu.Unlock()
 
-	actions := plan(&picture)
-	k.drop(actions)
-	next := k.cfg.Settle
+	actions := plan(&snapshot)
+	m.drop(actions)
+	next := m.cfg.Settle
 	for i := range actions {
 		if ctx.Err() != nil {
 			break
 		}
 		a := &actions[i]
-		p := k.names[a.name]
+		p := m.names[a.name]
 		if p == nil || p.key != a.key() {
 			p = &progress{key: a.key()}
-			k.names[a.name] = p
+			m.names[a.name] = p
 		}
-		if poked && !p.done {
+		if triggered && !p.done {
 			p.after = time.Time{}
 		}
 		if wait := time.Until(p.after); wait > 0 {
 			next = min(next, wait)
 			continue
 		}
-		next = min(next, k.try(ctx, a, p))
+		next = min(next, m.attempt(ctx, a, p))
 	}
 	return next
 }
 
-// drop forgets the names for which nothing is to be done.
-func (k *Manager) drop(actions []action) {
+// drop forgets the names that need no action.
+func (m *Manager) drop(actions []action) {
 	due := map[string]bool{}
 	for i := range actions {
 		due[actions[i].name] = true
 	}
-	maps.DeleteFunc(k.names, func(name string, _ *progress) bool { return !due[name] })
-	maps.DeleteFunc(k.told, func(name, _ string) bool { return !due[name] })
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	maps.DeleteFunc(k.faults, func(name string, _ problem.Problem) bool { return !due[name] })
+	maps.DeleteFunc(m.names, func(name string, _ *progress) bool { return !due[name] })
+	maps.DeleteFunc(m.reported, func(name, _ string) bool { return !due[name] })
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.problems, func(name string, _ problem.Problem) bool { return !due[name] })
 }
 
-// try does an action and returns when to look at its name again.
-func (k *Manager) try(ctx context.Context, a *action, p *progress) time.Duration {
-	call, cancel := context.WithTimeout(ctx, k.cfg.Timeout)
+// attempt performs an action and returns the delay before its name is checked again.
+func (m *Manager) attempt(ctx context.Context, a *action, p *progress) time.Duration {
+	call, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
 	var err error
 	if a.create != nil {
-		err = k.create(call, a.create)
+		err = m.create(call, a.create)
 	} else {
-		err = k.remove(call, a.remove)
+		err = m.remove(call, a.remove)
 	}
 	if err != nil && ctx.Err() != nil {
-		return k.cfg.RetryMax // stopping
+		return m.cfg.RetryMax // stopping
 	}
-	pause := k.cfg.Settle
+	delay := m.cfg.Settle
 	if err != nil {
 		p.failures++
-		pause = retry.Backoff(p.failures, k.cfg.RetryMin, k.cfg.RetryMax)
+		delay = retry.Backoff(p.failures, m.cfg.RetryMin, m.cfg.RetryMax)
 	} else {
 		p.failures = 0
 	}
 	p.done = err == nil
-	p.after = time.Now().Add(pause)
-	if passing := errors.Is(err, errNoNode) || errors.Is(err, errOlder) || errors.Is(err, errNoClass); !passing || p.failures > patience {
-		k.setFault(a.name, err)
-		k.tell(a, err)
+	p.after = time.Now().Add(delay)
+	if transient := errors.Is(err, errNoNode) || errors.Is(err, errOutdated) || errors.Is(err, errNoClass); !transient || p.failures > maxTransientFailures {
+		m.setProblem(a.name, err)
+		m.report(a, err)
 	}
-	return pause
+	return delay
 }
 
-func (k *Manager) setFault(name string, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+func (m *Manager) setProblem(name string, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if err == nil {
-		delete(k.faults, name)
+		delete(m.problems, name)
 		return
 	}
 	since := time.Now()
-	if before, ok := k.faults[name]; ok {
+	if before, ok := m.problems[name]; ok {
 		since = before.Since
 	}
-	k.faults[name] = problem.Problem{Object: "Pod " + name, Message: "not shown in the API: " + err.Error(), Since: since}
+	m.problems[name] = problem.Problem{Object: "Pod " + name, Message: "cannot sync mirror pod: " + err.Error(), Since: since}
 }
 
-// tell tells of a failure once, and again when it changes.
-func (k *Manager) tell(a *action, err error) {
+// report logs a failure and emits its event, unless it repeats the previous one.
+func (m *Manager) report(a *action, err error) {
 	if err == nil {
-		delete(k.told, a.name)
+		delete(m.reported, a.name)
 		return
 	}
-	if err.Error() == k.told[a.name] {
+	if err.Error() == m.reported[a.name] {
 		return
 	}
-	k.told[a.name] = err.Error()
-	k.cfg.Log.Warn("static pod is not shown in the API, trying again", "pod", a.name, "err", err)
+	m.reported[a.name] = err.Error()
+	m.cfg.Log.Warn("cannot sync mirror pod; retrying", "pod", a.name, "err", err)
 	if a.create != nil {
-		k.cfg.Recorder.Eventf(a.create, v1.EventTypeWarning, reason.FailedMirrorPod, "Static pod is not shown in the API: %v", err)
+		m.cfg.Recorder.Eventf(a.create, v1.EventTypeWarning, reason.FailedMirrorPod, "Cannot create mirror pod: %v", err)
 	}
 }
 
-func (k *Manager) create(ctx context.Context, pod *v1.Pod) error {
-	uid, err := k.cfg.NodeUID(ctx)
+func (m *Manager) create(ctx context.Context, pod *v1.Pod) error {
+	uid, err := m.cfg.NodeUID(ctx)
 	if err != nil {
-		return fmt.Errorf("%w: %s: %w", errNoNode, k.cfg.Node, err)
+		return fmt.Errorf("%w: %s: %w", errNoNode, m.cfg.Node, err)
 	}
-	pods := k.cfg.Pods(pod.Namespace)
-	_, err = pods.Create(ctx, staticpod.MirrorOf(pod, k.cfg.Node, uid), metav1.CreateOptions{})
+	pods := m.cfg.Pods(pod.Namespace)
+	_, err = pods.Create(ctx, staticpod.MirrorOf(pod, m.cfg.Node, uid), metav1.CreateOptions{})
 	if err == nil {
-		k.cfg.Log.Info("made mirror pod", "pod", fullName(pod), "podUID", pod.UID)
+		m.cfg.Log.Info("created mirror pod", "pod", fullName(pod), "podUID", pod.UID)
 		return nil
 	}
 	if apierrors.IsForbidden(err) && pod.Spec.RuntimeClassName != nil {
@@ -272,31 +269,31 @@ func (k *Manager) create(ctx context.Context, pod *v1.Pod) error {
 	if !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create mirror pod: %w", err)
 	}
-	// The watch has not shown it yet, or never will: look.
-	there, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
+	// The watch has not shown the existing pod yet, and may never: read it.
+	existing, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
 	switch {
 	case err != nil:
 		return fmt.Errorf("read mirror pod: %w", err)
-	case staticpod.Mirrors(there, pod):
+	case staticpod.Mirrors(existing, pod):
 		return nil
-	case !staticpod.IsMirror(there):
-		return errors.New("the API has a pod of this name that is no mirror; delete it there or rename the static pod")
+	case !staticpod.IsMirror(existing):
+		return errors.New("a pod with this name exists in the API and is not a mirror pod; delete it or rename the static pod")
 	}
-	if err := k.remove(ctx, there); err != nil {
+	if err := m.remove(ctx, existing); err != nil {
 		return err
 	}
-	return errOlder
+	return errOutdated
 }
 
-func (k *Manager) remove(ctx context.Context, mirror *v1.Pod) error {
-	err := k.cfg.Pods(mirror.Namespace).Delete(ctx, mirror.Name, metav1.DeleteOptions{
+func (m *Manager) remove(ctx context.Context, mirror *v1.Pod) error {
+	err := m.cfg.Pods(mirror.Namespace).Delete(ctx, mirror.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(0)),
 		Preconditions:      metav1.NewUIDPreconditions(string(mirror.UID)),
 	})
 	switch {
 	case err == nil:
-		k.cfg.Log.Info("removed mirror pod", "pod", fullName(mirror), "podUID", mirror.UID)
-	case !apierrors.IsNotFound(err) && !apierrors.IsConflict(err): // gone, or another by now
+		m.cfg.Log.Info("removed mirror pod", "pod", fullName(mirror), "podUID", mirror.UID)
+	case !apierrors.IsNotFound(err) && !apierrors.IsConflict(err): // otherwise already deleted or replaced
 		return fmt.Errorf("delete mirror pod: %w", err)
 	}
 	return nil

@@ -39,7 +39,7 @@ func mirrorOf(name, hash, uid string) *v1.Pod {
 	return m
 }
 
-func going(p *v1.Pod) *v1.Pod {
+func deleting(p *v1.Pod) *v1.Pod {
 	p.DeletionTimestamp = &metav1.Time{Time: time.Now()}
 	return p
 }
@@ -47,38 +47,38 @@ func going(p *v1.Pod) *v1.Pod {
 func TestPlan(t *testing.T) {
 	type pods = []*v1.Pod
 	tests := []struct {
-		name    string
-		picture picture
-		want    string
+		name     string
+		snapshot snapshot
+		want     string
 	}{
-		{"nothing", picture{prune: true}, ""},
-		{"new", picture{static: pods{static("web", "h1")}}, "create default/web h1"},
-		{"there", picture{static: pods{static("web", "h1")}, mirrors: pods{mirrorOf("web", "h1", "m")}}, ""},
-		{"being deleted", picture{static: pods{static("web", "h1")}, mirrors: pods{going(mirrorOf("web", "h1", "m"))}}, "remove default/web m"},
-		{"older version", picture{static: pods{static("web", "h2")}, mirrors: pods{mirrorOf("web", "h1", "m")}}, "remove default/web m"},
+		{"nothing", snapshot{prune: true}, ""},
+		{"new", snapshot{static: pods{static("web", "h1")}}, "create default/web h1"},
+		{"there", snapshot{static: pods{static("web", "h1")}, mirrors: pods{mirrorOf("web", "h1", "m")}}, ""},
+		{"being deleted", snapshot{static: pods{static("web", "h1")}, mirrors: pods{deleting(mirrorOf("web", "h1", "m"))}}, "remove default/web m"},
+		{"older version", snapshot{static: pods{static("web", "h2")}, mirrors: pods{mirrorOf("web", "h1", "m")}}, "remove default/web m"},
 		{
-			"older version still ends",
-			picture{static: pods{static("web", "h2")}, ending: pods{static("web", "h1")}, mirrors: pods{mirrorOf("web", "h1", "m")}},
+			"older version still terminating",
+			snapshot{static: pods{static("web", "h2")}, terminating: pods{static("web", "h1")}, mirrors: pods{mirrorOf("web", "h1", "m")}},
 			"",
 		},
 		{
-			"older version still ends and has no mirror any more",
-			picture{static: pods{static("web", "h2")}, ending: pods{static("web", "h1")}},
+			"older version still terminating and has no mirror any more",
+			snapshot{static: pods{static("web", "h2")}, terminating: pods{static("web", "h1")}},
 			"",
 		},
 		{
-			"older version still ends, its mirror is of a third",
-			picture{static: pods{static("web", "h2")}, ending: pods{static("web", "h1")}, mirrors: pods{mirrorOf("web", "h0", "m")}},
+			"older version still terminating, its mirror is of a third",
+			snapshot{static: pods{static("web", "h2")}, terminating: pods{static("web", "h1")}, mirrors: pods{mirrorOf("web", "h0", "m")}},
 			"remove default/web m",
 		},
-		{"ends", picture{ending: pods{static("web", "h1")}, mirrors: pods{mirrorOf("web", "h1", "m")}, prune: true}, ""},
-		{"has ended", picture{mirrors: pods{mirrorOf("web", "h1", "m")}, prune: true}, "remove default/web m"},
-		{"of a source that was not seen", picture{mirrors: pods{mirrorOf("web", "h1", "m")}}, ""},
+		{"ends", snapshot{terminating: pods{static("web", "h1")}, mirrors: pods{mirrorOf("web", "h1", "m")}, prune: true}, ""},
+		{"has ended", snapshot{mirrors: pods{mirrorOf("web", "h1", "m")}, prune: true}, "remove default/web m"},
+		{"of a source that was not seen", snapshot{mirrors: pods{mirrorOf("web", "h1", "m")}}, ""},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			var got []string
-			for _, a := range plan(&test.picture) {
+			for _, a := range plan(&test.snapshot) {
 				if a.create != nil {
 					got = append(got, "create "+a.name+" "+string(a.create.UID))
 				} else {
@@ -92,7 +92,7 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// fakeAPI keeps pods by name, as far as this package uses the API.
+// fakeAPI implements the part of the pod API that this package uses.
 type fakeAPI struct {
 	kubeapi.Pods // nil: every other method panics
 
@@ -211,13 +211,13 @@ func TestKeepsMirrors(t *testing.T) {
 		w.Set(web, nil, []*v1.Pod{mirrorOf("web", "h1", "m1")}, true)
 		w.wantCalls()
 
-		// Somebody deletes it.
-		w.Set(web, nil, []*v1.Pod{going(mirrorOf("web", "h1", "m1"))}, true)
+		// A user deletes the mirror pod.
+		w.Set(web, nil, []*v1.Pod{deleting(mirrorOf("web", "h1", "m1"))}, true)
 		w.wantCalls("delete web <nil>")
 		w.Set(web, nil, nil, true)
 		w.wantCalls("create web <nil>")
 
-		// The pod is edited: the new mirror comes when the old pod has ended.
+		// The pod is edited: the new mirror is created once the old pod has terminated.
 		m2 := []*v1.Pod{mirrorOf("web", "h1", "m2")}
 		edited := []*v1.Pod{static("web", "h2")}
 		w.Set(edited, web, m2, true)
@@ -230,7 +230,7 @@ func TestKeepsMirrors(t *testing.T) {
 			t.Errorf("the mirror is of version %s", got)
 		}
 
-		// The pod goes.
+		// The pod is removed.
 		m3 := []*v1.Pod{mirrorOf("web", "h2", "m3")}
 		w.Set(nil, edited, m3, true)
 		w.wantCalls()
@@ -265,12 +265,12 @@ func TestNodeNotRegistered(t *testing.T) {
 			t.Errorf("event %q while the node is only late", <-w.recorder.Events)
 		}
 		if got := w.Problems(); len(got) != 0 {
-			t.Errorf("faults %v while the node is only late", got)
+			t.Errorf("problems %v while the node is only late", got)
 		}
 		time.Sleep(50 * time.Second)
 		w.wantCalls()
 		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/web" || !strings.Contains(got[0].Message, "not registered") {
-			t.Errorf("faults = %v", got)
+			t.Errorf("problems = %v", got)
 		}
 		if len(w.recorder.Events) != 1 {
 			t.Errorf("%d events; want one", len(w.recorder.Events))
@@ -279,12 +279,13 @@ func TestNodeNotRegistered(t *testing.T) {
 		w.Trigger()
 		w.wantCalls("create web <nil>")
 		if got := w.Problems(); len(got) != 0 {
-			t.Errorf("faults = %v", got)
+			t.Errorf("problems = %v", got)
 		}
 	})
 }
 
-// TestClassIsLate: the class of a pod may come with it, and later.
+// TestClassIsLate checks that a RuntimeClass applied shortly after its pod is not reported as a
+// problem.
 func TestClassIsLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -294,13 +295,13 @@ func TestClassIsLate(t *testing.T) {
 		w.Set([]*v1.Pod{pod}, nil, nil, true)
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
-		if n, faults := len(w.recorder.Events), w.Problems(); n != 0 || len(faults) != 0 {
-			t.Errorf("%d events and faults %v while the class is only late", n, faults)
+		if n, problems := len(w.recorder.Events), w.Problems(); n != 0 || len(problems) != 0 {
+			t.Errorf("%d events and problems %v while the class is only late", n, problems)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if n, faults := len(w.recorder.Events), w.Problems(); n != 1 || len(faults) != 1 || !strings.Contains(faults[0].Message, `"gvisor" not found`) {
-			t.Errorf("%d events and faults %v, want one of each", n, faults)
+		if n, problems := len(w.recorder.Events), w.Problems(); n != 1 || len(problems) != 1 || !strings.Contains(problems[0].Message, `"gvisor" not found`) {
+			t.Errorf("%d events and problems %v, want one of each", n, problems)
 		}
 	})
 }
@@ -342,8 +343,8 @@ func TestNameIsTaken(t *testing.T) {
 			`create web pods "web" already exists`, "delete web <nil>")
 		time.Sleep(250 * time.Millisecond)
 		w.wantCalls(`create db pods "db" already exists`, "create web <nil>")
-		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/db" || !strings.Contains(got[0].Message, "no mirror") {
-			t.Errorf("faults = %v", got)
+		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/db" || !strings.Contains(got[0].Message, "not a mirror pod") {
+			t.Errorf("problems = %v", got)
 		}
 	})
 }

@@ -9,23 +9,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// A picture is what is wanted and what there is.
-type picture struct {
-	static  []*v1.Pod // pods that a source has
-	ending  []*v1.Pod // pods that no source has any more and that have not ended
-	mirrors []*v1.Pod // what the API has
-	prune   bool      // all sources were seen: a mirror of nothing goes
+// A snapshot holds the desired and the actual state.
+type snapshot struct {
+	static      []*v1.Pod // desired static pods
+	terminating []*v1.Pod // removed static pods that have not finished
+	mirrors     []*v1.Pod // mirror pods in the API
+	prune       bool      // all sources were seen, so orphaned mirror pods are deleted
 }
 
-// An action is what is to be done for one name. Exactly one of create and
-// remove is set.
+// An action is the next operation for one name. Exactly one of create and remove is set.
 type action struct {
 	name   string  // namespace/name
 	create *v1.Pod // the static pod
-	remove *v1.Pod // the mirror
+	remove *v1.Pod // the mirror pod
 }
 
-// key tells whether an action is the same as an earlier one.
+// key identifies an action across calls to plan.
 func (a *action) key() string {
 	if a.create != nil {
 		return "create " + a.create.Annotations[staticpod.HashAnnotation]
@@ -33,16 +32,15 @@ func (a *action) key() string {
 	return "remove " + string(a.remove.UID)
 }
 
-// plan returns the next action for each name that needs one, by name. A mirror
-// is removed when it is being deleted, when it is of another version than the
-// pod, or when there is no pod; while an old version ends, its mirror stays, so
-// that everybody sees that it still runs.
-func plan(p *picture) []action {
-	wanted, ending, mirrors := byName(p.static), byName(p.ending), byName(p.mirrors)
+// plan returns the next action for each name that needs one, sorted by name. A mirror pod is
+// removed if it is being deleted, is outdated or has no static pod. While an old version
+// terminates, its mirror pod is retained to show that it is still running.
+func plan(p *snapshot) []action {
+	wanted, terminating, mirrors := byName(p.static), byName(p.terminating), byName(p.mirrors)
 	var actions []action
 	for name, pod := range wanted {
 		m := mirrors[name]
-		switch old := ending[name]; {
+		switch old := terminating[name]; {
 		case m == nil && old == nil:
 			actions = append(actions, action{name: name, create: pod})
 		case m == nil || m.DeletionTimestamp == nil && staticpod.Mirrors(m, pod):
@@ -52,7 +50,7 @@ func plan(p *picture) []action {
 		}
 	}
 	for name, m := range mirrors {
-		if wanted[name] == nil && ending[name] == nil && p.prune {
+		if wanted[name] == nil && terminating[name] == nil && p.prune {
 			actions = append(actions, action{name: name, remove: m})
 		}
 	}

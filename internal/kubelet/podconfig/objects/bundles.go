@@ -16,14 +16,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// ClusterTrustBundles are held all together, as one list: pods choose among them
-// by signer and labels.
+// ClusterTrustBundles are held as a single list, because pods select them by signer and labels.
 
-// errNoBundles is returned by TrustBundles where the API server does not know
-// the kind, which is to be told apart from one bundle that is not there.
+// errNoBundles is returned by TrustBundles when the API server does not serve the kind, as opposed
+// to one bundle being missing.
 var errNoBundles = errors.New("the API server does not serve ClusterTrustBundles of certificates.k8s.io/v1")
 
-// TrustBundles returns all ClusterTrustBundles, as GetConfigMap a ConfigMap.
+// TrustBundles returns all ClusterTrustBundles; see GetConfigMap.
 func (s *Store) TrustBundles(ctx context.Context) (*certificatesv1.ClusterTrustBundleList, error) {
 	list, err := get[*certificatesv1.ClusterTrustBundleList](ctx, s, podvolumes.TrustBundles)
 	if apierrors.IsNotFound(err) {
@@ -32,7 +31,7 @@ func (s *Store) TrustBundles(ctx context.Context) (*certificatesv1.ClusterTrustB
 	return list, err
 }
 
-// bundlesClient reads and watches all of them.
+// bundlesClient returns the client for the list of all bundles.
 func bundlesClient(typed kubeapi.ClusterTrustBundles) client {
 	list := func(ctx context.Context) ([]runtime.Object, string, error) {
 		list, err := typed.List(ctx, metav1.ListOptions{})
@@ -57,7 +56,7 @@ func bundlesClient(typed kubeapi.ClusterTrustBundles) client {
 	}
 }
 
-// bundles makes a list of bundles.
+// bundles converts items to a list of bundles.
 func bundles(items []runtime.Object) *certificatesv1.ClusterTrustBundleList {
 	list := &certificatesv1.ClusterTrustBundleList{}
 	for _, item := range items {
@@ -69,8 +68,7 @@ func bundles(items []runtime.Object) *certificatesv1.ClusterTrustBundleList {
 	return list
 }
 
-// bundleEvent records that a bundle came, changed or went. Who has the list of
-// before keeps it.
+// bundleEvent applies a watch event to a copy of the list, because readers may hold the old one.
 func (s *Store) bundleEvent(e *entry, what watch.EventType, bundle *certificatesv1.ClusterTrustBundle) {
 	s.mu.Lock()
 	before, _ := e.object.(*certificatesv1.ClusterTrustBundleList)
@@ -83,5 +81,5 @@ func (s *Store) bundleEvent(e *entry, what watch.EventType, bundle *certificates
 		bundle.ManagedFields = nil
 		after.Items = append(after.Items, *bundle)
 	}
-	s.seen(e, after)
+	s.update(e, after)
 }

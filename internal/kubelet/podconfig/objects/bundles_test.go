@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// trusting returns a pod that has ClusterTrustBundles projected.
+// trusting returns a pod with a projected ClusterTrustBundle.
 func trusting(name string) *v1.Pod {
 	source := v1.VolumeProjection{ClusterTrustBundle: &v1.ClusterTrustBundleProjection{Name: new("a"), Path: "ca.pem"}}
 	p := &v1.Pod{}
@@ -52,30 +52,30 @@ func TestTrustBundles(t *testing.T) {
 		_, err := client.Create(t.Context(), bundle("a", "1"), metav1.CreateOptions{})
 		check(err)
 		if got := w.bundles(); got != "a=1" || w.called("watch clustertrustbundles") != 0 {
-			t.Errorf("nobody holds them: %s, watched %d times", got, w.called("watch clustertrustbundles"))
+			t.Errorf("without a holder: %s, watched %d times", got, w.called("watch clustertrustbundles"))
 		}
 
 		w.store.Hold(trusting("p"))
-		w.wantNews("uid-1")
+		w.wantNotified("uid-1")
 		lists := w.called("list clustertrustbundles")
 		_, err = client.Create(t.Context(), bundle("b", "2"), metav1.CreateOptions{})
 		check(err)
-		w.wantNews("uid-1")
+		w.wantNotified("uid-1")
 		_, err = client.Update(t.Context(), bundle("a", "3"), metav1.UpdateOptions{})
 		check(err)
-		w.wantNews("uid-1")
+		w.wantNotified("uid-1")
 		if got := w.bundles(); got != "a=3 b=2" {
 			t.Errorf("after a change: %s", got)
 		}
 		check(client.Delete(t.Context(), "a", metav1.DeleteOptions{}))
-		w.wantNews("uid-1")
+		w.wantNotified("uid-1")
 		if got := w.bundles(); got != "b=2" || w.called("list clustertrustbundles") != lists {
 			t.Errorf("after a deletion: %s, listed %d times more", got, w.called("list clustertrustbundles")-lists)
 		}
 
 		w.fail(errors.New("away"))
 		if got := w.bundles(); got != "b=2" {
-			t.Errorf("the API server is away: %s", got)
+			t.Errorf("the API server is unavailable: %s", got)
 		}
 		w.store.Release("uid-1")
 	})

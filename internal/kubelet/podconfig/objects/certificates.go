@@ -10,17 +10,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// certificates has certificates issued for pods. Neither method may block.
+// certificates is the pod certificate manager. Neither method may block.
 type certificates interface {
 	PodCertificate(ctx context.Context, pod *v1.Pod, volume string, source int) (*podvolumes.Certificate, error)
 	Release(uid types.UID)
 }
 
-// errNoCertificates is returned where nobody has certificates issued.
-var errNoCertificates = errors.New("this node has no certificates issued for pods")
+// errNoCertificates is returned when Config.Certificates is nil.
+var errNoCertificates = errors.New("pod certificates are not enabled on this node")
 
-// PodCertificate returns the certificate for a source of a pod's projected volume,
-// or why there is none yet. It does not wait for one to be issued.
+// PodCertificate returns the certificate for a source of a pod's projected volume, or an error if
+// it has not been issued yet. It does not wait.
 func (s *Store) PodCertificate(ctx context.Context, pod *v1.Pod, volume string, source int) (*podvolumes.Certificate, error) {
 	if s.cfg.Certificates == nil {
 		return nil, errNoCertificates

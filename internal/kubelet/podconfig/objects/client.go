@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// client is how one object is read and watched.
+// A client reads and watches one object.
 type client struct {
 	get   func(context.Context) (runtime.Object, error)
 	list  func(context.Context) (items []runtime.Object, resourceVersion string, err error)
@@ -38,7 +38,7 @@ func (s *Store) client(ref podvolumes.Ref) client {
 	case podvolumes.RefRuntimeClass:
 		return clientOf(s.cfg.Client.RuntimeClasses, ref.Name)
 	default:
-		panic(fmt.Sprintf("objects: nobody holds a %s", ref.Kind))
+		panic(fmt.Sprintf("objects: unsupported kind %s", ref.Kind))
 	}
 }
 
@@ -46,7 +46,7 @@ func clientOf[T runtime.Object, L interface {
 	runtime.Object
 	metav1.ListInterface
 }](typed kubeapi.Resource[T, L], name string) client {
-	// A node of a cluster may list and watch only by name.
+	// The node authorizer allows list and watch only by name.
 	selector := fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()
 	return client{
 		get: func(ctx context.Context) (runtime.Object, error) {

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// resources gives the names of the kinds for errors, as upstream says them.
+// resources maps kinds to the names that upstream uses in NotFound errors.
 var resources = map[podvolumes.RefKind]schema.GroupResource{
 	podvolumes.RefConfigMap:        {Resource: "configmaps"},
 	podvolumes.RefSecret:           {Resource: "secrets"},
@@ -29,54 +29,53 @@ var resources = map[podvolumes.RefKind]schema.GroupResource{
 	podvolumes.RefTrustBundle:      {Group: certificatesv1.GroupName, Resource: "clustertrustbundles"},
 }
 
-// GetConfigMap returns a ConfigMap: from memory if a pod holds it, waiting for
-// the first answer if there was none yet, and from the API server otherwise.
+// GetConfigMap returns a ConfigMap. If a pod holds it, it comes from the cache, after waiting for
+// the first response if necessary. Otherwise it is read from the API server.
 func (s *Store) GetConfigMap(ctx context.Context, namespace, name string) (*v1.ConfigMap, error) {
 	return get[*v1.ConfigMap](ctx, s, podvolumes.Ref{Kind: podvolumes.RefConfigMap, Namespace: namespace, Name: name})
 }
 
-// GetSecret returns a Secret, as GetConfigMap a ConfigMap.
+// GetSecret returns a Secret; see GetConfigMap.
 func (s *Store) GetSecret(ctx context.Context, namespace, name string) (*v1.Secret, error) {
 	return get[*v1.Secret](ctx, s, podvolumes.Ref{Kind: podvolumes.RefSecret, Namespace: namespace, Name: name})
 }
 
-// GetClaim returns a PersistentVolumeClaim, as GetConfigMap a ConfigMap.
+// GetClaim returns a PersistentVolumeClaim; see GetConfigMap.
 func (s *Store) GetClaim(ctx context.Context, namespace, name string) (*v1.PersistentVolumeClaim, error) {
 	return get[*v1.PersistentVolumeClaim](ctx, s, podvolumes.Ref{Kind: podvolumes.RefClaim, Namespace: namespace, Name: name})
 }
 
-// GetPersistentVolume returns a PersistentVolume, as GetConfigMap a ConfigMap.
-// Whoever holds the claim that is bound to it from now on holds it too.
+// GetPersistentVolume returns a PersistentVolume; see GetConfigMap. The holders of its bound claim
+// become holders of the volume.
 func (s *Store) GetPersistentVolume(ctx context.Context, name string) (*v1.PersistentVolume, error) {
 	ref := podvolumes.Ref{Kind: podvolumes.RefPersistentVolume, Name: name}
 	s.holdWithClaim(ref)
 	return get[*v1.PersistentVolume](ctx, s, ref)
 }
 
-// GetRuntimeClass returns a RuntimeClass, as GetConfigMap a ConfigMap.
+// GetRuntimeClass returns a RuntimeClass; see GetConfigMap.
 func (s *Store) GetRuntimeClass(ctx context.Context, name string) (*nodev1.RuntimeClass, error) {
 	return get[*nodev1.RuntimeClass](ctx, s, podvolumes.Ref{Kind: podvolumes.RefRuntimeClass, Name: name})
 }
 
-// GetCSIDriver returns a CSIDriver, as GetConfigMap a ConfigMap.
+// GetCSIDriver returns a CSIDriver; see GetConfigMap.
 func (s *Store) GetCSIDriver(ctx context.Context, name string) (*storagev1.CSIDriver, error) {
 	return get[*storagev1.CSIDriver](ctx, s, podvolumes.Ref{Kind: podvolumes.RefCSIDriver, Name: name})
 }
 
-// GetVolumeAttachment returns a VolumeAttachment as the API server has it now: a
-// node of a cluster may not watch them.
+// GetVolumeAttachment reads a VolumeAttachment from the API server. The node authorizer does not
+// allow watching them.
 func (s *Store) GetVolumeAttachment(ctx context.Context, name string) (*storagev1.VolumeAttachment, error) {
 	return s.cfg.Client.VolumeAttachments.Get(ctx, name, metav1.GetOptions{})
 }
 
-// Token returns a token of a service account for a request, an earlier one
-// while that has a fifth of its life left. If no new one is to be had, the
-// earlier one serves until it expires.
+// Token returns a service account token for a request. A cached token is reused while a fifth of
+// its lifetime remains, and until it expires if renewal fails.
 func (s *Store) Token(ctx context.Context, namespace, serviceAccount string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 	return s.tokens.get(ctx, namespace, serviceAccount, request)
 }
 
-// holdWithClaim gives a PersistentVolume the holders of the claim bound to it.
+// holdWithClaim adds the holders of a PersistentVolume's bound claim to the volume.
 func (s *Store) holdWithClaim(ref podvolumes.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -109,7 +108,7 @@ func get[T runtime.Object](ctx context.Context, s *Store, ref podvolumes.Ref) (T
 }
 
 func (s *Store) lookup(ctx context.Context, ref podvolumes.Ref) (runtime.Object, error) {
-	if s.asksEachTime(ref) {
+	if s.bypassesCache(ref) {
 		return s.direct(ctx, ref)
 	}
 	s.mu.Lock()
@@ -118,39 +117,39 @@ func (s *Store) lookup(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 		s.mu.Unlock()
 		return s.direct(ctx, ref)
 	}
-	known, born := e.known, e.born
+	known, requestedAt := e.known, e.requestedAt
 	s.mu.Unlock()
-	patience, stop := s.patience(known, born)
+	timeout, stop := s.fallbackTimer(known, requestedAt)
 	defer stop()
 	select {
 	case <-known:
-	case <-patience:
+	case <-timeout:
 	case <-e.stop:
 		return s.direct(ctx, ref)
 	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for the first answer about %s: %w", ref, context.Cause(ctx))
+		return nil, fmt.Errorf("wait for the first read of %s: %w", ref, context.Cause(ctx))
 	}
 	object, synced, err := s.last(e)
 	switch {
 	case !synced && err == nil:
-		return s.remembered(ref, fmt.Errorf("the API server has not answered about %s yet", ref))
+		return s.fromCheckpoint(ref, fmt.Errorf("the API server has not returned %s yet", ref))
 	case !synced:
-		return s.remembered(ref, err)
+		return s.fromCheckpoint(ref, err)
 	case object == nil:
 		return nil, apierrors.NewNotFound(resources[ref.Kind], ref.Name)
 	}
 	return object, nil
 }
 
-// last returns what was last seen of an object, if anything was, or why not.
+// last returns an entry's cached state.
 func (s *Store) last(e *entry) (object runtime.Object, synced bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return e.object, e.synced, e.err
 }
 
-// direct returns an object as the API server has it now. Where that does not
-// answer, what was last seen serves, or what an earlier run kept.
+// direct reads an object from the API server. If the server is unavailable, it falls back to the
+// cache and then to the checkpoint.
 func (s *Store) direct(ctx context.Context, ref podvolumes.Ref) (runtime.Object, error) {
 	s.mu.Lock()
 	e := s.mu.entries[ref]
@@ -164,15 +163,15 @@ func (s *Store) direct(ctx context.Context, ref podvolumes.Ref) (runtime.Object,
 	if err == nil {
 		return object, nil
 	}
-	if e != nil && silent(err) {
+	if e != nil && unavailable(err) {
 		if object, synced, _ := s.last(e); synced && object != nil {
 			return object, nil
 		}
 	}
-	return s.remembered(ref, err)
+	return s.fromCheckpoint(ref, err)
 }
 
-// GetServiceAccount returns a ServiceAccount as the API server has it now.
+// GetServiceAccount reads a ServiceAccount from the API server.
 func (s *Store) GetServiceAccount(ctx context.Context, namespace, name string) (*v1.ServiceAccount, error) {
 	return s.cfg.Client.ServiceAccounts(namespace).Get(ctx, name, metav1.GetOptions{})
 }

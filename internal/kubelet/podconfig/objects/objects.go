@@ -1,21 +1,18 @@
-// Package objects keeps the API objects that the node's pods refer to.
+// Package objects caches the API objects that the node's pods reference.
 //
-// Every ConfigMap, Secret, claim, PersistentVolume and RuntimeClass that a pod, and every CSIDriver that a driver
-// refers to is watched by name, once however many pods use it, from Hold to Release. A read
-// of a held object costs no request and works while the API server is away: it
-// gives what was last seen. Objects that say that they never change are not
-// watched any more once they are known. Service account tokens are asked for,
-// kept and renewed. The services, which pods find in their environment, are
-// watched all together from the first read on.
+// Each referenced ConfigMap, Secret, claim, PersistentVolume, RuntimeClass and CSIDriver is watched
+// by name from Hold to Release, once however many pods use it. Reading a held object costs no
+// request, and returns the last seen version while the API server is unreachable. Immutable objects
+// are not watched after the first read, and Config.Strategy can replace the watches of ConfigMaps
+// and Secrets with polling. Service account tokens are cached and renewed. Services, which pods see
+// as environment variables, share one watch that starts at the first read.
 //
-// ConfigMaps and Secrets may be read from time to time instead of watched, as a
-// Config's Strategy says.
+// If the API server has not responded since startup, reads fall back to Config.Checkpoint.
 //
-// While the API server has not answered since the start, and does not, a Config's
-// Memory serves: what an earlier run kept.
-//
-// A Store may be used by any goroutine. What it returns is shared: nobody
-// changes it. Errors are those of the API, for apierrors to tell apart.
+// Run starts one goroutine per held object, which exits when the object is released, and one for
+// all services. All stop when the context is done. A Store is safe for concurrent use. Returned
+// objects are shared and must not be modified. API errors are passed through for use with
+// apierrors.
 package objects
 
 import (
@@ -38,38 +35,37 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// Config says where a Store gets its objects.
+// Config configures a Store.
 type Config struct {
 	Client *kubeapi.Client
 	Log    *slog.Logger
 
-	// Strategy is how changes of ConfigMaps and Secrets are found: by a watch, or by
-	// reading them again, once they are older than Age and whenever one more pod
-	// holds them ("Cache"); "Get" has every read ask the API server, too. Default:
-	// Watch.
+	// Strategy selects how changes to ConfigMaps and Secrets are detected. Watch is the default.
+	// Cache rereads an object when it is older than Age or gains a holder. Get additionally sends
+	// every read to the API server.
 	Strategy kubeletconfig.ResourceChangeDetectionStrategy
-	// Age is how old what is not watched may become. Called from any goroutine. Default:
-	// a minute.
+	// Age returns the TTL of objects that are not watched. It must be safe for concurrent use. The
+	// default is one minute.
 	Age func() time.Duration
-	// Poll is how often an object is read that may be read but not watched, as
-	// claims may be by a node of a cluster. Default 5 s.
+	// Poll is the poll interval for objects that the node may get but not watch, such as claims
+	// under the node authorizer. The default is 5 s.
 	Poll time.Duration
-	// PollClaims is whether claims and PersistentVolumes are of that kind, as the node
-	// authorizer has it. Otherwise that is found out at each try to list one.
+	// PollClaims polls claims and PersistentVolumes without trying to watch them. If false, the
+	// Store falls back to polling each time a list is forbidden.
 	PollClaims bool
-	// Checkpoint is asked for what the API server has not told since the start, when it
-	// does not answer or takes longer than Patience. An answer, good or bad, ends
-	// that. Nil: there is none.
-	Checkpoint memory
-	// Timeout is how long a read waits for the API server where Memory could
-	// serve. Default 2 s.
+	// Checkpoint serves an object that the API server has not delivered since startup, if the
+	// server is unavailable or takes longer than Timeout. Any authoritative response ends the
+	// fallback. Optional.
+	Checkpoint checkpoint
+	// Timeout is how long a read waits for the API server before it uses Checkpoint. The default is
+	// 2 s.
 	Timeout time.Duration
 
-	// Certificates has certificates issued for pods. Nil: nobody does.
+	// Certificates issues pod certificates. Optional.
 	Certificates certificates
 
-	// MaxRetry is the longest pause between two tries to reach the API server.
-	// Default 10 s.
+	// MaxRetry is the maximum backoff between attempts to reach the API server. The default is 10
+	// s.
 	MaxRetry time.Duration
 }
 
@@ -84,70 +80,68 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Store holds objects and tokens.
+// A Store caches objects and tokens.
 type Store struct {
 	cfg      Config
 	tokens   tokens
 	services *services
-	wake     notify.Signal // some watch waits to be started
+	wake     notify.Signal // a watch needs to be started
 
 	mu struct {
 		sync.Mutex
 		entries     map[podvolumes.Ref]*entry
 		held        map[types.UID]map[podvolumes.Ref]bool
-		pending     []*entry // made, their watch not started yet
+		pending     []*entry // entries whose watch has not started
 		subscribers []func(types.UID)
 	}
 }
 
-// An entry is one object that somebody holds. The fields below again are guarded
-// by the store's lock.
+// An entry is one held object. The fields after again are guarded by Store.mu.
 type entry struct {
 	ref   podvolumes.Ref
-	stop  chan struct{} // closed when nobody holds the object any more
-	again notify.Signal // it is to be read again now; not heard by a watch
+	stop  chan struct{} // closed when the last holder releases the object
+	again notify.Signal // requests an immediate reread; ignored by watches
 
-	known chan struct{} // closed at the first answer, good or bad, that was asked for after born
-	born  time.Time     // when it was made, or wanted again
-	asked bool          // what is being asked was begun after born
+	known       chan struct{} // closed at the first response or error to a request sent after requestedAt
+	requestedAt time.Time     // when the entry was created or last invalidated
+	fresh       bool          // the request in flight was sent after requestedAt
 
-	cancel  context.CancelFunc // ends the watch; nil: none runs yet
+	cancel  context.CancelFunc // stops the watch; nil until it starts
 	holders map[types.UID]bool
-	object  runtime.Object // nil: there is none
-	synced  bool           // object is what the API server said, if ever so long ago
-	err     error          // why there was no answer yet; nil once synced
-	outage  error          // why the last try to watch it failed; nil: it did not
-	failing time.Time      // since when, with outage
+	object  runtime.Object // nil if the object does not exist
+	synced  bool           // object came from the API server, however long ago
+	err     error          // why the first read failed; nil once synced
+	outage  error          // error from the last watch attempt, if any
+	failing time.Time      // start of the outage
 }
 
-// New makes a Store. It asks for nothing before Run.
+// New returns a Store. It starts no watch before Run.
 func New(cfg Config) *Store {
 	s := &Store{cfg: cfg.withDefaults(), wake: notify.NewSignal()}
 	s.tokens = newTokens(s.cfg)
 	s.services = newServices(cfg.Log)
 	if cfg.Checkpoint != nil {
-		s.services.patience = s.cfg.Timeout
+		s.services.timeout = s.cfg.Timeout
 	}
 	s.mu.entries = map[podvolumes.Ref]*entry{}
 	s.mu.held = map[types.UID]map[podvolumes.Ref]bool{}
 	return s
 }
 
-// Subscribe has changed called whenever an object that a pod holds is first
-// known, changes or vanishes. It is called from the watches' goroutines and
-// must not block. Subscribe before Run.
+// Subscribe registers changed to be called for each holder when an object is first read, changes or
+// is deleted. changed runs on the watch goroutines and must not block. Call Subscribe before Run.
 func (s *Store) Subscribe(changed func(uid types.UID)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.subscribers = append(s.mu.subscribers, changed)
 }
 
-// Run watches what is held until ctx is done and all its goroutines have ended.
+// Run watches the held objects until ctx is done and all its goroutines have exited.
 func (s *Store) Run(ctx context.Context) error {
 	var watches sync.WaitGroup
 	defer watches.Wait()
 	if s.cfg.Checkpoint != nil {
-		s.services.want() // they are kept for a start without the API server
+		s.services.want() // the checkpoint needs them
 	}
 	for {
 		s.mu.Lock()
@@ -168,20 +162,19 @@ func (s *Store) Run(ctx context.Context) error {
 	}
 }
 
-// Hold keeps everything that a pod refers to until Release. It may be called
-// again, with a pod that refers to something else.
+// Hold caches every object that a pod references until Release. Calling it again replaces the pod's
+// references.
 func (s *Store) Hold(pod *v1.Pod) {
 	s.hold(pod.UID, podvolumes.Refs(pod))
 }
 
-// HoldRuntimeClasses keeps these RuntimeClasses, and no others, for a holder
-// that is no pod.
+// HoldRuntimeClasses holds exactly these RuntimeClasses for a holder that is not a pod.
 func (s *Store) HoldRuntimeClasses(holder types.UID, names []string) {
 	s.hold(holder, refsTo(podvolumes.RefRuntimeClass, names))
 }
 
-// HoldCSIDrivers keeps these CSIDrivers, and no others, for a holder that is no
-// pod and holds nothing else.
+// HoldCSIDrivers holds exactly these CSIDrivers for a holder that is not a pod and holds nothing
+// else.
 func (s *Store) HoldCSIDrivers(holder types.UID, names []string) {
 	s.hold(holder, refsTo(podvolumes.RefCSIDriver, names))
 }
@@ -194,7 +187,8 @@ func refsTo(kind podvolumes.RefKind, names []string) []podvolumes.Ref {
 	return refs
 }
 
-// hold keeps refs, and of others only the volumes of claims, for a holder.
+// hold replaces a holder's references with refs. PersistentVolumes held through claims are
+// retained.
 func (s *Store) hold(holder types.UID, refs []podvolumes.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -208,8 +202,7 @@ func (s *Store) hold(holder types.UID, refs []podvolumes.Ref) {
 	}
 }
 
-// Release lets go of everything that Hold and the reads for it kept for a pod,
-// its tokens and certificates included.
+// Release drops everything held for a pod, including its tokens and certificates.
 func (s *Store) Release(uid types.UID) {
 	s.mu.Lock()
 	for ref := range s.mu.held[uid] {
@@ -233,14 +226,14 @@ func (s *Store) holdLocked(uid types.UID, ref podvolumes.Ref) {
 	e := s.mu.entries[ref]
 	if e == nil {
 		e = &entry{
-			ref: ref, stop: make(chan struct{}), again: notify.NewSignal(), known: make(chan struct{}), born: time.Now(),
-			asked: true, holders: map[types.UID]bool{},
+			ref: ref, stop: make(chan struct{}), again: notify.NewSignal(), known: make(chan struct{}), requestedAt: time.Now(),
+			fresh: true, holders: map[types.UID]bool{},
 		}
 		s.mu.entries[ref] = e
 		s.mu.pending = append(s.mu.pending, e)
 		s.wake.Notify()
 	} else if s.rereads(ref) && !immutable(e.object) {
-		e.wantAgainLocked()
+		e.invalidateLocked()
 	}
 	e.holders[uid] = true
 }
@@ -263,26 +256,25 @@ func (s *Store) dropLocked(uid types.UID, ref podvolumes.Ref) {
 	}
 }
 
-// seen records what the API server said of an object and tells the pods that
-// hold it, if that is news.
-func (s *Store) seen(e *entry, object runtime.Object) {
+// update stores an object from the API server and notifies its holders if it has changed.
+func (s *Store) update(e *entry, object runtime.Object) {
 	if object != nil {
 		if accessor, err := meta.Accessor(object); err == nil {
-			accessor.SetManagedFields(nil) // half the memory, and nobody reads them
+			accessor.SetManagedFields(nil) // unused, and about half of the object's size
 		}
 	}
 	s.mu.Lock()
-	news := !e.synced || !sameVersion(e.object, object)
+	isNew := !e.synced || !sameVersion(e.object, object)
 	e.object, e.synced, e.err, e.outage = object, true, nil, nil
-	s.settleLocked(e)
+	s.markKnownLocked(e)
 	s.mu.Unlock()
-	if news {
-		s.tell(e)
+	if isNew {
+		s.notifyHolders(e)
 	}
 }
 
-// unseen records that the API server could not be asked. What was seen before stays.
-func (s *Store) unseen(e *entry, err error) {
+// recordError records a failed request. The cached object is retained.
+func (s *Store) recordError(e *entry, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e.outage == nil {
@@ -293,12 +285,12 @@ func (s *Store) unseen(e *entry, err error) {
 		return
 	}
 	e.err = err
-	s.settleLocked(e)
+	s.markKnownLocked(e)
 }
 
-// settleLocked ends the waiting for an answer, unless it was asked for too early.
-func (s *Store) settleLocked(e *entry) {
-	if !e.asked {
+// markKnownLocked unblocks the entry's readers, unless the request was sent too early.
+func (s *Store) markKnownLocked(e *entry) {
+	if !e.fresh {
 		return
 	}
 	select {
@@ -308,21 +300,21 @@ func (s *Store) settleLocked(e *entry) {
 	}
 }
 
-// Problems returns which objects cannot be watched: what was last seen serves.
+// Problems returns the objects that cannot be watched and are served from the cache.
 func (s *Store) Problems() []problem.Problem {
-	faults := s.services.faults()
+	problems := s.services.problems()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for ref, e := range s.mu.entries {
 		if e.outage != nil {
-			faults = append(faults, problem.Problem{Object: ref.String(), Message: e.outage.Error(), Since: e.failing})
+			problems = append(problems, problem.Problem{Object: ref.String(), Message: e.outage.Error(), Since: e.failing})
 		}
 	}
-	return faults
+	return problems
 }
 
-// tell calls the subscribers for every holder of an object, outside the lock.
-func (s *Store) tell(e *entry) {
+// notifyHolders calls the subscribers for each holder of an object, outside the lock.
+func (s *Store) notifyHolders(e *entry) {
 	s.mu.Lock()
 	holders := make([]types.UID, 0, len(e.holders))
 	for uid := range e.holders {

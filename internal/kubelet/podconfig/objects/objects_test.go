@@ -35,8 +35,8 @@ type world struct {
 	store *Store
 
 	mu      sync.Mutex
-	down    error                 // what every request answers, if not nil
-	once    func() runtime.Object // answers the next read, if not nil
+	down    error                 // if set, the error for every request
+	once    func() runtime.Object // if set, handles the next read
 	calls   map[string]int
 	changed []types.UID
 }
@@ -44,14 +44,14 @@ type world struct {
 // run runs body with a running Store in a bubble of fake time.
 func run(t *testing.T, body func(t *testing.T, w *world)) { runWith(t, Config{}, body) }
 
-// runWith is run with a Store that is configured so, beside client and log.
+// runWith is like run, with the given Config apart from client and log.
 func runWith(t *testing.T, cfg Config, body func(t *testing.T, w *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, api: fake.NewClientset(), calls: map[string]int{}}
 		w.api.PrependReactor("*", "*", func(action clienttesting.Action) (bool, runtime.Object, error) {
 			err := w.count(action)
-			if answer := w.takeOnce(action.GetVerb()); answer != nil {
-				return true, answer(), err
+			if respond := w.takeOnce(action.GetVerb()); respond != nil {
+				return true, respond(), err
 			}
 			return err != nil, nil, err
 		})
@@ -84,11 +84,11 @@ func (w *world) count(action clienttesting.Action) error {
 	return w.down
 }
 
-// answerOnce has the next read answered by answer, which may take its time.
-func (w *world) answerOnce(answer func() runtime.Object) {
+// respondOnce lets respond handle the next read; it may block.
+func (w *world) respondOnce(respond func() runtime.Object) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.once = answer
+	w.once = respond
 }
 
 func (w *world) takeOnce(verb string) func() runtime.Object {
@@ -97,9 +97,9 @@ func (w *world) takeOnce(verb string) func() runtime.Object {
 	if verb != "get" {
 		return nil
 	}
-	answer := w.once
+	respond := w.once
 	w.once = nil
-	return answer
+	return respond
 }
 
 func (w *world) fail(err error) {
@@ -114,36 +114,36 @@ func (w *world) called(what string) int {
 	return w.calls[what]
 }
 
-// news returns who was told of a change since the last call.
-func (w *world) news() []types.UID {
+// notified returns the holders notified since the last call.
+func (w *world) notified() []types.UID {
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	news := w.changed
+	notified := w.changed
 	w.changed = nil
-	return news
+	return notified
 }
 
-func (w *world) wantNews(want ...types.UID) {
+func (w *world) wantNotified(want ...types.UID) {
 	w.t.Helper()
-	if got := w.news(); fmt.Sprint(got) != fmt.Sprint(want) {
-		w.t.Errorf("told %v, want %v", got, want)
+	if got := w.notified(); fmt.Sprint(got) != fmt.Sprint(want) {
+		w.t.Errorf("notified %v, want %v", got, want)
 	}
 }
 
-// wantFaults compares what the faults are about.
-func (w *world) wantFaults(want ...string) {
+// wantProblems checks the objects of the Store's problems.
+func (w *world) wantProblems(want ...string) {
 	w.t.Helper()
 	synctest.Wait()
 	var got []string
 	for _, f := range w.store.Problems() {
 		got = append(got, f.Object)
 		if f.Message == "" || f.Since.IsZero() {
-			w.t.Errorf("fault %+v", f)
+			w.t.Errorf("problem %+v", f)
 		}
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		w.t.Errorf("faults %v, want %v", got, want)
+		w.t.Errorf("problems %v, want %v", got, want)
 	}
 }
 
@@ -187,19 +187,19 @@ func TestWatch(t *testing.T) {
 		w.put("other", "x", false)
 		w.store.Hold(podOf("p1", "cm"))
 		w.wantValue("cm", "")
-		w.wantNews("p1") // that it is not there
+		w.wantNotified("p1") // that it does not exist
 		w.put("cm", "1", false)
-		w.wantNews("p1")
+		w.wantNotified("p1")
 		w.wantValue("cm", "1")
 		w.put("cm", "2", false)
-		w.wantNews("p1")
+		w.wantNotified("p1")
 		w.wantValue("cm", "2")
 		w.put("other", "y", false)
-		w.wantNews()
+		w.wantNotified()
 		if err := w.api.CoreV1().ConfigMaps("ns").Delete(t.Context(), "cm", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		w.wantNews("p1")
+		w.wantNotified("p1")
 		w.wantValue("cm", "")
 		if n := w.called("get configmaps"); n != 0 {
 			t.Errorf("%d reads of a held object", n)
@@ -212,9 +212,9 @@ func TestRuntimeClasses(t *testing.T) {
 		pod := podOf("p1")
 		pod.Spec.RuntimeClassName = new("safe")
 		w.store.Hold(pod)
-		w.wantNews("p1") // that there is none
+		w.wantNotified("p1") // that it does not exist
 		w.store.HoldRuntimeClasses("s", []string{"safe", "fast"})
-		w.wantNews("s") // of the one that was not asked for before
+		w.wantNotified("s") // for the class that was not held before
 		want := `runtimeclass.node.k8s.io "safe" not found`
 		if _, err := w.store.GetRuntimeClass(t.Context(), "safe"); !apierrors.IsNotFound(err) || err.Error() != want {
 			t.Errorf("got %v, want %s", err, want)
@@ -223,8 +223,8 @@ func TestRuntimeClasses(t *testing.T) {
 		if _, err := w.api.NodeV1().RuntimeClasses().Create(t.Context(), class, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		if news := w.news(); len(news) != 2 {
-			t.Errorf("told %v, want both holders", news)
+		if notified := w.notified(); len(notified) != 2 {
+			t.Errorf("notified %v, want both holders", notified)
 		}
 		if got, err := w.store.GetRuntimeClass(t.Context(), "safe"); err != nil || got.Handler != "h" {
 			t.Errorf("got %+v, %v", got, err)
@@ -239,25 +239,25 @@ func TestRuntimeClasses(t *testing.T) {
 	})
 }
 
-// Two pods share one watch; it ends with the last of them.
+// Two pods share one watch, which stops when both have released the object.
 func TestShared(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.put("cm", "1", false)
 		w.store.Hold(podOf("p1", "cm"))
-		w.news()
+		w.notified()
 		w.store.Hold(podOf("p2", "cm", "own"))
 		w.store.Hold(podOf("p2", "cm", "own"))
-		w.news()
+		w.notified()
 		if n := w.called("watch configmaps"); n != 2 {
 			t.Errorf("%d watches, want 2", n)
 		}
 		w.store.Release("p1")
 		w.put("cm", "2", false)
-		w.wantNews("p2")
-		w.store.Hold(podOf("p2", "own")) // refers to it no more
+		w.wantNotified("p2")
+		w.store.Hold(podOf("p2", "own")) // no longer references it
 		synctest.Wait()
 		w.put("cm", "3", false)
-		w.wantNews()
+		w.wantNotified()
 		w.wantValue("cm", "3") // read live
 		if n := w.called("get configmaps"); n != 1 {
 			t.Errorf("%d reads", n)
@@ -276,10 +276,10 @@ func TestImmutable(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.put("cm", "1", true)
 		w.store.Hold(podOf("p1", "cm"))
-		w.wantNews("p1")
+		w.wantNotified("p1")
 		w.wantValue("cm", "1")
 		if n := w.called("watch configmaps"); n != 0 {
-			t.Errorf("%d watches of what never changes", n)
+			t.Errorf("%d watches of an immutable object", n)
 		}
 		time.Sleep(time.Hour)
 		if n := w.called("list configmaps"); n != 1 {
@@ -288,36 +288,36 @@ func TestImmutable(t *testing.T) {
 	})
 }
 
-// While the API server is away, what was seen last serves; what was not seen
-// is an error that says so; all is well again soon after.
-func TestServerAway(t *testing.T) {
+// While the API server is unavailable, cached objects are served and others return a descriptive
+// error. The Store recovers soon after.
+func TestServerUnavailable(t *testing.T) {
 	away := errors.New("connection refused")
 	run(t, func(t *testing.T, w *world) {
 		w.put("cm", "1", false)
 		w.store.Hold(podOf("p1", "cm"))
-		w.wantNews("p1")
+		w.wantNotified("p1")
 		w.fail(away)
 		w.wantValue("cm", "1")
 		w.store.Hold(podOf("p2", "new"))
 		if _, err := w.store.GetConfigMap(t.Context(), "ns", "new"); !errors.Is(err, away) {
 			t.Errorf("err = %v", err)
 		}
-		w.wantFaults("ConfigMap ns/new")
+		w.wantProblems("ConfigMap ns/new")
 		time.Sleep(time.Minute)
 		before := w.called("list configmaps")
 		if before > 20 {
-			t.Errorf("%d tries in a minute", before)
+			t.Errorf("%d attempts in a minute", before)
 		}
 		w.fail(nil)
 		w.put("new", "1", false)
 		time.Sleep(10 * time.Second)
-		w.wantFaults()
-		w.wantNews("p2")
+		w.wantProblems()
+		w.wantNotified("p2")
 		w.wantValue("new", "1")
 	})
 }
 
-// A node of a cluster may get claims and not list them.
+// The node authorizer allows getting claims but not listing them.
 func TestForbiddenToList(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.api.PrependReactor("list", "persistentvolumeclaims", func(clienttesting.Action) (bool, runtime.Object, error) {
@@ -333,23 +333,23 @@ func TestForbiddenToList(t *testing.T) {
 		if _, err := w.api.CoreV1().PersistentVolumeClaims("ns").Create(t.Context(), claim, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		w.news()
+		w.notified()
 		time.Sleep(6 * time.Second)
-		w.wantNews("p1")
+		w.wantNotified("p1")
 		if got, err := w.store.GetClaim(t.Context(), "ns", "c"); err != nil || got.Spec.VolumeName != "pv" {
 			t.Errorf("%v, %v", got, err)
 		}
-		// The volume behind it is held with it, and let go with it.
+		// The bound volume is held and released with the claim.
 		if _, err := w.store.GetPersistentVolume(t.Context(), "pv"); !apierrors.IsNotFound(err) {
 			t.Errorf("err = %v", err)
 		}
-		w.news()
+		w.notified()
 		pv := &v1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "pv", UID: "pv", ResourceVersion: "1"}}
 		if _, err := w.api.CoreV1().PersistentVolumes().Create(t.Context(), pv, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		w.wantNews("p1")
-		w.store.Hold(pod) // does not let go of it
+		w.wantNotified("p1")
+		w.store.Hold(pod) // does not release the volume
 		if _, err := w.store.GetPersistentVolume(t.Context(), "pv"); err != nil || w.called("get persistentvolumes") != 0 {
 			t.Errorf("%v, %d reads", err, w.called("get persistentvolumes"))
 		}
@@ -357,7 +357,7 @@ func TestForbiddenToList(t *testing.T) {
 	})
 }
 
-// TestPollClaims holds that claims which only may be read are not listed.
+// TestPollClaims checks that claims are not listed when PollClaims is set.
 func TestPollClaims(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		w.store.cfg.PollClaims = true
@@ -395,7 +395,7 @@ func TestReadHonoursContext(t *testing.T) {
 func TestToken(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		n := 0
-		var ahead time.Duration // of the API's clock, when it makes a token
+		var ahead time.Duration // offset of the API server's clock when it issues a token
 		w.api.PrependReactor("create", "serviceaccounts", func(action clienttesting.Action) (bool, runtime.Object, error) {
 			if err := w.count(action); err != nil {
 				return true, nil, err
@@ -422,7 +422,7 @@ func TestToken(t *testing.T) {
 		want("t2") // at four fifths
 		w.fail(errors.New("away"))
 		time.Sleep(900 * time.Second)
-		want("t2") // old, and good
+		want("t2") // old but valid
 		time.Sleep(101 * time.Second)
 		want("") // expired
 		w.fail(nil)

@@ -11,33 +11,32 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// rereads reports whether an object is read from time to time and not watched.
+// rereads reports whether an object is reread periodically rather than watched.
 func (s *Store) rereads(ref podvolumes.Ref) bool {
 	return (ref.Kind == podvolumes.RefConfigMap || ref.Kind == podvolumes.RefSecret) &&
 		s.cfg.Strategy != kubeletconfig.WatchChangeDetectionStrategy
 }
 
-// asksEachTime reports whether every read of an object asks the API server.
-func (s *Store) asksEachTime(ref podvolumes.Ref) bool {
+// bypassesCache reports whether every read of an object goes to the API server.
+func (s *Store) bypassesCache(ref podvolumes.Ref) bool {
 	return s.rereads(ref) && s.cfg.Strategy == kubeletconfig.GetChangeDetectionStrategy
 }
 
-// wantAgainLocked has reads wait for an answer that is asked for from now on. A
-// pod that is new is made after what it refers to, so it must not get an
-// answer from before.
-func (e *entry) wantAgainLocked() {
+// invalidateLocked makes readers wait for the response to a new request. A pod is created after the
+// objects that it references, so a new pod must not get an older response.
+func (e *entry) invalidateLocked() {
 	select {
 	case <-e.known:
 		e.known = make(chan struct{})
-	default: // readers wait already
+	default: // readers are already waiting
 	}
-	e.born, e.asked = time.Now(), false
+	e.requestedAt, e.fresh = time.Now(), false
 	e.again.Notify()
 }
 
-// learn asks about an object in the way of its kind. It returns nil once there is
-// time to do so again.
-func (s *Store) learn(ctx context.Context, e *entry) error {
+// syncEntry rereads, polls or watches an object, depending on its kind. It returns nil when it
+// should be called again.
+func (s *Store) syncEntry(ctx context.Context, e *entry) error {
 	switch {
 	case s.rereads(e.ref):
 		return s.reread(ctx, e)
@@ -48,21 +47,21 @@ func (s *Store) learn(ctx context.Context, e *entry) error {
 	}
 }
 
-// reread reads an object once and waits until that is too old.
+// reread reads an object once and waits until it expires or is invalidated.
 func (s *Store) reread(ctx context.Context, e *entry) error {
 	s.mu.Lock()
-	e.asked = true
+	e.fresh = true
 	s.mu.Unlock()
 	object, err := s.client(e.ref).get(ctx)
 	switch {
 	case apierrors.IsNotFound(err):
-		s.seen(e, nil)
+		s.update(e, nil)
 	case err != nil:
 		return fmt.Errorf("read %s: %w", e.ref, err)
 	default:
-		s.seen(e, object)
+		s.update(e, object)
 		if immutable(object) {
-			return errFixed
+			return errImmutable
 		}
 	}
 	old := time.NewTimer(s.cfg.Age())

@@ -13,8 +13,8 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 )
 
-// wantGets says how often ConfigMaps were read since the last time, and that
-// none was listed or watched.
+// wantGets checks how often ConfigMaps were read since the last call, and that none was listed or
+// watched.
 func (w *world) wantGets(before *int, want int) {
 	w.t.Helper()
 	synctest.Wait()
@@ -34,34 +34,34 @@ func TestCacheStrategy(t *testing.T) {
 		gets := w.called("get configmaps")
 		w.store.Hold(podOf("p1", "cm"))
 		w.wantValue("cm", "1")
-		w.wantNews("p1")
+		w.wantNotified("p1")
 		w.put("cm", "2", false)
-		w.wantNews()
+		w.wantNotified()
 		w.wantValue("cm", "1")
 		w.wantGets(&gets, 1)
-		time.Sleep(time.Minute) // in the bubble: it is old now
-		w.wantNews("p1")
+		time.Sleep(time.Minute) // in fake time: the entry has expired
+		w.wantNotified("p1")
 		w.wantValue("cm", "2")
 		w.wantGets(&gets, 1)
 
-		// A pod that comes sees what is there when it comes, and shares the reads.
+		// A new pod sees the current version and shares later reads.
 		w.put("cm", "3", false)
 		w.store.Hold(podOf("p2", "cm"))
 		w.wantValue("cm", "3")
 		w.wantGets(&gets, 1)
-		if news := w.news(); len(news) != 2 {
-			w.t.Errorf("told %v, want both pods", news)
+		if notified := w.notified(); len(notified) != 2 {
+			w.t.Errorf("notified %v, want both pods", notified)
 		}
-		w.store.Hold(podOf("p2", "cm")) // it holds it already
+		w.store.Hold(podOf("p2", "cm")) // already held
 		w.wantGets(&gets, 0)
 
 		w.fail(errors.New("no route"))
 		time.Sleep(5 * time.Minute)
-		w.wantFaults("ConfigMap ns/cm")
+		w.wantProblems("ConfigMap ns/cm")
 		w.wantValue("cm", "3")
 		w.fail(nil)
 		time.Sleep(time.Minute)
-		w.wantFaults()
+		w.wantProblems()
 
 		w.store.Release("p1")
 		w.store.Release("p2")
@@ -71,8 +71,8 @@ func TestCacheStrategy(t *testing.T) {
 	})
 }
 
-// TestCacheAsksAfterHold has a pod come while an answer from before is under way.
-func TestCacheAsksAfterHold(t *testing.T) {
+// TestCacheRereadsAfterHold adds a pod while an older request is in flight.
+func TestCacheRereadsAfterHold(t *testing.T) {
 	runWith(t, Config{Strategy: kubeletconfig.TTLCacheChangeDetectionStrategy}, func(t *testing.T, w *world) {
 		w.put("cm", "1", false)
 		w.store.Hold(podOf("p1", "cm"))
@@ -84,23 +84,23 @@ func TestCacheAsksAfterHold(t *testing.T) {
 				ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "cm", UID: "cm", ResourceVersion: value}, Data: map[string]string{"k": value},
 			}
 		}
-		w.answerOnce(func() runtime.Object {
+		w.respondOnce(func() runtime.Object {
 			<-slow
-			w.answerOnce(func() runtime.Object {
-				time.Sleep(time.Millisecond) // who takes the first answer has it by then
+			w.respondOnce(func() runtime.Object {
+				time.Sleep(time.Millisecond) // a reader that accepted the first response would have returned by then
 				return state("2")
 			})
 			return state("1")
 		})
 		time.Sleep(time.Minute)
-		synctest.Wait() // the slow answer is under way
+		synctest.Wait() // the slow request is in flight
 		w.store.Hold(podOf("p2", "cm"))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		time.AfterFunc(time.Millisecond, func() { close(slow) })
 		cm, err := w.store.GetConfigMap(ctx, "ns", "cm")
 		if err != nil || cm.Data["k"] != "2" {
-			t.Errorf("got %v, %v, want the answer that was asked for after the pod came", cm, err)
+			t.Errorf("got %v, %v, want the response to a request sent after Hold", cm, err)
 		}
 	})
 }
@@ -109,14 +109,14 @@ func TestGetStrategy(t *testing.T) {
 	runWith(t, Config{Strategy: kubeletconfig.GetChangeDetectionStrategy}, func(_ *testing.T, w *world) {
 		w.put("cm", "1", false)
 		w.store.Hold(podOf("p1", "cm"))
-		w.wantNews("p1")
+		w.wantNotified("p1")
 		gets := w.called("get configmaps")
 		w.wantValue("cm", "1")
 		w.put("cm", "2", false)
 		w.wantValue("cm", "2")
 		w.wantGets(&gets, 2)
 		time.Sleep(time.Minute)
-		w.wantNews("p1") // so that its volume gets the change, too
+		w.wantNotified("p1") // so that its volume gets the change, too
 		w.wantGets(&gets, 1)
 
 		w.fail(errors.New("no route"))
@@ -129,7 +129,7 @@ func TestGetStrategy(t *testing.T) {
 	})
 }
 
-// TestImmutableIsReadOnce by every strategy.
+// TestImmutableIsReadOnce covers every strategy.
 func TestImmutableIsReadOnce(t *testing.T) {
 	runWith(t, Config{Strategy: kubeletconfig.TTLCacheChangeDetectionStrategy}, func(_ *testing.T, w *world) {
 		w.put("cm", "1", true)

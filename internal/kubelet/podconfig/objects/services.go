@@ -22,99 +22,98 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// servicesPatience is how long a reader waits for the first answer.
-const servicesPatience = 5 * time.Second
+// servicesTimeout is how long a reader waits for the first response.
+const servicesTimeout = 5 * time.Second
 
-var errNoServices = errors.New("the API server has not answered yet")
+var errNoServices = errors.New("the API server has not responded yet")
 
-// services are the services of all namespaces. They are watched from the first
-// read on: a node whose containers all run already never asks for them.
+// services caches the services of all namespaces. The watch starts at the first read, so a node
+// whose containers are all running never requests them.
 type services struct {
 	log   *slog.Logger
 	store *serviceStore
-	known chan struct{} // closed at the first answer, good or bad
+	known chan struct{} // closed at the first response or error
 
-	patience time.Duration // of a reader, with the first answer
+	timeout time.Duration // how long a reader waits for known
 
 	mu     sync.Mutex // guards the fields below
-	wanted bool       // somebody has asked
-	begun  bool       // the watch was started
-	synced bool       // the store holds what the API server said, if ever so long ago
-	err    error      // why the last try failed; nil: it did not
-	since  time.Time  // since when tries fail, with err
+	wanted bool       // a reader has requested services
+	begun  bool       // the watch has been started
+	synced bool       // store came from the API server, however long ago
+	err    error      // error from the last attempt, if any
+	since  time.Time  // with err: start of the outage
 }
 
-// serviceStore is an index of services that tells when it was filled.
+// serviceStore is an index of services that calls filled after each complete list.
 type serviceStore struct {
 	cache.Indexer
-	filled  func()
-	edition atomic.Int64 // counts changes
+	filled   func()
+	revision atomic.Int64 // incremented on each change
 }
 
-// Add takes in a service.
+// Add implements cache.Store.
 func (s *serviceStore) Add(object any) error {
-	defer s.edition.Add(1)
+	defer s.revision.Add(1)
 	return s.Indexer.Add(object)
 }
 
-// Update takes in a service that is known.
+// Update implements cache.Store.
 func (s *serviceStore) Update(object any) error {
-	defer s.edition.Add(1)
+	defer s.revision.Add(1)
 	return s.Indexer.Update(object)
 }
 
-// Delete takes in that a service is gone.
+// Delete implements cache.Store.
 func (s *serviceStore) Delete(object any) error {
-	defer s.edition.Add(1)
+	defer s.revision.Add(1)
 	return s.Indexer.Delete(object)
 }
 
-// Replace replaces everything.
+// Replace implements cache.Store.
 func (s *serviceStore) Replace(objects []any, version string) error {
 	if err := s.Indexer.Replace(objects, version); err != nil {
 		return err
 	}
-	s.edition.Add(1)
+	s.revision.Add(1)
 	s.filled()
 	return nil
 }
 
 func newServices(log *slog.Logger) *services {
-	s := &services{log: log.With("object", "services"), known: make(chan struct{}), patience: servicesPatience}
+	s := &services{log: log.With("object", "services"), known: make(chan struct{}), timeout: servicesTimeout}
 	index := cache.NewIndexer(cache.MetaNamespaceKeyFunc, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
-	s.store = &serviceStore{Indexer: index, filled: func() { s.settle(nil) }}
+	s.store = &serviceStore{Indexer: index, filled: func() { s.recordResult(nil) }}
 	return s
 }
 
-// Services returns the services that a pod of a namespace may be told about by
-// its environment: those of the namespace, and the API server's own. They are
-// those that were last seen; before the first answer of the API server it waits
-// a few seconds and returns an error then.
+// Services returns the last seen services for the environment of pods in a namespace: that
+// namespace's and the API server's own. Before the first response it waits a few seconds, then
+// falls back to the checkpoint or returns an error.
 func (s *Store) Services(ctx context.Context, namespace string) ([]*v1.Service, error) {
 	if s.services.want() {
 		s.wake.Notify()
 	}
 	list, err := s.services.get(ctx, namespace)
-	if err == nil || s.cfg.Checkpoint == nil || !silent(err) || ctx.Err() != nil {
+	if err == nil || s.cfg.Checkpoint == nil || !unavailable(err) || ctx.Err() != nil {
 		return list, err
 	}
-	list, kept := s.cfg.Checkpoint.Services(namespace)
-	if kept != nil {
-		return nil, both(err, kept)
+	list, storedErr := s.cfg.Checkpoint.Services(namespace)
+	if storedErr != nil {
+		return nil, joinErrors(err, storedErr)
 	}
 	return list, nil
 }
 
-// want notes that services are read, and reports whether that is news.
+// want marks the services as requested and reports whether this is the first request.
 func (s *services) want() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	news := !s.wanted
+	isNew := !s.wanted
 	s.wanted = true
-	return news
+	return isNew
 }
 
-// begin reports, once, that the watch has to be started.
+// begin returns true once, when the watch must be started.
 func (s *services) begin() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,7 +125,7 @@ func (s *services) begin() bool {
 }
 
 func (s *services) get(ctx context.Context, namespace string) ([]*v1.Service, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, s.patience, errNoServices)
+	ctx, cancel := context.WithTimeoutCause(ctx, s.timeout, errNoServices)
 	defer cancel()
 	select {
 	case <-s.known:
@@ -148,7 +147,7 @@ func (s *services) isSynced() bool {
 	return s.synced
 }
 
-// of returns the services that pods of a namespace may be told of, as last seen.
+// of returns the cached services that are visible to pods in a namespace.
 func (s *services) of(namespace string) ([]*v1.Service, error) {
 	found, err := s.store.ByIndex(cache.NamespaceIndex, namespace)
 	if err != nil {
@@ -171,8 +170,8 @@ func (s *services) of(namespace string) ([]*v1.Service, error) {
 	return list, nil
 }
 
-// settle records an answer, or that there was none.
-func (s *services) settle(err error) {
+// recordResult records the outcome of a list or watch and unblocks readers.
+func (s *services) recordResult(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	failing := s.err != nil
@@ -181,9 +180,9 @@ func (s *services) settle(err error) {
 	switch {
 	case err != nil && !failing:
 		s.since = time.Now()
-		s.log.Warn("services cannot be watched; using what was last seen", "err", err)
+		s.log.Warn("cannot watch services; using the cached ones", "err", err)
 	case err == nil && failing:
-		s.log.Info("services are watched again")
+		s.log.Info("service watch recovered")
 	}
 	select {
 	case <-s.known:
@@ -192,7 +191,7 @@ func (s *services) settle(err error) {
 	}
 }
 
-func (s *services) faults() []problem.Problem {
+func (s *services) problems() []problem.Problem {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err == nil {
@@ -202,7 +201,7 @@ func (s *services) faults() []problem.Problem {
 }
 
 // watch follows the services until ctx is done.
-func (s *services) watch(ctx context.Context, client *kubeapi.Client, longest time.Duration) {
+func (s *services) watch(ctx context.Context, client *kubeapi.Client, maxBackoff time.Duration) {
 	all := client.Services(metav1.NamespaceAll)
 	lw := cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, opts metav1.ListOptions) (runtime.Object, error) {
@@ -211,15 +210,16 @@ func (s *services) watch(ctx context.Context, client *kubeapi.Client, longest ti
 		WatchFuncWithContext: func(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error) {
 			w, err := all.Watch(ctx, opts)
 			if err != nil && opts.SendInitialEvents != nil {
-				// A reflector that recognizes a refusal here tries again by itself: it tells
-				// nobody, and sleeps up to a minute whatever ctx says. So it lists instead.
+				// If the reflector recognizes this error, it retries internally without reporting
+				// it, and sleeps for up to a minute regardless of ctx. Hiding the type makes it
+				// fall back to a list.
 				return nil, errors.New(err.Error())
 			}
 			return w, err
 		},
 	}, client)
 	reflector := cache.NewReflectorWithOptions(lw, &v1.Service{}, s.store, cache.ReflectorOptions{Name: "services"})
-	pause := firstRetry
+	backoff := firstRetry
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := reflector.ListAndWatchWithContext(ctx)
@@ -227,14 +227,14 @@ func (s *services) watch(ctx context.Context, client *kubeapi.Client, longest ti
 			return
 		}
 		if err != nil {
-			s.settle(fmt.Errorf("watch services: %w", err))
+			s.recordResult(fmt.Errorf("watch services: %w", err))
 		}
-		if err == nil || time.Since(began) > longest {
-			pause = firstRetry
+		if err == nil || time.Since(began) > maxBackoff {
+			backoff = firstRetry
 		}
-		if !retry.Sleep(ctx, pause) {
+		if !retry.Sleep(ctx, backoff) {
 			return
 		}
-		pause = min(2*pause, longest)
+		backoff = min(2*backoff, maxBackoff)
 	}
 }

@@ -51,12 +51,12 @@ func TestServices(t *testing.T) {
 		w.makeService("ns", "db")
 		synctest.Wait()
 		if n := w.called("list services") + w.called("watch services"); n != 0 {
-			t.Errorf("%d requests though nobody asked", n)
+			t.Errorf("%d requests without a reader", n)
 		}
 		w.wantServices("ns", "default/kubernetes", "ns/db")
 		w.wantServices("default", "default/kubernetes", "default/other")
 		w.wantServices("empty", "default/kubernetes")
-		synctest.Wait() // the fake keeps no history: what is made before the watch is not seen
+		synctest.Wait() // the fake has no history, so objects created before the watch starts are missed
 		w.makeService("ns", "cache")
 		if err := w.api.CoreV1().Services("ns").Delete(t.Context(), "db", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
@@ -69,24 +69,24 @@ func TestServices(t *testing.T) {
 	})
 }
 
-// While the API server is away, the services that were seen last serve; before
-// the first answer, the error says why, and all is well soon after.
-func TestServicesServerAway(t *testing.T) {
+// While the API server is unavailable, cached services are served. Before the first response, the
+// error names the cause. The Store recovers soon after.
+func TestServicesServerUnavailable(t *testing.T) {
 	away := errors.New("connection refused")
 	run(t, func(t *testing.T, w *world) {
 		w.fail(away)
 		if list, err := w.store.Services(t.Context(), "ns"); err == nil || !strings.Contains(err.Error(), away.Error()) {
 			t.Errorf("got %v, %v", list, err)
 		}
-		w.wantFaults("Services")
+		w.wantProblems("Services")
 		time.Sleep(time.Minute)
 		if n := w.called("list services") + w.called("watch services"); n > 30 {
-			t.Errorf("%d tries in a minute", n)
+			t.Errorf("%d attempts in a minute", n)
 		}
 		w.fail(nil)
 		w.makeService("ns", "db")
 		time.Sleep(20 * time.Second)
-		w.wantFaults()
+		w.wantProblems()
 		w.wantServices("ns", "ns/db")
 		w.fail(away)
 		time.Sleep(time.Hour)
@@ -94,7 +94,7 @@ func TestServicesServerAway(t *testing.T) {
 	})
 }
 
-// A closed port is told at once, and does not hold up the end.
+// A refused connection is reported immediately and does not delay shutdown.
 func TestServicesRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		set, err := kubernetes.NewForConfig(&rest.Config{Host: "127.0.0.1", Dial: func(context.Context, string, string) (net.Conn, error) {
@@ -116,14 +116,14 @@ func TestServicesRefused(t *testing.T) {
 	})
 }
 
-func TestServicesNeverAnswered(t *testing.T) {
+func TestServicesTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{Client: kubeapitest.Client(fake.NewClientset()), Log: slog.New(slog.DiscardHandler)}) // never run
 		began := time.Now()
 		if _, err := s.Services(t.Context(), "ns"); !errors.Is(err, errNoServices) {
 			t.Errorf("err = %v", err)
 		}
-		if took := time.Since(began); took != servicesPatience {
+		if took := time.Since(began); took != servicesTimeout {
 			t.Errorf("gave up after %v", took)
 		}
 		ctx, cancel := context.WithCancel(t.Context())

@@ -17,25 +17,25 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 )
 
-// tokens keeps service account tokens until they are due for renewal.
+// tokens caches service account tokens until they are due for renewal.
 type tokens struct {
-	client   *kubeapi.Client
-	log      *slog.Logger
-	memory   memory        // nil: there is none
-	patience time.Duration // with the API server, where memory could serve
-	mu       *tokensMu
+	client     *kubeapi.Client
+	log        *slog.Logger
+	checkpoint checkpoint    // optional
+	timeout    time.Duration // for requests that can fall back to the checkpoint
+	mu         *tokensMu
 }
 
 type tokensMu struct {
 	sync.Mutex
-	kept map[checkpointfile.Key]*authenticationv1.TokenRequest
+	cached map[checkpointfile.Key]*authenticationv1.TokenRequest
 }
 
-// clockSlack is what the API forgives of a token that is not valid yet.
+// clockSlack is the clock skew that the API server tolerates for a token that is not valid yet.
 const clockSlack = time.Minute
 
 func newTokens(cfg Config) tokens {
-	return tokens{cfg.Client, cfg.Log, cfg.Checkpoint, cfg.Timeout, &tokensMu{kept: map[checkpointfile.Key]*authenticationv1.TokenRequest{}}}
+	return tokens{cfg.Client, cfg.Log, cfg.Checkpoint, cfg.Timeout, &tokensMu{cached: map[checkpointfile.Key]*authenticationv1.TokenRequest{}}}
 }
 
 // get returns a token. Tokens of static pods are bound to the node and shared by
@@ -43,56 +43,55 @@ func newTokens(cfg Config) tokens {
 func (t tokens) get(ctx context.Context, namespace, account string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 	key := checkpointfile.TokenKey(namespace, account, request)
 	t.mu.Lock()
-	kept := t.mu.kept[key]
+	cached := t.mu.cached[key]
 	t.mu.Unlock()
 	now := time.Now()
-	// One that is not valid yet is from before the clock was set back.
-	if kept != nil && now.Before(podvolumes.RefreshAt(kept)) && now.Add(clockSlack).After(podvolumes.IssuedAt(kept)) {
-		return kept, nil
+	// A token that is not valid yet was issued before the clock was set back.
+	if cached != nil && now.Before(podvolumes.RefreshAt(cached)) && now.Add(clockSlack).After(podvolumes.IssuedAt(cached)) {
+		return cached, nil
 	}
-	fresh, err := t.ask(ctx, namespace, account, request)
+	fresh, err := t.create(ctx, namespace, account, request)
 	switch {
 	case err == nil:
-	case kept != nil && now.Before(kept.Status.ExpirationTimestamp.Time) && !apierrors.IsNotFound(err):
-		t.log.Warn("token cannot be renewed; using the old one", "namespace", namespace, "serviceAccount", account, "expires", kept.Status.ExpirationTimestamp.Time, "err", err)
-		return kept, nil
+	case cached != nil && now.Before(cached.Status.ExpirationTimestamp.Time) && !apierrors.IsNotFound(err):
+		t.log.Warn("cannot renew token; using the cached one", "namespace", namespace, "serviceAccount", account, "expires", cached.Status.ExpirationTimestamp.Time, "err", err)
+		return cached, nil
 	case apierrors.IsNotFound(err):
 		return nil, err
 	default:
-		return t.remembered(namespace, account, request, fmt.Errorf("request a token: %w", err))
+		return t.fromCheckpoint(namespace, account, request, fmt.Errorf("request a token: %w", err))
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for key, old := range t.mu.kept { // those of pods that nobody released, and of static ones
+	for key, old := range t.mu.cached { // evict expired tokens of static and unreleased pods
 		if now.After(old.Status.ExpirationTimestamp.Time) {
-			delete(t.mu.kept, key)
+			delete(t.mu.cached, key)
 		}
 	}
-	t.mu.kept[key] = fresh
+	t.mu.cached[key] = fresh
 	return fresh, nil
 }
 
-// ask asks the API server, not for long where memory could serve.
-func (t tokens) ask(ctx context.Context, namespace, account string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
-	if t.memory != nil {
-		if _, err := t.memory.Token(namespace, account, request); err == nil {
+// create requests a token, with a short timeout if the checkpoint has one.
+func (t tokens) create(ctx context.Context, namespace, account string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
+	if t.checkpoint != nil {
+		if _, err := t.checkpoint.Token(namespace, account, request); err == nil {
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, t.patience)
+			ctx, cancel = context.WithTimeout(ctx, t.timeout)
 			defer cancel()
 		}
 	}
 	return t.client.ServiceAccounts(namespace).CreateToken(ctx, account, request, metav1.CreateOptions{})
 }
 
-// remembered returns the token that an earlier run kept, in place of an error of
-// the API server.
-func (t tokens) remembered(namespace, account string, request *authenticationv1.TokenRequest, err error) (*authenticationv1.TokenRequest, error) {
-	if t.memory == nil || !silent(err) {
+// fromCheckpoint returns the stored token if err means that the API server is unavailable.
+func (t tokens) fromCheckpoint(namespace, account string, request *authenticationv1.TokenRequest, err error) (*authenticationv1.TokenRequest, error) {
+	if t.checkpoint == nil || !unavailable(err) {
 		return nil, err
 	}
-	token, kept := t.memory.Token(namespace, account, request)
-	if kept != nil {
-		return nil, both(err, kept)
+	token, storedErr := t.checkpoint.Token(namespace, account, request)
+	if storedErr != nil {
+		return nil, joinErrors(err, storedErr)
 	}
 	return token, nil
 }
@@ -101,9 +100,9 @@ func (t tokens) remembered(namespace, account string, request *authenticationv1.
 func (t tokens) forget(uid types.UID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for key := range t.mu.kept {
+	for key := range t.mu.cached {
 		if key.Owner() == string(uid) {
-			delete(t.mu.kept, key)
+			delete(t.mu.cached, key)
 		}
 	}
 }

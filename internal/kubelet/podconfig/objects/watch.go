@@ -17,16 +17,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// firstRetry is the pause after the first failure; it doubles up to Config.MaxRetry.
+// firstRetry is the initial backoff. It doubles up to Config.MaxRetry.
 const firstRetry = 200 * time.Millisecond
 
-// errFixed ends the watch of an object that never changes.
-var errFixed = errors.New("immutable")
+// errImmutable stops the watch of an immutable object.
+var errImmutable = errors.New("immutable")
 
-// watch follows one object until nobody holds it or ctx is done: a list, then a
-// watch from there, again when it breaks; or one read after the other. It is
-// client-go's reflector for one object, without its store and its second and third
-// goroutine.
+// watch keeps one entry current until it is released or ctx is done, by list and watch or by
+// repeated reads. It is client-go's Reflector for a single object, without the store and the two
+// extra goroutines.
 func (s *Store) watch(ctx context.Context, e *entry) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -38,33 +37,32 @@ func (s *Store) watch(ctx context.Context, e *entry) {
 		return
 	}
 	log := s.cfg.Log.With("object", e.ref.String())
-	pause, failing := firstRetry, false
+	backoff, failing := firstRetry, false
 	for ctx.Err() == nil {
-		err := s.learn(ctx, e)
+		err := s.syncEntry(ctx, e)
 		switch {
-		case errors.Is(err, errFixed), ctx.Err() != nil:
+		case errors.Is(err, errImmutable), ctx.Err() != nil:
 			return
-		case err == nil: // the server ended the watch, as it does every few minutes
-			pause, failing = firstRetry, false
+		case err == nil: // the server closed the watch, as it does every few minutes
+			backoff, failing = firstRetry, false
 			continue
 		case apierrors.IsForbidden(err) && s.poll(ctx, e) == nil:
-			pause, failing = firstRetry, false
+			backoff, failing = firstRetry, false
 			continue
 		}
-		s.unseen(e, err)
+		s.recordError(e, err)
 		if !failing {
 			failing = true
-			log.Warn("object cannot be followed; using what was last seen", "err", err)
+			log.Warn("cannot watch object; using the cached version", "err", err)
 		}
-		if !retry.Sleep(ctx, pause) {
+		if !retry.Sleep(ctx, backoff) {
 			return
 		}
-		pause = min(2*pause, s.cfg.MaxRetry)
+		backoff = min(2*backoff, s.cfg.MaxRetry)
 	}
 }
 
-// follow lists the object and watches it. It returns nil if the watch worked
-// and then ended.
+// follow lists and watches the object. It returns nil if the watch ended normally.
 func (s *Store) follow(ctx context.Context, e *entry) error {
 	c := s.client(e.ref)
 	items, version, err := c.list(ctx)
@@ -72,9 +70,9 @@ func (s *Store) follow(ctx context.Context, e *entry) error {
 		return fmt.Errorf("list %s: %w", e.ref, err)
 	}
 	found := pick(e.ref, items)
-	s.seen(e, found)
+	s.update(e, found)
 	if immutable(found) {
-		return errFixed
+		return errImmutable
 	}
 	w, err := c.watch(ctx, version)
 	if err != nil {
@@ -89,7 +87,7 @@ func (s *Store) follow(ctx context.Context, e *entry) error {
 		case event, open := <-w.ResultChan():
 			if !open {
 				if time.Since(started) < time.Second {
-					return fmt.Errorf("watch %s: ended at once", e.ref)
+					return fmt.Errorf("watch %s: closed immediately", e.ref)
 				}
 				return nil
 			}
@@ -100,7 +98,7 @@ func (s *Store) follow(ctx context.Context, e *entry) error {
 	}
 }
 
-// pick returns what an entry holds of what was listed; nil: it is not there.
+// pick returns the entry's object from a list, or nil if it is absent.
 func pick(ref podvolumes.Ref, items []runtime.Object) runtime.Object {
 	if ref == podvolumes.TrustBundles {
 		return bundles(items)
@@ -123,18 +121,18 @@ func (s *Store) event(e *entry, event watch.Event) error {
 		if nameOf(event.Object) != e.ref.Name {
 			return nil
 		}
-		s.seen(e, event.Object)
+		s.update(e, event.Object)
 		if immutable(event.Object) {
-			return errFixed
+			return errImmutable
 		}
 	case watch.Deleted:
 		if nameOf(event.Object) == e.ref.Name {
-			s.seen(e, nil)
+			s.update(e, nil)
 		}
 	case watch.Error:
 		err := apierrors.FromObject(event.Object)
 		if apierrors.IsResourceExpired(err) || apierrors.IsGone(err) {
-			return nil // list again
+			return nil // relist
 		}
 		return fmt.Errorf("watch %s: %w", e.ref, err)
 	case watch.Bookmark:
@@ -142,7 +140,7 @@ func (s *Store) event(e *entry, event watch.Event) error {
 	return nil
 }
 
-// poll reads an object once that may not be listed, and waits a while.
+// poll gets an object that the node may not list, then sleeps for the poll interval.
 func (s *Store) poll(ctx context.Context, e *entry) error {
 	object, err := s.client(e.ref).get(ctx)
 	if apierrors.IsNotFound(err) {
@@ -151,7 +149,7 @@ func (s *Store) poll(ctx context.Context, e *entry) error {
 	if err != nil {
 		return err
 	}
-	s.seen(e, object)
+	s.update(e, object)
 	retry.Sleep(ctx, s.cfg.Poll)
 	return nil
 }
@@ -164,7 +162,7 @@ func nameOf(object runtime.Object) string {
 	return accessor.GetName()
 }
 
-// sameVersion reports whether two states of an object are one.
+// sameVersion reports whether a and b are the same version of an object.
 func sameVersion(a, b runtime.Object) bool {
 	if a == nil || b == nil {
 		return a == nil && b == nil

@@ -22,36 +22,35 @@ type APIConfig struct {
 	Node string
 	// Client lists and watches pods.
 	Client *kubeapi.Client
-	// Ready, if given, is closed when pods may be asked for: upstream waits until
-	// the node object is known, without which pods cannot be admitted.
+	// Ready, if set, delays the first request until it is closed. Like upstream, the source waits
+	// for the Node object, which admission needs.
 	Ready <-chan struct{}
-	// Restore, if given, returns what an earlier run remembers. It is asked once
-	// if the server does not answer at the start: as soon as a question has failed,
-	// or after RestoreAfter. What it returns is delivered as restored; nothing is
-	// if that is empty. A call that waits delays what the server says meanwhile.
+	// Restore, if set, returns the checkpointed pods. It is called once if the server is
+	// unavailable at startup: after the first failed request or after RestoreAfter. A non-empty
+	// result is delivered as desired.Restored. While the call blocks, deliveries from the server
+	// are delayed.
 	Restore func(ctx context.Context) []*corev1.Pod
-	// RestoreAfter is how long the server may be silent before Restore is asked.
-	// Default 5 s.
+	// RestoreAfter is how long to wait for the server before calling Restore. The default is 5 s.
 	RestoreAfter time.Duration
 	Deliver      Deliver
 	Log          *slog.Logger
 }
 
-// API follows the pods that are bound to this node.
+// API is the source of the pods that are bound to this node.
 type API struct {
 	cfg    APIConfig
 	client *follower
 	pods   *pending
 	state  outage
-	failed notify.Signal // the server did not answer a question
+	failed notify.Signal // a request has failed
 
 	restored struct {
 		sync.Mutex
-		pods int // 0 once the server has answered
+		pods int // 0 once the server has responded
 	}
 }
 
-// NewAPI returns the source. It starts nothing.
+// NewAPI returns the source. Call Run to start it.
 func NewAPI(cfg APIConfig) *API {
 	cfg.RestoreAfter = cmp.Or(cfg.RestoreAfter, 5*time.Second)
 	a := &API{cfg: cfg, pods: newPending(), failed: notify.NewSignal()}
@@ -60,29 +59,28 @@ func NewAPI(cfg APIConfig) *API {
 	return a
 }
 
-// Problems tells while pods cannot be read from the API.
-func (a *API) Problems() []problem.Problem { return a.state.faults() }
+// Problems reports an ongoing failure to read pods from the API server.
+func (a *API) Problems() []problem.Problem { return a.state.problems() }
 
-// A State is how a source is, for people.
+// A State describes a source's health for status output.
 type State struct {
-	// LastGood is when the server last said anything: a set of pods, a change, or
-	// that there is none. Zero: never in this run.
+	// LastGood is the time of the last successful response: a list, an event or a healthy idle
+	// watch. It is zero if there was none since startup.
 	LastGood time.Time
-	// Failed says what is wrong, and Since since when; empty while the server
-	// answers.
+	// Failed is the current error and Since its start. Failed is empty while the server responds.
 	Failed string
 	Since  time.Time
-	// Pods is how many pods are bound to the node, its static pods' mirrors among
-	// them, or how many an earlier run remembers.
+	// Pods is the number of pods bound to the node, including mirror pods, or the number of
+	// restored pods.
 	Pods int
-	// Restored is true while an earlier run's pods stand in for the server's.
+	// Restored is true while checkpointed pods stand in for the server's.
 	Restored bool
-	// RestoredFrom is as of when an earlier run remembers them; zero: not known
-	// here.
+	// RestoredFrom is the time of the checkpoint. This package leaves it zero for the caller to
+	// fill in.
 	RestoredFrom time.Time
 }
 
-// State returns how the source is.
+// State returns the source's current state.
 func (a *API) State() State {
 	a.restored.Lock()
 	s := State{Pods: a.restored.pods, Restored: a.restored.pods > 0}
@@ -94,10 +92,9 @@ func (a *API) State() State {
 	return s
 }
 
-// Run delivers the full set at first, and then what changes, until ctx is done.
-// It returns nil then. While the server does not answer nothing is delivered: what
-// ran stays. A server that has forgotten what happened meanwhile is asked for the
-// full set again.
+// Run delivers the full set and then deltas until ctx is done, and returns nil. Nothing is
+// delivered while the server is unavailable, so existing pods keep running. If the watch's resource
+// version has expired, the full set is delivered again.
 func (a *API) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -106,7 +103,7 @@ func (a *API) Run(ctx context.Context) error {
 			a.client.follow(ctx)
 		}
 	})
-	if a.cfg.Restore != nil && !a.waitAnswer(ctx) {
+	if a.cfg.Restore != nil && !a.waitFirstSet(ctx) {
 		a.restore(ctx)
 	}
 	for {
@@ -131,22 +128,22 @@ func (a *API) waitReady(ctx context.Context) bool {
 	}
 }
 
-// waitAnswer waits for the first full set. It reports whether that came.
-func (a *API) waitAnswer(ctx context.Context) bool {
-	patience := time.NewTimer(a.cfg.RestoreAfter)
-	defer patience.Stop()
+// waitFirstSet waits for the first full set and reports whether it arrived.
+func (a *API) waitFirstSet(ctx context.Context) bool {
+	timeout := time.NewTimer(a.cfg.RestoreAfter)
+	defer timeout.Stop()
 	select {
 	case <-a.pods.wake:
-		a.pods.wake.Notify() // it still waits
+		a.pods.wake.Notify() // restore the signal for Run
 		return true
 	case <-a.failed:
-	case <-patience.C:
+	case <-timeout.C:
 	case <-ctx.Done():
 	}
 	return false
 }
 
-// restore delivers what an earlier run remembers.
+// restore delivers the checkpointed pods.
 func (a *API) restore(ctx context.Context) {
 	pods := a.cfg.Restore(ctx)
 	if len(pods) == 0 || ctx.Err() != nil {
@@ -169,11 +166,11 @@ func (a *API) deliver(ctx context.Context) {
 	a.cfg.Deliver(ctx, d)
 }
 
-// answered notes that the server answers.
-func (a *API) answered() { a.state.good() }
+// succeeded implements listener.
+func (a *API) succeeded() { a.state.end() }
 
-// silent notes that it does not.
-func (a *API) silent(err error) {
+// requestFailed implements listener.
+func (a *API) requestFailed(err error) {
 	a.state.begin(err)
 	a.failed.Notify()
 }

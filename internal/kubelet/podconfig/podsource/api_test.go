@@ -34,7 +34,7 @@ func pod(name string) *corev1.Pod {
 	}
 }
 
-// say writes a delivery as text: the kind, the pods' names, and who is gone.
+// say formats a delivery: its kind, the pods' names and the removed UIDs.
 func say(d desired.Delivery) string {
 	words := []string{[]string{"full", "delta", "restored"}[d.Kind]}
 	for _, p := range d.Pods {
@@ -46,7 +46,7 @@ func say(d desired.Delivery) string {
 	return strings.Join(words, " ")
 }
 
-// An apiRun is a source that runs.
+// An apiRun is a running source.
 type apiRun struct {
 	*API
 	t    *testing.T
@@ -66,7 +66,7 @@ func runAPI(t *testing.T, s *apiServer) *apiRun {
 	return r
 }
 
-// want takes the next delivery, which says this.
+// want receives the next delivery and compares it.
 func (r *apiRun) want(want string) desired.Delivery {
 	r.t.Helper()
 	select {
@@ -81,7 +81,7 @@ func (r *apiRun) want(want string) desired.Delivery {
 	return desired.Delivery{}
 }
 
-// wantDeltas takes deltas until they have said all this, in one or in several.
+// wantDeltas receives deltas until they add up to the given changes.
 func (r *apiRun) wantDeltas(words ...string) {
 	r.t.Helper()
 	left := map[string]bool{}
@@ -106,33 +106,21 @@ func (r *apiRun) wantDeltas(words ...string) {
 	}
 }
 
-// waits reports whether a pod waits to be delivered.
+// waits reports whether a pod is pending delivery.
 func (r *apiRun) waits(uid types.UID) bool {
 	r.pods.mu.Lock()
 	defer r.pods.mu.Unlock()
 	return r.pods.pods[uid] != nil
 }
 
-// until waits until ok reports true; the test's own limit bounds it.
-func until(t *testing.T, ok func() bool) {
-	t.Helper()
-	for !ok() {
-		select {
-		case <-t.Context().Done():
-			t.Fatal("the test has ended")
-		case <-time.After(time.Millisecond):
-		}
-	}
-}
-
-// both runs a test against a server that knows streaming lists and an older one.
+// both runs a test against servers with and without streaming lists.
 func both(t *testing.T, test func(t *testing.T, s *apiServer)) {
 	for name, streams := range map[string]bool{"streaming list": true, "plain list": false} {
 		t.Run(name, func(t *testing.T) { test(t, newAPIServer(t, streams)) })
 	}
 }
 
-// TestAPI: the first answer is the full set, what changes after it a delta.
+// TestAPI checks that the first delivery is the full set and later ones are deltas.
 func TestAPI(t *testing.T) {
 	both(t, func(t *testing.T, s *apiServer) {
 		s.put(pod("b"))
@@ -160,14 +148,14 @@ func TestAPI(t *testing.T) {
 		if !s.streams {
 			want = []string{"stream", "list", "watch 12"}
 		}
-		if diff := cmp.Diff(s.questions(), want); diff != "" {
+		if diff := cmp.Diff(s.requests(), want); diff != "" {
 			t.Errorf("questions (-got +want):\n%s", diff)
 		}
 	})
 }
 
-// TestAPISlowReceiver: while the receiver is busy changes become one delivery,
-// and a pod made anew under its name is another.
+// TestAPISlowReceiver checks that changes are coalesced while the receiver is busy, and that a pod
+// recreated under the same name is a new pod.
 func TestAPISlowReceiver(t *testing.T) {
 	both(t, func(t *testing.T, s *apiServer) {
 		s.put(pod("a"))
@@ -175,8 +163,8 @@ func TestAPISlowReceiver(t *testing.T) {
 		r := runAPI(t, s)
 		r.want("full a b")
 		s.put(pod("busy"))
-		// Taken, and not received:
-		until(t, func() bool { return r.State().Pods == 3 && !r.waits("uid-busy") })
+		// Dequeued, but not yet received:
+		testkit.Until(t, "the first change to be dequeued", func() bool { return r.State().Pods == 3 && !r.waits("uid-busy") })
 		again := pod("a")
 		again.UID = "uid-a2"
 		s.remove("uid-a")
@@ -186,33 +174,33 @@ func TestAPISlowReceiver(t *testing.T) {
 		s.put(pod("b"))
 		s.remove("uid-b")
 		s.put(pod("last"))
-		until(t, func() bool { return r.waits("uid-last") })
+		testkit.Until(t, "the last change to be pending", func() bool { return r.waits("uid-last") })
 		r.want("delta busy")
 		r.want("delta a last -uid-a -uid-b")
 	})
 }
 
-// TestAPIResumes: after a connection that broke, and a server that was away, the
-// watch goes on where it was: nobody asks for the whole set.
+// TestAPIResumes checks that the watch resumes without a relist after a broken connection and after
+// an outage.
 func TestAPIResumes(t *testing.T) {
 	both(t, func(t *testing.T, s *apiServer) {
 		s.put(pod("a"))
 		r := runAPI(t, s)
 		r.want("full a")
-		asked := s.sets()
+		requested := s.sets()
 		s.put(pod("b"))
 		r.want("delta b")
 		before := r.State().LastGood
 		s.bookmark()
-		until(t, func() bool { return r.State().LastGood.After(before) })
+		testkit.Until(t, "a newer response", func() bool { return r.State().LastGood.After(before) })
 		began := time.Now()
 		s.setDown(true)
 		s.put(pod("c"))
 		s.remove("uid-a")
-		until(t, func() bool { return len(r.Problems()) > 0 })
+		testkit.Until(t, "a problem", func() bool { return len(r.Problems()) > 0 })
 		f := r.Problems()[0]
-		if f.Object != "Pods" || f.Since.Before(began) || f.Since.After(time.Now()) || !strings.Contains(f.Message, "what ran stays") {
-			t.Errorf("fault: %+v", f)
+		if f.Object != "Pods" || f.Since.Before(began) || f.Since.After(time.Now()) || !strings.Contains(f.Message, "existing pods keep running") {
+			t.Errorf("problem: %+v", f)
 		}
 		if got := r.State(); got.Failed != f.Message || !got.Since.Equal(f.Since) || got.Pods != 2 {
 			t.Errorf("state: %+v", got)
@@ -220,28 +208,27 @@ func TestAPIResumes(t *testing.T) {
 		s.setDown(false)
 		r.wantDeltas("c", "-uid-a")
 		if got := r.Problems(); len(got) > 0 {
-			t.Errorf("faults after the outage: %+v", got)
+			t.Errorf("problems after the outage: %+v", got)
 		}
-		if got := s.sets(); got != asked {
-			t.Errorf("the whole set was asked for %d times more: %q", got-asked, s.questions())
+		if got := s.sets(); got != requested {
+			t.Errorf("the full set was requested %d times more: %q", got-requested, s.requests())
 		}
-		if got, want := s.questions()[len(s.questions())-1], "watch 22"; got != want {
+		if got, want := s.requests()[len(s.requests())-1], "watch 22"; got != want {
 			t.Errorf("last question: %q, want %q: the bookmark's", got, want)
 		}
 	})
 }
 
-// TestAPIForgotten: a server that has forgotten what happened is asked for the
-// whole set once.
-func TestAPIForgotten(t *testing.T) {
+// TestAPIVersionExpired checks that an expired resource version causes exactly one relist.
+func TestAPIVersionExpired(t *testing.T) {
 	both(t, func(t *testing.T, s *apiServer) {
 		s.put(pod("a"))
 		s.put(pod("b"))
 		r := runAPI(t, s)
 		r.want("full a b")
 		s.put(pod("b"))
-		r.want("delta b") // it watches
-		before := len(s.questions())
+		r.want("delta b") // the watch has started
+		before := len(s.requests())
 		s.setDown(true)
 		s.remove("uid-a")
 		s.put(pod("c"))
@@ -250,10 +237,10 @@ func TestAPIForgotten(t *testing.T) {
 		r.want("full b c")
 		s.put(pod("d"))
 		r.want("delta d")
-		lists := slices.DeleteFunc(s.questions()[before:], func(q string) bool { return strings.HasPrefix(q, "watch") })
+		lists := slices.DeleteFunc(s.requests()[before:], func(q string) bool { return strings.HasPrefix(q, "watch") })
 		want := []string{"stream"}
 		if !s.streams {
-			want = []string{"stream", "list"} // of which the first is refused
+			want = []string{"stream", "list"} // the first of which is rejected
 		}
 		if diff := cmp.Diff(lists, want); diff != "" {
 			t.Errorf("whole sets (-got +want):\n%s", diff)
@@ -261,8 +248,8 @@ func TestAPIForgotten(t *testing.T) {
 	})
 }
 
-// TestAPIUnreadableEvent: a watch that always breaks at the same event does not
-// keep the source from going on.
+// TestAPIUnreadableEvent checks that a watch that always fails at the same event does not block the
+// source.
 func TestAPIUnreadableEvent(t *testing.T) {
 	s := newAPIServer(t, false)
 	s.put(pod("a"))
@@ -270,31 +257,31 @@ func TestAPIUnreadableEvent(t *testing.T) {
 	r.want("full a")
 	s.setWatches("unreadable")
 	r.want("full a")
-	until(t, func() bool { return len(r.Problems()) > 0 })
+	testkit.Until(t, "a problem", func() bool { return len(r.Problems()) > 0 })
 	s.setWatches("")
 	s.put(pod("b"))
-	// The last of them may have been on its way.
-	until(t, func() bool { return slices.Contains([]string{"full a b", "delta b"}, say(<-r.said)) })
+	// The last of them may have been in flight.
+	testkit.Until(t, "pod b", func() bool { return slices.Contains([]string{"full a b", "delta b"}, say(<-r.said)) })
 }
 
-// TestAPIShortWatch: a server that ends each watch at once is not well, and is not
-// asked for the whole set.
+// TestAPIShortWatch checks that a server that closes each watch immediately counts as unhealthy and
+// causes no relist.
 func TestAPIShortWatch(t *testing.T) {
 	s := newAPIServer(t, false)
 	s.put(pod("a"))
 	r := runAPI(t, s)
 	r.want("full a")
 	s.setWatches("short")
-	until(t, func() bool { return len(r.Problems()) > 0 })
+	testkit.Until(t, "a problem", func() bool { return len(r.Problems()) > 0 })
 	s.put(pod("b"))
 	s.setWatches("")
 	r.want("delta b")
 	if got := s.sets(); got != 2 || len(r.Problems()) > 0 {
-		t.Errorf("questions %q, faults %v", s.questions(), r.Problems())
+		t.Errorf("requests %q, problems %v", s.requests(), r.Problems())
 	}
 }
 
-// away returns a client whose server does not answer lists until it is told to.
+// away returns a client whose server fails lists until the test lets it recover.
 func away(names ...string) (client *fake.Clientset, down *atomic.Bool) {
 	var pods []runtime.Object
 	for _, name := range names {
@@ -308,7 +295,7 @@ func away(names ...string) (client *fake.Clientset, down *atomic.Bool) {
 	return client, down
 }
 
-func TestAPIFaults(t *testing.T) {
+func TestAPIProblems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, down := away("a")
 		delivered := 0
@@ -318,22 +305,22 @@ func TestAPIFaults(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if got := api.Problems(); len(got) != 1 || !strings.Contains(got[0].Message, "away") || !got[0].Since.Equal(began) {
-			t.Errorf("faults: %+v", got)
+			t.Errorf("problems: %+v", got)
 		}
 		if got := len(client.Actions()); got < 8 || got > 20 {
-			t.Errorf("%d questions in a minute", got)
+			t.Errorf("%d requests in a minute", got)
 		}
 		down.Store(false)
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if got := api.Problems(); len(got) != 0 || delivered != 1 {
-			t.Errorf("%d deliveries, faults: %+v", delivered, got)
+			t.Errorf("%d deliveries, problems: %+v", delivered, got)
 		}
 	})
 }
 
-// TestAPIRestore: what an earlier run remembers is asked for once, and only where
-// the server does not answer in time.
+// TestAPIRestore checks that Restore is called once, and only if the server does not respond in
+// time.
 func TestAPIRestore(t *testing.T) {
 	closed := make(chan struct{})
 	close(closed)
@@ -342,14 +329,14 @@ func TestAPIRestore(t *testing.T) {
 		ready      chan struct{} // nil: never closed
 		down       bool
 		remembered []*corev1.Pod
-		asked      bool
-		after      time.Duration // when it is asked
+		requested  bool
+		after      time.Duration // when Restore is called
 		want       []string
 	}{
-		{"the server answers", closed, false, []*corev1.Pod{pod("old")}, false, 0, []string{"full a"}},
+		{"the server responds", closed, false, []*corev1.Pod{pod("old")}, false, 0, []string{"full a"}},
 		{"it refuses", closed, true, []*corev1.Pod{pod("old")}, true, 0, []string{"restored old", "full a"}},
 		{"the node is not registered", nil, true, []*corev1.Pod{pod("old")}, true, 5 * time.Second, []string{"restored old", "full a"}},
-		{"nothing is remembered", closed, true, nil, true, 0, []string{"full a"}},
+		{"the checkpoint is empty", closed, true, nil, true, 0, []string{"full a"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -359,13 +346,13 @@ func TestAPIRestore(t *testing.T) {
 				if test.ready != nil {
 					close(ready)
 				}
-				var asked []time.Duration
+				var requested []time.Duration
 				var said []string
 				began := time.Now()
 				api := NewAPI(APIConfig{
 					Node: "n1", Client: kubeapitest.Client(client), Ready: ready, Log: log(t),
 					Restore: func(context.Context) []*corev1.Pod {
-						asked = append(asked, time.Since(began))
+						requested = append(requested, time.Since(began))
 						return test.remembered
 					},
 					Deliver: func(_ context.Context, d desired.Delivery) { said = append(said, say(d)) },
@@ -373,10 +360,10 @@ func TestAPIRestore(t *testing.T) {
 				testkit.Run(t, api.Run)
 				time.Sleep(time.Minute)
 				synctest.Wait()
-				if test.asked != (len(asked) == 1) || test.asked && asked[0] != test.after {
-					t.Errorf("asked at %v", asked)
+				if test.requested != (len(requested) == 1) || test.requested && requested[0] != test.after {
+					t.Errorf("requested at %v", requested)
 				}
-				if restored := len(test.remembered) > 0 && test.asked; api.State().Restored != restored {
+				if restored := len(test.remembered) > 0 && test.requested; api.State().Restored != restored {
 					t.Errorf("state: %+v, want restored=%v", api.State(), restored)
 				}
 				down.Store(false)
@@ -388,15 +375,15 @@ func TestAPIRestore(t *testing.T) {
 				if diff := cmp.Diff(said, test.want); diff != "" {
 					t.Errorf("deliveries (-got +want):\n%s", diff)
 				}
-				if got := api.State(); got.Restored || got.Pods != 1 || len(asked) > 1 {
-					t.Errorf("at the end: %+v, asked %d times", got, len(asked))
+				if got := api.State(); got.Restored || got.Pods != 1 || len(requested) > 1 {
+					t.Errorf("at the end: %+v, called %d times", got, len(requested))
 				}
 			})
 		})
 	}
 }
 
-// A node without any pod says so once: the source was seen.
+// A node without pods delivers one empty set, which marks the source as seen.
 func TestAPIEmpty(t *testing.T) {
 	both(t, func(t *testing.T, s *apiServer) { runAPI(t, s).want("full") })
 }

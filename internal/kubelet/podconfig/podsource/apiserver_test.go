@@ -21,24 +21,23 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// An apiServer has pods, and answers lists and watches of them over HTTP as a
-// Kubernetes API server does: with versions, a history that it may forget,
-// bookmarks, and streaming lists where it is new enough.
+// An apiServer serves pod lists and watches over HTTP like a Kubernetes API server: with resource
+// versions, a history that can be compacted, bookmarks and, optionally, streaming lists.
 type apiServer struct {
 	t       *testing.T
 	client  kubernetes.Interface
-	streams bool // it knows streaming lists
+	streams bool // supports streaming lists
 
-	mu      sync.Mutex // guards the fields below
-	pods    []*corev1.Pod
-	version int
-	oldest  int // what came before this version is forgotten
-	history []change
-	changed chan struct{} // closed when history grows, or connections are to be cut
-	cut     int           // counts the times that connections were cut
-	down    bool          // connections are refused
-	asked   []string
-	watches string // what is wrong with watches: "unreadable", "short", or nothing
+	mu        sync.Mutex // guards the fields below
+	pods      []*corev1.Pod
+	version   int
+	oldest    int // history before this version is compacted
+	history   []change
+	changed   chan struct{} // closed when history grows, or connections are to be cut
+	cut       int           // counts the times that connections were cut
+	down      bool          // connections are refused
+	requested []string
+	watches   string // injected watch fault: "unreadable", "short", or empty
 }
 
 type roundTripper func(*http.Request) (*http.Response, error)
@@ -56,7 +55,7 @@ func newAPIServer(t *testing.T, streams bool) *apiServer {
 	s := &apiServer{t: t, streams: streams, changed: make(chan struct{}), version: 10, oldest: 10}
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
-	t.Cleanup(func() { s.setDown(true) }) // watches end, which Close waits for
+	t.Cleanup(func() { s.setDown(true) }) // ends the watches, which Close waits for
 	cfg := &rest.Config{Host: server.URL, QPS: -1, WrapTransport: func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
 			s.mu.Lock()
@@ -80,7 +79,7 @@ func newAPIServer(t *testing.T, streams bool) *apiServer {
 	return s
 }
 
-// put makes or changes a pod; its UID says which.
+// put creates or updates a pod, by UID.
 func (s *apiServer) put(pod *corev1.Pod) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -108,7 +107,7 @@ func (s *apiServer) remove(uid types.UID) {
 	s.note("DELETED", pod)
 }
 
-// bookmark tells watches that nothing of theirs has happened up to a version.
+// bookmark sends a bookmark event to all watches.
 func (s *apiServer) bookmark() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,7 +123,7 @@ func (s *apiServer) forget() {
 	s.oldest, s.history = s.version, nil
 }
 
-// setDown cuts all connections, and refuses each that comes while it is set.
+// setDown cuts all connections and, while set, refuses new ones.
 func (s *apiServer) setDown(down bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,7 +132,7 @@ func (s *apiServer) setDown(down bool) {
 	s.wakeLocked()
 }
 
-// setWatches cuts all connections, and makes watches of one kind from now on.
+// setWatches cuts all connections and injects a fault into later watches.
 func (s *apiServer) setWatches(kind string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,17 +141,17 @@ func (s *apiServer) setWatches(kind string) {
 	s.wakeLocked()
 }
 
-// questions returns what was asked so far: "list", "stream", "watch 12".
-func (s *apiServer) questions() []string {
+// requests returns the requests so far: "list", "stream", "watch 12".
+func (s *apiServer) requests() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.asked)
+	return slices.Clone(s.requested)
 }
 
-// sets returns how often the whole set was asked for.
+// sets returns how often the full set was requested.
 func (s *apiServer) sets() int {
 	n := 0
-	for _, q := range s.questions() {
+	for _, q := range s.requests() {
 		if q == "list" || q == "stream" {
 			n++
 		}
@@ -192,10 +191,10 @@ func (s *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		question = "watch " + q.Get("resourceVersion")
 	}
 	if r.URL.Path != "/api/v1/pods" || q.Get("fieldSelector") != "spec.nodeName=n1" {
-		s.t.Errorf("asked for %s", r.URL)
+		s.t.Errorf("unexpected request %s", r.URL)
 	}
 	s.mu.Lock()
-	s.asked = append(s.asked, question)
+	s.requested = append(s.requested, question)
 	cut := s.cut
 	s.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json")
@@ -247,12 +246,12 @@ func (s *apiServer) stream(w http.ResponseWriter, r *http.Request, cut int) {
 	s.watch(w, r, from, cut)
 }
 
-// watch tells what happens after a version, until connections are cut again.
+// watch streams the changes after a version until connections are cut.
 func (s *apiServer) watch(w http.ResponseWriter, r *http.Request, from, cut int) {
 	w.(http.Flusher).Flush()
 	for {
 		s.mu.Lock()
-		changed, gone, forgotten, kind := s.changed, s.cut != cut, from < s.oldest, s.watches
+		changed, gone, versionExpired, kind := s.changed, s.cut != cut, from < s.oldest, s.watches
 		i := slices.IndexFunc(s.history, func(c change) bool { return c.version > from })
 		var news []change
 		if i >= 0 {
@@ -267,7 +266,7 @@ func (s *apiServer) watch(w http.ResponseWriter, r *http.Request, from, cut int)
 		case kind == "unreadable":
 			_, _ = fmt.Fprintln(w, `{"type":"MODIFIED","object":{"apiVersion":"v1","kind":"Unheard"}}`)
 			return
-		case forgotten:
+		case versionExpired:
 			s.send(w, change{0, "ERROR", encode(s.t, &metav1.Status{
 				TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Status"}, Status: metav1.StatusFailure,
 				Code: http.StatusGone, Reason: metav1.StatusReasonExpired, Message: "too old resource version",

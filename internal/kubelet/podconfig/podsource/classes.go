@@ -14,22 +14,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// classPatience is how long the pods of a delivery wait for what the API knows
-// of their runtime classes.
-const classPatience = 5 * time.Second
+// classTimeout bounds how long a delivery waits for its pods' RuntimeClasses.
+const classTimeout = 5 * time.Second
 
-// classes knows the API's runtime classes.
+// classes provides the API's RuntimeClasses.
 type classes interface {
-	// HoldRuntimeClasses has these classes, and no others, kept for a holder, which
-	// is told of their changes.
+	// HoldRuntimeClasses caches exactly these classes for a holder, which is notified of their
+	// changes.
 	HoldRuntimeClasses(holder types.UID, names []string)
-	// GetRuntimeClass returns a class. One that is not there is an error that
-	// apierrors.IsNotFound knows.
+	// GetRuntimeClass returns a class. For a missing one the error satisfies apierrors.IsNotFound.
 	GetRuntimeClass(ctx context.Context, name string) (*nodev1.RuntimeClass, error)
 }
 
-// ObjectChanged is to be called with the holder of every runtime class that was
-// not known before or has changed.
+// ObjectChanged must be called with the holder of each RuntimeClass that is first read or has
+// changed.
 func (s *Static) ObjectChanged(holder types.UID) {
 	if holder == s.holder() {
 		s.docs.again()
@@ -38,23 +36,22 @@ func (s *Static) ObjectChanged(holder types.UID) {
 
 func (s *Static) holder() types.UID { return types.UID("source " + s.cfg.Source) }
 
-// learnClasses finds out about the runtime classes that the pods of documents
-// name. One that is among the documents counts as it stands there: it is on its
-// way to the API. One that the API has no more stays known while a pod names it:
-// what that pod runs in still takes what it takes.
-func (s *Static) learnClasses(ctx context.Context, docs []manifest.Document) {
-	names, here := classesIn(docs)
+// resolveClasses looks up the RuntimeClasses that the pods in docs reference. A class defined in
+// docs takes precedence, because it is about to be applied to the API. A class deleted from the API
+// is retained while a pod references it, because that pod's overhead still applies.
+func (s *Static) resolveClasses(ctx context.Context, docs []manifest.Document) {
+	names, defined := classesIn(docs)
 	if len(names) > 0 || s.holds {
 		s.cfg.Classes.HoldRuntimeClasses(s.holder(), names)
 	}
 	s.holds = len(names) > 0
-	ctx, cancel := context.WithTimeout(ctx, classPatience)
+	ctx, cancel := context.WithTimeout(ctx, classTimeout)
 	defer cancel()
 	known := map[string]*nodev1.RuntimeClass{}
 	for _, name := range names {
-		class := here[name]
+		class := defined[name]
 		if class == nil {
-			class = s.askForClass(ctx, name)
+			class = s.getClass(ctx, name)
 		}
 		if class != nil {
 			known[name] = class
@@ -63,38 +60,38 @@ func (s *Static) learnClasses(ctx context.Context, docs []manifest.Document) {
 	s.known = known
 }
 
-// classesIn returns the names of the runtime classes that pods name, sorted, and
-// the classes themselves that are among the documents.
-func classesIn(docs []manifest.Document) (names []string, here map[string]*nodev1.RuntimeClass) {
+// classesIn returns the sorted names of the RuntimeClasses that pods reference, and the classes
+// defined in docs.
+func classesIn(docs []manifest.Document) (names []string, defined map[string]*nodev1.RuntimeClass) {
 	named := map[string]bool{}
-	here = map[string]*nodev1.RuntimeClass{}
+	defined = map[string]*nodev1.RuntimeClass{}
 	for _, d := range docs {
 		switch o := d.Object.(type) {
 		case *nodev1.RuntimeClass:
-			here[o.Name] = o
+			defined[o.Name] = o
 		case *corev1.Pod:
 			if name := classOf(o); name != "" {
 				named[name] = true
 			}
 		}
 	}
-	return slices.Sorted(maps.Keys(named)), here
+	return slices.Sorted(maps.Keys(named)), defined
 }
 
-// askForClass returns a class as the API has it, or else as it was last known,
-// or nil. ObjectChanged comes when the API has more to say.
-func (s *Static) askForClass(ctx context.Context, name string) *nodev1.RuntimeClass {
+// getClass returns a class from the API, or else its last known version, or nil. ObjectChanged is
+// called when the class appears or changes.
+func (s *Static) getClass(ctx context.Context, name string) *nodev1.RuntimeClass {
 	class, err := s.cfg.Classes.GetRuntimeClass(ctx, name)
 	if err == nil {
 		return class
 	}
 	if class = s.known[name]; class == nil {
-		s.cfg.Log.Warn("static pods lack what their runtime class adds", "object", "RuntimeClass "+name, "err", err)
+		s.cfg.Log.Warn("cannot get runtime class; static pods run without its overhead and scheduling constraints", "object", "RuntimeClass "+name, "err", err)
 	}
 	return class
 }
 
-// applyClass gives a pod what its runtime class adds, as far as that is known.
+// applyClass applies the pod's RuntimeClass to it, if the class is known.
 func (s *Static) applyClass(pod *corev1.Pod) {
 	if class := s.known[classOf(pod)]; class != nil {
 		staticpod.ApplyRuntimeClass(pod, class)

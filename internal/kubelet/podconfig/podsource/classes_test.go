@@ -16,12 +16,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// apiClasses are the API's runtime classes, by name their overhead.
+// apiClasses fakes the API's RuntimeClasses: their overhead by name.
 type apiClasses struct {
 	mu      sync.Mutex // guards the fields below
 	memory  map[string]string
 	held    []string
-	changes chan types.UID // holders that are told
+	changes chan types.UID // the holders to notify
 }
 
 func (c *apiClasses) HoldRuntimeClasses(holder types.UID, names []string) {
@@ -95,7 +95,7 @@ func TestRuntimeClasses(t *testing.T) {
 		f.ObjectChanged(f.holder())
 	}
 
-	f.ObjectChanged(f.holder()) // says nothing: nobody knows yet what is in force
+	f.ObjectChanged(f.holder()) // no delivery: the active documents are not known yet
 	f.Update(documents(t, classyPod))
 	step("no class", "0")
 	if holder := <-api.changes; holder != f.holder() {
@@ -110,10 +110,10 @@ func TestRuntimeClasses(t *testing.T) {
 	change("")
 	step("it is gone, and the pod may run", "32Mi")
 	f.Update(documents(t, classyPod+safeClass))
-	step("it is in the folder", "1Mi")
+	step("it is in the manifest directory", "1Mi")
 	f.Update(documents(t, strings.Replace(classyPod, "  runtimeClassName: safe\n", "", 1)))
 	uid = ""
-	step("nobody names it", "0")
+	step("no pod references it", "0")
 	api.mu.Lock()
 	defer api.mu.Unlock()
 	if len(api.held) > 0 {

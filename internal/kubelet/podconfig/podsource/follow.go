@@ -19,56 +19,54 @@ import (
 )
 
 const (
-	// firstPause and longestPause are between two questions that fail.
-	firstPause, longestPause = 200 * time.Millisecond, 10 * time.Second
-	// answerLimit is how long the server may take for the whole set.
-	answerLimit = time.Minute
-	// watchTime is how long a watch lasts at least, as upstream's: at most twice
-	// as long.
+	// minBackoff and maxBackoff bound the delay between failed requests.
+	minBackoff, maxBackoff = 200 * time.Millisecond, 10 * time.Second
+	// listTimeout is how long the server may take to send the full set.
+	listTimeout = time.Minute
+	// watchTime is the minimum watch timeout, as upstream. The actual one is up to twice as long.
 	watchTime = 5 * time.Minute
-	// shortWatch is how long a watch without news must last to be a sign of health:
-	// client-go makes one that ends at once of some broken connections.
+	// shortWatch is how long a watch without events must last to count as healthy. client-go turns
+	// some broken connections into a watch that closes immediately.
 	shortWatch = time.Second
-	// mostBroken is how often in a row a watch may break at the same place before
-	// the whole set is asked for: it may hold what cannot be read.
-	mostBroken = 3
+	// maxBroken is how many consecutive watches may fail at the same resource version before a
+	// relist. The next event may be undecodable.
+	maxBroken = 3
 )
 
-// errSlow is returned when the whole set was not there within answerLimit.
-var errSlow = fmt.Errorf("no full answer within %v", answerLimit)
+// errListTimeout is returned when the full set did not arrive within listTimeout.
+var errListTimeout = fmt.Errorf("pod list incomplete after %v", listTimeout)
 
-// errShort is returned by a watch that ended at once.
-var errShort = errors.New("the server ends each watch at once")
+// errShort is returned by a watch that closed immediately.
+var errShort = errors.New("the server closes each watch immediately")
 
-// errBroken is returned by a watch that ended with an error of its stream.
-var errBroken = errors.New("the watch broke")
+// errBroken is returned by a watch that ended with an error event.
+var errBroken = errors.New("watch failed")
 
-// A listener hears whether the server answers.
+// A listener is notified of the outcome of requests.
 type listener interface {
-	answered()
-	silent(err error)
+	succeeded()
+	requestFailed(err error)
 }
 
-// A follower keeps pending up to date with the server's pods of one node.
+// A follower keeps pending current with the pods bound to one node.
 //
-// It is what client-go's Reflector is, with one difference: only the server's own
-// word that it has forgotten makes it ask for everything again. A connection
-// that is refused, times out or breaks, as on a line that comes and goes, does
-// not, however long.
+// It resembles client-go's Reflector, but a connection that is refused, times out or drops does not
+// cause a relist, however long the outage lasts. That saves bandwidth on unreliable links. It
+// relists when the server reports the resource version as expired, or after maxBroken failed
+// watches.
 type follower struct {
 	client   kubeapi.Pods
 	selector string
 	pods     *pending
 	listener listener
 
-	// follow alone uses what is below.
+	// The fields below are accessed only by follow.
 
-	// streams is true as long as streaming lists are worth a try.
+	// streams is true while streaming lists are worth trying.
 	streams bool
-	// version is what the last answer stands for; empty: the whole set is to be
-	// asked for.
+	// version is the resource version of the last response; empty forces a relist.
 	version string
-	broken  int // watches in a row that broke without news
+	broken  int // consecutive watches that failed without an event
 }
 
 func newFollower(client *kubeapi.Client, node string, pods *pending, l listener) *follower {
@@ -80,43 +78,42 @@ func newFollower(client *kubeapi.Client, node string, pods *pending, l listener)
 	}
 }
 
-// follow asks again and again until ctx is done, with a growing pause while that
-// fails. A third of each pause is chance, so that the nodes of a cluster do not
-// come all at once.
+// follow lists and watches until ctx is done, with exponential backoff after failures. A third of
+// each delay is jitter, so that a cluster's nodes do not all retry at once.
 func (f *follower) follow(ctx context.Context) {
 	for failures := 0; ctx.Err() == nil; {
-		err := f.ask(ctx)
+		err := f.listAndWatch(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err == nil:
 			failures = 0
 			continue
-		case forgotten(err) && f.version != "":
-			f.version = "" // and no pause: the server is well
+		case versionExpired(err) && f.version != "":
+			f.version = "" // no backoff: the server is healthy
 			continue
 		}
-		f.listener.silent(err)
+		f.listener.requestFailed(err)
 		failures++
-		pause := retry.Backoff(failures, firstPause, longestPause)
-		if !retry.Sleep(ctx, pause-rand.N(pause/3)) {
+		backoff := retry.Backoff(failures, minBackoff, maxBackoff)
+		if !retry.Sleep(ctx, backoff-rand.N(backoff/3)) {
 			return
 		}
 	}
 }
 
-// ask has the whole set if that is needed, and then watches. It returns nil when
-// the server has ended the watch.
-func (f *follower) ask(ctx context.Context) error {
+// listAndWatch reads the full set if necessary and then watches. It returns nil when the server
+// closes the watch.
+func (f *follower) listAndWatch(ctx context.Context) error {
 	if f.version != "" {
 		return f.watch(ctx)
 	}
 	if f.streams {
-		whole, err := f.stream(ctx)
-		if whole || !declined(err) {
+		complete, err := f.stream(ctx)
+		if complete || !streamingUnsupported(err) {
 			return err
 		}
-		f.streams = !errors.Is(err, errSlow)
+		f.streams = !errors.Is(err, errListTimeout)
 	}
 	if err := f.list(ctx); err != nil {
 		return err
@@ -124,46 +121,46 @@ func (f *follower) ask(ctx context.Context) error {
 	return f.watch(ctx)
 }
 
-// list asks for the whole set in one answer, as it is in the store: a cache of
-// the server's might be old enough to lack a pod that runs here.
+// list reads the full set with a consistent read. The server's watch cache could be stale enough to
+// lack a pod that is running here.
 func (f *follower) list(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, answerLimit, errSlow)
+	ctx, cancel := context.WithTimeoutCause(ctx, listTimeout, errListTimeout)
 	defer cancel()
 	list, err := f.client.List(ctx, metav1.ListOptions{FieldSelector: f.selector})
 	if err != nil {
-		return because(ctx, err)
+		return causeOr(ctx, err)
 	}
 	pods := make([]*corev1.Pod, len(list.Items))
-	for i, pod := range list.Items { // a copy: the list is not kept
+	for i, pod := range list.Items { // copy, so that the list is not retained
 		pods[i] = trim(&pod)
 	}
 	f.accept(pods, list.ResourceVersion)
 	return nil
 }
 
-// stream asks for the whole set as the beginning of a watch, and goes on with
-// it. It reports whether it had the whole set, and how the watch ended.
-func (f *follower) stream(ctx context.Context) (whole bool, err error) {
+// stream reads the full set as a streaming list and continues with the same watch. It reports
+// whether the set was complete, and how the watch ended.
+func (f *follower) stream(ctx context.Context) (complete bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	slow := time.AfterFunc(answerLimit, func() { cancel(errSlow) })
+	slow := time.AfterFunc(listTimeout, func() { cancel(errListTimeout) })
 	defer slow.Stop()
 	opts := f.options()
 	opts.SendInitialEvents, opts.ResourceVersionMatch = new(true), metav1.ResourceVersionMatchNotOlderThan
 	w, err := f.client.Watch(ctx, opts)
 	if err != nil {
-		return false, because(ctx, err)
+		return false, causeOr(ctx, err)
 	}
 	defer w.Stop()
 	var pods []*corev1.Pod
 	for {
 		event, err := nextEvent(ctx, w, nil)
 		if err != nil {
-			return false, fmt.Errorf("read the whole set: %w", err)
+			return false, fmt.Errorf("read initial pod list: %w", err)
 		}
 		pod, ok := event.Object.(*corev1.Pod)
 		if !ok {
-			return false, fmt.Errorf("%w: it sent a %T", errBroken, event.Object)
+			return false, fmt.Errorf("%w: unexpected object of type %T", errBroken, event.Object)
 		}
 		if event.Type == watch.Added {
 			pods = append(pods, trim(pod))
@@ -176,7 +173,7 @@ func (f *follower) stream(ctx context.Context) (whole bool, err error) {
 	}
 }
 
-// watch goes on from the version of the last answer.
+// watch resumes from the last resource version.
 func (f *follower) watch(ctx context.Context) error {
 	opts := f.options()
 	opts.ResourceVersion = f.version
@@ -193,7 +190,7 @@ func (f *follower) options() metav1.ListOptions {
 	return metav1.ListOptions{FieldSelector: f.selector, AllowWatchBookmarks: true, TimeoutSeconds: &seconds}
 }
 
-// read takes what a watch says until it ends.
+// read handles a watch's events until it ends.
 func (f *follower) read(ctx context.Context, w watch.Interface) error {
 	long := time.NewTimer(shortWatch)
 	defer long.Stop()
@@ -202,35 +199,34 @@ func (f *follower) read(ctx context.Context, w watch.Interface) error {
 		switch {
 		case errors.Is(err, errQuiet):
 			healthy = true
-			f.listener.answered()
+			f.listener.succeeded()
 			continue
 		case errors.Is(err, errEnded) && !healthy:
 			return errShort
 		case errors.Is(err, errEnded):
 			return nil
 		case err != nil:
-			return f.broke(err)
+			return f.watchFailed(err)
 		}
 		pod, ok := event.Object.(*corev1.Pod)
 		if !ok {
-			return f.broke(fmt.Errorf("%w: it sent a %T", errBroken, event.Object))
+			return f.watchFailed(fmt.Errorf("%w: unexpected object of type %T", errBroken, event.Object))
 		}
 		healthy, f.version, f.broken = true, pod.ResourceVersion, 0
-		f.listener.answered() // first: who hears of the pod finds no outage
+		f.listener.succeeded() // first, so that the pod's receiver sees no outage
 		switch event.Type {
 		case watch.Added, watch.Modified:
 			f.pods.set(trim(pod))
 		case watch.Deleted:
 			f.pods.remove(pod.UID)
-		default: // a bookmark, which is its version
+		default: // a bookmark only advances the version
 		}
 	}
 }
 
-// broke notes that a watch has broken, and has the whole set asked for where
-// going on does not get further.
-func (f *follower) broke(err error) error {
-	if f.broken++; f.broken >= mostBroken {
+// watchFailed counts a failed watch and forces a relist if resuming makes no progress.
+func (f *follower) watchFailed(err error) error {
+	if f.broken++; f.broken >= maxBroken {
 		f.version, f.broken = "", 0
 	}
 	return err
@@ -238,18 +234,18 @@ func (f *follower) broke(err error) error {
 
 func (f *follower) accept(pods []*corev1.Pod, version string) {
 	f.version, f.broken = version, 0
-	f.listener.answered()
+	f.listener.succeeded()
 	f.pods.replace(pods)
 }
 
-// errEnded is returned by nextEvent when the server has ended the watch, errQuiet
-// when nothing was said until then.
+// nextEvent returns errEnded when the server has closed the watch, and errQuiet when quiet fires
+// first.
 var (
 	errEnded = errors.New("the watch ended")
-	errQuiet = errors.New("nothing was said")
+	errQuiet = errors.New("no event received")
 )
 
-// nextEvent waits for an event that is none of an error, or for quiet.
+// nextEvent waits for the next event or for quiet. It converts an error event to an error.
 func nextEvent(ctx context.Context, w watch.Interface, quiet <-chan time.Time) (watch.Event, error) {
 	select {
 	case <-ctx.Done():
@@ -269,37 +265,37 @@ func nextEvent(ctx context.Context, w watch.Interface, quiet <-chan time.Time) (
 	}
 }
 
-// because returns why a question failed: ctx knows more of its own end.
-func because(ctx context.Context, err error) error {
+// causeOr returns ctx's cause if ctx is done, which is more specific, and err otherwise.
+func causeOr(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
 	return err
 }
 
-// forgotten reports whether the server no longer knows what came after a version,
-// or does not know that version at all, as after its store was restored.
-func forgotten(err error) bool {
+// versionExpired reports whether the server can no longer resume from a resource version, or does
+// not know it at all, as after an etcd restore.
+func versionExpired(err error) bool {
 	return apierrors.IsResourceExpired(err) || apierrors.IsGone(err) ||
 		apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err)
 }
 
-// declined reports whether a server that answers does not give the whole set as
-// a stream, or not within the time: older ones do not know it.
-func declined(err error) bool {
+// streamingUnsupported reports whether a responsive server rejected a streaming list or did not
+// complete it in time. Older servers do not support it.
+func streamingUnsupported(err error) bool {
 	status, ok := errors.AsType[*apierrors.StatusError](err)
 	if !ok {
-		return errors.Is(err, errSlow)
+		return errors.Is(err, errListTimeout)
 	}
 	switch status.ErrStatus.Code {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests:
-		return false // nor would it give a list
+		return false // a plain list would fail too
 	default:
 		return true
 	}
 }
 
-// trim takes from a pod what is of no use here and much of its size.
+// trim drops the managed fields, which are unused and make up much of a pod's size.
 func trim(pod *corev1.Pod) *corev1.Pod {
 	pod.ManagedFields = nil
 	return pod

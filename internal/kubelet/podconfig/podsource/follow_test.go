@@ -23,8 +23,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// TestAPIModel: whatever happens to pods, connections and the server's memory,
-// and however slow the receiver is, it ends up with what the server has.
+// TestAPIModel checks that the receiver converges on the server's pods, whatever happens to pods,
+// connections and the server's history, and however slow the receiver is.
 func TestAPIModel(t *testing.T) {
 	both(t, func(t *testing.T, s *apiServer) {
 		random := rand.New(rand.NewPCG(testkit.Seed(t), 0))
@@ -37,7 +37,7 @@ func TestAPIModel(t *testing.T) {
 				default:
 				}
 			}
-			for { // a slow receiver shows what it has
+			for { // a slow receiver publishes its state
 				select {
 				case state <- maps.Clone(receiver):
 					return
@@ -81,9 +81,9 @@ func TestAPIModel(t *testing.T) {
 		s.setDown(false)
 		last := pod("z")
 		last.UID = "z-last"
-		s.put(last) // so that there is something to hear
+		s.put(last) // so that there is something to deliver
 		want := s.versions()
-		until(t, func() bool {
+		testkit.Until(t, "the receiver to have the server's pods", func() bool {
 			select {
 			case err := <-bad:
 				t.Fatal(err)
@@ -111,16 +111,16 @@ func (s *apiServer) versions() model {
 	return m
 }
 
-// A hung server takes questions and answers none; lists it may answer.
+// A hung server accepts requests and responds to none, except optionally lists.
 type hung struct {
 	typedcorev1.PodInterface
-	list  *corev1.PodList // nil: not even that
-	asked []string
+	list      *corev1.PodList // nil: lists hang too
+	requested []string
 }
 
-// List answers if there is a list.
+// List responds if list is set.
 func (h *hung) List(ctx context.Context, _ metav1.ListOptions) (*corev1.PodList, error) {
-	h.asked = append(h.asked, "list")
+	h.requested = append(h.requested, "list")
 	if h.list != nil {
 		return h.list, nil
 	}
@@ -128,23 +128,23 @@ func (h *hung) List(ctx context.Context, _ metav1.ListOptions) (*corev1.PodList,
 	return nil, ctx.Err()
 }
 
-// Watch says nothing.
+// Watch sends no events.
 func (h *hung) Watch(_ context.Context, opts metav1.ListOptions) (watch.Interface, error) {
-	h.asked = append(h.asked, strings.TrimSpace("watch "+opts.ResourceVersion))
+	h.requested = append(h.requested, strings.TrimSpace("watch "+opts.ResourceVersion))
 	return watch.NewFake(), nil
 }
 
-// TestHungServer: a server that never ends a streaming list is asked for a plain
-// one, and one that answers nothing is a fault after a while.
+// TestHungServer checks that a streaming list that never completes falls back to a plain list, and
+// that a server that never responds is eventually reported as a problem.
 func TestHungServer(t *testing.T) {
 	for name, test := range map[string]struct {
-		list  *corev1.PodList
-		asked []string // of the first five minutes
-		pods  int
-		fault string
+		list      *corev1.PodList
+		requested []string // in the first five minutes
+		pods      int
+		problem   string
 	}{
 		"no end of a stream": {&corev1.PodList{ListMeta: metav1.ListMeta{ResourceVersion: "7"}, Items: []corev1.Pod{*pod("a")}}, []string{"watch", "list", "watch 7"}, 1, ""},
-		"no answer":          {nil, []string{"watch", "list", "list", "list", "list"}, 0, "no full answer within 1m0s"},
+		"no response":        {nil, []string{"watch", "list", "list", "list", "list"}, 0, "pod list incomplete after 1m0s"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -156,16 +156,16 @@ func TestHungServer(t *testing.T) {
 				stop := testkit.Run(t, api.Run)
 				time.Sleep(5*time.Minute - time.Second)
 				synctest.Wait()
-				faults := api.Problems()
+				problems := api.Problems()
 				stop()
-				if got := h.asked; !slices.Equal(got, test.asked) {
-					t.Errorf("asked %q, want %q", got, test.asked)
+				if got := h.requested; !slices.Equal(got, test.requested) {
+					t.Errorf("requested %q, want %q", got, test.requested)
 				}
 				if delivered != test.pods || api.State().Pods != test.pods {
 					t.Errorf("%d deliveries of %d pods, want %d", delivered, api.State().Pods, test.pods)
 				}
-				if (len(faults) > 0) != (test.fault != "") || len(faults) > 0 && !strings.Contains(faults[0].Message, test.fault) {
-					t.Errorf("faults %v, want %q", faults, test.fault)
+				if (len(problems) > 0) != (test.problem != "") || len(problems) > 0 && !strings.Contains(problems[0].Message, test.problem) {
+					t.Errorf("problems %v, want %q", problems, test.problem)
 				}
 			})
 		})

@@ -9,16 +9,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 )
 
-// An outage is the time in which the server does not answer. It is logged when
-// it begins and when it ends.
+// An outage tracks a period in which the server is unavailable, and logs its start and end.
 type outage struct {
 	log *slog.Logger
 
-	// mu guards what is below.
+	// mu guards the fields below.
 	mu       sync.Mutex
-	err      error     // nil: there is none
+	err      error     // nil outside an outage
 	since    time.Time // with err
-	lastGood time.Time // when the server last answered; zero: never
+	lastGood time.Time // time of the last successful response; zero if none
 }
 
 func (o *outage) begin(err error) {
@@ -26,23 +25,23 @@ func (o *outage) begin(err error) {
 	defer o.mu.Unlock()
 	if o.err == nil {
 		o.since = time.Now()
-		o.log.Warn("pods cannot be read from the API: what ran stays", "err", err)
+		o.log.Warn("cannot read pods from the API server; existing pods keep running", "err", err)
 	}
 	o.err = err
 }
 
-// good notes that the server answers.
-func (o *outage) good() {
+// end records a successful response.
+func (o *outage) end() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.lastGood = time.Now()
 	if o.err != nil {
 		o.err = nil
-		o.log.Info("pods are read from the API again")
+		o.log.Info("API pod source recovered")
 	}
 }
 
-func (o *outage) faults() []problem.Problem {
+func (o *outage) problems() []problem.Problem {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.err == nil {
@@ -52,10 +51,10 @@ func (o *outage) faults() []problem.Problem {
 }
 
 func (o *outage) messageLocked() string {
-	return fmt.Sprintf("cannot be read from the API: %v; what ran stays", o.err)
+	return fmt.Sprintf("cannot be read from the API: %v; existing pods keep running", o.err)
 }
 
-// state fills in what the outage knows.
+// state fills in the outage's fields of s.
 func (o *outage) state(s *State) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -13,28 +13,27 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// pending are changes that wait for their receiver. However many come while it
-// is busy, it gets one delivery, after which it knows what whole sets would have
-// told it: of a pod that changed twice the last, of one that came and went
-// nothing.
+// pending coalesces changes while the receiver is busy. The receiver gets one delivery that is
+// equivalent to a full set: the last version of a pod that changed twice, and nothing for a pod
+// that was added and removed.
 //
-// One goroutine changes it, one takes from it.
+// It has one producer and one consumer.
 type pending struct {
-	wake notify.Signal // something waits
+	wake notify.Signal // changes are pending
 
-	// mu guards what is below.
+	// mu guards the fields below.
 	mu sync.Mutex
-	// told are the pods that the receiver has.
-	told map[types.UID]bool
-	// full is set while a whole set waits: pods is all of it.
+	// delivered holds the pods that the receiver has.
+	delivered map[types.UID]bool
+	// full is set while pods is a pending full set.
 	full bool
-	// pods are new and changed ones; gone, none of them in pods, is a part of told.
+	// pods holds new and changed pods. gone is a subset of delivered and disjoint from pods.
 	pods map[types.UID]*corev1.Pod
 	gone map[types.UID]bool
 }
 
 func newPending() *pending {
-	p := &pending{wake: notify.NewSignal(), told: map[types.UID]bool{}}
+	p := &pending{wake: notify.NewSignal(), delivered: map[types.UID]bool{}}
 	p.clear()
 	return p
 }
@@ -43,7 +42,7 @@ func (p *pending) clear() {
 	p.full, p.pods, p.gone = false, map[types.UID]*corev1.Pod{}, map[types.UID]bool{}
 }
 
-// replace says that these are all pods.
+// replace records a full set.
 func (p *pending) replace(pods []*corev1.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,7 +54,7 @@ func (p *pending) replace(pods []*corev1.Pod) {
 	p.wake.Notify()
 }
 
-// set says that a pod is there now, or has changed.
+// set records a new or changed pod.
 func (p *pending) set(pod *corev1.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,18 +63,18 @@ func (p *pending) set(pod *corev1.Pod) {
 	p.wake.Notify()
 }
 
-// remove says that a pod is gone.
+// remove records a removed pod.
 func (p *pending) remove(uid types.UID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.pods, uid)
-	if !p.full && p.told[uid] {
+	if !p.full && p.delivered[uid] {
 		p.gone[uid] = true
 	}
 	p.wake.Notify()
 }
 
-// take returns what waits, if anything does: it may have vanished again.
+// take returns the pending delivery. ok is false if the changes cancelled out.
 func (p *pending) take(source string) (d desired.Delivery, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -84,30 +83,30 @@ func (p *pending) take(source string) (d desired.Delivery, ok bool) {
 	}
 	d = desired.Delivery{Source: source, Pods: slices.SortedFunc(maps.Values(p.pods), byName)}
 	if p.full {
-		p.told = make(map[types.UID]bool, len(p.pods))
+		p.delivered = make(map[types.UID]bool, len(p.pods))
 	} else {
 		d.Kind, d.Removed = desired.Delta, slices.Sorted(maps.Keys(p.gone))
 	}
 	for uid := range p.pods {
-		p.told[uid] = true
+		p.delivered[uid] = true
 	}
 	for uid := range p.gone {
-		delete(p.told, uid)
+		delete(p.delivered, uid)
 	}
 	p.clear()
 	return d, true
 }
 
-// count returns how many pods there are, told or not.
+// count returns the number of pods, delivered or not.
 func (p *pending) count() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.full {
 		return len(p.pods)
 	}
-	n := len(p.told) - len(p.gone)
+	n := len(p.delivered) - len(p.gone)
 	for uid := range p.pods {
-		if !p.told[uid] {
+		if !p.delivered[uid] {
 			n++
 		}
 	}

@@ -14,27 +14,26 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A model is what a receiver knows from deliveries, by UID; the value is the
-// version.
+// A model is a receiver's state: the version of each pod, by UID.
 type model map[types.UID]string
 
-// take does what a delivery says, and returns what is wrong with it.
+// take applies a delivery and returns an error if it is inconsistent.
 func (m model) take(d desired.Delivery) error {
 	if d.Kind == desired.Full {
 		clear(m)
 		if len(d.Removed) > 0 {
-			return fmt.Errorf("a full set takes %v away", d.Removed)
+			return fmt.Errorf("a full set removes %v", d.Removed)
 		}
 	}
 	for _, uid := range d.Removed {
 		if _, ok := m[uid]; !ok {
-			return fmt.Errorf("%s goes and was never there", uid)
+			return fmt.Errorf("%s is removed but was never delivered", uid)
 		}
 		delete(m, uid)
 	}
 	for _, p := range d.Pods {
 		if d.Kind == desired.Delta && m[p.UID] == p.ResourceVersion {
-			return fmt.Errorf("%s is told again in the same version", p.UID)
+			return fmt.Errorf("%s is delivered again in the same version", p.UID)
 		}
 		m[p.UID] = p.ResourceVersion
 	}
@@ -49,8 +48,8 @@ func (m model) take(d desired.Delivery) error {
 	return nil
 }
 
-// checkPending does what steps say to a pending and to a model that gets every
-// whole set, and lets a receiver take now and then.
+// checkPending applies steps to a pending and to a model that gets every full set, while a receiver
+// occasionally takes a delivery.
 func checkPending(steps []byte) error {
 	p, there, receiver := newPending(), map[string]*corev1.Pod{}, model{}
 	version := 0
@@ -72,7 +71,7 @@ func checkPending(steps []byte) error {
 		name := string(rune('a' + step>>4&3))
 		old := there[name]
 		switch what := step & 15; {
-		case !seen || what == 0: // a whole set, in which pods have come, changed and gone
+		case !seen || what == 0: // a full set in which pods were added, changed and removed
 			seen = true
 			if step>>6&1 == 1 {
 				delete(there, name)
@@ -118,8 +117,8 @@ func checkPending(steps []byte) error {
 	return nil
 }
 
-// FuzzPending: whatever happens and however slow the receiver is, it ends up
-// with what whole sets would have told it, and hears nothing needless.
+// FuzzPending checks that the receiver converges on the state that full sets would give, however
+// slow it is, and gets no redundant changes.
 func FuzzPending(f *testing.F) {
 	f.Add([]byte{0, 12, 1, 8, 1, 12, 0x11, 5, 9, 0x18, 13})
 	f.Fuzz(func(t *testing.T, steps []byte) {

@@ -1,10 +1,10 @@
-// Package podsource delivers the pods of each source: static pods from the
-// documents of a manifest folder or a URL, and the API's pods that are bound to
-// this node. The first delivery is the full set of the source; what a watch tells
-// after that is delivered as what changed.
+// Package podsource delivers the pods of each source to the sync loop. [Static] builds static pods
+// from the documents of a manifest directory or URL and always delivers the full set. [API] watches
+// the pods bound to this node, and delivers the full set followed by deltas.
 //
-// [Static] and [API] are two stages. Each calls Deliver from one goroutine, its
-// Run, one call at a time; a slow Deliver costs what was in between, never the last.
+// Each source calls Deliver from its Run goroutine, one call at a time. API starts a second
+// goroutine for the list and watch. All stop when the context is done. If Deliver is slow,
+// intermediate states are skipped, but never the latest one.
 package podsource
 
 import (
@@ -15,16 +15,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// A Deliver takes what a source says.
+// A Deliver receives a source's deliveries.
 type Deliver func(ctx context.Context, d desired.Delivery)
 
-// latest passes on the newest of many values: the reader never sees one that
-// was replaced meanwhile.
+// latest passes the most recent value to one reader, skipping values that were replaced in the
+// meantime.
 type latest[T any] struct {
 	mu    sync.Mutex
 	value T
-	any   bool          // there is one
-	wake  notify.Signal // a value is there
+	any   bool          // value is set
+	wake  notify.Signal // a value is ready
 }
 
 func newLatest[T any]() *latest[T] { return &latest[T]{wake: notify.NewSignal()} }
@@ -36,7 +36,7 @@ func (l *latest[T]) put(v T) {
 	l.wake.Notify()
 }
 
-// again has the value got once more, if there is one.
+// again makes get return the current value once more, if there is one.
 func (l *latest[T]) again() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -45,8 +45,7 @@ func (l *latest[T]) again() {
 	}
 }
 
-// get waits for a value that was not got before, or is to be got again. It reports false when ctx is
-// done.
+// get waits for the next put or again. It returns false when ctx is done.
 func (l *latest[T]) get(ctx context.Context) (T, bool) {
 	select {
 	case <-ctx.Done():

@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A delivery is what a source hands on, as the names of its pods.
+// A delivery is a source's delivery, reduced to the names of its pods.
 type delivery struct {
 	source string
 	pods   []*corev1.Pod
@@ -108,8 +108,7 @@ func TestStatic(t *testing.T) {
 	next(t, got, "")
 }
 
-// The UID of a URL's pod comes from the address too, and no toleration is added:
-// upstream's rules.
+// As upstream, the UID of a URL's pod depends on the URL, and no toleration is added.
 func TestStaticURL(t *testing.T) {
 	from := func(source, file, text string) *corev1.Pod {
 		t.Helper()
@@ -147,13 +146,13 @@ func TestCheckURL(t *testing.T) {
 	s := NewStatic(StaticConfig{Source: "http", Node: "n1", AllowAPIReferences: true})
 	var got []string
 	for _, d := range documents(t, twoKinds) {
-		for _, fault := range s.Check(d) {
-			got = append(got, fault.String())
+		for _, problem := range s.Check(d) {
+			got = append(got, problem.String())
 		}
 	}
-	want := []string{"a.yaml:10: ConfigMap default/c: kind: a URL gives pods only; write it to the manifest folder, or apply it with kubectl"}
+	want := []string{"a.yaml:10: ConfigMap default/c: kind: a manifest URL may contain only pods; put it in the manifest directory, or apply it with kubectl"}
 	if diff := cmp.Diff(got, want); diff != "" {
-		t.Errorf("faults (-got +want):\n%s", diff)
+		t.Errorf("problems (-got +want):\n%s", diff)
 	}
 }
 
@@ -166,29 +165,28 @@ func TestCheck(t *testing.T) {
 		want       []string
 	}{
 		{"allowed", twoKinds, true, nil},
-		{"another node", elsewhere, true, []string{"a.yaml:5: Pod default/web: spec.nodeName: static pods here run on node n1.example, not on n2; leave the field out"}},
+		{"another node", elsewhere, true, []string{"a.yaml:5: Pod default/web: spec.nodeName: static pods here run on node n1.example, not on n2; remove the field"}},
 		{"refused", twoKinds, false, []string{"a.yaml:5: Pod default/web: spec.serviceAccountName: static pods may not reference serviceaccounts; create the pod through the API instead"}},
-		{"too long with the node's name", long, true, []string{"a.yaml:3: Pod default/" + strings.Repeat("a", 250) + ": metadata.name: with this node's name it is \"" + strings.Repeat("a", 250) + "-n1.example\": must be no more than 253 characters; choose a shorter name"}},
+		{"too long with the node's name", long, true, []string{"a.yaml:3: Pod default/" + strings.Repeat("a", 250) + ": metadata.name: with the node name appended it is \"" + strings.Repeat("a", 250) + "-n1.example\": must be no more than 253 characters; choose a shorter name"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			f := NewStatic(StaticConfig{Source: "file", Node: "n1.example", AllowAPIReferences: tt.allow})
 			var got []string
 			for _, d := range documents(t, tt.text) {
-				for _, fault := range f.Check(d) {
-					got = append(got, fault.String())
+				for _, problem := range f.Check(d) {
+					got = append(got, problem.String())
 				}
 			}
 			if diff := cmp.Diff(got, tt.want); diff != "" {
-				t.Errorf("faults (-got +want):\n%s", diff)
+				t.Errorf("problems (-got +want):\n%s", diff)
 			}
 		})
 	}
 }
 
-// TestPriorityClasses holds that a class of the folder counts for its pods, that
-// the pod stays the same pod when it comes and goes, and that a class is not
-// warned of then.
+// TestPriorityClasses checks that a class in the manifest directory applies to its pods without a
+// warning, and that adding or removing the class does not change the pod's identity.
 func TestPriorityClasses(t *testing.T) {
 	var lines strings.Builder
 	s := NewStatic(StaticConfig{Source: "file", Node: "n1", Log: slog.New(slog.NewTextHandler(&lines, nil))})
@@ -204,7 +202,7 @@ func TestPriorityClasses(t *testing.T) {
 	}
 }
 
-// A warning about a priority is told once, and again when the pod was away.
+// A priority warning is logged once, and again after the pod was removed and added.
 func TestPriorityWarnings(t *testing.T) {
 	var lines strings.Builder
 	s := NewStatic(StaticConfig{Source: "file", Node: "n1", Log: slog.New(slog.NewTextHandler(&lines, nil))})

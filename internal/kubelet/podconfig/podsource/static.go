@@ -22,47 +22,47 @@ type StaticConfig struct {
 	Source string
 	// Node is this node's name.
 	Node string
-	// AllowAPIReferences lets static pods name ConfigMaps, Secrets, claims and
-	// service accounts; a pod that names a service account then gets its token.
-	// False, the default, is upstream's rule.
+	// AllowAPIReferences lets static pods reference ConfigMaps, Secrets, claims and service
+	// accounts; a pod with a service account then gets its token. The default, false, is upstream's
+	// rule.
 	AllowAPIReferences bool
-	// Classes knows the API's runtime classes. A class that a pod names is held
-	// there, and ObjectChanged wants to be told of its changes.
+	// Classes provides RuntimeClasses. The source holds those that its pods reference, and their
+	// changes must be passed to ObjectChanged.
 	Classes classes
 	Deliver Deliver
 	Log     *slog.Logger
 }
 
-// Static makes static pods of documents.
+// Static is a source that builds static pods from manifest documents.
 type Static struct {
 	cfg  StaticConfig
 	docs *latest[[]manifest.Document]
 
-	// Run's own:
+	// Accessed only by Run's goroutine.
 
-	warned map[types.UID]bool              // pods of the last delivery whose priority was told of
-	known  map[string]*nodev1.RuntimeClass // by name: the classes of the last delivery's pods
-	holds  bool                            // some classes
+	warned map[types.UID]bool              // pods in the last delivery whose priority warning was logged
+	known  map[string]*nodev1.RuntimeClass // by name: the classes used in the last delivery
+	holds  bool                            // the source holds at least one class
 }
 
-// NewStatic returns the source. It starts nothing.
+// NewStatic returns the source. Call Run to start it.
 func NewStatic(cfg StaticConfig) *Static {
 	return &Static{cfg: cfg, docs: newLatest[[]manifest.Document]()}
 }
 
-// Update takes the documents that are in force now; other kinds than Pod are
-// left to others. It never blocks and may be called at any time. It is not to be
-// called while nobody knows what is in force: then the source has not answered.
+// Update sets the active documents; kinds other than Pod yield no pods. It never blocks and may be
+// called at any time. Do not call it before the active documents are known, because the first call
+// marks the source as seen.
 func (s *Static) Update(docs []manifest.Document) { s.docs.put(docs) }
 
-// Run delivers the pods of each Update until ctx is done. It returns nil then.
+// Run delivers the pods of each Update until ctx is done, and returns nil.
 func (s *Static) Run(ctx context.Context) error {
 	for {
 		docs, ok := s.docs.get(ctx)
 		if !ok {
 			return nil
 		}
-		s.learnClasses(ctx, docs)
+		s.resolveClasses(ctx, docs)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -82,8 +82,8 @@ func (s *Static) delivery(docs []manifest.Document) desired.Delivery {
 		}
 		static, err := s.static(pod, d)
 		if err != nil {
-			// Documents hold JSON that was parsed: this is a mistake of ours.
-			s.cfg.Log.Error("make a static pod", "pod", d.Key.String(), "err", err)
+			// The document's JSON was already parsed, so this is a bug.
+			s.cfg.Log.Error("cannot build static pod", "pod", d.Key.String(), "err", err)
 			continue
 		}
 		if s.cfg.AllowAPIReferences {
@@ -94,7 +94,7 @@ func (s *Static) delivery(docs []manifest.Document) desired.Delivery {
 		if text := staticpod.PriorityWarning(pod, priorities); text != "" {
 			warned[static.UID] = true
 			if !s.warned[static.UID] {
-				s.cfg.Log.Warn("priority of a static pod", "pod", d.Key.String(), "file", d.File, "fault", text)
+				s.cfg.Log.Warn("static pod has a priority problem", "pod", d.Key.String(), "file", d.File, "fault", text)
 			}
 		}
 		all.Pods = append(all.Pods, static)
@@ -104,9 +104,8 @@ func (s *Static) delivery(docs []manifest.Document) desired.Delivery {
 	return all
 }
 
-// priorityClasses returns those that are among the documents, on their way to the
-// API. A class that only the API has is not asked for: pods are to start in their
-// order without it.
+// priorityClasses returns the PriorityClasses defined in docs. Classes that exist only in the API
+// are not looked up, because the start order must not depend on the API server.
 func priorityClasses(docs []manifest.Document) []*schedulingv1.PriorityClass {
 	var all []*schedulingv1.PriorityClass
 	for _, d := range docs {
@@ -117,8 +116,8 @@ func priorityClasses(docs []manifest.Document) []*schedulingv1.PriorityClass {
 	return all
 }
 
-// static returns the pod of a document. Of a URL the address is part of the
-// UID, as upstream has it; where in a folder a document stands is not.
+// static returns the static pod for a document. As upstream, a URL is part of the UID; a document's
+// location within a directory is not.
 func (s *Static) static(pod *corev1.Pod, d manifest.Document) (*corev1.Pod, error) {
 	if s.cfg.Source == staticpod.SourceHTTP && pod.UID == "" {
 		uid, err := staticpod.UID(d.Written, s.cfg.Node, d.File)
@@ -131,38 +130,37 @@ func (s *Static) static(pod *corev1.Pod, d manifest.Document) (*corev1.Pod, erro
 	return staticpod.New(pod, d.Written, s.cfg.Node, s.cfg.Source)
 }
 
-// Check returns what makes a document unfit to be a static pod of this node.
-// It is for whoever reads the documents, so that an edit that is refused leaves
-// the last good one in force.
+// Check returns the problems that prevent a document from being a static pod on this node. Manifest
+// readers call it so that a rejected edit leaves the last valid version active.
 func (s *Static) Check(d manifest.Document) []manifest.Problem {
 	pod, ok := d.Object.(*corev1.Pod)
 	if !ok {
 		return s.notPod(d)
 	}
-	var faults []manifest.Problem
+	var problems []manifest.Problem
 	if bad := apivalidation.NameIsDNSSubdomain(staticpod.Name(pod.Name, s.cfg.Node), false); len(bad) > 0 {
-		faults = append(faults, d.Problem(manifest.ReasonRejected, "metadata.name",
-			fmt.Sprintf("with this node's name it is %q: %s", staticpod.Name(pod.Name, s.cfg.Node), bad[0]), "choose a shorter name"))
+		problems = append(problems, d.Problem(manifest.ReasonRejected, "metadata.name",
+			fmt.Sprintf("with the node name appended it is %q: %s", staticpod.Name(pod.Name, s.cfg.Node), bad[0]), "choose a shorter name"))
 	}
 	if pod.Spec.NodeName != "" && pod.Spec.NodeName != s.cfg.Node {
-		faults = append(faults, d.Problem(manifest.ReasonRejected, "spec.nodeName",
-			fmt.Sprintf("static pods here run on node %s, not on %s", s.cfg.Node, pod.Spec.NodeName), "leave the field out"))
+		problems = append(problems, d.Problem(manifest.ReasonRejected, "spec.nodeName",
+			fmt.Sprintf("static pods here run on node %s, not on %s", s.cfg.Node, pod.Spec.NodeName), "remove the field"))
 	}
 	if s.cfg.AllowAPIReferences {
-		return faults
+		return problems
 	}
 	for _, ref := range staticpod.References(pod) {
-		faults = append(faults, d.Problem(manifest.ReasonRejected, ref.Field,
+		problems = append(problems, d.Problem(manifest.ReasonRejected, ref.Field,
 			"static pods may not reference "+ref.Resource, "create the pod through the API instead"))
 	}
-	return faults
+	return problems
 }
 
-// notPod refuses other kinds from a URL. What a folder says of them is applied
-// to the API by somebody else.
+// notPod rejects other kinds from a URL. Those in a manifest directory are applied to the API by
+// another component.
 func (s *Static) notPod(d manifest.Document) []manifest.Problem {
 	if s.cfg.Source != staticpod.SourceHTTP {
 		return nil
 	}
-	return []manifest.Problem{d.Problem(manifest.ReasonRejected, "kind", "a URL gives pods only", "write it to the manifest folder, or apply it with kubectl")}
+	return []manifest.Problem{d.Problem(manifest.ReasonRejected, "kind", "a manifest URL may contain only pods", "put it in the manifest directory, or apply it with kubectl")}
 }

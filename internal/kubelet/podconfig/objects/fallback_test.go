@@ -28,24 +28,24 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// kept is a memory with ConfigMap ns/a, a token and a service.
-type kept struct{ damaged error }
+// stored is a checkpoint with ConfigMap ns/a, a token and a service.
+type stored struct{ damaged error }
 
-func (k kept) Object(ref podvolumes.Ref) (runtime.Object, error) {
+func (k stored) Object(ref podvolumes.Ref) (runtime.Object, error) {
 	if k.damaged != nil || ref.Name != "a" {
 		return nil, cmpOr(k.damaged, fs.ErrNotExist)
 	}
 	return &v1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "a"}, Data: map[string]string{"k": "kept"}}, nil
 }
 
-func (k kept) Token(_, account string, _ *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
+func (k stored) Token(_, account string, _ *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 	if account != "default" {
 		return nil, fs.ErrNotExist
 	}
 	return &authenticationv1.TokenRequest{Status: authenticationv1.TokenRequestStatus{Token: "kept"}}, nil
 }
 
-func (k kept) Services(namespace string) ([]*v1.Service, error) {
+func (k stored) Services(namespace string) ([]*v1.Service, error) {
 	if namespace != "ns" {
 		return nil, fs.ErrNotExist
 	}
@@ -59,9 +59,9 @@ func cmpOr(err, other error) error {
 	return other
 }
 
-// remembering runs body with a Store that has a memory, in a bubble. Its API
-// answers with down until that is nil.
-func remembering(t *testing.T, down error, memory memory, body func(t *testing.T, w *world)) {
+// withCheckpoint runs body in a bubble with a Store that has a checkpoint. API requests fail with
+// down until that is nil.
+func withCheckpoint(t *testing.T, down error, checkpoint checkpoint, body func(t *testing.T, w *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, api: fake.NewClientset(), calls: map[string]int{}, down: down}
 		w.api.PrependReactor("*", "*", func(action clienttesting.Action) (bool, runtime.Object, error) {
@@ -71,7 +71,7 @@ func remembering(t *testing.T, down error, memory memory, body func(t *testing.T
 			}
 			return err != nil, nil, err
 		})
-		w.store = New(Config{Client: kubeapitest.Client(w.api), Log: slog.New(slog.DiscardHandler), Checkpoint: memory})
+		w.store = New(Config{Client: kubeapitest.Client(w.api), Log: slog.New(slog.DiscardHandler), Checkpoint: checkpoint})
 		w.store.Subscribe(func(uid types.UID) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
@@ -83,7 +83,7 @@ func remembering(t *testing.T, down error, memory memory, body func(t *testing.T
 	})
 }
 
-// hanging is a network that swallows everything.
+// hanging is a transport that never responds.
 type hanging struct{}
 
 func (hanging) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -111,33 +111,33 @@ func values(t *testing.T, s *Store) (configMap, token string, services int) {
 	return configMap, token, len(list)
 }
 
-// TestMemory holds that what was kept serves while the API server does not
-// answer, and that an answer ends that.
-func TestMemory(t *testing.T) {
+// TestFallback checks that stored objects are served while the API server is unavailable, and only
+// until it responds.
+func TestFallback(t *testing.T) {
 	for name, down := range map[string]error{
 		"refused": errors.New("connection refused"), "unavailable": apierrors.NewServiceUnavailable("starting"), "broken": apierrors.NewInternalError(errors.New("etcd")),
 	} {
 		t.Run(name, func(t *testing.T) {
-			remembering(t, down, kept{}, func(t *testing.T, w *world) {
+			withCheckpoint(t, down, stored{}, func(t *testing.T, w *world) {
 				w.store.Hold(podOf("p", "a", "b"))
 				if cm, token, services := values(t, w.store); cm != "kept" || token != "kept" || services != 1 {
 					t.Errorf("got %s, %s, %d services", cm, token, services)
 				}
 				if _, err := w.store.GetConfigMap(t.Context(), "ns", "b"); err == nil || apierrors.IsNotFound(err) {
-					t.Errorf("an object that was not kept: %v", err)
+					t.Errorf("an object that was not stored: %v", err)
 				}
 				if seen := w.store.Seen(); len(seen) != 0 {
-					t.Errorf("what was kept counts as seen: %v", seen)
+					t.Errorf("a stored object counts as seen: %v", seen)
 				}
-				w.news()
+				w.notified()
 				w.fail(nil)
 				w.put("a", "2", false)
 				time.Sleep(time.Minute)
 				if cm, token, services := values(t, w.store); cm != "2" || token != "live" || services != 0 {
 					t.Errorf("the API is back: got %s, %s, %d services", cm, token, services)
 				}
-				if n := len(w.news()); n == 0 {
-					t.Error("nobody was told that the object is another now")
+				if n := len(w.notified()); n == 0 {
+					t.Error("no holder was notified of the change")
 				}
 				if seen := w.store.Seen(); seen[podvolumes.Ref{Kind: podvolumes.RefConfigMap, Namespace: "ns", Name: "a"}] == nil || len(seen) != 2 {
 					t.Errorf("seen: %v", seen)
@@ -148,7 +148,7 @@ func TestMemory(t *testing.T) {
 				if got := w.store.Tokens()[checkpointfile.TokenKey("ns", "default", &authenticationv1.TokenRequest{})]; got == nil || got.Status.Token != "live" {
 					t.Errorf("tokens: %v", w.store.Tokens())
 				}
-				w.fail(down) // and away again: what was last seen counts
+				w.fail(down) // unavailable again: the cached version wins
 				time.Sleep(time.Minute)
 				if cm, _, _ := values(t, w.store); cm != "2" {
 					t.Errorf("away again: %s", cm)
@@ -158,10 +158,11 @@ func TestMemory(t *testing.T) {
 	}
 }
 
-// TestMemoryNeverOverrules holds that an answer counts, also a bad one.
-func TestMemoryNeverOverrules(t *testing.T) {
+// TestFallbackNeverOverrules checks that an API response wins over the checkpoint, even if it is an
+// error.
+func TestFallbackNeverOverrules(t *testing.T) {
 	t.Run("not there", func(t *testing.T) {
-		remembering(t, nil, kept{}, func(t *testing.T, w *world) {
+		withCheckpoint(t, nil, stored{}, func(t *testing.T, w *world) {
 			w.store.Hold(podOf("p", "a"))
 			if _, err := w.store.GetConfigMap(t.Context(), "ns", "a"); !apierrors.IsNotFound(err) {
 				t.Errorf("got %v, want not found", err)
@@ -173,7 +174,7 @@ func TestMemoryNeverOverrules(t *testing.T) {
 		"forbidden": apierrors.NewForbidden(resource, "x", nil), "not found": apierrors.NewNotFound(resource, "x"), "unauthorized": apierrors.NewUnauthorized("x"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			remembering(t, down, kept{}, func(t *testing.T, w *world) {
+			withCheckpoint(t, down, stored{}, func(t *testing.T, w *world) {
 				w.store.Hold(podOf("p", "a"))
 				if cm, token, services := values(t, w.store); cm == "kept" || token == "kept" || services != 0 {
 					t.Errorf("got %s, %s, %d services", cm, token, services)
@@ -183,52 +184,52 @@ func TestMemoryNeverOverrules(t *testing.T) {
 	}
 }
 
-// TestMemoryIsQuick holds that nobody waits long for a server that says nothing.
-func TestMemoryIsQuick(t *testing.T) {
+// TestFallbackIsQuick checks that readers do not wait long for a server that hangs.
+func TestFallbackIsQuick(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, err := kubernetes.NewForConfig(&rest.Config{Host: "http://192.0.2.1", Transport: hanging{}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := New(Config{Client: kubeapitest.Client(client), Log: slog.New(slog.DiscardHandler), Checkpoint: kept{}})
+		s := New(Config{Client: kubeapitest.Client(client), Log: slog.New(slog.DiscardHandler), Checkpoint: stored{}})
 		testkit.Run(t, s.Run)
 		s.Hold(podOf("p", "a"))
 		began := time.Now()
 		if cm, token, services := values(t, s); cm != "kept" || token != "kept" || services != 1 {
 			t.Errorf("got %s, %s, %d services", cm, token, services)
 		}
-		if took := time.Since(began); took > 6*time.Second { // three times a little
+		if took := time.Since(began); took > 6*time.Second { // three short timeouts
 			t.Errorf("took %v", took)
 		}
 		s.Release("p")
 		if cm, _, _ := values(t, s); cm != "kept" {
-			t.Errorf("of what nobody holds: %s", cm)
+			t.Errorf("without a holder: %s", cm)
 		}
 	})
 }
 
-// TestMemoryOfWhatNobodyHolds holds that it serves there too: a PersistentVolume is
-// asked for before it is known which pods hold it.
-func TestMemoryOfWhatNobodyHolds(t *testing.T) {
-	remembering(t, errors.New("connection refused"), kept{}, func(t *testing.T, w *world) {
+// TestFallbackWithoutHolder checks that the checkpoint also serves objects that are not held: a
+// PersistentVolume is read before its holders are known.
+func TestFallbackWithoutHolder(t *testing.T) {
+	withCheckpoint(t, errors.New("connection refused"), stored{}, func(t *testing.T, w *world) {
 		if cm, err := w.store.GetConfigMap(t.Context(), "ns", "a"); err != nil || cm.Data["k"] != "kept" {
 			t.Errorf("got %v, %v", cm, err)
 		}
 		if _, err := w.store.GetConfigMap(t.Context(), "ns", "b"); err == nil || errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("what was never kept: %v", err)
+			t.Errorf("an object that was never stored: %v", err)
 		}
 	})
-	remembering(t, nil, kept{}, func(t *testing.T, w *world) {
+	withCheckpoint(t, nil, stored{}, func(t *testing.T, w *world) {
 		if _, err := w.store.GetConfigMap(t.Context(), "ns", "a"); !apierrors.IsNotFound(err) {
 			t.Errorf("got %v, want not found", err)
 		}
 	})
 }
 
-// TestMemoryIsDamaged holds that the error says both.
-func TestMemoryIsDamaged(t *testing.T) {
+// TestFallbackIsDamaged checks that the error includes both causes.
+func TestFallbackIsDamaged(t *testing.T) {
 	down := errors.New("connection refused")
-	remembering(t, down, kept{checkpointfile.ErrDamaged}, func(t *testing.T, w *world) {
+	withCheckpoint(t, down, stored{checkpointfile.ErrDamaged}, func(t *testing.T, w *world) {
 		w.store.Hold(podOf("p", "a"))
 		_, err := w.store.GetConfigMap(t.Context(), "ns", "a")
 		if !errors.Is(err, down) || !errors.Is(err, checkpointfile.ErrDamaged) {

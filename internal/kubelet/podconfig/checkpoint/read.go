@@ -17,10 +17,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/checkpointfile"
 )
 
-// What is kept, for who cannot have it from the API. Each is read from the disk
-// when it is asked for. An error matches fs.ErrNotExist if nothing is kept.
+// The methods in this file serve stored objects when the API server cannot. They read from disk on
+// demand, and return an error matching fs.ErrNotExist if the object is not stored.
 
-// Object returns what a pod refers to.
+// Object returns an object that a pod references.
 func (c *Checkpointer) Object(ref podvolumes.Ref) (runtime.Object, error) {
 	switch ref.Kind {
 	case podvolumes.RefConfigMap:
@@ -38,31 +38,30 @@ func (c *Checkpointer) Object(ref podvolumes.Ref) (runtime.Object, error) {
 	case podvolumes.RefTrustBundle:
 		return read(c, refKey(ref), &certificatesv1.ClusterTrustBundleList{})
 	default:
-		return nil, fmt.Errorf("nobody keeps a %s: %w", ref.Kind, fs.ErrNotExist)
+		return nil, fmt.Errorf("kind %s is not checkpointed: %w", ref.Kind, fs.ErrNotExist)
 	}
 }
 
-// Token returns the last token that a request gave. It may have expired: the
-// pod starts all the same, and the API does not answer it anyway.
+// Token returns the last token issued for a request. It may have expired; the pod starts anyway,
+// since the API server that would reject it is unreachable.
 func (c *Checkpointer) Token(namespace, account string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error) {
 	return read(c, checkpointfile.TokenKey(namespace, account, request), &authenticationv1.TokenRequest{})
 }
 
-// Services returns the services of a namespace, as an environment names them.
+// Services returns the services for the environment of pods in a namespace.
 func (c *Checkpointer) Services(namespace string) ([]*v1.Service, error) {
-	kept, err := read(c, servicesKey(namespace), &[]v1.Service{})
+	stored, err := read(c, servicesKey(namespace), &[]v1.Service{})
 	if err != nil {
 		return nil, err
 	}
-	services := make([]*v1.Service, 0, len(*kept))
-	for i := range *kept {
-		services = append(services, &(*kept)[i])
+	services := make([]*v1.Service, 0, len(*stored))
+	for i := range *stored {
+		services = append(services, &(*stored)[i])
 	}
 	return services, nil
 }
 
-// Node returns this node as the API last had it, without its conditions, or nil.
-// It is read once.
+// Node returns the stored Node, which has no conditions, or nil. The result is cached.
 func (c *Checkpointer) Node() *v1.Node {
 	c.mu.Lock()
 	node := c.mu.node
@@ -72,7 +71,7 @@ func (c *Checkpointer) Node() *v1.Node {
 	}
 	node, err := read(c, nodeKey, &v1.Node{})
 	if err != nil {
-		return nil // Faults tells why
+		return nil // Problems reports the cause
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -80,7 +79,7 @@ func (c *Checkpointer) Node() *v1.Node {
 	return node
 }
 
-// read reads an object into one that is empty.
+// read decodes a stored object into the empty value into.
 func read[T any](c *Checkpointer, key checkpointfile.Key, into T) (T, error) {
 	var none T
 	data, err := c.cfg.Store.Read(key)
@@ -96,17 +95,17 @@ func read[T any](c *Checkpointer, key checkpointfile.Key, into T) (T, error) {
 	return none, fmt.Errorf("checkpoint of %s: %w", key, err)
 }
 
-// explain says what to do about an error of a file.
+// explain appends a remedy to a file's error.
 func explain(err error) string {
 	switch {
 	case errors.Is(err, checkpointfile.ErrKey):
-		return err.Error() + ": put the former key back, or have the API answer: everything is written anew then"
+		return err.Error() + ": restore the previous key, or reconnect to the API server, which rewrites the checkpoint"
 	case errors.Is(err, checkpointfile.ErrNoKey):
-		return err.Error() + ": configure the key file again, or have the API answer"
+		return err.Error() + ": configure the key file again, or reconnect to the API server"
 	case errors.Is(err, checkpointfile.ErrPlain), errors.Is(err, checkpointfile.ErrDamaged):
-		return err.Error() + ": it is written anew when the API answers"
+		return err.Error() + ": it is rewritten once the API server is reachable"
 	case errors.Is(err, checkpointfile.ErrNewer):
-		return err.Error() + ": start that release, or have the API answer"
+		return err.Error() + ": run that release, or reconnect to the API server"
 	}
 	return err.Error()
 }

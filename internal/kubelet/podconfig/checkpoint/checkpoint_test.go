@@ -32,74 +32,74 @@ func same(t *testing.T, what string, got, want any) {
 	}
 }
 
-// TestKeeps follows one pod: what is written for it, what only when it changes,
-// and what goes with it.
-func TestKeeps(t *testing.T) {
+// TestSave follows one pod: which files are written for it, which are rewritten on a change, and
+// which are removed with it.
+func TestSave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		c := w.agent()
-		same(t, "before the API answered", w.look(c), []string(nil))
+		c := w.checkpointer()
+		same(t, "before the API responded", w.sync(c), []string(nil))
 
 		p := pod("a")
 		w.online(p)
-		same(t, "first", w.look(c), []string{
+		same(t, "first", w.sync(c), []string{
 			"write Answer", "write Node", "write ConfigMap default/cm", "write Secret default/s", "write Token of the pod with UID a-uid", "write Services default", "write Pod default/a",
 		})
-		same(t, "nothing changed", w.look(c), []string(nil))
+		same(t, "nothing changed", w.sync(c), []string(nil))
 
 		w.set(func() {
 			w.objects = map[podvolumes.Ref]runtime.Object{configMapRef: configMap("2"), secretRef: secret("1")}
-			w.edition++
+			w.version++
 		})
-		same(t, "one object changed", w.look(c), []string{"write ConfigMap default/cm"})
+		same(t, "one object changed", w.sync(c), []string{"write ConfigMap default/cm"})
 
 		ready := *p
 		ready.ResourceVersion = "8"
 		ready.Status.Conditions = []v1.PodCondition{{Type: v1.PodReady, Status: v1.ConditionTrue}}
 		ready.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "c", Ready: true, ImageID: "sha256:1"}}
 		w.set(func() { w.pods = []*v1.Pod{&ready} })
-		same(t, "the pod has an image", w.look(c), []string{"write Pod default/a"})
+		same(t, "the pod has an image", w.sync(c), []string{"write Pod default/a"})
 		unready := ready
 		unready.Status.Conditions, unready.ResourceVersion = nil, "9"
 		unready.Status.ContainerStatuses = []v1.ContainerStatus{{Name: "c", ImageID: "sha256:1"}}
 		w.set(func() { w.pods = []*v1.Pod{&unready} })
-		same(t, "readiness is not kept", w.look(c), []string(nil))
+		same(t, "readiness is not stored", w.sync(c), []string(nil))
 
-		again := w.agent()
-		same(t, "another agent writes nothing anew", w.look(again), []string(nil))
+		again := w.checkpointer()
+		same(t, "a new kubelet rewrites nothing", w.sync(again), []string(nil))
 
 		w.set(func() { w.objects = map[podvolumes.Ref]runtime.Object{configMapRef: nil, secretRef: secret("1")} })
-		same(t, "an object is deleted", w.look(again), []string{"remove ConfigMap default/cm"})
+		same(t, "an object is deleted", w.sync(again), []string{"remove ConfigMap default/cm"})
 
 		w.set(func() { w.pods = nil })
-		got := w.look(again)
+		got := w.sync(again)
 		if len(got) != 4 || got[0] != "remove Pod default/a" {
 			t.Errorf("the pod is gone: %v", got)
 		}
-		same(t, "left", len(w.disk.files), 2) // the node and the answer
+		same(t, "left", len(w.disk.files), 2) // the Node and the last contact
 	})
 }
 
-// TestNothingGoesOnSilence holds that the disk stays as it is until the API has
-// said which pods there are.
-func TestNothingGoesOnSilence(t *testing.T) {
+// TestNoRemovalWithoutAPI checks that no file is removed before the API server has delivered the
+// node's pods.
+func TestNoRemovalWithoutAPI(t *testing.T) {
 	w := newWorld(t)
 	w.online(pod("a"), pod("b"))
-	w.look(w.agent())
+	w.sync(w.checkpointer())
 	before := len(w.disk.files)
 	w.boot()
-	c := w.agent()
-	same(t, "looked at", w.look(c), []string(nil))
+	c := w.checkpointer()
+	same(t, "synced", w.sync(c), []string(nil))
 	same(t, "restored", names(c.Restore(t.Context())), "a b")
-	same(t, "looked at", w.look(c), []string(nil))
+	same(t, "synced", w.sync(c), []string(nil))
 	w.online(pod("b"))
-	same(t, "deleted centrally meanwhile", slices.Contains(w.look(c), "remove Pod default/a"), true)
+	same(t, "deleted centrally meanwhile", slices.Contains(w.sync(c), "remove Pod default/a"), true)
 	if after := len(w.disk.files); after != before-2 { // the pod and its token
 		t.Errorf("%d files of %d are left", after, before)
 	}
 }
 
-// TestRestore gives everything back to an agent without an API.
+// TestRestore checks that a kubelet without an API server gets everything back.
 func TestRestore(t *testing.T) {
 	w := newWorld(t)
 	p := pod("a", func(p *v1.Pod) {
@@ -109,9 +109,9 @@ func TestRestore(t *testing.T) {
 		p.Status.PodIPs = []v1.PodIP{{IP: "10.0.0.7"}}
 	})
 	w.online(p)
-	w.look(w.agent())
+	w.sync(w.checkpointer())
 	w.boot()
-	c := w.agent()
+	c := w.checkpointer()
 	got := c.Restore(t.Context())
 	if len(got) != 1 {
 		t.Fatal(got)
@@ -135,7 +135,7 @@ func TestRestore(t *testing.T) {
 	same(t, "secret", object, runtime.Object(secret("1")))
 	same(t, "error", err, nil)
 	if _, err := c.Object(claimRef); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("an object that is not kept: %v", err)
+		t.Errorf("an object that is not stored: %v", err)
 	}
 	token, err := c.Token("default", "default", tokenRequest("a-uid"))
 	if err != nil || token.Status.Token != "token of a" {
@@ -149,15 +149,15 @@ func TestRestore(t *testing.T) {
 		t.Errorf("node: %v", node)
 	}
 
-	if f := faults(c); len(f) != 1 || !strings.HasPrefix(f[0], "Pods: 1 of them run from the checkpoint of "+time.Now().UTC().Format(time.DateOnly)) {
-		t.Errorf("faults: %v", f)
+	if f := problems(c); len(f) != 1 || !strings.HasPrefix(f[0], "Pods: 1 running from the checkpoint of "+time.Now().UTC().Format(time.DateOnly)) {
+		t.Errorf("problems: %v", f)
 	}
 	if _, ok := c.Since(); !ok {
 		t.Error("it does not say that pods run from it")
 	}
 	w.online(p)
-	if _, ok := c.Since(); ok || len(faults(c)) != 0 || c.Restored("a-uid") {
-		t.Errorf("the API has answered: %v", faults(c))
+	if _, ok := c.Since(); ok || len(problems(c)) != 0 || c.Restored("a-uid") {
+		t.Errorf("the API has responded: %v", problems(c))
 	}
 }
 
@@ -165,8 +165,8 @@ func TestAge(t *testing.T) {
 	const day = 24 * time.Hour
 	tests := []struct {
 		name    string
-		passed  time.Duration // by the clock, since the last answer
-		offline time.Duration // the node ran since without one
+		passed  time.Duration // wall clock time since the last contact
+		offline time.Duration // uptime without contact
 		maxAge  time.Duration
 		started bool
 	}{
@@ -184,35 +184,35 @@ func TestAge(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t)
 			w.online(pod("runs"), pod("stopped"), pod("ends", func(p *v1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: time.Now()} }))
-			w.look(w.agent())
-			writeJSON(t, w.disk, answerKey, answer{time.Now().Add(-tt.passed), tt.offline})
+			w.sync(w.checkpointer())
+			writeJSON(t, w.disk, contactKey, contact{time.Now().Add(-tt.passed), tt.offline})
 			w.boot()
 			w.set(func() { w.runs = map[types.UID]bool{"runs-uid": true} })
-			c := w.agent(func(c *Config) { c.MaxAge = tt.maxAge })
+			c := w.checkpointer(func(c *Config) { c.MaxAge = tt.maxAge })
 			want := "ends runs stopped"
 			if !tt.started {
-				want = "ends runs" // what runs stays, and what was to end still ends
+				want = "ends runs" // running pods continue, and pods being deleted are still terminated
 			}
 			same(t, "restored", names(c.Restore(t.Context())), want)
-			told := strings.Contains(strings.Join(faults(c), "\n"), "not started: default/stopped. They start when the API answers, or with a longer maxAge")
-			same(t, "told", told, !tt.started)
+			reported := strings.Contains(strings.Join(problems(c), "\n"), "not started: default/stopped. They start when the API server responds, or with a longer maxAge")
+			same(t, "reported", reported, !tt.started)
 		})
 	}
 	t.Run("not known", func(t *testing.T) {
 		w := newWorld(t)
 		w.online(pod("a"))
-		w.look(w.agent())
+		w.sync(w.checkpointer())
 		w.boot()
-		w.disk.damage(answerKey, checkpointfile.ErrDamaged)
-		c := w.agent()
+		w.disk.damage(contactKey, checkpointfile.ErrDamaged)
+		c := w.checkpointer()
 		same(t, "restored", names(c.Restore(t.Context())), "")
-		if f := strings.Join(faults(c), "\n"); !strings.Contains(f, "a time that is not known") || !strings.Contains(f, "Answer: what is kept of it cannot be used") {
-			t.Errorf("faults: %s", f)
+		if f := strings.Join(problems(c), "\n"); !strings.Contains(f, "an unknown time") || !strings.Contains(f, "Answer: cannot use its checkpoint") {
+			t.Errorf("problems: %s", f)
 		}
 	})
 }
 
-func writeJSON(t *testing.T, d *disk, key checkpointfile.Key, object answer) {
+func writeJSON(t *testing.T, d *disk, key checkpointfile.Key, object contact) {
 	t.Helper()
 	data := fmt.Appendf(nil, `{"answered":%q,"offlineNanoseconds":%d}`, object.LastContact.Format(time.RFC3339Nano), object.Offline)
 	if err := d.Write(key, data); err != nil {
@@ -220,13 +220,13 @@ func writeJSON(t *testing.T, d *disk, key checkpointfile.Key, object answer) {
 	}
 }
 
-// TestAnswerIsWrittenRarely counts writes over hours with and without the API.
-func TestAnswerIsWrittenRarely(t *testing.T) {
+// TestContactIsWrittenRarely counts writes over hours with and without the API server.
+func TestContactIsWrittenRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.online(pod("a"))
-		stop := testkit.Run(t, w.agent().Run)
-		answers := func() (n int) {
+		stop := testkit.Run(t, w.checkpointer().Run)
+		contactWrites := func() (n int) {
 			for _, line := range w.disk.changes() {
 				if line == "write Answer" {
 					n++
@@ -234,50 +234,50 @@ func TestAnswerIsWrittenRarely(t *testing.T) {
 			}
 			return n
 		}
-		kept := func() (a answer) {
-			c := w.agent()
+		stored := func() (a contact) {
+			c := w.checkpointer()
 			c.Restore(t.Context())
-			return c.mu.restored.answer
+			return c.mu.restored.contact
 		}
 		for range 60 { // an hour
 			time.Sleep(time.Minute)
-			w.set(func() { w.answered = time.Now() })
+			w.set(func() { w.lastContact = time.Now() })
 		}
-		if n := answers(); n < 5 || n > 8 {
+		if n := contactWrites(); n < 5 || n > 8 {
 			t.Errorf("written %d times in an hour", n)
 		}
 		last := time.Now()
-		time.Sleep(3 * time.Hour) // the API is away
+		time.Sleep(3 * time.Hour) // the API server is unreachable
 		synctest.Wait()
-		if n := answers(); n < 15 || n > 20 {
+		if n := contactWrites(); n < 15 || n > 20 {
 			t.Errorf("written %d times in three hours", n)
 		}
-		if a := kept(); a.LastContact.Sub(last).Abs() > time.Second || a.Offline < 2*time.Hour+40*time.Minute || a.Offline > 3*time.Hour {
-			t.Errorf("kept %v (%v), want %v and about 3 hours", a.LastContact, a.Offline, last)
+		if a := stored(); a.LastContact.Sub(last).Abs() > time.Second || a.Offline < 2*time.Hour+40*time.Minute || a.Offline > 3*time.Hour {
+			t.Errorf("stored %v (%v), want %v and about 3 hours", a.LastContact, a.Offline, last)
 		}
 		stop()
 
-		w.boot() // and it stays away: what was run before counts
-		agent := w.agent()
-		agent.Restore(t.Context())
-		stop = testkit.Run(t, agent.Run)
+		w.boot() // still unreachable: the earlier uptime counts
+		checkpointer := w.checkpointer()
+		checkpointer.Restore(t.Context())
+		stop = testkit.Run(t, checkpointer.Run)
 		time.Sleep(2 * time.Hour)
 		synctest.Wait()
-		if a := kept(); a.LastContact.Sub(last).Abs() > time.Second || a.Offline < 4*time.Hour+20*time.Minute || a.Offline > 5*time.Hour {
-			t.Errorf("after a restart: kept %v (%v), want %v and about 5 hours", a.LastContact, a.Offline, last)
+		if a := stored(); a.LastContact.Sub(last).Abs() > time.Second || a.Offline < 4*time.Hour+20*time.Minute || a.Offline > 5*time.Hour {
+			t.Errorf("after a restart: stored %v (%v), want %v and about 5 hours", a.LastContact, a.Offline, last)
 		}
 		w.online(pod("a"))
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if a := kept(); a.Offline != 0 || time.Since(a.LastContact) > 2*time.Minute {
-			t.Errorf("the API is back: kept %v (%v)", a.LastContact, a.Offline)
+		if a := stored(); a.Offline != 0 || time.Since(a.LastContact) > 2*time.Minute {
+			t.Errorf("the API is back: stored %v (%v)", a.LastContact, a.Offline)
 		}
 		stop()
 	})
 }
 
-// TestDamage holds that what cannot be read costs only itself, is told, and is
-// written anew once the API says what it is.
+// TestDamage checks that an unreadable file affects only its object, is reported, and is rewritten
+// once the API server delivers the object.
 func TestDamage(t *testing.T) {
 	for name, err := range map[string]error{
 		"damaged": checkpointfile.ErrDamaged, "another key": checkpointfile.ErrKey, "no key": checkpointfile.ErrNoKey, "newer": checkpointfile.ErrNewer, "plain": checkpointfile.ErrPlain,
@@ -285,13 +285,13 @@ func TestDamage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			w.online(pod("a"), pod("b"))
-			w.look(w.agent())
+			w.sync(w.checkpointer())
 			w.boot()
 			gone := checkpointfile.PodKey("default", "gone", "gone-uid")
 			w.disk.damage(checkpointfile.PodKey("default", "a", "a-uid"), err)
 			w.disk.damage(gone, err)
 			w.disk.damage(refKey(secretRef), err)
-			c := w.agent()
+			c := w.checkpointer()
 			same(t, "restored", names(c.Restore(t.Context())), "b")
 			if _, got := c.Object(secretRef); !errors.Is(got, err) {
 				t.Errorf("the damaged object: %v", got)
@@ -299,69 +299,68 @@ func TestDamage(t *testing.T) {
 			if _, got := c.Object(configMapRef); got != nil {
 				t.Errorf("the other object: %v", got)
 			}
-			got := strings.Join(faults(c), "\n")
-			for _, want := range []string{"Pod default/a: what is kept of it cannot be used: " + err.Error(), "Secret default/s: ", "Pod default/gone: "} {
+			got := strings.Join(problems(c), "\n")
+			for _, want := range []string{"Pod default/a: cannot use its checkpoint: " + err.Error(), "Secret default/s: ", "Pod default/gone: "} {
 				if !strings.Contains(got, want) {
-					t.Errorf("faults lack %q:\n%s", want, got)
+					t.Errorf("problems lack %q:\n%s", want, got)
 				}
 			}
-			same(t, "while the API is away", w.look(c), []string(nil))
+			same(t, "while the API is away", w.sync(c), []string(nil))
 
 			w.online(pod("a"), pod("b"))
-			changes := w.look(c)
+			changes := w.sync(c)
 			slices.Sort(changes)
 			same(t, "the API is back", changes, []string{"remove Pod default/gone", "write Pod default/a", "write Secret default/s"})
-			same(t, "faults", faults(c), []string(nil))
+			same(t, "problems", problems(c), []string(nil))
 		})
 	}
 }
 
-// TestKeyIsLost holds that nothing is written or removed while the key cannot be
-// used, that this is told, and that it heals.
+// TestKeyIsLost checks that nothing is written or removed while the key is unusable, that this is
+// reported, and that the checkpointer recovers.
 func TestKeyIsLost(t *testing.T) {
 	w := newWorld(t)
 	w.online(pod("a"))
-	w.look(w.agent())
+	w.sync(w.checkpointer())
 	w.boot()
-	w.disk.check = errors.New("key of the checkpoint: stat /k: no such file or directory")
+	w.disk.check = errors.New("checkpoint key: stat /k: no such file or directory")
 	for _, f := range w.disk.files {
 		w.disk.damage(f.Key, w.disk.check)
 	}
-	c := w.agent()
+	c := w.checkpointer()
 	same(t, "restored", names(c.Restore(t.Context())), "")
 	w.online(pod("b"))
-	c.look()
+	c.sync()
 	same(t, "changes", w.disk.changes(), []string(nil))
-	if got := strings.Join(faults(c), "\n"); !strings.Contains(got, "Checkpoint: cannot be kept up to date: key of the checkpoint") {
-		t.Errorf("faults: %s", got)
+	if got := strings.Join(problems(c), "\n"); !strings.Contains(got, "Checkpoint: cannot be updated: checkpoint key") {
+		t.Errorf("problems: %s", got)
 	}
 	w.disk.mu.Lock()
 	w.disk.check = nil
 	w.disk.mu.Unlock()
-	if got := w.look(c); !slices.Contains(got, "write Pod default/b") || !slices.Contains(got, "remove Pod default/a") {
+	if got := w.sync(c); !slices.Contains(got, "write Pod default/b") || !slices.Contains(got, "remove Pod default/a") {
 		t.Errorf("the key is back: %v", got)
 	}
-	same(t, "faults", faults(c), []string(nil))
+	same(t, "problems", problems(c), []string(nil))
 }
 
-// TestFullDisk holds that a failed write is told and made again, and that others
-// are made all the same.
+// TestFullDisk checks that a failed write is reported and retried, and does not block other writes.
 func TestFullDisk(t *testing.T) {
 	w := newWorld(t)
 	w.online(pod("a"))
-	c := w.agent()
+	c := w.checkpointer()
 	w.disk.failed = errFull
-	c.look()
-	if got := faults(c); len(got) != 1 || !strings.Contains(got[0], "keep Pod default/a: no space left on device") {
-		t.Errorf("faults: %v", got)
+	c.sync()
+	if got := problems(c); len(got) != 1 || !strings.Contains(got[0], "store Pod default/a: no space left on device") {
+		t.Errorf("problems: %v", got)
 	}
 	w.disk.failed = nil
-	same(t, "written", len(w.look(c)), 7)
-	same(t, "faults", faults(c), []string(nil))
+	same(t, "written", len(w.sync(c)), 7)
+	same(t, "problems", problems(c), []string(nil))
 }
 
-// TestClaims holds that PersistentVolumes are kept with the claims of pods, and
-// their CSI drivers, and stay while it is not known which these are.
+// TestClaims checks that PersistentVolumes and their CSIDrivers are stored with the pods' claims,
+// and retained while the claims have not been read.
 func TestClaims(t *testing.T) {
 	w := newWorld(t)
 	p := pod("a", func(p *v1.Pod) {
@@ -377,31 +376,31 @@ func TestClaims(t *testing.T) {
 	w.set(func() {
 		w.objects = map[podvolumes.Ref]runtime.Object{claimRef: claim, pvRef: pv, driverRef: driver}
 	})
-	w.look(w.agent())
+	w.sync(w.checkpointer())
 	w.boot()
-	c := w.agent()
+	c := w.checkpointer()
 	for _, ref := range all {
 		if _, err := c.Object(ref); err != nil {
 			t.Error(err)
 		}
 	}
-	w.online(p) // the pods are known, and not yet what they use
+	w.online(p) // the pods are known, but their objects are not yet
 	w.set(func() { w.objects = nil })
-	w.look(c)
+	w.sync(c)
 	for _, ref := range all {
 		if _, err := c.Object(ref); err != nil {
 			t.Error(err)
 		}
 	}
 	w.set(func() { w.objects = map[podvolumes.Ref]runtime.Object{claimRef: claim} }) // the driver is not back yet
-	w.look(c)
+	w.sync(c)
 	for _, ref := range all {
 		if _, err := c.Object(ref); err != nil {
 			t.Error(err)
 		}
 	}
 	w.set(func() { w.objects = map[podvolumes.Ref]runtime.Object{claimRef: nil} })
-	w.look(c)
+	w.sync(c)
 	for _, ref := range all {
 		if _, err := c.Object(ref); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s of a claim that is gone: %v", ref, err)
@@ -409,8 +408,7 @@ func TestClaims(t *testing.T) {
 	}
 }
 
-// TestInlineDriver holds that the driver of a volume that is written into a pod is
-// kept as long as the pod.
+// TestInlineDriver checks that the CSIDriver of an inline volume is retained as long as its pod.
 func TestInlineDriver(t *testing.T) {
 	w := newWorld(t)
 	ref := podvolumes.Ref{Kind: podvolumes.RefCSIDriver, Name: "scratch.example.com"}
@@ -420,29 +418,28 @@ func TestInlineDriver(t *testing.T) {
 	w.set(func() {
 		w.objects = map[podvolumes.Ref]runtime.Object{ref: &storagev1.CSIDriver{ObjectMeta: metav1.ObjectMeta{Name: ref.Name}}}
 	})
-	c := w.agent()
-	w.look(c)
+	c := w.checkpointer()
+	w.sync(c)
 	object, err := c.Object(ref)
 	if driver, ok := object.(*storagev1.CSIDriver); err != nil || !ok || driver.Name != ref.Name {
 		t.Errorf("kept: %v, %v", object, err)
 	}
 	w.set(func() { w.pods = nil })
-	w.look(c)
+	w.sync(c)
 	if _, err := c.Object(ref); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the pod is gone: %v", err)
 	}
 }
 
-// TestRestoreWaitsForTheRuntime holds that it is known what runs before anything
-// is refused.
+// TestRestoreWaitsForTheRuntime checks that no pod is skipped before the running pods are known.
 func TestRestoreWaitsForTheRuntime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.online(pod("a"))
-		w.look(w.agent())
+		w.sync(w.checkpointer())
 		w.boot()
 		listed := time.Now().Add(3 * time.Second)
-		c := w.agent(func(c *Config) { c.RuntimeListed = func() bool { return time.Now().After(listed) } })
+		c := w.checkpointer(func(c *Config) { c.RuntimeListed = func() bool { return time.Now().After(listed) } })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		same(t, "gave up", c.Restore(ctx), []*v1.Pod(nil))
@@ -453,13 +450,13 @@ func TestRestoreWaitsForTheRuntime(t *testing.T) {
 	})
 }
 
-// TestNobodyWaits holds that Run looks soon after a poke, not at each of many, and
-// once more at its end.
-func TestNobodyWaits(t *testing.T) {
+// TestRunCoalescesTriggers checks that Run syncs soon after a Trigger, coalesces many, and syncs
+// once more when it stops.
+func TestRunCoalescesTriggers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.online(pod("a"))
-		c := w.agent()
+		c := w.checkpointer()
 		stop := testkit.Run(t, c.Run)
 		synctest.Wait()
 		w.disk.changes()
@@ -471,7 +468,7 @@ func TestNobodyWaits(t *testing.T) {
 			c.Trigger()
 			time.Sleep(10 * time.Millisecond)
 		}
-		synctest.Wait() // a look may be due just now
+		synctest.Wait() // a sync may be due just now
 		if n := len(w.disk.changes()); n < 5 || n > 15 {
 			t.Errorf("%d writes in 10 s", n)
 		}
@@ -485,18 +482,18 @@ func TestNil(t *testing.T) {
 	var c *Checkpointer
 	c.Trigger()
 	if got := c.Problems(); got != nil {
-		t.Errorf("faults: %v", got)
+		t.Errorf("problems: %v", got)
 	}
 }
 
-// TestRandom edits pods and objects, kills the agent at any write, and restarts it
-// with and without the API: what is restored is what was last kept, each pod on
-// the disk has its objects there, and in the end nothing else is.
+// TestRandom edits pods and objects, kills the kubelet at any write, and restarts it with and
+// without the API server. The restored state must be the last stored one, each stored pod must have
+// its objects, and in the end nothing else may remain.
 func TestRandom(t *testing.T) {
 	for seed := range uint64(100) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		w := newWorld(t)
-		c := w.agent()
+		c := w.checkpointer()
 		for range 30 {
 			var pods []*v1.Pod
 			for _, name := range []string{"a", "b", "c"} {
@@ -510,12 +507,12 @@ func TestRandom(t *testing.T) {
 			})
 			left := rnd.IntN(20)
 			real := c.cfg.Store
-			c.cfg.Store = &dying{folder: real, left: &left}
-			c.look()
+			c.cfg.Store = &dying{storage: real, left: &left}
+			c.sync()
 			c.cfg.Store = real
 			if rnd.IntN(3) == 0 { // a reboot without the API
 				w.boot()
-				c = w.agent()
+				c = w.checkpointer()
 				for _, p := range c.Restore(t.Context()) {
 					for _, ref := range podvolumes.Refs(p) {
 						if _, err := c.Object(ref); err != nil {
@@ -529,24 +526,24 @@ func TestRandom(t *testing.T) {
 			}
 			if rnd.IntN(3) == 0 {
 				w.online(pods...)
-				w.look(c)
+				w.sync(c)
 				w.boot()
-				c = w.agent()
+				c = w.checkpointer()
 				same(t, fmt.Sprintf("seed %d", seed), names(c.Restore(t.Context())), names(pods))
 			}
 		}
 		w.online()
 		w.set(func() { w.tokens = map[checkpointfile.Key]*authenticationv1.TokenRequest{} })
-		w.look(c)
+		w.sync(c)
 		if len(w.disk.files) != 2 {
 			t.Fatalf("seed %d: left behind: %v", seed, w.disk.files)
 		}
 	}
 }
 
-// dying is a folder whose agent is killed after some changes: nothing comes after.
+// dying is a store whose kubelet is killed after some changes; later changes are lost.
 type dying struct {
-	folder
+	storage
 	left *int
 }
 
@@ -556,12 +553,12 @@ func (d *dying) Write(key checkpointfile.Key, object []byte) error {
 	if *d.left--; *d.left < 0 {
 		return errKilled
 	}
-	return d.folder.Write(key, object)
+	return d.storage.Write(key, object)
 }
 
 func (d *dying) Remove(file string) error {
 	if *d.left--; *d.left < 0 {
 		return errKilled
 	}
-	return d.folder.Remove(file)
+	return d.storage.Remove(file)
 }
