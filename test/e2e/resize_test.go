@@ -207,7 +207,7 @@ func testResizeDeferred(t *testing.T, n *node) {
 	n.hasEvent("big", "ResizeDeferred")
 	n.eventually("the node says it", func() error {
 		out, _ := n.try("status")
-		return wants(out, "its resize waits")
+		return wants(out, "resize deferred")
 	})
 	n.kubectl("delete", "pod", "hog", "--timeout=3m")
 	n.resized("big", "1500m", "64Mi")

@@ -21,7 +21,7 @@ import (
 
 var errAway = errors.New("connection refused")
 
-// nothingHeld is what pods without volumes and environments hold.
+// nothingHeld is the object store for pods without volumes or environment references.
 type nothingHeld struct{}
 
 func (nothingHeld) Seen() map[podvolumes.Ref]runtime.Object { return nil }
@@ -30,8 +30,8 @@ func (nothingHeld) Tokens() map[checkpointfile.Key]*authenticationv1.TokenReques
 
 func (nothingHeld) SeenServices(string) ([]*v1.Service, int64, bool) { return nil, 0, false }
 
-// keeper keeps the API's pods of an agent.
-func (w *world) keeper(a *agent, cache *observed.Cache, generator *pleg.Generator) *checkpoint.Checkpointer {
+// checkpointer returns the checkpointer for a kubelet.
+func (w *world) checkpointer(a *kubelet, cache *observed.Cache, generator *pleg.Generator) *checkpoint.Checkpointer {
 	return checkpoint.New(checkpoint.Config{
 		Store: checkpoint.NewStore(checkpoint.StoreConfig{Dir: w.dir + "/checkpoint"}), Objects: nothingHeld{},
 		Pods: func() ([]*v1.Pod, bool) { return a.loop.Admitted() },
@@ -42,7 +42,7 @@ func (w *world) keeper(a *agent, cache *observed.Cache, generator *pleg.Generato
 		RuntimeListed: func() bool { return generator.Healthy() == nil },
 		Node:          func() *v1.Node { return nil },
 		LastContact: func() time.Time {
-			if w.away.Load() {
+			if w.apiDown.Load() {
 				return time.Time{}
 			}
 			return time.Now()
@@ -51,8 +51,7 @@ func (w *world) keeper(a *agent, cache *observed.Cache, generator *pleg.Generato
 	})
 }
 
-// reboot ends all that runs, as a power cut does: the runtime finds its containers
-// dead when it comes up again.
+// reboot stops all containers as a power cut does: the runtime finds them dead when it restarts.
 func (w *world) reboot(names ...string) {
 	w.t.Helper()
 	for _, name := range names {
@@ -64,15 +63,15 @@ func (w *world) reboot(names ...string) {
 	}
 }
 
-// TestDiesAnywhereWithoutTheAPI reboots a node whose API is away, and kills its
-// agent again at any moment of the start, with and without another reboot. Once it
-// is left alone each pod runs once; when the API is back, the same containers go
-// on, and what was deleted meanwhile goes.
+// TestDiesAnywhereWithoutTheAPI reboots a node whose API server is unreachable and kills its
+// kubelet at each point of the startup, with and without another reboot. Afterwards each pod must
+// run exactly once. When the API server returns, the same containers keep running and pods deleted
+// meanwhile are removed.
 func TestDiesAnywhereWithoutTheAPI(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		for ms := 0; ms < 200; ms += 23 {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, func(w *world) { w.keeps = true })
+				w := newWorld(t, func(w *world) { w.checkpoints = true })
 				w.files()
 				w.create(pod("a", "db"))
 				w.create(pod("b", "gone"))
@@ -85,7 +84,7 @@ func TestDiesAnywhereWithoutTheAPI(t *testing.T) {
 				if err := w.api.Tracker().Delete(v1.SchemeGroupVersion.WithResource("pods"), "default", "gone"); err != nil {
 					t.Fatal(err)
 				}
-				w.away.Store(true)
+				w.apiDown.Store(true)
 				for _, op := range []string{"RunPodSandbox", "CreateContainer", "StartContainer", "StopContainer", "StopPodSandbox"} {
 					w.runtime.Delay(op, 20*time.Millisecond)
 				}
@@ -106,7 +105,7 @@ func TestDiesAnywhereWithoutTheAPI(t *testing.T) {
 				}
 				before := w.container("db")
 
-				w.away.Store(false)
+				w.apiDown.Store(false)
 				time.Sleep(30 * time.Second)
 				settle()
 				if after := w.container("db"); after != before || w.running("db") != 1 {

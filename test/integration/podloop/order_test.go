@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/startorder"
 )
 
-// after makes a static pod come after others.
+// after makes a static pod depend on others.
 func after(names string) func(*v1.Pod) {
 	return func(p *v1.Pod) {
 		static(p)
@@ -24,10 +24,10 @@ func container(name, image string) func(*v1.Pod) {
 	return func(p *v1.Pod) { p.Spec.Containers[0].Name, p.Spec.Containers[0].Image = name, image }
 }
 
-// faults are what the loop says of pods, in one text.
-func (w *world) faults() string {
+// problems returns the loop's problems as one string.
+func (w *world) problems() string {
 	var all []string
-	for _, f := range w.agent.loop.Problems() {
+	for _, f := range w.kubelet.loop.Problems() {
 		all = append(all, f.Object+" "+f.Message)
 	}
 	return strings.Join(all, "\n")
@@ -42,21 +42,21 @@ func TestStartOrder(t *testing.T) {
 		if n := w.running("web-n1"); n != 0 {
 			t.Errorf("web runs before db")
 		}
-		if got := w.faults(); !strings.Contains(got, "Pod default/web-n1 waits for default/db, which is not ready") {
-			t.Errorf("faults: %s", got)
+		if got := w.problems(); !strings.Contains(got, "Pod default/web-n1 waits for default/db, which is not ready") {
+			t.Errorf("problems: %s", got)
 		}
 		w.runtime.AddImage("late")
-		time.Sleep(time.Minute) // beyond the back-off of the pull
+		time.Sleep(time.Minute) // beyond the pull backoff
 		synctest.Wait()
 		if db, web := w.state("db-n1"), w.state("web-n1"); db != "Running ready restarts=0" || web != db {
 			t.Errorf("db = %s, web = %s", db, web)
 		}
-		if got := w.faults(); got != "" {
-			t.Errorf("faults: %s", got)
+		if got := w.problems(); got != "" {
+			t.Errorf("problems: %s", got)
 		}
 		was := w.container("web-n1")
 
-		// What runs stays, whatever becomes of the other, and over a restart.
+		// A running pod keeps running, whatever happens to its dependency, and across a restart.
 		w.files(web)
 		settle()
 		w.stop()
@@ -67,11 +67,11 @@ func TestStartOrder(t *testing.T) {
 		if got := w.container("web-n1"); got != was || w.running("web-n1") != 1 {
 			t.Errorf("web's container is %s, want %s", got, was)
 		}
-		// So does one that is edited while the other is not there.
+		// So does one that is edited while its dependency is missing.
 		w.files(pod("c", "web-n1", after("db,no-such")))
 		settle()
 		if w.running("web-n1") != 1 || w.container("web-n1") == was {
-			t.Errorf("web does not run anew")
+			t.Errorf("web was not restarted")
 		}
 	})
 }
@@ -88,8 +88,8 @@ func TestStartOrderUnknown(t *testing.T) {
 			"Pod default/x-n1 waits for itself: default/x after default/y after default/x",
 			"Pod default/y-n1 waits for itself: default/y after default/x after default/y",
 		} {
-			if got := w.faults(); !strings.Contains(got, want) {
-				t.Errorf("faults: got\n%s\nwant %s", got, want)
+			if got := w.problems(); !strings.Contains(got, want) {
+				t.Errorf("problems: got\n%s\nwant %s", got, want)
 			}
 		}
 		if n := w.running("web-n1") + w.running("x-n1") + w.running("y-n1"); n != 0 {
@@ -98,7 +98,7 @@ func TestStartOrderUnknown(t *testing.T) {
 		w.files(web, pod("x", "x-n1", after("y")), pod("z", "y-n1", static), pod("e", "dbb-n1", static))
 		settle()
 		if n := w.running("web-n1") + w.running("x-n1") + w.running("y-n1"); n != 3 {
-			t.Errorf("%d of 3 containers run: %s", n, w.faults())
+			t.Errorf("%d of 3 containers run: %s", n, w.problems())
 		}
 		w.files()
 		settle()
@@ -109,7 +109,7 @@ func TestStartOrderUnknown(t *testing.T) {
 func TestStopOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.runtime.SetProgram("slow", crifake.Program{IgnoresTerm: true}) // it takes all of its grace period
+		w.runtime.SetProgram("slow", crifake.Program{IgnoresTerm: true}) // it uses its whole grace period
 		w.files(pod("a", "db-n1", static), pod("b", "web-n1", after("db"), container("slow", "demo")))
 		settle()
 		if n := w.running("web-n1") + w.running("db-n1"); n != 2 {
@@ -126,11 +126,11 @@ func TestStopOrder(t *testing.T) {
 		settle()
 		settle()
 		w.nothingLeft("web-n1", "db-n1")
-		if left := len(w.agent.workers.Snapshot()); left != 0 {
+		if left := len(w.kubelet.workers.Snapshot()); left != 0 {
 			t.Errorf("%d workers are left", left)
 		}
 
-		// One that goes alone does not wait for the other, and comes back.
+		// A pod that is removed alone does not wait for its dependent, and can be added again.
 		both := []*v1.Pod{pod("a", "db-n1", static), pod("b", "web-n1", after("db"), container("slow", "demo"))}
 		w.files(both...)
 		settle()
@@ -139,7 +139,7 @@ func TestStopOrder(t *testing.T) {
 		if web, db := w.running("web-n1"), w.running("db-n1"); web != 1 || db != 0 {
 			t.Errorf("%d containers of web and %d of db run, want 1 and 0", web, db)
 		}
-		// Put back while it waits for its end.
+		// It is added again while its stop is deferred.
 		w.files(both...)
 		settle()
 		w.files()
@@ -148,7 +148,7 @@ func TestStopOrder(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if web, db := w.running("web-n1"), w.running("db-n1"); web != 1 || db != 1 {
-			t.Errorf("%d containers of web and %d of db run, want 1 and 1: %s", web, db, w.faults())
+			t.Errorf("%d containers of web and %d of db run, want 1 and 1: %s", web, db, w.problems())
 		}
 	})
 }

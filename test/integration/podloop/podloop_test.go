@@ -1,6 +1,5 @@
-// Package podloop tests the parts that run pods together: sources, sync loop,
-// workers, statuses and mirrors, on a runtime and an API in memory. Volumes and
-// cgroups are left out.
+// Package podloop tests the components that run pods together: sources, sync loop, workers, status
+// manager and mirror pods, on an in-memory runtime and API. Volumes and cgroups are stubbed.
 package podloop
 
 import (
@@ -78,20 +77,20 @@ func (noObjects) GetRuntimeClass(_ context.Context, name string) (*nodev1.Runtim
 	return nil, fmt.Errorf("no runtime class %s", name)
 }
 
-// A world is a runtime and an API, and an agent that can be stopped and started.
+// A world is a runtime, an API and a kubelet that can be stopped and started.
 type world struct {
-	t       *testing.T
-	runtime *crifake.Fake
-	api     *fake.Clientset
-	made    int // UIDs that the API gave; guarded by the API's lock
-	dir     string
-	agent   *agent
-	keeps   bool        // the agent keeps the API's pods for a start without it
-	away    atomic.Bool // the API does not answer
+	t           *testing.T
+	runtime     *crifake.Fake
+	api         *fake.Clientset
+	made        int // number of UIDs issued by the API; guarded by the API's lock
+	dir         string
+	kubelet     *kubelet
+	checkpoints bool        // the kubelet checkpoints API pods
+	apiDown     atomic.Bool // the API server is unreachable
 }
 
-// An agent is one run of the parts.
-type agent struct {
+// A kubelet is one run of the components.
+type kubelet struct {
 	loop    *syncloop.Loop
 	workers *podworker.Workers
 	cancel  context.CancelFunc
@@ -110,10 +109,10 @@ func newWorld(t *testing.T, options ...func(*world)) *world {
 		return false, nil, nil
 	})
 	w.api.PrependReactor("*", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
-		return w.away.Load(), nil, errAway
+		return w.apiDown.Load(), nil, errAway
 	})
 	w.api.PrependWatchReactor("*", func(clienttesting.Action) (bool, watch.Interface, error) {
-		return w.away.Load(), nil, errAway
+		return w.apiDown.Load(), nil, errAway
 	})
 	for _, option := range options {
 		option(w)
@@ -131,7 +130,7 @@ func (w *world) start() {
 	generator := pleg.New(pleg.Config{Runtime: adapter, Cache: cache, Log: log})
 	recorder := &record.FakeRecorder{}
 
-	a := &agent{}
+	a := &kubelet{}
 	statuses := podstatus.New(podstatus.Config{
 		Log: log, Pods: kubeapitest.Client(w.api).Pods, HostIPs: func() []string { return []string{"192.0.2.1"} },
 		Terminating:      func(uid types.UID) bool { return a.workers.IsTerminating(uid) },
@@ -148,8 +147,8 @@ func (w *world) start() {
 	a.workers = podworker.New(podworker.Config{
 		Log: log, Syncer: syncer, Cache: cache, Recorder: recorder,
 		BeforeSync: generator.DeferInspection,
-		// In a bubble a step takes no time, and what is seen in the same moment is
-		// not newer.
+		// In a bubble a step takes no time, and a status from the same instant does not count as
+		// newer.
 		Refresh:  func(uid types.UID) { time.AfterFunc(time.Millisecond, func() { generator.Trigger(uid) }) },
 		RetryAt:  func(p *v1.Pod) (time.Time, bool) { return syncer.RetryAt(p.UID) },
 		Finished: statuses.SetTerminated,
@@ -164,30 +163,30 @@ func (w *world) start() {
 		Log:       log, Desired: desired.New("file", "api"), Workers: a.workers, Statuses: statuses, Store: statuses,
 		Runtime: generator, Mirrors: mirrors, Recorder: recorder, Events: generator.Events(), PodFinished: a.workers.PodFinished(),
 	})
-	var parts rungroup.Group
+	var components rungroup.Group
 	source := podsource.APIConfig{Node: node, Client: kubeapitest.Client(w.api), Deliver: a.loop.Deliver, Log: log}
-	if w.keeps {
-		keeper := w.keeper(a, cache, generator)
-		source.Restore, published = keeper.Restore, keeper.Trigger
-		parts.Add("checkpoint", keeper.Run)
+	if w.checkpoints {
+		checkpointer := w.checkpointer(a, cache, generator)
+		source.Restore, published = checkpointer.Restore, checkpointer.Trigger
+		components.Add("checkpoint", checkpointer.Run)
 	}
 	api := podsource.NewAPI(source)
 
-	parts.Add("statuses", statuses.Run)
-	parts.Add("mirrors", mirrors.Run)
-	parts.Add("pleg", generator.Run)
-	parts.Add("workers", a.workers.Run)
-	parts.Add("loop", a.loop.Run)
-	parts.Add("api", api.Run)
+	components.Add("statuses", statuses.Run)
+	components.Add("mirrors", mirrors.Run)
+	components.Add("pleg", generator.Run)
+	components.Add("workers", a.workers.Run)
+	components.Add("loop", a.loop.Run)
+	components.Add("api", api.Run)
 	ctx, cancel := context.WithCancel(context.Background())
 	a.cancel, a.done = cancel, make(chan error, 1)
-	go func() { a.done <- parts.Run(ctx) }()
-	w.agent = a
+	go func() { a.done <- components.Run(ctx) }()
+	w.kubelet = a
 }
 
 func (w *world) stop() {
-	w.agent.cancel()
-	if err := <-w.agent.done; err != nil {
+	w.kubelet.cancel()
+	if err := <-w.kubelet.done; err != nil {
 		w.t.Errorf("agent: %v", err)
 	}
 }
@@ -215,8 +214,7 @@ func static(p *v1.Pod) {
 
 func never(p *v1.Pod) { p.Spec.RestartPolicy = v1.RestartPolicyNever }
 
-// settle gives the agent time for what it does at once, and for what it does
-// every few seconds.
+// settle advances time enough for immediate work and for periodic work.
 func settle() { time.Sleep(3 * time.Second); synctest.Wait() }
 
 func (w *world) get(name string) *v1.Pod {
@@ -240,7 +238,7 @@ func (w *world) create(p *v1.Pod) {
 	}
 }
 
-// delete marks a pod as a server does that waits for the node.
+// delete marks a pod for graceful deletion, as the API server does.
 func (w *world) delete(name string) {
 	w.t.Helper()
 	p := w.get(name)
@@ -251,10 +249,10 @@ func (w *world) delete(name string) {
 }
 
 func (w *world) files(pods ...*v1.Pod) {
-	w.agent.loop.Deliver(w.t.Context(), desired.Delivery{Source: "file", Pods: pods})
+	w.kubelet.loop.Deliver(w.t.Context(), desired.Delivery{Source: "file", Pods: pods})
 }
 
-// state is what the API shows of a pod: phase, readiness, restarts, container.
+// state formats a pod's API status: phase, readiness, restarts, container.
 func (w *world) state(name string) string {
 	w.t.Helper()
 	p := w.get(name)
@@ -279,7 +277,7 @@ func (w *world) container(name string) string {
 	return all[0]
 }
 
-// running is how many containers of a pod run.
+// running returns the number of a pod's running containers.
 func (w *world) running(name string) int {
 	w.t.Helper()
 	pods, err := cri.New(w.runtime.Conn(), cri.Config{}).Pods(w.t.Context())
@@ -321,7 +319,7 @@ func TestAPIPod(t *testing.T) {
 		w.delete("web")
 		settle()
 		w.nothingLeft("web")
-		if left := len(w.agent.workers.Snapshot()); left != 0 {
+		if left := len(w.kubelet.workers.Snapshot()); left != 0 {
 			t.Errorf("%d workers are left", left)
 		}
 	})
@@ -372,7 +370,7 @@ func TestCrash(t *testing.T) {
 	})
 }
 
-func TestAgentRestart(t *testing.T) {
+func TestKubeletRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		web := pod("s", "web", static)
@@ -382,7 +380,7 @@ func TestAgentRestart(t *testing.T) {
 		before := w.container("web") + w.container("db")
 		w.stop()
 		w.start()
-		settle() // no set of files: nothing may go
+		settle() // the file source has not reported, so nothing may be removed
 		w.files(web)
 		settle()
 		if after := w.container("web") + w.container("db"); after != before {
@@ -405,7 +403,7 @@ func TestStaticPod(t *testing.T) {
 		}
 		first := w.container("web")
 
-		// Its mirror is deleted: it comes back, and the pod does not notice.
+		// A deleted mirror pod is recreated without affecting the pod.
 		if err := w.api.CoreV1().Pods("default").Delete(t.Context(), "web", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -414,7 +412,7 @@ func TestStaticPod(t *testing.T) {
 			t.Errorf("after its mirror was deleted: %s", got)
 		}
 
-		// It is edited: the old one ends before the new one starts.
+		// After an edit, the old pod terminates before the new one starts.
 		w.files(pod("s2", "web", static))
 		settle()
 		if w.container("web") == first || w.get("web").Annotations["kubernetes.io/config.mirror"] != "s2" {
@@ -424,7 +422,7 @@ func TestStaticPod(t *testing.T) {
 			t.Errorf("%d containers after an edit", n)
 		}
 
-		// It is removed and put back at once.
+		// The pod is removed and immediately added again.
 		second := w.container("web")
 		w.files()
 		w.files(pod("s2", "web", static))
@@ -438,7 +436,7 @@ func TestStaticPod(t *testing.T) {
 	})
 }
 
-func TestEditedWhileTheAgentWasDown(t *testing.T) {
+func TestEditedWhileKubeletWasDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.runtime.SetProgram("c", crifake.Program{IgnoresTerm: true})
@@ -461,9 +459,9 @@ func TestEditedWhileTheAgentWasDown(t *testing.T) {
 	})
 }
 
-// TestPutBackWithinGrace removes a manifest and puts it back while the pod is
-// still ending: the same UID starts again, once, when the old instance is gone.
-func TestPutBackWithinGrace(t *testing.T) {
+// TestReaddWithinGrace removes a manifest and restores it while the pod is still terminating. The
+// same UID must start again, once, after the old instance has finished.
+func TestReaddWithinGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.runtime.SetProgram("c", crifake.Program{IgnoresTerm: true})
@@ -513,10 +511,10 @@ func TestManyPods(t *testing.T) {
 	})
 }
 
-// TestAgentDiesAnywhere stops the agent after each number of milliseconds while
-// it starts, and then while it ends, a pod of either kind, and starts it again.
-// Calls of the runtime take a while, so that it dies in each of them.
-func TestAgentDiesAnywhere(t *testing.T) {
+// TestKubeletDiesAnywhere kills the kubelet at each millisecond of starting and of terminating an
+// API pod and a static pod, and restarts it. Runtime calls take time, so that it dies in each of
+// them.
+func TestKubeletDiesAnywhere(t *testing.T) {
 	for ms := 0; ms < 200; ms += 9 {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
@@ -552,7 +550,7 @@ func TestAgentDiesAnywhere(t *testing.T) {
 	}
 }
 
-func TestRuntimeAway(t *testing.T) {
+func TestRuntimeUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.files(pod("s", "web", static))
@@ -563,7 +561,7 @@ func TestRuntimeAway(t *testing.T) {
 		w.create(pod("b", "late"))
 		time.Sleep(time.Minute)
 		if got := w.state("web") + ", " + w.state("db"); got != "Running ready restarts=0, Running ready restarts=0" {
-			t.Errorf("while the runtime is away: %s", got)
+			t.Errorf("while the runtime is unavailable: %s", got)
 		}
 		w.runtime.Restart()
 		time.Sleep(30 * time.Second)
@@ -572,7 +570,7 @@ func TestRuntimeAway(t *testing.T) {
 			t.Errorf("other containers run: %s, before %s", after, before)
 		}
 		if got := w.state("late"); got != "Running ready restarts=0" {
-			t.Errorf("made while the runtime was away: %s", got)
+			t.Errorf("created while the runtime was unavailable: %s", got)
 		}
 	})
 }

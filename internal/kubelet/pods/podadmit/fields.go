@@ -1,34 +1,33 @@
 package podadmit
 
-// A rule says what becomes of a field.
+// A rule describes how admission treats a field.
 type rule struct {
-	whole       bool // what is below the field needs no rule of its own
+	whole       bool // nested fields need no rules of their own
 	unsupported bool // a pod that sets the field is rejected
 }
 
-// yes: the kubelet acts on it; what is below has rules of its own.
+// yes marks a supported field whose nested fields have their own rules.
 var yes = rule{}
 
-// all: the kubelet acts on it and on all below.
+// all marks a field that is supported together with all nested fields.
 var all = rule{whole: true}
 
-// others: not the kubelet's to act on, upstream's neither: the scheduler's, the
-// API server's or a controller's.
+// others marks a field that belongs to the scheduler, the API server or a controller. The upstream
+// kubelet ignores it too.
 var others = rule{whole: true}
 
-// no: this version does not do it.
+// no marks an unsupported field.
 var no = rule{whole: true, unsupported: true}
 
-// windows: means nothing on this operating system, upstream's kubelet takes it
-// all the same, so that one pod can be for both.
+// windows marks a field that has no effect on Linux. Upstream accepts it, so that one spec can
+// serve both operating systems.
 var windows = rule{whole: true}
 
-// fields says of every field of a pod's specification what becomes of it. A
-// test holds that none is missing, so that a field that a later API version
-// adds is refused until somebody decides. Fields of containers of all kinds
-// stand under "container", those of lifecycle hooks under "hook".
+// fields holds the rule for every field of a pod spec. A test checks that none is missing, and a
+// field added by a later API version is rejected until it gets a rule. Fields of all kinds of
+// containers are listed under "container", those of lifecycle hooks under "hook".
 var fields = map[string]rule{
-	"volumes":             {whole: true}, // package podvolumes judges them
+	"volumes":             {whole: true}, // checked by package podvolumes
 	"initContainers":      yes,
 	"containers":          yes,
 	"ephemeralContainers": yes,
@@ -39,8 +38,8 @@ var fields = map[string]rule{
 	"dnsPolicy":                                yes,
 	"nodeSelector":                             yes,
 	"serviceAccountName":                       yes,
-	"serviceAccount":                           others, // the older name of serviceAccountName
-	"automountServiceAccountToken":             others, // whoever admits the pod adds the volume
+	"serviceAccount":                           others, // deprecated alias of serviceAccountName
+	"automountServiceAccountToken":             others, // an admission plugin adds the volume
 	"nodeName":                                 yes,
 	"hostNetwork":                              yes,
 	"hostPID":                                  yes,
@@ -70,7 +69,7 @@ var fields = map[string]rule{
 	"schedulerName":                            others,
 	"tolerations":                              all,
 	"hostAliases":                              all,
-	"priorityClassName":                        others, // whoever admits the pod sets priority by it
+	"priorityClassName":                        others, // an admission plugin sets priority from it
 	"priority":                                 yes,
 	"dnsConfig":                                all,
 	"readinessGates":                           all,
@@ -172,6 +171,6 @@ var fields = map[string]rule{
 	"hook.httpGet.scheme":      yes,
 	"hook.httpGet.httpHeaders": all,
 	"hook.httpGet.protocol":    no,
-	"hook.tcpSocket":           all, // upstream's fails when it is to run, and so does ours
+	"hook.tcpSocket":           all, // accepted, but fails when run, as upstream
 	"hook.sleep":               all,
 }

@@ -10,14 +10,14 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// TestEveryFieldHasARule holds that no field of the API is ignored silently:
-// one that a new API version adds fails here until somebody decides.
+// TestEveryFieldHasARule checks that no API field is silently ignored. A field added by a new API
+// version fails here until it gets a rule.
 func TestEveryFieldHasARule(t *testing.T) {
 	seen := map[string]bool{}
 	visit(t, reflect.TypeFor[v1.PodSpec](), "", seen)
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
 		if !seen[key] {
-			t.Errorf("%s has a rule and is no field", key)
+			t.Errorf("%s has a rule but is not a field", key)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func visit(t *testing.T, s reflect.Type, key string, seen map[string]bool) {
 func TestUnsupportedField(t *testing.T) {
 	tests := map[string]struct {
 		change func(*v1.PodSpec)
-		want   string // beginning of the message; empty: taken
+		want   string // message prefix; empty if admitted
 	}{
 		"plain": {change: func(*v1.PodSpec) {}},
 		"probe": {

@@ -15,10 +15,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// reasonOutOf begins the reasons of pods that do not fit.
+// reasonOutOf is the prefix of the reasons for insufficient resources.
 const reasonOutOf = "OutOf"
 
-// resources refuses a pod that asks for more than is left.
+// resources rejects a pod that requests more than is available.
 func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	free := n.Node.Status.Allocatable
 	if r := fits(v1.ResourcePods, 1, int64(len(others)), free.Pods().Value()); r != nil {
@@ -30,7 +30,7 @@ func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 		return nil
 	}
 	used := map[v1.ResourceName]int64{}
-	for _, other := range others { // each is added up once: it is most of what admission costs
+	for _, other := range others { // sum each pod once: this dominates the cost of admission
 		theirs := resourcehelper.PodRequests(other, resourcehelper.PodResourcesOptions{})
 		for name := range want {
 			used[name] += amount(name, theirs)
@@ -44,8 +44,7 @@ func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	return nil
 }
 
-// inOrder returns the names of resources, those first that upstream looks at
-// first.
+// inOrder returns the resource names in the order in which upstream checks them.
 func inOrder(list v1.ResourceList) []v1.ResourceName {
 	rank := []v1.ResourceName{v1.ResourceCPU, v1.ResourceMemory, v1.ResourceEphemeralStorage}
 	var names []v1.ResourceName
@@ -65,8 +64,7 @@ func inOrder(list v1.ResourceList) []v1.ResourceName {
 	return names
 }
 
-// amount returns how much of a resource a list holds: CPU in thousandths, all
-// others in their unit.
+// amount returns the quantity of a resource in list: millicores for CPU, the base unit otherwise.
 func amount(name v1.ResourceName, list v1.ResourceList) int64 {
 	q := list[name]
 	if name == v1.ResourceCPU {
@@ -75,23 +73,22 @@ func amount(name v1.ResourceName, list v1.ResourceList) int64 {
 	return q.Value()
 }
 
-func fits(name v1.ResourceName, asked, used, capacity int64) *Rejection {
-	if used+asked <= capacity {
+func fits(name v1.ResourceName, request, used, capacity int64) *Rejection {
+	if used+request <= capacity {
 		return nil
 	}
 	return &Rejection{
 		Reason:  reasonOutOf + string(name),
-		Message: fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", name, asked, used, capacity),
+		Message: fmt.Sprintf("Node didn't have enough resource: %s, requested: %d, used: %d, capacity: %d", name, request, used, capacity),
 	}
 }
 
-// predicate is a refusal in the form of the scheduler's filters.
+// predicate returns a rejection formatted like those of the scheduler's filters.
 func predicate(name, why string) *Rejection {
 	return &Rejection{Reason: name, Message: fmt.Sprintf("Predicate %s failed: %s", name, why)}
 }
 
-// placement refuses a pod whose selector, affinity or node name is not this
-// node's.
+// placement rejects a pod whose selector, affinity or node name does not match this node.
 func placement(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(n.Node); err != nil {
 		return predicate("NodeAffinity", err.Error())
@@ -104,15 +101,15 @@ func placement(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	return nil
 }
 
-// A hostPort is a port of the node that a pod takes.
+// A hostPort is a port on the node that a pod uses.
 type hostPort struct {
 	ip       string
 	protocol v1.Protocol
 	port     int32
 }
 
-// conflicts reports whether two pods cannot both have their port: an address
-// that means all of them conflicts with every one.
+// conflicts reports whether p and q are mutually exclusive. The wildcard address conflicts with
+// every address.
 func (p hostPort) conflicts(q hostPort) bool {
 	return p.port == q.port && p.protocol == q.protocol && (p.ip == q.ip || p.ip == anyIP || q.ip == anyIP)
 }
@@ -136,7 +133,7 @@ func hostPorts(pod *v1.Pod) []hostPort {
 	return out
 }
 
-// ports refuses a pod whose host ports are taken.
+// ports rejects a pod whose host ports are in use.
 func ports(_ Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	want := hostPorts(pod)
 	if len(want) == 0 {
@@ -152,8 +149,8 @@ func ports(_ Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
 	return nil
 }
 
-// taints refuses a pod that does not tolerate that the node is to be empty.
-// Static pods stay: nobody else could run them.
+// taints rejects a pod that does not tolerate a NoExecute taint. Static pods are exempt, because no
+// other node could run them.
 func taints(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if isStatic(pod) {
 		return nil

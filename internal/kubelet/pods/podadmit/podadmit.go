@@ -1,11 +1,10 @@
-// Package podadmit decides whether a node takes a pod, and says why not.
+// Package podadmit decides whether a node admits a pod.
 //
-// It asks three things: whether this version can do all that the pod asks for,
-// so that nothing is ever ignored silently; whether the pod belongs on this
-// node; and whether there is room beside the pods that are here already.
-// Reasons and messages are the upstream kubelet's where it has them.
+// It checks that this version supports every field that the pod sets, so that none is silently
+// ignored; that the pod belongs on this node; and that the pod fits next to the existing pods.
+// Reasons and messages match the upstream kubelet's where it has them.
 //
-// Everything here is a pure function; any goroutine may call it.
+// All functions are pure and safe for concurrent use.
 package podadmit
 
 import (
@@ -20,67 +19,64 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// A Refusal is why a pod is not taken, in the words of the pod's status.
+// A Rejection is why a pod is not admitted, as shown in the pod's status.
 type Rejection struct {
 	Reason  string
 	Message string
 }
 
-// A Node is what pods are admitted to.
+// A Node describes the node to which pods are admitted.
 type Node struct {
-	// Node is the node as registered: its labels, taints and allocatable
-	// resources. Nil: it is not registered yet, and only what the pod itself
-	// asks for is judged.
+	// Node is the registered Node object, with its labels, taints and allocatable resources. It is
+	// nil before registration; the checks that need it are then skipped.
 	Node *v1.Node
 	// AppArmor is whether the host's kernel enforces AppArmor profiles.
 	AppArmor bool
-	// Pressure are those of MemoryPressure, DiskPressure and PIDPressure that the
-	// node has, whatever is registered.
+	// Pressure lists which of MemoryPressure, DiskPressure and PIDPressure currently apply,
+	// regardless of the conditions in Node.
 	Pressure []v1.NodeConditionType
-	// UnsafeSysctls are settings that pods may use beside the safe ones; a name
-	// ending in * stands for all that begin like it.
+	// UnsafeSysctls lists the sysctls that pods may set in addition to the safe ones. A trailing *
+	// matches any suffix.
 	UnsafeSysctls []string
 }
 
-// Admit returns why the node does not take pod beside others, or nil. others
-// are the pods that hold resources here, without pod itself and without those
-// that have ended.
+// Admit returns why the node rejects pod, or nil. others are the pods that hold resources on the
+// node, excluding pod itself and terminated pods.
 func Admit(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
-	for _, refuse := range judges(n, resources) {
-		if r := refuse(n, pod, others); r != nil {
+	for _, reject := range checks(n, resources) {
+		if r := reject(n, pod, others); r != nil {
 			return r
 		}
 	}
 	return nil
 }
 
-// judges returns those who are asked, one after the other. room is the one about
-// resources; nil: nobody is asked about them.
-func judges(n Node, room judge) []judge {
-	judges := []judge{identity, supported, pressure, platform, sysctls, apparmor, ports}
+// checks returns the admission checks in order. fit is the resource check; nil skips it.
+func checks(n Node, fit admitFunc) []admitFunc {
+	checks := []admitFunc{identity, supported, pressure, platform, sysctls, apparmor, ports}
 	if n.Node == nil {
-		return judges
+		return checks
 	}
-	judges = append(judges, groups)
-	if room != nil {
-		judges = append(judges, room)
+	checks = append(checks, groups)
+	if fit != nil {
+		checks = append(checks, fit)
 	}
-	return append(judges, placement, taints)
+	return append(checks, placement, taints)
 }
 
-// A judge refuses a pod for one kind of reason.
-type judge func(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection
+// An admitFunc rejects a pod for one kind of reason, or returns nil.
+type admitFunc func(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection
 
-// identity refuses a UID that would lead a path out of the pods' folder. The
-// API server makes UIDs itself; a manifest may hold anything.
+// identity rejects a UID that would escape the pods directory when used in a path. The API server
+// generates UIDs, but a manifest may contain anything.
 func identity(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if criconfig.IsPathElement(string(pod.UID)) {
 		return nil
 	}
-	return &Rejection{reason.FailedValidation, fmt.Sprintf("metadata.uid: %q cannot be the name of a folder", pod.UID)}
+	return &Rejection{reason.FailedValidation, fmt.Sprintf("metadata.uid: %q is not a valid directory name", pod.UID)}
 }
 
-// supported refuses fields that this version does not act on.
+// supported rejects a pod that sets an unsupported field.
 func supported(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if f := unsupportedField(&pod.Spec); f != nil {
 		return &Rejection{reason.UnsupportedField, f.Error()}
@@ -91,14 +87,14 @@ func supported(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 			return &Rejection{reason.UnsupportedField, fmt.Sprintf("spec.volumes[%d] (%s): %v", i, v.Name, err)}
 		}
 		if field := podvolumes.NeedsAPIPod(v); field != "" && isStatic(pod) {
-			return &Rejection{reason.UnsupportedField, fmt.Sprintf("spec.volumes[%d] (%s): %s: it is made for a pod of the API, which a static pod is not: create the pod with kubectl", i, v.Name, field)}
+			return &Rejection{reason.UnsupportedField, fmt.Sprintf("spec.volumes[%d] (%s): %s: not available to static pods: create the pod with kubectl", i, v.Name, field)}
 		}
 	}
 	return nil
 }
 
-// CheckEphemeral returns which field of the pod's ephemeral container called name this
-// version does not act on, or nil. It comes when its pod has been admitted.
+// CheckEphemeral returns an error if the named ephemeral container sets an unsupported field.
+// Ephemeral containers are added after their pod was admitted, so Admit does not see them.
 func CheckEphemeral(pod *v1.Pod, name string) error {
 	for i := range pod.Spec.EphemeralContainers {
 		c := &pod.Spec.EphemeralContainers[i]
@@ -113,7 +109,7 @@ func CheckEphemeral(pod *v1.Pod, name string) error {
 	return nil
 }
 
-// platform refuses pods for another operating system.
+// platform rejects pods for another operating system.
 func platform(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if os, ok := pod.Labels[v1.LabelOSStable]; ok && os != string(v1.Linux) {
 		return &Rejection{"PodOSSelectorNodeLabelDoesNotMatch", "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label"}
@@ -124,7 +120,7 @@ func platform(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	return nil
 }
 
-// groups refuses pods whose policy of groups the runtime does not know.
+// groups rejects a supplemental groups policy that the runtime does not support.
 func groups(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	sc := pod.Spec.SecurityContext
 	if sc == nil || sc.SupplementalGroupsPolicy == nil || *sc.SupplementalGroupsPolicy != v1.SupplementalGroupsPolicyStrict {

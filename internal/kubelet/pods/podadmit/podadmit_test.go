@@ -30,11 +30,11 @@ func newPod(name string, change func(*v1.Pod)) *v1.Pod {
 	return p
 }
 
-func asks(list ...string) func(*v1.Pod) {
+func requesting(list ...string) func(*v1.Pod) {
 	return func(p *v1.Pod) { p.Spec.Containers[0].Resources.Requests = requests(list...) }
 }
 
-func takesPort(port int32, ip string, protocol v1.Protocol) func(*v1.Pod) {
+func usingPort(port int32, ip string, protocol v1.Protocol) func(*v1.Pod) {
 	return func(p *v1.Pod) {
 		p.Spec.Containers[0].Ports = []v1.ContainerPort{{ContainerPort: 80, HostPort: port, HostIP: ip, Protocol: protocol}}
 	}
@@ -59,11 +59,11 @@ func TestAdmit(t *testing.T) {
 		others []*v1.Pod
 		want   *Rejection
 	}{
-		"memory is low, none is asked for": {
+		"memory is low, none is requested": {
 			node: under(v1.NodeMemoryPressure),
 			want: &Rejection{"Evicted", "The node had condition: [MemoryPressure]. "},
 		},
-		"memory is low, some is asked for": {pod: asks("memory", "64Mi"), node: under(v1.NodeMemoryPressure)},
+		"memory is low, some is requested": {pod: requesting("memory", "64Mi"), node: under(v1.NodeMemoryPressure)},
 		"memory is low, which is tolerated": {
 			pod: func(p *v1.Pod) {
 				p.Spec.Tolerations = []v1.Toleration{{Key: "node.kubernetes.io/memory-pressure", Operator: v1.TolerationOpExists, Effect: v1.TaintEffectNoSchedule}}
@@ -78,7 +78,7 @@ func TestAdmit(t *testing.T) {
 			want: &Rejection{"Evicted", "The node had condition: [MemoryPressure]. "},
 		},
 		"the disk is low": {
-			pod: asks("memory", "64Mi"), node: under(v1.NodeDiskPressure),
+			pod: requesting("memory", "64Mi"), node: under(v1.NodeDiskPressure),
 			want: &Rejection{"Evicted", "The node had condition: [DiskPressure]. "},
 		},
 		"the disk is low, which is tolerated": {
@@ -86,8 +86,8 @@ func TestAdmit(t *testing.T) {
 			node: under(v1.NodeDiskPressure),
 			want: &Rejection{"Evicted", "The node had condition: [DiskPressure]. "},
 		},
-		"process identifiers and memory are low": {
-			pod: asks("memory", "64Mi"), node: under(v1.NodeMemoryPressure, v1.NodePIDPressure),
+		"PIDs and memory are low": {
+			pod: requesting("memory", "64Mi"), node: under(v1.NodeMemoryPressure, v1.NodePIDPressure),
 			want: &Rejection{"Evicted", "The node had condition: [MemoryPressure PIDPressure]. "},
 		},
 		"the disk is low, the pod is critical": {
@@ -100,28 +100,28 @@ func TestAdmit(t *testing.T) {
 		"the disk is low, the pod is static": {
 			pod: func(p *v1.Pod) { p.Annotations = map[string]string{"kubernetes.io/config.source": "file"} }, node: under(v1.NodeDiskPressure),
 		},
-		"a claim of its own": {pod: withVolume(v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{}}, "api")},
-		"a claim of its own, and static": {
+		"ephemeral claim": {pod: withVolume(v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{}}, "api")},
+		"ephemeral claim, and static": {
 			pod:  withVolume(v1.VolumeSource{Ephemeral: &v1.EphemeralVolumeSource{}}, "file"),
-			want: &Rejection{"UnsupportedField", "spec.volumes[0] (v): ephemeral: it is made for a pod of the API, which a static pod is not: create the pod with kubectl"},
+			want: &Rejection{"UnsupportedField", "spec.volumes[0] (v): ephemeral: not available to static pods: create the pod with kubectl"},
 		},
-		"fits":      {pod: asks("cpu", "500m", "memory", "64Mi")},
-		"fits just": {pod: asks("cpu", "1500m"), others: []*v1.Pod{newPod("o", asks("cpu", "500m"))}},
+		"fits":      {pod: requesting("cpu", "500m", "memory", "64Mi")},
+		"fits just": {pod: requesting("cpu", "1500m"), others: []*v1.Pod{newPod("o", requesting("cpu", "500m"))}},
 		"too much CPU": {
-			pod: asks("cpu", "1501m", "memory", "5Gi"), others: []*v1.Pod{newPod("o", asks("cpu", "500m"))},
+			pod: requesting("cpu", "1501m", "memory", "5Gi"), others: []*v1.Pod{newPod("o", requesting("cpu", "500m"))},
 			want: &Rejection{"OutOfcpu", "Node didn't have enough resource: cpu, requested: 1501, used: 500, capacity: 2000"},
 		},
 		"too much CPU with the overhead of both": {
-			pod:    func(p *v1.Pod) { asks("cpu", "1")(p); p.Spec.Overhead = requests("cpu", "300m") },
-			others: []*v1.Pod{newPod("o", func(p *v1.Pod) { asks("cpu", "500m")(p); p.Spec.Overhead = requests("cpu", "300m") })},
+			pod:    func(p *v1.Pod) { requesting("cpu", "1")(p); p.Spec.Overhead = requests("cpu", "300m") },
+			others: []*v1.Pod{newPod("o", func(p *v1.Pod) { requesting("cpu", "500m")(p); p.Spec.Overhead = requests("cpu", "300m") })},
 			want:   &Rejection{"OutOfcpu", "Node didn't have enough resource: cpu, requested: 1300, used: 800, capacity: 2000"},
 		},
 		"too much memory": {
-			pod:  asks("memory", "5Gi"),
+			pod:  requesting("memory", "5Gi"),
 			want: &Rejection{"OutOfmemory", "Node didn't have enough resource: memory, requested: 5368709120, used: 0, capacity: 1073741824"},
 		},
 		"a device that is not here": {
-			pod:  asks("example.com/gpu", "1"),
+			pod:  requesting("example.com/gpu", "1"),
 			want: &Rejection{"OutOfexample.com/gpu", "Node didn't have enough resource: example.com/gpu, requested: 1, used: 0, capacity: 0"},
 		},
 		"too many pods": {
@@ -137,12 +137,12 @@ func TestAdmit(t *testing.T) {
 			pod:  func(p *v1.Pod) { p.Spec.NodeName = "elsewhere" },
 			want: &Rejection{"NodeName", "Predicate NodeName failed: node(s) didn't match the requested node name"},
 		},
-		"port taken on all addresses": {
-			pod: takesPort(8080, "10.0.0.1", ""), others: []*v1.Pod{newPod("o", takesPort(8080, "", v1.ProtocolTCP))},
+		"port in use on all addresses": {
+			pod: usingPort(8080, "10.0.0.1", ""), others: []*v1.Pod{newPod("o", usingPort(8080, "", v1.ProtocolTCP))},
 			want: &Rejection{"NodePorts", "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports"},
 		},
-		"port on another address":  {pod: takesPort(8080, "10.0.0.1", ""), others: []*v1.Pod{newPod("o", takesPort(8080, "10.0.0.2", ""))}},
-		"port of another protocol": {pod: takesPort(53, "", v1.ProtocolUDP), others: []*v1.Pod{newPod("o", takesPort(53, "", v1.ProtocolTCP))}},
+		"port on another address":  {pod: usingPort(8080, "10.0.0.1", ""), others: []*v1.Pod{newPod("o", usingPort(8080, "10.0.0.2", ""))}},
+		"port of another protocol": {pod: usingPort(53, "", v1.ProtocolUDP), others: []*v1.Pod{newPod("o", usingPort(53, "", v1.ProtocolTCP))}},
 		"taint": {
 			node: func(n *Node) { n.Node.Spec.Taints = []v1.Taint{evict} },
 			want: &Rejection{"TaintToleration", "Predicate TaintToleration failed: node(s) had taints that the pod didn't tolerate"},
@@ -181,14 +181,14 @@ func TestAdmit(t *testing.T) {
 			},
 			want: &Rejection{"SysctlForbidden", `forbidden sysctl: "net.ipv4.tcp_syncookies" not allowed with host Net enabled`},
 		},
-		"sysctl of users, which are the host's": {
+		"user sysctl in the host's user namespace": {
 			pod: func(p *v1.Pod) {
 				p.Spec.SecurityContext = &v1.PodSecurityContext{Sysctls: []v1.Sysctl{{Name: "user.max_net_namespaces", Value: "1"}}}
 			},
 			node: func(n *Node) { n.UnsafeSysctls = []string{"user/*"} },
 			want: &Rejection{"SysctlForbidden", `forbidden sysctl: "user.max_net_namespaces" not allowed with host User enabled`},
 		},
-		"sysctl of users, which are its own": {
+		"user sysctl in the pod's user namespace": {
 			pod: func(p *v1.Pod) {
 				p.Spec.HostUsers = new(false)
 				p.Spec.SecurityContext = &v1.PodSecurityContext{Sysctls: []v1.Sysctl{{Name: "user.max_net_namespaces", Value: "1"}}}
@@ -207,9 +207,9 @@ func TestAdmit(t *testing.T) {
 			},
 			want: &Rejection{"SupplementalGroupsPolicyNotSupported", "SupplementalGroupsPolicy=Strict is not supported in this node"},
 		},
-		"UID that leaves the folder": {
+		"UID that escapes the directory": {
 			pod:  func(p *v1.Pod) { p.UID = "../../etc" },
-			want: &Rejection{"FailedValidation", `metadata.uid: "../../etc" cannot be the name of a folder`},
+			want: &Rejection{"FailedValidation", `metadata.uid: "../../etc" is not a valid directory name`},
 		},
 		"a node that is not registered": {
 			pod:  func(p *v1.Pod) { p.Spec.NodeSelector = map[string]string{"disk": "fast"} },

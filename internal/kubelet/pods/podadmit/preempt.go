@@ -14,62 +14,60 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// A Room is what has to be done so that a critical pod fits.
+// A Preemption describes how to free capacity for a critical pod.
 type Preemption struct {
-	Victims  []*v1.Pod       // these end first
-	Resource v1.ResourceName // the first resource of which there was too little
+	Victims  []*v1.Pod       // the pods to terminate first
+	Resource v1.ResourceName // the first insufficient resource
 }
 
-// AdmitOrPreempt is Admit, but a critical pod that lacks nothing but room is taken
-// once others have ended: with a Room, which names those, the refusal says why it
-// does not fit now.
-// Static pods are critical, and those of the system's priorities. As upstream's
-// preemption has it, room is made by pods that are not critical or of a lower
-// priority, and so that few end: guaranteed ones only if all others would not do,
-// then burstable ones, and of each class those whose requests come closest to
-// what is missing.
+// AdmitOrPreempt is like Admit, but returns a Preemption for a critical pod that only lacks
+// capacity. The accompanying Rejection then explains why the pod does not fit yet.
+//
+// Static pods and pods with a system priority are critical. As upstream, victims are non-critical
+// or lower-priority pods, chosen so that few are terminated: Guaranteed pods only if all others do
+// not suffice, then Burstable pods, and within a class those whose requests are closest to the
+// shortage.
 func AdmitOrPreempt(n Node, pod *v1.Pod, others []*v1.Pod) (*Preemption, *Rejection) {
-	refusal := Admit(n, pod, others)
-	if refusal == nil || n.Node == nil || !isCritical(pod) {
-		return nil, refusal
+	rejection := Admit(n, pod, others)
+	if rejection == nil || n.Node == nil || !isCritical(pod) {
+		return nil, rejection
 	}
-	for _, refuse := range judges(n, nil) {
-		if r := refuse(n, pod, others); r != nil {
+	for _, reject := range checks(n, nil) {
+		if r := reject(n, pod, others); r != nil {
 			return nil, r
 		}
 	}
 	lack := missing(n, pod, others)
-	end, ok := victims(pod, others, lack)
+	chosen, ok := victims(pod, others, lack)
 	if !ok {
 		return nil, &Rejection{reason.UnexpectedAdmissionError, "Unexpected error while attempting to recover from admission failure: " +
 			"preemption: error finding a set of pods to preempt: no set of running pods found to reclaim resources: " + lack.String()}
 	}
-	return &Preemption{Victims: end, Resource: lack[0].name}, refusal
+	return &Preemption{Victims: chosen, Resource: lack[0].name}, rejection
 }
 
 func isCritical(pod *v1.Pod) bool {
 	return isStatic(pod) || staticpod.IsCritical(pod)
 }
 
-// gives reports whether a pod may end to make room for another, as upstream's
-// kubelet has it.
-func gives(pod, other *v1.Pod) bool {
+// canPreempt reports whether pod may preempt other, by upstream's rule.
+func canPreempt(pod, other *v1.Pod) bool {
 	if isCritical(pod) && !isCritical(other) {
 		return true
 	}
 	return pod.Spec.Priority != nil && other.Spec.Priority != nil && *pod.Spec.Priority > *other.Spec.Priority
 }
 
-// A need is how much of a resource is missing.
+// A need is the missing quantity of one resource.
 type need struct {
 	name     v1.ResourceName
 	quantity int64
 }
 
-// A shortage has no need of nothing.
+// A shortage lists the missing resources. All quantities are positive.
 type shortage []need
 
-// String is in upstream's form.
+// String formats the shortage as upstream does.
 func (ns shortage) String() string {
 	var b strings.Builder
 	for _, n := range ns {
@@ -78,16 +76,16 @@ func (ns shortage) String() string {
 	return "[" + b.String() + "]"
 }
 
-// missing returns what a pod asks for beyond what is left.
+// missing returns what a pod requests beyond the free capacity.
 func missing(n Node, pod *v1.Pod, others []*v1.Pod) shortage {
 	var ns shortage
 	want := resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{})
 	for _, name := range append([]v1.ResourceName{v1.ResourcePods}, inOrder(want)...) {
-		asked := requested(pod, name)
-		if asked == 0 {
+		request := requested(pod, name)
+		if request == 0 {
 			continue
 		}
-		lack := asked - amount(name, n.Node.Status.Allocatable)
+		lack := request - amount(name, n.Node.Status.Allocatable)
 		for _, other := range others {
 			lack += requested(other, name)
 		}
@@ -105,7 +103,7 @@ func requested(pod *v1.Pod, name v1.ResourceName) int64 {
 	return amount(name, resourcehelper.PodRequests(pod, resourcehelper.PodResourcesOptions{}))
 }
 
-// less returns what is missing still when pods have ended.
+// less returns the shortage that remains after pods have terminated.
 func (ns shortage) less(pods ...*v1.Pod) shortage {
 	var left shortage
 	for _, n := range ns {
@@ -119,8 +117,8 @@ func (ns shortage) less(pods ...*v1.Pod) shortage {
 	return left
 }
 
-// distance is how far a pod is from giving all that is missing: each resource
-// counts by the part of it that the pod does not give, squared.
+// distance measures how far a pod is from covering the shortage: the sum of the squared uncovered
+// fraction of each resource.
 func (ns shortage) distance(pod *v1.Pod) float64 {
 	var d float64
 	for _, n := range ns {
@@ -132,31 +130,31 @@ func (ns shortage) distance(pod *v1.Pod) float64 {
 	return d
 }
 
-// victims returns which pods end, or false if all of them would not do.
+// victims returns the pods to preempt, or false if all candidates together do not suffice.
 func victims(pod *v1.Pod, others []*v1.Pod, ns shortage) ([]*v1.Pod, bool) {
 	byClass := map[v1.PodQOSClass][]*v1.Pod{}
 	for _, other := range others {
-		if gives(pod, other) {
+		if canPreempt(pod, other) {
 			class := qos.GetPodQOS(other)
 			byClass[class] = append(byClass[class], other)
 		}
 	}
-	best, burst, sure := byClass[v1.PodQOSBestEffort], byClass[v1.PodQOSBurstable], byClass[v1.PodQOSGuaranteed]
-	sureEnd, ok := closest(sure, ns.less(slices.Concat(best, burst)...))
+	best, burst, guaranteed := byClass[v1.PodQOSBestEffort], byClass[v1.PodQOSBurstable], byClass[v1.PodQOSGuaranteed]
+	guaranteedVictims, ok := closest(guaranteed, ns.less(slices.Concat(best, burst)...))
 	if !ok {
 		return nil, false
 	}
-	burstEnd, ok := closest(burst, ns.less(slices.Concat(best, sureEnd)...))
+	burstVictims, ok := closest(burst, ns.less(slices.Concat(best, guaranteedVictims)...))
 	if !ok {
 		return nil, false
 	}
-	bestEnd, ok := closest(best, ns.less(slices.Concat(burstEnd, sureEnd)...))
-	return slices.Concat(bestEnd, burstEnd, sureEnd), ok
+	bestVictims, ok := closest(best, ns.less(slices.Concat(burstVictims, guaranteedVictims)...))
+	return slices.Concat(bestVictims, burstVictims, guaranteedVictims), ok
 }
 
-// closest takes one pod after the other, always the one that is closest to what
-// is missing still, until nothing is. It returns false if all are not enough.
-func closest(pods []*v1.Pod, ns shortage) (end []*v1.Pod, ok bool) {
+// closest repeatedly picks the pod closest to the remaining shortage until none remains. It returns
+// false if all pods together do not suffice.
+func closest(pods []*v1.Pod, ns shortage) (chosen []*v1.Pod, ok bool) {
 	left := slices.Clone(pods)
 	for len(ns) > 0 {
 		if len(left) == 0 {
@@ -166,15 +164,14 @@ func closest(pods []*v1.Pod, ns shortage) (end []*v1.Pod, ok bool) {
 			return cmp.Or(cmp.Compare(ns.distance(a), ns.distance(b)), cheaper(a, b))
 		})
 		ns = ns.less(next)
-		end = append(end, next)
+		chosen = append(chosen, next)
 		left = slices.DeleteFunc(left, func(p *v1.Pod) bool { return p == next })
 	}
-	return end, true
+	return chosen, true
 }
 
-// cheaper orders pods of which either would do: as upstream has it by what they
-// ask for, memory first; where that is the same, the less important, then the
-// younger.
+// cheaper breaks ties between candidates: by memory and then CPU request, as upstream, then lower
+// priority first, then newer first.
 func cheaper(a, b *v1.Pod) int {
 	return cmp.Or(
 		cmp.Compare(requested(a, v1.ResourceMemory), requested(b, v1.ResourceMemory)),

@@ -11,10 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// pressure refuses a pod that would make worse what the node is low on: of
-// memory, pods that ask for none; of anything else, all. Static pods, which
-// nobody else could run, and critical ones are taken, as the upstream kubelet's
-// eviction manager does.
+// pressure rejects BestEffort pods under memory pressure, and all pods under any other pressure.
+// Static and critical pods are admitted, as by upstream's eviction manager.
 func pressure(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if len(n.Pressure) == 0 || isStatic(pod) || staticpod.IsCritical(pod) {
 		return nil

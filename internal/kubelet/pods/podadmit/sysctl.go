@@ -11,9 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// safe are the kernel settings that change nothing outside the pod, as
-// upstream lists them. All are separate for each pod on every kernel that this
-// version runs on.
+// safe is upstream's list of sysctls that have no effect outside the pod. All are namespaced on
+// every supported kernel.
 var safe = []string{
 	"kernel.shm_rmid_forced",
 	"net.ipv4.ip_local_port_range",
@@ -31,7 +30,7 @@ var safe = []string{
 	"net.ipv4.tcp_notsent_lowat",
 }
 
-// sysctls refuses a pod with kernel settings that would reach beyond it.
+// sysctls rejects a pod whose sysctls would have an effect outside the pod.
 func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if pod.Spec.SecurityContext == nil {
 		return nil
@@ -56,22 +55,21 @@ func sysctls(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	return nil
 }
 
-// CheckSysctls returns what is wrong with a list of kernel settings that pods
-// may have beside the safe ones: a name, or a beginning with *, of which the
-// kernel does not keep one for each pod.
+// CheckSysctls validates a list of allowed unsafe sysctls. Each entry is a name or a prefix
+// followed by *, and must be namespaced.
 func CheckSysctls(list []string) error {
 	for _, entry := range list {
 		if namespace, name, _ := sysctl.GetNamespace(entry); namespace == sysctl.UnknownNamespace {
 			return fmt.Errorf("the sysctls %q are not known to be namespaced", name)
 		}
 		if strings.Contains(strings.TrimSuffix(entry, "*"), "*") {
-			return fmt.Errorf("%q: a * stands for anything only at the end", entry)
+			return fmt.Errorf("%q: * is allowed only at the end", entry)
 		}
 	}
 	return nil
 }
 
-// listed reports whether a list of names, or of beginnings with *, has name.
+// listed reports whether name matches an entry of list, which may end in *.
 func listed(list []string, name string) bool {
 	return slices.ContainsFunc(list, func(entry string) bool {
 		entry = criconfig.SysctlName(entry)

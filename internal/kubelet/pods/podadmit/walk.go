@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// A fieldError names a field that this version does not act on.
+// A fieldError names an unsupported field.
 type fieldError struct {
 	path string
 	why  string
@@ -19,7 +19,7 @@ type fieldError struct {
 
 func (e *fieldError) Error() string { return e.path + ": " + e.why }
 
-// atoms are struct types that are one value.
+// atoms are the struct types that are treated as scalars.
 var atoms = map[reflect.Type]bool{
 	reflect.TypeFor[resource.Quantity]():  true,
 	reflect.TypeFor[intstr.IntOrString](): true,
@@ -31,14 +31,13 @@ var containerTypes = map[reflect.Type]bool{
 	reflect.TypeFor[v1.EphemeralContainerCommon](): true,
 }
 
-// unsupportedField returns the first field that is set and not acted on, or
-// nil.
+// unsupportedField returns the first unsupported field that is set, or nil.
 func unsupportedField(spec *v1.PodSpec) *fieldError {
 	return walk(reflect.ValueOf(spec).Elem(), "spec", "")
 }
 
-// walk checks the fields of a struct. path is what a person would call it, key
-// its place in the table.
+// walk checks the fields of a struct. path is the struct's field path for messages, key its prefix
+// in the fields table.
 func walk(s reflect.Value, path, key string) *fieldError {
 	for i := range s.NumField() {
 		field, value := s.Type().Field(i), s.Field(i)
@@ -74,7 +73,7 @@ func check(value reflect.Value, path, key string) *fieldError {
 	return descend(value, path, key)
 }
 
-// descend checks what is below a field: the structs that it holds.
+// descend checks the structs nested in a field.
 func descend(value reflect.Value, path, key string) *fieldError {
 	switch value.Kind() {
 	case reflect.Pointer:
@@ -99,8 +98,8 @@ func descend(value reflect.Value, path, key string) *fieldError {
 	}
 }
 
-// keyOf returns where the table has the fields of a struct that stands at key:
-// all containers stand at one place, and so do all hooks.
+// keyOf returns the table prefix for a struct of type t found at key. All containers share one
+// prefix, and so do all hooks.
 func keyOf(t reflect.Type, key string) string {
 	switch {
 	case containerTypes[t]:

@@ -10,15 +10,15 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// WithLinks returns folders that also keep a link to each container's log in dir, as
-// upstream's kubelet does in /var/log/containers. Log shippers find logs there, and
-// read from a link's name whose they are. Empty: there are no links.
+// WithLinks returns a Dirs that also maintains a symlink to each container's log in dir, as the
+// upstream kubelet does in /var/log/containers. Log shippers find logs there and parse the pod and
+// container from the link's name. An empty dir disables links.
 func (f *Dirs) WithLinks(dir string) *Dirs {
 	return &Dirs{root: f.root, logs: f.logs, links: dir}
 }
 
-// LinkLog makes the link POD_NAMESPACE_CONTAINER-ID.log to the log at path, which need
-// not be there yet. The link is removed with the log.
+// LinkLog creates the link POD_NAMESPACE_CONTAINER-ID.log to the log at path, which need not exist
+// yet. The link is removed with the log.
 func (f *Dirs) LinkLog(pod *v1.Pod, container, id, path string) error {
 	if f.links == "" {
 		return nil
@@ -33,15 +33,15 @@ func (f *Dirs) LinkLog(pod *v1.Pod, container, id, path string) error {
 		return err
 	}
 	link := filepath.Join(f.links, name)
-	// A name that was cut may be that of the container's run before.
+	// A truncated name may collide with that of the container's previous run.
 	if err := os.Remove(link); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return os.Symlink(path, link)
 }
 
-// unlink removes the links to path and to what is below it. Links go before their
-// logs, so that a crash leaves none that nothing would remove.
+// unlink removes the links to path and to anything below it. Links are removed before their logs,
+// so that a crash leaves no link that would never be cleaned up.
 func (f *Dirs) unlink(path string) error {
 	if f.links == "" {
 		return nil
@@ -55,7 +55,7 @@ func (f *Dirs) unlink(path string) error {
 		link := filepath.Join(f.links, e.Name())
 		target, err := os.Readlink(link)
 		if err != nil || target != path && !strings.HasPrefix(target, path+"/") {
-			continue // no link, or another's
+			continue // not a link, or a link to another log
 		}
 		if err := os.Remove(link); !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)

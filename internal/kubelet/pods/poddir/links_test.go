@@ -49,6 +49,6 @@ func TestLinks(t *testing.T) {
 	link(long, "u", "a", "0.log")
 	want := link(long, "u", "b", "1.log")
 	if got, err := os.Readlink(filepath.Join(links, long+"_ns_app.log")); got != want {
-		t.Errorf("a name that was cut leads to %q (%v), want %q", got, err, want)
+		t.Errorf("a truncated name points to %q (%v), want %q", got, err, want)
 	}
 }

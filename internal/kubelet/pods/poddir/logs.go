@@ -14,10 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// CreateLogDir makes a container's log folder, or with an empty container, the
-// pod's.
+// CreateLogDir creates a container's log directory, or the pod's if container is empty.
 func (f *Dirs) CreateLogDir(namespace, name string, uid types.UID, container string) error {
-	dir, err := f.logFolder(namespace, name, uid)
+	dir, err := f.logDir(namespace, name, uid)
 	if err != nil {
 		return err
 	}
@@ -30,10 +29,10 @@ func (f *Dirs) CreateLogDir(namespace, name string, uid types.UID, container str
 	return os.MkdirAll(dir, 0o755) //nolint:gosec // log shippers of any user read it
 }
 
-// LastAttempt returns the highest attempt of a container that has a log,
-// rotated ones included.
+// LastAttempt returns the container's highest attempt number that has a log, including rotated
+// logs.
 func (f *Dirs) LastAttempt(namespace, name string, uid types.UID, container string) (int32, bool) {
-	dir, err := f.logFolder(namespace, name, uid)
+	dir, err := f.logDir(namespace, name, uid)
 	if err != nil {
 		return 0, false
 	}
@@ -52,8 +51,8 @@ func (f *Dirs) LastAttempt(namespace, name string, uid types.UID, container stri
 	return last, found
 }
 
-// RemoveLog removes one container's log and its rotated parts. A path outside
-// the logs is an error.
+// RemoveLog removes a container's log and its rotated files. A path outside the log directory is an
+// error.
 func (f *Dirs) RemoveLog(path string) error {
 	rel, err := filepath.Rel(f.logs, path)
 	if err != nil || !filepath.IsLocal(rel) {
@@ -78,24 +77,24 @@ func (f *Dirs) RemoveLog(path string) error {
 	return errors.Join(errs...)
 }
 
-// RemoveLogs removes a pod's log folder.
+// RemoveLogs removes a pod's log directory.
 func (f *Dirs) RemoveLogs(namespace, name string, uid types.UID) error {
-	dir, err := f.logFolder(namespace, name, uid)
+	dir, err := f.logDir(namespace, name, uid)
 	if err != nil {
 		return err
 	}
-	return f.removeLogFolder(dir)
+	return f.removeLogDir(dir)
 }
 
-func (f *Dirs) removeLogFolder(dir string) error {
+func (f *Dirs) removeLogDir(dir string) error {
 	if err := f.unlink(dir); err != nil {
 		return err
 	}
 	return os.RemoveAll(dir)
 }
 
-// SweepLogs removes the log folders of all pods that are not known. What is not
-// called as a pod's log folder is left alone.
+// SweepLogs removes the log directories of all unknown pods. Entries that are not named like a
+// pod's log directory are left alone.
 func (f *Dirs) SweepLogs(known func(types.UID) bool) error {
 	entries, err := os.ReadDir(f.logs)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -106,16 +105,16 @@ func (f *Dirs) SweepLogs(known func(types.UID) bool) error {
 	}
 	var errs []error
 	for _, e := range entries {
-		parts := strings.Split(e.Name(), "_") // no part has one
+		parts := strings.Split(e.Name(), "_") // no component contains an underscore
 		if !e.IsDir() || len(parts) != 3 || parts[2] == "" || known(types.UID(parts[2])) {
 			continue
 		}
-		errs = append(errs, f.removeLogFolder(filepath.Join(f.logs, e.Name())))
+		errs = append(errs, f.removeLogDir(filepath.Join(f.logs, e.Name())))
 	}
 	return errors.Join(errs...)
 }
 
-func (f *Dirs) logFolder(namespace, name string, uid types.UID) (string, error) {
+func (f *Dirs) logDir(namespace, name string, uid types.UID) (string, error) {
 	if err := checkNames(namespace, name, string(uid)); err != nil {
 		return "", err
 	}

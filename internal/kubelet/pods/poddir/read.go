@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ReadIn reads the file name below the folder dir, of at most limit bytes. A
-// pod may have put anything there: a link is followed only within dir, and
-// what is no regular file is an error. Only what is seen to be one is opened: a
-// device does things when it is, and pods may make any.
+// ReadIn reads the file name below dir, up to limit bytes. A pod controls the contents of dir, so
+// symlinks are followed only within it and anything but a regular file is an error. The type is
+// checked before the file is opened, because pods can create device nodes and opening one has side
+// effects.
 func (f *Dirs) ReadIn(dir, name string, limit int64) (content []byte, err error) {
 	file, err := openRegular(dir, name)
 	if err != nil {
@@ -47,7 +47,7 @@ func openRegular(dir, name string) (*os.File, error) {
 	return os.Open(fmt.Sprintf("/proc/self/fd/%d", handle.Fd()))
 }
 
-// find returns a handle of what name is below the folder root, without opening it.
+// find returns an O_PATH handle for name below the directory root.
 func find(root int, name string) (*os.File, error) {
 	for {
 		fd, err := unix.Openat2(root, name, &unix.OpenHow{

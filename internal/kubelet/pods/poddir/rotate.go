@@ -11,10 +11,8 @@ import (
 	"strings"
 )
 
-// Logs are opened below the folder of all logs, whatever links lie in it: a pod
-// may have it mounted.
-
-// inLogs calls do with the folder of all logs and a log's path in it.
+// inLogs calls do with the pod log directory and the log's path relative to it. os.Root keeps
+// symlinks from escaping the directory, which a pod may have mounted.
 func (f *Dirs) inLogs(path string, do func(dir *os.Root, name string) error) error {
 	name, err := filepath.Rel(f.logs, path)
 	if err != nil || !filepath.IsLocal(name) {
@@ -27,8 +25,8 @@ func (f *Dirs) inLogs(path string, do func(dir *os.Root, name string) error) err
 	return errors.Join(do(dir, name), dir.Close())
 }
 
-// LogSize returns the size in bytes of a log. One that is not there is
-// fs.ErrNotExist; anything but a regular file is an error.
+// LogSize returns the size of a log in bytes. A missing log is fs.ErrNotExist, and anything but a
+// regular file is an error.
 func (f *Dirs) LogSize(path string) (size int64, err error) {
 	err = f.inLogs(path, func(dir *os.Root, name string) error {
 		info, err := dir.Lstat(name)
@@ -36,7 +34,7 @@ func (f *Dirs) LogSize(path string) (size int64, err error) {
 			return err
 		}
 		if !info.Mode().IsRegular() {
-			return fmt.Errorf("log %q is no regular file", path)
+			return fmt.Errorf("log %q is not a regular file", path)
 		}
 		size = info.Size()
 		return nil
@@ -44,8 +42,7 @@ func (f *Dirs) LogSize(path string) (size int64, err error) {
 	return size, err
 }
 
-// RotatedLogs returns the paths of the rotated parts of a log, whatever state
-// they are in.
+// RotatedLogs returns the paths of a log's rotated files, compressed or not.
 func (f *Dirs) RotatedLogs(path string) (rotated []string, err error) {
 	err = f.inLogs(path, func(dir *os.Root, name string) error {
 		entries, err := fs.ReadDir(dir.FS(), filepath.Dir(name))
@@ -62,11 +59,11 @@ func (f *Dirs) RotatedLogs(path string) (rotated []string, err error) {
 	return rotated, err
 }
 
-// RenameLog gives a log another name in its folder. If there is a file of that
-// name it returns an fs.ErrExist and changes nothing.
+// RenameLog renames a log within its directory. If the target exists, it returns fs.ErrExist and
+// changes nothing.
 func (f *Dirs) RenameLog(from, to string) error {
 	return f.inLogs(from, func(dir *os.Root, name string) error {
-		// A link, unlike a rename, never takes another file's place.
+		// Unlike rename, link never replaces an existing file.
 		next := filepath.Join(filepath.Dir(name), filepath.Base(to))
 		if err := dir.Link(name, next); err != nil {
 			return err
@@ -75,7 +72,7 @@ func (f *Dirs) RenameLog(from, to string) error {
 	})
 }
 
-// RemoveFile removes a rotated log. One that is not there is no error.
+// RemoveFile removes a rotated log. A missing file is not an error.
 func (f *Dirs) RemoveFile(path string) error {
 	return f.inLogs(path, func(dir *os.Root, name string) error {
 		if err := dir.Remove(name); !errors.Is(err, fs.ErrNotExist) {
@@ -85,17 +82,17 @@ func (f *Dirs) RemoveFile(path string) error {
 	})
 }
 
-// CompressLog puts path.gz, of the same mode, in the place of path.
+// CompressLog replaces path with path.gz, preserving the mode.
 func (f *Dirs) CompressLog(path string) error {
 	return f.inLogs(path, func(dir *os.Root, name string) error {
-		half := name + ".gz.tmp"
-		if err := compress(dir, name, half); err != nil {
-			if gone := dir.Remove(half); !errors.Is(gone, fs.ErrNotExist) {
+		tmp := name + ".gz.tmp"
+		if err := compress(dir, name, tmp); err != nil {
+			if gone := dir.Remove(tmp); !errors.Is(gone, fs.ErrNotExist) {
 				err = errors.Join(err, gone)
 			}
 			return err
 		}
-		if err := dir.Rename(half, name+".gz"); err != nil {
+		if err := dir.Rename(tmp, name+".gz"); err != nil {
 			return err
 		}
 		return dir.Remove(name)
@@ -113,7 +110,7 @@ func compress(dir *os.Root, name, to string) error {
 		return err
 	}
 	if !info.Mode().IsRegular() {
-		return fmt.Errorf("%q is no regular file", name)
+		return fmt.Errorf("%q is not a regular file", name)
 	}
 	out, err := dir.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, info.Mode().Perm())
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 func TestRotatedLogs(t *testing.T) {
-	f, root := newFolders(t)
+	f, root := newDirs(t)
 	logs := filepath.Join(root, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
 		t.Fatal(err)
@@ -43,7 +43,7 @@ func TestRotatedLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := f.RenameLog(older, path); !errors.Is(err, fs.ErrExist) {
-		t.Errorf("rename over a log: %v, want it refused", err)
+		t.Errorf("rename over a log: %v, want an error", err)
 	}
 	if text, err := os.ReadFile(path); err != nil || string(text) != "new" {
 		t.Errorf("the new log holds %q, %v", text, err)
@@ -64,7 +64,7 @@ func TestRotatedLogs(t *testing.T) {
 	if info, err := os.Stat(older + ".gz"); err != nil || info.Mode().Perm() != 0o640 {
 		t.Errorf("mode %v, %v; want that of the log", info.Mode(), err)
 	}
-	for range 2 { // gone is gone
+	for range 2 { // a missing file is not an error
 		if err := f.RemoveFile(older + ".gz"); err != nil {
 			t.Error(err)
 		}
@@ -89,10 +89,10 @@ func unzip(t *testing.T, path string) string {
 	return string(text)
 }
 
-// TestLogsStayInTheirFolder has paths and links that lead out of the folder of
-// logs: nothing outside is read or changed.
-func TestLogsStayInTheirFolder(t *testing.T) {
-	f, root := newFolders(t)
+// TestLogsCannotEscape checks that paths and symlinks leaving the log directory cause nothing
+// outside it to be read or changed.
+func TestLogsCannotEscape(t *testing.T) {
+	f, root := newDirs(t)
 	logs := filepath.Join(root, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
 		t.Fatal(err)
@@ -109,7 +109,7 @@ func TestLogsStayInTheirFolder(t *testing.T) {
 	}
 	for _, path := range []string{outside, filepath.Join(logs, "..", "x"), filepath.Join(logs, "0.log"), filepath.Join(logs, "dir", "secret")} {
 		if _, err := f.LogSize(path); err == nil {
-			t.Errorf("size of %s was told", path)
+			t.Errorf("size of %s was reported", path)
 		}
 		if err := f.CompressLog(path); err == nil {
 			t.Errorf("%s was compressed", path)
@@ -124,7 +124,7 @@ func TestLogsStayInTheirFolder(t *testing.T) {
 }
 
 func TestSweepLogs(t *testing.T) {
-	f, root := newFolders(t)
+	f, root := newDirs(t)
 	logs := filepath.Join(root, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
 		t.Fatal(err)

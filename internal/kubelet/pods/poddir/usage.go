@@ -14,10 +14,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
 )
 
-// LogUsage counts the logs of a pod, by container. When ctx ends it returns what it has
-// counted so far: a pod has at least that.
+// LogUsage measures a pod's logs, by container. If ctx is done it returns the partial result, which
+// is a lower bound.
 func (f *Dirs) LogUsage(ctx context.Context, pod *v1.Pod) (map[string]stats.FsStats, error) {
-	dir, err := f.logFolder(pod.Namespace, pod.Name, pod.UID)
+	dir, err := f.logDir(pod.Namespace, pod.Name, pod.UID)
 	if err != nil {
 		return nil, err
 	}
@@ -37,8 +37,8 @@ func (f *Dirs) LogUsage(ctx context.Context, pod *v1.Pod) (map[string]stats.FsSt
 	return logs, nil
 }
 
-// count adds up what is in a folder. It ends with ctx, with what was counted so far. A
-// folder that is not there is empty.
+// count measures a directory. If ctx is done it returns the partial result. A missing directory is
+// empty.
 func count(ctx context.Context, dir string) (stats.FsStats, error) {
 	used, err := diskusage.Measure(ctx, dir, diskusage.Options{})
 	if errors.Is(err, fs.ErrNotExist) || ctx.Err() != nil {

@@ -15,12 +15,12 @@ func usagePod() *v1.Pod {
 	return &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "p", UID: "u"}}
 }
 
-// within reports whether n bytes are what was written, and little more: blocks
-// and folders.
+// within reports whether n bytes match what was written, allowing for block rounding and
+// directories.
 func within(n, written uint64) bool { return n >= written && n < written+64<<10 }
 
 func TestLogUsage(t *testing.T) {
-	f, root := newFolders(t)
+	f, root := newDirs(t)
 	dir := filepath.Join(root, "logs", "ns_p_u")
 	write(t, filepath.Join(dir, "a", "0.log"), strings.Repeat("x", 300<<10))
 	write(t, filepath.Join(dir, "a", "0.log.20260101-000000.gz"), strings.Repeat("x", 200<<10))
@@ -42,10 +42,9 @@ func TestLogUsage(t *testing.T) {
 	}
 }
 
-// TestLogUsageEnds holds that a count that takes too long ends with what was
-// counted.
+// TestLogUsageEnds checks that a cancelled measurement returns its partial result.
 func TestLogUsageEnds(t *testing.T) {
-	f, root := newFolders(t)
+	f, root := newDirs(t)
 	write(t, filepath.Join(root, "logs", "ns_p_u", "a", "0.log"), "x")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -55,8 +54,8 @@ func TestLogUsageEnds(t *testing.T) {
 	}
 }
 
-func TestLogUsageOfAPodThatLeadsOut(t *testing.T) {
-	f, _ := newFolders(t)
+func TestLogUsageOfEscapingName(t *testing.T) {
+	f, _ := newDirs(t)
 	pod := usagePod()
 	pod.UID = "../u"
 	if _, err := f.LogUsage(t.Context(), pod); err == nil {

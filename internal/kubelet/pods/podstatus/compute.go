@@ -17,40 +17,39 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// prober says what the probes of a container found. Containers are named by
-// the runtime's ID, without scheme. known is false before the first result.
+// prober returns probe results by container ID, without scheme. known is false before the first
+// result.
 type prober interface {
 	Startup(containerID string) (healthy, known bool)
 	Readiness(containerID string) (healthy, known bool)
 }
 
-// An Input is all that a pod's status is computed from.
+// An Input holds everything from which a pod's status is computed.
 type Input struct {
 	Pod        *v1.Pod
-	Observed   *observed.Status       // nil: nothing is known to run
-	Waits      map[string]reason.Wait // by container name: why it does not run
-	Previous   v1.PodStatus           // what was computed last, or else what the API has
-	Pending    *allocation.Pending    // a resize that waits; nil: none
-	Progress   *allocation.Progress   // a resize that is being done; nil: none
-	Others     []v1.PodCondition      // what the API has; all but the kubelet's own are kept
-	Ended      bool                   // nothing runs, and nothing will run again
-	KillReason *KillReason            // the node ends the pod before its time; nil: it does not
-	Probes     prober                 // nil: containers with probes are judged by whether they run
-	HostIPs    []string               // the node's, the primary one first
+	Observed   *observed.Status       // nil if nothing is known to run
+	Waits      map[string]reason.Wait // by container name: why the container is not running
+	Previous   v1.PodStatus           // the last computed status, or else the API's
+	Pending    *allocation.Pending    // a pending resize; nil if none
+	Progress   *allocation.Progress   // a resize in progress; nil if none
+	Others     []v1.PodCondition      // the API's conditions; those not owned by the kubelet are preserved
+	Ended      bool                   // nothing is running or will run again
+	KillReason *KillReason            // why the node kills the pod; nil if it does not
+	Probes     prober                 // nil: a running container counts as started and ready
+	HostIPs    []string               // the node's addresses, primary first
 	Runtime    string                 // the scheme of container IDs, such as "containerd"
 	Now        time.Time
 }
 
-// Reasons and messages that upstream's kubelet has for the same facts.
+// Copied from the upstream kubelet.
 const (
 	deadlineReason  = reason.DeadlineExceeded
 	deadlineMessage = "Pod was active on the node longer than the specified deadline"
 )
 
-// Compute returns the status of a pod as the upstream kubelet would report it:
-// phase, conditions in upstream's order, container statuses (init containers in
-// the order of the specification, others by name), addresses. It changes
-// nothing that it is given.
+// Compute returns a pod's status as the upstream kubelet would report it: phase, conditions in
+// upstream's order, container statuses (init containers in spec order, others by name) and
+// addresses. It does not modify its input.
 func Compute(in Input) v1.PodStatus {
 	pod := in.Pod
 	s := v1.PodStatus{
@@ -62,7 +61,7 @@ func Compute(in Input) v1.PodStatus {
 		s.AllocatedResources = pod.Spec.Resources.Requests
 		s.Resources = pod.Spec.Resources.DeepCopy()
 		if in.Progress != nil && in.Previous.Resources != nil {
-			s.Resources = in.Previous.Resources.DeepCopy() // until its containers are there
+			s.Resources = in.Previous.Resources.DeepCopy() // until the containers have been resized
 		}
 	}
 	setAddresses(&s, &in)
@@ -71,19 +70,19 @@ func Compute(in Input) v1.PodStatus {
 	s.EphemeralContainerStatuses = containerStatuses(&in, ephemeralContainers)
 
 	setPhase(&s, &in)
-	told := s
+	forConditions := s
 	if in.KillReason != nil && in.Observed.Running() {
-		told.Phase = phase(&s, &in) // it serves until it has ended
+		forConditions.Phase = phase(&s, &in) // the pod stays ready until it has stopped
 	}
-	s.Conditions = conditions(&told, &in)
+	s.Conditions = conditions(&forConditions, &in)
 	normalize(&s)
 	return s
 }
 
 func qosClass(pod *v1.Pod) v1.PodQOSClass { return cmp.Or(pod.Status.QOSClass, qos.GetPodQOS(pod)) }
 
-// startTime is when this node first saw the pod; it never changes. Of a static
-// pod that an earlier agent started nothing says when that was but its sandboxes.
+// startTime returns when this node first saw the pod, which never changes. For a static pod started
+// by a previous kubelet process, only the sandboxes record that time.
 func startTime(in *Input) *metav1.Time {
 	if t := in.Previous.StartTime; !t.IsZero() {
 		return t.DeepCopy()
@@ -99,8 +98,7 @@ func startTime(in *Input) *metav1.Time {
 	return &metav1.Time{Time: first}
 }
 
-// setPhase sets the phase, and the reason and message that go with it. A pod
-// never leaves Succeeded or Failed.
+// setPhase sets the phase with its reason and message. A pod never leaves Succeeded or Failed.
 func setPhase(s *v1.PodStatus, in *Input) {
 	s.Phase = phase(s, in)
 	if !terminal(s) {
@@ -110,7 +108,7 @@ func setPhase(s *v1.PodStatus, in *Input) {
 	}
 	in.KillReason.apply(s)
 	for _, last := range []*v1.PodStatus{&in.Previous, &in.Pod.Status} {
-		if terminal(last) && (last == &in.Pod.Status || !in.KillReason.told(last)) {
+		if terminal(last) && (last == &in.Pod.Status || !in.KillReason.appliedTo(last)) {
 			s.Phase, s.Reason, s.Message = last.Phase, last.Reason, last.Message
 			return
 		}
@@ -121,7 +119,7 @@ func setPhase(s *v1.PodStatus, in *Input) {
 	}
 }
 
-// deadline is when a pod's activeDeadlineSeconds end.
+// deadline returns when a pod's activeDeadlineSeconds expire.
 func deadline(pod *v1.Pod, start *metav1.Time) (time.Time, bool) {
 	if pod.Spec.ActiveDeadlineSeconds == nil || start.IsZero() {
 		return time.Time{}, false
@@ -129,7 +127,7 @@ func deadline(pod *v1.Pod, start *metav1.Time) (time.Time, bool) {
 	return start.Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second), true
 }
 
-// phase is decided by the containers alone.
+// phase derives the phase from the containers alone.
 func phase(s *v1.PodStatus, in *Input) v1.PodPhase {
 	t := tally{}
 	for i := range in.Pod.Spec.InitContainers {
@@ -154,33 +152,33 @@ func phase(s *v1.PodStatus, in *Input) v1.PodPhase {
 		return v1.PodRunning
 	case t.stopped == 0:
 		return v1.PodPending
-	case in.Ended && !staticpod.IsStatic(in.Pod), t.stopped == t.forGood:
+	case in.Ended && !staticpod.IsStatic(in.Pod), t.stopped == t.permanent:
 		if t.stopped == t.succeeded {
 			return v1.PodSucceeded
 		}
 		return v1.PodFailed
 	default:
-		return v1.PodRunning // something is about to be restarted
+		return v1.PodRunning // a container is about to restart
 	}
 }
 
 // A tally counts containers for the phase.
 type tally struct {
-	initFailed     bool // an init container has failed for good
+	initFailed     bool // an init container has failed and will not restart
 	initPending    bool // an init container has not succeeded yet
 	sidecarPending bool // a sidecar has not started yet
 
 	unknown, waiting, running, stopped int
-	forGood                            int // stopped that do not start again
+	permanent                          int // stopped and will not restart
 	succeeded                          int // stopped with exit code 0
 }
 
 func (t *tally) addInit(cs *v1.ContainerStatus, c *v1.Container, spec *v1.PodSpec) {
-	ended := lastEnd(cs)
+	ended := lastTermination(cs)
 	switch {
 	case cs == nil || cs.State.Running != nil || ended == nil:
 		t.initPending = true
-	case ended.ExitCode != 0 && !startsAgain(ended, c, spec):
+	case ended.ExitCode != 0 && !willRestart(ended, c, spec):
 		t.initFailed = true
 	}
 }
@@ -192,7 +190,7 @@ func (t *tally) addSidecar(cs *v1.ContainerStatus) {
 	case cs.State.Running != nil:
 		t.running++
 		t.sidecarPending = t.sidecarPending || cs.Started == nil || !*cs.Started
-	case lastEnd(cs) != nil: // a sidecar that has ended does not count
+	case lastTermination(cs) != nil: // an exited sidecar does not count
 	case cs.State.Waiting != nil:
 		t.waiting++
 		t.sidecarPending = true
@@ -207,14 +205,14 @@ func (t *tally) add(cs *v1.ContainerStatus, c *v1.Container, spec *v1.PodSpec) {
 		t.unknown++
 		return
 	}
-	ended := lastEnd(cs)
+	ended := lastTermination(cs)
 	switch {
 	case cs.State.Running != nil:
 		t.running++
 	case ended != nil:
 		t.stopped++
-		if !startsAgain(ended, c, spec) {
-			t.forGood++
+		if !willRestart(ended, c, spec) {
+			t.permanent++
 		}
 		if cs.State.Terminated != nil && ended.ExitCode == 0 {
 			t.succeeded++
@@ -226,15 +224,14 @@ func (t *tally) add(cs *v1.ContainerStatus, c *v1.Container, spec *v1.PodSpec) {
 	}
 }
 
-// startsAgain reports whether a container that has ended is to be started again,
-// by its own policy or because another has the whole pod start again.
-func startsAgain(ended *v1.ContainerStateTerminated, c *v1.Container, spec *v1.PodSpec) bool {
+// willRestart reports whether an exited container will be restarted, by its own policy or because
+// another container restarts the whole pod.
+func willRestart(ended *v1.ContainerStateTerminated, c *v1.Container, spec *v1.PodSpec) bool {
 	return ended.Reason == reason.RestartingAllContainers || podutil.ContainerShouldRestart(*c, *spec, ended.ExitCode)
 }
 
-// lastEnd is how a container that does not run has ended, or nil if it never
-// ran.
-func lastEnd(cs *v1.ContainerStatus) *v1.ContainerStateTerminated {
+// lastTermination returns how a container that is not running terminated, or nil if it never ran.
+func lastTermination(cs *v1.ContainerStatus) *v1.ContainerStateTerminated {
 	switch {
 	case cs == nil || cs.State.Running != nil:
 		return nil
@@ -253,8 +250,8 @@ func stateOf(statuses []v1.ContainerStatus, name string) *v1.ContainerStatus {
 	return &statuses[i]
 }
 
-// regularStarted reports whether a regular container has been made in the
-// newest sandbox: whether the pod has been initialised in it.
+// regularStarted reports whether a regular container was created in the newest sandbox, which
+// implies that the pod was initialized in it.
 func regularStarted(in *Input) bool {
 	if in.Observed == nil || len(in.Observed.Sandboxes) == 0 {
 		return false
@@ -269,10 +266,9 @@ func isRegular(pod *v1.Pod, name string) bool {
 	return slices.ContainsFunc(pod.Spec.Containers, func(c v1.Container) bool { return c.Name == name })
 }
 
-// setAddresses sets the addresses of the node and the pod. Of the pod's, the
-// first of the node's family and the first of the other one are told, as
-// upstream does. A pod on the host's network has the node's. One that has ended
-// keeps those that it had, though its sandbox is gone.
+// setAddresses sets the host and pod IPs. Like upstream, it reports the pod's first address of the
+// node's primary family and its first address of the other family. A hostNetwork pod has the node's
+// addresses. A terminated pod retains its addresses after its sandbox is removed.
 func setAddresses(s *v1.PodStatus, in *Input) {
 	for _, ip := range in.HostIPs[:min(len(in.HostIPs), 2)] {
 		s.HostIPs = append(s.HostIPs, v1.HostIP{IP: ip})
@@ -309,12 +305,11 @@ func is6(ip string) bool {
 	return err == nil && a.Is6() && !a.Is4In6()
 }
 
-// maxMessage is how many bytes the termination messages of one pod may have
-// together, as in upstream's kubelet.
+// maxMessage is the limit in bytes on all termination messages of one pod, as upstream.
 const maxMessage = 12 * 1024
 
-// normalize cuts times to the seconds that the API keeps, and messages to
-// their share of what a pod may say.
+// normalize truncates times to seconds, the API's precision, and termination messages to their
+// share of maxMessage.
 func normalize(s *v1.PodStatus) {
 	if s.StartTime != nil {
 		*s.StartTime = s.StartTime.Rfc3339Copy()

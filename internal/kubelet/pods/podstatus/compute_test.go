@@ -28,7 +28,7 @@ var update = flag.Bool("update", false, "rewrite the golden files in testdata")
 
 var now = time.Date(2026, 3, 1, 12, 0, 0, 123456789, time.UTC)
 
-// pod makes a pod with these regular containers; an option changes it.
+// pod builds a pod with these regular containers and applies the options.
 func pod(policy v1.RestartPolicy, containers string, options ...func(*v1.Pod)) *v1.Pod {
 	p := &v1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "u", Generation: 3, ResourceVersion: "1"},
@@ -61,8 +61,8 @@ func static(p *v1.Pod) {
 
 func deleting(p *v1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: now} }
 
-// seen makes an observation: "NAME:STATE" with STATE running, created, unknown
-// or an exit code, newest first; "-" instead of a sandbox: none.
+// seen builds an observation from "NAME:STATE" words, newest first. STATE is running, created,
+// unknown or an exit code; "-" means no sandbox.
 func seen(runs string) *observed.Status {
 	s := &observed.Status{UID: "u", IPs: []string{"10.1.0.7"}}
 	ready := runtimeapi.PodSandboxState_SANDBOX_READY
@@ -136,9 +136,9 @@ func TestPhase(t *testing.T) {
 		{"crash loop", pod(always, "a"), seen("a:1"), wait("a", reason.CrashLoopBackOff), false, v1.PodRunning},
 		{"one crashed, one runs", pod(never, "a b"), seen("a:1 b:running"), nil, false, v1.PodRunning},
 
-		{"Always, all ended well", pod(always, "a b"), seen("a:0 b:0"), nil, false, v1.PodRunning},
-		{"OnFailure, all ended well", pod(onFailure, "a b"), seen("a:0 b:0"), nil, false, v1.PodSucceeded},
-		{"Never, all ended well", pod(never, "a b"), seen("a:0 b:0"), nil, false, v1.PodSucceeded},
+		{"Always, all succeeded", pod(always, "a b"), seen("a:0 b:0"), nil, false, v1.PodRunning},
+		{"OnFailure, all succeeded", pod(onFailure, "a b"), seen("a:0 b:0"), nil, false, v1.PodSucceeded},
+		{"Never, all succeeded", pod(never, "a b"), seen("a:0 b:0"), nil, false, v1.PodSucceeded},
 		{"Always, one failed", pod(always, "a b"), seen("a:1 b:0"), nil, false, v1.PodRunning},
 		{"OnFailure, one failed", pod(onFailure, "a b"), seen("a:1 b:0"), nil, false, v1.PodRunning},
 		{"Never, one failed", pod(never, "a b"), seen("a:1 b:0"), nil, false, v1.PodFailed},
@@ -148,7 +148,7 @@ func TestPhase(t *testing.T) {
 		{"a static pod that ran once", pod(never, "a", static), seen("dead a:0"), nil, true, v1.PodSucceeded},
 
 		{"init pending", pod(always, "a", withInit("i")), seen("i:running"), nil, false, v1.PodPending},
-		{"init done, regular not made", pod(always, "a", withInit("i")), seen("i:0"), nil, false, v1.PodPending},
+		{"init done, regular not created", pod(always, "a", withInit("i")), seen("i:0"), nil, false, v1.PodPending},
 		{"init done, regular runs", pod(always, "a", withInit("i")), seen("a:running i:0"), nil, false, v1.PodRunning},
 		{"init failed, Never", pod(never, "a", withInit("i j")), seen("i:1"), nil, false, v1.PodFailed},
 		{"init failed, Always", pod(always, "a", withInit("i")), seen("i:1"), wait("i", reason.CrashLoopBackOff), false, v1.PodPending},
@@ -200,8 +200,8 @@ func TestActiveDeadline(t *testing.T) {
 	}
 }
 
-// TestGolden compares whole statuses. Each is computed twice, the second time
-// with the first as what was told before, a minute later: nothing may change.
+// TestGolden compares complete statuses. Each is computed again a minute later with the first as
+// the previous status, and must not change.
 func TestGolden(t *testing.T) {
 	hostNetwork := func(p *v1.Pod) { p.Spec.HostNetwork = true }
 	gate := func(p *v1.Pod) { p.Spec.ReadinessGates = []v1.PodReadinessGate{{ConditionType: "lb"}} }
@@ -246,7 +246,7 @@ func TestGolden(t *testing.T) {
 				t.Errorf("status (-want +got):\n%s", diff)
 			}
 			if name == "unknown" {
-				return // the runtime gives such a container up; what it was is then in the status
+				return // the runtime drops such a container; only the previous status remembers it
 			}
 			in.Previous, in.Now = status, now.Add(time.Minute)
 			if diff := cmp.Diff(status, Compute(in)); diff != "" {
@@ -317,7 +317,7 @@ func TestProbes(t *testing.T) {
 		{"ready", results{startup: yes, readiness: yes}, v1.PodStatus{}, true, true},
 		{"not started counts more", results{startup: no, readiness: yes}, v1.PodStatus{}, false, false},
 		{"not ready", results{startup: yes, readiness: no}, was, true, false},
-		{"agent restarted, no results yet", results{}, was, true, true},
+		{"kubelet restarted, no results yet", results{}, was, true, true},
 		{"no results of a new container", results{}, other, false, false},
 	}
 	for _, test := range tests {
@@ -361,7 +361,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-func TestAddressesOfWhatEnded(t *testing.T) {
+func TestAddressesOfTerminatedPod(t *testing.T) {
 	p := pod(v1.RestartPolicyNever, "a")
 	had := v1.PodStatus{Phase: v1.PodRunning, PodIP: "10.0.0.1", PodIPs: []v1.PodIP{{IP: "10.0.0.1"}}}
 	for _, ended := range []bool{false, true} {
@@ -384,7 +384,7 @@ func TestLongMessages(t *testing.T) {
 		}
 	}
 	if len(o.Containers[0].Message) != 10_000 {
-		t.Error("changed what it was given")
+		t.Error("modified its input")
 	}
 }
 
@@ -420,7 +420,7 @@ func TestFinal(t *testing.T) {
 				t.Errorf("condition = %+v", s.Conditions[2])
 			}
 			if after, _ := json.Marshal(test.status); string(before) != string(after) {
-				t.Error("changed what it was given")
+				t.Error("modified its input")
 			}
 		})
 	}
@@ -438,9 +438,8 @@ func ends(statuses []v1.ContainerStatus) []string {
 	return got
 }
 
-// TestResize holds that the status tells of a resize that waits and of one that
-// is being done, of what the containers have until it is, and of nothing of it
-// once the pod has ended.
+// TestResize checks that the status shows a pending resize and one in progress, the containers' old
+// resources until it completes, and no resize once the pod is terminal.
 func TestResize(t *testing.T) {
 	memory := func(size string) func(*v1.Pod) {
 		return func(p *v1.Pod) {
@@ -508,7 +507,7 @@ func TestResourcesOfThePod(t *testing.T) {
 	}
 }
 
-// Nothing remembers when a static pod started but what runs of it.
+// Only its sandboxes record when a static pod started.
 func TestStartTimeOfAnAdoptedPod(t *testing.T) {
 	before := now.Add(-time.Hour).Truncate(time.Second)
 	status := seen("a:running")
@@ -517,6 +516,6 @@ func TestStartTimeOfAnAdoptedPod(t *testing.T) {
 	}
 	got := Compute(Input{Pod: pod(v1.RestartPolicyAlways, "a"), Observed: status, Now: now})
 	if !got.StartTime.Time.Equal(before) {
-		t.Errorf("got %v, want when the oldest sandbox was made, %v", got.StartTime, before)
+		t.Errorf("got %v, want when the oldest sandbox was created, %v", got.StartTime, before)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// Reasons of conditions, upstream's.
+// Condition reasons, copied from upstream.
 const (
 	unknownContainerStatuses = "UnknownContainerStatuses"
 	podCompleted             = "PodCompleted"
@@ -25,51 +25,51 @@ const (
 	podSandboxNotReady       = "PodSandboxNotReady"
 )
 
-// ours are the conditions that the kubelet alone writes, in upstream's order.
-var ours = []v1.PodConditionType{
+// kubeletConditions are the conditions that only the kubelet writes, in upstream's order.
+var kubeletConditions = []v1.PodConditionType{
 	v1.PodReadyToStartContainers, v1.PodInitialized, v1.PodReady, v1.ContainersReady, v1.PodScheduled,
 	v1.AllContainersRestarting, v1.PodResizePending, v1.PodResizeInProgress,
 }
 
-// conditions returns others' conditions as they are, then ours.
+// conditions returns the conditions of other components unchanged, followed by the kubelet's.
 func conditions(s *v1.PodStatus, in *Input) []v1.PodCondition {
 	var all []v1.PodCondition
 	for _, c := range in.Others {
-		if !slices.Contains(ours, c.Type) {
+		if !slices.Contains(kubeletConditions, c.Type) {
 			all = append(all, c)
 		}
 	}
 	containers := containersReady(s, in)
-	made := []v1.PodCondition{
+	own := []v1.PodCondition{
 		readyToStart(in), initialized(s, in), ready(in, containers, all), containers,
 		{Type: v1.PodScheduled, Status: v1.ConditionTrue},
 	}
-	made = append(made, restarting(s, in)...)
-	made = append(made, resizes(s, in)...)
+	own = append(own, restarting(s, in)...)
+	own = append(own, resizes(s, in)...)
 	if in.KillReason != nil && in.KillReason.Disrupted {
 		all = slices.DeleteFunc(all, func(c v1.PodCondition) bool { return c.Type == v1.DisruptionTarget })
-		made = append(made, in.KillReason.condition())
+		own = append(own, in.KillReason.condition())
 	}
-	for i := range made {
-		c := &made[i]
+	for i := range own {
+		c := &own[i]
 		c.ObservedGeneration = cmp.Or(c.ObservedGeneration, in.Pod.Generation)
 		c.LastTransitionTime = metav1.NewTime(in.Now)
 		if _, old := podutil.GetPodCondition(&in.Previous, c.Type); old != nil && old.Status == c.Status {
 			c.LastTransitionTime = old.LastTransitionTime
 		}
 	}
-	return append(all, made...)
+	return append(all, own...)
 }
 
-// resizes tells of a resize that waits and of one that is being done. A pod
-// that has ended has neither.
+// resizes returns the conditions for a pending resize and one in progress. A terminal pod has
+// neither.
 func resizes(s *v1.PodStatus, in *Input) []v1.PodCondition {
 	if terminal(s) {
 		return nil
 	}
-	var made []v1.PodCondition
+	var result []v1.PodCondition
 	if p := in.Pending; p != nil {
-		made = append(made, v1.PodCondition{
+		result = append(result, v1.PodCondition{
 			Type: v1.PodResizePending, Status: v1.ConditionTrue, Reason: p.Reason, Message: p.Message, ObservedGeneration: p.Generation,
 		})
 	}
@@ -78,14 +78,14 @@ func resizes(s *v1.PodStatus, in *Input) []v1.PodCondition {
 		if p.Error != "" {
 			c.Reason, c.Message = v1.PodReasonError, p.Error
 		}
-		made = append(made, c)
+		result = append(result, c)
 	}
-	return made
+	return result
 }
 
-// readyToStart tells whether the pod has the one sandbox that it should have.
+// readyToStart returns the PodReadyToStartContainers condition.
 func readyToStart(in *Input) v1.PodCondition {
-	if message := sandboxFault(in.Pod, in.Observed); message != "" {
+	if message := sandboxProblem(in.Pod, in.Observed); message != "" {
 		return v1.PodCondition{
 			Type: v1.PodReadyToStartContainers, Status: v1.ConditionFalse,
 			Reason: podSandboxNotReady, Message: message,
@@ -94,8 +94,8 @@ func readyToStart(in *Input) v1.PodCondition {
 	return v1.PodCondition{Type: v1.PodReadyToStartContainers, Status: v1.ConditionTrue}
 }
 
-// sandboxFault says in upstream's words why a pod needs a new sandbox.
-func sandboxFault(pod *v1.Pod, o *observed.Status) string {
+// sandboxProblem returns upstream's message for why a pod needs a new sandbox, or "".
+func sandboxProblem(pod *v1.Pod, o *observed.Status) string {
 	if o == nil || len(o.Sandboxes) == 0 {
 		return "no pod sandbox exists"
 	}
@@ -120,8 +120,8 @@ func sandboxFault(pod *v1.Pod, o *observed.Status) string {
 	return ""
 }
 
-// initialized tells whether all init containers have done their work, or did
-// once: a sidecar that restarts does not make a pod uninitialised.
+// initialized returns the Initialized condition. It stays true once all init containers have
+// completed, even if a sidecar restarts.
 func initialized(s *v1.PodStatus, in *Input) v1.PodCondition {
 	yes := v1.PodCondition{Type: v1.PodInitialized, Status: v1.ConditionTrue}
 	no := v1.PodCondition{Type: v1.PodInitialized, Status: v1.ConditionFalse, Reason: containersNotInitialized}
@@ -147,7 +147,7 @@ func initialized(s *v1.PodStatus, in *Input) v1.PodCondition {
 		}
 	}
 	if podutil.AllContainersCouldRestart(&in.Pod.Spec) && isTrue(&in.Previous, v1.PodInitialized) {
-		return yes // once and for all, also where the init containers run again
+		return yes // stays true even when the init containers run again
 	}
 	if no.Message = containersMessage(unknown, "incomplete", incomplete); no.Message != "" {
 		return no
@@ -155,7 +155,8 @@ func initialized(s *v1.PodStatus, in *Input) v1.PodCondition {
 	return yes
 }
 
-// containersReady tells whether all sidecars and regular containers are ready.
+// containersReady returns the ContainersReady condition, which covers sidecars and regular
+// containers.
 func containersReady(s *v1.PodStatus, in *Input) v1.PodCondition {
 	c := v1.PodCondition{Type: v1.ContainersReady, Status: v1.ConditionFalse}
 	if s.ContainerStatuses == nil {
@@ -163,7 +164,7 @@ func containersReady(s *v1.PodStatus, in *Input) v1.PodCondition {
 		return c
 	}
 	var unknown, unready []string
-	look := func(statuses []v1.ContainerStatus, name string) {
+	check := func(statuses []v1.ContainerStatus, name string) {
 		switch cs := stateOf(statuses, name); {
 		case cs == nil:
 			unknown = append(unknown, name)
@@ -173,11 +174,11 @@ func containersReady(s *v1.PodStatus, in *Input) v1.PodCondition {
 	}
 	for i := range in.Pod.Spec.InitContainers {
 		if ic := &in.Pod.Spec.InitContainers[i]; podutil.IsRestartableInitContainer(ic) {
-			look(s.InitContainerStatuses, ic.Name)
+			check(s.InitContainerStatuses, ic.Name)
 		}
 	}
 	for i := range in.Pod.Spec.Containers {
-		look(s.ContainerStatuses, in.Pod.Spec.Containers[i].Name)
+		check(s.ContainerStatuses, in.Pod.Spec.Containers[i].Name)
 	}
 	switch {
 	case s.Phase == v1.PodSucceeded && len(unknown) == 0:
@@ -192,7 +193,7 @@ func containersReady(s *v1.PodStatus, in *Input) v1.PodCondition {
 	return c
 }
 
-// ready tells whether the pod serves: its containers and its readiness gates.
+// ready returns the Ready condition: ContainersReady and all readiness gates.
 func ready(in *Input, containers v1.PodCondition, others []v1.PodCondition) v1.PodCondition {
 	c := containers
 	c.Type = v1.PodReady

@@ -23,8 +23,7 @@ const (
 	ephemeralContainers
 )
 
-// What is said, in upstream's words, of a container that ran and that the
-// runtime has nothing of any more.
+// Upstream's exit code and messages for a container that ran and has disappeared from the runtime.
 const (
 	lostExitCode       = 137
 	lostWhileDeleted   = "The container could not be located when the pod was deleted.  The container used to be Running"
@@ -93,13 +92,13 @@ func runs(o *observed.Status, name string) []*observed.ContainerStatus {
 	return found
 }
 
-// A containerInput is what one container's status is computed from.
+// A containerInput holds everything from which one container's status is computed.
 type containerInput struct {
 	*Input
 	spec  *v1.Container
 	group group
-	old   *v1.ContainerStatus         // nil: none was told
-	ran   []*observed.ContainerStatus // newest first, two at most
+	old   *v1.ContainerStatus         // the previous status; nil if none
+	ran   []*observed.ContainerStatus // newest first, at most two
 }
 
 func (c *containerInput) status() v1.ContainerStatus {
@@ -114,7 +113,7 @@ func (c *containerInput) status() v1.ContainerStatus {
 	return s
 }
 
-// fromRuntime is the status of a container that the runtime has.
+// fromRuntime returns the status of a container that exists in the runtime.
 func (c *containerInput) fromRuntime() v1.ContainerStatus {
 	run := c.ran[0]
 	s := v1.ContainerStatus{
@@ -131,20 +130,20 @@ func (c *containerInput) fromRuntime() v1.ContainerStatus {
 		User:               user(run),
 	}
 	if c.Progress != nil && c.old != nil && c.old.ContainerID == s.ContainerID && c.old.Resources != nil {
-		s.Resources = c.old.Resources.DeepCopy() // what it has while it is being resized
+		s.Resources = c.old.Resources.DeepCopy() // unchanged until the resize completes
 	}
 	switch {
 	case len(c.ran) > 1:
 		s.LastTerminationState = c.state(c.ran[1])
 	case c.old == nil:
 	case c.old.ContainerID != s.ContainerID && c.old.State.Terminated != nil:
-		s.LastTerminationState = c.old.State // of a run that was removed
+		s.LastTerminationState = c.old.State // the previous run was removed from the runtime
 	default:
 		s.LastTerminationState = c.old.LastTerminationState
 	}
 	if run.State == observed.Unknown && c.old != nil && c.old.State.Running != nil {
-		// It ran and does not any more: to say "waiting" would make pods that
-		// run once run twice.
+		// The container was running and no longer is. Reporting it as waiting would make a run-once
+		// pod run twice.
 		s.State = lost(lostWhenTerminated)
 		s.RestartCount = c.old.RestartCount + 1
 	}
@@ -169,8 +168,8 @@ func (c *containerInput) state(run *observed.ContainerStatus) v1.ContainerState 
 	}
 }
 
-// withoutRuntime is the status of a container that the runtime has nothing of:
-// not yet, or not any more.
+// withoutRuntime returns the status of a container that does not exist in the runtime, either not
+// yet or no longer.
 func (c *containerInput) withoutRuntime() v1.ContainerStatus {
 	if c.old != nil && c.old.State.Waiting == nil && c.group != ephemeralContainers && restartsAll(c.Input) {
 		return c.reset()
@@ -192,20 +191,20 @@ func (c *containerInput) withoutRuntime() v1.ContainerStatus {
 		s.LastTerminationState = *c.old.LastTerminationState.DeepCopy()
 	}
 	switch {
-	case c.group == initContainers && !podutil.IsRestartableInitContainer(c.spec) && regularMade(c.Input):
+	case c.group == initContainers && !podutil.IsRestartableInitContainer(c.spec) && regularCreated(c.Input):
 		s.State = v1.ContainerState{Terminated: &v1.ContainerStateTerminated{Reason: reason.Completed, Message: lostInit}}
 	case c.old != nil && c.old.State.Running != nil && s.LastTerminationState.Terminated == nil:
 		s.LastTerminationState = lost(lostWhileDeleted)
 		if c.Pod.DeletionTimestamp == nil {
-			s.RestartCount++ // it is started again
+			s.RestartCount++ // it will be restarted
 		}
 	}
 	return s
 }
 
-// regularMade reports whether the runtime has any regular container of the pod,
-// which says that the init containers have done their work.
-func regularMade(in *Input) bool {
+// regularCreated reports whether the runtime has any regular container of the pod, which implies
+// that the init containers have completed.
+func regularCreated(in *Input) bool {
 	return in.Observed != nil && slices.ContainsFunc(in.Observed.Containers, func(c observed.ContainerStatus) bool {
 		return c.State != observed.Unknown && isRegular(in.Pod, c.Name)
 	})
@@ -217,7 +216,7 @@ func lost(message string) v1.ContainerState {
 	}}
 }
 
-// setWait tells why a container that should run does not.
+// setWait sets the waiting reason of a container that should be running and is not.
 func (c *containerInput) setWait(s *v1.ContainerStatus) {
 	wait, ok := c.Waits[c.spec.Name]
 	if !ok || !c.shouldStart() {
@@ -229,7 +228,7 @@ func (c *containerInput) setWait(s *v1.ContainerStatus) {
 	s.State = v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: wait.Reason, Message: wait.Message}}
 }
 
-// shouldStart reports whether a container is to be started, now or later.
+// shouldStart reports whether the container will be started, now or later.
 func (c *containerInput) shouldStart() bool {
 	if c.Pod.DeletionTimestamp != nil || c.Ended {
 		return false
@@ -251,10 +250,10 @@ func (c *containerInput) shouldStart() bool {
 	}
 }
 
-// setReady sets Started and Ready. An init container is ready when it has
-// succeeded; others are when they run and their probes say so. Before the first
-// result, a container is what it was when it was told last, so that a restart
-// of the agent takes nobody out of service.
+// setReady sets Started and Ready. An init container is ready once it has succeeded; other
+// containers when they are running and their probes succeed. Before the first probe result a
+// container keeps its previously reported state, so that a kubelet restart does not make pods
+// unready.
 func (c *containerInput) setReady(s *v1.ContainerStatus) {
 	if c.group == initContainers && !podutil.IsRestartableInitContainer(c.spec) {
 		s.Ready = s.State.Terminated != nil && s.State.Terminated.ExitCode == 0
@@ -280,10 +279,9 @@ func (c *containerInput) setReady(s *v1.ContainerStatus) {
 	s.Started, s.Ready = &started, ready
 }
 
-// volumeMounts tells of each mount whether it is read-only, and whether what is
-// mounted below it is, too. The latter is the runtime's to say once it has the
-// container; made are its mounts.
-func volumeMounts(spec *v1.Container, made []*runtimeapi.Mount) []v1.VolumeMountStatus {
+// volumeMounts returns the read-only and recursive read-only status of each mount. Once the
+// container exists, the latter comes from actual, the mounts reported by the runtime.
+func volumeMounts(spec *v1.Container, actual []*runtimeapi.Mount) []v1.VolumeMountStatus {
 	var mounts []v1.VolumeMountStatus
 	for _, m := range spec.VolumeMounts {
 		s := v1.VolumeMountStatus{Name: m.Name, MountPath: m.MountPath, ReadOnly: m.ReadOnly}
@@ -292,8 +290,8 @@ func volumeMounts(spec *v1.Container, made []*runtimeapi.Mount) []v1.VolumeMount
 			is := func(got *runtimeapi.Mount) bool {
 				return got.GetContainerPath() == m.MountPath && got.GetRecursiveReadOnly()
 			}
-			if m.RecursiveReadOnly != nil && (*m.RecursiveReadOnly == v1.RecursiveReadOnlyEnabled || slices.ContainsFunc(made, is)) {
-				mode = v1.RecursiveReadOnlyEnabled // with Enabled the container would not start otherwise
+			if m.RecursiveReadOnly != nil && (*m.RecursiveReadOnly == v1.RecursiveReadOnlyEnabled || slices.ContainsFunc(actual, is)) {
+				mode = v1.RecursiveReadOnlyEnabled // with Enabled, the container would otherwise not have started
 			}
 			s.RecursiveReadOnly = &mode
 		}
@@ -302,9 +300,8 @@ func volumeMounts(spec *v1.Container, made []*runtimeapi.Mount) []v1.VolumeMount
 	return mounts
 }
 
-// stopSignal is the signal that asks the container to end, where the pod names
-// one. API servers that do not know the field drop it, and every other mention
-// of it: to send that would never end.
+// stopSignal returns the container's stop signal if the spec sets one. API servers that lack the
+// field drop it from spec and status alike, so reporting it unconditionally would patch forever.
 func stopSignal(c *containerInput, run *observed.ContainerStatus) *v1.Signal {
 	if c.spec.Lifecycle == nil || c.spec.Lifecycle.StopSignal == nil || staticpod.IsStatic(c.Pod) {
 		return nil

@@ -18,15 +18,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi"
 )
 
-// fakeAPI keeps pods as the API does, as far as this package uses it: patches
-// of the status and deletions, both with a UID as precondition.
+// fakeAPI implements the part of the pod API that this package uses: status patches and deletions,
+// both with a UID precondition.
 type fakeAPI struct {
 	t *testing.T
 
 	mu      sync.Mutex
 	version int
 	pods    map[string]*v1.Pod
-	log     []string // what was called, and how it went
+	log     []string // calls and their outcomes
 	fail    error    // of every call
 	delay   time.Duration
 	flying  int
@@ -41,7 +41,7 @@ func newFakeAPI(t *testing.T, pods ...*v1.Pod) *fakeAPI {
 	return f
 }
 
-// put stores a pod and returns it as the API has it.
+// put stores a pod and returns the stored version.
 func (f *fakeAPI) put(p *v1.Pod) *v1.Pod {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -67,7 +67,7 @@ func (f *fakeAPI) set(fail error, delay time.Duration) {
 	f.fail, f.delay = fail, delay
 }
 
-func (f *fakeAPI) take() []string {
+func (f *fakeAPI) setAPI() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	log := f.log

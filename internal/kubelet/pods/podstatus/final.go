@@ -8,16 +8,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// final returns the last status of a pod of which nothing runs or will run
-// again: a container of which it is not known how it ended has failed, and the
-// phase is one of the two last ones, but for a static pod, which may come back.
-// It is what the upstream kubelet does when it terminates a pod.
+// final returns the last status of a pod that has stopped for good, like upstream's TerminatePod. A
+// container whose exit is unknown counts as failed. The phase becomes terminal, except for a static
+// pod, which may be started again.
 func final(pod *v1.Pod, last *v1.PodStatus, now metav1.Time) v1.PodStatus {
 	s := *last.DeepCopy()
 	if wasInitialized(pod, &s) {
-		endAll(s.ContainerStatuses)
+		terminateAll(s.ContainerStatuses)
 	}
-	endAll(s.InitContainerStatuses[:triedInit(s.InitContainerStatuses)])
+	terminateAll(s.InitContainerStatuses[:triedInit(s.InitContainerStatuses)])
 	if staticpod.IsStatic(pod) {
 		return s
 	}
@@ -28,7 +27,7 @@ func final(pod *v1.Pod, last *v1.PodStatus, now metav1.Time) v1.PodStatus {
 	return s
 }
 
-// unready makes a pod that has ended not ready, if it is told to be.
+// unready sets the readiness conditions of a terminated pod to false.
 func unready(s *v1.PodStatus, now metav1.Time) {
 	why := podCompleted
 	if s.Phase == v1.PodFailed {
@@ -45,7 +44,7 @@ func unready(s *v1.PodStatus, now metav1.Time) {
 	}
 }
 
-func endAll(statuses []v1.ContainerStatus) {
+func terminateAll(statuses []v1.ContainerStatus) {
 	for i := range statuses {
 		if s := &statuses[i]; s.State.Terminated == nil {
 			s.State, s.Ready, s.Started = lost(lostWhenTerminated), false, new(false)
@@ -53,8 +52,8 @@ func endAll(statuses []v1.ContainerStatus) {
 	}
 }
 
-// triedInit is how many init containers, from the first, have been started; at
-// least one.
+// triedInit returns how many leading init containers have been started, and at least one if there
+// are any.
 func triedInit(statuses []v1.ContainerStatus) int {
 	for i := len(statuses) - 1; i > 0; i-- {
 		if s := &statuses[i]; s.State.Waiting == nil || s.LastTerminationState.Terminated != nil {
@@ -83,7 +82,7 @@ func wasInitialized(pod *v1.Pod, s *v1.PodStatus) bool {
 	case podutil.IsRestartableInitContainer(c):
 		return last.State.Running != nil && last.Started != nil && *last.Started
 	default:
-		ended := lastEnd(last)
+		ended := lastTermination(last)
 		return ended != nil && ended.ExitCode == 0
 	}
 }

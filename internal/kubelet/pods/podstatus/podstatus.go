@@ -1,19 +1,20 @@
-// Package podstatus makes of what is observed of a pod the status that the API
-// shows, and brings it there.
+// Package podstatus is the status manager: it computes each pod's API status from the observed
+// state and sends it to the API server.
 //
-// It reads observations (Report), what the API has (Observe, ObserveMirror),
-// and the workers' word on whether a pod may still run. It writes the status
-// subresource of pods, with a patch that only applies to the pod's UID, and
-// deletes a pod from the API once it was asked to go and nothing of it is left.
-// The status of a static pod goes to its mirror.
+// Its inputs are observations (Report), the API's version of each pod (Observe, ObserveMirror) and
+// the workers' lifecycle state. It patches the status subresource with a UID precondition, and
+// deletes a pod that is marked for deletion once the node has cleaned it up. A static pod's status
+// is written to its mirror pod. The package guarantees:
 //
-// It promises: one writer of a pod's status; a pod is told to be Succeeded or
-// Failed only when none of its containers runs, and never leaves these phases;
-// changes of one pod are coalesced and sent at once, in order, and sent again
-// with back-off while the API does not answer; no caller ever waits for the API.
-// A stopping agent sends what it still has, for a moment.
+//   - A pod is reported as Succeeded or Failed only when none of its containers
+//     is running, and never leaves those phases.
+//   - Changes to one pod are coalesced, sent immediately and in order, and
+//     retried with backoff.
+//   - Callers never block on the API server.
 //
-// All methods may be called from any goroutine.
+// Run's goroutine takes entries from the queue and starts one goroutine per request, at most
+// Config.Parallel. When the context is done, it flushes unsent statuses for a bounded time. All
+// methods are safe for concurrent use.
 package podstatus
 
 import (
@@ -38,28 +39,27 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// Config holds what a Manager needs. Log is required.
+// Config configures a Manager. Log is required.
 type Config struct {
 	Log  *slog.Logger
-	Pods func(namespace string) kubeapi.Pods // nil: there is no API, statuses are only kept
+	Pods func(namespace string) kubeapi.Pods // nil: no API server, statuses are only stored
 
-	// Terminating reports whether the end of a pod was asked for, and
-	// CouldHaveRunning whether containers of it may run. Nil: no.
+	// Terminating reports whether a pod's termination was requested, and CouldHaveRunning whether
+	// it may have running containers. Nil means false.
 	Terminating      func(uid types.UID) bool
 	CouldHaveRunning func(uid types.UID) bool
 
 	Probes  prober          // nil: no probes
-	HostIPs func() []string // the node's addresses, the primary one first; nil: none
+	HostIPs func() []string // the node's addresses, primary first; optional
 	Runtime string          // scheme of container IDs; default "containerd"
-	// Devices returns how the devices of a regular container are. It must not block.
-	// Nil: none has any.
+	// Devices returns the health of a regular container's devices. It must not block. Optional.
 	Devices func(uid types.UID, container string) []v1.ResourceStatus
 
-	Parallel   int           // patches in flight at once; default 8
-	RetryMin   time.Duration // first pause after a failed patch; default 100 ms, doubled each time
-	RetryMax   time.Duration // longest pause after a failed patch; default 10 s
-	Timeout    time.Duration // of one call of the API; default 30 s
-	FlushAfter time.Duration // how long a stopping Manager still sends; default 2 s
+	Parallel     int           // maximum concurrent patches; default 8
+	RetryMin     time.Duration // initial backoff after a failed patch; default 100 ms, doubled each time
+	RetryMax     time.Duration // maximum backoff; default 10 s
+	Timeout      time.Duration // for sending one status; default 30 s
+	FlushTimeout time.Duration // bounds the final flush; default 2 s
 }
 
 func (c Config) withDefaults() Config {
@@ -84,54 +84,54 @@ func (c Config) withDefaults() Config {
 	c.RetryMin = cmp.Or(c.RetryMin, 100*time.Millisecond)
 	c.RetryMax = cmp.Or(c.RetryMax, 10*time.Second)
 	c.Timeout = cmp.Or(c.Timeout, 30*time.Second)
-	c.FlushAfter = cmp.Or(c.FlushAfter, 2*time.Second)
+	c.FlushTimeout = cmp.Or(c.FlushTimeout, 2*time.Second)
 	return c
 }
 
-// A Manager keeps the status of every pod and brings it to the API.
+// A Manager stores the status of every pod and syncs it to the API server.
 type Manager struct {
 	cfg  Config
-	wake notify.Signal // something is to be sent
+	wake notify.Signal // the queue or inFlight has changed
 
 	mu       sync.Mutex // guards the fields below
 	entries  map[types.UID]*entry
-	queue    []*entry // dirty and not in flight, in the order in which they got so
+	queue    []*entry // dirty entries that are not in flight, oldest first
 	inFlight int      // entries that are being sent
 }
 
-// An entry is what is known of one pod.
+// An entry is the state of one pod.
 type entry struct {
 	uid    types.UID
-	pod    *v1.Pod      // as last reported; nil: not yet
+	pod    *v1.Pod      // as last reported; nil before the first report
 	status v1.PodStatus // as last computed; meaningless while pod is nil
-	api    *v1.Pod      // as the API has it, of a static pod its mirror; nil: not there
-	// early is what status was computed from, while a static pod has no mirror.
+	api    *v1.Pod      // the API's version, or a static pod's mirror; nil if absent
+	// early is the input from which status was computed, retained while a static pod has no mirror.
 	early *Input
 
-	pending  *allocation.Pending  // a resize that waits; nil: none
-	wanted   *v1.Pod              // with pending: has what it waits for
-	progress *allocation.Progress // a resize that is being done; nil: none
-	end      *KillReason          // the node ends it before its time; nil: it does not
+	pending    *allocation.Pending  // a pending resize; nil if none
+	wanted     *v1.Pod              // with pending: the pod with the requested resources
+	progress   *allocation.Progress // a resize in progress; nil if none
+	killReason *KillReason          // nil unless the node kills the pod
 
-	rejected bool // it was not admitted: nothing is observed of it
-	finished bool // nothing is left of it on this node
-	fresh    bool // a new instance of a UID that had finished: what was told before is not of it
-	deleted  bool // we deleted it from the API
-	held     bool // the phase was not sent, as containers may run
+	rejected bool // not admitted, so observations are ignored
+	finished bool // the node has cleaned the pod up
+	fresh    bool // a new instance of a finished UID, to which the API's status does not apply
+	deleted  bool // the Manager has deleted the pod from the API
+	withheld bool // a terminal phase was withheld because containers may be running
 
-	dirty    bool // differs, or may differ, from what the API has
-	sending  bool // a call is in flight
+	dirty    bool // status may differ from the API's
+	sending  bool // a request is in flight
 	failures int
-	after    time.Time // do not send before
+	after    time.Time // end of the backoff
 }
 
-// New returns a Manager that sends nothing until Run.
+// New returns a Manager. It sends nothing until Run is called.
 func New(cfg Config) *Manager {
 	return &Manager{cfg: cfg.withDefaults(), wake: notify.NewSignal(), entries: map[types.UID]*entry{}}
 }
 
-// Report computes the status of a pod from what was observed of it, keeps it
-// and has it sent. waits is by container name.
+// Report computes a pod's status from an observation, stores it and queues it for sending. waits is
+// keyed by container name.
 func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) v1.PodStatus {
 	in := Input{
 		Pod: pod, Observed: status, Waits: waits,
@@ -148,7 +148,7 @@ func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]
 		return *e.status.DeepCopy()
 	}
 	if e.finished {
-		e.finished, e.fresh, e.pod, e.end = false, true, nil, nil
+		e.finished, e.fresh, e.pod, e.killReason = false, true, nil, nil
 	}
 	in.Previous = *e.previous(pod)
 	in.Others = pod.Status.Conditions
@@ -158,7 +158,7 @@ func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]
 	if e.pending != nil && !allocation.Differs(pod, e.wanted) {
 		e.pending, e.wanted = nil, nil
 	}
-	in.Pending, in.Progress, in.KillReason = e.pending, e.progress, e.end
+	in.Pending, in.Progress, in.KillReason = e.pending, e.progress, e.killReason
 	m.computeLocked(e, in)
 	return *e.status.DeepCopy()
 }
@@ -175,10 +175,9 @@ func (m *Manager) computeLocked(e *entry, in Input) {
 	}
 }
 
-// SetPending says that a pod waits for the resources of wanted, and why. Nil: it
-// waits no longer. The next Report tells of it; one of a pod without these
-// resources goes on to tell that it waits, as nothing else says that the pod has
-// them not.
+// SetPending records that a pod waits for the resources in wanted, and why; nil means that it no
+// longer waits. The change appears in the next Report. As long as the reported pod lacks those
+// resources the condition stays pending, because nothing else would show that they are missing.
 func (m *Manager) SetPending(wanted *v1.Pod, pending *allocation.Pending) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -191,16 +190,16 @@ func (m *Manager) SetPending(wanted *v1.Pod, pending *allocation.Pending) {
 	}
 }
 
-// SetProgress says which resize of a pod is being done, nil: none. The next
-// Report tells of it.
+// SetProgress records the pod's resize in progress, or nil for none. The change appears in the next
+// Report.
 func (m *Manager) SetProgress(uid types.UID, progress *allocation.Progress) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.entryLocked(uid).progress = progress
 }
 
-// Reject makes a pod that was not admitted Failed, with upstream's message. It
-// stays so until Admit.
+// Reject marks a pod that was not admitted as Failed, with upstream's message, until Admit is
+// called.
 func (m *Manager) Reject(pod *v1.Pod, why, message string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -216,7 +215,7 @@ func (m *Manager) Reject(pod *v1.Pod, why, message string) {
 	m.setLocked(e, pod, s)
 }
 
-// Admit takes back a Reject: the pod starts after all.
+// Admit reverts a Reject.
 func (m *Manager) Admit(uid types.UID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -227,18 +226,18 @@ func (m *Manager) Admit(uid types.UID) {
 	}
 }
 
-// SetTerminated says that nothing is left of a pod on this node: its status
-// becomes final, and if the API wants the pod gone, it is deleted there.
+// SetTerminated records that the node has cleaned up a pod. Its status becomes final, and if it is
+// marked for deletion it is deleted from the API.
 func (m *Manager) SetTerminated(pod *v1.Pod) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e := m.entryLocked(pod.UID)
 	e.finished = true
 	m.setLocked(e, pod, final(pod, e.previous(pod), metav1.Now().Rfc3339Copy()))
-	m.dirtyLocked(e) // its phase may be held, or it only has to be deleted
+	m.dirtyLocked(e) // even if unchanged: the phase may have been withheld, or the pod awaits deletion
 }
 
-// Get returns the status of a pod as last computed, or false.
+// Get returns a pod's last computed status, or false.
 func (m *Manager) Get(uid types.UID) (v1.PodStatus, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -249,7 +248,7 @@ func (m *Manager) Get(uid types.UID) (v1.PodStatus, bool) {
 	return *e.status.DeepCopy(), true
 }
 
-// Deadline returns when a pod's activeDeadlineSeconds end, or false.
+// Deadline returns when a pod's activeDeadlineSeconds expire, or false.
 func (m *Manager) Deadline(pod *v1.Pod) (time.Time, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -260,16 +259,15 @@ func (m *Manager) Deadline(pod *v1.Pod) (time.Time, bool) {
 	return deadline(pod, e.status.StartTime)
 }
 
-// Observe says what the API has of a pod of its own. An older version than one
-// that is known changes nothing.
+// Observe records the API's version of an API pod. A version older than the known one is ignored.
 func (m *Manager) Observe(pod *v1.Pod) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.observeLocked(m.entryLocked(pod.UID), pod)
 }
 
-// ObserveMirror says what the API has of a static pod: its mirror, or nil if it
-// has none that stands for this version of the pod.
+// ObserveMirror records the mirror of a static pod. mirror is nil if the API has none for this
+// version of the pod.
 func (m *Manager) ObserveMirror(static, mirror *v1.Pod) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -279,30 +277,31 @@ func (m *Manager) ObserveMirror(static, mirror *v1.Pod) {
 		return
 	}
 	m.observeLocked(e, mirror)
-	// After a restart the folder answers before the API. What the last agent told of
-	// containers that still run counts as if it had been known then: else each restart
-	// would show them unready until their probes have answered again.
-	if in := e.early; in != nil && runsOn(&mirror.Status, &e.status) {
+	// After a restart the manifest directory reports before the API server does. Recompute with the
+	// status that the previous process reported for the containers that are still running.
+	// Otherwise each restart would show them as unready until their probes succeed again.
+	if in := e.early; in != nil && stillRunning(&mirror.Status, &e.status) {
 		in.Previous, in.Others, in.Now = mirror.Status, mirror.Status.Conditions, time.Now()
 		m.computeLocked(e, *in)
 	}
 	e.early = nil
 }
 
-// runsOn reports whether a pod runs in both statuses, with the same containers.
-func runsOn(before, now *v1.PodStatus) bool {
+// stillRunning reports whether both statuses show the pod running the same containers.
+func stillRunning(before, now *v1.PodStatus) bool {
 	return before.Phase == v1.PodRunning && !terminal(now) &&
 		slices.EqualFunc(before.ContainerStatuses, now.ContainerStatuses, func(a, b v1.ContainerStatus) bool { return a.ContainerID == b.ContainerID })
 }
 
 func (m *Manager) observeLocked(e *entry, pod *v1.Pod) {
-	if e.take(pod) && e.pod != nil {
+	if e.setAPI(pod) && e.pod != nil {
 		m.dirtyLocked(e)
 	}
 }
 
-// take takes pod as what the API has, unless that is older than what is known.
-func (e *entry) take(pod *v1.Pod) bool {
+// setAPI stores pod as the API's version and reports true, unless the stored version is at least as
+// new.
+func (e *entry) setAPI(pod *v1.Pod) bool {
 	if e.api != nil && e.api.UID == pod.UID {
 		if order, err := resourceversion.CompareResourceVersion(pod.ResourceVersion, e.api.ResourceVersion); err == nil && order <= 0 {
 			return false
@@ -312,14 +311,14 @@ func (e *entry) take(pod *v1.Pod) bool {
 	return true
 }
 
-// Forget drops every pod that is not to be kept. It is for pods that neither a
-// source nor a worker has any more.
+// Forget drops every pod for which keep returns false. It is meant for pods that have neither a
+// source nor a worker.
 func (m *Manager) Forget(keep func(uid types.UID) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for uid, e := range m.entries {
 		if !e.sending && !keep(uid) {
-			e.dirty = false // and so leaves the queue
+			e.dirty = false // next drops it from the queue
 			delete(m.entries, uid)
 		}
 	}
@@ -334,15 +333,14 @@ func (m *Manager) entryLocked(uid types.UID) *entry {
 	return e
 }
 
-// previous is the status that the next one follows on: ours if there is one,
-// else what an earlier agent told the API. A static pod that an earlier agent
-// ended begins anew, as it does whenever its mirror comes late. It must not be
-// changed.
+// previous returns the base for the next status: the last computed one, or else what a previous
+// kubelet process reported to the API. A static pod that a previous process killed starts afresh,
+// as it also does when its mirror arrives late. The result must not be modified.
 func (e *entry) previous(pod *v1.Pod) *v1.PodStatus {
 	switch {
 	case e.pod != nil:
 		return &e.status
-	case e.api != nil && !e.fresh && (!staticpod.IsStatic(pod) || !endedByNode(&e.api.Status)):
+	case e.api != nil && !e.fresh && (!staticpod.IsStatic(pod) || !failedByNode(&e.api.Status)):
 		return &e.api.Status
 	default:
 		return &pod.Status
@@ -352,7 +350,7 @@ func (e *entry) previous(pod *v1.Pod) *v1.PodStatus {
 func (m *Manager) setLocked(e *entry, pod *v1.Pod, status v1.PodStatus) {
 	same := e.pod != nil && equality.Semantic.DeepEqual(e.status, status)
 	e.pod, e.status, e.early = pod, status, nil
-	if !same || e.held {
+	if !same || e.withheld {
 		m.dirtyLocked(e)
 	}
 }
@@ -370,11 +368,10 @@ func (m *Manager) dirtyLocked(e *entry) {
 	m.wake.Notify()
 }
 
-// Run sends statuses until ctx is done, and then what is still unsent, for
-// FlushAfter at most.
+// Run sends statuses until ctx is done, then flushes the unsent ones for at most FlushTimeout.
 func (m *Manager) Run(ctx context.Context) error {
 	m.send(ctx, func() bool { return false })
-	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), m.cfg.FlushAfter)
+	flush, cancel := context.WithTimeout(context.WithoutCancel(ctx), m.cfg.FlushTimeout)
 	defer cancel()
 	m.retryNow()
 	m.send(flush, m.idle)

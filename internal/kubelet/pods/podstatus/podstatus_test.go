@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A world is a Manager, its API and what the workers say.
+// A world is a Manager with a fake API and fake worker state.
 type world struct {
 	*Manager
 	t           *testing.T
@@ -45,7 +45,7 @@ func newWorld(t *testing.T, pods ...*v1.Pod) *world {
 func (w *world) wantCalls(want ...string) {
 	w.t.Helper()
 	synctest.Wait()
-	if diff := cmp.Diff(want, w.api.take()); diff != "" {
+	if diff := cmp.Diff(want, w.api.setAPI()); diff != "" {
 		w.t.Errorf("calls (-want +got):\n%s", diff)
 	}
 }
@@ -56,7 +56,7 @@ func TestLifeInAPI(t *testing.T) {
 		defer func() { w.stop() }()
 		p := w.api.get("web")
 		w.Observe(p)
-		w.wantCalls() // nothing is known of it
+		w.wantCalls() // not observed yet
 
 		w.Report(p, nil, nil)
 		w.wantCalls("patch web Pending: <nil>")
@@ -67,18 +67,18 @@ func TestLifeInAPI(t *testing.T) {
 		w.Observe(w.api.get("web")) // its own echo
 		w.wantCalls()
 
-		// Somebody else writes our fields.
+		// Another client overwrites the kubelet's fields.
 		changed := w.api.get("web").DeepCopy()
 		changed.Status.Phase = v1.PodFailed
 		changed.Status.Conditions = append(changed.Status.Conditions, v1.PodCondition{Type: "lb", Status: v1.ConditionTrue})
 		w.Observe(w.api.put(changed))
 		w.wantCalls("patch web Running: <nil>")
 		if c := w.api.get("web").Status.Conditions; len(c) != 6 {
-			t.Errorf("conditions = %v; want ours and the other one", c)
+			t.Errorf("conditions = %v; want the kubelet's and the other one", c)
 		}
 
-		// Deleted: the last phase is told when nothing runs, the pod goes when
-		// nothing is left.
+		// After deletion, the terminal phase is sent once nothing runs, and the pod is deleted once
+		// it is cleaned up.
 		ending := w.api.get("web").DeepCopy()
 		ending.DeletionTimestamp = pod(v1.RestartPolicyAlways, "a", deleting).DeletionTimestamp
 		ending = w.api.put(ending)
@@ -118,7 +118,7 @@ func TestFinishedBeforeItIsDeleted(t *testing.T) {
 	})
 }
 
-func TestAPIAway(t *testing.T) {
+func TestAPIUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, pod(v1.RestartPolicyAlways, "a"))
 		defer func() { w.stop() }()
@@ -127,11 +127,11 @@ func TestAPIAway(t *testing.T) {
 		w.Observe(p)
 		w.Report(p, nil, nil)
 		w.wantCalls("patch web Pending: no route")
-		w.Report(p, seen("a:running"), nil) // joins what is waiting
+		w.Report(p, seen("a:running"), nil) // coalesced with the pending change
 		w.wantCalls()
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if calls := len(w.api.take()); calls < 8 || calls > 16 {
+		if calls := len(w.api.setAPI()); calls < 8 || calls > 16 {
 			t.Errorf("%d calls in a minute", calls)
 		}
 		w.api.set(nil, 0)
@@ -154,7 +154,7 @@ func TestPodReplacedInAPI(t *testing.T) {
 		if got := w.api.get("web").Status.Phase; got != "" {
 			t.Errorf("a pod of another UID got the phase %s", got)
 		}
-		w.api.take()
+		w.api.setAPI()
 		w.Report(p, seen("a:1"), nil)
 		w.wantCalls() // not known to the API any more
 	})
@@ -178,7 +178,7 @@ func TestStatic(t *testing.T) {
 		w.SetTerminated(p)
 		w.wantCalls()
 
-		// The same UID is put back: a new life, whatever its mirror says.
+		// The same UID is added again: a new instance, whatever its mirror says.
 		w.running.Store(true)
 		mirror.Status.Phase = v1.PodSucceeded
 		w.ObserveMirror(p, w.api.put(mirror))
@@ -199,7 +199,7 @@ func TestRejectAndAdmit(t *testing.T) {
 		w.Observe(p)
 		w.Reject(p, "OutOfcpu", "Node didn't have enough resource: cpu")
 		w.wantCalls("patch web Failed: <nil>")
-		got := w.Report(p, nil, nil) // its worker ends it
+		got := w.Report(p, nil, nil) // its worker terminates it
 		if got.Phase != v1.PodFailed || got.Reason != "OutOfcpu" || got.Message != "Pod was rejected: Node didn't have enough resource: cpu" || got.StartTime.IsZero() {
 			t.Errorf("status = %+v", got)
 		}
@@ -228,9 +228,9 @@ func TestManyAtOnceAndFlush(t *testing.T) {
 				t.Fatal("Report waited for the API")
 			}
 		}
-		time.Sleep(50 * time.Millisecond) // the first ones are on their way
+		time.Sleep(50 * time.Millisecond) // the first ones are in flight
 		w.stop()                          // and the others are sent before it returns
-		if got := len(w.api.take()); got < 100 {
+		if got := len(w.api.setAPI()); got < 100 {
 			t.Errorf("%d statuses were sent; want all", got)
 		}
 		if w.api.most > 8 {
@@ -272,7 +272,7 @@ func TestDeadlineOfManager(t *testing.T) {
 	}
 }
 
-// TestResizeInAPI holds that the conditions of a resize come and go.
+// TestResizeInAPI checks that the resize conditions are added and removed.
 func TestResizeInAPI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, pod(v1.RestartPolicyAlways, "a"))
@@ -295,7 +295,7 @@ func TestResizeInAPI(t *testing.T) {
 		wanted.Spec.Containers[0].Resources.Limits = v1.ResourceList{v1.ResourceMemory: resource.MustParse("1Gi")}
 		w.SetPending(wanted, &allocation.Pending{Reason: v1.PodReasonDeferred, Message: "no room"})
 		report(true, false)
-		w.SetPending(wanted, nil) // granted, and the worker has not got it yet
+		w.SetPending(wanted, nil) // allocated, but not yet seen by the worker
 		report(true, false)
 		p = wanted
 		w.SetProgress(p.UID, &allocation.Progress{})

@@ -9,16 +9,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// What upstream says of a pod whose containers all start again because one of
-// them ended as its rules have it.
+// Upstream's reason and messages for the restart rule RestartAllContainers.
 const (
 	restartingReason  = "RestartAllContainersStarted"
 	restartingMessage = "container exited with restart policy rule"
 	resetMessage      = "The container is removed because RestartAllContainers in place"
 )
 
-// restartsAll reports whether the pod is on its way to start again from the
-// beginning: it was told before, or a container has ended that way.
+// restartsAll reports whether all of the pod's containers are being restarted: the previous status
+// says so, or a container's exit matches such a rule.
 func restartsAll(in *Input) bool {
 	if !podutil.AllContainersCouldRestart(&in.Pod.Spec) {
 		return false
@@ -34,8 +33,8 @@ func restartsAll(in *Input) bool {
 	return false
 }
 
-// restarting tells whether the containers are being taken away so that all
-// start again. A pod that has no rule for it has no such condition.
+// restarting returns the AllContainersRestarting condition, or nothing for a pod without such a
+// rule.
 func restarting(s *v1.PodStatus, in *Input) []v1.PodCondition {
 	if !podutil.AllContainersCouldRestart(&in.Pod.Spec) {
 		return nil
@@ -62,8 +61,7 @@ func cleanedUp(in *Input) bool {
 	return true
 }
 
-// reset is the status of a container that was taken away so that it starts
-// again with all others.
+// reset returns the status of a container that was removed in order to restart with all the others.
 func (c *containerInput) reset() v1.ContainerStatus {
 	return v1.ContainerStatus{
 		Name: c.spec.Name, Image: c.spec.Image, VolumeMounts: volumeMounts(c.spec, nil),

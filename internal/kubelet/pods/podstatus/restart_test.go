@@ -10,8 +10,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// TestRestartAllContainers follows a pod that starts again as a whole: one
-// container ends as its rule says, all are taken away, and all come again.
+// TestRestartAllContainers follows a restart of the whole pod: one container's exit matches its
+// rule, all containers are removed, and all start again.
 func TestRestartAllContainers(t *testing.T) {
 	p := pod(v1.RestartPolicyNever, "source beside", withInit("init"))
 	p.Spec.Containers[0].RestartPolicy = new(v1.ContainerRestartPolicyNever)
@@ -28,10 +28,10 @@ func TestRestartAllContainers(t *testing.T) {
 	steps := []struct {
 		name       string
 		containers []observed.ContainerStatus
-		want       string // phase, whether it restarts, whether it is initialised
+		want       string // phase, restarting, initialized
 		counts     []int32
-		waiting    string // the reason of beside
-		last       string // why beside ended last
+		waiting    string // waiting reason of the container "beside"
+		last       string // its last termination reason
 	}{
 		{
 			"all run",
@@ -48,7 +48,7 @@ func TestRestartAllContainers(t *testing.T) {
 			"", "",
 		},
 		{
-			"one ends as its rule says",
+			"one exit matches its rule",
 			[]observed.ContainerStatus{run("init", observed.Exited, 0), run("source", observed.Exited, 42), run("beside", observed.Running, 0)},
 			"Running True True",
 			[]int32{0, 0, 0},
@@ -111,8 +111,8 @@ func TestRestartAllContainers(t *testing.T) {
 	}
 }
 
-// TestLateMirror holds that a restart of the agent does not show a static pod as
-// unready, though its status is computed before its mirror is known.
+// TestLateMirror checks that a kubelet restart does not make a static pod unready, although its
+// status is computed before its mirror is known.
 func TestLateMirror(t *testing.T) {
 	for id, want := range map[string]bool{"containerd://a-0": true, "containerd://older": false} {
 		p := pod(v1.RestartPolicyAlways, "a")

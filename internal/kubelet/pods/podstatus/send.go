@@ -21,8 +21,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// send sends what is dirty until ctx is done or done reports true, and waits
-// for the calls that it started.
+// send sends dirty entries until ctx is done or done returns true, and waits for the requests that
+// it started.
 func (m *Manager) send(ctx context.Context, done func() bool) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -41,13 +41,13 @@ func (m *Manager) send(ctx context.Context, done func() bool) {
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			api, err := m.bring(ctx, job)
-			m.settle(job, api, err)
+			api, err := m.syncStatus(ctx, job)
+			m.complete(job, api, err)
 		})
 	}
 }
 
-// sleep waits until something gets dirty, or for a while.
+// sleep waits for a wakeup, for at most wait.
 func (m *Manager) sleep(ctx context.Context, wait time.Duration) {
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
@@ -58,19 +58,19 @@ func (m *Manager) sleep(ctx context.Context, wait time.Duration) {
 	}
 }
 
-// A job is one pod's status on its way to the API.
+// A job is one attempt to sync a pod's status to the API server.
 type job struct {
 	entry    *entry
 	status   v1.PodStatus
 	api      *v1.Pod
 	mirror   bool
 	finished bool
-	running  bool // containers may run
-	gone     bool // the API has no such pod any more
+	running  bool // containers may be running
+	gone     bool // the pod no longer exists in the API
 	deleted  bool
 }
 
-// next takes the first entry that is due, or says how long until one is.
+// next returns a job for the first entry that is due, or the time until one is.
 func (m *Manager) next(now time.Time) (*job, time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -81,7 +81,7 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 			wait = min(wait, until)
 			continue
 		}
-		if e.api == nil || e.pod == nil { // it went while it was queued
+		if e.api == nil || e.pod == nil { // removed while it was queued
 			e.dirty = false
 			continue
 		}
@@ -95,23 +95,23 @@ func (m *Manager) next(now time.Time) (*job, time.Duration) {
 	return nil, wait
 }
 
-// settle takes in how a job went: api is the answer of the patch, nil if none
-// was needed.
-func (m *Manager) settle(j *job, api *v1.Pod, err error) {
+// complete records the outcome of a job. api is the response to the patch, or nil if no patch was
+// needed.
+func (m *Manager) complete(j *job, api *v1.Pod, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.inFlight--
 	e := j.entry
 	e.sending = false
-	e.held = j.running && terminal(&j.status) && !terminal(&j.api.Status)
+	e.withheld = j.running && terminal(&j.status) && !terminal(&j.api.Status)
 	e.deleted = e.deleted || j.deleted
 	if j.gone && e.api == j.api {
-		e.api = nil // until it is seen again
+		e.api = nil // until the watch reports it again
 	}
 	if api != nil {
-		e.take(api) // its watch may have been faster
+		e.setAPI(api) // the watch may already have delivered a newer version
 	}
-	again := e.dirty || err != nil // asked for while it was sent
+	again := e.dirty || err != nil // dirty if it changed while in flight
 	e.dirty = false
 	if err == nil {
 		e.failures, e.after = 0, time.Time{}
@@ -126,19 +126,19 @@ func (m *Manager) settle(j *job, api *v1.Pod, err error) {
 
 func (m *Manager) failedLocked(j *job, err error) {
 	if errors.Is(err, context.Canceled) {
-		return // stopping: the rest is sent by the flush
+		return // stopping: the flush retries
 	}
 	e := j.entry
 	e.failures++
 	e.after = time.Now().Add(retry.Backoff(e.failures, m.cfg.RetryMin, m.cfg.RetryMax))
 	if e.failures == 1 {
-		m.cfg.Log.Warn("send pod status, trying again", "pod", j.api.Namespace+"/"+j.api.Name, "podUID", e.uid, "err", err)
+		m.cfg.Log.Warn("cannot update pod status; retrying", "pod", j.api.Namespace+"/"+j.api.Name, "podUID", e.uid, "err", err)
 	}
 }
 
-// bring makes the API's status of a pod ours, and deletes the pod if it is to
-// go and nothing of it is left.
-func (m *Manager) bring(ctx context.Context, j *job) (*v1.Pod, error) {
+// syncStatus patches the pod's status, and deletes the pod if it is marked for deletion and cleaned
+// up.
+func (m *Manager) syncStatus(ctx context.Context, j *job) (*v1.Pod, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
 	pods := m.cfg.Pods(j.api.Namespace)
@@ -149,49 +149,48 @@ func (m *Manager) bring(ctx context.Context, j *job) (*v1.Pod, error) {
 		return nil, err
 	}
 	api := j.api
-	var answer *v1.Pod
+	var response *v1.Pod
 	if patch != nil {
-		answer, err = pods.Patch(ctx, api.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
+		response, err = pods.Patch(ctx, api.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 		if isGone(err) {
 			j.gone = true
 			return nil, nil
 		} else if err != nil {
 			return nil, fmt.Errorf("patch status of pod %s/%s: %w", api.Namespace, api.Name, err)
 		}
-		api = answer
+		api = response
 	}
-	// Upstream, too, waits for a last phase to be seen before it deletes.
+	// Like upstream, delete only after the API shows a terminal phase.
 	if !j.finished || j.mirror || api.DeletionTimestamp == nil || !terminal(&api.Status) {
-		return answer, nil
+		return response, nil
 	}
 	err = pods.Delete(ctx, api.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(0)),
 		Preconditions:      metav1.NewUIDPreconditions(string(api.UID)),
 	})
 	if err != nil && !isGone(err) {
-		return answer, fmt.Errorf("delete pod %s/%s: %w", api.Namespace, api.Name, err)
+		return response, fmt.Errorf("delete pod %s/%s: %w", api.Namespace, api.Name, err)
 	}
 	j.deleted = true
-	return answer, nil
+	return response, nil
 }
 
-// isGone reports whether a call failed because the pod, or the one of that UID,
-// does not exist any more.
+// isGone reports whether a request failed because no pod with that name and UID exists.
 func isGone(err error) bool { return apierrors.IsNotFound(err) || apierrors.IsConflict(err) }
 
-// merge returns the status that the API is to have: ours, with what others
-// write as it is there. As long as containers may run, the phase does not become
-// Succeeded or Failed: controllers take that for permission to replace the pod;
-// nor is it told that the node ended it.
+// merge returns the status to write: the computed one, with the fields that other components own
+// copied from old. While containers may be running, a terminal phase and the kubelet's
+// DisruptionTarget condition are withheld, because controllers treat them as permission to replace
+// the pod.
 func merge(old, status v1.PodStatus, running bool) v1.PodStatus {
 	var all []v1.PodCondition
 	for _, c := range old.Conditions {
-		if !slices.Contains(ours, c.Type) {
+		if !slices.Contains(kubeletConditions, c.Type) {
 			all = append(all, c)
 		}
 	}
 	for _, c := range status.Conditions {
-		if slices.Contains(ours, c.Type) {
+		if slices.Contains(kubeletConditions, c.Type) {
 			all = append(all, c)
 		}
 	}
@@ -207,8 +206,8 @@ func merge(old, status v1.PodStatus, running bool) v1.PodStatus {
 	return status
 }
 
-// statusPatch returns the patch from what the API has to status, or nil if they
-// are the same. It applies to this UID only.
+// statusPatch returns the patch from the API's status to status, or nil if they are equal. The
+// patch has a UID precondition.
 func statusPatch(api *v1.Pod, status v1.PodStatus) ([]byte, error) {
 	old, err := json.Marshal(v1.Pod{Status: api.Status})
 	if err != nil {
@@ -220,7 +219,7 @@ func statusPatch(api *v1.Pod, status v1.PodStatus) ([]byte, error) {
 	}
 	patch, err := strategicpatch.CreateTwoWayMergePatch(old, wanted, v1.Pod{})
 	if err != nil {
-		return nil, fmt.Errorf("make status patch: %w", err)
+		return nil, fmt.Errorf("create status patch: %w", err)
 	}
 	if bytes.Equal(patch, fmt.Appendf(nil, `{"metadata":{"uid":%q}}`, api.UID)) {
 		return nil, nil
@@ -228,7 +227,7 @@ func statusPatch(api *v1.Pod, status v1.PodStatus) ([]byte, error) {
 	return patch, nil
 }
 
-// retryNow forgets all pauses.
+// retryNow cancels all backoffs.
 func (m *Manager) retryNow() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -237,7 +236,7 @@ func (m *Manager) retryNow() {
 	}
 }
 
-// idle reports whether everything was sent once, even if it failed.
+// idle reports whether every dirty entry has been attempted once, successfully or not.
 func (m *Manager) idle() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

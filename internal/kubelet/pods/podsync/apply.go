@@ -15,26 +15,26 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// A run is one SyncPod in hand.
+// A run is the state of one SyncPod call.
 type run struct {
 	s       *Syncer
 	pod     *v1.Pod
-	status  *observed.Status // replaced when the sandbox is new
+	status  *observed.Status // replaced after a new sandbox is created
 	node    *criconfig.Node
 	cgroup  string
-	sandbox *runtimeapi.PodSandboxConfig // made when first needed
-	users   *criconfig.UserIDs           // the pod's own; nil: the host's, or not known yet
-	id      string                       // of the sandbox
+	sandbox *runtimeapi.PodSandboxConfig // built on first use
+	users   *criconfig.UserIDs           // the pod's user namespace; nil if it uses the host's, or not looked up yet
+	id      string                       // the sandbox ID
 
-	restartAll bool // the pod's status says so
+	restartAll bool // the status has the condition AllContainersRestarting
 
-	imageVolumes map[string]imageVolume // those pulled so far, by the pod's names for them
+	imageVolumes map[string]imageVolume // pulled so far, by volume name
 
-	old     map[string]reason.Wait // of the last run
-	waits   map[string]reason.Wait // the same until it is known better
+	old     map[string]reason.Wait // from the previous sync
+	waits   map[string]reason.Wait // starts as old; replaced when containers are started
 	retryAt time.Time
 
-	narrow bool // the pod's cgroup has to shrink once its containers have
+	narrow bool // the pod's cgroup must shrink after its containers have
 }
 
 func (r *run) do(ctx context.Context) error {
@@ -42,11 +42,11 @@ func (r *run) do(ctx context.Context) error {
 		return err
 	}
 	acts := plan(planInput{
-		pod: r.pod, status: r.status, probes: r.s.cfg.Probes, pauses: podPauses{r.s.crash, r.pod}, sizes: r.sizes, now: time.Now(),
+		pod: r.pod, status: r.status, probes: r.s.cfg.Probes, backoffs: podBackoffs{r.s.crash, r.pod}, sizes: r.sizes, now: time.Now(),
 		restartAll: r.restartAll,
 	})
 	if len(acts.resets) > 0 {
-		return r.reset(ctx, acts.resets) // which wakes the worker again
+		return r.reset(ctx, acts.resets) // the resulting runtime events trigger the next sync
 	}
 	if err := r.stop(ctx, acts); err != nil {
 		return err
@@ -72,17 +72,17 @@ func (r *run) do(ctx context.Context) error {
 	return r.start(ctx, acts)
 }
 
-// podPauses are the crash back-offs of one pod.
-type podPauses struct {
+// podBackoffs are the crash backoffs of one pod.
+type podBackoffs struct {
 	backoff *backoff
 	pod     *v1.Pod
 }
 
-func (p podPauses) until(what string, failed time.Time) (time.Time, time.Duration) {
-	return p.backoff.until(p.pod.UID, what, failed)
+func (p podBackoffs) until(key string, failed time.Time) (time.Time, time.Duration) {
+	return p.backoff.until(p.pod.UID, key, failed)
 }
 
-// stop stops what the plan says.
+// stop performs the plan's kills.
 func (r *run) stop(ctx context.Context, acts actions) error {
 	if acts.killPod {
 		if acts.createSandbox {
@@ -107,8 +107,8 @@ func (r *run) stop(ctx context.Context, acts actions) error {
 	return nil
 }
 
-// remove removes the dead. It is tidying up: what cannot be removed now is
-// removed the next time, and holds nothing up.
+// remove removes dead containers and sandboxes. It is best effort: a failure blocks nothing and is
+// retried in the next sync.
 func (r *run) remove(ctx context.Context, dead removals) {
 	for i := range dead.containers {
 		c := &dead.containers[i]
@@ -117,19 +117,19 @@ func (r *run) remove(ctx context.Context, dead removals) {
 			err = r.s.cfg.Dirs.RemoveLog(c.LogPath)
 		}
 		if err != nil && ctx.Err() == nil {
-			r.s.log.Warn("dead container stays for now", "pod", r.name(), "container", c.Name, "err", err)
+			r.s.log.Warn("cannot remove dead container", "pod", r.name(), "container", c.Name, "err", err)
 		}
 	}
 	for _, id := range dead.sandboxes {
 		if err := r.s.cfg.Runtime.RemoveSandbox(ctx, id); err != nil && ctx.Err() == nil {
-			r.s.log.Warn("dead sandbox stays for now", "pod", r.name(), "object", id, "err", err)
+			r.s.log.Warn("cannot remove dead sandbox", "pod", r.name(), "object", id, "err", err)
 		}
 	}
 }
 
 func (r *run) name() string { return r.pod.Namespace + "/" + r.pod.Name }
 
-// create makes the sandbox and learns the pod's addresses.
+// create creates the sandbox and reads the pod's IPs.
 func (r *run) create(ctx context.Context, acts actions) error {
 	warnings, err := r.configure(ctx, acts.attempt)
 	if err != nil {
@@ -138,7 +138,7 @@ func (r *run) create(ctx context.Context, acts actions) error {
 	}
 	r.s.events.warnings(r.pod, warnings)
 	if err := r.s.cfg.Dirs.CreateLogDir(r.pod.Namespace, r.pod.Name, r.pod.UID, ""); err != nil {
-		return fmt.Errorf("make log folder: %w", err)
+		return fmt.Errorf("create log directory: %w", err)
 	}
 	r.id, err = r.runSandbox(ctx)
 	if err != nil {
@@ -155,13 +155,13 @@ func (r *run) create(ctx context.Context, acts actions) error {
 		return fmt.Errorf("inspect new sandbox: %w", err)
 	}
 	r.status = status
-	// The pod has its network: that is worth knowing before images are pulled.
+	// Report the pod's IPs before the image pulls, which may take long.
 	r.s.cfg.Statuses.Report(r.pod, status, r.old)
 	return nil
 }
 
-// runSandbox makes the sandbox, and sees to it that the ports of the host which
-// it takes are nobody else's.
+// runSandbox runs the sandbox and ensures that its host ports are not in use by another node on
+// this host.
 func (r *run) runSandbox(ctx context.Context) (id string, err error) {
 	handler, err := r.handler(ctx)
 	if err != nil {
@@ -169,14 +169,14 @@ func (r *run) runSandbox(ctx context.Context) (id string, err error) {
 	}
 	ports := r.sandbox.GetPortMappings()
 	if r.pod.Spec.HostNetwork {
-		ports = nil // the pod listens itself
+		ports = nil // the pod binds its ports directly
 	}
 	listeners, err := r.s.cfg.HostPorts.Check(ctx, ports)
 	if err != nil {
 		return "", err
 	}
 	for _, l := range listeners {
-		r.s.events.warn(r.pod, reason.HostPortConflict, "%s: it is no longer reached there, the pod is", l)
+		r.s.events.warn(r.pod, reason.HostPortConflict, "%s: traffic to that port now goes to the pod instead", l)
 	}
 	if id, err = r.s.cfg.Runtime.RunSandbox(ctx, r.sandbox, handler); err != nil {
 		return "", err
@@ -187,8 +187,8 @@ func (r *run) runSandbox(ctx context.Context) (id string, err error) {
 	return id, nil
 }
 
-// takeUsers learns which of the host's users are the pod's, if it has its own.
-func (r *run) takeUsers(ctx context.Context) error {
+// resolveUsers looks up the pod's ID mapping if it has its own user namespace.
+func (r *run) resolveUsers(ctx context.Context) error {
 	if !criconfig.UsesUserNamespace(r.pod) || r.users != nil {
 		return nil
 	}
@@ -208,7 +208,7 @@ func (r *run) takeUsers(ctx context.Context) error {
 }
 
 func (r *run) configure(ctx context.Context, attempt uint32) ([]criconfig.Warning, error) {
-	if err := r.takeUsers(ctx); err != nil {
+	if err := r.resolveUsers(ctx); err != nil {
 		return nil, err
 	}
 	config, warnings, err := r.node.Sandbox(r.pod, attempt, r.cgroup, r.users)
@@ -216,8 +216,8 @@ func (r *run) configure(ctx context.Context, attempt uint32) ([]criconfig.Warnin
 	return warnings, err
 }
 
-// start starts the containers of the plan. One that cannot start does not keep
-// the others from starting, except an init container.
+// start starts the planned containers. A failure does not block the remaining containers, unless an
+// init container failed.
 func (r *run) start(ctx context.Context, acts actions) error {
 	r.waits = map[string]reason.Wait{}
 	var errs []error
@@ -243,12 +243,12 @@ func (r *run) start(ctx context.Context, acts actions) error {
 	return errors.Join(errs...)
 }
 
-// A startError is why a container did not start, in the words of the API.
+// A startError is why a container did not start, as shown in the API.
 type startError struct {
 	wait    reason.Wait
-	retryAt time.Time // when it may; zero: as soon as the worker likes
-	event   string    // what the warning says after "Error: "; empty: there is none
-	err     error     // nil: it only has to wait
+	retryAt time.Time // when to retry; zero leaves it to the worker's backoff
+	event   string    // text of the warning event after "Error: "; empty for no event
+	err     error     // nil if the container only has to wait
 }
 
 func (e *startError) Error() string {
@@ -260,8 +260,8 @@ func (e *startError) Error() string {
 
 func (e *startError) Unwrap() error { return e.err }
 
-// failed notes why a container did not start and returns what the worker has to
-// know: nil if the container only has to wait.
+// failed records why a container did not start. It returns the error for the worker, or nil if the
+// container only has to wait.
 func (r *run) failed(st start, err error) error {
 	var why *startError
 	if !errors.As(err, &why) {
@@ -277,8 +277,8 @@ func (r *run) failed(st start, err error) error {
 		r.s.events.container(r.pod, name, v1.EventTypeWarning, reason.Failed, "Error: "+why.event)
 	}
 	if !why.retryAt.IsZero() {
-		if why.err != nil && changed { // without an API server nothing else tells
-			r.s.log.Warn("container cannot start, trying again", "pod", r.name(), "container", name, "err", why)
+		if why.err != nil && changed { // without an API server, the log is the only trace
+			r.s.log.Warn("cannot start container; retrying", "pod", r.name(), "container", name, "err", why)
 		}
 		return nil
 	}
@@ -314,13 +314,13 @@ func (r *run) startOne(ctx context.Context, st start) error {
 	}
 	r.s.rememberSize(r.pod.UID, id, config.GetLinux().GetResources())
 	if st.previous != nil && st.previous.State == observed.Exited {
-		// Only now: what never got this far was no new run that could crash.
+		// Only after creation: an attempt that fails earlier is not a run that could crash.
 		r.s.crash.lengthen(r.pod.UID, backoffKey(st.container), st.previous.FinishedAt, time.Now())
 	}
 	r.s.events.container(r.pod, st.container.Name, v1.EventTypeNormal, reason.Created, "Container created")
-	// Before the start: a container that runs has its link, wherever the agent dies.
+	// Link before starting, so that a running container has its link even if the kubelet crashes.
 	if err := r.s.cfg.Dirs.LinkLog(r.pod, st.container.Name, id, filepath.Join(r.sandbox.GetLogDirectory(), config.GetLogPath())); err != nil {
-		r.s.log.Warn("log has no link for log shippers", "pod", r.name(), "container", st.container.Name, "err", err)
+		r.s.log.Warn("cannot create container log symlink", "pod", r.name(), "container", st.container.Name, "err", err)
 	}
 	if err := r.s.cfg.Runtime.StartContainer(ctx, id); err != nil {
 		return &startError{wait: reason.Wait{Reason: reason.RunContainerError, Message: err.Error()}, event: err.Error(), err: err}
@@ -329,7 +329,7 @@ func (r *run) startOne(ctx context.Context, st start) error {
 	return r.postStart(ctx, st.container, id)
 }
 
-// postStart runs a hook to its end; the container is killed if it fails.
+// postStart runs the postStart hook and kills the container if it fails.
 func (r *run) postStart(ctx context.Context, c *v1.Container, id string) error {
 	if c.Lifecycle == nil || c.Lifecycle.PostStart == nil {
 		return nil
@@ -338,7 +338,7 @@ func (r *run) postStart(ctx context.Context, c *v1.Container, id string) error {
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	// What the hook says stays out of the event, which more people may read.
+	// Keep the hook's output out of the event, which has a wider audience.
 	r.s.events.container(r.pod, c.Name, v1.EventTypeWarning, reason.FailedPostStartHook, "PostStartHook failed")
 	stopErr := r.s.killContainer(ctx, r.pod, stop{id: id, name: c.Name, message: "FailedPostStartHook", grace: gracePeriod(r.pod, nil), ips: r.ips()})
 	return &startError{wait: reason.Wait{Reason: reason.PostStartHookError, Message: err.Error()}, err: errors.Join(err, stopErr)}

@@ -7,11 +7,11 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A backoff says how long to pause before something that failed is tried
-// again: first, then twice as long each time, up to max. What went well for
-// longer than reset starts over. As upstream's, the first failure costs no pause.
+// A backoff tracks exponential backoffs by pod and key. The delay starts at first and doubles up to
+// max. It starts over after running for longer than reset without a failure. As upstream, the first
+// failure has no delay.
 //
-// It may be used from any goroutine.
+// It is safe for concurrent use.
 type backoff struct {
 	first, max, reset time.Duration
 
@@ -22,8 +22,8 @@ type backoff struct {
 }
 
 type delay struct {
-	pause time.Duration
-	since time.Time // when it was last lengthened
+	length time.Duration
+	since  time.Time // time of the last increase
 }
 
 func newBackoff(first, longest, reset time.Duration) *backoff {
@@ -32,38 +32,38 @@ func newBackoff(first, longest, reset time.Duration) *backoff {
 	return b
 }
 
-// until returns when the pause ends that began with a failure at failed, and
-// how long it is; zero if there is none.
-func (b *backoff) until(pod types.UID, what string, failed time.Time) (time.Time, time.Duration) {
+// until returns the end and the length of the backoff for a failure at failed, or zeros if there is
+// none.
+func (b *backoff) until(pod types.UID, key string, failed time.Time) (time.Time, time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	d, ok := b.mu.pods[pod][what]
+	d, ok := b.mu.pods[pod][key]
 	if !ok || b.expired(d, failed) {
 		return time.Time{}, 0
 	}
-	return failed.Add(d.pause), d.pause
+	return failed.Add(d.length), d.length
 }
 
-// lengthen notes another try after a failure at failed.
-func (b *backoff) lengthen(pod types.UID, what string, failed, now time.Time) {
+// lengthen records a new attempt after a failure at failed.
+func (b *backoff) lengthen(pod types.UID, key string, failed, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	d, ok := b.mu.pods[pod][what]
+	d, ok := b.mu.pods[pod][key]
 	if !ok || b.expired(d, failed) {
-		d.pause = b.first
+		d.length = b.first
 	} else {
-		d.pause = min(d.pause*2, b.max)
+		d.length = min(d.length*2, b.max)
 	}
 	d.since = now
 	if b.mu.pods[pod] == nil {
 		b.mu.pods[pod] = map[string]delay{}
 	}
-	b.mu.pods[pod][what] = d
+	b.mu.pods[pod][key] = d
 }
 
 func (b *backoff) expired(d delay, failed time.Time) bool { return failed.Sub(d.since) > b.reset }
 
-// forget drops all that is known of a pod.
+// forget drops a pod's backoffs.
 func (b *backoff) forget(pod types.UID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// containerConfig gathers what a container's configuration is made of.
+// containerConfig builds a container's CRI configuration.
 func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*runtimeapi.ContainerConfig, error) {
 	c := st.container
 	if err := podadmit.CheckEphemeral(r.pod, c.Name); err != nil {
@@ -53,8 +53,8 @@ func (r *run) containerConfig(ctx context.Context, st start, image pulled) (*run
 	})
 }
 
-// attempt returns how often the container was restarted, with this time. One
-// that was created and never ran does not count.
+// attempt returns the restart count for this start. A container that was created and never ran does
+// not count.
 func (r *run) attempt(st start) int32 {
 	if st.previous != nil {
 		if st.previous.State == observed.Created {
@@ -62,15 +62,15 @@ func (r *run) attempt(st start) int32 {
 		}
 		return st.previous.RestartCount + 1
 	}
-	// A runtime may forget containers, at a reboot for example; their logs
-	// remember how many there were, and must not be written over.
+	// The runtime may lose containers, for example on reboot. Their logs preserve the count and
+	// must not be overwritten.
 	if last, ok := r.s.cfg.Dirs.LastAttempt(r.pod.Namespace, r.pod.Name, r.pod.UID, st.container.Name); ok {
 		return last + 1
 	}
 	return 0
 }
 
-// target returns the ID of the container whose processes an ephemeral one sees.
+// target returns the ID of the container whose PID namespace an ephemeral container joins.
 func (r *run) target(st start) (string, error) {
 	if st.target == "" {
 		return "", nil
@@ -87,7 +87,7 @@ func (r *run) env(ctx context.Context, c *v1.Container) ([]criconfig.Var, error)
 	if r.node.NeedsServices(r.pod) {
 		var err error
 		services, err = r.s.cfg.Services(ctx, r.pod.Namespace)
-		// In a cluster a static pod does without: it may be the API server.
+		// In a cluster a static pod starts without services: it may be the API server.
 		optional := r.node.ServiceHost == "" && staticpod.IsStatic(r.pod)
 		if err != nil && !optional {
 			return nil, fmt.Errorf("services have not been read, cannot construct envvars: %w", err)
@@ -106,8 +106,8 @@ func (r *run) env(ctx context.Context, c *v1.Container) ([]criconfig.Var, error)
 	})
 }
 
-// envFile reads a file of variables. The details of a failure stay in the log:
-// they could tell a pod's owner about the node's files.
+// envFile reads the file of a fileKeyRef. Details of a failure are only logged, because they could
+// disclose the node's files to the pod's owner.
 func (r *run) envFile(volume, path string) ([]byte, error) {
 	dir, ok := r.s.cfg.Volumes.Paths(r.pod.UID)[volume]
 	if !ok {
@@ -120,7 +120,7 @@ func (r *run) envFile(volume, path string) ([]byte, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("env file %q of volume %q: %w", path, volume, fs.ErrNotExist)
 	}
-	r.s.log.Warn("file of variables cannot be read", "pod", r.name(), "volume", volume, "err", err)
+	r.s.log.Warn("cannot read env file", "pod", r.name(), "volume", volume, "err", err)
 	return nil, fmt.Errorf("couldn't read env file %q of volume %q", path, volume)
 }
 
@@ -179,11 +179,11 @@ func (r *run) devices(c *v1.Container) ([]*runtimeapi.Device, error) {
 	if len(c.VolumeDevices) == 0 {
 		return nil, nil
 	}
-	there := r.s.cfg.Volumes.Devices(r.pod.UID)
+	available := r.s.cfg.Volumes.Devices(r.pod.UID)
 	var out []*runtimeapi.Device
 	for i := range c.VolumeDevices {
 		d := &c.VolumeDevices[i]
-		device, ok := there[d.Name]
+		device, ok := available[d.Name]
 		if !ok {
 			return nil, fmt.Errorf("cannot find volume %q to pass into container %q", d.Name, c.Name)
 		}
@@ -203,8 +203,8 @@ func (r *run) recursiveReadOnly(ctx context.Context, m *v1.VolumeMount) (bool, e
 	return criconfig.RecursiveReadOnly(m, r.node.SupportsRecursiveReadOnly(handler))
 }
 
-// subPath makes a part of a volume ready to be mounted. The details of a failure
-// stay in the log: they could tell a pod's owner about the node's files.
+// subPath prepares a subPath mount. Details of a failure are only logged, because they could
+// disclose the node's files to the pod's owner.
 func (r *run) subPath(ctx context.Context, c *v1.Container, index int, sub string) (string, error) {
 	name := c.VolumeMounts[index].Name
 	ctx, cancel := context.WithTimeout(ctx, r.s.cfg.MountWait) // the volume may hang
@@ -212,7 +212,7 @@ func (r *run) subPath(ctx context.Context, c *v1.Container, index int, sub strin
 	path, err := r.s.cfg.Volumes.SubPath(ctx, podvolumes.SubPath{PodUID: r.pod.UID, Volume: name, Path: sub, Container: c.Name, Index: index})
 	if err != nil {
 		if !errors.Is(err, context.Canceled) {
-			r.s.log.Warn("subPath cannot be prepared", "pod", r.name(), "container", c.Name, "volume", name, "err", err)
+			r.s.log.Warn("cannot prepare subPath", "pod", r.name(), "container", c.Name, "volume", name, "err", err)
 		}
 		return "", fmt.Errorf("failed to prepare subPath for volumeMount %q of container %q", name, c.Name)
 	}

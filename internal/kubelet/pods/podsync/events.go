@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// What events of one pod say, in upstream's words.
+// Event messages, copied from upstream.
 const (
 	networkNotReadyText  = "network is not ready: %v"
 	sandboxChangedText   = "Pod sandbox changed, it will be killed and re-created."
@@ -17,7 +17,7 @@ const (
 	failedInspectionText = "Unable to get pod sandbox status: %v"
 )
 
-// events writes events about pods and their containers.
+// events emits events for pods and their containers.
 type events struct {
 	recorder record.EventRecorder
 }
@@ -40,8 +40,8 @@ func (e events) container(pod *v1.Pod, name, kind, why, message string) {
 	e.recorder.Event(containerRef(pod, name), kind, why, message)
 }
 
-// containerRef refers to a pod with the container's place in it, by which
-// events are told apart.
+// containerRef returns a reference to a pod with the container's field path, which keeps the events
+// of different containers apart.
 func containerRef(pod *v1.Pod, name string) *v1.ObjectReference {
 	return &v1.ObjectReference{
 		Kind: "Pod", APIVersion: "v1",
@@ -51,7 +51,7 @@ func containerRef(pod *v1.Pod, name string) *v1.ObjectReference {
 }
 
 func fieldPath(pod *v1.Pod, name string) string {
-	if name == "" { // an image that a volume is made of
+	if name == "" { // an image volume
 		return ""
 	}
 	list := "ephemeralContainers"
@@ -68,7 +68,7 @@ func fieldPath(pod *v1.Pod, name string) string {
 	return fmt.Sprintf("spec.%s{%s}", list, name)
 }
 
-// describe names a pod in messages as upstream does.
+// describe formats a pod for messages as upstream does.
 func describe(pod *v1.Pod) string {
 	return fmt.Sprintf("%s_%s(%s)", pod.Name, pod.Namespace, pod.UID)
 }

@@ -20,12 +20,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// maxHookAnswer is how much of an answer is read so that its connection can be
-// used again, in bytes.
-const maxHookAnswer = 10 << 10
+// maxHookResponse is the number of bytes of a response that are drained so that the connection can
+// be reused.
+const maxHookResponse = 10 << 10
 
-// hookClient returns the client for HTTP hooks. As upstream's, it checks no
-// certificate: the address is the pod's own.
+// hookClient returns the client for HTTP hooks. Like upstream's, it does not verify certificates:
+// the address is the pod's own.
 func hookClient() *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see above
@@ -33,13 +33,13 @@ func hookClient() *http.Client {
 	}}
 }
 
-// A hook says where a lifecycle hook runs.
+// A hook is the target of a lifecycle hook.
 type hook struct {
 	containerID string
-	ips         []string // the pod's
+	ips         []string // the pod's IPs
 }
 
-// runHook runs a lifecycle hook to its end.
+// runHook runs a lifecycle hook to completion.
 func (s *Syncer) runHook(ctx context.Context, pod *v1.Pod, c *v1.Container, h *v1.LifecycleHandler, at hook) error {
 	switch {
 	case h.Exec != nil:
@@ -60,12 +60,12 @@ func (s *Syncer) runHook(ctx context.Context, pod *v1.Pod, c *v1.Container, h *v
 			return ctx.Err()
 		}
 	default:
-		return errors.New("a hook of a kind that is not supported")
+		return errors.New("unsupported lifecycle hook type")
 	}
 }
 
-// httpHook sends a hook's request; any answer is success, as upstream has it.
-// A server that speaks HTTP where HTTPS was asked for is asked again in HTTP.
+// httpHook sends a hook's request. As upstream, any response is a success, and an HTTPS request
+// that gets an HTTP response is retried over HTTP.
 func (s *Syncer) httpHook(ctx context.Context, pod *v1.Pod, c *v1.Container, get *v1.HTTPGetAction, ips []string) error {
 	req, err := hookRequest(ctx, c, get, ips)
 	if err != nil {
@@ -77,7 +77,7 @@ func (s *Syncer) httpHook(ctx context.Context, pod *v1.Pod, c *v1.Container, get
 	}
 	req = req.Clone(ctx)
 	req.URL.Scheme = "http"
-	req.Header.Del("Authorization") // not over a connection that others may read
+	req.Header.Del("Authorization") // never send credentials in plaintext
 	if err := s.send(req); err != nil {
 		return err
 	}
@@ -86,12 +86,12 @@ func (s *Syncer) httpHook(ctx context.Context, pod *v1.Pod, c *v1.Container, get
 }
 
 func (s *Syncer) send(req *http.Request) error {
-	answer, err := s.cfg.HTTP.Do(req)
+	resp, err := s.cfg.HTTP.Do(req)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(io.Discard, io.LimitReader(answer.Body, maxHookAnswer))
-	return errors.Join(err, answer.Body.Close())
+	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, maxHookResponse))
+	return errors.Join(err, resp.Body.Close())
 }
 
 func isPlainHTTP(err error) bool {
@@ -138,7 +138,7 @@ func hookRequest(ctx context.Context, c *v1.Container, get *v1.HTTPGetAction, ip
 	return req, nil
 }
 
-// hookPort resolves a port by number or by the name that the container gives it.
+// hookPort resolves a port number or name.
 func hookPort(c *v1.Container, port intstr.IntOrString) (int, error) {
 	number := port.IntValue()
 	if port.Type == intstr.String {

@@ -17,8 +17,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
 )
 
-// TestHookKinds holds that a hook of a kind that upstream's API takes and its
-// kubelet cannot run fails as a hook does.
+// TestHookKinds checks that a hook type that the API accepts and the upstream kubelet cannot run
+// fails like any other hook.
 func TestHookKinds(t *testing.T) {
 	w := newWorld(t, nil)
 	w.main().Lifecycle = &v1.Lifecycle{PostStart: &v1.LifecycleHandler{TCPSocket: &v1.TCPSocketAction{Port: intstr.FromInt32(80)}}}
@@ -26,7 +26,7 @@ func TestHookKinds(t *testing.T) {
 		t.Error("got no error")
 	}
 	w.wantRunning("")
-	w.wantWait("main", "PostStartHookError", "not supported")
+	w.wantWait("main", "PostStartHookError", "unsupported lifecycle hook type")
 	w.wantEvents("Warning FailedPostStartHook PostStartHook failed")
 }
 
@@ -107,8 +107,8 @@ func TestHooks(t *testing.T) {
 		w.wantEvents("Warning FailedPostStartHook PostStartHook failed", "Normal Killing FailedPostStartHook")
 	})
 	t.Run("postStart over HTTP", func(t *testing.T) {
-		asked := make(chan *http.Request, 1)
-		server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { asked <- r }))
+		requested := make(chan *http.Request, 1)
+		server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { requested <- r }))
 		defer server.Close()
 		u, err := url.Parse(server.URL)
 		if err != nil {
@@ -124,8 +124,8 @@ func TestHooks(t *testing.T) {
 			Host: u.Hostname(), Port: intstr.FromString("hook"), Path: "up?x=1", Scheme: v1.URISchemeHTTPS,
 			HTTPHeaders: []v1.HTTPHeader{{Name: "Host", Value: "me"}, {Name: "Authorization", Value: "s"}, {Name: "X", Value: "y"}},
 		}}}
-		w.mustSync() // asked in HTTPS, answered in HTTP, asked again
-		r := <-asked
+		w.mustSync() // the HTTPS request gets an HTTP response and is retried
+		r := <-requested
 		if r.URL.String() != "/up?x=1" || r.Host != "me" || r.Header.Get("X") != "y" || r.Header.Get("Authorization") != "" {
 			t.Errorf("got %s for %s with %v", r.URL, r.Host, r.Header)
 		}

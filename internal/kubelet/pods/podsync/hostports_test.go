@@ -10,15 +10,15 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// ports is a host with neighbours.
+// ports fakes a host on which other processes and nodes use ports.
 type ports struct {
 	listeners      []string
 	check, confirm error
-	asked          int
+	requested      int
 }
 
 func (p *ports) Check(_ context.Context, wanted []*runtimeapi.PortMapping) ([]string, error) {
-	p.asked += len(wanted)
+	p.requested += len(wanted)
 	return p.listeners, p.check
 }
 
@@ -52,8 +52,8 @@ func TestHostPorts(t *testing.T) {
 			if !errors.Is(err, test.wantErr) {
 				t.Errorf("got %v, want %v", err, test.wantErr)
 			}
-			if got := len(w.inspect().Sandboxes); got != test.wantMade || test.host.asked != test.wantAsked {
-				t.Errorf("%d sandboxes for %d ports, want %d for %d", got, test.host.asked, test.wantMade, test.wantAsked)
+			if got := len(w.inspect().Sandboxes); got != test.wantMade || test.host.requested != test.wantAsked {
+				t.Errorf("%d sandboxes for %d ports, want %d for %d", got, test.host.requested, test.wantMade, test.wantAsked)
 			}
 			if test.wantErr != nil && test.wantMade > 0 {
 				if s := w.inspect().Sandboxes[0]; s.State == runtimeapi.PodSandboxState_SANDBOX_READY {

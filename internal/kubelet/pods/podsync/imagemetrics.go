@@ -8,27 +8,27 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// imageMetrics are upstream's of images.
+// imageMetrics are the image metrics, named as upstream.
 type imageMetrics struct {
 	requests *prometheus.CounterVec
 	checks   *prometheus.CounterVec
 	duration *prometheus.HistogramVec
 }
 
-// newImageMetrics registers the metrics with to, if that is not nil.
+// newImageMetrics creates the metrics and registers them with to, unless it is nil.
 func newImageMetrics(to prometheus.Registerer) imageMetrics {
 	m := imageMetrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "kubelet_image_manager_ensure_image_requests_total",
-			Help: "Containers' requests for their image, by pull policy, by whether the image was there, and by whether it had to be pulled.",
+			Help: "Number of image requests, by pull policy, whether the image was present, and whether a pull was required.",
 		}, []string{"pull_policy", "present_locally", "pull_required"}),
 		checks: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "kubelet_imagemanager_image_mustpull_checks_total",
-			Help: "Checks whether a pod may use an image that is there, by result.",
+			Help: "Number of checks whether a pod may use a present image, by result.",
 		}, []string{"result"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "kubelet_image_pull_duration_seconds",
-			Help:    "Time from when a pull was wanted until the image was there, by the image's size.",
+			Help:    "Duration of image pulls including waiting, by image size.",
 			Buckets: []float64{1, 5, 10, 20, 30, 60, 120, 180, 240, 300, 360, 480, 600, 900, 1200, 1800, 2700, 3600},
 		}, []string{"image_size_in_bytes"}),
 	}
@@ -46,7 +46,7 @@ func (m imageMetrics) pulled(bytes uint64, took time.Duration) {
 	m.duration.WithLabelValues(sizeBucket(bytes)).Observe(took.Seconds())
 }
 
-// sizeBucket returns upstream's name of a range of sizes.
+// sizeBucket returns upstream's label value for an image size.
 func sizeBucket(bytes uint64) string {
 	const mebi, gibi = 1 << 20, 1 << 30
 	if bytes == 0 {

@@ -18,45 +18,45 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// pullSettle is how long a failed pull is shown as such before it is shown as
-// backing off.
-const pullSettle = 2 * time.Second
+// pullErrorPeriod is how long a failed pull is shown as ErrImagePull before it becomes
+// ImagePullBackOff.
+const pullErrorPeriod = 2 * time.Second
 
-// A pulled image is one that the runtime has.
+// A pulled image is present in the runtime.
 type pulled struct {
-	ref  string // the runtime's own
+	ref  string // the runtime's reference
 	user criconfig.ImageUser
 }
 
-// A puller sees to it that images are there, and that a pod may use them. One
-// image is pulled by one caller at a time.
+// A puller ensures that images are present and that the pod is authorized to use them. Pulls of the
+// same image are serialized.
 type puller struct {
-	runtime images
-	events  events
-	backoff *backoff
-	keyring keyring
-	rights  rights
-	gate    *gate
-	metrics imageMetrics
-	starts  *startMetrics
-	offline func(types.UID) bool // a pod runs without the API
+	runtime    images
+	events     events
+	backoff    *backoff
+	keyring    keyring
+	authorizer authorizer
+	gate       *gate
+	metrics    imageMetrics
+	starts     *startMetrics
+	offline    func(types.UID) bool // whether a pod was restored from the checkpoint
 
 	mu struct {
 		sync.Mutex
-		turns  map[string]*turn                 // by image
+		locks  map[string]*imageLock            // by image
 		failed map[types.UID]map[string]failure // by pod and image
 	}
 }
 
-// A turn is a lock that a waiter can give up on.
-type turn struct {
-	free  chan struct{} // holds one value while nobody pulls
+// An imageLock is a lock whose wait can be cancelled.
+type imageLock struct {
+	free  chan struct{} // holds one value while unlocked
 	users int           // guarded by puller.mu
 }
 
 type failure struct {
 	at      time.Time
-	message string // as the container's state says it, with its reason
+	message string // reason and message, as in the container's state
 }
 
 func newPuller(cfg Config, events events, starts *startMetrics) *puller {
@@ -66,29 +66,29 @@ func newPuller(cfg Config, events events, starts *startMetrics) *puller {
 		keyring: keyring{events: events, objects: cfg.Objects, node: cfg.ImageCredentials, providers: cfg.Providers},
 		gate:    newGate(cfg.Pulls), metrics: newImageMetrics(cfg.Metrics), starts: starts,
 	}
-	p.rights = rights{policy: cfg.Pulls.Verify, records: cfg.Records, checks: p.metrics.checks, log: cfg.Log}
-	p.mu.turns = map[string]*turn{}
+	p.authorizer = authorizer{policy: cfg.Pulls.Verify, records: cfg.Records, checks: p.metrics.checks, log: cfg.Log}
+	p.mu.locks = map[string]*imageLock{}
 	p.mu.failed = map[types.UID]map[string]failure{}
 	return p
 }
 
-// A request is one container's for its image.
+// A request is one container's request for its image.
 type request struct {
 	pod     *v1.Pod
 	c       *v1.Container
-	ref     string // what the runtime is asked for
+	ref     string // the reference passed to the runtime
 	policy  v1.PullPolicy
 	sandbox *runtimeapi.PodSandboxConfig
 
-	// credentials returns what to try the pull with. They are looked for when
-	// first wanted: that may mean to run a program, or to ask the API.
+	// credentials returns the credentials to pull with. They are resolved lazily, because that may
+	// run a plugin or call the API server.
 	credentials func() []criconfig.Credential
 
-	present, required string // for the metric; empty: not known
+	present, required string // metric labels; empty if unknown
 }
 
-// ensure returns a container's image, pulled if its policy or its pod's rights
-// say so. Its errors are *startError, or ctx's.
+// ensure returns a container's image, pulling it if the pull policy or the credential verification
+// requires that. It returns a *startError or ctx's error.
 func (p *puller) ensure(ctx context.Context, pod *v1.Pod, c *v1.Container, sandbox *runtimeapi.PodSandboxConfig) (pulled, error) {
 	q := &request{pod: pod, c: c, policy: criconfig.PullPolicy(c), sandbox: sandbox}
 	defer p.metrics.count(q)
@@ -106,16 +106,16 @@ func (p *puller) ensure(ctx context.Context, pod *v1.Pod, c *v1.Container, sandb
 		}
 	}
 	q.required = "true"
-	if err := p.paused(pod, c); err != nil {
+	if err := p.checkBackoff(pod, c); err != nil {
 		return pulled{}, err
 	}
-	waited, release, err := p.take(ctx, q.ref)
+	waited, release, err := p.lockImage(ctx, q.ref)
 	if err != nil {
 		return pulled{}, err
 	}
 	defer release()
 	if waited && q.policy != v1.PullAlways {
-		// Whoever was before may have pulled it.
+		// The previous holder of the lock may have pulled the image.
 		image, err := p.present(ctx, q)
 		if err != nil || image != nil {
 			return found(image), err
@@ -124,8 +124,7 @@ func (p *puller) ensure(ctx context.Context, pod *v1.Pod, c *v1.Container, sandb
 	return p.pull(ctx, q)
 }
 
-// present returns the image if the runtime has it and the pod may use it as it
-// is, or nil.
+// present returns the image if the runtime has it and the pod may use it without a pull, or nil.
 func (p *puller) present(ctx context.Context, q *request) (*runtimeapi.Image, error) {
 	image, err := p.runtime.Image(ctx, q.ref)
 	if err != nil {
@@ -134,15 +133,15 @@ func (p *puller) present(ctx context.Context, q *request) (*runtimeapi.Image, er
 		return nil, &startError{wait: reason.Wait{Reason: reason.ImageInspectError, Message: message}, event: reason.ImageInspectError, err: err}
 	}
 	q.present = fmt.Sprint(image != nil)
-	if image != nil && p.rights.may(q, image) {
+	if image != nil && p.authorizer.allows(q, image) {
 		q.required = "false"
-		p.forgive(q.pod, q.c)
-		p.isThere(q)
+		p.clearFailure(q.pod, q.c)
+		p.reportPresent(q)
 		return image, nil
 	}
 	if q.policy == v1.PullNever {
-		// The same words where it is there and not for this pod, which is not to
-		// learn that.
+		// Use the same message when the image is present but not authorized, so that the pod's
+		// owner cannot tell the difference.
 		message := fmt.Sprintf("Container image %q is not present with pull policy of Never", q.c.Image)
 		p.events.container(q.pod, q.c.Name, v1.EventTypeWarning, reason.ErrImageNeverPull, message)
 		return nil, &startError{wait: reason.Wait{Reason: reason.ErrImageNeverPull, Message: message}, event: reason.ErrImageNeverPull, err: errors.New(message)}
@@ -150,8 +149,8 @@ func (p *puller) present(ctx context.Context, q *request) (*runtimeapi.Image, er
 	return nil, nil
 }
 
-// isThere tells that a container uses an image that was there.
-func (p *puller) isThere(q *request) {
+// reportPresent emits the event for an image that is already present.
+func (p *puller) reportPresent(q *request) {
 	p.events.container(q.pod, q.c.Name, v1.EventTypeNormal, reason.Pulled,
 		fmt.Sprintf("Container image %q already present on machine and can be accessed by the pod", q.c.Image))
 }
@@ -164,8 +163,8 @@ func found(image *runtimeapi.Image) pulled {
 	return out
 }
 
-// paused returns an error while an earlier failure's back-off lasts.
-func (p *puller) paused(pod *v1.Pod, c *v1.Container) error {
+// checkBackoff returns an error during the backoff after a failed pull.
+func (p *puller) checkBackoff(pod *v1.Pod, c *v1.Container) error {
 	p.mu.Lock()
 	last, ok := p.mu.failed[pod.UID][c.Image]
 	p.mu.Unlock()
@@ -184,15 +183,14 @@ func (p *puller) paused(pod *v1.Pod, c *v1.Container) error {
 	}
 }
 
-// take waits for this caller's turn to pull an image. waited says that another
-// one was before it.
-func (p *puller) take(ctx context.Context, ref string) (waited bool, release func(), err error) {
+// lockImage acquires the pull lock of an image. waited reports whether another caller held it.
+func (p *puller) lockImage(ctx context.Context, ref string) (waited bool, release func(), err error) {
 	p.mu.Lock()
-	t := p.mu.turns[ref]
+	t := p.mu.locks[ref]
 	if t == nil {
-		t = &turn{free: make(chan struct{}, 1)}
+		t = &imageLock{free: make(chan struct{}, 1)}
 		t.free <- struct{}{}
-		p.mu.turns[ref] = t
+		p.mu.locks[ref] = t
 	}
 	waited = t.users > 0
 	t.users++
@@ -201,7 +199,7 @@ func (p *puller) take(ctx context.Context, ref string) (waited bool, release fun
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if t.users--; t.users == 0 {
-			delete(p.mu.turns, ref)
+			delete(p.mu.locks, ref)
 		}
 	}
 	select {
@@ -213,9 +211,9 @@ func (p *puller) take(ctx context.Context, ref string) (waited bool, release fun
 	}
 }
 
-// ranWith reports whether a pod that runs without the API had a container with
-// this very image. Its right to the image was checked then, and who asks for each
-// start to be checked cannot want that a node without a network runs nothing.
+// ranWith reports whether a pod restored from the checkpoint already ran a container with this
+// exact image. The pod was authorized at that time, and requiring a pull for every start must not
+// leave an offline node unable to run anything.
 func (p *puller) ranWith(pod *v1.Pod, c *v1.Container, image *runtimeapi.Image) bool {
 	if !p.offline(pod.UID) {
 		return false
@@ -230,15 +228,15 @@ func (p *puller) ranWith(pod *v1.Pod, c *v1.Container, image *runtimeapi.Image) 
 	return false
 }
 
-// forgive forgets that pulls of an image failed.
-func (p *puller) forgive(pod *v1.Pod, c *v1.Container) {
+// clearFailure forgets the failed pulls of an image.
+func (p *puller) clearFailure(pod *v1.Pod, c *v1.Container) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.mu.failed[pod.UID], c.Image)
 }
 
-// note remembers a failed pull.
-func (p *puller) note(pod *v1.Pod, c *v1.Container, err error) error {
+// recordFailure records a failed pull and returns its startError.
+func (p *puller) recordFailure(pod *v1.Pod, c *v1.Container, err error) error {
 	now := time.Now()
 	p.events.container(pod, c.Name, v1.EventTypeWarning, reason.Failed, fmt.Sprintf("Failed to pull image %q: %v", c.Image, err))
 	p.backoff.lengthen(pod.UID, c.Image, now, now)
@@ -249,10 +247,10 @@ func (p *puller) note(pod *v1.Pod, c *v1.Container, err error) error {
 		p.mu.failed[pod.UID] = map[string]failure{}
 	}
 	p.mu.failed[pod.UID][c.Image] = failure{now, wait.Reason + ": " + wait.Message}
-	return &startError{wait: wait, retryAt: now.Add(pullSettle), event: wait.Reason}
+	return &startError{wait: wait, retryAt: now.Add(pullErrorPeriod), event: wait.Reason}
 }
 
-// failedPull says in upstream's words why an image could not be pulled.
+// failedPull returns upstream's waiting reason and message for a pull error.
 func failedPull(image string, err error) reason.Wait {
 	for _, special := range []struct {
 		is           error
@@ -269,7 +267,7 @@ func failedPull(image string, err error) reason.Wait {
 	return reason.Wait{Reason: reason.ErrImagePull, Message: err.Error()}
 }
 
-// forget drops all that is known of a pod.
+// forget drops a pod's pull state.
 func (p *puller) forget(pod types.UID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

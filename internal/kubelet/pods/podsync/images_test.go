@@ -33,7 +33,7 @@ func TestImages(t *testing.T) {
 		w.main().Image = other
 		w.mustSync()
 		w.wantWait("main", "ErrImagePull", "")
-		w.wantRetry(pullSettle)
+		w.wantRetry(pullErrorPeriod)
 		w.wantEvents("Warning Failed Error: ErrImagePull")
 		w.mustSync()
 		w.wantWait("main", "ImagePullBackOff", `Back-off pulling image "reg.example/app:2": ErrImagePull: `)
@@ -65,10 +65,10 @@ func TestImages(t *testing.T) {
 	t.Run("with the node's credentials, after the pod's", func(t *testing.T) {
 		w := newWorld(t, nil)
 		w.fake.OfferImage(other)
-		var asked []string
+		var requested []string
 		w.fake.Inject(crifake.Fault{Op: "PullImage", Err: errors.New("denied"), Match: func(req any) bool {
-			asked = append(asked, req.(*runtimeapi.PullImageRequest).GetAuth().GetUsername())
-			return asked[len(asked)-1] != "node"
+			requested = append(requested, req.(*runtimeapi.PullImageRequest).GetAuth().GetUsername())
+			return requested[len(requested)-1] != "node"
 		}})
 		secret := func(user string) *v1.Secret {
 			return &v1.Secret{Type: v1.SecretTypeDockerConfigJson, Data: map[string][]byte{
@@ -82,14 +82,14 @@ func TestImages(t *testing.T) {
 		w.mustSync()
 		w.wantRunning("main")
 		w.wantEvents("Warning FailedToRetrieveImagePullSecret Unable to use some of the node's own image credentials: a file is gone")
-		if !slices.Equal(asked, []string{"pod", "node"}) {
-			t.Errorf("asked with %q", asked)
+		if !slices.Equal(requested, []string{"pod", "node"}) {
+			t.Errorf("requested with %q", requested)
 		}
 	})
-	t.Run("came another way meanwhile", func(t *testing.T) {
+	t.Run("imported during the pull", func(t *testing.T) {
 		w := newWorld(t, nil)
 		w.fake.Inject(crifake.Fault{Op: "PullImage", Err: errors.New("no such host"), Match: func(any) bool {
-			w.fake.AddImage(other) // an archive is imported while the registry is asked
+			w.fake.AddImage(other) // an archive is imported during the pull
 			return true
 		}})
 		w.main().Image = other
@@ -202,14 +202,14 @@ func TestOnePullAtATime(t *testing.T) {
 	if n := len(w.fake.Calls("PullImage")); n != 2 {
 		t.Errorf("got %d pulls, want 2: the cancelled one and one more", n)
 	}
-	if len(w.puller.mu.turns) != 0 {
-		t.Errorf("%d turns are left", len(w.puller.mu.turns))
+	if len(w.puller.mu.locks) != 0 {
+		t.Errorf("%d locks are left", len(w.puller.mu.locks))
 	}
 }
 
 func (p *puller) hasUsers(ref string, n int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	t := p.mu.turns[ref]
+	t := p.mu.locks[ref]
 	return t != nil && t.users == n
 }

@@ -11,15 +11,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// An imageVolume is a volume that the runtime makes of an image: what it is told,
-// or why the image cannot be had.
+// An imageVolume is the image spec of an image volume, or the error from pulling it.
 type imageVolume struct {
 	spec *runtimeapi.ImageSpec
 	err  error
 }
 
-// pullVolumes pulls the images that a container mounts as volumes, each once a
-// sync. A container without such volumes needs none of them.
+// pullVolumes pulls the images that a container mounts as volumes, each at most once per sync. A
+// container does not wait for image volumes that it does not mount.
 func (r *run) pullVolumes(ctx context.Context, c *v1.Container) error {
 	for i := range c.VolumeMounts {
 		source := r.imageSource(c.VolumeMounts[i].Name)
@@ -50,7 +49,7 @@ func (r *run) pullVolumes(ctx context.Context, c *v1.Container) error {
 	return nil
 }
 
-// imageSource returns what a volume of the pod is made of; nil: no image.
+// imageSource returns the source of an image volume, or nil for any other volume.
 func (r *run) imageSource(volume string) *v1.ImageVolumeSource {
 	i := slices.IndexFunc(r.pod.Spec.Volumes, func(v v1.Volume) bool { return v.Name == volume })
 	if i < 0 {
@@ -59,7 +58,7 @@ func (r *run) imageSource(volume string) *v1.ImageVolumeSource {
 	return r.pod.Spec.Volumes[i].Image
 }
 
-// pullVolume pulls as for a container without a name: events are the pod's.
+// pullVolume pulls like a container without a name, so that events refer to the pod.
 func (r *run) pullVolume(ctx context.Context, source *v1.ImageVolumeSource) imageVolume {
 	handler, err := r.handler(ctx)
 	if err != nil {

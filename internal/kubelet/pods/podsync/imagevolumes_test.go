@@ -12,7 +12,7 @@ import (
 
 func TestImageVolumes(t *testing.T) {
 	const data = "reg.example/data:1"
-	// with returns a world whose pod has an image as a volume, which main mounts.
+	// with returns a world whose pod has an image volume that main mounts.
 	with := func(t *testing.T, change func(*Config)) *world {
 		w := newWorld(t, change)
 		w.pod.Spec.Volumes = []v1.Volume{{Name: "v", VolumeSource: v1.VolumeSource{Image: &v1.ImageVolumeSource{Reference: data, PullPolicy: v1.PullIfNotPresent}}}}
@@ -29,7 +29,7 @@ func TestImageVolumes(t *testing.T) {
 			if image := m.GetImage(); image != nil {
 				got = append(got, fmt.Sprintf("%s %s %q %q ro=%v", m.GetContainerPath(), image.GetUserSpecifiedImage(), m.GetImageSubPath(), m.GetHostPath(), m.GetReadonly()))
 				if image.GetImage() == "" {
-					t.Error("the runtime is not told which image it has")
+					t.Error("the runtime did not get the image")
 				}
 			}
 		}
@@ -38,7 +38,7 @@ func TestImageVolumes(t *testing.T) {
 			t.Errorf("mounts %v, want %s", got, want)
 		}
 		if n := len(w.fake.Calls("PullImage")); n != 1 || len(w.parts) > 0 {
-			t.Errorf("got %d pulls, and parts of volumes %v", n, w.parts)
+			t.Errorf("got %d pulls, and subpaths %v", n, w.parts)
 		}
 		w.wantEvents(`Normal Pulling Pulling image "reg.example/data:1"`)
 	})
@@ -48,7 +48,7 @@ func TestImageVolumes(t *testing.T) {
 		w.mustSync()
 		w.wantRunning("other") // which does not mount it
 		w.wantWait("main", "ErrImagePull", "")
-		w.wantRetry(pullSettle)
+		w.wantRetry(pullErrorPeriod)
 		w.mustSync()
 		w.wantWait("main", "ImagePullBackOff", `Back-off pulling image "reg.example/data:1": ErrImagePull: `)
 		w.fake.AddImage(data)
@@ -93,8 +93,8 @@ func TestImageVolumes(t *testing.T) {
 	}
 }
 
-// TestReadOnlyVolume holds that the runtime is told of a volume that is read-only
-// as a whole: it would make a mount that does not say so writable.
+// TestReadOnlyVolume checks that a read-only volume is passed to the runtime as read-only even if
+// the mount does not say so. The runtime would otherwise make it writable.
 func TestReadOnlyVolume(t *testing.T) {
 	w := newWorld(t, nil)
 	w.paths["disk"], w.paths["other"] = "/volumes/disk", "/volumes/other"

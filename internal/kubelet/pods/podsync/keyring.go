@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// providers are programs that know credentials. What Credentials returns beside
-// an error is used.
+// providers are the credential provider plugins. Credentials returned together with an error are
+// still used.
 type providers interface {
 	Credentials(ctx context.Context, pod *v1.Pod, image string) ([]criconfig.Credential, error)
 }
@@ -23,8 +23,8 @@ func (noProviders) Credentials(context.Context, *v1.Pod, string) ([]criconfig.Cr
 	return nil, nil
 }
 
-// A keyring finds the credentials that a pod's images are pulled with: those of
-// its pull secrets, then the node's own, then those of provider plugins.
+// A keyring finds the credentials for a pod's images: from its pull secrets, then the node's, then
+// the provider plugins.
 type keyring struct {
 	events    events
 	objects   objects
@@ -32,8 +32,8 @@ type keyring struct {
 	providers providers
 }
 
-// credentials returns all for one image. What is missing or broken is an event:
-// the pull may well succeed without.
+// credentials returns all credentials for one image. A missing or invalid source only causes an
+// event, because the pull may succeed without it.
 func (k keyring) credentials(ctx context.Context, pod *v1.Pod, ref string) []criconfig.Credential {
 	all := append(k.secrets(ctx, pod, ref), k.ofNode(pod, ref)...)
 	provided, err := k.providers.Credentials(ctx, pod, ref)
@@ -43,7 +43,7 @@ func (k keyring) credentials(ctx context.Context, pod *v1.Pod, ref string) []cri
 	return append(all, provided...)
 }
 
-// secrets returns what the pod's pull secrets hold for an image.
+// secrets returns the credentials for an image from the pod's pull secrets.
 func (k keyring) secrets(ctx context.Context, pod *v1.Pod, ref string) []criconfig.Credential {
 	var secrets []*v1.Secret
 	var missing []string
@@ -68,8 +68,7 @@ func (k keyring) secrets(ctx context.Context, pod *v1.Pod, ref string) []criconf
 	return found
 }
 
-// ofNode returns what the node's own secrets hold for an image. They are every
-// pod's.
+// ofNode returns the credentials for an image from the node's secrets, which every pod may use.
 func (k keyring) ofNode(pod *v1.Pod, ref string) []criconfig.Credential {
 	secrets, err := k.node()
 	found, unusable := criconfig.Credentials(secrets, ref)

@@ -15,11 +15,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// minGrace is what a container always gets to end by itself, as upstream's.
+// minGrace is the minimum time that a container gets to exit, as upstream.
 const minGrace = 2 * time.Second
 
-// gracePeriod returns how long a container of the pod gets to end. probe is the
-// one whose failure ends it, or nil.
+// gracePeriod returns how long a container of the pod gets to exit. probe is the probe whose
+// failure kills it, or nil.
 func gracePeriod(pod *v1.Pod, probe *v1.Probe) time.Duration {
 	seconds := int64(v1.DefaultTerminationGracePeriodSeconds)
 	switch {
@@ -33,9 +33,9 @@ func gracePeriod(pod *v1.Pod, probe *v1.Probe) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// killPod stops the containers all at once, but for the order of sidecars, and
-// then the sandboxes. pod is nil for an orphan, which gets no hooks and events,
-// and the grace period that is noted on its containers, where one is.
+// killPod stops the containers concurrently, respecting the order of sidecars, and then the
+// sandboxes. pod is nil for an orphan, which gets no hooks or events and uses the grace period
+// recorded on each container, if any.
 func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Status, grace time.Duration) error {
 	var running []*observed.ContainerStatus
 	for i := range status.Containers {
@@ -43,7 +43,7 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 			running = append(running, c)
 		}
 	}
-	turns := newTurns(pod, running)
+	order := newStopOrder(pod, running)
 	errs := make([]error, len(running))
 	var wg sync.WaitGroup
 	for i, c := range running {
@@ -52,7 +52,7 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 			period = *c.Grace
 		}
 		wg.Go(func() {
-			errs[i] = s.killContainer(ctx, pod, stop{id: c.ID, name: c.Name, grace: period, ips: status.IPs, turns: turns})
+			errs[i] = s.killContainer(ctx, pod, stop{id: c.ID, name: c.Name, grace: period, ips: status.IPs, order: order})
 		})
 	}
 	wg.Wait()
@@ -67,19 +67,19 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 	return errors.Join(errs...)
 }
 
-// A stop says how to stop one container.
+// A stop describes how to stop one container.
 type stop struct {
 	id      string
 	name    string
-	message string // of the event; empty: the usual one
+	message string // for the event; empty for the default
 	grace   time.Duration
-	now     bool     // without any time to end, and without its hook
-	ips     []string // the pod's, for hooks
-	turns   *turns   // nil: no order
+	now     bool       // skip the grace period and the preStop hook
+	ips     []string   // the pod's IPs, for hooks
+	order   *stopOrder // nil if unordered
 }
 
-// killContainer runs a container's preStop hook and stops it. The hook and the
-// wait for its turn use up the grace period.
+// killContainer runs a container's preStop hook and stops it. The hook and the wait for other
+// containers count against the grace period.
 func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 	deadline := time.Now().Add(k.grace)
 	if pod != nil {
@@ -93,7 +93,7 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 			defer end()
 		}
 	}
-	k.turns.wait(ctx, k.name, time.Until(deadline))
+	k.order.wait(ctx, k.name, time.Until(deadline))
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -104,14 +104,13 @@ func (s *Syncer) killContainer(ctx context.Context, pod *v1.Pod, k stop) error {
 	if err := s.cfg.Runtime.StopContainer(ctx, k.id, left); err != nil {
 		return fmt.Errorf("stop %s: %w", k.name, err)
 	}
-	k.turns.done(k.name)
+	k.order.done(k.name)
 	return nil
 }
 
-// preStop runs a hook and waits for its end, but no longer than the grace period.
-// A command that takes longer goes on until the container is killed, as upstream
-// has it; the caller calls end then. What a hook says goes to the log and not into
-// the event, which more people may read.
+// preStop runs the hook and waits for it for at most the grace period. As upstream, a command that
+// takes longer continues until the container is killed; the caller then calls end. The hook's
+// output is logged and kept out of the event, which has a wider audience.
 func (s *Syncer) preStop(ctx context.Context, pod *v1.Pod, c *v1.Container, k stop) (end func()) {
 	log := s.log.With("pod", pod.Namespace+"/"+pod.Name, "container", c.Name)
 	ctx, cancel := context.WithCancel(ctx)
@@ -130,37 +129,37 @@ func (s *Syncer) preStop(ctx context.Context, pod *v1.Pod, c *v1.Container, k st
 		}
 		return func() {}
 	case <-over.C:
-		log.Warn("preStop hook did not end within the grace period")
+		log.Warn("preStop hook did not complete within the grace period")
 	case <-ctx.Done():
 	}
 	return func() {
 		cancel()
 		if err := <-ended; err != nil {
-			log.Debug("preStop hook was given up", "err", err)
+			log.Debug("preStop hook was cancelled", "err", err)
 		}
 	}
 }
 
-// turns is the order in which a pod's containers end: sidecars after all
-// regular containers, and each after the sidecars behind it.
-type turns struct {
-	ended map[string]chan struct{} // closed when the container of that name has ended
-	after map[string][]string      // whom a container waits for
+// A stopOrder orders the termination of a pod's containers: regular containers first, then the
+// sidecars in reverse order.
+type stopOrder struct {
+	ended map[string]chan struct{} // by container name; closed when it has stopped
+	after map[string][]string      // the containers that each container waits for
 
 	mu     sync.Mutex
-	closed map[string]bool // guarded by mu: whose channel is closed
+	closed map[string]bool // guarded by mu: the channels that are closed
 }
 
-// newTurns returns the order of the running containers, or nil if there is none.
-func newTurns(pod *v1.Pod, running []*observed.ContainerStatus) *turns {
+// newStopOrder returns the order for the running containers, or nil if the pod has no sidecars.
+func newStopOrder(pod *v1.Pod, running []*observed.ContainerStatus) *stopOrder {
 	if pod == nil {
 		return nil
 	}
-	var later []string // names of those who end before
+	var later []string // the containers that stop before the next sidecar
 	for i := range pod.Spec.Containers {
 		later = append(later, pod.Spec.Containers[i].Name)
 	}
-	t := &turns{ended: map[string]chan struct{}{}, after: map[string][]string{}, closed: map[string]bool{}}
+	t := &stopOrder{ended: map[string]chan struct{}{}, after: map[string][]string{}, closed: map[string]bool{}}
 	for _, c := range running {
 		t.ended[c.Name] = make(chan struct{})
 	}
@@ -180,8 +179,8 @@ func newTurns(pod *v1.Pod, running []*observed.ContainerStatus) *turns {
 	return t
 }
 
-// wait waits until it is name's turn, but no longer than limit.
-func (t *turns) wait(ctx context.Context, name string, limit time.Duration) {
+// wait blocks until the named container may stop, for at most limit.
+func (t *stopOrder) wait(ctx context.Context, name string, limit time.Duration) {
 	if t == nil || limit <= 0 {
 		return
 	}
@@ -190,7 +189,7 @@ func (t *turns) wait(ctx context.Context, name string, limit time.Duration) {
 	for _, other := range t.after[name] {
 		ended, ok := t.ended[other]
 		if !ok {
-			continue // does not run
+			continue // not running
 		}
 		select {
 		case <-ended:
@@ -202,8 +201,8 @@ func (t *turns) wait(ctx context.Context, name string, limit time.Duration) {
 	}
 }
 
-// done tells the others that name has ended.
-func (t *turns) done(name string) {
+// done records that the named container has stopped.
+func (t *stopOrder) done(name string) {
 	if t == nil {
 		return
 	}

@@ -37,15 +37,15 @@ func TestGracePeriod(t *testing.T) {
 	}
 }
 
-// liveProbes are probes that remember what they were told.
+// liveProbes is a prober that records its calls.
 type liveProbes struct {
 	planProbes
 	w *world
 }
 
-func (p *liveProbes) AddPod(*v1.Pod)      { p.w.note("add probes") }
-func (p *liveProbes) Terminate(types.UID) { p.w.note("end liveness") }
-func (p *liveProbes) RemovePod(types.UID) { p.w.note("remove probes") }
+func (p *liveProbes) AddPod(*v1.Pod)      { p.w.recordFailure("add probes") }
+func (p *liveProbes) Terminate(types.UID) { p.w.recordFailure("end liveness") }
+func (p *liveProbes) RemovePod(types.UID) { p.w.recordFailure("remove probes") }
 
 func TestLiveness(t *testing.T) {
 	probes := &liveProbes{planProbes: planProbes{results: map[string]string{}}}

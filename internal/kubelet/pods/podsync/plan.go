@@ -14,29 +14,29 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// actions is what has to be done so that a pod's containers match its
-// specification, in the order of the fields.
+// actions lists what must be done to make a pod's containers match its spec, in the order of the
+// fields.
 type actions struct {
-	resets []observed.ContainerStatus // take these away, and do nothing else
+	resets []observed.ContainerStatus // remove these and do nothing else
 
-	killPod  bool   // stop everything, the sandbox too
+	killPod  bool   // stop all containers and the sandbox
 	kills    []kill // without killPod: stop these
 	removals removals
 
 	createSandbox bool
 	changed       bool   // the sandbox replaces another
-	sandboxID     string // the one to use, without createSandbox
-	attempt       uint32 // the sandbox's
+	sandboxID     string // the sandbox to use unless createSandbox is set
+	attempt       uint32 // the sandbox's attempt number
 
 	resizes  []resize // in this order
-	restarts bool     // some of the kills and starts are for a resize
+	restarts bool     // some kills and starts are caused by a resize
 	starts   []start  // in this order
 }
 
-// A resize changes what a running container may use.
+// A resize changes the resources of a running container.
 type resize struct {
 	id, name   string
-	want, have *runtimeapi.LinuxContainerResources // have is nil where it is not known
+	want, have *runtimeapi.LinuxContainerResources // have is nil if unknown
 }
 
 // A kill stops a container.
@@ -44,33 +44,33 @@ type kill struct {
 	id      string
 	name    string
 	message string
-	probe   *v1.Probe // whose failure is the cause; nil: none
+	probe   *v1.Probe // the probe whose failure is the cause; nil if none
 }
 
-// A start starts a container, unless it has to pause until then.
+// A start starts a container, unless it is in backoff.
 type start struct {
 	container *v1.Container
-	init      bool // the next ones wait for it, unless it is a sidecar
+	init      bool // later containers wait for it, unless it is a sidecar
 	target    string
-	previous  *observed.ContainerStatus // the newest one of that name, or nil
+	previous  *observed.ContainerStatus // the newest container with that name, or nil
 
-	until time.Time // zero: now
+	until time.Time // end of the backoff; zero if none
 	wait  reason.Wait
 }
 
-// removals are the dead that nobody needs any more.
+// removals are the dead containers and sandboxes that are no longer needed.
 type removals struct {
 	containers []observed.ContainerStatus
 	sandboxes  []string
 }
 
-// pauses says until when a container that ended has to wait.
-type pauses interface {
-	until(what string, failed time.Time) (time.Time, time.Duration)
+// backoffs returns the crash backoff of an exited container.
+type backoffs interface {
+	until(key string, failed time.Time) (time.Time, time.Duration)
 }
 
-// plan decides what to do to a pod that is to run. It follows the upstream
-// kubelet's rules of sandboxes, init containers, sidecars and restart policies.
+// plan computes the actions for a pod that should be running. It follows the upstream kubelet's
+// rules for sandboxes, init containers, sidecars and restart policies.
 func plan(in planInput) actions {
 	if in.restartAll {
 		return actions{resets: resets(in.pod, in.status)}
@@ -85,24 +85,24 @@ func plan(in planInput) actions {
 			p.regular()
 		}
 	}
-	p.out.removals = deadOnes(in.pod, in.status, p.out)
+	p.out.removals = planRemovals(in.pod, in.status, p.out)
 	for i := range p.out.starts {
-		pause(in.pod, &p.out.starts[i], in.pauses, in.now)
+		applyBackoff(in.pod, &p.out.starts[i], in.backoffs, in.now)
 	}
 	sortResizes(p.out.resizes)
 	return p.out
 }
 
-// A planInput is all that a plan is made from.
+// A planInput holds everything from which a plan is computed.
 type planInput struct {
-	pod    *v1.Pod
-	status *observed.Status
-	probes results
-	pauses pauses
-	sizes  sizes
-	now    time.Time
+	pod      *v1.Pod
+	status   *observed.Status
+	probes   results
+	backoffs backoffs
+	sizes    sizes
+	now      time.Time
 
-	restartAll bool // the pod starts again from the beginning, in its sandbox
+	restartAll bool // restart all containers in the existing sandbox
 }
 
 type planner struct {
@@ -113,9 +113,8 @@ type planner struct {
 	out    actions
 }
 
-// sandbox decides whether the pod needs a new sandbox: it has none, none that
-// is ready, several that are, one in the wrong network, or one that lost its
-// address.
+// sandbox decides whether the pod needs a new sandbox: it has no ready sandbox or several, or the
+// sandbox is in the wrong network namespace or has lost its IP.
 func (p *planner) sandbox() {
 	all := p.status.Sandboxes
 	if len(all) == 0 {
@@ -143,8 +142,7 @@ func (p *planner) sandbox() {
 	}
 }
 
-// fresh plans the first start in a new sandbox, or that there is none because
-// the pod has done its work.
+// fresh plans the first starts in a new sandbox, or cancels the sandbox if the pod has completed.
 func (p *planner) fresh() {
 	spec := &p.pod.Spec
 	restartable := slices.ContainsFunc(spec.Containers, func(c v1.Container) bool { return podutil.IsContainerRestartable(*spec, c) })
@@ -174,8 +172,7 @@ func (p *planner) fresh() {
 	p.out.starts = starts
 }
 
-// ephemeral plans the ephemeral containers, which start once, whatever the
-// others do.
+// ephemeral plans the ephemeral containers, which start once, independently of the others.
 func (p *planner) ephemeral() {
 	for i := range p.pod.Spec.EphemeralContainers {
 		e := &p.pod.Spec.EphemeralContainers[i]
@@ -186,7 +183,7 @@ func (p *planner) ephemeral() {
 	}
 }
 
-// regular plans the regular containers of a pod whose init containers are done.
+// regular plans the regular containers of an initialized pod.
 func (p *planner) regular() {
 	keep, starting := 0, 0
 	for i := range p.pod.Spec.Containers {
@@ -199,7 +196,7 @@ func (p *planner) regular() {
 			}
 			continue
 		}
-		message, probe, restart := p.unfit(c, last)
+		message, probe, restart := p.killReason(c, last)
 		if message == "" {
 			keep++
 			continue
@@ -212,15 +209,15 @@ func (p *planner) regular() {
 		p.out.kills = append(p.out.kills, kill{id: last.ID, name: c.Name, message: message, probe: probe})
 	}
 	if keep == 0 && starting == 0 {
-		// Nothing is left but sidecars, which must not keep the pod alive.
+		// Only sidecars remain, and they must not keep the pod alive.
 		p.out.killPod = true
 		p.out.kills = nil
 		p.out.starts = nil
 	}
 }
 
-// start plans a start; one whose state is not known is stopped first, so that
-// no two of a name run.
+// start plans a start. A container in an unknown state is stopped first, so that two of the same
+// name never run together.
 func (p *planner) start(c *v1.Container, last *observed.ContainerStatus, init bool) {
 	if last != nil && last.State == observed.Unknown {
 		p.out.kills = append(p.out.kills, kill{id: last.ID, name: c.Name, message: fmt.Sprintf("Container is in %q state, try killing it before restart", last.State)})
@@ -239,9 +236,9 @@ func (p *planner) shouldStart(c *v1.Container, last *observed.ContainerStatus) b
 	}
 }
 
-// unfit returns why a running container has to end, and whether it starts
-// again; an empty message if it is fine.
-func (p *planner) unfit(c *v1.Container, last *observed.ContainerStatus) (message string, probe *v1.Probe, restart bool) {
+// killReason returns why a running container must be killed and whether it restarts. message is
+// empty if the container can keep running.
+func (p *planner) killReason(c *v1.Container, last *observed.ContainerStatus) (message string, probe *v1.Probe, restart bool) {
 	restart = p.pod.Spec.RestartPolicy != v1.RestartPolicyNever
 	if c.RestartPolicy != nil {
 		restart = *c.RestartPolicy != v1.ContainerRestartPolicyNever
@@ -261,11 +258,11 @@ func (p *planner) unfit(c *v1.Container, last *observed.ContainerStatus) (messag
 	return "", nil, false
 }
 
-// initialize plans the init containers and reports whether all are done, or
-// for a sidecar, started.
+// initialize plans the init containers and reports whether all have completed or, for sidecars,
+// started.
 //
-// It goes backwards: a later init container that was started proves that the
-// earlier ones were done, even if the runtime has forgotten them.
+// It iterates backwards: a later init container that was started proves that the earlier ones
+// completed, even if the runtime has lost them.
 func (p *planner) initialize() bool {
 	list := p.pod.Spec.InitContainers
 	if len(list) == 0 {
@@ -311,15 +308,15 @@ func (p *planner) index(s start) int {
 	return slices.IndexFunc(p.pod.Spec.InitContainers, func(c v1.Container) bool { return c.Name == s.container.Name })
 }
 
-// initState plans what one init container needs. ready means that the next one
-// may start, failed that the pod has failed with it.
+// initState plans one init container. ready means that the next one may start, failed that the pod
+// has failed.
 func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (ready, failed bool) {
 	sidecar := criconfig.IsSidecar(c)
 	again := true
 	switch last.State {
 	case observed.Running:
 		if !sidecar {
-			p.resize(c, last) // none of these may ask to be restarted for it
+			p.resize(c, last) // validation forbids a restart policy for resizing these
 			return false, false
 		}
 		return p.sidecar(c, last), false
@@ -329,7 +326,7 @@ func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (re
 		}
 		again = sidecar || podutil.ContainerShouldRestart(*c, p.pod.Spec, last.ExitCode)
 	case observed.Unknown:
-		again = sidecar || podutil.IsContainerRestartable(p.pod.Spec, *c) // there is no exit code to go by
+		again = sidecar || podutil.IsContainerRestartable(p.pod.Spec, *c) // no exit code is available
 	default:
 	}
 	if !again {
@@ -339,8 +336,7 @@ func (p *planner) initState(c *v1.Container, last *observed.ContainerStatus) (re
 	return false, false
 }
 
-// sidecar plans what a running sidecar needs and reports whether it counts as
-// started.
+// sidecar plans a running sidecar and reports whether it counts as started.
 func (p *planner) sidecar(c *v1.Container, last *observed.ContainerStatus) bool {
 	message, probe := "", (*v1.Probe)(nil)
 	started := true
@@ -366,7 +362,7 @@ func (p *planner) sidecar(c *v1.Container, last *observed.ContainerStatus) bool 
 	return started
 }
 
-// active returns the newest container of that name in the ready sandbox.
+// active returns the newest container with that name in the ready sandbox.
 func (p *planner) active(name string) *observed.ContainerStatus {
 	for i := range p.status.Containers {
 		if c := &p.status.Containers[i]; c.Name == name && c.SandboxID == p.out.sandboxID {
@@ -376,12 +372,12 @@ func (p *planner) active(name string) *observed.ContainerStatus {
 	return nil
 }
 
-// pause makes a start wait if the container ended too often lately.
-func pause(pod *v1.Pod, s *start, pauses pauses, now time.Time) {
+// applyBackoff delays a start if the container is in crash backoff.
+func applyBackoff(pod *v1.Pod, s *start, backoffs backoffs, now time.Time) {
 	if s.previous == nil || s.previous.State != observed.Exited {
 		return
 	}
-	until, length := pauses.until(backoffKey(s.container), s.previous.FinishedAt)
+	until, length := backoffs.until(backoffKey(s.container), s.previous.FinishedAt)
 	if !now.Before(until) {
 		return
 	}
@@ -392,28 +388,28 @@ func pause(pod *v1.Pod, s *start, pauses pauses, now time.Time) {
 	}
 }
 
-// backoffKey is what a container's pauses are kept by: a changed container
-// starts without one.
+// backoffKey returns the key of a container's crash backoff. It includes the spec hash, so a
+// changed container starts without delay.
 func backoffKey(c *v1.Container) string { return c.Name + "/" + criconfig.Hash(c) }
 
-// deadOnes returns which dead containers and sandboxes to remove. The newest
-// dead container of each name stays, for its logs and its exit code; so does
-// the newest sandbox, and one that a container that stays belongs to.
-func deadOnes(pod *v1.Pod, status *observed.Status, planned actions) removals {
+// planRemovals returns the dead containers and sandboxes to remove. It retains the newest dead
+// container of each name for its logs and exit code, the newest sandbox, and the sandboxes of
+// retained containers.
+func planRemovals(pod *v1.Pod, status *observed.Status, planned actions) removals {
 	var out removals
-	kept := map[string]bool{}   // container names
-	needed := map[string]bool{} // sandbox IDs
+	retained := map[string]bool{} // container names
+	needed := map[string]bool{}   // sandbox IDs
 	initAgain := planned.createSandbox && planned.changed
 	for _, c := range status.Containers {
 		switch {
-		case initAgain && isInit(pod, c.Name): // a new sandbox starts from the beginning; they were stopped
+		case initAgain && isInit(pod, c.Name): // already stopped; they run again in the new sandbox
 			out.containers = append(out.containers, c)
 		case c.State == observed.Running || c.State == observed.Unknown:
 			needed[c.SandboxID] = true
-		case c.State == observed.Created, kept[c.Name]:
+		case c.State == observed.Created, retained[c.Name]:
 			out.containers = append(out.containers, c)
 		default:
-			kept[c.Name] = true
+			retained[c.Name] = true
 			needed[c.SandboxID] = true
 		}
 	}

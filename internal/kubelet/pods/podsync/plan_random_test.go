@@ -14,18 +14,18 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// model is a pod and a runtime that does at once what a plan says.
+// model is a pod with a runtime that executes plans instantly.
 type model struct {
 	t      *testing.T
 	pod    *v1.Pod
 	status *observed.Status
 	serial int
-	passed map[string]bool // init containers that have ended well in this sandbox
-	ended  map[string]bool // containers that have ended, and that the runtime remembers
+	passed map[string]bool // init containers that have succeeded in this sandbox
+	ended  map[string]bool // exited containers that the runtime still has
 }
 
-// TestRandomPlans lets random things happen to random pods and holds what is
-// true of every plan, and that plans come to an end.
+// TestRandomPlans applies random failures to random pods, and checks the invariants of every plan
+// and that plans converge.
 func TestRandomPlans(t *testing.T) {
 	seed := testkit.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -38,7 +38,7 @@ func TestRandomPlans(t *testing.T) {
 		m.status = &observed.Status{UID: m.pod.UID}
 		history := line
 		for range 40 {
-			history += "\n" + m.misfortune(r) + " → " + m.apply()
+			history += "\n" + m.injectFailure(r) + " → " + m.apply()
 			if t.Failed() {
 				t.Fatal(history)
 			}
@@ -47,10 +47,10 @@ func TestRandomPlans(t *testing.T) {
 	}
 }
 
-// misfortune makes something happen, and says what.
-func (m *model) misfortune(r *rand.Rand) string {
-	what := r.IntN(6)
-	if what == 0 && len(m.status.Sandboxes) > 0 {
+// injectFailure applies a random event and describes it.
+func (m *model) injectFailure(r *rand.Rand) string {
+	key := r.IntN(6)
+	if key == 0 && len(m.status.Sandboxes) > 0 {
 		m.status.Sandboxes[0].State = runtimeapi.PodSandboxState_SANDBOX_NOTREADY
 		for i := range m.status.Containers {
 			if c := &m.status.Containers[i]; c.State == observed.Running {
@@ -66,17 +66,17 @@ func (m *model) misfortune(r *rand.Rand) string {
 	i := r.IntN(len(m.status.Containers))
 	c := &m.status.Containers[i]
 	switch {
-	case what == 1 && c.State != observed.Running:
+	case key == 1 && c.State != observed.Running:
 		name := c.ID
 		delete(m.ended, c.Name)
 		m.status.Containers = slices.Delete(m.status.Containers, i, i+1)
 		return name + " is forgotten"
-	case what < 4 && c.State == observed.Running:
-		c.State, c.ExitCode = observed.Exited, int32(what-2) //nolint:gosec // 0 or 1, or -1 for a signal
+	case key < 4 && c.State == observed.Running:
+		c.State, c.ExitCode = observed.Exited, int32(key-2) //nolint:gosec // 0 or 1, or -1 for a signal
 		m.passed[c.Name] = m.passed[c.Name] || c.ExitCode == 0
 		m.ended[c.Name] = true
 		return fmt.Sprintf("%s exits with %d", c.ID, c.ExitCode)
-	case what == 4 && c.State == observed.Running:
+	case key == 4 && c.State == observed.Running:
 		c.State = observed.Unknown
 		return c.ID + " is lost from sight"
 	default:
@@ -84,10 +84,10 @@ func (m *model) misfortune(r *rand.Rand) string {
 	}
 }
 
-// apply makes a plan, checks it and does it.
+// apply computes a plan, checks it and executes it.
 func (m *model) apply() string {
 	m.t.Helper()
-	acts := plan(planInput{pod: m.pod, status: m.status, probes: noProbes{}, pauses: planPauses{}, now: epoch})
+	acts := plan(planInput{pod: m.pod, status: m.status, probes: noProbes{}, backoffs: planBackoffs{}, now: epoch})
 	for i := range m.status.Containers {
 		c := &m.status.Containers[i]
 		killed := acts.killPod || slices.ContainsFunc(acts.kills, func(k kill) bool { return k.id == c.ID })
@@ -124,7 +124,7 @@ func (m *model) apply() string {
 	return show(acts)
 }
 
-// start starts a container, which may be neither twice nor too early.
+// start starts a container and checks that it is neither a duplicate nor too early.
 func (m *model) start(s start) {
 	m.t.Helper()
 	name := s.container.Name
@@ -139,9 +139,10 @@ func (m *model) start(s start) {
 		if before.Name == name {
 			break
 		}
-		// Whatever started after an init container in this sandbox proves that it was done.
+		// A container that started after an init container in this sandbox proves that the init
+		// container completed.
 		if !criconfig.IsSidecar(before) && !m.passed[before.Name] {
-			m.t.Errorf("%s is started before %s has ended well", name, before.Name)
+			m.t.Errorf("%s is started before %s has succeeded", name, before.Name)
 		}
 	}
 	m.serial++
@@ -151,8 +152,8 @@ func (m *model) start(s start) {
 	})
 }
 
-// settle lets init containers end well and nothing else happen: the plans have
-// to come to an end, with every container running or done.
+// settle lets init containers succeed, with no further failures. The plans must converge with every
+// container running or done.
 func (m *model) settle(history string) {
 	m.t.Helper()
 	for range 12 {
@@ -170,7 +171,7 @@ func (m *model) settle(history string) {
 			break
 		}
 	}
-	last := plan(planInput{pod: m.pod, status: m.status, probes: noProbes{}, pauses: planPauses{}, now: epoch})
+	last := plan(planInput{pod: m.pod, status: m.status, probes: noProbes{}, backoffs: planBackoffs{}, now: epoch})
 	if got := show(last); got != "" && got != "killPod" {
 		m.t.Fatalf("does not settle: %s\n%s", got, history)
 	}

@@ -47,9 +47,9 @@ func planPod(line string) *v1.Pod {
 	return pod
 }
 
-// planStatus returns a status from words such as "s0:ready a=running b=exit1
-// i@s0=exit0", newest first: sandboxes are s and their attempt; a container
-// stands in the newest sandbox unless it says otherwise.
+// planStatus builds a status from words such as "s0:ready a=running b=exit1 i@s0=exit0", newest
+// first. A sandbox is s plus its attempt. A container is in the newest sandbox unless @ names
+// another.
 func planStatus(pod *v1.Pod, line string) *observed.Status {
 	st := &observed.Status{UID: pod.UID}
 	for n, word := range strings.Fields(line) {
@@ -86,7 +86,7 @@ func planStatus(pod *v1.Pod, line string) *observed.Status {
 		case strings.HasPrefix(state, "exit"):
 			code, err := strconv.ParseInt(state[len("exit"):], 10, 32)
 			if err != nil {
-				panic(err) // the table is wrong
+				panic(err) // a bug in the test table
 			}
 			c.State, c.ExitCode, c.FinishedAt = observed.Exited, int32(code), epoch
 		default:
@@ -97,7 +97,7 @@ func planStatus(pod *v1.Pod, line string) *observed.Status {
 	return st
 }
 
-// show writes actions as one line.
+// show formats actions as one line.
 func show(a actions) string {
 	var out []string
 	if a.killPod {
@@ -140,10 +140,10 @@ func (p planProbes) Startup(id string) (healthy, known bool) {
 	return p.results[id] != "stuck", p.results[id] != ""
 }
 
-type planPauses map[string]time.Duration
+type planBackoffs map[string]time.Duration
 
-func (p planPauses) until(what string, failed time.Time) (time.Time, time.Duration) {
-	name, _, _ := strings.Cut(what, "/")
+func (p planBackoffs) until(key string, failed time.Time) (time.Time, time.Duration) {
+	name, _, _ := strings.Cut(key, "/")
 	if d, ok := p[name]; ok {
 		return failed.Add(d), d
 	}
@@ -155,7 +155,7 @@ func TestPlan(t *testing.T) {
 		name, pod, status string
 		change            func(*v1.Pod)
 		probes            map[string]string
-		pauses            planPauses
+		backoffs          planBackoffs
 		want              string
 	}{
 		// Sandboxes.
@@ -168,8 +168,8 @@ func TestPlan(t *testing.T) {
 		{name: "sandbox on the wrong network", pod: "Always: a", status: "s0:host a=running", want: "killPod, sandbox 1, start a"},
 		{name: "host network has no address", pod: "Always: a", change: func(p *v1.Pod) { p.Spec.HostNetwork = true }, status: "s0:host a=running", want: ""},
 		{name: "two sandboxes", pod: "Always: a", status: "s1:ready s0:ready a=running", want: "killPod, sandbox 2, start a"},
-		{name: "old sandbox goes", pod: "Always: a", status: "s1:ready s0:dead a=running", want: "remove s0"},
-		{name: "old sandbox whose container is kept stays", pod: "Always: a", status: "s1:ready s0:dead a=running a@s0=exit1", want: ""},
+		{name: "old sandbox is removed", pod: "Always: a", status: "s1:ready s0:dead a=running", want: "remove s0"},
+		{name: "old sandbox with a retained container is retained", pod: "Always: a", status: "s1:ready s0:dead a=running a@s0=exit1", want: ""},
 		{name: "Never: not again in a new sandbox", pod: "Never: a b", status: "s0:dead a=exit0 b=running", want: "killPod"},
 		{name: "Never: a sandbox that never held a container", pod: "Never: a", status: "s0:dead", want: "killPod, sandbox 1, start a"},
 		{name: "OnFailure: only what failed", pod: "OnFailure: a b", status: "s0:dead a=exit0 b=exit1", want: "killPod, sandbox 1, start b"},
@@ -201,7 +201,7 @@ func TestPlan(t *testing.T) {
 		{name: "being deleted", pod: "Always: a b", status: "s0:ready a=exit1 b=running", change: func(p *v1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: epoch} }, want: ""},
 		{name: "created and never started", pod: "Always: a", status: "s0:ready a=created", want: "remove a-1, start a"},
 		{name: "unknown", pod: "Always: a", status: "s0:ready a=unknown", want: `kill a-1 (Container is in "unknown" state, try killing it before restart), start a`},
-		{name: "only the newest dead stays", pod: "Always: a", status: "s0:ready a=running a=exit1 a=exit2 a=exit3", want: "remove a-3, remove a-4"},
+		{name: "only the newest dead container is retained", pod: "Always: a", status: "s0:ready a=running a=exit1 a=exit2 a=exit3", want: "remove a-3, remove a-4"},
 
 		// Changes and probes.
 		{name: "image changed", pod: "Never: a b", status: "s0:ready a=changed b=running", want: "kill a-1 (Container a definition changed, will be restarted), start a"},
@@ -239,7 +239,7 @@ func TestPlan(t *testing.T) {
 		{name: "sidecar ended beside a container", pod: "Never: sidecar s a", status: "s0:ready a=running s=exit1", want: "start s"},
 		{name: "sidecar forgotten", pod: "Always: sidecar s a", status: "s0:ready a=running", want: "start s"},
 		{name: "sidecar alone", pod: "Never: sidecar s a", status: "s0:ready a=exit0 s=running", want: "killPod"},
-		{name: "sidecar is not restarted for nobody", pod: "Never: sidecar s a", status: "s0:ready a=exit0 s=exit1", want: "killPod"},
+		{name: "sidecar is not restarted alone", pod: "Never: sidecar s a", status: "s0:ready a=exit0 s=exit1", want: "killPod"},
 		{
 			name: "sidecar not started yet", pod: "Always: sidecar s a", status: "s0:ready s=running",
 			change: func(p *v1.Pod) { p.Spec.InitContainers[0].StartupProbe = &v1.Probe{} }, want: "",
@@ -266,9 +266,9 @@ func TestPlan(t *testing.T) {
 		{name: "ephemeral before init", pod: "Always: init i a ephemeral e", status: "s0:ready i=running", want: "start e"},
 
 		// Back-off.
-		{name: "in back-off", pod: "Always: a b", status: "s0:ready a=exit1 b=running", pauses: planPauses{"a": 10 * time.Second}, want: "wait a"},
-		{name: "back-off over", pod: "Always: a b", status: "s0:ready a=exit1 b=running", pauses: planPauses{"a": 4 * time.Second}, want: "start a"},
-		{name: "killed containers do not wait", pod: "Always: a", status: "s0:ready a=changed", pauses: planPauses{"a": time.Hour}, want: "kill a-1 (Container a definition changed, will be restarted), start a"},
+		{name: "in back-off", pod: "Always: a b", status: "s0:ready a=exit1 b=running", backoffs: planBackoffs{"a": 10 * time.Second}, want: "wait a"},
+		{name: "back-off over", pod: "Always: a b", status: "s0:ready a=exit1 b=running", backoffs: planBackoffs{"a": 4 * time.Second}, want: "start a"},
+		{name: "killed containers do not wait", pod: "Always: a", status: "s0:ready a=changed", backoffs: planBackoffs{"a": time.Hour}, want: "kill a-1 (Container a definition changed, will be restarted), start a"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -277,7 +277,7 @@ func TestPlan(t *testing.T) {
 				test.change(pod)
 			}
 			status := planStatus(pod, test.status)
-			got := plan(planInput{pod: pod, status: status, probes: planProbes{results: test.probes}, pauses: test.pauses, now: epoch.Add(5 * time.Second)})
+			got := plan(planInput{pod: pod, status: status, probes: planProbes{results: test.probes}, backoffs: test.backoffs, now: epoch.Add(5 * time.Second)})
 			if diff := cmp.Diff(show(got), test.want); diff != "" {
 				t.Errorf("got -, want +:\n%s", diff)
 			}
@@ -285,10 +285,10 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-func TestPlanSaysWhyItWaits(t *testing.T) {
+func TestPlanWaitReason(t *testing.T) {
 	pod := planPod("Always: a")
 	got := plan(planInput{
-		pod: pod, status: planStatus(pod, "s0:ready a=exit1"), probes: noProbes{}, pauses: planPauses{"a": 20 * time.Second}, now: epoch.Add(5 * time.Second),
+		pod: pod, status: planStatus(pod, "s0:ready a=exit1"), probes: noProbes{}, backoffs: planBackoffs{"a": 20 * time.Second}, now: epoch.Add(5 * time.Second),
 	})
 	if len(got.starts) != 1 {
 		t.Fatalf("got %q, want one start", show(got))
@@ -303,16 +303,17 @@ func TestPlanSaysWhyItWaits(t *testing.T) {
 	}
 }
 
-// TestBackoffIsForgotten: after reset, however long the longest pause is.
+// TestBackoffIsForgotten checks that the backoff is reset after the reset period, whatever its
+// maximum.
 func TestBackoffIsForgotten(t *testing.T) {
 	b := newBackoff(10*time.Second, 20*time.Second, 10*time.Minute)
 	b.lengthen("u", "c", epoch, epoch)
 	b.lengthen("u", "c", epoch.Add(9*time.Minute), epoch.Add(9*time.Minute))
-	if _, pause := b.until("u", "c", epoch.Add(9*time.Minute+time.Second)); pause != 20*time.Second {
-		t.Errorf("nine minutes later: got a pause of %v, want 20s", pause)
+	if _, length := b.until("u", "c", epoch.Add(9*time.Minute+time.Second)); length != 20*time.Second {
+		t.Errorf("nine minutes later: got a backoff of %v, want 20s", length)
 	}
-	if _, pause := b.until("u", "c", epoch.Add(20*time.Minute)); pause != 0 {
-		t.Errorf("more than ten minutes later: got a pause of %v, want none", pause)
+	if _, length := b.until("u", "c", epoch.Add(20*time.Minute)); length != 0 {
+		t.Errorf("more than ten minutes later: got a backoff of %v, want none", length)
 	}
 }
 
@@ -322,25 +323,25 @@ func TestBackoff(t *testing.T) {
 	for i, seconds := range []int{0, 10, 20, 40, 80, 160, 300, 300} {
 		want := time.Duration(seconds) * time.Second
 		failed := now
-		until, pause := b.until("u", "c", failed)
-		if pause != want {
-			t.Errorf("failure %d: got a pause of %v, want %v", i, pause, want)
+		until, length := b.until("u", "c", failed)
+		if length != want {
+			t.Errorf("failure %d: got a backoff of %v, want %v", i, length, want)
 		}
 		now = failed
-		if pause > 0 {
+		if length > 0 {
 			now = until
 		}
 		b.lengthen("u", "c", failed, now)
 		now = now.Add(time.Second)
 	}
-	if _, pause := b.until("u", "c", now.Add(10*time.Minute)); pause != 0 {
-		t.Errorf("after ten good minutes: got a pause of %v, want none", pause)
+	if _, length := b.until("u", "c", now.Add(10*time.Minute)); length != 0 {
+		t.Errorf("after ten minutes without failure: got a backoff of %v, want none", length)
 	}
-	if _, pause := b.until("other", "c", now); pause != 0 {
-		t.Errorf("another pod: got a pause of %v, want none", pause)
+	if _, length := b.until("other", "c", now); length != 0 {
+		t.Errorf("another pod: got a backoff of %v, want none", length)
 	}
 	b.forget("u")
-	if _, pause := b.until("u", "c", now); pause != 0 {
-		t.Errorf("forgotten: got a pause of %v, want none", pause)
+	if _, length := b.until("u", "c", now); length != 0 {
+		t.Errorf("forgotten: got a backoff of %v, want none", length)
 	}
 }

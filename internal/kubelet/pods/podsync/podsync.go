@@ -1,14 +1,14 @@
-// Package podsync does to one pod what its worker asks: makes its containers
-// match its specification, stops them, and gives back what they held.
+// Package podsync performs the steps of a pod worker: it makes a pod's containers match its spec,
+// stops them, and releases their resources.
 //
-// It reads the pod, the status that the worker hands it, and the objects that
-// the pod refers to. It writes to the runtime, to the pod's folder and cgroup,
-// to the volume manager, events, and the pod's status. What to do is decided by
-// the pure function plan; apply does it.
+// It reads the pod, the status passed by the worker and the objects that the pod references. It
+// writes to the runtime, the pod's directory and cgroup, the volume manager and the status manager,
+// and emits events. The pure function plan (plan.go) decides what to do, and apply.go does it.
 //
-// Calls for different pods may be concurrent; calls for one pod may not, which
-// is what package podworker promises. Every call returns soon after its context
-// is cancelled and undoes nothing.
+// Calls for different pods may be concurrent; calls for one pod may not, which package podworker
+// guarantees. Every call returns soon after its context is cancelled and undoes nothing. The only
+// goroutines are one per container being stopped and one per preStop hook, and they exit before the
+// call returns.
 package podsync
 
 import (
@@ -33,8 +33,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// runtime is the container runtime. Stopping or removing what is gone is no
-// error, and stopping returns when the thing has stopped.
+// runtime is the container runtime. Stopping or removing something that does not exist is not an
+// error, and a stop blocks until it is complete.
 type runtime interface {
 	sandboxes
 	containers
@@ -58,132 +58,131 @@ type containers interface {
 }
 
 type resizable interface {
-	// UpdateResources changes what a running container may use.
+	// UpdateResources changes the resources of a running container.
 	UpdateResources(ctx context.Context, id string, resources *runtimeapi.LinuxContainerResources) error
-	// MemoryUsage returns how many bytes a running container uses.
+	// MemoryUsage returns a running container's memory usage in bytes.
 	MemoryUsage(ctx context.Context, id string) (uint64, error)
 }
 
 type images interface {
-	// Image returns nil without an error if the image is not there.
+	// Image returns nil and no error if the image is not present.
 	Image(ctx context.Context, ref string) (*runtimeapi.Image, error)
 	Pull(ctx context.Context, ref string, auth *runtimeapi.AuthConfig, sandbox *runtimeapi.PodSandboxConfig) (imageRef string, err error)
 }
 
 // volumes mounts and unmounts a pod's volumes.
 type volumes interface {
-	// WaitForMount returns when all volumes of the pod are ready. If ctx ends
-	// first, the error says what is missing.
+	// WaitForMount blocks until all volumes of the pod are ready. If ctx is done first, the error
+	// names what is missing.
 	WaitForMount(ctx context.Context, pod *v1.Pod) error
-	// Paths returns where the pod's volumes lie, by their names.
+	// Paths returns the host paths of the pod's volumes, by name.
 	Paths(uid types.UID) map[string]string
-	// ReadOnly reports whether a volume is read-only whatever its mounts say.
+	// ReadOnly reports whether a volume is read-only regardless of its mounts.
 	ReadOnly(uid types.UID, volume string) bool
-	// Devices returns the pod's block volumes, by their names.
+	// Devices returns the pod's block volumes, by name.
 	Devices(uid types.UID) map[string]podvolumes.Device
-	// SubPath returns a path that is, and stays, the part of a mounted volume that
-	// is asked for, whatever links the volume holds. It makes a missing folder.
+	// SubPath returns a path that is pinned to the requested subpath of a mounted volume, whatever
+	// symlinks the volume contains. It creates a missing directory.
 	SubPath(ctx context.Context, part podvolumes.SubPath) (path string, err error)
-	// Unmount returns when no volume of the pod and no part of one is mounted any
-	// more.
+	// Unmount blocks until all volumes and subpaths of the pod are unmounted.
 	Unmount(ctx context.Context, uid types.UID) error
 }
 
-// statuses takes what was observed of a pod, makes it the pod's status, and
-// sees to it that the API learns of it. waits is by container name.
+// statuses is the status manager, which computes a pod's status from an observation and sends it to
+// the API server. waits is keyed by container name.
 type statuses interface {
 	Report(pod *v1.Pod, status *observed.Status, waits map[string]reason.Wait) v1.PodStatus
-	// SetProgress says, for the next Report, which resize is being done, nil: none.
+	// SetProgress records the resize in progress for the next Report; nil for none.
 	SetProgress(uid types.UID, progress *allocation.Progress)
 }
 
-// cgroups makes and removes pods' cgroups.
+// cgroups creates and removes pod cgroups.
 type cgroups interface {
-	// Ensure returns the pod's cgroup as the runtime names it, with the pod's limits.
+	// Ensure creates or updates the pod's cgroup with the pod's limits, and returns its name for
+	// the runtime.
 	Ensure(ctx context.Context, pod *v1.Pod) (parent string, err error)
-	// Destroy removes the cgroups of a pod whose containers are gone, with what still runs there.
+	// Destroy kills any remaining processes of a stopped pod and removes its cgroups.
 	Destroy(ctx context.Context, uid types.UID) error
 }
 
-// objects reads what pods refer to. A missing object is an error that
-// apierrors.IsNotFound knows.
+// objects reads the API objects that pods reference. For a missing object the error satisfies
+// apierrors.IsNotFound.
 type objects interface {
 	GetConfigMap(ctx context.Context, namespace, name string) (*v1.ConfigMap, error)
 	GetSecret(ctx context.Context, namespace, name string) (*v1.Secret, error)
 	GetRuntimeClass(ctx context.Context, name string) (*nodev1.RuntimeClass, error)
 }
 
-// users gives pods user IDs of their own. A pod's folder keeps them.
+// users allocates ID ranges for user namespaces and persists them in the pod's directory.
 type users interface {
 	Allocate(ctx context.Context, uid types.UID) (criconfig.UserIDs, error)
 }
 
-// folders keeps a pod's own files on the disk.
-type folders interface {
+// dirs manages a pod's files on disk.
+type dirs interface {
 	hostFiles
 	logFiles
-	// ReadIn reads a regular file below the folder dir, of at most limit bytes,
-	// whatever links lie there. A missing one is fs.ErrNotExist.
+	// ReadIn reads a regular file of at most limit bytes, without following symlinks out of dir. A
+	// missing file is fs.ErrNotExist.
 	ReadIn(dir, name string, limit int64) ([]byte, error)
 }
 
 type hostFiles interface {
-	// Create makes the pod's folder.
+	// Create creates the pod's directory.
 	Create(uid types.UID) error
 	NodeHosts() ([]byte, error)
 	WriteHosts(uid types.UID, content []byte) (path string, err error)
-	// TerminationLog makes an empty file that any user may write.
+	// TerminationLog creates an empty, world-writable file.
 	TerminationLog(uid types.UID, container string, attempt int32) (path string, err error)
 }
 
 type logFiles interface {
-	// CreateLogDir makes a container's log folder; container may be empty.
+	// CreateLogDir creates a container's log directory, or the pod's if container is empty.
 	CreateLogDir(namespace, name string, uid types.UID, container string) error
-	// LinkLog shows the log at path to log shippers, until it is removed.
+	// LinkLog links the log at path for log shippers until the log is removed.
 	LinkLog(pod *v1.Pod, container, id, path string) error
 	// LastAttempt returns the highest attempt that has a log, or false.
 	LastAttempt(namespace, name string, uid types.UID, container string) (int32, bool)
-	// RemoveLog removes one container's log with its rotated parts.
+	// RemoveLog removes a container's log and its rotated files.
 	RemoveLog(path string) error
-	// RemoveLogs removes the pod's log folder.
+	// RemoveLogs removes the pod's log directory.
 	RemoveLogs(namespace, name string, uid types.UID) error
 }
 
-// probes probes the containers of pods.
+// probes is the prober.
 type probes interface {
 	results
-	// AddPod starts a pod's probes, or looks again at those that go on.
+	// AddPod starts a pod's probes, or makes running ones recheck the pod.
 	AddPod(pod *v1.Pod)
-	// Terminate ends the probes that could have a container killed.
+	// Terminate stops the startup and liveness probes.
 	Terminate(uid types.UID)
 	RemovePod(uid types.UID)
 }
 
-// results says what the probes of a container found. known is false before the
-// first result.
+// results returns a container's probe results. known is false before the first result.
 type results interface {
 	Liveness(containerID string) (healthy, known bool)
 	Startup(containerID string) (healthy, known bool)
 }
 
-// hostPorts knows who else has ports of the host.
+// hostPorts detects conflicts over host ports.
 type hostPorts interface {
-	// Check returns an error if the pods of another node on this machine have one
-	// of the ports. listeners says who of the host's processes listens on one.
+	// Check returns an error if a pod of another node on this host uses one of the ports. listeners
+	// describes the host processes that listen on one.
 	Check(ctx context.Context, ports []*runtimeapi.PortMapping) (listeners []string, err error)
-	// Confirm returns an error if somebody else got one of the ports while the
-	// sandbox was made.
+	// Confirm returns an error if another node claimed one of the ports while the sandbox was being
+	// created.
 	Confirm(ctx context.Context, sandbox string, ports []*runtimeapi.PortMapping) error
 }
 
-// machineDevices knows which devices of the machine containers have.
-type machineDevices interface {
-	// Container returns what a container's devices bring into it. It is called
-	// before each start.
+// hostDevices returns the devices allocated to containers.
+type hostDevices interface {
+	// Container returns what the container's devices add to its configuration. It is called before
+	// each start.
 	Container(ctx context.Context, pod *v1.Pod, container *v1.Container) (criconfig.DeviceAllocation, error)
 }
 
-// noDevices is a machine without any.
+// noDevices is the default for Config.Devices.
 type noDevices struct{}
 
 func (noDevices) Container(context.Context, *v1.Pod, *v1.Container) (criconfig.DeviceAllocation, error) {
@@ -195,7 +194,7 @@ type doer interface {
 	Do(req *http.Request) (*http.Response, error)
 }
 
-// Config holds what a Syncer needs. All fields up to Users are required.
+// Config configures a Syncer. All fields up to Users are required.
 type Config struct {
 	Log      *slog.Logger
 	Recorder record.EventRecorder
@@ -204,54 +203,52 @@ type Config struct {
 	Statuses statuses
 	Cgroups  cgroups
 	Objects  objects
-	Dirs     folders
+	Dirs     dirs
 	Users    users
 
-	// Node returns what the node offers now. It is called for each start.
+	// Node returns the node's current properties. It is called for each sync.
 	Node func() *criconfig.Node
-	// NetworkReady returns why pods that have a network of their own cannot
-	// start yet. Nil: they can.
+	// NetworkReady returns an error while pods that do not use the host network cannot start.
+	// Optional.
 	NetworkReady func() error
-	// Offline reports whether a pod runs as an earlier agent kept it, without the
-	// API: an image that it ran with may serve though it cannot be pulled now. Nil:
-	// none does.
+	// Offline reports whether a pod was restored from the checkpoint and runs without the API
+	// server. Such a pod may reuse an image it ran with even if the pull fails. Optional.
 	Offline func(uid types.UID) bool
-	// Services returns the services that pods of a namespace may see as
-	// variables. Nil: only the API server's.
+	// Services returns the services for the environment of pods in a namespace. If nil, only the
+	// API server's variables are set.
 	Services func(ctx context.Context, namespace string) ([]*v1.Service, error)
-	// ImageCredentials returns the node's own pull secrets, which are tried after
-	// a pod's. What it returns beside an error is used. Nil: there are none.
+	// ImageCredentials returns the node's pull secrets, which are tried after the pod's. Secrets
+	// returned together with an error are still used. Optional.
 	ImageCredentials func() ([]*v1.Secret, error)
-	// Providers are asked for credentials of images after the node's own. Nil:
-	// there are none.
+	// Providers are queried for image credentials after the node's secrets. Optional.
 	Providers providers
-	// Records keep who may use which image. Nil: every pod may use every image
-	// that is there, unless Pulls.Verify says that none may.
+	// Records persists which credentials grant access to which image. If nil, every pod may use
+	// every present image, unless Pulls.Verify forbids that for all.
 	Records records
-	// Pulls says how images are pulled.
+	// Pulls configures image pulls.
 	Pulls Pulls
-	// Probes may be nil: no container has probes.
+	// Probes runs the containers' probes. Optional.
 	Probes probes
-	// HostPorts may be nil: no port of the host is anybody else's.
+	// HostPorts detects host port conflicts. If nil, all ports count as free.
 	HostPorts hostPorts
-	// Devices may be nil: the machine has none to give.
-	Devices machineDevices
-	// HTTP sends the requests of lifecycle hooks. Default: a client without
-	// proxy, which checks no certificate, as upstream's.
+	// Devices provides the devices allocated to containers. Optional.
+	Devices hostDevices
+	// HTTP sends the requests of lifecycle hooks. The default, like upstream's, uses no proxy and
+	// does not verify certificates.
 	HTTP doer
-	// Metrics takes those of images. Nil: nobody does.
+	// Metrics registers the image and pod start metrics. Optional.
 	Metrics prometheus.Registerer
 
-	MountNotice time.Duration // when waiting for volumes becomes an event; default 2 s
-	MountWait   time.Duration // when waiting for volumes, to come or to go, becomes a failure; default 2 min 3 s, as upstream's
-	ResizeRetry time.Duration // pause before a resize that failed is tried again; default 10 s
-	ConfigRetry time.Duration // pause before a container that misses an object is tried again; default 1 s
-	OrphanGrace time.Duration // grace period of a pod that only the runtime knows, where its containers note none; default 30 s
+	MountNotice time.Duration // wait for volumes before an event is emitted; default 2 s
+	MountWait   time.Duration // timeout for mounting and unmounting volumes; default 2 min 3 s, as upstream
+	ResizeRetry time.Duration // delay before a failed resize is retried; default 10 s
+	ConfigRetry time.Duration // delay before a container with a missing object is retried; default 1 s
+	OrphanGrace time.Duration // grace period for an orphan whose containers record none; default 30 s
 
-	CrashBackoff    time.Duration // first pause before a crashed container starts again, doubled each time; default 10 s, or the longest if that is shorter
-	MaxCrashBackoff time.Duration // longest such pause; default 5 min
-	PullBackoff     time.Duration // first pause after a failed pull, doubled each time; default 10 s
-	MaxPullBackoff  time.Duration // longest such pause; default 5 min
+	CrashBackoff    time.Duration // initial backoff for a crashed container, doubled each time; default 10 s, capped at the maximum
+	MaxCrashBackoff time.Duration // default 5 min
+	PullBackoff     time.Duration // initial backoff after a failed pull, doubled each time; default 10 s
+	MaxPullBackoff  time.Duration // default 5 min
 }
 
 func (c Config) withDefaults() Config {
@@ -300,11 +297,10 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// crashReset is how long a container has to run until its crashes are forgotten,
-// as upstream's.
+// crashReset is how long a container must run to reset its crash backoff, as upstream.
 const crashReset = 10 * time.Minute
 
-// noProbes is the absence of probes.
+// noProbes is the default for Config.Probes.
 type noProbes struct{}
 
 func (noProbes) AddPod(*v1.Pod)                        {}
@@ -313,7 +309,7 @@ func (noProbes) RemovePod(types.UID)                   {}
 func (noProbes) Liveness(string) (healthy, known bool) { return false, false }
 func (noProbes) Startup(string) (healthy, known bool)  { return false, false }
 
-// freePorts is a host whose ports are all free.
+// freePorts is the default for Config.HostPorts.
 type freePorts struct{}
 
 func (freePorts) Check(context.Context, []*runtimeapi.PortMapping) ([]string, error) {
@@ -321,7 +317,7 @@ func (freePorts) Check(context.Context, []*runtimeapi.PortMapping) ([]string, er
 }
 func (freePorts) Confirm(context.Context, string, []*runtimeapi.PortMapping) error { return nil }
 
-// A Syncer makes the steps of pods' lives.
+// A Syncer implements podworker.Syncer.
 type Syncer struct {
 	cfg    Config
 	log    *slog.Logger
@@ -332,21 +328,21 @@ type Syncer struct {
 
 	mu struct {
 		sync.Mutex
-		pods map[types.UID]*memory
+		pods map[types.UID]*podState
 	}
 }
 
-// memory is what a Syncer remembers of a pod between two steps. It is lost with
-// the process, which costs at most one restart without pause.
-type memory struct {
-	waits   map[string]reason.Wait // by container: why it does not run
-	retryAt time.Time              // when to look again though nothing happens; zero: never
+// podState is what a Syncer retains about a pod between steps. It is not persisted: losing it costs
+// at most one restart without backoff.
+type podState struct {
+	waits   map[string]reason.Wait // by container name: why the container is not running
+	retryAt time.Time              // when to sync again without an event; zero for never
 	hooked  map[string]bool        // container IDs whose preStop hook has run
 
-	allocated *v1.Pod                                        // of the last step
-	progress  *allocation.Progress                           // of a resize that is not done yet
-	told      *allocation.Progress                           // the one that was reported
-	sizes     map[string]*runtimeapi.LinuxContainerResources // by container ID: what it was given by this process
+	allocated *v1.Pod                                        // the pod as of the last step
+	progress  *allocation.Progress                           // the resize in progress
+	reported  *allocation.Progress                           // the progress last reported
+	sizes     map[string]*runtimeapi.LinuxContainerResources // by container ID: the resources that this process set
 }
 
 // New returns a Syncer.
@@ -360,12 +356,12 @@ func New(cfg Config) *Syncer {
 	}
 	s.starts = newStartMetrics(cfg.Metrics)
 	s.puller = newPuller(cfg, s.events, s.starts)
-	s.mu.pods = map[types.UID]*memory{}
+	s.mu.pods = map[types.UID]*podState{}
 	return s
 }
 
-// RetryAt returns when a pod has to be looked at again though nothing happens,
-// such as at the end of a back-off, or false.
+// RetryAt returns when a pod must be synced even without an event, such as at the end of a backoff,
+// or false.
 func (s *Syncer) RetryAt(uid types.UID) (time.Time, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -376,31 +372,30 @@ func (s *Syncer) RetryAt(uid types.UID) (time.Time, bool) {
 	return m.retryAt, true
 }
 
-// waits returns why a pod's containers do not run, as of the last step.
+// waits returns why a pod's containers are not running, as of the last step.
 func (s *Syncer) waits(uid types.UID) map[string]reason.Wait {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if m := s.mu.pods[uid]; m != nil {
-		return m.waits // replaced as a whole, never changed
+		return m.waits // replaced as a whole, never modified
 	}
 	return nil
 }
 
-// remember keeps what a step found out, for the next.
+// remember stores a step's results for the next step.
 func (s *Syncer) remember(uid types.UID, waits map[string]reason.Wait, retryAt time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.memoryLocked(uid)
+	m := s.stateLocked(uid)
 	m.waits, m.retryAt = waits, retryAt
 }
 
-// firstHook reports whether a container's preStop hook has not been run yet,
-// and remembers that it has. A step that is made again, because the grace
-// period got shorter, does not run it twice.
+// firstHook reports whether a container's preStop hook has yet to run, and marks it as run. A step
+// that is repeated because the grace period shrank must not run the hook twice.
 func (s *Syncer) firstHook(uid types.UID, containerID string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.memoryLocked(uid)
+	m := s.stateLocked(uid)
 	if m.hooked[containerID] {
 		return false
 	}
@@ -411,10 +406,10 @@ func (s *Syncer) firstHook(uid types.UID, containerID string) bool {
 	return true
 }
 
-func (s *Syncer) memoryLocked(uid types.UID) *memory {
+func (s *Syncer) stateLocked(uid types.UID) *podState {
 	m := s.mu.pods[uid]
 	if m == nil {
-		m = &memory{}
+		m = &podState{}
 		s.mu.pods[uid] = m
 	}
 	return m

@@ -14,22 +14,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// Pulls says how images are pulled. The zero value has upstream's defaults.
+// Pulls configures image pulls. The zero value has upstream's defaults.
 type Pulls struct {
-	// MaxParallel is how many images are pulled at once. Default 1; negative: any
-	// number.
+	// MaxParallel limits concurrent pulls. The default is 1; negative means no limit.
 	MaxParallel int
-	// QPS is how many pulls may begin in a second, and Burst how many at once
-	// after a while with none; one too many fails, and is tried again after its
-	// back-off. Defaults 5 and 10; QPS negative: no bound.
+	// QPS and Burst limit the rate at which pulls start. A pull over the limit fails and is retried
+	// with backoff. The defaults are 5 and 10; a negative QPS means no limit.
 	QPS, Burst int
-	// Verify says when a pod has to show that it may have an image that is there.
+	// Verify decides when a pod must prove access to an image that is already present.
 	Verify pullauth.Policy
 }
 
-// A gate holds pulls back.
+// A gate enforces the concurrency and rate limits on pulls.
 type gate struct {
-	slots   chan struct{} // holds a value for each pull that goes on; nil: any number may
+	slots   chan struct{} // one value per pull in progress; nil for no limit
 	limiter flowcontrol.RateLimiter
 }
 
@@ -44,10 +42,10 @@ func newGate(p Pulls) *gate {
 	return g
 }
 
-// errQPS is in upstream's words.
+// errQPS has upstream's message.
 var errQPS = errors.New("pull QPS exceeded")
 
-// enter waits until a pull may begin. The caller calls leave after it.
+// enter waits until a pull may start. The caller must call leave afterwards.
 func (g *gate) enter(ctx context.Context) (leave func(), err error) {
 	leave = func() {}
 	if g.slots != nil {
@@ -65,41 +63,42 @@ func (g *gate) enter(ctx context.Context) (leave func(), err error) {
 	return leave, nil
 }
 
-// pull pulls an image and tells how that went. The caller has the image's turn.
+// pull pulls an image and records the outcome. The caller holds the image's lock.
 func (p *puller) pull(ctx context.Context, q *request) (pulled, error) {
-	if err := p.rights.begin(q); err != nil {
-		return pulled{}, p.note(q.pod, q.c, err)
+	if err := p.authorizer.begin(q); err != nil {
+		return pulled{}, p.recordFailure(q.pod, q.c, err)
 	}
-	got, err := p.told(ctx, q)
+	got, err := p.pullWithEvents(ctx, q)
 	switch {
 	case ctx.Err() != nil:
 		return pulled{}, ctx.Err()
 	case err == nil:
-		p.forgive(q.pod, q.c)
+		p.clearFailure(q.pod, q.c)
 		return got, nil
 	}
-	return p.instead(ctx, q, err)
+	return p.fallBack(ctx, q, err)
 }
 
-// told pulls an image, with events about it, and ends what rights.begin began.
-func (p *puller) told(ctx context.Context, q *request) (pulled, error) {
+// pullWithEvents pulls an image, emits the events, and completes the intent recorded by
+// authorizer.begin.
+func (p *puller) pullWithEvents(ctx context.Context, q *request) (pulled, error) {
 	p.events.container(q.pod, q.c.Name, v1.EventTypeNormal, reason.Pulling, fmt.Sprintf("Pulling image %q", q.c.Image))
-	asked := time.Now()
-	defer func() { p.starts.pulled(q.pod.UID, asked, time.Now()) }()
-	q.credentials() // now: a program that hangs must not take the one place for a pull
+	requested := time.Now()
+	defer func() { p.starts.pulled(q.pod.UID, requested, time.Now()) }()
+	q.credentials() // resolve before entering the gate: a hung plugin must not occupy a pull slot
 	leave, err := p.gate.enter(ctx)
 	if err != nil {
-		p.rights.failed(q, err)
+		p.authorizer.failed(q, err)
 		return pulled{}, err
 	}
 	defer leave()
 	began := time.Now()
-	ref, with, err := p.try(ctx, q)
+	ref, with, err := p.tryCredentials(ctx, q)
 	if err != nil {
-		p.rights.failed(q, err)
+		p.authorizer.failed(q, err)
 		return pulled{}, err
 	}
-	p.rights.pulled(q, ref, with)
+	p.authorizer.pulled(q, ref, with)
 	image, err := p.runtime.Image(ctx, ref)
 	if err == nil && image == nil {
 		err = fmt.Errorf("image %q is gone after it was pulled", ref)
@@ -107,7 +106,7 @@ func (p *puller) told(ctx context.Context, q *request) (pulled, error) {
 	if err != nil {
 		return pulled{}, err
 	}
-	took, all := time.Since(began), time.Since(asked)
+	took, all := time.Since(began), time.Since(requested)
 	p.metrics.pulled(image.GetSize(), all)
 	p.events.container(q.pod, q.c.Name, v1.EventTypeNormal, reason.Pulled,
 		fmt.Sprintf("Successfully pulled image %q in %v (%v including waiting). Image size: %v bytes.",
@@ -117,9 +116,9 @@ func (p *puller) told(ctx context.Context, q *request) (pulled, error) {
 	return got, nil
 }
 
-// try pulls with each of the pod's credentials, or without any if it has none
-// for that registry, and returns the one that worked.
-func (p *puller) try(ctx context.Context, q *request) (ref string, with *criconfig.Credential, err error) {
+// tryCredentials pulls with each of the pod's credentials, or anonymously if it has none for the
+// registry, and returns the one that worked.
+func (p *puller) tryCredentials(ctx context.Context, q *request) (ref string, with *criconfig.Credential, err error) {
 	credentials := q.credentials()
 	if len(credentials) == 0 {
 		ref, err := p.runtime.Pull(ctx, q.ref, nil, q.sandbox)
@@ -139,21 +138,21 @@ func (p *puller) try(ctx context.Context, q *request) (ref string, with *criconf
 	return "", nil, errors.Join(errs...)
 }
 
-// instead returns the image that is there though it could not be pulled, where
-// it may serve.
-func (p *puller) instead(ctx context.Context, q *request, failed error) (pulled, error) {
-	image, _ := p.runtime.Image(ctx, q.ref) // a failure of this too adds nothing
+// fallBack returns the local image after a failed pull if the pod may use it, and otherwise records
+// the failure.
+func (p *puller) fallBack(ctx context.Context, q *request, failed error) (pulled, error) {
+	image, _ := p.runtime.Image(ctx, q.ref) // a second error adds no information
 	if image == nil {
-		return pulled{}, p.note(q.pod, q.c, failed)
+		return pulled{}, p.recordFailure(q.pod, q.c, failed)
 	}
-	may := p.rights.may(q, image)
-	if may && q.policy != v1.PullAlways || p.ranWith(q.pod, q.c, image) { // the former came another way, from an archive
-		p.forgive(q.pod, q.c)
-		p.isThere(q)
+	allowed := p.authorizer.allows(q, image)
+	if allowed && q.policy != v1.PullAlways || p.ranWith(q.pod, q.c, image) { // in the first case it arrived meanwhile, from an archive
+		p.clearFailure(q.pod, q.c)
+		p.reportPresent(q)
 		return found(image), nil
 	}
-	if may {
-		failed = fmt.Errorf("%w (the image is on this machine; imagePullPolicy IfNotPresent would use it)", failed)
+	if allowed {
+		failed = fmt.Errorf("%w (the image is present on this node; imagePullPolicy IfNotPresent would use it)", failed)
 	}
-	return pulled{}, p.note(q.pod, q.c, failed)
+	return pulled{}, p.recordFailure(q.pod, q.c, failed)
 }

@@ -60,7 +60,7 @@ func TestGate(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		pulls Pulls
-		n     int // pulls that may go on at once; 0: all of 100
+		n     int // concurrent pulls allowed; 0: all 100
 	}{
 		"one by one as upstream": {Pulls{}, 1},
 		"three":                  {Pulls{MaxParallel: 3}, 3},
@@ -89,7 +89,7 @@ func TestGate(t *testing.T) {
 	t.Run("five in a second, ten at once", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			g := gateOf(Pulls{})
-			try := func() (begun int) {
+			tryCredentials := func() (begun int) {
 				for range 100 {
 					if leave, err := g.enter(t.Context()); err == nil {
 						leave()
@@ -101,20 +101,20 @@ func TestGate(t *testing.T) {
 				return begun
 			}
 			for _, want := range []int{10, 0} {
-				if got := try(); got != want {
+				if got := tryCredentials(); got != want {
 					t.Errorf("got %d pulls at once, want %d", got, want)
 				}
 			}
 			time.Sleep(time.Second)
-			if got := try(); got != 5 {
+			if got := tryCredentials(); got != 5 {
 				t.Errorf("got %d pulls a second later, want 5", got)
 			}
 		})
 	})
 }
 
-// TestSerialPulls is upstream's "serialize image pull": the event of a pull says
-// how long it waited for another.
+// TestSerialPulls mirrors upstream's "serialize image pull": a pull's event includes the time spent
+// waiting for another.
 func TestSerialPulls(t *testing.T) {
 	for name, test := range map[string]struct {
 		parallel int
@@ -138,7 +138,7 @@ func TestSerialPulls(t *testing.T) {
 				}()
 			}
 			var events []string
-			for pulling := 0; pulling < 2; { // both have said so, and one waits
+			for pulling := 0; pulling < 2; { // both have emitted their event, and one waits
 				e := <-w.events.Events
 				if strings.Contains(e, "Pulling image") {
 					pulling++
@@ -172,23 +172,23 @@ func TestSerialPulls(t *testing.T) {
 	}
 }
 
-// slowProviders answer for their image only when they are let go.
+// slowProviders blocks the lookup for one image until it is released.
 type slowProviders struct {
-	image string
-	asked chan struct{}
-	letGo chan struct{}
+	image     string
+	requested chan struct{}
+	letGo     chan struct{}
 }
 
 func (p slowProviders) Credentials(_ context.Context, _ *v1.Pod, image string) ([]criconfig.Credential, error) {
 	if image == p.image {
-		close(p.asked)
+		close(p.requested)
 		<-p.letGo
 	}
 	return nil, nil
 }
 
-// TestSlowProvider: while a program looks for credentials of one image, another
-// is pulled, though pulls are one by one.
+// TestSlowProvider checks that a blocked credential lookup for one image does not delay the pull of
+// another, even with serial pulls.
 func TestSlowProvider(t *testing.T) {
 	slow := slowProviders{"reg.example/slow:1", make(chan struct{}), make(chan struct{})}
 	w := newWorld(t, func(c *Config) { c.Providers = slow })
@@ -199,7 +199,7 @@ func TestSlowProvider(t *testing.T) {
 	}
 	done := make(chan error)
 	go func() { done <- ensure(slow.image) }()
-	<-slow.asked
+	<-slow.requested
 	if err := ensure("reg.example/other:1"); err != nil {
 		t.Error(err)
 	}

@@ -13,21 +13,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// resetText is the message of the event when a container is killed because
-// another one of its pod has all start again, upstream's.
+// resetText is upstream's event message for a container that is killed by the restart rule
+// RestartAllContainers.
 const resetText = "killing"
 
-// restartsAll reports whether a pod's status says that all its containers are
-// to start again. The status keeps that over a restart of the agent.
+// restartsAll reports whether a pod's status says that all its containers are restarting. The
+// status preserves that across kubelet restarts.
 func restartsAll(status *v1.PodStatus) bool {
 	return slices.ContainsFunc(status.Conditions, func(c v1.PodCondition) bool {
 		return c.Type == v1.AllContainersRestarting && c.Status == v1.ConditionTrue
 	})
 }
 
-// resets returns the containers to take away so that the pod starts from the
-// beginning in its sandbox. Those whose end is the cause come last: as long as
-// one is there, it says that this is not done yet.
+// resets returns the containers to remove so that the pod starts over in its sandbox. The
+// containers that triggered the restart come last: as long as one exists, it shows that the reset
+// is incomplete.
 func resets(pod *v1.Pod, status *observed.Status) []observed.ContainerStatus {
 	var first, last []observed.ContainerStatus
 	for _, list := range [][]v1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {
@@ -46,9 +46,8 @@ func resets(pod *v1.Pod, status *observed.Status) []observed.ContainerStatus {
 	return append(first, last...)
 }
 
-// reset stops and removes what the plan says, one after the other. As
-// upstream's, it gives them no time to end. Of each container the last log
-// stays: its number is how often the container was restarted.
+// reset stops and removes the containers one by one, without a grace period, as upstream. Each
+// container's last log is retained, because its name records the restart count.
 func (r *run) reset(ctx context.Context, list []observed.ContainerStatus) error {
 	r.waits = map[string]reason.Wait{}
 	for i := range list {
@@ -60,14 +59,14 @@ func (r *run) reset(ctx context.Context, list []observed.ContainerStatus) error 
 			}
 		}
 		if err := r.s.cfg.Runtime.RemoveContainer(ctx, c.ID); err != nil {
-			return fmt.Errorf("remove %s, so that it starts again: %w", c.Name, err)
+			return fmt.Errorf("remove container %s for restart: %w", c.Name, err)
 		}
 		if c.LogPath == "" || c.RestartCount == 0 {
 			continue
 		}
 		before := filepath.Join(filepath.Dir(c.LogPath), filepath.Base(criconfig.LogPath(c.Name, c.RestartCount-1)))
 		if err := r.s.cfg.Dirs.RemoveLog(before); err != nil {
-			r.s.log.Warn("log of an earlier run stays", "pod", r.name(), "container", c.Name, "err", err)
+			r.s.log.Warn("cannot remove previous container log", "pod", r.name(), "container", c.Name, "err", err)
 		}
 	}
 	return nil

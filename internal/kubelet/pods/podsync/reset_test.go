@@ -12,9 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri/crifake"
 )
 
-// TestRestartsAll holds that a pod whose status says that all its containers
-// start again loses them, the cause last, and then starts from the beginning in
-// the same sandbox.
+// TestRestartsAll checks that a pod with the condition AllContainersRestarting has its containers
+// removed, the triggering one last, and then starts over in the same sandbox.
 func TestRestartsAll(t *testing.T) {
 	w := newWorld(t, nil)
 	w.pod.Spec.RestartPolicy = v1.RestartPolicyNever
@@ -63,7 +62,7 @@ func TestRestartsAll(t *testing.T) {
 	}
 }
 
-// exit ends the newest container called name.
+// exit makes the newest container with that name exit.
 func (w *world) exit(name string, code int32) {
 	w.t.Helper()
 	if err := w.fake.Exit(w.newest(name).ID, code); err != nil {
@@ -71,22 +70,22 @@ func (w *world) exit(name string, code int32) {
 	}
 }
 
-// watchContainerEnds returns what the runtime was asked to stop and to remove
-// since, by the names of the containers.
+// watchContainerEnds returns the names of the containers that the runtime has stopped and removed
+// since the call.
 func (w *world) watchContainerEnds(names map[string]string) func() []string {
 	var mu sync.Mutex
 	var did []string
-	note := func(what, id string) bool {
+	recordFailure := func(key, id string) bool {
 		mu.Lock()
 		defer mu.Unlock()
-		did = append(did, what+" "+names[id])
+		did = append(did, key+" "+names[id])
 		return false
 	}
 	w.fake.Inject(crifake.Fault{Op: "StopContainer", Match: func(req any) bool {
-		return note("stop", req.(*runtimeapi.StopContainerRequest).GetContainerId())
+		return recordFailure("stop", req.(*runtimeapi.StopContainerRequest).GetContainerId())
 	}})
 	w.fake.Inject(crifake.Fault{Op: "RemoveContainer", Match: func(req any) bool {
-		return note("remove", req.(*runtimeapi.RemoveContainerRequest).GetContainerId())
+		return recordFailure("remove", req.(*runtimeapi.RemoveContainerRequest).GetContainerId())
 	}})
 	return func() []string {
 		mu.Lock()

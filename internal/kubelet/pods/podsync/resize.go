@@ -24,15 +24,13 @@ import (
 
 const resizeRestartText = "Container %s resize requires restart"
 
-// sizes returns what a running container is to have and what it has, nil if
-// that is not known.
+// sizes returns the desired and actual resources of a running container. have is nil if unknown.
 type sizes func(c *v1.Container, last *observed.ContainerStatus) (want, have *runtimeapi.LinuxContainerResources)
 
-// A size is the part of a container's resources that can be changed. Zero is no
-// limit.
+// A size is the resizable part of a container's resources. Zero means no limit.
 type size struct {
 	shares int64
-	quota  int64 // thousandths of a CPU
+	quota  int64 // millicores
 	memory int64 // bytes
 }
 
@@ -47,8 +45,7 @@ func sizeOf(r *runtimeapi.LinuxContainerResources) size {
 // below reports whether a limit is tighter than another.
 func below(limit, other int64) bool { return limit > 0 && (other == 0 || limit < other) }
 
-// resize plans the resize of a running container and reports whether it has to
-// be restarted for it instead.
+// resize plans the resize of a running container and reports whether it needs a restart instead.
 func (p *planner) resize(c *v1.Container, last *observed.ContainerStatus) (restart bool) {
 	if p.sizes == nil {
 		return false
@@ -56,7 +53,7 @@ func (p *planner) resize(c *v1.Container, last *observed.ContainerStatus) (resta
 	want, have := p.sizes(c, last)
 	w, h := sizeOf(want), sizeOf(have)
 	if have != nil && (w.memory != h.memory && criconfig.RestartsFor(c, v1.ResourceMemory) ||
-		(w.shares != h.shares || w.quota != h.quota) && criconfig.RestartsFor(c, v1.ResourceCPU)) || asksAnew(c, last) {
+		(w.shares != h.shares || w.quota != h.quota) && criconfig.RestartsFor(c, v1.ResourceCPU)) || memoryRequestNeedsRestart(c, last) {
 		p.out.restarts = true
 		return true
 	}
@@ -67,18 +64,18 @@ func (p *planner) resize(c *v1.Container, last *observed.ContainerStatus) (resta
 	return false
 }
 
-// asksAnew reports whether a container has another memory request than when it was
-// created and wants to be restarted for that. The kernel knows nothing of requests.
-func asksAnew(c *v1.Container, last *observed.ContainerStatus) bool {
+// memoryRequestNeedsRestart reports whether a container's memory request has changed since its
+// creation and its resize policy requires a restart. Requests are not visible in the cgroup.
+func memoryRequestNeedsRestart(c *v1.Container, last *observed.ContainerStatus) bool {
 	return last.MemoryRequest != nil && *last.MemoryRequest != c.Resources.Requests.Memory().Value() && criconfig.RestartsFor(c, v1.ResourceMemory)
 }
 
-// sortResizes puts those first that give something back.
+// sortResizes moves the resizes that release resources to the front.
 func sortResizes(all []resize) {
 	slices.SortStableFunc(all, func(a, b resize) int { return cmp.Compare(a.grows(), b.grows()) })
 }
 
-// grows is 0 for a resize that takes something away and 1 for others.
+// grows returns 0 for a resize that shrinks any resource, and 1 otherwise.
 func (z resize) grows() int {
 	w, h := sizeOf(z.want), sizeOf(z.have)
 	if z.have != nil && (below(w.memory, h.memory) || below(w.quota, h.quota) || w.shares < h.shares) {
@@ -87,19 +84,18 @@ func (z resize) grows() int {
 	return 1
 }
 
-// sizes is that of the plan: what this process gave a container counts, else
-// what the runtime tells.
+// sizes implements planInput.sizes. The resources that this process set take precedence over those
+// reported by the runtime.
 func (r *run) sizes(c *v1.Container, last *observed.ContainerStatus) (want, have *runtimeapi.LinuxContainerResources) {
 	return r.node.Resources(r.pod, c), cmp.Or(r.s.size(r.pod.UID, last.ID), last.Resources.GetLinux())
 }
 
-// beginResize finds out whether the pod is being resized and has the next
-// Report tell of it.
+// beginResize detects a resize in progress and records it for the next Report.
 func (r *run) beginResize() {
 	s := r.s
 	unequal := r.unequal()
 	s.mu.Lock()
-	m := s.memoryLocked(r.pod.UID)
+	m := s.stateLocked(r.pod.UID)
 	switch {
 	case m.allocated != nil && allocation.Differs(m.allocated, r.pod), m.progress == nil && unequal:
 		m.progress = &allocation.Progress{Generation: r.pod.Generation}
@@ -108,24 +104,24 @@ func (r *run) beginResize() {
 	maps.DeleteFunc(m.sizes, func(id string, _ *runtimeapi.LinuxContainerResources) bool {
 		return !slices.ContainsFunc(r.status.Containers, func(c observed.ContainerStatus) bool { return c.ID == id })
 	})
-	m.told = m.progress
+	m.reported = m.progress
 	progress := m.progress
 	s.mu.Unlock()
 	s.cfg.Statuses.SetProgress(r.pod.UID, progress)
 }
 
-// unequal reports whether a running container is known to have something else
-// than it should.
+// unequal reports whether a running container's resources are known to differ from the desired
+// ones.
 func (r *run) unequal() bool {
 	for c, last := range r.running() {
-		if want, have := r.sizes(c, last); have != nil && sizeOf(want) != sizeOf(have) || asksAnew(c, last) {
+		if want, have := r.sizes(c, last); have != nil && sizeOf(want) != sizeOf(have) || memoryRequestNeedsRestart(c, last) {
 			return true
 		}
 	}
 	return false
 }
 
-// running yields the pod's containers that run, but ephemeral ones.
+// running yields the pod's running containers, except ephemeral ones.
 func (r *run) running() func(yield func(*v1.Container, *observed.ContainerStatus) bool) {
 	return func(yield func(*v1.Container, *observed.ContainerStatus) bool) {
 		for _, c := range criconfig.Containers(r.pod) {
@@ -136,9 +132,9 @@ func (r *run) running() func(yield func(*v1.Container, *observed.ContainerStatus
 	}
 }
 
-// widest returns the pod with limits that hold what its containers have now and
-// what they shall have, and whether that is more than it shall have. The pod's
-// cgroup must not get tighter before its containers.
+// widest returns the pod with limits that cover both the actual and the desired resources of its
+// containers, and whether those exceed the desired limits. The pod's cgroup must not shrink before
+// its containers do.
 func (r *run) widest() (wide *v1.Pod, more bool) {
 	wide = r.pod
 	for c, last := range r.running() {
@@ -149,7 +145,7 @@ func (r *run) widest() (wide *v1.Pod, more bool) {
 		}
 		if !more {
 			wide, more = r.pod.DeepCopy(), true
-			wide.Status.QOSClass = qos.GetPodQOS(r.pod) // whose cgroup it is does not change
+			wide.Status.QOSClass = qos.GetPodQOS(r.pod) // the QoS class determines the cgroup and must not change
 		}
 		limits := criconfig.Container(wide, c.Name).Resources.Limits
 		if below(w.memory, h.memory) {
@@ -162,8 +158,8 @@ func (r *run) widest() (wide *v1.Pod, more bool) {
 	return wide, more
 }
 
-// loosen sets a container's limit, where it has one of its own, and a tighter
-// one of the pod; zero takes them away.
+// loosen raises the container's and the pod's limit for a resource to at least to, where such a
+// limit is set. Zero removes the limits.
 func loosen(pod *v1.Pod, limits v1.ResourceList, name v1.ResourceName, to *resource.Quantity) {
 	lists := []v1.ResourceList{limits}
 	if pod.Spec.Resources != nil {
@@ -180,8 +176,8 @@ func loosen(pod *v1.Pod, limits v1.ResourceList, name v1.ResourceName, to *resou
 	}
 }
 
-// change is what the runtime is told: to it, zero is no change, and what is no
-// limit any more has to be said.
+// change returns the update for the runtime. There zero means unchanged, so a removed limit must be
+// sent as -1.
 func (z resize) change() *runtimeapi.LinuxContainerResources {
 	w, h := sizeOf(z.want), sizeOf(z.have)
 	out := proto.CloneOf(z.want)
@@ -194,9 +190,8 @@ func (z resize) change() *runtimeapi.LinuxContainerResources {
 	return out
 }
 
-// resize gives running containers what they shall have. That it cannot be done
-// now is told and tried again later; it holds up nothing else. With those that
-// restart for it, it is done once they were seen to run.
+// resize applies the planned resizes. A failure is reported and retried later, and blocks nothing
+// else. A resize that restarts containers completes once they have been observed running.
 func (r *run) resize(ctx context.Context, acts actions) error {
 	err := r.resizeAll(ctx, acts.resizes)
 	if ctx.Err() != nil {
@@ -209,7 +204,7 @@ func (r *run) resize(ctx context.Context, acts actions) error {
 	}
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
-	m := r.s.memoryLocked(r.pod.UID)
+	m := r.s.stateLocked(r.pod.UID)
 	switch {
 	case err == nil && (m.progress == nil || acts.restarts):
 	case err == nil:
@@ -240,8 +235,7 @@ func (r *run) resizeAll(ctx context.Context, all []resize) error {
 	return nil
 }
 
-// checkUsage refuses to take memory away that is in use: the kernel would kill
-// for it.
+// checkUsage rejects a memory limit below the current usage, which would trigger the OOM killer.
 func (r *run) checkUsage(ctx context.Context, all []resize) error {
 	var errs []error
 	for _, z := range all {
@@ -262,16 +256,15 @@ func (r *run) checkUsage(ctx context.Context, all []resize) error {
 	return fmt.Errorf("cannot decrease memory limits: %w", errors.Join(errs...))
 }
 
-// endResize has the next Report tell what has become of a resize, and reports
-// whether that is news.
+// endResize records the resize's progress for the next Report and reports whether it has changed.
 func (r *run) endResize() bool {
 	r.s.mu.Lock()
 	defer r.s.mu.Unlock()
-	m := r.s.memoryLocked(r.pod.UID)
-	news := m.told != m.progress
-	m.told = m.progress
+	m := r.s.stateLocked(r.pod.UID)
+	changed := m.reported != m.progress
+	m.reported = m.progress
 	r.s.cfg.Statuses.SetProgress(r.pod.UID, m.progress)
-	return news
+	return changed
 }
 
 func (s *Syncer) size(uid types.UID, containerID string) *runtimeapi.LinuxContainerResources {
@@ -286,7 +279,7 @@ func (s *Syncer) size(uid types.UID, containerID string) *runtimeapi.LinuxContai
 func (s *Syncer) rememberSize(uid types.UID, containerID string, r *runtimeapi.LinuxContainerResources) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	m := s.memoryLocked(uid)
+	m := s.stateLocked(uid)
 	if m.sizes == nil {
 		m.sizes = map[string]*runtimeapi.LinuxContainerResources{}
 	}

@@ -19,7 +19,7 @@ import (
 
 const mib = 1 << 20
 
-// linux is a container's size: thousandths of a CPU and MiB.
+// linux returns container resources from millicores and MiB.
 func linux(milli, memory int64) *runtimeapi.LinuxContainerResources {
 	return &runtimeapi.LinuxContainerResources{
 		CpuShares: milli * 1024 / 1000, CpuPeriod: 100_000, CpuQuota: milli * 100, MemoryLimitInBytes: memory * mib,
@@ -32,15 +32,15 @@ func TestPlanResize(t *testing.T) {
 	}
 	was := linux(100, 64)
 	tests := []struct {
-		name   string
-		pod    string // default "Always: a b"
-		status string // default "s0:ready a=running b=running"
-		have   *runtimeapi.LinuxContainerResources
-		want   map[string]*runtimeapi.LinuxContainerResources // default what it has
-		asked  int64                                          // MiB of memory that a asked for when it was created; what it asks for now is nothing
-		policy map[string][]v1.ContainerResizePolicy
-		plan   string
-		order  string // of the containers that are resized
+		name      string
+		pod       string // default "Always: a b"
+		status    string // default "s0:ready a=running b=running"
+		have      *runtimeapi.LinuxContainerResources
+		want      map[string]*runtimeapi.LinuxContainerResources // default: unchanged
+		requested int64                                          // a's memory request in MiB at creation; it now has none
+		policy    map[string][]v1.ContainerResizePolicy
+		plan      string
+		order     string // of the containers that are resized
 	}{
 		{name: "nothing", have: was},
 		{name: "memory", have: was, want: map[string]*runtimeapi.LinuxContainerResources{"a": linux(100, 128)}, order: "a"},
@@ -55,20 +55,20 @@ func TestPlanResize(t *testing.T) {
 			name: "restart for the other resource", have: was, want: map[string]*runtimeapi.LinuxContainerResources{"a": linux(100, 128)},
 			policy: map[string][]v1.ContainerResizePolicy{"a": restartFor(v1.ResourceCPU)}, order: "a",
 		},
-		{name: "another memory request", have: was, asked: 64},
+		{name: "another memory request", have: was, requested: 64},
 		{
-			name: "restart for another memory request", have: was, asked: 64,
+			name: "restart for another memory request", have: was, requested: 64,
 			policy: map[string][]v1.ContainerResizePolicy{"a": restartFor(v1.ResourceMemory)},
 			plan:   "kill a-1 (Container a resize requires restart, will be restarted), start a",
 		},
 		{
-			name: "restart for another memory request, of what is not known", asked: 64,
+			name: "restart for another memory request, with unknown resources", requested: 64,
 			policy: map[string][]v1.ContainerResizePolicy{"a": restartFor(v1.ResourceMemory)}, order: "b",
 			plan: "kill a-1 (Container a resize requires restart, will be restarted), start a",
 		},
 		{name: "no restart for the same memory request", have: was, policy: map[string][]v1.ContainerResizePolicy{"a": restartFor(v1.ResourceMemory)}},
-		{name: "of what is not known", order: "a b", policy: map[string][]v1.ContainerResizePolicy{"a": restartFor(v1.ResourceMemory)}},
-		{name: "not what does not run", status: "s0:ready a=exit1 b=running", have: was, want: map[string]*runtimeapi.LinuxContainerResources{"a": linux(100, 128)}, plan: "start a"},
+		{name: "unknown resources", order: "a b", policy: map[string][]v1.ContainerResizePolicy{"a": restartFor(v1.ResourceMemory)}},
+		{name: "not a stopped container", status: "s0:ready a=exit1 b=running", have: was, want: map[string]*runtimeapi.LinuxContainerResources{"a": linux(100, 128)}, plan: "start a"},
 		{name: "sidecar", pod: "Always: sidecar a b", have: was, want: map[string]*runtimeapi.LinuxContainerResources{"a": linux(100, 128)}, order: "a"},
 		{
 			name: "sidecar, with a restart", pod: "Always: sidecar a b", have: was, want: map[string]*runtimeapi.LinuxContainerResources{"a": linux(100, 128)},
@@ -88,11 +88,11 @@ func TestPlanResize(t *testing.T) {
 			}
 			status := planStatus(pod, orElse(test.status, "s0:ready a=running b=running"))
 			if a := status.Container("a"); a != nil {
-				a.MemoryRequest = new(test.asked * mib)
+				a.MemoryRequest = new(test.requested * mib)
 			}
 			got := plan(planInput{
 				pod: pod, status: status,
-				probes: noProbes{}, pauses: planPauses{}, now: epoch,
+				probes: noProbes{}, backoffs: planBackoffs{}, now: epoch,
 				sizes: func(c *v1.Container, _ *observed.ContainerStatus) (want, have *runtimeapi.LinuxContainerResources) {
 					if want = test.want[c.Name]; want == nil {
 						want = was
@@ -124,8 +124,7 @@ func orElse(s, other string) string {
 	return s
 }
 
-// size gives the pod's first container another memory limit, as a granted
-// resize does.
+// size changes the memory limit of the pod's first container, as an admitted resize does.
 func (w *world) size(memory string) {
 	w.pod = w.pod.DeepCopy() // the last step still has the old one
 	w.pod.Generation++
@@ -140,7 +139,7 @@ func (w *world) wantMemory(want int64) {
 	}
 }
 
-// wantLog checks what the cgroup was told since the last call.
+// wantLog checks the cgroup calls since the last check.
 func (w *world) wantLog(want ...string) {
 	w.t.Helper()
 	w.mu.Lock()
@@ -160,9 +159,9 @@ func (w *world) wantProgress(want *allocation.Progress) {
 	}
 }
 
-// TestResize holds that a running container is resized in place, once, that the
-// pod's cgroup grows before it and shrinks after it, and that memory in use is
-// not taken away.
+// TestResize checks that a running container is resized in place exactly once, that the pod's
+// cgroup grows before it and shrinks after it, and that a limit below the current usage is
+// rejected.
 func TestResize(t *testing.T) {
 	w := newWorld(t, nil)
 	w.size("64Mi")
@@ -206,7 +205,7 @@ func TestResize(t *testing.T) {
 	w.wantRetry(w.cfg.ResizeRetry)
 	w.mustSync()
 	if n := countPrefix(w.eventsSoFar(), "Warning ResizeError "); n != 1 {
-		t.Errorf("told %d times, want once", n)
+		t.Errorf("reported %d times, want once", n)
 	}
 	w.fake.SetProgram("main", crifake.Program{})
 	w.mustSync()
@@ -232,8 +231,8 @@ func countPrefix(all []string, prefix string) int {
 	return len(slices.DeleteFunc(slices.Clone(all), func(s string) bool { return !strings.HasPrefix(s, prefix) }))
 }
 
-// TestResizeAfterARestart holds that a new agent does what an earlier one had
-// only granted, and nothing to a pod that is as it should be.
+// TestResizeAfterARestart checks that a new kubelet applies a resize that the previous one only
+// admitted, and leaves an up-to-date pod alone.
 func TestResizeAfterARestart(t *testing.T) {
 	w := newWorld(t, nil)
 	w.size("64Mi")
@@ -249,12 +248,12 @@ func TestResizeAfterARestart(t *testing.T) {
 	w.mustSync()
 	w.wantMemory(128)
 	if n := countPrefix(w.eventsSoFar(), "Normal ResizeCompleted "); n != 1 {
-		t.Errorf("told %d times, want once", n)
+		t.Errorf("reported %d times, want once", n)
 	}
 }
 
-// TestResizeRestarts holds that a container that wants to be restarted for a
-// resource is, and has its new size from the start.
+// TestResizeRestarts checks that a container whose resize policy requires it is restarted, and
+// starts with its new size.
 func TestResizeRestarts(t *testing.T) {
 	w := newWorld(t, nil)
 	w.size("64Mi")
@@ -268,9 +267,9 @@ func TestResizeRestarts(t *testing.T) {
 	if c := w.newest("main"); c.ID == id || c.RestartCount != 1 || c.State != observed.Running {
 		t.Errorf("container: %+v", c)
 	}
-	w.wantProgress(&allocation.Progress{Generation: 2}) // the status that was told is of the container before
+	w.wantProgress(&allocation.Progress{Generation: 2}) // the reported status is still the old container's
 	if n := countPrefix(w.eventsSoFar(), "Normal ResizeCompleted "); n != 0 {
-		t.Errorf("told %d times that it is done, before the container was seen", n)
+		t.Errorf("completion reported %d times, before the container was seen", n)
 	}
 	w.mustSync()
 	if c := w.newest("main"); c.RestartCount != 1 {
@@ -278,17 +277,17 @@ func TestResizeRestarts(t *testing.T) {
 	}
 	w.wantProgress(nil)
 	if n := countPrefix(w.eventsSoFar(), "Normal ResizeCompleted "); n != 1 {
-		t.Errorf("told %d times that it is done, want once", n)
+		t.Errorf("completion reported %d times, want once", n)
 	}
 }
 
-// TestResizeOfARequest holds that a memory request, of which the kernel knows
-// nothing, changes without the container, unless that wants to be restarted, which
-// an agent does too that comes after the one that granted it.
+// TestResizeOfARequest checks that a memory request, which is not visible in the cgroup, changes
+// without touching the container unless its policy requires a restart. That restart also happens
+// after a kubelet restart.
 func TestResizeOfARequest(t *testing.T) {
 	for policy, restarts := range map[v1.ResourceResizeRestartPolicy]int32{v1.NotRequired: 0, v1.RestartContainer: 1} {
-		for _, anew := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s, new agent %v", policy, anew), func(t *testing.T) {
+		for _, restarted := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, new kubelet %v", policy, restarted), func(t *testing.T) {
 				w := newWorld(t, nil)
 				w.size("64Mi")
 				w.main().ResizePolicy = []v1.ContainerResizePolicy{{ResourceName: v1.ResourceMemory, RestartPolicy: policy}}
@@ -296,7 +295,7 @@ func TestResizeOfARequest(t *testing.T) {
 				w.eventsSoFar()
 				w.pod = w.pod.DeepCopy()
 				w.main().Resources.Requests = v1.ResourceList{v1.ResourceMemory: resource.MustParse("32Mi")}
-				if anew {
+				if restarted {
 					w.Syncer = New(w.cfg)
 				}
 				w.mustSync()
@@ -305,18 +304,18 @@ func TestResizeOfARequest(t *testing.T) {
 					t.Errorf("%d restarts, want %d", got, restarts)
 				}
 				want := 1
-				if anew && restarts == 0 {
-					want = 0 // nothing shows that there was something to do
+				if restarted && restarts == 0 {
+					want = 0 // no trace of a pending change
 				}
 				if n := countPrefix(w.eventsSoFar(), "Normal ResizeCompleted "); n != want {
-					t.Errorf("told %d times, want %d", n, want)
+					t.Errorf("reported %d times, want %d", n, want)
 				}
 			})
 		}
 	}
 }
 
-// A limit that is taken away has to be said: zero is no change to a runtime.
+// A removed limit must be sent explicitly: to the runtime, zero means unchanged.
 func TestResizeToNoLimit(t *testing.T) {
 	z := resize{want: &runtimeapi.LinuxContainerResources{CpuShares: 102, CpuPeriod: 100_000}, have: linux(100, 64)}
 	if got := z.change(); got.GetCpuQuota() != -1 || got.GetMemoryLimitInBytes() != -1 {

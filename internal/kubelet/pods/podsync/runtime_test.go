@@ -2,6 +2,7 @@ package podsync
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -21,11 +22,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const demoImage = "holdfast.local/demo:latest"
 
-// startRuntime starts the private containerd until the test ends.
+// startRuntime runs the private containerd until the test ends.
 func startRuntime(t *testing.T) (rt *cri.Runtime, cgroups *podcgroup.Manager) {
 	t.Helper()
 	testenv.Need(t, "root", "iptables", "runtime")
@@ -75,9 +77,8 @@ func startRuntime(t *testing.T) (rt *cri.Runtime, cgroups *podcgroup.Manager) {
 	return cri.New(conn, cri.Config{}), cgroups
 }
 
-// TestRealRuntime holds with a real runtime, and real cgroups, what the fake
-// cannot show: that it takes the configurations, and what a program in a
-// container sees.
+// TestRealRuntime uses a real runtime and real cgroups to check what the fake cannot: that the
+// configurations are accepted, and what a process in a container sees.
 func TestRealRuntime(t *testing.T) {
 	rt, groups := startRuntime(t)
 	newReal := func(t *testing.T, name string, args ...string) *world {
@@ -145,22 +146,22 @@ func TestRealRuntime(t *testing.T) {
 			t.Errorf("got %d %v, no read-only /image in:\n%s%s", code, err, stdout, stderr)
 		}
 		if _, stderr, code, err := rt.ExecSync(t.Context(), id, []string{"/demo", "cat", "/image/demo"}, time.Minute); err != nil || code != 0 {
-			t.Errorf("the image's program cannot be read: %d %v %s", code, err, stderr)
+			t.Errorf("the image's binary cannot be read: %d %v %s", code, err, stderr)
 		}
 	})
 
-	t.Run("last words, exit code and restart", func(t *testing.T) {
+	t.Run("termination message, exit code and restart", func(t *testing.T) {
 		w := newReal(t, "words", "write", "/dev/termination-log", "farewell")
 		w.pod.Spec.RestartPolicy = v1.RestartPolicyOnFailure
 		w.mustSync()
-		w.await(func(st *observed.Status) bool { return st.Container("main").State == observed.Exited })
+		w.awaitStatus(func(st *observed.Status) bool { return st.Container("main").State == observed.Exited })
 		if got := w.newest("main"); got.ExitCode != 0 || got.Message != "farewell\n" {
 			t.Errorf("got exit code %d, message %q, want 0 and \"farewell\\n\"", got.ExitCode, got.Message)
 		}
 		w.main().Args = []string{"exit", "3"}
 		w.pod.Spec.RestartPolicy = v1.RestartPolicyAlways
 		w.mustSync()
-		w.await(func(st *observed.Status) bool {
+		w.awaitStatus(func(st *observed.Status) bool {
 			c := st.Container("main")
 			return c.State == observed.Exited && c.ExitCode == 3 && c.RestartCount == 1
 		})
@@ -219,14 +220,13 @@ func TestRealRuntime(t *testing.T) {
 	})
 }
 
-// await waits until the pod's status is as wanted.
-func (w *world) await(wanted func(*observed.Status) bool) {
+// awaitStatus waits until the pod's status satisfies wanted.
+func (w *world) awaitStatus(wanted func(*observed.Status) bool) {
 	w.t.Helper()
-	for deadline := time.Now().Add(3 * time.Minute); time.Now().Before(deadline); {
-		if wanted(w.inspect()) {
-			return
+	testkit.Eventually(w.t, "the pod's status", func() error {
+		if status := w.inspect(); !wanted(status) {
+			return fmt.Errorf("containers: %+v", status.Containers)
 		}
-		<-time.After(20 * time.Millisecond)
-	}
-	w.t.Fatalf("not as wanted: %+v", w.inspect().Containers)
+		return nil
+	})
 }

@@ -10,14 +10,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// classPoll is how often it is looked for a runtime class that may be on its
-// way.
+// classPoll is the poll interval for a RuntimeClass that does not exist yet.
 const classPoll = 100 * time.Millisecond
 
-// handler returns which of the runtime's handlers the pod's class names, "" for
-// the runtime's default. A class that is not there may come in a moment, as when
-// the manifest folder brings it together with the pod: that is not worth an
-// event.
+// handler returns the runtime handler of the pod's RuntimeClass, or "" for the default. It waits
+// briefly for a missing class, which may be defined in the manifest directory together with the
+// pod, to avoid a spurious event.
 func (r *run) handler(ctx context.Context) (string, error) {
 	name := r.pod.Spec.RuntimeClassName
 	if name == nil || *name == "" {
@@ -33,7 +31,7 @@ func (r *run) handler(ctx context.Context) (string, error) {
 		case !apierrors.IsNotFound(err):
 			return "", err
 		case !retry.Sleep(notice, classPoll):
-			return "", fmt.Errorf("%w (make a RuntimeClass of that name: with kubectl, or, on a node that has one, in its manifest folder)", err)
+			return "", fmt.Errorf("%w (create the RuntimeClass with kubectl or, on a standalone node, in the manifest directory)", err)
 		}
 	}
 }

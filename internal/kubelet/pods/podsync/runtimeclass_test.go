@@ -14,7 +14,7 @@ func TestRuntimeClass(t *testing.T) {
 		class   *string
 		classes map[string]string // name → handler
 		want    string            // the handler
-		event   []string          // parts of the one of a failure, then nothing runs
+		event   []string          // substrings of the failure event; if set, nothing runs
 	}{
 		"none":          {want: ""},
 		"empty":         {class: new("")},
@@ -38,7 +38,7 @@ func TestRuntimeClass(t *testing.T) {
 					slices.ContainsFunc(test.event, func(part string) bool { return !strings.Contains(got[0], part) }) {
 					t.Errorf("got %v and events %q, want %q", err, got, test.event)
 				}
-				// What was missing comes, and the pod with it.
+				// Once the missing class exists, the pod starts.
 				w.mu.Lock()
 				w.classes = map[string]string{"safe": "gvisor"}
 				w.mu.Unlock()
@@ -55,13 +55,13 @@ func TestRuntimeClass(t *testing.T) {
 	}
 }
 
-// A class that comes a moment after its pod is no trouble, and the pod's
-// sandbox goes on though the class vanishes.
+// A class that appears shortly after its pod causes no event, and the sandbox keeps running when
+// the class is deleted.
 func TestRuntimeClassIsLate(t *testing.T) {
 	w := newWorld(t, func(c *Config) { c.MountNotice = time.Minute })
 	w.fake.AddHandler("gvisor")
 	w.pod.Spec.RuntimeClassName = new("safe")
-	w.asked = func() {
+	w.requested = func() {
 		w.classes = map[string]string{"safe": "gvisor"} // for the next time
 	}
 	w.mustSync()
@@ -71,7 +71,7 @@ func TestRuntimeClassIsLate(t *testing.T) {
 	}
 	box := w.inspect().ReadySandbox()
 	w.mu.Lock()
-	w.classes, w.asked = nil, nil
+	w.classes, w.requested = nil, nil
 	w.mu.Unlock()
 	w.mustSync()
 	if got := w.inspect().ReadySandbox(); got.GetId() != box.GetId() || got.GetState() != runtimeapi.PodSandboxState_SANDBOX_READY {

@@ -14,30 +14,30 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// startMetrics tell under upstream's names what was started, and how long pods
-// took from their creation until all their containers had started. A pod that ran
-// when it was first seen, as after a restart of the agent, is not measured.
+// startMetrics counts sandbox and container starts and measures pod startup latency, under
+// upstream's names. A pod that is already running when first seen, as after a kubelet restart, is
+// not measured.
 type startMetrics struct {
-	pods, podErrors             prometheus.Counter
-	ownUsers, ownUsersErrors    prometheus.Counter
-	containers, containerErrors *prometheus.CounterVec
+	pods, podErrors                      prometheus.Counter
+	userNamespaced, userNamespacedErrors prometheus.Counter
+	containers, containerErrors          *prometheus.CounterVec
 
 	sinceSeen, total, sli prometheus.Histogram
 
 	mu struct {
 		sync.Mutex
-		begun map[types.UID]*beginning
+		begun map[types.UID]*startupState
 	}
 }
 
-// A beginning is what is known of a pod's start.
-type beginning struct {
+// A startupState tracks one pod's startup.
+type startupState struct {
 	seen            time.Time
-	pulling, pulled time.Time // when its first pull began and its last one ended; zero: none
-	over            bool      // all has started, or did when the pod was first seen
+	pulling, pulled time.Time // start of the first pull and end of the last; zero if none
+	over            bool      // all containers have started, or the pod is not measured
 }
 
-// newStartMetrics registers the metrics with to, if that is not nil.
+// newStartMetrics creates the metrics and registers them with to, unless it is nil.
 func newStartMetrics(to prometheus.Registerer) *startMetrics {
 	counter := func(name, help string) prometheus.Counter {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
@@ -49,45 +49,45 @@ func newStartMetrics(to prometheus.Registerer) *startMetrics {
 		})
 	}
 	m := &startMetrics{
-		pods:           counter("kubelet_started_pods_total", "Sandboxes of pods that were to be started."),
-		podErrors:      counter("kubelet_started_pods_errors_total", "Sandboxes of pods that did not start."),
-		ownUsers:       counter("kubelet_started_user_namespaced_pods_total", "Sandboxes of pods with users of their own that were to be started."),
-		ownUsersErrors: counter("kubelet_started_user_namespaced_pods_errors_total", "Sandboxes of pods with users of their own that did not start."),
+		pods:                 counter("kubelet_started_pods_total", "Number of attempts to start a pod sandbox."),
+		podErrors:            counter("kubelet_started_pods_errors_total", "Number of failed attempts to start a pod sandbox."),
+		userNamespaced:       counter("kubelet_started_user_namespaced_pods_total", "Number of attempts to start a pod sandbox with a user namespace."),
+		userNamespacedErrors: counter("kubelet_started_user_namespaced_pods_errors_total", "Number of failed attempts to start a pod sandbox with a user namespace."),
 		containers: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "kubelet_started_containers_total", Help: "Containers that were to be started, by kind.",
+			Name: "kubelet_started_containers_total", Help: "Number of attempts to start a container, by container type.",
 		}, []string{"container_type"}),
 		containerErrors: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "kubelet_started_containers_errors_total", Help: "Containers that did not start, by kind and by the reason that the API shows.",
+			Name: "kubelet_started_containers_errors_total", Help: "Number of failed attempts to start a container, by container type and reason.",
 		}, []string{"container_type", "code"}),
 		sinceSeen: histogram("kubelet_pod_start_duration_seconds", "Time from when the node first saw a pod until all its containers had started."),
 		total:     histogram("kubelet_pod_start_total_duration_seconds", "Time from a pod's creation until all its containers had started."),
-		sli:       histogram("kubelet_pod_start_sli_duration_seconds", "The same, without the time in which images were pulled and init containers ran."),
+		sli:       histogram("kubelet_pod_start_sli_duration_seconds", "Time from a pod's creation until all its containers had started, excluding image pulls and init containers."),
 	}
-	m.mu.begun = map[types.UID]*beginning{}
+	m.mu.begun = map[types.UID]*startupState{}
 	if to != nil {
-		to.MustRegister(m.pods, m.podErrors, m.ownUsers, m.ownUsersErrors, m.containers, m.containerErrors, m.sinceSeen, m.total, m.sli)
+		to.MustRegister(m.pods, m.podErrors, m.userNamespaced, m.userNamespacedErrors, m.containers, m.containerErrors, m.sinceSeen, m.total, m.sli)
 	}
 	return m
 }
 
-// pod counts a sandbox that was to be started; err: it was not.
+// pod counts an attempt to start a sandbox, with its error.
 func (m *startMetrics) pod(pod *v1.Pod, err error) {
 	own := criconfig.UsesUserNamespace(pod)
 	m.pods.Inc()
 	if own {
-		m.ownUsers.Inc()
+		m.userNamespaced.Inc()
 	}
 	if err == nil {
 		return
 	}
 	m.podErrors.Inc()
 	if own {
-		m.ownUsersErrors.Inc()
+		m.userNamespacedErrors.Inc()
 	}
 }
 
-// container counts a container that was to be started; err: it was not. One that
-// only waits for the end of a back-off is not counted.
+// container counts an attempt to start a container, with its error. A container in backoff is not
+// counted.
 func (m *startMetrics) container(pod *v1.Pod, st start, err error) {
 	if !st.until.IsZero() {
 		return
@@ -105,7 +105,7 @@ func (m *startMetrics) container(pod *v1.Pod, st start, err error) {
 	}
 }
 
-// pulled notes one pull for a pod.
+// pulled records one image pull for a pod.
 func (m *startMetrics) pulled(uid types.UID, began, ended time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -121,13 +121,13 @@ func (m *startMetrics) pulled(uid types.UID, began, ended time.Time) {
 	}
 }
 
-// saw looks at how far a pod is.
-func (m *startMetrics) saw(pod *v1.Pod, status *observed.Status, now time.Time) {
+// observe records the pod's startup latency once all its containers have started.
+func (m *startMetrics) observe(pod *v1.Pod, status *observed.Status, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	b := m.mu.begun[pod.UID]
 	if b == nil {
-		b = &beginning{seen: now, over: len(status.Containers) > 0}
+		b = &startupState{seen: now, over: len(status.Containers) > 0}
 		m.mu.begun[pod.UID] = b
 	}
 	if b.over || !allStarted(pod, status) {
@@ -151,8 +151,7 @@ func (m *startMetrics) forget(uid types.UID) {
 	delete(m.mu.begun, uid)
 }
 
-// allStarted reports whether every container of a pod, beside init containers,
-// has started once.
+// allStarted reports whether every regular container has started at least once.
 func allStarted(pod *v1.Pod, status *observed.Status) bool {
 	for i := range pod.Spec.Containers {
 		if c := status.Container(pod.Spec.Containers[i].Name); c == nil || c.StartedAt.IsZero() {
@@ -162,7 +161,7 @@ func allStarted(pod *v1.Pod, status *observed.Status) bool {
 	return true
 }
 
-// initTime is how long init containers ran that the others waited for.
+// initTime returns the total run time of the init containers, excluding sidecars.
 func initTime(pod *v1.Pod, status *observed.Status) time.Duration {
 	var all time.Duration
 	for i := range pod.Spec.InitContainers {

@@ -15,8 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// measured returns how often the named histogram has seen something, and the sum
-// in seconds.
+// measured returns the count and the sum in seconds of the named histogram.
 func measured(t *testing.T, from *prometheus.Registry, name string) (count uint64, sum float64) {
 	t.Helper()
 	families, err := from.Gather()
@@ -47,15 +46,15 @@ func TestStartDurations(t *testing.T) {
 
 	registry := prometheus.NewRegistry()
 	m := newStartMetrics(registry)
-	m.saw(pod, &observed.Status{}, at(2))
+	m.observe(pod, &observed.Status{}, at(2))
 	m.pulled("u1", at(4), at(9))
 	m.pulled("u1", at(3), at(10))
-	m.saw(pod, &observed.Status{Containers: []observed.ContainerStatus{a, ran}}, at(19))
+	m.observe(pod, &observed.Status{Containers: []observed.ContainerStatus{a, ran}}, at(19))
 	if n, _ := measured(t, registry, "kubelet_pod_start_total_duration_seconds"); n != 0 {
 		t.Fatal("a pod was measured before all its containers had started")
 	}
-	m.saw(pod, all, at(20))
-	m.saw(pod, all, at(99))
+	m.observe(pod, all, at(20))
+	m.observe(pod, all, at(99))
 	for _, tt := range []struct {
 		name, metric string
 		want         float64
@@ -71,10 +70,10 @@ func TestStartDurations(t *testing.T) {
 
 	registry = prometheus.NewRegistry()
 	restarted := newStartMetrics(registry)
-	restarted.saw(pod, all, at(60))
+	restarted.observe(pod, all, at(60))
 	restarted.pulled("unknown", at(1), at(2))
 	if n, _ := measured(t, registry, "kubelet_pod_start_total_duration_seconds"); n != 0 {
-		t.Error("a pod that ran before the agent was measured")
+		t.Error("a pod that ran before the kubelet was measured")
 	}
 	restarted.forget("u1")
 	if left := len(restarted.mu.begun); left != 0 {
@@ -94,21 +93,21 @@ func TestStartsAreCounted(t *testing.T) {
 	m.container(pod, start{container: &v1.Container{Name: "app"}}, &startError{wait: reason.Wait{Reason: reason.CreateContainerError}})
 	m.container(pod, start{container: &v1.Container{Name: "app"}, until: time.Now()}, &startError{wait: reason.Wait{Reason: reason.CrashLoopBackOff}})
 	want := `
-# HELP kubelet_started_containers_errors_total Containers that did not start, by kind and by the reason that the API shows.
+# HELP kubelet_started_containers_errors_total Number of failed attempts to start a container, by container type and reason.
 # TYPE kubelet_started_containers_errors_total counter
 kubelet_started_containers_errors_total{code="CreateContainerError",container_type="container"} 1
-# HELP kubelet_started_containers_total Containers that were to be started, by kind.
+# HELP kubelet_started_containers_total Number of attempts to start a container, by container type.
 # TYPE kubelet_started_containers_total counter
 kubelet_started_containers_total{container_type="container"} 1
 kubelet_started_containers_total{container_type="ephemeral_container"} 1
 kubelet_started_containers_total{container_type="init_container"} 1
-# HELP kubelet_started_pods_errors_total Sandboxes of pods that did not start.
+# HELP kubelet_started_pods_errors_total Number of failed attempts to start a pod sandbox.
 # TYPE kubelet_started_pods_errors_total counter
 kubelet_started_pods_errors_total 1
-# HELP kubelet_started_pods_total Sandboxes of pods that were to be started.
+# HELP kubelet_started_pods_total Number of attempts to start a pod sandbox.
 # TYPE kubelet_started_pods_total counter
 kubelet_started_pods_total 2
-# HELP kubelet_started_user_namespaced_pods_total Sandboxes of pods with users of their own that were to be started.
+# HELP kubelet_started_user_namespaced_pods_total Number of attempts to start a pod sandbox with a user namespace.
 # TYPE kubelet_started_user_namespaced_pods_total counter
 kubelet_started_user_namespaced_pods_total 1
 `

@@ -15,15 +15,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// SyncPod makes a pod's containers match its specification. It reports
-// terminal once the pod's phase is Succeeded or Failed. A container that only
-// has to wait, for the end of a back-off or for an object, is no error: RetryAt
-// then says when to call again.
+// SyncPod makes a pod's containers match its spec. It reports terminal once the pod's phase is
+// Succeeded or Failed. A container that only has to wait, for a backoff or a missing object, is not
+// an error: RetryAt then returns when to call again.
 func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.Status) (terminal bool, err error) {
 	old := s.waits(pod.UID)
 	r := &run{s: s, pod: pod, status: status, node: s.cfg.Node(), old: old, waits: old}
 	r.beginResize()
-	s.starts.saw(pod, status, time.Now())
+	s.starts.observe(pod, status, time.Now())
 	api := s.cfg.Statuses.Report(pod, status, old)
 	if api.Phase == v1.PodSucceeded || api.Phase == v1.PodFailed {
 		if api.Reason == reason.DeadlineExceeded {
@@ -43,8 +42,7 @@ func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.S
 	return false, err
 }
 
-// prepare gets ready what containers need besides the runtime: the network,
-// the cgroup, the folder and the volumes.
+// prepare checks the network and sets up the pod's cgroup, directory and volumes.
 func (r *run) prepare(ctx context.Context) error {
 	if !r.pod.Spec.HostNetwork {
 		if err := r.s.cfg.NetworkReady(); err != nil {
@@ -57,16 +55,16 @@ func (r *run) prepare(ctx context.Context) error {
 	var err error
 	if r.cgroup, err = r.s.cfg.Cgroups.Ensure(ctx, wide); err != nil {
 		r.s.events.warn(r.pod, reason.FailedToCreatePodContainer, "unable to ensure pod container exists: %v", err)
-		return fmt.Errorf("make cgroup: %w", err)
+		return fmt.Errorf("create cgroup: %w", err)
 	}
 	if err := r.s.cfg.Dirs.Create(r.pod.UID); err != nil {
-		return fmt.Errorf("make pod folder: %w", err)
+		return fmt.Errorf("create pod directory: %w", err)
 	}
 	return r.s.waitForVolumes(ctx, r.pod)
 }
 
-// waitForVolumes waits for the pod's volumes. What it waits for becomes an
-// event soon, and a failure late.
+// waitForVolumes waits for the pod's volumes. It emits an event after MountNotice and fails after
+// MountWait.
 func (s *Syncer) waitForVolumes(ctx context.Context, pod *v1.Pod) error {
 	notice, cancel := context.WithTimeout(ctx, s.cfg.MountNotice)
 	defer cancel()
@@ -76,7 +74,7 @@ func (s *Syncer) waitForVolumes(ctx context.Context, pod *v1.Pod) error {
 	}
 	s.mountEvent(pod, err)
 	if notice.Err() == nil {
-		return fmt.Errorf("mount volumes: %w", err) // it failed, not only took long
+		return fmt.Errorf("mount volumes: %w", err) // a failure, not a timeout
 	}
 	late, cancel := context.WithTimeout(ctx, s.cfg.MountWait-s.cfg.MountNotice)
 	defer cancel()
@@ -89,8 +87,8 @@ func (s *Syncer) waitForVolumes(ctx context.Context, pod *v1.Pod) error {
 	return nil
 }
 
-// mountEvent says what a pod's volumes lack, in upstream's words. Of volumes that
-// wait for objects, each has an event of its own.
+// mountEvent emits upstream's FailedMount event. Each volume that waits for an object gets its own
+// event.
 func (s *Syncer) mountEvent(pod *v1.Pod, err error) {
 	waiting := podvolumes.Waiting(err)
 	for _, w := range waiting {
@@ -101,8 +99,8 @@ func (s *Syncer) mountEvent(pod *v1.Pod, err error) {
 	}
 }
 
-// SyncTerminating stops everything that runs of a pod within grace seconds (nil:
-// the pod's own grace period) and returns nil only when nothing runs any more.
+// SyncTerminating stops the pod within grace seconds, or its own grace period if grace is nil. It
+// returns nil only when nothing is running.
 func (s *Syncer) SyncTerminating(ctx context.Context, pod *v1.Pod, status *observed.Status, grace *int64) error {
 	s.cfg.Statuses.Report(pod, status, s.waits(pod.UID))
 	s.cfg.Probes.Terminate(pod.UID)
@@ -121,15 +119,14 @@ func (s *Syncer) SyncTerminating(ctx context.Context, pod *v1.Pod, status *obser
 		return fmt.Errorf("inspect after stop: %w", err)
 	}
 	if after.Running() {
-		return errors.New("something still runs after everything was stopped")
+		return errors.New("a container or sandbox is still running after the pod was stopped")
 	}
 	s.cfg.Probes.RemovePod(pod.UID)
 	s.cfg.Statuses.Report(pod, after, s.waits(pod.UID))
 	return nil
 }
 
-// SyncTerminated gives back what a pod held beside its containers: volumes and
-// cgroup.
+// SyncTerminated releases the pod's volumes and cgroup.
 func (s *Syncer) SyncTerminated(ctx context.Context, pod *v1.Pod, status *observed.Status) error {
 	s.cfg.Statuses.Report(pod, status, s.waits(pod.UID))
 	if err := s.release(ctx, pod.UID); err != nil {
@@ -140,9 +137,8 @@ func (s *Syncer) SyncTerminated(ctx context.Context, pod *v1.Pod, status *observ
 	return nil
 }
 
-// RemoveFinished removes what the runtime and the disk still have of pods that
-// have ended, their logs too, to make room. It is for pods that SyncTerminated
-// has been done for, and may run beside anything.
+// RemoveFinished frees disk space by removing the containers, sandboxes and logs of pods for which
+// SyncTerminated has completed. It may run concurrently with any other method.
 func (s *Syncer) RemoveFinished(ctx context.Context, pods []*v1.Pod) error {
 	var errs []error
 	for _, pod := range pods {
@@ -152,19 +148,18 @@ func (s *Syncer) RemoveFinished(ctx context.Context, pods []*v1.Pod) error {
 			continue
 		}
 		if status.Running() {
-			continue // it was put back
+			continue // the UID was added again
 		}
 		errs = append(errs, s.removeAll(ctx, status), s.cfg.Dirs.RemoveLogs(pod.Namespace, pod.Name, pod.UID))
 	}
 	return errors.Join(errs...)
 }
 
-// SyncRemains removes, if a pod is being deleted, its dead containers and their
-// logs. Of a pod that stays in the API the newest dead container of each name stays,
-// for its log and its exit code.
+// SyncRemains removes a terminated pod's dead containers and their logs. Unless the pod is being
+// deleted, the newest container of each name is retained for its log and exit code.
 func (s *Syncer) SyncRemains(ctx context.Context, pod *v1.Pod, status *observed.Status) error {
 	if pod.DeletionTimestamp == nil {
-		(&run{s: s, pod: pod}).remove(ctx, deadOnes(pod, status, actions{}))
+		(&run{s: s, pod: pod}).remove(ctx, planRemovals(pod, status, actions{}))
 		return nil
 	}
 	if err := s.removeAll(ctx, status); err != nil {
@@ -200,8 +195,8 @@ func (s *Syncer) SyncOrphan(ctx context.Context, orphan observed.Pod) error {
 	return nil
 }
 
-// killWait is how long a killed process may take to die. One that waits for a dead
-// disk takes longer, and the step is tried again.
+// killWait is how long a killed process gets to exit. A process blocked on a failed disk takes
+// longer, and the step is then retried.
 const killWait = 5 * time.Second
 
 // release unmounts a pod's volumes and removes its cgroup.
@@ -219,7 +214,7 @@ func (s *Syncer) release(ctx context.Context, uid types.UID) error {
 	return nil
 }
 
-// removeAll removes every container and sandbox of a pod that has stopped.
+// removeAll removes all containers and sandboxes of a stopped pod.
 func (s *Syncer) removeAll(ctx context.Context, status *observed.Status) error {
 	var errs []error
 	for i := range status.Containers {

@@ -115,15 +115,15 @@ func TestVolumeDevices(t *testing.T) {
 	}
 }
 
-// TestServicesAreAway holds that a container waits for the services of the API
-// only if its environment depends on them, and never in a static pod of a cluster.
-func TestServicesAreAway(t *testing.T) {
+// TestServicesUnavailable checks that a container waits for the API's services only if its
+// environment depends on them, and never in a static pod in a cluster.
+func TestServicesUnavailable(t *testing.T) {
 	tests := []struct {
 		name   string
 		host   string // the node's own service
 		links  *bool
 		source string
-		want   string // what runs
+		want   string // the running containers
 	}{
 		{"the API's own service is needed", "", new(false), "api", ""},
 		{"links are wanted", "10.88.0.1", nil, "api", ""},
@@ -150,15 +150,15 @@ func TestServicesAreAway(t *testing.T) {
 				w.wantRetry(time.Second)
 				w.mustSync()
 				if got := strings.Count(log.String(), "services have not been read"); got != 1 {
-					t.Errorf("the log tells why %d times, want once:\n%s", got, &log)
+					t.Errorf("the cause was logged %d times, want once:\n%s", got, &log)
 				}
 			}
 		})
 	}
 }
 
-// TestGoesOnAfterARestart holds that a new process leaves alone what runs.
-func TestGoesOnAfterARestart(t *testing.T) {
+// TestResumesAfterRestart checks that a new process leaves running containers alone.
+func TestResumesAfterRestart(t *testing.T) {
 	w := newWorld(t, nil)
 	w.mustSync()
 	before := w.newest("main").ID
@@ -175,7 +175,7 @@ func TestRestartsWithBackOff(t *testing.T) {
 	if err := w.fake.Exit(w.newest("main").ID, 1); err != nil {
 		t.Fatal(err)
 	}
-	w.mustSync() // the first restart is at once
+	w.mustSync() // the first restart is immediate
 	if got := w.newest("main"); got.RestartCount != 1 || got.State != observed.Running {
 		t.Fatalf("after one exit: %+v, want it running, restarted once", got)
 	}
@@ -193,8 +193,8 @@ func TestRestartsWithBackOff(t *testing.T) {
 	}
 }
 
-// TestBackoffOfAnotherImage: a container that is given another image starts at
-// once, and its pauses begin with the shortest again.
+// TestBackoffOfAnotherImage checks that a container with a new image starts immediately and that
+// its backoff is reset.
 func TestBackoffOfAnotherImage(t *testing.T) {
 	w := newWorld(t, nil)
 	crash := func() {
@@ -319,7 +319,7 @@ func TestContainersThatCannotStart(t *testing.T) {
 		w.main().EnvFrom = []v1.EnvFromSource{{ConfigMapRef: &v1.ConfigMapEnvSource{LocalObjectReference: v1.LocalObjectReference{Name: "later"}}}}
 		w.pod.Spec.Containers = append(w.pod.Spec.Containers, v1.Container{Name: "other", Image: image})
 		w.mustSync()
-		w.wantRunning("other") // the one does not keep back the other
+		w.wantRunning("other") // one failure does not block the other container
 		w.wantWait("main", "CreateContainerConfigError", `configmaps "later" not found`)
 		w.wantRetry(time.Second)
 		w.wantEvents(`Warning Failed Error: configmaps "later" not found`)
@@ -336,7 +336,7 @@ func TestContainersThatCannotStart(t *testing.T) {
 		}
 		w.main().EnvFrom = []v1.EnvFromSource{{SecretRef: &v1.SecretEnvSource{LocalObjectReference: v1.LocalObjectReference{Name: "later"}}}}
 		for range 5 {
-			w.mustSync() // waiting for an object is no crash
+			w.mustSync() // waiting for an object is not a crash
 			w.wantWait("main", "CreateContainerConfigError", "later")
 		}
 		w.secrets["later"] = &v1.Secret{}
@@ -395,7 +395,7 @@ func TestVolumes(t *testing.T) {
 		t.Errorf("got events %q", got)
 	}
 	if got := w.fake.Calls("RunPodSandbox"); len(got) > 0 {
-		t.Error("a sandbox was made before the volumes were ready")
+		t.Error("a sandbox was created before the volumes were ready")
 	}
 	w.mount = nil
 	w.paths["v"] = t.TempDir()
@@ -407,8 +407,7 @@ func TestVolumes(t *testing.T) {
 	}
 }
 
-// TestOnePullAtATime holds that pods that want one image do not pull it side
-// by side, and that one that gives up does not stop the others.
+// TestStopsAPod checks that termination stops a pod and cleans up after it.
 func TestStopsAPod(t *testing.T) {
 	w := newWorld(t, nil)
 	w.mustSync()
@@ -439,12 +438,12 @@ func TestStopsAPod(t *testing.T) {
 		t.Errorf("got %+v, want nothing", st)
 	}
 	if _, err := os.Stat(w.root + "/logs/shop_web_u1"); !os.IsNotExist(err) {
-		t.Errorf("the log folder is left: %v", err)
+		t.Errorf("the log directory is left: %v", err)
 	}
 }
 
-// TestKeepsOneDeadContainerOfEachName holds that of a pod that has ended and
-// stays in the API the last run stays readable, and no more.
+// TestKeepsOneDeadContainerOfEachName checks that only the last run remains readable for a
+// terminated pod that still exists in the API.
 func TestKeepsOneDeadContainerOfEachName(t *testing.T) {
 	w := newWorld(t, nil)
 	w.pod.Spec.RestartPolicy = v1.RestartPolicyOnFailure
@@ -505,8 +504,7 @@ func TestOrphan(t *testing.T) {
 	}
 }
 
-// TestSidecarsEndLast holds the order of the stop: regular containers, then
-// sidecars from the last to the first.
+// TestSidecarsEndLast checks the stop order: regular containers, then sidecars in reverse order.
 func TestSidecarsEndLast(t *testing.T) {
 	w := newWorld(t, nil)
 	always := v1.ContainerRestartPolicyAlways
@@ -578,15 +576,15 @@ func TestCancelUndoesNothing(t *testing.T) {
 	w.wantRunning("main")
 }
 
-// An ephemeral container comes after admission, so that a field that is not
-// done keeps it from starting, and nothing else.
+// An ephemeral container is added after admission, so an unsupported field blocks only that
+// container.
 func TestEphemeral(t *testing.T) {
 	w := newWorld(t, nil)
 	w.pod.Spec.EphemeralContainers = []v1.EphemeralContainer{
 		{EphemeralContainerCommon: v1.EphemeralContainerCommon{Name: "shell", Image: image}, TargetContainerName: "main"},
 		{EphemeralContainerCommon: v1.EphemeralContainerCommon{Name: "disk", Image: image, Resources: v1.ResourceRequirements{Claims: []v1.ResourceClaim{{Name: "d"}}}}},
 	}
-	w.mustSync() // makes the sandbox and the pod's own containers
+	w.mustSync() // creates the sandbox and the regular containers
 	w.mustSync()
 	w.wantRunning("main shell")
 	w.wantWait("disk", "CreateContainerConfigError", "spec.ephemeralContainers[1].resources.claims")
@@ -596,7 +594,7 @@ func TestEphemeral(t *testing.T) {
 	}
 }
 
-// TestDeadline holds that the end of a pod's time is an event, and starts nothing.
+// TestDeadline checks that an expired active deadline emits an event and starts nothing.
 func TestDeadline(t *testing.T) {
 	w := newWorld(t, nil)
 	w.phase, w.why = v1.PodFailed, "DeadlineExceeded"

@@ -12,9 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/resources/userns"
 )
 
-// TestUsers holds that a pod with users of its own has the same ones in its
-// sandbox, its containers and what they mount, and does not start where the
-// runtime cannot do that.
+// TestUsers checks that a pod with a user namespace has the same ID mapping in its sandbox,
+// containers and mounts, and does not start if the runtime lacks support.
 func TestUsers(t *testing.T) {
 	can := false
 	w := newWorld(t, func(c *Config) {

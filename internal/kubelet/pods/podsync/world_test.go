@@ -32,8 +32,8 @@ import (
 
 const image = "holdfast.local/demo:1"
 
-// world is a Syncer with all that it needs: a fake runtime behind the real
-// adapter, a folder, and fakes of the rest that remember what they were told.
+// world is a Syncer with its dependencies: a fake runtime behind the real adapter, a directory, and
+// fakes that record their calls.
 type world struct {
 	*Syncer
 	t       *testing.T
@@ -44,7 +44,7 @@ type world struct {
 	root    string
 
 	mu                 sync.Mutex // guards the fields below
-	log                []string   // what volumes and cgroups were asked, in order
+	log                []string   // calls to volumes and cgroups, in order
 	waits              map[string]reason.Wait
 	phase              v1.PodPhase
 	why                string // reason and message of the phase
@@ -53,13 +53,13 @@ type world struct {
 	mount              error                // why volumes are not ready
 	paths              map[string]string
 	devices            map[string]podvolumes.Device
-	parts              []podvolumes.SubPath // that were asked for
-	readOnly           string               // a volume that is
+	parts              []podvolumes.SubPath // the requested subpaths
+	readOnly           string               // the name of a read-only volume
 	partErr            error
 	secrets            map[string]*v1.Secret
 	maps               map[string]*v1.ConfigMap
 	classes            map[string]string // runtime classes and their handlers
-	asked              func()            // after each question for a class, with the lock
+	requested          func()            // called after each GetRuntimeClass, with the lock held
 }
 
 func newWorld(t *testing.T, change func(*Config)) *world {
@@ -67,7 +67,7 @@ func newWorld(t *testing.T, change func(*Config)) *world {
 	fake := crifake.Start(t)
 	fake.AddImage(image)
 	for state := fake.Conn().GetState(); state != connectivity.Ready; state = fake.Conn().GetState() {
-		fake.Conn().Connect() // again after a try that took too long
+		fake.Conn().Connect() // retry after a timeout
 		fake.Conn().WaitForStateChange(t.Context(), state)
 	}
 	w := &world{
@@ -99,7 +99,7 @@ func newWorld(t *testing.T, change func(*Config)) *world {
 	return w
 }
 
-// terminated makes the last step of a pod's life, as a worker does.
+// terminated runs the last step of a pod's lifecycle, as a worker does.
 func (w *world) terminated(ctx context.Context, status *observed.Status) error {
 	if err := w.SyncTerminated(ctx, w.pod, status); err != nil {
 		return err
@@ -114,10 +114,10 @@ type (
 	worldObjects  world
 )
 
-func (w *world) note(what string) {
+func (w *world) recordFailure(key string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.log = append(w.log, what)
+	w.log = append(w.log, key)
 }
 
 func (v *worldVolumes) WaitForMount(ctx context.Context, _ *v1.Pod) error {
@@ -144,7 +144,7 @@ func (v *worldVolumes) SubPath(_ context.Context, part podvolumes.SubPath) (stri
 }
 
 func (v *worldVolumes) Unmount(context.Context, types.UID) error {
-	(*world)(v).note("unmount")
+	(*world)(v).recordFailure("unmount")
 	return nil
 }
 
@@ -171,7 +171,7 @@ func (c *worldCgroups) Ensure(_ context.Context, pod *v1.Pod) (string, error) {
 }
 
 func (c *worldCgroups) Destroy(context.Context, types.UID) error {
-	(*world)(c).note("remove cgroup")
+	(*world)(c).recordFailure("remove cgroup")
 	return nil
 }
 
@@ -196,8 +196,8 @@ func (o *worldObjects) GetSecret(_ context.Context, _, name string) (*v1.Secret,
 func (o *worldObjects) GetRuntimeClass(_ context.Context, name string) (*nodev1.RuntimeClass, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.asked != nil {
-		defer o.asked()
+	if o.requested != nil {
+		defer o.requested()
 	}
 	if handler, ok := o.classes[name]; ok {
 		return &nodev1.RuntimeClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Handler: handler}, nil
@@ -216,7 +216,7 @@ func (w *world) inspect() *observed.Status {
 	return status
 }
 
-// sync makes one step and returns its error.
+// sync runs one step and returns its error.
 func (w *world) sync() error {
 	w.t.Helper()
 	_, err := w.SyncPod(w.t.Context(), w.pod, nil, w.inspect())
@@ -250,7 +250,7 @@ func (w *world) wantRunning(want string) {
 	}
 }
 
-// only returns the one container called name, which has to be the newest.
+// newest returns the newest container with that name.
 func (w *world) newest(name string) *observed.ContainerStatus {
 	w.t.Helper()
 	c := w.inspect().Container(name)
@@ -293,11 +293,11 @@ func (w *world) wantWait(name, reason, message string) {
 	}
 }
 
-// wantRetry checks that RetryAt asks for another look about d from now.
+// wantRetry checks that RetryAt requests a sync about d from now.
 func (w *world) wantRetry(d time.Duration) {
 	w.t.Helper()
 	at, ok := w.RetryAt(w.pod.UID)
 	if left := time.Until(at); !ok || left > d || left < d/2 {
-		w.t.Errorf("to be looked at in %v (%v), want %v", left, ok, d)
+		w.t.Errorf("next sync in %v (%v), want %v", left, ok, d)
 	}
 }

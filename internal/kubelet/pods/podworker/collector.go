@@ -9,48 +9,45 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// This file tells under upstream's names which pods a node has and
-// what their workers do.
-//
-// It keeps nothing: every look at /metrics asks anew, from any goroutine.
-
-// CollectorConfig says whom to ask. All fields are required; the functions must not block.
+// CollectorConfig configures a Collector. All fields are required, and the functions must not
+// block.
 type CollectorConfig struct {
-	Node    string                  // its name
-	Pods    func() []*v1.Pod        // those that the node is to run
-	Workers func() []lifecycle.Info // one a pod UID
+	Node    string                  // the node's name
+	Pods    func() []*v1.Pod        // the desired pods
+	Workers func() []lifecycle.Info // one entry per pod UID
 }
 
-// A Collector is a prometheus.Collector.
+// A Collector exports the node's pod and worker counts under upstream's metric names. It is
+// stateless and safe for concurrent use: each scrape calls the configured functions.
 type Collector struct{ cfg CollectorConfig }
 
-// NewCollector returns a Collector that asks as cfg says.
+// NewCollector returns a Collector.
 func NewCollector(cfg CollectorConfig) Collector { return Collector{cfg} }
 
 var (
-	nodeName  = prometheus.NewDesc("kubelet_node_name", "Always 1; its label is the node's name.", []string{"node"}, nil)
-	desired   = prometheus.NewDesc("kubelet_desired_pods", "Pods that the node is to run; static is true for those that are not of the API.", []string{"static"}, nil)
-	active    = prometheus.NewDesc("kubelet_active_pods", "Pods that hold resources of the node; static is true for those that are not of the API.", []string{"static"}, nil)
-	mirrors   = prometheus.NewDesc("kubelet_mirror_pods", "Static pods that hold resources of the node, each of which is shown in the API.", nil, nil)
-	working   = prometheus.NewDesc("kubelet_working_pods", "Pods with a worker, by what it does, and by whether the pod is desired, not any more (orphan) or only known to the runtime.", []string{"lifecycle", "config", "static"}, nil)
-	ephemeral = prometheus.NewDesc("kubelet_managed_ephemeral_containers", "Ephemeral containers of the pods that the node is to run.", nil, nil)
+	nodeName  = prometheus.NewDesc("kubelet_node_name", "The node's name, as a label. Always 1.", []string{"node"}, nil)
+	desired   = prometheus.NewDesc("kubelet_desired_pods", "Number of desired pods; static is true for static pods.", []string{"static"}, nil)
+	active    = prometheus.NewDesc("kubelet_active_pods", "Number of pods that hold node resources; static is true for static pods.", []string{"static"}, nil)
+	mirrors   = prometheus.NewDesc("kubelet_mirror_pods", "Number of mirror pods that the node maintains, one per active static pod.", nil, nil)
+	working   = prometheus.NewDesc("kubelet_working_pods", "Number of pods with a worker, by lifecycle state and by whether the pod is desired, orphaned or known only to the runtime.", []string{"lifecycle", "config", "static"}, nil)
+	ephemeral = prometheus.NewDesc("kubelet_managed_ephemeral_containers", "Number of ephemeral containers in desired pods.", nil, nil)
 )
 
-// Describe is that of a prometheus.Collector.
+// Describe implements prometheus.Collector.
 func (c Collector) Describe(to chan<- *prometheus.Desc) {
 	for _, desc := range []*prometheus.Desc{nodeName, desired, active, mirrors, working, ephemeral} {
 		to <- desc
 	}
 }
 
-// Collect is that of a prometheus.Collector.
+// Collect implements prometheus.Collector.
 func (c Collector) Collect(to chan<- prometheus.Metric) {
 	gauge := func(desc *prometheus.Desc, value int, labels ...string) {
 		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), labels...)
 	}
 	pods, workers := c.cfg.Pods(), c.cfg.Workers()
 	ended := map[types.UID]bool{}
-	leaving := 0 // static pods whose manifest is gone, and whose mirror stays until they are
+	leaving := 0 // removed static pods, whose mirror pod remains until they have terminated
 	for _, w := range workers {
 		ended[w.UID] = w.State >= lifecycle.Terminated
 		if w.Removed && !ended[w.UID] && w.Pod != nil && staticpod.IsStatic(w.Pod) {
@@ -78,7 +75,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	countWorkers(workers, gauge)
 }
 
-// staticLabel is the value of upstream's label.
+// staticLabel returns upstream's value for the label "static".
 func staticLabel(static bool) string {
 	if static {
 		return "true"
@@ -88,8 +85,8 @@ func staticLabel(static bool) string {
 
 type workKey struct{ lifecycle, config, static string }
 
-// countWorkers counts by what workers do. Every combination has a series, so that none
-// is lost when its last pod is.
+// countWorkers counts workers by state. It emits every label combination, so that a series does not
+// disappear with its last pod.
 func countWorkers(all []lifecycle.Info, gauge func(*prometheus.Desc, int, ...string)) {
 	counts := map[workKey]int{}
 	for _, state := range []string{"sync", "terminating", "terminated"} {

@@ -41,9 +41,9 @@ func TestCollector(t *testing.T) {
 			}
 		},
 	}))
-	answer := httptest.NewRecorder()
-	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", http.NoBody))
-	got := answer.Body.String()
+	response := httptest.NewRecorder()
+	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", http.NoBody))
+	got := response.Body.String()
 	for _, line := range []string{
 		`kubelet_node_name{node="n1"} 1`,
 		`kubelet_desired_pods{static=""} 3`,

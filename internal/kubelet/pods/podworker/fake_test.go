@@ -15,22 +15,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// fakeSyncer records the steps it is asked for. What a step does is set by its
-// UID and step: "ok" (the default), "terminal", "block" (until its context is
-// cancelled or it is released), or an error's text.
+// fakeSyncer records its steps. The outcome of a step is configured by UID and step name: "ok" (the
+// default), "terminal", "block" (until cancelled or released), or the text of an error.
 type fakeSyncer struct {
 	t *testing.T
 
-	mu      sync.Mutex
-	log     []string
-	answers map[string]string        // uid + " " + step
-	release map[string]chan struct{} // of blocked steps
-	busy    map[types.UID]bool
+	mu       sync.Mutex
+	log      []string
+	outcomes map[string]string        // uid + " " + step
+	release  map[string]chan struct{} // of blocked steps
+	busy     map[types.UID]bool
 }
 
 func newFakeSyncer(t *testing.T) *fakeSyncer {
 	return &fakeSyncer{
-		t: t, answers: map[string]string{}, release: map[string]chan struct{}{}, busy: map[types.UID]bool{},
+		t: t, outcomes: map[string]string{}, release: map[string]chan struct{}{}, busy: map[types.UID]bool{},
 	}
 }
 
@@ -39,8 +38,8 @@ func (f *fakeSyncer) SyncPod(ctx context.Context, pod, mirror *v1.Pod, _ *observ
 	if mirror != nil {
 		detail += " mirror=" + string(mirror.UID)
 	}
-	answer, err := f.step(ctx, pod.UID, "sync", detail)
-	return answer == "terminal", err
+	outcome, err := f.step(ctx, pod.UID, "sync", detail)
+	return outcome == "terminal", err
 }
 
 func (f *fakeSyncer) SyncTerminating(ctx context.Context, pod *v1.Pod, _ *observed.Status, grace *int64) error {
@@ -63,7 +62,7 @@ func (f *fakeSyncer) SyncOrphan(ctx context.Context, orphan observed.Pod) error 
 	return err
 }
 
-// steps returns what was asked until now.
+// steps returns the steps recorded so far.
 func (f *fakeSyncer) steps() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,14 +76,14 @@ func (f *fakeSyncer) step(ctx context.Context, uid types.UID, step, detail strin
 		f.t.Errorf("%s: two steps of one pod at once", key)
 	}
 	f.busy[uid] = true
-	answer := f.answers[key]
+	outcome := f.outcomes[key]
 	line := key + detail
-	if answer != "" {
-		line += ": " + answer
+	if outcome != "" {
+		line += ": " + outcome
 	}
 	f.log = append(f.log, line)
 	var released chan struct{}
-	if answer == "block" {
+	if outcome == "block" {
 		released = make(chan struct{})
 		f.release[key] = released
 	}
@@ -95,9 +94,9 @@ func (f *fakeSyncer) step(ctx context.Context, uid types.UID, step, detail strin
 		defer f.mu.Unlock()
 		f.busy[uid] = false
 	}()
-	switch answer {
+	switch outcome {
 	case "", "ok", "terminal":
-		return answer, nil
+		return outcome, nil
 	case "block":
 		select {
 		case <-ctx.Done():
@@ -108,7 +107,7 @@ func (f *fakeSyncer) step(ctx context.Context, uid types.UID, step, detail strin
 			return "", nil
 		}
 	default:
-		return "", fmt.Errorf("%s", answer)
+		return "", fmt.Errorf("%s", outcome)
 	}
 }
 
@@ -118,17 +117,17 @@ func (f *fakeSyncer) note(line string) {
 	f.log = append(f.log, line)
 }
 
-func (f *fakeSyncer) answer(key, answer string) {
+func (f *fakeSyncer) setOutcome(key, outcome string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.answers[key] = answer
+	f.outcomes[key] = outcome
 }
 
 func (f *fakeSyncer) unblock(key string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	close(f.release[key])
-	delete(f.answers, key)
+	delete(f.outcomes, key)
 }
 
 // take returns what was recorded since the last call.
@@ -140,7 +139,7 @@ func (f *fakeSyncer) take() []string {
 	return log
 }
 
-// freshCache has a status of every pod that is as new as anybody wants.
+// freshCache always returns a sufficiently new status.
 type freshCache struct{}
 
 func (freshCache) GetNewerThan(_ context.Context, uid types.UID, _ time.Time) (*observed.Status, error) {

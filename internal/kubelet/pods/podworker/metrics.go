@@ -8,26 +8,26 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 )
 
-// metrics have upstream's names for upstream's facts.
+// metrics are the worker metrics, named as upstream.
 type metrics struct {
 	steps      *prometheus.HistogramVec
 	waits      prometheus.Histogram
 	containers prometheus.Histogram
 }
 
-// newMetrics registers the metrics with to, if that is not nil.
+// newMetrics creates the metrics and registers them with to, unless it is nil.
 func newMetrics(to prometheus.Registerer) *metrics {
 	m := &metrics{
 		steps: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "kubelet_pod_worker_duration_seconds", Help: "How long one step of a pod's worker took: its first one (create), later ones (sync), and those that end it (kill).",
+			Name: "kubelet_pod_worker_duration_seconds", Help: "Duration of a pod sync, by operation: create, sync or kill.",
 			Buckets: prometheus.DefBuckets,
 		}, []string{"operation_type"}),
 		waits: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "kubelet_pod_worker_start_duration_seconds", Help: "Time from when a pod was first seen until its worker began.",
+			Name: "kubelet_pod_worker_start_duration_seconds", Help: "Time from first seeing a pod to starting its worker.",
 			Buckets: prometheus.DefBuckets,
 		}),
 		containers: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "kubelet_containers_per_pod_count", Help: "Containers of the pods that were begun.",
+			Name: "kubelet_containers_per_pod_count", Help: "Number of containers per started pod.",
 			Buckets: prometheus.ExponentialBuckets(1, 2, 5),
 		}),
 	}
@@ -37,16 +37,16 @@ func newMetrics(to prometheus.Registerer) *metrics {
 	return m
 }
 
-// begun counts a worker's first step.
-func (m *metrics) begun(j *job, asked time.Time) {
-	m.waits.Observe(time.Since(asked).Seconds())
+// observeStart records a worker's first step.
+func (m *metrics) observeStart(j *job, createdAt time.Time) {
+	m.waits.Observe(time.Since(createdAt).Seconds())
 	if j.pod != nil {
 		m.containers.Observe(float64(len(j.pod.Spec.Containers)))
 	}
 }
 
-// stepped counts a step that began then.
-func (m *metrics) stepped(j *job, then time.Time) {
+// observeStep records the duration of a step that began at start.
+func (m *metrics) observeStep(j *job, start time.Time) {
 	kind := "sync"
 	switch {
 	case j.state >= lifecycle.Terminating:
@@ -54,5 +54,5 @@ func (m *metrics) stepped(j *job, then time.Time) {
 	case j.first:
 		kind = "create"
 	}
-	m.steps.WithLabelValues(kind).Observe(time.Since(then).Seconds())
+	m.steps.WithLabelValues(kind).Observe(time.Since(start).Seconds())
 }

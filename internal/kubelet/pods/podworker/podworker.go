@@ -1,18 +1,18 @@
-// Package podworker drives every pod through its life, one goroutine a pod UID.
+// Package podworker drives each pod through its lifecycle.
 //
-// It reads requests (Update, Poke, SyncKnown) and the status cache, and calls a
-// [Syncer] for one pod at a time: never two calls for one UID at once. What it
-// promises:
+// A worker reads requests (Update, Trigger, SyncKnown) and the status cache, and calls a [Syncer].
+// One such call is a step; steps for one UID never overlap. The package guarantees:
 //
-//   - A UID that has ended never runs again, unless its source removed it and
-//     put it back; then a new instance starts after the old one has ended.
-//   - Static pods of one namespace and name run one after the other, whatever
-//     their UIDs, and after a leftover of that name that only the runtime knows.
-//   - A grace period only shrinks.
-//   - A failed call is made again with back-off, without anyone asking.
-//   - A cancelled context stops the work and undoes nothing.
+//   - A terminated UID never runs again unless its source removes it and adds it
+//     again. The new instance then starts after the old one has finished.
+//   - Static pods with the same namespace and name run one after another,
+//     whatever their UIDs, and after any orphan of that name.
+//   - A grace period can only shrink.
+//   - A failed step is retried with backoff.
+//   - Cancelling the context stops the work and undoes nothing.
 //
-// All methods may be called from any goroutine.
+// Run starts one goroutine per pod UID, which exits when the pod has finished or the context is
+// done. All methods are safe for concurrent use.
 package podworker
 
 import (
@@ -32,66 +32,63 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// A Syncer makes one step of one pod's life. Calls for different pods are
-// concurrent, calls for one pod never are. Every call returns soon after its
-// context is cancelled, and leaves alone what then runs. The status is of the
-// pod's UID, newer than the end of the last call for it, and must not be changed.
+// A Syncer performs the steps of a pod's lifecycle. Calls for different pods are concurrent; calls
+// for one pod never are. Every call returns soon after its context is cancelled and leaves running
+// containers alone. The status argument is newer than the end of the previous call for that UID and
+// must not be modified.
 type Syncer interface {
-	// SyncPod makes the pod's containers match its specification. It reports
-	// terminal once no container runs or will run again.
+	// SyncPod makes the pod's containers match its spec. It reports terminal once no container is
+	// running or will run again.
 	SyncPod(ctx context.Context, pod, mirror *v1.Pod, status *observed.Status) (terminal bool, err error)
-	// SyncTerminating stops everything that runs, giving it grace seconds
-	// (never nil, at least 1). It returns nil only when nothing runs.
+	// SyncTerminating stops all containers within grace seconds (never nil, at least 1). It returns
+	// nil only when nothing is running.
 	SyncTerminating(ctx context.Context, pod *v1.Pod, status *observed.Status, grace *int64) error
-	// SyncTerminated releases what the pod held beside its containers.
+	// SyncTerminated releases the pod's resources other than its containers.
 	SyncTerminated(ctx context.Context, pod *v1.Pod, status *observed.Status) error
-	// SyncRemains removes what the runtime still has of a pod once everybody knows that
-	// it has ended. Where that fails nothing is lost: the next SyncOrphan of the pod
-	// removes it.
+	// SyncRemains removes the pod's dead containers after its termination has been reported. A
+	// failure is harmless: the next SyncOrphan for the pod removes them.
 	SyncRemains(ctx context.Context, pod *v1.Pod, status *observed.Status) error
-	// SyncOrphan stops and removes all that the runtime and the disk have of a
-	// pod that nobody wants, if anything. Only the pod's names are set.
+	// SyncOrphan stops a pod that is not desired and removes it from the runtime and the disk. Only
+	// the UID, namespace and name of orphan are set.
 	SyncOrphan(ctx context.Context, orphan observed.Pod) error
 }
 
-// statusCache answers with a status that is newer than a moment, and blocks
-// until it has one or ctx is done.
+// statusCache blocks until it has a status newer than moment or ctx is done.
 type statusCache interface {
 	GetNewerThan(ctx context.Context, uid types.UID, moment time.Time) (*observed.Status, error)
 }
 
-// Config holds what the workers need. Log, Syncer and Cache are required.
+// Config configures the Workers. Log, Syncer and Cache are required.
 type Config struct {
 	Log      *slog.Logger
 	Syncer   Syncer
 	Cache    statusCache
 	Recorder record.EventRecorder // nil: no events
 
-	// Refresh asks for a new status of one pod, without waiting for it. It is
-	// called after each step, so that the next one does not wait for the next
-	// periodic listing. Nil: the workers wait.
+	// Refresh requests a new status for one pod without waiting for it. It is called after each
+	// step, so that the next step need not wait for a relist. Optional.
 	Refresh func(uid types.UID)
-	// BeforeSync is told that a step begins to change a pod; Refresh is called when that
-	// is done. Nil: nobody is told.
+	// BeforeSync is called before a step changes a pod. Refresh follows when the step is done.
+	// Optional.
 	BeforeSync func(uid types.UID)
-	// RetryAt says when a pod has to be looked at again though nothing happens:
-	// at the end of a container's back-off or of activeDeadlineSeconds. Nil: never.
+	// RetryAt returns when a pod must be synced even without an event: at the end of a container's
+	// backoff or of activeDeadlineSeconds. Optional.
 	RetryAt func(pod *v1.Pod) (at time.Time, ok bool)
-	// Finished is called when SyncTerminated has succeeded for a pod, before the
-	// next instance of it starts. Nil: nobody is told.
+	// Finished is called after SyncTerminated has succeeded for a pod, before the pod's next
+	// instance starts. Optional.
 	Finished func(pod *v1.Pod)
 
-	Resync        time.Duration // between two looks at a pod to which nothing happens; default 1 min, up to half more by UID
-	RetryMin      time.Duration // first pause after a failed step; default 100 ms, doubled each time, with jitter
-	RetryMax      time.Duration // longest pause after a failed step; default 10 s
-	StatusTimeout time.Duration // longest wait for a newer status, then the step has failed; default 2 min
+	Resync        time.Duration // interval between syncs of an idle pod; default 1 min, plus up to 50% by UID
+	RetryMin      time.Duration // initial backoff after a failed step; default 100 ms, doubled with jitter
+	RetryMax      time.Duration // maximum backoff; default 10 s
+	StatusTimeout time.Duration // a step fails after waiting this long for a newer status; default 2 min
 
-	Metrics prometheus.Registerer // nil: nobody sees them
+	Metrics prometheus.Registerer // optional
 }
 
 func (c Config) withDefaults() Config {
 	if c.Recorder == nil {
-		c.Recorder = &record.FakeRecorder{} // without a channel it discards
+		c.Recorder = &record.FakeRecorder{} // discards events when it has no channel
 	}
 	if c.Refresh == nil {
 		c.Refresh = func(types.UID) {}
@@ -112,23 +109,23 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Workers are the workers of all pods.
+// Workers manages the workers of all pods.
 type Workers struct {
 	cfg     Config
 	metrics *metrics
-	spawn   notify.Signal // a worker waits for its goroutine
+	spawn   notify.Signal // a worker needs its goroutine
 	ended   notify.Signal // a worker has finished
 
 	mu struct {
 		sync.Mutex
 		workers map[types.UID]*worker
-		turns   map[string][]*worker // by namespace/name, in the order of arrival; the first may run
+		queues  map[string][]*worker // by namespace/name, in arrival order; only the first may run
 		idle    []*worker            // workers that have no goroutine yet
-		synced  bool                 // SyncKnown was called: who is not here does not run
+		synced  bool                 // SyncKnown was called: a pod without a worker is not running
 	}
 }
 
-// New returns workers that do nothing until Run.
+// New returns a Workers. Call Run to start it.
 func New(cfg Config) *Workers {
 	w := &Workers{
 		cfg:     cfg.withDefaults(),
@@ -137,11 +134,11 @@ func New(cfg Config) *Workers {
 		ended:   notify.NewSignal(),
 	}
 	w.mu.workers = map[types.UID]*worker{}
-	w.mu.turns = map[string][]*worker{}
+	w.mu.queues = map[string][]*worker{}
 	return w
 }
 
-// Run runs the workers until ctx is done and every step in hand has returned.
+// Run runs the workers until ctx is done and all steps in progress have returned.
 func (w *Workers) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -157,8 +154,8 @@ func (w *Workers) Run(ctx context.Context) error {
 	}
 }
 
-// PodFinished tells that a pod has finished since the last receive. It is never
-// closed.
+// PodFinished returns a channel that fires if a pod has finished since the last receive. It is
+// never closed.
 func (w *Workers) PodFinished() <-chan struct{} { return w.ended }
 
 func (w *Workers) takeIdle() []*worker {
@@ -169,7 +166,7 @@ func (w *Workers) takeIdle() []*worker {
 	return idle
 }
 
-// work makes one worker's steps until it has finished or ctx is done.
+// work runs one worker's steps until it has finished or ctx is done.
 func (w *Workers) work(ctx context.Context, k *worker) {
 	for {
 		next, more := w.step(ctx, k)
@@ -179,23 +176,22 @@ func (w *Workers) work(ctx context.Context, k *worker) {
 	}
 }
 
-// step makes at most one step, and says how long to wait until the next one, or
-// that there is none.
-func (w *Workers) step(ctx context.Context, k *worker) (next pause, more bool) {
+// step runs at most one step. It returns the delay before the next one, or false if there is none.
+func (w *Workers) step(ctx context.Context, k *worker) (next delay, more bool) {
 	if ctx.Err() != nil {
-		return pause{}, false
+		return delay{}, false
 	}
 	j := w.begin(ctx, k)
 	if j == nil {
-		return pause{time: w.cfg.Resync}, true // waits for its turn
+		return delay{time: w.cfg.Resync}, true // another pod of this name comes first
 	}
 	terminal, err := w.sync(j)
-	next, more = w.settle(k, j, terminal, err)
+	next, more = w.advance(k, j, terminal, err)
 	w.cfg.Refresh(k.uid)
 	return next, more
 }
 
-// sync makes the step.
+// sync calls the Syncer for j.
 func (w *Workers) sync(j *job) (terminal bool, err error) {
 	if j.orphan != nil {
 		w.cfg.BeforeSync(j.orphan.UID)
@@ -208,7 +204,7 @@ func (w *Workers) sync(j *job) (terminal bool, err error) {
 	}
 	w.cfg.BeforeSync(j.pod.UID)
 	began := time.Now()
-	defer func() { w.metrics.stepped(j, began) }()
+	defer func() { w.metrics.observeStep(j, began) }()
 	switch j.state {
 	case lifecycle.Terminating:
 		return false, w.cfg.Syncer.SyncTerminating(j.ctx, j.pod, status, &j.grace)
@@ -219,15 +215,15 @@ func (w *Workers) sync(j *job) (terminal bool, err error) {
 	}
 }
 
-// terminated gives back what a pod held, and then, while the API learns of its end,
-// removes what is left of it.
+// terminated releases the pod's resources, reports it as finished, and removes its dead containers
+// while the final status is sent to the API server.
 func (w *Workers) terminated(j *job, status *observed.Status) error {
 	if err := w.cfg.Syncer.SyncTerminated(j.ctx, j.pod, status); err != nil {
 		return err
 	}
 	w.cfg.Finished(j.pod)
 	if err := w.cfg.Syncer.SyncRemains(j.ctx, j.pod, status); err != nil && j.ctx.Err() == nil {
-		w.cfg.Log.Warn("what is left of a pod stays for now", "pod", j.pod.Namespace+"/"+j.pod.Name, "podUID", j.pod.UID, "err", err)
+		w.cfg.Log.Warn("cannot remove dead containers of terminated pod", "pod", j.pod.Namespace+"/"+j.pod.Name, "podUID", j.pod.UID, "err", err)
 	}
 	return nil
 }

@@ -31,18 +31,17 @@ func start(t *testing.T, cfg Config) *Workers {
 	return w
 }
 
-// moments is a cache that records what moments it was asked for and answers
-// after a second, or never.
+// moments is a cache that records the requested times and responds after a second, or never.
 type moments struct {
-	mu    sync.Mutex
-	asked []time.Time
-	never bool
-	err   error
+	mu        sync.Mutex
+	createdAt []time.Time
+	never     bool
+	err       error
 }
 
 func (m *moments) GetNewerThan(ctx context.Context, uid types.UID, moment time.Time) (*observed.Status, error) {
 	m.mu.Lock()
-	m.asked = append(m.asked, moment)
+	m.createdAt = append(m.createdAt, moment)
 	never, err := m.never, m.err
 	m.mu.Unlock()
 	if never {
@@ -78,8 +77,8 @@ func TestWaitsForNewerStatus(t *testing.T) {
 
 		cache.mu.Lock()
 		defer cache.mu.Unlock()
-		if len(cache.asked) != 2 || !cache.asked[0].IsZero() || !cache.asked[1].Equal(ended) {
-			t.Errorf("asked for %v; want the zero time, then the end of the first step (%v after the start)", cache.asked, ended.Sub(began))
+		if len(cache.createdAt) != 2 || !cache.createdAt[0].IsZero() || !cache.createdAt[1].Equal(ended) {
+			t.Errorf("requested %v; want the zero time, then the end of the first step (%v after the start)", cache.createdAt, ended.Sub(began))
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -89,20 +88,20 @@ func TestWaitsForNewerStatus(t *testing.T) {
 	})
 }
 
-// TestRemains holds that everybody learns of a pod's end before what is left of it
-// is removed, and that a failure of that keeps nobody waiting.
+// TestRemains checks that a pod's termination is reported before its dead containers are removed,
+// and that a failed removal blocks nothing.
 func TestRemains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		syncer := newFakeSyncer(t)
-		syncer.answers["a remains"] = "cannot be removed"
-		told := make(chan []string, 1) // the steps until then
-		w := start(t, Config{Syncer: syncer, Cache: &moments{}, Finished: func(*v1.Pod) { told <- syncer.steps() }})
+		syncer.outcomes["a remains"] = "cannot be removed"
+		reported := make(chan []string, 1) // the steps until then
+		w := start(t, Config{Syncer: syncer, Cache: &moments{}, Finished: func(*v1.Pod) { reported <- syncer.steps() }})
 		w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("a", "web")})
 		time.Sleep(time.Minute)
 		w.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: testPod("a", "web")})
 		time.Sleep(time.Minute)
-		if before := <-told; before[len(before)-1] != "a terminated" {
-			t.Errorf("told after %q, want right after it terminated", before)
+		if before := <-reported; before[len(before)-1] != "a terminated" {
+			t.Errorf("reported after %q, want right after it terminated", before)
 		}
 		if got := syncer.steps(); got[len(got)-1] != "a remains: cannot be removed" || !w.IsFinished("a") {
 			t.Errorf("steps %q, finished %v", got, w.IsFinished("a"))
@@ -151,40 +150,40 @@ func TestRetryAt(t *testing.T) {
 		})
 		w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("a", "job")})
 		synctest.Wait()
-		syncer.answer("a sync", "terminal")
+		syncer.setOutcome("a sync", "terminal")
 		time.Sleep(7*time.Second - 1)
 		synctest.Wait()
 		if w.IsTerminating("a") {
-			t.Fatal("looked at before the time")
+			t.Fatal("synced before the retry time")
 		}
 		time.Sleep(time.Nanosecond)
 		synctest.Wait()
 		if !w.IsFinished("a") {
-			t.Errorf("not looked at at the time: %v", w.Snapshot())
+			t.Errorf("not synced at the retry time: %v", w.Snapshot())
 		}
 	})
 }
 
-func TestFaults(t *testing.T) {
+func TestProblems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		syncer := newFakeSyncer(t)
 		w := start(t, Config{Syncer: syncer, Cache: freshCache{}})
 		began := time.Now()
-		syncer.answer("a sync", "no cgroup")
+		syncer.setOutcome("a sync", "no cgroup")
 		w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("a", "job")})
 		w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("b", "fine")})
 		synctest.Wait()
 		want := []problem.Problem{{Object: "Pod default/job", Message: "no cgroup", Since: began}}
 		for range 3 {
 			if diff := cmp.Diff(w.Problems(), want); diff != "" {
-				t.Errorf("faults: got -, want +:\n%s", diff)
+				t.Errorf("problems: got -, want +:\n%s", diff)
 			}
 			time.Sleep(20 * time.Second)
 		}
-		syncer.answer("a sync", "ok")
+		syncer.setOutcome("a sync", "ok")
 		time.Sleep(20 * time.Second)
 		if got := w.Problems(); len(got) != 0 {
-			t.Errorf("faults: %v", got)
+			t.Errorf("problems: %v", got)
 		}
 	})
 }
@@ -192,10 +191,10 @@ func TestFaults(t *testing.T) {
 func TestQueriesBeforeAndAfterAllIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		syncer := newFakeSyncer(t)
-		syncer.answer("a terminating", "block")
+		syncer.setOutcome("a terminating", "block")
 		w := start(t, Config{Syncer: syncer, Cache: freshCache{}})
 		if !w.CouldHaveRunning("x") || !w.Known("x") || w.IsFinished("x") || w.IsTerminating("x") {
-			t.Error("an unknown pod must be taken for running before all sources are seen")
+			t.Error("an unknown pod must count as running before all sources are seen")
 		}
 		w.Update(lifecycle.Request{Kind: lifecycle.Create, Pod: testPod("a", "web")})
 		synctest.Wait()
@@ -205,7 +204,7 @@ func TestQueriesBeforeAndAfterAllIsKnown(t *testing.T) {
 		}
 		synctest.Wait()
 		if !w.IsTerminating("a") || !w.CouldHaveRunning("a") || !w.Known("a") {
-			t.Errorf("a pod that nobody wants: %v", w.Snapshot())
+			t.Errorf("an orphaned pod: %v", w.Snapshot())
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -219,13 +218,13 @@ func TestQueriesBeforeAndAfterAllIsKnown(t *testing.T) {
 		select {
 		case <-w.PodFinished():
 		case <-time.After(time.Second):
-			t.Error("nobody was told that the pod ended")
+			t.Error("PodFinished did not fire")
 		}
 	})
 }
 
-// TestRandom throws requests at the workers and checks, in the syncer, what
-// must hold at all times, and at the end that everything has ended.
+// TestRandom sends random requests to the workers. The syncer checks the invariants at each step,
+// and at the end every pod must have finished.
 func TestRandom(t *testing.T) {
 	seed := testkit.Seed(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -265,7 +264,7 @@ func TestRandom(t *testing.T) {
 				time.Sleep(time.Duration(rnd.IntN(2000)) * time.Millisecond)
 			}
 		}
-		m.calm()
+		m.floorOver()
 		w.SyncKnown(func(types.UID) bool { return false })
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
@@ -274,14 +273,14 @@ func TestRandom(t *testing.T) {
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if len(w.mu.turns) != 0 || len(w.mu.idle) != 0 {
-			t.Errorf("left at the end: turns %v, idle %v", w.mu.turns, w.mu.idle)
+		if len(w.mu.queues) != 0 || len(w.mu.idle) != 0 {
+			t.Errorf("left at the end: queues %v, idle %v", w.mu.queues, w.mu.idle)
 		}
 	})
 }
 
-// A model is a syncer that fails, blocks and ends pods at random, and checks
-// each step against the life of its pod.
+// A model is a syncer that randomly fails, blocks and terminates pods, and checks each step against
+// the pod's lifecycle.
 type model struct {
 	t *testing.T
 
@@ -295,7 +294,7 @@ type life struct {
 	name    string
 	busy    bool
 	running bool // SyncPod was called, and SyncTerminating has not returned nil
-	dead    bool // has ended, and its source has not put it back
+	dead    bool // terminated and not added again by its source
 }
 
 func (m *model) allow(uid types.UID) {
@@ -304,7 +303,7 @@ func (m *model) allow(uid types.UID) {
 	m.life(uid).dead = false
 }
 
-func (m *model) calm() {
+func (m *model) floorOver() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.quiet = true
@@ -317,7 +316,7 @@ func (m *model) life(uid types.UID) *life {
 	return m.lives[uid]
 }
 
-// step makes one step: ends says how the pod's life is after it.
+// step runs one step; ends updates the pod's state afterwards.
 func (m *model) step(ctx context.Context, uid types.UID, check, done func(*life)) error {
 	m.mu.Lock()
 	l := m.life(uid)
@@ -326,7 +325,7 @@ func (m *model) step(ctx context.Context, uid types.UID, check, done func(*life)
 	}
 	l.busy = true
 	check(l)
-	luck, pause := m.rnd.IntN(10), time.Duration(m.rnd.IntN(3000))*time.Millisecond
+	luck, delay := m.rnd.IntN(10), time.Duration(m.rnd.IntN(3000))*time.Millisecond
 	if m.quiet {
 		luck = 9
 	}
@@ -339,7 +338,7 @@ func (m *model) step(ctx context.Context, uid types.UID, check, done func(*life)
 		select {
 		case <-ctx.Done():
 			err = ctx.Err()
-		case <-time.After(pause):
+		case <-time.After(delay):
 		}
 	}
 	m.mu.Lock()
@@ -392,7 +391,7 @@ func (m *model) SyncRemains(ctx context.Context, pod *v1.Pod, _ *observed.Status
 func (m *model) SyncOrphan(ctx context.Context, orphan observed.Pod) error {
 	return m.step(ctx, orphan.UID, func(l *life) {
 		if l.running {
-			m.t.Errorf("%s: taken for an orphan while it runs", orphan.UID)
+			m.t.Errorf("%s: treated as an orphan while it runs", orphan.UID)
 		}
 	}, func(*life) {})
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// Update takes a request. It never blocks; the worker sees the newest request,
-// not each of them.
+// Update submits a request. It never blocks. Requests are coalesced: the worker sees the latest
+// one.
 func (w *Workers) Update(req lifecycle.Request) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -23,9 +23,9 @@ func (w *Workers) Update(req lifecycle.Request) {
 		if req.Kind != lifecycle.Remove || req.Orphan != nil {
 			w.addLocked(&req)
 		}
-	case req.Orphan != nil: // an older listing: its worker knows better
+	case req.Orphan != nil: // from a stale relist; the existing worker takes precedence
 	case k.removed:
-		w.putBackLocked(k, &req)
+		w.updateRemovedLocked(k, &req)
 	case k.state == lifecycle.Finished:
 		w.updateFinishedLocked(k, &req)
 	default:
@@ -33,17 +33,17 @@ func (w *Workers) Update(req lifecycle.Request) {
 	}
 }
 
-// putBackLocked handles a UID that its source removed and whose old instance
-// has not ended yet.
-func (w *Workers) putBackLocked(k *worker, req *lifecycle.Request) {
+// updateRemovedLocked handles a request for a UID that its source removed and whose old instance
+// has not finished yet.
+func (w *Workers) updateRemovedLocked(k *worker, req *lifecycle.Request) {
 	restart := *req
 	switch {
 	case req.Kind == lifecycle.Remove:
 		k.restart = nil
-		w.acceptLocked(k, req) // perhaps with a shorter grace period
+		w.acceptLocked(k, req) // may shorten the grace period
 	case req.Kind == lifecycle.Create:
 		k.restart = &restart
-	case k.restart != nil: // it is for the next instance
+	case k.restart != nil: // the request is for the next instance
 		if req.Kind == lifecycle.Update {
 			restart.Kind = k.restart.Kind
 		}
@@ -53,8 +53,8 @@ func (w *Workers) putBackLocked(k *worker, req *lifecycle.Request) {
 	}
 }
 
-// updateFinishedLocked handles a UID that has ended and that its source still
-// had: it does not run again.
+// updateFinishedLocked handles a request for a UID that finished while its source still had it. The
+// pod does not run again.
 func (w *Workers) updateFinishedLocked(k *worker, req *lifecycle.Request) {
 	if req.Kind == lifecycle.Remove {
 		w.addLocked(&lifecycle.Request{Kind: lifecycle.Remove, Orphan: remains(k.pod)})
@@ -72,40 +72,39 @@ func (w *Workers) acceptLocked(k *worker, req *lifecycle.Request) {
 	k.wake.Notify()
 }
 
-// addLocked makes a worker for a UID that has none.
+// addLocked creates a worker for a UID that has none.
 func (w *Workers) addLocked(req *lifecycle.Request) *worker {
 	k := &worker{
-		uid:      req.UID(),
-		fullName: req.FullName(),
-		orphan:   req.Orphan,
-		asked:    time.Now(),
-		wake:     notify.NewSignal(),
-		pokes:    notify.NewSignal(),
-		done:     make(chan struct{}),
+		uid:       req.UID(),
+		fullName:  req.FullName(),
+		orphan:    req.Orphan,
+		createdAt: time.Now(),
+		wake:      notify.NewSignal(),
+		triggers:  notify.NewSignal(),
+		done:      make(chan struct{}),
 	}
 	k.accept(req)
 	w.mu.workers[k.uid] = k
 	if req.Orphan != nil || staticpod.IsStatic(req.Pod) {
-		w.mu.turns[k.fullName] = append(w.mu.turns[k.fullName], k)
+		w.mu.queues[k.fullName] = append(w.mu.queues[k.fullName], k)
 	}
 	w.mu.idle = append(w.mu.idle, k)
 	w.spawn.Notify()
 	return k
 }
 
-// Trigger hints that something happened to a pod, so that its worker looks at it
-// again. An unknown UID is ignored.
+// Trigger requests a sync of a pod that may have changed. An unknown UID is ignored.
 func (w *Workers) Trigger(uid types.UID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if k := w.mu.workers[uid]; k != nil {
-		k.pokes.Notify()
+		k.triggers.Notify()
 	}
 }
 
-// SyncKnown removes every pod that is not wanted. From the first call on, the
-// workers answer for all pods: who is not here does not run. Call it only when
-// every source has told what it wants, and each wanted pod was passed to Update.
+// SyncKnown removes every pod that is not desired. From the first call on, a pod without a worker
+// is considered not running. Call it only after every source has reported and each desired pod has
+// been passed to Update.
 func (w *Workers) SyncKnown(wanted func(uid types.UID) bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -123,7 +122,7 @@ func (w *Workers) SyncKnown(wanted func(uid types.UID) bool) {
 	}
 }
 
-// Snapshot returns what is known of every pod, in no order.
+// Snapshot returns the state of every worker, in no particular order.
 func (w *Workers) Snapshot() []lifecycle.Info {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -134,37 +133,35 @@ func (w *Workers) Snapshot() []lifecycle.Info {
 	return infos
 }
 
-// Problems returns whose steps fail.
+// Problems returns the pods whose last step failed.
 func (w *Workers) Problems() []problem.Problem {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var faults []problem.Problem
+	var problems []problem.Problem
 	for _, k := range w.mu.workers {
 		if k.failure != "" {
-			faults = append(faults, problem.Problem{Object: "Pod " + k.fullName, Message: k.failure, Since: k.failing})
+			problems = append(problems, problem.Problem{Object: "Pod " + k.fullName, Message: k.failure, Since: k.failingSince})
 		}
 	}
-	return faults
+	return problems
 }
 
-// Known reports whether a pod has a worker, or whether it may get one because
-// not all sources have been seen: whether its folders, cgroups and mounts are
-// to be kept.
+// Known reports whether a pod has a worker, or may still get one because not all sources have been
+// seen. The directories, cgroups and mounts of a known pod must be retained.
 func (w *Workers) Known(uid types.UID) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return !w.mu.synced || w.mu.workers[uid] != nil
 }
 
-// Synced reports whether it is known which pods are wanted: every source was
-// seen.
+// Synced reports whether every source has been seen, so that the desired pods are known.
 func (w *Workers) Synced() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.mu.synced
 }
 
-// CouldHaveRunning reports whether containers of a pod may run.
+// CouldHaveRunning reports whether the pod may have running containers.
 func (w *Workers) CouldHaveRunning(uid types.UID) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -174,8 +171,8 @@ func (w *Workers) CouldHaveRunning(uid types.UID) bool {
 	return !w.mu.synced
 }
 
-// IsTerminating reports whether the end of a pod was asked for; it is false for
-// a pod that is not known.
+// IsTerminating reports whether the pod's termination has been requested. It is false for an
+// unknown pod.
 func (w *Workers) IsTerminating(uid types.UID) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -183,18 +180,8 @@ func (w *Workers) IsTerminating(uid types.UID) bool {
 	return k != nil && k.state >= lifecycle.Terminating
 }
 
-// IsFinished reports whether nothing is left to do for a pod.
-func (w *Workers) IsFinished(uid types.UID) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if k := w.mu.workers[uid]; k != nil {
-		return k.state == lifecycle.Finished
-	}
-	return w.mu.synced
-}
-
-// WaitFinished waits until nothing of a pod runs any more and what it held, such
-// as its volumes, is given back. It does not ask for that: see Update.
+// WaitFinished waits until the pod has stopped and its resources, such as volumes, have been
+// released. It does not request termination; see Update.
 func (w *Workers) WaitFinished(ctx context.Context, uid types.UID) error {
 	w.mu.Lock()
 	k := w.mu.workers[uid]

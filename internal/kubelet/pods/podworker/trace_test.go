@@ -30,13 +30,13 @@ var update = flag.Bool("update", false, "rewrite the traces in testdata")
 //	create|update UID NAME [static] [gen=N] [phase=P] [deleting=GRACE] [mirror=UID]
 //	kill|remove UID NAME [grace=N] [static]
 //	orphan UID NAME
-//	poke UID
+//	trigger UID
 //	known UID...
-//	answer UID STEP ANSWER       see fakeSyncer
+//	outcome UID STEP OUTCOME     see fakeSyncer
 //	release UID STEP
 //	wait DURATION
 //	states
-//	restart                      the agent: cancelled, then new workers
+//	restart                      cancel the workers and start new ones
 func TestTraces(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.trace")
 	if err != nil || len(files) == 0 {
@@ -104,12 +104,12 @@ func (tr *tracer) do(f []string) []string {
 	switch verb := f[0]; verb {
 	case "create", "update", "kill", "remove", "orphan":
 		tr.workers.Update(parseRequest(tr.t, verb, f[1:]))
-	case "poke":
+	case "trigger":
 		tr.workers.Trigger(types.UID(f[1]))
 	case "known":
 		tr.workers.SyncKnown(func(uid types.UID) bool { return slices.Contains(f[1:], string(uid)) })
-	case "answer":
-		tr.syncer.answer(f[1]+" "+f[2], strings.Join(f[3:], " "))
+	case "outcome":
+		tr.syncer.setOutcome(f[1]+" "+f[2], strings.Join(f[3:], " "))
 	case "release":
 		tr.syncer.unblock(f[1] + " " + f[2])
 	case "wait":

@@ -19,64 +19,58 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// A worker is the life of one pod UID:
+// A worker is the state machine of one pod UID:
 //
 //	         Create, Update
 //	               │
 //	               ▼
 //	            Waiting ──────────────────────────┐ Kill, Remove
-//	               │ no other static pod          │ deletion timestamp
-//	               │ of this name before it       │ phase Succeeded, Failed
+//	               │ no earlier static pod        │ deletion timestamp
+//	               │ of this name                 │ phase Succeeded, Failed
 //	               ▼                              │
 //	┌────────── Syncing ──────────────────────────┤
-//	│ SyncPod ▲    │ SyncPod says terminal        │
-//	└─────────┘    ▼                              │
-//	┌──────── Terminating ◄───────────────────────┘ ◄── a pod that only the
-//	│ SyncTerminating,    ▲                              runtime knows
-//	│ SyncOrphan   │ fails│
-//	└──────────────┼──────┘
-//	               ▼ nothing runs any more
+//	│ SyncPod   ▲  │ SyncPod reports terminal     │
+//	└───────────┘  ▼                              │
+//	┌──────── Terminating ◄───────────────────────┘ ◄── orphan
+//	│ failure   ▲  │ SyncTerminating or
+//	└───────────┘  ▼ SyncOrphan succeeds
 //	┌──────── Terminated
-//	│ SyncTerminated      ▲
-//	│              │ fails│
-//	└──────────────┼──────┘
-//	               ▼
-//	            Finished ── Remove ──► forgotten ── put back ──► Waiting,
-//	                                                             a new worker
+//	│ failure   ▲  │ SyncTerminated succeeds
+//	└───────────┘  ▼
+//	           Finished ── Remove ──► forgotten ── Create ──► Waiting (new worker)
 //
-// Finished remembers a UID so that it never starts again while its source has
-// it. Put back while the old instance ends, a UID starts again when that has
-// finished.
+// A Finished worker is retained so that its UID never restarts while the source still has it. A UID
+// that is added again while its old instance terminates starts once that instance has finished.
 //
-// All fields but the channels are guarded by Workers.mu.
+// All fields except the channels are guarded by Workers.mu.
 type worker struct {
 	uid      types.UID
 	fullName string
 	state    lifecycle.State
 	pod      *v1.Pod           // nil for an orphan
-	mirror   *v1.Pod           // nil: not known
-	orphan   *lifecycle.Orphan // what nobody wants is to be cleared; nil: no
-	removed  bool              // the source has it no more
+	mirror   *v1.Pod           // nil if unknown
+	orphan   *lifecycle.Orphan // leftovers to remove; nil if none
+	removed  bool              // the source has removed the pod
 
 	restart *lifecycle.Request // the next instance of this UID
 
-	grace      int64     // seconds; 0: not terminating
-	graceSince time.Time // since when the grace period runs; zero: not yet
+	grace      int64     // seconds; 0 unless terminating
+	graceSince time.Time // start of the grace period; zero if not started
 
-	asked    time.Time          // when the worker was made
-	begun    bool               // its first step has begun
-	cancel   context.CancelFunc // ends the step in hand; nil: none
-	last     time.Time          // end of the last step
-	failures int                // steps that failed in a row
-	failure  string             // how the last step failed
-	failing  time.Time          // since when steps fail; zero: they do not
+	createdAt    time.Time          // when the worker was created
+	begun        bool               // the first step has started
+	cancel       context.CancelFunc // cancels the step in progress; nil if none
+	last         time.Time          // end of the last step
+	failures     int                // consecutive failed steps
+	failure      string             // error of the last step
+	failingSince time.Time          // time of the first consecutive failure; zero if none
 
-	wake  notify.Signal // something was asked
-	pokes notify.Signal // something may have happened
-	done  chan struct{} // closed when it has finished
+	wake     notify.Signal // a request has arrived
+	triggers notify.Signal // Trigger was called
+	done     chan struct{} // closed when the worker has finished
 }
 
-// A job is one step, with all that it needs.
+// A job holds the inputs of one step.
 type job struct {
 	ctx    context.Context //nolint:containedctx // the step's own, made and cancelled by the worker
 	cancel context.CancelFunc
@@ -84,27 +78,26 @@ type job struct {
 	pod    *v1.Pod
 	mirror *v1.Pod
 	orphan *lifecycle.Orphan
-	grace  int64     // seconds that are left
-	after  time.Time // the status must be newer
-	first  bool      // of its worker
+	grace  int64     // remaining seconds
+	after  time.Time // the status must be newer than this
+	first  bool      // the worker's first step
 }
 
-// pokeFloor is how soon after a failed step a hint may cause the next one: a
-// step that fails makes events itself.
-const pokeFloor = time.Second
+// minTriggerDelay is the minimum time from a failed step to a step caused by Trigger. A failing
+// step generates runtime events itself and would otherwise retry in a tight loop.
+const minTriggerDelay = time.Second
 
-// minGrace is the shortest grace period, in seconds, as upstream's pod workers
-// have it.
+// minGrace is the shortest grace period in seconds, as in upstream's pod workers.
 const minGrace = 1
 
-// A pause is how long a worker waits before its next step.
-type pause struct {
+// A delay is how long a worker waits before its next step.
+type delay struct {
 	time   time.Duration
-	failed bool // hints have to wait, too
+	failed bool // the last step failed, so minTriggerDelay applies
 }
 
-// accept takes a request into the worker, and says whether the step in hand
-// has to end for it.
+// accept applies a request to the worker and reports whether the step in progress must be
+// interrupted.
 func (k *worker) accept(req *lifecycle.Request) (interrupt bool) {
 	if req.Pod != nil && k.orphan == nil {
 		k.pod = req.Pod
@@ -118,7 +111,7 @@ func (k *worker) accept(req *lifecycle.Request) (interrupt bool) {
 	if k.state >= lifecycle.Terminated {
 		return false
 	}
-	if k.state < lifecycle.Terminating && ends(req) {
+	if k.state < lifecycle.Terminating && startsTermination(req) {
 		k.state = lifecycle.Terminating
 		interrupt = true
 	}
@@ -128,8 +121,8 @@ func (k *worker) accept(req *lifecycle.Request) (interrupt bool) {
 	return interrupt
 }
 
-// ends reports whether a request begins the end of a pod that was not ending.
-func ends(req *lifecycle.Request) bool {
+// startsTermination reports whether a request terminates a pod.
+func startsTermination(req *lifecycle.Request) bool {
 	switch req.Kind {
 	case lifecycle.Kill, lifecycle.Remove:
 		return true
@@ -138,16 +131,16 @@ func ends(req *lifecycle.Request) bool {
 	}
 }
 
-// shrinkGrace sets the grace period from what the API server, the caller and
-// the pod say, the first two before the third, and says whether it got shorter
-// than it was. It never gets longer.
-func (k *worker) shrinkGrace(asked *int64) bool {
+// shrinkGrace sets the grace period to the shorter of the deletion grace period and the requested
+// one, falling back to the pod's spec. It never extends the period, and reports whether it
+// shortened one that was already set.
+func (k *worker) shrinkGrace(createdAt *int64) bool {
 	if k.pod == nil {
 		k.grace = minGrace
 		return false
 	}
 	var want *int64
-	for _, s := range []*int64{k.pod.DeletionGracePeriodSeconds, asked} {
+	for _, s := range []*int64{k.pod.DeletionGracePeriodSeconds, createdAt} {
 		if s != nil && (want == nil || *s < *want) {
 			want = s
 		}
@@ -169,13 +162,12 @@ func (k *worker) shrinkGrace(asked *int64) bool {
 	return false
 }
 
-// begin takes the next step, or returns nil if the worker has to wait for its
-// turn.
+// begin returns the next step, or nil while an earlier pod of the same name has not finished.
 func (w *Workers) begin(ctx context.Context, k *worker) *job {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if k.state == lifecycle.Waiting {
-		if turn := w.mu.turns[k.fullName]; staticpod.IsStatic(k.pod) && len(turn) > 0 && turn[0] != k {
+		if queue := w.mu.queues[k.fullName]; staticpod.IsStatic(k.pod) && len(queue) > 0 && queue[0] != k {
 			return nil
 		}
 		k.state = lifecycle.Syncing
@@ -183,14 +175,14 @@ func (w *Workers) begin(ctx context.Context, k *worker) *job {
 	j := &job{state: k.state, pod: k.pod, mirror: k.mirror, orphan: k.orphan, after: k.last, grace: k.grace, first: !k.begun}
 	if j.first {
 		k.begun = true
-		w.metrics.begun(j, k.asked)
+		w.metrics.observeStart(j, k.createdAt)
 	}
 	if k.state == lifecycle.Terminating {
 		now := time.Now()
 		if k.graceSince.IsZero() {
 			k.graceSince = now
 		}
-		// A step that is made again does not start the grace period again.
+		// A retried step does not restart the grace period.
 		j.grace = max(k.grace-int64(now.Sub(k.graceSince)/time.Second), minGrace)
 	}
 	j.ctx, j.cancel = context.WithCancel(ctx)
@@ -198,9 +190,9 @@ func (w *Workers) begin(ctx context.Context, k *worker) *job {
 	return j
 }
 
-// settle moves the worker on after a step, and says when the next one is due,
-// or that there is none.
-func (w *Workers) settle(k *worker, j *job, terminal bool, err error) (next pause, more bool) {
+// advance updates the worker's state after a step. It returns the delay before the next step, or
+// false if there is none.
+func (w *Workers) advance(k *worker, j *job, terminal bool, err error) (next delay, more bool) {
 	interrupted := j.ctx.Err() != nil
 	j.cancel()
 	now := time.Now()
@@ -211,47 +203,47 @@ func (w *Workers) settle(k *worker, j *job, terminal bool, err error) (next paus
 	k.last = now
 	if err != nil {
 		if interrupted {
-			return pause{}, true // something else is to be done, at once
+			return delay{}, true // a newer request is handled at once
 		}
 		k.failures++
 		w.logFailure(k, j, err)
-		return pause{time: w.backoff(k), failed: true}, true
+		return delay{time: w.backoff(k), failed: true}, true
 	}
 	w.logRecovery(k)
 	switch {
 	case j.state == lifecycle.Syncing && k.state == lifecycle.Syncing && !terminal:
-		return pause{time: w.resync(k, now)}, true
+		return delay{time: w.resync(k, now)}, true
 	case j.state == lifecycle.Syncing && k.state == lifecycle.Syncing:
 		k.state = lifecycle.Terminating
 		k.shrinkGrace(nil)
 	case j.state == lifecycle.Terminating:
 		k.state = lifecycle.Terminated
 		if j.orphan != nil {
-			return pause{}, w.finishLocked(k, now)
+			return delay{}, w.finishLocked(k, now)
 		}
 	case j.state == lifecycle.Terminated && j.orphan == nil && k.removed:
-		k.orphan = remains(k.pod) // nobody will look at its logs again
+		k.orphan = remains(k.pod) // the pod was removed, so its logs are not needed
 	case j.state == lifecycle.Terminated:
-		return pause{}, w.finishLocked(k, now)
+		return delay{}, w.finishLocked(k, now)
 	}
-	return pause{}, true
+	return delay{}, true
 }
 
-// remains names what the runtime may still have of a pod that has ended.
+// remains returns the orphan that stands for a terminated pod's leftovers in the runtime.
 func remains(pod *v1.Pod) *lifecycle.Orphan {
 	return &lifecycle.Orphan{UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name}
 }
 
-// finishLocked ends a worker, and lets the next of its name or UID run. It
-// returns false: there is no next step.
+// finishLocked finishes a worker and unblocks the next one with its name or UID. It always returns
+// false, meaning that there is no next step.
 func (w *Workers) finishLocked(k *worker, now time.Time) bool {
 	k.state = lifecycle.Finished
 	close(k.done)
-	w.leaveTurnLocked(k)
+	w.leaveQueueLocked(k)
 	if k.removed {
 		delete(w.mu.workers, k.uid)
 		if k.restart != nil {
-			// What the cache holds from before is of the old instance.
+			// Older statuses in the cache belong to the old instance.
 			w.addLocked(k.restart).last = now
 		}
 	}
@@ -259,17 +251,17 @@ func (w *Workers) finishLocked(k *worker, now time.Time) bool {
 	return false
 }
 
-func (w *Workers) leaveTurnLocked(k *worker) {
-	turn := slices.DeleteFunc(w.mu.turns[k.fullName], func(other *worker) bool { return other == k })
-	if len(turn) == 0 {
-		delete(w.mu.turns, k.fullName)
+func (w *Workers) leaveQueueLocked(k *worker) {
+	queue := slices.DeleteFunc(w.mu.queues[k.fullName], func(other *worker) bool { return other == k })
+	if len(queue) == 0 {
+		delete(w.mu.queues, k.fullName)
 		return
 	}
-	w.mu.turns[k.fullName] = turn
-	turn[0].wake.Notify()
+	w.mu.queues[k.fullName] = queue
+	queue[0].wake.Notify()
 }
 
-// newerStatus waits for a status that shows what the last step did.
+// newerStatus waits for a status that reflects the last step.
 func (w *Workers) newerStatus(j *job) (*observed.Status, error) {
 	ctx, cancel := context.WithTimeout(j.ctx, w.cfg.StatusTimeout)
 	defer cancel()
@@ -283,42 +275,42 @@ func (w *Workers) newerStatus(j *job) (*observed.Status, error) {
 	return status, nil
 }
 
-// backoff returns the pause after that many failures in a row, less up to half
-// of it, so that pods that failed together do not try together.
+// backoff returns the delay after a failed step. It subtracts up to half as jitter, so that pods
+// that failed together do not retry together.
 func (w *Workers) backoff(k *worker) time.Duration {
 	d := retry.Backoff(k.failures, w.cfg.RetryMin, w.cfg.RetryMax)
 	return d - spread(d/2, k.uid, k.failures)
 }
 
-// resync returns when to look at a healthy pod again.
+// resync returns the delay before the next sync of a healthy pod.
 func (w *Workers) resync(k *worker, now time.Time) time.Duration {
 	due := now.Add(w.cfg.Resync + spread(w.cfg.Resync/2, k.uid, 0))
-	d := max(due.Truncate(w.cfg.Resync/notify.Slots).Sub(now), w.cfg.Resync) // together with other pods
+	d := max(due.Truncate(w.cfg.Resync/notify.Slots).Sub(now), w.cfg.Resync) // batch wakeups with other pods
 	if at, ok := w.cfg.RetryAt(k.pod); ok {
 		d = min(d, max(at.Sub(now), w.cfg.RetryMin))
 	}
 	return d
 }
 
-// spread returns a part of d that depends on the UID and salt alone, so that it
-// is the same after a restart and in a test.
+// spread returns a fraction of d that depends only on uid and salt, so that it is stable across
+// restarts and in tests.
 func spread(d time.Duration, uid types.UID, salt int) time.Duration {
 	h := fnv.New32a()
 	fmt.Fprint(h, uid, salt)
 	return d * time.Duration(h.Sum32()%100) / 100
 }
 
-// sleep waits until the next step is due or something was asked, and reports
-// false when ctx is done.
-func (k *worker) sleep(ctx context.Context, p pause) bool {
+// sleep waits until the next step is due, a request arrives or Trigger is called. It returns false
+// when ctx is done.
+func (k *worker) sleep(ctx context.Context, p delay) bool {
 	due := time.NewTimer(p.time)
 	defer due.Stop()
-	pokes := k.pokes
-	var calm <-chan time.Time
+	triggers := k.triggers
+	var floorOver <-chan time.Time
 	if p.failed {
-		floor := time.NewTimer(pokeFloor)
+		floor := time.NewTimer(minTriggerDelay)
 		defer floor.Stop()
-		pokes, calm = nil, floor.C
+		triggers, floorOver = nil, floor.C
 	}
 	for {
 		select {
@@ -326,31 +318,31 @@ func (k *worker) sleep(ctx context.Context, p pause) bool {
 			return false
 		case <-k.wake:
 			return true
-		case <-pokes:
+		case <-triggers:
 			return true
 		case <-due.C:
 			return true
-		case <-calm:
-			pokes, calm = k.pokes, nil
+		case <-floorOver:
+			triggers, floorOver = k.triggers, nil
 		}
 	}
 }
 
-// logFailure tells of a failure once, and again when it changes.
+// logFailure logs a failure unless it repeats the previous one.
 func (w *Workers) logFailure(k *worker, j *job, err error) {
 	if errors.Is(err, context.Canceled) || err.Error() == k.failure {
 		return
 	}
-	if k.failing.IsZero() {
-		k.failing = time.Now()
+	if k.failingSince.IsZero() {
+		k.failingSince = time.Now()
 	}
 	k.failure = err.Error()
-	w.cfg.Log.Warn("pod step failed, trying again", "pod", k.fullName, "podUID", k.uid, "state", j.state.String(), "err", err)
+	w.cfg.Log.Warn("pod sync failed; retrying", "pod", k.fullName, "podUID", k.uid, "state", j.state.String(), "err", err)
 }
 
 func (w *Workers) logRecovery(k *worker) {
 	if k.failure != "" {
-		w.cfg.Log.Info("pod step works again", "pod", k.fullName, "podUID", k.uid, "failures", k.failures)
+		w.cfg.Log.Info("pod sync recovered", "pod", k.fullName, "podUID", k.uid, "failures", k.failures)
 	}
-	k.failures, k.failure, k.failing = 0, "", time.Time{}
+	k.failures, k.failure, k.failingSince = 0, "", time.Time{}
 }

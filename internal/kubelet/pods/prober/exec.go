@@ -11,13 +11,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// command is well if it ends with 0 in time. It sees the container's own
-// environment; $(NAME) in it stands for variables that are written out in the
-// pod, since others are not known here.
-func (h *Handler) command(ctx context.Context, words []string, c *v1.Container, id string, timeout time.Duration) (bool, string, error) {
-	expanded := slices.Clone(words)
+// command runs an exec probe, which succeeds if it exits with 0 in time. The command runs in the
+// container's environment. $(NAME) expands only variables with a literal value in the spec, because
+// the others are not known here.
+func (h *Handler) command(ctx context.Context, command []string, c *v1.Container, id string, timeout time.Duration) (bool, string, error) {
+	expanded := slices.Clone(command)
 	for i := range expanded {
-		expanded[i] = criconfig.Expand(expanded[i], func(name string) (string, bool) { return writtenOut(c, name) })
+		expanded[i] = criconfig.Expand(expanded[i], func(name string) (string, bool) { return literalEnv(c, name) })
 	}
 	stdout, stderr, code, err := h.exec.ExecSync(ctx, id, expanded, timeout)
 	switch {
@@ -35,7 +35,7 @@ func (h *Handler) command(ctx context.Context, words []string, c *v1.Container, 
 	return false, string(output[:min(len(output), maxOutput)]), nil
 }
 
-func writtenOut(c *v1.Container, name string) (string, bool) {
+func literalEnv(c *v1.Container, name string) (string, bool) {
 	for i := range c.Env {
 		if c.Env[i].Name == name && c.Env[i].ValueFrom == nil {
 			return c.Env[i].Value, true

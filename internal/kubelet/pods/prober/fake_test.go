@@ -27,9 +27,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var errAway = errors.New("runtime is away")
 
-// world is everything around a Prober: what containers answer, what the runtime
-// reports, what the API was told, and a record of what happened, each line
-// with the seconds since the start.
+// world is a Prober's environment: probe results, the runtime's statuses, the reported statuses,
+// and a trace whose lines begin with the seconds since the start.
 type world struct {
 	t      *testing.T
 	p      *Prober
@@ -38,10 +37,10 @@ type world struct {
 	reg    *prometheus.Registry
 
 	mu       sync.Mutex
-	answer   func(use kind, id string) (bool, string, error)
-	takes    time.Duration // a probe
+	result   func(use kind, id string) (bool, string, error)
+	takes    time.Duration // duration of a probe
 	statuses map[types.UID]*observed.Status
-	told     map[types.UID]v1.PodStatus
+	reported map[types.UID]v1.PodStatus
 	trace    []string
 }
 
@@ -53,15 +52,15 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// newStillWorld is newWorld with a prober that does not run yet.
+// newStillWorld is like newWorld, but does not start the prober.
 func newStillWorld(t *testing.T) *world {
 	w := &world{
 		t: t, start: time.Now(), reg: prometheus.NewRegistry(),
-		answer:   func(kind, string) (bool, string, error) { return true, "", nil },
-		statuses: map[types.UID]*observed.Status{}, told: map[types.UID]v1.PodStatus{},
+		result:   func(kind, string) (bool, string, error) { return true, "", nil },
+		statuses: map[types.UID]*observed.Status{}, reported: map[types.UID]v1.PodStatus{},
 	}
 	w.p = New(Config{
-		Handler: w, Statuses: w, Reported: toldWorld{w}, Events: w, Metrics: w.reg,
+		Handler: w, Statuses: w, Reported: reportedWorld{w}, Events: w, Metrics: w.reg,
 		HostIP: func() string { return "10.0.0.1" }, Log: slog.New(slog.DiscardHandler),
 	})
 	return w
@@ -93,30 +92,30 @@ func (w *world) run() {
 	t.Cleanup(func() { cancel(); wg.Wait() })
 }
 
-// note records what happened; w.mu is held.
+// note appends to the trace. The caller holds w.mu.
 func (w *world) note(format string, args ...any) {
 	w.trace = append(w.trace, fmt.Sprintf("%g ", time.Since(w.start).Seconds())+fmt.Sprintf(format, args...))
 }
 
-// events takes the record.
+// events returns and clears the trace.
 func (w *world) events() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	trace := w.trace
 	w.trace = nil
 	slices.SortFunc(trace, func(a, b string) int {
-		// Of one moment the order does not matter.
+		// The order of simultaneous events does not matter.
 		return cmp.Or(cmp.Compare(moment(a), moment(b)), strings.Compare(a, b))
 	})
 	return strings.Join(trace, "\n")
 }
 
-// moment is when a line of the record happened.
+// moment returns the time of a trace line.
 func moment(line string) float64 {
 	text, _, _ := strings.Cut(line, " ")
 	at, err := strconv.ParseFloat(text, 64)
 	if err != nil {
-		panic(err) // note wrote it
+		panic(err) // written by note
 	}
 	return at
 }
@@ -125,7 +124,7 @@ func (w *world) Probe(ctx context.Context, probe *v1.Probe, _ *v1.Container, id,
 	w.mu.Lock()
 	use := kind(probe.Exec.Command[0])
 	w.note("%s %s at %s", use, id, ip)
-	answer, takes := w.answer, w.takes
+	result, takes := w.result, w.takes
 	w.mu.Unlock()
 	if takes > 0 {
 		timer := time.NewTimer(takes)
@@ -136,7 +135,7 @@ func (w *world) Probe(ctx context.Context, probe *v1.Probe, _ *v1.Container, id,
 		case <-timer.C:
 		}
 	}
-	return answer(use, id)
+	return result(use, id)
 }
 
 func (w *world) Eventf(object runtime.Object, _, reason, format string, args ...any) {
@@ -154,27 +153,27 @@ func (w *world) Get(uid types.UID) (*observed.Status, error) {
 	return &observed.Status{UID: uid}, nil
 }
 
-type toldWorld struct{ *world }
+type reportedWorld struct{ *world }
 
-func (w toldWorld) Get(uid types.UID) (v1.PodStatus, bool) {
+func (w reportedWorld) Get(uid types.UID) (v1.PodStatus, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	status, ok := w.told[uid]
+	status, ok := w.reported[uid]
 	return status, ok
 }
 
-// answers changes what containers answer.
-func (w *world) answers(f func(use kind, id string) (bool, string, error)) {
+// results sets the outcome of probes.
+func (w *world) results(f func(use kind, id string) (bool, string, error)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.answer = f
+	w.result = f
 }
 
 func always(ok bool, output string, err error) func(kind, string) (bool, string, error) {
 	return func(kind, string) (bool, string, error) { return ok, output, err }
 }
 
-// runs reports a container of pod u1 as running since a moment.
+// runs reports a container of pod u1 as running since a given time.
 func (w *world) runs(id string, since time.Time) {
 	w.reports(observed.ContainerStatus{ID: id, Name: "app", State: observed.Running, StartedAt: since})
 }
@@ -196,7 +195,7 @@ func pod(change ...func(*v1.Container)) *v1.Pod {
 	return p
 }
 
-// probe makes a probe as the API would: with defaults, and said in seconds.
+// probe builds a probe with the API's defaults; times are in seconds.
 func probe(use kind, delay, period, successes, failures int32) func(*v1.Container) {
 	return func(c *v1.Container) {
 		p := &v1.Probe{

@@ -18,7 +18,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// call is well if the container's health service says that it serves.
+// call runs a gRPC probe, which succeeds if the health service reports SERVING.
 func (h *Handler) call(ctx context.Context, action *v1.GRPCAction, podIP string, timeout time.Duration) (bool, string, error) {
 	host, err := hostOr("", podIP)
 	if err != nil {

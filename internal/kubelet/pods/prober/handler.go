@@ -15,23 +15,17 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// This file asks a container once whether it is well: by a command
-// in it, an HTTP request, a TCP connection or a gRPC health call. When to ask
-// and what follows is package prober's.
-//
-// The words of failures are the upstream kubelet's, which show in events. A
-// Handler may be used by many goroutines.
-
-// maxOutput is how much of an answer is kept, in bytes.
+// maxOutput is the number of bytes of probe output that are retained.
 const maxOutput = 10 << 10
 
-// executor runs commands in containers. A command that outlasts timeout gives
-// an error that is context.DeadlineExceeded.
+// executor runs commands in containers. A command that exceeds timeout fails with
+// context.DeadlineExceeded.
 type executor interface {
 	ExecSync(ctx context.Context, id string, cmd []string, timeout time.Duration) (stdout, stderr []byte, exitCode int32, err error)
 }
 
-// A Handler performs probes.
+// A Handler runs a single exec, HTTP, TCP or gRPC probe. Its failure messages appear in events and
+// match the upstream kubelet's. It is safe for concurrent use.
 type Handler struct {
 	exec  executor
 	agent string
@@ -39,9 +33,8 @@ type Handler struct {
 	h2c   *http.Client
 }
 
-// NewHandler makes a Handler for the version of Kubernetes that we behave as, such as
-// v1.37.2. It calls itself kube-probe/1.37: servers tell probes from users by
-// that name.
+// NewHandler returns a Handler for a Kubernetes version such as v1.37.2. Its user agent is then
+// kube-probe/1.37, which servers use to recognize probes.
 func NewHandler(exec executor, version string) *Handler {
 	return &Handler{exec: exec, agent: agent(version), http: httpClient(false), h2c: httpClient(true)}
 }
@@ -52,10 +45,8 @@ func agent(version string) string {
 	return "kube-probe/" + major + "." + minor
 }
 
-// Probe asks a container once, within the probe's timeout. It reports whether
-// the container is well and what there is to say about it: why it is not, or a
-// warning though it is. An error means that nobody could be asked, so that
-// nothing is known.
+// Probe probes a container once, within the probe's timeout. output is the cause of a failure, or a
+// warning if ok is true. An error means that the probe could not run and the result is unknown.
 func (h *Handler) Probe(ctx context.Context, probe *v1.Probe, c *v1.Container, containerID, podIP string) (ok bool, output string, err error) {
 	timeout := time.Duration(max(probe.TimeoutSeconds, 1)) * time.Second
 	if probe.Exec != nil {
@@ -75,7 +66,7 @@ func (h *Handler) Probe(ctx context.Context, probe *v1.Probe, c *v1.Container, c
 	}
 }
 
-// hostOr returns the host that a probe names, or the pod's own address.
+// hostOr returns host, or the pod's IP if host is empty.
 func hostOr(host, podIP string) (string, error) {
 	switch {
 	case host != "":
@@ -87,7 +78,7 @@ func hostOr(host, podIP string) (string, error) {
 	}
 }
 
-// portOf returns the number of a port that may be given by its name.
+// portOf resolves a port number or name.
 func portOf(port intstr.IntOrString, c *v1.Container) (int32, error) {
 	number := port.IntVal
 	if port.Type == intstr.String {
@@ -104,12 +95,12 @@ func portOf(port intstr.IntOrString, c *v1.Container) (int32, error) {
 	return number, nil
 }
 
-// dialer opens connections that leave a TIME-WAIT state of one second behind,
-// not of a minute: many probes would use up the node's ports (#89898).
+// dialer returns a dialer whose connections stay in TIME-WAIT for one second rather than a minute.
+// Many probes would otherwise exhaust the node's ephemeral ports (kubernetes/kubernetes#89898).
 func dialer() *net.Dialer {
 	return &net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
 		return raw.Control(func(fd uintptr) {
-			// Without it, the probe works all the same.
+			// Best effort: the probe works without it.
 			_ = unix.SetsockoptLinger(int(fd), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1, Linger: 1})
 		})
 	}}

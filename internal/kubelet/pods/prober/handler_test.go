@@ -22,7 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// fakeExec runs `code N` and `sleep`; what is said comes back as output.
+// fakeExec implements `code N` and `sleep`, and echoes the command as output.
 type fakeExec struct{}
 
 func (fakeExec) ExecSync(ctx context.Context, id string, cmd []string, timeout time.Duration) (stdout, stderr []byte, exitCode int32, err error) {
@@ -56,7 +56,7 @@ func portIn(t *testing.T, addr string) int32 {
 	return int32(tcp.Port)
 }
 
-// closedPort returns a port on which nobody listens.
+// closedPort returns a port without a listener.
 func closedPort(t *testing.T) int32 {
 	t.Helper()
 	l := listen(t)
@@ -76,8 +76,8 @@ func listen(t *testing.T) net.Listener {
 
 type want struct {
 	ok     bool
-	output string // a part of it; empty: no output
-	err    string // a part of it; empty: none
+	output string // a substring; empty: no output
+	err    string // a substring; empty: no error
 }
 
 func check(t *testing.T, probe v1.Probe, c *v1.Container, ip string, want want) {
@@ -103,7 +103,7 @@ func TestExec(t *testing.T) {
 		{"variables", []string{"a=$(A)", "b=$(B)", "$$(A)"}, want{output: "a=1|b=$(B)|$(A)@c1"}},
 		{"takes too long", []string{"sleep"}, want{output: "timed out after 3s"}},
 		{"cannot run", []string{"broken"}, want{err: "container not found"}},
-		{"says too much", []string{strings.Repeat("x", 2*maxOutput)}, want{output: strings.Repeat("x", maxOutput)}},
+		{"long output", []string{strings.Repeat("x", 2*maxOutput)}, want{output: strings.Repeat("x", maxOutput)}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -165,10 +165,10 @@ func TestHTTPGet(t *testing.T) {
 		{"redirect on the host", v1.HTTPGetAction{Path: "/here"}, "127.0.0.1", want{output: "statuscode: 500"}},
 		{"redirect away", v1.HTTPGetAction{Path: "/away"}, "127.0.0.1", want{ok: true, output: "Probe terminated redirects"}},
 		{"redirect for ever", v1.HTTPGetAction{Path: "/loop"}, "127.0.0.1", want{output: "stopped after 10 redirects"}},
-		{"big answer", v1.HTTPGetAction{Path: "/big"}, "127.0.0.1", want{ok: true}},
+		{"big response", v1.HTTPGetAction{Path: "/big"}, "127.0.0.1", want{ok: true}},
 		{"TLS", v1.HTTPGetAction{Path: "/ok", Scheme: v1.URISchemeHTTPS, Port: intstr.FromInt32(portIn(t, secure.URL))}, "127.0.0.1", want{ok: true}},
 		{"HTTP/2 in the clear", v1.HTTPGetAction{Path: "/ok", Protocol: new(v1.HTTPProtocolHTTP2), Port: intstr.FromInt32(portIn(t, h2c.URL))}, "127.0.0.1", want{ok: true}},
-		{"nobody listens", v1.HTTPGetAction{Path: "/ok", Port: intstr.FromInt32(closedPort(t))}, "127.0.0.1", want{output: "connection refused"}},
+		{"no listener", v1.HTTPGetAction{Path: "/ok", Port: intstr.FromInt32(closedPort(t))}, "127.0.0.1", want{output: "connection refused"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -223,7 +223,7 @@ func TestTCPSocket(t *testing.T) {
 	}
 }
 
-// slowHealth answers only when its caller has gone.
+// slowHealth responds only after its caller has given up.
 type slowHealth struct {
 	health.UnimplementedHealthServer
 }
@@ -266,7 +266,7 @@ func TestGRPC(t *testing.T) {
 		{"unknown service", v1.GRPCAction{Port: port, Service: new("x")}, "127.0.0.1", want{output: "error: health rpc probe failed"}},
 		{"no health service", v1.GRPCAction{Port: serveGRPC(t, nil)}, "127.0.0.1", want{output: "does not implement the grpc health protocol"}},
 		{"takes too long", v1.GRPCAction{Port: serveGRPC(t, slowHealth{})}, "127.0.0.1", want{output: "timeout: health rpc did not complete within 1s"}},
-		{"nobody listens", v1.GRPCAction{Port: closedPort(t)}, "127.0.0.1", want{output: "error: failed to connect service at"}},
+		{"no listener", v1.GRPCAction{Port: closedPort(t)}, "127.0.0.1", want{output: "error: failed to connect service at"}},
 		{"TLS", v1.GRPCAction{Port: secure, Mode: new(v1.GRPCProbeModeTLS)}, "127.0.0.1", want{ok: true}},
 		{"no address", v1.GRPCAction{Port: port}, "", want{err: "no address"}},
 	}
@@ -277,8 +277,7 @@ func TestGRPC(t *testing.T) {
 	}
 }
 
-// TestCancelled checks that a probe that we end ourselves tells nothing of the
-// container.
+// TestCancelled checks that a cancelled probe yields no result.
 func TestCancelled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -15,12 +15,12 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// httpClient makes a client for probes: no proxy of the node's, no connection
-// kept, no certificate checked. Redirects are followed on the same host only:
-// a probe must not be led to where the container may not go.
+// httpClient returns a client for probes, without proxy, keep-alives or certificate verification.
+// It follows redirects only on the same host, so that a container cannot steer the kubelet to an
+// address that the container itself cannot reach.
 func httpClient(h2c bool) *http.Client {
 	transport := &http.Transport{
-		TLSClientConfig:    &tls.Config{InsecureSkipVerify: true}, // the container's certificate is for its users
+		TLSClientConfig:    &tls.Config{InsecureSkipVerify: true}, // as upstream: the certificate is meant for the container's clients
 		ForceAttemptHTTP2:  !h2c,
 		DisableKeepAlives:  true,
 		DisableCompression: true,
@@ -41,7 +41,7 @@ func httpClient(h2c bool) *http.Client {
 	}}
 }
 
-// get is well if the answer's status is 2xx or 3xx.
+// get runs an HTTP probe, which succeeds on a 2xx or 3xx status.
 func (h *Handler) get(ctx context.Context, action *v1.HTTPGetAction, c *v1.Container, podIP string) (bool, string, error) {
 	req, err := h.request(ctx, action, c, podIP)
 	if err != nil {
@@ -56,7 +56,7 @@ func (h *Handler) get(ctx context.Context, action *v1.HTTPGetAction, c *v1.Conta
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return false, "", ctx.Err()
 		}
-		return false, err.Error(), nil // a container that does not answer is not well
+		return false, err.Error(), nil // no response is a failure, not an error
 	}
 	defer func() { _ = resp.Body.Close() }()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxOutput))
@@ -65,7 +65,8 @@ func (h *Handler) get(ctx context.Context, action *v1.HTTPGetAction, c *v1.Conta
 	}
 	switch {
 	case resp.StatusCode < 200 || resp.StatusCode >= 400:
-		// Not the body: whoever reads events may not be who may read this (#99425).
+		// Omit the body: readers of events may not be allowed to see it
+		// (kubernetes/kubernetes#99425).
 		return false, fmt.Sprintf("HTTP probe failed with statuscode: %d", resp.StatusCode), nil
 	case resp.StatusCode >= 300:
 		return true, fmt.Sprintf("Probe terminated redirects, Response body: %s", body), nil
@@ -85,7 +86,7 @@ func (h *Handler) request(ctx context.Context, action *v1.HTTPGetAction, c *v1.C
 	}
 	target, err := url.Parse(action.Path)
 	if err != nil {
-		target = &url.URL{Path: action.Path} // as it is: it was admitted
+		target = &url.URL{Path: action.Path} // the pod was admitted, so use the path verbatim
 	}
 	target.Scheme = "http"
 	if strings.EqualFold(string(action.Scheme), string(v1.URISchemeHTTPS)) {
@@ -106,7 +107,7 @@ func (h *Handler) request(ctx context.Context, action *v1.HTTPGetAction, c *v1.C
 	case !ok:
 		req.Header.Set("Accept", "*/*")
 	case req.Header.Get("Accept") == "":
-		req.Header.Del("Accept") // an empty one asks for none
+		req.Header.Del("Accept") // an empty value suppresses the header
 	}
 	req.Host = req.Header.Get("Host")
 	return req, nil

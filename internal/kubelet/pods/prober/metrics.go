@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics counts what probes found, under the upstream kubelet's names.
+// metrics are the probe metrics, named as upstream.
 type metrics struct {
 	total    *prometheus.CounterVec
 	duration *prometheus.HistogramVec
@@ -16,11 +16,11 @@ func newMetrics(registerer prometheus.Registerer) *metrics {
 	m := &metrics{
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "prober_probe_total",
-			Help: "Probes of containers, by what they are for and how they ended.",
+			Help: "Number of container probes, by probe type and result.",
 		}, []string{"probe_type", "result", "container", "pod", "namespace", "pod_uid"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "prober_probe_duration_seconds",
-			Help: "How long probes took that did not fail, in seconds.",
+			Help: "Duration in seconds of probes that did not fail.",
 		}, []string{"probe_type", "container", "pod", "namespace"}),
 	}
 	if registerer != nil {
@@ -38,14 +38,14 @@ func (m *metrics) observe(w *worker, ok bool, err error, took time.Duration) {
 		result = "failed"
 	}
 	labels := w.labels()
-	if result != "failed" { // as upstream: a failure's time is mostly its timeout
+	if result != "failed" { // as upstream: a failure's duration is mostly its timeout
 		m.duration.With(labels).Observe(took.Seconds())
 	}
 	labels["result"], labels["pod_uid"] = result, string(w.key.uid)
 	m.total.With(labels).Inc()
 }
 
-// forget drops the series of a probe that has ended.
+// forget deletes the series of a stopped probe.
 func (m *metrics) forget(w *worker) {
 	labels := w.labels()
 	m.duration.DeletePartialMatch(labels)

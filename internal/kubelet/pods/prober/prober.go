@@ -1,14 +1,16 @@
-// Package prober asks running containers, as often as their probes say, whether
-// they have started, live and are ready, and keeps the answers.
+// Package prober runs the startup, liveness and readiness probes of containers and stores their
+// results.
 //
-// It reads the status cache and what the API was told of a pod; it writes
-// events and its own answers, which any goroutine may ask for by container. One
-// goroutine a probe does the asking, all of them started and awaited by Run.
-// A changed answer is announced on Updates; the announcement carries no answer.
+// It reads the status cache and the pods' reported statuses, and emits events. Results are looked
+// up by container ID. When one changes, the pod's UID is sent on Updates.
 //
-// An answer is known only once a probe's threshold was reached. Until then,
-// and after a restart of the agent, those who ask keep to what was so before:
-// a restart takes nobody out of service and kills nothing.
+// A result is known only once the probe's threshold has been reached. Until then, including after a
+// kubelet restart, callers keep the previous state, so a restart neither makes a pod unready nor
+// kills a container.
+//
+// Run's goroutine sends the updates and starts one goroutine per probe. That goroutine owns the
+// probe's timer and counters, and exits when the probe is removed or the context is done. All
+// methods are safe for concurrent use.
 package prober
 
 import (
@@ -27,58 +29,59 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// handler asks a container once. ok is whether it is well, output why not, or a
-// warning though it is. An error means that nothing is known. Calls run at the
-// same time; each ends with its context and with the probe's own timeout.
+// handler probes a container once. output is the cause of a failure, or a warning if ok is true. An
+// error means that the result is unknown. Calls are concurrent, and each is bounded by its context
+// and the probe's timeout.
 type handler interface {
 	Probe(ctx context.Context, probe *v1.Probe, c *v1.Container, containerID, podIP string) (ok bool, output string, err error)
 }
 
-// statuses knows what the runtime last reported of a pod. It does not block.
+// statuses is the status cache. It does not block.
 type statuses interface {
 	Get(uid types.UID) (*observed.Status, error)
 }
 
-// told knows what status of a pod the API has, or will have. It does not block.
-type told interface {
+// reportedStatuses returns the status that was or will be sent to the API server. It does not
+// block.
+type reportedStatuses interface {
 	Get(uid types.UID) (v1.PodStatus, bool)
 }
 
-// events records events; a record.EventRecorder is one.
+// events is the part of record.EventRecorder that the prober uses.
 type events interface {
 	Eventf(object runtime.Object, eventType, reason, format string, args ...any)
 }
 
-// Config holds what a Prober needs. All fields are required but Metrics.
+// Config configures a Prober. All fields except Metrics are required.
 type Config struct {
 	Handler  handler
 	Statuses statuses
-	Reported told
+	Reported reportedStatuses
 	Events   events
-	HostIP   func() string         // address of pods in the node's own network
-	Metrics  prometheus.Registerer // nil: nowhere
+	HostIP   func() string         // the address of hostNetwork pods
+	Metrics  prometheus.Registerer // optional
 	Log      *slog.Logger
 }
 
-// A kind is what a probe is for.
+// A kind is a probe type.
 type kind string
 
-// The kinds, as events name them.
+// The probe types, spelled as in events.
 const (
 	startup   kind = "Startup"
 	liveness  kind = "Liveness"
 	readiness kind = "Readiness"
 )
 
-// key names a probe.
+// A key identifies a probe.
 type key struct {
 	uid       types.UID
 	container string
 	kind      kind
 }
 
-// offset is where in its period a probe begins after a restart of the agent,
-// so that not all begin at once. It is the same after the next restart.
+// offset returns the probe's initial delay within its period after a kubelet restart, so that
+// probes do not all run at once. It is stable across restarts.
 func (k key) offset(period time.Duration) time.Duration {
 	if period <= 0 {
 		return 0
@@ -90,23 +93,23 @@ func (k key) offset(period time.Duration) time.Duration {
 	return time.Duration(h.Sum64() % uint64(period))
 }
 
-// A Prober keeps the probes of all pods going.
+// A Prober runs the probes of all pods.
 type Prober struct {
 	cfg     Config
 	metrics *metrics
-	began   time.Time // containers that started before are from before a restart of the agent
+	began   time.Time // containers started earlier belong to a previous kubelet process
 
-	updates chan types.UID // unbuffered: the state behind it is what counts
-	wake    notify.Signal  // Run has something to start or to announce
+	updates chan types.UID // unbuffered: changed is the queue
+	wake    notify.Signal  // Run has a worker to start or an update to send
 
 	mu        sync.Mutex // guards the fields below
 	workers   map[key]*worker
 	unstarted []*worker
-	answers   map[string]map[kind]bool // by container ID
-	changed   []types.UID              // to announce, each once
+	results   map[string]map[kind]bool // by container ID
+	changed   []types.UID              // pods with an unsent update, without duplicates
 }
 
-// New makes a Prober without pods; Run starts it.
+// New returns a Prober without pods. Call Run to start it.
 func New(cfg Config) *Prober {
 	return &Prober{
 		cfg:     cfg,
@@ -115,13 +118,12 @@ func New(cfg Config) *Prober {
 		updates: make(chan types.UID),
 		wake:    notify.NewSignal(),
 		workers: map[key]*worker{},
-		answers: map[string]map[kind]bool{},
+		results: map[string]map[kind]bool{},
 	}
 }
 
-// AddPod starts the probes of a pod's containers and sidecars. For probes that
-// go on already it means that something about the pod changed, and they look
-// whether it concerns them. It does not block.
+// AddPod starts the probes of a pod's containers and sidecars. Probes that are already running
+// recheck the pod's status. It does not block.
 func (p *Prober) AddPod(pod *v1.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -153,13 +155,13 @@ func (p *Prober) addLocked(pod *v1.Pod, c *v1.Container) {
 	p.wake.Notify()
 }
 
-// Terminate ends the probes that could have a container killed: one that is
-// being stopped may well fail them. Readiness goes on until RemovePod, so that
-// a pod that ends is taken out of service when it says so.
+// Terminate stops the startup and liveness probes, which a stopping container may well fail.
+// Readiness probes continue until RemovePod, so that a terminating pod becomes unready when its
+// probe fails.
 func (p *Prober) Terminate(uid types.UID) { p.remove(uid, startup, liveness) }
 
-// RemovePod ends all probes of a pod and forgets their answers. It does not
-// wait for a probe that is under way; what that finds is thrown away.
+// RemovePod stops all probes of a pod and drops their results. It does not wait for a probe in
+// progress, whose result is discarded.
 func (p *Prober) RemovePod(uid types.UID) { p.remove(uid, startup, liveness, readiness) }
 
 func (p *Prober) remove(uid types.UID, kinds ...kind) {
@@ -174,7 +176,7 @@ func (p *Prober) remove(uid types.UID, kinds ...kind) {
 				continue
 			}
 			delete(p.workers, name)
-			p.forgetLocked(w.answerID, k)
+			p.forgetLocked(w.resultID, k)
 			w.removed = true
 			if w.cancel != nil {
 				w.cancel()
@@ -183,37 +185,36 @@ func (p *Prober) remove(uid types.UID, kinds ...kind) {
 	}
 }
 
-// Startup reports whether a container has started, by its startup probe. known
-// is false before the first result.
+// Startup returns the result of a container's startup probe. known is false before the first
+// result.
 func (p *Prober) Startup(containerID string) (healthy, known bool) {
-	return p.answer(containerID, startup)
+	return p.result(containerID, startup)
 }
 
-// Liveness reports whether a container lives. known is false before the first
+// Liveness returns the result of a container's liveness probe. known is false before the first
 // result.
 func (p *Prober) Liveness(containerID string) (healthy, known bool) {
-	return p.answer(containerID, liveness)
+	return p.result(containerID, liveness)
 }
 
-// Readiness reports whether a container is ready. known is false before the
-// first result.
+// Readiness returns the result of a container's readiness probe. known is false before the first
+// result.
 func (p *Prober) Readiness(containerID string) (healthy, known bool) {
-	return p.answer(containerID, readiness)
+	return p.result(containerID, readiness)
 }
 
-func (p *Prober) answer(containerID string, k kind) (healthy, known bool) {
+func (p *Prober) result(containerID string, k kind) (healthy, known bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	healthy, known = p.answers[containerID][k]
+	healthy, known = p.results[containerID][k]
 	return healthy, known
 }
 
-// Updates announces pods of which an answer changed since they were announced
-// last. However slow its reader is, no pod is lost and none piles up. It is
-// never closed.
+// Updates returns the channel of pods whose results have changed. Updates are coalesced per pod and
+// never lost, however slow the receiver is. The channel is never closed.
 func (p *Prober) Updates() <-chan types.UID { return p.updates }
 
-// Run probes until ctx is done and all probes have ended.
+// Run runs the probes until ctx is done and all of them have stopped.
 func (p *Prober) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -252,7 +253,8 @@ func (p *Prober) takeUnstarted() []*worker {
 	return taken
 }
 
-// arm gives a worker what ends it, unless it was removed before it began.
+// arm stores a worker's cancel function. It returns false if the worker was removed before it
+// started.
 func (p *Prober) arm(w *worker, cancel context.CancelFunc) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -260,9 +262,8 @@ func (p *Prober) arm(w *worker, cancel context.CancelFunc) bool {
 	return !w.removed
 }
 
-// takeChanged takes the pod to announce next, if there is one. An answer that
-// changes while its pod is being offered has the pod announced again: its
-// reader may have asked already.
+// takeChanged dequeues the next pod to send on updates, if any. A result that changes while the
+// send is pending queues the pod again, because the receiver may already have read the old result.
 func (p *Prober) takeChanged() types.UID {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// want compares the record with lines.
+// want compares the trace with lines.
 func (w *world) want(lines ...string) {
 	w.t.Helper()
 	synctest.Wait()
@@ -24,20 +24,20 @@ func (w *world) want(lines ...string) {
 	}
 }
 
-// wantAnswer compares what is known of a container; "-" is unknown.
-func wantAnswer(t *testing.T, ask func(string) (bool, bool), id, want string) {
+// wantResult checks a container's probe result; "-" means unknown.
+func wantResult(t *testing.T, runProbe func(string) (bool, bool), id, want string) {
 	t.Helper()
-	healthy, known := ask(id)
+	healthy, known := runProbe(id)
 	got := "-"
 	if known {
 		got = fmt.Sprint(healthy)
 	}
 	if got != want {
-		t.Errorf("answer for %s = %s, want %s", id, got, want)
+		t.Errorf("result for %s = %s, want %s", id, got, want)
 	}
 }
 
-// until lets fake time pass until so many seconds after the start.
+// until advances fake time to the given seconds after the start.
 func (w *world) until(seconds float64) {
 	time.Sleep(time.Until(w.start.Add(time.Duration(seconds * float64(time.Second)))))
 	synctest.Wait()
@@ -46,43 +46,43 @@ func (w *world) until(seconds float64) {
 func TestLivenessFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.answers(always(false, "cat: no such file", nil))
+		w.results(always(false, "cat: no such file", nil))
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(liveness, 5, 5, 1, 3)))
 		w.until(14)
-		wantAnswer(t, w.p.Liveness, "c1", "-")
+		wantResult(t, w.p.Liveness, "c1", "-")
 		w.until(100)
 		failed := "event Unhealthy on spec.containers{app}: Liveness probe failed: cat: no such file"
 		w.want("5 Liveness c1 at 10.1.0.2", "5 "+failed, "10 Liveness c1 at 10.1.0.2", "10 "+failed,
 			"15 Liveness c1 at 10.1.0.2", "15 "+failed, "15 update u1")
-		wantAnswer(t, w.p.Liveness, "c1", "false")
+		wantResult(t, w.p.Liveness, "c1", "false")
 
 		t.Log("the container is started again")
-		w.answers(always(true, "", nil))
+		w.results(always(true, "", nil))
 		w.runs("c2", time.Now())
 		w.p.AddPod(pod(probe(liveness, 5, 5, 1, 3)))
 		synctest.Wait()
-		wantAnswer(t, w.p.Liveness, "c1", "-")
+		wantResult(t, w.p.Liveness, "c1", "-")
 		w.until(106)
 		w.want("105 Liveness c2 at 10.1.0.2", "105 update u1")
-		wantAnswer(t, w.p.Liveness, "c2", "true")
+		wantResult(t, w.p.Liveness, "c2", "true")
 	})
 }
 
-// TestLongDelay holds that a probe with a delay and a period of 300 s is asked
-// at 300 s and that its failures have their effect (podman#19366).
+// TestLongDelay checks that a probe with a delay and a period of 300 s runs at 300 s and that its
+// failures take effect (podman#19366).
 func TestLongDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.answers(always(false, "x", nil))
+		w.results(always(false, "x", nil))
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(liveness, 300, 300, 1, 3)))
 		w.until(299)
 		w.want("")
 		w.until(899)
-		wantAnswer(t, w.p.Liveness, "c1", "-")
+		wantResult(t, w.p.Liveness, "c1", "-")
 		w.until(901)
-		wantAnswer(t, w.p.Liveness, "c1", "false")
+		wantResult(t, w.p.Liveness, "c1", "false")
 		failed := " event Unhealthy on spec.containers{app}: Liveness probe failed: x"
 		w.want("300 Liveness c1 at 10.1.0.2", "300"+failed, "600 Liveness c1 at 10.1.0.2", "600"+failed,
 			"900 Liveness c1 at 10.1.0.2", "900"+failed, "900 update u1")
@@ -95,40 +95,40 @@ func TestReadinessThresholds(t *testing.T) {
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(readiness, 0, 10, 2, 2)))
 		synctest.Wait()
-		wantAnswer(t, w.p.Readiness, "c1", "-")
+		wantResult(t, w.p.Readiness, "c1", "-")
 		w.until(11)
-		wantAnswer(t, w.p.Readiness, "c1", "true")
-		w.answers(always(false, "", nil))
+		wantResult(t, w.p.Readiness, "c1", "true")
+		w.results(always(false, "", nil))
 		w.until(21)
-		wantAnswer(t, w.p.Readiness, "c1", "true") // one failure of two
-		w.answers(always(true, "", nil))
+		wantResult(t, w.p.Readiness, "c1", "true") // one failure of two
+		w.results(always(true, "", nil))
 		w.until(31)
-		w.answers(always(false, "", nil))
+		w.results(always(false, "", nil))
 		w.until(41)
-		wantAnswer(t, w.p.Readiness, "c1", "true") // not two in a row
+		wantResult(t, w.p.Readiness, "c1", "true") // not two in a row
 		w.until(51)
-		wantAnswer(t, w.p.Readiness, "c1", "false")
-		w.answers(always(true, "", nil))
+		wantResult(t, w.p.Readiness, "c1", "false")
+		w.results(always(true, "", nil))
 		w.until(61)
-		wantAnswer(t, w.p.Readiness, "c1", "false")
+		wantResult(t, w.p.Readiness, "c1", "false")
 		w.until(71)
-		wantAnswer(t, w.p.Readiness, "c1", "true")
+		wantResult(t, w.p.Readiness, "c1", "true")
 	})
 }
 
 func TestStartupHoldsTheOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.answers(func(use kind, _ string) (bool, string, error) { return use != startup, "not yet", nil })
+		w.results(func(use kind, _ string) (bool, string, error) { return use != startup, "not yet", nil })
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(startup, 0, 10, 1, 30), probe(liveness, 0, 60, 1, 3), probe(readiness, 0, 60, 1, 3)))
 		w.until(15)
 		failed := " event Unhealthy on spec.containers{app}: Startup probe failed: not yet"
 		w.want("0 Startup c1 at 10.1.0.2", "0"+failed, "10 Startup c1 at 10.1.0.2", "10"+failed)
-		wantAnswer(t, w.p.Startup, "c1", "-")
-		w.answers(always(true, "", nil))
+		wantResult(t, w.p.Startup, "c1", "-")
+		w.results(always(true, "", nil))
 		w.until(79)
-		// Ready at once when startup has succeeded, and startup is not asked again.
+		// Ready as soon as startup has succeeded, and the startup probe does not run again.
 		got := w.events()
 		for _, line := range []string{"20 Startup c1 at 10.1.0.2", "20 Liveness c1 at 10.1.0.2", "20 Readiness c1 at 10.1.0.2", "20 update u1"} {
 			if !strings.Contains(got, line) {
@@ -136,33 +136,33 @@ func TestStartupHoldsTheOthers(t *testing.T) {
 			}
 		}
 		if strings.Count(got, "Startup") != 1 || strings.Count(got, "Readiness") != 1 {
-			t.Errorf("asked too often:\n%s", got)
+			t.Errorf("probed too often:\n%s", got)
 		}
-		wantAnswer(t, w.p.Startup, "c1", "true")
-		wantAnswer(t, w.p.Readiness, "c1", "true")
+		wantResult(t, w.p.Startup, "c1", "true")
+		wantResult(t, w.p.Readiness, "c1", "true")
 	})
 }
 
 func TestStartupFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.answers(always(false, "no", nil))
+		w.results(always(false, "no", nil))
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(startup, 0, 1, 1, 3), probe(liveness, 0, 1, 1, 1)))
 		w.until(20)
-		wantAnswer(t, w.p.Startup, "c1", "false")
-		wantAnswer(t, w.p.Liveness, "c1", "-")
+		wantResult(t, w.p.Startup, "c1", "false")
+		wantResult(t, w.p.Liveness, "c1", "-")
 		if got := strings.Count(w.events(), "Startup c1"); got != 3 {
-			t.Errorf("startup was asked %d times, want 3", got)
+			t.Errorf("startup was probed %d times, want 3", got)
 		}
 	})
 }
 
-func TestRestartOfTheAgent(t *testing.T) {
+func TestKubeletRestart(t *testing.T) {
 	tests := []struct {
-		name    string
-		told    v1.PodStatus
-		startup string // the answer at once
+		name     string
+		reported v1.PodStatus
+		startup  string // the immediate result
 	}{
 		{"it had started", v1.PodStatus{ContainerStatuses: []v1.ContainerStatus{{Name: "app", ContainerID: "containerd://c1", Started: new(true)}}}, "true"},
 		{"it had not started", v1.PodStatus{ContainerStatuses: []v1.ContainerStatus{{Name: "app", ContainerID: "containerd://c1", Started: new(false)}}}, "-"},
@@ -172,33 +172,33 @@ func TestRestartOfTheAgent(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
-				w.answers(always(false, "no", nil))
+				w.results(always(false, "no", nil))
 				w.runs("c1", time.Now().Add(-time.Hour))
 				w.p.AddPod(pod(probe(startup, 0, 10, 1, 2), probe(readiness, 0, 10, 1, 2)))
 				w.until(9.999)
-				wantAnswer(t, w.p.Startup, "c1", "-") // the API's word is waited for
+				wantResult(t, w.p.Startup, "c1", "-") // the probe waits for the reported status
 				if got := w.events(); got != "" {
-					t.Errorf("asked before it was known how far the container is:\n%s", got)
+					t.Errorf("probed before the container's state was known:\n%s", got)
 				}
 				w.mu.Lock()
-				w.told["u1"] = tt.told
+				w.reported["u1"] = tt.reported
 				w.mu.Unlock()
 				w.p.AddPod(pod(probe(startup, 0, 10, 1, 2), probe(readiness, 0, 10, 1, 2)))
 				synctest.Wait()
-				wantAnswer(t, w.p.Startup, "c1", tt.startup)
-				wantAnswer(t, w.p.Readiness, "c1", "-")
+				wantResult(t, w.p.Startup, "c1", tt.startup)
+				wantResult(t, w.p.Readiness, "c1", "-")
 				w.until(40)
-				asked := strings.Count(w.events(), "Startup c1")
-				if started := tt.startup == "true"; started != (asked == 0) {
-					t.Errorf("startup was asked %d times", asked)
+				requested := strings.Count(w.events(), "Startup c1")
+				if started := tt.startup == "true"; started != (requested == 0) {
+					t.Errorf("startup was probed %d times", requested)
 				}
 			})
 		})
 	}
 }
 
-// TestSpread holds that the probes of many old containers do not begin at once,
-// and begin at the same place each time.
+// TestSpread checks that the probes of many existing containers start at different times, and at
+// the same offsets on each restart.
 func TestSpread(t *testing.T) {
 	seen := map[time.Duration]bool{}
 	for i := range 100 {
@@ -214,33 +214,33 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-func TestNobodyCouldBeAsked(t *testing.T) {
+func TestProbeError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.answers(always(false, "", errAway))
+		w.results(always(false, "", errAway))
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(liveness, 0, 10, 1, 1)))
 		w.until(5)
 		w.want("0 Liveness c1 at 10.1.0.2", "0 Liveness c1 at 10.1.0.2", "0 Liveness c1 at 10.1.0.2",
 			"0 event Unhealthy on spec.containers{app}: Liveness probe errored and resulted in unknown state: runtime is away")
-		wantAnswer(t, w.p.Liveness, "c1", "-")
+		wantResult(t, w.p.Liveness, "c1", "-")
 	})
 }
 
 func TestWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.answers(always(true, "redirected", nil))
+		w.results(always(true, "redirected", nil))
 		w.runs("c1", time.Now())
 		w.p.AddPod(pod(probe(readiness, 0, 10, 1, 1)))
 		w.until(1)
 		w.want("0 Readiness c1 at 10.1.0.2", "0 event ProbeWarning on spec.containers{app}: Readiness probe warning: redirected", "0 update u1")
-		wantAnswer(t, w.p.Readiness, "c1", "true")
+		wantResult(t, w.p.Readiness, "c1", "true")
 	})
 }
 
-// TestSlowContainer holds that a probe that takes longer than its period is
-// asked again at once, one at a time.
+// TestSlowContainer checks that a probe that takes longer than its period runs again immediately,
+// but never concurrently.
 func TestSlowContainer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -261,13 +261,13 @@ func TestEndOfPods(t *testing.T) {
 		w.until(1)
 		w.p.Terminate("u1")
 		w.events()
-		w.answers(always(false, "", nil))
+		w.results(always(false, "", nil))
 		w.until(11)
 		w.want("10 Readiness c1 at 10.1.0.2", "10 event Unhealthy on spec.containers{app}: Readiness probe failed: ", "10 update u1")
-		wantAnswer(t, w.p.Liveness, "c1", "-")
-		wantAnswer(t, w.p.Readiness, "c1", "false")
+		wantResult(t, w.p.Liveness, "c1", "-")
+		wantResult(t, w.p.Readiness, "c1", "false")
 
-		t.Log("removed while it is being asked")
+		t.Log("removed during a probe")
 		w.mu.Lock()
 		w.takes = 5 * time.Second
 		w.mu.Unlock()
@@ -275,11 +275,11 @@ func TestEndOfPods(t *testing.T) {
 		w.p.RemovePod("u1")
 		w.until(60)
 		w.want("20 Readiness c1 at 10.1.0.2")
-		wantAnswer(t, w.p.Readiness, "c1", "-")
+		wantResult(t, w.p.Readiness, "c1", "-")
 		w.p.mu.Lock()
 		defer w.p.mu.Unlock()
-		if len(w.p.workers)+len(w.p.answers) != 0 {
-			t.Errorf("%d workers and %d answers are left", len(w.p.workers), len(w.p.answers))
+		if len(w.p.workers)+len(w.p.results) != 0 {
+			t.Errorf("%d workers and %d results are left", len(w.p.workers), len(w.p.results))
 		}
 		if n, err := testutil.GatherAndCount(w.reg); err != nil || n != 0 {
 			t.Errorf("%d series are left, %v", n, err)
@@ -304,7 +304,7 @@ func TestWaitsForTheContainer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		spec := probe(readiness, 0, 300, 1, 1)
-		w.p.AddPod(pod(spec)) // nothing is known of it yet
+		w.p.AddPod(pod(spec)) // not in the status cache yet
 		w.until(2)
 		w.reports(observed.ContainerStatus{ID: "c1", Name: "app", State: observed.Created})
 		w.p.AddPod(pod(spec))
@@ -314,14 +314,14 @@ func TestWaitsForTheContainer(t *testing.T) {
 		w.until(4)
 		w.want("3 Readiness c1 at 10.1.0.2", "3 update u1")
 
-		t.Log("it ends, and nobody says that the next one has started")
+		t.Log("it is replaced without a call to AddPod")
 		w.reports(observed.ContainerStatus{ID: "c1", Name: "app", State: observed.Exited})
 		w.until(310)
 		w.want("")
 		w.runs("c2", time.Now())
 		w.until(321)
 		if got := w.events(); !strings.Contains(got, "Readiness c2") {
-			t.Errorf("the new container is not asked within the longest look: %q", got)
+			t.Errorf("the new container is not probed within maxPollInterval: %q", got)
 		}
 	})
 }
@@ -334,9 +334,9 @@ func TestSidecarsAndHostNetwork(t *testing.T) {
 		side, once := v1.Container{Name: "side"}, v1.Container{Name: "once"}
 		side.RestartPolicy = new(v1.ContainerRestartPolicyAlways)
 		probe(liveness, 0, 10, 1, 1)(&side)
-		probe(readiness, 0, 10, 1, 1)(&once) // refused by the API; must not be asked
+		probe(readiness, 0, 10, 1, 1)(&once) // rejected by API validation; must not run
 		p.Spec.InitContainers = []v1.Container{side, once}
-		w.answers(always(false, "no", nil))
+		w.results(always(false, "no", nil))
 		w.reports(observed.ContainerStatus{ID: "s1", Name: "side", State: observed.Running, StartedAt: time.Now()},
 			observed.ContainerStatus{ID: "o1", Name: "once", State: observed.Running, StartedAt: time.Now()})
 		w.p.AddPod(p)
@@ -349,7 +349,7 @@ func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		n := 0
-		w.answers(func(kind, string) (bool, string, error) {
+		w.results(func(kind, string) (bool, string, error) {
 			n++
 			return n > 1, "", nil
 		})
@@ -357,7 +357,7 @@ func TestMetrics(t *testing.T) {
 		w.p.AddPod(pod(probe(readiness, 0, 10, 1, 3)))
 		w.until(21)
 		want := `
-# HELP prober_probe_total Probes of containers, by what they are for and how they ended.
+# HELP prober_probe_total Number of container probes, by probe type and result.
 # TYPE prober_probe_total counter
 prober_probe_total{container="app",namespace="default",pod="web",pod_uid="u1",probe_type="Readiness",result="failed"} 1
 prober_probe_total{container="app",namespace="default",pod="web",pod_uid="u1",probe_type="Readiness",result="successful"} 2
@@ -371,8 +371,8 @@ prober_probe_total{container="app",namespace="default",pod="web",pod_uid="u1",pr
 	})
 }
 
-// TestSlowReader holds that announcements are neither lost nor pile up while
-// nobody reads them.
+// TestSlowReader checks that updates are neither lost nor duplicated while the receiver is not
+// reading.
 func TestSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -384,7 +384,7 @@ func TestSlowReader(t *testing.T) {
 			p.set(worker, "c1", i%2 == 0)
 		}
 		if len(p.changed) != 1 {
-			t.Errorf("%d announcements wait, want 1", len(p.changed))
+			t.Errorf("%d updates are pending, want 1", len(p.changed))
 		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// connect is well if a connection opens.
+// connect runs a TCP probe, which succeeds if a connection can be established.
 func (h *Handler) connect(ctx context.Context, action *v1.TCPSocketAction, c *v1.Container, podIP string) (bool, string, error) {
 	host, err := hostOr(action.Host, podIP)
 	if err != nil {
@@ -26,6 +26,6 @@ func (h *Handler) connect(ctx context.Context, action *v1.TCPSocketAction, c *v1
 		}
 		return false, err.Error(), nil
 	}
-	_ = conn.Close() // it opened, which is all that was asked
+	_ = conn.Close() // only the connect matters
 	return true, "", nil
 }

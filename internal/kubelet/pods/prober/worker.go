@@ -14,47 +14,45 @@ import (
 )
 
 const (
-	// attempts is how often a container is asked again when nobody could be
-	// asked, as by the upstream kubelet.
+	// attempts is how often a probe is run before an error is reported, as upstream.
 	attempts = 3
 
-	// longestLook bounds the wait for a container that does not run. AddPod
-	// says when one starts; this is for when that is missed.
-	longestLook = 10 * time.Second
+	// maxPollInterval bounds the wait for a container that is not running. AddPod normally wakes
+	// the worker; the poll is a fallback.
+	maxPollInterval = 10 * time.Second
 )
 
-// A worker is one probe of one container.
+// A worker runs one probe of one container.
 //
-//	          a container runs          the time has come
-//	looking ───────────────────► waiting ───────────────► asking
-//	   ▲ ▲                       ▲     ▲                   │   │
-//	   │ │                       │     └──────── answer ───┘   │
-//	   │ │ the container         │ startup succeeded           │ liveness failed,
-//	   │ │ ended, or another     │                             │ startup decided
-//	   │ └────────────── blocked by startup                    ▼
-//	   └─────────────── another container ──────────────── on hold
+//	         container runs, startup          due
+//	         probe has succeeded        ┌────────────┐
+//	polling ─────────────────────► waiting           ▼
+//	 ▲   ▲                          │   ▲         probing
+//	 │   └── container exited or ───┘   └─ result ─┘ │ liveness failed, or
+//	 │       was replaced                            ▼ startup decided
+//	 └────────────── container replaced ───────── on hold
 //
-// On hold nothing is asked: a command in a container that is being killed can
-// break it (#21751), and a startup probe that has decided is done.
+// A worker on hold does not probe: an exec in a container that is being killed can corrupt it
+// (kubernetes/kubernetes#21751), and a startup probe is done after its first result.
 type worker struct {
 	p     *Prober
 	key   key
 	pod   *v1.Pod
 	c     *v1.Container
 	probe *v1.Probe
-	wake  notify.Signal // look again now
+	wake  notify.Signal // recheck the container now
 
-	// p.mu guards these.
+	// Guarded by p.mu.
 	removed  bool
-	cancel   func() // nil: not started yet
-	answerID string // the container that p.answers has an answer of ours for
+	cancel   func() // nil until started
+	resultID string // the container for which p.results holds this worker's result
 
-	// Of the worker's goroutine alone:
+	// Accessed only by the worker's goroutine.
 	id     string    // the container last seen
-	due    time.Time // when to ask next
+	due    time.Time // time of the next probe
 	onHold bool
 	last   bool // the last result
-	row    int  // how often it came in a row
+	streak int  // consecutive occurrences of last
 }
 
 func newWorker(p *Prober, name key, pod *v1.Pod, c *v1.Container, probe *v1.Probe) *worker {
@@ -65,7 +63,7 @@ func (w *worker) period() time.Duration { return seconds(max(w.probe.PeriodSecon
 
 func seconds(n int32) time.Duration { return time.Duration(n) * time.Second }
 
-// run asks until ctx is done.
+// run probes until ctx is done.
 func (w *worker) run(ctx context.Context) {
 	defer w.p.metrics.forget(w)
 	timer := time.NewTimer(0)
@@ -81,33 +79,33 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// step asks if it is time to, and returns when to look again.
+// step probes the container if that is due, and returns the delay before the next step.
 func (w *worker) step(ctx context.Context, now time.Time) time.Duration {
-	look := min(w.period(), longestLook)
-	status, _ := w.p.cfg.Statuses.Get(w.key.uid) // what was known last is good enough
+	poll := min(w.period(), maxPollInterval)
+	status, _ := w.p.cfg.Statuses.Get(w.key.uid) // the last known status is good enough
 	container := status.Container(w.key.container)
 	if container == nil || container.ID == "" || container.State == observed.Created {
-		return look
+		return poll
 	}
 	if container.ID != w.id && !w.adopt(container, now) {
-		return look
+		return poll
 	}
 	if container.State != observed.Running || w.onHold || w.blocked() {
-		return look
+		return poll
 	}
 	if wait := w.due.Sub(now); wait > 0 {
 		return wait
 	}
-	if w.startedBefore(container) { // a static pod's mirror may have come since adopt
-		return look
+	if w.startedBefore(container) { // a static pod's mirror may have arrived since adopt
+		return poll
 	}
 	w.due = now.Add(w.period())
-	w.ask(ctx, w.ip(status))
+	w.runProbe(ctx, w.ip(status))
 	return max(time.Until(w.due), 0)
 }
 
-// adopt begins with a container that was not seen before. It returns false
-// while it cannot be told how far the container is.
+// adopt resets the worker for a new container. It returns false while it is unknown whether that
+// container has already passed its startup probe.
 func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 	old := !c.StartedAt.IsZero() && c.StartedAt.Before(w.p.began)
 	if old && w.key.kind == startup {
@@ -116,7 +114,7 @@ func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 		}
 	}
 	w.p.forget(w)
-	w.id, w.onHold, w.row = c.ID, false, 0
+	w.id, w.onHold, w.streak = c.ID, false, 0
 	w.due = now
 	if !c.StartedAt.IsZero() {
 		w.due = c.StartedAt.Add(seconds(w.probe.InitialDelaySeconds))
@@ -130,13 +128,13 @@ func (w *worker) adopt(c *observed.ContainerStatus, now time.Time) bool {
 	return true
 }
 
-// startedBefore ends a startup probe whose container an earlier agent saw start, and
-// reports whether it did. That startup is long over; to ask again could kill it.
+// startedBefore completes a startup probe whose container a previous kubelet process reported as
+// started, and reports whether it did. Probing again long after startup could kill the container.
 func (w *worker) startedBefore(c *observed.ContainerStatus) bool {
 	if w.key.kind != startup || c.StartedAt.IsZero() || !c.StartedAt.Before(w.p.began) {
 		return false
 	}
-	if told, _ := w.p.cfg.Reported.Get(w.key.uid); !toldStarted(&told, w.key.container, c.ID) {
+	if reported, _ := w.p.cfg.Reported.Get(w.key.uid); !reportedStarted(&reported, w.key.container, c.ID) {
 		return false
 	}
 	w.onHold = true
@@ -144,8 +142,8 @@ func (w *worker) startedBefore(c *observed.ContainerStatus) bool {
 	return true
 }
 
-// toldStarted reports whether the API was told that a container has started.
-func toldStarted(status *v1.PodStatus, name, id string) bool {
+// reportedStarted reports whether status shows the container as started.
+func reportedStarted(status *v1.PodStatus, name, id string) bool {
 	for _, list := range [][]v1.ContainerStatus{status.ContainerStatuses, status.InitContainerStatuses} {
 		for i := range list {
 			if list[i].Name == name && strings.HasSuffix(list[i].ContainerID, "://"+id) {
@@ -165,7 +163,7 @@ func (w *worker) blocked() bool {
 	return !healthy
 }
 
-// ip is where the container is reached.
+// ip returns the address at which the container is probed.
 func (w *worker) ip(status *observed.Status) string {
 	if w.pod.Spec.HostNetwork {
 		return w.p.cfg.HostIP()
@@ -176,8 +174,8 @@ func (w *worker) ip(status *observed.Status) string {
 	return status.IPs[0]
 }
 
-// ask asks the container and keeps the answer, if it makes one.
-func (w *worker) ask(ctx context.Context, ip string) {
+// runProbe probes the container and stores the result once the threshold is reached.
+func (w *worker) runProbe(ctx context.Context, ip string) {
 	began := time.Now()
 	var ok bool
 	var output string
@@ -191,20 +189,20 @@ func (w *worker) ask(ctx context.Context, ip string) {
 		return
 	}
 	w.p.metrics.observe(w, ok, err, time.Since(began))
-	w.tell(ok, output, err)
+	w.report(ok, output, err)
 	if err != nil {
-		return // nothing is known, so nothing changes
+		return // an unknown result changes nothing
 	}
 	if ok != w.last {
-		w.row = 0
+		w.streak = 0
 	}
 	w.last = ok
-	w.row++
+	w.streak++
 	threshold := w.probe.FailureThreshold
 	if ok {
 		threshold = w.probe.SuccessThreshold
 	}
-	if w.row < int(threshold) {
+	if w.streak < int(threshold) {
 		return
 	}
 	if w.key.kind == startup || (w.key.kind == liveness && !ok) {
@@ -213,15 +211,15 @@ func (w *worker) ask(ctx context.Context, ip string) {
 	w.p.set(w, w.id, ok)
 }
 
-// tell writes the event of a result that is not simply good.
-func (w *worker) tell(ok bool, output string, err error) {
+// report logs an error, failure or warning and emits its event.
+func (w *worker) report(ok bool, output string, err error) {
 	log := w.p.cfg.Log.With("pod", w.pod.Namespace+"/"+w.pod.Name, "container", w.key.container, "probe", string(w.key.kind))
 	event := func(why, format string, args ...any) {
 		w.p.cfg.Events.Eventf(w.reference(), v1.EventTypeWarning, why, format, args...)
 	}
 	switch {
 	case err != nil:
-		log.Debug("Probe could not ask", "err", err)
+		log.Debug("Probe errored", "err", err)
 		event(reason.Unhealthy, "%s probe errored and resulted in %s state: %s", w.key.kind, "unknown", err)
 	case !ok:
 		log.Debug("Probe failed", "output", output)
@@ -232,7 +230,7 @@ func (w *worker) tell(ok bool, output string, err error) {
 	}
 }
 
-// reference is the container in its pod, by which events are told apart.
+// reference returns the object reference for the container's events.
 func (w *worker) reference() *v1.ObjectReference {
 	list := "containers"
 	for i := range w.pod.Spec.InitContainers {

@@ -6,9 +6,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// Admitted returns the pods of the API that this node has taken, with their newest
-// status, and whether the API has said since the start which pods there are. It is
-// what a node needs to know to start them again without the API.
+// Admitted returns the API pods that this node has admitted, with their latest status, and whether
+// the API source has delivered its full set since startup. The checkpoint stores these pods so that
+// they can restart without the API server.
 func (l *Loop) Admitted() (pods []*v1.Pod, seen bool) {
 	l.mu.Lock()
 	all, rejected, seen := l.mu.pods, l.mu.rejected, l.mu.seen

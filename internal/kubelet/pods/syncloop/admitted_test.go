@@ -8,8 +8,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// TestAdmitted holds which pods are kept for a start without the API: its own that
-// were taken, with the status that the node saw.
+// TestAdmitted checks which pods are offered to the checkpoint: the admitted API pods, with the
+// node's status.
 func TestAdmitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -26,7 +26,7 @@ func TestAdmitted(t *testing.T) {
 			}
 		}
 		w.mu.Lock()
-		w.refused["refused"] = "no room"
+		w.rejections["refused"] = "no room"
 		w.stored["1"] = v1.PodStatus{Phase: v1.PodRunning}
 		w.mu.Unlock()
 		w.Deliver(t.Context(), "file", []*v1.Pod{static("9", "static")})

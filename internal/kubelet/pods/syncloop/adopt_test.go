@@ -15,24 +15,23 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// TestAdoptsWhatRuns holds that an agent that starts asks nobody whether pods
-// that run may run, be they of the API or of a file, and even if the rest of
-// their life is only a sandbox.
-func TestAdoptsWhatRuns(t *testing.T) {
+// TestAdoptsRunningPods checks that a starting kubelet skips admission for running pods, both API
+// and static ones, even if only their sandbox is running.
+func TestAdoptsRunningPods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sandboxOnly := observed.Pod{
 			UID: "c", Namespace: "default", Name: "crashing",
 			Sandboxes: []observed.Sandbox{{State: observed.Running}}, Containers: []observed.Container{{Name: "c", State: observed.Exited}},
 		}
 		w := newWorld(t, has("s", "web", observed.Running), has("a", "db", observed.Running), sandboxOnly)
-		w.refused = map[string]string{"web": "no", "db": "no", "crashing": "no", "new": "no"}
+		w.rejections = map[string]string{"web": "no", "db": "no", "crashing": "no", "new": "no"}
 		w.Deliver(t.Context(), "api", []*v1.Pod{pod("a", "db"), pod("c", "crashing"), pod("n", "new"), mirror("m", "web", "s")})
 		w.Deliver(t.Context(), "file", []*v1.Pod{static("s", "web")})
 		synctest.Wait()
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if len(w.asked) != 1 || w.asked[0] != "n" {
-			t.Errorf("asked about %v, want only about what is new", w.asked)
+		if len(w.pendingAdmission) != 1 || w.pendingAdmission[0] != "n" {
+			t.Errorf("admission ran for %v, want only the new pods", w.pendingAdmission)
 		}
 		for _, uid := range []string{"s", "a", "c"} {
 			if info := w.infos[pod(uid, "").UID]; info.Pod == nil {
@@ -42,7 +41,7 @@ func TestAdoptsWhatRuns(t *testing.T) {
 	})
 }
 
-// sized makes a pod of the API whose container asks for so much memory.
+// sized builds an API pod whose container requests the given memory.
 func sized(version, memory string, change func(*v1.Pod)) *v1.Pod {
 	p := pod("a", "db")
 	p.ResourceVersion = version
@@ -89,7 +88,7 @@ func (w *world) wantEvents(want ...string) {
 	}
 }
 
-// pending is what was told of a pod's resize.
+// pending returns the pending resize reported for a pod.
 func (w *world) pending() string {
 	synctest.Wait()
 	w.mu.Lock()
@@ -100,7 +99,7 @@ func (w *world) pending() string {
 	return w.resize.Reason + ": " + w.resize.Message
 }
 
-// wantSteps checks what the worker got, and when it was told what waits.
+// wantSteps checks the sequence of worker updates and pending-resize reports.
 func (w *world) wantSteps(want ...string) {
 	w.t.Helper()
 	synctest.Wait()
@@ -116,8 +115,8 @@ func wantsMemory(version, memory string, generation int64) *v1.Pod {
 	return sized(version, memory, func(p *v1.Pod) { p.Generation = generation })
 }
 
-// TestResize holds that a resize is granted if there is room, and that it is
-// told once for each change, and as long as it lasts, if there is not.
+// TestResize checks that a resize is admitted if it fits, and is otherwise reported once per change
+// for as long as it is deferred.
 func TestResize(t *testing.T) {
 	resources := func(memory string, generation int) string {
 		return fmt.Sprintf(`{"containers":[{"name":"c","resources":{"limits":{"memory":%q}}}],"generation":%d`, memory, generation)
@@ -140,7 +139,7 @@ func TestResize(t *testing.T) {
 		w.wantEvents(started("1Gi", 2))
 
 		w.mu.Lock()
-		w.refused = map[string]string{"db": "alone"}
+		w.rejections = map[string]string{"db": "alone"}
 		w.mu.Unlock()
 		other := pod("o", "other")
 		give(wantsMemory("3", "2Gi", 3), other)
@@ -149,22 +148,22 @@ func TestResize(t *testing.T) {
 		if got, want := w.pending(), "Deferred: beside other"; got != want {
 			t.Errorf("pending: got %q, want %q", got, want)
 		}
-		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/db" || got[0].Message != "its resize waits: beside other" {
-			t.Errorf("faults: %v", got)
+		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/db" || got[0].Message != "resize deferred: beside other" {
+			t.Errorf("problems: %v", got)
 		}
 		give(sized("4", "2Gi", func(p *v1.Pod) { p.Generation, p.Status.Phase = 3, v1.PodRunning }), other)
 		w.wantMemory("1Gi")
 		w.wantEvents()
 		give(wantsMemory("5", "3Gi", 4), other)
 		w.wantEvents(deferred("3Gi", 4, "beside other"))
-		give(wantsMemory("6", "1Gi", 5), other) // taken back
+		give(wantsMemory("6", "1Gi", 5), other) // reverted
 		w.wantMemory("1Gi")
 		if got := w.Problems(); len(got) != 0 || w.pending() != "" {
-			t.Errorf("faults: %v, pending %q", got, w.pending())
+			t.Errorf("problems: %v, pending %q", got, w.pending())
 		}
 		give(wantsMemory("7", "2Gi", 6), other)
 		w.wantEvents(deferred("2Gi", 6, "beside other"))
-		give(wantsMemory("7", "2Gi", 6)) // the other one goes
+		give(wantsMemory("7", "2Gi", 6)) // the other pod is removed
 		w.mu.Lock()
 		w.infos = map[types.UID]lifecycle.Info{"a": w.infos["a"]}
 		w.mu.Unlock()
@@ -177,9 +176,8 @@ func TestResize(t *testing.T) {
 	})
 }
 
-// TestUnsettledResize holds that no worker gets a generation with the resources
-// of an earlier one before it is told that it waits: it would look as if the
-// resize were done.
+// TestUnsettledResize checks that no worker gets a new generation with the old resources before the
+// resize is reported as pending, which would look like a completed resize.
 func TestUnsettledResize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -190,7 +188,7 @@ func TestUnsettledResize(t *testing.T) {
 		give(wantsMemory("2", "1Gi", 2))
 		w.wantSteps("1 with 64Mi", "2 with 1Gi")
 		w.mu.Lock()
-		w.refused = map[string]string{"db": "alone"}
+		w.rejections = map[string]string{"db": "alone"}
 		w.mu.Unlock()
 		give(wantsMemory("3", "2Gi", 3), pod("o", "other"))
 		w.wantSteps("2 with 1Gi", "3 waits", "3 with 1Gi")
@@ -201,8 +199,8 @@ func TestUnsettledResize(t *testing.T) {
 	})
 }
 
-// TestResizeWaitsForAllSources holds that room is given away only when all that
-// may need it are known.
+// TestResizeWaitsForAllSources checks that capacity is allocated only once all pods that may need
+// it are known.
 func TestResizeWaitsForAllSources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -215,8 +213,7 @@ func TestResizeWaitsForAllSources(t *testing.T) {
 	})
 }
 
-// TestResizeOrder holds that those come first that take nothing, then the more
-// important.
+// TestResizeOrder checks that resizes that do not grow come first, then those of higher priority.
 func TestResizeOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -239,21 +236,20 @@ func TestResizeOrder(t *testing.T) {
 		w.Deliver(t.Context(), "api", all(map[string]string{"plain": "2Gi", "important": "2Gi", "shrinks": "512Mi"}))
 		synctest.Wait()
 		w.mu.Lock()
-		w.asked = nil
+		w.pendingAdmission = nil
 		w.mu.Unlock()
 		w.Deliver(t.Context(), "file", nil)
 		synctest.Wait()
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if diff := cmp.Diff(w.asked, []types.UID{"shrinks", "important", "plain"}); diff != "" {
+		if diff := cmp.Diff(w.pendingAdmission, []types.UID{"shrinks", "important", "plain"}); diff != "" {
 			t.Errorf("order: got -, want +:\n%s", diff)
 		}
 	})
 }
 
-// TestResizeBeforeARestart holds that a new agent goes on with what an earlier
-// one gave the pod until the resize is granted, and that a pod that does not
-// run is started with what is wanted.
+// TestResizeBeforeARestart checks that a new kubelet keeps the previous allocation until the resize
+// is admitted, and starts a pod that is not running with the desired resources.
 func TestResizeBeforeARestart(t *testing.T) {
 	resized := func() *v1.Pod {
 		return sized("2", "1Gi", func(p *v1.Pod) {
@@ -262,7 +258,7 @@ func TestResizeBeforeARestart(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, has("a", "db", observed.Running))
-		w.refused = map[string]string{"db": "alone"}
+		w.rejections = map[string]string{"db": "alone"}
 		w.Deliver(t.Context(), "api", []*v1.Pod{resized(), pod("o", "other")})
 		w.Deliver(t.Context(), "file", nil)
 		w.wantMemory("64Mi")

@@ -13,26 +13,26 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// keepHouse makes what there is match what is wanted, by looking at all of it:
-// it heals whatever a lost or early message left behind. Orphans are not ended
-// each time that a pod ends, as the list of the runtime is a little behind.
-func (l *Loop) keepHouse(orphans bool) {
+// housekeep reconciles all actual state with the desired state, which repairs whatever a lost or
+// early message left behind. orphans is false when a finished worker triggers the call, because the
+// runtime's pod list lags slightly and would still show that pod.
+func (l *Loop) housekeep(orphans bool) {
 	l.retryRejected()
 	if len(l.resizes) > 0 {
-		l.settle()
+		l.admitResizes()
 		l.publish()
 	}
 	l.addMissing()
-	if l.keepOrder() {
+	if l.syncOrder() {
 		l.publish()
 	}
 	if !l.allSeen() {
 		l.setMirrors()
-		return // a source that is silent may want any of what is there
+		return // a source that has not reported yet may own any existing pod
 	}
-	l.cfg.Workers.SyncKnown(func(uid types.UID) bool { return l.pods[uid] != nil || l.held[uid] != nil })
+	l.cfg.Workers.SyncKnown(func(uid types.UID) bool { return l.pods[uid] != nil || l.deferredStops[uid] != nil })
 	if orphans {
-		l.endOrphans()
+		l.terminateOrphans()
 	}
 	states := l.states()
 	l.cfg.Store.Forget(func(uid types.UID) bool {
@@ -43,7 +43,7 @@ func (l *Loop) keepHouse(orphans bool) {
 	l.sweep.Notify()
 }
 
-// retryRejected asks again about static pods that were not admitted.
+// retryRejected retries admission of the rejected static pods.
 func (l *Loop) retryRejected() {
 	for uid := range l.rejected {
 		if p := l.pods[uid]; p != nil && staticpod.IsStatic(p) && l.admit(p) {
@@ -52,34 +52,34 @@ func (l *Loop) retryRejected() {
 	}
 }
 
-// addMissing starts the pods that are wanted and have no worker: one whose UID
-// was put back after the old instance had ended.
+// addMissing starts desired pods that have no worker. That happens when a UID is added again after
+// its previous instance has finished.
 func (l *Loop) addMissing() {
 	states := l.states()
 	for uid, p := range l.pods {
 		if _, working := states[uid]; working {
 			continue
 		}
-		if _, rejected := l.rejected[uid]; !rejected && l.turns[uid] == nil && l.rooms[uid] == nil && !l.asked.Has(uid) {
+		if _, rejected := l.rejected[uid]; !rejected && l.awaitingDependencies[uid] == nil && l.awaitingPreemption[uid] == nil && !l.pendingAdmission.Has(uid) {
 			l.start(p)
 		}
 	}
 }
 
-// endOrphans stops and removes what only the runtime knows. Of a pod that is
-// wanted and does not run yet, as others come first, it may have what was before
-// a reboot: the pod's files go on being its own.
-func (l *Loop) endOrphans() {
+// terminateOrphans stops and removes the pods that only the runtime knows. A desired pod that still
+// waits for its dependencies is not an orphan: the runtime may hold its containers from before a
+// reboot, and its files must be retained.
+func (l *Loop) terminateOrphans() {
 	states := l.states()
 	for _, o := range l.cfg.Runtime.Pods() {
 		if _, working := states[o.UID]; !working && l.pods[o.UID] == nil && len(o.Sandboxes)+len(o.Containers) > 0 {
-			l.cfg.Log.Info("ending a pod that nobody wants", "pod", o.Namespace+"/"+o.Name, "podUID", o.UID)
+			l.cfg.Log.Info("terminating orphaned pod", "pod", o.Namespace+"/"+o.Name, "podUID", o.UID)
 			l.cfg.Workers.Update(orphan(&o))
 		}
 	}
 }
 
-// orphan asks to end a pod that only the runtime knows.
+// orphan returns the request that removes a pod known only to the runtime.
 func orphan(o *observed.Pod) lifecycle.Request {
 	return lifecycle.Request{
 		Kind:   lifecycle.Remove,
@@ -95,7 +95,7 @@ func (l *Loop) states() map[types.UID]lifecycle.Info {
 	return states
 }
 
-// running are the pods of which the runtime runs anything.
+// running returns the pods that have a running container or sandbox.
 func (l *Loop) running() sets.Set[types.UID] {
 	running := sets.New[types.UID]()
 	for _, p := range l.cfg.Runtime.Pods() {
@@ -120,7 +120,7 @@ func runs(p *observed.Pod) bool {
 	return false
 }
 
-// runSweeper sweeps whenever it is asked to, until ctx is done.
+// runSweeper calls Config.Sweep on each signal until ctx is done.
 func (l *Loop) runSweeper(ctx context.Context) {
 	failure := ""
 	for {
@@ -134,10 +134,10 @@ func (l *Loop) runSweeper(ctx context.Context) {
 		case ctx.Err() != nil:
 			return
 		case err == nil && failure != "":
-			l.cfg.Log.Info("left-over pods are swept again")
+			l.cfg.Log.Info("cleanup of orphaned pods recovered")
 			failure = ""
 		case err != nil && err.Error() != failure:
-			l.cfg.Log.Warn("sweep left-over pods, trying again", "err", err)
+			l.cfg.Log.Warn("cannot clean up orphaned pods; retrying", "err", err)
 			if l.cfg.Node != nil {
 				l.cfg.Recorder.Event(l.cfg.Node, v1.EventTypeWarning, reason.ContainerGCFailed, err.Error())
 			}
@@ -146,9 +146,9 @@ func (l *Loop) runSweeper(ctx context.Context) {
 	}
 }
 
-// known returns what must not be swept: the pods that have a worker, those that
-// are wanted and may get one later, and those of which the runtime has anything,
-// as that may still use their files.
+// known returns a predicate for the pods that must not be swept: those with a worker, desired pods
+// that may get one later, and those that still exist in the runtime and so may still use their
+// files.
 func (l *Loop) known() func(uid types.UID) bool {
 	known := sets.New[types.UID]()
 	for _, o := range l.cfg.Runtime.Pods() {

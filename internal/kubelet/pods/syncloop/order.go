@@ -14,36 +14,35 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// orderPeriod is how often it is looked whether pods that wait for others may
-// start, or stop, while there are any.
+// orderPeriod is the interval at which starts and stops that wait for other pods are rechecked. The
+// timer runs only while there are any.
 const orderPeriod = 200 * time.Millisecond
 
-// A turn is a pod that is admitted and not started yet, as others come first.
-type turn struct {
+// A dependencyWait is the state of an admitted pod whose start waits for other pods.
+type dependencyWait struct {
 	why   startorder.Wait
 	since time.Time
 }
 
-// start starts a pod once those that it comes after are ready. One that runs
-// is adopted, and one that takes the place of a pod that runs does so at once:
-// the order is one of starts, and takes nothing down.
+// start starts a pod once its dependencies are ready. A pod that is already running, or replaces a
+// running pod of the same name, does not wait: the order applies to starts and never takes a pod
+// down.
 func (l *Loop) start(p *v1.Pod) {
-	delete(l.held, p.UID)
-	if l.rooms[p.UID] != nil {
-		return // it starts when there is room
+	delete(l.deferredStops, p.UID)
+	if l.awaitingPreemption[p.UID] != nil {
+		return // checkPreemptions starts it
 	}
 	if !startorder.HasDependencies(p) || l.runsNamed(p) {
-		delete(l.turns, p.UID)
+		delete(l.awaitingDependencies, p.UID)
 		l.create(p)
 		return
 	}
-	if l.turns[p.UID] == nil { // judged when all of the set is known
-		l.turns[p.UID] = &turn{since: time.Now()}
+	if l.awaitingDependencies[p.UID] == nil { // evaluated once the whole delivery has been merged
+		l.awaitingDependencies[p.UID] = &dependencyWait{since: time.Now()}
 	}
 }
 
-// runsNamed reports whether the runtime runs anything of a pod, or of an older
-// one of its name.
+// runsNamed reports whether the runtime is running any pod with the namespace and name of p.
 func (l *Loop) runsNamed(p *v1.Pod) bool {
 	for _, o := range l.cfg.Runtime.Pods() {
 		if o.Namespace == p.Namespace && o.Name == p.Name && runs(&o) {
@@ -53,48 +52,48 @@ func (l *Loop) runsNamed(p *v1.Pod) bool {
 	return false
 }
 
-// keepOrder starts and stops the pods whose turn has come. It reports whether
-// what is to be said of them is another.
-func (l *Loop) keepOrder() (changed bool) {
-	changed = l.keepRooms()
-	for uid, t := range l.turns {
+// syncOrder starts and stops the pods that no longer have to wait. It reports whether the published
+// state has changed.
+func (l *Loop) syncOrder() (changed bool) {
+	changed = l.checkPreemptions()
+	for uid, t := range l.awaitingDependencies {
 		p := l.pods[uid]
 		if p == nil {
-			delete(l.turns, uid)
+			delete(l.awaitingDependencies, uid)
 			continue
 		}
 		why := startorder.Waits(p, l.static, l.cfg.Store.Get)
 		if why.Message == "" {
-			delete(l.turns, uid)
-			l.cfg.Log.Debug("the pods before it are ready", "pod", fullName(p), "podUID", uid)
+			delete(l.awaitingDependencies, uid)
+			l.cfg.Log.Debug("pod dependencies are ready", "pod", fullName(p), "podUID", uid)
 			l.create(p)
 			changed = true
 			continue
 		}
 		if why != t.why {
 			t.why, changed = why, true
-			l.tellTurn(p, why)
+			l.reportDependencyWait(p, why)
 		}
 	}
-	for uid, p := range l.held {
-		if !l.endsBefore(p) {
-			delete(l.held, uid)
+	for uid, p := range l.deferredStops {
+		if !l.hasTerminatingDependents(p) {
+			delete(l.deferredStops, uid)
 			l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Remove, Pod: p})
 		}
 	}
 	return changed
 }
 
-func (l *Loop) tellTurn(p *v1.Pod, why startorder.Wait) {
+func (l *Loop) reportDependencyWait(p *v1.Pod, why startorder.Wait) {
 	kind := v1.EventTypeNormal
 	if why.Invalid {
 		kind = v1.EventTypeWarning
 	}
-	l.cfg.Log.Info("pod waits for its turn", "pod", fullName(p), "podUID", p.UID, "why", why.Message)
+	l.cfg.Log.Info("pod is waiting for its dependencies", "pod", fullName(p), "podUID", p.UID, "why", why.Message)
 	l.cfg.Recorder.Event(p, kind, reason.WaitingForPod, why.Message)
 }
 
-// removeAll removes pods, each before those that it comes after.
+// removeAll removes pods, each before its dependencies.
 func (l *Loop) removeAll(pods []*v1.Pod) {
 	for _, group := range startorder.StopOrder(pods) {
 		for _, p := range group {
@@ -103,18 +102,18 @@ func (l *Loop) removeAll(pods []*v1.Pod) {
 	}
 }
 
-// endsBefore reports whether a pod that came after p, and goes too, has not
-// ended. A pod that stays is no reason to wait.
-func (l *Loop) endsBefore(p *v1.Pod) bool {
+// hasTerminatingDependents reports whether a pod that depends on p is also being removed and has
+// not terminated yet. Dependents that are still desired do not delay p.
+func (l *Loop) hasTerminatingDependents(p *v1.Pod) bool {
 	if !staticpod.IsStatic(p) {
 		return false
 	}
-	for _, other := range l.held {
+	for _, other := range l.deferredStops {
 		if startorder.DependsOn(other, p) {
 			return true
 		}
 	}
-	for _, other := range l.ending(lifecycle.Terminated - 1) {
+	for _, other := range l.terminating(lifecycle.Terminated - 1) {
 		if startorder.DependsOn(other, p) {
 			return true
 		}
@@ -122,18 +121,18 @@ func (l *Loop) endsBefore(p *v1.Pod) bool {
 	return false
 }
 
-func (l *Loop) turnFaults() []problem.Problem {
-	var faults []problem.Problem
-	for uid, t := range l.turns {
+func (l *Loop) dependencyProblems() []problem.Problem {
+	var problems []problem.Problem
+	for uid, t := range l.awaitingDependencies {
 		if p := l.pods[uid]; p != nil && t.why.Message != "" {
-			faults = append(faults, problem.Problem{Object: problem.Pod(p.Namespace, p.Name), Message: t.why.Message, Since: t.since})
+			problems = append(problems, problem.Problem{Object: problem.Pod(p.Namespace, p.Name), Message: t.why.Message, Since: t.since})
 		}
 	}
-	return faults
+	return problems
 }
 
-// endingOrHeld are the static pods that no source has any more and that are not
-// gone.
-func (l *Loop) endingOrHeld() []*v1.Pod {
-	return slices.AppendSeq(l.ending(lifecycle.Finished-1), maps.Values(l.held))
+// removedStaticPods returns the static pods that were removed from their source and have not
+// finished yet.
+func (l *Loop) removedStaticPods() []*v1.Pod {
+	return slices.AppendSeq(l.terminating(lifecycle.Finished-1), maps.Values(l.deferredStops))
 }

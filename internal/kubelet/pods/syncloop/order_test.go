@@ -11,13 +11,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// TestRemainsOfAPodThatWaits holds that a pod that waits for its turn after a
-// reboot, or for its admission, keeps what the machine has of it, its files above
-// all, until no source has it any more.
+// TestRemainsOfAPodThatWaits checks that a pod that waits for dependencies or admission after a
+// reboot retains its containers and files until its source removes it.
 func TestRemainsOfAPodThatWaits(t *testing.T) {
 	for name, wait := range map[string]func(w *world, late *v1.Pod){
 		"for another pod":   func(_ *world, late *v1.Pod) { late.Annotations[startorder.Annotation] = "db" },
-		"for its admission": func(w *world, late *v1.Pod) { w.refused[late.Name] = "OutOfcpu" },
+		"for its admission": func(w *world, late *v1.Pod) { w.rejections[late.Name] = "OutOfcpu" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -30,21 +29,21 @@ func TestRemainsOfAPodThatWaits(t *testing.T) {
 				synctest.Wait()
 				for _, line := range w.log {
 					if line == "orphan late" {
-						t.Fatalf("told %q", w.log)
+						t.Fatalf("calls %q", w.log)
 					}
 				}
-				// The runtime forgets it, and its files stay.
+				// The runtime loses the pod, and its files are retained.
 				w.mu.Lock()
 				w.runtime = nil
 				w.mu.Unlock()
 				if known := w.known(); !known("late") || known("other") {
-					t.Error("the sweeper takes away files of a pod that is wanted")
+					t.Error("the sweeper removes files of a desired pod")
 				}
 
 				w.Deliver(t.Context(), "file", []*v1.Pod{static("db", "db")})
 				synctest.Wait()
 				if w.known()("late") {
-					t.Error("the sweeper leaves files of a pod that nobody wants")
+					t.Error("the sweeper leaves files of an orphaned pod")
 				}
 			})
 		})

@@ -11,76 +11,75 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// A Verdict is whether the node takes a pod.
+// A Verdict is the result of admission.
 type Verdict struct {
-	Reason, Message string    // why not, or not yet; empty: it does
-	Preempt         []*v1.Pod // it does once these have ended
-	Wait            bool      // it is not known yet: to be asked again when Decided rings
-	Resource        string    // the resource of which there is too little, with Preempt
+	Reason, Message string    // why the pod is rejected or does not fit yet; empty if it is admitted
+	Preempt         []*v1.Pod // the pod is admitted once these have terminated
+	Wait            bool      // undecided: admission is retried when Config.Decided fires
+	Resource        string    // with Preempt, the insufficient resource
 }
 
-// preemptMessage is upstream's.
+// preemptMessage is copied from the upstream kubelet.
 const preemptMessage = "Preempted in order to admit critical pod"
 
-// minRoomWait is how long a pod waits for its room at least, however short the
-// grace periods are; as upstream's kubelet waits.
-const minRoomWait = 10 * time.Second
+// minPreemptionWait is the lower bound on the timeout for victims to terminate, however short their
+// grace periods are. It matches upstream.
+const minPreemptionWait = 10 * time.Second
 
-// A room is what a pod waits for that was admitted and does not fit yet.
-type room struct {
-	ending []types.UID
-	until  time.Time // it starts then, though others have not ended
+// A preemption is the state of an admitted pod that waits for its victims to terminate.
+type preemption struct {
+	terminating []types.UID
+	until       time.Time // the pod starts at this time even if victims remain
 }
 
-// makeRoom ends pods so that an admitted one fits, and has it wait for that.
-func (l *Loop) makeRoom(p *v1.Pod, v Verdict) {
+// startPreemption kills the victims named by v and makes p wait for them.
+func (l *Loop) startPreemption(p *v1.Pod, v Verdict) {
 	if len(v.Preempt) == 0 {
 		return
 	}
 	states := l.states()
-	r := &room{until: time.Now().Add(minRoomWait)}
+	r := &preemption{until: time.Now().Add(minPreemptionWait)}
 	for _, victim := range v.Preempt {
-		r.ending = append(r.ending, victim.UID)
+		r.terminating = append(r.terminating, victim.UID)
 		if at := time.Now().Add(graceOf(victim) * 3 / 2); at.After(r.until) {
 			r.until = at
 		}
 		l.preempt(p, victim, states[victim.UID], v.Resource)
 	}
-	l.rooms[p.UID] = r
+	l.awaitingPreemption[p.UID] = r
 }
 
-// preempt ends one pod. One that waits for its turn runs nothing yet, and gives
-// its place.
-func (l *Loop) preempt(p, victim *v1.Pod, info lifecycle.Info, lack string) {
+// preempt kills one victim. A victim that is itself still waiting to start loses its place.
+func (l *Loop) preempt(p, victim *v1.Pod, info lifecycle.Info, resourceName string) {
 	if info.State >= lifecycle.Terminating {
-		return // it was asked to before
+		return // already terminating
 	}
-	l.cfg.Log.Warn("ending a pod to make room for a critical one", "pod", fullName(victim), "podUID", victim.UID, "by", fullName(p), "why", lack)
+	l.cfg.Log.Warn("preempting pod to admit a critical pod", "pod", fullName(victim), "podUID", victim.UID, "by", fullName(p), "why", resourceName)
 	l.cfg.Recorder.Event(victim, v1.EventTypeWarning, reason.Preempting, preemptMessage)
-	l.cfg.Preempted(lack)
-	delete(l.turns, victim.UID)
-	delete(l.rooms, victim.UID)
+	l.cfg.Preempted(resourceName)
+	delete(l.awaitingDependencies, victim.UID)
+	delete(l.awaitingPreemption, victim.UID)
 	l.cfg.Store.SetKillReason(victim.UID, reason.Preempting, preemptMessage, true)
 	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: victim})
 }
 
-// keepRooms starts the pods that have room now. It reports whether there were
-// any.
-func (l *Loop) keepRooms() (changed bool) {
-	if len(l.rooms) == 0 {
+// checkPreemptions starts the pods whose victims have terminated or whose wait has timed out. It
+// reports whether it started any.
+func (l *Loop) checkPreemptions() (changed bool) {
+	if len(l.awaitingPreemption) == 0 {
 		return false
 	}
 	states := l.states()
-	for uid, r := range l.rooms {
+	for uid, r := range l.awaitingPreemption {
 		p := l.pods[uid]
-		waits := slices.ContainsFunc(r.ending, func(other types.UID) bool {
+		waits := slices.ContainsFunc(r.terminating, func(other types.UID) bool {
 			info, working := states[other]
 			return working && info.State < lifecycle.Terminated
 		})
 		if p != nil && waits && time.Now().Before(r.until) {
 			continue
 		}
-		delete(l.rooms, uid)
+		delete(l.awaitingPreemption, uid)
 		if p != nil {
 			l.start(p)
 			changed = true
@@ -89,7 +88,7 @@ func (l *Loop) keepRooms() (changed bool) {
 	return changed
 }
 
-// graceOf is how long a pod may take to end.
+// graceOf returns the pod's termination grace period.
 func graceOf(pod *v1.Pod) time.Duration {
 	seconds := int64(v1.DefaultTerminationGracePeriodSeconds)
 	if own := pod.Spec.TerminationGracePeriodSeconds; own != nil {

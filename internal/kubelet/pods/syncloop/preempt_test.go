@@ -14,11 +14,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 )
 
-// critical makes a world where db and web run and the static pod agent fits only
+// critical returns a world in which db and web are running and the static pod "agent" fits only
 // without them.
 func critical(t *testing.T) *world {
 	w := newWorld(t)
-	w.slow, w.refused = true, map[string]string{"agent": "victims"}
+	w.slow, w.rejections = true, map[string]string{"agent": "victims"}
 	web := pod("b", "web")
 	web.Spec.TerminationGracePeriodSeconds = new(int64(60))
 	w.Deliver(t.Context(), "api", []*v1.Pod{pod("a", "db"), web})
@@ -27,7 +27,7 @@ func critical(t *testing.T) *world {
 	return w
 }
 
-// wantDone is want for what is asked of workers and told to statuses.
+// wantDone is like want, for the calls to workers and statuses.
 func (w *world) wantDone(want ...string) {
 	w.t.Helper()
 	synctest.Wait()
@@ -57,8 +57,8 @@ var ended = []string{
 	"end b: Preempting: Preempted in order to admit critical pod, true", "kill b",
 }
 
-// TestPreemption holds that a critical pod starts once all have ended that end for
-// it, and that these are told why, once.
+// TestPreemption checks that a critical pod starts once all its victims have terminated, and that
+// each victim gets its reason once.
 func TestPreemption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := critical(t)
@@ -80,9 +80,9 @@ func TestPreemption(t *testing.T) {
 	})
 }
 
-// TestPreemptionIsNoEndlessWait holds that a pod that does not end holds a
-// critical one up for half as long again as it may take.
-func TestPreemptionIsNoEndlessWait(t *testing.T) {
+// TestPreemptionTimesOut checks that a victim that does not terminate delays a critical pod by at
+// most 1.5 times its grace period.
+func TestPreemptionTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := critical(t)
 		w.wantDone(ended...)
@@ -93,9 +93,8 @@ func TestPreemptionIsNoEndlessWait(t *testing.T) {
 	})
 }
 
-// TestPreemptorGoes holds that a critical pod that goes while it waits never
-// starts.
-func TestPreemptorGoes(t *testing.T) {
+// TestPreemptorRemoved checks that a critical pod that is removed while it waits never starts.
+func TestPreemptorRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := critical(t)
 		w.wantDone(ended...)
@@ -108,14 +107,14 @@ func TestPreemptorGoes(t *testing.T) {
 	})
 }
 
-// TestSecondPreemptor holds that two critical pods share what they are given: a
-// pod that ends already is not asked again.
+// TestSecondPreemptor checks that two critical pods share victims: a terminating pod is not killed
+// again.
 func TestSecondPreemptor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := critical(t)
 		w.wantDone(ended...)
 		w.mu.Lock()
-		w.refused["static-log"] = "victims"
+		w.rejections["static-log"] = "victims"
 		w.mu.Unlock()
 		w.Deliver(t.Context(), "file", []*v1.Pod{static("s", "agent"), static("l", "static-log")})
 		w.wantDone("end s: Preempting: Preempted in order to admit critical pod, true", "kill s")

@@ -16,16 +16,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// A resize is one that is wanted and not allocated.
+// A resize is an in-place resize that was requested and is not allocated yet.
 type resize struct {
-	wanted  *v1.Pod // as the API has it
+	wanted  *v1.Pod // the pod as in the API
 	pending allocation.Pending
 	since   time.Time
 }
 
-// allocated returns a pod of the API with the resources that it has on this
-// node, and notes a resize that it wants: settle grants it. A static pod with
-// other resources is another pod.
+// allocated returns an API pod with the resources allocated to it on this node, and records a
+// requested resize for admitResizes. Static pods are returned unchanged: editing their resources
+// creates a new pod.
 func (l *Loop) allocated(p *v1.Pod) *v1.Pod {
 	if staticpod.IsStatic(p) {
 		return p
@@ -34,10 +34,10 @@ func (l *Loop) allocated(p *v1.Pod) *v1.Pod {
 	if started == nil {
 		return p
 	}
-	if ends(p) || !allocation.Differs(p, started) {
-		kept := allocation.Keep(p, started)
-		l.forgetResize(kept)
-		return kept
+	if mustTerminate(p) || !allocation.Differs(p, started) {
+		current := allocation.Keep(p, started)
+		l.forgetResize(current)
+		return current
 	}
 	r := l.resizes[p.UID]
 	if r == nil {
@@ -45,16 +45,16 @@ func (l *Loop) allocated(p *v1.Pod) *v1.Pod {
 		l.resizes[p.UID] = r
 	}
 	r.wanted = p
-	kept := allocation.Keep(p, started)
+	current := allocation.Keep(p, started)
 	if r.pending.Generation != p.Generation {
-		// Until it is settled, the status must not say that this generation is the one
-		// in force: who waits for the resize would take it for done.
-		kept.Generation = started.Generation
+		// Until the resize is admitted or deferred, the status must not report this generation as
+		// observed, or clients would consider the resize complete.
+		current.Generation = started.Generation
 	}
-	return kept
+	return current
 }
 
-// forgetResize notes that nothing more is wanted than what a pod has now.
+// forgetResize drops the pod's pending resize, if any.
 func (l *Loop) forgetResize(p *v1.Pod) {
 	if l.resizes[p.UID] != nil {
 		delete(l.resizes, p.UID)
@@ -62,20 +62,20 @@ func (l *Loop) forgetResize(p *v1.Pod) {
 	}
 }
 
-// adoptAllocations takes pods that run to have the resources that an earlier
-// agent told of.
+// adoptAllocations restores the allocations of running pods from the status that a previous kubelet
+// process reported.
 func (l *Loop) adoptAllocations(pods []*v1.Pod) {
 	for _, p := range pods {
 		if !staticpod.IsStatic(p) && l.pods[p.UID] == nil {
-			l.keep(allocation.Keep(p, allocation.FromStatus(p)))
+			l.setPod(allocation.Keep(p, allocation.FromStatus(p)))
 		}
 	}
 }
 
-// settle grants the resizes that the node has room for and tells why the others
-// wait. As upstream, it waits until all sources were seen, and begins with
-// those that take nothing, then by priority, by QoS class and by age.
-func (l *Loop) settle() {
+// admitResizes allocates the pending resizes that fit and reports why the others are deferred. Like
+// upstream, it waits until all sources have been seen, and handles resizes that do not grow first,
+// then orders by priority, QoS class and age.
+func (l *Loop) admitResizes() {
 	if len(l.resizes) == 0 || !l.allSeen() {
 		return
 	}
@@ -87,7 +87,7 @@ func (l *Loop) settle() {
 			delete(l.resizes, uid)
 			continue
 		}
-		l.settleOne(uid, l.resizes[uid])
+		l.admitResize(uid, l.resizes[uid])
 	}
 }
 
@@ -124,13 +124,13 @@ func (r rank) compare(s rank) int {
 	return cmp.Or(falseFirst(r.grows, s.grows), cmp.Compare(s.priority, r.priority), falseFirst(s.guaranteed, r.guaranteed), r.since.Compare(s.since))
 }
 
-func (l *Loop) settleOne(uid types.UID, r *resize) {
+func (l *Loop) admitResize(uid types.UID, r *resize) {
 	p := r.wanted
 	v := l.cfg.Admit(p, l.active(p))
 	if v.Reason == "" {
 		l.forgetResize(p)
-		l.keep(p)
-		l.cfg.Log.Info("resize starts", "pod", fullName(p), "podUID", uid)
+		l.setPod(p)
+		l.cfg.Log.Info("pod resize started", "pod", fullName(p), "podUID", uid)
 		l.cfg.Recorder.Event(p, v1.EventTypeNormal, reason.ResizeStarted, allocation.EventMessage("started", p, ""))
 		l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Update, Pod: p})
 		return
@@ -140,17 +140,17 @@ func (l *Loop) settleOne(uid types.UID, r *resize) {
 		return
 	}
 	if r.pending.Generation != now.Generation || r.pending.Reason != now.Reason {
-		l.cfg.Log.Warn("resize waits", "pod", fullName(p), "podUID", uid, "why", v.Message)
+		l.cfg.Log.Warn("pod resize deferred", "pod", fullName(p), "podUID", uid, "why", v.Message)
 		l.cfg.Recorder.Event(p, v1.EventTypeWarning, reason.ResizeDeferred, allocation.EventMessage(now.Reason, p, v.Message))
 	}
-	told := r.pending.Generation
+	emitted := r.pending.Generation
 	r.pending = now
 	l.cfg.Resizes.SetPending(p, &now)
-	if told == now.Generation || l.turns[uid] != nil || l.rooms[uid] != nil || l.asked.Has(uid) {
+	if emitted == now.Generation || l.awaitingDependencies[uid] != nil || l.awaitingPreemption[uid] != nil || l.pendingAdmission.Has(uid) {
 		l.cfg.Workers.Trigger(uid)
 		return
 	}
-	kept := allocation.Keep(p, l.pods[uid])
-	l.keep(kept)
-	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Update, Pod: kept})
+	current := allocation.Keep(p, l.pods[uid])
+	l.setPod(current)
+	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Update, Pod: current})
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// TestStaticPodsWhileTheAPIIsSilent holds that pods of a source that answers come
-// and go though another one never answered, and that nothing else goes then: the
-// runtime's pods that no source has named, folders, statuses and mirrors.
+// TestStaticPodsWhileTheAPIIsSilent checks that one source's pods are added and removed although
+// another has never reported, and that nothing else is removed meanwhile: orphans, directories,
+// statuses and mirror pods.
 func TestStaticPodsWhileTheAPIIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, has("s", "web", observed.Running), has("a", "db", observed.Running), has("x", "old", observed.Exited))
@@ -40,9 +40,8 @@ func TestStaticPodsWhileTheAPIIsSilent(t *testing.T) {
 	})
 }
 
-// TestEditEndsTheOldPodFirst holds that the end of a static pod is asked for
-// before its successor is created, whatever the API does. The workers keep the
-// turns of a name.
+// TestEditEndsTheOldPodFirst checks that the old static pod's removal is requested before its
+// replacement is created, whatever the API does. The workers serialize pods of the same name.
 func TestEditEndsTheOldPodFirst(t *testing.T) {
 	for _, tt := range []struct {
 		name string
@@ -52,8 +51,8 @@ func TestEditEndsTheOldPodFirst(t *testing.T) {
 	}{
 		{"the API is silent", nil, desired.Full, false},
 		{"the API is silent, and the edit is a delta", nil, desired.Delta, false},
-		{"the API has not answered, and its pods were restored", &desired.Delivery{Kind: desired.Restored}, desired.Full, false},
-		{"the API has answered", &desired.Delivery{}, desired.Full, true},
+		{"the API has not responded, and its pods were restored", &desired.Delivery{Kind: desired.Restored}, desired.Full, false},
+		{"the API has responded", &desired.Delivery{}, desired.Full, true},
 		{"the API still has the old mirror", &desired.Delivery{Pods: []*v1.Pod{mirror("m", "web", "old")}}, desired.Full, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -85,13 +84,12 @@ func TestEditEndsTheOldPodFirst(t *testing.T) {
 	}
 }
 
-// TestRestored holds that restored pods start though nobody would admit them now,
-// that their source counts as silent meanwhile, and that its first answer changes
-// only what differs.
+// TestRestored checks that restored pods start even if admission would now reject them, that their
+// source does not count as seen, and that its first full set changes only what differs.
 func TestRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, has("x", "old", observed.Exited))
-		w.refused = map[string]string{"db": "TooBig", "job": "TooBig", "new": "TooBig"}
+		w.rejections = map[string]string{"db": "TooBig", "job": "TooBig", "new": "TooBig"}
 		w.Deliver(t.Context(), "file", nil)
 		w.Loop.Deliver(t.Context(), desired.Delivery{Source: "api", Kind: desired.Restored, Pods: []*v1.Pod{pod("a", "db"), pod("b", "job")}})
 		time.Sleep(time.Minute)
@@ -101,21 +99,20 @@ func TestRestored(t *testing.T) {
 			t.Error("a source that was restored counts as seen")
 		default:
 		}
-		told := pod("a", "db")
-		told.ResourceVersion, told.Status.Phase = "2", v1.PodRunning
-		w.Deliver(t.Context(), "api", []*v1.Pod{told, pod("n", "new")})
+		emitted := pod("a", "db")
+		emitted.ResourceVersion, emitted.Status.Phase = "2", v1.PodRunning
+		w.Deliver(t.Context(), "api", []*v1.Pod{emitted, pod("n", "new")})
 		w.want("remove b", "observe n", "reject n TooBig", "kill n", "observe a", "mirrors [] true")
-		if diff := cmp.Diff(w.asked, []types.UID{"n"}); diff != "" {
-			t.Errorf("asked (-got +want):\n%s", diff)
+		if diff := cmp.Diff(w.pendingAdmission, []types.UID{"n"}); diff != "" {
+			t.Errorf("requested (-got +want):\n%s", diff)
 		}
 		time.Sleep(2 * time.Second)
 		w.want("orphan x", "mirrors [] true", "sweep")
 	})
 }
 
-// TestDeltaIsNoAnswer holds that only a full set says what a source does not
-// have.
-func TestDeltaIsNoAnswer(t *testing.T) {
+// TestDeltaIsNotAFullSet checks that only a full set marks a source as seen.
+func TestDeltaIsNotAFullSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, has("x", "old", observed.Exited))
 		w.Deliver(t.Context(), "file", nil)
@@ -130,8 +127,8 @@ func TestDeltaIsNoAnswer(t *testing.T) {
 	})
 }
 
-// TestSourcesInParallel holds that three sources may deliver at once, and that
-// what one of them says is taken in its order.
+// TestSourcesInParallel checks that three sources can deliver concurrently, and that each source's
+// deliveries are applied in order.
 func TestSourcesInParallel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -186,14 +183,14 @@ func TestSourcesInParallel(t *testing.T) {
 	})
 }
 
-// TestPublished holds that a list that is changed is the list that is made anew,
-// and that readers of the old one see nothing of it.
+// TestPublished checks that the incrementally updated list equals a rebuilt one, and that the old
+// list is not modified.
 func TestPublished(t *testing.T) {
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		l := New(Config{})
 		for range 40 {
-			l.keep(pod(fmt.Sprint(rnd.IntN(100)), fmt.Sprint(rnd.IntN(20))))
+			l.setPod(pod(fmt.Sprint(rnd.IntN(100)), fmt.Sprint(rnd.IntN(20))))
 		}
 		var list []*v1.Pod
 		for range 30 {
@@ -212,23 +209,23 @@ func TestPublished(t *testing.T) {
 				uid := types.UID(fmt.Sprint(rnd.IntN(100)))
 				switch p, what := l.pods[uid], rnd.IntN(3); {
 				case p == nil:
-					l.keep(pod(string(uid), fmt.Sprint(rnd.IntN(20))))
+					l.setPod(pod(string(uid), fmt.Sprint(rnd.IntN(20))))
 				case what == 0:
-					l.drop(p)
+					l.deletePod(p)
 				case what == 1: // it comes back under another name
-					l.drop(p)
-					l.keep(pod(string(uid), fmt.Sprint(rnd.IntN(20))))
+					l.deletePod(p)
+					l.setPod(pod(string(uid), fmt.Sprint(rnd.IntN(20))))
 				default:
-					l.keep(p.DeepCopy())
+					l.setPod(p.DeepCopy())
 				}
 			}
 		}
 	}
 }
 
-// TestRestartKeepsWhatRuns holds that a pod of a URL that runs is not ended in
-// favour of a file's pod of its name because the folder answers first.
-func TestRestartKeepsWhatRuns(t *testing.T) {
+// TestRestartKeepsRunningPods checks that a running URL pod is not replaced by a file pod of the
+// same name merely because the directory reports first.
+func TestRestartKeepsRunningPods(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		set  []*v1.Pod // of the URL

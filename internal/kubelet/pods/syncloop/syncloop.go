@@ -1,27 +1,25 @@
-// Package syncloop is the one place where everything that may change a pod
-// meets: what the sources want, what the runtime reports, and time.
+// Package syncloop is the kubelet's main loop. It combines everything that can change a pod:
+// deliveries from the sources, runtime events and timers.
 //
-// It reads what sources say (Deliver), lifecycle events and the list of what
-// the runtime has. It owns the desired pods, and tells the pod workers, the
-// statuses and the mirrors what follows. It promises:
+// The loop owns the desired pods. It admits them and passes the consequences to the pod workers,
+// the status manager and the mirror pod manager. It guarantees:
 //
-//   - One goroutine decides, so a set is taken in whole, and in the order in
-//     which its source delivered it.
-//   - Nothing is taken away because a source is silent: pods, mirrors and
-//     folders that nobody wants go only when every source has been seen. What a
-//     source took away itself goes whatever the others say.
-//   - A pod that runs already is adopted, and one that is restored starts: nobody
-//     asks for its admission again.
-//   - A pod has the resources that it was admitted with until a resize is
-//     admitted too.
-//   - A static pod starts only after what the runtime has of an older one of its
-//     name has ended, even if that was made by an earlier agent.
-//   - A critical pod for which others have to end starts when they have.
-//   - A static pod that comes after others starts once they are ready, and stops
-//     before them.
-//   - No call of it waits for the API, a disk or the runtime.
+//   - A delivery is applied atomically, in the order in which its source sent it.
+//   - A silent source causes no removal: orphaned pods, mirror pods and
+//     directories are removed only after every source has been seen. A pod that
+//     its own source removed is terminated regardless of the other sources.
+//   - Running pods are adopted and restored pods are started without a second
+//     admission.
+//   - A pod keeps the resources it was admitted with until a resize is admitted.
+//   - A static pod starts only after older pods of the same name have terminated,
+//     including those created by a previous kubelet process.
+//   - A critical pod that preempts others starts once they have terminated.
+//   - A static pod starts after its dependencies are ready and stops before them.
+//   - The loop never blocks on the API server, a disk or the runtime.
 //
-// All methods may be called from any goroutine.
+// Run's goroutine alone accesses the desired pods and the admission state. It starts one more
+// goroutine, which sweeps leftover directories. Both stop when the context is done. All methods are
+// safe for concurrent use.
 package syncloop
 
 import (
@@ -46,7 +44,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// workers run the pods. None of the calls blocks.
+// workers are the pod workers. No method blocks.
 type workers interface {
 	Update(req lifecycle.Request)
 	Trigger(uid types.UID)
@@ -54,7 +52,7 @@ type workers interface {
 	Snapshot() []lifecycle.Info
 }
 
-// statuses keep what the API shows of pods. None of the calls blocks.
+// statuses feeds the status manager. No method blocks.
 type statuses interface {
 	Observe(pod *v1.Pod)
 	ObserveMirror(static, mirror *v1.Pod)
@@ -62,74 +60,73 @@ type statuses interface {
 	Admit(uid types.UID)
 }
 
-// statusStore is the other side of statuses: what is kept.
+// statusStore accesses the statuses that the status manager has stored.
 type statusStore interface {
 	Get(uid types.UID) (v1.PodStatus, bool)
 	Forget(keep func(uid types.UID) bool)
-	// SetKillReason says why a pod is ended that its source still has.
+	// SetKillReason records why the node kills a pod that is still desired.
 	SetKillReason(uid types.UID, reason, message string, disrupted bool)
 }
 
-// runtime is what was last listed. None of the calls blocks.
+// runtime is the result of the last relist. No method blocks.
 type runtime interface {
 	Pods() []observed.Pod
-	Healthy() error // nil once it was listed, and as long as that works
+	Healthy() error // nil after the first relist, for as long as relists succeed
 }
 
-// resizes are told which resizes wait, and why. The call does not block.
+// resizes is notified of pending resizes. It does not block.
 type resizes interface {
-	// SetPending says that a pod is wanted with other resources, and waits for them.
-	// nil: it has them, or will with the next step of its worker.
+	// SetPending records that the pod waits for the resources in wanted. A nil pending means that
+	// the pod has them, or gets them in its next sync.
 	SetPending(wanted *v1.Pod, pending *allocation.Pending)
 }
 
-// mirrors keep the static pods visible in the API. The call does not block.
+// mirrors is the mirror pod manager. It does not block.
 type mirrors interface {
-	Set(static, ending, mirrors []*v1.Pod, prune bool)
+	Set(static, terminating, mirrors []*v1.Pod, prune bool)
 }
 
-// Config holds what the loop needs. Log, Desired, Workers, Statuses, Store,
-// Runtime, Events and Ended are required.
+// Config configures a Loop. Log, Desired, Workers, Statuses, Store, Runtime, Events and PodFinished
+// are required.
 type Config struct {
 	Log         *slog.Logger
-	Desired     *desired.Pods // the loop becomes its owner
+	Desired     *desired.Pods // the loop takes ownership
 	Workers     workers
 	Statuses    statuses
 	Store       statusStore
 	Runtime     runtime
-	Mirrors     mirrors               // nil: there is no API
-	Resizes     resizes               // nil: nobody is told
+	Mirrors     mirrors               // nil: no API server
+	Resizes     resizes               // optional
 	Recorder    record.EventRecorder  // nil: no events
-	Node        *v1.ObjectReference   // which events about left-overs are about; nil: none are made
-	Events      <-chan observed.Event // changes that the runtime reports
-	PodFinished <-chan struct{}       // a worker has finished
-	Decided     <-chan struct{}       // Admit may know more of what it had to wait for; nil: it never waits
+	Node        *v1.ObjectReference   // the object of events about failed sweeps; nil: no such events
+	Events      <-chan observed.Event // pod lifecycle events
+	PodFinished <-chan struct{}       // fires when a worker has finished
+	Decided     <-chan struct{}       // fires when an undecided admission should be retried; nil if Admit never waits
 
-	// Admit decides whether the node takes a pod beside others, which are the
-	// pods that hold resources. Nil: it takes all.
+	// Admit decides whether the node admits pod next to others, the pods that hold resources. Nil
+	// admits every pod.
 	Admit func(pod *v1.Pod, others []*v1.Pod) Verdict
-	// Sweep removes what is left on the disk of pods that are not known. It may
-	// block, and is called from one goroutine at a time. Nil: nothing to sweep.
+	// Sweep removes what unknown pods left on disk. It may block and is never called concurrently.
+	// Optional.
 	Sweep func(ctx context.Context, known func(uid types.UID) bool) error
-	// Known reports whether a pod has a worker, or may get one. What the runtime
-	// has is known to Sweep, too. Required with Sweep.
+	// Known reports whether a pod has a worker or may get one. Sweep also treats pods in the
+	// runtime as known. Required with Sweep.
 	Known func(uid types.UID) bool
 
-	// Published is called after each change of what Pods and Admitted return, and
-	// must not block. Nil: nobody is told.
+	// Published is called after each change to the results of Pods and Admitted. It must not block.
+	// Optional.
 	Published func()
-	// Preempted is called for each pod that ends so that another fits, with the
-	// resource that was lacking. Nil: nobody is told.
-	Preempted func(lack string)
+	// Preempted is called for each preempted pod with the insufficient resource. Optional.
+	Preempted func(resourceName string)
 
-	Housekeeping time.Duration // between two looks for what is left over; default 2 s, as upstream's
-	ListPoll     time.Duration // between two looks whether the runtime was listed, at the start; default 20 ms
-	StallAfter   time.Duration // Healthy fails when the loop has not turned for so long; default 5 min, as upstream's
+	Housekeeping time.Duration // interval between housekeeping runs; default 2 s, as upstream
+	ListPoll     time.Duration // poll interval while waiting for the first relist; default 20 ms
+	StallAfter   time.Duration // Healthy fails after this long without an iteration; default 5 min, as upstream
 }
 
 func (c Config) withDefaults() Config {
 	if c.Recorder == nil {
-		c.Recorder = &record.FakeRecorder{} // without a channel it discards
+		c.Recorder = &record.FakeRecorder{} // discards events when it has no channel
 	}
 	if c.Admit == nil {
 		c.Admit = func(*v1.Pod, []*v1.Pod) Verdict { return Verdict{} }
@@ -163,77 +160,78 @@ func (noResizes) SetPending(*v1.Pod, *allocation.Pending) {}
 // A Loop is the sync loop.
 type Loop struct {
 	cfg        Config
-	deliveries chan desired.Delivery // to the loop; no buffer: Deliver returns when it was taken
-	sweep      notify.Signal         // to the sweeper
+	deliveries chan desired.Delivery // unbuffered, so Deliver returns once the loop has received the delivery
+	sweep      notify.Signal         // wakes the sweeper
 
-	synced   chan struct{} // closed by allTaken
-	allTaken func()        // every source was taken
+	synced     chan struct{} // closed by markSynced
+	markSynced func()        // called once every source has been applied
 
-	// The loop's own, without a lock.
-	pods     map[types.UID]*v1.Pod // wanted, without mirrors, with the resources that they have here
-	static   map[string]*v1.Pod    // those of pods that are static, by namespace/name
-	touched  []*v1.Pod             // of pods, or gone from them, since they were published
-	mirrors  map[string]*v1.Pod    // by namespace/name
-	statics  int                   // counts the changes of static and mirrors
-	pictured picture               // as of the last setMirrors
-	rejected map[types.UID]rejection
-	asked    sets.Set[types.UID]    // not admitted yet, and not refused: it is not known
-	resizes  map[types.UID]*resize  // those that are not allocated
-	turns    map[types.UID]*turn    // admitted, not started: others come first
-	rooms    map[types.UID]*room    // admitted, not started: others end first
-	held     map[types.UID]*v1.Pod  // gone from their source, not stopped: others end first
-	seen     sets.Set[string]       // sources whose updates were taken
-	told     map[faultKey]time.Time // faults of which an event was made, and when
+	// Accessed only by Run's goroutine.
+	pods                 map[types.UID]*v1.Pod // desired pods with their allocated resources; no mirror pods
+	static               map[string]*v1.Pod    // the static pods in pods, by namespace/name
+	touched              []*v1.Pod             // added to, changed in or removed from pods since the last publish
+	mirrors              map[string]*v1.Pod    // by namespace/name
+	staticVersion        int                   // incremented on each change to static or mirrors
+	lastMirrorSync       mirrorState           // as of the last setMirrors
+	rejected             map[types.UID]rejection
+	pendingAdmission     sets.Set[types.UID]           // Admit returned Wait
+	resizes              map[types.UID]*resize         // requested, not allocated
+	awaitingDependencies map[types.UID]*dependencyWait // admitted, waiting for other pods to be ready
+	awaitingPreemption   map[types.UID]*preemption     // admitted, waiting for victims to terminate
+	deferredStops        map[types.UID]*v1.Pod         // removed from their source, waiting for dependents to terminate
+	seen                 sets.Set[string]              // sources whose full set has been applied
+	emitted              map[problemKey]time.Time      // problems for which an event was emitted, and when
 
 	mu struct {
 		sync.Mutex
 		pods []*v1.Pod // ordered by namespace and name
-		seen bool      // the API has said which pods there are
+		seen bool      // the API source has delivered its full set
 
-		rejected map[types.UID]rejection
-		faults   []problem.Problem // as of the last set
-		turned   time.Time         // when the loop last turned; zero: not yet
+		rejected      map[types.UID]rejection
+		problems      []problem.Problem // as of the last publish
+		lastIteration time.Time         // zero before the first iteration
 	}
 }
 
-// A picture is what the mirrors depend on, beside how static pods end.
-type picture struct {
-	statics int
-	allSeen bool
+// mirrorState identifies the input of the mirror pod manager, apart from the progress of
+// terminating static pods.
+type mirrorState struct {
+	staticVersion int
+	allSeen       bool
 }
 
 type rejection struct{ reason, message string }
 
-type faultKey struct {
+type problemKey struct {
 	source, message string
 	uid             types.UID
 }
 
-// New returns a loop that does nothing until Run.
+// New returns a Loop. Call Run to start it.
 func New(cfg Config) *Loop {
 	synced := make(chan struct{})
 	return &Loop{
-		synced:     synced,
-		allTaken:   sync.OnceFunc(func() { close(synced) }),
-		cfg:        cfg.withDefaults(),
-		deliveries: make(chan desired.Delivery),
-		sweep:      notify.NewSignal(),
-		pods:       map[types.UID]*v1.Pod{},
-		static:     map[string]*v1.Pod{},
-		mirrors:    map[string]*v1.Pod{},
-		rejected:   map[types.UID]rejection{},
-		asked:      sets.New[types.UID](),
-		resizes:    map[types.UID]*resize{},
-		turns:      map[types.UID]*turn{},
-		rooms:      map[types.UID]*room{},
-		held:       map[types.UID]*v1.Pod{},
-		seen:       sets.New[string](),
-		told:       map[faultKey]time.Time{},
+		synced:               synced,
+		markSynced:           sync.OnceFunc(func() { close(synced) }),
+		cfg:                  cfg.withDefaults(),
+		deliveries:           make(chan desired.Delivery),
+		sweep:                notify.NewSignal(),
+		pods:                 map[types.UID]*v1.Pod{},
+		static:               map[string]*v1.Pod{},
+		mirrors:              map[string]*v1.Pod{},
+		rejected:             map[types.UID]rejection{},
+		pendingAdmission:     sets.New[types.UID](),
+		resizes:              map[types.UID]*resize{},
+		awaitingDependencies: map[types.UID]*dependencyWait{},
+		awaitingPreemption:   map[types.UID]*preemption{},
+		deferredStops:        map[types.UID]*v1.Pod{},
+		seen:                 sets.New[string](),
+		emitted:              map[problemKey]time.Time{},
 	}
 }
 
-// Deliver gives the loop what a source says, and returns when that is taken or
-// ctx is done. The pods must not be changed afterwards.
+// Deliver passes a source's delivery to the loop. It returns once the loop has received it or ctx
+// is done. The pods must not be modified afterwards.
 func (l *Loop) Deliver(ctx context.Context, d desired.Delivery) {
 	select {
 	case <-ctx.Done():
@@ -241,41 +239,41 @@ func (l *Loop) Deliver(ctx context.Context, d desired.Delivery) {
 	}
 }
 
-// Run turns the loop until ctx is done. It takes nothing in before the runtime
-// has been listed once: only then it is known what runs already.
+// Run runs the loop until ctx is done. It accepts no delivery before the first relist, which shows
+// which pods are already running.
 func (l *Loop) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	if !l.waitForList(ctx) {
 		return nil
 	}
-	l.keepNames()
+	l.reserveNames()
 	if l.cfg.Sweep != nil {
 		wg.Go(func() { l.runSweeper(ctx) })
 	}
 	housekeeping := time.NewTicker(l.cfg.Housekeeping)
 	defer housekeeping.Stop()
 	for {
-		l.markTurn()
+		l.markIteration()
 		var order <-chan time.Time
-		if len(l.turns)+len(l.rooms)+len(l.held) > 0 {
+		if len(l.awaitingDependencies)+len(l.awaitingPreemption)+len(l.deferredStops) > 0 {
 			order = time.After(orderPeriod)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case d := <-l.deliveries:
-			l.take(d)
+			l.handleDelivery(d)
 		case e := <-l.cfg.Events:
 			l.cfg.Workers.Trigger(e.UID)
 		case <-l.cfg.Decided:
-			l.askAgain()
+			l.retryPendingAdmissions()
 		case <-l.cfg.PodFinished:
-			l.keepHouse(false)
+			l.housekeep(false)
 		case <-housekeeping.C:
-			l.keepHouse(true)
+			l.housekeep(true)
 		case <-order:
-			if l.keepOrder() {
+			if l.syncOrder() {
 				l.publish()
 			}
 		}
@@ -295,8 +293,8 @@ func (l *Loop) waitForList(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// keepNames has what runs already keep its name until its source has answered.
-func (l *Loop) keepNames() {
+// reserveNames reserves the name of each running pod for its source until that source has reported.
+func (l *Loop) reserveNames() {
 	for _, o := range l.cfg.Runtime.Pods() {
 		if slices.ContainsFunc(o.Sandboxes, func(s observed.Sandbox) bool { return s.State == observed.Running }) {
 			l.cfg.Desired.Reserve(types.NamespacedName{Namespace: o.Namespace, Name: o.Name}, o.Source)
@@ -304,47 +302,46 @@ func (l *Loop) keepNames() {
 	}
 }
 
-func (l *Loop) markTurn() {
+func (l *Loop) markIteration() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.turned = time.Now()
+	l.mu.lastIteration = time.Now()
 }
 
-// Synced is closed once the pods of every source were handed to their workers.
+// Synced is closed once the pods of every source have been passed to their workers.
 func (l *Loop) Synced() <-chan struct{} { return l.synced }
 
-// Healthy returns an error if the loop has not turned for a long time, or not
-// yet.
+// Healthy returns an error if the loop has not started or has stalled.
 func (l *Loop) Healthy() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch since := time.Since(l.mu.turned); {
-	case l.mu.turned.IsZero():
-		return fmt.Errorf("sync loop waits for the container runtime")
+	switch since := time.Since(l.mu.lastIteration); {
+	case l.mu.lastIteration.IsZero():
+		return fmt.Errorf("sync loop is waiting for the container runtime")
 	case since > l.cfg.StallAfter:
-		return fmt.Errorf("sync loop has not turned for %v", since.Round(time.Second))
+		return fmt.Errorf("sync loop has been stalled for %v", since.Round(time.Second))
 	}
 	return nil
 }
 
-// Problems returns the pods that are left out, clash, or wait for a resize, as
-// of the last set.
+// Problems returns the pods that are ignored, have a name conflict, or wait for a resize or a
+// dependency, as of the last publish.
 func (l *Loop) Problems() []problem.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.Clone(l.mu.faults)
+	return slices.Clone(l.mu.problems)
 }
 
-// Specs is Pods for callers that read no status, and copies nothing. They must not change
-// what it returns.
+// Specs is like Pods, but does not fill in statuses and copies nothing. Callers must not modify the
+// result.
 func (l *Loop) Specs() []*v1.Pod {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.pods
 }
 
-// Pods returns the pods that are wanted, with their newest status, ordered by
-// namespace and name. Mirrors are not among them.
+// Pods returns the desired pods with their latest status, ordered by namespace and name. Mirror
+// pods are excluded.
 func (l *Loop) Pods() []*v1.Pod {
 	pods := l.Specs()
 	all := make([]*v1.Pod, 0, len(pods))
@@ -354,26 +351,13 @@ func (l *Loop) Pods() []*v1.Pod {
 	return all
 }
 
-// PodByName returns the wanted pod of that name with its newest status.
+// PodByName returns the desired pod with that name and its latest status.
 func (l *Loop) PodByName(namespace, name string) (*v1.Pod, bool) {
 	l.mu.Lock()
 	pods := l.mu.pods
 	l.mu.Unlock()
 	for _, p := range pods {
 		if p.Namespace == namespace && p.Name == name {
-			return l.withStatus(p), true
-		}
-	}
-	return nil, false
-}
-
-// PodByUID returns the wanted pod of that UID with its newest status.
-func (l *Loop) PodByUID(uid types.UID) (*v1.Pod, bool) {
-	l.mu.Lock()
-	pods := l.mu.pods
-	l.mu.Unlock()
-	for _, p := range pods {
-		if p.UID == uid {
 			return l.withStatus(p), true
 		}
 	}

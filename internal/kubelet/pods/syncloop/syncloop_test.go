@@ -29,7 +29,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A world is a loop among parts that do nothing but record what they are told.
+// A world is a Loop whose dependencies only record their calls.
 type world struct {
 	*Loop
 	t        *testing.T
@@ -39,17 +39,17 @@ type world struct {
 	recorder *record.FakeRecorder
 	sweepErr error
 
-	mu      sync.Mutex
-	log     []string
-	infos   map[types.UID]lifecycle.Info
-	runtime []observed.Pod
-	listErr error
-	resize  *allocation.Pending // what was told last
-	steps   []string            // generations with memory that the workers got, and those that wait
-	asked   []types.UID         // whose admission was asked for
-	refused map[string]string   // by pod name: why it is not admitted
-	stored  map[types.UID]v1.PodStatus
-	slow    bool // pods that are killed take until they are ended
+	mu               sync.Mutex
+	log              []string
+	infos            map[types.UID]lifecycle.Info
+	runtime          []observed.Pod
+	listErr          error
+	resize           *allocation.Pending // the most recent calls
+	steps            []string            // generations and memory passed to workers, and pending resizes
+	pendingAdmission []types.UID         // the pods for which admission ran
+	rejections       map[string]string   // by pod name: the rejection reason
+	stored           map[types.UID]v1.PodStatus
+	slow             bool // killed pods keep terminating until the test finishes them
 }
 
 // Deliver gives the loop the full set of a source.
@@ -68,12 +68,12 @@ func newWorldOf(t *testing.T, pods *desired.Pods, running ...observed.Pod) *worl
 	return w
 }
 
-// newIdleWorld is newWorldOf, and does not run yet.
+// newIdleWorld is like newWorldOf, but does not start the loop.
 func newIdleWorld(t *testing.T, pods *desired.Pods, running ...observed.Pod) *world {
 	w := &world{
 		t: t, events: make(chan observed.Event), ended: make(chan struct{}, 1), decided: make(chan struct{}, 1), recorder: record.NewFakeRecorder(100),
 		infos: map[types.UID]lifecycle.Info{}, runtime: running,
-		refused: map[string]string{}, stored: map[types.UID]v1.PodStatus{},
+		rejections: map[string]string{}, stored: map[types.UID]v1.PodStatus{},
 	}
 	w.Loop = New(Config{
 		Log: slog.New(slog.DiscardHandler), Desired: pods,
@@ -90,14 +90,14 @@ func (w *world) record(format string, args ...any) {
 	w.log = append(w.log, fmt.Sprintf(format, args...))
 }
 
-// want compares what was told, but for what is told again and again.
+// want compares the recorded calls, ignoring the periodic ones.
 func (w *world) want(want ...string) {
 	w.t.Helper()
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if diff := cmp.Diff(want, w.log, cmpopts.EquateEmpty()); diff != "" {
-		w.t.Errorf("told (-want +got):\n%s", diff)
+		w.t.Errorf("calls (-want +got):\n%s", diff)
 	}
 	w.log = nil
 }
@@ -133,7 +133,7 @@ func (w *world) Update(req lifecycle.Request) {
 	w.infos[req.UID()] = info
 }
 
-func (w *world) Trigger(uid types.UID) { w.record("poke %s", uid) }
+func (w *world) Trigger(uid types.UID) { w.record("trigger %s", uid) }
 
 func (w *world) SyncKnown(func(types.UID) bool) {}
 
@@ -181,8 +181,8 @@ func (w *world) Admit(uid types.UID) { w.record("admit %s", uid) }
 func (w *world) admit(p *v1.Pod, others []*v1.Pod) Verdict {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.asked = append(w.asked, p.UID)
-	switch why := w.refused[p.Name]; why {
+	w.pendingAdmission = append(w.pendingAdmission, p.UID)
+	switch why := w.rejections[p.Name]; why {
 	case "":
 		return Verdict{}
 	case "waits":
@@ -224,9 +224,9 @@ func (w *world) sweepAll(_ context.Context, known func(types.UID) bool) error {
 	return w.sweepErr
 }
 
-func (w *world) Set(static, ending, mirrors []*v1.Pod, prune bool) {
+func (w *world) Set(static, terminating, mirrors []*v1.Pod, prune bool) {
 	var names []string
-	for what, pods := range map[string][]*v1.Pod{"static": static, "ending": ending, "mirror": mirrors} {
+	for what, pods := range map[string][]*v1.Pod{"static": static, "ending": terminating, "mirror": mirrors} {
 		for _, p := range pods {
 			names = append(names, what+" "+string(p.UID))
 		}
@@ -317,15 +317,15 @@ func TestLifeOfPods(t *testing.T) {
 		w.want("mirror of s is m", "observe a", "create a", "mirrors [mirror m, static s] true")
 
 		w.events <- observed.Event{UID: "a", Kind: observed.PodChanged}
-		w.want("poke a")
+		w.want("trigger a")
 
 		edited := pod("a", "db")
 		edited.ResourceVersion, edited.Labels = "2", map[string]string{"x": "y"}
 		w.Deliver(ctx, "api", []*v1.Pod{edited, mirror("m", "web", "s")})
 		w.want("observe a", "update a")
-		told := edited.DeepCopy()
-		told.ResourceVersion, told.Status.Phase = "3", v1.PodRunning
-		w.Deliver(ctx, "api", []*v1.Pod{told, mirror("m", "web", "s")})
+		emitted := edited.DeepCopy()
+		emitted.ResourceVersion, emitted.Status.Phase = "3", v1.PodRunning
+		w.Deliver(ctx, "api", []*v1.Pod{emitted, mirror("m", "web", "s")})
 		w.want("observe a")
 
 		w.mu.Lock()
@@ -345,9 +345,9 @@ func TestLifeOfPods(t *testing.T) {
 			t.Errorf("a = %v", p)
 		}
 
-		ending := told.DeepCopy()
-		ending.ResourceVersion, ending.DeletionTimestamp = "4", &metav1.Time{Time: time.Now()}
-		w.Deliver(ctx, "api", []*v1.Pod{ending, mirror("m", "web", "s")})
+		terminating := emitted.DeepCopy()
+		terminating.ResourceVersion, terminating.DeletionTimestamp = "4", &metav1.Time{Time: time.Now()}
+		w.Deliver(ctx, "api", []*v1.Pod{terminating, mirror("m", "web", "s")})
 		w.want("observe a", "update a")
 		w.Deliver(ctx, "api", []*v1.Pod{mirror("m", "web", "s")})
 		w.want("remove a")
@@ -358,7 +358,7 @@ func TestLifeOfPods(t *testing.T) {
 	})
 }
 
-func TestNothingGoesBeforeAllSourcesAreSeen(t *testing.T) {
+func TestNoCleanupBeforeAllSourcesAreSeen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, has("a", "db", observed.Running), has("x", "old", observed.Exited))
 		w.stored["a"] = v1.PodStatus{}
@@ -371,7 +371,7 @@ func TestNothingGoesBeforeAllSourcesAreSeen(t *testing.T) {
 	})
 }
 
-// TestSweepFails holds that what cannot be swept is tried again, and told once.
+// TestSweepFails checks that a failed sweep is retried and reported once.
 func TestSweepFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -405,7 +405,7 @@ func TestRuntimeIsListedFirst(t *testing.T) {
 		}
 		w.Deliver(ctx, "file", nil)
 		if ctx.Err() == nil {
-			t.Error("took a set before the runtime was listed")
+			t.Error("accepted a set before the runtime was listed")
 		}
 		w.mu.Lock()
 		w.listErr = nil
@@ -420,7 +420,7 @@ func TestRuntimeIsListedFirst(t *testing.T) {
 func TestAdmission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, has("runs", "runs", observed.Running), has("ran", "ran", observed.Exited))
-		w.refused = map[string]string{"runs": "TooBig", "ran": "TooBig", "big": "alone", "lone": "alone", "gone": "TooBig", "done": "TooBig"}
+		w.rejections = map[string]string{"runs": "TooBig", "ran": "TooBig", "big": "alone", "lone": "alone", "gone": "TooBig", "done": "TooBig"}
 		gone, done := pod("gone", "gone"), pod("done", "done")
 		gone.DeletionTimestamp = &metav1.Time{Time: time.Now()}
 		done.Status.Phase = v1.PodSucceeded
@@ -428,7 +428,7 @@ func TestAdmission(t *testing.T) {
 		w.want(
 			"observe runs", "create runs", // it runs: adopted, and counted first
 			"observe ran", "reject ran TooBig", "kill ran",
-			"observe gone", "create gone", // nothing to admit: they only end
+			"observe gone", "create gone", // terminating pods skip admission
 			"observe done", "create done",
 		)
 		w.Deliver(t.Context(), "file", []*v1.Pod{static("big", "big")})
@@ -448,7 +448,7 @@ func TestAdmission(t *testing.T) {
 		w.log = nil
 		w.mu.Unlock()
 
-		// There is room: the static pod starts, the other one stays rejected.
+		// Capacity is free: the static pod starts, and the other one stays rejected.
 		w.Deliver(t.Context(), "api", nil)
 		synctest.Wait()
 		w.end("runs", "gone", "ran", "done")
@@ -457,12 +457,12 @@ func TestAdmission(t *testing.T) {
 		defer w.mu.Unlock()
 		i := slices.Index(w.log, "admit big")
 		if i < 0 || !slices.Contains(w.log[i:], "create big") || slices.Contains(w.log, "create ran") {
-			t.Errorf("told %q", w.log)
+			t.Errorf("calls %q", w.log)
 		}
 	})
 }
 
-func TestEditWhileAgentWasDown(t *testing.T) {
+func TestEditWhileKubeletWasDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, has("old", "web", observed.Running), has("db", "db", observed.Running))
 		w.Deliver(t.Context(), "file", []*v1.Pod{static("new", "web"), static("db", "db")})
@@ -470,26 +470,26 @@ func TestEditWhileAgentWasDown(t *testing.T) {
 	})
 }
 
-func TestPutBackAndRejectedEdit(t *testing.T) {
+func TestReaddAndRejectedEdit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.Deliver(t.Context(), "api", nil)
 		w.Deliver(t.Context(), "file", []*v1.Pod{static("s", "web")})
 		synctest.Wait()
-		w.end("s") // its worker has forgotten it, though it is wanted
+		w.end("s") // desired, but without a worker
 		synctest.Wait()
 		w.mu.Lock()
 		if n := len(slices.DeleteFunc(w.log, func(l string) bool { return l != "create s" })); n != 2 {
 			t.Errorf("created %d times; want twice", n)
 		}
 		w.log = nil
-		w.refused["db"] = "Unsupported"
+		w.rejections["db"] = "Unsupported"
 		w.mu.Unlock()
 
 		w.Deliver(t.Context(), "file", []*v1.Pod{static("s", "web"), static("d", "db")})
 		w.want("reject d Unsupported", "mirrors [static d, static s] true")
 		w.mu.Lock()
-		w.refused = map[string]string{}
+		w.rejections = map[string]string{}
 		w.mu.Unlock()
 		edited := static("d", "db")
 		edited.Labels = map[string]string{"fixed": "yes"}
@@ -522,11 +522,11 @@ func TestReadinessGate(t *testing.T) {
 		p = p.DeepCopy()
 		p.ResourceVersion, p.Status.Conditions = "2", []v1.PodCondition{{Type: "lb", Status: v1.ConditionTrue}}
 		w.Deliver(t.Context(), "api", []*v1.Pod{p})
-		w.want("observe a", "create a", "observe a", "poke a")
+		w.want("observe a", "create a", "observe a", "trigger a")
 	})
 }
 
-func TestDuplicatesAreToldOnce(t *testing.T) {
+func TestDuplicatesAreReportedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		for range 3 {
@@ -535,12 +535,12 @@ func TestDuplicatesAreToldOnce(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		want := `Warning FailedValidation duplicate pod name "default/web": copy.yaml:7 (source "file") is left out, as web.yaml:1 (source "file") comes first; give one of them another name`
+		want := `Warning FailedValidation duplicate pod name "default/web": copy.yaml:7 (source "file") is ignored because web.yaml:1 (source "file") comes first; rename one of them`
 		if got := <-w.recorder.Events; got != want || len(w.recorder.Events) > 0 {
 			t.Errorf("events: %q and %d more, want %q", got, len(w.recorder.Events), want)
 		}
 		if got := w.Problems(); len(got) != 1 || got[0].Object != "Pod default/web" || !strings.HasPrefix(got[0].Message, "duplicate pod name") || got[0].Since.IsZero() {
-			t.Errorf("faults = %v", got)
+			t.Errorf("problems = %v", got)
 		}
 	})
 }
@@ -548,7 +548,7 @@ func TestDuplicatesAreToldOnce(t *testing.T) {
 func TestStalledLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(Config{Log: slog.New(slog.DiscardHandler)})
-		l.markTurn()
+		l.markIteration()
 		time.Sleep(5 * time.Minute)
 		if err := l.Healthy(); err != nil {
 			t.Error(err)

@@ -9,31 +9,30 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// decide has it known what becomes of pods whose admission waited.
-func (w *world) decide(refused map[string]string) {
+// decide resolves the undecided admissions.
+func (w *world) decide(rejections map[string]string) {
 	w.mu.Lock()
-	w.refused = refused
+	w.rejections = rejections
 	w.mu.Unlock()
 	w.decided <- struct{}{}
 }
 
-// TestAdmissionWaits holds that a pod starts once it is known that the node takes it,
-// and not before, whatever else is said of it; and that one that is to end does not
-// wait for that.
+// TestAdmissionWaits checks that a pod starts only once its admission is decided, whatever updates
+// arrive meanwhile, and that a pod that must terminate does not wait.
 func TestAdmissionWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.refused = map[string]string{"good": "waits", "bad": "waits", "ending": "waits", "gone": "waits"}
+		w.rejections = map[string]string{"good": "waits", "bad": "waits", "ending": "waits", "gone": "waits"}
 		pods := []*v1.Pod{pod("g", "good"), pod("b", "bad"), pod("e", "ending"), pod("x", "gone")}
 		w.Deliver(t.Context(), "api", pods)
 		w.wantDone("observe g", "observe b", "observe e", "observe x")
-		time.Sleep(10 * time.Second) // housekeeping, of which no pod makes a missing one
+		time.Sleep(10 * time.Second) // housekeeping must not treat the waiting pod as missing
 		w.wantDone()
 
-		edited, ending := pod("g", "good"), pod("e", "ending")
+		edited, terminating := pod("g", "good"), pod("e", "ending")
 		edited.ResourceVersion, edited.Labels = "2", map[string]string{"edited": "yes"}
-		ending.ResourceVersion, ending.DeletionTimestamp = "3", &metav1.Time{Time: time.Now()}
-		w.Deliver(t.Context(), "api", []*v1.Pod{edited, pods[1], ending})
+		terminating.ResourceVersion, terminating.DeletionTimestamp = "3", &metav1.Time{Time: time.Now()}
+		w.Deliver(t.Context(), "api", []*v1.Pod{edited, pods[1], terminating})
 		w.wantDone("remove x", "observe g", "observe e", "create e")
 
 		w.decide(map[string]string{"bad": "waits"})

@@ -1,10 +1,9 @@
-// Package poddir keeps the kubelet's own files about pods on the disk: their
-// folders, hosts files, termination messages and log folders.
+// Package poddir manages the kubelet's per-pod files: pod directories, hosts files, termination
+// messages and log directories.
 //
-// It writes below the kubelet's folder, that of all pods' logs and that of links to them, and
-// nowhere else: a name that would lead out of them is an error. Methods for
-// different pods may be called from any goroutine, those for one pod from one
-// at a time.
+// It writes only below the kubelet's root, the pod log directory and the log link directory. A name
+// that would escape them is an error. Methods may be called concurrently for different pods, but
+// not for the same pod.
 package poddir
 
 import (
@@ -21,17 +20,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// Dirs are the folders of all pods.
+// Dirs manages the directories of all pods.
 type Dirs struct {
-	root  string // the kubelet's folder
-	logs  string // the folder of all pods' logs
-	links string // the folder of links to them; empty: there is none
+	root  string // the kubelet's root directory
+	logs  string // the pod log directory
+	links string // the log link directory; empty if none
 }
 
-// New returns the folders below the kubelet's folder root and the folder logs.
+// New returns a Dirs for the kubelet's root directory and the pod log directory.
 func New(root, logs string) *Dirs { return &Dirs{root: root, logs: logs} }
 
-// Create makes a pod's folder with what is in each.
+// Create creates a pod's directory and its standard subdirectories.
 func (f *Dirs) Create(uid types.UID) error {
 	if err := checkNames(string(uid)); err != nil {
 		return err
@@ -45,7 +44,7 @@ func (f *Dirs) Create(uid types.UID) error {
 	return nil
 }
 
-// NodeHosts returns the node's own hosts file; a missing one is empty.
+// NodeHosts returns the node's hosts file. A missing file is treated as empty.
 func (f *Dirs) NodeHosts() ([]byte, error) {
 	content, err := os.ReadFile("/etc/hosts")
 	if errors.Is(err, fs.ErrNotExist) {
@@ -54,8 +53,8 @@ func (f *Dirs) NodeHosts() ([]byte, error) {
 	return content, err
 }
 
-// WriteHosts writes a pod's hosts file if it is not there as it should be. The
-// file itself is written over, because containers have it mounted.
+// WriteHosts writes a pod's hosts file if it is missing or differs. An existing file is overwritten
+// in place, because containers have it bind-mounted.
 func (f *Dirs) WriteHosts(uid types.UID, content []byte) (string, error) {
 	if err := checkNames(string(uid)); err != nil {
 		return "", err
@@ -70,9 +69,8 @@ func (f *Dirs) WriteHosts(uid types.UID, content []byte) (string, error) {
 	return path, atomicfile.Write(path, content, 0o644)
 }
 
-// TerminationLog makes the empty file that a container's run number attempt
-// writes its last words into. Any user may write it: the container's is not
-// known here.
+// TerminationLog creates the empty termination message file for one attempt of a container. The
+// file is world-writable, because the container's user is not known here.
 func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (string, error) {
 	if err := checkNames(string(uid), container); err != nil {
 		return "", err
@@ -82,7 +80,8 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 		return "", err
 	}
 	path := filepath.Join(dir, fmt.Sprint(attempt))
-	// Whatever lies there is of a container that never ran; a link is not followed.
+	// An existing file belongs to a container that never ran. Remove it so that a symlink is not
+	// followed.
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
@@ -90,14 +89,14 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 	if err != nil {
 		return "", err
 	}
-	return path, errors.Join(file.Chmod(0o666), file.Close()) // the umask may have cut it
+	return path, errors.Join(file.Chmod(0o666), file.Close()) // undo the umask
 }
 
-// checkNames refuses what is no plain name of a file.
+// checkNames rejects names that are not a single path element.
 func checkNames(names ...string) error {
 	for _, name := range names {
 		if !criconfig.IsPathElement(name) {
-			return fmt.Errorf("%q is not a name of a folder", name)
+			return fmt.Errorf("%q is not a valid directory name", name)
 		}
 	}
 	return nil

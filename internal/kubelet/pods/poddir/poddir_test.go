@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-func newFolders(t *testing.T) (f *Dirs, root string) {
+func newDirs(t *testing.T) (f *Dirs, root string) {
 	t.Helper()
 	root = t.TempDir()
 	f = New(filepath.Join(root, "kubelet"), filepath.Join(root, "logs"))
@@ -40,10 +40,10 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-// TestHostsFileIsTheSame holds that a new content goes into the file that
-// containers have mounted.
+// TestHostsFileIsTheSame checks that new content is written in place, to the file that containers
+// have mounted.
 func TestHostsFileIsTheSame(t *testing.T) {
-	f, _ := newFolders(t)
+	f, _ := newDirs(t)
 	if err := f.Create("u"); err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestHostsFileIsTheSame(t *testing.T) {
 }
 
 func TestTerminationLog(t *testing.T) {
-	f, root := newFolders(t)
+	f, root := newDirs(t)
 	outside := filepath.Join(root, "outside")
 	write(t, outside, "keep")
 	dir := criconfig.ContainerDir(filepath.Join(root, "kubelet"), "u", "c")
@@ -90,7 +90,7 @@ func TestTerminationLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !info.Mode().IsRegular() || info.Mode().Perm() != 0o666 || info.Size() != 0 {
-		t.Errorf("got %v of %d bytes, want an empty file for everybody", info.Mode(), info.Size())
+		t.Errorf("got %v of %d bytes, want an empty, world-writable file", info.Mode(), info.Size())
 	}
 	if got := read(t, outside); got != "keep" {
 		t.Errorf("the link was followed: %q", got)
@@ -98,7 +98,7 @@ func TestTerminationLog(t *testing.T) {
 }
 
 func TestLogs(t *testing.T) {
-	f, root := newFolders(t)
+	f, root := newDirs(t)
 	if _, ok := f.LastAttempt("ns", "p", "u", "c"); ok {
 		t.Error("a container without logs has an attempt")
 	}
@@ -133,12 +133,12 @@ func TestLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(root, "logs", "ns_p_u")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the folder is left: %v", err)
+		t.Errorf("the directory is left: %v", err)
 	}
 }
 
-func TestNamesThatLeadOut(t *testing.T) {
-	f, _ := newFolders(t)
+func TestEscapingNames(t *testing.T) {
+	f, _ := newDirs(t)
 	for _, uid := range []types.UID{"", ".", "..", "../x", "a/b", "/"} {
 		_, hosts := f.WriteHosts(uid, nil)
 		_, termination := f.TerminationLog(uid, "c", 0)
@@ -157,7 +157,7 @@ func TestNamesThatLeadOut(t *testing.T) {
 }
 
 func TestReadIn(t *testing.T) {
-	f, root := newFolders(t)
+	f, root := newDirs(t)
 	dir := filepath.Join(root, "volume")
 	write(t, filepath.Join(root, "outside"), "secret")
 	write(t, filepath.Join(dir, "sub", "file"), "text")

@@ -9,31 +9,31 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 )
 
-// TestPhaseOfAnEnd holds which phase, reason, Ready and DisruptionTarget a pod has
-// that the node ends.
-func TestPhaseOfAnEnd(t *testing.T) {
+// TestKilledPodPhase checks the phase, reason, Ready and DisruptionTarget of a pod that the node
+// kills.
+func TestKilledPodPhase(t *testing.T) {
 	deadline := func(p *v1.Pod) { p.Spec.ActiveDeadlineSeconds = new(int64(0)) }
 	two := func(p *v1.Pod) { p.Spec.Containers = append(p.Spec.Containers, v1.Container{Name: "b"}) }
 	shutdown := &KillReason{Reason: "Terminated", Message: "the node goes down", Disrupted: true}
 	tests := []struct {
-		name string
-		pod  *v1.Pod
-		end  *KillReason
-		seen []string // one after the other; after the last it has ended
-		want string
+		name       string
+		pod        *v1.Pod
+		killReason *KillReason
+		seen       []string // in sequence; the pod has terminated after the last
+		want       string
 	}{
-		{"it serves until it has ended", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running"}, "Failed Terminated True: the node goes down"},
+		{"ready until it has stopped", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running"}, "Failed Terminated True: the node goes down"},
 		{"it was killed", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running", "dead a:137"}, "Failed Terminated False: the node goes down"},
-		{"it ended well", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running", "dead a:0"}, "Succeeded  False: the node goes down"},
-		{"one of two ended well", pod(v1.RestartPolicyNever, "a", two), shutdown, []string{"a:running b:running", "dead a:0 b:1"}, "Failed Terminated False: the node goes down"},
+		{"it succeeded", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{"a:running", "dead a:0"}, "Succeeded  False: the node goes down"},
+		{"one of two succeeded", pod(v1.RestartPolicyNever, "a", two), shutdown, []string{"a:running b:running", "dead a:0 b:1"}, "Failed Terminated False: the node goes down"},
 		{"it never started", pod(v1.RestartPolicyAlways, "a"), shutdown, []string{""}, "Failed Terminated False: the node goes down"},
-		{"a static pod that ended well", pod(v1.RestartPolicyAlways, "a", static), shutdown, []string{"a:running", "dead a:0"}, "Failed Terminated False: the node goes down"},
+		{"a static pod that succeeded", pod(v1.RestartPolicyAlways, "a", static), shutdown, []string{"a:running", "dead a:0"}, "Failed Terminated False: the node goes down"},
 		{"its deadline was over", pod(v1.RestartPolicyAlways, "a", deadline), shutdown, []string{"a:running", "dead a:137"}, "Failed DeadlineExceeded False: the node goes down"},
-		{"it made room", pod(v1.RestartPolicyAlways, "a"), &KillReason{Reason: "Preempting", Message: "room", Disrupted: true}, []string{"dead a:1"}, "Failed Preempting False: Pod was preempted by Kubelet to accommodate a critical pod."},
+		{"it was preempted", pod(v1.RestartPolicyAlways, "a"), &KillReason{Reason: "Preempting", Message: "room", Disrupted: true}, []string{"dead a:1"}, "Failed Preempting False: Pod was preempted by Kubelet to accommodate a critical pod."},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			in := Input{Pod: tt.pod, Now: now, KillReason: tt.end}
+			in := Input{Pod: tt.pod, Now: now, KillReason: tt.killReason}
 			in.Previous = Compute(Input{Pod: tt.pod, Now: now, Observed: seen(tt.seen[0])})
 			for i, state := range tt.seen {
 				in.Observed, in.Ended = seen(state), i == len(tt.seen)-1
@@ -49,9 +49,9 @@ func TestPhaseOfAnEnd(t *testing.T) {
 	}
 }
 
-// TestEnd holds that a pod that the node ends is Failed for the node's reason,
-// and that this is told when nothing runs.
-func TestEnd(t *testing.T) {
+// TestKillReason checks that a killed pod is Failed with the node's reason, and that this is sent
+// only once nothing is running.
+func TestKillReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, pod(v1.RestartPolicyAlways, "a"))
 		defer func() { w.stop() }()
@@ -65,9 +65,9 @@ func TestEnd(t *testing.T) {
 		if s := w.Report(p, seen("a:running"), nil); s.Phase != v1.PodFailed || s.Reason != "Evicted" {
 			t.Errorf("phase %s, reason %s; want Failed, Evicted", s.Phase, s.Reason)
 		}
-		w.wantCalls() // it serves until it has ended
+		w.wantCalls() // ready until it has stopped
 		if _, c := podutil.GetPodCondition(&w.api.get("web").Status, v1.DisruptionTarget); c != nil {
-			t.Error("the disruption was told while containers run")
+			t.Error("the disruption was reported while containers run")
 		}
 
 		w.running.Store(false)
@@ -86,9 +86,9 @@ func TestEnd(t *testing.T) {
 	})
 }
 
-// TestEndByFault holds that no disruption is told of a pod whose own fault it
-// is, and that another's condition stays.
-func TestEndByFault(t *testing.T) {
+// TestKillWithoutDisruption checks that a pod killed through its own fault gets no
+// DisruptionTarget, and that another component's condition is preserved.
+func TestKillWithoutDisruption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		theirs := v1.PodCondition{Type: v1.DisruptionTarget, Status: v1.ConditionTrue, Reason: "EvictionByEvictionAPI"}
 		was := pod(v1.RestartPolicyAlways, "a")
@@ -114,9 +114,8 @@ func TestEndByFault(t *testing.T) {
 	})
 }
 
-// TestEndOfAPodThatHasEnded holds that an end that comes too late changes
-// nothing.
-func TestEndOfAPodThatHasEnded(t *testing.T) {
+// TestKillOfTerminalPod checks that a late kill reason changes nothing.
+func TestKillOfTerminalPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, pod(v1.RestartPolicyNever, "a"))
 		defer func() { w.stop() }()
@@ -130,10 +129,9 @@ func TestEndOfAPodThatHasEnded(t *testing.T) {
 	})
 }
 
-// TestEndOfAStaticPod holds that a static pod that the node ended is Failed as
-// long as this agent runs, and starts anew with the next one, whether its mirror
-// is seen early or late.
-func TestEndOfAStaticPod(t *testing.T) {
+// TestKillOfStaticPod checks that a killed static pod stays Failed while this kubelet runs and
+// starts afresh with the next one, whether its mirror is seen early or late.
+func TestKillOfStaticPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mirror := pod(v1.RestartPolicyAlways, "a")
 		mirror.UID = "m"
@@ -167,8 +165,8 @@ func TestEndOfAStaticPod(t *testing.T) {
 	})
 }
 
-// TestRejectedStaticPod holds that a static pod that was not admitted is not
-// Failed for good: the next agent may have room for it.
+// TestRejectedStaticPod checks that a rejected static pod is not Failed permanently: it may fit
+// after a kubelet restart.
 func TestRejectedStaticPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mirror := pod(v1.RestartPolicyAlways, "a")

@@ -15,17 +15,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// deadly is a runtime whose caller dies at one of its changes, before it is
-// made or after, with the answer lost.
-type deadly struct {
+// crashing is a runtime whose caller crashes at one mutating call, either before it takes effect or
+// after, losing the response.
+type crashing struct {
 	*cri.Runtime
 	die   context.CancelFunc
-	left  int // changes until then
+	left  int // mutating calls before the crash
 	after bool
 }
 
-// change makes a change, unless the caller dies first.
-func (d *deadly) change(ctx context.Context, do func() error) error {
+// change performs a mutating call, unless the caller crashes first.
+func (d *crashing) change(ctx context.Context, do func() error) error {
 	if d.left--; d.left >= 0 {
 		return do()
 	}
@@ -38,12 +38,12 @@ func (d *deadly) change(ctx context.Context, do func() error) error {
 	return ctx.Err()
 }
 
-func (d *deadly) RunSandbox(ctx context.Context, config *runtimeapi.PodSandboxConfig, handler string) (id string, err error) {
+func (d *crashing) RunSandbox(ctx context.Context, config *runtimeapi.PodSandboxConfig, handler string) (id string, err error) {
 	err = d.change(ctx, func() error { id, err = d.Runtime.RunSandbox(ctx, config, handler); return err })
 	return id, err
 }
 
-func (d *deadly) CreateContainer(ctx context.Context, sandboxID string, config *runtimeapi.ContainerConfig, sandbox *runtimeapi.PodSandboxConfig) (id string, err error) {
+func (d *crashing) CreateContainer(ctx context.Context, sandboxID string, config *runtimeapi.ContainerConfig, sandbox *runtimeapi.PodSandboxConfig) (id string, err error) {
 	err = d.change(ctx, func() error {
 		id, err = d.Runtime.CreateContainer(ctx, sandboxID, config, sandbox)
 		return err
@@ -51,29 +51,28 @@ func (d *deadly) CreateContainer(ctx context.Context, sandboxID string, config *
 	return id, err
 }
 
-func (d *deadly) StartContainer(ctx context.Context, id string) error {
+func (d *crashing) StartContainer(ctx context.Context, id string) error {
 	return d.change(ctx, func() error { return d.Runtime.StartContainer(ctx, id) })
 }
 
-func (d *deadly) StopContainer(ctx context.Context, id string, grace time.Duration) error {
+func (d *crashing) StopContainer(ctx context.Context, id string, grace time.Duration) error {
 	return d.change(ctx, func() error { return d.Runtime.StopContainer(ctx, id, grace) })
 }
 
-func (d *deadly) RemoveContainer(ctx context.Context, id string) error {
+func (d *crashing) RemoveContainer(ctx context.Context, id string) error {
 	return d.change(ctx, func() error { return d.Runtime.RemoveContainer(ctx, id) })
 }
 
-func (d *deadly) StopSandbox(ctx context.Context, id string) error {
+func (d *crashing) StopSandbox(ctx context.Context, id string) error {
 	return d.change(ctx, func() error { return d.Runtime.StopSandbox(ctx, id) })
 }
 
-func (d *deadly) RemoveSandbox(ctx context.Context, id string) error {
+func (d *crashing) RemoveSandbox(ctx context.Context, id string) error {
 	return d.change(ctx, func() error { return d.Runtime.RemoveSandbox(ctx, id) })
 }
 
-// TestDiesAtEachStep holds that whoever comes after a process that died at any
-// step of a pod's life goes on from there: no container twice, none restarted,
-// nothing left.
+// TestDiesAtEachStep checks that a new process resumes after a crash at any step of a pod's
+// lifecycle, without duplicating, restarting or leaking a container.
 func TestDiesAtEachStep(t *testing.T) {
 	for _, after := range []bool{false, true} {
 		died := true
@@ -81,9 +80,9 @@ func TestDiesAtEachStep(t *testing.T) {
 			t.Run(fmt.Sprintf("change %d, after=%v", n, after), func(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				var runtime *deadly
+				var runtime *crashing
 				w := newWorld(t, func(c *Config) {
-					runtime = &deadly{Runtime: c.Runtime.(*cri.Runtime), die: cancel, left: n, after: after}
+					runtime = &crashing{Runtime: c.Runtime.(*cri.Runtime), die: cancel, left: n, after: after}
 					c.Runtime = runtime
 				})
 				w.pod.Spec.InitContainers = []v1.Container{{Name: "side", Image: image, RestartPolicy: new(v1.ContainerRestartPolicyAlways)}}
@@ -116,7 +115,7 @@ func TestDiesAtEachStep(t *testing.T) {
 	}
 }
 
-// live brings the pod through its life, from where it is, until ctx ends.
+// live drives the pod through the rest of its lifecycle until ctx is done.
 func (w *world) live(ctx context.Context) {
 	w.t.Helper()
 	for range 4 {
@@ -140,13 +139,13 @@ func (w *world) live(ctx context.Context) {
 	}
 }
 
-// syncOnly is a step of a pod that lives.
+// syncOnly is the step for a running pod.
 func (w *world) syncOnly(ctx context.Context, st *observed.Status) error {
 	_, err := w.SyncPod(ctx, w.pod, nil, st)
 	return err
 }
 
-// step makes one step and reports whether ctx has ended.
+// step runs one step and reports whether ctx is done.
 func (w *world) step(ctx context.Context, do func(context.Context, *observed.Status) error) bool {
 	w.t.Helper()
 	err := do(ctx, w.inspect())

@@ -11,40 +11,40 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// keep has a pod among the wanted ones, in the place of an older version.
-func (l *Loop) keep(p *v1.Pod) {
+// setPod adds a desired pod or replaces its previous version.
+func (l *Loop) setPod(p *v1.Pod) {
 	l.pods[p.UID] = p
 	l.touched = append(l.touched, p)
 	if staticpod.IsStatic(p) {
-		l.statics++
+		l.staticVersion++
 		l.static[fullName(p)] = p
 	}
 }
 
-// drop takes a pod from the wanted ones.
-func (l *Loop) drop(p *v1.Pod) {
+// deletePod removes a desired pod.
+func (l *Loop) deletePod(p *v1.Pod) {
 	delete(l.pods, p.UID)
 	l.touched = append(l.touched, p)
 	if s := l.static[fullName(p)]; s != nil && s.UID == p.UID {
-		l.statics++
+		l.staticVersion++
 		delete(l.static, fullName(p))
 	}
 }
 
-// publish lets readers see the pods.
+// publish makes the loop's state visible to other goroutines.
 func (l *Loop) publish() {
-	faults := l.faults()
+	problems := l.problems()
 	defer l.cfg.Published()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.pods, l.mu.faults = published(l.mu.pods, l.pods, l.touched), faults
+	l.mu.pods, l.mu.problems = published(l.mu.pods, l.pods, l.touched), problems
 	l.mu.rejected, l.mu.seen = maps.Clone(l.rejected), l.seen.Has(staticpod.SourceAPI)
 	l.touched = nil
 }
 
-// published returns the pods that are wanted now, ordered by namespace and name,
-// given those before and what was kept or dropped since. The old list stays as it
-// is: readers may have it. Few changes cost a copy of the list, not a sort.
+// published returns the desired pods ordered by namespace and name, given the previous list and the
+// pods touched since. It does not modify before, which readers may still hold. A few changes cost a
+// copy rather than a sort.
 func published(before []*v1.Pod, wanted map[types.UID]*v1.Pod, touched []*v1.Pod) []*v1.Pod {
 	if len(touched) == 0 {
 		return before
@@ -56,7 +56,7 @@ func published(before []*v1.Pod, wanted map[types.UID]*v1.Pod, touched []*v1.Pod
 	for _, p := range touched {
 		i, found := slices.BinarySearchFunc(now, p, byName)
 		switch want := wanted[p.UID]; {
-		case want == nil || byName(want, p) != 0: // gone, or here under another name
+		case want == nil || byName(want, p) != 0: // removed or renamed
 			if found {
 				now = slices.Delete(now, i, i+1)
 			}

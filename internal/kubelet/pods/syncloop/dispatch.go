@@ -15,32 +15,32 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
 )
 
-// take merges what a source says and does what follows.
-func (l *Loop) take(d desired.Delivery) {
+// handleDelivery merges a delivery into the desired pods and dispatches the resulting updates.
+func (l *Loop) handleDelivery(d desired.Delivery) {
 	for _, u := range l.cfg.Desired.Merge(d, time.Now()) {
 		if len(u.Pods) > 0 {
 			l.cfg.Log.Debug("pods changed", "op", u.Op.String(), "source", u.Source)
 		}
 		l.dispatch(u)
 	}
-	if d.Kind == desired.Full { // nothing else says what the source does not have
+	if d.Kind == desired.Full { // only a full set shows which pods the source lacks
 		l.seen.Insert(d.Source)
 	}
-	l.keepOrder()
-	l.settle()
-	l.tellFaults()
+	l.syncOrder()
+	l.admitResizes()
+	l.emitProblemEvents()
 	l.publish()
-	if l.pictured != (picture{l.statics, l.allSeen()}) {
+	if l.lastMirrorSync != (mirrorState{l.staticVersion, l.allSeen()}) {
 		l.setMirrors()
 	}
 	if l.allSeen() {
-		l.allTaken()
+		l.markSynced()
 	}
 }
 
 func (l *Loop) dispatch(u desired.Update) {
 	pods, mirrors := split(u.Pods)
-	l.takeMirrors(u.Op, mirrors)
+	l.handleMirrors(u.Op, mirrors)
 	switch u.Op {
 	case desired.OpRemove:
 		l.removeAll(pods)
@@ -56,7 +56,7 @@ func (l *Loop) dispatch(u desired.Update) {
 		for _, p := range pods {
 			l.reconcile(p)
 		}
-	case desired.OpSet: // not told in the mode of the loop
+	case desired.OpSet: // not emitted in incremental mode
 	}
 }
 
@@ -71,9 +71,9 @@ func split(pods []*v1.Pod) (own, mirrors []*v1.Pod) {
 	return own, mirrors
 }
 
-// add takes in new pods. Those that run already come first, so that they are
-// counted when others are admitted; the others by age, as upstream does. Restored
-// pods were admitted by an earlier agent, and nobody is asked again.
+// add handles new pods. Running pods go first, so that their resources count when the others are
+// admitted; the rest are ordered by age, as upstream does. Restored pods were admitted by a
+// previous kubelet process and skip admission.
 func (l *Loop) add(pods []*v1.Pod, restored bool) {
 	running := l.running()
 	pods = slices.Clone(pods)
@@ -86,21 +86,21 @@ func (l *Loop) add(pods []*v1.Pod, restored bool) {
 		}
 		return cmp.Compare(a.CreationTimestamp.Unix(), b.CreationTimestamp.Unix())
 	})
-	// All of them first: each takes room that another's resize may want.
+	// Adopt all allocations first: each uses capacity that another pod's resize may request.
 	l.adoptAllocations(slices.DeleteFunc(slices.Clone(pods), func(p *v1.Pod) bool { return !running.Has(p.UID) }))
 	for _, p := range pods {
 		l.observe(p)
 		p = l.allocated(p)
-		l.keep(p)
-		if !restored && !running.Has(p.UID) && !ends(p) && !l.admit(p) {
+		l.setPod(p)
+		if !restored && !running.Has(p.UID) && !mustTerminate(p) && !l.admit(p) {
 			continue
 		}
 		l.start(p)
 	}
 }
 
-// create starts a pod, after what the runtime has of a static pod's
-// predecessors: they may be of an earlier agent and have no worker.
+// create passes a new pod to its worker. For a static pod it first removes predecessors of the same
+// name that have no worker, because a previous kubelet process created them.
 func (l *Loop) create(p *v1.Pod) {
 	if staticpod.IsStatic(p) {
 		known := l.states()
@@ -109,7 +109,7 @@ func (l *Loop) create(p *v1.Pod) {
 				continue
 			}
 			if _, ok := known[o.UID]; !ok {
-				l.cfg.Log.Info("ending an older pod before its successor starts", "pod", fullName(p), "podUID", o.UID)
+				l.cfg.Log.Info("terminating the previous pod of this name before starting its replacement", "pod", fullName(p), "podUID", o.UID)
 				l.cfg.Workers.Update(orphan(&o))
 			}
 		}
@@ -120,66 +120,66 @@ func (l *Loop) create(p *v1.Pod) {
 func (l *Loop) update(p *v1.Pod) {
 	l.observe(p)
 	p = l.allocated(p)
-	l.keep(p)
+	l.setPod(p)
 	if _, ok := l.rejected[p.UID]; ok && staticpod.IsStatic(p) {
 		if l.admit(p) {
 			l.start(p)
 		}
 		return
 	}
-	if l.asked.Has(p.UID) && ends(p) {
-		l.asked.Delete(p.UID)
-		l.start(p) // and ends at once, whoever is asked
+	if l.pendingAdmission.Has(p.UID) && mustTerminate(p) {
+		l.pendingAdmission.Delete(p.UID)
+		l.start(p) // terminates at once, without admission
 		return
 	}
-	if l.turns[p.UID] != nil || l.rooms[p.UID] != nil || l.asked.Has(p.UID) {
-		return // it starts as it is then
+	if l.awaitingDependencies[p.UID] != nil || l.awaitingPreemption[p.UID] != nil || l.pendingAdmission.Has(p.UID) {
+		return // the latest version is used when the pod starts
 	}
 	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Update, Pod: p, Mirror: l.mirrorOf(p)})
 }
 
-// reconcile takes in that only the status changed in the API. Conditions of
-// others may be readiness gates.
+// reconcile handles a change to a pod's status in the API. Conditions set by other components may
+// be readiness gates.
 func (l *Loop) reconcile(p *v1.Pod) {
 	l.observe(p)
 	p = l.allocated(p)
-	l.keep(p)
+	l.setPod(p)
 	if len(p.Spec.ReadinessGates) > 0 {
 		l.cfg.Workers.Trigger(p.UID)
 	}
 }
 
 func (l *Loop) remove(p *v1.Pod) {
-	l.drop(p)
+	l.deletePod(p)
 	delete(l.rejected, p.UID)
-	delete(l.turns, p.UID)
-	delete(l.rooms, p.UID)
-	l.asked.Delete(p.UID)
+	delete(l.awaitingDependencies, p.UID)
+	delete(l.awaitingPreemption, p.UID)
+	l.pendingAdmission.Delete(p.UID)
 	l.forgetResize(p)
-	if l.endsBefore(p) {
-		l.held[p.UID] = p
+	if l.hasTerminatingDependents(p) {
+		l.deferredStops[p.UID] = p
 		return
 	}
 	l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Remove, Pod: p})
 }
 
-// admit asks whether the node takes a pod, and rejects it if not. A rejected
-// pod of the API ends, as upstream has it: whoever made it makes another. Nobody
-// makes a static pod again, so it is asked about again later.
+// admit runs admission and reports whether the pod was admitted. A rejected API pod is killed, as
+// upstream does, and its controller creates a replacement. A static pod has no controller, so
+// housekeeping retries its admission.
 func (l *Loop) admit(p *v1.Pod) bool {
 	v := l.cfg.Admit(p, l.active(p))
 	if v.Wait {
-		l.asked.Insert(p.UID)
+		l.pendingAdmission.Insert(p.UID)
 		return false
 	}
-	l.asked.Delete(p.UID)
+	l.pendingAdmission.Delete(p.UID)
 	was, before := l.rejected[p.UID]
 	if v.Reason == "" || len(v.Preempt) > 0 {
-		l.makeRoom(p, v)
+		l.startPreemption(p, v)
 		if before {
 			delete(l.rejected, p.UID)
 			l.cfg.Statuses.Admit(p.UID)
-			l.cfg.Log.Info("pod admitted after all", "pod", fullName(p), "podUID", p.UID)
+			l.cfg.Log.Info("previously rejected pod admitted", "pod", fullName(p), "podUID", p.UID)
 		}
 		return true
 	}
@@ -197,26 +197,26 @@ func (l *Loop) admit(p *v1.Pod) bool {
 	return false
 }
 
-// askAgain asks about the pods of which it was not known whether the node takes
-// them. One that is to end by now needs not be admitted.
-func (l *Loop) askAgain() {
-	for uid := range l.asked {
+// retryPendingAdmissions retries the undecided admissions. A pod that must terminate by now skips
+// admission.
+func (l *Loop) retryPendingAdmissions() {
+	for uid := range l.pendingAdmission {
 		p := l.pods[uid]
-		if p != nil && (ends(p) || l.admit(p)) {
-			l.asked.Delete(uid)
+		if p != nil && (mustTerminate(p) || l.admit(p)) {
+			l.pendingAdmission.Delete(uid)
 			l.start(p)
 		}
 	}
 	l.publish()
 }
 
-// active are the pods, beside one, that hold resources of the node.
-func (l *Loop) active(but *v1.Pod) []*v1.Pod {
+// active returns the pods that hold node resources, except one.
+func (l *Loop) active(except *v1.Pod) []*v1.Pod {
 	states := l.states()
 	var active []*v1.Pod
 	for uid, p := range l.pods {
 		_, rejected := l.rejected[uid]
-		if uid == but.UID || rejected || lifecycle.Terminal(p) || states[uid].State >= lifecycle.Terminated {
+		if uid == except.UID || rejected || lifecycle.Terminal(p) || states[uid].State >= lifecycle.Terminated {
 			continue
 		}
 		active = append(active, p)
@@ -224,11 +224,11 @@ func (l *Loop) active(but *v1.Pod) []*v1.Pod {
 	return active
 }
 
-// ends reports whether a pod is not going to run, so that nobody needs to admit
-// it.
-func ends(p *v1.Pod) bool { return p.DeletionTimestamp != nil || lifecycle.Terminal(p) }
+// mustTerminate reports whether a pod is being deleted or is in a terminal phase. Such a pod needs
+// no admission.
+func mustTerminate(p *v1.Pod) bool { return p.DeletionTimestamp != nil || lifecycle.Terminal(p) }
 
-// observe tells the statuses what the API has of a pod.
+// observe passes the API's version of a pod to the status manager.
 func (l *Loop) observe(p *v1.Pod) {
 	if staticpod.IsStatic(p) {
 		l.cfg.Statuses.ObserveMirror(p, l.mirrorOf(p))
@@ -237,8 +237,7 @@ func (l *Loop) observe(p *v1.Pod) {
 	l.cfg.Statuses.Observe(p)
 }
 
-// mirrorOf returns the mirror that stands for this version of a static pod, or
-// nil.
+// mirrorOf returns the mirror pod for this version of a static pod, or nil.
 func (l *Loop) mirrorOf(p *v1.Pod) *v1.Pod {
 	if m := l.mirrors[fullName(p)]; m != nil && staticpod.IsStatic(p) && staticpod.Mirrors(m, p) {
 		return m
@@ -246,28 +245,28 @@ func (l *Loop) mirrorOf(p *v1.Pod) *v1.Pod {
 	return nil
 }
 
-// takeMirrors takes in what became of mirrors, and tells the statuses of the
-// static pods of their names; one that still ends has its mirror, too.
-func (l *Loop) takeMirrors(op desired.Op, mirrors []*v1.Pod) {
+// handleMirrors records changes to mirror pods and passes them to the status manager for the static
+// pods of the same names, including those that are still terminating.
+func (l *Loop) handleMirrors(op desired.Op, mirrors []*v1.Pod) {
 	if len(mirrors) == 0 {
 		return
 	}
-	ending := map[string][]*v1.Pod{}
-	for _, p := range l.ending(lifecycle.Finished) {
-		ending[fullName(p)] = append(ending[fullName(p)], p)
+	terminating := map[string][]*v1.Pod{}
+	for _, p := range l.terminating(lifecycle.Finished) {
+		terminating[fullName(p)] = append(terminating[fullName(p)], p)
 	}
-	l.statics++
+	l.staticVersion++
 	for _, m := range mirrors {
 		name := fullName(m)
 		if op != desired.OpRemove {
 			l.mirrors[name] = m
-		} else if now := l.mirrors[name]; now != nil && now.UID == m.UID { // no other has its name by now
+		} else if now := l.mirrors[name]; now != nil && now.UID == m.UID { // unless it was already replaced
 			delete(l.mirrors, name)
 		}
 		if p := l.static[name]; p != nil {
 			l.observe(p)
 		}
-		for _, p := range ending[name] {
+		for _, p := range terminating[name] {
 			if l.pods[p.UID] == nil {
 				l.observe(p)
 			}
@@ -275,55 +274,55 @@ func (l *Loop) takeMirrors(op desired.Op, mirrors []*v1.Pod) {
 	}
 }
 
-// ending are the static pods that no source has any more and whose workers have
-// not got beyond a state.
-func (l *Loop) ending(last lifecycle.State) []*v1.Pod {
-	var ending []*v1.Pod
+// terminating returns the static pods that were removed from their source and whose workers are not
+// past the state last.
+func (l *Loop) terminating(last lifecycle.State) []*v1.Pod {
+	var terminating []*v1.Pod
 	for _, info := range l.cfg.Workers.Snapshot() {
 		if p := info.Pod; p != nil && info.Removed && info.State <= last && staticpod.IsStatic(p) {
-			ending = append(ending, p)
+			terminating = append(terminating, p)
 		}
 	}
-	return ending
+	return terminating
 }
 
-// setMirrors tells what is to be seen in the API.
+// setMirrors passes the current static and mirror pods to the mirror pod manager.
 func (l *Loop) setMirrors() {
-	l.pictured = picture{l.statics, l.allSeen()}
-	l.cfg.Mirrors.Set(slices.Collect(maps.Values(l.static)), l.endingOrHeld(), slices.Collect(maps.Values(l.mirrors)), l.allSeen())
+	l.lastMirrorSync = mirrorState{l.staticVersion, l.allSeen()}
+	l.cfg.Mirrors.Set(slices.Collect(maps.Values(l.static)), l.removedStaticPods(), slices.Collect(maps.Values(l.mirrors)), l.allSeen())
 }
 
 func (l *Loop) allSeen() bool { return l.cfg.Desired.SeenAllSources(l.seen) }
 
-func (l *Loop) faults() []problem.Problem {
-	var faults []problem.Problem
+func (l *Loop) problems() []problem.Problem {
+	var problems []problem.Problem
 	for _, f := range l.cfg.Desired.Problems() {
-		faults = append(faults, problem.Problem{Object: problem.Pod(f.Pod.Namespace, f.Pod.Name), Message: f.Message, Since: l.told[keyOf(f)], Source: f.Source})
+		problems = append(problems, problem.Problem{Object: problem.Pod(f.Pod.Namespace, f.Pod.Name), Message: f.Message, Since: l.emitted[keyOf(f)], Source: f.Source})
 	}
 	for uid, r := range l.resizes {
 		if p := l.pods[uid]; p != nil && r.pending.Message != "" {
-			faults = append(faults, problem.Problem{Object: problem.Pod(p.Namespace, p.Name), Message: "its resize waits: " + r.pending.Message, Since: r.since})
+			problems = append(problems, problem.Problem{Object: problem.Pod(p.Namespace, p.Name), Message: "resize deferred: " + r.pending.Message, Since: r.since})
 		}
 	}
-	return append(faults, l.turnFaults()...)
+	return append(problems, l.dependencyProblems()...)
 }
 
-// tellFaults makes an event of each new fault.
-func (l *Loop) tellFaults() {
-	now := map[faultKey]time.Time{}
+// emitProblemEvents emits an event for each new problem.
+func (l *Loop) emitProblemEvents() {
+	now := map[problemKey]time.Time{}
 	for _, f := range l.cfg.Desired.Problems() {
 		key := keyOf(f)
-		since, told := l.told[key]
-		if !told {
+		since, emitted := l.emitted[key]
+		if !emitted {
 			since = time.Now()
-			l.cfg.Log.Warn("pod left out", "pod", fullName(f.Pod), "source", f.Source, "why", f.Message)
+			l.cfg.Log.Warn("ignoring conflicting pod", "pod", fullName(f.Pod), "source", f.Source, "why", f.Message)
 			l.cfg.Recorder.Event(f.Pod, v1.EventTypeWarning, reason.FailedValidation, f.Message)
 		}
 		now[key] = since
 	}
-	l.told = now
+	l.emitted = now
 }
 
-func keyOf(f desired.Problem) faultKey { return faultKey{f.Source, f.Message, f.Pod.UID} }
+func keyOf(f desired.Problem) problemKey { return problemKey{f.Source, f.Message, f.Pod.UID} }
 
 func fullName(p *v1.Pod) string { return p.Namespace + "/" + p.Name }

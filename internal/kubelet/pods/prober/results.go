@@ -2,24 +2,24 @@ package prober
 
 import "slices"
 
-// set stores a worker's answer and announces its pod if the answer is new.
+// set stores a worker's result and queues an update for its pod if the result has changed.
 func (p *Prober) set(w *worker, id string, healthy bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if w.removed {
 		return
 	}
-	have, known := p.answers[id][w.key.kind]
+	have, known := p.results[id][w.key.kind]
 	if known && have == healthy {
 		return
 	}
-	if p.answers[id] == nil {
-		p.answers[id] = map[kind]bool{}
+	if p.results[id] == nil {
+		p.results[id] = map[kind]bool{}
 	}
-	p.answers[id][w.key.kind] = healthy
-	w.answerID = id
+	p.results[id][w.key.kind] = healthy
+	w.resultID = id
 	if w.key.kind == startup && healthy {
-		// The container's other probes have waited for this.
+		// The container's other probes were waiting for this.
 		for _, k := range []kind{liveness, readiness} {
 			if other := p.workers[key{w.key.uid, w.key.container, k}]; other != nil {
 				other.wake.Notify()
@@ -32,17 +32,17 @@ func (p *Prober) set(w *worker, id string, healthy bool) {
 	p.wake.Notify()
 }
 
-// forget drops a worker's answer: its container was replaced.
+// forget drops a worker's result after its container was replaced.
 func (p *Prober) forget(w *worker) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.forgetLocked(w.answerID, w.key.kind)
-	w.answerID = ""
+	p.forgetLocked(w.resultID, w.key.kind)
+	w.resultID = ""
 }
 
 func (p *Prober) forgetLocked(id string, k kind) {
-	delete(p.answers[id], k)
-	if len(p.answers[id]) == 0 {
-		delete(p.answers, id)
+	delete(p.results[id], k)
+	if len(p.results[id]) == 0 {
+		delete(p.results, id)
 	}
 }

@@ -19,15 +19,15 @@ import (
 
 const private = "reg.example/app:2"
 
-// rightsWorld is a world whose registry gives an image only to ann, and whose
-// node remembers pulls.
-type rightsWorld struct {
+// authWorld is a world whose registry serves an image only to the user ann, and whose node records
+// pulls.
+type authWorld struct {
 	*world
 	dir string
 }
 
-func newRightsWorld(t *testing.T, verify pullauth.Policy, change func(*Config)) rightsWorld {
-	w := rightsWorld{dir: t.TempDir()}
+func newAuthWorld(t *testing.T, verify pullauth.Policy, change func(*Config)) authWorld {
+	w := authWorld{dir: t.TempDir()}
 	w.world = newWorld(t, func(c *Config) {
 		c.Records, c.Pulls.Verify = w.records(t), verify
 		if change != nil {
@@ -43,7 +43,7 @@ func newRightsWorld(t *testing.T, verify pullauth.Policy, change func(*Config)) 
 	return w
 }
 
-func (w *rightsWorld) records(t *testing.T) records {
+func (w *authWorld) records(t *testing.T) records {
 	t.Helper()
 	store, err := pullauth.NewStore(w.dir, nil)
 	if err != nil {
@@ -60,8 +60,8 @@ func pullSecret(name, user string) *v1.Secret {
 	return s
 }
 
-// ensure asks for the image for a pod of that name, with a pull secret perhaps.
-func (w *rightsWorld) ensure(name, secret string, policy v1.PullPolicy) error {
+// ensure requests the image for the named pod, optionally with a pull secret.
+func (w *authWorld) ensure(name, secret string, policy v1.PullPolicy) error {
 	w.t.Helper()
 	pod := w.pod.DeepCopy()
 	pod.Name, pod.UID = name, types.UID(name)
@@ -74,21 +74,21 @@ func (w *rightsWorld) ensure(name, secret string, policy v1.PullPolicy) error {
 	return err
 }
 
-func (w *rightsWorld) wantPulls(n int) {
+func (w *authWorld) wantPulls(n int) {
 	w.t.Helper()
 	if got := len(w.fake.Calls("PullImage")); got != n {
-		w.t.Errorf("got %d tries to pull, want %d", got, n)
+		w.t.Errorf("got %d pull attempts, want %d", got, n)
 	}
 }
 
-func (w *rightsWorld) must(err error) {
+func (w *authWorld) must(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Error(err)
 	}
 }
 
-func (w *rightsWorld) mustNot(err error, why string) {
+func (w *authWorld) mustNot(err error, why string) {
 	w.t.Helper()
 	var start *startError
 	if !errors.As(err, &start) || start.wait.Reason != why {
@@ -96,10 +96,10 @@ func (w *rightsWorld) mustNot(err error, why string) {
 	}
 }
 
-func TestRights(t *testing.T) {
+func TestImageAuthorization(t *testing.T) {
 	const ifNotPresent = v1.PullIfNotPresent
-	t.Run("a pod gets nothing for another's secret", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{}, nil)
+	t.Run("another pod's secret grants no access", func(t *testing.T) {
+		w := newAuthWorld(t, pullauth.Policy{}, nil)
 		w.must(w.ensure("p1", "a", ifNotPresent))
 		w.mustNot(w.ensure("p2", "", ifNotPresent), "ErrImagePull")
 		w.mustNot(w.ensure("p3", "", v1.PullNever), "ErrImageNeverPull")
@@ -107,26 +107,26 @@ func TestRights(t *testing.T) {
 		w.wantEvents(`Warning ErrImageNeverPull Container image "reg.example/app:2" is not present with pull policy of Never`)
 	})
 	t.Run("nor after a restart", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{}, nil)
+		w := newAuthWorld(t, pullauth.Policy{}, nil)
 		w.must(w.ensure("p1", "a", ifNotPresent))
-		w.puller.rights.records = w.records(t)
+		w.puller.authorizer.records = w.records(t)
 		w.mustNot(w.ensure("p2", "", ifNotPresent), "ErrImagePull")
 		w.must(w.ensure("p1", "a", ifNotPresent))
 		w.wantPulls(2)
 	})
 	t.Run("the same secret, and the same credentials, are enough", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{}, nil)
+		w := newAuthWorld(t, pullauth.Policy{}, nil)
 		w.secrets["same"] = pullSecret("same", "ann")
 		w.must(w.ensure("p1", "a", ifNotPresent))
 		w.must(w.ensure("p2", "a", v1.PullNever))
 		w.must(w.ensure("p3", "same", v1.PullNever))
-		w.secrets["a"] = pullSecret("a", "bob") // the secret is what counts, too
+		w.secrets["a"] = pullSecret("a", "bob") // the same secret also grants access
 		w.must(w.ensure("p4", "a", ifNotPresent))
 		w.wantPulls(1)
 		w.wantEvents(`Normal Pulled Container image "reg.example/app:2" already present on machine and can be accessed by the pod`)
 	})
-	t.Run("the node's credentials are everybody's", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{}, func(c *Config) {
+	t.Run("node credentials grant access to all pods", func(t *testing.T) {
+		w := newAuthWorld(t, pullauth.Policy{}, func(c *Config) {
 			c.ImageCredentials = func() ([]*v1.Secret, error) { return []*v1.Secret{pullSecret("n", "ann")}, nil }
 		})
 		w.must(w.ensure("p1", "", ifNotPresent))
@@ -134,7 +134,7 @@ func TestRights(t *testing.T) {
 		w.must(w.ensure("p2", "", ifNotPresent))
 		w.wantPulls(1)
 	})
-	t.Run("a provider's are the service account's", func(t *testing.T) {
+	t.Run("provider credentials grant access to the service account", func(t *testing.T) {
 		provided := func(uid string) providerFunc {
 			return func(context.Context, *v1.Pod, string) ([]criconfig.Credential, error) {
 				return []criconfig.Credential{{
@@ -143,36 +143,36 @@ func TestRights(t *testing.T) {
 				}}, errors.New("one of them is broken")
 			}
 		}
-		w := newRightsWorld(t, pullauth.Policy{}, func(c *Config) { c.Providers = provided("1") })
+		w := newAuthWorld(t, pullauth.Policy{}, func(c *Config) { c.Providers = provided("1") })
 		w.must(w.ensure("p1", "", ifNotPresent))
 		w.must(w.ensure("p2", "", ifNotPresent))
 		w.wantPulls(1)
 		w.puller.keyring.providers = provided("2")
-		w.must(w.ensure("p3", "", ifNotPresent)) // the registry says that it may
+		w.must(w.ensure("p3", "", ifNotPresent)) // the registry grants access
 		w.wantPulls(2)
 		w.wantEvents("Warning FailedToRetrieveImagePullSecret Unable to get image credentials from a provider: one of them is broken")
 	})
-	t.Run("what was put there is everybody's", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{}, nil)
+	t.Run("a preloaded image is open to all pods", func(t *testing.T) {
+		w := newAuthWorld(t, pullauth.Policy{}, nil)
 		w.fake.AddImage(private)
 		w.must(w.ensure("p1", "", ifNotPresent))
 		w.wantPulls(0)
 	})
-	t.Run("what is pinned is everybody's, though it was pulled", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{}, nil)
+	t.Run("a pinned image is open to all pods even if pulled", func(t *testing.T) {
+		w := newAuthWorld(t, pullauth.Policy{}, nil)
 		w.must(w.ensure("p1", "a", ifNotPresent))
 		w.fake.AddImage(private, func(i *runtimeapi.Image) { i.Pinned = true })
 		w.must(w.ensure("p2", "", ifNotPresent))
 		w.wantPulls(1)
 	})
-	t.Run("not what an agent that died was pulling", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{}, nil)
+	t.Run("not an image whose pull was interrupted by a crash", func(t *testing.T) {
+		w := newAuthWorld(t, pullauth.Policy{}, nil)
 		w.must(w.records(t).Begin(private))
 		w.fake.AddImage(private)
 		w.mustNot(w.ensure("p1", "", ifNotPresent), "ErrImagePull")
 	})
-	t.Run("not what came though nobody said so", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{}, nil)
+	t.Run("not an image whose pull result was lost", func(t *testing.T) {
+		w := newAuthWorld(t, pullauth.Policy{}, nil)
 		w.fake.Inject(crifake.Fault{Op: "PullImage", Err: context.DeadlineExceeded, Match: func(any) bool {
 			w.fake.AddImage(private)
 			return true
@@ -181,22 +181,22 @@ func TestRights(t *testing.T) {
 		w.mustNot(w.ensure("p2", "", ifNotPresent), "ErrImagePull")
 	})
 	t.Run("NeverVerify", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{Kind: kubeletconfig.NeverVerify}, nil)
+		w := newAuthWorld(t, pullauth.Policy{Kind: kubeletconfig.NeverVerify}, nil)
 		w.must(w.ensure("p1", "a", ifNotPresent))
 		w.must(w.ensure("p2", "", ifNotPresent))
 	})
-	t.Run("AlwaysVerify, but for what no registry has", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{Kind: kubeletconfig.AlwaysVerify}, nil)
+	t.Run("AlwaysVerify exempts local images", func(t *testing.T) {
+		w := newAuthWorld(t, pullauth.Policy{Kind: kubeletconfig.AlwaysVerify}, nil)
 		w.fake.AddImage(private)
 		w.mustNot(w.ensure("p1", "", ifNotPresent), "ErrImagePull")
 		w.main().Image = image
 		w.must(w.ensure("p2", "", ifNotPresent))
 	})
 	t.Run("NeverVerifyAllowlistedImages", func(t *testing.T) {
-		w := newRightsWorld(t, pullauth.Policy{Kind: kubeletconfig.NeverVerifyAllowlistedImages, Allowlist: []string{"reg.example/other"}}, nil)
+		w := newAuthWorld(t, pullauth.Policy{Kind: kubeletconfig.NeverVerifyAllowlistedImages, Allowlist: []string{"reg.example/other"}}, nil)
 		w.fake.AddImage(private)
 		w.mustNot(w.ensure("p1", "", ifNotPresent), "ErrImagePull")
-		w.puller.rights.policy.Allowlist = []string{"reg.example/*"}
+		w.puller.authorizer.policy.Allowlist = []string{"reg.example/*"}
 		w.must(w.ensure("p2", "", ifNotPresent))
 	})
 }
@@ -209,7 +209,7 @@ func (f providerFunc) Credentials(ctx context.Context, pod *v1.Pod, image string
 
 func TestImageMetrics(t *testing.T) {
 	metrics := prometheus.NewRegistry()
-	w := newRightsWorld(t, pullauth.Policy{}, func(c *Config) { c.Metrics = metrics })
+	w := newAuthWorld(t, pullauth.Policy{}, func(c *Config) { c.Metrics = metrics })
 	w.must(w.ensure("p1", "a", v1.PullIfNotPresent))
 	w.must(w.ensure("p2", "a", v1.PullIfNotPresent))
 	w.must(w.ensure("p3", "a", v1.PullAlways))

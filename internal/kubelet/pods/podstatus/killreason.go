@@ -1,0 +1,84 @@
+package podstatus
+
+import (
+	"slices"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
+)
+
+// A KillReason is why the node kills a pod, such as an eviction or a preemption.
+type KillReason struct {
+	Reason, Message string // for the pod's status, whose phase becomes Failed
+	Disrupted       bool   // also set DisruptionTarget: the node, not the pod, is the cause
+}
+
+func (e *KillReason) condition() v1.PodCondition {
+	message := e.Message
+	if e.Reason == reason.Preempting { // upstream uses a different message for the condition
+		message = "Pod was preempted by Kubelet to accommodate a critical pod."
+	}
+	return v1.PodCondition{
+		Type: v1.DisruptionTarget, Status: v1.ConditionTrue,
+		Reason: v1.PodReasonTerminationByKubelet, Message: message,
+	}
+}
+
+// apply fails the pod with e's reason, unless all its containers have succeeded or its deadline has
+// passed.
+func (e *KillReason) apply(s *v1.PodStatus) {
+	if e != nil && s.Phase != v1.PodSucceeded && s.Reason == "" {
+		s.Phase, s.Reason, s.Message = v1.PodFailed, e.Reason, e.Message
+	}
+}
+
+// appliedTo reports whether the terminal phase in s was set by e. Such a phase may predate the
+// containers' exit and is replaced if they all succeed.
+func (e *KillReason) appliedTo(s *v1.PodStatus) bool {
+	return e != nil && s.Phase == v1.PodFailed && s.Reason == e.Reason && s.Message == e.Message
+}
+
+// SetKillReason makes a pod Failed for a reason that its containers do not show. As upstream, a pod
+// whose containers then all succeed is Succeeded.
+//
+// Call it before asking the worker to kill the pod. The phase, and with disrupted the
+// DisruptionTarget condition, are sent once the pod has stopped. A pod that is already terminal is
+// unchanged, and the first reason wins.
+func (m *Manager) SetKillReason(uid types.UID, reason, message string, disrupted bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if e := m.entryLocked(uid); e.killReason == nil || e.finished {
+		e.killReason = &KillReason{Reason: reason, Message: message, Disrupted: disrupted}
+	}
+}
+
+// withDisruption copies the kubelet's DisruptionTarget condition from status into conditions if
+// report is true. A condition set by another component is preserved unless the kubelet's replaces
+// it.
+func withDisruption(conditions []v1.PodCondition, status *v1.PodStatus, report bool) []v1.PodCondition {
+	i := slices.IndexFunc(status.Conditions, isOwnDisruption)
+	switch {
+	case i >= 0 && report:
+		conditions = slices.DeleteFunc(conditions, func(c v1.PodCondition) bool { return c.Type == v1.DisruptionTarget })
+		return append(conditions, status.Conditions[i])
+	case !terminal(status):
+		return slices.DeleteFunc(conditions, isOwnDisruption) // left by an earlier instance of a static pod
+	}
+	return conditions
+}
+
+func isOwnDisruption(c v1.PodCondition) bool {
+	return c.Type == v1.DisruptionTarget && c.Reason == v1.PodReasonTerminationByKubelet
+}
+
+// rejectedText is upstream's prefix for the message of a rejected pod.
+const rejectedText = "Pod was rejected: "
+
+// failedByNode reports whether a pod is Failed because its node killed or rejected it.
+func failedByNode(s *v1.PodStatus) bool {
+	return s.Phase == v1.PodFailed && (s.Reason == reason.Evicted || strings.HasPrefix(s.Message, rejectedText) ||
+		slices.ContainsFunc(s.Conditions, isOwnDisruption))
+}
