@@ -93,7 +93,7 @@ func TestNodeShutdown(t *testing.T) {
 		})
 	}
 	n.endedBy("task", "Terminated", shutdownMessage, shutdownMessage)
-	n.statusSays("the login manager cannot be watched")
+	n.statusSays("cannot watch the login manager")
 	machine.StartBus()
 	n.held(machine, 1)
 	n.eventually("the fault is over", func() error {
