@@ -1,10 +1,8 @@
-// Package cadvisormetrics writes what a kubelet serves at /metrics/cadvisor: series of
-// control groups by the names and labels that cAdvisor made, which dashboards and alerts
-// are written for.
+// Package cadvisormetrics encodes the kubelet's /metrics/cadvisor endpoint: cgroup metrics under
+// cAdvisor's names and labels, on which existing dashboards and alerts depend.
 //
-// Append is pure. What is not known has no series. Series that nobody has a figure for on
-// today's kernels (hugetlb, perf events, load averages, sockets) are left out, as the
-// upstream kubelet leaves them out.
+// Append is a pure function. Unknown values produce no series. Like the upstream kubelet, the
+// package omits the hugetlb, perf event, load average and socket state metrics.
 package cadvisormetrics
 
 import (
@@ -14,73 +12,72 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
-// A Machine is what the machine has.
+// A Machine is the host's capacity and identity.
 type Machine struct {
 	Cores, MemoryBytes, SwapBytes int64
 	MachineID, SystemUUID, BootID string
 }
 
-// A Group is one control group: the whole machine ("/"), all pods, a pod, its sandbox or a
-// container.
+// A Group holds the stats of one cgroup: the root ("/"), all pods, a pod, a sandbox or a container.
 type Group struct {
-	ID string // its path
+	ID string // cgroup path
 
-	// Of a container, and of a sandbox, which has no Container.
-	Name      string // the runtime's identifier
-	Image     string // as the pod names it
-	Container string // as the pod names it
-	// Of these and a pod.
+	// Set for containers and sandboxes. A sandbox has no Container.
+	Name      string // runtime ID
+	Image     string // as in the pod spec
+	Container string // as in the pod spec
+	// Set for containers, sandboxes and pods.
 	Namespace, Pod string
 
-	Start     time.Time // zero: not known
+	Start     time.Time // zero if unknown
 	Reading   cgroupfs.Reading
 	Details   cgroupfs.Details
 	Processes cgroupfs.Value
-	Files     *Files   // nil: not known
-	Devices   []Device // those of Details, by name
+	Files     *Files   // nil if unknown
+	Devices   []Device // the devices of Details, with their names
 	Disks     []Disk
 	Network   []Interface
 }
 
-// A Device is what was read from and written to a block device.
+// A Device holds the I/O counters of a block device.
 type Device struct {
 	Name string // such as /dev/sda
 	IO   cgroupfs.DeviceIO
-	// Queue is what only the machine tells of a device; nil: nothing.
+	// Queue is available only for the root cgroup, and nil otherwise.
 	Queue *Queue
 }
 
-// A Queue is how a block device has worked, since the machine's start.
+// A Queue holds a block device's request queue counters since boot.
 type Queue struct {
 	ReadsMerged, WritesMerged uint64
-	ReadTime, WriteTime       time.Duration // of all reads and writes, added up
-	Current                   uint64        // requests that it works on now
-	Busy, Weighted            time.Duration // with any request, and times their number
+	ReadTime, WriteTime       time.Duration // summed over all requests
+	Current                   uint64        // requests in flight
+	Busy, Weighted            time.Duration // time with any request in flight, and that time weighted by their number
 }
 
-// A Disk is how much of a filesystem a group uses.
+// A Disk is a cgroup's usage of one filesystem.
 type Disk struct {
 	Device                    string // such as /dev/sda1; may be empty
 	Used, Limit               *uint64
 	InodesTotal, InodesUnused *uint64
 }
 
-// Files is what a group's processes have open.
+// Files counts the open files of a cgroup's processes.
 type Files struct {
-	Open, Sockets uint64  // descriptors, and those of them that are sockets
-	Limit         *uint64 // how many the first process may have; nil: not known, or there is none
+	Open, Sockets uint64  // all descriptors, and the sockets among them
+	Limit         *uint64 // soft limit of the first process; nil if unknown or unlimited
 }
 
-// An Interface is a network interface, and what it has carried.
+// An Interface holds the counters of a network interface.
 type Interface struct {
 	Name           string
 	Received, Sent Traffic
 }
 
-// Traffic counts since the interface was made.
+// Traffic counts one direction since the interface was created.
 type Traffic struct{ Bytes, Packets, Errors, Dropped uint64 }
 
-// Append appends all series to dst.
+// Append appends all series to dst in the Prometheus text format.
 func Append(dst []byte, machine *Machine, groups []Group) []byte {
 	if machine != nil {
 		dst = appendMachine(dst, machine)
@@ -92,7 +89,7 @@ func Append(dst []byte, machine *Machine, groups []Group) []byte {
 	for i := range families {
 		f := &families[i]
 		start := len(dst)
-		dst = appendHead(dst, f.name, f.kind, f.help)
+		dst = appendHeader(dst, f.name, f.kind, f.help)
 		w := writer{dst: dst, family: f}
 		for j := range groups {
 			w.labels, w.at = labels[j], groups[j].Reading.Time
@@ -111,18 +108,18 @@ func appendMachine(dst []byte, m *Machine) []byte {
 		name, help string
 		n          int64
 	}{
-		{"machine_cpu_cores", "Processors of the machine", m.Cores},
-		{"machine_memory_bytes", "Memory of the machine in bytes", m.MemoryBytes},
-		{"machine_swap_bytes", "Swap of the machine in bytes", m.SwapBytes},
+		{"machine_cpu_cores", "Number of logical CPU cores", m.Cores},
+		{"machine_memory_bytes", "Installed memory in bytes", m.MemoryBytes},
+		{"machine_swap_bytes", "Swap capacity in bytes", m.SwapBytes},
 	} {
-		dst = appendHead(dst, f.name, "gauge", f.help)
+		dst = appendHeader(dst, f.name, "gauge", f.help)
 		dst = append(append(append(append(dst, f.name...), '{'), labels...), "} "...)
 		dst = append(strconv.AppendInt(dst, f.n, 10), '\n')
 	}
 	return dst
 }
 
-// labels are the six that every series of a group has, empty where there is nothing.
+// labels returns the six labels of every series of a group, including empty ones.
 func (g *Group) labels() string {
 	var b []byte
 	for _, l := range [...][2]string{
@@ -137,12 +134,12 @@ func (g *Group) labels() string {
 type writer struct {
 	dst     []byte
 	family  *family
-	labels  string    // of the group
-	at      time.Time // of the group
+	labels  string    // of the current group
+	at      time.Time // of the current group
 	samples int
 }
 
-// value writes a sample with more labels, which are pairs of name and value.
+// value writes a sample. more holds extra labels as name and value pairs.
 func (w *writer) value(n float64, more ...string) {
 	w.samples++
 	w.dst = append(append(append(w.dst, w.family.name...), '{'), w.labels...)
@@ -156,7 +153,7 @@ func (w *writer) value(n float64, more ...string) {
 	w.dst = append(w.dst, '\n')
 }
 
-// known writes a sample of what is known, divided by what its unit takes.
+// known writes v divided by unit, if v is known.
 func (w *writer) known(v cgroupfs.Value, unit float64, more ...string) {
 	if v.Known {
 		w.value(float64(v.N)/unit, more...)
@@ -169,12 +166,12 @@ func (w *writer) pointer(n *uint64, more ...string) {
 	}
 }
 
-func appendHead(dst []byte, name, kind, help string) []byte {
+func appendHeader(dst []byte, name, kind, help string) []byte {
 	dst = append(append(append(append(dst, "# HELP "...), name...), ' '), help...)
 	return append(append(append(append(append(dst, "\n# TYPE "...), name...), ' '), kind...), '\n')
 }
 
-// appendLabel appends name="value", after a comma if something is before it.
+// appendLabel appends name="value", preceded by a comma if it follows another label.
 func appendLabel(dst []byte, name, value string) []byte {
 	if n := len(dst); n > 0 && dst[n-1] == '"' {
 		dst = append(dst, ',')
@@ -193,7 +190,7 @@ func appendLabel(dst []byte, name, value string) []byte {
 	return append(dst, '"')
 }
 
-// limit is a limit as cAdvisor has it: 0 is none.
+// limit converts a limit to cAdvisor's convention, where 0 means unlimited.
 func limit(v cgroupfs.Value) float64 {
 	if !v.Known {
 		return 0
@@ -201,5 +198,5 @@ func limit(v cgroupfs.Value) float64 {
 	return float64(v.N)
 }
 
-// seconds is a moment in seconds since 1970.
+// seconds converts t to seconds since the Unix epoch.
 func seconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }

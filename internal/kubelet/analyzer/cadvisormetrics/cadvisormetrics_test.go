@@ -17,11 +17,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
-var update = flag.Bool("update", false, "write the golden file anew")
+var update = flag.Bool("update", false, "rewrite the golden file")
 
 func known(n uint64) cgroupfs.Value { return cgroupfs.Value{N: n, Known: true} }
 
-// groups are the machine, a pod, its sandbox and its container.
+// groups returns the root cgroup, a pod, its sandbox and its container.
 func groups() []Group {
 	at := time.UnixMilli(1_700_000_000_123)
 	reading := cgroupfs.Reading{
@@ -58,7 +58,7 @@ func groups() []Group {
 
 var machine = &Machine{Cores: 2, MemoryBytes: 8 << 30, MachineID: "m", SystemUUID: "u", BootID: "b"}
 
-// TestAppend is golden: a name or a label that is changed breaks dashboards.
+// The output is golden: changing a name or a label breaks dashboards.
 func TestAppend(t *testing.T) {
 	const file = "testdata/metrics.txt"
 	got := Append([]byte("before\n"), machine, groups())
@@ -72,12 +72,11 @@ func TestAppend(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(got), string(want)); diff != "" {
-		t.Errorf("(-got +want), go test -update writes it anew:\n%s", diff)
+		t.Errorf("(-got +want), go test -update rewrites it:\n%s", diff)
 	}
 }
 
-// TestPrometheusReadsIt holds that what is written is what was meant, by the reader that
-// everybody has.
+// Prometheus's own parser reads back the intended values.
 func TestPrometheusReadsIt(t *testing.T) {
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	got, err := parser.TextToMetricFamilies(bytes.NewReader(Append(nil, machine, groups())))
@@ -107,14 +106,14 @@ func TestPrometheusReadsIt(t *testing.T) {
 func TestFamiliesAreSorted(t *testing.T) {
 	for i := range families {
 		if i > 0 && families[i-1].name >= families[i].name {
-			t.Errorf("%s stands behind %s", families[i].name, families[i-1].name)
+			t.Errorf("%s is listed after %s", families[i].name, families[i-1].name)
 		}
 	}
 }
 
 func TestNothingKnown(t *testing.T) {
 	got := string(Append(nil, nil, []Group{{ID: "/g", Reading: cgroupfs.Reading{Time: time.Unix(1, 0)}}}))
-	want := "# HELP container_last_seen When the figures were read, in seconds since 1970\n# TYPE container_last_seen gauge\n" +
+	want := "# HELP container_last_seen Time of the last sample, in seconds since the Unix epoch\n# TYPE container_last_seen gauge\n" +
 		`container_last_seen{container="",id="/g",image="",name="",namespace="",pod=""} 1 1000` + "\n"
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)

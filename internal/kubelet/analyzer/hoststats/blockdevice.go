@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
-// Device returns the name of a block device, such as /dev/sda1, by its numbers. Empty: there
-// is none with them, as of filesystems that are on no device.
+// Device returns the name of the block device with the given numbers, such as /dev/sda1. It returns
+// "" if there is none, as for a filesystem without a backing device.
 func (h *Host) Device(major, minor uint32) string {
 	link, err := os.Readlink(filepath.Join("/", h.root, "sys/dev/block", fmt.Sprintf("%d:%d", major, minor)))
 	if err != nil {
@@ -22,21 +22,21 @@ func (h *Host) Device(major, minor uint32) string {
 	return "/dev/" + filepath.Base(link)
 }
 
-// DeviceStats returns what a block device, such as /dev/sda1, has done since the machine's
-// start. ok is false for one that there is not.
-func (h *Host) DeviceStats(name string) (work cadvisormetrics.Device, ok bool, err error) {
+// DeviceStats returns the I/O counters since boot of a block device such as /dev/sda1. ok is false
+// if there is no such device.
+func (h *Host) DeviceStats(name string) (counters cadvisormetrics.Device, ok bool, err error) {
 	content, err := os.ReadFile(filepath.Join("/", h.root, "proc/diskstats"))
 	if err != nil {
 		return cadvisormetrics.Device{}, false, err
 	}
-	work, ok = parseDiskstats(content, filepath.Base(name))
-	work.Name = name
-	return work, ok, nil
+	counters, ok = parseDiskstats(content, filepath.Base(name))
+	counters.Name = name
+	return counters, ok, nil
 }
 
-// parseDiskstats finds a device in /proc/diskstats (the kernel's admin-guide/iostats): its
-// numbers and name, then reads, reads merged, sectors read and milliseconds of it, the same
-// of writes, requests under way, milliseconds with any, and milliseconds times requests.
+// parseDiskstats finds a device in /proc/diskstats (see the kernel's admin-guide/iostats). The
+// fields are major, minor and name; reads, merged reads, sectors read and milliseconds reading; the
+// same four for writes; requests in flight, milliseconds busy, and weighted milliseconds.
 func parseDiskstats(content []byte, device string) (cadvisormetrics.Device, bool) {
 	for line := range bytes.Lines(content) {
 		fields := bytes.Fields(line)

@@ -18,7 +18,7 @@ const diskstats = `   7       0 loop0 9 9 9 9 9 9 9 9 9 9 9
    8       3 sda3 1 2
 `
 
-func TestDeviceWork(t *testing.T) {
+func TestDeviceStats(t *testing.T) {
 	host := fakeHost(t, map[string]string{"proc/diskstats": diskstats})
 	got, ok, err := host.DeviceStats("/dev/sda1")
 	want := cadvisormetrics.Device{

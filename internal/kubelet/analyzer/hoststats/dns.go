@@ -12,30 +12,29 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// Where the machine's resolver settings are.
+// Paths of the host's resolver configuration.
 const (
 	resolvConf = "/etc/resolv.conf"
-	// systemd-resolved writes the servers that it asks itself here.
+	// resolvedConf lists systemd-resolved's upstream servers.
 	resolvedConf = "/run/systemd/resolve/resolv.conf"
 )
 
-// stubs are the addresses at which systemd-resolved answers the machine's own
-// programs. No pod with a network of its own reaches them.
+// stubs are systemd-resolved's loopback listeners, which a pod with its own network namespace
+// cannot reach.
 var stubs = []string{"127.0.0.53", "127.0.0.54"}
 
-// A Resolver knows the machine's resolver settings. It may be used by any
-// goroutine.
+// A Resolver reads the host's resolver configuration. It is safe for concurrent use.
 type Resolver struct {
 	log             *slog.Logger
-	plain, resolved string // paths; resolved is empty for a file that was named
+	plain, resolved string // paths; resolved is empty if a custom file is configured
 
 	mu      sync.Mutex // guards the fields below
 	last    criconfig.DNS
-	failure string // of the last reading; empty: it went well
+	failure string // error of the last read, or ""
 }
 
-// NewResolver returns a Resolver of the settings in file; empty: the machine's. It
-// reads nothing.
+// NewResolver returns a Resolver for file, or for the host's /etc/resolv.conf if file is empty. It
+// does no I/O.
 func NewResolver(file string, log *slog.Logger) *Resolver {
 	if file == "" || file == resolvConf {
 		return &Resolver{log: log, plain: resolvConf, resolved: resolvedConf}
@@ -43,18 +42,17 @@ func NewResolver(file string, log *slog.Logger) *Resolver {
 	return &Resolver{log: log, plain: file}
 }
 
-// DNS returns the settings as they are now, which change when the machine gets
-// another lease or network. On a machine with systemd-resolved they are the
-// servers behind it, as kubeadm configures the upstream kubelet; a file that was
-// named is taken as it is. If they cannot be read, they are the last ones; a
-// missing file of the machine's has none.
+// DNS returns the current configuration, which changes with the host's DHCP lease or network. On a
+// host with systemd-resolved it returns the upstream servers, as kubeadm arranges for the upstream
+// kubelet; a custom file is used as is. After a read error it returns the last configuration. A
+// missing /etc/resolv.conf yields an empty one.
 func (r *Resolver) DNS() criconfig.DNS {
 	dns, err := r.read()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil {
 		if r.failure != err.Error() {
-			r.log.Warn("resolver settings cannot be read; pods get the last ones", "err", err)
+			r.log.Warn("cannot read the resolver configuration; using the last valid one", "err", err)
 		}
 		r.failure = err.Error()
 		return r.last
@@ -74,17 +72,17 @@ func (r *Resolver) read() (criconfig.DNS, error) {
 	if err != nil || !slices.ContainsFunc(dns.Servers, func(s string) bool { return slices.Contains(stubs, s) }) {
 		return dns, err
 	}
-	behind, err := readDNS(r.resolved)
+	upstream, err := readDNS(r.resolved)
 	if errors.Is(err, fs.ErrNotExist) {
 		return dns, nil
 	}
-	return behind, err
+	return upstream, err
 }
 
 func readDNS(path string) (criconfig.DNS, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return criconfig.DNS{}, fmt.Errorf("resolver settings: %w", err)
+		return criconfig.DNS{}, fmt.Errorf("read the resolver configuration: %w", err)
 	}
 	return criconfig.ParseResolvConf(text), nil
 }

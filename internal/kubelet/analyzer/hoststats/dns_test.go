@@ -29,24 +29,24 @@ func TestResolver(t *testing.T) {
 	write(r.plain, "nameserver 192.0.2.1\nsearch example.org\n")
 	want("192.0.2.1", "example.org")
 	write(r.resolved, "nameserver 192.0.2.9\nsearch stale.example\n")
-	want("192.0.2.1", "example.org") // not the stub's: left over
+	want("192.0.2.1", "example.org") // stale, because resolv.conf does not point at the stub
 	write(r.plain, "nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch example.org\n")
 	want("192.0.2.9", "stale.example")
-	write(r.resolved, "nameserver 192.0.2.10\n") // another lease
+	write(r.resolved, "nameserver 192.0.2.10\n") // a new DHCP lease
 	want("192.0.2.10", "")
 
 	if err := os.Remove(r.resolved); err != nil {
 		t.Fatal(err)
 	}
-	want("127.0.0.53", "example.org") // nothing better is known
+	want("127.0.0.53", "example.org") // falls back to the stub
 
-	// What is no file cannot be read, and is told once.
+	// A read error is logged once.
 	if err := os.Mkdir(r.resolved, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	want("127.0.0.53", "example.org")
 	want("127.0.0.53", "example.org")
-	if n := strings.Count(log.String(), "cannot be read"); n != 1 {
+	if n := strings.Count(log.String(), "cannot read"); n != 1 {
 		t.Errorf("told %d times:\n%s", n, &log)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
 )
 
-// Network is Interfaces in the form of the Summary.
+// Network is like Interfaces but returns the Summary's type.
 func (h *Host) Network(process int) ([]stats.InterfaceStats, error) {
 	interfaces, err := h.Interfaces(process)
 	if err != nil {
@@ -29,8 +29,8 @@ func (h *Host) Network(process int) ([]stats.InterfaceStats, error) {
 	return all, nil
 }
 
-// Interfaces returns what the network interfaces that a process has have carried, but for
-// the loopback; 0 is our own process.
+// Interfaces returns the counters of the interfaces in a process's network namespace, except
+// loopback. PID 0 means the current process.
 func (h *Host) Interfaces(process int) ([]cadvisormetrics.Interface, error) {
 	content, err := os.ReadFile(filepath.Join("/", h.root, "proc", procName(process), "net/dev"))
 	if err != nil {
@@ -39,9 +39,8 @@ func (h *Host) Interfaces(process int) ([]cadvisormetrics.Interface, error) {
 	return parseInterfaces(content), nil
 }
 
-// parseInterfaces reads /proc/net/dev: after the name eight numbers of what came, then
-// eight of what went; of each, the first four are bytes, packets, errors and what was
-// dropped.
+// parseInterfaces parses /proc/net/dev. Each name is followed by eight receive counters and eight
+// transmit counters, of which the first four are bytes, packets, errors and drops.
 func parseInterfaces(content []byte) []cadvisormetrics.Interface {
 	var all []cadvisormetrics.Interface
 	for line := range bytes.Lines(content) {
@@ -54,9 +53,9 @@ func parseInterfaces(content []byte) []cadvisormetrics.Interface {
 		var n [16]uint64
 		var err error
 		for i := range n {
-			var bad error
-			n[i], bad = strconv.ParseUint(fields[i], 10, 64)
-			err = errors.Join(err, bad)
+			var parseErr error
+			n[i], parseErr = strconv.ParseUint(fields[i], 10, 64)
+			err = errors.Join(err, parseErr)
 		}
 		if err != nil {
 			continue
@@ -70,7 +69,7 @@ func parseInterfaces(content []byte) []cadvisormetrics.Interface {
 	return all
 }
 
-// BootTime returns when the machine started.
+// BootTime returns when the host booted.
 func (h *Host) BootTime() (time.Time, error) {
 	content, err := os.ReadFile(filepath.Join("/", h.root, "proc/stat"))
 	if err != nil {

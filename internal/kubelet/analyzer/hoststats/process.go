@@ -18,16 +18,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
 )
 
-// ticks are what /proc counts processor time in, a second. It is part of the kernel's
-// interface and the same on every machine.
+// ticks is USER_HZ, the number of clock ticks per second in /proc. It is part of the kernel's ABI
+// and the same on every host.
 const ticks = 100
 
-// Process returns what one process, with all its threads, has used and uses, without its
-// children; 0 is our own. The processor time has steps of ten milliseconds. The working set
-// is what is resident: what of that could be had back the kernel does not tell of a process.
+// Process returns the resource usage of a process and its threads, excluding children. PID 0 means
+// the current process. CPU time has a resolution of 10 ms. The working set equals the resident set,
+// because the kernel does not report reclaimable memory per process.
 func (h *Host) Process(process int) (stats.ContainerStats, error) {
-	who := procName(process)
-	dir := filepath.Join("/", h.root, "proc", who)
+	pid := procName(process)
+	dir := filepath.Join("/", h.root, "proc", pid)
 	stat, err := os.ReadFile(filepath.Join(dir, "stat"))
 	if err != nil {
 		return stats.ContainerStats{}, err
@@ -42,11 +42,11 @@ func (h *Host) Process(process int) (stats.ContainerStats, error) {
 	}
 	p, err := parseStat(string(stat))
 	if err != nil {
-		return stats.ContainerStats{}, fmt.Errorf("read /proc/%s/stat: %w", who, err)
+		return stats.ContainerStats{}, fmt.Errorf("read /proc/%s/stat: %w", pid, err)
 	}
 	now, memory := metav1.Now(), parseMeminfo(status)
 	if memory["VmRSS"] == 0 {
-		return stats.ContainerStats{}, fmt.Errorf("process %s has no memory: it has ended", who)
+		return stats.ContainerStats{}, fmt.Errorf("process %s has no resident memory: it has exited", pid)
 	}
 	inBytes := func(name string) *uint64 {
 		n := uint64(memory[name]) //nolint:gosec // never negative
@@ -63,8 +63,8 @@ func (h *Host) Process(process int) (stats.ContainerStats, error) {
 	}, nil
 }
 
-// Cgroup returns the group of cgroup v2 that a process is in, 0 our own. It is empty on a
-// machine without that hierarchy, and for a process that has ended.
+// Cgroup returns the cgroup v2 path of a process; 0 means the current one. It returns "" if the
+// host has no v2 hierarchy or the process has exited.
 func (h *Host) Cgroup(process int) string {
 	groups, _ := os.ReadFile(filepath.Join("/", h.root, "proc", procName(process), "cgroup"))
 	for line := range strings.Lines(string(groups)) {
@@ -75,7 +75,7 @@ func (h *Host) Cgroup(process int) string {
 	return ""
 }
 
-// procName is a process's name in /proc; 0 is our own.
+// procName returns a process's directory name in /proc; 0 means the current process.
 func procName(process int) string {
 	if process > 0 {
 		return strconv.Itoa(process)
@@ -83,31 +83,31 @@ func procName(process int) string {
 	return "self"
 }
 
-// processStat is what is used of /proc/PID/stat.
+// processStat holds the fields used from /proc/PID/stat.
 type processStat struct {
 	faults, majorFaults uint64
-	busy, started       uint64 // ticks, of processor time and since the machine's start
+	busy, started       uint64 // in ticks: CPU time, and start time since boot
 }
 
-// parseStat reads /proc/PID/stat (proc(5)). The second field, in brackets, may hold
-// anything.
+// parseStat parses /proc/PID/stat (see proc(5)). The second field, in parentheses, may contain any
+// character.
 func parseStat(text string) (processStat, error) {
 	end := strings.LastIndexByte(text, ')')
 	fields := strings.Fields(text[end+1:])
 	if end < 0 || len(fields) < 20 {
-		return processStat{}, errors.New("it has too few fields")
+		return processStat{}, errors.New("too few fields")
 	}
 	var err error
-	field := func(number int) uint64 { // as in proc(5), from 1 on
-		n, bad := strconv.ParseUint(fields[number-3], 10, 64)
-		err = errors.Join(err, bad)
+	field := func(number int) uint64 { // numbered from 1, as in proc(5)
+		n, parseErr := strconv.ParseUint(fields[number-3], 10, 64)
+		err = errors.Join(err, parseErr)
 		return n
 	}
 	p := processStat{faults: field(10), majorFaults: field(12), busy: field(14) + field(15), started: field(22)}
 	return p, err
 }
 
-// Files returns how many files and sockets a process has open, and may have.
+// Files returns a process's open file and socket counts and its open file limit.
 func (h *Host) Files(process int) (cadvisormetrics.Files, error) {
 	dir := filepath.Join("/", h.root, "proc", strconv.Itoa(process))
 	entries, err := os.ReadDir(filepath.Join(dir, "fd"))
@@ -127,7 +127,7 @@ func (h *Host) Files(process int) (cadvisormetrics.Files, error) {
 	for line := range strings.Lines(string(limits)) {
 		if rest, ok := strings.CutPrefix(line, "Max open files"); ok {
 			if fields := strings.Fields(rest); len(fields) > 0 {
-				if n, err := strconv.ParseUint(fields[0], 10, 64); err == nil { // "unlimited" is none
+				if n, err := strconv.ParseUint(fields[0], 10, 64); err == nil { // "unlimited" leaves Limit nil
 					files.Limit = &n
 				}
 			}
@@ -136,8 +136,8 @@ func (h *Host) Files(process int) (cadvisormetrics.Files, error) {
 	return files, nil
 }
 
-// Listener returns the process that listens on a unix socket of this machine. 0: it is not
-// to be seen from here, as one in another PID namespace.
+// Listener returns the PID of the process that listens on a Unix socket, or 0 if that process is
+// not visible, as in another PID namespace.
 func (*Host) Listener(ctx context.Context, path string) (process int, err error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
 	if err != nil {
@@ -149,10 +149,10 @@ func (*Host) Listener(ctx context.Context, path string) (process int, err error)
 		return 0, err
 	}
 	var peer *unix.Ucred
-	var asked error
-	err = raw.Control(func(fd uintptr) { peer, asked = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
-	if err = errors.Join(err, asked); err != nil {
-		return 0, fmt.Errorf("ask who listens on %s: %w", path, err)
+	var credErr error
+	err = raw.Control(func(fd uintptr) { peer, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) })
+	if err = errors.Join(err, credErr); err != nil {
+		return 0, fmt.Errorf("get the peer credentials of %s: %w", path, err)
 	}
 	return int(peer.Pid), nil
 }

@@ -32,13 +32,13 @@ func TestProcess(t *testing.T) {
 		t.Errorf("300 ticks are %d ns, want 3 s", n)
 	}
 	if at := got.StartTime.Unix(); at != 1_700_000_005 {
-		t.Errorf("started at %d, want 500 ticks after the machine", at)
+		t.Errorf("started at %d, want 500 ticks after boot", at)
 	}
 	m := got.Memory
 	if *m.UsageBytes != 2<<20 || *m.WorkingSetBytes != 2<<20 || *m.RSSBytes != 1<<20 || *m.PageFaults != 1500 || *m.MajorPageFaults != 3 || *got.Swap.SwapUsageBytes != 4096 {
 		t.Errorf("memory %+v, swap %+v", m, got.Swap)
 	}
-	for process, want := range map[int]string{43: "has ended", 44: "too few fields", 45: "no such file"} {
+	for process, want := range map[int]string{43: "has exited", 44: "too few fields", 45: "no such file"} {
 		if _, err := host.Process(process); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("process %d: %v, want %q", process, err, want)
 		}
@@ -51,7 +51,7 @@ func TestOwnProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	if *got.Memory.RSSBytes < 1<<20 || *got.Memory.WorkingSetBytes < *got.Memory.RSSBytes || got.StartTime.After(time.Now()) || *got.Memory.PageFaults == 0 {
-		t.Errorf("our own process: %+v", got.Memory)
+		t.Errorf("the current process: %+v", got.Memory)
 	}
 }
 
@@ -79,7 +79,7 @@ func TestFiles(t *testing.T) {
 		t.Error("a process that is gone has files")
 	}
 	if got, err := New("/").Files(os.Getpid()); err != nil || got.Open == 0 || got.Limit == nil {
-		t.Errorf("our own process: %+v, %v", got, err)
+		t.Errorf("the current process: %+v, %v", got, err)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestListener(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "socket")
 	host := New("/")
 	if _, err := host.Listener(t.Context(), path); err == nil {
-		t.Error("nobody listens and somebody was found")
+		t.Error("found a listener on an unused socket")
 	}
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "unix", path)
 	if err != nil {
@@ -95,11 +95,11 @@ func TestListener(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = listener.Close() })
 	if got, err := host.Listener(t.Context(), path); err != nil || got != os.Getpid() {
-		t.Errorf("got %d, %v, want our own %d", got, err, os.Getpid())
+		t.Errorf("got %d, %v, want the current PID %d", got, err, os.Getpid())
 	}
 }
 
-// FuzzParseStat holds that a program's name, which it chooses, changes nothing.
+// The process name, which the process controls, cannot affect the parsed fields.
 func FuzzParseStat(f *testing.F) {
 	f.Add("a (b) c", " 1 2 3")
 	f.Add(") S 1 1 1 1 1 1 9 9 9 9", "")
@@ -110,7 +110,7 @@ func FuzzParseStat(f *testing.F) {
 			t.Errorf("%q: %+v, %v", name, got, err)
 		}
 		if _, err := parseStat(more); err == nil && !strings.Contains(more, ")") {
-			t.Errorf("%q has no name and is taken", more)
+			t.Errorf("%q has no name but was accepted", more)
 		}
 	})
 }

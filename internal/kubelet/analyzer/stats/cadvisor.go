@@ -13,53 +13,53 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
-// details are what cAdvisor's series need of the machine.
+// details provides the host information for cAdvisor metrics.
 type details interface {
 	Machine() (v1.ResourceList, v1.NodeSystemInfo, error)
 	Interfaces(process int) ([]cadvisormetrics.Interface, error)
 	Files(process int) (cadvisormetrics.Files, error)
 }
 
-// devices are the machine's block devices.
+// devices describes the host's block devices.
 type devices interface {
-	// Device names one by its numbers, empty if there is none.
+	// Device returns the name of the device with the given numbers, or "".
 	Device(major, minor uint32) string
-	// DeviceStats is what one has done; false: there is none of the name.
+	// DeviceStats returns the I/O counters of a device. ok is false if there is no such device.
 	DeviceStats(name string) (work cadvisormetrics.Device, ok bool, err error)
 }
 
-// target is a control group that cAdvisor's series are read of.
+// target is a cgroup to read cAdvisor metrics from.
 type target struct {
-	group   cadvisormetrics.Group // what is known of it beforehand
-	network networkOwner          // whose it has
+	group   cadvisormetrics.Group // the fields known before reading the cgroup
+	network networkOwner          // which network namespace to report
 	disks   []diskUse
 }
 
 type networkOwner int
 
-// The networks that a group may tell of.
+// The network namespaces that a target can report.
 const (
-	noNetwork      networkOwner = iota
-	machineNetwork              // our own
-	groupNetwork                // that of any process of the group
+	noNetwork    networkOwner = iota
+	hostNetwork               // the host's
+	groupNetwork              // that of any process in the cgroup
 )
 
-// diskUse is what a group has of a filesystem.
+// diskUse is a cgroup's usage of one filesystem.
 type diskUse struct {
-	path string // somewhere on it; empty: not known
+	path string // any path on the filesystem; empty if unknown
 	of   *statsapi.FsStats
 }
 
-// nodeTargets are the machine and all pods.
+// nodeTargets returns the targets for the root cgroup and for all pods together.
 func (c *Collector) nodeTargets(node *statsapi.NodeStats) []target {
-	machine := target{group: cadvisormetrics.Group{ID: "/", Start: node.StartTime.Time}, network: machineNetwork}
+	machine := target{group: cadvisormetrics.Group{ID: "/", Start: node.StartTime.Time}, network: hostNetwork}
 	if node.Fs != nil {
 		machine.disks = append(machine.disks, diskUse{c.cfg.Dir, node.Fs})
 	}
 	return []target{machine, {group: cadvisormetrics.Group{ID: c.cfg.PodGroups.AllPods(), Start: node.StartTime.Time}}}
 }
 
-// podTargets are a pod, its sandbox and its containers, as far as they run. layers is a
+// podTargets returns the targets for a pod, its sandbox and its running containers. layers is a
 // path on the filesystem of their writable layers.
 func (c *Collector) podTargets(of source, summary *statsapi.PodStats, layers string) []target {
 	pod, status := of.pod, of.status
@@ -74,27 +74,27 @@ func (c *Collector) podTargets(of source, summary *statsapi.PodStats, layers str
 		all = append(all, t)
 	}
 	for i := range summary.Containers {
-		figures := &summary.Containers[i]
-		s := status.Container(figures.Name)
+		volumeGauges := &summary.Containers[i]
+		s := status.Container(volumeGauges.Name)
 		t := target{group: all[0].group}
 		t.group.ID, t.group.Name = c.cfg.PodGroups.Container(group, s.ID), s.ID
 		t.group.Container, t.group.Image, t.group.Start = s.Name, s.Image, s.StartedAt
-		if figures.Rootfs != nil {
-			t.disks = []diskUse{{layers, &statsapi.FsStats{UsedBytes: figures.Rootfs.UsedBytes}}}
+		if volumeGauges.Rootfs != nil {
+			t.disks = []diskUse{{layers, &statsapi.FsStats{UsedBytes: volumeGauges.Rootfs.UsedBytes}}}
 		}
 		all = append(all, t)
 	}
 	return all
 }
 
-// machine is what the machine has; nil: it is not known.
+// machine returns the host's capacity and IDs, or nil if they cannot be read.
 func (c *Collector) machine() *cadvisormetrics.Machine {
-	has, info, err := c.cfg.Machine.Machine()
+	capacity, info, err := c.cfg.Machine.Machine()
 	if err != nil {
-		return nil // who tells the API of the node tells that, too
+		return nil // the node status updater reports this error
 	}
 	m := &cadvisormetrics.Machine{
-		Cores: has.Cpu().Value(), MemoryBytes: has.Memory().Value(), MachineID: info.MachineID, SystemUUID: info.SystemUUID, BootID: info.BootID,
+		Cores: capacity.Cpu().Value(), MemoryBytes: capacity.Memory().Value(), MachineID: info.MachineID, SystemUUID: info.SystemUUID, BootID: info.BootID,
 	}
 	if info.Swap != nil && info.Swap.Capacity != nil {
 		m.SwapBytes = *info.Swap.Capacity
@@ -102,47 +102,46 @@ func (c *Collector) machine() *cadvisormetrics.Machine {
 	return m
 }
 
-// groups reads all groups of a collection that are still there. It may run beside the
-// collector's loop.
+// groups reads the cgroups of a collection that still exist. It may run concurrently with Run.
 func (c *Collector) groups(last *Collection) []cadvisormetrics.Group {
 	targets := c.nodeTargets(&last.Summary.Node)
 	for i := range last.pods {
 		targets = append(targets, c.podTargets(last.pods[i], &last.Summary.Pods[i], last.layers)...)
 	}
 	all := make([]cadvisormetrics.Group, 0, len(targets))
-	names := map[uint64]string{} // of devices
+	names := map[uint64]string{} // caches device names
 	for i := range targets {
 		t := &targets[i]
 		g := t.group
 		err := c.cfg.Groups.Read(g.ID, &g.Reading)
 		if err != nil {
-			c.unreadGroup(err)
+			c.countCadvisorError(err)
 			continue
 		}
-		c.unreadGroup(c.cfg.Groups.ReadDetails(g.ID, &g.Details))
+		c.countCadvisorError(c.cfg.Groups.ReadDetails(g.ID, &g.Details))
 		processes, err := c.cfg.Groups.Processes(g.ID)
-		if err == nil && g.Name != "" { // those of groups below are not among them
+		if err == nil && g.Name != "" { // the list does not cover child cgroups, so it is reported only for containers and sandboxes
 			g.Processes = cgroupfs.Value{N: uint64(len(processes)), Known: true}
 			g.Files = c.files(processes)
 		}
 		for _, io := range g.Details.Devices {
-			// Of the machine its devices themselves tell more.
-			if name := c.device(names, io.Major, io.Minor); name != "" && t.network != machineNetwork {
+			// For the root cgroup, the devices' own counters (added below) are more detailed.
+			if name := c.device(names, io.Major, io.Minor); name != "" && t.network != hostNetwork {
 				g.Devices = append(g.Devices, cadvisormetrics.Device{Name: name, IO: io})
 			}
 		}
 		switch {
-		case t.network == machineNetwork:
+		case t.network == hostNetwork:
 			g.Network, err = c.cfg.Machine.Interfaces(0)
-			c.unreadGroup(err)
+			c.countCadvisorError(err)
 		case t.network == groupNetwork && len(processes) > 0:
-			g.Network, _ = c.cfg.Machine.Interfaces(processes[0]) // it may just have ended
+			g.Network, _ = c.cfg.Machine.Interfaces(processes[0]) // the process may have just exited
 		}
 		for _, d := range t.disks {
 			name := c.deviceOf(names, d.path)
-			if t.network == machineNetwork {
+			if t.network == hostNetwork {
 				work, ok, err := c.cfg.Machine.DeviceStats(name)
-				c.unreadGroup(err)
+				c.countCadvisorError(err)
 				if ok {
 					g.Devices = append(g.Devices, work)
 				}
@@ -156,8 +155,8 @@ func (c *Collector) groups(last *Collection) []cadvisormetrics.Group {
 	return all
 }
 
-// files adds up what processes have open; nil: not known. One that has just ended has
-// nothing.
+// files sums the open files of processes, skipping any that have exited. It returns nil if none can
+// be read.
 func (c *Collector) files(processes []int) *cadvisormetrics.Files {
 	var all *cadvisormetrics.Files
 	for _, p := range processes {
@@ -173,14 +172,14 @@ func (c *Collector) files(processes []int) *cadvisormetrics.Files {
 	return all
 }
 
-// unreadGroup counts what could not be read. What is gone is no fault.
-func (c *Collector) unreadGroup(err error) {
+// countCadvisorError counts a read error, unless the cgroup or process is merely gone.
+func (c *Collector) countCadvisorError(err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		c.errors.WithLabelValues("cadvisor").Inc()
 	}
 }
 
-// device names a block device; names are those that were asked for.
+// device returns the name of a block device, caching it in names.
 func (c *Collector) device(names map[uint64]string, major, minor uint32) string {
 	number := unix.Mkdev(major, minor)
 	name, ok := names[number]
@@ -191,7 +190,7 @@ func (c *Collector) device(names map[uint64]string, major, minor uint32) string 
 	return name
 }
 
-// deviceOf names the device of the filesystem that file is on.
+// deviceOf returns the name of the block device that holds file.
 func (c *Collector) deviceOf(names map[uint64]string, file string) string {
 	if file == "" {
 		return ""

@@ -15,37 +15,37 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
-// collect reads everything.
+// collect builds one Collection.
 func (c *Collector) collect(ctx context.Context) *Collection {
 	c.failed = false
 	before := c.cpu
 	c.cpu = make(map[string]cpuReading, len(before))
 	pods := c.cfg.Pods()
 	s := &statsapi.Summary{Node: c.node(ctx, before), Pods: make([]statsapi.PodStats, 0, len(pods))}
-	made := &Collection{Summary: s, Volumes: make([][]podvolumes.Measurement, 0, len(pods)), pods: make([]source, 0, len(pods)), layers: c.images[1].path}
-	c.askLayers(ctx)
-	counting, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	collection := &Collection{Summary: s, Volumes: make([][]podvolumes.Measurement, 0, len(pods)), pods: make([]source, 0, len(pods)), layers: c.images[1].path}
+	c.updateLayers(ctx)
+	logsCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	for _, pod := range pods {
 		status, err := c.cfg.Statuses.Get(pod.UID)
 		if err != nil {
-			status = nil // the runtime's trouble is told by who asks it
+			status = nil // the PLEG reports runtime errors
 		}
 		measured := c.cfg.Volumes.Volumes(pod)
-		s.Pods = append(s.Pods, c.pod(counting, before, pod, status, measured, s.Node.Fs))
-		made.Volumes = append(made.Volumes, measured)
-		made.pods = append(made.pods, source{pod, status})
+		s.Pods = append(s.Pods, c.pod(logsCtx, before, pod, status, measured, s.Node.Fs))
+		collection.Volumes = append(collection.Volumes, measured)
+		collection.pods = append(collection.pods, source{pod, status})
 	}
-	made.Failed = c.failed
-	return made
+	collection.Failed = c.failed
+	return collection
 }
 
-// node reads what the machine uses.
+// node reads the node's stats.
 func (c *Collector) node(ctx context.Context, before map[string]cpuReading) statsapi.NodeStats {
 	now := metav1.Now()
 	node := statsapi.NodeStats{NodeName: c.cfg.Node}
 	free, err := c.cfg.Machine.Free()
-	if c.note("machine", err) {
+	if c.check("machine", err) {
 		node.Memory, node.Rlimit, node.Swap = free.Memory, free.Rlimit, free.Swap
 		if node.Rlimit != nil {
 			node.Rlimit.Time = now
@@ -54,11 +54,12 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 			node.Swap.Time = now
 		}
 	}
-	if err := c.cfg.Groups.Read("/", &c.reading); c.note("cgroup of the machine", err) {
+	if err := c.cfg.Groups.Read("/", &c.reading); c.check("cgroup of the machine", err) {
 		r := &c.reading
 		node.CPU = c.cpuStats("/", r, before)
 		if own := memoryStats(r); own != nil {
-			// What is available is the machine's; the rest is counted by the group.
+			// Available memory and the working set come from the host; the other fields from the
+			// root cgroup.
 			if node.Memory != nil {
 				own.AvailableBytes, own.WorkingSetBytes = node.Memory.AvailableBytes, node.Memory.WorkingSetBytes
 			}
@@ -69,16 +70,16 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 	if node.Memory != nil {
 		node.Memory.Time = now
 	}
-	if interfaces, err := c.cfg.Machine.Network(0); c.note("network", err) {
+	if interfaces, err := c.cfg.Machine.Network(0); c.check("network", err) {
 		node.Network = network(interfaces, now)
 	}
-	if disk, _, err := c.cfg.Machine.Filesystem(c.cfg.Dir); c.note("filesystem of the node", err) {
+	if disk, _, err := c.cfg.Machine.Filesystem(c.cfg.Dir); c.check("filesystem of the node", err) {
 		disk.Time = now
 		node.Fs = withUsed(&disk)
 	}
 	if c.boot.IsZero() {
 		boot, err := c.cfg.Machine.BootTime()
-		c.note("start of the machine", err)
+		c.check("start of the machine", err)
 		c.boot = boot
 	}
 	node.StartTime = metav1.NewTime(c.boot)
@@ -87,17 +88,18 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 	return node
 }
 
-// disks asks the runtime where images and layers are, and the machine how full that is.
+// disks returns the stats of the filesystems on which the runtime stores images and writable
+// layers.
 func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.RuntimeStats {
-	asking, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	callCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
-	answer, err := c.cfg.Runtime.ImageFS(asking)
-	if c.note("filesystem of images", err) {
-		for i, list := range [][]*runtimeapi.FilesystemUsage{answer.GetImageFilesystems(), answer.GetContainerFilesystems()} {
+	resp, err := c.cfg.Runtime.ImageFS(callCtx)
+	if c.check("filesystem of images", err) {
+		for i, list := range [][]*runtimeapi.FilesystemUsage{resp.GetImageFilesystems(), resp.GetContainerFilesystems()} {
 			if len(list) > 0 {
 				c.images[i] = disk{list[0].GetFsId().GetMountpoint(), number(list[0].GetUsedBytes()), number(list[0].GetInodesUsed())}
 			} else if i > 0 {
-				c.images[i] = c.images[0] // a runtime of before they were told apart
+				c.images[i] = c.images[0] // older runtimes do not report a separate container filesystem
 			}
 		}
 	}
@@ -107,7 +109,7 @@ func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.Runtim
 			continue
 		}
 		space, _, err := c.cfg.Machine.Filesystem(d.path)
-		if !c.note(d.path, err) {
+		if !c.check(d.path, err) {
 			continue
 		}
 		space.Time, space.UsedBytes, space.InodesUsed = now, d.used, d.inodes
@@ -119,13 +121,13 @@ func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.Runtim
 	return &statsapi.RuntimeStats{ImageFs: all[0], ContainerFs: all[1]}
 }
 
-// askLayers asks the runtime for writable layers. If it does not answer, those that
-// are known stay, with their time.
-func (c *Collector) askLayers(ctx context.Context) {
+// updateLayers queries the runtime for the usage of writable layers. On failure it retains the
+// previous values and their timestamps.
+func (c *Collector) updateLayers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	list, err := c.cfg.Runtime.ContainerStats(ctx)
-	if !c.note("writable layers", err) {
+	if !c.check("writable layers", err) {
 		return
 	}
 	clear(c.layers)
@@ -140,35 +142,35 @@ func (c *Collector) askLayers(ctx context.Context) {
 	}
 }
 
-// note reports whether something could be read. It counts what could not, and logs it
-// once.
-func (c *Collector) note(what string, err error) bool {
-	before, failed := c.unread[what]
+// check reports whether err is nil. It counts errors and logs each distinct one once. what is the
+// error metric's "part" label.
+func (c *Collector) check(what string, err error) bool {
+	before, failed := c.lastErrors[what]
 	switch {
 	case err == nil && failed:
-		delete(c.unread, what)
-		c.cfg.Log.Info("figures are there again", "object", what)
+		delete(c.lastErrors, what)
+		c.cfg.Log.Info("stats collection recovered", "object", what)
 	case err != nil:
 		c.failed = true
 		c.errors.WithLabelValues(what).Inc()
 		if err.Error() != before {
-			c.unread[what] = err.Error()
-			c.cfg.Log.Warn("figures cannot be read and are left out", "object", what, "err", err)
+			c.lastErrors[what] = err.Error()
+			c.cfg.Log.Warn("cannot read stats; omitting them", "object", what, "err", err)
 		}
 	}
 	return err == nil
 }
 
-// noteGroup is note for a group that need not be there.
-func (c *Collector) noteGroup(what string, err error) bool {
+// checkCgroup is like check but ignores a cgroup that does not exist.
+func (c *Collector) checkCgroup(what string, err error) bool {
 	if errors.Is(err, fs.ErrNotExist) {
 		return false
 	}
-	return c.note(what, err)
+	return c.check(what, err)
 }
 
-// cpuStats has the rate since the collection before; none if there was none, or the
-// group is another one of the same name.
+// cpuStats converts a reading to CPUStats. UsageNanoCores is the rate since the previous
+// collection; it is absent on the first one and after the cgroup was recreated.
 func (c *Collector) cpuStats(group string, r *cgroupfs.Reading, before map[string]cpuReading) *statsapi.CPUStats {
 	if !r.CPU.Known {
 		return nil
@@ -184,7 +186,7 @@ func (c *Collector) cpuStats(group string, r *cgroupfs.Reading, before map[strin
 	}
 }
 
-// rate returns nanoseconds a second between two readings; nil: it is not known.
+// rate returns the CPU usage between two readings in nanocores, or nil if it cannot be computed.
 func rate(last, now cpuReading) *uint64 {
 	took := now.at.Sub(last.at)
 	if last.at.IsZero() || took <= 0 || now.nanos < last.nanos {
@@ -228,8 +230,8 @@ func ioStats(r *cgroupfs.Reading) *statsapi.IOStats {
 	return &statsapi.IOStats{Time: metav1.NewTime(r.Time), PSI: psi(r.IOPressure)}
 }
 
-// psi has the kernel's microseconds as total, as upstream's kubelet, whatever its type
-// says.
+// psi converts pressure stall information. Total is in microseconds, as the upstream kubelet
+// reports it, although the API type documents nanoseconds.
 func psi(p cgroupfs.Pressure) *statsapi.PSIStats {
 	if !p.Known {
 		return nil
@@ -240,7 +242,7 @@ func psi(p cgroupfs.Pressure) *statsapi.PSIStats {
 	return &statsapi.PSIStats{Some: data(p.Some), Full: data(p.Full)}
 }
 
-// pointer copies a value out of a reading, which is used again.
+// pointer copies a value out of a reading, which is reused.
 func pointer(v cgroupfs.Value) *uint64 {
 	if !v.Known {
 		return nil
@@ -257,8 +259,8 @@ func number(v *runtimeapi.UInt64Value) *uint64 {
 	return &n
 }
 
-// network has the first interface as the whole's, as upstream: that of the default
-// route has the name eth0 in pods.
+// network returns NetworkStats whose default interface is eth0, as upstream has it and as pods name
+// theirs, or else the first one.
 func network(interfaces []statsapi.InterfaceStats, at metav1.Time) *statsapi.NetworkStats {
 	if len(interfaces) == 0 {
 		return nil
@@ -272,14 +274,14 @@ func network(interfaces []statsapi.InterfaceStats, at metav1.Time) *statsapi.Net
 	return n
 }
 
-// withUsed adds what is used to what a filesystem has and has left.
+// withUsed derives a filesystem's used bytes and inodes from its capacity and free space.
 func withUsed(disk *statsapi.FsStats) *statsapi.FsStats {
 	if disk.CapacityBytes != nil && disk.AvailableBytes != nil {
 		used := *disk.CapacityBytes - min(*disk.AvailableBytes, *disk.CapacityBytes)
 		disk.UsedBytes = &used
 	}
 	if disk.Inodes != nil && *disk.Inodes == 0 {
-		disk.Inodes, disk.InodesFree = nil, nil // it gives them out as it needs them
+		disk.Inodes, disk.InodesFree = nil, nil // the filesystem allocates inodes dynamically
 	}
 	if disk.Inodes != nil && disk.InodesFree != nil {
 		used := *disk.Inodes - min(*disk.InodesFree, *disk.Inodes)
@@ -288,14 +290,13 @@ func withUsed(disk *statsapi.FsStats) *statsapi.FsStats {
 	return disk
 }
 
-// sinceStart keeps a start that is not known out of the answer.
-func sinceStart(t time.Time) metav1.Time {
+// startTime converts t, mapping an unknown start time to the zero value.
+func startTime(t time.Time) metav1.Time {
 	if t.Unix() <= 0 {
 		return metav1.Time{}
 	}
 	return metav1.NewTime(t)
 }
 
-// isHostNetwork reports whether a pod has the machine's network, whose figures are the
-// node's.
+// isHostNetwork reports whether a pod uses the host's network, whose stats belong to the node.
 func isHostNetwork(pod *v1.Pod) bool { return pod.Spec.HostNetwork }

@@ -11,7 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// TestGone holds that a pod that is gone leaves no series and no entry behind.
+// A deleted pod leaves no series or cache entry behind.
 func TestGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -44,9 +44,8 @@ func TestGone(t *testing.T) {
 	})
 }
 
-// TestSinceStart holds that a container that has not started has no start: not one of
-// 1970, and none before.
-func TestSinceStart(t *testing.T) {
+// A container that has not started has no start time, rather than 1970 or earlier.
+func TestStartTime(t *testing.T) {
 	for name, test := range map[string]struct {
 		at   time.Time
 		want bool
@@ -56,7 +55,7 @@ func TestSinceStart(t *testing.T) {
 		"what a runtime says for none": {time.Unix(0, 0), false},
 		"a clock that was not set":     {time.Unix(-5, 0), false},
 	} {
-		if got := sinceStart(test.at); got.IsZero() == test.want || test.want && !got.Time.Equal(test.at) {
+		if got := startTime(test.at); got.IsZero() == test.want || test.want && !got.Time.Equal(test.at) {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

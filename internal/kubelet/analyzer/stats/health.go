@@ -2,8 +2,8 @@ package stats
 
 import statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
-// healthSummary is the Summary with the health of volumes, which upstream's type had up
-// to 1.36. The rest is upstream's.
+// healthSummary is upstream's Summary plus the volume health that it included up to Kubernetes
+// 1.36.
 type healthSummary struct {
 	Node *statsapi.NodeStats `json:"node"`
 	Pods []healthPod         `json:"pods"`
@@ -11,28 +11,28 @@ type healthSummary struct {
 
 type healthPod struct {
 	*statsapi.PodStats
-	Volumes []healthVolume `json:"volume,omitempty"` // in the place of PodStats' own
+	Volumes []healthVolume `json:"volume,omitempty"` // shadows PodStats.VolumeStats
 }
 
 type healthVolume struct {
 	*statsapi.VolumeStats
-	Health *volumeHealth `json:"volumeHealthStats,omitempty"` // nil: nobody says
+	Health *volumeHealth `json:"volumeHealthStats,omitempty"` // nil if the driver does not report health
 }
 
 type volumeHealth struct {
 	Abnormal bool `json:"abnormal"`
 }
 
-// withHealth returns the Summary of a collection with what drivers say of volumes.
-func withHealth(made *Collection) *healthSummary {
-	s := made.Summary
+// withHealth returns a collection's Summary with the volume health reported by CSI drivers.
+func withHealth(collection *Collection) *healthSummary {
+	s := collection.Summary
 	out := &healthSummary{Node: &s.Node, Pods: make([]healthPod, len(s.Pods))}
 	for i := range s.Pods {
 		p := &s.Pods[i]
 		volumes := make([]healthVolume, len(p.VolumeStats))
 		for j := range p.VolumeStats {
 			volumes[j].VolumeStats = &p.VolumeStats[j]
-			if why := made.Volumes[i][j].Abnormal; why != nil {
+			if why := collection.Volumes[i][j].Abnormal; why != nil {
 				volumes[j].Health = &volumeHealth{Abnormal: *why != ""}
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// pod reads what one pod uses. status is nil if nothing is known of it.
+// pod reads the stats of one pod. status is nil if the runtime status is unknown.
 func (c *Collector) pod(ctx context.Context, before map[string]cpuReading, pod *v1.Pod, status *observed.Status, measured []podvolumes.Measurement, disk *statsapi.FsStats) statsapi.PodStats {
 	p := statsapi.PodStats{
 		PodRef:     statsapi.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)},
@@ -22,13 +22,13 @@ func (c *Collector) pod(ctx context.Context, before map[string]cpuReading, pod *
 	}
 	name := pod.Namespace + "/" + pod.Name
 	group := c.cfg.PodGroups.Group(pod)
-	if err := c.cfg.Groups.Read(group, &c.reading); c.noteGroup("cgroup of pod "+name, err) {
+	if err := c.cfg.Groups.Read(group, &c.reading); c.checkCgroup("cgroup of pod "+name, err) {
 		p.CPU, p.Memory = c.cpuStats(group, &c.reading, before), memoryStats(&c.reading)
 		p.IO, p.Swap = ioStats(&c.reading), swapStats(&c.reading)
 	}
 	sum := storage{}
 	logs, err := c.cfg.Logs.LogUsage(ctx, pod)
-	if !c.note("logs of pod "+name, err) {
+	if !c.check("logs of pod "+name, err) {
 		logs = nil
 	}
 	if status != nil {
@@ -36,11 +36,11 @@ func (c *Collector) pod(ctx context.Context, before map[string]cpuReading, pod *
 		for i := range status.Containers {
 			s := &status.Containers[i]
 			if s.State != observed.Running || status.Container(s.Name) != s {
-				continue // the newest of each name alone
+				continue // only the newest container of each name counts
 			}
-			container := statsapi.ContainerStats{Name: s.Name, StartTime: sinceStart(s.StartedAt)}
+			container := statsapi.ContainerStats{Name: s.Name, StartTime: startTime(s.StartedAt)}
 			group := c.cfg.PodGroups.Container(group, s.ID)
-			if err := c.cfg.Groups.Read(group, &c.reading); c.noteGroup("cgroup of container "+name+"/"+s.Name, err) {
+			if err := c.cfg.Groups.Read(group, &c.reading); c.checkCgroup("cgroup of container "+name+"/"+s.Name, err) {
 				container.CPU, container.Memory = c.cpuStats(group, &c.reading, before), memoryStats(&c.reading)
 				container.IO, container.Swap = ioStats(&c.reading), swapStats(&c.reading)
 			}
@@ -77,7 +77,7 @@ func (c *Collector) pod(ctx context.Context, before map[string]cpuReading, pod *
 	return p
 }
 
-// podNetwork reads the network of a pod through any process of its sandbox.
+// podNetwork reads a pod's network stats through a process of its sandbox.
 func (c *Collector) podNetwork(group string, status *observed.Status) *statsapi.NetworkStats {
 	sandbox := status.ReadySandbox()
 	if sandbox == nil {
@@ -85,7 +85,7 @@ func (c *Collector) podNetwork(group string, status *observed.Status) *statsapi.
 	}
 	ids, err := c.cfg.Groups.Processes(c.cfg.PodGroups.Container(group, sandbox.GetId()))
 	if err != nil || len(ids) == 0 {
-		return nil // it has just ended
+		return nil // the sandbox has just exited
 	}
 	interfaces, err := c.cfg.Machine.Network(ids[0])
 	if err != nil {
@@ -94,7 +94,7 @@ func (c *Collector) podNetwork(group string, status *observed.Status) *statsapi.
 	return network(interfaces, metav1.Now())
 }
 
-// volumeStats is a volume in upstream's form.
+// volumeStats converts a measurement to upstream's type.
 func volumeStats(namespace string, m podvolumes.Measurement) statsapi.VolumeStats {
 	v := statsapi.VolumeStats{Name: m.Name, FsStats: statsapi.FsStats{
 		Time: metav1.NewTime(m.Time), AvailableBytes: m.AvailableBytes, CapacityBytes: m.CapacityBytes, UsedBytes: m.UsedBytes,
@@ -106,8 +106,8 @@ func volumeStats(namespace string, m podvolumes.Measurement) statsapi.VolumeStat
 	return v
 }
 
-// onDisk returns what one has of a filesystem's space, with what the filesystem has and
-// has left, as upstream; nil: it is not known.
+// onDisk returns all[key] completed with the capacity and free space of disk, as upstream does, or
+// nil if there is no such entry.
 func onDisk(all map[string]statsapi.FsStats, key string, disk *statsapi.FsStats) *statsapi.FsStats {
 	used, ok := all[key]
 	if !ok {
@@ -119,7 +119,7 @@ func onDisk(all map[string]statsapi.FsStats, key string, disk *statsapi.FsStats)
 	return &used
 }
 
-// storage adds up what a pod has on the node's disk.
+// storage sums a pod's ephemeral storage.
 type storage struct {
 	bytes, inodes uint64
 	oldest        metav1.Time

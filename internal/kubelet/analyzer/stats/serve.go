@@ -10,9 +10,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
 )
 
-// SummaryJSON returns the last collection as upstream's Summary, with the health of
-// volumes. cpuAndMemory leaves out all but processor, memory and swap. The caller must
-// not change it.
+// SummaryJSON returns the last collection as upstream's Summary, including volume health. If
+// cpuAndMemory is set, it has only CPU, memory and swap stats. The caller must not modify the
+// result.
 func (c *Collector) SummaryJSON(ctx context.Context, cpuAndMemory bool) ([]byte, error) {
 	last, err := c.Last(ctx)
 	if err != nil {
@@ -28,8 +28,8 @@ func (c *Collector) SummaryJSON(ctx context.Context, cpuAndMemory bool) ([]byte,
 	return e.data, e.err
 }
 
-// ResourceMetrics returns the last collection as /metrics/resource. The caller must
-// not change it.
+// ResourceMetrics returns the body of /metrics/resource for the last collection. The caller must
+// not modify the result.
 func (c *Collector) ResourceMetrics(ctx context.Context) ([]byte, error) {
 	last, err := c.Last(ctx)
 	if err != nil {
@@ -42,18 +42,18 @@ func (c *Collector) ResourceMetrics(ctx context.Context) ([]byte, error) {
 	return e.data, nil
 }
 
-// resourceBytes is about as long as the answer of /metrics/resource will be.
+// resourceBytes estimates the size of the /metrics/resource response.
 func resourceBytes(s *statsapi.Summary) int {
-	const heads, perPod, perContainer = 4096, 400, 500
-	n := heads
+	const headers, perPod, perContainer = 4096, 400, 500
+	n := headers
 	for i := range s.Pods {
 		n += perPod + perContainer*len(s.Pods[i].Containers)
 	}
 	return n
 }
 
-// CadvisorMetrics returns /metrics/cadvisor, of the time of the last collection or a little
-// later. The caller must not change it.
+// CadvisorMetrics returns the body of /metrics/cadvisor. The first call after each collection reads
+// the cgroups. The caller must not modify the result.
 func (c *Collector) CadvisorMetrics(ctx context.Context) ([]byte, error) {
 	last, err := c.Last(ctx)
 	if err != nil {
@@ -64,7 +64,7 @@ func (c *Collector) CadvisorMetrics(ctx context.Context) ([]byte, error) {
 	return e.data, nil
 }
 
-// onlyCPUAndMemory returns a Summary without all that is not asked for often.
+// onlyCPUAndMemory returns a copy of s reduced to CPU, memory and swap stats.
 func onlyCPUAndMemory(s *statsapi.Summary) *statsapi.Summary {
 	node := &s.Node
 	out := &statsapi.Summary{

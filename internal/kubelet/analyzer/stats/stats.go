@@ -1,19 +1,19 @@
-// Package stats collects what the node, its pods, their containers and volumes use:
-// upstream's Summary, and what is derived from it.
+// Package stats collects the resource usage of the node and its pods, containers and volumes into
+// upstream's Summary, and derives the metrics endpoints from it.
 //
-// It collects on a schedule of its own and answers from the last collection, which
-// says for each figure when it was taken. However many ask, and however slow the
-// runtime is, there is one collection at a time and nobody waits for one, but for the
-// first. The rate of processor time, usageNanoCores, comes from two collections.
+// Collection runs on a timer, and requests are served from the last collection, in which every
+// value has a timestamp. However many clients there are and however slow the runtime is, only one
+// collection runs at a time and requests wait only for the first. The CPU rate, usageNanoCores, is
+// computed from two consecutive collections.
 //
-// Figures come from the control groups, which have them all and at once; the runtime
-// is asked only for writable layers, and the analyzer for volumes. The list of pods is
-// what the node should run, so that a pod whose containers are down keeps the figures
-// of its volumes. What cannot be read costs its own entry, is told once and counted;
-// what is not known is absent, never 0. The many series of cAdvisor's are read only for
-// who asks for them, once a collection at most.
+// Most stats are read directly from cgroups. The runtime provides only image and writable layer
+// usage, and package volumestats provides volume usage. The pod list is the desired state, so a pod
+// whose containers are down still has volume stats. A read error affects only its own entry and is
+// logged once and counted; unknown values are omitted, never reported as 0. The cAdvisor metrics
+// are read on demand, at most once per collection.
 //
-// One goroutine collects; what it has collected is never changed.
+// Goroutines: Run collects, and starts no others. A published Collection is immutable, so all other
+// methods are safe for concurrent use.
 package stats
 
 import (
@@ -35,14 +35,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
-// machine says how full the node is, and what it does on the network. The calls read
-// anew and do not block.
+// machine provides the host's resource and network usage. Calls read current values and do not
+// block.
 type machine interface {
 	Free() (statsapi.NodeStats, error)
 	Filesystem(path string) (fs statsapi.FsStats, device uint64, err error)
-	// Network returns the interfaces that the process has, 0 for our own.
+	// Network returns the interfaces in a process's network namespace; 0 means the current process.
 	Network(process int) ([]statsapi.InterfaceStats, error)
-	// BootTime is when the machine started.
+	// BootTime returns when the host booted.
 	BootTime() (time.Time, error)
 
 	processes
@@ -50,61 +50,61 @@ type machine interface {
 	devices
 }
 
-// runtime is the container runtime. Calls end with their context.
+// runtime is the container runtime. Calls return when their context is done.
 type runtime interface {
 	ImageFS(ctx context.Context) (*runtimeapi.ImageFsInfoResponse, error)
 	ContainerStats(ctx context.Context) ([]*runtimeapi.ContainerStats, error)
 }
 
-// groups reads control groups.
+// groups reads cgroups.
 type groups interface {
 	Read(group string, r *cgroupfs.Reading) error
 	ReadDetails(group string, d *cgroupfs.Details) error
 	Processes(group string) (ids []int, err error)
 }
 
-// podGroups names the control groups of pods.
+// podGroups maps pods and containers to cgroup paths.
 type podGroups interface {
 	Group(pod *v1.Pod) string
 	Container(podGroup, id string) string
 	AllPods() string
 }
 
-// statuses knows what the runtime last reported of a pod.
+// statuses provides the last runtime status of a pod.
 type statuses interface {
 	Get(uid types.UID) (*observed.Status, error)
 }
 
-// logs counts the logs of a pod, by container.
+// logs measures a pod's logs, by container name.
 type logs interface {
 	LogUsage(ctx context.Context, pod *v1.Pod) (map[string]statsapi.FsStats, error)
 }
 
-// volumes knows what pods' volumes take. The call does not block.
+// volumes provides cached volume usage. It must not block.
 type volumes interface {
 	Volumes(pod *v1.Pod) []podvolumes.Measurement
 }
 
-// Config says what to collect from. Required but what says otherwise.
+// Config configures a Collector. Fields are required unless noted otherwise.
 type Config struct {
 	Node      string
-	Dir       string           // the kubelet's folder: its filesystem is the node's
-	Pods      func() []*v1.Pod // that the node is to run; must not block
+	Dir       string           // the kubelet's root directory, whose filesystem is nodefs
+	Pods      func() []*v1.Pod // the desired pods; must not block
 	Statuses  statuses
 	Groups    groups
 	PodGroups podGroups
 	Machine   machine
 	Runtime   runtime
-	// RuntimeSocket is where the runtime listens: the process that does is the one in the
-	// Summary. Empty: there is none there.
+	// RuntimeSocket is the runtime's socket. The process listening on it is reported as the
+	// "runtime" system container. Optional.
 	RuntimeSocket string
 	Logs          logs
 	Volumes       volumes
-	Metrics       prometheus.Registerer // nil: nothing is registered
+	Metrics       prometheus.Registerer // optional
 	Log           *slog.Logger
 
-	Period  time.Duration // from one collection to the next; default 10s
-	Timeout time.Duration // of one question to the runtime, and of the count of all logs; default 5s
+	Period  time.Duration // interval between collections; default 10s
+	Timeout time.Duration // for each runtime call, and for measuring all logs; default 5s
 }
 
 func (c Config) withDefaults() Config {
@@ -113,44 +113,44 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Collector collects for one node.
+// A Collector collects the stats of one node.
 type Collector struct {
 	cfg    Config
 	errors *prometheus.CounterVec
 
 	last  atomic.Pointer[Collection]
-	first chan struct{} // closed when last is there
+	first chan struct{} // closed once last is set
 
-	// The loop's own, without a lock.
-	cpu     map[string]cpuReading       // by group
-	layers  map[string]statsapi.FsStats // writable layers as last known, by container ID
-	images  [2]disk                     // of images and of layers, as the runtime last said
-	unread  map[string]string           // what could not be read last time, and why
-	failed  bool                        // in this collection
-	boot    time.Time
-	reading cgroupfs.Reading
-	runtime process
+	// Owned by Run, without a lock.
+	cpu        map[string]cpuReading       // by cgroup path
+	layers     map[string]statsapi.FsStats // last known writable layer usage, by container ID
+	images     [2]disk                     // image and container filesystems, as last reported by the runtime
+	lastErrors map[string]string           // last error of each failing source
+	failed     bool                        // the current collection had an error
+	boot       time.Time
+	reading    cgroupfs.Reading
+	runtime    process
 }
 
-// disk is a filesystem of the runtime's.
+// disk is a filesystem used by the runtime.
 type disk struct {
 	path   string
-	used   *uint64 // bytes, as the runtime counts
+	used   *uint64 // bytes, as reported by the runtime
 	inodes *uint64
 }
 
-// cpuReading is what the rate is made of.
+// cpuReading is a sample of cumulative CPU time.
 type cpuReading struct {
 	at    time.Time
 	nanos uint64
 }
 
-// New returns a Collector that collects nothing before Run.
+// New returns a Collector. Call Run to start it.
 func New(cfg Config) *Collector {
 	c := &Collector{
-		cfg: cfg.withDefaults(), first: make(chan struct{}), cpu: map[string]cpuReading{}, layers: map[string]statsapi.FsStats{}, unread: map[string]string{},
+		cfg: cfg.withDefaults(), first: make(chan struct{}), cpu: map[string]cpuReading{}, layers: map[string]statsapi.FsStats{}, lastErrors: map[string]string{},
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "holdfast_stats_errors_total", Help: "Figures of the Summary that could not be read, by what they are of",
+			Name: "holdfast_stats_errors_total", Help: "Errors reading stats for the Summary, by source",
 		}, []string{"part"}),
 	}
 	if c.cfg.Metrics != nil {
@@ -164,11 +164,11 @@ func (c *Collector) Run(ctx context.Context) error {
 	ticker := time.NewTicker(c.cfg.Period)
 	defer ticker.Stop()
 	for {
-		made := c.collect(ctx)
+		collection := c.collect(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
-		if c.last.Swap(made) == nil {
+		if c.last.Swap(collection) == nil {
 			close(c.first)
 		}
 		select {
@@ -179,8 +179,8 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 }
 
-// Last returns the last collection. It waits only for the first one. The caller must
-// not change it.
+// Last returns the last collection, waiting only if there is none yet. The caller must not modify
+// it.
 func (c *Collector) Last(ctx context.Context) (*Collection, error) {
 	select {
 	case <-c.first:
@@ -190,16 +190,16 @@ func (c *Collector) Last(ctx context.Context) (*Collection, error) {
 	}
 }
 
-// A Collection is what was collected at one time. Nothing changes it.
+// A Collection is an immutable snapshot of the node's stats.
 type Collection struct {
 	Summary *statsapi.Summary
-	// Failed is whether something could not be had.
+	// Failed reports whether any stats could not be read.
 	Failed bool
-	// Volumes are those of each pod of the Summary, in its order.
+	// Volumes holds the volume measurements of each pod, in the order of Summary.Pods.
 	Volumes [][]podvolumes.Measurement
 
-	// For cAdvisor's series: what each pod of the Summary was, in its order, and a path on
-	// the filesystem of writable layers.
+	// Inputs for the cAdvisor metrics: the pods in the order of Summary.Pods, and a path on the
+	// filesystem of writable layers.
 	pods   []source
 	layers string
 
@@ -208,13 +208,13 @@ type Collection struct {
 	cadvisor    encoded
 }
 
-// source is a pod as it was collected. status is nil if nothing is known of it.
+// source is a pod and its runtime status at collection time. status is nil if unknown.
 type source struct {
 	pod    *v1.Pod
 	status *observed.Status
 }
 
-// encoded is an answer that is made once, when the first asks for it.
+// encoded is a response body that is encoded once, on first request.
 type encoded struct {
 	once sync.Once
 	data []byte

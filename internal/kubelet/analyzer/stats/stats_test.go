@@ -43,7 +43,7 @@ func TestSummary(t *testing.T) {
 		if *app.Memory.AvailableBytes != 1100 || *app.Rootfs.UsedBytes != 10 || *app.Rootfs.CapacityBytes != 100 || *app.Logs.UsedBytes != 20 {
 			t.Errorf("container: %+v", app)
 		}
-		if e := p.EphemeralStorage; *e.UsedBytes != 10+20+1+100 || *e.InodesUsed != 1+2+1+4 || e.Time.Year() != 2000 { // the bubble's clock: the oldest of them
+		if e := p.EphemeralStorage; *e.UsedBytes != 10+20+1+100 || *e.InodesUsed != 1+2+1+4 || e.Time.Year() != 2000 { // the fake clock, which is the oldest of the timestamps
 			t.Errorf("ephemeral storage %d bytes, %d inodes at %v", *e.UsedBytes, *e.InodesUsed, e.Time)
 		}
 		if *p.Network.RxBytes != 77 || p.Network.Name != "eth0" || *p.ProcessStats.ProcessCount != 3 {
@@ -71,8 +71,8 @@ func TestSummary(t *testing.T) {
 	})
 }
 
-// TestBrokenParts holds that what cannot be read costs its own entry alone.
-func TestBrokenParts(t *testing.T) {
+// A read error affects only its own entry.
+func TestPartialFailure(t *testing.T) {
 	for part, missing := range map[string]func(*statsapi.Summary) bool{
 		"machine":        func(s *statsapi.Summary) bool { return s.Node.Rlimit == nil },
 		"/":              func(s *statsapi.Summary) bool { return s.Node.CPU == nil },
@@ -107,7 +107,7 @@ func TestBrokenParts(t *testing.T) {
 				}
 				time.Sleep(25 * time.Second)
 				synctest.Wait()
-				if n := strings.Count(w.log.String(), "cannot be read"); n != 1 {
+				if n := strings.Count(w.log.String(), "cannot read stats"); n != 1 {
 					t.Errorf("told %d times:\n%s", n, &w.log)
 				}
 				if !slices.Contains(names(t, registry), "holdfast_stats_errors_total") {
@@ -116,8 +116,8 @@ func TestBrokenParts(t *testing.T) {
 				w.set(func() { clear(w.broken) })
 				time.Sleep(10 * time.Second)
 				synctest.Wait()
-				if last(t, c).Failed || !strings.Contains(w.log.String(), "there again") {
-					t.Errorf("mended: %s", &w.log)
+				if last(t, c).Failed || !strings.Contains(w.log.String(), "collection recovered") {
+					t.Errorf("after recovery: %s", &w.log)
 				}
 			})
 		})
@@ -132,8 +132,8 @@ func systemNames(s *statsapi.Summary) []string {
 	return all
 }
 
-// TestRuntimeProcess holds that the runtime's process is looked for once, and again when
-// another one has its number, and that one that cannot be seen is no fault.
+// The runtime's PID is looked up once, and again after PID reuse. A process that is not visible is
+// not an error.
 func TestRuntimeProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -150,16 +150,16 @@ func TestRuntimeProcess(t *testing.T) {
 			}
 			return nil
 		}
-		looked := func() (n int) {
-			w.set(func() { n = w.looked })
+		lookups := func() (n int) {
+			w.set(func() { n = w.lookups })
 			return n
 		}
-		if got := runtime(); got == nil || *got.Memory.WorkingSetBytes != 55 || looked() != 1 {
-			t.Errorf("%+v, looked for %d times", got, looked())
+		if got := runtime(); got == nil || *got.Memory.WorkingSetBytes != 55 || lookups() != 1 {
+			t.Errorf("%+v, looked up %d times", got, lookups())
 		}
 		w.set(func() { w.starts, w.listen = 1_560_000_000, 66 })
-		if got := runtime(); got == nil || *got.Memory.WorkingSetBytes != 66 || looked() != 2 {
-			t.Errorf("after a restart: %+v, looked for %d times", got, looked())
+		if got := runtime(); got == nil || *got.Memory.WorkingSetBytes != 66 || lookups() != 2 {
+			t.Errorf("after a restart: %+v, looked up %d times", got, lookups())
 		}
 		w.set(func() { w.starts, w.listen = 1_570_000_000, 0 })
 		if got := runtime(); got != nil || last(t, c).Failed {
@@ -168,8 +168,8 @@ func TestRuntimeProcess(t *testing.T) {
 	})
 }
 
-// TestCadvisor holds which groups have series, that they are read once a collection, and
-// that what is gone or broken costs its own.
+// The expected cgroups have series and are read once per collection. A missing or unreadable cgroup
+// affects only its own series.
 func TestCadvisor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -212,7 +212,7 @@ func TestCadvisor(t *testing.T) {
 		}
 		w.set(func() { w.nanos = 7e9 })
 		if get() != got {
-			t.Error("one collection has two answers")
+			t.Error("two different responses for one collection")
 		}
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
@@ -237,7 +237,7 @@ func names(t *testing.T, registry *prometheus.Registry) []string {
 	return all
 }
 
-// TestContainersDown holds that a pod whose containers are down keeps its volumes.
+// A pod whose containers are down still has volume stats.
 func TestContainersDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -252,8 +252,8 @@ func TestContainersDown(t *testing.T) {
 	})
 }
 
-// TestRuntimeHangs holds that requests are answered from the last collection, however
-// many there are, and that one question at a time waits.
+// While the runtime hangs, any number of requests are served from the last collection and only one
+// runtime call is in flight.
 func TestRuntimeHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -268,10 +268,10 @@ func TestRuntimeHangs(t *testing.T) {
 		for range 50 {
 			last(t, c)
 		}
-		var asked int
-		w.set(func() { asked = w.asked })
-		if since := time.Since(began); since != 0 || asked != 2 {
-			t.Errorf("50 requests took %v and asked the runtime %d times", since, asked-1)
+		var runtimeCalls int
+		w.set(func() { runtimeCalls = w.runtimeCalls })
+		if since := time.Since(began); since != 0 || runtimeCalls != 2 {
+			t.Errorf("50 requests took %v and called the runtime %d times", since, runtimeCalls-1)
 		}
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
@@ -310,7 +310,7 @@ func TestRate(t *testing.T) {
 	}
 }
 
-func TestAnswers(t *testing.T) {
+func TestResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		c, stop := run(t, w.config())
@@ -333,7 +333,7 @@ func TestAnswers(t *testing.T) {
 			}
 			p := s.Pods[0]
 			if p.CPU == nil || p.Memory == nil || s.Node.CPU == nil || p.Containers[0].Memory == nil || len(s.Node.SystemContainers) != 3 {
-				t.Errorf("%s has no processor and memory", name)
+				t.Errorf("%s has no CPU and memory", name)
 			}
 			others := p.VolumeStats != nil && p.Network != nil && s.Node.Fs != nil && s.Node.Rlimit != nil && p.Containers[0].Logs != nil && p.ProcessStats != nil
 			if none := p.VolumeStats == nil && p.Network == nil && s.Node.Fs == nil && s.Node.Rlimit == nil && p.Containers[0].Logs == nil && p.ProcessStats == nil; others != test.want || none == test.want {
@@ -346,8 +346,7 @@ func TestAnswers(t *testing.T) {
 	})
 }
 
-// TestVolumeHealth holds that the Summary has what drivers say of volumes, and else
-// nothing that upstream's has not.
+// The Summary includes the health reported by CSI drivers and otherwise matches upstream's.
 func TestVolumeHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -397,7 +396,7 @@ func TestVolumeHealth(t *testing.T) {
 	})
 }
 
-// TestSeries is a golden list: a name or a label that is changed breaks dashboards.
+// The list is golden: changing a name or a label breaks dashboards.
 func TestSeries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -420,8 +419,8 @@ func TestSeries(t *testing.T) {
 			for _, l := range f.GetMetric()[0].GetLabel() {
 				labels = append(labels, l.GetName())
 			}
-			if wrong := f.GetMetric()[0].GetGauge().GetValue(); f.GetName() == "kubelet_volume_stats_health_status_abnormal" && wrong != 1 {
-				t.Errorf("a volume that is not well has %v", wrong)
+			if isAbnormal := f.GetMetric()[0].GetGauge().GetValue(); f.GetName() == "kubelet_volume_stats_health_status_abnormal" && isAbnormal != 1 {
+				t.Errorf("a volume that is abnormal has %v", isAbnormal)
 			}
 			got[f.GetName()+"{"+strings.Join(labels, ",")+"}"] = len(f.GetMetric())
 		}

@@ -7,35 +7,35 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
-// processes are the machine's.
+// processes inspects the host's processes. PID 0 means the current process.
 type processes interface {
-	// Process is what one process uses, 0 our own.
+	// Process returns the resource usage of one process.
 	Process(process int) (statsapi.ContainerStats, error)
-	// Cgroup is the group of cgroup v2 that a process is in, 0 our own; empty: none.
+	// Cgroup returns the cgroup v2 path of a process, or "".
 	Cgroup(process int) string
-	// Listener is the process that listens on a unix socket; 0: it cannot be seen.
+	// Listener returns the PID that listens on a Unix socket, or 0 if it is not visible.
 	Listener(ctx context.Context, path string) (process int, err error)
 }
 
-// process is one that was found, and told from another with its number by its start.
+// process identifies a process. The start time guards against PID reuse.
 type process struct {
-	id      int // 0: none was found
+	id      int // 0 if none was found
 	started metav1.Time
 }
 
-// systemContainers reads what the node's own programs use, and all pods together.
+// systemContainers returns the stats of the kubelet, the runtime, and all pods together.
 //
-// Ours and the runtime are read as processes: on most machines they share a control group
-// with others, each other among them, whose figures would be told as theirs.
+// The kubelet and the runtime are measured as processes, because on most hosts they share a cgroup
+// with each other or with other processes, whose usage would be attributed to them.
 func (c *Collector) systemContainers(ctx context.Context, before map[string]cpuReading, boot metav1.Time) []statsapi.ContainerStats {
 	var all []statsapi.ContainerStats
-	if own, err := c.cfg.Machine.Process(0); c.note("own process", err) {
+	if own, err := c.cfg.Machine.Process(0); c.check("own process", err) {
 		all = append(all, c.system(statsapi.SystemContainerKubelet, 0, own, before))
 	}
 	if runtime, ok := c.runtimeProcess(ctx); ok {
 		all = append(all, c.system(statsapi.SystemContainerRuntime, c.runtime.id, runtime, before))
 	}
-	if err := c.cfg.Groups.Read(c.cfg.PodGroups.AllPods(), &c.reading); c.noteGroup("cgroup of all pods", err) {
+	if err := c.cfg.Groups.Read(c.cfg.PodGroups.AllPods(), &c.reading); c.checkCgroup("cgroup of all pods", err) {
 		all = append(all, statsapi.ContainerStats{
 			Name: statsapi.SystemContainerPods, StartTime: boot,
 			CPU: c.cpuStats(c.cfg.PodGroups.AllPods(), &c.reading, before), Memory: memoryStats(&c.reading), IO: ioStats(&c.reading), Swap: swapStats(&c.reading),
@@ -44,20 +44,20 @@ func (c *Collector) systemContainers(ctx context.Context, before map[string]cpuR
 	return all
 }
 
-// system completes what was read of a process.
+// system adds the name, CPU rate and pressure to the stats of a process.
 func (c *Collector) system(name string, process int, s statsapi.ContainerStats, before map[string]cpuReading) statsapi.ContainerStats {
 	now := cpuReading{s.CPU.Time.Time, *s.CPU.UsageCoreNanoSeconds}
-	c.cpu[name] = now // no group has a name without a slash
+	c.cpu[name] = now // cannot collide with a cgroup path, which contains a slash
 	s.Name, s.CPU.UsageNanoCores = name, rate(before[name], now)
-	// The kernel tells pressure only of groups.
+	// The kernel reports pressure only per cgroup.
 	if group := c.cfg.Machine.Cgroup(process); group != "" && c.cfg.Groups.Read(group, &c.reading) == nil {
 		s.CPU.PSI, s.Memory.PSI, s.IO = psi(c.reading.CPUPressure), psi(c.reading.MemoryPressure), ioStats(&c.reading)
 	}
 	return s
 }
 
-// runtimeProcess reads the process that listens where the runtime does. It is looked for
-// anew when it has ended.
+// runtimeProcess returns the stats of the process that listens on the runtime's socket. The PID is
+// cached until that process exits.
 func (c *Collector) runtimeProcess(ctx context.Context) (statsapi.ContainerStats, bool) {
 	if c.cfg.RuntimeSocket == "" {
 		return statsapi.ContainerStats{}, false
@@ -76,7 +76,7 @@ func (c *Collector) runtimeProcess(ctx context.Context) (statsapi.ContainerStats
 	if err == nil && id > 0 {
 		s, err = c.cfg.Machine.Process(id)
 	}
-	if !c.note("process of the runtime", err) || id == 0 {
+	if !c.check("process of the runtime", err) || id == 0 {
 		return statsapi.ContainerStats{}, false
 	}
 	c.runtime = process{id, s.StartTime}

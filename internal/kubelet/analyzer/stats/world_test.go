@@ -27,18 +27,18 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// world is a node with one pod of two containers, one of which is down.
+// world is a fake node with one pod of two containers, one of which is down.
 type world struct {
-	mu     sync.Mutex // guards the fields below
-	broken map[string]error
-	hang   chan struct{} // the runtime does not answer before it is closed
-	asked  int           // questions to the runtime
-	down   bool          // no container runs, and there is no group
-	nanos  uint64        // of the pod's processor time
-	looked int           // for the runtime's process
-	listen int           // the process that listens where the runtime does
-	starts int64         // when the runtime's process started
-	log    bytes.Buffer
+	mu           sync.Mutex // guards the fields below
+	broken       map[string]error
+	hang         chan struct{} // runtime calls block until it is closed
+	runtimeCalls int           // number of runtime calls
+	down         bool          // no container runs, and there is no cgroup
+	nanos        uint64        // the pod's CPU time
+	lookups      int           // number of lookups of the runtime's PID
+	listen       int           // PID listening on the runtime's socket
+	starts       int64         // when the runtime's process started
+	log          bytes.Buffer
 }
 
 func newWorld() *world {
@@ -137,7 +137,7 @@ func (w *world) Process(process int) (statsapi.ContainerStats, error) {
 
 func (w *world) Listener(context.Context, string) (int, error) {
 	w.mu.Lock()
-	w.looked++
+	w.lookups++
 	listen := w.listen
 	w.mu.Unlock()
 	return listen, w.err("listener")
@@ -177,7 +177,7 @@ func (w *world) ImageFS(context.Context) (*runtimeapi.ImageFsInfoResponse, error
 
 func (w *world) ContainerStats(ctx context.Context) ([]*runtimeapi.ContainerStats, error) {
 	w.mu.Lock()
-	w.asked++
+	w.runtimeCalls++
 	hang := w.hang
 	w.mu.Unlock()
 	if hang != nil {
@@ -226,7 +226,7 @@ func run(t *testing.T, cfg Config) (c *Collector, stop func()) {
 	return c, begin(t, c)
 }
 
-// begin has a collector run.
+// begin starts a Collector.
 func begin(t *testing.T, c *Collector) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -2,6 +2,7 @@ package volumestats
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -16,12 +17,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 // counted counts the calls of the real measurer.
 type counted struct {
 	measurer
-	mu    sync.Mutex // guards the field below
+	mu    sync.Mutex // guards calls
 	calls map[string]int
 }
 
@@ -38,17 +40,17 @@ func (c *counted) count(path string) int {
 	return c.calls[path]
 }
 
-// folders are the volumes of every pod, by name.
-type folders map[string]string
+// volumeDirs maps volume names to paths, for every pod.
+type volumeDirs map[string]string
 
-func (f folders) Paths(types.UID) map[string]string { return f }
+func (f volumeDirs) Paths(types.UID) map[string]string { return f }
 
-// TestRealHang has a real filesystem stop answering: its volume keeps its figures, stale,
-// with one try under way, and neither another volume nor the end waits for it.
+// When a real filesystem hangs, its volume keeps its stats, marked stale, with one attempt in
+// flight. Neither other volumes nor shutdown wait for it.
 func TestRealHang(t *testing.T) {
 	testenv.Need(t, "root")
 	dir := t.TempDir()
-	paths := folders{"bad": filepath.Join(dir, "bad"), "good": filepath.Join(dir, "good")}
+	paths := volumeDirs{"bad": filepath.Join(dir, "bad"), "good": filepath.Join(dir, "good")}
 	for _, path := range paths {
 		if err := os.Mkdir(path, 0o755); err != nil {
 			t.Fatal(err)
@@ -61,64 +63,60 @@ func TestRealHang(t *testing.T) {
 		Pods: func() []*v1.Pod { return []*v1.Pod{p} }, Paths: paths, Measurer: disk,
 		Period: 100 * time.Millisecond, Timeout: 50 * time.Millisecond, Parallel: 1, Log: slog.New(slog.DiscardHandler),
 	})
-	eventually := func(what string, ok func(bad, good *podvolumes.Measurement) bool) {
+	wantStats := func(what string, ok func(bad, good *podvolumes.Measurement) bool) {
 		t.Helper()
-		deadline := time.Now().Add(time.Minute)
-		for {
+		testkit.Eventually(t, what, func() error {
 			known := map[string]*podvolumes.Measurement{}
 			for _, m := range a.Volumes(p) {
 				known[m.Name] = &m
 			}
-			if ok(known["bad"], known["good"]) {
-				return
+			if !ok(known["bad"], known["good"]) {
+				return fmt.Errorf("bad: %+v, good: %+v", known["bad"], known["good"])
 			}
-			if time.Now().After(deadline) {
-				t.Fatalf("not within a minute: %s: %+v", what, known)
-			}
-			time.Sleep(5 * time.Millisecond)
-		}
+			return nil
+		})
 	}
 	isFresh := func(bad, good *podvolumes.Measurement) bool {
 		return bad != nil && !bad.Stale && *bad.CapacityBytes == hangingfs.Size && bad.Method == podvolumes.ByFilesystem && good != nil && !good.Stale
 	}
-	eventually("both have figures", isFresh)
-	// Stale figures last less than a second: a round in which they were missed does not count.
+	wantStats("both have stats", isFresh)
+	// Stale stats last less than a second, so a round that misses them does not count.
 	for round, seen := 0, 0; seen < 2; round++ {
 		if round == 10 {
-			t.Fatalf("stale figures were seen in %d of %d rounds", seen, round)
+			t.Fatalf("stale stats were seen in %d of %d rounds", seen, round)
 		}
 		fs.Hang()
 		fs.AwaitAsked(t)
-		eventually("one is stale", func(bad, good *podvolumes.Measurement) bool {
+		wantStats("one is stale", func(bad, good *podvolumes.Measurement) bool {
 			stale := bad != nil && bad.Stale && *bad.CapacityBytes == hangingfs.Size && good != nil
 			if stale {
 				seen++
 			}
 			return stale || bad == nil
 		})
-		tries, others := disk.count(paths["bad"]), disk.count(paths["good"])
-		eventually("the other is measured, and the old figures go", func(bad, good *podvolumes.Measurement) bool {
+		attempts, others := disk.count(paths["bad"]), disk.count(paths["good"])
+		wantStats("the other is measured, and the old stats are dropped", func(bad, good *podvolumes.Measurement) bool {
 			return bad == nil && good != nil && !good.Stale && disk.count(paths["good"]) > others+5
 		})
-		if n := disk.count(paths["bad"]); n != tries {
-			t.Errorf("%d more tries of what hangs", n-tries)
+		if n := disk.count(paths["bad"]); n != attempts {
+			t.Errorf("%d more attempts on the hung volume", n-attempts)
 		}
 		fs.Answer()
-		eventually("both have figures again", isFresh)
+		wantStats("both have stats again", isFresh)
 	}
 	fs.Hang()
 	fs.AwaitAsked(t)
-	ended := make(chan struct{})
+	finished := make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(finished)
 		stop()
 	}()
 	select {
-	case <-ended:
+	case <-finished:
 	case <-time.After(30 * time.Second):
-		t.Error("the end waits for what hangs")
+		t.Error("shutdown waits for the hung volume")
 		fs.Answer()
-		<-ended
+		<-finished
 	}
 	fs.Answer()
 }

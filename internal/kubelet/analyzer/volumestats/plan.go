@@ -11,21 +11,22 @@ import (
 )
 
 const (
-	stalePeriods = 3  // after as many without new figures they are stale
-	keptPeriods  = 10 // after as many they are dropped
+	stalePeriods     = 3  // stats older than this many periods are stale
+	retentionPeriods = 10 // stats older than this many periods are dropped
 
-	// pauseFactor is how many times as long as a measurement took the volume is left
-	// alone: a walk of millions of files takes a tenth of a processor at most.
-	pauseFactor = 10
+	// idleFactor is how many times the duration of a measurement a volume rests before the next
+	// one, so that walking millions of files uses at most a tenth of a CPU.
+	idleFactor = 10
 )
 
-// nextAt returns when a pod's volume is measured again after a measurement that took
-// so long: at the pod's own moment of a period, and half a period away at least.
+// nextAt returns when to measure a pod's volume again after a measurement that lasted took: in the
+// pod's slot of the period, at least half a period from now.
 func nextAt(uid types.UID, now time.Time, took, period time.Duration) time.Time {
-	return notify.Slot(string(uid), now.Add(max(period/2, pauseFactor*took)), period)
+	return notify.Slot(string(uid), now.Add(max(period/2, idleFactor*took)), period)
 }
 
-// claimOf returns the claim of a pod's volume, one that was made for it among them.
+// claimOf returns the name of the PersistentVolumeClaim behind a volume, including the generated
+// claim of a generic ephemeral volume, or "".
 func claimOf(pod *v1.Pod, v *v1.Volume) string {
 	switch {
 	case v.PersistentVolumeClaim != nil:
@@ -36,14 +37,14 @@ func claimOf(pod *v1.Pod, v *v1.Volume) string {
 	return ""
 }
 
-// isEphemeral reports whether a volume is the pod's own data on the node's disk:
-// upstream's list.
+// isEphemeral reports whether a volume counts toward the pod's ephemeral storage. The list is
+// upstream's.
 func isEphemeral(v *v1.Volume) bool {
 	return v.EmptyDir != nil && v.EmptyDir.Medium == v1.StorageMediumDefault || v.ConfigMap != nil || v.GitRepo != nil
 }
 
-// ofLimit returns what was measured of a volume, with its limit, if it has one, for size.
-func ofLimit(v *v1.Volume, usage podvolumes.Usage) podvolumes.Usage {
+// withSizeLimit returns usage with the volume's sizeLimit, if it has one, as the capacity.
+func withSizeLimit(v *v1.Volume, usage podvolumes.Usage) podvolumes.Usage {
 	limit := podvolumes.DiskLimit(v)
 	if limit == nil || usage.CapacityBytes == nil {
 		return usage

@@ -10,60 +10,59 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// Refresh has the emptyDirs on disk of pods measured of which the last try is older than
-// age, and returns when that is done or has failed, or ctx is done. What takes long is
-// tried more rarely: a tenth of the time. What a try that is not over when ctx is brings
-// is there later.
+// Refresh measures the disk-backed emptyDirs of pods whose last attempt is older than age. It
+// returns when the measurements have finished or failed, or when ctx is done; measurements still in
+// flight then continue. Slow volumes are measured at most a tenth of the time, regardless of age.
 func (a *Analyzer) Refresh(ctx context.Context, age time.Duration, pods ...*v1.Pod) {
-	waiting, ended := a.want(age, pods)
+	waiting, finished := a.request(age, pods)
 	for len(waiting) > 0 {
-		a.bell.Notify()
+		a.wake.Notify()
 		select {
 		case <-ctx.Done():
 			return
-		case <-ended:
+		case <-finished:
 		}
-		waiting, ended = a.still(waiting)
+		waiting, finished = a.stillWaiting(waiting)
 	}
 }
 
-// want has volumes measured, and returns them with how many tries there were of each,
-// and what is closed when there is one more.
-func (a *Analyzer) want(age time.Duration, pods []*v1.Pod) (map[*volume]int, chan struct{}) {
+// request marks the volumes to measure. It returns them with their current attempt counts, and a
+// channel that is closed when the next attempt finishes.
+func (a *Analyzer) request(age time.Duration, pods []*v1.Pod) (map[*volume]int, chan struct{}) {
 	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	waiting := map[*volume]int{}
 	for _, pod := range pods {
-		_ = a.updateLocked(pod) // what is not there yet takes nothing
+		_ = a.updateLocked(pod) // a volume that is not mounted yet uses no space
 		for i := range pod.Spec.Volumes {
 			v := a.mu.pods[pod.UID][pod.Spec.Volumes[i].Name]
 			switch {
 			case v == nil || !podvolumes.OnDisk(&pod.Spec.Volumes[i]):
-			case v.trying && errors.Is(v.failed, errLate): // it hangs
-			case now.Sub(latest(v.ended, v.measured)) <= max(age, pauseFactor*v.took):
+			case v.measuring && errors.Is(v.failed, errTimeout): // the measurement is hung
+			case now.Sub(latest(v.finished, v.measured)) <= max(age, idleFactor*v.took):
 			default:
-				v.wanted = !v.trying
-				waiting[v] = v.tries
+				v.requested = !v.measuring
+				waiting[v] = v.attempts
 			}
 		}
 	}
-	return waiting, a.mu.ended
+	return waiting, a.mu.finished
 }
 
-// still returns those of which there was no other try yet.
-func (a *Analyzer) still(waiting map[*volume]int) (map[*volume]int, chan struct{}) {
+// stillWaiting returns the volumes in waiting that have not finished another attempt.
+func (a *Analyzer) stillWaiting(waiting map[*volume]int) (map[*volume]int, chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for v, tries := range waiting {
-		if v.tries != tries {
+	for v, attempts := range waiting {
+		if v.attempts != attempts {
 			delete(waiting, v)
 		}
 	}
-	return waiting, a.mu.ended
+	return waiting, a.mu.finished
 }
 
-// latest returns the later one. A figure of before a restart has no try.
+// latest returns the later of a and b. Restored stats have a measurement time but no attempt.
 func latest(a, b time.Time) time.Time {
 	if a.Before(b) {
 		return b

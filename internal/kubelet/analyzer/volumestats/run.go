@@ -14,43 +14,43 @@ import (
 )
 
 const (
-	// lookAgain is how long a volume that is not there yet is waited for before the
-	// next look, and a new pod whose coming nobody told.
-	lookAgain = time.Second
-	// savePeriod is how often figures are written while the agent runs.
+	// recheckInterval is the polling interval for a volume that is not mounted yet, or whose path
+	// is being measured already.
+	recheckInterval = time.Second
+	// savePeriod is how often the stats are persisted while the kubelet runs.
 	savePeriod = 10 * time.Minute
-	// giveUpFactor is after how many deadlines a measurement is told to end.
-	giveUpFactor = 10
+	// cancelFactor is the multiple of Config.Timeout after which a measurement is cancelled.
+	cancelFactor = 10
 )
 
-var errLate = errors.New("it has not ended in time")
+var errTimeout = errors.New("measurement timed out")
 
-// Run measures until ctx is done. It does not wait for calls that hang.
+// Run measures volumes until ctx is done. It does not wait for hung measurements.
 func (a *Analyzer) Run(ctx context.Context) error {
 	if a.off {
-		a.cfg.Log.Info("volumes are measured only for limits and when the disk is low: volumeStatsAggPeriod is negative")
+		a.cfg.Log.Info("volumeStatsAggPeriod is negative; measuring volumes only for storage limits and disk pressure")
 	}
 	a.load()
 	a.saved = time.Now()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	var next time.Time // of the next look
+	var next time.Time // when schedule must run again
 	for {
 		select {
 		case <-ctx.Done():
-			for _, t := range a.tries {
+			for _, t := range a.inFlight {
 				t.cancel()
 			}
 			a.save()
 			return nil
 		case r := <-a.done:
-			if at := a.take(ctx, r); at.Before(next) {
+			if at := a.handleResult(ctx, r); at.Before(next) {
 				next = at
 			}
-		case <-a.bell:
-			next = a.look(ctx, time.Now())
+		case <-a.wake:
+			next = a.schedule(ctx, time.Now())
 		case <-timer.C:
-			next = a.look(ctx, time.Now())
+			next = a.schedule(ctx, time.Now())
 		}
 		if time.Since(a.saved) > savePeriod {
 			a.save()
@@ -59,9 +59,9 @@ func (a *Analyzer) Run(ctx context.Context) error {
 	}
 }
 
-// look forgets pods that are gone, gives up on tries that are late, starts those that
-// are due, and returns when to look again.
-func (a *Analyzer) look(ctx context.Context, now time.Time) time.Time {
+// schedule forgets deleted pods, marks attempts that have timed out and starts those that are due.
+// It returns when it must run again.
+func (a *Analyzer) schedule(ctx context.Context, now time.Time) time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	next := now.Add(a.cfg.Period)
@@ -73,14 +73,14 @@ func (a *Analyzer) look(ctx context.Context, now time.Time) time.Time {
 	pods := a.cfg.Pods()
 	a.forgetLocked(pods)
 	a.queue = a.queue[:0]
-	for path, t := range a.tries {
-		switch late := t.began.Add(a.cfg.Timeout); {
-		case t.late:
-		case !now.Before(late):
-			t.late = true
-			a.lateLocked(path)
+	for path, t := range a.inFlight {
+		switch deadline := t.started.Add(a.cfg.Timeout); {
+		case t.timedOut:
+		case !now.Before(deadline):
+			t.timedOut = true
+			a.markTimedOutLocked(path)
 		default:
-			wait(late)
+			wait(deadline)
 		}
 	}
 	for _, pod := range pods {
@@ -88,15 +88,15 @@ func (a *Analyzer) look(ctx context.Context, now time.Time) time.Time {
 			continue
 		}
 		if !a.off && a.updateLocked(pod) {
-			wait(now.Add(lookAgain))
+			wait(now.Add(recheckInterval))
 		}
 		for name, v := range a.mu.pods[pod.UID] {
 			switch {
-			case v.trying || a.off && !v.wanted:
-			case !v.wanted && now.Before(v.due):
+			case v.measuring || a.off && !v.requested:
+			case !v.requested && now.Before(v.due):
 				wait(v.due)
-			case a.tries[v.path] != nil: // it hangs, or another pod has the same
-				wait(now.Add(lookAgain))
+			case a.inFlight[v.path] != nil: // hung, or in flight for another pod with the same path
+				wait(now.Add(recheckInterval))
 			default:
 				a.queue = append(a.queue, queued{pod.UID, name})
 			}
@@ -105,13 +105,13 @@ func (a *Analyzer) look(ctx context.Context, now time.Time) time.Time {
 	return earlier(next, a.startQueuedLocked(ctx, now))
 }
 
-// startQueuedLocked starts as many tries as may run of those that are due; the others are
-// started when one has ended. It returns when to look again at the latest.
+// startQueuedLocked starts queued measurements up to Config.Parallel; the rest start as those
+// finish. It returns the latest time at which schedule must run again.
 func (a *Analyzer) startQueuedLocked(ctx context.Context, now time.Time) (next time.Time) {
 	next = now.Add(a.cfg.Period)
 	running := 0
-	for _, t := range a.tries {
-		if !t.late {
+	for _, t := range a.inFlight {
+		if !t.timedOut {
 			running++
 		}
 	}
@@ -120,11 +120,11 @@ func (a *Analyzer) startQueuedLocked(ctx context.Context, now time.Time) (next t
 		a.queue = a.queue[1:]
 		v := a.mu.pods[first.uid][first.name]
 		switch {
-		case v == nil || v.trying:
-		case a.tries[v.path] != nil: // another pod has the same, and is first
-			next = earlier(next, now.Add(lookAgain))
+		case v == nil || v.measuring:
+		case a.inFlight[v.path] != nil: // in flight for another pod with the same path
+			next = earlier(next, now.Add(recheckInterval))
 		default:
-			v.trying, v.wanted = true, false
+			v.measuring, v.requested = true, false
 			running++
 			a.startLocked(ctx, first.uid, first.name, v.path)
 			next = earlier(next, now.Add(a.cfg.Timeout))
@@ -133,21 +133,20 @@ func (a *Analyzer) startQueuedLocked(ctx context.Context, now time.Time) (next t
 	return next
 }
 
-// updateLocked brings what is known of which volumes a pod has up to date. missing is
-// whether some are not there yet.
+// updateLocked records the paths of a pod's volumes and reports whether any is not mounted yet.
 func (a *Analyzer) updateLocked(pod *v1.Pod) (missing bool) {
 	known := a.mu.pods[pod.UID]
 	if known == nil {
 		known = map[string]*volume{}
 		a.mu.pods[pod.UID] = known
 	}
-	if len(known) == len(pod.Spec.Volumes) && allPlaced(known) {
+	if len(known) == len(pod.Spec.Volumes) && allHavePaths(known) {
 		return false
 	}
-	there := a.cfg.Paths.Paths(pod.UID)
+	mounted := a.cfg.Paths.Paths(pod.UID)
 	for i := range pod.Spec.Volumes {
 		name := pod.Spec.Volumes[i].Name
-		path, ok := there[name]
+		path, ok := mounted[name]
 		if !ok {
 			missing = true
 			continue
@@ -160,9 +159,8 @@ func (a *Analyzer) updateLocked(pod *v1.Pod) (missing bool) {
 	return missing
 }
 
-// allPlaced reports whether the paths of all volumes are known: those that come from
-// the file have none yet.
-func allPlaced(known map[string]*volume) bool {
+// allHavePaths reports whether every volume has a path. Restored volumes start without one.
+func allHavePaths(known map[string]*volume) bool {
 	for _, v := range known {
 		if v.path == "" {
 			return false
@@ -175,86 +173,86 @@ func (a *Analyzer) forgetLocked(pods []*v1.Pod) {
 	if len(pods) == 0 && len(a.mu.pods) == 0 {
 		return
 	}
-	wanted := make(map[types.UID]struct{}, len(pods))
+	requested := make(map[types.UID]struct{}, len(pods))
 	for _, pod := range pods {
-		wanted[pod.UID] = struct{}{}
+		requested[pod.UID] = struct{}{}
 	}
 	for uid, volumes := range a.mu.pods {
-		if _, ok := wanted[uid]; ok {
+		if _, ok := requested[uid]; ok {
 			continue
 		}
-		// Before the sources have answered there are no pods: what came from the file
-		// waits for them.
-		placed := len(volumes) == 0
+		// The pod list is empty until the sources have synced, so restored entries are retained
+		// until they get a path or expire.
+		forget := len(volumes) == 0
 		for _, v := range volumes {
-			placed = placed || v.path != "" || time.Since(v.measured) > keptPeriods*a.cfg.Period
+			forget = forget || v.path != "" || time.Since(v.measured) > retentionPeriods*a.cfg.Period
 		}
-		if placed {
+		if forget {
 			for _, v := range volumes {
-				v.tries++ // nobody is to wait for it
+				v.attempts++ // releases callers of Refresh
 			}
 			delete(a.mu.pods, uid)
 			a.changed = true
-			a.endedLocked()
+			a.broadcastLocked()
 		}
 	}
 }
 
-// startLocked measures a volume in a goroutine that is not waited for: the call may
-// never return.
+// startLocked measures a volume in a goroutine that is never waited for, because the call may never
+// return.
 func (a *Analyzer) startLocked(ctx context.Context, uid types.UID, name, path string) {
-	within, cancel := context.WithTimeout(ctx, giveUpFactor*a.cfg.Timeout)
-	a.tries[path] = &try{cancel: cancel, began: time.Now()}
+	measureCtx, cancel := context.WithTimeout(ctx, cancelFactor*a.cfg.Timeout)
+	a.inFlight[path] = &attempt{cancel: cancel, started: time.Now()}
 	go func() {
 		defer cancel()
-		began := time.Now()
-		usage, err := a.cfg.Measurer.Measure(within, path)
+		started := time.Now()
+		usage, err := a.cfg.Measurer.Measure(measureCtx, path)
 		select {
-		case a.done <- result{uid, name, path, usage, err, time.Since(began)}:
-		case <-ctx.Done(): // nobody listens any more
+		case a.done <- result{uid, name, path, usage, err, time.Since(started)}:
+		case <-ctx.Done(): // Run has returned
 		}
 	}()
 }
 
-// lateLocked marks the volumes at a path that does not answer.
-func (a *Analyzer) lateLocked(path string) {
+// markTimedOutLocked fails the in-flight measurements of the volumes at path.
+func (a *Analyzer) markTimedOutLocked(path string) {
 	for uid, volumes := range a.mu.pods {
 		for name, v := range volumes {
-			if v.path == path && v.trying {
-				v.tries++
-				a.failLocked(uid, name, v, errLate)
+			if v.path == path && v.measuring {
+				v.attempts++
+				a.failLocked(uid, name, v, errTimeout)
 			}
 		}
 	}
-	a.endedLocked()
+	a.broadcastLocked()
 }
 
-// endedLocked wakes those that wait for a measurement.
-func (a *Analyzer) endedLocked() {
-	close(a.mu.ended)
-	a.mu.ended = make(chan struct{})
+// broadcastLocked wakes the callers of Refresh.
+func (a *Analyzer) broadcastLocked() {
+	close(a.mu.finished)
+	a.mu.finished = make(chan struct{})
 }
 
-// failLocked notes that a try has failed, and logs it if the one before had not
-// and it is not merely gone or without size.
+// failLocked records a failed attempt. It logs the first of a series of failures, unless the volume
+// is merely gone or has no usage.
 func (a *Analyzer) failLocked(uid types.UID, name string, v *volume, err error) {
 	silent := errors.Is(err, fs.ErrNotExist) || errors.Is(err, podvolumes.ErrNoUsage)
 	if v.failed == nil && !silent {
-		a.cfg.Log.Warn("a volume cannot be measured, its last figures stay", "podUID", uid, "volume", name, "err", err)
+		a.cfg.Log.Warn("cannot measure volume; keeping its last stats", "podUID", uid, "volume", name, "err", err)
 	}
 	v.failed = err
 }
 
-// take takes what a try has brought, starts others in its place, and returns when to look
-// again at the latest.
-func (a *Analyzer) take(ctx context.Context, r result) time.Time {
+// handleResult records the result of an attempt and starts queued ones. It returns the latest time
+// at which schedule must run again.
+func (a *Analyzer) handleResult(ctx context.Context, r result) time.Time {
 	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	delete(a.tries, r.path)
+	delete(a.inFlight, r.path)
 	next := now.Add(a.cfg.Period)
-	if v := a.mu.pods[r.uid][r.name]; v != nil && v.path == r.path { // else it is gone
-		a.takeLocked(v, r, now)
+	if v := a.mu.pods[r.uid][r.name]; v != nil && v.path == r.path { // otherwise the volume is gone
+		a.recordLocked(v, r, now)
 		next = v.due
 	}
 	return earlier(next, a.startQueuedLocked(ctx, now))
@@ -267,29 +265,28 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-func (a *Analyzer) takeLocked(v *volume, r result, now time.Time) {
-	defer a.endedLocked()
-	v.trying, v.took, v.ended = false, a.cost(r), now
-	v.tries++
+func (a *Analyzer) recordLocked(v *volume, r result, now time.Time) {
+	defer a.broadcastLocked()
+	v.measuring, v.took, v.finished = false, a.cost(r), now
+	v.attempts++
 	v.due = nextAt(r.uid, now, v.took, a.cfg.Period)
 	if r.err != nil {
 		a.failLocked(r.uid, r.name, v, r.err)
 		return
 	}
 	if v.failed != nil {
-		a.cfg.Log.Info("a volume can be measured again", "podUID", r.uid, "volume", r.name)
+		a.cfg.Log.Info("volume measurement recovered", "podUID", r.uid, "volume", r.name)
 	}
 	if abnormal := r.usage.Abnormal; abnormal != nil && *abnormal != "" && (v.usage.Abnormal == nil || *v.usage.Abnormal != *abnormal) {
-		a.tellAbnormal(r.uid, r.name, *abnormal)
+		a.reportAbnormal(r.uid, r.name, *abnormal)
 	}
 	v.usage, v.measured, v.failed, a.changed = r.usage, now, nil, true
-	a.took.WithLabelValues(source(r.usage)).Observe(r.took.Seconds())
+	a.took.WithLabelValues(metricSource(r.usage)).Observe(r.took.Seconds())
 }
 
-// tellAbnormal tells, in upstream's words, that something is wrong with a volume, when
-// it begins or becomes something else.
-func (a *Analyzer) tellAbnormal(uid types.UID, name, why string) {
-	a.cfg.Log.Warn("a volume is not well, says its driver", "podUID", uid, "volume", name, "why", why)
+// reportAbnormal logs a new or changed abnormal volume condition and emits upstream's event for it.
+func (a *Analyzer) reportAbnormal(uid types.UID, name, why string) {
+	a.cfg.Log.Warn("CSI driver reports an abnormal volume condition", "podUID", uid, "volume", name, "why", why)
 	if a.cfg.Events == nil {
 		return
 	}
@@ -300,18 +297,19 @@ func (a *Analyzer) tellAbnormal(uid types.UID, name, why string) {
 	}
 }
 
-// cost returns how long a try has worked. One that went on after it was told to end has
-// waited for a device or a server, and so has all that takes long but a count.
+// cost returns how much work an attempt did, for use with idleFactor. Only directory walks count:
+// any other slow attempt, or one that outlived its cancellation, was blocked on a device or a
+// server.
 func (a *Analyzer) cost(r result) time.Duration {
-	isCount := r.err == nil && r.usage.Method == podvolumes.ByWalk || errors.Is(r.err, context.DeadlineExceeded)
-	if !isCount || r.took > (giveUpFactor+1)*a.cfg.Timeout {
+	isWalk := r.err == nil && r.usage.Method == podvolumes.ByWalk || errors.Is(r.err, context.DeadlineExceeded)
+	if !isWalk || r.took > (cancelFactor+1)*a.cfg.Timeout {
 		return 0
 	}
 	return r.took
 }
 
-// source is a method in the words of upstream's metric.
-func source(u podvolumes.Usage) string {
+// metricSource returns the metric_source label of upstream's metric for a measurement.
+func metricSource(u podvolumes.Usage) string {
 	switch u.Method {
 	case podvolumes.ByQuota:
 		return "fsquota"

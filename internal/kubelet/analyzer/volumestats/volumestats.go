@@ -1,21 +1,18 @@
-// Package volumestats keeps what every volume of every pod takes: upstream's resource
-// analyzer.
+// Package volumestats measures and caches the usage of every pod's volumes. It corresponds to the
+// upstream kubelet's resource analyzer.
 //
-// It measures a pod's volumes as soon as they are there and once a period from then
-// on, at a moment of its own in the period, which is the same after a restart: a node
-// with many pods has no burst of work, also not when it starts. What was last known
-// is kept over a restart in a file.
+// A volume is measured as soon as it is mounted and then once per period. Each pod has a fixed slot
+// in the period, derived from its UID, and the latest stats are persisted across restarts, so a
+// node with many pods has no burst of work even at startup. Callers that need current stats, such
+// as eviction, use Refresh, which shares one measurement per volume among all callers.
 //
-// Who has to act on what pods have on the disk asks for figures of now, by Refresh:
-// there is one measurement of a volume at a time, for all who want to know.
+// Volumes are measured independently. When a measurement times out, the volume keeps its last
+// stats, is marked stale, and is not measured again until the call returns. Neither other volumes
+// nor shutdown wait for it. Very old stats are dropped rather than reported.
 //
-// Each volume is measured by itself. One that hangs costs its deadline once: it is
-// marked as stale, with its last figures, and left alone until the call returns;
-// neither another volume nor the end of the agent waits for it. Figures that are very
-// old are dropped: what is not known is not there.
-//
-// One goroutine decides, a few measure. What is known may be asked for by any, and no
-// question waits.
+// Goroutines: Run owns the schedule and is woken by Trigger, Refresh and timers. It starts one
+// goroutine per measurement, which outlives Run if it hangs. All other methods are safe for
+// concurrent use, and only Refresh blocks.
 package volumestats
 
 import (
@@ -34,44 +31,43 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// paths knows which volumes are there. The call does not block.
+// paths locates mounted volumes. It must not block.
 type paths interface {
-	// Paths returns where each of a pod's volumes is, by the pod's name for it.
+	// Paths returns the host path of each mounted volume of a pod, by volume name.
 	Paths(uid types.UID) map[string]string
 }
 
-// measurer measures one volume. A call may hang, whatever its context says, and is
-// made for several volumes at once.
+// measurer measures one volume. It is called concurrently, and a call may hang regardless of its
+// context.
 type measurer interface {
 	Measure(ctx context.Context, path string) (podvolumes.Usage, error)
 }
 
-// events are sent to the API. The call does not block.
+// events emits Kubernetes events. It must not block.
 type events interface {
 	Eventf(object runtime.Object, kind, reason, format string, args ...any)
 }
 
-// DefaultPeriod is upstream's.
+// DefaultPeriod is upstream's default for volumeStatsAggPeriod.
 const DefaultPeriod = time.Minute
 
-// Config says what to measure. Required but what says otherwise.
+// Config configures an Analyzer. Fields are required unless noted otherwise.
 type Config struct {
-	// Pods returns the pods that the node is to run, whether or not anything of them
-	// runs now. It must not block.
+	// Pods returns the desired pods, whether or not they are running. It must not block.
 	Pods     func() []*v1.Pod
 	Paths    paths
 	Measurer measurer
-	// Period is the time from one measurement of a volume to the next. Default 1m;
-	// negative: nothing is measured but what Refresh asks for.
+	// Period is the interval between measurements of a volume. Default 1m. If it is negative,
+	// volumes are measured only by Refresh.
 	Period time.Duration
-	// Timeout is when a measurement that is not over counts as hanging: its figures are
-	// stale, and another one has its place. Default 2m, as upstream's for CSI. After ten
-	// times as long it is told to end: a count of very many files is over by then.
+	// Timeout is when an unfinished measurement counts as hung: its stats become stale and it stops
+	// counting toward Parallel. Default 2m, upstream's timeout for CSI. The measurement is
+	// cancelled only after ten times as long, so that a walk of very many files can finish.
 	Timeout  time.Duration
-	Parallel int    // how many volumes are measured at once, beside those that hang; default 2
-	File     string // where figures are kept over a restart; empty: nowhere
+	Parallel int    // maximum concurrent measurements, not counting hung ones; default 2
+	File     string // persists the stats across restarts; optional
 	Metrics  prometheus.Registerer
-	Events   events // get what is wrong with a volume; nil: nobody is told
+	Events   events // receives abnormal volume conditions; optional
 	Log      *slog.Logger
 }
 
@@ -85,53 +81,53 @@ func (c Config) withDefaults() Config {
 // An Analyzer measures the volumes of one node.
 type Analyzer struct {
 	cfg  Config
-	off  bool // nothing is measured that nobody asks for
-	bell notify.Signal
+	off  bool // measure only for Refresh
+	wake notify.Signal
 	done chan result
 	took *prometheus.HistogramVec
 
-	// The loop's own, without a lock.
-	tries   map[string]*try // by path: those that have not returned
-	queue   []queued        // volumes that are due, the first first
-	saved   time.Time
-	changed bool // since it was saved
+	// Owned by Run, without a lock.
+	inFlight map[string]*attempt // by path, including hung attempts
+	queue    []queued            // volumes that are due, in FIFO order
+	saved    time.Time
+	changed  bool // since the last save
 
 	mu struct {
 		sync.Mutex
-		pods map[types.UID]map[string]*volume // by the pod's name for the volume
-		// ended is closed, and another one made, when a measurement has ended or is late.
-		ended chan struct{}
+		pods map[types.UID]map[string]*volume // by pod UID and volume name
+		// finished is closed and replaced whenever an attempt finishes or times out.
+		finished chan struct{}
 	}
 }
 
-// volume is one volume of one pod.
+// volume is the state of one volume of one pod.
 type volume struct {
-	path     string
-	usage    podvolumes.Usage
-	measured time.Time     // zero: never
-	failed   error         // the last try's error; nil: it was good, or there was none
-	took     time.Duration // what the last try worked
-	ended    time.Time     // when it did; zero: there was none
-	due      time.Time     // zero: at once
-	wanted   bool          // somebody waits for it: it is due
-	trying   bool
-	tries    int // that have ended, or are late
+	path      string
+	usage     podvolumes.Usage
+	measured  time.Time     // zero if never measured
+	failed    error         // error of the last attempt, if any
+	took      time.Duration // cost of the last attempt
+	finished  time.Time     // when the last attempt finished; zero if there was none
+	due       time.Time     // zero means immediately
+	requested bool          // Refresh is waiting for it, so it is due now
+	measuring bool
+	attempts  int // number that have finished or timed out
 }
 
-// queued is a volume whose turn it is.
+// queued identifies a volume that is due.
 type queued struct {
 	uid  types.UID
 	name string
 }
 
-// A try is one call of the measurer.
-type try struct {
-	cancel context.CancelFunc
-	began  time.Time
-	late   bool // it is past its deadline, and has given its place to others
+// An attempt is one call of the measurer.
+type attempt struct {
+	cancel   context.CancelFunc
+	started  time.Time
+	timedOut bool // past Config.Timeout; does not count toward Config.Parallel
 }
 
-// result is how a try ended.
+// result is the outcome of an attempt.
 type result struct {
 	uid   types.UID
 	name  string
@@ -141,23 +137,23 @@ type result struct {
 	took  time.Duration
 }
 
-// New returns an Analyzer that measures nothing before Run.
+// New returns an Analyzer. Call Run to start it.
 func New(cfg Config) *Analyzer {
 	off := cfg.Period < 0
 	if off {
 		cfg.Period, cfg.File = 0, ""
 	}
 	a := &Analyzer{
-		cfg: cfg.withDefaults(), off: off, bell: notify.NewSignal(), tries: map[string]*try{},
+		cfg: cfg.withDefaults(), off: off, wake: notify.NewSignal(), inFlight: map[string]*attempt{},
 		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "kubelet_volume_metric_collection_duration_seconds",
-			Help:    "How long it took to measure a volume, by the method",
+			Help:    "Duration in seconds of volume measurements, by method",
 			Buckets: []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
 		}, []string{"metric_source"}),
 	}
 	a.mu.pods = map[types.UID]map[string]*volume{}
-	a.mu.ended = make(chan struct{})
-	// A try that hangs may return when nobody listens any more: it must not block then.
+	a.mu.finished = make(chan struct{})
+	// Never closed: a hung attempt may finish after Run has returned.
 	a.done = make(chan result)
 	if a.cfg.Metrics != nil {
 		a.cfg.Metrics.MustRegister(a.took)
@@ -165,12 +161,12 @@ func New(cfg Config) *Analyzer {
 	return a
 }
 
-// Trigger has the pods looked at now: there may be new ones. It never blocks.
-func (a *Analyzer) Trigger() { a.bell.Notify() }
+// Trigger makes the Analyzer check for new pods now. It never blocks.
+func (a *Analyzer) Trigger() { a.wake.Notify() }
 
-// Volumes returns what is known of a pod's volumes, in the order of its spec. A volume
-// of which nothing is known is left out. The size of an emptyDir is its sizeLimit, even
-// where the filesystem does not hold it to that: beyond it the pod is evicted.
+// Volumes returns the cached stats of a pod's volumes in spec order, omitting volumes without
+// stats. The capacity of an emptyDir is its sizeLimit even where the filesystem does not enforce
+// it, because the pod is evicted beyond that limit.
 func (a *Analyzer) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 	now := time.Now()
 	a.mu.Lock()
@@ -183,11 +179,11 @@ func (a *Analyzer) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 	for i := range pod.Spec.Volumes {
 		source := &pod.Spec.Volumes[i]
 		v := known[source.Name]
-		if v == nil || !v.isWithin(keptPeriods*a.cfg.Period, now) {
+		if v == nil || !v.isWithin(retentionPeriods*a.cfg.Period, now) {
 			continue
 		}
 		all = append(all, podvolumes.Measurement{
-			Name: source.Name, Usage: ofLimit(source, v.usage), Time: v.measured,
+			Name: source.Name, Usage: withSizeLimit(source, v.usage), Time: v.measured,
 			Stale: v.failed != nil || !v.isWithin(stalePeriods*a.cfg.Period, now),
 			Claim: claimOf(pod, source), Ephemeral: isEphemeral(source), Source: kindOf(source),
 		})
@@ -195,8 +191,8 @@ func (a *Analyzer) Volumes(pod *v1.Pod) []podvolumes.Measurement {
 	return all
 }
 
-// isWithin reports whether a volume was measured, and no longer ago than age and what
-// is between two measurements of one that takes long.
+// isWithin reports whether the volume was measured no longer than age ago, allowing for the longer
+// interval of slow volumes.
 func (v *volume) isWithin(age time.Duration, now time.Time) bool {
-	return !v.measured.IsZero() && now.Sub(v.measured) <= age+2*pauseFactor*v.took
+	return !v.measured.IsZero() && now.Sub(v.measured) <= age+2*idleFactor*v.took
 }

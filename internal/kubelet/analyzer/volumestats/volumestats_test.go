@@ -22,36 +22,36 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-func TestFirstFiguresComeAtOnce(t *testing.T) {
+func TestFirstMeasurementIsImmediate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		a, stop := run(t, w.config())
 		defer stop()
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		late := pod("u", "there", "late")
 		w.set(func() { w.pods, w.hidden["/u/late"] = []*v1.Pod{late}, true })
 		a.Trigger()
-		pass(0)
+		advance(0)
 		got := a.Volumes(late)
 		if len(got) != 1 || got[0].Name != "there" || *got[0].UsedBytes != 8 || got[0].Stale || got[0].Method != podvolumes.ByWalk || !got[0].Ephemeral || got[0].Source != "emptyDir" {
 			t.Fatalf("volumes %+v, want the one that is there", got)
 		}
 		w.set(func() { w.hidden["/u/late"] = false })
-		pass(2 * time.Second)
+		advance(2 * time.Second)
 		if got := a.Volumes(late); len(got) != 2 {
 			t.Errorf("two seconds after it was mounted: %+v", got)
 		}
 		w.set(func() { w.pods = nil })
 		a.Trigger()
-		pass(0)
+		advance(0)
 		if got := a.Volumes(late); len(got) != 0 {
 			t.Errorf("the pod is gone: %+v", got)
 		}
 	})
 }
 
-// TestSizeIsTheLimit holds that an emptyDir is as large as its sizeLimit, and that what is
-// left is the smaller of what is left of that and of the disk.
+// An emptyDir's capacity is its sizeLimit. Its available space is the smaller of the remaining
+// limit and the free disk space.
 func TestSizeIsTheLimit(t *testing.T) {
 	usage := func(size, used, left uint64) podvolumes.Usage {
 		return podvolumes.Usage{Method: podvolumes.ByWalk, CapacityBytes: &size, UsedBytes: &used, AvailableBytes: &left}
@@ -73,14 +73,14 @@ func TestSizeIsTheLimit(t *testing.T) {
 		"nothing known of size": {limited("100", ""), podvolumes.Usage{}, podvolumes.Usage{}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if diff := cmp.Diff(ofLimit(&v1.Volume{Name: "v", VolumeSource: test.source}, test.measured), test.want); diff != "" {
+			if diff := cmp.Diff(withSizeLimit(&v1.Volume{Name: "v", VolumeSource: test.source}, test.measured), test.want); diff != "" {
 				t.Errorf("(-got +want):\n%s", diff)
 			}
 		})
 	}
 }
 
-// TestSharedPath holds that volumes at one path have their figures one after the other.
+// Volumes that share a path are measured one at a time.
 func TestSharedPath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -88,19 +88,19 @@ func TestSharedPath(t *testing.T) {
 		w.pods, w.same, w.takes = []*v1.Pod{one, other}, "/srv", 10*time.Millisecond
 		a, stop := run(t, w.config())
 		defer stop()
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		if got := len(a.Volumes(one)) + len(a.Volumes(other)); got != 3 {
-			t.Errorf("%d of 3 have figures", got)
+			t.Errorf("%d of 3 have stats", got)
 		}
 		w.set(func() {
-			if w.most != 1 {
-				t.Errorf("%d measurements of it at once", w.most)
+			if w.peak != 1 {
+				t.Errorf("%d measurements of it at once", w.peak)
 			}
 		})
 	})
 }
 
-// TestSpread holds that many pods are measured once a period each, and evenly.
+// Many pods are each measured once per period, evenly spread.
 func TestSpread(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -110,13 +110,13 @@ func TestSpread(t *testing.T) {
 		}
 		_, stop := run(t, w.config())
 		defer stop()
-		pass(2 * time.Minute) // all in their places
-		w.set(func() { w.calls, w.most = nil, 0 })
+		advance(2 * time.Minute) // every pod has reached its slot
+		w.set(func() { w.calls, w.peak = nil, 0 })
 		busiest := 0
 		for range 6 {
 			before := 0
 			w.set(func() { before = len(w.calls) })
-			pass(10 * time.Second)
+			advance(10 * time.Second)
 			w.set(func() { busiest = max(busiest, len(w.calls)-before) })
 		}
 		w.mu.Lock()
@@ -127,20 +127,20 @@ func TestSpread(t *testing.T) {
 		if busiest > pods/2 {
 			t.Errorf("%d of %d measurements in ten seconds", busiest, pods)
 		}
-		if w.most > 2 {
-			t.Errorf("%d at once", w.most)
+		if w.peak > 2 {
+			t.Errorf("%d at once", w.peak)
 		}
 	})
 }
 
-// TestSlowWalksPause holds that what takes long is done rarely.
-func TestSlowWalksPause(t *testing.T) {
+// Slow volumes are measured less often.
+func TestSlowWalksBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		w.pods, w.takes = []*v1.Pod{pod("u", "big")}, time.Minute
 		_, stop := run(t, w.config())
 		defer stop()
-		pass(time.Hour)
+		advance(time.Hour)
 		if n := w.count("/u/big"); n < 4 || n > 6 {
 			t.Errorf("%d walks of a minute in an hour, want a tenth of the time", n)
 		}
@@ -156,18 +156,18 @@ func TestHang(t *testing.T) {
 		cfg.Timeout, cfg.Parallel = 5*time.Second, 1
 		a, stop := run(t, cfg)
 		defer stop()
-		pass(time.Second)
+		advance(time.Second)
 		hang := make(chan struct{})
 		w.set(func() { w.hang["/u/bad"] = hang })
-		pass(2 * time.Minute)
+		advance(2 * time.Minute)
 		bad := w.count("/u/bad")
 		var good int
 		for range 4 {
-			pass(time.Minute)
+			advance(time.Minute)
 			good = w.count("/u/good")
 		}
 		if n := w.count("/u/bad"); n != bad {
-			t.Errorf("%d tries of a mount that hangs, want one", n-bad+1)
+			t.Errorf("%d attempts on a hung mount, want one", n-bad+1)
 		}
 		if n := w.count("/o/v"); n < 5 || good < 5 {
 			t.Errorf("beside a volume that hangs, others were measured %d and %d times in six minutes", n, good)
@@ -179,38 +179,38 @@ func TestHang(t *testing.T) {
 		if diff := cmp.Diff(states, map[string]bool{"good": false, "bad": true}); diff != "" {
 			t.Errorf("stale (-got +want):\n%s", diff)
 		}
-		if n := strings.Count(w.log.String(), "cannot be measured"); n != 1 {
+		if n := strings.Count(w.log.String(), "cannot measure volume"); n != 1 {
 			t.Errorf("told %d times:\n%s", n, &w.log)
 		}
-		pass(10 * time.Minute)
+		advance(10 * time.Minute)
 		if got := a.Volumes(p); len(got) != 1 {
 			t.Errorf("after very long: %+v, want only what is known", got)
 		}
 		w.set(func() { delete(w.hang, "/u/bad") })
 		close(hang)
-		pass(2 * time.Minute)
+		advance(2 * time.Minute)
 		if got := a.Volumes(p); len(got) != 2 || got[1].Stale {
-			t.Errorf("it answers again: %+v", got)
+			t.Errorf("after recovery: %+v", got)
 		}
 		before := w.count("/u/bad")
-		pass(5 * time.Minute)
+		advance(5 * time.Minute)
 		if n := w.count("/u/bad") - before; n < 4 {
 			t.Errorf("measured %d times in five minutes after it hung: it paused as if that had been work", n)
 		}
 	})
 }
 
-// TestHangDoesNotHoldUpTheEnd holds that Run returns with a call that does not.
-func TestHangDoesNotHoldUpTheEnd(t *testing.T) {
+// Run returns even if a measurement does not.
+func TestHangDoesNotBlockShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		hang := make(chan struct{})
 		w.pods, w.hang["/u/v"] = []*v1.Pod{pod("u", "v")}, hang
 		_, stop := run(t, w.config())
-		pass(time.Second)
-		began := time.Now()
+		advance(time.Second)
+		started := time.Now()
 		stop()
-		if since := time.Since(began); since != 0 {
+		if since := time.Since(started); since != 0 {
 			t.Errorf("it took %v", since)
 		}
 		close(hang)
@@ -233,17 +233,17 @@ func TestFailure(t *testing.T) {
 				w.pods = []*v1.Pod{p}
 				a, stop := run(t, w.config())
 				defer stop()
-				pass(time.Second)
+				advance(time.Second)
 				w.set(func() { w.fail["/u/v"] = test.err })
-				pass(3 * time.Minute)
+				advance(3 * time.Minute)
 				if got := a.Volumes(p); len(got) != 1 || !got[0].Stale || got[0].UsedBytes == nil {
-					t.Errorf("%+v, want the last figures, stale", got)
+					t.Errorf("%+v, want the last stats, stale", got)
 				}
-				if n := strings.Count(w.log.String(), "cannot be measured"); n != test.told {
+				if n := strings.Count(w.log.String(), "cannot measure volume"); n != test.told {
 					t.Errorf("told %d times, want %d", n, test.told)
 				}
 				w.set(func() { delete(w.fail, "/u/v") })
-				pass(2 * time.Minute)
+				advance(2 * time.Minute)
 				if got := a.Volumes(p); len(got) != 1 || got[0].Stale {
 					t.Errorf("mended: %+v", got)
 				}
@@ -262,14 +262,14 @@ func TestOff(t *testing.T) {
 		a, stop := run(t, cfg)
 		defer stop()
 		a.Trigger()
-		pass(time.Hour)
+		advance(time.Hour)
 		if len(a.Volumes(p)) != 0 || len(w.calls) != 0 || !strings.Contains(w.log.String(), "volumeStatsAggPeriod is negative") {
 			t.Errorf("measured %v, log %s", w.calls, &w.log)
 		}
 	})
 }
 
-// TestPeriod holds what kubeadm's files expect, which say 0.
+// A zero period means the default, which kubeadm's configuration relies on.
 func TestPeriod(t *testing.T) {
 	for period, want := range map[time.Duration]time.Duration{0: time.Minute, time.Second: time.Second, -1: time.Minute} {
 		if a := New(Config{Period: period}); a.cfg.Period != want || a.off != (period < 0) {
@@ -278,7 +278,7 @@ func TestPeriod(t *testing.T) {
 	}
 }
 
-// TestRestart holds that a restart keeps the figures and makes no burst.
+// A restart preserves the stats and causes no burst of measurements.
 func TestRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -288,19 +288,19 @@ func TestRestart(t *testing.T) {
 		cfg := w.config()
 		cfg.File = filepath.Join(t.TempDir(), "volumes.json")
 		a, stop := run(t, cfg)
-		pass(10 * time.Second)
+		advance(10 * time.Second)
 		before := a.Volumes(w.pods[7])
 		stop()
 
-		// The sources do not answer at once.
+		// The pod sources have not synced yet.
 		pods := w.pods
 		w.set(func() { w.pods, w.calls = nil, nil })
 		a, stop = run(t, cfg)
 		defer stop()
-		pass(5 * time.Second)
+		advance(5 * time.Second)
 		w.set(func() { w.pods = pods })
 		a.Trigger()
-		pass(0)
+		advance(0)
 		after := a.Volumes(pods[7])
 		if len(after) != 1 || len(before) != 1 || *after[0].UsedBytes != *before[0].UsedBytes || before[0].Time.Sub(after[0].Time).Abs() > time.Second {
 			t.Errorf("after a restart %+v, before %+v", after, before)
@@ -310,15 +310,14 @@ func TestRestart(t *testing.T) {
 		if n > 10 {
 			t.Errorf("%d of 50 were measured at once", n)
 		}
-		pass(time.Minute)
+		advance(time.Minute)
 		if n := w.count("/uid-7/v"); n != 1 {
 			t.Errorf("measured %d times in the first minute", n)
 		}
 	})
 }
 
-// TestAbnormal holds that an event tells what is wrong with a volume when it begins or
-// becomes something else, and not again after a restart.
+// An event is emitted when an abnormal condition appears or changes, but not again after a restart.
 func TestAbnormal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -332,8 +331,8 @@ func TestAbnormal(t *testing.T) {
 		defer func() { stop() }()
 		const event = "Warning VolumeConditionAbnormal Volume data: "
 		for _, step := range []struct {
-			ill  *string
-			want []string
+			abnormal *string
+			want     []string
 		}{
 			{nil, nil},
 			{new(""), nil},
@@ -343,8 +342,8 @@ func TestAbnormal(t *testing.T) {
 			{new(""), nil},
 			{new("a bad disk"), []string{event + "a bad disk"}},
 		} {
-			w.set(func() { w.ill = step.ill })
-			pass(2 * time.Minute)
+			w.set(func() { w.abnormal = step.abnormal })
+			advance(2 * time.Minute)
 			var got []string
 			for len(sent.Events) > 0 {
 				got = append(got, <-sent.Events)
@@ -352,23 +351,23 @@ func TestAbnormal(t *testing.T) {
 			if !slices.Equal(got, step.want) {
 				t.Errorf("events %q, want %q", got, step.want)
 			}
-			if now := a.Volumes(sick)[0].Abnormal; (now == nil) != (step.ill == nil) || now != nil && *now != *step.ill {
-				t.Errorf("it is said to be %v, want %v", now, step.ill)
+			if now := a.Volumes(sick)[0].Abnormal; (now == nil) != (step.abnormal == nil) || now != nil && *now != *step.abnormal {
+				t.Errorf("it is said to be %v, want %v", now, step.abnormal)
 			}
 		}
 		stop()
 		_, stop = run(t, cfg)
-		pass(2 * time.Minute)
+		advance(2 * time.Minute)
 		if len(sent.Events) > 0 {
 			t.Errorf("after a restart: %s", <-sent.Events)
 		}
 	})
 }
 
-func TestLoadRefuses(t *testing.T) {
+func TestLoadRejects(t *testing.T) {
 	for name, test := range map[string]struct{ content, want string }{
-		"damaged": {"{", "it is damaged"},
-		"newer":   {`{"version": 2}`, "it has format 2 and this program reads 1"},
+		"damaged": {"{", "file is corrupt"},
+		"newer":   {`{"version": 2}`, "unsupported format version 2 (want 1)"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld()
@@ -394,7 +393,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// TestClaims is upstream's table: which volumes are of a claim.
+// Volumes map to claims as they do upstream.
 func TestClaims(t *testing.T) {
 	p := &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "db"}}
 	for name, test := range map[string]struct {
@@ -438,7 +437,7 @@ func TestNextAt(t *testing.T) {
 	}
 }
 
-// TestMetrics holds the name of upstream's metric and the words of its label.
+// The metric name and label values match upstream's.
 func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
@@ -447,7 +446,7 @@ func TestMetrics(t *testing.T) {
 		registry := prometheus.NewPedanticRegistry()
 		cfg.Metrics = registry
 		_, stop := run(t, cfg)
-		pass(time.Second)
+		advance(time.Second)
 		stop()
 		families, err := registry.Gather()
 		if err != nil || len(families) != 1 || families[0].GetName() != "kubelet_volume_metric_collection_duration_seconds" {
@@ -460,7 +459,7 @@ func TestMetrics(t *testing.T) {
 		for method, want := range map[podvolumes.Method]string{
 			podvolumes.ByQuota: "fsquota", podvolumes.ByFilesystem: "statfs", podvolumes.ByDevice: "block", podvolumes.ByDriver: "driver.example",
 		} {
-			if got := source(podvolumes.Usage{Method: method, Driver: "driver.example"}); got != want {
+			if got := metricSource(podvolumes.Usage{Method: method, Driver: "driver.example"}); got != want {
 				t.Errorf("%s is %s, want %s", method, got, want)
 			}
 		}

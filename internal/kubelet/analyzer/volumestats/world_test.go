@@ -21,20 +21,20 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// world is a node of pods whose volumes take what it is told.
+// world is a fake node whose volumes report configurable usage.
 type world struct {
-	mu      sync.Mutex // guards the fields below
-	pods    []*v1.Pod
-	hidden  map[string]bool          // paths that are not there yet
-	same    string                   // the path of all volumes; empty: each has its own
-	hang    map[string]chan struct{} // paths that do not answer until it is closed
-	fail    map[string]error
-	calls   []string // paths, in order
-	running int
-	most    int           // that ran at once
-	takes   time.Duration // of each call
-	ill     *string       // what is wrong with all volumes
-	log     bytes.Buffer
+	mu       sync.Mutex // guards the fields below
+	pods     []*v1.Pod
+	hidden   map[string]bool          // paths that are not mounted yet
+	same     string                   // if set, the path of every volume
+	hang     map[string]chan struct{} // paths whose measurement blocks until the channel is closed
+	fail     map[string]error
+	calls    []string // measured paths, in order
+	running  int
+	peak     int           // peak number of concurrent calls
+	takes    time.Duration // duration of each call
+	abnormal *string       // abnormal condition of every volume
+	log      bytes.Buffer
 }
 
 func newWorld() *world {
@@ -86,11 +86,11 @@ func (w *world) Measure(ctx context.Context, path string) (podvolumes.Usage, err
 	w.mu.Lock()
 	w.calls = append(w.calls, path)
 	w.running++
-	w.most = max(w.most, w.running)
+	w.peak = max(w.peak, w.running)
 	hang, takes := w.hang[path], w.takes
 	w.mu.Unlock()
 	if hang != nil {
-		<-hang // whatever the context says
+		<-hang // ignores the context
 	}
 	var err error
 	select {
@@ -107,7 +107,7 @@ func (w *world) Measure(ctx context.Context, path string) (podvolumes.Usage, err
 		return podvolumes.Usage{}, err
 	}
 	used := uint64(len(path))
-	return podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: &used, Abnormal: w.ill}, w.fail[path]
+	return podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: &used, Abnormal: w.abnormal}, w.fail[path]
 }
 
 func (w *world) count(path string) int {
@@ -126,26 +126,26 @@ func (w *world) config() Config {
 	return Config{Pods: w.Pods, Paths: w, Measurer: w, Log: slog.New(slog.NewTextHandler(&w.log, nil))}
 }
 
-// run runs an Analyzer until the returned function is called, which waits for its end.
+// run starts an Analyzer. The returned function stops it and waits for it.
 func run(t *testing.T, cfg Config) (*Analyzer, func()) {
 	t.Helper()
 	a := New(cfg)
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan struct{})
+	finished := make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(finished)
 		if err := a.Run(ctx); err != nil {
 			t.Error(err)
 		}
 	}()
 	return a, func() {
 		cancel()
-		<-ended
+		<-finished
 	}
 }
 
-// pass lets time pass, and what is due happen.
-func pass(d time.Duration) {
+// advance advances the fake clock and waits for due work to finish.
+func advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }

@@ -9,7 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// fakeHost is a machine of files.
+// fakeHost returns a Host backed by the given files.
 func fakeHost(t *testing.T, files map[string]string) *Host {
 	t.Helper()
 	root := t.TempDir()
@@ -39,7 +39,7 @@ var files = map[string]string{
 }
 
 func TestMachine(t *testing.T) {
-	has, info, err := fakeHost(t, files).Machine()
+	capacity, info, err := fakeHost(t, files).Machine()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,14 +55,14 @@ func TestMachine(t *testing.T) {
 	if diff := cmp.Diff(want, info); diff != "" {
 		t.Errorf("info (-want +got):\n%s", diff)
 	}
-	if got := has.Memory().Value(); got != 2<<20 {
+	if got := capacity.Memory().Value(); got != 2<<20 {
 		t.Errorf("memory = %d, want %d", got, 2<<20)
 	}
-	pages := has["hugepages-2Mi"]
+	pages := capacity["hugepages-2Mi"]
 	if got := pages.Value(); got != 6<<20 {
 		t.Errorf("huge pages = %d bytes, want %d", got, 6<<20)
 	}
-	if got := has.StorageEphemeral().Value(); got <= 0 {
+	if got := capacity.StorageEphemeral().Value(); got <= 0 {
 		t.Errorf("ephemeral storage = %d, want more than nothing", got)
 	}
 }
@@ -96,18 +96,18 @@ func TestFilesystem(t *testing.T) {
 		t.Errorf("/proc is on device %d as is %s (%v)", proc, dir, err)
 	}
 	if _, _, err := New(dir).Filesystem(filepath.Join(dir, "none")); err == nil {
-		t.Error("a folder that is not there has a filesystem")
+		t.Error("a missing directory has a filesystem")
 	}
 }
 
-func TestThisMachine(t *testing.T) {
+func TestRealHost(t *testing.T) {
 	host := New(t.TempDir())
-	has, info, err := host.Machine()
+	capacity, info, err := host.Machine()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if has.Cpu().Value() < 1 || info.KernelVersion == "" || info.BootID == "" {
-		t.Errorf("machine = %v, %+v", has, info)
+	if capacity.Cpu().Value() < 1 || info.KernelVersion == "" || info.BootID == "" {
+		t.Errorf("machine = %v, %+v", capacity, info)
 	}
 	if _, err := host.Free(); err != nil {
 		t.Error(err)

@@ -16,10 +16,10 @@ import (
 
 const (
 	fileVersion = 1
-	fileLimit   = 16 << 20 // bytes; a volume takes some 300
+	fileLimit   = 16 << 20 // bytes; a volume needs about 300
 )
 
-// record is the file. docs/formats.md describes it.
+// record is the JSON format of Config.File.
 type record struct {
 	Version int                                     `json:"version"`
 	Pods    map[types.UID]map[string]recordedVolume `json:"pods"`
@@ -30,8 +30,8 @@ type recordedVolume struct {
 	podvolumes.Usage
 }
 
-// load takes the figures that were kept. A file that cannot be used is told and left
-// alone until the next one takes its place: all of it is found again by measuring.
+// load restores the persisted stats. An unusable file is logged and left for the next save to
+// replace, since measuring recovers all of its content.
 func (a *Analyzer) load() {
 	if a.cfg.File == "" {
 		return
@@ -45,7 +45,7 @@ func (a *Analyzer) load() {
 		r, err = parse(data)
 	}
 	if err != nil {
-		a.cfg.Log.Warn("the last figures of volumes cannot be used, all are measured anew", "file", a.cfg.File, "err", err)
+		a.cfg.Log.Warn("cannot load volume stats; measuring all volumes again", "file", a.cfg.File, "err", err)
 		return
 	}
 	now := time.Now()
@@ -54,8 +54,8 @@ func (a *Analyzer) load() {
 	for uid, volumes := range r.Pods {
 		known := map[string]*volume{}
 		for name, v := range volumes {
-			if v.Measured.After(now) || now.Sub(v.Measured) > keptPeriods*a.cfg.Period {
-				continue // of another clock, or of no use any more
+			if v.Measured.After(now) || now.Sub(v.Measured) > retentionPeriods*a.cfg.Period {
+				continue // the clock was set back, or the entry has expired
 			}
 			known[name] = &volume{usage: v.Usage, measured: v.Measured, due: nextAt(uid, now.Add(-a.cfg.Period/2), 0, a.cfg.Period)}
 		}
@@ -68,15 +68,15 @@ func (a *Analyzer) load() {
 func parse(data []byte) (record, error) {
 	var r record
 	if err := json.Unmarshal(data, &r); err != nil {
-		return record{}, fmt.Errorf("it is damaged: %w", err)
+		return record{}, fmt.Errorf("file is corrupt: %w", err)
 	}
 	if r.Version != fileVersion {
-		return record{}, fmt.Errorf("it has format %d and this program reads %d", r.Version, fileVersion)
+		return record{}, fmt.Errorf("unsupported format version %d (want %d)", r.Version, fileVersion)
 	}
 	return r, nil
 }
 
-// save keeps the figures, if there are new ones.
+// save persists the stats if they have changed.
 func (a *Analyzer) save() {
 	a.saved = time.Now()
 	if a.cfg.File == "" || !a.changed {
@@ -86,14 +86,14 @@ func (a *Analyzer) save() {
 	r := record{fileVersion, map[types.UID]map[string]recordedVolume{}}
 	a.mu.Lock()
 	for uid, volumes := range a.mu.pods {
-		kept := map[string]recordedVolume{}
+		recorded := map[string]recordedVolume{}
 		for name, v := range volumes {
 			if !v.measured.IsZero() {
-				kept[name] = recordedVolume{v.measured.UTC().Round(time.Second), v.usage}
+				recorded[name] = recordedVolume{v.measured.UTC().Round(time.Second), v.usage}
 			}
 		}
-		if len(kept) > 0 {
-			r.Pods[uid] = kept
+		if len(recorded) > 0 {
+			r.Pods[uid] = recorded
 		}
 	}
 	a.mu.Unlock()
@@ -102,6 +102,6 @@ func (a *Analyzer) save() {
 		err = atomicfile.Write(a.cfg.File, append(data, '\n'), 0o600)
 	}
 	if err != nil {
-		a.cfg.Log.Warn("the figures of volumes are not kept over a restart", "file", a.cfg.File, "err", err)
+		a.cfg.Log.Warn("cannot persist volume stats", "file", a.cfg.File, "err", err)
 	}
 }

@@ -1,7 +1,8 @@
-// Package hoststats reads what the machine is and how full it is, from /proc,
-// /sys, /etc, /run and the filesystem of the kubelet's folder. It writes nothing.
-// Each call reads anew; only the resolver settings are kept, for when they
-// cannot be read. Everything may be used by several goroutines.
+// Package hoststats reads the host's identity, capacity and usage from /proc, /sys, /etc, /run and
+// statfs(2). It writes nothing and starts no goroutines.
+//
+// Every call reads current values; only the resolver configuration is cached, as a fallback for
+// read errors. All functions are safe for concurrent use.
 package hoststats
 
 import (
@@ -22,19 +23,19 @@ import (
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
-// A Host is the machine we run on.
+// A Host reads the stats of the local host.
 type Host struct {
-	dir  string // the folder whose filesystem holds pods
-	root string // in front of /proc, /sys and /etc; empty but in tests
+	dir  string // the kubelet's root directory
+	root string // prefix for /proc, /sys and /etc; empty except in tests
 }
 
-// New describes this machine; dir is the kubelet's folder, whose filesystem is
-// the node's ephemeral storage.
+// New returns a Host. dir is the kubelet's root directory, whose filesystem is the node's ephemeral
+// storage.
 func New(dir string) *Host { return &Host{dir: dir} }
 
-// Machine returns what the machine has (CPU, memory, ephemeral storage, huge
-// pages) and what it is. Facts that the machine does not offer are left empty;
-// only unreadable memory or storage is an error.
+// Machine returns the host's capacity (CPU, memory, ephemeral storage, huge pages) and system
+// information. Unavailable information is left empty; only unreadable memory or storage is an
+// error.
 func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 	meminfo, err := h.meminfo()
 	if err != nil {
@@ -44,12 +45,12 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 	if err := unix.Statfs(h.dir, &disk); err != nil {
 		return nil, v1.NodeSystemInfo{}, &fs.PathError{Op: "statfs", Path: h.dir, Err: err}
 	}
-	has := v1.ResourceList{
+	capacity := v1.ResourceList{
 		v1.ResourceCPU:              *resource.NewQuantity(int64(runtime.NumCPU()), resource.DecimalSI),
 		v1.ResourceMemory:           *resource.NewQuantity(meminfo["MemTotal"], resource.BinarySI),
 		v1.ResourceEphemeralStorage: *resource.NewQuantity(int64(disk.Blocks)*disk.Frsize, resource.BinarySI),
 	}
-	if err := h.hugePages(has); err != nil {
+	if err := h.hugePages(capacity); err != nil {
 		return nil, v1.NodeSystemInfo{}, err
 	}
 	info := v1.NodeSystemInfo{
@@ -64,12 +65,11 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 	if swap := meminfo["SwapTotal"]; swap > 0 {
 		info.Swap = &v1.NodeSwapStatus{Capacity: &swap}
 	}
-	return has, info, nil
+	return capacity, info, nil
 }
 
-// Free returns how full the machine is: its memory, its swap, and its process identifiers.
-// Available is the memory that is free or holds file pages that were not used
-// lately, the working set is all other, as the upstream kubelet counts them.
+// Free returns the host's memory, swap and PID usage. As in the upstream kubelet, available memory
+// is free memory plus inactive file pages, and the working set is the rest.
 func (h *Host) Free() (stats.NodeStats, error) {
 	meminfo, err := h.meminfo()
 	if err != nil {
@@ -83,18 +83,18 @@ func (h *Host) Free() (stats.NodeStats, error) {
 	if err != nil {
 		return stats.NodeStats{}, err
 	}
-	whole := uint64(meminfo["MemTotal"])
-	available := min(uint64(meminfo["MemFree"]+meminfo["Inactive(file)"]), whole)
+	total := uint64(meminfo["MemTotal"])
+	available := min(uint64(meminfo["MemFree"]+meminfo["Inactive(file)"]), total)
 	swapFree := min(uint64(meminfo["SwapFree"]), uint64(meminfo["SwapTotal"]))
 	return stats.NodeStats{
-		Memory: &stats.MemoryStats{AvailableBytes: &available, WorkingSetBytes: new(whole - available)},
+		Memory: &stats.MemoryStats{AvailableBytes: &available, WorkingSetBytes: new(total - available)},
 		Rlimit: &stats.RlimitStats{MaxPID: &maxPID, NumOfRunningProcesses: &tasks},
 		Swap:   &stats.SwapStats{SwapAvailableBytes: &swapFree, SwapUsageBytes: new(uint64(meminfo["SwapTotal"]) - swapFree)},
 	}, nil
 }
 
-// Filesystem returns how full the filesystem is that holds path, and which
-// device that is. Its capacity is without what is kept for root.
+// Filesystem returns the stats and device number of the filesystem that holds path. The capacity
+// excludes blocks reserved for root.
 func (h *Host) Filesystem(path string) (used stats.FsStats, device uint64, err error) {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(path, &disk); err != nil {
@@ -112,20 +112,20 @@ func (h *Host) Filesystem(path string) (used stats.FsStats, device uint64, err e
 	}, file.Dev, nil
 }
 
-// maxTasks returns how many processes and threads there may be: the smaller of
-// two limits of the kernel's.
+// maxTasks returns the maximum number of processes and threads: the smaller of pid_max and
+// threads-max.
 func (h *Host) maxTasks() (int64, error) {
-	most, err := strconv.ParseInt(h.line("proc/sys/kernel/pid_max"), 10, 64)
+	limit, err := strconv.ParseInt(h.line("proc/sys/kernel/pid_max"), 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("read pid_max: %w", err)
 	}
 	if threads, err := strconv.ParseInt(h.line("proc/sys/kernel/threads-max"), 10, 64); err == nil {
-		most = min(most, threads)
+		limit = min(limit, threads)
 	}
-	return most, nil
+	return limit, nil
 }
 
-// meminfo reads /proc/meminfo into bytes.
+// meminfo returns the values of /proc/meminfo in bytes.
 func (h *Host) meminfo() (map[string]int64, error) {
 	content, err := os.ReadFile(filepath.Join("/", h.root, "proc/meminfo"))
 	if err != nil {
@@ -140,8 +140,8 @@ func (h *Host) meminfo() (map[string]int64, error) {
 	return values, nil
 }
 
-// parseMeminfo reads the lines `Name:   123 kB` into bytes. Lines that are not
-// of that form, and values too big to be bytes, are left out.
+// parseMeminfo converts lines of the form `Name: 123 kB` to bytes. It skips other lines and values
+// that would overflow.
 func parseMeminfo(content []byte) map[string]int64 {
 	values := map[string]int64{}
 	for line := range bytes.Lines(content) {
@@ -156,8 +156,8 @@ func parseMeminfo(content []byte) map[string]int64 {
 	return values
 }
 
-// tasks returns how many processes and threads exist: the fourth field of
-// /proc/loadavg is running/existing.
+// tasks returns the number of processes and threads. The fourth field of /proc/loadavg is
+// running/total.
 func (h *Host) tasks() (int64, error) {
 	fields := strings.Fields(h.line("proc/loadavg"))
 	if len(fields) < 4 {
@@ -171,9 +171,9 @@ func (h *Host) tasks() (int64, error) {
 	return n, nil
 }
 
-// hugePages adds one resource a page size that the kernel has, as the upstream
-// kubelet does, even where none is reserved.
-func (h *Host) hugePages(has v1.ResourceList) error {
+// hugePages adds a resource for each huge page size that the kernel supports, even if no pages are
+// reserved, as the upstream kubelet does.
+func (h *Host) hugePages(capacity v1.ResourceList) error {
 	dirs, err := filepath.Glob(filepath.Join("/", h.root, "sys/kernel/mm/hugepages/hugepages-*kB"))
 	if err != nil {
 		return err
@@ -182,7 +182,7 @@ func (h *Host) hugePages(has v1.ResourceList) error {
 		text := strings.TrimSuffix(strings.TrimPrefix(filepath.Base(dir), "hugepages-"), "kB")
 		kib, err := strconv.ParseInt(text, 10, 64)
 		if err != nil {
-			continue // no size of the kernel's
+			continue // not a page size
 		}
 		content, err := os.ReadFile(filepath.Join(dir, "nr_hugepages"))
 		if err != nil {
@@ -193,12 +193,12 @@ func (h *Host) hugePages(has v1.ResourceList) error {
 			return fmt.Errorf("read %s: %w", dir, err)
 		}
 		size := resource.NewQuantity(kib<<10, resource.BinarySI)
-		has[v1.ResourceName(v1.ResourceHugePagesPrefix+size.String())] = *resource.NewQuantity(count*kib<<10, resource.BinarySI)
+		capacity[v1.ResourceName(v1.ResourceHugePagesPrefix+size.String())] = *resource.NewQuantity(count*kib<<10, resource.BinarySI)
 	}
 	return nil
 }
 
-// osImage returns the distribution's own name for itself.
+// osImage returns the distribution's PRETTY_NAME.
 func (h *Host) osImage() string {
 	for _, name := range []string{"etc/os-release", "usr/lib/os-release"} {
 		content, err := os.ReadFile(filepath.Join("/", h.root, name))
@@ -215,8 +215,7 @@ func (h *Host) osImage() string {
 	return "Unknown"
 }
 
-// line returns the first of the files that can be read, without surrounding
-// space, or nothing.
+// line returns the trimmed content of the first readable file, or "".
 func (h *Host) line(names ...string) string {
 	for _, name := range names {
 		if content, err := os.ReadFile(filepath.Join("/", h.root, name)); err == nil {

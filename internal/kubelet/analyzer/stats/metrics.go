@@ -1,0 +1,115 @@
+package stats
+
+import (
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+)
+
+// series is the Prometheus collector for /metrics. It exports upstream's metrics for claims and
+// logs, and Holdfast's for all volumes and for ephemeral storage.
+type series struct{ c *Collector }
+
+// volumeGauge is one volume statistic, exported per claim and per volume.
+type volumeGauge struct {
+	claim, own *prometheus.Desc
+	of         func(*statsapi.FsStats) *uint64
+}
+
+var (
+	claimLabels  = []string{"namespace", "persistentvolumeclaim"}
+	volumeLabels = []string{"namespace", "pod", "volume", "source", "method"}
+
+	volumeGauges = []volumeGauge{
+		newVolumeGauge("holdfast_volume_capacity_bytes", "Capacity of the volume in bytes", func(f *statsapi.FsStats) *uint64 { return f.CapacityBytes }),
+		newVolumeGauge("holdfast_volume_available_bytes", "Available bytes in the volume", func(f *statsapi.FsStats) *uint64 { return f.AvailableBytes }),
+		newVolumeGauge("holdfast_volume_used_bytes", "Used bytes in the volume", func(f *statsapi.FsStats) *uint64 { return f.UsedBytes }),
+		newVolumeGauge("holdfast_volume_inodes", "Maximum number of inodes in the volume", func(f *statsapi.FsStats) *uint64 { return f.Inodes }),
+		newVolumeGauge("holdfast_volume_inodes_free", "Free inodes in the volume", func(f *statsapi.FsStats) *uint64 { return f.InodesFree }),
+		newVolumeGauge("holdfast_volume_inodes_used", "Used inodes in the volume", func(f *statsapi.FsStats) *uint64 { return f.InodesUsed }),
+	}
+
+	abnormal  = prometheus.NewDesc("kubelet_volume_stats_health_status_abnormal", "1 if the CSI driver reports an abnormal volume condition, otherwise 0", claimLabels, nil)
+	volumeAge = prometheus.NewDesc("holdfast_volume_age_seconds", "Age of the volume's stats in seconds", volumeLabels, nil)
+	stale     = prometheus.NewDesc("holdfast_volume_stale", "1 if the last attempt to measure the volume failed or timed out, otherwise 0", volumeLabels, nil)
+	ephemeral = prometheus.NewDesc("holdfast_pod_ephemeral_storage_used_bytes", "Ephemeral storage used by the pod in bytes: writable layers, logs and local ephemeral volumes", []string{"namespace", "pod"}, nil)
+	logUsed   = prometheus.NewDesc("kubelet_container_log_filesystem_used_bytes", "Bytes used by the container's logs", []string{"uid", "namespace", "pod", "container"}, nil)
+)
+
+// newVolumeGauge describes the holdfast_volume_* metric name and its kubelet_volume_stats_*
+// counterpart for claims.
+func newVolumeGauge(name, help string, of func(*statsapi.FsStats) *uint64) volumeGauge {
+	return volumeGauge{
+		prometheus.NewDesc(strings.Replace(name, "holdfast_volume_", "kubelet_volume_stats_", 1), help, claimLabels, nil),
+		prometheus.NewDesc(name, help, volumeLabels, nil), of,
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (s series) Describe(ch chan<- *prometheus.Desc) {
+	for _, f := range volumeGauges {
+		ch <- f.claim
+		ch <- f.own
+	}
+	for _, d := range []*prometheus.Desc{abnormal, volumeAge, stale, ephemeral, logUsed} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector. It exports only the last collection, so deleted pods
+// leave no series behind.
+func (s series) Collect(ch chan<- prometheus.Metric) {
+	last := s.c.last.Load()
+	if last == nil {
+		return
+	}
+	claims := map[statsapi.PVCReference]bool{}
+	send := func(d *prometheus.Desc, n float64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, n, labels...)
+	}
+	for i := range last.Summary.Pods {
+		p := &last.Summary.Pods[i]
+		namespace, pod := p.PodRef.Namespace, p.PodRef.Name
+		for j := range p.VolumeStats {
+			v, m := &p.VolumeStats[j], &last.Volumes[i][j]
+			labels := []string{namespace, pod, v.Name, m.Source, string(m.Method)}
+			first := v.PVCRef != nil && !claims[*v.PVCRef] // pods that share a claim have the same stats
+			if first {
+				claims[*v.PVCRef] = true
+			}
+			for _, f := range volumeGauges {
+				n := f.of(&v.FsStats)
+				if n == nil {
+					continue
+				}
+				send(f.own, float64(*n), labels...)
+				if first {
+					send(f.claim, float64(*n), v.PVCRef.Namespace, v.PVCRef.Name)
+				}
+			}
+			if first && m.Abnormal != nil {
+				isAbnormal := 0.0
+				if *m.Abnormal != "" {
+					isAbnormal = 1
+				}
+				send(abnormal, isAbnormal, v.PVCRef.Namespace, v.PVCRef.Name)
+			}
+			send(volumeAge, time.Since(m.Time).Seconds(), labels...)
+			isStale := 0.0
+			if m.Stale {
+				isStale = 1
+			}
+			send(stale, isStale, labels...)
+		}
+		if e := p.EphemeralStorage; e != nil && e.UsedBytes != nil {
+			send(ephemeral, float64(*e.UsedBytes), namespace, pod)
+		}
+		for j := range p.Containers {
+			if l := p.Containers[j].Logs; l != nil && l.UsedBytes != nil {
+				send(logUsed, float64(*l.UsedBytes), p.PodRef.UID, namespace, pod, p.Containers[j].Name)
+			}
+		}
+	}
+}
