@@ -12,21 +12,21 @@ import (
 	credentialproviderapi "k8s.io/kubelet/pkg/apis/credentialprovider/v1"
 )
 
-// The kinds of key, in the order in which they are looked for.
+// The cache key types, in lookup order.
 const (
 	byImage    = credentialproviderapi.ImagePluginCacheKeyType
 	byRegistry = credentialproviderapi.RegistryPluginCacheKeyType
-	byNothing  = credentialproviderapi.GlobalPluginCacheKeyType
+	global     = credentialproviderapi.GlobalPluginCacheKeyType
 )
 
-// A cacheKey is what an answer is kept by.
+// A cacheKey identifies a cached response.
 type cacheKey struct {
 	kind    credentialproviderapi.PluginCacheKeyType
-	what    string // repository or registry
-	account string // whom it is for
+	name    string // repository or registry
+	account string // see accountKey
 }
 
-// keyOf returns the key of an image.
+// keyOf returns the cache key of the given type for an image.
 func keyOf(kind credentialproviderapi.PluginCacheKeyType, repository, account string) cacheKey {
 	switch kind {
 	case byImage:
@@ -39,57 +39,56 @@ func keyOf(kind credentialproviderapi.PluginCacheKeyType, repository, account st
 	}
 }
 
-// accountKey is the part of a key that stands for a service account, and for
-// the very token where that is what an answer is good for.
-func accountKey(who *identity, kind kubeletconfig.ServiceAccountTokenCacheType) string {
-	parts := []any{who.account.Namespace, who.account.Name, who.account.UID, who.annotations}
+// accountKey returns the part of a cache key that identifies a service account and, for cacheType
+// Token, the token.
+func accountKey(id *identity, kind kubeletconfig.ServiceAccountTokenCacheType) string {
+	parts := []any{id.account.Namespace, id.account.Name, id.account.UID, id.annotations}
 	if kind == kubeletconfig.TokenServiceAccountTokenCacheType {
-		parts = append(parts, fmt.Sprintf("%x", sha256.Sum256([]byte(who.token))))
+		parts = append(parts, fmt.Sprintf("%x", sha256.Sum256([]byte(id.token))))
 	}
-	key, err := json.Marshal(parts) // maps come out sorted
+	key, err := json.Marshal(parts) // map keys are sorted
 	if err != nil {
-		panic(err) // strings: it cannot be
+		panic(err) // unreachable: all values are strings
 	}
 	return string(key)
 }
 
-// A cache keeps answers of one program.
+// A cache holds the responses of one plugin.
 type cache struct {
-	mu      sync.Mutex // guards answers
-	answers map[cacheKey]kept
+	mu      sync.Mutex // guards entries
+	entries map[cacheKey]cacheEntry
 }
 
-type kept struct {
-	auth  map[string]credentialproviderapi.AuthConfig // never changed
-	until time.Time
+type cacheEntry struct {
+	auth    map[string]credentialproviderapi.AuthConfig // immutable
+	expires time.Time
 }
 
-func newCache() *cache { return &cache{answers: map[cacheKey]kept{}} }
+func newCache() *cache { return &cache{entries: map[cacheKey]cacheEntry{}} }
 
-// get returns what is kept for an image.
+// get returns the cached credentials for an image.
 func (c *cache) get(repository, account string) (map[string]credentialproviderapi.AuthConfig, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, kind := range []credentialproviderapi.PluginCacheKeyType{byImage, byRegistry, byNothing} {
-		if k, ok := c.answers[keyOf(kind, repository, account)]; ok && time.Now().Before(k.until) {
+	for _, kind := range []credentialproviderapi.PluginCacheKeyType{byImage, byRegistry, global} {
+		if k, ok := c.entries[keyOf(kind, repository, account)]; ok && time.Now().Before(k.expires) {
 			return k.auth, true
 		}
 	}
 	return nil, false
 }
 
-// put keeps an answer, unless its time is over at once, and forgets those whose
-// time is over.
-func (c *cache) put(kind credentialproviderapi.PluginCacheKeyType, repository, account string, answer kept) {
+// put caches a response, unless it has already expired, and drops expired entries.
+func (c *cache) put(kind credentialproviderapi.PluginCacheKeyType, repository, account string, entry cacheEntry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	for key, k := range c.answers {
-		if !now.Before(k.until) {
-			delete(c.answers, key)
+	for key, k := range c.entries {
+		if !now.Before(k.expires) {
+			delete(c.entries, key)
 		}
 	}
-	if now.Before(answer.until) {
-		c.answers[keyOf(kind, repository, account)] = answer
+	if now.Before(entry.expires) {
+		c.entries[keyOf(kind, repository, account)] = entry
 	}
 }

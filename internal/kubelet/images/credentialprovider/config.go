@@ -18,54 +18,49 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
-// This file reads which programs are asked for credentials of
-// images: upstream's CredentialProviderConfig, from a file or from a folder of
-// them. It reads each file once, writes nothing and keeps no state.
-
-// The groups and versions of the file, and of what is said to the programs. All
-// versions look alike; upstream reads all of them, too.
+// The API versions of the configuration file and of the plugin protocol. Like upstream, the package
+// accepts all of them; they have the same shape.
 var (
 	fileVersions = []string{"kubelet.config.k8s.io/v1", "kubelet.config.k8s.io/v1beta1", "kubelet.config.k8s.io/v1alpha1"}
-	// latest is the one that knows service account tokens.
+	// latest is the only protocol version that supports service account tokens.
 	latest           = "credentialprovider.kubelet.k8s.io/v1"
 	protocolVersions = []string{latest, "credentialprovider.kubelet.k8s.io/v1beta1", "credentialprovider.kubelet.k8s.io/v1alpha1"}
 )
 
 const fileKind = "CredentialProviderConfig"
 
-// maxSize bounds one file, in bytes.
+// maxSize limits one configuration file, in bytes.
 const maxSize = 1 << 20
 
-// A Config is the providers of a node, in the order in which they are asked.
+// A ProviderConfig is a loaded CredentialProviderConfig: the node's providers, in query order.
 type ProviderConfig struct {
 	Providers []kubeletconfig.CredentialProvider
-	BinDir    string // where their programs lie, under their names
-	// Hash is of the files' content, as upstream's metric shows it.
+	BinDir    string // contains the plugin binaries, named after their providers
+	// Hash is the hash of the files' content, as in upstream's metric.
 	Hash string
 }
 
-// LoadConfig reads the file at path, or if that is a folder all *.json, *.yaml and *.yml
-// in it, in the order of their names, and returns everything that is wrong with
-// them. The programs must be in binDir.
+// LoadConfig reads the file at path or, if path is a directory, its *.json, *.yaml and *.yml files
+// in name order. The plugin binaries must be in binDir. The error lists every problem found.
 func LoadConfig(path, binDir string) (*ProviderConfig, error) {
 	files, err := list(path)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkFolder(binDir); err != nil {
+	if err := checkBinDir(binDir); err != nil {
 		return nil, err
 	}
 	c := &ProviderConfig{BinDir: binDir}
 	hash := sha256.New()
 	var errs []error
-	seen := map[string]string{} // where a name was
+	seen := map[string]string{} // location of each provider name
 	for _, file := range files {
 		data, _, err := regularfile.ReadAll(file, maxSize)
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		// With its length, so that no two lists of files have one hash.
+		// The length prefix keeps different lists of files from having the same hash.
 		if err := binary.Write(hash, binary.BigEndian, uint64(len(data))); err != nil {
 			return nil, err
 		}
@@ -78,9 +73,9 @@ func LoadConfig(path, binDir string) (*ProviderConfig, error) {
 		for i := range providers {
 			at := fmt.Sprintf("%s: providers[%d]", file, i)
 			p := &providers[i]
-			errs = append(errs, check(at, p), checkProgram(at, p.Name, binDir))
+			errs = append(errs, check(at, p), checkBinary(at, p.Name, binDir))
 			if first, ok := seen[p.Name]; ok && p.Name != "" {
-				errs = append(errs, fmt.Errorf("%s.name: %q is there twice, first in %s", at, p.Name, first))
+				errs = append(errs, fmt.Errorf("%s.name: %q is a duplicate; first defined in %s", at, p.Name, first))
 			}
 			seen[p.Name] = at
 			c.Providers = append(c.Providers, *p)
@@ -110,13 +105,13 @@ func list(path string) ([]string, error) {
 		}
 	}
 	if len(files) == 0 {
-		return nil, fmt.Errorf("%s holds no *.json, *.yaml or *.yml", path)
+		return nil, fmt.Errorf("%s contains no *.json, *.yaml or *.yml", path)
 	}
 	return files, nil
 }
 
-// decodeConfig reads one file, strictly: a field that is ignored is one that somebody
-// relies on.
+// decodeConfig decodes one file strictly, because the user may rely on a field that would otherwise
+// be ignored.
 func decodeConfig(data []byte) ([]kubeletconfig.CredentialProvider, error) {
 	var doc, more yamlv3.Node
 	dec := yamlv3.NewDecoder(bytes.NewReader(data))
@@ -124,7 +119,7 @@ func decodeConfig(data []byte) ([]kubeletconfig.CredentialProvider, error) {
 		return nil, err
 	}
 	if err := dec.Decode(&more); !errors.Is(err, io.EOF) {
-		return nil, errors.Join(errors.New("it holds more than one document"), err)
+		return nil, errors.Join(errors.New("file contains more than one document"), err)
 	}
 	var head struct {
 		APIVersion string `json:"apiVersion"`
@@ -138,43 +133,43 @@ func decodeConfig(data []byte) ([]kubeletconfig.CredentialProvider, error) {
 	}
 	var config kubeletconfig.CredentialProviderConfig
 	if err := yaml.UnmarshalStrict(data, &config); err != nil {
-		return nil, place(&doc, err)
+		return nil, locateError(&doc, err)
 	}
 	if len(config.Providers) == 0 {
-		return nil, errors.New("providers: there is none")
+		return nil, errors.New("providers: must not be empty")
 	}
 	for i := range config.Providers {
 		if head.APIVersion != fileVersions[0] && config.Providers[i].TokenAttributes != nil {
-			return nil, fmt.Errorf("providers[%d].tokenAttributes: only a file of %s has it", i, fileVersions[0])
+			return nil, fmt.Errorf("providers[%d].tokenAttributes: requires apiVersion %s", i, fileVersions[0])
 		}
 	}
 	return config.Providers, nil
 }
 
-// place returns what is wrong with a file with the provider and the line where it
-// stands, if it is in one.
-func place(doc *yamlv3.Node, wrong error) error {
+// locateError adds the provider's index and line number to a decoding error, if the error is within
+// a provider.
+func locateError(doc *yamlv3.Node, decodeErr error) error {
 	var file struct {
 		Providers []yamlv3.Node `yaml:"providers"`
 	}
 	if err := doc.Decode(&file); err != nil {
-		return cause(wrong)
+		return cause(decodeErr)
 	}
 	for i := range file.Providers {
-		var providerYAML kubeletconfig.CredentialProvider
+		var provider kubeletconfig.CredentialProvider
 		text, err := yamlv3.Marshal(&file.Providers[i])
 		if err == nil {
-			err = yaml.UnmarshalStrict(text, &providerYAML)
+			err = yaml.UnmarshalStrict(text, &provider)
 		}
 		if err != nil {
 			return fmt.Errorf("line %d: providers[%d]: %w", file.Providers[i].Line, i, cause(err))
 		}
 	}
-	return cause(wrong)
+	return cause(decodeErr)
 }
 
-// cause is an error without its frame: the decoder's says nothing to who wrote
-// the file.
+// cause returns the innermost error. The decoder's wrapping means nothing to the author of the
+// file.
 func cause(err error) error {
 	for next := errors.Unwrap(err); next != nil; next = errors.Unwrap(err) {
 		err = next
@@ -182,35 +177,35 @@ func cause(err error) error {
 	return err
 }
 
-// checkFolder says why the folder of the programs cannot be that.
-func checkFolder(dir string) error {
+// checkBinDir validates the plugin directory.
+func checkBinDir(dir string) error {
 	info, err := os.Stat(dir)
 	const sticky = os.ModeSticky | 0o002
 	switch {
 	case err != nil:
-		return fmt.Errorf("the folder of the programs: %w", err)
+		return fmt.Errorf("plugin directory: %w", err)
 	case !info.IsDir():
-		return fmt.Errorf("%s is no folder of programs", dir)
+		return fmt.Errorf("%s is not a directory", dir)
 	case info.Mode()&sticky == 0o002:
-		return fmt.Errorf("the folder of the programs, %s, has mode %04o, and others may change what is in it, though it runs as this node: chmod o-w %s", dir, info.Mode().Perm(), dir)
+		return fmt.Errorf("plugin directory %s is world-writable (mode %04o), but plugins run with the node's privileges: run chmod o-w %s", dir, info.Mode().Perm(), dir)
 	}
 	return nil
 }
 
-// checkProgram says why the program of a provider cannot be run.
-func checkProgram(at, name, binDir string) error {
+// checkBinary validates a provider's plugin binary.
+func checkBinary(at, name, binDir string) error {
 	if checkName(name) != nil {
-		return nil // that is said
+		return nil // reported by check
 	}
 	path := filepath.Join(binDir, name)
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s.name: its program: %w", at, err)
+		return fmt.Errorf("%s.name: plugin binary: %w", at, err)
 	case !info.Mode().IsRegular() || info.Mode().Perm()&0o111 == 0:
-		return fmt.Errorf("%s.name: %s is no program: it has mode %v", at, path, info.Mode())
+		return fmt.Errorf("%s.name: %s is not an executable file: it has mode %v", at, path, info.Mode())
 	case info.Mode().Perm()&0o022 != 0:
-		return fmt.Errorf("%s.name: %s has mode %04o, and others may change it, though it runs as this node: chmod 755 %s", at, path, info.Mode().Perm(), path)
+		return fmt.Errorf("%s.name: %s is writable by other users (mode %04o), but runs with the node's privileges: run chmod 755 %s", at, path, info.Mode().Perm(), path)
 	}
 	return nil
 }

@@ -1,15 +1,14 @@
-// Package credentialprovider asks programs for the credentials of images: the
-// upstream kubelet's image credential provider plugins.
+// Package credentialprovider obtains registry credentials from the upstream kubelet's image
+// credential provider plugins.
 //
-// A program is run for an image that it is configured for, with a
-// CredentialProviderRequest on its standard input, perhaps with a token of the
-// pod's service account, and answers with a CredentialProviderResponse. Answers
-// are kept in memory for as long as they say.
+// A plugin is executed for each image that matches its configuration. It reads a
+// CredentialProviderRequest, optionally with a token of the pod's service account, from standard
+// input and writes a CredentialProviderResponse. Responses are cached in memory for the duration
+// that they specify.
 //
-// All methods may be called from any goroutine. What one image and account are
-// asked for is asked by one caller at a time; programs of different ones run side
-// by side. A program that is still running when its time is up, or its caller's,
-// is killed with all that it started.
+// All methods are safe for concurrent use and run plugins in the caller's goroutine. Requests for
+// the same image and account are serialized; others run in parallel. A plugin that exceeds its
+// timeout, or whose caller is cancelled, is killed with its process group.
 package credentialprovider
 
 import (
@@ -35,31 +34,31 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// accounts are the service accounts of the API.
+// accounts provides service accounts and their tokens.
 type accounts interface {
 	GetServiceAccount(ctx context.Context, namespace, name string) (*v1.ServiceAccount, error)
 	Token(ctx context.Context, namespace, serviceAccount string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
 }
 
-// Config says which programs there are. Required but what says otherwise.
+// Config configures Plugins. Fields are required unless noted otherwise.
 type Config struct {
 	Providers *ProviderConfig
 	Accounts  accounts
-	Metrics   prometheus.Registerer // nil: nobody takes them
+	Metrics   prometheus.Registerer // optional
 	Log       *slog.Logger
 
-	Environ []string      // of programs, before their own variables; default: this process's
-	Timeout time.Duration // of one run; default 1 min, as upstream's
+	Environ []string      // base environment of plugins; default os.Environ()
+	Timeout time.Duration // for one execution; default 1m, as upstream
 }
 
-// Plugins are the programs of one node.
+// Plugins runs the node's credential provider plugins.
 type Plugins struct {
 	cfg       Config
 	providers []*provider
 	metrics   metrics
 }
 
-// New returns the programs of cfg. None is run yet.
+// New returns the plugins of cfg without running any.
 func New(cfg Config) *Plugins {
 	cfg.Timeout = cmp.Or(cfg.Timeout, time.Minute)
 	if cfg.Environ == nil {
@@ -68,14 +67,14 @@ func New(cfg Config) *Plugins {
 	p := &Plugins{cfg: cfg, metrics: newMetrics(cfg.Metrics, cfg.Providers.Hash)}
 	for i := range cfg.Providers.Providers {
 		p.providers = append(p.providers, &provider{
-			CredentialProvider: cfg.Providers.Providers[i], plugins: p, cache: newCache(), turns: map[cacheKey]chan struct{}{},
+			CredentialProvider: cfg.Providers.Providers[i], plugins: p, cache: newCache(), inFlight: map[cacheKey]chan struct{}{},
 		})
 	}
 	return p
 }
 
-// Credentials returns what the programs know for an image of a pod. A program
-// that fails is an error that does not hide what others say.
+// Credentials returns the credentials that the plugins provide for a pod's image. If a plugin
+// fails, it returns an error together with the other plugins' credentials.
 func (p *Plugins) Credentials(ctx context.Context, pod *v1.Pod, image string) ([]criconfig.Credential, error) {
 	repository, err := criconfig.Repository(image)
 	if err != nil {
@@ -84,10 +83,10 @@ func (p *Plugins) Credentials(ctx context.Context, pod *v1.Pod, image string) ([
 	var all []entry
 	var errs []error
 	for _, provider := range p.providers {
-		if !provider.isFor(repository) {
+		if !provider.matches(repository) {
 			continue
 		}
-		found, err := provider.ask(ctx, pod, repository)
+		found, err := provider.fetch(ctx, pod, repository)
 		if err != nil {
 			err = fmt.Errorf("image credential provider %s: %w", provider.Name, err)
 			if ctx.Err() == nil {
@@ -100,14 +99,14 @@ func (p *Plugins) Credentials(ctx context.Context, pod *v1.Pod, image string) ([
 	return choose(all, repository), errors.Join(errs...)
 }
 
-// An entry is one credential of an answer, with the images that it is for.
+// An entry is one credential of a response, with its image pattern.
 type entry struct {
 	pattern string
 	criconfig.Credential
 }
 
-// choose returns the credentials that are for an image: the more special before
-// the general, of the same pattern those of the earlier provider first.
+// choose returns the credentials that match an image: more specific patterns first and, for equal
+// patterns, in provider order.
 func choose(all []entry, repository string) []criconfig.Credential {
 	slices.SortStableFunc(all, func(a, b entry) int { return strings.Compare(b.pattern, a.pattern) })
 	var out []criconfig.Credential
@@ -119,66 +118,66 @@ func choose(all []entry, repository string) []criconfig.Credential {
 	return out
 }
 
-// A provider is one program.
+// A provider is one plugin.
 type provider struct {
 	kubeletconfig.CredentialProvider
 	plugins *Plugins
 	cache   *cache
 
-	turns map[cacheKey]chan struct{} // guarded by cache.mu; each is closed when its turn is over
+	inFlight map[cacheKey]chan struct{} // guarded by cache.mu; each is closed when its request finishes
 }
 
-func (p *provider) isFor(repository string) bool {
+func (p *provider) matches(repository string) bool {
 	return slices.ContainsFunc(p.MatchImages, func(pattern string) bool { return Matches(pattern, repository) })
 }
 
-// An identity is what a program is told of whom it answers for.
+// An identity is the service account information passed to a plugin.
 type identity struct {
-	account     *records.ImagePullServiceAccount // nil: nobody
+	account     *records.ImagePullServiceAccount // nil if there is none
 	token       string
 	annotations map[string]string
-	key         string // of the cache
+	key         string // see accountKey
 }
 
-// ask returns what the program, or the cache, says for an image of a pod.
-func (p *provider) ask(ctx context.Context, pod *v1.Pod, repository string) ([]entry, error) {
-	who, err := p.identify(ctx, pod)
-	if err != nil || who == nil {
+// fetch returns the plugin's credentials for a pod's image, from the cache if possible.
+func (p *provider) fetch(ctx context.Context, pod *v1.Pod, repository string) ([]entry, error) {
+	id, err := p.identify(ctx, pod)
+	if err != nil || id == nil {
 		return nil, err
 	}
-	release, err := p.take(ctx, cacheKey{byImage, repository, who.key})
+	release, err := p.acquire(ctx, cacheKey{byImage, repository, id.key})
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	auth, kept := p.cache.get(repository, who.key)
-	if !kept {
-		answer, err := p.run(ctx, repository, who)
+	auth, cacheEntry := p.cache.get(repository, id.key)
+	if !cacheEntry {
+		resp, err := p.run(ctx, repository, id)
 		if err != nil {
 			return nil, err
 		}
-		if err := p.check(answer, who); err != nil {
+		if err := p.check(resp, id); err != nil {
 			return nil, err
 		}
-		p.keep(answer, repository, who)
-		auth = answer.Auth
+		p.store(resp, repository, id)
+		auth = resp.Auth
 	}
 	entries := make([]entry, 0, len(auth))
 	for pattern, a := range auth {
-		entries = append(entries, entry{bare(pattern), criconfig.Credential{
-			Auth: &runtimeapi.AuthConfig{Username: a.Username, Password: a.Password}, Account: who.account,
+		entries = append(entries, entry{normalizePattern(pattern), criconfig.Credential{
+			Auth: &runtimeapi.AuthConfig{Username: a.Username, Password: a.Password}, Account: id.account,
 		}})
 	}
 	return entries, nil
 }
 
-// bare cuts from a pattern what people write though it means nothing, as upstream
-// does.
-func bare(pattern string) string {
+// normalizePattern strips the scheme and API version that users often include in a pattern, as
+// upstream does.
+func normalizePattern(pattern string) string {
 	pattern = strings.TrimPrefix(strings.TrimPrefix(pattern, "https://"), "http://")
 	host, path, _ := strings.Cut(pattern, "/")
 	if host == "index.docker.io" {
-		host = "docker.io" // as the names of images have it
+		host = "docker.io" // as in normalized image names
 	}
 	for _, version := range []string{"v1/", "v2/"} {
 		path = strings.TrimPrefix(path, version)
@@ -189,8 +188,8 @@ func bare(pattern string) string {
 	return host + "/" + path
 }
 
-// identify returns on whose behalf the program is asked: nil if it is not to be
-// asked for this pod.
+// identify returns the identity to pass to the plugin, or nil if the plugin must be skipped for
+// this pod.
 func (p *provider) identify(ctx context.Context, pod *v1.Pod) (*identity, error) {
 	want, name := p.TokenAttributes, pod.Spec.ServiceAccountName
 	switch {
@@ -203,22 +202,22 @@ func (p *provider) identify(ctx context.Context, pod *v1.Pod) (*identity, error)
 	if err != nil {
 		return nil, fmt.Errorf("service account %s/%s: %w", pod.Namespace, name, err)
 	}
-	who := &identity{
+	id := &identity{
 		account:     &records.ImagePullServiceAccount{UID: string(account.UID), Namespace: pod.Namespace, Name: name},
 		annotations: map[string]string{},
 	}
 	for _, key := range want.RequiredServiceAccountAnnotationKeys {
 		value, ok := account.Annotations[key]
 		if !ok {
-			// It is how a service account says that it wants this provider.
+			// A service account opts in to the provider through these annotations.
 			p.plugins.cfg.Log.Debug("service account lacks an annotation that the provider requires", "serviceAccount", pod.Namespace+"/"+name, "why", key)
 			return nil, nil
 		}
-		who.annotations[key] = value
+		id.annotations[key] = value
 	}
 	for _, key := range want.OptionalServiceAccountAnnotationKeys {
 		if value, ok := account.Annotations[key]; ok {
-			who.annotations[key] = value
+			id.annotations[key] = value
 		}
 	}
 	request := podvolumes.TokenRequest(pod, &v1.ServiceAccountTokenProjection{Audience: want.ServiceAccountTokenAudience})
@@ -227,53 +226,53 @@ func (p *provider) identify(ctx context.Context, pod *v1.Pod) (*identity, error)
 	if err != nil {
 		return nil, fmt.Errorf("token of service account %s/%s: %w", pod.Namespace, name, err)
 	}
-	who.token = token.Status.Token
-	who.key = accountKey(who, want.CacheType)
-	return who, nil
+	id.token = token.Status.Token
+	id.key = accountKey(id, want.CacheType)
+	return id, nil
 }
 
-// check returns why an answer cannot be used.
-func (p *provider) check(answer *credentialproviderapi.CredentialProviderResponse, who *identity) error {
-	switch answer.CacheKeyType {
+// check validates a response.
+func (p *provider) check(resp *credentialproviderapi.CredentialProviderResponse, id *identity) error {
+	switch resp.CacheKeyType {
 	case credentialproviderapi.ImagePluginCacheKeyType, credentialproviderapi.RegistryPluginCacheKeyType, credentialproviderapi.GlobalPluginCacheKeyType:
 	default:
-		return fmt.Errorf("its answer has cacheKeyType %q: want Image, Registry or Global", answer.CacheKeyType)
+		return fmt.Errorf("response has cacheKeyType %q: want Image, Registry or Global", resp.CacheKeyType)
 	}
-	if who.token == "" || p.TokenAttributes.CacheType == kubeletconfig.TokenServiceAccountTokenCacheType {
+	if id.token == "" || p.TokenAttributes.CacheType == kubeletconfig.TokenServiceAccountTokenCacheType {
 		return nil
 	}
-	for _, a := range answer.Auth {
-		if a.Password == who.token {
-			// It would be given to other pods of the account, and longer than it is good.
-			return errors.New("its answer has the service account's token for a password, which wants tokenAttributes.cacheType: Token")
+	for _, a := range resp.Auth {
+		if a.Password == id.token {
+			// The token would be served to the account's other pods, and after it has expired.
+			return errors.New("response uses the service account token as a password, which requires tokenAttributes.cacheType: Token")
 		}
 	}
 	return nil
 }
 
-// keep keeps an answer for as long as it, or else the configuration, says.
-func (p *provider) keep(answer *credentialproviderapi.CredentialProviderResponse, repository string, who *identity) {
+// store caches a response for its cacheDuration, or else for the provider's default.
+func (p *provider) store(resp *credentialproviderapi.CredentialProviderResponse, repository string, id *identity) {
 	duration := p.DefaultCacheDuration
-	if answer.CacheDuration != nil {
-		duration = answer.CacheDuration
+	if resp.CacheDuration != nil {
+		duration = resp.CacheDuration
 	}
-	p.cache.put(answer.CacheKeyType, repository, who.key, kept{answer.Auth, time.Now().Add(duration.Duration)})
+	p.cache.put(resp.CacheKeyType, repository, id.key, cacheEntry{resp.Auth, time.Now().Add(duration.Duration)})
 }
 
-// take waits for this caller's turn to ask for something.
-func (p *provider) take(ctx context.Context, key cacheKey) (release func(), err error) {
+// acquire waits until no other request for key is in flight.
+func (p *provider) acquire(ctx context.Context, key cacheKey) (release func(), err error) {
 	for {
 		p.cache.mu.Lock()
-		before := p.turns[key]
+		before := p.inFlight[key]
 		if before == nil {
-			over := make(chan struct{})
-			p.turns[key] = over
+			done := make(chan struct{})
+			p.inFlight[key] = done
 			p.cache.mu.Unlock()
 			return func() {
 				p.cache.mu.Lock()
 				defer p.cache.mu.Unlock()
-				delete(p.turns, key)
-				close(over)
+				delete(p.inFlight, key)
+				close(done)
 			}, nil
 		}
 		p.cache.mu.Unlock()

@@ -28,8 +28,8 @@ import (
 
 const version = "credentialprovider.kubelet.k8s.io/v1"
 
-// plugin notes what it was asked in the file LOG, and answers with ANSWER unless
-// its name says otherwise.
+// plugin logs each request to the file LOG and responds with ANSWER, unless its name selects
+// another behavior.
 const plugin = `#!/bin/sh
 { cat; echo " $*"; } >>"$LOG"
 case ${0##*/} in
@@ -41,7 +41,7 @@ esac
 printf %s "$ANSWER"
 `
 
-// world is some plugins and what they were asked.
+// world is a set of plugins and their request log.
 type world struct {
 	*Plugins
 	t   *testing.T
@@ -69,7 +69,7 @@ func (w *world) Token(_ context.Context, _, _ string, request *authenticationv1.
 	return &authenticationv1.TokenRequest{Status: authenticationv1.TokenRequestStatus{Token: "token-of-" + request.Spec.BoundObjectRef.Name}}, nil
 }
 
-// provider returns one for every image of a host under example, or at 127.0.0.1.
+// named returns a provider for all images on hosts under example or at 127.0.0.1.
 func named(name, answer string) kubeletconfig.CredentialProvider {
 	return kubeletconfig.CredentialProvider{
 		Name: name, APIVersion: version, MatchImages: []string{"*.example"}, DefaultCacheDuration: &metav1.Duration{},
@@ -107,8 +107,7 @@ func newWorld(t *testing.T, providers ...kubeletconfig.CredentialProvider) *worl
 	return w
 }
 
-// asked returns what the plugins were asked: the version, the image, the token,
-// the annotations and the arguments of each run.
+// asked returns the version, image, token, annotations and arguments of each plugin run.
 func (w *world) asked() (all []string) {
 	data, err := os.ReadFile(w.log)
 	if err != nil && !os.IsNotExist(err) {
@@ -126,7 +125,7 @@ func (w *world) asked() (all []string) {
 	return all
 }
 
-// want checks the users of the credentials of an image.
+// want checks the user names in an image's credentials.
 func (w *world) want(image string, users ...string) {
 	w.t.Helper()
 	got, err := w.Credentials(w.t.Context(), w.pod, image)
@@ -149,7 +148,7 @@ func (w *world) wantRuns(n int) {
 	}
 }
 
-func TestAsks(t *testing.T) {
+func TestRequests(t *testing.T) {
 	p := named("p", answer("Image", auth(login("*.example", "ann"))))
 	p.Args = []string{"--fast"}
 	w := newWorld(t, p)
@@ -172,7 +171,7 @@ func TestOrder(t *testing.T) {
 func TestCache(t *testing.T) {
 	for _, test := range []struct {
 		kind      string
-		duration  string // of the answer
+		duration  string // fields of the response
 		byDefault time.Duration
 		runs      int // for two images of one registry and one of another, each twice
 	}{
@@ -287,7 +286,7 @@ func TestServiceAccount(t *testing.T) {
 			w := newWorld(t, p)
 			w.account, w.pod.Spec.ServiceAccountName = account(), "s"
 			_, err := w.Credentials(t.Context(), w.pod, "a.example/x")
-			if works != (err == nil) || err != nil && !strings.Contains(err.Error(), "wants tokenAttributes.cacheType: Token") {
+			if works != (err == nil) || err != nil && !strings.Contains(err.Error(), "requires tokenAttributes.cacheType: Token") {
 				t.Errorf("%s: got %v", kind, err)
 			}
 		}
@@ -296,16 +295,16 @@ func TestServiceAccount(t *testing.T) {
 
 func TestFailures(t *testing.T) {
 	for name, test := range map[string]struct{ plugin, answer, want string }{
-		"fails":             {"fails", "", "exit status 3 (the node's log has what it said)"},
-		"hangs":             {"hangs", "", "it did not answer within"},
-		"talks too much":    {"talks", "", "its answer has more than 1048576 bytes"},
-		"no answer":         {"p", "", "its answer is no CredentialProviderResponse"},
-		"another version":   {"p", `{"apiVersion":"v9","kind":"CredentialProviderResponse"}`, `its answer is a "CredentialProviderResponse" of "v9"`},
+		"fails":             {"fails", "", "exit status 3 (see the node's log for the plugin's output)"},
+		"hangs":             {"hangs", "", "no response within"},
+		"talks too much":    {"talks", "", "response has more than 1048576 bytes"},
+		"no answer":         {"p", "", "response is not a valid CredentialProviderResponse"},
+		"another version":   {"p", `{"apiVersion":"v9","kind":"CredentialProviderResponse"}`, `response is a "CredentialProviderResponse" of "v9"`},
 		"an unknown field":  {"p", answer("Image", `,"more":1`), "a field is unknown"},
-		"no kind of key":    {"p", answer("", ""), `its answer has cacheKeyType ""`},
-		"two answers":       {"p", answer("Image", "") + answer("Image", ""), "its answer is no CredentialProviderResponse"},
-		"a negative time":   {"p", answer("Image", `,"cacheDuration":"-1s"`), "less than none"},
-		"a secret in error": {"p", answer("Image", `,"auth":"s3cret"`), "its answer is no CredentialProviderResponse"},
+		"no kind of key":    {"p", answer("", ""), `response has cacheKeyType ""`},
+		"two answers":       {"p", answer("Image", "") + answer("Image", ""), "response is not a valid CredentialProviderResponse"},
+		"a negative time":   {"p", answer("Image", `,"cacheDuration":"-1s"`), "negative cacheDuration"},
+		"a secret in error": {"p", answer("Image", `,"auth":"s3cret"`), "response is not a valid CredentialProviderResponse"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			good := named("good", answer("Image", auth(login("*.example", "ann"))))
@@ -318,7 +317,7 @@ func TestFailures(t *testing.T) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
 			if err != nil && strings.Contains(err.Error(), "s3cret") {
-				t.Error("the error tells a secret")
+				t.Error("the error leaks a secret")
 			}
 			if test.plugin != "hangs" && (len(got) != 1 || got[0].Auth.GetUsername() != "ann") {
 				t.Errorf("got %v, want what the other provider says", got)

@@ -8,14 +8,14 @@ import (
 	"strings"
 )
 
-// parsePattern splits a pattern, or the name of an image, which looks the same.
+// parsePattern parses an image pattern or an image name, which have the same syntax.
 func parsePattern(pattern string) (*url.URL, error) {
 	u, err := url.Parse("https://" + pattern)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("%q is no pattern of images, such as *.registry.example or registry.example:5000/team", pattern)
+		return nil, fmt.Errorf("%q is not an image pattern, such as *.registry.example or registry.example:5000/team", pattern)
 	case strings.Contains(pattern, "://"):
-		return nil, fmt.Errorf("%q: want it without a scheme", pattern)
+		return nil, fmt.Errorf("%q: must not have a scheme", pattern)
 	case u.Host == "":
 		return nil, fmt.Errorf("%q names no registry", pattern)
 	}
@@ -27,9 +27,9 @@ func parsePattern(pattern string) (*url.URL, error) {
 	return u, nil
 }
 
-// Matches reports whether a pattern is for an image, by upstream's rules: as many
-// parts of the host, each like the pattern's, which may have wildcards; the same
-// port or none; and a path that begins like the pattern's.
+// Matches reports whether pattern matches image by upstream's rules: the hosts have the same number
+// of labels and each matches the pattern's glob, the ports are equal, and the pattern's path is a
+// prefix of the image's.
 func Matches(pattern, image string) bool {
 	p, err := parsePattern(pattern)
 	if err != nil {
@@ -51,7 +51,7 @@ func Matches(pattern, image string) bool {
 	return true
 }
 
-// hostParts splits a host without its port.
+// hostParts returns the labels of a host name, without the port.
 func hostParts(host string) []string {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name

@@ -2,32 +2,32 @@ package credentialprovider
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics are upstream's.
+// metrics has upstream's names and labels.
 type metrics struct {
 	errors   *prometheus.CounterVec
 	duration *prometheus.HistogramVec
 }
 
-// newMetrics registers the metrics with to, if that is not nil. hash is of the
-// configuration.
-func newMetrics(to prometheus.Registerer, hash string) metrics {
+// newMetrics creates the metrics and registers them with registerer, if it is not nil. hash is the
+// configuration's hash.
+func newMetrics(registerer prometheus.Registerer, hash string) metrics {
 	m := metrics{
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "kubelet_credential_provider_plugin_errors_total",
-			Help: "Runs of image credential provider plugins that failed.",
+			Help: "Number of failed image credential provider plugin executions.",
 		}, []string{"plugin_name"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "kubelet_credential_provider_plugin_duration",
-			Help: "Seconds that image credential provider plugins ran.",
+			Help: "Duration in seconds of image credential provider plugin executions.",
 		}, []string{"plugin_name"}),
 	}
-	if to != nil {
+	if registerer != nil {
 		info := prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "kubelet_credential_provider_config_info",
-			Help: "The configuration of image credential provider plugins that is in force, by its hash.",
+			Help: "Hash of the active image credential provider configuration.",
 		}, []string{"hash"})
 		info.WithLabelValues(hash).Set(1)
-		to.MustRegister(m.errors, m.duration, info)
+		registerer.MustRegister(m.errors, m.duration, info)
 	}
 	return m
 }

@@ -17,19 +17,19 @@ import (
 )
 
 const (
-	maxAnswer = 1 << 20 // bytes of an answer
-	maxWords  = 1 << 10 // bytes of what a program says of its failure
-	// lastWords is how long the output of a program that has ended is waited for:
-	// something that it started may hold it open.
-	lastWords = time.Second
+	maxResponseBytes = 1 << 20 // limits a plugin's standard output
+	maxStderrBytes   = 1 << 10 // limits how much of its standard error is logged
+	// outputWaitDelay is how long to wait for the output pipes to close after a plugin has exited,
+	// since a child process may hold them open.
+	outputWaitDelay = time.Second
 )
 
-// run asks the program.
-func (p *provider) run(ctx context.Context, repository string, who *identity) (*credentialproviderapi.CredentialProviderResponse, error) {
+// run sends one request to the plugin and decodes the response.
+func (p *provider) run(ctx context.Context, repository string, id *identity) (*credentialproviderapi.CredentialProviderResponse, error) {
 	request, err := json.Marshal(&credentialproviderapi.CredentialProviderRequest{
 		TypeMeta:            metav1.TypeMeta{APIVersion: p.APIVersion, Kind: "CredentialProviderRequest"},
 		Image:               repository,
-		ServiceAccountToken: who.token, ServiceAccountAnnotations: who.annotations,
+		ServiceAccountToken: id.token, ServiceAccountAnnotations: id.annotations,
 	})
 	if err != nil {
 		return nil, err
@@ -41,7 +41,7 @@ func (p *provider) run(ctx context.Context, repository string, who *identity) (*
 	return decode(output, p.APIVersion)
 }
 
-// execute runs the program with the request and returns its output.
+// execute runs the plugin with request on standard input and returns its standard output.
 func (p *provider) execute(ctx context.Context, request []byte) ([]byte, error) {
 	cfg := &p.plugins.cfg
 	limited, cancel := context.WithTimeout(ctx, cfg.Timeout)
@@ -51,94 +51,93 @@ func (p *provider) execute(ctx context.Context, request []byte) ([]byte, error) 
 	for _, e := range p.Env {
 		cmd.Env = append(cmd.Env, e.Name+"="+e.Value)
 	}
-	stdout, stderr := &bounded{max: maxAnswer}, &bounded{max: maxWords, cut: true}
+	stdout, stderr := &limitedBuffer{max: maxResponseBytes}, &limitedBuffer{max: maxStderrBytes, discard: true}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(request), stdout, stderr
-	// A group of its own, so that it ends with all that it started.
+	// A separate process group lets cancellation kill the plugin's children too.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = lastWords
+	cmd.WaitDelay = outputWaitDelay
 
-	began := time.Now()
+	start := time.Now()
 	err := cmd.Run()
-	p.plugins.metrics.duration.WithLabelValues(p.Name).Observe(time.Since(began).Seconds())
-	if errors.Is(err, exec.ErrWaitDelay) { // the program itself ended well
+	p.plugins.metrics.duration.WithLabelValues(p.Name).Observe(time.Since(start).Seconds())
+	if errors.Is(err, exec.ErrWaitDelay) { // the plugin itself succeeded
 		err = cmd.Cancel()
 	}
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case limited.Err() != nil:
-		err = fmt.Errorf("it did not answer within %v", cfg.Timeout)
-	case stdout.over:
-		err = fmt.Errorf("its answer has more than %d bytes", maxAnswer)
+		err = fmt.Errorf("no response within %v", cfg.Timeout)
+	case stdout.exceeded:
+		err = fmt.Errorf("response has more than %d bytes", maxResponseBytes)
 	}
 	if err != nil {
 		p.plugins.metrics.errors.WithLabelValues(p.Name).Inc()
-		if words := strings.TrimSpace(stderr.buf.String()); words != "" {
-			// Not in the error, which the pod's owner reads: the program knows the
-			// node's secrets, and may tell them when it complains.
-			cfg.Log.Warn("image credential provider complains", "object", p.Name, "said", words)
-			err = fmt.Errorf("%w (the node's log has what it said)", err)
+		if message := strings.TrimSpace(stderr.buf.String()); message != "" {
+			// Standard error may contain the node's secrets, so it is logged but left out of the
+			// error, which the pod's owner can read.
+			cfg.Log.Warn("image credential provider wrote to standard error", "object", p.Name, "said", message)
+			err = fmt.Errorf("%w (see the node's log for the plugin's output)", err)
 		}
 		return nil, err
 	}
 	return stdout.buf.Bytes(), nil
 }
 
-// errAnswer does not say more: the answer holds credentials.
-var errAnswer = errors.New("its answer is no CredentialProviderResponse: a field is unknown or of another type, or it is no JSON")
+// errInvalidResponse omits details because the response contains credentials.
+var errInvalidResponse = errors.New("response is not a valid CredentialProviderResponse: a field is unknown or has the wrong type, or the JSON is malformed")
 
-// decode reads an answer, which has to be of the version of the request.
+// decode decodes a response, which must have the request's API version.
 func decode(data []byte, version string) (*credentialproviderapi.CredentialProviderResponse, error) {
 	var head metav1.TypeMeta
 	if err := json.Unmarshal(data, &head); err != nil {
-		return nil, errAnswer
+		return nil, errInvalidResponse
 	}
 	if head.APIVersion != version || head.Kind != "CredentialProviderResponse" {
-		return nil, fmt.Errorf("its answer is a %q of %q: want a CredentialProviderResponse of %q", short(head.Kind), short(head.APIVersion), version)
+		return nil, fmt.Errorf("response is a %q of %q: want a CredentialProviderResponse of %q", truncate(head.Kind), truncate(head.APIVersion), version)
 	}
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
-	answer := &credentialproviderapi.CredentialProviderResponse{}
-	if err := dec.Decode(answer); err != nil {
-		return nil, errAnswer
+	resp := &credentialproviderapi.CredentialProviderResponse{}
+	if err := dec.Decode(resp); err != nil {
+		return nil, errInvalidResponse
 	}
 	if dec.More() {
-		return nil, errAnswer
+		return nil, errInvalidResponse
 	}
-	if answer.CacheDuration != nil && answer.CacheDuration.Duration < 0 {
-		return nil, fmt.Errorf("its answer has cacheDuration %v, less than none", answer.CacheDuration.Duration)
+	if resp.CacheDuration != nil && resp.CacheDuration.Duration < 0 {
+		return nil, fmt.Errorf("response has a negative cacheDuration, %v", resp.CacheDuration.Duration)
 	}
-	return answer, nil
+	return resp, nil
 }
 
-// short bounds what stands in place of a name.
-func short(text string) string {
+// truncate shortens untrusted text for an error message.
+func truncate(text string) string {
 	if len(text) > 80 {
 		return text[:80] + "…"
 	}
 	return text
 }
 
-// bounded keeps so many bytes of what is written to it. Without cut, whoever
-// writes more is stopped. The buffer is not embedded: it would read by itself,
-// without a bound.
-type bounded struct {
-	buf  bytes.Buffer
-	max  int
-	cut  bool
-	over bool
+// limitedBuffer stores at most max bytes. Further writes fail or, if discard is set, are dropped.
+// The buffer is not embedded because its ReadFrom method would bypass the limit.
+type limitedBuffer struct {
+	buf      bytes.Buffer
+	max      int
+	discard  bool
+	exceeded bool
 }
 
-func (b *bounded) Write(data []byte) (int, error) {
-	room := b.max - b.buf.Len()
-	if len(data) <= room {
+func (b *limitedBuffer) Write(data []byte) (int, error) {
+	remaining := b.max - b.buf.Len()
+	if len(data) <= remaining {
 		return b.buf.Write(data)
 	}
-	b.over = true
-	if !b.cut {
-		return 0, errors.New("too much")
+	b.exceeded = true
+	if !b.discard {
+		return 0, errors.New("output limit exceeded")
 	}
-	b.buf.Write(data[:max(room, 0)])
+	b.buf.Write(data[:max(remaining, 0)])
 	return len(data), nil
 }

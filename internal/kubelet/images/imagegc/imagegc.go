@@ -1,16 +1,13 @@
-// Package imagegc removes images that nobody uses: those unused for too long,
-// and, when the filesystem of images is too full, the longest unused ones until
-// there is room again.
+// Package imagegc garbage collects unused images: those unused for longer than a maximum age and,
+// when the image filesystem is too full, the least recently used ones until enough space is free.
 //
-// It reads the runtime's images and containers and the names of images in the
-// pods that are wanted. An image stays as long as any container, running or
-// dead, uses it, a wanted pod names it (so that the pod can start again where
-// nothing can be pulled), the runtime makes sandboxes of it, or the runtime has
-// it pinned. Nothing is removed before it is known which pods are wanted.
+// An image is retained if a running or exited container uses it, if a desired pod references it (so
+// that the pod can restart without a registry), if it is the sandbox image, or if the runtime has
+// pinned it. Nothing is removed until the desired pods are known. As in the upstream kubelet, last
+// use is tracked only since startup, with a resolution of one period.
 //
-// One look is made at a time, whoever asks for it. When an image was last used
-// is known since the agent's start, to the precision of the period, as for
-// upstream's kubelet.
+// Goroutines: Run collects on a timer and starts no others. DeleteUnused runs in its caller's
+// goroutine and is serialized with Run.
 package imagegc
 
 import (
@@ -32,58 +29,58 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// runtime is the container runtime. Calls may be concurrent with anything.
+// runtime is the container runtime. It must be safe for concurrent use.
 type runtime interface {
 	Images(ctx context.Context) ([]*runtimeapi.Image, error)
-	// UsedImages returns IDs and names of the images that containers are of.
+	// UsedImages returns the IDs and names of the images that containers use.
 	UsedImages(ctx context.Context) ([]string, error)
-	// SandboxImage returns what sandboxes are made of; empty: not known.
+	// SandboxImage returns the sandbox (pause) image, or "" if it is unknown.
 	SandboxImage(ctx context.Context) (string, error)
 	RemoveImage(ctx context.Context, ref string) error
 }
 
-// Config says what goes and whom to ask. Required but what says otherwise.
+// Config configures a Collector. Fields are required unless noted otherwise.
 type Config struct {
-	Policy  Policy // zero: DefaultPolicy
+	Policy  Policy // the zero value means DefaultPolicy
 	Runtime runtime
-	// Space returns the filesystem that holds images.
+	// Space returns the capacity and free space of the image filesystem.
 	Space func(ctx context.Context) (Space, error)
-	// DesiredImages returns the names of the images that wanted pods name. Not known:
-	// not every source of pods has been seen, and nothing is removed.
+	// DesiredImages returns the images that desired pods reference. known is false until every pod
+	// source has synced, and until then nothing is removed.
 	DesiredImages func() (names []string, known bool)
 	Events        record.EventRecorder
-	Node          *v1.ObjectReference // which events are about
+	Node          *v1.ObjectReference // the object of events
 	Metrics       prometheus.Registerer
 	Log           *slog.Logger
 
-	// Listed is told at each look which images there were at a time, before any is
-	// removed. Nil: nobody is.
+	// Listed is called on each scan with the images present at that time, before any is removed.
+	// Optional.
 	Listed func(images []*runtimeapi.Image, at time.Time)
 
-	Period time.Duration // between two looks; default 5 min, as upstream's
+	Period time.Duration // interval between collections; default 5m, as upstream
 }
 
-// A Collector removes images.
+// A Collector garbage collects images.
 type Collector struct {
-	cfg     Config
-	turn    chan struct{} // holds one value while nobody looks; guards the fields below
-	records map[string]history
-	began   time.Time // of the first look
-	removed *prometheus.CounterVec
+	cfg       Config
+	sem       chan struct{} // holds one token while no collection runs; guards the fields below
+	records   map[string]history
+	firstScan time.Time // time of the first scan
+	removed   *prometheus.CounterVec
 
 	mu struct {
 		sync.Mutex
-		err error // why images are not collected; nil: they are, or it failed just once
+		err error // set after two consecutive failures
 	}
 }
 
-// Why an image was removed, in the metric's words.
+// Values of the metric's reason label.
 const (
 	byAge   = "age"
 	bySpace = "space"
 )
 
-// New returns a Collector that does nothing until Run.
+// New returns a Collector. Call Run to start it.
 func New(cfg Config) *Collector {
 	if cfg.Policy == (Policy{}) {
 		cfg.Policy = DefaultPolicy()
@@ -93,26 +90,26 @@ func New(cfg Config) *Collector {
 		cfg.Listed = func([]*runtimeapi.Image, time.Time) {}
 	}
 	c := &Collector{
-		cfg:  cfg,
-		turn: make(chan struct{}, 1),
+		cfg: cfg,
+		sem: make(chan struct{}, 1),
 		removed: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "kubelet_image_garbage_collected_total",
-			Help: "Images removed because they were unused for too long (age) or to make room (space).",
+			Help: "Images removed because they were unused for too long (age) or to free disk space (space).",
 		}, []string{"reason"}),
 	}
-	c.turn <- struct{}{}
+	c.sem <- struct{}{}
 	cfg.Metrics.MustRegister(c.removed)
 	return c
 }
 
-// errUnknown is returned by what would remove images while it is not known
-// which pods are wanted.
-var errUnknown = errors.New("not every source of pods has been seen yet")
+// errNotSynced is returned when images cannot be collected because the desired pods are not known
+// yet.
+var errNotSynced = errors.New("pod sources have not synced yet")
 
-// retryUnknown is how soon a look that came too early is made again.
-const retryUnknown = time.Second
+// syncRetryInterval is the delay before a retry after errNotSynced.
+const syncRetryInterval = time.Second
 
-// Run looks at once and then once a period, until ctx is done.
+// Run collects immediately and then once per period, until ctx is done.
 func (c *Collector) Run(ctx context.Context) error {
 	failing := false
 	for {
@@ -121,18 +118,18 @@ func (c *Collector) Run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, errUnknown):
-			wait = retryUnknown
+		case errors.Is(err, errNotSynced):
+			wait = syncRetryInterval
 		case err == nil && failing:
-			c.cfg.Log.Info("images are collected again")
+			c.cfg.Log.Info("image garbage collection recovered")
 			c.setErr(nil)
 			failing = false
-		case err != nil && failing: // once may be a runtime that restarts
-			c.cfg.Log.Error("collection of images failed again", "err", err)
+		case err != nil && failing: // a single failure may be just a runtime restart
+			c.cfg.Log.Error("image garbage collection failed repeatedly", "err", err)
 			c.cfg.Events.Event(c.cfg.Node, v1.EventTypeWarning, reason.ImageGCFailed, err.Error())
 			c.setErr(err)
 		case err != nil:
-			c.cfg.Log.Warn("collection of images failed, trying again", "err", err, "wait", wait)
+			c.cfg.Log.Warn("image garbage collection failed; retrying", "err", err, "wait", wait)
 			failing = true
 		}
 		timer := time.NewTimer(wait)
@@ -145,8 +142,8 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 }
 
-// Err returns why images are not collected, or why that makes too little room,
-// once it has failed twice in a row; nil: all is well.
+// Err returns the last error once collection has failed, or freed too little space, twice in a row.
+// Otherwise it returns nil.
 func (c *Collector) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -159,17 +156,16 @@ func (c *Collector) setErr(err error) {
 	c.mu.err = err
 }
 
-// DeleteUnused removes, now and whatever room there is, every image that
-// nothing keeps and that is older than the policy's minimum age. It may be
-// called while Run runs.
+// DeleteUnused removes every unused image older than the policy's minimum age, regardless of free
+// space. It may be called concurrently with Run.
 func (c *Collector) DeleteUnused(ctx context.Context) error {
-	release, err := c.take(ctx)
+	release, err := c.acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
 	now := time.Now()
-	candidates, err := c.look(ctx, now)
+	candidates, err := c.scan(ctx, now)
 	if err != nil {
 		return err
 	}
@@ -177,36 +173,36 @@ func (c *Collector) DeleteUnused(ctx context.Context) error {
 	return err
 }
 
-func (c *Collector) take(ctx context.Context) (release func(), err error) {
+func (c *Collector) acquire(ctx context.Context) (release func(), err error) {
 	select {
-	case <-c.turn:
-		return func() { c.turn <- struct{}{} }, nil
+	case <-c.sem:
+		return func() { c.sem <- struct{}{} }, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-// collect removes what is too old, and then what is too much.
+// collect removes images first by age and then by disk usage.
 func (c *Collector) collect(ctx context.Context) error {
-	release, err := c.take(ctx)
+	release, err := c.acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
 	now := time.Now()
-	candidates, err := c.look(ctx, now)
-	if err != nil || c.cfg.Policy.off() {
+	candidates, err := c.scan(ctx, now)
+	if err != nil || c.cfg.Policy.disabled() {
 		return err
 	}
-	old, candidates := tooOld(candidates, c.cfg.Policy.MaxAge, now, c.began)
+	old, candidates := tooOld(candidates, c.cfg.Policy.MaxAge, now, c.firstScan)
 	if _, err := c.free(ctx, old, math.MaxInt64, byAge); err != nil {
 		return fmt.Errorf("remove images unused for %v: %w", c.cfg.Policy.MaxAge, err)
 	}
-	return c.makeRoom(ctx, candidates, now)
+	return c.freeSpace(ctx, candidates, now)
 }
 
-// makeRoom removes images if the filesystem is fuller than the policy says.
-func (c *Collector) makeRoom(ctx context.Context, candidates []candidate, now time.Time) error {
+// freeSpace removes images if disk usage has reached the policy's high threshold.
+func (c *Collector) freeSpace(ctx context.Context, candidates []candidate, now time.Time) error {
 	space, err := c.cfg.Space(ctx)
 	if err != nil {
 		return fmt.Errorf("read the image filesystem: %w", err)
@@ -222,23 +218,22 @@ func (c *Collector) makeRoom(ctx context.Context, candidates []candidate, now ti
 	}
 	freed, err := c.free(ctx, removable(candidates, c.cfg.Policy.MinAge, now), excess, bySpace)
 	if err != nil {
-		return fmt.Errorf("make room on the image filesystem: freed %d of %d bytes: %w", freed, excess, err)
+		return fmt.Errorf("free space on the image filesystem: freed %d of %d bytes: %w", freed, excess, err)
 	}
 	if freed < excess {
-		err := fmt.Errorf("the image filesystem is too full (%d%% of %s used): removing all unused images freed %d bytes of the %d wanted; "+
-			"look at what fills it: images in use, logs, volumes or other data", space.usedPercent(), bytesText(space.Capacity), freed, excess)
+		err := fmt.Errorf("the image filesystem is too full (%d%% of %s used): removing all unused images freed %d bytes of the %d needed; "+
+			"check what fills it: images in use, logs, volumes or other data", space.usedPercent(), bytesText(space.Capacity), freed, excess)
 		c.cfg.Events.Event(c.cfg.Node, v1.EventTypeWarning, reason.FreeDiskSpaceFailed, err.Error())
 		return err
 	}
 	return nil
 }
 
-// look brings the records up to date and returns what may go. The caller has
-// the turn.
-func (c *Collector) look(ctx context.Context, now time.Time) ([]candidate, error) {
-	wanted, known := c.cfg.DesiredImages()
+// scan updates the records and returns the unused images. The caller must hold sem.
+func (c *Collector) scan(ctx context.Context, now time.Time) ([]candidate, error) {
+	desired, known := c.cfg.DesiredImages()
 	if !known {
-		return nil, errUnknown
+		return nil, errNotSynced
 	}
 	images, err := c.cfg.Runtime.Images(ctx)
 	if err != nil {
@@ -253,23 +248,23 @@ func (c *Collector) look(ctx context.Context, now time.Time) ([]candidate, error
 	if err != nil {
 		return nil, err
 	}
-	kept := sets.New[string]()
-	for _, ref := range append(append(used, wanted...), sandbox) {
+	retained := sets.New[string]()
+	for _, ref := range append(append(used, desired...), sandbox) {
 		if ref != "" {
-			kept.Insert(names(ref)...)
+			retained.Insert(names(ref)...)
 		}
 	}
 	first := c.records == nil
 	if first {
-		c.began = now
+		c.firstScan = now
 	}
 	var candidates []candidate
-	c.records, candidates = survey(c.records, view{images: images, kept: kept, at: now}, first)
+	c.records, candidates = survey(c.records, view{images: images, retained: retained, at: now}, first)
 	return candidates, nil
 }
 
-// free removes images until so many bytes are freed. An image that cannot be
-// removed does not keep others.
+// free removes images until the given number of bytes is freed. It continues past images that
+// cannot be removed.
 func (c *Collector) free(ctx context.Context, candidates []candidate, bytes int64, why string) (freed int64, err error) {
 	var errs []error
 	for _, image := range candidates {
@@ -280,7 +275,7 @@ func (c *Collector) free(ctx context.Context, candidates []candidate, bytes int6
 			errs = append(errs, err)
 			continue
 		}
-		c.cfg.Log.Info("unused image removed", "image", image.id, "bytes", image.size, "reason", why)
+		c.cfg.Log.Info("removed unused image", "image", image.id, "bytes", image.size, "reason", why)
 		delete(c.records, image.id)
 		c.removed.WithLabelValues(why).Inc()
 		freed += image.size
@@ -288,7 +283,7 @@ func (c *Collector) free(ctx context.Context, candidates []candidate, bytes int6
 	return freed, errors.Join(append(errs, ctx.Err())...)
 }
 
-// bytesText writes a number of bytes for people.
+// bytesText formats a byte count for messages.
 func bytesText(n int64) string {
 	const gibi = 1 << 30
 	if n < gibi {

@@ -21,42 +21,42 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A machine is a runtime with its disk and the pods that are wanted.
-type machine struct {
+// A host fakes the runtime, its disk and the desired pods.
+type host struct {
 	mu       sync.Mutex
 	images   []*runtimeapi.Image
 	used     []string
 	sandbox  string
-	wanted   []string
+	desired  []string
 	unknown  bool
 	capacity int64
-	other    int64 // bytes that are no images'
+	other    int64 // bytes used by data other than images
 	listErr  error
 	stuck    map[string]error // images that cannot be removed
 	removed  []string
-	looks    int
+	scans    int
 }
 
-func (m *machine) Images(context.Context) ([]*runtimeapi.Image, error) {
+func (m *host) Images(context.Context) ([]*runtimeapi.Image, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.looks++
+	m.scans++
 	return slices.Clone(m.images), m.listErr
 }
 
-func (m *machine) UsedImages(context.Context) ([]string, error) {
+func (m *host) UsedImages(context.Context) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return slices.Clone(m.used), nil
 }
 
-func (m *machine) SandboxImage(context.Context) (string, error) {
+func (m *host) SandboxImage(context.Context) (string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.sandbox, nil
 }
 
-func (m *machine) RemoveImage(_ context.Context, ref string) error {
+func (m *host) RemoveImage(_ context.Context, ref string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.stuck[ref]; err != nil {
@@ -67,7 +67,7 @@ func (m *machine) RemoveImage(_ context.Context, ref string) error {
 	return nil
 }
 
-func (m *machine) space(context.Context) (Space, error) {
+func (m *host) space(context.Context) (Space, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	used := m.other
@@ -77,38 +77,38 @@ func (m *machine) space(context.Context) (Space, error) {
 	return Space{Capacity: m.capacity, Available: m.capacity - used}, nil
 }
 
-func (m *machine) wantedImages() ([]string, bool) {
+func (m *host) desiredImages() ([]string, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.Clone(m.wanted), !m.unknown
+	return slices.Clone(m.desired), !m.unknown
 }
 
-func (m *machine) do(change func()) {
+func (m *host) do(change func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	change()
 }
 
-func (m *machine) gone() string {
+func (m *host) gone() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return strings.Join(m.removed, "")
 }
 
 type rig struct {
-	*machine
+	*host
 	*Collector
 	t       *testing.T
 	events  *record.FakeRecorder
 	metrics *prometheus.Registry
 }
 
-// start runs a collector on m. It is called in a bubble.
-func start(t *testing.T, m *machine, policy Policy) *rig {
+// start runs a Collector on m. It must be called in a synctest bubble.
+func start(t *testing.T, m *host, policy Policy) *rig {
 	t.Helper()
-	r := &rig{machine: m, t: t, events: record.NewFakeRecorder(100), metrics: prometheus.NewRegistry()}
+	r := &rig{host: m, t: t, events: record.NewFakeRecorder(100), metrics: prometheus.NewRegistry()}
 	r.Collector = New(Config{
-		Policy: policy, Runtime: m, Space: m.space, DesiredImages: m.wantedImages, Events: r.events,
+		Policy: policy, Runtime: m, Space: m.space, DesiredImages: m.desiredImages, Events: r.events,
 		Node: &v1.ObjectReference{Kind: "Node", Name: "n"}, Metrics: r.metrics, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
 	testkit.Run(t, r.Run)
@@ -141,23 +141,23 @@ func (r *rig) wantEvents(want ...string) {
 	}
 }
 
-func full(images ...*runtimeapi.Image) *machine {
-	return &machine{images: images, capacity: 1000, other: 900 - 100*int64(len(images))}
+func full(images ...*runtimeapi.Image) *host {
+	return &host{images: images, capacity: 1000, other: 900 - 100*int64(len(images))}
 }
 
-func TestMakesRoom(t *testing.T) {
+func TestFreesSpace(t *testing.T) {
 	for name, test := range map[string]struct {
-		change func(m *machine)
+		change func(m *host)
 		want   string
 	}{
-		"down to the low threshold":           {func(*machine) {}, "a"},
-		"as much as is needed":                {func(m *machine) { m.other += 50 }, "ab"},
-		"nothing below the high threshold":    {func(m *machine) { m.other -= 60 }, ""},
-		"not what a container uses":           {func(m *machine) { m.used = []string{"a"} }, "b"},
-		"not what a wanted pod names":         {func(m *machine) { m.wanted = []string{"a", "b"} }, "c"},
-		"not what sandboxes are made of":      {func(m *machine) { m.sandbox = "a" }, "b"},
-		"not what is pinned":                  {func(m *machine) { m.images[0].Pinned = true }, "b"},
-		"what cannot be removed is passed by": {func(m *machine) { m.stuck = map[string]error{"a": errors.New("busy")} }, "b"},
+		"down to the low threshold":         {func(*host) {}, "a"},
+		"as much as is needed":              {func(m *host) { m.other += 50 }, "ab"},
+		"nothing below the high threshold":  {func(m *host) { m.other -= 60 }, ""},
+		"not what a container uses":         {func(m *host) { m.used = []string{"a"} }, "b"},
+		"not what a desired pod names":      {func(m *host) { m.desired = []string{"a", "b"} }, "c"},
+		"not what sandboxes are made of":    {func(m *host) { m.sandbox = "a" }, "b"},
+		"not what is pinned":                {func(m *host) { m.images[0].Pinned = true }, "b"},
+		"what cannot be removed is skipped": {func(m *host) { m.stuck = map[string]error{"a": errors.New("busy")} }, "b"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -170,7 +170,7 @@ func TestMakesRoom(t *testing.T) {
 	}
 }
 
-func TestTooLittleRoom(t *testing.T) {
+func TestCannotFreeEnough(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := full(image("a"))
 		m.other += 100
@@ -209,7 +209,7 @@ func TestOneFailureIsNoEvent(t *testing.T) {
 
 func TestInvalidCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := start(t, &machine{}, Policy{})
+		r := start(t, &host{}, Policy{})
 		r.wantEvents("Warning InvalidDiskCapacity")
 	})
 }
@@ -221,17 +221,17 @@ func TestWaitsForAllSources(t *testing.T) {
 		r := start(t, m, Policy{})
 		r.after(10 * time.Minute)
 		r.wantGone("")
-		if err := r.DeleteUnused(t.Context()); !errors.Is(err, errUnknown) {
-			t.Errorf("DeleteUnused = %v, want it refused", err)
+		if err := r.DeleteUnused(t.Context()); !errors.Is(err, errNotSynced) {
+			t.Errorf("DeleteUnused = %v, want an error", err)
 		}
-		m.do(func() { m.unknown, m.wanted = false, []string{"a"} })
+		m.do(func() { m.unknown, m.desired = false, []string{"a"} })
 		r.after(time.Second)
 		r.wantGone("b")
 		r.wantEvents()
 	})
 }
 
-func TestNewImagesStayForTheirMinimumAge(t *testing.T) {
+func TestMinimumAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := full()
 		m.other = 0
@@ -251,18 +251,18 @@ func TestNewImagesStayForTheirMinimumAge(t *testing.T) {
 
 func TestRemovesByAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &machine{images: []*runtimeapi.Image{image("a"), image("b"), image("c", pinned)}, used: []string{"b"}, capacity: 1000}
+		m := &host{images: []*runtimeapi.Image{image("a"), image("b"), image("c", pinned)}, used: []string{"b"}, capacity: 1000}
 		r := start(t, m, Policy{HighThresholdPercent: 100, LowThresholdPercent: 80, MinAge: time.Minute, MaxAge: 12 * time.Minute})
 		r.after(11 * time.Minute)
 		r.wantGone("")
 		r.after(5 * time.Minute)
-		r.wantGone("a") // unused since we began to look
+		r.wantGone("a") // unused since the first scan
 		m.do(func() { m.used = nil })
 		r.after(10 * time.Minute)
 		r.wantGone("a")
 		r.after(10 * time.Minute)
 		r.wantGone("ab")
-		const want = `# HELP kubelet_image_garbage_collected_total Images removed because they were unused for too long (age) or to make room (space).
+		const want = `# HELP kubelet_image_garbage_collected_total Images removed because they were unused for too long (age) or to free disk space (space).
 # TYPE kubelet_image_garbage_collected_total counter
 kubelet_image_garbage_collected_total{reason="age"} 2
 `
@@ -274,9 +274,9 @@ kubelet_image_garbage_collected_total{reason="age"} 2
 
 func TestDeleteUnused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &machine{
+		m := &host{
 			images: []*runtimeapi.Image{image("a"), image("b"), image("c", pinned), image("d")},
-			used:   []string{"b"}, wanted: []string{"d"}, capacity: 1000,
+			used:   []string{"b"}, desired: []string{"d"}, capacity: 1000,
 		}
 		r := start(t, m, Policy{HighThresholdPercent: 100, LowThresholdPercent: 80})
 		r.wantGone("")
@@ -287,13 +287,13 @@ func TestDeleteUnused(t *testing.T) {
 	})
 }
 
-func TestLooksSeldom(t *testing.T) {
+func TestScanInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &machine{capacity: 1000}
+		m := &host{capacity: 1000}
 		r := start(t, m, Policy{})
 		r.after(time.Hour)
-		if m.looks != 13 {
-			t.Errorf("looked %d times in an hour, want once at the start and once in 5 minutes", m.looks)
+		if m.scans != 13 {
+			t.Errorf("scanned %d times in an hour, want once at the start and once in 5 minutes", m.scans)
 		}
 	})
 }

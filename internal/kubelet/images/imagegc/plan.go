@@ -9,30 +9,29 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// A history is what is remembered of an image from one look to the next.
+// A history is the state of an image that is carried from one scan to the next.
 type history struct {
-	detected time.Time // when it was first seen; zero: before the first look
-	lastUsed time.Time // when it was last seen in use; zero: never
+	detected time.Time // when first seen; zero if it predates the first scan
+	lastUsed time.Time // when last seen in use; zero if never
 }
 
-// A candidate is an image that nothing keeps.
+// A candidate is an unused image.
 type candidate struct {
 	history
 	id   string
 	size int64
 }
 
-// A view is what one look at the machine saw.
+// A view is the result of one scan.
 type view struct {
-	images []*runtimeapi.Image
-	kept   sets.Set[string] // IDs and names of images that are in use or wanted
-	at     time.Time
+	images   []*runtimeapi.Image
+	retained sets.Set[string] // IDs and names of images that are in use or desired
+	at       time.Time
 }
 
-// survey brings the records up to date and returns those images that may go,
-// the longest unused first, as upstream orders them. Records of images that are
-// gone are dropped. first is the first look ever: what it finds is older than
-// anybody knows.
+// survey returns the updated records, without those of deleted images, and the unused images in
+// upstream's order: least recently used first. first marks the first scan, whose images are of
+// unknown age.
 func survey(old map[string]history, v view, first bool) (records map[string]history, candidates []candidate) {
 	records = make(map[string]history, len(v.images))
 	for _, image := range v.images {
@@ -40,12 +39,12 @@ func survey(old map[string]history, v view, first bool) (records map[string]hist
 		if !known && !first {
 			r.detected = v.at
 		}
-		kept := v.keeps(image)
-		if kept {
+		retained := v.retains(image)
+		if retained {
 			r.lastUsed = v.at
 		}
 		records[image.GetId()] = r
-		if !kept && !image.GetPinned() {
+		if !retained && !image.GetPinned() {
 			candidates = append(candidates, candidate{history: r, id: image.GetId(), size: int64(image.GetSize())}) //nolint:gosec // no image has 8 EiB
 		}
 	}
@@ -55,20 +54,19 @@ func survey(old map[string]history, v view, first bool) (records map[string]hist
 	return records, candidates
 }
 
-func (v view) keeps(image *runtimeapi.Image) bool {
-	return v.kept.Has(image.GetId()) || v.kept.HasAny(image.GetRepoTags()...) || v.kept.HasAny(image.GetRepoDigests()...)
+func (v view) retains(image *runtimeapi.Image) bool {
+	return v.retained.Has(image.GetId()) || v.retained.HasAny(image.GetRepoTags()...) || v.retained.HasAny(image.GetRepoDigests()...)
 }
 
-// tooOld parts the candidates that were unused for longer than maxAge from the
-// rest. An image's time counts from its last use, or else from when it was
-// first seen, or else from when we began to look. (Upstream takes an image that
-// was never used for infinitely old, even one that came a moment ago.)
-func tooOld(candidates []candidate, maxAge time.Duration, now, began time.Time) (old, rest []candidate) {
+// tooOld separates the candidates unused for longer than maxAge from the rest. Age counts from the
+// last use, or else from detection, or else from the first scan. (Upstream treats a never-used
+// image as infinitely old, even if it has just arrived.)
+func tooOld(candidates []candidate, maxAge time.Duration, now, firstScan time.Time) (old, rest []candidate) {
 	if maxAge == 0 {
 		return nil, candidates
 	}
 	for _, c := range candidates {
-		since := began
+		since := firstScan
 		for _, t := range []time.Time{c.detected, c.lastUsed} {
 			if t.After(since) {
 				since = t
@@ -83,8 +81,7 @@ func tooOld(candidates []candidate, maxAge time.Duration, now, began time.Time) 
 	return old, rest
 }
 
-// removable returns the candidates that may go to make room: those that were
-// not just pulled.
+// removable returns the candidates that are at least minAge old.
 func removable(candidates []candidate, minAge time.Duration, now time.Time) []candidate {
 	return slices.DeleteFunc(slices.Clone(candidates), func(c candidate) bool { return now.Sub(c.detected) < minAge })
 }

@@ -31,7 +31,7 @@ func ids(candidates []candidate) string {
 	return all
 }
 
-func kept(refs ...string) sets.Set[string] {
+func retained(refs ...string) sets.Set[string] {
 	all := sets.New[string]()
 	for _, ref := range refs {
 		all.Insert(names(ref)...)
@@ -41,14 +41,14 @@ func kept(refs ...string) sets.Set[string] {
 
 func TestSurvey(t *testing.T) {
 	for name, test := range map[string]struct {
-		old    map[string]history
-		images []*runtimeapi.Image
-		kept   sets.Set[string]
-		first  bool
-		want   string // candidates in order
-		record map[string]history
+		old      map[string]history
+		images   []*runtimeapi.Image
+		retained sets.Set[string]
+		first    bool
+		want     string // candidates in order
+		record   map[string]history
 	}{
-		"the first look finds what is old": {
+		"the first scan finds what is old": {
 			images: []*runtimeapi.Image{image("b"), image("a")}, first: true,
 			want: "ab", record: map[string]history{"a": {}, "b": {}},
 		},
@@ -57,7 +57,7 @@ func TestSurvey(t *testing.T) {
 			want: "a", record: map[string]history{"a": {detected: at(10)}},
 		},
 		"in use by ID": {
-			images: []*runtimeapi.Image{image("a"), image("b")}, first: true, kept: kept("a"),
+			images: []*runtimeapi.Image{image("a"), image("b")}, first: true, retained: retained("a"),
 			want: "b", record: map[string]history{"a": {lastUsed: at(10)}, "b": {}},
 		},
 		"the longest unused goes first": {
@@ -82,7 +82,7 @@ func TestSurvey(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			records, candidates := survey(test.old, view{images: test.images, kept: test.kept, at: at(10)}, test.first)
+			records, candidates := survey(test.old, view{images: test.images, retained: test.retained, at: at(10)}, test.first)
 			if got := ids(candidates); got != test.want {
 				t.Errorf("candidates %q, want %q", got, test.want)
 			}
@@ -93,8 +93,7 @@ func TestSurvey(t *testing.T) {
 	}
 }
 
-// TestNames holds that an image is kept under every way in which a pod or a
-// runtime may name it.
+// An image is retained under every name that a pod or a runtime may use for it.
 func TestNames(t *testing.T) {
 	const digest = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 	for name, test := range map[string]struct {
@@ -114,7 +113,7 @@ func TestNames(t *testing.T) {
 		"the runtime's spelling": {"nginx", &runtimeapi.Image{Id: digest, RepoTags: []string{"nginx"}}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := (view{kept: kept(test.ref)}).keeps(test.image); got != test.want {
+			if got := (view{retained: retained(test.ref)}).retains(test.image); got != test.want {
 				t.Errorf("kept %v, want %v", got, test.want)
 			}
 		})
@@ -123,14 +122,14 @@ func TestNames(t *testing.T) {
 
 func TestTooOld(t *testing.T) {
 	candidates := []candidate{
-		{id: "a"}, // there before we began, never used
+		{id: "a"}, // predates the first scan and was never used
 		{id: "b", history: history{lastUsed: at(40)}},
 		{id: "c", history: history{detected: at(58)}},
 		{id: "d", history: history{detected: at(5), lastUsed: at(59)}},
 	}
 	for name, test := range map[string]struct {
 		maxAge    time.Duration
-		began     time.Time
+		firstScan time.Time
 		old, rest string
 	}{
 		"no limit":                     {0, at(0), "", "abcd"},
@@ -140,7 +139,7 @@ func TestTooOld(t *testing.T) {
 		"never used and just detected": {time.Minute, at(0), "abc", "d"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			old, rest := tooOld(candidates, test.maxAge, at(60), test.began)
+			old, rest := tooOld(candidates, test.maxAge, at(60), test.firstScan)
 			if ids(old) != test.old || ids(rest) != test.rest {
 				t.Errorf("old %q, rest %q; want %q, %q", ids(old), ids(rest), test.old, test.rest)
 			}

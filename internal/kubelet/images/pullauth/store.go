@@ -21,58 +21,53 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// This file keeps on the disk which images this node pulled, and whose
-// credentials they were pulled with, in the upstream kubelet's folder and format:
-//
-//	image_manager/pulling/sha256-…   a pull of an image, by its name, has begun
-//	image_manager/pulled/sha256-…    who may use an image, by the runtime's reference to it
-//
-// Both hold JSON of kubelet.config.k8s.io/v1beta1, ImagePullIntent and
-// ImagePulledRecord, and are called by the hash of what they are about. A file of
-// another version, or that is damaged, is an error to who looks for it: the image
-// then has to be pulled again by everybody.
-//
-// All methods may be called from any goroutine.
-
 const (
 	intentKind = "ImagePullIntent"
 	recordKind = "ImagePulledRecord"
 	prefix     = "sha256-"
 )
 
-// A Store is the records of one node.
+// A Store persists which images the node pulled and with which credentials, in the upstream
+// kubelet's layout and format:
+//
+//	image_manager/pulling/sha256-…  ImagePullIntent: a pull has started; keyed by image name
+//	image_manager/pulled/sha256-…   ImagePulledRecord: who may use an image; keyed by image ID
+//
+// The files hold kubelet.config.k8s.io/v1beta1 JSON and are named by the hash of their key. Looking
+// up a file that is corrupt or of another version is an error, and every pod must then pull the
+// image again. A Store is safe for concurrent use.
 type Store struct {
-	pulling, pulled string // folders
+	pulling, pulled string // directories
 
 	mu       sync.Mutex     // guards the files and the fields below
-	inFlight map[string]int // pulls that go on, by image
-	// unsure are the images of a pull that ended somehow: its note stays until
-	// Tidy has seen whether the image is there.
+	inFlight map[string]int // number of running pulls, by image
+	// unsure holds the images of pulls with an unknown outcome. Their intents are retained until
+	// Prune has checked whether the image exists.
 	unsure  map[string]bool
 	intents prometheus.Gauge
 	records prometheus.Gauge
 }
 
-// NewStore makes the folders in dir, the kubelet's own, and returns the store of what
-// is in them. metrics may be nil.
+// NewStore opens the store in dir, the kubelet's root directory, creating its subdirectories if
+// needed. metrics may be nil.
 func NewStore(dir string, metrics prometheus.Registerer) (*Store, error) {
 	s := &Store{
 		pulling: filepath.Join(dir, "image_manager", "pulling"), pulled: filepath.Join(dir, "image_manager", "pulled"),
 		inFlight: map[string]int{}, unsure: map[string]bool{},
 		intents: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "kubelet_imagemanager_ondisk_pullintents", Help: "Pulls that have begun, by what is on the disk.",
+			Name: "kubelet_imagemanager_ondisk_pullintents", Help: "Number of image pull intents stored on disk.",
 		}),
 		records: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "kubelet_imagemanager_ondisk_pulledrecords", Help: "Images of which it is known on the disk who may use them.",
+			Name: "kubelet_imagemanager_ondisk_pulledrecords", Help: "Number of pulled image records stored on disk.",
 		}),
 	}
-	for folder, gauge := range map[string]prometheus.Gauge{s.pulling: s.intents, s.pulled: s.records} {
-		if err := os.MkdirAll(folder, 0o700); err != nil {
-			return nil, fmt.Errorf("records of pulls: %w", err)
+	for subdir, gauge := range map[string]prometheus.Gauge{s.pulling: s.intents, s.pulled: s.records} {
+		if err := os.MkdirAll(subdir, 0o700); err != nil {
+			return nil, fmt.Errorf("open image pull records: %w", err)
 		}
-		files, err := list(folder)
+		files, err := list(subdir)
 		if err != nil {
-			return nil, fmt.Errorf("records of pulls: %w", err)
+			return nil, fmt.Errorf("open image pull records: %w", err)
 		}
 		gauge.Set(float64(len(files)))
 	}
@@ -82,12 +77,12 @@ func NewStore(dir string, metrics prometheus.Registerer) (*Store, error) {
 	return s, nil
 }
 
-// Begin notes that a pull of an image, as a pod calls it, begins.
+// Begin records the intent to pull an image, named as in the pod.
 func (s *Store) Begin(image string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, err := os.Lstat(path(s.pulling, image)); err == nil && s.inFlight[image] == 0 {
-		s.unsure[image] = true // of an earlier pull, perhaps of an agent that died
+		s.unsure[image] = true // left by an earlier pull, perhaps before a crash
 	}
 	intent := &kubeletconfig.ImagePullIntent{TypeMeta: typeMeta(intentKind), Image: image}
 	if err := s.writeLocked(s.pulling, image, intent); err != nil {
@@ -97,8 +92,8 @@ func (s *Store) Begin(image string) error {
 	return nil
 }
 
-// End notes that a pull that was begun has ended. The note of it goes with the
-// last pull of that image, unless of one it is not known how it ended.
+// End records that a pull has finished; known is false if its outcome is unknown. The intent is
+// removed after the last pull of the image, unless any outcome was unknown.
 func (s *Store) End(image string, known bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -115,11 +110,12 @@ func (s *Store) End(image string, known bool) error {
 	return s.removeLocked(s.pulling, image)
 }
 
-// Lookup returns the record of the image that the runtime calls id, nil if there is
-// none, and whether this node pulled it, or is doing so: under the name image, as
-// a pod has it, or under any that the runtime has for it, its names. An image that is there after a pull of which nobody knows the end
-// has a record from then on, of nobody who may use it without being asked: the
-// note of the pull may go.
+// Lookup returns the record of the image with the given ID, or nil if there is none. pulled reports
+// whether the node has pulled or is pulling it, either as image (the pod's name for it) or under
+// one of names (the runtime's).
+//
+// An image that exists after a pull with an unknown outcome gets an empty record, which authorizes
+// no pod, so that the intent can be removed.
 func (s *Store) Lookup(image, id string, names []string) (record *kubeletconfig.ImagePulledRecord, pulled bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -127,54 +123,53 @@ func (s *Store) Lookup(image, id string, names []string) (record *kubeletconfig.
 	if err != nil || record != nil {
 		return record, true, err
 	}
-	begun, over, err := s.begunLocked(image, names)
+	found, finished, err := s.findIntentLocked(image, names)
 	switch {
 	case err != nil:
 		return nil, true, err
-	case over:
+	case finished:
 		return nil, true, s.writeLocked(s.pulled, id, newRecord(id))
 	}
-	return nil, begun, nil
+	return nil, found, nil
 }
 
-// begunLocked reports whether there is a note of a pull of an image under any of
-// its names, and whether all such pulls are over.
-func (s *Store) begunLocked(image string, names []string) (begun, over bool, err error) {
-	wanted := map[string]bool{Normalize(image): true}
+// findIntentLocked reports whether there is a pull intent under any name of an image, and whether
+// all such pulls have finished.
+func (s *Store) findIntentLocked(image string, names []string) (found, finished bool, err error) {
+	aliases := map[string]bool{Normalize(image): true}
 	for _, name := range names {
-		wanted[Normalize(name)] = true
+		aliases[Normalize(name)] = true
 	}
 	files, err := list(s.pulling)
 	if err != nil {
 		return false, false, err
 	}
 	own := path(s.pulling, image)
-	over = true
+	finished = true
 	for _, file := range files {
 		var intent kubeletconfig.ImagePullIntent
 		err := read(file, intentKind, &intent)
-		if file == own { // a damaged one, too
+		if file == own { // counts even if it is corrupt
 			intent.Image = image
-		} else if err != nil || !wanted[Normalize(intent.Image)] {
+		} else if err != nil || !aliases[Normalize(intent.Image)] {
 			continue
 		}
-		if begun = true; s.inFlight[intent.Image] > 0 {
-			over = false
+		if found = true; s.inFlight[intent.Image] > 0 {
+			finished = false
 		}
 	}
-	return begun, begun && over, nil
+	return found, found && finished, nil
 }
 
-// Add notes who may use the image that the runtime calls id, by the name that
-// pods call it without tag and digest.
-func (s *Store) Add(id, name string, by kubeletconfig.ImagePullCredentials) error {
+// Add records who may use the image with the given ID under name, which has no tag or digest.
+func (s *Store) Add(id, name string, access kubeletconfig.ImagePullCredentials) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	record, err := s.recordLocked(id)
-	if err != nil || record == nil { // a damaged one says nothing that could be kept
+	if err != nil || record == nil { // a corrupt record is replaced
 		record = newRecord(id)
 	}
-	sum, changed := Add(record.CredentialMapping[name], by)
+	sum, changed := Add(record.CredentialMapping[name], access)
 	if !changed {
 		return nil
 	}
@@ -183,9 +178,9 @@ func (s *Store) Add(id, name string, by kubeletconfig.ImagePullCredentials) erro
 	return s.writeLocked(s.pulled, id, record)
 }
 
-// Prune removes what is noted of images that are gone. images are those that the
-// runtime had at a time. What an agent that died was pulling and is there now is
-// recorded as pulled, with nobody who may use it without being asked.
+// Prune removes the records of deleted images and the intents of finished pulls. images is the
+// runtime's image list at the given time. An image left by a pull that a crash interrupted gets an
+// empty record, which authorizes no pod.
 func (s *Store) Prune(images []*runtimeapi.Image, at time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -198,21 +193,21 @@ func (s *Store) Prune(images []*runtimeapi.Image, at time.Time) error {
 			}
 		}
 	}
-	return errors.Join(s.tidyIntentsLocked(named, at), s.tidyRecordsLocked(ids, at))
+	return errors.Join(s.pruneIntentsLocked(named, at), s.pruneRecordsLocked(ids, at))
 }
 
-func (s *Store) tidyIntentsLocked(named map[string]string, at time.Time) error {
+func (s *Store) pruneIntentsLocked(named map[string]string, at time.Time) error {
 	files, err := list(s.pulling)
 	errs := []error{err}
 	for _, file := range files {
 		info, err := os.Lstat(file)
 		if err != nil || info.ModTime().After(at) {
 			errs = append(errs, err)
-			continue // newer than what is known of images
+			continue // newer than the image list
 		}
 		var intent kubeletconfig.ImagePullIntent
 		if err := read(file, intentKind, &intent); err != nil {
-			continue // it stands for a pull all the same
+			continue // a corrupt intent still marks a pull
 		}
 		if s.inFlight[intent.Image] > 0 {
 			continue
@@ -232,14 +227,14 @@ func (s *Store) tidyIntentsLocked(named map[string]string, at time.Time) error {
 	return errors.Join(errs...)
 }
 
-func (s *Store) tidyRecordsLocked(ids map[string]bool, at time.Time) error {
+func (s *Store) pruneRecordsLocked(ids map[string]bool, at time.Time) error {
 	files, err := list(s.pulled)
 	errs := []error{err}
-	at = at.Truncate(time.Second) // as times in records are
+	at = at.Truncate(time.Second) // the precision of timestamps in records
 	for _, file := range files {
 		var record kubeletconfig.ImagePulledRecord
 		if err := read(file, recordKind, &record); err != nil {
-			continue // whoever needs it says so
+			continue // Lookup reports the error
 		}
 		if !ids[record.ImageRef] && record.LastUpdatedTime.Time.Before(at) {
 			errs = append(errs, s.removeLocked(s.pulled, record.ImageRef))
@@ -255,7 +250,7 @@ func newRecord(id string) *kubeletconfig.ImagePulledRecord {
 	}
 }
 
-// recordLocked returns the record of an image, nil if there is none.
+// recordLocked returns the record of an image, or nil if there is none.
 func (s *Store) recordLocked(id string) (*kubeletconfig.ImagePulledRecord, error) {
 	var record kubeletconfig.ImagePulledRecord
 	err := read(path(s.pulled, id), recordKind, &record)
@@ -265,7 +260,7 @@ func (s *Store) recordLocked(id string) (*kubeletconfig.ImagePulledRecord, error
 	case err != nil:
 		return nil, err
 	case record.ImageRef != id:
-		return nil, fmt.Errorf("%s is about another image, %s", path(s.pulled, id), record.ImageRef)
+		return nil, fmt.Errorf("%s is the record of another image, %s", path(s.pulled, id), record.ImageRef)
 	}
 	if record.CredentialMapping == nil {
 		record.CredentialMapping = map[string]kubeletconfig.ImagePullCredentials{}
@@ -273,38 +268,38 @@ func (s *Store) recordLocked(id string) (*kubeletconfig.ImagePulledRecord, error
 	return &record, nil
 }
 
-func (s *Store) writeLocked(folder, key string, object any) error {
+func (s *Store) writeLocked(dir, key string, object any) error {
 	data, err := json.Marshal(object)
 	if err != nil {
 		return err
 	}
-	file := path(folder, key)
+	file := path(dir, key)
 	_, before := os.Lstat(file)
 	if err := atomicfile.Write(file, append(data, '\n'), 0o600); err != nil {
 		return err
 	}
 	if before != nil {
-		s.gauge(folder).Inc()
+		s.gauge(dir).Inc()
 	}
 	return nil
 }
 
-func (s *Store) removeLocked(folder, key string) error {
-	if folder == s.pulling {
+func (s *Store) removeLocked(dir, key string) error {
+	if dir == s.pulling {
 		delete(s.unsure, key)
 	}
-	err := os.Remove(path(folder, key))
+	err := os.Remove(path(dir, key))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err == nil {
-		s.gauge(folder).Dec()
+		s.gauge(dir).Dec()
 	}
 	return err
 }
 
-func (s *Store) gauge(folder string) prometheus.Gauge {
-	if folder == s.pulling {
+func (s *Store) gauge(dir string) prometheus.Gauge {
+	if dir == s.pulling {
 		return s.intents
 	}
 	return s.records
@@ -314,31 +309,30 @@ func typeMeta(kind string) metav1.TypeMeta {
 	return metav1.TypeMeta{APIVersion: kubeletconfig.SchemeGroupVersion.String(), Kind: kind}
 }
 
-func path(folder, key string) string {
-	return filepath.Join(folder, fmt.Sprintf("%s%x", prefix, sha256.Sum256([]byte(key))))
+func path(dir, key string) string {
+	return filepath.Join(dir, fmt.Sprintf("%s%x", prefix, sha256.Sum256([]byte(key))))
 }
 
-// list returns the files of records in a folder.
-func list(folder string) ([]string, error) {
-	entries, err := os.ReadDir(folder)
+// list returns the paths of the record files in dir.
+func list(dir string) ([]string, error) {
+	entries, err := os.ReadDir(dir)
 	var files []string
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), prefix) && e.Type().IsRegular() {
-			files = append(files, filepath.Join(folder, e.Name()))
+			files = append(files, filepath.Join(dir, e.Name()))
 		}
 	}
 	return files, err
 }
 
-// read reads a file strictly: what it does not understand might be a
-// restriction.
+// read decodes a file strictly, because an unknown field might be a restriction.
 func read(file, kind string, into any) error {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return err
 	}
 	if err := decode(data, kind, into); err != nil {
-		return fmt.Errorf("%s: %w (without it the image is pulled again)", file, err)
+		return fmt.Errorf("%s: %w (the image will be pulled again)", file, err)
 	}
 	return nil
 }
@@ -349,7 +343,7 @@ func decode(data []byte, kind string, into any) error {
 		return err
 	}
 	if want := typeMeta(kind); head != want {
-		return fmt.Errorf("it is a %s of %q, not a %s of %q", head.Kind, head.APIVersion, want.Kind, want.APIVersion)
+		return fmt.Errorf("got kind %s of %q, want kind %s of %q", head.Kind, head.APIVersion, want.Kind, want.APIVersion)
 	}
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()

@@ -34,8 +34,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// want checks what is known of the image.
-func want(t *testing.T, s *Store, pulled bool, by *kubeletconfig.ImagePullCredentials) {
+// want checks the result of looking up the image.
+func want(t *testing.T, s *Store, pulled bool, access *kubeletconfig.ImagePullCredentials) {
 	t.Helper()
 	record, got, err := s.Lookup(image, id, nil)
 	must(t, err)
@@ -43,12 +43,12 @@ func want(t *testing.T, s *Store, pulled bool, by *kubeletconfig.ImagePullCreden
 		t.Errorf("pulled: got %v, want %v", got, pulled)
 	}
 	switch {
-	case by == nil && record != nil && len(record.CredentialMapping) > 0:
-		t.Errorf("got a record %v, want nobody in it", record)
-	case by != nil && record == nil:
+	case access == nil && record != nil && len(record.CredentialMapping) > 0:
+		t.Errorf("got a record %v, want it empty", record)
+	case access != nil && record == nil:
 		t.Error("there is no record")
-	case by != nil:
-		if diff := cmp.Diff(record.CredentialMapping["reg.example/a"], *by); diff != "" {
+	case access != nil:
+		if diff := cmp.Diff(record.CredentialMapping["reg.example/a"], *access); diff != "" {
 			t.Errorf("got -, want +:\n%s", diff)
 		}
 	}
@@ -59,12 +59,12 @@ func TestPull(t *testing.T) {
 	s := open(t, dir)
 	want(t, s, false, nil)
 	must(t, s.Begin(image))
-	must(t, s.Begin(image)) // of another pod
+	must(t, s.Begin(image)) // by another pod
 	want(t, s, true, nil)
 	must(t, s.Add(id, "reg.example/a", byAnn))
 	must(t, s.End(image, true))
 	if got := testutil.ToFloat64(s.intents); got != 1 {
-		t.Errorf("%v pulls, want 1 that goes on", got)
+		t.Errorf("%v pulls, want 1 in flight", got)
 	}
 	must(t, s.End(image, true))
 	want(t, s, true, &byAnn)
@@ -85,9 +85,9 @@ func TestFailedPull(t *testing.T) {
 	want(t, s, false, nil)
 }
 
-// TestUnknownEnd: what is there after a pull that nobody saw the end of is no
-// image that somebody put there, and stays so when another pull fails.
-func TestUnknownEnd(t *testing.T) {
+// An image left by a pull with an unknown outcome does not count as preloaded, even after another
+// pull fails.
+func TestUnknownOutcome(t *testing.T) {
 	for name, restart := range map[string]bool{"not known": false, "the agent died": true} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -106,9 +106,8 @@ func TestUnknownEnd(t *testing.T) {
 	}
 }
 
-// TestNoteStays: a pull that failed says nothing of an earlier one of the same
-// image, nor of one beside it.
-func TestNoteStays(t *testing.T) {
+// A failed pull does not remove the intent of an earlier or concurrent pull of the same image.
+func TestIntentIsRetained(t *testing.T) {
 	for name, begin := range map[string]func(s *Store){
 		"before": func(s *Store) {
 			must(t, errors.Join(s.Begin(image), s.End(image, false), s.Begin(image), s.End(image, true)))
@@ -125,12 +124,12 @@ func TestNoteStays(t *testing.T) {
 	}
 	s := open(t, t.TempDir())
 	must(t, errors.Join(s.Begin(image), s.End(image, false), s.Prune(nil, time.Now().Add(time.Minute))))
-	want(t, s, false, nil) // it never came
+	want(t, s, false, nil) // the image never arrived
 	must(t, errors.Join(s.Begin(image), s.End(image, true)))
 	want(t, s, false, nil)
 }
 
-// TestOtherNames: an image is pulled, whatever a pod calls it.
+// An image counts as pulled under any of its names.
 func TestOtherNames(t *testing.T) {
 	const digest = "@sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 	names := []string{"docker.io/library/a:1", "docker.io/library/a" + digest}
@@ -156,12 +155,12 @@ func TestOtherNames(t *testing.T) {
 	}
 }
 
-func TestTidy(t *testing.T) {
+func TestPrune(t *testing.T) {
 	there := &runtimeapi.Image{Id: "sha256:2", RepoTags: []string{"docker.io/library/there:latest"}}
 	dir := t.TempDir()
 	s := open(t, dir)
-	must(t, s.Begin("there"))  // was pulled when the agent died
-	must(t, s.Begin("absent")) // was not
+	must(t, s.Begin("there"))  // pulled before the crash
+	must(t, s.Begin("absent")) // not pulled
 	s = open(t, dir)
 	must(t, s.Begin("goes on"))
 	must(t, s.Add(id, "reg.example/a", byAnn))
@@ -170,18 +169,18 @@ func TestTidy(t *testing.T) {
 		t.Helper()
 		must(t, s.Prune(images, time.Now().Add(time.Minute)))
 	}
-	must(t, s.Prune(nil, time.Now().Add(-time.Minute))) // knows less than the records
+	must(t, s.Prune(nil, time.Now().Add(-time.Minute))) // the image list is older than the records
 	want(t, s, true, &byAnn)
 	tidy(there, &runtimeapi.Image{Id: id})
 	want(t, s, true, &byAnn)
 	if record, pulled, err := s.Lookup("there", "sha256:2", nil); record == nil || !pulled || err != nil {
-		t.Errorf("the image of a pull that was broken off has no record (%v)", err)
+		t.Errorf("the image of a pull that was interrupted has no record (%v)", err)
 	}
 	if _, pulled, err := s.Lookup("absent", "sha256:9", nil); pulled || err != nil {
-		t.Errorf("a pull that was broken off is remembered (%v)", err)
+		t.Errorf("a pull that was interrupted is remembered (%v)", err)
 	}
 	if record, pulled, err := s.Lookup("goes on", "sha256:9", nil); record != nil || !pulled || err != nil {
-		t.Errorf("a pull that goes on is forgotten (%v)", err)
+		t.Errorf("a pull in flight is forgotten (%v)", err)
 	}
 	if _, pulled, err := s.Lookup("reg.example/b:1", "sha256:3", nil); pulled || err != nil {
 		t.Errorf("an image that is gone is remembered (%v)", err)
@@ -190,7 +189,7 @@ func TestTidy(t *testing.T) {
 	want(t, s, false, nil)
 }
 
-func TestDamage(t *testing.T) {
+func TestCorruptFiles(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	for name, text := range map[string]string{
@@ -205,13 +204,13 @@ func TestDamage(t *testing.T) {
 			if _, pulled, err := s.Lookup(image, id, nil); err == nil || !pulled {
 				t.Errorf("got pulled %v and error %v, want both", pulled, err)
 			}
-			must(t, s.Add(id, "reg.example/a", byAnn)) // it was pulled again
+			must(t, s.Add(id, "reg.example/a", byAnn)) // the image is pulled again
 			want(t, s, true, &byAnn)
 		})
 	}
 }
 
-// TestUpstreamsFile reads what an upstream kubelet wrote, in its place.
+// A file written by the upstream kubelet is read from upstream's path.
 func TestUpstreamsFile(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
@@ -228,11 +227,11 @@ func TestUpstreamsFile(t *testing.T) {
 		}
 		return err
 	}))
-	wanted := []string{ // the hashes are sha256sum's
+	aliases := []string{ // hashes computed with sha256sum
 		"image_manager/pulled/sha256-51ae7fa00c92525c319404a3a6d400e52ff9372c5a39cb415e0486fe425f3165",
 		"image_manager/pulling/sha256-87a7cf96c8418c91910d29ed4744ef5d33f162c22e769e98123619c37cc96384",
 	}
-	if diff := cmp.Diff(files, wanted); diff != "" {
+	if diff := cmp.Diff(files, aliases); diff != "" {
 		t.Errorf("files: got -, want +:\n%s", diff)
 	}
 	text := `{"kind":"ImagePulledRecord","apiVersion":"kubelet.config.k8s.io/v1beta1","lastUpdatedTime":"2025-01-02T03:04:05Z","imageRef":"sha256:1","credentialMapping":{"reg.example/a":{"nodePodsAccessible":true}}}`

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-func TestVerify(t *testing.T) {
+func TestRequiresVerification(t *testing.T) {
 	allow := []string{"reg.example/a", "reg.example/team/*"}
 	for _, test := range []struct {
 		policy Policy
@@ -48,11 +48,11 @@ func TestCheck(t *testing.T) {
 		{Policy{}, ""},
 		{Policy{Kind: kubeletconfig.AlwaysVerify}, ""},
 		{list("reg.example/a", "reg.example/*", "busybox"), ""},
-		{Policy{Kind: "Sometimes"}, `imagePullCredentialsVerificationPolicy "Sometimes" is not known: NeverVerify, NeverVerifyPreloadedImages, NeverVerifyAllowlistedImages or AlwaysVerify`},
-		{Policy{Allowlist: []string{"a"}}, "preloadedImagesVerificationAllowlist is only for imagePullCredentialsVerificationPolicy NeverVerifyAllowlistedImages"},
-		{list("a", " b"), `preloadedImagesVerificationAllowlist[1] " b" has spaces around it`},
+		{Policy{Kind: "Sometimes"}, `imagePullCredentialsVerificationPolicy "Sometimes" is unknown: want NeverVerify, NeverVerifyPreloadedImages, NeverVerifyAllowlistedImages or AlwaysVerify`},
+		{Policy{Allowlist: []string{"a"}}, "preloadedImagesVerificationAllowlist requires imagePullCredentialsVerificationPolicy NeverVerifyAllowlistedImages"},
+		{list("a", " b"), `preloadedImagesVerificationAllowlist[1] " b" has leading or trailing spaces`},
 		{list("/*"), `preloadedImagesVerificationAllowlist[0] "/*" names no registry`},
-		{list("reg.*/a"), `preloadedImagesVerificationAllowlist[0] "reg.*/a" has a * that is not a whole last part: only /* at the end is one`},
+		{list("reg.*/a"), `preloadedImagesVerificationAllowlist[0] "reg.*/a" has a misplaced wildcard: only a trailing /* is allowed`},
 		{list("reg.example/a:1"), `preloadedImagesVerificationAllowlist[0] "reg.example/a:1" has a tag or a digest: write reg.example/a`},
 	} {
 		t.Run(test.want, func(t *testing.T) {
@@ -97,10 +97,10 @@ func secret(name, hash string) kubeletconfig.ImagePullSecret {
 	return kubeletconfig.ImagePullSecret{UID: "uid " + name, Namespace: "ns", Name: name, CredentialHash: hash}
 }
 
-func TestJudge(t *testing.T) {
+func TestAuthorize(t *testing.T) {
 	account := kubeletconfig.ImagePullServiceAccount{UID: "u", Namespace: "ns", Name: "s"}
-	record := func(by kubeletconfig.ImagePullCredentials) *kubeletconfig.ImagePulledRecord {
-		return &kubeletconfig.ImagePulledRecord{CredentialMapping: map[string]kubeletconfig.ImagePullCredentials{"reg.example/a": by}}
+	record := func(access kubeletconfig.ImagePullCredentials) *kubeletconfig.ImagePulledRecord {
+		return &kubeletconfig.ImagePulledRecord{CredentialMapping: map[string]kubeletconfig.ImagePullCredentials{"reg.example/a": access}}
 	}
 	secrets := func(all ...kubeletconfig.ImagePullSecret) *kubeletconfig.ImagePulledRecord {
 		return record(kubeletconfig.ImagePullCredentials{KubernetesSecrets: all})
@@ -116,7 +116,7 @@ func TestJudge(t *testing.T) {
 		name    string
 		record  *kubeletconfig.ImagePulledRecord
 		have    []criconfig.Credential
-		may     bool
+		allowed bool
 		learned *kubeletconfig.ImagePullSecret
 	}{
 		{"no record", nil, []criconfig.Credential{with(secret("a", "h"))}, false, nil},
@@ -133,22 +133,22 @@ func TestJudge(t *testing.T) {
 		{"another account", record(kubeletconfig.ImagePullCredentials{KubernetesServiceAccounts: []kubeletconfig.ImagePullServiceAccount{account}}), []criconfig.Credential{{Account: &kubeletconfig.ImagePullServiceAccount{UID: "v", Namespace: "ns", Name: "s"}}}, false, nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			may, learned := Authorize(test.record, "reg.example/a", func() []criconfig.Credential { return test.have })
-			if may != test.may {
-				t.Errorf("got %v, want %v", may, test.may)
+			allowed, learned := Authorize(test.record, "reg.example/a", func() []criconfig.Credential { return test.have })
+			if allowed != test.allowed {
+				t.Errorf("got %v, want %v", allowed, test.allowed)
 			}
 			if diff := cmp.Diff(learned, test.learned); diff != "" {
 				t.Errorf("learned: got -, want +:\n%s", diff)
 			}
 		})
 	}
-	may, _ := Authorize(secrets(secret("a", "h")), "reg.example/b", func() []criconfig.Credential { return []criconfig.Credential{with(secret("a", "h"))} })
-	if may {
+	allowed, _ := Authorize(secrets(secret("a", "h")), "reg.example/b", func() []criconfig.Credential { return []criconfig.Credential{with(secret("a", "h"))} })
+	if allowed {
 		t.Error("a pod may use an image by another name, whose registry may know nothing of its secret")
 	}
 }
 
-// TestAddBounds: a record does not grow with each namespace that comes and goes.
+// A record does not grow with every short-lived namespace.
 func TestAddBounds(t *testing.T) {
 	var all kubeletconfig.ImagePullCredentials
 	for i := range maxKnown + 2 {
@@ -168,7 +168,7 @@ func TestAddBounds(t *testing.T) {
 	}
 }
 
-func TestNormal(t *testing.T) {
+func TestNormalize(t *testing.T) {
 	const digest = "@sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 	for image, want := range map[string]string{
 		"a": "docker.io/library/a:latest", "a:1": "docker.io/library/a:1", "r.example/a" + digest: "r.example/a" + digest,

@@ -1,10 +1,9 @@
-// Package pullauth decides who may use an image that is on this machine
-// without asking its registry again: a pod must not get with no credentials what
-// another one pulled with its secret.
+// Package pullauth decides whether a pod may use a locally cached image without pulling it again. A
+// pod without credentials must not get an image that another pod pulled with its secret.
 //
-// What is known of an image is its record, upstream's ImagePulledRecord: under
-// which names it was pulled, and with whose credentials. Everything here is a pure
-// function; package pullrecords keeps the records.
+// Decisions are pure functions of an image's record, upstream's ImagePulledRecord, which lists the
+// names and credentials it was pulled with. Store persists the records. The package starts no
+// goroutines.
 package pullauth
 
 import (
@@ -18,38 +17,35 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// maxLearned is how many secrets a record has at most of those that were only
-// found to hold the same credentials, as upstream's: a namespace made anew each
-// hour must not make it grow for ever.
+// maxLearned caps the secrets added to a record merely because they hold known credentials, as
+// upstream does. Otherwise a namespace recreated every hour would grow the record forever.
 const maxLearned = 100
 
-// maxKnown is how many secrets, and how many service accounts, a record has at
-// most, the latest: each pull may add one, for as long as the image is there. A
-// pod whose secret is no longer known asks the registry again.
+// maxKnown caps the secrets, and separately the service accounts, in a record, since each pull may
+// add one. The newest are retained; a pod whose secret was dropped pulls again.
 const maxKnown = 500
 
-// A Policy says for which images a pod has to show that it may have them. The
-// zero value is NeverVerifyPreloadedImages.
+// A Policy selects the images for which a pod's credentials must be verified. The zero value is
+// NeverVerifyPreloadedImages.
 type Policy struct {
 	Kind kubeletconfig.ImagePullCredentialsVerificationPolicy
-	// Allowlist names the images that NeverVerifyAllowlistedImages asks nothing
-	// for: names without tag and digest, or whole parts of a path with /* at their
-	// end.
+	// Allowlist lists the images that NeverVerifyAllowlistedImages exempts: names without tag or
+	// digest, or path prefixes ending in /*.
 	Allowlist []string
 }
 
-// Check returns what is wrong with p, by upstream's rules, as what is to follow
-// the name of upstream's field.
+// Check validates p by upstream's rules. The error starts with the name of the KubeletConfiguration
+// field.
 func (p Policy) Check() error {
 	switch p.Kind {
 	case "", kubeletconfig.NeverVerify, kubeletconfig.NeverVerifyPreloadedImages, kubeletconfig.AlwaysVerify:
 		if len(p.Allowlist) > 0 {
-			return fmt.Errorf("preloadedImagesVerificationAllowlist is only for imagePullCredentialsVerificationPolicy %s", kubeletconfig.NeverVerifyAllowlistedImages)
+			return fmt.Errorf("preloadedImagesVerificationAllowlist requires imagePullCredentialsVerificationPolicy %s", kubeletconfig.NeverVerifyAllowlistedImages)
 		}
 		return nil
 	case kubeletconfig.NeverVerifyAllowlistedImages:
 	default:
-		return fmt.Errorf("imagePullCredentialsVerificationPolicy %q is not known: %s, %s, %s or %s", p.Kind,
+		return fmt.Errorf("imagePullCredentialsVerificationPolicy %q is unknown: want %s, %s, %s or %s", p.Kind,
 			kubeletconfig.NeverVerify, kubeletconfig.NeverVerifyPreloadedImages, kubeletconfig.NeverVerifyAllowlistedImages, kubeletconfig.AlwaysVerify)
 	}
 	for i, pattern := range p.Allowlist {
@@ -61,20 +57,20 @@ func (p Policy) Check() error {
 }
 
 func checkPattern(pattern string) error {
-	name, wild := strings.CutSuffix(pattern, "/*")
+	name, wildcard := strings.CutSuffix(pattern, "/*")
 	switch {
 	case pattern != strings.TrimSpace(pattern):
-		return fmt.Errorf("has spaces around it")
+		return fmt.Errorf("has leading or trailing spaces")
 	case name == "":
 		return fmt.Errorf("names no registry")
 	case strings.Contains(name, "*"):
-		return fmt.Errorf("has a * that is not a whole last part: only /* at the end is one")
-	case wild:
+		return fmt.Errorf("has a misplaced wildcard: only a trailing /* is allowed")
+	case wildcard:
 		return nil
 	}
 	bare, err := Name(name)
 	if err != nil {
-		return fmt.Errorf("is no name of an image: %w", err)
+		return fmt.Errorf("is not a valid image name: %w", err)
 	}
 	if bare != name {
 		return fmt.Errorf("has a tag or a digest: write %s", bare)
@@ -82,9 +78,8 @@ func checkPattern(pattern string) error {
 	return nil
 }
 
-// RequiresVerification reports whether a pod has to show that it may have an image of that
-// name. pulled is whether this node pulled it once, rather than that somebody put
-// it there.
+// RequiresVerification reports whether a pod's credentials must be verified for the named image.
+// pulled is true if this node pulled the image, and false if it was preloaded.
 func (p Policy) RequiresVerification(name string, pulled bool) bool {
 	switch p.Kind {
 	case kubeletconfig.NeverVerify:
@@ -93,16 +88,16 @@ func (p Policy) RequiresVerification(name string, pulled bool) bool {
 		return true
 	case kubeletconfig.NeverVerifyAllowlistedImages:
 		return !slices.ContainsFunc(p.Allowlist, func(pattern string) bool {
-			prefix, wild := strings.CutSuffix(pattern, "*")
-			return wild && strings.HasPrefix(name, prefix) || name == pattern
+			prefix, wildcard := strings.CutSuffix(pattern, "*")
+			return wildcard && strings.HasPrefix(name, prefix) || name == pattern
 		})
 	default:
 		return pulled
 	}
 }
 
-// Name returns what records call an image that a pod names: without its tag and
-// its digest, and else as it is written there.
+// Name returns the key of an image in a record: the image as written in the pod, without tag and
+// digest.
 func Name(image string) (string, error) {
 	parsed, err := reference.Parse(image)
 	if err != nil {
@@ -117,10 +112,10 @@ func Name(image string) (string, error) {
 	return image, nil
 }
 
-// Authorize reports whether a pod may use an image by its record, and if it may
-// whose credentials the record lacks. credentials, the pod's for that image, is
-// called only where they matter. A record may be nil: nobody knows who may.
-func Authorize(record *kubeletconfig.ImagePulledRecord, name string, credentials func() []criconfig.Credential) (may bool, learned *kubeletconfig.ImagePullSecret) {
+// Authorize reports whether an image's record allows a pod to use it. If so, learned may be a
+// secret to add to the record. credentials returns the pod's credentials for the image and is
+// called only if needed. A nil record allows no pod.
+func Authorize(record *kubeletconfig.ImagePulledRecord, name string, credentials func() []criconfig.Credential) (allowed bool, learned *kubeletconfig.ImagePullSecret) {
 	if record == nil {
 		return false, nil
 	}
@@ -134,7 +129,7 @@ func Authorize(record *kubeletconfig.ImagePulledRecord, name string, credentials
 	var account *kubeletconfig.ImagePullServiceAccount
 	for _, c := range credentials() {
 		if c.Secret != nil {
-			if may, learned := judgeSecret(known.KubernetesSecrets, *c.Secret); may {
+			if allowed, learned := matchSecret(known.KubernetesSecrets, *c.Secret); allowed {
 				return true, learned
 			}
 		}
@@ -145,9 +140,9 @@ func Authorize(record *kubeletconfig.ImagePulledRecord, name string, credentials
 	return account != nil && slices.Contains(known.KubernetesServiceAccounts, *account), nil
 }
 
-// judgeSecret looks for a secret with the same credentials, or for the same
-// secret: what it holds now is as good as what it held then.
-func judgeSecret(known []kubeletconfig.ImagePullSecret, secret kubeletconfig.ImagePullSecret) (may bool, learned *kubeletconfig.ImagePullSecret) {
+// matchSecret looks for a known secret with the same credentials or the same identity. A secret
+// remains authorized after its credentials are rotated.
+func matchSecret(known []kubeletconfig.ImagePullSecret, secret kubeletconfig.ImagePullSecret) (allowed bool, learned *kubeletconfig.ImagePullSecret) {
 	for _, k := range known {
 		hash := k.CredentialHash != "" && k.CredentialHash == secret.CredentialHash
 		same := sameSecret(k, secret)
@@ -169,8 +164,8 @@ func sameSecret(a, b kubeletconfig.ImagePullSecret) bool {
 	return a.UID == b.UID && a.Namespace == b.Namespace && a.Name == b.Name
 }
 
-// AccessFor returns who may use what was pulled with a credential, nil for none: all
-// pods of the node, or those with the same secret or service account.
+// AccessFor returns who may use an image pulled with c: pods with the same secret or service
+// account or, if c is nil or has neither, all pods on the node.
 func AccessFor(c *criconfig.Credential) kubeletconfig.ImagePullCredentials {
 	switch {
 	case c != nil && c.Secret != nil:
@@ -182,8 +177,8 @@ func AccessFor(c *criconfig.Credential) kubeletconfig.ImagePullCredentials {
 	}
 }
 
-// Add returns known with who else may use the image, and whether that is
-// another. What all pods may use stays so.
+// Add merges more into known and reports whether the result differs. An image accessible to all
+// pods remains so.
 func Add(known, more kubeletconfig.ImagePullCredentials) (sum kubeletconfig.ImagePullCredentials, changed bool) {
 	if known.NodePodsAccessible {
 		return known, false
@@ -211,12 +206,11 @@ func Add(known, more kubeletconfig.ImagePullCredentials) (sum kubeletconfig.Imag
 	return sum, changed
 }
 
-// latest cuts off the first ones of a list that is too long.
+// latest returns the last maxKnown elements of list.
 func latest[T any](list []T) []T { return list[max(0, len(list)-maxKnown):] }
 
-// Normalize returns the name by which a runtime lists an image: with its registry,
-// with the tag latest where it has neither tag nor digest, and without its tag
-// where it has both.
+// Normalize returns the name under which a runtime lists an image: with a registry, with the tag
+// "latest" if it has neither tag nor digest, and without the tag if it has both.
 func Normalize(image string) string {
 	named, err := reference.ParseDockerRef(image)
 	if err != nil {
