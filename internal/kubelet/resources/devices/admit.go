@@ -15,28 +15,28 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// A job is a pod, or one container of it, that is to be given devices.
+// A job is a pending allocation for a pod or for one of its containers.
 type job struct {
 	pod    *v1.Pod
-	only   string              // the container; empty: all of them
-	others sets.Set[types.UID] // that hold devices; nil: not known
-	done   chan<- error        // of a container's, with room for the answer; nil: a pod's
+	only   string              // container name; empty means all containers
+	others sets.Set[types.UID] // other pods that hold resources; nil if unknown
+	done   chan<- error        // buffered; set only for a single container's job
 }
 
-// Admit gives a pod its devices, beside others, which are those that hold
-// resources. known is false while a plugin is asked: Decided rings when Admit is to
-// be called again. The error is upstream's.
+// Admit allocates devices to pod. others are the other pods that hold resources. known is false
+// while the allocation is pending; call Admit again when Decided signals. Errors use upstream's
+// wording.
 func (m *Manager) Admit(pod *v1.Pod, others []*v1.Pod) (known bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.waiting.Has(pod.UID) {
 		return false, nil
 	}
-	if err, ok := m.mu.verdicts[pod.UID]; ok {
-		delete(m.mu.verdicts, pod.UID)
+	if err, ok := m.mu.results[pod.UID]; ok {
+		delete(m.mu.results, pod.UID)
 		return true, err
 	}
-	if !m.asksLocked(pod) {
+	if !m.needsAllocationLocked(pod) {
 		return true, nil
 	}
 	j := &job{pod: pod, others: sets.New[types.UID]()}
@@ -49,12 +49,12 @@ func (m *Manager) Admit(pod *v1.Pod, others []*v1.Pod) (known bool, err error) {
 	return false, nil
 }
 
-// asksLocked reports whether a pod asks for a device that it does not have, or may
-// not have any more.
-func (m *Manager) asksLocked(pod *v1.Pod) bool {
+// needsAllocationLocked reports whether a pod requests devices that it does not have, or whose
+// allocation has become invalid.
+func (m *Manager) needsAllocationLocked(pod *v1.Pod) bool {
 	for _, c := range criconfig.Containers(pod) {
-		for resource, count := range m.wantsLocked(c) {
-			if settled, err := m.needLocked(pod.UID, c.Name, resource, count).settled(); !settled || err != nil {
+		for resource, count := range m.requestsLocked(c) {
+			if satisfied, err := m.needLocked(pod.UID, c.Name, resource, count).satisfied(); !satisfied || err != nil {
 				return true
 			}
 		}
@@ -62,18 +62,18 @@ func (m *Manager) asksLocked(pod *v1.Pod) bool {
 	return false
 }
 
-// needLocked returns what a container needs, and what there is.
+// needLocked returns a container's request for a resource together with the resource's state.
 func (m *Manager) needLocked(uid types.UID, container, resource string, count int) need {
 	s := m.mu.resources[resource]
-	n := need{resource: resource, count: count, registered: s != nil, healthy: s.healthy(), used: m.mu.given.used(resource)}
-	if g, ok := m.mu.given.get(uid, container, resource); ok {
+	n := need{resource: resource, count: count, registered: s != nil, healthy: s.healthy(), used: m.mu.allocated.used(resource)}
+	if g, ok := m.mu.allocated.get(uid, container, resource); ok {
 		n.has = sets.New(g.ids()...)
 	}
 	return n
 }
 
-// allocate does the jobs, one after the other, until ctx is done: nobody else gives
-// devices, so what is free stays free while a plugin is asked.
+// allocate runs jobs one at a time until ctx is done. It is the only allocator, so a free device
+// remains free during a plugin call.
 func (m *Manager) allocate(ctx context.Context) {
 	for {
 		select {
@@ -86,7 +86,7 @@ func (m *Manager) allocate(ctx context.Context) {
 			if j == nil {
 				break
 			}
-			m.finish(j, m.give(ctx, j))
+			m.finish(j, m.allocatePod(ctx, j))
 		}
 	}
 }
@@ -102,10 +102,10 @@ func (m *Manager) nextJob() *job {
 	return j
 }
 
-// finish tells who waits for a job what came of it.
+// finish delivers the result of a job.
 func (m *Manager) finish(j *job, err error) {
 	if err != nil {
-		m.cfg.Log.Warn("devices were not allocated", "pod", j.pod.Namespace+"/"+j.pod.Name, "podUID", j.pod.UID, "err", err)
+		m.cfg.Log.Warn("cannot allocate devices", "pod", j.pod.Namespace+"/"+j.pod.Name, "podUID", j.pod.UID, "err", err)
 	}
 	if j.done != nil {
 		j.done <- err
@@ -113,27 +113,27 @@ func (m *Manager) finish(j *job, err error) {
 	}
 	m.mu.Lock()
 	m.mu.waiting.Delete(j.pod.UID)
-	m.mu.verdicts[j.pod.UID] = err
+	m.mu.results[j.pod.UID] = err
 	m.mu.Unlock()
 	m.decided.Notify()
 }
 
-// give gives the containers of a pod their devices, in the order in which they run.
-// What init containers have, others get when they have ended; sidecars keep theirs.
-func (m *Manager) give(ctx context.Context, j *job) error {
+// allocatePod allocates devices to a pod's containers in start order. The devices of an init
+// container are reused by later containers; a sidecar retains its own.
+func (m *Manager) allocatePod(ctx context.Context, j *job) error {
 	m.reclaim(j)
 	reusable := map[string]sets.Set[string]{}
 	for i, c := range criconfig.Containers(j.pod) {
 		if j.only != "" && j.only != c.Name {
 			continue
 		}
-		given, err := m.giveContainer(ctx, j.pod.UID, c, reusable)
+		allocated, err := m.allocateContainer(ctx, j.pod.UID, c, reusable)
 		if err != nil {
 			return err
 		}
-		ends := i < len(j.pod.Spec.InitContainers) && !criconfig.IsSidecar(c)
-		for resource, ids := range given {
-			if ends {
+		exits := i < len(j.pod.Spec.InitContainers) && !criconfig.IsSidecar(c)
+		for resource, ids := range allocated {
+			if exits {
 				reusable[resource] = reusable[resource].Union(ids)
 			} else {
 				reusable[resource] = reusable[resource].Difference(ids)
@@ -143,8 +143,7 @@ func (m *Manager) give(ctx context.Context, j *job) error {
 	return nil
 }
 
-// reclaim takes back the devices of pods that cannot use them any more, once it is
-// known which pods there are.
+// reclaim releases the devices of pods that can no longer use them, once all pods are known.
 func (m *Manager) reclaim(j *job) {
 	if j.others == nil {
 		return
@@ -155,49 +154,49 @@ func (m *Manager) reclaim(j *job) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	there := func(uid types.UID) bool {
+	active := func(uid types.UID) bool {
 		return uid == j.pod.UID || j.others.Has(uid) || holders.Has(uid) || m.mu.waiting.Has(uid)
 	}
-	maps.DeleteFunc(m.mu.given, func(uid types.UID, _ map[string]map[string]grant) bool { return !there(uid) })
-	maps.DeleteFunc(m.mu.verdicts, func(uid types.UID, _ error) bool { return !there(uid) })
+	maps.DeleteFunc(m.mu.allocated, func(uid types.UID, _ map[string]map[string]grant) bool { return !active(uid) })
+	maps.DeleteFunc(m.mu.results, func(uid types.UID, _ error) bool { return !active(uid) })
 }
 
-// giveContainer gives one container its devices, and returns those that it has.
-func (m *Manager) giveContainer(ctx context.Context, uid types.UID, c *v1.Container, reusable map[string]sets.Set[string]) (map[string]sets.Set[string], error) {
+// allocateContainer allocates devices to one container and returns all that it has.
+func (m *Manager) allocateContainer(ctx context.Context, uid types.UID, c *v1.Container, reusable map[string]sets.Set[string]) (map[string]sets.Set[string], error) {
 	m.mu.Lock()
-	wants := m.wantsLocked(c)
+	requested := m.requestsLocked(c)
 	m.mu.Unlock()
-	given := map[string]sets.Set[string]{}
-	for _, resource := range slices.Sorted(maps.Keys(wants)) {
+	allocated := map[string]sets.Set[string]{}
+	for _, resource := range slices.Sorted(maps.Keys(requested)) {
 		m.mu.Lock()
-		n, p := m.needLocked(uid, c.Name, resource, wants[resource]), m.mu.resources[resource].plugin()
+		n, p := m.needLocked(uid, c.Name, resource, requested[resource]), m.mu.resources[resource].plugin()
 		m.mu.Unlock()
 		n.reusable = reusable[resource]
-		settled, err := n.settled()
+		satisfied, err := n.satisfied()
 		if err != nil {
 			return nil, err
 		}
-		if settled {
-			given[resource] = n.has
+		if satisfied {
+			allocated[resource] = n.has
 			continue
 		}
 		if p == nil {
 			return nil, fmt.Errorf("unknown Device Plugin %s", resource)
 		}
-		ids, answer, err := m.ask(ctx, p, n)
+		ids, response, err := m.callPlugin(ctx, p, n)
 		if err != nil {
 			return nil, err
 		}
-		if err := m.keep(uid, c.Name, resource, ids, answer); err != nil {
-			return nil, fmt.Errorf("keep what was given of %s: %w", resource, err)
+		if err := m.commit(uid, c.Name, resource, ids, response); err != nil {
+			return nil, fmt.Errorf("checkpoint the allocation of %s: %w", resource, err)
 		}
-		given[resource] = sets.New(ids...)
+		allocated[resource] = sets.New(ids...)
 	}
-	return given, nil
+	return allocated, nil
 }
 
-// ask has a plugin say which devices it prefers, and allocate those that are chosen.
-func (m *Manager) ask(ctx context.Context, p *plugin, n need) ([]string, *pluginapi.ContainerAllocateResponse, error) {
+// callPlugin chooses devices, consulting the plugin's preference, and calls Allocate for them.
+func (m *Manager) callPlugin(ctx context.Context, p *plugin, n need) ([]string, *pluginapi.ContainerAllocateResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.CallTimeout)
 	defer cancel()
 	ids, err := choose(n, func(available, include []string, count int) ([]string, error) {
@@ -209,44 +208,44 @@ func (m *Manager) ask(ctx context.Context, p *plugin, n need) ([]string, *plugin
 	if err != nil {
 		return nil, nil, err
 	}
-	began := time.Now()
-	answer, err := p.client.Allocate(ctx, &pluginapi.AllocateRequest{ContainerRequests: []*pluginapi.ContainerAllocateRequest{{DevicesIds: ids}}})
-	m.metrics.allocations.WithLabelValues(n.resource).Observe(time.Since(began).Seconds())
+	start := time.Now()
+	response, err := p.client.Allocate(ctx, &pluginapi.AllocateRequest{ContainerRequests: []*pluginapi.ContainerAllocateRequest{{DevicesIds: ids}}})
+	m.metrics.allocations.WithLabelValues(n.resource).Observe(time.Since(start).Seconds())
 	if err != nil {
 		return nil, nil, err
 	}
-	if len(answer.GetContainerResponses()) == 0 {
-		return nil, nil, fmt.Errorf("no containers return in allocation response %v", answer)
+	if len(response.GetContainerResponses()) == 0 {
+		return nil, nil, fmt.Errorf("no containers return in allocation response %v", response)
 	}
-	return ids, answer.GetContainerResponses()[0], nil
+	return ids, response.GetContainerResponses()[0], nil
 }
 
-// prefer asks the plugin which devices it prefers.
+// prefer calls GetPreferredAllocation.
 func (p *plugin) prefer(ctx context.Context, available, include []string, count int) ([]string, error) {
-	answer, err := p.client.GetPreferredAllocation(ctx, &pluginapi.PreferredAllocationRequest{
+	response, err := p.client.GetPreferredAllocation(ctx, &pluginapi.PreferredAllocationRequest{
 		ContainerRequests: []*pluginapi.ContainerPreferredAllocationRequest{
 			{AvailableDeviceIDs: available, MustIncludeDeviceIDs: include, AllocationSize: int32(count)},
 		},
 	})
-	if err != nil || len(answer.GetContainerResponses()) == 0 {
+	if err != nil || len(response.GetContainerResponses()) == 0 {
 		return nil, err
 	}
-	return answer.GetContainerResponses()[0].GetDeviceIDs(), nil
+	return response.GetContainerResponses()[0].GetDeviceIDs(), nil
 }
 
-// keep writes down what a container was given. If that fails it was not given.
-func (m *Manager) keep(uid types.UID, container, resource string, ids []string, answer *pluginapi.ContainerAllocateResponse) error {
+// commit records and persists an allocation, and rolls it back if it cannot be persisted.
+func (m *Manager) commit(uid types.UID, container, resource string, ids []string, response *pluginapi.ContainerAllocateResponse) error {
 	m.mu.Lock()
-	g := grant{devices: map[string][]int64{}, answer: answer}
+	g := grant{devices: map[string][]int64{}, response: response}
 	for _, id := range ids {
 		g.devices[id] = m.mu.resources[resource].nodes(id)
 	}
-	m.mu.given.set(uid, container, resource, g)
+	m.mu.allocated.set(uid, container, resource, g)
 	m.mu.Unlock()
 	err := m.save()
 	if err != nil {
 		m.mu.Lock()
-		delete(m.mu.given[uid][container], resource)
+		delete(m.mu.allocated[uid][container], resource)
 		m.mu.Unlock()
 	}
 	return err

@@ -6,20 +6,20 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 )
 
-// A need is what one container asks for of one resource, and what there is of it.
+// A need is one container's request for one resource, with the state of that resource.
 type need struct {
 	resource   string
 	count      int
-	has        sets.Set[string] // what the container was given before; nil: nothing
-	reusable   sets.Set[string] // of the pod's init containers that will have ended
-	registered bool             // a plugin serves the resource, or did
+	has        sets.Set[string] // already allocated to the container; nil if none
+	reusable   sets.Set[string] // held by the pod's earlier init containers
+	registered bool             // a plugin serves or once served the resource
 	healthy    sets.Set[string]
-	used       sets.Set[string] // by any pod
+	used       sets.Set[string] // allocated to any pod
 }
 
-// settled reports whether the container has what it asks for, or the error, in
-// upstream's words, for which it cannot have it, whatever a plugin says.
-func (n need) settled() (bool, error) {
+// satisfied reports whether the container already has the requested devices. It returns upstream's
+// error if no plugin call could satisfy the request.
+func (n need) satisfied() (bool, error) {
 	switch {
 	case n.has != nil && n.has.Len() != n.count:
 		return false, fmt.Errorf("changed request for resource %q from %d to %d", n.resource, n.has.Len(), n.count)
@@ -33,12 +33,12 @@ func (n need) settled() (bool, error) {
 	return n.has != nil, nil
 }
 
-// choose returns the devices that a container is given: those of init containers
-// first, then those that the plugin prefers, then the first that are free. prefer asks
-// the plugin, given what is available, what has to be among it, and how many.
+// choose selects a container's devices: reusable ones first, then those that the plugin prefers,
+// then the first free ones. prefer queries the plugin with the available devices, those that must
+// be included, and the total count.
 func choose(n need, prefer func(available, include []string, count int) ([]string, error)) ([]string, error) {
 	chosen := sets.New[string]()
-	take := func(from sets.Set[string]) {
+	updateDevices := func(from sets.Set[string]) {
 		for _, id := range sets.List(from) {
 			if chosen.Len() == n.count {
 				return
@@ -46,7 +46,7 @@ func choose(n need, prefer func(available, include []string, count int) ([]strin
 			chosen.Insert(id)
 		}
 	}
-	take(n.reusable)
+	updateDevices(n.reusable)
 	left := n.count - chosen.Len()
 	if left == 0 {
 		return sets.List(chosen), nil
@@ -59,7 +59,7 @@ func choose(n need, prefer func(available, include []string, count int) ([]strin
 	if err != nil {
 		return nil, fmt.Errorf("device plugin GetPreferredAllocation rpc failed with err: %w", err)
 	}
-	take(sets.New(preferred...).Intersection(free))
-	take(free)
+	updateDevices(sets.New(preferred...).Intersection(free))
+	updateDevices(free)
 	return sets.List(chosen), nil
 }

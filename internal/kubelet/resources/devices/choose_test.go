@@ -10,29 +10,29 @@ import (
 
 func set(ids string) sets.Set[string] { return sets.New(strings.Fields(ids)...) }
 
-func TestSettled(t *testing.T) {
+func TestSatisfied(t *testing.T) {
 	const res = "example.com/disk"
 	for _, c := range []struct {
-		name    string
-		need    need
-		settled bool
-		err     string
+		name      string
+		need      need
+		satisfied bool
+		err       string
 	}{
-		{"nothing was given", need{resource: res, count: 1, registered: true, healthy: set("a")}, false, ""},
-		{"all was given", need{resource: res, count: 1, has: set("a"), registered: true, healthy: set("a")}, true, ""},
+		{"nothing allocated", need{resource: res, count: 1, registered: true, healthy: set("a")}, false, ""},
+		{"all allocated", need{resource: res, count: 1, has: set("a"), registered: true, healthy: set("a")}, true, ""},
 		{"not as many as it asks for", need{resource: res, count: 2, has: set("a"), registered: true, healthy: set("a b")}, false, `changed request for resource "example.com/disk" from 1 to 2`},
 		{"no plugin", need{resource: res, count: 1}, false, "cannot allocate unregistered device example.com/disk"},
-		{"nothing is well", need{resource: res, count: 1, registered: true}, false, "no healthy devices present; cannot allocate unhealthy devices example.com/disk"},
-		{"what it has is ill", need{resource: res, count: 1, has: set("a"), registered: true, healthy: set("b")}, false, "previously allocated devices are no longer healthy; cannot allocate unhealthy devices example.com/disk"},
+		{"no healthy device", need{resource: res, count: 1, registered: true}, false, "no healthy devices present; cannot allocate unhealthy devices example.com/disk"},
+		{"allocated device is unhealthy", need{resource: res, count: 1, has: set("a"), registered: true, healthy: set("b")}, false, "previously allocated devices are no longer healthy; cannot allocate unhealthy devices example.com/disk"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			settled, err := c.need.settled()
+			satisfied, err := c.need.satisfied()
 			text := ""
 			if err != nil {
 				text = err.Error()
 			}
-			if settled != c.settled || text != c.err {
-				t.Errorf("got %v, %q, want %v, %q", settled, text, c.settled, c.err)
+			if satisfied != c.satisfied || text != c.err {
+				t.Errorf("got %v, %q, want %v, %q", satisfied, text, c.satisfied, c.err)
 			}
 		})
 	}
@@ -44,7 +44,7 @@ func TestChoose(t *testing.T) {
 		need               need
 		prefer             string
 		want               string
-		available, include string // what the plugin is told
+		available, include string // arguments passed to the plugin
 		err                string
 	}{
 		{name: "the first that are free", need: need{count: 2, healthy: set("a b c d"), used: set("b")}, want: "a c", available: "a c d"},
@@ -59,7 +59,7 @@ func TestChoose(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := choose(c.need, func(available, include []string, _ int) ([]string, error) {
 				if !slices.Equal(available, strings.Fields(c.available)) || !slices.Equal(include, strings.Fields(c.include)) {
-					t.Errorf("the plugin is told %q and %q, want %q and %q", available, include, c.available, c.include)
+					t.Errorf("the plugin got %q and %q, want %q and %q", available, include, c.available, c.include)
 				}
 				return strings.Fields(c.prefer), nil
 			})

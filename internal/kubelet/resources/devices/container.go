@@ -16,48 +16,48 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// Container returns what the devices of a container bring into it. It asks their
-// plugins to prepare them, where these want that before each start. A container that
-// was given none, as its pod was not admitted but restored, gets them now.
+// Container returns the runtime settings that a container's devices require. It calls
+// PreStartContainer on plugins that request it. If the container has no allocation, because its pod
+// was restored rather than admitted, Container allocates now.
 func (m *Manager) Container(ctx context.Context, pod *v1.Pod, c *v1.Container) (criconfig.DeviceAllocation, error) {
-	wants, missing := m.wants(pod.UID, c)
+	requested, missing := m.requested(pod.UID, c)
 	if missing {
-		if err := m.giveLate(ctx, pod, c); err != nil {
+		if err := m.allocateLate(ctx, pod, c); err != nil {
 			return criconfig.DeviceAllocation{}, err
 		}
 	}
-	var given merged
-	for _, resource := range wants {
+	var allocated merged
+	for _, resource := range requested {
 		m.mu.Lock()
-		g, ok := m.mu.given.get(pod.UID, c.Name, resource)
+		g, ok := m.mu.allocated.get(pod.UID, c.Name, resource)
 		m.mu.Unlock()
 		if !ok {
-			return criconfig.DeviceAllocation{}, fmt.Errorf("no devices of %s are given to container %s", resource, c.Name)
+			return criconfig.DeviceAllocation{}, fmt.Errorf("no devices of %s are allocated to container %s", resource, c.Name)
 		}
 		if err := m.preStart(ctx, resource, g.ids()); err != nil {
 			return criconfig.DeviceAllocation{}, fmt.Errorf("device plugin PreStartContainer rpc failed with err: %w", err)
 		}
-		given.add(g.answer)
+		allocated.add(g.response)
 	}
-	return given.DeviceAllocation, nil
+	return allocated.DeviceAllocation, nil
 }
 
-// wants returns the resources of which a container asks for devices, in order, and
-// whether any is not given.
-func (m *Manager) wants(uid types.UID, c *v1.Container) (resources []string, missing bool) {
+// requested returns the sorted device resources that a container requests, and whether any lacks an
+// allocation.
+func (m *Manager) requested(uid types.UID, c *v1.Container) (resources []string, missing bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	resources = slices.Sorted(maps.Keys(m.wantsLocked(c)))
+	resources = slices.Sorted(maps.Keys(m.requestsLocked(c)))
 	for _, resource := range resources {
-		if _, ok := m.mu.given.get(uid, c.Name, resource); !ok {
+		if _, ok := m.mu.allocated.get(uid, c.Name, resource); !ok {
 			missing = true
 		}
 	}
 	return resources, missing
 }
 
-// giveLate has one container given its devices.
-func (m *Manager) giveLate(ctx context.Context, pod *v1.Pod, c *v1.Container) error {
+// allocateLate queues an allocation for one container and waits for it.
+func (m *Manager) allocateLate(ctx context.Context, pod *v1.Pod, c *v1.Container) error {
 	done := make(chan error, 1)
 	m.mu.Lock()
 	m.mu.jobs = append(m.mu.jobs, &job{pod: pod, only: c.Name, done: done})
@@ -71,14 +71,14 @@ func (m *Manager) giveLate(ctx context.Context, pod *v1.Pod, c *v1.Container) er
 	}
 }
 
-// preStart has a plugin prepare devices, if it wants to.
+// preStart calls PreStartContainer if the plugin requires it.
 func (m *Manager) preStart(ctx context.Context, resource string, ids []string) error {
 	m.mu.Lock()
 	s := m.mu.resources[resource]
-	wanted, p := s != nil && s.prepares, s.plugin()
+	required, p := s != nil && s.preStartRequired, s.plugin()
 	m.mu.Unlock()
 	switch {
-	case !wanted:
+	case !required:
 		return nil
 	case p == nil:
 		return errors.New("the plugin is not connected")
@@ -89,14 +89,13 @@ func (m *Manager) preStart(ctx context.Context, resource string, ids []string) e
 	return err
 }
 
-// merged adds up the answers of the plugins of a container. The first that says
-// something of a name wins.
+// merged combines the Allocate responses for a container. For duplicate names, the first wins.
 type merged struct {
 	criconfig.DeviceAllocation
 	seen map[string]bool
 }
 
-// first reports whether nothing was said of a name of this kind yet.
+// first reports whether this is the first occurrence of a name of the given kind.
 func (g *merged) first(kind, name string) bool {
 	if g.seen == nil {
 		g.seen = map[string]bool{}
@@ -109,28 +108,28 @@ func (g *merged) first(kind, name string) bool {
 	return true
 }
 
-func (g *merged) add(answer *pluginapi.ContainerAllocateResponse) {
-	for _, name := range slices.Sorted(maps.Keys(answer.GetEnvs())) {
+func (g *merged) add(response *pluginapi.ContainerAllocateResponse) {
+	for _, name := range slices.Sorted(maps.Keys(response.GetEnvs())) {
 		if g.first("env", name) {
-			g.Env = append(g.Env, criconfig.Var{Name: name, Value: answer.GetEnvs()[name]})
+			g.Env = append(g.Env, criconfig.Var{Name: name, Value: response.GetEnvs()[name]})
 		}
 	}
-	for _, d := range answer.GetDevices() {
+	for _, d := range response.GetDevices() {
 		if g.first("device", d.GetContainerPath()) {
 			g.Devices = append(g.Devices, &runtimeapi.Device{ContainerPath: d.GetContainerPath(), HostPath: d.GetHostPath(), Permissions: d.GetPermissions()})
 		}
 	}
-	for _, mount := range answer.GetMounts() {
+	for _, mount := range response.GetMounts() {
 		if g.first("mount", mount.GetContainerPath()) {
 			g.Mounts = append(g.Mounts, &runtimeapi.Mount{ContainerPath: mount.GetContainerPath(), HostPath: mount.GetHostPath(), Readonly: mount.GetReadOnly()})
 		}
 	}
-	for _, d := range answer.GetCdiDevices() {
+	for _, d := range response.GetCdiDevices() {
 		if g.first("CDI", d.GetName()) {
 			g.CDIDevices = append(g.CDIDevices, &runtimeapi.CDIDevice{Name: d.GetName()})
 		}
 	}
-	for name, value := range answer.GetAnnotations() {
+	for name, value := range response.GetAnnotations() {
 		if g.first("annotation", name) {
 			if g.Annotations == nil {
 				g.Annotations = map[string]string{}

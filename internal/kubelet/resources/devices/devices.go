@@ -1,26 +1,23 @@
-// Package devices gives containers the devices that device plugins have on this
-// machine, by upstream's protocol v1beta1.
+// Package devices allocates device plugin devices to containers, using upstream's v1beta1 protocol.
 //
-// It reads what plugins say of their devices, and the pods that are to be admitted.
-// It keeps which container has which devices in a file that an agent after this one
-// reads, so that containers that go on running keep theirs. It promises:
+// Allocations are checkpointed, so running containers retain their devices across kubelet restarts.
+// The package guarantees that:
 //
-//   - No device is given to two pods, for as long as either may use it.
-//   - A container that starts again has the devices that it had.
-//   - No container has a device before that is on the disk.
-//   - Whoever admits pods never waits for a plugin: Admit says that it is not known
-//     yet, and Decided rings when it is.
+//   - A device is never allocated to two pods while either may use it.
+//   - A restarted container gets the same devices.
+//   - An allocation is on disk before the container gets its devices.
+//   - Admit never waits for a plugin; Decided signals when the result is ready.
 //
-// A plugin's life, of which several may serve one resource:
+// Several plugins may serve one resource. Each has this lifecycle:
 //
-//	registers ─► asked for its options ─► connected ─► says its devices, again and again
-//	                                          │ its stream ends, or its socket goes
-//	                                          ▼
-//	                  nothing is allocatable, for 5 minutes the capacity stays
+//	registers ─► GetDevicePluginOptions ─► connected ─► ListAndWatch
+//	                                           │ stream ends or socket is removed
+//	                                           ▼
+//	                       nothing is allocatable; capacity is retained for 5 minutes
 //
-// One goroutine serves registrations, one allocates, one pod after the other, and
-// each plugin has one that hears what it says. All methods may be called from any
-// goroutine.
+// Goroutines: Run starts one that serves registrations, one that performs all allocations in order,
+// and one per plugin that watches its devices. All stop with Run's context. All methods are safe
+// for concurrent use.
 package devices
 
 import (
@@ -41,30 +38,28 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// recordFile is upstream's name for the file of what was given.
+// recordFile is upstream's name for the allocation checkpoint.
 const recordFile = "kubelet_internal_checkpoint"
 
-// Config says where plugins register and whom the devices are given to. Dir,
-// Metrics and Log are required.
+// Config configures a Manager. Dir, Metrics and Log are required.
 type Config struct {
-	// Dir is the folder in which plugins register, at kubelet.sock, and have their
-	// sockets. It is made with mode 0750 if it is not there.
+	// Dir holds the registration socket, kubelet.sock, and the plugins' sockets. It is created with
+	// mode 0750 if needed.
 	Dir string
-	// Holders returns the pods, beside those that Admit is told of, that may still
-	// use devices, and whether all of them are known yet. Nil: none do.
+	// Holders returns the pods that may still use devices in addition to those passed to Admit, and
+	// whether that set is complete. Optional.
 	Holders func() (pods sets.Set[types.UID], known bool)
-	// Changed is called when Resources returns something else, and with the pods
-	// that have devices whose health is another. It must not block. Nil: nobody is
-	// told.
+	// Changed is called when the result of Resources changes, with the pods that hold a device
+	// whose health changed. It must not block. Optional.
 	Changed func(pods []types.UID)
-	Metrics prometheus.Registerer // takes upstream's kubelet_device_plugin_*
+	Metrics prometheus.Registerer // for upstream's kubelet_device_plugin_* metrics
 	Log     *slog.Logger
 
-	// Grace is how long the capacity of a resource stays though no plugin serves it.
-	// Default: 5 min, as upstream's.
+	// Grace is how long a resource retains its capacity after its last plugin disconnects. Default
+	// 5m, as upstream.
 	Grace time.Duration
-	// CallTimeout bounds a call to a plugin, but for PreStartContainer, which has
-	// upstream's 30 s. Default: 2 min; upstream's kubelet waits for ever.
+	// CallTimeout limits calls to a plugin, except PreStartContainer, which has upstream's 30s.
+	// Default 2m; the upstream kubelet has no limit.
 	CallTimeout time.Duration
 }
 
@@ -80,42 +75,41 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Manager gives devices to containers.
+// A Manager allocates devices to containers.
 type Manager struct {
 	cfg     Config
 	metrics *metrics
 
-	connected chan *plugin  // to Run, which hears what they say
-	work      notify.Signal // there are jobs
+	connected chan *plugin  // passes new plugins to Run, which watches them
+	work      notify.Signal // a job is queued
 	decided   notify.Signal
 
-	saving sync.Mutex // held while the file is written; taken before mu
+	saving sync.Mutex // held while the checkpoint is written; locked before mu
 
 	mu struct {
 		sync.Mutex
-		resources map[string]*served // by name
-		given     assignments
+		resources map[string]*resourceState // by name
+		allocated assignments
 		jobs      []*job
-		waiting   sets.Set[types.UID] // pods with a job of Admit
-		verdicts  map[types.UID]error // what came of it, until Admit is asked again
+		waiting   sets.Set[types.UID] // pods with a pending job from Admit
+		results   map[types.UID]error // results of those jobs, until the next call of Admit
 	}
 }
 
-// served is what is known of a resource.
-type served struct {
-	plugins []*plugin                    // that are connected, the newest last; it is the one that is asked
-	said    bool                         // one of them has said which devices there are
-	devices map[string]*pluginapi.Device // as last said
-	stopped time.Time                    // since when no plugin is connected
-	// prepares is whether the plugin, or the last that there was, wants to prepare
-	// devices before each start of a container.
-	prepares bool
+// resourceState is the state of one extended resource.
+type resourceState struct {
+	plugins []*plugin                    // connected plugins, newest last; the newest gets all calls
+	listed  bool                         // a connected plugin has listed its devices
+	devices map[string]*pluginapi.Device // as last listed
+	stopped time.Time                    // when the last plugin disconnected
+	// preStartRequired is the option of that name from the most recent plugin.
+	preStartRequired bool
 }
 
-// healthy returns the devices that may be given.
-func (s *served) healthy() sets.Set[string] {
+// healthy returns the devices that may be allocated.
+func (s *resourceState) healthy() sets.Set[string] {
 	out := sets.New[string]()
-	if s == nil || !s.said {
+	if s == nil || !s.listed {
 		return out
 	}
 	for id, d := range s.devices {
@@ -126,68 +120,68 @@ func (s *served) healthy() sets.Set[string] {
 	return out
 }
 
-// plugin returns the plugin that is asked, or nil.
-func (s *served) plugin() *plugin {
+// plugin returns the newest connected plugin, or nil.
+func (s *resourceState) plugin() *plugin {
 	if s == nil || len(s.plugins) == 0 {
 		return nil
 	}
 	return s.plugins[len(s.plugins)-1]
 }
 
-// New reads what an earlier agent gave. A file that cannot be read is put aside, and
-// an error is returned only if that fails: the containers that have devices would
-// have to share them.
+// New returns a Manager with the allocations restored from the checkpoint. A corrupt checkpoint is
+// moved aside. New fails if the file cannot be read or moved, since devices in use would be
+// allocated again.
 func New(cfg Config) (*Manager, error) {
 	m := &Manager{cfg: cfg.withDefaults(), metrics: newMetrics(cfg.Metrics), connected: make(chan *plugin), work: notify.NewSignal(), decided: notify.NewSignal()}
-	m.mu.resources = map[string]*served{}
+	m.mu.resources = map[string]*resourceState{}
 	m.mu.waiting = sets.New[types.UID]()
-	m.mu.verdicts = map[types.UID]error{}
-	kept, err := load(m.recordPath(), m.cfg.Log)
+	m.mu.results = map[types.UID]error{}
+	restored, err := load(m.recordPath(), m.cfg.Log)
 	if err != nil {
-		return nil, fmt.Errorf("read which devices were given: %w", err)
+		return nil, fmt.Errorf("read the device checkpoint: %w", err)
 	}
-	m.mu.given = kept.assignments()
-	for _, name := range kept.Resources {
-		m.mu.resources[name] = &served{stopped: time.Now()} // its plugin has to come again
+	m.mu.allocated = restored.assignments()
+	for _, name := range restored.Resources {
+		m.mu.resources[name] = &resourceState{stopped: time.Now()} // its plugin must register again
 	}
 	return m, nil
 }
 
 func (m *Manager) recordPath() string { return filepath.Join(m.cfg.Dir, recordFile) }
 
-// Decided rings when Admit may say more of the pods of which it was not known.
+// Decided signals when a pending Admit may have a result.
 func (m *Manager) Decided() <-chan struct{} { return m.decided }
 
-// Run serves registrations, hears plugins and allocates until ctx is done. Plugins
-// have to register again with the next agent.
+// Run serves registrations, watches plugins and allocates devices until ctx is done. Plugins must
+// register again after a restart.
 func (m *Manager) Run(ctx context.Context) error {
-	var parts sync.WaitGroup
-	defer parts.Wait()
-	parts.Go(func() { m.serve(ctx) })
-	parts.Go(func() { m.allocate(ctx) })
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { m.serve(ctx) })
+	wg.Go(func() { m.allocate(ctx) })
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case p := <-m.connected:
-			parts.Go(func() { m.hear(ctx, p) })
+			wg.Go(func() { m.watch(ctx, p) })
 		}
 	}
 }
 
-// wantsLocked returns how many devices a container asks for, by resource. Extended
-// resources have requests that are their limits.
-func (m *Manager) wantsLocked(c *v1.Container) map[string]int {
-	wants := map[string]int{}
+// requestsLocked returns the number of devices that a container requests, by resource. For extended
+// resources, requests equal limits.
+func (m *Manager) requestsLocked(c *v1.Container) map[string]int {
+	requested := map[string]int{}
 	for name, quantity := range c.Resources.Limits {
 		if n := quantity.Value(); n > 0 && m.knownLocked(string(name)) {
-			wants[string(name)] = int(n)
+			requested[string(name)] = int(n)
 		}
 	}
-	return wants
+	return requested
 }
 
-// knownLocked reports whether a resource is a plugin's, or was.
+// knownLocked reports whether a resource is or was served by a plugin.
 func (m *Manager) knownLocked(name string) bool {
-	return m.mu.resources[name] != nil || m.mu.given.has(name)
+	return m.mu.resources[name] != nil || m.mu.allocated.has(name)
 }

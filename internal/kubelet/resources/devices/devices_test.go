@@ -28,7 +28,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const disk = "example.com/disk"
 
-// agent is a Manager that runs in the folder of a test.
+// agent is a running Manager in a test directory.
 type agent struct {
 	*devices.Manager
 	t    *testing.T
@@ -44,23 +44,11 @@ func startAgent(t *testing.T, dir string) *agent {
 	return &agent{Manager: m, t: t, stop: testkit.Run(t, m.Run)}
 }
 
-// eventually waits, with patience, until check returns nil.
-func eventually(t *testing.T, what string, check func() error) {
-	t.Helper()
-	var err error
-	for until := time.Now().Add(time.Minute); time.Now().Before(until); time.Sleep(5 * time.Millisecond) {
-		if err = check(); err == nil {
-			return
-		}
-	}
-	t.Fatalf("%s: %v", what, err)
-}
-
-// counts waits until the node has a capacity of devices, and how many may be given.
+// counts waits until the node has the given device capacity and allocatable count.
 func (a *agent) counts(capacity, allocatable string) {
 	a.t.Helper()
 	want := capacity + " " + allocatable
-	eventually(a.t, "devices of the node", func() error {
+	testkit.Eventually(a.t, "devices of the node", func() error {
 		all, free, _ := a.Resources()
 		has, may := all[disk], free[disk]
 		if got := has.String() + " " + may.String(); got != want {
@@ -70,7 +58,7 @@ func (a *agent) counts(capacity, allocatable string) {
 	})
 }
 
-// admit asks until it is known whether a pod has its devices, as the loop does.
+// admit calls Admit until the result is known, as the sync loop does.
 func (a *agent) admit(pod *v1.Pod, others ...*v1.Pod) error {
 	a.t.Helper()
 	for {
@@ -86,16 +74,16 @@ func (a *agent) admit(pod *v1.Pod, others ...*v1.Pod) error {
 	}
 }
 
-// variable returns which devices a container has.
+// variable returns a container's devices, from the environment variable that the plugin sets.
 func (a *agent) variable(pod *v1.Pod, container int) string {
 	a.t.Helper()
 	ctx, cancel := context.WithTimeout(a.t.Context(), time.Minute)
 	defer cancel()
-	given, err := a.Container(ctx, pod, &pod.Spec.Containers[container])
+	allocated, err := a.Container(ctx, pod, &pod.Spec.Containers[container])
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	for _, v := range given.Env {
+	for _, v := range allocated.Env {
 		if v.Name == deviceplugin.Variable {
 			return v.Value
 		}
@@ -103,8 +91,8 @@ func (a *agent) variable(pod *v1.Pod, container int) string {
 	return ""
 }
 
-// asking returns a container that asks for devices.
-func asking(name, count string) v1.Container {
+// requesting returns a container that requests devices.
+func requesting(name, count string) v1.Container {
 	quantity := v1.ResourceList{disk: resource.MustParse(count)}
 	return v1.Container{Name: name, Resources: v1.ResourceRequirements{Limits: quantity, Requests: quantity}}
 }
@@ -126,14 +114,14 @@ func plugin(t *testing.T, dir string, change func(*deviceplugin.Config)) (p *dev
 	return p, testkit.Run(t, p.Run)
 }
 
-// Pods get devices of their own, and as many as there are.
-func TestGive(t *testing.T) {
+// Pods get exclusive devices, up to the capacity.
+func TestAllocate(t *testing.T) {
 	dir := t.TempDir()
 	a := startAgent(t, dir)
 	p, _ := plugin(t, dir, func(c *deviceplugin.Config) { c.PreStart = true })
 	a.counts("4", "4")
 
-	one, two := podOf("one", asking("x", "1"), asking("y", "2")), podOf("two", asking("x", "2"))
+	one, two := podOf("one", requesting("x", "1"), requesting("y", "2")), podOf("two", requesting("x", "2"))
 	if err := a.admit(one); err != nil {
 		t.Fatal(err)
 	}
@@ -144,8 +132,8 @@ func TestGive(t *testing.T) {
 	if err == nil || err.Error() != "requested number of devices unavailable for example.com/disk. Requested: 2, Available: 1" {
 		t.Errorf("too many: got %v", err)
 	}
-	if err := a.admit(two); err != nil { // the first has ended
-		t.Errorf("the devices of a pod that ended are not given again: %v", err)
+	if err := a.admit(two); err != nil { // the first pod has terminated
+		t.Errorf("the devices of a pod that ended are not reallocated: %v", err)
 	}
 	want := []string{"Allocate a", "Allocate b c", "PreStartContainer a", "PreStartContainer b c", "Allocate a b"}
 	if diff := cmp.Diff(want, p.Calls()); diff != "" {
@@ -156,27 +144,27 @@ func TestGive(t *testing.T) {
 	}
 }
 
-// What init containers had is given again, but for sidecars'.
+// The devices of init containers are reused, except those of sidecars.
 func TestReuse(t *testing.T) {
 	dir := t.TempDir()
 	a := startAgent(t, dir)
 	p, _ := plugin(t, dir, nil)
 	a.counts("4", "4")
-	pod := podOf("pod", asking("main", "3"))
-	sidecar := asking("sidecar", "1")
+	pod := podOf("pod", requesting("main", "3"))
+	sidecar := requesting("sidecar", "1")
 	sidecar.RestartPolicy = new(v1.ContainerRestartPolicyAlways)
-	pod.Spec.InitContainers = []v1.Container{asking("first", "2"), sidecar, asking("last", "1")}
+	pod.Spec.InitContainers = []v1.Container{requesting("first", "2"), sidecar, requesting("last", "1")}
 	if err := a.admit(pod); err != nil {
 		t.Fatal(err)
 	}
-	// The sidecar keeps one of what the first had; the last has the other.
+	// The sidecar retains one of the first container's devices; the last container gets the other.
 	want := []string{"Allocate a b", "Allocate a", "Allocate b", "Allocate b c d"}
 	if diff := cmp.Diff(want, p.Calls()); diff != "" {
 		t.Errorf("calls of the plugin (-want +got):\n%s", diff)
 	}
 }
 
-// A plugin that has preferences is asked for them.
+// A plugin that supports preferences is consulted.
 func TestPreference(t *testing.T) {
 	dir := t.TempDir()
 	a := startAgent(t, dir)
@@ -187,7 +175,7 @@ func TestPreference(t *testing.T) {
 		}
 	})
 	a.counts("4", "4")
-	pod := podOf("pod", asking("x", "2"))
+	pod := podOf("pod", requesting("x", "2"))
 	if err := a.admit(pod); err != nil {
 		t.Fatal(err)
 	}
@@ -196,14 +184,14 @@ func TestPreference(t *testing.T) {
 	}
 }
 
-// Ill devices are not given, and what has them is told of; without its plugin no
-// device is, and with it all are as they were.
+// Unhealthy devices are not allocated, and the pods that hold them are notified. Nothing is
+// allocatable while the plugin is disconnected, and the allocations survive its return.
 func TestHealth(t *testing.T) {
 	dir := t.TempDir()
 	a := startAgent(t, dir)
 	p, stop := plugin(t, dir, nil)
 	a.counts("4", "4")
-	pod := podOf("pod", asking("x", "1"))
+	pod := podOf("pod", requesting("x", "1"))
 	if err := a.admit(pod); err != nil {
 		t.Fatal(err)
 	}
@@ -215,24 +203,24 @@ func TestHealth(t *testing.T) {
 	}
 	stop()
 	a.counts("4", "0")
-	err := a.admit(podOf("late", asking("x", "1")), pod)
+	err := a.admit(podOf("late", requesting("x", "1")), pod)
 	if err == nil || err.Error() != "no healthy devices present; cannot allocate unhealthy devices example.com/disk" {
 		t.Errorf("a pod without a plugin: got %v", err)
 	}
-	if got, want := a.variable(pod, 0), "a"; got != want { // its container starts again
+	if got, want := a.variable(pod, 0), "a"; got != want { // its container restarts
 		t.Errorf("without its plugin the container has %q, want %q", got, want)
 	}
 	plugin(t, dir, nil)
 	a.counts("4", "4")
 }
 
-// The next agent knows what was given, and has plugins register again.
-func TestNextAgent(t *testing.T) {
+// After a restart, allocations are restored and plugins register again.
+func TestRestart(t *testing.T) {
 	dir := t.TempDir()
 	a := startAgent(t, dir)
 	p, _ := plugin(t, dir, nil)
 	a.counts("4", "4")
-	pod := podOf("pod", asking("x", "2"))
+	pod := podOf("pod", requesting("x", "2"))
 	if err := a.admit(pod); err != nil {
 		t.Fatal(err)
 	}
@@ -243,8 +231,8 @@ func TestNextAgent(t *testing.T) {
 		t.Errorf("the container has %q, want %q", got, want)
 	}
 	a.counts("4", "4")
-	if err := a.admit(podOf("other", asking("x", "3")), pod); err == nil {
-		t.Error("the devices of a pod that was there before were given to another")
+	if err := a.admit(podOf("other", requesting("x", "3")), pod); err == nil {
+		t.Error("the devices of a pod that was there before were allocated to another")
 	}
 	if got, want := len(a.Devices(pod.UID, "x")), 2; got != want {
 		t.Errorf("the API of pod resources has %d devices of the container, want %d", got, want)
@@ -257,20 +245,18 @@ func TestNextAgent(t *testing.T) {
 	}
 }
 
-// A container of a pod that nobody admitted, as it was restored, gets its devices
-// when it starts.
-func TestLate(t *testing.T) {
+// A container of a restored pod, which skipped admission, gets its devices when it starts.
+func TestLateAllocation(t *testing.T) {
 	dir := t.TempDir()
 	a := startAgent(t, dir)
 	plugin(t, dir, nil)
 	a.counts("4", "4")
-	if got, want := a.variable(podOf("pod", asking("x", "2")), 0), "a b"; got != want {
+	if got, want := a.variable(podOf("pod", requesting("x", "2")), 0), "a b"; got != want {
 		t.Errorf("the container has %q, want %q", got, want)
 	}
 }
 
-// A plugin whose socket has a path that is too long for one, as seen from here, serves
-// like any other.
+// A plugin works even if its socket's path exceeds the kernel's limit.
 func TestLongPath(t *testing.T) {
 	short := t.TempDir()
 	dir := filepath.Join(short, strings.Repeat("l", max(1, 90-len(short))))
@@ -285,7 +271,7 @@ func TestLongPath(t *testing.T) {
 	a.counts("4", "4")
 }
 
-// A file that is not ours is put aside.
+// A checkpoint in another format is moved aside.
 func TestForeignRecord(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "kubelet_internal_checkpoint")
@@ -298,12 +284,12 @@ func TestForeignRecord(t *testing.T) {
 	}
 }
 
-// Registrations that cannot be are refused, with what is wrong.
-func TestRefused(t *testing.T) {
+// Invalid registrations are rejected with the reason.
+func TestInvalidRegistration(t *testing.T) {
 	a := startAgent(t, t.TempDir())
 	for name, c := range map[string]struct{ resource, version, want string }{
 		"a version that is not known":    {disk, "v1alpha1", `the versions ["v1alpha1"] of the device plugin API are not supported: serve one of ["v1beta1"]`},
-		"a resource of Kubernetes's own": {"kubernetes.io/disk", "v1beta1", `"kubernetes.io/disk" cannot be the name of a device plugin's resource: it has to be like example.com/device`},
+		"a resource of Kubernetes's own": {"kubernetes.io/disk", "v1beta1", `"kubernetes.io/disk" is not a valid extended resource name, such as example.com/device`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := a.Register(t.Context(), c.resource, "/nowhere", []string{c.version})

@@ -2,7 +2,7 @@ package devices
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics are upstream's.
+// metrics has upstream's names and labels.
 type metrics struct {
 	registrations *prometheus.CounterVec
 	allocations   *prometheus.HistogramVec

@@ -20,29 +20,29 @@ import (
 	"k8s.io/kubernetes/pkg/apis/core/v1/helper"
 )
 
-// PluginType is what device plugins call themselves in the folder of plugins.
+// PluginType is the type that device plugins report to the plugin registry.
 const PluginType = "DevicePlugin"
 
-// dialTimeout is how long a plugin that registers has to answer, as upstream's.
+// dialTimeout is how long a registering plugin has to respond, as upstream.
 const dialTimeout = 10 * time.Second
 
-// maxMessage bounds a plugin's message, in bytes: some hundred thousand devices.
+// maxMessage limits a plugin's messages, in bytes. It allows for several hundred thousand devices.
 const maxMessage = 16 << 20
 
-// A plugin is one that has registered.
+// A plugin is a connection to a registered device plugin.
 type plugin struct {
 	resource, socket string
 	client           pluginapi.DevicePluginClient
 	options          *pluginapi.DevicePluginOptions
-	close            func() error // may be called more than once
+	close            func() error // idempotent
 }
 
-// Register takes the plugin of a resource, which serves at a socket, and asks it
-// for its options. A plugin at a socket takes the place of an older one there.
+// Register connects to the plugin that serves resource on socket and fetches its options. It
+// replaces an older plugin on the same socket.
 func (m *Manager) Register(ctx context.Context, resource, socket string, versions []string) error {
 	m.metrics.registrations.WithLabelValues(resource).Inc()
 	if err := m.register(ctx, resource, socket, versions); err != nil {
-		m.cfg.Log.Warn("device plugin refused", "resource", resource, "path", socket, "err", err)
+		m.cfg.Log.Warn("rejected device plugin", "resource", resource, "path", socket, "err", err)
 		return err
 	}
 	m.cfg.Log.Info("device plugin registered", "resource", resource, "path", socket)
@@ -54,7 +54,7 @@ func (m *Manager) register(ctx context.Context, resource, socket string, version
 		return fmt.Errorf("the versions %q of the device plugin API are not supported: serve one of %q", versions, pluginapi.SupportedVersions)
 	}
 	if !helper.IsExtendedResourceName(v1.ResourceName(resource)) {
-		return fmt.Errorf("%q cannot be the name of a device plugin's resource: it has to be like example.com/device", resource)
+		return fmt.Errorf("%q is not a valid extended resource name, such as example.com/device", resource)
 	}
 	p, err := dial(ctx, resource, socket)
 	if err != nil {
@@ -85,10 +85,10 @@ func dial(ctx context.Context, resource, socket string) (*plugin, error) {
 	return p, nil
 }
 
-// maxSocketPath is how long the path of a socket may be, in bytes.
+// maxSocketPath is the kernel's limit for the path of a Unix socket, in bytes.
 const maxSocketPath = 107
 
-// dialSocket connects to a socket, whose path may be longer than the kernel takes one.
+// dialSocket connects to a Unix socket, even if its path exceeds maxSocketPath.
 func dialSocket(ctx context.Context, path string) (net.Conn, error) {
 	var dialer net.Dialer
 	if len(path) <= maxSocketPath {
@@ -102,7 +102,7 @@ func dialSocket(ctx context.Context, path string) (net.Conn, error) {
 	return dialer.DialContext(ctx, "unix", fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), filepath.Base(path)))
 }
 
-// Deregister lets go of the plugin of a resource at a socket.
+// Deregister disconnects the plugin that serves resource on socket.
 func (m *Manager) Deregister(resource, socket string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -111,11 +111,11 @@ func (m *Manager) Deregister(resource, socket string) {
 	}
 }
 
-// closeAt ends the connection of a plugin, whose hearer then lets go of it.
-func closeAt(s *served, socket string) {
+// closeAt closes the connection of the plugin on socket. Its watch goroutine then removes it.
+func closeAt(s *resourceState, socket string) {
 	for _, p := range s.plugins {
 		if p.socket == socket {
-			_ = p.close() // nothing is lost with it
+			_ = p.close() // there is no pending data
 		}
 	}
 }
@@ -125,16 +125,15 @@ func (m *Manager) connect(p *plugin) {
 	defer m.mu.Unlock()
 	s := m.mu.resources[p.resource]
 	if s == nil {
-		s = &served{}
+		s = &resourceState{}
 		m.mu.resources[p.resource] = s
 	}
 	closeAt(s, p.socket)
 	s.plugins = append(s.plugins, p)
-	s.stopped, s.prepares = time.Time{}, p.options.GetPreStartRequired()
+	s.stopped, s.preStartRequired = time.Time{}, p.options.GetPreStartRequired()
 }
 
-// disconnect forgets a plugin. With the last one of a resource no device of it is
-// allocatable.
+// disconnect removes a plugin. A resource without plugins has no allocatable devices.
 func (m *Manager) disconnect(p *plugin) {
 	m.mu.Lock()
 	s := m.mu.resources[p.resource]
@@ -144,20 +143,20 @@ func (m *Manager) disconnect(p *plugin) {
 	}
 	s.plugins = slices.DeleteFunc(s.plugins, func(other *plugin) bool { return other == p })
 	if len(s.plugins) == 0 {
-		s.stopped, s.said = time.Now(), false
+		s.stopped, s.listed = time.Now(), false
 	}
 	m.mu.Unlock()
 	m.cfg.Changed(nil)
 }
 
-// hear takes in what a plugin says of its devices until it ends.
-func (m *Manager) hear(ctx context.Context, p *plugin) {
+// watch applies a plugin's device lists until its stream ends.
+func (m *Manager) watch(ctx context.Context, p *plugin) {
 	err := m.listen(ctx, p)
 	if ctx.Err() == nil {
-		m.cfg.Log.Warn("device plugin is gone", "resource", p.resource, "path", p.socket, "err", err)
+		m.cfg.Log.Warn("device plugin disconnected", "resource", p.resource, "path", p.socket, "err", err)
 		m.disconnect(p)
 	}
-	_ = p.close() // nothing is lost with it
+	_ = p.close() // there is no pending data
 }
 
 func (m *Manager) listen(ctx context.Context, p *plugin) error {
@@ -172,12 +171,12 @@ func (m *Manager) listen(ctx context.Context, p *plugin) error {
 		if err != nil {
 			return err
 		}
-		m.take(p, list.GetDevices())
+		m.updateDevices(p, list.GetDevices())
 	}
 }
 
-// take keeps what a plugin says of its devices.
-func (m *Manager) take(p *plugin, said []*pluginapi.Device) {
+// updateDevices applies a device list from a plugin.
+func (m *Manager) updateDevices(p *plugin, listed []*pluginapi.Device) {
 	m.mu.Lock()
 	s := m.mu.resources[p.resource]
 	if s == nil || !slices.Contains(s.plugins, p) {
@@ -185,21 +184,21 @@ func (m *Manager) take(p *plugin, said []*pluginapi.Device) {
 		return
 	}
 	before := s.devices
-	s.devices, s.said = map[string]*pluginapi.Device{}, true
+	s.devices, s.listed = map[string]*pluginapi.Device{}, true
 	pods := sets.New[types.UID]()
-	for _, d := range said {
+	for _, d := range listed {
 		s.devices[d.GetID()] = d
 		if was, ok := before[d.GetID()]; !ok || was.GetHealth() != d.GetHealth() {
-			pods.Insert(m.mu.given.holders(p.resource, d.GetID())...)
+			pods.Insert(m.mu.allocated.holders(p.resource, d.GetID())...)
 		}
 	}
 	healthy := len(s.healthy())
 	m.mu.Unlock()
-	if before == nil { // an agent after this one has to know the resource
+	if before == nil { // persist the new resource for the next restart
 		if err := m.save(); err != nil {
-			m.cfg.Log.Error("the resource of a device plugin is not kept", "resource", p.resource, "err", err)
+			m.cfg.Log.Error("cannot checkpoint a device plugin resource", "resource", p.resource, "err", err)
 		}
 	}
-	m.cfg.Log.Info("devices counted", "resource", p.resource, "count", len(said), "healthy", healthy)
+	m.cfg.Log.Info("device list updated", "resource", p.resource, "count", len(listed), "healthy", healthy)
 	m.cfg.Changed(pods.UnsortedList())
 }

@@ -22,16 +22,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// A grant is what a container was given of one resource.
+// A grant is one container's allocation of one resource.
 type grant struct {
-	devices map[string][]int64 // the NUMA nodes of each device, by its ID
-	answer  *pluginapi.ContainerAllocateResponse
+	devices  map[string][]int64 // NUMA nodes by device ID
+	response *pluginapi.ContainerAllocateResponse
 }
 
-// ids returns the IDs of the devices, in order.
+// ids returns the sorted device IDs.
 func (g grant) ids() []string { return slices.Sorted(maps.Keys(g.devices)) }
 
-// assignments are the grants by pod, container and resource.
+// assignments holds the grants by pod, container and resource.
 type assignments map[types.UID]map[string]map[string]grant
 
 func (a assignments) set(uid types.UID, container, resource string, g grant) {
@@ -60,20 +60,20 @@ func (a assignments) all(resource string, f func(uid types.UID, g grant)) {
 	}
 }
 
-// has reports whether any device of a resource was given.
+// has reports whether any device of a resource is allocated.
 func (a assignments) has(resource string) (found bool) {
 	a.all(resource, func(types.UID, grant) { found = true })
 	return found
 }
 
-// used returns the devices of a resource that pods have.
+// used returns the allocated devices of a resource.
 func (a assignments) used(resource string) sets.Set[string] {
 	used := sets.New[string]()
 	a.all(resource, func(_ types.UID, g grant) { used.Insert(g.ids()...) })
 	return used
 }
 
-// holders returns the pods that have a device.
+// holders returns the pods to which a device is allocated.
 func (a assignments) holders(resource, id string) []types.UID {
 	var pods []types.UID
 	a.all(resource, func(uid types.UID, g grant) {
@@ -84,27 +84,28 @@ func (a assignments) holders(resource, id string) []types.UID {
 	return pods
 }
 
-// recordVersion is that of the format below.
+// recordVersion is the version of the checkpoint format.
 const recordVersion = 1
 
-// maxRecord bounds what is read of the file, in bytes.
+// maxRecord limits the size of the checkpoint, in bytes.
 const maxRecord = 64 << 20
 
-// An envelope is the content of the file: Data as it was summed.
+// An envelope is the top level of the checkpoint. Data is raw so that the checksum covers its exact
+// bytes.
 type envelope struct {
 	Version  int             `json:"version"`
 	Checksum string          `json:"checksum"` // SHA-256 of Data, in hexadecimal
 	Data     json.RawMessage `json:"data"`
 }
 
-// A record is what the file holds.
+// A record is the content of the checkpoint.
 type record struct {
-	Resources []string      `json:"resources"` // that plugins have served
-	Given     []givenRecord `json:"given"`
+	Resources []string      `json:"resources"` // ever served by a plugin
+	Given     []grantRecord `json:"given"`
 }
 
-// A givenRecord is what one container has of one resource.
-type givenRecord struct {
+// A grantRecord is the stored form of a grant.
+type grantRecord struct {
 	PodUID    types.UID          `json:"podUID"`
 	Container string             `json:"container"`
 	Resource  string             `json:"resource"`
@@ -112,7 +113,7 @@ type givenRecord struct {
 	Response  []byte             `json:"response"` // v1beta1.ContainerAllocateResponse
 }
 
-// encode returns the content of the file for a record.
+// encode returns the checkpoint for a record.
 func encode(r record) ([]byte, error) {
 	data, err := json.Marshal(r)
 	if err != nil {
@@ -126,17 +127,17 @@ func checksum(data []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// decode reads the content of the file. It takes only what encode makes.
+// decode parses a checkpoint. It accepts only what encode produces.
 func decode(content []byte) (record, error) {
 	var e envelope
 	if err := strict(content, &e); err != nil {
-		return record{}, fmt.Errorf("it is not a record of Holdfast's, or is cut: %w", err)
+		return record{}, fmt.Errorf("not a Holdfast device checkpoint, or truncated: %w", err)
 	}
 	if e.Version != recordVersion {
-		return record{}, fmt.Errorf("its version is %d, and this program knows %d", e.Version, recordVersion)
+		return record{}, fmt.Errorf("unsupported format version %d (want %d)", e.Version, recordVersion)
 	}
 	if checksum(e.Data) != e.Checksum {
-		return record{}, errors.New("its checksum is wrong: it is damaged")
+		return record{}, errors.New("checksum mismatch: the file is corrupt")
 	}
 	var r record
 	if err := strict(e.Data, &r); err != nil {
@@ -144,7 +145,7 @@ func decode(content []byte) (record, error) {
 	}
 	for _, g := range r.Given {
 		if err := proto.Unmarshal(g.Response, &pluginapi.ContainerAllocateResponse{}); err != nil {
-			return record{}, fmt.Errorf("answer of the plugin of %s: %w", g.Resource, err)
+			return record{}, fmt.Errorf("decode the Allocate response for %s: %w", g.Resource, err)
 		}
 	}
 	return r, nil
@@ -157,28 +158,28 @@ func strict(content []byte, into any) error {
 		return err
 	}
 	if d.More() {
-		return errors.New("there is more after its end")
+		return errors.New("unexpected trailing data")
 	}
 	return nil
 }
 
-// assignments returns what the record says of pods.
+// assignments returns the record's allocations.
 func (r record) assignments() assignments {
 	a := assignments{}
 	for _, g := range r.Given {
-		answer := &pluginapi.ContainerAllocateResponse{}
-		if err := proto.Unmarshal(g.Response, answer); err != nil {
-			continue // decode has seen that it is none
+		response := &pluginapi.ContainerAllocateResponse{}
+		if err := proto.Unmarshal(g.Response, response); err != nil {
+			continue // unreachable: decode has validated the response
 		}
-		a.set(g.PodUID, g.Container, g.Resource, grant{devices: g.Devices, answer: answer})
+		a.set(g.PodUID, g.Container, g.Resource, grant{devices: g.Devices, response: response})
 	}
 	return a
 }
 
-// load reads the file. One that cannot be understood is put aside, with a message.
+// load reads the checkpoint. A file that cannot be decoded is logged and moved aside.
 func load(path string, log *slog.Logger) (record, error) {
 	if info, err := os.Stat(path); err == nil && info.Size() > maxRecord {
-		return record{}, fmt.Errorf("%s has %d bytes, more than %d: it is not a record of Holdfast's", path, info.Size(), maxRecord)
+		return record{}, fmt.Errorf("%s has %d bytes, more than %d: not a Holdfast device checkpoint", path, info.Size(), maxRecord)
 	}
 	content, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -192,11 +193,11 @@ func load(path string, log *slog.Logger) (record, error) {
 		return r, nil
 	}
 	aside := path + ".aside"
-	log.Error("the record of given devices is put aside, and containers that run may have to share theirs", "path", path, "to", aside, "err", err)
+	log.Error("moving an invalid device checkpoint aside; devices of running containers may be allocated again", "path", path, "to", aside, "err", err)
 	return record{}, os.Rename(path, aside)
 }
 
-// save writes what was given, and which resources are plugins'.
+// save writes the allocations and the known resources to the checkpoint.
 func (m *Manager) save() error {
 	m.saving.Lock()
 	defer m.saving.Unlock()
@@ -215,15 +216,15 @@ func (m *Manager) content() ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := record{Resources: slices.Sorted(maps.Keys(m.mu.resources))}
-	for _, uid := range slices.Sorted(maps.Keys(m.mu.given)) {
-		for _, container := range slices.Sorted(maps.Keys(m.mu.given[uid])) {
-			resources := m.mu.given[uid][container]
+	for _, uid := range slices.Sorted(maps.Keys(m.mu.allocated)) {
+		for _, container := range slices.Sorted(maps.Keys(m.mu.allocated[uid])) {
+			resources := m.mu.allocated[uid][container]
 			for _, resource := range slices.Sorted(maps.Keys(resources)) {
-				response, err := proto.Marshal(resources[resource].answer)
+				response, err := proto.Marshal(resources[resource].response)
 				if err != nil {
 					return nil, err
 				}
-				r.Given = append(r.Given, givenRecord{PodUID: uid, Container: container, Resource: resource, Devices: resources[resource].devices, Response: response})
+				r.Given = append(r.Given, grantRecord{PodUID: uid, Container: container, Resource: resource, Devices: resources[resource].devices, Response: response})
 			}
 		}
 	}

@@ -17,7 +17,7 @@ func sample(tb testing.TB) record {
 	}
 	return record{
 		Resources: []string{"example.com/disk"},
-		Given:     []givenRecord{{PodUID: "u", Container: "c", Resource: "example.com/disk", Devices: map[string][]int64{"a": {0, 1}}, Response: response}},
+		Given:     []grantRecord{{PodUID: "u", Container: "c", Resource: "example.com/disk", Devices: map[string][]int64{"a": {0, 1}}, Response: response}},
 	}
 }
 
@@ -34,13 +34,13 @@ func TestRecord(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("read back (-want +got):\n%s", diff)
 	}
-	for i := range content { // wherever it was cut, and whatever was changed
+	for i := range content { // truncated at any point, or modified
 		if _, err := decode(content[:i]); err == nil {
-			t.Errorf("the first %d of %d bytes are taken for a record", i, len(content))
+			t.Errorf("the first %d of %d bytes are accepted as a record", i, len(content))
 		}
 	}
 	if _, err := decode(bytes.Replace(content, []byte(`"u"`), []byte(`"v"`), 1)); err == nil {
-		t.Error("a record with another pod's name is taken for what was written")
+		t.Error("a record with another pod's name is accepted")
 	}
 }
 

@@ -14,15 +14,15 @@ import (
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 )
 
-// maxRegistration bounds a registration, in bytes: it holds a few names.
+// maxRegistration limits a registration request, which holds only a few names, in bytes.
 const maxRegistration = 64 << 10
 
-// serve serves registrations until ctx is done and every one has ended. Pods that
-// want no devices run without it: if the socket cannot be made that is logged.
+// serve serves registrations until ctx is done and all have finished. A failure to listen is only
+// logged, because pods without devices can still run.
 func (m *Manager) serve(ctx context.Context) {
 	listener, err := m.listener(ctx)
 	if err != nil {
-		m.cfg.Log.Error("device plugins cannot register", "path", m.cfg.Dir, "err", err)
+		m.cfg.Log.Error("cannot listen for device plugin registrations", "path", m.cfg.Dir, "err", err)
 		return
 	}
 	server := grpc.NewServer(grpc.MaxRecvMsgSize(maxRegistration))
@@ -36,19 +36,19 @@ func (m *Manager) serve(ctx context.Context) {
 		server.Stop()
 	})
 	if err := server.Serve(listener); err != nil && ctx.Err() == nil {
-		m.cfg.Log.Error("device plugins cannot register any more", "path", m.cfg.Dir, "err", err)
+		m.cfg.Log.Error("device plugin registration server failed", "path", m.cfg.Dir, "err", err)
 	}
 }
 
-// listener removes the sockets of plugins, as upstream's kubelet does when it
-// starts: that tells them to register again. Then it listens.
+// listener removes the plugins' sockets and then listens on kubelet.sock. As with the upstream
+// kubelet, losing its socket makes a plugin register again.
 func (m *Manager) listener(ctx context.Context) (net.Listener, error) {
 	if err := os.MkdirAll(m.cfg.Dir, 0o750); err != nil {
-		return nil, fmt.Errorf("folder of device plugins: %w", err)
+		return nil, fmt.Errorf("device plugin directory: %w", err)
 	}
 	entries, err := os.ReadDir(m.cfg.Dir)
 	if err != nil {
-		return nil, fmt.Errorf("folder of device plugins: %w", err)
+		return nil, fmt.Errorf("device plugin directory: %w", err)
 	}
 	for _, e := range entries {
 		if e.Type() != fs.ModeSocket {
@@ -70,16 +70,16 @@ func (m *Manager) listener(ctx context.Context) (net.Listener, error) {
 	return listener, nil
 }
 
-// registration answers the plugins that register.
+// registration implements the Registration service.
 type registration struct {
 	pluginapi.UnimplementedRegistrationServer
 	m *Manager
 }
 
-// Register takes a plugin whose socket lies in the folder.
+// Register registers a plugin whose socket is in Config.Dir.
 func (r registration) Register(ctx context.Context, req *pluginapi.RegisterRequest) (*pluginapi.Empty, error) {
 	if name := req.GetEndpoint(); name == "" || name != filepath.Base(name) {
-		return nil, fmt.Errorf("endpoint %q is not the name of a socket in the folder %s", name, r.m.cfg.Dir)
+		return nil, fmt.Errorf("endpoint %q is not the name of a socket in %s", name, r.m.cfg.Dir)
 	}
 	err := r.m.Register(ctx, req.GetResourceName(), filepath.Join(r.m.cfg.Dir, req.GetEndpoint()), []string{req.GetVersion()})
 	if err != nil {

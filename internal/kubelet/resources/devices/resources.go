@@ -12,9 +12,8 @@ import (
 	podresourcesv1 "k8s.io/kubelet/pkg/apis/podresources/v1"
 )
 
-// Resources returns what the node has of devices, what of it pods may ask for, and the
-// resources of which it has none any more. A resource whose plugin has gone has a
-// capacity until the grace period is over.
+// Resources returns the node's device capacity and allocatable devices, and the resources to remove
+// from the Node. A resource whose plugin has disconnected retains its capacity for Config.Grace.
 func (m *Manager) Resources() (capacity, allocatable v1.ResourceList, removed []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -31,42 +30,42 @@ func (m *Manager) Resources() (capacity, allocatable v1.ResourceList, removed []
 	return capacity, allocatable, removed
 }
 
-// AdjustAllocatable returns what is allocatable as the admission of a pod is to count it: of
-// devices at least as many as were given. What has devices has passed the count,
-// though the API's Node may not say so yet, or not any more. The list is not changed.
+// AdjustAllocatable returns the allocatable resources to use when admitting a pod: for each device
+// resource that the pod holds, at least the number allocated. A pod that has its devices must pass
+// the check even if the Node in the API is out of date. The argument is not modified.
 func (m *Manager) AdjustAllocatable(uid types.UID, allocatable v1.ResourceList) v1.ResourceList {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.mu.given[uid]) == 0 {
+	if len(m.mu.allocated[uid]) == 0 {
 		return allocatable
 	}
 	out := allocatable.DeepCopy()
-	for _, resources := range m.mu.given[uid] {
+	for _, resources := range m.mu.allocated[uid] {
 		for name := range resources {
-			given := int64(m.mu.given.used(name).Len())
-			if now := out[v1.ResourceName(name)]; now.Value() < given {
-				out[v1.ResourceName(name)] = *resource.NewQuantity(given, resource.DecimalSI)
+			allocated := int64(m.mu.allocated.used(name).Len())
+			if now := out[v1.ResourceName(name)]; now.Value() < allocated {
+				out[v1.ResourceName(name)] = *resource.NewQuantity(allocated, resource.DecimalSI)
 			}
 		}
 	}
 	return out
 }
 
-// Devices returns the devices of a container, for the API of pod resources.
+// Devices returns the devices of a container, for the pod resources API.
 func (m *Manager) Devices(uid types.UID, container string) []*podresourcesv1.ContainerDevices {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var out []*podresourcesv1.ContainerDevices
-	given := m.mu.given[uid][container]
-	for _, name := range slices.Sorted(maps.Keys(given)) {
-		for _, id := range given[name].ids() {
-			out = append(out, describe(name, id, given[name].devices[id])...)
+	allocated := m.mu.allocated[uid][container]
+	for _, name := range slices.Sorted(maps.Keys(allocated)) {
+		for _, id := range allocated[name].ids() {
+			out = append(out, describe(name, id, allocated[name].devices[id])...)
 		}
 	}
 	return out
 }
 
-// Allocatable returns the healthy devices, whoever has them, for the same API.
+// Allocatable returns all healthy devices, allocated or not, for the pod resources API.
 func (m *Manager) Allocatable() []*podresourcesv1.ContainerDevices {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,7 +79,7 @@ func (m *Manager) Allocatable() []*podresourcesv1.ContainerDevices {
 	return out
 }
 
-// describe names one device: once for each of its NUMA nodes, as upstream's API does.
+// describe returns one entry per NUMA node of a device, as upstream's API does.
 func describe(name, id string, nodes []int64) []*podresourcesv1.ContainerDevices {
 	if len(nodes) == 0 {
 		return []*podresourcesv1.ContainerDevices{{ResourceName: name, DeviceIds: []string{id}}}
@@ -96,7 +95,7 @@ func describe(name, id string, nodes []int64) []*podresourcesv1.ContainerDevices
 }
 
 // nodes returns the NUMA nodes of a device.
-func (s *served) nodes(id string) []int64 {
+func (s *resourceState) nodes(id string) []int64 {
 	var nodes []int64
 	for _, n := range s.devices[id].GetTopology().GetNodes() {
 		nodes = append(nodes, n.GetID())
@@ -104,16 +103,16 @@ func (s *served) nodes(id string) []int64 {
 	return nodes
 }
 
-// Health returns how the devices of a container are, for its status. Of a device
-// that no plugin speaks of now it says what was last known, as upstream's kubelet.
+// Health returns the health of a container's devices, for its status. Like the upstream kubelet, it
+// reports the last known health while a plugin is disconnected.
 func (m *Manager) Health(uid types.UID, container string) []v1.ResourceStatus {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var out []v1.ResourceStatus
-	given := m.mu.given[uid][container]
-	for _, name := range slices.Sorted(maps.Keys(given)) {
+	allocated := m.mu.allocated[uid][container]
+	for _, name := range slices.Sorted(maps.Keys(allocated)) {
 		status := v1.ResourceStatus{Name: v1.ResourceName(name)}
-		for _, id := range given[name].ids() {
+		for _, id := range allocated[name].ids() {
 			health := v1.ResourceHealthStatusHealthy
 			if s := m.mu.resources[name]; s != nil && s.devices[id] != nil && s.devices[id].GetHealth() != pluginapi.Healthy {
 				health = v1.ResourceHealthStatusUnhealthy

@@ -8,21 +8,21 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// A history is what is remembered from one look to the next. Thresholds are
-// named by their place in the policy.
+// A history is the state carried from one observation to the next. Thresholds are identified by
+// their index in the policy.
 type history struct {
-	since map[int]time.Time                  // since when a threshold has been crossed
-	acted map[int]bool                       // something was to be done: it lasts until its minimum is reclaimed
-	last  map[v1.NodeConditionType]time.Time // when a condition was last due
+	since map[int]time.Time                  // when each currently crossed threshold was first crossed
+	acted map[int]bool                       // thresholds being acted on, which remain crossed until their minimum reclaim is met
+	last  map[v1.NodeConditionType]time.Time // when each condition was last observed
 }
 
-// A verdict is what follows from one look.
+// A verdict is the outcome of one observation.
 type verdict struct {
-	conditions []v1.NodeConditionType // that the node has, in the order of their names
-	act        []int                  // thresholds about which something is to be done, the most pressing first
+	conditions []v1.NodeConditionType // node conditions, sorted
+	act        []int                  // thresholds to act on, most urgent first
 }
 
-// decide says what follows from what was seen at a moment.
+// decide evaluates the thresholds against observations made at now.
 func (p *Policy) decide(h history, seen observations, now time.Time) (history, verdict) {
 	next := history{since: map[int]time.Time{}, acted: map[int]bool{}, last: map[v1.NodeConditionType]time.Time{}}
 	maps.Copy(next.last, h.last)
@@ -53,14 +53,14 @@ func (p *Policy) decide(h history, seen observations, now time.Time) (history, v
 	return next, v
 }
 
-// crossed reports whether less is left than the threshold says. With reclaim
-// that is to be more by the minimum to reclaim.
+// crossed reports whether less is available than the threshold requires. If reclaim is set, the
+// requirement includes the minimum reclaim.
 func (t threshold) crossed(seen observations, reclaim bool) bool {
 	return t.missing(seen, reclaim) > 0
 }
 
-// missing returns how much has to come free for the threshold not to be
-// crossed; 0 if it is not, or if nothing is known.
+// missing returns how much must be freed to satisfy the threshold. It is 0 if the threshold is not
+// crossed or the signal was not observed.
 func (t threshold) missing(seen observations, reclaim bool) int64 {
 	o, known := seen[t.signal]
 	if !known {
@@ -73,8 +73,8 @@ func (t threshold) missing(seen observations, reclaim bool) int64 {
 	return max(want-o.available, 0)
 }
 
-// stillCrossed reports whether any of those thresholds that are about what t is
-// about, is crossed, their minimum to reclaim included.
+// stillCrossed reports whether any threshold in act with the same node condition as t is crossed,
+// including its minimum reclaim.
 func (p *Policy) stillCrossed(act []int, t threshold, seen observations) bool {
 	return slices.ContainsFunc(act, func(i int) bool {
 		other := p.thresholds[i]

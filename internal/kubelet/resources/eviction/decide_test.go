@@ -12,15 +12,15 @@ import (
 
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// A look is one reading: what is left of signals with a capacity of 1000 each,
-// so long after the first, and what follows.
-type look struct {
+// A step is one observation: its time since the first, the available amount of each signal out of
+// 1000, and the expected verdict.
+type evaluate struct {
 	after time.Duration
 	left  map[Signal]int64
 	want  string // conditions; signals to act on
 }
 
-// TestDecide holds what follows from one reading after another.
+// Each case is a sequence of observations and verdicts.
 func TestDecide(t *testing.T) {
 	type of = map[Signal]int64
 	type by = map[string]string
@@ -30,59 +30,59 @@ func TestDecide(t *testing.T) {
 	const m = time.Minute
 	for name, test := range map[string]struct {
 		settings Settings
-		looks    []look
+		looks    []evaluate
 	}{
-		"nothing is low":      {hard, []look{{0, of{MemoryAvailable: 500}, "; "}}},
-		"exactly at it":       {hard, []look{{0, of{MemoryAvailable: 100}, "; "}}},
-		"just below it":       {hard, []look{{0, of{MemoryAvailable: 99}, "MemoryPressure; memory.available"}}},
-		"not known":           {hard, []look{{0, nil, "; "}}},
-		"no longer known":     {hard, []look{{0, of{MemoryAvailable: 1}, "MemoryPressure; memory.available"}, {m, nil, "MemoryPressure; "}, {6 * m, nil, "; "}}},
-		"a percentage":        {Settings{Hard: by{"nodefs.available": "10%"}}, []look{{0, of{NodeFSAvailable: 100}, "; "}, {m, of{NodeFSAvailable: 99}, "DiskPressure; nodefs.available"}}},
-		"memory of all pods":  {hard, []look{{0, of{AllocatableMemoryAvailable: 99, MemoryAvailable: 500}, "MemoryPressure; allocatableMemory.available"}}},
-		"inodes":              {Settings{Hard: by{"imagefs.inodesFree": "5%"}}, []look{{0, of{ImageFSInodesFree: 49}, "DiskPressure; imagefs.inodesFree"}}},
-		"process identifiers": {Settings{Hard: by{"pid.available": "10"}}, []look{{0, of{PIDAvailable: 9}, "PIDPressure; pid.available"}}},
-		"the filesystem of layers": {Settings{Hard: by{"containerfs.available": "10%", "containerfs.inodesFree": "10%"}}, []look{
+		"nothing is low":      {hard, []evaluate{{0, of{MemoryAvailable: 500}, "; "}}},
+		"exactly at it":       {hard, []evaluate{{0, of{MemoryAvailable: 100}, "; "}}},
+		"just below it":       {hard, []evaluate{{0, of{MemoryAvailable: 99}, "MemoryPressure; memory.available"}}},
+		"not known":           {hard, []evaluate{{0, nil, "; "}}},
+		"no longer known":     {hard, []evaluate{{0, of{MemoryAvailable: 1}, "MemoryPressure; memory.available"}, {m, nil, "MemoryPressure; "}, {6 * m, nil, "; "}}},
+		"a percentage":        {Settings{Hard: by{"nodefs.available": "10%"}}, []evaluate{{0, of{NodeFSAvailable: 100}, "; "}, {m, of{NodeFSAvailable: 99}, "DiskPressure; nodefs.available"}}},
+		"memory of all pods":  {hard, []evaluate{{0, of{AllocatableMemoryAvailable: 99, MemoryAvailable: 500}, "MemoryPressure; allocatableMemory.available"}}},
+		"inodes":              {Settings{Hard: by{"imagefs.inodesFree": "5%"}}, []evaluate{{0, of{ImageFSInodesFree: 49}, "DiskPressure; imagefs.inodesFree"}}},
+		"process identifiers": {Settings{Hard: by{"pid.available": "10"}}, []evaluate{{0, of{PIDAvailable: 9}, "PIDPressure; pid.available"}}},
+		"the filesystem of layers": {Settings{Hard: by{"containerfs.available": "10%", "containerfs.inodesFree": "10%"}}, []evaluate{
 			{0, of{ContainerFSAvailable: 99, ContainerFSInodesFree: 99}, "DiskPressure; containerfs.available containerfs.inodesFree"},
 		}},
-		"memory goes before all others": {
+		"memory comes before all others": {
 			Settings{Hard: by{"pid.available": "10", "nodefs.available": "10", "memory.available": "10"}},
-			[]look{{0, of{PIDAvailable: 1, NodeFSAvailable: 1, MemoryAvailable: 1}, "DiskPressure MemoryPressure PIDPressure; memory.available nodefs.available pid.available"}},
+			[]evaluate{{0, of{PIDAvailable: 1, NodeFSAvailable: 1, MemoryAvailable: 1}, "DiskPressure MemoryPressure PIDPressure; memory.available nodefs.available pid.available"}},
 		},
-		"the condition stays for the transition period": {hard, []look{
+		"the condition stays for the transition period": {hard, []evaluate{
 			{0, of{MemoryAvailable: 50}, "MemoryPressure; memory.available"},
 			{1 * m, of{MemoryAvailable: 500}, "MemoryPressure; "},
 			{4*m + 59*time.Second, of{MemoryAvailable: 500}, "MemoryPressure; "},
 			{5 * m, of{MemoryAvailable: 500}, "; "},
 		}},
-		"the period begins again each time": {hard, []look{
+		"the period begins again each time": {hard, []evaluate{
 			{0, of{MemoryAvailable: 50}, "MemoryPressure; memory.available"},
 			{3 * m, of{MemoryAvailable: 50}, "MemoryPressure; memory.available"},
 			{7 * m, of{MemoryAvailable: 500}, "MemoryPressure; "},
 			{8 * m, of{MemoryAvailable: 500}, "; "},
 		}},
-		"a soft one waits, its condition does not": {soft, []look{
+		"a soft one waits, its condition does not": {soft, []evaluate{
 			{0, of{MemoryAvailable: 150}, "MemoryPressure; "},
 			{1 * m, of{MemoryAvailable: 150}, "MemoryPressure; "},
 			{2 * m, of{MemoryAvailable: 150}, "MemoryPressure; memory.available(soft)"},
 		}},
-		"a soft one that was not crossed for a moment waits anew": {soft, []look{
+		"a soft one that was not crossed for a moment waits again": {soft, []evaluate{
 			{0, of{MemoryAvailable: 150}, "MemoryPressure; "},
 			{1 * m, of{MemoryAvailable: 250}, "MemoryPressure; "},
 			{2 * m, of{MemoryAvailable: 150}, "MemoryPressure; "},
 			{4 * m, of{MemoryAvailable: 150}, "MemoryPressure; memory.available(soft)"},
 		}},
-		"a hard one does not wait for a soft one": {soft, []look{
+		"a hard one does not wait for a soft one": {soft, []evaluate{
 			{0, of{MemoryAvailable: 150}, "MemoryPressure; "},
 			{time.Second, of{MemoryAvailable: 50}, "MemoryPressure; memory.available"},
 			{3 * m, of{MemoryAvailable: 50}, "MemoryPressure; memory.available memory.available(soft)"},
 		}},
-		"reached only with the minimum to reclaim": {reclaim, []look{
+		"reached only with the minimum to reclaim": {reclaim, []evaluate{
 			{0, of{NodeFSAvailable: 99}, "DiskPressure; nodefs.available"},
 			{m, of{NodeFSAvailable: 149}, "DiskPressure; nodefs.available"},
 			{2 * m, of{NodeFSAvailable: 150}, "DiskPressure; "},
 			{3 * m, of{NodeFSAvailable: 149}, "DiskPressure; "},
 		}},
-		"the minimum does not count before": {reclaim, []look{{0, of{NodeFSAvailable: 120}, "; "}}},
+		"the minimum does not count before": {reclaim, []evaluate{{0, of{NodeFSAvailable: 120}, "; "}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, err := Parse(test.settings)
@@ -90,11 +90,11 @@ func TestDecide(t *testing.T) {
 				t.Fatal(err)
 			}
 			var h history
-			for i, look := range test.looks {
+			for i, evaluate := range test.looks {
 				var v verdict
-				h, v = p.decide(h, readings(look.left), epoch.Add(look.after))
-				if got := written(&p, v); got != look.want {
-					t.Errorf("look %d: %q, want %q", i, got, look.want)
+				h, v = p.decide(h, readings(evaluate.left), epoch.Add(evaluate.after))
+				if got := written(&p, v); got != evaluate.want {
+					t.Errorf("look %d: %q, want %q", i, got, evaluate.want)
 				}
 			}
 		})
@@ -124,8 +124,7 @@ func written(p *Policy, v verdict) string {
 	return fmt.Sprintf("%s; %s", strings.Join(conditions, " "), strings.Join(act, " "))
 }
 
-// TestStillCrossed holds that after room was made only what it was made for
-// counts.
+// After a reclaim, only thresholds with the same node condition count.
 func TestStillCrossed(t *testing.T) {
 	p, err := Parse(Settings{
 		Hard:           map[string]string{"nodefs.available": "100", "nodefs.inodesFree": "100", "memory.available": "100"},
@@ -156,7 +155,7 @@ func TestStillCrossed(t *testing.T) {
 	}
 }
 
-// TestSignals holds what each signal is about.
+// Each signal maps to its resource and node condition.
 func TestSignals(t *testing.T) {
 	got := map[Signal][2]string{}
 	for _, s := range signals {

@@ -1,21 +1,19 @@
-// Package eviction keeps a node from running out of memory, disk or process
-// identifiers: it says which of them are low, gives back what nobody needs, and
-// at last ends pods. It also ends pods that have more on disk than their limits
-// allow.
+// Package eviction protects the node from running out of memory, disk space or PIDs. It reports
+// pressure conditions, reclaims unused resources and, as a last resort, evicts pods. It also evicts
+// pods that exceed their ephemeral storage limits.
 //
-// It reads how full the machine and its filesystems are, what pods use while
-// that matters, and, of pods, only those that their workers keep running. It
-// tells the statuses why a pod ends and asks its worker to end it. Its rules are
-// the upstream kubelet's eviction manager's, but for these:
+// It observes the host and its filesystems, and measures running pods only when necessary. To evict
+// a pod, it records the reason in the pod's status and asks the pod's worker to kill it. The rules
+// are those of the upstream eviction manager, with these exceptions:
 //
-//   - What could not be read is not acted upon: a pod of whose use nothing is
-//     known stays.
-//   - Because of a disk, pods go only if what they have on it is enough to cure
-//     it. A disk that others have filled takes no pod with it.
-//   - A static pod goes like any other, unless its priority is critical: on a node
-//     of static pods nobody would go otherwise.
+//   - Missing stats never cause an eviction: a pod of unknown usage is retained.
+//   - Under disk pressure, pods are evicted only if that can free enough space.
+//   - Static pods are evicted like any other, unless their priority is critical.
 //
-// One goroutine looks and acts. What it says may be asked from any.
+// Without the last rule, a node that runs only static pods could never evict.
+//
+// Goroutines: Run observes and evicts on a timer, and starts no others. Conditions and Problems are
+// safe for concurrent use.
 package eviction
 
 import (
@@ -36,89 +34,89 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// machine says how full the node is. The calls read anew and do not block.
+// machine provides the host's resource usage. Calls read current values and do not block.
 type machine interface {
-	// Free returns the memory and the process identifiers.
+	// Free returns memory and PID usage.
 	Free() (stats.NodeStats, error)
-	// Filesystem returns the filesystem that holds path, and its device.
+	// Filesystem returns the stats and device number of the filesystem that holds path.
 	Filesystem(path string) (fs stats.FsStats, device uint64, err error)
 }
 
-// runtime is the container runtime. Calls end with their context.
+// runtime is the container runtime. Calls return when their context is done.
 type runtime interface {
 	ImageFS(ctx context.Context) (*runtimeapi.ImageFsInfoResponse, error)
-	// ContainerStats returns what the containers that run use.
+	// ContainerStats returns the usage of running containers.
 	ContainerStats(ctx context.Context) ([]*runtimeapi.ContainerStats, error)
 }
 
-// cgroups are those of pods.
+// cgroups reads pod cgroups.
 type cgroups interface {
-	// Usage returns the working set in bytes, and the number of processes, of a pod.
+	// Usage returns a pod's working set in bytes and its number of processes.
 	Usage(uid types.UID) (workingSet, processes uint64, err error)
-	// WorkingSet returns the working set in bytes of all pods.
+	// WorkingSet returns the working set of all pods, in bytes.
 	WorkingSet() (uint64, error)
 }
 
-// logFolders are those of pods.
-type logFolders interface {
-	// LogUsage returns what a pod's logs take, by container. It ends with ctx, and
-	// returns then what it has counted.
+// logDirs measures pod logs.
+type logDirs interface {
+	// LogUsage returns the disk usage of a pod's logs, by container. If ctx is done first, it
+	// returns a partial result.
 	LogUsage(ctx context.Context, pod *v1.Pod) (map[string]stats.FsStats, error)
 }
 
-// analyzer knows what is in volumes.
+// analyzer provides volume usage.
 type analyzer interface {
-	// Refresh has the emptyDirs of pods measured whose figures are older than age, and
-	// waits for that until ctx is done.
+	// Refresh measures those emptyDirs of pods whose stats are older than age, and waits for the
+	// results until ctx is done.
 	Refresh(ctx context.Context, age time.Duration, pods ...*v1.Pod)
-	// Volumes returns what is known of a pod's volumes. It does not block.
+	// Volumes returns the cached stats of a pod's volumes. It does not block.
 	Volumes(pod *v1.Pod) []podvolumes.Measurement
 }
 
-// workers run the pods. None of the calls blocks.
+// workers are the pod workers. Calls do not block.
 type workers interface {
 	Update(req lifecycle.Request)
 	Snapshot() []lifecycle.Info
 }
 
-// statuses keep why a pod has ended. The call does not block.
+// statuses records why a pod was terminated. It does not block.
 type statuses interface {
 	SetKillReason(uid types.UID, reason, message string, disrupted bool)
 }
 
-// Config holds what a Manager needs. Required but what says otherwise.
+// Config configures a Manager. Fields are required unless noted otherwise.
 type Config struct {
 	Policy  Policy
-	Dir     string // the kubelet's folder: its filesystem is nodefs
+	Dir     string // the kubelet's root directory, whose filesystem is nodefs
 	Machine machine
 	Runtime runtime
 	Cgroups cgroups
-	// PodMemory is how many bytes all pods together may have. 0: all of the machine's.
+	// PodMemory is the memory limit of all pods together, in bytes. 0 means all of the host's
+	// memory.
 	PodMemory int64
-	Logs      logFolders
+	Logs      logDirs
 	Volumes   analyzer
 	Workers   workers
 	Statuses  statuses
 
-	// Images removes the images, and Containers what is left of the containers,
-	// that nobody needs. They may block, and are called from one goroutine.
+	// Images removes unused images and Containers removes exited containers. They may block, and
+	// are called from one goroutine.
 	Images, Containers func(ctx context.Context) error
-	// Changed is called after the conditions have changed, and must not block.
+	// Changed is called after the conditions change. It must not block.
 	Changed func()
-	// Known is closed once all pods that run are known. Nothing is done about what is
-	// low before, or before one Period is over: a source may not answer for long.
-	// Nil: they are known.
+	// Known is closed once all running pods are known. Run only observes until then, but waits at
+	// most one Period, since a pod source may be down for long. Optional.
 	Known <-chan struct{}
 
 	Recorder record.EventRecorder
-	Node     *v1.ObjectReference // which events are about
+	Node     *v1.ObjectReference // the object of events
 	Metrics  prometheus.Registerer
 	Log      *slog.Logger
 
-	Period              time.Duration // between two looks; default 10 s, as upstream's
-	Timeout             time.Duration // of one question to the runtime; default 5 s
-	CleanupTimeout      time.Duration // how long, beyond its grace period, a pod's end is waited for before the next look; default 30 s, as upstream's
-	CleanupPollInterval time.Duration // between two looks whether it has ended; default 1 s, as upstream's
+	Period              time.Duration // interval between observations; default 10s, as upstream
+	Timeout             time.Duration // for each runtime call; default 5s
+	CleanupTimeout      time.Duration // how long to wait, beyond the grace period, for an evicted pod to terminate; default 30s, as upstream
+	CleanupPollInterval time.Duration // polling interval during that wait; default 1s, as upstream
 }
 
 func (c Config) withDefaults() Config {
@@ -129,49 +127,50 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Manager watches over one node.
+// A Manager monitors one node and evicts its pods.
 type Manager struct {
 	cfg     Config
 	metrics metrics
 
-	// The loop's own, without a lock.
-	history history
-	mounts  mounts            // as the runtime last said
-	unread  map[string]string // what could not be read last time, and why
+	// Owned by Run, without a lock.
+	history    history
+	mounts     mounts            // as last reported by the runtime
+	lastErrors map[string]string // last error of each failing source
 
 	mu struct {
 		sync.Mutex
 		conditions []v1.NodeConditionType
-		low        []string // what is low
-		trouble    string   // why that stays so; empty: nothing is low, or something is done
+		low        []string // descriptions of the crossed thresholds
+		unrelieved string   // why the pressure cannot be relieved, or ""
 	}
 }
 
-// New returns a Manager that does nothing until Run.
+// New returns a Manager. Call Run to start it.
 func New(cfg Config) *Manager {
-	m := &Manager{cfg: cfg.withDefaults(), metrics: newMetrics(), unread: map[string]string{}}
+	m := &Manager{cfg: cfg.withDefaults(), metrics: newMetrics(), lastErrors: map[string]string{}}
 	m.metrics.register(cfg.Metrics)
 	return m
 }
 
-// Run looks once a period, and at once after a pod has ended, until ctx is done.
+// Run evaluates the thresholds once per period, and immediately after an evicted pod has
+// terminated, until ctx is done.
 func (m *Manager) Run(ctx context.Context) error {
 	if m.cfg.Known != nil {
-		m.look(ctx)
-		m.pause(ctx, m.cfg.Known)
+		m.evaluate(ctx)
+		m.sleep(ctx, m.cfg.Known)
 	}
 	for ctx.Err() == nil {
-		if ended := m.round(ctx); len(ended) > 0 {
-			m.waitForEnd(ctx, ended)
+		if victims := m.round(ctx); len(victims) > 0 {
+			m.waitForCleanup(ctx, victims)
 			continue
 		}
-		m.pause(ctx, nil)
+		m.sleep(ctx, nil)
 	}
 	return nil
 }
 
-// pause waits for a period, or until early is closed.
-func (m *Manager) pause(ctx context.Context, early <-chan struct{}) {
+// sleep waits for one period, or until early is closed.
+func (m *Manager) sleep(ctx context.Context, early <-chan struct{}) {
 	timer := time.NewTimer(m.cfg.Period)
 	defer timer.Stop()
 	select {
@@ -181,20 +180,21 @@ func (m *Manager) pause(ctx context.Context, early <-chan struct{}) {
 	}
 }
 
-// Conditions returns which of MemoryPressure, DiskPressure and PIDPressure the
-// node has. The caller must not change it.
+// Conditions returns which of MemoryPressure, DiskPressure and PIDPressure the node has. The caller
+// must not modify the result.
 func (m *Manager) Conditions() []v1.NodeConditionType {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.conditions
 }
 
-// Problems returns what is low, and why nothing is done about it, for people.
+// Problems describes the crossed thresholds and, if applicable, why the pressure cannot be
+// relieved.
 func (m *Manager) Problems() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.mu.trouble != "" {
-		return []string{m.mu.trouble}
+	if m.mu.unrelieved != "" {
+		return []string{m.mu.unrelieved}
 	}
 	return m.mu.low
 }

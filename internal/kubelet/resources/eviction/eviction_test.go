@@ -26,39 +26,38 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// Where things are in the tests.
+// Paths used in the tests.
 const (
 	nodeDir  = "/kubelet"
 	imageDir = "/images"
 )
 
-// A host is a machine of 1000 bytes of memory, disks of 1000 bytes and 1000
-// inodes and 1000 process identifiers, with its runtime and its pods. What a pod
-// has is given back when it has ended.
+// A host fakes a node, its runtime and its pods. It has 1000 bytes of memory, 1000 PIDs, and disks
+// of 1000 bytes and 1000 inodes. A pod's resources are released when it terminates.
 type host struct {
 	mu       sync.Mutex
-	memory   int64 // that no pod has
-	others   int64 // bytes of the node's disk that no pod has
-	unused   int64 // bytes of the images' disk that are unused images'
-	dead     int64 // bytes of the images' disk that are dead containers'
+	memory   int64 // used outside pods
+	others   int64 // bytes of nodefs used outside pods
+	unused   int64 // bytes of imagefs used by unused images
+	dead     int64 // bytes of imagefs used by exited containers
 	devices  map[string]uint64
 	pods     map[types.UID]*hosted
 	readErr  error
 	statsErr error
 	imageErr error
-	slow     time.Duration // how long a pod takes to end
+	slow     time.Duration // how long a pod takes to terminate
 	log      []string
-	counted  map[string]int // how often the volumes of a pod were
-	counting time.Duration  // how long that takes
+	counted  map[string]int // number of volume measurements, by pod
+	counting time.Duration  // duration of a measurement
 }
 
 // A hosted is a pod on the host.
 type hosted struct {
 	subject
 	state  lifecycle.State
-	leaves int64                    // bytes of its layer that stay when it has ended
-	known  []podvolumes.Measurement // of its volumes
-	stale  bool                     // what is known of them
+	leaves int64                    // bytes of its layer that remain after termination
+	known  []podvolumes.Measurement // cached volume stats
+	stale  bool                     // whether those stats are stale
 }
 
 func newHost(subjects ...subject) *host {
@@ -77,7 +76,7 @@ func (h *host) do(f func()) {
 
 func (h *host) say(format string, args ...any) { h.log = append(h.log, fmt.Sprintf(format, args...)) }
 
-// sum adds up what the pods that have not ended use of a signal.
+// sum returns the total usage of a signal by pods that have not terminated.
 func (h *host) sum(s Signal, l layout) int64 {
 	var n int64
 	for _, p := range h.pods {
@@ -176,7 +175,7 @@ func (h *host) LogUsage(_ context.Context, pod *v1.Pod) (map[string]stats.FsStat
 	return found, nil
 }
 
-// Refresh has what volumes have now become known.
+// Refresh caches the current usage of the pods' volumes.
 func (h *host) Refresh(ctx context.Context, _ time.Duration, pods ...*v1.Pod) {
 	h.mu.Lock()
 	counting := h.counting
@@ -245,7 +244,7 @@ func (h *host) removeContainers(context.Context) error {
 	return nil
 }
 
-// A rig is a Manager that runs on a host.
+// A rig is a Manager running on a fake host.
 type rig struct {
 	*Manager
 	t       *testing.T
@@ -276,8 +275,7 @@ func startKnown(t *testing.T, h *host, settings Settings, known <-chan struct{})
 	return r
 }
 
-// after lets time pass, and holds what happened meanwhile and what the node has
-// then.
+// after advances the clock, then checks the actions taken and the node's conditions.
 func (r *rig) after(d time.Duration, conditions string, want ...string) {
 	r.t.Helper()
 	time.Sleep(d)
@@ -304,7 +302,7 @@ func hard(pairs ...string) Settings {
 
 func TestMemoryIsLow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newHost(subjectOf("big", memory(100)), subjectOf("small", memory(50)), subjectOf("asked", asks(v1.ResourceMemory, 200), memory(150)))
+		h := newHost(subjectOf("big", memory(100)), subjectOf("small", memory(50)), subjectOf("asked", requests(v1.ResourceMemory, 200), memory(150)))
 		r := start(t, h, hard("memory.available", "100"))
 		r.after(time.Minute, "")
 		h.do(func() { h.memory = 650 })
@@ -317,7 +315,7 @@ func TestMemoryIsLow(t *testing.T) {
 		if e := <-r.events.Events; !strings.HasPrefix(e, "Warning Evicted The node was low on resource: memory. Threshold quantity: 100, available: 50. Container c was using 100, request is 0") {
 			t.Errorf("event %q", e)
 		}
-		const want = `# HELP kubelet_evictions Pods that were evicted, by the signal because of which.
+		const want = `# HELP kubelet_evictions Number of evicted pods, by eviction signal.
 # TYPE kubelet_evictions counter
 kubelet_evictions{eviction_signal="memory.available"} 1
 `
@@ -330,8 +328,8 @@ kubelet_evictions{eviction_signal="memory.available"} 1
 	})
 }
 
-// TestOneAfterTheOther holds that no second pod goes before the first has ended,
-// and that the next look comes at once then.
+// A second pod is not evicted until the first has terminated, and the next round then starts
+// immediately.
 func TestOneAfterTheOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(subjectOf("a", memory(90)), subjectOf("b", memory(80)), subjectOf("c", memory(70)), subjectOf("critical", priority(2_000_000_000), memory(100)))
@@ -344,8 +342,8 @@ func TestOneAfterTheOther(t *testing.T) {
 	})
 }
 
-// TestPodsAreNotKnownYet holds that an agent that starts says at once what is low,
-// but does not judge pods before it knows them, unless that takes too long.
+// At startup, pressure is reported immediately, but eviction waits until the pods are known or a
+// period has passed.
 func TestPodsAreNotKnownYet(t *testing.T) {
 	for name, answers := range map[string]bool{"known in a while": true, "a source does not answer": false} {
 		t.Run(name, func(t *testing.T) {
@@ -355,8 +353,8 @@ func TestPodsAreNotKnownYet(t *testing.T) {
 				known := make(chan struct{})
 				r := startKnown(t, h, hard("memory.available", "100"), known)
 				r.after(3*time.Second, "MemoryPressure", "changed")
-				if faults := r.Problems(); len(faults) != 1 || strings.Contains(faults[0], "no pod") {
-					t.Errorf("faults %q", faults)
+				if problems := r.Problems(); len(problems) != 1 || strings.Contains(problems[0], "no pod") {
+					t.Errorf("problems %q", problems)
 				}
 				s := subjectOf("big", memory(40))
 				h.do(func() { h.pods[s.pod.UID] = &hosted{subject: s, state: lifecycle.Syncing} })
@@ -371,24 +369,22 @@ func TestPodsAreNotKnownYet(t *testing.T) {
 	}
 }
 
-// TestOneThingIsHopeless holds that what no pod can cure does not keep the node
-// from doing something about the rest.
-func TestOneThingIsHopeless(t *testing.T) {
+// Pressure that no eviction can relieve does not block action on other signals.
+func TestUnrelievablePressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(subjectOf("forks", processes(300)), subjectOf("calm", processes(10)))
 		h.others, h.slow = 950, 2*time.Second
 		r := start(t, h, hard("nodefs.available", "100", "pid.available", "750"))
 		r.after(time.Second, "DiskPressure PIDPressure", "changed", "remove containers", "Evicted forks disrupted=true", "kill forks in 1s")
 		r.after(10*time.Second, "DiskPressure PIDPressure", "remove containers")
-		if faults := r.Problems(); len(faults) != 1 || !strings.Contains(faults[0], "nodefs.available is 50, less than 100: no pod that may be evicted uses any of it") {
-			t.Errorf("faults %q", faults)
+		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0], "nodefs.available is 50, less than 100: no evictable pod uses this resource") {
+			t.Errorf("problems %q", problems)
 		}
 	})
 }
 
-// TestAPodThatDoesNotEnd holds that one that does not end is not asked again,
-// and in time another one goes.
-func TestAPodThatDoesNotEnd(t *testing.T) {
+// A pod that does not terminate is not evicted twice, and after a timeout another pod is.
+func TestPodDoesNotTerminate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(subjectOf("a", memory(90)), subjectOf("b", memory(80)))
 		h.slow = time.Hour
@@ -397,8 +393,8 @@ func TestAPodThatDoesNotEnd(t *testing.T) {
 		r.after(31*time.Second, "MemoryPressure", "changed", "Evicted a disrupted=true", "kill a in 1s")
 		r.after(time.Second, "MemoryPressure", "Evicted b disrupted=true", "kill b in 1s")
 		r.after(10*time.Minute, "MemoryPressure")
-		if faults := r.Problems(); len(faults) != 1 || !strings.Contains(faults[0], "memory.available is 30, less than 50: no pod that may be evicted uses any of it") {
-			t.Errorf("faults %q", faults)
+		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0], "memory.available is 30, less than 50: no evictable pod uses this resource") {
+			t.Errorf("problems %q", problems)
 		}
 		time.Sleep(time.Hour)
 	})
@@ -428,7 +424,7 @@ func TestDiskIsLow(t *testing.T) {
 	}{
 		"unused images are enough":                           {true, func(h *host) { h.unused = 500 }, []string{"changed", "remove containers", "remove images"}},
 		"dead containers are enough, where images are apart": {false, func(h *host) { h.dead = 920 }, []string{"changed", "remove containers", "remove images"}},
-		"the one that grows goes": {
+		"the growing pod is evicted": {
 			true, func(h *host) { h.others, h.unused = 250, 10 },
 			[]string{"changed", "remove containers", "remove images", "Evicted grows disrupted=true", "kill grows in 1s"},
 		},
@@ -459,24 +455,23 @@ func TestDiskIsLow(t *testing.T) {
 				h.do(func() { test.change(h) })
 				r.after(19*time.Second, "DiskPressure", test.want...)
 				r.after(time.Minute, "DiskPressure")
-				if faults := r.Problems(); len(faults) != 0 {
-					t.Errorf("faults %q", faults)
+				if problems := r.Problems(); len(problems) != 0 {
+					t.Errorf("problems %q", problems)
 				}
 			})
 		})
 	}
 }
 
-// TestADiskThatOthersFilled holds that no pod goes when that would not help: all
-// of them have too little on the disk.
+// No pod is evicted if all pods together cannot free enough disk space.
 func TestADiskThatOthersFilled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(subjectOf("a", volume(20, 1)), subjectOf("b", logs(20, 1)))
 		r := start(t, h, hard("nodefs.available", "10%"))
 		h.do(func() { h.others = 940 }) // 20 left, 80 are missing
 		r.after(11*time.Second, "DiskPressure", "changed", "remove containers")
-		if faults := r.Problems(); len(faults) != 1 || !strings.Contains(faults[0], "nodefs.available is 20, less than 100: all pods that may be evicted have only 40 on it") {
-			t.Errorf("faults %q", faults)
+		if problems := r.Problems(); len(problems) != 1 || !strings.Contains(problems[0], "nodefs.available is 20, less than 100: evictable pods use only 40 of this filesystem") {
+			t.Errorf("problems %q", problems)
 		}
 		h.do(func() { h.others = 900 }) // 60 left, 40 are missing
 		r.after(10*time.Second, "DiskPressure",
@@ -493,20 +488,19 @@ func TestProcessesAreLow(t *testing.T) {
 	})
 }
 
-// TestNothingIsDoneByWhatIsNotKnown holds that readings that fail cost no pod
-// and that what was known of it is not acted upon.
-func TestNothingIsDoneByWhatIsNotKnown(t *testing.T) {
+// Failed reads cause no eviction, and earlier values are not acted on.
+func TestMissingStats(t *testing.T) {
 	failed := errors.New("failed")
 	for name, test := range map[string]struct {
 		settings Settings
 		fail     func(h *host)
-		want     []string // before it works again
+		want     []string // until reads succeed again
 	}{
-		"the machine":        {hard("memory.available", "999"), func(h *host) { h.readErr = failed }, nil},
-		"where images are":   {hard("imagefs.available", "999"), func(h *host) { h.imageErr = failed }, nil},
-		"the pods":           {hard("memory.available", "999"), func(h *host) { h.pods["a"].usage = nil }, []string{"changed"}},
-		"what was written":   {hard("imagefs.available", "999"), func(h *host) { h.statsErr = failed }, []string{"changed", "remove containers", "remove images"}},
-		"what is in folders": {hard("nodefs.available", "999"), func(h *host) { h.pods["a"].usage, h.others = nil, 500 }, []string{"changed", "remove containers"}},
+		"the machine":      {hard("memory.available", "999"), func(h *host) { h.readErr = failed }, nil},
+		"where images are": {hard("imagefs.available", "999"), func(h *host) { h.imageErr = failed }, nil},
+		"the pods":         {hard("memory.available", "999"), func(h *host) { h.pods["a"].usage = nil }, []string{"changed"}},
+		"what was written": {hard("imagefs.available", "999"), func(h *host) { h.statsErr = failed }, []string{"changed", "remove containers", "remove images"}},
+		"directory usage":  {hard("nodefs.available", "999"), func(h *host) { h.pods["a"].usage, h.others = nil, 500 }, []string{"changed", "remove containers"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -533,7 +527,7 @@ func TestNothingIsDoneByWhatIsNotKnown(t *testing.T) {
 	}
 }
 
-// TestNoThresholds holds that a node without any does nothing.
+// A node without thresholds never evicts.
 func TestNoThresholds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(subjectOf("a", memory(10)))

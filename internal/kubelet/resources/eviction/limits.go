@@ -13,50 +13,50 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// What a pod can go beyond, as the metric names it.
+// Values of the eviction_signal label for storage limits.
 const (
 	emptyDirLimit  = "emptydirfs.limit"
 	podLimit       = "ephemeralpodfs.limit"
 	containerLimit = "ephemeralcontainerfs.limit"
 )
 
-// evictOverLimits ends every pod that has more on disk than it may have.
-func (m *Manager) evictOverLimits(ctx context.Context, l layout) []ending {
-	var bounded []*v1.Pod
+// evictOverLimits evicts every pod that exceeds an ephemeral storage limit.
+func (m *Manager) evictOverLimits(ctx context.Context, l layout) []evicted {
+	var limited []*v1.Pod
 	for _, pod := range m.running() {
-		if isBounded(pod) && !staticpod.IsCritical(pod) {
-			bounded = append(bounded, pod)
+		if hasStorageLimit(pod) && !staticpod.IsCritical(pod) {
+			limited = append(limited, pod)
 		}
 	}
-	if len(bounded) == 0 {
+	if len(limited) == 0 {
 		return nil
 	}
-	m.refresh(ctx, bounded)
+	m.refresh(ctx, limited)
 	containers, err := m.containers(ctx)
-	m.note("containers", err)
-	var ended []ending
-	for _, pod := range bounded {
-		usage := stats.PodStats{Containers: containers[pod.UID]} // unknown layers: it uses at least the rest
+	m.logChange("containers", err)
+	var victims []evicted
+	for _, pod := range limited {
+		usage := stats.PodStats{Containers: containers[pod.UID]} // without layer stats, the rest is a lower bound
 		err := m.measureDisk(ctx, pod, &usage)
 		if err != nil || ctx.Err() != nil {
 			continue
 		}
 		if signal, text := overLimit(pod, &usage, l); signal != "" {
-			ended = append(ended, m.evict(pod, eviction{signal: signal, grace: minGrace, message: text}))
+			victims = append(victims, m.evict(pod, eviction{signal: signal, grace: minGrace, message: text}))
 		}
 	}
-	return ended
+	return victims
 }
 
-// isBounded reports whether a pod says how much it may have on disk.
-func isBounded(pod *v1.Pod) bool {
+// hasStorageLimit reports whether a pod has an ephemeral storage or emptyDir limit.
+func hasStorageLimit(pod *v1.Pod) bool {
 	for i := range pod.Spec.Volumes {
 		if podvolumes.DiskLimit(&pod.Spec.Volumes[i]) != nil {
 			return true
 		}
 	}
-	_, bounded := limitOf(pod)
-	return bounded
+	_, limited := limitOf(pod)
+	return limited
 }
 
 func limitOf(pod *v1.Pod) (resource.Quantity, bool) {
@@ -64,8 +64,8 @@ func limitOf(pod *v1.Pod) (resource.Quantity, bool) {
 	return limit, ok
 }
 
-// overLimit returns by which of its limits a pod has too much on disk, in the
-// metric's words, and says so in upstream's; empty: by none.
+// overLimit returns the metric label and upstream's message for the first storage limit that a pod
+// exceeds, or empty strings.
 func overLimit(pod *v1.Pod, u *stats.PodStats, l layout) (signal, text string) {
 	var all int64
 	for i := range u.VolumeStats {

@@ -59,7 +59,7 @@ func TestOverLimit(t *testing.T) {
 		"its layer does not count where images are apart": {subjectOf("p", sidecarMayHave(100), layer(80, 1), logs(21, 1)), ownImages, "", "", false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := isBounded(test.subject.pod); got == test.unbounded {
+			if got := hasStorageLimit(test.subject.pod); got == test.unbounded {
 				t.Errorf("bounded: %v", got)
 			}
 			signal, text := overLimit(test.subject.pod, test.subject.usage, test.layout)
@@ -70,8 +70,8 @@ func TestOverLimit(t *testing.T) {
 	}
 }
 
-// TestLimits holds that pods over their limits go, all at once, though nothing is
-// low, and that nobody measures the volumes of the others.
+// Pods over their limits are all evicted at once, even without node pressure. The volumes of pods
+// without limits are not measured.
 func TestLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(
@@ -93,9 +93,8 @@ func TestLimits(t *testing.T) {
 	})
 }
 
-// TestLimitsByFiguresOfNow holds that no pod goes by figures that are stale or not there,
-// and that those that take long hold up nothing.
-func TestLimitsByFiguresOfNow(t *testing.T) {
+// Stale or missing stats cause no eviction, and slow measurements do not block a round.
+func TestLimitsUseCurrentStats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost(subjectOf("stale", volume(900, 1), emptyDirOf("v", 100, "")), subjectOf("slow", memory(10), volume(50, 1), emptyDirOf("v", 10, "")))
 		h.pods["stale"].stale, h.counting = true, time.Hour

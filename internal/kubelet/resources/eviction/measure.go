@@ -14,30 +14,29 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 )
 
-// emptyDir is the volumes' source that counts; ConfigMaps, which do too upstream, are
-// files of the kubelet's.
+// emptyDir is the only volume source that counts. Upstream also counts ConfigMap volumes, but the
+// kubelet writes those, not the pod.
 const emptyDir = "emptyDir"
 
-// staleAfter is how old the runtime's figures may be: it takes them every ten
-// seconds.
+// staleAfter is the maximum age of the runtime's stats, which it refreshes every ten seconds.
 const staleAfter = time.Minute
 
-// How long new figures of all pods' volumes are waited for, and the logs of one counted:
-// what is not known by then is left to the next look.
+// Timeouts for refreshing the volume stats of all pods and for measuring the logs of one. Anything
+// unknown by then is left to the next round.
 const (
-	refreshLimit = 10 * time.Second
-	logLimit     = 5 * time.Second
+	refreshTimeout = 10 * time.Second
+	logTimeout     = 5 * time.Second
 )
 
-// measure reads what pods use of a resource, and what their containers do. A pod
-// of which that is not known is left out.
+// measure returns the usage of pods and their containers for a signal. It omits pods whose usage is
+// unknown.
 func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Pod) map[types.UID]stats.PodStats {
 	all := map[types.UID]stats.PodStats{}
 	containers, err := m.containers(ctx)
-	m.note("containers", err)
+	m.logChange("containers", err)
 	_, layers := l.holds(s)
 	if err != nil && s.isDisk() && layers {
-		return all // what they have written is not known
+		return all // the usage of writable layers is unknown
 	}
 	if s.isDisk() {
 		m.refresh(ctx, pods)
@@ -51,7 +50,7 @@ func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Po
 			err = m.measureCgroup(pod, &usage)
 		}
 		if err != nil {
-			m.cfg.Log.Debug("a pod's use is not known, it is not evicted by it", "pod", pod.Namespace+"/"+pod.Name, "podUID", pod.UID, "err", err)
+			m.cfg.Log.Debug("cannot measure pod; excluding it from eviction", "pod", pod.Namespace+"/"+pod.Name, "podUID", pod.UID, "err", err)
 			continue
 		}
 		all[pod.UID] = usage
@@ -69,17 +68,17 @@ func (m *Manager) measureCgroup(pod *v1.Pod, usage *stats.PodStats) error {
 	return nil
 }
 
-// refresh has pods' volumes measured that were not since the last look.
+// refresh measures the pods' volumes whose stats predate the last round.
 func (m *Manager) refresh(ctx context.Context, pods []*v1.Pod) {
-	ctx, cancel := context.WithTimeout(ctx, refreshLimit)
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	m.cfg.Volumes.Refresh(ctx, m.cfg.Period/2, pods...)
 }
 
-// measureDisk adds what a pod has on disk beside layers: at least that, if the figures
-// of a volume are stale or not there yet.
+// measureDisk adds a pod's log and volume usage. The result is a lower bound if a volume's stats
+// are stale or missing.
 func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, usage *stats.PodStats) error {
-	ctx, cancel := context.WithTimeout(ctx, logLimit)
+	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	logs, err := m.cfg.Logs.LogUsage(ctx, pod)
 	if err != nil {
@@ -99,20 +98,20 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, usage *stats.Pod
 				usage.Containers[i].Logs, found = &fs, true
 			}
 		}
-		if !found { // it does not run now
+		if !found { // the container is not running
 			usage.Containers = append(usage.Containers, stats.ContainerStats{Name: name, Logs: &fs})
 		}
 	}
 	return nil
 }
 
-// containers returns what the runtime knows of the containers that run, by pod.
+// containers returns the runtime's stats of running containers, by pod.
 func (m *Manager) containers(ctx context.Context) (map[types.UID][]stats.ContainerStats, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
 	list, err := m.cfg.Runtime.ContainerStats(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("ask what containers use: %w", err)
+		return nil, fmt.Errorf("get container stats: %w", err)
 	}
 	all := map[types.UID][]stats.ContainerStats{}
 	now := time.Now()

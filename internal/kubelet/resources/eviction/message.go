@@ -10,8 +10,7 @@ import (
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
-// Annotations of the event Evicted, upstream's: what others read instead of its
-// message.
+// Upstream's annotations on the Evicted event: the machine-readable form of its message.
 const (
 	offendingContainers      = "offending_containers"
 	offendingContainersUsage = "offending_containers_usage"
@@ -20,8 +19,8 @@ const (
 	starvedResource          = "starved_resource"
 )
 
-// message says, in upstream's words, why a pod goes: what is low, and which of
-// its containers use more than they asked for.
+// message returns upstream's eviction message and annotations: which resource is low, and which
+// containers exceed their requests.
 func message(t threshold, o observation, c candidate) (text string, annotations map[string]string) {
 	name := t.signal.resource()
 	var b strings.Builder
@@ -30,9 +29,9 @@ func message(t threshold, o observation, c candidate) (text string, annotations 
 	annotations = map[string]string{}
 
 	if name == v1.ResourceMemory && resourcehelper.IsPodLevelResourcesSet(c.pod) {
-		if asked, ok := c.pod.Spec.Resources.Requests[name]; ok {
+		if request, ok := c.pod.Spec.Resources.Requests[name]; ok {
 			used := resource.NewQuantity(c.used, resource.BinarySI)
-			fmt.Fprintf(&b, "Pod %s was using %s, request is %s, has larger consumption of %v. ", c.pod.Name, used, &asked, name)
+			fmt.Fprintf(&b, "Pod %s was using %s, request is %s, has larger consumption of %v. ", c.pod.Name, used, &request, name)
 			annotations[offendingPod], annotations[offendingPodUsage] = c.pod.Name, used.String()
 		}
 	}
@@ -40,12 +39,12 @@ func message(t threshold, o observation, c candidate) (text string, annotations 
 	for i := range c.usage.Containers {
 		u := &c.usage.Containers[i]
 		used, known := containerUses(name, u)
-		asked, ours := requestOf(c.pod, u.Name, name)
-		if !ours || !known || used <= asked.Value() {
+		request, hasSpec := requestOf(c.pod, u.Name, name)
+		if !hasSpec || !known || used <= request.Value() {
 			continue
 		}
 		text := resource.NewQuantity(used, resource.BinarySI).String()
-		fmt.Fprintf(&b, "Container %s was using %s, request is %s, has larger consumption of %v. ", u.Name, text, &asked, name)
+		fmt.Fprintf(&b, "Container %s was using %s, request is %s, has larger consumption of %v. ", u.Name, text, &request, name)
 		names, usages = append(names, u.Name), append(usages, text)
 	}
 	annotations[offendingContainers] = strings.Join(names, ",")
@@ -54,7 +53,7 @@ func message(t threshold, o observation, c candidate) (text string, annotations 
 	return b.String(), annotations
 }
 
-// text writes an amount as who set it did, or of a percentage what it comes to.
+// text formats an amount as configured or, for a percentage, as the resulting quantity.
 func (a amount) text(capacity int64) string {
 	if a.quantity != nil {
 		return a.quantity.String()
@@ -69,8 +68,8 @@ func formatOf(name v1.ResourceName) resource.Format {
 	return resource.BinarySI
 }
 
-// containerUses returns what a container uses in bytes of memory or of disk; it
-// is not known of anything else.
+// containerUses returns a container's memory or disk usage in bytes. Other resources are never
+// known per container.
 func containerUses(name v1.ResourceName, u *stats.ContainerStats) (used int64, known bool) {
 	switch {
 	case name == v1.ResourceMemory && u.Memory != nil && u.Memory.WorkingSetBytes != nil:
@@ -81,8 +80,8 @@ func containerUses(name v1.ResourceName, u *stats.ContainerStats) (used int64, k
 	return 0, false
 }
 
-// requestOf returns what a container of a pod asked for. An ephemeral container
-// cannot ask and is not blamed.
+// requestOf returns a container's request for a resource. It reports false for an ephemeral
+// container, which cannot have requests and is never blamed.
 func requestOf(pod *v1.Pod, container string, name v1.ResourceName) (resource.Quantity, bool) {
 	for _, list := range [][]v1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {
 		for i := range list {

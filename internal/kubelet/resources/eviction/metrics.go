@@ -2,7 +2,7 @@ package eviction
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics are upstream's about evictions.
+// metrics has upstream's names and labels.
 type metrics struct {
 	evictions *prometheus.CounterVec
 	age       *prometheus.HistogramVec
@@ -11,11 +11,11 @@ type metrics struct {
 func newMetrics() metrics {
 	return metrics{
 		evictions: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "kubelet_evictions", Help: "Pods that were evicted, by the signal because of which.",
+			Name: "kubelet_evictions", Help: "Number of evicted pods, by eviction signal.",
 		}, []string{"eviction_signal"}),
 		age: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "kubelet_eviction_stats_age_seconds", Buckets: prometheus.DefBuckets,
-			Help: "How old the readings were by which a pod was evicted, by signal.",
+			Help: "Age in seconds of the stats that caused an eviction, by eviction signal.",
 		}, []string{"eviction_signal"}),
 	}
 }

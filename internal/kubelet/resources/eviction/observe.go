@@ -9,16 +9,15 @@ import (
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
-// mounts are where the runtime keeps images and writable layers; empty: not
-// known.
+// mounts are the mount points of the runtime's images and writable layers; empty if unknown.
 type mounts struct{ images, layers string }
 
-// observe reads every signal anew. What cannot be read is left out.
+// observe reads every signal, omitting those that cannot be read.
 func (m *Manager) observe(ctx context.Context) (observations, layout) {
 	seen := observations{}
 	now := time.Now()
 	free, err := m.cfg.Machine.Free()
-	m.note("machine", err)
+	m.logChange("machine", err)
 	if err == nil {
 		m.observeMachine(seen, &free, now)
 	}
@@ -28,15 +27,15 @@ func (m *Manager) observe(ctx context.Context) (observations, layout) {
 
 func (m *Manager) observeMachine(seen observations, free *stats.NodeStats, now time.Time) {
 	if memory := free.Memory; memory != nil && memory.AvailableBytes != nil && memory.WorkingSetBytes != nil {
-		whole := value(memory.AvailableBytes) + value(memory.WorkingSetBytes)
-		seen[MemoryAvailable] = observation{value(memory.AvailableBytes), whole, now}
+		total := value(memory.AvailableBytes) + value(memory.WorkingSetBytes)
+		seen[MemoryAvailable] = observation{value(memory.AvailableBytes), total, now}
 		pods, err := m.cfg.Cgroups.WorkingSet()
-		m.note("memory of pods", err)
+		m.logChange("memory of pods", err)
 		if err == nil {
 			if m.cfg.PodMemory > 0 {
-				whole = m.cfg.PodMemory
+				total = m.cfg.PodMemory
 			}
-			seen[AllocatableMemoryAvailable] = observation{whole - value(&pods), whole, now}
+			seen[AllocatableMemoryAvailable] = observation{total - value(&pods), total, now}
 		}
 	}
 	if r := free.Rlimit; r != nil && r.MaxPID != nil && r.NumOfRunningProcesses != nil {
@@ -44,10 +43,10 @@ func (m *Manager) observeMachine(seen observations, free *stats.NodeStats, now t
 	}
 }
 
-// observeDisks reads the three filesystems. Where the runtime does not answer,
-// images and layers are taken to be where they were.
+// observeDisks reads nodefs, imagefs and containerfs. If the runtime does not respond, it uses the
+// last known mount points.
 func (m *Manager) observeDisks(ctx context.Context, seen observations, now time.Time) layout {
-	m.askMounts(ctx)
+	m.updateMounts(ctx)
 	node, nodeOK := m.observeDisk(seen, m.cfg.Dir, NodeFSAvailable, NodeFSInodesFree, now)
 	images, imagesOK := m.observeDisk(seen, m.mounts.images, ImageFSAvailable, ImageFSInodesFree, now)
 	layers, layersOK := m.observeDisk(seen, m.mounts.layers, ContainerFSAvailable, ContainerFSInodesFree, now)
@@ -63,36 +62,36 @@ func (m *Manager) observeDisk(seen observations, path string, bytes, files Signa
 		return 0, false
 	}
 	disk, device, err := m.cfg.Machine.Filesystem(path)
-	m.note(path, err)
+	m.logChange(path, err)
 	if err != nil {
 		return 0, false
 	}
 	if disk.AvailableBytes != nil && value(disk.CapacityBytes) > 0 {
 		seen[bytes] = observation{value(disk.AvailableBytes), value(disk.CapacityBytes), now}
 	}
-	// A filesystem without a fixed number of inodes says 0 of 0.
+	// A filesystem that allocates inodes dynamically reports 0 of 0.
 	if disk.InodesFree != nil && value(disk.Inodes) > 0 {
 		seen[files] = observation{value(disk.InodesFree), value(disk.Inodes), now}
 	}
 	return device, true
 }
 
-var errNoImageFS = errors.New("the container runtime names no filesystem of images")
+var errNoImageFS = errors.New("the container runtime reports no image filesystem")
 
-func (m *Manager) askMounts(ctx context.Context) {
+func (m *Manager) updateMounts(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
-	answer, err := m.cfg.Runtime.ImageFS(ctx)
-	if err == nil && mountOf(answer.GetImageFilesystems()) == "" {
+	resp, err := m.cfg.Runtime.ImageFS(ctx)
+	if err == nil && mountOf(resp.GetImageFilesystems()) == "" {
 		err = errNoImageFS
 	}
-	m.note("image filesystem", err)
+	m.logChange("image filesystem", err)
 	if err != nil {
 		return
 	}
-	m.mounts = mounts{images: mountOf(answer.GetImageFilesystems()), layers: mountOf(answer.GetContainerFilesystems())}
+	m.mounts = mounts{images: mountOf(resp.GetImageFilesystems()), layers: mountOf(resp.GetContainerFilesystems())}
 	if m.mounts.layers == "" {
-		m.mounts.layers = m.mounts.images // a runtime of before they were told apart
+		m.mounts.layers = m.mounts.images // older runtimes do not report a separate container filesystem
 	}
 }
 
@@ -103,15 +102,15 @@ func mountOf(filesystems []*runtimeapi.FilesystemUsage) string {
 	return filesystems[0].GetFsId().GetMountpoint()
 }
 
-// note logs that something cannot be read, or is read again, once.
-func (m *Manager) note(what string, err error) {
-	before, failed := m.unread[what]
+// logChange logs each new error of a source, and its recovery, once.
+func (m *Manager) logChange(what string, err error) {
+	before, failed := m.lastErrors[what]
 	switch {
 	case err == nil && failed:
-		delete(m.unread, what)
-		m.cfg.Log.Info("readings for evictions are there again", "object", what)
+		delete(m.lastErrors, what)
+		m.cfg.Log.Info("eviction stats recovered", "object", what)
 	case err != nil && err.Error() != before:
-		m.unread[what] = err.Error()
-		m.cfg.Log.Warn("readings for evictions are missing, nothing is done by them", "object", what, "err", err)
+		m.lastErrors[what] = err.Error()
+		m.cfg.Log.Warn("cannot read eviction stats; ignoring them", "object", what, "err", err)
 	}
 }

@@ -7,14 +7,14 @@ import (
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
-// TestMemoryOfPods holds that what pods have left is of what they may have together.
+// allocatableMemory.available is relative to the limit of all pods together.
 func TestMemoryOfPods(t *testing.T) {
 	for name, test := range map[string]struct{ limit, wantLeft, wantAll int64 }{
 		"no limit":             {0, 900, 1000},
 		"what is not reserved": {300, 200, 300},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := &Manager{cfg: Config{Cgroups: newHost(subjectOf("p", memory(100))), PodMemory: test.limit}, unread: map[string]string{}}
+			m := &Manager{cfg: Config{Cgroups: newHost(subjectOf("p", memory(100))), PodMemory: test.limit}, lastErrors: map[string]string{}}
 			seen := observations{}
 			m.observeMachine(seen, &stats.NodeStats{Memory: &stats.MemoryStats{AvailableBytes: new(uint64(400)), WorkingSetBytes: new(uint64(600))}}, time.Now())
 			got := seen[AllocatableMemoryAvailable]
@@ -25,8 +25,7 @@ func TestMemoryOfPods(t *testing.T) {
 	}
 }
 
-// TestPodsUnbounded holds that pods without a limit of their own do not come close to
-// it.
+// Without that limit, there is no allocatableMemory.available threshold.
 func TestPodsUnbounded(t *testing.T) {
 	for name, test := range map[string]struct{ unbounded, want bool }{"bounded": {false, true}, "unbounded": {true, false}} {
 		t.Run(name, func(t *testing.T) {

@@ -13,18 +13,17 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// Settings are the fields of upstream's KubeletConfiguration that begin with
-// eviction, by its names, and mergeDefaultEvictionSettings. The keys are
-// signals; amounts are quantities or percentages of the capacity.
+// Settings holds the eviction* fields and mergeDefaultEvictionSettings of KubeletConfiguration. Map
+// keys are signals; amounts are quantities or percentages of capacity.
 type Settings struct {
-	Hard              map[string]string // amounts; nil: DefaultHard, empty: none
-	MergeDefaults     bool              // Hard is completed with DefaultHard
+	Hard              map[string]string // amounts; nil means DefaultHard, empty means none
+	MergeDefaults     bool              // complete Hard with DefaultHard
 	Soft              map[string]string // amounts
-	SoftGracePeriod   map[string]string // durations: how long a soft threshold is crossed before a pod goes
-	MinimumReclaim    map[string]string // amounts: how much more than the threshold is to be left before it is well again
-	TransitionPeriod  time.Duration     // how long a condition stays when nothing is crossed any more; default 5 min
-	PodsUnbounded     bool              // pods together have no limit of memory that they could come close to
-	MaxPodGracePeriod int64             // seconds that a pod gets to end at a soft threshold; 0: the shortest
+	SoftGracePeriod   map[string]string // durations for which a soft threshold must be crossed before eviction
+	MinimumReclaim    map[string]string // amounts to reclaim beyond a threshold once it is crossed
+	TransitionPeriod  time.Duration     // how long a condition persists after its thresholds clear; default 5m
+	PodsUnbounded     bool              // there is no memory limit on all pods together
+	MaxPodGracePeriod int64             // maximum termination grace period at a soft threshold, in seconds; 0 means the minimum
 }
 
 // DefaultHard returns upstream's hard thresholds for Linux.
@@ -35,10 +34,10 @@ func DefaultHard() map[string]string {
 	}
 }
 
-// DefaultTransitionPeriod is upstream's.
+// DefaultTransitionPeriod is upstream's default for evictionPressureTransitionPeriod.
 const DefaultTransitionPeriod = 5 * time.Minute
 
-// EffectiveHard returns the hard thresholds with what of the defaults counts.
+// EffectiveHard returns the hard thresholds after applying the defaults.
 func (s Settings) EffectiveHard() map[string]string {
 	if s.Hard != nil && !s.MergeDefaults {
 		return s.Hard
@@ -48,29 +47,29 @@ func (s Settings) EffectiveHard() map[string]string {
 	return all
 }
 
-// A Policy says when a node has too little of something. It is made by Parse.
+// A Policy is a validated set of eviction thresholds. Create one with Parse.
 type Policy struct {
-	thresholds       []threshold // the most pressing signal first, hard before soft
+	thresholds       []threshold // most urgent signal first, hard before soft
 	transitionPeriod time.Duration
 	maxPodGrace      int64 // seconds
 }
 
-// A threshold is crossed when less than value is left of a signal.
+// A threshold is crossed when the available amount of a signal is below value.
 type threshold struct {
 	signal  Signal
 	value   amount
 	soft    bool
-	grace   time.Duration // 0 for a hard one
-	reclaim *amount       // nil: nothing beyond value
+	grace   time.Duration // 0 for a hard threshold
+	reclaim *amount       // minimum reclaim; nil if none
 }
 
-// An amount is absolute or a part of the capacity.
+// An amount is an absolute quantity or a fraction of capacity.
 type amount struct {
-	quantity *resource.Quantity // nil: fraction counts
+	quantity *resource.Quantity // if nil, fraction applies
 	fraction float64
 }
 
-// of returns the amount for a capacity.
+// of resolves the amount against a capacity.
 func (a amount) of(capacity int64) int64 {
 	if a.quantity != nil {
 		return a.quantity.Value()
@@ -78,17 +77,17 @@ func (a amount) of(capacity int64) int64 {
 	return int64(float64(capacity) * a.fraction)
 }
 
-// DefaultPolicy returns the policy of a node about which nothing is said.
+// DefaultPolicy returns the policy for empty Settings.
 func DefaultPolicy() Policy {
 	p, err := Parse(Settings{})
 	if err != nil {
-		panic(err) // our own defaults
+		panic(err) // unreachable: the defaults are valid
 	}
 	return p
 }
 
-// Parse returns the policy that settings make, or all that is wrong with them:
-// every error begins with the name of the field.
+// Parse validates settings and returns their Policy. The error lists every problem, each starting
+// with the name of its field.
 func Parse(s Settings) (Policy, error) {
 	p := Policy{transitionPeriod: s.TransitionPeriod, maxPodGrace: s.MaxPodGracePeriod}
 	if p.transitionPeriod == 0 {
@@ -116,8 +115,7 @@ func Parse(s Settings) (Policy, error) {
 	return p, nil
 }
 
-// thresholds reads amounts by signal; one of 0% or 100% is none, as upstream
-// has it.
+// thresholds parses amounts by signal. As upstream, 0% and 100% disable a threshold.
 func thresholds(field string, by map[string]string, errs *[]error) []threshold {
 	var all []threshold
 	for _, name := range slices.Sorted(maps.Keys(by)) {
@@ -150,7 +148,7 @@ func setGrace(soft []threshold, s Settings, errs *[]error) {
 		}
 		grace, err := time.ParseDuration(text)
 		if err != nil || grace < 0 {
-			*errs = append(*errs, fmt.Errorf("%s: %s: %q is no length of time, such as 2m", field, t.signal, text))
+			*errs = append(*errs, fmt.Errorf("%s: %s: %q is not a valid duration, such as 2m", field, t.signal, text))
 		}
 		t.grace = grace
 	}
@@ -171,13 +169,13 @@ func setReclaim(all []threshold, by map[string]string, errs *[]error) {
 			}
 		}
 		if !found {
-			*errs = append(*errs, fmt.Errorf("%s: there is no threshold for %s, so nothing is reclaimed by it", field, name))
+			*errs = append(*errs, fmt.Errorf("%s: there is no threshold for %s, so the setting has no effect", field, name))
 		}
 	}
 }
 
-// withAllocatable adds the hard thresholds of memory for the memory of all pods,
-// as upstream does where it bounds that.
+// withAllocatable copies the hard memory.available thresholds to allocatableMemory.available, as
+// upstream does when it enforces node allocatable.
 func withAllocatable(all []threshold) []threshold {
 	for _, t := range all {
 		if t.signal == MemoryAvailable && !t.soft {
@@ -196,10 +194,10 @@ func checkSignal(name string) error {
 	for _, s := range signals {
 		known = append(known, string(s))
 	}
-	return fmt.Errorf("unsupported eviction signal %q (there are %s)", name, strings.Join(known, ", "))
+	return fmt.Errorf("unsupported eviction signal %q (supported: %s)", name, strings.Join(known, ", "))
 }
 
-// parseThreshold returns the amount of a threshold, nil if it is switched off.
+// parseThreshold returns the amount of a threshold, or nil if it is disabled.
 func parseThreshold(name, text string) (*amount, error) {
 	if err := checkSignal(name); err != nil {
 		return nil, err
@@ -212,9 +210,9 @@ func parseThreshold(name, text string) (*amount, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%s: %w", name, err)
 	case value.quantity != nil && value.quantity.Sign() <= 0:
-		return nil, fmt.Errorf("%s: %q must be more than nothing; to have no threshold write 0%%", name, text)
+		return nil, fmt.Errorf("%s: %q must be positive; to disable the threshold, use 0%%", name, text)
 	case value.quantity == nil && (value.fraction < 0 || value.fraction > 1):
-		return nil, fmt.Errorf("%s: %q is no percentage: 0%% to 100%%", name, text)
+		return nil, fmt.Errorf("%s: %q is not a percentage from 0%% to 100%%", name, text)
 	}
 	return &value, nil
 }
@@ -238,30 +236,30 @@ func parseReclaim(name, text string) (amount, error) {
 func parseAmount(text string) (amount, error) {
 	if number, ok := strings.CutSuffix(text, "%"); ok {
 		percent, err := strconv.ParseFloat(number, 32)
-		if err != nil || percent != percent { // not NaN
-			return amount{}, fmt.Errorf("%q is no percentage, such as 10%%", text)
+		if err != nil || percent != percent { // rejects NaN
+			return amount{}, fmt.Errorf("%q is not a percentage, such as 10%%", text)
 		}
 		return amount{fraction: percent / 100}, nil
 	}
 	quantity, err := resource.ParseQuantity(text)
 	if err != nil {
-		return amount{}, fmt.Errorf("%q is no quantity, such as 100Mi, and no percentage, such as 10%%", text)
+		return amount{}, fmt.Errorf("%q is not a quantity, such as 100Mi, or a percentage, such as 10%%", text)
 	}
 	return amount{quantity: &quantity}, nil
 }
 
-// Reservation returns what is kept from pods of a node's capacity, so that its hard
-// thresholds are not crossed by what pods ask for: memory and storage.
+// Reservation returns the memory and storage to subtract from the node's allocatable resources, so
+// that pod requests alone cannot cross a hard threshold.
 func (p Policy) Reservation(capacity v1.ResourceList) v1.ResourceList {
-	kept := v1.ResourceList{}
+	reserved := v1.ResourceList{}
 	for _, t := range p.thresholds {
 		if t.soft {
 			continue
 		}
 		if t.signal == MemoryAvailable || t.signal == NodeFSAvailable {
-			whole := capacity[t.signal.resource()]
-			kept[t.signal.resource()] = *resource.NewQuantity(t.value.of(whole.Value()), resource.BinarySI)
+			total := capacity[t.signal.resource()]
+			reserved[t.signal.resource()] = *resource.NewQuantity(t.value.of(total.Value()), resource.BinarySI)
 		}
 	}
-	return kept
+	return reserved
 }

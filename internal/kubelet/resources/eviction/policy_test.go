@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// text writes a policy for comparison: a line a threshold.
+// text formats a policy for comparison, one threshold per line.
 func (p Policy) text() string {
 	var lines []string
 	for _, t := range p.thresholds {
@@ -39,7 +39,7 @@ func TestParse(t *testing.T) {
 	for name, test := range map[string]struct {
 		settings Settings
 		want     string // thresholds
-		err      string // errors, a line each
+		err      string // errors, one per line
 	}{
 		"defaults": {
 			want: "memory.available<100Mi\nallocatableMemory.available<100Mi\nnodefs.available<10%\nnodefs.inodesFree<5%\nimagefs.available<15%\nimagefs.inodesFree<5%",
@@ -85,14 +85,14 @@ func TestParse(t *testing.T) {
 		},
 		"no amounts": {
 			settings: Settings{Hard: by{"memory.available": "lots", "nodefs.available": "x%", "imagefs.available": "", "pid.available": "%"}},
-			err: `evictionHard: imagefs.available: "" is no quantity` + "\n" + `evictionHard: memory.available: "lots" is no quantity` + "\n" +
-				`evictionHard: nodefs.available: "x%" is no percentage` + "\n" + `evictionHard: pid.available: "%" is no percentage`,
+			err: `evictionHard: imagefs.available: "" is not a quantity` + "\n" + `evictionHard: memory.available: "lots" is not a quantity` + "\n" +
+				`evictionHard: nodefs.available: "x%" is not a percentage` + "\n" + `evictionHard: pid.available: "%" is not a percentage`,
 		},
 		"out of bounds": {
 			settings: Settings{Hard: by{"memory.available": "-150Mi", "nodefs.available": "0", "imagefs.available": "101%", "pid.available": "-1%", "nodefs.inodesFree": "NaN%"}},
-			err: `evictionHard: imagefs.available: "101%" is no percentage` + "\n" + `evictionHard: memory.available: "-150Mi" must be more than nothing` + "\n" +
-				`evictionHard: nodefs.available: "0" must be more than nothing` + "\n" + `evictionHard: nodefs.inodesFree: "NaN%" is no percentage` + "\n" +
-				`evictionHard: pid.available: "-1%" is no percentage`,
+			err: `evictionHard: imagefs.available: "101%" is not a percentage` + "\n" + `evictionHard: memory.available: "-150Mi" must be positive` + "\n" +
+				`evictionHard: nodefs.available: "0" must be positive` + "\n" + `evictionHard: nodefs.inodesFree: "NaN%" is not a percentage` + "\n" +
+				`evictionHard: pid.available: "-1%" is not a percentage`,
 		},
 		"soft without a grace period": {
 			settings: Settings{Soft: by{"memory.available": "30%"}},
@@ -100,10 +100,10 @@ func TestParse(t *testing.T) {
 		},
 		"grace periods that are none": {
 			settings: Settings{Soft: by{"memory.available": "30%", "nodefs.available": "1%"}, SoftGracePeriod: by{"memory.available": "-30s", "nodefs.available": "soon"}},
-			err: `evictionSoftGracePeriod: memory.available: "-30s" is no length of time` + "\n" +
-				`evictionSoftGracePeriod: nodefs.available: "soon" is no length of time`,
+			err: `evictionSoftGracePeriod: memory.available: "-30s" is not a valid duration` + "\n" +
+				`evictionSoftGracePeriod: nodefs.available: "soon" is not a valid duration`,
 		},
-		"a grace period of nobody": {
+		"a grace period without a threshold": {
 			settings: Settings{SoftGracePeriod: by{"memory.available": "1s"}},
 			err:      "evictionSoftGracePeriod: evictionSoft has no threshold for memory.available",
 		},
@@ -146,7 +146,7 @@ func TestDefaultsOfTimes(t *testing.T) {
 	}
 }
 
-func TestWithheld(t *testing.T) {
+func TestReservation(t *testing.T) {
 	capacity := v1.ResourceList{v1.ResourceMemory: resource.MustParse("1Gi"), v1.ResourceEphemeralStorage: resource.MustParse("1000")}
 	p, err := Parse(Settings{
 		Hard: map[string]string{"memory.available": "25%", "nodefs.available": "100", "imagefs.available": "500", "pid.available": "7"},
@@ -155,16 +155,16 @@ func TestWithheld(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kept := p.Reservation(capacity)
-	if got := [2]int64{kept.Memory().Value(), kept.StorageEphemeral().Value()}; got != [2]int64{256 << 20, 100} || len(kept) != 2 {
-		t.Errorf("withheld %v", kept)
+	reserved := p.Reservation(capacity)
+	if got := [2]int64{reserved.Memory().Value(), reserved.StorageEphemeral().Value()}; got != [2]int64{256 << 20, 100} || len(reserved) != 2 {
+		t.Errorf("withheld %v", reserved)
 	}
-	kept = DefaultPolicy().Reservation(capacity)
-	if got := [2]int64{kept.Memory().Value(), kept.StorageEphemeral().Value()}; got != [2]int64{100 << 20, 100} {
-		t.Errorf("withheld by default %v", kept)
+	reserved = DefaultPolicy().Reservation(capacity)
+	if got := [2]int64{reserved.Memory().Value(), reserved.StorageEphemeral().Value()}; got != [2]int64{100 << 20, 100} {
+		t.Errorf("withheld by default %v", reserved)
 	}
-	if kept := (Policy{}).Reservation(capacity); len(kept) != 0 {
-		t.Errorf("withheld by no policy %v", kept)
+	if reserved := (Policy{}).Reservation(capacity); len(reserved) != 0 {
+		t.Errorf("withheld by no policy %v", reserved)
 	}
 }
 

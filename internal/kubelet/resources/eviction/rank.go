@@ -12,19 +12,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
 
-// A candidate is a pod that may go, with what it uses of the resource that is
-// low.
+// A candidate is an evictable pod with its usage of the starved resource.
 type candidate struct {
 	pod   *v1.Pod
 	used  int64
 	usage stats.PodStats
 }
 
-// rank returns the pods that may go because of a signal, the first to go first:
-// those that use more than they asked for, then those of low priority, then
-// those that use most beyond what they asked for. For process identifiers it is
-// priority, then use. That is upstream's order; unlike there, a pod of whose use
-// nothing is known, or that uses nothing, does not go.
+// rank returns the evictable pods for a signal in upstream's eviction order: pods over their
+// requests first, then by lowest priority, then by greatest usage above requests. For PIDs the
+// order is priority, then usage. Unlike upstream, it omits pods whose usage is unknown or zero.
 func rank(s Signal, l layout, pods []*v1.Pod, usage func(*v1.Pod) (stats.PodStats, bool)) []candidate {
 	var all []candidate
 	for _, pod := range pods {
@@ -61,16 +58,14 @@ func positiveFirst(a, b int64) int {
 	}
 }
 
-// over returns how much more a pod uses than it asked for. Nobody asks for
-// inodes.
+// over returns the pod's usage above its request. Inodes have no requests.
 func (c candidate) over(name v1.ResourceName) int64 {
 	requests := resourcehelper.PodRequests(c.pod, resourcehelper.PodResourcesOptions{})
-	asked := requests[name]
-	return c.used - asked.Value()
+	request := requests[name]
+	return c.used - request.Value()
 }
 
-// uses returns how much a pod uses of what a signal measures, 0 if that is not
-// known.
+// uses returns a pod's usage of a signal's resource, or 0 if it is unknown.
 func uses(s Signal, l layout, u *stats.PodStats) int64 {
 	switch s.resource() {
 	case v1.ResourceMemory:
@@ -90,7 +85,7 @@ func uses(s Signal, l layout, u *stats.PodStats) int64 {
 	}
 }
 
-// onDisk sums what of a pod lies on the filesystem of a signal.
+// onDisk sums a pod's usage on the filesystem of a signal.
 func onDisk(s Signal, l layout, u *stats.PodStats, field func(*stats.FsStats) *uint64) int64 {
 	local, layers := l.holds(s)
 	var sum int64

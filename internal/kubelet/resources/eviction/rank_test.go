@@ -13,13 +13,13 @@ import (
 	"k8s.io/kubernetes/pkg/apis/scheduling"
 )
 
-// A subject is a pod with what it uses.
+// A subject is a pod with its usage.
 type subject struct {
 	pod   *v1.Pod
-	usage *stats.PodStats // nil: not known
+	usage *stats.PodStats // nil if unknown
 }
 
-// subjectOf makes one with a container called c.
+// subjectOf returns a subject with one container, named c.
 func subjectOf(name string, changes ...func(*subject)) subject {
 	s := subject{
 		pod: &v1.Pod{
@@ -34,7 +34,7 @@ func subjectOf(name string, changes ...func(*subject)) subject {
 	return s
 }
 
-func asks(name v1.ResourceName, n int64) func(*subject) {
+func requests(name v1.ResourceName, n int64) func(*subject) {
 	return func(s *subject) {
 		c := &s.pod.Spec.Containers[0]
 		if c.Resources.Requests == nil {
@@ -87,15 +87,14 @@ func podLevel(n int64) func(*subject) {
 	}
 }
 
-// The layouts that there are.
+// The possible layouts.
 var (
 	oneDisk     = layout{imagesWithVolumes: true, layersWithVolumes: true, layersWithImages: true}
 	ownImages   = layout{layersWithImages: true}
 	splitImages = layout{layersWithVolumes: true}
 )
 
-// TestRank holds who goes first. Each order is given from the one that goes
-// first; the pods come in in the opposite one.
+// Each case lists the expected eviction order. The pods are passed in reverse.
 func TestRank(t *testing.T) {
 	const critical = scheduling.SystemCriticalPriority
 	mem, eph := v1.ResourceMemory, v1.ResourceEphemeralStorage
@@ -110,12 +109,12 @@ func TestRank(t *testing.T) {
 			[]subject{
 				subjectOf("besteffort-low", priority(-1), memory(10)),
 				subjectOf("besteffort-high-use", memory(500)),
-				subjectOf("burstable-over-by-400", asks(mem, 100), memory(500)),
-				subjectOf("burstable-over-by-1", asks(mem, 100), memory(101)),
+				subjectOf("burstable-over-by-400", requests(mem, 100), memory(500)),
+				subjectOf("burstable-over-by-1", requests(mem, 100), memory(101)),
 				subjectOf("over-but-important", priority(10), memory(900)),
-				subjectOf("within-low", priority(-1), asks(mem, 100), memory(50)),
-				subjectOf("within-by-10", asks(mem, 1000), memory(990)),
-				subjectOf("exactly", asks(mem, 2000), memory(1000)),
+				subjectOf("within-low", priority(-1), requests(mem, 100), memory(50)),
+				subjectOf("within-by-10", requests(mem, 1000), memory(990)),
+				subjectOf("exactly", requests(mem, 2000), memory(1000)),
 			},
 			"besteffort-low besteffort-high-use burstable-over-by-400 burstable-over-by-1 over-but-important within-low within-by-10 exactly",
 		},
@@ -146,7 +145,7 @@ func TestRank(t *testing.T) {
 			NodeFSAvailable, oneDisk, []subject{
 				subjectOf("all", layer(100, 1), logs(100, 1), volume(100, 1)), subjectOf("volumes", volume(100, 1), volume(150, 1)),
 				subjectOf("logs", logs(150, 1)), subjectOf("layer", layer(100, 1)),
-				subjectOf("within", asks(eph, 1000), layer(900, 1)),
+				subjectOf("within", requests(eph, 1000), layer(900, 1)),
 			}, "all volumes logs layer within",
 		},
 		"one disk, seen as that of images": {
@@ -155,9 +154,9 @@ func TestRank(t *testing.T) {
 		"disk: priority before use": {
 			NodeFSAvailable, oneDisk, []subject{subjectOf("low", priority(-1), volume(1, 1)), subjectOf("big", volume(100, 1))}, "low big",
 		},
-		"inodes: nobody asks for them": {
+		"inodes: no requests": {
 			NodeFSInodesFree, oneDisk, []subject{
-				subjectOf("many", asks(eph, 5000), logs(1, 500), layer(1, 500)), subjectOf("few", volume(900, 3)),
+				subjectOf("many", requests(eph, 5000), logs(1, 500), layer(1, 500)), subjectOf("few", volume(900, 3)),
 			}, "many few",
 		},
 		"images apart: volumes and logs are on the node's": {
@@ -215,14 +214,14 @@ func TestMessage(t *testing.T) {
 		"memory": {
 			threshold{signal: MemoryAvailable, value: amount{quantity: &gib}},
 			observation{available: 512 << 20, capacity: 8 << 30},
-			subjectOf("p", asks(v1.ResourceMemory, 64<<20), memory(128<<20)),
+			subjectOf("p", requests(v1.ResourceMemory, 64<<20), memory(128<<20)),
 			"The node was low on resource: memory. Threshold quantity: 1Gi, available: 512Mi. Container c was using 128Mi, request is 64Mi, has larger consumption of memory. ",
 			map[string]string{"offending_containers": "c", "offending_containers_usage": "128Mi", "starved_resource": "memory"},
 		},
 		"within its request": {
 			threshold{signal: MemoryAvailable, value: amount{fraction: 0.25}},
 			observation{available: 512 << 20, capacity: 8 << 30},
-			subjectOf("p", asks(v1.ResourceMemory, 64<<20), memory(64<<20)),
+			subjectOf("p", requests(v1.ResourceMemory, 64<<20), memory(64<<20)),
 			"The node was low on resource: memory. Threshold quantity: 2Gi, available: 512Mi. ",
 			map[string]string{"offending_containers": "", "offending_containers_usage": "", "starved_resource": "memory"},
 		},
@@ -245,7 +244,7 @@ func TestMessage(t *testing.T) {
 				"Container c was using 4Mi, request is 0, has larger consumption of ephemeral-storage. ",
 			map[string]string{"offending_containers": "c", "offending_containers_usage": "4Mi", "starved_resource": "ephemeral-storage"},
 		},
-		"nobody is blamed for inodes": {
+		"no container is blamed for inodes": {
 			threshold{signal: NodeFSInodesFree, value: amount{quantity: resource.NewQuantity(500, resource.DecimalSI)}},
 			observation{available: 40, capacity: 1000},
 			subjectOf("p", layer(3<<20, 900), logs(1, 1)),

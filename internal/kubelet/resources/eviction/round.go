@@ -16,35 +16,34 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// minGrace is how long, in seconds, a pod gets to end at a hard threshold.
+// minGrace is the termination grace period at a hard threshold, in seconds.
 const minGrace = 1
 
-// An ending is a pod that was asked to end.
-type ending struct {
+// An evicted is a pod whose termination has been requested.
+type evicted struct {
 	uid   types.UID
 	grace int64 // seconds
 }
 
-// round looks once, ends the pods that have more than they may have, and if there
-// are none does something about what is low: it gives back what nobody needs, and
-// if that is not enough, ends one pod. It returns the pods that it ends.
-func (m *Manager) round(ctx context.Context) []ending {
-	act, seen, l := m.look(ctx)
+// round runs one eviction cycle and returns the pods that it evicted. It first evicts the pods that
+// exceed their storage limits. If there are none, it relieves node pressure by reclaiming unused
+// resources or, failing that, by evicting one pod.
+func (m *Manager) round(ctx context.Context) []evicted {
+	act, seen, l := m.evaluate(ctx)
 	if ctx.Err() != nil {
 		return nil
 	}
-	if ended := m.evictOverLimits(ctx, l); len(ended) > 0 || ctx.Err() != nil {
-		return ended
+	if victims := m.evictOverLimits(ctx, l); len(victims) > 0 || ctx.Err() != nil {
+		return victims
 	}
 	if e := m.act(ctx, act, seen, l); e != nil {
-		return []ending{*e}
+		return []evicted{*e}
 	}
 	return nil
 }
 
-// look takes in what the node has, and returns the thresholds about which
-// something is to be done.
-func (m *Manager) look(ctx context.Context) (act []int, seen observations, l layout) {
+// evaluate observes the node, publishes its conditions and returns the thresholds to act on.
+func (m *Manager) evaluate(ctx context.Context) (act []int, seen observations, l layout) {
 	seen, l = m.observe(ctx)
 	if ctx.Err() != nil {
 		return nil, nil, l
@@ -55,16 +54,16 @@ func (m *Manager) look(ctx context.Context) (act []int, seen observations, l lay
 	return v.act, seen, l
 }
 
-// act does something about the most pressing threshold about which something can
-// be done, and returns the pod that it ends. As upstream does, it takes one at a
-// time; but one about which nothing can be done does not stand before the next.
-func (m *Manager) act(ctx context.Context, act []int, seen observations, l layout) *ending {
-	var trouble []string
-	told := map[v1.ResourceName]bool{}
+// act handles the most urgent threshold that can be relieved and returns the evicted pod, if any.
+// Like upstream, it evicts one pod at a time, but a threshold that cannot be relieved does not
+// block the next.
+func (m *Manager) act(ctx context.Context, act []int, seen observations, l layout) *evicted {
+	var unrelieved []string
+	reported := map[v1.ResourceName]bool{}
 	for _, i := range act {
 		t := m.cfg.Policy.thresholds[i]
-		if name := t.signal.resource(); !told[name] {
-			told[name] = true
+		if name := t.signal.resource(); !reported[name] {
+			reported[name] = true
 			m.cfg.Recorder.Eventf(m.cfg.Node, v1.EventTypeWarning, reason.EvictionThresholdMet, "Attempting to reclaim %s", name)
 		}
 		if t.signal.isDisk() {
@@ -74,38 +73,38 @@ func (m *Manager) act(ctx context.Context, act []int, seen observations, l layou
 				return nil
 			}
 			if !m.cfg.Policy.stillCrossed(act, t, seen) {
-				m.cfg.Log.Info("room was made without ending a pod", "signal", t.signal)
+				m.cfg.Log.Info("reclaimed enough without evicting a pod", "signal", t.signal)
 				break
 			}
 		}
 		e, why := m.evictOne(ctx, t, seen, l)
 		if e != nil || ctx.Err() != nil {
-			m.setTrouble("")
+			m.setUnrelieved("")
 			return e
 		}
 		if why != "" {
-			trouble = append(trouble, why)
+			unrelieved = append(unrelieved, why)
 		}
 	}
-	m.setTrouble(strings.Join(trouble, "; "))
+	m.setUnrelieved(strings.Join(unrelieved, "; "))
 	return nil
 }
 
-// reclaim removes from the filesystem of a signal what nobody needs: what is
-// left of dead containers first, because they keep images.
+// reclaim frees unused space on the filesystem of a signal. Exited containers are removed first
+// because they hold references to images.
 func (m *Manager) reclaim(ctx context.Context, s Signal, l layout) {
 	err := m.cfg.Containers(ctx)
-	m.note("dead containers", err)
+	m.logChange("dead containers", err)
 	if l.holdsImages(s) {
 		err := m.cfg.Images(ctx)
-		m.note("unused images", err)
+		m.logChange("unused images", err)
 	}
 }
 
-// evictOne ends the first pod that may go, or says why none does.
-func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, l layout) (e *ending, why string) {
+// evictOne evicts the highest-ranked pod, or returns why no pod is evicted.
+func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, l layout) (e *evicted, why string) {
 	if !t.crossed(seen, true) {
-		return nil, "" // after the reclaim another one of the disk's is
+		return nil, "" // reclaim cleared this threshold, but not another one of the same disk
 	}
 	pods := m.running()
 	usages := m.measure(ctx, t.signal, l, pods)
@@ -116,8 +115,8 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 		u, ok := usages[p.UID]
 		return u, ok
 	})
-	if why := hopeless(t, seen, order); why != "" {
-		return nil, fmt.Sprintf("%s: %s", low(t, seen), why)
+	if why := whyNotEvict(t, seen, order); why != "" {
+		return nil, fmt.Sprintf("%s: %s", describeCrossed(t, seen), why)
 	}
 	m.metrics.age.WithLabelValues(string(t.signal)).Observe(time.Since(seen[t.signal].at).Seconds())
 	first := order[0]
@@ -129,32 +128,32 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 		}
 	}
 	text, annotations := message(t, seen[t.signal], first)
-	ended := m.evict(first.pod, eviction{signal: string(t.signal), grace: grace, message: text, annotations: annotations, disrupted: true})
-	return &ended, ""
+	victim := m.evict(first.pod, eviction{signal: string(t.signal), grace: grace, message: text, annotations: annotations, disrupted: true})
+	return &victim, ""
 }
 
-// An eviction is how and why one pod ends.
+// An eviction describes how and why one pod is evicted.
 type eviction struct {
-	signal      string // as the metric names it
+	signal      string // the metric's eviction_signal label
 	grace       int64  // seconds
 	message     string
 	annotations map[string]string // of the event
-	disrupted   bool              // for the node's sake
+	disrupted   bool              // caused by node pressure rather than by the pod's own limits
 }
 
-func (m *Manager) evict(pod *v1.Pod, e eviction) ending {
-	m.cfg.Log.Warn("pod is evicted", "pod", pod.Namespace+"/"+pod.Name, "podUID", pod.UID, "signal", e.signal, "why", strings.TrimSpace(e.message))
+func (m *Manager) evict(pod *v1.Pod, e eviction) evicted {
+	m.cfg.Log.Warn("evicting pod", "pod", pod.Namespace+"/"+pod.Name, "podUID", pod.UID, "signal", e.signal, "why", strings.TrimSpace(e.message))
 	m.cfg.Recorder.AnnotatedEventf(pod, e.annotations, v1.EventTypeWarning, reason.Evicted, "%s", e.message)
 	m.cfg.Statuses.SetKillReason(pod.UID, reason.Evicted, e.message, e.disrupted)
 	m.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: pod, Grace: &e.grace})
 	m.metrics.evictions.WithLabelValues(e.signal).Inc()
-	return ending{uid: pod.UID, grace: e.grace}
+	return evicted{uid: pod.UID, grace: e.grace}
 }
 
-// hopeless says why no pod goes, if none does.
-func hopeless(t threshold, seen observations, order []candidate) string {
+// whyNotEvict returns the reason to evict no pod, or "" if eviction would help.
+func whyNotEvict(t threshold, seen observations, order []candidate) string {
 	if len(order) == 0 {
-		return "no pod that may be evicted uses any of it"
+		return "no evictable pod uses this resource"
 	}
 	if !t.signal.isDisk() {
 		return ""
@@ -164,19 +163,19 @@ func hopeless(t threshold, seen observations, order []candidate) string {
 		all += c.used
 	}
 	if missing := t.missing(seen, true); all < missing {
-		return fmt.Sprintf("all pods that may be evicted have only %v on it, so others fill it and none is evicted",
+		return fmt.Sprintf("evictable pods use only %v of this filesystem, so eviction would not help; other data is filling it",
 			resource.NewQuantity(all, formatOf(t.signal.resource())))
 	}
 	return ""
 }
 
-// low says what is low.
-func low(t threshold, seen observations) string {
+// describeCrossed describes a crossed threshold.
+func describeCrossed(t threshold, seen observations) string {
 	o := seen[t.signal]
 	return fmt.Sprintf("%s is %v, less than %v", t.signal, resource.NewQuantity(o.available, formatOf(t.signal.resource())), t.value.text(o.capacity))
 }
 
-// running are the pods that their workers keep running.
+// running returns the pods whose workers are syncing them, sorted by UID.
 func (m *Manager) running() []*v1.Pod {
 	var pods []*v1.Pod
 	for _, info := range m.cfg.Workers.Snapshot() {
@@ -188,11 +187,11 @@ func (m *Manager) running() []*v1.Pod {
 	return pods
 }
 
-// waitForEnd waits until nothing is left of pods that were asked to end, so that
-// the next look sees what that gave.
-func (m *Manager) waitForEnd(ctx context.Context, ended []ending) {
+// waitForCleanup waits until the evicted pods are cleaned up, so that the next round sees the freed
+// resources.
+func (m *Manager) waitForCleanup(ctx context.Context, victims []evicted) {
 	var grace int64
-	for _, e := range ended {
+	for _, e := range victims {
 		grace = max(grace, e.grace)
 	}
 	limit := time.NewTimer(time.Duration(grace)*time.Second*3/2 + m.cfg.CleanupTimeout)
@@ -204,11 +203,11 @@ func (m *Manager) waitForEnd(ctx context.Context, ended []ending) {
 		case <-ctx.Done():
 			return
 		case <-limit.C:
-			m.cfg.Log.Warn("evicted pods take long to end", "count", len(ended))
+			m.cfg.Log.Warn("timed out waiting for evicted pods to terminate", "count", len(victims))
 			return
 		case <-poll.C:
-			ended = slices.DeleteFunc(ended, func(e ending) bool { return m.isGone(e.uid) })
-			if len(ended) == 0 {
+			victims = slices.DeleteFunc(victims, func(e evicted) bool { return m.isGone(e.uid) })
+			if len(victims) == 0 {
 				return
 			}
 		}
@@ -221,11 +220,11 @@ func (m *Manager) isGone(uid types.UID) bool {
 	})
 }
 
-// publish takes in which conditions the node has, and tells of changes.
+// publish stores the node's conditions and reports any change.
 func (m *Manager) publish(now []v1.NodeConditionType, seen observations) {
 	var why []string
 	for i := range m.history.since {
-		why = append(why, low(m.cfg.Policy.thresholds[i], seen))
+		why = append(why, describeCrossed(m.cfg.Policy.thresholds[i], seen))
 	}
 	slices.Sort(why)
 	m.mu.Lock()
@@ -233,17 +232,17 @@ func (m *Manager) publish(now []v1.NodeConditionType, seen observations) {
 	m.mu.conditions, m.mu.low = now, why
 	m.mu.Unlock()
 	if !slices.Equal(before, now) {
-		m.cfg.Log.Warn("node's pressure changed", "conditions", now, "why", strings.Join(why, "; "))
+		m.cfg.Log.Warn("node pressure conditions changed", "conditions", now, "why", strings.Join(why, "; "))
 		m.cfg.Changed()
 	}
 }
 
-func (m *Manager) setTrouble(text string) {
+func (m *Manager) setUnrelieved(text string) {
 	m.mu.Lock()
-	before := m.mu.trouble
-	m.mu.trouble = text
+	before := m.mu.unrelieved
+	m.mu.unrelieved = text
 	m.mu.Unlock()
 	if text != "" && before == "" {
-		m.cfg.Log.Error("nothing is done about what is low", "why", text)
+		m.cfg.Log.Error("cannot relieve node pressure", "why", text)
 	}
 }

@@ -7,38 +7,36 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// A Signal names an amount that is left of something of the node's, in
-// upstream's words.
+// A Signal is upstream's name for the available amount of a node resource.
 type Signal string
 
-// The signals.
+// The eviction signals.
 const (
-	MemoryAvailable            Signal = "memory.available"            // bytes: the machine's memory without its working set
-	AllocatableMemoryAvailable Signal = "allocatableMemory.available" // bytes: what pods may use of it without their working set
-	NodeFSAvailable            Signal = "nodefs.available"            // bytes, of the filesystem of volumes and logs
+	MemoryAvailable            Signal = "memory.available"            // bytes: host memory minus its working set
+	AllocatableMemoryAvailable Signal = "allocatableMemory.available" // bytes: allocatable memory minus the working set of all pods
+	NodeFSAvailable            Signal = "nodefs.available"            // bytes on the filesystem of volumes and logs
 	NodeFSInodesFree           Signal = "nodefs.inodesFree"
-	ImageFSAvailable           Signal = "imagefs.available" // bytes, of the filesystem of images
+	ImageFSAvailable           Signal = "imagefs.available" // bytes on the filesystem of images
 	ImageFSInodesFree          Signal = "imagefs.inodesFree"
-	ContainerFSAvailable       Signal = "containerfs.available" // bytes, of the filesystem of containers' writable layers
+	ContainerFSAvailable       Signal = "containerfs.available" // bytes on the filesystem of writable layers
 	ContainerFSInodesFree      Signal = "containerfs.inodesFree"
-	PIDAvailable               Signal = "pid.available" // process identifiers
+	PIDAvailable               Signal = "pid.available" // process IDs
 )
 
-// signals are all of them, the most pressing first: memory before all others,
-// as upstream has it.
+// signals lists all signals, most urgent first. As upstream, memory precedes all others.
 var signals = []Signal{
 	MemoryAvailable, AllocatableMemoryAvailable,
 	NodeFSAvailable, NodeFSInodesFree, ImageFSAvailable, ImageFSInodesFree, ContainerFSAvailable, ContainerFSInodesFree,
 	PIDAvailable,
 }
 
-// Resources that only signals and messages name.
+// Resource names that appear only in signals and messages.
 const (
 	inodes v1.ResourceName = "inodes"
 	pids   v1.ResourceName = "pids"
 )
 
-// resource is what a signal measures.
+// resource returns the resource that a signal measures.
 func (s Signal) resource() v1.ResourceName {
 	switch s {
 	case MemoryAvailable, AllocatableMemoryAvailable:
@@ -52,7 +50,7 @@ func (s Signal) resource() v1.ResourceName {
 	}
 }
 
-// condition is what the node has while too little is left.
+// condition returns the node condition that a signal's thresholds cause.
 func (s Signal) condition() v1.NodeConditionType {
 	switch s.resource() {
 	case v1.ResourceMemory:
@@ -66,28 +64,28 @@ func (s Signal) condition() v1.NodeConditionType {
 
 func (s Signal) isDisk() bool { return s.condition() == v1.NodeDiskPressure }
 
-// urgency orders signals.
+// urgency returns a signal's sort key; lower is more urgent.
 func (s Signal) urgency() int { return slices.Index(signals, s) }
 
-// An observation is what was seen of a signal.
+// An observation is one reading of a signal.
 type observation struct {
 	available, capacity int64
 	at                  time.Time
 }
 
-// observations are what was seen in one look. What could not be read is missing,
-// and nothing is done about it.
+// observations holds the readings of one round. A signal that could not be read is absent and never
+// acted on.
 type observations map[Signal]observation
 
-// A layout says which of the node's filesystems are one.
+// A layout records which of nodefs, imagefs and containerfs are the same filesystem.
 type layout struct {
-	imagesWithVolumes bool // images are on the filesystem of volumes and logs
-	layersWithVolumes bool // writable layers are
-	layersWithImages  bool // writable layers are on the filesystem of images
+	imagesWithVolumes bool // imagefs is nodefs
+	layersWithVolumes bool // containerfs is nodefs
+	layersWithImages  bool // containerfs is imagefs
 }
 
-// holds says what of pods lies on the filesystem of a signal: logs and volumes,
-// and writable layers.
+// holds reports which pod data is on the filesystem of a signal: logs and volumes (local), and
+// writable layers.
 func (l layout) holds(s Signal) (local, layers bool) {
 	switch s {
 	case NodeFSAvailable, NodeFSInodesFree:
@@ -99,7 +97,7 @@ func (l layout) holds(s Signal) (local, layers bool) {
 	}
 }
 
-// holdsImages reports whether images lie on the filesystem of a signal.
+// holdsImages reports whether images are on the filesystem of a signal.
 func (l layout) holdsImages(s Signal) bool {
 	switch s {
 	case NodeFSAvailable, NodeFSInodesFree:

@@ -1,20 +1,19 @@
-// Package pluginregistry registers the plugins that announce themselves by a
-// Unix socket in a folder, as the drivers of CSI volumes do.
+// Package pluginregistry registers plugins, such as CSI drivers, that announce themselves with a
+// Unix socket in a directory.
 //
-// It reads one folder and those below it, and asks each socket there who it is,
-// over upstream's registration protocol. A handler for that type of plugin
-// judges the answer and takes the plugin; the plugin is told how that ended. A
-// plugin is let go of when its socket is removed, or another takes its place,
-// and not when it only does not answer: its volumes stay.
+// It scans the directory tree and queries each socket over upstream's plugin registration protocol.
+// The Handler for the plugin's type validates and registers it, and the plugin is notified of the
+// result. A plugin is deregistered when its socket is removed or replaced, but not when it merely
+// stops responding, since its volumes remain.
 //
-//	socket appears ─► ask ─► validate ─► register ─► tell it: registered
-//	                   ▲         │           │
-//	                   └─ pause ─┴─ refused ─┘ (and it is told why)
-//	socket goes ────► deregister
+//	socket appears ─► GetInfo ─► Handler.Register ─► notify: registered
+//	                     ▲              │
+//	                     └─ backoff ◄───┘ notify: rejected, with the reason
+//	socket is removed ─► Handler.Deregister
 //
-// What is there counts, not what was reported: file events only wake the one
-// goroutine that lists the folder. Each socket is talked to in a goroutine of
-// its own, for a bounded time, so that one that hangs holds up no other.
+// Goroutines: Run scans the directory, on file events and on a timer; the scan, not the events, is
+// the source of truth. It starts one goroutine per socket being registered, with a timeout, so a
+// hung plugin blocks no other, and waits for these before it returns.
 package pluginregistry
 
 import (
@@ -34,36 +33,35 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// A Plugin is what a socket says of itself.
+// A Plugin is a plugin's response to GetInfo.
 type Plugin struct {
 	Name     string
-	Endpoint string   // of its service; the registration socket if it names none
-	Versions []string // of the protocol that it speaks
+	Endpoint string   // of its service; defaults to the registration socket
+	Versions []string // supported protocol versions
 }
 
-// A Handler takes the plugins of one type. It may be called for several plugins
-// at once, and for one socket at a time.
+// A Handler registers the plugins of one type. It may be called concurrently for different sockets,
+// but never for the same one.
 type Handler interface {
-	// Register takes a plugin or says why not; the plugin is told the error.
+	// Register accepts or rejects a plugin. The error is sent to the plugin.
 	Register(ctx context.Context, p Plugin) error
-	// Deregister lets go of a plugin that Register took.
+	// Deregister removes a plugin that Register accepted.
 	Deregister(p Plugin)
 }
 
-// Config says where plugins announce themselves and who takes them.
+// Config configures a Registry.
 type Config struct {
-	Dir      string             // made if it is not there
-	Handlers map[string]Handler // by upstream's names of types, such as CSIPlugin
+	Dir      string             // holds the plugins' sockets; created if needed
+	Handlers map[string]Handler // by upstream's plugin type, such as CSIPlugin
 	Log      *slog.Logger
 
-	// CallTimeout bounds a try to register one plugin but for its handler. Default 10 s,
-	// upstream's time for the connection.
+	// CallTimeout limits each call to a plugin's registration service. Default 10s, upstream's dial
+	// timeout.
 	CallTimeout time.Duration
-	// Period is how often the folder is listed though nothing was reported.
-	// Default 10 s.
+	// Period is the interval between scans in the absence of file events. Default 10s.
 	Period time.Duration
-	// FirstRetry and MaxRetry bound the pauses between tries. Default 500 ms and
-	// 2 minutes, upstream's.
+	// FirstRetry and MaxRetry bound the backoff between attempts. Default 500ms and 2m, as
+	// upstream.
 	FirstRetry, MaxRetry time.Duration
 }
 
@@ -75,7 +73,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Registry keeps the plugins of one folder registered.
+// A Registry keeps the plugins of one directory registered.
 type Registry struct {
 	cfg  Config
 	wake notify.Signal
@@ -86,38 +84,38 @@ type Registry struct {
 	}
 }
 
-// socket is one path at which a plugin is or was. The registry's lock guards it.
+// socket is the state of one socket path. Registry.mu guards it.
 type socket struct {
-	path string
-	is   identity // of the socket that is there; zero: gone
-	was  identity // of the one that was asked last
+	path      string
+	current   identity // of the socket on disk; zero if it was removed
+	attempted identity // of the socket at the last attempt
 
-	taken   *taken // nil: none is registered
-	busy    bool   // a goroutine works on it
-	due     time.Time
-	fails   int
-	err     error
-	failing time.Time // since when, with err
+	registered *registered // nil if no plugin is registered
+	busy       bool        // a goroutine is reconciling it
+	due        time.Time
+	failures   int
+	err        error
+	failing    time.Time // start of the current series of failures
 }
 
-// taken is a plugin that a handler took.
-type taken struct {
+// registered is a plugin with the Handler that accepted it.
+type registered struct {
 	plugin  Plugin
 	handler Handler
 }
 
-// New makes a Registry. It looks at nothing before Run.
+// New returns a Registry. Call Run to start it.
 func New(cfg Config) *Registry {
 	r := &Registry{cfg: cfg.withDefaults(), wake: notify.NewSignal()}
 	r.mu.sockets = map[string]*socket{}
 	return r
 }
 
-// Run registers plugins until ctx is done and every try has ended. Plugins stay
-// registered: the next Run finds their sockets.
+// Run registers plugins until ctx is done and every attempt has finished. It does not deregister
+// plugins on return; the next Run finds their sockets.
 func (r *Registry) Run(ctx context.Context) error {
 	if err := os.MkdirAll(r.cfg.Dir, 0o750); err != nil {
-		return fmt.Errorf("folder of plugins' sockets: %w", err)
+		return fmt.Errorf("create the plugin socket directory: %w", err)
 	}
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -133,8 +131,8 @@ func (r *Registry) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-watcher.Events:
-		case err := <-watcher.Errors: // an event may be lost: all are listed anyway
-			r.cfg.Log.Debug("events of plugins' sockets were lost", "folder", r.cfg.Dir, "err", err)
+		case err := <-watcher.Errors: // harmless, since a full scan follows
+			r.cfg.Log.Debug("lost file events in the plugin socket directory", "folder", r.cfg.Dir, "err", err)
 		case <-r.wake:
 		case <-timer.C:
 		}
@@ -144,45 +142,44 @@ func (r *Registry) Run(ctx context.Context) error {
 	return nil
 }
 
-// list takes note of the sockets that are there.
+// list scans the directory and records the sockets found.
 func (r *Registry) list(watcher *fsnotify.Watcher) {
-	found, folders, err := scan(r.cfg.Dir)
+	found, dirs, err := scan(r.cfg.Dir)
 	if err != nil {
-		r.cfg.Log.Warn("folder of plugins' sockets cannot be listed; trying again", "folder", r.cfg.Dir, "err", err)
+		r.cfg.Log.Warn("cannot list the plugin socket directory; retrying", "folder", r.cfg.Dir, "err", err)
 	}
-	for _, folder := range folders {
-		if err := watcher.Add(folder); err != nil && !errors.Is(err, os.ErrNotExist) {
-			r.cfg.Log.Debug("folder cannot be watched; it is listed now and then", "folder", folder, "err", err)
+	for _, dir := range dirs {
+		if err := watcher.Add(dir); err != nil && !errors.Is(err, os.ErrNotExist) {
+			r.cfg.Log.Debug("cannot watch directory; polling it", "folder", dir, "err", err)
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for path, is := range found {
+	for path, current := range found {
 		s := r.mu.sockets[path]
 		if s == nil {
 			s = &socket{path: path}
 			r.mu.sockets[path] = s
 		}
-		r.noteLocked(s, is)
+		r.observeLocked(s, current)
 	}
 	if err != nil {
-		return // what is not seen may be there
+		return // after a partial scan, a missing socket may still exist
 	}
 	for path, s := range r.mu.sockets {
-		if _, there := found[path]; !there {
-			r.noteLocked(s, identity{})
+		if _, exists := found[path]; !exists {
+			r.observeLocked(s, identity{})
 		}
 	}
 }
 
-func (r *Registry) noteLocked(s *socket, is identity) {
-	if s.is != is {
-		s.is, s.due, s.fails = is, time.Now(), 0
+func (r *Registry) observeLocked(s *socket, current identity) {
+	if s.current != current {
+		s.current, s.due, s.failures = current, time.Now(), 0
 	}
 }
 
-// startDue starts work on every socket that is due, and returns when to look
-// again.
+// startDue starts reconciling every socket that is due, and returns the delay until the next scan.
 func (r *Registry) startDue(ctx context.Context, work *sync.WaitGroup) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -190,75 +187,75 @@ func (r *Registry) startDue(ctx context.Context, work *sync.WaitGroup) time.Dura
 	for path, s := range r.mu.sockets {
 		switch wait := s.due.Sub(now); {
 		case s.busy:
-		case s.is == identity{} && s.taken == nil:
+		case s.current == identity{} && s.registered == nil:
 			delete(r.mu.sockets, path)
 		case s.due.IsZero():
 		case wait > 0:
 			next = min(next, wait)
 		default:
 			s.busy = true
-			work.Go(func() { r.work(ctx, s) })
+			work.Go(func() { r.reconcile(ctx, s) })
 		}
 	}
 	return next
 }
 
-// work brings one socket's plugin to what is there: a plugin whose socket is
-// not the one it came by is let go of, and the socket that is there is asked.
-func (r *Registry) work(ctx context.Context, s *socket) {
+// reconcile deregisters a plugin whose socket was removed or replaced, and registers the plugin on
+// the current socket.
+func (r *Registry) reconcile(ctx context.Context, s *socket) {
 	r.mu.Lock()
-	is, was, old := s.is, s.was, s.taken
-	s.was = is
+	current, attempted, old := s.current, s.attempted, s.registered
+	s.attempted = current
 	r.mu.Unlock()
 	log := r.cfg.Log.With("path", s.path)
-	if old != nil && is != was {
+	if old != nil && current != attempted {
 		old.handler.Deregister(old.plugin)
-		log.Info("plugin is gone", "object", old.plugin.Name)
+		log.Info("deregistered plugin", "object", old.plugin.Name)
 		old = nil
 	}
 	var err error
-	if (is != identity{} && old == nil) {
+	if (current != identity{} && old == nil) {
 		old, err = r.register(ctx, s.path)
 		if err == nil {
-			log.Info("plugin is registered", "object", old.plugin.Name)
+			log.Info("registered plugin", "object", old.plugin.Name)
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s.busy, s.taken = false, old
-	r.settleLocked(ctx, s, is, err)
+	s.busy, s.registered = false, old
+	r.settleLocked(ctx, s, current, err)
 	r.wake.Notify()
 }
 
-// settleLocked says when a socket is looked at next.
-func (r *Registry) settleLocked(ctx context.Context, s *socket, is identity, err error) {
+// settleLocked records the result of an attempt and schedules the next.
+func (r *Registry) settleLocked(ctx context.Context, s *socket, current identity, err error) {
 	if err != nil && ctx.Err() == nil && (s.err == nil || s.err.Error() != err.Error()) {
-		r.cfg.Log.Warn("plugin is not registered; trying again", "path", s.path, "err", err)
+		r.cfg.Log.Warn("cannot register plugin; retrying", "path", s.path, "err", err)
 	}
 	if s.err == nil {
 		s.failing = time.Now()
 	}
 	s.err = err
 	switch {
-	case s.is != is: // changed meanwhile
+	case s.current != current: // the socket changed during the attempt
 		s.due = time.Now()
 	case err != nil:
-		s.fails++
-		s.due = time.Now().Add(retry.Backoff(s.fails, r.cfg.FirstRetry, r.cfg.MaxRetry))
+		s.failures++
+		s.due = time.Now().Add(retry.Backoff(s.failures, r.cfg.FirstRetry, r.cfg.MaxRetry))
 	default:
-		s.fails, s.due = 0, time.Time{}
+		s.failures, s.due = 0, time.Time{}
 	}
 }
 
-// Problems returns which sockets have a plugin that is not registered, and why.
+// Problems returns the sockets whose plugin could not be registered.
 func (r *Registry) Problems() []problem.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var faults []problem.Problem
+	var problems []problem.Problem
 	for path, s := range r.mu.sockets {
 		if s.err != nil {
-			faults = append(faults, problem.Problem{Object: "plugin " + path, Message: s.err.Error(), Since: s.failing})
+			problems = append(problems, problem.Problem{Object: "plugin " + path, Message: s.err.Error(), Since: s.failing})
 		}
 	}
-	return faults
+	return problems
 }

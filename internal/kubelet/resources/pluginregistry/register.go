@@ -14,41 +14,40 @@ import (
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 )
 
-// register asks the plugin behind a socket who it is, has its handler take it
-// and tells it how that ended.
-func (r *Registry) register(ctx context.Context, path string) (_ *taken, err error) {
+// register queries the plugin on a socket, passes it to its Handler and notifies it of the result.
+func (r *Registry) register(ctx context.Context, path string) (_ *registered, err error) {
 	conn, err := dial(path)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
 	client := registration.NewRegistrationClient(conn)
-	p, kind, err := r.ask(ctx, client, path)
+	p, kind, err := r.getInfo(ctx, client, path)
 	if err != nil {
 		return nil, err
 	}
 	handler := r.cfg.Handlers[kind]
 	if handler == nil {
-		return nil, r.refuse(ctx, client, fmt.Errorf("plugins of type %s cannot be used by this version, only %s", quote(kind), r.types()))
+		return nil, r.reject(ctx, client, fmt.Errorf("plugins of type %s are not supported by this version, only %s", quote(kind), r.types()))
 	}
 	if err := handler.Register(ctx, p); err != nil {
-		return nil, r.refuse(ctx, client, err)
+		return nil, r.reject(ctx, client, err)
 	}
-	err = r.tell(ctx, client, &registration.RegistrationStatus{PluginRegistered: true})
+	err = r.notifyStatus(ctx, client, &registration.RegistrationStatus{PluginRegistered: true})
 	if err != nil && ctx.Err() == nil {
-		handler.Deregister(p) // it does not know that it is in use, and may be on its way out
+		handler.Deregister(p) // the plugin does not know that it is registered, and may be exiting
 		return nil, err
 	}
-	return &taken{p, handler}, nil
+	return &registered{p, handler}, nil
 }
 
-// ask asks a plugin who it is.
-func (r *Registry) ask(ctx context.Context, client registration.RegistrationClient, path string) (p Plugin, kind string, err error) {
+// getInfo returns a plugin's description and type.
+func (r *Registry) getInfo(ctx context.Context, client registration.RegistrationClient, path string) (p Plugin, kind string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
 	info, err := client.GetInfo(ctx, &registration.InfoRequest{})
 	if err != nil {
-		return p, "", fmt.Errorf("ask the plugin who it is: %s", status.Convert(err).Message())
+		return p, "", fmt.Errorf("get plugin info: %s", status.Convert(err).Message())
 	}
 	p = Plugin{Name: info.GetName(), Endpoint: info.GetEndpoint(), Versions: info.GetSupportedVersions()}
 	if p.Endpoint == "" {
@@ -57,21 +56,21 @@ func (r *Registry) ask(ctx context.Context, client registration.RegistrationClie
 	return p, info.GetType(), nil
 }
 
-// refuse tells a plugin why it is not taken, and returns that.
-func (r *Registry) refuse(ctx context.Context, client registration.RegistrationClient, why error) error {
-	return errors.Join(why, r.tell(ctx, client, &registration.RegistrationStatus{Error: why.Error()}))
+// reject notifies a plugin of a registration error, and returns that error.
+func (r *Registry) reject(ctx context.Context, client registration.RegistrationClient, why error) error {
+	return errors.Join(why, r.notifyStatus(ctx, client, &registration.RegistrationStatus{Error: why.Error()}))
 }
 
-func (r *Registry) tell(ctx context.Context, client registration.RegistrationClient, s *registration.RegistrationStatus) error {
+func (r *Registry) notifyStatus(ctx context.Context, client registration.RegistrationClient, s *registration.RegistrationStatus) error {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.CallTimeout)
 	defer cancel()
 	if _, err := client.NotifyRegistrationStatus(ctx, s); err != nil {
-		return fmt.Errorf("tell the plugin how its registration ended: %s", status.Convert(err).Message())
+		return fmt.Errorf("notify the plugin of its registration status: %s", status.Convert(err).Message())
 	}
 	return nil
 }
 
-// types names the types that have a handler.
+// types lists the plugin types that have a Handler.
 func (r *Registry) types() string {
 	var names []string
 	for name := range r.cfg.Handlers {
@@ -81,7 +80,7 @@ func (r *Registry) types() string {
 	return strings.Join(names, ", ")
 }
 
-// quote bounds what a plugin says of itself before a person reads it.
+// quote truncates and quotes untrusted text for a message.
 func quote(s string) string {
 	if len(s) > 63 {
 		s = s[:63] + "…"

@@ -8,21 +8,19 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A Driver says who makes cgroups on a node, and so what they are called. The
-// kubelet and the runtime must agree on it. The zero value is upstream's cgroupfs
-// driver beside containerd.
+// A Driver identifies the node's cgroup driver, which determines cgroup names. The kubelet and the
+// runtime must agree on it. The zero value is the cgroupfs driver with containerd.
 type Driver struct {
-	// Systemd is upstream's systemd driver: pods are slices, containers scopes.
+	// Systemd selects the systemd driver: pods are slices and containers are scopes.
 	Systemd bool
-	// Runtime is the runtime's name as CRI's Version call has it.
+	// Runtime is the runtime name from CRI's Version call.
 	Runtime string
 }
 
 const sliceSuffix = ".slice"
 
-// below returns the path of the group called name below parent. A slice spells out
-// its ancestors with dashes between them (systemd.slice(5)), so a dash in a name
-// becomes an underscore, as upstream has it.
+// below returns the path of the child cgroup name of parent. A slice's name includes its ancestors,
+// separated by dashes (see systemd.slice(5)), so a dash in name becomes an underscore, as upstream.
 func (d Driver) below(parent, name string) string {
 	if !d.Systemd {
 		return path.Join(parent, name)
@@ -34,7 +32,7 @@ func (d Driver) below(parent, name string) string {
 	return path.Join(parent, name)
 }
 
-// podOf returns the pod whose group has that last element in its path, if any.
+// podOf returns the pod UID in a cgroup's base name, if there is one.
 func (d Driver) podOf(name string) (types.UID, bool) {
 	if d.Systemd {
 		slice, ok := strings.CutSuffix(name, sliceSuffix)
@@ -47,7 +45,7 @@ func (d Driver) podOf(name string) (types.UID, bool) {
 	return types.UID(uid), ok && validUID(types.UID(uid)) == nil
 }
 
-// container returns what the runtime calls the group of a container or sandbox.
+// container returns the runtime's cgroup name for a container or sandbox.
 func (d Driver) container(id string) string {
 	switch {
 	case d.Runtime == "cri-o" && d.Systemd:
@@ -63,13 +61,13 @@ func (d Driver) container(id string) string {
 	}
 }
 
-// A layout is the paths of the groups that all pods share, by one driver.
+// A layout holds the paths of the cgroups that all pods share, for one driver.
 type layout struct {
 	Driver
 	parent, pods, burstable, bestEffort string
 }
 
-// newLayout returns the layout below parent, a path in the cgroupfs driver's form.
+// newLayout returns the layout below parent, a path in cgroupfs form.
 func newLayout(d Driver, parent string) *layout {
 	l := &layout{Driver: d, parent: "/"}
 	for name := range strings.FieldsFuncSeq(parent, func(r rune) bool { return r == '/' }) {
@@ -80,10 +78,10 @@ func newLayout(d Driver, parent string) *layout {
 	return l
 }
 
-// classes returns the groups that have pods directly below them, parents first.
+// classes returns the cgroups that directly contain pods, parents first.
 func (l *layout) classes() []string { return []string{l.pods, l.burstable, l.bestEffort} }
 
-// pod returns the group of a pod of a class.
+// pod returns the cgroup of a pod in a QoS class.
 func (l *layout) pod(class v1.PodQOSClass, uid types.UID) string {
 	parent := l.pods
 	switch class {
@@ -96,7 +94,7 @@ func (l *layout) pod(class v1.PodQOSClass, uid types.UID) string {
 	return l.below(parent, podPrefix+string(uid))
 }
 
-// candidates returns where a pod's group may be if its class is not known.
+// candidates returns a pod's cgroup path in each QoS class.
 func (l *layout) candidates(uid types.UID) []string {
 	return []string{l.pod(v1.PodQOSGuaranteed, uid), l.pod(v1.PodQOSBurstable, uid), l.pod(v1.PodQOSBestEffort, uid)}
 }

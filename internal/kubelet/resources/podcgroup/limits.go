@@ -10,7 +10,7 @@ import (
 	"k8s.io/kubectl/pkg/util/qos"
 )
 
-// The kernel's bounds of cpu.shares, and the period of a CPU quota.
+// The kernel's range of cpu.shares, and the CPU quota's period and minimum.
 const (
 	minShares   = 2
 	maxShares   = 262144
@@ -18,26 +18,25 @@ const (
 	minQuota    = 1_000   // microseconds
 )
 
-// limits is what bounds a pod's group.
+// limits holds the settings of a pod's cgroup.
 type limits struct {
 	class     v1.PodQOSClass
-	milliCPU  int64            // asked for, in thousandths of a CPU
-	quota     int64            // microseconds of CPU time in a quotaPeriod; 0: no limit
-	memory    int64            // bytes; 0: no limit
-	pids      int64            // 0: no limit
-	hugePages map[string]int64 // bytes by page size, as the kernel writes the size (2MB)
+	milliCPU  int64            // CPU request
+	quota     int64            // microseconds of CPU time per quotaPeriod; 0 means unlimited
+	memory    int64            // bytes; 0 means unlimited
+	pids      int64            // 0 means unlimited
+	hugePages map[string]int64 // bytes by the kernel's name for the page size, such as 2MB
 	noSwap    bool
 }
 
-// limitsOf computes the limits of a pod's group as the upstream kubelet's
-// ResourceConfigForPod does: a limit on the whole pod needs a limit on each of
-// its containers, or one on the pod itself.
+// limitsOf computes a pod's cgroup limits like upstream's ResourceConfigForPod: the pod is limited
+// only if it has a pod-level limit or every container has a limit.
 func limitsOf(pod *v1.Pod, pids int64) limits {
 	l := limits{class: qos.GetPodQOS(pod), pids: max(pids, 0), hugePages: map[string]int64{}}
-	asked := componentresource.PodRequests(pod, componentresource.PodResourcesOptions{})
+	requests := componentresource.PodRequests(pod, componentresource.PodResourcesOptions{})
 	bound := componentresource.PodLimits(pod, componentresource.PodResourcesOptions{})
 	if l.class != v1.PodQOSBestEffort {
-		l.milliCPU = asked.Cpu().MilliValue()
+		l.milliCPU = requests.Cpu().MilliValue()
 		if everyContainerLimits(pod, v1.ResourceCPU) {
 			l.quota = cpuQuota(bound.Cpu().MilliValue())
 		}
@@ -45,9 +44,9 @@ func limitsOf(pod *v1.Pod, pids int64) limits {
 			l.memory = bound.Memory().Value()
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(asked)) {
+	for _, name := range slices.Sorted(maps.Keys(requests)) {
 		if size, ok := hugePageSize(name); ok {
-			quantity := asked[name]
+			quantity := requests[name]
 			l.hugePages[size] += quantity.Value()
 		}
 	}
@@ -72,8 +71,7 @@ func everyContainerLimits(pod *v1.Pod, name v1.ResourceName) bool {
 	return true
 }
 
-// hugePageSize returns the page size of a hugepages-<size> resource as the
-// kernel writes it in its file names.
+// hugePageSize returns the kernel's name for the page size of a hugepages-<size> resource.
 func hugePageSize(name v1.ResourceName) (string, bool) {
 	text := string(name)
 	if len(text) <= len(v1.ResourceHugePagesPrefix) || text[:len(v1.ResourceHugePagesPrefix)] != v1.ResourceHugePagesPrefix {
@@ -86,19 +84,18 @@ func hugePageSize(name v1.ResourceName) (string, bool) {
 	return kernelSize(size.Value()), true
 }
 
-// cpuShares converts thousandths of a CPU to the v1 weight: 1024 a CPU.
+// cpuShares converts millicores to cgroup v1 shares, at 1024 per CPU.
 func cpuShares(milli int64) int64 {
 	return min(max(milli*1024/1000, minShares), maxShares)
 }
 
-// cpuWeight converts a v1 weight to the v2 one, as runtimes do: both ends of
-// [2, 262144] meet those of [1, 10000].
+// cpuWeight converts v1 shares to a v2 weight as runtimes do, mapping [2, 262144] linearly to [1,
+// 10000].
 func cpuWeight(shares int64) int64 {
 	return 1 + (shares-minShares)*9999/(maxShares-minShares)
 }
 
-// cpuQuota converts thousandths of a CPU to microseconds a quotaPeriod; 0
-// stays 0, which is no limit.
+// cpuQuota converts millicores to microseconds per quotaPeriod. 0, meaning unlimited, is preserved.
 func cpuQuota(milli int64) int64 {
 	if milli == 0 {
 		return 0

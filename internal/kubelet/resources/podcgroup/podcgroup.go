@@ -1,22 +1,22 @@
-// Package podcgroup keeps the control groups that stand above containers: one
-// for all pods, one for each of the two lower QoS classes, one for each pod.
+// Package podcgroup manages the cgroups above containers: one for all pods, one for each of the two
+// lower QoS classes, and one per pod. It also computes the node allocatable limits from the
+// configured Reservation.
 //
 //	<parent>/kubepods                      all pods; Guaranteed pods directly below
 //	<parent>/kubepods/burstable/pod<UID>
 //	<parent>/kubepods/besteffort/pod<UID>
 //
-// The names are the upstream kubelet's with the cgroupfs driver. With the systemd
-// driver each group is a transient slice, again under upstream's name:
+// These are the upstream kubelet's names with the cgroupfs driver. With the systemd driver each
+// cgroup is a transient slice, also under upstream's name:
 //
 //	/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod<UID>.slice
 //
-// On a v1 or hybrid host each group exists in every mounted hierarchy, because the
-// runtime makes its containers' groups in all of them; on a v2 host it exists
-// once, with the controllers handed down.
+// On a v1 or hybrid host each cgroup exists in every mounted hierarchy, because the runtime creates
+// container cgroups in all of them. On a v2 host it exists once, with its controllers delegated to
+// its children.
 //
-// The package reads and writes the cgroup filesystems, asks systemd, and keeps
-// nothing else: what it knows of a pod after a restart comes back with the
-// pod's next Ensure. A Manager may be used by several goroutines.
+// The package persists nothing: after a restart, a pod's state is rebuilt by its next Ensure. It
+// starts no goroutines, and a Manager is safe for concurrent use.
 package podcgroup
 
 import (
@@ -38,7 +38,7 @@ import (
 	"k8s.io/kubectl/pkg/util/qos"
 )
 
-// The parts of a group's path that this package names.
+// Elements of cgroup paths.
 const (
 	podsGroup       = "kubepods"
 	burstableGroup  = "burstable"
@@ -46,48 +46,48 @@ const (
 	podPrefix       = "pod"
 )
 
-// ErrBusy is returned by End and RemoveAll when a group still holds processes. The
-// caller tries again later.
+// ErrBusy is returned by Destroy and RemoveAll when a cgroup still contains processes. The caller
+// should retry later.
 var ErrBusy = errors.New("cgroup is busy")
 
-// Config says where the groups are and what bounds them.
+// Config configures a Manager.
 type Config struct {
-	// Parent is the group above kubepods, such as /holdfast-ab12cd. Default: the root group.
+	// Parent is the cgroup above kubepods, such as /holdfast-ab12cd. Default: the root cgroup.
 	Parent string
-	// Driver finds out the node's driver. It is called until it has answered once,
-	// and until then no group is made or removed. Default: the zero Driver.
+	// Driver determines the node's cgroup driver. It is called until it succeeds once, and until
+	// then no cgroup is created or removed. Default: the zero Driver.
 	Driver func(context.Context) (Driver, error)
-	// NodeMilliCPU is what the node has for pods, in thousandths of a CPU;
-	// pods as a whole get that weight against the rest of the machine. 0
-	// leaves the kernel's weight.
+	// NodeMilliCPU is the node's allocatable CPU. It sets the weight of all pods relative to the
+	// rest of the host. 0 leaves the kernel's default.
 	NodeMilliCPU int64
-	// AllocatableMemory is how many bytes all pods together may have, and AllPIDs how many
-	// processes and threads, once Bound was called. 0: no limit.
+	// AllocatableMemory (bytes) and AllocatablePIDs are the limits that EnforceAllocatable sets on
+	// all pods together. 0 means unlimited.
 	AllocatableMemory, AllocatablePIDs int64
-	// PidsLimit is how many processes a pod may have. 0 or less: no limit.
+	// PidsLimit is the maximum number of processes per pod. 0 or less means unlimited.
 	PidsLimit int64
-	// NoSwap keeps pods out of swap. As upstream's swapBehavior of that name, it needs cgroup v2.
+	// NoSwap prevents pods from using swap. Like upstream's swapBehavior NoSwap, it requires cgroup
+	// v2.
 	NoSwap bool
-	// Log gets one line for each pod whose left-over group was removed, at debug level.
+	// Log reports the cleanup of orphaned cgroups and processes. Optional.
 	Log *slog.Logger
 }
 
-// A Manager makes and removes the groups of pods.
+// A Manager creates and removes pod cgroups.
 type Manager struct {
 	cfg    Config
 	tree   tree
-	layout atomic.Pointer[layout] // the zero Driver's until resolved
+	layout atomic.Pointer[layout] // for the zero Driver until resolved
 
-	mu         sync.Mutex          // guards the fields below, and keeps two pods from making a shared parent at once
-	burstable  map[types.UID]int64 // thousandths of a CPU asked for by each burstable pod
+	mu         sync.Mutex          // guards the fields below and serializes the creation of shared parents
+	burstable  map[types.UID]int64 // CPU request of each Burstable pod, in millicores
 	units      units
-	present    map[types.UID]bool // pods that may have a group
-	listed     time.Time          // when present was last completed from the filesystems
+	present    map[types.UID]bool // pods that may have a cgroup
+	listed     time.Time          // when present was last updated from the filesystem
 	resolved   bool
 	topIsReady bool
 }
 
-// New finds the machine's cgroup filesystems. It makes no group.
+// New detects the host's cgroup hierarchies and returns a Manager. It creates no cgroups.
 func New(cfg Config) (*Manager, error) {
 	t, err := detect()
 	if err != nil {
@@ -104,13 +104,13 @@ func newManager(cfg Config, t tree) (*Manager, error) {
 	if len(t.dirs) == 0 {
 		return nil, errors.New("no cgroup filesystem is mounted")
 	}
-	m := &Manager{cfg: cfg, tree: t, burstable: map[types.UID]int64{}, present: map[types.UID]bool{}, units: units{told: map[string]properties{}}, resolved: cfg.Driver == nil}
+	m := &Manager{cfg: cfg, tree: t, burstable: map[types.UID]int64{}, present: map[types.UID]bool{}, units: units{applied: map[string]properties{}}, resolved: cfg.Driver == nil}
 	m.layout.Store(newLayout(Driver{}, cfg.Parent))
 	return m, nil
 }
 
-// Resolve finds out the node's driver, unless it is known. Methods that take a
-// context do that themselves; the others name and read the right groups only after it.
+// Resolve determines the cgroup driver, unless it is already known. Methods that take a context
+// call it themselves; the others use the correct paths only afterwards.
 func (m *Manager) Resolve(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -130,13 +130,12 @@ func (m *Manager) resolveLocked(ctx context.Context) error {
 	return nil
 }
 
-// V2 reports whether the machine has the unified hierarchy alone. Where it is
-// false, the machine is a v1 or a hybrid one.
+// V2 reports whether the host has only the unified hierarchy, as opposed to a v1 or hybrid setup.
 func (m *Manager) V2() bool { return m.tree.unified }
 
-// Ensure makes the group of pod, with those above it, sets its limits, and
-// returns its path as the runtime wants it for a sandbox. It changes only what
-// differs, so it is cheap to call at every sync.
+// Ensure creates a pod's cgroup and its parents, sets its limits, and returns the path to use as
+// the sandbox's cgroup parent. It writes only values that differ, so it is cheap to call on every
+// sync.
 func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	if err := validUID(pod.UID); err != nil {
 		return "", err
@@ -150,7 +149,7 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	want := limitsOf(pod, m.cfg.PidsLimit)
 	want.noSwap = m.cfg.NoSwap
 	group := m.layout.Load().pod(want.class, pod.UID)
-	if err := m.makeLocked(ctx, group, podProperties(m.V2(), want)); err != nil {
+	if err := m.createLocked(ctx, group, podProperties(m.V2(), want)); err != nil {
 		return "", err
 	}
 	if err := m.tree.set(group, want); err != nil {
@@ -158,39 +157,39 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	}
 	if want.class == v1.PodQOSBurstable && m.burstable[pod.UID] != want.milliCPU {
 		m.burstable[pod.UID] = want.milliCPU
-		if err := m.weighBurstableLocked(ctx); err != nil {
+		if err := m.updateBurstableWeightLocked(ctx); err != nil {
 			return "", err
 		}
 	}
 	return group, nil
 }
 
-// Group returns the path of a pod's group, whether or not it is there.
+// Group returns the path of a pod's cgroup, whether or not it exists.
 func (m *Manager) Group(pod *v1.Pod) string {
 	return m.layout.Load().pod(qos.GetPodQOS(pod), pod.UID)
 }
 
-// Container returns the path of the group that the runtime makes for a container or
-// a sandbox, below that of its pod.
+// Container returns the path of the cgroup that the runtime creates below podGroup for a container
+// or sandbox.
 func (m *Manager) Container(podGroup, id string) string {
 	return podGroup + "/" + m.layout.Load().container(id)
 }
 
-// AllPods returns the path of the group of all pods.
+// AllPods returns the path of the cgroup that contains all pods.
 func (m *Manager) AllPods() string { return m.layout.Load().pods }
 
-// AllocatableMemory is how many bytes all pods together may have; 0: no limit.
+// AllocatableMemory returns the memory limit of all pods together in bytes, or 0 if there is none.
 func (m *Manager) AllocatableMemory() int64 { return m.cfg.AllocatableMemory }
 
-// EnforceAllocatable sets the limits of all pods together, or takes away those of before. One that
-// is lower than what pods have already is an error until they have less.
+// EnforceAllocatable sets or clears the limits on all pods together. A limit below the current
+// usage is an error until usage drops.
 func (m *Manager) EnforceAllocatable(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.ensureTopLocked(ctx); err != nil {
 		return err
 	}
-	if err := m.makeLocked(ctx, m.AllPods(), boundProperties(m.V2(), m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs)); err != nil {
+	if err := m.createLocked(ctx, m.AllPods(), boundProperties(m.V2(), m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs)); err != nil {
 		return err
 	}
 	if err := m.tree.bound(m.AllPods(), m.cfg.AllocatableMemory, m.cfg.AllocatablePIDs); err != nil {
@@ -199,13 +198,12 @@ func (m *Manager) EnforceAllocatable(ctx context.Context) error {
 	return nil
 }
 
-// Destroy removes the groups of a pod whose containers are gone, whatever its class,
-// and first kills what still runs in them: a start that broke off can leave a
-// process that no runtime knows, and upstream's kubelet kills such ones here, too.
-// A pod without groups is no error. What has not died when ctx ends gives ErrBusy,
-// and the rest is removed.
+// Destroy removes the cgroups, in any QoS class, of a pod whose containers are gone. Like the
+// upstream kubelet, it kills any remaining processes, since an interrupted start can leave one that
+// the runtime does not know. A pod without cgroups is not an error. If processes remain when ctx is
+// done, Destroy removes what it can and returns ErrBusy.
 func (m *Manager) Destroy(ctx context.Context, uid types.UID) error {
-	for told := false; ; {
+	for applied := false; ; {
 		err := m.remove(ctx, uid)
 		if !errors.Is(err, ErrBusy) {
 			return err
@@ -214,22 +212,22 @@ func (m *Manager) Destroy(ctx context.Context, uid types.UID) error {
 		if errKill != nil {
 			return errors.Join(err, errKill)
 		}
-		if len(killed) > 0 && !told {
-			told = true
-			m.cfg.Log.Warn("Processes that no container had were killed", "podUID", uid, "pid", killed)
+		if len(killed) > 0 && !applied {
+			applied = true
+			m.cfg.Log.Warn("killed stray processes in a pod cgroup", "podUID", uid, "pid", killed)
 		}
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(lookAgain):
+		case <-time.After(killPollInterval):
 		}
 	}
 }
 
-// lookAgain is how long a killed process is given before its group is looked at anew.
-const lookAgain = 10 * time.Millisecond
+// killPollInterval is how long to wait for killed processes to exit before retrying the removal.
+const killPollInterval = 10 * time.Millisecond
 
-// kill kills the processes of a pod's groups and returns them.
+// kill kills the processes in a pod's cgroups and returns their PIDs.
 func (m *Manager) kill(uid types.UID) ([]int, error) {
 	var found []int
 	for _, group := range m.layout.Load().candidates(uid) {
@@ -247,7 +245,7 @@ func (m *Manager) kill(uid types.UID) ([]int, error) {
 	return found, nil
 }
 
-// remove removes the groups of a pod with the empty groups below.
+// remove removes a pod's cgroups and their empty children.
 func (m *Manager) remove(ctx context.Context, uid types.UID) error {
 	if err := validUID(uid); err != nil {
 		return err
@@ -267,12 +265,12 @@ func (m *Manager) remove(ctx context.Context, uid types.UID) error {
 	delete(m.present, uid)
 	if _, ok := m.burstable[uid]; ok {
 		delete(m.burstable, uid)
-		return m.weighBurstableLocked(ctx)
+		return m.updateBurstableWeightLocked(ctx)
 	}
 	return nil
 }
 
-// List returns the pods that have a group in any hierarchy, in no order.
+// List returns, in no particular order, the pods that have a cgroup in any hierarchy.
 func (m *Manager) List() ([]types.UID, error) {
 	found := map[types.UID]bool{}
 	l := m.layout.Load()
@@ -294,8 +292,8 @@ func (m *Manager) List() ([]types.UID, error) {
 	return uids, nil
 }
 
-// Sweep removes the groups of all pods that are not known. One that still has
-// processes is left for the next sweep: its containers are being stopped.
+// Sweep removes the cgroups of all pods that are not known. A cgroup that still has processes,
+// because its containers are being stopped, is left for the next sweep.
 func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
 	uids, err := m.withGroups(ctx)
 	if err != nil {
@@ -311,17 +309,17 @@ func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
 		case err != nil:
 			errs = append(errs, err)
 		default:
-			m.cfg.Log.Debug("Left-over cgroup was removed", "pod", uid)
+			m.cfg.Log.Debug("removed orphaned cgroup", "pod", uid)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// relistPeriod is how long a group that somebody else made may go unnoticed by Sweep.
+// relistPeriod is how long Sweep may miss a cgroup that another process created.
 const relistPeriod = 30 * time.Second
 
-// withGroups returns the pods that may have a group. Listing every hierarchy for each
-// sweep would be a seventh of an idle agent's work.
+// withGroups returns the pods that may have a cgroup. It caches the listing, which would otherwise
+// be a seventh of an idle kubelet's work.
 func (m *Manager) withGroups(ctx context.Context) ([]types.UID, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -341,8 +339,8 @@ func (m *Manager) withGroups(ctx context.Context) ([]types.UID, error) {
 	return slices.Collect(maps.Keys(m.present)), nil
 }
 
-// RemoveAll removes every group of this instance: its parent and all below,
-// or kubepods alone where the parent is the root group.
+// RemoveAll removes all of this instance's cgroups: the whole tree at Config.Parent or, if that is
+// the root cgroup, at kubepods.
 func (m *Manager) RemoveAll(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -355,15 +353,15 @@ func (m *Manager) RemoveAll(ctx context.Context) error {
 	}
 	m.topIsReady = false
 	clear(m.burstable)
-	clear(m.units.told)
+	clear(m.units.applied)
 	if err := m.removeLocked(ctx, top); err != nil {
 		return fmt.Errorf("remove cgroup %s: %w", top, err)
 	}
 	return nil
 }
 
-// ensureTopLocked makes the groups that all pods share. Their limits are set
-// once a process: somebody who changes them by hand after that meant it.
+// ensureTopLocked creates the cgroups that all pods share. It sets their weights once per process,
+// so later manual changes are respected.
 func (m *Manager) ensureTopLocked(ctx context.Context) error {
 	if m.topIsReady {
 		return nil
@@ -377,67 +375,67 @@ func (m *Manager) ensureTopLocked(ctx context.Context) error {
 			if group == "/" {
 				continue
 			}
-			if err := m.weighLocked(ctx, group, cpuShares(m.cfg.NodeMilliCPU)); err != nil {
+			if err := m.setWeightLocked(ctx, group, cpuShares(m.cfg.NodeMilliCPU)); err != nil {
 				return err
 			}
 		}
 	}
 	for _, group := range l.classes() {
-		if err := m.makeLocked(ctx, group, nil); err != nil {
+		if err := m.createLocked(ctx, group, nil); err != nil {
 			return err
 		}
 	}
-	if err := m.weighLocked(ctx, l.bestEffort, minShares); err != nil {
+	if err := m.setWeightLocked(ctx, l.bestEffort, minShares); err != nil {
 		return err
 	}
-	// The burstable group is weighed with the first burstable pod, not here:
-	// after a restart it holds running pods that nobody has told us of yet.
+	// The Burstable cgroup's weight is set with the first Burstable pod instead: after a restart it
+	// contains running pods that Ensure has not seen yet.
 	m.topIsReady = true
 	return nil
 }
 
-// weighBurstableLocked gives the burstable pods together what they asked for,
-// as the upstream kubelet does, so that a Guaranteed pod keeps its own share.
-func (m *Manager) weighBurstableLocked(ctx context.Context) error {
+// updateBurstableWeightLocked sets the Burstable cgroup's CPU weight to the sum of its pods'
+// requests, as the upstream kubelet does, so that Guaranteed pods retain their share.
+func (m *Manager) updateBurstableWeightLocked(ctx context.Context) error {
 	var sum int64
 	for _, milli := range m.burstable {
 		sum += milli
 	}
-	return m.weighLocked(ctx, m.layout.Load().burstable, cpuShares(sum))
+	return m.setWeightLocked(ctx, m.layout.Load().burstable, cpuShares(sum))
 }
 
-// weighLocked sets a group's CPU weight, given as v1 shares.
-func (m *Manager) weighLocked(ctx context.Context, group string, shares int64) error {
-	if err := m.makeLocked(ctx, group, weightProperties(m.V2(), shares)); err != nil {
+// setWeightLocked sets a cgroup's CPU weight, given as v1 shares.
+func (m *Manager) setWeightLocked(ctx context.Context, group string, shares int64) error {
+	if err := m.createLocked(ctx, group, weightProperties(m.V2(), shares)); err != nil {
 		return err
 	}
 	if err := m.tree.setShares(group, shares); err != nil {
-		return fmt.Errorf("weigh cgroup %s: %w", group, err)
+		return fmt.Errorf("set the CPU weight of cgroup %s: %w", group, err)
 	}
 	return nil
 }
 
-// makeLocked makes a group. With the systemd driver that is a slice with these
-// properties, and a plain group in the hierarchies that systemd does not manage.
-func (m *Manager) makeLocked(ctx context.Context, group string, p properties) error {
+// createLocked creates a cgroup. With the systemd driver, that is a slice with properties p, plus a
+// plain cgroup in each hierarchy that systemd does not manage.
+func (m *Manager) createLocked(ctx context.Context, group string, p properties) error {
 	if m.layout.Load().Systemd {
 		if !m.tree.has(group) {
-			delete(m.units.told, group) // somebody may have stopped it
+			delete(m.units.applied, group) // the slice may have been stopped externally
 		}
 		if err := m.units.ensure(ctx, group, p); err != nil {
 			return err
 		}
 	}
-	if err := m.tree.make(group); err != nil {
-		return fmt.Errorf("make cgroup %s: %w", group, err)
+	if err := m.tree.create(group); err != nil {
+		return fmt.Errorf("create cgroup %s: %w", group, err)
 	}
 	return nil
 }
 
-// removeLocked removes a group and those below it, unless it has processes.
+// removeLocked removes a cgroup and its children, unless it has processes.
 func (m *Manager) removeLocked(ctx context.Context, group string) error {
 	if m.layout.Load().Systemd && m.tree.has(group) {
-		// Stopping a slice would end what runs in it.
+		// Stopping a slice would kill its processes.
 		pids, err := m.tree.processes(group)
 		if err != nil {
 			return err
@@ -449,11 +447,11 @@ func (m *Manager) removeLocked(ctx context.Context, group string) error {
 			return err
 		}
 	}
-	delete(m.units.told, group)
+	delete(m.units.applied, group)
 	return m.tree.remove(group)
 }
 
-// validUID refuses what would name another folder.
+// validUID rejects a UID that would escape its parent directory.
 func validUID(uid types.UID) error {
 	if uid == "" || strings.ContainsAny(string(uid), "/\x00") || strings.Contains(string(uid), "..") {
 		return fmt.Errorf("pod UID %q cannot name a cgroup", uid)

@@ -116,7 +116,7 @@ func TestKernelSize(t *testing.T) {
 	}
 }
 
-// fakeV2 is a v2 tree of plain files for the given groups.
+// fakeV2 returns a v2 tree of plain files with the given cgroups.
 func fakeV2(t *testing.T, groups ...string) tree {
 	t.Helper()
 	top := t.TempDir()
@@ -176,14 +176,14 @@ func TestEnsureV2(t *testing.T) {
 	}
 }
 
-func TestRefusesOtherFolders(t *testing.T) {
+func TestRejectsInvalidUID(t *testing.T) {
 	m, err := newManager(Config{}, fakeV2(t))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, uid := range []types.UID{"", "../x", "a/b", ".."} {
 		if err := m.Destroy(t.Context(), uid); err == nil {
-			t.Errorf("End(%q) = nil, want an error", uid)
+			t.Errorf("Destroy(%q) = nil, want an error", uid)
 		}
 		if _, err := m.Ensure(t.Context(), podWith(string(uid))); err == nil {
 			t.Errorf("Ensure(%q) = nil, want an error", uid)
@@ -191,7 +191,7 @@ func TestRefusesOtherFolders(t *testing.T) {
 	}
 }
 
-// TestRealHierarchies makes, limits, lists and removes groups on this machine.
+// The test creates, limits, lists and removes real cgroups.
 func TestRealHierarchies(t *testing.T) {
 	testenv.Need(t, "root")
 	m, err := New(Config{Parent: "/holdfast-test-" + number(int64(os.Getpid())), NodeMilliCPU: 2000})
@@ -295,7 +295,7 @@ func TestRealHierarchies(t *testing.T) {
 	sweep("e")
 }
 
-// sleepIn puts a process into a group of each hierarchy that has it.
+// sleepIn starts a process in a cgroup, in every hierarchy that has it.
 func sleepIn(t *testing.T, m *Manager, group string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "sleep", "60")
@@ -322,11 +322,11 @@ func sleepIn(t *testing.T, m *Manager, group string) *exec.Cmd {
 	return cmd
 }
 
-// end kills a process and waits for its end.
+// end kills a process and waits for it to exit.
 func end(t *testing.T, process *exec.Cmd) {
 	t.Helper()
 	if err := process.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	_ = process.Wait() // ended by the signal
+	_ = process.Wait() // killed by the signal
 }

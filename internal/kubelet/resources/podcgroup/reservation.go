@@ -11,23 +11,18 @@ import (
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 )
 
-// This file says what of a machine is kept from its pods: kubeReserved,
-// systemReserved and enforceNodeAllocatable of upstream's configuration.
-//
-// Everything here is a pure function; any goroutine may call it.
-
-// pids is upstream's name of process identifiers where they are reserved.
+// pids is the key for process IDs in kubeReserved and systemReserved.
 const pids v1.ResourceName = "pid"
 
-// A Reservation is what is kept from pods.
+// A Reservation is the part of the host's resources that pods may not use. It combines
+// kubeReserved, systemReserved and enforceNodeAllocatable.
 type Reservation struct {
 	Resources v1.ResourceList // cpu, memory, ephemeral-storage, pid
-	// Enforced bounds all pods together by their cgroup, not only by what is
-	// scheduled.
+	// Enforced limits the cgroup of all pods, in addition to what can be scheduled.
 	Enforced bool
 }
 
-// ReservationOf returns the reservation of a configuration, or all that cannot be read of it.
+// ReservationOf returns the reservation in a configuration. The error lists every invalid quantity.
 func ReservationOf(k *kubeletconfig.KubeletConfiguration) (Reservation, error) {
 	r := Reservation{Resources: v1.ResourceList{}, Enforced: slices.Contains(k.EnforceNodeAllocatable, "pods")}
 	var errs []error
@@ -38,7 +33,7 @@ func ReservationOf(k *kubeletconfig.KubeletConfiguration) (Reservation, error) {
 		for _, name := range slices.Sorted(maps.Keys(of.amounts)) {
 			amount, err := resource.ParseQuantity(of.amounts[name])
 			if err != nil {
-				errs = append(errs, fmt.Errorf("%s: %s: %q is no quantity, such as 500m or 1Gi: %w", of.field, name, of.amounts[name], err))
+				errs = append(errs, fmt.Errorf("%s: %s: %q is not a quantity, such as 500m or 1Gi: %w", of.field, name, of.amounts[name], err))
 				continue
 			}
 			sum := r.Resources[v1.ResourceName(name)]
@@ -49,31 +44,30 @@ func ReservationOf(k *kubeletconfig.KubeletConfiguration) (Reservation, error) {
 	return r, errors.Join(errs...)
 }
 
-// Check returns, in upstream's words, which resources a machine has less of than is
-// kept from pods, with what is withheld so that there is no pressure; or nil. What the
-// capacity does not name is not checked.
+// Check returns upstream's error for each resource whose capacity is less than the reservation plus
+// withheld, the hard eviction reservation. Resources absent from capacity are not checked.
 func (r Reservation) Check(capacity, withheld v1.ResourceList) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(capacity)) {
-		kept, all := withheld[name].DeepCopy(), capacity[name]
-		kept.Add(r.Resources[name])
-		if kept.Cmp(all) > 0 {
+		reserved, all := withheld[name].DeepCopy(), capacity[name]
+		reserved.Add(r.Resources[name])
+		if reserved.Cmp(all) > 0 {
 			errs = append(errs, fmt.Errorf("invalid Node Allocatable configuration. Resource %q has a reservation of %s but capacity of %s. Expected capacity >= reservation",
-				name, kept.String(), all.String()))
+				name, reserved.String(), all.String()))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// Bounds are those of all pods together.
+// Bounds are the cgroup settings for all pods together.
 type Bounds struct {
-	MilliCPU int64 // their weight, in thousandths of a CPU; 0: not known
-	Memory   int64 // bytes; 0: no limit
-	PIDs     int64 // processes and threads; 0: no limit
+	MilliCPU int64 // determines the CPU weight; 0 if unknown
+	Memory   int64 // bytes; 0 means unlimited
+	PIDs     int64 // processes and threads; 0 means unlimited
 }
 
-// Bounds returns what pods together get of a machine with so much, and so many process
-// identifiers; 0: not known.
+// Bounds returns the settings for a host with the given capacity and PID limit, where 0 means
+// unknown.
 func (r Reservation) Bounds(capacity v1.ResourceList, maxPIDs int64) Bounds {
 	b := Bounds{MilliCPU: capacity.Cpu().MilliValue()}
 	if !r.Enforced {

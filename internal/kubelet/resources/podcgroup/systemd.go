@@ -13,32 +13,32 @@ import (
 	"github.com/godbus/dbus/v5"
 )
 
-// systemdTimeout bounds one request to systemd with the job that it queues.
+// systemdTimeout limits one request to systemd, including the job that it queues.
 const systemdTimeout = 30 * time.Second
 
-// properties are settings of a unit, by their names in org.freedesktop.systemd1(5).
+// properties are unit properties, named as in org.freedesktop.systemd1(5).
 type properties map[string]uint64
 
-// units has systemd keep a transient slice for each group.
+// units manages one transient systemd slice per cgroup.
 //
-// Writing limits to the cgroup filesystem is not enough there: systemd writes its
-// own over them whenever it reloads or starts a sibling. So it is told first, and
-// the files are written afterwards, for what it rounds or has no property for.
+// Writing limits to the cgroup filesystem is not enough, because systemd overwrites them whenever
+// it reloads or starts a sibling unit. The properties are therefore set first, and the files are
+// written afterwards for values that systemd rounds or has no property for.
 //
-// Each request has a connection of its own. A pod's life has only a few, and
-// so nothing is to be noticed or mended when systemd or the bus restarts.
+// Each request uses a new connection. A pod needs only a few, and no reconnection logic is required
+// when systemd or the bus restarts.
 type units struct {
-	told map[string]properties // by group: what this process has set
+	applied map[string]properties // properties set by this process, by cgroup
 }
 
-// ensure starts the slice of a group and sets want; other properties stay. It asks
-// nothing of systemd where that was done before.
+// ensure starts the slice of a cgroup and sets the properties in want, leaving others unchanged. It
+// does not contact systemd if they are already applied.
 func (u *units) ensure(ctx context.Context, group string, want properties) error {
-	told, started := u.told[group]
+	applied, started := u.applied[group]
 	all := properties{}
-	maps.Copy(all, told)
+	maps.Copy(all, applied)
 	maps.Copy(all, want)
-	if started && maps.Equal(all, told) {
+	if started && maps.Equal(all, applied) {
 		return nil
 	}
 	var list []systemd.Property
@@ -50,11 +50,11 @@ func (u *units) ensure(ctx context.Context, group string, want properties) error
 	}
 	unit := path.Base(group)
 	err := runJob(ctx, func(ctx context.Context, conn *systemd.Conn, done chan<- string) error {
-		// Without default dependencies a shutdown does not stop the slice under the
-		// kubelet, which ends pods in their order.
-		lasting := systemd.Property{Name: "DefaultDependencies", Value: dbus.MakeVariant(false)}
-		_, err := conn.StartTransientUnitContext(ctx, unit, "replace", append(list, lasting), done)
-		if !refusedWith(err, "UnitExists") {
+		// Without default dependencies, a host shutdown does not stop the slice while the kubelet
+		// is terminating pods in order.
+		noDefaultDeps := systemd.Property{Name: "DefaultDependencies", Value: dbus.MakeVariant(false)}
+		_, err := conn.StartTransientUnitContext(ctx, unit, "replace", append(list, noDefaultDeps), done)
+		if !isSystemdError(err, "UnitExists") {
 			return err
 		}
 		if err := conn.SetUnitPropertiesContext(ctx, unit, true, list...); err != nil {
@@ -64,44 +64,43 @@ func (u *units) ensure(ctx context.Context, group string, want properties) error
 		return err
 	})
 	if err != nil {
-		delete(u.told, group) // it may have been set all the same
+		delete(u.applied, group) // the properties may have been set anyway
 		return fmt.Errorf("start %s: %w", unit, err)
 	}
-	u.told[group] = all
+	u.applied[group] = all
 	return nil
 }
 
-// stopSlice stops the slice of a group, and with it all units below. One that systemd
-// does not know is no error.
+// stopSlice stops the slice of a cgroup and all units below it. An unknown slice is not an error.
 func stopSlice(ctx context.Context, group string) error {
 	unit := path.Base(group)
 	err := runJob(ctx, func(ctx context.Context, conn *systemd.Conn, done chan<- string) error {
 		_, err := conn.StopUnitContext(ctx, unit, "replace", done)
 		return err
 	})
-	if err != nil && !refusedWith(err, "NoSuchUnit") {
+	if err != nil && !isSystemdError(err, "NoSuchUnit") {
 		return fmt.Errorf("stop %s: %w", unit, err)
 	}
 	return nil
 }
 
-// runJob has queue ask systemd for one job, and waits for the end of that.
+// runJob calls queue to submit one systemd job, and waits for the job to finish.
 func runJob(ctx context.Context, queue func(ctx context.Context, conn *systemd.Conn, done chan<- string) error) error {
 	ctx, cancel := context.WithTimeout(ctx, systemdTimeout)
 	defer cancel()
 	conn, err := systemd.NewWithContext(ctx)
 	if err != nil {
-		return fmt.Errorf("reach systemd (on a machine without it, set the runtime and cgroupDriver to cgroupfs): %w", err)
+		return fmt.Errorf("connect to systemd (on a host without it, set the runtime and cgroupDriver to cgroupfs): %w", err)
 	}
 	defer conn.Close()
-	done := make(chan string, 1) // the connection's reader must not wait for us
+	done := make(chan string, 1) // buffered so that the connection's reader never blocks
 	if err := queue(ctx, conn, done); err != nil {
 		return err
 	}
 	select {
 	case result := <-done:
 		if result != "done" {
-			return fmt.Errorf("systemd's job ended as %q", result)
+			return fmt.Errorf("systemd job finished with result %q", result)
 		}
 		return nil
 	case <-ctx.Done():
@@ -109,13 +108,13 @@ func runJob(ctx context.Context, queue func(ctx context.Context, conn *systemd.C
 	}
 }
 
-// refusedWith reports whether err is systemd's error of that name.
-func refusedWith(err error, name string) bool {
-	refusal, ok := errors.AsType[dbus.Error](err)
-	return ok && refusal.Name == "org.freedesktop.systemd1."+name
+// isSystemdError reports whether err is the named systemd D-Bus error.
+func isSystemdError(err error, name string) bool {
+	dbusErr, ok := errors.AsType[dbus.Error](err)
+	return ok && dbusErr.Name == "org.freedesktop.systemd1."+name
 }
 
-// weightProperties is a CPU weight, given as v1 shares.
+// weightProperties returns the property for a CPU weight, given as v1 shares.
 func weightProperties(unified bool, shares int64) properties {
 	if unified {
 		return properties{"CPUWeight": uint64(cpuWeight(shares))}
@@ -123,7 +122,8 @@ func weightProperties(unified bool, shares int64) properties {
 	return properties{"CPUShares": uint64(shares)}
 }
 
-// boundProperties is a limit of memory, in bytes, and one of tasks; 0: none.
+// boundProperties returns the properties for a memory limit in bytes and a task limit. 0 means
+// unlimited.
 func boundProperties(unified bool, memory, pids int64) properties {
 	if unified {
 		return properties{"MemoryMax": orInfinity(memory), "TasksMax": orInfinity(pids)}
@@ -131,16 +131,16 @@ func boundProperties(unified bool, memory, pids int64) properties {
 	return properties{"MemoryLimit": orInfinity(memory), "TasksMax": orInfinity(pids)}
 }
 
-// podProperties is all that bounds a pod but huge pages, which systemd leaves alone.
+// podProperties returns all of a pod's limits except huge pages, which systemd does not manage.
 func podProperties(unified bool, l limits) properties {
 	p := boundProperties(unified, l.memory, l.pids)
 	maps.Copy(p, weightProperties(unified, cpuShares(l.milliCPU)))
 	if unified && l.noSwap {
 		p["MemorySwapMax"] = 0
 	}
-	// Over a reload systemd keeps whole percents of a CPU. Rounded down, the pod
-	// would have less than its containers, which cgroup v1 refuses.
-	const percent = 10_000 // microseconds a second
+	// systemd preserves only whole percents of a CPU across a reload. Round up, because cgroup v1
+	// rejects a pod quota below that of its containers.
+	const percent = 10_000 // microseconds per second
 	perSecond := l.quota * time.Second.Microseconds() / quotaPeriod
 	p["CPUQuotaPerSecUSec"] = orInfinity((perSecond + percent - 1) / percent * percent)
 	return p

@@ -36,12 +36,12 @@ func TestNames(t *testing.T) {
 			t.Errorf("%s is of pod %q (%v), want a-b", group, uid, ok)
 		}
 		if uid, ok := l.podOf(path.Base(l.burstable)); ok {
-			t.Errorf("%s is taken for pod %q", l.burstable, uid)
+			t.Errorf("%s is mistaken for pod %q", l.burstable, uid)
 		}
 	}
 }
 
-// TestNothingBeforeTheDriver holds that no group is made under a name that is a guess.
+// No cgroup is created until the driver is known.
 func TestNothingBeforeTheDriver(t *testing.T) {
 	dir, silent := t.TempDir(), errors.New("the runtime is silent")
 	m, err := newManager(Config{Driver: func(context.Context) (Driver, error) { return Driver{}, silent }}, tree{dirs: map[string]string{"cpu": dir}})
@@ -54,8 +54,8 @@ func TestNothingBeforeTheDriver(t *testing.T) {
 	}
 }
 
-// underSystemd reports whether this process is in a host of its own with systemd. If
-// not, it runs the test in one.
+// underSystemd reports whether this process runs in a private systemd host. If not, it reruns the
+// test in one.
 func underSystemd(t *testing.T) bool {
 	t.Helper()
 	const mark = "HOLDFAST_TEST_UNDER_SYSTEMD"
@@ -118,7 +118,7 @@ func TestSystemd(t *testing.T) {
 	must(err)
 	systemctl("is-active", "kubepods-poda_1.slice")
 
-	// The next agent takes the slice over and resizes it; that outlasts a reload.
+	// After a restart, the slice is adopted and resized, and the change survives a systemd reload.
 	m = start()
 	larger := podWith("a-1", v1.ResourceRequirements{Requests: list("750m", "128Mi"), Limits: list("750m", "128Mi")})
 	_, err = m.Ensure(t.Context(), larger)
@@ -134,7 +134,7 @@ func TestSystemd(t *testing.T) {
 		check("memory", group, "memory.swap.max", "0")
 	}
 
-	// A sweep spares a slice with a process in it; the end of its pod does not.
+	// Sweep spares a slice that has a process; Destroy does not.
 	must(os.WriteFile("/etc/units/stray.service", []byte("[Service]\nSlice=kubepods-poda_1.slice\nExecStart=/bin/sleep 1000\n"), 0o644))
 	systemctl("start", "stray.service")
 	must(m.Sweep(t.Context(), func(types.UID) bool { return false }))

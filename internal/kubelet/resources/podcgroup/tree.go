@@ -18,16 +18,14 @@ import (
 // root is where every distribution mounts the cgroup filesystems.
 const root = "/sys/fs/cgroup"
 
-// A tree is the machine's cgroup filesystems. Groups are named by their path
-// below the mount points.
+// A tree is the host's cgroup hierarchies. A cgroup is named by its path below the mount points.
 type tree struct {
-	unified bool              // v2 alone
+	unified bool              // v2 only
 	dirs    map[string]string // mount point by controller: v1 names, or "" for the v2 hierarchy
 }
 
-// detect reads which hierarchies are mounted. On a hybrid host the v2
-// hierarchy has no controllers, but runtimes make groups there too, so it
-// belongs to the tree.
+// detect finds the mounted hierarchies. On a hybrid host it includes the v2 hierarchy, which has no
+// controllers but in which runtimes also create cgroups.
 func detect() (tree, error) {
 	if cgroups.IsCgroup2UnifiedMode() {
 		return tree{unified: true, dirs: map[string]string{"": root}}, nil
@@ -50,7 +48,7 @@ func detect() (tree, error) {
 	return t, nil
 }
 
-// mounts returns each mount point once: controllers may share one.
+// mounts returns the distinct mount points; controllers may share one.
 func (t tree) mounts() []string {
 	var all []string
 	for _, dir := range t.dirs {
@@ -60,7 +58,7 @@ func (t tree) mounts() []string {
 	return slices.Compact(all)
 }
 
-// has reports whether a group is in any hierarchy.
+// has reports whether a cgroup exists in any hierarchy.
 func (t tree) has(group string) bool {
 	return slices.ContainsFunc(t.mounts(), func(mount string) bool {
 		_, err := os.Stat(filepath.Join(mount, group))
@@ -68,11 +66,11 @@ func (t tree) has(group string) bool {
 	})
 }
 
-// make makes a group, with those above it, in every hierarchy.
-func (t tree) make(group string) error {
+// create creates a cgroup and its parents in every hierarchy.
+func (t tree) create(group string) error {
 	for _, mount := range t.mounts() {
 		if !t.unified && mount == t.dirs[""] {
-			continue // hybrid: nothing to limit there; only its removal matters
+			continue // a hybrid host's v2 hierarchy has no limits and matters only for removal
 		}
 		if !t.unified && t.completeV1(mount, group) {
 			continue
@@ -104,7 +102,8 @@ func (t tree) make(group string) error {
 	return nil
 }
 
-// completeV1 reports whether a group is in a hierarchy, and needs nothing from those above.
+// completeV1 reports whether a cgroup exists in a v1 hierarchy and needs no values from its
+// parents.
 func (t tree) completeV1(mount, group string) bool {
 	if mount != t.dirs["cpuset"] {
 		return unix.Access(filepath.Join(mount, group), unix.F_OK) == nil
@@ -117,7 +116,8 @@ func (t tree) completeV1(mount, group string) bool {
 	return true
 }
 
-// inheritCPUSet fills a new v1 cpuset group: an empty one accepts no process.
+// inheritCPUSet initializes a new v1 cpuset from its parent, because an empty one accepts no
+// processes.
 func inheritCPUSet(parent, dir string) error {
 	for _, name := range []string{"cpuset.cpus", "cpuset.mems"} {
 		have, err := os.ReadFile(filepath.Join(dir, name))
@@ -138,7 +138,7 @@ func inheritCPUSet(parent, dir string) error {
 	return nil
 }
 
-// delegate hands all of a v2 group's controllers down to the groups below it.
+// delegate enables all of a v2 cgroup's controllers for its children.
 func delegate(dir string) error {
 	have, err := os.ReadFile(filepath.Join(dir, "cgroup.controllers"))
 	if err != nil {
@@ -153,17 +153,17 @@ func delegate(dir string) error {
 		if slices.Contains(enabled, controller) {
 			continue
 		}
-		// One at a time: a controller that cannot be handed down (cpu, while
-		// a real-time process runs) must not keep the others from it.
+		// Enable them one at a time, so that one that fails (cpu, while a real-time process runs)
+		// does not block the others.
 		err := os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+"+controller), 0o644)
 		if err != nil && slices.Contains([]string{"cpu", "memory", "pids"}, controller) {
-			return fmt.Errorf("hand down controller %s: %w", controller, err)
+			return fmt.Errorf("delegate controller %s: %w", controller, err)
 		}
 	}
 	return nil
 }
 
-// set writes the limits of a pod's group.
+// set writes the limits of a pod's cgroup.
 func (t tree) set(group string, l limits) error {
 	if err := t.setShares(group, cpuShares(l.milliCPU)); err != nil {
 		return err
@@ -174,7 +174,7 @@ func (t tree) set(group string, l limits) error {
 	return t.setV1(group, l)
 }
 
-// setShares writes a group's CPU weight, given as v1 shares.
+// setShares writes a cgroup's CPU weight, given as v1 shares.
 func (t tree) setShares(group string, shares int64) error {
 	if t.unified {
 		return t.write("", group, "cpu.weight", number(cpuWeight(shares)))
@@ -182,7 +182,7 @@ func (t tree) setShares(group string, shares int64) error {
 	return t.write("cpu", group, "cpu.shares", number(shares))
 }
 
-// bound limits the memory, in bytes, and the processes of a group; 0: no limit.
+// bound sets a cgroup's memory limit in bytes and its PID limit. 0 means unlimited.
 func (t tree) bound(group string, memory, pids int64) error {
 	if t.unified {
 		return errors.Join(t.write("", group, "memory.max", orElse(memory, "max")), t.write("", group, "pids.max", orElse(pids, "max")))
@@ -214,8 +214,8 @@ func (t tree) setV2(group string, l limits) error {
 	)
 }
 
-// setHugePages limits every page size the kernel has: to what the pod asked
-// for, and to nothing where it did not ask.
+// setHugePages limits every page size that the kernel supports to the pod's request, which is zero
+// for sizes that it did not request.
 func (t tree) setHugePages(controller, group, suffix string, want map[string]int64) error {
 	mount, ok := t.dirs[controller]
 	if !ok {
@@ -237,8 +237,7 @@ func (t tree) setHugePages(controller, group, suffix string, want map[string]int
 	return errors.Join(errs...)
 }
 
-// write sets one value of a group, if the machine has the controller and the
-// value differs.
+// write sets one value of a cgroup, if the host has the controller and the value differs.
 func (t tree) write(controller, group, name, value string) error {
 	mount, ok := t.dirs[controller]
 	if !ok {
@@ -260,8 +259,8 @@ func (t tree) write(controller, group, name, value string) error {
 	return write(dir, name, value)
 }
 
-// same compares a value as the kernel prints it with one as we write it: no
-// memory limit is written -1 and printed as the largest number of whole pages.
+// same compares a value read from the kernel with one to be written. An unlimited memory limit is
+// written as -1 but read as the largest multiple of the page size.
 func same(have, want string) bool {
 	if have == want {
 		return true
@@ -285,8 +284,7 @@ func write(dir, name, value string) error {
 	return nil
 }
 
-// remove removes a group and the empty groups below it from every hierarchy,
-// going on past what is busy.
+// remove removes a cgroup and its empty children from every hierarchy, continuing past busy ones.
 func (t tree) remove(group string) error {
 	var errs []error
 	for _, mount := range t.mounts() {
@@ -295,8 +293,8 @@ func (t tree) remove(group string) error {
 	return errors.Join(errs...)
 }
 
-// removeDir removes groups from the bottom up. A cgroup's files are no files:
-// rmdir alone removes a group, and it fails while the group has processes.
+// removeDir removes cgroups bottom-up. Control files cannot be unlinked: rmdir alone removes a
+// cgroup, and fails while it has processes.
 func removeDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -322,13 +320,13 @@ func removeDir(dir string) error {
 	return nil
 }
 
-// processes returns the processes in a group and the groups below it, each once and
-// in order. Those of another PID namespace, which have no number here, are left out.
+// processes returns the sorted, distinct PIDs in a cgroup and its children. It omits processes that
+// have no PID in this namespace.
 func (t tree) processes(group string) ([]int, error) {
 	var pids []int
 	for _, mount := range t.mounts() {
 		err := filepath.WalkDir(filepath.Join(mount, group), func(name string, entry fs.DirEntry, err error) error {
-			if errors.Is(err, fs.ErrNotExist) { // gone, whole or meanwhile
+			if errors.Is(err, fs.ErrNotExist) { // missing, or removed during the walk
 				return nil
 			} else if err != nil || entry.Name() != "cgroup.procs" {
 				return err
@@ -352,8 +350,7 @@ func (t tree) processes(group string) ([]int, error) {
 	return slices.Compact(pids), nil
 }
 
-// children returns the names of the groups directly below a group, in any
-// hierarchy, with repetitions.
+// children returns the names of a cgroup's direct children in all hierarchies, with duplicates.
 func (t tree) children(group string) ([]string, error) {
 	var names []string
 	for _, mount := range t.mounts() {
@@ -374,7 +371,7 @@ func (t tree) children(group string) ([]string, error) {
 
 func number(n int64) string { return strconv.FormatInt(n, 10) }
 
-// orElse writes a limit; zero is none.
+// orElse formats a limit, or returns none if it is zero.
 func orElse(n int64, none string) string {
 	if n == 0 {
 		return none
@@ -382,7 +379,7 @@ func orElse(n int64, none string) string {
 	return number(n)
 }
 
-// kernelSize writes a page size as the kernel names it: 2MB, 1GB, 64KB.
+// kernelSize formats a page size as the kernel does: 2MB, 1GB, 64KB.
 func kernelSize(size int64) string {
 	const kib = 1 << 10
 	units := []string{"B", "KB", "MB", "GB"}

@@ -12,9 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Usage returns the working set of a pod's group in bytes, and how many
-// processes and threads are in it. A pod without a group is an error that is
-// fs.ErrNotExist.
+// Usage returns the working set of a pod's cgroup in bytes and its number of processes and threads.
+// If the pod has no cgroup, the error matches fs.ErrNotExist.
 func (m *Manager) Usage(uid types.UID) (workingSet, processes uint64, err error) {
 	if err := validUID(uid); err != nil {
 		return 0, 0, err
@@ -29,8 +28,7 @@ func (m *Manager) Usage(uid types.UID) (workingSet, processes uint64, err error)
 	return 0, 0, fmt.Errorf("read the cgroup of pod %s: %w", uid, err)
 }
 
-// WorkingSet returns the working set of all pods together, in bytes: 0 before
-// the first one.
+// WorkingSet returns the working set of all pods in bytes, or 0 before the first pod is created.
 func (m *Manager) WorkingSet() (uint64, error) {
 	n, err := m.tree.workingSet(m.AllPods())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -39,8 +37,8 @@ func (m *Manager) WorkingSet() (uint64, error) {
 	return n, err
 }
 
-// workingSet is what of a group's memory cannot be had back at once: all but the
-// file pages that were not used lately, as cAdvisor computes it.
+// workingSet returns a cgroup's memory usage minus its inactive file pages, as cAdvisor computes
+// it.
 func (t tree) workingSet(group string) (uint64, error) {
 	used, inactive := "memory.usage_in_bytes", "total_inactive_file"
 	if t.unified {
@@ -65,7 +63,7 @@ func (t tree) workingSet(group string) (uint64, error) {
 	return all - min(idle, all), nil
 }
 
-// statValue finds one value of a file with lines "name value".
+// statValue returns one value from a file of "name value" lines.
 func statValue(content []byte, name string) (uint64, bool) {
 	for line := range bytes.Lines(content) {
 		if text, ok := bytes.CutPrefix(line, []byte(name+" ")); ok {
@@ -76,7 +74,7 @@ func statValue(content []byte, name string) (uint64, bool) {
 	return 0, false
 }
 
-// number reads one number of a group.
+// number reads a cgroup file that holds one number.
 func (t tree) number(controller, group, name string) (uint64, error) {
 	file, err := t.file(controller, group, name)
 	if err != nil {
@@ -93,14 +91,14 @@ func (t tree) number(controller, group, name string) (uint64, error) {
 	return n, nil
 }
 
-// file returns where a value of a group is.
+// file returns the path of a cgroup's control file.
 func (t tree) file(controller, group, name string) (string, error) {
 	if t.unified {
 		controller = ""
 	}
 	mount, ok := t.dirs[controller]
 	if !ok {
-		return "", fmt.Errorf("this machine has no cgroup controller %s", controller)
+		return "", fmt.Errorf("this host has no cgroup controller %s", controller)
 	}
 	return filepath.Join(mount, group, name), nil
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// withUsage writes the readings of a group into a tree of plain files.
+// withUsage writes a cgroup's usage files into a fake tree.
 func withUsage(t *testing.T, dir string, readings map[string]string) {
 	t.Helper()
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -52,7 +52,7 @@ func TestUsage(t *testing.T) {
 				t.Errorf("a pod without a group: %v", err)
 			}
 			if _, _, err := m.Usage("../u1"); err == nil {
-				t.Error("a UID that leads out was taken")
+				t.Error("a UID that escapes was accepted")
 			}
 			if all, err := m.WorkingSet(); err != nil || all != 0 {
 				t.Errorf("before the first pod: %d, %v", all, err)
@@ -61,8 +61,7 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// TestUsageIsNotGuessed holds that a reading that is missing or makes no sense
-// is an error.
+// A missing or malformed value is an error.
 func TestUsageIsNotGuessed(t *testing.T) {
 	for name, broken := range map[string]map[string]string{
 		"no statistics":      {"memory.current": "1000", "pids.current": "1"},

@@ -2,8 +2,8 @@ package podresources
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics are upstream's, by the version of the API. It counts errors of Get alone
-// where it has any: List and GetAllocatableResources do not fail.
+// metrics has upstream's names and labels. Only Get has an error counter, since the other methods
+// cannot fail.
 type metrics struct {
 	total, list, allocatable, get, getErrors *prometheus.CounterVec
 }

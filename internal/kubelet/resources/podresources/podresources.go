@@ -1,13 +1,12 @@
-// Package podresources serves upstream's API of pod resources, by which agents on
-// the machine learn which pods run here and what their containers were given.
+// Package podresources serves upstream's pod resources API, through which node agents discover the
+// running pods and the devices allocated to their containers.
 //
-// It reads the pods that hold resources, and serves them at a Unix socket that
-// only root may open: version v1, and what is left of v1alpha1. As upstream's with
-// the policies "none" of CPU and memory, it names no CPUs and no memory: no
-// container has any of them for itself.
+// It serves v1 and v1alpha1 on a Unix socket that only root may open, with upstream's rate limit.
+// Like the upstream kubelet with the CPU and memory manager policies "none", it reports no
+// exclusive CPUs or memory.
 //
-// One goroutine serves; each request has its own. Requests beyond what upstream
-// takes in a second are refused.
+// Goroutines: Run serves, and starts one that stops the server when its context is done. gRPC
+// handles each request in its own goroutine.
 package podresources
 
 import (
@@ -32,55 +31,53 @@ import (
 	"k8s.io/kubelet/pkg/apis/podresources/v1alpha1"
 )
 
-// Upstream's limit of requests.
+// Upstream's rate limit.
 const (
 	requestsPerSecond = 100
 	burst             = 10
 )
 
-// maxRequest bounds a request, in bytes: it holds two names at most.
+// maxRequest limits a request, which holds at most two names, in bytes.
 const maxRequest = 64 << 10
 
-// pods are the pods of this node. Any goroutine may ask.
+// pods provides the node's pods. It must be safe for concurrent use.
 type pods interface {
-	// Pods returns those that are wanted.
+	// Pods returns the desired pods.
 	Pods() []*v1.Pod
 	PodByName(namespace, name string) (*v1.Pod, bool)
 }
 
-// Config says what is served where. All fields are required.
+// Config configures a Server. All fields are required, and the functions must be safe for
+// concurrent use.
 type Config struct {
-	Socket string // its folder is made with mode 0750 if it is not there
+	Socket string // its directory is created with mode 0750 if needed
 	Pods   pods
-	// Active returns the pods that hold resources: they have not ended. Any
-	// goroutine may call it.
+	// Active returns the pods that hold resources, that is, have not terminated.
 	Active func() []*v1.Pod
-	// Devices returns the devices of a container, and Allocatable all that are
-	// healthy. Any goroutine may call them.
+	// Devices returns the devices of a container, and Allocatable all healthy devices.
 	Devices     func(uid types.UID, container string) []*podresourcesv1.ContainerDevices
 	Allocatable func() []*podresourcesv1.ContainerDevices
-	Metrics     prometheus.Registerer // takes upstream's kubelet_pod_resources_endpoint_*
+	Metrics     prometheus.Registerer // for upstream's kubelet_pod_resources_endpoint_* metrics
 	Log         *slog.Logger
 }
 
-// A Server serves the API.
+// A Server serves the pod resources API.
 type Server struct {
 	cfg     Config
 	metrics *metrics
 }
 
-// New returns a Server that serves nothing until Run.
+// New returns a Server. Call Run to start it.
 func New(cfg Config) *Server {
 	return &Server{cfg: cfg, metrics: newMetrics(cfg.Metrics)}
 }
 
-// Run serves until ctx is done and every request has ended. Pods run without it: if
-// the socket cannot be made, as its path is too long for one perhaps, that is logged
-// and nothing is served.
+// Run serves until ctx is done and every request has finished. A failure to listen, for example
+// because the path is too long, is only logged, since pods can run without this API.
 func (s *Server) Run(ctx context.Context) error {
 	listener, err := listen(ctx, s.cfg.Socket)
 	if err != nil {
-		s.cfg.Log.Error("the API of pod resources is not served", "path", s.cfg.Socket, "err", err)
+		s.cfg.Log.Error("cannot serve the pod resources API", "path", s.cfg.Socket, "err", err)
 		<-ctx.Done()
 		return nil
 	}
@@ -102,13 +99,13 @@ func (s *Server) Run(ctx context.Context) error {
 	return nil
 }
 
-// listen listens at a path where an earlier agent may have left its socket.
+// listen listens on path, replacing a stale socket.
 func listen(ctx context.Context, path string) (net.Listener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
-		return nil, fmt.Errorf("folder of the socket: %w", err)
+		return nil, fmt.Errorf("create the socket directory: %w", err)
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("remove the socket of an earlier agent: %w", err)
+		return nil, fmt.Errorf("remove the stale socket: %w", err)
 	}
 	var config net.ListenConfig
 	listener, err := config.Listen(ctx, "unix", path)
@@ -121,7 +118,7 @@ func listen(ctx context.Context, path string) (net.Listener, error) {
 	return listener, nil
 }
 
-// limit refuses requests beyond upstream's limit, in upstream's words.
+// limit rejects requests beyond upstream's rate limit, with upstream's message.
 func limit() grpc.UnaryServerInterceptor {
 	limiter := flowcontrol.NewTokenBucketRateLimiter(requestsPerSecond, burst)
 	return func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {

@@ -30,7 +30,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// node has two pods, of which the second has ended.
+// node has two pods, of which the second has terminated.
 type node struct{ pods []*v1.Pod }
 
 func newNode() node {
@@ -74,7 +74,7 @@ func (n node) PodByName(namespace, name string) (*v1.Pod, bool) {
 	return nil, false
 }
 
-// start serves the node and returns a connection, once it is served.
+// start serves the node and returns a connection once the server is ready.
 func start(t *testing.T) (*grpc.ClientConn, *prometheus.Registry, string) {
 	t.Helper()
 	n := newNode()
@@ -97,7 +97,7 @@ func start(t *testing.T) (*grpc.ClientConn, *prometheus.Registry, string) {
 	return conn, registry, socket
 }
 
-// leaveSocket leaves a socket as an agent does that is killed.
+// leaveSocket leaves a stale socket, as a killed kubelet does.
 func leaveSocket(t *testing.T, path string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
@@ -120,7 +120,7 @@ func deadline(t *testing.T) context.Context {
 	return ctx
 }
 
-// describe gives pods as namespace/name: containers.
+// describe formats pods as "namespace/name: containers".
 func describe(pods ...*podresourcesv1.PodResources) []string {
 	var all []string
 	for _, p := range pods {
@@ -136,7 +136,7 @@ func describe(pods ...*podresourcesv1.PodResources) []string {
 	return all
 }
 
-func TestAnswers(t *testing.T) {
+func TestResponses(t *testing.T) {
 	conn, registry, socket := start(t)
 	client, ctx := podresourcesv1.NewPodResourcesListerClient(conn), deadline(t)
 
@@ -202,12 +202,12 @@ kubelet_pod_resources_endpoint_requests_total{server_api_version="v1alpha1"} 1
 	}
 }
 
-// Requests that come faster than the limit are refused, not all of them.
+// Requests beyond the rate limit are rejected, and the others are served.
 func TestLimit(t *testing.T) {
 	conn, _, _ := start(t)
 	client, ctx := podresourcesv1.NewPodResourcesListerClient(conn), deadline(t)
-	var served, refused int
-	for refused == 0 && ctx.Err() == nil {
+	var served, rejected int
+	for rejected == 0 && ctx.Err() == nil {
 		results := make(chan error)
 		for range 200 {
 			go func() {
@@ -220,18 +220,18 @@ func TestLimit(t *testing.T) {
 			case codes.OK:
 				served++
 			case codes.ResourceExhausted:
-				refused++
+				rejected++
 			default:
 				t.Fatal(err)
 			}
 		}
 	}
-	if served == 0 || refused == 0 {
-		t.Errorf("%d requests were served and %d refused, want some of each", served, refused)
+	if served == 0 || rejected == 0 {
+		t.Errorf("%d requests were served and %d rejected, want some of each", served, rejected)
 	}
 }
 
-// A path that is too long for a socket ends nothing.
+// A socket path that is too long is not fatal.
 func TestNoSocket(t *testing.T) {
 	n := newNode()
 	s := podresources.New(podresources.Config{

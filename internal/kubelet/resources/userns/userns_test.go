@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// folders makes the folders of pods.
-func folders(t *testing.T, pods ...string) (dir string) {
+// podDirs creates pod directories.
+func podDirs(t *testing.T, pods ...string) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "with [brackets]")
 	for _, pod := range pods {
@@ -42,10 +42,9 @@ func of(t *testing.T, u *Users, pod string) criconfig.UserIDs {
 	return ids
 }
 
-// TestOf holds that no two pods share IDs, that a pod keeps its own over a
-// restart, and that they are free again when its folder is gone.
-func TestOf(t *testing.T) {
-	dir := folders(t, "a", "b", "c", "plain")
+// Pods get disjoint ranges, which survive a restart and are released with the pod's directory.
+func TestAllocate(t *testing.T) {
+	dir := podDirs(t, "a", "b", "c", "plain")
 	cfg := Config{Dir: dir, Pods: 2, Host: from(2*Unit, 2*Unit)}
 	u := New(cfg)
 	a, b := of(t, u, "a"), of(t, u, "b")
@@ -69,7 +68,7 @@ func TestOf(t *testing.T) {
 		t.Errorf("after another has gone: got %v, want %v", c, a)
 	}
 	if _, err := u.Allocate(t.Context(), "../b"); err == nil {
-		t.Error("a UID leads out of the pods' folder")
+		t.Error("a UID escapes the pods directory")
 	}
 	const upstream = `{"uidMappings":[{"hostId":196608,"containerId":0,"length":65536}],"gidMappings":[{"hostId":196608,"containerId":0,"length":65536}]}`
 	if text, err := os.ReadFile(filepath.Join(criconfig.PodDir(dir, "b"), "userns")); err != nil || string(text) != upstream {
@@ -77,10 +76,9 @@ func TestOf(t *testing.T) {
 	}
 }
 
-// TestOtherSize holds that IDs of pods from before the number was changed are
-// not given away.
+// Ranges allocated before PerPod changed are not reused.
 func TestOtherSize(t *testing.T) {
-	dir := folders(t, "old", "new")
+	dir := podDirs(t, "old", "new")
 	if got := of(t, New(Config{Dir: dir, Pods: 1, Host: from(3*Unit, 3*Unit)}), "old"); got.First != 3*Unit {
 		t.Fatalf("got %v", got)
 	}
@@ -89,9 +87,9 @@ func TestOtherSize(t *testing.T) {
 	}
 }
 
-func TestAtOnce(t *testing.T) {
+func TestConcurrentAllocate(t *testing.T) {
 	names := strings.Split("abcdefghijklmnopqrst", "")
-	u := New(Config{Dir: folders(t, names...), Host: from(Unit, 200*Unit)})
+	u := New(Config{Dir: podDirs(t, names...), Host: from(Unit, 200*Unit)})
 	var mu sync.Mutex
 	seen := map[uint32]bool{}
 	var wg sync.WaitGroup
@@ -110,7 +108,7 @@ func TestAtOnce(t *testing.T) {
 }
 
 func TestDamagedFile(t *testing.T) {
-	dir := folders(t, "old", "damaged", "new")
+	dir := podDirs(t, "old", "damaged", "new")
 	u := New(Config{Dir: dir, Host: from(Unit, 200*Unit)})
 	old := of(t, u, "old")
 	path := filepath.Join(criconfig.PodDir(dir, "damaged"), "userns")
@@ -134,8 +132,8 @@ func TestHost(t *testing.T) {
 		hostIs error
 		want   string
 	}{
-		"no unit":            {perPod: 1000, want: "no multiple of 65536"},
-		"the host's own":     {host: criconfig.UserIDs{First: 0, Count: 200 * Unit}, want: "it must be 65536 at least"},
+		"no unit":            {perPod: 1000, want: "not a multiple of 65536"},
+		"the host's own":     {host: criconfig.UserIDs{First: 0, Count: 200 * Unit}, want: "it must start at 65536 or above"},
 		"an odd beginning":   {host: criconfig.UserIDs{First: 100000, Count: 200 * Unit}, want: "multiples of 65536"},
 		"an odd number":      {host: criconfig.UserIDs{First: Unit, Count: 200*Unit + 1}, want: "multiples of 65536"},
 		"not enough":         {host: criconfig.UserIDs{First: Unit, Count: 100 * Unit}, want: "not enough for 110 pods"},
@@ -143,7 +141,7 @@ func TestHost(t *testing.T) {
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
-			u := New(Config{Dir: folders(t, "a"), PerPod: test.perPod, Host: func(context.Context, uint32) (criconfig.UserIDs, error) {
+			u := New(Config{Dir: podDirs(t, "a"), PerPod: test.perPod, Host: func(context.Context, uint32) (criconfig.UserIDs, error) {
 				return test.host, test.hostIs
 			}})
 			if _, err := u.Allocate(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), test.want) {
@@ -165,9 +163,9 @@ func TestParseSubIDs(t *testing.T) {
 		err  string
 	}{
 		"0: kubelet 65536 7208960\n": {want: criconfig.UserIDs{First: 65536, Count: 7208960}},
-		"":                           {err: "answers"},
+		"":                           {err: "unexpected getsubids output"},
 		"0: kubelet 65536 65536\n1: kubelet 262144 65536": {err: "2 ranges"},
-		"0: other 65536 65536":                            {err: "answers"},
+		"0: other 65536 65536":                            {err: "unexpected getsubids output"},
 		"0: kubelet 4294967296 65536":                     {err: "out of range"},
 	}
 	for text, test := range tests {

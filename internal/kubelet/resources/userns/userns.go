@@ -1,10 +1,9 @@
-// Package userns gives pods that have user namespaces the host's user and group
-// IDs that theirs are mapped to, so that no two of them share one.
+// Package userns allocates disjoint ranges of host user and group IDs to pods that have user
+// namespaces.
 //
-// What a pod has stands in the file "userns" of its folder, in the upstream
-// kubelet's format, and nowhere else: it is the pod's as long as the folder is
-// there, over restarts of the agent, and goes with it. Any goroutine may call
-// any method.
+// An allocation is stored only in the file "userns" in the pod's directory, in the upstream
+// kubelet's format. It therefore survives restarts and is released with the directory. The package
+// starts no goroutines, and all methods are safe for concurrent use.
 package userns
 
 import (
@@ -25,24 +24,22 @@ import (
 )
 
 const (
-	// Unit is what the number of IDs of a pod is a multiple of: the number that
-	// programs expect.
+	// Unit is the granularity of a pod's ID range: the number of IDs that applications expect.
 	Unit = 65536
 
 	fileName = "userns"
 )
 
-// Config says which IDs there are.
+// Config configures Users.
 type Config struct {
-	// Dir is the kubelet's folder. Required.
+	// Dir is the kubelet's root directory. Required.
 	Dir string
-	// PerPod is how many IDs a pod gets, a multiple of Unit. Default: Unit.
+	// PerPod is the number of IDs per pod, a multiple of Unit. Default: Unit.
 	PerPod uint32
-	// Pods is how many pods the IDs have to be enough for. Default: 110.
+	// Pods is the number of pods that the host's range must accommodate. Default: 110.
 	Pods uint32
-	// Host returns the IDs that pods may have. Default: those of the user
-	// "kubelet" where the host has subordinate IDs for it, else all but the first
-	// PerPod.
+	// Host returns the range available to pods. Default: the subordinate IDs of the user "kubelet"
+	// if it exists, otherwise all IDs but the first PerPod.
 	Host func(ctx context.Context, perPod uint32) (criconfig.UserIDs, error)
 }
 
@@ -54,26 +51,26 @@ func (c Config) withDefaults() Config {
 		c.Pods = 110
 	}
 	if c.Host == nil {
-		c.Host = ofHost
+		c.Host = hostRange
 	}
 	return c
 }
 
-// Users gives IDs to pods.
+// Users allocates ID ranges to pods.
 type Users struct {
 	cfg Config
-	mu  sync.Mutex // held while IDs are chosen and written
+	mu  sync.Mutex // serializes allocations
 }
 
-// New returns a Users. It looks at nothing yet.
+// New returns a Users. It does no I/O.
 func New(cfg Config) *Users { return &Users{cfg: cfg.withDefaults()} }
 
-// Allocate returns the IDs of a pod, whose folder has to be there: those that it had
-// already, or else the first that no pod has. A file that cannot be read stands
-// in the way of all new ones, as it may hold any.
+// Allocate returns a pod's existing ID range, or allocates the first free one. The pod's directory
+// must exist. An unreadable file of any pod blocks all new allocations, since it may hold any
+// range.
 func (u *Users) Allocate(ctx context.Context, uid types.UID) (criconfig.UserIDs, error) {
 	if !criconfig.IsPathElement(string(uid)) {
-		return criconfig.UserIDs{}, fmt.Errorf("%q is not a name of a folder", uid)
+		return criconfig.UserIDs{}, fmt.Errorf("%q is not a valid directory name", uid)
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -86,40 +83,39 @@ func (u *Users) Allocate(ctx context.Context, uid types.UID) (criconfig.UserIDs,
 	if err != nil {
 		return criconfig.UserIDs{}, err
 	}
-	taken, err := u.taken()
+	allocated, err := u.allocated()
 	if err != nil {
 		return criconfig.UserIDs{}, err
 	}
-	ids, ok := free(host, u.cfg.PerPod, taken)
+	ids, ok := free(host, u.cfg.PerPod, allocated)
 	if !ok {
 		return criconfig.UserIDs{}, errors.New("could not find an empty slot to allocate a user namespace")
 	}
 	return ids, write(path, ids)
 }
 
-// host returns the IDs that pods may have, if they are as upstream demands.
+// host returns the range available to pods, validated by upstream's rules.
 func (u *Users) host(ctx context.Context) (criconfig.UserIDs, error) {
 	per := u.cfg.PerPod
 	if per%Unit != 0 {
-		return criconfig.UserIDs{}, fmt.Errorf("%d IDs for each pod are no multiple of %d", per, Unit)
+		return criconfig.UserIDs{}, fmt.Errorf("%d IDs per pod is not a multiple of %d", per, Unit)
 	}
 	host, err := u.cfg.Host(ctx, per)
 	switch {
 	case err != nil:
-		return criconfig.UserIDs{}, fmt.Errorf("which user IDs pods may have: %w", err)
+		return criconfig.UserIDs{}, fmt.Errorf("determine the user ID range for pods: %w", err)
 	case host.First < per:
-		return criconfig.UserIDs{}, fmt.Errorf("pods may have the user IDs from %d on: it must be %d at least, as the first are the host's own", host.First, per)
+		return criconfig.UserIDs{}, fmt.Errorf("the user ID range for pods starts at %d: it must start at %d or above, since lower IDs belong to the host", host.First, per)
 	case host.First%per != 0 || host.Count%per != 0:
-		return criconfig.UserIDs{}, fmt.Errorf("pods may have %d user IDs from %d on: both must be multiples of %d", host.Count, host.First, per)
+		return criconfig.UserIDs{}, fmt.Errorf("the range for pods has %d user IDs starting at %d: both must be multiples of %d", host.Count, host.First, per)
 	case host.Count/per < u.cfg.Pods:
-		return criconfig.UserIDs{}, fmt.Errorf("pods may have %d user IDs, which is not enough for %d pods with %d each", host.Count, u.cfg.Pods, per)
+		return criconfig.UserIDs{}, fmt.Errorf("the range for pods has %d user IDs, which is not enough for %d pods with %d each", host.Count, u.cfg.Pods, per)
 	}
 	return host, nil
 }
 
-// taken returns the IDs that pods have. Folders without the file are pods'
-// with the host's users.
-func (u *Users) taken() ([]criconfig.UserIDs, error) {
+// allocated returns the ranges of all pods. A pod without the file uses the host's user namespace.
+func (u *Users) allocated() ([]criconfig.UserIDs, error) {
 	pods, err := os.ReadDir(filepath.Dir(criconfig.PodDir(u.cfg.Dir, "any")))
 	if err != nil {
 		return nil, err
@@ -138,12 +134,12 @@ func (u *Users) taken() ([]criconfig.UserIDs, error) {
 	return all, nil
 }
 
-// free returns the first slot of per IDs of the host's that overlaps none of
-// those taken. They may be of another size, given by an earlier configuration.
-func free(host criconfig.UserIDs, per uint32, taken []criconfig.UserIDs) (criconfig.UserIDs, bool) {
+// free returns the first slot of per IDs in host that overlaps no allocated range. Ranges allocated
+// under an earlier configuration may have another size.
+func free(host criconfig.UserIDs, per uint32, allocated []criconfig.UserIDs) (criconfig.UserIDs, bool) {
 	for slot := range host.Count / per {
 		ids := criconfig.UserIDs{First: host.First + slot*per, Count: per}
-		if !slices.ContainsFunc(taken, func(other criconfig.UserIDs) bool { return overlap(ids, other) }) {
+		if !slices.ContainsFunc(allocated, func(other criconfig.UserIDs) bool { return overlap(ids, other) }) {
 			return ids, true
 		}
 	}
@@ -154,7 +150,7 @@ func overlap(a, b criconfig.UserIDs) bool {
 	return uint64(a.First) < uint64(b.First)+uint64(b.Count) && uint64(b.First) < uint64(a.First)+uint64(a.Count)
 }
 
-// mappings is the file's form.
+// mappings is the format of the file.
 type mappings struct {
 	Users  []mapping `json:"uidMappings"`
 	Groups []mapping `json:"gidMappings"`
@@ -182,24 +178,24 @@ func read(path string) (criconfig.UserIDs, error) {
 	}
 	ids, err := parse(text)
 	if err != nil {
-		return criconfig.UserIDs{}, fmt.Errorf("user IDs of a pod in %s: %w (delete the pod, or the file if there is no such pod)", path, err)
+		return criconfig.UserIDs{}, fmt.Errorf("read a pod's user namespace mappings from %s: %w (delete the pod, or the file if there is no such pod)", path, err)
 	}
 	return ids, nil
 }
 
-// parse reads a file. One mapping of users from 0 on, and the same of groups, is
-// all that upstream's kubelet ever writes or takes.
+// parse parses the file. Like the upstream kubelet, it accepts only a single user mapping that
+// starts at 0 and an identical group mapping.
 func parse(text []byte) (criconfig.UserIDs, error) {
 	var m mappings
 	if err := json.Unmarshal(text, &m); err != nil {
 		return criconfig.UserIDs{}, err
 	}
 	if len(m.Users) != 1 || !slices.Equal(m.Users, m.Groups) {
-		return criconfig.UserIDs{}, errors.New("not one mapping of users, and the same of groups")
+		return criconfig.UserIDs{}, errors.New("want exactly one user mapping and an identical group mapping")
 	}
 	ids := criconfig.UserIDs{First: m.Users[0].Host, Count: m.Users[0].Count}
 	if m.Users[0].Pod != 0 || ids.Count == 0 || uint64(ids.First)+uint64(ids.Count) > 1<<32 {
-		return criconfig.UserIDs{}, fmt.Errorf("%d IDs from %d on for the pod's %d", ids.Count, ids.First, m.Users[0].Pod)
+		return criconfig.UserIDs{}, fmt.Errorf("invalid mapping of %d IDs from host ID %d to pod ID %d", ids.Count, ids.First, m.Users[0].Pod)
 	}
 	return ids, nil
 }

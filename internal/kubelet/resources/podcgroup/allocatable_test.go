@@ -9,9 +9,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestBound holds that all pods together get limits, and lose them when they are to
-// have none.
-func TestBound(t *testing.T) {
+// The limits on all pods together are set, and cleared when they are no longer configured.
+func TestEnforceAllocatable(t *testing.T) {
 	for name, test := range map[string]struct {
 		before, memory, pids int64
 		wantMemory, wantPIDs string
@@ -40,8 +39,8 @@ func TestBound(t *testing.T) {
 	}
 }
 
-// TestBoundOfThisMachine does that with the kernel's own files.
-func TestBoundOfThisMachine(t *testing.T) {
+// The same, with the kernel's cgroup filesystem.
+func TestRealEnforceAllocatable(t *testing.T) {
 	testenv.Need(t, "root")
 	cfg := Config{Parent: "/holdfast-bound-" + number(int64(os.Getpid())), AllocatableMemory: 256 << 20, AllocatablePIDs: 1000}
 	m, err := New(cfg)

@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// version1 answers the requests of version v1.
+// version1 implements the v1 API.
 type version1 struct {
 	podresourcesv1.UnimplementedPodResourcesListerServer
 	*Server
@@ -27,8 +27,7 @@ func (s version1) List(context.Context, *podresourcesv1.ListPodResourcesRequest)
 	return &out, nil
 }
 
-// Get returns one pod, whether it has ended or not, as upstream's does. An unknown
-// one is an error.
+// Get returns one pod, even a terminated one, as upstream does. An unknown pod is an error.
 func (s version1) Get(_ context.Context, req *podresourcesv1.GetPodResourcesRequest) (*podresourcesv1.GetPodResourcesResponse, error) {
 	s.metrics.count("v1", s.metrics.get)
 	pod, ok := s.cfg.Pods.PodByName(req.GetPodNamespace(), req.GetPodName())
@@ -39,15 +38,15 @@ func (s version1) Get(_ context.Context, req *podresourcesv1.GetPodResourcesRequ
 	return &podresourcesv1.GetPodResourcesResponse{PodResources: s.resourcesOf(pod)}, nil
 }
 
-// GetAllocatableResources returns what containers could have for themselves: devices,
-// and with the policies "none" nothing else.
+// GetAllocatableResources returns the resources that can be allocated exclusively. With the CPU and
+// memory manager policies "none", these are only devices.
 func (s version1) GetAllocatableResources(context.Context, *podresourcesv1.AllocatableResourcesRequest) (*podresourcesv1.AllocatableResourcesResponse, error) {
 	s.metrics.count("v1", s.metrics.allocatable)
 	return &podresourcesv1.AllocatableResourcesResponse{Devices: s.cfg.Allocatable()}, nil
 }
 
-// resourcesOf returns a pod's containers: the sidecars, then the regular ones. Init
-// containers that end give back what they have, and are not named.
+// resourcesOf returns the resources of a pod's sidecars and then of its regular containers. Other
+// init containers release their resources and are omitted.
 func (s *Server) resourcesOf(pod *v1.Pod) *podresourcesv1.PodResources {
 	out := &podresourcesv1.PodResources{Name: pod.Name, Namespace: pod.Namespace}
 	for i := range pod.Spec.InitContainers {
@@ -65,14 +64,13 @@ func (s *Server) resourcesOfContainer(pod *v1.Pod, c *v1.Container) *podresource
 	return &podresourcesv1.ContainerResources{Name: c.Name, Devices: s.cfg.Devices(pod.UID, c.Name)}
 }
 
-// alpha answers the request of version v1alpha1, which knows no sidecars.
+// alpha implements the v1alpha1 API, which predates sidecars.
 type alpha struct {
 	v1alpha1.UnimplementedPodResourcesListerServer
 	*Server
 }
 
-// List returns the pods that are wanted, also those that have ended, as upstream's
-// does in this version.
+// List returns the desired pods, including terminated ones, as upstream does in this version.
 func (s alpha) List(context.Context, *v1alpha1.ListPodResourcesRequest) (*v1alpha1.ListPodResourcesResponse, error) {
 	s.metrics.total.WithLabelValues("v1alpha1").Inc()
 	var out v1alpha1.ListPodResourcesResponse
