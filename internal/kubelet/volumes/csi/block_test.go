@@ -19,8 +19,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// A raw device is staged once, published to each pod, and unstaged after the last.
-// Paths and records are upstream's.
+// A block volume is staged once, published to each pod, and unstaged after the last. Paths and
+// records match upstream's.
 func TestDevice(t *testing.T) {
 	w := start(t, nil)
 	a, b := raw("a", "pv"), raw("b", "pv")
@@ -82,17 +82,17 @@ func TestDeviceWithoutStaging(t *testing.T) {
 	w.wantNothing()
 }
 
-// The agent dies between its own steps of removal: these states are on the disk then.
+// Each case is the state on disk after a crash between two steps of a teardown.
 func TestKilledWhileRemovingDevice(t *testing.T) {
 	const devices = "plugins/kubernetes.io/csi/volumeDevices/"
 	const link, ready, data, staging, publish = "pods/a/volumeDevices/kubernetes.io~csi/pv", "pods/a/plugins/kubernetes.io~csi/pv/ready", devices + "pv/data", devices + "staging/pv", devices + "publish/pv"
 	for _, tt := range []struct {
 		name string
-		left []string // folders, but for the record, the link and the mark
+		left []string // directories, besides the record, the symlink and the marker
 	}{
 		{"nothing but the link", []string{link}},
 		{"the mark", []string{ready, link}},
-		{"folders", []string{ready, link, data}},
+		{"directories", []string{ready, link, data}},
 		{"the record", []string{ready, link, data + "/vol_data.json"}},
 		{"where it was published", []string{ready, link, data + "/vol_data.json", publish}},
 		{"where it was staged", []string{ready, link, data + "/vol_data.json", publish, staging}},
@@ -123,7 +123,7 @@ func TestKilledWhileRemovingDevice(t *testing.T) {
 			}
 			w.restart()
 			w.tearDown(v)
-			if tt.name != "folders" { // without a record nobody knows of them
+			if tt.name != "directories" { // without a record, nothing refers to them
 				w.wantNothing()
 			}
 			w.setUp(v)
@@ -133,8 +133,8 @@ func TestKilledWhileRemovingDevice(t *testing.T) {
 	}
 }
 
-// A real device: its pod writes to it through the link, a restart finds it and asks
-// for nothing, and a reboot takes it.
+// With a real device, the pod writes through the symlink, a restart finds the volume without any
+// calls, and a reboot unmounts it.
 func TestRealDevice(t *testing.T) {
 	device := testenv.LoopDevice(t, 1<<20)
 	w := start(t, func(c *csidriver.Config) { c.Mount = true })
@@ -143,7 +143,7 @@ func TestRealDevice(t *testing.T) {
 	v.ReadOnly = true
 	link := w.setUp(v)
 	published := filepath.Join(w.dir, "plugins/kubernetes.io/csi/volumeDevices/publish/pv/a")
-	t.Cleanup(func() { _ = unix.Unmount(published, unix.MNT_DETACH) }) // what a failure leaves
+	t.Cleanup(func() { _ = unix.Unmount(published, unix.MNT_DETACH) }) // cleans up after a failure
 	if err := os.WriteFile(link, []byte("data"), 0); err != nil {
 		t.Fatal(err)
 	}
@@ -171,8 +171,8 @@ func TestRealDevice(t *testing.T) {
 	}
 }
 
-// What an upstream kubelet made for a pod serves on and goes with it: the device on a
-// file of its own, and a loop device on that.
+// An upstream kubelet's mapping (a bind mount and a loop device on it) remains usable and is
+// removed with the pod.
 func TestDeviceOfUpstream(t *testing.T) {
 	device := testenv.LoopDevice(t, 1<<20)
 	w := start(t, func(c *csidriver.Config) { c.Mount = true })
@@ -193,7 +193,7 @@ func TestDeviceOfUpstream(t *testing.T) {
 	if diff := cmp.Diff(w.found(v), want); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
-	w.setUp(v) // asked again, which changes nothing
+	w.setUp(v) // the calls are repeated, which changes nothing
 	w.tearDown(v)
 	w.wantNothing()
 	out, err := exec.CommandContext(t.Context(), "losetup", "--list", "--noheadings", "--output", "BACK-FILE").CombinedOutput()
@@ -202,7 +202,7 @@ func TestDeviceOfUpstream(t *testing.T) {
 	}
 }
 
-// provide makes a device the content of the volume pv.
+// provide backs the volume pv with a device.
 func (w *world) provide(device string) {
 	w.t.Helper()
 	data := w.driver.Data("handle-of-pv")

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// A callError is a driver's own answer to a call.
+// A callError is a gRPC error from a call to a driver.
 type callError struct {
 	call string
 	s    *status.Status
@@ -28,8 +28,8 @@ func (e *callError) Error() string {
 	return fmt.Sprintf("%s: %s (%s)", e.call, e.s.Message(), e.s.Code())
 }
 
-// final reports whether a call has ended for sure, without success, and not
-// perhaps goes on: upstream's list of codes.
+// final reports whether err means that a call has definitely failed, as opposed to possibly still
+// running. The list of codes is upstream's.
 func final(err error) bool {
 	var e *callError
 	if !errors.As(err, &e) {
@@ -43,8 +43,8 @@ func final(err error) bool {
 	}
 }
 
-// call makes one call of a driver, bounded in time. A connection a call, as
-// upstream: drivers are asked rarely, and one that comes back is found at once.
+// call makes one call to a driver, with a timeout. Like upstream, it uses a new connection each
+// time: calls are rare, and a restarted driver is reached immediately.
 func (h *Host) call(ctx context.Context, d *driver, name string, do func(ctx context.Context, c spec.NodeClient) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.Timeout)
 	defer cancel()
@@ -57,18 +57,18 @@ func (h *Host) call(ctx context.Context, d *driver, name string, do func(ctx con
 		return fmt.Errorf("connect to CSI driver %s at %s: %w", d.Name, d.endpoint, err)
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	h.cfg.Log.Debug("CSI driver is called", "object", d.Name, "verb", name)
-	began := time.Now()
+	h.cfg.Log.Debug("calling CSI driver", "object", d.Name, "verb", name)
+	start := time.Now()
 	err = do(ctx, spec.NewNodeClient(conn))
-	h.calls.WithLabelValues(d.Name, "/csi.v1.Node/"+name, status.Code(err).String(), "false").Observe(time.Since(began).Seconds())
+	h.calls.WithLabelValues(d.Name, "/csi.v1.Node/"+name, status.Code(err).String(), "false").Observe(time.Since(start).Seconds())
 	if err != nil {
 		return fmt.Errorf("CSI driver %s: %w", d.Name, &callError{name, status.Convert(err)})
 	}
 	return nil
 }
 
-// ask fills in what a driver says of itself.
-func (h *Host) ask(ctx context.Context, d *driver) error {
+// queryDriver fills in a driver's node information and capabilities.
+func (h *Host) queryDriver(ctx context.Context, d *driver) error {
 	err := h.call(ctx, d, "NodeGetInfo", func(ctx context.Context, c spec.NodeClient) error {
 		info, err := c.NodeGetInfo(ctx, &spec.NodeGetInfoRequest{})
 		d.NodeID, d.MaxVolumes, d.Topology = info.GetNodeId(), info.GetMaxVolumesPerNode(), info.GetAccessibleTopology().GetSegments()
@@ -78,7 +78,7 @@ func (h *Host) ask(ctx context.Context, d *driver) error {
 		return err
 	}
 	if d.NodeID == "" {
-		return errors.New("NodeGetInfo: the driver has no name for this node")
+		return errors.New("NodeGetInfo: the driver returned an empty node ID")
 	}
 	return h.call(ctx, d, "NodeGetCapabilities", func(ctx context.Context, c spec.NodeClient) error {
 		all, err := c.NodeGetCapabilities(ctx, &spec.NodeGetCapabilitiesRequest{})
@@ -92,10 +92,10 @@ func (h *Host) ask(ctx context.Context, d *driver) error {
 
 func (d *driver) stages() bool { return d.can[spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME] }
 
-// groups reports whether the driver itself gives volumes to the pod's group.
+// groups reports whether the driver applies fsGroup itself.
 func (d *driver) groups() bool { return d.can[spec.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP] }
 
-// capability is how a volume is asked for.
+// capability returns the VolumeCapability to request for v.
 func (d *driver) capability(v *podvolumes.Volume) *spec.VolumeCapability {
 	out := &spec.VolumeCapability{AccessMode: &spec.VolumeCapability_AccessMode{Mode: d.accessMode(v.CSI.AccessMode())}}
 	if v.Block {
@@ -110,18 +110,18 @@ func (d *driver) capability(v *podvolumes.Volume) *spec.VolumeCapability {
 	return out
 }
 
-// accessMode is the driver's word for a mode. One that does not tell one pod
-// from several of a node is asked for one writer on one node.
+// accessMode converts a Kubernetes access mode to CSI's. A driver without the
+// SINGLE_NODE_MULTI_WRITER capability gets SINGLE_NODE_WRITER for both single-node modes.
 func (d *driver) accessMode(mode v1.PersistentVolumeAccessMode) spec.VolumeCapability_AccessMode_Mode {
-	tells := d.can[spec.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER]
+	multiWriter := d.can[spec.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER]
 	switch mode {
 	case v1.ReadWriteOnce:
-		if tells {
+		if multiWriter {
 			return spec.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER
 		}
 		return spec.VolumeCapability_AccessMode_SINGLE_NODE_WRITER
 	case v1.ReadWriteOncePod:
-		if tells {
+		if multiWriter {
 			return spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER
 		}
 		return spec.VolumeCapability_AccessMode_SINGLE_NODE_WRITER

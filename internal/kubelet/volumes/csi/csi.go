@@ -1,23 +1,20 @@
-// Package csi mounts volumes by asking the drivers that bring them, over the
-// node service of the Container Storage Interface.
+// Package csi mounts volumes through the Node service of Container Storage Interface drivers.
 //
-// A driver is known from Register to Deregister. A volume is staged once on the
-// node, by the first pod that uses it, published to each of its pods, and
-// unstaged by the last:
+// A driver is available from Register until Deregister. A volume is staged once per node by its
+// first pod, published to each pod, and unstaged by the last:
 //
-//	SetUp     note who wants it ─► stage, if nobody has ─► publish ─► group ─► mark
-//	TearDown  unpublish ─► unstage, if no other pod has a note ─► forget the note
+//	SetUp     write record ─► stage, if first ─► publish ─► fsGroup ─► ready marker
+//	TearDown  unpublish ─► unstage, if no other pod has a record ─► remove record
 //
-// A raw device goes the same way, and its pod has a link to it.
+// A raw block volume follows the same steps, and its pod gets a symlink to the device.
 //
-// A note comes before the first call that it is about and goes after the last,
-// so that whoever starts after a crash, between any two steps, knows what may
-// be there; the calls may be repeated, which the interface demands of drivers.
-// Folders and notes are upstream's, so that a node can change from one to the
-// other. Secrets are read when they are needed and kept nowhere.
+// A record is written before the first call for a volume and removed after the last, so that after
+// a crash at any step the next process knows what may exist. CSI requires the calls to be
+// idempotent. Directories and records match upstream's, so a node can switch between the two
+// kubelets. Secrets are read on demand and never stored.
 //
-// Methods may be called by any goroutine; calls for one volume of the node wait
-// for each other. Every call of a driver is bounded.
+// All methods are safe for concurrent use, and operations on the same volume are serialized. Every
+// call to a driver has a timeout. The package starts no goroutines.
 package csi
 
 import (
@@ -36,11 +33,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// PluginType is what drivers call themselves when they register.
+// PluginType is the type that CSI drivers report to the plugin registry.
 const PluginType = "CSIPlugin"
 
-// objects gives what the API says of drivers and volumes. A missing object is an
-// error that apierrors.IsNotFound knows. What it returns must not be changed.
+// objects provides the API objects for drivers and volumes. For a missing object, the error
+// satisfies apierrors.IsNotFound. Results must not be modified.
 type objects interface {
 	GetCSIDriver(ctx context.Context, name string) (*storagev1.CSIDriver, error)
 	GetVolumeAttachment(ctx context.Context, name string) (*storagev1.VolumeAttachment, error)
@@ -48,23 +45,23 @@ type objects interface {
 	Token(ctx context.Context, namespace, serviceAccount string, request *authenticationv1.TokenRequest) (*authenticationv1.TokenRequest, error)
 }
 
-// Config says which node this is and whom to ask.
+// Config configures a Host.
 type Config struct {
-	Dir     string // the kubelet's folder; absolute
-	Node    string // its name in the API
+	Dir     string // the kubelet's root directory; must be absolute
+	Node    string // the node's name
 	Objects objects
 	Log     *slog.Logger
 
-	// SetGroup gives the tree at path to the volume's group, by its policy.
+	// SetGroup applies the volume's fsGroup to the tree at path, according to its policy.
 	SetGroup func(ctx context.Context, path string, v *podvolumes.Volume) error
-	// Unmap undoes how an upstream kubelet holds the device of a pod's volume.
+	// Unmap removes an upstream kubelet's device mapping for a pod's volume.
 	Unmap func(uid types.UID, id podvolumes.ID) error
-	// Changed is called when Drivers has changed. It must not block.
+	// Changed is called when the result of Drivers changes. It must not block.
 	Changed func()
 
-	Metrics prometheus.Registerer // nil: calls are not counted
+	Metrics prometheus.Registerer // optional
 
-	// Timeout bounds each call of a driver. Default 2 minutes, upstream's.
+	// Timeout limits each call to a driver. Default 2m, as upstream.
 	Timeout time.Duration
 }
 
@@ -76,7 +73,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Host has the drivers of this node mount volumes.
+// A Host manages the node's CSI drivers and their volumes.
 type Host struct {
 	cfg    Config
 	layout layout
@@ -86,30 +83,30 @@ type Host struct {
 	mu struct {
 		sync.Mutex
 		drivers map[string]*driver // by name
-		staged  map[string]bool    // by path; by this process: they need not be staged again
-		grown   map[volume]int64   // bytes to which this process had them grown when they were staged
-		done    map[string]bool    // targets that this process published or looked at
-		attach  map[string]bool    // by driver: what its CSIDriver said last
+		staged  map[string]bool    // staging paths that this process has staged
+		grown   map[volume]int64   // size in bytes to which this process expanded a volume while staging it
+		done    map[string]bool    // target paths that this process has published or verified
+		attach  map[string]bool    // last known attachRequired, by driver
 		locks   map[volume]*lock
 	}
 }
 
-// volume is one volume of one driver, whoever uses it.
+// volume identifies a CSI volume independently of any pod.
 type volume struct{ driver, handle string }
 
-// lock is held by who works on a volume. waiting, guarded by the host's lock,
-// counts who has it or wants it.
+// lock serializes the operations on one volume. waiting counts its holder and waiters, and is
+// guarded by Host.mu.
 type lock struct {
-	held    chan struct{} // buffer 1: full while somebody has it; never closed
+	held    chan struct{} // capacity 1; full while locked
 	waiting int
 }
 
-// New makes a Host. It asks nobody anything yet.
+// New returns a Host without drivers.
 func New(cfg Config) *Host {
 	h := &Host{cfg: cfg.withDefaults(), layout: layout{podvolumes.Layout(cfg.Dir)}}
 	h.calls = prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "csi_operations_seconds",
-		Help:    "How long calls of CSI drivers took, by driver, method and answer",
+		Help:    "Duration in seconds of CSI driver calls, by driver, method and gRPC status code",
 		Buckets: []float64{.1, .25, .5, 1, 2.5, 5, 10, 15, 25, 50, 120, 300, 600},
 	}, []string{"driver_name", "method_name", "grpc_status_code", "migrated"})
 	if h.cfg.Metrics != nil {
@@ -125,7 +122,7 @@ func New(cfg Config) *Host {
 	return h
 }
 
-// lock waits until nobody else works on a volume.
+// lock waits for exclusive access to a volume.
 func (h *Host) lock(ctx context.Context, v volume) (unlock func(), err error) {
 	h.mu.Lock()
 	l := h.mu.locks[v]

@@ -26,7 +26,7 @@ import (
 )
 
 // A volume is staged once for all pods of the node, and unstaged after the last.
-func TestLife(t *testing.T) {
+func TestLifecycle(t *testing.T) {
 	w := start(t, nil)
 	a, b, other := persistent("a", "pv"), persistent("b", "pv"), persistent("a", "pv2")
 	if got, want := w.setUp(a), filepath.Join(w.dir, "pods/a/volumes/kubernetes.io~csi/pv/mount"); got != want {
@@ -51,7 +51,7 @@ func TestLife(t *testing.T) {
 	w.wantNothing()
 }
 
-// Files are upstream's to the byte, and hold no secret.
+// The files match upstream's byte for byte and contain no secrets.
 func TestRecords(t *testing.T) {
 	w := start(t, nil)
 	w.api.secrets = map[string]map[string][]byte{"s/stage": {"key": []byte("hush")}, "s/publish": {"key": []byte("hush")}}
@@ -78,7 +78,7 @@ func TestRecords(t *testing.T) {
 	}
 }
 
-// What the driver is told.
+// The requests that the driver receives.
 func TestRequests(t *testing.T) {
 	mount := func(mode spec.VolumeCapability_AccessMode_Mode, m *spec.VolumeCapability_MountVolume) *spec.VolumeCapability {
 		return &spec.VolumeCapability{AccessMode: &spec.VolumeCapability_AccessMode{Mode: mode}, AccessType: &spec.VolumeCapability_Mount{Mount: m}}
@@ -100,8 +100,8 @@ func TestRequests(t *testing.T) {
 		driver   func(*csidriver.Config)
 		object   func(*storagev1.CSIDriverSpec)
 		volume   func(*podvolumes.Volume)
-		want     *spec.NodePublishVolumeRequest // but for paths and the volume's name
-		wantings []string                       // given to a group
+		want     *spec.NodePublishVolumeRequest // except paths and the volume ID
+		wantings []string                       // fsGroup was applied
 	}{
 		{
 			"plain", nil, func(s *storagev1.CSIDriverSpec) { s.PodInfoOnMount = nil }, nil,
@@ -194,8 +194,8 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-// A driver that does not stage is not asked to, and upstream's rules say who may
-// have a volume written into a pod.
+// A driver without staging gets no stage calls, and upstream's rules decide which drivers support
+// inline volumes.
 func TestModes(t *testing.T) {
 	t.Run("no staging", func(t *testing.T) {
 		w := start(t, func(c *csidriver.Config) { c.Lacks = rpc(spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME) })
@@ -290,8 +290,8 @@ func TestAttach(t *testing.T) {
 	}
 }
 
-// A driver that wants it is asked again; the others are left alone, even while
-// the API is away.
+// A volume is republished only if its driver requires that. Others are left alone, even while the
+// API is down.
 func TestRepublish(t *testing.T) {
 	w := start(t, nil)
 	w.api.set(func(s *storagev1.CSIDriverSpec) { s.RequiresRepublish = new(true) })
@@ -303,7 +303,7 @@ func TestRepublish(t *testing.T) {
 	if len(w.groups) != 1 {
 		t.Errorf("given to the group %d times", len(w.groups))
 	}
-	// A refusal takes nothing from the pod.
+	// A failed republish leaves the pod's volume intact.
 	w.driver.Fail("NodePublishVolume", 1, status.Error(codes.PermissionDenied, "no more"))
 	_, err := w.host.SetUp(t.Context(), v)
 	wantErr(t, err, "NodePublishVolume: no more (PermissionDenied)")
@@ -318,13 +318,13 @@ func TestRepublish(t *testing.T) {
 	w.wantCalls()
 }
 
-// What failed is tried again, and is torn down in whatever state it is.
+// A failed setup is retried, and can be torn down from any state.
 func TestFailed(t *testing.T) {
 	for name, tt := range map[string]struct {
 		volume *podvolumes.Volume
 		fail   func(d *csidriver.Driver)
 		want   string
-		left   []string // calls of the tear-down
+		left   []string // calls during teardown
 	}{
 		"stage refused":   {persistent("a", "pv"), func(d *csidriver.Driver) { d.Fail("NodeStageVolume", 1, status.Error(codes.NotFound, "gone")) }, "NodeStageVolume: gone (NotFound)", []string{"unpublish handle-of-pv", "unstage handle-of-pv"}},
 		"publish refused": {persistent("a", "pv"), func(d *csidriver.Driver) { d.Fail("NodePublishVolume", 1, status.Error(codes.NotFound, "gone")) }, "NodePublishVolume: gone (NotFound)", []string{"unpublish handle-of-pv", "unstage handle-of-pv"}},
@@ -356,8 +356,7 @@ func TestFailed(t *testing.T) {
 	}
 }
 
-// The agent dies around any call, and the next gets to what is wanted, or to
-// nothing.
+// After a crash before or after any call, the next process can complete the setup or the teardown.
 func TestKilled(t *testing.T) {
 	calls := []string{"NodeStageVolume", "NodePublishVolume", "SetGroup", "NodeUnpublishVolume", "NodeUnstageVolume"}
 	t.Run("filesystem", func(t *testing.T) { killed(t, persistent, calls) })
@@ -410,7 +409,7 @@ func killed(t *testing.T, volume func(pod, pv string) *podvolumes.Volume, calls 
 	}
 }
 
-// It dies between its own steps of removal: these states are on the disk then.
+// Each case is the state on disk after a crash between two steps of a teardown.
 func TestKilledWhileRemoving(t *testing.T) {
 	w := start(t, nil)
 	v := persistent("a", "pv")
@@ -446,7 +445,7 @@ func TestKilledWhileRemoving(t *testing.T) {
 	}
 }
 
-// A driver that hangs holds up its volume and no other, and not for ever.
+// A hung driver blocks only its volume, and only until the timeout.
 func TestHanging(t *testing.T) {
 	w := start(t, nil)
 	goOn := w.driver.Hang("NodePublishVolume")
@@ -460,10 +459,10 @@ func TestHanging(t *testing.T) {
 	for len(w.driver.Calls("NodePublishVolume")) == 0 {
 		time.Sleep(time.Millisecond)
 	}
-	// The same volume waits, as long as its caller wants.
+	// An operation on the same volume waits until its context is done.
 	soon, end := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer end()
-	wantErr(t, w.host.TearDown(soon, types.UID("a"), inline("a", "s").ID), "wait for another pod's use of it: context deadline exceeded")
+	wantErr(t, w.host.TearDown(soon, types.UID("a"), inline("a", "s").ID), "wait for another operation on the volume: context deadline exceeded")
 	cancel()
 	wantErr(t, <-hangs, "(Canceled)")
 	goOn()
@@ -482,7 +481,7 @@ func TestNoDriver(t *testing.T) {
 		t.Errorf("drivers: %v", drivers)
 	}
 	w.host.Deregister(driverName, w.driver.Endpoint())
-	w.setUp(v) // it has it
+	w.setUp(v) // already published
 	_, err := w.host.SetUp(t.Context(), persistent("b", "pv"))
 	wantErr(t, err, `set up volume "data": CSI driver disks.example.com is not registered on this node: start its node plugin`)
 	wantErr(t, w.host.TearDown(t.Context(), v.PodUID, v.ID), "is not registered on this node: start its node plugin")
@@ -503,14 +502,14 @@ func TestRegister(t *testing.T) {
 		versions               []string
 		want                   string
 	}{
-		{"no version", "d", w.driver.Endpoint(), nil, "only 1.x can be used"},
-		{"an old one", "d", w.driver.Endpoint(), []string{"0.3.0"}, `it speaks versions ["0.3.0"], and only 1.x can be used`},
-		{"a new one", "d", w.driver.Endpoint(), []string{"2.0.0"}, "only 1.x can be used"},
+		{"no version", "d", w.driver.Endpoint(), nil, "1.x is required"},
+		{"an old one", "d", w.driver.Endpoint(), []string{"0.3.0"}, `driver supports versions ["0.3.0"], but 1.x is required`},
+		{"a new one", "d", w.driver.Endpoint(), []string{"2.0.0"}, "1.x is required"},
 		{"nonsense", "d", w.driver.Endpoint(), []string{"one"}, `version "one" cannot be read`},
 		{"one of several", "d", w.driver.Endpoint(), []string{"0.3.0", "1.5.0", "2.0.0"}, ""},
-		{"a second one of the name", driverName, "/other.sock", []string{"1.0.0"}, "is registered already at " + w.driver.Endpoint()},
-		{"no name", "", w.driver.Endpoint(), []string{"1.0.0"}, "is no name of a CSI driver"},
-		{"a name that leads out", "../../etc", w.driver.Endpoint(), []string{"1.0.0"}, "is no name of a CSI driver"},
+		{"a second one of the name", driverName, "/other.sock", []string{"1.0.0"}, "is already registered at " + w.driver.Endpoint()},
+		{"no name", "", w.driver.Endpoint(), []string{"1.0.0"}, "is not a valid CSI driver name"},
+		{"a name that leads out", "../../etc", w.driver.Endpoint(), []string{"1.0.0"}, "is not a valid CSI driver name"},
 		{"nobody there", "d2", filepath.Join(t.TempDir(), "s"), []string{"1.0.0"}, "(Unavailable)"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

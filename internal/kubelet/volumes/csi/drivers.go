@@ -12,51 +12,50 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 )
 
-// A Driver is what a driver says of this node.
+// A Driver is a CSI driver's NodeGetInfo response.
 type Driver struct {
 	Name       string
-	NodeID     string            // the driver's name for the node
-	Topology   map[string]string // of the node, as the driver sees it
-	MaxVolumes int64             // that it can attach here; 0: it does not say
+	NodeID     string            // the driver's ID for this node
+	Topology   map[string]string // the node's accessible topology
+	MaxVolumes int64             // attach limit; 0 if the driver reports none
 }
 
-// driver is one that has registered. It is not changed: another takes its place.
+// driver is a registered driver. It is immutable; an update replaces it.
 type driver struct {
 	Driver
-	endpoint string
-	version  *version.Version
-	can      map[spec.NodeServiceCapability_RPC_Type]bool
-	asked    time.Time // what it says of this node; zero: it is to be asked again
+	endpoint    string
+	version     *version.Version
+	can         map[spec.NodeServiceCapability_RPC_Type]bool
+	lastQueried time.Time // time of the last NodeGetInfo; zero forces a refresh
 }
 
-// errNoDriver is returned when no driver of a name is registered.
+// errNoDriver is returned when a driver is not registered.
 var errNoDriver = errors.New("is not registered on this node: start its node plugin")
 
-// Register takes a driver that listens at an endpoint, a path of a Unix socket,
-// and asks it what it can do. The driver is told the error.
+// Register registers the driver that listens on the Unix socket endpoint, after querying its node
+// information and capabilities. The error is sent to the driver.
 func (h *Host) Register(ctx context.Context, name, endpoint string, versions []string) error {
 	if !isName(name) {
-		return fmt.Errorf("%q is no name of a CSI driver", name)
+		return fmt.Errorf("%q is not a valid CSI driver name", name)
 	}
 	highest, err := supported(versions)
 	if err != nil {
 		return fmt.Errorf("CSI driver %s: %w", name, err)
 	}
 	if other := h.find(name); other != nil && other.endpoint != endpoint && !other.version.LessThan(highest) {
-		return fmt.Errorf("CSI driver %s is registered already at %s, with version %s", name, other.endpoint, other.version)
+		return fmt.Errorf("CSI driver %s is already registered at %s, with version %s", name, other.endpoint, other.version)
 	}
-	d := &driver{Driver: Driver{Name: name}, endpoint: endpoint, version: highest, asked: time.Now()}
-	if err := h.ask(ctx, d); err != nil {
+	d := &driver{Driver: Driver{Name: name}, endpoint: endpoint, version: highest, lastQueried: time.Now()}
+	if err := h.queryDriver(ctx, d); err != nil {
 		return fmt.Errorf("CSI driver %s: %w", name, err)
 	}
 	h.mu.Lock()
 	h.mu.drivers[name] = d
 	h.mu.Unlock()
 	h.cfg.Changed()
-	// Now that the CSIDriver is held it is known here, if need be from the checkpoint,
-	// and Attaches has it before the first pod comes. What cannot be had now is asked
-	// for then.
-	ctx, cancel := context.WithTimeout(ctx, settingsPatience)
+	// Prefetch the CSIDriver, which is now held and may come from the checkpoint, so that Attaches
+	// is correct before the first pod arrives. After a failure, SetUp fetches it.
+	ctx, cancel := context.WithTimeout(ctx, settingsTimeout)
 	defer cancel()
 	if _, err := h.settings(ctx, name); err != nil {
 		h.cfg.Log.Debug("CSIDriver is not known yet", "object", name, "err", err)
@@ -64,12 +63,10 @@ func (h *Host) Register(ctx context.Context, name, endpoint string, versions []s
 	return nil
 }
 
-// settingsPatience is how long a driver that registers waits for what the API says of
-// it.
-const settingsPatience = 5 * time.Second
+// settingsTimeout limits fetching a CSIDriver during registration and refresh.
+const settingsTimeout = 5 * time.Second
 
-// Deregister lets go of the driver that listens at an endpoint. Its volumes stay
-// as they are.
+// Deregister removes the driver that listens on endpoint. Its volumes are left unchanged.
 func (h *Host) Deregister(name, endpoint string) {
 	h.mu.Lock()
 	if d := h.mu.drivers[name]; d != nil && d.endpoint == endpoint {
@@ -79,7 +76,7 @@ func (h *Host) Deregister(name, endpoint string) {
 	h.cfg.Changed()
 }
 
-// Drivers returns those that are registered, by name.
+// Drivers returns the registered drivers, sorted by name.
 func (h *Host) Drivers() []Driver {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -104,8 +101,7 @@ func (h *Host) driver(name string) (*driver, error) {
 	return nil, fmt.Errorf("CSI driver %s %w", name, errNoDriver)
 }
 
-// supported returns the highest version that both sides speak: 1.x, of which any
-// does.
+// supported returns the highest of versions that is supported, which is any 1.x.
 func supported(versions []string) (*version.Version, error) {
 	var highest *version.Version
 	for _, text := range versions {
@@ -118,7 +114,7 @@ func supported(versions []string) (*version.Version, error) {
 		}
 	}
 	if highest == nil {
-		return nil, fmt.Errorf("it speaks versions %q, and only 1.x can be used", versions)
+		return nil, fmt.Errorf("driver supports versions %q, but 1.x is required", versions)
 	}
 	return highest, nil
 }

@@ -2,11 +2,11 @@ package csi
 
 import "time"
 
-// Asked says when a driver was last asked what it says of this node.
-func (h *Host) Asked(name string, at time.Time) {
+// SetLastQueried sets the time of a driver's last NodeGetInfo.
+func (h *Host) SetLastQueried(name string, at time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	again := *h.mu.drivers[name]
-	again.asked = at
+	again.lastQueried = at
 	h.mu.drivers[name] = &again
 }

@@ -7,13 +7,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// Found completes what was found of a volume on disk, whoever made it: where it
-// is, by which name its pod has it, and whether the pod can go on with it.
+// Found completes a volume found on disk, whichever kubelet created it, with its path, its name in
+// the pod, and whether it is usable as is.
 func (h *Host) Found(f podvolumes.Found) podvolumes.Found {
-	f.Path, f.Name, f.Complete = h.layout.place(f.PodUID, f.ID), "", false
+	f.Path, f.Name, f.Complete = h.layout.containerSource(f.PodUID, f.ID), "", false
 	r, err := readRecord(h.layout.record(f.PodUID, f.ID))
 	if err != nil {
-		return f // TearDown tells why
+		return f // TearDown reports the error
 	}
 	if r.ephemeral() {
 		f.Name = f.Dir
@@ -25,9 +25,9 @@ func (h *Host) Found(f podvolumes.Found) podvolumes.Found {
 	}
 	mark, err := os.ReadFile(h.layout.Ready(f.PodUID, f.ID))
 	if err != nil {
-		return f // not all was done, or upstream did it
+		return f // setup was interrupted, or done by the upstream kubelet
 	}
-	f.Name, f.ReadOnly = strings.CutSuffix(string(mark), readOnlyNote)
+	f.Name, f.ReadOnly = strings.CutSuffix(string(mark), readOnlySuffix)
 	isMount, err := mounted(h.layout.target(f.PodUID, f.ID))
 	f.Complete = err == nil && isMount
 	return f

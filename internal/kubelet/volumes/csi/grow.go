@@ -11,16 +11,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// Grow has a driver make a volume that a pod has as large as v.GrowTo says. It does
-// nothing if the driver leaves all of that to its controller, or if the volume has
-// grown when it was staged. The error matches podvolumes.ErrCannotGrow if the driver
-// refuses the size, and podvolumes.ErrGrowsLater if the volume is not to be in use
-// meanwhile.
+// Grow asks the driver to expand a published volume to v.GrowTo. It does nothing if the driver has
+// no node expansion, or if the volume was expanded during staging. The error matches
+// podvolumes.ErrCannotGrow if the driver rejects the size, and podvolumes.ErrGrowsLater if it
+// supports only offline expansion.
 func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	vol := volume{v.CSI.Driver, v.CSI.Handle}
 	unlock, err := h.lock(ctx, vol)
 	if err != nil {
-		return fmt.Errorf("wait for another pod's use of it: %w", err)
+		return fmt.Errorf("wait for another operation on the volume: %w", err)
 	}
 	defer unlock()
 	d, err := h.driver(vol.driver)
@@ -40,9 +39,8 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	return h.expand(ctx, d, v, staging, h.layout.target(v.PodUID, v.ID))
 }
 
-// growStaged has the filesystem of a volume that was staged grow before a pod has it:
-// some drivers can do it only then. What the driver refuses is for Grow to tell the
-// claim.
+// growStaged expands a volume after staging and before publishing, which is the only time that some
+// drivers can. A rejection is left for Grow to record in the claim.
 func (j *job) growStaged(ctx context.Context, vol volume, staging string) error {
 	if j.v.GrowTo == 0 || j.v.Block {
 		return nil
@@ -50,7 +48,7 @@ func (j *job) growStaged(ctx context.Context, vol volume, staging string) error 
 	err := j.h.expand(ctx, j.d, j.v, staging, staging)
 	switch {
 	case errors.Is(err, podvolumes.ErrCannotGrow), errors.Is(err, podvolumes.ErrGrowsLater):
-		j.h.cfg.Log.Debug("a volume has not grown when it was staged", "podUID", j.v.PodUID, "volume", j.v.Dir, "err", err)
+		j.h.cfg.Log.Debug("volume was not expanded during staging", "podUID", j.v.PodUID, "volume", j.v.Dir, "err", err)
 		return nil
 	case err != nil:
 		return err
@@ -61,7 +59,7 @@ func (j *job) growStaged(ctx context.Context, vol volume, staging string) error 
 	return nil
 }
 
-// expand makes the call, for a volume that is to be had at path.
+// expand calls NodeExpandVolume for the volume at path.
 func (h *Host) expand(ctx context.Context, d *driver, v *podvolumes.Volume, staging, path string) error {
 	if !d.can[spec.NodeServiceCapability_RPC_EXPAND_VOLUME] {
 		return nil
@@ -70,7 +68,7 @@ func (h *Host) expand(ctx context.Context, d *driver, v *podvolumes.Volume, stag
 	if err != nil {
 		return err
 	}
-	return refusal(h.call(ctx, d, "NodeExpandVolume", func(ctx context.Context, c spec.NodeClient) error {
+	return classifyExpandError(h.call(ctx, d, "NodeExpandVolume", func(ctx context.Context, c spec.NodeClient) error {
 		_, err := c.NodeExpandVolume(ctx, &spec.NodeExpandVolumeRequest{
 			VolumeId: v.CSI.Handle, VolumePath: path, StagingTargetPath: staging, VolumeCapability: d.capability(v),
 			CapacityRange: &spec.CapacityRange{RequiredBytes: v.GrowTo}, Secrets: secrets,
@@ -79,9 +77,9 @@ func (h *Host) expand(ctx context.Context, d *driver, v *podvolumes.Volume, stag
 	}))
 }
 
-// refusal adds to the error of NodeExpandVolume what the driver means by it, as
-// upstream understands it.
-func refusal(err error) error {
+// classifyExpandError wraps an error of NodeExpandVolume with its meaning, by upstream's
+// interpretation of the codes.
+func classifyExpandError(err error) error {
 	var e *callError
 	if !errors.As(err, &e) {
 		return err

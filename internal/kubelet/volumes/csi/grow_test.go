@@ -18,7 +18,7 @@ import (
 
 const larger = 2 << 30
 
-// grown is a volume that is to grow.
+// grown returns a volume that needs expansion.
 func grown(pod string) *podvolumes.Volume {
 	v := persistent(pod, "pv")
 	v.GrowTo = larger
@@ -32,8 +32,8 @@ func (w *world) grow(v *podvolumes.Volume) {
 	}
 }
 
-// A volume grows while its pod has it, or when it is staged, which is the only time
-// for some drivers.
+// A volume is expanded while published, or during staging, which is the only time that some drivers
+// can.
 func TestGrow(t *testing.T) {
 	offline := func(c *csidriver.Config) { c.Offline = true }
 	noStaging := func(c *csidriver.Config) { c.Lacks = rpc(spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME) }
@@ -41,7 +41,7 @@ func TestGrow(t *testing.T) {
 	tests := []struct {
 		name   string
 		driver func(*csidriver.Config)
-		before bool // the pod has the volume
+		before bool // the volume is already published
 		calls  []string
 		err    error
 	}{
@@ -67,7 +67,7 @@ func TestGrow(t *testing.T) {
 			}
 			w.wantCalls(tt.calls...)
 			if tt.err != nil {
-				// It grows when the next pod gets it.
+				// It is expanded when the next pod mounts it.
 				w.tearDown(v)
 				w.driver.Forget()
 				w.setUp(v)
@@ -87,7 +87,7 @@ func TestGrow(t *testing.T) {
 	}
 }
 
-// What a driver is told, and nothing of the secret is kept.
+// The request carries the expected fields, and the secret is not stored.
 func TestGrowRequest(t *testing.T) {
 	w := start(t, nil)
 	w.api.secrets = map[string]map[string][]byte{"s/expand": {"key": []byte("hush")}}
@@ -115,8 +115,8 @@ func TestGrowRequest(t *testing.T) {
 	}
 }
 
-// What a driver's refusal means, and whether the pod gets its volume meanwhile.
-func TestGrowRefused(t *testing.T) {
+// Each error code maps to its meaning, and decides whether the pod still gets its volume.
+func TestGrowRejected(t *testing.T) {
 	for code, want := range map[codes.Code]error{
 		codes.InvalidArgument:    podvolumes.ErrCannotGrow,
 		codes.OutOfRange:         podvolumes.ErrCannotGrow,

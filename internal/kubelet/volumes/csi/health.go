@@ -11,41 +11,41 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// health asks a driver that can tell what is wrong with a pod's volume; empty: nothing;
-// nil: that is not known.
+// health returns the abnormal condition of a pod's volume: "" if it is healthy, or nil if the
+// driver does not report health.
 func (h *Host) health(ctx context.Context, d *driver, r *record, uid types.UID, id podvolumes.ID) *string {
 	if !d.can[spec.NodeServiceCapability_RPC_GET_VOLUME_HEALTH] {
 		return nil
 	}
 	var abnormal *string
 	err := h.call(ctx, d, "NodeGetVolumeHealth", func(ctx context.Context, c spec.NodeClient) error {
-		answer, err := c.NodeGetVolumeHealth(ctx, &spec.NodeGetVolumeHealthRequest{
+		resp, err := c.NodeGetVolumeHealth(ctx, &spec.NodeGetVolumeHealthRequest{
 			VolumeId: r.Handle, VolumePublishPath: h.layout.target(uid, id), StagingTargetPath: h.staged(d, r, id),
 		})
 		if err == nil {
-			abnormal = new(describeHealth(answer.GetVolumeHealth().GetHealthStatuses()))
+			abnormal = new(describeHealth(resp.GetVolumeHealth().GetHealthStatuses()))
 		}
 		return err
 	})
 	if err != nil {
-		h.cfg.Log.Debug("the health of a volume is not known", "podUID", uid, "volume", id.Dir, "err", err)
+		h.cfg.Log.Debug("cannot get volume health", "podUID", uid, "volume", id.Dir, "err", err)
 	}
 	return abnormal
 }
 
-// healthWords are the API's words for what drivers say.
-var healthWords = map[spec.VolumeHealthErrorType]string{
+// healthNames maps CSI health statuses to their Kubernetes names.
+var healthNames = map[spec.VolumeHealthErrorType]string{
 	spec.VolumeHealthErrorType_DEGRADED:     "Degraded",
 	spec.VolumeHealthErrorType_INACCESSIBLE: "Inaccessible",
 	spec.VolumeHealthErrorType_DATA_LOSS:    "DataLoss",
 }
 
-// describeHealth says what is wrong, for people. What a later version of the
-// interface knows is left out, as upstream does.
+// describeHealth formats health entries for users. Like upstream, it omits statuses from later CSI
+// versions.
 func describeHealth(entries []*spec.VolumeHealth_VolumeHealthEntry) string {
 	var all []string
 	for _, e := range entries {
-		word, ok := healthWords[e.GetStatus()]
+		word, ok := healthNames[e.GetStatus()]
 		if !ok {
 			continue
 		}
@@ -60,16 +60,16 @@ func describeHealth(entries []*spec.VolumeHealth_VolumeHealthEntry) string {
 	return strings.Join(all, "; ")
 }
 
-// Numbers of what earlier versions of the interface had in NodeGetVolumeStatsResponse,
-// and drivers in use still send: a message with a flag and a text.
+// Field numbers of the VolumeCondition, a flag and a message, that earlier CSI versions had in
+// NodeGetVolumeStatsResponse and that deployed drivers still send.
 const (
 	conditionField = 2
 	abnormalField  = 1
 	messageField   = 2
 )
 
-// condition returns what is wrong with a volume by the unknown fields of the answer of
-// a driver that has its figures; empty: nothing; nil: it does not say.
+// condition extracts the abnormal condition from the unknown fields of a
+// NodeGetVolumeStatsResponse: "" if the volume is healthy, or nil if there is no such field.
 func condition(unknown []byte) *string {
 	var found *string
 	eachField(unknown, func(number protowire.Number, _ uint64, message []byte) {
@@ -89,15 +89,15 @@ func condition(unknown []byte) *string {
 		case !abnormal:
 			text = ""
 		case text == "":
-			text = "the driver does not say why"
+			text = "the driver gives no reason"
 		}
 		found = &text
 	})
 	return found
 }
 
-// eachField calls do for each field of an encoded message that is a number or bytes,
-// up to the first that cannot be read.
+// eachField calls do for each field of an encoded protobuf message, with its value if it is a
+// varint or bytes. It stops at the first malformed field.
 func eachField(data []byte, do func(number protowire.Number, value uint64, bytes []byte)) {
 	for len(data) > 0 {
 		number, kind, n := protowire.ConsumeTag(data)

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// FuzzCondition: bytes of a driver are read without harm, and give a text.
+// Arbitrary bytes from a driver are parsed safely into valid UTF-8.
 func FuzzCondition(f *testing.F) {
 	f.Add([]byte("\x12\x06\x08\x01\x12\x02no"))
 	f.Add([]byte("\x12\x02\x08\x00"))

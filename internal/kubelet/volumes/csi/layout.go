@@ -9,16 +9,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// recordName is the file that says whose a volume is.
+// recordName is upstream's name for the file that identifies a volume's driver and handle.
 const recordName = "vol_data.json"
 
-// layout is where upstream's kubelet has the volumes of drivers. That of a
-// filesystem is published below its pod's folder, with a record for each pod. That
-// of a raw device is published below the plugins' folder, with one record for all
-// pods; each has a link to what is published for it.
+// layout computes the upstream kubelet's paths for CSI volumes. A filesystem volume is published in
+// its pod's directory, with one record per pod. A block volume is published in the plugins
+// directory, with one record for all pods, and each pod has a symlink to its target.
 type layout struct{ podvolumes.Layout }
 
-// target is where a driver publishes a volume to a pod. The driver makes it.
+// target returns the path at which a driver publishes a volume for a pod. The driver creates it.
 func (l layout) target(uid types.UID, id podvolumes.ID) string {
 	if id.Block {
 		return filepath.Join(l.devices(), "publish", id.Dir, string(uid))
@@ -26,15 +25,15 @@ func (l layout) target(uid types.UID, id podvolumes.ID) string {
 	return filepath.Join(l.Volume(uid, id), "mount")
 }
 
-// place is what containers get.
-func (l layout) place(uid types.UID, id podvolumes.ID) string {
+// containerSource returns the host path that is passed to containers.
+func (l layout) containerSource(uid types.UID, id podvolumes.ID) string {
 	if id.Block {
 		return l.Volume(uid, id)
 	}
 	return l.target(uid, id)
 }
 
-// owner returns whose volume is at a path that place gave.
+// owner is the inverse of containerSource.
 func (l layout) owner(path string) (uid types.UID, id podvolumes.ID, ok bool) {
 	below, ok := strings.CutPrefix(path, l.Pods()+"/")
 	parts := strings.Split(below, "/")
@@ -42,10 +41,10 @@ func (l layout) owner(path string) (uid types.UID, id podvolumes.ID, ok bool) {
 		return "", podvolumes.ID{}, false
 	}
 	uid, id = types.UID(parts[0]), podvolumes.ID{Kind: podvolumes.CSI, Dir: parts[3], Block: parts[1] == "volumeDevices"}
-	return uid, id, l.place(uid, id) == path
+	return uid, id, l.containerSource(uid, id) == path
 }
 
-// record is the folder with the record of a pod's volume.
+// record returns the directory that holds the record of a pod's volume.
 func (l layout) record(uid types.UID, id podvolumes.ID) string {
 	if id.Block {
 		return filepath.Join(l.devices(), id.Dir, "data")
@@ -59,7 +58,7 @@ func (l layout) plugin() string {
 	return filepath.Join(string(l.Layout), "plugins", podvolumes.CSIPlugin)
 }
 
-// staging is where a driver stages a volume for all pods.
+// staging returns the path at which a driver stages a volume for all pods.
 func (l layout) staging(v volume, id podvolumes.ID) string {
 	if id.Block {
 		return filepath.Join(l.devices(), "staging", id.Dir)

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// TestMany has the volumes of a full node come and go at once.
+// The volumes of a full node are set up and torn down concurrently.
 func TestMany(t *testing.T) {
 	const pods, each = 110, 4
 	w := start(t, nil)

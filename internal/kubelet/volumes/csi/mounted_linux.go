@@ -8,9 +8,8 @@ import (
 	"k8s.io/mount-utils"
 )
 
-// mounted reports whether something is mounted on path itself, which may be a
-// file. It follows no link and asks no server, and is an error that matches
-// fs.ErrNotExist if path is not there.
+// mounted reports whether path, which may be a file, is a mount point. It neither follows symlinks
+// nor contacts a file server. If path does not exist, the error matches fs.ErrNotExist.
 func mounted(path string) (bool, error) {
 	var stat unix.Statx_t
 	err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT|unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &stat)

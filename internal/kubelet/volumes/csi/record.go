@@ -14,10 +14,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
-// A record says whose a volume is: what is needed to unpublish and unstage it
-// when nothing else is known. The names are upstream's. No secret is in it.
+// A record holds what is needed to unpublish and unstage a volume without the API. The JSON keys
+// are upstream's. It contains no secrets.
 type record struct {
-	Spec       string `json:"specVolID,omitempty"` // the pod's name for the volume, or that of its PersistentVolume
+	Spec       string `json:"specVolID,omitempty"` // the volume's name in the pod, or its PersistentVolume's name
 	Handle     string `json:"volumeHandle"`
 	Driver     string `json:"driverName"`
 	Node       string `json:"nodeName,omitempty"`
@@ -25,28 +25,27 @@ type record struct {
 	Mode       string `json:"volumeLifecycleMode,omitempty"`
 }
 
-// maxRecord is far more bytes than a driver's names can have.
+// maxRecord limits the size of a record, in bytes. It is far more than valid names need.
 const maxRecord = 64 << 10
 
 func (r *record) volume() volume { return volume{r.Driver, r.Handle} }
 
 func (r *record) ephemeral() bool { return r.Mode == string(storagev1.VolumeLifecycleEphemeral) }
 
-// readRecord reads the record in a folder. The error matches fs.ErrNotExist if
-// there is none.
+// readRecord reads the record in dir. If there is none, the error matches fs.ErrNotExist.
 func readRecord(dir string) (*record, error) {
 	data, _, err := regularfile.ReadAll(filepath.Join(dir, recordName), maxRecord)
 	if err != nil {
-		return nil, fmt.Errorf("read whose volume it is: %w", err)
+		return nil, fmt.Errorf("read the volume record: %w", err)
 	}
 	r, err := parseRecord(data)
 	if err != nil {
-		return nil, fmt.Errorf("read whose volume it is: %s: %w", filepath.Join(dir, recordName), err)
+		return nil, fmt.Errorf("read the volume record: %s: %w", filepath.Join(dir, recordName), err)
 	}
 	return r, nil
 }
 
-// parseRecord reads upstream's records and ours.
+// parseRecord parses a record written by Holdfast or by the upstream kubelet.
 func parseRecord(data []byte) (*record, error) {
 	var r record
 	if err := json.Unmarshal(data, &r); err != nil {
@@ -54,14 +53,14 @@ func parseRecord(data []byte) (*record, error) {
 	}
 	switch {
 	case r.Handle == "":
-		return nil, errors.New("it names no volume")
+		return nil, errors.New("volumeHandle is empty")
 	case !isName(r.Driver):
-		return nil, fmt.Errorf("%q is no name of a driver", r.Driver)
+		return nil, fmt.Errorf("%q is not a valid driver name", r.Driver)
 	}
 	return &r, nil
 }
 
-// isName reports whether a driver's name can be that of a folder.
+// isName reports whether a driver name is usable as a directory name.
 func isName(name string) bool {
 	return name != "" && name != "." && name != ".." && len(name) <= 63 && !strings.ContainsAny(name, "/\x00")
 }
@@ -69,16 +68,16 @@ func isName(name string) bool {
 func (r *record) write(dir string) error {
 	data, err := json.Marshal(r)
 	if err != nil {
-		return fmt.Errorf("encode whose volume it is: %w", err)
+		return fmt.Errorf("encode the volume record: %w", err)
 	}
 	have, err := readRecord(dir)
 	if err == nil && *have == *r {
 		return nil
 	}
 	if err := atomicfile.Write(filepath.Join(dir, recordName), append(data, '\n'), 0o600); err != nil {
-		return fmt.Errorf("note whose volume it is: %w", err)
+		return fmt.Errorf("write the volume record: %w", err)
 	}
 	return nil
 }
 
-func notThere(err error) bool { return errors.Is(err, fs.ErrNotExist) }
+func isNotExist(err error) bool { return errors.Is(err, fs.ErrNotExist) }

@@ -9,12 +9,11 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 )
 
-// refreshLook is the longest time from one look at what CSIDrivers want to the next.
-const refreshLook = time.Minute
+// refreshCheckInterval is the maximum interval between checks of the CSIDrivers' update periods.
+const refreshCheckInterval = time.Minute
 
-// Refresh asks drivers again how many volumes the node takes, as often as their
-// CSIDrivers want it, and returns when it is to be called again. Changed is called if
-// one says something else.
+// Refresh queries the drivers' volume limits again, at the period that each CSIDriver requests, and
+// returns the delay until its next call. It calls Config.Changed if a limit has changed.
 func (h *Host) Refresh(ctx context.Context) time.Duration {
 	h.mu.Lock()
 	var drivers []*driver
@@ -22,13 +21,13 @@ func (h *Host) Refresh(ctx context.Context) time.Duration {
 		drivers = append(drivers, d)
 	}
 	h.mu.Unlock()
-	next, changed := refreshLook, false
+	next, changed := refreshCheckInterval, false
 	for _, d := range drivers {
 		period := h.refreshPeriod(ctx, d.Name)
 		if period == 0 {
 			continue
 		}
-		wait := time.Until(d.asked.Add(period))
+		wait := time.Until(d.lastQueried.Add(period))
 		if wait <= 0 {
 			changed = h.refresh(ctx, d) || changed
 			wait = period
@@ -41,9 +40,9 @@ func (h *Host) Refresh(ctx context.Context) time.Duration {
 	return next
 }
 
-// refreshPeriod is how often a driver wants to be asked; 0: once, or it is not known.
+// refreshPeriod returns a driver's update period, or 0 if it has none or it is unknown.
 func (h *Host) refreshPeriod(ctx context.Context, name string) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, settingsPatience)
+	ctx, cancel := context.WithTimeout(ctx, settingsTimeout)
 	defer cancel()
 	want, err := h.settings(ctx, name)
 	if err != nil {
@@ -52,44 +51,44 @@ func (h *Host) refreshPeriod(ctx context.Context, name string) time.Duration {
 	return want.refresh
 }
 
-// refresh asks one driver, and reports whether it says something else than before.
+// refresh queries one driver and reports whether its volume limit has changed.
 func (h *Host) refresh(ctx context.Context, d *driver) (changed bool) {
-	again := *d
-	again.asked = time.Now()
+	updated := *d
+	updated.lastQueried = time.Now()
 	err := h.call(ctx, d, "NodeGetInfo", func(ctx context.Context, c spec.NodeClient) error {
 		info, err := c.NodeGetInfo(ctx, &spec.NodeGetInfoRequest{})
 		if err == nil {
-			again.MaxVolumes = info.GetMaxVolumesPerNode()
+			updated.MaxVolumes = info.GetMaxVolumesPerNode()
 		}
 		return err
 	})
 	if err != nil {
-		h.cfg.Log.Warn("a CSI driver does not say how many volumes the node takes, what it said last stays", "object", d.Name, "err", err)
+		h.cfg.Log.Warn("cannot refresh a CSI driver's volume limit; keeping the previous one", "object", d.Name, "err", err)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.mu.drivers[d.Name] != d {
-		return false // it has registered anew meanwhile, or is gone
+		return false // the driver re-registered or deregistered meanwhile
 	}
-	h.mu.drivers[d.Name] = &again
-	return again.MaxVolumes != d.MaxVolumes
+	h.mu.drivers[d.Name] = &updated
+	return updated.MaxVolumes != d.MaxVolumes
 }
 
-// exhausted has a driver asked at the next look: it has no room for a volume that the
-// scheduler believed to fit.
+// exhausted forces a refresh of a driver at the next check, because it could not attach a volume
+// that the scheduler expected to fit.
 func (h *Host) exhausted(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	d := h.mu.drivers[name]
-	if d == nil || time.Since(d.asked) < refreshLook {
+	if d == nil || time.Since(d.lastQueried) < refreshCheckInterval {
 		return
 	}
-	again := *d
-	again.asked = time.Time{}
-	h.mu.drivers[name] = &again
+	updated := *d
+	updated.lastQueried = time.Time{}
+	h.mu.drivers[name] = &updated
 }
 
-// isExhausted reports whether a volume is not attached because the node is full.
+// isExhausted reports whether an attachment failed because the node has reached its limit.
 func isExhausted(a *storagev1.VolumeAttachment) bool {
 	e := a.Status.AttachError
 	return !a.Status.Attached && e != nil && e.ErrorCode != nil && *e.ErrorCode == int32(codes.ResourceExhausted)

@@ -11,11 +11,10 @@ import (
 	"github.com/holdfast-dev/holdfast/test/fakes/csidriver"
 )
 
-// A driver is asked again how many volumes fit as often as its CSIDriver says, and not
-// without.
+// A driver's volume limit is queried again at its CSIDriver's period, and never without one.
 func TestRefresh(t *testing.T) {
 	w := start(t, func(c *csidriver.Config) { c.MaxVolumes = 12 })
-	asked := func(times int, volumes int64) {
+	lastQueried := func(times int, volumes int64) {
 		t.Helper()
 		if got := len(w.driver.Calls("NodeGetInfo")); got != times {
 			t.Errorf("asked %d times, want %d", got, times)
@@ -27,7 +26,7 @@ func TestRefresh(t *testing.T) {
 	if next := w.host.Refresh(t.Context()); next != time.Minute {
 		t.Errorf("it is not asked again, and looked at in %s", next)
 	}
-	asked(0, 12)
+	lastQueried(0, 12)
 	w.api.set(func(s *storagev1.CSIDriverSpec) { s.NodeAllocatableUpdatePeriodSeconds = new(int64(1)) })
 	w.driver.Limit(7)
 	changed := w.changed
@@ -37,7 +36,7 @@ func TestRefresh(t *testing.T) {
 	}
 	time.Sleep(next)
 	w.host.Refresh(t.Context())
-	asked(1, 7)
+	lastQueried(1, 7)
 	if w.changed != changed+1 {
 		t.Errorf("told %d times", w.changed-changed)
 	}
@@ -47,11 +46,10 @@ func TestRefresh(t *testing.T) {
 	if next := w.host.Refresh(t.Context()); next != time.Second {
 		t.Errorf("it is tried again in %s", next)
 	}
-	asked(2, 7)
+	lastQueried(2, 7)
 }
 
-// A volume that does not fit has the driver asked before its time, once a minute at
-// most.
+// A ResourceExhausted attach error triggers an early refresh, at most once a minute.
 func TestRefreshExhausted(t *testing.T) {
 	w := start(t, nil)
 	w.api.set(func(s *storagev1.CSIDriverSpec) {
@@ -64,15 +62,15 @@ func TestRefreshExhausted(t *testing.T) {
 	w.api.attachments = map[string]*storagev1.VolumeAttachment{name: attachment}
 	w.api.mu.Unlock()
 	for _, tt := range []struct {
-		asked time.Duration // ago
-		times int
+		lastQueried time.Duration // since the last query
+		times       int
 	}{{0, 0}, {2 * time.Minute, 1}} {
-		w.host.Asked(driverName, time.Now().Add(-tt.asked))
+		w.host.SetLastQueried(driverName, time.Now().Add(-tt.lastQueried))
 		_, err := w.host.SetUp(t.Context(), persistent("a", "pv"))
 		wantErr(t, err, "no free slot")
 		w.host.Refresh(t.Context())
 		if got := len(w.driver.Calls("NodeGetInfo")); got != tt.times {
-			t.Errorf("%s after it was asked: asked %d times, want %d", tt.asked, got, tt.times)
+			t.Errorf("%s after it was asked: asked %d times, want %d", tt.lastQueried, got, tt.times)
 		}
 	}
 }

@@ -16,22 +16,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// settings is what the API says of how a driver wants to be used.
+// settings holds the relevant fields of a CSIDriver object.
 type settings struct {
 	driver         string
-	known          bool          // there is a CSIDriver
-	attach         bool          // volumes must be attached first
-	podInfo        bool          // it is told whose volume it is
-	republish      bool          // it is asked again and again
-	refresh        time.Duration // how often it is asked what fits on the node; 0: once
+	known          bool          // the CSIDriver exists
+	attach         bool          // attachRequired
+	podInfo        bool          // podInfoOnMount
+	republish      bool          // requiresRepublish
+	refresh        time.Duration // nodeAllocatableUpdatePeriodSeconds; 0 if unset
 	group          storagev1.FSGroupPolicy
 	modes          []storagev1.VolumeLifecycleMode
 	tokens         []storagev1.TokenRequest
 	tokensAsSecret bool
 }
 
-// settings returns those of a driver. A driver without a CSIDriver has
-// upstream's defaults.
+// settings returns a driver's settings, or upstream's defaults if it has no CSIDriver.
 func (h *Host) settings(ctx context.Context, name string) (settings, error) {
 	object, err := h.cfg.Objects.GetCSIDriver(ctx, name)
 	var out settings
@@ -49,8 +48,8 @@ func (h *Host) settings(ctx context.Context, name string) (settings, error) {
 	return out, nil
 }
 
-// Attaches reports whether the volumes of a driver are attached to the node
-// before they are used, as far as is known. It does not block.
+// Attaches reports whether a driver's volumes must be attached before use, assuming so if that is
+// unknown. It does not block.
 func (h *Host) Attaches(driver string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -78,29 +77,29 @@ func settingsOf(name string, s *storagev1.CSIDriverSpec) settings {
 	return out
 }
 
-// takes says why a driver cannot have a volume. One that nothing is known of has
-// only PersistentVolumes.
-func (s settings) takes(a *podvolumes.CSIAttributes) error {
+// checkMode returns an error if the driver does not support a volume's lifecycle mode. A driver
+// without a CSIDriver supports only PersistentVolumes.
+func (s settings) checkMode(a *podvolumes.CSIAttributes) error {
 	mode := storagev1.VolumeLifecyclePersistent
 	if a.Ephemeral {
 		mode = storagev1.VolumeLifecycleEphemeral
 	}
 	switch {
 	case !s.known && a.Ephemeral:
-		return fmt.Errorf("CSI driver %s has no CSIDriver object, which is to list %q in spec.volumeLifecycleModes for volumes that are written into pods", s.driver, mode)
+		return fmt.Errorf("CSI driver %s has no CSIDriver object, but inline volumes require one that lists %q in spec.volumeLifecycleModes", s.driver, mode)
 	case s.known && !slices.Contains(s.modes, mode):
-		return fmt.Errorf("CSI driver %s does not take such volumes: spec.volumeLifecycleModes of its CSIDriver lists %q, not %q", s.driver, s.modes, mode)
+		return fmt.Errorf("CSI driver %s does not support this volume mode: spec.volumeLifecycleModes of its CSIDriver lists %q, not %q", s.driver, s.modes, mode)
 	}
 	return nil
 }
 
-// context is what a driver is told of a volume when it is published. Tokens go
-// there or, if the driver says so, into secrets.
+// context returns the volume context for NodePublishVolume. Service account tokens are added to it
+// or, if the driver requests that, to secrets.
 func (h *Host) context(ctx context.Context, v *podvolumes.Volume, want settings, secrets map[string]string) (map[string]string, error) {
-	about := map[string]string{}
-	maps.Copy(about, v.CSI.Context)
+	volumeContext := map[string]string{}
+	maps.Copy(volumeContext, v.CSI.Context)
 	if want.podInfo {
-		maps.Copy(about, map[string]string{
+		maps.Copy(volumeContext, map[string]string{
 			"csi.storage.k8s.io/pod.name":            v.Pod.Name,
 			"csi.storage.k8s.io/pod.namespace":       v.Pod.Namespace,
 			"csi.storage.k8s.io/pod.uid":             string(v.PodUID),
@@ -110,38 +109,38 @@ func (h *Host) context(ctx context.Context, v *podvolumes.Volume, want settings,
 	}
 	tokens, err := h.tokens(ctx, v, want.tokens)
 	if err != nil || tokens == "" {
-		return about, err
+		return volumeContext, err
 	}
 	const key = "csi.storage.k8s.io/serviceAccount.tokens"
 	if want.tokensAsSecret {
 		secrets[key] = tokens
 	} else {
-		about[key] = tokens
+		volumeContext[key] = tokens
 	}
-	return about, nil
+	return volumeContext, nil
 }
 
-// tokens returns the tokens of the pod's account that a driver asks for, as JSON
-// by audience; empty if it asks for none.
+// tokens returns the service account tokens that a driver requests, as JSON by audience, or "" if
+// it requests none.
 func (h *Host) tokens(ctx context.Context, v *podvolumes.Volume, requests []storagev1.TokenRequest) (string, error) {
 	if len(requests) == 0 {
 		return "", nil
 	}
 	all := map[string]authenticationv1.TokenRequestStatus{}
 	for _, request := range requests {
-		ask := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
+		queryDriver := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
 			Audiences: []string{}, ExpirationSeconds: request.ExpirationSeconds,
 			BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: v.Pod.Name, UID: v.PodUID},
 		}}
 		if request.Audience != "" {
-			ask.Spec.Audiences = []string{request.Audience}
+			queryDriver.Spec.Audiences = []string{request.Audience}
 		}
-		answer, err := h.cfg.Objects.Token(ctx, v.Pod.Namespace, v.CSI.ServiceAccount, ask)
+		resp, err := h.cfg.Objects.Token(ctx, v.Pod.Namespace, v.CSI.ServiceAccount, queryDriver)
 		if err != nil {
 			ref := podvolumes.Ref{Kind: podvolumes.RefServiceAccount, Namespace: v.Pod.Namespace, Name: v.CSI.ServiceAccount}
 			return "", &podvolumes.WaitingError{Ref: ref, Volume: v.Name, Err: err}
 		}
-		all[request.Audience] = answer.Status
+		all[request.Audience] = resp.Status
 	}
 	data, err := json.Marshal(all)
 	if err != nil {

@@ -15,12 +15,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-const dirMode = 0o750 // of the folders that lead to a volume: upstream's
+const dirMode = 0o750 // of a volume's parent directories, as upstream
 
-// SetUp has a volume staged and published, and returns where it is. For one
-// that is there it does nothing, unless its driver wants to be asked again and
-// again. The error matches podvolumes.ErrWaiting while the volume is not
-// attached to this node.
+// SetUp stages and publishes a volume and returns its host path. For a published volume it does
+// nothing, unless the driver requires republishing. While the volume is not attached to this node,
+// the error matches podvolumes.ErrWaiting.
 func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) {
 	path, err := h.setUp(ctx, v)
 	if err != nil {
@@ -36,10 +35,10 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	vol := volume{v.CSI.Driver, v.CSI.Handle}
 	unlock, err := h.lock(ctx, vol)
 	if err != nil {
-		return "", fmt.Errorf("wait for another pod's use of it: %w", err)
+		return "", fmt.Errorf("wait for another operation on the volume: %w", err)
 	}
 	defer unlock()
-	target, place := h.layout.target(v.PodUID, v.ID), h.layout.place(v.PodUID, v.ID)
+	target, containerSource := h.layout.target(v.PodUID, v.ID), h.layout.containerSource(v.PodUID, v.ID)
 	done, err := h.isDone(target, v)
 	if err != nil {
 		return "", err
@@ -47,11 +46,11 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	want, err := h.settings(ctx, v.CSI.Driver)
 	switch {
 	case done && (err != nil || !want.republish):
-		return place, nil // whatever the API says, the pod has it
+		return containerSource, nil // the volume is usable even if the API is unavailable
 	case err != nil:
 		return "", err
 	}
-	if err := want.takes(v.CSI); err != nil {
+	if err := want.checkMode(v.CSI); err != nil {
 		return "", err
 	}
 	d, err := h.driver(v.CSI.Driver)
@@ -66,11 +65,11 @@ func (h *Host) setUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	if err := job.run(ctx, vol); err != nil {
 		return "", err
 	}
-	return place, nil
+	return containerSource, nil
 }
 
-// isDone reports whether all steps for a pod's volume have been done. The mark
-// says so; a reboot leaves the mark and takes the mount.
+// isDone reports whether a pod's volume is completely set up. The ready marker alone is not enough,
+// since it survives a reboot and the mount does not.
 func (h *Host) isDone(target string, v *podvolumes.Volume) (bool, error) {
 	h.mu.Lock()
 	known := h.mu.done[target]
@@ -78,22 +77,22 @@ func (h *Host) isDone(target string, v *podvolumes.Volume) (bool, error) {
 	if known {
 		return true, nil
 	}
-	if _, err := os.Lstat(h.layout.Ready(v.PodUID, v.ID)); notThere(err) {
+	if _, err := os.Lstat(h.layout.Ready(v.PodUID, v.ID)); isNotExist(err) {
 		return false, nil
 	} else if err != nil {
 		return false, err
 	}
 	isMount, err := mounted(target)
-	if err != nil && !notThere(err) {
+	if err != nil && !isNotExist(err) {
 		return false, err
 	}
 	if isMount {
-		h.note(target, true)
+		h.setDone(target, true)
 	}
 	return isMount, nil
 }
 
-func (h *Host) note(target string, done bool) {
+func (h *Host) setDone(target string, done bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if done {
@@ -103,9 +102,8 @@ func (h *Host) note(target string, done bool) {
 	}
 }
 
-// attached waits, in the sense of podvolumes.ErrWaiting, until a volume that
-// must be attached is, and returns what its driver's controller says to the
-// driver here.
+// attached returns the publish context from the driver's controller, for a volume that requires
+// attachment. Until it is attached, the error matches podvolumes.ErrWaiting.
 func (h *Host) attached(ctx context.Context, v *podvolumes.Volume, want settings) (map[string]string, error) {
 	if v.CSI.Ephemeral || !want.attach {
 		return nil, nil
@@ -127,11 +125,11 @@ func (h *Host) attached(ctx context.Context, v *podvolumes.Volume, want settings
 	return attachment.Status.AttachmentMetadata, nil
 }
 
-// isAttached says why a volume is not attached.
+// isAttached returns nil if the volume is attached, and otherwise the reason.
 func isAttached(a *storagev1.VolumeAttachment) error {
 	switch {
 	case a.DeletionTimestamp != nil:
-		return errors.New("it is being deleted: the volume is on its way off this node")
+		return errors.New("it is being deleted: the volume is being detached from this node")
 	case a.Status.Attached:
 		return nil
 	case a.Status.AttachError != nil && a.Status.AttachError.Message != "":
@@ -141,19 +139,19 @@ func isAttached(a *storagev1.VolumeAttachment) error {
 	}
 }
 
-// job is what it takes to give one volume to one pod.
+// job is the state of one SetUp.
 type job struct {
 	h         *Host
 	d         *driver
 	v         *podvolumes.Volume
 	want      settings
-	published map[string]string // by the driver's controller
+	published map[string]string // publish context from the driver's controller
 	target    string
-	again     bool // the pod has it already
+	again     bool // the volume is already published to the pod
 }
 
 func (j *job) run(ctx context.Context, vol volume) error {
-	if err := j.noteUser(vol); err != nil {
+	if err := j.recordUser(vol); err != nil {
 		return err
 	}
 	staging := ""
@@ -177,8 +175,8 @@ func (j *job) run(ctx context.Context, vol volume) error {
 	return j.mark()
 }
 
-// noteUser says on disk that the pod is about to have the volume.
-func (j *job) noteUser(vol volume) error {
+// recordUser persists that the pod is about to use the volume.
+func (j *job) recordUser(vol volume) error {
 	dir := j.h.layout.record(j.v.PodUID, j.v.ID)
 	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return err
@@ -190,7 +188,7 @@ func (j *job) noteUser(vol volume) error {
 	switch {
 	case j.v.CSI.Ephemeral:
 		r.Mode = string(storagev1.VolumeLifecycleEphemeral)
-	case !j.v.Block: // upstream does not say it of devices
+	case !j.v.Block: // upstream records no mode for block volumes
 		r.Mode = string(storagev1.VolumeLifecyclePersistent)
 		j.h.users.add(dir, vol)
 	}
@@ -203,7 +201,7 @@ func (j *job) noteUser(vol volume) error {
 	return link(j.target, j.h.layout.Volume(j.v.PodUID, j.v.ID))
 }
 
-// link makes a link to target at path, unless it is there.
+// link creates a symlink to target at path, unless it exists.
 func link(target, path string) error {
 	if to, err := os.Readlink(path); err == nil && to == target {
 		return nil
@@ -211,42 +209,42 @@ func link(target, path string) error {
 	if err := os.MkdirAll(filepath.Dir(path), dirMode); err != nil {
 		return err
 	}
-	if err := os.Remove(path); err != nil && !notThere(err) {
+	if err := os.Remove(path); err != nil && !isNotExist(err) {
 		return err
 	}
 	return os.Symlink(target, path)
 }
 
-// forget undoes what a volume that its driver has refused for good left: there is
-// nothing to unpublish, and the driver may be away when the pod goes.
+// forget removes the record after a final publish error. There is nothing to unpublish, and the
+// driver may be unavailable when the pod is deleted.
 func (j *job) forget(staging string, err error) error {
 	if !final(err) || j.again || staging != "" || removeTarget(j.target) != nil {
 		return nil
 	}
-	return j.h.removeNotes(j.v.PodUID, j.v.ID)
+	return j.h.removeRecords(j.v.PodUID, j.v.ID)
 }
 
-// readOnlyNote ends the mark of a volume that containers may only read.
-const readOnlyNote = "\nro"
+// readOnlySuffix ends the ready marker of a read-only volume.
+const readOnlySuffix = "\nro"
 
-// mark says that the pod has its volume, and by which name.
+// mark writes the ready marker, which holds the volume's name in the pod.
 func (j *job) mark() error {
 	path := j.h.layout.Ready(j.v.PodUID, j.v.ID)
 	if err := os.MkdirAll(filepath.Dir(path), dirMode); err != nil {
 		return err
 	}
-	note := j.v.Name
+	setDone := j.v.Name
 	if j.v.ReadOnly {
-		note += readOnlyNote
+		setDone += readOnlySuffix
 	}
-	if err := atomicfile.Write(path, []byte(note), 0o600); err != nil {
+	if err := atomicfile.Write(path, []byte(setDone), 0o600); err != nil {
 		return err
 	}
-	j.h.note(j.target, true)
+	j.h.setDone(j.target, true)
 	return nil
 }
 
-// stage has a volume staged for all pods, unless this process saw that done.
+// stage stages a volume for all pods, unless this process already has.
 func (j *job) stage(ctx context.Context, vol volume, dir string) error {
 	h := j.h
 	h.mu.Lock()
@@ -286,13 +284,13 @@ func (j *job) stage(ctx context.Context, vol volume, dir string) error {
 	return nil
 }
 
-// publish has the driver put the volume where the pod finds it.
+// publish calls NodePublishVolume.
 func (j *job) publish(ctx context.Context, staging string) error {
 	secrets, err := j.h.secrets(ctx, j.v, j.v.CSI.PublishSecret)
 	if err != nil {
 		return err
 	}
-	about, err := j.h.context(ctx, j.v, j.want, secrets)
+	volumeContext, err := j.h.context(ctx, j.v, j.want, secrets)
 	if err != nil {
 		return err
 	}
@@ -302,13 +300,14 @@ func (j *job) publish(ctx context.Context, staging string) error {
 	return j.h.call(ctx, j.d, "NodePublishVolume", func(ctx context.Context, c spec.NodeClient) error {
 		_, err := c.NodePublishVolume(ctx, &spec.NodePublishVolumeRequest{
 			VolumeId: j.v.CSI.Handle, PublishContext: j.published, StagingTargetPath: staging, TargetPath: j.target,
-			VolumeCapability: j.d.capability(j.v), Readonly: j.v.ReadOnly, Secrets: secrets, VolumeContext: about,
+			VolumeCapability: j.d.capability(j.v), Readonly: j.v.ReadOnly, Secrets: secrets, VolumeContext: volumeContext,
 		})
 		return err
 	})
 }
 
-// secrets reads what a driver is to know. It is empty, not nil, without a reference.
+// secrets returns the data of the referenced Secret. Without a reference, the map is empty but not
+// nil.
 func (h *Host) secrets(ctx context.Context, v *podvolumes.Volume, ref *v1.SecretReference) (map[string]string, error) {
 	values := map[string]string{}
 	if ref == nil {
@@ -324,11 +323,11 @@ func (h *Host) secrets(ctx context.Context, v *podvolumes.Volume, ref *v1.Secret
 	return values, nil
 }
 
-// checkNames refuses names that would lead out of their folders.
+// checkNames rejects names that would escape their parent directory.
 func checkNames(names ...string) error {
 	for _, name := range names {
 		if name == "" || name == "." || name == ".." || filepath.Base(name) != name {
-			return fmt.Errorf("%q is no name of a folder", name)
+			return fmt.Errorf("%q is not a valid directory name", name)
 		}
 	}
 	return nil

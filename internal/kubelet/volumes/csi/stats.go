@@ -10,12 +10,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// ErrNoStats is returned by Measure for a path at which no driver measures.
-var ErrNoStats = errors.New("no CSI driver has figures of it")
+// ErrNoStats is returned by Measure for a path that no CSI driver can measure.
+var ErrNoStats = errors.New("no CSI driver reports stats for the volume")
 
-// Measure asks the driver of the volume at a path, as SetUp returned it, what the
-// volume takes, and whether something is wrong with it. The error matches ErrNoStats for
-// what is no driver's, and for a driver that does not measure.
+// Measure queries the driver for the usage and health of the volume at path, as returned by SetUp.
+// The error matches ErrNoStats if path is not a CSI volume or its driver does not report stats.
 func (h *Host) Measure(ctx context.Context, path string) (podvolumes.Usage, error) {
 	uid, id, ok := h.layout.owner(path)
 	if !ok {
@@ -35,17 +34,17 @@ func (h *Host) Measure(ctx context.Context, path string) (podvolumes.Usage, erro
 	}
 	usage.Driver = d.Name
 	err = h.call(ctx, d, "NodeGetVolumeStats", func(ctx context.Context, c spec.NodeClient) error {
-		answer, err := c.NodeGetVolumeStats(ctx, &spec.NodeGetVolumeStatsRequest{
+		resp, err := c.NodeGetVolumeStats(ctx, &spec.NodeGetVolumeStatsRequest{
 			VolumeId: r.Handle, VolumePath: h.layout.target(uid, id), StagingTargetPath: h.staged(d, r, id),
 		})
-		usage.Abnormal = condition(answer.ProtoReflect().GetUnknown())
-		for _, u := range answer.GetUsage() {
+		usage.Abnormal = condition(resp.ProtoReflect().GetUnknown())
+		for _, u := range resp.GetUsage() {
 			switch u.GetUnit() {
 			case spec.VolumeUsage_BYTES:
-				usage.CapacityBytes, usage.UsedBytes, usage.AvailableBytes = figures(u)
+				usage.CapacityBytes, usage.UsedBytes, usage.AvailableBytes = usageValues(u)
 			case spec.VolumeUsage_INODES:
-				usage.Inodes, usage.InodesUsed, usage.InodesFree = figures(u)
-			default: // a unit of a later version
+				usage.Inodes, usage.InodesUsed, usage.InodesFree = usageValues(u)
+			default: // a unit from a later CSI version
 			}
 		}
 		return err
@@ -57,12 +56,12 @@ func (h *Host) Measure(ctx context.Context, path string) (podvolumes.Usage, erro
 		usage.Abnormal = abnormal
 	}
 	if usage == (podvolumes.Usage{Method: podvolumes.ByDriver, Driver: d.Name}) {
-		return usage, fmt.Errorf("CSI driver %s says nothing of volume %s: %w", d.Name, r.Handle, podvolumes.ErrNoUsage)
+		return usage, fmt.Errorf("CSI driver %s reports no stats for volume %s: %w", d.Name, r.Handle, podvolumes.ErrNoUsage)
 	}
 	return usage, nil
 }
 
-// staged returns where a volume is staged; empty: it is not.
+// staged returns a volume's staging path, or "" if it is not staged.
 func (h *Host) staged(d *driver, r *record, id podvolumes.ID) string {
 	if !d.stages() || r.ephemeral() {
 		return ""
@@ -70,9 +69,9 @@ func (h *Host) staged(d *driver, r *record, id podvolumes.ID) string {
 	return h.layout.staging(r.volume(), id)
 }
 
-// figures returns what a driver says of a unit. A driver leaves out what it does not
-// know, which reads as 0: no volume has neither something in use nor something free.
-func figures(u *spec.VolumeUsage) (total, used, available *uint64) {
+// usageValues converts a driver's usage for one unit. Omitted fields read as 0, so used and
+// available count as unknown if both are 0, which no real volume reports.
+func usageValues(u *spec.VolumeUsage) (total, used, available *uint64) {
 	if u.GetTotal() > 0 {
 		total = new(uint64(u.GetTotal()))
 	}

@@ -17,18 +17,18 @@ import (
 	"github.com/holdfast-dev/holdfast/test/fakes/csidriver"
 )
 
-// A driver's figures are taken as they are; what it leaves out is not known.
+// A driver's stats are passed through, and omitted ones are unknown.
 func TestMeasure(t *testing.T) {
 	bytes := func(total, used, available int64) *spec.VolumeUsage {
 		return &spec.VolumeUsage{Unit: spec.VolumeUsage_BYTES, Total: total, Used: used, Available: available}
 	}
-	const none = "disks.example.com says nothing of volume handle-of-pv"
+	const none = "disks.example.com reports no stats for volume handle-of-pv"
 	for _, tt := range []struct {
-		name    string
-		volume  *podvolumes.Volume
-		figures []*spec.VolumeUsage
-		want    podvolumes.Usage
-		wantErr string
+		name        string
+		volume      *podvolumes.Volume
+		usageValues []*spec.VolumeUsage
+		want        podvolumes.Usage
+		wantErr     string
 	}{
 		{
 			"bytes and inodes", persistent("a", "pv"),
@@ -46,7 +46,7 @@ func TestMeasure(t *testing.T) {
 		{"nothing", persistent("a", "pv"), []*spec.VolumeUsage{}, podvolumes.Usage{}, none},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := start(t, func(c *csidriver.Config) { c.Usage = tt.figures })
+			w := start(t, func(c *csidriver.Config) { c.Usage = tt.usageValues })
 			path := w.setUp(tt.volume)
 			got, err := w.host.Measure(t.Context(), path)
 			if tt.wantErr != "" {
@@ -69,7 +69,7 @@ func TestMeasureFails(t *testing.T) {
 	w := start(t, nil)
 	v := persistent("a", "pv")
 	if _, err := w.host.Measure(t.Context(), filepath.Join(w.dir, "pods/a/volumes/kubernetes.io~csi/pv/mount")); err == nil {
-		t.Error("figures of a volume that is not there")
+		t.Error("stats of a volume that is not there")
 	}
 	path := w.setUp(v)
 	if _, err := w.host.Measure(t.Context(), path); err != nil {
@@ -93,7 +93,7 @@ func TestMeasureFails(t *testing.T) {
 	}
 }
 
-// Calls are counted by upstream's labels.
+// Calls are counted with upstream's labels.
 func TestCallMetrics(t *testing.T) {
 	w := start(t, nil)
 	registry := prometheus.NewPedanticRegistry()
@@ -129,7 +129,7 @@ func TestCallMetrics(t *testing.T) {
 	}
 }
 
-// What is wrong with a volume, as drivers of any version say it.
+// Volume health is read from drivers of every CSI version.
 func TestHealth(t *testing.T) {
 	entry := func(status spec.VolumeHealthErrorType, reason, message string) *spec.VolumeHealth_VolumeHealthEntry {
 		return &spec.VolumeHealth_VolumeHealthEntry{Status: status, Reason: reason, Message: message}
@@ -145,9 +145,9 @@ func TestHealth(t *testing.T) {
 		{"it does not say", nil, nil, nil, nil},
 		{"well", nil, new(""), nil, new("")},
 		{"not well", nil, new("two bad disks"), nil, new("two bad disks")},
-		{"well, in the newer way", newer, new("old"), nil, new("")},
+		{"healthy, by NodeGetVolumeHealth", newer, new("old"), nil, new("")},
 		{
-			"not well, in the newer way", newer, nil,
+			"unhealthy, by NodeGetVolumeHealth", newer, nil,
 			[]*spec.VolumeHealth_VolumeHealthEntry{
 				entry(spec.VolumeHealthErrorType_DEGRADED, "Rebuild", "one disk is new"), entry(spec.VolumeHealthErrorType_DATA_LOSS, "", ""),
 				entry(99, "Later", "than this version"), entry(spec.VolumeHealthErrorType_INACCESSIBLE, "", "no path"),
@@ -170,6 +170,6 @@ func TestHealth(t *testing.T) {
 	w := start(t, newer)
 	w.driver.Fail("NodeGetVolumeHealth", 1, errTrouble)
 	if usage, err := w.host.Measure(t.Context(), w.setUp(persistent("a", "pv"))); err != nil || usage.UsedBytes == nil || usage.Abnormal != nil {
-		t.Errorf("a driver that cannot tell costs the figures: %+v, %v", usage, err)
+		t.Errorf("a driver that cannot tell loses the stats: %+v, %v", usage, err)
 	}
 }

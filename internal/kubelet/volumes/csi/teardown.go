@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// TearDown takes a volume from a pod and, after its last pod, off the node. It
-// is nil if the volume is gone already. It needs the volume's driver.
+// TearDown unpublishes a pod's volume, and unstages it after its last pod. A missing volume is not
+// an error. The driver must be registered.
 func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error {
 	if err := errors.Join(ctx.Err(), checkNames(string(uid), id.Dir)); err != nil {
 		return err
@@ -27,22 +27,22 @@ func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 
 func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error {
 	target := h.layout.target(uid, id)
-	h.note(target, false)
+	h.setDone(target, false)
 	r, err := readRecord(h.layout.record(uid, id))
 	switch {
-	case notThere(err):
-		// Nothing was ever asked for, or all is undone but these.
+	case isNotExist(err):
+		// Either no call was ever made, or only these files remain.
 		if err := removeTarget(target); err != nil {
-			return fmt.Errorf("%w; nothing says which driver it is of", err)
+			return fmt.Errorf("%w; no record identifies its driver", err)
 		}
-		return h.removeNotes(uid, id)
+		return h.removeRecords(uid, id)
 	case err != nil:
 		return err
 	}
 	vol := r.volume()
 	unlock, err := h.lock(ctx, vol)
 	if err != nil {
-		return fmt.Errorf("wait for another pod's use of it: %w", err)
+		return fmt.Errorf("wait for another operation on the volume: %w", err)
 	}
 	defer unlock()
 	d, err := h.driver(r.Driver)
@@ -69,36 +69,34 @@ func (h *Host) tearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 			return err
 		}
 	}
-	return h.removeNotes(uid, id)
+	return h.removeRecords(uid, id)
 }
 
-// removeNotes removes what says that a pod has a volume: the mark, then the record
-// or the link.
-func (h *Host) removeNotes(uid types.UID, id podvolumes.ID) error {
-	ready, place := h.layout.Ready(uid, id), h.layout.Volume(uid, id)
+// removeRecords removes a pod's ready marker and then its record or symlink.
+func (h *Host) removeRecords(uid types.UID, id podvolumes.ID) error {
+	ready, containerSource := h.layout.Ready(uid, id), h.layout.Volume(uid, id)
 	if id.Block {
-		return remove(ready, filepath.Dir(ready), place)
+		return remove(ready, filepath.Dir(ready), containerSource)
 	}
-	if err := remove(ready, filepath.Dir(ready), filepath.Join(place, recordName), place); err != nil {
+	if err := remove(ready, filepath.Dir(ready), filepath.Join(containerSource, recordName), containerSource); err != nil {
 		return err
 	}
-	h.users.remove(place)
+	h.users.remove(containerSource)
 	return nil
 }
 
-// unstage takes a volume off the node unless a pod has it other than the one with
-// this UID.
+// unstage unstages a volume, unless a pod other than uid uses it.
 func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID, id podvolumes.ID) error {
 	staging := h.layout.staging(vol, id)
-	above := filepath.Dir(staging)
-	if !isThere(above) && !id.Block {
-		return nil // and of a raw device, the record remains
+	parent := filepath.Dir(staging)
+	if !exists(parent) && !id.Block {
+		return nil // never staged; a block volume still has its shared record to remove
 	}
 	others, err := h.others(vol, uid, id)
 	if err != nil || others {
 		return err
 	}
-	if d.stages() && (!id.Block || isThere(staging)) {
+	if d.stages() && (!id.Block || exists(staging)) {
 		err := h.call(ctx, d, "NodeUnstageVolume", func(ctx context.Context, c spec.NodeClient) error {
 			_, err := c.NodeUnstageVolume(ctx, &spec.NodeUnstageVolumeRequest{VolumeId: vol.handle, StagingTargetPath: staging})
 			return err
@@ -115,40 +113,40 @@ func (h *Host) unstage(ctx context.Context, d *driver, vol volume, uid types.UID
 		return err
 	}
 	if !id.Block {
-		return remove(filepath.Join(above, recordName), above)
+		return remove(filepath.Join(parent, recordName), parent)
 	}
 	record := h.layout.record(uid, id)
 	return remove(filepath.Dir(h.layout.target(uid, id)), filepath.Join(record, recordName), record, h.layout.DeviceMap(id), filepath.Dir(record))
 }
 
-func isThere(path string) bool {
+func exists(path string) bool {
 	_, err := os.Lstat(path)
-	return !notThere(err)
+	return !isNotExist(err)
 }
 
-// remove removes files and empty folders that are there, in order.
+// remove removes files and empty directories in order, ignoring missing ones.
 func remove(paths ...string) error {
 	for _, path := range paths {
-		if err := os.Remove(path); err != nil && !notThere(err) {
+		if err := os.Remove(path); err != nil && !isNotExist(err) {
 			return err
 		}
 	}
 	return nil
 }
 
-// removeTarget removes what a driver may have left of a target: drivers are to
-// remove it themselves. What is mounted or not empty stays, and is an error.
+// removeTarget removes a target path that the driver should have removed itself. A mount point or a
+// non-empty directory is left alone and is an error.
 func removeTarget(path string) error {
 	isMount, err := mounted(path)
 	switch {
-	case notThere(err):
+	case isNotExist(err):
 		return nil
 	case err != nil:
 		return err
 	case isMount:
 		return fmt.Errorf("something is still mounted on %s", path)
 	}
-	if err := os.Remove(path); err != nil && !notThere(err) {
+	if err := os.Remove(path); err != nil && !isNotExist(err) {
 		return err
 	}
 	return nil

@@ -14,18 +14,18 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// found asks what is there of a volume.
+// found reconstructs a volume from disk.
 func (w *world) found(v *podvolumes.Volume) podvolumes.Found {
 	return w.host.Found(podvolumes.Found{PodUID: v.PodUID, ID: v.ID})
 }
 
-// A node that upstream's kubelet ran until now: its records say whose volumes
-// there are, and they go as ours do.
+// Volumes that the upstream kubelet set up are identified by their records and torn down like
+// Holdfast's.
 func TestUpstreamsRecords(t *testing.T) {
 	w := start(t, nil)
 	v, in := persistent("a", "pv"), inline("a", "scratch")
 	target, inTarget := w.setUp(v), w.setUp(in)
-	// Upstream's kubelet makes no marks, and writes its records with sorted keys.
+	// The upstream kubelet writes no ready markers, and sorts the keys of its records.
 	write := func(dir, text string) error {
 		return os.WriteFile(filepath.Join(dir, "vol_data.json"), []byte(text+"\n"), 0o644)
 	}
@@ -47,14 +47,14 @@ func TestUpstreamsRecords(t *testing.T) {
 	if diff := cmp.Diff(w.found(in), want); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
-	w.setUp(v) // asked again, which changes nothing
+	w.setUp(v) // the calls are repeated, which changes nothing
 	w.tearDown(v)
 	w.tearDown(in)
 	w.wantNothing()
 }
 
-// A record that a power cut left empty is in nobody's way where nothing is
-// mounted, and is told of where something is.
+// A record left empty by a power failure is ignored if nothing is mounted, and is an error
+// otherwise.
 func TestEmptyRecord(t *testing.T) {
 	w := start(t, nil)
 	v, other := persistent("a", "pv"), persistent("b", "pv2")
@@ -66,15 +66,15 @@ func TestEmptyRecord(t *testing.T) {
 	}
 	w.tearDown(v)
 	wantErr(t, w.host.TearDown(t.Context(), other.PodUID, other.ID), record)
-	w.setUp(other) // it is known what it is again
+	w.setUp(other) // rewrites the record
 	w.restart()
 	w.setUp(other)
 	w.tearDown(other)
 	w.wantNothing()
 }
 
-// A volume stays staged for a pod of which a restart left only the record, whichever of
-// the two goes first, and for one whose record cannot be read.
+// A volume remains staged for a pod that after a restart has only a record, whichever pod is torn
+// down first, and for a pod whose record is unreadable.
 func TestOthersAfterRestart(t *testing.T) {
 	w := start(t, nil)
 	a, b, c := persistent("a", "pv"), persistent("b", "pv"), persistent("c", "pv")
@@ -94,15 +94,15 @@ func TestOthersAfterRestart(t *testing.T) {
 	w.wantNothing()
 }
 
-// Real mounts: a restart finds them, and asks for nothing; a reboot takes them,
-// and all is asked for again.
+// With real mounts, a restart finds the volumes without any calls, and after a reboot all calls are
+// repeated.
 func TestMounted(t *testing.T) {
 	testenv.Need(t, "root")
 	w := start(t, func(c *csidriver.Config) { c.Mount = true })
 	v, ro := persistent("a", "pv"), persistent("b", "pv")
 	ro.ReadOnly = true
 	target, roTarget := w.setUp(v), w.setUp(ro)
-	t.Cleanup(func() { // what a failure leaves
+	t.Cleanup(func() { // cleans up after a failure
 		for _, path := range []string{target, roTarget, w.staging("pv")} {
 			_ = unix.Unmount(path, unix.MNT_DETACH)
 		}
@@ -141,7 +141,7 @@ func TestMounted(t *testing.T) {
 	w.tearDown(ro)
 	w.wantNothing()
 
-	// So does a volume whose other pods are not known.
+	// A volume whose other users are unknown also remains staged.
 	other := persistent("d", "pv2")
 	otherTarget := w.setUp(other)
 	record := filepath.Join(filepath.Dir(otherTarget), "vol_data.json")
@@ -151,7 +151,7 @@ func TestMounted(t *testing.T) {
 	}
 	w.restart()
 	w.setUp(v)
-	wantErr(t, w.host.TearDown(t.Context(), v.PodUID, v.ID), "who else has the volume is not known: read whose volume it is: "+record)
+	wantErr(t, w.host.TearDown(t.Context(), v.PodUID, v.ID), "cannot determine the volume's other users: read the volume record: "+record)
 	if err := os.WriteFile(record, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -160,13 +160,13 @@ func TestMounted(t *testing.T) {
 	w.tearDown(other)
 	w.wantNothing()
 
-	// What is mounted and nobody knows of stays, and is told of.
+	// A mount without a record is left alone and reported.
 	dir := filepath.Join(w.dir, "pods/c/volumes/kubernetes.io~csi/pv/mount")
 	if err := errors.Join(os.MkdirAll(dir, 0o750), unix.Mount("tmpfs", dir, "tmpfs", 0, "")); err != nil {
 		t.Fatal(err)
 	}
 	c := persistent("c", "pv")
-	wantErr(t, w.host.TearDown(t.Context(), c.PodUID, c.ID), "something is still mounted on "+dir+"; nothing says which driver it is of")
+	wantErr(t, w.host.TearDown(t.Context(), c.PodUID, c.ID), "something is still mounted on "+dir+"; no record identifies its driver")
 	if err := unix.Unmount(dir, 0); err != nil {
 		t.Fatal(err)
 	}

@@ -12,25 +12,25 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// users knows which volumes pods have: what their records say. These are read once,
-// when that is first asked; hundreds of volumes would otherwise be read again for each
-// that goes. Of raw devices the links say it.
+// users indexes the records of the pods' filesystem volumes. They are read once, on first use,
+// since otherwise every teardown would reread hundreds of them. Block volumes are tracked by their
+// symlinks instead.
 type users struct {
-	mu sync.Mutex // guards the fields below, also while records are read
+	mu sync.Mutex // guards the fields below; held while records are read
 
 	read    bool
-	volumes map[string]volume // by the folder of a pod's volume
-	unknown []string          // such folders whose record cannot be read
+	volumes map[string]volume // by the directory of a pod's volume
+	unknown []string          // directories whose record cannot be read
 }
 
-// add notes that a pod is about to have a volume, before its record says so.
+// add indexes a pod's volume, before its record is written.
 func (u *users) add(dir string, v volume) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.volumes[dir] = v
 }
 
-// remove notes that a pod has a volume no more, after its record is gone.
+// remove drops a pod's volume, after its record is removed.
 func (u *users) remove(dir string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -38,7 +38,7 @@ func (u *users) remove(dir string) {
 	u.unknown = slices.DeleteFunc(u.unknown, func(other string) bool { return other == dir })
 }
 
-// others reports whether a volume is in a folder other than dir.
+// others reports whether a volume is used in a directory other than dir.
 func (u *users) others(l layout, v volume, dir string) (bool, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -54,13 +54,13 @@ func (u *users) others(l layout, v volume, dir string) (bool, error) {
 		if other == dir {
 			continue
 		}
-		r, err := readRecord(other) // its pod may have been set up anew
+		r, err := readRecord(other) // a later SetUp may have rewritten it
 		switch {
-		case notThere(err):
+		case isNotExist(err):
 		case err != nil:
-			// A file that a power cut left empty is nobody's, if nothing is mounted.
+			// A record left empty by a power failure can be ignored if nothing is mounted.
 			if isMount, _ := mounted(filepath.Join(other, "mount")); isMount {
-				return false, fmt.Errorf("who else has the volume is not known: %w", err)
+				return false, fmt.Errorf("cannot determine the volume's other users: %w", err)
 			}
 		case r.volume() == v && !r.ephemeral():
 			return true, nil
@@ -80,7 +80,7 @@ func (u *users) readLocked(l layout) error {
 	for _, dir := range dirs {
 		r, err := readRecord(dir)
 		switch {
-		case notThere(err):
+		case isNotExist(err):
 		case err != nil:
 			u.unknown = append(u.unknown, dir)
 		case !r.ephemeral():
@@ -91,7 +91,7 @@ func (u *users) readLocked(l layout) error {
 	return nil
 }
 
-// others reports whether a pod has a volume, other than the one with this UID.
+// others reports whether a pod other than uid uses a volume.
 func (h *Host) others(vol volume, uid types.UID, id podvolumes.ID) (bool, error) {
 	if id.Block {
 		return h.othersOfDevice(uid, id)
@@ -99,8 +99,8 @@ func (h *Host) others(vol volume, uid types.UID, id podvolumes.ID) (bool, error)
 	return h.users.others(h.layout, vol, h.layout.Volume(uid, id))
 }
 
-// othersOfDevice is others for a raw device: those that have a link, and those to
-// which an upstream kubelet published it and removed the link.
+// othersOfDevice is others for a block volume. It counts pods with a symlink, and pods for which an
+// upstream kubelet published the volume but has removed the symlink.
 func (h *Host) othersOfDevice(uid types.UID, id podvolumes.ID) (bool, error) {
 	links, err := filepath.Glob(h.layout.Volume("*", id))
 	targets, targetErr := filepath.Glob(h.layout.target("*", id))

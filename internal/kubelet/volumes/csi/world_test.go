@@ -34,7 +34,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const driverName = "disks.example.com"
 
-// api is what the API has. Missing objects are not found.
+// api fakes the API objects. Missing ones yield NotFound.
 type api struct {
 	mu          sync.Mutex
 	down        error
@@ -74,12 +74,12 @@ func (a *api) Token(_ context.Context, namespace, account string, request *authe
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.tokens = append(a.tokens, request)
-	answer := request.DeepCopy()
-	answer.Status.Token = "token of " + namespace + "/" + account + " for " + strings.Join(request.Spec.Audiences, ",")
-	return answer, nil
+	resp := request.DeepCopy()
+	resp.Status.Token = "token of " + namespace + "/" + account + " for " + strings.Join(request.Spec.Audiences, ",")
+	return resp, nil
 }
 
-// set has the API hold the driver's CSIDriver.
+// set stores the driver's CSIDriver.
 func (a *api) set(change func(*storagev1.CSIDriverSpec)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -100,14 +100,13 @@ type world struct {
 	api      *api
 	host     *csi.Host
 	driver   *csidriver.Driver
-	groups   []string // paths given to a group
+	groups   []string // paths passed to SetGroup
 	groupErr error
 	metrics  prometheus.Registerer
-	changed  int // how often it was told that drivers are others
+	changed  int // number of calls of Config.Changed
 }
 
-// start makes a node with a driver, whose CSIDriver says that volumes need not
-// be attached.
+// start creates a node with one driver that does not require attachment.
 func start(t *testing.T, change func(*csidriver.Config)) *world {
 	t.Helper()
 	cfg := csidriver.Config{Name: driverName, Dir: t.TempDir()}
@@ -126,7 +125,7 @@ func start(t *testing.T, change func(*csidriver.Config)) *world {
 	return w
 }
 
-// restart is what is there after the agent has been started again.
+// restart simulates a kubelet restart.
 func (w *world) restart() {
 	w.t.Helper()
 	w.host = csi.New(csi.Config{
@@ -147,7 +146,7 @@ func (w *world) restart() {
 	w.driver.Forget()
 }
 
-// persistent is a volume of a PersistentVolume that a pod uses.
+// persistent returns a pod's filesystem PersistentVolume.
 func persistent(pod, pv string) *podvolumes.Volume {
 	return &podvolumes.Volume{
 		ID: podvolumes.ID{Kind: podvolumes.CSI, Dir: pv}, Name: "data", PodUID: types.UID(pod), Pod: types.NamespacedName{Namespace: "ns", Name: "pod-" + pod},
@@ -159,14 +158,14 @@ func persistent(pod, pv string) *podvolumes.Volume {
 	}
 }
 
-// raw is a device of a PersistentVolume that a pod uses.
+// raw returns a pod's block PersistentVolume.
 func raw(pod, pv string) *podvolumes.Volume {
 	v := persistent(pod, pv)
 	v.Block = true
 	return v
 }
 
-// inline is a volume that is written into a pod.
+// inline returns a pod's inline ephemeral volume.
 func inline(pod, name string) *podvolumes.Volume {
 	v := persistent(pod, name)
 	v.Name = name
@@ -190,7 +189,7 @@ func (w *world) tearDown(v *podvolumes.Volume) {
 	}
 }
 
-// wantCalls compares the driver's calls that change something, since the last time.
+// wantCalls checks the driver's mutating calls since the last check.
 func (w *world) wantCalls(want ...string) {
 	w.t.Helper()
 	got := []string{}
@@ -225,7 +224,7 @@ func (w *world) wantNothing() {
 	}
 }
 
-// files returns the content of all files of the node, by path.
+// files returns the content of all of the node's files, by path.
 func (w *world) files() map[string]string {
 	w.t.Helper()
 	files := map[string]string{}

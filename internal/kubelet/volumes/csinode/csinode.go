@@ -1,12 +1,12 @@
-// Package csinode tells the API which CSI drivers are on this node: for the
-// scheduler, which asks how many volumes fit and where they can be reached, and
-// for the drivers' own controllers.
+// Package csinode publishes the node's CSI drivers to the API, for the scheduler (volume limits and
+// topology) and for the drivers' controllers.
 //
-// It writes one CSINode, and the Node's annotation csi.volume.kubernetes.io/nodeid
-// and its topology labels. A driver is entered when it registers and taken out
-// when its socket goes; one that was entered before this process started stays,
-// since it registers again at any moment. One goroutine writes, that of Run, and
-// tries again what failed; another has drivers asked again that want it.
+// It maintains the CSINode object, the Node's csi.volume.kubernetes.io/nodeid annotation and the
+// Node's topology labels. A driver is added when it registers and removed when its socket is.
+// Entries from before a restart are retained, since their drivers are about to register again.
+//
+// Goroutines: Run performs all writes and retries failures with backoff. It starts one goroutine
+// that calls Config.Refresh, and waits for it.
 package csinode
 
 import (
@@ -30,13 +30,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// nodes is the part of the API's Node client that is used.
+// nodes is the subset of the Node client that is used.
 type nodes interface {
 	Get(ctx context.Context, name string, opts metav1.GetOptions) (*v1.Node, error)
 	Patch(ctx context.Context, name string, kind types.PatchType, data []byte, opts metav1.PatchOptions, subresources ...string) (*v1.Node, error)
 }
 
-// csiNodes is the part of the API's CSINode client that is used.
+// csiNodes is the subset of the CSINode client that is used.
 type csiNodes interface {
 	Get(ctx context.Context, name string, opts metav1.GetOptions) (*storagev1.CSINode, error)
 	Create(ctx context.Context, node *storagev1.CSINode, opts metav1.CreateOptions) (*storagev1.CSINode, error)
@@ -44,28 +44,28 @@ type csiNodes interface {
 	Delete(ctx context.Context, name string, opts metav1.DeleteOptions) error
 }
 
-// A Driver is what a driver says of this node.
+// A Driver is a CSI driver's NodeGetInfo response.
 type Driver struct {
 	Name       string
 	NodeID     string
 	Topology   map[string]string
-	MaxVolumes int64 // 0: it does not say
+	MaxVolumes int64 // 0 if the driver reports no limit
 }
 
-// Config says which node this is.
+// Config configures a Publisher.
 type Config struct {
 	Node     string
 	Nodes    nodes
 	CSINodes csiNodes
-	// Registered is closed once the API has the Node.
+	// Registered is closed once the Node exists in the API.
 	Registered <-chan struct{}
-	// Refresh asks drivers that want it again what they say of this node, and returns
-	// when it is to be called again; what is new it tells by Set. nil: none is asked.
+	// Refresh queries the drivers that request periodic updates, passes any change to Set, and
+	// returns the delay until its next call. Optional.
 	Refresh func(ctx context.Context) time.Duration
 	Log     *slog.Logger
 
-	CallTimeout time.Duration // of one look at the API and what follows; default: 10s
-	// FirstRetry and MaxRetry bound the pauses between tries. Default 500 ms, 1 minute.
+	CallTimeout time.Duration // for one attempt to publish; default 10s
+	// FirstRetry and MaxRetry bound the backoff between attempts. Default 500ms and 1m.
 	FirstRetry, MaxRetry time.Duration
 }
 
@@ -76,27 +76,27 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Publisher keeps the API's picture of the node's drivers true.
+// A Publisher keeps the API in sync with the node's registered drivers.
 type Publisher struct {
 	cfg  Config
 	wake notify.Signal
 
 	mu struct {
 		sync.Mutex
-		drivers map[string]*Driver // nil: gone since the start
+		drivers map[string]*Driver // a nil value marks a deregistered driver
 		err     error
-		failing time.Time // since when, with err
+		failing time.Time // start of the current series of failures
 	}
 }
 
-// New makes a Publisher. It writes nothing before Run.
+// New returns a Publisher. Call Run to start it.
 func New(cfg Config) *Publisher {
 	p := &Publisher{cfg: cfg.withDefaults(), wake: notify.NewSignal()}
 	p.mu.drivers = map[string]*Driver{}
 	return p
 }
 
-// Set says which drivers are registered now. It never blocks.
+// Set replaces the list of registered drivers. It never blocks.
 func (p *Publisher) Set(drivers []Driver) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -130,10 +130,10 @@ func (p *Publisher) Run(ctx context.Context) error {
 		if err := p.publish(ctx); err != nil && ctx.Err() == nil {
 			failures++
 			again = time.After(retry.Backoff(failures, p.cfg.FirstRetry, p.cfg.MaxRetry))
-			p.settle(err)
+			p.setErr(err)
 		} else {
 			failures = 0
-			p.settle(nil)
+			p.setErr(nil)
 		}
 		select {
 		case <-p.wake:
@@ -144,17 +144,17 @@ func (p *Publisher) Run(ctx context.Context) error {
 	}
 }
 
-func (p *Publisher) settle(err error) {
+func (p *Publisher) setErr(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil && p.mu.err == nil {
 		p.mu.failing = time.Now()
-		p.cfg.Log.Warn("CSI drivers are not published; trying again", "err", err)
+		p.cfg.Log.Warn("cannot publish CSI drivers; retrying", "err", err)
 	}
 	p.mu.err = err
 }
 
-// Problems returns why the API does not know the node's drivers.
+// Problems returns the error that prevents publishing, if any.
 func (p *Publisher) Problems() []problem.Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -164,7 +164,7 @@ func (p *Publisher) Problems() []problem.Problem {
 	return []problem.Problem{{Object: "CSINode " + p.cfg.Node, Message: p.mu.err.Error(), Since: p.mu.failing}}
 }
 
-// publish writes what is not as it should be.
+// publish reconciles the Node and the CSINode.
 func (p *Publisher) publish(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
 	defer cancel()
@@ -175,12 +175,12 @@ func (p *Publisher) publish(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("get node: %w", err)
 	}
-	// As upstream: a driver whose labels contradict the node's is not entered.
-	patch, refused, err := nodePatch(node, drivers)
+	// As upstream, a driver whose topology conflicts with the Node's labels is not published.
+	patch, rejected, err := nodePatch(node, drivers)
 	if err != nil {
 		return err
 	}
-	for name := range refused {
+	for name := range rejected {
 		delete(drivers, name)
 	}
 	if patch != nil {
@@ -188,15 +188,15 @@ func (p *Publisher) publish(ctx context.Context) error {
 			return fmt.Errorf("patch node: %w", err)
 		}
 	}
-	errs := []error{p.enter(ctx, node, drivers)}
-	for _, err := range refused {
+	errs := []error{p.syncCSINode(ctx, node, drivers)}
+	for _, err := range rejected {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }
 
-// enter makes the CSINode say which drivers there are.
-func (p *Publisher) enter(ctx context.Context, node *v1.Node, drivers map[string]*Driver) error {
+// syncCSINode creates or updates the CSINode.
+func (p *Publisher) syncCSINode(ctx context.Context, node *v1.Node, drivers map[string]*Driver) error {
 	have, err := p.cfg.CSINodes.Get(ctx, p.cfg.Node, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
@@ -204,7 +204,7 @@ func (p *Publisher) enter(ctx context.Context, node *v1.Node, drivers map[string
 	case err != nil:
 		return fmt.Errorf("get CSINode: %w", err)
 	case !ownedBy(have, node):
-		// Of a node of this name that is no more; its drivers were others.
+		// It belongs to a deleted Node of the same name, which had other drivers.
 		uid := have.UID
 		err := p.cfg.CSINodes.Delete(ctx, have.Name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid}})
 		if err != nil && !apierrors.IsNotFound(err) {
@@ -213,23 +213,23 @@ func (p *Publisher) enter(ctx context.Context, node *v1.Node, drivers map[string
 		have = nil
 	}
 	if have == nil {
-		made := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{
+		created := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{
 			Name:            node.Name,
 			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}},
 		}}
-		merge(made, drivers)
-		if _, err := p.cfg.CSINodes.Create(ctx, made, metav1.CreateOptions{}); err != nil {
+		merge(created, drivers)
+		if _, err := p.cfg.CSINodes.Create(ctx, created, metav1.CreateOptions{}); err != nil {
 			return fmt.Errorf("create CSINode: %w", err)
 		}
 		return nil
 	}
-	wanted := have.DeepCopy()
-	if !merge(wanted, drivers) {
+	desired := have.DeepCopy()
+	if !merge(desired, drivers) {
 		return nil
 	}
-	if _, err := p.cfg.CSINodes.Update(ctx, wanted, metav1.UpdateOptions{}); err != nil {
+	if _, err := p.cfg.CSINodes.Update(ctx, desired, metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("update CSINode: %w", err)
 	}
-	p.cfg.Log.Info("CSI drivers are published", "count", len(wanted.Spec.Drivers))
+	p.cfg.Log.Info("published CSI drivers", "count", len(desired.Spec.Drivers))
 	return nil
 }

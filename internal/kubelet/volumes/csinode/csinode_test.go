@@ -51,10 +51,10 @@ func start(t *testing.T, objects ...runtime.Object) *world {
 	return w
 }
 
-// want waits until the API says this of the node.
+// want waits until the API has the given annotation and CSINode entries.
 func (w *world) want(annotation string, labels map[string]string, drivers ...storagev1.CSINodeDriver) {
 	w.t.Helper()
-	w.eventually(func() error {
+	testkit.Eventually(w.t, "published state", func() error {
 		node, err := w.client.CoreV1().Nodes().Get(w.t.Context(), "n1", metav1.GetOptions{})
 		if err != nil {
 			return err
@@ -79,23 +79,6 @@ func (w *world) want(annotation string, labels map[string]string, drivers ...sto
 	})
 }
 
-func (w *world) eventually(check func() error) {
-	w.t.Helper()
-	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
-	defer cancel()
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			w.t.Fatal(err)
-		case <-time.After(5 * time.Millisecond):
-		}
-	}
-}
-
 func TestPublish(t *testing.T) {
 	w := start(t)
 	w.want("", nil)
@@ -107,9 +90,9 @@ func TestPublish(t *testing.T) {
 	w.want(`{"a":"node-a","b":"node-b"}`, zone, inA, inB)
 	w.down.Store(true)
 	w.p.Set([]Driver{b})
-	w.eventually(func() error {
-		if faults := w.p.Problems(); len(faults) != 1 || faults[0].Object != "CSINode n1" || !strings.Contains(faults[0].Message, "no route") {
-			return fmt.Errorf("faults %v", faults)
+	testkit.Eventually(w.t, "published state", func() error {
+		if problems := w.p.Problems(); len(problems) != 1 || problems[0].Object != "CSINode n1" || !strings.Contains(problems[0].Message, "no route") {
+			return fmt.Errorf("faults %v", problems)
 		}
 		return nil
 	})
@@ -117,17 +100,17 @@ func TestPublish(t *testing.T) {
 	w.want(`{"b":"node-b"}`, zone, inB)
 	w.p.Set(nil)
 	w.want("", zone)
-	w.eventually(func() error {
-		if faults := w.p.Problems(); len(faults) != 0 {
-			return fmt.Errorf("faults %v", faults)
+	testkit.Eventually(w.t, "published state", func() error {
+		if problems := w.p.Problems(); len(problems) != 0 {
+			return fmt.Errorf("faults %v", problems)
 		}
 		return nil
 	})
 }
 
-// What an earlier run entered stays until its driver goes; what a node of the
-// same name entered that is no more goes.
-func TestEarlier(t *testing.T) {
+// Entries from before a restart are retained until their driver deregisters. Those of a deleted
+// Node with the same name are removed.
+func TestExistingEntries(t *testing.T) {
 	old := func(uid types.UID) *storagev1.CSINode {
 		c := &storagev1.CSINode{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "of-the-object"}}
 		c.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: "n1", UID: uid}}
@@ -145,7 +128,7 @@ func TestEarlier(t *testing.T) {
 	})
 }
 
-// What a driver says anew is published, and it is asked as often as it wants.
+// Refresh is called at the interval that it returns, and its changes are published.
 func TestRefresh(t *testing.T) {
 	w := &world{t: t, client: fake.NewClientset(&v1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "uid", ResourceVersion: "7"}})}
 	registered := make(chan struct{})
@@ -164,7 +147,7 @@ func TestRefresh(t *testing.T) {
 	})
 	testkit.Run(t, w.p.Run)
 	w.want(`{"d":"id"}`, nil, storagev1.CSINodeDriver{Name: "d", NodeID: "id", TopologyKeys: nil, Allocatable: &storagev1.VolumeNodeResources{Count: new(int32(3))}})
-	w.eventually(func() error {
+	testkit.Eventually(w.t, "published state", func() error {
 		if n := asked.Load(); n != 4 {
 			return fmt.Errorf("asked %d times", n)
 		}
@@ -176,9 +159,9 @@ func TestCollision(t *testing.T) {
 	w := start(t)
 	w.p.Set([]Driver{{Name: "a", NodeID: "node-a", Topology: map[string]string{"zone": "z1"}}, {Name: "b", NodeID: "node-b", Topology: map[string]string{"zone": "z2"}}})
 	w.want(`{"a":"node-a"}`, map[string]string{"zone": "z1"}, storagev1.CSINodeDriver{Name: "a", NodeID: "node-a", TopologyKeys: []string{"zone"}})
-	w.eventually(func() error {
-		if faults := w.p.Problems(); len(faults) != 1 || !strings.Contains(faults[0].Message, "CSI driver b says that the node has zone=z2, and its label says z1") {
-			return fmt.Errorf("faults %v", faults)
+	testkit.Eventually(w.t, "published state", func() error {
+		if problems := w.p.Problems(); len(problems) != 1 || !strings.Contains(problems[0].Message, "CSI driver b reports topology zone=z2, but the node's label is z1") {
+			return fmt.Errorf("faults %v", problems)
 		}
 		return nil
 	})

@@ -12,15 +12,15 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 )
 
-// nodeIDs is the Node's annotation with the drivers' names for it, as JSON.
+// nodeIDs is the Node annotation that maps driver names to node IDs, as JSON.
 const nodeIDs = "csi.volume.kubernetes.io/nodeid"
 
-// merge enters the drivers into a CSINode, takes out those that are nil, and
-// reports whether that changed it.
+// merge adds or updates drivers in a CSINode, removes those that are nil, and reports whether
+// anything changed.
 func merge(node *storagev1.CSINode, drivers map[string]*Driver) (changed bool) {
 	before := node.Spec.DeepCopy()
 	if node.Spec.Drivers == nil {
-		node.Spec.Drivers = []storagev1.CSINodeDriver{} // the API wants a list
+		node.Spec.Drivers = []storagev1.CSINodeDriver{} // the API requires a list
 	}
 	for _, name := range slices.Sorted(maps.Keys(drivers)) {
 		i := slices.IndexFunc(node.Spec.Drivers, func(d storagev1.CSINodeDriver) bool { return d.Name == name })
@@ -37,7 +37,7 @@ func merge(node *storagev1.CSINode, drivers map[string]*Driver) (changed bool) {
 	return !equality.Semantic.DeepEqual(before, &node.Spec)
 }
 
-// entry is how a CSINode has a driver. A limit that is negative is none.
+// entry converts d to its CSINode entry. A negative limit means no limit.
 func (d *Driver) entry() storagev1.CSINodeDriver {
 	entry := storagev1.CSINodeDriver{Name: d.Name, NodeID: d.NodeID, TopologyKeys: slices.Sorted(maps.Keys(d.Topology))}
 	if d.MaxVolumes > 0 {
@@ -47,7 +47,7 @@ func (d *Driver) entry() storagev1.CSINodeDriver {
 	return entry
 }
 
-// ownedBy reports whether a CSINode is of this very Node.
+// ownedBy reports whether a CSINode belongs to the Node with this UID.
 func ownedBy(c *storagev1.CSINode, node *v1.Node) bool {
 	for _, owner := range c.OwnerReferences {
 		if owner.Kind == "Node" && owner.Name == node.Name && owner.UID == node.UID {
@@ -57,11 +57,10 @@ func ownedBy(c *storagev1.CSINode, node *v1.Node) bool {
 	return false
 }
 
-// nodePatch returns the merge patch that makes the Node say what the drivers
-// call it and which topology they see; nil if it does. Labels of a driver that
-// is gone stay, as upstream leaves them: another may have them too. refused are
-// the drivers whose labels contradict those that the Node has.
-func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, refused map[string]error, err error) {
+// nodePatch returns the merge patch that updates the Node's ID annotation and topology labels, or
+// nil if they are current. As upstream, it retains the labels of a removed driver, since another
+// driver may use them. rejected holds the drivers whose topology conflicts with existing labels.
+func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, rejected map[string]error, err error) {
 	ids := map[string]string{}
 	if text := node.Annotations[nodeIDs]; text != "" {
 		if err := json.Unmarshal([]byte(text), &ids); err != nil {
@@ -69,7 +68,7 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, refused
 		}
 	}
 	before, labels := maps.Clone(ids), map[string]string{}
-	refused = map[string]error{}
+	rejected = map[string]error{}
 	for _, name := range slices.Sorted(maps.Keys(drivers)) {
 		d := drivers[name]
 		if d == nil {
@@ -77,7 +76,7 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, refused
 			continue
 		}
 		if err := collides(node.Labels, labels, d); err != nil {
-			refused[name] = err
+			rejected[name] = err
 			continue
 		}
 		ids[name] = d.NodeID
@@ -89,7 +88,7 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, refused
 	}
 	metadata := map[string]any{}
 	if !maps.Equal(before, ids) {
-		var value any // null takes the annotation away
+		var value any // null removes the annotation
 		if len(ids) > 0 {
 			text, err := json.Marshal(ids)
 			if err != nil {
@@ -103,25 +102,25 @@ func nodePatch(node *v1.Node, drivers map[string]*Driver) (patch []byte, refused
 		metadata["labels"] = labels
 	}
 	if len(metadata) == 0 {
-		return nil, refused, nil
+		return nil, rejected, nil
 	}
 	metadata["uid"] = node.UID
-	// Nobody else may have changed the annotation meanwhile.
+	// Fail if the annotation has changed concurrently.
 	metadata["resourceVersion"] = node.ResourceVersion
 	patch, err = json.Marshal(map[string]any{"metadata": metadata})
 	if err != nil {
 		return nil, nil, fmt.Errorf("encode patch: %w", err)
 	}
-	return patch, refused, nil
+	return patch, rejected, nil
 }
 
-// collides says which label of a driver's topology contradicts another's or the
-// Node's own.
+// collides returns an error if a driver's topology conflicts with the Node's labels or another
+// driver's.
 func collides(have, next map[string]string, d *Driver) error {
 	for _, key := range slices.Sorted(maps.Keys(d.Topology)) {
 		for _, labels := range []map[string]string{have, next} {
 			if value, ok := labels[key]; ok && value != d.Topology[key] {
-				return fmt.Errorf("CSI driver %s says that the node has %s=%s, and its label says %s: the driver is not published", d.Name, key, d.Topology[key], value)
+				return fmt.Errorf("CSI driver %s reports topology %s=%s, but the node's label is %s: the driver is not published", d.Name, key, d.Topology[key], value)
 			}
 		}
 	}

@@ -1,18 +1,16 @@
-// Package fsgroup gives the files of a volume to a group: the rules of
-// upstream's fsGroup.
+// Package fsgroup applies a pod's fsGroup to a volume by upstream's rules.
 //
-// The group owns every file, folder and link, may read and write all of them,
-// and what is made in a folder later belongs to it too. What is right already
-// is left alone: its times stay, and nothing of it is written to the disk.
+// The group becomes the owner of every file, directory and symlink and may read and write them, and
+// directories become setgid. Files that are already correct are not touched, so their timestamps
+// remain and nothing is written to disk.
 //
-// It changes the tree at the given path and nothing else, whatever a pod that
-// uses the volume does in it meanwhile. Links change hands themselves and are
-// not followed; every change goes by a descriptor that was opened in its folder
-// without following anything; what is mounted in the tree stays as it is. A
-// file with several names (hard links) is one file under all of them. The kernel
-// makes no such name across mounts, so a pod has none of a file outside its volume.
+// Only the tree at the given path changes, whatever a pod does to it concurrently. Symlinks are
+// chowned but not followed, every change goes through a descriptor opened without following
+// symlinks, and mounts in the tree are skipped. Hard links cannot cross mounts, so a pod cannot use
+// one to reach a file outside its volume.
 //
-// Calls may run at once, also for trees that overlap.
+// Calls may be concurrent, even for overlapping trees. Set walks with up to eight goroutines,
+// reports progress from one more, and waits for all of them.
 package fsgroup
 
 import (
@@ -27,106 +25,103 @@ import (
 )
 
 const (
-	maxDepth   = 1000 // how deep folders may be nested; each level costs an open file
-	maxWorkers = 8    // goroutines of one call, on a machine with as many processors
-	maxNamed   = 3    // refused files that a Result names
+	maxDepth    = 1000 // maximum directory depth; each level holds an open descriptor
+	maxWorkers  = 8    // maximum goroutines per call, also limited by GOMAXPROCS
+	maxExamples = 3    // length limit of Result.Examples
 
-	firstTold = 30 * time.Second // upstream's
-	nextTold  = time.Minute      // upstream's
+	firstReport    = 30 * time.Second // as upstream
+	reportInterval = time.Minute      // as upstream
 )
 
-// A Result says what became of the files of a tree.
+// A Result summarizes one call of Set.
 type Result struct {
-	Files    int64   // that were seen, folders and links among them
-	Refused  int64   // of them, those that stay as they were, because nobody may change them
-	Examples []error // why, of the first few refused
+	Files    int64   // files visited, including directories and symlinks
+	Refused  int64   // those of them that the kernel refused to change
+	Examples []error // errors of the first few refused files
 }
 
-// Set gives the tree at path, which must not be a link, to the group gid. A file
-// that cannot be changed, because it is immutable or its filesystem knows no
-// owners, is counted in the Result and is no error, as upstream's. Any other
-// error ends it, and so does the end of ctx.
+// Set applies the group gid to the tree at path, which must not be a symlink. As upstream, a file
+// that cannot be changed, because it is immutable or its filesystem has no ownership, is not an
+// error; it is counted in the Result. Any other error stops the walk, as does ctx.
 //
-// The top comes last: a change that was cut short, by an error or with the
-// process, is not taken for done by Has.
+// The root is changed last, so Has does not mistake an interrupted call for a completed one.
 //
-// slow, if it is not nil, is called when that takes 30 seconds, and each minute
-// from then on, with the number of files seen so far. It must not block.
+// If slow is not nil, it is called after 30 seconds and then every minute with the number of files
+// visited. It must not block.
 func Set(ctx context.Context, path string, gid int64, slow func(files int64)) (Result, error) {
-	s := &setter{gid: uint32(gid), places: make(chan struct{}, min(runtime.GOMAXPROCS(0), maxWorkers))} //nolint:gosec // the API allows 31 bits
+	s := &setter{gid: uint32(gid), slots: make(chan struct{}, min(runtime.GOMAXPROCS(0), maxWorkers))} //nolint:gosec // the API allows 31 bits
 	stopWatching := context.AfterFunc(ctx, func() { s.fail(context.Cause(ctx)) })
 	defer stopWatching()
-	quiet := s.tell(slow)
-	defer quiet()
+	stopReporting := s.reportProgress(slow)
+	defer stopReporting()
 
-	s.places <- struct{}{}
+	s.slots <- struct{}{}
 	s.top(path)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.result.Files = s.files.Load()
 	if s.mu.err != nil {
-		return s.mu.result, fmt.Errorf("give %s to group %d: %w", path, gid, s.mu.err)
+		return s.mu.result, fmt.Errorf("change the group of %s to %d: %w", path, gid, s.mu.err)
 	}
 	return s.mu.result, nil
 }
 
-// Has reports whether a folder is one that Set has been through with to its end.
+// Has reports whether path is a directory on which Set has completed for gid.
 func Has(path string, gid int64) bool {
 	var stat unix.Statx_t
-	return unix.Statx(unix.AT_FDCWD, path, 0, wantedOfStat, &stat) == nil && isFolder(&stat) &&
+	return unix.Statx(unix.AT_FDCWD, path, 0, statMask, &stat) == nil && isDir(&stat) &&
 		int64(stat.Gid) == gid && missing(&stat) == 0
 }
 
-// Owns reports whether what is at path belongs to a group.
+// Owns reports whether the file at path belongs to the group gid.
 func Owns(path string, gid int64) bool {
 	var stat unix.Stat_t
 	return unix.Stat(path, &stat) == nil && int64(stat.Gid) == gid
 }
 
-// setter is one change of one tree.
+// setter is the state of one call of Set.
 type setter struct {
-	gid    uint32
-	places chan struct{} // holds one for each goroutine at work
-	files  atomic.Int64
-	ended  atomic.Bool // by an error, or by whoever asked
-	links  sync.Mutex  // held while a file with several names is changed
+	gid     uint32
+	slots   chan struct{} // semaphore with one token per working goroutine
+	files   atomic.Int64
+	stopped atomic.Bool // by an error or by cancellation
+	links   sync.Mutex  // held while changing a file that has several hard links
 
 	mu struct {
 		sync.Mutex
 		result Result
-		err    error // the first
+		err    error // the first error
 	}
 }
 
-// fail ends the change.
+// fail stops the walk with err.
 func (s *setter) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.err == nil {
 		s.mu.err = err
 	}
-	s.ended.Store(true)
+	s.stopped.Store(true)
 }
 
 func (s *setter) refuse(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.result.Refused++
-	if len(s.mu.result.Examples) < maxNamed {
+	if len(s.mu.result.Examples) < maxExamples {
 		s.mu.result.Examples = append(s.mu.result.Examples, err)
 	}
 }
 
-// tell calls slow while the change goes on, until the returned function has
-// returned.
-func (s *setter) tell(slow func(files int64)) (quiet func()) {
+// reportProgress calls slow periodically until the returned function is called.
+func (s *setter) reportProgress(slow func(files int64)) (stopReporting func()) {
 	if slow == nil {
 		return func() {}
 	}
 	done := make(chan struct{})
 	var work sync.WaitGroup
 	work.Go(func() {
-		timer := time.NewTimer(firstTold)
+		timer := time.NewTimer(firstReport)
 		defer timer.Stop()
 		for {
 			select {
@@ -134,7 +129,7 @@ func (s *setter) tell(slow func(files int64)) (quiet func()) {
 				return
 			case <-timer.C:
 				slow(s.files.Load())
-				timer.Reset(nextTold)
+				timer.Reset(reportInterval)
 			}
 		}
 	})

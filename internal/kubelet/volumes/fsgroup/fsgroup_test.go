@@ -54,7 +54,7 @@ func TestSet(t *testing.T) {
 	write(t, filepath.Join(outside, "other"), 0o600)
 	must(t, os.Mkdir(in("sub"), 0o700))
 	must(t, os.Mkdir(in("pods"), 0o777))
-	must(t, os.Chmod(in("pods"), 0o777)) // where a pod may exchange files meanwhile
+	must(t, os.Chmod(in("pods"), 0o777)) // a directory in which a pod could swap files
 	for _, parent := range []string{"", "sub/", "pods/"} {
 		write(t, in(parent+"file"), 0o600)
 		write(t, in(parent+"run"), fs.ModeSetuid|0o755)
@@ -103,7 +103,7 @@ func TestSet(t *testing.T) {
 	}
 }
 
-// describe returns the permissions, as ls(1) has them, and the group of a file.
+// describe returns a file's permissions in the format of ls(1), and its group.
 func describe(t *testing.T, path string) string {
 	t.Helper()
 	var stat unix.Stat_t
@@ -118,7 +118,7 @@ func describe(t *testing.T, path string) string {
 	return fmt.Sprintf("%s %d", mode, stat.Gid)
 }
 
-// A tree of a single file is one, too; a link is none.
+// The root may be a regular file, but not a symlink.
 func TestSetTop(t *testing.T) {
 	testenv.Need(t, "root")
 	file, link := filepath.Join(t.TempDir(), "file"), filepath.Join(t.TempDir(), "link")
@@ -135,7 +135,7 @@ func TestSetTop(t *testing.T) {
 		t.Errorf("the file: %+v, %s", result, describe(t, file))
 	}
 	if Has(file, gid) {
-		t.Error("Has says yes of what is no folder, and nothing says whether its end was seen")
+		t.Error("Has says yes of a non-directory, and nothing says whether its end was seen")
 	}
 }
 
@@ -169,7 +169,7 @@ func TestHas(t *testing.T) {
 	}
 }
 
-// What is right is not touched: not even its time of change moves.
+// Correct files are not touched, so even their ctime is unchanged.
 func TestSetTwice(t *testing.T) {
 	testenv.Need(t, "root")
 	dir := t.TempDir()
@@ -199,8 +199,7 @@ func TestSetTwice(t *testing.T) {
 	}
 }
 
-// Random trees, of which some files have several names, come out as the rule
-// says, however many goroutines are at work.
+// Random trees with hard links end up correct for any number of goroutines.
 func TestSetRandom(t *testing.T) {
 	testenv.Need(t, "root")
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(8))
@@ -208,13 +207,13 @@ func TestSetRandom(t *testing.T) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 5 {
 		dir := t.TempDir()
-		folders, files := []string{dir}, []string{}
+		dirs, files := []string{dir}, []string{}
 		for i := range 1500 {
-			path := filepath.Join(folders[random.IntN(len(folders))], fmt.Sprint(i))
+			path := filepath.Join(dirs[random.IntN(len(dirs))], fmt.Sprint(i))
 			switch n := random.IntN(100); {
 			case n < 5:
 				must(t, os.Mkdir(path, 0o700))
-				folders = append(folders, path)
+				dirs = append(dirs, path)
 			case n < 10 && len(files) > 0:
 				must(t, os.Link(files[random.IntN(len(files))], path))
 			case n < 15:
@@ -265,7 +264,7 @@ func everything(t *testing.T, dir string) (paths []string) {
 	return paths
 }
 
-// A file that nobody may change is told of, and stops nothing.
+// An immutable file is reported and does not stop the walk.
 func TestSetRefused(t *testing.T) {
 	testenv.Need(t, "root")
 	for name, mode := range map[string]fs.FileMode{"root's": 0o755, "a pod's": 0o777} {
@@ -279,7 +278,7 @@ func TestSetRefused(t *testing.T) {
 			}
 			write(t, filepath.Join(dir, "file"), 0o600)
 			result := set(t, dir)
-			if result.Files != 7 || result.Refused != 5 || len(result.Examples) != maxNamed {
+			if result.Files != 7 || result.Refused != 5 || len(result.Examples) != maxExamples {
 				t.Errorf("result %+v", result)
 			}
 			for _, err := range result.Examples {
@@ -294,7 +293,7 @@ func TestSetRefused(t *testing.T) {
 	}
 }
 
-// immutable makes a file one that nobody may change, until the test ends.
+// immutable makes a file immutable until the test ends.
 func immutable(t *testing.T, path string) {
 	t.Helper()
 	f, err := os.Open(path)
@@ -308,12 +307,12 @@ func immutable(t *testing.T, path string) {
 	})
 }
 
-// A change that does not come to its end leaves the top as it was.
-func TestSetCutShort(t *testing.T) {
+// An interrupted walk leaves the root unchanged.
+func TestSetInterrupted(t *testing.T) {
 	testenv.Need(t, "root")
 	dir := t.TempDir()
 	deep := dir
-	for range maxDepth + 2 { // step by step: the path would be too long for the kernel
+	for range maxDepth + 2 { // one level at a time, since the full path would exceed PATH_MAX
 		deep = filepath.Join(deep, "d")
 	}
 	must(t, os.MkdirAll(deep, 0o700))
@@ -332,18 +331,18 @@ func TestSetCutShort(t *testing.T) {
 	}
 }
 
-// Who waits longer is told how far it is, at upstream's times.
-func TestTell(t *testing.T) {
+// Progress is reported at upstream's intervals.
+func TestReportProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &setter{}
 		began := time.Now()
 		var told []string
-		quiet := s.tell(func(files int64) { told = append(told, fmt.Sprint(time.Since(began), " ", files)) })
+		stopReporting := s.reportProgress(func(files int64) { told = append(told, fmt.Sprint(time.Since(began), " ", files)) })
 		for range 4 {
 			time.Sleep(40 * time.Second)
 			s.files.Add(1000)
 		}
-		quiet()
+		stopReporting()
 		if want := []string{"30s 0", "1m30s 2000", "2m30s 3000"}; !slices.Equal(told, want) {
 			t.Errorf("told %q, want %q", told, want)
 		}

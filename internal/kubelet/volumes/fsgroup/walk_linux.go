@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inTree keeps what is opened in a folder: no link is followed, no mount entered.
+// inTree confines an open to its directory: it neither escapes nor crosses a mount.
 const inTree = unix.RESOLVE_NO_XDEV | unix.RESOLVE_BENEATH
 
 // top changes the whole tree.
@@ -28,22 +28,22 @@ func (s *setter) top(path string) {
 		s.fail(&fs.PathError{Op: "stat", Path: path, Err: err})
 		return
 	}
-	if !isFolder(&stat) {
+	if !isDir(&stat) {
 		s.files.Add(1)
 		s.settle(path, itself, s.change(fd, itself, &stat))
 		return
 	}
-	folder, err := openAt(fd, nameOf("."), unix.O_RDONLY|unix.O_DIRECTORY, 0)
+	root, err := openAt(fd, nameOf("."), unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		s.fail(&fs.PathError{Op: "open", Path: path, Err: err})
 		return
 	}
-	s.folder(folder, path, 0)
+	s.walkDir(root, path, 0)
 }
 
-// folder changes all that is in the folder that fd is open on, then the folder,
-// and closes fd.
-func (s *setter) folder(fd int, path string, depth int) {
+// walkDir changes the entries of the directory open as fd and then the directory itself. It closes
+// fd.
+func (s *setter) walkDir(fd int, path string, depth int) {
 	defer closeFD(fd)
 	var stat unix.Statx_t
 	if err := statAt(fd, itself, &stat); err != nil {
@@ -52,98 +52,97 @@ func (s *setter) folder(fd int, path string, depth int) {
 	}
 	w := walker{setter: s, fd: fd, path: path, depth: depth, private: stat.Uid == 0 && stat.Mode&0o022 == 0}
 	now := w.read()
-	for len(now) > 0 && !s.ended.Load() {
+	for len(now) > 0 && !s.stopped.Load() {
 		names, next := now, w.read()
 		if len(next) > 0 {
 			w.share(func() { w.entries(names) })
 		} else {
-			w.entries(names) // the last part, of most folders the only one
+			w.entries(names) // the last batch, which for most directories is the only one
 		}
 		now = next
 	}
 	w.wait()
-	if s.ended.Load() {
+	if s.stopped.Load() {
 		return
 	}
 	s.files.Add(1)
 	s.settle(path, itself, s.change(fd, itself, &stat))
 }
 
-// walker is one folder whose entries are changed, by one goroutine or more.
+// walker changes the entries of one directory, from one or more goroutines.
 type walker struct {
 	*setter
 	fd    int
 	path  string
 	depth int
-	// private says that nobody but root can exchange what is in the folder, so a
-	// name means one file from one call to the next. The folder gets the group's
-	// permissions only after what is in it.
+	// private means that only root can replace the directory's entries, so a name refers to the
+	// same file across system calls. The directory becomes group-writable only after its entries
+	// have been changed.
 	private bool
 	others  sync.WaitGroup
-	shared  atomic.Bool // some of the work with others
+	shared  atomic.Bool // other goroutines were started
 }
 
-// share has work done by another goroutine if one may be had, or does it now.
+// share runs work in a new goroutine if a slot is free, and inline otherwise.
 func (w *walker) share(work func()) {
 	select {
-	case w.places <- struct{}{}:
+	case w.slots <- struct{}{}:
 		w.shared.Store(true)
 		w.others.Go(func() {
 			work()
-			<-w.places
+			<-w.slots
 		})
 	default:
 		work()
 	}
 }
 
-// wait waits for the goroutines that work was shared with. The one that waits
-// gives its own place away meanwhile.
+// wait waits for the goroutines that share started, lending its own slot meanwhile.
 func (w *walker) wait() {
 	if !w.shared.Load() {
 		return
 	}
-	<-w.places
+	<-w.slots
 	w.others.Wait()
-	w.places <- struct{}{}
+	w.slots <- struct{}{}
 }
 
-// read returns the next part of the folder's list; an empty one after the last.
+// read returns the next batch of entries, which is empty after the last.
 func (w *walker) read() listing {
-	part, err := list(w.fd)
+	batch, err := list(w.fd)
 	if err != nil {
 		w.fail(&fs.PathError{Op: "list", Path: w.path, Err: err})
 	}
-	return part
+	return batch
 }
 
-// entries changes what has the names of a part.
-func (w *walker) entries(part listing) {
-	wrong, seen := false, int64(0)
-	for name := range part.names {
-		if w.ended.Load() {
+// entries changes the files in one batch.
+func (w *walker) entries(batch listing) {
+	lastChanged, seen := false, int64(0)
+	for name := range batch.names {
+		if w.stopped.Load() {
 			break
 		}
-		is := w.entry(name, wrong)
-		wrong = is == changed
-		if is != elsewhere {
+		result := w.entry(name, lastChanged)
+		lastChanged = result == changed
+		if result != skipped {
 			seen++
 		}
 	}
 	w.files.Add(seen)
 }
 
-// An outcome is what became of one entry.
+// An outcome is the result for one entry.
 type outcome int
 
 const (
-	elsewhere outcome = iota // nothing: it is gone, of another filesystem or a folder, which counts itself
-	right                    // it was as it should be
-	changed                  // it was not
+	skipped   outcome = iota // gone, on another mount, or a directory, which counts itself
+	unchanged                // already correct
+	changed                  // needed a change
 )
 
-// entry changes one of them. guess says that it probably has to, as with the one
-// before: then a look that the change itself takes anyway is saved.
+// entry changes one entry. guess predicts that it needs a change, as the previous one did, which
+// saves a stat that the change repeats anyway.
 func (w *walker) entry(name cname, guess bool) outcome {
 	if guess && !w.private {
 		return w.opened(name)
@@ -152,14 +151,14 @@ func (w *walker) entry(name cname, guess bool) outcome {
 	err := statAt(w.fd, name, &stat)
 	switch {
 	case errors.Is(err, unix.ENOENT), isMount(&stat):
-		return elsewhere
+		return skipped
 	case err != nil:
 		w.fail(&fs.PathError{Op: "stat", Path: w.pathOf(name), Err: err})
-		return elsewhere
-	case isFolder(&stat):
+		return skipped
+	case isDir(&stat):
 		return w.opened(name)
 	case stat.Gid == w.gid && missing(&stat) == 0:
-		return right
+		return unchanged
 	case w.private && stat.Nlink == 1:
 		w.settle(w.path, name, w.change(w.fd, name, &stat))
 		return changed
@@ -167,48 +166,48 @@ func (w *walker) entry(name cname, guess bool) outcome {
 	return w.opened(name)
 }
 
-// opened changes an entry by a descriptor: who exchanges it for something else
-// has that changed, in the same folder and as it is.
+// opened changes an entry through a descriptor. If the entry is swapped concurrently, the change
+// applies to its replacement in the same directory, based on that file's own attributes.
 func (w *walker) opened(name cname) outcome {
 	fd, err := openAt(w.fd, name, unix.O_PATH|unix.O_NOFOLLOW, inTree)
 	switch {
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.EXDEV):
-		return elsewhere
+		return skipped
 	case err != nil:
 		w.fail(&fs.PathError{Op: "open", Path: w.pathOf(name), Err: err})
-		return elsewhere
+		return skipped
 	}
 	defer closeFD(fd)
 	var stat unix.Statx_t
 	if err := statAt(fd, itself, &stat); err != nil {
 		w.fail(&fs.PathError{Op: "stat", Path: w.pathOf(name), Err: err})
-		return elsewhere
+		return skipped
 	}
-	if isFolder(&stat) {
-		w.subfolder(fd, w.pathOf(name))
-		return elsewhere
+	if isDir(&stat) {
+		w.subdir(fd, w.pathOf(name))
+		return skipped
 	}
 	if stat.Nlink > 1 {
-		// Another goroutine may be at the same file by another name, between its
-		// change of group, which clears the set-ID bits, and that of the bits.
+		// Through another hard link, another goroutine may be between this file's chown, which
+		// clears the set-ID bits, and the chmod that restores them.
 		w.links.Lock()
 		defer w.links.Unlock()
 		if err := statAt(fd, itself, &stat); err != nil {
 			w.fail(&fs.PathError{Op: "stat", Path: w.pathOf(name), Err: err})
-			return elsewhere
+			return skipped
 		}
 	}
 	if stat.Gid == w.gid && missing(&stat) == 0 {
-		return right
+		return unchanged
 	}
 	w.settle(w.path, name, w.change(fd, itself, &stat))
 	return changed
 }
 
-// subfolder changes a folder in this one, of which fd is an O_PATH descriptor.
-func (w *walker) subfolder(fd int, path string) {
+// subdir changes the subdirectory for which fd is an O_PATH descriptor.
+func (w *walker) subdir(fd int, path string) {
 	if w.depth >= maxDepth {
-		w.fail(fmt.Errorf("%s: folders are nested more than %d deep", path, maxDepth))
+		w.fail(fmt.Errorf("%s: directories are nested more than %d deep", path, maxDepth))
 		return
 	}
 	own, err := openAt(fd, nameOf("."), unix.O_RDONLY|unix.O_DIRECTORY, 0)
@@ -216,39 +215,38 @@ func (w *walker) subfolder(fd int, path string) {
 		w.fail(&fs.PathError{Op: "open", Path: path, Err: err})
 		return
 	}
-	w.share(func() { w.folder(own, path, w.depth+1) })
+	w.share(func() { w.walkDir(own, path, w.depth+1) })
 }
 
 func (w *walker) pathOf(name cname) string { return filepath.Join(w.path, name.String()) }
 
-func isFolder(stat *unix.Statx_t) bool { return stat.Mode&unix.S_IFMT == unix.S_IFDIR }
+func isDir(stat *unix.Statx_t) bool { return stat.Mode&unix.S_IFMT == unix.S_IFDIR }
 
-// isMount reports whether something is mounted on what was looked at; kernels
-// before 5.8 do not tell.
+// isMount reports whether the file is a mount root. Kernels before 5.8 do not report this.
 func isMount(stat *unix.Statx_t) bool { return stat.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 }
 
-// missing returns the permissions that a file has to get.
+// missing returns the permission bits that a file lacks.
 func missing(stat *unix.Statx_t) uint32 {
 	bits := uint32(0o660)
 	switch stat.Mode & unix.S_IFMT {
 	case unix.S_IFLNK:
-		return 0 // a link has no permissions of its own
+		return 0 // symlinks have no permissions
 	case unix.S_IFDIR:
 		bits |= 0o110 | unix.S_ISGID
 	}
 	return bits &^ uint32(stat.Mode)
 }
 
-// change changes name in the folder that fd is open on, or what fd is open on if
-// it is itself. It is as stat says.
+// change sets the group and permissions of name in the directory open as fd, or of fd's own file if
+// name is itself. stat holds its current attributes.
 func (s *setter) change(fd int, name cname, stat *unix.Statx_t) error {
 	again := missing(stat) != 0
 	if stat.Gid != s.gid {
 		if err := chownAt(fd, name, s.gid); err != nil {
 			return err
 		}
-		// That clears the set-ID bits of a file.
-		again = again || stat.Mode&(unix.S_ISUID|unix.S_ISGID) != 0 && !isFolder(stat)
+		// chown clears a file's set-ID bits.
+		again = again || stat.Mode&(unix.S_ISUID|unix.S_ISGID) != 0 && !isDir(stat)
 	}
 	if !again || stat.Mode&unix.S_IFMT == unix.S_IFLNK {
 		return nil
@@ -256,27 +254,26 @@ func (s *setter) change(fd int, name cname, stat *unix.Statx_t) error {
 	mode := uint32(stat.Mode)&0o7777 | missing(stat)
 	err := chmodAt(fd, name, mode)
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) {
-		return chmodBefore(fd, name, mode)
+		return chmodLegacy(fd, name, mode)
 	}
 	return err
 }
 
-// chmodBefore is the change of permissions for kernels before 6.6.
-func chmodBefore(fd int, name cname, mode uint32) error {
+// chmodLegacy is chmodAt for kernels before 6.6.
+func chmodLegacy(fd int, name cname, mode uint32) error {
 	if name.String() != "" {
-		return unix.Fchmodat(fd, name.String(), mode, 0) // it is no link, and nobody exchanges it
+		return unix.Fchmodat(fd, name.String(), mode, 0) // known not to be a symlink, and cannot be swapped
 	}
-	// The entry in /proc leads to the very same file, also from an O_PATH descriptor.
+	// The /proc entry resolves to the same file, even for an O_PATH descriptor.
 	return unix.Chmod("/proc/self/fd/"+strconv.Itoa(fd), mode)
 }
 
-// settle notes what became of name in a folder, or of the folder itself. err is nil
-// once it is changed.
-func (s *setter) settle(folder string, name cname, err error) {
+// settle records the result of changing name in dir, or dir itself.
+func (s *setter) settle(dir string, name cname, err error) {
 	if err == nil {
 		return
 	}
-	err = &fs.PathError{Op: "change", Path: filepath.Join(folder, name.String()), Err: err}
+	err = &fs.PathError{Op: "change", Path: filepath.Join(dir, name.String()), Err: err}
 	for _, refusal := range refusals {
 		if errors.Is(err, refusal) {
 			s.refuse(err)
@@ -286,6 +283,6 @@ func (s *setter) settle(folder string, name cname, err error) {
 	s.fail(err)
 }
 
-// refusals are what the kernel says of a file that nobody may change. Others,
-// such as those of a broken disk, are not to be passed over.
+// refusals are the errors for a file that may not be changed. Others, such as I/O errors, must not
+// be ignored.
 var refusals = []error{unix.EPERM, unix.EACCES, unix.EROFS, unix.EOPNOTSUPP, unix.EINVAL}

@@ -18,21 +18,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// issued is a certificate with when it is due.
+// issued is a certificate with its refresh and expiry times.
 type issued struct {
 	podvolumes.Certificate
-	refresh time.Time // from then on another one may be asked for
+	refresh time.Time // the signer's beginRefreshAt
 	expires time.Time
 }
 
-// A refusal is the signer's word that there will be no certificate.
-type refusal struct {
-	kind            string // the condition of the request: Denied or Failed
+// A rejection is a signer's final decision not to issue a certificate.
+type rejection struct {
+	kind            string // the request's condition type: Denied or Failed
 	request         string // namespace/name
 	reason, message string
 }
 
-func (r *refusal) Error() string {
+func (r *rejection) Error() string {
 	verb := "was denied"
 	if r.kind == certificatesv1.PodCertificateRequestConditionTypeFailed {
 		verb = "failed"
@@ -40,32 +40,32 @@ func (r *refusal) Error() string {
 	return fmt.Sprintf("PodCertificateRequest %s %s, reason=%q, message=%q", r.request, verb, r.reason, r.message)
 }
 
-// errDeleted is returned when somebody deleted a request before it was answered.
-var errDeleted = errors.New("the PodCertificateRequest was deleted before it was answered")
+// errDeleted is returned when a request is deleted before the signer responds.
+var errDeleted = errors.New("the PodCertificateRequest was deleted before the signer responded")
 
-// issue makes a key, asks for a certificate and waits for the answer.
+// issue generates a key, requests a certificate for it and waits for the signer.
 func (m *Manager) issue(ctx context.Context, p *projection) (issued, error) {
-	key, err := makeKey(p.source.KeyType)
+	key, err := generateKey(p.source.KeyType)
 	if err != nil {
 		return issued{}, err
 	}
-	asked, err := m.ask(ctx, p, key)
+	pending, err := m.createRequest(ctx, p, key)
 	if err != nil {
 		return issued{}, err
 	}
-	answer, err := m.await(ctx, asked)
+	resp, err := m.await(ctx, pending)
 	if err != nil {
 		return issued{}, err
 	}
-	chain := podvolumes.Certificates(answer.Status.CertificateChain)
-	if len(chain) == 0 || answer.Status.BeginRefreshAt == nil || answer.Status.NotAfter == nil {
-		return issued{}, fmt.Errorf("the signer's answer in PodCertificateRequest %s/%s lacks a certificate, beginRefreshAt or notAfter", asked.Namespace, asked.Name)
+	chain := podvolumes.Certificates(resp.Status.CertificateChain)
+	if len(chain) == 0 || resp.Status.BeginRefreshAt == nil || resp.Status.NotAfter == nil {
+		return issued{}, fmt.Errorf("the status of PodCertificateRequest %s/%s lacks a certificate, beginRefreshAt or notAfter", pending.Namespace, pending.Name)
 	}
-	return issued{podvolumes.Certificate{Key: key.pem, Chain: chain}, answer.Status.BeginRefreshAt.Time, answer.Status.NotAfter.Time}, nil
+	return issued{podvolumes.Certificate{Key: key.pem, Chain: chain}, resp.Status.BeginRefreshAt.Time, resp.Status.NotAfter.Time}, nil
 }
 
-// ask makes the request.
-func (m *Manager) ask(ctx context.Context, p *projection, k privateKey) (*certificatesv1.PodCertificateRequest, error) {
+// createRequest creates the PodCertificateRequest for a key.
+func (m *Manager) createRequest(ctx context.Context, p *projection, k privateKey) (*certificatesv1.PodCertificateRequest, error) {
 	pod := p.owner
 	node, err := m.cfg.NodeUID(ctx)
 	if err != nil {
@@ -89,32 +89,32 @@ func (m *Manager) ask(ctx context.Context, p *projection, k privateKey) (*certif
 			UnverifiedUserAnnotations: p.source.UserAnnotations,
 		},
 	}
-	made, err := m.cfg.Requests(pod.Namespace).Create(ctx, request, metav1.CreateOptions{})
+	created, err := m.cfg.Requests(pod.Namespace).Create(ctx, request, metav1.CreateOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("create a PodCertificateRequest: %w", err)
 	}
-	return made, nil
+	return created, nil
 }
 
-// await waits for the signer's answer, however long that takes.
-func (m *Manager) await(ctx context.Context, asked *certificatesv1.PodCertificateRequest) (*certificatesv1.PodCertificateRequest, error) {
-	client := m.cfg.Requests(asked.Namespace)
-	// A node of a cluster may read only those that are its own.
-	selector := fields.Set{"spec.nodeName": m.cfg.Node, metav1.ObjectNameField: asked.Name}.String()
+// await waits, without a timeout, for the signer to respond.
+func (m *Manager) await(ctx context.Context, pending *certificatesv1.PodCertificateRequest) (*certificatesv1.PodCertificateRequest, error) {
+	client := m.cfg.Requests(pending.Namespace)
+	// A cluster node may read only its own requests.
+	selector := fields.Set{"spec.nodeName": m.cfg.Node, metav1.ObjectNameField: pending.Name}.String()
 	return kubeapi.WaitFor(ctx, client, kubeapi.Condition[*certificatesv1.PodCertificateRequest]{
-		What: "PodCertificateRequest " + asked.Namespace + "/" + asked.Name, Name: asked.Name, Selector: selector, Done: judge, Deleted: errDeleted,
+		What: "PodCertificateRequest " + pending.Namespace + "/" + pending.Name, Name: pending.Name, Selector: selector, Done: isIssued, Deleted: errDeleted,
 	})
 }
 
-// judge reads what the signer says of a request.
-func judge(request *certificatesv1.PodCertificateRequest) (issued bool, err error) {
+// isIssued reports whether a request was issued, or returns its rejection.
+func isIssued(request *certificatesv1.PodCertificateRequest) (issued bool, err error) {
 	for _, c := range request.Status.Conditions {
 		if c.Status != metav1.ConditionTrue {
 			continue
 		}
 		switch c.Type {
 		case certificatesv1.PodCertificateRequestConditionTypeDenied, certificatesv1.PodCertificateRequestConditionTypeFailed:
-			return false, &refusal{c.Type, request.Namespace + "/" + request.Name, c.Reason, c.Message}
+			return false, &rejection{c.Type, request.Namespace + "/" + request.Name, c.Reason, c.Message}
 		case certificatesv1.PodCertificateRequestConditionTypeIssued:
 			return true, nil
 		}

@@ -13,17 +13,17 @@ import (
 	"fmt"
 )
 
-// A privateKey is one that was made for one request.
+// A privateKey is a key generated for one request.
 type privateKey struct {
 	pem   []byte // PKCS #8
-	proof []byte // an empty PKCS #10 request, DER: shows that its maker has the key
+	proof []byte // proof of possession: an empty PKCS #10 request in DER
 }
 
-// makeKey makes a key of a type that the API names.
-func makeKey(keyType string) (privateKey, error) {
+// generateKey generates a key of one of the API's key types.
+func generateKey(keyType string) (privateKey, error) {
 	signer, err := generate(keyType)
 	if err != nil {
-		return privateKey{}, fmt.Errorf("make a key of type %q: %w", keyType, err)
+		return privateKey{}, fmt.Errorf("generate a key of type %q: %w", keyType, err)
 	}
 	der, err := x509.MarshalPKCS8PrivateKey(signer)
 	if err != nil {
@@ -31,7 +31,7 @@ func makeKey(keyType string) (privateKey, error) {
 	}
 	proof, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, signer)
 	if err != nil {
-		return privateKey{}, fmt.Errorf("prove to have the key: %w", err)
+		return privateKey{}, fmt.Errorf("create the proof of possession: %w", err)
 	}
 	return privateKey{pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), proof}, nil
 }
@@ -52,5 +52,5 @@ func generate(keyType string) (crypto.Signer, error) {
 		_, key, err := ed25519.GenerateKey(rand.Reader)
 		return key, err
 	}
-	return nil, errors.New("known are RSA3072, RSA4096, ECDSAP256, ECDSAP384, ECDSAP521 and ED25519")
+	return nil, errors.New("supported types are RSA3072, RSA4096, ECDSAP256, ECDSAP384, ECDSAP521 and ED25519")
 }

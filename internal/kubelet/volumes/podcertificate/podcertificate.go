@@ -1,13 +1,12 @@
-// Package podcertificate gets certificates for pods that have some projected into
-// a volume: it makes the key, asks a signer by a PodCertificateRequest, and asks
-// again before the certificate is due.
+// Package podcertificate obtains the certificates for podCertificate projections. It generates a
+// key, submits a PodCertificateRequest to the signer, and renews the certificate before it expires.
 //
-// Keys and certificates are in memory alone. After a restart of the agent
-// everything is asked for anew, and a pod that has a volume goes on with what lies
-// there until then, as upstream's does. What a signer denied or could not do stays
-// so for the pod's life: whoever made the request must make another pod.
+// Keys and certificates are held only in memory. As upstream, after a restart all of them are
+// requested again, and a running pod uses its volume's existing files meanwhile. A denied or failed
+// request is final for the life of the pod.
 //
-// All methods may be called by any goroutine.
+// Goroutines: Run starts one per projection, which owns its key and stops on Release or with Run's
+// context. All methods are safe for concurrent use.
 package podcertificate
 
 import (
@@ -33,72 +32,70 @@ import (
 
 const (
 	firstRetry = time.Second
-	// spread is over how long the requests of many pods whose certificates are due
-	// at once are spread: upstream's.
-	spread = 5 * time.Minute
-	// overdue is how late a new certificate may be before somebody is told: upstream's.
+	// maxJitter spreads the renewals of certificates that are due at the same time, as upstream.
+	maxJitter = 5 * time.Minute
+	// overdue is how late a renewal may be before a warning event is emitted, as upstream.
 	overdue = 10 * time.Minute
-	// look is how often it is checked whether a certificate is due: a clock may be
-	// set meanwhile.
-	look = time.Minute
+	// renewalCheckInterval is how often to check whether a certificate is due, since the wall clock
+	// may jump.
+	renewalCheckInterval = time.Minute
 )
 
-// Config says whom a Manager asks.
+// Config configures a Manager.
 type Config struct {
 	Requests func(namespace string) kubeapi.PodCertificateRequests
 	Accounts func(namespace string) kubeapi.ServiceAccounts
 	Node     string
-	// NodeUID returns the node's UID, or an error before the API knows the node.
+	// NodeUID returns the node's UID, or an error if the node is not registered yet.
 	NodeUID  func(ctx context.Context) (types.UID, error)
-	Recorder record.EventRecorder // of events about pods
+	Recorder record.EventRecorder // for pod events
 	Log      *slog.Logger
-	// MaxRetry is the longest pause between two tries to reach the API. Default 1 minute.
+	// MaxRetry is the maximum backoff after API errors. Default 1m.
 	MaxRetry time.Duration
 }
 
-// A Manager has certificates issued for the pods that were asked about.
+// A Manager obtains and renews pod certificates.
 type Manager struct {
 	cfg  Config
-	wake notify.Signal // some projection waits to be started
+	wake notify.Signal // pending is not empty
 
 	mu struct {
 		sync.Mutex
 		projections map[key]*projection
-		pending     []*projection // made, not started yet
+		pending     []*projection // not started by Run yet
 		subscribers []func(types.UID)
 	}
 }
 
-// A key names one source of one projected volume.
+// A key identifies one source of one projected volume.
 type key struct {
 	pod    types.UID
 	volume string
 	index  int
 }
 
-// A projection is one certificate that a pod wants, from the first question to
+// A projection is the state of one certificate, from the first call of PodCertificate until
 // Release:
 //
-//	asking ──► waiting ──► issued ──(due)──► asking
-//	              │ ▲
-//	              │ └ the request was deleted: asking
-//	              └──► refused (for good)
+//	requesting ──► waiting ──► issued ──(due)──► requesting
+//	                │ │
+//	                │ └──► request deleted: requesting
+//	                └──► rejected (final)
 //
-// While another is asked for, the certificate before it serves. The manager's lock
-// guards the fields below source.
+// The previous certificate is served during a renewal. Manager.mu guards the fields below source.
 type projection struct {
 	key
 	owner  *v1.Pod
 	source *v1.PodCertificateProjection
 
 	released bool
-	cancel   context.CancelFunc // nil: not started yet
+	cancel   context.CancelFunc // nil until started
 	issued   *podvolumes.Certificate
-	refused  error // for good
-	failing  error // why there was no success yet; nil: nothing went wrong
+	rejected error // final
+	failing  error // the last error since the last success, if any
 }
 
-// New makes a Manager. It asks for nothing before Run.
+// New returns a Manager. Call Run to start it.
 func New(cfg Config) *Manager {
 	cfg.MaxRetry = cmp.Or(cfg.MaxRetry, time.Minute)
 	m := &Manager{cfg: cfg, wake: notify.NewSignal()}
@@ -106,15 +103,15 @@ func New(cfg Config) *Manager {
 	return m
 }
 
-// Subscribe has changed called whenever a pod has another certificate, or will
-// have none. It must not block. Subscribe before Run.
+// Subscribe registers a function to call whenever a pod's certificate is issued or rejected. The
+// function must not block. Call Subscribe before Run.
 func (m *Manager) Subscribe(changed func(uid types.UID)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.subscribers = append(m.mu.subscribers, changed)
 }
 
-// Run gets certificates until ctx is done and all its goroutines have ended.
+// Run obtains certificates until ctx is done and all its goroutines have returned.
 func (m *Manager) Run(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
@@ -126,11 +123,11 @@ func (m *Manager) Run(ctx context.Context) error {
 			if p.released {
 				continue
 			}
-			own, cancel := context.WithCancel(ctx)
+			projectionCtx, cancel := context.WithCancel(ctx)
 			p.cancel = cancel
 			work.Go(func() {
 				defer cancel()
-				m.keep(own, p)
+				m.maintain(projectionCtx, p)
 			})
 		}
 		m.mu.Unlock()
@@ -142,12 +139,12 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
-// errPending is why there is no certificate where nothing went wrong.
-var errPending = errors.New("it is not issued yet")
+// errPending is returned while the first request is in progress.
+var errPending = errors.New("certificate is not issued yet")
 
-// PodCertificate returns the certificate for a source of a pod's projected
-// volume, and has it issued and kept fresh from the first call until Release. It
-// does not wait: an error says why there is none yet.
+// PodCertificate returns the certificate for a source of a pod's projected volume. The first call
+// starts issuance, and renewals continue until Release. It does not block: if there is no
+// certificate yet, the error says why.
 func (m *Manager) PodCertificate(_ context.Context, pod *v1.Pod, volume string, index int) (*podvolumes.Certificate, error) {
 	source, err := sourceOf(pod, volume, index)
 	if err != nil {
@@ -164,8 +161,8 @@ func (m *Manager) PodCertificate(_ context.Context, pod *v1.Pod, volume string, 
 		m.wake.Notify()
 	}
 	switch {
-	case p.refused != nil:
-		return nil, p.refused
+	case p.rejected != nil:
+		return nil, p.rejected
 	case p.issued != nil:
 		return p.issued, nil
 	}
@@ -176,7 +173,7 @@ func sourceOf(pod *v1.Pod, volume string, index int) (*v1.PodCertificateProjecti
 	i := slices.IndexFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.Name == volume })
 	if i < 0 || pod.Spec.Volumes[i].Projected == nil || index >= len(pod.Spec.Volumes[i].Projected.Sources) ||
 		pod.Spec.Volumes[i].Projected.Sources[index].PodCertificate == nil {
-		return nil, fmt.Errorf("volume %q has no podCertificate as its source %d", volume, index)
+		return nil, fmt.Errorf("volume %q has no podCertificate at source index %d", volume, index)
 	}
 	return pod.Spec.Volumes[i].Projected.Sources[index].PodCertificate, nil
 }
@@ -197,30 +194,29 @@ func (m *Manager) Release(uid types.UID) {
 	}
 }
 
-// keep has certificates issued, one after the other, until ctx is done or the
-// signer refuses.
-func (m *Manager) keep(ctx context.Context, p *projection) {
+// maintain issues and renews a certificate until ctx is done or the signer rejects a request.
+func (m *Manager) maintain(ctx context.Context, p *projection) {
 	log := m.cfg.Log.With("pod", p.owner.Namespace+"/"+p.owner.Name, "volume", p.volume)
 	stopWarning := func() {}
 	defer func() { stopWarning() }()
 	for failures := 0; ctx.Err() == nil; {
 		got, err := m.issue(ctx, p)
-		var no *refusal
+		var denial *rejection
 		switch {
 		case ctx.Err() != nil:
 			return
-		case errors.As(err, &no):
-			log.Warn("certificate refused", "err", err)
-			m.cfg.Recorder.Eventf(p.owner, v1.EventTypeWarning, no.kind, "%s", no.Error())
-			m.set(p, func() { p.refused = no })
+		case errors.As(err, &denial):
+			log.Warn("signer rejected the pod certificate request", "err", err)
+			m.cfg.Recorder.Eventf(p.owner, v1.EventTypeWarning, denial.kind, "%s", denial.Error())
+			m.set(p, func() { p.rejected = denial })
 			return
 		case err != nil:
 			failures++
 			if failures == 1 {
-				log.Warn("certificate cannot be had yet; trying again", "err", err)
+				log.Warn("cannot obtain pod certificate; retrying", "err", err)
 			}
 			m.mu.Lock()
-			p.failing = err // the volume manager asks again by itself
+			p.failing = err // no notification: the volume manager retries on its own
 			m.mu.Unlock()
 			retry.Sleep(ctx, retry.Backoff(failures, firstRetry, m.cfg.MaxRetry))
 			continue
@@ -230,13 +226,13 @@ func (m *Manager) keep(ctx context.Context, p *projection) {
 		stopWarning = m.warn(p, got)
 		m.set(p, func() { p.issued, p.failing = &got.Certificate, nil })
 		due := got.refresh.Add(jitter(p.key))
-		for now := time.Now(); now.Before(due) && retry.Sleep(ctx, min(due.Sub(now), look)); now = time.Now() {
+		for now := time.Now(); now.Before(due) && retry.Sleep(ctx, min(due.Sub(now), renewalCheckInterval)); now = time.Now() {
 			continue
 		}
 	}
 }
 
-// set changes what is known of a projection and tells the subscribers.
+// set applies change under the lock and notifies the subscribers.
 func (m *Manager) set(p *projection, change func()) {
 	m.mu.Lock()
 	change()
@@ -247,8 +243,8 @@ func (m *Manager) set(p *projection, change func()) {
 	}
 }
 
-// warn has an event written when a certificate is still in use long after it was
-// due, and when it has expired. It ends with stop.
+// warn schedules warning events for when a certificate's renewal is overdue and when it expires.
+// stop cancels them.
 func (m *Manager) warn(p *projection, c issued) (stop func()) {
 	late := time.AfterFunc(time.Until(c.refresh.Add(overdue)), func() {
 		m.cfg.Recorder.Event(p.owner, v1.EventTypeWarning, "CertificateOverdueForRefresh", "PodCertificate refresh overdue")
@@ -262,10 +258,10 @@ func (m *Manager) warn(p *projection, c issued) (stop func()) {
 	}
 }
 
-// jitter returns how much later than it could a projection is renewed: always as
-// much, so that it is the same after a restart.
+// jitter returns the delay added to a projection's renewal time. It is derived from the key, so it
+// is stable across restarts.
 func jitter(k key) time.Duration {
 	hash := fnv.New32a()
 	fmt.Fprintf(hash, "%s/%s/%d", k.pod, k.volume, k.index)
-	return time.Duration(hash.Sum32()) * time.Second / 1000 % spread
+	return time.Duration(hash.Sum32()) * time.Second / 1000 % maxJitter
 }

@@ -30,7 +30,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// world is a Manager with an API server in memory, a signer and fake time.
+// world is a Manager with a fake API server, signer and clock.
 type world struct {
 	*Manager
 	t      *testing.T
@@ -77,8 +77,8 @@ func (w *world) fail(err error) {
 	w.down = err
 }
 
-// told returns who was told of a change since the last call.
-func (w *world) told() string {
+// notified returns the pods that subscribers were notified of since the last call.
+func (w *world) notified() string {
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -99,7 +99,7 @@ func podOf(uid types.UID) *v1.Pod {
 	return p
 }
 
-// requests returns those that nobody has answered yet.
+// requests returns the pending requests.
 func (w *world) requests() []certificatesv1.PodCertificateRequest {
 	w.t.Helper()
 	synctest.Wait()
@@ -110,7 +110,7 @@ func (w *world) requests() []certificatesv1.PodCertificateRequest {
 	return slices.DeleteFunc(list.Items, func(r certificatesv1.PodCertificateRequest) bool { return len(r.Status.Conditions) > 0 })
 }
 
-// open returns the one request that is not answered.
+// open returns the only pending request.
 func (w *world) open() *certificatesv1.PodCertificateRequest {
 	w.t.Helper()
 	open := w.requests()
@@ -120,7 +120,7 @@ func (w *world) open() *certificatesv1.PodCertificateRequest {
 	return &open[0]
 }
 
-// answer gives the open request a condition.
+// answer sets a condition on the pending request.
 func (w *world) answer(kind string, change func(*certificatesv1.PodCertificateRequestStatus)) {
 	w.t.Helper()
 	request := w.open()
@@ -134,8 +134,8 @@ func (w *world) answer(kind string, change func(*certificatesv1.PodCertificateRe
 	synctest.Wait()
 }
 
-// issue answers with a certificate of this content that lives for two hours and
-// is due after one.
+// issue responds with a certificate of the given content that expires in two hours and is due in
+// one.
 func (w *world) issue(content string) {
 	w.t.Helper()
 	now := time.Now()
@@ -145,7 +145,7 @@ func (w *world) issue(content string) {
 	})
 }
 
-// has returns the content of the pod's certificate, or why there is none.
+// has returns the content of the pod's certificate, or the error.
 func (w *world) has(pod *v1.Pod) string {
 	w.t.Helper()
 	synctest.Wait()
@@ -173,7 +173,7 @@ func (w *world) lastEvent() string {
 func TestIssue(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		pod := podOf("1")
-		if got := w.has(pod); got != "signer example.com/x: it is not issued yet" {
+		if got := w.has(pod); got != "signer example.com/x: certificate is not issued yet" {
 			t.Errorf("at first: %s", got)
 		}
 		request := w.open()
@@ -191,8 +191,8 @@ func TestIssue(t *testing.T) {
 		}
 
 		w.issue("first")
-		if got, told := w.has(pod), w.told(); got != "first" || told != "[1]" {
-			t.Errorf("issued: %s, told %s", got, told)
+		if got, notified := w.has(pod), w.notified(); got != "first" || notified != "[1]" {
+			t.Errorf("issued: %s, notified %s", got, notified)
 		}
 		before, _ := w.PodCertificate(t.Context(), pod, "tls", 1)
 		block, _ := pem.Decode(before.Key)
@@ -202,17 +202,17 @@ func TestIssue(t *testing.T) {
 		}
 
 		time.Sleep(time.Hour)
-		if n := len(w.requests()); n != 0 && jitter(key2(pod)) > look {
+		if n := len(w.requests()); n != 0 && jitter(key2(pod)) > renewalCheckInterval {
 			t.Errorf("%d requests just when it is due", n)
 		}
-		time.Sleep(spread + look)
+		time.Sleep(maxJitter + renewalCheckInterval)
 		if got := w.has(pod); got != "first" {
 			t.Errorf("while it is renewed: %s", got)
 		}
 		w.issue("second")
 		after, _ := w.PodCertificate(t.Context(), pod, "tls", 1)
-		if got, told := w.has(pod), w.told(); got != "second" || told != "[1]" || bytes.Equal(before.Key, after.Key) {
-			t.Errorf("renewed: %s, told %s, the same key: %v", got, told, bytes.Equal(before.Key, after.Key))
+		if got, notified := w.has(pod), w.notified(); got != "second" || notified != "[1]" || bytes.Equal(before.Key, after.Key) {
+			t.Errorf("renewed: %s, notified %s, the same key: %v", got, notified, bytes.Equal(before.Key, after.Key))
 		}
 		if event := w.lastEvent(); event != "" {
 			t.Errorf("event %s", event)
@@ -222,15 +222,15 @@ func TestIssue(t *testing.T) {
 
 func key2(pod *v1.Pod) key { return key{pod.UID, "tls", 1} }
 
-func TestRefusal(t *testing.T) {
+func TestRejection(t *testing.T) {
 	for _, kind := range []string{certificatesv1.PodCertificateRequestConditionTypeDenied, certificatesv1.PodCertificateRequestConditionTypeFailed} {
 		t.Run(kind, func(t *testing.T) {
 			run(t, func(t *testing.T, w *world) {
 				pod := podOf("1")
 				w.has(pod)
 				w.answer(kind, nil)
-				if got, told := w.has(pod), w.told(); !strings.Contains(got, `reason="Because", message="so it is"`) || told != "[1]" {
-					t.Errorf("%s, told %s", got, told)
+				if got, notified := w.has(pod), w.notified(); !strings.Contains(got, `reason="Because", message="so it is"`) || notified != "[1]" {
+					t.Errorf("%s, notified %s", got, notified)
 				}
 				if event := w.lastEvent(); !strings.HasPrefix(event, "Warning "+kind+" PodCertificateRequest ns/req-") {
 					t.Errorf("event %q", event)
@@ -244,9 +244,9 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// TestTrouble holds that everything that is no refusal is tried again, with a new
-// key, while the certificate of before serves.
-func TestTrouble(t *testing.T) {
+// Every failure but a rejection is retried with a new key, while the previous certificate is
+// served.
+func TestRetry(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		pod := podOf("1")
 		w.fail(errors.New("away"))
@@ -265,7 +265,7 @@ func TestTrouble(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if again := w.open().Name; again == name {
-			t.Error("it was not asked for again")
+			t.Error("it was not requested again")
 		}
 
 		t.Log("an answer without a certificate")
@@ -280,7 +280,7 @@ func TestTrouble(t *testing.T) {
 		}
 
 		t.Log("nobody renews it")
-		time.Sleep(time.Hour + overdue + spread)
+		time.Sleep(time.Hour + overdue + maxJitter)
 		if event := w.lastEvent(); !strings.Contains(event, "CertificateOverdueForRefresh") {
 			t.Errorf("event %q", event)
 		}
@@ -313,9 +313,9 @@ func TestRelease(t *testing.T) {
 	})
 }
 
-func TestMakeKey(t *testing.T) {
+func TestGenerateKey(t *testing.T) {
 	for _, kind := range []string{"RSA3072", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"} {
-		k, err := makeKey(kind)
+		k, err := generateKey(kind)
 		if err != nil {
 			t.Error(err)
 			continue
@@ -328,7 +328,7 @@ func TestMakeKey(t *testing.T) {
 			t.Errorf("%s: %v", kind, err)
 		}
 	}
-	if _, err := makeKey("DSA"); err == nil || !strings.Contains(err.Error(), `"DSA"`) {
+	if _, err := generateKey("DSA"); err == nil || !strings.Contains(err.Error(), `"DSA"`) {
 		t.Errorf("err = %v", err)
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 )
 
-// begun returns the claim with the note that the node is at work; nil if its resizer
-// is one that does not read such notes.
-func begun(claim *v1.PersistentVolumeClaim) *v1.PersistentVolumeClaim {
+// markInProgress returns the claim with its resize marked as in progress on the node, or nil if the
+// claim's resizer does not use allocatedResourceStatuses.
+func markInProgress(claim *v1.PersistentVolumeClaim) *v1.PersistentVolumeClaim {
 	if claim.Status.AllocatedResourceStatuses[v1.ResourceStorage] == "" {
 		return nil
 	}
@@ -23,8 +23,8 @@ func begun(claim *v1.PersistentVolumeClaim) *v1.PersistentVolumeClaim {
 	return out
 }
 
-// finished returns the claim with its new size and nothing left of the expansion.
-func finished(claim *v1.PersistentVolumeClaim, size resource.Quantity) *v1.PersistentVolumeClaim {
+// markFinished returns the claim with its new capacity and without resize status or conditions.
+func markFinished(claim *v1.PersistentVolumeClaim, size resource.Quantity) *v1.PersistentVolumeClaim {
 	out := claim.DeepCopy()
 	if out.Status.Capacity == nil {
 		out.Status.Capacity = v1.ResourceList{}
@@ -34,18 +34,18 @@ func finished(claim *v1.PersistentVolumeClaim, size resource.Quantity) *v1.Persi
 	if len(out.Status.AllocatedResourceStatuses) == 0 {
 		out.Status.AllocatedResourceStatuses = nil
 	}
-	out.Status.Conditions = slices.DeleteFunc(out.Status.Conditions, func(c v1.PersistentVolumeClaimCondition) bool { return ofResize[c.Type] })
+	out.Status.Conditions = slices.DeleteFunc(out.Status.Conditions, func(c v1.PersistentVolumeClaimCondition) bool { return resizeConditions[c.Type] })
 	return out
 }
 
-// failed returns the claim with the reason why it could not be grown. One that no
-// further try can grow waits for another size.
-func failed(claim *v1.PersistentVolumeClaim, why error, infeasible bool, now time.Time) *v1.PersistentVolumeClaim {
+// markFailed returns the claim with a NodeResizeError condition. An infeasible resize is also
+// marked as such, and waits for a different size.
+func markFailed(claim *v1.PersistentVolumeClaim, growErr error, infeasible bool, now time.Time) *v1.PersistentVolumeClaim {
 	out := claim.DeepCopy()
 	if infeasible && out.Status.AllocatedResourceStatuses[v1.ResourceStorage] != "" {
 		out.Status.AllocatedResourceStatuses[v1.ResourceStorage] = v1.PersistentVolumeClaimNodeResizeInfeasible
 	}
-	message := fmt.Sprintf("failed to expand pvc with %v", why) // upstream's words
+	message := fmt.Sprintf("failed to expand pvc with %v", growErr) // upstream's message
 	for i := range out.Status.Conditions {
 		c := &out.Status.Conditions[i]
 		if c.Type == v1.PersistentVolumeClaimNodeResizeError {
@@ -59,19 +59,19 @@ func failed(claim *v1.PersistentVolumeClaim, why error, infeasible bool, now tim
 	return out
 }
 
-// ofResize are the conditions that tell of an expansion.
-var ofResize = map[v1.PersistentVolumeClaimConditionType]bool{
+// resizeConditions are the condition types that describe an expansion.
+var resizeConditions = map[v1.PersistentVolumeClaimConditionType]bool{
 	v1.PersistentVolumeClaimResizing:                true,
 	v1.PersistentVolumeClaimFileSystemResizePending: true,
 	v1.PersistentVolumeClaimControllerResizeError:   true,
 	v1.PersistentVolumeClaimNodeResizeError:         true,
 }
 
-// patchOf returns the patch that makes one claim of the other, if the claim is
-// still the version that it was.
+// patchOf returns the patch from before to after. It applies only if the claim's resourceVersion is
+// unchanged.
 func patchOf(before, after *v1.PersistentVolumeClaim) ([]byte, error) {
 	unversioned := before.DeepCopy()
-	unversioned.ResourceVersion = "" // so that the patch says it
+	unversioned.ResourceVersion = "" // forces resourceVersion into the patch
 	from, err := json.Marshal(unversioned)
 	if err != nil {
 		return nil, err

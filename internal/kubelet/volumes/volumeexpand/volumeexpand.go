@@ -1,11 +1,11 @@
-// Package volumeexpand makes volumes grow with their claims: it has the filesystem
-// of a volume grown while the pod uses it, and tells the claim how that went.
+// Package volumeexpand performs the node's part of volume expansion: it grows the filesystem of a
+// mounted volume and records the result in the claim's status.
 //
-// The claim says by status.allocatedResourceStatuses whose turn it is, as upstream
-// has it, and podvolumes.Resolve reads that. Nothing else is remembered, so an
-// agent that dies in between begins again.
+// As upstream, status.allocatedResourceStatuses says whether the controller or the node acts next;
+// podvolumes.Resolve reads it. There is no other state, so an interrupted expansion starts again
+// after a restart.
 //
-// Any goroutine may call it.
+// The package starts no goroutines, and an Expander is safe for concurrent use.
 package volumeexpand
 
 import (
@@ -25,32 +25,30 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-const timeout = 10 * time.Minute // of growing one volume
+const timeout = 10 * time.Minute // for growing one volume
 
-// Config says what an Expander works with. All is required.
+// Config configures an Expander. All fields are required.
 type Config struct {
-	// Grow makes a volume that is set up as large as v.GrowTo says. It may be called
-	// again for one that is large enough. An error that matches
-	// podvolumes.ErrCannotGrow is told to the claim, which then waits for another size;
-	// one that matches podvolumes.ErrGrowsLater is told, and no error of Expander.Grow.
+	// Grow expands a mounted volume to v.GrowTo. It must be idempotent. Its errors are recorded in
+	// the claim. After podvolumes.ErrCannotGrow the claim waits for a different size;
+	// podvolumes.ErrGrowsLater is not an error of Expander.Grow.
 	Grow   func(ctx context.Context, v *podvolumes.Volume) error
 	Claims func(namespace string) kubeapi.PersistentVolumeClaims
 	Events record.EventRecorder
 	Log    *slog.Logger
 }
 
-// An Expander makes volumes grow.
+// An Expander expands volumes.
 type Expander struct{ cfg Config }
 
-// New makes an Expander.
+// New returns an Expander.
 func New(cfg Config) *Expander { return &Expander{cfg} }
 
-// Grow makes a volume as large as v.GrowTo says, and returns when its claim says
-// so. An error is one to try again; what follows then is for the claim to say,
-// as it is at that time.
+// Grow expands a volume to v.GrowTo and updates its claim. After an error the caller should retry,
+// with the claim as it is by then.
 func (e *Expander) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	claim := v.Claim
-	if next := begun(claim); next != nil {
+	if next := markInProgress(claim); next != nil {
 		var err error
 		if claim, err = e.patch(ctx, claim, next); err != nil {
 			return fmt.Errorf("grow %s: %w", podvolumes.Describe(v.Name), err)
@@ -58,41 +56,40 @@ func (e *Expander) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	}
 	size := v.PV.Spec.Capacity[v1.ResourceStorage]
 	log := e.cfg.Log.With("podUID", v.PodUID, "volume", v.PV.Name)
-	growing, cancel := context.WithTimeout(ctx, timeout)
-	why := e.cfg.Grow(growing, v)
+	growCtx, cancel := context.WithTimeout(ctx, timeout)
+	growErr := e.cfg.Grow(growCtx, v)
 	cancel()
 	switch {
-	case why == nil:
-		if _, err := e.patch(ctx, claim, finished(claim, size)); err != nil {
+	case growErr == nil:
+		if _, err := e.patch(ctx, claim, markFinished(claim, size)); err != nil {
 			return fmt.Errorf("grow %s: %w", podvolumes.Describe(v.Name), err)
 		}
-		log.Info("volume has grown", "bytes", size.Value())
+		log.Info("expanded volume", "bytes", size.Value())
 		e.cfg.Events.Eventf(claim, v1.EventTypeNormal, reason.FileSystemResizeSuccessful, "volume %s has grown to %s", v.PV.Name, size.String())
 		return nil
 	case ctx.Err() != nil:
-		return why // nobody failed
+		return growErr // cancellation is not a failure to record
 	}
-	infeasible, later := errors.Is(why, podvolumes.ErrCannotGrow), errors.Is(why, podvolumes.ErrGrowsLater)
-	e.cfg.Events.Eventf(claim, v1.EventTypeWarning, reason.VolumeResizeFailed, "volume %s cannot grow to %s: %v", v.PV.Name, size.String(), why)
-	_, err := e.patch(ctx, claim, failed(claim, why, infeasible, time.Now()))
+	infeasible, later := errors.Is(growErr, podvolumes.ErrCannotGrow), errors.Is(growErr, podvolumes.ErrGrowsLater)
+	e.cfg.Events.Eventf(claim, v1.EventTypeWarning, reason.VolumeResizeFailed, "volume %s cannot grow to %s: %v", v.PV.Name, size.String(), growErr)
+	_, err := e.patch(ctx, claim, markFailed(claim, growErr, infeasible, time.Now()))
 	if later && err == nil {
-		log.Info("volume grows when the next pod gets it", "why", why)
+		log.Info("deferring volume expansion until the next mount", "why", growErr)
 		return nil
 	}
-	return fmt.Errorf("grow %s: %w", podvolumes.Describe(v.Name), errors.Join(why, err))
+	return fmt.Errorf("grow %s: %w", podvolumes.Describe(v.Name), errors.Join(growErr, err))
 }
 
-// patch changes a claim's status, and returns the claim as it is then. A claim
-// that has changed meanwhile is an error: what follows from the newer one is found
-// out at the next try.
+// patch updates a claim's status and returns the updated claim. A concurrent modification is an
+// error; the next attempt starts from the newer claim.
 func (e *Expander) patch(ctx context.Context, before, after *v1.PersistentVolumeClaim) (*v1.PersistentVolumeClaim, error) {
 	data, err := patchOf(before, after)
 	if err != nil {
-		return nil, fmt.Errorf("make the patch of claim %s/%s: %w", before.Namespace, before.Name, err)
+		return nil, fmt.Errorf("create the patch for claim %s/%s: %w", before.Namespace, before.Name, err)
 	}
 	claim, err := e.cfg.Claims(before.Namespace).Patch(ctx, before.Name, types.StrategicMergePatchType, data, metav1.PatchOptions{}, "status")
 	if err != nil {
-		return nil, fmt.Errorf("tell claim %s/%s: %w", before.Namespace, before.Name, err)
+		return nil, fmt.Errorf("update the status of claim %s/%s: %w", before.Namespace, before.Name, err)
 	}
 	return claim, nil
 }

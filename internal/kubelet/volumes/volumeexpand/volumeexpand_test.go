@@ -25,15 +25,15 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const storage = v1.ResourceStorage
 
-// A claim goes on from wherever an agent left it, and ends with its new size, with
-// the reason to try again, or waiting for another size.
+// An expansion resumes from any intermediate status, and ends with the new size, a retryable error,
+// or an infeasible status.
 func TestGrow(t *testing.T) {
 	const before = "1Gi|NodeResizePending|FileSystemResizePending|Mine"
 	tests := []struct {
 		name   string
 		status v1.ClaimResourceStatus
 		grow   error
-		tell   bool // the claim can be told
+		tell   bool // the claim can be patched
 		want   string
 		event  string
 		err    string
@@ -61,7 +61,7 @@ func TestGrow(t *testing.T) {
 			"1Gi||FileSystemResizePending|Mine|NodeResizeError failed to expand pvc with too large: the volume cannot grow so far",
 			"Warning VolumeResizeFailed", "too large",
 		},
-		{"the claim has changed", v1.PersistentVolumeClaimNodeResizePending, nil, false, before, "", "tell claim ns/c"},
+		{"the claim has changed", v1.PersistentVolumeClaimNodeResizePending, nil, false, before, "", "update the status of claim ns/c"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestGrow(t *testing.T) {
 			if want := tt.tell; (grown == 1) != want {
 				t.Errorf("grown %d times", grown)
 			}
-			if got := said(get()); got != tt.want {
+			if got := summarize(get()); got != tt.want {
 				t.Errorf("the claim says %s, want %s", got, tt.want)
 			}
 			event := ""
@@ -131,8 +131,8 @@ func TestGrow(t *testing.T) {
 	}
 }
 
-// said is what a claim says, for people.
-func said(claim *v1.PersistentVolumeClaim) string {
+// summarize formats a claim's resize status.
+func summarize(claim *v1.PersistentVolumeClaim) string {
 	size := claim.Status.Capacity[storage]
 	out := []string{size.String(), string(claim.Status.AllocatedResourceStatuses[storage])}
 	for _, c := range claim.Status.Conditions {
@@ -141,12 +141,11 @@ func said(claim *v1.PersistentVolumeClaim) string {
 	return strings.Join(out, "|")
 }
 
-// The patch is for the version of the claim that was looked at, and for nothing
-// that did not change.
+// The patch carries the observed resourceVersion and only the changed fields.
 func TestPatch(t *testing.T) {
 	claim := &v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "c", ResourceVersion: "7", Labels: map[string]string{"a": "b"}}}
 	claim.Status.AllocatedResourceStatuses = map[v1.ResourceName]v1.ClaimResourceStatus{storage: v1.PersistentVolumeClaimNodeResizePending}
-	got, err := patchOf(claim, begun(claim))
+	got, err := patchOf(claim, markInProgress(claim))
 	if want := `{"metadata":{"resourceVersion":"7"},"status":{"allocatedResourceStatuses":{"storage":"NodeResizeInProgress"}}}`; err != nil || string(got) != want {
 		t.Errorf("%s, %v, want %s", got, err, want)
 	}

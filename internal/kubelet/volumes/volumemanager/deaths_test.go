@@ -23,13 +23,12 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// mortalDir tells a child of TestDiesBetweenSteps where it works.
+// mortalDir passes the working directory to the child of TestDiesBetweenSteps.
 const mortalDir = "HOLDFAST_TEST_MORTAL_DIR"
 
-// A manager that dies before any of the system calls that change something,
-// while it mounts a pod's volumes, updates or unmounts them, leaves what the
-// next one can work with: that one gets to all that is wanted, has nothing
-// mounted twice, loses nothing that the pod wrote, and then leaves nothing.
+// The manager is killed before each mutating system call while it mounts, updates and unmounts a
+// pod's volumes. The next manager must reach the desired state without double mounts or loss of the
+// pod's data, and then clean up completely.
 func TestDiesBetweenSteps(t *testing.T) {
 	if dir := os.Getenv(mortalDir); dir != "" {
 		mortal(t, dir)
@@ -62,12 +61,12 @@ func TestDiesBetweenSteps(t *testing.T) {
 	}
 }
 
-// mortality is one life of a manager, and what comes after.
+// mortality is one run of a manager that is killed, and its recovery.
 type mortality struct {
 	t    *testing.T
-	dir  string // the kubelet's
-	data string // the local volume's
-	seen string // what the manager said last: "", mounted, updated or gone
+	dir  string // the kubelet's root directory
+	data string // the local volume's directory
+	seen string // the child's last milestone: "", mounted, updated or gone
 	pod  *v1.Pod
 }
 
@@ -82,7 +81,7 @@ func newMortality(t *testing.T) *mortality {
 	return m
 }
 
-// mortalPod has every kind of volume whose way to the disk is one of its own.
+// mortalPod has one volume of each kind that has its own setup path.
 func mortalPod() *v1.Pod {
 	pod := fourVolumes("a")
 	pod.Labels = map[string]string{"l": "x"}
@@ -94,7 +93,7 @@ func mortalPod() *v1.Pod {
 	return pod
 }
 
-// parts are the pod's subPaths.
+// parts returns the pod's subPaths.
 func parts() []podvolumes.SubPath {
 	return []podvolumes.SubPath{
 		{PodUID: "a", Container: "app", Index: 0, Volume: "disk", Path: "sub"},
@@ -102,7 +101,7 @@ func parts() []podvolumes.SubPath {
 	}
 }
 
-// live runs a manager that dies before a step, and returns its steps.
+// live runs a manager that is killed before the given step, and returns its steps.
 func (m *mortality) live(before int) []string {
 	m.t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestDiesBetweenSteps$", "-test.timeout=5m")
@@ -125,7 +124,7 @@ func (m *mortality) live(before int) []string {
 	return result.Steps
 }
 
-// A writer gets what a process prints, each print at once.
+// A writer receives each write of a process immediately.
 type writer func(p []byte)
 
 func (w writer) Write(p []byte) (int, error) {
@@ -133,10 +132,10 @@ func (w writer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// hear takes a word of the manager's and lets it go on.
+// hear records a milestone of the child and lets it continue.
 func (m *mortality) hear(word string, answer io.Writer) {
 	switch word {
-	case "mounted": // the pod runs, and writes
+	case "mounted": // the pod runs and writes data
 		for _, volume := range []string{"kubernetes.io~empty-dir/disk", "kubernetes.io~empty-dir/memory"} {
 			if err := os.WriteFile(filepath.Join(m.dir, "pods/a/volumes", volume, "mine"), []byte("written"), 0o600); err != nil {
 				m.t.Error(err)
@@ -144,13 +143,13 @@ func (m *mortality) hear(word string, answer io.Writer) {
 		}
 	case "updated", "gone":
 	default:
-		return // of the test framework
+		return // output of the test framework
 	}
 	m.seen = word
-	_, _ = io.WriteString(answer, "go on\n") // fails if it has died
+	_, _ = io.WriteString(answer, "go on\n") // fails if the child has died
 }
 
-// mortal is what the child does.
+// mortal is the body of the child process.
 func mortal(t *testing.T, dirs string) {
 	dir, data, _ := strings.Cut(dirs, ":")
 	if err := deathpoint.Arm(); err != nil {
@@ -174,15 +173,15 @@ func mortal(t *testing.T, dirs string) {
 	}
 	say("mounted")
 	n.put("settings", "2")
-	n.eventually(filepath.Join(n.Paths("a")["config"], "key"), "2")
-	n.eventually(filepath.Join(n.Paths("a")["secret"], "key"), "2")
+	n.wantFile(filepath.Join(n.Paths("a")["config"], "key"), "2")
+	n.wantFile(filepath.Join(n.Paths("a")["secret"], "key"), "2")
 	say("updated")
 	n.unmount("a")
 	n.sweep()
 	say("gone")
 }
 
-// check has the next manager work on what the last one left.
+// check runs the next manager on the state that the last one left.
 func (m *mortality) check() {
 	m.t.Helper()
 	n := newNodeIn(m.t, m.dir)
@@ -195,26 +194,26 @@ func (m *mortality) check() {
 	n.unmount("a")
 	n.sweep()
 	for _, name := range []string{"a", "b", "below/c"} {
-		n.eventually(filepath.Join(m.data, name), "kept")
+		n.wantFile(filepath.Join(m.data, name), "kept")
 	}
 	if left, err := os.ReadDir(m.data); err != nil || len(left) != 3 {
 		m.t.Errorf("the local volume has %v, %v", left, err)
 	}
 	if left, err := os.ReadDir(m.dir); err != nil || len(left) != 1 {
-		m.t.Errorf("the kubelet's folder has %v, %v", left, err)
+		m.t.Errorf("the kubelet's directory has %v, %v", left, err)
 	}
 }
 
-// checkMounted looks whether the pod has all that it wants.
+// checkMounted verifies that all of the pod's volumes are set up.
 func (m *mortality) checkMounted(n *node) {
 	m.t.Helper()
 	paths := n.Paths("a")
-	n.eventually(filepath.Join(paths["config"], "key"), "2")
-	n.eventually(filepath.Join(paths["secret"], "key"), "2")
-	n.eventually(filepath.Join(paths["info"], "in/labels"), `l="x"`)
+	n.wantFile(filepath.Join(paths["config"], "key"), "2")
+	n.wantFile(filepath.Join(paths["secret"], "key"), "2")
+	n.wantFile(filepath.Join(paths["info"], "in/labels"), `l="x"`)
 	if m.seen == "mounted" {
-		n.eventually(filepath.Join(paths["disk"], "mine"), "written")
-		n.eventually(filepath.Join(paths["memory"], "mine"), "written")
+		n.wantFile(filepath.Join(paths["disk"], "mine"), "written")
+		n.wantFile(filepath.Join(paths["memory"], "mine"), "written")
 	}
 	for _, path := range []string{paths["disk"], paths["memory"], paths["data"], filepath.Join(m.data, "a"), filepath.Join(m.data, "below/c")} {
 		var stat unix.Stat_t
@@ -233,7 +232,7 @@ func (m *mortality) checkMounted(n *node) {
 		}
 		targets = append(targets, target)
 	}
-	n.eventually(targets[1], "kept")
+	n.wantFile(targets[1], "kept")
 	want := slices.Sorted(slices.Values(append(targets, paths["memory"], paths["secret"], paths["info"], paths["data"])))
 	got := n.mounts()
 	slices.Sort(got)

@@ -26,8 +26,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// disk is a machine in memory: it makes volumes, keeps them over a restart of
-// the manager, and fails or hangs where told to.
+// disk is an in-memory host. Its volumes survive a restart of the manager, and its operations can
+// be made to fail or hang.
 type disk struct {
 	mu      sync.Mutex
 	volumes map[string]string // path → content
@@ -35,16 +35,16 @@ type disk struct {
 	pods    map[types.UID]bool
 	log     []string
 	fail    map[string]error         // by operation and volume, such as "setUp data"
-	hang    map[string]chan struct{} // the same; the operation ends when it is closed
-	working map[types.UID]int        // operations under way
-	peak    int                      // most pods ever worked on at once
+	hang    map[string]chan struct{} // keyed like fail; the operation blocks until the channel is closed
+	working map[types.UID]int        // operations in flight
+	peak    int                      // maximum of working
 }
 
 func newDisk() *disk {
 	return &disk{volumes: map[string]string{}, parts: map[string]bool{}, pods: map[types.UID]bool{}, fail: map[string]error{}, hang: map[string]chan struct{}{}, working: map[types.UID]int{}}
 }
 
-// begin notes an operation, and fails or hangs it.
+// begin records an operation and applies any injected failure or hang.
 func (d *disk) begin(op string, uid types.UID, name string) (end func(), err error) {
 	key := strings.TrimSpace(op + " " + name)
 	d.mu.Lock()
@@ -159,7 +159,7 @@ func (d *disk) RemovePod(_ context.Context, uid types.UID) error {
 	return err
 }
 
-// steps returns and forgets what was done.
+// steps returns and clears the recorded operations.
 func (d *disk) steps() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -180,16 +180,16 @@ func (d *disk) content(uid types.UID, id podvolumes.ID) string {
 	return d.volumes[path(uid, id)]
 }
 
-// api holds ConfigMaps by name, and who holds what.
+// api fakes the API objects, and tracks which pods hold them.
 type api struct {
 	mu     sync.Mutex
 	values map[string]string
 	down   error
 	held   map[types.UID]bool
-	tell   func(types.UID)
+	notify func(types.UID)
 	modes  []v1.PersistentVolumeAccessMode // of the PersistentVolume
 	size   v1.ResourceList                 // of the PersistentVolume
-	shown  v1.ResourceList                 // size that its claim shows
+	shown  v1.ResourceList                 // capacity in the claim's status
 }
 
 func (a *api) Hold(pod *v1.Pod) {
@@ -204,18 +204,18 @@ func (a *api) Release(uid types.UID) {
 	delete(a.held, uid)
 }
 
-// set changes a ConfigMap, removes it if value is "", and tells its holders.
+// set changes a ConfigMap, or removes it if value is "", and notifies its holders.
 func (a *api) set(name, value string) {
 	a.setQuietly(name, value)
 	a.mu.Lock()
 	held := slices.Collect(maps.Keys(a.held))
 	a.mu.Unlock()
 	for _, uid := range held {
-		a.tell(uid)
+		a.notify(uid)
 	}
 }
 
-// setQuietly changes a ConfigMap and tells nobody.
+// setQuietly changes a ConfigMap without notification.
 func (a *api) setQuietly(name, value string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -231,7 +231,7 @@ func (a *api) setDown(err error) {
 	a.down = err
 }
 
-// setSizes sets those of the PersistentVolume and of what its claim shows.
+// setSizes sets the capacity of the PersistentVolume and of the claim's status.
 func (a *api) setSizes(size, shown string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -288,16 +288,16 @@ func (a *api) Token(context.Context, string, string, *authenticationv1.TokenRequ
 	return nil, errors.New("no tokens here")
 }
 
-// world is a Manager with its machine and its API, in fake time.
+// world is a Manager with a fake host, API and clock.
 type world struct {
 	*Manager
 	t    *testing.T
 	disk *disk
 	api  *api
-	stop func() error // ends Run
+	stop func() error // stops Run
 }
 
-// run runs body with a running Manager on a machine.
+// run runs body with a running Manager on a fake host.
 func run(t *testing.T, d *disk, body func(t *testing.T, w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -321,7 +321,7 @@ func (w *world) start() {
 	w.Manager = New(Config{
 		Log: slog.New(slog.DiscardHandler), Mounts: w.disk, Grower: w.disk, SubPaths: w.disk, Dirs: w.disk, Holder: w.api, Objects: w.api, Parallel: 2,
 	})
-	w.api.tell = w.Trigger
+	w.api.notify = w.Trigger
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- w.Run(ctx) }()
@@ -333,7 +333,7 @@ func (w *world) start() {
 	synctest.Wait()
 }
 
-// restart ends the manager and starts another on the same machine.
+// restart replaces the manager with a new one on the same host.
 func (w *world) restart() {
 	w.t.Helper()
 	if err := w.stop(); err != nil {

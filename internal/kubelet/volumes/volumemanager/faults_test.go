@@ -21,7 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// A full node has 110 pods; they come and go all at once, and nothing is left.
+// The volumes of 110 pods are mounted and unmounted concurrently, and nothing is left.
 func TestFullNode(t *testing.T) {
 	n := newNode(t)
 	n.put("settings", "1")
@@ -43,15 +43,15 @@ func TestFullNode(t *testing.T) {
 	}
 	for i := range 110 {
 		uid := types.UID(fmt.Sprint("pod-", i))
-		n.eventually(filepath.Join(n.Paths(uid)["config"], "key"), "1")
-		n.eventually(filepath.Join(n.Paths(uid)["secret"], "key"), "1")
+		n.wantFile(filepath.Join(n.Paths(uid)["config"], "key"), "1")
+		n.wantFile(filepath.Join(n.Paths(uid)["secret"], "key"), "1")
 	}
 	each(func(uid types.UID) error { return n.Unmount(t.Context(), uid) })
 	n.sweep()
 }
 
-// After a reboot the marks are there and the mounts are not: what is in memory
-// begins anew, what is on disk is as it was.
+// After a reboot the ready markers exist but the mounts do not. Memory-backed volumes start empty,
+// and disk-backed ones are unchanged.
 func TestReboot(t *testing.T) {
 	n := newNode(t)
 	n.put("settings", "1")
@@ -82,20 +82,20 @@ func TestReboot(t *testing.T) {
 	if !slices.Equal(before, after) {
 		t.Errorf("mounts: %v, were %v", after, before)
 	}
-	n.eventually(filepath.Join(paths["disk"], "mine"), "kept")
-	n.eventually(filepath.Join(n.Paths("b")["data"], "mine"), "kept")
-	n.eventually(filepath.Join(paths["secret"], "key"), "1")
+	n.wantFile(filepath.Join(paths["disk"], "mine"), "kept")
+	n.wantFile(filepath.Join(n.Paths("b")["data"], "mine"), "kept")
+	n.wantFile(filepath.Join(paths["secret"], "key"), "1")
 	if _, err := os.Stat(filepath.Join(paths["memory"], "mine")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("what was in memory: %v", err)
 	}
 	n.unmount("a")
 	n.unmount("b")
 	n.sweep()
-	n.eventually(filepath.Join(data, "mine"), "kept")
+	n.wantFile(filepath.Join(data, "mine"), "kept")
 }
 
-// What somebody mounted into the folder of a pod that is gone stays, and so
-// does the folder. The fault names it; once it is unmounted, the folder goes.
+// A foreign mount in an orphaned pod's directory is preserved, along with the directory, and
+// reported as a problem. Once it is unmounted, the directory is removed.
 func TestOrphanWithAMount(t *testing.T) {
 	n := newNode(t)
 	place := filepath.Join(n.dir, "pods/gone/etc/place")
@@ -111,25 +111,25 @@ func TestOrphanWithAMount(t *testing.T) {
 	if err := n.Sweep(t.Context(), func(types.UID) bool { return false }); err != nil {
 		t.Fatal(err)
 	}
-	n.until("a fault names the mount", func() error {
-		faults := n.Problems()
-		if len(faults) != 1 || faults[0].Object != "Pod with UID gone" || !strings.Contains(faults[0].Message, place) {
-			return fmt.Errorf("faults: %v", faults)
+	n.until("a problem names the mount", func() error {
+		problems := n.Problems()
+		if len(problems) != 1 || problems[0].Object != "Pod with UID gone" || !strings.Contains(problems[0].Message, place) {
+			return fmt.Errorf("faults: %v", problems)
 		}
 		return nil
 	})
-	n.eventually(filepath.Join(place, "precious"), "data")
+	n.wantFile(filepath.Join(place, "precious"), "data")
 	if err := unix.Unmount(place, 0); err != nil {
 		t.Fatal(err)
 	}
 	n.sweep()
 }
 
-// disk is a small ext4 on a loop device, mounted.
+// disk is a small mounted ext4 filesystem on a loop device.
 type disk struct {
 	t    *testing.T
-	file string // behind the loop device
-	dir  string // where it is mounted
+	file string // backing file of the loop device
+	dir  string // mount point
 }
 
 func newDisk(t *testing.T) *disk {
@@ -154,14 +154,14 @@ func (d *disk) run(args ...string) {
 	}
 }
 
-// remount has the kernel forget what it knows of the disk's content.
+// remount drops the kernel's caches of the disk.
 func (d *disk) remount() {
 	d.t.Helper()
 	d.run("umount", d.dir)
 	d.run("mount", "-o", "loop", d.file, d.dir)
 }
 
-// fill leaves no room on the disk, until the returned function is called.
+// fill fills the disk until the returned function is called.
 func (d *disk) fill() (empty func()) {
 	d.t.Helper()
 	name := filepath.Join(d.dir, "filler")
@@ -176,7 +176,7 @@ func (d *disk) fill() (empty func()) {
 			}
 		}
 	}
-	// Folders need inodes and blocks of their own: none is left for these either.
+	// Also exhaust the inodes and blocks that directories need.
 	for i := 0; ; i++ {
 		if err := os.Mkdir(fmt.Sprintf("%s-%d", name, i), 0o700); err != nil {
 			break
@@ -198,7 +198,7 @@ func (d *disk) fill() (empty func()) {
 	}
 }
 
-// die has every access to the disk fail from now on, as when it is pulled out.
+// die makes every further access to the disk fail, as if it were unplugged.
 func (d *disk) die() {
 	d.t.Helper()
 	dir, err := os.Open(d.dir)
@@ -216,8 +216,8 @@ func (d *disk) die() {
 	}
 }
 
-// On a full disk what is there stays whole, a new pod waits and says why, and
-// pods go as always. Once there is room, all goes on by itself.
+// On a full disk, existing content stays intact, a new pod waits with a clear error, and pods can
+// still be unmounted. Everything recovers once space is freed.
 func TestFullDisk(t *testing.T) {
 	d := newDisk(t)
 	n := newNodeIn(t, filepath.Join(d.dir, "kubelet"))
@@ -230,7 +230,7 @@ func TestFullDisk(t *testing.T) {
 
 	empty := d.fill()
 	n.put("settings", big)
-	n.until("a fault says that the disk is full", func() error {
+	n.until("a problem says that the disk is full", func() error {
 		for _, f := range n.Problems() {
 			if f.Object == "Pod ns/a" && strings.Contains(f.Message, "no space left on device") {
 				return nil
@@ -238,30 +238,30 @@ func TestFullDisk(t *testing.T) {
 		}
 		return errors.New("it does not")
 	})
-	n.eventually(config, "1") // the old content, and all of it
+	n.wantFile(config, "1") // the complete old content
 	n.cannotMount(second, unix.ENOSPC)
 	n.unmount("c")
 
 	empty()
-	n.eventually(config, big)
+	n.wantFile(config, big)
 	n.mount(second)
 	n.unmount("a")
 	n.unmount("b")
 	n.sweep()
 }
 
-// A disk that died below a local volume costs the pods that use it: what is
-// mounted can be unmounted, a new mount says what is wrong, others go on.
+// A failed disk affects only the pods that use it: existing mounts can be unmounted, a new mount
+// reports the error, and other pods proceed.
 func TestDeadDisk(t *testing.T) {
 	d := newDisk(t)
 	n := newNode(t)
 	n.put("settings", "1")
-	folder, other := filepath.Join(d.dir, "volume"), filepath.Join(d.dir, "of/another/volume")
-	if err := errors.Join(os.MkdirAll(filepath.Join(folder, "sub"), 0o755), os.MkdirAll(other, 0o755)); err != nil {
+	source, other := filepath.Join(d.dir, "volume"), filepath.Join(d.dir, "of/another/volume")
+	if err := errors.Join(os.MkdirAll(filepath.Join(source, "sub"), 0o755), os.MkdirAll(other, 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	d.remount() // the kernel remembers nothing of the other volume
-	n.putClaim("data", folder)
+	d.remount() // the kernel has nothing cached for the other volume
+	n.putClaim("data", source)
 	n.putClaim("other", other)
 	n.mount(claimed("a", "data"))
 	if _, err := n.SubPath(t.Context(), podvolumes.SubPath{PodUID: "a", Container: "app", Volume: "data", Path: "sub"}); err != nil {
@@ -274,7 +274,7 @@ func TestDeadDisk(t *testing.T) {
 	}
 	n.start()
 	if _, err := n.SubPath(t.Context(), podvolumes.SubPath{PodUID: "a", Container: "app", Volume: "data", Path: "sub"}); err == nil {
-		t.Error("a part of a volume that nobody wants yet")
+		t.Error("a subPath of a volume that is not requested yet")
 	}
 	n.cannotMount(claimed("b", "other"), unix.EIO)
 	n.mount(fourVolumes("c"))
@@ -284,19 +284,19 @@ func TestDeadDisk(t *testing.T) {
 	n.sweep()
 }
 
-// A filesystem that does not answer stops its own pods and no other: those that
-// mount have one try under way however often they are asked for, those that
-// have it mounted can go, also after a restart. When it answers, all goes on.
+// A hung filesystem blocks only its own pods. Those mounting it have one attempt in flight however
+// often they are requested, and those that have it mounted can be unmounted, even after a restart.
+// Everything proceeds once it responds.
 func TestHungMounts(t *testing.T) {
 	n := newNode(t)
 	n.put("settings", "1")
 	dir := t.TempDir()
 	fs := hangingfs.Mount(t, dir)
-	folder := filepath.Join(dir, "volume")
-	if err := os.Mkdir(folder, 0o755); err != nil {
+	source := filepath.Join(dir, "volume")
+	if err := os.Mkdir(source, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	n.putClaim("data", folder)
+	n.putClaim("data", source)
 	n.mount(claimed("old", "data"))
 	n.mount(claimed("stays", "data"))
 	if _, err := n.SubPath(t.Context(), podvolumes.SubPath{PodUID: "old", Container: "app", Volume: "data", Path: "sub"}); err != nil {
@@ -305,7 +305,7 @@ func TestHungMounts(t *testing.T) {
 
 	n.stop()
 	fs.Hang()
-	n.start() // what is mounted is found, and not asked for anything
+	n.start() // reconstruction finds the mounts without accessing them
 	n.unmount("old")
 	for range 20 {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
@@ -331,12 +331,12 @@ func TestHungMounts(t *testing.T) {
 	}
 	n.unmount("stays")
 	n.sweep()
-	n.eventually(filepath.Join(folder, "file"), "x")
+	n.wantFile(filepath.Join(source, "file"), "x")
 }
 
-// A part of a volume that hangs is tried once for all who ask, and its pod's
-// volumes go when it ended and not before: nothing is bound behind them.
-func TestHangingPart(t *testing.T) {
+// All requests for a hung subPath share one attempt. The pod's volumes are unmounted only after it
+// finishes, so that no bind mount is left behind.
+func TestHangingSubPath(t *testing.T) {
 	n := newNode(t)
 	n.put("settings", "1")
 	dir := t.TempDir()
@@ -358,12 +358,12 @@ func TestHangingPart(t *testing.T) {
 	}
 	fs.AwaitAsked(t)
 	if _, err := n.SubPath(t.Context(), podvolumes.SubPath{PodUID: "b", Container: "app", Volume: "disk", Path: "sub"}); err != nil {
-		t.Errorf("a part of another pod's volume: %v", err)
+		t.Errorf("a subPath of another pod's volume: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	if err := n.Unmount(ctx, "a"); err == nil {
-		t.Error("unmounted below a part that is being bound")
+		t.Error("unmounted below a subPath that is being bound")
 	}
 	fs.Answer()
 	n.unmount("a")

@@ -20,7 +20,7 @@ func TestMetrics(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := `
-# HELP volume_manager_total_volumes Volumes that pods want (desired_state_of_world) and that are mounted (actual_state_of_world), by plugin.
+# HELP volume_manager_total_volumes Number of volumes that are desired (desired_state_of_world) and mounted (actual_state_of_world), by plugin.
 # TYPE volume_manager_total_volumes gauge
 volume_manager_total_volumes{plugin_name="kubernetes.io/configmap",state="actual_state_of_world"} 1
 volume_manager_total_volumes{plugin_name="kubernetes.io/configmap",state="desired_state_of_world"} 1

@@ -14,22 +14,22 @@ type op string
 const (
 	setUp         op = "set up"
 	grow          op = "grow"
-	keep          op = "keep" // its objects cannot be had; what is there goes on
+	keep          op = "keep" // leave the volume as it is
 	cleanSubPaths op = "unmount the subPaths"
 	tearDown      op = "tear down"
-	removePod     op = "remove the pod's folder"
+	removePod     op = "remove the pod's directory"
 )
 
-// A step is one thing to do for a pod.
+// A step is one operation on a pod's volumes.
 type step struct {
 	op     op
-	id     podvolumes.ID      // of keep and tearDown
-	name   string             // the pod's name for the volume: of setUp and keep
-	volume *podvolumes.Volume // of setUp and grow
-	err    error              // of keep: why its content is not brought up to date
+	id     podvolumes.ID      // for keep and tearDown
+	name   string             // the volume's name in the pod, for setUp and keep
+	volume *podvolumes.Volume // for setUp and grow
+	err    error              // for keep: why the content cannot be updated, if that is the reason
 }
 
-// String says what a step does, as people and faults have it.
+// String describes the step for logs and problem reports.
 func (s step) String() string {
 	switch s.op {
 	case setUp, grow, keep:
@@ -41,25 +41,25 @@ func (s step) String() string {
 	}
 }
 
-// A resolution is what became known of one of the pod's volumes.
+// A resolution is the result of resolving one of a pod's volumes.
 type resolution struct {
-	id     podvolumes.ID // with err: of what is there under this name, or zero
+	id     podvolumes.ID // if err is set, the existing volume of this name, or zero
 	name   string
 	volume *podvolumes.Volume
 	err    error
-	hold   error // why it cannot be set up yet, though all is known
+	hold   error // why a resolved volume cannot be set up yet
 }
 
-// plan returns what brings a pod's volumes to what is wanted, in order, and the
-// errors of the volumes for which nothing can be done now.
+// plan returns the ordered steps that bring a pod's volumes to the desired state, and the errors of
+// the volumes that cannot make progress.
 //
-// A volume that is there and that the pod does not name any more stays until
-// the pod ends: a container may still use it.
+// A volume that the pod no longer lists remains until the pod terminates, because a container may
+// still use it.
 func plan(want intent, sweep bool, resolved []resolution, actual map[podvolumes.ID]volumeState) (steps []step, errs []error) {
 	switch want {
-	case unsaid:
+	case intentNone:
 		return nil, nil
-	case wanted:
+	case intentMount:
 		return planMount(resolved, actual)
 	default:
 		return planUnmount(sweep, actual), nil
@@ -68,18 +68,18 @@ func plan(want intent, sweep bool, resolved []resolution, actual map[podvolumes.
 
 func planMount(resolved []resolution, actual map[podvolumes.ID]volumeState) (steps []step, errs []error) {
 	for _, r := range resolved {
-		have, there := actual[r.id]
+		have, exists := actual[r.id]
 		err := r.err
 		if err == nil && !have.verified {
 			err = r.hold
 		}
 		switch {
-		case err == nil && (!there || !have.verified || r.id.Kind.RequiresRemount()):
+		case err == nil && (!exists || !have.verified || r.id.Kind.RequiresRemount()):
 			steps = append(steps, step{op: setUp, name: r.name, id: r.id, volume: r.volume})
 		case err == nil:
-			// Two names of one claim lead to one volume: the second is only noted.
+			// Already set up, perhaps under another name for the same claim: record the name.
 			steps = append(steps, step{op: keep, name: r.name, id: r.id})
-		case there && have.complete:
+		case exists && have.complete:
 			steps = append(steps, step{op: keep, name: r.name, id: r.id, err: err})
 		default:
 			errs = append(errs, err)

@@ -18,26 +18,26 @@ import (
 )
 
 const (
-	firstRetry   = 500 * time.Millisecond
-	firstWaiting = 20 * time.Millisecond // as firstRetry, for what an API object may end at any moment
-	waitingRetry = 5 * time.Second       // the longest of these
-	slow         = 5 * time.Second       // a pod that takes longer gives its place to another
-	patience     = 5 * time.Second       // how long Run waits for operations that hang
+	firstRetry      = 500 * time.Millisecond
+	firstWaiting    = 20 * time.Millisecond // like firstRetry, but while waiting for an API object
+	waitingRetry    = 5 * time.Second       // maximum backoff while waiting for an API object
+	slow            = 5 * time.Second       // a pod that takes longer releases its worker slot
+	shutdownTimeout = 5 * time.Second       // how long Run waits for hung operations
 )
 
-// Run works until ctx is done and every operation that it started has ended.
-// Operations that hang in the kernel cannot be ended: Run then returns an error
-// that names their pods, after a few seconds. Nothing is unmounted at the end.
+// Run reconciles volumes until ctx is done and every operation has finished. An operation that
+// hangs in the kernel cannot be cancelled; after a few seconds Run returns an error that names its
+// pod. Run does not unmount anything on return.
 func (m *Manager) Run(ctx context.Context) error {
 	m.reconstruct(ctx)
 	close(m.reconstructed)
 
 	var work sync.WaitGroup
-	places := make(chan struct{}, m.cfg.Parallel)
+	slots := make(chan struct{}, m.cfg.Parallel)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for ctx.Err() == nil {
-		timer.Reset(m.startDue(ctx, &work, places))
+		timer.Reset(m.startDue(ctx, &work, slots))
 		select {
 		case <-ctx.Done():
 		case <-m.wake:
@@ -47,14 +47,14 @@ func (m *Manager) Run(ctx context.Context) error {
 	return m.finish(&work)
 }
 
-// finish waits for the operations under way.
+// finish waits for the operations in flight.
 func (m *Manager) finish(work *sync.WaitGroup) error {
 	done := make(chan struct{})
 	go func() { // outlives Run only if an operation does
 		work.Wait()
 		close(done)
 	}()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(shutdownTimeout)
 	defer timer.Stop()
 	select {
 	case <-done:
@@ -65,20 +65,20 @@ func (m *Manager) finish(work *sync.WaitGroup) error {
 	defer m.mu.Unlock()
 	var hanging []string
 	for _, st := range m.mu.pods {
-		for _, d := range st.underWayLocked() {
+		for _, d := range st.inFlightLocked() {
 			hanging = append(hanging, fmt.Sprintf("%s: %s", st.object(), d.what))
 		}
 	}
 	slices.Sort(hanging)
-	return fmt.Errorf("volume operations hang and are left to themselves: %s", strings.Join(hanging, "; "))
+	return fmt.Errorf("abandoning hung volume operations: %s", strings.Join(hanging, "; "))
 }
 
-// reconstruct learns what is on disk. Where it cannot, nothing is lost: to set
-// up a volume that is there is no harm, and what is left over is swept later.
+// reconstruct loads the actual state from disk. Errors are harmless: setting up an existing volume
+// is idempotent, and Sweep later removes leftovers.
 func (m *Manager) reconstruct(ctx context.Context) {
 	found, err := m.cfg.Dirs.Found(ctx)
 	if err != nil && ctx.Err() == nil {
-		m.cfg.Log.Error("volumes of an earlier run cannot all be listed", "err", err)
+		m.cfg.Log.Error("cannot list all existing volumes", "err", err)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -91,99 +91,99 @@ func (m *Manager) reconstruct(ctx context.Context) {
 	}
 }
 
-// startDue starts work on every pod that is due while there are places, and
-// returns when to look again.
-func (m *Manager) startDue(ctx context.Context, work *sync.WaitGroup, places chan struct{}) time.Duration {
+// startDue starts pending subPath binds, and reconciles due pods while worker slots are free. It
+// returns the delay until the next pod is due.
+func (m *Manager) startDue(ctx context.Context, work *sync.WaitGroup, slots chan struct{}) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
 	next := time.Hour
 	for _, st := range m.mu.pods {
-		for _, p := range st.parts {
+		for _, p := range st.bindings {
 			if !p.started {
 				p.started = true
-				work.Go(func() { m.bindPart(ctx, st, p) })
+				work.Go(func() { m.bindSubPath(ctx, st, p) })
 			}
 		}
-		if st.busy || st.due.IsZero() || st.intent == unwanted && len(st.parts) > 0 {
-			continue // the end of what is under way rings
+		if st.busy || st.due.IsZero() || st.intent == intentUnmount && len(st.bindings) > 0 {
+			continue // the operation in flight wakes the loop when it finishes
 		}
 		if wait := st.due.Sub(now); wait > 0 {
 			next = min(next, wait)
 			continue
 		}
 		select {
-		case places <- struct{}{}:
+		case slots <- struct{}{}:
 		default:
-			continue // whoever gives back a place wakes the loop
+			continue // releasing a slot wakes the loop
 		}
 		st.busy = true
-		work.Go(func() { m.work(ctx, st, places) })
+		work.Go(func() { m.work(ctx, st, slots) })
 	}
 	return next
 }
 
-// work brings one pod to what is wanted, holding a place among those that work.
-func (m *Manager) work(ctx context.Context, st *podState, places chan struct{}) {
-	giveBack := sync.OnceFunc(func() {
-		<-places
+// work reconciles one pod and releases its worker slot, early if the pod is slow.
+func (m *Manager) work(ctx context.Context, st *podState, slots chan struct{}) {
+	release := sync.OnceFunc(func() {
+		<-slots
 		m.wake.Notify()
 	})
-	late := time.AfterFunc(slow, func() {
-		giveBack()
-		m.logLong(st)
+	slowTimer := time.AfterFunc(slow, func() {
+		release()
+		m.logSlow(st)
 	})
-	defer giveBack()
-	defer late.Stop()
+	defer release()
+	defer slowTimer.Stop()
 	m.reconcile(ctx, st)
 }
 
-// reconcile makes one try for one pod.
+// reconcile makes one attempt to bring a pod to its desired state.
 func (m *Manager) reconcile(ctx context.Context, st *podState) {
 	m.mu.Lock()
-	asked, want, sweep, pod, names := st.asked, st.intent, st.sweep, st.pod, maps.Clone(st.names)
+	generation, want, sweep, pod, names := st.generation, st.intent, st.sweep, st.pod, maps.Clone(st.names)
 	m.mu.Unlock()
 
 	var resolved []resolution
-	if want == wanted {
+	if want == intentMount {
 		resolved = m.resolve(ctx, pod, names)
 	}
 	m.mu.Lock()
-	if want == wanted && st.intent == wanted {
+	if want == intentMount && st.intent == intentMount {
 		m.useLocked(st, resolved)
 	}
 	actual := maps.Clone(st.volumes)
 	m.mu.Unlock()
 	steps, errs := plan(want, sweep, resolved, actual)
 	for _, s := range steps {
-		if want == unwanted && len(errs) > 0 && s.op != tearDown {
-			break // the pod's folder goes only when all else is gone
+		if want == intentUnmount && len(errs) > 0 && s.op != tearDown {
+			break // remove the pod's directory only after everything else
 		}
-		if !m.still(st, want) {
-			break // something else is wanted by now
+		if !m.hasIntent(st, want) {
+			break // the desired state has changed
 		}
-		began := time.Now()
+		start := time.Now()
 		err := m.apply(ctx, st, s)
-		m.measure(&s, began, err)
+		m.measure(&s, start, err)
 		if err != nil {
 			errs = append(errs, err)
 			if s.op == cleanSubPaths {
-				break // a volume of which a part is mounted elsewhere cannot go
+				break // a volume with a mounted subPath cannot be torn down
 			}
 		}
 	}
-	m.settle(ctx, st, asked, want, podvolumes.Join(errs...))
+	m.settle(ctx, st, generation, want, podvolumes.Join(errs...))
 }
 
-// still reports whether a pod is wanted, or not, as it was when a try began.
-func (m *Manager) still(st *podState, want intent) bool {
+// hasIntent reports whether a pod's intent is still want.
+func (m *Manager) hasIntent(st *podState, want intent) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return st.intent == want
 }
 
-// resolve finds out what each of the pod's volumes is made of. Where that fails,
-// names say which volume it is if it is there.
+// resolve resolves each of a pod's volumes against the API. If that fails for a volume, names
+// identifies the existing one, if any.
 func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]podvolumes.ID) []resolution {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.ResolveTimeout)
 	defer cancel()
@@ -204,7 +204,7 @@ func (m *Manager) resolve(ctx context.Context, pod *v1.Pod, names map[string]pod
 	return all
 }
 
-// apply does one step and records what it changed.
+// apply performs one step and updates the actual state.
 func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 	m.begin(st, s.String())
 	defer m.begin(st, "")
@@ -212,13 +212,13 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 	case setUp:
 		path, err := m.cfg.Mounts.SetUp(ctx, s.volume)
 		if err != nil {
-			// Part of it may be there: it has to be torn down some day. A content
-			// that was whole before still is.
-			m.note(st, s.id, func(v volumeState) volumeState { return v })
+			// Record the volume, since a partial setup must eventually be torn down. Content that
+			// was complete remains so.
+			m.update(st, s.id, func(v volumeState) volumeState { return v })
 			return err
 		}
-		m.note(st, s.id, func(before volumeState) volumeState {
-			now := noted(s.volume)
+		m.update(st, s.id, func(before volumeState) volumeState {
+			now := initialState(s.volume)
 			now.path, now.readOnly, now.complete, now.verified, now.grown = path, s.volume.ReadOnly, s.id.Kind.UsableOffline(), true, before.grown
 			return now
 		})
@@ -228,19 +228,19 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 			return nil
 		}
 		if !m.isSetUp(st, s.id) {
-			return nil // that failed, and its error says why
+			return nil // setUp failed and has reported the error
 		}
 		if err := m.cfg.Grower.Grow(ctx, s.volume); err != nil {
 			return err
 		}
-		m.note(st, s.id, func(v volumeState) volumeState {
+		m.update(st, s.id, func(v volumeState) volumeState {
 			v.grown = s.volume.GrowTo
 			return v
 		})
 	case keep:
 		m.name(st, s.name, s.id)
 		if s.err != nil {
-			m.cfg.Log.Debug("volume keeps the content it has", "podUID", st.uid, "volume", s.name, "err", s.err)
+			m.cfg.Log.Debug("cannot update volume; keeping its content", "podUID", st.uid, "volume", s.name, "err", s.err)
 		}
 	case cleanSubPaths:
 		return m.cfg.SubPaths.CleanSubPaths(ctx, st.uid)
@@ -257,7 +257,7 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 	return nil
 }
 
-func (m *Manager) note(st *podState, id podvolumes.ID, change func(volumeState) volumeState) {
+func (m *Manager) update(st *podState, id podvolumes.ID, change func(volumeState) volumeState) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	st.volumes[id] = change(st.volumes[id])
@@ -275,14 +275,14 @@ func (m *Manager) name(st *podState, name string, id podvolumes.ID) {
 	st.names[name] = id
 }
 
-// settle records how a try ended and when the next one is due.
-func (m *Manager) settle(ctx context.Context, st *podState, asked uint64, want intent, err error) {
+// settle records the result of an attempt and schedules the next.
+func (m *Manager) settle(ctx context.Context, st *podState, generation uint64, want intent, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	st.busy, st.doing = false, doing{}
-	defer st.tell()
-	defer m.wake.Notify() // the pod may be due again, and its place was given back long ago if it was slow
-	m.tellInUseLocked()
+	st.busy, st.operation = false, operation{}
+	defer st.broadcast()
+	defer m.wake.Notify() // the pod may be due again, and a slow one released its slot earlier
+	m.notifyInUseLocked()
 	if ctx.Err() != nil {
 		return
 	}
@@ -292,12 +292,12 @@ func (m *Manager) settle(ctx context.Context, st *podState, asked uint64, want i
 	}
 	st.err = err
 	switch {
-	case st.asked != asked || st.intent != want:
-		st.due = time.Now() // something was asked meanwhile; its own try follows
+	case st.generation != generation || st.intent != want:
+		st.due = time.Now() // the desired state changed during the attempt
 	case err != nil:
 		st.failures++
-		st.due = time.Now().Add(m.pause(st.failures, err))
-	case want == unwanted:
+		st.due = time.Now().Add(m.backoff(st.failures, err))
+	case want == intentUnmount:
 		st.gone = true
 		delete(m.mu.pods, st.uid)
 		m.cfg.Holder.Release(st.uid)
@@ -307,33 +307,33 @@ func (m *Manager) settle(ctx context.Context, st *podState, asked uint64, want i
 		st.failures = 0
 		st.due = m.nextCheck(st)
 	}
-	if err == nil && want == wanted {
-		st.reached = asked
+	if err == nil && want == intentMount {
+		st.reached = generation
 	}
 }
 
-// pause returns how long to wait after so many failures in a row.
-func (m *Manager) pause(failures int, err error) time.Duration {
+// backoff returns the delay after the given number of consecutive failures.
+func (m *Manager) backoff(failures int, err error) time.Duration {
 	if errors.Is(err, podvolumes.ErrWaiting) {
-		// Mostly the API server does not know the new pod everywhere yet, and refuses
-		// its token for a moment.
+		// Typically the API server's caches have not seen the new pod yet, and it briefly rejects
+		// the token request.
 		return retry.Backoff(failures, firstWaiting, min(m.cfg.MaxRetry, waitingRetry))
 	}
 	return retry.Backoff(failures, firstRetry, m.cfg.MaxRetry)
 }
 
-// nextCheck returns when the content of a pod's volumes is compared next; zero
-// if it has none. Pods spread over the period by their UID.
+// nextCheck returns when to refresh the content of a pod's volumes, or zero if none has refreshable
+// content. Pods are spread over the period by UID.
 func (m *Manager) nextCheck(st *podState) time.Time {
 	for id := range st.volumes {
-		if id.Kind.RequiresRemount() && st.intent == wanted {
+		if id.Kind.RequiresRemount() && st.intent == intentMount {
 			return notify.Slot(string(st.uid), time.Now(), m.cfg.Period)
 		}
 	}
 	return time.Time{}
 }
 
-// logLocked tells when a pod's volumes begin to fail, fail otherwise or recover.
+// logLocked logs a new or changed error for a pod, and its recovery.
 func (m *Manager) logLocked(st *podState, err error) {
 	log := m.cfg.Log.With("podUID", st.uid)
 	if st.pod != nil {
@@ -341,8 +341,8 @@ func (m *Manager) logLocked(st *podState, err error) {
 	}
 	switch {
 	case err == nil && st.err != nil:
-		log.Info("volumes are in order again")
+		log.Info("volume reconciliation recovered")
 	case err != nil && (st.err == nil || st.err.Error() != err.Error()):
-		log.Warn("volumes are not in order; trying again", "err", err)
+		log.Warn("cannot reconcile volumes; retrying", "err", err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// phaseOf returns the phase of a pod, and gone for one that is not known.
+// phaseOf returns the phase of a pod, or gone if it is unknown.
 func (w *world) phaseOf(uid types.UID) phase {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -25,13 +25,13 @@ func (w *world) phaseOf(uid types.UID) phase {
 	return phaseGone
 }
 
-// ask has a pod mounted or unmounted, and waits for nothing.
-func (w *world) ask(pod *v1.Pod, want intent) {
+// request asks for a pod to be mounted or unmounted, without waiting.
+func (w *world) request(pod *v1.Pod, want intent) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if want == wanted {
+		if want == intentMount {
 			_ = w.WaitForMount(ctx, pod)
 		} else {
 			_ = w.Unmount(ctx, pod.UID)
@@ -43,8 +43,8 @@ func (w *world) ask(pod *v1.Pod, want intent) {
 	synctest.Wait()
 }
 
-// What may happen to a pod leads from phase to phase as the drawing above
-// podState has it. Each case is a life; each line one event and the phase after it.
+// Events move a pod through the phases in the diagram of podState. Each line of a case is one event
+// and the phase after it.
 func TestPhases(t *testing.T) {
 	type life = [][2]string
 	tests := []struct {
@@ -53,15 +53,15 @@ func TestPhases(t *testing.T) {
 	}{
 		{"mounted and unmounted", life{{"mount", "mounted"}, {"mount", "mounted"}, {"unmount", "gone"}}},
 		{"the UID again", life{{"mount", "mounted"}, {"unmount", "gone"}, {"mount", "mounted"}, {"unmount", "gone"}}},
-		{"a try fails", life{{"fail setUp", "gone"}, {"mount", "mounting"}, {"heal setUp", "mounted"}}},
+		{"an attempt fails", life{{"fail setUp", "gone"}, {"mount", "mounting"}, {"heal setUp", "mounted"}}},
 		{"unmounting fails", life{{"mount", "mounted"}, {"fail tearDown", "mounted"}, {"unmount", "unmounting"}, {"heal tearDown", "gone"}}},
 		{"taken back while it mounts", life{{"hang setUp", "gone"}, {"mount", "mounting"}, {"unmount", "unmounting"}, {"end setUp", "gone"}}},
 		{"wanted again while it unmounts", life{{"mount", "mounted"}, {"hang tearDown", "mounted"}, {"unmount", "unmounting"}, {"mount", "mounting"}, {"end tearDown", "mounted"}, {"unmount", "gone"}}},
 		{"wanted again and taken back while it unmounts", life{{"mount", "mounted"}, {"hang tearDown", "mounted"}, {"unmount", "unmounting"}, {"mount", "mounting"}, {"unmount", "unmounting"}, {"end tearDown", "gone"}}},
 		{"another volume while it is mounted", life{{"mount", "mounted"}, {"fail setUp", "mounted"}, {"mount more", "mounting"}, {"heal setUp", "mounted"}}},
-		{"found after a restart", life{{"mount", "mounted"}, {"restart", "unsaid"}, {"wait", "unsaid"}, {"mount", "mounted"}}},
-		{"found and not wanted", life{{"mount", "mounted"}, {"restart", "unsaid"}, {"unmount", "gone"}}},
-		{"found and swept", life{{"mount", "mounted"}, {"restart", "unsaid"}, {"sweep", "gone"}}},
+		{"found after a restart", life{{"mount", "mounted"}, {"restart", "undecided"}, {"wait", "undecided"}, {"mount", "mounted"}}},
+		{"found and not wanted", life{{"mount", "mounted"}, {"restart", "undecided"}, {"unmount", "gone"}}},
+		{"found and swept", life{{"mount", "mounted"}, {"restart", "undecided"}, {"sweep", "gone"}}},
 		{"wanted is not swept", life{{"mount", "mounted"}, {"sweep", "mounted"}}},
 		{"swept while it unmounts", life{{"mount", "mounted"}, {"fail tearDown", "mounted"}, {"unmount", "unmounting"}, {"sweep", "unmounting"}, {"heal tearDown", "gone"}}},
 		{"restarted while it mounts", life{{"fail setUp", "gone"}, {"mount", "mounting"}, {"restart", "gone"}, {"sweep", "gone"}}},
@@ -77,9 +77,9 @@ func TestPhases(t *testing.T) {
 					verb, op, _ := strings.Cut(event, " ")
 					switch verb {
 					case "mount":
-						w.ask(map[string]*v1.Pod{"": pod, "more": more}[op], wanted)
+						w.request(map[string]*v1.Pod{"": pod, "more": more}[op], intentMount)
 					case "unmount":
-						w.ask(pod, unwanted)
+						w.request(pod, intentUnmount)
 					case "sweep":
 						if err := w.Sweep(t.Context(), func(types.UID) bool { return false }); err != nil {
 							t.Fatal(err)
@@ -116,28 +116,28 @@ func TestPhases(t *testing.T) {
 	}
 }
 
-// A try that takes long has given its place to others. What was asked meanwhile
-// begins as soon as it ends all the same, and no other call is needed for that.
-func TestSlowTryIsFollowedAtOnce(t *testing.T) {
+// A slow attempt releases its worker slot. A request made meanwhile still starts as soon as the
+// attempt finishes, without another trigger.
+func TestRequestDuringSlowAttempt(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
 		hang := make(chan struct{})
 		d.hang["setUp v"] = hang
-		w.ask(podOf("a", emptyDir("v"), emptyDir("w")), wanted)
+		w.request(podOf("a", emptyDir("v"), emptyDir("w")), intentMount)
 		time.Sleep(2 * slow)
-		w.ask(podOf("a"), unwanted)
+		w.request(podOf("a"), intentUnmount)
 		time.Sleep(slow)
 		close(hang)
 		synctest.Wait()
 		if got := w.phaseOf("a"); got != phaseGone {
 			t.Errorf("the pod is %s", got)
 		}
-		w.wantSteps("setUp a v", "cleanSubPaths a", "tearDown a v") // and w was not begun any more
+		w.wantSteps("setUp a v", "cleanSubPaths a", "tearDown a v") // and w was never started
 	})
 }
 
-// A volume that may be one pod's only is no other's while anything of it is
-// there, also after a restart, and goes over as soon as it is free.
+// A ReadWriteOncePod volume is exclusive until it is completely torn down, even across a restart,
+// and then passes to the next pod immediately.
 func TestReadWriteOncePod(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
@@ -154,7 +154,7 @@ func TestReadWriteOncePod(t *testing.T) {
 		}
 		d.steps()
 		d.setFail("tearDown pv", errors.New("busy"))
-		w.ask(a, unwanted)
+		w.request(a, intentUnmount)
 		if err := w.mountWithin(b, time.Minute); err == nil {
 			t.Error("the volume has a second pod before the first has let go of it")
 		}
@@ -169,21 +169,21 @@ func TestReadWriteOncePod(t *testing.T) {
 			t.Errorf("the next pod had it only %v after the first was gone", took)
 		}
 
-		// With more modes it is not known which one a pod means.
+		// With several access modes, the pod's intended one is unknown.
 		w.api.setModes(v1.ReadWriteOncePod, v1.ReadWriteOnce)
 		w.mount(podOf("c", claim("disk")))
 	})
 }
 
-// Two pods that come at once do not both get it.
+// Only one of two concurrent pods gets the volume.
 func TestReadWriteOncePodAtOnce(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
 		w.api.setModes(v1.ReadWriteOncePod)
 		hang := make(chan struct{})
 		d.hang["setUp disk"] = hang
-		w.ask(podOf("a", claim("disk")), wanted)
-		w.ask(podOf("b", claim("disk")), wanted)
+		w.request(podOf("a", claim("disk")), intentMount)
+		w.request(podOf("b", claim("disk")), intentMount)
 		close(hang)
 		time.Sleep(time.Hour)
 		d.mu.Lock()
@@ -194,8 +194,7 @@ func TestReadWriteOncePodAtOnce(t *testing.T) {
 	})
 }
 
-// The node says which volumes it uses before it sets them up, and as long as
-// anything of them is there.
+// A volume is reported in use from before its setup until it is completely torn down.
 func TestInUse(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
@@ -210,7 +209,7 @@ func TestInUse(t *testing.T) {
 
 		w.mu.Lock()
 		st := w.stateLocked("a")
-		st.intent = wanted
+		st.intent = intentMount
 		held := resolved()
 		w.useLocked(st, held)
 		w.mu.Unlock()
@@ -225,9 +224,9 @@ func TestInUse(t *testing.T) {
 		w.mu.Lock()
 		free := resolved()
 		w.useLocked(st, free)
-		st.volumes[free[0].id] = noted(free[0].volume)
+		st.volumes[free[0].id] = initialState(free[0].volume)
 		w.dropLocked(st)
-		w.tellInUseLocked()
+		w.notifyInUseLocked()
 		w.mu.Unlock()
 		if free[0].hold != nil {
 			t.Errorf("held back: %v", free[0].hold)
@@ -235,7 +234,7 @@ func TestInUse(t *testing.T) {
 		if diff := cmp.Diff(w.InUse(), []v1.UniqueVolumeName{name}); diff != "" {
 			t.Errorf("in use until it is gone (-got +want):\n%s", diff)
 		}
-		w.ask(podOf("a"), unwanted)
+		w.request(podOf("a"), intentUnmount)
 		if got := w.InUse(); len(got) != 0 {
 			t.Errorf("still in use: %v", got)
 		}
@@ -245,8 +244,8 @@ func TestInUse(t *testing.T) {
 	})
 }
 
-// A volume grows when its PersistentVolume has, once for each size, after it is
-// set up, and again if that failed; the pod goes on meanwhile.
+// A volume is expanded after setup, once for each new size of its PersistentVolume, and again after
+// a failure. The pod is not blocked meanwhile.
 func TestGrow(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
@@ -259,14 +258,14 @@ func TestGrow(t *testing.T) {
 		w.Trigger("a")
 		synctest.Wait()
 		w.wantSteps("grow a disk 3221225472")
-		w.mount(pod) // at once: it has its volume
+		w.mount(pod) // returns immediately, since the volume is mounted
 		if got := w.Problems(); len(got) != 1 || got[0].Message != "no tool" {
 			t.Errorf("faults: %v", got)
 		}
 		d.setFail("grow disk", nil)
 		time.Sleep(time.Minute)
 		w.wantSteps("grow a disk 3221225472")
-		w.Trigger("a") // the claim does not show it yet
+		w.Trigger("a") // the claim's status is not updated yet
 		synctest.Wait()
 		w.api.setSizes("3Gi", "3Gi")
 		w.Trigger("a")
@@ -275,8 +274,8 @@ func TestGrow(t *testing.T) {
 	})
 }
 
-// What is under way for long is told, and its pod says so; however often it is
-// asked for, one try is made. A part of a volume counts as the volume does.
+// A stuck operation is reported as a problem and in the pod's error, and has one attempt however
+// often it is requested. The same holds for a subPath.
 func TestLongOperations(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
@@ -289,7 +288,7 @@ func TestLongOperations(t *testing.T) {
 				t.Errorf("err = %v", err)
 			}
 		}
-		const long = `set up volume "v": it takes long: the disk or the server behind it may not answer`
+		const long = `set up volume "v": operation is taking long: the underlying disk or server may be unresponsive`
 		if err := w.mountWithin(pod, time.Second); err == nil || err.Error() != long {
 			t.Errorf("err = %v", err)
 		}
@@ -306,35 +305,35 @@ func TestLongOperations(t *testing.T) {
 		spec := podvolumes.SubPath{PodUID: "a", Container: "app", Volume: "v", Path: "part"}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		for range 2 { // the second time ctx has ended
-			if _, err := w.SubPath(ctx, spec); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), `subPath "part" of volume "v": it takes long`) {
+		for range 2 { // on the second call, ctx is already done
+			if _, err := w.SubPath(ctx, spec); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), `subPath "part" of volume "v": operation is taking long`) {
 				t.Errorf("err = %v", err)
 			}
 		}
 		if got := w.Problems(); len(got) != 1 || !strings.HasPrefix(got[0].Message, `subPath "part" of volume "v"`) {
 			t.Errorf("faults: %+v", got)
 		}
-		w.ask(pod, unwanted)
-		w.wantSteps("bindSubPath a part") // once, and nothing is unmounted below it
+		w.request(pod, intentUnmount)
+		w.wantSteps("bindSubPath a part") // only once, and the volume is not unmounted under it
 		if _, err := w.SubPath(t.Context(), spec); err == nil {
-			t.Error("a part for a pod that goes")
+			t.Error("a subPath for a pod that goes")
 		}
 		close(part)
 		synctest.Wait()
 		if got := w.phaseOf("a"); got != phaseGone || len(d.parts) != 0 {
-			t.Errorf("the pod is %s, its parts %v", got, d.parts)
+			t.Errorf("the pod is %s, its bindings %v", got, d.parts)
 		}
 	})
 }
 
-// A manager that stops says what it leaves under way, and undoes nothing.
+// On shutdown, the manager reports hung operations and rolls nothing back.
 func TestStopsWhileSomethingHangs(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
 		hang := make(chan struct{})
 		d.hang["setUp v"] = hang
 		w.mount(podOf("b", emptyDir("w")))
-		w.ask(podOf("a", emptyDir("v"), emptyDir("more")), wanted)
+		w.request(podOf("a", emptyDir("v"), emptyDir("more")), intentMount)
 		d.steps()
 		err := w.stop()
 		if err == nil || !strings.Contains(err.Error(), `Pod ns/pod-a: set up volume "v"`) {
@@ -342,7 +341,7 @@ func TestStopsWhileSomethingHangs(t *testing.T) {
 		}
 		close(hang)
 		synctest.Wait()
-		w.wantSteps() // neither the rest nor the way back
+		w.wantSteps() // neither the remaining steps nor a rollback
 		if len(d.volumes) != 2 {
 			t.Errorf("have %v", d.volumes)
 		}

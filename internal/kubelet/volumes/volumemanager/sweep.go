@@ -6,11 +6,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Sweep has the volumes and the folder removed of every pod on disk that known
-// denies, other than those whose volumes are wanted. It only lists folders and
-// returns; the work goes on behind, and is tried again. known must say yes to
-// every pod that some source wants or of which anything runs, so do not call
-// it before all sources have been seen.
+// Sweep schedules the removal of the volumes and directory of every pod on disk that is neither
+// known nor being mounted. It only lists directories; removal continues in the background, with
+// retries. known must return true for every pod that is desired or has anything running, so do not
+// call Sweep until all pod sources have synced.
 func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
 	if err := m.ready(ctx); err != nil {
 		return err
@@ -22,10 +21,10 @@ func (m *Manager) Sweep(ctx context.Context, known func(types.UID) bool) error {
 		}
 		m.mu.Lock()
 		st := m.stateLocked(uid)
-		if st.intent != wanted && !st.sweep {
-			m.cfg.Log.Info("removing the folder of a pod that is gone", "podUID", uid)
+		if st.intent != intentMount && !st.sweep {
+			m.cfg.Log.Info("removing orphaned pod directory", "podUID", uid)
 			st.sweep = true
-			m.dropLocked(st) // again, if it goes already: its folder goes too now
+			m.dropLocked(st) // even if it is unmounting already, so that the directory is removed too
 		}
 		m.mu.Unlock()
 	}

@@ -1,18 +1,17 @@
-// Package volumemanager mounts the volumes of pods and unmounts them again.
+// Package volumemanager mounts and unmounts the volumes of pods.
 //
-// It keeps two worlds: which pods want their volumes (told by WaitForMount and
-// Unmount), and which volumes are there (found on disk at the start, then known
-// from what it did). For every pod on its own it works the second towards the
-// first, tries again what failed, and keeps the files of ConfigMaps, Secrets,
-// projected and downward API volumes up to date while the pod runs.
+// It tracks a desired state, set by WaitForMount and Unmount, and an actual state, reconstructed
+// from disk at startup and then updated by its own operations. It reconciles each pod
+// independently, retries failures with backoff, and refreshes the content of ConfigMap, Secret,
+// projected and downward API volumes while the pod runs.
 //
-// A pod whose volumes were there before the start keeps them until somebody
-// says that it is not wanted: a restart of the agent mounts nothing twice and
-// takes nothing away. If the objects behind a volume cannot be had, a pod that
-// has the volume already goes on with the content it has.
+// Volumes found at startup are left alone until a caller decides on their pod, so a restart neither
+// mounts anything twice nor removes anything. If the API objects behind a volume are unavailable, a
+// pod that already has the volume keeps its content.
 //
-// One goroutine at most works on a pod, so a mount that hangs stops its own pod
-// and no other. All methods may be called by any goroutine.
+// Goroutines: Run schedules the work. It starts at most one goroutine per pod, and one per subPath
+// being bound, so a hung mount blocks only its own pod; such a goroutine may outlive Run. All
+// methods are safe for concurrent use.
 package volumemanager
 
 import (
@@ -30,70 +29,68 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// mounter makes and removes volumes on the machine. Both may be repeated.
+// mounter sets up and tears down volumes on the host. Both methods are idempotent.
 type mounter interface {
 	SetUp(ctx context.Context, v *podvolumes.Volume) (path string, err error)
 	TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error
 }
 
-// grower makes a volume that is set up as large as v.GrowTo says, and has the
-// API told. It may be repeated.
+// grower expands a mounted volume to v.GrowTo and updates its claim. It is idempotent.
 type grower interface {
 	Grow(ctx context.Context, v *podvolumes.Volume) error
 }
 
-// subPaths binds parts of volumes for containers.
+// subPaths bind mounts subPaths for containers.
 type subPaths interface {
 	BindSubPath(ctx context.Context, s podvolumes.SubPath) (string, error)
 	CleanSubPaths(ctx context.Context, uid types.UID) error
 }
 
-// folders knows what earlier processes left on disk.
-type folders interface {
+// podDirs lists and removes the pod directories on disk.
+type podDirs interface {
 	Found(ctx context.Context) ([]podvolumes.Found, error)
 	Pods(ctx context.Context) ([]types.UID, error)
 	RemovePod(ctx context.Context, uid types.UID) error
 }
 
-// holder keeps the objects of a pod in memory between Hold and Release.
+// holder caches a pod's API objects between Hold and Release.
 type holder interface {
 	Hold(pod *v1.Pod)
 	Release(uid types.UID)
 }
 
-// Config says what a Manager works with.
+// Config configures a Manager.
 type Config struct {
 	Log      *slog.Logger
 	Mounts   mounter
-	Grower   grower // nil: no volume grows
+	Grower   grower // nil disables expansion
 	SubPaths subPaths
-	Dirs     folders
+	Dirs     podDirs
 	Holder   holder
 	Objects  podvolumes.Objects
-	// Host returns what contents may say about the machine. It must not block.
+	// Host returns the host information that volume content may refer to. It must not block.
 	Host func() podvolumes.Host
 
-	// Reported says whether the API knows that this node uses a volume. A volume
-	// that can be attached is set up only then, so that nobody detaches it below
-	// the pod. nil: nobody has to know. It must not block.
+	// Reported reports whether the Node's status lists a volume as in use. An attachable volume is
+	// set up only then, so that it cannot be detached under the pod. It must not block. If nil, no
+	// volume waits.
 	Reported func(v1.UniqueVolumeName) bool
-	// InUseChanged is called when InUse gives something else than before. It must
-	// not block and must not call the manager.
+	// InUseChanged is called when the result of InUse changes. It must not block or call the
+	// Manager.
 	InUseChanged func()
 
-	// Parallel is how many pods are worked on at once. Default 16. A pod that
-	// takes longer than a few seconds does not count.
+	// Parallel is the number of pods reconciled concurrently. Default 16. A pod that takes more
+	// than a few seconds does not count.
 	Parallel int
-	// Period is how often the content of a running pod's volumes is compared,
-	// besides whenever one of its objects changes. Default 1 minute, the upstream
-	// kubelet's; tokens are renewed at that grain.
+	// Period is how often the content of a running pod's volumes is refreshed, in addition to when
+	// its objects change. It is also the granularity of token renewal. Default 1m, as upstream.
 	Period time.Duration
-	// MaxRetry is the longest pause after failures. Default 1 minute.
+	// MaxRetry is the maximum backoff after failures. Default 1m.
 	MaxRetry time.Duration
-	// ResolveTimeout bounds the reads of API objects for one pod. Default 10 s.
+	// ResolveTimeout limits reading the API objects of one pod. Default 10s.
 	ResolveTimeout time.Duration
 
-	Metrics prometheus.Registerer // nil: nobody sees them
+	Metrics prometheus.Registerer // optional
 }
 
 func (c Config) withDefaults() Config {
@@ -113,21 +110,21 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// A Manager mounts and unmounts.
+// A Manager mounts and unmounts the volumes of one node.
 type Manager struct {
 	cfg           Config
 	operations    *prometheus.HistogramVec
-	wake          notify.Signal // some pod is due
-	reconstructed chan struct{} // closed by Run when it knows what is on disk
+	wake          notify.Signal // a pod is due
+	reconstructed chan struct{} // closed by Run once the actual state is loaded
 
 	mu struct {
 		sync.Mutex
 		pods  map[types.UID]*podState
-		inUse []v1.UniqueVolumeName // as last told
+		inUse []v1.UniqueVolumeName // as last reported
 	}
 }
 
-// New makes a Manager. It looks at nothing before Run.
+// New returns a Manager. Call Run to start it.
 func New(cfg Config) *Manager {
 	m := &Manager{cfg: cfg.withDefaults(), operations: newOperations(), wake: notify.NewSignal(), reconstructed: make(chan struct{})}
 	m.mu.pods = map[types.UID]*podState{}

@@ -68,14 +68,14 @@ func TestMountAndUnmount(t *testing.T) {
 		if diff := cmp.Diff(w.Paths("a"), want); diff != "" {
 			t.Errorf("paths (-got +want):\n%s", diff)
 		}
-		w.mount(pod) // again, as at every sync: nothing is done
+		w.mount(pod) // repeated on every sync, and a no-op
 		w.wantSteps()
 		part, err := w.SubPath(t.Context(), podvolumes.SubPath{PodUID: "a", Container: "app", Volume: "data", Path: "x"})
 		if err != nil || part != "/pods/a/parts/data/app/0" {
 			t.Errorf("part %s, %v", part, err)
 		}
 		if _, err := w.SubPath(t.Context(), podvolumes.SubPath{PodUID: "a", Container: "app", Volume: "other", Path: "x"}); err == nil {
-			t.Error("a part of what is not mounted")
+			t.Error("a subPath of what is not mounted")
 		}
 		if err := w.unmountWithin("a", time.Minute); err != nil {
 			t.Fatal(err)
@@ -106,9 +106,9 @@ func TestPodWithoutVolumes(t *testing.T) {
 	})
 }
 
-// What the API server refuses for a moment, as the token of a pod that it does not
-// know everywhere yet, is asked for again soon, though nobody tells when.
-func TestAsksAgainSoon(t *testing.T) {
+// A transient rejection, such as of a token for a pod that the API server's caches have not seen
+// yet, is retried quickly without a trigger.
+func TestTransientRejection(t *testing.T) {
 	run(t, newDisk(), func(t *testing.T, w *world) {
 		time.AfterFunc(50*time.Millisecond, func() { w.api.setQuietly("cm", "1") })
 		if err := w.mountWithin(podOf("a", configMap("cm")), 100*time.Millisecond); err != nil {
@@ -117,7 +117,7 @@ func TestAsksAgainSoon(t *testing.T) {
 	})
 }
 
-// A pod waits for what is missing, says for what, and goes on when it is there.
+// A pod waits for a missing object, names it, and proceeds once it exists.
 func TestWaitsForObject(t *testing.T) {
 	run(t, newDisk(), func(t *testing.T, w *world) {
 		pod := podOf("a", emptyDir("data"), configMap("cm"))
@@ -158,7 +158,7 @@ func TestLiveUpdate(t *testing.T) {
 		w.mount(labelled)
 		w.wantContent("a", podvolumes.DownwardAPI, "info", "l=x")
 
-		// A ConfigMap that is deleted, or cannot be read, leaves what is there.
+		// A deleted or unreadable ConfigMap leaves the content unchanged.
 		w.api.set("cm", "")
 		w.wantContent("a", podvolumes.ConfigMap, "cm", "k=2")
 		w.mount(labelled)
@@ -172,8 +172,8 @@ func TestLiveUpdate(t *testing.T) {
 	})
 }
 
-// What was mounted before a restart stays as it is, also while the API server
-// is away; nothing is mounted twice, and what nobody wants goes when all is known.
+// Volumes mounted before a restart are left unchanged, even while the API server is down. Nothing
+// is mounted twice, and orphans are removed once all pods are known.
 func TestRestart(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
@@ -185,7 +185,7 @@ func TestRestart(t *testing.T) {
 
 		w.restart()
 		time.Sleep(time.Hour)
-		w.wantSteps() // nobody has said anything yet
+		w.wantSteps() // no request has been made yet
 		w.api.setDown(errors.New("away"))
 		w.mount(a)
 		w.wantSteps("setUp a data")
@@ -215,7 +215,7 @@ func TestUnmountAfterRestart(t *testing.T) {
 	})
 }
 
-func TestFailuresAreTriedAgain(t *testing.T) {
+func TestFailuresAreRetried(t *testing.T) {
 	d := newDisk()
 	full := errors.New("disk full")
 	run(t, d, func(t *testing.T, w *world) {
@@ -234,7 +234,7 @@ func TestFailuresAreTriedAgain(t *testing.T) {
 			}
 		}
 		if tries < 3 || tries > 10 {
-			t.Errorf("%d tries in a minute", tries)
+			t.Errorf("%d attempts in a minute", tries)
 		}
 		d.setFail("setUp data", nil)
 		if err := w.mountWithin(pod, 2*time.Minute); err != nil {
@@ -259,7 +259,8 @@ func TestFailuresAreTriedAgain(t *testing.T) {
 	})
 }
 
-// Parts that cannot be unmounted keep their volume; a pod's folder goes last.
+// A subPath that cannot be unmounted blocks its volume's teardown. The pod's directory is removed
+// last.
 func TestTearDownOrder(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
@@ -274,7 +275,7 @@ func TestTearDownOrder(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		w.wantSteps("cleanSubPaths a") // sweeping again does not try again at once
+		w.wantSteps("cleanSubPaths a") // another sweep does not bypass the backoff
 		d.setFail("cleanSubPaths", nil)
 		d.setFail("tearDown data", errors.New("busy"))
 		time.Sleep(time.Second)
@@ -285,14 +286,13 @@ func TestTearDownOrder(t *testing.T) {
 	})
 }
 
-// A mount that hangs stops its own pod: others are mounted, and its place is
-// given to them after a while.
+// A hung mount blocks only its own pod, and releases its worker slot after a while.
 func TestHangingMount(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
 		release := make(chan struct{})
 		d.hang["setUp dead"] = release
-		for i := range 2 { // as many as there are places
+		for i := range 2 { // one per worker slot
 			if err := w.mountWithin(podOf(types.UID(fmt.Sprint("dead", i)), emptyDir("dead")), time.Millisecond); err == nil {
 				t.Error("mounted")
 			}
@@ -330,8 +330,8 @@ func TestParallel(t *testing.T) {
 	})
 }
 
-// A pod that is wanted again while it is being unmounted is mounted in the end.
-func TestWantedAgain(t *testing.T) {
+// A pod that is requested again during its unmount ends up mounted.
+func TestRemountDuringUnmount(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
 		pod := podOf("a", emptyDir("data"))
@@ -351,7 +351,7 @@ func TestWantedAgain(t *testing.T) {
 	})
 }
 
-func TestSweepSparesWanted(t *testing.T) {
+func TestSweepSparesDesired(t *testing.T) {
 	d := newDisk()
 	run(t, d, func(t *testing.T, w *world) {
 		w.mount(podOf("a", emptyDir("data")))
@@ -378,8 +378,7 @@ func TestContextWithoutRun(t *testing.T) {
 	})
 }
 
-// Random pods, failures and restarts: in the end exactly the volumes of the
-// pods that are wanted are there.
+// After random requests, failures and restarts, exactly the desired pods' volumes exist.
 func TestRandom(t *testing.T) {
 	seed := testkit.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))

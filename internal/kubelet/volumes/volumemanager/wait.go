@@ -12,11 +12,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 )
 
-// WaitForMount has the volumes of a pod mounted and kept up to date from now
-// on, and returns when all are there. If ctx ends before, the error says for
-// each volume that is not there why, and matches podvolumes.ErrWaiting if an
-// API object is missing; the mounting goes on all the same, and a later call
-// returns as soon as it is done. For a pod that has its volumes it is cheap.
+// WaitForMount adds a pod to the desired state and waits until all of its volumes are mounted. If
+// ctx is done first, the error explains each missing volume, and matches podvolumes.ErrWaiting if
+// an API object is missing. Mounting continues in the background. The call is cheap for a pod whose
+// volumes are mounted.
 func (m *Manager) WaitForMount(ctx context.Context, pod *v1.Pod) error {
 	if err := m.ready(ctx); err != nil {
 		return err
@@ -24,57 +23,57 @@ func (m *Manager) WaitForMount(ctx context.Context, pod *v1.Pod) error {
 	m.mu.Lock()
 	st := m.stateLocked(pod.UID)
 	before := st.pod
-	fresh := before == nil || st.intent != wanted
-	st.pod, st.intent, st.sweep = pod, wanted, false
+	fresh := before == nil || st.intent != intentMount
+	st.pod, st.intent, st.sweep = pod, intentMount, false
 	changed := fresh || !sameContent(before, pod)
 	mounts := fresh || changed && !sameVolumes(before, pod)
 	m.mu.Unlock()
 
 	if changed {
-		m.cfg.Holder.Hold(pod) // first, so that the try finds the objects on their way
+		m.cfg.Holder.Hold(pod) // first, so that the objects are being fetched when the attempt starts
 		m.mu.Lock()
-		m.askLocked(st)
+		m.requestLocked(st)
 		if mounts {
-			st.mustReach = st.asked
+			st.mustReach = st.generation
 		}
 		m.mu.Unlock()
 	}
 	return m.wait(ctx, st, func() bool { return st.phase() == phaseMounted })
 }
 
-// Unmount has the volumes of a pod unmounted and removed, and returns when none
-// is left. If ctx ends before, it goes on all the same. The caller sees to it
-// that no container of the pod runs.
+// Unmount removes a pod from the desired state and waits until its volumes are torn down. If ctx is
+// done first, that continues in the background. The caller must ensure that none of the pod's
+// containers is running.
 func (m *Manager) Unmount(ctx context.Context, uid types.UID) error {
 	if err := m.ready(ctx); err != nil {
 		return err
 	}
 	m.mu.Lock()
 	st := m.stateLocked(uid)
-	if st.intent != unwanted {
+	if st.intent != intentUnmount {
 		m.dropLocked(st)
 	}
 	m.mu.Unlock()
 	return m.wait(ctx, st, func() bool { return st.phase() == phaseGone })
 }
 
-// dropLocked has a pod's volumes unmounted.
+// dropLocked marks a pod for unmounting.
 func (m *Manager) dropLocked(st *podState) {
-	st.intent, st.pod, st.uses, st.blocked = unwanted, nil, nil, false
-	m.askLocked(st)
+	st.intent, st.pod, st.uses, st.blocked = intentUnmount, nil, nil, false
+	m.requestLocked(st)
 }
 
-// ready waits until it is known what is on disk.
+// ready waits until the actual state has been reconstructed.
 func (m *Manager) ready(ctx context.Context) error {
 	select {
 	case <-m.reconstructed:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("find out which volumes are there: %w", context.Cause(ctx))
+		return fmt.Errorf("wait for volume reconstruction: %w", context.Cause(ctx))
 	}
 }
 
-// wait returns when done, which is called with the lock held, is true, or ctx ends.
+// wait blocks until done returns true or ctx is done. done is called with the lock held.
 func (m *Manager) wait(ctx context.Context, st *podState, done func() bool) error {
 	for {
 		m.mu.Lock()
@@ -87,60 +86,58 @@ func (m *Manager) wait(ctx context.Context, st *podState, done func() bool) erro
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return m.why(st, context.Cause(ctx))
+			return m.waitErr(st, context.Cause(ctx))
 		}
 	}
 }
 
-// why returns why a pod's volumes are not as they are wanted.
-func (m *Manager) why(st *podState, cause error) error {
+// waitErr returns why a pod's volumes have not reached their desired state.
+func (m *Manager) waitErr(st *podState, cause error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	err := podvolumes.Join(append(st.longLocked(), st.err)...)
+	err := podvolumes.Join(append(st.stuckLocked(), st.err)...)
 	if err == nil {
-		return fmt.Errorf("volume operations are under way: %w", cause)
+		return fmt.Errorf("volume operations are in progress: %w", cause)
 	}
-	return &stillWrong{err, cause}
+	return &waitError{err, cause}
 }
 
-// stillWrong is why the volumes of a pod are not there yet, when whoever waited
-// for them gave up. That there was a wait is nothing to tell a person.
-type stillWrong struct{ err, cause error }
+// waitError is returned when a wait is abandoned. It matches both the volume error and the
+// context's, but prints only the former, since the wait itself is of no interest to users.
+type waitError struct{ err, cause error }
 
-func (s *stillWrong) Error() string   { return s.err.Error() }
-func (s *stillWrong) Unwrap() []error { return []error{s.err, s.cause} }
+func (s *waitError) Error() string   { return s.err.Error() }
+func (s *waitError) Unwrap() []error { return []error{s.err, s.cause} }
 
-// Trigger has the volumes of a pod compared at once, because an object that it
-// holds has changed. It never blocks, and is nothing for a pod that is not mounted.
+// Trigger refreshes a pod's volumes now, because one of its API objects has changed. It never
+// blocks, and ignores a pod that is not in the desired state.
 func (m *Manager) Trigger(uid types.UID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if st := m.mu.pods[uid]; st != nil && st.intent == wanted {
-		m.askLocked(st)
+	if st := m.mu.pods[uid]; st != nil && st.intent == intentMount {
+		m.requestLocked(st)
 	}
 }
 
-// Problems returns which pods' volumes are not in order, wanted or not, and what
-// has been under way for long.
+// Problems returns the pods whose mount or unmount is failing, and the operations that are stuck.
 func (m *Manager) Problems() []problem.Problem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var faults []problem.Problem
+	var problems []problem.Problem
 	for _, st := range m.mu.pods {
-		for _, d := range st.underWayLocked() {
-			if time.Since(d.since) >= long {
-				faults = append(faults, problem.Problem{Object: st.object(), Message: (&longError{d}).Error(), Since: d.since})
+		for _, d := range st.inFlightLocked() {
+			if time.Since(d.since) >= stuckAfter {
+				problems = append(problems, problem.Problem{Object: st.object(), Message: (&stuckError{d}).Error(), Since: d.since})
 			}
 		}
 		if st.err != nil {
-			faults = append(faults, problem.Problem{Object: st.object(), Message: st.err.Error(), Since: st.failing})
+			problems = append(problems, problem.Problem{Object: st.object(), Message: st.err.Error(), Since: st.failing})
 		}
 	}
-	return faults
+	return problems
 }
 
-// Paths returns the path on the host of each volume of a pod that is there and
-// has files, by the pod's name for it.
+// Paths returns the host path of each mounted filesystem volume of a pod, by volume name.
 func (m *Manager) Paths(uid types.UID) map[string]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -155,8 +152,8 @@ func (m *Manager) Paths(uid types.UID) map[string]string {
 	return paths
 }
 
-// ReadOnly reports whether a pod's volume is read-only as a whole. A mount that
-// does not say so would be made writable by some runtimes.
+// ReadOnly reports whether a pod's volume is read-only as a whole. Some runtimes remount such a
+// volume writable unless the container's mount is read-only too.
 func (m *Manager) ReadOnly(uid types.UID, volume string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -164,7 +161,7 @@ func (m *Manager) ReadOnly(uid types.UID, volume string) bool {
 	return st != nil && st.volumes[st.names[volume]].readOnly
 }
 
-// Devices returns each block volume of a pod that is there, by the pod's name for it.
+// Devices returns each set-up block volume of a pod, by volume name.
 func (m *Manager) Devices(uid types.UID) map[string]podvolumes.Device {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -179,27 +176,26 @@ func (m *Manager) Devices(uid types.UID) map[string]podvolumes.Device {
 	return devices
 }
 
-// SubPath makes a part of a mounted volume a mount of its own, for one volume
-// mount of a container, and returns its path on the host. It lives until the
-// pod's volumes are unmounted. If ctx ends before, the binding goes on, and a
-// later call for the same part gets its result. The caller leaves out
-// VolumePath, ReadOnly and Content, which the manager knows.
+// SubPath bind mounts a subPath of a mounted volume for one volume mount of a container, and
+// returns its host path. The mount lasts until the pod's volumes are unmounted. If ctx is done
+// first, the binding continues and a later call for the same subPath joins it. The Manager fills in
+// spec's VolumePath, ReadOnly and Content.
 func (m *Manager) SubPath(ctx context.Context, spec podvolumes.SubPath) (string, error) {
 	m.mu.Lock()
 	st := m.mu.pods[spec.PodUID]
-	if st != nil && st.intent == wanted {
+	if st != nil && st.intent == intentMount {
 		id := st.names[spec.Volume]
 		have := st.volumes[id]
 		spec.VolumePath, spec.ReadOnly, spec.Content = have.path, have.readOnly, id.Kind.HasContent()
 	}
 	if spec.VolumePath == "" {
 		m.mu.Unlock()
-		return "", fmt.Errorf("%s: the volume is not mounted", describePart(spec))
+		return "", fmt.Errorf("%s: the volume is not mounted", describeSubPath(spec))
 	}
-	p := st.parts[spec]
+	p := st.bindings[spec]
 	if p == nil {
-		p = &part{spec: spec, since: time.Now(), done: make(chan struct{})}
-		st.parts[spec] = p
+		p = &binding{spec: spec, since: time.Now(), done: make(chan struct{})}
+		st.bindings[spec] = p
 		m.wake.Notify()
 	}
 	m.mu.Unlock()
@@ -207,6 +203,6 @@ func (m *Manager) SubPath(ctx context.Context, spec podvolumes.SubPath) (string,
 	case <-p.done:
 		return p.path, p.err
 	case <-ctx.Done():
-		return "", fmt.Errorf("%w: %w", &longError{doing{describePart(spec), p.since}}, context.Cause(ctx))
+		return "", fmt.Errorf("%w: %w", &stuckError{operation{describeSubPath(spec), p.since}}, context.Cause(ctx))
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
 )
 
-// The tests of this file have a pod work against what is done to its volume: it
-// exchanges folders for links that lead out of the volume, as fast as it can,
-// while the operation runs. However the two meet, nothing outside may change.
+// In these tests, a simulated pod swaps directories for symlinks that point out of its volume, as
+// fast as it can, while an operation runs. Nothing outside the volume may change, whatever the
+// interleaving.
 
-// rounds is how often the two meet in a test.
+// rounds is the number of races per test.
 const rounds = 200
 
-// victim is a folder outside of every volume.
+// victim is a directory outside every volume.
 type victim struct {
 	dir    string
 	before string
@@ -34,12 +34,12 @@ func newVictim(t *testing.T) victim {
 	for _, name := range []string{"f", "sub/f", "sub/deep/f"} {
 		write(t, filepath.Join(v.dir, name), "the victim's")
 	}
-	v.before = v.look(t)
+	v.before = v.snapshot(t)
 	return v
 }
 
-// look describes everything in the folder: names, owners, permissions, content.
-func (v victim) look(t *testing.T) string {
+// snapshot describes the names, owners, permissions and content in the directory.
+func (v victim) snapshot(t *testing.T) string {
 	t.Helper()
 	text := ""
 	must(t, filepath.WalkDir(v.dir, func(path string, entry os.DirEntry, err error) error {
@@ -65,13 +65,13 @@ func (v victim) look(t *testing.T) string {
 
 func (v victim) isUntouched(t *testing.T) {
 	t.Helper()
-	if now := v.look(t); now != v.before {
+	if now := v.snapshot(t); now != v.before {
 		t.Fatalf("outside of the volume there is now:\n%swas:\n%s", now, v.before)
 	}
 }
 
-// plant makes the folder "a" in a volume, with a like of the victim in it, and
-// beside it the link "l" to the victim.
+// plant creates in a volume the directory "a", which resembles the victim, and the symlink "l" to
+// the victim.
 func (v victim) plant(t *testing.T, volume string) {
 	t.Helper()
 	must(t, os.MkdirAll(filepath.Join(volume, "a/sub/deep"), 0o777))
@@ -81,8 +81,8 @@ func (v victim) plant(t *testing.T, volume string) {
 	must(t, os.Symlink(v.dir, filepath.Join(volume, "l")))
 }
 
-// attack has the pod exchange "a" and "l" in the folder volume until the
-// returned function has returned. It says how often that was done.
+// attack swaps "a" and "l" in volume until the returned function is called, which reports the
+// number of swaps.
 func attack(t *testing.T, volume string) (stop func() int) {
 	t.Helper()
 	dir, err := unix.Open(volume, unix.O_PATH|unix.O_DIRECTORY, 0)
@@ -115,7 +115,7 @@ func attack(t *testing.T, volume string) (stop func() int) {
 	return stop
 }
 
-// persist repeats what the pod may keep from success for a moment.
+// persist retries an operation that the swaps may make fail temporarily.
 func persist(t *testing.T, do func() error) {
 	t.Helper()
 	var err error
@@ -127,7 +127,7 @@ func persist(t *testing.T, do func() error) {
 	t.Fatal(err)
 }
 
-// A part of a volume is one of the volume, or none.
+// A subPath resolves inside the volume or not at all.
 func TestAttackSubPath(t *testing.T) {
 	h, out := newHost(t), newVictim(t)
 	v := volume(podvolumes.EmptyDir)
@@ -155,7 +155,7 @@ func TestAttackSubPath(t *testing.T) {
 	must(t, h.TearDown(t.Context(), uid, v.ID))
 }
 
-// A part that is not there is made in the volume, or not at all.
+// A missing subPath is created inside the volume or not at all.
 func TestAttackSubPathMade(t *testing.T) {
 	h, out := newHost(t), newVictim(t)
 	v := volume(podvolumes.EmptyDir)
@@ -167,7 +167,7 @@ func TestAttackSubPathMade(t *testing.T) {
 		if _, err := h.BindSubPath(t.Context(), s); err == nil {
 			must(t, h.CleanSubPaths(t.Context(), uid))
 		}
-		for _, name := range []string{"a", "l"} { // whichever of them the folder is now
+		for _, name := range []string{"a", "l"} { // whichever is currently the directory
 			must(t, removeTree(t.Context(), filepath.Join(path, name, "sub/new")))
 		}
 		out.isUntouched(t)
@@ -177,7 +177,7 @@ func TestAttackSubPathMade(t *testing.T) {
 	must(t, h.TearDown(t.Context(), uid, v.ID))
 }
 
-// A tear-down removes the volume's own, and links as links.
+// TearDown removes only the volume's own files, and does not follow symlinks.
 func TestAttackTearDown(t *testing.T) {
 	h, out := newHost(t), newVictim(t)
 	v := volume(podvolumes.EmptyDir)
@@ -194,7 +194,7 @@ func TestAttackTearDown(t *testing.T) {
 	}
 }
 
-// So does the removal of what is left of a pod, with all its volumes at once.
+// The same holds for RemovePod, with all of the pod's volumes.
 func TestAttackRemovePod(t *testing.T) {
 	h, out := newHost(t), newVictim(t)
 	v := volume(podvolumes.EmptyDir)
@@ -208,12 +208,12 @@ func TestAttackRemovePod(t *testing.T) {
 		stop()
 		out.isUntouched(t)
 		if exists(h.layout.Pod(uid)) {
-			t.Fatal("the pod's folder is left")
+			t.Fatal("the pod's directory is left")
 		}
 	}
 }
 
-// What is given to a group is of the volume.
+// fsGroup is applied only inside the volume.
 func TestAttackOwnership(t *testing.T) {
 	h, out := newHost(t), newVictim(t)
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
@@ -229,7 +229,7 @@ func TestAttackOwnership(t *testing.T) {
 	if _, err := fsgroup.Set(t.Context(), path, 4711, nil); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"a/f", "l/f"} { // one is the folder's
+	for _, name := range []string{"a/f", "l/f"} { // one of them is in the directory
 		if file := filepath.Join(path, name); content(t, file) == "the pod's" && !fsgroup.Owns(file, 4711) {
 			t.Errorf("%s is not given to the group", name)
 		}
@@ -237,7 +237,7 @@ func TestAttackOwnership(t *testing.T) {
 	out.isUntouched(t)
 }
 
-// The folders on which other volumes are mounted are made in the volume.
+// Mount points for nested volumes are created inside the volume.
 func TestAttackNested(t *testing.T) {
 	h, out := newHost(t), newVictim(t)
 	v := volume(podvolumes.ConfigMap)
@@ -247,7 +247,7 @@ func TestAttackNested(t *testing.T) {
 	stop := attack(t, path)
 	for i := range rounds {
 		v.Nested = []string{filepath.Join("a", strconv.Itoa(i)), filepath.Join("l/sub", strconv.Itoa(i))}
-		_, _ = h.SetUp(t.Context(), &v) // fails whenever it meets the link
+		_, _ = h.SetUp(t.Context(), &v) // fails whenever it hits the symlink
 		out.isUntouched(t)
 	}
 	t.Logf("exchanged %d times", stop())

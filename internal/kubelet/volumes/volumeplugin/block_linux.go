@@ -17,19 +17,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
-// setUpBlock links to the device of a local PersistentVolume from the pod's
-// folder, where upstream has that link. The link says that the pod may use the
-// device: as long as it is there, no filesystem of the device is mounted, under
-// whatever name.
+// setUpBlock creates upstream's symlink from the pod's directory to the device of a local
+// PersistentVolume. The symlink marks the device as in raw use: while it exists, no filesystem on
+// the device is mounted, under any name.
 func (h *Host) setUpBlock(ctx context.Context, link string, v *podvolumes.Volume) error {
 	dev, err := blockdev.Open(v.HostPath)
 	if err != nil {
 		return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
 	}
-	defer func() { _ = dev.Close() }() // nothing was written through it
+	defer func() { _ = dev.Close() }() // read-only use
 	if err := h.checkIdentity(ctx, v, dev.Path); err != nil {
 		if h.leadsToVolume(ctx, v, link) {
-			return nil // the pod keeps the right device, which it has
+			return nil // the pod's existing symlink still points at the right device
 		}
 		return err
 	}
@@ -38,18 +37,18 @@ func (h *Host) setUpBlock(ctx context.Context, link string, v *podvolumes.Volume
 	if err != nil {
 		return err
 	}
-	// A pod that has the device already may hold it alone, and share it all the same.
+	// A pod that already has the device may have opened it exclusively, and can still share it.
 	if !slices.ContainsFunc(users, func(u rawUser) bool { return u.number == dev.Number }) {
 		if err := dev.Busy(); err != nil {
 			return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
 		}
 	}
-	note := v.Name
+	marker := v.Name
 	if v.ReadOnly {
-		note += readOnlyNote
+		marker += readOnlySuffix
 	}
 	ready := h.layout.Ready(v.PodUID, v.ID)
-	if err := mark(ready, note); err != nil { // first: who finds the link knows the name
+	if err := mark(ready, marker); err != nil { // before the symlink, so that reconstruction always finds the name
 		return err
 	}
 	if err := makeDir(filepath.Dir(link)); err != nil {
@@ -65,11 +64,10 @@ func (h *Host) setUpBlock(ctx context.Context, link string, v *podvolumes.Volume
 	return os.Rename(fresh, link)
 }
 
-// readOnlyNote ends the mark of a block volume that containers may only read.
-const readOnlyNote = "\nro"
+// readOnlySuffix ends the ready marker of a read-only block volume.
+const readOnlySuffix = "\nro"
 
-// tearDownBlock takes the device from the pod. What an upstream kubelet set up
-// beside the link goes first.
+// tearDownBlock removes a pod's device symlink, after any mapping that an upstream kubelet created.
 func (h *Host) tearDownBlock(uid types.UID, id podvolumes.ID) error {
 	if err := h.Unmap(uid, id); err != nil {
 		return err
@@ -81,13 +79,12 @@ func (h *Host) tearDownBlock(uid types.UID, id podvolumes.ID) error {
 	return err
 }
 
-// Unmap undoes how an upstream kubelet holds a device for a pod: the device
-// mounted on a file below its plugins folder, and a loop device on that. Ours
-// needs neither: the number of a device in use stays with it, and a loop device
-// left behind keeps a disk busy for ever.
+// Unmap removes an upstream kubelet's mapping of a device for a pod: a bind mount of the device on
+// a file in the plugins directory, and a loop device on that file. Holdfast needs neither, since a
+// device in use retains its number, and a leaked loop device would keep the disk busy forever.
 func (h *Host) Unmap(uid types.UID, id podvolumes.ID) error {
-	folder := h.layout.DeviceMap(id)
-	point := filepath.Join(folder, string(uid))
+	dir := h.layout.DeviceMap(id)
+	point := filepath.Join(dir, string(uid))
 	if !exists(point) {
 		return nil
 	}
@@ -98,7 +95,7 @@ func (h *Host) Unmap(uid types.UID, id podvolumes.ID) error {
 	for _, file := range loops {
 		backing, err := os.ReadFile(file)
 		if err != nil || strings.TrimSuffix(string(backing), "\n") != point {
-			continue // another's, or gone meanwhile
+			continue // unrelated, or detached concurrently
 		}
 		if err := detachLoop(filepath.Join("/dev", filepath.Base(filepath.Dir(filepath.Dir(file))))); err != nil {
 			return err
@@ -110,8 +107,8 @@ func (h *Host) Unmap(uid types.UID, id podvolumes.ID) error {
 	if err := os.Remove(point); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := os.Remove(folder); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) {
-		return err // not empty: other pods have it
+	if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) {
+		return err // ENOTEMPTY means that other pods map the device
 	}
 	return nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// A raw device is a link in the pod's folder, where upstream has it; the next
-// process finds it, and taking it away touches nothing on it.
+// A raw block volume is a symlink at upstream's path. It is found after a restart, and its teardown
+// leaves the device untouched.
 func TestBlock(t *testing.T) {
 	h, device := newDiskHost(t, 1<<20)
 	byName := filepath.Join(t.TempDir(), "disk")
@@ -38,7 +38,7 @@ func TestBlock(t *testing.T) {
 		t.Errorf("found %+v, want %+v", found, want)
 	}
 
-	// A pod that has it alone gets it again, and shares it.
+	// A pod that has the device open exclusively can set it up again and share it.
 	alone, err := os.OpenFile(device, os.O_RDWR|os.O_EXCL, 0)
 	must(t, err)
 	for _, pod := range []struct {
@@ -65,7 +65,7 @@ func TestBlock(t *testing.T) {
 	}
 }
 
-// After a reboot disks may have other names: the link follows the volume's path.
+// Device names may change across a reboot, so the symlink follows the volume's path.
 func TestBlockMoves(t *testing.T) {
 	h, device := newDiskHost(t, 1<<20)
 	elsewhere := testenv.LoopDevice(t, 1<<20)
@@ -82,7 +82,7 @@ func TestBlockMoves(t *testing.T) {
 	}
 }
 
-func TestBlockRefused(t *testing.T) {
+func TestBlockRejected(t *testing.T) {
 	h := newHost(t)
 	file := filepath.Join(t.TempDir(), "file")
 	write(t, file, "data")
@@ -97,22 +97,22 @@ func TestBlockRefused(t *testing.T) {
 	}
 }
 
-// What an upstream kubelet made for a pod is found, serves on, and goes with it:
-// the device on a file of its plugins folder, and a loop device on that.
+// An upstream kubelet's mapping (a bind mount in the plugins directory and a loop device on it) is
+// found, remains usable, and is removed with the pod.
 func TestBlockOfUpstream(t *testing.T) {
 	h, device := newDiskHost(t, 1<<20)
 	id := raw("pv-1", device).ID
 	link := h.layout.Volume(uid, id)
 	must(t, makeDir(filepath.Dir(link)))
 	must(t, os.Symlink(device, link))
-	folder := string(h.layout) + "/plugins/kubernetes.io~local-volume/volumeDevices/pv-1"
-	must(t, makeDir(folder))
+	mapDir := string(h.layout) + "/plugins/kubernetes.io~local-volume/volumeDevices/pv-1"
+	must(t, makeDir(mapDir))
 	for _, pod := range []string{string(uid), string(other)} {
-		point := filepath.Join(folder, pod)
+		point := filepath.Join(mapDir, pod)
 		must(t, touch(point))
 		must(t, unix.Mount(device, point, "", unix.MS_BIND, ""))
 	}
-	lock := strings.TrimSpace(tool(t, "losetup", "--find", "--show", filepath.Join(folder, string(uid))))
+	lock := strings.TrimSpace(tool(t, "losetup", "--find", "--show", filepath.Join(mapDir, string(uid))))
 	t.Cleanup(func() { _ = detachLoop(lock) })
 
 	found, err := h.Found(t.Context())
@@ -128,14 +128,14 @@ func TestBlockOfUpstream(t *testing.T) {
 	for range 2 {
 		must(t, h.TearDown(t.Context(), uid, id))
 	}
-	if out := tool(t, "losetup", "--list", "--noheadings", "--output", "NAME,BACK-FILE"); strings.Contains(out, folder) {
+	if out := tool(t, "losetup", "--list", "--noheadings", "--output", "NAME,BACK-FILE"); strings.Contains(out, mapDir) {
 		t.Errorf("the loop device is left:\n%s", out)
 	}
-	if exists(link) || exists(filepath.Join(folder, string(uid))) || !exists(filepath.Join(folder, string(other))) {
+	if exists(link) || exists(filepath.Join(mapDir, string(uid))) || !exists(filepath.Join(mapDir, string(other))) {
 		t.Error("too little is gone, or another pod's too")
 	}
 	must(t, h.TearDown(t.Context(), other, id))
-	if left := mountsBelow(t, string(h.layout)); len(left) > 0 || exists(folder) {
+	if left := mountsBelow(t, string(h.layout)); len(left) > 0 || exists(mapDir) {
 		t.Errorf("left: %v", left)
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicdir"
 )
 
-// setUpContent writes the files of a ConfigMap, Secret, projected or downward
-// API volume; all but ConfigMaps on a tmpfs of their own, so that no secret
-// reaches a disk. Nothing is written if the tmpfs cannot be had.
+// setUpContent writes the files of a ConfigMap, Secret, projected or downward API volume. All but
+// ConfigMaps get their own tmpfs, so that no secret reaches a disk; if it cannot be mounted,
+// nothing is written.
 func (h *Host) setUpContent(dir string, v *podvolumes.Volume) error {
 	isMount, err := mounted(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -47,7 +47,7 @@ func (h *Host) setUpContent(dir string, v *podvolumes.Volume) error {
 	return err
 }
 
-// makeNested makes the folders on which other volumes are mounted.
+// makeNested creates the mount points for volumes nested in this one.
 func makeNested(dir string, nested []string) error {
 	if len(nested) == 0 {
 		return nil
@@ -59,7 +59,7 @@ func makeNested(dir string, nested []string) error {
 	var errs []error
 	for _, name := range nested {
 		if _, err := root.Stat(name); err == nil {
-			continue // a file of the content, on which a subPath is mounted
+			continue // may be one of the volume's files, on which a subPath is mounted
 		}
 		errs = append(errs, root.MkdirAll(name, 0o755))
 	}

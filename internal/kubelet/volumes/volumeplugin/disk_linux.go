@@ -22,17 +22,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
-// mountDisk has the filesystem on the device of a local PersistentVolume mounted
-// where upstream mounts it, once for all pods, and returns that folder. A blank
-// device is formatted first. The caller holds the lock of the PersistentVolume.
+// mountDisk mounts the filesystem on a local PersistentVolume's device at upstream's global mount
+// point, once for all pods, and returns the mount point. A blank device is formatted first. The
+// caller holds the PersistentVolume's lock.
 func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, error) {
 	dev, err := blockdev.Open(v.HostPath)
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = dev.Close() }() // nothing was written through it
+	defer func() { _ = dev.Close() }() // read-only use; Wipe opens its own descriptor
 	target := h.layout.Disk(v.Dir)
-	for _, point := range []string{target, h.layout.Volume(v.PodUID, v.ID)} { // the latter, if somebody unmounted the former
+	for _, point := range []string{target, h.layout.Volume(v.PodUID, v.ID)} { // the pod's mount suffices if the global one was unmounted externally
 		on, err := deviceOn(point)
 		switch {
 		case err != nil:
@@ -41,7 +41,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 		case on.Source == dev.Path || unix.Mkdev(uint32(on.Major), uint32(on.Minor)) == dev.Number:
 			return point, h.forgetFormatting(v.Dir)
 		default:
-			return "", fmt.Errorf("%s is mounted on %s, and not %s: unmount it", on.Source, point, dev.Path)
+			return "", fmt.Errorf("%s is mounted on %s instead of %s: unmount it", on.Source, point, dev.Path)
 		}
 	}
 
@@ -50,7 +50,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 	case err != nil:
 		return "", err
 	case len(users) > 0:
-		return "", fmt.Errorf("%s is in use as a raw device by the pod with UID %s: no filesystem of it can be mounted meanwhile", dev.Path, users[0].pod)
+		return "", fmt.Errorf("%s is in use as a raw device by the pod with UID %s: cannot mount its filesystem", dev.Path, users[0].pod)
 	}
 	if err := dev.Busy(); err != nil {
 		return "", err
@@ -59,11 +59,11 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 	if err != nil {
 		return "", err
 	}
-	ours, err := h.formatting(v.Dir, dev)
+	interrupted, err := h.formatting(v.Dir, dev)
 	if err != nil {
 		return "", err
 	}
-	plan, err := planDisk(content, disk{fsType: v.FSType, readOnly: v.ReadOnly || dev.ReadOnly || slices.Contains(v.MountOptions, "ro"), ours: ours})
+	plan, err := planDisk(content, disk{fsType: v.FSType, readOnly: v.ReadOnly || dev.ReadOnly || slices.Contains(v.MountOptions, "ro"), interrupted: interrupted})
 	if err != nil {
 		return "", fmt.Errorf("%s %w", dev.Path, err)
 	}
@@ -79,7 +79,7 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 				return "", err
 			}
 		}
-		h.log.Info("formatting a device that is blank", "volume", v.Dir, "path", dev.Path, "bytes", dev.Size)
+		h.log.Info("formatting blank device", "volume", v.Dir, "path", dev.Path, "bytes", dev.Size)
 	}
 	if err := makeDir(target); err != nil {
 		return "", err
@@ -94,41 +94,41 @@ func (h *Host) mountDisk(ctx context.Context, v *podvolumes.Volume) (string, err
 	return target, h.forgetFormatting(v.Dir)
 }
 
-// A disk is what is wanted of a device, and what is known of it besides its content.
+// A disk holds the inputs of planDisk other than the device's content.
 type disk struct {
-	fsType   string // that the PersistentVolume names; empty: any
-	readOnly bool   // nothing may be written to it
-	ours     bool   // it was blank when an earlier try began to format it
+	fsType      string // from the PersistentVolume; empty means any
+	readOnly    bool   // the device must not be written
+	interrupted bool   // an earlier attempt found it blank and began to format it
 }
 
-// A diskPlan is what is done to a device.
+// A diskPlan says how to prepare a device.
 type diskPlan struct {
-	fsType string // to mount it as
+	fsType string // for mkfs and mount
 	format bool
-	wipe   bool // before, because a format of ours was cut short
+	wipe   bool // wipe first, because an earlier format was interrupted
 }
 
-const defaultFSType = "ext4" // upstream's
+const defaultFSType = "ext4" // as upstream
 
-// planDisk decides what becomes of a device. Nothing is written over what it
-// holds, but for what an earlier try of ours left half-made.
+// planDisk decides how to prepare a device. It never overwrites data, except the remains of
+// Holdfast's own interrupted format.
 func planDisk(content blockdev.Content, d disk) (diskPlan, error) {
 	have := content.Filesystem()
 	switch {
 	case strings.Trim(d.fsType, "abcdefghijklmnopqrstuvwxyz0123456789_-") != "":
-		return diskPlan{}, fmt.Errorf("cannot have the filesystem %q: spec.local.fsType is no name of one", d.fsType)
+		return diskPlan{}, fmt.Errorf("cannot have the filesystem %q: spec.local.fsType is not a valid filesystem type", d.fsType)
 	case have != "" && (d.fsType == "" || d.fsType == have):
 		return diskPlan{fsType: have}, nil
 	case have != "" || len(content.Names) > 0 && !content.Unfinished:
-		want := "a blank device or a filesystem is wanted"
+		want := "a blank device or a filesystem is required"
 		if d.fsType != "" {
 			want = fmt.Sprintf("spec.local.fsType is %s", d.fsType)
 		}
-		return diskPlan{}, fmt.Errorf("holds %s, and %s: it is not touched; if its data is not wanted, erase it with blkdiscard --zeroout, or zero its first and last MiB", content, want)
-	case !content.Blank() && !d.ours:
-		return diskPlan{}, fmt.Errorf("holds %s, and is formatted only if it is blank: it is not touched; if its data is not wanted, erase it with blkdiscard --zeroout, or zero its first and last MiB", content)
+		return diskPlan{}, fmt.Errorf("holds %s, but %s: leaving it untouched; to discard its data, erase it with blkdiscard --zeroout, or zero its first and last MiB", content, want)
+	case !content.Blank() && !d.interrupted:
+		return diskPlan{}, fmt.Errorf("holds %s, but only a blank device is formatted: leaving it untouched; to discard its data, erase it with blkdiscard --zeroout, or zero its first and last MiB", content)
 	case d.readOnly:
-		return diskPlan{}, fmt.Errorf("has no filesystem and is to be read only, so that none can be made")
+		return diskPlan{}, fmt.Errorf("has no filesystem and is read-only, so it cannot be formatted")
 	}
 	plan := diskPlan{fsType: d.fsType, format: true, wipe: !content.Blank()}
 	if plan.fsType == "" {
@@ -137,21 +137,21 @@ func planDisk(content blockdev.Content, d disk) (diskPlan, error) {
 	return plan, nil
 }
 
-// canFormat returns an error if the machine has no program that makes such a filesystem.
+// canFormat returns an error if the host has no mkfs for fsType.
 func canFormat(fsType string) error {
-	program := "mkfs." + fsType
-	if _, err := exec.LookPath(program); err != nil {
-		return fmt.Errorf("%s, which would make the filesystem, cannot be run: install it, or name another one in spec.local.fsType, such as %s: %w", program, defaultFSType, err)
+	mkfs := "mkfs." + fsType
+	if _, err := exec.LookPath(mkfs); err != nil {
+		return fmt.Errorf("cannot run %s to format it: install it, or choose another filesystem in spec.local.fsType, such as %s: %w", mkfs, defaultFSType, err)
 	}
 	return nil
 }
 
-// formatAndMount checks the filesystem or makes it, and mounts it.
+// formatAndMount checks or creates the filesystem, and mounts it.
 func (h *Host) formatAndMount(ctx context.Context, device, target string, plan diskPlan, options []string) error {
 	run := utilexec.New()
 	safe := mount.NewSafeFormatAndMount(h.mounter, commands{run, func(name string, args ...string) utilexec.Cmd {
-		// It formats where blkid says that there is nothing, and blkid says so also of
-		// a superblock that is damaged or cannot be read now.
+		// mount-utils formats whenever blkid finds nothing, which includes a corrupt or temporarily
+		// unreadable superblock. Only the plan may decide to format.
 		if strings.HasPrefix(name, "mkfs.") && !plan.format {
 			name, args = "false", nil
 		}
@@ -166,17 +166,17 @@ func (h *Host) formatAndMount(ctx context.Context, device, target string, plan d
 	err = errors.New(oneLine(err.Error()))
 	switch {
 	case why.Type == mount.FormatFailed && !plan.format:
-		return fmt.Errorf("the %s on %s is damaged so that blkid does not know it any more: mend it with %s", plan.fsType, device, repair(plan.fsType, device))
+		return fmt.Errorf("the %s on %s is damaged and blkid does not recognize it: repair it with %s", plan.fsType, device, repair(plan.fsType, device))
 	case why.Type == mount.HasFilesystemErrors:
-		return fmt.Errorf("the %s on %s is damaged, and its check did not mend it by itself: mend it with %s (%w)", plan.fsType, device, repair(plan.fsType, device), err)
+		return fmt.Errorf("the %s on %s is damaged, and the automatic check could not fix it: repair it with %s (%w)", plan.fsType, device, repair(plan.fsType, device), err)
 	case plan.format:
-		return fmt.Errorf("make a filesystem %s on %s and mount it: %w", plan.fsType, device, err)
+		return fmt.Errorf("create a filesystem of type %s on %s and mount it: %w", plan.fsType, device, err)
 	}
-	return fmt.Errorf("mount the %s on %s (if it is damaged, mend it with %s): %w", plan.fsType, device, repair(plan.fsType, device), err)
+	return fmt.Errorf("mount the %s on %s (if it is damaged, repair it with %s): %w", plan.fsType, device, repair(plan.fsType, device), err)
 }
 
-// oneLine makes what a program printed fit for an event, and leaves out how it was
-// called, where mount-utils says that.
+// oneLine flattens a command's output for an event, dropping the command line that mount-utils
+// prepends.
 func oneLine(text string) string {
 	if _, output, ok := strings.Cut(text, "\nOutput: "); ok {
 		text = output
@@ -194,7 +194,7 @@ func repair(fsType, device string) string {
 	return "fsck." + fsType + " " + device
 }
 
-// commands runs programs for mount-utils.
+// commands lets a function intercept the commands that mount-utils runs.
 type commands struct {
 	utilexec.Interface
 	command func(name string, args ...string) utilexec.Cmd
@@ -202,8 +202,7 @@ type commands struct {
 
 func (c commands) Command(name string, args ...string) utilexec.Cmd { return c.command(name, args...) }
 
-// releaseDisk unmounts the device of a local PersistentVolume when no pod has it
-// any more. It is nil if there is none.
+// releaseDisk removes a local PersistentVolume's global mount, if there is one and no pod uses it.
 func (h *Host) releaseDisk(ctx context.Context, pv string) error {
 	defer h.locks.lock(volumeKey(pv))()
 	target := h.layout.Disk(pv)
@@ -217,14 +216,14 @@ func (h *Host) releaseDisk(ctx context.Context, pv string) error {
 			return err
 		}
 	}
-	// What a pod mounted in its volume is in this mount of the same disk, too.
-	if err := h.freeing(ctx, target, func() error { return unmount(target) }); err != nil {
+	// Mounts that a pod created in its volume have propagated to this mount too.
+	if err := h.retryAfterDetach(ctx, target, func() error { return unmount(target) }); err != nil {
 		return err
 	}
-	return os.Remove(target) // it was a mount point and is empty
+	return os.Remove(target) // an empty former mount point
 }
 
-// deviceOn returns what is mounted on a path; nil if nothing is.
+// deviceOn returns the topmost mount on path, or nil if there is none.
 func deviceOn(path string) (*mount.MountInfo, error) {
 	isMount, err := mounted(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !isMount {
@@ -237,15 +236,15 @@ func deviceOn(path string) (*mount.MountInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, info := range slices.Backward(infos) { // the last one lies on top
+	for _, info := range slices.Backward(infos) { // the last entry is on top
 		if info.MountPoint == path {
 			return &info, nil
 		}
 	}
-	return nil, fmt.Errorf("%s is mounted and not in the kernel's list", path)
+	return nil, fmt.Errorf("%s is mounted but missing from the mount table", path)
 }
 
-// formatMark is the file that says that a device was blank and is being formatted.
+// formatMark is the marker file that proves that a device was blank when formatting began.
 type formatMark struct {
 	Version int               `json:"version"`
 	Device  blockdev.Identity `json:"device"`
@@ -253,7 +252,7 @@ type formatMark struct {
 
 const formatMarkVersion = 1
 
-// formatting reports whether an earlier try began to format the device.
+// formatting reports whether an earlier attempt began to format the device.
 func (h *Host) formatting(pv string, dev *blockdev.Device) (bool, error) {
 	data, err := os.ReadFile(h.layout.Formatting(pv))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -264,13 +263,12 @@ func (h *Host) formatting(pv string, dev *blockdev.Device) (bool, error) {
 	}
 	var mark formatMark
 	if err := json.Unmarshal(data, &mark); err != nil || mark.Version != formatMarkVersion {
-		return false, nil // not ours, or not whole: it proves nothing
+		return false, nil // a foreign or truncated marker proves nothing
 	}
 	return mark.Device.Same(dev.Identity()), nil
 }
 
-// beginFormatting notes, so that it survives a power cut, that the device was
-// blank, or was so when an earlier try began.
+// beginFormatting durably records that the device was blank, now or at an earlier attempt.
 func (h *Host) beginFormatting(pv string, dev *blockdev.Device) error {
 	data, err := json.Marshal(formatMark{formatMarkVersion, dev.Identity()})
 	if err != nil {
@@ -291,21 +289,21 @@ func (h *Host) forgetFormatting(pv string) error {
 	return err
 }
 
-// volumeKey and deviceKey name what is locked: the first before the second.
+// volumeKey returns the lock key of a PersistentVolume. It is locked before any deviceKey.
 func volumeKey(pv string) string { return "volume " + pv }
 
-// deviceKey is that of the whole disk, because a partition is a part of it.
+// deviceKey returns the lock key of a device's whole disk, which its partitions share.
 func deviceKey(number uint64) string { return fmt.Sprint("device ", blockdev.Whole(number)) }
 
-// A rawUser is a pod that has a device raw.
+// A rawUser is a pod that uses a device as a raw block volume.
 type rawUser struct {
 	pod    types.UID
 	number uint64
 }
 
-// rawUsers returns the pods that have a device raw, or one that it overlaps.
+// rawUsers returns the pods that use the device, or an overlapping one, as a raw block volume.
 func (h *Host) rawUsers(number uint64) ([]rawUser, error) {
-	pods, err := folders(h.layout.Pods())
+	pods, err := subdirs(h.layout.Pods())
 	if err != nil {
 		return nil, err
 	}
@@ -313,12 +311,12 @@ func (h *Host) rawUsers(number uint64) ([]rawUser, error) {
 	for _, pod := range pods {
 		blocks, err := h.foundIn(types.UID(pod), h.layout.VolumeDevices(types.UID(pod)), true)
 		if err != nil {
-			return nil, fmt.Errorf("find out who has the device raw: %w", err)
+			return nil, fmt.Errorf("find raw users of the device: %w", err)
 		}
 		for _, block := range blocks {
 			var stat unix.Stat_t
 			if err := unix.Stat(block.Path, &stat); errors.Is(err, unix.ENOENT) {
-				continue // the device is gone, and the number with it
+				continue // the device has disappeared, and its number with it
 			} else if err != nil {
 				return nil, &fs.PathError{Op: "stat", Path: block.Path, Err: err}
 			}

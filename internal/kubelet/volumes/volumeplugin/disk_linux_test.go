@@ -18,7 +18,7 @@ import (
 
 const other types.UID = "66666666-7777-8888-9999-000000000000"
 
-// onDisk is the volume of a local PersistentVolume on a device.
+// onDisk returns the volume of a local PersistentVolume on a device.
 func onDisk(pv, device string) podvolumes.Volume {
 	return podvolumes.Volume{ID: podvolumes.ID{Kind: podvolumes.Local, Dir: pv}, Name: "data", HostPath: device}
 }
@@ -44,7 +44,7 @@ func tool(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// newDiskHost returns a Host whose mounts are gone before its devices are.
+// newDiskHost returns a Host whose mounts are cleaned up before its devices.
 func newDiskHost(t *testing.T, size int64) (h *Host, device string) {
 	t.Helper()
 	device = testenv.LoopDevice(t, size)
@@ -61,8 +61,8 @@ func fsOn(t *testing.T, device string) string {
 	return content.String()
 }
 
-// A blank device is formatted once, serves every pod of its claim, keeps its
-// data, and is mounted nowhere when the last pod has gone.
+// A blank device is formatted once, shared by all pods of its claim, retains its data, and is
+// unmounted after the last pod.
 func TestDisk(t *testing.T) {
 	for _, fsType := range []string{"", "ext3", "ext4", "xfs", "btrfs"} {
 		t.Run("fsType "+fsType, func(t *testing.T) {
@@ -86,7 +86,7 @@ func TestDisk(t *testing.T) {
 				t.Errorf("mounted: %+v", on)
 			}
 
-			// Another pod, of another process, that only reads.
+			// A second, read-only pod, after a restart.
 			again := New(Config{Dir: string(h.layout), Log: h.log})
 			reader := v
 			reader.ReadOnly = true
@@ -140,22 +140,22 @@ func TestPlanDisk(t *testing.T) {
 	}{
 		{"blank", blank, disk{}, diskPlan{fsType: "ext4", format: true}, ""},
 		{"blank, named", blank, disk{fsType: "xfs"}, diskPlan{fsType: "xfs", format: true}, ""},
-		{"blank, to be read", blank, disk{readOnly: true}, diskPlan{}, "to be read only"},
+		{"blank, to be read", blank, disk{readOnly: true}, diskPlan{}, "is read-only"},
 		{"as named", named("xfs"), disk{fsType: "xfs"}, diskPlan{fsType: "xfs"}, ""},
 		{"none named", named("btrfs"), disk{}, diskPlan{fsType: "btrfs"}, ""},
 		{"to be read", named("ext4"), disk{readOnly: true}, diskPlan{fsType: "ext4"}, ""},
-		{"another filesystem", named("xfs"), disk{fsType: "ext4"}, diskPlan{}, "holds xfs, and spec.local.fsType is ext4"},
-		{"another filesystem, and our mark", named("xfs"), disk{fsType: "ext4", ours: true}, diskPlan{}, "holds xfs"},
+		{"another filesystem", named("xfs"), disk{fsType: "ext4"}, diskPlan{}, "holds xfs, but spec.local.fsType is ext4"},
+		{"another filesystem, and our mark", named("xfs"), disk{fsType: "ext4", interrupted: true}, diskPlan{}, "holds xfs"},
 		{"no filesystem", named("crypto_LUKS"), disk{}, diskPlan{}, "holds crypto_LUKS"},
-		{"no filesystem, and our mark", named("LVM2_member"), disk{ours: true}, diskPlan{}, "holds LVM2_member"},
+		{"no filesystem, and our mark", named("LVM2_member"), disk{interrupted: true}, diskPlan{}, "holds LVM2_member"},
 		{"two", named("ext4", "linux_raid_member"), disk{fsType: "ext4"}, diskPlan{}, "holds ext4 and linux_raid_member"},
 		{"unknown data", unknown, disk{}, diskPlan{}, "data of an unknown kind"},
-		{"half made by us", unknown, disk{ours: true}, diskPlan{fsType: "ext4", format: true, wipe: true}, ""},
-		{"not begun by us", blank, disk{ours: true}, diskPlan{fsType: "ext4", format: true}, ""},
-		{"half made by us, finished", named("ext4"), disk{ours: true}, diskPlan{fsType: "ext4"}, ""},
-		{"half-made xfs by somebody", halfXFS, disk{fsType: "xfs"}, diskPlan{}, "a half-made xfs"},
-		{"half-made xfs by us", halfXFS, disk{fsType: "xfs", ours: true}, diskPlan{fsType: "xfs", format: true, wipe: true}, ""},
-		{"half made by us, to be read", unknown, disk{ours: true, readOnly: true}, diskPlan{}, "to be read only"},
+		{"half made by us", unknown, disk{interrupted: true}, diskPlan{fsType: "ext4", format: true, wipe: true}, ""},
+		{"not begun by us", blank, disk{interrupted: true}, diskPlan{fsType: "ext4", format: true}, ""},
+		{"half made by us, finished", named("ext4"), disk{interrupted: true}, diskPlan{fsType: "ext4"}, ""},
+		{"half-made xfs by another tool", halfXFS, disk{fsType: "xfs"}, diskPlan{}, "a half-made xfs"},
+		{"half-made xfs by us", halfXFS, disk{fsType: "xfs", interrupted: true}, diskPlan{fsType: "xfs", format: true, wipe: true}, ""},
+		{"half made by us, to be read", unknown, disk{interrupted: true, readOnly: true}, diskPlan{}, "is read-only"},
 		{"no name of a filesystem", blank, disk{fsType: "ext4/../../evil"}, diskPlan{}, "spec.local.fsType"},
 	}
 	for _, tt := range tests {
@@ -171,8 +171,8 @@ func TestPlanDisk(t *testing.T) {
 	}
 }
 
-// Whatever is on a device that is refused stays as it is.
-func TestDiskRefused(t *testing.T) {
+// A rejected device is left unmodified.
+func TestDiskRejected(t *testing.T) {
 	h, device := newDiskHost(t, 32<<20)
 	file, err := os.OpenFile(device, os.O_RDWR, 0)
 	must(t, err)
@@ -205,7 +205,7 @@ func TestDiskRefused(t *testing.T) {
 		put(tt.text, tt.offset)
 		before := image()
 		_, err := setUpFor(t, h, uid, onDisk("pv-1", device))
-		if err == nil || !strings.Contains(err.Error(), device+" holds "+tt.want) || !strings.Contains(err.Error(), "it is not touched") {
+		if err == nil || !strings.Contains(err.Error(), device+" holds "+tt.want) || !strings.Contains(err.Error(), "leaving it untouched") {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 		if image() != before {
@@ -217,12 +217,12 @@ func TestDiskRefused(t *testing.T) {
 
 	v := onDisk("pv-1", device)
 	v.FSType = "ext5"
-	if _, err := setUpFor(t, h, uid, v); err == nil || !strings.Contains(err.Error(), device+" is blank: mkfs.ext5, which would make the filesystem, cannot be run: install it, or name another one in spec.local.fsType") {
+	if _, err := setUpFor(t, h, uid, v); err == nil || !strings.Contains(err.Error(), device+" is blank: cannot run mkfs.ext5 to format it: install it, or choose another filesystem in spec.local.fsType") {
 		t.Errorf("a filesystem that nothing can make: %v", err)
 	}
 	tool(t, "mkfs.ext3", "-q", device)
 	v.FSType = "ext4"
-	if _, err := setUpFor(t, h, uid, v); err == nil || !strings.Contains(err.Error(), "holds ext3, and spec.local.fsType is ext4") {
+	if _, err := setUpFor(t, h, uid, v); err == nil || !strings.Contains(err.Error(), "holds ext3, but spec.local.fsType is ext4") {
 		t.Errorf("another filesystem: %v", err)
 	}
 	if got := fsOn(t, device); got != "ext3" {
@@ -239,8 +239,8 @@ func TestDiskRefused(t *testing.T) {
 	}
 }
 
-// A device that somebody uses is not mounted, checked or formatted, whatever is
-// on it: by another mount, alone by a program, or raw by a pod under another name.
+// A device in use is never mounted, checked or formatted, whether it is mounted elsewhere, opened
+// exclusively, or used raw by a pod under another name.
 func TestDiskInUse(t *testing.T) {
 	h, device := newDiskHost(t, 32<<20)
 	link := filepath.Join(t.TempDir(), "by-another-name")
@@ -284,8 +284,7 @@ func TestDiskInUse(t *testing.T) {
 	must(t, err)
 }
 
-// halfMade leaves a device as a format that was killed does: most of a
-// filesystem, and no superblock at its start.
+// halfMade simulates a killed mkfs: most of a filesystem, but no primary superblock.
 func halfMade(t *testing.T, device string) {
 	t.Helper()
 	tool(t, "mkfs.ext4", "-q", device)
@@ -297,8 +296,8 @@ func halfMade(t *testing.T, device string) {
 	must(t, file.Close())
 }
 
-// What a format left that was killed is formatted anew if a mark of ours proves
-// that the device was blank before, and is refused otherwise.
+// An interrupted format is redone if Holdfast's marker proves that the device was blank, and is
+// rejected otherwise.
 func TestDiskHalfMade(t *testing.T) {
 	h, device := newDiskHost(t, 32<<20)
 	halfMade(t, device)
@@ -334,7 +333,7 @@ func TestDiskHalfMade(t *testing.T) {
 	}
 }
 
-// A damaged filesystem is never formatted over, and the message says what to do.
+// A corrupt filesystem is never reformatted, and the error says how to repair it.
 func TestDiskBroken(t *testing.T) {
 	damage := func(offset int64, size int) func(*testing.T, string) {
 		return func(t *testing.T, device string) {
@@ -352,12 +351,12 @@ func TestDiskBroken(t *testing.T) {
 		damage       func(*testing.T, string)
 		want         string
 	}{
-		{"superblock, so that its checksum is wrong", "ext4", damage(1024+0x200, 8), "if it is damaged, mend it with fsck.ext4 "},
-		{"what the check cannot mend alone", "ext4", func(t *testing.T, device string) {
-			tool(t, "debugfs", "-w", "-R", "clri <2>", device) // the top folder
+		{"superblock, so that its checksum is wrong", "ext4", damage(1024+0x200, 8), "if it is damaged, repair it with fsck.ext4 "},
+		{"beyond automatic repair", "ext4", func(t *testing.T, device string) {
+			tool(t, "debugfs", "-w", "-R", "clri <2>", device) // the root directory
 			tool(t, "debugfs", "-w", "-R", "set_super_value state 0", device)
-		}, "its check did not mend it by itself: mend it with fsck.ext4 "},
-		{"superblock, so that blkid says that there is nothing", "xfs", damage(64, 32), "blkid does not know it any more: mend it with xfs_repair "},
+		}, "the automatic check could not fix it: repair it with fsck.ext4 "},
+		{"superblock, so that blkid says that there is nothing", "xfs", damage(64, 32), "blkid does not recognize it: repair it with xfs_repair "},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -382,8 +381,8 @@ func TestDiskBroken(t *testing.T) {
 	}
 }
 
-// Wherever the agent dies, the next one ends with the volume mounted, or with
-// nothing left, and the data is there.
+// After a crash at any step, the volume can be mounted or completely torn down, and its data
+// survives.
 func TestDiskDiesBetweenSteps(t *testing.T) {
 	identify := func(t *testing.T, h *Host, device string) {
 		t.Helper()
@@ -409,7 +408,7 @@ func TestDiskDiesBetweenSteps(t *testing.T) {
 		"marked":               identify,
 		"marked and half made": func(t *testing.T, h *Host, device string) { halfMade(t, device); identify(t, h, device) },
 		"marked and made":      func(t *testing.T, h *Host, device string) { tool(t, "mkfs.ext4", "-q", device); identify(t, h, device) },
-		"made, folder": func(t *testing.T, h *Host, device string) {
+		"made, directory": func(t *testing.T, h *Host, device string) {
 			tool(t, "mkfs.ext4", "-q", device)
 			must(t, makeDir(h.layout.Disk("pv-1")))
 		},
@@ -438,7 +437,7 @@ func TestDiskDiesBetweenSteps(t *testing.T) {
 			mountGlobal(t, h, device)
 			must(t, unmount(bound(t, h)))
 		},
-		"torn down up to the folders": func(t *testing.T, h *Host, device string) {
+		"torn down up to the directorys": func(t *testing.T, h *Host, device string) {
 			tool(t, "mkfs.ext4", "-q", device)
 			mountGlobal(t, h, device)
 			must(t, unmount(bound(t, h)))

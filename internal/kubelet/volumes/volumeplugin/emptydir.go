@@ -12,10 +12,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// setUpEmptyDir makes an empty folder, on disk, in memory or on huge pages. A
-// mark in the pod's folder says that it was made: from then on its permissions
-// are the pod's business. After a reboot the mark is there and the memory is
-// not: the volume starts anew, as upstream's does.
+// setUpEmptyDir creates an emptyDir on disk, tmpfs or hugetlbfs. Once the ready marker exists, the
+// pod controls the permissions. After a reboot a memory-backed volume has its marker but no mount,
+// and starts empty again, as upstream.
 func (h *Host) setUpEmptyDir(ctx context.Context, dir string, v *podvolumes.Volume) error {
 	ready := h.layout.Ready(v.PodUID, v.ID)
 	isMount, err := mounted(dir)
@@ -34,7 +33,7 @@ func (h *Host) setUpEmptyDir(ctx context.Context, dir string, v *podvolumes.Volu
 	}
 	mode := fs.FileMode(0o777)
 	if inMemory {
-		mode |= fs.ModeSticky // what the kernel gives a tmpfs, and upstream leaves
+		mode |= fs.ModeSticky // the kernel's default for tmpfs, which upstream preserves
 	}
 	if !isMount {
 		if err := mountMemory(dir, v); err != nil {
@@ -58,7 +57,7 @@ func (h *Host) setUpEmptyDir(ctx context.Context, dir string, v *podvolumes.Volu
 	return mark(ready, "")
 }
 
-// mountMemory mounts what an emptyDir lies in, if that is not the disk.
+// mountMemory mounts the tmpfs or hugetlbfs of an emptyDir that is not on disk.
 func mountMemory(dir string, v *podvolumes.Volume) error {
 	switch {
 	case v.PageSize > 0:
@@ -69,7 +68,7 @@ func mountMemory(dir string, v *podvolumes.Volume) error {
 	return nil
 }
 
-// fileMode translates permission bits as chmod(2) has them.
+// fileMode converts chmod(2) permission bits to an fs.FileMode.
 func fileMode(bits uint32) fs.FileMode {
 	mode := fs.FileMode(bits & 0o777)
 	for bit, flag := range map[uint32]fs.FileMode{0o4000: fs.ModeSetuid, 0o2000: fs.ModeSetgid, 0o1000: fs.ModeSticky} {
@@ -85,8 +84,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// mark makes a file that holds text. It does not wait for the disk: after a
-// power cut the mark may be missing or empty, and the volume is set up once more.
+// mark writes a marker file without syncing it. After a power failure the marker may be missing or
+// empty, and the volume is set up again.
 func mark(path, text string) error {
 	if err := makeDir(filepath.Dir(path)); err != nil {
 		return err

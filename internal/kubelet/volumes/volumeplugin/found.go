@@ -15,14 +15,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicdir"
 )
 
-// Pods returns the UIDs of the pods that have a folder.
+// Pods returns the UIDs of the pods that have a directory.
 func (h *Host) Pods(ctx context.Context) ([]types.UID, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	names, err := folders(h.layout.Pods())
+	names, err := subdirs(h.layout.Pods())
 	if err != nil {
-		return nil, fmt.Errorf("list the pods' folders: %w", err)
+		return nil, fmt.Errorf("list pod directories: %w", err)
 	}
 	uids := make([]types.UID, 0, len(names))
 	for _, name := range names {
@@ -31,9 +31,8 @@ func (h *Host) Pods(ctx context.Context) ([]types.UID, error) {
 	return uids, nil
 }
 
-// Found returns every volume that is on this machine, whole or in part, as a
-// process that ended left it. It lists names and asks for no attribute of what
-// is mounted on a folder that may hang.
+// Found returns every complete or partial volume on disk, for reconstruction after a restart. It
+// lists directories and never stats a mount that may hang.
 func (h *Host) Found(ctx context.Context) ([]podvolumes.Found, error) {
 	uids, err := h.Pods(ctx)
 	if err != nil {
@@ -58,19 +57,19 @@ func (h *Host) foundOf(uid types.UID) ([]podvolumes.Found, error) {
 	return append(volumes, devices...), errors.Join(err, deviceErr)
 }
 
-// foundIn returns what is in a folder of a pod that has a folder for every kind.
+// foundIn returns a pod's volumes below top, which has one subdirectory per volume kind.
 func (h *Host) foundIn(uid types.UID, top string, block bool) ([]podvolumes.Found, error) {
-	kinds, err := folders(top)
+	kinds, err := subdirs(top)
 	if err != nil {
 		return nil, err
 	}
-	within := folders
+	listNames := subdirs
 	if block {
-		within = entries // links and files on which a device is mounted
+		listNames = entries // symlinks, and files with a device mounted on them
 	}
 	var found []podvolumes.Found
 	for _, kind := range kinds {
-		names, err := within(filepath.Join(top, kind))
+		names, err := listNames(filepath.Join(top, kind))
 		if err != nil {
 			return found, err
 		}
@@ -81,8 +80,8 @@ func (h *Host) foundIn(uid types.UID, top string, block bool) ([]podvolumes.Foun
 				f.PV = name
 			}
 			if id.Kind == podvolumes.Local || id.Kind == podvolumes.NFS {
-				mark, _ := os.ReadFile(h.layout.Ready(uid, id)) // none: a set-up that was cut short
-				f.Name, f.ReadOnly = strings.CutSuffix(string(mark), readOnlyNote)
+				mark, _ := os.ReadFile(h.layout.Ready(uid, id)) // missing after an interrupted setup
+				f.Name, f.ReadOnly = strings.CutSuffix(string(mark), readOnlySuffix)
 			}
 			f.Complete = f.Name != "" && h.complete(uid, id)
 			found = append(found, f)
@@ -91,9 +90,8 @@ func (h *Host) foundIn(uid types.UID, top string, block bool) ([]podvolumes.Foun
 	return found, nil
 }
 
-// complete reports whether a content volume holds all of some content, and
-// whether a local PersistentVolume is mounted, so that the pod can go on with
-// it whether or not its objects can be had now.
+// complete reports whether a pod can use a volume without its API objects: a content volume must
+// hold published content, and a PersistentVolume must be mounted or linked.
 func (h *Host) complete(uid types.UID, id podvolumes.ID) bool {
 	dir := h.layout.Volume(uid, id)
 	if id.Block {
@@ -101,7 +99,7 @@ func (h *Host) complete(uid types.UID, id podvolumes.ID) bool {
 		return err == nil && info.Mode().Type() == fs.ModeDevice
 	}
 	if id.Kind == podvolumes.NFS {
-		isMount, err := mountedWithoutAsking(dir)
+		isMount, err := inMountTable(dir)
 		return err == nil && isMount
 	}
 	if id.Kind.InMemory() || id.Kind == podvolumes.Local {
@@ -112,22 +110,22 @@ func (h *Host) complete(uid types.UID, id podvolumes.ID) bool {
 	return id.Kind == podvolumes.Local || id.Kind.HasContent() && atomicdir.Complete(dir)
 }
 
-// folders returns the names of the folders in dir; none if dir is not there.
-func folders(dir string) ([]string, error) { return list(dir, os.DirEntry.IsDir) }
+// subdirs returns the names of the directories in dir, or none if dir does not exist.
+func subdirs(dir string) ([]string, error) { return list(dir, os.DirEntry.IsDir) }
 
-// entries returns the names of all that is in dir; none if dir is not there.
+// entries returns the names of all entries in dir, or none if dir does not exist.
 func entries(dir string) ([]string, error) {
 	return list(dir, func(os.DirEntry) bool { return true })
 }
 
-func list(dir string, take func(os.DirEntry) bool) ([]string, error) {
+func list(dir string, include func(os.DirEntry) bool) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	var names []string
 	for _, entry := range entries {
-		if take(entry) {
+		if include(entry) {
 			names = append(names, entry.Name())
 		}
 	}

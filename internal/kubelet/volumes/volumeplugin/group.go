@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
 )
 
-// SetGroup gives the files at path to the volume's group, unless its policy is to
-// look at the top alone and that has been given to it.
+// SetGroup applies the volume's fsGroup to the tree at path, unless the policy is OnRootMismatch
+// and the root already matches.
 func (h *Host) SetGroup(ctx context.Context, path string, v *podvolumes.Volume) error {
 	if v.FSPolicy == v1.FSGroupChangeOnRootMismatch && fsgroup.Has(path, *v.FSGroup) {
 		return nil
@@ -20,21 +20,20 @@ func (h *Host) SetGroup(ctx context.Context, path string, v *podvolumes.Volume) 
 	return h.setGroup(ctx, path, v)
 }
 
-// setGroup gives the files at path to the volume's group.
+// setGroup applies the volume's fsGroup to the tree at path.
 func (h *Host) setGroup(ctx context.Context, path string, v *podvolumes.Volume) error {
-	result, err := fsgroup.Set(ctx, path, *v.FSGroup, func(files int64) { h.tellSlow(v, files) })
+	result, err := fsgroup.Set(ctx, path, *v.FSGroup, func(files int64) { h.reportSlow(v, files) })
 	if result.Refused > 0 {
-		h.log.Warn("files of a volume keep their group or permissions, nobody may change them",
+		h.log.Warn("cannot apply fsGroup to some files of a volume",
 			"podUID", v.PodUID, "volume", v.Name, "count", result.Refused, "err", errors.Join(result.Examples...))
 	}
 	return err
 }
 
-// tellSlow makes an event of the pod whose volume has so many files that it
-// takes long to give them to its group.
-func (h *Host) tellSlow(v *podvolumes.Volume, files int64) {
+// reportSlow emits a pod event when applying an fsGroup takes long.
+func (h *Host) reportSlow(v *podvolumes.Volume, files int64) {
 	pod := &v1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: v.Pod.Namespace, Name: v.Pod.Name, UID: v.PodUID}
 	h.events.Eventf(pod, v1.EventTypeWarning, reason.VolumePermissionChangeInProgress,
-		"giving the files of %s to fsGroup %d takes long, %d files so far; with fsGroupChangePolicy OnRootMismatch only the top is looked at",
+		"changing the ownership of %s to fsGroup %d is taking long, %d files so far; fsGroupChangePolicy OnRootMismatch checks only the root directory",
 		podvolumes.Describe(v.Name), *v.FSGroup, files)
 }

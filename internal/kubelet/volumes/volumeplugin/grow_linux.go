@@ -14,10 +14,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
-// Grow makes the filesystem of a local PersistentVolume as large as its device,
-// while it is mounted. A device that is smaller than v.GrowTo is an error that
-// matches podvolumes.ErrCannotGrow. A folder has no size of its own, and a raw
-// device is as large as it is: of these nothing is done, as upstream has it.
+// Grow expands the mounted filesystem of a local PersistentVolume to fill its device. If the device
+// is smaller than v.GrowTo, the error matches podvolumes.ErrCannotGrow. As upstream, directories
+// and raw block volumes need no expansion.
 func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	if v.Kind != podvolumes.Local {
 		return fmt.Errorf("a volume of kind %s: %w", v.Kind, podvolumes.ErrCannotGrow)
@@ -30,9 +29,9 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = dev.Close() }() // nothing was written through it
+	defer func() { _ = dev.Close() }() // read-only use
 	if dev.Size < v.GrowTo {
-		return fmt.Errorf("%s has %d bytes, and %d are wanted: %w", dev.Path, dev.Size, v.GrowTo, podvolumes.ErrCannotGrow)
+		return fmt.Errorf("%s has %d bytes, but %d are required: %w", dev.Path, dev.Size, v.GrowTo, podvolumes.ErrCannotGrow)
 	}
 	if v.Block {
 		return nil
@@ -51,7 +50,7 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 		resizer := mount.NewResizeFs(commands{run, func(name string, args ...string) utilexec.Cmd { return run.CommandContext(ctx, name, args...) }})
 		done, err := resizer.Resize(on.Source, point)
 		if err != nil {
-			return fmt.Errorf("grow the filesystem on %s: %s", on.Source, whyNotGrown(err.Error()))
+			return fmt.Errorf("grow the filesystem on %s: %s", on.Source, explainResizeError(err.Error()))
 		}
 		if !done {
 			return fmt.Errorf("blkid finds no filesystem on %s, which is mounted", on.Source)
@@ -61,12 +60,12 @@ func (h *Host) Grow(ctx context.Context, v *podvolumes.Volume) error {
 	return fmt.Errorf("the filesystem on %s is not mounted", dev.Path)
 }
 
-// whyNotGrown returns what a program said that was to grow a filesystem, in one line.
-// resize2fs does not say which permission it lacks.
-func whyNotGrown(said string) string {
-	said = oneLine(said)
-	if strings.Contains(said, "Permission denied to resize filesystem") {
-		return "while it is mounted that takes CAP_SYS_RESOURCE, which this node does not have; end its pods and run resize2fs yourself: " + said
+// explainResizeError returns a resize tool's output on one line. It names the missing capability,
+// which resize2fs does not.
+func explainResizeError(output string) string {
+	output = oneLine(output)
+	if strings.Contains(output, "Permission denied to resize filesystem") {
+		return "online resize requires CAP_SYS_RESOURCE, which this node lacks; stop the volume's pods and run resize2fs manually: " + output
 	}
-	return said
+	return output
 }

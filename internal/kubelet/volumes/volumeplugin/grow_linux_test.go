@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// grow makes a loop device larger, as an administrator does a disk.
+// grow enlarges a loop device, as an administrator would a disk.
 func grow(t *testing.T, device string, size int64) {
 	t.Helper()
 	backing := strings.TrimSpace(content(t, "/sys/block/"+filepath.Base(device)+"/loop/backing_file"))
@@ -23,7 +23,7 @@ func grow(t *testing.T, device string, size int64) {
 	must(t, unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_SET_CAPACITY, 0))
 }
 
-// fsSize returns how many bytes the filesystem at path holds.
+// fsSize returns the capacity in bytes of the filesystem at path.
 func fsSize(t *testing.T, path string) uint64 {
 	t.Helper()
 	var stat unix.Statfs_t
@@ -31,7 +31,7 @@ func fsSize(t *testing.T, path string) uint64 {
 	return stat.Blocks * uint64(stat.Bsize)
 }
 
-// testGrow has the filesystem on a device grow with it, under its pod.
+// testGrow expands the filesystem on a device while a pod has it mounted.
 func testGrow(t *testing.T, fsType string) {
 	h, device := newDiskHost(t, 320<<20)
 	v := onDisk("pv-1", device)
@@ -48,7 +48,7 @@ func testGrow(t *testing.T, fsType string) {
 	must(t, err)
 	write(t, filepath.Join(path, "file"), "data")
 	before := fsSize(t, path)
-	if err := growTo(400 << 20); !errors.Is(err, podvolumes.ErrCannotGrow) || !strings.Contains(err.Error(), "has 335544320 bytes, and 419430400 are wanted") {
+	if err := growTo(400 << 20); !errors.Is(err, podvolumes.ErrCannotGrow) || !strings.Contains(err.Error(), "has 335544320 bytes, but 419430400 are required") {
 		t.Errorf("a device that is too small: %v", err)
 	}
 	grow(t, device, 400<<20)
@@ -63,15 +63,14 @@ func testGrow(t *testing.T, fsType string) {
 	}
 }
 
-// TestGrow has no ext4: the kernel lets only who has CAP_SYS_RESOURCE grow one
-// that is mounted. See TestGrowExt4.
+// ext4 is left to TestGrowExt4, because growing it online requires CAP_SYS_RESOURCE.
 func TestGrow(t *testing.T) {
 	for _, fsType := range []string{"xfs", "btrfs"} {
 		t.Run(fsType, func(t *testing.T) { testGrow(t, fsType) })
 	}
 }
 
-// A folder is as large as its disk, and other kinds cannot grow.
+// A directory needs no expansion, and other volume kinds cannot grow.
 func TestGrowNothing(t *testing.T) {
 	h := newHost(t)
 	v := onDisk("pv-1", t.TempDir())
@@ -83,17 +82,17 @@ func TestGrowNothing(t *testing.T) {
 	}
 }
 
-// What resize2fs says of a permission is told with its name, and what to do.
-func TestWhyNotGrown(t *testing.T) {
+// The permission error of resize2fs is explained with the capability and a remedy.
+func TestExplainResizeError(t *testing.T) {
 	for name, test := range map[string]struct{ said, want string }{
 		"no permission": {
 			"resize2fs 1.47.0\nresize2fs: Permission denied to resize filesystem\n",
-			"while it is mounted that takes CAP_SYS_RESOURCE, which this node does not have; end its pods and run resize2fs yourself: resize2fs 1.47.0 resize2fs: Permission denied to resize filesystem",
+			"online resize requires CAP_SYS_RESOURCE, which this node lacks; stop the volume's pods and run resize2fs manually: resize2fs 1.47.0 resize2fs: Permission denied to resize filesystem",
 		},
 		"anything else": {"xfs_growfs: no such\ndevice", "xfs_growfs: no such device"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := whyNotGrown(test.said); got != test.want {
+			if got := explainResizeError(test.said); got != test.want {
 				t.Errorf("got %q, want %q", got, test.want)
 			}
 		})

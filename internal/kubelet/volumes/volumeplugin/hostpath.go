@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// setUpHostPath checks that the path is of the type that the pod expects, and
-// makes it where the type says so. Links are followed: the path is the host's.
+// setUpHostPath checks the type of a hostPath, creating the path for the OrCreate types. It follows
+// symlinks, since the path belongs to the host.
 func setUpHostPath(v *podvolumes.Volume) error {
 	want := v.HostPathType
 	if want == v1.HostPathUnset {
@@ -29,7 +29,7 @@ func setUpHostPath(v *podvolumes.Volume) error {
 				return err
 			}
 			return f.Close()
-		default: // all others must be there
+		default: // other types require the path to exist
 		}
 	}
 	if err != nil {

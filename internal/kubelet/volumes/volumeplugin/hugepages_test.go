@@ -11,8 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// TestHugePages needs none: a filesystem of them can be mounted where the
-// machine has set none aside.
+// The test needs no reserved huge pages, since hugetlbfs can be mounted without any.
 func TestHugePages(t *testing.T) {
 	h := newHost(t)
 	const page = 2 << 20
@@ -30,7 +29,7 @@ func TestHugePages(t *testing.T) {
 		t.Errorf("mode = %v, %v", info.Mode(), err)
 	}
 
-	// A folder needs no page.
+	// A directory needs no page.
 	if err := os.Mkdir(filepath.Join(path, "mine"), 0o700); err != nil {
 		t.Fatal(err)
 	}

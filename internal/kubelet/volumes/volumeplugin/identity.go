@@ -9,10 +9,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-// skipIdentityCheck, set to "true" on a PersistentVolume, has pods use whatever is at its path.
+// skipIdentityCheck is the annotation that, set to "true" on a PersistentVolume, lets pods use
+// whatever is at its path.
 const skipIdentityCheck = "holdfast.dev/skip-identity-check"
 
-// recordedIdentity returns what the provisioner wrote on a local volume's PersistentVolume.
+// recordedIdentity returns the disk identity that the provisioner stored on a local
+// PersistentVolume.
 func recordedIdentity(v *podvolumes.Volume) (_ diskprobe.Identity, ok bool) {
 	if v.PV == nil || v.PV.Annotations[skipIdentityCheck] == "true" {
 		return diskprobe.Identity{}, false
@@ -21,9 +23,9 @@ func recordedIdentity(v *podvolumes.Volume) (_ diskprobe.Identity, ok bool) {
 	return id, err == nil
 }
 
-// checkIdentity fails if path is provably not the disk that a local PersistentVolume was
-// made for: the pod would get somebody else's data, or fill the disk under a missing
-// mount. In doubt the pod gets its volume, as it always does from upstream's kubelet.
+// checkIdentity fails if path is provably not the disk that a local PersistentVolume was created
+// for: the pod would see another workload's data, or fill the filesystem under a missing mount. In
+// doubt it succeeds, since the upstream kubelet does not check at all.
 func (h *Host) checkIdentity(ctx context.Context, v *podvolumes.Volume, path string) error {
 	want, ok := recordedIdentity(v)
 	if !ok {
@@ -35,12 +37,12 @@ func (h *Host) checkIdentity(ctx context.Context, v *podvolumes.Volume, path str
 		return errors.Join(e.Err, ctx.Err())
 	case errors.Is(e.Err, diskprobe.ErrNotMountPoint):
 		found = "a directory with nothing mounted on it"
-	case want.Compare(e.Identity) != diskprobe.Different, want.Volatile && e.Identity.Volatile: // new after every boot
+	case want.Compare(e.Identity) != diskprobe.Different, want.Volatile && e.Identity.Volatile: // a volatile identity changes on every boot
 		return nil
 	default:
 		found = e.Identity.Describe()
 	}
-	return fmt.Errorf("local PersistentVolume %s was made for %s, but %s is %s: put the volume back, or annotate the PersistentVolume with %s=true",
+	return fmt.Errorf("local PersistentVolume %s was created for %s, but %s is %s: put the volume back, or annotate the PersistentVolume with %s=true",
 		v.Dir, want.Describe(), v.HostPath, found, skipIdentityCheck)
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
 
-func TestWrongDiskIsRefused(t *testing.T) {
+func TestWrongDiskIsRejected(t *testing.T) {
 	provisioned := func(t *testing.T, v podvolumes.Volume, path string) podvolumes.Volume {
 		t.Helper()
 		e := diskprobe.New().Inspect(t.Context(), path)
@@ -31,7 +31,7 @@ func TestWrongDiskIsRefused(t *testing.T) {
 	refused := func(t *testing.T, h *Host, pod types.UID, v podvolumes.Volume) {
 		t.Helper()
 		if _, err := setUpFor(t, h, pod, v); err == nil || !strings.Contains(err.Error(), "put the volume back") {
-			t.Fatalf("got %v, want a refusal", err)
+			t.Fatalf("got %v, want an error", err)
 		}
 	}
 
@@ -41,35 +41,35 @@ func TestWrongDiskIsRefused(t *testing.T) {
 		v := provisioned(t, volume(podvolumes.Local), dir)
 		disktest.Unmount(t, dir)
 		refused(t, h, uid, v)
-		disktest.Tmpfs(t, dir) // as after a boot
+		disktest.Tmpfs(t, dir) // as after a reboot
 		given(t, h, uid, v)
 		must(t, h.TearDown(t.Context(), uid, v.ID))
 	})
 	t.Run("device to format", func(t *testing.T) {
-		ours, wrong, h, link := disktest.Loop(t, 16<<20), disktest.Loop(t, 16<<20), newHost(t), t.TempDir()+"/disk"
-		disktest.Link(t, ours.Path, link)
+		interrupted, wrong, h, link := disktest.Loop(t, 16<<20), disktest.Loop(t, 16<<20), newHost(t), t.TempDir()+"/disk"
+		disktest.Link(t, interrupted.Path, link)
 		v := provisioned(t, volume(podvolumes.Local), link)
 		disktest.Link(t, wrong.Path, link)
 		refused(t, h, uid, v)
 
-		disktest.Mkfs(t, "ext4", ours.Path)
-		ours.Grow(32 << 20)
-		ours.Reattach()
-		disktest.Link(t, ours.Path, link)
+		disktest.Mkfs(t, "ext4", interrupted.Path)
+		interrupted.Grow(32 << 20)
+		interrupted.Reattach()
+		disktest.Link(t, interrupted.Path, link)
 		given(t, h, uid, v)
 		must(t, h.TearDown(t.Context(), uid, v.ID))
 	})
 	t.Run("raw device", func(t *testing.T) {
-		ours, wrong, h, link := disktest.Loop(t, 1<<20), disktest.Loop(t, 1<<20), newHost(t), t.TempDir()+"/disk"
-		disktest.Link(t, ours.Path, link)
+		interrupted, wrong, h, link := disktest.Loop(t, 1<<20), disktest.Loop(t, 1<<20), newHost(t), t.TempDir()+"/disk"
+		disktest.Link(t, interrupted.Path, link)
 		v := provisioned(t, raw("pv-1", link), link)
 		given(t, h, uid, v)
 		disktest.Link(t, wrong.Path, link)
 		refused(t, h, other, v)
-		if got, err := os.Readlink(given(t, h, uid, v)); got != ours.Path {
-			t.Errorf("the running pod's device: got %s, %v, want %s", got, err, ours.Path)
+		if got, err := os.Readlink(given(t, h, uid, v)); got != interrupted.Path {
+			t.Errorf("the running pod's device: got %s, %v, want %s", got, err, interrupted.Path)
 		}
-		disktest.Link(t, wrong.Path, h.layout.Volume(uid, v.ID)) // as after a boot that swapped the names
+		disktest.Link(t, wrong.Path, h.layout.Volume(uid, v.ID)) // as after a reboot that swapped the device names
 		refused(t, h, uid, v)
 		v.PV.Annotations[skipIdentityCheck] = "true"
 		given(t, h, uid, v)

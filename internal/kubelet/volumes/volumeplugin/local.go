@@ -15,10 +15,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/fsgroup"
 )
 
-// setUpLocal binds the folder of a local PersistentVolume into the pod's, or the
-// filesystem on its device.
+// setUpLocal bind mounts a local PersistentVolume's directory, or the filesystem on its device,
+// into the pod's directory.
 func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume) error {
-	// The path is the administrator's and may lead over links.
+	// The administrator controls the path, so it may contain symlinks.
 	source, err := filepath.EvalSymlinks(v.HostPath)
 	if err != nil {
 		return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
@@ -27,7 +27,8 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	if err != nil {
 		return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
 	}
-	// First: while the pod's folder is there, the next process undoes what follows.
+	// Create the pod's mount point first: its existence makes the next process clean up the
+	// following steps after a crash.
 	if err := makeDir(dir); err != nil {
 		return err
 	}
@@ -45,15 +46,15 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	case info.IsDir():
 		options = append(options, v.MountOptions...)
 	case info.Mode().Type() == fs.ModeDevice:
-		defer h.locks.lock(volumeKey(v.Dir))() // until it is bound, so that no other pod's end unmounts it
+		defer h.locks.lock(volumeKey(v.Dir))() // until the bind mount exists, so that another pod's teardown cannot unmount the disk
 		if source, err = h.mountDisk(ctx, v); err != nil {
 			return fmt.Errorf("local PersistentVolume %s: %w", v.Dir, err)
 		}
 	default:
-		return fmt.Errorf("local PersistentVolume %s: %s is a %s, and neither a directory nor a block device", v.Dir, v.HostPath, describe(info.Mode()))
+		return fmt.Errorf("local PersistentVolume %s: %s is a %s, not a directory or a block device", v.Dir, v.HostPath, describe(info.Mode()))
 	}
 	if isMount {
-		return errors.Join(sameFolder(source, dir), mark(h.layout.Ready(v.PodUID, v.ID), v.Name))
+		return errors.Join(sameDir(source, dir), mark(h.layout.Ready(v.PodUID, v.ID), v.Name))
 	}
 	shared, err := h.usedByPods(source)
 	if err != nil {
@@ -70,16 +71,16 @@ func (h *Host) setUpLocal(ctx context.Context, dir string, v *podvolumes.Volume)
 	if err := h.mounter.MountSensitiveWithoutSystemd(source, dir, "", options, nil); err != nil {
 		return errors.Join(fmt.Errorf("bind %s: %w", source, err), unmount(dir))
 	}
-	// Who starts later learns from it which volume this is without the claim.
+	// The marker lets reconstruction name the volume without its claim.
 	return mark(h.layout.Ready(v.PodUID, v.ID), v.Name)
 }
 
-// groupLocal gives a local volume to the pod's group, before the pod can see
-// it. A volume that another pod uses keeps the group it has, as upstream's does.
+// groupLocal applies the pod's fsGroup to a local volume before the pod can see it. As upstream, a
+// volume that another pod uses retains its group.
 func (h *Host) groupLocal(ctx context.Context, v *podvolumes.Volume, source string, shared bool) error {
 	if shared {
 		if !fsgroup.Owns(source, *v.FSGroup) {
-			h.log.Warn("volume is in use by another pod and keeps its group", "podUID", v.PodUID, "volume", v.Name, "fsGroup", *v.FSGroup)
+			h.log.Warn("not applying fsGroup: the volume is in use by another pod", "podUID", v.PodUID, "volume", v.Name, "fsGroup", *v.FSGroup)
 		}
 		return nil
 	}
@@ -89,8 +90,8 @@ func (h *Host) groupLocal(ctx context.Context, v *podvolumes.Volume, source stri
 	return h.setGroup(ctx, source, v)
 }
 
-// sameFolder returns an error unless what is mounted on dir is source.
-func sameFolder(source, dir string) error {
+// sameDir returns an error unless source is what is mounted on dir.
+func sameDir(source, dir string) error {
 	a, err := os.Stat(source)
 	if err != nil {
 		return err
@@ -100,16 +101,16 @@ func sameFolder(source, dir string) error {
 		return err
 	}
 	if !os.SameFile(a, b) {
-		return fmt.Errorf("something else than %s is mounted on %s: unmount it", source, dir)
+		return fmt.Errorf("something other than %s is mounted on %s: unmount it", source, dir)
 	}
 	return nil
 }
 
-// usedByPods reports whether a folder is bound into any pod's volumes.
-func (h *Host) usedByPods(folder string) (bool, error) {
-	refs, err := h.mounter.GetMountRefs(folder)
+// usedByPods reports whether a directory is bind mounted as any pod's local volume.
+func (h *Host) usedByPods(dir string) (bool, error) {
+	refs, err := h.mounter.GetMountRefs(dir)
 	if err != nil {
-		return false, fmt.Errorf("find who uses %s: %w", folder, err)
+		return false, fmt.Errorf("find the users of %s: %w", dir, err)
 	}
 	for _, ref := range refs {
 		if strings.HasPrefix(ref, h.layout.Pods()+"/") && strings.Contains(ref, string(podvolumes.Local)) {

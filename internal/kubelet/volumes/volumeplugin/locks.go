@@ -2,8 +2,8 @@ package volumeplugin
 
 import "sync"
 
-// locks lets one goroutine at a time work on what a key names, and forgets keys
-// that nobody has. The zero value is ready.
+// locks is a set of mutexes by key, in which unused keys are deleted. The zero value is ready to
+// use.
 type locks struct {
 	mu struct {
 		sync.Mutex
@@ -16,7 +16,7 @@ type held struct {
 	users int
 }
 
-// lock waits for the key and returns what gives it back.
+// lock locks key and returns the function that unlocks it.
 func (l *locks) lock(key string) (unlock func()) {
 	l.mu.Lock()
 	if l.mu.held == nil {

@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
-	"strings"
 	"unsafe"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
@@ -17,11 +18,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/qgroup"
 )
 
-// Measure returns what the volume at path takes, by the best method that there is
-// for it. A folder on a filesystem that it shares with others is counted, in the
-// background, if the filesystem cannot tell: its use is its own, its size and what is
-// free are the filesystem's. ctx ends a count; a call to a device or a server that
-// hangs does not return.
+// Measure returns the usage of the volume at path by the cheapest applicable method: the size of a
+// block device, statfs for a whole filesystem, a project quota, a btrfs qgroup, or a directory walk
+// at background priority. A walked directory reports its own usage with the filesystem's capacity
+// and free space. ctx cancels a walk, but not a system call that hangs on a device or server.
 func (h *Host) Measure(ctx context.Context, path string) (podvolumes.Usage, error) {
 	usage, err := h.measure(ctx, path)
 	if err != nil {
@@ -64,7 +64,7 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 			return bySubvolume(usage, group), nil
 		}
 	}
-	counted, err := count(ctx, path)
+	counted, err := walk(ctx, path)
 	if err != nil {
 		return podvolumes.Usage{}, err
 	}
@@ -72,22 +72,22 @@ func (h *Host) measure(ctx context.Context, path string) (podvolumes.Usage, erro
 	return usage, nil
 }
 
-// count counts the files of a volume, without keeping its mount busy: it can be unmounted
+// walk sums the files of a volume without keeping its mount busy, so the volume can be unmounted
 // meanwhile.
-func count(ctx context.Context, path string) (diskusage.Usage, error) {
+func walk(ctx context.Context, path string) (diskusage.Usage, error) {
 	if f, err := detached(path); err == nil {
 		defer f.Close()
 		path = fmt.Sprintf("/proc/self/fd/%d", f.Fd())
 	}
-	counted, err := diskusage.Measure(ctx, path+"/.", diskusage.Options{Background: true}) // a hostPath may be a link
+	counted, err := diskusage.Measure(ctx, path+"/.", diskusage.Options{Background: true}) // the "/." follows a hostPath that is a symlink
 	if errors.Is(err, unix.ENOTDIR) {
 		counted, err = diskusage.Measure(ctx, path, diskusage.Options{Background: true})
 	}
 	return counted, err
 }
 
-// detached opens a mount of its own of what is mounted at path, which is gone when it is
-// closed. There is an error if nothing is mounted there.
+// detached opens a detached clone of the mount at path, which disappears when it is closed. It
+// fails if path is not a mount point.
 func detached(path string) (*os.File, error) {
 	var s unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_NO_AUTOMOUNT, 0, &s); err != nil {
@@ -103,15 +103,15 @@ func detached(path string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-// byQuota puts what the filesystem says of one folder into what it says of itself.
-// With a limit statfs has told the limit already, as size.
+// byQuota overrides the used bytes and inodes with a project's. If the project has a limit, statfs
+// has already reported it as the capacity.
 func byQuota(usage podvolumes.Usage, quota projectquota.Usage) podvolumes.Usage {
 	usage.Method, usage.UsedBytes, usage.InodesUsed = podvolumes.ByQuota, &quota.Bytes, &quota.Inodes
 	return usage
 }
 
-// bySubvolume puts what btrfs says of one subvolume into what it says of itself. statfs
-// does not know of the subvolume's limit, and no group counts inodes.
+// bySubvolume overrides the usage with a btrfs qgroup's. statfs ignores the subvolume's limit, and
+// qgroups do not count inodes.
 func bySubvolume(usage podvolumes.Usage, group qgroup.Usage) podvolumes.Usage {
 	usage.Method, usage.UsedBytes, usage.InodesUsed = podvolumes.ByQuota, &group.Bytes, nil
 	if group.Limit > 0 {
@@ -120,8 +120,8 @@ func bySubvolume(usage podvolumes.Usage, group qgroup.Usage) podvolumes.Usage {
 	return usage
 }
 
-// usageOf is what a filesystem says of itself, without what it keeps for root. One
-// that gives out inodes as it needs them says 0 of 0.
+// usageOf converts statfs results. Available bytes exclude blocks reserved for root. A filesystem
+// that allocates inodes dynamically reports 0 of 0, which is omitted.
 func usageOf(disk *unix.Statfs_t) podvolumes.Usage {
 	var u podvolumes.Usage
 	if disk.Blocks > 0 {
@@ -135,29 +135,29 @@ func usageOf(disk *unix.Statfs_t) podvolumes.Usage {
 	return u
 }
 
-// measureDevice returns a device's size. What of it is in use only its user knows.
+// measureDevice returns the capacity of a block device. Its usage is known only to the application.
 func measureDevice(path string) (podvolumes.Usage, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return podvolumes.Usage{}, err
 	}
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // read-only use
 	var size uint64
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), unix.BLKGETSIZE64, uintptr(unsafe.Pointer(&size))); errno != 0 {
-		return podvolumes.Usage{}, &fs.PathError{Op: "ask for the size", Path: path, Err: errno}
+		return podvolumes.Usage{}, &fs.PathError{Op: "get size", Path: path, Err: errno}
 	}
 	return podvolumes.Usage{Method: podvolumes.ByDevice, CapacityBytes: &size}, nil
 }
 
-// A mountKey tells a mount from a later one in its place, which may have its ID.
+// A mountKey distinguishes a mount from a later one at the same path, which may reuse its ID.
 type mountKey struct {
 	path              string
 	id, device, inode uint64
 }
 
-// ownFilesystem reports whether the whole of a filesystem is mounted at path, and not
-// a part of one. That never changes for a mount, and is remembered: to print the mount
-// table of a full node takes the kernel a hundred times as long as the measurement.
+// ownFilesystem reports whether the root of a filesystem, rather than a subdirectory, is mounted at
+// path. The result is cached per mount, because on a full node reading the mount table takes a
+// hundred times as long as the measurement.
 func (h *Host) ownFilesystem(path string) (bool, error) {
 	var s unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_NO_AUTOMOUNT, unix.STATX_MNT_ID|unix.STATX_INO, &s); err != nil {
@@ -170,26 +170,30 @@ func (h *Host) ownFilesystem(path string) (bool, error) {
 	if whole, known := h.wholeMounts.Get(key); known {
 		return whole.(bool), nil
 	}
-	data, err := os.ReadFile("/proc/self/mountinfo")
+	table, err := os.Open("/proc/self/mountinfo")
 	if err != nil {
 		return false, err
 	}
-	whole, listed := wholeMount(string(data), s.Mnt_id)
+	defer table.Close()
+	whole, listed, err := wholeMount(table, s.Mnt_id)
 	if listed {
 		h.wholeMounts.Add(key, whole)
 	}
-	return whole, nil
+	return whole, err
 }
 
-// wholeMount reports whether a mount, by its number in a mountinfo file (proc(5)),
-// shows its filesystem from its root on.
-func wholeMount(mountinfo string, id uint64) (whole, listed bool) {
-	number := fmt.Sprint(id, " ")
-	for line := range strings.Lines(mountinfo) {
-		if strings.HasPrefix(line, number) {
-			fields := strings.Fields(line)
-			return len(fields) > 4 && fields[3] == "/", true
-		}
+// wholeMount reports whether the mount with the given ID exposes the root of its filesystem. table
+// is in the format of /proc/self/mountinfo; listed is false if it lacks that ID.
+func wholeMount(table io.Reader, id uint64) (whole, listed bool, err error) {
+	mounts, err := mountinfo.GetMountsFromReader(table, func(m *mountinfo.Info) (skip, stop bool) {
+		match := uint64(m.ID) == id //nolint:gosec // mount IDs are not negative
+		return !match, match
+	})
+	if err != nil {
+		return false, false, fmt.Errorf("read the mount table: %w", err)
 	}
-	return false, false
+	if len(mounts) == 0 {
+		return false, false, nil
+	}
+	return mounts[0].Root == "/", true, nil
 }

@@ -35,8 +35,8 @@ func fill(t *testing.T, path string, size int) {
 	}
 }
 
-// TestMeasureFolders holds that folders that share a disk have figures of their own.
-func TestMeasureFolders(t *testing.T) {
+// Directories that share a filesystem each report their own usage.
+func TestMeasureDirs(t *testing.T) {
 	dir := t.TempDir()
 	for name, size := range map[string]int{"a": 1 << 20, "b": 3 << 20} {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o755); err != nil {
@@ -55,7 +55,7 @@ func TestMeasureFolders(t *testing.T) {
 		t.Fatal(err)
 	}
 	if u := measured(t, filepath.Join(dir, "link")); *u.InodesUsed != 2 {
-		t.Errorf("a hostPath that is a link: %d inodes, want those of its folder", *u.InodesUsed)
+		t.Errorf("a hostPath that is a link: %d inodes, want those of its directory", *u.InodesUsed)
 	}
 	if u := measured(t, filepath.Join(dir, "a", "f")); *u.InodesUsed != 1 || *u.UsedBytes < 1<<20 {
 		t.Errorf("a hostPath that is a file: %d inodes, %d bytes", *u.InodesUsed, *u.UsedBytes)
@@ -70,12 +70,12 @@ func TestMeasureNothing(t *testing.T) {
 		}
 	}
 	if _, err := h.Measure(t.Context(), filepath.Join(t.TempDir(), "none")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("no folder: %v", err)
+		t.Errorf("no directory: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := h.Measure(ctx, t.TempDir()); !errors.Is(err, context.Canceled) {
-		t.Errorf("a count that was ended: %v", err)
+		t.Errorf("a cancelled walk: %v", err)
 	}
 }
 
@@ -116,7 +116,7 @@ func TestMeasureMounts(t *testing.T) {
 		t.Errorf("a part of one: %s, %d bytes, %d inodes; want its own", u.Method, *u.UsedBytes, *u.InodesUsed)
 	}
 
-	// The kernel gives the ID of a mount to the next one.
+	// The kernel reuses mount IDs.
 	h := New(Config{Dir: "/", Log: slog.New(slog.DiscardHandler)})
 	for _, source := range []string{whole, sub, whole} {
 		if err := errors.Join(unix.Unmount(part, unix.MNT_DETACH), unix.Mount(source, part, "", unix.MS_BIND, "")); err != nil {
@@ -128,7 +128,7 @@ func TestMeasureMounts(t *testing.T) {
 	}
 }
 
-// TestMeasureKeepsNothingBusy holds that a volume can be unmounted while it is counted.
+// A volume can be unmounted during a walk.
 func TestMeasureKeepsNothingBusy(t *testing.T) {
 	testenv.Need(t, "root")
 	dir := t.TempDir()
@@ -140,7 +140,7 @@ func TestMeasureKeepsNothingBusy(t *testing.T) {
 	}
 	fill(t, filepath.Join(source, "f"), 1)
 	if _, err := detached(volume); err == nil {
-		t.Error("a folder that nothing is mounted on is detached")
+		t.Error("a directory that nothing is mounted on is detached")
 	}
 	if err := unix.Mount(source, volume, "", unix.MS_BIND, ""); err != nil {
 		t.Fatal(err)
@@ -153,15 +153,15 @@ func TestMeasureKeepsNothingBusy(t *testing.T) {
 	if err := unmount(volume); err != nil {
 		t.Errorf("unmount: %v", err)
 	}
-	if counted, err := count(t.Context(), filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd())))); err != nil || counted.Inodes != 2 {
-		t.Errorf("counted %+v, %v; want the folder and its file", counted, err)
+	if counted, err := walk(t.Context(), filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd())))); err != nil || counted.Inodes != 2 {
+		t.Errorf("counted %+v, %v; want the directory and its file", counted, err)
 	}
 }
 
 func TestMeasureQuota(t *testing.T) {
 	for _, disk := range testenv.QuotaDirs(t) {
 		t.Run(filepath.Base(disk), func(t *testing.T) {
-			dir, err := os.MkdirTemp(disk, "measure-") //nolint:usetesting // the test's own folder is on another disk
+			dir, err := os.MkdirTemp(disk, "measure-") //nolint:usetesting // the test's own directory is on another disk
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -183,7 +183,7 @@ func TestMeasureQuota(t *testing.T) {
 	}
 }
 
-// TestMeasureDevice holds that of a device the size is known, and nothing else.
+// A block device reports only its capacity.
 func TestMeasureDevice(t *testing.T) {
 	testenv.Need(t, "root")
 	link := filepath.Join(t.TempDir(), "device")
@@ -196,11 +196,32 @@ func TestMeasureDevice(t *testing.T) {
 	}
 }
 
+const mountTable = `21 1 0:5 / /run rw - tmpfs tmpfs rw
+22 1 0:6 /sub /x rw - ext4 /dev/sda rw
+220 1 0:6 / /with\040space rw shared:3 - ext4 /dev/sda rw
+`
+
+func TestWholeMount(t *testing.T) {
+	for _, tt := range []struct {
+		id            uint64
+		whole, listed bool
+	}{{21, true, true}, {22, false, true}, {220, true, true}, {2, false, false}} {
+		whole, listed, err := wholeMount(strings.NewReader(mountTable), tt.id)
+		if whole != tt.whole || listed != tt.listed || err != nil {
+			t.Errorf("mount %d: got %v, %v, %v; want %v, %v", tt.id, whole, listed, err, tt.whole, tt.listed)
+		}
+	}
+	if _, listed, err := wholeMount(strings.NewReader("21 1 0:5 /\n"), 21); listed || err == nil {
+		t.Errorf("truncated table: got listed %v, %v; want an error", listed, err)
+	}
+}
+
 func FuzzWholeMount(f *testing.F) {
-	f.Add("21 1 0:5 / /run rw - tmpfs tmpfs rw\n22 1 0:6 /sub /x rw - ext4 /dev/sda rw\n", uint64(22))
-	f.Fuzz(func(t *testing.T, mountinfo string, id uint64) {
-		if whole, _ := wholeMount(mountinfo, id); whole && !strings.Contains(mountinfo, "/") {
-			t.Errorf("a root in %q", mountinfo)
+	f.Add(mountTable, uint64(22))
+	f.Fuzz(func(t *testing.T, table string, id uint64) {
+		// A slash may also be written as an octal escape.
+		if whole, _, _ := wholeMount(strings.NewReader(table), id); whole && !strings.ContainsAny(table, `/\`) {
+			t.Errorf("a root in %q", table)
 		}
 	})
 }

@@ -14,10 +14,9 @@ import (
 	"k8s.io/mount-utils"
 )
 
-// mountTmpfs mounts an empty tmpfs of at most size bytes on dir; 0 leaves the
-// kernel's default, half of the memory. It must never be swapped out where the
-// kernel can promise that (6.4 and later). A system call does it, and not the
-// mount program: a node starts with hundreds of these.
+// mountTmpfs mounts a tmpfs of at most size bytes on dir; 0 means the kernel's default, half of the
+// memory. It disables swapping where the kernel supports that (6.4 and later). It uses the system
+// call rather than mount(8), because a node mounts hundreds of these at startup.
 func mountTmpfs(dir string, size int64, mode uint32) error {
 	options := fmt.Sprintf("mode=%o", mode)
 	if size > 0 {
@@ -33,9 +32,8 @@ func mountTmpfs(dir string, size int64, mode uint32) error {
 	return nil
 }
 
-// mountHugePages mounts an empty filesystem of huge pages of pageSize bytes on
-// dir, that holds at most size bytes, rounded up to whole pages; 0: as many as
-// the machine has and the pod's cgroup lets it have.
+// mountHugePages mounts a hugetlbfs with pages of pageSize bytes on dir. It holds at most size
+// bytes, rounded up to whole pages; 0 leaves only the limits of the host and the pod's cgroup.
 func mountHugePages(dir string, pageSize, size int64) error {
 	options := fmt.Sprintf("pagesize=%d", pageSize)
 	if size > 0 {
@@ -47,9 +45,9 @@ func mountHugePages(dir string, pageSize, size int64) error {
 	return nil
 }
 
-// mounted reports whether something is mounted on path itself. It does not
-// follow a link, and is an error that matches fs.ErrNotExist if path is not
-// there. What is mounted there is not asked for anything: it may hang or be dead.
+// mounted reports whether path is a mount point. It does not follow symlinks and never accesses the
+// mounted filesystem, which may be hung or dead. If path does not exist, the error matches
+// fs.ErrNotExist.
 func mounted(path string) (bool, error) {
 	parent, err := openAt(unix.AT_FDCWD, filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY, 0)
 	if err != nil {
@@ -61,13 +59,13 @@ func mounted(path string) (bool, error) {
 		return true, nil
 	}
 	if err != nil {
-		return false, &fs.PathError{Op: "look at", Path: path, Err: errors.Unwrap(err)}
+		return false, &fs.PathError{Op: "open", Path: path, Err: errors.Unwrap(err)}
 	}
 	closeFD(fd)
 	return false, nil
 }
 
-// mountPoints returns every mount point of this process, in the order of mounting.
+// mountPoints returns this process's mount points in mount order.
 func mountPoints() ([]string, error) {
 	infos, err := mount.ParseMountInfo("/proc/self/mountinfo")
 	if err != nil {
@@ -80,8 +78,8 @@ func mountPoints() ([]string, error) {
 	return points, nil
 }
 
-// unmount undoes every mount on path. It is nil if there is none, or no path.
-// A mount in use is an error: what still uses it must end first.
+// unmount removes every mount on path. A missing mount or path is not an error. A busy mount is:
+// its users must exit first.
 func unmount(path string) error {
 	for {
 		isMount, err := mounted(path)
@@ -92,7 +90,7 @@ func unmount(path string) error {
 			return err
 		}
 		if err := unix.Unmount(path, unix.UMOUNT_NOFOLLOW); err != nil {
-			if errors.Is(err, unix.EINVAL) { // undone meanwhile
+			if errors.Is(err, unix.EINVAL) { // unmounted concurrently
 				return nil
 			}
 			return &fs.PathError{Op: "unmount", Path: path, Err: err}
@@ -100,12 +98,12 @@ func unmount(path string) error {
 	}
 }
 
-// stale reports whether an error is that of a mount whose server or device is gone.
+// stale reports whether err comes from a mount whose server or device is gone.
 func stale(err error) bool {
 	return mount.IsCorruptedMnt(err)
 }
 
-// bind mounts what fd is open on, which may be a file or a folder, on target.
+// bind bind mounts the file or directory open as fd on target.
 func bind(fd int, target string) error {
 	if err := unix.Mount(byFD(fd), target, "", unix.MS_BIND, ""); err != nil {
 		return &fs.PathError{Op: "bind", Path: target, Err: err}
@@ -113,10 +111,10 @@ func bind(fd int, target string) error {
 	return nil
 }
 
-// byFD returns a path that leads to what fd is open on, whatever its name is now.
+// byFD returns a path to the file open as fd, regardless of renames.
 func byFD(fd int) string { return "/proc/self/fd/" + strconv.Itoa(fd) }
 
-// detach unmounts path at once from everybody's sight; whoever uses it keeps it.
+// detach lazily unmounts path. Processes that use the mount can continue to.
 func detach(path string) error {
 	if err := unix.Unmount(path, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH); err != nil {
 		return &fs.PathError{Op: "detach", Path: path, Err: err}
@@ -124,10 +122,10 @@ func detach(path string) error {
 	return nil
 }
 
-// resolveBelow keeps a path inside the folder it starts from.
+// resolveBelow confines path resolution to the starting directory.
 const resolveBelow = unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS
 
-// openAt opens name below the folder dir, with how it may be resolved.
+// openAt opens name relative to dir with the given openat2(2) resolve flags.
 func openAt(dir int, name string, flags, resolve uint64) (int, error) {
 	var fd int
 	var err error
@@ -143,13 +141,13 @@ func openAt(dir int, name string, flags, resolve uint64) (int, error) {
 	return -1, &fs.PathError{Op: "open", Path: name, Err: err}
 }
 
-// maxRaces is how often an open may lose to renames, which a pod can make all
-// the time, before that is an error.
+// maxRaces is how often an open is retried after racing with a rename, which a pod can cause
+// continuously.
 const maxRaces = 10_000
 
-// eachName calls do with every name in the folder that fd is open on, until ctx
-// ends. It goes on after other errors and returns the first few of them, and
-// reads a folder of any size in small parts.
+// eachName calls do for every entry of the directory open as fd, until ctx is done. It continues
+// after errors from do and returns the first few. It reads in batches, so the directory may be of
+// any size.
 func eachName(ctx context.Context, fd int, path string, do func(name string) error) error {
 	own, err := openAt(fd, ".", unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
@@ -178,5 +176,5 @@ func eachName(ctx context.Context, fd int, path string, do func(name string) err
 	return errors.Join(append(errs, f.Close())...)
 }
 
-// closeFD closes a descriptor that nothing was written through.
+// closeFD closes a descriptor that was not written to.
 func closeFD(fd int) { _ = unix.Close(fd) }

@@ -17,25 +17,24 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// NFS is mounted by system calls alone: no program is run that could take a
-// server's name or a path for something else. What mount programs do beside is
-// done here: names are resolved, and versions are tried in turn.
+// NFS is mounted with system calls only, so no helper binary can misinterpret a server name or a
+// path. This file does the helper's other jobs: name resolution and version negotiation.
 
 const (
 	nfsPort = "2049"
-	// reachable is how long a server may take to be connected to before a mount is
-	// tried. The mount itself would wait for minutes, and could not be ended.
-	reachable = 10 * time.Second
-	// nfsPatience is how long an unmount waits for a server that does not answer
-	// before what was not written yet is given up: upstream's.
-	nfsPatience = 30 * time.Second
-	// maxOptions is how many bytes of options the kernel takes; it would cut the rest.
+	// nfsDialTimeout limits the connectivity check before a mount. The mount itself would block for
+	// minutes and cannot be cancelled.
+	nfsDialTimeout = 10 * time.Second
+	// nfsUnmountTimeout is how long an unmount waits for an unresponsive server before it is forced
+	// and unwritten data is lost, as upstream.
+	nfsUnmountTimeout = 30 * time.Second
+	// maxOptions is the kernel's limit on mount data, in bytes. It would truncate the rest.
 	maxOptions = 4095
 )
 
 // setUpNFS mounts an export.
 func (h *Host) setUpNFS(ctx context.Context, dir string, v *podvolumes.Volume) error {
-	isMount, err := mountedWithoutAsking(dir)
+	isMount, err := inMountTable(dir)
 	if err != nil {
 		return err
 	}
@@ -55,7 +54,7 @@ func (h *Host) setUpNFS(ctx context.Context, dir string, v *podvolumes.Volume) e
 	return mark(h.layout.Ready(v.PodUID, v.ID), v.Name)
 }
 
-// nfsSource names an export as the mount table has it.
+// nfsSource formats an export as it appears in the mount table.
 func nfsSource(server, path string) string {
 	if addr, err := netip.ParseAddr(server); err == nil && addr.Is6() {
 		server = "[" + server + "]"
@@ -63,13 +62,13 @@ func nfsSource(server, path string) string {
 	return server + ":" + path
 }
 
-// mountNFS tries each address of the server and each version, until one works or
-// the server says something else than that it does not have the version.
+// mountNFS mounts from the first reachable address of the server. It tries each version until one
+// works or fails for a reason other than being unsupported.
 func mountNFS(ctx context.Context, server, path, dir string, o nfsOptions) error {
 	if strings.ContainsAny(server, ", \t\n\x00") || !strings.HasPrefix(path, "/") || strings.ContainsRune(path, 0) {
 		return errors.New("nfs.server must be a name or an address, and nfs.path an absolute path")
 	}
-	ctx, cancel := context.WithTimeout(ctx, reachable)
+	ctx, cancel := context.WithTimeout(ctx, nfsDialTimeout)
 	defer cancel()
 	addr, err := o.reach(ctx, server)
 	if err != nil {
@@ -81,14 +80,14 @@ func mountNFS(ctx context.Context, server, path, dir string, o nfsOptions) error
 			data = strings.Join(append(slices.Clone(o.data), "addr="+addr), ",")
 		}
 		if len(data) > maxOptions {
-			return fmt.Errorf("mountOptions are longer than the %d bytes that the kernel takes", maxOptions)
+			return fmt.Errorf("mountOptions are longer than the %d bytes that the kernel accepts", maxOptions)
 		}
 		err = unix.Mount(nfsSource(server, path), dir, "nfs", o.flags, data)
 		switch {
 		case err == nil:
 			return nil
 		case errors.Is(err, unix.ENODEV):
-			return fmt.Errorf("%w: this machine's kernel has no NFS", err)
+			return fmt.Errorf("%w: the host's kernel has no NFS support", err)
 		case !errors.Is(err, unix.EPROTONOSUPPORT) && (!errors.Is(err, unix.EINVAL) || len(o.versions) == 1):
 			return err
 		}
@@ -96,12 +95,12 @@ func mountNFS(ctx context.Context, server, path, dir string, o nfsOptions) error
 	return fmt.Errorf("%w (tried %s)", err, strings.Join(o.versions, ", "))
 }
 
-// reach returns an address of the server, of those that can be connected to.
-// Where the port is not known beforehand, or there are no connections, the first.
+// reach returns the first address of the server that accepts a connection. If the port is unknown
+// or the transport is UDP, it returns the first address.
 func (o nfsOptions) reach(ctx context.Context, server string) (string, error) {
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", server)
 	if err != nil {
-		return "", fmt.Errorf("find nfs.server %s: %w", server, err)
+		return "", fmt.Errorf("resolve nfs.server %s: %w", server, err)
 	}
 	var errs []error
 	for _, addr := range addrs {
@@ -118,45 +117,45 @@ func (o nfsOptions) reach(ctx context.Context, server string) (string, error) {
 	return "", fmt.Errorf("nfs.server %s cannot be reached: %w", server, errors.Join(errs...))
 }
 
-// unmountNFS unmounts an export. A server that does not answer has half a minute
-// to take what was not written yet; then that is given up, or the pod could never
-// end. It asks the server nothing before.
-func unmountNFS(ctx context.Context, dir string, patience time.Duration) error {
-	isMount, err := mountedWithoutAsking(dir)
+// unmountNFS unmounts an export without first accessing it. If the server does not accept the
+// pending writes within timeout, the unmount is forced, since the pod could otherwise never
+// terminate.
+func unmountNFS(ctx context.Context, dir string, timeout time.Duration) error {
+	isMount, err := inMountTable(dir)
 	if err != nil || !isMount {
 		return err
 	}
-	gentle := make(chan error, 1)
-	go func() { gentle <- unix.Unmount(dir, unix.UMOUNT_NOFOLLOW) }()
-	timer := time.NewTimer(patience)
+	graceful := make(chan error, 1)
+	go func() { graceful <- unix.Unmount(dir, unix.UMOUNT_NOFOLLOW) }()
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
-	case err = <-gentle:
+	case err = <-graceful:
 	case <-timer.C:
-		// It fails what hangs, the call above too, which still holds the mount.
+		// MNT_FORCE aborts hung requests, including the call above, which still holds the mount.
 		for err = unix.EBUSY; errors.Is(err, unix.EBUSY) && ctx.Err() == nil; {
 			err = unix.Unmount(dir, unix.UMOUNT_NOFOLLOW|unix.MNT_FORCE)
 			select {
-			case err = <-gentle:
+			case err = <-graceful:
 			case <-time.After(time.Second):
 			}
 		}
 	}
-	if err != nil && !errors.Is(err, unix.EINVAL) { // EINVAL: undone meanwhile
+	if err != nil && !errors.Is(err, unix.EINVAL) { // EINVAL means that it was unmounted concurrently
 		return &fs.PathError{Op: "unmount", Path: dir, Err: err}
 	}
 	return nil
 }
 
-// mountedWithoutAsking reports whether something is mounted on path, from the
-// mount table alone: a server that hangs is asked nothing.
-func mountedWithoutAsking(path string) (bool, error) {
+// inMountTable reports whether path is a mount point, using only the mount table so that a hung
+// server cannot block it.
+func inMountTable(path string) (bool, error) {
 	points, err := mountPoints()
 	return slices.Contains(points, path), err
 }
 
-// removeEmpty removes a folder that was a mount point; nil if it is gone. Were it
-// not empty, what is in it would not be ours to remove.
+// removeEmpty removes a former mount point, if it exists. It fails on a non-empty directory, whose
+// content would not be the pod's.
 func removeEmpty(dir string) error {
 	if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

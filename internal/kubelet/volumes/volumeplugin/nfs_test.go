@@ -18,8 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// serveNFS starts a server until the test ends, and returns the options by which
-// it is mounted.
+// serveNFS runs a server for the duration of the test and returns its mount options.
 func serveNFS(t *testing.T) (server *nfsserver.Server, options []string) {
 	t.Helper()
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -104,7 +103,7 @@ func TestNFS(t *testing.T) {
 		v := share(false)
 		dir := setUp(t, h, v)
 		server.Silence(true)
-		h.nfsPatience = time.Second
+		h.nfsUnmountTimeout = time.Second
 		if found, err := h.Found(t.Context()); err != nil || len(found) != 1 {
 			t.Errorf("found %+v, %v", found, err)
 		}
@@ -114,14 +113,14 @@ func TestNFS(t *testing.T) {
 	})
 }
 
-// TestNFSRefused needs no NFS: it is about what is said before the kernel is asked.
-func TestNFSRefused(t *testing.T) {
+// These errors occur before the mount call, so the test needs no NFS support.
+func TestNFSRejected(t *testing.T) {
 	h := newHost(t)
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	nobody := fmt.Sprintf("port=%d", listener.Addr().(*net.TCPAddr).Port)
+	nopRecorder := fmt.Sprintf("port=%d", listener.Addr().(*net.TCPAddr).Port)
 	if err := listener.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -130,10 +129,10 @@ func TestNFSRefused(t *testing.T) {
 		options            []string
 		want               string
 	}{
-		{"nobody listens", "127.0.0.1", "/export", []string{nobody}, "nfs.server 127.0.0.1 cannot be reached"},
+		{"nobody listens", "127.0.0.1", "/export", []string{nopRecorder}, "nfs.server 127.0.0.1 cannot be reached"},
 		{"a server with options", "127.0.0.1,addr=192.0.2.1", "/export", nil, "nfs.server must be"},
 		{"a path that is none", "127.0.0.1", "-o bind /", nil, "nfs.path an absolute path"},
-		{"another address", "127.0.0.1", "/export", []string{"nolock,addr=192.0.2.1"}, "addr is the node's to say"},
+		{"another address", "127.0.0.1", "/export", []string{"nolock,addr=192.0.2.1"}, "addr is not allowed"},
 		{"too many options", "127.0.0.1", "/export", []string{"vers=3", strings.Repeat("x", maxOptions)}, "longer than"},
 	}
 	for _, tt := range tests {
@@ -167,7 +166,7 @@ func TestParseNFSOptions(t *testing.T) {
 		{"vers=3,port=12049", false, nfsOptions{0, []string{"vers=3", "port=12049"}, one, "12049"}},
 		{"vers=4,port=0", false, nfsOptions{0, []string{"vers=4", "port=0"}, one, ""}},
 		{"vers=3,proto=udp,port=2049", false, nfsOptions{0, []string{"vers=3", "proto=udp", "port=2049"}, one, ""}},
-		{"bind", false, nfsOptions{0, []string{"bind"}, all, "2049"}}, // which the kernel's NFS does not know
+		{"bind", false, nfsOptions{0, []string{"bind"}, all, "2049"}}, // unknown to the kernel's NFS client
 	}
 	for _, tt := range tests {
 		got, err := parseNFSOptions([]string{tt.options}, tt.readOnly)

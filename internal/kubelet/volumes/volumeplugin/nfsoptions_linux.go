@@ -8,16 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nfsOptions are mount options as the kernel takes them.
+// nfsOptions are mount options in the form that the kernel accepts.
 type nfsOptions struct {
 	flags    uintptr
-	data     []string // but for the version and the address
-	versions []string // as options, to be tried in turn; "" is the one in data
-	port     string   // by which the server is reached; empty: not known, or not by TCP
+	data     []string // without the negotiated version and the address
+	versions []string // options to try in order; "" means that data has the version
+	port     string   // TCP port of the server; empty if unknown or not TCP
 }
 
-// mountFlags are the options that are the same for every filesystem, and whether
-// they set their flag or clear it.
+// mountFlags maps filesystem-independent options to the flag that they set or clear.
 var mountFlags = map[string]struct {
 	flag uintptr
 	set  bool
@@ -34,23 +33,23 @@ var mountFlags = map[string]struct {
 	"strictatime": {unix.MS_STRICTATIME, true},
 }
 
-// forPrograms are options that mount programs act on and do not pass on. How
-// often to try is the volume manager's business here.
-var forPrograms = []string{"defaults", "auto", "noauto", "user", "nouser", "users", "_netdev", "nofail", "bg", "fg", "retry"}
+// userspaceOptions are consumed by mount(8) and not passed to the kernel. Retries are the volume
+// manager's job here.
+var userspaceOptions = []string{"defaults", "auto", "noauto", "user", "nouser", "users", "_netdev", "nofail", "bg", "fg", "retry"}
 
-// nfsVersions are tried in turn where no option names one.
+// nfsVersions are tried in order if no option selects a version.
 var nfsVersions = []string{"vers=4.2", "vers=4.1", "vers=4.0", "vers=3"}
 
-// parseNFSOptions takes the mount options of a PersistentVolume apart.
+// parseNFSOptions parses the mountOptions of a PersistentVolume.
 func parseNFSOptions(list []string, readOnly bool) (nfsOptions, error) {
 	o := nfsOptions{versions: nfsVersions, port: nfsPort}
 	var version string
-	own, udp := false, false // a port of its own; no connections
+	explicitPort, udp := false, false
 	for option := range strings.SplitSeq(strings.Join(list, ","), ",") {
 		name, value, _ := strings.Cut(strings.TrimSpace(option), "=")
 		f, general := mountFlags[name]
 		switch {
-		case name == "" || slices.Contains(forPrograms, name):
+		case name == "" || slices.Contains(userspaceOptions, name):
 			continue
 		case general && f.set:
 			o.flags |= f.flag
@@ -59,19 +58,19 @@ func parseNFSOptions(list []string, readOnly bool) (nfsOptions, error) {
 			o.flags &^= f.flag
 			continue
 		case name == "addr" || name == "clientaddr" || name == "mountaddr":
-			return nfsOptions{}, fmt.Errorf("mountOptions: %s is the node's to say: nfs.server is what it is made of", name)
+			return nfsOptions{}, fmt.Errorf("mountOptions: %s is not allowed: the node derives it from nfs.server", name)
 		case name == "vers" || name == "nfsvers":
 			o.versions, version = []string{""}, value
 		case name == "v3" || name == "v4" || name == "v4.0" || name == "v4.1" || name == "v4.2":
 			o.versions, version = []string{""}, name[1:]
 		case name == "port":
-			own, o.port = true, value
+			explicitPort, o.port = true, value
 		case name == "proto" && strings.HasPrefix(value, "udp") || name == "udp":
 			udp = true
 		}
 		o.data = append(o.data, strings.TrimSpace(option))
 	}
-	if udp || o.port == "0" || version == "3" && !own { // version 3 may ask a portmapper
+	if udp || o.port == "0" || version == "3" && !explicitPort { // version 3 may use the portmapper
 		o.port = ""
 	}
 	if readOnly {

@@ -11,20 +11,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/projectquota"
 )
 
-// sizeSlack is how many bytes more than its sizeLimit an emptyDir can take. Upstream
-// evicts a pod that has more than its limit, and a pod that could not have more would
-// never be: so there is room for one write beyond, of which xfs, the most generous,
-// takes 4 MiB at once or nothing. df in the pod shows the sizeLimit.
+// sizeSlack is how far an emptyDir's quota exceeds its sizeLimit, in bytes. Upstream evicts a pod
+// that exceeds the limit, which an exact quota would prevent. The slack leaves space for one more
+// write, which xfs, the coarsest case, allocates 4 MiB at a time. df in the pod still shows the
+// sizeLimit.
 const sizeSlack = 8 << 20
 
-// assignProject has the filesystem count what is in an emptyDir on disk, where it can.
-// Where it cannot, the files are counted one by one when somebody asks: nothing here
-// keeps a pod from starting.
+// assignProject enables project quota accounting for a disk-backed emptyDir, if the filesystem
+// supports it. Otherwise the volume is measured by walking; a failure never blocks the pod.
 //
-// Only a pod with users of its own gets a limit: others can give their files to any
-// project, and would find by limits which numbers are whose, and fill those. Upstream
-// gives the others no project at all; ours have one, whose figure is compared with a
-// count now and then.
+// Only a pod with a user namespace gets a limit. Other pods can move their files to any project, so
+// limits would let them discover and exhaust other pods' projects. Upstream gives such pods no
+// project at all; Holdfast does, and periodically verifies its usage against a walk.
 func (h *Host) assignProject(dir string, v *podvolumes.Volume) {
 	var limit projectquota.Limit
 	if v.OwnUsers && v.SizeLimit > 0 {
@@ -32,35 +30,35 @@ func (h *Host) assignProject(dir string, v *podvolumes.Volume) {
 	}
 	_, err := projectquota.Assign(dir, limit)
 	if err != nil && !errors.Is(err, projectquota.ErrNone) {
-		h.log.Warn("the filesystem does not count a volume, its files are counted one by one", "podUID", v.PodUID, "volume", v.Name, "err", err)
+		h.log.Warn("cannot assign a project quota; measuring the volume by walking", "podUID", v.PodUID, "volume", v.Name, "err", err)
 	}
 }
 
-// freeProject gives back the number of an emptyDir that is about to be removed.
+// freeProject releases the project ID of an emptyDir that is about to be removed.
 func (h *Host) freeProject(dir string) {
 	if err := projectquota.Free(dir); err != nil {
-		h.log.Warn("the project of a volume is not given back", "path", dir, "err", err)
+		h.log.Warn("cannot release the project quota of a volume", "path", dir, "err", err)
 	}
 }
 
-// checkPeriod is the time from one comparison of a figure that a pod can fake to the next.
+// checkPeriod is the interval between verifications of a quota that the pod could evade.
 const checkPeriod = time.Hour
 
-// checks remembers which figures of quota are believed.
+// checks records which volumes' quota usage can be trusted.
 type checks struct {
-	mu   sync.Mutex // guards the field below
+	mu   sync.Mutex // guards last
 	last map[string]check
 }
 
-// check is the last comparison of a volume's figure.
+// check is the last verification of a volume's quota usage.
 type check struct {
 	at    time.Time
 	faked bool
 }
 
-// due reports whether the figure of the volume at path is to be compared now, and
-// whether it was found to be faked. One that is new is compared a period from now: at
-// the start there would be too much to count.
+// due reports whether the volume at path must be verified now, and whether it was found to evade
+// its quota. A new volume is first verified after one period, to avoid walking every volume at
+// startup.
 func (c *checks) due(path string, now time.Time) (due, faked bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,7 +70,7 @@ func (c *checks) due(path string, now time.Time) (due, faked bool) {
 	return now.Sub(last.at) >= checkPeriod, last.faked
 }
 
-// put notes a comparison.
+// put records a verification.
 func (c *checks) put(path string, last check) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,20 +83,20 @@ func (c *checks) putLocked(path string, last check) {
 	}
 	for other, l := range c.last {
 		if last.at.Sub(l.at) > 2*checkPeriod {
-			delete(c.last, other) // that volume is gone
+			delete(c.last, other) // the volume has been removed
 		}
 	}
 	c.last[path] = last
 }
 
-// quota returns what the filesystem says of the project of a volume; ok is false if it
-// cannot tell, or what it tells is not to be believed.
+// quota returns the usage of a volume's project. ok is false if it is unavailable or cannot be
+// trusted.
 func (h *Host) quota(ctx context.Context, path string) (used projectquota.Usage, ok bool) {
 	used, err := projectquota.Read(path)
 	if err != nil || !projectquota.Ours(used.Project) {
 		return used, false
 	}
-	if used.Limit > 0 { // by assignProject: the pod cannot fake it
+	if used.Limit > 0 { // set by assignProject, so the pod cannot evade it
 		return used, true
 	}
 	due, faked := h.checks.due(path, time.Now())
@@ -111,23 +109,23 @@ func (h *Host) quota(ctx context.Context, path string) (used projectquota.Usage,
 	}
 	counted, err := diskusage.Measure(ctx, path, diskusage.Options{Background: true})
 	if err != nil {
-		return used, true // the next time
+		return used, true // verify at the next measurement
 	}
-	if used, err = projectquota.Read(path); err != nil { // what came during the count is in both
+	if used, err = projectquota.Read(path); err != nil { // reread, to include data written during the walk
 		return used, false
 	}
 	faked = isFaked(used, counted)
 	if faked {
-		h.log.Warn("files in a volume are taken out of its quota, they are counted one by one from now on",
+		h.log.Warn("volume has files outside its project quota; measuring it by walking from now on",
 			"path", path, "count", counted.Bytes, "said", used.Bytes)
 	}
 	h.checks.put(path, check{time.Now(), faked})
 	return used, !faked
 }
 
-// isFaked reports whether more was counted than the filesystem says. It may say more
-// than was counted: it knows of files that are deleted and still open.
-func isFaked(said projectquota.Usage, counted diskusage.Usage) bool {
-	const little = 1 << 20 // what may have gone since
-	return counted.Bytes > said.Bytes+little && counted.Bytes-said.Bytes > said.Bytes/16
+// isFaked reports whether a walk found significantly more than the quota reports. The reverse is
+// normal, since the quota includes deleted files that are still open.
+func isFaked(reported projectquota.Usage, counted diskusage.Usage) bool {
+	const tolerance = 1 << 20 // allows for deletions since the walk
+	return counted.Bytes > reported.Bytes+tolerance && counted.Bytes-reported.Bytes > reported.Bytes/16
 }

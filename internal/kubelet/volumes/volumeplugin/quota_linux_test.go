@@ -19,12 +19,11 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// onQuotaDisks runs a test with a Host whose folder is on a filesystem with project
-// quota, for each.
+// onQuotaDisks runs a test on each filesystem type that supports project quotas.
 func onQuotaDisks(t *testing.T, test func(t *testing.T, h *Host, log *bytes.Buffer)) {
 	for _, disk := range testenv.QuotaDirs(t) {
 		t.Run(filepath.Base(disk), func(t *testing.T) {
-			dir, err := os.MkdirTemp(disk, "host-") //nolint:usetesting // the test's own folder is on another disk
+			dir, err := os.MkdirTemp(disk, "host-") //nolint:usetesting // the test's own directory is on another disk
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -45,8 +44,8 @@ func sized(limit int64, ownUsers bool) podvolumes.Volume {
 	return v
 }
 
-// TestQuotaOfEmptyDir holds that the filesystem counts an emptyDir from the start to its
-// end, over restarts, and shows its size to a pod that cannot fake it.
+// An emptyDir has a project for its whole life, across restarts, and a pod that cannot evade the
+// quota sees its limit as the size.
 func TestQuotaOfEmptyDir(t *testing.T) {
 	for name, test := range map[string]struct {
 		ownUsers bool
@@ -61,7 +60,7 @@ func TestQuotaOfEmptyDir(t *testing.T) {
 				path := setUp(t, h, v)
 				made, err := projectquota.Read(path)
 				if err != nil || !projectquota.Ours(made.Project) || made.Limit != test.limit {
-					t.Fatalf("%+v, %v; want a project of ours with a limit of %d", made, err, test.limit)
+					t.Fatalf("%+v, %v; want a Holdfast project with a limit of %d", made, err, test.limit)
 				}
 				if err := os.Mkdir(filepath.Join(path, "sub"), 0o755); err != nil {
 					t.Fatal(err)
@@ -69,7 +68,7 @@ func TestQuotaOfEmptyDir(t *testing.T) {
 				fill(t, filepath.Join(path, "sub", "f"), 5<<20)
 				unix.Sync()
 
-				// A crash before the mark, and a restart.
+				// A crash before the ready marker, then a restart.
 				if err := os.Remove(h.layout.Ready(uid, v.ID)); err != nil {
 					t.Fatal(err)
 				}
@@ -87,7 +86,7 @@ func TestQuotaOfEmptyDir(t *testing.T) {
 					t.Errorf("after a restart %+v, %v; want project %d", again, err, made.Project)
 				}
 				if u, err := h.Measure(t.Context(), filepath.Join(path, "sub")); err != nil || u.Method != podvolumes.ByWalk || *u.InodesUsed != 2 {
-					t.Errorf("a hostPath to a folder in it: %+v, %v; want its own use", u, err)
+					t.Errorf("a hostPath to a directory in it: %+v, %v; want its own use", u, err)
 				}
 
 				if err := h.TearDown(t.Context(), uid, v.ID); err != nil {
@@ -104,8 +103,7 @@ func TestQuotaOfEmptyDir(t *testing.T) {
 	}
 }
 
-// TestQuotaFaked holds that a pod that takes its files out of the volume's project is
-// found out.
+// A pod that moves its files out of the volume's project is detected.
 func TestQuotaFaked(t *testing.T) {
 	onQuotaDisks(t, func(t *testing.T, h *Host, log *bytes.Buffer) {
 		path := setUp(t, h, sized(0, false))
@@ -113,7 +111,7 @@ func TestQuotaFaked(t *testing.T) {
 		if err := os.Mkdir(sub, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := projectquota.Free(sub); err != nil { // as any owner of a folder can
+		if err := projectquota.Free(sub); err != nil { // as any owner of a directory can
 			t.Fatal(err)
 		}
 		fill(t, filepath.Join(sub, "f"), 4<<20)
@@ -132,15 +130,14 @@ func TestQuotaFaked(t *testing.T) {
 		h.checks.put(path, check{at: time.Now().Add(-checkPeriod)})
 		measure(podvolumes.ByWalk)
 		measure(podvolumes.ByWalk)
-		if n := strings.Count(log.String(), "are taken out of its quota"); n != 1 {
+		if n := strings.Count(log.String(), "outside its project quota"); n != 1 {
 			t.Errorf("told %d times:\n%s", n, log)
 		}
 	})
 }
 
-// TestQuotaOfFullFolder holds that a volume that is not empty without a project, as one that
-// an older version made, is set up all the same.
-func TestQuotaOfFullFolder(t *testing.T) {
+// A non-empty volume without a project, as created by an older version, is still set up.
+func TestQuotaOfNonEmptyDir(t *testing.T) {
 	onQuotaDisks(t, func(t *testing.T, h *Host, log *bytes.Buffer) {
 		v := sized(4<<20, true)
 		path := h.layout.Volume(uid, v.ID)
@@ -152,14 +149,14 @@ func TestQuotaOfFullFolder(t *testing.T) {
 		if u, err := h.Measure(t.Context(), path); err != nil || u.Method != podvolumes.ByWalk {
 			t.Errorf("measured %+v, %v", u, err)
 		}
-		if !strings.Contains(log.String(), "the folder is not empty") {
+		if !strings.Contains(log.String(), "the directory is not empty") {
 			t.Errorf("told %s", log)
 		}
 	})
 }
 
-// TestQuotaOfAdministrator holds that a folder to which somebody else gave a project with
-// a limit has the limit as its size, and its own files as its use.
+// A directory in an administrator's project reports that project's limit as its capacity, and its
+// own files as its usage.
 func TestQuotaOfAdministrator(t *testing.T) {
 	onQuotaDisks(t, func(t *testing.T, h *Host, _ *bytes.Buffer) {
 		const project = 77
@@ -207,7 +204,7 @@ func TestQuotaIsFaked(t *testing.T) {
 	}
 }
 
-// TestQuotaChecks holds when figures are compared, and that gone volumes are forgotten.
+// Verifications are due once per period, and removed volumes are forgotten.
 func TestQuotaChecks(t *testing.T) {
 	var c checks
 	now := time.Unix(1_700_000_000, 0)

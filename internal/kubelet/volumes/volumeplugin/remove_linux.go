@@ -10,14 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxOpen is how many folders of one tree are open at once. A pod can nest
-// folders far deeper than a process may have files open.
+// maxOpen limits the open directories during one removal. A pod can nest directories far deeper
+// than the open file limit.
 const maxOpen = 100
 
-// removeTree removes a file or a folder with all that is in it. Links are
-// removed, not followed; a folder that something is mounted on is an error, and
-// it and what is mounted there stay. It is nil if path is not there. When ctx
-// ends, a part is left, for the next try.
+// removeTree removes a file or a directory tree without following symlinks. A mount point is left
+// untouched and is an error; a missing path is not. If ctx is done, the rest is left for the next
+// attempt.
 func removeTree(ctx context.Context, path string) error {
 	parent, err := openAt(unix.AT_FDCWD, filepath.Dir(path), unix.O_PATH|unix.O_DIRECTORY, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -28,7 +27,7 @@ func removeTree(ctx context.Context, path string) error {
 	}
 	defer closeFD(parent)
 	name := filepath.Base(path)
-	for { // each round flattens what was nested too deeply for the one before
+	for { // each round flattens what was nested too deeply for it
 		r := remover{top: -1}
 		if err := r.remove(ctx, parent, name, path, 0); err != nil || !r.moved {
 			return err
@@ -36,15 +35,15 @@ func removeTree(ctx context.Context, path string) error {
 	}
 }
 
-// remover is one round through a tree. Everything goes by descriptors, so that
-// a pod that swaps a folder for a link in between leads nowhere.
+// remover is one round over a tree. It works through descriptors, so a pod cannot redirect it by
+// swapping a directory for a symlink.
 type remover struct {
-	top   int // the tree's own folder; -1 until it is open
-	next  int // number of the next folder moved there
+	top   int // descriptor of the tree's root; -1 until it is open
+	next  int // suffix for the next directory moved to the root
 	moved bool
 }
 
-// remove removes name in the folder that parent is open on.
+// remove removes name from the directory open as parent.
 func (r *remover) remove(ctx context.Context, parent int, name, path string, depth int) error {
 	err := unix.Unlinkat(parent, name, 0)
 	switch {
@@ -58,8 +57,8 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 	if depth >= maxOpen {
 		return r.flatten(parent, name, path)
 	}
-	// The kernel refuses to open the folder if it is a mount point, also of a
-	// bind mount from the same filesystem.
+	// RESOLVE_NO_XDEV makes the open fail on any mount point, including a bind mount from the same
+	// filesystem.
 	fd, err := openAt(parent, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, unix.RESOLVE_NO_XDEV|unix.RESOLVE_NO_SYMLINKS|unix.RESOLVE_BENEATH)
 	switch {
 	case errors.Is(err, unix.EXDEV):
@@ -67,7 +66,7 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case errors.Is(err, unix.ENOTDIR), errors.Is(err, unix.ELOOP):
-		return immutable(path) // a file, or a link, and it was refused above
+		return immutable(path) // not a directory, so the unlink above failed with EPERM
 	case err != nil:
 		return err
 	}
@@ -82,7 +81,7 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 		return err
 	}
 	if r.moved && depth == 0 {
-		return nil // not empty: the next round follows
+		return nil // not empty yet; another round follows
 	}
 	err = unix.Unlinkat(parent, name, unix.AT_REMOVEDIR)
 	if errors.Is(err, unix.EPERM) {
@@ -94,9 +93,9 @@ func (r *remover) remove(ctx context.Context, parent int, name, path string, dep
 	return nil
 }
 
-// flatten moves a folder from deep in the tree to its top, for the next round.
+// flatten moves a deeply nested directory to the tree's root, for the next round.
 func (r *remover) flatten(parent int, name, path string) error {
-	for range 1000 { // names that the pod may have taken
+	for range 1000 { // the pod may have used some of these names
 		err := unix.Renameat2(parent, name, r.top, fmt.Sprintf(".deep-%d", r.next), unix.RENAME_NOREPLACE)
 		r.next++
 		switch {
@@ -114,18 +113,18 @@ func (r *remover) flatten(parent int, name, path string) error {
 	return &fs.PathError{Op: "move", Path: path, Err: unix.EEXIST}
 }
 
-// immutable is the error for what even root may not remove.
+// immutable returns the error for a file that even root cannot remove.
 func immutable(path string) error {
-	return fmt.Errorf("%s cannot be removed, it or its folder is immutable or append-only: take that away (chattr -i -a), and it is removed: %w", path, fs.ErrPermission)
+	return fmt.Errorf("%s cannot be removed because it or its directory is immutable or append-only: clear the flag with chattr -i -a: %w", path, fs.ErrPermission)
 }
 
-// stillMounted is the error for what something is mounted on; it matches EBUSY.
+// stillMounted returns the error for a mount point. It matches EBUSY.
 func stillMounted(path string) error { return &mountedError{path} }
 
 type mountedError struct{ path string }
 
 func (e *mountedError) Error() string {
-	return fmt.Sprintf("something is still mounted on %s: unmount it, and the folder is removed", e.path)
+	return fmt.Sprintf("something is still mounted on %s: unmount it so that the directory can be removed", e.path)
 }
 
 func (e *mountedError) Is(target error) bool { return target == unix.EBUSY }

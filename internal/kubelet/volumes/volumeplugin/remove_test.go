@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// A pod can nest folders deeper than paths and open files go. In memory,
-// because a disk takes its time over thousands of folders.
+// A pod can nest directories beyond the limits on paths and open files. The test uses tmpfs because
+// thousands of directories are slow on disk.
 func TestRemoveDeep(t *testing.T) {
 	h := newHost(t)
 	tree := filepath.Join(setUp(t, h, memory(0)), "tree")
@@ -53,7 +53,7 @@ func TestTearDownManyFiles(t *testing.T) {
 	must(t, h.TearDown(t.Context(), uid, v.ID))
 }
 
-// endsAfter is a context that ends when it was asked so many times.
+// endsAfter is a context that is cancelled after a number of calls to Err.
 type endsAfter struct {
 	context.Context //nolint:containedctx // it is a context
 	asks            int
@@ -66,9 +66,8 @@ func (e *endsAfter) Err() error {
 	return nil
 }
 
-// A removal that is cut short stops at once, and the next one goes on with what
-// is left.
-func TestRemoveCutShort(t *testing.T) {
+// A cancelled removal stops immediately, and the next one removes the rest.
+func TestRemoveInterrupted(t *testing.T) {
 	h := newHost(t)
 	tree := filepath.Join(setUp(t, h, memory(0)), "tree")
 	must(t, os.Mkdir(tree, 0o700))
@@ -92,25 +91,24 @@ func TestRemoveCutShort(t *testing.T) {
 	}
 }
 
-// What even root may not remove is named, with what helps, and nothing else
-// stays because of it.
+// An immutable file is reported with a remedy, and everything else is removed.
 func TestRemoveImmutable(t *testing.T) {
 	h := newHost(t)
 	v := volume(podvolumes.EmptyDir)
 	for name, flag := range map[string]int{"immutable": unix.STATX_ATTR_IMMUTABLE, "append-only": unix.STATX_ATTR_APPEND} {
-		for _, inFolder := range []bool{false, true} {
+		for _, onDir := range []bool{false, true} {
 			path := setUp(t, h, v)
 			must(t, os.MkdirAll(filepath.Join(path, "sub/fixed"), 0o700))
 			write(t, filepath.Join(path, "sub/fixed/file"), "")
 			write(t, filepath.Join(path, "sub/other"), "")
 			fixed := filepath.Join(path, "sub/fixed/file")
-			if inFolder {
+			if onDir {
 				fixed = filepath.Dir(fixed)
 			}
 			free := setFlag(t, fixed, flag)
 			err := h.TearDown(t.Context(), uid, v.ID)
 			if err == nil || !strings.Contains(err.Error(), filepath.Join(path, "sub/fixed/file")+" cannot be removed") || !strings.Contains(err.Error(), "chattr -i -a") {
-				t.Errorf("%s, of the folder %v: %v", name, inFolder, err)
+				t.Errorf("%s, of the directory %v: %v", name, onDir, err)
 			}
 			if exists(filepath.Join(path, "sub/other")) {
 				t.Errorf("%s: another file is left", name)
@@ -121,7 +119,7 @@ func TestRemoveImmutable(t *testing.T) {
 	}
 }
 
-// setFlag sets a flag of chattr(1) and returns what takes it away again.
+// setFlag sets a chattr(1) flag and returns the function that clears it.
 func setFlag(t *testing.T, path string, flag int) (free func()) {
 	t.Helper()
 	f, err := os.Open(path)

@@ -15,14 +15,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// A SubPath asks for a part of a volume.
+// A SubPath describes one subPath mount of a container.
 type SubPath = podvolumes.SubPath
 
-// BindSubPath makes a part of a volume a mount of its own, so that a link that
-// the pod puts in its place later leads nowhere else, and returns its path. A
-// part that is not there is made as a folder with the permissions of the
-// volume's top. Links on the way are followed as long as they stay inside the
-// volume; others are refused.
+// BindSubPath bind mounts a subPath and returns the mount point, so that the pod cannot later
+// redirect it with a symlink. A missing subPath is created as a directory with the permissions of
+// the volume's root. Symlinks are followed only within the volume.
 func (h *Host) BindSubPath(ctx context.Context, s SubPath) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err
@@ -48,12 +46,12 @@ func (h *Host) bindSubPath(s SubPath) (string, error) {
 	switch {
 	case !errors.Is(err, fs.ErrNotExist):
 	case s.Content:
-		return h.emptyPart(s)
+		return h.emptySubPath(s)
 	case !s.ReadOnly:
 		fd, err = makeBelow(volume, s.Path)
 	}
 	if errors.Is(err, unix.EXDEV) {
-		return "", errors.New("it leads out of the volume")
+		return "", errors.New("the path escapes the volume")
 	}
 	if err != nil {
 		return "", err
@@ -62,7 +60,7 @@ func (h *Host) bindSubPath(s SubPath) (string, error) {
 	return h.bindOpened(s, fd)
 }
 
-// bindOpened mounts what fd is open on, unless it is mounted already.
+// bindOpened bind mounts the file open as fd, unless it is mounted already.
 func (h *Host) bindOpened(s SubPath, fd int) (string, error) {
 	var source unix.Stat_t
 	if err := unix.Fstat(fd, &source); err != nil {
@@ -80,7 +78,7 @@ func (h *Host) bindOpened(s SubPath, fd int) (string, error) {
 		}
 	}
 	if isMount || stale(err) {
-		// The content was replaced since; a container that runs keeps the old one.
+		// The content has been replaced. A running container retains the old mount.
 		if err := detach(target); err != nil {
 			return "", err
 		}
@@ -91,10 +89,10 @@ func (h *Host) bindOpened(s SubPath, fd int) (string, error) {
 	return target, bind(fd, target)
 }
 
-// emptyPart gives an empty folder for a part that the content of a volume does
-// not hold, such as the key of an optional ConfigMap. Upstream makes a folder
-// in the volume for it, which would be in the way when the key appears.
-func (h *Host) emptyPart(s SubPath) (string, error) {
+// emptySubPath returns an empty directory for a subPath that a content volume lacks, such as a key
+// of an optional ConfigMap. Upstream creates that directory inside the volume, where it blocks the
+// key from appearing later.
+func (h *Host) emptySubPath(s SubPath) (string, error) {
 	target := h.layout.SubPath(s.PodUID, s.Volume, s.Container, s.Index)
 	if isMount, err := mounted(target); err == nil && isMount {
 		if err := detach(target); err != nil {
@@ -104,7 +102,7 @@ func (h *Host) emptyPart(s SubPath) (string, error) {
 	return target, makeTarget(target, true)
 }
 
-// makeTarget makes a file or a folder to mount on.
+// makeTarget creates a file or directory to mount on.
 func makeTarget(target string, dir bool) error {
 	if err := makeDir(filepath.Dir(target)); err != nil {
 		return err
@@ -128,8 +126,8 @@ func makeTarget(target string, dir bool) error {
 	return f.Close()
 }
 
-// makeBelow makes the missing folders of a path below volume and opens the
-// last. Each is opened from the one before it, so that none can be exchanged.
+// makeBelow creates the missing directories of path below volume and opens the last. Each is
+// created through a descriptor of its parent, so that none can be swapped.
 func makeBelow(volume int, path string) (int, error) {
 	var top unix.Stat_t
 	if err := unix.Fstat(volume, &top); err != nil {
@@ -138,14 +136,14 @@ func makeBelow(volume int, path string) (int, error) {
 	if top.Mode&unix.S_IFMT != unix.S_IFDIR {
 		return -1, errors.New("the volume is a file")
 	}
-	parts := strings.Split(filepath.Clean(path), "/")
-	for i, part := range parts {
-		before := filepath.Join(append([]string{"."}, parts[:i]...)...)
+	elems := strings.Split(filepath.Clean(path), "/")
+	for i, elem := range elems {
+		before := filepath.Join(append([]string{"."}, elems[:i]...)...)
 		parent, err := openAt(volume, before, unix.O_PATH|unix.O_DIRECTORY, resolveBelow)
 		if err != nil {
 			return -1, err
 		}
-		err = makeIn(parent, part, top)
+		err = makeIn(parent, elem, top)
 		if err = errors.Join(err, unix.Close(parent)); err != nil {
 			return -1, err
 		}
@@ -153,8 +151,8 @@ func makeBelow(volume int, path string) (int, error) {
 	return openAt(volume, path, unix.O_PATH, resolveBelow)
 }
 
-// makeIn makes the folder name in parent, if nothing of that name is there,
-// with the permissions and the group of top.
+// makeIn creates the directory name in parent, unless it exists, with the permissions and group of
+// top.
 func makeIn(parent int, name string, top unix.Stat_t) error {
 	err := unix.Mkdirat(parent, name, 0o700)
 	if errors.Is(err, unix.EEXIST) {
@@ -174,34 +172,33 @@ func makeIn(parent int, name string, top unix.Stat_t) error {
 	return errors.Join(err, unix.Close(fd))
 }
 
-// checkSubPath refuses what the API's validation refuses too; the result of a
-// subPathExpr has not seen that.
+// checkSubPath repeats the API's validation, which does not see the expansion of a subPathExpr.
 func checkSubPath(path string) error {
 	if path == "" || filepath.IsAbs(path) || strings.ContainsRune(path, 0) {
 		return errors.New("it must be a relative path")
 	}
-	for part := range strings.SplitSeq(path, "/") {
-		if part == ".." {
+	for elem := range strings.SplitSeq(path, "/") {
+		if elem == ".." {
 			return errors.New(`it must not contain ".."`)
 		}
 	}
 	return nil
 }
 
-// CleanSubPaths unmounts all parts of volumes of a pod and removes their folder.
+// CleanSubPaths unmounts all of a pod's subPaths and removes their directory.
 func (h *Host) CleanSubPaths(ctx context.Context, uid types.UID) error {
 	if err := errors.Join(ctx.Err(), checkName(string(uid))); err != nil {
 		return err
 	}
 	top := h.layout.SubPaths(uid)
-	// The folder is ours: volume, container, index.
+	// The layout is volume/container/index, and the pod cannot write to it.
 	targets, err := filepath.Glob(filepath.Join(globQuote(top), "*", "*", "*"))
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, target := range targets {
-		errs = append(errs, h.freeing(ctx, target, func() error { return unmount(target) }))
+		errs = append(errs, h.retryAfterDetach(ctx, target, func() error { return unmount(target) }))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("unmount the subPaths of pod %s: %w", uid, err)
@@ -209,7 +206,7 @@ func (h *Host) CleanSubPaths(ctx context.Context, uid types.UID) error {
 	return removeTree(ctx, top)
 }
 
-// globQuote makes a path match only itself.
+// globQuote escapes the glob metacharacters in path.
 func globQuote(path string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
 }

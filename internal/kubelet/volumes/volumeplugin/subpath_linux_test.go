@@ -19,10 +19,10 @@ func TestBindSubPath(t *testing.T) {
 		name    string
 		prepare func(t *testing.T, volume string)
 		path    string
-		want    string // content of the part, or of its file "f"; "dir": an empty folder
+		want    string // content of the subPath or of its file "f"; "dir" means an empty directory
 		wantErr string
 	}{
-		{"folder", func(t *testing.T, v string) {
+		{"directory", func(t *testing.T, v string) {
 			must(t, os.MkdirAll(filepath.Join(v, "a/b"), 0o755))
 			write(t, filepath.Join(v, "a/b/f"), "1")
 		}, "a/b", "1", ""},
@@ -37,13 +37,13 @@ func TestBindSubPath(t *testing.T) {
 			must(t, os.Mkdir(filepath.Join(v, "real"), 0o755))
 			must(t, os.Symlink("real", filepath.Join(v, "l")))
 		}, "l/new", "dir", ""},
-		{"absolute link", func(t *testing.T, v string) { must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, "l", "", "leads out"},
-		{"relative link out", func(t *testing.T, v string) { must(t, os.Symlink("../../../../../..", filepath.Join(v, "l"))) }, "l/etc", "", "leads out"},
+		{"absolute link", func(t *testing.T, v string) { must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, "l", "", "escapes the volume"},
+		{"relative link out", func(t *testing.T, v string) { must(t, os.Symlink("../../../../../..", filepath.Join(v, "l"))) }, "l/etc", "", "escapes the volume"},
 		{"link to a secret", func(t *testing.T, v string) {
 			must(t, os.Symlink(filepath.Join(outside, "secret"), filepath.Join(v, "l")))
-		}, "l", "", "leads out"},
-		{"magic link", func(t *testing.T, v string) { must(t, os.Symlink("/proc/self/root", filepath.Join(v, "l"))) }, "l/etc/passwd", "", "leads out"},
-		{"made below a link out", func(t *testing.T, v string) { must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, "l/new", "", "leads out"},
+		}, "l", "", "escapes the volume"},
+		{"magic link", func(t *testing.T, v string) { must(t, os.Symlink("/proc/self/root", filepath.Join(v, "l"))) }, "l/etc/passwd", "", "escapes the volume"},
+		{"made below a link out", func(t *testing.T, v string) { must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, "l/new", "", "escapes the volume"},
 		{"dots", nil, "a/../../x", "", "must not contain"},
 		{"absolute", nil, "/etc", "", "relative"},
 		{"below a file", func(t *testing.T, v string) { write(t, filepath.Join(v, "x"), "") }, "x/y", "", "not a directory"},
@@ -101,7 +101,7 @@ func TestBindSubPath(t *testing.T) {
 	}
 }
 
-// A part of a volume that is read-only as a whole is not made.
+// A missing subPath of a read-only volume is not created.
 func TestBindSubPathReadOnly(t *testing.T) {
 	h := newHost(t)
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
@@ -114,7 +114,7 @@ func TestBindSubPathReadOnly(t *testing.T) {
 	}
 }
 
-// A part of a volume with an fsGroup is made for that group, too.
+// A subPath created in a volume with an fsGroup belongs to that group.
 func TestBindSubPathGroup(t *testing.T) {
 	h := newHost(t)
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
@@ -132,7 +132,7 @@ func TestBindSubPathGroup(t *testing.T) {
 	must(t, h.CleanSubPaths(t.Context(), uid))
 }
 
-// A part that is bound stays what it was when the pod exchanges it for a link.
+// A bound subPath is unaffected when the pod swaps it for a symlink.
 func TestBindSubPathExchanged(t *testing.T) {
 	h := newHost(t)
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
@@ -151,8 +151,8 @@ func TestBindSubPathExchanged(t *testing.T) {
 	}
 }
 
-// The key of a content volume is bound anew when the content was replaced, and
-// a missing one is an empty folder that is not in the volume.
+// A key of a content volume is bound again after the content is replaced. A missing key is an empty
+// directory outside the volume.
 func TestBindSubPathContent(t *testing.T) {
 	h := newHost(t)
 	v := volume(podvolumes.Secret)

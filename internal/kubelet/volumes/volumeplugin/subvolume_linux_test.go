@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestSubvolume holds that a volume that is a subvolume of a btrfs with quotas, such as a
-// hostPath or local one, is not walked, and has the size of its limit.
+// A hostPath or local volume that is a btrfs subvolume with quotas is not walked, and its capacity
+// is its limit.
 func TestSubvolume(t *testing.T) {
 	testenv.Need(t, "root", "mkfs.btrfs", "btrfs")
 	device, disk := testenv.LoopDevice(t, 256<<20), t.TempDir()
@@ -37,7 +37,7 @@ func TestSubvolume(t *testing.T) {
 	if u := measured(t, sub); u.Method != podvolumes.ByWalk || *u.UsedBytes < 1<<20 {
 		t.Errorf("without quotas: %s, %d bytes", u.Method, *u.UsedBytes)
 	}
-	unix.Sync() // what was written before there were quotas
+	unix.Sync() // data written before quotas were enabled
 	command("btrfs", "quota", "enable", disk)
 	command("btrfs", "quota", "rescan", "-w", disk)
 	u := measured(t, sub)

@@ -1,19 +1,18 @@
-// Package volumeplugin makes and removes volumes on the machine: one file a
-// kind, and beside them what they share, which is mounting, removing a tree and
-// binding a part of a volume.
+// Package volumeplugin sets up, measures and tears down the built-in volume kinds on the host. Each
+// kind has its own file, next to the shared code for mounting, tree removal and subPaths.
 //
-// It writes below the kubelet's folder and nowhere else, but for hostPath
-// volumes of a type that says so, for the group of local PersistentVolumes and
-// for the devices of those: a blank one is formatted, and a filesystem is checked
-// before it is mounted.
-// No operation follows a link that a pod could have planted, and no removal
-// crosses a mount point: what a pod left mounted in its volume is unmounted, with all
-// that it holds, and what is mounted elsewhere in a pod's folder keeps that. SetUp and
-// TearDown may be repeated, also after a crash between any two of their steps.
+// It writes only below the kubelet's root directory, with three exceptions: it creates hostPaths of
+// the OrCreate types, applies fsGroup to local PersistentVolumes, and formats (if blank) or checks
+// their devices.
 //
-// Calls for different pods may run at once; calls for one pod must not. System
-// calls on a device or server that hangs do not return; a caller bounds what
-// depends on them.
+// No operation follows a symlink that a pod could have created, and no removal crosses a mount
+// point. Mounts that a pod left in its volume are detached with their content intact; any other
+// mount in a pod's directory blocks the removal. SetUp and TearDown are idempotent, even after a
+// crash between any two of their steps.
+//
+// Calls for different pods may be concurrent, but not calls for the same pod. A system call on a
+// hung device or server never returns, so callers must limit what depends on it. The package has no
+// long-lived goroutines.
 package volumeplugin
 
 import (
@@ -34,29 +33,29 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
-const dirMode = 0o750 // of the folders that lead to a volume: upstream's
+const dirMode = 0o750 // of a volume's parent directories, as upstream
 
-// Config says where volumes go.
+// Config configures a Host.
 type Config struct {
-	Dir    string // the kubelet's folder; must be absolute
+	Dir    string // the kubelet's root directory; must be absolute
 	Log    *slog.Logger
-	Events recorder // told when a volume takes long to set up; nil: nobody is
+	Events recorder // receives events about slow setups; optional
 }
 
-// recorder sends events about objects. It must not block.
+// recorder emits Kubernetes events. It must not block.
 type recorder interface {
 	Eventf(object runtime.Object, eventType, reason, format string, args ...any)
 }
 
-// nobody is a recorder for a Host of which no one is told.
-type nobody struct{}
+// nopRecorder discards events.
+type nopRecorder struct{}
 
-func (nobody) Eventf(runtime.Object, string, string, string, ...any) {}
+func (nopRecorder) Eventf(runtime.Object, string, string, string, ...any) {}
 
-// rememberedMounts is more than a full node has of volumes that are mounts.
-const rememberedMounts = 2048
+// mountCacheSize exceeds the number of volume mounts on a full node.
+const mountCacheSize = 2048
 
-// A Host makes volumes on this machine.
+// A Host manages volumes on the local host.
 type Host struct {
 	layout  podvolumes.Layout
 	log     *slog.Logger
@@ -66,23 +65,22 @@ type Host struct {
 	checks  checks
 	disks   *diskprobe.Inventory
 
-	wholeMounts *lru.Cache    // of mountKey to bool; see ownFilesystem
-	nfsPatience time.Duration // with a server, when an export is unmounted
+	wholeMounts       *lru.Cache    // mountKey to bool; see ownFilesystem
+	nfsUnmountTimeout time.Duration // overridden in tests
 }
 
-// New makes a Host. It touches nothing yet.
+// New returns a Host. It does no I/O.
 func New(cfg Config) *Host {
 	if cfg.Events == nil {
-		cfg.Events = nobody{}
+		cfg.Events = nopRecorder{}
 	}
 	return &Host{
 		layout: podvolumes.Layout(cfg.Dir), log: cfg.Log, events: cfg.Events, mounter: mount.NewWithoutSystemd(""), disks: diskprobe.New(),
-		wholeMounts: lru.New(rememberedMounts), nfsPatience: nfsPatience,
+		wholeMounts: lru.New(mountCacheSize), nfsUnmountTimeout: nfsUnmountTimeout,
 	}
 }
 
-// SetUp makes a volume, or brings one that is there up to date, and returns the
-// path on the host that containers mount.
+// SetUp creates or updates a volume and returns the host path that containers mount.
 func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err
@@ -116,10 +114,9 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	return dir, nil
 }
 
-// TearDown unmounts a volume and removes its folder with what the pod wrote
-// there. The data of a hostPath or local volume is not the pod's and stays, and so
-// does what is in a mount that the pod left in the volume. No container of the pod
-// may run. It is nil if the volume is gone already.
+// TearDown unmounts a volume and removes its directory, with the pod's data in it. The data of
+// hostPath and local volumes, and of mounts that the pod left in the volume, is preserved. None of
+// the pod's containers may be running. A missing volume is not an error.
 func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -135,7 +132,7 @@ func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 		err = h.tearDownBlock(uid, id)
 	} else {
 		dir := h.layout.Volume(uid, id)
-		err = h.freeing(ctx, dir, func() error { return h.tearDown(ctx, dir, id) })
+		err = h.retryAfterDetach(ctx, dir, func() error { return h.tearDown(ctx, dir, id) })
 	}
 	if err == nil {
 		err = removeTree(ctx, filepath.Dir(h.layout.Ready(uid, id)))
@@ -146,11 +143,11 @@ func (h *Host) TearDown(ctx context.Context, uid types.UID, id podvolumes.ID) er
 	return nil
 }
 
-// tearDown unmounts a volume on dir and removes that.
+// tearDown unmounts the volume at dir and removes dir.
 func (h *Host) tearDown(ctx context.Context, dir string, id podvolumes.ID) error {
 	var err error
 	if id.Kind == podvolumes.NFS {
-		err = unmountNFS(ctx, dir, h.nfsPatience)
+		err = unmountNFS(ctx, dir, h.nfsUnmountTimeout)
 	} else {
 		err = unmount(dir)
 	}
@@ -159,7 +156,7 @@ func (h *Host) tearDown(ctx context.Context, dir string, id podvolumes.ID) error
 	}
 	switch id.Kind {
 	case podvolumes.Local:
-		// While the pod's folder is there, the next process tries this again.
+		// Release the disk first: while dir exists, a restart retries this.
 		if err := h.releaseDisk(ctx, id.Dir); err != nil {
 			return err
 		}
@@ -174,8 +171,8 @@ func (h *Host) tearDown(ctx context.Context, dir string, id podvolumes.ID) error
 	}
 }
 
-// RemovePod removes the folder of a pod whose volumes are gone. It refuses,
-// and removes nothing more, where something is still mounted in it.
+// RemovePod removes the directory of a pod whose volumes have been torn down. It fails if anything
+// is still mounted there, and leaves that mount untouched.
 func (h *Host) RemovePod(ctx context.Context, uid types.UID) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -184,23 +181,23 @@ func (h *Host) RemovePod(ctx context.Context, uid types.UID) error {
 		return err
 	}
 	if err := removeTree(ctx, h.layout.Pod(uid)); err != nil {
-		return fmt.Errorf("remove the folder of pod %s: %w", uid, err)
+		return fmt.Errorf("remove the directory of pod %s: %w", uid, err)
 	}
 	return nil
 }
 
-// checkID refuses names that would lead out of the pod's folder. The API's
-// validation does so before; a volume found on disk has not seen it.
+// checkID rejects names that would escape the pod's directory. The API validates them too, but a
+// volume found on disk has not passed through it.
 func checkID(uid types.UID, id podvolumes.ID) error {
 	return errors.Join(checkName(string(uid)), checkName(string(id.Kind)), checkName(id.Dir))
 }
 
 func checkName(name string) error {
 	if name == "" || name == "." || name == ".." || filepath.Base(name) != name {
-		return fmt.Errorf("%q is no name of a folder", name)
+		return fmt.Errorf("%q is not a valid directory name", name)
 	}
 	return nil
 }
 
-// makeDir makes a folder and those that lead to it.
+// makeDir creates a directory and its parents.
 func makeDir(dir string) error { return os.MkdirAll(dir, dirMode) }

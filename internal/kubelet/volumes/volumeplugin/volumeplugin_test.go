@@ -20,8 +20,7 @@ import (
 
 const uid types.UID = "11111111-2222-3333-4444-555555555555"
 
-// newHost returns a Host in a folder that is unmounted at the end of the test,
-// whatever the test left there.
+// newHost returns a Host in a directory whose mounts are all removed when the test ends.
 func newHost(t *testing.T) *Host {
 	t.Helper()
 	testenv.Need(t, "root")
@@ -36,7 +35,7 @@ func newHost(t *testing.T) *Host {
 	return New(Config{Dir: dir, Log: slog.New(slog.DiscardHandler)})
 }
 
-// mountsBelow returns what is mounted below dir, last first.
+// mountsBelow returns the mount points below dir, newest first.
 func mountsBelow(t *testing.T, dir string) []string {
 	t.Helper()
 	points, err := mountPoints()
@@ -132,7 +131,7 @@ func TestEmptyDir(t *testing.T) {
 				t.Errorf("mounted = %v, %v, want %v", isMount, err, tt.memory)
 			}
 
-			// The pod's own changes stay, however often it is set up, and by whom.
+			// The pod's changes survive repeated setups, also by another Host.
 			write(t, filepath.Join(path, "file"), "mine")
 			if err := os.Chmod(path, 0o711); err != nil {
 				t.Fatal(err)
@@ -173,7 +172,7 @@ func TestEmptyDirSize(t *testing.T) {
 	}
 }
 
-// After a reboot the folder and its mark are there and the memory is not.
+// After a reboot the directory and its marker exist, but the tmpfs does not.
 func TestEmptyDirAfterReboot(t *testing.T) {
 	h := newHost(t)
 	path := setUp(t, h, memory(0))
@@ -233,7 +232,7 @@ func TestHostPath(t *testing.T) {
 		name  string
 		kind  v1.HostPathType
 		make  func(path string) error
-		want  string // part of the error; "": none
+		want  string // substring of the error; "" means success
 		after fs.FileMode
 	}{
 		{"unset, missing", v1.HostPathUnset, nil, "", 0},
@@ -331,8 +330,8 @@ func TestLocal(t *testing.T) {
 	}
 }
 
-// A local volume whose unmount went past us must not lose its data: the folder
-// is removed only if it is empty.
+// A local volume must not lose data if its unmount is missed, so its directory is removed only when
+// empty.
 func TestLocalNeverEmptied(t *testing.T) {
 	h := newHost(t)
 	id := podvolumes.ID{Kind: podvolumes.Local, Dir: "pv-1"}
@@ -357,11 +356,11 @@ func TestTearDownSafety(t *testing.T) {
 		plant   func(t *testing.T, volume string)
 		mounted bool
 	}{
-		{"link to a folder", func(t *testing.T, v string) { must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, false},
+		{"link to a directory", func(t *testing.T, v string) { must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, false},
 		{"link to a file", func(t *testing.T, v string) {
 			must(t, os.Symlink(filepath.Join(outside, "keep"), filepath.Join(v, "l")))
 		}, false},
-		{"bind mount of a folder", func(t *testing.T, v string) {
+		{"bind mount of a directory", func(t *testing.T, v string) {
 			must(t, os.MkdirAll(filepath.Join(v, "a/b"), 0o755))
 			must(t, unix.Mount(outside, filepath.Join(v, "a/b"), "", unix.MS_BIND, ""))
 		}, true},
@@ -369,7 +368,7 @@ func TestTearDownSafety(t *testing.T) {
 			write(t, filepath.Join(v, "f"), "")
 			must(t, unix.Mount(filepath.Join(outside, "keep"), filepath.Join(v, "f"), "", unix.MS_BIND, ""))
 		}, true},
-		{"folder without permissions", func(t *testing.T, v string) { must(t, os.MkdirAll(filepath.Join(v, "a/b"), 0o000)) }, false},
+		{"directory without permissions", func(t *testing.T, v string) { must(t, os.MkdirAll(filepath.Join(v, "a/b"), 0o000)) }, false},
 		{"pipe and socket", func(t *testing.T, v string) {
 			must(t, unix.Mkfifo(filepath.Join(v, "p"), 0o600))
 			must(t, unix.Mknod(filepath.Join(v, "s"), unix.S_IFSOCK|0o600, 0))
@@ -401,7 +400,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// A mount in use is not torn from under its user.
+// A busy mount is not detached from under its user.
 func TestTearDownBusy(t *testing.T) {
 	h := newHost(t)
 	path := setUp(t, h, memory(0))

@@ -24,9 +24,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumemanager"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// node is the manager on this machine's disk, with an API server in memory.
+// node is a Manager on the real host, with a fake API server.
 type node struct {
 	*volumemanager.Manager
 	t    *testing.T
@@ -40,8 +41,7 @@ func newNode(t *testing.T) *node {
 	return newNodeIn(t, t.TempDir())
 }
 
-// newNodeIn is a node whose folder is there already. What it mounts is
-// unmounted when the test ends.
+// newNodeIn returns a node in an existing directory. Its mounts are removed when the test ends.
 func newNodeIn(t *testing.T, dir string) *node {
 	n := &node{t: t, dir: dir, api: fake.NewClientset()}
 	t.Cleanup(func() {
@@ -75,7 +75,7 @@ func (n *node) start() {
 	}
 }
 
-// mounts returns what is mounted below the node's folder, last first.
+// mounts returns the mount points below the node's directory, newest first.
 func (n *node) mounts() []string {
 	n.t.Helper()
 	infos, err := mount.ParseMountInfo("/proc/self/mountinfo")
@@ -91,7 +91,7 @@ func (n *node) mounts() []string {
 	return points
 }
 
-// putClaim makes a claim bound to a local PersistentVolume of the same name.
+// putClaim creates a claim bound to a local PersistentVolume of the same name.
 func (n *node) putClaim(name, path string) {
 	n.t.Helper()
 	claim := &v1.PersistentVolumeClaim{
@@ -117,10 +117,10 @@ func (n *node) unmount(uid types.UID) {
 	}
 }
 
-// sweep has everything of pods that are gone removed, and waits for it.
+// sweep removes all orphaned pods and waits for that to finish.
 func (n *node) sweep() {
 	n.t.Helper()
-	n.until("every pod's folder is gone", func() error {
+	n.until("every pod's directory is gone", func() error {
 		if err := n.Sweep(n.t.Context(), func(types.UID) bool { return false }); err != nil {
 			return err
 		}
@@ -135,19 +135,11 @@ func (n *node) sweep() {
 	}
 }
 
-// until waits until check returns nil.
+// until waits until check returns nil. A failure includes the Manager's problems.
 func (n *node) until(what string, check func() error) {
 	n.t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			n.t.Fatalf("not so within a minute: %s: %v; faults: %v", what, err, n.Problems())
-		}
-		time.Sleep(5 * time.Millisecond)
+	if err := testkit.Poll(testkit.Timeout, check); err != nil {
+		n.t.Fatalf("timed out waiting until %s: %v; problems: %v", what, err, n.Problems())
 	}
 }
 
@@ -160,7 +152,7 @@ func (n *node) mount(pod *v1.Pod) {
 	}
 }
 
-// cannotMount waits until a try to mount a pod's volumes has failed with want.
+// cannotMount waits until an attempt to mount a pod's volumes has failed with want.
 func (n *node) cannotMount(pod *v1.Pod, want error) {
 	n.t.Helper()
 	n.until("a new pod says: "+want.Error(), func() error {
@@ -193,29 +185,25 @@ func (n *node) put(name, value string) {
 	}
 }
 
-// eventually waits until a file holds want.
-func (n *node) eventually(path, want string) {
+// wantFile waits until a file contains want.
+func (n *node) wantFile(path, want string) {
 	n.t.Helper()
-	deadline := time.Now().Add(2 * time.Minute)
-	for {
+	testkit.Eventually(n.t, path, func() error {
 		data, err := os.ReadFile(path)
-		if string(data) == want {
-			return
+		if string(data) != want {
+			return errors.Join(fmt.Errorf("got %q, want %q", data, want), err)
 		}
-		if time.Now().After(deadline) {
-			n.t.Fatalf("%s holds %q, %v, want %q", path, data, err, want)
-		}
-		time.Sleep(time.Millisecond)
-	}
+		return nil
+	})
 }
 
-// claimed is a pod with one volume by a claim.
+// claimed returns a pod with one volume from a claim.
 func claimed(uid types.UID, claim string) *v1.Pod {
 	source := v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
 	return &v1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: string(uid), UID: uid}, Spec: v1.PodSpec{Volumes: []v1.Volume{{Name: "data", VolumeSource: source}}}}
 }
 
-// fourVolumes is a pod with a volume of each usual kind.
+// fourVolumes returns a pod with one volume of each common kind.
 func fourVolumes(uid types.UID) *v1.Pod {
 	object := v1.LocalObjectReference{Name: "settings"}
 	return &v1.Pod{
@@ -229,14 +217,14 @@ func fourVolumes(uid types.UID) *v1.Pod {
 	}
 }
 
-func TestOnThisMachine(t *testing.T) {
+func TestRealHost(t *testing.T) {
 	n := newNode(t)
 	n.put("settings", "1")
 	pod := fourVolumes("a")
 	n.mount(pod)
 	paths := n.Paths("a")
-	n.eventually(filepath.Join(paths["config"], "key"), "1")
-	n.eventually(filepath.Join(paths["secret"], "key"), "1")
+	n.wantFile(filepath.Join(paths["config"], "key"), "1")
+	n.wantFile(filepath.Join(paths["secret"], "key"), "1")
 	for _, volume := range []string{"disk", "memory"} {
 		if err := os.WriteFile(filepath.Join(paths[volume], "mine"), []byte(volume), 0o600); err != nil {
 			t.Fatal(err)
@@ -247,11 +235,11 @@ func TestOnThisMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := n.mounts()
-	if len(before) != 3 { // memory, secret and the part
+	if len(before) != 3 { // memory, secret and the subPath
 		t.Fatalf("mounts: %v", before)
 	}
 
-	// The agent restarts; meanwhile the objects change, and a pod ends.
+	// During a restart, the objects change and a pod terminates.
 	n.stop()
 	n.put("settings", "2")
 	orphan := filepath.Join(n.dir, "pods/orphan/volumes/kubernetes.io~secret/s")
@@ -263,10 +251,10 @@ func TestOnThisMachine(t *testing.T) {
 	}
 	n.start()
 	n.mount(pod)
-	n.eventually(filepath.Join(paths["secret"], "key"), "2")
-	n.eventually(filepath.Join(paths["disk"], "mine"), "disk")
-	n.eventually(filepath.Join(paths["memory"], "mine"), "memory")
-	n.eventually(part, "disk")
+	n.wantFile(filepath.Join(paths["secret"], "key"), "2")
+	n.wantFile(filepath.Join(paths["disk"], "mine"), "disk")
+	n.wantFile(filepath.Join(paths["memory"], "mine"), "memory")
+	n.wantFile(part, "disk")
 	if err := n.Sweep(t.Context(), func(uid types.UID) bool { return uid == "a" }); err != nil {
 		t.Fatal(err)
 	}
@@ -287,22 +275,22 @@ func TestOnThisMachine(t *testing.T) {
 	}
 }
 
-func TestUpdateOnThisMachine(t *testing.T) {
+func TestUpdateOnRealHost(t *testing.T) {
 	n := newNode(t)
 	n.put("settings", "0")
 	pod := fourVolumes("a")
 	n.mount(pod)
 	for _, value := range []string{"1", "2", "3"} {
 		n.put("settings", value)
-		n.eventually(filepath.Join(n.Paths("a")["config"], "key"), value)
-		n.eventually(filepath.Join(n.Paths("a")["secret"], "key"), value)
+		n.wantFile(filepath.Join(n.Paths("a")["config"], "key"), value)
+		n.wantFile(filepath.Join(n.Paths("a")["secret"], "key"), value)
 	}
 	if err := n.Unmount(t.Context(), "a"); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// BenchmarkMount mounts and unmounts what a full node has: 110 pods of 4 volumes.
+// BenchmarkMount mounts and unmounts a full node: 110 pods with 4 volumes each.
 func BenchmarkMount(b *testing.B) {
 	testenv.Need(b, "root")
 	dir := b.TempDir()

@@ -11,23 +11,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A privileged pod may mount something in its volume, and with the propagation
-// Bidirectional that is on the host too, and stays when the pod has ended. So does
-// every other volume that the runtime mounted inside such a one. Upstream
-// deletes what is in these mounts from a volume on the disk, and then tries for ever to
-// remove the folder that they are on; any other volume it cannot unmount.
+// A privileged pod can create mounts in its volume. With Bidirectional propagation they appear on
+// the host and outlive the pod, as do other volumes that the runtime mounted inside that one. For a
+// disk-backed volume, upstream deletes the content of such mounts and then retries removing their
+// mount points forever; other volumes it fails to unmount.
 
-// freeing does what EBUSY keeps from its end while something is mounted below dir, a
-// volume of a pod that has ended: what is mounted there is taken away, and do
-// is called again. Nothing in it is touched.
-func (h *Host) freeing(ctx context.Context, dir string, do func() error) error {
+// retryAfterDetach calls do. If that fails with EBUSY, it detaches the mounts below dir, a
+// terminated pod's volume, and calls do again. The content of those mounts is not touched.
+func (h *Host) retryAfterDetach(ctx context.Context, dir string, do func() error) error {
 	err := do()
 	if !errors.Is(err, unix.EBUSY) {
 		return err
 	}
 	left, leftErr := detachBelow(ctx, dir)
 	if left > 0 {
-		h.log.Info("unmounted what a pod left mounted in its volume", "path", dir, "count", left)
+		h.log.Info("detached mounts that a pod left in its volume", "path", dir, "count", left)
 	}
 	if left == 0 || leftErr != nil {
 		return errors.Join(err, leftErr)
@@ -35,13 +33,13 @@ func (h *Host) freeing(ctx context.Context, dir string, do func() error) error {
 	return do()
 }
 
-// detachBelow unmounts all that is mounted below dir, at once from everybody's
-// sight, and returns how many mounts it took away itself. Whoever uses one keeps it.
+// detachBelow lazily unmounts everything below dir and returns the number of mounts that it
+// detached directly. Processes that use one of them can continue to.
 //
-// Two things must not be led elsewhere. The path: it is opened from dir without
-// following a link, which another pod that shares the volume could plant. And
-// the kernel's propagation: a mount that was made of a folder of the host shares
-// what is mounted in it with that folder, so it becomes private before.
+// The unmount must not reach outside the volume. Each mount point is opened relative to dir without
+// following symlinks, which another pod sharing the volume could create. Each mount is also made
+// private first, because a bind mount of a host directory would propagate the unmount to that
+// directory.
 func detachBelow(ctx context.Context, dir string) (detached int, err error) {
 	points, err := mountPoints()
 	if err != nil {
@@ -61,7 +59,7 @@ func detachBelow(ctx context.Context, dir string) (detached int, err error) {
 			return 0, err
 		}
 	}
-	for len(tops) > 0 { // each round may bring to light what others lay on
+	for len(tops) > 0 { // each round may uncover mounts that were hidden under others
 		for _, point := range tops {
 			if err := ctx.Err(); err != nil {
 				return detached, context.Cause(ctx)
@@ -79,8 +77,7 @@ func detachBelow(ctx context.Context, dir string) (detached int, err error) {
 	return detached, nil
 }
 
-// topsBelow returns those of some mount points that are strictly below dir, without
-// what is mounted below these in turn. Each is named once.
+// topsBelow returns the distinct, outermost mount points strictly below dir.
 func topsBelow(points []string, dir string) []string {
 	var tops []string
 	for _, point := range slices.Sorted(slices.Values(points)) {
@@ -93,8 +90,7 @@ func topsBelow(points []string, dir string) []string {
 	return tops
 }
 
-// detachIn unmounts point, which is below dir, on which fd is open, with all that
-// is mounted below it.
+// detachIn lazily unmounts point and its submounts. point is below dir, which is open as fd.
 func detachIn(fd int, dir, point string) error {
 	name, err := filepath.Rel(dir, point)
 	if err != nil {
@@ -108,15 +104,14 @@ func detachIn(fd int, dir, point string) error {
 	if err := makePrivate(top, point); err != nil {
 		return err
 	}
-	// By the descriptor, which is open on this very mount.
+	// Unmount through the descriptor, which refers to exactly this mount.
 	if err := unix.Unmount(byFD(top), unix.MNT_DETACH); err != nil {
 		return fmt.Errorf("detach %s: %w", point, err)
 	}
 	return nil
 }
 
-// makePrivate has the mount that fd is open on, and those below it, share no more
-// with others what is mounted in them.
+// makePrivate disables propagation for the mount open as fd and its submounts.
 func makePrivate(fd int, path string) error {
 	if err := unix.Mount("", byFD(fd), "", unix.MS_PRIVATE|unix.MS_REC, ""); err != nil {
 		return fmt.Errorf("make the mount on %s private: %w", path, err)

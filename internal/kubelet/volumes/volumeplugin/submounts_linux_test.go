@@ -11,8 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
-// share makes a folder a mount that shares what is mounted in it, as a whole
-// machine's root is where systemd runs.
+// share makes a directory a shared mount, like the root filesystem under systemd.
 func share(t *testing.T, dir string) {
 	t.Helper()
 	must(t, unix.Mount(dir, dir, "", unix.MS_BIND, ""))
@@ -20,7 +19,7 @@ func share(t *testing.T, dir string) {
 	must(t, unix.Mount("", dir, "", unix.MS_SHARED, ""))
 }
 
-// mountIn mounts a tmpfs, with a file in it, on a folder that it makes.
+// mountIn creates a directory and mounts a tmpfs with one file on it.
 func mountIn(t *testing.T, dir string) {
 	t.Helper()
 	must(t, os.MkdirAll(dir, 0o755))
@@ -28,9 +27,8 @@ func mountIn(t *testing.T, dir string) {
 	write(t, filepath.Join(dir, "keep"), "data")
 }
 
-// What a pod left mounted in a volume is unmounted with it, whatever the
-// volume is, and nothing in it changes; nor does what is mounted in the folders
-// that such a mount, or the volume, was made of.
+// Mounts that a pod left in a volume of any kind are detached with their content intact. Mounts in
+// the source directories of those mounts, or of the volume, are unaffected.
 func TestTearDownLeft(t *testing.T) {
 	disk := func(t *testing.T) (*Host, podvolumes.Volume) {
 		h, device := newDiskHost(t, 320<<20)
@@ -51,14 +49,14 @@ func TestTearDownLeft(t *testing.T) {
 			part, err := h.BindSubPath(t.Context(), SubPath{PodUID: uid, Volume: "data", VolumePath: path, Path: "sub", Container: "app"})
 			must(t, err)
 
-			// The host's, with something mounted in it.
+			// A host directory with a submount.
 			outside := t.TempDir()
 			share(t, outside)
 			mountIn(t, filepath.Join(outside, "in"))
 
 			must(t, os.MkdirAll(filepath.Join(path, "a/b"), 0o755))
 			must(t, unix.Mount(outside, filepath.Join(path, "a/b"), "", unix.MS_BIND|unix.MS_REC, ""))
-			for range 3 { // as each start of a container does
+			for range 3 { // as on every container start
 				mountIn(t, filepath.Join(path, "a/c"))
 			}
 			mountIn(t, filepath.Join(part, "d"))
@@ -76,7 +74,7 @@ func TestTearDownLeft(t *testing.T) {
 				t.Errorf("left: %v", left)
 			}
 			if got := content(t, filepath.Join(outside, "in/keep")); got != "data" {
-				t.Errorf("what is mounted on the host's own folder holds %q", got)
+				t.Errorf("what is mounted on the host's own directory holds %q", got)
 			}
 			data := make([]byte, 4)
 			if _, err := busy.Read(data); err != nil || string(data) != "data" {
@@ -86,19 +84,19 @@ func TestTearDownLeft(t *testing.T) {
 	}
 }
 
-// A local volume that is a folder of the host: what is mounted there stays,
-// for the host and for another pod, when one of its pods ends.
+// When one pod of a local directory volume terminates, the directory's submounts remain for the
+// host and for other pods.
 func TestTearDownLeftOfLocal(t *testing.T) {
 	h := newHost(t)
 	share(t, string(h.layout))
-	folder := t.TempDir()
-	share(t, folder)
-	v := podvolumes.Volume{ID: podvolumes.ID{Kind: podvolumes.Local, Dir: "pv-1"}, Name: "data", HostPath: folder}
+	source := t.TempDir()
+	share(t, source)
+	v := podvolumes.Volume{ID: podvolumes.ID{Kind: podvolumes.Local, Dir: "pv-1"}, Name: "data", HostPath: source}
 	path := setUp(t, h, v)
 	second, err := setUpFor(t, h, other, v)
 	must(t, err)
 	mountIn(t, filepath.Join(path, "in"))
-	want := []string{filepath.Join(second, "in"), filepath.Join(folder, "in")}
+	want := []string{filepath.Join(second, "in"), filepath.Join(source, "in")}
 	must(t, h.TearDown(t.Context(), uid, v.ID))
 	for _, dir := range want {
 		if got := content(t, filepath.Join(dir, "keep")); got != "data" {
@@ -106,15 +104,15 @@ func TestTearDownLeftOfLocal(t *testing.T) {
 		}
 	}
 	must(t, h.TearDown(t.Context(), other, v.ID))
-	if points := mountsBelow(t, folder); len(points) != 1 {
-		t.Errorf("on the host's folder there is mounted: %v", points)
+	if points := mountsBelow(t, source); len(points) != 1 {
+		t.Errorf("on the host's directory there is mounted: %v", points)
 	}
 	if left := mountsBelow(t, string(h.layout)); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
 }
 
-// A pod that shares the volume cannot lead the unmounting to a mount outside.
+// A pod that shares the volume cannot redirect the unmount outside it.
 func TestAttackLeft(t *testing.T) {
 	h, out := newHost(t), newVictim(t)
 	mountIn(t, filepath.Join(out.dir, "sub"))
@@ -122,7 +120,7 @@ func TestAttackLeft(t *testing.T) {
 	path := setUp(t, h, volume(podvolumes.EmptyDir))
 	out.plant(t, path)
 	for range rounds {
-		for _, name := range []string{"a", "l"} { // whichever of them the folder is now
+		for _, name := range []string{"a", "l"} { // whichever is currently the directory
 			if info, err := os.Lstat(filepath.Join(path, name)); err == nil && info.IsDir() {
 				mountIn(t, filepath.Join(path, name, "sub"))
 			}

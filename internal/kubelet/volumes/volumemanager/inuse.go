@@ -11,9 +11,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/problem"
 )
 
-// InUse returns the names of the volumes that this node uses or is about to
-// use and that could be detached from it, in order: what Node.status.volumesInUse
-// says. A volume is among them from before it is set up until nothing of it is left.
+// InUse returns the sorted value of Node.status.volumesInUse: the attachable volumes that the node
+// uses or is about to use. A volume is listed from before its setup until it is completely torn
+// down.
 func (m *Manager) InUse() []v1.UniqueVolumeName {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -34,8 +34,8 @@ func (m *Manager) inUseLocked() []v1.UniqueVolumeName {
 	return slices.Compact(names)
 }
 
-// tellInUseLocked tells that InUse changed, if it did.
-func (m *Manager) tellInUseLocked() {
+// notifyInUseLocked calls Config.InUseChanged if the result of InUse has changed.
+func (m *Manager) notifyInUseLocked() {
 	now := m.inUseLocked()
 	if !slices.Equal(now, m.mu.inUse) {
 		m.mu.inUse = now
@@ -43,12 +43,12 @@ func (m *Manager) tellInUseLocked() {
 	}
 }
 
-// useLocked notes what a pod is about to use, and holds back what it may not
-// use yet. What it gets for itself alone is its own from here on, so that of two
-// pods that come at once one is first.
+// useLocked records the volumes that a pod is about to use and puts a hold on those that it may not
+// use yet. It reserves ReadWriteOncePod volumes immediately, so that only one of two concurrent
+// pods gets them.
 func (m *Manager) useLocked(st *podState, resolved []resolution) {
-	if st.intent != wanted {
-		return // dropped meanwhile; what was noted would never go
+	if st.intent != intentMount {
+		return // dropped concurrently; entries recorded now would never be removed
 	}
 	st.uses, st.blocked = nil, false
 	for i := range resolved {
@@ -59,7 +59,7 @@ func (m *Manager) useLocked(st *podState, resolved []resolution) {
 		if r.volume.InUse != "" {
 			st.uses = append(st.uses, r.volume.InUse)
 		}
-		if _, there := st.volumes[r.id]; there || !r.volume.OncePod {
+		if _, exists := st.volumes[r.id]; exists || !r.volume.OncePod {
 			continue
 		}
 		if other := m.userLocked(r.volume.PV.Name, st.uid); other != nil {
@@ -67,9 +67,9 @@ func (m *Manager) useLocked(st *podState, resolved []resolution) {
 			r.hold = fmt.Errorf("%s: it uses the ReadWriteOncePod access mode and is already in use by another pod, %s", podvolumes.Describe(r.name), other.object())
 			continue
 		}
-		st.volumes[r.id] = noted(r.volume)
+		st.volumes[r.id] = initialState(r.volume)
 	}
-	m.tellInUseLocked()
+	m.notifyInUseLocked()
 	for i := range resolved {
 		r := &resolved[i]
 		if r.volume != nil && r.hold == nil && r.volume.InUse != "" && !m.cfg.Reported(r.volume.InUse) {
@@ -78,8 +78,8 @@ func (m *Manager) useLocked(st *podState, resolved []resolution) {
 	}
 }
 
-// noted is what is known of a volume before it is set up.
-func noted(v *podvolumes.Volume) volumeState {
+// initialState returns the state of a volume before it is set up.
+func initialState(v *podvolumes.Volume) volumeState {
 	known := volumeState{inUse: v.InUse}
 	if v.PV != nil {
 		known.pv = v.PV.Name
@@ -87,7 +87,7 @@ func noted(v *podvolumes.Volume) volumeState {
 	return known
 }
 
-// userLocked returns a pod other than uid that has a PersistentVolume, or nil.
+// userLocked returns a pod other than uid that uses a PersistentVolume, or nil.
 func (m *Manager) userLocked(pv string, uid types.UID) *podState {
 	for _, st := range m.mu.pods {
 		if st.uid == uid {
@@ -102,16 +102,16 @@ func (m *Manager) userLocked(pv string, uid types.UID) *podState {
 	return nil
 }
 
-// unblockLocked has those look again that waited for another pod's volume.
+// unblockLocked retries the pods that are waiting for another pod's volume.
 func (m *Manager) unblockLocked() {
 	for _, st := range m.mu.pods {
 		if st.blocked {
-			m.askLocked(st)
+			m.requestLocked(st)
 		}
 	}
 }
 
-// object names the pod for people.
+// object names the pod in messages.
 func (st *podState) object() string {
 	if st.pod != nil {
 		return problem.Pod(st.pod.Namespace, st.pod.Name)
@@ -119,12 +119,12 @@ func (st *podState) object() string {
 	return "Pod with UID " + string(st.uid)
 }
 
-// An unreportedError says that the API does not know yet that a volume is in use.
+// An unreportedError means that the Node's status does not list a volume as in use yet.
 type unreportedError struct{ volume string }
 
 func (e *unreportedError) Error() string {
-	return fmt.Sprintf("waiting until the node's status says that %s is in use", podvolumes.Describe(e.volume))
+	return fmt.Sprintf("waiting for the node status to report %s in use", podvolumes.Describe(e.volume))
 }
 
-// Is matches podvolumes.ErrWaiting: nobody has to do anything.
+// Is matches podvolumes.ErrWaiting, since the condition resolves itself.
 func (e *unreportedError) Is(target error) bool { return target == podvolumes.ErrWaiting }
