@@ -29,7 +29,7 @@ func TestHungVolume(t *testing.T) {
 `, dir)))
 	n.eventually("status names it", func() error {
 		out, _ := n.try("status")
-		return wants(out, "default/hung", `set up volume "data": it takes long`)
+		return wants(out, "default/hung", `set up volume "data": operation is taking long`)
 	})
 	n.write("other.yaml", demoPod("other", "serve", ""))
 	n.running("other-edge-1")

@@ -57,7 +57,7 @@ func TestEvictionSettingsValidated(t *testing.T) {
 	for name, test := range map[string]struct{ section, want string }{
 		"pids of nobody":      {"podPidsLimit: -2", "kubelet.podPidsLimit: -2 is invalid"},
 		"no signal":           {"evictionHard: {memory.free: 1Gi}", `kubelet.evictionHard: unsupported eviction signal "memory.free"`},
-		"no amount":           {"evictionHard: {memory.available: little}", `kubelet.evictionHard: memory.available: "little" is no quantity`},
+		"no amount":           {"evictionHard: {memory.available: little}", `kubelet.evictionHard: memory.available: "little" is not a quantity`},
 		"soft without a time": {"evictionSoft: {memory.available: 1Gi}", "kubelet.evictionSoftGracePeriod: the soft threshold of memory.available needs a grace period"},
 		"no minimum":          {"evictionMinimumReclaim: {nodefs.available: 0%}", `kubelet.evictionMinimumReclaim: nodefs.available: "0%" must be more than 0%`},
 		"transition negative": {"evictionPressureTransitionPeriod: -1s", "kubelet.evictionPressureTransitionPeriod -1s must not be negative"},

@@ -47,7 +47,7 @@ func TestManifestURLErrors(t *testing.T) {
 	for name, test := range map[string]struct{ sections, want string }{
 		"a misspelt field":   {"manifestURL:\n  url: https://h\n  header: {}\n", `line 5: unknown field "manifestURL.header" (valid fields: url, headers, `},
 		"a text":             {"manifestURL: https://h\n", `line 3: manifestURL must be a mapping (beginning with "url:")`},
-		"no URL":             {"manifestURL: {period: 1s}\n", "manifestURL.url: it is missing"},
+		"no URL":             {"manifestURL: {period: 1s}\n", "manifestURL.url: required"},
 		"a bad URL":          {"manifestURL: {url: pods.example}\n", "manifestURL.url: "},
 		"a bad duration":     {"manifestURL: {url: 'https://h', period: soon}\n", `line 3: manifestURL.period: time: invalid duration "soon"`},
 		"a bad quantity":     {"manifestURL: {url: 'https://h', maxBytes: many}\n", "line 3: manifestURL.maxBytes: quantit"},
