@@ -4,7 +4,7 @@
 // ignored; that the pod belongs on this node; and that the pod fits next to the existing pods.
 // Reasons and messages match the upstream kubelet's where it has them.
 //
-// All functions are pure and safe for concurrent use.
+// [Admit], [AdmitOrPreempt] and the other checks are pure functions and safe for concurrent use.
 package podadmit
 
 import (
