@@ -2,12 +2,11 @@ package podnet
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
+	"slices"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // A chain is one of our chains and the one jump that leads to it.
@@ -76,7 +75,7 @@ func (n Net) ensureFirewall(ctx context.Context) (changed bool, err error) {
 	for _, c := range n.chains() {
 		if !c.complete(ctx) {
 			changed = true
-			if _, err := run(ctx, "iptables-restore", c.restoreInput(), "-w", "--noflush"); err != nil {
+			if err := iptables.Restore(ctx, c.restoreInput()); err != nil {
 				return true, err
 			}
 		}
@@ -84,7 +83,7 @@ func (n Net) ensureFirewall(ctx context.Context) (changed bool, err error) {
 			continue
 		}
 		changed = true
-		if _, err := iptables(ctx, c.table, "-I "+c.parent+" 1 -j "+c.name); err != nil {
+		if err := run(ctx, c.table, "-I "+c.parent+" 1 -j "+c.name); err != nil {
 			return true, err
 		}
 	}
@@ -94,8 +93,7 @@ func (n Net) ensureFirewall(ctx context.Context) (changed bool, err error) {
 // complete reports whether the chain is there with every rule.
 func (c chain) complete(ctx context.Context) bool {
 	if len(c.rules) == 0 {
-		_, err := iptables(ctx, c.table, "-S "+c.name)
-		return err == nil
+		return run(ctx, c.table, "-S "+c.name) == nil
 	}
 	for _, r := range c.rules {
 		if !has(ctx, c.table, c.name, r) {
@@ -110,87 +108,52 @@ func (c chain) complete(ctx context.Context) bool {
 func (n Net) removeFirewall(ctx context.Context) (others bool, err error) {
 	for _, c := range n.chains() {
 		for has(ctx, c.table, c.parent, "-j "+c.name) { // more than once after a race of two agents
-			if _, err := iptables(ctx, c.table, "-D "+c.parent+" -j "+c.name); err != nil {
+			if err := run(ctx, c.table, "-D "+c.parent+" -j "+c.name); err != nil {
 				return false, err
 			}
 		}
-		listing, err := iptables(ctx, c.table, "-S")
+		table, err := iptables.List(ctx, c.table)
 		if err != nil {
 			return false, err
 		}
-		if !strings.Contains(listing, "-N "+c.name+"\n") {
+		if !slices.Contains(table.Chains, c.name) {
 			continue
 		}
-		if _, err := iptables(ctx, c.table, "-F "+c.name); err != nil {
+		if err := run(ctx, c.table, "-F "+c.name); err != nil {
 			return false, err
 		}
-		if _, err := iptables(ctx, c.table, "-X "+c.name); err != nil {
+		if err := run(ctx, c.table, "-X "+c.name); err != nil {
 			return false, err
 		}
 	}
 	if err := n.removeMappings(ctx); err != nil {
 		return false, err
 	}
-	listing, err := iptables(ctx, "filter", "-S")
+	filter, err := iptables.List(ctx, "filter")
 	if err != nil {
 		return false, err
 	}
-	if hasInstance(listing) {
+	if hasInstance(filter) {
 		return true, nil
 	}
 	return false, n.removeHostPortChains(ctx)
 }
 
-// hasInstance reports whether a listing of the filter table (iptables -S) holds
-// the chain of any instance.
-func hasInstance(listing string) bool {
-	for line := range strings.Lines(listing) {
-		name, ok := strings.CutPrefix(strings.TrimSpace(line), "-N "+chainPrefix)
-		if ok && strings.HasSuffix(name, forwardSuffix) {
-			return true
-		}
-	}
-	return false
+// hasInstance reports whether the filter table has the chain of any instance.
+func hasInstance(filter iptables.Table) bool {
+	return slices.ContainsFunc(filter.Chains, func(name string) bool {
+		return strings.HasPrefix(name, chainPrefix) && strings.HasSuffix(name, forwardSuffix)
+	})
 }
 
-// has reports whether chain holds rule. iptables answers a missing chain and a
-// missing rule alike; another trouble shows when the rule is then added.
+// has reports whether chain contains rule. iptables fails alike for a missing chain
+// and a missing rule; any other error surfaces when the rule is added.
 func has(ctx context.Context, table, chain, rule string) bool {
-	_, err := iptables(ctx, table, "-C "+chain+" "+rule)
-	return err == nil
+	return run(ctx, table, "-C "+chain+" "+rule) == nil
 }
 
-// iptables runs one command in table; words are separated by spaces.
-func iptables(ctx context.Context, table, command string) (string, error) {
-	return run(ctx, "iptables", "", append([]string{"-w", "-t", table}, strings.Fields(command)...)...)
-}
-
-func run(ctx context.Context, name, stdin string, args ...string) (string, error) {
-	path, err := find(name)
-	if err != nil {
-		return "", err
-	}
-	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Stdin = strings.NewReader(stdin)
-	out, err := cmd.Output()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		return "", fmt.Errorf("%s %s: %s: %w", name, strings.Join(args, " "), strings.TrimSpace(string(exit.Stderr)), err)
-	}
-	return string(out), err
-}
-
-// find looks name up in PATH and in the folders of administrator's programs,
-// which an ordinary user's PATH, kept by sudo, may lack.
-func find(name string) (string, error) {
-	path, err := exec.LookPath(name)
-	if err == nil {
-		return path, nil
-	}
-	for _, dir := range []string{"/usr/sbin", "/sbin", "/usr/local/sbin"} {
-		candidate := filepath.Join(dir, name)
-		if info, err := os.Stat(candidate); err == nil && info.Mode()&0o111 != 0 {
-			return candidate, nil
-		}
-	}
-	return "", fmt.Errorf("%w: install it (Debian: apt-get install iptables)", err)
+// run runs an iptables command whose arguments contain no spaces.
+func run(ctx context.Context, table, command string) error {
+	_, err := iptables.Run(ctx, table, strings.Fields(command)...)
+	return err
 }

@@ -7,7 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // The CNI portmap plugin, which serves hostPort, makes these chains in table nat
@@ -62,11 +63,11 @@ func (n Net) noteHostPortChains(ctx context.Context) error {
 			return err
 		}
 	}
-	listing, err := iptables(ctx, "nat", "-S")
+	nat, err := iptables.List(ctx, "nat")
 	if err != nil {
 		return err
 	}
-	if strings.Contains(listing, "-N "+hostPortChains[0]+"\n") {
+	if slices.Contains(nat.Chains, hostPortChains[0]) {
 		return n.mark(hostPortsWereThere)
 	}
 	return n.mark(hostPortsWereAbsent)
@@ -80,12 +81,12 @@ func (n Net) removeHostPortChains(ctx context.Context) error {
 		return err
 	}
 	if ours {
-		listing, err := iptables(ctx, "nat", "-S")
+		nat, err := iptables.List(ctx, "nat")
 		if err != nil {
 			return err
 		}
-		for _, args := range removals(listing) {
-			if err := natRule(ctx, args); err != nil {
+		for _, args := range removals(nat) {
+			if _, err := iptables.Run(ctx, "nat", args...); err != nil {
 				return err
 			}
 		}
@@ -93,58 +94,25 @@ func (n Net) removeHostPortChains(ctx context.Context) error {
 	return errors.Join(n.unmark(hostPortsWereAbsent), n.unmark(hostPortsWereThere))
 }
 
-// removals returns the commands that take the host port chains out of a nat
-// table listed by iptables -S; none if a host port is in use.
-func removals(listing string) [][]string {
-	var jumps, chains [][]string
-	for line := range strings.Lines(listing) {
-		words := splitWords(line)
-		if len(words) < 2 {
-			continue
+// removals returns the commands that remove the host port chains from the nat
+// table, or nil if a host port is in use.
+func removals(nat iptables.Table) [][]string {
+	var commands [][]string
+	for _, rule := range nat.Rules {
+		if rule.Chain == hostPortChains[0] {
+			return nil
 		}
-		inside := slices.Contains(hostPortChains, words[1])
-		switch {
-		case words[0] == "-N" && inside:
-			chains = append(chains, []string{"-F", words[1]}, []string{"-X", words[1]})
-		case words[0] == "-A" && words[1] == hostPortChains[0]:
-			return nil // a host port
-		case words[0] == "-A" && !inside && slices.ContainsFunc(hostPortChains, func(c string) bool { return after(words, "-j") == c }):
-			jumps = append(jumps, append([]string{"-D"}, words[1:]...))
+		if !slices.Contains(hostPortChains, rule.Chain) && slices.Contains(hostPortChains, rule.Value("-j")) {
+			commands = append(commands, append([]string{"-D", rule.Chain}, rule.Args...))
 		}
 	}
-	// All are emptied before any is removed: they may refer to one another.
-	slices.SortStableFunc(chains, func(a, b []string) int { return strings.Compare(a[0], b[0]) })
-	return append(jumps, chains...)
-}
-
-// splitWords splits a line of iptables -S at spaces outside double quotes; a
-// backslash takes the next byte as it is.
-func splitWords(line string) []string {
-	var words []string
-	var word strings.Builder
-	inWord, quoted, escaped := false, false, false
-	for _, r := range strings.TrimRight(line, "\n") {
-		switch {
-		case escaped:
-			word.WriteRune(r)
-			escaped = false
-		case r == '\\':
-			escaped, inWord = true, true
-		case r == '"':
-			quoted, inWord = !quoted, true
-		case r == ' ' && !quoted:
-			if inWord {
-				words = append(words, word.String())
+	// The chains may refer to one another, so all are flushed before any is deleted.
+	for _, command := range []string{"-F", "-X"} {
+		for _, name := range nat.Chains {
+			if slices.Contains(hostPortChains, name) {
+				commands = append(commands, []string{command, name})
 			}
-			word.Reset()
-			inWord = false
-		default:
-			word.WriteRune(r)
-			inWord = true
 		}
 	}
-	if inWord {
-		words = append(words, word.String())
-	}
-	return words
+	return commands
 }

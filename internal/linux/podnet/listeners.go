@@ -13,53 +13,71 @@ import (
 	"strings"
 )
 
-// A listener is a socket of the host that waits for anybody.
-type listener struct {
-	hostPort
+// A Listener is a socket of the host that accepts IPv4 traffic from any peer.
+type Listener struct {
+	// Addr is the zero value for a socket that is bound to every address.
+	Addr  netip.Addr
+	Port  int
 	inode string
 }
 
-// States of sockets in /proc/net: TCP's LISTEN, and CLOSE, in which UDP sockets
-// are that are connected to nobody.
-var waitingState = map[string]string{"tcp": "0A", "udp": "07"}
+// listenState is the state of such a socket in /proc/net: LISTEN for TCP, and CLOSE
+// for an unconnected UDP socket.
+var listenState = map[string]string{"tcp": "0A", "udp": "07"}
 
-// listening says, for each of the ports, who of the host's processes listens on it.
-func listening(ports []hostPort) ([]string, error) {
+// Listeners returns the host's listeners of "tcp" or "udp", and none for other
+// protocols.
+func Listeners(protocol string) ([]Listener, error) {
+	if listenState[protocol] == "" {
+		return nil, nil
+	}
+	var all []Listener
+	for _, file := range []string{protocol, protocol + "6"} {
+		data, err := os.ReadFile("/proc/thread-self/net/" + file)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // no IPv6
+		}
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, parseListeners(protocol, string(data))...)
+	}
+	return all, nil
+}
+
+// describeListeners returns a description of each process that listens on one of
+// the ports.
+func describeListeners(ports []hostPort) ([]string, error) {
 	var found []string
 	for _, protocol := range []string{"tcp", "udp"} {
 		if !slices.ContainsFunc(ports, func(p hostPort) bool { return p.protocol == protocol }) {
 			continue
 		}
-		for _, file := range []string{protocol, protocol + "6"} {
-			data, err := os.ReadFile("/proc/thread-self/net/" + file)
-			if errors.Is(err, fs.ErrNotExist) {
-				continue // no IPv6
+		listeners, err := Listeners(protocol)
+		if err != nil {
+			return nil, err
+		}
+		for _, l := range listeners {
+			i := slices.IndexFunc(ports, hostPort{protocol, l.Addr, l.Port}.overlaps)
+			if i < 0 {
+				continue
 			}
-			if err != nil {
-				return nil, err
-			}
-			for _, l := range listeners(protocol, string(data)) {
-				i := slices.IndexFunc(ports, l.overlaps)
-				if i < 0 {
-					continue
-				}
-				text := fmt.Sprintf("%s on host %s", holder(l.inode), ports[i])
-				if !slices.Contains(found, text) {
-					found = append(found, text)
-				}
+			text := fmt.Sprintf("%s listens on host %s", l.Process(), ports[i])
+			if !slices.Contains(found, text) {
+				found = append(found, text)
 			}
 		}
 	}
 	return found, nil
 }
 
-// listeners reads a file of /proc/net (proc(5)). A socket of IPv6 counts if it
-// takes IPv4 too: if it is bound to every address.
-func listeners(protocol, table string) []listener {
-	var all []listener
+// parseListeners parses a socket table of /proc/net; see proc(5). An IPv6 socket
+// counts only if it is bound to every address, since it then accepts IPv4 too.
+func parseListeners(protocol, table string) []Listener {
+	var all []Listener
 	for line := range strings.Lines(table) {
 		fields := strings.Fields(line)
-		if len(fields) < 10 || fields[3] != waitingState[protocol] {
+		if len(fields) < 10 || fields[3] != listenState[protocol] {
 			continue
 		}
 		host, port, ok := strings.Cut(fields[1], ":")
@@ -68,9 +86,9 @@ func listeners(protocol, table string) []listener {
 		if !ok || err != nil || !okAddr || addr.Is6() && !addr.IsUnspecified() {
 			continue
 		}
-		l := listener{hostPort{protocol: protocol, port: int(number)}, fields[9]}
+		l := Listener{Port: int(number), inode: fields[9]}
 		if !addr.IsUnspecified() {
-			l.addr = addr
+			l.Addr = addr
 		}
 		all = append(all, l)
 	}
@@ -91,12 +109,12 @@ func kernelAddr(text string) (netip.Addr, bool) {
 	return addr.Unmap(), ok
 }
 
-// holder names the process that has a socket.
-func holder(inode string) string {
-	link := "socket:[" + inode + "]"
+// Process describes the process that holds the socket. It scans all of /proc.
+func (l Listener) Process() string {
+	link := "socket:[" + l.inode + "]"
 	open, err := filepath.Glob("/proc/[0-9]*/fd/*")
 	if err != nil {
-		return "a process listens"
+		return "a process"
 	}
 	for _, path := range open {
 		if target, err := os.Readlink(path); err != nil || target != link {
@@ -107,7 +125,7 @@ func holder(inode string) string {
 		if err != nil {
 			break
 		}
-		return fmt.Sprintf("%s (process %s) listens", strings.TrimSpace(string(name)), filepath.Base(dir))
+		return fmt.Sprintf("%s (process %s)", strings.TrimSpace(string(name)), filepath.Base(dir))
 	}
-	return "a process listens"
+	return "a process"
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // A mapping is one port of the host that the portmap plugin leads to a pod.
@@ -37,23 +39,22 @@ func (p hostPort) overlaps(q hostPort) bool {
 
 // A jump is a rule that leads to the chain of one pod's mappings.
 type jump struct {
-	words            []string // of iptables, without "-A"
+	rule             iptables.Rule
 	network, sandbox string
 	chain            string
 }
 
 // jumps returns the jumps to pods' mappings in a nat table listed by
 // iptables -S, in the order in which the kernel tries them.
-func jumps(listing string) []jump {
+func jumps(nat iptables.Table) []jump {
 	var all []jump
-	for line := range strings.Lines(listing) {
-		words := splitWords(line)
-		if len(words) < 2 || words[0] != "-A" || words[1] != hostPortChains[0] {
+	for _, rule := range nat.Rules {
+		if rule.Chain != hostPortChains[0] {
 			continue
 		}
-		j := jump{words: words[1:], chain: after(words, "-j")}
+		j := jump{rule: rule, chain: rule.Value("-j")}
 		// The plugin writes: dnat name: "NETWORK" id: "SANDBOX".
-		if _, rest, ok := strings.Cut(after(words, "--comment"), `name: "`); ok {
+		if _, rest, ok := strings.Cut(rule.Value("--comment"), `name: "`); ok {
 			j.network, rest, _ = strings.Cut(rest, `" id: "`)
 			j.sandbox = strings.TrimSuffix(rest, `"`)
 		}
@@ -64,40 +65,30 @@ func jumps(listing string) []jump {
 
 // mappings returns every mapping of a listed nat table, the one that counts
 // first.
-func mappings(listing string) []mapping {
+func mappings(nat iptables.Table) []mapping {
 	ports := map[string][]hostPort{} // by chain
-	for line := range strings.Lines(listing) {
-		words := splitWords(line)
-		if len(words) < 2 || words[0] != "-A" || after(words, "-j") != "DNAT" {
+	for _, rule := range nat.Rules {
+		if rule.Value("-j") != "DNAT" {
 			continue
 		}
-		port, err := strconv.Atoi(after(words, "--dport"))
+		port, err := strconv.Atoi(rule.Value("--dport"))
 		if err != nil {
 			continue
 		}
-		p := hostPort{protocol: after(words, "-p"), port: port}
-		if dst, err := netip.ParsePrefix(after(words, "-d")); err == nil {
+		p := hostPort{protocol: rule.Value("-p"), port: port}
+		if dst, err := netip.ParsePrefix(rule.Value("-d")); err == nil {
 			p.addr = dst.Addr()
 		}
-		ports[words[1]] = append(ports[words[1]], p)
+		ports[rule.Chain] = append(ports[rule.Chain], p)
 	}
 	var all []mapping
-	for _, j := range jumps(listing) {
+	for _, j := range jumps(nat) {
 		for _, p := range ports[j.chain] {
 			all = append(all, mapping{j.network, j.sandbox, j.chain, p})
 		}
 		delete(ports, j.chain) // a chain has one jump for each protocol
 	}
 	return all
-}
-
-// after returns the word behind word, or nothing.
-func after(words []string, word string) string {
-	i := slices.Index(words, word)
-	if i < 0 || i+1 >= len(words) {
-		return ""
-	}
-	return words[i+1]
 }
 
 // network is the name of the instance's CNI network, by which the portmap plugin
@@ -107,16 +98,16 @@ func (n Net) network() string { return "holdfast-" + n.ID }
 // removeMappings removes what is left of the host ports of n's pods. The plugin
 // does it for a pod that is stopped, nobody for one that was killed.
 func (n Net) removeMappings(ctx context.Context) error {
-	listing, err := iptables(ctx, "nat", "-S")
+	nat, err := iptables.List(ctx, "nat")
 	if err != nil {
 		return err
 	}
 	var chains []string
-	for _, j := range jumps(listing) {
+	for _, j := range jumps(nat) {
 		if j.network != n.network() {
 			continue
 		}
-		if err := natRule(ctx, append([]string{"-D"}, j.words...)); err != nil {
+		if _, err := iptables.Run(ctx, "nat", append([]string{"-D", j.rule.Chain}, j.rule.Args...)...); err != nil {
 			return err
 		}
 		if !slices.Contains(chains, j.chain) {
@@ -124,16 +115,11 @@ func (n Net) removeMappings(ctx context.Context) error {
 		}
 	}
 	for _, c := range chains {
-		for _, do := range []string{"-F", "-X"} {
-			if err := natRule(ctx, []string{do, c}); err != nil {
-				return fmt.Errorf("chain of a host port: %w", err)
+		for _, command := range []string{"-F", "-X"} {
+			if _, err := iptables.Run(ctx, "nat", command, c); err != nil {
+				return fmt.Errorf("remove host port chain: %w", err)
 			}
 		}
 	}
 	return nil
-}
-
-func natRule(ctx context.Context, args []string) error {
-	_, err := run(ctx, "iptables", "", append([]string{"-w", "-t", "nat"}, args...)...)
-	return err
 }

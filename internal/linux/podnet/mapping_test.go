@@ -5,12 +5,15 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netlink"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // natTable is what iptables-restore reads to make the mappings of two nodes and
@@ -35,15 +38,15 @@ COMMIT
 
 func TestMappings(t *testing.T) {
 	ownNamespace(t)
-	if _, err := run(t.Context(), "iptables-restore", natTable, "-w", "--noflush"); err != nil {
+	if err := iptables.Restore(t.Context(), natTable); err != nil {
 		t.Fatal(err)
 	}
-	listing, err := iptables(t.Context(), "nat", "-S")
+	listing, err := iptables.Run(t.Context(), "nat", "-S")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got []string
-	for _, m := range mappings(listing) {
+	for _, m := range mappings(iptables.Parse(listing)) {
 		got = append(got, strings.Join([]string{m.network, m.sandbox, m.String()}, " "))
 	}
 	want := []string{
@@ -59,7 +62,7 @@ func TestMappings(t *testing.T) {
 	if _, err := one.Remove(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	listing, err = iptables(t.Context(), "nat", "-S")
+	listing, err = iptables.Run(t.Context(), "nat", "-S")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +73,7 @@ func TestMappings(t *testing.T) {
 
 func TestHostPorts(t *testing.T) {
 	ownNamespace(t)
-	if _, err := run(t.Context(), "iptables-restore", natTable, "-w", "--noflush"); err != nil {
+	if err := iptables.Restore(t.Context(), natTable); err != nil {
 		t.Fatal(err)
 	}
 	tcp := func(port int32, ip string) []*runtimeapi.PortMapping {
@@ -109,8 +112,8 @@ func TestHostPorts(t *testing.T) {
 
 func TestListening(t *testing.T) {
 	ownNamespace(t)
-	if out, err := run(t.Context(), "ip", "", "link", "set", "lo", "up"); err != nil {
-		t.Fatal(err, out)
+	if out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
 	}
 	var lc net.ListenConfig
 	everywhere, err := lc.Listen(t.Context(), "tcp", ":0") // IPv6's, which takes IPv4 too
@@ -135,7 +138,7 @@ func TestListening(t *testing.T) {
 		{"UDP of another address", hostPort{"udp", netip.MustParseAddr("192.0.2.1"), udpPort}, false},
 		{"another protocol", hostPort{protocol: "sctp", port: tcpPort}, false},
 	} {
-		got, err := listening([]hostPort{tc.port})
+		got, err := describeListeners([]hostPort{tc.port})
 		if err != nil || (len(got) == 1) != tc.want {
 			t.Errorf("%s: got %v, %v; want %v", tc.name, got, err, tc.want)
 			continue
@@ -177,7 +180,7 @@ func TestUplinkMTU(t *testing.T) {
 func FuzzMappings(f *testing.F) {
 	f.Add(natTable)
 	f.Fuzz(func(t *testing.T, listing string) {
-		for _, m := range mappings(listing) {
+		for _, m := range mappings(iptables.Parse(listing)) {
 			if m.chain == "" {
 				t.Errorf("a mapping without a chain in %q", listing)
 			}
@@ -189,9 +192,9 @@ func FuzzListeners(f *testing.F) {
 	f.Add("tcp", "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 12345 1\n")
 	f.Add("udp", "   0: 00000000000000000000000000000000:0035 00:0 07 0 0 0 0 0 7 1\n")
 	f.Fuzz(func(t *testing.T, protocol, table string) {
-		for _, l := range listeners(protocol, table) {
-			if l.port < 0 || l.port > 65535 {
-				t.Errorf("port %d", l.port)
+		for _, l := range parseListeners(protocol, table) {
+			if l.Port < 0 || l.Port > 65535 {
+				t.Errorf("port %d", l.Port)
 			}
 		}
 	})

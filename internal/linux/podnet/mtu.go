@@ -1,10 +1,6 @@
 package podnet
 
-import (
-	"fmt"
-
-	"github.com/vishvananda/netlink"
-)
+import "github.com/vishvananda/netlink"
 
 // usualMTU is that of Ethernet, which pods have unless told otherwise; leastMTU
 // is what IPv6 asks of every link.
@@ -18,16 +14,13 @@ const (
 // network does. It is 0 where they may have the usual one, or where there is no
 // uplink.
 func UplinkMTU() (int, error) {
-	routes, err := whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
+	indexes, err := uplinks()
 	if err != nil {
-		return 0, fmt.Errorf("list routes: %w", err)
+		return 0, err
 	}
 	least := 0
-	for _, r := range routes {
-		if p, ok := prefix(r.Dst); ok && p.Bits() > 0 || r.LinkIndex == 0 {
-			continue
-		}
-		link, err := netlink.LinkByIndex(r.LinkIndex)
+	for _, index := range indexes {
+		link, err := netlink.LinkByIndex(index)
 		if err != nil {
 			continue // it went meanwhile
 		}

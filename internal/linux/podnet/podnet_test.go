@@ -8,12 +8,12 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -191,26 +191,13 @@ func TestRemovals(t *testing.T) {
 		{"-X", "CNI-HOSTPORT-MASQ"},
 		{"-X", "CNI-HOSTPORT-SETMARK"},
 	}
-	if diff := cmp.Diff(removals(listing), want); diff != "" {
+	if diff := cmp.Diff(removals(iptables.Parse(listing)), want); diff != "" {
 		t.Errorf("removals (-got +want):\n%s", diff)
 	}
 	inUse := listing + "-A CNI-HOSTPORT-DNAT -p tcp -m multiport --dports 80 -j CNI-DN-1\n"
-	if got := removals(inUse); got != nil {
+	if got := removals(iptables.Parse(inUse)); got != nil {
 		t.Errorf("with a host port in use: got %v", got)
 	}
-}
-
-func FuzzSplitWords(f *testing.F) {
-	f.Add(`-A X -m comment --comment "a \"b\" c" -j Y`)
-	f.Fuzz(func(t *testing.T, line string) {
-		words := splitWords(line)
-		if strings.ContainsAny(line, "\"\\\n") || !utf8.ValidString(line) {
-			return
-		}
-		if got, want := strings.Join(words, " "), strings.Join(strings.FieldsFunc(line, func(r rune) bool { return r == ' ' }), " "); got != want {
-			t.Errorf("%q: got %q, want %q", line, got, want)
-		}
-	})
 }
 
 // ownNamespace moves the test into a network namespace of its own. The thread is
@@ -241,8 +228,8 @@ func TestEnsureAndRemove(t *testing.T) {
 	n := Net{ID: "podnettest", Bridge: "hf-podnettest", Subnet: subnet, NodePorts: []int{16443, 20250}, SharedDir: filepath.Join(t.TempDir(), "shared")}
 	state := func() string {
 		t.Helper()
-		filter, err1 := iptables(t.Context(), "filter", "-S")
-		nat, err2 := iptables(t.Context(), "nat", "-S")
+		filter, err1 := iptables.Run(t.Context(), "filter", "-S")
+		nat, err2 := iptables.Run(t.Context(), "nat", "-S")
 		_, linkErr := netlink.LinkByName(n.Bridge)
 		if err := errors.Join(err1, err2); err != nil {
 			t.Fatal(err)
@@ -267,12 +254,12 @@ func TestEnsureAndRemove(t *testing.T) {
 
 	// Whatever somebody else takes away comes back, once.
 	for _, c := range n.chains() {
-		if _, err := iptables(t.Context(), c.table, "-D "+c.parent+" -j "+c.name); err != nil {
+		if err := run(t.Context(), c.table, "-D "+c.parent+" -j "+c.name); err != nil {
 			t.Fatal(err)
 		}
 	}
 	ensure(true)
-	if _, err := iptables(t.Context(), "nat", "-F "+n.chains()[2].name); err != nil {
+	if err := run(t.Context(), "nat", "-F "+n.chains()[2].name); err != nil {
 		t.Fatal(err)
 	}
 	ensure(true)
@@ -387,7 +374,7 @@ func TestHostPortChainsOfOthersStay(t *testing.T) {
 			ownNamespace(t)
 			n := Net{ID: "test", Bridge: "hf-test", Subnet: netip.MustParsePrefix("10.77.0.0/24"), SharedDir: t.TempDir()}
 			add := func() {
-				if _, err := run(t.Context(), "iptables-restore", makeChain, "-w", "--noflush"); err != nil {
+				if err := iptables.Restore(t.Context(), makeChain); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -401,7 +388,7 @@ func TestHostPortChainsOfOthersStay(t *testing.T) {
 			if _, err := n.Remove(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			listing, err := iptables(t.Context(), "nat", "-S")
+			listing, err := iptables.Run(t.Context(), "nat", "-S")
 			if got := strings.Contains(listing, "-N CNI-HOSTPORT-DNAT"); got != tc.want || err != nil {
 				t.Errorf("host port chain there: got %v, %v; want %v", got, err, tc.want)
 			}

@@ -110,6 +110,10 @@ func candidates() iter.Seq[netip.Prefix] {
 	}
 }
 
+// minRouteBits excludes default routes, including the pair of /1 routes by which a
+// VPN overrides one.
+const minRouteBits = 2
+
 // UsedSubnets returns the IPv4 networks that this host routes to or has an
 // address in, in every routing table; the default route is not one. What belongs
 // to the interface except, which may be empty, is left out.
@@ -135,7 +139,7 @@ func UsedSubnets(except string) ([]Used, error) {
 	var used []Used
 	add := func(n *net.IPNet, link int) {
 		p, ok := prefix(n)
-		if !ok || p.Bits() == 0 || except != "" && names[link] == except {
+		if !ok || p.Bits() < minRouteBits || except != "" && names[link] == except {
 			return
 		}
 		by := "a route"

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // HostPorts says who else has a port of the host that a pod of Net wants. Two
@@ -31,14 +33,14 @@ func (h HostPorts) Check(ctx context.Context, ports []*runtimeapi.PortMapping) (
 			return nil, fmt.Errorf("host %s is the node's own, where its API or its kubelet listens: choose another hostPort", p)
 		}
 	}
-	listing, err := iptables(ctx, "nat", "-S")
+	nat, err := iptables.List(ctx, "nat")
 	if err != nil {
 		return nil, err
 	}
-	if err := h.taken(mappings(listing), wanted); err != nil {
+	if err := h.taken(mappings(nat), wanted); err != nil {
 		return nil, err
 	}
-	return listening(wanted)
+	return describeListeners(wanted)
 }
 
 // Confirm is Check once the ports of a sandbox are mapped. Of two networks that
@@ -49,11 +51,11 @@ func (h HostPorts) Confirm(ctx context.Context, sandbox string, ports []*runtime
 	if len(wanted) == 0 {
 		return nil
 	}
-	listing, err := iptables(ctx, "nat", "-S")
+	nat, err := iptables.List(ctx, "nat")
 	if err != nil {
 		return err
 	}
-	all := mappings(listing)
+	all := mappings(nat)
 	ours := slices.IndexFunc(all, func(m mapping) bool { return m.network == h.Net.network() && m.sandbox == sandbox })
 	return h.taken(all[:max(ours, 0)], wanted)
 }

@@ -1,0 +1,75 @@
+package iptables
+
+import (
+	"encoding/binary"
+	"os"
+	"slices"
+	"strings"
+	"unsafe"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+)
+
+// A Generation is a fingerprint of the filter and nat tables. Reading one takes a
+// few system calls, where a listing takes a process.
+type Generation struct {
+	// nftables counts the transactions of the nf_tables backend.
+	nftables uint32
+	// legacy has the size in bytes of the legacy backend's tables, which have no
+	// counter. It misses a change that keeps the size, but never a flush.
+	legacy [2]uint32
+}
+
+// CurrentGeneration returns the fingerprint of the tables. It is the zero value if
+// the kernel reports none for either backend.
+func CurrentGeneration() Generation {
+	g := Generation{nftables: nftablesGeneration()}
+	// Querying a legacy table that is not in use would create it.
+	names, _ := os.ReadFile("/proc/thread-self/net/ip_tables_names")
+	for i, table := range []string{"filter", "nat"} {
+		if slices.Contains(strings.Fields(string(names)), table) {
+			g.legacy[i] = legacySize(table)
+		}
+	}
+	return g
+}
+
+func nftablesGeneration() uint32 {
+	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETGEN, 0)
+	request.AddData(&nl.Nfgenmsg{Version: unix.NFNETLINK_V0})
+	messages, err := request.Execute(unix.NETLINK_NETFILTER, 0)
+	if err != nil || len(messages) != 1 || len(messages[0]) < nl.SizeofNfgenmsg {
+		return 0
+	}
+	attrs, _ := nl.ParseRouteAttr(messages[0][nl.SizeofNfgenmsg:])
+	for _, a := range attrs {
+		if a.Attr.Type == unix.NFTA_GEN_ID && len(a.Value) == 4 {
+			return binary.BigEndian.Uint32(a.Value)
+		}
+	}
+	return 0
+}
+
+// legacySize queries IPT_SO_GET_INFO; see linux/netfilter_ipv4/ip_tables.h.
+func legacySize(table string) uint32 {
+	const getInfo = 64
+	var info struct {
+		name                 [32]byte
+		validHooks           uint32
+		hookEntry, underflow [5]uint32
+		entries, size        uint32
+	}
+	copy(info.name[:], table)
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return 0
+	}
+	defer func() { _ = unix.Close(fd) }()
+	length := uint32(unsafe.Sizeof(info))
+	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_IP, getInfo, uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&length)), 0)
+	if errno != 0 {
+		return 0
+	}
+	return info.size
+}
