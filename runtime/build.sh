@@ -2,7 +2,7 @@
 # Builds the programs that Holdfast runs pods with, from the modules pinned in
 # this folder's go.mod:
 #
-#   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,demo}
+#   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,demo,holdfast-dns}
 #   OUTDIR/cni/{bridge,host-local,loopback,portmap}
 #
 # Usage: runtime/build.sh OUTDIR
@@ -62,8 +62,11 @@ build 0 "" "$about" cni/loopback "$plugins/plugins/main/loopback"
 build 0 "" "$about" cni/host-local "$plugins/plugins/ipam/host-local"
 build 0 "" "$about" cni/portmap "$plugins/plugins/meta/portmap"
 
-if [ -d "$here/../cmd/demo" ]; then
-	echo "build demo"
-	CGO_ENABLED=0 go build -C "$here/.." -trimpath -ldflags "-s -w -buildid=" -o "$out/demo.new" ./cmd/demo
-	if cmp -s "$out/demo.new" "$out/demo"; then rm -f "$out/demo.new"; else mv -f "$out/demo.new" "$out/demo"; fi
-fi
+# Holdfast's own. Without build IDs and VCS stamps they change only with their code,
+# so an upgrade replaces a running one only when it must.
+for name in demo holdfast-dns; do
+	[ -d "$here/../cmd/$name" ] || continue
+	echo "build $name"
+	CGO_ENABLED=0 go build -C "$here/.." -trimpath -buildvcs=false -ldflags "-s -w -buildid=" -o "$out/$name.new" "./cmd/$name"
+	if cmp -s "$out/$name.new" "$out/$name"; then rm -f "$out/$name.new"; else mv -f "$out/$name.new" "$out/$name"; fi
+done
