@@ -43,6 +43,7 @@ linters:
             - k8s.io/kubernetes/pkg/fieldpath
             - k8s.io/kubernetes/pkg/generated/openapi
             - k8s.io/kubernetes/pkg/printers
+            - k8s.io/kubernetes/pkg/proxy$ # the change trackers, not the proxiers
             - k8s.io/kubernetes/pkg/registry/
           deny:
             - pkg: k8s.io/kubernetes

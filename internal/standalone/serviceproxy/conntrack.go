@@ -1,0 +1,82 @@
+package serviceproxy
+
+import (
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// udpRoutes maps UDP frontends to the endpoints that their flows may lead to.
+//
+// UDP has no end of a connection: as long as a client keeps sending, its conntrack
+// entry pins it to a removed endpoint, or to none if it started before the rule.
+type udpRoutes map[frontend][]netip.AddrPort
+
+func (n Network) udpRoutes(ports []*servicePort, bindings []binding, dns netip.AddrPort) udpRoutes {
+	routes := udpRoutes{}
+	for _, port := range ports {
+		if port.clusterIP.protocol == "udp" {
+			routes[port.clusterIP] = port.serving
+		}
+	}
+	for _, b := range bindings {
+		if b.protocol == "udp" {
+			routes[b.frontend] = b.target.serving
+		}
+	}
+	if dns.IsValid() {
+		routes[frontend{"udp", n.gateway(), dnsPort}] = []netip.AddrPort{dns}
+	}
+	return routes
+}
+
+func (r udpRoutes) equal(other udpRoutes) bool { return maps.EqualFunc(r, other, slices.Equal) }
+
+// staleFlows selects the conntrack entries that contradict the current routes.
+type staleFlows struct {
+	network           Network
+	previous, current udpRoutes
+	hostAddresses     []netip.Addr
+}
+
+// isStale takes a flow's client, the destination it sends to, and the source of the
+// replies, which is the endpoint.
+func (s staleFlows) isStale(client netip.Addr, destination, endpoint netip.AddrPort) bool {
+	if s.network.ServiceRange.Contains(destination.Addr()) && !s.network.PodSubnet.Contains(client) {
+		return false // a flow of another cluster with the same range
+	}
+	candidates := []frontend{{"udp", destination.Addr(), destination.Port()}}
+	if destination.Addr().IsLoopback() || slices.Contains(s.hostAddresses, destination.Addr()) {
+		candidates = append(candidates, frontend{protocol: "udp", port: destination.Port()})
+	}
+	for _, f := range candidates {
+		if endpoints, ok := s.current[f]; ok {
+			return !slices.Contains(endpoints, endpoint)
+		}
+		if endpoints, ok := s.previous[f]; ok && slices.Contains(endpoints, endpoint) {
+			return true
+		}
+	}
+	return false
+}
+
+// MatchConntrackFlow implements netlink.CustomConntrackFilter.
+func (s staleFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
+	return flow.Forward.Protocol == unix.IPPROTO_UDP && s.isStale(
+		toAddr(flow.Forward.SrcIP),
+		netip.AddrPortFrom(toAddr(flow.Forward.DstIP), flow.Forward.DstPort),
+		netip.AddrPortFrom(toAddr(flow.Reverse.SrcIP), flow.Reverse.SrcPort),
+	)
+}
+
+func (s staleFlows) delete() error {
+	_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, s)
+	if errors.Is(err, unix.ENOENT) {
+		return nil // an entry expired meanwhile
+	}
+	return err
+}

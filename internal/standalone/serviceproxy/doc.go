@@ -1,0 +1,19 @@
+// Package serviceproxy routes the traffic of Services on a standalone node.
+//
+// It does the work of kube-proxy with kube-proxy's change trackers, but writes
+// iptables chains that carry the instance's ID and uses no packet mark, so other
+// instances, Docker and other clusters on the host keep working. The rules live in
+// the kernel: traffic flows while the agent is stopped, until Remove deletes them.
+//
+// Each Service port has a nat chain that picks an endpoint. Shared chains, drawn in
+// rules.go, lead to it from the cluster IP, external IPs and host ports. A sync
+// rewrites only the chains whose content changed.
+//
+// A route sends the Service range to the pods' bridge. It lets a host without a
+// default route reach Services, keeps their packets off the uplink, and shows other
+// software that the range is taken. If the host already uses part of the range, the
+// proxy adds no route and translates cluster IPs only for the node's own pods.
+//
+// Run has two goroutines. The sync loop alone touches the kernel. The status loop
+// alone writes to the API, so a slow API never delays a rule.
+package serviceproxy

@@ -1,0 +1,203 @@
+package serviceproxy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
+)
+
+// tableNames is also the order of writing: a port that gains an endpoint is
+// translated before it stops being rejected.
+var tableNames = []string{"nat", "filter"}
+
+// hooks are the jumps from the built-in chains.
+var hooks = []struct {
+	builtin string
+	target  chain
+}{
+	{"PREROUTING", natPrerouting},
+	{"OUTPUT", natOutput},
+	{"POSTROUTING", natPostrouting},
+	{"INPUT", filterInput},
+	{"OUTPUT", filterOutput},
+	{"FORWARD", filterForward},
+}
+
+// unknown stands for the rules of a chain that exists but must be rewritten.
+var unknown = []string{"?"}
+
+// A firewall tracks what the kernel holds of the proxy's chains.
+type firewall struct {
+	network Network
+	applied ruleset
+	// misplaced has the hooks that are missing or in the wrong place, with the
+	// number of jumps to delete before one is inserted.
+	misplaced map[chain]int
+}
+
+func listTables(ctx context.Context) (map[string]iptables.Table, error) {
+	tables := map[string]iptables.Table{}
+	for _, name := range tableNames {
+		table, err := iptables.List(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		tables[name] = table
+	}
+	return tables, nil
+}
+
+// observe corrects the tracked state from a listing, and reports whether another
+// process has changed what was applied. It compares the number of rules, because
+// iptables does not list a rule the way it was written.
+func (f *firewall) observe(tables map[string]iptables.Table) (damaged bool) {
+	found := ruleset{}
+	for name, table := range tables {
+		counts := map[string]int{}
+		for _, rule := range table.Rules {
+			counts[rule.Chain]++
+		}
+		for _, full := range table.Chains {
+			short, ok := strings.CutPrefix(full, f.network.chainPrefix())
+			if !ok {
+				continue
+			}
+			c := chain{name, short}
+			if rules, ok := f.applied[c]; ok && len(rules) == counts[full] {
+				found[c] = rules
+			} else {
+				found[c] = unknown
+			}
+		}
+	}
+	f.misplaced = map[chain]int{}
+	for _, hook := range hooks {
+		if count, shadowed := f.findHook(tables[hook.target.table], hook.builtin, hook.target); count != 1 || shadowed {
+			f.misplaced[hook.target] = count
+		}
+	}
+	damaged = len(f.applied) > 0 && (len(f.misplaced) > 0 || !maps.EqualFunc(found, f.applied, slices.Equal))
+	f.applied = found
+	return damaged
+}
+
+// findHook counts the jumps to target and reports whether a rule before them would
+// take their packets: podnet accepts all that pods send, kube-proxy may have the
+// same range, and a published port 53 would capture cluster DNS.
+func (f *firewall) findHook(table iptables.Table, builtin string, target chain) (count int, shadowed bool) {
+	shadows := []string{instancePrefix + f.network.ID + "-FWD"}
+	if target.table == "nat" {
+		shadows = []string{"KUBE-SERVICES", "CNI-HOSTPORT-DNAT", "DOCKER"}
+	}
+	for _, rule := range table.Rules {
+		if rule.Chain != builtin {
+			continue
+		}
+		if to := rule.Value("-j"); to == f.network.chainPrefix()+target.name && len(rule.Args) == 2 {
+			count++
+		} else if count == 0 && slices.Contains(shadows, to) {
+			shadowed = true
+		}
+	}
+	return count, shadowed
+}
+
+// apply changes the kernel's chains to desired. An empty desired also removes the
+// hooks. After an error, observe must be called before the next apply.
+func (f *firewall) apply(ctx context.Context, desired ruleset) error {
+	if input := f.plan(desired); input != "" {
+		if err := iptables.Restore(ctx, input); err != nil {
+			f.applied = nil
+			return err
+		}
+	}
+	f.applied, f.misplaced = desired, nil
+	return nil
+}
+
+// plan returns the input for iptables-restore that leads from the applied chains
+// to desired, or "" if they are equal.
+func (f *firewall) plan(desired ruleset) string {
+	var changed []chain
+	for c, rules := range desired {
+		if applied, ok := f.applied[c]; !ok || !slices.Equal(rules, applied) {
+			changed = append(changed, c)
+		}
+	}
+	for c := range f.applied {
+		if _, ok := desired[c]; !ok {
+			changed = append(changed, c)
+		}
+	}
+	slices.SortFunc(changed, func(a, b chain) int { return cmp.Compare(a.name, b.name) })
+
+	var input strings.Builder
+	prefix := f.network.chainPrefix()
+	for _, table := range tableNames {
+		var declare, write, remove strings.Builder
+		for _, c := range changed {
+			if c.table != table {
+				continue
+			}
+			fmt.Fprintf(&declare, ":%s%s - [0:0]\n", prefix, c.name)
+			rules, ok := desired[c]
+			if !ok {
+				fmt.Fprintf(&remove, "-X %s%s\n", prefix, c.name)
+			}
+			for _, rule := range rules {
+				fmt.Fprintf(&write, "-A %s%s %s\n", prefix, c.name, rule)
+			}
+		}
+		write.WriteString(f.planHooks(table, desired))
+		if declare.Len()+write.Len() > 0 {
+			fmt.Fprintf(&input, "*%s\n%s%s%sCOMMIT\n", table, &declare, &write, &remove)
+		}
+	}
+	return input.String()
+}
+
+func (f *firewall) planHooks(table string, desired ruleset) string {
+	var commands string
+	for _, hook := range hooks {
+		if hook.target.table != table {
+			continue
+		}
+		jump := f.network.jump(hook.target)
+		count, misplaced := f.misplaced[hook.target]
+		_, wanted := desired[hook.target]
+		if !misplaced {
+			if wanted {
+				continue
+			}
+			count = 1
+		}
+		commands += strings.Repeat(fmt.Sprintf("-D %s %s\n", hook.builtin, jump), count)
+		if wanted {
+			commands += fmt.Sprintf("-I %s 1 %s\n", hook.builtin, jump)
+		}
+	}
+	return commands
+}
+
+// Remove deletes the rules and the route of a network's Services. Only ID and
+// Bridge need to be set. It must not overlap with a Proxy's Run.
+func Remove(ctx context.Context, network Network) error {
+	if err := network.removeRoute(); err != nil {
+		return fmt.Errorf("remove the route to Services: %w", err)
+	}
+	tables, err := listTables(ctx)
+	if err == nil {
+		f := firewall{network: network}
+		f.observe(tables)
+		err = f.apply(ctx, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("remove the rules of Services: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,93 @@
+package serviceproxy
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+)
+
+// hostState is what the rules depend on besides Services.
+type hostState struct {
+	// addresses are all IPv4 addresses of the host. published are those in the
+	// status of LoadBalancer Services.
+	addresses, published []netip.Addr
+	// overlap is another user of the Service range, or nil.
+	overlap *podnet.Used
+	// bridgeNetfilter is whether packets between pods pass through iptables.
+	bridgeNetfilter bool
+	occupants       []occupant
+}
+
+// natOccupants returns the ports that other nat rules translate: those of hostPort
+// pods, Docker, kube-proxy and other instances. held are the frontends that this
+// instance serves. If two instances claimed one at once, the lower ID keeps it.
+func (n Network) natOccupants(nat iptables.Table, held map[frontend]bool) []occupant {
+	var occupants []occupant
+	for _, rule := range nat.Rules {
+		port, err := strconv.ParseUint(rule.Value("--dport"), 10, 16)
+		if err != nil || strings.HasPrefix(rule.Chain, n.chainPrefix()) {
+			continue
+		}
+		o := occupant{frontend: frontend{protocol: rule.Value("-p"), port: uint16(port)}}
+		if destination, err := netip.ParsePrefix(rule.Value("-d")); err == nil && destination.IsSingleIP() {
+			o.addr = destination.Addr()
+		}
+		rest, isInstance := strings.CutPrefix(rule.Chain, instancePrefix)
+		id, name, _ := strings.Cut(rest, "-S-")
+		switch target := rule.Value("-j"); {
+		case isInstance:
+			if target == "RETURN" || name == clusterIPs.name || n.ID < id && held[o.frontend] {
+				continue
+			}
+			o.owner = "another Holdfast node on this host (" + id + ")"
+		case rule.Chain == "KUBE-NODEPORTS":
+			o.owner = "a NodePort of another cluster on this host"
+		case target != "DNAT":
+			continue
+		case strings.HasPrefix(rule.Chain, "CNI-DN-"):
+			o.owner = "the hostPort of a pod"
+		default:
+			o.owner = "a rule in chain " + rule.Chain + " of the nat table"
+		}
+		occupants = append(occupants, o)
+	}
+	return occupants
+}
+
+// socketOccupants returns the listening sockets on the ports that Services expose.
+// owners caches the names of their processes, which take a scan of /proc to find.
+func socketOccupants(ports []*servicePort, owners map[podnet.Listener]string) ([]occupant, map[podnet.Listener]string, error) {
+	wanted := map[frontend]bool{}
+	var protocols []string
+	for _, port := range ports {
+		for _, e := range port.exposures {
+			wanted[frontend{protocol: e.protocol, port: e.port}] = true
+			if !slices.Contains(protocols, e.protocol) {
+				protocols = append(protocols, e.protocol)
+			}
+		}
+	}
+	var occupants []occupant
+	current := map[podnet.Listener]string{}
+	for _, protocol := range protocols {
+		listeners, err := podnet.Listeners(protocol)
+		if err != nil {
+			return nil, owners, fmt.Errorf("list the host's sockets: %w", err)
+		}
+		for _, l := range listeners {
+			if !wanted[frontend{protocol: protocol, port: uint16(l.Port)}] {
+				continue
+			}
+			if current[l] = owners[l]; current[l] == "" {
+				current[l] = l.Process()
+			}
+			occupants = append(occupants, occupant{frontend{protocol, l.Addr, uint16(l.Port)}, current[l], true})
+		}
+	}
+	return occupants, current, nil
+}

@@ -1,0 +1,286 @@
+package serviceproxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	coreinformers "k8s.io/client-go/informers/core/v1"
+	discoveryinformers "k8s.io/client-go/informers/discovery/v1"
+	corev1client "k8s.io/client-go/kubernetes/typed/core/v1"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/kubernetes/pkg/proxy"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+const (
+	// monitorInterval bounds the time until a firewall flush is noticed.
+	monitorInterval = 2 * time.Second
+	// socketScanInterval bounds the time until a Service yields its port to a new
+	// listener, or takes a port that became free. The kernel reports neither.
+	socketScanInterval = 10 * time.Second
+	// drainTimeout bounds WaitDrained. A healthy node needs a few hundredths of it.
+	drainTimeout = 5 * time.Second
+)
+
+// proxyNameLabel marks a Service that another proxy handles.
+const proxyNameLabel = "service.kubernetes.io/service-proxy-name"
+
+// Config configures a Proxy. All fields are required.
+type Config struct {
+	Network  Network
+	NodeName string
+	// Services and EndpointSlices are started by the caller, after New.
+	Services       coreinformers.ServiceInformer
+	EndpointSlices discoveryinformers.EndpointSliceInformer
+	// Client writes events and the status of LoadBalancer Services.
+	Client corev1client.CoreV1Interface
+	// OnDamage is called when another process has removed rules, since those of
+	// the pod network are then likely gone too. It must not block.
+	OnDamage func()
+	// Report receives the current problems each time they change.
+	Report func([]Problem)
+	Log    *slog.Logger
+}
+
+// A Problem is something that an operator should fix.
+type Problem struct {
+	// Service is namespace/name, or empty for a problem of the node.
+	Service       string
+	Message, Hint string
+}
+
+// A Proxy keeps the kernel's rules in line with the Services of the API.
+type Proxy struct {
+	cfg             Config
+	serviceChanges  *proxy.ServiceChangeTracker
+	endpointChanges *proxy.EndpointsChangeTracker
+	handlers        []cache.DoneChecker // done once the trackers have the initial lists
+	changed         notify.Signal
+	attempted       chan struct{}
+	status          *statusWriter
+	problems        []Problem // last reported; owned by the sync loop
+
+	mu     sync.Mutex // guards the fields below
+	dns    netip.AddrPort
+	ports  []*servicePort // as applied
+	synced chan struct{}  // closed and replaced when ports is
+}
+
+// New registers the Proxy's event handlers.
+func New(cfg Config) (*Proxy, error) {
+	p := &Proxy{
+		cfg:             cfg,
+		serviceChanges:  proxy.NewServiceChangeTracker(v1.IPv4Protocol, newPortInfo, nil),
+		endpointChanges: proxy.NewEndpointsChangeTracker(v1.IPv4Protocol, cfg.NodeName, nil, nil),
+		changed:         notify.NewSignal(),
+		attempted:       make(chan struct{}),
+		status:          newStatusWriter(cfg),
+		synced:          make(chan struct{}),
+	}
+	services, err := cfg.Services.Informer().AddEventHandler(handler(p.onService))
+	if err != nil {
+		return nil, err
+	}
+	endpointSlices, err := cfg.EndpointSlices.Informer().AddEventHandler(handler(p.onEndpointSlice))
+	if err != nil {
+		return nil, err
+	}
+	p.handlers = []cache.DoneChecker{services.HasSyncedChecker(), endpointSlices.HasSyncedChecker()}
+	return p, nil
+}
+
+// handler adapts a function whose previous is nil for an addition and whose current
+// is nil for a deletion.
+func handler[T any](onChange func(previous, current *T)) cache.ResourceEventHandler {
+	return cache.ResourceEventHandlerFuncs{
+		AddFunc:    func(obj any) { onChange(nil, obj.(*T)) },
+		UpdateFunc: func(old, obj any) { onChange(old.(*T), obj.(*T)) },
+		DeleteFunc: func(obj any) {
+			if tombstone, ok := obj.(cache.DeletedFinalStateUnknown); ok {
+				obj = tombstone.Obj
+			}
+			onChange(obj.(*T), nil)
+		},
+	}
+}
+
+func (p *Proxy) onService(previous, current *v1.Service) {
+	if p.serviceChanges.Update(handled(previous), handled(current)) {
+		p.changed.Notify()
+	}
+	if current != nil && isHostBalanced(current) {
+		p.status.changed.Notify()
+	}
+}
+
+// handled returns nil for a Service that belongs to another proxy.
+func handled(service *v1.Service) *v1.Service {
+	if service != nil {
+		if _, ok := service.Labels[proxyNameLabel]; !ok {
+			return service
+		}
+	}
+	return nil
+}
+
+func (p *Proxy) onEndpointSlice(previous, current *discoveryv1.EndpointSlice) {
+	const label = discoveryv1.LabelServiceName
+	changed := false
+	if previous != nil && (current == nil || current.Labels[label] != previous.Labels[label]) {
+		changed = p.endpointChanges.EndpointSliceUpdate(previous, true)
+	}
+	if current != nil && current.Labels[label] != "" {
+		changed = p.endpointChanges.EndpointSliceUpdate(current, false) || changed
+	}
+	if changed {
+		p.changed.Notify()
+	}
+}
+
+// SetDNS redirects port 53 of the bridge's address to a name server.
+func (p *Proxy) SetDNS(address netip.AddrPort) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.dns = address
+	p.changed.Notify()
+}
+
+// Attempted is closed after the first sync, which does not wait for the API.
+func (p *Proxy) Attempted() <-chan struct{} { return p.attempted }
+
+// Run syncs the rules until ctx is done, and leaves them in place. The bridge must
+// exist. Failures are retried and reported as problems.
+func (p *Proxy) Run(ctx context.Context) (err error) {
+	monitor, err := newMonitor()
+	if err != nil {
+		return fmt.Errorf("watch routes and addresses: %w", err)
+	}
+	defer func() { err = errors.Join(err, monitor.close()) }()
+	if err := loadBridgeNetfilter(ctx); err != nil {
+		p.cfg.Log.Warn("cannot load br_netfilter; a pod reached through a Service sees the node as its client", "err", err)
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { p.status.run(ctx) })
+	wg.Go(func() {
+		if cache.WaitFor(ctx, "", p.handlers...) {
+			p.changed.Notify()
+		}
+	})
+	p.syncLoop(ctx, monitor)
+	return nil
+}
+
+func (p *Proxy) syncLoop(ctx context.Context, monitor *monitor) {
+	attempted := sync.OnceFunc(func() { close(p.attempted) })
+	s := newSyncer(p.cfg)
+	tick := time.NewTicker(monitorInterval)
+	defer tick.Stop()
+	for failures, inspect := 0, true; ; {
+		err := p.sync(ctx, s, inspect)
+		if ctx.Err() != nil {
+			return
+		}
+		attempted()
+		p.report(s, err)
+		if err != nil {
+			failures++
+			delay := retry.Backoff(failures, 100*time.Millisecond, 30*time.Second)
+			p.cfg.Log.Warn("cannot sync the rules of Services", "err", err, "wait", delay)
+			if inspect = true; !retry.Sleep(ctx, delay) {
+				return
+			}
+			continue
+		}
+		failures, inspect = 0, false
+		for due := false; !due; {
+			select {
+			case <-ctx.Done():
+				return
+			case <-p.changed:
+				due = true
+			case <-tick.C:
+				inspect = monitor.changed()
+				due = inspect || s.socketScanDue()
+			}
+		}
+	}
+}
+
+// sync applies the pending changes. With inspect it first reads the host's state.
+func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
+	if inspect {
+		if err := s.inspect(ctx); err != nil {
+			return err
+		}
+	}
+	p.mu.Lock()
+	dns := p.dns
+	p.mu.Unlock()
+	if slices.ContainsFunc(p.handlers, func(h cache.DoneChecker) bool { return !cache.IsDone(h) }) {
+		return s.applyBase(ctx, dns)
+	}
+	s.update(p.serviceChanges, p.endpointChanges)
+	if err := s.apply(ctx, dns); err != nil {
+		return err
+	}
+	p.mu.Lock()
+	p.ports = s.sorted
+	close(p.synced)
+	p.synced = make(chan struct{})
+	p.mu.Unlock()
+	p.status.set(s.outcome())
+	return s.deleteStaleFlows(dns)
+}
+
+func (p *Proxy) report(s *syncer, errSync error) {
+	var problems []Problem
+	if errSync != nil {
+		problems = append(problems, Problem{Message: "cannot sync the rules of Services: " + errSync.Error(), Hint: "the previous rules stay in effect, and the sync is retried"})
+	}
+	if o := s.host.overlap; o != nil {
+		problems = append(problems, Problem{
+			Message: fmt.Sprintf("the Service range %s overlaps %s of %s; cluster IPs work only from this node's pods", p.cfg.Network.ServiceRange, o.Prefix, o.By),
+			Hint:    "from the host, use a NodePort or LoadBalancer Service, or free the range",
+		})
+	}
+	for _, c := range s.conflicts {
+		problems = append(problems, Problem{Service: c.service.String(), Message: c.message, Hint: "free the port or choose another"})
+	}
+	if !slices.Equal(problems, p.problems) {
+		p.problems = problems
+		p.cfg.Report(problems)
+	}
+}
+
+// WaitDrained returns once the rules treat a pod's address as terminating or do
+// not contain it. Stopping a deleted pod only after that lets a server close its
+// listener on SIGTERM without refusing a connection. It gives up after a few
+// seconds, or when ctx is done.
+func (p *Proxy) WaitDrained(ctx context.Context, pod netip.Addr) {
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
+	for {
+		p.mu.Lock()
+		ports, synced := p.ports, p.synced
+		p.mu.Unlock()
+		if !slices.ContainsFunc(ports, func(s *servicePort) bool { return slices.Contains(s.active, pod) }) {
+			return
+		}
+		select {
+		case <-synced:
+		case <-ctx.Done():
+			return
+		}
+	}
+}

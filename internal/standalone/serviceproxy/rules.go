@@ -1,0 +1,271 @@
+package serviceproxy
+
+import (
+	"crypto/sha256"
+	"encoding/base32"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+)
+
+// The chains, whose full names start with HOLDFAST-<instance ID>-S-:
+//
+//	nat     PREROUTING ── PRE ─┬─ VIPS   cluster IPs    ─┐
+//	        OUTPUT ────── OUT ─┼─ EXT    external IPs   ─┼─ one chain per Service port
+//	                           └─ PORTS  the host's IPs ─┘
+//	        POSTROUTING ─ POST ── MASQ   endpoints whose replies would bypass the host
+//	filter  INPUT ─────── INPUT
+//	        OUTPUT ────── OUTPUT ─┬─ DENY   external IPs that were not translated
+//	        FORWARD ───── FORWARD ┴─ ALLOW  endpoints outside the pod network
+//
+// The chain of a port without endpoints is empty. Its packets stay untranslated,
+// and the filter table or the closed host port rejects them.
+var (
+	natPrerouting  = chain{"nat", "PRE"}
+	natOutput      = chain{"nat", "OUT"}
+	natPostrouting = chain{"nat", "POST"}
+	filterInput    = chain{"filter", "INPUT"}
+	filterOutput   = chain{"filter", "OUTPUT"}
+	filterForward  = chain{"filter", "FORWARD"}
+
+	clusterIPs  = chain{"nat", "VIPS"}
+	externalIPs = chain{"nat", "EXT"}
+	hostPorts   = chain{"nat", "PORTS"}
+	masquerade  = chain{"nat", "MASQ"}
+	deny        = chain{"filter", "DENY"}
+	allow       = chain{"filter", "ALLOW"}
+)
+
+// sharedChains are the chains whose content depends on all Services.
+var sharedChains = []chain{clusterIPs, externalIPs, hostPorts, masquerade, deny, allow}
+
+const (
+	dnsPort = 53
+	// rejectPort is the port of the bridge's address to which a pod's packet for a
+	// cluster IP without endpoints is sent to be rejected. In FORWARD it would first
+	// cause an ICMP redirect, whose rate limit then suppresses the ICMP error.
+	rejectPort = 9
+	// maxChainName is the limit of iptables, in bytes.
+	maxChainName = 28
+)
+
+// A chain is named without the instance's prefix.
+type chain struct{ table, name string }
+
+// A ruleset maps chains to their rules, in the syntax of iptables.
+type ruleset map[chain][]string
+
+func (r ruleset) add(c chain, format string, args ...any) {
+	r[c] = append(r[c], fmt.Sprintf(format, args...))
+}
+
+// reject adds rules that refuse packets of every protocol.
+func (r ruleset) reject(c chain, match string) {
+	r.add(c, "%s -p tcp %s", match, rejection("tcp"))
+	r.add(c, "%s %s", match, rejection(""))
+}
+
+// rejection returns the target that refuses a connection at once. TCP gets a reset,
+// because ICMP errors are rate limited.
+func rejection(protocol string) string {
+	if protocol == "tcp" {
+		return "-j REJECT --reject-with tcp-reset"
+	}
+	return "-j REJECT"
+}
+
+// A Network is the pod network of one instance.
+type Network struct {
+	// ID identifies the instance: at most 8 letters and digits.
+	ID string
+	// Bridge is the name of the pods' bridge.
+	Bridge string
+	// PodSubnet holds the pods' addresses. The first one is the bridge's.
+	PodSubnet netip.Prefix
+	// ServiceRange holds the cluster IPs.
+	ServiceRange netip.Prefix
+}
+
+func (n Network) gateway() netip.Addr { return n.PodSubnet.Masked().Addr().Next() }
+
+func (n Network) chainPrefix() string { return instancePrefix + n.ID + "-S-" }
+
+// instancePrefix starts the chain names of all instances, podnet's included.
+const instancePrefix = "HOLDFAST-"
+
+func (n Network) jump(c chain) string { return "-j " + n.chainPrefix() + c.name }
+
+// baseRules returns the chains that do not depend on Services. dns is the address
+// of the name server, or the zero value.
+func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
+	r := ruleset{}
+	gateway := n.gateway()
+	if dns.IsValid() {
+		for _, protocol := range []string{"udp", "tcp"} {
+			redirect := fmt.Sprintf("%s -j DNAT --to-destination %s", frontend{protocol, gateway, dnsPort}.match(), dns)
+			r.add(natPrerouting, "-i %s %s", n.Bridge, redirect)
+			r.add(natOutput, "%s", redirect)
+		}
+	}
+
+	fromPods := fmt.Sprintf("-i %s -d %s", n.Bridge, n.ServiceRange)
+	r.add(natPrerouting, "%s %s", fromPods, n.jump(clusterIPs))
+	for _, protocol := range []string{"udp", "tcp"} {
+		r.add(natPrerouting, "%s -p %s -j DNAT --to-destination %s:%d", fromPods, protocol, gateway, rejectPort)
+		r.add(filterInput, "%s -m conntrack --ctstate DNAT --ctorigdst %s %s", frontend{protocol, gateway, rejectPort}.match(), n.ServiceRange, rejection(protocol))
+	}
+	r.add(natPrerouting, "%s -j ACCEPT", fromPods) // skip the rules of a cluster with the same range
+	if host.overlap == nil {
+		toRange := "-d " + n.ServiceRange.String()
+		r.add(natOutput, "%s %s", toRange, n.jump(clusterIPs))
+		r.reject(filterOutput, toRange)
+		r.reject(filterForward, toRange)
+	} else {
+		r.reject(filterForward, fromPods)
+	}
+
+	for _, c := range []chain{natPrerouting, natOutput} {
+		r.add(c, "%s", n.jump(externalIPs))
+		r.add(c, "-m addrtype --dst-type LOCAL %s", n.jump(hostPorts))
+	}
+	for _, c := range []chain{filterOutput, filterForward} {
+		r.add(c, "-m conntrack --ctstate NEW %s", n.jump(deny))
+	}
+	r.add(filterForward, "-m conntrack --ctstate DNAT %s", n.jump(allow))
+
+	// Host ports work on 127.0.0.1 through the bridge's route_localnet, which would
+	// also let pods reach the host's loopback services.
+	r.add(natPostrouting, "-s 127.0.0.0/8 -o %s -j MASQUERADE", n.Bridge)
+	r.add(filterInput, "-i %s -s 127.0.0.0/8 -j DROP", n.Bridge)
+	r.add(filterInput, "-i %s -d 127.0.0.0/8 -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP", n.Bridge)
+	// The name server and endpoints on the host network, despite a host firewall.
+	r.add(filterInput, "-d %s -m conntrack --ctstate DNAT -j ACCEPT", gateway)
+
+	if !host.bridgeNetfilter {
+		// A reply from pod to pod would be bridged without being translated back.
+		r.add(natPostrouting, "-s %s -o %s -m conntrack --ctstate DNAT -j MASQUERADE", n.PodSubnet, n.Bridge)
+	}
+	r.add(natPostrouting, "-m conntrack --ctstate DNAT %s", n.jump(masquerade))
+	return r
+}
+
+// portRules are the rules of one Service port. They are cached, so that a sync
+// formats only what changed.
+type portRules struct {
+	// chains pick an endpoint. external names the one for the exposures.
+	chains   ruleset
+	external chain
+	// dispatch is the port's rule in the chain of cluster IPs.
+	dispatch string
+}
+
+func (n Network) portRules(s *servicePort) portRules {
+	internal := n.portChain(s, "internal")
+	p := portRules{
+		chains: ruleset{internal: n.balance(s, s.internal)}, external: internal,
+		dispatch: fmt.Sprintf("%s %s %s", s.clusterIP.match(), s.comment(), n.jump(internal)),
+	}
+	if len(s.exposures) > 0 && !slices.Equal(s.internal, s.external) {
+		p.external = n.portChain(s, "external")
+		p.chains[p.external] = n.balance(s, s.external)
+	}
+	return p
+}
+
+func (n Network) portChain(s *servicePort, purpose string) chain {
+	return chain{"nat", s.hash(purpose)[:maxChainName-len(n.chainPrefix())]}
+}
+
+// balance returns rules that pick one of the endpoints with equal probability. With
+// session affinity, each endpoint has a list of its recent clients.
+func (n Network) balance(s *servicePort, endpoints []netip.AddrPort) []string {
+	var sticky, random []string
+	for i, endpoint := range endpoints {
+		match, target := "-p "+s.clusterIP.protocol, " -j DNAT --to-destination "+endpoint.String()
+		var chance, remember string
+		if left := len(endpoints) - i; left > 1 {
+			chance = " -m statistic --mode random --probability " + strconv.FormatFloat(1/float64(left), 'f', 10, 64)
+		}
+		if s.affinity > 0 {
+			recent := " -m recent --name " + n.chainPrefix() + s.hash(endpoint.String())[:16]
+			sticky = append(sticky, fmt.Sprintf("%s%s --update --seconds %d --reap%s", match, recent, s.affinity, target))
+			remember = recent + " --set"
+		}
+		random = append(random, match+chance+remember+target)
+	}
+	return append(sticky, random...)
+}
+
+// serviceRules returns the shared chains and the chains of all ports.
+func (n Network) serviceRules(ports []*servicePort, rules map[*servicePort]portRules, bindings []binding) ruleset {
+	r := make(ruleset, len(ports)+len(sharedChains))
+	for _, c := range sharedChains {
+		r[c] = nil
+	}
+	pods := map[netip.Addr]bool{}
+	for _, s := range ports {
+		maps.Copy(r, rules[s].chains)
+		r[clusterIPs] = append(r[clusterIPs], rules[s].dispatch)
+		for _, endpoint := range s.serving {
+			if n.PodSubnet.Contains(endpoint.Addr()) && endpoint.Addr() != n.gateway() {
+				pods[endpoint.Addr()] = true
+			}
+		}
+	}
+	// A pod that reaches itself through a Service must not see its own address as
+	// the source. All other clients keep theirs: pods route replies via the host.
+	for _, pod := range slices.SortedFunc(maps.Keys(pods), netip.Addr.Compare) {
+		r.add(masquerade, "-s %s -d %s -j MASQUERADE", pod, pod)
+	}
+	for _, b := range bindings {
+		n.addBinding(r, b, rules[b.target].external)
+	}
+	return r
+}
+
+func (n Network) addBinding(r ruleset, b binding, target chain) {
+	from := hostPorts
+	if b.addr.IsValid() {
+		from = externalIPs
+		if len(b.target.external) == 0 || len(b.sources) > 0 {
+			r.add(deny, "%s -m conntrack ! --ctstate DNAT %s", b.match(), rejection(b.protocol))
+		}
+	}
+	for _, addr := range b.except {
+		r.add(from, "%s -j RETURN", frontend{b.protocol, addr, b.port}.match())
+	}
+	rule := fmt.Sprintf("%s %s %s", b.match(), b.target.comment(), n.jump(target))
+	if len(b.sources) == 0 {
+		r.add(from, "%s", rule)
+	}
+	for _, source := range b.sources {
+		r.add(from, "-s %s %s", source, rule)
+	}
+	for _, endpoint := range b.target.external {
+		if n.PodSubnet.Contains(endpoint.Addr()) {
+			continue
+		}
+		flow := fmt.Sprintf("-p %s -m conntrack --ctorigdstport %d --ctreplsrc %s --ctreplsrcport %d", b.protocol, b.port, endpoint.Addr(), endpoint.Port())
+		r.add(masquerade, "%s -j MASQUERADE", flow)
+		r.add(allow, "%s -j ACCEPT", flow)
+	}
+}
+
+func (f frontend) match() string {
+	match := fmt.Sprintf("-p %s -m %s --dport %d", f.protocol, f.protocol, f.port)
+	if f.addr.IsValid() {
+		return "-d " + f.addr.String() + " " + match
+	}
+	return match
+}
+
+// comment needs no escaping: the API accepts only DNS labels for these names.
+func (s *servicePort) comment() string { return `-m comment --comment "` + s.name + `"` }
+
+// hash returns a stable name for something that belongs to the port.
+func (s *servicePort) hash(purpose string) string {
+	sum := sha256.Sum256([]byte(s.name + " " + s.clusterIP.protocol + " " + purpose))
+	return base32.StdEncoding.EncodeToString(sum[:])
+}

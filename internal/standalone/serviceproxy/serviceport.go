@@ -1,0 +1,138 @@
+package serviceproxy
+
+import (
+	"cmp"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/kubernetes/pkg/proxy"
+)
+
+// portInfo is what the change tracker stores for a port of a Service.
+type portInfo struct {
+	*proxy.BaseServicePortInfo
+	created time.Time
+	// hostBalanced is whether the host acts as the Service's load balancer.
+	hostBalanced bool
+}
+
+func newPortInfo(_ *v1.ServicePort, service *v1.Service, base *proxy.BaseServicePortInfo) proxy.ServicePort {
+	return &portInfo{base, service.CreationTimestamp.Time, isHostBalanced(service)}
+}
+
+// isHostBalanced excludes a Service with a load balancer class, which belongs to
+// the controller of that class.
+func isHostBalanced(service *v1.Service) bool {
+	return service.Spec.Type == v1.ServiceTypeLoadBalancer && service.Spec.LoadBalancerClass == nil
+}
+
+// UsesClusterEndpoints and UsesLocalEndpoints make proxy.CategorizeEndpoints return
+// both sets. The base type would wait for a load balancer's status.
+func (*portInfo) UsesClusterEndpoints() bool { return true }
+func (*portInfo) UsesLocalEndpoints() bool   { return true }
+
+// A frontend is a destination that clients connect to.
+type frontend struct {
+	protocol string     // tcp, udp or sctp
+	addr     netip.Addr // the zero value stands for every address of the host
+	port     uint16
+}
+
+// An exposure is a frontend of a Service other than its cluster IP.
+type exposure struct {
+	frontend
+	// loadBalancer is whether the Service's load balancer status depends on it.
+	loadBalancer bool
+	// sources restricts the clients. Empty allows all.
+	sources []netip.Prefix
+}
+
+// A servicePort is one port of a Service with its endpoints. It is immutable.
+type servicePort struct {
+	service   types.NamespacedName
+	name      string // namespace/name:port
+	created   time.Time
+	clusterIP frontend
+	exposures []exposure
+	// affinity is the timeout of ClientIP session affinity in seconds, or 0.
+	affinity int
+	// internal and external are the endpoints for new connections to clusterIP and
+	// to the exposures. They differ only if the two traffic policies do.
+	internal, external []netip.AddrPort
+	// serving also has the terminating endpoints that still serve existing flows.
+	serving []netip.AddrPort
+	// active are the addresses of the ready endpoints that are not terminating.
+	active []netip.Addr
+}
+
+func newServicePort(name proxy.ServicePortName, info *portInfo, endpoints []proxy.Endpoint, nodeName string) *servicePort {
+	protocol, port := strings.ToLower(string(info.Protocol())), uint16(info.Port())
+	s := &servicePort{
+		service: name.NamespacedName, name: name.String(), created: info.created,
+		clusterIP: frontend{protocol, toAddr(info.ClusterIP()), port}, affinity: info.StickyMaxAgeSeconds(),
+	}
+	var sources []netip.Prefix
+	for _, source := range info.LoadBalancerSourceRanges() {
+		bits, _ := source.Mask.Size()
+		sources = append(sources, netip.PrefixFrom(toAddr(source.IP), bits))
+	}
+	if info.NodePort() != 0 {
+		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol: protocol, port: uint16(info.NodePort())}})
+	}
+	if info.hostBalanced {
+		s.exposures = append(s.exposures, exposure{frontend{protocol: protocol, port: port}, true, sources})
+	} else {
+		for _, ip := range info.LoadBalancerVIPs() {
+			s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}, sources: sources})
+		}
+	}
+	for _, ip := range info.ExternalIPs() {
+		s.exposures = append(s.exposures, exposure{frontend: frontend{protocol, toAddr(ip), port}})
+	}
+
+	cluster, local, _, _ := proxy.CategorizeEndpoints(endpoints, info, nodeName, nil)
+	s.internal, s.external = addrPorts(cluster), addrPorts(cluster)
+	if info.InternalPolicyLocal() {
+		s.internal = addrPorts(local)
+	}
+	if info.ExternalPolicyLocal() {
+		s.external = addrPorts(local)
+	}
+	for _, e := range endpoints {
+		target, err := netip.ParseAddrPort(e.String())
+		if err != nil || !e.IsServing() && !e.IsReady() {
+			continue
+		}
+		s.serving = append(s.serving, target)
+		if e.IsReady() && !e.IsTerminating() {
+			s.active = append(s.active, target.Addr())
+		}
+	}
+	return s
+}
+
+// oldestFirst is the order in which Services claim a contested port.
+func oldestFirst(a, b *servicePort) int {
+	return cmp.Or(a.created.Compare(b.created), cmp.Compare(a.name, b.name), cmp.Compare(a.clusterIP.protocol, b.clusterIP.protocol))
+}
+
+func toAddr(ip net.IP) netip.Addr {
+	addr, _ := netip.AddrFromSlice(ip)
+	return addr.Unmap()
+}
+
+func addrPorts(endpoints []proxy.Endpoint) []netip.AddrPort {
+	var out []netip.AddrPort
+	for _, e := range endpoints {
+		if target, err := netip.ParseAddrPort(e.String()); err == nil {
+			out = append(out, target)
+		}
+	}
+	slices.SortFunc(out, netip.AddrPort.Compare)
+	return out
+}

@@ -1,0 +1,169 @@
+package serviceproxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+// The reasons of the proxy's events.
+const (
+	reasonPortConflict   = "PortConflict"
+	reasonLoadBalancerIP = "LoadBalancerIPUnavailable"
+)
+
+// An outcome is the part of a sync's result that the API shows. It is immutable.
+type outcome struct {
+	addresses []netip.Addr
+	// balanced has the Services whose load balancer is the host, and whether all
+	// of their ports are served.
+	balanced  map[types.NamespacedName]bool
+	conflicts []conflict
+}
+
+// A warning is an event that is emitted once for as long as its cause lasts.
+type warning struct {
+	service         types.UID
+	reason, message string
+}
+
+// A statusWriter publishes the outcome of syncs as Service status and events.
+type statusWriter struct {
+	cfg     Config
+	changed notify.Signal
+	emitted map[warning]bool
+
+	mu      sync.Mutex
+	outcome outcome // guarded by mu
+}
+
+func newStatusWriter(cfg Config) *statusWriter {
+	return &statusWriter{cfg: cfg, changed: notify.NewSignal()}
+}
+
+func (w *statusWriter) set(o outcome) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !slices.Equal(o.addresses, w.outcome.addresses) || !maps.Equal(o.balanced, w.outcome.balanced) || !slices.Equal(o.conflicts, w.outcome.conflicts) {
+		w.outcome = o
+		w.changed.Notify()
+	}
+}
+
+func (w *statusWriter) run(ctx context.Context) {
+	for failures := 0; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-w.changed:
+		}
+		w.mu.Lock()
+		o := w.outcome
+		w.mu.Unlock()
+		err := errors.Join(w.writeStatus(ctx, o), w.emitWarnings(ctx, o))
+		if err == nil || ctx.Err() != nil {
+			failures = 0
+			continue
+		}
+		failures++
+		delay := retry.Backoff(failures, 200*time.Millisecond, time.Minute)
+		w.cfg.Log.Warn("cannot update the status of Services", "err", err, "wait", delay)
+		retry.Sleep(ctx, delay)
+		w.changed.Notify()
+	}
+}
+
+// writeStatus gives the host's addresses to each Service whose ports are all
+// served. The others stay pending.
+func (w *statusWriter) writeStatus(ctx context.Context, o outcome) error {
+	var errs []error
+	for name, served := range o.balanced {
+		service := w.get(name)
+		if service == nil || !isHostBalanced(service) {
+			continue
+		}
+		var ingress []v1.LoadBalancerIngress
+		if served {
+			for _, addr := range o.addresses {
+				ingress = append(ingress, v1.LoadBalancerIngress{IP: addr.String(), IPMode: new(v1.LoadBalancerIPModeVIP)})
+			}
+		}
+		if equality.Semantic.DeepEqual(ingress, service.Status.LoadBalancer.Ingress) {
+			continue
+		}
+		service = service.DeepCopy()
+		service.Status.LoadBalancer.Ingress = ingress
+		_, err := w.cfg.Client.Services(name.Namespace).UpdateStatus(ctx, service, metav1.UpdateOptions{})
+		// After a conflict, the informer's event for the newer version leads here again.
+		if err != nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
+			errs = append(errs, fmt.Errorf("update the status of Service %s: %w", name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (w *statusWriter) emitWarnings(ctx context.Context, o outcome) error {
+	var errs []error
+	current := map[warning]bool{}
+	warn := func(service *v1.Service, reason, message string) {
+		key := warning{service.UID, reason, message}
+		if !w.emitted[key] && !current[key] {
+			if err := w.emit(ctx, service, reason, message); err != nil {
+				errs = append(errs, err)
+				return
+			}
+		}
+		current[key] = true
+	}
+	for _, c := range o.conflicts {
+		if service := w.get(c.service); service != nil {
+			warn(service, reasonPortConflict, c.message)
+		}
+	}
+	for name := range o.balanced {
+		service := w.get(name)
+		if service == nil || service.Spec.LoadBalancerIP == "" {
+			continue
+		}
+		if addr, _ := netip.ParseAddr(service.Spec.LoadBalancerIP); !slices.Contains(o.addresses, addr) {
+			warn(service, reasonLoadBalancerIP, fmt.Sprintf("spec.loadBalancerIP %s is not an address of the host; the Service is served on the host's addresses", service.Spec.LoadBalancerIP))
+		}
+	}
+	w.emitted = current
+	return errors.Join(errs...)
+}
+
+// get returns nil for a Service that has been deleted since the sync.
+func (w *statusWriter) get(name types.NamespacedName) *v1.Service {
+	service, _ := w.cfg.Services.Lister().Services(name.Namespace).Get(name.Name)
+	return service
+}
+
+func (w *statusWriter) emit(ctx context.Context, service *v1.Service, reason, message string) error {
+	now := metav1.Now()
+	_, err := w.cfg.Client.Events(service.Namespace).Create(ctx, &v1.Event{
+		ObjectMeta:     metav1.ObjectMeta{Name: fmt.Sprintf("%s.%x", service.Name, now.UnixNano())},
+		InvolvedObject: v1.ObjectReference{APIVersion: "v1", Kind: "Service", Namespace: service.Namespace, Name: service.Name, UID: service.UID},
+		Type:           v1.EventTypeWarning, Reason: reason, Message: message,
+		Source:         v1.EventSource{Component: "service-proxy", Host: w.cfg.NodeName},
+		FirstTimestamp: now, LastTimestamp: now, Count: 1,
+	}, metav1.CreateOptions{})
+	if err != nil && !apierrors.HasStatusCause(err, v1.NamespaceTerminatingCause) {
+		return fmt.Errorf("create an event for Service %s/%s: %w", service.Namespace, service.Name, err)
+	}
+	return nil
+}

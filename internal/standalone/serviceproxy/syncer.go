@@ -1,0 +1,183 @@
+package serviceproxy
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/kubernetes/pkg/proxy"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+)
+
+// A syncer holds the state of the sync loop.
+type syncer struct {
+	cfg      Config
+	firewall firewall
+	host     hostState
+
+	services  proxy.ServicePortMap
+	endpoints proxy.EndpointsMap
+	sorted    []*servicePort // by oldestFirst; replaced, never modified
+	rules     map[*servicePort]portRules
+	bindings  []binding
+	conflicts []conflict
+	udp       udpRoutes // as of the last conntrack cleanup
+
+	translated []occupant
+	sockets    socketScan
+	// loopback is whether route_localnet has been set since the last inspection.
+	loopback bool
+}
+
+// A socketScan is the last result of socketOccupants.
+type socketScan struct {
+	at        time.Time // the zero value forces a scan
+	occupants []occupant
+	owners    map[podnet.Listener]string
+}
+
+func newSyncer(cfg Config) *syncer {
+	return &syncer{
+		cfg: cfg, firewall: firewall{network: cfg.Network},
+		services: proxy.ServicePortMap{}, endpoints: proxy.EndpointsMap{}, rules: map[*servicePort]portRules{},
+	}
+}
+
+// inspect reads the firewall, the routes and the addresses, and repairs the route
+// and the bridge's settings.
+func (s *syncer) inspect(ctx context.Context) error {
+	network := s.cfg.Network
+	tables, err := listTables(ctx)
+	if err != nil {
+		return err
+	}
+	if s.firewall.observe(tables) {
+		s.cfg.Log.Warn("another process changed the rules of Services; restoring them")
+		s.cfg.OnDamage()
+		s.udp = nil // flows that started meanwhile are untranslated
+	}
+	held := map[frontend]bool{}
+	for _, b := range s.bindings {
+		held[b.frontend] = true
+	}
+	s.translated = network.natOccupants(tables["nat"], held)
+	if s.host.addresses, s.host.published, err = podnet.HostAddresses(); err != nil {
+		return err
+	}
+	if len(s.host.published) == 0 {
+		s.host.published = []netip.Addr{network.gateway()}
+	}
+	used, err := usedRanges(tables["nat"], network.Bridge)
+	if err != nil {
+		return err
+	}
+	overlap := Overlap(network.ServiceRange, used)
+	if overlap != nil && s.host.overlap == nil {
+		s.cfg.Log.Warn("the Service range overlaps a network of the host; routing only this node's pods", "address", overlap.Prefix, "by", overlap.By)
+	}
+	s.host.overlap, s.host.bridgeNetfilter, s.loopback = overlap, network.enableBridgeNetfilter(), false
+	if overlap != nil {
+		err = network.removeRoute()
+	} else {
+		err = network.ensureRoute()
+	}
+	if err != nil {
+		s.cfg.OnDamage() // the bridge may be gone
+		return fmt.Errorf("route to %s: %w", network.ServiceRange, err)
+	}
+	return nil
+}
+
+// applyBase applies the rules that do not depend on the API, and keeps those that
+// an earlier run wrote for Services.
+func (s *syncer) applyBase(ctx context.Context, dns netip.AddrPort) error {
+	desired := ruleset{}
+	for _, c := range sharedChains {
+		desired[c] = nil
+	}
+	maps.Copy(desired, s.firewall.applied)
+	maps.Copy(desired, s.cfg.Network.baseRules(&s.host, dns))
+	return s.firewall.apply(ctx, desired)
+}
+
+// update takes the trackers' changes and rebuilds the ports that they affect.
+func (s *syncer) update(serviceChanges *proxy.ServiceChangeTracker, endpointChanges *proxy.EndpointsChangeTracker) {
+	updated := s.services.Update(serviceChanges).UpdatedServices
+	if len(updated) > 0 {
+		s.sockets.at = time.Time{}
+	}
+	maps.Copy(updated, s.endpoints.Update(endpointChanges).UpdatedServices)
+	if len(updated) == 0 {
+		return
+	}
+	maps.DeleteFunc(s.rules, func(port *servicePort, _ portRules) bool { return updated.Has(port.service) })
+	for name, info := range s.services {
+		if updated.Has(name.NamespacedName) {
+			port := newServicePort(name, info.(*portInfo), s.endpoints[name], s.cfg.NodeName)
+			s.rules[port] = s.cfg.Network.portRules(port)
+		}
+	}
+	s.sorted = slices.SortedFunc(maps.Keys(s.rules), oldestFirst)
+}
+
+func (s *syncer) socketScanDue() bool {
+	return len(s.bindings)+len(s.conflicts) > 0 && time.Since(s.sockets.at) >= socketScanInterval
+}
+
+// apply writes the chains that differ from the desired ones.
+func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
+	network := s.cfg.Network
+	if time.Since(s.sockets.at) >= socketScanInterval {
+		if s.sockets.occupants, s.sockets.owners, err = socketOccupants(s.sorted, s.sockets.owners); err != nil {
+			return err
+		}
+		s.sockets.at = time.Now()
+	}
+	s.host.occupants = slices.Concat(s.sockets.occupants, s.translated)
+	s.bindings, s.conflicts = bind(s.sorted, &s.host, network.gateway())
+	desired := network.serviceRules(s.sorted, s.rules, s.bindings)
+	maps.Copy(desired, network.baseRules(&s.host, dns))
+	if err := s.firewall.apply(ctx, desired); err != nil {
+		return err
+	}
+	if len(s.bindings) > 0 && !s.loopback {
+		if err := network.allowLoopback(); err != nil {
+			return err
+		}
+		s.loopback = true
+	}
+	return nil
+}
+
+// deleteStaleFlows scans the conntrack table, but only if a UDP route changed.
+func (s *syncer) deleteStaleFlows(dns netip.AddrPort) error {
+	current := s.cfg.Network.udpRoutes(s.sorted, s.bindings, dns)
+	if current.equal(s.udp) {
+		return nil
+	}
+	if err := (staleFlows{s.cfg.Network, s.udp, current, s.host.addresses}).delete(); err != nil {
+		return fmt.Errorf("delete stale conntrack entries: %w", err)
+	}
+	s.udp = current
+	return nil
+}
+
+func (s *syncer) outcome() outcome {
+	o := outcome{addresses: s.host.published, conflicts: s.conflicts, balanced: map[types.NamespacedName]bool{}}
+	for _, b := range s.bindings {
+		if b.loadBalancer {
+			o.balanced[b.target.service] = true
+		}
+	}
+	for _, c := range s.conflicts {
+		if c.loadBalancer {
+			o.balanced[c.service] = false
+		}
+	}
+	return o
+}
