@@ -19,7 +19,7 @@ GOBUILD     := CGO_ENABLED=0 $(GO) build
 LINT        := $(BIN)/tools/golangci-lint
 # Third-party programs that the tests run: in the smoke set, and in the full tier.
 SMOKE_PEERS := $(addprefix $(BIN)/tools/,kubectl controlplane)
-PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm vpa-recommender)
+PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm traefik vpa-recommender)
 AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
@@ -145,6 +145,14 @@ $(BIN)/tools/helm: test/peers/helm/go.mod
 $(BIN)/tools/vpa-recommender: test/peers/vpa/go.mod
 	@echo "Building the Vertical Pod Autoscaler's recommender for the tests (once; about 2 minutes)"
 	@cd test/peers/vpa && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) k8s.io/autoscaler/vertical-pod-autoscaler/pkg/recommender
+
+# The version is that of the image in examples/ingress/traefik.yaml.
+$(BIN)/tools/traefik: examples/ingress/traefik.yaml
+	@echo "Installing Traefik from conda-forge for the tests (once)"
+	@conda=$$(command -v micromamba || command -v mamba || command -v conda) || \
+		{ echo "Install micromamba, mamba or conda, or copy a traefik binary to $@" >&2; exit 1; }; \
+	mkdir -p $(@D) && "$$conda" create -q -y -p $(abspath $@).env --override-channels -c conda-forge traefik=$$(sed -n 's/.*image: .*traefik:v//p' $<) && \
+	install $@.env/bin/traefik $@ && rm -rf $@.env
 
 # The components of a real control plane, for tests.
 $(BIN)/tools/controlplane: test/harness/controlplane/server/go.mod test/harness/controlplane/server/main.go

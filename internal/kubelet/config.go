@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
@@ -89,6 +90,9 @@ type Config struct {
 	// HostPorts detects conflicts on host ports. It is nil if Holdfast does not manage the runtime's
 	// network.
 	HostPorts *podnet.HostPorts
+	// WaitDrained blocks, for a bounded time, while Services send new connections to a deleted pod's
+	// address. Default: the pod is stopped at once, as upstream does.
+	WaitDrained func(context.Context, netip.Addr)
 	// ServiceHost and ServicePort are the API server's address for pods. Default: that of the
 	// Service "kubernetes".
 	ServiceHost, ServicePort string

@@ -102,7 +102,7 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 	})
 
 	workers := podworker.New(podworker.Config{
-		Syncer:     syncer,
+		Syncer:     drainingSyncer{syncer, e.WaitDrained},
 		Cache:      e.runtime.cache,
 		BeforeSync: e.runtime.pleg.DeferInspection,
 		Refresh:    e.runtime.pleg.Trigger,

@@ -37,6 +37,7 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 )
@@ -141,8 +142,9 @@ func (c Config) validate() error {
 
 // A Host runs the private containerd of one instance.
 type Host struct {
-	cfg   Config
-	ready chan struct{} // closed by Run
+	cfg    Config
+	ready  chan struct{} // closed by Run
+	repair notify.Signal
 	// answerTimeout is how long a running containerd may take to answer: at a
 	// start it is then replaced, later it is watched for hungLimit.
 	answerTimeout time.Duration
@@ -159,6 +161,7 @@ func New(cfg Config) *Host {
 	return &Host{
 		cfg:           cfg.withDefaults(),
 		ready:         make(chan struct{}),
+		repair:        notify.NewSignal(),
 		answerTimeout: 10 * time.Second,
 		healthPeriod:  healthPeriod,
 		hungLimit:     hungLimit,
@@ -171,6 +174,9 @@ func New(cfg Config) *Host {
 // configured, the pause image is there. It stays closed when containerd is
 // restarted later.
 func (h *Host) Ready() <-chan struct{} { return h.ready }
+
+// RepairNetwork makes Run check the pod network without waiting for the next interval.
+func (h *Host) RepairNetwork() { h.repair.Notify() }
 
 // Endpoint is the CRI socket's address, known before Run.
 func (h *Host) Endpoint() string { return "unix://" + h.cfg.socket() }
@@ -351,6 +357,7 @@ func (h *Host) upkeep(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+		case <-h.repair:
 		}
 		changed, err := h.net().Ensure(ctx)
 		switch {

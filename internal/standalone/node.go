@@ -1,8 +1,8 @@
 // Package standalone wires and runs a whole node, `holdfast up`: the private container runtime, the
 // embedded API, the manifest sources, the kubelet, the provisioner and the metrics server.
 //
-// An agent that exits leaves its pods and containerd running, and adopts them at the next start.
-// Only `holdfast down` stops pods.
+// An agent that exits leaves its pods, containerd, the DNS server and the rules of Services in
+// place, and adopts them at the next start. Only `holdfast down` stops pods.
 //
 // Start with node.go, which lists the components in start order; prepare.go creates them. The
 // configuration is in package nodeconfig, and operations on a stopped node are in packages inspect,
@@ -63,6 +63,9 @@ type node struct {
 	status  *control.StatusRegistry
 	address netip.Addr // the address at which pods reach the node
 
+	serviceRange netip.Prefix
+	services     *serviceNetwork // nil with an external runtime
+
 	host          *runtimehost.Host // nil with an external runtime
 	api           *localapi.Server
 	kubelet       *kubelet.Kubelet
@@ -92,7 +95,7 @@ type node struct {
 // Run runs the node described by cfg, which must be complete, until ctx is done or `holdfast down`
 // is requested. It returns nil after a requested stop.
 func Run(ctx context.Context, cfg nodeconfig.Config) (err error) {
-	in, release, err := openInstance(cfg)
+	in, release, err := openInstance(ctx, cfg)
 	if err != nil {
 		return err
 	}
@@ -164,6 +167,7 @@ func (n *node) run(ctx context.Context) error {
 	var componentNames rungroup.Group
 	if n.host != nil {
 		componentNames.Add(componentRuntime, trackState(n.status, componentRuntime, n.host.Run, n.host.Ready()))
+		n.services.addEarly(&componentNames, n.host.Ready())
 	}
 	componentNames.AddReady(componentAPI, trackState(n.status, componentAPI, n.api.Run, n.api.Ready()), n.api.Ready())
 	for _, l := range n.apiListeners {
@@ -177,6 +181,7 @@ func (n *node) run(ctx context.Context) error {
 		// A pod that starts before the pause image is imported fails, and its backoff is much
 		// longer than the import.
 		componentNames.AddReady("images", idle, n.host.Ready())
+		n.services.addLate(&componentNames)
 	}
 	componentNames.Add(componentKubelet, trackState(n.status, componentKubelet, n.kubelet.Run, n.kubelet.Ready()))
 	componentNames.Add("metrics API", n.runMetricsAPI)

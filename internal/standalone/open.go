@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -12,10 +13,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
-// openInstance opens or creates the instance, locks it, and settles its subnet. It holds the
-// registry's lock throughout, so that the second of two concurrent starts sees the subnet of the
-// first.
-func openInstance(cfg nodeconfig.Config) (in *instance.Instance, release func() error, err error) {
+// openInstance opens or creates the instance, locks it, and settles its subnet and Service range.
+// It holds the registry's lock throughout, so that the second of two concurrent starts sees the
+// choices of the first.
+func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Instance, release func() error, err error) {
 	unlock, err := instance.DefaultRegistry.Lock()
 	if err != nil {
 		return nil, nil, err
@@ -25,10 +26,7 @@ func openInstance(cfg nodeconfig.Config) (in *instance.Instance, release func() 
 	if err != nil {
 		return nil, nil, err
 	}
-	var choice podnet.Choice
-	for _, other := range others {
-		choice.Claims = append(choice.Claims, podnet.Used{Prefix: other.Subnet, By: "the node in " + other.Root})
-	}
+	choice := podnet.Choice{Claims: claimedRanges(others)}
 	if choice.Wanted, err = cfg.PodSubnet(); err != nil {
 		return nil, nil, err
 	}
@@ -49,6 +47,9 @@ func openInstance(cfg nodeconfig.Config) (in *instance.Instance, release func() 
 	}
 	if cfg.ContainerRuntimeEndpoint == "" {
 		in, err = settleSubnet(cfg, in, choice)
+	}
+	if err == nil {
+		err = settleServiceRange(ctx, cfg, in, others)
 	}
 	if err = errors.Join(err, instance.DefaultRegistry.Add(in)); err != nil {
 		return nil, nil, errors.Join(err, release())

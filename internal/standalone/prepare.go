@@ -29,6 +29,9 @@ func (n *node) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if n.serviceRange, err = nodeconfig.LoadServiceRange(n.in); err != nil {
+		return err
+	}
 	endpoint, err := n.prepareRuntime()
 	if err != nil {
 		return err
@@ -36,6 +39,9 @@ func (n *node) prepare(ctx context.Context) error {
 	n.metrics = prometheus.NewRegistry()
 	componentmetrics.Register(n.metrics)
 	if err := n.prepareAPI(ctx, last); err != nil {
+		return err
+	}
+	if err := n.prepareServices(); err != nil {
 		return err
 	}
 	if err := n.prepareKubelet(ctx, last, endpoint); err != nil {
@@ -123,7 +129,7 @@ func (n *node) newAPI(ports []int) (api *localapi.Server, err error) {
 	}
 	for _, port := range ports {
 		api, err = localapi.New(localapi.Config{
-			DataDir: n.in.Path("etcd"), PKIDir: n.in.Path("pki"), RunDir: n.in.Run(),
+			DataDir: n.in.Path("etcd"), PKIDir: n.in.Path("pki"), RunDir: n.in.Run(), ServiceCIDR: n.serviceRange.String(),
 			Listen: []string{net.JoinHostPort(host, strconv.Itoa(port))}, Names: n.apiNames(), MoreNames: n.dynamicAPINames,
 			AdvertiseAddress: n.address, NodeName: n.cfg.NodeName, DialKubelet: n.dialKubelet, AdminRenewed: n.writeKubeconfig, Metrics: n.metrics, Log: n.log.With("part", componentAPI),
 		})
@@ -194,6 +200,9 @@ func (n *node) prepareKubelet(ctx context.Context, last nodeconfig.Config, endpo
 		Client: client, ServiceHost: n.address.String(), ServicePort: strconv.Itoa(n.api.Port()), AllowAPIReferences: true,
 		Listeners: listeners, HealthListener: health, ClientCAs: n.kubeletTLS.clientCAs, Certificate: n.kubeletTLS.certificate,
 		HostPorts: n.hostPorts(), PressureTaints: true, ShutdownName: n.in.ID, Metrics: n.metrics, Log: n.log,
+	}
+	if n.services != nil {
+		agent.WaitDrained = n.services.proxy.WaitDrained
 	}
 	configuration, err := nodeconfig.EffectiveKubelet(n.cfg, n.in, endpoint, n.kubeletPort())
 	if err == nil {

@@ -48,7 +48,7 @@ func (n *node) reboot() *instance.Instance {
 		kill(n.t, pid)
 	}
 	// containerd first: it would clean up behind the others.
-	for _, text := range []string{filepath.Join(n.root, "containerd", "config.toml"), in.Run("containerd.sock")} {
+	for _, text := range []string{filepath.Join(n.root, "containerd", "config.toml"), in.Run("containerd.sock"), in.DNSDir()} {
 		killAll(n.t, func() []int { return pidsOf(n.t, text) })
 	}
 	killAll(n.t, func() []int { return cgroupPIDs(n.t, in) })
@@ -125,8 +125,8 @@ func forget(t *testing.T, in *instance.Instance) {
 				}
 			}
 		}
-		for _, c := range chains {
-			for _, do := range []string{"-F", "-X"} {
+		for _, do := range []string{"-F", "-X"} { // chains refer to one another
+			for _, c := range chains {
 				if out, err := run(t, "", "iptables", "-w", "-t", table, do, c); err != nil {
 					t.Fatal(out)
 				}

@@ -151,6 +151,9 @@ func (in *Instance) Kubeconfig() string { return in.Path("admin.kubeconfig") }
 // ControlSocket is the socket of package control.
 func (in *Instance) ControlSocket() string { return in.Run("control.sock") }
 
+// DNSDir holds the zone file and the control socket of the DNS server.
+func (in *Instance) DNSDir() string { return in.Run("dns") }
+
 // Bridge is the name of the pod bridge.
 func (in *Instance) Bridge() string { return "hf-" + in.ID }
 

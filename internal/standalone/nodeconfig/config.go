@@ -70,6 +70,11 @@ type Config struct {
 	// set with an external runtime, whose own network configuration applies.
 	PodCIDR string `json:"podCIDR,omitempty"`
 
+	// ServiceCIDR is the IPv4 range of cluster IPs, from /12 to /28. Default: a range that is unused
+	// on this host, chosen once. The start fails if a new node's range overlaps a route, or if it
+	// differs from the range of an existing node.
+	ServiceCIDR string `json:"serviceCIDR,omitempty"`
+
 	// PLEGThreshold is how long relisting may fail before the node becomes not ready ("PLEG is not
 	// healthy"). Default 3m, upstream's fixed value; at least 10s. Too low a value makes a slow
 	// node flap.
@@ -200,6 +205,9 @@ func (c Config) validate() error {
 	}
 	if t := c.PLEGThreshold; t != nil && t.Duration < minPLEGThreshold {
 		errs = append(errs, fmt.Errorf("plegThreshold: %v is too short: at least %v", t.Duration, minPLEGThreshold))
+	}
+	if _, err := c.ServiceRange(); err != nil {
+		errs = append(errs, err)
 	}
 	if _, err := c.PodSubnet(); err != nil {
 		errs = append(errs, err)

@@ -5,6 +5,7 @@ import (
 
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
+	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
@@ -23,6 +24,9 @@ func EffectiveKubelet(cfg Config, in *instance.Instance, endpoint string, port i
 	c.EvictionHard = cfg.Kubelet.settings().EffectiveHard()
 	if cfg.Kubelet.HealthzPort == nil {
 		c.HealthzPort = new(int32(0)) // two nodes on one host cannot share upstream's default port
+	}
+	if cfg.ContainerRuntimeEndpoint == "" {
+		c.ClusterDNS, c.ClusterDomain = []string{in.Gateway().String()}, clusterdns.Domain
 	}
 	c.FailSwapOn, c.FailCgroupV1 = new(false), new(false)
 	// A standalone node does not apply these.

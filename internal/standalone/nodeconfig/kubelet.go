@@ -22,6 +22,10 @@ type KubeletSettings struct {
 	// absence of inotify events. 0 means the default, 20s; at least 1s.
 	FileCheckFrequency metav1.Duration `json:"fileCheckFrequency,omitzero"`
 
+	// ResolvConf is the absolute path of the file that lists the host's resolvers, for pods with
+	// the DNS policy Default and for the cluster DNS server. Default /etc/resolv.conf.
+	ResolvConf string `json:"resolvConf,omitempty"`
+
 	// HealthzPort serves /healthz without TLS or authentication. Default 0, disabled: two nodes on
 	// one host cannot share upstream's default, 10248.
 	HealthzPort *int32 `json:"healthzPort,omitempty"`

@@ -1,6 +1,7 @@
 package nodeconfig
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -64,8 +65,9 @@ func (c Config) PodSubnet() (netip.Prefix, error) {
 		return netip.Prefix{}, fmt.Errorf("podCIDR %q: not a subnet, such as 10.77.0.0/24", c.PodCIDR)
 	}
 	err = podnet.CheckSubnet(p)
-	if err == nil && p.Overlaps(netip.MustParsePrefix(localapi.DefaultServiceCIDR)) {
-		err = fmt.Errorf("it overlaps %s, the Service range", localapi.DefaultServiceCIDR)
+	services, _ := netip.ParsePrefix(cmp.Or(c.ServiceCIDR, localapi.DefaultServiceCIDR)) // ServiceRange reports an error
+	if err == nil && p.Overlaps(services) {
+		err = fmt.Errorf("it overlaps %s, the Service range", services)
 	}
 	if err != nil {
 		return netip.Prefix{}, fmt.Errorf("podCIDR %q: %w", c.PodCIDR, err)

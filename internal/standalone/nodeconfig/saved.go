@@ -75,6 +75,7 @@ func Differences(in *instance.Instance, cfg Config) ([]string, error) {
 		{"imageCredentialProviderConfig", last.ImageCredentialProviderConfig, cfg.ImageCredentialProviderConfig},
 		{"imageCredentialProviderBinDir", last.ImageCredentialProviderBinDir, cfg.ImageCredentialProviderBinDir},
 		{"podCIDR", last.PodCIDR, cfg.PodCIDR},
+		{"serviceCIDR", last.ServiceCIDR, cfg.ServiceCIDR},
 	} {
 		if s.last != s.now {
 			out = append(out, fmt.Sprintf("%s %q, not %q", s.name, s.last, s.now))

@@ -14,13 +14,15 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/serviceproxy"
 )
 
-// StopRuntime stops the pods of a private containerd by calling stop, and then stops containerd. If
-// containerd has exited or does not respond, it is started first, so that pods get their grace
-// period.
+// StopRuntime stops the pods of a private containerd by calling stop, and then containerd and the
+// Service network. If containerd has exited or does not respond, it is started first, so that pods
+// get their grace period.
 func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, step func(string), stop func(context.Context) error) error {
 	last, err := nodeconfig.LoadSaved(in)
 	if err != nil {
@@ -50,7 +52,12 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 		}
 	}
 	step("stopping containerd")
-	return errors.Join(err, host.Stop(ctx))
+	return errors.Join(err, host.Stop(ctx), stopServices(ctx, in))
+}
+
+// stopServices stops the DNS server and releases the Service range and the host ports of Services.
+func stopServices(ctx context.Context, in *instance.Instance) error {
+	return errors.Join(clusterdns.Stop(ctx, in.DNSDir()), serviceproxy.Remove(ctx, serviceproxy.Network{ID: in.ID, Bridge: in.Bridge()}))
 }
 
 // defaultGrace is the grace period of containers whose own cannot be read.

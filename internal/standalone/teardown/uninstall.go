@@ -30,6 +30,9 @@ func Uninstall(ctx context.Context, in *instance.Instance, step func(string)) (k
 		}
 	}
 	step("removing network, mounts and cgroups")
+	if err := stopServices(ctx, in); err != nil {
+		return nil, nil, err
+	}
 	notes, err = runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), step)).Remove(ctx)
 	if err != nil {
 		return nil, notes, err

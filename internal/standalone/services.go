@@ -1,0 +1,135 @@
+package standalone
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+	"slices"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/serviceproxy"
+)
+
+// serviceNetwork holds the components that route Services and resolve their names.
+type serviceNetwork struct {
+	informers informers.SharedInformerFactory
+	proxy     *serviceproxy.Proxy
+	dns       *clusterdns.Supervisor
+	records   *clusterdns.Publisher
+}
+
+// prepareServices creates the Service network. An external runtime has a pod network of its own,
+// which the node does not manage.
+func (n *node) prepareServices() error {
+	if n.host == nil {
+		return nil
+	}
+	runtimeDir, err := runtimehost.FindRuntimeDir()
+	if err != nil {
+		return err
+	}
+	client, err := kubernetes.NewForConfig(n.api.AdminConfig())
+	if err != nil {
+		return err
+	}
+	s := &serviceNetwork{informers: informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithTransform(dropManagedFields))}
+	services, endpointSlices := s.informers.Core().V1().Services(), s.informers.Discovery().V1().EndpointSlices()
+	s.proxy, err = serviceproxy.New(serviceproxy.Config{
+		Network:  serviceproxy.Network{ID: n.in.ID, Bridge: n.in.Bridge(), PodSubnet: n.in.Subnet, ServiceRange: n.serviceRange},
+		NodeName: n.cfg.NodeName, Services: services, EndpointSlices: endpointSlices, Client: client.CoreV1(),
+		OnDamage: n.host.RepairNetwork, Report: n.proxyReporter(), Log: n.log.With("part", "serviceproxy"),
+	})
+	if err != nil {
+		return err
+	}
+	log := n.log.With("part", "clusterdns")
+	s.dns = clusterdns.NewSupervisor(clusterdns.SupervisorConfig{
+		Binary: filepath.Join(runtimeDir, clusterdns.BinaryName), Dir: n.in.DNSDir(), LogFile: n.in.Path("logs", "dns.log"),
+		Address: n.address, PodSubnet: n.in.Subnet, ServiceRange: n.serviceRange, ResolvConf: cmp.Or(n.cfg.Kubelet.ResolvConf, "/etc/resolv.conf"),
+		OnListen: s.proxy.SetDNS, Report: n.errorReporter("DNS server", "pods cannot resolve names until it has restarted"), Log: log,
+	})
+	s.records, err = clusterdns.NewPublisher(clusterdns.PublisherConfig{
+		Dir: n.in.DNSDir(), Server: n.address, Services: services, EndpointSlices: endpointSlices,
+		Report: n.errorReporter("DNS records", "the previous records stay in effect, and the write is retried"), Log: log,
+	})
+	n.services = s
+	return err
+}
+
+func dropManagedFields(obj any) (any, error) {
+	if o, ok := obj.(metav1.Object); ok {
+		o.SetManagedFields(nil)
+	}
+	return obj, nil
+}
+
+// addEarly adds the components that do not need the API. They do not delay its start.
+func (s *serviceNetwork) addEarly(g *rungroup.Group, bridgeReady <-chan struct{}) {
+	g.Add("DNS server", s.dns.Run)
+	g.Add("service proxy", func(ctx context.Context) error {
+		for _, ready := range []<-chan struct{}{bridgeReady, s.dns.Attempted()} {
+			select {
+			case <-ready:
+			case <-ctx.Done():
+				return nil
+			}
+		}
+		return s.proxy.Run(ctx)
+	})
+}
+
+// addLate adds the components that need the API. Those added after it start once pods can reach
+// the DNS server.
+func (s *serviceNetwork) addLate(g *rungroup.Group) {
+	g.Add("DNS records", s.records.Run)
+	g.AddReady("service informers", func(ctx context.Context) error {
+		s.informers.Start(ctx.Done())
+		<-ctx.Done()
+		s.informers.Shutdown()
+		return nil
+	}, s.proxy.Attempted())
+}
+
+// errorReporter returns a function that shows an error as a problem of the node until it is called
+// with nil.
+func (n *node) errorReporter(reporter, hint string) func(error) {
+	var since time.Time
+	return func(err error) {
+		if err == nil {
+			since = time.Time{}
+			n.status.SetProblems(reporter, nil)
+			return
+		}
+		since = cmp.Or(since, time.Now())
+		n.status.SetProblems(reporter, []control.Problem{{Object: "Node " + n.cfg.NodeName, Message: reporter + ": " + err.Error(), Hint: hint, Since: since}})
+	}
+}
+
+// proxyReporter returns a function that shows the proxy's problems, each with the time at which it
+// first appeared.
+func (n *node) proxyReporter() func([]serviceproxy.Problem) {
+	var shown []control.Problem
+	return func(problems []serviceproxy.Problem) {
+		var next []control.Problem
+		for _, p := range problems {
+			c := control.Problem{Object: "Node " + n.cfg.NodeName, Message: p.Message, Hint: p.Hint, Since: time.Now()}
+			if p.Service != "" {
+				c.Object = "Service " + p.Service
+			}
+			if i := slices.IndexFunc(shown, func(s control.Problem) bool { return s.Object == c.Object && s.Message == c.Message }); i >= 0 {
+				c.Since = shown[i].Since
+			}
+			next = append(next, c)
+		}
+		shown = next
+		n.status.SetProblems("service proxy", next)
+	}
+}
