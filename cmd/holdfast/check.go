@@ -25,7 +25,9 @@ line, object and field. It needs neither a node nor root, and changes nothing.
 A directory is read like a manifest directory: recursively, and skipping files
 with other suffixes, which are listed. Two documents for the same object are a
 problem wherever they are in the input. A file given by name must be one that a
-manifest directory would read. "-" is standard input.
+manifest directory would read. "-" is standard input. A directory with a
+kustomization.yaml is built first. A custom resource is validated against its
+CustomResourceDefinition, which must be in the input.
 
 It does not check what depends on a host or a running node: whether the pods
 fit, whether their images and the objects that they refer to exist, and whether

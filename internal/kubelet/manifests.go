@@ -1,9 +1,10 @@
 package kubelet
 
 import (
+	"cmp"
 	"strings"
 
-	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
@@ -18,49 +19,50 @@ import (
 // "file" has not been seen and no pod is removed.
 func (k *Kubelet) SetManifests(docs []manifest.Document) { k.sources.file.Update(docs) }
 
-// CheckManifest returns why a document cannot be a static pod on this node.
+// CheckManifest returns the reasons why a document's pod or pod template can never run on this node.
 func (k *Kubelet) CheckManifest(d manifest.Document) []manifest.Problem {
-	return checkStatic(k.sources.file, hoststats.AppArmor(), d)
+	return checkDocument(k.sources.file, k.hostFeatures(), d)
 }
 
 // SetURLManifests is SetManifests for the manifest URL. Each document's File is the URL that it
 // came from.
 func (k *Kubelet) SetURLManifests(docs []manifest.Document) { k.sources.url.Update(docs) }
 
-// CheckURLManifest is CheckManifest for the manifest URL.
+// CheckURLManifest is CheckManifest for a document of the manifest URL.
 func (k *Kubelet) CheckURLManifest(d manifest.Document) []manifest.Problem {
-	return checkStatic(k.sources.url, hoststats.AppArmor(), d)
+	return checkDocument(k.sources.url, k.hostFeatures(), d)
 }
 
-// NewCheck returns an offline equivalent of Kubelet.CheckManifest for the named node. It assumes
-// that static pods may refer to API objects and that the host has every optional feature.
-func NewCheck(node string) func(d manifest.Document) []manifest.Problem {
+func (k *Kubelet) hostFeatures() podadmit.Node {
+	return podadmit.Node{AppArmor: hoststats.AppArmor(), UnsafeSysctls: k.env.UnsafeSysctls}
+}
+
+// NewCheck returns the CheckManifest of a standalone node with this name, on a
+// host that supports every feature.
+func NewCheck(node string, unsafeSysctls ...string) func(d manifest.Document) []manifest.Problem {
 	static := podsource.NewStatic(podsource.StaticConfig{Source: staticpod.SourceFile, Node: node, AllowAPIReferences: true})
-	return func(d manifest.Document) []manifest.Problem { return checkStatic(static, true, d) }
+	host := podadmit.Node{AppArmor: true, UnsafeSysctls: unsafeSysctls}
+	return func(d manifest.Document) []manifest.Problem { return checkDocument(static, host, d) }
 }
 
-// checkStatic returns why a document is not a valid static pod, or would be rejected whatever else
-// runs on the node. Leaving that to admission would be too late: the pod's previous version has
-// been terminated by then.
-func checkStatic(static *podsource.Static, appArmor bool, d manifest.Document) []manifest.Problem {
-	problems := static.Check(d)
-	pod, ok := d.Object.(*v1.Pod)
-	if !ok || len(problems) > 0 {
+// checkDocument finds what would fail regardless of the other pods on the node.
+// Admission is too late for that: the pod's previous version has stopped by then.
+func checkDocument(static *podsource.Static, host podadmit.Node, d manifest.Document) []manifest.Problem {
+	problems := append(static.Check(d), manifest.CheckRunnable(d)...)
+	pod, prefix := d.Pod()
+	if pod == nil || len(problems) > 0 {
 		return problems
 	}
-	if invalid := startorder.Check(pod, d.Key.Namespace); invalid != "" {
-		field := "metadata.annotations[" + startorder.Annotation + "]"
-		return []manifest.Problem{d.Problem(manifest.ReasonRejected, field, invalid, "")}
+	pod = pod.DeepCopy()
+	pod.UID = cmp.Or(pod.UID, "placeholder")
+	if prefix == "" { // a static pod
+		if invalid := startorder.Check(pod, d.Key.Namespace); invalid != "" {
+			field := "metadata.annotations[" + startorder.Annotation + "]"
+			return []manifest.Problem{d.Problem(manifest.ReasonRejected, field, invalid, "")}
+		}
+		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, staticpod.SourceAnnotation, staticpod.SourceFile)
 	}
-	candidate := pod.DeepCopy()
-	if candidate.UID == "" {
-		candidate.UID = "of-its-content"
-	}
-	if candidate.Annotations == nil {
-		candidate.Annotations = map[string]string{}
-	}
-	candidate.Annotations[staticpod.SourceAnnotation] = staticpod.SourceFile
-	rejection := podadmit.Admit(podadmit.Node{AppArmor: appArmor}, candidate, nil)
+	rejection := podadmit.Admit(host, pod, nil)
 	if rejection == nil {
 		return nil
 	}
@@ -70,5 +72,5 @@ func checkStatic(static *podsource.Static, appArmor bool, d manifest.Document) [
 		field, _, _ = strings.Cut(field, " ") // spec.volumes[0] (cache)
 		hint = "remove the field"
 	}
-	return []manifest.Problem{d.Problem(manifest.ReasonRejected, field, message, hint)}
+	return []manifest.Problem{d.Problem(manifest.ReasonRejected, strings.TrimSuffix(prefix+field, "."), message, hint)}
 }

@@ -23,7 +23,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"k8s.io/client-go/rest"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
@@ -35,6 +34,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/imagedir"
+	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/diskconfig"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -223,7 +223,7 @@ func (n *node) createManifestDir() error {
 	if n.cfg.ManifestDir != n.in.ManifestDir() {
 		return nil // a user's directory may appear later, for example as a mount
 	}
-	if docs, _ := manifestdir.Saved(n.in.ManifestState(), manifest.New()); len(docs) > 0 {
+	if docs, _ := manifestdir.Saved(n.in.ManifestState(), apikinds.NewParser()); len(docs) > 0 {
 		return nil // it has gone missing, and an empty replacement would remove the running pods
 	}
 	if err := os.MkdirAll(n.cfg.ManifestDir, 0o755); err != nil {

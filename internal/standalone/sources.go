@@ -4,15 +4,16 @@ import (
 	"context"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/kustomize"
 )
 
 // sources describes every pod source, in order of precedence.
@@ -64,10 +65,6 @@ func (n *node) publishURL(_ context.Context, set manifesturl.Set) {
 // prepareManifests creates the manifest directory's reader, the applier of its objects, and the
 // recorder of events for its problems.
 func (n *node) prepareManifests() error {
-	admin, err := dynamic.NewForConfig(n.api.AdminConfig())
-	if err != nil {
-		return err
-	}
 	events, err := kubernetes.NewForConfig(n.api.AdminConfig())
 	if err != nil {
 		return err
@@ -76,14 +73,18 @@ func (n *node) prepareManifests() error {
 	n.problemEvents = applier.NewRecorder(applier.RecorderConfig{
 		Node: n.cfg.NodeName, Events: events.CoreV1().Events(metav1.NamespaceDefault), Log: n.log.With("part", "faultevents"),
 	})
-	n.objects = applier.New(applier.Config{
-		Client: admin, Log: n.log.With("part", "objects"),
+	n.objects, err = applier.New(applier.Config{
+		API: n.api.AdminConfig(), StateFile: n.in.AppliedState(), Log: n.log.With("part", "objects"),
 		Report: func(problems []manifest.Problem) { n.setProblems("objects", problems) },
 	})
-	parser := manifest.New()
+	if err != nil {
+		return err
+	}
+	parser := apikinds.NewParser()
 	n.manifests = manifestdir.New(manifestdir.Config{
 		Dir: n.cfg.ManifestDir, Recursive: true, StateFile: n.in.ManifestState(), Period: n.cfg.Kubelet.FileCheckFrequency.Duration,
-		Parser: parser, Check: n.kubelet.CheckManifest, Log: n.log.With("part", componentManifests), Metrics: n.metrics, Publish: n.publish,
+		Parser: parser, Check: n.kubelet.CheckManifest, Kustomize: kustomize.Build,
+		Log: n.log.With("part", componentManifests), Metrics: n.metrics, Publish: n.publish,
 	})
-	return n.prepareManifestURL(parser)
+	return n.prepareManifestURL(parser.CoreKinds())
 }

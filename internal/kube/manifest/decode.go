@@ -4,13 +4,15 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
+	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -49,12 +51,12 @@ func (d *decoder) report(line, col int, reason Reason, path, message, suggestion
 func (d *decoder) list(root *value) (items []*value, inherit typeMeta, ok bool) {
 	name := root.str("kind")
 	single, isList := strings.CutSuffix(name, "List")
-	k, known := d.parser.kinds[single]
+	_, known := d.parser.exact(root.str("apiVersion"), single)
 	switch {
 	case !isList:
 		return nil, typeMeta{}, false
 	case single == "" && root.str("apiVersion") == "v1":
-	case known && root.str("apiVersion") == k.gvk.GroupVersion().String():
+	case known:
 		inherit = typeMeta{root.str("apiVersion"), single}
 	default:
 		return nil, typeMeta{}, false
@@ -84,16 +86,20 @@ func (d *decoder) document(root *value) (Document, bool) {
 	if !ok {
 		return Document{}, false
 	}
-	d.check(root, k.object)
+	if k.isCustom() {
+		d.checkCustom(root)
+	} else {
+		d.check(root, k.Scheme.AllKnownTypes()[k.GVK])
+	}
 	if len(d.problems) > 0 {
 		d.sort()
 		return Document{}, false
 	}
 	written := d.written(root, k)
 	doc := Document{
-		File: d.file, Line: root.line, Key: d.key, GVK: k.gvk, Written: written, root: root,
+		File: d.file, Line: root.line, Key: d.key, GVK: k.GVK, Written: written, root: root, podTemplate: k.PodTemplate,
 	}
-	obj, err := d.parser.typed(k, written)
+	obj, err := typed(k, written)
 	if err != nil {
 		d.report(root.line, root.col, ReasonWrongType, "", err.Error(), "", "")
 		return Document{}, false
@@ -115,16 +121,20 @@ func (d *decoder) sort() {
 
 // identify determines the kind and key of the object at root. It reports false if either is missing
 // or unsupported.
-func (d *decoder) identify(root *value) (kind, bool) {
+func (d *decoder) identify(root *value) (Kind, bool) {
 	if root.shape != mapping {
 		d.report(root.line, root.col, ReasonSyntax, "", "expected an object, got "+root.describe(), "", "begin with `apiVersion:` and `kind:`")
-		return kind{}, false
+		return Kind{}, false
 	}
 	meta := root.get("metadata")
 	d.key.Name, d.key.Namespace = meta.str("name"), meta.str("namespace")
 	apiVersion := cmp.Or(root.str("apiVersion"), d.inherit.apiVersion)
 	name := cmp.Or(root.str("kind"), d.inherit.kind)
 	d.key.Kind = name
+	if services := root.get("services"); name == "" && apiVersion == "" && services != nil && services.shape == mapping {
+		d.report(root.line, root.col, ReasonUnsupported, "", "this is a Compose file, not a Kubernetes manifest", "", "convert it, for example with `kompose convert`")
+		return Kind{}, false
+	}
 	if name == "" || apiVersion == "" {
 		missing := "kind"
 		if name != "" {
@@ -135,17 +145,20 @@ func (d *decoder) identify(root *value) (kind, bool) {
 			hint = "every document needs `apiVersion:` and `kind:`"
 		}
 		d.report(root.line, root.col, ReasonUnsupported, missing, "required", guess, hint)
-		return kind{}, false
+		return Kind{}, false
 	}
 	k, f := d.parser.resolve(apiVersion, name)
 	if f != nil {
 		line, col := root.locate(f.Field)
 		d.report(line, col, f.Reason, f.Field, f.Message, f.Suggestion, f.Hint)
-		return kind{}, false
+		return Kind{}, false
 	}
-	d.key.Group = k.gvk.Group
-	if k.namespaced {
+	d.key.Group = k.GVK.Group
+	switch {
+	case k.Namespaced:
 		d.key.Namespace = cmp.Or(d.key.Namespace, DefaultNamespace)
+	case !k.isCustom():
+		d.key.Namespace = "" // the API server ignores it too
 	}
 	if prefix := meta.str("generateName"); d.key.Name == "" && prefix != "" && d.parser.name != nil {
 		d.key.Name = d.parser.name(prefix)
@@ -153,7 +166,7 @@ func (d *decoder) identify(root *value) (kind, bool) {
 	if d.key.Name == "" {
 		line, col := root.locate("metadata.name")
 		d.report(line, col, ReasonInvalid, "metadata.name", "required", "", d.nameHint(root))
-		return kind{}, false
+		return Kind{}, false
 	}
 	return k, true
 }
@@ -165,8 +178,8 @@ func (d *decoder) guess(root *value, missing string) string {
 			return missing
 		}
 	}
-	if k, ok := d.parser.kinds[root.str("kind")]; ok && missing == "apiVersion" {
-		return "apiVersion: " + k.gvk.GroupVersion().String()
+	if k, ok := d.parser.named(root.str("kind")); ok && missing == "apiVersion" {
+		return "apiVersion: " + k.GVK.GroupVersion().String()
 	}
 	return ""
 }
@@ -186,15 +199,18 @@ func (d *decoder) nameHint(root *value) string {
 var serverFields = []string{"creationTimestamp", "generation", "managedFields", "resourceVersion", "selfLink"}
 
 // written returns the value of [Document.Written].
-func (d *decoder) written(root *value, k kind) json.RawMessage {
+func (d *decoder) written(root *value, k Kind) json.RawMessage {
 	data := root.generic().(map[string]any)
-	delete(data, "status")
-	data["apiVersion"], data["kind"] = k.gvk.GroupVersion().String(), k.gvk.Kind
+	if !k.isCustom() { // without a status subresource, status is ordinary data
+		delete(data, "status")
+	}
+	data["apiVersion"], data["kind"] = k.GVK.GroupVersion().String(), k.GVK.Kind
 	if meta, ok := data["metadata"].(map[string]any); ok {
 		maps.DeleteFunc(meta, func(name string, _ any) bool {
-			return slices.Contains(serverFields, name) || name == "uid" && k.gvk.Kind != "Pod"
+			return slices.Contains(serverFields, name) || name == "uid" && k.GVK.GroupKind() != schema.GroupKind{Kind: "Pod"}
 		})
-		if k.namespaced {
+		delete(meta, "namespace")
+		if d.key.Namespace != "" {
 			meta["namespace"] = d.key.Namespace
 		}
 		meta["name"] = d.key.Name
@@ -209,51 +225,59 @@ func (d *decoder) written(root *value, k kind) json.RawMessage {
 }
 
 // typed decodes a document and applies upstream's defaults.
-func (p *Parser) typed(k kind, written []byte) (runtime.Object, error) {
-	obj, err := p.scheme.New(k.gvk)
+func typed(k Kind, written []byte) (runtime.Object, error) {
+	if k.isCustom() {
+		obj := &unstructured.Unstructured{}
+		return obj, obj.UnmarshalJSON(written)
+	}
+	obj, err := k.Scheme.New(k.GVK)
 	if err != nil {
 		return nil, err
 	}
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(written, obj); err != nil {
 		return nil, err
 	}
-	obj.GetObjectKind().SetGroupVersionKind(k.gvk)
-	p.scheme.Default(obj)
+	obj.GetObjectKind().SetGroupVersionKind(k.GVK)
+	k.Scheme.Default(obj)
 	return obj, nil
 }
 
 // validate runs upstream's validation and maps its errors to lines.
-func (d *decoder) validate(k kind, obj runtime.Object, root *value) {
-	internal, err := d.parser.scheme.ConvertToVersion(obj.DeepCopyObject(), schema.GroupVersion{Group: k.gvk.Group, Version: runtime.APIVersionInternal})
-	if err != nil {
-		d.report(root.line, root.col, ReasonInvalid, "", err.Error(), "", "")
-		return
-	}
-	if uid := string(internal.(metav1.Object).GetUID()); strings.ContainsAny(uid, "/\\") || uid == "." || uid == ".." {
+func (d *decoder) validate(k Kind, obj runtime.Object, root *value) {
+	meta := obj.(metav1.Object)
+	if uid := string(meta.GetUID()); strings.ContainsAny(uid, "/\\") || uid == "." || uid == ".." {
 		line, col := root.locate("metadata.uid")
 		d.report(line, col, ReasonInvalid, "metadata.uid", "may not contain a path", "", "remove the field")
 	}
-	if internal.(metav1.Object).GetDeletionTimestamp() != nil {
+	if meta.GetDeletionTimestamp() != nil {
 		line, col := root.locate("metadata.deletionTimestamp")
 		d.report(line, col, ReasonInvalid, "metadata.deletionTimestamp", "only the API server may set it", "", "remove the field")
 	}
-	for _, e := range k.validate(internal) {
+	for _, e := range validationErrors(k, obj) {
 		line, col := root.locate(e.Field)
 		suggestion, hint := advise(e)
-		d.report(line, col, ReasonInvalid, e.Field, shorten(message(e), 400), suggestion, hint)
+		d.report(line, col, ReasonInvalid, e.Field, ErrorMessage(e), suggestion, hint)
 	}
 }
 
-// message returns the text of a validation error, without the field.
-func message(e *field.Error) string {
-	body := e.ErrorBody()
+func validationErrors(k Kind, obj runtime.Object) field.ErrorList {
+	if k.isCustom() {
+		meta := obj.(metav1.Object)
+		return apivalidation.ValidateObjectMetaAccessor(meta, meta.GetNamespace() != "", apivalidation.NameIsDNSSubdomain, field.NewPath("metadata"))
+	}
+	internal, err := k.Scheme.ConvertToVersion(obj.DeepCopyObject(), schema.GroupVersion{Group: k.GVK.Group, Version: runtime.APIVersionInternal})
+	if err != nil {
+		return field.ErrorList{field.InternalError(field.NewPath("kind"), err)}
+	}
+	return k.Validate(internal)
+}
+
+// ErrorMessage returns a validation error as the Message of a [Problem].
+func ErrorMessage(e *field.Error) string {
 	if e.Type == field.ErrorTypeRequired && e.Detail == "" {
 		return "required"
 	}
-	if body == "" {
-		return errors.New(string(e.Type)).Error()
-	}
-	return lowerFirst(body)
+	return shorten(lowerFirst(e.ErrorBody()), 400)
 }
 
 // advise returns the nearest supported value, or a remedy for the error.
@@ -273,6 +297,10 @@ func advise(e *field.Error) (suggestion, hint string) {
 		}
 		return "", "remove this field"
 	default:
+		mode, err := strconv.ParseUint(bad, 8, 9)
+		if isMode := strings.HasSuffix(e.Field, ".defaultMode") || strings.HasSuffix(e.Field, ".mode"); isMode && err == nil {
+			return "", fmt.Sprintf("%s is read as a decimal number; write 0%s in YAML, or %d", bad, bad, mode)
+		}
 		return "", ""
 	}
 }

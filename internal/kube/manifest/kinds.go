@@ -2,7 +2,6 @@ package manifest
 
 import (
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -30,28 +29,37 @@ import (
 	"k8s.io/kubernetes/pkg/apis/storage"
 	storageconversion "k8s.io/kubernetes/pkg/apis/storage/v1"
 	storagevalidation "k8s.io/kubernetes/pkg/apis/storage/validation"
-	"k8s.io/kubernetes/pkg/capabilities" //nolint:depguard // validation reads this setting of the process, whose default refuses privileged pods
+	"k8s.io/kubernetes/pkg/capabilities" //nolint:depguard // validation reads this setting of the process, whose default rejects privileged pods
 
 	podutil "k8s.io/kubernetes/pkg/api/pod"
 )
 
-// DefaultNamespace is where an object goes that names no namespace.
+// DefaultNamespace is the namespace of an object that specifies none.
 const DefaultNamespace = corev1.NamespaceDefault
 
-// A kind is what the parser knows of one supported kind.
-type kind struct {
-	gvk        schema.GroupVersionKind
-	namespaced bool
-	object     reflect.Type // the external type, not a pointer
-	validate   func(internal runtime.Object) field.ErrorList
+// A Kind describes one version of a built-in kind to a [Parser].
+type Kind struct {
+	GVK schema.GroupVersionKind
+	// Scheme provides the kind's external and internal types, defaults and conversions.
+	Scheme     *runtime.Scheme
+	Namespaced bool
+	// Validate checks a defaulted object of the internal type, which it may modify.
+	Validate func(internal runtime.Object) field.ErrorList
+	// PodTemplate is the field path of the kind's pod template, if it has one.
+	PodTemplate string
 }
 
-// New returns a parser. It makes privileged pods pass validation, which is a
-// setting of the whole process in upstream's code; whoever set it first wins.
+// isCustom reports whether k stands for a custom resource, of which only the GVK is known.
+func (k Kind) isCustom() bool { return k.Scheme == nil }
+
+// New returns a parser for Pods and the kinds that a static pod can refer to.
+//
+// It allows privileged pods in upstream's validation. That is a process-wide
+// setting, and the first caller to set it wins.
 func New() *Parser {
 	capabilities.Setup(true, 0)
 	scheme := runtime.NewScheme()
-	// Not the groups' install packages: they would link the alpha and beta versions too.
+	// The groups' install packages would also link the alpha and beta versions.
 	groups := runtime.NewSchemeBuilder(
 		certificates.AddToScheme, certificatesconversion.AddToScheme,
 		core.AddToScheme, coreconversion.AddToScheme,
@@ -60,32 +68,57 @@ func New() *Parser {
 		storage.AddToScheme, storageconversion.AddToScheme,
 	)
 	utilruntime.Must(groups.AddToScheme(scheme))
-	return &Parser{scheme: scheme, kinds: supported()}
+	kind := func(gv schema.GroupVersion, name string, namespaced bool, validate func(runtime.Object) field.ErrorList) Kind {
+		return Kind{GVK: gv.WithKind(name), Scheme: scheme, Namespaced: namespaced, Validate: validate}
+	}
+	v1 := corev1.SchemeGroupVersion
+	return &Parser{core: []Kind{
+		kind(v1, "Pod", true, validatePod),
+		kind(v1, "Namespace", false, checks(validation.ValidateNamespace)),
+		kind(v1, "ConfigMap", true, checks(validation.ValidateConfigMap)),
+		kind(v1, "Secret", true, checks(validation.ValidateSecret)),
+		kind(v1, "ServiceAccount", true, checks(validation.ValidateServiceAccount)),
+		kind(v1, "PersistentVolume", false, checks(validatePersistentVolume)),
+		kind(v1, "PersistentVolumeClaim", true, checks(validateClaim)),
+		kind(storagev1.SchemeGroupVersion, "StorageClass", false, checks(storagevalidation.ValidateStorageClass)),
+		kind(schedulingv1.SchemeGroupVersion, "PriorityClass", false, checks(schedulingvalidation.ValidatePriorityClass)),
+		kind(nodev1.SchemeGroupVersion, "RuntimeClass", false, checks(nodevalidation.ValidateRuntimeClass)),
+		kind(certificatesv1.SchemeGroupVersion, "ClusterTrustBundle", false, checks(validateTrustBundle)),
+	}}
 }
 
-// supported returns the kinds that may stand in a file, by name.
-func supported() map[string]kind {
-	kinds := []kind{
-		{corev1.SchemeGroupVersion.WithKind("Pod"), true, reflect.TypeFor[corev1.Pod](), validatePod},
-		{corev1.SchemeGroupVersion.WithKind("Namespace"), false, reflect.TypeFor[corev1.Namespace](), checks(validation.ValidateNamespace)},
-		{corev1.SchemeGroupVersion.WithKind("ConfigMap"), true, reflect.TypeFor[corev1.ConfigMap](), checks(validation.ValidateConfigMap)},
-		{corev1.SchemeGroupVersion.WithKind("Secret"), true, reflect.TypeFor[corev1.Secret](), checks(validation.ValidateSecret)},
-		{corev1.SchemeGroupVersion.WithKind("ServiceAccount"), true, reflect.TypeFor[corev1.ServiceAccount](), checks(validation.ValidateServiceAccount)},
-		{corev1.SchemeGroupVersion.WithKind("PersistentVolume"), false, reflect.TypeFor[corev1.PersistentVolume](), checks(validatePersistentVolume)},
-		{corev1.SchemeGroupVersion.WithKind("PersistentVolumeClaim"), true, reflect.TypeFor[corev1.PersistentVolumeClaim](), checks(validateClaim)},
-		{storagev1.SchemeGroupVersion.WithKind("StorageClass"), false, reflect.TypeFor[storagev1.StorageClass](), checks[*storage.StorageClass](storagevalidation.ValidateStorageClass)},
-		{schedulingv1.SchemeGroupVersion.WithKind("PriorityClass"), false, reflect.TypeFor[schedulingv1.PriorityClass](), checks[*scheduling.PriorityClass](schedulingvalidation.ValidatePriorityClass)},
-		{nodev1.SchemeGroupVersion.WithKind("RuntimeClass"), false, reflect.TypeFor[nodev1.RuntimeClass](), checks(nodevalidation.ValidateRuntimeClass)},
-		{certificatesv1.SchemeGroupVersion.WithKind("ClusterTrustBundle"), false, reflect.TypeFor[certificatesv1.ClusterTrustBundle](), checks(validateTrustBundle)},
-	}
-	byName := make(map[string]kind, len(kinds))
-	for _, k := range kinds {
-		byName[k.gvk.Kind] = k
-	}
-	return byName
+// WithAllKinds returns a parser that also accepts the API's other built-in kinds,
+// listed with the preferred version first, and custom resources.
+func (p *Parser) WithAllKinds(kinds []Kind) *Parser {
+	all := *p
+	all.more = kinds
+	return &all
 }
 
-// checks makes a typed validation function fit kind.validate.
+// CoreKinds returns a parser that accepts only the kinds of [New].
+func (p *Parser) CoreKinds() *Parser { return p.WithAllKinds(nil) }
+
+// find returns the first kind that matches.
+func (p *Parser) find(match func(gvk schema.GroupVersionKind) bool) (Kind, bool) {
+	for _, kinds := range [][]Kind{p.core, p.more} {
+		if i := slices.IndexFunc(kinds, func(k Kind) bool { return match(k.GVK) }); i >= 0 {
+			return kinds[i], true
+		}
+	}
+	return Kind{}, false
+}
+
+func (p *Parser) exact(apiVersion, name string) (Kind, bool) {
+	return p.find(func(gvk schema.GroupVersionKind) bool {
+		return gvk.Kind == name && gvk.GroupVersion().String() == apiVersion
+	})
+}
+
+func (p *Parser) named(name string) (Kind, bool) {
+	return p.find(func(gvk schema.GroupVersionKind) bool { return gvk.Kind == name })
+}
+
+// checks adapts a typed validation function to Kind.Validate.
 func checks[T runtime.Object](f func(T) field.ErrorList) func(runtime.Object) field.ErrorList {
 	return func(obj runtime.Object) field.ErrorList { return f(obj.(T)) }
 }
@@ -101,8 +134,8 @@ func validatePod(obj runtime.Object) field.ErrorList {
 	return errs
 }
 
-// withoutEchoes leaves out that a mount's volume is not found where the volume is there
-// and has faults of its own: upstream forgets it then.
+// withoutEchoes drops "volume not found" errors for mounts of a volume that exists
+// but is invalid. Upstream reports both.
 func withoutEchoes(pod *core.Pod, errs field.ErrorList) field.ErrorList {
 	return slices.DeleteFunc(errs, func(e *field.Error) bool {
 		mount := strings.Contains(e.Field, ".volumeMounts[") || strings.Contains(e.Field, ".volumeDevices[")
@@ -124,82 +157,51 @@ func validateTrustBundle(bundle *certificates.ClusterTrustBundle) field.ErrorLis
 	return certificatesvalidation.ValidateClusterTrustBundle(bundle, certificatesvalidation.ValidateClusterTrustBundleOptions{})
 }
 
-// notTaken says what to do with well-known kinds that are not taken from files.
-// The first word is the API group.
-var notTaken = map[string]struct{ group, hint string }{
-	"Deployment":               {"apps", "write its spec.template as a Pod"},
-	"ReplicaSet":               {"apps", "write its spec.template as a Pod"},
-	"StatefulSet":              {"apps", "write its spec.template as a Pod, and its volumeClaimTemplates as PersistentVolumeClaims"},
-	"DaemonSet":                {"apps", "write its spec.template as a Pod: there is one node"},
-	"ReplicationController":    {"", "write its spec.template as a Pod"},
-	"Job":                      {"batch", "write its spec.template as a Pod with restartPolicy OnFailure or Never"},
-	"CronJob":                  {"batch", "write its spec.jobTemplate.spec.template as a Pod and start it from a timer of the host"},
-	"Service":                  {"", "reach the pod by its IP, or give its container a hostPort"},
-	"Endpoints":                {"", "apply it with kubectl"},
-	"EndpointSlice":            {"discovery.k8s.io", "apply it with kubectl"},
-	"Ingress":                  {"networking.k8s.io", "give the pod's container a hostPort"},
-	"NetworkPolicy":            {"networking.k8s.io", "filter on the host"},
-	"HorizontalPodAutoscaler":  {"autoscaling", "write as many Pods as are wanted"},
-	"PodDisruptionBudget":      {"policy", "apply it with kubectl"},
-	"Role":                     {"rbac.authorization.k8s.io", "apply it with kubectl"},
-	"RoleBinding":              {"rbac.authorization.k8s.io", "apply it with kubectl"},
-	"ClusterRole":              {"rbac.authorization.k8s.io", "apply it with kubectl"},
-	"ClusterRoleBinding":       {"rbac.authorization.k8s.io", "apply it with kubectl"},
-	"Node":                     {"", "leave it out: the node registers itself"},
-	"Event":                    {"", "leave it out: events come from the system"},
-	"Lease":                    {"coordination.k8s.io", "apply it with kubectl"},
-	"LimitRange":               {"", "write the resources into each pod"},
-	"ResourceQuota":            {"", "remove the field"},
-	"PodTemplate":              {"", "write its template as a Pod"},
-	"CustomResourceDefinition": {"apiextensions.k8s.io", "leave it out: only built-in kinds are served"},
+// systemKinds are served by the API but created only by the node itself.
+var systemKinds = []schema.GroupKind{
+	{Kind: "Node"},
+	{Kind: "Event"},
+	{Group: "events.k8s.io", Kind: "Event"},
+	{Group: "certificates.k8s.io", Kind: "PodCertificateRequest"},
 }
 
-// resolve finds the supported kind for what a document says, or the fault.
-func (p *Parser) resolve(apiVersion, name string) (kind, *Problem) {
-	k, ok := p.kinds[name]
-	if ok {
-		if want := k.gvk.GroupVersion().String(); apiVersion != want {
-			return kind{}, &Problem{
-				Reason: ReasonUnsupported, Field: "apiVersion",
-				Message: fmt.Sprintf("%s is not a version of %s", quoteOr(apiVersion, "an empty value"), name), Suggestion: want,
-			}
-		}
+// resolve returns the kind of a document, or the reason why it is unsupported.
+func (p *Parser) resolve(apiVersion, name string) (Kind, *Problem) {
+	if k, ok := p.exact(apiVersion, name); ok {
 		return k, nil
 	}
-	if other, ok := notTaken[name]; ok {
-		if group, _, _ := cutGroup(apiVersion); group == other.group {
-			return kind{}, &Problem{
-				Reason: ReasonUnsupported, Field: "kind",
-				Message: fmt.Sprintf("%s is not supported in the manifest folder", name), Hint: other.hint,
-			}
-		}
+	gvk := schema.FromAPIVersionAndKind(apiVersion, name)
+	_, builtinGroup := p.find(func(known schema.GroupVersionKind) bool { return known.Group == gvk.Group })
+	other, otherVersion := p.named(name)
+	problem := &Problem{Reason: ReasonUnsupported, Field: "kind", Message: fmt.Sprintf("unknown kind %q of %q", name, apiVersion)}
+	switch names := p.kindNames(); {
+	case slices.Contains(systemKinds, gvk.GroupKind()):
+		problem.Message, problem.Hint = name+" objects are created by the node", "remove the document"
+	case gvk.Group == "kustomize.config.k8s.io" && p.more != nil:
+		problem.Message, problem.Hint = "a "+name+" is not an API object", "put it in a directory as kustomization.yaml"
+	case p.more != nil && !builtinGroup && strings.Contains(gvk.Group, ".") && gvk.Version != "":
+		return Kind{GVK: gvk}, nil // a CRD's group always has a dot
+	case otherVersion:
+		problem.Field, problem.Suggestion = "apiVersion", other.GVK.GroupVersion().String()
+		problem.Message = fmt.Sprintf("%s is not a version of %s", quoteOr(apiVersion, "an empty value"), name)
+	case name == "List" && apiVersion == "v1": // a top-level list does not get here
+		problem.Message, problem.Hint = "a list in a list", "put its items into the outer list"
+	case nearest(name, names) != "":
+		problem.Suggestion = nearest(name, names)
+	case p.more != nil:
+		problem.Hint = "`kubectl api-resources` lists the served kinds"
+	default:
+		problem.Message, problem.Hint = name+" is not supported by this source", "apply it with kubectl"
 	}
-	f := &Problem{Reason: ReasonUnsupported, Field: "kind", Message: fmt.Sprintf("unknown kind %q of %q", name, apiVersion)}
-	if name == "List" && apiVersion == "v1" { // one at the top never comes here
-		f.Message, f.Hint = "a list in a list", "put its items into the outer list"
-	} else if near := nearest(name, p.kindNames()); near != "" {
-		f.Suggestion = near
-	} else {
-		f.Hint = "supported are " + strings.Join(p.kindNames(), ", ")
-	}
-	return kind{}, f
+	return Kind{}, problem
 }
 
 func (p *Parser) kindNames() []string {
 	var names []string
-	for name := range p.kinds {
-		names = append(names, name)
+	for _, k := range slices.Concat(p.core, p.more) {
+		names = append(names, k.GVK.Kind)
 	}
-	slices.Sort(names)
 	return names
-}
-
-// cutGroup splits "apps/v1" and "v1" into group and version.
-func cutGroup(apiVersion string) (group, version string, ok bool) {
-	if group, version, ok = strings.Cut(apiVersion, "/"); ok {
-		return group, version, true
-	}
-	return "", apiVersion, false
 }
 
 func quoteOr(s, empty string) string {

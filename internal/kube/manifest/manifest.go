@@ -22,6 +22,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // MaxFileSize is the size limit of one file, in bytes. It equals upstream's limit for static pod
@@ -50,8 +52,9 @@ type Document struct {
 	Key  Key
 	GVK  schema.GroupVersionKind
 
-	// Object is the typed object of the external version (a *v1.Pod and so on),
-	// with upstream's defaults.
+	// Object is the typed object of the external version, such as a *v1.Pod, with
+	// upstream's defaults. For a custom resource it is an *unstructured.Unstructured,
+	// and the namespace here and in Key is as written, because the scope is unknown.
 	Object runtime.Object
 
 	// Written is the document as JSON with sorted keys and without defaults. The effective
@@ -60,7 +63,8 @@ type Document struct {
 	// except for a Pod, uid.
 	Written json.RawMessage
 
-	root *value // source positions; nil for a restored document
+	root        *value // source positions; nil for a restored or generated document
+	podTemplate string // see Kind.PodTemplate
 }
 
 // Equal reports whether two documents have the same content and position.
@@ -85,6 +89,12 @@ func (d Document) Problem(reason Reason, fieldPath, message, hint string) Proble
 	return f
 }
 
+// Duplicate returns the problem of d defining the same object as first.
+func (d Document) Duplicate(first Document) Problem {
+	return d.Problem(ReasonDuplicate, "metadata.name",
+		fmt.Sprintf("duplicate %s name: %s:%d already defines it", d.Key.Kind, first.File, first.Line), "rename or delete one of the two")
+}
+
 // A Result holds the documents and problems of one file.
 type Result struct {
 	Documents []Document // in file order
@@ -96,15 +106,17 @@ type Result struct {
 
 // A Parser decodes manifest files.
 type Parser struct {
-	scheme *runtime.Scheme
-	kinds  map[string]kind
-	name   func(prefix string) string // nil if generateName is not allowed
+	core []Kind
+	more []Kind                     // nil unless the parser accepts all kinds
+	name func(prefix string) string // nil if generateName is not allowed
 }
 
 // WithNameGenerator returns a parser that accepts metadata.generateName and calls name to complete
 // it. It is for files that are read only once.
 func (p *Parser) WithNameGenerator(name func(prefix string) string) *Parser {
-	return &Parser{scheme: p.scheme, kinds: p.kinds, name: name}
+	naming := *p
+	naming.name = name
+	return &naming
 }
 
 // Parse decodes one file. The name appears in problems and selects JSON (`.json`) or YAML. An empty
@@ -119,6 +131,11 @@ func (p *Parser) Parse(file string, data []byte) Result {
 		})
 		return r
 	}
+	data, err := textfile.Decode(data)
+	if err != nil {
+		r.addProblems(file, []Problem{textProblem(err, 0)})
+		return r
+	}
 	if len(bytes.TrimSpace(data)) == 0 {
 		r.Problems = append(r.Problems, Problem{
 			File: file, Line: 1, Reason: ReasonSyntax,
@@ -127,15 +144,33 @@ func (p *Parser) Parse(file string, data []byte) Result {
 		return r
 	}
 	for _, chunk := range split(file, data) {
-		root, problems := chunk.tree()
-		if len(problems) > 0 {
-			r.addProblems(file, problems)
-			continue
+		var one Result
+		switch root, problems := chunk.tree(); {
+		case len(problems) > 0:
+			one.Problems = problems
+		case root != nil && !root.isNull(): // more than comments
+			p.read(&one, file, root)
 		}
-		if root == nil || root.isNull() {
-			continue // only comments
-		}
-		p.read(&r, file, root)
+		r.Documents, r.Lists = append(r.Documents, one.Documents...), append(r.Lists, one.Lists...)
+		r.addProblems(file, chunk.explain(one.Problems))
+	}
+	return r
+}
+
+// ParseGenerated decodes YAML that a tool generated from a file. Positions in it
+// mean nothing to the user, so every document and problem is placed at line 1.
+func (p *Parser) ParseGenerated(file string, data []byte) Result {
+	if len(data) == 0 {
+		return Result{}
+	}
+	r := p.Parse("", data)
+	for i := range r.Documents {
+		d := &r.Documents[i]
+		d.File, d.Line, d.root = file, 1, nil
+	}
+	for i := range r.Problems {
+		problem := &r.Problems[i]
+		problem.File, problem.Line, problem.Column = file, 1, 0
 	}
 	return r
 }
@@ -195,8 +230,8 @@ func (p *Parser) Restore(file string, line int, written []byte) (Document, error
 	if !ok {
 		return Document{}, fmt.Errorf("restore a document of %s: %s", file, d.problems[0].Message)
 	}
-	doc := Document{File: file, Line: line, Key: d.key, GVK: k.gvk, Written: d.written(root, k)}
-	obj, err := p.typed(k, doc.Written)
+	doc := Document{File: file, Line: line, Key: d.key, GVK: k.GVK, Written: d.written(root, k), podTemplate: k.PodTemplate}
+	obj, err := typed(k, doc.Written)
 	if err != nil {
 		return Document{}, fmt.Errorf("restore %s of %s: %w", doc.Key, file, err)
 	}
@@ -204,13 +239,13 @@ func (p *Parser) Restore(file string, line int, written []byte) (Document, error
 	return doc, nil
 }
 
-// IsManifest reports whether a file with this base name is a manifest: `.yaml`, `.yml` or `.json`,
-// excluding hidden files and editor or backup copies (`web.yaml~`, `web.yaml.bak`, `#web.yaml#`,
-// `.web.yaml.swp`).
+// IsManifest reports whether a file with this base name is a manifest: `.yaml`,
+// `.yml` or `.json` in any case, excluding hidden files and editor or backup copies
+// (`web.yaml~`, `web.yaml.bak`, `#web.yaml#`, `.web.yaml.swp`).
 func IsManifest(base string) bool {
 	if strings.HasPrefix(base, ".") || strings.HasPrefix(base, "#") {
 		return false
 	}
 	dot := strings.LastIndexByte(base, '.')
-	return dot > 0 && slices.Contains([]string{".yaml", ".yml", ".json"}, base[dot:])
+	return dot > 0 && slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(base[dot:]))
 }

@@ -43,6 +43,11 @@ func TestParse(t *testing.T) {
 		{"privileged", "a.yaml", webPod + "    securityContext: {privileged: true}\n", []string{"1: Pod default/web"}},
 		{"braces of YAML", "a.yaml", "{apiVersion: v1, kind: List, items: [\n  {apiVersion: v1, kind: Namespace, metadata: {name: x}}]}", []string{"2: Namespace x"}},
 		{"JSON with tabs", "a.yaml", "{\n\t\"apiVersion\": \"v1\",\n\t\"kind\": \"Namespace\",\n\t\"metadata\": {\"name\": \"x\"}}", []string{"1: Namespace x"}},
+		{"CR line endings", "a.yaml", strings.ReplaceAll("# hello\n"+webPod+"---\n"+webPod, "\n", "\r"), []string{"2: Pod default/web", "11: Pod default/web"}},
+		{"JSON with a byte order mark", "A.JSON", "\uFEFF" + `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"x"}}`, []string{"1: Namespace x"}},
+		{"UTF-16", "a.yaml", "\xff\xfe" + strings.Join(strings.Split(webPod+"---\n"+webPod, ""), "\x00") + "\x00", []string{"1: Pod default/web", "10: Pod default/web"}},
+		{"namespace of a cluster-scoped object", "a.yaml", "apiVersion: v1\nkind: Namespace\nmetadata: {name: x, namespace: z}\n", []string{"1: Namespace x"}},
+		{"no-break space in a block scalar", "a.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata:\n  a: |\n    \u00a0b\n", []string{"1: ConfigMap default/c"}},
 		{"other groups", "a.yaml", "apiVersion: storage.k8s.io/v1\nkind: StorageClass\nmetadata: {name: s}\nprovisioner: x.example/y\n---\napiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: p}\nvalue: 5\n", []string{"1: StorageClass s", "6: PriorityClass p"}},
 	}
 	p := New()
@@ -74,12 +79,16 @@ func TestParseFileProblems(t *testing.T) {
 		{"text after json", "a.json", "{}\n{}", "a.json:1: not valid JSON: text after the JSON value; check brackets, commas and quotes near this line"},
 		{"json is not yaml", "a.json", "{kind: Pod}", "a.json:1: not valid JSON: invalid character 'k'; check brackets, commas and quotes near this line"},
 		{"broken json in a YAML file", "a.yaml", "{\n\"kind\":\n\"Pod\"", "a.yaml:3: not valid JSON: unexpected end of input; check brackets, commas and quotes near this line"},
-		{"a workload in braces", "a.yaml", "{apiVersion: apps/v1, kind: Deployment, metadata: {name: d}}", "a.yaml:1: Deployment d: kind: Deployment is not supported in the manifest folder; write its spec.template as a Pod"},
+		{"a workload in braces", "a.yaml", "{apiVersion: apps/v1, kind: Deployment, metadata: {name: d}}", "a.yaml:1: Deployment d: kind: Deployment is not supported by this source; apply it with kubectl"},
 		{"gates", "a.yaml", webPod + "  schedulingGates: [{name: example.com/x}]\n", "a.yaml:9: Pod default/web: spec.schedulingGates: forbidden: a static pod is not scheduled, so the gates would have no effect; remove this field"},
 		{"stop signal without os", "a.yaml", webPod + "    lifecycle: {stopSignal: SIGINT}\n", "a.yaml:9: Pod default/web: spec.containers[0].lifecycle.stopSignal: forbidden: may not be set for containers with empty `spec.os.name`; write spec.os.name: linux"},
 		{"mounts for the host without privileges", "a.yaml", webPod + "    volumeMounts:\n    - {name: v, mountPath: /v, mountPropagation: Bidirectional}\n  volumes: [{name: v, emptyDir: {}}]\n", "a.yaml:9: Pod default/web: spec.containers[0].volumeMounts.mountPropagation: forbidden: Bidirectional mount propagation is available only to privileged containers; remove this field"},
 		{"copy of what ends", "a.yaml", strings.Replace(webPod, "  name: web\n", "  name: web\n  deletionTimestamp: \"2020-01-01T00:00:00Z\"\n", 1), "a.yaml:5: Pod default/web: metadata.deletionTimestamp: only the API server may set it; remove the field"},
 		{"json duplicate", "a.json", "{\"apiVersion\":\"v1\",\n\"kind\":\"Namespace\",\n\"kind\":\"Namespace\",\"metadata\":{\"name\":\"x\"}}", "a.json:3: Namespace x: kind: duplicate key, first written at line 2; keep one of the two"},
+		{"only a byte order mark", "a.yaml", "\uFEFF", "a.yaml:1: the file is empty; delete the file to remove its objects"},
+		{"Latin-1", "a.yaml", webPod + "# caf\xe9\n", "a.yaml:9: the byte 0xE9 is not valid UTF-8; save the file as UTF-8"},
+		{"Compose", "a.yaml", "services:\n  db: {image: db}\n", "a.yaml:1: this is a Compose file, not a Kubernetes manifest; convert it, for example with `kompose convert`"},
+		{"decimal mode", "a.yaml", webPod + "  volumes: [{name: v, secret: {secretName: s, defaultMode: 755}}]\n", "a.yaml:9: Pod default/web: spec.volumes[0].secret.defaultMode: invalid value: 755: must be a number between 0 and 0777 (octal), both inclusive; 755 is read as a decimal number; write 0755 in YAML, or 493"},
 		{"infinite", "a.yaml", "a: .inf\n", "a.yaml:1: the number .inf has no JSON form; write a finite number, or quotes around text"},
 	}
 	p := New()
@@ -90,6 +99,43 @@ func TestParseFileProblems(t *testing.T) {
 				t.Fatalf("got %v and %d documents, want one problem", r.Problems, len(r.Documents))
 			}
 			if got := r.Problems[0].String(); got != tt.want {
+				t.Errorf("got  %s\nwant %s", got, tt.want)
+			}
+		})
+	}
+}
+
+func TestNoBreakSpaceIsReportedFirst(t *testing.T) {
+	r := New().Parse("a.yaml", []byte(webPod+"---\n"+strings.Replace(webPod, "  name", "\u00a0\u00a0name", 1)))
+	const want = "a.yaml:13: Pod: the line contains a no-break space (U+00A0); replace it with an ordinary space"
+	if len(r.Documents) != 1 || len(r.Problems) == 0 || r.Problems[0].String() != want {
+		t.Errorf("got %d documents and %v, want 1 and first %s", len(r.Documents), r.Problems, want)
+	}
+}
+
+func TestCheckRunnable(t *testing.T) {
+	const mount = "    volumeMounts: [{name: v, mountPath: /v}]\n"
+	for _, tt := range []struct{ name, in, want string }{
+		{"valid", webPod + mount + "    resources: {limits: {memory: 8Mi, cpu: 512m}}\n  volumes: [{name: v, hostPath: {path: /data}}]\n", ""},
+		{"unlimited", webPod + "    resources: {limits: {memory: 0}}\n", ""},
+		{"small request", webPod + "    resources: {requests: {memory: 512m}}\n", ""},
+		{"unused relative path", webPod + "  volumes: [{name: v, hostPath: {path: data}}]\n", ""},
+		{"variable", strings.Replace(webPod, "latest", "${TAG}", 1), `8 spec.containers[0].image: "holdfast.local/demo:${TAG}" is not a valid image reference; variables are not expanded; write the value`},
+		{"upper case", webPod + "  initContainers: [{name: i, image: App}]\n", `9 spec.initContainers[0].image: "App" is not a valid image reference; write [registry/]name[:tag][@digest], with the name in lower case`},
+		{"relative path", webPod + mount + "  volumes: [{name: v, hostPath: {path: ./data}}]\n", `10 spec.volumes[0].hostPath.path: "./data" is not an absolute path; write the full path on the node; ~ and variables are not expanded`},
+		{"millibytes", webPod + "    resources: {limits: {memory: 512m}}\n", `9 spec.containers[0].resources.limits.memory: a limit of 0.512 bytes is too small for any container; the suffix "m" means thousandths; write 512Mi`},
+		{"no unit", webPod + "  resources: {limits: {memory: 256}}\n", "9 spec.resources.limits.memory: a limit of 256 bytes is too small for any container; write the size with a unit, such as 512Mi"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			r := New().Parse("a.yaml", []byte(tt.in))
+			if len(r.Documents) != 1 {
+				t.Fatal(r.Problems)
+			}
+			got := ""
+			for _, p := range CheckRunnable(r.Documents[0]) {
+				got += itoa(p.Line) + " " + p.Text()
+			}
+			if got != tt.want {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
 			}
 		})
@@ -169,7 +215,7 @@ func TestIsManifest(t *testing.T) {
 	for name, want := range map[string]bool{
 		"web.yaml": true, "web.yml": true, "web.json": true, "web.pod.yaml": true,
 		"web.yaml.bak": false, "web.yaml~": false, "web.yaml.orig": false, ".web.yaml": false, ".web.yaml.swp": false,
-		"#web.yaml#": false, ".yaml": false, "web": false, "web.txt": false, "4913": false, "web.YAML": false,
+		"#web.yaml#": false, ".yaml": false, "web": false, "web.txt": false, "4913": false, "web.YAML": true, "WEB.Json": true,
 	} {
 		if got := IsManifest(name); got != want {
 			t.Errorf("IsManifest(%q): got %v, want %v", name, got, want)

@@ -22,6 +22,7 @@ const (
 	ReasonDuplicate    Reason = "Duplicate"       // another document defines the same object
 	ReasonRejected     Reason = "Refused"         // valid, but not allowed from this source
 	ReasonNotApplied   Reason = "NotApplied"      // rejected by the API server
+	ReasonKustomize    Reason = "Kustomize"       // a kustomization is not built
 	ReasonImageArchive Reason = "ImageArchive"    // an image archive cannot be imported
 )
 
@@ -94,7 +95,7 @@ func (f Problem) Identity() Problem {
 }
 
 // lineInText matches a line number in a message: `at line 7`, `web.yaml:7`.
-var lineInText = regexp.MustCompile(`(\bline |\.(?:json|ya?ml):)\d+`)
+var lineInText = regexp.MustCompile(`(\bline |\.(?i:json|ya?ml):)\d+`)
 
 // Same reports whether two problems have the same identity.
 func (f Problem) Same(o Problem) bool { return f.Identity() == o.Identity() }

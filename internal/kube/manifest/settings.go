@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"reflect"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // Settings is a document that is not an API object, such as a configuration file, decoded as
@@ -40,6 +42,10 @@ func (s Settings) Has(field string) bool {
 func ReadSettings[T any](file string, data []byte) (Settings, []Problem) {
 	var s Settings
 	d := decoder{file: file}
+	data, err := textfile.DecodeConfig(data)
+	if err != nil {
+		d.problems = append(d.problems, textProblem(err, 0))
+	}
 	for _, chunk := range split(file, data) {
 		root, problems := chunk.tree()
 		switch {
@@ -61,7 +67,6 @@ func ReadSettings[T any](file string, data []byte) (Settings, []Problem) {
 	}
 	if len(d.problems) == 0 {
 		s.APIVersion, s.Kind = s.root.str("apiVersion"), s.root.str("kind")
-		var err error
 		if s.Written, err = json.Marshal(s.root.generic()); err != nil {
 			d.report(s.root.line, s.root.col, ReasonSyntax, "", err.Error(), "", "")
 		} else if err := decodes[T](s.Written); err != nil {

@@ -20,6 +20,30 @@ func (d *decoder) check(root *value, t reflect.Type) {
 	c.value(root, t, "")
 }
 
+// checkCustom checks a custom resource as far as is possible without its schema.
+func (d *decoder) checkCustom(root *value) {
+	d.duplicates(root, "")
+	for _, m := range root.fields {
+		if m.name == "metadata" {
+			c := checker{decoder: d, root: reflect.TypeFor[metav1.PartialObjectMetadata]()}
+			c.value(m.value, reflect.TypeFor[metav1.ObjectMeta](), m.name)
+		} else {
+			d.allDuplicates(m.value, child("", m.name))
+		}
+	}
+}
+
+// allDuplicates reports the duplicate keys in v and below it.
+func (d *decoder) allDuplicates(v *value, path string) {
+	d.duplicates(v, path)
+	for _, m := range v.fields {
+		d.allDuplicates(m.value, child(path, m.name))
+	}
+	for i, item := range v.items {
+		d.allDuplicates(item, index(path, i))
+	}
+}
+
 // A checker walks a document and its type side by side.
 type checker struct {
 	*decoder

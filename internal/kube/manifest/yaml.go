@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // A chunk is the text of one document of a file.
@@ -26,7 +28,7 @@ type chunk struct {
 // split cuts a file at its `---` lines before parsing, so that a syntax error affects only one
 // document.
 func split(file string, data []byte) []chunk {
-	if filepath.Ext(file) == ".json" {
+	if strings.EqualFold(filepath.Ext(file), ".json") {
 		return []chunk{{data: data, json: true}}
 	}
 	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) && !hasSeparator(data) {
@@ -117,6 +119,28 @@ func (p chunk) blank() bool {
 		}
 	}
 	return true
+}
+
+// textProblem converts an error of package textfile for text that follows the given line.
+func textProblem(err error, line int) Problem {
+	if e, ok := errors.AsType[*textfile.Error](err); ok {
+		return Problem{Line: line + e.Line, Reason: ReasonSyntax, Message: e.Message, Hint: e.Hint}
+	}
+	return Problem{Line: line + 1, Reason: ReasonSyntax, Message: err.Error()}
+}
+
+// explain puts a misplaced no-break space before the problems of the chunk. It is
+// invisible, and the problems that it causes point elsewhere.
+func (p chunk) explain(problems []Problem) []Problem {
+	if len(problems) == 0 {
+		return nil
+	}
+	if err := textfile.CheckSpaces(p.data); err != nil {
+		cause := textProblem(err, p.line)
+		cause.Kind, cause.Namespace, cause.Name = problems[0].Kind, problems[0].Namespace, problems[0].Name
+		return append([]Problem{cause}, problems...)
+	}
+	return problems
 }
 
 var yamlLine = regexp.MustCompile(`^line (\d+): `)
@@ -242,7 +266,7 @@ func (b *yamlBuilder) members(v *value, n *yaml.Node, depth int) {
 		}
 		switch {
 		case k.Kind != yaml.ScalarNode:
-			b.report(k, "a key must be a string", "")
+			b.report(k, "a key must be a string", "templates such as {{ .Values.x }} are not expanded; render them first")
 		case k.ShortTag() == "!!merge":
 			merges = append(merges, c)
 		default:

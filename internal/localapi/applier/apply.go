@@ -1,223 +1,221 @@
 package applier
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
+	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/component-helpers/storage/volume"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// errDeleting is returned for an object that somebody deletes: applying to it
-// would change what is about to vanish.
+// errDeleting is returned for a terminating object, which is pointless to update.
 var errDeleting = errors.New("the object is being deleted; it is created again once it is gone")
 
-// apply makes the API's object what the document says.
-func (a *Applier) apply(ctx context.Context, d manifest.Document) error {
-	r := resources[d.Key.Kind]
-	client := r.in(a.cfg.Client, d.Key.Namespace)
-	old, err := client.Get(ctx, d.Key.Name, metav1.GetOptions{})
+// applied records the last successful apply of an object.
+type applied struct {
+	doc        manifest.Document
+	fields     string // see ownedFields
+	autoscaled bool
+	at         time.Time
+	reverts    int // recent applies of an unchanged document
+}
+
+// ensure applies a document unless its object is known to match it.
+func (r *round) ensure(ctx context.Context, key manifest.Key, d manifest.Document) error {
+	last, reverts := r.applied[key], 0
+	if r.autoscaled[key] {
+		r.watch(autoscalerKind, deletion)
+	}
+	if bytes.Equal(last.doc.Written, d.Written) && last.doc.File == d.File && last.autoscaled == r.autoscaled[key] {
+		live := r.live[key]
+		if r.unlisted[kindOf(key)] || live != nil && live.DeletionTimestamp == nil && ownedFields(live) == last.fields {
+			return nil
+		}
+		// Back off, in case a controller keeps changing the same field.
+		elapsed := time.Since(last.at)
+		if last.reverts > 0 && elapsed < retry.Backoff(last.reverts, r.cfg.Retry, r.cfg.MaxRetry) {
+			r.retry = true
+			return nil
+		}
+		if reverts = 1; elapsed < 3*r.cfg.MaxRetry {
+			reverts += last.reverts
+		}
+	}
+	fields, err := r.apply(ctx, key, d)
+	if err != nil {
+		return err
+	}
+	r.applied[key] = applied{doc: d, fields: fields, autoscaled: r.autoscaled[key], at: time.Now(), reverts: reverts}
+	return nil
+}
+
+// apply applies a document and returns the fields that Manager then owns.
+func (r *round) apply(ctx context.Context, key manifest.Key, d manifest.Document) (fields string, err error) {
+	gvr := d.GVK.GroupVersion().WithResource(r.resources[kindOf(key)].gvr.Resource)
+	client := r.metadata.Resource(gvr).Namespace(key.Namespace)
+	old, err := client.Get(ctx, key.Name, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
 		old = nil
 	case err != nil:
-		return err
-	case old.GetDeletionTimestamp() != nil:
-		return errDeleting
+		return "", err
+	case old.DeletionTimestamp != nil:
+		return "", errDeleting
 	}
-	obj, err := desired(d, mark(old))
+	obj, err := configuration(key, d, labelFor(old))
 	if err != nil {
-		return err
+		return "", err
 	}
-	now, err := client.Apply(ctx, d.Key.Name, obj, metav1.ApplyOptions{FieldManager: Manager, Force: true})
+	if old == nil && expires(obj) && bytes.Equal(r.accepted.docs[key].Written, d.Written) {
+		return "", nil
+	}
+	if old != nil && r.autoscaled[key] {
+		if err := r.yieldReplicas(ctx, gvr, obj); err != nil {
+			return "", err
+		}
+	}
+	patch, err := obj.MarshalJSON()
 	if err != nil {
-		return err
+		return "", err
+	}
+	now, err := client.Patch(ctx, key.Name, types.ApplyPatchType, patch,
+		metav1.PatchOptions{FieldManager: Manager, Force: new(true), FieldValidation: metav1.FieldValidationStrict})
+	if err != nil {
+		return "", err
 	}
 	switch {
 	case old == nil:
-		a.cfg.Log.Info("created an object of the manifest folder", "object", d.Key.String(), "file", d.File)
-	case old.GetResourceVersion() != now.GetResourceVersion():
-		a.cfg.Log.Info("changed an object of the manifest folder", "object", d.Key.String(), "file", d.File)
+		r.cfg.Log.Info("created an object from the manifest directory", "object", key.String(), "file", d.File)
+	case old.ResourceVersion != now.ResourceVersion:
+		r.cfg.Log.Info("updated an object from the manifest directory", "object", key.String(), "file", d.File)
 	}
-	return nil
+	return ownedFields(now), nil
 }
 
-// mark returns the label of an object: one that was there before the folder
-// took it stays marked so.
-func mark(old *unstructured.Unstructured) string {
-	if old == nil || ours(old) && old.GetLabels()[Label] == LabelValue {
+// expires reports whether obj is a Job that is deleted after it finishes.
+// Creating such a Job again would run it in an endless loop.
+func expires(obj *unstructured.Unstructured) bool {
+	ttl, _, _ := unstructured.NestedFieldNoCopy(obj.Object, "spec", "ttlSecondsAfterFinished")
+	return obj.GroupVersionKind().GroupKind() == jobKind && ttl != nil
+}
+
+// labelFor returns the value of Label for an object, which is nil if it does not exist.
+func labelFor(old *object) string {
+	if old == nil || isManaged(old) && old.Labels[Label] == LabelValue {
 		return LabelValue
 	}
 	return LabelAdopted
 }
 
-// ours reports whether an object carries the folder's label and fields.
-func ours(obj *unstructured.Unstructured) bool {
-	label := obj.GetLabels()[Label]
-	if label != LabelValue && label != LabelAdopted {
-		return false
-	}
-	for _, m := range obj.GetManagedFields() {
-		if m.Manager == Manager && m.Operation == metav1.ManagedFieldsOperationApply {
-			return true
-		}
-	}
-	return false
+func isManaged(obj *object) bool {
+	label := obj.Labels[Label]
+	return (label == LabelValue || label == LabelAdopted) && ownedFields(obj) != ""
 }
 
-// desired returns what is applied for a document.
-func desired(d manifest.Document, mark string) (*unstructured.Unstructured, error) {
+// ownedFields returns the serialized set of fields that Manager owns. A client
+// that changes or removes one of them takes it out of the set, so the set detects
+// drift without comparing values, and ignores status updates.
+func ownedFields(obj metav1.Object) string {
+	for _, m := range obj.GetManagedFields() {
+		if m.Manager == Manager && m.Operation == metav1.ManagedFieldsOperationApply && m.FieldsV1 != nil {
+			return m.FieldsV1.GetRawString()
+		}
+	}
+	return ""
+}
+
+// configuration returns the object to apply for a document.
+func configuration(key manifest.Key, d manifest.Document, label string) (*unstructured.Unstructured, error) {
 	obj := &unstructured.Unstructured{}
 	if err := obj.UnmarshalJSON(d.Written); err != nil {
-		return nil, fmt.Errorf("read %s again: %w", d.Key, err)
+		return nil, fmt.Errorf("decode %s: %w", key, err)
 	}
-	if err := plainData(obj); err != nil {
-		return nil, err
+	obj.SetNamespace(key.Namespace)
+	meta := mapping(obj.Object, "metadata")
+	mapping(meta, "labels")[Label] = label
+	mapping(meta, "annotations")[FileAnnotation] = d.File
+	switch kindOf(key) {
+	case secretKind:
+		moveStringData(obj.Object)
+	case clusterRoleKind:
+		if obj.Object["aggregationRule"] != nil {
+			delete(obj.Object, "rules") // the aggregation controller owns them
+		}
 	}
-	labels := obj.GetLabels()
-	if labels == nil {
-		labels = map[string]string{}
-	}
-	labels[Label] = mark
-	obj.SetLabels(labels)
-	annotations := obj.GetAnnotations()
-	if annotations == nil {
-		annotations = map[string]string{}
-	}
-	annotations[FileAnnotation] = d.File
-	obj.SetAnnotations(annotations)
+	dropShadowedEnv(obj.Object["spec"])
 	return obj, nil
 }
 
-// plainData moves a Secret's stringData to data. The API would, too, but then it
-// does not know that the folder owns the keys, and would keep those that leave.
-func plainData(obj *unstructured.Unstructured) error {
-	if obj.GetKind() != "Secret" {
-		return nil
+// mapping returns the mapping under a key, creating it if it is absent or null.
+func mapping(parent map[string]any, key string) map[string]any {
+	m, ok := parent[key].(map[string]any)
+	if !ok {
+		m = map[string]any{}
+		parent[key] = m
 	}
-	text, found, err := unstructured.NestedStringMap(obj.Object, "stringData")
-	if err != nil || !found {
-		return err
-	}
-	data, _, err := unstructured.NestedStringMap(obj.Object, "data")
-	if err != nil {
-		return err
-	}
-	if data == nil {
-		data = map[string]string{}
-	}
-	for name, value := range text {
-		data[name] = base64.StdEncoding.EncodeToString([]byte(value))
-	}
-	unstructured.RemoveNestedField(obj.Object, "stringData")
-	return unstructured.SetNestedStringMap(obj.Object, data, "data")
+	return m
 }
 
-// prune deletes what is ours and no longer wanted. It reports whether that went
-// through.
-func (a *Applier) prune(ctx context.Context, docs []manifest.Document) bool {
-	wanted := map[manifest.Key]bool{}
-	for _, d := range docs {
-		wanted[d.Key] = true
+// moveStringData moves a Secret's stringData to data. The API server would too,
+// but Manager would then not own the keys, and removed keys would remain.
+func moveStringData(secret map[string]any) {
+	plain, _ := secret["stringData"].(map[string]any)
+	delete(secret, "stringData")
+	for name, value := range plain {
+		text, _ := value.(string) // null is the empty string
+		mapping(secret, "data")[name] = base64.StdEncoding.EncodeToString([]byte(text))
 	}
-	// Whoever deleted it, it is to be made again if it comes back.
-	maps.DeleteFunc(a.applied, func(key manifest.Key, _ manifest.Document) bool { return !wanted[key] })
-	done := true
-	holding, err := a.holdingData(ctx)
-	if err != nil {
-		a.logPrune(ctx, "PersistentVolume", err)
-		return false
+}
+
+// dropShadowedEnv removes the environment variables in a workload's pod template
+// that a later one with the same name overrides. Charts often render such
+// duplicates. They are valid, but server-side apply rejects them.
+func dropShadowedEnv(spec any) {
+	m, ok := spec.(map[string]any)
+	if !ok {
+		return
 	}
-	spared := map[manifest.Key]bool{}
-	for _, kind := range slices.Backward(kinds) { // what needs others goes before them
-		list, err := resources[kind].in(a.cfg.Client, "").List(ctx, metav1.ListOptions{LabelSelector: Label})
-		if err != nil {
-			a.logPrune(ctx, kind, err)
-			done = false
-			continue
-		}
-		for _, obj := range list.Items {
-			key := manifest.Key{Group: resources[kind].Group, Kind: kind, Namespace: obj.GetNamespace(), Name: obj.GetName()}
-			if wanted[key] || !ours(&obj) || obj.GetDeletionTimestamp() != nil {
-				continue
-			}
-			if holding[key] && obj.GetLabels()[Label] != LabelAdopted {
-				if !a.spared[key] {
-					a.cfg.Log.Info("kept an object that left the manifest folder, because a volume's data would go with it; delete it with kubectl", "object", key.String())
-				}
-				spared[key] = true
-				continue
-			}
-			if err := a.remove(ctx, key, &obj); err != nil {
-				a.logPrune(ctx, key.String(), err)
-				done = false
+	for _, key := range []string{"jobTemplate", "template", "spec"} {
+		dropShadowedEnv(m[key])
+	}
+	for _, key := range []string{"initContainers", "containers"} {
+		containers, _ := m[key].([]any)
+		for _, c := range containers {
+			container, _ := c.(map[string]any)
+			if env, ok := container["env"].([]any); ok {
+				container["env"] = withoutShadowed(env)
 			}
 		}
 	}
-	a.spared = spared
-	return done
 }
 
-// holdingData returns the claims whose deletion would have a provisioner destroy data,
-// and their namespaces.
-func (a *Applier) holdingData(ctx context.Context) (map[manifest.Key]bool, error) {
-	list, err := resources["PersistentVolume"].in(a.cfg.Client, "").List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
+// withoutShadowed keeps an overridden variable only if a value refers to it as
+// $(NAME), because removing it would change that value.
+func withoutShadowed(env []any) []any {
+	field := func(variable any, key string) string {
+		m, _ := variable.(map[string]any)
+		s, _ := m[key].(string)
+		return s
 	}
-	holding := map[manifest.Key]bool{}
-	for _, obj := range list.Items {
-		var pv corev1.PersistentVolume
-		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(obj.Object, &pv); err != nil {
-			return nil, err
-		}
-		destroyed := pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete && pv.Annotations[volume.AnnDynamicallyProvisioned] != ""
-		if ref := pv.Spec.ClaimRef; destroyed && ref != nil && pv.Status.Phase != corev1.VolumeReleased {
-			holding[manifest.Key{Kind: "PersistentVolumeClaim", Namespace: ref.Namespace, Name: ref.Name}] = true
-			holding[manifest.Key{Kind: "Namespace", Name: ref.Namespace}] = true
+	kept := make([]any, 0, len(env))
+	for i, v := range env {
+		name, later := field(v, "name"), env[i+1:]
+		next := slices.IndexFunc(later, func(o any) bool { return field(o, "name") == name })
+		refers := func(o any) bool { return strings.Contains(field(o, "value"), "$("+name+")") }
+		if name == "" || next < 0 || slices.ContainsFunc(later[:next+1], refers) {
+			kept = append(kept, v)
 		}
 	}
-	return holding, nil
-}
-
-func (a *Applier) logPrune(ctx context.Context, what string, err error) {
-	if ctx.Err() == nil {
-		a.cfg.Log.Warn("delete what left the manifest folder", "object", what, "err", err)
-	}
-}
-
-// remove deletes an object that the folder made, and gives up the fields of one
-// that it adopted.
-func (a *Applier) remove(ctx context.Context, key manifest.Key, obj *unstructured.Unstructured) error {
-	client := resources[key.Kind].in(a.cfg.Client, key.Namespace)
-	if obj.GetLabels()[Label] == LabelAdopted {
-		empty := &unstructured.Unstructured{}
-		empty.SetGroupVersionKind(obj.GroupVersionKind())
-		empty.SetName(key.Name)
-		empty.SetNamespace(key.Namespace)
-		if _, err := client.Apply(ctx, key.Name, empty, metav1.ApplyOptions{FieldManager: Manager, Force: true}); err != nil {
-			return err
-		}
-		a.cfg.Log.Info("gave up an object that was there before the manifest folder took it", "object", key.String())
-		return nil
-	}
-	uid, background := obj.GetUID(), metav1.DeletePropagationBackground
-	err := client.Delete(ctx, key.Name, metav1.DeleteOptions{
-		Preconditions: &metav1.Preconditions{UID: &uid}, PropagationPolicy: &background,
-	})
-	if err != nil && !apierrors.IsNotFound(err) {
-		return err
-	}
-	a.cfg.Log.Info("deleted an object that left the manifest folder", "object", key.String())
-	return nil
+	return kept
 }

@@ -20,8 +20,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
 // fakeEvents stores events, or returns a configured error.
 type fakeEvents struct {
 	mu     sync.Mutex
@@ -59,6 +57,8 @@ func (f *fakeEvents) take() []string {
 }
 
 func TestRecorder(t *testing.T) {
+	// Not in TestMain: the API server of the other tests leaves goroutines behind.
+	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	synctest.Test(t, func(t *testing.T) {
 		events := &fakeEvents{names: map[string]bool{}}
 		r := NewRecorder(RecorderConfig{Node: "n1", Events: events, Log: slog.New(slog.NewTextHandler(t.Output(), nil))})
@@ -118,7 +118,7 @@ func TestRecorder(t *testing.T) {
 
 func TestTruncate(t *testing.T) {
 	for _, s := range []string{"short", strings.Repeat("é", 600), strings.Repeat("a", 1021) + "éé"} {
-		got := cut(s)
+		got := truncate(s)
 		if len(got) > maxMessage || !utf8.ValidString(got) {
 			t.Errorf("%d bytes, valid %v", len(got), utf8.ValidString(got))
 		}

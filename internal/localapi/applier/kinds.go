@@ -1,106 +1,113 @@
 package applier
 
 import (
-	"errors"
+	"cmp"
+	"context"
+	"fmt"
 	"slices"
 	"strings"
 
-	certificatesv1 "k8s.io/api/certificates/v1"
-	corev1 "k8s.io/api/core/v1"
-	nodev1 "k8s.io/api/node/v1"
-	schedulingv1 "k8s.io/api/scheduling/v1"
-	storagev1 "k8s.io/api/storage/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/discovery"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// kinds are applied in this order and deleted in the reverse one: what others
-// need comes first.
-var kinds = []string{
-	"Namespace", "RuntimeClass", "PriorityClass", "StorageClass", "PersistentVolume", "ClusterTrustBundle",
-	"ServiceAccount", "ConfigMap", "Secret", "PersistentVolumeClaim",
+// Kinds that need special handling.
+var (
+	autoscalerKind  = schema.GroupKind{Group: "autoscaling", Kind: "HorizontalPodAutoscaler"}
+	claimKind       = schema.GroupKind{Kind: "PersistentVolumeClaim"}
+	clusterRoleKind = schema.GroupKind{Group: "rbac.authorization.k8s.io", Kind: "ClusterRole"}
+	crdKind         = schema.GroupKind{Group: "apiextensions.k8s.io", Kind: "CustomResourceDefinition"}
+	jobKind         = schema.GroupKind{Group: "batch", Kind: "Job"}
+	namespaceKind   = schema.GroupKind{Kind: "Namespace"}
+	podKind         = schema.GroupKind{Kind: "Pod"}
+	secretKind      = schema.GroupKind{Kind: "Secret"}
+	statefulSetKind = schema.GroupKind{Group: "apps", Kind: "StatefulSet"}
+	volumeKind      = schema.GroupKind{Kind: "PersistentVolume"}
+)
+
+func kindOf(key manifest.Key) schema.GroupKind {
+	return schema.GroupKind{Group: key.Group, Kind: key.Kind}
 }
 
-// A resource is where the API has a kind.
+// dependencies are applied first, in this order. Retries make any order
+// converge; this one avoids failed attempts, and pods that start without their
+// permissions or Service environment variables.
+var dependencies = []string{
+	"Namespace", "CustomResourceDefinition", "RuntimeClass", "PriorityClass", "StorageClass", "CSIDriver", "IngressClass",
+	"PersistentVolume", "ClusterTrustBundle", "ResourceQuota", "LimitRange", "ServiceAccount", "ClusterRole", "Role",
+	"ClusterRoleBinding", "RoleBinding", "ConfigMap", "Secret", "PersistentVolumeClaim", "Service",
+}
+
+// rank orders kinds for applying. Pruning uses the reverse order.
+func rank(kind schema.GroupKind) int {
+	if i := slices.Index(dependencies, kind.Kind); i >= 0 {
+		return i
+	}
+	if kind.Group == "admissionregistration.k8s.io" {
+		// A webhook that is registered before its backend can block the backend.
+		return len(dependencies) + 1
+	}
+	return len(dependencies)
+}
+
+func compareKinds(a, b schema.GroupKind) int {
+	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Group, b.Group), cmp.Compare(a.Kind, b.Kind))
+}
+
+// A resource is the API endpoint of a kind.
 type resource struct {
-	schema.GroupVersionResource
+	gvr        schema.GroupVersionResource // with the preferred version
+	versions   []string
 	namespaced bool
 }
 
-var resources = map[string]resource{
-	"Namespace":             {corev1.SchemeGroupVersion.WithResource("namespaces"), false},
-	"RuntimeClass":          {nodev1.SchemeGroupVersion.WithResource("runtimeclasses"), false},
-	"PriorityClass":         {schedulingv1.SchemeGroupVersion.WithResource("priorityclasses"), false},
-	"StorageClass":          {storagev1.SchemeGroupVersion.WithResource("storageclasses"), false},
-	"PersistentVolume":      {corev1.SchemeGroupVersion.WithResource("persistentvolumes"), false},
-	"ClusterTrustBundle":    {certificatesv1.SchemeGroupVersion.WithResource("clustertrustbundles"), false},
-	"ServiceAccount":        {corev1.SchemeGroupVersion.WithResource("serviceaccounts"), true},
-	"ConfigMap":             {corev1.SchemeGroupVersion.WithResource("configmaps"), true},
-	"Secret":                {corev1.SchemeGroupVersion.WithResource("secrets"), true},
-	"PersistentVolumeClaim": {corev1.SchemeGroupVersion.WithResource("persistentvolumeclaims"), true},
+// A catalog lists the kinds that the API server stores.
+type catalog struct {
+	resources map[schema.GroupKind]resource
+	// incomplete is set if an API group failed discovery, so that a kind that is
+	// missing from resources may exist.
+	incomplete error
 }
 
-// in returns the client for a namespace, or for all of them if it is empty.
-func (r resource) in(client dynamic.Interface, namespace string) dynamic.ResourceInterface {
-	if r.namespaced {
-		return client.Resource(r.GroupVersionResource).Namespace(namespace)
+func discover(ctx context.Context, client *discovery.DiscoveryClient) (catalog, error) {
+	_, lists, err := client.ServerGroupsAndResourcesWithContext(ctx)
+	if err != nil && !discovery.IsGroupDiscoveryFailedError(err) {
+		return catalog{}, fmt.Errorf("discover the API's kinds: %w", err)
 	}
-	return client.Resource(r.GroupVersionResource)
-}
-
-func order(kind string) int { return slices.Index(kinds, kind) }
-
-// faultsOf translates what the API says about a document, one fault for each
-// field that it names.
-func faultsOf(d manifest.Document, err error) []manifest.Problem {
-	var status apierrors.APIStatus
-	if !errors.As(err, &status) || status.Status().Details == nil || len(status.Status().Details.Causes) == 0 {
-		return []manifest.Problem{d.Problem(manifest.ReasonNotApplied, "", "the API did not take it: "+firstLine(err.Error()), hint(d, err))}
-	}
-	var faults []manifest.Problem
-	for _, c := range status.Status().Details.Causes {
-		f := d.Problem(manifest.ReasonNotApplied, c.Field, "the API did not take it: "+firstLine(c.Message), hint(d, errors.New(c.Message)))
-		faults = append(faults, f)
-	}
-	return faults
-}
-
-// firstLine leaves out what follows in some messages: the whole object.
-func firstLine(message string) string {
-	line, _, _ := strings.Cut(message, "\n")
-	return line
-}
-
-// hint says what to do about what the API says.
-func hint(d manifest.Document, err error) string {
-	text := err.Error()
-	switch {
-	case errors.Is(err, errDeleting):
-		return ""
-	case strings.Contains(text, "immutable"):
-		remedy := "it cannot be changed: undo the edit, or delete the object and it is created anew"
-		if strings.HasPrefix(d.Key.Kind, "PersistentVolume") {
-			remedy += ", by its reclaim policy without its data"
+	c := catalog{resources: map[schema.GroupKind]resource{}, incomplete: err}
+	for _, list := range lists { // a group's versions are in order of preference
+		gv, err := schema.ParseGroupVersion(list.GroupVersion)
+		if err != nil {
+			return catalog{}, fmt.Errorf("discover the API's kinds: %w", err)
 		}
-		return remedy
-	case missingNamespace(err):
-		return "add a Namespace document of that name"
-	case apierrors.IsForbidden(err), apierrors.IsInvalid(err):
-		return "change the document; it is tried again"
-	default:
-		return "it is tried again"
+		for _, served := range list.APIResources {
+			if strings.Contains(served.Name, "/") || !slices.Contains(served.Verbs, "list") || !slices.Contains(served.Verbs, "patch") {
+				continue
+			}
+			kind := gv.WithKind(served.Kind).GroupKind()
+			r, ok := c.resources[kind]
+			if !ok {
+				r = resource{gvr: gv.WithResource(served.Name), namespaced: served.Namespaced}
+			}
+			r.versions = append(r.versions, gv.Version)
+			c.resources[kind] = r
+		}
 	}
+	return c, nil
 }
 
-func missingNamespace(err error) bool {
-	var status apierrors.APIStatus
-	if !errors.As(err, &status) || status.Status().Reason != metav1.StatusReasonNotFound {
-		return false
+// key returns the key of a document's object. It differs from the document's
+// own key for a custom resource, whose scope the parser does not know.
+func (c catalog) key(d manifest.Document) manifest.Key {
+	key := d.Key
+	switch r, ok := c.resources[kindOf(key)]; {
+	case !ok:
+	case r.namespaced:
+		key.Namespace = cmp.Or(key.Namespace, manifest.DefaultNamespace)
+	default:
+		key.Namespace = ""
 	}
-	details := status.Status().Details
-	return details != nil && details.Kind == "namespaces"
+	return key
 }

@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // DefaultDir is where upstream's DaemonSet mounts the ConfigMap.
@@ -81,8 +82,10 @@ func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
 			continue
 		}
 		var tree any
-		text := []byte(data[key])
-		err := yaml.Unmarshal(text, &tree)
+		text, err := textfile.DecodeConfig([]byte(data[key]))
+		if err == nil {
+			err = yaml.Unmarshal(text, &tree)
+		}
 		if err == nil && tree != nil {
 			err = yaml.Unmarshal(text, reflect.ValueOf(s).Elem().FieldByIndex(field.Index).Addr().Interface())
 		}

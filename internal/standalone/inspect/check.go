@@ -4,10 +4,16 @@
 package inspect
 
 import (
+	"cmp"
+	"maps"
+	"slices"
+
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
 
@@ -26,10 +32,26 @@ func Check(cfg CheckConfig) (control.Check, error) {
 		return control.Check{}, err
 	}
 	set, files, err := manifestdir.Read(manifestdir.ReadConfig{
-		Paths: cfg.Paths, Stdin: cfg.Stdin, Recursive: true, Parser: manifest.New(), Check: kubelet.NewCheck(complete.NodeName),
+		Paths: cfg.Paths, Stdin: cfg.Stdin, Recursive: true,
+		Parser: apikinds.NewParser(), Check: kubelet.NewCheck(complete.NodeName), Kustomize: kustomize.Build,
 	})
 	if err != nil {
 		return control.Check{}, err
 	}
-	return control.Check{Documents: len(set.Documents), Files: files, Problems: ManifestProblems(set.Problems), Ignored: ignoredFiles(set.Ignored)}, nil
+	invalid := apikinds.CheckCustomResources(set.Documents)
+	return control.Check{
+		Documents: len(set.Documents) - len(invalid), Files: files,
+		Problems: ManifestProblems(mergeProblems(set.Problems, invalid)), Ignored: ignoredFiles(set.Ignored),
+	}, nil
+}
+
+// mergeProblems returns all problems, ordered by file and line.
+func mergeProblems(problems []manifest.Problem, more map[manifest.Key][]manifest.Problem) []manifest.Problem {
+	for _, key := range slices.SortedFunc(maps.Keys(more), func(a, b manifest.Key) int { return cmp.Compare(a.String(), b.String()) }) {
+		problems = append(problems, more[key]...)
+	}
+	slices.SortStableFunc(problems, func(a, b manifest.Problem) int {
+		return cmp.Or(cmp.Compare(a.File, b.File), cmp.Compare(a.Line, b.Line))
+	})
+	return problems
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/rogpeppe/go-internal/txtar"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
@@ -33,6 +33,7 @@ func corpus(t *testing.T) string {
 		"pod-unsupported.yaml": "apiVersion: v1\nkind: Pod\nmetadata: {name: u}\nspec:\n  resourceClaims: [{name: gpu, resourceClaimName: gpu}]\n  containers:\n  - {name: c, image: i}\n",
 		"pod-sysctl.yaml":      "apiVersion: v1\nkind: Pod\nmetadata: {name: s}\nspec:\n  securityContext: {sysctls: [{name: net.core.somaxconn, value: '1'}]}\n  containers:\n  - {name: c, image: i}\n",
 		"pod-volume.yaml":      "apiVersion: v1\nkind: Pod\nmetadata: {name: v}\nspec:\n  volumes:\n  - {name: vol, iscsi: {targetPortal: 192.0.2.1, iqn: 'iqn.2001-04.example:disk', lun: 0}}\n  containers:\n  - {name: c, image: i}\n",
+		"job-unsupported.yaml": "apiVersion: batch/v1\nkind: Job\nmetadata: {name: j}\nspec:\n  template:\n    spec:\n      restartPolicy: Never\n      resourceClaims: [{name: gpu, resourceClaimName: gpu}]\n      containers: [{name: c, image: i}]\n",
 		"pod-elsewhere.yaml":   "apiVersion: v1\nkind: Pod\nmetadata: {name: e}\nspec:\n  nodeName: other\n  containers:\n  - {name: c, image: i}\n",
 	}
 	for i := 0; i < len(corpus.Files); i += 2 {
@@ -56,7 +57,7 @@ func TestCheckMatchesNode(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var set manifestdir.Set
 	err := manifestdir.New(manifestdir.Config{
-		Dir: dir, Recursive: true, Parser: manifest.New(), Check: kubelet.NewCheck("edge-1"), Log: slog.New(slog.DiscardHandler),
+		Dir: dir, Recursive: true, Parser: apikinds.NewParser(), Check: kubelet.NewCheck("edge-1"), Log: slog.New(slog.DiscardHandler),
 		Publish: func(_ context.Context, s manifestdir.Set) { set = s; cancel() },
 	}).Run(ctx)
 	if err != nil {
@@ -67,14 +68,19 @@ func TestCheckMatchesNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := control.Check{Documents: len(set.Documents), Files: got.Files, Problems: ManifestProblems(set.Problems), Ignored: ignoredFiles(set.Ignored)}
+	// On a node, the API server checks custom resources.
+	custom := apikinds.CheckCustomResources(set.Documents)
+	want := control.Check{
+		Documents: len(set.Documents) - len(custom), Files: got.Files,
+		Problems: ManifestProblems(mergeProblems(set.Problems, custom)), Ignored: ignoredFiles(set.Ignored),
+	}
 	if diff := cmp.Diff(got, want, cmpopts.IgnoreTypes(time.Time{})); diff != "" {
 		t.Errorf("check (-), node (+):\n%s", diff)
 	}
 	if got.Documents < 2 || got.Files < 55 || len(got.Ignored) != 1 {
 		t.Errorf("%d good documents in %d files, ignored: %v", got.Documents, got.Files, got.Ignored)
 	}
-	for _, name := range []string{"pod-unsupported.yaml", "pod-sysctl.yaml", "pod-volume.yaml", "pod-elsewhere.yaml", "sub/copy.yaml"} {
+	for _, name := range []string{"pod-unsupported.yaml", "pod-sysctl.yaml", "pod-volume.yaml", "pod-elsewhere.yaml", "sub/copy.yaml", "kind-crd.yaml", "job-unsupported.yaml"} {
 		if !slices.ContainsFunc(got.Problems, func(f control.Problem) bool { return f.File == name }) {
 			t.Errorf("no fault in %s", name)
 		}

@@ -5,15 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"slices"
+
+	v1 "k8s.io/api/core/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
+	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
+	"github.com/holdfast-dev/holdfast/internal/standalone/kustomize"
 	"github.com/holdfast-dev/holdfast/internal/standalone/manifestdiff"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -29,7 +35,8 @@ func Diff(in *instance.Instance, paths []string, sources []control.Source) (cont
 	if err != nil {
 		return control.Difference{}, err
 	}
-	EffectiveKubelet, err := manifestdir.Saved(in.ManifestState(), manifest.New())
+	parser := apikinds.NewParser()
+	active, applied, err := loadApplied(in, parser)
 	if errors.Is(err, fs.ErrPermission) {
 		err = fmt.Errorf("%w (the applied state contains Secrets and is readable only by root: use sudo)", err)
 	}
@@ -43,13 +50,16 @@ func Diff(in *instance.Instance, paths []string, sources []control.Source) (cont
 	if err != nil {
 		return control.Difference{}, err
 	}
-	cfg := manifestdir.ReadConfig{Recursive: true, Parser: manifest.New(), Check: kubelet.NewCheck(complete.NodeName)}
+	cfg := manifestdir.ReadConfig{
+		Recursive: true, Parser: parser, Kustomize: kustomize.Build,
+		Check: kubelet.NewCheck(complete.NodeName, last.Kubelet.AllowedUnsafeSysctls...),
+	}
 	wholeDir, err := isSingleDir(paths)
 	if err != nil {
 		return control.Difference{}, err
 	}
 	if wholeDir {
-		cfg.Dir, cfg.Active = paths[0], EffectiveKubelet
+		cfg.Dir, cfg.Active, cfg.StateFile = paths[0], active, in.ManifestState()
 	} else {
 		cfg.Paths = paths
 	}
@@ -58,17 +68,38 @@ func Diff(in *instance.Instance, paths []string, sources []control.Source) (cont
 		return control.Difference{}, err
 	}
 	if !wholeDir { // objects that the files do not define are not compared
-		EffectiveKubelet = slices.DeleteFunc(EffectiveKubelet, func(d manifest.Document) bool {
+		applied = slices.DeleteFunc(applied, func(d manifest.Document) bool {
 			return !slices.ContainsFunc(set.Documents, func(now manifest.Document) bool { return now.Key == d.Key })
 		})
 	}
+	invalid := apikinds.CheckCustomResources(set.Documents)
+	// The node may have a CRD from kubectl or Helm, which only its API knows.
+	maps.DeleteFunc(invalid, func(_ manifest.Key, p []manifest.Problem) bool { return p[0].Reason == manifest.ReasonUnsupported })
 	_, running := in.Running()
-	changes := manifestdiff.Compare(EffectiveKubelet, set.Documents, set.Kept, complete.NodeName)
+	changes := manifestdiff.Compare(applied, set.Documents, set.Kept, complete.NodeName)
 	noteNameConflicts(changes, set.Documents, sources, complete.NodeName)
 	return control.Difference{
 		Node: complete.NodeName, Running: running, Changes: changes,
-		Problems: ManifestProblems(set.Problems), Ignored: ignoredFiles(set.Ignored),
+		Problems: ManifestProblems(mergeProblems(set.Problems, invalid)), Ignored: ignoredFiles(set.Ignored),
 	}, nil
+}
+
+// loadApplied returns the manifest directory's active documents, and the same
+// without the edits that the API server has not accepted.
+func loadApplied(in *instance.Instance, parser *manifest.Parser) (active, applied []manifest.Document, err error) {
+	if active, err = manifestdir.Saved(in.ManifestState(), parser); err != nil {
+		return nil, nil, err
+	}
+	applied, err = applier.Accepted(in.AppliedState(), parser)
+	if errors.Is(err, fs.ErrNotExist) { // last run by a release without that file
+		return active, slices.Clone(active), nil
+	}
+	for _, d := range active {
+		if _, ok := d.Object.(*v1.Pod); ok {
+			applied = append(applied, d)
+		}
+	}
+	return active, applied, err
 }
 
 // isSingleDir reports whether paths is one directory. A directory among several paths is an error.

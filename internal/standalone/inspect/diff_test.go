@@ -104,6 +104,28 @@ func TestDiff(t *testing.T) {
 	}
 }
 
+// An edit that the API server rejected is still a difference.
+func TestDiffAgainstAcceptedDocuments(t *testing.T) {
+	const object = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: word}\ndata: {a: edited}\n"
+	in, dir := appliedInstance(t, map[string]string{"o.yaml": object})
+	accepted := `{"version":1,"documents":[{"file":"o.yaml","line":1,"namespace":"default",` +
+		`"written":{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"word"},"data":{"a":"b"}}}]}`
+	write(t, in.Path("state"), map[string]string{"applied.json": accepted})
+	write(t, dir, map[string]string{
+		"k/kustomization.yaml": "resources: [s.yaml]\nnamePrefix: p-\n",
+		"k/s.yaml":             "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {ports: [{port: 80}]}\n",
+		"g.yaml":               "apiVersion: example.com/v1\nkind: Gadget\nmetadata: {name: g}\n",
+	})
+	got, err := Diff(in, nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := []string{"update ConfigMap default/word o.yaml:1 data.a", "add Gadget g g.yaml:1", "add Service default/p-web k/kustomization.yaml:1"}
+	if diff := cmp.Diff(summary(got), want); diff != "" {
+		t.Errorf("got (-), want (+):\n%s", diff)
+	}
+}
+
 func TestDiffErrors(t *testing.T) {
 	in, dir := appliedInstance(t, nil)
 	for name, paths := range map[string][]string{

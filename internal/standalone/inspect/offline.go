@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
+	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -55,7 +56,7 @@ func offlineURL(in *instance.Instance, url manifesturl.Source, node string) []co
 
 // offlineSources describes the manifest directory of a stopped node from its saved state.
 func offlineSources(in *instance.Instance, dir, node string) []control.Source {
-	docs, err := manifestdir.Saved(in.ManifestState(), manifest.New())
+	docs, err := manifestdir.Saved(in.ManifestState(), apikinds.NewParser())
 	source := DirSource(dir, node, manifestdir.State{Set: manifestdir.Set{Documents: docs, Known: docs != nil}})
 	source.Message = "the node is not running"
 	if err != nil {

@@ -133,6 +133,9 @@ func (in *Instance) ManifestDir() string { return in.Path("manifests") }
 // ManifestState is the file that persists the manifest directory's applied documents.
 func (in *Instance) ManifestState() string { return in.Path("state", "manifests.json") }
 
+// AppliedState is the file that persists the documents that the API server accepted.
+func (in *Instance) AppliedState() string { return in.Path("state", "applied.json") }
+
 // ManifestURLState is the file that persists the manifest URL's last valid response.
 func (in *Instance) ManifestURLState() string { return in.Path("state", "manifest-url.json") }
 

@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
@@ -61,24 +63,56 @@ func Compare(before, after []manifest.Document, kept []manifest.Key, node string
 			c.update(was, d, node)
 		default:
 			c.Action = Add
-			if _, is := d.Object.(*v1.Pod); is {
+			switch d.Object.(type) {
+			case *v1.Pod:
 				c.Effect = "the pod starts"
+			case *unstructured.Unstructured:
+				c.Effect = "it is applied if the API server has its CustomResourceDefinition"
 			}
 		}
 		changes = append(changes, c)
 	}
 	for _, d := range old {
-		c := Change{Action: Remove, Object: d.Key.String(), Place: place(d)}
-		switch d.Object.(type) {
-		case *v1.Pod:
-			c.Effect = "the pod stops"
-		case *v1.PersistentVolumeClaim:
-			c.Effect = "it is retained if deleting it would destroy data"
-		}
-		changes = append(changes, c)
+		changes = append(changes, Change{Action: Remove, Object: d.Key.String(), Place: place(d), Effect: removalEffect(d)})
 	}
 	slices.SortFunc(changes, func(a, b Change) int { return cmp.Compare(a.Object, b.Object) })
 	return changes
+}
+
+func removalEffect(d manifest.Document) string {
+	if _, custom := d.Object.(*unstructured.Unstructured); custom {
+		return ""
+	}
+	switch pod, _ := d.Pod(); {
+	case d.Key.Kind == "Pod":
+		return "the pod stops"
+	case d.Key.Kind == "StatefulSet":
+		return "its pods stop; its claims are retained"
+	case pod != nil && d.Key.Kind != "PodTemplate":
+		return "its pods stop"
+	case d.Key.Kind == "PersistentVolumeClaim":
+		return "it is retained if deleting it would destroy data"
+	case d.Key.Kind == "Namespace" || d.Key.Kind == "CustomResourceDefinition":
+		return "it is retained while it has objects"
+	default:
+		return ""
+	}
+}
+
+// templateEffect describes what a change of a workload's pod template does.
+func templateEffect(before, after manifest.Document) string {
+	was, _ := before.Pod()
+	now, _ := after.Pod()
+	switch {
+	case equality.Semantic.DeepEqual(was, now):
+		return ""
+	case after.Key.Kind == "Deployment" || after.Key.Kind == "StatefulSet" || after.Key.Kind == "DaemonSet":
+		return "its pods are replaced according to its update strategy"
+	case after.Key.Kind == "Job":
+		return "a Job's template is immutable: delete the Job to run the new version"
+	default:
+		return "only new pods use the new template"
+	}
 }
 
 func place(d manifest.Document) string { return fmt.Sprintf("%s:%d", d.File, d.Line) }
@@ -100,6 +134,8 @@ func (c *Change) update(before, after manifest.Document, node string) {
 		default:
 			c.Effect = restarts(was, now)
 		}
+	} else {
+		c.Effect = templateEffect(before, after)
 	}
 	c.Action = Update
 	c.Fields = fields(before, after)

@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // Load reads a configuration file. It rejects unknown fields, because a user would rely on a field
@@ -25,6 +26,9 @@ func Load(path string) (Config, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return Config{}, fmt.Errorf("configuration: %w", err)
+	}
+	if data, err = textfile.DecodeConfig(data); err != nil {
+		return Config{}, fmt.Errorf("configuration %s: %w", path, err)
 	}
 	var file struct {
 		APIVersion string `json:"apiVersion"`

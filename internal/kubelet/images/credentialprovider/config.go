@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // The API versions of the configuration file and of the plugin protocol. Like upstream, the package
@@ -113,6 +114,10 @@ func list(path string) ([]string, error) {
 // decodeConfig decodes one file strictly, because the user may rely on a field that would otherwise
 // be ignored.
 func decodeConfig(data []byte) ([]kubeletconfig.CredentialProvider, error) {
+	data, err := textfile.DecodeConfig(data)
+	if err != nil {
+		return nil, err
+	}
 	var doc, more yamlv3.Node
 	dec := yamlv3.NewDecoder(bytes.NewReader(data))
 	if err := dec.Decode(&doc); err != nil && !errors.Is(err, io.EOF) {

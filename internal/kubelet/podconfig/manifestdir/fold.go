@@ -3,10 +3,8 @@ package manifestdir
 import (
 	"bytes"
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
@@ -26,10 +24,16 @@ type scanResult struct {
 	watch map[string]bool        // resolved directories to watch; false if only the entries in paths matter
 	paths map[string]fingerprint // paths whose replacement changes the result, with their lstat fingerprints
 	dirs  map[string]fingerprint // scanned directories, with symlinks resolved
+
+	builds map[string]*build // by directory
+	inputs map[string]bool   // of the builds, by absolute path
 }
 
 func newScanResult() scanResult {
-	return scanResult{files: map[string]file{}, watch: map[string]bool{}, paths: map[string]fingerprint{}, dirs: map[string]fingerprint{}}
+	return scanResult{
+		files: map[string]file{}, watch: map[string]bool{}, paths: map[string]fingerprint{}, dirs: map[string]fingerprint{},
+		builds: map[string]*build{}, inputs: map[string]bool{},
+	}
 }
 
 // A file is the parsed content of one file.
@@ -37,6 +41,7 @@ type file struct {
 	documents  []manifest.Document
 	problems   []manifest.Problem
 	unfinished bool // possibly still being written, and not parsed
+	generated  bool // built from a kustomization
 }
 
 // state is what fold carries from one scan to the next.
@@ -86,7 +91,7 @@ func fold(prev state, r scanResult, now time.Time, settle time.Duration) (state,
 	next.keepBroken(prev, r)
 	next.choose(prev, r)
 	wait := next.keepMissing(prev, now, settle)
-	next.holdRenames(prev)
+	next.holdRenames(prev, r)
 	next.problems = withSince(next.problems, prev.set.Problems, now)
 	next.set = next.makeSet(next.problems)
 	next.set.Known = true
@@ -111,7 +116,7 @@ func (s state) scanFailed(f manifest.Problem, now time.Time) state {
 // broken reports whether the file exists but is invalid, incomplete or unreadable.
 func (r scanResult) broken(name string) bool {
 	return len(r.files[name].problems) > 0 || r.files[name].unfinished ||
-		slices.ContainsFunc(r.lost, func(dir string) bool { return strings.HasPrefix(name, dir+"/") })
+		slices.ContainsFunc(r.lost, func(dir string) bool { return within(dir, name) })
 }
 
 // keepBroken retains the active documents that a broken file does not define.
@@ -143,7 +148,7 @@ func (s *state) choose(prev state, r scanResult) {
 		}
 		for _, d := range docs {
 			if d.File != winner.document.File || d.Line != winner.document.Line {
-				s.problems = append(s.problems, duplicate(d, winner.document))
+				s.problems = append(s.problems, d.Duplicate(winner.document))
 			}
 		}
 	}
@@ -166,12 +171,6 @@ func distance(d, active manifest.Document) int {
 		n++
 	}
 	return n
-}
-
-func duplicate(d, winner manifest.Document) manifest.Problem {
-	return d.Problem(manifest.ReasonDuplicate, "metadata.name",
-		fmt.Sprintf("duplicate %s name: %s:%d already defines it", d.Key.Kind, winner.File, winner.Line),
-		"rename or delete one of the two")
 }
 
 // keepMissing retains missing documents for the settle time.
@@ -198,7 +197,7 @@ func (s *state) keepMissing(prev state, now time.Time, settle time.Duration) (wa
 
 // holdRenames withholds new documents that may be renames of missing ones. The missing document is
 // still active, so a rescan is already scheduled.
-func (s *state) holdRenames(prev state) {
+func (s *state) holdRenames(prev state, r scanResult) {
 	type origin struct{ file, kind string }
 	missing := map[origin]bool{}
 	for key, e := range s.active {
@@ -208,7 +207,9 @@ func (s *state) holdRenames(prev state) {
 	}
 	maps.DeleteFunc(s.active, func(key manifest.Key, e entry) bool {
 		_, known := prev.active[key]
-		return !known && missing[origin{e.document.File, key.Kind}]
+		// Kustomize renames these on every change, and the workloads that follow need them at once.
+		hashed := r.files[e.document.File].generated && (key.Kind == "ConfigMap" || key.Kind == "Secret")
+		return !known && !hashed && missing[origin{e.document.File, key.Kind}]
 	})
 }
 

@@ -67,6 +67,10 @@ type Config struct {
 	// Check, if set, returns further problems of a parsed document. A document with problems is
 	// treated as invalid.
 	Check func(d manifest.Document) []manifest.Problem
+	// Kustomize, if set, builds each directory that has a kustomization file, in
+	// place of reading its files and subdirectories one by one. A kustomization
+	// that another one includes is not built by itself.
+	Kustomize BuildFunc
 	// Log receives one line when a problem appears and one when it is resolved.
 	Log *slog.Logger
 	// Metrics registers the collectors. It may be nil.
@@ -93,10 +97,11 @@ type Dir struct {
 	watch   *watch
 	metrics *metrics
 
-	state     state
-	published bool      // Publish has been called
-	began     time.Time // time of the first scan
-	saved     []manifest.Document
+	state               state
+	published           bool      // Publish has been called
+	began               time.Time // time of the first scan
+	saved               []manifest.Document
+	savedKustomizations kustomizeState
 
 	shared sharedState
 }

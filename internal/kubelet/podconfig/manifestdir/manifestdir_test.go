@@ -427,7 +427,7 @@ func FuzzLoad(f *testing.F) {
 		if !d.state.set.Known {
 			return
 		}
-		docs, err := load(file, parser)
+		docs, _, err := load(file, parser)
 		if err != nil {
 			t.Fatalf("load what was saved: %v", err)
 		}

@@ -21,12 +21,16 @@ type ReadConfig struct {
 	Paths []string
 	// Stdin, if not nil, is read as a file named "-".
 	Stdin []byte
-	// Recursive, Parser and Check are as in [Config].
+	// Recursive, Parser, Check and Kustomize are as in [Config].
 	Recursive bool
 	Parser    *manifest.Parser
 	Check     func(d manifest.Document) []manifest.Problem
+	Kustomize BuildFunc
 	// Active holds the previously active documents, if any.
 	Active []manifest.Document
+	// StateFile, if set, is the file that Active came from. Kustomizations in Dir
+	// are then deferred as a [Dir] with that file would defer them.
+	StateFile string
 }
 
 // Read reads files and directories once. It returns the set that a [Dir] would publish after
@@ -52,8 +56,11 @@ func Read(cfg ReadConfig) (set Set, manifests int, err error) {
 
 func (c ReadConfig) read() (scanResult, error) {
 	// A settle time of zero does not wait for writers.
-	s := newScanner(Config{Dir: c.Dir, Recursive: c.Recursive, Parser: c.Parser, Check: c.Check})
+	s := newScanner(Config{Dir: c.Dir, Recursive: c.Recursive, Parser: c.Parser, Check: c.Check, Kustomize: c.Kustomize})
 	if c.Dir != "" {
+		if saved, err := readState(c.StateFile); err == nil {
+			s.restored, s.kustomizations = c.Active, saved.Kustomize
+		}
 		r := s.scan()
 		if r.failed != nil {
 			return r, fmt.Errorf("%s: %s", c.Dir, r.failed.Message)
@@ -70,10 +77,11 @@ func (c ReadConfig) read() (scanResult, error) {
 			return r, err
 		}
 	}
+	w.resolveBuilds()
 	slices.Sort(r.ignored) // a directory may be listed twice
 	r.ignored = slices.Compact(r.ignored)
 	if c.Stdin != nil {
-		r.files["-"] = s.parse("-", c.Stdin)
+		r.files["-"] = s.checked(s.parser.Parse("-", c.Stdin))
 	}
 	return r, nil
 }
@@ -87,6 +95,8 @@ func (w *walk) readPath(path string) error {
 	switch {
 	case info.IsDir():
 		return w.readDir(path, 0)
+	case w.kustomize != nil && isKustomization(filepath.Base(path)):
+		return w.readDir(filepath.Dir(path), 0)
 	case !manifest.IsManifest(filepath.Base(path)):
 		w.files[path] = file{problems: []manifest.Problem{{
 			File: path, Reason: manifest.ReasonRejected,

@@ -1,6 +1,7 @@
 package manifestdir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -30,19 +31,26 @@ type scanner struct {
 	parser    *manifest.Parser
 	check     func(manifest.Document) []manifest.Problem // may be nil
 	cache     map[string]cached                          // by path relative to the directory
-	cutOff    map[string]sighting                        // likewise
+	cutOff    map[string]sighting                        // likewise, or absolute for the input of a build
+
+	kustomize      BuildFunc         // may be nil
+	buildCache     map[string]*build // by directory
+	kustomizations kustomizeState
+	restored       []manifest.Document // from the state file, until kustomizations.Checked
 }
 
 func newScanner(cfg Config) scanner {
 	return scanner{
 		dir: cfg.Dir, recursive: cfg.Recursive, settle: cfg.Settle, fsys: osFiles{},
-		parser: cfg.Parser, check: cfg.Check, cache: map[string]cached{}, cutOff: map[string]sighting{},
+		parser: cfg.Parser, check: cfg.Check, kustomize: cfg.Kustomize,
+		cache: map[string]cached{}, cutOff: map[string]sighting{},
 	}
 }
 
 // cached is the parsed content of a file with a given fingerprint.
 type cached struct {
 	version fingerprint
+	core    bool // parsed with walk.coreParser
 	file    file
 }
 
@@ -78,6 +86,17 @@ func fingerprintOf(info fs.FileInfo) fingerprint {
 
 // scan scans the whole directory once.
 func (s *scanner) scan() scanResult {
+	r := s.traverse()
+	if r.failed == nil && s.deferKustomizations(r) {
+		r = s.traverse()
+	}
+	if s.kustomizations.Checked {
+		s.restored = nil
+	}
+	return r
+}
+
+func (s *scanner) traverse() scanResult {
 	r := newScanResult()
 	r.follow(s.dir)
 	w := walk{scanner: s, scanResult: &r, ancestors: map[fingerprint]bool{}}
@@ -90,6 +109,8 @@ func (s *scanner) scan() scanResult {
 		}
 		return r
 	}
+	w.resolveBuilds()
+	s.buildCache = r.builds
 	maps.DeleteFunc(s.cache, func(name string, _ cached) bool { return !r.has(name) })
 	maps.DeleteFunc(s.cutOff, func(name string, _ sighting) bool { return !r.has(name) })
 	return r
@@ -97,7 +118,7 @@ func (s *scanner) scan() scanResult {
 
 func (r *scanResult) has(name string) bool {
 	_, ok := r.files[name]
-	return ok
+	return ok || r.inputs[name]
 }
 
 // unreadable returns the problem for an unreadable file or directory. Recovery from a read error
@@ -127,6 +148,8 @@ type walk struct {
 	*scanner
 	*scanResult
 	ancestors map[fingerprint]bool // ancestors of the current directory
+	// coreParser replaces the parser inside a deferred kustomization.
+	coreParser *manifest.Parser
 }
 
 // readDir reads one directory, named relative to the root.
@@ -155,12 +178,18 @@ func (w *walk) readDir(name string, depth int) error {
 	if err != nil {
 		return err
 	}
-	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), ".") {
-			w.entry(filepath.Join(name, e.Name()), e, depth)
-		}
+	if !w.readKustomization(name, entries, depth) {
+		w.readEntries(name, entries, depth)
 	}
 	return nil
+}
+
+func (w *walk) readEntries(dir string, entries []fs.DirEntry, depth int) {
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), ".") {
+			w.entry(filepath.Join(dir, e.Name()), e, depth)
+		}
+	}
 }
 
 // entry reads one directory entry that is not hidden.
@@ -209,7 +238,7 @@ func (w *walk) nested(name string, err error) {
 // load returns the parsed content of a regular file, from the cache if it is unchanged.
 func (w *walk) load(name, path string, info fs.FileInfo) file {
 	version := fingerprintOf(info)
-	if c, ok := w.cache[name]; ok && c.version == version && time.Since(info.ModTime()) > racyWindow {
+	if c, ok := w.cache[name]; ok && c.version == version && c.core == (w.coreParser != nil) && time.Since(info.ModTime()) > racyWindow {
 		return c.file
 	}
 	data, err := w.fsys.ReadRegular(path)
@@ -221,8 +250,8 @@ func (w *walk) load(name, path string, info fs.FileInfo) file {
 		w.rescanWithin(left)
 		return file{unfinished: true}
 	}
-	f := w.parse(name, data)
-	w.cache[name] = cached{version, f}
+	f := w.checked(cmp.Or(w.coreParser, w.parser).Parse(name, data))
+	w.cache[name] = cached{version, w.coreParser != nil, f}
 	return f
 }
 
@@ -233,8 +262,8 @@ func (r *scanResult) rescanWithin(wait time.Duration) {
 	}
 }
 
-func (s *scanner) parse(name string, data []byte) file {
-	r := s.parser.Parse(name, data)
+// checked applies Config.Check to the documents of a file.
+func (s *scanner) checked(r manifest.Result) file {
 	f := file{problems: r.Problems}
 	for _, d := range r.Documents {
 		if s.check != nil {

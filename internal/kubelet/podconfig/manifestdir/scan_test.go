@@ -240,12 +240,12 @@ func TestNoEndOfLine(t *testing.T) {
 // TestSuffixes checks which file names are read.
 func TestSuffixes(t *testing.T) {
 	l := newManualDir(t)
-	read := []string{"a.yaml", "b.yml", "c.json", "d.pod.yaml", "e f.yaml"}
+	read := []string{"a.YAML", "a.yaml", "b.yml", "c.json", "d.pod.yaml", "e f.yaml"}
 	for i, name := range read {
 		write(t, l.path(name), fmt.Sprintf(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"c%d"}}`, i))
 	}
 	ignored := []string{
-		"#a.yaml#", "4913", "a", "a.YAML", "a.conf", "a.yaml,v", "a.yaml-", "a.yaml.1", "a.yaml.bak", "a.yaml.dpkg-dist", "a.yaml.dpkg-new",
+		"#a.yaml#", "4913", "a", "a.conf", "a.yaml,v", "a.yaml-", "a.yaml.1", "a.yaml.bak", "a.yaml.dpkg-dist", "a.yaml.dpkg-new",
 		"a.yaml.orig", "a.yaml.rej", "a.yaml.rpmsave", "a.yaml.save", "a.yaml.swp", "a.yaml.tmp", "a.yamlx", "a.yaml~", "sedAbCdEf",
 	}
 	for _, name := range append([]string{".a.yaml", ".a.yaml.swp", ".hidden/a.yaml", "..data/a.yaml", ".git/a.yaml"}, ignored...) {
@@ -488,7 +488,7 @@ func TestProblemsAreLoggedOnce(t *testing.T) {
 		}
 		text := lines.String()
 		lines.Reset()
-		if b, e := strings.Count(text, "level=WARN"), strings.Count(text, "problem resolved, or gone"); b != begun || e != ended {
+		if b, e := strings.Count(text, "level=WARN"), strings.Count(text, "problem resolved"); b != begun || e != ended {
 			t.Errorf("%s: %d problems and %d resolutions logged, want %d and %d:\n%s", what, b, e, begun, ended, text)
 		}
 	}

@@ -19,6 +19,7 @@ const stateVersion = 1
 type stateFile struct {
 	Version   int             `json:"version"`
 	Documents []savedDocument `json:"documents"`
+	Kustomize kustomizeState  `json:"kustomize,omitzero"`
 }
 
 type savedDocument struct {
@@ -34,7 +35,7 @@ func (d *Dir) restore() error {
 	if d.cfg.StateFile == "" {
 		return nil
 	}
-	docs, err := load(d.cfg.StateFile, d.cfg.Parser)
+	docs, kustomizations, err := load(d.cfg.StateFile, d.cfg.Parser)
 	switch {
 	case err == nil:
 	case errors.Is(err, fs.ErrNotExist):
@@ -53,7 +54,8 @@ func (d *Dir) restore() error {
 	}
 	d.state.set = d.state.makeSet(nil)
 	d.state.set.Known = true
-	d.saved = d.state.set.Documents
+	d.saved, d.savedKustomizations = d.state.set.Documents, kustomizations.clone()
+	d.scanner.restored, d.scanner.kustomizations = docs, kustomizations
 	return nil
 }
 
@@ -63,7 +65,7 @@ var errNewer = errors.New("run the release that wrote it, or delete the file if 
 // Saved returns the documents in a state file, or nil if the file does not exist. On error it also
 // returns the documents that could be restored.
 func Saved(path string, parser *manifest.Parser) ([]manifest.Document, error) {
-	docs, err := load(path, parser)
+	docs, _, err := load(path, parser)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -72,26 +74,10 @@ func Saved(path string, parser *manifest.Parser) ([]manifest.Document, error) {
 
 // load reads a state file. On error it also returns the documents that could be restored, or nil if
 // the file is unusable.
-func load(path string, parser *manifest.Parser) ([]manifest.Document, error) {
-	data, err := os.ReadFile(path)
+func load(path string, parser *manifest.Parser) ([]manifest.Document, kustomizeState, error) {
+	s, err := readState(path)
 	if err != nil {
-		return nil, err
-	}
-	var head struct { // common to all versions
-		Version int `json:"version"`
-	}
-	if err := json.Unmarshal(data, &head); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	if head.Version < stateVersion {
-		return nil, fmt.Errorf("%s has unsupported version %d", path, head.Version)
-	}
-	if head.Version > stateVersion {
-		return nil, fmt.Errorf("%s has version %d, and this release reads %d: %w", path, head.Version, stateVersion, errNewer)
-	}
-	var s stateFile
-	if err := json.Unmarshal(data, &s); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+		return nil, kustomizeState{}, err
 	}
 	docs := []manifest.Document{}
 	var errs []error
@@ -103,17 +89,36 @@ func load(path string, parser *manifest.Parser) ([]manifest.Document, error) {
 		}
 		docs = append(docs, doc)
 	}
-	return docs, errors.Join(errs...)
+	return docs, s.Kustomize, errors.Join(errs...)
+}
+
+func readState(path string) (stateFile, error) {
+	var s stateFile
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return s, err
+	}
+	err = json.Unmarshal(data, &s) // fills in Version even if the rest has another shape
+	switch {
+	case s.Version > stateVersion:
+		return s, fmt.Errorf("%s has version %d, and this release reads %d: %w", path, s.Version, stateVersion, errNewer)
+	case err != nil:
+		return s, fmt.Errorf("%s: %w", path, err)
+	case s.Version < stateVersion:
+		return s, fmt.Errorf("%s has unsupported version %d", path, s.Version)
+	}
+	return s, nil
 }
 
 // save writes the active documents if they changed. A failure is logged and retried after the next
 // scan.
 func (d *Dir) save() {
 	docs := d.state.set.Documents
-	if d.cfg.StateFile == "" || !d.state.set.Known || d.saved != nil && slices.EqualFunc(d.saved, docs, manifest.Document.Equal) {
+	unchanged := d.saved != nil && slices.EqualFunc(d.saved, docs, manifest.Document.Equal) && d.savedKustomizations.equal(d.scanner.kustomizations)
+	if d.cfg.StateFile == "" || !d.state.set.Known || unchanged {
 		return
 	}
-	s := stateFile{Version: stateVersion, Documents: []savedDocument{}}
+	s := stateFile{Version: stateVersion, Documents: []savedDocument{}, Kustomize: d.scanner.kustomizations}
 	for _, doc := range docs {
 		s.Documents = append(s.Documents, savedDocument{doc.File, doc.Line, doc.Written})
 	}
@@ -125,7 +130,7 @@ func (d *Dir) save() {
 		d.log.Error("cannot save the active manifests", "err", err)
 		return
 	}
-	d.saved = slices.Clone(docs)
+	d.saved, d.savedKustomizations = slices.Clone(docs), s.Kustomize.clone()
 	if d.saved == nil {
 		d.saved = []manifest.Document{}
 	}

@@ -3,9 +3,11 @@ package manifestdir
 import (
 	"bytes"
 	"path"
+	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
 )
 
 // A sighting records when a version of a file without a final newline was first seen.
@@ -40,10 +42,16 @@ func (s *scanner) unfinished(name string, version fingerprint, modified time.Tim
 // endsInsideLine reports whether the last line lacks a newline and might continue. It is false for
 // JSON, which is self-delimiting, and for a file that is already too large.
 func endsInsideLine(name string, data []byte) bool {
-	text := bytes.TrimSpace(data)
-	if len(text) == 0 || len(data) > manifest.MaxFileSize || path.Ext(name) == ".json" || text[0] == '{' && text[len(text)-1] == '}' {
+	if len(data) > manifest.MaxFileSize {
 		return false
 	}
-	last := data[len(data)-1]
-	return last != '\n' && last != '\r'
+	data, err := textfile.Decode(data)
+	if err != nil {
+		return false // reported as a problem, which changes nothing
+	}
+	text := bytes.TrimSpace(data)
+	if len(text) == 0 || strings.EqualFold(path.Ext(name), ".json") || text[0] == '{' && text[len(text)-1] == '}' {
+		return false
+	}
+	return data[len(data)-1] != '\n'
 }

@@ -10,7 +10,7 @@ import (
 // parse decodes a non-blank body. It returns a failure if the body has no documents, problems or
 // empty list.
 func (u *URL) parse(r response) (payload, error) {
-	if bytes.HasPrefix(bytes.TrimSpace(r.body), []byte("<")) {
+	if bytes.HasPrefix(bytes.TrimLeft(r.body, "\uFEFF \t\r\n"), []byte("<")) {
 		return payload{}, failed("check for a proxy or login page at this URL", "the response is a web page, not manifests")
 	}
 	// The URL's suffix does not indicate the format.

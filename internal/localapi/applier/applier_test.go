@@ -2,11 +2,14 @@ package applier_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,18 +17,20 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// api runs the embedded API until the test ends. Applying is worth testing only
-// against the server's own apply.
-func api(t *testing.T) (kubernetes.Interface, dynamic.Interface) {
+// api runs the embedded API server until the test ends. Only the real server
+// implements server-side apply faithfully.
+func api(t *testing.T) (kubernetes.Interface, *rest.Config) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "hf") //nolint:usetesting // a short path: the store's socket is in it
 	if err != nil {
@@ -64,59 +69,80 @@ func api(t *testing.T) (kubernetes.Interface, dynamic.Interface) {
 		t.Fatal(err)
 	}
 	cfg.QPS, cfg.Burst = 200, 400
-	return kubernetes.NewForConfigOrDie(cfg), dynamic.NewForConfigOrDie(cfg)
+	return kubernetes.NewForConfigOrDie(cfg), cfg
 }
 
-// An applier that runs, and what it reports.
+// running is a running Applier and what it reports.
 type running struct {
 	*applier.Applier
-	stop func()
+	stop     func()
+	requests atomic.Int64
 
-	mu     sync.Mutex
-	faults []string
+	mu       sync.Mutex
+	problems []string
 }
 
-func start(t *testing.T, client dynamic.Interface) *running {
+const maxRetry = 100 * time.Millisecond
+
+func start(t *testing.T, api *rest.Config) *running {
 	t.Helper()
-	return startEvery(t, client, 200*time.Millisecond)
+	return startWithState(t, api, "")
 }
 
-// startEvery starts one that applies everything again each period.
-func startEvery(t *testing.T, client dynamic.Interface, period time.Duration) *running {
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(req *http.Request) (*http.Response, error) { return f(req) }
+
+func startWithState(t *testing.T, api *rest.Config, stateFile string) *running {
 	t.Helper()
 	r := &running{}
-	r.Applier = applier.New(applier.Config{
-		Client: client, Period: period, Retry: 20 * time.Millisecond, MaxRetry: 100 * time.Millisecond,
+	api = rest.CopyConfig(api)
+	api.Wrap(func(next http.RoundTripper) http.RoundTripper {
+		return roundTripper(func(req *http.Request) (*http.Response, error) {
+			r.requests.Add(1)
+			return next.RoundTrip(req)
+		})
+	})
+	var err error
+	r.Applier, err = applier.New(applier.Config{
+		API: api, StateFile: stateFile, Retry: 20 * time.Millisecond, MaxRetry: maxRetry,
 		Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
-		Report: func(faults []manifest.Problem) {
+		Report: func(problems []manifest.Problem) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			r.faults = nil
-			for _, f := range faults {
-				r.faults = append(r.faults, f.String())
+			r.problems = nil
+			for _, p := range problems {
+				r.problems = append(r.problems, p.String())
 			}
 		},
 	})
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- r.Run(ctx) }()
-	r.stop = sync.OnceFunc(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Errorf("Run: %v", err)
-		}
-	})
-	t.Cleanup(r.stop)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.stop = testkit.Run(t, r.Run)
 	return r
 }
 
 func (r *running) reported() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return strings.Join(r.faults, "\n")
+	return strings.Join(r.problems, "\n")
 }
 
-var parser = manifest.New()
+// awaitIdle waits until the Applier has sent no request for several retry
+// periods, by when it has finished reacting to earlier changes.
+func (r *running) awaitIdle(t *testing.T) {
+	t.Helper()
+	count, since := int64(-1), time.Now()
+	testkit.Until(t, "the applier is idle", func() bool {
+		if now := r.requests.Load(); now != count {
+			count, since = now, time.Now()
+		}
+		return time.Since(since) > 5*maxRetry
+	})
+}
+
+var parser = apikinds.NewParser()
 
 func docs(t *testing.T, text string) []manifest.Document {
 	t.Helper()
@@ -130,21 +156,12 @@ func docs(t *testing.T, text string) []manifest.Document {
 // eventually waits until check returns "".
 func eventually(t *testing.T, check func() string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		wrong := check()
-		if wrong == "" {
-			return
+	testkit.Eventually(t, "the API matches", func() error {
+		if diff := check(); diff != "" {
+			return errors.New(diff)
 		}
-		select {
-		case <-ctx.Done():
-			t.Fatal(wrong)
-		case <-tick.C:
-		}
-	}
+		return nil
+	})
 }
 
 func gone(err error) string {
@@ -231,7 +248,7 @@ func TestApplier(t *testing.T) {
 	ctx := t.Context()
 
 	r := start(t, client)
-	t.Run("every kind, in order, but pods", func(t *testing.T) {
+	t.Run("every kind except Pod is applied", func(t *testing.T) {
 		r.Update(docs(t, everyKind))
 		eventually(t, func() string {
 			for _, get := range []func() error{
@@ -292,7 +309,7 @@ func TestApplier(t *testing.T) {
 		}
 	})
 
-	t.Run("keys that leave an object go, those of others stay", func(t *testing.T) {
+	t.Run("removed keys are deleted and foreign keys retained", func(t *testing.T) {
 		cm, err := core.ConfigMaps("shop").Get(ctx, "settings", metav1.GetOptions{})
 		if err != nil {
 			t.Fatal(err)
@@ -317,7 +334,7 @@ func TestApplier(t *testing.T) {
 		})
 	})
 
-	t.Run("what somebody deletes or edits is brought back", func(t *testing.T) {
+	t.Run("a deleted object is recreated", func(t *testing.T) {
 		if err := core.ConfigMaps("shop").Delete(ctx, "settings", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -330,11 +347,11 @@ func TestApplier(t *testing.T) {
 		})
 	})
 
-	t.Run("a change that the API refuses is a fault until it is undone", func(t *testing.T) {
+	t.Run("a rejected edit is a problem until it is undone", func(t *testing.T) {
 		r.Update(docs(t, strings.Replace(everyKind, "accessModes: [ReadWriteOnce], storageClassName: fast", "accessModes: [ReadWriteMany], storageClassName: fast", 1)))
 		eventually(t, func() string {
 			got := r.reported()
-			for _, want := range []string{"a.yaml:4: PersistentVolumeClaim shop/claim: spec: the API did not take it: ", "immutable after creation except resources.requests and volumeAttributesClassName for bound claims; it cannot be changed: undo the edit"} {
+			for _, want := range []string{"a.yaml:4: PersistentVolumeClaim shop/claim: spec: rejected by the API server: ", "immutable after creation except resources.requests and volumeAttributesClassName for bound claims; undo the edit"} {
 				if !strings.Contains(got, want) {
 					return "want " + want + " in: " + got
 				}
@@ -345,7 +362,7 @@ func TestApplier(t *testing.T) {
 		eventually(t, r.reported)
 	})
 
-	t.Run("a namespace that is missing, and then comes", func(t *testing.T) {
+	t.Run("a missing namespace appears", func(t *testing.T) {
 		const cm = "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: c, namespace: later}\n"
 		r.Update(docs(t, everyKind+cm))
 		eventually(t, func() string {
@@ -363,7 +380,7 @@ func TestApplier(t *testing.T) {
 		}
 	})
 
-	t.Run("what leaves the folder goes, even while nobody runs", func(t *testing.T) {
+	t.Run("documents removed while stopped are pruned", func(t *testing.T) {
 		foreign := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "foreign", Namespace: "later", Labels: map[string]string{applier.Label: applier.LabelValue}}}
 		if _, err := core.ConfigMaps("later").Create(ctx, foreign, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
@@ -388,7 +405,7 @@ func TestApplier(t *testing.T) {
 		}
 	})
 
-	t.Run("what was there before is given up, not deleted", func(t *testing.T) {
+	t.Run("an adopted object is released", func(t *testing.T) {
 		r.Update(docs(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: later, labels: {mine: \"1\"}}\n"))
 		eventually(t, func() string {
 			ns, err := core.Namespaces().Get(ctx, "later", metav1.GetOptions{})
@@ -410,9 +427,9 @@ func TestApplier(t *testing.T) {
 		})
 	})
 
-	t.Run("what somebody deletes, and then leaves the folder, comes back with its file", func(t *testing.T) {
+	t.Run("a deleted and pruned object returns with its document", func(t *testing.T) {
 		r.stop()
-		slow := startEvery(t, client, time.Hour)
+		slow := start(t, client)
 		const (
 			lost   = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: lost}\n"
 			marker = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: marker}\n"
@@ -439,10 +456,13 @@ func TestApplier(t *testing.T) {
 	})
 }
 
-// Before the first Update nothing is known, and nothing is deleted.
+// Before the first Update the documents are unknown, so nothing may be pruned.
 func TestNothingBeforeUpdate(t *testing.T) {
-	r := start(t, nil) // a call would panic
+	r := start(t, &rest.Config{Host: "unused.invalid"})
 	r.stop()
+	if n := r.requests.Load(); n != 0 {
+		t.Errorf("got %d requests", n)
+	}
 }
 
 func TestDataOutlivesItsManifest(t *testing.T) {

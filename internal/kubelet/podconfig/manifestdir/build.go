@@ -1,0 +1,140 @@
+package manifestdir
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
+)
+
+// A BuildFunc returns the objects of the kustomization in dir, an absolute path
+// without symlinks, as YAML. It must access files only through inputs.
+type BuildFunc func(dir string, inputs Inputs) ([]byte, error)
+
+// Inputs records what a build depends on, so that it is repeated only after a change.
+type Inputs interface {
+	// Read returns the content of a file, given by its absolute path.
+	Read(path string) ([]byte, error)
+	// Track records a dependency on what an absolute path resolves to.
+	Track(path string)
+}
+
+// A build is the result of building one kustomization.
+type build struct {
+	scanner *scanner
+	dir     string // relative to the manifest directory
+	name    string // of the kustomization file, likewise
+	root    string // dir as an absolute path without symlinks
+
+	file   file
+	inputs map[string]fingerprint // by absolute path; zero if it does not exist
+	bases  []string               // roots of the other kustomizations that it includes
+
+	readErr      error
+	wait         time.Duration // until an input that may be half-written is due
+	racy         bool          // an input may change without changing its fingerprint
+	missingSince time.Time     // when the kustomization file disappeared
+}
+
+func (b *build) ok() bool { return len(b.file.problems) == 0 && !b.file.unfinished }
+
+// current reports whether building again would give the same result.
+func (b *build) current() bool {
+	if b.racy || b.wait > 0 || b.readErr != nil || !b.missingSince.IsZero() {
+		return false
+	}
+	for path, was := range b.inputs {
+		if now, _ := b.stat(path); now != was {
+			return false
+		}
+	}
+	return true
+}
+
+func (b *build) run() {
+	objects, err := b.scanner.kustomize(b.root, b)
+	switch {
+	case b.wait > 0:
+		b.file = file{unfinished: true}
+	case b.readErr != nil || err != nil:
+		b.file = file{problems: []manifest.Problem{{
+			File: b.name, Reason: manifest.ReasonKustomize,
+			Message: "cannot build the kustomization: " + cmp.Or(b.readErr, err).Error(), Hint: "keeping the last valid version",
+		}}}
+	default:
+		b.file = b.scanner.checked(b.scanner.parser.ParseGenerated(b.name, objects))
+		b.file.generated = true
+	}
+}
+
+// stat returns the fingerprint of what path resolves to: the version of a file,
+// or the identity of a directory.
+func (b *build) stat(path string) (fingerprint, time.Time) {
+	info, err := b.scanner.fsys.Stat(path)
+	if err != nil {
+		return fingerprint{}, time.Time{}
+	}
+	p := fingerprintOf(info)
+	if info.IsDir() {
+		return fingerprint{dev: p.dev, ino: p.ino}, time.Time{}
+	}
+	return p, info.ModTime()
+}
+
+// Track implements [Inputs].
+func (b *build) Track(path string) { b.inputs[path], _ = b.stat(path) }
+
+// Read implements [Inputs].
+func (b *build) Read(path string) ([]byte, error) {
+	data, err := b.read(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && b.readErr == nil {
+		name, _ := filepath.Rel(b.root, path) // both are absolute
+		b.readErr = fmt.Errorf("%s: %w", name, err)
+	}
+	return data, err
+}
+
+func (b *build) read(path string) ([]byte, error) {
+	if info, err := b.scanner.fsys.Stat(path); err == nil && info.IsDir() {
+		return nil, fs.ErrNotExist // kustomize tries every resource as a file first
+	}
+	version, modified := b.stat(path)
+	b.inputs[path] = version
+	b.racy = b.racy || time.Since(modified) <= racyWindow
+	data, err := b.scanner.fsys.ReadRegular(path)
+	base, dir := filepath.Base(path), filepath.Dir(path)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(data) > manifest.MaxFileSize:
+		return nil, fmt.Errorf("larger than %d MiB", manifest.MaxFileSize>>20)
+	case isKustomization(base):
+		if dir != b.root && !slices.Contains(b.bases, dir) {
+			b.bases = append(b.bases, dir)
+		}
+	case !manifest.IsManifest(base):
+		return data, nil
+	}
+	b.wait = max(b.wait, b.scanner.unfinished(path, version, modified, data))
+	text, err := textfile.Decode(data)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(bytes.TrimSpace(text)) == 0:
+		// An interrupted write leaves an empty file, which would remove its objects.
+		return nil, errors.New("the file is empty")
+	case utf8.Valid(data) && bytes.IndexByte(data, 0) < 0 && bytes.IndexByte(data, '\n') >= 0:
+		// Kustomize reads this as it is, and a generator must get it unchanged.
+		return data, nil
+	default:
+		return text, nil
+	}
+}

@@ -1,0 +1,202 @@
+package manifestdir
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// kustomizeState is the part of the state file that concerns kustomizations.
+type kustomizeState struct {
+	// Checked is false in a state file from a release that did not build
+	// kustomizations, until its documents have been compared with the builds.
+	Checked bool `json:"checked,omitempty"`
+	// Deferred holds the kustomization files whose build would have changed those
+	// documents, with their SHA-256. While the hash matches, the directory is read
+	// file by file, as that release did.
+	Deferred map[string]string `json:"deferred,omitempty"`
+	// Bases holds the roots of the kustomizations that others include. They are
+	// saved so that a base is not applied by itself while its overlay is broken.
+	Bases []string `json:"bases,omitempty"`
+}
+
+func (k kustomizeState) equal(o kustomizeState) bool {
+	return k.Checked == o.Checked && maps.Equal(k.Deferred, o.Deferred) && slices.Equal(k.Bases, o.Bases)
+}
+
+func (k kustomizeState) clone() kustomizeState {
+	k.Deferred, k.Bases = maps.Clone(k.Deferred), slices.Clone(k.Bases)
+	return k
+}
+
+func isKustomization(base string) bool {
+	return base == "kustomization.yaml" || base == "kustomization.yml" || base == "Kustomization"
+}
+
+// within reports whether name is in dir or below it.
+func within(dir, name string) bool {
+	return dir == "" || dir == "." || strings.HasPrefix(name, dir+"/")
+}
+
+// readKustomization reads a directory that has a kustomization. It reports false
+// for any other.
+func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) bool {
+	if w.kustomize == nil || w.coreParser != nil {
+		return false
+	}
+	i := slices.IndexFunc(entries, func(e fs.DirEntry) bool { return isKustomization(e.Name()) })
+	if i < 0 {
+		return w.awaitKustomization(dir)
+	}
+	name := filepath.Join(dir, entries[i].Name())
+	if sum, ok := w.kustomizations.Deferred[name]; ok && cmp.Or(w.hash(name), sum) == sum {
+		w.readDeferred(dir, name, entries, depth)
+		return true
+	}
+	root, _ := filepath.Abs(filepath.Join(w.dir, dir)) // the build reports a path that does not resolve
+	if real, err := filepath.EvalSymlinks(root); err == nil {
+		root = real
+	}
+	b := w.buildCache[dir]
+	if b == nil || b.root != root || b.name != name || !b.current() {
+		b = &build{scanner: w.scanner, dir: dir, name: name, root: root, inputs: map[string]fingerprint{}}
+		b.run()
+	}
+	if b.ok() {
+		delete(w.kustomizations.Deferred, name)
+	}
+	w.addBuild(b)
+	return true
+}
+
+// awaitKustomization waits out the settle time after a kustomization file
+// disappears. Reading the directory file by file while an editor or git replaces
+// the file would apply objects without their patches.
+func (w *walk) awaitKustomization(dir string) bool {
+	b := w.buildCache[dir]
+	if b == nil {
+		return false
+	}
+	if b.missingSince.IsZero() {
+		b.missingSince = time.Now()
+	}
+	if b.wait = w.settle - time.Since(b.missingSince); b.wait <= 0 {
+		return false
+	}
+	b.file = file{unfinished: true}
+	w.addBuild(b)
+	return true
+}
+
+// addBuild adds a build to the scan and watches its inputs.
+func (w *walk) addBuild(b *build) {
+	w.builds[b.dir] = b
+	w.readError = w.readError || errors.Is(b.readErr, syscall.EIO) || errors.Is(b.readErr, syscall.ESTALE)
+	if b.wait > 0 {
+		w.rescanWithin(b.wait)
+	}
+	for path := range b.inputs {
+		w.inputs[path] = true
+		if real, err := filepath.EvalSymlinks(path); err != nil || real != path {
+			w.follow(path)
+		} else if !within(path, b.root+"/") { // the root is watched already
+			w.watch[filepath.Dir(path)] = true
+		}
+	}
+}
+
+// readDeferred reads the directory of a deferred kustomization file by file, with
+// only the kinds that could already be running from it.
+func (w *walk) readDeferred(dir, name string, entries []fs.DirEntry, depth int) {
+	w.coreParser = w.parser.CoreKinds()
+	w.readEntries(dir, entries, depth)
+	w.coreParser = nil
+	w.files[name] = file{problems: []manifest.Problem{{
+		File: name, Reason: manifest.ReasonKustomize,
+		Message: "not built, because that would change objects that an earlier release started from the files beside it",
+		Hint:    "edit this file (a comment is enough) to build it, after previewing with `holdfast diff` on an edited copy",
+	}}}
+}
+
+// hash returns the SHA-256 of a file, or "" if it is unreadable.
+func (s *scanner) hash(name string) string {
+	data, err := s.fsys.ReadRegular(filepath.Join(s.dir, name))
+	if err != nil {
+		return ""
+	}
+	sum := sha256.Sum256(data)
+	return hex.EncodeToString(sum[:])
+}
+
+// resolveBuilds adds the files of the builds to the scan, except for bases.
+func (w *walk) resolveBuilds() {
+	all := slices.Collect(maps.Values(w.builds))
+	var bases []string
+	for _, b := range all {
+		if slices.ContainsFunc(all, func(o *build) bool { return slices.Contains(o.bases, b.root) }) {
+			continue // only top-level builds count, so that a cycle hides nothing
+		}
+		bases = append(bases, b.bases...)
+		if !b.ok() { // it may have failed before it reached its bases
+			bases = append(bases, slices.DeleteFunc(slices.Clone(w.kustomizations.Bases), func(root string) bool { return root == b.root })...)
+		}
+	}
+	slices.Sort(bases)
+	w.kustomizations.Bases = slices.Compact(bases)
+	for _, b := range all {
+		if slices.Contains(w.kustomizations.Bases, b.root) {
+			continue
+		}
+		w.files[b.name] = b.file
+		if !b.ok() {
+			w.lost = append(w.lost, b.dir)
+		}
+	}
+}
+
+// deferKustomizations defers the builds that would change or remove documents
+// started by a release without kustomize, and the overlays of those builds. It
+// reports whether it deferred any.
+func (s *scanner) deferKustomizations(r scanResult) bool {
+	if s.kustomize == nil || s.kustomizations.Checked {
+		return false
+	}
+	changed := func(old manifest.Document) bool {
+		for _, f := range r.files {
+			if slices.ContainsFunc(f.documents, func(d manifest.Document) bool { return bytes.Equal(d.Written, old.Written) }) {
+				return false
+			}
+		}
+		return true
+	}
+	deferred := map[string]string{}
+	for _, b := range r.builds {
+		if !slices.ContainsFunc(s.restored, func(d manifest.Document) bool { return within(b.dir, d.File) && d.File != b.name && changed(d) }) {
+			continue
+		}
+		for _, o := range r.builds {
+			if o == b || slices.Contains(o.bases, b.root) {
+				deferred[o.name] = s.hash(o.name)
+			}
+		}
+	}
+	// A subdirectory that cannot be read may hide more kustomizations.
+	s.kustomizations.Checked = !r.readError
+	if len(deferred) == 0 {
+		return false
+	}
+	maps.Copy(deferred, s.kustomizations.Deferred)
+	s.kustomizations.Deferred = deferred
+	return true
+}

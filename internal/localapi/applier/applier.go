@@ -1,0 +1,185 @@
+// Package applier reconciles the API with the manifest directory. It applies
+// every document except Pods with server-side apply, reverts changes to the
+// fields that a document sets, and prunes objects whose documents were removed,
+// including while the agent was stopped. It finds the served kinds by discovery.
+//
+// A managed object carries [Label] and has [Manager] among its field managers.
+// Both are required, because any client can copy a label. An object that existed
+// before its document is adopted: pruning releases its fields instead of
+// deleting it. Pruning also retains every object whose deletion would destroy
+// data, since moving a file away and back is a common way to restart a pod.
+//
+// If the API server rejects an edit, the last accepted version stays under
+// management. A state file preserves it across restarts.
+//
+// Run reconciles in one goroutine, and starts one more for each watched
+// resource. Watches only trigger a reconcile, which reads the current state from
+// the API. An idle Applier sends no requests.
+package applier
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/discovery"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/metadata"
+	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+)
+
+const (
+	// Manager is the field manager of all applied objects.
+	Manager = "holdfast-manifests"
+	// Label marks managed objects. Its value is LabelValue or LabelAdopted.
+	Label = "holdfast.dev/manifest"
+	// LabelValue marks an object that the Applier created.
+	LabelValue = "folder"
+	// LabelAdopted marks an object that existed before its document.
+	LabelAdopted = "adopted"
+	// FileAnnotation holds an object's file, relative to the manifest directory.
+	FileAnnotation = "holdfast.dev/manifest-file"
+)
+
+// Config configures an Applier.
+type Config struct {
+	// API is a client configuration with full access. Required.
+	API *rest.Config
+	// StateFile, if set, persists the accepted documents. Its directory must
+	// exist. It is written with mode 0600 because it holds Secrets.
+	StateFile string
+	// Retry is the backoff after a failure, which doubles up to MaxRetry. The same
+	// backoff limits how often one object is reverted. The defaults are 250 ms and
+	// 1 min.
+	Retry, MaxRetry time.Duration
+	// Log receives one line for each created, changed and pruned object. Required.
+	Log *slog.Logger
+	// Report receives all problems whenever they change. It is called from Run.
+	// Required.
+	Report func(problems []manifest.Problem)
+}
+
+func (c Config) withDefaults() Config {
+	if c.Retry == 0 {
+		c.Retry = 250 * time.Millisecond
+	}
+	if c.MaxRetry == 0 {
+		c.MaxRetry = time.Minute
+	}
+	return c
+}
+
+// An Applier applies documents to the API.
+type Applier struct {
+	cfg       Config
+	discovery *discovery.DiscoveryClient
+	metadata  metadata.Interface
+	dynamic   dynamic.Interface
+
+	docs atomic.Pointer[[]manifest.Document]
+	wake notify.Signal
+
+	// Owned by Run.
+	accepted *acceptedSet
+	applied  map[manifest.Key]applied
+	// tracked holds the kinds that may have managed objects. It is nil until the
+	// first reconcile, which searches all kinds.
+	tracked  map[schema.GroupKind]bool
+	retained map[manifest.Key]bool // already logged as not pruned
+	problems []manifest.Problem
+}
+
+// New returns an Applier. It starts nothing.
+func New(cfg Config) (*Applier, error) {
+	a := &Applier{
+		cfg: cfg.withDefaults(), wake: notify.NewSignal(),
+		accepted: newAcceptedSet(cfg.StateFile), applied: map[manifest.Key]applied{},
+	}
+	api := rest.CopyConfig(cfg.API)
+	api.QPS = -1 // requests are sequential, which is limit enough
+	// Otherwise every list of a deprecated kind, such as Endpoints, is logged.
+	api.WarningHandlerWithContext = rest.NoWarnings{}
+	client, err := rest.HTTPClientFor(api)
+	if err != nil {
+		return nil, fmt.Errorf("create the API client: %w", err)
+	}
+	if a.discovery, err = discovery.NewDiscoveryClientForConfigAndClient(api, client); err != nil {
+		return nil, fmt.Errorf("create the discovery client: %w", err)
+	}
+	if a.metadata, err = metadata.NewForConfigAndClient(api, client); err != nil {
+		return nil, fmt.Errorf("create the metadata client: %w", err)
+	}
+	if a.dynamic, err = dynamic.NewForConfigAndClient(api, client); err != nil {
+		return nil, fmt.Errorf("create the dynamic client: %w", err)
+	}
+	return a, nil
+}
+
+// Update sets the desired documents. It never blocks. Objects that are not in
+// docs are pruned, so it must not be called while the documents are unknown.
+func (a *Applier) Update(docs []manifest.Document) {
+	a.docs.Store(&docs)
+	a.wake.Notify()
+}
+
+// Run reconciles from the first Update until ctx is done, and then returns nil.
+// It fails if the state file was written by a newer release.
+func (a *Applier) Run(ctx context.Context) error {
+	if err := a.accepted.load(a.cfg.Log); err != nil {
+		return err
+	}
+	watches := watchSet{client: a.metadata, cfg: a.cfg, changed: a.wake}
+	defer watches.stop()
+	var due <-chan time.Time
+	for attempt := 1; ; attempt++ {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-a.wake:
+			attempt = 1
+		case <-due:
+		}
+		r, err := a.reconcile(ctx, *a.docs.Load())
+		if ctx.Err() != nil {
+			return nil
+		}
+		backoff := retry.Backoff(attempt, a.cfg.Retry, a.cfg.MaxRetry)
+		due = time.After(backoff)
+		if err != nil {
+			a.cfg.Log.Warn("cannot apply manifests", "err", err)
+			continue
+		}
+		watches.update(ctx, r.watches)
+		a.report(r.problems)
+		// A new CRD triggers a reconcile, but discovery may lag behind it. So a
+		// missing kind is retried for a while, and not forever.
+		if !r.retry && (!r.missingKind || backoff >= a.cfg.MaxRetry) {
+			due = nil
+		}
+	}
+}
+
+// report publishes the problems if they changed. A problem that persists keeps
+// its Since.
+func (a *Applier) report(problems []manifest.Problem) {
+	for i, p := range problems {
+		if j := slices.IndexFunc(a.problems, p.Same); j >= 0 {
+			problems[i].Since = a.problems[j].Since
+			continue
+		}
+		problems[i].Since = time.Now()
+		a.cfg.Log.Warn("cannot apply a manifest", "fault", p.String())
+	}
+	if !slices.Equal(a.problems, problems) {
+		a.problems = problems
+		a.cfg.Report(slices.Clone(problems))
+	}
+}

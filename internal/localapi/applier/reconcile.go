@@ -1,0 +1,201 @@
+package applier
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// establishTimeout is how long a new CRD may take to be served before its
+// resources are reported as problems.
+const establishTimeout = 10 * time.Second
+
+// object is the metadata of an object in the API.
+type object = metav1.PartialObjectMetadata
+
+// A round is one reconcile.
+type round struct {
+	*Applier
+	catalog
+	desired    map[manifest.Key]manifest.Document // including Pods
+	live       map[manifest.Key]*object           // the managed objects at the start
+	unlisted   map[schema.GroupKind]bool          // kinds missing from live after an error
+	autoscaled map[manifest.Key]bool
+	notCreated map[origin]bool // where a new object was rejected
+
+	// Results.
+	problems    []manifest.Problem
+	watches     map[watchKey]bool
+	retry       bool // work is left
+	missingKind bool // a document's kind is not served
+}
+
+// An origin groups the objects that may be renames of each other.
+type origin struct {
+	file string
+	kind schema.GroupKind
+}
+
+// reconcile applies docs and prunes everything else. An error means that it
+// changed nothing.
+func (a *Applier) reconcile(ctx context.Context, docs []manifest.Document) (*round, error) {
+	c, err := discover(ctx, a.discovery)
+	if err != nil {
+		return nil, err
+	}
+	r := &round{
+		Applier: a, catalog: c, desired: map[manifest.Key]manifest.Document{}, live: map[manifest.Key]*object{},
+		unlisted: map[schema.GroupKind]bool{}, notCreated: map[origin]bool{}, watches: map[watchKey]bool{},
+	}
+	keys := r.plan(docs)
+	if len(keys) > 0 {
+		if r.autoscaled, err = r.autoscalerTargets(ctx); err != nil {
+			return nil, err
+		}
+	}
+	r.listManaged(ctx, keys)
+	for _, key := range keys {
+		r.sync(ctx, key, r.desired[key])
+	}
+	for key := range a.accepted.docs {
+		if _, ok := r.desired[key]; !ok {
+			a.accepted.remove(key)
+			delete(a.applied, key)
+		}
+	}
+	if err := a.accepted.save(); err != nil {
+		a.cfg.Log.Error("cannot save the applied manifests", "err", err)
+		r.retry = true
+	}
+	r.prune(ctx)
+	return r, nil
+}
+
+// plan fills desired and returns the keys to apply, in order.
+func (r *round) plan(docs []manifest.Document) []manifest.Key {
+	var keys []manifest.Key
+	for _, d := range docs {
+		key := r.key(d)
+		if first, ok := r.desired[key]; ok {
+			r.problems = append(r.problems, d.Duplicate(first))
+			continue
+		}
+		r.desired[key] = d
+		if kindOf(key) != podKind {
+			keys = append(keys, key)
+		}
+	}
+	slices.SortStableFunc(keys, func(a, b manifest.Key) int { return rank(kindOf(a)) - rank(kindOf(b)) })
+	return keys
+}
+
+// listManaged fills live, and narrows the tracked kinds to those that have
+// documents or objects.
+func (r *round) listManaged(ctx context.Context, keys []manifest.Key) {
+	kinds := r.tracked
+	if kinds == nil {
+		kinds = map[schema.GroupKind]bool{}
+		for kind := range r.resources {
+			if kind != podKind && kind.Kind != "Event" {
+				kinds[kind] = true
+			}
+		}
+	}
+	r.tracked = map[schema.GroupKind]bool{}
+	for _, key := range keys {
+		kinds[kindOf(key)], r.tracked[kindOf(key)] = true, true
+	}
+	for kind := range kinds {
+		res, ok := r.resources[kind]
+		if !ok {
+			if r.incomplete != nil {
+				r.tracked[kind], r.retry = true, true
+			}
+			continue
+		}
+		list, err := r.metadata.Resource(res.gvr).List(ctx, metav1.ListOptions{LabelSelector: Label})
+		if err != nil {
+			r.failed(ctx, kind.String(), err)
+			r.tracked[kind], r.unlisted[kind] = true, true
+			continue
+		}
+		for i := range list.Items {
+			if obj := &list.Items[i]; isManaged(obj) {
+				r.live[manifest.Key{Group: kind.Group, Kind: kind.Kind, Namespace: obj.Namespace, Name: obj.Name}] = obj
+				r.tracked[kind] = true
+			}
+		}
+	}
+	for kind := range r.tracked {
+		r.watch(kind, managedFields)
+	}
+}
+
+// sync applies one document, or else the last version that the API server accepted.
+func (r *round) sync(ctx context.Context, key manifest.Key, d manifest.Document) {
+	if !slices.Contains(r.resources[kindOf(key)].versions, d.GVK.Version) {
+		r.notServed(d)
+		return
+	}
+	err := r.ensure(ctx, key, d)
+	if err == nil {
+		r.accepted.put(key, d)
+		return
+	}
+	r.retry = true
+	if apierrors.IsConflict(err) {
+		return // the object changed since it was read
+	}
+	r.problems = append(r.problems, problemsOf(d, err)...)
+	last, ok := r.accepted.docs[key]
+	if !ok && r.live[key] == nil {
+		r.notCreated[origin{d.File, kindOf(key)}] = true
+	}
+	if ok && !bytes.Equal(last.Written, d.Written) && !errors.Is(err, errDeleting) {
+		if err := r.ensure(ctx, key, last); err != nil {
+			r.failed(ctx, key.String(), err)
+		}
+	}
+}
+
+// notServed handles a document whose kind or version the API server does not serve.
+func (r *round) notServed(d manifest.Document) {
+	r.missingKind = true
+	r.retry = r.retry || r.incomplete != nil
+	r.watch(crdKind, anyChange)
+	for key, crd := range r.applied {
+		// A CRD's name is <plural>.<group>.
+		if _, group, _ := strings.Cut(key.Name, "."); kindOf(key) == crdKind && group == d.GVK.Group && time.Since(crd.at) < establishTimeout {
+			r.retry = true
+			return
+		}
+	}
+	r.problems = append(r.problems, d.Problem(manifest.ReasonUnsupported, "kind",
+		fmt.Sprintf("the API server does not serve kind %q of %q", d.GVK.Kind, d.GVK.GroupVersion()),
+		"install its CustomResourceDefinition; the document is applied then"))
+}
+
+// watch requests a reconcile on events of a kind, if the kind is served.
+func (r *round) watch(kind schema.GroupKind, on trigger) {
+	if res, ok := r.resources[kind]; ok {
+		r.watches[watchKey{res.gvr, on}] = true
+	}
+}
+
+// failed logs an error that belongs to no document, and requests a retry.
+func (r *round) failed(ctx context.Context, what string, err error) {
+	r.retry = true
+	if ctx.Err() == nil {
+		r.cfg.Log.Warn("cannot reconcile an object of the manifest directory", "object", what, "err", err)
+	}
+}

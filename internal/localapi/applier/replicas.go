@@ -1,0 +1,66 @@
+package applier
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+)
+
+// autoscalerTargets returns the objects that a HorizontalPodAutoscaler scales.
+func (r *round) autoscalerTargets(ctx context.Context) (map[manifest.Key]bool, error) {
+	targets := map[manifest.Key]bool{}
+	res, ok := r.resources[autoscalerKind]
+	if !ok {
+		return targets, nil
+	}
+	list, err := r.dynamic.Resource(res.gvr).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("list autoscalers: %w", err)
+	}
+	for _, hpa := range list.Items {
+		ref, _, _ := unstructured.NestedStringMap(hpa.Object, "spec", "scaleTargetRef") // validated by the API server
+		kind := schema.FromAPIVersionAndKind(ref["apiVersion"], ref["kind"])
+		targets[manifest.Key{Group: kind.Group, Kind: kind.Kind, Namespace: hpa.GetNamespace(), Name: ref["name"]}] = true
+	}
+	return targets, nil
+}
+
+// yieldReplicas edits obj so that applying it leaves spec.replicas to an autoscaler.
+//
+// Once the autoscaler has scaled, it owns the field, and obj omits it. Until then
+// Manager owns it, and omitting it would reset it to 1. Zero is always applied: it
+// is the way to stop an autoscaled workload, and the autoscaler respects it.
+func (r *round) yieldReplicas(ctx context.Context, gvr schema.GroupVersionResource, obj *unstructured.Unstructured) error {
+	replicas, set, _ := unstructured.NestedInt64(obj.Object, "spec", "replicas")
+	if set && replicas == 0 {
+		return nil
+	}
+	live, err := r.dynamic.Resource(gvr).Namespace(obj.GetNamespace()).Get(ctx, obj.GetName(), metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	if !ownsReplicas(live) {
+		unstructured.RemoveNestedField(obj.Object, "spec", "replicas")
+		return nil
+	}
+	obj.SetResourceVersion(live.GetResourceVersion()) // conflict if the autoscaler scales in the meantime
+	if current, _, _ := unstructured.NestedInt64(live.Object, "spec", "replicas"); !set && current > 0 {
+		mapping(obj.Object, "spec")["replicas"] = current
+	}
+	return nil
+}
+
+func ownsReplicas(obj metav1.Object) bool {
+	var fields struct {
+		Spec struct {
+			Replicas *struct{} `json:"f:replicas"`
+		} `json:"f:spec"`
+	}
+	return json.Unmarshal([]byte(ownedFields(obj)), &fields) == nil && fields.Spec.Replicas != nil
+}

@@ -1,0 +1,162 @@
+// Package apikinds extends the manifest parser to every kind that the embedded
+// API server serves. It validates objects with the server's own create
+// strategies, so the result needs no running server.
+//
+// The package is separate from manifest because it links every API group, which
+// the kubelet-only binary must not.
+package apikinds
+
+import (
+	"context"
+
+	"k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/install"
+	"k8s.io/apiextensions-apiserver/pkg/registry/customresourcedefinition"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/apiserver/pkg/endpoints/request"
+	"k8s.io/apiserver/pkg/registry/rest"
+	"k8s.io/kubernetes/pkg/api/legacyscheme"
+	apiservice "k8s.io/kubernetes/pkg/api/service"
+	"k8s.io/kubernetes/pkg/apis/core"
+	"k8s.io/kubernetes/pkg/registry/admissionregistration/mutatingadmissionpolicy"
+	"k8s.io/kubernetes/pkg/registry/admissionregistration/mutatingadmissionpolicybinding"
+	"k8s.io/kubernetes/pkg/registry/admissionregistration/mutatingwebhookconfiguration"
+	"k8s.io/kubernetes/pkg/registry/admissionregistration/validatingadmissionpolicy"
+	"k8s.io/kubernetes/pkg/registry/admissionregistration/validatingadmissionpolicybinding"
+	"k8s.io/kubernetes/pkg/registry/admissionregistration/validatingwebhookconfiguration"
+	"k8s.io/kubernetes/pkg/registry/apps/controllerrevision"
+	"k8s.io/kubernetes/pkg/registry/apps/daemonset"
+	"k8s.io/kubernetes/pkg/registry/apps/deployment"
+	"k8s.io/kubernetes/pkg/registry/apps/replicaset"
+	"k8s.io/kubernetes/pkg/registry/apps/statefulset"
+	"k8s.io/kubernetes/pkg/registry/autoscaling/horizontalpodautoscaler"
+	"k8s.io/kubernetes/pkg/registry/batch/cronjob"
+	"k8s.io/kubernetes/pkg/registry/batch/job"
+	"k8s.io/kubernetes/pkg/registry/coordination/lease"
+	"k8s.io/kubernetes/pkg/registry/core/endpoint"
+	"k8s.io/kubernetes/pkg/registry/core/limitrange"
+	"k8s.io/kubernetes/pkg/registry/core/podtemplate"
+	"k8s.io/kubernetes/pkg/registry/core/replicationcontroller"
+	"k8s.io/kubernetes/pkg/registry/core/resourcequota"
+	"k8s.io/kubernetes/pkg/registry/core/service"
+	"k8s.io/kubernetes/pkg/registry/discovery/endpointslice"
+	"k8s.io/kubernetes/pkg/registry/networking/ingress"
+	"k8s.io/kubernetes/pkg/registry/networking/ingressclass"
+	"k8s.io/kubernetes/pkg/registry/networking/ipaddress"
+	"k8s.io/kubernetes/pkg/registry/networking/networkpolicy"
+	"k8s.io/kubernetes/pkg/registry/networking/servicecidr"
+	"k8s.io/kubernetes/pkg/registry/policy/poddisruptionbudget"
+	"k8s.io/kubernetes/pkg/registry/rbac/clusterrole"
+	"k8s.io/kubernetes/pkg/registry/rbac/clusterrolebinding"
+	"k8s.io/kubernetes/pkg/registry/rbac/role"
+	"k8s.io/kubernetes/pkg/registry/rbac/rolebinding"
+	"k8s.io/kubernetes/pkg/registry/storage/csidriver"
+	"k8s.io/kubernetes/pkg/registry/storage/csinode"
+	"k8s.io/kubernetes/pkg/registry/storage/volumeattachment"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+
+	// The strategies convert and validate through legacyscheme.
+	_ "k8s.io/kubernetes/pkg/apis/admissionregistration/install"
+	_ "k8s.io/kubernetes/pkg/apis/apps/install"
+	_ "k8s.io/kubernetes/pkg/apis/autoscaling/install"
+	_ "k8s.io/kubernetes/pkg/apis/batch/install"
+	_ "k8s.io/kubernetes/pkg/apis/coordination/install"
+	_ "k8s.io/kubernetes/pkg/apis/core/install"
+	_ "k8s.io/kubernetes/pkg/apis/discovery/install"
+	_ "k8s.io/kubernetes/pkg/apis/networking/install"
+	_ "k8s.io/kubernetes/pkg/apis/policy/install"
+	_ "k8s.io/kubernetes/pkg/apis/rbac/install"
+	_ "k8s.io/kubernetes/pkg/apis/storage/install"
+)
+
+// NewParser returns a parser for all built-in kinds and for custom resources.
+func NewParser() *manifest.Parser {
+	extensions := runtime.NewScheme()
+	install.Install(extensions)
+	crd := kind("apiextensions.k8s.io/v1", "CustomResourceDefinition", customresourcedefinition.NewStrategy(extensions), "")
+	crd.Scheme = extensions
+
+	const (
+		admission  = "admissionregistration.k8s.io/v1"
+		networking = "networking.k8s.io/v1"
+		rbac       = "rbac.authorization.k8s.io/v1"
+		storage    = "storage.k8s.io/v1"
+	)
+	return manifest.New().WithAllKinds([]manifest.Kind{
+		kind("apps/v1", "Deployment", deployment.Strategy, "spec.template"),
+		kind("apps/v1", "StatefulSet", statefulset.Strategy, "spec.template"),
+		kind("apps/v1", "DaemonSet", daemonset.Strategy, "spec.template"),
+		kind("apps/v1", "ReplicaSet", replicaset.Strategy, "spec.template"),
+		kind("apps/v1", "ControllerRevision", controllerrevision.Strategy, ""),
+		kind("batch/v1", "Job", job.Strategy, "spec.template"),
+		kind("batch/v1", "CronJob", cronjob.Strategy, "spec.jobTemplate.spec.template"),
+		kind("v1", "ReplicationController", replicationcontroller.Strategy, "spec.template"),
+		kind("v1", "PodTemplate", podtemplate.Strategy, "template"),
+		kind("v1", "Service", serviceStrategy{service.Strategy}, ""),
+		kind("v1", "Endpoints", endpoint.Strategy, ""),
+		kind("v1", "LimitRange", limitrange.Strategy, ""),
+		kind("v1", "ResourceQuota", resourcequota.Strategy, ""),
+		kind("autoscaling/v2", "HorizontalPodAutoscaler", horizontalpodautoscaler.Strategy, ""),
+		kind("autoscaling/v1", "HorizontalPodAutoscaler", horizontalpodautoscaler.Strategy, ""),
+		kind("policy/v1", "PodDisruptionBudget", poddisruptionbudget.Strategy, ""),
+		kind("coordination.k8s.io/v1", "Lease", lease.Strategy, ""),
+		kind("discovery.k8s.io/v1", "EndpointSlice", endpointslice.Strategy, ""),
+		kind(networking, "Ingress", ingress.Strategy, ""),
+		kind(networking, "IngressClass", ingressclass.Strategy, ""),
+		kind(networking, "NetworkPolicy", networkpolicy.Strategy, ""),
+		kind(networking, "IPAddress", ipaddress.Strategy, ""),
+		kind(networking, "ServiceCIDR", servicecidr.Strategy, ""),
+		kind(rbac, "Role", role.Strategy, ""),
+		kind(rbac, "RoleBinding", rolebinding.Strategy, ""),
+		kind(rbac, "ClusterRole", clusterrole.Strategy, ""),
+		kind(rbac, "ClusterRoleBinding", clusterrolebinding.Strategy, ""),
+		kind(storage, "CSIDriver", csidriver.Strategy, ""),
+		kind(storage, "CSINode", csinode.Strategy, ""),
+		kind(storage, "VolumeAttachment", volumeattachment.Strategy, ""),
+		kind(admission, "MutatingWebhookConfiguration", mutatingwebhookconfiguration.Strategy, ""),
+		kind(admission, "ValidatingWebhookConfiguration", validatingwebhookconfiguration.Strategy, ""),
+		// Without an authorizer, these skip checking that the user may read the policy's parameters.
+		kind(admission, "MutatingAdmissionPolicy", mutatingadmissionpolicy.NewStrategy(nil, nil), ""),
+		kind(admission, "MutatingAdmissionPolicyBinding", mutatingadmissionpolicybinding.NewStrategy(nil, nil, nil), ""),
+		kind(admission, "ValidatingAdmissionPolicy", validatingadmissionpolicy.NewStrategy(nil, nil), ""),
+		kind(admission, "ValidatingAdmissionPolicyBinding", validatingadmissionpolicybinding.NewStrategy(nil, nil, nil), ""),
+		crd,
+	})
+}
+
+// kind describes a kind that is validated like a create request.
+func kind(apiVersion, name string, strategy rest.RESTCreateStrategy, podTemplate string) manifest.Kind {
+	gvk := schema.FromAPIVersionAndKind(apiVersion, name)
+	return manifest.Kind{
+		GVK: gvk, Scheme: legacyscheme.Scheme, Namespaced: strategy.NamespaceScoped(), PodTemplate: podTemplate,
+		Validate: func(obj runtime.Object) field.ErrorList {
+			ctx := request.WithRequestInfo(request.NewContext(), &request.RequestInfo{APIGroup: gvk.Group, APIVersion: gvk.Version})
+			rest.FillObjectMetaSystemFields(obj.(metav1.Object)) // a Job's selector is generated from its UID
+			strategy.PrepareForCreate(ctx, obj)
+			return rest.ValidateCreate(ctx, obj, strategy)
+		},
+	}
+}
+
+// serviceStrategy fills in the fields that validation requires, but that upstream
+// sets in the Service storage rather than in the strategy.
+type serviceStrategy struct{ declarativeStrategy }
+
+type declarativeStrategy interface {
+	rest.RESTCreateStrategy
+	rest.DeclarativeValidationStrategy
+}
+
+func (s serviceStrategy) PrepareForCreate(ctx context.Context, obj runtime.Object) {
+	svc := obj.(*core.Service)
+	if svc.Spec.ClusterIP != "" && len(svc.Spec.ClusterIPs) == 0 {
+		svc.Spec.ClusterIPs = []string{svc.Spec.ClusterIP}
+	}
+	if apiservice.NeedsHealthCheck(svc) && svc.Spec.HealthCheckNodePort == 0 {
+		svc.Spec.HealthCheckNodePort = 30000 // stands in for an allocated port
+	}
+	s.declarativeStrategy.PrepareForCreate(ctx, obj)
+}

@@ -1,0 +1,112 @@
+package kustomize
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	"sigs.k8s.io/kustomize/api/konfig"
+	"sigs.k8s.io/kustomize/api/types"
+)
+
+// Kustomize has no option to stay offline, and its downloads bypass the file
+// system interface. So every field that it loads from is checked beforehand.
+
+// remote matches what kustomize would download or clone: a URL, user@host:path,
+// or a path on github.com.
+var remote = regexp.MustCompile(`(?i)^(git::|https?:|[a-z][a-z0-9+.-]*://|[a-z][a-z0-9-]*@[^/:]*[/:]|github\.com[/:])`)
+
+func checkPaths(paths ...string) error {
+	for _, path := range paths {
+		if remote.MatchString(path) {
+			// The address is omitted because it may contain a token.
+			return errors.New("remote resources are not fetched; copy them into the directory with `kustomize localize`, or commit the output of `kubectl kustomize`")
+		}
+	}
+	return nil
+}
+
+// fileOf returns the path in a generator's "[key=]path".
+func fileOf(source string) string { return source[strings.Index(source, "=")+1:] }
+
+func checkKustomization(k *types.Kustomization) error {
+	if len(k.HelmCharts)+len(k.HelmChartInflationGenerator) > 0 { //nolint:staticcheck // kustomize still honours deprecated fields
+		return errors.New("helmCharts is not supported; use the output of `helm template`, or `helm install`")
+	}
+	plugins := slices.Concat(k.Generators, k.Transformers, k.Validators)
+	for _, inline := range plugins {
+		if err := checkPlugins([]byte(inline)); err != nil {
+			return err
+		}
+	}
+	paths := slices.Concat(plugins, k.Resources, k.Bases, k.Components, k.Crds, k.Configurations, []string{k.OpenAPI["path"]}) //nolint:staticcheck // as above
+	for _, p := range slices.Concat(k.Patches, k.PatchesJson6902) {                                                            //nolint:staticcheck // as above
+		paths = append(paths, p.Path)
+	}
+	for _, p := range k.PatchesStrategicMerge { //nolint:staticcheck // as above
+		paths = append(paths, string(p))
+	}
+	for _, r := range k.Replacements {
+		paths = append(paths, r.Path)
+	}
+	var sources []types.KvPairSources
+	for _, g := range k.ConfigMapGenerator {
+		sources = append(sources, g.KvPairSources)
+	}
+	for _, g := range k.SecretGenerator {
+		sources = append(sources, g.KvPairSources)
+	}
+	for _, s := range sources {
+		paths = append(append(paths, s.EnvSource), s.EnvSources...)
+		for _, source := range s.FileSources {
+			paths = append(paths, source, fileOf(source))
+		}
+	}
+	return checkPaths(paths...)
+}
+
+// pathKeys are the fields from which the built-in plugins load files.
+var pathKeys = []string{"path", "paths", "files", "env", "envs", "targetfilepath"}
+
+// checkPlugins checks the configurations of built-in plugins in a file. Other
+// content, which need not be YAML, is ignored.
+func checkPlugins(data []byte) error {
+	if !bytes.Contains(data, []byte(konfig.BuiltinPluginApiVersion)) {
+		return nil
+	}
+	for dec := yaml.NewDecoder(bytes.NewReader(data)); ; {
+		var doc any
+		if err := dec.Decode(&doc); err != nil {
+			return nil //nolint:nilerr // the end, or something that kustomize cannot use as a plugin either
+		}
+		if err := checkPluginValue(doc, "", false); err != nil {
+			return err
+		}
+	}
+}
+
+func checkPluginValue(value any, key string, inPlugin bool) error {
+	var errs []error
+	switch v := value.(type) {
+	case map[string]any:
+		for key, child := range v {
+			errs = append(errs, checkPluginValue(child, key, inPlugin || v["apiVersion"] == konfig.BuiltinPluginApiVersion))
+		}
+	case []any:
+		for _, item := range v {
+			errs = append(errs, checkPluginValue(item, key, inPlugin))
+		}
+	case string:
+		if inPlugin && slices.Contains(pathKeys, strings.ToLower(key)) {
+			if err := checkPaths(v, fileOf(v)); err != nil {
+				return fmt.Errorf("%s: %w", key, err)
+			}
+		}
+	}
+	return cmp.Or(errs...)
+}
