@@ -4,21 +4,37 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"sync"
 
-	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/admission/initializer"
 	"k8s.io/apiserver/pkg/admission/plugin/namespace/lifecycle"
+	mutatingpolicy "k8s.io/apiserver/pkg/admission/plugin/policy/mutating"
+	validatingpolicy "k8s.io/apiserver/pkg/admission/plugin/policy/validating"
 	"k8s.io/apiserver/pkg/admission/plugin/resourcequota"
+	webhookinitializer "k8s.io/apiserver/pkg/admission/plugin/webhook/initializer"
+	mutatingwebhook "k8s.io/apiserver/pkg/admission/plugin/webhook/mutating"
+	validatingwebhook "k8s.io/apiserver/pkg/admission/plugin/webhook/validating"
+	"k8s.io/apiserver/pkg/authentication/user"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
+	"k8s.io/client-go/dynamic"
 	core "k8s.io/kubernetes/pkg/apis/core"
 	controlplaneadmission "k8s.io/kubernetes/pkg/controlplane/apiserver/admission"
+	"k8s.io/kubernetes/pkg/kubeapiserver/admission/exclusion"
+	quotainstall "k8s.io/kubernetes/pkg/quota/v1/install"
+	"k8s.io/kubernetes/plugin/pkg/admission/certificates/approval"
 	"k8s.io/kubernetes/plugin/pkg/admission/certificates/ctbattest"
+	"k8s.io/kubernetes/plugin/pkg/admission/certificates/signing"
+	"k8s.io/kubernetes/plugin/pkg/admission/certificates/subjectrestriction"
+	"k8s.io/kubernetes/plugin/pkg/admission/defaulttolerationseconds"
 	"k8s.io/kubernetes/plugin/pkg/admission/limitranger"
 	"k8s.io/kubernetes/plugin/pkg/admission/network/defaultingressclass"
+	"k8s.io/kubernetes/plugin/pkg/admission/nodedeclaredfeatures"
 	"k8s.io/kubernetes/plugin/pkg/admission/podresize"
+	"k8s.io/kubernetes/plugin/pkg/admission/podtopologylabels"
 	"k8s.io/kubernetes/plugin/pkg/admission/priority"
 	"k8s.io/kubernetes/plugin/pkg/admission/runtimeclass"
 	"k8s.io/kubernetes/plugin/pkg/admission/security/podsecurity"
@@ -28,93 +44,176 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/admission/storage/storageobjectinuseprotection"
 )
 
-// admissionOrder are the checks of a write, in upstream's order. Left out are
-// those for what is not served (webhooks, policies, quotas, ingresses,
-// signing requests), for node life cycle, which one node has not, and
-// NodeRestriction: the kubelet is this process.
-var admissionOrder = []string{
-	lifecycle.PluginName,
-	limitranger.PluginName,
-	serviceaccount.PluginName,
-	podsecurity.PluginName,
-	priority.PluginName,
-	setdefault.PluginName,
-	storageobjectinuseprotection.PluginName,
-	resize.PluginName,
-	runtimeclass.PluginName,
-	ctbattest.PluginName,
-	defaultingressclass.PluginName,
-	podresize.PluginName,
-	resourcequota.PluginName,
+// An admissionPlugin is one step of the admission chain.
+type admissionPlugin struct {
+	name     string
+	register func(*admission.Plugins)
+	// trigger is the resource that configures the plugin, if it has nothing to do
+	// without such an object. See lazyPlugin.
+	trigger string
 }
 
-// systemNamespaces are made at the start and cannot be deleted.
-var systemNamespaces = []string{
-	corev1.NamespaceDefault, "kube-system", "kube-public", corev1.NamespaceNodeLease,
-}
-
-func (s *Server) admission(ctx context.Context, cfg *genericapiserver.Config, a *api) error {
-	plugins := admission.NewPlugins()
-	for _, register := range []func(*admission.Plugins){
-		limitranger.Register, podsecurity.Register, priority.Register, setdefault.Register,
-		storageobjectinuseprotection.Register, resize.Register, runtimeclass.Register,
-		ctbattest.Register, podresize.Register, defaultingressclass.Register, resourcequota.Register,
-	} {
-		register(plugins)
+// admissionPlugins are upstream's default plugins, in its order. Two are left
+// out: TaintNodesByCondition, whose taint only the node lifecycle controller
+// would remove, and PodGroupProtection, whose resource is not served.
+func (s *Server) admissionPlugins(a *api) []admissionPlugin {
+	own := func(name string, create func() (admission.Interface, error)) admissionPlugin {
+		return admissionPlugin{name: name, register: func(plugins *admission.Plugins) {
+			plugins.Register(name, func(io.Reader) (admission.Interface, error) { return create() })
+		}}
 	}
-	plugins.Register(lifecycle.PluginName, func(io.Reader) (admission.Interface, error) {
-		return lifecycle.NewLifecycle(sets.New(systemNamespaces...))
-	})
-	plugins.Register(serviceaccount.PluginName, func(io.Reader) (admission.Interface, error) {
-		return &mirrorPods{serviceaccount.NewServiceAccount(), NodeUser(s.cfg.NodeName)}, nil
-	})
-	init := initializer.New(a.client, nil, a.informers, cfg.Authorization.Authorizer,
-		utilfeature.DefaultFeatureGate, cfg.EffectiveVersion, ctx.Done(), a.mapper)
-	upstream := controlplaneadmission.Config{LoopbackClientConfig: a.loopback, ExternalInformers: a.informers, APIResourceConfig: cfg.MergedResourceConfig}
-	initializers, err := upstream.New(proxyTransport(), nil, nil, cfg.TracerProvider)
+	return []admissionPlugin{
+		own(lifecycle.PluginName, func() (admission.Interface, error) {
+			return lifecycle.NewLifecycle(sets.New(systemNamespaces...))
+		}),
+		{limitranger.PluginName, limitranger.Register, ""},
+		own(serviceaccount.PluginName, func() (admission.Interface, error) {
+			return &mirrorPods{serviceaccount.NewServiceAccount(), NodeUser(s.cfg.NodeName)}, nil
+		}),
+		{podsecurity.PluginName, podsecurity.Register, ""},
+		{priority.PluginName, priority.Register, ""},
+		{defaulttolerationseconds.PluginName, defaulttolerationseconds.Register, ""},
+		{setdefault.PluginName, setdefault.Register, ""},
+		{storageobjectinuseprotection.PluginName, storageobjectinuseprotection.Register, ""},
+		{resize.PluginName, resize.Register, ""},
+		{runtimeclass.PluginName, runtimeclass.Register, ""},
+		{approval.PluginName, approval.Register, ""},
+		{signing.PluginName, signing.Register, ""},
+		{ctbattest.PluginName, ctbattest.Register, ""},
+		{subjectrestriction.PluginName, subjectrestriction.Register, ""},
+		{defaultingressclass.PluginName, defaultingressclass.Register, "ingressclasses.networking.k8s.io"},
+		{podtopologylabels.PluginName, podtopologylabels.Register, ""},
+		{nodedeclaredfeatures.PluginName, nodedeclaredfeatures.Register, ""},
+		{podresize.PluginName, podresize.Register, ""},
+		own("HoldfastWarnings", func() (admission.Interface, error) { return newWarnings(a.client), nil }),
+		{mutatingpolicy.PluginName, mutatingpolicy.Register, "mutatingadmissionpolicies.admissionregistration.k8s.io"},
+		{mutatingwebhook.PluginName, mutatingwebhook.Register, "mutatingwebhookconfigurations.admissionregistration.k8s.io"},
+		{validatingpolicy.PluginName, validatingpolicy.Register, "validatingadmissionpolicies.admissionregistration.k8s.io"},
+		{validatingwebhook.PluginName, validatingwebhook.Register, "validatingwebhookconfigurations.admissionregistration.k8s.io"},
+		{resourcequota.PluginName, resourcequota.Register, "resourcequotas"},
+	}
+}
+
+func (s *Server) configureAdmission(cfg *genericapiserver.Config, a *api) error {
+	initializers, err := admissionInitializers(cfg, a)
 	if err != nil {
 		return fmt.Errorf("set up admission: %w", err)
 	}
-	chain, err := plugins.NewFromPlugins(admissionOrder, noConfig{}, append(admission.PluginInitializers{init}, initializers...), admission.Decorators{})
-	if err != nil {
+	chain, deferred := admission.NewPlugins(), admission.NewPlugins()
+	var order []string
+	for _, p := range s.admissionPlugins(a) {
+		order = append(order, p.name)
+		if p.trigger == "" {
+			p.register(chain)
+			continue
+		}
+		p.register(deferred)
+		lazy := &lazyPlugin{api: a, trigger: schema.ParseGroupResource(p.trigger), plugin: sync.OnceValues(func() (admission.Interface, error) {
+			defer a.informers.Start(a.stop)
+			return deferred.InitPlugin(p.name, nil, initializers)
+		})}
+		chain.Register(p.name, func(io.Reader) (admission.Interface, error) { return lazy, nil })
+	}
+	if cfg.AdmissionControl, err = chain.NewFromPlugins(order, defaultConfig{}, initializers, admission.Decorators{}); err != nil {
 		return fmt.Errorf("set up admission: %w", err)
 	}
-	cfg.AdmissionControl = chain
 	return nil
 }
 
-// noConfig gives every check its defaults.
-type noConfig struct{}
+func admissionInitializers(cfg *genericapiserver.Config, a *api) (admission.PluginInitializers, error) {
+	dynamicClient, err := dynamic.NewForConfig(a.loopback)
+	if err != nil {
+		return nil, err
+	}
+	quota, err := quotainstall.NewQuotaConfigurationForAdmission(a.informers, cfg.MergedResourceConfig)
+	if err != nil {
+		return nil, err
+	}
+	return admission.PluginInitializers{
+		initializer.New(a.client, dynamicClient, a.informers, cfg.Authorization.Authorizer,
+			utilfeature.DefaultFeatureGate, cfg.EffectiveVersion, a.stop, a.mapper),
+		webhookinitializer.NewPluginInitializer(bypassProxy, a.services),
+		controlplaneadmission.NewPluginInitializer(quota, exclusion.Excluded()),
+	}, nil
+}
 
-func (noConfig) ConfigFor(string) (io.Reader, error) { return nil, nil }
+// defaultConfig gives every plugin its default configuration.
+type defaultConfig struct{}
 
-// mirrorPods is upstream's service account check, but lets the mirror pods of
-// our own kubelet refer to service accounts and secrets. In a cluster that is
-// forbidden, because whoever can write a node's manifest folder would get at
-// the cluster's secrets; here the folder and the API belong to the same user.
+func (defaultConfig) ConfigFor(string) (io.Reader, error) { return nil, nil }
+
+// A lazyPlugin creates a plugin with the first request after its trigger
+// resource came into use. The plugins have informers and pollers, and the one for
+// mutating policies fetches the OpenAPI documents every five seconds. A new
+// plugin holds requests until its informers have synced, so none slips through.
+type lazyPlugin struct {
+	api     *api
+	trigger schema.GroupResource
+	plugin  func() (admission.Interface, error)
+}
+
+func (*lazyPlugin) Handles(admission.Operation) bool { return true }
+
+func (l *lazyPlugin) Admit(ctx context.Context, a admission.Attributes, o admission.ObjectInterfaces) error {
+	plugin, err := l.pluginFor(ctx, a)
+	if mutating, ok := plugin.(admission.MutationInterface); ok {
+		return mutating.Admit(ctx, a, o)
+	}
+	return err
+}
+
+func (l *lazyPlugin) Validate(ctx context.Context, a admission.Attributes, o admission.ObjectInterfaces) error {
+	plugin, err := l.pluginFor(ctx, a)
+	if validating, ok := plugin.(admission.ValidationInterface); ok {
+		return validating.Validate(ctx, a, o)
+	}
+	return err
+}
+
+// pluginFor returns the plugin, or nil if it does not apply to the request.
+func (l *lazyPlugin) pluginFor(ctx context.Context, a admission.Attributes) (admission.Interface, error) {
+	// The server's own writes at startup are exempt. A webhook's pod starts only
+	// after the server is ready, so the webhook would block startup forever.
+	if caller := a.GetUserInfo(); !l.api.bootstrapped.Load() && caller != nil && caller.GetName() == user.APIServerUser {
+		return nil, nil
+	}
+	if used, err := l.api.storages.usage.inUse(ctx, l.trigger); err != nil || !used {
+		return nil, err
+	}
+	plugin, err := l.plugin()
+	if err != nil || !plugin.Handles(a.GetOperation()) {
+		return nil, err
+	}
+	return plugin, nil
+}
+
+// mirrorPods is upstream's ServiceAccount plugin, except that mirror pods of
+// this node's kubelet may refer to service accounts and secrets. A cluster
+// forbids that, because write access to a node's manifest directory would expose
+// the cluster's secrets. Here the directory and the API have the same owner.
 type mirrorPods struct {
 	*serviceaccount.Plugin
 
-	kubelet string // the user
+	kubelet string // user name
 }
 
-// Admit leaves such a mirror pod as it is, or the kubelet would not know it.
+// Admit leaves an exempt pod unchanged, so that it matches its static pod.
 func (m *mirrorPods) Admit(ctx context.Context, a admission.Attributes, o admission.ObjectInterfaces) error {
-	if m.ours(a) {
+	if m.exempt(a) {
 		return nil
 	}
 	return m.Plugin.Admit(ctx, a, o)
 }
 
-// Validate lets such a mirror pod pass.
+// Validate accepts an exempt pod.
 func (m *mirrorPods) Validate(ctx context.Context, a admission.Attributes, o admission.ObjectInterfaces) error {
-	if m.ours(a) {
+	if m.exempt(a) {
 		return nil
 	}
 	return m.Plugin.Validate(ctx, a, o)
 }
 
-func (m *mirrorPods) ours(a admission.Attributes) bool {
+func (m *mirrorPods) exempt(a admission.Attributes) bool {
 	pod, ok := a.GetObject().(*core.Pod)
 	if !ok || a.GetSubresource() != "" || a.GetOperation() != admission.Create {
 		return false

@@ -6,100 +6,140 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/apiserver/pkg/endpoints/discovery/aggregated"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/apiserver/pkg/server/dynamiccertificates"
 	"k8s.io/apiserver/pkg/server/filters"
 	"k8s.io/apiserver/pkg/util/proxy"
+	"k8s.io/apiserver/pkg/util/webhook"
 	"k8s.io/client-go/discovery/cached/memory"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/restmapper"
+	aggregator "k8s.io/kube-aggregator/pkg/apiserver"
+	apiservicelisters "k8s.io/kube-aggregator/pkg/client/listers/apiregistration/v1"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 	"k8s.io/kubernetes/pkg/capabilities"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
-// informerResync replays the informers' caches to their handlers, as the
-// upstream API server's shared informers do.
-const informerResync = 10 * time.Minute
+const (
+	// informerResync is the resync period of kube-apiserver's shared informers.
+	informerResync = 10 * time.Minute
+	// readyPollInterval is how often startup checks a condition that it waits for.
+	readyPollInterval = 10 * time.Millisecond
+)
 
-// api is a built API server with its client and informers.
+// An api is the chain of API servers that kube-apiserver consists of, with the
+// clients and informers that they share:
+//
+//	aggregator (APIServices) -> built-in groups and extensions -> custom resources
+//
+// Only the first listens. Each delegates the requests that it does not serve.
 type api struct {
-	prepared       preparedServer
-	secure         *genericapiserver.SecureServingInfo
-	client         *kubernetes.Clientset // of group system:masters, by loopback
-	loopback       *rest.Config
-	informers      informers.SharedInformerFactory
-	stop           <-chan struct{} // closed when the server stops
-	storages       *storages
-	mapper         meta.ResettableRESTMapper // by discovery, on demand
+	handler http.Handler
+	run     func(context.Context) error
+	secure  *genericapiserver.SecureServingInfo
+	stop    <-chan struct{} // closed when the server stops
+
+	loopback  *rest.Config // in group system:masters
+	client    *kubernetes.Clientset
+	informers informers.SharedInformerFactory
+	mapper    meta.ResettableRESTMapper
+	storages  *storages
+
 	endpointSlices proxy.EndpointSliceGetter
+	// services resolves the Service of a webhook or an APIService to one of its
+	// pods, so that neither depends on Service routing.
+	services    webhook.ServiceResolver
+	apiServices apiservicelisters.APIServiceLister
+
+	// bootstrapped is set once the server is ready, before any controller runs.
+	bootstrapped atomic.Bool
 }
 
-// preparedServer is upstream's own unexported prepared server.
-type preparedServer struct {
-	*genericapiserver.GenericAPIServer
-	RunWithContext func(context.Context) error
-}
-
-// newAPI builds the API server upon the store. What it starts (the storage of
-// each resource) ends with the server.
-func (s *Server) newAPI(ctx context.Context, store *etcd) (*api, error) {
-	// Privileged containers are the user's business on their own machine;
-	// without this, validation refuses them.
+// newAPI builds the API servers on the store. The caller closes a.storages
+// after the servers have stopped.
+func (s *Server) newAPI(ctx context.Context, store *etcdstore.Store) (*api, error) {
+	// Without this, validation rejects privileged containers.
 	capabilities.Setup(true, 0)
 
-	a := &api{stop: ctx.Done()}
+	a := &api{stop: ctx.Done(), loopback: s.loopbackConfig()}
 	var err error
 	if a.secure, err = s.secureServing(); err != nil {
 		return nil, err
 	}
-	a.loopback = s.loopbackConfig()
 	if a.client, err = kubernetes.NewForConfig(a.loopback); err != nil {
-		return nil, fmt.Errorf("make the loopback client: %w", err)
+		return nil, fmt.Errorf("create the loopback client: %w", err)
 	}
-	a.informers = informers.NewSharedInformerFactoryWithOptions(a.client, informerResync, informers.WithTransform(trim))
+	a.informers = serverInformers{
+		informers.NewSharedInformerFactoryWithOptions(a.client, informerResync, informers.WithTransform(dropManagedFields)), a.stop,
+	}
 	a.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(a.client.Discovery()))
 	if a.endpointSlices, err = proxy.NewEndpointSliceIndexerGetter(a.informers.Discovery().V1().EndpointSlices()); err != nil {
 		return nil, fmt.Errorf("index EndpointSlices: %w", err)
 	}
-
-	cfg := s.genericConfig(a)
-	factory, err := storageFactory(cfg, store.endpoint())
-	if err != nil {
-		return nil, err
-	}
-	a.storages = newStorages(cfg.RESTOptionsGetter, store.client(), store.guard)
-	cfg.RESTOptionsGetter = a.storages
-	if err := s.secureConfig(ctx, cfg, a); err != nil {
-		return nil, err
-	}
-	server, err := cfg.Complete(a.informers).New("holdfast", genericapiserver.NewEmptyDelegate())
-	if err != nil {
-		return nil, fmt.Errorf("make the API server: %w", err)
-	}
-	server.ShutdownTimeout = shutdownTimeout
-	if err := s.install(server, cfg, factory, a); err != nil {
-		server.Destroy()
+	a.services = aggregator.NewEndpointServiceResolver(a.informers.Core().V1().Services().Lister(), a.endpointSlices)
+	a.storages = newStorages(store)
+	if err := s.buildChain(a); err != nil {
 		return nil, errors.Join(err, a.storages.close())
 	}
-	// Only installing needed the schemas of every type there is, 6 MiB. They are
-	// cleared too, because something of upstream's keeps the map.
-	clear(cfg.OpenAPIV3Config.Definitions)
-	cfg.OpenAPIV3Config.Definitions = nil
-	s.documents().install(server)
-	prepared := server.PrepareRun()
-	a.prepared = preparedServer{prepared.GenericAPIServer, prepared.RunWithContext}
 	return a, nil
 }
 
-// genericConfig is the API server's configuration without storage and
-// without who may do what.
+// buildChain builds the three servers, the last of the chain first.
+func (s *Server) buildChain(a *api) error {
+	cfg := s.genericConfig(a)
+	factory, err := a.storages.configure(cfg)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(s.configureAuthentication(cfg, a), configureAuthorization(cfg, a.informers)); err != nil {
+		return err
+	}
+	if err := s.configureAdmission(cfg, a); err != nil {
+		return err
+	}
+
+	custom, err := newCustomResourceServer(*cfg, a)
+	if err != nil {
+		return fmt.Errorf("create the server of custom resources: %w", err)
+	}
+	builtinConfig := *cfg // Complete modifies it
+	builtin, err := builtinConfig.Complete(a.informers).New("holdfast", custom.GenericAPIServer)
+	if err != nil {
+		return fmt.Errorf("create the API server: %w", err)
+	}
+	if err := s.install(builtin, &builtinConfig, factory, a); err != nil {
+		return err
+	}
+	front, err := s.newAggregator(*cfg, a, builtin, custom)
+	if err != nil {
+		return fmt.Errorf("create the API aggregator: %w", err)
+	}
+
+	// The schemas of all types (6 MiB) were needed only to install the groups. The
+	// map is cleared too, because upstream retains a reference to it.
+	clear(cfg.OpenAPIV3Config.Definitions)
+	cfg.OpenAPIV3Config.Definitions = nil
+	s.installOpenAPI(builtin, front, custom)
+
+	front.ShutdownTimeout = shutdownTimeout
+	a.handler, a.run = front.Handler, front.PrepareRun().RunWithContext
+	return nil
+}
+
+// genericConfig returns the configuration that the servers share, without
+// storage, authentication, authorization and admission.
 func (s *Server) genericConfig(a *api) *genericapiserver.Config {
 	cfg := genericapiserver.NewConfig(legacyscheme.Codecs)
 	cfg.EffectiveVersion = effectiveVersion()
@@ -110,42 +150,39 @@ func (s *Server) genericConfig(a *api) *genericapiserver.Config {
 	cfg.ShutdownWatchTerminationGracePeriod = shutdownTimeout / 2
 	cfg.StorageObjectCountTracker = nil // feeds priority and fairness, which one node does not need
 	cfg.MergedResourceConfig = resources()
+	cfg.AggregatedDiscoveryGroupManager = aggregated.NewResourceManager("apis")
 	cfg.LongRunningFunc = filters.BasicLongRunningRequestCheck(
 		sets.NewString("watch", "proxy"),
 		sets.NewString("attach", "exec", "proxy", "log", "portforward"),
 	)
-	cfg.SkipOpenAPIInstallation = true // documents serves them
-	cfg.OpenAPIV3Config = s.documents().v3Config()
+	cfg.SkipOpenAPIInstallation = true // see installOpenAPI
+	cfg.OpenAPIV3Config = openAPIV3Config()
 	return cfg
-}
-
-func (s *Server) documents() documents {
-	return documents{extensions: s.extensions, version: KubernetesVersion}
 }
 
 func (s *Server) secureServing() (*genericapiserver.SecureServingInfo, error) {
 	ca, err := dynamiccertificates.NewStaticCAContent("client-ca", s.pki.CertPEM())
 	if err != nil {
-		return nil, fmt.Errorf("use the authority's certificate: %w", err)
+		return nil, fmt.Errorf("load the CA certificate: %w", err)
 	}
 	return &genericapiserver.SecureServingInfo{Listener: s.listeners[0], Cert: s.serving, ClientCA: ca}, nil
 }
 
-// loopbackConfig is how the server's own parts call it. The token is known to
-// this process alone and lives as long.
+// loopbackConfig is the client configuration of the server's own components.
+// The token never leaves the process.
 func (s *Server) loopbackConfig() *rest.Config {
 	return &rest.Config{
 		Host:               "https://" + s.Address(),
 		BearerToken:        rand.Text(),
 		TLSClientConfig:    rest.TLSClientConfig{CAData: s.pki.CertPEM()},
-		QPS:                -1, // no limit on calls within one process
+		QPS:                -1, // no rate limit within one process
 		DisableCompression: true,
 		ContentConfig:      protobuf(),
 		WarningHandler:     rest.NoWarnings{},
 	}
 }
 
-// protobuf prefers the format that is cheaper for both ends.
+// protobuf prefers the encoding that is cheaper for both ends.
 func protobuf() rest.ContentConfig {
 	return rest.ContentConfig{
 		ContentType:        runtime.ContentTypeProtobuf,
@@ -153,28 +190,32 @@ func protobuf() rest.ContentConfig {
 	}
 }
 
-// trim drops what no informer here reads and what is most of a small object.
-func trim(obj any) (any, error) {
+// serverInformers runs informers until the server stops, whichever component
+// starts them. An informer cannot be restarted, so one that stopped with its
+// first user (an admission policy, say) would be dead for the next.
+type serverInformers struct {
+	informers.SharedInformerFactory
+
+	stop <-chan struct{}
+}
+
+func (f serverInformers) Start(<-chan struct{})            { f.SharedInformerFactory.Start(f.stop) }
+func (f serverInformers) StartWithContext(context.Context) { f.SharedInformerFactory.Start(f.stop) }
+
+// dropManagedFields removes what no informer here reads and what makes up most
+// of a small object.
+func dropManagedFields(obj any) (any, error) {
 	if accessor, err := meta.Accessor(obj); err == nil {
 		accessor.SetManagedFields(nil)
 	}
 	return obj, nil
 }
 
-// waitReady waits until the server says that it is ready; false: ctx is done.
-func (a *api) waitReady(ctx context.Context) bool {
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
+// waitReady waits until /readyz succeeds or ctx is done.
+func (a *api) waitReady(ctx context.Context) error {
+	return wait.PollUntilContextCancel(ctx, 2*readyPollInterval, true, func(ctx context.Context) (bool, error) {
 		var status int
 		a.client.RESTClient().Get().AbsPath("/readyz").Do(ctx).StatusCode(&status)
-		if status == http.StatusOK {
-			return true
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return false
-		}
-	}
+		return status == http.StatusOK, nil
+	})
 }

@@ -11,10 +11,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apiserver/pkg/authentication/user"
 	genericapiserver "k8s.io/apiserver/pkg/server"
+	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/component-helpers/auth/rbac/reconciliation"
 	schedulingapiv1 "k8s.io/kubernetes/pkg/apis/scheduling/v1"
 	"k8s.io/kubernetes/pkg/controlplane/controller/defaultservicecidr"
@@ -32,6 +37,15 @@ const kubeletRole = "holdfast.dev:kubelet"
 // metricsReaderRole lets those who may view read metrics, as in a cluster that has a
 // metrics server.
 const metricsReaderRole = "system:aggregated-metrics-reader"
+
+// authenticationReaderRole is the Role that an aggregated API server binds to read
+// how to authenticate requests.
+const authenticationReaderRole = "extension-apiserver-authentication-reader"
+
+// systemNamespaces are created at startup and cannot be deleted.
+var systemNamespaces = []string{
+	corev1.NamespaceDefault, metav1.NamespaceSystem, metav1.NamespacePublic, corev1.NamespaceNodeLease,
+}
 
 // absentComponents are upstream's default cluster roles for programs that do
 // not run here.
@@ -71,7 +85,14 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 			return nil
 		}),
 		server.AddPostStartHook("bootstrap-default-objects", func(ctx genericapiserver.PostStartHookContext) error {
-			return bootstrap(ctx, a.client)
+			err := bootstrap(ctx, a.client)
+			if err == nil {
+				err = waitForRBAC(ctx, a.client, a.informers)
+			}
+			if ctx.Err() != nil {
+				return nil // the server stops; a hook's error would end the process
+			}
+			return err
 		}),
 	)
 }
@@ -101,7 +122,40 @@ func bootstrap(ctx context.Context, client kubernetes.Interface) error {
 	for _, binding := range clusterRoleBindings() {
 		group.Go(func() error { return ensureBinding(client, binding) })
 	}
+	for _, role := range bootstrappolicy.NamespaceRoles()[metav1.NamespaceSystem] {
+		if role.Name == authenticationReaderRole {
+			group.Go(func() error { return ensureNamespaceRole(client, role) })
+		}
+	}
 	return group.Wait()
+}
+
+// waitForRBAC waits until the authorizer's caches have synced and hold the
+// cluster roles and bindings that bootstrap wrote. Until then a permitted
+// request, such as the kubelet's first, would be forbidden.
+func waitForRBAC(ctx context.Context, client kubernetes.Interface, f informers.SharedInformerFactory) error {
+	rbac := f.Rbac().V1()
+	return wait.PollUntilContextCancel(ctx, readyPollInterval, true, func(ctx context.Context) (bool, error) {
+		roles, bindings := rbac.ClusterRoles().Informer(), rbac.ClusterRoleBindings().Informer()
+		if !roles.HasSynced() || !bindings.HasSynced() || !rbac.Roles().Informer().HasSynced() || !rbac.RoleBindings().Informer().HasSynced() {
+			return false, nil
+		}
+		// The lists are read in each attempt, because a client may delete an object.
+		storedRoles, rolesErr := client.RbacV1().ClusterRoles().List(ctx, metav1.ListOptions{})
+		storedBindings, bindingsErr := client.RbacV1().ClusterRoleBindings().List(ctx, metav1.ListOptions{})
+		return rolesErr == nil && bindingsErr == nil && cached(roles.GetStore(), storedRoles) && cached(bindings.GetStore(), storedBindings), nil
+	})
+}
+
+// cached reports whether store holds each object of list in the same version.
+func cached(store cache.Store, list runtime.Object) bool {
+	return meta.EachListItem(list, func(obj runtime.Object) error {
+		item, found, err := store.Get(obj)
+		if err != nil || !found || item.(metav1.Object).GetResourceVersion() != obj.(metav1.Object).GetResourceVersion() {
+			return errors.New("not cached")
+		}
+		return nil
+	}) == nil
 }
 
 func ensureNamespace(ctx context.Context, client kubernetes.Interface, name string) error {
@@ -163,6 +217,18 @@ func ensureRole(client kubernetes.Interface, role rbacv1.ClusterRole) error {
 	}).Run()
 	if err != nil {
 		return fmt.Errorf("make cluster role %s: %w", role.Name, err)
+	}
+	return nil
+}
+
+func ensureNamespaceRole(client kubernetes.Interface, role rbacv1.Role) error {
+	_, err := (&reconciliation.ReconcileRoleOptions{
+		Role:    reconciliation.RoleRuleOwner{Role: &role},
+		Client:  reconciliation.RoleModifier{Client: client.RbacV1(), NamespaceClient: client.CoreV1().Namespaces()},
+		Confirm: true,
+	}).Run()
+	if err != nil {
+		return fmt.Errorf("reconcile role %s/%s: %w", role.Namespace, role.Name, err)
 	}
 	return nil
 }

@@ -23,11 +23,12 @@ const adminFile = "admin"
 
 // certificates are what one API needs of its authority.
 type certificates struct {
-	serving  *pki.Leaf // the API's own
-	admin    *pki.Leaf // in the admin kubeconfig
-	kubelet  *pki.Leaf // the kubelet's, to the API
-	toNode   *pki.Leaf // the API's, to the kubelet
-	tokenKey *ecdsa.PrivateKey
+	serving    *pki.Leaf // the API's own
+	admin      *pki.Leaf // in the admin kubeconfig
+	kubelet    *pki.Leaf // the kubelet's, to the API
+	toNode     *pki.Leaf // the API's, to the kubelet
+	frontProxy *pki.Leaf // the API's, to aggregated API servers
+	tokenKey   *ecdsa.PrivateKey
 }
 
 // NodeUser is the name by which the API knows the kubelet of a node.
@@ -45,10 +46,11 @@ func (s *Server) prepareCertificates() error {
 		return err
 	}
 	for leaf, request := range map[**pki.Leaf]pki.Request{
-		&s.certs.serving: {File: "apiserver", User: "kube-apiserver", Names: s.servingNames(), MoreNames: s.cfg.MoreNames},
-		&s.certs.admin:   {File: adminFile, User: "kubernetes-admin", Groups: []string{user.SystemPrivilegedGroup}},
-		&s.certs.kubelet: {File: "kubelet-client", User: NodeUser(s.cfg.NodeName), Groups: []string{user.NodesGroup}},
-		&s.certs.toNode:  {File: "apiserver-kubelet-client", User: "kube-apiserver-kubelet-client", Groups: []string{user.SystemPrivilegedGroup}},
+		&s.certs.serving:    {File: "apiserver", User: "kube-apiserver", Names: s.servingNames(), MoreNames: s.cfg.MoreNames},
+		&s.certs.admin:      {File: adminFile, User: "kubernetes-admin", Groups: []string{user.SystemPrivilegedGroup}},
+		&s.certs.kubelet:    {File: "kubelet-client", User: NodeUser(s.cfg.NodeName), Groups: []string{user.NodesGroup}},
+		&s.certs.toNode:     {File: "apiserver-kubelet-client", User: "kube-apiserver-kubelet-client", Groups: []string{user.SystemPrivilegedGroup}},
+		&s.certs.frontProxy: {File: frontProxyUser, User: frontProxyUser},
 	} {
 		if *leaf, err = s.pki.Issue(request); err != nil {
 			return err

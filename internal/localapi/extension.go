@@ -8,10 +8,10 @@ import (
 	genericapiserver "k8s.io/apiserver/pkg/server"
 )
 
-// An Extension serves API groups beside upstream's, as an aggregated API server does in a
-// cluster. Its methods may be called concurrently.
+// An Extension serves additional API groups in this process, as an aggregated
+// API server does in a cluster. Its methods may be called concurrently.
 type Extension interface {
-	// Handler gets the authorized requests for /apis/GROUP and below, with their RequestInfo.
+	// Handler receives the authorized requests for /apis/GROUP and below, with their RequestInfo.
 	http.Handler
 	// Discovery and Groups describe the groups, for aggregated and for legacy discovery.
 	Discovery() []apidiscoveryv2.APIGroupDiscovery
@@ -21,24 +21,17 @@ type Extension interface {
 	OpenAPIV3() map[string][]byte
 }
 
-// extensionPriority is that of metrics-server's APIService. It is below that of the
-// built-in groups, so that their resources win where names are the same.
-const extensionPriority = 100
-
 // Extend adds the groups of e. It must be called before Run.
 func (s *Server) Extend(e Extension) { s.extensions = append(s.extensions, e) }
 
 func installExtension(server *genericapiserver.GenericAPIServer, e Extension) {
 	for _, group := range e.Groups() {
-		server.DiscoveryGroupManager.AddGroup(group)
 		server.Handler.NonGoRestfulMux.Handle("/apis/"+group.Name, e)
 		server.Handler.NonGoRestfulMux.UnlistedHandlePrefix("/apis/"+group.Name+"/", e)
 	}
-	aggregated := server.AggregatedDiscoveryGroupManager
 	for _, group := range e.Discovery() {
 		for _, v := range group.Versions {
-			aggregated.AddGroupVersion(group.Name, v)
-			aggregated.SetGroupVersionPriority(metav1.GroupVersion{Group: group.Name, Version: v.Version}, extensionPriority, extensionPriority)
+			server.AggregatedDiscoveryGroupManager.AddGroupVersion(group.Name, v)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package localapi
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
@@ -49,7 +51,7 @@ func fill(t *testing.T, dir string, free uint64) {
 	}
 	defer f.Close()
 	page := make([]byte, 4096)
-	for freeBytes(dir) > free {
+	for freeBytes(t, dir) > free {
 		if _, err := f.Write(page); errors.Is(err, unix.ENOSPC) {
 			return
 		} else if err != nil {
@@ -83,7 +85,7 @@ func testFullDisk(t *testing.T, size string) {
 		t.Fatal(err)
 	}
 	err = s.Run(t.Context())
-	if !errors.Is(err, ErrDiskFull) || errors.Is(err, ErrDamagedStore) || !strings.Contains(err.Error(), "free some space") {
+	if !errors.Is(err, etcdstore.ErrDiskFull) || errors.Is(err, etcdstore.ErrDamaged) || !strings.Contains(err.Error(), "free some space") {
 		t.Errorf("got %v, want that the disk is full", err)
 	}
 }
@@ -102,7 +104,7 @@ func TestDiskFills(t *testing.T) {
 		t.Errorf("there is room, and it says %q", got)
 	}
 
-	fill(t, data, roomToCreate-1)
+	fill(t, data, etcdstore.MinFreeToCreate-1)
 	wantFull(t, "create", tryCreate(t, maps, "refused"))
 	if _, err := changeMap(t, maps, "changed", "once"); err != nil {
 		t.Errorf("a change is refused too early: %v", err)
@@ -121,7 +123,9 @@ func TestDiskFills(t *testing.T) {
 		t.Errorf("a deletion is refused: %v", err)
 	}
 	// The store writes on its own account as well.
-	s.store().server.Server.Backend().ForceCommit()
+	if err := s.Snapshot(io.Discard); err != nil { // commits to the database
+		t.Fatal(err)
+	}
 	if got, err := maps.Get(t.Context(), "changed", metav1.GetOptions{}); err != nil || got.Data["k"] != "once" {
 		t.Errorf("reading: got %v, %v", got, err)
 	}
@@ -147,7 +151,7 @@ func TestDiskFullToTheLast(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- s.Run(t.Context()) }()
 	<-s.Ready()
-	client := s.store().client()
+	client := s.store.Load().Client()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	fill(t, filepath.Join(dir, "etcd"), 0)
@@ -157,7 +161,7 @@ func TestDiskFullToTheLast(t *testing.T) {
 		}
 	}()
 	err = <-done
-	if !errors.Is(err, ErrDiskFull) || !strings.Contains(err.Error(), "nothing that was acknowledged is lost") {
+	if !errors.Is(err, etcdstore.ErrDiskFull) || !strings.Contains(err.Error(), "nothing that was acknowledged is lost") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -183,8 +187,17 @@ func changeMap(t *testing.T, maps clientv1.ConfigMapInterface, name, value strin
 func wantFull(t *testing.T, what string, err error) {
 	t.Helper()
 	status, ok := errors.AsType[*apierrors.StatusError](err)
-	if !ok || status.ErrStatus.Code != http.StatusInsufficientStorage || status.ErrStatus.Reason != reasonFull ||
+	if !ok || status.ErrStatus.Code != http.StatusInsufficientStorage || status.ErrStatus.Reason != "InsufficientStorage" ||
 		!strings.Contains(status.ErrStatus.Message, "free some space") {
 		t.Errorf("%s: got %#v, want 507 and what to do", what, err)
 	}
+}
+
+func freeBytes(t *testing.T, dir string) uint64 {
+	t.Helper()
+	var disk unix.Statfs_t
+	if err := unix.Statfs(dir, &disk); err != nil {
+		t.Fatal(err)
+	}
+	return disk.Bfree * uint64(disk.Bsize)
 }

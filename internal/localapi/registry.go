@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	admissionregistrationv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -24,16 +25,13 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apiserver/pkg/registry/generic"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/apiserver/pkg/server/egressselector"
-	genericoptions "k8s.io/apiserver/pkg/server/options"
 	serverstorage "k8s.io/apiserver/pkg/server/storage"
-	"k8s.io/apiserver/pkg/storage/storagebackend"
-	"k8s.io/kubernetes/pkg/kubeapiserver"
 	kubeletclient "k8s.io/kubernetes/pkg/kubelet/client"
+	admissionregistrationrest "k8s.io/kubernetes/pkg/registry/admissionregistration/rest"
 	appsrest "k8s.io/kubernetes/pkg/registry/apps/rest"
 	authenticationrest "k8s.io/kubernetes/pkg/registry/authentication/rest"
 	authorizationrest "k8s.io/kubernetes/pkg/registry/authorization/rest"
@@ -53,6 +51,7 @@ import (
 	"k8s.io/kubernetes/pkg/serviceaccount"
 
 	// The groups that are served: each puts its types into upstream's scheme.
+	_ "k8s.io/kubernetes/pkg/apis/admissionregistration/install"
 	_ "k8s.io/kubernetes/pkg/apis/apps/install"
 	_ "k8s.io/kubernetes/pkg/apis/authentication/install"
 	_ "k8s.io/kubernetes/pkg/apis/authorization/install"
@@ -75,15 +74,11 @@ const (
 	// eventTTL is how long an event stays, as the upstream API server's
 	// --event-ttl.
 	eventTTL = time.Hour
-	// storePrefix is where the objects are in etcd, as upstream.
-	storePrefix = "/registry"
 	// repairInterval is how often services' addresses and ports are compared
 	// with what is allocated. Each round writes, and on one node with one
 	// writer there is nothing to repair but after a crash, at the start.
 	repairInterval = 12 * time.Hour
-	// compactInterval is how much history watches can go back.
-	compactInterval = 5 * time.Minute
-	kubeletTimeout  = 5 * time.Second
+	kubeletTimeout = 5 * time.Second
 )
 
 // nodePorts is upstream's default range of node ports.
@@ -105,43 +100,15 @@ func resources() *serverstorage.ResourceConfig {
 		nodev1.SchemeGroupVersion, policyv1.SchemeGroupVersion, rbacv1.SchemeGroupVersion,
 		schedulingv1.SchemeGroupVersion, storagev1.SchemeGroupVersion, networkingv1.SchemeGroupVersion,
 		certificatesv1.SchemeGroupVersion, appsv1.SchemeGroupVersion, batchv1.SchemeGroupVersion,
-		autoscalingv1.SchemeGroupVersion, autoscalingv2.SchemeGroupVersion,
+		autoscalingv1.SchemeGroupVersion, autoscalingv2.SchemeGroupVersion, admissionregistrationv1.SchemeGroupVersion,
 	)
 	core, storage := corev1.SchemeGroupVersion, storagev1.SchemeGroupVersion
 	c.DisableResources(
 		core.WithResource("componentstatuses"),
-		certificatesv1.SchemeGroupVersion.WithResource("certificatesigningrequests"), // nobody signs
 		storage.WithResource("csistoragecapacities"),
 		storage.WithResource("volumeattributesclasses"),
 	)
 	return c
-}
-
-// storageFactory makes cfg keep its objects in the store at endpoint.
-func storageFactory(cfg *genericapiserver.Config, endpoint string) (*serverstorage.DefaultStorageFactory, error) {
-	options := genericoptions.NewEtcdOptions(storagebackend.NewDefaultConfig(storePrefix, nil))
-	options.DefaultStorageMediaType = runtime.ContentTypeProtobuf
-	options.StorageConfig.Transport.ServerList = []string{endpoint}
-	options.StorageConfig.Transport.TracerProvider = cfg.TracerProvider
-	options.StorageConfig.CompactionInterval = compactInterval
-	// Two tickers for metrics that nobody scrapes here.
-	options.StorageConfig.CountMetricPollPeriod = 0
-	options.StorageConfig.DBMetricPollInterval = 0
-	// A watch cache is a second copy of every object and some twenty
-	// goroutines a resource, to spare an etcd that thousands watch. Here a
-	// dozen watch, and etcd is in this process.
-	options.EnableWatchCache = false
-
-	factoryConfig := kubeapiserver.NewStorageFactoryConfigEffectiveVersion(cfg.EffectiveVersion)
-	factoryConfig.APIResourceConfig = cfg.MergedResourceConfig
-	factory, err := factoryConfig.Complete(options).New()
-	if err != nil {
-		return nil, fmt.Errorf("configure the storage: %w", err)
-	}
-	if err := options.ApplyWithStorageFactoryTo(factory, cfg); err != nil {
-		return nil, fmt.Errorf("configure the storage: %w", err)
-	}
-	return factory, nil
 }
 
 // install adds every API group and what must run once the server is up.
@@ -157,7 +124,7 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	if err := server.InstallLegacyAPIGroup(genericapiserver.DefaultLegacyAPIPrefix, &info); err != nil {
 		return fmt.Errorf("install the core group: %w", err)
 	}
-	groups, err := otherGroups(cfg)
+	groups, err := otherGroups(cfg, a)
 	if err != nil {
 		return err
 	}
@@ -167,15 +134,19 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	for _, e := range s.extensions {
 		installExtension(server, e)
 	}
+	if err := s.installIssuerDiscovery(server); err != nil {
+		return err
+	}
 	return s.addHooks(server, core, a)
 }
 
 // otherGroups makes the storage of upstream's groups but core. Their order is
 // that of discovery.
-func otherGroups(cfg *genericapiserver.Config) ([]*genericapiserver.APIGroupInfo, error) {
+func otherGroups(cfg *genericapiserver.Config, a *api) ([]*genericapiserver.APIGroupInfo, error) {
 	authz := cfg.Authorization.Authorizer
 	var groups []*genericapiserver.APIGroupInfo
 	for _, p := range []provider{
+		admissionregistrationrest.RESTStorageProvider{Authorizer: authz, DiscoveryClient: a.client.Discovery()},
 		appsrest.StorageProvider{},
 		authenticationrest.RESTStorageProvider{Authenticator: cfg.Authentication.Authenticator, APIAudiences: cfg.Authentication.APIAudiences},
 		authorizationrest.RESTStorageProvider{Authorizer: authz, RuleResolver: cfg.RuleResolver},
@@ -223,7 +194,7 @@ func (s *Server) coreProvider(cfg *genericapiserver.Config, factory serverstorag
 			LoopbackClientConfig:  a.loopback,
 			ServiceAccountIssuer:  issuer,
 			ExtendExpiration:      true, // as the upstream API server: old clients do not reload
-			MaxExtendedExpiration: maxTokenLife,
+			MaxExtendedExpiration: maxTokenLifetime,
 			APIAudiences:          cfg.Authentication.APIAudiences,
 			Informers:             a.informers,
 		},

@@ -1,6 +1,7 @@
 package localapi
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -64,7 +65,7 @@ func testRuntimeClasses(t *testing.T, s *Server) {
 		want := ""
 		if *pod.Spec.RuntimeClassName == "heavy" {
 			want = "64Mi"
-			if made.Spec.NodeSelector["disk"] != "fast" || made.Spec.Tolerations[0].Key != "gpu" {
+			if made.Spec.NodeSelector["disk"] != "fast" || !slices.Contains(made.Spec.Tolerations, gpu) {
 				t.Errorf("%s: selector %v, tolerations %v", name, made.Spec.NodeSelector, made.Spec.Tolerations)
 			}
 		}

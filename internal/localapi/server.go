@@ -9,15 +9,16 @@ import (
 	"net/netip"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	genericapiserver "k8s.io/apiserver/pkg/server"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/util/connrotation"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/kubernetesservice"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/manager"
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
@@ -131,12 +132,8 @@ type Server struct {
 	// connections are those of the clients whose configurations are handed out.
 	connections *connrotation.Dialer
 
-	mu struct {
-		sync.Mutex
-		secure *genericapiserver.SecureServingInfo // nil until Run has built it
-		api    *genericapiserver.GenericAPIServer
-		store  *etcd // nil while it does not serve
-	}
+	api   atomic.Pointer[api]             // nil until Run has built it
+	store atomic.Pointer[etcdstore.Store] // nil while the store is closed
 }
 
 // New prepares the certificates and opens the listeners. It starts nothing.
@@ -148,6 +145,7 @@ func New(cfg Config) (*Server, error) {
 	if err := utilfeature.DefaultMutableFeatureGate.Set(features); err != nil {
 		return nil, fmt.Errorf("embedded API: %w", err)
 	}
+	demoteRoutineErrors()
 	s := &Server{
 		cfg: cfg, log: cfg.Log, ready: make(chan struct{}),
 		connections: connrotation.NewDialer((&net.Dialer{Timeout: dialTimeout, KeepAlive: dialTimeout}).DialContext),
@@ -172,27 +170,18 @@ func (s *Server) Ready() <-chan struct{} { return s.ready }
 // Run serves until ctx is done, and returns once everything that it started
 // has ended and the store is closed. A Server runs once.
 func (s *Server) Run(ctx context.Context) error {
-	lock, err := openStore(s.cfg.DataDir)
+	store, err := etcdstore.Open(ctx, etcdstore.Config{Dir: s.cfg.DataDir, RunDir: s.cfg.RunDir, Log: s.log})
 	if err != nil {
 		return errors.Join(err, s.Close())
 	}
-	store, err := startEtcd(ctx, storeConfig{dir: s.cfg.DataDir, runDir: s.cfg.RunDir, log: s.log})
-	if err != nil {
-		return errors.Join(err, lock.Close(), s.Close())
-	}
-	if err := writeFormat(s.cfg.DataDir); err != nil {
-		store.stop()
-		return errors.Join(err, lock.Close(), s.Close())
-	}
-	s.setStore(store)
+	s.store.Store(store)
 	err = s.runOn(ctx, store)
-	s.setStore(nil)
-	store.stop()
-	return errors.Join(err, lock.Close())
+	s.store.Store(nil)
+	return errors.Join(err, store.Close())
 }
 
 // runOn serves from a store that runs.
-func (s *Server) runOn(ctx context.Context, store *etcd) error {
+func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 	// The server outlives ctx, so that the controllers can finish through it.
 	serverCtx, stopServer := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopServer()
@@ -204,14 +193,14 @@ func (s *Server) runOn(ctx context.Context, store *etcd) error {
 	if err != nil {
 		return errors.Join(err, a.storages.close(), s.Close())
 	}
-	s.publish(a)
+	s.api.Store(a)
 
 	var servers, workers sync.WaitGroup
 	defer servers.Wait()
 	defer stopServer()
 	errs := make(chan error, len(s.listeners)+2) // one for each sender
 	servers.Go(func() {
-		err := a.prepared.RunWithContext(serverCtx)
+		err := a.run(serverCtx)
 		errs <- errors.Join(err, a.storages.close())
 	})
 	for _, l := range s.listeners[1:] {
@@ -230,9 +219,10 @@ func (s *Server) runOn(ctx context.Context, store *etcd) error {
 		}
 	})
 	workers.Go(func() {
-		if !a.waitReady(workerCtx) {
+		if a.waitReady(workerCtx) != nil {
 			return
 		}
+		a.bootstrapped.Store(true)
 		if err := controllers.Run(workerCtx); err != nil {
 			errs <- err
 		}
@@ -244,9 +234,8 @@ func (s *Server) runOn(ctx context.Context, store *etcd) error {
 		case <-workerCtx.Done():
 		}
 	})
-	workers.Go(func() { store.keepHouse(workerCtx) })
 	storeEnded := make(chan error, 1)
-	workers.Go(func() { storeEnded <- store.ended(workerCtx) })
+	workers.Go(func() { storeEnded <- store.Run(workerCtx) })
 	select {
 	case <-ctx.Done():
 		return nil
@@ -259,9 +248,9 @@ func (s *Server) runOn(ctx context.Context, store *etcd) error {
 
 func (s *Server) newControllerManager(a *api) (*manager.Manager, error) {
 	return manager.New(manager.Config{
-		Client: a.client, REST: a.loopback, Informers: a.informers, InformersStop: a.stop, Mapper: a.mapper,
-		Served: resources().ResourceEnabled, Usage: a.storages.usage,
-		Node: s.cfg.NodeName, RootCA: s.pki.CertPEM(), Log: s.log,
+		Client: a.client, REST: a.loopback, Informers: a.informers, Mapper: a.mapper,
+		Served: resources().ResourceEnabled, Usage: a,
+		Node: s.cfg.NodeName, CA: s.pki, TokenKey: s.certs.tokenKey, Log: s.log,
 		APIService: kubernetesservice.Endpoint{
 			ClusterIP: s.ServiceIP(), Target: netip.AddrPortFrom(s.cfg.AdvertiseAddress, uint16(s.Port())),
 		},
@@ -274,8 +263,8 @@ func (s *Server) ServiceIP() netip.Addr {
 	return netip.MustParsePrefix(s.cfg.ServiceCIDR).Masked().Addr().Next()
 }
 
-func (s *Server) setReady(store *etcd) {
-	store.guard.ready.Store(true)
+func (s *Server) setReady(store *etcdstore.Store) {
+	store.SetBootstrapped()
 	// Starting leaves more garbage than what stays; an idle node would keep
 	// it for minutes.
 	debug.FreeOSMemory()
@@ -283,20 +272,11 @@ func (s *Server) setReady(store *etcd) {
 	close(s.ready)
 }
 
-// publish lets Serve use the API.
-func (s *Server) publish(a *api) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.api, s.mu.secure = a.prepared.GenericAPIServer, a.secure
-}
-
 // Serve serves the API on one more listener until ctx is done. It waits until
 // the API is built. The certificate has the names that Config gave it.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	s.mu.Lock()
-	api, secure := s.mu.api, s.mu.secure
-	s.mu.Unlock()
-	if api == nil {
+	a := s.api.Load()
+	if a == nil {
 		select {
 		case <-s.ready:
 			return s.Serve(ctx, l)
@@ -304,9 +284,9 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			return l.Close()
 		}
 	}
-	info := *secure
+	info := *a.secure
 	info.Listener = l
-	done, _, err := info.Serve(api.Handler, shutdownTimeout, ctx.Done())
+	done, _, err := info.Serve(a.handler, shutdownTimeout, ctx.Done())
 	if err != nil {
 		return errors.Join(fmt.Errorf("serve the API on %s: %w", l.Addr(), err), l.Close())
 	}

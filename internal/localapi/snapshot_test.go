@@ -16,6 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
 // What a snapshot holds is there again, with its identity, in a store that was
@@ -49,7 +51,7 @@ func TestSnapshot(t *testing.T) {
 	if err := os.WriteFile(snapshot, taken.Bytes(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := BuildStore(ctx, filepath.Join(dir, "etcd"), snapshot, time.Now(), testLog); err != nil {
+	if err := etcdstore.Restore(ctx, filepath.Join(dir, "etcd"), snapshot, time.Now(), testLog); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.CopyFS(filepath.Join(dir, "pki"), os.DirFS(filepath.Join(made, "pki"))); err != nil {
@@ -90,7 +92,7 @@ func TestSnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if version, err := strconv.Atoi(changed.ResourceVersion); err != nil || version <= revisionsAhead {
+	if version, err := strconv.Atoi(changed.ResourceVersion); err != nil || version <= 1_000_000_000 {
 		t.Errorf("version %s, %v; want one above all that anybody has seen", changed.ResourceVersion, err)
 	}
 }
@@ -108,13 +110,13 @@ func TestSnapshotAfterKill(t *testing.T) {
 		t.Fatal(err)
 	}
 	var taken bytes.Buffer
-	if err := SnapshotStore(t.Context(), filepath.Join(dir, "etcd"), testLog, &taken); err != nil {
+	if err := etcdstore.SnapshotDir(t.Context(), filepath.Join(dir, "etcd"), testLog, &taken); err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Contains(taken.Bytes(), []byte(want.UID)) {
 		t.Error("it lacks what was acknowledged")
 	}
-	if err := SnapshotStore(t.Context(), filepath.Join(dir, "nothing"), testLog, &taken); !errors.Is(err, os.ErrNotExist) {
+	if err := etcdstore.SnapshotDir(t.Context(), filepath.Join(dir, "nothing"), testLog, &taken); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("no store: %v", err)
 	}
 }
@@ -122,8 +124,8 @@ func TestSnapshotAfterKill(t *testing.T) {
 func TestBuildStoreRefusesDamage(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, "snapshot", "garbage")
-	if err := BuildStore(t.Context(), filepath.Join(dir, "etcd"), filepath.Join(dir, "snapshot"), time.Now(), testLog); !errors.Is(err, ErrDamagedStore) {
-		t.Errorf("got %v, want ErrDamagedStore", err)
+	if err := etcdstore.Restore(t.Context(), filepath.Join(dir, "etcd"), filepath.Join(dir, "snapshot"), time.Now(), testLog); !errors.Is(err, etcdstore.ErrDamaged) {
+		t.Errorf("got %v, want ErrDamaged", err)
 	}
 }
 

@@ -1,70 +1,122 @@
 package localapi
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
+	"slices"
 	"sync"
+	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/kubernetes"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/apiserver/pkg/registry/generic"
+	genericapiserver "k8s.io/apiserver/pkg/server"
+	genericoptions "k8s.io/apiserver/pkg/server/options"
+	serverstorage "k8s.io/apiserver/pkg/server/storage"
 	"k8s.io/apiserver/pkg/storage"
 	"k8s.io/apiserver/pkg/storage/etcd3"
 	"k8s.io/apiserver/pkg/storage/storagebackend"
 	"k8s.io/apiserver/pkg/storage/storagebackend/factory"
 	"k8s.io/apiserver/pkg/storage/value/encrypt/identity"
 	"k8s.io/client-go/tools/cache"
+	"k8s.io/kubernetes/pkg/kubeapiserver"
 	"k8s.io/utils/clock"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
-// storages makes the storage of every resource upon one client that calls the
-// store in this process. Upstream's factory makes a connection for each
-// resource, with buffers and a dozen goroutines at either end.
+// compactInterval is how far back a watch can start.
+const compactInterval = 5 * time.Minute
+
+// storages creates the storage of every resource on one in-process client of
+// the store. Upstream's factory opens a connection per resource, with buffers
+// and a dozen goroutines at either end.
 //
-// It also remembers what it made. Upstream's providers make the storages of
-// resources that are not served too, and nobody closes those.
+// No resource has a watch cache. A cache is a second copy of every object and
+// some twenty goroutines per resource, meant to shield an etcd from thousands
+// of watchers. Here a resource has a few, and etcd is in this process.
 type storages struct {
-	generic.RESTOptionsGetter
+	options   *genericoptions.EtcdOptions
 	client    *kubernetes.Client
 	compactor compactor
 	usage     *usage
 
-	mu      sync.Mutex
-	destroy []factory.DestroyFunc // guarded by mu
+	mu sync.Mutex
+	// open are the storages that were not destroyed yet. Upstream's providers also
+	// create storages for resources that are not served, and never destroy those.
+	open map[*resourceStorage]struct{} // guarded by mu
 }
 
-// compactor is upstream's own unexported compactor, which bounds the history.
+// compactor is upstream's unexported compactor, which bounds the history.
 type compactor interface {
 	etcd3.Compactor
 	Stop()
 }
 
-// newStorages makes storages upon a client of the store, which it owns from
-// then on. The options for each resource are getter's, but for its storage.
-func newStorages(getter generic.RESTOptionsGetter, client *clientv3.Client, guard *guard) *storages {
-	// So that a slow request's trace says how long the store took.
+func newStorages(store *etcdstore.Store) *storages {
+	options := genericoptions.NewEtcdOptions(storagebackend.NewDefaultConfig(etcdstore.KeyPrefix, nil))
+	options.DefaultStorageMediaType = runtime.ContentTypeProtobuf
+	options.EnableWatchCache = false
+	options.StorageConfig.Transport.ServerList = []string{store.Endpoint()} // for health checks
+	options.StorageConfig.CompactionInterval = compactInterval
+	// Two tickers for metrics that are not scraped here.
+	options.StorageConfig.CountMetricPollPeriod = 0
+	options.StorageConfig.DBMetricPollInterval = 0
+
+	client := store.Client()
+	// Adds the store's latency to the trace of a slow request.
 	client.KV = etcd3.NewETCDLatencyTracker(client.KV)
 	shared := &kubernetes.Client{Client: client}
-	shared.Kubernetes = guarded{shared, guard}
+	shared.Kubernetes = store.Guard(shared)
 	return &storages{
-		RESTOptionsGetter: getter,
-		client:            shared,
-		usage:             newUsage(client),
-		compactor:         etcd3.NewCompactor(client, compactInterval, clock.RealClock{}, nil),
+		options: options, client: shared, usage: newUsage(client),
+		compactor: etcd3.NewCompactor(client, compactInterval, clock.RealClock{}, nil),
+		open:      map[*resourceStorage]struct{}{},
 	}
 }
 
-// GetRESTOptions returns options whose storage is made by s.
-func (s *storages) GetRESTOptions(resource schema.GroupResource, example runtime.Object) (generic.RESTOptions, error) {
-	options, err := s.RESTOptionsGetter.GetRESTOptions(resource, example)
-	options.Decorator = s.newStorage
+// configure sets up cfg to store the built-in resources.
+func (s *storages) configure(cfg *genericapiserver.Config) (serverstorage.StorageFactory, error) {
+	s.options.StorageConfig.Transport.TracerProvider = cfg.TracerProvider
+	factoryConfig := kubeapiserver.NewStorageFactoryConfigEffectiveVersion(cfg.EffectiveVersion)
+	factoryConfig.APIResourceConfig = cfg.MergedResourceConfig
+	storageFactory, err := factoryConfig.Complete(s.options).New()
+	if err != nil {
+		return nil, fmt.Errorf("configure the storage: %w", err)
+	}
+	if err := s.options.ApplyWithStorageFactoryTo(storageFactory, cfg); err != nil {
+		return nil, fmt.Errorf("configure the storage: %w", err)
+	}
+	cfg.RESTOptionsGetter = restOptions{cfg.RESTOptionsGetter, s.newStorage}
+	return storageFactory, nil
+}
+
+// withCodec returns the options of resources that are not built in, which are
+// stored under GROUP/RESOURCE.
+func (s *storages) withCodec(codec runtime.Codec) generic.RESTOptionsGetter {
+	config := s.options.StorageConfig
+	config.Codec = codec
+	return restOptions{s.options.CreateRESTOptionsGetter(&genericoptions.SimpleStorageFactory{StorageConfig: config}, nil), s.newStorage}
+}
+
+// restOptions replaces the function that creates a resource's storage.
+type restOptions struct {
+	getter    generic.RESTOptionsGetter
+	decorator generic.StorageDecorator
+}
+
+func (o restOptions) GetRESTOptions(resource schema.GroupResource, example runtime.Object) (generic.RESTOptions, error) {
+	options, err := o.getter.GetRESTOptions(resource, example)
+	options.Decorator = o.decorator
 	return options, err
 }
 
-// newStorage is a generic.StorageDecorator that adds nothing: no watch cache.
+// newStorage is a generic.StorageDecorator.
 func (s *storages) newStorage(
 	cfg *storagebackend.ConfigForResource, prefix string, _ func(runtime.Object) (string, error),
 	newObject, newList func() runtime.Object, _ storage.AttrFunc, _ storage.IndexerFuncs, _ *cache.Indexers,
@@ -76,29 +128,56 @@ func (s *storages) newStorage(
 	versioner := storage.APIObjectVersioner{}
 	client := &kubernetes.Client{Client: s.client.Client}
 	client.Kubernetes = s.usage.track(s.client.Kubernetes, cfg.GroupResource, path.Join(cfg.Prefix, prefix))
-	made, err := etcd3.New(client, s.compactor, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
+	raw, err := etcd3.New(client, s.compactor, cfg.Codec, newObject, newList, cfg.Prefix, prefix, cfg.GroupResource,
 		transformer, cfg.LeaseManagerConfig, etcd3.NewDefaultDecoder(cfg.Codec, versioner), versioner)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make the storage of %s: %w", cfg.GroupResource, err)
+		return nil, nil, fmt.Errorf("create the storage of %s: %w", cfg.GroupResource, err)
 	}
-	destroy := sync.OnceFunc(made.Close) // subresources share a storage, and each of them destroys it
+
+	alive, cancel := context.WithCancel(client.Ctx())
+	r := &resourceStorage{Interface: raw, afterDestroy: func(f func()) func() bool { return context.AfterFunc(alive, f) }}
+	r.destroy = sync.OnceFunc(func() { // subresources share a storage, and each destroys it
+		cancel()
+		raw.Close()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.open, r)
+	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.destroy = append(s.destroy, destroy)
-	return made, destroy, nil
+	s.open[r] = struct{}{}
+	return r, r.destroy, nil
 }
 
-// close closes every storage and the client.
+// close destroys every storage and closes the client.
 func (s *storages) close() error {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, destroy := range s.destroy {
-		destroy()
+	open := slices.Collect(maps.Keys(s.open))
+	s.mu.Unlock()
+	for _, r := range open {
+		r.destroy()
 	}
 	s.compactor.Stop()
-	// A closed client answers that its own context was canceled.
+	// Close returns the error of the client's own canceled context.
 	if err := s.client.Close(); !errors.Is(err, s.client.Ctx().Err()) {
 		return fmt.Errorf("close the store's client: %w", err)
 	}
 	return nil
+}
+
+// A resourceStorage ends its watches when it is destroyed, as a watch cache
+// would. The storage of a custom resource is replaced when its definition
+// changes, and a surviving watch would keep pruning objects by the old schema.
+type resourceStorage struct {
+	storage.Interface
+
+	destroy      factory.DestroyFunc
+	afterDestroy func(func()) (stop func() bool)
+}
+
+func (r *resourceStorage) Watch(ctx context.Context, key string, opts storage.ListOptions) (watch.Interface, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := r.afterDestroy(cancel)
+	context.AfterFunc(ctx, func() { stop() })
+	return r.Interface.Watch(ctx, key, opts)
 }

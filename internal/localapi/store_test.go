@@ -11,11 +11,14 @@ import (
 	"strings"
 	"testing"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
 // serveChild runs a server in a process of its own and waits until it is
@@ -92,7 +95,7 @@ func TestStoreErrors(t *testing.T) {
 	made := t.TempDir() // a store with something in it
 	cmd, client := serveChild(t, made)
 	t.Run("in use", func(t *testing.T) {
-		checkRun(t, made, ErrStoreLocked, "holdfast down")
+		checkRun(t, made, etcdstore.ErrLocked, "holdfast down")
 	})
 	for i := range 20 {
 		c := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("c%d", i)}, Data: map[string]string{"k": strings.Repeat("x", 20_000)}}
@@ -114,36 +117,36 @@ func TestStoreErrors(t *testing.T) {
 		want   error
 		says   string
 	}{
-		{"newer", func(t *testing.T, dir string) { write(t, dir, "format", "2\n") }, ErrNewerStore, "install the newer Holdfast again"},
-		{"no version", func(t *testing.T, dir string) { write(t, dir, "format", "x") }, ErrDamagedStore, "format holds"},
-		{"database garbled", func(t *testing.T, dir string) { write(t, dir, "member/snap/db", garbage) }, ErrDamagedStore, "member/snap/db"},
-		{"database empty", func(t *testing.T, dir string) { write(t, dir, "member/snap/db", "") }, ErrDamagedStore, "member/snap/db"},
+		{"newer", func(t *testing.T, dir string) { write(t, dir, "format", "2\n") }, etcdstore.ErrNewerFormat, "install the newer Holdfast again"},
+		{"no version", func(t *testing.T, dir string) { write(t, dir, "format", "x") }, etcdstore.ErrDamaged, "format holds"},
+		{"database garbled", func(t *testing.T, dir string) { write(t, dir, "member/snap/db", garbage) }, etcdstore.ErrDamaged, "member/snap/db"},
+		{"database empty", func(t *testing.T, dir string) { write(t, dir, "member/snap/db", "") }, etcdstore.ErrDamaged, "member/snap/db"},
 		{"database cut off", func(t *testing.T, dir string) {
 			if err := os.Truncate(filepath.Join(dir, "member/snap/db"), 200_000); err != nil {
 				t.Fatal(err)
 			}
-		}, ErrDamagedStore, "is cut off: it has 200000 of "},
+		}, etcdstore.ErrDamaged, "is cut off: it has 200000 of "},
 		{"pages of the database garbled", func(t *testing.T, dir string) {
 			overwrite(t, filepath.Join(dir, "member/snap/db"), 8192, strings.Repeat("garbage ", 20_000))
-		}, ErrDamagedStore, "member/snap/db"},
-		{"database gone", func(t *testing.T, dir string) { remove(t, dir, "member/snap/db") }, ErrDamagedStore, "member/snap/db is missing"},
+		}, etcdstore.ErrDamaged, "member/snap/db"},
+		{"database gone", func(t *testing.T, dir string) { remove(t, dir, "member/snap/db") }, etcdstore.ErrDamaged, "member/snap/db is missing"},
 		{"database a folder", func(t *testing.T, dir string) {
 			remove(t, dir, "member/snap/db")
 			if err := os.Mkdir(filepath.Join(dir, "member/snap/db"), 0o700); err != nil {
 				t.Fatal(err)
 			}
-		}, ErrDamagedStore, "member/snap/db"},
-		{"log garbled", func(t *testing.T, dir string) { write(t, dir, firstLog(t, dir), garbage) }, ErrDamagedStore, "member/wal"},
+		}, etcdstore.ErrDamaged, "member/snap/db"},
+		{"log garbled", func(t *testing.T, dir string) { write(t, dir, firstLog(t, dir), garbage) }, etcdstore.ErrDamaged, "member/wal"},
 		{"record of the log garbled", func(t *testing.T, dir string) {
 			overwrite(t, filepath.Join(dir, firstLog(t, dir)), 100_000, "garbage")
-		}, ErrDamagedStore, "crc mismatch"},
-		{"log empty", func(t *testing.T, dir string) { write(t, dir, firstLog(t, dir), "") }, ErrDamagedStore, "etcd"},
-		{"log gone", func(t *testing.T, dir string) { remove(t, dir, "member/wal") }, ErrDamagedStore, "member/wal holds no log"},
-		{"all gone but the mark", func(t *testing.T, dir string) { remove(t, dir, "member") }, ErrDamagedStore, "member/snap/db is missing"},
+		}, etcdstore.ErrDamaged, "crc mismatch"},
+		{"log empty", func(t *testing.T, dir string) { write(t, dir, firstLog(t, dir), "") }, etcdstore.ErrDamaged, "etcd"},
+		{"log gone", func(t *testing.T, dir string) { remove(t, dir, "member/wal") }, etcdstore.ErrDamaged, "member/wal holds no log"},
+		{"all gone but the mark", func(t *testing.T, dir string) { remove(t, dir, "member") }, etcdstore.ErrDamaged, "member/snap/db is missing"},
 		{"the log of another time", func(t *testing.T, dir string) {
 			remove(t, dir, firstLog(t, dir))
 			write(t, dir, "member/wal/0000000000000001-0000000000000fff.wal", "")
-		}, ErrDamagedStore, "the log in "},
+		}, etcdstore.ErrDamaged, "the log in "},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -152,7 +155,7 @@ func TestStoreErrors(t *testing.T) {
 			}
 			tc.damage(t, filepath.Join(dir, "etcd"))
 			checkRun(t, dir, tc.want, tc.says)
-			if errors.Is(tc.want, ErrDamagedStore) {
+			if errors.Is(tc.want, etcdstore.ErrDamaged) {
 				checkRun(t, dir, tc.want, "holdfast restore")
 			}
 		})
@@ -246,5 +249,28 @@ func TestConfigErrors(t *testing.T) {
 				t.Errorf("got %v, want %q", err, tc.want)
 			}
 		})
+	}
+}
+
+func testEventsExpire(t *testing.T, s *Server) {
+	client := clientFor(t, s.AdminConfig())
+	event := &corev1.Event{
+		ObjectMeta:     metav1.ObjectMeta{Name: "expires", Namespace: "default"},
+		InvolvedObject: corev1.ObjectReference{Namespace: "default"},
+	}
+	if _, err := client.CoreV1().Events("default").Create(t.Context(), event, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	store := s.store.Load().Client()
+	got, err := store.Get(t.Context(), etcdstore.KeyPrefix+"/events/default/expires")
+	if err != nil || len(got.Kvs) != 1 {
+		t.Fatal(got, err)
+	}
+	lease, err := store.TimeToLive(t.Context(), clientv3.LeaseID(got.Kvs[0].Lease))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if least, most := int64(eventTTL.Seconds()), int64(eventTTL.Seconds())+120; lease.GrantedTTL < least || lease.GrantedTTL > most {
+		t.Errorf("an event lives %d s, want %d", lease.GrantedTTL, least)
 	}
 }

@@ -9,6 +9,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/kubernetes"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
 // usage tracks which resources have objects, so that controllers and informers
@@ -39,8 +41,8 @@ func (u *usage) track(store kubernetes.Interface, resource schema.GroupResource,
 	return trackedStore{store, func() { u.markUsed(resource) }}
 }
 
-// InUse reports whether the resource has had an object since the server started.
-func (u *usage) InUse(ctx context.Context, resource schema.GroupResource) (bool, error) {
+// inUse reports whether the resource has had an object since the server started.
+func (u *usage) inUse(ctx context.Context, resource schema.GroupResource) (bool, error) {
 	u.mu.Lock()
 	used, known := u.used[resource]
 	prefix, ok := u.prefixes[resource]
@@ -49,7 +51,7 @@ func (u *usage) InUse(ctx context.Context, resource schema.GroupResource) (bool,
 		return used, nil
 	}
 	if !ok { // a custom resource, whose storage is created by the first request
-		prefix = path.Join(storePrefix, resource.Group, resource.Resource)
+		prefix = path.Join(etcdstore.KeyPrefix, resource.Group, resource.Resource)
 	}
 	found, err := u.store.Get(ctx, prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(1), clientv3.WithSerializable())
 	if err != nil {
@@ -61,8 +63,8 @@ func (u *usage) InUse(ctx context.Context, resource schema.GroupResource) (bool,
 	return u.used[resource], nil
 }
 
-// Changed returns a channel that is closed when another resource comes into use.
-func (u *usage) Changed() <-chan struct{} {
+// nextChange returns a channel that is closed when another resource comes into use.
+func (u *usage) nextChange() <-chan struct{} {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.changed

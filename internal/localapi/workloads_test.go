@@ -53,7 +53,7 @@ func apply(t *testing.T, s *Server, namespace, document string) *unstructured.Un
 // podTemplate returns the selector and template of a workload, in YAML flow style.
 func podTemplate(app, image string) string {
 	return fmt.Sprintf(`selector: {matchLabels: {app: %[1]s}}, template: {metadata: {labels: {app: %[1]s}}, `+
-		`spec: {terminationGracePeriodSeconds: 0, containers: [{name: c, image: %[2]q}]}}`, app, image)
+		`spec: {nodeSelector: {kubernetes.io/hostname: node1}, terminationGracePeriodSeconds: 0, containers: [{name: c, image: %[2]q}]}}`, app, image)
 }
 
 // waitForPods waits until exactly n pods match the selector and all are bound.

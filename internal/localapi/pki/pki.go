@@ -144,6 +144,9 @@ func (a *Authority) CertPEM() []byte { return a.pem }
 // CertFile returns where the authority's certificate is.
 func (a *Authority) CertFile() string { return a.path("ca.crt") }
 
+// KeyFile returns the path of the CA's private key.
+func (a *Authority) KeyFile() string { return a.path("ca.key") }
+
 // TokenKey returns the key that signs service account tokens, and makes it
 // where there is none. A new key would log every pod out, so a damaged one is
 // an error.

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/localapi"
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -45,7 +45,7 @@ func Create(ctx context.Context, in *instance.Instance, file string, step func(s
 	if err := errors.Join(copyStore(ctx, in, snapshot), snapshot.Close()); err != nil {
 		return nil, err
 	}
-	if err := localapi.CheckSnapshot(snapshot.Name()); err != nil {
+	if err := etcdstore.CheckSnapshot(snapshot.Name()); err != nil {
 		return nil, err
 	}
 	step("reading manifests, certificates and settings")
@@ -70,7 +70,7 @@ func Create(ctx context.Context, in *instance.Instance, file string, step func(s
 	notes = append(notes, last.DataNotes(in)...)
 	step("writing " + file)
 	return notes, Write(file, Index{
-		Created: time.Now().UTC().Truncate(time.Second), Holdfast: version.Version, StoreFormat: localapi.StoreFormat,
+		Created: time.Now().UTC().Truncate(time.Second), Holdfast: version.Version, StoreFormat: etcdstore.Format,
 		Node: last.NodeName, ID: in.ID, RootDir: in.Root, ManifestDir: manifests,
 	}, files)
 }
@@ -88,7 +88,7 @@ func copyStore(ctx context.Context, in *instance.Instance, w io.Writer) error {
 	}
 	err = Finish(in.Root)
 	if err == nil {
-		err = localapi.SnapshotStore(ctx, in.Path("etcd"), slog.New(slog.DiscardHandler), w)
+		err = etcdstore.SnapshotDir(ctx, in.Path("etcd"), slog.New(slog.DiscardHandler), w)
 	}
 	return errors.Join(err, release())
 }

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/localapi"
+	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
 )
@@ -49,9 +49,9 @@ func Restore(ctx context.Context, r RestoreConfig) (done Restored, err error) {
 		return done, err
 	}
 	r.Progress("reading " + r.File)
-	if done.Index, err = Extract(r.File, stage.Path()); err == nil && done.Index.StoreFormat > localapi.StoreFormat {
+	if done.Index, err = Extract(r.File, stage.Path()); err == nil && done.Index.StoreFormat > etcdstore.Format {
 		err = fmt.Errorf("%w: format %d, this binary reads up to %d: restore it with that version, %s",
-			localapi.ErrNewerStore, done.Index.StoreFormat, localapi.StoreFormat, done.Index.Holdfast)
+			etcdstore.ErrNewerFormat, done.Index.StoreFormat, etcdstore.Format, done.Index.Holdfast)
 	}
 	if err == nil {
 		done.ID, err = chooseIdentity(stage, root, r.NewIdentity)
@@ -164,7 +164,7 @@ func relocate(stage *Stage, root string) error {
 // buildStore converts the staged snapshot into an etcd data directory.
 func buildStore(ctx context.Context, stage *Stage) error {
 	snapshot := stage.Path(backupStore)
-	if err := localapi.BuildStore(ctx, stage.Path("etcd"), snapshot, time.Now(), slog.New(slog.DiscardHandler)); err != nil {
+	if err := etcdstore.Restore(ctx, stage.Path("etcd"), snapshot, time.Now(), slog.New(slog.DiscardHandler)); err != nil {
 		return err
 	}
 	return os.Remove(snapshot)

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apiresource "k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/component-helpers/resource"
 	schedulinghelpers "k8s.io/component-helpers/scheduling/corev1"
@@ -63,13 +64,42 @@ func taints(pod *corev1.Pod, node *corev1.Node) []string {
 			return []string{reasonUnschedulable}
 		}
 	}
-	taint, found := schedulinghelpers.FindMatchingUntoleratedTaint(logger, node.Spec.Taints, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
+	all := node.Spec.Taints
+	if metav1.GetControllerOfNoCopy(pod) != nil {
+		all = slices.Concat(all, conditionTaints(node))
+	}
+	taint, found := schedulinghelpers.FindMatchingUntoleratedTaint(logger, all, pod.Spec.Tolerations, func(t *corev1.Taint) bool {
 		return t.Effect == corev1.TaintEffectNoSchedule || t.Effect == corev1.TaintEffectNoExecute
 	}, false)
 	if found {
 		return []string{fmt.Sprintf("node(s) had untolerated taint(s) {%s: %s}", taint.Key, taint.Value)}
 	}
 	return nil
+}
+
+var pressureTaints = map[corev1.NodeConditionType]string{
+	corev1.NodeMemoryPressure: corev1.TaintNodeMemoryPressure,
+	corev1.NodeDiskPressure:   corev1.TaintNodeDiskPressure,
+	corev1.NodePIDPressure:    corev1.TaintNodePIDPressure,
+}
+
+// conditionTaints returns the taints that a cluster's node lifecycle controller
+// derives from the node's conditions. They apply only to pods that have a
+// controller, which would replace each pod that the kubelet rejects, without end.
+// A bare pod is bound, and fails at once with the kubelet's reason.
+func conditionTaints(node *corev1.Node) []corev1.Taint {
+	var derived []corev1.Taint
+	for _, c := range node.Status.Conditions {
+		key := pressureTaints[c.Type]
+		active := c.Status == corev1.ConditionTrue
+		if c.Type == corev1.NodeReady {
+			key, active = corev1.TaintNodeNotReady, !active
+		}
+		if key != "" && active {
+			derived = append(derived, corev1.Taint{Key: key, Effect: corev1.TaintEffectNoSchedule})
+		}
+	}
+	return derived
 }
 
 // resources compares what the pod asks for with what the others leave.

@@ -151,3 +151,38 @@ func TestFit(t *testing.T) {
 		})
 	}
 }
+
+// The pods of a controller wait while the kubelet would reject them.
+func TestNodeConditions(t *testing.T) {
+	controlled := func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{{Controller: new(true)}} }
+	tolerant := func(p *corev1.Pod) {
+		controlled(p)
+		p.Spec.Tolerations = []corev1.Toleration{{Key: corev1.TaintNodeDiskPressure, Operator: corev1.TolerationOpExists}}
+	}
+	for _, tc := range []struct {
+		name      string
+		condition corev1.NodeConditionType
+		status    corev1.ConditionStatus
+		pod       func(*corev1.Pod)
+		want      []string
+	}{
+		{"ready", corev1.NodeReady, corev1.ConditionTrue, controlled, nil},
+		{"no pressure", corev1.NodeMemoryPressure, corev1.ConditionFalse, controlled, nil},
+		{"shutting down", corev1.NodeReady, corev1.ConditionFalse, controlled, []string{"node(s) had untolerated taint(s) {node.kubernetes.io/not-ready: }"}},
+		{"disk pressure", corev1.NodeDiskPressure, corev1.ConditionTrue, controlled, []string{"node(s) had untolerated taint(s) {node.kubernetes.io/disk-pressure: }"}},
+		{"tolerated", corev1.NodeDiskPressure, corev1.ConditionTrue, tolerant, nil},
+		{"bare pod", corev1.NodeDiskPressure, corev1.ConditionTrue, nil, nil},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			node := testNode(func(n *corev1.Node) {
+				n.Status.Conditions = []corev1.NodeCondition{{Type: tc.condition, Status: tc.status}}
+			})
+			if diff := cmp.Diff(tc.want, taints(testPod("p", tc.pod), node)); diff != "" {
+				t.Error("-want +got\n" + diff)
+			}
+			if tc.want != nil && !matters(node, testNode(nil)) {
+				t.Error("the end of the condition triggers no reconciliation")
+			}
+		})
+	}
+}

@@ -2,6 +2,7 @@ package binder
 
 import (
 	"maps"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -14,12 +15,14 @@ func matters(before, after any) bool {
 		before := before.(*corev1.Pod)
 		return after.Spec.NodeName == "" && before.ResourceVersion != after.ResourceVersion ||
 			terminal(before) != terminal(after) ||
+			(before.DeletionTimestamp == nil) != (after.DeletionTimestamp == nil) ||
 			!equality.Semantic.DeepEqual(before.Spec, after.Spec) ||
 			!maps.Equal(before.Labels, after.Labels)
 	case *corev1.Node:
 		before := before.(*corev1.Node)
 		return !equality.Semantic.DeepEqual(before.Spec, after.Spec) ||
 			!equality.Semantic.DeepEqual(before.Status.Allocatable, after.Status.Allocatable) ||
+			!slices.Equal(conditionTaints(before), conditionTaints(after)) ||
 			!maps.Equal(before.Labels, after.Labels)
 	case *corev1.Namespace:
 		return !maps.Equal(before.(*corev1.Namespace).Labels, after.Labels)

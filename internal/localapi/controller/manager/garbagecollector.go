@@ -9,7 +9,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/informers"
-	"k8s.io/controller-manager/pkg/informerfactory"
 	"k8s.io/kubernetes/pkg/controller/garbagecollector"
 )
 
@@ -24,7 +23,7 @@ const (
 // resource without objects has neither owners nor dependents.
 func (m *Manager) garbageCollector(ctx context.Context, _ informers.SharedInformerFactory) (runFunc, error) {
 	gc, err := garbagecollector.NewGarbageCollector(ctx, m.cfg.Client, m.metadata, m.cfg.Mapper,
-		garbagecollector.DefaultIgnoredResources(), serverInformers{m.anyInformers, m.cfg.InformersStop}, m.ready)
+		garbagecollector.DefaultIgnoredResources(), m.anyInformers, m.ready)
 	if err != nil {
 		return nil, err
 	}
@@ -93,13 +92,3 @@ type preferredResources struct {
 func (p preferredResources) ServerPreferredResources() ([]*metav1.APIResourceList, error) {
 	return p.list()
 }
-
-// serverInformers starts informers for the lifetime of the API server, which
-// shares them, rather than that of the calling controller.
-type serverInformers struct {
-	informerfactory.InformerFactory
-
-	stop <-chan struct{}
-}
-
-func (s serverInformers) Start(<-chan struct{}) { s.InformerFactory.Start(s.stop) }

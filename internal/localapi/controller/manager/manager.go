@@ -12,6 +12,7 @@ package manager
 
 import (
 	"context"
+	"crypto/ecdsa"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -29,6 +30,7 @@ import (
 	"k8s.io/controller-manager/pkg/informerfactory"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/kubernetesservice"
+	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
 // discoveryPeriod is how often controllers check for added and removed API
@@ -51,10 +53,9 @@ type Config struct {
 	// Client and REST have full permissions.
 	Client kubernetes.Interface
 	REST   *rest.Config
-	// Informers is shared with the API server. Informers that the manager adds
-	// run until InformersStop is closed.
-	Informers     informers.SharedInformerFactory
-	InformersStop <-chan struct{}
+	// Informers is shared with the API server. The manager starts the informers
+	// that it adds.
+	Informers informers.SharedInformerFactory
 	// Mapper is reset periodically, so that it learns of custom resources.
 	Mapper meta.ResettableRESTMapper
 	// Served reports whether the API serves a built-in resource.
@@ -62,8 +63,10 @@ type Config struct {
 	Usage  Usage
 	// Node is the name of the only node.
 	Node string
-	// RootCA is the PEM certificate that pods use to verify the API server.
-	RootCA []byte
+	// CA is published to pods and signs approved certificate requests.
+	CA *pki.Authority
+	// TokenKey signs service account tokens.
+	TokenKey *ecdsa.PrivateKey
 	// APIService describes the Service "kubernetes".
 	APIService kubernetesservice.Endpoint
 	Log        *slog.Logger
@@ -112,7 +115,7 @@ func (m *Manager) Ready() <-chan struct{} { return m.ready }
 func (m *Manager) Run(ctx context.Context) error {
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		pending := slices.Concat(m.coreControllers(), m.volumeControllers(), m.serviceControllers(), m.workloadControllers())
+		pending := slices.Concat(m.coreControllers(), m.authControllers(), m.volumeControllers(), m.serviceControllers(), m.workloadControllers())
 		setReady := sync.OnceFunc(func() { close(m.ready) })
 		for {
 			changed := m.cfg.Usage.Changed()
@@ -153,7 +156,7 @@ func (m *Manager) startTriggered(ctx context.Context, group *errgroup.Group, des
 		if err != nil {
 			return nil, fmt.Errorf("create controller %s: %w", d.name, err)
 		}
-		m.anyInformers.Start(m.cfg.InformersStop)
+		m.anyInformers.Start(ctx.Done())
 		group.Go(func() error {
 			err := run(ctx)
 			if ctx.Err() != nil {

@@ -1,13 +1,15 @@
-// Package podgc deletes pods that nobody else will: the oldest of those that
-// ended, when there are too many, and those of nodes that are no more, as
-// after a change of the node's name.
+// Package podgc deletes the pods that no other component deletes:
 //
-// It reads pods and nodes from informers that its caller starts, and deletes
-// pods through the API. Its rules are those of the upstream pod garbage
-// collector, which is not used because it brings in the whole upstream
-// kubelet.
+//   - the oldest terminated pods, when there are too many
+//   - terminated pods of a ReplicaSet or ReplicationController, which has
+//     replaced them, beyond the newest few
+//   - pods bound to a node that does not exist, as after the node was renamed
+//   - deleted pods that were never bound, whose finalizer waits for a final phase
 //
-// All of it is done by one goroutine, that of Run.
+// Except for the second, these are the rules of upstream's pod garbage collector,
+// which is not used because it imports the whole upstream kubelet.
+//
+// All work is done by the goroutine of Run.
 package podgc
 
 import (
@@ -31,47 +33,46 @@ import (
 )
 
 const (
-	defaultKeep = 200
-	// period is between two looks. A pod whose node is missing in two looks
-	// running is an orphan: upstream waits 40 s.
+	defaultMaxTerminated = 200
+	// maxReplaced is how many terminated pods of one ReplicaSet are retained, so
+	// that a user can see why they were replaced.
+	maxReplaced = 3
+	// period is the time between two collections. A pod is an orphan if its node is
+	// missing in two consecutive ones; upstream waits 40 s.
 	period = time.Minute
 )
 
-// Config says what to collect.
+// Config configures a Collector.
 type Config struct {
-	// Client deletes. Required.
+	// Client is required.
 	Client kubernetes.Interface
-	// Informers read. New registers what it needs; the caller starts them.
-	// Required.
+	// Informers is started by the caller after New. Required.
 	Informers informers.SharedInformerFactory
-	// Keep is how many pods that ended stay. Default: 200 (upstream's 12,500
-	// is a cluster's number).
-	Keep int
-	// Log gets deletions (info) and failures (warn). Required.
+	// MaxTerminated is how many terminated pods are retained. Default: 200
+	// (upstream's 12,500 is sized for a cluster).
+	MaxTerminated int
+	// Log receives deletions (info) and failures (warn). Required.
 	Log *slog.Logger
 }
 
 // A Collector deletes pods.
 type Collector struct {
-	client kubernetes.Interface
-	keep   int
-	log    *slog.Logger
+	cfg    Config
 	pods   corelisters.PodLister
 	nodes  corelisters.NodeLister
 	synced []cache.InformerSynced
-	// suspects are the pods whose node was missing at the last look.
+	// suspects are the pods whose node was missing in the last collection.
 	suspects map[types.UID]bool
 }
 
-// New makes a Collector and registers its informers.
+// New returns a Collector and registers its informers.
 func New(cfg Config) *Collector {
 	core := cfg.Informers.Core().V1()
-	if cfg.Keep == 0 {
-		cfg.Keep = defaultKeep
+	if cfg.MaxTerminated == 0 {
+		cfg.MaxTerminated = defaultMaxTerminated
 	}
 	return &Collector{
-		client: cfg.Client, keep: cfg.Keep, log: cfg.Log,
-		pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
+		cfg: cfg, pods: core.Pods().Lister(), nodes: core.Nodes().Lister(),
 		synced: []cache.InformerSynced{core.Pods().Informer().HasSynced, core.Nodes().Informer().HasSynced},
 	}
 }
@@ -84,8 +85,8 @@ func (c *Collector) Run(ctx context.Context) error {
 	tick := time.NewTicker(period)
 	defer tick.Stop()
 	for {
-		if err := c.look(ctx); err != nil && ctx.Err() == nil {
-			c.log.Warn("collect pods: will try again", "err", err)
+		if err := c.collect(ctx); err != nil && ctx.Err() == nil {
+			c.cfg.Log.Warn("pod garbage collection failed; will retry", "err", err)
 		}
 		select {
 		case <-tick.C:
@@ -95,7 +96,7 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 }
 
-func (c *Collector) look(ctx context.Context) error {
+func (c *Collector) collect(ctx context.Context) error {
 	pods, err := c.pods.List(labels.Everything())
 	if err != nil {
 		return fmt.Errorf("list pods: %w", err)
@@ -104,71 +105,121 @@ func (c *Collector) look(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list nodes: %w", err)
 	}
-	missing := withoutNode(pods, nodes)
 	var errs []error
 	suspects := map[types.UID]bool{}
-	for _, pod := range missing {
+	for _, pod := range withoutNode(pods, nodes) {
 		suspects[pod.UID] = true
 		if c.suspects[pod.UID] {
-			errs = append(errs, c.delete(ctx, pod, "its node is gone"))
+			errs = append(errs, c.delete(ctx, pod, "its node does not exist"))
 		}
 	}
 	c.suspects = suspects
-	for _, pod := range surplus(pods, c.keep) {
-		errs = append(errs, c.delete(ctx, pod, "it ended, and newer ones did"))
+	for _, pod := range pods {
+		if pod.DeletionTimestamp != nil && pod.Spec.NodeName == "" && !terminated(pod) {
+			errs = append(errs, c.delete(ctx, pod, "it was deleted before it was scheduled"))
+		}
+	}
+	obsolete := replaced(pods, maxReplaced)
+	for _, pod := range obsolete {
+		errs = append(errs, c.delete(ctx, pod, "it terminated and was replaced"))
+	}
+	pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return slices.Contains(obsolete, p) })
+	for _, pod := range surplus(pods, c.cfg.MaxTerminated) {
+		errs = append(errs, c.delete(ctx, pod, "there are too many terminated pods"))
 	}
 	return errors.Join(errs...)
 }
 
-// withoutNode are the pods bound to a node that is not there.
+// withoutNode returns the pods that are bound to a node that does not exist.
 func withoutNode(pods []*corev1.Pod, nodes []*corev1.Node) []*corev1.Pod {
-	there := map[string]bool{"": true}
+	exists := map[string]bool{"": true}
 	for _, n := range nodes {
-		there[n.Name] = true
+		exists[n.Name] = true
 	}
-	return slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return there[p.Spec.NodeName] })
+	return slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return exists[p.Spec.NodeName] })
 }
 
-// surplus are the pods to delete of those that ended, so that keep stay: the
-// evicted first, then the oldest.
-func surplus(pods []*corev1.Pod, keep int) []*corev1.Pod {
-	ended := slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool {
-		return p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed || p.DeletionTimestamp != nil
+// replaced returns, for each ReplicaSet and ReplicationController, its terminated
+// pods except the newest keep. These controllers leave one pod behind for every
+// eviction and shutdown. The others delete their pods, or report them as a Job does.
+func replaced(pods []*corev1.Pod, keep int) []*corev1.Pod {
+	candidates := slices.DeleteFunc(collectable(pods), func(p *corev1.Pod) bool {
+		owner := metav1.GetControllerOfNoCopy(p)
+		return owner == nil || owner.Kind != "ReplicaSet" && owner.Kind != "ReplicationController"
 	})
-	if len(ended) <= keep {
+	slices.SortFunc(candidates, func(p, q *corev1.Pod) int { return compareAge(q, p) })
+	var obsolete []*corev1.Pod
+	seen := map[types.UID]int{}
+	for _, pod := range candidates {
+		owner := metav1.GetControllerOfNoCopy(pod).UID
+		if seen[owner]++; seen[owner] > keep {
+			obsolete = append(obsolete, pod)
+		}
+	}
+	return obsolete
+}
+
+// surplus returns the terminated pods to delete so that keep remain: evicted pods
+// first, then the oldest.
+func surplus(pods []*corev1.Pod, keep int) []*corev1.Pod {
+	candidates := collectable(pods)
+	if len(candidates) <= keep {
 		return nil
 	}
-	slices.SortFunc(ended, func(p, q *corev1.Pod) int {
-		if pe, qe := evicted(p), evicted(q); pe != qe {
-			if pe {
-				return -1
-			}
-			return 1
+	slices.SortFunc(candidates, func(p, q *corev1.Pod) int {
+		switch {
+		case evicted(p) == evicted(q):
+			return compareAge(p, q)
+		case evicted(p):
+			return -1
 		}
-		if t := p.CreationTimestamp.Compare(q.CreationTimestamp.Time); t != 0 {
-			return t
-		}
-		return strings.Compare(p.Namespace+"/"+p.Name, q.Namespace+"/"+q.Name)
+		return 1
 	})
-	return ended[:len(ended)-keep]
+	return candidates[:len(candidates)-keep]
+}
+
+// collectable returns the terminated pods that are not being deleted.
+func collectable(pods []*corev1.Pod) []*corev1.Pod {
+	return slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return !terminated(p) || p.DeletionTimestamp != nil })
+}
+
+// compareAge orders older pods first.
+func compareAge(p, q *corev1.Pod) int {
+	if order := p.CreationTimestamp.Compare(q.CreationTimestamp.Time); order != 0 {
+		return order
+	}
+	return strings.Compare(p.Namespace+"/"+p.Name, q.Namespace+"/"+q.Name)
+}
+
+func terminated(p *corev1.Pod) bool {
+	return p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
 }
 
 func evicted(p *corev1.Pod) bool {
 	return p.Status.Phase == corev1.PodFailed && p.Status.Reason == "Evicted"
 }
 
-// delete removes a pod at once: there is nothing to stop.
+// delete removes a pod without a grace period, since nothing of it runs. A pod
+// that has no final phase is marked as failed first: no kubelet will do that, and
+// a Job may wait for it before it creates a replacement.
 func (c *Collector) delete(ctx context.Context, pod *corev1.Pod, why string) error {
-	name := pod.Namespace + "/" + pod.Name
-	err := c.client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
-		GracePeriodSeconds: new(int64), Preconditions: metav1.NewUIDPreconditions(string(pod.UID)),
-	})
+	client, name := c.cfg.Client.CoreV1().Pods(pod.Namespace), pod.Namespace+"/"+pod.Name
+	var err error
+	if !terminated(pod) {
+		patch := fmt.Sprintf(`{"metadata": {"uid": %q}, "status": {"phase": %q}}`, pod.UID, corev1.PodFailed)
+		_, err = client.Patch(ctx, pod.Name, types.MergePatchType, []byte(patch), metav1.PatchOptions{}, "status")
+	}
+	if err == nil {
+		err = client.Delete(ctx, pod.Name, metav1.DeleteOptions{
+			GracePeriodSeconds: new(int64), Preconditions: metav1.NewUIDPreconditions(string(pod.UID)),
+		})
+	}
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("delete pod %s: %w", name, err)
 	}
-	c.log.Info("pod deleted", "pod", name, "node", pod.Spec.NodeName, "why", why)
+	c.cfg.Log.Info("pod deleted", "pod", name, "node", pod.Spec.NodeName, "why", why)
 	return nil
 }

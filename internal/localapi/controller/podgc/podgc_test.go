@@ -117,3 +117,40 @@ func TestDeleteGone(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestReplaced(t *testing.T) {
+	owned := func(kind, owner, name string, age int64, phase corev1.PodPhase) *corev1.Pod {
+		pod := testPod(name, age, phase)
+		pod.OwnerReferences = []metav1.OwnerReference{{Kind: kind, UID: types.UID(owner), Controller: new(true)}}
+		return pod
+	}
+	pods := []*corev1.Pod{
+		owned("ReplicaSet", "a", "a-oldest", 3, corev1.PodFailed), owned("ReplicaSet", "a", "a-newest", 1, corev1.PodFailed),
+		owned("ReplicaSet", "a", "a-shut-down", 2, corev1.PodSucceeded), owned("ReplicaSet", "a", "a-running", 9, corev1.PodRunning),
+		owned("ReplicaSet", "b", "b-only", 9, corev1.PodFailed),
+		owned("Job", "j", "j-1", 1, corev1.PodFailed), owned("Job", "j", "j-2", 2, corev1.PodFailed),
+		testPod("bare-1", 1, corev1.PodFailed), testPod("bare-2", 2, corev1.PodFailed),
+	}
+	if diff := cmp.Diff([]string{"a-shut-down", "a-oldest"}, names(replaced(pods, 1))); diff != "" {
+		t.Error("-want +got\n" + diff)
+	}
+}
+
+// A pod that was deleted before it was bound gets a final phase.
+func TestUnscheduledTerminating(t *testing.T) {
+	pod := testPod("unbound", 1, corev1.PodPending)
+	pod.Spec.NodeName, pod.DeletionTimestamp = "", &metav1.Time{}
+	client := fake.NewClientset(pod)
+	f := informers.NewSharedInformerFactory(client, 0)
+	c := New(Config{Client: client, Informers: f, Log: slog.New(slog.DiscardHandler)})
+	if err := errors.Join(f.Core().V1().Pods().Informer().GetStore().Add(pod), c.collect(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, action := range client.Actions() {
+		got = append(got, action.GetVerb()+"/"+action.GetSubresource())
+	}
+	if diff := cmp.Diff([]string{"patch/status", "delete/"}, got); diff != "" {
+		t.Error("-want +got\n" + diff)
+	}
+}

@@ -1,4 +1,4 @@
-package localapi
+package etcdstore
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package localapi
+package etcdstore
 
 import (
 	"bytes"
@@ -26,8 +26,8 @@ const (
 	startRoom = 3*logSegment + 16<<20
 )
 
-// ErrDamagedStore is returned when the store's files cannot be read.
-var ErrDamagedStore = errors.New("the store is damaged")
+// ErrDamaged is returned when the store's files cannot be read.
+var ErrDamaged = errors.New("the store is damaged")
 
 // ErrDiskFull is returned when the store's disk has no room for it.
 var ErrDiskFull = errors.New("the disk is full")
@@ -35,7 +35,7 @@ var ErrDiskFull = errors.New("the disk is full")
 // checkRoom says whether the disk has room for the store in dir to start: more
 // for a new one, which takes its files first.
 func checkRoom(dir string) error {
-	least := uint64(roomToChange)
+	least := uint64(minFreeToUpdate)
 	if _, err := os.Stat(formatFile(dir)); errors.Is(err, fs.ErrNotExist) {
 		least = startRoom
 	}
@@ -142,7 +142,7 @@ func damaged(dir string, err error) error {
 	}
 	return fmt.Errorf(`%w: open %s: %w (put back a backup with "holdfast restore FILE", or start with an empty store after "holdfast restore --empty": `+
 		"pods from the manifest folder come back by themselves, objects made through the API do not)",
-		ErrDamagedStore, dir, err)
+		ErrDamaged, dir, err)
 }
 
 // broken says why a store that ran cannot go on.

@@ -1,7 +1,9 @@
-package localapi
+package etcdstore
 
 import (
 	"fmt"
+	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -9,20 +11,20 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/kubernetes"
 	"golang.org/x/sys/unix"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
+var testLog = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+
 // startStore runs a store alone until the test ends.
-func startStore(t *testing.T, quota int64) *etcd {
+func startStore(t *testing.T, quota int64) *Store {
 	t.Helper()
 	dir := t.TempDir()
-	e, err := startEtcd(t.Context(), storeConfig{dir: dir, runDir: filepath.Join(dir, "run"), quota: quota, log: testLog})
+	s, err := startEtcd(t.Context(), Config{Dir: dir, RunDir: filepath.Join(dir, "run"), quota: quota, Log: testLog})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(e.stop)
-	return e
+	t.Cleanup(s.stop)
+	return s
 }
 
 // putMany writes count values of size bytes, each under a key of its own.
@@ -40,9 +42,9 @@ func putMany(t *testing.T, client *clientv3.Client, prefix string, count, size i
 // At its quota etcd takes nothing more until somebody says so. Here what was
 // deleted is given back and it goes on by itself.
 func TestQuotaIsLeftAgain(t *testing.T) {
-	e := startStore(t, 48<<20)
-	client := e.client()
-	full := guarded{kubernetes.Client{Client: client}, e.guard}
+	s := startStore(t, 48<<20)
+	client := s.Client()
+	full := guarded{kubernetes.Client{Client: client}, s.guard}
 	put := func(key string, size int) error {
 		_, err := full.OptimisticPut(t.Context(), key, make([]byte, size), 0, kubernetes.PutOptions{})
 		return err
@@ -56,7 +58,7 @@ func TestQuotaIsLeftAgain(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "is full: delete objects") {
 		t.Fatalf("got %v, want what to do", err)
 	}
-	if err := e.tidy(t.Context(), client); err != nil {
+	if err := s.tidy(t.Context(), client); err != nil {
 		t.Fatal(err)
 	}
 	if err := put("/b", 1); err == nil {
@@ -69,7 +71,7 @@ func TestQuotaIsLeftAgain(t *testing.T) {
 	// look finds it.
 	var refused error
 	for range 10 {
-		if err := e.tidy(t.Context(), client); err != nil {
+		if err := s.tidy(t.Context(), client); err != nil {
 			t.Fatal(err)
 		}
 		if refused = put("/b", 1); refused == nil {
@@ -79,18 +81,18 @@ func TestQuotaIsLeftAgain(t *testing.T) {
 	if refused != nil {
 		t.Errorf("there is room again: %v", refused)
 	}
-	if size := e.server.Server.Backend().Size(); size > 1<<20 {
+	if size := s.server.Server.Backend().Size(); size > 1<<20 {
 		t.Errorf("the database has %d bytes, want them given back", size)
 	}
-	if got, want := allocated(t, databaseFile(e.dir)), e.allocated; want == 0 || got < want {
+	if got, want := allocated(t, databaseFile(s.dir)), s.allocated; want == 0 || got < want {
 		t.Errorf("%d of %d bytes of the database have blocks", got, want)
 	}
 }
 
 // Events expire with their lease; the room of the old ones is used for the new.
 func TestEventsAreBounded(t *testing.T) {
-	e := startStore(t, 0)
-	client := e.client()
+	s := startStore(t, 0)
+	client := s.Client()
 	var after []int64
 	for range 3 {
 		lease, err := client.Grant(t.Context(), 3600)
@@ -103,11 +105,11 @@ func TestEventsAreBounded(t *testing.T) {
 		if _, err := client.Revoke(t.Context(), lease.ID); err != nil { // as when it expires
 			t.Fatal(err)
 		}
-		if err := e.forget(t.Context(), client); err != nil { // as the API server does after five minutes
+		if err := s.forget(t.Context(), client); err != nil { // as the API server does after five minutes
 			t.Fatal(err)
 		}
-		e.server.Server.Backend().ForceCommit()
-		after = append(after, e.server.Server.Backend().Size())
+		s.server.Server.Backend().ForceCommit()
+		after = append(after, s.server.Server.Backend().Size())
 	}
 	if after[2] > after[0]+after[0]/4 {
 		t.Errorf("sizes after each round: %d, want no growth", after)
@@ -121,27 +123,4 @@ func allocated(t *testing.T, file string) int64 {
 		t.Fatal(err)
 	}
 	return st.Blocks * 512
-}
-
-func testEventsExpire(t *testing.T, s *Server) {
-	client := clientFor(t, s.AdminConfig())
-	event := &corev1.Event{
-		ObjectMeta:     metav1.ObjectMeta{Name: "expires", Namespace: "default"},
-		InvolvedObject: corev1.ObjectReference{Namespace: "default"},
-	}
-	if _, err := client.CoreV1().Events("default").Create(t.Context(), event, metav1.CreateOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	store := s.store().client()
-	got, err := store.Get(t.Context(), storePrefix+"/events/default/expires")
-	if err != nil || len(got.Kvs) != 1 {
-		t.Fatal(got, err)
-	}
-	lease, err := store.TimeToLive(t.Context(), clientv3.LeaseID(got.Kvs[0].Lease))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if least, most := int64(eventTTL.Seconds()), int64(eventTTL.Seconds())+120; lease.GrantedTTL < least || lease.GrantedTTL > most {
-		t.Errorf("an event lives %d s, want %d", lease.GrantedTTL, least)
-	}
 }

@@ -1,4 +1,4 @@
-package localapi
+package etcdstore
 
 import (
 	"fmt"
@@ -11,17 +11,17 @@ import (
 func TestElectAfterReplay(t *testing.T) {
 	dir, runDir := t.TempDir(), t.TempDir()
 	for round := range 10 {
-		e, err := startEtcd(t.Context(), storeConfig{dir: dir, runDir: runDir, log: testLog, elect: time.Microsecond})
+		s, err := startEtcd(t.Context(), Config{Dir: dir, RunDir: runDir, Log: testLog, elect: time.Microsecond})
 		if err != nil {
 			t.Fatalf("start %d: %v", round, err)
 		}
-		client := e.client()
+		client := s.Client()
 		for i := range 150 / (round + 1) { // below what makes a snapshot
 			if _, err := client.Put(t.Context(), fmt.Sprintf("/key/%d/%d", round, i), "value"); err != nil {
 				t.Fatal(err)
 			}
 		}
 		_ = client.Close() // says only that it was closed
-		e.stop()
+		s.stop()
 	}
 }

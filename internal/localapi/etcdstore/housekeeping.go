@@ -1,4 +1,4 @@
-package localapi
+package etcdstore
 
 import (
 	"context"
@@ -29,28 +29,28 @@ const (
 // keepHouse keeps the store's files small until ctx is done: the API server
 // forgets old history by itself, and the room of that is used again, but only
 // defragmentation gives it back.
-func (e *etcd) keepHouse(ctx context.Context) {
-	client := e.client()
+func (s *Store) keepHouse(ctx context.Context) {
+	client := s.Client()
 	tick := time.NewTicker(houseInterval)
 	defer tick.Stop()
 	told := ""
 	for {
-		message := e.guard.shortage(true)
+		message := s.guard.shortage(true)
 		switch {
 		case message != "" && told == "":
-			e.log.Warn("The store takes nothing new", "reason", message)
+			s.log.Warn("The store takes nothing new", "reason", message)
 		case message == "" && told != "":
-			e.log.Info("The store takes new objects again")
+			s.log.Info("The store takes new objects again")
 		}
 		told = message
-		if err := e.tidy(ctx, client); err != nil && ctx.Err() == nil {
-			e.log.Warn("The store could not be tidied, will retry", "err", err)
+		if err := s.tidy(ctx, client); err != nil && ctx.Err() == nil {
+			s.log.Warn("The store could not be tidied, will retry", "err", err)
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-		case <-e.guard.short:
+		case <-s.guard.short:
 			// One look answers all that is refused meanwhile.
 			if !pause(ctx, time.Second) {
 				return
@@ -72,28 +72,28 @@ func pause(ctx context.Context, d time.Duration) bool {
 }
 
 // tidy does what there is to do now.
-func (e *etcd) tidy(ctx context.Context, client *clientv3.Client) error {
-	backend := e.server.Server.Backend()
-	full := e.guard.overfull.Load()
-	if full || backend.SizeInUse() > e.sizeToCreate() {
-		if err := e.forget(ctx, client); err != nil {
+func (s *Store) tidy(ctx context.Context, client *clientv3.Client) error {
+	backend := s.server.Server.Backend()
+	full := s.guard.overfull.Load()
+	if full || backend.SizeInUse() > s.sizeToCreate() {
+		if err := s.forget(ctx, client); err != nil {
 			return err
 		}
-		if err := e.count(ctx); err != nil {
+		if err := s.count(ctx); err != nil {
 			return err
 		}
 	}
 	gain := backend.Size() - backend.SizeInUse()
-	if (full || gain > backend.Size()/2) && gain > leastGain && freeBytes(e.dir) > uint64(backend.SizeInUse())+roomToChange {
+	if (full || gain > backend.Size()/2) && gain > leastGain && freeBytes(s.dir) > uint64(backend.SizeInUse())+minFreeToUpdate {
 		before := backend.Size()
 		if err := backend.Defrag(); err != nil {
 			return fmt.Errorf("defragment the store: %w", err)
 		}
-		e.log.Info("The store was defragmented", "freed", before-backend.Size())
+		s.log.Info("The store was defragmented", "freed", before-backend.Size())
 	}
-	e.preallocate()
-	if full && backend.Size() < e.sizeToCreate() {
-		return e.reopen(ctx, client)
+	s.preallocate()
+	if full && backend.Size() < s.sizeToCreate() {
+		return s.reopen(ctx, client)
 	}
 	return nil
 }
@@ -101,8 +101,8 @@ func (e *etcd) tidy(ctx context.Context, client *clientv3.Client) error {
 // count makes the size in use that of now. The database counts the pages that a
 // commit frees only at a later one, once nobody reads what was before, and none
 // comes where nothing is written: those here change nothing.
-func (e *etcd) count(ctx context.Context) error {
-	backend := e.server.Server.Backend()
+func (s *Store) count(ctx context.Context) error {
+	backend := s.server.Server.Backend()
 	backend.ForceCommit()
 	for range commitsToCount {
 		tx := backend.BatchTx()
@@ -119,8 +119,8 @@ func (e *etcd) count(ctx context.Context) error {
 
 // forget drops all history, where the API server would keep five minutes of
 // it. Who watches from before begins again with a list.
-func (e *etcd) forget(ctx context.Context, client *clientv3.Client) error {
-	now, err := client.Get(ctx, storePrefix, clientv3.WithCountOnly())
+func (s *Store) forget(ctx context.Context, client *clientv3.Client) error {
+	now, err := client.Get(ctx, KeyPrefix, clientv3.WithCountOnly())
 	if err != nil {
 		return fmt.Errorf("read the store's revision: %w", err)
 	}
@@ -133,13 +133,13 @@ func (e *etcd) forget(ctx context.Context, client *clientv3.Client) error {
 
 // reopen tells etcd, which takes no writes from the moment that its quota was
 // used up, that there is room again.
-func (e *etcd) reopen(ctx context.Context, client *clientv3.Client) error {
-	member := uint64(e.server.Server.MemberID())
+func (s *Store) reopen(ctx context.Context, client *clientv3.Client) error {
+	member := uint64(s.server.Server.MemberID())
 	_, err := client.AlarmDisarm(ctx, &clientv3.AlarmMember{MemberID: member, Alarm: pb.AlarmType_NOSPACE})
 	if err != nil {
 		return fmt.Errorf("let the store take writes again: %w", err)
 	}
-	e.guard.overfull.Store(false)
+	s.guard.overfull.Store(false)
 	return nil
 }
 
@@ -147,17 +147,17 @@ func (e *etcd) reopen(ctx context.Context, client *clientv3.Client) error {
 // pieces that are holes at first; a write into one fails on a full disk, and
 // etcd does not survive that. Where the filesystem cannot, or has no room now,
 // the guard is all there is.
-func (e *etcd) preallocate() {
-	f, err := os.OpenFile(databaseFile(e.dir), os.O_RDWR, 0)
+func (s *Store) preallocate() {
+	f, err := os.OpenFile(databaseFile(s.dir), os.O_RDWR, 0)
 	if err != nil {
 		return
 	}
 	defer f.Close()
 	info, err := f.Stat()
-	if err != nil || info.Size() == e.allocated {
+	if err != nil || info.Size() == s.allocated {
 		return
 	}
 	if unix.Fallocate(int(f.Fd()), 0, 0, info.Size()) == nil {
-		e.allocated = info.Size()
+		s.allocated = info.Size()
 	}
 }

@@ -1,4 +1,4 @@
-package localapi
+package etcdstore
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"errors"
 	"expvar"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/url"
 	"os"
@@ -48,7 +49,7 @@ const (
 )
 
 // etcd is the embedded store: one member that serves on a unix socket.
-type etcd struct {
+type Store struct {
 	server *embed.Etcd
 	dir    string
 	socket string
@@ -56,6 +57,7 @@ type etcd struct {
 	log    *slog.Logger
 	death  *death
 	guard  *guard
+	lock   io.Closer // of dir; nil unless opened by Open
 
 	allocated int64 // length of the database that has its blocks; keepHouse alone
 }
@@ -63,52 +65,52 @@ type etcd struct {
 // setLogSegment is once for the process: it is a variable of etcd's.
 var setLogSegment = sync.OnceFunc(func() { wal.SegmentSizeBytes = logSegment })
 
-// storeConfig says where a store is.
-type storeConfig struct {
-	dir    string // of its files; exists
-	runDir string // of its socket; made, mode 0700
+// Config says where a store is.
+type Config struct {
+	Dir    string // of its files; exists
+	RunDir string // of its socket; made, mode 0700
 	quota  int64  // bytes that its database may grow to; default: storeQuota
-	log    *slog.Logger
+	Log    *slog.Logger
 	elect  time.Duration // how often a start asks to be the leader; default: electInterval
 }
 
 // startEtcd starts a store and waits until it takes writes. A write that it
 // acknowledged was synced to disk.
-func startEtcd(ctx context.Context, cfg storeConfig) (*etcd, error) {
+func startEtcd(ctx context.Context, cfg Config) (*Store, error) {
 	setLogSegment()
 	cfg.quota = cmp.Or(cfg.quota, storeQuota)
-	if err := os.MkdirAll(cfg.runDir, 0o700); err != nil {
+	if err := os.MkdirAll(cfg.RunDir, 0o700); err != nil {
 		return nil, fmt.Errorf("make the folder of the store's socket: %w", err)
 	}
-	socket := filepath.Join(cfg.runDir, "etcd.sock")
+	socket := filepath.Join(cfg.RunDir, "etcd.sock")
 	if len(socket) > maxSocketPath {
 		return nil, fmt.Errorf("the path of the store's socket, %s, is longer than %d bytes: choose a shorter run folder", socket, maxSocketPath)
 	}
-	if err := checkRoom(cfg.dir); err != nil {
+	if err := checkRoom(cfg.Dir); err != nil {
 		return nil, err
 	}
-	if err := checkFiles(cfg.dir); err != nil {
-		return nil, damaged(cfg.dir, err)
+	if err := checkFiles(cfg.Dir); err != nil {
+		return nil, damaged(cfg.Dir, err)
 	}
 	death := newDeath()
-	server, err := launch(etcdConfig(cfg, socket, zapLogger(cfg.log, death)), death)
+	server, err := launch(etcdConfig(cfg, socket, zapLogger(cfg.Log, death)), death)
 	if err != nil {
-		return nil, damaged(cfg.dir, err)
+		return nil, damaged(cfg.Dir, err)
 	}
-	e := &etcd{server: server, dir: cfg.dir, socket: socket, log: cfg.log, quota: cfg.quota, death: death}
-	if err := e.elect(ctx, cmp.Or(cfg.elect, electInterval)); err != nil {
-		e.stop()
+	s := &Store{server: server, dir: cfg.Dir, socket: socket, log: cfg.Log, quota: cfg.quota, death: death}
+	if err := s.elect(ctx, cmp.Or(cfg.elect, electInterval)); err != nil {
+		s.stop()
 		return nil, err
 	}
 	if err := os.Chmod(socket, 0o600); err != nil {
-		e.stop()
+		s.stop()
 		return nil, fmt.Errorf("protect the store's socket: %w", err)
 	}
 	// Until then the database does not know its own version.
 	server.Server.Backend().ForceCommit()
-	e.guard = newGuard(e)
-	e.preallocate()
-	return e, nil
+	s.guard = newGuard(s)
+	s.preallocate()
+	return s, nil
 }
 
 // launch starts etcd. Some kinds of damage make it panic, here or in another
@@ -144,8 +146,8 @@ func launch(cfg *embed.Config, death *death) (*embed.Etcd, error) {
 // It waits until raft counts as applied what the log has. Before that raft looks
 // through the rest of the log at every election, and dies if etcd, a moment
 // ahead of it, has dropped the beginning.
-func (e *etcd) elect(ctx context.Context, every time.Duration) error {
-	self := uint64(e.server.Server.MemberID())
+func (s *Store) elect(ctx context.Context, every time.Duration) error {
+	self := uint64(s.server.Server.MemberID())
 	read := make(chan struct{})
 	look, stop := context.WithCancel(ctx)
 	defer stop()
@@ -167,19 +169,19 @@ func (e *etcd) elect(ctx context.Context, every time.Duration) error {
 	var ask <-chan time.Time // nil: not yet
 	for {
 		select {
-		case <-e.server.Server.ReadyNotify():
+		case <-s.server.Server.ReadyNotify():
 			return nil
 		case <-read:
 			read, ask = nil, again.C
 		case <-ask:
-			err := e.server.Server.Process(ctx, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &self, From: &self})
+			err := s.server.Server.Process(ctx, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &self, From: &self})
 			if err != nil && !errors.Is(err, raft.ErrStopped) { // then Err says why
 				return fmt.Errorf("start the store: %w", err)
 			}
-		case err := <-e.server.Err():
-			return damaged(e.dir, err)
-		case <-e.death.done:
-			return damaged(e.dir, e.death.err)
+		case err := <-s.server.Err():
+			return damaged(s.dir, err)
+		case <-s.death.done:
+			return damaged(s.dir, s.death.err)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -198,10 +200,10 @@ func replayed(member uint64) bool {
 	return ok && status.ID == member && status.Applied == status.GetCommit()
 }
 
-func etcdConfig(store storeConfig, socket string, log *zap.Logger) *embed.Config {
+func etcdConfig(store Config, socket string, log *zap.Logger) *embed.Config {
 	cfg := embed.NewConfig()
 	cfg.Name = "holdfast"
-	cfg.Dir = store.dir
+	cfg.Dir = store.Dir
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
 	cfg.ListenPeerUrls = nil // a single member has no peers
 	cfg.ListenClientUrls = []url.URL{{Scheme: "unix", Path: socket}}
@@ -220,34 +222,34 @@ func etcdConfig(store storeConfig, socket string, log *zap.Logger) *embed.Config
 
 // stop closes the store and waits until it has ended. One that died cannot be
 // closed; its files are as after a crash.
-func (e *etcd) stop() {
-	e.death.stopping.Store(true)
+func (s *Store) stop() {
+	s.death.stopping.Store(true)
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
-		e.server.Close()
-		<-e.server.Server.StopNotify()
+		s.server.Close()
+		<-s.server.Server.StopNotify()
 	}()
 	select {
 	case <-closed:
-	case <-e.death.done:
+	case <-s.death.done:
 	}
 }
 
 // client returns a new client that calls the store directly. It works until
 // the store is stopped.
-func (e *etcd) client() *clientv3.Client { return v3client.New(e.server.Server) }
+func (s *Store) Client() *clientv3.Client { return v3client.New(s.server.Server) }
 
 // endpoint is the store's address, for health checks.
-func (e *etcd) endpoint() string { return "unix://" + e.socket }
+func (s *Store) Endpoint() string { return "unix://" + s.socket }
 
 // ended waits until the store has ended by itself, and says why.
-func (e *etcd) ended(ctx context.Context) error {
+func (s *Store) ended(ctx context.Context) error {
 	select {
-	case err := <-e.server.Err():
+	case err := <-s.server.Err():
 		return fmt.Errorf("the store stopped: %w", err)
-	case <-e.death.done:
-		return broken(e.dir, e.death.err)
+	case <-s.death.done:
+		return broken(s.dir, s.death.err)
 	case <-ctx.Done():
 		return nil
 	}

@@ -1,4 +1,4 @@
-package localapi
+package etcdstore
 
 import (
 	"context"
@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// roomToCreate is what must be free on the disk for a new object to be
+	// MinFreeToCreate is what must be free on the disk for a new object to be
 	// taken. etcd does not survive a write that fails.
-	roomToCreate = 64 << 20
-	// roomToChange is what must be free for an object to be changed: less, as
+	MinFreeToCreate = 64 << 20
+	// minFreeToUpdate is what must be free for an object to be changed: less, as
 	// deleting a pod, which may be what frees the disk, begins with a change.
-	roomToChange = 16 << 20
+	minFreeToUpdate = 16 << 20
 	// unsavedBytes bounds what is kept in memory until the database is brought
 	// up to the log.
 	unsavedBytes = 1 << 20
@@ -43,18 +43,31 @@ type guard struct {
 	short    chan struct{}           // takes a token when something was refused
 }
 
-func newGuard(e *etcd) *guard {
-	backend := e.server.Server.Backend()
+func newGuard(s *Store) *guard {
+	backend := s.server.Server.Backend()
 	return &guard{
-		dir: e.dir, free: freeBytes, size: backend.SizeInUse, limit: e.sizeToCreate(), commit: backend.ForceCommit,
+		dir: s.dir, free: freeBytes, size: backend.SizeInUse, limit: s.sizeToCreate(), commit: backend.ForceCommit,
 		short: make(chan struct{}, 1),
 	}
 }
 
+// Guard wraps a client of the store so that writes for which there is no space
+// fail with HTTP status 507.
+func (s *Store) Guard(client kubernetes.Interface) kubernetes.Interface {
+	return guarded{client, s.guard}
+}
+
+// SetBootstrapped records that the API has created its default objects. From
+// then on, a creation needs more free space than an update.
+func (s *Store) SetBootstrapped() { s.guard.ready.Store(true) }
+
+// Shortage returns why new objects are rejected and the remedy, or "" if they are not.
+func (s *Store) Shortage() string { return s.guard.shortage(true) }
+
 // sizeToCreate is the size of the store from which nothing new is taken. The
 // rest of the quota is for changes, so that objects can be deleted.
-func (e *etcd) sizeToCreate() int64 {
-	return e.quota / 8 * 7
+func (s *Store) sizeToCreate() int64 {
+	return s.quota / 8 * 7
 }
 
 // shortage says what there is too little of for an object to be created, or,
@@ -63,14 +76,14 @@ func (e *etcd) sizeToCreate() int64 {
 // and upstream's server ends its process if it cannot make them.
 func (g *guard) shortage(create bool) string {
 	create = create && g.ready.Load()
-	least := uint64(roomToChange)
+	least := uint64(minFreeToUpdate)
 	if create {
-		least = roomToCreate
+		least = MinFreeToCreate
 	}
 	switch free := g.free(g.dir); {
 	case free < least:
 		return fmt.Sprintf("the disk of %s is nearly full: %d MiB are free; the API takes new objects from %d MiB and changes from %d MiB, deletions always: free some space",
-			g.dir, free>>20, roomToCreate>>20, roomToChange>>20)
+			g.dir, free>>20, MinFreeToCreate>>20, minFreeToUpdate>>20)
 	case g.overfull.Load():
 		return fmt.Sprintf("the store in %s is full: delete objects that are not needed", g.dir)
 	case create && g.size() > g.limit:

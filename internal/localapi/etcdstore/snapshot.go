@@ -1,4 +1,4 @@
-package localapi
+package etcdstore
 
 import (
 	"bytes"
@@ -17,9 +17,6 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// ErrNoStore is returned by Snapshot while no store serves.
-var ErrNoStore = errors.New("the store does not serve at the moment")
-
 const (
 	// revisionsAhead is added to the revision of a store that is put back. A
 	// client that saw later ones than the copy has would else wait, without a
@@ -31,18 +28,9 @@ const (
 	copyBatch = 1000
 )
 
-// Snapshot writes the store's database, as of one moment, to w, while it
-// serves.
-func (s *Server) Snapshot(w io.Writer) error {
-	store := s.store()
-	if store == nil {
-		return ErrNoStore
-	}
-	return store.snapshot(w)
-}
-
-func (e *etcd) snapshot(w io.Writer) error {
-	snapshot := e.server.Server.Backend().Snapshot()
+// Snapshot writes a consistent copy of the database to w while the store serves.
+func (s *Store) Snapshot(w io.Writer) error {
+	snapshot := s.server.Server.Backend().Snapshot()
 	_, err := snapshot.WriteTo(w)
 	if err := errors.Join(err, snapshot.Close()); err != nil {
 		return fmt.Errorf("copy the store: %w", err)
@@ -50,9 +38,9 @@ func (e *etcd) snapshot(w io.Writer) error {
 	return nil
 }
 
-// SnapshotStore is Snapshot for the store in dir, which no process has open.
+// SnapshotDir is Snapshot for the store in dir, which no process has open.
 // The store is started for it: after a crash its database is behind its log.
-func SnapshotStore(ctx context.Context, dir string, log *slog.Logger, w io.Writer) (err error) {
+func SnapshotDir(ctx context.Context, dir string, log *slog.Logger, w io.Writer) (err error) {
 	if _, err := os.Stat(databaseFile(dir)); err != nil {
 		return fmt.Errorf("there is no store to copy: %w", err)
 	}
@@ -61,17 +49,17 @@ func SnapshotStore(ctx context.Context, dir string, log *slog.Logger, w io.Write
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	return withStore(ctx, dir, log, func(e *etcd) error { return e.snapshot(w) })
+	return withStore(ctx, dir, log, func(s *Store) error { return s.Snapshot(w) })
 }
 
 // withStore runs a store for as long as use does.
-func withStore(ctx context.Context, dir string, log *slog.Logger, use func(*etcd) error) (err error) {
+func withStore(ctx context.Context, dir string, log *slog.Logger, use func(*Store) error) (err error) {
 	run, err := os.MkdirTemp("", "holdfast-")
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(run)) }()
-	store, err := startEtcd(ctx, storeConfig{dir: dir, runDir: run, log: log})
+	store, err := startEtcd(ctx, Config{Dir: dir, RunDir: run, Log: log})
 	if err != nil {
 		return err
 	}
@@ -82,15 +70,15 @@ func withStore(ctx context.Context, dir string, log *slog.Logger, use func(*etcd
 // CheckSnapshot reads the database in file once and says whether it is whole.
 func CheckSnapshot(file string) error {
 	if err := checkDatabase(file); err != nil {
-		return fmt.Errorf("%w: %w", ErrDamagedStore, err)
+		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	return nil
 }
 
-// BuildStore makes a store in dir, which must be empty or missing, with the
+// Restore makes a store in dir, which must be empty or missing, with the
 // objects of a snapshot. Identities and versions of objects stay; now is when
 // it is done.
-func BuildStore(ctx context.Context, dir, snapshot string, now time.Time, log *slog.Logger) error {
+func Restore(ctx context.Context, dir, snapshot string, now time.Time, log *slog.Logger) error {
 	if err := CheckSnapshot(snapshot); err != nil {
 		return err
 	}
@@ -98,7 +86,7 @@ func BuildStore(ctx context.Context, dir, snapshot string, now time.Time, log *s
 	if err != nil {
 		return err
 	}
-	err = withStore(ctx, dir, log, func(*etcd) error { return nil }) // makes the files of an empty one
+	err = withStore(ctx, dir, log, func(*Store) error { return nil }) // makes the files of an empty one
 	if err == nil {
 		err = transplant(databaseFile(dir), snapshot, now)
 	}

@@ -1,0 +1,33 @@
+package localapi
+
+import (
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+	apiextensionsv1beta1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1beta1"
+	apiextensions "k8s.io/apiextensions-apiserver/pkg/apiserver"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	genericfilters "k8s.io/apiserver/pkg/endpoints/filters"
+	genericapiserver "k8s.io/apiserver/pkg/server"
+	"k8s.io/apiserver/pkg/util/notfoundhandler"
+)
+
+// newCustomResourceServer builds the server of CustomResourceDefinitions and
+// their objects from a copy of the shared configuration.
+func newCustomResourceServer(cfg genericapiserver.Config, a *api) (*apiextensions.CustomResourceDefinitions, error) {
+	cfg.MergedResourceConfig = apiextensions.DefaultAPIResourceConfigSource()
+	// Definitions are stored as v1beta1, as upstream: it has one copy of a schema
+	// that all versions share.
+	cfg.RESTOptionsGetter = a.storages.withCodec(apiextensions.Codecs.LegacyCodec(apiextensionsv1beta1.SchemeGroupVersion, apiextensionsv1.SchemeGroupVersion))
+	config := apiextensions.Config{
+		GenericConfig: &genericapiserver.RecommendedConfig{Config: cfg, SharedInformerFactory: a.informers},
+		ExtraConfig: apiextensions.ExtraConfig{
+			CRDRESTOptionsGetter: a.storages.withCodec(unstructured.UnstructuredJSONScheme),
+			MasterCount:          1,
+			ServiceResolver:      a.services,
+			AuthResolverWrapper:  bypassProxy,
+		},
+	}
+	// A request for an unknown path is answered with 503 rather than 404 until the
+	// definitions are loaded. The garbage collector takes 404 as a deleted owner.
+	notFound := notfoundhandler.New(cfg.Serializer, genericfilters.NoMuxAndDiscoveryIncompleteKey)
+	return config.Complete().New(genericapiserver.NewEmptyDelegateWithCustomHandler(notFound))
+}

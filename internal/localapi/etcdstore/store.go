@@ -1,0 +1,130 @@
+package etcdstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+)
+
+// Format is the version of what this program writes into the store's
+// folder. A program reads its own and the two before it.
+const Format = 1
+
+// Errors that say why a store cannot be used.
+var (
+	// ErrLocked is returned when another process has the store open.
+	ErrLocked = errors.New("the store is in use by another process")
+	// ErrNewerFormat is returned when a newer Holdfast wrote the store.
+	ErrNewerFormat = errors.New("the store was written by a newer Holdfast")
+)
+
+// KeyPrefix is the prefix of the keys of all API objects, as upstream.
+const KeyPrefix = "/registry"
+
+// Open locks the store in cfg.Dir, creating it if needed, starts etcd and waits
+// until it accepts writes. The caller calls Run, and Close when it is done.
+func Open(ctx context.Context, cfg Config) (*Store, error) {
+	lock, err := openStore(cfg.Dir)
+	if err != nil {
+		return nil, err
+	}
+	s, err := startEtcd(ctx, cfg)
+	if err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	s.lock = lock
+	if err := writeFormat(cfg.Dir); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// Run maintains the database until ctx is done. It returns an error if etcd
+// stops by itself.
+func (s *Store) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() { s.keepHouse(ctx) })
+	return s.ended(ctx)
+}
+
+// Close stops etcd and unlocks the directory.
+func (s *Store) Close() error {
+	s.stop()
+	return s.lock.Close()
+}
+
+// Size returns the size of the database file in bytes.
+func (s *Store) Size() int64 { return s.server.Server.Backend().Size() }
+
+// SizeInUse returns how many bytes of the database file hold data.
+func (s *Store) SizeInUse() int64 { return s.server.Server.Backend().SizeInUse() }
+
+// Quota returns the size in bytes to which the database may grow.
+func (s *Store) Quota() int64 { return s.quota }
+
+// openStore makes the store's folder where there is none, locks it, and
+// checks its format. The caller closes the result to unlock it.
+func openStore(dir string) (io.Closer, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("make the store's folder: %w", err)
+	}
+	// etcd's own locks wait for ever; this one answers.
+	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("open the store's lock: %w", err)
+	}
+	lock, err := filelock.Take(f)
+	if errors.Is(err, filelock.ErrHeld) {
+		return nil, fmt.Errorf("%w: %s (stop it with holdfast down, or choose another root folder)", ErrLocked, dir)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("lock the store: %w", err)
+	}
+	if err := checkFormat(dir); err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	return lock, nil
+}
+
+func formatFile(dir string) string { return filepath.Join(dir, "format") }
+
+// checkFormat reads the store's format version, where there is one.
+func checkFormat(dir string) error {
+	file := formatFile(dir)
+	data, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // a new store
+	}
+	if err != nil {
+		return fmt.Errorf("read the store's format version: %w", err)
+	}
+	version, err := strconv.Atoi(strings.TrimSpace(string(data)))
+	switch {
+	case err != nil || version < 1:
+		return damaged(dir, fmt.Errorf("%s holds %q, not a format version", file, data))
+	case version > Format:
+		return fmt.Errorf("%w: format %d, this program reads up to %d: install the newer Holdfast again, or go back with "+
+			"\"holdfast restore FILE\" and a backup that this version or an older one made", ErrNewerFormat, version, Format)
+	}
+	return nil
+}
+
+// writeFormat marks a store that has served with the format that it has from
+// then on. A store with the mark and without its files is damaged, one without
+// the mark is new.
+func writeFormat(dir string) error {
+	return atomicfile.Write(formatFile(dir), []byte(strconv.Itoa(Format)+"\n"), 0o600)
+}
