@@ -17,7 +17,7 @@ func (n *Node) openIdentity() (err error) {
 		return errors.New("--kubeconfig is missing: give the kubeconfig of the cluster's API; \"holdfast up\" runs static pods without a cluster")
 	}
 	if ca := k.Authentication.X509.ClientCAFile; ca != "" {
-		n.clients = certfile.NewPool(ca, nil, certmanager.LogReload(n.log, ca)).Authorities
+		n.clients = certfile.NewPool(ca, nil, certmanager.LogReload(n.log, ca)).CertPool
 	}
 	n.identity, err = certmanager.New(certmanager.Config{
 		Node: n.cfg.Name, Kubeconfig: n.cfg.Kubeconfig, Bootstrap: n.cfg.Bootstrap,

@@ -32,14 +32,14 @@ func (h *Host) watchHealth(ctx context.Context, conn *grpc.ClientConn) error {
 		case err == nil:
 			if !well {
 				h.cfg.Log.Info("the container runtime answers again", "wait", silent)
-				h.cfg.Down("")
+				h.cfg.ReportProblem("")
 			}
 			answered, well = asked, true
 		case silent >= h.hungLimit:
 			return fmt.Errorf("%w since %s, although it runs: %w", errHung, answered.UTC().Format(time.RFC3339), err)
 		case well:
 			h.cfg.Log.Warn("the container runtime does not answer", "err", err)
-			h.cfg.Down(fmt.Sprintf("it does not answer since %s; it is killed and started again after %s, which pods survive",
+			h.cfg.ReportProblem(fmt.Sprintf("it does not answer since %s; it is killed and started again after %s, which pods survive",
 				answered.UTC().Format(time.RFC3339), h.hungLimit))
 			well = false
 		}

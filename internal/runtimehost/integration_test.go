@@ -290,7 +290,7 @@ func TestHungContainerdIsReplaced(t *testing.T) {
 func TestContainerdHangsLater(t *testing.T) {
 	cfg := testConfig(t, "hangs")
 	problems := make(chan string, 100) // as many as there could be
-	cfg.Down = func(problem string) { problems <- problem }
+	cfg.ReportProblem = func(problem string) { problems <- problem }
 	h := New(cfg)
 	// A busy machine keeps one that is well from answering for a moment, too.
 	h.answerTimeout, h.healthPeriod, h.hungLimit = 3*time.Second, 50*time.Millisecond, 6*time.Second
@@ -317,7 +317,7 @@ func TestContainerdHangsLater(t *testing.T) {
 func TestContainerdHangsForAMoment(t *testing.T) {
 	cfg := testConfig(t, "moment")
 	problems := make(chan string, 100) // as many as there could be
-	cfg.Down = func(problem string) { problems <- problem }
+	cfg.ReportProblem = func(problem string) { problems <- problem }
 	h := New(cfg)
 	h.answerTimeout, h.healthPeriod = 3*time.Second, 50*time.Millisecond
 	stop := start(t, h)

@@ -49,10 +49,10 @@ func (h *Host) Stop(ctx context.Context) error {
 	return nil
 }
 
-// Lend runs containerd for as long as use needs it: to stop pods in order, say.
+// WithRunning runs containerd for as long as use needs it: to stop pods in order, say.
 // A running one is adopted, one that hangs is replaced. started is false where
 // containerd could not be had, which err says.
-func (h *Host) Lend(ctx context.Context, use func(context.Context) error) (started bool, err error) {
+func (h *Host) WithRunning(ctx context.Context, use func(context.Context) error) (started bool, err error) {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	ended := make(chan error, 1) // 1: it never waits for us
@@ -98,8 +98,8 @@ func (h *Host) Terminate(ctx context.Context, grace time.Duration) error {
 	}
 }
 
-// Left reports whether containerd, a shim or a container of the instance runs.
-func (h *Host) Left() (bool, error) {
+// HasProcesses reports whether containerd, a shim or a container of the instance runs.
+func (h *Host) HasProcesses() (bool, error) {
 	if err := h.cfg.validate(); err != nil {
 		return false, err
 	}

@@ -102,9 +102,9 @@ type Config struct {
 	// Progress is told, in a few words, what takes longer than a moment. It may
 	// be called from any goroutine of Run. Default: nobody is told.
 	Progress func(string)
-	// Down is told what is wrong with containerd whenever that changes; "" when it
+	// ReportProblem is told what is wrong with containerd whenever that changes; "" when it
 	// is well again. It is called from Run alone. Default: nobody is told.
-	Down func(problem string)
+	ReportProblem func(problem string)
 	// Log is where changes of containerd's state are said.
 	Log *slog.Logger
 }
@@ -113,8 +113,8 @@ func (c Config) withDefaults() Config {
 	if c.Progress == nil {
 		c.Progress = func(string) {}
 	}
-	if c.Down == nil {
-		c.Down = func(string) {}
+	if c.ReportProblem == nil {
+		c.ReportProblem = func(string) {}
 	}
 	if c.NodePorts == nil {
 		c.NodePorts = func() []int { return nil }
@@ -220,7 +220,7 @@ func (h *Host) Run(ctx context.Context) error {
 			backoff = firstBackoff
 		}
 		h.cfg.Log.Warn("the container runtime is down and is started again", "err", err, "wait", backoff)
-		h.cfg.Down(strings.ReplaceAll(err.Error(), "\n", " | ") + "; it is started again")
+		h.cfg.ReportProblem(strings.ReplaceAll(err.Error(), "\n", " | ") + "; it is started again")
 		select {
 		case <-ctx.Done():
 			return nil
@@ -299,7 +299,7 @@ func (h *Host) attend(ctx context.Context, hash string) (err error) {
 		}
 		return fmt.Errorf("%w; the end of %s: %s%s", err, h.cfg.logFile(), complaints(h.cfg.logFile()), h.cfg.noRoom())
 	}
-	h.cfg.Down("")
+	h.cfg.ReportProblem("")
 	var work sync.WaitGroup
 	work.Go(func() { h.upkeep(ctx) })
 	work.Go(func() { h.reapForgotten(ctx, runtimeapi.NewRuntimeServiceClient(conn)) })

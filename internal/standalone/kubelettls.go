@@ -64,7 +64,7 @@ func (k *kubeletTLS) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, 
 // clientCAs returns the CAs that client certificates are verified against.
 func (k *kubeletTLS) clientCAs() *x509.CertPool {
 	if k.clients != nil {
-		return k.clients.Authorities()
+		return k.clients.CertPool()
 	}
 	return k.ownClients
 }

@@ -63,7 +63,7 @@ func settleSubnet(cfg nodeconfig.Config, in *instance.Instance, choice podnet.Ch
 	if choice.Routes, err = podnet.UsedSubnets(in.Bridge()); err != nil {
 		return in, err
 	}
-	if choice.Running, err = runtimehost.New(nodeconfig.RuntimeHost(in, cfg.Log, nil)).Left(); err != nil {
+	if choice.Running, err = runtimehost.New(nodeconfig.RuntimeHost(in, cfg.Log, nil)).HasProcesses(); err != nil {
 		return in, err
 	}
 	choice.Current = in.Subnet

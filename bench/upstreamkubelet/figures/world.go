@@ -79,7 +79,7 @@ func (w *world) Get(uid types.UID) (*observed.Status, error) { return w.statuses
 
 func (w *world) Read(_ string, r *cgroupfs.Reading) error {
 	known := func(v uint64) cgroupfs.Value { return cgroupfs.Value{N: v, Known: true} }
-	waits := cgroupfs.Waits{Avg10: 0.25, Avg60: 0.5, Avg300: 0.12, Total: 123_456}
+	waits := cgroupfs.PressureStats{Avg10: 0.25, Avg60: 0.5, Avg300: 0.12, Total: 123_456}
 	pressure := cgroupfs.Pressure{Known: true, Some: waits, Full: waits}
 	*r = cgroupfs.Reading{
 		Time: time.Now(), CPU: known(123_456_789_000), Memory: known(100 << 20), WorkingSet: known(90 << 20), RSS: known(50 << 20), MemoryLimit: known(200 << 20),

@@ -76,8 +76,8 @@ func NewPool(file string, more []byte, told func(error)) *Pool {
 	}}}
 }
 
-// Authorities returns the newest set that was good. Nobody may change it.
-func (p *Pool) Authorities() *x509.CertPool {
+// CertPool returns the newest set that was good. Nobody may change it.
+func (p *Pool) CertPool() *x509.CertPool {
 	pool, _ := p.files.get()
 	return pool
 }

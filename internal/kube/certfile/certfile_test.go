@@ -104,13 +104,13 @@ func TestNotReadAgain(t *testing.T) {
 	write(t, file, onePEM)
 	p := NewPool(file, nil, nil)
 	p.files.coarse = 0
-	first := p.Authorities()
+	first := p.CertPool()
 	p.files.content = [][]byte{twoPEM} // what is read would be news
-	if p.Authorities() != first {
+	if p.CertPool() != first {
 		t.Error("the file was read again, though it had not changed")
 	}
 	write(t, file, append(onePEM, twoPEM...))
-	if p.Authorities() == first {
+	if p.CertPool() == first {
 		t.Error("the file has changed and was not read again")
 	}
 }
@@ -134,7 +134,7 @@ func TestPool(t *testing.T) {
 		{"both", func() { write(t, file, append(onePEM, twoPEM...)) }, []*x509.Certificate{own, one, two}, ""},
 	} {
 		step.do()
-		got, err := p.Authorities(), p.Err()
+		got, err := p.CertPool(), p.Err()
 		want := x509.NewCertPool()
 		for _, c := range step.known {
 			want.AddCert(c)

@@ -67,7 +67,7 @@ func (s *Server) serveLogs(w http.ResponseWriter, r *http.Request) {
 func (s *Server) readOptions(t target, container *observed.ContainerStatus, opts *v1.PodLogOptions, w *logWriter, open func() (*os.File, error)) crilog.Options {
 	read := crilog.Options{
 		Open: open, Flush: w.flush, Tail: opts.TailLines, Limit: opts.LimitBytes, Timestamps: opts.Timestamps,
-		Bad: func(err error) { s.log.Debug("skipped malformed log line", "container", container.ID, "err", err) },
+		OnMalformed: func(err error) { s.log.Debug("skipped malformed log line", "container", container.ID, "err", err) },
 	}
 	if *opts.Stream != v1.LogStreamStderr {
 		read.Stdout = w

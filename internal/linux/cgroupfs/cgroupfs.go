@@ -59,13 +59,13 @@ type Reading struct {
 // A Pressure says how long tasks waited for something (PSI), if that is known.
 type Pressure struct {
 	Known bool
-	Some  Waits // at least one task waited
-	Full  Waits // all did
+	Some  PressureStats // at least one task waited
+	Full  PressureStats // all did
 }
 
-// Waits are parts of the last ten, sixty and three hundred seconds in percent, and
+// PressureStats are parts of the last ten, sixty and three hundred seconds in percent, and
 // microseconds in all.
-type Waits struct {
+type PressureStats struct {
 	Avg10, Avg60, Avg300 float64
 	Total                uint64
 }

@@ -45,7 +45,7 @@ const pressure = "some avg10=1.50 avg60=0.25 avg300=0.00 total=1234\nfull avg10=
 func known(n uint64) Value { return Value{n, true} }
 
 func TestRead(t *testing.T) {
-	wantPressure := Pressure{Known: true, Some: Waits{1.5, 0.25, 0, 1234}, Full: Waits{0.05, 0, 100, 99}}
+	wantPressure := Pressure{Known: true, Some: PressureStats{1.5, 0.25, 0, 1234}, Full: PressureStats{0.05, 0, 100, 99}}
 	v1 := []string{"cpuacct", "memory", "pids"}
 	v1Files := map[string]string{
 		"cpuacct/g/cpuacct.usage":        "5000000000\n",

@@ -18,7 +18,7 @@ type Details struct {
 	MaxMemory             Value // bytes, the most that Reading.Memory has been
 	LimitHits             Value // how often the memory limit was reached
 	HighHits              Value // how often the group was slowed down for memory; v2 alone
-	MemoryKept            Value // bytes that are not taken from the group; not known where there are none
+	MemoryReservation     Value // bytes that are not taken from the group; not known where there are none
 	OOMKills              Value // processes that the kernel has ended for want of memory
 
 	Shares    Value // weight in v1's unit, also on v2
@@ -81,7 +81,7 @@ func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
 	d.Kernel = s.number(memory, group, "memory.kmem.usage_in_bytes")
 	d.MaxMemory = s.number(memory, group, "memory.max_usage_in_bytes")
 	d.LimitHits = s.number(memory, group, "memory.failcnt")
-	d.MemoryKept = bounded(s.number(memory, group, "memory.soft_limit_in_bytes"))
+	d.MemoryReservation = bounded(s.number(memory, group, "memory.soft_limit_in_bytes"))
 	if control := s.file(memory, group, "memory.oom_control"); control != nil {
 		d.OOMKills = s.stat(control, v1OOMNames)[0]
 	}
@@ -113,7 +113,7 @@ func (t *Tree) detailsV2(s *scratch, group string, d *Details) {
 		d.Cache, d.Mapped, d.Kernel = values[0], values[1], values[2]
 	}
 	d.MaxMemory = s.number(dir, group, "memory.peak")
-	d.MemoryKept = s.number(dir, group, "memory.min")
+	d.MemoryReservation = s.number(dir, group, "memory.min")
 	if events := s.file(dir, group, "memory.events"); events != nil {
 		values := s.stat(events, v2EventNames)
 		d.OOMKills, d.LimitHits, d.HighHits = values[0], values[1], values[2]

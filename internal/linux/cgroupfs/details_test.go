@@ -41,7 +41,7 @@ func TestReadDetails(t *testing.T) {
 		}, Details{
 			UserCPU: known(70_000), SystemCPU: known(30_000), Shares: known(2597), Quota: known(30000), Period: known(100000),
 			Periods: known(10), ThrottledPeriods: known(4), ThrottledTime: known(5000),
-			Cache: known(100), Mapped: known(20), Kernel: known(7), MaxMemory: known(900), LimitHits: known(3), HighHits: known(5), MemoryKept: known(0), OOMKills: known(2), TaskLimit: known(64),
+			Cache: known(100), Mapped: known(20), Kernel: known(7), MaxMemory: known(900), LimitHits: known(3), HighHits: known(5), MemoryReservation: known(0), OOMKills: known(2), TaskLimit: known(64),
 			Devices: []DeviceIO{{Major: 8, ReadBytes: 4096, WriteBytes: 8192, Reads: 1, Writes: 2}},
 		}},
 		"v2 without limits": {true, []string{""}, map[string]string{"/g/cpu.stat": "user_usec 1\n", "/g/cpu.max": "max 100000\n"}, Details{

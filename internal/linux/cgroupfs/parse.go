@@ -67,9 +67,9 @@ func parsePressure(data []byte) Pressure {
 			data = nil
 		}
 		if rest, ok := bytes.CutPrefix(line, []byte("some ")); ok {
-			p.Known = parseWaits(rest, &p.Some)
+			p.Known = parsePressureStats(rest, &p.Some)
 		} else if rest, ok := bytes.CutPrefix(line, []byte("full ")); ok {
-			parseWaits(rest, &p.Full)
+			parsePressureStats(rest, &p.Full)
 		}
 	}
 	if !p.Known {
@@ -78,7 +78,7 @@ func parsePressure(data []byte) Pressure {
 	return p
 }
 
-func parseWaits(line []byte, w *Waits) bool {
+func parsePressureStats(line []byte, w *PressureStats) bool {
 	total := false
 	for len(line) > 0 {
 		field := line

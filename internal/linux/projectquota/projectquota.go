@@ -60,12 +60,12 @@ type Limit struct {
 	Slack uint64
 }
 
-// Ours reports whether a project is one that Assign gave.
-func Ours(project uint32) bool { return project >= First && project < End }
+// IsManaged reports whether a project is one that Assign gave.
+func IsManaged(project uint32) bool { return project >= First && project < End }
 
 // Read returns what a folder takes. The error is ErrNone if its filesystem cannot
 // tell, or the folder above it has the same project, and fs.ErrNotExist if there is
-// none. The project may be anybody's, and then be that of other folders, too: see Ours.
+// none. The project may be anybody's, and then be that of other folders, too: see IsManaged.
 func Read(dir string) (Usage, error) {
 	f, err := open(dir)
 	if err != nil {
@@ -143,13 +143,13 @@ func (f folder) assign(limit Limit) (Usage, error) {
 	if err != nil {
 		return Usage{}, err
 	}
-	if Ours(have) && flags&inherit != 0 {
+	if IsManaged(have) && flags&inherit != 0 {
 		if err := f.limit(have, limit); err != nil {
 			return Usage{}, err
 		}
 		return f.usage(have)
 	}
-	if have != 0 && !Ours(have) {
+	if have != 0 && !IsManaged(have) {
 		return Usage{}, ErrForeign
 	}
 	if _, err := f.usage(First); err != nil { // before anything is changed
@@ -194,7 +194,7 @@ func (f folder) free() error {
 	if err != nil {
 		return err
 	}
-	if !Ours(project) {
+	if !IsManaged(project) {
 		return nil
 	}
 	return errors.Join(f.limit(project, Limit{}), f.setProject(0, flags&^inherit))

@@ -19,7 +19,7 @@ import (
 
 func TestOurs(t *testing.T) {
 	for project, want := range map[uint32]bool{0: false, 1: false, 1 << 20: false, First - 1: false, First: true, End - 1: true, End: false} {
-		if got := Ours(project); got != want {
+		if got := IsManaged(project); got != want {
 			t.Errorf("%d is ours: %v, want %v", project, got, want)
 		}
 	}
@@ -88,7 +88,7 @@ func TestQuota(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !Ours(made.Project) || made.Limit != limit || made.Inodes != 1 {
+		if !IsManaged(made.Project) || made.Limit != limit || made.Inodes != 1 {
 			t.Errorf("assigned %+v, want a project of ours with one inode and the limit", made)
 		}
 		for i := range 50 {
@@ -269,7 +269,7 @@ func TestForeign(t *testing.T) {
 		if project, _, err := f.project(); err != nil || project != theirs {
 			t.Errorf("project %d, %v, want theirs", project, err)
 		}
-		if used, err := Read(dir); err != nil || Ours(used.Project) || used.Inodes != 2 {
+		if used, err := Read(dir); err != nil || IsManaged(used.Project) || used.Inodes != 2 {
 			t.Errorf("read %+v, %v", used, err)
 		}
 	})

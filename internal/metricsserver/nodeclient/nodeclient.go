@@ -141,7 +141,7 @@ func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.
 		defer c.buffers.reports.Put(b)
 		b.begin(&k.roster, time.Now())
 		defer b.end()
-		b.URL, b.Trust, b.Asked = u.String(), k.conn.trust, asked
+		b.URL, b.Trust, b.Requested = u.String(), k.conn.trust, asked
 		b.Clock, _ = http.ParseTime(header.Get("Date")) // optional
 		if err := read(body, b); err != nil {
 			return err

@@ -104,7 +104,7 @@ func (f *fixture) checkReport(r *store.Report) {
 	if got, want := strings.Join(names, " "), "shop/db/sql shop/web/app shop/web/proxy"; got != want {
 		f.t.Errorf("containers %q, want %q", got, want)
 	}
-	if r.Node.CPU == 0 || r.Node.Memory != kubeletsim.NodeMemory || r.Node.Swap != kubeletsim.NodeSwap || r.Clock.IsZero() || r.Asked.IsZero() || r.Warning != nil {
+	if r.Node.CPU == 0 || r.Node.Memory != kubeletsim.NodeMemory || r.Node.Swap != kubeletsim.NodeSwap || r.Clock.IsZero() || r.Requested.IsZero() || r.Warning != nil {
 		f.t.Errorf("node %+v, clock %v, warning %v", r.Node, r.Clock, r.Warning)
 	}
 }

@@ -85,7 +85,7 @@ func (v *verifier) currentRoots() *x509.CertPool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.bundle != nil && time.Since(v.checked) >= bundleCheckPeriod {
-		v.roots, v.checked = v.bundle.Authorities(), time.Now()
+		v.roots, v.checked = v.bundle.CertPool(), time.Now()
 	}
 	return v.roots
 }

@@ -44,8 +44,8 @@ type Report struct {
 	Containers []ContainerSample
 	// Clock is the node's time when it answered, to a second; zero if it did not say.
 	Clock time.Time
-	// Asked is when the request began, by our clock. Zero means just now.
-	Asked time.Time
+	// Requested is when the request began, by our clock. Zero means just now.
+	Requested time.Time
 
 	URL   string
 	Trust v1alpha1.Trust

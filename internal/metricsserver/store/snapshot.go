@@ -138,7 +138,7 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 		prev, st.first = &Snapshot{Received: st.now}, true
 	}
 	st.elapsed = st.now.Sub(prev.Received)
-	latency := st.now.Sub(cmp.Or(r.Asked, st.now))
+	latency := st.now.Sub(cmp.Or(r.Requested, st.now))
 	st.latency, st.clockSet = max(latency, prev.Latency), prev.ClockSet
 	if !r.Clock.IsZero() && !prev.Clock.IsZero() {
 		// A late answer looks like a clock set back, and the one after it like a clock set forward.

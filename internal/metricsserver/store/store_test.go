@@ -177,7 +177,7 @@ func TestLateAnswerIsNoClockStep(t *testing.T) {
 		s.Add(target("a"))
 		for i, delay := range []time.Duration{0, 0, 9 * time.Second, 0, 40 * time.Second, 0} {
 			r := report(container("", sample(float64(60*i), float64(1000+60*i), -9000)))
-			r.Asked, r.Clock = time.Now(), time.Now()
+			r.Requested, r.Clock = time.Now(), time.Now()
 			time.Sleep(delay)
 			put(s, "a", r)
 			if got := served(s, "a"); i > 0 && got != "1000m/1m0s" {

@@ -94,7 +94,7 @@ const (
 	Waiting   State = "waiting" // to be whole
 	Importing State = "importing"
 	Imported  State = "imported"
-	Wrong     State = "wrong" // a fault says why; what it gave before stays
+	Invalid   State = "wrong" // a fault says why; what it gave before stays
 )
 
 // An Archive is one file of the folder.
@@ -223,7 +223,7 @@ func (d *Dir) publish(loading string) {
 		case file == loading:
 			a.State = Importing
 		case wrong:
-			a.State = Wrong
+			a.State = Invalid
 		case known && r.same(d.files[file].look):
 			a.State = Imported
 			imported++

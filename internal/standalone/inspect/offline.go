@@ -21,7 +21,7 @@ func Offline(in *instance.Instance) (*control.Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	left, err := runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)).Left()
+	left, err := runtimehost.New(nodeconfig.RuntimeHost(in, slog.New(slog.DiscardHandler), nil)).HasProcesses()
 	if err != nil {
 		return nil, err
 	}

@@ -33,7 +33,7 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 	var errFind error
 	cfg.RuntimeDir, errFind = runtimehost.FindRuntimeDir()
 	host := runtimehost.New(cfg)
-	left, err := host.Left()
+	left, err := host.HasProcesses()
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func StopRuntime(ctx context.Context, in *instance.Instance, log *slog.Logger, s
 		err = errFind
 		started := false
 		if err == nil {
-			started, err = host.Lend(ctx, stop)
+			started, err = host.WithRunning(ctx, stop)
 		}
 		if ctx.Err() != nil {
 			return errors.Join(ctx.Err(), err)

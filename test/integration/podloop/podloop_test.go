@@ -329,10 +329,10 @@ func TestJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.files()
-		w.runtime.SetProgram("c", crifake.Program{Ends: &crifake.Exit{Code: 3}})
+		w.runtime.SetProgram("c", crifake.Program{Exit: &crifake.Exit{Code: 3}})
 		w.create(pod("a", "bad", never))
 		settle()
-		w.runtime.SetProgram("c", crifake.Program{Ends: &crifake.Exit{}})
+		w.runtime.SetProgram("c", crifake.Program{Exit: &crifake.Exit{}})
 		w.create(pod("b", "good", never))
 		settle()
 		if got := w.state("bad") + ", " + w.state("good"); got != "Failed restarts=0, Succeeded restarts=0" {

@@ -27,11 +27,11 @@ func groups() []Group {
 	reading := cgroupfs.Reading{
 		Time: at, CPU: known(1_500_000_000), Memory: known(1000), WorkingSet: known(900), RSS: known(500), MemoryLimit: known(2000),
 		PageFaults: known(8), MajorPageFaults: known(1), Swap: known(0), Tasks: known(12),
-		CPUPressure: cgroupfs.Pressure{Known: true, Some: cgroupfs.Waits{Total: 2_000_000}, Full: cgroupfs.Waits{Total: 500_000}},
+		CPUPressure: cgroupfs.Pressure{Known: true, Some: cgroupfs.PressureStats{Total: 2_000_000}, Full: cgroupfs.PressureStats{Total: 500_000}},
 	}
 	details := cgroupfs.Details{
 		UserCPU: known(1e9), SystemCPU: known(5e8), Periods: known(10), ThrottledPeriods: known(4), ThrottledTime: known(25e7),
-		Cache: known(300), Mapped: known(20), Kernel: known(7), MaxMemory: known(1100), LimitHits: known(0), HighHits: known(6), MemoryKept: known(64), OOMKills: known(2),
+		Cache: known(300), Mapped: known(20), Kernel: known(7), MaxMemory: known(1100), LimitHits: known(0), HighHits: known(6), MemoryReservation: known(64), OOMKills: known(2),
 		Shares: known(512), Quota: known(30_000), Period: known(100_000), TaskLimit: known(64),
 	}
 	return []Group{

@@ -134,7 +134,7 @@ var families = []family{
 	}),
 	fixed("container_spec_memory_reservation_limit_bytes", "Memory reservation in bytes", func(w *writer, g *Group) {
 		if g.Reading.Memory.Known {
-			w.value(limit(g.Details.MemoryKept))
+			w.value(limit(g.Details.MemoryReservation))
 		}
 	}),
 	fixed("container_spec_memory_swap_limit_bytes", "Swap limit in bytes; 0 means unlimited", func(w *writer, g *Group) {

@@ -236,7 +236,7 @@ func psi(p cgroupfs.Pressure) *statsapi.PSIStats {
 	if !p.Known {
 		return nil
 	}
-	data := func(w cgroupfs.Waits) statsapi.PSIData {
+	data := func(w cgroupfs.PressureStats) statsapi.PSIData {
 		return statsapi.PSIData{Total: w.Total, Avg10: w.Avg10, Avg60: w.Avg60, Avg300: w.Avg300}
 	}
 	return &statsapi.PSIStats{Some: data(p.Some), Full: data(p.Full)}

@@ -32,10 +32,10 @@ type container struct {
 
 // A Program is what the containers of some name run.
 type Program struct {
-	Ends        *Exit  // at once; nil: runs until stopped or told to end
+	Exit        *Exit  // at once; nil: runs until stopped or told to end
 	IgnoresTerm bool   // runs to the end of the grace period when stopped
 	Output      string // written to the log when it starts
-	Fails       string // why it cannot be started; empty: it can
+	StartError  string // why it cannot be started; empty: it can
 	Memory      uint64 // bytes that it uses
 }
 
@@ -218,18 +218,18 @@ func (s *runtimeService) StartContainer(_ context.Context, req *runtimeapi.Start
 		return nil, status.Errorf(codes.Unknown, "sandbox %q is not running", c.sandboxID)
 	}
 	program := f.programs[c.config.GetMetadata().GetName()]
-	if program.Fails != "" {
-		c.finishedAt, c.exit = f.nowLocked(), Exit{Code: 128, Reason: "StartError", Message: program.Fails}
+	if program.StartError != "" {
+		c.finishedAt, c.exit = f.nowLocked(), Exit{Code: 128, Reason: "StartError", Message: program.StartError}
 		close(c.ended)
-		return nil, status.Error(codes.Unknown, program.Fails)
+		return nil, status.Error(codes.Unknown, program.StartError)
 	}
 	if err := c.writeLog(program.Output); err != nil {
 		return nil, status.Error(codes.Unknown, err.Error())
 	}
 	c.startedAt = f.nowLocked()
 	f.tellLocked(runtimeapi.ContainerEventType_CONTAINER_STARTED_EVENT, c.id, c.sandboxID)
-	if program.Ends != nil {
-		f.endLocked(c, *program.Ends)
+	if program.Exit != nil {
+		f.endLocked(c, *program.Exit)
 	}
 	return &runtimeapi.StartContainerResponse{}, nil
 }

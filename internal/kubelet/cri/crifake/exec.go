@@ -13,7 +13,7 @@ import (
 type Result struct {
 	Stdout, Stderr string
 	Code           int32
-	Takes          time.Duration
+	Duration       time.Duration
 }
 
 // SetExec says what commands in containers do. At first they write nothing and
@@ -71,7 +71,7 @@ func (s *runtimeService) ExecSync(ctx context.Context, req *runtimeapi.ExecSyncR
 	select {
 	case <-ctx.Done():
 		return nil, status.Errorf(codes.DeadlineExceeded, "command %q timed out", req.GetCmd())
-	case <-time.After(got.Takes):
+	case <-time.After(got.Duration):
 	}
 	return &runtimeapi.ExecSyncResponse{Stdout: []byte(got.Stdout), Stderr: []byte(got.Stderr), ExitCode: got.Code}, nil
 }

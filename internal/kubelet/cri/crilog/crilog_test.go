@@ -143,7 +143,7 @@ func TestRead(t *testing.T) {
 			bad := 0
 			tt.opts.Open = opener(logFile(t, tt.content))
 			tt.opts.Stdout, tt.opts.Stderr = &out, &out
-			tt.opts.Bad = func(error) { bad++ }
+			tt.opts.OnMalformed = func(error) { bad++ }
 			if err := Read(t.Context(), tt.opts); err != nil {
 				t.Fatal(err)
 			}

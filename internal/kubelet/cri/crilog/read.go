@@ -36,8 +36,8 @@ type Options struct {
 	Stdout, Stderr io.Writer
 	// Flush is called when what was written should reach the reader. May be nil.
 	Flush func()
-	// Bad is called for each line that is no entry; the line is left out. May be nil.
-	Bad func(error)
+	// OnMalformed is called for each line that is no entry; the line is left out. May be nil.
+	OnMalformed func(error)
 
 	Tail       *int64    // the last so many lines; nil: all
 	Limit      *int64    // bytes to write in all; nil: no limit
@@ -260,8 +260,8 @@ func (r *reader) emit(line []byte) error {
 	}
 	entry, err := Parse(line)
 	if err != nil {
-		if r.Bad != nil {
-			r.Bad(err)
+		if r.OnMalformed != nil {
+			r.OnMalformed(err)
 		}
 		return nil
 	}

@@ -13,9 +13,9 @@ func TestFake(t *testing.T) {
 	fake := crifake.Start(t)
 	fake.AddImage(demoImage)
 	fake.SetStreamServer("http://127.0.0.1:1")
-	fake.SetProgram("exits0", crifake.Program{Ends: &crifake.Exit{}})
-	fake.SetProgram("exits7", crifake.Program{Ends: &crifake.Exit{Code: 7}})
-	fake.SetProgram("says", crifake.Program{Ends: &crifake.Exit{}, Output: "first line\n"})
+	fake.SetProgram("exits0", crifake.Program{Exit: &crifake.Exit{}})
+	fake.SetProgram("exits7", crifake.Program{Exit: &crifake.Exit{Code: 7}})
+	fake.SetProgram("says", crifake.Program{Exit: &crifake.Exit{}, Output: "first line\n"})
 	fake.SetExec(func(_ string, cmd []string) crifake.Result {
 		switch cmd[1] {
 		case "echo":
@@ -23,7 +23,7 @@ func TestFake(t *testing.T) {
 		case "exit":
 			return crifake.Result{Code: 3}
 		case "sleep":
-			return crifake.Result{Takes: time.Hour}
+			return crifake.Result{Duration: time.Hour}
 		default:
 			return crifake.Result{}
 		}

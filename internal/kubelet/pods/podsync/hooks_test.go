@@ -76,7 +76,7 @@ func TestHooks(t *testing.T) {
 	})
 	t.Run("preStop command that does not end is no failure", func(t *testing.T) {
 		w := newWorld(t, nil)
-		w.fake.SetExec(func(string, []string) crifake.Result { return crifake.Result{Takes: time.Hour} })
+		w.fake.SetExec(func(string, []string) crifake.Result { return crifake.Result{Duration: time.Hour} })
 		w.main().Lifecycle = &v1.Lifecycle{PreStop: &v1.LifecycleHandler{Exec: &v1.ExecAction{Command: []string{"bye"}}}}
 		w.mustSync()
 		w.eventsSoFar()

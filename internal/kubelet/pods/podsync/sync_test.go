@@ -355,7 +355,7 @@ func TestContainersThatCannotStart(t *testing.T) {
 	})
 	t.Run("start fails", func(t *testing.T) {
 		w := newWorld(t, nil)
-		w.fake.SetProgram("main", crifake.Program{Fails: "exec: no such file"})
+		w.fake.SetProgram("main", crifake.Program{StartError: "exec: no such file"})
 		if err := w.sync(); err == nil {
 			t.Error("got no error")
 		}

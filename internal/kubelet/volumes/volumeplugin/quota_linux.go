@@ -93,7 +93,7 @@ func (c *checks) putLocked(path string, last check) {
 // trusted.
 func (h *Host) quota(ctx context.Context, path string) (used projectquota.Usage, ok bool) {
 	used, err := projectquota.Read(path)
-	if err != nil || !projectquota.Ours(used.Project) {
+	if err != nil || !projectquota.IsManaged(used.Project) {
 		return used, false
 	}
 	if used.Limit > 0 { // set by assignProject, so the pod cannot evade it

@@ -59,7 +59,7 @@ func TestQuotaOfEmptyDir(t *testing.T) {
 				v := sized(4<<20, test.ownUsers)
 				path := setUp(t, h, v)
 				made, err := projectquota.Read(path)
-				if err != nil || !projectquota.Ours(made.Project) || made.Limit != test.limit {
+				if err != nil || !projectquota.IsManaged(made.Project) || made.Limit != test.limit {
 					t.Fatalf("%+v, %v; want a Holdfast project with a limit of %d", made, err, test.limit)
 				}
 				if err := os.Mkdir(filepath.Join(path, "sub"), 0o755); err != nil {

@@ -68,14 +68,14 @@ func NewTrust(cfg TrustConfig, log *slog.Logger) (*Trust, error) {
 
 func (t *Trust) clientCAs() *x509.CertPool {
 	if t.clients != nil {
-		return t.clients.Authorities()
+		return t.clients.CertPool()
 	}
 	return t.cluster.Load().clients
 }
 
 func (t *Trust) frontProxy() (*x509.CertPool, *FrontProxy) {
 	if t.proxies != nil {
-		return t.proxies.Authorities(), &t.cfg.FrontProxy
+		return t.proxies.CertPool(), &t.cfg.FrontProxy
 	}
 	p := t.cluster.Load()
 	return p.proxies, &p.proxy
