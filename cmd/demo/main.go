@@ -16,6 +16,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/holdfast-dev/holdfast/internal/standalone/rawstdio"
 )
 
 const usage = `demo: small things to run in a container
@@ -104,6 +106,11 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		return exit(args)
 	case "burn":
 		return burn(ctx, args, out)
+	case rawstdio.Subcommand: // for "holdfast run --raw"; not in the usage
+		if len(args) == 0 {
+			return fmt.Errorf("%s takes a socket: %w", name, errUsage)
+		}
+		return rawstdio.Exec(args[0], args[1:])
 	case "pause":
 		return pause(ctx)
 	default:

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,16 +28,22 @@ type podRun struct {
 	out, errOut bytes.Buffer
 }
 
-// startRun starts "holdfast run" of a manifest. Nodes of its own are made below
+// startRun starts "holdfast run" of a manifest. Temporary nodes are created under
 // tmp.
 func startRun(t *testing.T, tmp, manifest string, args ...string) *podRun {
+	t.Helper()
+	return startRunWithInput(t, tmp, strings.NewReader(manifest), append([]string{"-f", "-"}, args...)...)
+}
+
+// startRunWithInput starts "holdfast run" with the given standard input.
+func startRunWithInput(t *testing.T, tmp string, stdin io.Reader, args ...string) *podRun {
 	t.Helper()
 	testenv.Need(t, "root")
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
 	t.Cleanup(cancel)
-	r := &podRun{cmd: exec.CommandContext(ctx, holdfastBin, append([]string{"run", "-f", "-"}, args...)...)}
+	r := &podRun{cmd: exec.CommandContext(ctx, holdfastBin, append([]string{"run"}, args...)...)}
 	r.cmd.Env = append(os.Environ(), "TMPDIR="+tmp, "HOLDFAST_ROOT_DIR=")
-	r.cmd.Stdin = strings.NewReader(manifest)
+	r.cmd.Stdin = stdin
 	r.cmd.Stdout, r.cmd.Stderr = &r.out, &r.errOut
 	r.cmd.WaitDelay = 10 * time.Second
 	if err := r.cmd.Start(); err != nil {
@@ -58,7 +65,7 @@ func (r *podRun) code(t *testing.T) int {
 	return 0
 }
 
-// oneContainer is a pod of one container that ends.
+// oneContainer is a pod with one container that is not restarted.
 func oneContainer(name, rest string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: Pod
@@ -71,9 +78,9 @@ spec:
 `, name, rest)
 }
 
-// runFolder returns a folder for nodes that run one pod. It must be empty when
+// runDir returns a directory for temporary nodes. It must be empty when
 // the test ends.
-func runFolder(t *testing.T) string {
+func runDir(t *testing.T) string {
 	t.Helper()
 	tmp, err := os.MkdirTemp("", "holdfast-e2e-") //nolint:usetesting // what is left in it is the test's result
 	if err != nil {
@@ -93,7 +100,7 @@ func runFolder(t *testing.T) string {
 	return tmp
 }
 
-// TestRunWithoutNode runs pods on nodes of their own.
+// TestRunWithoutNode runs pods on temporary nodes.
 func TestRunWithoutNode(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
@@ -102,23 +109,23 @@ func TestRunWithoutNode(t *testing.T) {
 		code         int
 		out, errOuts string
 	}{
-		"it succeeds":       {manifest: oneContainer("ok", `args: [echo, hello]`), code: 0, out: "hello\n"},
-		"its exit code":     {manifest: oneContainer("three", `args: [exit, "3"]`), code: 3, errOuts: "container app ended with exit code 3"},
-		"too much memory":   {manifest: oneContainer("oom", `args: [burn, memory, 256Mi, 60s], resources: {limits: {memory: 32Mi}}`), code: 137, errOuts: "OOMKilled"},
-		"no image":          {manifest: strings.ReplaceAll(oneContainer("img", `args: [echo]`), "holdfast.local/demo:latest", "127.0.0.1:1/none:1"), code: 121, errOuts: "ErrImagePull"},
-		"no program":        {manifest: oneContainer("prog", `command: [/none]`), code: 123, errOuts: "no such file"},
-		"no ConfigMap":      {manifest: oneContainer("map", `args: [echo], envFrom: [{configMapRef: {name: none}}]`), code: 123, errOuts: "none"},
-		"no place":          {manifest: oneContainer("place", `args: [echo], resources: {requests: {cpu: 1000}}`), code: 122, errOuts: "cpu"},
-		"an unknown field":  {manifest: oneContainer("field", `argz: [echo]`), code: 120, errOuts: "did you mean"},
-		"two Pods":          {manifest: oneContainer("a", `args: [echo]`) + "---\n" + oneContainer("b", `args: [echo]`), code: 120, errOuts: "2 Pods"},
-		"its time is over":  {manifest: oneContainer("slow", `args: [sleep, forever]`), args: []string{"--timeout", "4s"}, code: 124, errOuts: "--timeout"},
-		"nobody's archive":  {manifest: oneContainer("tar", `args: [echo]`), args: []string{"--image-archive", "/none.tar"}, code: 121, errOuts: "/none.tar"},
-		"a wrong flag":      {args: []string{"--nosuch"}, code: 125, errOuts: "nosuch"},
-		"left without node": {manifest: oneContainer("leave", `args: [echo]`), args: []string{"--wait=false", "--root-dir", "/nonexistent/node"}, code: 125, errOuts: "no node is running"},
+		"it succeeds":             {manifest: oneContainer("ok", `args: [echo, hello]`), code: 0, out: "hello\n"},
+		"its exit code":           {manifest: oneContainer("three", `args: [exit, "3"]`), code: 3, errOuts: "container app exited with code 3"},
+		"too much memory":         {manifest: oneContainer("oom", `args: [burn, memory, 256Mi, 60s], resources: {limits: {memory: 32Mi}}`), code: 137, errOuts: "OOMKilled"},
+		"no image":                {manifest: strings.ReplaceAll(oneContainer("img", `args: [echo]`), "holdfast.local/demo:latest", "127.0.0.1:1/none:1"), code: 121, errOuts: "ErrImagePull"},
+		"no program":              {manifest: oneContainer("prog", `command: [/none]`), code: 123, errOuts: "no such file"},
+		"no ConfigMap":            {manifest: oneContainer("map", `args: [echo], envFrom: [{configMapRef: {name: none}}]`), code: 123, errOuts: "none"},
+		"unschedulable":           {manifest: oneContainer("place", `args: [echo], resources: {requests: {cpu: 1000}}`), code: 122, errOuts: "cpu"},
+		"an unknown field":        {manifest: oneContainer("field", `argz: [echo]`), code: 120, errOuts: "did you mean"},
+		"two Pods":                {manifest: oneContainer("a", `args: [echo]`) + "---\n" + oneContainer("b", `args: [echo]`), code: 120, errOuts: "2 Pods"},
+		"timeout":                 {manifest: oneContainer("slow", `args: [sleep, forever]`), args: []string{"--timeout", "4s"}, code: 124, errOuts: "--timeout"},
+		"missing archive":         {manifest: oneContainer("tar", `args: [echo]`), args: []string{"--image-archive", "/none.tar"}, code: 121, errOuts: "/none.tar"},
+		"an unknown flag":         {args: []string{"--nosuch"}, code: 125, errOuts: "nosuch"},
+		"detached without a node": {manifest: oneContainer("leave", `args: [echo]`), args: []string{"--wait=false", "--root-dir", "/nonexistent/node"}, code: 125, errOuts: "no node is running"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := startRun(t, runFolder(t), test.manifest, test.args...)
+			r := startRun(t, runDir(t), test.manifest, test.args...)
 			if got := r.code(t); got != test.code {
 				t.Errorf("got exit code %d, want %d", got, test.code)
 			}
@@ -163,7 +170,7 @@ func TestRunWritesEveryLine(t *testing.T) {
 		manifest += fmt.Sprintf("    line %d\n", i)
 		want += fmt.Sprintf("[app] line %d\n", i)
 	}
-	r := startRun(t, runFolder(t), manifest)
+	r := startRun(t, runDir(t), manifest)
 	if got := r.code(t); got != 0 {
 		t.Errorf("got exit code %d\n%s", got, r.errOut.String())
 	}
@@ -172,13 +179,13 @@ func TestRunWritesEveryLine(t *testing.T) {
 	}
 }
 
-// TestRunOnNode runs pods on a node that runs, several at once.
+// TestRunOnNode runs pods on a running node, several at once.
 func TestRunOnNode(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
 	root := []string{"--root-dir", n.root}
 	var before string
-	n.eventually("each namespace has the authority's certificate", func() error {
+	n.eventually("each namespace has the CA certificate", func() error {
 		before = n.kubectl("get", "pods,configmaps,namespaces", "-A", "-o", "name")
 		if strings.Count(before, "configmap/kube-root-ca.crt\n") != strings.Count(before, "namespace/") {
 			return errors.New(before)
@@ -197,7 +204,7 @@ func TestRunOnNode(t *testing.T) {
 	}
 	all.Wait()
 
-	// What is there already is not touched.
+	// Existing objects are not modified.
 	n.kubectl("create", "configmap", "text", "--from-literal=lines=mine")
 	r := startRun(t, n.root, strings.ReplaceAll(severalDocuments, ", namespace: mine", "")+"    theirs\n", root...)
 	if got := r.code(t); got != 120 {
@@ -219,7 +226,7 @@ func TestRunOnNode(t *testing.T) {
 		t.Errorf("got exit code %d and %q\n%s", got, r.out.String(), r.errOut.String())
 	}
 
-	// Started and left.
+	// Detached.
 	r = startRun(t, n.root, oneContainer("left", `args: [sleep, forever]`), append(root, "--wait=false")...)
 	if got := r.code(t); got != 0 {
 		t.Errorf("got exit code %d\n%s", got, r.errOut.String())
@@ -242,10 +249,10 @@ func TestRunOnNode(t *testing.T) {
 // TestRunInterrupted ends the command by signals.
 func TestRunInterrupted(t *testing.T) {
 	t.Parallel()
-	tmp := runFolder(t)
+	tmp := runDir(t)
 	r := startRun(t, tmp, oneContainer("endless", `args: [serve]`))
 	n := &node{t: t}
-	n.eventually("the pod was made", func() error {
+	n.eventually("the pod was created", func() error {
 		roots, _ := filepath.Glob(filepath.Join(tmp, "*", "logs", "pods", "*", "app"))
 		if len(roots) == 0 {
 			return errors.New("no log yet")
@@ -268,8 +275,8 @@ func TestRunInterrupted(t *testing.T) {
 	})
 }
 
-// TestRunInterruptedTwice ends a run that would clear up for long, and looks
-// whether what it says removes what is left.
+// TestRunInterruptedTwice aborts a run whose cleanup would take long, and checks
+// that the suggested command removes what is left.
 func TestRunInterruptedTwice(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -300,7 +307,7 @@ func TestRunInterruptedTwice(t *testing.T) {
 	}
 }
 
-// TestRunKeepsImages runs two pods at once in one folder that is kept.
+// TestRunKeepsImages runs two pods at once in one persistent root directory.
 func TestRunKeepsImages(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)

@@ -42,7 +42,7 @@ func (run *Config) onDedicatedNode(ctx context.Context) (err error) {
 			return fmt.Errorf("clean up after an earlier run in %s: %w", root, err)
 		}
 	}
-	run.Say("starting a node in " + root)
+	run.Progress("starting a node in " + root)
 	return errors.Join(run.startAndRun(ctx), run.tearDown(context.WithoutCancel(ctx)))
 }
 
@@ -85,7 +85,7 @@ func (run *Config) lockDir(ctx context.Context) (release func() error, err error
 			return nil, err
 		}
 		if !reported {
-			run.Say("waiting for another process that is running a pod in " + run.Node.RootDir)
+			run.Progress("waiting for another process that is running a pod in " + run.Node.RootDir)
 		}
 		if err := sleep(ctx, pollInterval); err != nil {
 			return nil, err

@@ -16,7 +16,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
@@ -27,24 +26,18 @@ import (
 
 // Config describes one run.
 type Config struct {
+	podrun.Options
+
 	// Node is the node to start if none is running in its RootDir, the only required field.
 	Node nodeconfig.Config
 	// Temporary removes the root directory with the node. Otherwise the node is stopped and its
 	// images are retained.
 	Temporary bool
-	// Documents hold exactly one pod, and the objects that it needs.
-	Documents []manifest.Document
 	// Archives are image archives to import before the pod is created.
 	Archives []string
-	// Leave creates the pod on a running node and returns without waiting for it.
-	Leave bool
-
-	Out  io.Writer                    // receives the containers' output; required
-	Say  func(step string)            // receives progress messages; required
-	Made func(namespace, name string) // called once the pod exists; may be nil
 }
 
-// Run runs one pod on the node in the root directory or, if none is running, on a node that it
+// Run runs one Pod or Job on the node in the root directory or, if none is running, on a node that it
 // starts and tears down. The error may wrap a *podrun.Failure, which carries the exit code. When
 // ctx is done, the pod is stopped gracefully and everything is removed; the error is then ctx's
 // cause.
@@ -57,13 +50,13 @@ func Run(ctx context.Context, run Config) error {
 	case isDedicated(in): // a running node there belongs to another run and stops with it
 	default:
 		if _, running := in.Running(); running {
-			if err := awaitReady(ctx, in, run.Say); err != nil {
+			if err := awaitReady(ctx, in, run.Progress); err != nil {
 				return err
 			}
 			return run.onNode(ctx, in)
 		}
 	}
-	if run.Leave {
+	if run.Detach {
 		return fmt.Errorf("no node is running in %s, so the pod cannot be left running: start one with \"holdfast up --detach\", or wait for the pod", run.Node.RootDir)
 	}
 	return run.onDedicatedNode(ctx)
@@ -84,9 +77,14 @@ func (run *Config) onNode(ctx context.Context, in *instance.Instance) (err error
 	if err != nil {
 		return err
 	}
+	var rawHost podrun.RawHost
+	if run.Raw {
+		if rawHost, err = newRawHost(in); err != nil {
+			return err
+		}
+	}
 	runner, err := podrun.New(podrun.Config{
-		Client: client, Objects: objects, Documents: run.Documents, Logs: in.Path("logs", "pods"),
-		Out: run.Out, Say: run.Say, Made: run.Made, Leave: run.Leave,
+		Options: run.Options, Client: client, Objects: objects, REST: cfg, LogDir: in.Path("logs", "pods"), RawHost: rawHost,
 	})
 	if err != nil {
 		return err
@@ -120,7 +118,7 @@ func (run *Config) importArchives(ctx context.Context, in *instance.Instance) (u
 		return unpin, err
 	}
 	for _, path := range run.Archives {
-		run.Say("importing " + path)
+		run.Progress("importing " + path)
 		images, err := importArchive(ctx, host, path)
 		if err != nil {
 			return unpin, &podrun.Failure{Code: podrun.CodeImage, Err: fmt.Errorf("image archive %s: %w", path, err)}
@@ -154,7 +152,7 @@ func importArchive(ctx context.Context, host *runtimehost.Host, path string) (im
 const pollInterval = 100 * time.Millisecond
 
 // awaitReady waits for a node that another process is starting.
-func awaitReady(ctx context.Context, in *instance.Instance, say func(string)) error {
+func awaitReady(ctx context.Context, in *instance.Instance, progress func(string)) error {
 	client := control.NewClient(in.ControlSocket())
 	for reported := false; ; reported = true {
 		report, err := client.Report(ctx)
@@ -168,7 +166,7 @@ func awaitReady(ctx context.Context, in *instance.Instance, say func(string)) er
 			return fmt.Errorf("the node in %s exited while starting: try again", in.Root)
 		}
 		if !reported {
-			say("waiting for the node in " + in.Root + " to be ready")
+			progress("waiting for the node in " + in.Root + " to be ready")
 		}
 		if err := sleep(ctx, pollInterval); err != nil {
 			return err

@@ -22,20 +22,22 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// lookPeriod is how often a follower looks for the log of another run of its
-// container without being told of a change.
-const lookPeriod = 200 * time.Millisecond
+// pollInterval is how often a follower checks for the log of its container's next
+// attempt, in case no status update announces it.
+const pollInterval = 200 * time.Millisecond
 
-// logs writes what the containers of a pod write, until finish was called and
-// all is written.
+// logs copies the output of a pod's containers until finish is called and all of
+// it is written.
 type logs struct {
-	folder    string
+	dir       string
 	out       *console
 	followers []*follower
 }
 
-func newLogs(folder string, pod *v1.Pod, out io.Writer) *logs {
-	l := &logs{folder: criconfig.LogDir(folder, pod.Namespace, pod.Name, pod.UID), out: &console{w: bufio.NewWriter(out)}}
+// newLogs returns the followers of a pod's containers. Lines are prefixed with the
+// container's name if there are several, and also with the pod's if namePod is set.
+func newLogs(dir string, pod *v1.Pod, out *console, namePod bool) *logs {
+	l := &logs{dir: criconfig.LogDir(dir, pod.Namespace, pod.Name, pod.UID), out: out}
 	var names []string
 	for _, c := range pod.Spec.InitContainers {
 		names = append(names, c.Name)
@@ -45,17 +47,19 @@ func newLogs(folder string, pod *v1.Pod, out io.Writer) *logs {
 	}
 	for _, name := range names {
 		prefix := ""
-		if len(names) > 1 {
+		if namePod {
+			prefix = "[" + pod.Name + "/" + name + "] "
+		} else if len(names) > 1 {
 			prefix = "[" + name + "] "
 		}
 		l.followers = append(l.followers, &follower{
-			folder: filepath.Join(l.folder, name), name: name, last: -1, bell: notify.NewSignal(), lines: &lines{out: l.out, prefix: prefix},
+			dir: filepath.Join(l.dir, name), name: name, last: -1, wake: notify.NewSignal(), lines: &lineBuffer{out: l.out, prefix: prefix},
 		})
 	}
 	return l
 }
 
-// run follows all containers. It returns early if nobody takes what it writes.
+// run follows all containers. It returns early if a write fails.
 func (l *logs) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -74,30 +78,30 @@ func (l *logs) run(ctx context.Context) error {
 	return nil
 }
 
-// see takes in a newer status of the pod.
-func (l *logs) see(pod *v1.Pod) {
+// update applies a newer status of the pod.
+func (l *logs) update(pod *v1.Pod) {
 	for _, c := range statuses(pod) {
 		for _, f := range l.followers {
 			if f.name == c.Name {
-				f.see(c)
+				f.update(c)
 			}
 		}
 	}
 }
 
-// finish says that no container runs any more, nor will.
+// finish reports that no container is running or will run again.
 func (l *logs) finish() {
 	for _, f := range l.followers {
 		f.finish()
 	}
 }
 
-// A follower writes the logs of one container's runs, one after the other.
+// A follower copies the logs of one container's attempts, in order.
 type follower struct {
-	folder, name string
-	lines        *lines
-	bell         notify.Signal
-	last         int // run that was written; run's own
+	dir, name string
+	lines     *lineBuffer
+	wake      notify.Signal
+	last      int // the last attempt that was copied; used only by run
 
 	mu struct {
 		sync.Mutex
@@ -106,25 +110,25 @@ type follower struct {
 	}
 }
 
-func (f *follower) see(status v1.ContainerStatus) {
+func (f *follower) update(status v1.ContainerStatus) {
 	f.mu.Lock()
 	f.mu.status = status
 	f.mu.Unlock()
-	f.bell.Notify()
+	f.wake.Notify()
 }
 
 func (f *follower) finish() {
 	f.mu.Lock()
 	f.mu.final = true
 	f.mu.Unlock()
-	f.bell.Notify()
+	f.wake.Notify()
 }
 
 func (f *follower) run(ctx context.Context) error {
-	tick := time.NewTicker(lookPeriod)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
-		final := f.isFinal() // asked first: what was written before it is seen below
+		final := f.isFinal() // read first, so that everything written until then is copied below
 		if next, ok := f.next(); ok {
 			if err := f.write(ctx, next); err != nil {
 				return err
@@ -138,7 +142,7 @@ func (f *follower) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-f.bell:
+		case <-f.wake:
 		case <-tick.C:
 		}
 	}
@@ -150,11 +154,11 @@ func (f *follower) isFinal() bool {
 	return f.mu.final
 }
 
-// next returns the run after the last one that has a log.
+// next returns the first attempt after f.last that has a log.
 func (f *follower) next() (int, bool) {
-	entries, err := os.ReadDir(f.folder)
+	entries, err := os.ReadDir(f.dir)
 	if err != nil {
-		return 0, false // not yet, or not any more
+		return 0, false // not created yet, or already removed
 	}
 	next, found := 0, false
 	for _, e := range entries {
@@ -167,21 +171,21 @@ func (f *follower) next() (int, bool) {
 	return next, found
 }
 
-// write writes the log of one run until that has ended.
+// write copies the log of one attempt until that attempt has terminated.
 func (f *follower) write(ctx context.Context, run int) error {
-	path := filepath.Join(f.folder, strconv.Itoa(run)+".log")
+	path := filepath.Join(f.dir, strconv.Itoa(run)+".log")
 	err := crilog.Read(ctx, crilog.Options{
 		Open:   func() (*os.File, error) { return os.Open(path) },
 		Stdout: f.lines, Stderr: f.lines, Flush: f.lines.out.flush,
-		Running: func() bool { return f.running(run) }, Wake: f.bell,
+		Running: func() bool { return f.running(run) }, Wake: f.wake,
 	})
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, context.Canceled) {
 		err = nil
 	}
-	return errors.Join(err, f.lines.end())
+	return errors.Join(err, f.lines.close())
 }
 
-// running reports whether a run of the container may still write.
+// running reports whether an attempt may still write.
 func (f *follower) running(run int) bool {
 	f.mu.Lock()
 	final, s := f.mu.final, f.mu.status
@@ -197,12 +201,14 @@ func (f *follower) running(run int) bool {
 	return !another
 }
 
-// A console is where all containers write to, line by line.
+// A console serializes the lines of all containers onto one writer.
 type console struct {
 	mu  sync.Mutex
 	w   *bufio.Writer
-	err error // of an earlier flush
+	err error // from an earlier flush
 }
+
+func newConsole(w io.Writer) *console { return &console{w: bufio.NewWriter(w)} }
 
 func (c *console) flush() {
 	c.mu.Lock()
@@ -226,20 +232,19 @@ func (c *console) line(prefix string, text []byte) error {
 	return err
 }
 
-// maxLine is the most bytes of one line that are kept back until its end is
-// there.
+// maxLine is the length at which an unterminated line is split.
 const maxLine = 1 << 20
 
-// lines gathers what one container writes, so that its lines are not mixed with
-// those of others. It is for one goroutine.
-type lines struct {
+// A lineBuffer assembles one container's output into whole lines, so that they do
+// not mix with those of other containers. It is not safe for concurrent use.
+type lineBuffer struct {
 	out    *console
 	prefix string
 	rest   []byte
 }
 
-// Write takes a part of a line, or lines.
-func (l *lines) Write(p []byte) (int, error) {
+// Write buffers p and emits every complete line.
+func (l *lineBuffer) Write(p []byte) (int, error) {
 	n := len(p)
 	for {
 		end := bytes.IndexByte(p, '\n')
@@ -248,29 +253,29 @@ func (l *lines) Write(p []byte) (int, error) {
 		}
 		l.rest = append(l.rest, p[:end+1]...)
 		p = p[end+1:]
-		if err := l.pass(); err != nil {
+		if err := l.emit(); err != nil {
 			return 0, err
 		}
 	}
 	if l.rest = append(l.rest, p...); len(l.rest) > maxLine {
 		l.rest = append(l.rest, '\n')
-		return n, l.pass()
+		return n, l.emit()
 	}
 	return n, nil
 }
 
-func (l *lines) pass() error {
+func (l *lineBuffer) emit() error {
 	err := l.out.line(l.prefix, l.rest)
 	l.rest = l.rest[:0]
 	return err
 }
 
-// end writes a last line that has no end.
-func (l *lines) end() error {
+// close emits an unterminated last line, and flushes the console.
+func (l *lineBuffer) close() error {
 	var err error
 	if len(l.rest) > 0 {
 		l.rest = append(l.rest, '\n')
-		err = l.pass()
+		err = l.emit()
 	}
 	l.out.flush()
 	return errors.Join(err, l.out.failure())

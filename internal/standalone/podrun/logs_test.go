@@ -18,19 +18,19 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// A paper is a writer that may be read meanwhile.
-type paper struct {
+// A paper is a writer that can be read concurrently.
+type syncBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (p *paper) Write(b []byte) (int, error) {
+func (p *syncBuffer) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.text.Write(b)
 }
 
-func (p *paper) String() string {
+func (p *syncBuffer) String() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.text.String()
@@ -44,7 +44,7 @@ func podOf(containers ...string) *v1.Pod {
 	return pod
 }
 
-// write appends lines to the log of a run, as a runtime does.
+// write appends lines to the log of an attempt, as a runtime does.
 func write(t *testing.T, dir string, pod *v1.Pod, container string, run int, lines ...string) {
 	t.Helper()
 	path := filepath.Join(criconfig.LogDir(dir, pod.Namespace, pod.Name, pod.UID), criconfig.LogPath(container, int32(run)))
@@ -69,8 +69,8 @@ func follow(l *logs) func() error {
 	return func() error { return <-done }
 }
 
-func TestLogsOfAFastContainerAreWhole(t *testing.T) {
-	dir, pod, out := t.TempDir(), podOf("app"), &paper{}
+func TestLogsOfAFastContainerAreComplete(t *testing.T) {
+	dir, pod, out := t.TempDir(), podOf("app"), &syncBuffer{}
 	var want []string
 	for i := range 1000 {
 		want = append(want, fmt.Sprintf("line %d", i))
@@ -78,8 +78,8 @@ func TestLogsOfAFastContainerAreWhole(t *testing.T) {
 	for _, line := range want {
 		write(t, dir, pod, "app", 0, "F "+line)
 	}
-	l := newLogs(dir, pod, out)
-	l.finish() // before anybody looked
+	l := newLogs(dir, pod, newConsole(out), false)
+	l.finish() // before the first read
 	if err := follow(l)(); err != nil {
 		t.Fatal(err)
 	}
@@ -89,16 +89,16 @@ func TestLogsOfAFastContainerAreWhole(t *testing.T) {
 }
 
 func TestLogsFollowRestarts(t *testing.T) {
-	dir, pod, out := t.TempDir(), podOf("app"), &paper{}
-	l := newLogs(dir, pod, out)
+	dir, pod, out := t.TempDir(), podOf("app"), &syncBuffer{}
+	l := newLogs(dir, pod, newConsole(out), false)
 	wait := follow(l)
 	write(t, dir, pod, "app", 0, "F first", "P begun and ", "F ended")
 	pod.Status.ContainerStatuses = []v1.ContainerStatus{ended("app", 1, "Error", 1)}
-	l.see(pod)
+	l.update(pod)
 	write(t, dir, pod, "app", 1, "F second")
 	write(t, dir, pod, "app", 2, "P no end of line")
 	pod.Status.ContainerStatuses[0].RestartCount = 2
-	l.see(pod)
+	l.update(pod)
 	l.finish()
 	if err := wait(); err != nil {
 		t.Fatal(err)
@@ -109,8 +109,8 @@ func TestLogsFollowRestarts(t *testing.T) {
 }
 
 func TestLogsOfSeveralContainersDoNotMix(t *testing.T) {
-	dir, pod, out := t.TempDir(), podOf("a", "b"), &paper{}
-	l := newLogs(dir, pod, out)
+	dir, pod, out := t.TempDir(), podOf("a", "b"), &syncBuffer{}
+	l := newLogs(dir, pod, newConsole(out), false)
 	wait := follow(l)
 	for i := range 50 {
 		write(t, dir, pod, "a", 0, "P a", fmt.Sprintf("F %d", i))
@@ -140,14 +140,14 @@ type broken struct{}
 
 func (broken) Write([]byte) (int, error) { return 0, errBroken }
 
-func TestNobodyReadsTheLogs(t *testing.T) {
+func TestLogWriteError(t *testing.T) {
 	dir, pod := t.TempDir(), podOf("a", "b")
 	write(t, dir, pod, "a", 0, "F text")
-	l := newLogs(dir, pod, broken{})
+	l := newLogs(dir, pod, newConsole(broken{}), false)
 	wait := follow(l)
 	pod.Status.ContainerStatuses = []v1.ContainerStatus{ended("a", 0, "", 1)}
-	l.see(pod)
-	if err := wait(); !errors.Is(err, errBroken) { // though b goes on
+	l.update(pod)
+	if err := wait(); !errors.Is(err, errBroken) { // although b is still running
 		t.Errorf("got %v, want %v", err, errBroken)
 	}
 }

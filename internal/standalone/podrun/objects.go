@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -14,123 +14,162 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// manager owns the fields of what is made here.
-const manager = "holdfast-run"
+const (
+	fieldManager = "holdfast-run"
 
-// accountLimit is how long a namespace may take to get its service account.
-const accountLimit = 10 * time.Second
+	// settleTimeout is how long a new namespace may take to get its default service
+	// account, or a new definition to be served. Both are polled every settleInterval.
+	settleTimeout  = 10 * time.Second
+	settleInterval = 50 * time.Millisecond
 
-// accountPause is between two looks for it.
-const accountPause = 50 * time.Millisecond
+	// deleteObjectsTimeout bounds the deletion of all objects besides the workload.
+	deleteObjectsTimeout = 30 * time.Second
+)
 
-// clusterWideFirst puts namespaces, classes and volumes before what needs them.
-func clusterWideFirst(docs []manifest.Document) {
-	rank := func(d manifest.Document) int {
-		if d.Key.Namespace == "" {
-			return 0
-		}
-		return 1
-	}
-	slices.SortStableFunc(docs, func(a, b manifest.Document) int { return cmp.Compare(rank(a), rank(b)) })
+// A createdObject is an object that the run must delete.
+type createdObject struct {
+	key    manifest.Key
+	client dynamic.ResourceInterface
 }
 
-// makeObjects makes what the pod needs, and returns what it has made.
-func (r *Runner) makeObjects(ctx context.Context) ([]manifest.Document, error) {
-	var made []manifest.Document
-	for _, d := range r.docs {
+// createObjects creates the objects that the workload needs. It returns those that
+// it created, even on error.
+func (r *Runner) createObjects(ctx context.Context) ([]createdObject, error) {
+	var created []createdObject
+	for _, d := range r.plan.objects {
 		obj := &unstructured.Unstructured{}
 		if err := obj.UnmarshalJSON(d.Written); err != nil {
-			return made, failf(CodeInvalid, "%s:%d: %s: %w", d.File, d.Line, d.Key, err)
+			return created, failf(CodeInvalid, "%s: %w", location(d), err)
 		}
-		if _, err := r.resource(d).Create(ctx, obj, metav1.CreateOptions{FieldManager: manager}); err != nil {
-			return made, notMade(ctx, d, err)
+		client, err := r.resource(ctx, d)
+		if err != nil {
+			return created, r.createError(ctx, d, err)
 		}
-		made = append(made, d)
+		if _, err := client.Create(ctx, obj, metav1.CreateOptions{FieldManager: fieldManager}); err != nil {
+			return created, r.createError(ctx, d, err)
+		}
+		created = append(created, createdObject{d.Key, client})
 	}
-	return made, nil
+	return created, nil
 }
 
-// makePod makes the pod. The service account of a new namespace comes a moment
-// after it.
-func (r *Runner) makePod(ctx context.Context) (*v1.Pod, error) {
-	d := r.pod
-	pod := d.Object.(*v1.Pod).DeepCopy()
-	limit, cancel := context.WithTimeout(ctx, accountLimit)
+// createWorkload creates the Pod or the Job. start begins to watch it.
+func (r *Runner) createWorkload(ctx context.Context) (start func(context.Context, *session) workload, err error) {
+	p, opts := r.plan, metav1.CreateOptions{FieldManager: fieldManager}
+	if node := p.spec.NodeName; node != "" {
+		if _, err := r.cfg.Client.CoreV1().Nodes().Get(ctx, node, metav1.GetOptions{}); apierrors.IsNotFound(err) {
+			return nil, failf(CodeRejected, "%s: nodeName %q is not this node: remove the field", location(p.doc), node)
+		}
+	}
+	if p.pod != nil {
+		pod, err := r.createPod(ctx, p.pod, opts)
+		if err != nil {
+			return nil, r.createError(ctx, p.doc, err)
+		}
+		return func(ctx context.Context, s *session) workload { return startPod(ctx, s, pod) }, nil
+	}
+	// The Job controller would retry forever to create a pod that admission rejects.
+	probe := &v1.Pod{ObjectMeta: *p.job.Spec.Template.ObjectMeta.DeepCopy(), Spec: *p.spec}
+	probe.Name, probe.GenerateName, probe.Namespace = "", p.job.Name+"-", ""
+	if _, err := r.createPod(ctx, probe, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
+		return nil, r.createError(ctx, p.doc, err)
+	}
+	job, err := r.cfg.Client.BatchV1().Jobs(p.doc.Key.Namespace).Create(ctx, p.job, opts)
+	if err != nil {
+		return nil, r.createError(ctx, p.doc, err)
+	}
+	return func(ctx context.Context, s *session) workload { return startJob(ctx, s, job) }, nil
+}
+
+// createPod creates a pod, waiting for the service account of a new namespace.
+func (r *Runner) createPod(ctx context.Context, pod *v1.Pod, opts metav1.CreateOptions) (*v1.Pod, error) {
+	retryCtx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	for {
-		made, err := r.cfg.Client.CoreV1().Pods(d.Key.Namespace).Create(ctx, pod, metav1.CreateOptions{FieldManager: manager})
-		if err == nil {
-			return made, nil
-		}
-		if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "error looking up service account") {
-			return nil, notMade(ctx, d, err)
-		}
-		select {
-		case <-limit.Done():
-			return nil, notMade(ctx, d, err)
-		case <-time.After(accountPause):
+		created, err := r.cfg.Client.CoreV1().Pods(r.plan.doc.Key.Namespace).Create(ctx, pod, opts)
+		noAccount := apierrors.IsForbidden(err) && strings.Contains(err.Error(), "error looking up service account")
+		if !noAccount || !retry.Sleep(retryCtx, settleInterval) {
+			return created, err
 		}
 	}
 }
 
-// notMade says why an object was not made, and what to do.
-func notMade(ctx context.Context, d manifest.Document, err error) error {
-	where := fmt.Sprintf("%s:%d: %s", d.File, d.Line, d.Key)
+// createError explains why an object was not created, and gives the remedy.
+func (r *Runner) createError(ctx context.Context, d manifest.Document, err error) error {
 	var status apierrors.APIStatus
-	answered := errors.As(err, &status)
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case apierrors.IsAlreadyExists(err) && d.Key.Kind == "Pod":
-		return failf(CodeInvalid, "%s is there already: delete it, or use generateName instead of name", where)
+	case meta.IsNoMatchError(err):
+		return failf(CodeInvalid, "%s: %w: add its CustomResourceDefinition", location(d), err)
+	case apierrors.IsAlreadyExists(err) && d.Key == r.plan.doc.Key:
+		return failf(CodeInvalid, "%s already exists: delete it, or use generateName instead of name", location(d))
 	case apierrors.IsAlreadyExists(err):
-		return failf(CodeInvalid, "%s is there already, and is not changed: leave it out of the file, or give it another name", where)
-	case answered && status.Status().Code < 500:
-		return failf(CodeInvalid, "%s: the API did not take it: %w", where, err)
+		return failf(CodeInvalid, "%s already exists and is left unchanged: remove it from the file, or rename it", location(d))
+	case errors.As(err, &status) && status.Status().Code < http.StatusInternalServerError:
+		return failf(CodeInvalid, "%s: rejected by the API: %w", location(d), err)
 	default:
-		return failf(CodeFailed, "%s: make it: %w", where, err)
+		return failf(CodeFailed, "%s: create: %w", location(d), err)
 	}
 }
 
-// removeLimit bounds the removal of objects.
-const removeLimit = 30 * time.Second
-
-// removeObjects deletes what was made, the last first.
-func (r *Runner) removeObjects(ctx context.Context, made []manifest.Document) error {
-	ctx, cancel := context.WithTimeout(ctx, removeLimit)
+// deleteObjects deletes the created objects and their dependents, in reverse order.
+func (r *Runner) deleteObjects(ctx context.Context, created []createdObject) error {
+	ctx, cancel := context.WithTimeout(ctx, deleteObjectsTimeout)
 	defer cancel()
 	var errs []error
-	for _, d := range slices.Backward(made) {
-		err := r.resource(d).Delete(ctx, d.Key.Name, metav1.DeleteOptions{})
+	for _, o := range slices.Backward(created) {
+		err := o.client.Delete(ctx, o.key.Name, metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationBackground)})
 		if err != nil && !apierrors.IsNotFound(err) {
-			errs = append(errs, failf(CodeFailed, "remove %s: %w", d.Key, err))
+			errs = append(errs, failf(CodeFailed, "delete %s: %w", o.key, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (r *Runner) resource(d manifest.Document) dynamic.ResourceInterface {
-	plural, _ := meta.UnsafeGuessKindToResource(d.GVK) // right for every kind that a file may hold
-	if d.Key.Namespace == "" {
-		return r.cfg.Objects.Resource(plural)
+// resource returns the client for a document's object.
+func (r *Runner) resource(ctx context.Context, d manifest.Document) (dynamic.ResourceInterface, error) {
+	plural, _ := meta.UnsafeGuessKindToResource(d.GVK) // correct for every built-in kind
+	namespaced := d.Key.Namespace != ""
+	if isCustom(d) {
+		served, err := r.discover(ctx, d.GVK)
+		if err != nil {
+			return nil, err
+		}
+		plural.Resource, namespaced = served.Name, served.Namespaced
 	}
-	return r.cfg.Objects.Resource(plural).Namespace(d.Key.Namespace)
+	if !namespaced {
+		return r.cfg.Objects.Resource(plural), nil
+	}
+	return r.cfg.Objects.Resource(plural).Namespace(cmp.Or(d.Key.Namespace, metav1.NamespaceDefault)), nil
 }
 
-// deletePod asks for the end of a pod, and reports whether it is gone already.
-func deletePod(ctx context.Context, client kubernetes.Interface, pod *v1.Pod) (gone bool, err error) {
-	err = client.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(pod.UID))})
-	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) { // another has its name
-		return true, nil
+// discover returns the resource of a custom kind. It waits for the kind only if the
+// run has created a definition.
+func (r *Runner) discover(ctx context.Context, kind schema.GroupVersionKind) (metav1.APIResource, error) {
+	defined := slices.ContainsFunc(r.plan.objects, func(d manifest.Document) bool { return d.Key.Kind == "CustomResourceDefinition" })
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	for {
+		list, err := r.cfg.Client.Discovery().ServerResourcesForGroupVersion(kind.GroupVersion().String())
+		if err == nil {
+			for _, served := range list.APIResources {
+				if served.Kind == kind.Kind && !strings.Contains(served.Name, "/") {
+					return served, nil
+				}
+			}
+		} else if !apierrors.IsNotFound(err) {
+			return metav1.APIResource{}, err
+		}
+		if !defined || !retry.Sleep(ctx, settleInterval) {
+			return metav1.APIResource{}, &meta.NoKindMatchError{GroupKind: kind.GroupKind(), SearchedVersions: []string{kind.Version}}
+		}
 	}
-	if err != nil {
-		return false, failf(CodeFailed, "remove pod %s: %w", name(pod), err)
-	}
-	return false, nil
 }

@@ -19,7 +19,7 @@ func waiting(name, reason, message string) v1.ContainerStatus {
 	return v1.ContainerStatus{Name: name, Image: "img", State: v1.ContainerState{Waiting: &v1.ContainerStateWaiting{Reason: reason, Message: message}}}
 }
 
-func TestJudge(t *testing.T) {
+func TestEvaluate(t *testing.T) {
 	always := v1.ContainerRestartPolicyAlways
 	unschedulable := func(message string) []v1.PodCondition {
 		return []v1.PodCondition{{Type: v1.PodScheduled, Status: v1.ConditionFalse, Reason: v1.PodReasonUnschedulable, Message: message}}
@@ -31,44 +31,45 @@ func TestJudge(t *testing.T) {
 		want   verdict
 	}{
 		"it runs": {status: v1.PodStatus{Phase: v1.PodRunning}},
-		"all is well": {
+		"success": {
 			status: v1.PodStatus{Phase: v1.PodSucceeded, ContainerStatuses: []v1.ContainerStatus{ended("app", 0, "Completed", 1)}},
-			want:   verdict{decided: true, ended: true},
+			want:   verdict{decided: true, terminated: true},
 		},
 		"its exit code": {
 			status: v1.PodStatus{Phase: v1.PodFailed, ContainerStatuses: []v1.ContainerStatus{ended("app", 3, "Error", 1)}},
-			want:   verdict{true, true, 3, "container app ended with exit code 3"},
+			want:   verdict{true, true, 3, "container app exited with code 3"},
 		},
 		"killed for its memory": {
 			status: v1.PodStatus{Phase: v1.PodFailed, ContainerStatuses: []v1.ContainerStatus{ended("app", 137, "OOMKilled", 1)}},
-			want:   verdict{true, true, 137, "container app ended with exit code 137, OOMKilled"},
+			want:   verdict{true, true, 137, "container app exited with code 137, OOMKilled"},
 		},
 		"the first of several that failed": {
 			status: v1.PodStatus{Phase: v1.PodFailed, ContainerStatuses: []v1.ContainerStatus{ended("a", 143, "Error", 9), ended("b", 4, "Error", 7), ended("c", 0, "Completed", 5)}},
-			want:   verdict{true, true, 4, "container b ended with exit code 4"},
+			want:   verdict{true, true, 4, "container b exited with code 4"},
 		},
 		"an init container": {
 			status: v1.PodStatus{Phase: v1.PodFailed, InitContainerStatuses: []v1.ContainerStatus{ended("init", 5, "Error", 1)}, ContainerStatuses: []v1.ContainerStatus{waiting("app", "PodInitializing", "")}},
-			want:   verdict{true, true, 5, "container init ended with exit code 5"},
+			want:   verdict{true, true, 5, "container init exited with code 5"},
 		},
 		"a sidecar decides nothing": {
 			spec:   v1.PodSpec{InitContainers: []v1.Container{{Name: "side", RestartPolicy: &always}}},
 			status: v1.PodStatus{Phase: v1.PodFailed, InitContainerStatuses: []v1.ContainerStatus{ended("side", 143, "Error", 1)}, ContainerStatuses: []v1.ContainerStatus{ended("app", 6, "Error", 2)}},
-			want:   verdict{true, true, 6, "container app ended with exit code 6"},
+			want:   verdict{true, true, 6, "container app exited with code 6"},
 		},
-		"its time was over": {
+		"deadline exceeded": {
 			status: v1.PodStatus{Phase: v1.PodFailed, Reason: "DeadlineExceeded", Message: "too long", ContainerStatuses: []v1.ContainerStatus{ended("app", 137, "Error", 1)}},
 			want:   verdict{true, true, CodeTimeout, "DeadlineExceeded: too long"},
 		},
-		"put out": {
+		"evicted": {
 			status: v1.PodStatus{Phase: v1.PodFailed, Reason: "Evicted", Message: "disk"},
-			want:   verdict{true, true, CodeRefused, "Evicted: disk"},
+			want:   verdict{true, true, CodeRejected, "Evicted: disk"},
 		},
-		"no place": {
+		"unschedulable": {
 			status: v1.PodStatus{Phase: v1.PodPending, Conditions: unschedulable("no cpu")},
-			want:   verdict{decided: true, code: CodeRefused, message: "the node cannot take it: no cpu"},
+			want:   verdict{decided: true, code: CodeRejected, message: "cannot be scheduled: no cpu"},
 		},
-		"a claim is being bound": {spec: claim, status: v1.PodStatus{Phase: v1.PodPending, Conditions: unschedulable("pod has unbound immediate PersistentVolumeClaims")}},
+		"a claim is being bound":   {spec: claim, status: v1.PodStatus{Phase: v1.PodPending, Conditions: unschedulable("pod has unbound immediate PersistentVolumeClaims")}},
+		"a claim is being created": {spec: claim, status: v1.PodStatus{Phase: v1.PodPending, Conditions: unschedulable(`persistentvolumeclaim "c" not found`)}},
 		"no image": {
 			status: v1.PodStatus{Phase: v1.PodPending, ContainerStatuses: []v1.ContainerStatus{waiting("app", "ErrImagePull", "refused")}},
 			want:   verdict{decided: true, code: CodeImage, message: "container app: image img: ErrImagePull: refused"},
@@ -90,7 +91,7 @@ func TestJudge(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got := judge(&v1.Pod{Spec: test.spec, Status: test.status})
+			got := evaluate(&v1.Pod{Spec: test.spec, Status: test.status})
 			if diff := cmp.Diff(got, test.want, cmp.AllowUnexported(verdict{})); diff != "" {
 				t.Errorf("got - want +\n%s", diff)
 			}

@@ -11,12 +11,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 )
 
-// A verdict is what a pod's status says of its end.
+// A verdict is the outcome of a run, as far as a pod's status determines it.
 type verdict struct {
-	decided bool // else the pod goes on
-	ended   bool // by itself: nothing of it runs any more
-	code    int
-	message string
+	decided    bool // false while the outcome is open
+	terminated bool // no container is running
+	code       int
+	message    string
 }
 
 func (v verdict) err(pod *v1.Pod) error {
@@ -26,18 +26,18 @@ func (v verdict) err(pod *v1.Pod) error {
 	return failf(v.code, "pod %s: %s", name(pod), v.message)
 }
 
-// judge says how a pod ends, as soon as its status shows that.
-func judge(pod *v1.Pod) verdict {
+// evaluate returns a pod's outcome as soon as its status shows one.
+func evaluate(pod *v1.Pod) verdict {
 	switch pod.Status.Phase {
 	case v1.PodSucceeded:
-		return verdict{decided: true, ended: true}
+		return verdict{decided: true, terminated: true}
 	case v1.PodFailed:
 		code, message := failed(pod)
-		return verdict{decided: true, ended: true, code: code, message: message}
+		return verdict{decided: true, terminated: true, code: code, message: message}
 	default:
 	}
 	if c := condition(pod, v1.PodScheduled); c != nil && c.Status == v1.ConditionFalse && c.Reason == v1.PodReasonUnschedulable && !transient(pod, c.Message) {
-		return verdict{decided: true, code: CodeRefused, message: "the node cannot take it: " + c.Message}
+		return verdict{decided: true, code: CodeRejected, message: "cannot be scheduled: " + c.Message}
 	}
 	for _, c := range statuses(pod) {
 		if code, message := stuck(c); code != 0 {
@@ -47,16 +47,17 @@ func judge(pod *v1.Pod) verdict {
 	return verdict{}
 }
 
-// transient reports whether a pod that has no node waits for a claim that is
-// about to be bound.
+// transient reports whether an unscheduled pod is waiting for a claim to be created
+// or bound. checkClaims detects the claims for which that will never happen.
 func transient(pod *v1.Pod, message string) bool {
-	return strings.Contains(message, "unbound") && slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
+	missing := strings.Contains(message, "persistentvolumeclaim") && strings.Contains(message, "not found")
+	return (missing || strings.Contains(message, "unbound")) && slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
 		return v.PersistentVolumeClaim != nil || v.Ephemeral != nil
 	})
 }
 
-// stuck returns why a container cannot start, or 0. A node tries again; whoever
-// waits wants to know now.
+// stuck returns why a container cannot start, or 0. The kubelet would retry, but
+// the user of a one-shot run wants to know at once.
 func stuck(c v1.ContainerStatus) (code int, message string) {
 	if t := c.State.Terminated; t != nil && notStarted(t) {
 		return CodeStart, "could not be started: " + cmp.Or(t.Message, t.Reason)
@@ -80,8 +81,8 @@ func stuck(c v1.ContainerStatus) (code int, message string) {
 	return 0, ""
 }
 
-// notStarted reports whether a container ended before its program began, as
-// runtimes say it.
+// notStarted reports whether the runtime says that a container terminated before
+// its process began.
 func notStarted(t *v1.ContainerStateTerminated) bool {
 	return t.Reason == "StartError" || t.Reason == "ContainerCannotRun"
 }
@@ -95,28 +96,32 @@ func failed(pod *v1.Pod) (code int, message string) {
 	case "DeadlineExceeded":
 		return CodeTimeout, why
 	default:
-		return CodeRefused, why
+		return CodeRejected, why
 	}
 	first := firstFailure(pod)
 	if first == nil {
-		return CodeRefused, cmp.Or(why, "it failed and no container says why")
+		return CodeRejected, cmp.Or(why, "failed, and no container status gives a reason")
 	}
 	t := first.State.Terminated
 	if notStarted(t) {
 		return stuck(*first)
 	}
-	message = fmt.Sprintf("container %s ended with exit code %d", first.Name, t.ExitCode)
+	return int(t.ExitCode), describeExit(first.Name, t)
+}
+
+func describeExit(container string, t *v1.ContainerStateTerminated) string {
+	message := fmt.Sprintf("container %s exited with code %d", container, t.ExitCode)
 	if t.Reason != "" && t.Reason != reason.Error {
 		message += ", " + t.Reason
 	}
 	if t.Message != "" {
 		message += ": " + strings.TrimSpace(t.Message)
 	}
-	return int(t.ExitCode), message
+	return message
 }
 
-// firstFailure returns the container that failed before the others. Sidecars do
-// not count: their end decides nothing.
+// firstFailure returns the container that failed first. The exit code of a sidecar
+// does not count.
 func firstFailure(pod *v1.Pod) *v1.ContainerStatus {
 	var first *v1.ContainerStatus
 	for _, c := range statuses(pod) {
@@ -137,7 +142,7 @@ func sidecar(pod *v1.Pod, container string) bool {
 	})
 }
 
-// statuses returns those of all containers, in the order in which they start.
+// statuses returns the statuses of all containers, in start order.
 func statuses(pod *v1.Pod) []v1.ContainerStatus {
 	return slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
 }
@@ -151,23 +156,23 @@ func condition(pod *v1.Pod, of v1.PodConditionType) *v1.PodCondition {
 	return nil
 }
 
-// describe returns an event as a line of progress, or "" for one that is not
-// worth it.
+// describe returns an event as a progress message, or "" if it is not worth one.
 func describe(e *v1.Event) string {
 	switch {
 	case e.Reason == reason.Pulling:
 		return e.Message
-	case e.Reason == reason.Failed: // the status says it, too
+	case e.Reason == reason.Failed: // the status reports it too
 	case e.Type == v1.EventTypeWarning:
 		return e.Reason + ": " + e.Message
 	}
 	return ""
 }
 
-// fatal returns an error for an event that only a change from outside could
-// mend: all that the pod needs was made before it.
+// fatal returns an error for an event that will not resolve by itself: everything
+// that the pod needs was created before the pod.
 func fatal(e *v1.Event) error {
-	if e.Type == v1.EventTypeWarning && e.Reason == reason.FailedMount && strings.Contains(e.Message, "not found") {
+	permanent := []string{"not found", "hostPath type ", "is not of type "} // a missing object, or a missing or unsuitable host path
+	if e.Type == v1.EventTypeWarning && e.Reason == reason.FailedMount && slices.ContainsFunc(permanent, func(s string) bool { return strings.Contains(e.Message, s) }) {
 		return failf(CodeStart, "pod %s/%s: %s: %s", e.InvolvedObject.Namespace, e.InvolvedObject.Name, e.Reason, e.Message)
 	}
 	return nil

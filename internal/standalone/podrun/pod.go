@@ -1,0 +1,88 @@
+package podrun
+
+import (
+	"context"
+	"fmt"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// A podWorkload is a single Pod.
+type podWorkload struct {
+	*session
+	pod     *v1.Pod // as it was created
+	observe func(*v1.Pod)
+	updates chan podUpdate // never closed
+}
+
+// startPod watches a pod until ctx, the session's, is done.
+func startPod(ctx context.Context, s *session, pod *v1.Pod) *podWorkload {
+	w := &podWorkload{session: s, pod: pod, observe: func(p *v1.Pod) { s.observe(ctx, p) }, updates: make(chan podUpdate)}
+	w.observe(pod)
+	s.workers.Go(func() { watchPod(ctx, s.cfg.Client, pod, w.updates) })
+	return w
+}
+
+func (w *podWorkload) wait(ctx context.Context) (terminated bool, err error) {
+	for {
+		select {
+		case <-ctx.Done():
+			w.report(fmt.Sprintf("stopping pod %s with a grace period of %v", name(w.pod), w.plan.gracePeriod()))
+			return false, context.Cause(ctx)
+		case u := <-w.updates:
+			switch {
+			case u.err != nil:
+				return false, u.err
+			case u.gone:
+				return true, failf(CodeRejected, "pod %s was deleted by another client before it finished", name(w.pod))
+			}
+			w.observe(u.pod)
+			if v := evaluate(u.pod); v.decided {
+				return v.terminated, v.err(u.pod)
+			}
+			if err := checkClaims(ctx, w.cfg.Client, u.pod); err != nil {
+				return false, err
+			}
+		case e := <-w.events:
+			w.report(describe(e))
+			if err := fatal(e); err != nil {
+				return false, err
+			}
+		case err := <-w.stdin.failed:
+			return false, err
+		case <-w.outputFailed:
+			return false, nil // drain returns the error
+		}
+	}
+}
+
+func (w *podWorkload) remove(ctx context.Context) error {
+	timeout := w.plan.gracePeriod() + w.cfg.DeleteTimeout
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err := w.cfg.Client.CoreV1().Pods(w.pod.Namespace).Delete(ctx, w.pod.Name, *metav1.NewPreconditionDeleteOptions(string(w.pod.UID)))
+	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) { // a conflict is another pod of that name
+		return nil
+	}
+	if err != nil {
+		return failf(CodeFailed, "delete pod %s: %w", name(w.pod), err)
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return failf(CodeFailed, "pod %s still exists after %v: see \"holdfast kubectl describe pod -n %s %s\"", name(w.pod), timeout, w.pod.Namespace, w.pod.Name)
+		case u := <-w.updates:
+			if u.gone || u.err != nil {
+				return u.err
+			}
+			w.observe(u.pod)
+		case e := <-w.events:
+			w.report(describe(e))
+		}
+	}
+}
+
+// name returns an object's namespace/name.
+func name(obj metav1.Object) string { return obj.GetNamespace() + "/" + obj.GetName() }
