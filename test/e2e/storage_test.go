@@ -197,7 +197,7 @@ func testLimitedDirectory(n *node) {
 		n.t.Errorf("12 MiB into a volume of 8: %s", out)
 	}
 	apply("1Ti")
-	n.eventually("status tells that there is no room", func() error { return wants(fmt.Sprint(n.report().Problems), "has no room") })
+	n.eventually("status reports the lack of capacity", func() error { return wants(fmt.Sprint(n.report().Problems), "insufficient capacity") })
 	apply("32Mi")
 	n.kubectl("wait", "pvc/small", "--for=jsonpath={.status.capacity.storage}=32Mi", "--timeout=3m")
 	n.kubectl("exec", "small", "--", "/demo", "burn", "disk", "/data/second", "12Mi")

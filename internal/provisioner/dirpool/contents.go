@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Contents are what a pool holds at one moment.
+// Contents is a snapshot of a pool.
 type Contents struct {
-	// Initialized says that a volume was once made here. It tells a pool whose volumes
-	// were removed from the bare mount point of a disk that is away.
+	// Initialized indicates that a volume was ever created here. It distinguishes a pool whose
+	// volumes were removed from the bare mount point of an unmounted disk.
 	Initialized bool
 	Volumes     map[string]*Volume // by name
 	Trash       []string           // names
@@ -24,21 +24,21 @@ type Contents struct {
 // A Volume is one directory of a pool.
 type Volume struct {
 	Record
-	Empty   bool  // no file is in it
-	Counted bool  // the filesystem counts what it takes
+	Empty   bool  // it contains no file
+	Counted bool  // the filesystem accounts for its usage
 	Used    int64 // bytes, if Counted
-	Err     error // why it cannot be read; the rest may be missing then
+	Err     error // the reason why it cannot be read; other fields may then be unset
 }
 
-// A Filesystem is the one that a pool is on, or will be.
+// A Filesystem is the filesystem that holds a pool, or will once the pool is created.
 type Filesystem struct {
-	Device uint64 // as stat(2) has it
-	// Size and Free are bytes, without those that are reserved for root.
+	Device uint64 // st_dev of stat(2)
+	// Size and Free are in bytes, and exclude the blocks reserved for root.
 	Size, Free int64
 }
 
-// Read returns what is in the pool; nothing if it does not exist yet. It takes a few
-// system calls a volume, whatever is in them.
+// Read returns the contents of the pool, which are empty if it does not exist yet. It costs a few
+// system calls per volume, regardless of the volume's size.
 func (p Pool) Read() (Contents, error) {
 	filesystem, err := readFilesystem(string(p))
 	if err != nil {
@@ -90,13 +90,12 @@ func isEmpty(dir string) (bool, error) {
 	return false, err
 }
 
-// readFilesystem describes the filesystem of dir, or of the nearest folder above it
-// that exists.
+// readFilesystem describes the filesystem of dir, or of its nearest existing ancestor.
 func readFilesystem(dir string) (Filesystem, error) {
 	var file unix.Stat_t
 	err := unix.Stat(dir, &file)
-	if above := filepath.Dir(dir); errors.Is(err, fs.ErrNotExist) && above != dir {
-		return readFilesystem(above)
+	if parent := filepath.Dir(dir); errors.Is(err, fs.ErrNotExist) && parent != dir {
+		return readFilesystem(parent)
 	}
 	if err != nil {
 		return Filesystem{}, &fs.PathError{Op: "stat", Path: dir, Err: err}

@@ -34,9 +34,9 @@ import (
 )
 
 const (
-	// Provisioner is what the StorageClass of such volumes names as its provisioner.
+	// Provisioner is the provisioner name in the StorageClass of directory volumes.
 	Provisioner = wellknown.DirectoryProvisioner
-	// Prefix begins the name of every volume. Whatever else is in a pool is left alone.
+	// Prefix starts the name of every volume. Other entries of a pool are ignored.
 	Prefix = "pvc-"
 
 	trashDir   = ".trash"
@@ -47,28 +47,28 @@ const (
 	recordVersion = 1
 )
 
-// ErrMounted is returned by Discard for a volume that a pod, or anybody, has mounted.
+// ErrMounted is returned by Discard for a volume that is mounted.
 var ErrMounted = errors.New("the volume is still mounted")
 
-// A Pool is the path of a folder of volumes. It is made with its first volume.
+// A Pool is the path of a directory of volumes. It is created with its first volume.
 type Pool string
 
-// A Record is what is kept beside a volume's data.
+// A Record is the metadata stored beside a volume's data.
 type Record struct {
 	Version int    `json:"version"`
-	Claim   string `json:"claim"` // NAMESPACE/NAME of the claim that it was made for
-	Bytes   int64  `json:"bytes"` // the size that was promised
+	Claim   string `json:"claim"` // NAMESPACE/NAME of the claim that it was created for
+	Bytes   int64  `json:"bytes"` // the allocated size
 	Limit   Limit  `json:"limit,omitempty"`
 	Project uint32 `json:"project,omitempty"` // with ProjectQuota
-	// Pending is true from Create until Confirm: there may never have been a
-	// PersistentVolume.
+	// Pending is true from Create until Confirm, while a PersistentVolume may never have existed.
 	Pending bool `json:"pending,omitempty"`
 }
 
-// Path returns the directory that pods mount of the volume name.
+// Path returns the directory that pods mount for the volume name.
 func (p Pool) Path(name string) string { return filepath.Join(p.volume(name), dataDir) }
 
-// VolumeAt undoes Path: it returns the name of the volume, or "" if path is not of that form.
+// VolumeAt is the inverse of Path: it returns the name of the volume, or "" if path does not have
+// that form.
 func VolumeAt(path string) string {
 	if name := filepath.Base(filepath.Dir(path)); filepath.Base(path) == dataDir && strings.HasPrefix(name, Prefix) {
 		return name
@@ -105,10 +105,10 @@ func (p Pool) create(name string, r *Record, quota Quota) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, held.Close()) }()
-	if err := r.makeDirectory(data, quota); err != nil {
+	if err := r.createDirectory(data, quota); err != nil {
 		return err
 	}
-	// As an emptyDir: a pod can write whichever user it runs as.
+	// Like an emptyDir, it is writable by whichever user the pod runs as.
 	if err := os.Chmod(data, 0o777); err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (p Pool) Confirm(name string) error {
 	return r.write(p.volume(name))
 }
 
-// Resize gives a volume a new size in bytes. It may be in use.
+// Resize sets the size of a volume, in bytes. The volume may be in use.
 func (p Pool) Resize(name string, size int64) error {
 	r, err := readRecord(p.volume(name))
 	if err != nil {
@@ -169,8 +169,8 @@ func mountOf(table, name string) (point string, ok bool) {
 	return "", false
 }
 
-// Purge deletes a volume that is in the trash, however long that takes. It follows no
-// link and enters no mount. A call that was cut short is continued by the next.
+// Purge deletes a volume from the trash, without a timeout. It does not follow links or cross
+// mounts. An interrupted purge is resumed by the next call.
 func (p Pool) Purge(ctx context.Context, name string) (err error) {
 	dir := p.trash(name)
 	held, err := lock(dir)
@@ -181,8 +181,8 @@ func (p Pool) Purge(ctx context.Context, name string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, held.Close()) }()
-	// On btrfs even deleting needs room within the limit. One that cannot be lifted is
-	// no reason to keep the data: it bounds nothing once that is gone.
+	// On btrfs even a deletion needs free space within the limit. A failure to lift the limit is
+	// not fatal: the limit has no effect once the data is deleted.
 	var errLimit error
 	if r, err := readRecord(dir); err == nil {
 		errLimit = r.setLimit(filepath.Join(dir, dataDir), 0)
@@ -193,8 +193,8 @@ func (p Pool) Purge(ctx context.Context, name string) (err error) {
 	return os.Remove(dir)
 }
 
-// Tidy purges and removes the trash, so that nothing but whole volumes stays of a
-// provisioner that has gone for good.
+// Tidy purges and removes the trash, so that an uninstalled provisioner leaves only complete
+// volumes.
 func (p Pool) Tidy(ctx context.Context) error {
 	names, exists, err := list(p.trash(""))
 	if err != nil || !exists {
@@ -208,9 +208,8 @@ func (p Pool) Tidy(ctx context.Context) error {
 	return os.Remove(p.trash(""))
 }
 
-// lock opens an entry of the trash, and has it alone until it is closed. Without that a
-// second provisioner, run by mistake, could go on purging what the first has just moved
-// into place.
+// lock opens an entry of the trash and locks it until it is closed. Otherwise a second provisioner,
+// started by mistake, could continue purging a volume that the first has just moved into place.
 func lock(dir string) (filelock.Lock, error) {
 	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -271,9 +270,9 @@ func parseRecord(data []byte) (Record, error) {
 	case err != nil:
 		return Record{}, err
 	case r.Version != recordVersion:
-		return Record{}, fmt.Errorf("it has format %d and this program reads %d (use the Holdfast that wrote it)", r.Version, recordVersion)
+		return Record{}, fmt.Errorf("format version %d is not supported, only %d (use the Holdfast version that wrote it)", r.Version, recordVersion)
 	case r.Bytes <= 0:
-		return Record{}, fmt.Errorf("bytes: %d is no size", r.Bytes)
+		return Record{}, fmt.Errorf("bytes: %d is not a valid size", r.Bytes)
 	default:
 		return r, nil
 	}

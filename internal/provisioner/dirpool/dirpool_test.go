@@ -76,7 +76,7 @@ func TestLife(t *testing.T) {
 		t.Errorf("deleted: %+v; want an empty pool", c)
 	}
 	if _, err := os.Stat(outside); err != nil {
-		t.Errorf("what is no volume was not left alone: %v", err)
+		t.Errorf("an entry that is not a volume was modified: %v", err)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestPurgeLeavesWhatAnotherBuilds(t *testing.T) {
 	other, err := lock(p.trash(name))
 	must(t, err)
 	if err := p.Purge(t.Context(), name); !errors.Is(err, filelock.ErrHeld) {
-		t.Errorf("got %v, want it refused", err)
+		t.Errorf("got %v, want ErrHeld", err)
 	}
 	must(t, errors.Join(other.Close(), p.Purge(t.Context(), name)))
 }
@@ -130,7 +130,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// live takes a volume through its life. It has two files from before it is confirmed.
+// live runs the whole lifecycle of a volume. It creates two entries before it confirms the volume.
 func live(p Pool) error {
 	_, err := p.Create(name, "default/data", mib, QuotaNever)
 	return errors.Join(err,
@@ -148,7 +148,7 @@ func TestDiesAnywhere(t *testing.T) {
 		must(t, err)
 		if !result.Died {
 			if before < 10 {
-				t.Errorf("a whole life took only %q", result.Steps)
+				t.Errorf("the whole lifecycle had only the steps %q", result.Steps)
 			}
 			return
 		}
@@ -167,14 +167,14 @@ func TestDiesAnywhere(t *testing.T) {
 
 func TestCheckClasses(t *testing.T) {
 	for want, classes := range map[string]map[string]Class{
-		"":                         {"a": {HostDir: "/srv/a"}, "b": {HostDir: "/srv/ab", Quota: QuotaRequired}},
-		"m.A: no name":             {"A": {HostDir: "/srv"}},
-		`m.a.hostDir: "srv"`:       {"a": {HostDir: "srv"}},
-		`m.a.hostDir: "/"`:         {"a": {HostDir: "/"}},
-		"m.a.mountDir":             {"a": {HostDir: "/srv", MountDir: "x"}},
-		"m.a.capacity":             {"a": {HostDir: "/srv", Capacity: new(resource.MustParse("-1"))}},
-		"m.a.quota":                {"a": {HostDir: "/srv", Quota: "true"}},
-		"m.b: its folder overlaps": {"a": {HostDir: "/srv/a/b"}, "b": {HostDir: "/srv/a/"}},
+		"":                            {"a": {HostDir: "/srv/a"}, "b": {HostDir: "/srv/ab", Quota: QuotaRequired}},
+		"m.A: not a valid":            {"A": {HostDir: "/srv"}},
+		`m.a.hostDir: "srv"`:          {"a": {HostDir: "srv"}},
+		`m.a.hostDir: "/"`:            {"a": {HostDir: "/"}},
+		"m.a.mountDir":                {"a": {HostDir: "/srv", MountDir: "x"}},
+		"m.a.capacity":                {"a": {HostDir: "/srv", Capacity: new(resource.MustParse("-1"))}},
+		"m.a.quota":                   {"a": {HostDir: "/srv", Quota: "true"}},
+		"m.b: its directory overlaps": {"a": {HostDir: "/srv/a/b"}, "b": {HostDir: "/srv/a/"}},
 	} {
 		if err := CheckClasses("m", classes); (err == nil) != (want == "") || err != nil && !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%v: got %v, want %q", classes, err, want)

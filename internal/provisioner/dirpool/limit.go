@@ -12,17 +12,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/qgroup"
 )
 
-// A Quota says whether new volumes get a hard size.
+// A Quota selects whether new volumes get an enforced size limit.
 type Quota string
 
-// The choices. The zero value means QuotaAuto.
+// The quota modes. The zero value means QuotaAuto.
 const (
-	QuotaAuto     Quota = "Auto"     // where the filesystem offers it
-	QuotaRequired Quota = "Required" // no volume is made without
+	QuotaAuto     Quota = "Auto"     // if the filesystem supports it
+	QuotaRequired Quota = "Required" // fail if the filesystem does not
 	QuotaNever    Quota = "Never"
 )
 
-// A Limit is what holds a volume to its size. The zero value means that nothing does.
+// A Limit is the mechanism that enforces a volume's size. The zero value means none.
 type Limit string
 
 // The limits.
@@ -31,11 +31,11 @@ const (
 	QuotaGroup   Limit = "btrfs qgroup"
 )
 
-// ErrNoQuota is returned by Create where a quota is required and not to be had.
+// ErrNoQuota is returned by Create when a quota is required but unavailable.
 var ErrNoQuota = errors.New(`the filesystem enforces no quota (mount ext4 or xfs with prjquota, or run "btrfs quota enable")`)
 
-// makeDirectory makes the directory of a volume, and notes how it is limited.
-func (r *Record) makeDirectory(dir string, quota Quota) error {
+// createDirectory creates the data directory of a volume, and records its limit in r.
+func (r *Record) createDirectory(dir string, quota Quota) error {
 	if quota == QuotaNever {
 		return os.Mkdir(dir, 0o700)
 	}
@@ -62,15 +62,15 @@ func (r *Record) makeDirectory(dir string, quota Quota) error {
 	}
 }
 
-// unavailable reports whether err says that a kind of quota cannot be had here, as
-// opposed to a failure of the disk.
+// unavailable reports whether err means that a kind of quota is unsupported here, as opposed to a
+// disk failure.
 func unavailable(err error) bool {
 	return errors.Is(err, qgroup.ErrNone) || errors.Is(err, projectquota.ErrNone) ||
 		errors.Is(err, projectquota.ErrForeign) || errors.Is(err, unix.EPERM)
 }
 
-// assignProject gives dir a project whose limit is enforced. A filesystem may also take
-// limits and only count; statfs(2) shows a limit as the size only where it holds.
+// assignProject assigns dir a project with an enforced limit. A filesystem may accept limits and
+// only account for usage; statfs(2) reports the limit as the size only if it is enforced.
 func assignProject(dir string, size int64) (uint32, error) {
 	used, err := projectquota.Assign(dir, projectquota.Limit{Bytes: uint64(size)})
 	if err != nil {
@@ -92,7 +92,7 @@ func (r *Record) setLimit(dir string, size int64) error {
 	case QuotaGroup:
 		return qgroup.SetLimit(dir, uint64(size))
 	case ProjectQuota:
-		// Root in a pod can give its directory another project, a neighbour's too.
+		// Root in a pod can move its directory to another project, including a neighbour's.
 		used, err := projectquota.Read(dir)
 		if err != nil {
 			return err
@@ -107,7 +107,7 @@ func (r *Record) setLimit(dir string, size int64) error {
 	}
 }
 
-// used returns the bytes that the volume's directory takes, if the filesystem counts them.
+// used returns the usage of the volume's directory in bytes, if the filesystem accounts for it.
 func (r *Record) used(dir string) (bytes int64, counted bool) {
 	switch r.Limit {
 	case QuotaGroup:

@@ -37,13 +37,13 @@ func checkUnlimited(t *testing.T, p Pool) {
 	}
 	must(t, p.Purge(t.Context(), name))
 	if r := create(t, p, mib, QuotaAuto); r.Limit != "" {
-		t.Errorf("the limit is said to be %q, want none", r.Limit)
+		t.Errorf("the limit is %q, want none", r.Limit)
 	}
 	must(t, errors.Join(p.Discard(name), p.Purge(t.Context(), name)))
 }
 
-// checkLimited tests that a volume holds its size and no more, that it can be expanded
-// when it is full, and deleted.
+// checkLimited tests that a volume is limited to its size, and that a full one can be expanded and
+// deleted.
 func checkLimited(t *testing.T, p Pool, want Limit) {
 	t.Helper()
 	if r := create(t, p, 8*mib, QuotaRequired); r.Limit != want {
@@ -66,8 +66,8 @@ func checkLimited(t *testing.T, p Pool, want Limit) {
 	}
 }
 
-// fill writes a file until there is no room, and returns its size. It does so as root in
-// a container would: without CAP_SYS_RESOURCE, for which ext4 waives limits.
+// fill writes a file until the volume is full, and returns its size. Like root in a container, it
+// lacks CAP_SYS_RESOURCE, for which ext4 waives limits.
 func fill(t *testing.T, path string) (written int64) {
 	t.Helper()
 	f, err := os.Create(path)
@@ -84,7 +84,7 @@ func fill(t *testing.T, path string) (written int64) {
 		done <- err
 	}()
 	if err := <-done; !errors.Is(err, unix.EDQUOT) && !errors.Is(err, unix.ENOSPC) {
-		t.Fatalf("after %d bytes: %v, want no room", written, err)
+		t.Fatalf("after %d bytes: %v, want EDQUOT or ENOSPC", written, err)
 	}
 	return written
 }

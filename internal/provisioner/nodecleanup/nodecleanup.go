@@ -37,13 +37,12 @@ type Config struct {
 	Classes                      []string
 	ClaimDelay, Interval, Resync time.Duration
 	Workers                      int
-	// DryRun also keeps the controller out of the election, where it could
-	// displace one that does the work.
+	// DryRun also disables leader election, in which this replica could displace an active one.
 	DryRun bool
-	// Elect asks for leader election. Unless MustElect is set too, the controller
-	// runs without it where its role does not cover Leases.
+	// Elect enables leader election. Unless MustElect is also set, the controller runs without it
+	// if its role does not cover Leases.
 	Elect, MustElect bool
-	// LeaseName defaults to a name made from Classes.
+	// LeaseName defaults to a name derived from Classes.
 	LeaseNamespace, LeaseName string
 	// ListenAddress serves MetricsPath and /healthz; empty means no server.
 	ListenAddress, MetricsPath string
@@ -66,11 +65,11 @@ func New(cfg Config) (*Controller, error) {
 	api.Wrap(componentmetrics.NewRequests(registry).Wrap)
 	client, err := kubernetes.NewForConfig(api)
 	if err != nil {
-		return nil, fmt.Errorf("make the API client: %w", err)
+		return nil, fmt.Errorf("create the API client: %w", err)
 	}
 	nodes, err := metadata.NewForConfig(api)
 	if err != nil {
-		return nil, fmt.Errorf("make the API client: %w", err)
+		return nil, fmt.Errorf("create the API client: %w", err)
 	}
 	work := collector.New(collector.Config{
 		Client: client, Metadata: nodes, Classes: cfg.Classes, ClaimDelay: cfg.ClaimDelay, Interval: cfg.Interval,
@@ -79,7 +78,7 @@ func New(cfg Config) (*Controller, error) {
 	if cfg.Elect && !cfg.DryRun {
 		host, err := os.Hostname()
 		if err != nil {
-			return nil, fmt.Errorf("name this replica: %w", err)
+			return nil, fmt.Errorf("get the hostname for the replica's identity: %w", err)
 		}
 		work = election.New(election.Config{
 			Client: client, Namespace: cfg.LeaseNamespace, Name: cmp.Or(cfg.LeaseName, leaseName(cfg.Classes)),
@@ -96,14 +95,14 @@ func leaseName(classes []string) string {
 	return fmt.Sprintf("local-volume-node-cleanup-%x", sum[:4])
 }
 
-// Run works until ctx is done.
+// Run blocks until ctx is done.
 func (c *Controller) Run(ctx context.Context) error {
-	var parts rungroup.Group
+	var components rungroup.Group
 	if c.cfg.ListenAddress != "" {
-		parts.Add("metrics", c.serve)
+		components.Add("metrics", c.serve)
 	}
-	parts.Add("cleanup", c.work)
-	return parts.Run(ctx)
+	components.Add("cleanup", c.work)
+	return components.Run(ctx)
 }
 
 func (c *Controller) serve(ctx context.Context) error {
@@ -112,15 +111,15 @@ func (c *Controller) serve(ctx context.Context) error {
 		return err
 	}
 	c.cfg.Log.Info("serving metrics", "address", listener.Addr().String())
-	server := &http.Server{Handler: http.HandlerFunc(c.answer), ReadHeaderTimeout: 10 * time.Second}
-	defer context.AfterFunc(ctx, func() { _ = server.Close() })() // Serve reports what matters
+	server := &http.Server{Handler: http.HandlerFunc(c.serveHTTP), ReadHeaderTimeout: 10 * time.Second}
+	defer context.AfterFunc(ctx, func() { _ = server.Close() })() // Serve returns the relevant error
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
 }
 
-func (c *Controller) answer(w http.ResponseWriter, r *http.Request) {
+func (c *Controller) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case c.cfg.MetricsPath:
 		c.metrics.ServeHTTP(w, r)

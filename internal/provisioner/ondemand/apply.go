@@ -16,14 +16,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
-// finalizer keeps a PersistentVolume until its reclaim policy is carried out. The name
-// is the one that all external provisioners use (KEP-2644).
+// finalizer blocks the deletion of a PersistentVolume until its reclaim policy has been applied.
+// All external provisioners use this name (KEP-2644).
 const finalizer = helpers.PVDeletionProtectionFinalizer
 
-// errStale is returned when what a step was decided by is no longer so.
-var errStale = errors.New("the volume has changed meanwhile")
+// errStale is returned when the state on which a step was decided is out of date.
+var errStale = errors.New("the volume changed concurrently")
 
-// apply takes a step.
+// apply executes a step.
 func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*pool) error {
 	if s == purge {
 		return p.purges.ensure(ctx, v.pool.Pool(), v.name)
@@ -41,8 +41,8 @@ func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*poo
 		return p.discard(ctx, v)
 	case deletePV:
 		return p.deletePV(ctx, v.pv)
-	case letGo:
-		return p.letGo(ctx, v.pv)
+	case removeFinalizer:
+		return p.removeFinalizer(ctx, v.pv)
 	case report:
 		return v.damage()
 	default:
@@ -50,15 +50,15 @@ func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*poo
 	}
 }
 
-// damage says why a PersistentVolume has no usable directory.
+// damage returns the reason why a PersistentVolume has no usable directory.
 func (v *volume) damage() error {
 	switch {
 	case v.pool == nil:
-		return fmt.Errorf("%s is in the folder of no class: put that back into directoryClassMap", v.pv.Spec.Local.Path)
+		return fmt.Errorf("%s is not in the directory of any class: restore its class in directoryClassMap", v.pv.Spec.Local.Path)
 	case v.pool.err != nil:
 		return v.pool.err
 	case v.dir == nil:
-		return fmt.Errorf("%s is gone: put it back, or delete the claim to begin anew", v.pv.Spec.Local.Path)
+		return fmt.Errorf("%s is missing: restore it, or delete the claim to start with an empty volume", v.pv.Spec.Local.Path)
 	default:
 		return v.dir.Err
 	}
@@ -66,7 +66,7 @@ func (v *volume) damage() error {
 
 func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) error {
 	if p.purges.busy(v.name) {
-		return errStale // it would be built where an earlier attempt is being deleted
+		return errStale // an earlier attempt is still being purged from the same trash entry
 	}
 	class, err := p.cfg.Client.StorageV1().StorageClasses().Get(ctx, helpers.GetPersistentVolumeClaimClass(v.claim), metav1.GetOptions{})
 	if err != nil {
@@ -89,7 +89,7 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	}
 	_, err = p.cfg.Client.CoreV1().PersistentVolumes().Create(ctx, newPV(v, class, node), metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
-		return nil // the informer is behind
+		return nil // the informer is lagging
 	}
 	if err != nil {
 		return fmt.Errorf("create the PersistentVolume: %w", err)
@@ -99,17 +99,17 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	return nil
 }
 
-// create makes the directory of a claim, and enters it into what the pass knows, so
-// that the next claim is not promised the same room.
+// create creates the directory of a claim and adds it to the pool's contents, so that later claims
+// in the same sync see the reduced capacity.
 func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) error {
 	if v.pool == nil {
-		return fmt.Errorf("node %s has no folder for class %s: add it to directoryClassMap", p.cfg.NodeName, helpers.GetPersistentVolumeClaimClass(v.claim))
+		return fmt.Errorf("node %s has no directory for class %s: add it to directoryClassMap", p.cfg.NodeName, helpers.GetPersistentVolumeClaimClass(v.claim))
 	}
 	if v.pool.err != nil {
 		return v.pool.err
 	}
 	size := requested(v.claim)
-	if err := checkRoom(v.pool, pools, size); err != nil {
+	if err := checkCapacity(v.pool, pools, size); err != nil {
 		return err
 	}
 	record, err := v.pool.Pool().Create(v.name, v.claim.Namespace+"/"+v.claim.Name, size, v.pool.Quota)
@@ -121,7 +121,7 @@ func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) erro
 	return nil
 }
 
-// reschedule hands a claim back to the scheduler, which then tries other nodes.
+// reschedule clears the selected node of a claim, so that the scheduler tries other nodes.
 func (p *Provisioner) reschedule(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
 	if p.cfg.SingleNode {
 		return nil
@@ -129,26 +129,27 @@ func (p *Provisioner) reschedule(ctx context.Context, claim *corev1.PersistentVo
 	patch := fmt.Appendf(nil, `{"metadata":{"resourceVersion":%q,"annotations":{%q:null}}}`, claim.ResourceVersion, helpers.AnnSelectedNode)
 	_, err := p.cfg.Client.CoreV1().PersistentVolumeClaims(claim.Namespace).Patch(ctx, claim.Name, types.MergePatchType, patch, metav1.PatchOptions{})
 	if ignoreNotFound(err) != nil {
-		return fmt.Errorf("hand the claim back to the scheduler: %w", err)
+		return fmt.Errorf("return the claim to the scheduler: %w", err)
 	}
 	return nil
 }
 
-// node returns the Node, which has a hostname label. That need not be its name.
+// node returns the Node, and verifies that it has a hostname label. The label may differ from its
+// name.
 func (p *Provisioner) node(ctx context.Context) (*corev1.Node, error) {
 	node, err := p.cfg.Client.CoreV1().Nodes().Get(ctx, p.cfg.NodeName, metav1.GetOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("get the node: %w", err)
 	}
 	if node.Labels[corev1.LabelHostname] == "" {
-		return nil, fmt.Errorf("node %s has no label %s, by which volumes are tied to it", node.Name, corev1.LabelHostname)
+		return nil, fmt.Errorf("node %s has no label %s, which the node affinity of volumes needs", node.Name, corev1.LabelHostname)
 	}
 	return node, nil
 }
 
-// newPV returns the PersistentVolume of a directory, reserved for its claim.
+// newPV returns the PersistentVolume of a directory, pre-bound to its claim.
 func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.PersistentVolume {
-	// One that replaces a lost one retains: the policy may have been changed on that.
+	// A PV for existing data is retained, because the policy of its previous PV is unknown.
 	policy := corev1.PersistentVolumeReclaimRetain
 	if v.dir.Pending && v.dir.Empty && class.ReclaimPolicy != nil {
 		policy = *class.ReclaimPolicy
@@ -178,11 +179,11 @@ func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.
 	}
 }
 
-// expand raises the limit, then the PersistentVolume's capacity, then the claim's.
-// There is no filesystem to grow, so the kubelet has no part in it.
+// expand raises the limit, then the PersistentVolume's capacity, then the claim's. There is no
+// filesystem to grow, so the kubelet is not involved.
 func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) error {
 	size := max(requested(v.claim), v.dir.Bytes)
-	err := checkRoom(v.pool, pools, size-v.dir.Bytes)
+	err := checkCapacity(v.pool, pools, size-v.dir.Bytes)
 	if err == nil {
 		err = v.pool.Pool().Resize(v.name, size)
 	}
@@ -232,8 +233,8 @@ func (p *Provisioner) updateStatus(ctx context.Context, claim *corev1.Persistent
 	return nil
 }
 
-// discard is the point of no return, so it asks the API itself whether the
-// PersistentVolume is still as the informer has it, or still missing.
+// discard cannot be undone, so it first verifies with the API server that the informer's copy of
+// the PersistentVolume, or its absence, is current.
 func (p *Provisioner) discard(ctx context.Context, v *volume) error {
 	live, err := p.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, v.name, metav1.GetOptions{})
 	if ignoreNotFound(err) != nil {
@@ -261,7 +262,7 @@ func (p *Provisioner) deletePV(ctx context.Context, pv *corev1.PersistentVolume)
 	return nil
 }
 
-func (p *Provisioner) letGo(ctx context.Context, pv *corev1.PersistentVolume) error {
+func (p *Provisioner) removeFinalizer(ctx context.Context, pv *corev1.PersistentVolume) error {
 	if !slices.Contains(pv.Finalizers, finalizer) {
 		return nil
 	}

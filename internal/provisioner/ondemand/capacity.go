@@ -13,8 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// publish tells the scheduler how many bytes each class has left, when that has changed
-// and once a period, for objects that somebody deleted.
+// publish reports the available bytes of each class to the scheduler: on every change, and once per
+// period to restore deleted objects.
 func (p *Provisioner) publish(ctx context.Context, left map[string]int64) error {
 	if p.cfg.SingleNode || maps.Equal(left, p.published) && time.Since(p.publishedAt) < period {
 		return nil

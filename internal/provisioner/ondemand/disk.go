@@ -11,14 +11,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
-// A reader reads pools with a deadline, so that a filesystem that hangs holds up the
-// other classes once and no more. It belongs to the goroutine of Run.
+// A reader reads pools with a timeout, so that a hung filesystem delays the other classes only
+// once. Only Run's goroutine uses it.
 type reader struct {
 	timeout time.Duration
-	hung    map[dirpool.Pool]chan reading // reads that were given up and may still run
+	hung    map[dirpool.Pool]chan readResult // reads that timed out and may still be running
 }
 
-type reading struct {
+type readResult struct {
 	contents dirpool.Contents
 	err      error
 }
@@ -26,10 +26,10 @@ type reading struct {
 func (r *reader) read(ctx context.Context, pool dirpool.Pool) (dirpool.Contents, error) {
 	if last, ok := r.hung[pool]; !ok || len(last) > 0 {
 		delete(r.hung, pool)
-		done := make(chan reading, 1)
+		done := make(chan readResult, 1)
 		go func() { // a system call cannot be cancelled: this may outlive Run
 			contents, err := pool.Read()
-			done <- reading{contents, err}
+			done <- readResult{contents, err}
 		}()
 		select {
 		case got := <-done:
@@ -40,25 +40,25 @@ func (r *reader) read(ctx context.Context, pool dirpool.Pool) (dirpool.Contents,
 			r.hung[pool] = done
 		}
 	}
-	return dirpool.Contents{}, fmt.Errorf("the filesystem of %s has not answered within %v", pool, r.timeout)
+	return dirpool.Contents{}, fmt.Errorf("the filesystem of %s did not respond within %v", pool, r.timeout)
 }
 
-// parallelPurges is how many volumes are deleted at once: a large one does not hold up
-// the rest, and the disk is not swamped.
+// parallelPurges is the number of volumes that are deleted concurrently, so that a large one does
+// not block the rest and the disk is not saturated.
 const parallelPurges = 4
 
-// A purger empties the trash in the background. Any goroutine may use it.
+// A purger empties the trash in the background. It is safe for concurrent use.
 type purger struct {
-	tried   notify.Signal // rung after each try
-	slots   chan struct{} // holds a token for each try under way
-	running sync.WaitGroup
+	attempted notify.Signal // notified after each attempt
+	slots     chan struct{} // holds a token for each running attempt
+	running   sync.WaitGroup
 
 	mu   sync.Mutex
-	last map[string]error // by the name of each volume at work: how its last try ended
+	last map[string]error // result of the last attempt, for each volume being purged
 }
 
-// ensure has a volume purged, again and again until that works or ctx is done. It
-// returns at once, with the error of the last try.
+// ensure starts purging a volume unless that is in progress, and retries until it succeeds or ctx
+// is done. It returns immediately, with the error of the last attempt.
 func (p *purger) ensure(ctx context.Context, pool dirpool.Pool, name string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,7 +66,7 @@ func (p *purger) ensure(ctx context.Context, pool dirpool.Pool, name string) err
 	if !started {
 		p.last[name] = nil
 		p.running.Go(func() {
-			for failures := 1; !p.try(ctx, pool, name); failures++ {
+			for failures := 1; !p.attempt(ctx, pool, name); failures++ {
 				if !retry.Sleep(ctx, retry.Backoff(failures, firstRetry, period)) {
 					return
 				}
@@ -84,7 +84,7 @@ func (p *purger) busy(name string) bool {
 	return started
 }
 
-func (p *purger) try(ctx context.Context, pool dirpool.Pool, name string) (done bool) {
+func (p *purger) attempt(ctx context.Context, pool dirpool.Pool, name string) (done bool) {
 	select {
 	case p.slots <- struct{}{}:
 	case <-ctx.Done():
@@ -98,6 +98,6 @@ func (p *purger) try(ctx context.Context, pool dirpool.Pool, name string) (done 
 	if p.last[name] = err; err == nil {
 		delete(p.last, name)
 	}
-	p.tried.Notify()
+	p.attempted.Notify()
 	return err == nil
 }

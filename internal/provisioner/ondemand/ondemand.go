@@ -1,13 +1,13 @@
-// Package ondemand is the dynamic provisioner of directory volumes. It makes one for each
-// claim that the scheduler sends to this node, expands it, deletes it after its release,
-// and tells the scheduler by CSIStorageCapacity what is left.
+// Package ondemand is the dynamic provisioner of directory volumes. It creates one for each claim
+// that the scheduler assigns to this node, expands it, deletes it after its release, and publishes
+// the available capacity as CSIStorageCapacity objects.
 //
-// It keeps no state of its own. Each pass reads the pools (package dirpool) and the
-// informers, joins them by volume name, and takes one step for each volume: plan.go
-// decides, apply.go acts. So it goes on wherever an earlier process died, and finds a
-// directory without a PersistentVolume as well as the reverse.
+// It is level-triggered. Each sync reads the pools (package dirpool) and the informers, joins them
+// by volume name, and executes one step for each volume: plan.go decides, apply.go acts. It
+// therefore resumes after a crash at any point, and detects a directory without a PersistentVolume
+// as well as the reverse.
 //
-// Passes are made by the goroutine of Run; the trash is emptied beside it.
+// Run's goroutine performs the syncs; the trash is emptied in the background.
 package ondemand
 
 import (
@@ -33,31 +33,30 @@ import (
 )
 
 const (
-	// period is how soon a change on the disk alone is noticed: free space, or a
-	// directory removed by hand. It is that of the CSI external-provisioner's capacity.
+	// period bounds the time to detect a change that only the disk shows: free space, or a manually
+	// removed directory. It equals the CSI external-provisioner's capacity poll interval.
 	period      = time.Minute
 	firstRetry  = 250 * time.Millisecond
-	apiTimeout  = 30 * time.Second // of one step
-	diskTimeout = 10 * time.Second // of reading one pool
+	apiTimeout  = 30 * time.Second // for one step
+	diskTimeout = 10 * time.Second // for reading one pool
 )
 
-// Config says what a Provisioner works with. All is required unless it says otherwise.
+// Config configures a Provisioner. Fields are required unless noted.
 type Config struct {
 	Client   kubernetes.Interface
 	NodeName string
-	// Namespace is where CSIStorageCapacity objects are kept. Not needed with SingleNode.
+	// Namespace holds the CSIStorageCapacity objects. It is unused with SingleNode.
 	Namespace string
-	// SingleNode says that the API has no other node. No capacity is published then, a
-	// claim that does not fit waits here instead of going back to the scheduler, and
-	// every access mode and binding mode can be served.
+	// SingleNode indicates that the cluster has no other node. No capacity is published, a claim
+	// that does not fit waits instead of being rescheduled, and all access modes and binding modes
+	// are supported.
 	SingleNode bool
 	Events     record.EventRecorder
 	Registerer prometheus.Registerer // nil: no metrics
 	Log        *slog.Logger
 }
 
-// A Provisioner serves the directory classes of one node. Its methods may be called by
-// any goroutine.
+// A Provisioner serves the directory classes of one node. Its methods are safe for concurrent use.
 type Provisioner struct {
 	cfg         Config
 	pvs, claims cache.SharedIndexInformer
@@ -66,22 +65,22 @@ type Provisioner struct {
 	purges      purger
 	metrics     metrics
 
-	// Only the goroutine of Run touches these.
+	// Only Run's goroutine uses these.
 	disk        reader
-	told        map[string]string // by volume: the failure that was last reported
+	reported    map[string]string // last reported error, by volume
 	published   map[string]int64  // bytes by class
 	publishedAt time.Time
 
-	mu      sync.Mutex // guards the fields below, whose values are never changed
+	mu      sync.Mutex // guards the fields below, whose values are replaced and never modified
 	classes map[string]dirpool.Class
 	entries []lifecycle.Status
 	unready error
 }
 
-// A wipe is a request of Wipe to Run.
+// A wipe is a request from Wipe to Run.
 type wipe struct {
 	path   string
-	answer chan error // has room for the answer
+	result chan error // buffered
 }
 
 // New returns a Provisioner without classes.
@@ -89,18 +88,18 @@ func New(cfg Config) (*Provisioner, error) {
 	changed := notify.NewSignal()
 	p := &Provisioner{
 		cfg: cfg, changed: changed, wipes: make(chan wipe), metrics: newMetrics(cfg.Registerer),
-		purges:  purger{tried: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
-		disk:    reader{timeout: diskTimeout, hung: map[dirpool.Pool]chan reading{}},
+		purges:  purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
+		disk:    reader{timeout: diskTimeout, hung: map[dirpool.Pool]chan readResult{}},
 		unready: errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
 	}
-	if err := p.makeInformers(); err != nil {
+	if err := p.createInformers(); err != nil {
 		return nil, fmt.Errorf("watch claims and volumes: %w", err)
 	}
 	return p, nil
 }
 
-// SetClasses replaces the classes, by the name of their StorageClass. The volumes of a
-// class that leaves stay as they are.
+// SetClasses replaces the classes, which are keyed by StorageClass name. The volumes of a removed
+// class are left unchanged.
 func (p *Provisioner) SetClasses(classes map[string]dirpool.Class) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -114,8 +113,8 @@ func (p *Provisioner) currentClasses() map[string]dirpool.Class {
 	return p.classes
 }
 
-// Ready returns why claims cannot be served. Trouble with one class or volume is not
-// among the reasons; Entries has that.
+// Ready returns the reason why claims cannot be served, if any. Problems of a single class or
+// volume are reported by Entries instead.
 func (p *Provisioner) Ready() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -125,15 +124,15 @@ func (p *Provisioner) Ready() error {
 	return p.unready
 }
 
-// Entries returns each pool and each volume as of the last pass.
+// Entries returns the status of each pool and each volume as of the last sync.
 func (p *Provisioner) Entries() []lifecycle.Status {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.entries)
 }
 
-// Wipe deletes the volume at a path of Entries if it has neither PersistentVolume nor
-// claim. It returns once that is irrevocable; the entry goes when the data is gone.
+// Wipe deletes the volume at a path of Entries if it has neither a PersistentVolume nor a claim. It
+// returns once the deletion is irrevocable; the entry remains until the data is removed.
 func (p *Provisioner) Wipe(ctx context.Context, path string) error {
 	w := wipe{path, make(chan error, 1)}
 	select {
@@ -142,15 +141,15 @@ func (p *Provisioner) Wipe(ctx context.Context, path string) error {
 		return ctx.Err()
 	}
 	select {
-	case err := <-w.answer:
+	case err := <-w.result:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// Run works until ctx is done, and returns nil then. Until there is a class it asks
-// nothing of the API, and so needs no permission.
+// Run blocks until ctx is done, and then returns nil. It makes no API request until a class is
+// configured, and so needs no permissions before that.
 func (p *Provisioner) Run(ctx context.Context) error {
 	for len(p.currentClasses()) == 0 {
 		select {
@@ -168,29 +167,29 @@ func (p *Provisioner) Run(ctx context.Context) error {
 		return nil
 	}
 	for failures := 0; ctx.Err() == nil; {
-		pause := period
-		if p.pass(ctx) {
+		backoff := period
+		if p.sync(ctx) {
 			failures = 0
 		} else {
 			failures++
-			pause = retry.Backoff(failures, firstRetry, period)
+			backoff = retry.Backoff(failures, firstRetry, period)
 		}
 		select {
 		case <-p.changed:
-			failures = 0 // what fails next may be new, and should not inherit a long pause
-		case <-time.After(pause):
+			failures = 0 // the next error may be a new one, and must not inherit a long backoff
+		case <-time.After(backoff):
 		case w := <-p.wipes:
 			err := p.wipe(ctx, w.path)
-			p.pass(ctx) // so that Entries tells of it when Wipe returns
-			w.answer <- err
+			p.sync(ctx) // so that Entries reflects the wipe when Wipe returns
+			w.result <- err
 		case <-ctx.Done():
 		}
 	}
 	return nil
 }
 
-// look reads the pools and the informers.
-func (p *Provisioner) look(ctx context.Context) ([]*pool, []*volume) {
+// observe reads the pools and the informers.
+func (p *Provisioner) observe(ctx context.Context) ([]*pool, []*volume) {
 	classes := p.currentClasses()
 	var pools []*pool
 	for _, name := range slices.Sorted(maps.Keys(classes)) {
@@ -201,11 +200,11 @@ func (p *Provisioner) look(ctx context.Context) ([]*pool, []*volume) {
 	return pools, join(pools, pvs, claims)
 }
 
-// pass takes the next step for every volume, and reports whether all went well.
-func (p *Provisioner) pass(ctx context.Context) (ok bool) {
-	pools, volumes := p.look(ctx)
+// sync executes the next step for every volume, and reports whether all succeeded.
+func (p *Provisioner) sync(ctx context.Context) (ok bool) {
+	pools, volumes := p.observe(ctx)
 	ok = true
-	told := map[string]string{}
+	reported := map[string]string{}
 	var entries []lifecycle.Status
 	for _, v := range volumes {
 		s := decide(v)
@@ -215,15 +214,15 @@ func (p *Provisioner) pass(ctx context.Context) (ok bool) {
 		case ctx.Err() != nil:
 			return false
 		case errors.Is(err, errStale) || apierrors.IsConflict(err):
-			err = nil // nothing is wrong: the next pass knows more
+			err = nil // not a failure: the next sync has the current state
 		case err != nil:
-			if told[v.name] = err.Error(); told[v.name] != p.told[v.name] {
-				p.tell(s, v, err)
+			if reported[v.name] = err.Error(); reported[v.name] != p.reported[v.name] {
+				p.reportFailure(s, v, err)
 			}
 		}
 		entries = append(entries, v.status(s, err))
 	}
-	p.told = told
+	p.reported = reported
 	left := map[string]int64{}
 	for _, pool := range pools {
 		left[pool.class] = available(pool, pools)
@@ -232,7 +231,7 @@ func (p *Provisioner) pass(ctx context.Context) (ok bool) {
 	p.metrics.observe(pools, left)
 	err := p.publish(ctx, left)
 	if err != nil && ctx.Err() == nil {
-		p.cfg.Log.Warn("the scheduler does not know the room for directory volumes", "err", err)
+		p.cfg.Log.Warn("cannot publish storage capacity", "err", err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -241,7 +240,7 @@ func (p *Provisioner) pass(ctx context.Context) (ok bool) {
 }
 
 func (p *Provisioner) wipe(ctx context.Context, path string) error {
-	pools, volumes := p.look(ctx)
+	pools, volumes := p.observe(ctx)
 	for _, v := range volumes {
 		switch {
 		case v.dir == nil || v.pool.HostPath(v.name) != path:

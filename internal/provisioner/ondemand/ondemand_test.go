@@ -41,14 +41,14 @@ func TestCluster(t *testing.T) {
 	admin := cp.Admin()
 	kubeconfig := install(t, cp)
 	for name, test := range map[string]func(*fixture){
-		"scheduling": testScheduling,
-		"no-room":    testNoRoom,
-		"expansion":  testExpansion,
-		"deletion":   testDeletion,
-		"retention":  testRetention,
-		"crash":      testCrash,
-		"lost-pv":    testLostPV,
-		"disk-away":  testDiskAway,
+		"scheduling":     testScheduling,
+		"no-capacity":    testNoCapacity,
+		"expansion":      testExpansion,
+		"deletion":       testDeletion,
+		"retention":      testRetention,
+		"crash":          testCrash,
+		"lost-pv":        testLostPV,
+		"unmounted-disk": testUnmountedDisk,
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &fixture{
@@ -102,13 +102,13 @@ func testScheduling(f *fixture) {
 	f.awaitCapacities("1Mi")
 }
 
-// The scheduler may send more claims at once than there is room for.
-func testNoRoom(f *fixture) {
+// The scheduler may assign more claims at once than fit.
+func testNoCapacity(f *fixture) {
 	a := f.agent("a", "10Mi")
 	a.stop()
 	names := []string{a.claim("one", "6Mi").Name, a.claim("two", "6Mi").Name}
 	a.start()
-	a.awaitEvent("ProvisioningFailed", "no room for another 6Mi")
+	a.awaitEvent("ProvisioningFailed", "insufficient capacity for another 6Mi")
 	f.Eventually("one is bound, one is back with the scheduler", func(ctx context.Context) (bool, error) {
 		var bound, back bool
 		for _, name := range names {
@@ -125,16 +125,16 @@ func testNoRoom(f *fixture) {
 func testExpansion(f *fixture) {
 	a := f.agent("a", "10Mi")
 	claim, _ := a.use("data")
-	ask := func(size string) {
+	request := func(size string) {
 		patch := fmt.Appendf(nil, `{"spec":{"resources":{"requests":{"storage":%q}}}}`, size)
 		f.must(f.claims.Patch(f.t.Context(), claim.Name, types.MergePatchType, patch, metav1.PatchOptions{}))
 	}
-	ask("11Mi")
-	a.awaitEvent("VolumeResizeFailed", "no room")
-	f.awaitClaim(claim, "refused", func(c *corev1.PersistentVolumeClaim) bool {
+	request("11Mi")
+	a.awaitEvent("VolumeResizeFailed", "insufficient capacity")
+	f.awaitClaim(claim, "rejected", func(c *corev1.PersistentVolumeClaim) bool {
 		return slices.ContainsFunc(c.Status.Conditions, isResizeError) && c.Status.Capacity.Storage().String() == "1Mi"
 	})
-	ask("7Mi")
+	request("7Mi")
 	f.awaitClaim(claim, "expanded", func(c *corev1.PersistentVolumeClaim) bool {
 		return !slices.ContainsFunc(c.Status.Conditions, isResizeError) && c.Status.Capacity.Storage().String() == "7Mi"
 	})
@@ -179,7 +179,7 @@ func testRetention(f *fixture) {
 	a.awaitVolumes(0)
 }
 
-// Each volume here is as a process left it that died between two steps.
+// Each volume is in the state that a crash between two steps leaves.
 func testCrash(f *fixture) {
 	a := f.agent("a", "10Mi")
 	pool := a.class.Pool()
@@ -211,7 +211,7 @@ func testLostPV(f *fixture) {
 	f.must(os.Stat(file))
 }
 
-func testDiskAway(f *fixture) {
+func testUnmountedDisk(f *fixture) {
 	a := f.agent("a", "10Mi")
 	claim, file := a.use("data")
 	a.stop()
@@ -224,7 +224,7 @@ func testDiskAway(f *fixture) {
 	a.awaitEvent("ProvisioningFailed", "mount its disk")
 	f.awaitPV(claim, "still there", reclaimable)
 	if _, err := os.Stat(a.class.HostDir); !errors.Is(err, fs.ErrNotExist) {
-		f.t.Errorf("something was made where the disk belongs: %v", err)
+		f.t.Errorf("the mount point of the missing disk was created: %v", err)
 	}
 	f.must(nil, os.Rename(a.class.HostDir+".away", a.class.HostDir))
 	f.awaitNoPV(claim)
@@ -235,22 +235,22 @@ func TestHungFilesystem(t *testing.T) {
 	testenv.Need(t, "root")
 	pool := dirpool.Pool(t.TempDir())
 	disk := hangingfs.Mount(t, string(pool))
-	r := reader{timeout: time.Millisecond, hung: map[dirpool.Pool]chan reading{}}
+	r := reader{timeout: time.Millisecond, hung: map[dirpool.Pool]chan readResult{}}
 	disk.Hang()
 	for range 2 {
 		if _, err := r.read(t.Context(), pool); err == nil {
 			t.Error("a filesystem that hangs was read")
 		}
-		r.timeout = time.Hour // it is not waited for again
+		r.timeout = time.Hour // the second read must not wait
 	}
 	disk.Answer()
-	r.hung[pool] <- <-r.hung[pool] // until the first read has ended
+	r.hung[pool] <- <-r.hung[pool] // wait for the first read to finish
 	if _, err := r.read(t.Context(), pool); err != nil {
-		t.Errorf("when it answers again: %v", err)
+		t.Errorf("after the filesystem recovered: %v", err)
 	}
 }
 
-// install does what a deployment does, and returns the provisioners' kubeconfig.
+// install creates the objects that the chart does, and returns the provisioners' kubeconfig.
 func install(t *testing.T, cp *controlplane.Test) string {
 	f, admin := fixture{t: t}, cp.Admin()
 	rule := func(group, resource, verbs string) rbacv1.PolicyRule {
@@ -329,7 +329,7 @@ func (f *fixture) awaitNoPV(claim *corev1.PersistentVolumeClaim) {
 	})
 }
 
-// awaitCapacities waits for what the nodes publish of the class, sorted as text.
+// awaitCapacities waits for the capacities that the nodes publish for the class, sorted as text.
 func (f *fixture) awaitCapacities(want ...string) {
 	f.t.Helper()
 	f.Eventually(fmt.Sprint("the capacities are ", want), func(ctx context.Context) (bool, error) {
@@ -378,7 +378,7 @@ func (a *agent) start() {
 	a.Provisioner, a.stop = p, testkit.Run(a.f.t, p.Run)
 }
 
-// claim makes a claim as it is once the scheduler has chosen the agent's node.
+// claim creates a claim that the scheduler has assigned to the agent's node.
 func (a *agent) claim(name, size string) *corev1.PersistentVolumeClaim {
 	claim := newClaim(a.f.class+"-"+name, a.f.class, size)
 	claim.Annotations = map[string]string{helpers.AnnSelectedNode: a.node, helpers.AnnStorageProvisioner: dirpool.Provisioner}
@@ -416,7 +416,7 @@ func (a *agent) awaitState(file string, want lifecycle.State) {
 	})
 }
 
-// awaitVolumes waits until the pool has so many volumes and no trash.
+// awaitVolumes waits until the pool has want volumes and an empty trash.
 func (a *agent) awaitVolumes(want int) {
 	a.f.t.Helper()
 	a.f.Eventually(fmt.Sprintf("the pool has %d volumes", want), func(context.Context) (bool, error) {

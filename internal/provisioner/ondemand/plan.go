@@ -16,15 +16,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
-// A pool is the folder of one class as a pass found it.
+// A pool is the directory of one class, as read by one sync.
 type pool struct {
 	dirpool.Class
 	dirpool.Contents
 	class string
-	err   error // why nothing can be done in it
+	err   error // the reason why the pool is unusable
 }
 
-// A volume is all that goes by one name, on the disk and in the API. Any part of it
+// A volume joins the directory, PersistentVolume and claim that share a volume name. Any of them
 // may be missing.
 type volume struct {
 	name    string
@@ -35,13 +35,13 @@ type volume struct {
 	claim   *corev1.PersistentVolumeClaim
 }
 
-// volumeName is the name that external provisioners give to the volume of a claim.
+// volumeName returns the name that external provisioners give to the volume of a claim.
 func volumeName(claim *corev1.PersistentVolumeClaim) string {
 	return dirpool.Prefix + string(claim.UID)
 }
 
-// join puts together what the disk and the API have, ordered by name. It marks the
-// pools whose disk is away.
+// join matches directories with API objects and returns the volumes sorted by name. It sets the
+// error of pools whose disk is not mounted.
 func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.PersistentVolumeClaim) []*volume {
 	all := map[string]*volume{}
 	for _, p := range pools {
@@ -55,7 +55,7 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 	for _, pv := range pvs {
 		v := &volume{name: pv.Name, pv: pv}
 		all[v.name] = v
-		// By its path, not its class: a class may have been renamed, or moved.
+		// Match by path, because a class may have been renamed or moved.
 		if v.pool = find(pools, func(p *pool) bool { return p.HostPath(v.name) == pv.Spec.Local.Path }); v.pool == nil {
 			continue
 		}
@@ -72,7 +72,7 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 				bound.claim = claim
 			}
 		case claim.DeletionTimestamp != nil, claim.Spec.VolumeName != "" && claim.Spec.VolumeName != name:
-			// It needs nothing, or names a volume that was not made for it.
+			// The claim is terminating, or names a volume that was not created for it.
 		case all[name] != nil:
 			all[name].claim = claim
 		case claim.Spec.VolumeName == "":
@@ -90,30 +90,31 @@ func find(pools []*pool, match func(*pool) bool) *pool {
 	return nil
 }
 
-// A step is what is done next about a volume.
+// A step is the next action for a volume.
 //
 //	claim ─provision─► directory and PV ─confirm─► in use ◄─► expand
-//	                      │ claim gone, no PV        │ released, Delete    │ PV deleted, Retain
-//	                      └─────► discard ◄──────────┘                     ▼
-//	                                 ▼                                   letGo
-//	                               purge ─► deletePV ─► letGo       (the data stays)
+//	                     │ claim gone, no PV         │ released, Delete  │ PV deleted, Retain
+//	                     └─────► discard ◄───────────┘                   ▼
+//	                                ▼                             removeFinalizer
+//	                              purge ─► deletePV ─► removeFinalizer
+//
+// The values are those of the step label of holdfast_directory_failures_total.
 type step string
 
 const (
-	keep      step = "keep"
-	provision step = "provision" // make what is missing of directory and PersistentVolume
-	confirm   step = "confirm"   // note on the disk that there is a PersistentVolume
-	expand    step = "expand"
-	discard   step = "discard" // move the directory to the trash
-	purge     step = "purge"   // delete it there
-	deletePV  step = "deletePV"
-	letGo     step = "letGo"  // remove our finalizer
-	report    step = "report" // the PersistentVolume has no usable directory
+	keep            step = "keep"
+	provision       step = "provision" // create the directory and the PersistentVolume, as needed
+	confirm         step = "confirm"   // record on disk that the PersistentVolume exists
+	expand          step = "expand"
+	discard         step = "discard" // move the directory to the trash
+	purge           step = "purge"   // delete it from the trash
+	deletePV        step = "deletePV"
+	removeFinalizer step = "letGo"
+	report          step = "report" // the PersistentVolume has no usable directory
 )
 
-// decide returns the next step. Data is deleted only on the word of a released
-// PersistentVolume: one that is missing, as after the restore of an older store, says
-// nothing.
+// decide returns the next step. Only a released PersistentVolume authorizes the deletion of data; a
+// missing one, as after the restore of an older store, does not.
 func decide(v *volume) step {
 	switch {
 	case v.trashed:
@@ -127,86 +128,87 @@ func decide(v *volume) step {
 	case reclaimable(v.pv) && v.dir != nil:
 		return discard
 	case v.pv.DeletionTimestamp != nil && v.pv.Status.Phase != corev1.VolumeBound:
-		return letGo
+		return removeFinalizer
 	case reclaimable(v.pv) && v.pool != nil && v.pool.err == nil:
 		return deletePV
 	case v.dir == nil || v.dir.Err != nil:
 		return report
 	case v.dir.Pending:
 		return confirm
-	case v.claim != nil && wantsMore(v.claim):
+	case v.claim != nil && needsExpansion(v.claim):
 		return expand
 	default:
 		return keep
 	}
 }
 
-// reclaimable reports whether the data of pv is to be deleted. The phase lags behind
-// when an administrator has just taken the claim's reference away to save the volume.
+// reclaimable reports whether the data of pv is to be deleted. The phase lags behind when an
+// administrator has just removed the claim reference to rescue the volume.
 func reclaimable(pv *corev1.PersistentVolume) bool {
 	return pv.Status.Phase == corev1.VolumeReleased && pv.Spec.ClaimRef != nil && pv.Spec.ClaimRef.UID != "" &&
 		pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete
 }
 
-func wantsMore(claim *corev1.PersistentVolumeClaim) bool {
+func needsExpansion(claim *corev1.PersistentVolumeClaim) bool {
 	return claim.Status.Phase == corev1.ClaimBound && claim.Spec.Resources.Requests.Storage().Cmp(*claim.Status.Capacity.Storage()) > 0
 }
 
-// mebibyte is the unit of sizes: filesystems ignore a limit of less than a block, and an
-// empty subvolume takes some of its own.
+// mebibyte is the granularity of sizes: filesystems ignore a limit below one block, and an empty
+// subvolume already uses some space.
 const mebibyte = 1 << 20
 
-// requested returns the size of the volume that a claim asks for, in bytes.
+// requested returns the size of a claim's volume, in bytes.
 func requested(claim *corev1.PersistentVolumeClaim) int64 {
 	return (bytesOf(claim.Spec.Resources.Requests.Storage()) + mebibyte - 1) / mebibyte * mebibyte
 }
 
-// bytesOf returns q as a number that can be added to. A Quantity has no upper bound, and
+// bytesOf returns q, capped so that additions cannot overflow. A Quantity has no upper bound, and
 // its Value wraps around.
 func bytesOf(q *resource.Quantity) int64 {
-	const most = math.MaxInt64 / 2
-	if q.CmpInt64(most) > 0 {
-		return most
+	const limit = math.MaxInt64 / 2
+	if q.CmpInt64(limit) > 0 {
+		return limit
 	}
 	return q.Value()
 }
 
 func quantity(bytes int64) *resource.Quantity { return resource.NewQuantity(bytes, resource.BinarySI) }
 
-// available returns how many more bytes p can promise. Without a configured capacity
-// that is what the filesystem has left once all volumes on it are full. Where it does
-// not count what a volume takes, only an upper bound of that is known.
+// available returns the bytes that p can still allocate. Without a configured capacity, that is the
+// free space of the filesystem once all its volumes are full. If the filesystem does not account
+// for a volume's usage, the result is an upper bound.
 func available(p *pool, pools []*pool) int64 {
 	if p.err != nil {
 		return 0
 	}
-	unpromised, free := p.Filesystem.Size, p.Filesystem.Free
+	unallocated, free := p.Filesystem.Size, p.Filesystem.Free
 	if p.Capacity != nil {
-		pools, unpromised, free = []*pool{p}, bytesOf(p.Capacity), math.MaxInt64
+		pools, unallocated, free = []*pool{p}, bytesOf(p.Capacity), math.MaxInt64
 	}
 	for _, other := range pools {
 		if other.Filesystem.Device != p.Filesystem.Device {
 			continue
 		}
 		for _, v := range other.Volumes {
-			unpromised -= v.Bytes
+			unallocated -= v.Bytes
 			if v.Counted {
 				free -= max(0, v.Bytes-v.Used)
 			}
 		}
 	}
-	return max(0, min(unpromised, free)) / mebibyte * mebibyte
+	return max(0, min(unallocated, free)) / mebibyte * mebibyte
 }
 
-// checkRoom returns an error unless p can promise so many more bytes.
-func checkRoom(p *pool, pools []*pool, bytes int64) error {
+// checkCapacity returns an error unless p can allocate that many more bytes.
+func checkCapacity(p *pool, pools []*pool, bytes int64) error {
 	if bytes > available(p, pools) {
-		return fmt.Errorf("%s has no room for another %s: ask for less, delete volumes, or raise the capacity of class %s", p.HostDir, quantity(bytes), p.class)
+		return fmt.Errorf("%s has insufficient capacity for another %s: request less, delete volumes, or raise the capacity of class %s", p.HostDir, quantity(bytes), p.class)
 	}
 	return nil
 }
 
-// checkClaim returns what a claim or its class asks for that a directory cannot give.
+// checkClaim returns an error if a claim or its class requests something that a directory cannot
+// provide.
 func checkClaim(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, singleNode bool) error {
 	spec := &claim.Spec
 	shared := slices.Contains(spec.AccessModes, corev1.ReadWriteMany) || slices.Contains(spec.AccessModes, corev1.ReadOnlyMany)
@@ -214,17 +216,17 @@ func checkClaim(claim *corev1.PersistentVolumeClaim, class *storagev1.StorageCla
 	case class.Provisioner != dirpool.Provisioner:
 		return fmt.Errorf("StorageClass %s: provisioner is %s, not %s", class.Name, class.Provisioner, dirpool.Provisioner)
 	case len(class.Parameters) > 0:
-		return fmt.Errorf("StorageClass %s: parameters: there are none; a class is configured in directoryClassMap", class.Name)
+		return fmt.Errorf("StorageClass %s: parameters: not supported; a class is configured in directoryClassMap", class.Name)
 	case spec.VolumeMode != nil && *spec.VolumeMode != corev1.PersistentVolumeFilesystem:
-		return errors.New("spec.volumeMode: a directory is no block device; use a class of disks")
+		return errors.New("spec.volumeMode: a directory is not a block device; use a class of disks")
 	case shared && !singleNode:
-		return errors.New("spec.accessModes: a directory is on one node; ask for ReadWriteOnce, which pods of that node can share")
+		return errors.New("spec.accessModes: a directory is on one node; request ReadWriteOnce, which pods of that node can share")
 	case spec.Selector != nil:
-		return errors.New("spec.selector: it chooses among volumes that exist; leave it out to have one made")
+		return errors.New("spec.selector: it selects among existing volumes; omit it to provision a new one")
 	case spec.DataSource != nil || spec.DataSourceRef != nil:
-		return errors.New("spec.dataSource: a directory volume begins empty; fill it from an init container")
+		return errors.New("spec.dataSource: a directory volume starts empty; fill it from an init container")
 	case spec.VolumeAttributesClassName != nil && *spec.VolumeAttributesClassName != "":
-		return errors.New("spec.volumeAttributesClassName: a directory volume has no attributes; leave it out")
+		return errors.New("spec.volumeAttributesClassName: a directory volume has no attributes; omit it")
 	default:
 		return nil
 	}

@@ -59,7 +59,7 @@ func TestDecide(t *testing.T) {
 		"empty":           func(v *volume) { v.dir.Empty = true },
 		"unreadable":      func(v *volume) { v.dir.Err = errors.New("damaged") },
 		"trashed":         func(v *volume) { v.pool.Volumes, v.pool.Trash = nil, []string{v.name} },
-		"disk away":       func(v *volume) { v.pool.Contents = dirpool.Contents{} },
+		"disk unmounted":  func(v *volume) { v.pool.Contents = dirpool.Contents{} },
 		"class renamed":   func(v *volume) { v.pool.class = "d" },
 		"another path":    func(v *volume) { v.pv.Spec.Local.Path = "/etc" },
 		"released":        func(v *volume) { v.claim, v.pv.Status.Phase = nil, corev1.VolumeReleased },
@@ -93,13 +93,13 @@ func TestDecide(t *testing.T) {
 		{"released, PV deleted", discard},
 		{"released, rescued", keep},
 		{"released, another path", report},
-		{"released, disk away", report},
-		{"released, disk away, PV deleted", letGo},
+		{"released, disk unmounted", report},
+		{"released, disk unmounted, PV deleted", removeFinalizer},
 		{"released, trashed, PV deleted", purge},
 		{"released, no directory", deletePV},
-		{"released, no directory, PV deleted", letGo},
+		{"released, no directory, PV deleted", removeFinalizer},
 		{"released, retained", keep},
-		{"released, retained, PV deleted", letGo},
+		{"released, retained, PV deleted", removeFinalizer},
 	} {
 		t.Run(tc.changes, func(t *testing.T) {
 			v := inUse()
@@ -140,12 +140,12 @@ func TestAvailable(t *testing.T) {
 		pools []*pool
 		want  int64
 	}{
-		"what a volume may still take is taken": {[]*pool{on(1, 30, 10, "")}, 40},
-		"uncounted, no more than is free":       {[]*pool{on(1, 30, 0, "")}, 60},
-		"uncounted, no more than is unpromised": {[]*pool{on(1, 70, 0, "")}, 30},
-		"classes share their filesystem":        {[]*pool{on(1, 30, 10, ""), on(1, 15, 5, ""), on(2, 50, 1, "")}, 30},
-		"a capacity may overcommit":             {[]*pool{on(1, 30, 10, "500Mi"), on(1, 15, 5, "")}, 470},
-		"never negative":                        {[]*pool{on(1, 30, 10, "10Mi")}, 0},
+		"the unused part of a volume is allocated": {[]*pool{on(1, 30, 10, "")}, 40},
+		"uncounted, no more than is free":          {[]*pool{on(1, 30, 0, "")}, 60},
+		"uncounted, no more than is unallocated":   {[]*pool{on(1, 70, 0, "")}, 30},
+		"classes share their filesystem":           {[]*pool{on(1, 30, 10, ""), on(1, 15, 5, ""), on(2, 50, 1, "")}, 30},
+		"a capacity may overcommit":                {[]*pool{on(1, 30, 10, "500Mi"), on(1, 15, 5, "")}, 470},
+		"never negative":                           {[]*pool{on(1, 30, 10, "10Mi")}, 0},
 	} {
 		if got := available(tc.pools[0], tc.pools); got != tc.want*mebibyte {
 			t.Errorf("%s: got %s, want %dMi", name, quantity(got), tc.want)
@@ -178,7 +178,7 @@ func TestCheckClaim(t *testing.T) {
 		claim, c := newClaim("data", "c", "1Mi"), &class{Provisioner: dirpool.Provisioner}
 		change(&claim.Spec, c)
 		if err := checkClaim(claim, c, false); err == nil || !strings.Contains(err.Error(), field) {
-			t.Errorf("%s: got %v, want it refused by name", field, err)
+			t.Errorf("%s: got %v, want an error that names the field", field, err)
 		}
 		if err := checkClaim(claim, c, true); (err == nil) != (field == "accessModes") {
 			t.Errorf("%s, on a single node: got %v", field, err)

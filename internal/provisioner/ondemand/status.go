@@ -12,8 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
-// Reasons of events on claims, as the CSI external-provisioner and external-resizer
-// give them.
+// Reasons of events on claims, as emitted by the CSI external-provisioner and external-resizer.
 const (
 	reasonProvisioned     = "ProvisioningSucceeded"
 	reasonProvisionFailed = "ProvisioningFailed"
@@ -21,9 +20,9 @@ const (
 	reasonResizeFailed    = "VolumeResizeFailed"
 )
 
-// tell reports a step that failed, to the log and to whoever waits for it.
-func (p *Provisioner) tell(s step, v *volume, err error) {
-	p.cfg.Log.Warn("trouble with a directory volume", "volume", v.name, "op", s, "err", err)
+// reportFailure logs and counts a failed step, and emits an event on the affected object.
+func (p *Provisioner) reportFailure(s step, v *volume, err error) {
+	p.cfg.Log.Warn("cannot sync a directory volume", "volume", v.name, "op", s, "err", err)
 	p.metrics.failures.WithLabelValues(string(s)).Inc()
 	switch {
 	case s == provision:
@@ -37,7 +36,7 @@ func (p *Provisioner) tell(s step, v *volume, err error) {
 	}
 }
 
-// status describes a volume after the step s, which ended with err.
+// status describes a volume after step s returned err.
 func (v *volume) status(s step, err error) lifecycle.Status {
 	status := lifecycle.Status{Mode: corev1.PersistentVolumeFilesystem}
 	status.State, status.Reason = v.state(s, err)
@@ -74,13 +73,13 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	case v.pv == nil && v.dir.Err != nil:
 		return lifecycle.StateHeld, v.dir.Err.Error()
 	case v.pv == nil:
-		return lifecycle.StateHeld, fmt.Sprintf("it was made for claim %s and has no PersistentVolume any more; wipe it to get the room back", v.dir.Claim)
+		return lifecycle.StateHeld, fmt.Sprintf("it was created for claim %s and has no PersistentVolume; wipe it to reclaim the space", v.dir.Claim)
 	case v.pv.Spec.ClaimRef == nil:
 		return lifecycle.StateOffered, "with the data of claim " + v.dir.Claim
 	case reclaimable(v.pv):
 		return lifecycle.StateReleased, ""
 	case v.pv.Status.Phase == corev1.VolumeReleased:
-		return lifecycle.StateReleased, "retained; set its reclaim policy to Delete to have it deleted"
+		return lifecycle.StateReleased, "retained; set its reclaim policy to Delete to delete it"
 	default:
 		return lifecycle.StateBound, describeLimit(v.dir.Limit)
 	}
@@ -93,18 +92,18 @@ func describeLimit(limit dirpool.Limit) string {
 	return "limited by " + string(limit)
 }
 
-// status describes a pool, whose size is what it has left.
+// status describes a pool. Its size is the available capacity.
 func (p *pool) status(left int64) lifecycle.Status {
 	if p.err != nil {
 		return lifecycle.Status{Class: p.class, Path: p.HostDir, State: lifecycle.StateFailed, Reason: p.err.Error()}
 	}
-	return lifecycle.Status{Class: p.class, Path: p.HostDir, Bytes: left, State: lifecycle.StateFree, Reason: "room for directory volumes"}
+	return lifecycle.Status{Class: p.class, Path: p.HostDir, Bytes: left, State: lifecycle.StateFree, Reason: "capacity for directory volumes"}
 }
 
 type metrics struct {
 	volumes, provisioned, available *prometheus.GaugeVec
 	failures                        *prometheus.CounterVec
-	classes                         map[string]int64 // the keys are the classes that have series
+	classes                         map[string]int64 // keyed by the classes that have series
 }
 
 func newMetrics(r prometheus.Registerer) metrics {
@@ -114,7 +113,7 @@ func newMetrics(r prometheus.Registerer) metrics {
 	m := metrics{
 		volumes:     gauge("holdfast_directory_volumes", "Directory volumes on the disk."),
 		provisioned: gauge("holdfast_directory_provisioned_bytes", "Sum of the sizes of directory volumes."),
-		available:   gauge("holdfast_directory_available_bytes", "Room for more directory volumes."),
+		available:   gauge("holdfast_directory_available_bytes", "Capacity available for new directory volumes."),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "holdfast_directory_failures_total", Help: "Failed steps of directory volumes, without repeats of the same failure.",
 		}, []string{"step"}),
@@ -127,7 +126,7 @@ func newMetrics(r prometheus.Registerer) metrics {
 
 func (m *metrics) observe(pools []*pool, left map[string]int64) {
 	for class := range m.classes {
-		if _, stays := left[class]; !stays {
+		if _, exists := left[class]; !exists {
 			m.volumes.DeleteLabelValues(class)
 			m.provisioned.DeleteLabelValues(class)
 			m.available.DeleteLabelValues(class)

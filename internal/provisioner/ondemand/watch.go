@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
-// nodeLabel is on the objects that a node made, so that the API server sends it no
-// others. Its value is a digest, since the name of a node may be too long for a label.
+// nodeLabel marks the objects that a node created, so that it can watch only those. Its value is a
+// digest, because a node name may be too long for a label.
 const nodeLabel = "holdfast.dev/directory-node"
 
 func digest(s string) string {
@@ -25,42 +25,42 @@ func digest(s string) string {
 
 func (p *Provisioner) selector() string { return nodeLabel + "=" + digest(p.cfg.NodeName) }
 
-// makeInformers makes the informers and has them ring for what concerns this node.
-func (p *Provisioner) makeInformers() error {
-	ring := cache.ResourceEventHandlerFuncs{
+// createInformers creates the informers, which trigger a sync for changes that concern this node.
+func (p *Provisioner) createInformers() error {
+	trigger := cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(any) { p.changed.Notify() },
 		UpdateFunc: func(_, _ any) { p.changed.Notify() },
 		DeleteFunc: func(any) { p.changed.Notify() },
 	}
 	p.pvs = coreinformers.NewFilteredPersistentVolumeInformer(p.cfg.Client, 0, nil, func(o *metav1.ListOptions) { o.LabelSelector = p.selector() })
 	p.claims = coreinformers.NewPersistentVolumeClaimInformer(p.cfg.Client, metav1.NamespaceAll, 0, nil)
-	_, errPVs := p.pvs.AddEventHandler(ring)
-	_, errClaims := p.claims.AddEventHandler(cache.FilteringResourceEventHandler{Handler: ring, FilterFunc: func(obj any) bool {
+	_, errPVs := p.pvs.AddEventHandler(trigger)
+	_, errClaims := p.claims.AddEventHandler(cache.FilteringResourceEventHandler{Handler: trigger, FilterFunc: func(obj any) bool {
 		_, foreign := obj.(*metav1.ObjectMeta)
 		return !foreign
 	}})
 	return errors.Join(errPVs, errClaims, p.claims.SetTransform(p.trim))
 }
 
-// trim keeps no more than the name of a claim that does not concern this node. The API
-// server cannot select claims by node.
+// trim reduces a claim that does not concern this node to its name. The API server cannot select
+// claims by node.
 func (p *Provisioner) trim(obj any) (any, error) {
 	claim, ok := obj.(*corev1.PersistentVolumeClaim)
-	// One that wants more may have been bound to a volume of ours by hand.
-	if !ok || p.selected(claim) || wantsMore(claim) {
+	// A claim that needs expansion may have been bound manually to one of this node's volumes.
+	if !ok || p.selected(claim) || needsExpansion(claim) {
 		return obj, nil
 	}
 	return &metav1.ObjectMeta{Namespace: claim.Namespace, Name: claim.Name, ResourceVersion: claim.ResourceVersion}, nil
 }
 
-// selected reports whether the volume controller and the scheduler have asked this node
-// for the claim's volume.
+// selected reports whether the volume controller and the scheduler have assigned the claim to this
+// provisioner.
 func (p *Provisioner) selected(claim *corev1.PersistentVolumeClaim) bool {
 	return claim.Annotations[helpers.AnnStorageProvisioner] == dirpool.Provisioner &&
 		(p.cfg.SingleNode || claim.Annotations[helpers.AnnSelectedNode] == p.cfg.NodeName)
 }
 
-// objects returns what the informers have of this node's. It must not be changed.
+// objects returns this node's objects from the informers. Callers must not modify them.
 func (p *Provisioner) objects() (pvs []*corev1.PersistentVolume, claims []*corev1.PersistentVolumeClaim) {
 	for _, obj := range p.pvs.GetStore().List() {
 		if pv, ok := obj.(*corev1.PersistentVolume); ok && pv.Spec.Local != nil {

@@ -15,19 +15,19 @@ import (
 
 var nodesResource = v1.SchemeGroupVersion.WithResource("nodes")
 
-// caches are the cluster as it was last seen.
+// caches holds the informers.
 type caches struct {
 	nodes, volumes cache.SharedIndexInformer
 }
 
-// newCaches returns informers that ring changed when a node comes, goes, is
-// relabelled or is resynced. Changes of volumes wait for the next interval.
+// newCaches returns informers that notify changed when a node is added, deleted, relabelled or
+// resynced. Changes of volumes are handled at the next interval.
 func (c *Collector) newCaches(changed notify.Signal) (*caches, error) {
-	seen := &caches{
+	cached := &caches{
 		nodes:   metadatainformer.NewFilteredMetadataInformer(c.cfg.Metadata, nodesResource, "", c.cfg.Resync, nil, nil).Informer(),
 		volumes: coreinformers.NewPersistentVolumeInformer(c.cfg.Client, c.cfg.Resync, nil),
 	}
-	_, err := seen.nodes.AddEventHandler(cache.ResourceEventHandlerFuncs{
+	_, err := cached.nodes.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(any) { changed.Notify() },
 		DeleteFunc: func(any) { changed.Notify() },
 		UpdateFunc: func(before, after any) {
@@ -36,7 +36,7 @@ func (c *Collector) newCaches(changed notify.Signal) (*caches, error) {
 			}
 		},
 	})
-	return seen, errors.Join(err, seen.nodes.SetTransform(trim), seen.volumes.SetTransform(trim))
+	return cached, errors.Join(err, cached.nodes.SetTransform(trim), cached.volumes.SetTransform(trim))
 }
 
 // trim drops the bulk of an object, which no decision reads.

@@ -1,11 +1,11 @@
-// Package collector deletes the local PersistentVolumes of nodes that were deleted,
-// and the claims that are bound to them, so that their pods can start elsewhere.
+// Package collector deletes the local PersistentVolumes of deleted nodes, and the claims that are
+// bound to them, so that their pods can start elsewhere.
 //
-// It watches volumes and the metadata of nodes, and never touches a disk. Its caches
-// only nominate: before it deletes anything it asks the API server for the nodes,
-// and every deletion carries the UID and resource version that were judged.
+// It watches volumes and the metadata of nodes, and never touches a disk. Its caches only select
+// candidates: before any deletion it lists the nodes from the API server, and every deletion has
+// the evaluated UID and resource version as preconditions.
 //
-// Run owns all state. None outlives it, so after a restart every delay starts over.
+// Run owns all state and persists none, so a restart resets every delay.
 package collector
 
 import (
@@ -29,13 +29,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
 
-// Config says what to collect. Every field but Resync, ClaimDelay and DryRun is required.
+// Config configures a Collector. All fields but Resync, ClaimDelay and DryRun are required.
 type Config struct {
 	Client   kubernetes.Interface
 	Metadata metadata.Interface // of the same API server, for nodes
 	// Classes are the storage classes whose volumes may be deleted.
 	Classes []string
-	// ClaimDelay is how long a node must stay gone before a claim is deleted.
+	// ClaimDelay is how long a node must remain absent before a claim is deleted.
 	ClaimDelay time.Duration
 	// Interval is how often unbound volumes are deleted and failures are retried.
 	Interval time.Duration
@@ -49,7 +49,7 @@ type Config struct {
 	Log        *slog.Logger
 }
 
-// A Collector deletes what deleted nodes leave behind.
+// A Collector deletes the volumes and claims of deleted nodes.
 type Collector struct {
 	cfg     Config
 	metrics *metrics
@@ -60,32 +60,32 @@ func New(cfg Config) *Collector {
 	return &Collector{cfg: cfg, metrics: newMetrics(cfg.Registerer)}
 }
 
-// An orphan is a volume whose node is gone, and how far its cleanup has come.
+// An orphan is a volume whose node is gone, with the progress of its cleanup.
 type orphan struct {
 	pv     *v1.PersistentVolume
 	target target
-	due    time.Time // of a claim's deletion
-	warned bool      // the claim has its event
-	failed bool      // the last step did; the next waits for the interval
+	due    time.Time // when the claim is to be deleted
+	warned bool      // the event on the claim was emitted
+	failed bool      // the last step failed; retry at the next interval
 	done   bool
 }
 
 // orphans are keyed by the UID of the object to delete.
 type orphans map[types.UID]*orphan
 
-// Run collects until ctx is done. It outlasts any outage of the API server, and may
-// be called again after it has returned.
+// Run collects until ctx is done. It tolerates outages of the API server, and may be called again
+// after it has returned.
 func (c *Collector) Run(ctx context.Context) error {
 	changed := notify.NewSignal()
-	seen, err := c.newCaches(changed)
+	cached, err := c.newCaches(changed)
 	if err != nil {
 		return fmt.Errorf("watch nodes and volumes: %w", err)
 	}
 	var informers sync.WaitGroup
 	defer informers.Wait()
-	informers.Go(func() { seen.nodes.RunWithContext(ctx) })
-	informers.Go(func() { seen.volumes.RunWithContext(ctx) })
-	if !cache.WaitForCacheSync(ctx.Done(), seen.nodes.HasSynced, seen.volumes.HasSynced) {
+	informers.Go(func() { cached.nodes.RunWithContext(ctx) })
+	informers.Go(func() { cached.volumes.RunWithContext(ctx) })
+	if !cache.WaitForCacheSync(ctx.Done(), cached.nodes.HasSynced, cached.volumes.HasSynced) {
 		return nil
 	}
 	c.cfg.Log.Info("watching for deleted nodes")
@@ -96,8 +96,8 @@ func (c *Collector) Run(ctx context.Context) error {
 	var known orphans
 	for sweep := true; ; {
 		now := time.Now()
-		known = c.survey(seen, known, now)
-		c.advance(ctx, seen, known.ready(now, sweep))
+		known = c.findOrphans(cached, known, now)
+		c.advance(ctx, cached, known.ready(now, sweep))
 		sweep = false
 		select {
 		case <-ctx.Done():
@@ -110,19 +110,19 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 }
 
-// survey returns the orphans that the caches show, with the progress they had before.
-func (c *Collector) survey(seen *caches, before orphans, now time.Time) orphans {
-	nodes, found, count := seen.nodeSet(), orphans{}, 0
-	for _, pv := range list[*v1.PersistentVolume](seen.volumes) {
+// findOrphans returns the orphans in the caches, carrying over their progress from before.
+func (c *Collector) findOrphans(cached *caches, before orphans, now time.Time) orphans {
+	nodes, found, count := cached.nodeSet(), orphans{}, 0
+	for _, pv := range list[*v1.PersistentVolume](cached.volumes) {
 		if pv.Spec.Local == nil || !slices.Contains(c.cfg.Classes, pv.Spec.StorageClassName) || !nodes.lost(pv) {
 			continue
 		}
 		count++
 		target, uid := targetOf(pv), pv.UID
-		if target == nothing {
+		if target == targetNone {
 			continue
 		}
-		if target == theClaim {
+		if target == targetClaim {
 			uid = pv.Spec.ClaimRef.UID
 		}
 		o := before[uid]
@@ -135,14 +135,13 @@ func (c *Collector) survey(seen *caches, before orphans, now time.Time) orphans 
 	return found
 }
 
-// ready returns the orphans that have a step to take. Volumes and retries wait
-// for a sweep.
+// ready returns the orphans whose next step is due. Volumes and retries wait for a sweep.
 func (all orphans) ready(now time.Time, sweep bool) []*orphan {
 	return slices.DeleteFunc(slices.Collect(maps.Values(all)), func(o *orphan) bool {
 		switch {
 		case o.done:
 			return true
-		case o.failed, o.target == theVolume:
+		case o.failed, o.target == targetVolume:
 			return !sweep
 		default:
 			return o.warned && now.Before(o.due)
@@ -150,11 +149,11 @@ func (all orphans) ready(now time.Time, sweep bool) []*orphan {
 	})
 }
 
-// nextDue fires when the first delay after now runs out; never if there is none.
+// nextDue fires when the first delay after now expires, or never if there is none.
 func (all orphans) nextDue(now time.Time) <-chan time.Time {
 	var first time.Time
 	for _, o := range all {
-		if o.target == theClaim && o.due.After(now) && (first.IsZero() || o.due.Before(first)) {
+		if o.target == targetClaim && o.due.After(now) && (first.IsZero() || o.due.Before(first)) {
 			first = o.due
 		}
 	}
@@ -164,13 +163,13 @@ func (all orphans) nextDue(now time.Time) <-chan time.Time {
 	return time.After(time.Until(first))
 }
 
-// advance takes the next step of each orphan whose node the API server confirms as gone.
-func (c *Collector) advance(ctx context.Context, seen *caches, ready []*orphan) {
+// advance executes the next step of each orphan whose node the API server confirms as deleted.
+func (c *Collector) advance(ctx context.Context, cached *caches, ready []*orphan) {
 	if len(ready) == 0 {
 		return
 	}
 	for _, o := range ready {
-		o.failed = true // until it has succeeded
+		o.failed = true // cleared on success
 	}
 	live, err := c.liveNodes(ctx)
 	if err != nil {
@@ -181,8 +180,8 @@ func (c *Collector) advance(ctx context.Context, seen *caches, ready []*orphan) 
 	workers.SetLimit(c.cfg.Workers)
 	for _, o := range ready {
 		workers.Go(func() error {
-			// The cache once more: a node may return while a long batch is worked off.
-			if live.lost(o.pv) && seen.nodeSet().lost(o.pv) {
+			// Check the cache again: a node may return during a long batch.
+			if live.lost(o.pv) && cached.nodeSet().lost(o.pv) {
 				err := c.step(ctx, o)
 				o.failed = err != nil
 				c.warn(ctx, err)
@@ -190,21 +189,21 @@ func (c *Collector) advance(ctx context.Context, seen *caches, ready []*orphan) 
 			return nil
 		})
 	}
-	_ = workers.Wait() // each has reported its own error
+	_ = workers.Wait() // each worker has logged its own error
 }
 
-// liveNodes reads the nodes consistently. A watch that has stalled would show a new
-// node's volumes as orphans.
+// liveNodes lists the nodes with a consistent read. A stalled watch would make a new node's volumes
+// look like orphans.
 func (c *Collector) liveNodes(ctx context.Context) (nodeSet, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	answer, err := c.cfg.Metadata.Resource(nodesResource).List(ctx, metav1.ListOptions{})
+	response, err := c.cfg.Metadata.Resource(nodesResource).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nodeSet{}, fmt.Errorf("confirm that nodes are gone: %w", err)
 	}
-	nodes := make([]*metav1.PartialObjectMetadata, len(answer.Items))
-	for i := range answer.Items {
-		nodes[i] = &answer.Items[i]
+	nodes := make([]*metav1.PartialObjectMetadata, len(response.Items))
+	for i := range response.Items {
+		nodes[i] = &response.Items[i]
 	}
 	return newNodeSet(nodes), nil
 }

@@ -28,7 +28,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const (
-	delay    = 65 * time.Second // no multiple of the interval
+	delay    = 65 * time.Second // not a multiple of the interval
 	interval = 10 * time.Second
 
 	warned        = "create events"
@@ -37,9 +37,9 @@ const (
 	volumeDeleted = "delete persistentvolumes"
 )
 
-// A world has a claim bound to a volume on node n1, and no such node. Tests change
-// its fields before they start it.
-type world struct {
+// A fixture has a claim bound to a volume on node n1, and no such node. Tests change its fields
+// before they start it.
+type fixture struct {
 	t      *testing.T
 	pv     *v1.PersistentVolume
 	claim  *v1.PersistentVolumeClaim
@@ -48,10 +48,10 @@ type world struct {
 	nodes  *metadatafake.FakeMetadataClient
 }
 
-func inWorld(t *testing.T, test func(*world)) {
+func withFixture(t *testing.T, test func(*fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, client: fake.NewSimpleClientset(), nodes: metadatafake.NewSimpleMetadataClient(metadatafake.NewTestScheme())}
+		w := &fixture{t: t, client: fake.NewSimpleClientset(), nodes: metadatafake.NewSimpleMetadataClient(metadatafake.NewTestScheme())}
 		w.claim = &v1.PersistentVolumeClaim{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "db", Name: "data", UID: "claim-1", ResourceVersion: "7"},
 			Spec:       v1.PersistentVolumeClaimSpec{VolumeName: "pv"},
@@ -74,32 +74,34 @@ func inWorld(t *testing.T, test func(*world)) {
 	})
 }
 
-func (w *world) start() (m *metrics, stop func()) {
+func (w *fixture) start() (m *metrics, stop func()) {
 	w.must(errors.Join(w.client.Tracker().Add(w.pv), w.client.Tracker().Add(w.claim)))
 	c := New(w.cfg)
 	return c.metrics, testkit.Run(w.t, c.Run)
 }
 
-func (w *world) must(err error) {
+func (w *fixture) must(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) addNode()    { w.must(w.nodes.Tracker().Create(nodesResource, node("n1", nil), "")) }
-func (w *world) deleteNode() { w.must(w.nodes.Tracker().Delete(nodesResource, "", "n1")) }
-func (w *world) release()    { w.pv.Status.Phase = v1.VolumeReleased }
-func (w *world) unbind()     { w.pv.Status.Phase, w.pv.Spec.ClaimRef = v1.VolumeAvailable, nil }
-func (w *world) retain()     { w.pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain }
+func (w *fixture) addNode()    { w.must(w.nodes.Tracker().Create(nodesResource, node("n1", nil), "")) }
+func (w *fixture) deleteNode() { w.must(w.nodes.Tracker().Delete(nodesResource, "", "n1")) }
+func (w *fixture) release()    { w.pv.Status.Phase = v1.VolumeReleased }
+func (w *fixture) unbind()     { w.pv.Status.Phase, w.pv.Spec.ClaimRef = v1.VolumeAvailable, nil }
+func (w *fixture) retain() {
+	w.pv.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain
+}
 
-func (w *world) heldBy(provisioner string) {
+func (w *fixture) heldBy(provisioner string) {
 	w.pv.Annotations = map[string]string{"pv.kubernetes.io/provisioned-by": provisioner}
 	w.pv.Finalizers = []string{"external-provisioner.volume.kubernetes.io/finalizer"}
 }
 
 // within lets time pass and checks what was written to the API meanwhile.
-func (w *world) within(d time.Duration, want ...string) {
+func (w *fixture) within(d time.Duration, want ...string) {
 	w.t.Helper()
 	time.Sleep(d)
 	synctest.Wait()
@@ -133,42 +135,42 @@ func TestWhatIsDeleted(t *testing.T) {
 	claim, volume := []string{warned, claimDeleted}, []string{volumeDeleted}
 	for _, tc := range []struct {
 		name   string
-		change func(*world)
+		change func(*fixture)
 		want   []string
 	}{
-		{"bound", func(*world) {}, claim},
-		{"bound and retained", (*world).retain, claim},
-		{"several classes", func(w *world) { w.cfg.Classes = []string{"slow", "fast"} }, claim},
-		{"no delay", func(w *world) { w.cfg.ClaimDelay = 0 }, claim},
-		{"events are refused", func(w *world) { failing(&w.client.Fake, "create").Store(true) }, claim},
-		{"node exists", (*world).addNode, nil},
-		{"another class", func(w *world) { w.cfg.Classes = []string{"slow"} }, nil},
-		{"no classes", func(w *world) { w.cfg.Classes = nil }, nil},
-		{"not local", func(w *world) { w.pv.Spec.Local = nil }, nil},
-		{"no claim", func(w *world) { w.pv.Spec.ClaimRef = nil }, nil},
-		{"claim is gone", func(w *world) { w.claim.Name = "other" }, nil},
-		{"claim was made again", func(w *world) { w.claim.UID = "claim-2" }, nil},
-		{"claim points elsewhere", func(w *world) { w.claim.Spec.VolumeName = "other" }, nil},
-		{"claim is terminating", func(w *world) { w.claim.DeletionTimestamp = new(metav1.Now()) }, nil},
+		{"bound", func(*fixture) {}, claim},
+		{"bound and retained", (*fixture).retain, claim},
+		{"several classes", func(w *fixture) { w.cfg.Classes = []string{"slow", "fast"} }, claim},
+		{"no delay", func(w *fixture) { w.cfg.ClaimDelay = 0 }, claim},
+		{"events are rejected", func(w *fixture) { failing(&w.client.Fake, "create").Store(true) }, claim},
+		{"node exists", (*fixture).addNode, nil},
+		{"another class", func(w *fixture) { w.cfg.Classes = []string{"slow"} }, nil},
+		{"no classes", func(w *fixture) { w.cfg.Classes = nil }, nil},
+		{"not local", func(w *fixture) { w.pv.Spec.Local = nil }, nil},
+		{"no claim", func(w *fixture) { w.pv.Spec.ClaimRef = nil }, nil},
+		{"claim is gone", func(w *fixture) { w.claim.Name = "other" }, nil},
+		{"claim was recreated", func(w *fixture) { w.claim.UID = "claim-2" }, nil},
+		{"claim points elsewhere", func(w *fixture) { w.claim.Spec.VolumeName = "other" }, nil},
+		{"claim is terminating", func(w *fixture) { w.claim.DeletionTimestamp = new(metav1.Now()) }, nil},
 
-		{"released", (*world).release, volume},
-		{"available", (*world).unbind, volume},
-		{"available and retained", func(w *world) { w.unbind(); w.retain() }, volume},
-		{"available, node exists", func(w *world) { w.unbind(); w.addNode() }, nil},
-		{"being bound", func(w *world) { w.pv.Status.Phase = v1.VolumeAvailable }, nil},
-		{"released and retained", func(w *world) { w.release(); w.retain() }, nil},
-		{"failed", func(w *world) { w.pv.Status.Phase = v1.VolumeFailed }, nil},
-		{"directory", func(w *world) { w.release(); w.heldBy(directoryProvisioner) }, []string{finalized, volumeDeleted}},
-		{"directory deleted by hand", func(w *world) {
+		{"released", (*fixture).release, volume},
+		{"available", (*fixture).unbind, volume},
+		{"available and retained", func(w *fixture) { w.unbind(); w.retain() }, volume},
+		{"available, node exists", func(w *fixture) { w.unbind(); w.addNode() }, nil},
+		{"being bound", func(w *fixture) { w.pv.Status.Phase = v1.VolumeAvailable }, nil},
+		{"released and retained", func(w *fixture) { w.release(); w.retain() }, nil},
+		{"failed", func(w *fixture) { w.pv.Status.Phase = v1.VolumeFailed }, nil},
+		{"directory", func(w *fixture) { w.release(); w.heldBy(directoryProvisioner) }, []string{finalized, volumeDeleted}},
+		{"directory deleted by hand", func(w *fixture) {
 			w.release()
 			w.heldBy(directoryProvisioner)
 			w.pv.DeletionTimestamp = new(metav1.Now())
 		}, []string{finalized}},
-		{"another's finalizer", func(w *world) { w.release(); w.heldBy("example.com") }, volume},
-		{"terminating", func(w *world) { w.release(); w.pv.DeletionTimestamp = new(metav1.Now()) }, nil},
+		{"another's finalizer", func(w *fixture) { w.release(); w.heldBy("example.com") }, volume},
+		{"terminating", func(w *fixture) { w.release(); w.pv.DeletionTimestamp = new(metav1.Now()) }, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
+			withFixture(t, func(w *fixture) {
 				tc.change(w)
 				w.start()
 				w.within(3*delay, tc.want...)
@@ -178,7 +180,7 @@ func TestWhatIsDeleted(t *testing.T) {
 }
 
 func TestDelayStartsOverWhenTheNodeReturns(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.addNode()
 		w.start()
 		w.within(time.Second)
@@ -194,7 +196,7 @@ func TestDelayStartsOverWhenTheNodeReturns(t *testing.T) {
 }
 
 func TestClaimReplacedDuringTheDelay(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.start()
 		w.within(time.Second, warned)
 		w.claim.UID = "claim-2"
@@ -204,7 +206,7 @@ func TestClaimReplacedDuringTheDelay(t *testing.T) {
 }
 
 func TestStaleCacheDeletesNothing(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.nodes.PrependWatchReactor("nodes", clienttesting.DefaultWatchReactor(watch.NewFake(), nil))
 		w.start()
 		w.within(time.Second, warned)
@@ -214,7 +216,7 @@ func TestStaleCacheDeletesNothing(t *testing.T) {
 }
 
 func TestUnreadableNodesDeleteNothing(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		outage := failing(&w.nodes.Fake, "list")
 		w.start()
 		w.within(time.Second, warned)
@@ -226,12 +228,12 @@ func TestUnreadableNodesDeleteNothing(t *testing.T) {
 }
 
 func TestFailuresAreRetriedAndCounted(t *testing.T) {
-	check := func(w *world, deleted, failed prometheus.Counter) {
+	check := func(w *fixture, deleted, failed prometheus.Counter) {
 		if d, f := testutil.ToFloat64(deleted), testutil.ToFloat64(failed); d != 1 || f != 2 {
 			w.t.Errorf("counted %v deletions and %v failures, want 1 and 2", d, f)
 		}
 	}
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		outage := failing(&w.client.Fake, "delete")
 		outage.Store(true)
 		m, _ := w.start()
@@ -240,7 +242,7 @@ func TestFailuresAreRetriedAndCounted(t *testing.T) {
 		w.within(delay, claimDeleted)
 		check(w, m.claimsDeleted, m.claimsFailed)
 	})
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		outage := failing(&w.client.Fake, "delete")
 		outage.Store(true)
 		w.release()
@@ -253,8 +255,8 @@ func TestFailuresAreRetriedAndCounted(t *testing.T) {
 }
 
 func TestDryRun(t *testing.T) {
-	for want, change := range map[string]func(*world){"would delete claim": func(*world) {}, "would delete volume": (*world).unbind} {
-		inWorld(t, func(w *world) {
+	for want, change := range map[string]func(*fixture){"would delete claim": func(*fixture) {}, "would delete volume": (*fixture).unbind} {
+		withFixture(t, func(w *fixture) {
 			var log strings.Builder
 			w.cfg.DryRun, w.cfg.Log = true, slog.New(slog.NewTextHandler(&log, nil))
 			change(w)

@@ -10,7 +10,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 )
 
-// A nodeSet is the nodes of a cluster at one moment.
+// A nodeSet is a snapshot of a cluster's nodes.
 type nodeSet struct {
 	nodes []*metav1.PartialObjectMetadata
 	hosts sets.Set[string] // their names and the values of their hostname labels
@@ -27,11 +27,11 @@ func newNodeSet(nodes []*metav1.PartialObjectMetadata) nodeSet {
 	return s
 }
 
-// lost reports whether the node of a volume is certainly gone: its affinity names
-// hosts, none of them exists, and no other node satisfies the affinity.
+// lost reports whether the node of a volume is certainly gone: its affinity names hosts, none of
+// them exists, and no other node satisfies the affinity.
 //
-// Anything less is not proof. A zone may be empty for a while, and a node that
-// merely lost a label still has its disks.
+// Weaker conditions are not sufficient. A zone may be temporarily empty, and a node that merely
+// lost a label still has its disks.
 func (s nodeSet) lost(pv *v1.PersistentVolume) bool {
 	named := hosts(pv)
 	if len(named) == 0 || s.hosts.HasAny(named...) {
@@ -70,13 +70,13 @@ func hosts(pv *v1.PersistentVolume) []string {
 	return sets.List(all)
 }
 
-// A target is what is deleted for a volume whose node is gone.
+// A target is the object to delete for a volume whose node is gone.
 type target int
 
 const (
-	nothing target = iota
-	theClaim
-	theVolume
+	targetNone target = iota
+	targetClaim
+	targetVolume
 )
 
 // targetOf says what to delete for a volume whose node is gone.
@@ -88,25 +88,25 @@ const (
 func targetOf(pv *v1.PersistentVolume) target {
 	switch phase := pv.Status.Phase; {
 	case phase == v1.VolumeBound && pv.Spec.ClaimRef != nil:
-		return theClaim
+		return targetClaim
 	case pv.DeletionTimestamp != nil && waitsForNode(pv):
-		return theVolume
+		return targetVolume
 	case pv.DeletionTimestamp != nil:
-		return nothing
+		return targetNone
 	case phase == v1.VolumeAvailable && (pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID == ""): // with a UID it is being bound
-		return theVolume
+		return targetVolume
 	case phase == v1.VolumeReleased && pv.Spec.PersistentVolumeReclaimPolicy == v1.PersistentVolumeReclaimDelete:
-		return theVolume
+		return targetVolume
 	default:
-		return nothing
+		return targetNone
 	}
 }
 
-// directoryProvisioner makes Holdfast's directory volumes.
+// directoryProvisioner is the provisioner name of Holdfast's directory volumes.
 const directoryProvisioner = "directory.holdfast.dev"
 
-// waitsForNode reports whether a volume has the finalizer that only the provisioner on
-// its node would remove. The finalizers of other provisioners are theirs.
+// waitsForNode reports whether a volume has the finalizer that only the provisioner on its node
+// would remove. Finalizers of other provisioners are never removed.
 func waitsForNode(pv *v1.PersistentVolume) bool {
 	return pv.Annotations[volume.AnnDynamicallyProvisioned] == directoryProvisioner &&
 		slices.Contains(pv.Finalizers, volume.PVDeletionProtectionFinalizer)

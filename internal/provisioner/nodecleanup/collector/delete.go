@@ -18,15 +18,15 @@ const (
 	// reasonNodeDeleted is upstream's reason for the warning on a claim.
 	reasonNodeDeleted = "ReferencedNodeDeleted"
 	component         = "local-volume-node-cleanup"
-	// requestTimeout keeps an API server that hangs from stopping the loop.
+	// requestTimeout prevents a hung API server from blocking the loop.
 	requestTimeout = time.Minute
 )
 
-// step does what is due for an orphan and notes the progress in it.
+// step executes the action that is due for an orphan, and records the progress in o.
 func (c *Collector) step(ctx context.Context, o *orphan) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if o.target == theVolume {
+	if o.target == targetVolume {
 		err := c.deleteVolume(ctx, o.pv)
 		o.done = err == nil
 		return err
@@ -55,8 +55,8 @@ func (c *Collector) step(ctx context.Context, o *orphan) error {
 	return err
 }
 
-// announce tells the owner of a claim that it is going to be deleted. The event is
-// created directly, because upstream's role may not patch one as a recorder does.
+// announce emits a warning on a claim that is going to be deleted. The event is created directly,
+// because upstream's role lacks the patch permission that a recorder needs.
 func (c *Collector) announce(ctx context.Context, o *orphan) {
 	if c.cfg.DryRun {
 		return
@@ -75,7 +75,7 @@ func (c *Collector) announce(ctx context.Context, o *orphan) {
 		FirstTimestamp: now, LastTimestamp: now, Count: 1,
 	}, metav1.CreateOptions{})
 	if err != nil {
-		log.Warn("the event for a claim was lost", "err", err)
+		log.Warn("cannot create the event for a claim", "err", err)
 	}
 }
 

@@ -2,7 +2,7 @@ package collector
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// metrics have upstream's names and labels, but for orphans.
+// metrics have upstream's names and labels, except for orphans.
 type metrics struct {
 	volumesDeleted, volumesFailed *prometheus.CounterVec
 	claimsDeleted, claimsFailed   prometheus.Counter
@@ -29,7 +29,7 @@ func newMetrics(to prometheus.Registerer) *metrics {
 		}),
 		orphans: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_node_cleanup_orphaned_volumes",
-			Help: "Volumes of the configured classes whose node is gone, including those that are kept.",
+			Help: "Volumes of the configured classes whose node is gone, including those that are retained.",
 		}),
 	}
 	to.MustRegister(m.volumesDeleted, m.volumesFailed, m.claimsDeleted, m.claimsFailed, m.orphans)

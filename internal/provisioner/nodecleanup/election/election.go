@@ -1,8 +1,8 @@
-// Package election runs a function in one of several replicas at a time, by a Lease.
+// Package election runs a function in one of several replicas at a time, using a Lease.
 //
-// It adds three things to client-go's leader election: the work has ended before
-// the Lease is released, a replica that loses the Lease stands again instead of
-// exiting, and one whose role does not cover Leases can go on alone.
+// It adds three things to client-go's leader election: the work stops before the Lease is released,
+// a replica that loses the Lease rejoins the election instead of exiting, and a replica whose role
+// does not cover Leases can run without one.
 package election
 
 import (
@@ -33,12 +33,12 @@ const (
 // Config describes one candidate. Every field but Optional is required.
 type Config struct {
 	Client kubernetes.Interface
-	// Namespace and Name are the Lease's.
+	// Namespace and Name identify the Lease.
 	Namespace, Name string
-	// Identity differs between any two candidates.
+	// Identity must be unique among the candidates.
 	Identity string
-	// Optional lets a candidate that may not use the Lease work without it, after a
-	// warning. Otherwise that is an error.
+	// Optional lets a candidate without permission for the Lease run without it, after a warning.
+	// Otherwise the missing permission is an error.
 	Optional bool
 	// Work runs while the candidate leads, and returns when its context is done.
 	Work       func(context.Context) error
@@ -46,7 +46,7 @@ type Config struct {
 	Log        *slog.Logger
 }
 
-// A Candidate stands for election.
+// A Candidate participates in the election.
 type Candidate struct {
 	cfg     Config
 	leading prometheus.Gauge
@@ -63,13 +63,13 @@ func New(cfg Config) *Candidate {
 	return &Candidate{cfg: cfg, leading: leading}
 }
 
-// Run stands for election, term after term, until ctx is done or the work fails.
+// Run participates in the election until ctx is done or the work fails.
 func (c *Candidate) Run(ctx context.Context) error {
 	allowed, err := c.allowed(ctx)
 	for failures := 1; err != nil; failures++ {
-		pause := retry.Backoff(failures, time.Second, leaseDuration)
-		c.cfg.Log.Warn("waiting for the API server", "err", err, "wait", pause)
-		if !retry.Sleep(ctx, pause) {
+		backoff := retry.Backoff(failures, time.Second, leaseDuration)
+		c.cfg.Log.Warn("waiting for the API server", "err", err, "wait", backoff)
+		if !retry.Sleep(ctx, backoff) {
 			return nil
 		}
 		allowed, err = c.allowed(ctx)
@@ -90,7 +90,7 @@ func (c *Candidate) Run(ctx context.Context) error {
 	return nil
 }
 
-// allowed asks whether this account may use the Lease. Every account may ask.
+// allowed checks whether this account may use the Lease. The check itself needs no permission.
 func (c *Candidate) allowed(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, renewDeadline)
 	defer cancel()
@@ -110,7 +110,7 @@ func (c *Candidate) allowed(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// term waits for the Lease and works until it is lost or ctx is done.
+// term waits for the Lease and runs the work until the Lease is lost or ctx is done.
 func (c *Candidate) term(ctx context.Context) error {
 	lock := &resourcelock.LeaseLock{
 		LeaseMeta:  metav1.ObjectMeta{Namespace: c.cfg.Namespace, Name: c.cfg.Name},
@@ -150,12 +150,12 @@ func (c *Candidate) term(ctx context.Context) error {
 	endTerm()
 	renewing.Wait()
 	if err := release(context.WithoutCancel(ctx), lock); err != nil {
-		log.Warn("the Lease is left to expire", "err", err)
+		log.Warn("cannot release the Lease; it will expire", "err", err)
 	}
 	return err
 }
 
-// release spares the next leader the wait for the Lease to expire.
+// release lets the next leader start without waiting for the Lease to expire.
 func release(ctx context.Context, lock resourcelock.Interface) error {
 	ctx, cancel := context.WithTimeout(ctx, retryPeriod)
 	defer cancel()

@@ -37,7 +37,7 @@ func newCluster(t *testing.T) *cluster {
 	return c
 }
 
-// candidate returns one whose work takes windDown to end.
+// candidate returns a candidate whose work takes windDown to stop.
 func (c *cluster) candidate(name string, windDown time.Duration) *Candidate {
 	client := new(fake.Clientset)
 	client.AddReactor("*", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
@@ -91,7 +91,7 @@ func TestPartition(t *testing.T) {
 		c := newCluster(t)
 		c.cutOff.Store("a")
 		testkit.Run(t, c.candidate("a", 0).Run)
-		c.after(time.Minute, "") // an outage is no missing rule
+		c.after(time.Minute, "") // an outage must not be mistaken for a missing rule
 		testkit.Run(t, c.candidate("b", 0).Run)
 		c.after(0, "b")
 		c.cutOff.Store("b")
