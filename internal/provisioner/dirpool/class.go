@@ -25,6 +25,9 @@ type Class struct {
 	Capacity *resource.Quantity `json:"capacity,omitempty"`
 	// Quota selects whether new volumes get an enforced size limit. Default: Auto.
 	Quota Quota `json:"quota,omitempty"`
+	// Aliases are the names of further StorageClasses that this class serves. Their volumes count
+	// against its Capacity.
+	Aliases []string `json:"aliases,omitempty"`
 }
 
 // Pool returns the pool as this process sees it.
@@ -32,6 +35,11 @@ func (c Class) Pool() Pool { return Pool(filepath.Clean(cmp.Or(c.MountDir, c.Hos
 
 // HostPath returns the host path that pods mount for the volume name.
 func (c Class) HostPath(name string) string { return Pool(c.HostDir).Path(name) }
+
+// SharesPool reports whether two classes are configured with the same directory.
+func (c Class) SharesPool(other Class) bool {
+	return filepath.Clean(c.HostDir) == filepath.Clean(other.HostDir) && c.Pool() == other.Pool()
+}
 
 // Overlaps reports whether the host path dir is the pool, is inside it or contains it.
 func (c Class) Overlaps(dir string) bool {
@@ -46,7 +54,7 @@ func (c Class) Overlaps(dir string) bool {
 // path in the configuration.
 func CheckClasses(field string, classes map[string]Class) error {
 	var errs []error
-	names := slices.Sorted(maps.Keys(classes))
+	names, aliases := slices.Sorted(maps.Keys(classes)), map[string]bool{}
 	for i, name := range names {
 		c := classes[name]
 		invalid := func(format string, args ...any) {
@@ -67,9 +75,17 @@ func CheckClasses(field string, classes map[string]Class) error {
 		if !slices.Contains([]Quota{"", QuotaAuto, QuotaRequired, QuotaNever}, c.Quota) {
 			invalid(".quota: %q: want %s, %s or %s", c.Quota, QuotaAuto, QuotaRequired, QuotaNever)
 		}
+		for _, alias := range c.Aliases {
+			if problems := validation.IsDNS1123Subdomain(alias); len(problems) > 0 {
+				invalid(".aliases: %q is not a valid StorageClass name: %s", alias, strings.Join(problems, "; "))
+			} else if slices.Contains(names, alias) || aliases[alias] {
+				invalid(".aliases: %q is already the name or an alias of a class", alias)
+			}
+			aliases[alias] = true
+		}
 		for _, other := range names[:i] {
-			if c.Overlaps(classes[other].HostDir) || c.Pool() == classes[other].Pool() {
-				invalid(": its directory overlaps that of class %s: give each class its own", other)
+			if o := classes[other]; !c.SharesPool(o) && (c.Overlaps(o.HostDir) || c.Pool() == o.Pool()) {
+				invalid(": its directory overlaps that of class %s: use the same hostDir and mountDir, or separate directories", other)
 			}
 		}
 	}

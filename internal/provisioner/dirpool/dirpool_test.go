@@ -167,7 +167,11 @@ func TestDiesAnywhere(t *testing.T) {
 
 func TestCheckClasses(t *testing.T) {
 	for want, classes := range map[string]map[string]Class{
-		"":                            {"a": {HostDir: "/srv/a"}, "b": {HostDir: "/srv/ab", Quota: QuotaRequired}},
+		"":                            {"a": {HostDir: "/srv/a"}, "b": {HostDir: "/srv/ab", Quota: QuotaRequired}, "c": {HostDir: "/srv/a/", Aliases: []string{"d"}}},
+		`m.a.aliases: "B" is not`:     {"a": {HostDir: "/srv", Aliases: []string{"B"}}},
+		`m.a.aliases: "a" is already`: {"a": {HostDir: "/srv", Aliases: []string{"a"}}},
+		`m.b.aliases: "c" is already`: {"a": {HostDir: "/srv", Aliases: []string{"c"}}, "b": {HostDir: "/srv", Aliases: []string{"c"}}},
+		"m.c: its directory overlaps": {"a": {HostDir: "/srv"}, "c": {HostDir: "/srv", MountDir: "/mnt"}},
 		"m.A: not a valid":            {"A": {HostDir: "/srv"}},
 		`m.a.hostDir: "srv"`:          {"a": {HostDir: "srv"}},
 		`m.a.hostDir: "/"`:            {"a": {HostDir: "/"}},

@@ -103,18 +103,23 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 // in the same sync see the reduced capacity.
 func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) error {
 	if v.pool == nil {
-		return fmt.Errorf("node %s has no directory for class %s: add it to directoryClassMap", p.cfg.NodeName, helpers.GetPersistentVolumeClaimClass(v.claim))
+		return fmt.Errorf("node %s has no directory for class %s: add it to directoryClassMap, or to the aliases of a class there", p.cfg.NodeName, helpers.GetPersistentVolumeClaimClass(v.claim))
 	}
 	if v.pool.err != nil {
 		return v.pool.err
 	}
 	size := requested(v.claim)
-	if err := checkCapacity(v.pool, pools, size); err != nil {
-		return err
+	errCapacity := checkCapacity(v.pool, pools, size)
+	if errCapacity != nil && !v.pool.overcommit {
+		return errCapacity
 	}
 	record, err := v.pool.Pool().Create(v.name, v.claim.Namespace+"/"+v.claim.Name, size, v.pool.Quota)
 	if err != nil {
 		return errors.Join(err, v.pool.Pool().Purge(ctx, v.name))
+	}
+	// Only creating a volume shows whether the filesystem enforces its size.
+	if errCapacity != nil && record.Limit != "" {
+		return errors.Join(errCapacity, v.pool.Pool().Discard(v.name), v.pool.Pool().Purge(ctx, v.name))
 	}
 	v.dir = &dirpool.Volume{Record: record, Empty: true, Counted: record.Limit != ""}
 	v.pool.Volumes[v.name] = v.dir
@@ -183,14 +188,9 @@ func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.
 // filesystem to grow, so the kubelet is not involved.
 func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) error {
 	size := max(requested(v.claim), v.dir.Bytes)
-	err := checkCapacity(v.pool, pools, size-v.dir.Bytes)
-	if err == nil {
-		err = v.pool.Pool().Resize(v.name, size)
-	}
-	if err != nil {
+	if err := resize(v.pool, pools, v.name, size); err != nil {
 		return errors.Join(err, p.setResizeError(ctx, v.claim, err.Error()))
 	}
-	v.dir.Bytes = size
 	patch := fmt.Appendf(nil, `{"metadata":{"uid":%q},"spec":{"capacity":{"storage":%q}}}`, v.pv.UID, quantity(size))
 	if _, err := p.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, v.name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 		return fmt.Errorf("raise the capacity of the PersistentVolume: %w", err)
@@ -202,6 +202,21 @@ func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) erro
 	}
 	p.cfg.Log.Info("expanded a directory volume", "volume", v.name, "bytes", size)
 	p.cfg.Events.Eventf(claim, corev1.EventTypeNormal, reasonResized, "volume %s has grown to %s", v.name, quantity(size))
+	return nil
+}
+
+// resize grows a volume of p to size bytes, if p has the capacity.
+func resize(p *pool, pools []*pool, name string, size int64) error {
+	dir := p.Volumes[name]
+	if !p.overcommit || dir.Limit != "" {
+		if err := checkCapacity(p, pools, size-dir.Bytes); err != nil {
+			return err
+		}
+	}
+	if err := p.Pool().Resize(name, size); err != nil {
+		return err
+	}
+	dir.Bytes = size
 	return nil
 }
 

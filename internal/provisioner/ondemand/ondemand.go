@@ -58,12 +58,13 @@ type Config struct {
 
 // A Provisioner serves the directory classes of one node. Its methods are safe for concurrent use.
 type Provisioner struct {
-	cfg         Config
-	pvs, claims cache.SharedIndexInformer
-	changed     notify.Signal
-	wipes       chan wipe
-	purges      purger
-	metrics     metrics
+	cfg            Config
+	pvs, claims    cache.SharedIndexInformer
+	storageClasses cache.SharedIndexInformer // nil unless SingleNode
+	changed        notify.Signal
+	wipes          chan wipe
+	purges         purger
+	metrics        metrics
 
 	// Only Run's goroutine uses these.
 	disk        reader
@@ -161,9 +162,14 @@ func (p *Provisioner) Run(ctx context.Context) error {
 	var informers sync.WaitGroup
 	defer informers.Wait()
 	defer p.purges.running.Wait()
-	informers.Go(func() { p.pvs.RunWithContext(ctx) })
-	informers.Go(func() { p.claims.RunWithContext(ctx) })
-	if !cache.WaitForCacheSync(ctx.Done(), p.pvs.HasSynced, p.claims.HasSynced) {
+	var synced []cache.InformerSynced
+	for _, informer := range []cache.SharedIndexInformer{p.pvs, p.claims, p.storageClasses} {
+		if informer != nil {
+			informers.Go(func() { informer.RunWithContext(ctx) })
+			synced = append(synced, informer.HasSynced)
+		}
+	}
+	if !cache.WaitForCacheSync(ctx.Done(), synced...) {
 		return nil
 	}
 	for failures := 0; ctx.Err() == nil; {
@@ -190,12 +196,7 @@ func (p *Provisioner) Run(ctx context.Context) error {
 
 // observe reads the pools and the informers.
 func (p *Provisioner) observe(ctx context.Context) ([]*pool, []*volume) {
-	classes := p.currentClasses()
-	var pools []*pool
-	for _, name := range slices.Sorted(maps.Keys(classes)) {
-		contents, err := p.disk.read(ctx, classes[name].Pool())
-		pools = append(pools, &pool{Class: classes[name], Contents: contents, class: name, err: err})
-	}
+	pools := p.readPools(ctx)
 	pvs, claims := p.objects()
 	return pools, join(pools, pvs, claims)
 }
@@ -222,10 +223,14 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 		}
 		entries = append(entries, v.status(s, err))
 	}
+	entries = append(entries, p.explainUnserved(reported)...)
 	p.reported = reported
-	left := map[string]int64{}
+	left := map[string]int64{} // by StorageClass
 	for _, pool := range pools {
 		left[pool.class] = available(pool, pools)
+		for _, alias := range pool.Aliases {
+			left[alias] = left[pool.class]
+		}
 		entries = append(entries, pool.status(left[pool.class]))
 	}
 	p.metrics.observe(pools, left)

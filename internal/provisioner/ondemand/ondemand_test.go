@@ -43,6 +43,7 @@ func TestCluster(t *testing.T) {
 	for name, test := range map[string]func(*fixture){
 		"scheduling":     testScheduling,
 		"no-capacity":    testNoCapacity,
+		"shared":         testSharedDirectory,
 		"expansion":      testExpansion,
 		"deletion":       testDeletion,
 		"retention":      testRetention,
@@ -55,10 +56,7 @@ func TestCluster(t *testing.T) {
 				Test: cp.In(t), t: t, class: name, admin: admin, kubeconfig: kubeconfig,
 				claims: admin.CoreV1().PersistentVolumeClaims("default"), pvs: admin.CoreV1().PersistentVolumes(),
 			}
-			f.must(admin.StorageV1().StorageClasses().Create(t.Context(), &storagev1.StorageClass{
-				ObjectMeta: metav1.ObjectMeta{Name: name}, Provisioner: dirpool.Provisioner,
-				VolumeBindingMode: new(storagev1.VolumeBindingWaitForFirstConsumer), AllowVolumeExpansion: new(true),
-			}, metav1.CreateOptions{}))
+			f.addClass()
 			test(f)
 		})
 	}
@@ -120,6 +118,31 @@ func testNoCapacity(f *fixture) {
 		}
 		return bound && back, nil
 	})
+}
+
+// Classes on one directory have separate capacities, and an alias shares that of its class.
+func testSharedDirectory(f *fixture) {
+	a := f.agent("a", "10Mi")
+	first := a.class
+	first.Capacity, first.Aliases = new(resource.MustParse("5Mi")), []string{"shared-alias"}
+	a.SetClasses(map[string]dirpool.Class{"a-first": first, f.class: a.class})
+	own, file := a.use("own")
+	aliased := *f
+	aliased.class = "shared-alias"
+	aliased.addClass()
+	b := *a
+	b.f = &aliased
+	b.use("one")
+	b.use("two")
+	f.awaitCapacities("9Mi")
+	aliased.awaitCapacities("3Mi")
+	a.awaitState(file, lifecycle.StateBound)
+	if entries := a.Entries(); len(entries) != 5 {
+		f.t.Errorf("got %+v, want three volumes and two pools", entries)
+	}
+	f.release(own)
+	f.awaitNoPV(own)
+	a.awaitVolumes(2)
 }
 
 func testExpansion(f *fixture) {
@@ -292,6 +315,14 @@ func (f *fixture) must(_ any, err error) {
 	if err != nil {
 		f.t.Fatal(err)
 	}
+}
+
+func (f *fixture) addClass() {
+	f.t.Helper()
+	f.must(f.admin.StorageV1().StorageClasses().Create(f.t.Context(), &storagev1.StorageClass{
+		ObjectMeta: metav1.ObjectMeta{Name: f.class}, Provisioner: dirpool.Provisioner,
+		VolumeBindingMode: new(storagev1.VolumeBindingWaitForFirstConsumer), AllowVolumeExpansion: new(true),
+	}, metav1.CreateOptions{}))
 }
 
 func (f *fixture) release(claim *corev1.PersistentVolumeClaim) {

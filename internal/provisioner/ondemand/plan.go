@@ -11,18 +11,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	helpers "k8s.io/component-helpers/storage/volume"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
-
-// A pool is the directory of one class, as read by one sync.
-type pool struct {
-	dirpool.Class
-	dirpool.Contents
-	class string
-	err   error // the reason why the pool is unusable
-}
 
 // A volume joins the directory, PersistentVolume and claim that share a volume name. Any of them
 // may be missing.
@@ -43,6 +34,7 @@ func volumeName(claim *corev1.PersistentVolumeClaim) string {
 // join matches directories with API objects and returns the volumes sorted by name. It sets the
 // error of pools whose disk is not mounted.
 func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.PersistentVolumeClaim) []*volume {
+	distribute(pools, pvs, claims)
 	all := map[string]*volume{}
 	for _, p := range pools {
 		for _, name := range p.Trash {
@@ -56,12 +48,16 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 		v := &volume{name: pv.Name, pv: pv}
 		all[v.name] = v
 		// Match by path, because a class may have been renamed or moved.
-		if v.pool = find(pools, func(p *pool) bool { return p.HostPath(v.name) == pv.Spec.Local.Path }); v.pool == nil {
-			continue
-		}
-		v.dir, v.trashed = v.pool.Volumes[v.name], slices.Contains(v.pool.Trash, v.name)
-		if v.pool.err == nil && !v.pool.Initialized {
-			v.pool.err = fmt.Errorf("%s has none of its volumes: mount its disk, or, if that is lost, delete their claims and PersistentVolumes", v.pool.HostDir)
+		for _, p := range pools {
+			if p.HostPath(v.name) != pv.Spec.Local.Path {
+				continue
+			}
+			if v.pool == nil || p.Volumes[v.name] != nil {
+				v.pool, v.dir, v.trashed = p, p.Volumes[v.name], slices.Contains(p.Trash, v.name)
+			}
+			if p.err == nil && !p.Initialized {
+				p.err = fmt.Errorf("%s has none of its volumes: mount its disk, or, if that is lost, delete their claims and PersistentVolumes", p.HostDir)
+			}
 		}
 	}
 	for _, claim := range claims {
@@ -76,18 +72,10 @@ func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.Persis
 		case all[name] != nil:
 			all[name].claim = claim
 		case claim.Spec.VolumeName == "":
-			class := helpers.GetPersistentVolumeClaimClass(claim)
-			all[name] = &volume{name: name, claim: claim, pool: find(pools, func(p *pool) bool { return p.class == class })}
+			all[name] = &volume{name: name, claim: claim, pool: poolFor(pools, claim)}
 		}
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b *volume) int { return strings.Compare(a.name, b.name) })
-}
-
-func find(pools []*pool, match func(*pool) bool) *pool {
-	if i := slices.IndexFunc(pools, match); i >= 0 {
-		return pools[i]
-	}
-	return nil
 }
 
 // A step is the next action for a volume.
@@ -173,39 +161,6 @@ func bytesOf(q *resource.Quantity) int64 {
 }
 
 func quantity(bytes int64) *resource.Quantity { return resource.NewQuantity(bytes, resource.BinarySI) }
-
-// available returns the bytes that p can still allocate. Without a configured capacity, that is the
-// free space of the filesystem once all its volumes are full. If the filesystem does not account
-// for a volume's usage, the result is an upper bound.
-func available(p *pool, pools []*pool) int64 {
-	if p.err != nil {
-		return 0
-	}
-	unallocated, free := p.Filesystem.Size, p.Filesystem.Free
-	if p.Capacity != nil {
-		pools, unallocated, free = []*pool{p}, bytesOf(p.Capacity), math.MaxInt64
-	}
-	for _, other := range pools {
-		if other.Filesystem.Device != p.Filesystem.Device {
-			continue
-		}
-		for _, v := range other.Volumes {
-			unallocated -= v.Bytes
-			if v.Counted {
-				free -= max(0, v.Bytes-v.Used)
-			}
-		}
-	}
-	return max(0, min(unallocated, free)) / mebibyte * mebibyte
-}
-
-// checkCapacity returns an error unless p can allocate that many more bytes.
-func checkCapacity(p *pool, pools []*pool, bytes int64) error {
-	if bytes > available(p, pools) {
-		return fmt.Errorf("%s has insufficient capacity for another %s: request less, delete volumes, or raise the capacity of class %s", p.HostDir, quantity(bytes), p.class)
-	}
-	return nil
-}
 
 // checkClaim returns an error if a claim or its class requests something that a directory cannot
 // provide.

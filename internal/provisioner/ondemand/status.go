@@ -134,12 +134,12 @@ func (m *metrics) observe(pools []*pool, left map[string]int64) {
 	}
 	m.classes = left
 	for _, p := range pools {
-		var sum int64
+		var sum float64
 		for _, v := range p.Volumes {
-			sum += v.Bytes
+			sum += float64(v.Bytes)
 		}
 		m.volumes.WithLabelValues(p.class).Set(float64(len(p.Volumes)))
-		m.provisioned.WithLabelValues(p.class).Set(float64(sum))
+		m.provisioned.WithLabelValues(p.class).Set(sum)
 		m.available.WithLabelValues(p.class).Set(float64(left[p.class]))
 	}
 }

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreinformers "k8s.io/client-go/informers/core/v1"
+	storageinformers "k8s.io/client-go/informers/storage/v1"
 	"k8s.io/client-go/tools/cache"
 	helpers "k8s.io/component-helpers/storage/volume"
 
@@ -39,18 +40,33 @@ func (p *Provisioner) createInformers() error {
 		_, foreign := obj.(*metav1.ObjectMeta)
 		return !foreign
 	}})
-	return errors.Join(errPVs, errClaims, p.claims.SetTransform(p.trim))
+	var errClasses error
+	if p.cfg.SingleNode {
+		p.storageClasses = storageinformers.NewStorageClassInformer(p.cfg.Client, 0, nil)
+		_, errClasses = p.storageClasses.AddEventHandler(trigger)
+	}
+	return errors.Join(errPVs, errClaims, errClasses, p.claims.SetTransform(p.trim))
 }
 
 // trim reduces a claim that does not concern this node to its name. The API server cannot select
 // claims by node.
 func (p *Provisioner) trim(obj any) (any, error) {
 	claim, ok := obj.(*corev1.PersistentVolumeClaim)
-	// A claim that needs expansion may have been bound manually to one of this node's volumes.
-	if !ok || p.selected(claim) || needsExpansion(claim) {
+	if !ok || p.concerns(claim) || p.cfg.SingleNode && waiting(claim) {
 		return obj, nil
 	}
 	return &metav1.ObjectMeta{Namespace: claim.Namespace, Name: claim.Name, ResourceVersion: claim.ResourceVersion}, nil
+}
+
+// concerns reports whether this node may have to provision or expand the volume of a claim. A claim
+// that needs expansion may have been bound manually to one of this node's volumes.
+func (p *Provisioner) concerns(claim *corev1.PersistentVolumeClaim) bool {
+	return p.selected(claim) || needsExpansion(claim)
+}
+
+// waiting reports whether a claim still needs a volume.
+func waiting(claim *corev1.PersistentVolumeClaim) bool {
+	return claim.Spec.VolumeName == "" && claim.DeletionTimestamp == nil
 }
 
 // selected reports whether the volume controller and the scheduler have assigned the claim to this
@@ -68,7 +84,7 @@ func (p *Provisioner) objects() (pvs []*corev1.PersistentVolume, claims []*corev
 		}
 	}
 	for _, obj := range p.claims.GetStore().List() {
-		if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok {
+		if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok && p.concerns(claim) {
 			claims = append(claims, claim)
 		}
 	}

@@ -143,6 +143,7 @@ func (s *Settings) validateDirectories() problems {
 	for _, name := range slices.Sorted(maps.Keys(s.DirectoryClassMap)) {
 		for _, other := range s.ClassNames() {
 			p.check(name != other, "directoryClassMap.%s: is in storageClassMap, too", name)
+			p.check(!slices.Contains(s.DirectoryClassMap[name].Aliases, other), "directoryClassMap.%s.aliases: %q is a class in storageClassMap", name, other)
 			// A disk that holds a pool would be offered, and wiped with all its volumes.
 			p.check(!s.DirectoryClassMap[name].Overlaps(s.StorageClassMap[other].HostDir),
 				"directoryClassMap.%s.hostDir: overlaps the discovery directory of class %s", name, other)

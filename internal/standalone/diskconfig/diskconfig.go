@@ -119,7 +119,7 @@ func (c Config) Pools(pool string) []dirpool.Pool {
 	return slices.Compact(pools)
 }
 
-// StorageClasses returns a StorageClass for each class, sorted by name.
+// StorageClasses returns a StorageClass for each class and each alias, sorted by name.
 func (c Config) StorageClasses() []*storagev1.StorageClass {
 	var all []*storagev1.StorageClass
 	add := func(name, provisioner string, policy corev1.PersistentVolumeReclaimPolicy) {
@@ -133,6 +133,9 @@ func (c Config) StorageClasses() []*storagev1.StorageClass {
 	}
 	for name, class := range c.directoryClasses() {
 		add(name, dirpool.Provisioner, class.ReclaimPolicy)
+		for _, alias := range class.Aliases {
+			add(alias, dirpool.Provisioner, class.ReclaimPolicy)
+		}
 	}
 	for name, class := range c.StorageClassMap {
 		add(name, volume.NotSupportedProvisioner, class.ReclaimPolicy)

@@ -1,0 +1,117 @@
+package ondemand
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	helpers "k8s.io/component-helpers/storage/volume"
+
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+)
+
+// A pool is the directory of one class, as read by one sync. If several classes share a directory,
+// each of its volumes is in exactly one of their pools.
+type pool struct {
+	dirpool.Class
+	dirpool.Contents
+	class string
+	// overcommit indicates that volumes without an enforced limit are created regardless of their
+	// size. Their sizes mean nothing to the filesystem, and there is no other node to try.
+	overcommit bool
+	err        error // the reason why the pool is unusable
+}
+
+// serves reports whether the pool provisions for a StorageClass.
+func (p *pool) serves(class string) bool {
+	return class == p.class || slices.Contains(p.Aliases, class)
+}
+
+func find(pools []*pool, match func(*pool) bool) *pool {
+	if i := slices.IndexFunc(pools, match); i >= 0 {
+		return pools[i]
+	}
+	return nil
+}
+
+// poolFor returns the pool for a new volume of claim, or nil.
+func poolFor(pools []*pool, claim *corev1.PersistentVolumeClaim) *pool {
+	return find(pools, func(p *pool) bool { return p.serves(helpers.GetPersistentVolumeClaimClass(claim)) })
+}
+
+// readPools returns a pool for each class, sorted by name. A shared directory is read once, and its
+// first class gets all of its volumes; see distribute.
+func (p *Provisioner) readPools(ctx context.Context) []*pool {
+	classes := p.currentClasses()
+	var pools []*pool
+	for _, name := range slices.Sorted(maps.Keys(classes)) {
+		next := &pool{Class: classes[name], class: name, overcommit: p.cfg.SingleNode && classes[name].Capacity == nil}
+		if first := find(pools, func(other *pool) bool { return other.SharesPool(next.Class) }); first != nil {
+			next.Contents = dirpool.Contents{Initialized: first.Initialized, Filesystem: first.Filesystem, Volumes: map[string]*dirpool.Volume{}}
+			next.err = first.err
+		} else {
+			next.Contents, next.err = p.disk.read(ctx, next.Pool())
+		}
+		pools = append(pools, next)
+	}
+	return pools
+}
+
+// distribute moves the volumes of a shared directory to the pools of their classes. A volume whose
+// class is unknown remains with the first.
+func distribute(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.PersistentVolumeClaim) {
+	classOf := map[string]string{}
+	for _, claim := range claims {
+		classOf[volumeName(claim)] = helpers.GetPersistentVolumeClaimClass(claim)
+	}
+	for _, pv := range pvs {
+		classOf[pv.Name] = pv.Spec.StorageClassName
+	}
+	for _, from := range pools {
+		for name, dir := range from.Volumes {
+			if to := find(pools, func(p *pool) bool { return p.serves(classOf[name]) }); to != nil && to != from && to.SharesPool(from.Class) {
+				to.Volumes[name] = dir
+				delete(from.Volumes, name)
+			}
+		}
+	}
+}
+
+// available returns the bytes that p can still allocate. Without a configured capacity, that is the
+// free space of the filesystem once all its volumes are full. If the filesystem does not account
+// for a volume's usage, the result is an upper bound.
+func available(p *pool, pools []*pool) int64 {
+	if p.err != nil {
+		return 0
+	}
+	unallocated, free := p.Filesystem.Size, p.Filesystem.Free
+	if p.Capacity != nil {
+		pools, unallocated, free = []*pool{p}, bytesOf(p.Capacity), math.MaxInt64
+	}
+	for _, other := range pools {
+		if other.Filesystem.Device != p.Filesystem.Device {
+			continue
+		}
+		for _, v := range other.Volumes {
+			if other.overcommit && v.Limit == "" {
+				continue
+			}
+			unallocated = max(0, unallocated-v.Bytes)
+			if v.Counted {
+				free = max(0, free-max(0, v.Bytes-v.Used))
+			}
+		}
+	}
+	return min(unallocated, free) / mebibyte * mebibyte
+}
+
+// checkCapacity returns an error unless p can allocate that many more bytes.
+func checkCapacity(p *pool, pools []*pool, bytes int64) error {
+	if bytes > available(p, pools) {
+		return fmt.Errorf("%s has insufficient capacity for another %s: request less, delete volumes, or raise the capacity of class %s", p.HostDir, quantity(bytes), p.class)
+	}
+	return nil
+}
