@@ -41,7 +41,7 @@ test: $(if $(AS_ROOT),deps-smoke build $(SMOKE_PEERS),deps-unit) ## unit tests a
 deps: ## install the packages that a build and a node need
 	@./hack/deps
 
-deps-unit deps-smoke deps-test:
+deps-unit deps-smoke deps-test deps-conformance:
 	@./hack/deps $(@:deps-%=%)
 
 addons   := $(BIN)/holdfast-provisioner $(BIN)/holdfast-node-cleanup $(BIN)/holdfast-metrics-server
@@ -95,8 +95,8 @@ e2e: build $(PEERS) ## black box: the binary, a real containerd, kubectl (root)
 faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## inject a crash or a runtime fault at every point: an hour (root)
 	@./test/runner/run faults
 
-conformance: build $(BIN)/tools/controlplane $(BIN)/tools/e2e_node.test ## upstream's own tests of a node, as far as they can pass (root; GROUPS=05,06 FOCUS=regexp PROCS=8)
-	@$(GO) run ./test/conformance/cmd -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)'
+conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1)
+	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' $(if $(RESUME),-resume)
 
 guest-test: build ## tests in an emulated machine: cgroup v2, quota, reboot, power cut (no root)
 	@./test/runner/run guest
@@ -163,9 +163,9 @@ $(BIN)/tools/kubeadm: test/harness/controlplane/server/go.mod
 	@echo "Building kubeadm for the tests (once; about a minute)"
 	@cd test/harness/controlplane/server && $(GOBUILD) -ldflags '-s -w $(KUBEFLAGS)' -o $(abspath $@) k8s.io/kubernetes/cmd/kubeadm
 
-# Upstream's node tests, and what their images are made of.
-$(BIN)/tools/e2e_node.test: test/conformance/upstream/go.mod test/conformance/upstream/build.sh
-	@echo "Building upstream's node tests (once; about 5 minutes on two cores)"
+# Upstream's test suites and the binaries of their images. The script builds e2e.test last.
+$(BIN)/tools/e2e.test: test/conformance/upstream/go.mod test/conformance/upstream/build.sh
+	@echo "Building upstream's test suites (once; about 7 minutes on two cores)"
 	@./test/conformance/upstream/build.sh $(BIN)/tools
 
 $(LINT): tools/go.mod
@@ -173,4 +173,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-soak faults deps deps-unit deps-smoke deps-test install build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-soak faults deps deps-unit deps-smoke deps-test deps-conformance install build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean

@@ -16,28 +16,23 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/systemdhost"
 )
 
-// Some of upstream's tests take the kubelet for the only one of a machine with
-// systemd: they stop and reconfigure it with systemctl while the API stays, and know its
-// paths, ports and cgroups. They get just that: holdfast-kubelet as a unit in a
-// systemdhost.Host, joined to a real control plane.
-
-// hostEnv is set for a process that InHost started.
+// hostEnv is set in a process started by RunInHost.
 const hostEnv = "HOLDFAST_CONFORMANCE_HOST"
 
-// address is the host's, in its own network namespace.
+// address is the node's address in its private network namespace.
 const address = "198.18.0.1"
 
-// setUp gives the host its address, $0, and its name, $1. Its cable ends in an empty
-// network namespace; the Summary's test wants a megabyte to have gone over it.
-const setUp = `hostname $1; echo "$0 $1" >>/etc/hosts; mkdir /var/lib/manifests
+// hostSetup sets the host's address to $0 and its name to $1. Its uplink ends in an empty
+// network namespace. The Summary API test expects a megabyte of traffic on it.
+const hostSetup = `hostname $1; echo "$0 $1" >>/etc/hosts; mkdir /var/lib/manifests
 ip netns add router
 ip link add eth0 up type veth peer name cable netns router
 ip -n router link set cable up; ip -n router address add 198.18.0.2/24 dev cable
 ip address add $0/24 dev eth0; ip route add default via 198.18.0.2
 busybox ping -qA -c 20 -s 60000 198.18.0.2`
 
-// kubeletConfig is as upstream's own runner sets a kubelet up. It lets anybody in,
-// which is nobody: the host's network leads nowhere.
+// kubeletConfig matches the configuration of upstream's test runner. Anonymous access is
+// safe because the host's network is isolated.
 const kubeletConfig = `apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
@@ -53,22 +48,22 @@ evictionHard: {memory.available: 250Mi}
 kubeReserved: {cpu: 100m, memory: 100Mi}
 `
 
-// unusedImages are pulled when a test of image garbage collection tidies up, and run by
-// no test of the table. They become names of one empty image, which is pinned.
+// unusedImages are pulled during the cleanup of the image garbage collection tests, but
+// no listed test runs them. They are aliases of one empty, pinned image.
 var unusedImages = []string{
 	"docker.io/nfvpe/sriov-device-plugin:v3.1", "gcr.io/cadvisor/cadvisor:v0.47.2",
-	"registry.k8s.io/etcd:3.7.0-0", "registry.k8s.io/node-problem-detector/node-problem-detector:v1.35.2",
-	upstreams + "busybox@sha256:a9155b13325b2abef48e71de77bb8ac015412a566829f621d06bfae5c699b1b9",
-	upstreams + "ipc-utils:1.4", upstreams + "perl:5.26", upstreams + "volume/nfs:1.6.0",
-	upstreams + "node-perf/npb-ep:1.6.0", upstreams + "node-perf/npb-is:1.7.0", upstreams + "node-perf/pytorch-wide-deep:1.0.0",
+	etcdImage, "registry.k8s.io/node-problem-detector/node-problem-detector:v1.35.2",
+	testImages + "busybox@sha256:a9155b13325b2abef48e71de77bb8ac015412a566829f621d06bfae5c699b1b9",
+	testImages + "ipc-utils:1.4", testImages + "perl:5.26", testImages + "volume/nfs:1.6.0",
+	testImages + "node-perf/npb-ep:1.6.0", testImages + "node-perf/npb-is:1.7.0", testImages + "node-perf/pytorch-wide-deep:1.0.0",
 }
 
-// Inside reports whether this process was started by InHost.
-func Inside() bool { return os.Getenv(hostEnv) != "" }
+// InHost reports whether this process was started by RunInHost.
+func InHost() bool { return os.Getenv(hostEnv) != "" }
 
-// InHost boots a host with the containerd of runtimeDir, runs argv in it to its end,
-// and removes it, after its kubelet's log was copied to logFile.
-func InHost(ctx context.Context, runtimeDir, logFile string, argv []string) (err error) {
+// RunInHost boots a systemd host with the containerd in runtimeDir, runs argv in it,
+// copies the kubelet's log to logFile, and removes the host.
+func RunInHost(ctx context.Context, runtimeDir, logFile string, argv []string) (err error) {
 	dir, err := os.MkdirTemp("", "holdfast-conformance-")
 	if err != nil {
 		return err
@@ -81,27 +76,30 @@ func InHost(ctx context.Context, runtimeDir, logFile string, argv []string) (err
 	if err := host.Boot(ctx); err != nil {
 		return err
 	}
-	if _, err := host.Run(ctx, "sh", "-ec", setUp, address, nodeName); err != nil {
+	if _, err := host.Run(ctx, "sh", "-ec", hostSetup, address, NodeName); err != nil {
 		return err
 	}
 	cmd := host.Command(ctx, argv...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), hostEnv+"=1"), os.Stdout, os.Stderr
 	err = cmd.Run()
-	if log, errRead := os.ReadFile(host.Path("/var/log/kubelet-conformance.log")); errRead == nil {
+	if log, readErr := os.ReadFile(host.Path("/var/log/kubelet-conformance.log")); readErr == nil {
 		err = errors.Join(err, os.WriteFile(logFile, log, 0o644))
 	}
 	return err
 }
 
-// A Joined is a node of a cluster for upstream's tests. It is for a process that is Inside.
+// Joined is a node joined to a real control plane, with holdfast-kubelet as a systemd
+// unit. It is for tests that assume the host's only kubelet: they stop and reconfigure
+// it with systemctl while the API server stays up, and hard-code its paths, ports and
+// cgroups. It works only in a process started by RunInHost.
 type Joined struct {
-	Bin    string // the folder of what was built, absolute
-	Dir    string // the tests' working folder, where they rewrite the kubelet's file
-	Mirror string // the URL of a registry that has upstream's images
+	Bin    string // absolute path of the built binaries
+	Dir    string // the tests' working directory, where they rewrite the kubelet's configuration
+	Mirror string // URL of a registry that serves the test images
 }
 
-// Run starts a control plane and the node, with the images, and calls then.
-func (j *Joined) Run(ctx context.Context, images []ociimage.Image, then func(Access) error) error {
+// Run starts a control plane and the node, with the images preloaded, and calls f.
+func (j *Joined) Run(ctx context.Context, images []ociimage.Image, f func(Access) error) error {
 	const tokens = "/var/lib/tokens.csv"
 	token := rand.Text()
 	if err := os.WriteFile(tokens, []byte(token+",conformance,1,system:masters\n"), 0o600); err != nil {
@@ -110,8 +108,8 @@ func (j *Joined) Run(ctx context.Context, images []ociimage.Image, then func(Acc
 	plane, err := controlplane.New(controlplane.Config{
 		Dir: "/var/lib/controlplane", Program: filepath.Join(j.Bin, "tools", "controlplane"), Address: address,
 		Arguments: map[controlplane.Component][]string{
-			// As upstream's runner has it: the tests count a pod's volumes, replace the
-			// kubelet's client CA, and stop it for longer than a cluster would bear.
+			// These match upstream's runner: the tests count a pod's volumes, replace the
+			// kubelet's client CA, and stop the kubelet for longer than the default grace period.
 			controlplane.APIServer: {
 				"--token-auth-file=" + tokens, "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition",
 				"--kubelet-client-certificate=", "--kubelet-client-key=",
@@ -124,25 +122,25 @@ func (j *Joined) Run(ctx context.Context, images []ociimage.Image, then func(Acc
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	ended := make(chan error, 1)
-	go func() { ended <- plane.Run(ctx) }()
+	done := make(chan error, 1)
+	go func() { done <- plane.Run(ctx) }()
 	select {
-	case err := <-ended:
+	case err := <-done:
 		return fmt.Errorf("start the control plane: %w", err)
 	case <-plane.Ready():
 	}
 	if err = j.startNode(ctx, plane, images); err == nil {
-		err = then(Access{Host: plane.URL(), Token: token, Endpoint: "unix:///run/containerd/containerd.sock"})
+		err = f(Access{Host: plane.URL(), Token: token, Endpoint: "unix:///run/containerd/containerd.sock"})
 	}
 	stop()
-	if errPlane := <-ended; !errors.Is(errPlane, context.Canceled) {
-		err = errors.Join(err, errPlane)
+	if planeErr := <-done; !errors.Is(planeErr, context.Canceled) {
+		err = errors.Join(err, planeErr)
 	}
 	return err
 }
 
 func (j *Joined) startNode(ctx context.Context, plane *controlplane.Cluster, images []ociimage.Image) error {
-	kubeconfig, err := plane.Client("kubelet", "system:node:"+nodeName, "system:nodes")
+	kubeconfig, err := plane.Client("kubelet", "system:node:"+NodeName, "system:nodes")
 	if err != nil {
 		return err
 	}
@@ -150,11 +148,11 @@ func (j *Joined) startNode(ctx context.Context, plane *controlplane.Cluster, ima
 	unit := fmt.Sprintf("[Service]\nExecStart=%s/holdfast-kubelet --kubeconfig=%s --config=%s --node-ip=%s --v=4\n", j.Bin, kubeconfig, config, address)
 	if err := errors.Join(
 		os.WriteFile(config, []byte(kubeletConfig), 0o644),
-		// The tests look for a unit kubelet-…, and for one that has stopped among the active ones.
+		// The tests search the active units for kubelet-*, even after the kubelet has exited.
 		os.WriteFile("/etc/units/kubelet-conformance.service", []byte(unit+"RemainAfterExit=yes\n"), 0o644),
 		registries.WriteHosts("/etc/containerd/certs.d", []registries.Mirror{{Registry: "registry.k8s.io", Endpoints: []registries.Endpoint{{URL: j.Mirror}}}}),
 		writeImages("/var/lib/images", images),
-		writeImage("/var/lib/images/unused.tar", ociimage.Image{Refs: unusedImages[:1], Files: map[string]ociimage.File{"/tmp": folder(0o755)}}),
+		writeImage("/var/lib/images/unused.tar", ociimage.Image{Refs: unusedImages[:1], Files: map[string]ociimage.File{"/tmp": directory(0o755)}}),
 	); err != nil {
 		return err
 	}

@@ -16,30 +16,33 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// nodeName is the name of the node under test.
-const nodeName = "conformance"
+// NodeName is the name of the node under test.
+const NodeName = "conformance"
 
-// A Node is a Holdfast node for upstream's tests to run against.
+// A Node is a standalone Holdfast node under test.
 type Node struct {
-	Binary string // holdfast
-	Root   string // its root folder, empty
-	// Mirror is the URL of a registry that has upstream's images.
+	Binary string // path of holdfast
+	Root   string // root directory
+	// Mirror is the URL of a registry that serves the test images.
 	Mirror string
+	// ResolvConf replaces the host's resolv.conf, unless it is empty.
+	ResolvConf string
 
-	Access Access // once it runs
+	Access Access // set by Start and Connect
 }
 
-// Access says how the tests reach a node.
+// Access holds the endpoints and credentials of a node.
 type Access struct {
-	Endpoint string // of its container runtime
-	Host     string // of its API: https://…
-	Token    string // of an administrator
+	Endpoint   string // CRI endpoint
+	Host       string // API server URL
+	Token      string // an administrator's bearer token
+	Kubeconfig string // path of a kubeconfig with Host and Token; standalone nodes only
 }
 
-// testHandler is the handler that tests of runtime classes want to be there.
+// testHandler is the runtime handler that the RuntimeClass tests require.
 const testHandler = "test-handler"
 
-// writeConfig writes the node's configuration and returns the file.
+// writeConfig writes the node's configuration file and returns its path.
 func (n *Node) writeConfig() (path string, err error) {
 	runc, err := filepath.Abs(filepath.Join(filepath.Dir(n.Binary), "runtime", "runc"))
 	if err != nil {
@@ -47,7 +50,8 @@ func (n *Node) writeConfig() (path string, err error) {
 	}
 	text, err := yaml.Marshal(map[string]any{
 		"apiVersion": "holdfast.dev/v1alpha1", "kind": "NodeConfiguration",
-		"nodeName": nodeName, "apiPort": 0, "kubeletPort": 0,
+		"nodeName": NodeName, "apiPort": 0, "kubeletPort": 0,
+		"kubelet": map[string]any{"resolvConf": n.ResolvConf},
 		"images": map[string]any{"mirrors": []any{map[string]any{
 			"registry": "registry.k8s.io", "endpoints": []any{map[string]any{"url": n.Mirror}},
 		}}},
@@ -60,8 +64,8 @@ func (n *Node) writeConfig() (path string, err error) {
 	return path, os.WriteFile(path, text, 0o600)
 }
 
-// Start starts the node in its empty folder, with the images, and waits until it
-// is ready.
+// Start starts the node in an empty root directory, with the images preloaded, and
+// waits until it is ready.
 func (n *Node) Start(ctx context.Context, images []ociimage.Image) error {
 	if err := writeImages(filepath.Join(n.Root, "images"), images); err != nil {
 		return err
@@ -76,7 +80,7 @@ func (n *Node) Start(ctx context.Context, images []ociimage.Image) error {
 	return n.Connect(ctx)
 }
 
-// Connect learns how a node that runs is reached.
+// Connect sets Access for a running node.
 func (n *Node) Connect(ctx context.Context) error {
 	in, err := instance.Open(n.Root)
 	if err != nil {
@@ -89,14 +93,15 @@ func (n *Node) Connect(ctx context.Context) error {
 	}
 	access, err := clientcmd.RESTConfigFromKubeConfig(text)
 	if err != nil {
-		return fmt.Errorf("access to the node's API: %w", err)
+		return fmt.Errorf("parse the node's kubeconfig: %w", err)
 	}
 	n.Access.Host, n.Access.Token = access.Host, access.BearerToken
-	return nil
+	n.Access.Kubeconfig = filepath.Join(n.Root, "conformance.kubeconfig")
+	return os.WriteFile(n.Access.Kubeconfig, text, 0o600)
 }
 
-// Remove stops the node and removes it, after its log was copied to a file. What
-// is left of its folder is the caller's. A node that never was is no error.
+// Remove copies the node's log to logFile and uninstalls the node, if it was ever
+// created. The caller removes the root directory.
 func (n *Node) Remove(ctx context.Context, logFile string) error {
 	if _, err := instance.Open(n.Root); errors.Is(err, instance.ErrNone) {
 		return nil
@@ -105,8 +110,8 @@ func (n *Node) Remove(ctx context.Context, logFile string) error {
 	if err == nil {
 		err = os.WriteFile(logFile, log, 0o644)
 	}
-	_, removed := n.holdfast(ctx, "uninstall", "--yes")
-	return errors.Join(err, removed)
+	_, uninstallErr := n.holdfast(ctx, "uninstall", "--yes")
+	return errors.Join(err, uninstallErr)
 }
 
 // holdfast runs a command on the node and returns its standard output.

@@ -19,9 +19,9 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
-// content is what an archive of one image holds.
+// content is the unpacked archive of one image.
 type content struct {
-	blobs    map[string][]byte // by the hex of their digest, manifests among them
+	blobs    map[string][]byte // by hex digest, including the manifest
 	manifest imagev1.Descriptor
 }
 
@@ -60,7 +60,7 @@ func contentOf(image ociimage.Image) (content, error) {
 	return c, nil
 }
 
-// Mirror serves the images, as upstream's registry does. Close it in the end.
+// Mirror starts a registry that serves the images. The caller must close it.
 func Mirror(ctx context.Context, images []ociimage.Image) (*httptest.Server, error) {
 	handler := registry.New(registry.Logger(slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)))
 	for _, image := range images {
@@ -77,16 +77,16 @@ func Mirror(ctx context.Context, images []ociimage.Image) (*httptest.Server, err
 	return httptest.NewServer(handler), nil
 }
 
-func push(ctx context.Context, into http.Handler, ref string, c content) error {
+func push(ctx context.Context, handler http.Handler, ref string, c content) error {
 	_, name, _ := strings.Cut(ref, "/")
 	name, tag, _ := strings.Cut(name, ":")
 	send := func(method, path, mediaType string, body []byte) error {
 		request := httptest.NewRequestWithContext(ctx, method, "/v2/"+name+path, bytes.NewReader(body))
 		request.Header.Set("Content-Type", mediaType)
-		answer := httptest.NewRecorder()
-		into.ServeHTTP(answer, request)
-		if answer.Code != http.StatusCreated {
-			return fmt.Errorf("%s %s: %d %s", method, path, answer.Code, answer.Body)
+		response := httptest.NewRecorder()
+		handler.ServeHTTP(response, request)
+		if response.Code != http.StatusCreated {
+			return fmt.Errorf("%s %s: %d %s", method, path, response.Code, response.Body)
 		}
 		return nil
 	}
@@ -98,8 +98,8 @@ func push(ctx context.Context, into http.Handler, ref string, c content) error {
 	return send(http.MethodPut, "/manifests/"+tag, string(c.manifest.MediaType), c.blobs[c.manifest.Digest.Hex])
 }
 
-// registryFiles returns what agnhost's own registry serves an image from, in the
-// way that upstream's image has it.
+// registryFiles returns the files from which agnhost's fake registry serves an image,
+// in the layout of upstream's agnhost image.
 func registryFiles(name, tag string, image ociimage.Image) (map[string]ociimage.File, error) {
 	c, err := contentOf(image)
 	if err != nil {

@@ -9,13 +9,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
-func box(ref string) ociimage.Image {
+func testImage(ref string) ociimage.Image {
 	return ociimage.Image{Refs: []string{ref}, Files: map[string]ociimage.File{"/a": text(0o644, "b")}}
 }
 
-// TestMirror checks that what the mirror serves is what an image names.
+// TestMirror checks that the mirror serves an image under its tag and digest only.
 func TestMirror(t *testing.T) {
-	image := box("registry.k8s.io/e2e-test-images/box:1")
+	image := testImage("registry.k8s.io/e2e-test-images/box:1")
 	server, err := Mirror(t.Context(), []ociimage.Image{image})
 	if err != nil {
 		t.Fatal(err)
@@ -25,30 +25,30 @@ func TestMirror(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for at, want := range map[string]int{
+	for suffix, want := range map[string]int{
 		"manifests/1": http.StatusOK, "manifests/2": http.StatusNotFound, "blobs/" + c.manifest.Digest.String(): http.StatusOK,
 	} {
-		answer, err := http.Get(server.URL + "/v2/e2e-test-images/box/" + at)
+		response, err := http.Get(server.URL + "/v2/e2e-test-images/box/" + suffix)
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer.Body.Close()
-		if answer.StatusCode != want {
-			t.Errorf("%s: got %d, want %d", at, answer.StatusCode, want)
+		response.Body.Close()
+		if response.StatusCode != want {
+			t.Errorf("%s: got %d, want %d", suffix, response.StatusCode, want)
 		}
 	}
 }
 
 // TestRegistryFiles checks the layout that agnhost's registry reads.
 func TestRegistryFiles(t *testing.T) {
-	files, err := registryFiles("box", "test", box("a.example/box:1"))
+	files, err := registryFiles("box", "test", testImage("a.example/box:1"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	digest := strings.TrimSpace(string(files["/var/registry/box/manifests/test"].Content))
 	hex := strings.TrimPrefix(digest, "sha256:")
 	if _, ok := files[path.Join("/var/registry/box/manifests/sha256", hex[:2], hex, "data")]; !ok {
-		t.Errorf("the tag leads to %s, which is not there", digest)
+		t.Errorf("the tag points to missing manifest %s", digest)
 	}
 	if len(files) != 4 { // tag, manifest, configuration, layer
 		t.Errorf("got %d files, want 4", len(files))

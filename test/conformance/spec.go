@@ -10,21 +10,33 @@ import (
 	"time"
 )
 
-// A Spec is one test as the test program knows it, and what came of it.
+// A Spec is a test of a test binary and its result.
 type Spec struct {
-	Name    string // all of its words, with tags: what selects it
-	Test    string // the same without tags
-	Where   string // file and line
-	State   string // passed, skipped, failed or another word of Ginkgo's
-	Took    time.Duration
-	Message string // of a failure or a skip
-	Output  string // what the test wrote
+	Name     string // the full name with tags, by which Ginkgo selects the test
+	Test     string // the name without tags
+	Location string // file and line
+	State    string // Ginkgo's state: passed, skipped, failed, interrupted, ...
+	Duration time.Duration
+	Message  string // the reason for a failure or a skip
 }
 
-// Slow reports whether upstream says that the test takes minutes.
+// Passed reports whether the test ran and passed.
+func (s *Spec) Passed() bool { return s.State == "passed" }
+
+// Slow reports whether upstream marks the test as taking minutes.
 func (s *Spec) Slow() bool { return strings.Contains(s.Name, "[Slow]") }
 
-// ginkgoSuite is the part of Ginkgo's report in JSON that matters here.
+// Conformance reports whether the test is part of Kubernetes conformance.
+func (s *Spec) Conformance() bool { return strings.Contains(s.Name, "[Conformance]") }
+
+// A Report is the outcome of one Ginkgo run.
+type Report struct {
+	Specs []Spec
+	// SuiteErrors are failures outside any test, such as in the suite's setup.
+	SuiteErrors []string
+}
+
+// ginkgoSuite is the subset of Ginkgo's JSON report that readReport uses.
 type ginkgoSuite struct {
 	SpecReports []struct {
 		ContainerHierarchyTexts []string
@@ -34,50 +46,49 @@ type ginkgoSuite struct {
 			FileName   string
 			LineNumber int
 		}
-		State                      string
-		RunTime                    time.Duration
-		Failure                    struct{ Message string }
-		CapturedGinkgoWriterOutput string
+		State   string
+		RunTime time.Duration
+		Failure struct{ Message string }
 	}
 	SpecialSuiteFailureReasons []string
 }
 
-// readReport reads Ginkgo's report: the tests, and what failed beside them, a
-// preparation of the whole suite perhaps.
-func readReport(path string) (specs []Spec, trouble []string, err error) {
+// readReport reads Ginkgo's JSON report.
+func readReport(path string) (Report, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
-		return nil, nil, err
+		return Report{}, err
 	}
 	var suites []ginkgoSuite
 	if err := json.Unmarshal(data, &suites); err != nil {
-		return nil, nil, fmt.Errorf("report %s: %w", path, err)
+		return Report{}, fmt.Errorf("parse report %s: %w", path, err)
 	}
+	var report Report
 	for _, suite := range suites {
-		trouble = append(trouble, suite.SpecialSuiteFailureReasons...)
+		report.SuiteErrors = append(report.SuiteErrors, suite.SpecialSuiteFailureReasons...)
 		for _, r := range suite.SpecReports {
 			if r.LeafNodeType != "It" {
 				if r.Failure.Message != "" {
-					trouble = append(trouble, r.LeafNodeType+": "+r.Failure.Message)
+					report.SuiteErrors = append(report.SuiteErrors, r.LeafNodeType+": "+r.Failure.Message)
 				}
 				continue
 			}
-			// As Ginkgo selects a test: a container without words adds no space.
-			words := slices.DeleteFunc(slices.Clone(r.ContainerHierarchyTexts), func(text string) bool { return text == "" })
-			name := strings.Join(append(words, r.LeafNodeText), " ")
+			// Ginkgo's focus matches a name in which unnamed containers add no space.
+			texts := slices.DeleteFunc(slices.Clone(r.ContainerHierarchyTexts), func(text string) bool { return text == "" })
+			name := strings.Join(append(texts, r.LeafNodeText), " ")
 			_, file, _ := strings.Cut(r.LeafNodeLocation.FileName, "/test/")
-			specs = append(specs, Spec{
-				Name: name, Test: withoutTags(name), Where: fmt.Sprintf("test/%s:%d", file, r.LeafNodeLocation.LineNumber),
-				State: r.State, Took: r.RunTime, Message: r.Failure.Message, Output: r.CapturedGinkgoWriterOutput,
+			report.Specs = append(report.Specs, Spec{
+				Name: name, Test: withoutTags(name), Location: fmt.Sprintf("test/%s:%d", file, r.LeafNodeLocation.LineNumber),
+				State: r.State, Duration: r.RunTime, Message: r.Failure.Message,
 			})
 		}
 	}
-	return specs, trouble, nil
+	return report, nil
 }
 
 var tag = regexp.MustCompile(`\s*\[[^]]*\]`)
 
-// withoutTags returns a test's words without what stands in brackets.
+// withoutTags removes the bracketed tags from a test's name.
 func withoutTags(name string) string {
 	return strings.Join(strings.Fields(tag.ReplaceAllString(name, "")), " ")
 }

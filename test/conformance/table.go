@@ -1,6 +1,3 @@
-// Package conformance runs upstream's own tests of a node against a node of
-// Holdfast's, and compares what comes of it with a table: which of them pass,
-// and why the others cannot. docs/conformance.md says how to use it.
 package conformance
 
 import (
@@ -13,31 +10,35 @@ import (
 	"strings"
 )
 
-// A Row is one of upstream's tests, or a family of them that differ in one
-// parameter.
+// notRun is the state of a row that has no recorded result.
+const notRun = "not run"
+
+// A Row is an upstream test, or a family of tests that differ in one parameter.
 type Row struct {
-	Group string // "05 ordering: init, sidecar"
-	Where string // file and line in upstream's sources
-	Test  string // the test's words, without tags; "…" stands for any
-	Out   string // why it cannot pass; empty: it passes
-	// Joined is whether it runs on the node of a cluster, not on that of "holdfast up".
-	// Those that are out are tried there.
+	Group    string // number and name: "05 ordering: init, sidecar"
+	Location string // file and line in upstream's sources
+	Test     string // the test's name without tags; "…" is a wildcard
+	// Excluded is the reason why the test is not expected to pass, or empty if it is.
+	Excluded string
+	// Joined selects a node joined to a control plane instead of a standalone node.
+	// Only the node suite uses it, and tries its excluded tests there.
 	Joined bool
 
 	pattern *regexp.Regexp
 }
 
-// Matches reports whether a test of these words belongs to the row.
+// Matches reports whether the named test belongs to the row.
 func (r *Row) Matches(test string) bool { return r.pattern.MatchString(test) }
 
-// Number returns the number of the row's group: its first word.
+// Number returns the number of the row's group.
 func (r *Row) Number() string {
 	number, _, _ := strings.Cut(r.Group, " ")
 	return number
 }
 
-// ReadTable reads a table: a row a line, of group, place, state ("pass", "pass: joined" or
-// "out: REASON") and test, with tabs between them; "#" begins a comment.
+// ReadTable parses a table. Each line has four tab-separated fields: group, location,
+// state ("pass", "pass: joined", "not run" or "out: REASON") and test. Lines that
+// start with "#" are comments.
 func ReadTable(from io.Reader) ([]*Row, error) {
 	var rows []*Row
 	var errs []error
@@ -50,7 +51,7 @@ func ReadTable(from io.Reader) ([]*Row, error) {
 		}
 		row, err := parseRow(text)
 		if err == nil && seen[row.Test] {
-			err = errors.New("this test stands here twice")
+			err = errors.New("duplicate test")
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("line %d: %w", line, err))
@@ -65,15 +66,15 @@ func ReadTable(from io.Reader) ([]*Row, error) {
 func parseRow(text string) (*Row, error) {
 	fields := strings.Split(text, "\t")
 	if len(fields) != 4 {
-		return nil, fmt.Errorf("want group, place, state and test with tabs between them, not %d fields", len(fields))
+		return nil, fmt.Errorf("got %d fields, want group, location, state and test separated by tabs", len(fields))
 	}
-	row := &Row{Group: fields[0], Where: fields[1], Test: fields[3], Joined: fields[2] != "pass"}
-	reason, out := strings.CutPrefix(fields[2], "out: ")
-	switch {
-	case out && reason != "":
-		row.Out = reason
-	case fields[2] != "pass" && fields[2] != "pass: joined":
-		return nil, fmt.Errorf("state %q: want pass, pass: joined, or out: and the reason", fields[2])
+	state := fields[2]
+	row := &Row{Group: fields[0], Location: fields[1], Test: fields[3], Joined: state != "pass"}
+	switch reason, out := strings.CutPrefix(state, "out: "); {
+	case out && reason != "", state == notRun:
+		row.Excluded = reason
+	case state != "pass" && state != "pass: joined":
+		return nil, fmt.Errorf(`invalid state %q: want "pass", "pass: joined", "not run" or "out: REASON"`, state)
 	}
 	parts := strings.Split(row.Test, "…")
 	for i := range parts {
@@ -87,19 +88,23 @@ func parseRow(text string) (*Row, error) {
 	return row, nil
 }
 
-// CountTable returns how many rows of each group pass and how many are out, as a
-// table of Markdown.
+// CountTable returns a Markdown table with the number of rows in each state, by group.
 func CountTable(rows []*Row) string {
 	var text strings.Builder
-	text.WriteString("| group | tests | pass | out |\n|---|---|---|---|\n")
-	line := func(name string, of []*Row) {
-		out := 0
-		for _, r := range of {
-			if r.Out != "" {
+	text.WriteString("| group | tests | pass | out | not run |\n|---|---|---|---|---|\n")
+	line := func(name string, rows []*Row) {
+		var pass, out, unknown int
+		for _, r := range rows {
+			switch r.Excluded {
+			case "":
+				pass++
+			case notRun:
+				unknown++
+			default:
 				out++
 			}
 		}
-		fmt.Fprintf(&text, "| %s | %d | %d | %d |\n", name, len(of), len(of)-out, out)
+		fmt.Fprintf(&text, "| %s | %d | %d | %d | %d |\n", name, len(rows), pass, out, unknown)
 	}
 	for rest := rows; len(rest) > 0; {
 		n := slices.IndexFunc(rest, func(r *Row) bool { return r.Group != rest[0].Group })
@@ -111,4 +116,15 @@ func CountTable(rows []*Row) string {
 	}
 	line("all", rows)
 	return text.String()
+}
+
+// Unlisted returns the [Conformance] tests that no row matches.
+func Unlisted(rows []*Row, specs []Spec) []string {
+	var names []string
+	for _, s := range specs {
+		if s.Conformance() && !slices.ContainsFunc(rows, func(r *Row) bool { return r.Matches(s.Test) }) {
+			names = append(names, s.Test)
+		}
+	}
+	return names
 }

@@ -1,6 +1,5 @@
-// Command fetch stands in for curl and wget in the images of upstream's tests,
-// with the options that those give: Debian's static busybox cannot look up
-// names, and ends with a fault where it tries.
+// Command fetch stands in for curl and wget in the test images, with the options that
+// the tests use. Debian's static busybox crashes when it resolves a name.
 package main
 
 import (
@@ -34,17 +33,17 @@ func main() {
 }
 
 func fetch(ctx context.Context, name string, args []string, stdout io.Writer) (code int, err error) {
-	var connect, whole float64
+	var connect, total float64
 	var file string
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
-	for _, silent := range []string{"q", "s", "g", "f"} {
-		flags.Bool(silent, false, "accepted, as the tests give it")
+	for _, ignored := range []string{"q", "s", "g", "f"} {
+		flags.Bool(ignored, false, "ignored; the tests pass it")
 	}
-	flags.StringVar(&file, "o", "", "file for the answer")
-	flags.StringVar(&file, "O", "", "file for the answer, of wget")
-	flags.Float64Var(&connect, "connect-timeout", 0, "seconds to connect")
-	flags.Float64Var(&whole, "max-time", 0, "seconds for all of it")
-	flags.Float64Var(&whole, "T", 0, "seconds for all of it, of wget")
+	flags.StringVar(&file, "o", "", "output file")
+	flags.StringVar(&file, "O", "", "output file (wget)")
+	flags.Float64Var(&connect, "connect-timeout", 0, "connection timeout in seconds")
+	flags.Float64Var(&total, "max-time", 0, "total timeout in seconds")
+	flags.Float64Var(&total, "T", 0, "total timeout in seconds (wget)")
 	if err := flags.Parse(args); err != nil || flags.NArg() != 1 {
 		return codeUsage, cmp.Or(err, errors.New("want one URL"))
 	}
@@ -53,20 +52,20 @@ func fetch(ctx context.Context, name string, args []string, stdout io.Writer) (c
 		url = "http://" + url
 	}
 	client := &http.Client{
-		Timeout:   seconds(whole),
+		Timeout:   seconds(total),
 		Transport: &http.Transport{DialContext: (&net.Dialer{Timeout: seconds(connect)}).DialContext},
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return codeUsage, err
 	}
-	answer, err := client.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		return codeConnect, err
 	}
-	defer answer.Body.Close()
-	if name == "wget" && answer.StatusCode != http.StatusOK {
-		return codeHTTP, errors.New(answer.Status)
+	defer response.Body.Close()
+	if name == "wget" && response.StatusCode != http.StatusOK {
+		return codeHTTP, errors.New(response.Status)
 	}
 	if file != "" && file != "-" {
 		out, err := os.Create(file)
@@ -76,7 +75,7 @@ func fetch(ctx context.Context, name string, args []string, stdout io.Writer) (c
 		defer func() { err = errors.Join(err, out.Close()) }()
 		stdout = out
 	}
-	_, err = io.Copy(stdout, answer.Body)
+	_, err = io.Copy(stdout, response.Body)
 	return 0, err
 }
 

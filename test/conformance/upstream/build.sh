@@ -1,15 +1,19 @@
 #!/usr/bin/env bash
-# Builds upstream's node tests, their runner and the programs of their images
-# into the folder given.
+# Builds upstream's test suites, Ginkgo and the binaries of the test images into DIR.
 set -euo pipefail
-out=$(realpath -m "${1:?usage: build.sh FOLDER}")
+out=$(realpath -m "${1:?usage: build.sh DIR}")
 cd "$(dirname "$0")"
 mkdir -p "$out"
 export CGO_ENABLED=0
-go build -ldflags '-s -w' -o "$out/ginkgo" github.com/onsi/ginkgo/v2/ginkgo
-for program in agnhost nonewprivs sample-device-plugin; do
-	go build -ldflags '-s -w' -o "$out/$program" "k8s.io/kubernetes/test/images/$program"
-done
+go build -ldflags '-s -w' -o "$out/" github.com/onsi/ginkgo/v2/ginkgo k8s.io/sample-apiserver \
+	k8s.io/kubernetes/test/images/{agnhost,nonewprivs,sample-device-plugin}
 install -m 0644 "$(go list -m -f '{{.Dir}}' k8s.io/kubernetes)"/test/images/agnhost/porter/localhost.{crt,key} "$out"
 (cd ../../.. && go build -ldflags '-s -w' -o "$out/fetch" ./test/conformance/fetch)
-go test -c -ldflags '-s -w' -o "$out/e2e_node.test" k8s.io/kubernetes/test/e2e_node
+# The tests mostly wait, so optimizing them would only slow the build down.
+build_suite() {
+	go test -c -vet=off -gcflags 'k8s.io/kubernetes/test/e2e/...=-N -l -dwarf=false' \
+		-ldflags "-s -w -X k8s.io/component-base/version.gitVersion=$(go list -m -f '{{.Version}}' k8s.io/kubernetes)" \
+		-o "$out/$1.test" "k8s.io/kubernetes/test/$1"
+}
+build_suite e2e_node
+build_suite e2e

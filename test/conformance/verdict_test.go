@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestJudge(t *testing.T) {
+func TestEvaluate(t *testing.T) {
 	rows, err := ReadTable(strings.NewReader(`01 a	x:1	pass	passes
 01 a	x:2	pass	fails
 01 a	x:3	pass	is skipped
@@ -21,7 +21,7 @@ func TestJudge(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	verdicts := Judge(rows, []Spec{
+	verdicts := Evaluate(rows, []Spec{
 		{Test: "passes", State: "passed"},
 		{Test: "fails", State: "failed", Message: "\nno pod\nat line 3"},
 		{Test: "is skipped", State: "skipped"},
@@ -32,9 +32,9 @@ func TestJudge(t *testing.T) {
 	})
 	var got []string
 	for _, v := range verdicts {
-		got = append(got, v.Bad)
+		got = append(got, v.Failure)
 	}
-	want := []string{"", "failed: no pod", "skipped: no reason given", "missing: there is no such test", "timedout: too long", "", ""}
+	want := []string{"", "failed: no pod", "skipped: no reason given", "missing: no such test", "timedout: too long", "", ""}
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Error(diff)
 	}
@@ -45,7 +45,7 @@ func TestJudge(t *testing.T) {
 	if err := WriteSummary(&text, verdicts); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"01 a   4      1       3       0", "02 b   3      0       1       2", "FAILED 01: fails (x:2)", "PASSED though it is out (never): passes nevertheless"} {
+	for _, want := range []string{"01 a   4      1       3       0", "02 b   3      0       1       2", "FAILED 01: fails (x:2)", "PASSED but excluded (never): passes nevertheless"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("%q is not in\n%s", want, text.String())
 		}
@@ -61,21 +61,21 @@ func TestReadReport(t *testing.T) {
 	]}]`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	specs, trouble, err := readReport(path)
+	report, err := readReport(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := []Spec{{
 		Name: "[sig-node] Pods [Slow] when [LinuxOnly] alone run  [Conformance]", Test: "Pods when alone run",
-		Where: "test/e2e/pods.go:7", State: "passed", Took: 2e9,
+		Location: "test/e2e/pods.go:7", State: "passed", Duration: 2e9,
 	}}
-	if diff := cmp.Diff(specs, want); diff != "" {
+	if diff := cmp.Diff(report.Specs, want); diff != "" {
 		t.Error(diff)
 	}
-	if !specs[0].Slow() {
-		t.Error("it is slow")
+	if spec := report.Specs[0]; !spec.Slow() || !spec.Conformance() {
+		t.Error("the tags [Slow] and [Conformance] were not recognized")
 	}
-	if diff := cmp.Diff(trouble, []string{"interrupted", "SynchronizedBeforeSuite: no node"}); diff != "" {
+	if diff := cmp.Diff(report.SuiteErrors, []string{"interrupted", "SynchronizedBeforeSuite: no node"}); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -10,19 +10,18 @@ import (
 	"text/tabwriter"
 )
 
-// A Verdict is what came of one row.
+// A Verdict is the outcome of one row.
 type Verdict struct {
 	Row   *Row
-	Specs []Spec // those that ran
-	// Bad is what is wrong with it: a test that is to pass and did not. Empty:
-	// nothing.
-	Bad string
-	// Passed is whether all of it passed.
+	Specs []Spec // the row's tests that ran
+	// Failure explains why a row that is expected to pass did not; otherwise it is empty.
+	Failure string
+	// Passed is true if all of the row's tests passed.
 	Passed bool
 }
 
-// Judge compares what ran with the table's rows.
-func Judge(rows []*Row, specs []Spec) []Verdict {
+// Evaluate compares test results with the table's rows.
+func Evaluate(rows []*Row, specs []Spec) []Verdict {
 	verdicts := make([]Verdict, 0, len(rows))
 	for _, row := range rows {
 		v := Verdict{Row: row}
@@ -31,21 +30,21 @@ func Judge(rows []*Row, specs []Spec) []Verdict {
 				v.Specs = append(v.Specs, s)
 			}
 		}
-		v.Bad, v.Passed = judgeRow(v.Specs)
-		if row.Out != "" {
-			v.Bad = ""
+		v.Failure, v.Passed = evaluateRow(v.Specs)
+		if row.Excluded != "" {
+			v.Failure = ""
 		}
 		verdicts = append(verdicts, v)
 	}
 	return verdicts
 }
 
-func judgeRow(specs []Spec) (bad string, passed bool) {
+func evaluateRow(specs []Spec) (failure string, passed bool) {
 	if len(specs) == 0 {
-		return "missing: there is no such test", false
+		return "missing: no such test", false
 	}
 	for _, s := range specs {
-		if s.State != "passed" {
+		if !s.Passed() {
 			return fmt.Sprintf("%s: %s", s.State, cmp.Or(firstLine(s.Message), "no reason given")), false
 		}
 	}
@@ -59,13 +58,13 @@ func firstLine(text string) string {
 
 // Failed returns the verdicts that make a run fail.
 func Failed(verdicts []Verdict) []Verdict {
-	return slices.DeleteFunc(slices.Clone(verdicts), func(v Verdict) bool { return v.Bad == "" })
+	return slices.DeleteFunc(slices.Clone(verdicts), func(v Verdict) bool { return v.Failure == "" })
 }
 
 type count struct{ rows, passed, failed, out int }
 
-// WriteSummary writes a count a group, then each row that failed, then those
-// that are out and passed.
+// WriteSummary writes the counts of each group, the rows that failed, and the excluded
+// rows that passed.
 func WriteSummary(w io.Writer, verdicts []Verdict) error {
 	groups := map[string]*count{}
 	var all count
@@ -91,10 +90,10 @@ func WriteSummary(w io.Writer, verdicts []Verdict) error {
 	}
 	for _, v := range verdicts {
 		switch {
-		case v.Bad != "":
-			fmt.Fprintf(w, "\nFAILED %s: %s (%s)\n       %s\n", v.Row.Number(), v.Row.Test, v.Row.Where, v.Bad)
-		case v.Row.Out != "" && v.Passed:
-			fmt.Fprintf(w, "\nPASSED though it is out (%s): %s (%s)\n", v.Row.Out, v.Row.Test, v.Row.Where)
+		case v.Failure != "":
+			fmt.Fprintf(w, "\nFAILED %s: %s (%s)\n       %s\n", v.Row.Number(), v.Row.Test, v.Row.Location, v.Failure)
+		case v.Row.Excluded != "" && v.Passed:
+			fmt.Fprintf(w, "\nPASSED but excluded (%s): %s (%s)\n", v.Row.Excluded, v.Row.Test, v.Row.Location)
 		}
 	}
 	return nil
@@ -103,9 +102,9 @@ func WriteSummary(w io.Writer, verdicts []Verdict) error {
 func (c *count) add(v Verdict) {
 	c.rows++
 	switch {
-	case v.Bad != "":
+	case v.Failure != "":
 		c.failed++
-	case v.Row.Out != "":
+	case v.Row.Excluded != "":
 		c.out++
 	default:
 		c.passed++

@@ -1,0 +1,159 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/test/conformance"
+)
+
+// runNodeSuite runs each row on the standalone node or on the joined node. For the
+// latter it runs this command again in a systemd host.
+func runNodeSuite(ctx context.Context, o options, rows []*conformance.Row) (err error) {
+	var standalone, joined []*conformance.Row
+	for _, r := range rows {
+		if r.Joined || o.joined {
+			joined = append(joined, r)
+		} else {
+			standalone = append(standalone, r)
+		}
+	}
+	joinedOut := filepath.Join(o.out, "joined")
+	if conformance.InHost() {
+		o.out = joinedOut
+		return runNodeRows(ctx, o, joined)
+	}
+	if len(standalone) > 0 {
+		err = runNodeRows(ctx, o, standalone)
+	}
+	if slices.ContainsFunc(joined, o.runs) {
+		fmt.Fprintln(os.Stderr, "starting a host with systemd, a control plane and a node")
+		err = errors.Join(err, conformance.RunInHost(ctx, filepath.Join(o.bin, "runtime"), filepath.Join(joinedOut, "node.log"), os.Args))
+	}
+	return err
+}
+
+func runNodeRows(ctx context.Context, o options, rows []*conformance.Row) error {
+	runner, listed, err := listTests(ctx, o, "e2e_node.test", "--start-services=false", "--stop-services=false")
+	if err != nil {
+		return err
+	}
+	return runRows(o, rows, listed, func(specs []conformance.Spec) (report conformance.Report, err error) {
+		images, err := conformance.NodeImages(ctx, o.binaries())
+		if err != nil {
+			return report, err
+		}
+		err = withNode(ctx, o, images, "", func(node conformance.Access) (err error) {
+			report, err = runner.Run(ctx, specs, []string{
+				"--host=" + node.Host, "--bearer-token=" + node.Token, "--node-name=" + conformance.NodeName,
+				"--container-runtime-endpoint=" + node.Endpoint, "--prepull-images=false",
+				"--container-runtime-process-name=containerd", "--container-runtime-pid-file=",
+				"--config-dir=" + filepath.Join(o.out, "kubelet.conf.d"),
+			})
+			return err
+		})
+		return report, err
+	})
+}
+
+// runClusterSuite runs rows, a selection of table, on a standalone node. To do so it
+// runs this command again in a private network namespace.
+func runClusterSuite(ctx context.Context, o options, table, rows []*conformance.Row) (err error) {
+	if !conformance.InNetns() {
+		return conformance.RunInNetns(ctx, os.Args[1:])
+	}
+	network, err := conformance.SetUpNetwork(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, network.Close()) }()
+	o.out = filepath.Join(o.out, clusterSuite)
+	runner, listed, err := listTests(ctx, o, "e2e.test", "--provider=skeleton")
+	if err != nil {
+		return err
+	}
+	if names := conformance.Unlisted(table, listed); len(names) > 0 {
+		return fmt.Errorf("add these tests to %s:\n%s", tables[clusterSuite], strings.Join(names, "\n"))
+	}
+	listed = slices.DeleteFunc(listed, func(s conformance.Spec) bool { return !s.Conformance() })
+	return runRows(o, rows, listed, func(specs []conformance.Spec) (report conformance.Report, err error) {
+		images, err := conformance.ClusterImages(ctx, o.binaries())
+		if err != nil {
+			return report, err
+		}
+		err = withNode(ctx, o, images, network.ResolvConf, func(node conformance.Access) (err error) {
+			report, err = runner.Run(ctx, specs, []string{"--kubeconfig=" + node.Kubeconfig, "--kubectl-path=" + o.tool("kubectl")})
+			return err
+		})
+		return report, err
+	})
+}
+
+// listTests returns a runner for a test binary in bin/tools, and the binary's tests.
+func listTests(ctx context.Context, o options, binary string, flags ...string) (*conformance.Runner, []conformance.Spec, error) {
+	if err := os.MkdirAll(o.out, 0o755); err != nil {
+		return nil, nil, err
+	}
+	runner := &conformance.Runner{
+		Ginkgo: o.tool("ginkgo"), Binary: o.tool(binary), Flags: flags, Dir: o.out, Procs: o.procs, Timeout: o.timeout,
+	}
+	listed, err := runner.List(ctx)
+	return runner, listed, err
+}
+
+// runRows passes the listed tests of rows to execute, records the results even if
+// the run was interrupted, and writes the summary.
+func runRows(o options, rows []*conformance.Row, listed []conformance.Spec, execute func([]conformance.Spec) (conformance.Report, error)) error {
+	if o.quick {
+		rows = slices.DeleteFunc(slices.Clone(rows), func(r *conformance.Row) bool {
+			return slices.ContainsFunc(listed, func(s conformance.Spec) bool { return s.Slow() && r.Matches(s.Test) })
+		})
+	}
+	pending := slices.DeleteFunc(slices.Clone(listed), func(s conformance.Spec) bool {
+		return !slices.ContainsFunc(rows, func(r *conformance.Row) bool { return o.runs(r) && r.Matches(s.Test) })
+	})
+	resultsFile := filepath.Join(o.out, "results.json")
+	results, err := conformance.LoadResults(resultsFile)
+	if err != nil {
+		return err
+	}
+	var passed []conformance.Spec
+	if o.resume {
+		passed, pending = results.Split(pending)
+	}
+	var report conformance.Report
+	if len(pending) > 0 {
+		fmt.Fprintf(os.Stderr, "running %d tests, %d in parallel; log: %s\n", len(pending), o.procs, filepath.Join(o.out, "run.log"))
+		report, err = execute(pending)
+		results.Record(report.Specs)
+		if err := errors.Join(err, results.Save(resultsFile)); err != nil {
+			return err
+		}
+	}
+	return writeSummary(o.out, conformance.Evaluate(rows, append(passed, report.Specs...)), report.SuiteErrors)
+}
+
+// writeSummary writes the summary to standard output and to a file in dir. It returns
+// an error if a test failed.
+func writeSummary(dir string, verdicts []conformance.Verdict, suiteErrors []string) error {
+	var text strings.Builder
+	if err := conformance.WriteSummary(&text, verdicts); err != nil {
+		return err
+	}
+	for _, message := range suiteErrors {
+		fmt.Fprintf(&text, "\nSUITE ERROR: %s\n", message)
+	}
+	fmt.Fprint(os.Stdout, text.String())
+	if err := os.WriteFile(filepath.Join(dir, "summary.txt"), []byte(text.String()), 0o644); err != nil {
+		return err
+	}
+	if failed := conformance.Failed(verdicts); len(failed) > 0 {
+		return fmt.Errorf("%d of %d tests failed", len(failed), len(verdicts))
+	}
+	return nil
+}
