@@ -185,11 +185,11 @@ func (h *Host) Endpoint() string { return "unix://" + h.cfg.socket() }
 // of all instances.
 func (h *Host) net() podnet.Net {
 	return podnet.Net{
-		ID:        h.cfg.InstanceID,
-		Bridge:    h.cfg.Bridge,
-		Subnet:    h.cfg.Subnet,
-		NodePorts: h.cfg.NodePorts(),
-		SharedDir: filepath.Join(filepath.Dir(h.cfg.RunDir), "host"),
+		ID:         h.cfg.InstanceID,
+		Bridge:     h.cfg.Bridge,
+		Subnet:     h.cfg.Subnet,
+		AgentPorts: h.cfg.NodePorts(),
+		SharedDir:  filepath.Join(filepath.Dir(h.cfg.RunDir), "host"),
 	}
 }
 

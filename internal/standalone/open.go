@@ -27,7 +27,7 @@ func openInstance(ctx context.Context, cfg nodeconfig.Config) (in *instance.Inst
 		return nil, nil, err
 	}
 	choice := podnet.Choice{Claims: claimedRanges(others)}
-	if choice.Wanted, err = cfg.PodSubnet(); err != nil {
+	if choice.Configured, err = cfg.PodSubnet(); err != nil {
 		return nil, nil, err
 	}
 	in, err = instance.OpenOrCreate(cfg.RootDir, func() (p netip.Prefix, err error) {

@@ -253,7 +253,7 @@ func (n *node) hostPorts() *podnet.HostPorts {
 	if n.host == nil {
 		return nil
 	}
-	return &podnet.HostPorts{Net: podnet.Net{ID: n.in.ID, NodePorts: n.nodePorts()}}
+	return &podnet.HostPorts{Net: podnet.Net{ID: n.in.ID, AgentPorts: n.nodePorts()}}
 }
 
 func (n *node) kubeletPort() int { return n.kubeletListener.Addr().(*net.TCPAddr).Port }

@@ -178,7 +178,7 @@ func TestHostPortOfTwoNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	two.eventually("the second node says why it does not start the pod", func() error {
-		return wants(two.kubectl("get", "events"), "FailedCreatePodSandBox", "host TCP port 18090 is taken by a pod of another node on this machine, "+in.ID)
+		return wants(two.kubectl("get", "events"), "FailedCreatePodSandBox", "host TCP port 18090 is in use by a pod of another node on this host, "+in.ID)
 	})
 	one.eventually("the first pod keeps the port", func() error {
 		out, err := fetch(t, "http://127.0.0.1:18090/")
@@ -210,5 +210,5 @@ func TestHostPortOfTwoNodes(t *testing.T) {
 	})
 	api := two.report().API
 	two.write("fourth.yaml", servePod("fourth", fmt.Sprintf("{containerPort: 8080, hostPort: %s}", api[strings.LastIndex(api, ":")+1:])))
-	two.eventually("the node keeps its own port", func() error { return wants(two.kubectl("get", "events"), "is the node's own") })
+	two.eventually("the node keeps its own port", func() error { return wants(two.kubectl("get", "events"), "is used by the node's API server or kubelet") })
 }

@@ -46,7 +46,7 @@ func HostAddresses() (all, external []netip.Addr, err error) {
 
 // uplinks returns the indexes of the interfaces that have a default route.
 func uplinks() ([]int, error) {
-	routes, err := whole(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
+	routes, err := consistentDump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}

@@ -13,42 +13,40 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
-// HostPorts says who else has a port of the host that a pod of Net wants. Two
-// portmap plugins would both take it without a word, and the first one would
-// get all that is sent there.
+// HostPorts detects conflicts between the host ports of Net's pods and other users of those ports.
+// The portmap plugin does not: it maps a port twice without an error, and the first mapping gets
+// all the traffic.
 //
 // Methods may be called concurrently.
 type HostPorts struct{ Net Net }
 
-// Check returns an error if the pods of another network have one of the ports,
-// or the node itself. listeners are the processes that listen on one: they would
-// no longer be reached.
+// Check returns an error if the agent or a pod of another network uses one of the ports. listeners
+// describes the host processes that listen on one, which the mapping would make unreachable.
 func (h HostPorts) Check(ctx context.Context, ports []*runtimeapi.PortMapping) (listeners []string, err error) {
-	wanted := hostPorts(ports)
-	if len(wanted) == 0 {
+	requested := hostPorts(ports)
+	if len(requested) == 0 {
 		return nil, nil
 	}
-	for _, p := range wanted {
-		if p.protocol == "tcp" && slices.Contains(h.Net.NodePorts, p.port) {
-			return nil, fmt.Errorf("host %s is the node's own, where its API or its kubelet listens: choose another hostPort", p)
+	for _, p := range requested {
+		if p.protocol == "tcp" && slices.Contains(h.Net.AgentPorts, p.port) {
+			return nil, fmt.Errorf("host %s is used by the node's API server or kubelet: choose another hostPort", p)
 		}
 	}
 	nat, err := iptables.List(ctx, "nat")
 	if err != nil {
 		return nil, err
 	}
-	if err := h.taken(mappings(nat), wanted); err != nil {
+	if err := h.conflicts(mappings(nat), requested); err != nil {
 		return nil, err
 	}
-	return describeListeners(wanted)
+	return describeListeners(requested)
 }
 
-// Confirm is Check once the ports of a sandbox are mapped. Of two networks that
-// took a port at the same moment it returns an error to the one that came
-// second.
+// Confirm repeats Check after a sandbox's ports are mapped. If two networks mapped a port
+// concurrently, the second gets the error.
 func (h HostPorts) Confirm(ctx context.Context, sandbox string, ports []*runtimeapi.PortMapping) error {
-	wanted := hostPorts(ports)
-	if len(wanted) == 0 {
+	requested := hostPorts(ports)
+	if len(requested) == 0 {
 		return nil
 	}
 	nat, err := iptables.List(ctx, "nat")
@@ -56,29 +54,28 @@ func (h HostPorts) Confirm(ctx context.Context, sandbox string, ports []*runtime
 		return err
 	}
 	all := mappings(nat)
-	ours := slices.IndexFunc(all, func(m mapping) bool { return m.network == h.Net.network() && m.sandbox == sandbox })
-	return h.taken(all[:max(ours, 0)], wanted)
+	owned := slices.IndexFunc(all, func(m mapping) bool { return m.network == h.Net.network() && m.sandbox == sandbox })
+	return h.conflicts(all[:max(owned, 0)], requested)
 }
 
-// taken says which of the wanted ports another network has.
-func (h HostPorts) taken(all []mapping, wanted []hostPort) error {
+// conflicts returns an error for each requested port that another network has mapped.
+func (h HostPorts) conflicts(all []mapping, requested []hostPort) error {
 	var errs []error
-	for _, p := range wanted {
+	for _, p := range requested {
 		i := slices.IndexFunc(all, func(m mapping) bool { return m.network != h.Net.network() && m.overlaps(p) })
 		if i < 0 {
 			continue
 		}
-		who := fmt.Sprintf("the CNI network %q", all[i].network)
+		owner := fmt.Sprintf("the CNI network %q", all[i].network)
 		if id, ok := strings.CutPrefix(all[i].network, "holdfast-"); ok {
-			who = fmt.Sprintf("a pod of another node on this machine, %s", id)
+			owner = fmt.Sprintf("a pod of another node on this host, %s", id)
 		}
-		errs = append(errs, fmt.Errorf("host %s is taken by %s (sandbox %.12s)", p, who, all[i].sandbox))
+		errs = append(errs, fmt.Errorf("host %s is in use by %s (sandbox %.12s)", p, owner, all[i].sandbox))
 	}
 	return errors.Join(errs...)
 }
 
-// hostPorts returns the ports of the host that CRI's mappings ask for, as far as
-// they are the iptables program's: those of IPv4.
+// hostPorts returns the IPv4 host ports of CRI port mappings.
 func hostPorts(ports []*runtimeapi.PortMapping) []hostPort {
 	var all []hostPort
 	for _, m := range ports {

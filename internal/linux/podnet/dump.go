@@ -6,15 +6,15 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// dumpTries is how often the kernel is asked for a list that changes while it
-// is read. Each time takes less than a millisecond.
-const dumpTries = 100
+// dumpAttempts bounds the retries of an interrupted netlink dump. An attempt takes less than a
+// millisecond.
+const dumpAttempts = 100
 
-// whole returns a list of the kernel that did not change while it was read: on a
-// machine where pods come and go, its interfaces, routes and addresses do so all
-// the time, and part of a list may be missing or old.
-func whole[T any](list func() ([]T, error)) (all []T, err error) {
-	for range dumpTries {
+// consistentDump retries a netlink dump until the kernel completes it without a concurrent change.
+// Starting and stopping pods changes links, routes and addresses constantly, and an interrupted
+// dump may have missing or stale entries.
+func consistentDump[T any](list func() ([]T, error)) (all []T, err error) {
+	for range dumpAttempts {
 		if all, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
 		}
@@ -22,9 +22,9 @@ func whole[T any](list func() ([]T, error)) (all []T, err error) {
 	return all, err
 }
 
-func interfaces() ([]netlink.Link, error) { return whole(netlink.LinkList) }
+func interfaces() ([]netlink.Link, error) { return consistentDump(netlink.LinkList) }
 
-// addresses are those of a link; nil: of all.
+// addresses returns the IPv4 addresses of link, or of all links if it is nil.
 func addresses(link netlink.Link) ([]netlink.Addr, error) {
-	return whole(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_V4) })
+	return consistentDump(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_V4) })
 }

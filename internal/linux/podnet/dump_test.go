@@ -9,24 +9,24 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-func TestWhole(t *testing.T) {
+func TestConsistentDump(t *testing.T) {
 	broken := errors.New("broken")
 	for _, test := range []struct {
 		name        string
-		interrupted int // how often the list changes while it is read
+		interrupted int // the number of interrupted dumps
 		then        error
 		want        error
 	}{
 		{"at once", 0, nil, nil},
 		{"it changed twice", 2, nil, nil},
-		{"it never stops changing", dumpTries, nil, netlink.ErrDumpInterrupted},
+		{"it never stops changing", dumpAttempts, nil, netlink.ErrDumpInterrupted},
 		{"another error", 1, broken, broken},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			asked := 0
-			got, err := whole(func() ([]int, error) {
-				asked++
-				if asked <= test.interrupted {
+			calls := 0
+			got, err := consistentDump(func() ([]int, error) {
+				calls++
+				if calls <= test.interrupted {
 					return []int{1}, fmt.Errorf("list: %w", netlink.ErrDumpInterrupted)
 				}
 				return []int{1, 2}, test.then

@@ -9,31 +9,31 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
-// A chain is one of our chains and the one jump that leads to it.
+// A chain is one of the instance's chains, with the jump that leads to it.
 type chain struct {
 	table, name string
-	parent      string   // the built-in chain that jumps here, first of its rules
-	rules       []string // in iptables' words
+	parent      string   // the built-in chain whose first rule jumps here
+	rules       []string // in the syntax of iptables
 }
 
-// chains returns what the firewall must hold for n. Two tables, because only nat
-// can masquerade and only filter may accept.
+// chains returns the desired chains. They span two tables because only nat can masquerade and only
+// filter can accept.
 func (n Net) chains() []chain {
 	subnet := n.Subnet.Masked()
 	var input []string
-	for _, port := range n.NodePorts {
+	for _, port := range n.AgentPorts {
 		input = append(input, fmt.Sprintf("-i %s -d %s/32 -p tcp -m tcp --dport %d -j ACCEPT", n.Bridge, n.Gateway(), port))
 	}
 	return []chain{
 		{
 			table: "filter", name: chainPrefix + n.ID + "-IN", parent: "INPUT",
-			// A host with a firewall (ufw, firewalld) drops these. No port but
-			// the node's own is opened: what else listens here is the host's.
+			// A host firewall (ufw, firewalld) would drop these. The host's other ports remain
+			// subject to it.
 			rules: input,
 		},
 		{
 			table: "filter", name: chainPrefix + n.ID + forwardSuffix, parent: "FORWARD",
-			// Docker, and many a hardened host, drop what is not accepted.
+			// Docker and many hardened hosts set the FORWARD policy to DROP.
 			rules: []string{
 				"-i " + n.Bridge + " -j ACCEPT",
 				"-o " + n.Bridge + " -j ACCEPT",
@@ -41,8 +41,8 @@ func (n Net) chains() []chain {
 		},
 		{
 			table: "nat", name: chainPrefix + n.ID + "-NAT", parent: "POSTROUTING",
-			// The network outside has no route back to pods. Between pods, and
-			// for multicast, the address must stay what it is.
+			// Outside networks have no route back to pods. Multicast and traffic between pods must
+			// keep their source address.
 			rules: []string{
 				fmt.Sprintf("-s %s -d 224.0.0.0/4 -j RETURN", subnet),
 				fmt.Sprintf("-s %s ! -d %s -j MASQUERADE", subnet, subnet),
@@ -56,8 +56,7 @@ const (
 	forwardSuffix = "-FWD"
 )
 
-// restoreInput is what iptables-restore --noflush reads to fill c at once: a
-// declared chain is emptied first, others are left alone.
+// restoreInput returns the input for iptables.Restore that replaces c's rules atomically.
 func (c chain) restoreInput() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "*%s\n:%s - [0:0]\n", c.table, c.name)
@@ -69,7 +68,7 @@ func (c chain) restoreInput() string {
 }
 
 func (n Net) ensureFirewall(ctx context.Context) (changed bool, err error) {
-	if err := n.noteHostPortChains(ctx); err != nil {
+	if err := n.recordHostPortChains(ctx); err != nil {
 		return false, err
 	}
 	for _, c := range n.chains() {
@@ -90,7 +89,7 @@ func (n Net) ensureFirewall(ctx context.Context) (changed bool, err error) {
 	return changed, nil
 }
 
-// complete reports whether the chain is there with every rule.
+// complete reports whether the chain exists and has every rule.
 func (c chain) complete(ctx context.Context) bool {
 	if len(c.rules) == 0 {
 		return run(ctx, c.table, "-S "+c.name) == nil
@@ -103,11 +102,11 @@ func (c chain) complete(ctx context.Context) bool {
 	return true
 }
 
-// removeFirewall removes n's chains and reports whether another instance's are
-// still there. Without one, the host port chains go too, if they came with us.
+// removeFirewall removes n's chains and reports whether another instance's remain. The last
+// instance also removes the host port chains, unless they predate the first.
 func (n Net) removeFirewall(ctx context.Context) (others bool, err error) {
 	for _, c := range n.chains() {
-		for has(ctx, c.table, c.parent, "-j "+c.name) { // more than once after a race of two agents
+		for has(ctx, c.table, c.parent, "-j "+c.name) { // two racing agents may each have added one
 			if err := run(ctx, c.table, "-D "+c.parent+" -j "+c.name); err != nil {
 				return false, err
 			}

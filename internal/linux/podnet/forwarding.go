@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// forwardingFile holds 1 where the kernel forwards IPv4 between interfaces.
+// forwardingFile is the sysctl that enables IPv4 forwarding.
 const forwardingFile = "/proc/sys/net/ipv4/ip_forward"
 
 func (n Net) ensureForwarding() (changed bool, err error) {
@@ -19,19 +19,18 @@ func (n Net) ensureForwarding() (changed bool, err error) {
 	if strings.TrimSpace(string(data)) != "0" {
 		return false, nil
 	}
-	// The marker comes first: a crash between the two must not forget.
+	// Write the marker first, so that a crash cannot lose the original value.
 	if err := n.mark(forwardingWasOff); err != nil {
 		return false, err
 	}
 	return true, os.WriteFile(forwardingFile, []byte("1"), 0o644)
 }
 
-// restoreForwarding turns forwarding off if we turned it on. Where there is
-// another bridge it stays on, with a note: Docker and virtual machines only turn
-// it on when they start, and would be cut off.
+// restoreForwarding disables forwarding if Holdfast enabled it. If another bridge exists it returns
+// a note instead: Docker and hypervisors enable forwarding only at startup, and would be cut off.
 func (n Net) restoreForwarding() (note string, err error) {
-	ours, err := n.marked(forwardingWasOff)
-	if err != nil || !ours {
+	owned, err := n.marked(forwardingWasOff)
+	if err != nil || !owned {
 		return "", errors.Join(err, n.removeSharedDir())
 	}
 	bridge, err := otherBridge(n.Bridge)
@@ -46,7 +45,7 @@ func (n Net) restoreForwarding() (note string, err error) {
 	return note, errors.Join(n.unmark(forwardingWasOff), n.removeSharedDir())
 }
 
-// removeSharedDir removes the folder of the markers if nothing else is in it.
+// removeSharedDir removes the marker directory if it is empty.
 func (n Net) removeSharedDir() error {
 	dir := filepath.Dir(n.marker(forwardingWasOff))
 	entries, err := os.ReadDir(dir)
@@ -59,14 +58,14 @@ func (n Net) removeSharedDir() error {
 	return os.Remove(dir)
 }
 
-// otherBridge returns the name of some bridge other than ours, if there is one.
-func otherBridge(ours string) (string, error) {
+// otherBridge returns the name of any bridge other than except, or "".
+func otherBridge(owned string) (string, error) {
 	links, err := interfaces()
 	if err != nil {
 		return "", err
 	}
 	for _, l := range links {
-		if l.Type() == "bridge" && l.Attrs().Name != ours {
+		if l.Type() == "bridge" && l.Attrs().Name != owned {
 			return l.Attrs().Name, nil
 		}
 	}

@@ -11,16 +11,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
-// The CNI portmap plugin, which serves hostPort, makes these chains in table nat
-// when the first host port is asked for, shares them among all who use it on the
-// host, and never removes them.
+// hostPortChains are the nat chains that the CNI portmap plugin creates for the first hostPort. All
+// users of the plugin on the host share them, and it never removes them.
 var hostPortChains = []string{"CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-SETMARK", "CNI-HOSTPORT-MASQ"}
 
 // Marker files in SharedDir.
 const (
-	forwardingWasOff    = "ip-forward-was-off"
-	hostPortsWereAbsent = "hostport-chains-were-absent"
-	hostPortsWereThere  = "hostport-chains-were-there"
+	forwardingWasOff     = "ip-forward-was-off"
+	hostPortsWereAbsent  = "hostport-chains-were-absent"
+	hostPortsWerePresent = "hostport-chains-were-there"
 )
 
 func (n Net) marker(name string) string {
@@ -55,10 +54,9 @@ func (n Net) unmark(name string) error {
 	return err
 }
 
-// noteHostPortChains records, once a boot, whether the host port chains were
-// there before us.
-func (n Net) noteHostPortChains(ctx context.Context) error {
-	for _, name := range []string{hostPortsWereAbsent, hostPortsWereThere} {
+// recordHostPortChains records, once per boot, whether the host port chains predate Holdfast.
+func (n Net) recordHostPortChains(ctx context.Context) error {
+	for _, name := range []string{hostPortsWereAbsent, hostPortsWerePresent} {
 		if done, err := n.marked(name); done || err != nil {
 			return err
 		}
@@ -68,19 +66,19 @@ func (n Net) noteHostPortChains(ctx context.Context) error {
 		return err
 	}
 	if slices.Contains(nat.Chains, hostPortChains[0]) {
-		return n.mark(hostPortsWereThere)
+		return n.mark(hostPortsWerePresent)
 	}
 	return n.mark(hostPortsWereAbsent)
 }
 
-// removeHostPortChains removes the chains that came after us, unless somebody
-// else's host port is in them.
+// removeHostPortChains removes the host port chains unless they predate Holdfast or still hold a
+// mapping.
 func (n Net) removeHostPortChains(ctx context.Context) error {
-	ours, err := n.marked(hostPortsWereAbsent)
+	owned, err := n.marked(hostPortsWereAbsent)
 	if err != nil {
 		return err
 	}
-	if ours {
+	if owned {
 		nat, err := iptables.List(ctx, "nat")
 		if err != nil {
 			return err
@@ -91,7 +89,7 @@ func (n Net) removeHostPortChains(ctx context.Context) error {
 			}
 		}
 	}
-	return errors.Join(n.unmark(hostPortsWereAbsent), n.unmark(hostPortsWereThere))
+	return errors.Join(n.unmark(hostPortsWereAbsent), n.unmark(hostPortsWerePresent))
 }
 
 // removals returns the commands that remove the host port chains from the nat

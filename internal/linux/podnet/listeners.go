@@ -95,8 +95,8 @@ func parseListeners(protocol, table string) []Listener {
 	return all
 }
 
-// kernelAddr reads an address as /proc/net writes it: words of four bytes, each
-// with the lowest byte first on the machines that we run on.
+// kernelAddr parses an address of /proc/net: 32-bit words, little-endian on the supported
+// architectures.
 func kernelAddr(text string) (netip.Addr, bool) {
 	raw, err := hex.DecodeString(text)
 	if err != nil || len(raw)%4 != 0 {

@@ -11,17 +11,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
-// A mapping is one port of the host that the portmap plugin leads to a pod.
+// A mapping is a host port that the portmap plugin forwards to a pod.
 type mapping struct {
-	network, sandbox string // whose it is: the CNI network's name, the pod sandbox's ID
+	network, sandbox string // the owner: CNI network name and sandbox ID
 	chain            string
 	hostPort
 }
 
-// A hostPort is a port of one address of the host, or of all.
+// A hostPort is a port on one or all of the host's addresses.
 type hostPort struct {
 	protocol string     // tcp, udp or sctp
-	addr     netip.Addr // the zero value: every one
+	addr     netip.Addr // the zero value means all addresses
 	port     int
 }
 
@@ -37,15 +37,14 @@ func (p hostPort) overlaps(q hostPort) bool {
 	return p.protocol == q.protocol && p.port == q.port && (!p.addr.IsValid() || !q.addr.IsValid() || p.addr == q.addr)
 }
 
-// A jump is a rule that leads to the chain of one pod's mappings.
+// A jump is a rule that leads to the chain with one pod's mappings.
 type jump struct {
 	rule             iptables.Rule
 	network, sandbox string
 	chain            string
 }
 
-// jumps returns the jumps to pods' mappings in a nat table listed by
-// iptables -S, in the order in which the kernel tries them.
+// jumps returns the jumps to pods' mappings, in evaluation order.
 func jumps(nat iptables.Table) []jump {
 	var all []jump
 	for _, rule := range nat.Rules {
@@ -63,8 +62,7 @@ func jumps(nat iptables.Table) []jump {
 	return all
 }
 
-// mappings returns every mapping of a listed nat table, the one that counts
-// first.
+// mappings returns all mappings of the nat table, in order of precedence.
 func mappings(nat iptables.Table) []mapping {
 	ports := map[string][]hostPort{} // by chain
 	for _, rule := range nat.Rules {
@@ -91,12 +89,12 @@ func mappings(nat iptables.Table) []mapping {
 	return all
 }
 
-// network is the name of the instance's CNI network, by which the portmap plugin
-// marks what it makes.
+// network returns the name of the instance's CNI network, with which the portmap plugin labels its
+// rules.
 func (n Net) network() string { return "holdfast-" + n.ID }
 
-// removeMappings removes what is left of the host ports of n's pods. The plugin
-// does it for a pod that is stopped, nobody for one that was killed.
+// removeMappings removes the remaining host ports of n's pods. The plugin removes those of a
+// stopped pod, but not of a killed one.
 func (n Net) removeMappings(ctx context.Context) error {
 	nat, err := iptables.List(ctx, "nat")
 	if err != nil {

@@ -16,8 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
-// natTable is what iptables-restore reads to make the mappings of two nodes and
-// of somebody else's network, as the portmap plugin does.
+// natTable holds the portmap plugin's rules for two nodes and one unrelated network.
 const natTable = `*nat
 :CNI-HOSTPORT-DNAT - [0:0]
 :CNI-DN-aaa - [0:0]
@@ -37,7 +36,7 @@ COMMIT
 `
 
 func TestMappings(t *testing.T) {
-	ownNamespace(t)
+	enterNewNamespace(t)
 	if err := iptables.Restore(t.Context(), natTable); err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +56,7 @@ func TestMappings(t *testing.T) {
 		t.Errorf("mappings (-got +want):\n%s", diff)
 	}
 
-	// What one node leaves behind goes with it, and nothing else.
+	// Removing one node removes its mappings and no others.
 	one := Net{ID: "one", Bridge: "hf-one", Subnet: netip.MustParsePrefix("10.77.0.0/24"), SharedDir: t.TempDir()}
 	if _, err := one.Remove(t.Context()); err != nil {
 		t.Fatal(err)
@@ -72,7 +71,7 @@ func TestMappings(t *testing.T) {
 }
 
 func TestHostPorts(t *testing.T) {
-	ownNamespace(t)
+	enterNewNamespace(t)
 	if err := iptables.Restore(t.Context(), natTable); err != nil {
 		t.Fatal(err)
 	}
@@ -86,37 +85,37 @@ func TestHostPorts(t *testing.T) {
 		{"none", "two", "", []*runtimeapi.PortMapping{{ContainerPort: 8080}}},
 		{"free", "two", "", tcp(8081, "")},
 		{"its own", "two", "", tcp(8443+1, "")},
-		{"another node's", "three", "host TCP port 8080 is taken by a pod of another node on this machine, one (sandbox sandbox-a)", tcp(8080, "")},
-		{"another network's", "two", `host TCP port 8443 is taken by the CNI network "podman"`, tcp(8443, "0.0.0.0")},
+		{"another node's", "three", "host TCP port 8080 is in use by a pod of another node on this host, one (sandbox sandbox-a)", tcp(8080, "")},
+		{"another network's", "two", `host TCP port 8443 is in use by the CNI network "podman"`, tcp(8443, "0.0.0.0")},
 		{"of another protocol", "two", "", []*runtimeapi.PortMapping{{HostPort: 8443, Protocol: runtimeapi.Protocol_UDP}}},
-		{"UDP", "two", "host UDP port 53 is taken", []*runtimeapi.PortMapping{{HostPort: 53, Protocol: runtimeapi.Protocol_UDP}}},
+		{"UDP", "two", "host UDP port 53 is in use", []*runtimeapi.PortMapping{{HostPort: 53, Protocol: runtimeapi.Protocol_UDP}}},
 		{"of another address", "two", "", tcp(9090, "192.0.2.8")},
-		{"of the same address", "two", "host TCP port 9090 of 192.0.2.7 is taken", tcp(9090, "192.0.2.7")},
-		{"of every address", "two", "host TCP port 9090 is taken", tcp(9090, "")},
-		{"the node's own", "two", "is the node's own", tcp(6443, "")},
+		{"of the same address", "two", "host TCP port 9090 of 192.0.2.7 is in use", tcp(9090, "192.0.2.7")},
+		{"of every address", "two", "host TCP port 9090 is in use", tcp(9090, "")},
+		{"the node's own", "two", "is used by the node's API server", tcp(6443, "")},
 	} {
 		// No subtest: it would run in another thread, in the host's namespace.
-		_, err := HostPorts{Net{ID: tc.id, NodePorts: []int{6443}}}.Check(t.Context(), tc.ports)
+		_, err := HostPorts{Net{ID: tc.id, AgentPorts: []int{6443}}}.Check(t.Context(), tc.ports)
 		if got := errorText(err); (err == nil) != (tc.want == "") || !strings.Contains(got, tc.want) {
 			t.Errorf("%s: got %v, want %q", tc.name, err, tc.want)
 		}
 	}
-	// Both took 8080: the first one stays.
+	// Both mapped 8080: the first wins.
 	if err := (HostPorts{Net{ID: "one"}}).Confirm(t.Context(), "sandbox-a", tcp(8080, "")); err != nil {
 		t.Errorf("the first: %v", err)
 	}
 	if err := (HostPorts{Net{ID: "two"}}).Confirm(t.Context(), "sandbox-b", tcp(8080, "")); err == nil {
-		t.Error("the second keeps a port that nobody reaches it by")
+		t.Error("the second mapping of a port was confirmed")
 	}
 }
 
-func TestListening(t *testing.T) {
-	ownNamespace(t)
+func TestDescribeListeners(t *testing.T) {
+	enterNewNamespace(t)
 	if out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	var lc net.ListenConfig
-	everywhere, err := lc.Listen(t.Context(), "tcp", ":0") // IPv6's, which takes IPv4 too
+	everywhere, err := lc.Listen(t.Context(), "tcp", ":0") // an IPv6 socket, which also accepts IPv4
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +149,7 @@ func TestListening(t *testing.T) {
 }
 
 func TestUplinkMTU(t *testing.T) {
-	ownNamespace(t)
+	enterNewNamespace(t)
 	want := func(when string, want int) {
 		t.Helper()
 		if got, err := UplinkMTU(); err != nil || got != want {

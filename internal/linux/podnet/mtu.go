@@ -2,32 +2,29 @@ package podnet
 
 import "github.com/vishvananda/netlink"
 
-// usualMTU is that of Ethernet, which pods have unless told otherwise; leastMTU
-// is what IPv6 asks of every link.
+// defaultMTU is Ethernet's, which pods get by default. minMTU is the minimum that IPv6 requires.
 const (
-	usualMTU = 1500
-	leastMTU = 1280
+	defaultMTU = 1500
+	minMTU     = 1280
 )
 
-// UplinkMTU returns the MTU, in bytes, that pods must have because the interface
-// of the default route has a smaller one than usual, as a tunnel or a cloud's
-// network does. It is 0 where they may have the usual one, or where there is no
-// uplink.
+// UplinkMTU returns the MTU in bytes for pods if a default route's interface has a smaller one than
+// Ethernet, as tunnels and some cloud networks do. Otherwise it returns 0.
 func UplinkMTU() (int, error) {
 	indexes, err := uplinks()
 	if err != nil {
 		return 0, err
 	}
-	least := 0
+	smallest := 0
 	for _, index := range indexes {
 		link, err := netlink.LinkByIndex(index)
 		if err != nil {
-			continue // it went meanwhile
+			continue // removed meanwhile
 		}
 		mtu := link.Attrs().MTU
-		if mtu >= leastMTU && mtu < usualMTU && (least == 0 || mtu < least) {
-			least = mtu
+		if mtu >= minMTU && mtu < defaultMTU && (smallest == 0 || mtu < smallest) {
+			smallest = mtu
 		}
 	}
-	return least, nil
+	return smallest, nil
 }

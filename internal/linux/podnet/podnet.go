@@ -1,16 +1,13 @@
-// Package podnet sets up and removes the host's part of one instance's pod
-// network: a bridge with the gateway's address, three firewall chains with one
-// jump each, and IP forwarding.
+// Package podnet creates and removes the host side of one instance's pod network: a bridge with the
+// gateway address, three firewall chains with one jump each, and IP forwarding. It also reports the
+// host's subnets, addresses and listening sockets.
 //
-// It talks to the kernel by netlink and to the firewall by the iptables
-// program, and keeps two marker files in SharedDir: whether forwarding was off
-// and whether the host port chains were absent before the first instance came.
-// Those files live as long as the settings themselves, until the next boot, and
-// are shared by all instances of the host, because the settings are.
+// It uses netlink and the iptables command. Marker files in SharedDir record whether forwarding was
+// disabled and whether the host port chains were absent before the first instance started. Like the
+// settings they describe, they are shared by all instances and last until the next boot.
 //
-// Ensure and Remove may be called again at any time, after a crash in the middle
-// of either and after a reboot. Calls for one instance must not overlap; calls
-// for different ones may.
+// Ensure and Remove are idempotent, also after a crash in either or a reboot. Calls for one
+// instance must not overlap; calls for different instances may.
 package podnet
 
 import (
@@ -27,24 +24,21 @@ import (
 
 // A Net is the pod network of one instance.
 type Net struct {
-	// ID is the instance: 1 to 12 letters, digits and dashes. It becomes part
-	// of the chains' names.
+	// ID identifies the instance in chain names: 1 to 12 letters, digits and dashes.
 	ID string
-	// Bridge is the interface's name, at most 15 bytes, the kernel's limit.
+	// Bridge is the interface name, at most 15 bytes.
 	Bridge string
-	// Subnet holds the pods' addresses (IPv4). Its first address is the
-	// gateway's.
+	// Subnet is the pods' IPv4 subnet. Its first address is the gateway.
 	Subnet netip.Prefix
-	// NodePorts are the TCP ports of the gateway's address that pods reach even
-	// if the host drops what it was not told to let in. Remove does not need them.
-	NodePorts []int
-	// SharedDir is the folder of the marker files, below /run. Default
-	// /run/holdfast.
+	// AgentPorts are the TCP ports on the gateway address that pods can reach despite a host
+	// firewall. Remove ignores them.
+	AgentPorts []int
+	// SharedDir is the directory of the marker files, below /run. Default /run/holdfast.
 	SharedDir string
 }
 
-// Gateway is the node's own address on the bridge, the first of the subnet: the
-// one that host-local IPAM leaves for it.
+// Gateway returns the node's address on the bridge: the first of the subnet, which host-local IPAM
+// reserves.
 func (n Net) Gateway() netip.Addr { return n.Subnet.Masked().Addr().Next() }
 
 var validID = regexp.MustCompile(`^[A-Za-z0-9-]{1,12}$`)
@@ -63,8 +57,7 @@ func (n Net) validate() error {
 	return errors.Join(errs...)
 }
 
-// Ensure makes the network as n says, changing only what is not so already, and
-// reports whether it changed anything.
+// Ensure creates or repairs the network and reports whether it changed anything.
 func (n Net) Ensure(ctx context.Context) (changed bool, err error) {
 	if err := n.validate(); err != nil {
 		return false, fmt.Errorf("pod network: %w", err)
@@ -84,8 +77,8 @@ func (n Net) Ensure(ctx context.Context) (changed bool, err error) {
 	return bridge || forwarding || firewall, nil
 }
 
-// Remove takes away what Ensure made and leaves what it found. It goes on after
-// an error and returns all of them. notes say what was left on purpose and why.
+// Remove undoes Ensure. It continues after an error and returns all errors. notes explain what was
+// deliberately left in place.
 func (n Net) Remove(ctx context.Context) (notes []string, err error) {
 	if err := n.validate(); err != nil {
 		return nil, fmt.Errorf("pod network: %w", err)
@@ -111,9 +104,8 @@ func (n Net) Remove(ctx context.Context) (notes []string, err error) {
 	return notes, errors.Join(errs...)
 }
 
-// ensureBridge makes the bridge before the first pod does, because the API
-// server listens on its address. It is what the CNI bridge plugin would make, so
-// the plugin adopts it.
+// ensureBridge creates the bridge before the first pod does, because the API server listens on its
+// address. The CNI bridge plugin adopts it.
 func (n Net) ensureBridge() (changed bool, err error) {
 	link, err := netlink.LinkByName(n.Bridge)
 	if errors.As(err, new(netlink.LinkNotFoundError)) {
@@ -129,13 +121,13 @@ func (n Net) ensureBridge() (changed bool, err error) {
 		return changed, err
 	}
 	if link.Type() != "bridge" {
-		return false, fmt.Errorf("an interface of this name is there and is a %s", link.Type())
+		return false, fmt.Errorf("an interface with this name exists and has type %s", link.Type())
 	}
 	if changed {
-		// A bridge takes the lowest address of its ports unless one was set: the
-		// gateway's would change as pods come and go, and pods cache it.
+		// Unless its MAC address is set, a bridge uses the lowest of its ports'. That would change
+		// as pods start and stop, while other pods have it cached.
 		if err := netlink.LinkSetHardwareAddr(link, link.Attrs().HardwareAddr); err != nil {
-			return true, fmt.Errorf("pin its hardware address: %w", err)
+			return true, fmt.Errorf("set the MAC address: %w", err)
 		}
 	}
 	addressed, err := n.ensureAddress(link)
@@ -150,8 +142,8 @@ func (n Net) ensureBridge() (changed bool, err error) {
 	return changed, err
 }
 
-// ensureAddress gives link the gateway's address and takes away any other, left
-// by an earlier subnet: the CNI plugin refuses a bridge that has both.
+// ensureAddress assigns the gateway address and removes those of earlier subnets: the CNI plugin
+// rejects a bridge that has several.
 func (n Net) ensureAddress(link netlink.Link) (changed bool, err error) {
 	want := netip.PrefixFrom(n.Gateway(), n.Subnet.Bits())
 	have, err := addresses(link)
@@ -191,7 +183,7 @@ func removeBridge(name string) error {
 		return err
 	}
 	if link.Type() != "bridge" {
-		return nil // not ours: Ensure refused it
+		return nil // Ensure rejected this interface, so it belongs to another owner
 	}
 	ports, err := interfaces()
 	if err != nil {
@@ -201,7 +193,7 @@ func removeBridge(name string) error {
 		if p.Attrs().MasterIndex != link.Attrs().Index || p.Type() != "veth" {
 			continue
 		}
-		// A pod's end of it: the kernel takes its time after a pod was killed.
+		// The kernel is slow to remove the veth of a killed pod.
 		if err := netlink.LinkDel(p); err != nil && !errors.As(err, new(netlink.LinkNotFoundError)) && !errors.Is(err, unix.ENODEV) {
 			return fmt.Errorf("remove %s: %w", p.Attrs().Name, err)
 		}

@@ -70,23 +70,23 @@ func TestUsedSubnetsHasLoopback(t *testing.T) {
 func TestChoose(t *testing.T) {
 	net := netip.MustParsePrefix
 	for _, tc := range []struct {
-		name, want string // an error's text, or the subnet
+		name, want string // the subnet, or part of the error
 		choice     Choice
 	}{
 		{"the first", "10.77.0.0/24", Choice{}},
 		{"another instance has it, and is down", "10.77.1.0/24", Choice{Claims: prefixes("10.77.0.0/24")}},
-		{"the user's", "10.99.0.0/22", Choice{Wanted: net("10.99.0.0/22")}},
-		{"the user's overlaps a route", "10.99.0.0/22 overlaps 10.0.0.0/8 of interface eth0: name another", Choice{Wanted: net("10.99.0.0/22"), Routes: prefixes("10.0.0.0/8")}},
-		{"the user's is another instance's", "overlaps 10.99.1.0/24", Choice{Wanted: net("10.99.0.0/22"), Claims: prefixes("10.99.1.0/24")}},
-		{"changed while pods run", "stop them first", Choice{Wanted: net("10.99.0.0/22"), Current: net("10.77.0.0/24"), Running: true}},
-		{"changed", "10.99.0.0/22", Choice{Wanted: net("10.99.0.0/22"), Current: net("10.77.0.0/24")}},
+		{"the user's", "10.99.0.0/22", Choice{Configured: net("10.99.0.0/22")}},
+		{"the user's overlaps a route", "10.99.0.0/22 overlaps 10.0.0.0/8 of interface eth0: choose another", Choice{Configured: net("10.99.0.0/22"), Routes: prefixes("10.0.0.0/8")}},
+		{"the user's is another instance's", "overlaps 10.99.1.0/24", Choice{Configured: net("10.99.0.0/22"), Claims: prefixes("10.99.1.0/24")}},
+		{"changed while pods run", "stop them first", Choice{Configured: net("10.99.0.0/22"), Current: net("10.77.0.0/24"), Running: true}},
+		{"changed", "10.99.0.0/22", Choice{Configured: net("10.99.0.0/22"), Current: net("10.77.0.0/24")}},
 		{"kept", "10.77.5.0/24", Choice{Current: net("10.77.5.0/24")}},
 		{"kept beside a wider route", "10.77.5.0/24", Choice{Current: net("10.77.5.0/24"), Routes: prefixes("10.0.0.0/8")}},
 		{"kept beside the claim of one that is down", "10.77.5.0/24", Choice{Current: net("10.77.5.0/24"), Claims: prefixes("10.77.5.0/24")}},
 		{"gives way to an equal route", "10.77.0.0/24", Choice{Current: net("10.77.5.0/24"), Routes: prefixes("10.77.5.0/24")}},
 		{"gives way to a narrower route", "10.77.0.0/24", Choice{Current: net("10.77.5.0/24"), Routes: prefixes("10.77.5.7/32")}},
 		{"pods run: stays", "10.77.5.0/24", Choice{Current: net("10.77.5.0/24"), Routes: prefixes("10.77.5.0/24"), Running: true}},
-		{"the user's does not give way", "name another", Choice{Wanted: net("10.77.5.0/24"), Current: net("10.77.5.0/24"), Routes: prefixes("10.77.5.0/24")}},
+		{"the user's does not give way", "choose another", Choice{Configured: net("10.77.5.0/24"), Current: net("10.77.5.0/24"), Routes: prefixes("10.77.5.0/24")}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			p, err := tc.choice.Choose()
@@ -105,7 +105,7 @@ func TestCheckSubnet(t *testing.T) {
 	for subnet, want := range map[string]string{
 		"10.99.0.0/16": "", "192.168.7.0/29": "", "100.64.0.0/10": "",
 		"10.99.0.1/16": "write 10.99.0.0/16", "10.0.0.0/30": "too small", "fd00::/64": "not an IPv4 subnet",
-		"0.0.0.0/0": "pods cannot have", "127.0.0.0/8": "pods cannot have", "169.254.0.0/24": "pods cannot have", "224.0.0.0/8": "pods cannot have",
+		"0.0.0.0/0": "pods cannot use", "127.0.0.0/8": "pods cannot use", "169.254.0.0/24": "pods cannot use", "224.0.0.0/8": "pods cannot use",
 	} {
 		err := CheckSubnet(netip.MustParsePrefix(subnet))
 		if got := errorText(err); want == "" && err != nil || !strings.Contains(got, want) {
@@ -115,7 +115,7 @@ func TestCheckSubnet(t *testing.T) {
 }
 
 func TestChains(t *testing.T) {
-	n := Net{ID: "abcdef012345", Bridge: "hf-abcdef012345", Subnet: netip.MustParsePrefix("10.77.3.0/24"), NodePorts: []int{6443, 10250}}
+	n := Net{ID: "abcdef012345", Bridge: "hf-abcdef012345", Subnet: netip.MustParsePrefix("10.77.3.0/24"), AgentPorts: []int{6443, 10250}}
 	var got strings.Builder
 	for _, c := range n.chains() {
 		if len(c.name) > 28 {
@@ -148,7 +148,7 @@ COMMIT
 }
 
 func TestValidate(t *testing.T) {
-	good := Net{ID: "a1", Bridge: "hf-a1", Subnet: netip.MustParsePrefix("10.77.0.0/24")}
+	valid := Net{ID: "a1", Bridge: "hf-a1", Subnet: netip.MustParsePrefix("10.77.0.0/24")}
 	for name, change := range map[string]func(*Net){
 		"no ID":           func(n *Net) { n.ID = "" },
 		"ID with a space": func(n *Net) { n.ID = "a b" },
@@ -158,14 +158,14 @@ func TestValidate(t *testing.T) {
 		"no subnet":       func(n *Net) { n.Subnet = netip.Prefix{} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := good
+			n := valid
 			change(&n)
 			if n.validate() == nil {
 				t.Errorf("%+v was accepted", n)
 			}
 		})
 	}
-	if err := good.validate(); err != nil {
+	if err := valid.validate(); err != nil {
 		t.Error(err)
 	}
 }
@@ -200,23 +200,23 @@ func TestRemovals(t *testing.T) {
 	}
 }
 
-// ownNamespace moves the test into a network namespace of its own. The thread is
-// never given back, so that no other test runs in it.
-func ownNamespace(t *testing.T) {
+// enterNewNamespace moves the test into a new network namespace. The thread stays locked, so that
+// no other test runs on it.
+func enterNewNamespace(t *testing.T) {
 	t.Helper()
 	testenv.Need(t, "root", "iptables")
 	runtime.LockOSThread()
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatal(err)
 	}
-	// A new namespace begins with what the host has.
+	// A new namespace inherits the host's setting.
 	if err := os.WriteFile(forwardingFile, []byte("0"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func TestEnsureAndRemove(t *testing.T) {
-	ownNamespace(t)
+	enterNewNamespace(t)
 	used, err := UsedSubnets("")
 	if err != nil {
 		t.Fatal(err)
@@ -225,7 +225,7 @@ func TestEnsureAndRemove(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := Net{ID: "podnettest", Bridge: "hf-podnettest", Subnet: subnet, NodePorts: []int{16443, 20250}, SharedDir: filepath.Join(t.TempDir(), "shared")}
+	n := Net{ID: "podnettest", Bridge: "hf-podnettest", Subnet: subnet, AgentPorts: []int{16443, 20250}, SharedDir: filepath.Join(t.TempDir(), "shared")}
 	state := func() string {
 		t.Helper()
 		filter, err1 := iptables.Run(t.Context(), "filter", "-S")
@@ -250,9 +250,9 @@ func TestEnsureAndRemove(t *testing.T) {
 	}
 	ensure(true)
 	ensure(false)
-	made := state()
+	ensured := state()
 
-	// Whatever somebody else takes away comes back, once.
+	// Ensure restores what another process removed.
 	for _, c := range n.chains() {
 		if err := run(t.Context(), c.table, "-D "+c.parent+" -j "+c.name); err != nil {
 			t.Fatal(err)
@@ -263,19 +263,19 @@ func TestEnsureAndRemove(t *testing.T) {
 		t.Fatal(err)
 	}
 	ensure(true)
-	if diff := cmp.Diff(state(), made); diff != "" {
+	if diff := cmp.Diff(state(), ensured); diff != "" {
 		t.Errorf("after a repair (-got +want):\n%s", diff)
 	}
 
-	// Another port closes the old one.
-	n.NodePorts = []int{16444, 20250}
+	// Changing a port closes the old one.
+	n.AgentPorts = []int{16444, 20250}
 	ensure(true)
 	ensure(false)
 	if strings.Contains(state(), "16443") {
 		t.Errorf("the firewall still opens the old port:\n%s", state())
 	}
 
-	// Another subnet replaces the old one everywhere.
+	// Changing the subnet replaces the old one everywhere.
 	moved := n
 	moved.Subnet, err = FreeSubnet(append(used, Used{n.Subnet, "this test"}))
 	if err != nil {
@@ -295,14 +295,14 @@ func TestEnsureAndRemove(t *testing.T) {
 		t.Errorf("the firewall still names %s", subnet)
 	}
 
-	// A pod's cable, whose other end nobody takes away.
+	// The veth pair of a killed pod.
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MasterIndex = "vethpodnet", link.Attrs().Index
 	if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: "podend"}); err != nil {
 		t.Fatal(err)
 	}
 
-	for range 2 { // the second finds nothing
+	for range 2 { // Remove is idempotent
 		if _, err := n.Remove(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -311,10 +311,10 @@ func TestEnsureAndRemove(t *testing.T) {
 		t.Errorf("after Remove (-got +want):\n%s", diff)
 	}
 	if _, err := netlink.LinkByName("podend"); !errors.As(err, new(netlink.LinkNotFoundError)) {
-		t.Errorf("a pod's end of its cable after Remove: %v, want that it is gone", err)
+		t.Errorf("veth peer after Remove: got %v, want not found", err)
 	}
 	if _, err := os.Stat(n.SharedDir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("shared folder: %v", err)
+		t.Errorf("shared directory: %v", err)
 	}
 }
 
@@ -343,7 +343,7 @@ func TestForwardingStaysOn(t *testing.T) {
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			ownNamespace(t)
+			enterNewNamespace(t)
 			n := Net{ID: "test", Bridge: "hf-test", Subnet: netip.MustParsePrefix("10.77.0.0/24"), SharedDir: t.TempDir()}
 			tc.arrange(t, n.SharedDir)
 			if _, err := n.Ensure(t.Context()); err != nil {
@@ -360,7 +360,7 @@ func TestForwardingStaysOn(t *testing.T) {
 	}
 }
 
-func TestHostPortChainsOfOthersStay(t *testing.T) {
+func TestExistingHostPortChainsAreRetained(t *testing.T) {
 	const makeChain = "*nat\n:CNI-HOSTPORT-DNAT - [0:0]\nCOMMIT\n"
 	for _, tc := range []struct {
 		name   string
@@ -371,7 +371,7 @@ func TestHostPortChainsOfOthersStay(t *testing.T) {
 		{"made for our pods", false, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			ownNamespace(t)
+			enterNewNamespace(t)
 			n := Net{ID: "test", Bridge: "hf-test", Subnet: netip.MustParsePrefix("10.77.0.0/24"), SharedDir: t.TempDir()}
 			add := func() {
 				if err := iptables.Restore(t.Context(), makeChain); err != nil {

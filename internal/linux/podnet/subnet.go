@@ -13,20 +13,20 @@ import (
 )
 
 // ErrNoSubnet is returned by FreeSubnet when every candidate is in use.
-var ErrNoSubnet = errors.New("every candidate for the pods' subnet overlaps a route or an address of this machine: name a free one")
+var ErrNoSubnet = errors.New("every candidate for the pod subnet overlaps a route or an address of this host: set podCIDR to a free one")
 
-// A Used is a network that is taken, and by whom, in words: "interface eth0".
+// A Used is a network in use. By describes the user, such as "interface eth0".
 type Used struct {
 	Prefix netip.Prefix
 	By     string
 }
 
-// FreeSubnet returns the first /24 that overlaps none of used. The candidates
-// keep clear of what other software takes by default: 10.42, 10.88 and 10.244
-// belong to k3s, Podman and flannel, 172.17 and up to Docker.
+// FreeSubnet returns the first candidate /24 that overlaps none of used. The candidates avoid the
+// defaults of other software: 10.42 (k3s), 10.88 (Podman), 10.244 (flannel), and 172.17 upwards
+// (Docker).
 func FreeSubnet(used []Used) (netip.Prefix, error) {
 	for candidate := range candidates() {
-		if _, taken := overlapping(candidate, used); !taken {
+		if _, overlaps := overlapping(candidate, used); !overlaps {
 			return candidate, nil
 		}
 	}
@@ -41,62 +41,61 @@ func overlapping(p netip.Prefix, used []Used) (Used, bool) {
 	return used[i], true
 }
 
-// CheckSubnet says why p cannot be the pods' subnet of any node.
+// CheckSubnet returns an error if p cannot be the pod subnet of any node.
 func CheckSubnet(p netip.Prefix) error {
 	addr := p.Addr()
 	switch {
 	case !p.IsValid() || !addr.Is4():
-		return errors.New("it is not an IPv4 subnet, such as 10.77.0.0/24")
+		return errors.New("not an IPv4 subnet such as 10.77.0.0/24")
 	case p.Masked() != p:
-		return fmt.Errorf("it is an address within a subnet: write %s", p.Masked())
+		return fmt.Errorf("host bits are set: write %s", p.Masked())
 	case p.Bits() > 29:
-		return errors.New("it is too small: the longest prefix is /29, for five pods")
+		return errors.New("too small: the longest prefix is /29, for five pods")
 	case p.Bits() < 8 || addr.IsLoopback() || addr.IsMulticast() || addr.IsLinkLocalUnicast() || addr.IsUnspecified():
-		return errors.New("pods cannot have these addresses: choose from 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 or 100.64.0.0/10")
+		return errors.New("pods cannot use these addresses: choose from 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16 or 100.64.0.0/10")
 	}
 	return nil
 }
 
-// A Choice is what is known when an instance starts and must have a subnet.
+// A Choice holds the inputs for choosing an instance's subnet at startup.
 type Choice struct {
-	Wanted  netip.Prefix // by the user; the zero value: any
-	Current netip.Prefix // that it had before; the zero value: none
-	Running bool         // pods may still have addresses of Current
-	Routes  []Used       // of the host, without the instance's own
-	Claims  []Used       // of other instances, which may be down
+	Configured netip.Prefix // by the user; the zero value means any
+	Current    netip.Prefix // from the previous run; the zero value means none
+	Running    bool         // whether pods may still have addresses in Current
+	Routes     []Used       // the host's, without the instance's own
+	Claims     []Used       // of other instances, which may be down
 }
 
-// Choose returns the subnet to use. One that was chosen for the user gives way
-// to a route that appeared since, as long as nothing runs; one that the user
-// named is refused then, by the error. A wider route, of a VPN perhaps, takes
-// nothing away from a subnet that is in use.
+// Choose returns the subnet to use. If a conflicting route has appeared and no pod runs, an
+// automatically chosen subnet is replaced and a configured one is an error. A wider route, such as
+// a VPN's, does not conflict with the current subnet.
 func (c Choice) Choose() (netip.Prefix, error) {
-	taken := slices.Concat(c.Routes, c.Claims)
-	if c.Wanted.IsValid() && c.Wanted != c.Current {
+	used := slices.Concat(c.Routes, c.Claims)
+	if c.Configured.IsValid() && c.Configured != c.Current {
 		if c.Running {
-			return netip.Prefix{}, fmt.Errorf("pods of this node run with addresses of %s, not %s: stop them first (holdfast down)", c.Current, c.Wanted)
+			return netip.Prefix{}, fmt.Errorf("pods of this node run with addresses of %s, not %s: stop them first (holdfast down)", c.Current, c.Configured)
 		}
-		if u, is := overlapping(c.Wanted, taken); is {
-			return netip.Prefix{}, fmt.Errorf("%s overlaps %s of %s: name another", c.Wanted, u.Prefix, u.By)
+		if u, ok := overlapping(c.Configured, used); ok {
+			return netip.Prefix{}, fmt.Errorf("%s overlaps %s of %s: choose another", c.Configured, u.Prefix, u.By)
 		}
-		return c.Wanted, nil
+		return c.Configured, nil
 	}
 	if !c.Current.IsValid() {
-		return FreeSubnet(taken)
+		return FreeSubnet(used)
 	}
 	narrow := slices.DeleteFunc(slices.Clone(c.Routes), func(u Used) bool { return u.Prefix.Bits() < c.Current.Bits() })
-	u, is := overlapping(c.Current, narrow)
+	u, ok := overlapping(c.Current, narrow)
 	switch {
-	case !is || c.Running:
+	case !ok || c.Running:
 		return c.Current, nil
-	case c.Wanted.IsValid():
-		return netip.Prefix{}, fmt.Errorf("%s overlaps %s of %s: name another", c.Wanted, u.Prefix, u.By)
+	case c.Configured.IsValid():
+		return netip.Prefix{}, fmt.Errorf("%s overlaps %s of %s: choose another", c.Configured, u.Prefix, u.By)
 	}
-	return FreeSubnet(taken)
+	return FreeSubnet(used)
 }
 
-// candidates yields the subnets to choose from, best first. The private ranges
-// other than 10.0.0.0/8 are there for hosts whose site network is all of it.
+// candidates yields the candidate subnets in order of preference. Those outside 10.0.0.0/8 are for
+// sites that route all of it.
 func candidates() iter.Seq[netip.Prefix] {
 	return func(yield func(netip.Prefix) bool) {
 		for _, high := range [][2]byte{{10, 77}, {10, 177}, {172, 30}, {192, 168}} {
@@ -114,9 +113,8 @@ func candidates() iter.Seq[netip.Prefix] {
 // VPN overrides one.
 const minRouteBits = 2
 
-// UsedSubnets returns the IPv4 networks that this host routes to or has an
-// address in, in every routing table; the default route is not one. What belongs
-// to the interface except, which may be empty, is left out.
+// UsedSubnets returns the IPv4 networks in which the host has an address or to which any routing
+// table has a route. It omits default routes and the interface except, which may be empty.
 func UsedSubnets(except string) ([]Used, error) {
 	links, err := interfaces()
 	if err != nil {
@@ -126,7 +124,7 @@ func UsedSubnets(except string) ([]Used, error) {
 	for _, l := range links {
 		names[l.Attrs().Index] = l.Attrs().Name
 	}
-	routes, err := whole(func() ([]netlink.Route, error) {
+	routes, err := consistentDump(func() ([]netlink.Route, error) {
 		return netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
