@@ -219,6 +219,10 @@ func (p *Proxy) syncLoop(ctx context.Context, monitor *monitor) {
 
 // sync applies the pending changes. With inspect it first reads the host's state.
 func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
+	listed := !slices.ContainsFunc(p.handlers, func(h cache.DoneChecker) bool { return !cache.IsDone(h) })
+	if listed && s.update(p.serviceChanges, p.endpointChanges) {
+		inspect = true
+	}
 	if inspect {
 		if err := s.inspect(ctx); err != nil {
 			return err
@@ -227,10 +231,9 @@ func (p *Proxy) sync(ctx context.Context, s *syncer, inspect bool) error {
 	p.mu.Lock()
 	dns := p.dns
 	p.mu.Unlock()
-	if slices.ContainsFunc(p.handlers, func(h cache.DoneChecker) bool { return !cache.IsDone(h) }) {
+	if !listed {
 		return s.applyBase(ctx, dns)
 	}
-	s.update(p.serviceChanges, p.endpointChanges)
 	if err := s.apply(ctx, dns); err != nil {
 		return err
 	}

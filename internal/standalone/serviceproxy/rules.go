@@ -20,8 +20,8 @@ import (
 //	        OUTPUT ────── OUTPUT ─┬─ DENY   external IPs that were not translated
 //	        FORWARD ───── FORWARD ┴─ ALLOW  endpoints outside the pod network
 //
-// The chain of a port without endpoints is empty. Its packets stay untranslated,
-// and the filter table or the closed host port rejects them.
+// The chain of a port without endpoints is empty. Its packets reach no pod, and
+// the filter table or a closed port of the host rejects them.
 var (
 	natPrerouting  = chain{"nat", "PRE"}
 	natOutput      = chain{"nat", "OUT"}
@@ -43,10 +43,12 @@ var sharedChains = []chain{clusterIPs, externalIPs, hostPorts, masquerade, deny,
 
 const (
 	dnsPort = 53
-	// rejectPort is the port of the bridge's address to which a pod's packet for a
-	// cluster IP without endpoints is sent to be rejected. In FORWARD it would first
-	// cause an ICMP redirect, whose rate limit then suppresses the ICMP error.
-	rejectPort = 9
+	// closedPort is a privileged port that IANA has not assigned. A pod's packet for a
+	// cluster IP without endpoints is sent to it on the bridge's address, where the
+	// kernel refuses it. Rejected in FORWARD, the packet would first cause an ICMP
+	// redirect, whose rate limit then suppresses the ICMP error. A REJECT in INPUT
+	// does not work either: br_netfilter sends its TCP reset untranslated.
+	closedPort = 4
 	// maxChainName is the limit of iptables, in bytes.
 	maxChainName = 28
 )
@@ -113,8 +115,7 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 	fromPods := fmt.Sprintf("-i %s -d %s", n.Bridge, n.ServiceRange)
 	r.add(natPrerouting, "%s %s", fromPods, n.jump(clusterIPs))
 	for _, protocol := range []string{"udp", "tcp"} {
-		r.add(natPrerouting, "%s -p %s -j DNAT --to-destination %s:%d", fromPods, protocol, gateway, rejectPort)
-		r.add(filterInput, "%s -m conntrack --ctstate DNAT --ctorigdst %s %s", frontend{protocol, gateway, rejectPort}.match(), n.ServiceRange, rejection(protocol))
+		r.add(natPrerouting, "%s -p %s -j DNAT --to-destination %s:%d", fromPods, protocol, gateway, closedPort)
 	}
 	r.add(natPrerouting, "%s -j ACCEPT", fromPods) // skip the rules of a cluster with the same range
 	if host.overlap == nil {

@@ -105,24 +105,36 @@ func (s *syncer) applyBase(ctx context.Context, dns netip.AddrPort) error {
 	return s.firewall.apply(ctx, desired)
 }
 
-// update takes the trackers' changes and rebuilds the ports that they affect.
-func (s *syncer) update(serviceChanges *proxy.ServiceChangeTracker, endpointChanges *proxy.EndpointsChangeTracker) {
+// update takes the trackers' changes and rebuilds the ports that they affect. It
+// reports whether a port has a new exposure, which must not be claimed on the basis
+// of an old inspection.
+func (s *syncer) update(serviceChanges *proxy.ServiceChangeTracker, endpointChanges *proxy.EndpointsChangeTracker) (exposed bool) {
 	updated := s.services.Update(serviceChanges).UpdatedServices
-	if len(updated) > 0 {
-		s.sockets.at = time.Time{}
-	}
 	maps.Copy(updated, s.endpoints.Update(endpointChanges).UpdatedServices)
 	if len(updated) == 0 {
-		return
+		return false
 	}
-	maps.DeleteFunc(s.rules, func(port *servicePort, _ portRules) bool { return updated.Has(port.service) })
+	known := map[frontend]bool{}
+	for port := range s.rules {
+		if updated.Has(port.service) {
+			delete(s.rules, port)
+			for _, e := range port.exposures {
+				known[e.frontend] = true
+			}
+		}
+	}
 	for name, info := range s.services {
 		if updated.Has(name.NamespacedName) {
 			port := newServicePort(name, info.(*portInfo), s.endpoints[name], s.cfg.NodeName)
 			s.rules[port] = s.cfg.Network.portRules(port)
+			exposed = exposed || slices.ContainsFunc(port.exposures, func(e exposure) bool { return !known[e.frontend] })
 		}
 	}
 	s.sorted = slices.SortedFunc(maps.Keys(s.rules), oldestFirst)
+	if exposed {
+		s.sockets.at = time.Time{}
+	}
+	return exposed
 }
 
 func (s *syncer) socketScanDue() bool {

@@ -1,0 +1,81 @@
+package serviceproxy
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
+)
+
+// tcp returns a frontend. An empty address stands for all of the host's.
+func tcp(address string, port uint16) frontend {
+	addr, _ := netip.ParseAddr(address)
+	return frontend{"tcp", addr, port}
+}
+
+func TestBind(t *testing.T) {
+	const uplink = "192.0.2.2"
+	for _, tc := range []struct {
+		name               string
+		exposure, occupant frontend
+		endpoint           string
+		want               string // the conflict, or the excepted addresses
+	}{
+		{"another port", tcp("", 80), tcp("", 81), "", "[]"},
+		{"another protocol", tcp("", 80), frontend{protocol: "udp", port: 80}, "", "[]"},
+		{"all addresses", tcp("", 22), tcp("", 22), "", "TCP port 22 of the host is already used by daemon"},
+		{"the published address", tcp("", 22), tcp(uplink, 22), "", "TCP port 22 of the host is already used by daemon"},
+		{"a loopback address", tcp("", 53), tcp("127.0.0.53", 53), "", "[127.0.0.53]"},
+		{"the Service's own pod on the host network", tcp("", 80), tcp("", 80), "10.77.0.1:80", "[]"},
+		{"an external IP of the host", tcp(uplink, 22), tcp("", 22), "", "TCP port 22 of 192.0.2.2 is already used by daemon"},
+		{"an external IP elsewhere", tcp("203.0.113.1", 22), tcp("", 22), "", "[]"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			addresses := []netip.Addr{netip.MustParseAddr(uplink)}
+			host := &hostState{addresses: addresses, published: addresses, occupants: []occupant{{tc.occupant, "daemon", true}}}
+			endpoint, _ := netip.ParseAddrPort(tc.endpoint)
+			port := &servicePort{exposures: []exposure{{frontend: tc.exposure}}, serving: []netip.AddrPort{endpoint}}
+			bindings, conflicts := bind([]*servicePort{port}, host, testNetwork.gateway())
+			var got []string
+			for _, b := range bindings {
+				got = append(got, fmt.Sprint(b.except))
+			}
+			for _, c := range conflicts {
+				got = append(got, c.message)
+			}
+			if diff := cmp.Diff(got, []string{tc.want}); diff != "" {
+				t.Errorf("(-got +want):\n%s", diff)
+			}
+		})
+	}
+}
+
+func TestNATOccupants(t *testing.T) {
+	nat := iptables.Parse(`-A DOCKER ! -i docker0 -p tcp -m tcp --dport 1 -j DNAT --to-destination 172.17.0.2:80
+-A CNI-DN-a -d 192.0.2.2/32 -p tcp -m tcp --dport 2 -j DNAT --to-destination 10.77.0.2:80
+-A KUBE-NODEPORTS -p tcp -m tcp --dport 3 -j KUBE-EXT-X
+-A HOLDFAST-aaaaaa-S-PORTS -p tcp -m tcp --dport 4 -j HOLDFAST-aaaaaa-S-X
+-A HOLDFAST-ffffff-S-PORTS -p tcp -m tcp --dport 5 -j HOLDFAST-ffffff-S-X
+-A HOLDFAST-ffffff-S-PORTS -p tcp -m tcp --dport 6 -j HOLDFAST-ffffff-S-X
+-A HOLDFAST-ffffff-S-PORTS -d 127.0.0.53/32 -p tcp -m tcp --dport 7 -j RETURN
+-A HOLDFAST-abc123-S-PORTS -p tcp -m tcp --dport 8 -j HOLDFAST-abc123-S-X
+-A KUBE-SERVICES -d 10.43.0.1/32 -p tcp -m tcp --dport 9 -j KUBE-SVC-X
+`)
+	var got []string
+	for _, o := range testNetwork.natOccupants(nat, map[frontend]bool{tcp("", 4): true, tcp("", 5): true}) {
+		got = append(got, o.String()+": "+o.owner)
+	}
+	want := []string{
+		"TCP port 1 of the host: a rule in chain DOCKER of the nat table",
+		"TCP port 2 of 192.0.2.2: the hostPort of a pod",
+		"TCP port 3 of the host: a NodePort of another cluster on this host",
+		"TCP port 4 of the host: another Holdfast node on this host (aaaaaa)",
+		"TCP port 6 of the host: another Holdfast node on this host (ffffff)",
+	}
+	if diff := cmp.Diff(got, want); diff != "" {
+		t.Errorf("(-got +want):\n%s", diff)
+	}
+}
