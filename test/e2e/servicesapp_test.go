@@ -3,8 +3,10 @@
 package e2e
 
 import (
+	"debug/elf"
 	"io/fs"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
@@ -18,12 +20,38 @@ func programFiles(t *testing.T, programs map[string]string) map[string]ociimage.
 	files := map[string]ociimage.File{}
 	for path, source := range programs {
 		files[path] = ociimage.File{Mode: 0o755, Content: []byte(read(t, source))}
-		libraries, _ := run(t, "", "ldd", source) // fails for a static binary
-		for _, match := range regexp.MustCompile(`(/\S+) \(0x`).FindAllStringSubmatch(libraries, -1) {
-			files[match[1]] = ociimage.File{Mode: 0o755, Content: []byte(read(t, match[1]))}
+		for _, library := range sharedLibraries(t, source) {
+			files[library] = ociimage.File{Mode: 0o755, Content: []byte(read(t, library))}
 		}
 	}
 	return files
+}
+
+// sharedLibraries returns the paths of a program's loader and libraries.
+func sharedLibraries(t *testing.T, program string) []string {
+	t.Helper()
+	file, err := elf.Open(program)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = file.Close() }()
+	interp := file.Section(".interp")
+	if interp == nil {
+		return nil
+	}
+	loader, err := interp.Data() // ldd omits it for a program without libraries
+	if err != nil {
+		t.Fatal(err)
+	}
+	paths := []string{strings.TrimRight(string(loader), "\x00")}
+	listing, err := run(t, "", "ldd", program)
+	if err != nil {
+		t.Fatalf("ldd: %v\n%s", err, listing)
+	}
+	for _, match := range regexp.MustCompile(`=> (/\S+)`).FindAllStringSubmatch(listing, -1) {
+		paths = append(paths, match[1])
+	}
+	return paths
 }
 
 // counterApp is a web tier, busybox httpd with a CGI script, that counts its visits

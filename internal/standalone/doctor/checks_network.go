@@ -102,7 +102,7 @@ func dns(h Host) Finding {
 	if loopback {
 		return Finding{
 			"dns", Note, strings.Join(h.Nameservers, ", "),
-			"pods cannot reach the host's loopback: a node gives them the upstream servers of systemd-resolved, if it runs", "",
+			"cluster DNS forwards to it; pods with dnsPolicy Default cannot reach the host's loopback and get the upstream servers of systemd-resolved, if it runs", "",
 		}
 	}
 	return ok("dns", "%s", strings.Join(h.Nameservers, ", "))

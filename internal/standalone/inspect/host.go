@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/clusterdns"
 	"github.com/holdfast-dev/holdfast/internal/standalone/doctor"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -15,7 +16,7 @@ import (
 // may already be running.
 func Host(ctx context.Context, cfg nodeconfig.Config) []doctor.Finding {
 	c := doctor.Config{
-		Root: cfg.RootDir, Endpoint: cfg.ContainerRuntimeEndpoint, Programs: runtimehost.Programs(),
+		Root: cfg.RootDir, Endpoint: cfg.ContainerRuntimeEndpoint, Programs: append(runtimehost.Programs(), clusterdns.BinaryName),
 		APIPort: *cfg.APIPort, KubeletPort: *cfg.KubeletPort,
 	}
 	c.RuntimeDir, c.RuntimeErr = runtimehost.FindRuntimeDir()
