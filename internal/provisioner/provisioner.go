@@ -1,10 +1,3 @@
-// Package provisioner is the local volume provisioner: it offers the disks and
-// mount points of a node as PersistentVolumes, wipes them after their release,
-// and offers them again. This package only wires the parts together.
-//
-//	    API ─► populator ──┐                            ┌─► ledger (records)
-//	                       ├─► volumecache ─► reconciler ─► API (PVs)
-//	hotplug ─► discoverer ─┘                            └─► proctable ─► deleter ─► cleaner, cleanupjob
 package provisioner
 
 import (
@@ -43,6 +36,12 @@ const (
 	DefaultConfigSyncPeriod = 5 * time.Second
 )
 
+// DefaultPodsDir is the pods directory of a kubelet with the default root directory.
+const DefaultPodsDir = "/var/lib/kubelet/pods"
+
+// healthScans is the number of discovery periods between reads of an idle solid-state disk.
+const healthScans = 30
+
 // Config configures a Provisioner.
 type Config struct {
 	// Client and NodeName are required.
@@ -56,6 +55,9 @@ type Config struct {
 	// StateDir holds the records of volumes. Default: each discovery directory
 	// holds its own.
 	StateDir string
+	// PodsDir is the kubelet's pods directory, which shows the volumes that containers use. If it
+	// cannot be read, the provisioner works without it and warns. Default: DefaultPodsDir.
+	PodsDir string
 	// DiscoveryPeriod is the longest time between two scans. Default: 10s.
 	DiscoveryPeriod time.Duration
 	// Namespace (default "default") and JobImage are used for cleanup Jobs. The capacity for
@@ -72,6 +74,7 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	c.ConfigSyncPeriod = cmp.Or(c.ConfigSyncPeriod, DefaultConfigSyncPeriod)
 	c.DiscoveryPeriod = cmp.Or(c.DiscoveryPeriod, DefaultDiscoveryPeriod)
+	c.PodsDir = cmp.Or(c.PodsDir, DefaultPodsDir)
 	c.Namespace = cmp.Or(c.Namespace, metav1.NamespaceDefault)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	return c
@@ -87,6 +90,7 @@ type Provisioner struct {
 	settings   func() *settings.Settings
 	reloaded   []notify.Signal
 	ledger     *ledger.Ledger
+	disks      *diskprobe.Inventory   // nil if reconciler is
 	reconciler *reconciler.Reconciler // nil if discovery can never be needed
 
 	directories *ondemand.Provisioner
@@ -146,7 +150,8 @@ func (p *Provisioner) onReload() notify.Signal {
 
 // addDiscovery adds the components that serve storageClassMap.
 func (p *Provisioner) addDiscovery() {
-	cfg, cache, disks, rescan := p.cfg, volumecache.New(), diskprobe.New(), p.onReload()
+	p.disks = diskprobe.NewWithConfig(diskprobe.Config{PodsDir: p.cfg.PodsDir, HealthInterval: healthScans * p.cfg.DiscoveryPeriod})
+	cfg, cache, disks, rescan := p.cfg, volumecache.New(), p.disks, p.onReload()
 	watcher := discoverer.NewWatcher(cfg.Log, rescan.Notify)
 	populate := populator.New(cfg.Client, cfg.NodeName, cache, cfg.Log)
 	discover := discoverer.New(discoverer.Config{
@@ -154,16 +159,17 @@ func (p *Provisioner) addDiscovery() {
 		Watch: watcher.SetDirs, Changed: rescan, Period: cfg.DiscoveryPeriod, Warn: p.events.NodeWarning,
 	})
 	jobs := cleanupjob.New(cfg.Client.BatchV1().Jobs(cfg.Namespace), cfg.JobImage, cache, p.metrics)
+	wiper := deleter.New(deleter.Config{
+		PVs: cfg.Client.CoreV1().PersistentVolumes(), Jobs: jobs, Inventory: disks, Settings: p.settings,
+		Events: p.events, Metrics: p.metrics, Log: cfg.Log,
+	})
 	table := deleter.NewTable(deleter.TableConfig{
-		Clean: deleter.New(deleter.Config{
-			PVs: cfg.Client.CoreV1().PersistentVolumes(), Jobs: jobs, Inventory: disks, Settings: p.settings,
-			Events: p.events, Metrics: p.metrics, Log: cfg.Log,
-		}).Clean,
+		Clean:   wiper.Clean,
 		Limit:   func() int { return p.settings().MaxConcurrentCleanings },
 		Changed: cache.Touch,
 	})
 	p.reconciler = reconciler.New(reconciler.Config{
-		Client: cfg.Client, Cache: cache, Inventory: disks, Ledger: p.ledger, Tracker: table, Jobs: jobs,
+		Client: cfg.Client, Cache: cache, Inventory: disks, Ledger: p.ledger, Tracker: table, Jobs: jobs, ResetRoot: wiper.ResetRoot,
 		Period: cfg.DiscoveryPeriod, Events: p.events, Metrics: p.metrics, Log: cfg.Log,
 	})
 	p.components.AddReady("populator", populate.Run, populate.Synced())
@@ -187,7 +193,21 @@ func (p *Provisioner) Ready() error {
 	if p.reconciler == nil {
 		return p.directories.Ready()
 	}
-	return errors.Join(p.reconciler.Ready(), p.directories.Ready())
+	return errors.Join(p.ledger.Healthy(), p.reconciler.Ready(), p.directories.Ready())
+}
+
+// Warnings returns the current problems of the installation that concern no single entry.
+func (p *Provisioner) Warnings() (warnings []string) {
+	if p.reconciler == nil {
+		return nil
+	}
+	if warning := reconciler.PodsWarning(p.disks); warning != "" {
+		warnings = append(warnings, warning)
+	}
+	if err := p.ledger.Healthy(); err != nil {
+		warnings = append(warnings, err.Error())
+	}
+	return warnings
 }
 
 // Entries returns the status of all discovery directory entries, sorted by path, followed by that

@@ -64,7 +64,9 @@ func joinDisks(disks []diskprobe.Disk, entries []lifecycle.Status, pvs []corev1.
 	rows = append(rows, rest...)
 	// A leftover directory may have been given a new PersistentVolume manually.
 	for i, row := range rows {
-		within := func(r DiskRow) bool { return r.PV != "" && strings.HasPrefix(filepath.Clean(r.Path)+"/", row.Path+"/") }
+		within := func(r DiskRow) bool {
+			return r.PV != "" && r.PV != row.PV && strings.HasPrefix(filepath.Clean(r.Path)+"/", row.Path+"/")
+		}
 		if j := slices.IndexFunc(volumes, within); j >= 0 && row.State == lifecycle.StateHeld {
 			rows[i].State, rows[i].Reason = lifecycle.StateInUse, "PersistentVolume "+volumes[j].PV+" uses it"
 		}

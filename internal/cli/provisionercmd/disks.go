@@ -128,6 +128,7 @@ func (m *host) rows(ctx context.Context) ([]DiskRow, error) {
 	in, err := m.open()
 	if err == nil {
 		_, running = in.Running()
+		m.inventory = diskprobe.NewWithConfig(diskprobe.Config{PodsDir: in.PodsDir()})
 	} else if !errors.Is(err, instance.ErrNone) {
 		return nil, err
 	}

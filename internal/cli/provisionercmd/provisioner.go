@@ -59,6 +59,7 @@ in MY_NAMESPACE. Long flags may be written with one dash.`,
 	f.DurationVar(&o.ConfigSyncPeriod, "config-sync-period", provisioner.DefaultConfigSyncPeriod, "time between reloads of the configuration")
 	f.StringVar(&o.ConfigDir, "config-dir", settings.DefaultDir, "directory with one file for each key of the ConfigMap")
 	f.StringVar(&o.StateDir, "state-dir", "", "directory for the records of volumes, which must survive a reboot (default: each discovery directory)")
+	f.StringVar(&o.PodsDir, "kubelet-pods-dir", provisioner.DefaultPodsDir, "the kubelet's pods directory, which shows the volumes that containers still use")
 	f.StringVar(&o.kubeconfig, "kubeconfig", "", "kubeconfig file (default: KUBECONFIG, or else the pod's service account)")
 	f.Float32Var(&o.qps, "kube-api-qps", 100, "sustained requests per second to the API")
 	f.IntVar(&o.burst, "kube-api-burst", 500, "requests to the API in a burst")
@@ -74,7 +75,7 @@ in MY_NAMESPACE. Long flags may be written with one dash.`,
 		defer stop()
 		return o.run(ctx, logging.Logger(cmd.ErrOrStderr()))
 	}
-	cmd.AddCommand(newStatus(name, &o.control), newWipe(name, &o.control))
+	cmd.AddCommand(newStatus(name, &o.control), newWipe(name, &o.control), newCheck(name, cmd, o))
 	return cmd
 }
 

@@ -25,8 +25,10 @@ func newStatus(name string, client *controlsocket.Client) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			warnings, _ := client.Warnings(cmd.Context()) // an older provisioner has no such route
+			printWarnings(cmd, warnings)
 			if len(entries) == 0 {
-				cmd.PrintErrln("No entries: the discovery directories are empty or cannot be read, or the provisioner is waiting for its Node. See its log.")
+				cmd.PrintErrln("No entries: the discovery directories are empty, or the provisioner is waiting for its Node. See its log.")
 			}
 			return printEntries(cmd.OutOrStdout(), entries, format)
 		},

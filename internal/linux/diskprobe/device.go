@@ -40,7 +40,7 @@ func (v *view) identifyDevice(file *os.File) (Identity, error) {
 	if err := unix.Fstat(int(file.Fd()), &stat); err != nil {
 		return Identity{}, err
 	}
-	size, err := readableSize(file)
+	size, err := v.readableSize(file, stat.Rdev)
 	if err != nil {
 		return Identity{}, err
 	}
@@ -49,19 +49,23 @@ func (v *view) identifyDevice(file *os.File) (Identity, error) {
 	}
 	id := v.describeDevice(stat.Rdev)
 	id.Size = size
-	id.FilesystemUUID, err = blockdev.FilesystemUUID(blockdev.DirectReader{File: file}, size)
+	id.FilesystemUUID, err = readCached(v.media, stat.Rdev, "filesystem UUID", func() (string, error) {
+		return blockdev.FilesystemUUID(blockdev.DirectReader{File: file}, size)
+	})
 	return id, err
 }
 
 // readableSize returns the size of a device in bytes. It reads the last byte, because a failed disk
 // continues to report its size.
-func readableSize(file *os.File) (int64, error) {
+func (v *view) readableSize(file *os.File, number uint64) (int64, error) {
 	size, err := file.Seek(0, io.SeekEnd)
 	if err != nil || size == 0 {
 		return 0, cmp.Or(err, ErrNoCapacity)
 	}
-	_, err = blockdev.DirectReader{File: file}.ReadAt(make([]byte, 1), size-1)
-	return size, err
+	return readCached(v.media, number, "size", func() (int64, error) {
+		_, err := blockdev.DirectReader{File: file}.ReadAt(make([]byte, 1), size-1)
+		return size, err
+	})
 }
 
 // backingDevice describes the device under a filesystem, once for all its mounts. It returns an
@@ -73,7 +77,7 @@ func (v *view) backingDevice(number uint64) (Identity, error) {
 	once, _ := v.backing.LoadOrStore(number, sync.OnceValues(func() (Identity, error) {
 		if file := openNumber(number); file != nil {
 			defer file.Close()
-			if _, err := readableSize(file); err != nil {
+			if _, err := v.readableSize(file, number); err != nil {
 				return Identity{}, err
 			}
 		}
@@ -87,7 +91,7 @@ func (v *view) describeDevice(number uint64) Identity {
 	known, disk := blockdev.Identify(number), blockdev.Whole(number)
 	name := deviceName(disk)
 	id := Identity{
-		Kind: Block, Boot: v.boot, Device: number, Sequence: known.Sequence, Start: known.Start,
+		Kind: Block, Boot: v.boot, Device: number, Sequence: sequence(disk), Start: known.Start,
 		Volatile: strings.HasPrefix(name, "zram") || strings.HasPrefix(name, "ram"),
 	}
 	switch {
@@ -99,26 +103,33 @@ func (v *view) describeDevice(number uint64) Identity {
 		id.Serial = cmp.Or(attribute(disk, "dm/uuid"), attribute(disk, "md/uuid"))
 	}
 	id.Serial = strings.ToValidUTF8(id.Serial, "?") // it must survive a JSON round trip
-	// Before Linux 5.15 there is no diskseq, but each attachment has a new sysfs directory.
-	if stat := new(unix.Stat_t); id.Sequence == "" && unix.Stat(sysfs(disk), stat) == nil {
-		id.Sequence = fmt.Sprint("sysfs-", stat.Ino)
-	}
+
 	if disk != number {
-		id.Disk, id.PartitionUUID = disk, partitionUUID(disk, number)
+		id.Disk = disk
+		id.PartitionUUID, _ = readCached(v.media, number, "partition UUID", func() (string, error) { return partitionUUID(disk, number) })
 	}
 	return id
 }
 
-// partitionUUID returns "" if the disk's partition table cannot be read.
-func partitionUUID(disk, partition uint64) string {
+// sequence returns a value that is unique to one attachment of a disk within a boot.
+func sequence(disk uint64) string {
+	seq := attribute(disk, "diskseq")
+	// Before Linux 5.15 there is no diskseq, but each attachment has a new sysfs directory.
+	if stat := new(unix.Stat_t); seq == "" && unix.Stat(sysfs(disk), stat) == nil {
+		return fmt.Sprint("sysfs-", stat.Ino)
+	}
+	return seq
+}
+
+// partitionUUID returns "" if the disk cannot be opened or its partition table has no UUID.
+func partitionUUID(disk, partition uint64) (string, error) {
 	file := openNumber(disk)
 	if file == nil {
-		return ""
+		return "", nil
 	}
 	defer file.Close()
 	index, _ := strconv.Atoi(attribute(partition, "partition"))
-	uuid, _ := blockdev.PartitionUUID(blockdev.DirectReader{File: file}, deviceSize(disk), index)
-	return uuid
+	return blockdev.PartitionUUID(blockdev.DirectReader{File: file}, deviceSize(disk), index)
 }
 
 // loopSerial identifies the backing file of a loop device, or returns "" if the file is not

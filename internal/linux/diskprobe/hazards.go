@@ -37,12 +37,21 @@ func (k HazardKind) Allowable() bool { return k == SystemDisk || k == MountedEls
 type Hazard struct {
 	Kind   HazardKind
 	Detail string // human-readable, such as "mounted on /srv"
+	Pod    bool   // the volume is InUse by a pod or a container
 }
 
 type hazards []Hazard
 
 func (hs *hazards) addf(kind HazardKind, format string, args ...any) {
-	if h := (Hazard{kind, fmt.Sprintf(format, args...)}); !slices.Contains(*hs, h) {
+	hs.add(Hazard{Kind: kind, Detail: fmt.Sprintf(format, args...)})
+}
+
+func (hs *hazards) addPodf(format string, args ...any) {
+	hs.add(Hazard{Kind: InUse, Detail: fmt.Sprintf(format, args...), Pod: true})
+}
+
+func (hs *hazards) add(h Hazard) {
+	if !slices.Contains(*hs, h) {
 		*hs = append(*hs, h)
 	}
 }
@@ -79,7 +88,9 @@ func (v *view) hazards(h *handle) (hazards, error) {
 		return nil, err
 	}
 	if h.id.Kind == Block {
-		return v.deviceHazards(h.id.Device), nil
+		found := v.deviceHazards(h.id.Device)
+		_, err := v.pods()
+		return found, err
 	}
 	found := mountHazards(h.mount, v.tables())
 	if !found.has(SystemDisk) {
@@ -104,7 +115,7 @@ func mountHazards(m *mount, tables []*mountTable) hazards {
 				found.addf(SystemDisk, "on the same filesystem as %s", other.point)
 			case !inside || other.location() == m.location():
 			case other.forPod():
-				found.addf(InUse, "mounted for a pod on %q", other.point)
+				found.addPodf("mounted for a pod on %q", other.point)
 			default:
 				found.addf(MountedElsewhere, "also mounted on %q", other.point)
 			}
@@ -125,10 +136,12 @@ func (v *view) deviceHazards(number uint64) hazards {
 		for _, table := range v.tables() {
 			for _, m := range table.all {
 				switch {
+				case m.device() == device && m.forPod():
+					found.addPodf("%s is mounted for a pod on %q", name, m.point)
 				case m.device() == device:
 					found.addf(InUse, "%s is mounted on %q", name, m.point)
 				case m.fsType == "devtmpfs" && m.root == "/"+name && m.forPod():
-					found.addf(InUse, "%s is mapped for a pod on %q", name, m.point)
+					found.addPodf("%s is mapped for a pod on %q", name, m.point)
 				}
 			}
 		}
@@ -140,6 +153,13 @@ func (v *view) deviceHazards(number uint64) hazards {
 		}
 		if strings.Contains(string(swaps), "\n/dev/"+name+" ") {
 			found.addf(InUse, "%s is swap space", name)
+		}
+	}
+	// Last, so that a use by a pod is never reported without the pod.
+	pods, _ := v.pods() // callers that depend on it check the error
+	for _, device := range related {
+		if uid, ok := pods.byDevice[device]; ok {
+			found.addPodf("%s is a raw block volume of the pod with UID %s", deviceName(device), uid)
 		}
 	}
 	return found

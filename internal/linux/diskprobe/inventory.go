@@ -1,17 +1,19 @@
 // Package diskprobe identifies the entries of a discovery directory, checks whether an entry is
 // still the same volume, and whether it is safe to offer or to wipe.
 //
-// There are three levels of inspection:
+// There are four levels of inspection:
 //
 //   - Scan and Inspect determine kind, size and identity. They do not interfere with other users,
 //     so they may be repeated on volumes that are in use.
+//   - Usage and Recheck determine users and content, also without interfering.
 //   - Probe also determines hazards and content. It is for a volume about to be offered.
 //   - Acquire opens a volume exclusively and repeats the checks through the open descriptor. It is
 //     the only way to obtain a writable descriptor.
 //
-// The package reads /proc, /sys and the volumes, and writes nothing. In a container it needs the
-// host's /dev; it sees all of the host's mounts only if it shares the host's PID namespace. The
-// kernel rejects the exclusive open of a mounted device either way.
+// The package reads /proc, /sys, the kubelet's pods directory and the volumes, and writes nothing.
+// In a container it needs the host's /dev and that directory; it sees all of the host's mounts only
+// if it shares the host's PID namespace. The kernel rejects the exclusive open of a mounted device
+// either way.
 //
 // An Inventory is safe for concurrent use. A system call on a failed disk cannot be interrupted, so
 // its goroutine may outlive the caller; until it returns, no other is started for the same path.
@@ -26,6 +28,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 	"unicode/utf8"
 
@@ -59,16 +62,30 @@ type Entry struct {
 	Kind     Kind
 	Size     int64 // bytes: of the device, or of the whole filesystem
 	Identity Identity
+	Hardware Hardware
+	// Activity is set by Scan only.
+	Activity Activity
 	// Err is the reason why the entry is not a usable volume. If it is set, only Name and Path are
 	// valid.
 	Err error
+
+	mountID uint64
 }
 
-// Overlaps reports whether two entries share storage; see Identity.Overlaps.
-func (e Entry) Overlaps(other Entry) bool { return e.Identity.Overlaps(other.Identity) }
+// Config configures an Inventory.
+type Config struct {
+	// PodsDir is the kubelet's pods directory. Without it, a pod that uses a raw block volume
+	// through Holdfast's kubelet is not detected.
+	PodsDir string
+	// HealthInterval is the time between reads of an idle device, which detect its failure. An idle
+	// rotational disk is never read, so that it can spin down. Zero reads every device on every call.
+	HealthInterval time.Duration
+}
 
 // An Inventory inspects the volumes of this host.
 type Inventory struct {
+	podsDir         string
+	media           *mediaCache
 	calls, rechecks calls
 	scans           sync.Map // directory to the []*stampedEntry of its last scan
 	mounts          mountCache
@@ -77,9 +94,15 @@ type Inventory struct {
 	last atomic.Pointer[view]
 }
 
-// New returns an Inventory that waits five seconds for a volume to respond.
-func New() *Inventory {
-	inv := &Inventory{calls: calls{timeout: 5 * time.Second}, rechecks: calls{timeout: time.Second}}
+// New returns an Inventory with the zero Config.
+func New() *Inventory { return NewWithConfig(Config{}) }
+
+// NewWithConfig returns an Inventory that waits five seconds for a volume to respond.
+func NewWithConfig(cfg Config) *Inventory {
+	inv := &Inventory{podsDir: cfg.PodsDir, calls: calls{timeout: 5 * time.Second}, rechecks: calls{timeout: time.Second}}
+	if cfg.HealthInterval > 0 {
+		inv.media = &mediaCache{maxAge: cfg.HealthInterval, results: map[mediaKey]mediaResult{}}
+	}
 	inv.refresh()
 	return inv
 }
@@ -110,6 +133,14 @@ func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name stri
 		i := changed[n]
 		scan[i] = inv.inspect(ctx, v, filepath.Join(dir, listing[i].Name()))
 	})
+	// Without it a change is found by the next scan.
+	activities, _ := withTimeout(ctx, &inv.calls, "usage", func() ([]Activity, error) {
+		activities := make([]Activity, len(scan))
+		for i, e := range scan {
+			activities[i] = v.activity(e)
+		}
+		return activities, nil
+	}, nil)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -117,6 +148,9 @@ func (inv *Inventory) Scan(ctx context.Context, dir string, match func(name stri
 	entries := make([]Entry, len(scan))
 	for i, e := range scan {
 		entries[i] = e.Entry
+	}
+	for i, activity := range activities {
+		entries[i].Activity = activity
 	}
 	return entries, nil
 }
@@ -136,6 +170,9 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 		if err != nil {
 			return nil, err
 		}
+		if info, err := h.file.Stat(); err == nil {
+			h.changed = info.Sys().(*syscall.Stat_t).Ctim.Nano()
+		}
 		return h, h.file.Close()
 	}, nil)
 	if err != nil {
@@ -143,6 +180,10 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 		return e
 	}
 	e.Kind, e.Size, e.Identity, e.stamp = h.id.Kind, h.id.Size, h.id, h.stamp
+	e.Hardware = describeHardware(h.id.Device)
+	if h.mount != nil {
+		e.mountID, e.changed = h.mount.id, h.changed
+	}
 	return e
 }
 
@@ -150,6 +191,8 @@ func (inv *Inventory) inspect(ctx context.Context, v *view, path string) *stampe
 type view struct {
 	boot       string
 	current    *mountCache
+	media      *mediaCache
+	pods       func() (podVolumes, error)
 	mounts     func() (*mountTable, error)
 	hostMounts func() *mountTable // nil unless they are visible and in another namespace
 	serials    func() map[string]int
@@ -163,10 +206,12 @@ func (inv *Inventory) newView() *view {
 		boot:       readLine("/proc/sys/kernel/random/boot_id"),
 		mounts:     sync.OnceValues(inv.mounts.get),
 		current:    &inv.mounts,
+		media:      inv.media,
 		hostMounts: sync.OnceValue(hostMounts),
 		serials:    sync.OnceValue(countSerials),
 		loops:      sync.OnceValue(loopsByDevice),
 	}
+	v.pods = sync.OnceValues(func() (podVolumes, error) { return v.readPodVolumes(inv.podsDir) })
 	v.system = sync.OnceValue(v.systemDisks)
 	return v
 }
@@ -186,8 +231,9 @@ type handle struct {
 	id   Identity
 
 	// Set for a Filesystem only.
-	mount *mount
-	stamp stamp
+	mount   *mount
+	stamp   stamp
+	changed int64 // ctime of the root directory, in nanoseconds
 }
 
 // open opens and identifies the entry at path. It uses O_PATH first, because opening a FIFO blocks

@@ -2,6 +2,7 @@ package diskprobe
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const mib = 1 << 20
@@ -160,15 +162,13 @@ func TestHangingMountDoesNotHoldUpTheOthers(t *testing.T) {
 	inv.calls.timeout = 200 * time.Millisecond
 	await := func(want error) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		testkit.Eventually(t, fmt.Sprint("only the first entry has the error ", want), func() error {
 			entries, err := inv.Scan(t.Context(), dir, nil)
 			if err == nil && errors.Is(entries[0].Err, want) && entries[1].Err == nil {
-				return
+				return nil
 			}
-			if time.Now().After(deadline) {
-				t.Fatalf("got %v, %v, want %v for the first entry alone", entries, err, want)
-			}
-		}
+			return errors.Join(err, fmt.Errorf("got %v", entries))
+		})
 	}
 	hanging.Hang()
 	await(ErrTimeout)

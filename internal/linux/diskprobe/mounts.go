@@ -10,9 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
-
-	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
 // A mount is one line of a mountinfo file; see proc_pid_mountinfo(5).
@@ -64,25 +63,26 @@ func (c *mountCache) get() (*mountTable, error) {
 		return c.table, nil
 	}
 	c.table, c.read = nil, time.Now()
-	text, err := os.ReadFile(path)
-	if err == nil {
-		c.table, err = parseMounts(string(text))
-	}
+	c.table, err = readMounts(path)
 	return c.table, err
 }
 
-// hostMounts returns the mounts of process 1, or nil if they are ours or hidden.
+// hostMounts returns the mounts of process 1, or nil if it is in this namespace or is hidden.
 func hostMounts() *mountTable {
-	ours, _ := os.Readlink("/proc/self/ns/mnt")
-	if theirs, err := os.Readlink("/proc/1/ns/mnt"); err != nil || theirs == ours {
+	own, _ := os.Readlink("/proc/self/ns/mnt")
+	if host, err := os.Readlink("/proc/1/ns/mnt"); err != nil || host == own {
 		return nil
 	}
-	text, err := os.ReadFile("/proc/1/mountinfo")
-	if err != nil {
-		return nil
-	}
-	table, _ := parseMounts(string(text))
+	table, _ := readMounts("/proc/1/mountinfo")
 	return table
+}
+
+func readMounts(path string) (*mountTable, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	return parseMounts(string(text))
 }
 
 // tables returns every mount table that can be seen.
@@ -92,12 +92,16 @@ func (v *view) tables() []*mountTable {
 }
 
 func parseMounts(text string) (*mountTable, error) {
-	n := strings.Count(text, "\n")
+	infos, err := mountinfo.GetMountsFromReader(strings.NewReader(clipFields(text)), nil)
+	if err != nil {
+		return nil, fmt.Errorf("parse the mount table: %w", err)
+	}
+	n := len(infos)
 	t := &mountTable{byID: make(map[uint64]*mount, n), byPoint: make(map[string]*mount, n), bySuperblock: make(map[uint64][]*mount, n)}
-	for line := range strings.Lines(text) {
-		m, ok := parseMount(line)
-		if !ok {
-			return nil, fmt.Errorf("malformed line in the mount table: %q", line)
+	for _, info := range infos {
+		m := &mount{
+			id: uint64(info.ID), parentID: uint64(info.Parent), superblock: unix.Mkdev(uint32(info.Major), uint32(info.Minor)),
+			root: info.Root, point: info.Mountpoint, fsType: info.FSType, source: info.Source,
 		}
 		t.all = append(t.all, m)
 		t.byID[m.id], t.byPoint[m.point] = m, m
@@ -111,21 +115,26 @@ func parseMounts(text string) (*mountTable, error) {
 	return t, nil
 }
 
-func parseMount(line string) (*mount, bool) {
-	// Only the space separates: other white space in a name is not escaped.
-	front, back, _ := strings.Cut(line, " - ")
-	fields, more := strings.Split(front, " "), strings.Split(back, " ")
-	if len(fields) < 6 || len(more) < 3 {
-		return nil, false
+// clipFields shortens very long fields, because the parser rejects the whole table if one line
+// exceeds 64 KiB. A tenant can produce such a line by moving the source of a subPath mount into a
+// deep directory. Containment is decided by the beginning of a path, which is preserved.
+func clipFields(text string) string {
+	const maxField = 12 << 10
+	var clipped strings.Builder
+	clipped.Grow(len(text))
+	for line := range strings.Lines(text) {
+		if len(line) > maxField {
+			fields := strings.Split(strings.TrimSuffix(line, "\n"), " ")
+			for i, field := range fields {
+				if len(field) > maxField {
+					fields[i] = strings.TrimRight(field[:maxField], `\01234567`) // never half an escape sequence
+				}
+			}
+			line = strings.Join(fields, " ") + "\n"
+		}
+		clipped.WriteString(line)
 	}
-	id, idErr := strconv.ParseUint(fields[0], 10, 64)
-	parent, parentErr := strconv.ParseUint(fields[1], 10, 64)
-	superblock, ok := parseNumber(fields[2])
-	return &mount{
-		id: id, parentID: parent, superblock: superblock,
-		root: mounttree.Unescape(fields[3]), point: mounttree.Unescape(fields[4]),
-		fsType: more[0], source: mounttree.Unescape(more[1]),
-	}, ok && idErr == nil && parentErr == nil
+	return clipped.String()
 }
 
 // parseNumber reads a device number written as MAJOR:MINOR.
@@ -167,9 +176,10 @@ func (m *mount) location() location {
 	return location{m.parent.superblock, path.Join(m.parent.root, strings.TrimPrefix(m.point, m.parent.point))}
 }
 
-// forPod reports whether a kubelet made the mount to give a pod a volume.
+// forPod reports whether a kubelet created the mount to give a pod a volume.
 func (m *mount) forPod() bool {
-	return strings.Contains(m.point, "/volumes/kubernetes.io~") || strings.Contains(m.point, "/volume-subpaths/") || strings.Contains(m.point, "/volumeDevices/")
+	return slices.ContainsFunc([]string{"/volumes/kubernetes.io~", "/volume-subpaths/", "/volumeDevices/", "/plugins/kubernetes.io/"},
+		func(part string) bool { return strings.Contains(m.point, part) })
 }
 
 // systemMounts returns the mounts that the operating system lives on. In a container

@@ -1,7 +1,9 @@
 package diskprobe
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -22,6 +24,15 @@ type Findings struct {
 	Empty      bool
 	Signatures []string // on a device, by blkid's names
 	Content    string   // human-readable, such as "ext4" or "nothing"
+	// Filesystem is the type of the filesystem on a device, if a kubelet would mount it.
+	Filesystem string
+	// Digest changes if either end of a device changes, or a mount point stops being empty.
+	Digest string
+	// Writes is the write counter of a device before it was read.
+	Writes WriteCounter
+	// Root describes the root directory of a mount point. It is nil if the attributes are too many to
+	// read, in which case the mount point is not Empty.
+	Root *RootAttributes
 }
 
 // Probe returns the hazards and the content of an entry of the latest Scan or Inspect. The error
@@ -34,14 +45,46 @@ func (inv *Inventory) Probe(ctx context.Context, e Entry) (Findings, error) {
 		return Findings{}, e.Err
 	}
 	v := inv.last.Load()
-	findings, err := withTimeout(ctx, &inv.calls, v.key(e.Path), func() (Findings, error) { return v.probe(ctx, e) }, nil)
+	findings, err := withTimeout(ctx, &inv.calls, v.key(e.Path), func() (Findings, error) { return v.probe(ctx, e, inv.newView) }, nil)
 	if err != nil {
 		return Findings{}, fmt.Errorf("probe %q: %w", e.Path, err)
 	}
 	return findings, nil
 }
 
-func (v *view) probe(ctx context.Context, e Entry) (Findings, error) {
+// Invalidate makes the next Probe or Recheck of e read the device, even if it seems idle. The kernel
+// does not count the writes of another host to a shared disk.
+func (inv *Inventory) Invalidate(e Entry) { inv.media.forget(e.Identity.Device) }
+
+// Recheck returns the content of an entry, without hazards. Unlike Probe it does not open a device
+// exclusively, so it is safe on a volume that a pod may be about to use.
+func (inv *Inventory) Recheck(ctx context.Context, e Entry) (Findings, error) {
+	v := inv.last.Load()
+	findings, err := withTimeout(ctx, &inv.calls, v.key(e.Path), func() (Findings, error) {
+		h, err := v.open(e.Path)
+		if err != nil {
+			return Findings{}, err
+		}
+		defer h.file.Close()
+		if err := expect(e.Identity, h.id); err != nil {
+			return Findings{}, err
+		}
+		return v.cachedContent(h)
+	}, nil)
+	if err != nil {
+		return Findings{}, fmt.Errorf("check %q: %w", e.Path, err)
+	}
+	return findings, nil
+}
+
+func (v *view) cachedContent(h *handle) (Findings, error) {
+	if h.id.Kind != Block {
+		return content(h.file, h.id)
+	}
+	return readCached(v.media, h.id.Device, "content", func() (Findings, error) { return content(h.file, h.id) })
+}
+
+func (v *view) probe(ctx context.Context, e Entry, newView func() *view) (Findings, error) {
 	h, err := v.open(e.Path)
 	if err != nil {
 		return Findings{}, err
@@ -51,6 +94,9 @@ func (v *view) probe(ctx context.Context, e Entry) (Findings, error) {
 		return Findings{}, err
 	}
 	found, err := v.hazards(h)
+	if err == nil && found.has(InUse) {
+		found, err = newView().hazards(h) // the user may have left since the scan
+	}
 	if err != nil {
 		return Findings{}, err
 	}
@@ -64,7 +110,7 @@ func (v *view) probe(ctx context.Context, e Entry) (Findings, error) {
 			volume.Release()
 		}
 	}
-	findings, err := content(h.file, h.id)
+	findings, err := v.cachedContent(h)
 	findings.Hazards = found
 	return findings, err
 }
@@ -72,8 +118,13 @@ func (v *view) probe(ctx context.Context, e Entry) (Findings, error) {
 // content returns the findings of an open volume, without its hazards.
 func content(file *os.File, id Identity) (Findings, error) {
 	if id.Kind == Block {
-		c, err := blockdev.Scan(blockdev.DirectReader{File: file}, id.Size)
-		return Findings{Empty: c.Blank(), Signatures: c.Names, Content: c.String()}, err
+		return deviceContent(file, id)
+	}
+	root, err := ReadRoot(file)
+	if errors.Is(err, ErrTooManyAttributes) {
+		return Findings{Content: "too many extended attributes", Digest: "attributes"}, nil
+	} else if err != nil {
+		return Findings{}, err
 	}
 	names, err := firstNames(file, ".")
 	if err != nil {
@@ -85,9 +136,28 @@ func content(file *os.File, id Identity) (Findings, error) {
 		}
 	}
 	if len(names) > 0 {
-		return Findings{Content: "files"}, nil // file names are tenant data too
+		return Findings{Content: "files", Digest: "files", Root: root}, nil // file names are tenant data too
 	}
-	return Findings{Empty: true, Content: "nothing"}, nil
+	return Findings{Empty: true, Content: "nothing", Digest: emptyDigest, Root: root}, nil
+}
+
+const emptyDigest = "empty"
+
+func deviceContent(file *os.File, id Identity) (Findings, error) {
+	r, writes := blockdev.DirectReader{File: file}, writeCounter(id)
+	c, err := blockdev.Scan(r, id.Size)
+	if err != nil {
+		return Findings{}, err
+	}
+	found := Findings{Empty: c.Blank(), Signatures: c.Names, Content: c.String(), Filesystem: c.Filesystem(), Digest: emptyDigest, Writes: writes}
+	if !found.Empty {
+		edge := min(blockdev.Edge, id.Size)
+		ends := make([]byte, 2*edge)
+		_, headErr := r.ReadAt(ends[:edge], 0)
+		_, tailErr := r.ReadAt(ends[edge:], id.Size-edge)
+		found.Digest, err = fmt.Sprintf("%x", sha256.Sum256(ends)), cmp.Or(headErr, tailErr)
+	}
+	return found, err
 }
 
 // firstNames returns at most two of the names in a directory of parent.

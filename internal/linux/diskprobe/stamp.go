@@ -7,12 +7,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A stamp changes whenever a mount point is unmounted, replaced, resized or made
-// read-only. Taking one costs two system calls, an inspection twenty, and nearly every
-// scan finds nearly every mount as it was. Probe and Acquire never rely on stamps.
+// A stamp changes whenever a mount point is unmounted, replaced, resized or remounted read-only,
+// and when its root directory is modified. Taking one costs two system calls and an inspection
+// twenty, and nearly every scan finds nearly every mount unchanged. Probe and Acquire never rely
+// on stamps.
 type stamp struct {
 	mount, device, inode uint64
 	born                 unix.StatxTimestamp // the three fields above can all be reused
+	changed              unix.StatxTimestamp
 	fsid                 unix.Fsid
 	blocks               uint64
 	flags                int64
@@ -22,10 +24,10 @@ func newStamp(stat *unix.Statx_t, fs *unix.Statfs_t) stamp {
 	if stat.Mask&stampMask != stampMask {
 		return stamp{}
 	}
-	return stamp{stat.Mnt_id, unix.Mkdev(stat.Dev_major, stat.Dev_minor), stat.Ino, stat.Btime, fs.Fsid, fs.Blocks, fs.Flags}
+	return stamp{stat.Mnt_id, unix.Mkdev(stat.Dev_major, stat.Dev_minor), stat.Ino, stat.Btime, stat.Ctime, fs.Fsid, fs.Blocks, fs.Flags}
 }
 
-const stampMask = unix.STATX_MNT_ID | unix.STATX_INO | unix.STATX_BTIME
+const stampMask = unix.STATX_MNT_ID | unix.STATX_INO | unix.STATX_BTIME | unix.STATX_CTIME
 
 // stampAt returns the zero stamp on any error, and if the kernel omits a required field.
 func stampAt(path string) stamp {
@@ -49,7 +51,8 @@ func stampOf(dir *os.File, fs *unix.Statfs_t) stamp {
 // A stampedEntry is an entry with the stamp that it had when it was inspected.
 type stampedEntry struct {
 	Entry
-	stamp stamp
+	stamp   stamp
+	changed int64 // ctime of a mount point's root directory, also where there is no stamp
 }
 
 // unchanged returns, by name, the entries of the last scan of dir that need no new inspection. If

@@ -24,7 +24,8 @@ type Volume struct {
 	// Identity is the volume's identity when it was acquired.
 	Identity Identity
 
-	lock *os.File // excludes other cleaners, also while File is closed
+	mount *mount
+	lock  *os.File // excludes other cleaners, also while File is closed
 }
 
 // Acquire opens the volume at path for writing. The error matches ErrReplaced unless the opened
@@ -33,9 +34,12 @@ type Volume struct {
 func (inv *Inventory) Acquire(ctx context.Context, path string, want Identity, allow []HazardKind) (*Volume, error) {
 	path = filepath.Clean(path)
 	volume, err := withTimeout(ctx, &inv.calls, inv.last.Load().key(path), func() (*Volume, error) {
-		return inv.newView().acquire(ctx, path, want, allow)
+		v := inv.newView()
+		v.media = nil
+		return v.acquire(ctx, path, want, allow)
 	}, (*Volume).Release)
 	if err != nil {
+		inv.media.forget(want.Device) // it may have failed
 		return nil, fmt.Errorf("%q: %w", path, err)
 	}
 	return volume, nil
@@ -50,11 +54,7 @@ func (v *view) acquire(ctx context.Context, path string, want Identity, allow []
 	if err := expect(want, h.id); err != nil {
 		return nil, err
 	}
-	found, err := v.hazards(h)
-	if err != nil {
-		return nil, err
-	}
-	if err := (Findings{Hazards: found}).Check(allow); err != nil {
+	if err := v.checkUnused(h, allow); err != nil {
 		return nil, err
 	}
 	volume, err := h.claim(ctx, unix.O_RDWR, time.Second)
@@ -62,6 +62,23 @@ func (v *view) acquire(ctx context.Context, path string, want Identity, allow []
 		return nil, fmt.Errorf("%w: %w", ErrUnsafe, err)
 	}
 	return volume, err
+}
+
+// CheckUnused repeats the hazard checks of Acquire on an acquired volume. A mount or a raw device
+// can be given to a pod while the volume is held.
+func (inv *Inventory) CheckUnused(volume *Volume, allow []HazardKind) error {
+	return inv.newView().checkUnused(&handle{id: volume.Identity, mount: volume.mount}, allow)
+}
+
+func (v *view) checkUnused(h *handle, allow []HazardKind) error {
+	found, err := v.hazards(h)
+	if err != nil {
+		return err
+	}
+	if h.mount != nil && !found.has(InUse) {
+		found = append(found, containerHazards(h.mount, v.tables())...)
+	}
+	return Findings{Hazards: found}.Check(allow)
 }
 
 func expect(want, got Identity) error {
@@ -79,7 +96,7 @@ func expect(want, got Identity) error {
 // a probe, a killed command, a child process between fork and exec.
 func (h *handle) claim(ctx context.Context, access int, timeout time.Duration) (*Volume, error) {
 	for wait := time.Millisecond; ; wait *= 2 {
-		volume := &Volume{Identity: h.id}
+		volume := &Volume{Identity: h.id, mount: h.mount}
 		err := volume.lockAndOpen(h.file, access)
 		if err == nil {
 			return volume, nil

@@ -14,6 +14,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -28,6 +30,7 @@ var ErrNotClean = errors.New("the volume is not clean")
 // The values of Report.Verified.
 const (
 	VerifiedZero        = "every byte read back as zero"
+	VerifiedZeroedOut   = "zeroed by the kernel; samples read back as zero"
 	VerifiedNoSignature = "no signature left"
 	VerifiedEmpty       = "no file left"
 	VerifiedExitStatus  = "exit status only"
@@ -72,11 +75,33 @@ type Request struct {
 	Identity diskprobe.Identity     // the expected volume at Path
 	Allow    []diskprobe.HazardKind // the hazards that the configuration accepts
 	Spec     Spec
+	// Mounted indicates that the kubelet will mount a filesystem from this device, so the wipe must
+	// leave it blank or with one filesystem. FSType, if set, is the required type.
+	Mounted bool
+	FSType  string
+	// Root are the attributes that the root directory of a mount point is reset to. If they are
+	// unknown, it is reset to neutral ones.
+	Root *diskprobe.RootAttributes
+
+	// Resume is the last Checkpoint of an interrupted wipe. The caller must know that the volume has
+	// not been used since.
+	Resume Checkpoint
+	// Checkpoint, if set, is called on the caller's goroutine every few seconds.
+	Checkpoint func(Checkpoint)
 	// Confirm, if set, is called by Clean after it has acquired the volume and before the first
 	// write, so no other cleaner can invalidate the result. An error aborts the wipe.
 	Confirm func(context.Context) error
 	// Progress, if set, is called on the caller's goroutine, at most once a second.
 	Progress func(Progress)
+}
+
+// A Checkpoint is a position up to which the wipe of a device is durable. The zero value is the
+// beginning.
+type Checkpoint struct {
+	// Plan identifies the method and the size of the device. A checkpoint of another plan is ignored.
+	Plan   string `json:"plan"`
+	Pass   int    `json:"pass,omitempty"`
+	Offset int64  `json:"offset"` // bytes
 }
 
 // Progress describes the progress of a wipe.
@@ -103,6 +128,7 @@ type Report struct {
 	Started  time.Time
 	Duration time.Duration
 	Identity diskprobe.Identity // of the volume afterwards
+	Findings diskprobe.Findings // its content afterwards, read while it was still held
 	Output   string             // the last lines that a command printed
 }
 
@@ -116,8 +142,45 @@ func (c *Cleaner) Clean(ctx context.Context, req Request) (Report, error) {
 
 // Check returns the error that would prevent Clean from starting. It writes nothing.
 func (c *Cleaner) Check(ctx context.Context, req Request) error {
-	_, err := c.withVolume(ctx, req, func(*wipe, context.Context) (string, error) { return "", nil })
+	if _, err := req.resolveSpec(); err != nil {
+		return err
+	}
+	volume, err := c.inventory.Acquire(ctx, req.Path, req.Identity, req.Allow)
+	if err == nil {
+		volume.Release()
+	}
 	return err
+}
+
+// ResetRoot resets the root directory of an empty mount point to req.Root. It deletes no files,
+// and fails with ErrNotClean if there are any.
+func (c *Cleaner) ResetRoot(ctx context.Context, req Request) error {
+	_, err := c.withVolume(ctx, req, (*wipe).verify)
+	return err
+}
+
+// VerifyBlank reads all of a device, and fails with ErrNotClean unless every byte is zero. It
+// writes nothing, and ignores req.Spec.
+func (c *Cleaner) VerifyBlank(ctx context.Context, req Request) (Report, error) {
+	req.Spec = Spec{Method: Zero}
+	report, err := c.withVolume(ctx, req, (*wipe).verify)
+	report.Method = "none"
+	return report, err
+}
+
+func (req Request) resolveSpec() (Spec, error) {
+	spec, err := req.Spec.resolve(req.Identity.Kind)
+	if err == nil && spec.Method == Mkfs && req.Mounted && req.FSType != "" {
+		if spec.FSType = cmp.Or(spec.FSType, req.FSType); spec.FSType != req.FSType {
+			err = fmt.Errorf("fsType: is %s, but the class's fsType is %s; set both to the same", spec.FSType, req.FSType)
+		} else {
+			err = spec.Validate(req.Identity.Kind)
+		}
+	}
+	if err != nil {
+		return Spec{}, fmt.Errorf("cleaner of %q: %w", req.Path, err)
+	}
+	return spec, nil
 }
 
 // Verify verifies a volume on which another process, such as a Job, has executed the Spec.
@@ -128,9 +191,9 @@ func (c *Cleaner) Verify(ctx context.Context, req Request) (Report, error) {
 // withVolume acquires the volume and calls work, which returns what it verified.
 func (c *Cleaner) withVolume(ctx context.Context, req Request, work func(*wipe, context.Context) (string, error)) (Report, error) {
 	started := time.Now()
-	spec, err := req.Spec.resolve(req.Identity.Kind)
+	spec, err := req.resolveSpec()
 	if err != nil {
-		return Report{}, fmt.Errorf("cleaner of %q: %w", req.Path, err)
+		return Report{}, err
 	}
 	w := &wipe{cleaner: c, req: req, spec: spec}
 	if w.volume, err = c.inventory.Acquire(ctx, req.Path, req.Identity, req.Allow); err != nil {
@@ -138,12 +201,16 @@ func (c *Cleaner) withVolume(ctx context.Context, req Request, work func(*wipe, 
 	}
 	defer func() { w.volume.Release() }() // running a command replaces it
 	verified, err := work(w, ctx)
+	var found diskprobe.Findings
+	if err == nil {
+		found, err = w.finalCheck()
+	}
 	if err != nil {
 		return Report{}, fmt.Errorf("clean %q (%s): %w", req.Path, spec.Method, err)
 	}
 	return Report{
 		Method: string(spec.Method), Verified: verified, Started: started, Duration: time.Since(started),
-		Identity: w.volume.Identity, Output: w.output,
+		Identity: w.volume.Identity, Findings: found, Output: w.output,
 	}, nil
 }
 
@@ -188,7 +255,7 @@ func (w *wipe) cleanDevice(ctx context.Context) (verified string, err error) {
 	case Random:
 		err = d.overwrite(ctx, passes, 1)
 	default:
-		err = d.discard(ctx)
+		verified, err = d.zeroOut(ctx, w.spec.ReadBack)
 	}
 	if err != nil {
 		return "", err
@@ -201,36 +268,61 @@ func (w *wipe) cleanDevice(ctx context.Context) (verified string, err error) {
 	return verified, err
 }
 
-// verify syncs the volume, so that a power loss cannot restore the data, and checks the method's
-// postcondition.
+// verify completes the work of a command or a Job, syncs the volume so that a power loss cannot
+// restore the data, and checks the method's postcondition.
 func (w *wipe) verify(ctx context.Context) (string, error) {
 	if err := w.sync(); err != nil {
-		return "", fmt.Errorf("sync: %w", err)
+		return "", err
 	}
 	if m := w.spec.Method; m == Discard || m == Zero || m == Random {
 		d := w.device()
 		return VerifiedZero, d.verifyZero(ctx, d.whole())
 	}
-	found, err := w.volume.Content()
 	block := w.volume.Identity.Kind == diskprobe.Block
-	switch {
+	if !block {
+		if err := resetRoot(w.volume.File, w.req.Root); err != nil {
+			return "", fmt.Errorf("%w: %w", ErrNotClean, err)
+		}
+		return VerifiedEmpty, w.sync()
+	}
+	switch found, err := w.volume.Content(); {
 	case err != nil:
 		return "", err
-	case !block && found.Empty:
-		return VerifiedEmpty, nil
-	case block && len(found.Signatures) == 0:
+	case len(found.Signatures) == 0 && !found.Empty && (w.req.Mounted || w.spec.Method == Reset):
+		// As after wipefs. Holdfast's kubelet formats a device only if its ends are zero.
+		d := w.device()
+		return VerifiedNoSignature, d.zeroExtents(ctx, d.signatureExtents())
+	case len(found.Signatures) == 0:
 		return VerifiedNoSignature, nil
-	case block && w.spec.Method != Reset:
-		return VerifiedExitStatus, nil // it may leave a new filesystem on purpose
+	case w.spec.Method == Reset:
+		return "", fmt.Errorf("%w: it still holds %s", ErrNotClean, found.Content)
 	}
-	return "", fmt.Errorf("%w: it still holds %s", ErrNotClean, found.Content)
+	return VerifiedExitStatus, nil // a command may leave a new filesystem on purpose
+}
+
+// finalCheck returns the content of the volume after the wipe. It fails if the method cannot have
+// left that content, if the next pod could not use it, or if the volume has gained a user.
+func (w *wipe) finalCheck() (diskprobe.Findings, error) {
+	found, err := w.volume.Content()
+	mayFormat := w.volume.Identity.Kind == diskprobe.Block && (w.spec.Method == Mkfs || w.spec.Method == Command)
+	switch {
+	case err != nil:
+		return found, err
+	case found.Empty:
+	case !mayFormat:
+		return found, fmt.Errorf("%w: it still holds %s", ErrNotClean, found.Content)
+	case w.req.Mounted && (found.Filesystem == "" || w.req.FSType != "" && found.Filesystem != w.req.FSType):
+		return found, fmt.Errorf("%w: the cleaner left %s, which no pod could mount; it must leave a blank device or one %s",
+			ErrNotClean, found.Content, strings.TrimSpace(w.req.FSType+" filesystem"))
+	}
+	return found, w.cleaner.inventory.CheckUnused(w.volume, w.req.Allow)
 }
 
 func (w *wipe) sync() error {
 	if w.volume.Identity.Kind == diskprobe.Block {
 		return w.volume.File.Sync()
 	}
-	return unix.Syncfs(int(w.volume.File.Fd()))
+	return os.NewSyscallError("syncfs", unix.Syncfs(int(w.volume.File.Fd())))
 }
 
 // forgetPartitions makes the kernel drop the partitions that a tenant created. The ioctl fails on
@@ -238,7 +330,15 @@ func (w *wipe) sync() error {
 func (w *wipe) forgetPartitions() { _ = unix.IoctlSetInt(int(w.volume.File.Fd()), unix.BLKRRPART, 0) }
 
 func (w *wipe) device() *device {
-	return newDevice(blockFile{w.volume.File}, w.volume.Identity.Size, w.cleaner.limiter, w.progress)
+	d := newDevice(blockFile{w.volume.File}, w.volume.Identity.Size, w.cleaner.limiter, w.progress)
+	plan := fmt.Sprint(w.spec.Method, "/", w.spec.Passes, "/", d.size)
+	if r := w.req.Resume; r.Plan == plan && r.Pass >= 0 && r.Offset >= 0 && r.Offset%chunkSize == 0 {
+		d.resume = position{r.Pass, r.Offset}
+	}
+	if w.req.Checkpoint != nil {
+		d.checkpoint = func(p position) { w.req.Checkpoint(Checkpoint{plan, p.pass, p.offset}) }
+	}
+	return d
 }
 
 func (w *wipe) progress(p Progress) {

@@ -188,6 +188,43 @@ func TestWipeStaysWithTheOpenDevice(t *testing.T) {
 	}
 }
 
+func TestUseDuringTheWipeFailsIt(t *testing.T) {
+	t.Run("a write behind the cleaner", func(t *testing.T) {
+		d := soiled(t)
+		_, err := newCleaner().withVolume(t.Context(), request(t, d.Path, Spec{Method: Zero}), func(w *wipe, ctx context.Context) (string, error) {
+			defer soil(t, d.Path, 64)
+			return w.clean(ctx)
+		})
+		if !errors.Is(err, ErrNotClean) {
+			t.Errorf("got %v, want %v", err, ErrNotClean)
+		}
+	})
+	t.Run("a pod", func(t *testing.T) {
+		pods := t.TempDir()
+		req := request(t, soiled(t).Path, Spec{})
+		req.Confirm = func(context.Context) error {
+			disktest.PodWithDevice(t, pods, "uid", "pv", req.Path)
+			return nil
+		}
+		c := New(Config{Inventory: diskprobe.NewWithConfig(diskprobe.Config{PodsDir: pods})})
+		if _, err := c.Clean(t.Context(), req); !errors.Is(err, diskprobe.ErrUnsafe) {
+			t.Errorf("got %v, want %v", err, diskprobe.ErrUnsafe)
+		}
+	})
+}
+
+func TestThinDeviceRemainsThin(t *testing.T) {
+	d := inMemory(t, "tmpfs", 2*readBackSize)
+	soil(t, d.Path, 4*mib)
+	report, err := newCleaner().Clean(t.Context(), request(t, d.Path, Spec{}))
+	must(t, err)
+	var stat unix.Stat_t
+	must(t, unix.Stat(d.Backing, &stat))
+	if report.Verified != VerifiedZeroedOut || stat.Blocks != 0 {
+		t.Errorf("got %+v and %d allocated sectors", report, stat.Blocks)
+	}
+}
+
 func TestDeviceFailsDuringTheWipe(t *testing.T) {
 	t.Run("reads", func(t *testing.T) {
 		d := soiled(t)

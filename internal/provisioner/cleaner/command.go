@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,7 +15,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 )
 
@@ -26,32 +24,18 @@ func (w *wipe) command(ctx context.Context) error {
 	if w.volume.Identity.Kind == diskprobe.Filesystem {
 		return w.run(ctx, w.spec.Command, "LOCAL_PV_FILESYSTEM="+w.req.Path)
 	}
-	found, err := w.volume.Content()
-	if err != nil {
-		return err
-	}
-	before, err := w.fingerprint()
+	before, err := w.volume.Content()
 	if err != nil {
 		return err
 	}
 	if err := w.run(ctx, w.spec.Command, "LOCAL_PV_BLKDEVICE="+w.req.Path); err != nil {
 		return err
 	}
-	after, err := w.fingerprint()
-	if err == nil && after == before && len(found.Signatures) > 0 {
-		return fmt.Errorf("%w: %s succeeded, but left the %s on it untouched", ErrNotClean, w.spec.Command[0], found.Content)
+	after, err := w.volume.Content()
+	if err == nil && after.Digest == before.Digest && len(before.Signatures) > 0 {
+		return fmt.Errorf("%w: %s succeeded, but left the %s on it untouched", ErrNotClean, w.spec.Command[0], before.Content)
 	}
 	return err
-}
-
-// fingerprint returns a digest of both ends of the device.
-func (w *wipe) fingerprint() ([sha256.Size]byte, error) {
-	size := w.volume.Identity.Size
-	edge := min(blockdev.Edge, size)
-	ends, r := make([]byte, 2*edge), blockdev.DirectReader{File: w.volume.File}
-	_, headErr := r.ReadAt(ends[:edge], 0)
-	_, tailErr := r.ReadAt(ends[edge:], size-edge)
-	return sha256.Sum256(ends), cmp.Or(headErr, tailErr)
 }
 
 // mkfs passes the device as an inherited descriptor, which a changed link cannot redirect.

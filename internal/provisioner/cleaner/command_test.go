@@ -49,6 +49,30 @@ func TestCommand(t *testing.T) {
 	}
 }
 
+func TestCommandMustLeaveAMountableDevice(t *testing.T) {
+	for _, tc := range []struct {
+		name, fsType string
+		spec         Spec
+		want         string // the content afterwards, or a part of the error
+	}{
+		{"removes only the signature", "", shell(`dd if=/dev/zero of="$LOCAL_PV_BLKDEVICE" count=1`), "nothing"},
+		{"formats", "ext4", shell(`mkfs.ext4 -qF "$LOCAL_PV_BLKDEVICE"`), "ext4"},
+		{"formats with another type", "xfs", shell(`mkfs.ext4 -qF "$LOCAL_PV_BLKDEVICE"`), "one xfs filesystem"},
+		{"leaves swap space", "", shell(`mkswap -f "$LOCAL_PV_BLKDEVICE"`), "no pod could mount"},
+		{"mkfs follows the class", "ext2", Spec{Method: Mkfs}, "ext2"},
+		{"mkfs contradicts the class", "xfs", Spec{Method: Mkfs, FSType: "ext4"}, "set both to the same"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			req := request(t, soiled(t).Path, tc.spec)
+			req.Mounted, req.FSType = true, tc.fsType
+			report, err := newCleaner().Clean(t.Context(), req)
+			if report.Findings.Content != tc.want && (err == nil || !strings.Contains(err.Error(), tc.want)) {
+				t.Errorf("got %+v, %v, want %q", report, err, tc.want)
+			}
+		})
+	}
+}
+
 func TestEscapedProcessKeepsTheVolumeLocked(t *testing.T) {
 	flag := t.TempDir() + "/running" // it ends when this is removed
 	t.Setenv("FLAG", flag)

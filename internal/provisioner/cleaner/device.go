@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	mathrand "math/rand/v2"
 	"os"
+	"sync"
 	"time"
 	"unsafe"
 
@@ -17,25 +19,58 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
 )
 
-// How many bytes one system call handles. A wipe can be stopped between two.
 const (
-	chunkSize   = 1 << 20
-	discardSize = 1 << 30
+	// chunkSize is the size of one read or write, and inFlight the number of concurrent ones.
+	chunkSize = 1 << 20
+	inFlight  = 4
+
+	// A wipe can be stopped only between two system calls. The range of a zero-out request starts at
+	// firstRange and is adjusted so that a request takes about rangeDuration.
+	firstRange    = 64 << 20
+	maxRange      = 16 << 30
+	rangeDuration = time.Second
+	discardSize   = 1 << 30
+
+	// A zero-out is verified with this many markers of markerSize bytes. A device of up to
+	// readBackSize bytes is read entirely, which takes about as long.
+	markers      = 16
+	markerSize   = 4096
+	readBackSize = 64 << 20
+
+	checkpointInterval = 5 * time.Second
 )
 
-// storage is a block device. Its successes are not believed.
+// storage is a block device. Its reports of success are verified by reading. ReadAt and WriteAt
+// are called concurrently.
 type storage interface {
 	io.ReaderAt
 	io.WriterAt
 	Sync() error
+	// Discard is a hint. The range may read as anything afterwards, and may change between reads.
 	Discard(offset, length int64) error
+	// ZeroOut makes the range read as zeros until it is written again.
+	ZeroOut(offset, length int64) error
 }
 
 type blockFile struct{ *os.File }
 
 func (f blockFile) Discard(offset, length int64) error {
+	return f.ioctl(unix.BLKDISCARD, offset, length)
+}
+
+// ZeroOut issues the kernel's write-zeroes operation. Punching a hole lets the device deallocate
+// the range, so that a thin device remains thin, and fails unless the device guarantees zeros.
+// BLKZEROOUT keeps the range allocated, and writes zeros itself if the device cannot.
+func (f blockFile) ZeroOut(offset, length int64) error {
+	if unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, offset, length) == nil {
+		return nil
+	}
+	return f.ioctl(unix.BLKZEROOUT, offset, length)
+}
+
+func (f blockFile) ioctl(request uintptr, offset, length int64) error {
 	span := [2]int64{offset, length}
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), unix.BLKDISCARD, uintptr(unsafe.Pointer(&span))); errno != 0 {
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), request, uintptr(unsafe.Pointer(&span))); errno != 0 {
 		return errno
 	}
 	return nil
@@ -44,23 +79,42 @@ func (f blockFile) Discard(offset, length int64) error {
 // An extent is the bytes from start up to, and not including, end.
 type extent struct{ start, end int64 }
 
-// A device carries out the built-in methods. Each ends with reading back what it zeroed.
+// A position is a byte offset within a pass over the device.
+type position struct {
+	pass   int
+	offset int64
+}
+
+// A device executes the built-in methods.
 type device struct {
-	storage    storage
-	size       int64
-	limiter    *rate.Limiter
-	progress   func(Progress)
-	buf, zeros []byte
+	storage  storage
+	size     int64
+	limiter  *rate.Limiter
+	progress func(Progress)
+
+	resume         position       // everything before it is done
+	checkpoint     func(position) // receives positions that are durable
+	lastCheckpoint time.Time
+
+	zeros   []byte
+	buffers chan []byte // inFlight chunks; a request in flight holds one
 }
 
 func newDevice(s storage, size int64, limiter *rate.Limiter, progress func(Progress)) *device {
-	return &device{s, size, limiter, progress, blockdev.AlignedBuffer(chunkSize), blockdev.AlignedBuffer(chunkSize)}
+	d := &device{
+		storage: s, size: size, limiter: limiter, progress: progress, checkpoint: func(position) {}, lastCheckpoint: time.Now(),
+		zeros: blockdev.AlignedBuffer(chunkSize), buffers: make(chan []byte, inFlight),
+	}
+	for range inFlight {
+		d.buffers <- blockdev.AlignedBuffer(chunkSize)
+	}
+	return d
 }
 
 func (d *device) whole() extent { return extent{0, d.size} }
 
-// signatureExtents returns where signatures can be: near both ends (the last copy of a
-// LUKS2 header is at 4 MiB), and at the two copies of a btrfs superblock.
+// signatureExtents returns where signatures can be: near both ends (the last copy of a LUKS2 header
+// is at 4 MiB), and at the two copies of a btrfs superblock.
 func (d *device) signatureExtents() []extent {
 	extents := []extent{{0, min(5<<20, d.size)}, {max(0, d.size-2<<20), d.size}}
 	for _, start := range []int64{64 << 20, 256 << 30} {
@@ -71,71 +125,126 @@ func (d *device) signatureExtents() []extent {
 	return extents
 }
 
+// reset discards the device and overwrites its signatures. A discard is only a hint, which devices
+// ignore wholly or partly, and which some advertise and then reject with an I/O error.
 func (d *device) reset(ctx context.Context) error {
-	return d.discardAndZero(ctx, d.signatureExtents()...)
-}
-
-func (d *device) discard(ctx context.Context) error { return d.discardAndZero(ctx, d.whole()) }
-
-// discardAndZero discards the whole device and sees to it that extents are zero. A
-// discard is only a hint, which devices ignore in whole or in part, and which some
-// advertise and then reject with an I/O error.
-func (d *device) discardAndZero(ctx context.Context, extents ...extent) error {
 	for offset := int64(0); offset < d.size && ctx.Err() == nil; offset += discardSize {
 		d.progress(Progress{"discarding", offset, d.size})
 		if d.storage.Discard(offset, min(discardSize, d.size-offset)) != nil {
-			break // if the device is broken, reading it fails too
+			break // if the device has failed, so will the writes
 		}
 	}
+	return d.zeroExtents(ctx, d.signatureExtents())
+}
+
+// zeroExtents overwrites extents with zeros and reads them back.
+func (d *device) zeroExtents(ctx context.Context, extents []extent) error {
 	for _, e := range extents {
-		if err := d.zeroRemains(ctx, e); err != nil {
+		if err := d.chunks(ctx, "zeroing signatures", e, d.writeZeros, nil); err != nil {
 			return err
+		}
+	}
+	if err := d.storage.Sync(); err != nil {
+		return err
+	}
+	return d.verifyZero(ctx, extents...)
+}
+
+// zeroOut has the kernel zero the device, and returns what it verified. If the device rejects the
+// operation or does not honor it, zeroOut overwrites the device instead.
+func (d *device) zeroOut(ctx context.Context, readBack bool) (verified string, err error) {
+	// Markers expose a device that only claims to zero, even if the tenant's data is sparse.
+	verified, check := VerifiedZero, []extent{d.whole()}
+	if !readBack && d.size > readBackSize {
+		verified, check = VerifiedZeroedOut, d.markerExtents()
+		if err := d.writeMarkers(check); err != nil {
+			return "", err
+		}
+	}
+	zeroErr := d.zeroRanges(ctx)
+	if ctx.Err() != nil {
+		return "", context.Cause(ctx)
+	}
+	if zeroErr == nil {
+		if err := d.verifyZero(ctx, check...); !errors.Is(err, ErrNotClean) {
+			return verified, err
+		}
+	}
+	resumed := d.resume != position{}
+	d.resume = position{}
+	d.checkpoint(d.resume)
+	if resumed {
+		return d.zeroOut(ctx, readBack)
+	}
+	d.checkpoint = func(position) {} // a resumed wipe would trust the device with the remainder
+	return VerifiedZero, d.overwrite(ctx, 0, 1)
+}
+
+// markerExtents are spread evenly from the first block to the last.
+func (d *device) markerExtents() []extent {
+	extents, blocks := make([]extent, markers), d.size/markerSize-1
+	for i := range extents {
+		start := blocks * int64(i) / (markers - 1) * markerSize
+		extents[i] = extent{start, start + markerSize}
+	}
+	return extents
+}
+
+func (d *device) writeMarkers(extents []extent) error {
+	marker := blockdev.AlignedBuffer(markerSize)
+	copy(marker, bytes.Repeat([]byte{0xa5}, markerSize))
+	for _, e := range extents {
+		if e.start < d.resume.offset {
+			continue
+		}
+		if _, err := d.storage.WriteAt(marker, e.start); err != nil {
+			return fmt.Errorf("write a marker at byte %d: %w", e.start, err)
 		}
 	}
 	return nil
 }
 
-// zeroRemains overwrites only the chunks that are not zero, so a thin device stays thin.
-func (d *device) zeroRemains(ctx context.Context, e extent) error {
-	written := extent{e.end, e.start}
-	err := d.chunks(ctx, "checking the discard", e, func(offset int64, n int) error {
-		if zero, err := d.isZero(offset, n); zero || err != nil {
-			return err
+// zeroRanges issues one request at a time. The kernel serializes concurrent ones, but splits each
+// into many device requests that are in flight together.
+func (d *device) zeroRanges(ctx context.Context) error {
+	for offset, size := d.resume.offset, int64(firstRange); offset < d.size; {
+		d.progress(Progress{"zeroing", offset, d.size})
+		if d.limiter.Limit() != rate.Inf {
+			size = chunkSize
 		}
+		n := min(size, d.size-offset)
 		if err := d.throttle(ctx, n); err != nil {
 			return err
 		}
-		written = extent{min(written.start, offset), offset + int64(n)}
-		_, err := d.storage.WriteAt(d.zeros[:n], offset)
-		return err
-	})
-	if err != nil {
-		return err
+		start := time.Now()
+		if err := d.storage.ZeroOut(offset, n); err != nil {
+			return err
+		}
+		if elapsed := time.Since(start); elapsed < rangeDuration/4 {
+			size = min(4*size, maxRange)
+		} else if elapsed > rangeDuration {
+			size = max(size/4, chunkSize)
+		}
+		if offset += n; d.checkpointDue() {
+			if err := d.saveCheckpoint(position{0, offset}); err != nil {
+				return err
+			}
+		}
 	}
-	if err := d.storage.Sync(); err != nil {
-		return err
-	}
-	return d.verifyZero(ctx, written)
+	return d.storage.Sync()
 }
 
-// overwrite makes some passes with random bytes and then some, at least one, with zeros.
+// overwrite makes randomPasses passes with random bytes, then zeroPasses (at least one) with zeros,
+// and reads the device back.
 func (d *device) overwrite(ctx context.Context, randomPasses, zeroPasses int) error {
-	var seed [32]byte
-	rand.Read(seed[:])
-	random := mathrand.NewChaCha8(seed)
 	passes := randomPasses + zeroPasses
-	for pass := range passes {
+	for pass, start := d.resume.pass, d.resume.offset; pass < passes; pass, start = pass+1, 0 {
+		write := d.writeZeros
+		if pass < randomPasses {
+			write = d.writeRandom
+		}
 		step := fmt.Sprintf("overwriting (pass %d of %d)", pass+1, passes)
-		err := d.chunks(ctx, step, d.whole(), func(offset int64, n int) error {
-			data := d.zeros[:n]
-			if pass < randomPasses {
-				data = d.buf[:n]
-				_, _ = random.Read(data) // it never fails
-			}
-			_, err := d.storage.WriteAt(data, offset)
-			return err
-		})
-		if err != nil {
+		if err := d.chunks(ctx, step, extent{start, d.size}, write, &pass); err != nil {
 			return err
 		}
 		if err := d.storage.Sync(); err != nil { // or the device's cache could merge the passes
@@ -145,42 +254,82 @@ func (d *device) overwrite(ctx context.Context, randomPasses, zeroPasses int) er
 	return d.verifyZero(ctx, d.whole())
 }
 
-func (d *device) verifyZero(ctx context.Context, e extent) error {
-	return d.chunks(ctx, "verifying", e, func(offset int64, n int) error {
-		if zero, err := d.isZero(offset, n); zero || err != nil {
-			return err
-		}
-		return fmt.Errorf("%w: the device returns data where it should return zeros", ErrNotClean)
-	})
+func (d *device) writeZeros(buf []byte, offset int64) error {
+	_, err := d.storage.WriteAt(d.zeros[:len(buf)], offset)
+	return err
 }
 
-func (d *device) isZero(offset int64, n int) (bool, error) {
-	if _, err := d.storage.ReadAt(d.buf[:n], offset); err != nil {
-		return false, err
-	}
-	return bytes.Equal(d.buf[:n], d.zeros[:n]), nil
+func (d *device) writeRandom(buf []byte, offset int64) error {
+	var seed [32]byte
+	rand.Read(seed[:])
+	_, _ = mathrand.NewChaCha8(seed).Read(buf) // it never fails
+	_, err := d.storage.WriteAt(buf, offset)
+	return err
 }
 
-// chunks calls do for each chunk of an extent, at the permitted rate.
-func (d *device) chunks(ctx context.Context, step string, e extent, do func(offset int64, n int) error) error {
-	for offset := e.start; offset < e.end; offset += chunkSize {
-		d.progress(Progress{step, offset - e.start, e.end - e.start})
-		n := int(min(chunkSize, e.end-offset))
-		err := d.throttle(ctx, n)
-		if err == nil {
-			err = do(offset, n)
-		}
+func (d *device) verifyZero(ctx context.Context, extents ...extent) error {
+	for _, e := range extents {
+		err := d.chunks(ctx, "verifying", e, func(buf []byte, offset int64) error {
+			if _, err := d.storage.ReadAt(buf, offset); err != nil || bytes.Equal(buf, d.zeros[:len(buf)]) {
+				return err
+			}
+			return fmt.Errorf("%w: the device returns data where it should return zeros", ErrNotClean)
+		}, nil)
 		if err != nil {
-			return fmt.Errorf("%s at byte %d: %w", step, offset, err)
+			return err
 		}
 	}
 	return nil
 }
 
-// throttle waits until n bytes may be transferred. Limiter.WaitN would give up ahead of
-// a deadline, with an error that is not the context's.
-func (d *device) throttle(ctx context.Context, n int) error {
-	if delay := d.limiter.ReserveN(time.Now(), n).Delay(); delay > 0 {
+// chunks calls do for each chunk of an extent, with a buffer of the chunk's size, at the permitted
+// rate and up to inFlight at a time. It returns when all calls have. If pass is not nil, it saves
+// checkpoints of that pass.
+func (d *device) chunks(ctx context.Context, step string, e extent, do func(buf []byte, offset int64) error, pass *int) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var requests sync.WaitGroup
+	for offset := e.start; offset < e.end; offset += chunkSize {
+		d.progress(Progress{step, offset, d.size})
+		if pass != nil && d.checkpointDue() {
+			if requests.Wait(); ctx.Err() == nil {
+				if err := d.saveCheckpoint(position{*pass, offset}); err != nil {
+					return err
+				}
+			}
+		}
+		n := min(chunkSize, e.end-offset)
+		if d.throttle(ctx, n) != nil {
+			break
+		}
+		buf := <-d.buffers
+		requests.Go(func() {
+			if err := do(buf[:n], offset); err != nil {
+				fail(fmt.Errorf("%s at byte %d: %w", step, offset, err))
+			}
+			d.buffers <- buf
+		})
+	}
+	requests.Wait()
+	return context.Cause(ctx)
+}
+
+func (d *device) checkpointDue() bool { return time.Since(d.lastCheckpoint) >= checkpointInterval }
+
+// saveCheckpoint reports p once the writes before it are durable.
+func (d *device) saveCheckpoint(p position) error {
+	if err := d.storage.Sync(); err != nil {
+		return err
+	}
+	d.lastCheckpoint = time.Now()
+	d.checkpoint(p)
+	return nil
+}
+
+// throttle waits until n bytes may be transferred. Limiter.WaitN would fail ahead of a deadline,
+// with an error that is not the context's.
+func (d *device) throttle(ctx context.Context, n int64) error {
+	if delay := d.limiter.ReserveN(time.Now(), int(min(n, chunkSize))).Delay(); delay > 0 {
 		select {
 		case <-ctx.Done():
 		case <-time.After(delay):

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -15,13 +14,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
-// RemoveContents deletes everything in an open directory, and the directory's own
-// extended attributes of the user namespace. It follows no link, and stops at a mount
-// point with an error that matches inventory.ErrUnsafe.
+// RemoveContents deletes everything in an open directory. It follows no link, and stops at a mount
+// point with an error that matches [diskprobe.ErrUnsafe].
 //
-// Unlike os.RemoveAll it gets past what a tenant can leave in the way: trees deeper than
-// the limit on open files, immutable and append-only files, read-only btrfs snapshots.
-// It needs no free space. It does not sync.
+// Unlike os.RemoveAll it handles what a tenant can leave in the way: trees deeper than the limit on
+// open files, immutable and append-only files, read-only btrfs snapshots. It needs no free space.
+// It does not sync.
 func RemoveContents(ctx context.Context, dir *os.File) error {
 	return removeContents(ctx, dir, func(int64) {})
 }
@@ -116,9 +114,6 @@ func (r *remover) ascend() error {
 	defer l.dir.Close()
 	if r.path = r.path[:len(r.path)-1]; len(r.path) == 0 {
 		unprotect(l.dir)
-		if err := removeAttributes(l.dir); err != nil { // last, because XFS needs free space for it
-			return fmt.Errorf("remove extended attributes: %w", err)
-		}
 		return nil
 	}
 	parent := r.path[len(r.path)-1]
@@ -206,26 +201,4 @@ func makeSubvolumeWritable(dir *os.File) {
 	const setFlags = 0x4008941a // BTRFS_IOC_SUBVOL_SETFLAGS
 	var none uint64
 	_, _, _ = unix.Syscall(unix.SYS_IOCTL, dir.Fd(), setFlags, uintptr(unsafe.Pointer(&none)))
-}
-
-// removeAttributes removes the extended attributes in which a tenant can leave data.
-func removeAttributes(dir *os.File) error {
-	list := make([]byte, 64<<10) // XATTR_LIST_MAX
-	n, err := unix.Flistxattr(int(dir.Fd()), list)
-	// Nobody can list more than that; see BUGS in listxattr(2). To fail would let any
-	// tenant take the volume out of service for good.
-	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, unix.E2BIG) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	for name := range strings.SplitSeq(string(list[:n]), "\x00") {
-		if strings.HasPrefix(name, "user.") {
-			if err := unix.Fremovexattr(int(dir.Fd()), name); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }

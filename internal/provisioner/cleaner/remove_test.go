@@ -71,8 +71,12 @@ func TestRemoveWithTooManyAttributesToList(t *testing.T) {
 	if _, err := unix.Listxattr(dir, make([]byte, mib)); !errors.Is(err, unix.E2BIG) {
 		t.Fatalf("listing them: got %v, want E2BIG", err)
 	}
-	if report, err := newCleaner().Clean(t.Context(), request(t, dir, Spec{})); err != nil || report.Verified != VerifiedEmpty {
-		t.Errorf("got %+v, %v", report, err)
+	if report, err := newCleaner().Clean(t.Context(), request(t, dir, Spec{})); !errors.Is(err, ErrNotClean) || !errors.Is(err, diskprobe.ErrTooManyAttributes) {
+		t.Errorf("got %+v, %v, want the volume to be held", report, err)
+	}
+	inv := diskprobe.New()
+	if found, err := inv.Probe(t.Context(), inv.Inspect(t.Context(), dir)); err != nil || found.Empty {
+		t.Errorf("probe: got %+v, %v, want it not to be empty", found, err)
 	}
 }
 

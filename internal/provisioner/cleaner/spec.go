@@ -21,13 +21,14 @@ const (
 	// Reset discards the device if it can, and zeroes the places where signatures are.
 	// It is quick, and leaves data on a device that cannot discard.
 	Reset Method = "reset"
-	// Discard discards the device, reads all of it, and overwrites what is not zero.
+	// Discard has the kernel zero the device, by deallocating its blocks where the device guarantees
+	// that they then read as zero, and verifies samples.
 	Discard Method = "discard"
 	// Zero overwrites the device with zeros and reads all of it.
 	Zero Method = "zero"
 	// Random overwrites the device with random bytes, and then does as Zero.
 	Random Method = "random"
-	// Mkfs does as Discard, and then makes a filesystem.
+	// Mkfs does as Discard, and then creates a filesystem.
 	Mkfs Method = "mkfs"
 	// Remove deletes everything in a mounted filesystem.
 	Remove Method = "remove"
@@ -44,6 +45,8 @@ type Spec struct {
 	Passes int `json:"passes,omitempty"`
 	// FSType is the filesystem that Mkfs creates: ext2, ext3, ext4 (the default), xfs or btrfs.
 	FSType string `json:"fsType,omitempty"`
+	// ReadBack makes Discard and Mkfs verify every byte instead of samples.
+	ReadBack bool `json:"readBack,omitempty"`
 	// Command is a program and its arguments. Upstream's scripts in /scripts map to the built-in
 	// methods, unless the user has installed a different file there.
 	Command []string `json:"command,omitempty"`
@@ -90,6 +93,9 @@ func (s Spec) Validate(kind diskprobe.Kind) error {
 	if s.FSType != "" && (method != Mkfs || mkfsFlags[s.FSType] == "") {
 		errs = append(errs, errors.New("fsType: must be ext2, ext3, ext4, xfs or btrfs, and is only for the method mkfs"))
 	}
+	if s.ReadBack && method != Discard && method != Mkfs {
+		errs = append(errs, errors.New("readBack: is only for the methods discard and mkfs; zero and random always read back"))
+	}
 	return errors.Join(errs...)
 }
 
@@ -115,6 +121,14 @@ func (s Spec) resolve(kind diskprobe.Kind) (Spec, error) {
 		}
 	}
 	return builtin, builtin.Validate(kind)
+}
+
+// Describe returns the method or command that cleans volumes of a kind, for operators.
+func (s Spec) Describe(kind diskprobe.Kind) string {
+	if resolved, err := s.resolve(kind); err == nil && resolved.Method != Command {
+		return "the method " + string(resolved.Method)
+	}
+	return fmt.Sprintf("the command %q", s.Command)
 }
 
 // scriptSpecs are the built-in equivalents of upstream's scripts without arguments.

@@ -95,24 +95,25 @@ func TestScripts(t *testing.T) {
 func TestDiscardScriptLeavesNothing(t *testing.T) {
 	for name, tc := range map[string]struct {
 		fsType     string
-		ignores    bool
-		overwrites bool
+		blkdiscard string // replaces the real one, so that the script must overwrite
 	}{
 		"discards":            {fsType: "tmpfs"},
-		"cannot discard":      {fsType: "ramfs", overwrites: true},
-		"ignores the discard": {fsType: "tmpfs", ignores: true, overwrites: true},
+		"cannot discard":      {fsType: "ramfs"},
+		"ignores the request": {fsType: "tmpfs", blkdiscard: "exit 0"},
+		"cannot zero":         {fsType: "tmpfs", blkdiscard: "exit 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d, bin := inMemory(t, tc.fsType, 4*mib), t.TempDir()
 			must(t, os.WriteFile(d.Path, append(make([]byte, 3*mib), secret...), 0o600))
-			if tc.ignores {
-				must(t, os.WriteFile(bin+"/blkdiscard", []byte("#!/bin/sh\n"), 0o700))
+			overwrites := tc.blkdiscard != ""
+			if overwrites {
+				must(t, os.WriteFile(bin+"/blkdiscard", []byte("#!/bin/sh\n"+tc.blkdiscard), 0o700))
 			}
 			cmd := exec.Command("scripts/blkdiscard.sh")
 			cmd.Env = []string{"LOCAL_PV_BLKDEVICE=" + d.Path, "PATH=" + bin + ":" + os.Getenv("PATH")}
 			out, err := cmd.CombinedOutput()
-			if err != nil || strings.Contains(string(out), "shred:") != tc.overwrites {
-				t.Errorf("got %q, %v, want it to overwrite: %v", out, err, tc.overwrites)
+			if err != nil || strings.Contains(string(out), "shred:") != overwrites {
+				t.Errorf("got %q, %v, want it to overwrite: %v", out, err, overwrites)
 			}
 			if holdsSecret(t, d.Path) {
 				t.Error("data is left")

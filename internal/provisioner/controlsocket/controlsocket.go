@@ -22,6 +22,7 @@ import (
 
 type provisioner interface {
 	Entries() []lifecycle.Status
+	Warnings() []string
 	Wipe(ctx context.Context, path string) error
 }
 
@@ -53,6 +54,9 @@ func Handler(p provisioner) http.Handler {
 	mux.HandleFunc("GET /entries", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(p.Entries()) // fails only if the client has disconnected
 	})
+	mux.HandleFunc("GET /warnings", func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(p.Warnings())
+	})
 	mux.HandleFunc("POST /wipe", func(w http.ResponseWriter, r *http.Request) {
 		if err := p.Wipe(r.Context(), r.URL.Query().Get("path")); err != nil {
 			http.Error(w, err.Error(), http.StatusConflict)
@@ -71,6 +75,15 @@ func (c Client) Entries(ctx context.Context) (entries []lifecycle.Status, err er
 		err = json.Unmarshal(body, &entries)
 	}
 	return entries, err
+}
+
+// Warnings returns the problems of the installation that concern no single entry.
+func (c Client) Warnings(ctx context.Context) (warnings []string, err error) {
+	body, err := c.do(ctx, http.MethodGet, "/warnings")
+	if err == nil {
+		err = json.Unmarshal(body, &warnings)
+	}
+	return warnings, err
 }
 
 // Wipe requests the wipe of the entry at a host path.

@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
@@ -47,6 +48,10 @@ type Config struct {
 	Log       *slog.Logger
 }
 
+// Progress receives the human-readable progress of an attempt, and checkpoints from which another
+// attempt can resume. An empty text or a nil checkpoint leaves the previous one in place.
+type Progress func(text string, checkpoint *cleaner.Checkpoint)
+
 // A Deleter cleans the volumes of one node.
 type Deleter struct {
 	cfg     Config
@@ -60,7 +65,11 @@ func New(cfg Config) *Deleter {
 
 // Clean makes one attempt at a task and emits the outcome as an event. When ctx is done an
 // in-process cleaner is stopped, and a Job continues.
-func (d *Deleter) Clean(ctx context.Context, task lifecycle.Task, progress func(string)) lifecycle.Cleaning {
+func (d *Deleter) Clean(ctx context.Context, task lifecycle.Task, progress Progress) lifecycle.Cleaning {
+	d.cleaner.SetBytesPerSecond(d.cfg.Settings().CleanBytesPerSecond.Value())
+	if task.VerifyOnly {
+		return d.verifyBlank(ctx, task, progress)
+	}
 	result, err := d.attempt(ctx, task, progress)
 	if err != nil && ctx.Err() == nil {
 		d.cfg.Metrics.DeleteFailed(task.Record)
@@ -70,8 +79,7 @@ func (d *Deleter) Clean(ctx context.Context, task lifecycle.Task, progress func(
 	return result
 }
 
-func (d *Deleter) attempt(ctx context.Context, task lifecycle.Task, progress func(string)) (lifecycle.Cleaning, error) {
-	d.cleaner.SetBytesPerSecond(d.cfg.Settings().CleanBytesPerSecond.Value())
+func (d *Deleter) attempt(ctx context.Context, task lifecycle.Task, progress Progress) (lifecycle.Cleaning, error) {
 	r := task.Record
 	d.cfg.Events.Normal(task.PV, r.Path, lifecycle.ReasonDelete, "cleaning "+r.Identity.Describe())
 	run := d.inProcess
@@ -82,28 +90,46 @@ func (d *Deleter) attempt(ctx context.Context, task lifecycle.Task, progress fun
 	if err != nil {
 		return lifecycle.Cleaning{}, err
 	}
-	proof := &lifecycle.Proof{
-		PVUID: r.PVUID, Job: r.Job, Method: report.Method, Verified: report.Verified,
-		Started: report.Started.UTC(), Seconds: report.Duration.Seconds(),
-	}
-	if r.Identity.Kind == diskprobe.Block {
-		task.Entry.Identity = report.Identity
-		found, err := d.cfg.Inventory.Probe(ctx, task.Entry)
-		if err != nil {
-			// No reason to repeat days of work. It is held back unless it looks empty.
-			d.cfg.Log.Warn("cannot probe a device after its wipe", "path", r.Path, "err", err)
-		}
-		proof.Content = found.Content
-	}
 	message := fmt.Sprintf("wiped by %s in %s; verified: %s", report.Method, report.Duration.Round(time.Millisecond), report.Verified)
 	if report.Output != "" {
 		message += "; output: " + report.Output
 	}
 	d.cfg.Events.Normal(task.PV, r.Path, lifecycle.ReasonWiped, message)
-	return lifecycle.Cleaning{Proof: proof, Identity: report.Identity}, nil
+	return succeeded(r, report), nil
 }
 
-// confirm reads the PV from the API: the cache may be stale, and the task may have been queued for
+func (d *Deleter) verifyBlank(ctx context.Context, task lifecycle.Task, progress Progress) lifecycle.Cleaning {
+	req := request(task)
+	req.Progress = func(p cleaner.Progress) { progress(p.String(), nil) }
+	report, err := d.cleaner.VerifyBlank(ctx, req)
+	if err != nil {
+		return lifecycle.Cleaning{Err: err}
+	}
+	return succeeded(task.Record, report)
+}
+
+func succeeded(r lifecycle.Record, report cleaner.Report) lifecycle.Cleaning {
+	proof := &lifecycle.Proof{
+		PVUID: r.PVUID, Job: r.Job, Method: report.Method, Verified: report.Verified,
+		Started: report.Started.UTC(), Seconds: report.Duration.Seconds(),
+	}
+	if r.Identity.Kind == diskprobe.Block {
+		proof.Content = report.Findings.Content
+	}
+	if !report.Findings.Empty {
+		proof.Digest = report.Findings.Digest
+	}
+	return lifecycle.Cleaning{Proof: proof, Identity: report.Identity, Writes: report.Findings.Writes}
+}
+
+// ResetRoot resets the root directory of an empty mount point to its recorded attributes.
+func (d *Deleter) ResetRoot(ctx context.Context, task lifecycle.Task) error {
+	req := request(task)
+	req.Spec = cleaner.Spec{}
+	return d.cleaner.ResetRoot(ctx, req)
+}
+
+// confirm reads the PV from the API and checks the kubelet's pods again: the cache may be stale, and the task may have been queued for
 // hours.
 func (d *Deleter) confirm(ctx context.Context, task lifecycle.Task) error {
 	if task.PV == nil {
@@ -118,16 +144,22 @@ func (d *Deleter) confirm(ctx context.Context, task lifecycle.Task) error {
 	if pv.UID != task.PV.UID || !localpv.Reclaimable(pv) || localpv.ClaimUID(pv) != task.Record.ClaimUID {
 		return errors.New("not wiped: the PersistentVolume has changed since it was released")
 	}
-	return nil
+	usage, err := d.cfg.Inventory.Usage(ctx, task.Entry, pv.Name)
+	if err == nil && usage.Pod != "" {
+		return fmt.Errorf("not wiped: the kubelet has it set up for the pod with UID %s", usage.Pod)
+	}
+	return err
 }
 
-func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress func(string)) (cleaner.Report, error) {
-	progress("started")
+func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress Progress) (cleaner.Report, error) {
+	progress("started", nil)
 	req := request(task)
 	req.Confirm = func(ctx context.Context) error { return d.confirm(ctx, task) }
+	req.Resume, req.Checkpoint = task.Record.Checkpoint, func(c cleaner.Checkpoint) { progress("", &c) }
 	events, next := 1, time.Now().Add(firstProgress)
 	req.Progress = func(p cleaner.Progress) {
-		progress(p.String())
+		progress(p.String(), nil)
+
 		if time.Now().After(next) {
 			d.cfg.Events.Normal(task.PV, task.Record.Path, lifecycle.ReasonCleaning, p.String())
 			events++
@@ -147,8 +179,8 @@ func (d *Deleter) inProcess(ctx context.Context, task lifecycle.Task, progress f
 	return report, err
 }
 
-func (d *Deleter) inJob(ctx context.Context, task lifecycle.Task, progress func(string)) (cleaner.Report, error) {
-	progress("in Job " + task.Record.Job)
+func (d *Deleter) inJob(ctx context.Context, task lifecycle.Task, progress Progress) (cleaner.Report, error) {
+	progress("in Job "+task.Record.Job, nil)
 	req := request(task)
 	report, err := withTimeout(ctx, task, func(ctx context.Context) (cleaner.Report, error) {
 		started, err := d.cfg.Jobs.Complete(ctx, task, func() error { return errors.Join(d.cleaner.Check(ctx, req), d.confirm(ctx, task)) })
@@ -179,5 +211,8 @@ func withTimeout(ctx context.Context, task lifecycle.Task, clean func(context.Co
 
 func request(task lifecycle.Task) cleaner.Request {
 	r := task.Record
-	return cleaner.Request{Path: task.Entry.Path, Identity: r.Identity, Allow: r.Class.Allow, Spec: r.Class.Cleaner(r.Identity.Kind)}
+	return cleaner.Request{
+		Path: task.Entry.Path, Identity: r.Identity, Allow: r.Class.Allow, Spec: r.Class.Cleaner(r.Identity.Kind),
+		Mounted: r.Class.VolumeMode != v1.PersistentVolumeBlock, FSType: r.Class.FSType, Root: r.Root,
+	}
 }

@@ -1,6 +1,7 @@
 package deleter
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
 
@@ -23,7 +25,7 @@ const (
 // TableConfig configures a Table. All fields are required.
 type TableConfig struct {
 	// Clean makes one attempt, and returns a result with either Err or Proof.
-	Clean func(ctx context.Context, task lifecycle.Task, progress func(string)) lifecycle.Cleaning
+	Clean func(ctx context.Context, task lifecycle.Task, progress Progress) lifecycle.Cleaning
 	// Limit returns the maximum number of concurrent attempts.
 	Limit func() int
 	// Changed is called with the host path of a volume whose cleaning state has changed.
@@ -120,6 +122,9 @@ func (t *Table) Run(ctx context.Context) error {
 		for len(t.queue) > 0 && t.running < t.cfg.Limit() {
 			r, task := t.queue[0], t.queue[0].task
 			t.queue = t.queue[1:]
+			if r.failures > 0 {
+				task.Record.Checkpoint = cleaner.Checkpoint{} // another process may have had the volume
+			}
 			t.running++
 			attemptCtx, cancel := context.WithCancel(ctx)
 			r.cancel, r.done = cancel, make(chan struct{})
@@ -130,10 +135,10 @@ func (t *Table) Run(ctx context.Context) error {
 }
 
 func (t *Table) attempt(ctx context.Context, r *row, task lifecycle.Task) {
-	result := t.cfg.Clean(ctx, task, func(progress string) {
+	result := t.cfg.Clean(ctx, task, func(text string, checkpoint *cleaner.Checkpoint) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		r.state.Progress = progress
+		r.state.Progress, r.state.Checkpoint = cmp.Or(text, r.state.Progress), cmp.Or(checkpoint, r.state.Checkpoint)
 		t.cfg.Changed(r.task.Record.Path)
 	})
 

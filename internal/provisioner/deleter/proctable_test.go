@@ -20,7 +20,7 @@ func start(t *testing.T, result lifecycle.Cleaning) (*Table, func() []string) {
 	started := make(chan string, 100)
 	table := NewTable(TableConfig{
 		Limit: func() int { return 2 }, Changed: func(string) {},
-		Clean: func(_ context.Context, task lifecycle.Task, _ func(string)) lifecycle.Cleaning {
+		Clean: func(_ context.Context, task lifecycle.Task, _ Progress) lifecycle.Cleaning {
 			started <- task.Record.ID
 			time.Sleep(time.Minute)
 			return result

@@ -1,11 +1,13 @@
 package lifecycle
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"reflect"
 	"slices"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -38,12 +40,30 @@ type Facts struct {
 	Lookalike string
 	// WasExposed is set if the volume of a PV was [Exposed] to another PV's claim.
 	WasExposed bool
+	// SharedRetained is set if, in addition, that claim's data is to be retained.
+	SharedRetained bool
 	// Conflicts are the other users of the same storage.
 	Conflicts []Conflict
-	// Findings is nil until a Probe step has been executed.
+	// Findings is nil until a Probe or Recheck step has been executed.
 	Findings *diskprobe.Findings
 	// WipeRequested is set if an operator has requested the wipe of this entry.
 	WipeRequested bool
+
+	// Usage is set if there is a PV or a wipe is due. It is at least as recent as Findings.
+	Usage diskprobe.Usage
+	// CheckErr is the error that prevented Usage or a Recheck step.
+	CheckErr error
+	// JustBound is set if the PV was claimed too recently for a pod to have used it and left.
+	JustBound bool
+	// PatchDenied is set if RBAC does not permit changing the PV.
+	PatchDenied bool
+
+	// ProblemAge is how long Path has led to Entry, or to its error.
+	ProblemAge time.Duration
+	// OriginalAttached is set if Entry has replaced a volume that is still present elsewhere.
+	OriginalAttached bool
+	// ReplacementBlank is set once a Verify step has succeeded.
+	ReplacementBlank bool
 }
 
 // A Conflict is another entry or PV whose storage overlaps the volume's.
@@ -51,10 +71,19 @@ type Conflict struct {
 	Path string
 	// PV is nil if none is known on this node.
 	PV *v1.PersistentVolume
+	// Pool indicates that Path is a pool of directory volumes.
+	Pool bool
+	// Ambiguous indicates that it is unknown whether Path is the same disk.
+	Ambiguous bool
 }
 
 func (c Conflict) String() string {
-	if c.PV == nil {
+	switch {
+	case c.Pool:
+		return fmt.Sprintf("shares its storage with the directory volumes in %q", c.Path)
+	case c.Ambiguous:
+		return fmt.Sprintf("has the same serial number as %q, and may be the same disk; remove one of the two entries", c.Path)
+	case c.PV == nil:
 		return fmt.Sprintf("shares its storage with %q", c.Path)
 	}
 	return fmt.Sprintf("shares its storage with PersistentVolume %s at %q", c.PV.Name, c.Path)
@@ -63,15 +92,20 @@ func (c Conflict) String() string {
 // An Action is the operation that a [Step] requests from the reconciler.
 type Action string
 
-// The actions. After Save and Probe the reconciler calls [Decide] again.
+// The actions. After Save, Probe, Recheck and ResetRoot, and after Clean and Verify have
+// succeeded, the reconciler calls [Decide] again.
 const (
-	Rest     Action = "rest"     // do nothing until the facts change
-	Save     Action = "save"     // persist Step.Record
-	Probe    Action = "probe"    // fill in Facts.Findings
-	Create   Action = "create"   // create the PV
-	Withdraw Action = "withdraw" // delete the unbound PV
-	Clean    Action = "clean"    // start or continue the cleaning
-	Delete   Action = "delete"   // delete the released PV of a wiped volume
+	Rest       Action = "rest"        // do nothing until the facts change
+	Save       Action = "save"        // persist Step.Record
+	Probe      Action = "probe"       // fill in Facts.Findings for a volume without a PV
+	Recheck    Action = "recheck"     // fill in Facts.Findings for a volume with a PV
+	ResetRoot  Action = "reset root"  // reset the root directory of an empty mount point, then persist Step.Record
+	Verify     Action = "verify"      // start or continue reading a replacement device
+	ReportLoss Action = "report loss" // apply the lostVolumePolicy
+	Create     Action = "create"      // create the PV
+	Withdraw   Action = "withdraw"    // delete the PV without a wipe
+	Clean      Action = "clean"       // start or continue the cleaning
+	Delete     Action = "delete"      // delete the released PV of a wiped volume
 )
 
 // A Step is the next action for a volume and the status to report meanwhile.
@@ -84,6 +118,14 @@ type Step struct {
 	Message string
 	// Capacity, if set, is the new, larger capacity of the PV.
 	Capacity *resource.Quantity
+	// Policy, if set, is the new reclaim policy of the PV.
+	Policy v1.PersistentVolumeReclaimPolicy
+	// Confirm indicates that Record is valid only if the PV was still unclaimed after the findings
+	// were read. The reconciler must confirm that with the API.
+	Confirm bool
+	// Poll requests another sync with backoff, and RetryAfter, if positive, one after that time.
+	Poll       bool
+	RetryAfter time.Duration
 }
 
 // Decide returns the next step for a volume.
@@ -98,6 +140,11 @@ func rest(state State, reason, format string, args ...any) Step {
 	return Step{Action: Rest, State: state, Reason: reason, Message: fmt.Sprintf(format, args...)}
 }
 
+func poll(step Step) Step {
+	step.Poll = true
+	return step
+}
+
 // record returns f.Record updated with the current entry and class.
 func (f Facts) record() Record {
 	r := f.Record
@@ -109,7 +156,7 @@ func (f Facts) record() Record {
 }
 
 func withPV(f Facts) Step {
-	pv, r := f.PV, f.record().Observe(f.PV)
+	pv, r := f.PV, f.record()
 	if r.Identity == (diskprobe.Identity{}) {
 		r.Identity = firstIdentity(f)
 	}
@@ -117,14 +164,22 @@ func withPV(f Facts) Step {
 		r.Identity = f.Entry.Identity
 	}
 	problem, mismatched := mismatch(f.Entry, r.Identity)
-	if problem.Reason == ReasonUnidentified && f.WipeRequested && localpv.Reclaimable(pv) {
-		r.Identity = f.Entry.Identity
+	if f.WipeRequested && localpv.Reclaimable(pv) && (!mismatched || problem.Reason == ReasonUnidentified) {
+		r.Identity, r.Preserve, r.Offer = f.Entry.Identity, "", nil
+	} else if localpv.ClaimUID(pv) != "" {
+		if !mismatched && mustRecheckAtBinding(f) && f.Findings == nil {
+			return Step{Action: Recheck}
+		}
+		r.Preserve = cmp.Or(r.Preserve, preserveReason(f, mismatched))
+		if r.Preserve != "" || !mismatched && f.CheckErr == nil && !awaitsFirstPod(f) {
+			r.Offer = nil
+		}
 	}
+	r = r.Observe(pv)
 	claimed := func(c Conflict) bool { return c.PV != nil && !localpv.Unbound(c.PV) }
 	if !mismatched && r.Phase == PhaseOffered && (f.WasExposed || slices.ContainsFunc(f.Conflicts, claimed)) {
 		r.Phase, r.Proof = PhaseUsed, nil // through the other PV
 	}
-
 	switch {
 	case !reflect.DeepEqual(r, f.Record):
 		return Step{Action: Save, Record: r}
@@ -135,18 +190,26 @@ func withPV(f Facts) Step {
 	case r.Phase == PhaseWiped:
 		return Step{Action: Delete, State: StateCleaning}
 	case mismatched:
-		// The data of a tmpfs or zram device disappeared with the device.
-		dataGone := problem.Reason == ReasonReplaced && r.Identity.Volatile && localpv.Reclaimable(pv)
-		if localpv.Unbound(pv) || dataGone {
-			problem.Action = Withdraw
-		}
-		return problem
-	case localpv.Unbound(pv):
-		return unbound(f)
+		return missing(f, problem)
+	case stateOf(pv) == StateOffered:
+		return offered(f)
+	case r.Preserve != "":
+		return preserved(f)
 	case stateOf(pv) == StateReleased:
 		return released(f)
 	}
-	return resized(f)
+	return inService(f)
+}
+
+// preserved changes the reclaim policy of a claimed PV to Retain. Where RBAC does not permit that,
+// the record alone prevents the wipe.
+func preserved(f Facts) Step {
+	step := rest(StateBound, ReasonPreserved, "%s, so its data is retained when the claim is deleted", f.Record.Preserve)
+	if stateOf(f.PV) == StateReleased {
+		step = rest(StateHeld, ReasonPreserved, "%s, so its data is retained; wipe it to have it offered", f.Record.Preserve)
+	}
+	step.Policy = v1.PersistentVolumeReclaimRetain
+	return step
 }
 
 // recreated reports whether a bound tmpfs or zram volume was recreated after a reboot. Such a
@@ -194,7 +257,7 @@ func mismatch(entry diskprobe.Entry, recorded diskprobe.Identity) (Step, bool) {
 	switch match := recorded.Compare(entry.Identity); {
 	case recorded == diskprobe.Identity{} || match == diskprobe.Unknown:
 		return rest(StateFailed, ReasonUnidentified,
-			"cannot tell whether %s is the volume that was offered; once released, it is wiped only on request", entry.Identity.Describe()), true
+			"cannot determine whether %s is the volume that was offered; once released, it is wiped only on request", entry.Identity.Describe()), true
 	case match == diskprobe.Different:
 		return rest(StateFailed, ReasonReplaced,
 			"was %s and is now %s; put the volume back, or delete its PersistentVolume", recorded.Describe(), entry.Identity.Describe()), true
@@ -212,31 +275,19 @@ func stateOf(pv *v1.PersistentVolume) State {
 	return StateBound
 }
 
-func unbound(f Facts) Step {
-	withdraw := func(why string) Step {
-		return Step{Action: Withdraw, State: StateOffered, Reason: ReasonWithdrawn, Message: why}
-	}
-	if f.Record.Phase == PhaseWiping {
-		return withdraw("became available before its wipe had finished")
-	}
-	if f.Retired {
-		return withdraw(fmt.Sprintf("class %q is no longer configured for it", f.ClassName))
-	}
-	for _, c := range f.Conflicts {
-		// Of two unbound PVs one is retained: the manually created one, else the first by name.
-		if c.PV != nil && (!localpv.Unbound(c.PV) || c.PV.Annotations[localpv.AnnProvisionedBy] == "" || c.PV.Name < f.PV.Name) {
-			return withdraw(c.String())
-		}
-	}
-	// With a ClaimUID, an operator has removed the claimRef to pass the data on.
-	if f.Record.Phase == PhaseUsed && f.Record.ClaimUID == "" {
-		return withdraw("may hold a claim's data")
-	}
+// inService reports what needs attention on an offered or bound volume.
+func inService(f Facts) Step {
 	step := resized(f)
-	if step.Reason == ReasonShrunk {
-		step.Action = Withdraw
+	if err := lastingHazards(f); err != nil && step.Reason == "" && !f.Record.Retain {
+		return rest(step.State, ReasonWipeBlocked, "will not be wiped at its release: %v", err)
 	}
 	return step
+}
+
+// lastingHazards returns the hazards that would remain after the volume's pods have stopped.
+func lastingHazards(f Facts) error {
+	hazards := slices.DeleteFunc(slices.Clone(f.Usage.Hazards), func(h diskprobe.Hazard) bool { return h.Kind == diskprobe.InUse })
+	return diskprobe.Findings{Hazards: hazards}.Check(f.Class.Allow)
 }
 
 func resized(f Facts) Step {
@@ -266,14 +317,34 @@ func released(f Facts) Step {
 		return rest(StateFailed, "", "its PersistentVolume has failed: %s", f.PV.Status.Message)
 	}
 	for _, c := range f.Conflicts {
-		if c.PV != nil && !localpv.Reclaimable(c.PV) {
+		if c.Pool || c.PV != nil && (!localpv.Reclaimable(c.PV) || !localpv.Discovered(c.PV)) {
 			return rest(StateFailed, ReasonFailedDelete, "not wiped: %s", c)
 		}
+	}
+	if f.SharedRetained {
+		return rest(StateHeld, ReasonPreserved, "may hold data of another PersistentVolume's claim that is to be retained; wipe it to have it offered")
+	}
+	return clean(f, StateReleased)
+}
+
+// clean starts the wipe once no pod has the volume. A pod's containers can outlive the Pod object
+// and the claim, for example after a forced deletion.
+func clean(f Facts, waiting State) Step {
+	switch i := slices.IndexFunc(f.Usage.Hazards, func(h diskprobe.Hazard) bool { return h.Pod }); {
+	case f.CheckErr != nil:
+		return poll(rest(waiting, "", "not wiped yet: %v", f.CheckErr))
+	case i >= 0:
+		return poll(rest(waiting, ReasonInUse, "not wiped yet: %s", f.Usage.Hazards[i].Detail))
+	case f.Usage.Pod != "":
+		return poll(rest(waiting, ReasonInUse, "not wiped yet: the kubelet still has it set up for the pod with UID %s", f.Usage.Pod))
 	}
 	return Step{Action: Clean, State: StateCleaning}
 }
 
 func withoutPV(f Facts) Step {
+	if step, ok := stalled(f, StateFailed); ok && f.Record.Phase != "" {
+		return step
+	}
 	switch {
 	case f.Entry.Err != nil && f.Record.Phase != "":
 		return rest(StateVanished, "", "%v", f.Entry.Err)
@@ -286,9 +357,13 @@ func withoutPV(f Facts) Step {
 	case f.Record.Phase != "" && !reflect.DeepEqual(f.record(), f.Record):
 		return Step{Action: Save, Record: f.record()}
 	case f.Record.Phase == PhaseWiping:
-		return Step{Action: Clean, State: StateCleaning}
+		return clean(f, StateInUse)
 	case f.Findings == nil:
 		return Step{Action: Probe}
+	case (f.Record.Phase == "" || f.Record.Phase == PhaseClean) && written(f, f.Findings.Hazards):
+		r := f.record()
+		r.Phase, r.Identity, r.Proof, r.Retain, r.Preserve = PhaseUsed, f.Entry.Identity, nil, true, preservedWritten
+		return Step{Action: Save, Record: r}
 	}
 	if err := f.Findings.Check(f.Class.Allow); err != nil {
 		system := func(h diskprobe.Hazard) bool {
@@ -304,16 +379,24 @@ func withoutPV(f Facts) Step {
 	switch {
 	case policy == settings.Wipe, policy == settings.Hold && f.WipeRequested:
 		r := f.record()
-		r.Phase, r.Identity, r.Proof = PhaseWiping, f.Entry.Identity, nil
+		if !r.dirty() {
+			r.Root = f.Findings.Root
+		}
+		r.Phase, r.Identity, r.Proof, r.Preserve = PhaseWiping, f.Entry.Identity, nil, ""
 		return Step{Action: Save, Record: r}
 	case policy == settings.Hold:
 		return rest(StateHeld, ReasonNotOffered, "%s", why)
+	case f.Record.dirty(): // an empty mount point
+		r := f.record()
+		r.Phase, r.Preserve = PhaseClean, ""
+		return Step{Action: ResetRoot, Record: r}
 	case f.StorageClass == nil:
 		return rest(StateFree, ReasonNotOffered,
 			"StorageClass %q does not exist; create it with provisioner kubernetes.io/no-provisioner and volumeBindingMode WaitForFirstConsumer", f.ClassName)
 	}
 	r := f.record()
 	r.Phase, r.Identity, r.ClaimUID = PhaseOffered, f.Entry.Identity, ""
+	r.Offer, r.Writes, r.Root = &Offer{Digest: f.Findings.Digest, Policy: classPolicy(f)}, f.Findings.Writes, f.Findings.Root
 	return Step{Action: Create, Record: r, State: StateOffered}
 }
 
@@ -335,13 +418,15 @@ func unusable(err error) State {
 func evaluate(f Facts) (_ settings.Policy, why string) {
 	r, found, policy := f.Record, f.Findings, f.Class.DirtyVolumePolicy
 	device := f.Entry.Kind == diskprobe.Block
-	untouched := found.Empty || device && r.Proof != nil && r.Proof.Content == found.Content
-	dirty := r.Phase == PhaseUsed || r.Phase == PhaseUnsure
+	untouched := found.Empty || device && r.Proof.matches(found)
+	dirty := r.dirty()
 	switch {
 	case !device && found.Empty, r.Phase == PhaseClean && untouched:
 		return settings.Offer, ""
 	case f.Lookalike != "":
 		return settings.Hold, fmt.Sprintf("is indistinguishable from the used volume that was at %q; wipe it to have it offered", f.Lookalike)
+	case r.Preserve != "":
+		return settings.Hold, r.Preserve + "; wipe it to have it offered"
 	case r.Retain && (dirty || policy == settings.Wipe): // an adopted PV may have had a claim before
 		return settings.Hold, "may hold data that is to be retained; wipe it to have it offered"
 	case dirty && policy == settings.Wipe, r.Phase == PhaseUnsure && untouched:

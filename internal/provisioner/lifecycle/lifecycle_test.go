@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -87,16 +88,16 @@ func disk() Facts {
 	return Facts{
 		Entry:  diskprobe.Entry{Kind: id.Kind, Size: size, Identity: id},
 		Record: Record{Identity: id}, Class: settings.Class{DirtyVolumePolicy: settings.Hold},
-		StorageClass: &storagev1.StorageClass{}, Findings: &diskprobe.Findings{Empty: true},
+		StorageClass: &storagev1.StorageClass{}, Findings: &diskprobe.Findings{Empty: true, Digest: "empty"},
 	}
 }
 
 // settle returns the first step that is not a save.
 func settle(t *testing.T, f Facts) Step {
 	t.Helper()
-	for range 4 {
+	for range 6 {
 		step := Decide(f)
-		if step.Action != Save {
+		if step.Action != Save && step.Action != ResetRoot {
 			return step
 		}
 		f.Record = step.Record
@@ -125,7 +126,9 @@ var changes = map[string]func(*Facts){
 	"volatile":    func(f *Facts) { f.Entry.Identity.Volatile, f.Record.Identity.Volatile = true, true },
 	"mount":       func(f *Facts) { f.Entry.Kind = diskprobe.Filesystem },
 	"shrunk":      func(f *Facts) { f.Entry.Size /= 2 },
-	"ext4":        func(f *Facts) { f.Findings = &diskprobe.Findings{Signatures: []string{"ext4"}, Content: "ext4"} },
+	"ext4": func(f *Facts) {
+		f.Findings = &diskprobe.Findings{Signatures: []string{"ext4"}, Content: "ext4", Digest: "ext4"}
+	},
 	"root":        func(f *Facts) { f.Findings.Hazards = []diskprobe.Hazard{{Kind: diskprobe.SystemDisk}} },
 	"lookalike":   func(f *Facts) { f.Lookalike = "/other" },
 	"exposed":     func(f *Facts) { f.WasExposed = true },
@@ -141,6 +144,38 @@ var changes = map[string]func(*Facts){
 	"Wipe":        func(f *Facts) { f.Class.DirtyVolumePolicy = settings.Wipe },
 	"Offer":       func(f *Facts) { f.Class.DirtyVolumePolicy = settings.Offer },
 	"requested":   func(f *Facts) { f.WipeRequested = true },
+
+	"pod": func(f *Facts) {
+		f.Usage.Hazards = []diskprobe.Hazard{{Kind: diskprobe.InUse, Pod: true}}
+		f.Findings.Hazards = f.Usage.Hazards
+	},
+	"pod-dir":      func(f *Facts) { f.Usage.Pod = "uid" },
+	"pods-visible": func(f *Facts) { f.Usage.PodsVisible = true },
+	"mounted":      func(f *Facts) { f.Usage.Hazards = []diskprobe.Hazard{{Kind: diskprobe.InUse}} },
+	"on-root-disk": func(f *Facts) { f.Usage.Hazards = []diskprobe.Hazard{{Kind: diskprobe.SystemDisk}} },
+	"unchecked":    func(f *Facts) { f.CheckErr = diskprobe.ErrTimeout },
+	"offered": func(f *Facts) {
+		f.Record.Phase, f.Record.Offer = PhaseOffered, &Offer{Digest: "empty", Policy: "Delete"}
+	},
+	"just-bound": func(f *Facts) { f.JustBound = true },
+	"written": func(f *Facts) {
+		f.Record.Writes, f.Findings.Writes = diskprobe.WriteCounter{Epoch: "1"}, diskprobe.WriteCounter{Epoch: "1", Sectors: 8}
+	},
+	"rebooted": func(f *Facts) {
+		f.Record.Writes, f.Findings.Writes = diskprobe.WriteCounter{Epoch: "1", Sectors: 8}, diskprobe.WriteCounter{Epoch: "2"}
+	},
+	"old-proof":     func(f *Facts) { f.Record.Proof = &Proof{Method: "discard", Content: "ext4"} },
+	"old-mkfs":      func(f *Facts) { f.Record.Proof = &Proof{Method: "mkfs", Content: "ext4"} },
+	"other-mkfs":    func(f *Facts) { f.Record.Proof = &Proof{Method: "mkfs", Content: "ext4", Digest: "other"} },
+	"class-retains": func(f *Facts) { f.StorageClass.ReclaimPolicy = new(v1.PersistentVolumeReclaimRetain) },
+	"pv-retains":    func(f *Facts) { f.PV.Spec.PersistentVolumeReclaimPolicy = v1.PersistentVolumeReclaimRetain },
+	"from-class":    func(f *Facts) { f.Record.Offer.Policy = v1.PersistentVolumeReclaimRetain },
+	"no-patch":      func(f *Facts) { f.PatchDenied = true },
+	"pool":          func(f *Facts) { f.Conflicts = []Conflict{{Pool: true}} },
+	"was-shared":    func(f *Facts) { f.SharedRetained = true },
+	"long":          func(f *Facts) { f.ProblemAge = time.Hour },
+	"attached":      func(f *Facts) { f.OriginalAttached = true },
+	"blank":         func(f *Facts) { f.ReplacementBlank = true },
 }
 
 func factsOf(words string) Facts {
@@ -176,7 +211,8 @@ func TestDecide(t *testing.T) {
 		"clean retain ext4 Wipe allow-all": held,
 
 		"available":               "rest offered",
-		"available dead":          "withdraw vanished VolumeVanished",
+		"available dead":          "rest offered",
+		"available dead long":     "withdraw vanished VolumeVanished",
 		"available reserved gone": "rest vanished VolumeVanished",
 		"available replaced":      "withdraw failed VolumeReplaced",
 		"available exposed":       "withdraw offered VolumeWithdrawn",
@@ -196,9 +232,66 @@ func TestDecide(t *testing.T) {
 		"recycled":                     "rest released VolumeUnsupportedReclaimPolicy",
 		"odd-policy":                   "rest released VolumeUnknownReclaimPolicy",
 		"failed":                       "rest failed",
+
+		"released pod":        "rest released VolumeInUse",
+		"released pod-dir":    "rest released VolumeInUse",
+		"released unchecked":  "rest released",
+		"released pool":       "rest failed VolumeFailedDelete",
+		"released was-shared": "rest foreign data VolumePreserved",
+		"wiping pod":          "rest in use VolumeInUse",
+
+		"clean written":         held,
+		"clean rebooted":        "create offered",
+		"clean ext4 old-proof":  held,
+		"clean ext4 old-mkfs":   "create offered",
+		"clean ext4 other-mkfs": held,
+
+		"available offered ext4":         "withdraw offered VolumeWithdrawn",
+		"available offered written":      "withdraw offered VolumeWithdrawn",
+		"available offered mounted":      "withdraw offered VolumeWithdrawn",
+		"available offered on-root-disk": "withdraw offered VolumeWithdrawn",
+		"available offered pool":         "withdraw offered VolumeWithdrawn",
+		"available offered rebooted":     "rest offered",
+		"available ext4":                 "rest offered",
+		"available on-root-disk":         "rest offered VolumeWipeBlocked",
+		"bound on-root-disk":             "rest bound VolumeWipeBlocked",
+		"bound dead":                     "rest bound",
+
+		"bound offered pods-visible mounted":                 "rest bound VolumePreserved Retain",
+		"bound offered pods-visible just-bound ext4":         "rest bound VolumePreserved Retain",
+		"bound offered pods-visible just-bound ext4 pod":     "rest bound",
+		"bound offered pods-visible just-bound ext4 pod-dir": "rest bound",
+		"bound offered pods-visible ext4":                    "rest bound",
+		"bound offered just-bound ext4":                      "rest bound",
+		"released offered pods-visible mounted":              "rest foreign data VolumePreserved Retain",
+		"released offered pods-visible mounted requested":    "clean cleaning",
+
+		"available offered class-retains":          "rest offered  Retain",
+		"available offered class-retains no-patch": "withdraw offered VolumeWithdrawn",
+		"available used class-retains reserved":    "rest offered  Retain",
+		"available offered pv-retains from-class":  "rest offered  Delete",
+		"available offered pv-retains":             "rest offered",
+		"available pv-retains":                     "rest offered",
+		"bound offered class-retains":              "rest bound VolumePreserved Retain",
+		"bound used class-retains":                 "rest bound",
+
+		"released replaced":                   "rest failed VolumeReplaced",
+		"released replaced long":              "verify failed VolumeReplaced",
+		"released replaced long blank":        "withdraw released VolumeWithdrawn",
+		"released replaced long mount":        "withdraw released VolumeWithdrawn",
+		"released replaced long ext4":         "rest failed VolumeReplaced",
+		"released replaced long blank shared": "rest failed VolumeReplaced",
+		"retained replaced long blank":        "rest failed VolumeReplaced",
+		"bound replaced long":                 "report loss failed VolumeLost",
+		"bound replaced":                      "rest failed VolumeReplaced",
+		"bound replaced long attached":        "rest failed VolumeReplaced",
+		"bound replaced long ext4":            "rest failed VolumeReplaced",
+		"bound replaced long on-root-disk":    "rest failed VolumeReplaced",
+		"bound anonymous long":                "rest failed VolumeUnidentified",
+		"bound gone long":                     "rest vanished VolumeVanished",
 	} {
 		step := settle(t, factsOf(facts))
-		if got := strings.TrimSpace(fmt.Sprintf("%s %s %s", step.Action, step.State, step.Reason)); got != want {
+		if got := strings.TrimSpace(fmt.Sprintf("%s %s %s %s", step.Action, step.State, step.Reason, step.Policy)); got != want {
 			t.Errorf("%q: %s (%s), want %s", facts, got, step.Message, want)
 		}
 	}
@@ -209,7 +302,7 @@ func TestInvariants(t *testing.T) {
 	all := []string{""}
 	for _, choice := range []string{
 		"available bound released retained recycled failed", "clean used unsure wiping", "retain",
-		"gone replaced anonymous shrunk", "ext4", "shared", "Wipe Offer", "allow-all", "requested",
+		"gone replaced anonymous shrunk", "ext4", "shared pod", "Wipe Offer", "allow-all", "requested",
 	} {
 		for _, facts := range all {
 			for word := range strings.FieldsSeq(choice) {
@@ -224,8 +317,8 @@ func TestInvariants(t *testing.T) {
 		f := factsOf(facts)
 		switch action := settle(t, f).Action; {
 		case has("bound", "retained", "recycled", "failed") && action != Rest,
-			has("used", "unsure", "wiping", "shared", "gone") && action == Create,
-			has("shared", "gone", "available") && action == Clean,
+			has("used", "unsure", "wiping", "shared", "gone", "pod") && action == Create,
+			has("shared", "gone", "available", "pod") && action == Clean,
 			has("released") && has("replaced") && action != Rest,
 			f.PV == nil && has("used", "unsure") && has("retain") && !has("requested") && action != Rest,
 			action == Delete: // nothing here was wiped

@@ -4,12 +4,14 @@
 package lifecycle
 
 import (
+	"slices"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
@@ -25,7 +27,8 @@ import (
 //	              │ ▼ PV deleted               ▲ PV went unseen ▼ verified
 //	             Clean ◄───── PV deleted ──────┴───────────── Wiped
 //
-// A wipe of a volume that has no PV leads straight to Clean.
+// A wipe of a volume that has no PV leads straight to Clean. A volume that is written to while it is
+// Clean or Offered becomes Used, with [Record.Preserve] set.
 type Phase string
 
 // The phases.
@@ -60,6 +63,28 @@ type Record struct {
 	Job string `json:"job,omitempty"`
 	// Proof describes the last wipe, if no claim was observed since.
 	Proof *Proof `json:"proof,omitempty"`
+
+	// Offer describes the volume as it was offered, until a pod is observed on it.
+	Offer *Offer `json:"offer,omitempty"`
+	// Writes is the device's write counter when it was last known to be unused.
+	Writes diskprobe.WriteCounter `json:"writes,omitzero"`
+	// Root holds the attributes that a wipe restores on the root directory of a mount point.
+	Root *diskprobe.RootAttributes `json:"root,omitempty"`
+	// Preserve, if set, is the reason why the data must be retained although the PV's reclaim policy
+	// is Delete. It is cleared once the policy of a claimed PV has been changed to match.
+	Preserve string `json:"preserve,omitempty"`
+	// Checkpoint is where an interrupted wipe resumes.
+	Checkpoint cleaner.Checkpoint `json:"checkpoint,omitzero"`
+}
+
+// An Offer is the baseline against which an unbound volume is rechecked.
+type Offer struct {
+	// Digest is [diskprobe.Findings.Digest].
+	Digest string `json:"digest"`
+	// Policy is the last reclaim policy that the PV had from its StorageClass.
+	Policy v1.PersistentVolumeReclaimPolicy `json:"policy"`
+	// Adopted indicates that the PV already existed when the baseline was taken.
+	Adopted bool `json:"adopted,omitempty"`
 }
 
 // A Proof describes a verified wipe.
@@ -74,7 +99,25 @@ type Proof struct {
 	Job string `json:"job,omitempty"`
 	// Content describes the device after the wipe: a cleaner may leave a new filesystem.
 	Content string `json:"content,omitempty"`
+	// Digest is [diskprobe.Findings.Digest] of a device that was not left blank.
+	Digest string `json:"digest,omitempty"`
 }
+
+// matches reports whether a device that is not blank is as the wipe left it. p may be nil.
+func (p *Proof) matches(found *diskprobe.Findings) bool {
+	switch {
+	case p == nil:
+		return false
+	case p.Digest != "":
+		return p.Digest == found.Digest
+	}
+	// Proofs without a digest record whatever was found after the wipe, even after a zeroing method.
+	zeroing := []cleaner.Method{cleaner.Discard, cleaner.Zero, cleaner.Random}
+	return p.Content == found.Content && !slices.Contains(zeroing, cleaner.Method(p.Method))
+}
+
+// dirty reports whether the volume may hold data whose wipe has not been requested.
+func (r Record) dirty() bool { return r.Phase == PhaseUsed || r.Phase == PhaseUnsure }
 
 // Describes reports whether pv is the PV of this record.
 func (r Record) Describes(pv *v1.PersistentVolume) bool {
@@ -89,8 +132,13 @@ func (r Record) Observe(pv *v1.PersistentVolume) Record {
 	claim := localpv.ClaimUID(pv)
 	r.PV, r.PVUID = pv.Name, pv.UID
 	r.Retain = pv.Spec.PersistentVolumeReclaimPolicy != v1.PersistentVolumeReclaimDelete
+	if r.Retain && claim != "" {
+		r.Preserve = ""
+	}
+	r.Retain = r.Retain || r.Preserve != ""
 	switch {
-	case localpv.Reclaimable(pv):
+	case localpv.Reclaimable(pv) && r.Preserve == "":
+		r.Offer = nil
 		if r.Phase != PhaseWiped || r.ClaimUID != claim {
 			r.Phase, r.ClaimUID, r.Proof = PhaseWiping, claim, nil
 		}
@@ -114,13 +162,14 @@ func (r Record) Detach(last *v1.PersistentVolume) Record {
 			r.Phase = PhaseUnsure
 		}
 	}
-	r.PV, r.PVUID = "", ""
+	r.PV, r.PVUID, r.Offer = "", "", nil
 	return r
 }
 
 // Wiped returns the record after a successful cleaning.
 func (r Record) Wiped(c Cleaning) Record {
 	r.Phase, r.Proof, r.Identity, r.Job = PhaseWiped, c.Proof, c.Identity, ""
+	r.Writes, r.Checkpoint = c.Writes, cleaner.Checkpoint{}
 	if r.PV == "" {
 		r.Phase = PhaseClean
 	}
@@ -139,16 +188,21 @@ type Task struct {
 	Entry diskprobe.Entry
 	// PV is the released PV, or nil.
 	PV *v1.PersistentVolume
+	// VerifyOnly requests proof that a device is blank, without writing to it.
+	VerifyOnly bool
 }
 
 // A Cleaning is the state of a [Task].
 type Cleaning struct {
 	// Progress is human-readable. It is empty unless the task is queued or running.
 	Progress string
+	// Checkpoint is the latest one of the running attempt, if it has any.
+	Checkpoint *cleaner.Checkpoint
 	// Err is the error of the last attempt. The next attempt is due at RetryAt.
 	Err     error
 	RetryAt time.Time
-	// Proof is set on success, together with the volume's Identity after the wipe.
+	// Proof is set on success, together with the volume's Identity and Writes after the wipe.
 	Proof    *Proof
 	Identity diskprobe.Identity
+	Writes   diskprobe.WriteCounter
 }

@@ -143,13 +143,31 @@ func OnNode(pv *v1.PersistentVolume, node *v1.Node) bool {
 	return matches
 }
 
+// Reaches reports whether a pod on node can use pv to access a path of the host: pv is [OnNode], or
+// is a hostPath volume that its affinity does not exclude from node.
+func Reaches(pv *v1.PersistentVolume, node *v1.Node) bool {
+	if pv.Spec.HostPath == nil {
+		return OnNode(pv, node)
+	}
+	if pv.Spec.NodeAffinity == nil || pv.Spec.NodeAffinity.Required == nil {
+		return true
+	}
+	matches, _ := corev1helpers.MatchNodeSelectorTerms(node, pv.Spec.NodeAffinity.Required) // an invalid term matches nothing
+	return matches
+}
+
+// Discovered reports whether a local volume provisioner created pv for an entry of a discovery directory.
+func Discovered(pv *v1.PersistentVolume) bool {
+	return pv.Spec.Local != nil && strings.HasPrefix(pv.Annotations[AnnProvisionedBy], provisionerPrefix)
+}
+
 var uidSuffix = regexp.MustCompile(`^(-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?$`)
 
 // Owned reports whether a provisioner created pv for this Node, or for an earlier Node of the same
 // name. pv must be [OnNode].
 func Owned(pv *v1.PersistentVolume, node *v1.Node) bool {
 	rest, ok := strings.CutPrefix(pv.Annotations[AnnProvisionedBy], ProvisionerName(node, true))
-	return ok && (rest == "-"+string(node.UID) || uidSuffix.MatchString(rest))
+	return ok && pv.Spec.Local != nil && (rest == "-"+string(node.UID) || uidSuffix.MatchString(rest))
 }
 
 // Inherited reports whether an [Owned] pv was created for an earlier Node.
@@ -157,8 +175,13 @@ func Inherited(pv *v1.PersistentVolume, node *v1.Node) bool {
 	return !slices.Contains([]string{ProvisionerName(node, false), ProvisionerName(node, true)}, pv.Annotations[AnnProvisionedBy])
 }
 
-// Path returns the host path of a local pv, cleaned.
-func Path(pv *v1.PersistentVolume) string { return filepath.Clean(pv.Spec.Local.Path) }
+// Path returns the host path of a local or hostPath pv, cleaned.
+func Path(pv *v1.PersistentVolume) string {
+	if pv.Spec.HostPath != nil {
+		return filepath.Clean(pv.Spec.HostPath.Path)
+	}
+	return filepath.Clean(pv.Spec.Local.Path)
+}
 
 // Mode returns the volume mode of pv.
 func Mode(pv *v1.PersistentVolume) v1.PersistentVolumeMode {

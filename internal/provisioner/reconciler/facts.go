@@ -1,10 +1,10 @@
 package reconciler
 
 import (
-	"cmp"
 	"context"
 	"path/filepath"
 	"slices"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 
@@ -53,15 +53,18 @@ func (r *Reconciler) recordsAt(path string) []lifecycle.Record {
 	return r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return rec.Path == path })
 }
 
-// owned returns the PVs that belong to this provisioner, by annotation or, after the node was
-// renamed, by record.
-func (r *Reconciler) owned(pvs []*v1.PersistentVolume) (owned []*v1.PersistentVolume) {
-	for _, pv := range pvs {
-		if localpv.Owned(pv, r.cfg.Cache.Node()) || r.recordOf(pv).ID != "" {
-			owned = append(owned, pv)
-		}
-	}
-	return owned
+// owns reports whether pv belongs to this provisioner, by annotation or, after the node was renamed,
+// by record.
+func (r *Reconciler) owns(pv *v1.PersistentVolume) bool {
+	return localpv.Owned(pv, r.cfg.Cache.Node()) || r.recordOf(pv).ID != ""
+}
+
+func (r *Reconciler) owned(pvs []*v1.PersistentVolume) []*v1.PersistentVolume {
+	return slices.DeleteFunc(slices.Clone(pvs), func(pv *v1.PersistentVolume) bool { return !r.owns(pv) })
+}
+
+func (r *Reconciler) recordsOf(entry diskprobe.Entry) []lifecycle.Record {
+	return r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return isVolume(rec, &entry) })
 }
 
 func (r *Reconciler) recordOf(pv *v1.PersistentVolume) lifecycle.Record {
@@ -100,7 +103,7 @@ func dirtiest(records []lifecycle.Record) (worst lifecycle.Record) {
 	return worst
 }
 
-func (r *Reconciler) factsWithPV(scan *volumecache.Scan, f lifecycle.Facts, pv *v1.PersistentVolume) lifecycle.Facts {
+func (r *Reconciler) factsWithPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, pv *v1.PersistentVolume) lifecycle.Facts {
 	f.PV, f.Inherited, f.ClassName = pv, localpv.Inherited(pv, r.cfg.Cache.Node()), pv.Spec.StorageClassName
 	f.StorageClass = r.cfg.Cache.StorageClass(f.ClassName)
 	if f.Record = r.recordOf(pv); f.Record.ID == "" {
@@ -112,9 +115,45 @@ func (r *Reconciler) factsWithPV(scan *volumecache.Scan, f lifecycle.Facts, pv *
 	} else {
 		f.Retired = true
 	}
-	f.Conflicts = r.conflicts(scan, f)
-	f.WasExposed = f.Record.Phase == lifecycle.PhaseOffered && r.detachedRecord(f.Entry).Phase == lifecycle.PhaseUsed
+	f.Conflicts = r.conflicts(ctx, scan, f)
+	if other := r.detachedRecord(f.Entry); other.Phase == lifecycle.PhaseUsed && other.ID != f.Record.ID {
+		f.WasExposed, f.SharedRetained = true, other.Retain
+	}
+	f.JustBound, f.PatchDenied, f.OriginalAttached = r.justBound(pv), r.patchDenied.Load(), r.originalAttached(scan, f)
+	r.addUsage(ctx, &f)
 	return f
+}
+
+// justBoundWindow is less than a pod needs to be started, to finish and to be torn down.
+const justBoundWindow = 2 * time.Second
+
+// justBound reports whether pv is being bound, or was bound a moment ago while the reconciler ran.
+func (r *Reconciler) justBound(pv *v1.PersistentVolume) bool {
+	if pv.Status.Phase != v1.VolumeBound {
+		return pv.Status.Phase == v1.VolumeAvailable || pv.Status.Phase == v1.VolumePending
+	}
+	bound := pv.Status.LastPhaseTransitionTime
+	return bound != nil && bound.After(r.created) && time.Since(bound.Time).Abs() < justBoundWindow
+}
+
+// addUsage sets f.Usage. The tables of the last scan suffice unless a wipe, a withdrawal or the
+// retention of data depends on the result.
+func (r *Reconciler) addUsage(ctx context.Context, f *lifecycle.Facts) {
+	if f.Entry.Err != nil {
+		return
+	}
+	var pv string
+	claimed := f.PV != nil && localpv.ClaimUID(f.PV) != ""
+	if claimed {
+		pv = f.PV.Name
+	}
+	if f.PV != nil && !localpv.Reclaimable(f.PV) && (!claimed || f.Record.Offer == nil) {
+		f.Usage, f.CheckErr = r.cfg.Inventory.ScannedUsage(ctx, f.Entry, pv)
+		if f.CheckErr == nil && (claimed || len(f.Usage.Hazards) == 0) {
+			return
+		}
+	}
+	f.Usage, f.CheckErr = r.cfg.Inventory.Usage(ctx, f.Entry, pv)
 }
 
 // inheritedRecord returns the volume's history for a PV that another process created, such as
@@ -129,7 +168,7 @@ func (r *Reconciler) inheritedRecord(f lifecycle.Facts) lifecycle.Record {
 	return r.detachedRecord(f.Entry)
 }
 
-func (r *Reconciler) factsWithoutPV(scan *volumecache.Scan, f lifecycle.Facts) lifecycle.Facts {
+func (r *Reconciler) factsWithoutPV(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) lifecycle.Facts {
 	if f.Entry.Err != nil {
 		f.Record = dirtiest(r.recordsAt(f.Path))
 		return f
@@ -137,7 +176,7 @@ func (r *Reconciler) factsWithoutPV(scan *volumecache.Scan, f lifecycle.Facts) l
 	f.StorageClass = r.cfg.Cache.StorageClass(f.ClassName)
 	// Read the conflicts before the record. Another worker may be detaching the record from the PV
 	// at the volume's old path, and it must appear in one of the two.
-	f.Conflicts = r.conflicts(scan, f)
+	f.Conflicts = r.conflicts(ctx, scan, f)
 	f.Record = r.detachedRecord(f.Entry)
 	switch {
 	case len(f.Conflicts) > 0 && f.Record.Path != f.Path:
@@ -150,47 +189,8 @@ func (r *Reconciler) factsWithoutPV(scan *volumecache.Scan, f lifecycle.Facts) l
 			there := scan.Entries[rec.Path]
 			return there == nil || !isVolume(rec, &there.Entry) // otherwise that volume is present elsewhere
 		})).Path
+	case f.Record.Phase == lifecycle.PhaseWiping:
+		r.addUsage(ctx, &f)
 	}
 	return f
-}
-
-// conflicts returns the other users of the storage at f.Path.
-func (r *Reconciler) conflicts(scan *volumecache.Scan, f lifecycle.Facts) (conflicts []lifecycle.Conflict) {
-	if f.Entry.Err != nil {
-		return nil
-	}
-	add := func(path string) {
-		live, _ := r.cfg.Cache.PVsAt(path)
-		for _, pv := range live {
-			if f.PV == nil || pv.UID != f.PV.UID {
-				conflicts = append(conflicts, lifecycle.Conflict{Path: path, PV: pv})
-			}
-		}
-	}
-	add(f.Path)
-	for _, pv := range r.cfg.Cache.PVsWith(f.Entry.Identity) {
-		add(localpv.Path(pv))
-	}
-	aliases := map[string]*volumecache.Entry{}
-	for path, other := range scan.Entries {
-		if path != f.Path && overlap(&f.Entry, &other.Entry) {
-			aliases[path] = other
-			add(path)
-		}
-	}
-	// Records also know of a PV that is being created, of an adopted one whose
-	// entry was renamed, and of a volume that is between two PVs.
-	for _, rec := range r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
-		if alias := aliases[rec.Path]; alias != nil && isVolume(rec, &alias.Entry) {
-			return rec.Phase != lifecycle.PhaseClean || isVolume(rec, &f.Entry)
-		}
-		return rec.Path != f.Path && rec.PV != "" && isVolume(rec, &f.Entry)
-	}) {
-		add(rec.Path)
-		if f.PV == nil && (rec.PV != "" || r.detachedRecord(f.Entry).Path != f.Path || !isVolume(&rec, &f.Entry)) {
-			conflicts = append(conflicts, lifecycle.Conflict{Path: rec.Path})
-		}
-	}
-	slices.SortStableFunc(conflicts, func(a, b lifecycle.Conflict) int { return cmp.Compare(a.Path, b.Path) })
-	return conflicts
 }

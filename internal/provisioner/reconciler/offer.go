@@ -38,6 +38,19 @@ func (r *Reconciler) probe(ctx context.Context, scan *volumecache.Scan, f *lifec
 	return nil
 }
 
+// recheck fills in f.Findings, or f.CheckErr, for a volume that has a PV.
+func (r *Reconciler) recheck(ctx context.Context, f *lifecycle.Facts) {
+	found, err := r.cfg.Inventory.Recheck(ctx, f.Entry)
+	if err != nil {
+		f.CheckErr = err
+		return
+	}
+	f.Findings = &found
+	if localpv.ClaimUID(f.PV) != "" {
+		r.addUsage(ctx, f) // a pod that has caused a change must not be missed
+	}
+}
+
 // offer creates the PV of a volume.
 func (r *Reconciler) offer(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, step lifecycle.Step) outcome {
 	start, node := time.Now(), r.cfg.Cache.Node()
@@ -138,6 +151,10 @@ func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
 		if rec.PV != "" || rec.ID == f.Record.ID {
 			return false
 		}
+		if rec.Phase == lifecycle.PhaseClean && rec.Identity.Kind == diskprobe.Block && rec.Identity.Serial != "" &&
+			rec.Identity.Serial == f.Entry.Identity.Serial && rec.Identity.Start == f.Entry.Identity.Start {
+			return true // another path to the disk is no longer known to be clean
+		}
 		tmpfs := rec.Identity.Volatile && rec.Identity.Kind == diskprobe.Filesystem
 		return isVolume(rec, &f.Entry) ||
 			rec.Path == f.Path && (rec.Phase == lifecycle.PhaseClean || tmpfs || f.Record.Proof != nil && mayBeVolume(rec, f.Path, &f.Entry))
@@ -152,7 +169,7 @@ func (r *Reconciler) prune(ctx context.Context, f lifecycle.Facts) error {
 	return nil
 }
 
-// patch updates the identity, condition and capacity of a PV. Safety does not depend on it, because
+// patch updates the identity, condition, capacity and reclaim policy of a PV. Safety does not depend on it, because
 // upstream's RBAC does not permit it.
 func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) error {
 	if f.PV == nil || f.PV.DeletionTimestamp != nil || r.patchDenied.Load() {
@@ -165,6 +182,9 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	condition := step.Reason
 	if step.Capacity != nil {
 		spec["capacity"], condition = v1.ResourceList{v1.ResourceStorage: *step.Capacity}, ""
+	}
+	if step.Policy != "" {
+		spec["persistentVolumeReclaimPolicy"] = step.Policy
 	}
 	switch condition {
 	case f.PV.Annotations[localpv.AnnCondition]:
@@ -189,7 +209,7 @@ func (r *Reconciler) patch(ctx context.Context, f lifecycle.Facts, step lifecycl
 	case !apierrors.IsForbidden(err):
 		return fmt.Errorf("patch PersistentVolume %s: %w", f.PV.Name, err)
 	case !r.patchDenied.Swap(true):
-		r.cfg.Events.NodeWarning(lifecycle.ReasonMissingAccess, `the capacity and annotations of existing PersistentVolumes are not updated; `+
+		r.cfg.Events.NodeWarning(lifecycle.ReasonMissingAccess, `the capacity, reclaim policy and annotations of existing PersistentVolumes are not updated; `+
 			`add this rule to the provisioner's ClusterRole: {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}`)
 	}
 	return nil

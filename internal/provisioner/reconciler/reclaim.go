@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -28,7 +29,13 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 		}
 	}
 	if c = r.cfg.Tracker.Ensure(lifecycle.Task{Record: f.Record, Entry: f.Entry, PV: f.PV}); c.Proof == nil {
-		return c, nil
+		switch {
+		case c.Err != nil:
+			err = r.saveCheckpoint(f, cleaner.Checkpoint{})
+		case c.Checkpoint != nil:
+			err = r.saveCheckpoint(f, *c.Checkpoint)
+		}
+		return c, err
 	}
 	// The tracker retains the result until it is persisted.
 	if f.Record, err = r.cfg.Ledger.Save(f.Record.Wiped(c)); err != nil {
@@ -39,6 +46,23 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 		return c, err
 	}
 	return c, r.prune(ctx, *f)
+}
+
+func (r *Reconciler) saveCheckpoint(f *lifecycle.Facts, checkpoint cleaner.Checkpoint) (err error) {
+	if f.Record.Checkpoint != checkpoint {
+		f.Record.Checkpoint = checkpoint
+		f.Record, err = r.cfg.Ledger.Save(f.Record)
+	}
+	return err
+}
+
+// resetRoot executes a ResetRoot step and updates f.
+func (r *Reconciler) resetRoot(ctx context.Context, f *lifecycle.Facts, step lifecycle.Step) error {
+	if err := r.cfg.ResetRoot(ctx, lifecycle.Task{Record: f.Record, Entry: f.Entry}); err != nil {
+		return err
+	}
+	f.Findings = nil
+	return r.saveStep(ctx, f, step)
 }
 
 // jobName returns the name of the Job that cleans the volume, or "" if it is

@@ -57,6 +57,8 @@ type Config struct {
 	Ledger    ledger
 	Tracker   tracker
 	Jobs      jobs
+	// ResetRoot resets the root directory of an empty mount point.
+	ResetRoot func(context.Context, lifecycle.Task) error
 	// Period is the maximum backoff before a held volume, or one whose step failed, is synced
 	// again.
 	Period  time.Duration
@@ -67,20 +69,24 @@ type Config struct {
 
 // A Reconciler manages the volumes of one node.
 type Reconciler struct {
-	cfg         Config
-	locks       storageLocks
-	patchDenied atomic.Bool // until the next resync
+	cfg     Config
+	created time.Time
+	// A sync locks its path first, and then the storage that the path leads to.
+	paths, storage storageLocks
+	resolved       resolvedPaths
+	patchDenied    atomic.Bool // until the next resync
 
-	mu       sync.Mutex // guards the fields below
-	running  bool
-	reports  map[string]report
-	unsynced sets.Set[string] // paths of the first scan that have not been synced yet
-	pending  sets.Set[string] // paths that are queued, or whose last step failed
+	mu           sync.Mutex // guards the fields below
+	running      bool
+	reports      map[string]report
+	observations map[string]observation
+	unsynced     sets.Set[string] // paths of the first scan that have not been synced yet
+	pending      sets.Set[string] // paths that are queued, or whose last step failed
 }
 
 // New returns a reconciler.
 func New(cfg Config) *Reconciler {
-	return &Reconciler{cfg: cfg, reports: map[string]report{}, pending: sets.New[string]()}
+	return &Reconciler{cfg: cfg, created: time.Now(), reports: map[string]report{}, observations: map[string]observation{}, pending: sets.New[string]()}
 }
 
 type queue = workqueue.TypedRateLimitingInterface[string]
@@ -103,6 +109,7 @@ func (r *Reconciler) Run(ctx context.Context) error {
 		wg.Go(func() { r.work(ctx, q) })
 	}
 
+	r.warnAboutPods()
 	var period time.Duration
 	var resync <-chan time.Time
 	for {
@@ -117,6 +124,7 @@ func (r *Reconciler) Run(ctx context.Context) error {
 		case <-resync:
 			r.patchDenied.Store(false)
 			r.cfg.Cache.TouchAll()
+			r.warnAboutPods()
 		}
 	}
 }
@@ -143,13 +151,14 @@ func (r *Reconciler) work(ctx context.Context, q queue) {
 		if shutdown || ctx.Err() != nil {
 			return
 		}
-		switch out := r.sync(ctx, path, nil); {
-		case out.err != nil, out.poll:
+		out := r.sync(ctx, path, nil)
+		if out.err != nil || out.poll {
 			q.AddRateLimited(path)
-		case !out.retryAt.IsZero():
-			q.AddAfter(path, time.Until(out.retryAt))
-		default:
+		} else {
 			q.Forget(path)
+		}
+		if out.err == nil && !out.retryAt.IsZero() {
+			q.AddAfter(path, time.Until(out.retryAt))
 		}
 		q.Done(path)
 	}

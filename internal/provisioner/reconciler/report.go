@@ -8,6 +8,7 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
@@ -52,6 +53,7 @@ func (r *Reconciler) publish(path string, out outcome) {
 	old := r.reports[path]
 	if r.reports[path] = out.report; out.State == "" {
 		delete(r.reports, path)
+		delete(r.observations, path)
 	}
 	r.cfg.Metrics.StatusChanged(old.Status, out.Status)
 	switch {
@@ -60,13 +62,17 @@ func (r *Reconciler) publish(path string, out outcome) {
 		r.cfg.Events.Normal(out.pv, path, out.event, out.Reason)
 	default:
 		r.cfg.Events.Warning(out.pv, path, out.event, out.Reason)
-		if out.pv != nil && localpv.Reclaimable(out.pv) {
+		if out.event == lifecycle.ReasonLost || out.event == lifecycle.ReasonPreserved && out.State == lifecycle.StateBound {
+			r.cfg.Events.ClaimWarning(out.pv, out.event, out.Reason)
+		}
+		if out.pv != nil && localpv.Reclaimable(out.pv) && out.State != lifecycle.StateHeld && out.event != lifecycle.ReasonInUse && out.event != lifecycle.ReasonWithdrawn {
 			r.cfg.Metrics.DeleteFailed(out.record)
 		}
 	}
 }
 
-// Entries returns the status of every volume, by path.
+// Entries returns the status of every volume, sorted by path, followed by the discovery directories
+// that cannot be used.
 func (r *Reconciler) Entries() []lifecycle.Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -74,7 +80,32 @@ func (r *Reconciler) Entries() []lifecycle.Status {
 	for _, path := range slices.Sorted(maps.Keys(r.reports)) {
 		entries = append(entries, r.reports[path].Status)
 	}
+	scan := r.cfg.Cache.Scan()
+	for _, name := range slices.Sorted(maps.Keys(scan.Failed)) {
+		entries = append(entries, lifecycle.Status{
+			Class: name, Path: scan.Settings.StorageClassMap[name].HostDir, State: lifecycle.StateFailed, Reason: scan.Failed[name].Error(),
+		})
+	}
 	return entries
+}
+
+// PodsWarning returns a warning if inv cannot see which volumes pods use, and otherwise "".
+func PodsWarning(inv *diskprobe.Inventory) string {
+	if err := inv.CheckPodsDir(); err != nil {
+		return fmt.Sprintf("cannot read the kubelet's pods directory (%v), so a volume may be wiped while the container of a force-deleted pod still uses it; "+
+			"mount the host's /var/lib/kubelet/pods at that path, read-only and with mountPropagation HostToContainer, or set --kubelet-pods-dir", err)
+	}
+	return ""
+}
+
+// warnAboutPods is called at every resync, because events expire.
+func (r *Reconciler) warnAboutPods() {
+	visible := 1.0
+	if warning := PodsWarning(r.cfg.Inventory); warning != "" {
+		visible = 0
+		r.cfg.Events.NodeWarning(lifecycle.ReasonPodsNotVisible, warning)
+	}
+	r.cfg.Metrics.PodsVisible.Set(visible)
 }
 
 // Ready returns nil once every entry of the first scan has been synced, as long as at least one

@@ -1,6 +1,7 @@
 package reconciler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
@@ -29,61 +31,96 @@ type outcome struct {
 	// poll is set if the volume waits for a change that produces no notification.
 	poll    bool
 	retryAt time.Time
+	// verifying is set while a replacement device is being verified.
+	verifying bool
 }
 
 // sync advances the volume at path as far as possible and publishes the outcome. wipe, if not nil,
 // identifies a volume whose wipe an operator has requested.
 func (r *Reconciler) sync(ctx context.Context, path string, wipe *diskprobe.Identity) outcome {
-	publish := func(out outcome) outcome {
-		if ctx.Err() == nil {
-			r.publish(path, out)
-		}
-		return out
-	}
 	stepCtx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	scan := r.cfg.Cache.Scan()
-	f, ok := r.locate(scan, path)
-	if !ok {
-		return publish(r.unconfigured(path))
-	}
-	if err := r.checkDirectory(scan, f); err != nil {
-		return publish(outcome{report: newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: err.Error()}), poll: true})
-	}
-	f.Entry = r.entry(stepCtx, scan, f)
-	f.WipeRequested = wipe != nil && wipe.Compare(f.Entry.Identity) == diskprobe.Same
-
-	unlock, err := r.locks.lock(stepCtx, path, f.Entry)
+	// The lock is held until the outcome is published, so that it cannot overwrite a newer one.
+	unlock, err := r.paths.lock(stepCtx, path, diskprobe.Entry{})
 	if err != nil {
-		return publish(failed(f, err))
+		return outcome{err: err}
 	}
-	defer unlock() // once it is published, or the outcome of the next look could be overwritten
-	return publish(r.syncLocked(stepCtx, path, scan, f))
+	defer unlock()
+	out := r.syncPath(stepCtx, path, wipe)
+	if !out.verifying {
+		out.err = cmp.Or(out.err, r.cfg.Tracker.Drop(stepCtx, verificationID(path)))
+	}
+	if ctx.Err() == nil {
+		r.publish(path, out)
+	}
+	return out
 }
 
-func (r *Reconciler) syncLocked(ctx context.Context, path string, scan *volumecache.Scan, f lifecycle.Facts) outcome {
+func (r *Reconciler) syncPath(ctx context.Context, path string, wipe *diskprobe.Identity) outcome {
+	scan := r.cfg.Cache.Scan()
 	live, deleted := r.cfg.Cache.PVsAt(path)
-	if err := r.detachRecords(ctx, path, live, deleted); err != nil {
+	f, ok := r.locate(scan, path)
+	if err := r.syncOverlapping(ctx, scan, path, slices.Concat(live, deleted)); err != nil {
+		return failed(lifecycle.Facts{Path: path}, err)
+	}
+	if !ok {
+		r.cfg.Cache.ForgetDeleted(deleted)
+		return r.unconfigured(path, live)
+	}
+	if err := r.checkDirectory(scan, f); err != nil {
+		return outcome{report: newReport(f, lifecycle.Step{State: lifecycle.StateFailed, Message: err.Error()}), poll: true}
+	}
+	f.Entry = r.entry(ctx, scan, f)
+	f.ProblemAge = r.observe(path, f.Entry)
+	f.WipeRequested = wipe != nil && wipe.Compare(f.Entry.Identity) == diskprobe.Same
+	unlock, err := r.storage.lock(ctx, path, f.Entry)
+	if err != nil {
+		return failed(f, err)
+	}
+	defer unlock()
+	return r.syncLocked(ctx, scan, f, deleted)
+}
+
+// syncLocked requires the storage lock. handled are the deleted PVs that syncOverlapping has seen.
+func (r *Reconciler) syncLocked(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts, handled []*v1.PersistentVolume) outcome {
+	live, deleted := r.cfg.Cache.PVsAt(f.Path)
+	if len(deleted) != len(handled) {
+		return failed(f, errStale)
+	}
+	if err := r.detachRecords(ctx, f.Path, live, deleted); err != nil {
 		return failed(f, err)
 	}
 	r.cfg.Cache.ForgetDeleted(deleted)
 
 	owned := r.owned(live)
 	if len(owned) == 0 {
-		if err := r.recordForeignClaim(ctx, f, live); err != nil {
-			return failed(f, err)
-		}
-		return r.advance(ctx, scan, r.factsWithoutPV(scan, f))
+		return r.advanceFrom(ctx, scan, func() lifecycle.Facts { return r.factsWithoutPV(ctx, scan, f) })
 	}
 	// Upstream can create two PVs for one path.
 	var out outcome
 	for _, pv := range owned {
-		if next := r.advance(ctx, scan, r.factsWithPV(scan, f, pv)); out.err == nil {
+		if next := r.advanceFrom(ctx, scan, func() lifecycle.Facts { return r.factsWithPV(ctx, scan, f, pv) }); out.err == nil {
 			out = next
 		}
 	}
-	out.poll = out.poll || len(owned) > 1 || scan.Entries[path] == nil
+	out.poll = out.poll || len(owned) > 1 || scan.Entries[f.Path] == nil
 	return out
+}
+
+// advanceFrom updates the records that concern other claims on the volume, and then advances it.
+func (r *Reconciler) advanceFrom(ctx context.Context, scan *volumecache.Scan, gather func() lifecycle.Facts) outcome {
+	f := gather()
+	changed, err := r.recordForeignClaim(ctx, f)
+	if f.SharedRetained && f.WipeRequested && len(f.Conflicts) == 0 && localpv.Reclaimable(f.PV) && isVolume(&f.Record, &f.Entry) {
+		changed, err = true, r.prune(ctx, f) // the operator gives up that data
+	}
+	if err != nil {
+		return failed(f, err)
+	}
+	if changed {
+		f = gather()
+	}
+	return r.advance(ctx, scan, f)
 }
 
 // checkDirectory returns an error unless this provisioner holds the lock of the volume's discovery
@@ -101,9 +138,7 @@ func (r *Reconciler) checkDirectory(scan *volumecache.Scan, f lifecycle.Facts) e
 
 // unconfigured is the outcome for a path that no class covers or ever covered. Its PV may belong to
 // a second provisioner with other classes, and is left unchanged.
-func (r *Reconciler) unconfigured(path string) outcome {
-	live, deleted := r.cfg.Cache.PVsAt(path)
-	r.cfg.Cache.ForgetDeleted(deleted)
+func (r *Reconciler) unconfigured(path string, live []*v1.PersistentVolume) outcome {
 	for _, pv := range r.owned(live) {
 		if localpv.Reclaimable(pv) {
 			return outcome{report: newReport(lifecycle.Facts{Path: path, PV: pv, ClassName: pv.Spec.StorageClassName}, lifecycle.Step{
@@ -153,28 +188,49 @@ func (r *Reconciler) confirmGone(ctx context.Context, rec lifecycle.Record) erro
 
 // advance executes steps until one has to wait.
 func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) outcome {
-	for ctx.Err() == nil {
+	for reread := false; ctx.Err() == nil; {
 		if f.PV == nil && scan.Entries[f.Path] == nil && !needsTracking(f) {
-			return outcome{}
+			return outcome{err: r.stopCleaning(ctx, f.Record)}
 		}
-		err := r.recordExposure(f)
+		err := r.recordExposure(ctx, f)
 		if err != nil {
 			return failed(f, err)
 		}
-		switch step := lifecycle.Decide(f); step.Action {
+		step := lifecycle.Decide(f)
+		if decisive := step.Action == lifecycle.Create || step.Record.Phase == lifecycle.PhaseWiping; decisive && !reread &&
+			f.PV == nil && f.Findings != nil && f.Entry.Kind == diskprobe.Block {
+			// Neither an offer nor a wipe may rest on cached content.
+			r.cfg.Inventory.Invalidate(f.Entry)
+			reread, step = true, lifecycle.Step{Action: lifecycle.Probe}
+		}
+		var c lifecycle.Cleaning
+		switch step.Action {
 		case lifecycle.Save:
-			f.Record, err = r.save(ctx, f.Record, step.Record)
+			err = r.saveStep(ctx, &f, step)
 		case lifecycle.Probe:
 			err = r.probe(ctx, scan, &f)
+		case lifecycle.Recheck:
+			r.recheck(ctx, &f)
+		case lifecycle.ResetRoot:
+			err = r.resetRoot(ctx, &f, step)
 		case lifecycle.Clean:
-			var c lifecycle.Cleaning
 			if c, err = r.clean(ctx, scan, &f); err == nil && c.Proof == nil {
 				return r.awaitCleaning(ctx, f, c)
+			}
+		case lifecycle.Verify:
+			if c, err = r.verifyReplacement(ctx, &f); err == nil && c.Proof == nil {
+				out := outcome{report: newReport(f, step), retryAt: c.RetryAt, verifying: true}
+				if out.Progress = c.Progress; c.Err != nil {
+					out.Reason += fmt.Sprintf(" (the replacement is not blank, or cannot be read: %v)", c.Err)
+				}
+				return out
 			}
 		case lifecycle.Create:
 			return r.offer(ctx, scan, f, step)
 		case lifecycle.Withdraw, lifecycle.Delete:
 			return r.remove(ctx, f, step)
+		case lifecycle.ReportLoss:
+			return r.reportLoss(ctx, f, step)
 		case lifecycle.Rest:
 			return r.rest(ctx, f, step)
 		}
@@ -185,60 +241,26 @@ func (r *Reconciler) advance(ctx context.Context, scan *volumecache.Scan, f life
 	return failed(f, ctx.Err())
 }
 
-// recordExposure marks the volume at the path of a claimed PV as used, if it is not
-// that PV's own.
-func (r *Reconciler) recordExposure(f lifecycle.Facts) error {
-	if f.PV == nil || !lifecycle.Exposed(f) {
-		return nil
-	}
-	return r.recordUse(f, f.Record.Retain)
-}
-
-// recordForeignClaim marks the volume as used if a claim has it through one of pvs,
-// which somebody else has made. When that PV goes, its data is not ours to wipe or offer.
-func (r *Reconciler) recordForeignClaim(ctx context.Context, f lifecycle.Facts, pvs []*v1.PersistentVolume) error {
-	claimed := func(pv *v1.PersistentVolume) bool { return localpv.ClaimUID(pv) != "" }
-	if f.Entry.Err != nil || !slices.ContainsFunc(pvs, claimed) {
-		return nil
-	}
-	for _, rec := range r.recordsAt(f.Path) {
-		if rec.Phase == lifecycle.PhaseWiping && isVolume(&rec, &f.Entry) { // the PV was created to rescue the data
-			used := rec
-			used.Phase, used.Retain = lifecycle.PhaseUsed, true
-			if _, err := r.save(ctx, rec, used); err != nil {
-				return err
-			}
+// saveStep executes a Save step and updates f.
+func (r *Reconciler) saveStep(ctx context.Context, f *lifecycle.Facts, step lifecycle.Step) (err error) {
+	if step.Confirm {
+		pv, err := r.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, f.PV.Name, metav1.GetOptions{})
+		if apierrors.IsNotFound(err) || err == nil && pv.ResourceVersion != f.PV.ResourceVersion {
+			return errStale
+		} else if err != nil {
+			return fmt.Errorf("get PersistentVolume %s: %w", f.PV.Name, err)
 		}
 	}
-	return r.recordUse(f, true)
-}
-
-// recordUse records that f.Entry may hold a claim's data. It adds a record, because another worker
-// may be writing the volume's existing one.
-func (r *Reconciler) recordUse(f lifecycle.Facts, retain bool) error {
-	known := r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool { return isVolume(rec, &f.Entry) })
-	if slices.ContainsFunc(known, func(rec lifecycle.Record) bool {
-		return rec.PV == "" && rec.Phase == lifecycle.PhaseUsed && (rec.Retain || !retain)
-	}) {
-		return nil
-	}
-	_, err := r.cfg.Ledger.Save(lifecycle.Record{
-		Phase: lifecycle.PhaseUsed, Identity: f.Entry.Identity, Path: f.Path, Class: f.Class,
-		Retain: retain || len(known) == 0, // an unknown volume may hold other data, which must not be destroyed
-	})
-	if err != nil {
-		return err
-	}
-	for _, rec := range known {
-		r.cfg.Cache.Touch(rec.Path)
-	}
-	return nil
+	f.Record, err = r.save(ctx, f.Record, step.Record)
+	return err
 }
 
 // needsTracking reports whether a volume that has no PV and is not in the scan must still be
-// reported: its wipe is due, or it has vanished from a configured class.
+// reported: its wipe is due, or it has failed in a configured class. An entry that has been removed
+// is not reported; its record remains, in case it returns.
 func needsTracking(f lifecycle.Facts) bool {
-	return f.Record.Phase == lifecycle.PhaseWiping || f.Record.Phase != "" && f.Entry.Err != nil && f.ClassName != ""
+	return !errors.Is(f.Entry.Err, fs.ErrNotExist) &&
+		(f.Record.Phase == lifecycle.PhaseWiping || f.Record.Phase != "" && f.Entry.Err != nil && f.ClassName != "")
 }
 
 // save replaces the record old. A cleaning that the change invalidates is stopped first.
@@ -247,7 +269,7 @@ func (r *Reconciler) save(ctx context.Context, old, next lifecycle.Record) (life
 		if err := r.stopCleaning(ctx, old); err != nil {
 			return old, err
 		}
-		next.Job = ""
+		next.Job, next.Checkpoint = "", cleaner.Checkpoint{}
 	}
 	return r.cfg.Ledger.Save(next)
 }
@@ -258,12 +280,23 @@ func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle
 		if err := r.stopCleaning(ctx, f.Record); err != nil {
 			return failed(f, err)
 		}
+		// The part that is already wiped may be written to before the wipe resumes.
+		if err := r.saveCheckpoint(&f, cleaner.Checkpoint{}); err != nil {
+			return failed(f, err)
+		}
 	}
-	return outcome{
+	out := outcome{
 		report: newReport(f, step),
 		err:    r.patch(ctx, f, step),
-		poll:   f.Findings != nil || len(f.Conflicts) > 0 || r.differsFromScan(f),
+		poll:   step.Poll || f.PV == nil && f.Findings != nil || len(f.Conflicts) > 0 || r.differsFromScan(f),
 	}
+	if step.RetryAfter > 0 {
+		out.retryAt = time.Now().Add(step.RetryAfter)
+	}
+	if step.Policy != "" && !f.PatchDenied && r.patchDenied.Load() {
+		out.poll = true // the decision is different without the permission
+	}
+	return out
 }
 
 // differsFromScan reports whether the entry was observed in a state that the scans missed, in which

@@ -100,7 +100,23 @@ type Class struct {
 	AllowedSignatures []string `json:"allowedSignatures,omitempty"`
 	// Allow turns off the safety checks systemDisk and mountedElsewhere.
 	Allow []diskprobe.HazardKind `json:"allow,omitempty"`
+	// LostVolumePolicy applies to a bound volume that has been replaced by an empty one for
+	// LostVolumeGracePeriod. Default: Report, after DefaultLostVolumeGracePeriod.
+	LostVolumePolicy      LostVolumePolicy `json:"lostVolumePolicy,omitempty"`
+	LostVolumeGracePeriod metav1.Duration  `json:"lostVolumeGracePeriod,omitzero"`
 }
+
+// A LostVolumePolicy says what happens to the claim of a volume whose data is lost.
+type LostVolumePolicy string
+
+// The policies for lost volumes.
+const (
+	Report      LostVolumePolicy = "Report"      // emit an event on the claim
+	DeleteClaim LostVolumePolicy = "DeleteClaim" // also delete the claim and its pods, so that their controller recreates them
+)
+
+// DefaultLostVolumeGracePeriod leaves time for mounts and links that appear late during a boot.
+const DefaultLostVolumeGracePeriod = 5 * time.Minute
 
 // A Policy says what happens to a volume that may hold data and has no PV.
 type Policy string
@@ -178,6 +194,8 @@ func (c Class) validate(jobs bool) (p problems) {
 	oneOf(&p, "volumeMode", c.VolumeMode, v1.PersistentVolumeFilesystem, v1.PersistentVolumeBlock)
 	oneOf(&p, "accessMode", c.AccessMode, v1.ReadWriteOnce, v1.ReadWriteOncePod, v1.ReadOnlyMany, v1.ReadWriteMany)
 	oneOf(&p, "dirtyVolumePolicy", c.DirtyVolumePolicy, Hold, Wipe, Offer)
+	oneOf(&p, "lostVolumePolicy", cmp.Or(c.LostVolumePolicy, Report), Report, DeleteClaim)
+	p.check(c.LostVolumeGracePeriod.Duration >= 0, "lostVolumeGracePeriod: must not be negative")
 	for _, hazard := range c.Allow {
 		oneOf(&p, "allow", hazard, diskprobe.SystemDisk, diskprobe.MountedElsewhere)
 	}

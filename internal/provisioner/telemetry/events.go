@@ -38,6 +38,14 @@ func (r *Reporter) Warning(pv *v1.PersistentVolume, path, reason, message string
 	r.event(pv, path, v1.EventTypeWarning, reason, message)
 }
 
+// ClaimWarning emits an event on the claim of pv, where the claim's owner can see it.
+func (r *Reporter) ClaimWarning(pv *v1.PersistentVolume, reason, message string) {
+	if ref := pv.Spec.ClaimRef; ref != nil {
+		claim := &v1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: ref.Namespace, Name: ref.Name, UID: ref.UID}
+		r.recorder.Event(claim, v1.EventTypeWarning, reason, fmt.Sprintf("PersistentVolume %s %s", pv.Name, message))
+	}
+}
+
 // NodeWarning reports a problem that is not specific to one volume.
 func (r *Reporter) NodeWarning(reason, message string) {
 	r.log.Warn("provisioner needs attention", "reason", reason, "why", message)

@@ -23,6 +23,8 @@ type Metrics struct {
 	Running, Succeeded, Failed prometheus.Gauge
 	// ConfigValid is 0 while the configuration on disk is invalid, else 1.
 	ConfigValid prometheus.Gauge
+	// PodsVisible is 0 while the kubelet's pods directory cannot be read, else 1.
+	PodsVisible prometheus.Gauge
 
 	capacity, volumes, volumeBytes                              *prometheus.GaugeVec
 	discovered, deleted, deleteFailed, requests, requestsFailed *prometheus.CounterVec
@@ -56,10 +58,12 @@ func New(to prometheus.Registerer) *Metrics {
 		requestTime:    histogram(upstream+"apiserver_requests_duration_seconds", "Duration of requests to create or delete an object.", "method"),
 
 		ConfigValid: gauge("holdfast_provisioner_config_valid", "Whether the configuration on disk is the active one.").With(nil),
+		PodsVisible: gauge("holdfast_provisioner_pods_visible", "Whether the provisioner can see which volumes the kubelet's pods use.").With(nil),
 		volumes:     gauge("holdfast_provisioner_volumes", "Entries of the discovery directories, and volumes that have vanished.", "class", "state"),
 		volumeBytes: gauge("holdfast_provisioner_volume_bytes", "Size of the entries of the discovery directories.", "class", "state"),
 	}
 	m.ConfigValid.Set(1)
+	m.PodsVisible.Set(1)
 	return m
 }
 

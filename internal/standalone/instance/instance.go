@@ -165,3 +165,6 @@ func (in *Instance) CgroupParent() string { return "/holdfast-" + in.ID }
 
 // Gateway is the node's address on the pod bridge.
 func (in *Instance) Gateway() netip.Addr { return in.Subnet.Masked().Addr().Next() }
+
+// PodsDir returns the directory in which the kubelet sets up the volumes of pods.
+func (in *Instance) PodsDir() string { return in.Path("kubelet", "pods") }

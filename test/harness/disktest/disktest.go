@@ -1,5 +1,5 @@
-// Package disktest makes real block devices and mounts for tests, and does to them what
-// happens to disks. All of it needs root, and is undone when the test ends.
+// Package disktest creates real block devices and mounts for tests, and injects disk faults.
+// Everything requires root, and is undone when the test ends.
 package disktest
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// A Device is a loop device. It is for one goroutine at a time.
+// A Device is a loop device. It is not safe for concurrent use.
 type Device struct {
 	Path    string // in /dev; empty while detached
 	Backing string // the file that holds its bytes
@@ -53,8 +53,8 @@ func (d *Device) Reattach() {
 	d.Path = path
 }
 
-// Detach takes the device away as soon as nobody has it open. Its name may then go to
-// anybody's device, so remove the links to it first.
+// Detach removes the device as soon as no process has it open. Its name may then be reused for any
+// other device, so remove the links to it first.
 func (d *Device) Detach() {
 	d.t.Helper()
 	if d.Path != "" {
@@ -63,7 +63,7 @@ func (d *Device) Detach() {
 	}
 }
 
-// Grow sets the size in bytes. It also shrinks a device, and mends a broken one.
+// Grow sets the size in bytes. It also shrinks a device, and repairs a broken one.
 func (d *Device) Grow(size int64) {
 	d.t.Helper()
 	must(d.t, os.Truncate(d.Backing, size))
@@ -76,16 +76,16 @@ func (d *Device) Break() {
 	must(d.t, os.Truncate(d.Backing, 0))
 }
 
-// Partition tells the kernel of a partition, from start for size bytes, and returns its
-// path. It writes no partition table.
+// Partition adds a partition of size bytes at start to the kernel, and returns its path. It writes
+// no partition table.
 func (d *Device) Partition(number int, start, size int64) string {
 	d.t.Helper()
 	Run(d.t, "addpart", d.Path, fmt.Sprint(number), fmt.Sprint(start/512), fmt.Sprint(size/512))
 	return fmt.Sprint(d.Path, "p", number)
 }
 
-// Zram sets up an unused zram device with size bytes, and returns its path. A machine
-// may have only one, so it waits for other tests to give theirs back.
+// Zram sets up an unused zram device with size bytes, and returns its path. A host may have only
+// one, so it waits for other tests to release theirs.
 func Zram(t testing.TB, size int64) string {
 	t.Helper()
 	testenv.Need(t, "root")
@@ -95,7 +95,7 @@ func Zram(t testing.TB, size int64) string {
 	err = whileBusy(func() error {
 		err := os.ErrNotExist
 		for _, dir = range dirs {
-			// The kernel answers EBUSY for a device that has a size, and so may have data.
+			// The kernel returns EBUSY for a device that has a size, and so may hold data.
 			if err = os.WriteFile(dir+"/disksize", fmt.Append(nil, size), 0); err == nil {
 				break
 			}
@@ -109,7 +109,7 @@ func Zram(t testing.TB, size int64) string {
 	return "/dev/" + filepath.Base(dir)
 }
 
-// Mkfs makes a filesystem on a device. XFS needs 300 MiB, btrfs 110 MiB.
+// Mkfs creates a filesystem on a device. XFS needs 300 MiB, btrfs 110 MiB.
 func Mkfs(t testing.TB, fsType, device string) {
 	t.Helper()
 	testenv.Need(t, "mkfs."+fsType)
@@ -157,7 +157,7 @@ func mount(t testing.TB, source, dir, fsType string, flags uintptr, options stri
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) }) // unless the test did
 }
 
-// Unmount unmounts dir as soon as nobody is looking at it.
+// Unmount unmounts dir as soon as it is not busy.
 func Unmount(t testing.TB, dir string) {
 	t.Helper()
 	if err := whileBusy(func() error { return unix.Unmount(dir, 0) }); err != nil {
@@ -165,10 +165,10 @@ func Unmount(t testing.TB, dir string) {
 	}
 }
 
-// Link makes link lead to target, in one step also if it led elsewhere.
+// Link atomically points link at target.
 func Link(t testing.TB, target, link string) {
 	t.Helper()
-	// Made outside of the link's folder, where it could be discovered.
+	// Staged outside the link's directory, where it could be discovered.
 	staged := filepath.Dir(link) + ".link"
 	must(t, os.Symlink(target, staged))
 	must(t, os.Rename(staged, link))
@@ -208,10 +208,10 @@ func Run(t testing.TB, program string, args ...string) string {
 	return string(bytes.TrimSpace(out))
 }
 
-func whileBusy(try func() error) error {
+func whileBusy(attempt func() error) error {
 	deadline := time.Now().Add(time.Minute)
 	for {
-		if err := try(); !errors.Is(err, unix.EBUSY) || time.Now().After(deadline) {
+		if err := attempt(); !errors.Is(err, unix.EBUSY) || time.Now().After(deadline) {
 			return err
 		}
 		<-time.After(5 * time.Millisecond)

@@ -11,16 +11,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
-// Isolate starts this program anew in a mount namespace of its own, and returns only
-// there. Its mounts then end with it however it ends, and no container that starts
-// meanwhile keeps a copy of one, which would keep the device busy. Call it first in main
-// or TestMain. Without root, and in the unit layer, it does nothing.
+// Isolate re-executes this process in its own mount namespace, and returns only there. Its mounts
+// then disappear when it exits, and no container that starts meanwhile retains a copy of one, which
+// would keep the device busy. Call it first in main or TestMain. Without root, and in the unit
+// layer, it does nothing.
 func Isolate() {
 	const marker = "HOLDFAST_OWN_MOUNTS"
 	if os.Getenv(marker) != "" || os.Geteuid() != 0 || os.Getenv("HOLDFAST_LAYER") == "unit" {
 		return
 	}
-	runtime.LockOSThread() // a namespace is a thread's until the exec
+	runtime.LockOSThread() // the namespace is per thread until the exec
 	panic(fmt.Errorf("enter a new mount namespace: %w", restart(append(os.Environ(), marker+"=1"))))
 }
 
@@ -31,8 +31,8 @@ func restart(env []string) error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return err
 	}
-	// Our copies of other tests' mounts would keep their devices busy in the same way.
-	// They are private by now, so dropping them leaves the originals alone.
+	// This namespace's copies of other tests' mounts would keep their devices busy in the same way.
+	// They are private by now, so unmounting them does not affect the originals.
 	mounts, err := os.ReadFile("/proc/thread-self/mounts")
 	if err != nil {
 		return err

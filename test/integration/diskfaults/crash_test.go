@@ -26,7 +26,7 @@ func testCrashBetweenSteps(t *testing.T, c *controlplane.Test) {
 	}
 	for i, tc := range []struct {
 		kind diskprobe.Kind
-		// worse adds a power cut to the crash, and somebody who deletes the PV meanwhile.
+		// worse adds a power loss to the crash, and an operator who deletes the PV meanwhile.
 		worse bool
 	}{{diskprobe.Block, false}, {diskprobe.Block, true}, {diskprobe.Filesystem, false}, {diskprobe.Filesystem, true}} {
 		steps := lifeWithCrash(t, c, tc.kind, -1, false)

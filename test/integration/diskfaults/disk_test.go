@@ -29,6 +29,8 @@ type disk struct {
 	serial  string
 	home    string // where its filesystem is always mounted; empty if it is raw
 	foreign bool   // it was never meant for the provisioner
+	// borrowed is the data that was put on it outside the provisioner's claims, and must be kept.
+	borrowed string
 }
 
 func (d *disk) share() string { return filepath.Join(d.home, "share") }
@@ -57,7 +59,7 @@ func (m *machine) newDisk(kind diskprobe.Kind) *disk {
 	return d
 }
 
-// diskOf returns the disk that pv was made for, wherever its path leads by now.
+// diskOf returns the disk that pv was created for, regardless of where its path leads.
 func (m *machine) diskOf(pv *v1.PersistentVolume) *disk {
 	id, err := diskprobe.ParseIdentity(pv.Annotations[localpv.AnnIdentity])
 	m.must(err)
@@ -101,8 +103,8 @@ func (m *machine) unplug(path string) {
 	}
 }
 
-// write puts the data of pv's claim on d, durably. On a raw device it goes in the middle,
-// where no look for signatures finds it.
+// write durably writes the data of pv's claim to d. On a raw device it writes to the middle, which
+// a probe does not read.
 func (m *machine) write(d *disk, pv *v1.PersistentVolume) {
 	m.log.printf("write to %s", d.name)
 	if d.home == "" {

@@ -20,8 +20,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
 
-// testNamesSwapped has links to kernel names, which change places in a reboot. A kubelet
-// goes by the path, so the pod writes to a disk that has never had a claim.
+// testNamesSwapped uses links to kernel names, which are swapped by a reboot. A kubelet follows the
+// path, so the pod writes to a disk that has never had a claim.
 func testNamesSwapped(t *testing.T, c *controlplane.Test) {
 	m := newMachine(t, c, settings.Hold)
 	used, spare := m.newDisk(diskprobe.Block), m.newDisk(diskprobe.Block)
@@ -52,7 +52,7 @@ func testFullDisks(t *testing.T, c *controlplane.Test) {
 	m := newMachine(t, c, settings.Hold)
 	full, late := m.newDisk(diskprobe.Filesystem), m.newDisk(diskprobe.Block)
 	a := m.plug(full, m.slot("a"))
-	disktest.Tmpfs(t, m.Dir+"/state") // unlike ext4 it frees no blocks behind the test's back
+	disktest.Tmpfs(t, m.Dir+"/state") // unlike ext4 it frees no blocks in the background
 	m.start()
 	pv := m.use(a)
 	m.awaitEntry(a, lifecycle.StateBound, "")
@@ -118,14 +118,14 @@ func testHangingMount(t *testing.T, c *controlplane.Test) {
 	m.awaitOffer(healthy)
 }
 
-// testThousandVolumes kills the provisioner amid offering them.
+// testThousandVolumes kills the provisioner while it is offering them.
 func testThousandVolumes(t *testing.T, c *controlplane.Test) {
 	const volumes = 1000
 	m := newMachine(t, c, settings.Hold)
 	m.Period = 10 * time.Second
 	disktest.Tmpfs(t, m.Dir+"/state")
 	m.start()
-	// They go with the tmpfs that they are on. One by one it would take seconds.
+	// They are unmounted with their parent tmpfs. One by one it would take seconds.
 	for i := range volumes {
 		m.must(disktest.MountTmpfs(m.slot(fmt.Sprint(i))))
 	}

@@ -5,6 +5,7 @@ package diskfaults
 import (
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -24,7 +25,12 @@ import (
 //
 //   - a disk that is on offer holds not a byte, and no disk has two PVs;
 //   - a bound or retained PV is still there, and so is its data;
-//   - a foreign disk has no PV.
+//   - a foreign disk has no PV;
+//   - a disk is neither wiped nor offered while a container has it, even after its claim is gone;
+//   - a disk that an operator or a hand-written PV has taken from the offer is withdrawn, and keeps
+//     its data;
+//   - the root directory of a mount point that is on offer is as it was in the beginning;
+//   - a claim that is made while the class has the policy Retain keeps its data.
 //
 // In the end the foreign disk must be unchanged and every other disk on offer again.
 // The seed fixes the choices, but not how they fall between the provisioner's steps.
@@ -36,7 +42,7 @@ func testRandomHistories(t *testing.T, c *controlplane.Test) {
 	for seed := range seeds {
 		policy := []settings.Policy{settings.Hold, settings.Wipe}[seed%2]
 		t.Run(fmt.Sprint("seed ", seed, " ", policy), func(t *testing.T) {
-			h := &history{machine: newMachine(t, c, policy), rand: rand.New(rand.NewPCG(seed, 0))}
+			h := &history{machine: newMachine(t, c, policy), rand: rand.New(rand.NewPCG(seed, 0)), byHand: map[*disk]*v1.PersistentVolume{}, counts: map[string]int{}}
 			h.run(150)
 		})
 	}
@@ -48,14 +54,20 @@ type history struct {
 	paths   []string
 	tenants []*tenant
 	written int // by how many claims
+
+	orphans []*tenant // their containers outlive their claims
+	byHand  map[*disk]*v1.PersistentVolume
+
+	counts map[string]int
 }
 
 // A tenant is a claim whose data must be kept.
 type tenant struct {
 	pv       *v1.PersistentVolume
 	data     string
-	retained bool // the claim is gone
-	doomed   bool // its PV was deleted by hand, and goes with the claim
+	retained bool   // the claim is gone
+	doomed   bool   // its PV was deleted by hand, and goes with the claim
+	stopPod  func() // nil if it has no container
 }
 
 func pick[T any](h *history, from []T) (one T) {
@@ -66,6 +78,7 @@ func pick[T any](h *history, from []T) (one T) {
 }
 
 func (h *history) run(steps int) {
+	h.must(os.Mkdir(h.Dir+"/pods", 0o750))
 	h.Settings.CleanBytesPerSecond = resource.MustParse("96Mi") // a wipe lasts for a few steps
 	for _, kind := range []diskprobe.Kind{diskprobe.Block, diskprobe.Block, diskprobe.Block, diskprobe.Filesystem, diskprobe.Filesystem} {
 		h.newDisk(kind)
@@ -89,11 +102,23 @@ func (h *history) run(steps int) {
 	add(2, h.tidy)
 	add(2, h.wipeHeld)
 	add(2, h.crash)
-	add(1, h.reboot)
+	add(1, func() {
+		h.stopContainers()
+		h.reboot()
+	})
+	add(3, h.forceDelete)
+	add(3, func() { h.stopOrphan(pick(h, h.orphans)) })
+	add(2, func() { h.borrow(false) })
+	add(2, func() { h.borrow(true) })
+	add(1, h.settle) // or there is rarely a disk on offer
+	add(4, func() { h.reclaim(pick(h, h.disks)) })
+	add(1, h.claimRetained)
 	add(8, h.start)
 
 	h.settle()
 	h.claim()
+	h.borrow(false)
+	h.borrow(true)
 	for range steps {
 		pick(h, actions)()
 		time.Sleep(time.Duration(h.rand.ExpFloat64() * float64(10*time.Millisecond))) // varies the interleaving
@@ -101,7 +126,7 @@ func (h *history) run(steps int) {
 	}
 	h.settle()
 	h.wantData(foreign, precious)
-	h.t.Logf("%d claims wrote data", h.written)
+	h.t.Logf("%d claims wrote data; other operations: %v", h.written, h.counts)
 }
 
 // check returns how many disks are on offer at a path that leads to them.
@@ -114,6 +139,7 @@ func (h *history) check() (offered int) {
 		}
 		if byDisk[d] = pv; onOffer(pv) {
 			h.wantData(d, "")
+			h.wantPristineRoot(d)
 			if h.slots[localpv.Path(pv)] == d {
 				offered++
 			}
@@ -126,6 +152,14 @@ func (h *history) check() (offered int) {
 		}
 		h.wantData(d, t.data)
 	}
+	for _, t := range h.orphans {
+		h.wantData(h.diskOf(t.pv), t.data)
+	}
+	for _, d := range h.disks {
+		if d.borrowed != "" {
+			h.wantData(d, d.borrowed)
+		}
+	}
 	return offered
 }
 
@@ -137,7 +171,9 @@ func (h *history) claim() {
 	t, d := &tenant{pv: pv}, h.diskOf(pv)
 	h.wantData(d, "")
 	if h.slots[localpv.Path(pv)] == d { // for a pod that reaches another disk, see testNamesSwapped
+		t.stopPod = h.startPod(d, pv)
 		h.write(d, pv)
+		h.defaceRoot(d)
 		t.data = string(pv.UID)
 		h.written++
 	}
@@ -150,6 +186,7 @@ func (h *history) leave(t *tenant) {
 		return
 	}
 	h.tenants = slices.DeleteFunc(h.tenants, func(other *tenant) bool { return other == t })
+	t.stopContainer()
 	if t.retained {
 		h.patch(t.pv, `{"spec":{"persistentVolumeReclaimPolicy":"Delete"}}`)
 	}
@@ -159,6 +196,7 @@ func (h *history) leave(t *tenant) {
 func (h *history) retain() {
 	if t := pick(h, h.tenants); t != nil && !t.doomed {
 		t.retained = true
+		t.stopContainer()
 		h.patch(t.pv, `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
 		h.release(t.pv)
 	}
@@ -201,6 +239,10 @@ func (h *history) tidy() {
 
 func (h *history) settle() {
 	h.log.printf("settle")
+	h.stopContainers()
+	for _, d := range h.disks {
+		h.reclaim(d)
+	}
 	for len(h.tenants) > 0 {
 		h.leave(h.tenants[0])
 	}
@@ -208,6 +250,7 @@ func (h *history) settle() {
 	h.await("every disk is on offer", func() bool {
 		h.tidy()
 		h.wipeHeld()
+		h.deleteRetained()
 		return h.check() == len(h.disks)-1
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -26,6 +27,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	typedv1 "k8s.io/client-go/kubernetes/typed/core/v1"
+	typedstoragev1 "k8s.io/client-go/kubernetes/typed/storage/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -33,17 +35,19 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A machine is a node with one class, whose provisioner is a process of its own.
+// A machine is a simulated host with one class, whose provisioner runs as a separate process.
 type machine struct {
 	agentConfig
 	t       *testing.T
 	volumes typedv1.PersistentVolumeInterface
 	claims  typedv1.PersistentVolumeClaimInterface
+	classes typedstoragev1.StorageClassInterface
 
 	disks []*disk
-	slots map[string]*disk // what is at each path of the discovery folder
+	slots map[string]*disk // the disk at each path of the discovery directory
 	state *disktest.Device // holds the provisioner's records
 	kill  func()           // nil while the provisioner is down
 	log   journal
@@ -57,6 +61,7 @@ func newMachine(t *testing.T, c *controlplane.Test, policy settings.Policy) *mac
 	}
 	api, name := c.In(t).Admin(), "n"+strings.ToLower(rand.Text()[:8])
 	m := &machine{t: t, volumes: api.CoreV1().PersistentVolumes(), claims: api.CoreV1().PersistentVolumeClaims("default"), slots: map[string]*disk{}}
+	m.classes = api.StorageV1().StorageClasses()
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log("what happened:\n" + m.log.tail())
@@ -104,8 +109,8 @@ func (m *machine) command(ctx context.Context, armed bool) *exec.Cmd {
 	return cmd
 }
 
-// start starts the provisioner, unless it runs. All disks must have been made: it has to
-// be dead before their names are free for other tests' devices.
+// start starts the provisioner unless it is running. All disks must exist already: cleanups run in
+// reverse order, and it must be killed before other tests can reuse their names.
 func (m *machine) start() {
 	if m.kill != nil {
 		return
@@ -121,8 +126,8 @@ func (m *machine) start() {
 	}
 	m.must(cmd.Start())
 	m.t.Cleanup(m.crash)
-	m.await("the provisioner answers", func() bool {
-		_, err := m.ask(nil)
+	m.await("the provisioner responds", func() bool {
+		_, err := m.query(nil)
 		return err == nil
 	})
 }
@@ -136,7 +141,7 @@ func (m *machine) crash() {
 	}
 }
 
-func (m *machine) ask(query url.Values) (entries []lifecycle.Status, err error) {
+func (m *machine) query(query url.Values) (entries []lifecycle.Status, err error) {
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext:       func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", m.Dir+"/socket") },
@@ -150,26 +155,31 @@ func (m *machine) ask(query url.Values) (entries []lifecycle.Status, err error) 
 	return entries, err
 }
 
-// wipeHeld plays an operator who has every held volume wiped that is not foreign.
+// wipeHeld simulates an operator who wipes every held volume that is neither foreign nor borrowed.
 func (m *machine) wipeHeld() {
-	entries, _ := m.ask(nil) // none while the provisioner is down
+	entries, _ := m.query(nil) // none while the provisioner is down
 	for _, e := range entries {
-		if d := m.slots[e.Path]; e.State == lifecycle.StateHeld && d != nil && !d.foreign {
-			_, _ = m.ask(url.Values{"wipe": {e.Path}}) // the journal has the outcome
+		if d := m.slots[e.Path]; e.State == lifecycle.StateHeld && d != nil && !d.foreign && d.borrowed == "" {
+			_, _ = m.query(url.Values{"wipe": {e.Path}}) // the journal has the outcome
 		}
 	}
 }
 
+// await waits until done reports true, and logs the provisioner's entries if it never does.
 func (m *machine) await(what string, done func() bool) {
 	m.t.Helper()
-	for start := time.Now(); !done(); time.Sleep(5*time.Millisecond + time.Since(start)/10) {
-		if time.Since(start) > 2*time.Minute {
-			entries, _ := m.ask(nil)
-			for _, e := range entries {
-				m.log.printf("entry %s: %s %s %s", e.Path, e.PV, e.State, e.Reason)
-			}
-			m.t.Fatal("gave up waiting until " + what)
+	err := testkit.Poll(testkit.Timeout, func() error {
+		if done() {
+			return nil
 		}
+		return errors.New("timed out waiting until " + what)
+	})
+	if err != nil {
+		entries, _ := m.query(nil)
+		for _, e := range entries {
+			m.log.printf("entry %s: %s %s %s", e.Path, e.PV, e.State, e.Reason)
+		}
+		m.t.Fatal(err)
 	}
 }
 
@@ -177,7 +187,7 @@ func (m *machine) await(what string, done func() bool) {
 func (m *machine) awaitEntry(path string, state lifecycle.State, why string) {
 	m.t.Helper()
 	m.await(fmt.Sprintf("%s is %s (%s)", path, state, why), func() bool {
-		entries, _ := m.ask(nil)
+		entries, _ := m.query(nil)
 		return slices.ContainsFunc(entries, func(e lifecycle.Status) bool {
 			return e.Path == path && e.State == state && strings.Contains(e.Reason, why)
 		})
@@ -227,7 +237,7 @@ func (m *machine) awaitOffer(path string) (pv *v1.PersistentVolume) {
 	return pv
 }
 
-// bind makes a claim for pv, named after its UID. It reports false if pv was withdrawn first.
+// bind creates a claim for pv, named after its UID. It returns false if pv was withdrawn first.
 func (m *machine) bind(pv *v1.PersistentVolume) bool {
 	m.log.printf("bind %s at %s", pv.Name, localpv.Path(pv))
 	_, err := m.claims.Create(m.t.Context(), &v1.PersistentVolumeClaim{
@@ -289,7 +299,7 @@ func (m *machine) unlessGone(err error) {
 	}
 }
 
-// A journal is what the test did and what the provisioner logged, in order.
+// A journal interleaves the test's actions and the provisioner's log.
 type journal struct {
 	mu   sync.Mutex
 	text bytes.Buffer

@@ -1,7 +1,7 @@
 //go:build full
 
-// Package diskfaults tests the local volume provisioner on real devices and a real
-// control plane while disks, the machine and the provisioner itself fail.
+// Package diskfaults tests the local volume provisioner on real devices and a real control plane
+// while disks, the host and the provisioner itself fail.
 //
 // The soak tier tries every crash point and many more random histories.
 package diskfaults
@@ -51,7 +51,8 @@ func TestDiskFaults(t *testing.T) {
 
 func exhaustive() bool { return testkit.Soak }
 
-// agentVariable holds an agentConfig, and makes this program a provisioner that can be killed.
+// agentVariable holds an agentConfig, and turns the test binary into a provisioner that can be
+// killed.
 const agentVariable = "HOLDFAST_TEST_PROVISIONER"
 
 type agentConfig struct {
@@ -82,14 +83,14 @@ func runAgent(text string) error {
 	rest.QPS = -1
 	p, err := provisioner.New(provisioner.Config{
 		Client: kubernetes.NewForConfigOrDie(rest), NodeName: cfg.Node, Settings: &cfg.Settings,
-		StateDir: filepath.Join(cfg.Dir, "state"), DiscoveryPeriod: cfg.Period,
+		StateDir: filepath.Join(cfg.Dir, "state"), PodsDir: filepath.Join(cfg.Dir, "pods"), DiscoveryPeriod: cfg.Period,
 		Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 	if err != nil {
 		return err
 	}
 	socket := filepath.Join(cfg.Dir, "socket")
-	_ = os.Remove(socket) // that of the last one
+	_ = os.Remove(socket) // left by the previous process
 	listener, err := net.Listen("unix", socket)
 	if err != nil {
 		return err

@@ -1,6 +1,6 @@
-// Package provisionertest runs the local volume provisioner against a real
-// control plane. Each test makes a [Node] of its own, with its own StorageClass
-// and discovery directory, so that tests can share a [Cluster] and run in parallel.
+// Package provisionertest runs the local volume provisioner against a real control plane. Each test
+// creates its own [Node], with its own StorageClass and discovery directory, so that tests can
+// share a [Cluster] and run in parallel.
 package provisionertest
 
 import (
@@ -20,8 +20,8 @@ type Cluster struct {
 	*controlplane.Test
 	// Client is an administrator's, without a rate limit.
 	Client kubernetes.Interface
-	// UpstreamKubeconfig has the rights that upstream's chart gives, and
-	// HoldfastKubeconfig those and the right to patch PVs.
+	// UpstreamKubeconfig has the permissions of upstream's chart, and HoldfastKubeconfig can also
+	// patch PVs.
 	UpstreamKubeconfig, HoldfastKubeconfig string
 
 	names atomic.Int32
@@ -66,7 +66,7 @@ func (c *Cluster) account(t testing.TB, user string, rules []rbacv1.PolicyRule) 
 	kubeconfig, err = c.Cluster.Client(user, user)
 	must(t, err)
 	client := c.Clientset(kubeconfig)
-	c.Eventually("the role is in force", func(ctx context.Context) (bool, error) {
+	c.Eventually("the role is active", func(ctx context.Context) (bool, error) {
 		_, err := client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 		return err == nil, err
 	})

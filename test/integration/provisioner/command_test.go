@@ -54,7 +54,7 @@ func testCommand(t *testing.T, c *Cluster) {
 	log, err := os.Create(filepath.Join(dir, "log"))
 	must(t, err)
 	defer log.Close()
-	agent := command("-config-dir", n.Config.ConfigDir, "-listen-address=127.0.0.1:0", "-metrics-path", "/m", "-discovery-period", "1s", "-v", "2", "-logtostderr")
+	agent := command("-config-dir", n.Config.ConfigDir, "-listen-address=127.0.0.1:0", "-metrics-path", "/m", "-discovery-period", "1s", "--kubelet-pods-dir=/nowhere", "-v", "2", "-logtostderr")
 	agent.Stderr = log
 	must(t, agent.Start())
 	var address [][]byte
@@ -63,14 +63,14 @@ func testCommand(t *testing.T, c *Cluster) {
 		address = regexp.MustCompile(`address=(\S+)\n`).FindSubmatch(text)
 		return address != nil
 	})
-	answers := func(path, want string) bool {
+	serves := func(path, want string) bool {
 		resp, err := http.Get("http://" + string(address[1]) + path)
 		must(t, err)
 		defer resp.Body.Close()
 		body, err := io.ReadAll(resp.Body)
 		return err == nil && resp.StatusCode == http.StatusOK && strings.Contains(string(body), want)
 	}
-	n.Await("it holds the volume back", func() bool { return answers("/ready", "ok") && answers("/m", `state="foreign data"} 1`) })
+	n.Await("it holds the volume back", func() bool { return serves("/ready", "ok") && serves("/m", `state="foreign data"} 1`) })
 	if info, err := os.Stat(filepath.Join(dir, "socket")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the socket: %v, %v", info, err)
 	}
@@ -81,6 +81,9 @@ func testCommand(t *testing.T, c *Cluster) {
 	run("yes\n", `" is wiped`, "wipe", n.HostPath("a"))
 	awaitWiped(t, n, "a")
 	run("", `"lastWipe"`, "status", "-o", "json")
+	run("", "Warning: cannot read the kubelet's pods directory", "status")
+	run("", "by the method remove, and offered again", "check", "--config-dir", n.Config.ConfigDir)
+	run("", "1 of 1 volumes would not be wiped", "check", "--config-dir", t.TempDir(), "-o", "json")
 	must(t, agent.Process.Signal(syscall.SIGTERM))
 	must(t, agent.Wait())
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
-// A directory class comes by a reload, first under upstream's RBAC, which is not enough.
+// A directory class is added by a reload, at first with upstream's RBAC, which is insufficient.
 func testDirectories(t *testing.T, c *Cluster) {
 	n, pool := c.NewNode(t), t.TempDir()
 	class := n.Class + "-directories"

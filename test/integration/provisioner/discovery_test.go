@@ -58,6 +58,7 @@ func testTwoClasses(t *testing.T, c *Cluster) {
 	}
 
 	n.Stop()
+	n.Config.PodsDir = t.TempDir() // or the warning about it is a write
 	n.Intercept = func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
 		if r.Method != http.MethodGet {
 			t.Errorf("a second pass asked: %s %s", r.Method, r.URL)

@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
 
-// testJobs has the real Job controller, and plays the kubelet.
+// testJobs uses the real Job controller and simulates the kubelet.
 func testJobs(t *testing.T, c *Cluster) {
 	n := c.NewNode(t, func(node *v1.Node) { node.Name = strings.Repeat("long.", 50) + "one" })
 	n.Kubeconfig, n.Config.JobImage = c.UpstreamKubeconfig, "holdfast.local/cleaner"

@@ -32,13 +32,28 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-func TestProvisioner(t *testing.T) {
+func startAsRoot(t *testing.T) *Cluster {
+	t.Helper()
 	testenv.Need(t, "root", "loop")
-	c := Start(t)
+	return Start(t)
+}
 
-	// It has the cluster to itself: the parallel ones start when it is over.
+// runAll runs tests in parallel on one cluster.
+func runAll(t *testing.T, c *Cluster, tests map[string]func(*testing.T, *Cluster)) {
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, c)
+		})
+	}
+}
+
+func TestProvisioner(t *testing.T) {
+	c := startAsRoot(t)
+
+	// It needs the cluster to itself, so the parallel tests start after it.
 	t.Run("the API server goes during a wipe", func(t *testing.T) { testOutage(t, c) })
-	for name, test := range map[string]func(*testing.T, *Cluster){
+	runAll(t, c, map[string]func(*testing.T, *Cluster){
 		"two classes":                         testTwoClasses,
 		"without waiting for the period":      testAtOnce,
 		"stray entries":                       testStrays,
@@ -70,12 +85,7 @@ func TestProvisioner(t *testing.T) {
 		"reload":                              testReload,
 		"two provisioners":                    testTwoProvisioners,
 		"the command":                         testCommand,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			test(t, c)
-		})
-	}
+	})
 }
 
 const (
@@ -98,7 +108,7 @@ func secretFile(path string) string {
 	return path
 }
 
-// writeSecret writes to the middle of a device, which goes on looking empty.
+// writeSecret writes to the middle of a device, which still appears empty afterwards.
 func writeSecret(t *testing.T, path string) {
 	t.Helper()
 	f, err := os.OpenFile(secretFile(path), os.O_WRONLY|os.O_CREATE|os.O_SYNC, 0o600)
@@ -175,7 +185,7 @@ func (n *Node) wantSame(entry string, want *v1.PersistentVolume) {
 	}
 }
 
-// upstreamPV creates the PV that upstream makes for an entry.
+// upstreamPV creates the PV that upstream would create for an entry.
 func (n *Node) upstreamPV(entry, size string, edit ...func(*v1.PersistentVolume)) *v1.PersistentVolume {
 	n.t.Helper()
 	pv := &v1.PersistentVolume{
@@ -225,7 +235,7 @@ func newGate(n *Node) gate {
 
 func (g gate) open() { must(g.n.t, os.WriteFile(g.dir+"/open", nil, 0o600)) }
 
-// awaitRuns waits for exactly so many runs.
+// awaitRuns waits for exactly want runs.
 func (g gate) awaitRuns(want int) {
 	g.n.t.Helper()
 	g.n.Await("the cleaner has started", func() bool {

@@ -1,6 +1,7 @@
 package provisionertest
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -17,17 +18,13 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
-	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// patience bounds every wait. It is no measure of speed.
-const patience = 2 * time.Minute
-
-// A Node is a Node object with a StorageClass, a discovery directory and a
-// configuration. What goes wrong fails its test. It is for one goroutine.
+// A Node is a Node object with a StorageClass, a discovery directory and a configuration. Errors
+// fail its test. It is not safe for concurrent use.
 type Node struct {
 	// Provisioner and Metrics are those of the last Start.
 	*provisioner.Provisioner
@@ -49,8 +46,8 @@ type Node struct {
 	stop func()
 }
 
-// NewNode makes a node whose provisioner is not started yet. Its hostname label
-// differs from its name. edit may change the object before it is created.
+// NewNode creates a node whose provisioner is not started yet. Its hostname label differs from its
+// name. edit may change the object before it is created.
 func (c *Cluster) NewNode(t testing.TB, edit ...func(*v1.Node)) *Node {
 	t.Helper()
 	id := fmt.Sprint(c.names.Add(1))
@@ -64,7 +61,7 @@ func (c *Cluster) NewNode(t testing.TB, edit ...func(*v1.Node)) *Node {
 	must(t, err)
 	n.Config = provisioner.Config{
 		NodeName: node.Name, ConfigDir: t.TempDir(), ConfigSyncPeriod: 50 * time.Millisecond, DiscoveryPeriod: 200 * time.Millisecond,
-		Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		PodsDir: filepath.Join(t.TempDir(), "missing"), Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	}
 	n.AddStorageClass(n.Class)
 	n.SetClass()
@@ -99,14 +96,14 @@ func (n *Node) ClassYAML(name string, fields ...string) string {
 	return strings.Join(append([]string{name + ":", "hostDir: " + n.HostDir, "mountDir: " + n.Dir}, fields...), "\n  ") + "\n"
 }
 
-// Path returns the place of an entry in the discovery directory.
+// Path returns the path of an entry in the discovery directory.
 func (n *Node) Path(entry string) string { return filepath.Join(n.Dir, entry) }
 
 // HostPath returns the path that the PV of an entry has.
 func (n *Node) HostPath(entry string) string { return filepath.Join(n.HostDir, entry) }
 
-// Link makes or re-points an entry that leads to a device. The link is removed
-// before the device is, whose name may then go to another test's.
+// Link creates or re-points an entry that leads to a device. The link is removed before the device,
+// whose name another test may then reuse.
 func (n *Node) Link(device, entry string) {
 	n.t.Helper()
 	disktest.Link(n.t, device, n.Path(entry))
@@ -138,17 +135,16 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// Await waits until ok reports true.
+// Await waits until ok reports true, and prints the provisioner's entries if it never does.
 func (n *Node) Await(what string, ok func() bool) {
 	n.t.Helper()
-	deadline := time.Now().Add(patience)
-	for tries := 1; !ok(); tries++ {
-		if time.Now().After(deadline) {
-			if n.Provisioner != nil {
-				n.t.Logf("entries: %+v", n.Entries())
-			}
-			n.t.Fatalf("waited %v for this: %s", patience, what)
+	testkit.Eventually(n.t, what, func() error {
+		switch {
+		case ok():
+			return nil
+		case n.Provisioner == nil:
+			return errors.New("the provisioner was not started")
 		}
-		retry.Sleep(n.t.Context(), retry.Backoff(tries, 5*time.Millisecond, 100*time.Millisecond))
-	}
+		return fmt.Errorf("entries: %+v", n.Entries())
+	})
 }

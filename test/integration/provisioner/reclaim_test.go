@@ -124,7 +124,7 @@ func testWrongDisk(t *testing.T, c *Cluster) {
 	disktest.Mount(t, disk.Path, n.Path("mount"), "ext4")
 	awaitWiped(t, n, "mount", mountPV)
 
-	// The wipe stays due when the PV is given up, and the disk has a new name.
+	// The wipe remains due after the PV is deleted and the disk is renamed.
 	must(t, os.Remove(n.Path("device")))
 	n.Delete(devicePV)
 	n.Link(device.Path, "renamed")
@@ -208,7 +208,7 @@ func testDeleteFails(t *testing.T, c *Cluster) {
 	n.AwaitEvent(pv.Name, "VolumeFailedDelete", "not today")
 	n.Stop()
 
-	// Now somebody else is always faster, and a finalizer holds the PV for a while.
+	// Another client always deletes first, and a finalizer holds the PV for a while.
 	var deletes atomic.Int32
 	n.Intercept = func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
 		resp, err := next.RoundTrip(r)
@@ -232,7 +232,7 @@ func testDeleteFails(t *testing.T, c *Cluster) {
 func testOutage(t *testing.T, c *Cluster) {
 	n := c.NewNode(t)
 	g, pv := startWipe(t, n)
-	// The controllers too, which would be slow to come back by themselves.
+	// The controllers too, because they would be slow to reconnect.
 	c.In(t).Kill(controlplane.ControllerManager, controlplane.APIServer)
 	g.open()
 	n.AwaitState("a", lifecycle.StateFailed, "delete PersistentVolume")
@@ -251,7 +251,7 @@ func patchBefore(t *testing.T, n *Node, method, patch string) {
 	var once sync.Once
 	n.Intercept = func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
 		switch {
-		case onPVs(r, http.MethodGet) && r.URL.Query().Has("watch"): // the cache stays behind
+		case onPVs(r, http.MethodGet) && r.URL.Query().Has("watch"): // keep the cache stale
 			<-r.Context().Done()
 		case onPVs(r, method) && strings.HasSuffix(r.URL.Path, name):
 			once.Do(func() {
@@ -352,8 +352,8 @@ func testAvailableDuringWipe(t *testing.T, c *Cluster) {
 	awaitWiped(t, n, "a", pv)
 }
 
-// useByHand has a claim come and go through a PV that is not the provisioner's, and
-// expects the data to be kept.
+// useByHand binds and deletes a claim through a manually created PV, and expects the data to be
+// retained.
 func useByHand(t *testing.T, n *Node, entry string) {
 	t.Helper()
 	n.upstreamPV(entry, "1Mi", func(pv *v1.PersistentVolume) {

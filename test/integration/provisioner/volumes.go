@@ -87,7 +87,7 @@ func (n *Node) Bind(entry string) *v1.PersistentVolume {
 	return n.AwaitPV(entry, "is bound", func(pv *v1.PersistentVolume) bool { return pv.Status.Phase == v1.VolumeBound })
 }
 
-// Release deletes the claim of a bound PV, and waits until that is bound no more.
+// Release deletes the claim of a bound PV, and waits until the PV is no longer bound.
 func (n *Node) Release(pv *v1.PersistentVolume) {
 	n.t.Helper()
 	must(n.t, n.Cluster.Client.CoreV1().PersistentVolumeClaims(metav1.NamespaceDefault).Delete(n.t.Context(), pv.Spec.ClaimRef.Name, metav1.DeleteOptions{}))

@@ -58,7 +58,7 @@ func (d *Discoverer) Run(ctx context.Context) error {
 	if err := d.cfg.Acquire(); err != nil {
 		d.cfg.Warn(lifecycle.ReasonClassFailed, err.Error())
 	}
-	if d.scan(ctx); ctx.Err() != nil {
+	if d.Scan(ctx); ctx.Err() != nil {
 		return nil
 	}
 	close(d.scanned)
@@ -70,13 +70,14 @@ func (d *Discoverer) Run(ctx context.Context) error {
 		case <-time.After(d.cfg.Period):
 		}
 		start := time.Now()
-		d.scan(ctx)
+		d.Scan(ctx)
 		// Every pod that starts changes the mount table: do not scan back to back.
 		retry.Sleep(ctx, min(time.Since(start), maxScanDelay))
 	}
 }
 
-func (d *Discoverer) scan(ctx context.Context) {
+// Scan scans once. It must not be called concurrently with Run.
+func (d *Discoverer) Scan(ctx context.Context) {
 	last := d.cfg.Cache.Scan()
 	scan := &volumecache.Scan{
 		Settings: d.cfg.Settings(),

@@ -1,5 +1,5 @@
 // Package populator fills the volume cache from the API: the Node, the StorageClasses, and the
-// local PVs of this node.
+// local and hostPath PVs of this node.
 //
 // The API cannot select PVs by node, and an informer would cache all PVs of the cluster. So the
 // list is read page by page and other nodes' PVs are dropped immediately: memory does not grow with
@@ -94,6 +94,22 @@ func (p *Populator) Run(ctx context.Context) error {
 	return nil
 }
 
+// Once fills the cache without watching or retrying. It is an alternative to Run.
+func (p *Populator) Once(ctx context.Context) error {
+	if err := p.readNode(ctx); err != nil {
+		return err
+	}
+	classes, err := p.client.StorageV1().StorageClasses().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("list StorageClasses: %w", err)
+	}
+	for i := range classes.Items {
+		p.setClass(&classes.Items[i])
+	}
+	_, err = p.list(ctx)
+	return err
+}
+
 // retryUntilDone calls attempt until it succeeds, and returns false if ctx is done first.
 func (p *Populator) retryUntilDone(ctx context.Context, attempt func(context.Context) error) bool {
 	for failures := 1; ctx.Err() == nil; failures++ {
@@ -146,7 +162,7 @@ func (p *Populator) list(ctx context.Context) (string, error) {
 			return "", fmt.Errorf("list PersistentVolumes: %w", err)
 		}
 		for i := range page.Items {
-			if pv := &page.Items[i]; localpv.OnNode(pv, p.cache.Node()) {
+			if pv := &page.Items[i]; localpv.Reaches(pv, p.cache.Node()) {
 				pv.ManagedFields = nil
 				local = append(local, pv.DeepCopy()) // a pointer into the page would pin all of it
 			}
@@ -178,7 +194,7 @@ func (p *Populator) watch(ctx context.Context, version string) (string, error) {
 		}
 		version, pv.ManagedFields = pv.ResourceVersion, nil
 		switch {
-		case !localpv.OnNode(pv, p.cache.Node()): // bookmarks too
+		case !localpv.Reaches(pv, p.cache.Node()): // bookmarks too
 		case event.Type == watch.Deleted:
 			p.cache.DeletePV(pv)
 		default:

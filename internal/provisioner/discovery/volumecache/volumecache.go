@@ -40,7 +40,7 @@ type Entry struct {
 }
 
 func (e *Entry) equal(o *Entry) bool {
-	return o != nil && e.Class == o.Class && e.Size == o.Size && e.Identity == o.Identity &&
+	return o != nil && e.Class == o.Class && e.Size == o.Size && e.Identity == o.Identity && e.Activity == o.Activity &&
 		(e.Err == nil && o.Err == nil || fmt.Sprint(e.Err) == fmt.Sprint(o.Err))
 }
 
@@ -237,6 +237,21 @@ func (c *Cache) PVsAt(path string) (live, deleted []*v1.PersistentVolume) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.pvs[path], c.deleted[path]
+}
+
+// PVs returns all PVs, in no particular order.
+func (c *Cache) PVs() []*v1.PersistentVolume { return c.PVsOutside(&Scan{}) }
+
+// PVsOutside returns the PVs whose path is not a usable entry of scan, in no particular order.
+func (c *Cache) PVsOutside(scan *Scan) (outside []*v1.PersistentVolume) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for path, pvs := range c.pvs {
+		if e := scan.Entries[path]; e == nil || e.Err != nil {
+			outside = append(outside, pvs...)
+		}
+	}
+	return outside
 }
 
 // PVsWith returns the PVs whose identity annotation matches id.

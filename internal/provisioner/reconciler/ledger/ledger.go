@@ -21,6 +21,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
@@ -32,8 +33,9 @@ import (
 const Subdir = ".holdfast"
 
 const (
-	version     = 1
-	maxFileSize = 1 << 20 // bytes
+	version       = 1
+	maxFileSize   = 1 << 20 // bytes
+	hangThreshold = 15 * time.Second
 )
 
 // ErrLocked is returned when another provisioner holds the lock of a directory.
@@ -59,6 +61,8 @@ type Ledger struct {
 
 	mu      sync.RWMutex // guards records
 	records map[string]*stored
+
+	operations sync.Map // *time.Time, the start of a disk operation in progress, to its directory
 }
 
 // New returns a ledger that writes to stateDir, which may be empty.
@@ -76,6 +80,7 @@ func (l *Ledger) HasState() bool {
 // their records. Directories that are already locked are skipped. Errors match ErrLocked, or
 // fs.ErrNotExist for a missing directory.
 func (l *Ledger) Acquire(dirs ...string) error {
+	defer l.track(cmp.Or(l.stateDir, strings.Join(dirs, ", ")))()
 	l.acquiring.Lock()
 	defer l.acquiring.Unlock()
 	if l.stateDir != "" {
@@ -87,6 +92,37 @@ func (l *Ledger) Acquire(dirs ...string) error {
 	for _, dir := range dirs {
 		if err := l.acquireLocked(dir); err != nil {
 			return fmt.Errorf("acquire %s: %w", dir, err)
+		}
+	}
+	return nil
+}
+
+// Load is a read-only Acquire: it loads the records without locking, creating or removing anything.
+// The ledger must not be written to afterwards.
+func (l *Ledger) Load(dirs ...string) error {
+	if l.stateDir != "" {
+		dirs = append([]string{l.stateDir}, dirs...)
+	}
+	for _, dir := range dirs {
+		if err := l.load(filepath.Join(dir, Subdir), false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// track registers a disk operation until done is called.
+func (l *Ledger) track(dir string) (done func()) {
+	start := new(time.Now())
+	l.operations.Store(start, dir)
+	return func() { l.operations.Delete(start) }
+}
+
+// Healthy returns an error while a disk operation has been blocked for a long time. It never blocks.
+func (l *Ledger) Healthy() error {
+	for start, dir := range l.operations.Range {
+		if time.Since(*start.(*time.Time)) > hangThreshold {
+			return fmt.Errorf("the records in %s have not responded for more than %s; no volume is offered or wiped until they do", dir, hangThreshold)
 		}
 	}
 	return nil
@@ -108,7 +144,7 @@ func (l *Ledger) acquireLocked(dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := l.load(filepath.Join(dir, Subdir)); err != nil {
+	if err := l.load(filepath.Join(dir, Subdir), true); err != nil {
 		return errors.Join(err, lock.Close())
 	}
 	l.locks = append(l.locks, lock)
@@ -132,8 +168,8 @@ func (l *Ledger) Close() (err error) {
 	return err
 }
 
-// load loads all records of dir, or none on error.
-func (l *Ledger) load(dir string) error {
+// load loads all records of dir, or none on error. If owner is set, it removes outdated copies.
+func (l *Ledger) load(dir string, owner bool) error {
 	if err := checkPrivate(dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
@@ -169,7 +205,9 @@ func (l *Ledger) load(dir string) error {
 			s, older = older, s
 		}
 		l.records[s.ID] = s
-		err = errors.Join(err, s.supersede(older))
+		if owner {
+			err = errors.Join(err, s.supersede(older))
+		}
 	}
 	return err
 }
@@ -239,6 +277,7 @@ func (l *Ledger) Save(r lifecycle.Record) (lifecycle.Record, error) {
 	}
 	old := l.get(r.ID)
 	dir := filepath.Join(cmp.Or(l.stateDir, r.Class.MountDir), Subdir)
+	defer l.track(filepath.Dir(dir))()
 	s := &stored{Version: version, Generation: old.Generation + 1, Record: r, file: filepath.Join(dir, r.ID+".json")}
 	if err := s.write(); err != nil {
 		// Report only the errno: the name of the temporary file differs every time.
@@ -278,7 +317,9 @@ func (s *stored) write() error {
 
 // Delete removes a record, if it exists.
 func (l *Ledger) Delete(id string) error {
-	if err := remove(l.get(id).file); err != nil {
+	file := l.get(id).file
+	defer l.track(filepath.Dir(filepath.Dir(file)))()
+	if err := remove(file); err != nil {
 		return err
 	}
 	l.mu.Lock()

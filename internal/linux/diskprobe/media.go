@@ -1,0 +1,120 @@
+package diskprobe
+
+import (
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/blockdev"
+)
+
+// A WriteCounter is the kernel's count of the sectors written to a device. It reveals writes to
+// the middle of a device, which a probe does not read. The zero value means that there is no count.
+type WriteCounter struct {
+	// Epoch identifies the boot and the attachment of the device. Counts of different epochs are
+	// not comparable.
+	Epoch   string `json:"epoch"`
+	Sectors uint64 `json:"sectors"`
+}
+
+// Fields of a device's stat file; see Documentation/block/stat.rst in the kernel.
+const (
+	statWriteSectors   = 6
+	statDiscardSectors = 13
+)
+
+// ioStat returns a field of a device's I/O statistics, and false if the kernel does not count.
+func ioStat(number uint64, field int) (uint64, bool) {
+	fields := strings.Fields(attribute(number, "stat"))
+	if field >= len(fields) || attribute(blockdev.Whole(number), "queue/iostats") != "1" {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(fields[field], 10, 64)
+	return n, err == nil
+}
+
+func writeCounter(id Identity) WriteCounter {
+	sectors, ok := ioStat(id.Device, statWriteSectors)
+	if !ok {
+		return WriteCounter{}
+	}
+	return WriteCounter{Epoch: fmt.Sprint(id.Boot, "/", id.Sequence, "/", id.Device), Sectors: sectors}
+}
+
+// mediaState returns a value that changes when a device is written to, resized or replaced, or
+// when its driver reports an error. It reads only sysfs, and returns "" if the kernel does not
+// count the device's writes.
+func mediaState(number uint64) string {
+	disk := blockdev.Whole(number) // a partition can be written through its disk
+	written, ok := ioStat(disk, statWriteSectors)
+	if !ok {
+		return ""
+	}
+	discarded, _ := ioStat(disk, statDiscardSectors)
+	return fmt.Sprintln(written, discarded, sequence(disk), attribute(number, "start"), deviceSize(number),
+		attribute(disk, "device/state"), attribute(disk, "device/ioerr_cnt"))
+}
+
+// canSpinDown reports whether reading a device may keep a motor running. A loop device is read
+// through the page cache of its backing file.
+func canSpinDown(number uint64) bool {
+	disk := blockdev.Whole(number)
+	return attribute(disk, "queue/rotational") == "1" && !strings.HasPrefix(deviceName(disk), "loop")
+}
+
+// A mediaCache holds the results of reading devices for as long as their [mediaState] is
+// unchanged, so that idle disks stay idle. A nil cache holds nothing.
+type mediaCache struct {
+	maxAge time.Duration // for devices that cannot spin down
+
+	mu      sync.Mutex // guards results
+	results map[mediaKey]mediaResult
+}
+
+type mediaKey struct {
+	device uint64
+	what   string
+}
+
+type mediaResult struct {
+	state string
+	read  time.Time
+	value any
+}
+
+// readCached returns the cached result of read, or calls it. Errors are not cached.
+func readCached[T any](c *mediaCache, device uint64, what string, read func() (T, error)) (T, error) {
+	if c == nil {
+		return read()
+	}
+	// The state is taken first, so that a write during the read invalidates the result.
+	key, state := mediaKey{device, what}, mediaState(device)
+	c.mu.Lock()
+	last, ok := c.results[key]
+	c.mu.Unlock()
+	if ok && state != "" && last.state == state && (time.Since(last.read) < c.maxAge || canSpinDown(device)) {
+		return last.value.(T), nil
+	}
+	value, err := read()
+	if err != nil {
+		c.forget(device)
+		return value, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.results[key] = mediaResult{state, time.Now(), value}
+	return value, nil
+}
+
+// forget drops the results of a device.
+func (c *mediaCache) forget(device uint64) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.results, func(key mediaKey, _ mediaResult) bool { return key.device == device })
+}

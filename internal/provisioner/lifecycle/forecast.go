@@ -1,0 +1,71 @@
+package lifecycle
+
+import (
+	"fmt"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+// An Outcome is what happens to a volume when its claim is deleted.
+type Outcome string
+
+// The outcomes.
+const (
+	OutcomeWiped    Outcome = "wiped"
+	OutcomeRetained Outcome = "retained"
+	OutcomeBlocked  Outcome = "blocked" // it should be wiped, but needs an operator first
+	OutcomeIgnored  Outcome = "ignored" // the provisioner does not manage the PV
+)
+
+// A Forecast is the Outcome for one PV.
+type Forecast struct {
+	PV      string                   `json:"pv"`
+	Path    string                   `json:"path"`
+	Phase   v1.PersistentVolumePhase `json:"phase"`
+	Outcome Outcome                  `json:"outcome"`
+	Reason  string                   `json:"reason"`
+}
+
+// AtRelease returns what [Decide] would do if the claim of f.PV and its pods were deleted now.
+func AtRelease(f Facts) (Outcome, string) {
+	policy := f.PV.Spec.PersistentVolumeReclaimPolicy
+	if policy != v1.PersistentVolumeReclaimDelete {
+		return OutcomeRetained, fmt.Sprintf("its reclaim policy is %s", policy)
+	}
+	if localpv.Unbound(f.PV) && classPolicy(f) == v1.PersistentVolumeReclaimRetain {
+		return OutcomeRetained, fmt.Sprintf("it is unbound and follows StorageClass %q, whose reclaim policy is Retain", f.ClassName)
+	}
+	blocker := lastingHazards(f)
+	if localpv.ClaimUID(f.PV) == "" {
+		blocker = diskprobe.Findings{Hazards: f.Usage.Hazards}.Check(f.Class.Allow)
+	}
+	f.PV, f.Usage, f.JustBound, f.ProblemAge = f.PV.DeepCopy(), diskprobe.Usage{}, false, 0
+	f.PV.Status.Phase, f.PV.DeletionTimestamp = v1.VolumeReleased, nil
+	if localpv.ClaimUID(f.PV) == "" {
+		f.PV.Spec.ClaimRef = &v1.ObjectReference{UID: types.UID("forecast")}
+	}
+	step := Decide(f)
+	for ; step.Action == Save; step = Decide(f) {
+		f.Record = step.Record
+	}
+	switch {
+	case step.State == StateHeld:
+		return OutcomeRetained, step.Message
+	case step.Action != Clean && step.Action != Delete:
+		return OutcomeBlocked, step.Message
+	case blocker != nil:
+		return OutcomeBlocked, blocker.Error()
+	}
+	how := f.Class.Cleaner(f.Entry.Kind).Describe(f.Entry.Kind)
+	switch {
+	case f.Retired:
+		return OutcomeWiped, fmt.Sprintf("by %s; class %q is not configured for it", how, f.ClassName)
+	case f.StorageClass == nil:
+		return OutcomeWiped, fmt.Sprintf("by %s, but not offered again: StorageClass %q does not exist", how, f.ClassName)
+	}
+	return OutcomeWiped, fmt.Sprintf("by %s, and offered again", how)
+}

@@ -1,0 +1,201 @@
+package lifecycle
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+// offered decides about a PV that no claim is bound to. It may be reserved for one by name.
+func offered(f Facts) Step {
+	if why := withdrawalReason(f); why != "" && localpv.Unbound(f.PV) {
+		return withdraw(why)
+	}
+	switch {
+	case f.Record.Phase != PhaseOffered:
+	case f.CheckErr != nil:
+		return poll(rest(StateOffered, "", "%v", f.CheckErr))
+	case f.Findings == nil:
+		return Step{Action: Recheck}
+	default:
+		if r := rechecked(f); !reflect.DeepEqual(r, f.Record) {
+			return Step{Action: Save, Record: r, Confirm: true}
+		}
+	}
+	if step, ok := followClass(f); ok {
+		return step
+	}
+	if !localpv.Unbound(f.PV) {
+		return inService(f)
+	}
+	if err := unsafeToOffer(f); err != nil {
+		return withdraw(err.Error())
+	}
+	step := inService(f)
+	if step.Reason == ReasonShrunk {
+		step.Action = Withdraw
+	}
+	return step
+}
+
+func withdraw(why string) Step {
+	return Step{Action: Withdraw, State: StateOffered, Reason: ReasonWithdrawn, Message: why}
+}
+
+// withdrawalReason returns why the record, the configuration or another PV rules out the offer.
+func withdrawalReason(f Facts) string {
+	switch {
+	case f.Record.Phase == PhaseWiping:
+		return "became available before its wipe had finished"
+	case f.Retired:
+		return fmt.Sprintf("class %q is no longer configured for it", f.ClassName)
+	case f.Record.Preserve != "":
+		return f.Record.Preserve
+	}
+	for _, c := range f.Conflicts {
+		// Of two unbound PVs one is retained: the one from another source, else the first by name.
+		if c.Pool || c.PV != nil && (!localpv.Unbound(c.PV) || !localpv.Discovered(c.PV) || c.PV.Name < f.PV.Name) {
+			return c.String()
+		}
+	}
+	// With a ClaimUID, an operator has removed the claimRef to pass the data on.
+	if f.Record.Phase == PhaseUsed && f.Record.ClaimUID == "" {
+		return "may hold a claim's data"
+	}
+	return ""
+}
+
+// unsafeToOffer returns the hazards that withdraw an unbound PV. Where the volume was placed is
+// accepted for a PV that another provisioner offered, and only a pod counts against one whose data
+// an operator is passing on.
+func unsafeToOffer(f Facts) error {
+	hazards := slices.DeleteFunc(slices.Clone(f.Usage.Hazards), func(h diskprobe.Hazard) bool {
+		if f.Record.Offer == nil || f.Record.Phase != PhaseOffered {
+			return !h.Pod
+		}
+		return f.Record.Offer.Adopted && h.Kind.Allowable()
+	})
+	return diskprobe.Findings{Hazards: hazards}.Check(f.Class.Allow)
+}
+
+// rechecked returns the record of an offered volume after its content was read again.
+func rechecked(f Facts) Record {
+	r, found := f.Record, f.Findings
+	if changedSinceOffer(f) {
+		r.Phase, r.Proof, r.Offer, r.Preserve = PhaseUsed, nil, nil, preservedWritten
+		return r
+	}
+	policy := f.PV.Spec.PersistentVolumeReclaimPolicy
+	offer := Offer{Digest: found.Digest, Policy: policy, Adopted: true}
+	switch {
+	case r.Offer != nil:
+		offer = *r.Offer
+	case f.StorageClass != nil && !f.PV.CreationTimestamp.Before(&f.StorageClass.CreationTimestamp):
+		offer.Policy = classPolicy(f) // a class is immutable, so a difference is the operator's edit of the PV
+	}
+	if policy == classPolicy(f) {
+		offer.Policy = policy
+	}
+	r.Offer, r.Writes = &offer, found.Writes
+	if found.Root != nil {
+		r.Root = found.Root // an operator may prepare it for the next claim
+	}
+	return r
+}
+
+// changedSinceOffer reports whether f.Findings show a write since the volume was offered.
+func changedSinceOffer(f Facts) bool {
+	r, found := f.Record, f.Findings
+	switch {
+	case written(f, f.Usage.Hazards):
+		return true
+	case r.Offer != nil:
+		// An operator who has emptied a mount point has left nothing to protect.
+		return found.Digest != r.Offer.Digest && (!found.Empty || f.Entry.Kind == diskprobe.Block)
+	}
+	return r.Proof != nil && !found.Empty && !r.Proof.matches(found)
+}
+
+// written reports whether the volume was written to since f.Record.Writes was taken, or may have
+// been by a pod that has it. A link that a pod has left from before a reboot may lead to any
+// device, so a pod does not count against a device that has had no writes.
+func written(f Facts, hazards []diskprobe.Hazard) bool {
+	was, now := f.Record.Writes, f.Findings.Writes
+	if now.Epoch != "" && now.Epoch == was.Epoch {
+		return now.Sectors != was.Sectors
+	}
+	return usedByPod(hazards) && (now.Epoch == "" || now.Sectors > 0)
+}
+
+// classPolicy returns "" if the StorageClass does not exist.
+func classPolicy(f Facts) v1.PersistentVolumeReclaimPolicy {
+	if f.StorageClass == nil {
+		return ""
+	}
+	return ptr.Deref(f.StorageClass.ReclaimPolicy, v1.PersistentVolumeReclaimDelete)
+}
+
+// followClass gives an unbound PV the reclaim policy of its class: Retain always, and Delete only
+// if the class has changed and the volume is verified to be blank.
+func followClass(f Facts) (Step, bool) {
+	r, policy, want := f.Record, f.PV.Spec.PersistentVolumeReclaimPolicy, classPolicy(f)
+	blank := r.Phase == PhaseOffered &&
+		(r.Proof != nil || f.Findings.Empty && (f.Entry.Kind != diskprobe.Block || !r.Offer.Adopted))
+	toRetain := want == v1.PersistentVolumeReclaimRetain && policy == v1.PersistentVolumeReclaimDelete
+	toDelete := want == v1.PersistentVolumeReclaimDelete && policy == v1.PersistentVolumeReclaimRetain && blank && r.Offer.Policy == policy
+	message := fmt.Sprintf("StorageClass %q has the reclaim policy %s", f.ClassName, want)
+	switch {
+	case !toRetain && !toDelete:
+		return Step{}, false
+	case !f.PatchDenied:
+		return Step{Action: Rest, State: StateOffered, Message: message, Policy: want}, true
+	case blank && localpv.Unbound(f.PV):
+		return withdraw(message), true // and offer it again with that policy
+	}
+	return Step{}, false // preserveReason protects the next claim's data
+}
+
+// Values of Record.Preserve.
+const (
+	preservedWritten = "was written to while no claim had it"
+	preservedInUse   = "was in use outside Kubernetes before any pod had it"
+	preservedClass   = "was claimed while its StorageClass had the reclaim policy Retain"
+)
+
+// preserveReason returns why the data of a claimed volume must survive the release, or "". These
+// are the races with the binder that [offered] has lost.
+func preserveReason(f Facts, mismatched bool) string {
+	r := f.Record
+	switch {
+	case r.Phase == PhaseOffered && classPolicy(f) == v1.PersistentVolumeReclaimRetain &&
+		(r.Offer == nil || r.Offer.Policy != v1.PersistentVolumeReclaimRetain):
+		return preservedClass
+	case mismatched || !awaitsFirstPod(f):
+		return ""
+	case slices.ContainsFunc(f.Usage.Hazards, func(h diskprobe.Hazard) bool { return h.Kind == diskprobe.InUse }):
+		return preservedInUse
+	case mustRecheckAtBinding(f) && f.Findings != nil && changedSinceOffer(f):
+		return preservedWritten
+	}
+	return ""
+}
+
+// awaitsFirstPod reports whether no pod has been observed on the volume since it was offered.
+func awaitsFirstPod(f Facts) bool {
+	return f.Record.Offer != nil && f.CheckErr == nil && f.Usage.PodsVisible && !usedByPod(f.Usage.Hazards)
+}
+
+// mustRecheckAtBinding reports whether the claim is too new to have written anything.
+func mustRecheckAtBinding(f Facts) bool {
+	return f.JustBound && f.Record.Phase == PhaseOffered && f.Usage.Pod == "" && awaitsFirstPod(f)
+}
+
+func usedByPod(hazards []diskprobe.Hazard) bool {
+	return slices.ContainsFunc(hazards, func(h diskprobe.Hazard) bool { return h.Pod })
+}

@@ -1,0 +1,207 @@
+package reconciler
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+// conflicts returns the other users of the storage at f.Path. Storage is compared by device and
+// position within a filesystem, never by path.
+func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) (conflicts []lifecycle.Conflict) {
+	if f.Entry.Err != nil {
+		return nil
+	}
+	add := func(path string, pvs ...*v1.PersistentVolume) {
+		for _, pv := range pvs {
+			if f.PV == nil || pv.UID != f.PV.UID {
+				conflicts = append(conflicts, lifecycle.Conflict{Path: path, PV: pv})
+			}
+		}
+	}
+	addPath := func(path string) {
+		live, _ := r.cfg.Cache.PVsAt(path)
+		add(path, live...)
+	}
+	addPath(f.Path)
+	for _, pv := range r.cfg.Cache.PVsWith(f.Entry.Identity) {
+		addPath(localpv.Path(pv))
+	}
+	aliases := map[string]*volumecache.Entry{}
+	for path, other := range scan.Entries {
+		if path != f.Path && overlap(&f.Entry, &other.Entry) {
+			aliases[path] = other
+			addPath(path)
+			if f.PV == nil && f.Entry.Ambiguous(other.Entry) {
+				conflicts = append(conflicts, lifecycle.Conflict{Path: path, Ambiguous: true})
+			}
+		}
+	}
+	for _, pv := range r.cfg.Cache.PVsOutside(scan) {
+		path := localpv.Path(pv)
+		if path == f.Path || scan.Entries[path] != nil && localpv.Discovered(pv) { // which has vanished
+			continue
+		}
+		if target := r.resolve(ctx, scan, path); overlap(&f.Entry, target) {
+			add(path, pv)
+		}
+	}
+	for _, pool := range scan.Settings.DirectoryClassMap {
+		if overlap(&f.Entry, r.resolve(ctx, scan, pool.HostDir)) {
+			conflicts = append(conflicts, lifecycle.Conflict{Path: pool.HostDir, Pool: true})
+		}
+	}
+	// Records also know of a PV that is being created, of an adopted one whose entry was renamed, and
+	// of a volume that is between two PVs.
+	for _, rec := range r.cfg.Ledger.Select(func(rec *lifecycle.Record) bool {
+		if alias := aliases[rec.Path]; alias != nil && isVolume(rec, &alias.Entry) {
+			return rec.Phase != lifecycle.PhaseClean || isVolume(rec, &f.Entry)
+		}
+		return rec.Path != f.Path && rec.PV != "" && isVolume(rec, &f.Entry)
+	}) {
+		addPath(rec.Path)
+		if f.PV == nil && (rec.PV != "" || r.detachedRecord(f.Entry).Path != f.Path || !isVolume(&rec, &f.Entry)) {
+			conflicts = append(conflicts, lifecycle.Conflict{Path: rec.Path})
+		}
+	}
+	slices.SortStableFunc(conflicts, func(a, b lifecycle.Conflict) int { return cmp.Compare(a.Path, b.Path) })
+	return conflicts
+}
+
+// resolvedPaths caches where host paths lead, for the duration of one scan.
+type resolvedPaths struct {
+	mu      sync.Mutex // guards the fields below
+	scan    *volumecache.Scan
+	targets map[string]func() *diskprobe.Entry
+}
+
+// resolve returns the storage behind a host path that is not a usable discovery entry.
+func (r *Reconciler) resolve(ctx context.Context, scan *volumecache.Scan, path string) *diskprobe.Entry {
+	c := &r.resolved
+	c.mu.Lock()
+	if c.scan != scan {
+		c.scan, c.targets = scan, map[string]func() *diskprobe.Entry{}
+	}
+	target := c.targets[path]
+	if target == nil {
+		// Other workers share the result, so it must not depend on this one's deadline.
+		target = sync.OnceValue(func() *diskprobe.Entry { return r.locatePath(context.WithoutCancel(ctx), scan, path) })
+		c.targets[path] = target
+	}
+	c.mu.Unlock()
+	return target()
+}
+
+// locatePath translates a host path through the configured directories, and resolves it.
+func (r *Reconciler) locatePath(ctx context.Context, scan *volumecache.Scan, path string) *diskprobe.Entry {
+	local, longest := path, 0
+	translate := func(hostDir, mountDir string) {
+		hostDir = filepath.Clean(hostDir)
+		if rest, ok := strings.CutPrefix(path+"/", hostDir+"/"); ok && len(hostDir) > longest {
+			local, longest = filepath.Join(mountDir, rest), len(hostDir)
+		}
+	}
+	for _, class := range scan.Settings.StorageClassMap {
+		translate(class.HostDir, class.MountDir)
+	}
+	for _, pool := range scan.Settings.DirectoryClassMap {
+		translate(pool.HostDir, cmp.Or(pool.MountDir, pool.HostDir))
+	}
+	return new(r.cfg.Inventory.Locate(ctx, local, local == path))
+}
+
+// foreignClaim reports whether pv has or had a claim and belongs to another creator.
+func (r *Reconciler) foreignClaim(pv *v1.PersistentVolume) bool {
+	return pv != nil && localpv.ClaimUID(pv) != "" && !r.owns(pv)
+}
+
+// syncOverlapping handles the PVs of other creators at path, including deleted ones. It queues the
+// entries that share their storage and, if one had a claim, marks those entries as used.
+func (r *Reconciler) syncOverlapping(ctx context.Context, scan *volumecache.Scan, path string, pvs []*v1.PersistentVolume) error {
+	if len(scan.Entries) == 0 || !slices.ContainsFunc(pvs, func(pv *v1.PersistentVolume) bool { return !r.owns(pv) }) {
+		return nil
+	}
+	target := r.locatePath(ctx, scan, path)
+	for other, e := range scan.Entries {
+		if !overlap(target, &e.Entry) {
+			continue
+		}
+		if slices.ContainsFunc(pvs, r.foreignClaim) {
+			f := lifecycle.Facts{Path: other, Entry: e.Entry, Class: scan.Settings.StorageClassMap[e.Class]}
+			if err := r.recordUse(f, true); err != nil {
+				return err
+			}
+		}
+		if e := scan.Entries[path]; e == nil || e.Err != nil { // aliases poll, and would queue each other forever
+			r.cfg.Cache.Touch(other)
+		}
+	}
+	return nil
+}
+
+// recordForeignClaim marks the volume as used if a claim has it through another creator's PV.
+// When that PV is deleted, the data must be neither wiped nor offered.
+func (r *Reconciler) recordForeignClaim(ctx context.Context, f lifecycle.Facts) (recorded bool, _ error) {
+	if !slices.ContainsFunc(f.Conflicts, func(c lifecycle.Conflict) bool { return r.foreignClaim(c.PV) }) {
+		return false, nil
+	}
+	for _, rec := range r.recordsAt(f.Path) {
+		if rec.PV == "" && rec.Phase == lifecycle.PhaseWiping && isVolume(&rec, &f.Entry) { // the PV was created to rescue the data
+			used := rec
+			used.Phase, used.Retain = lifecycle.PhaseUsed, true
+			if _, err := r.save(ctx, rec, used); err != nil {
+				return false, err
+			}
+		}
+	}
+	return true, r.recordUse(f, true)
+}
+
+// recordExposure marks the volume at the path of a claimed PV as used, if it is not that PV's own.
+func (r *Reconciler) recordExposure(ctx context.Context, f lifecycle.Facts) error {
+	if f.PV == nil || !lifecycle.Exposed(f) {
+		return nil
+	}
+	if f.CheckErr == nil && len(f.Usage.Hazards) == 0 && f.Entry.Kind == diskprobe.Filesystem && len(r.recordsOf(f.Entry)) == 0 {
+		if found, err := r.cfg.Inventory.Recheck(ctx, f.Entry); err == nil && found.Empty {
+			f.Findings = &found // the root directory of a replacement, before a pod changes it
+		}
+	}
+	return r.recordUse(f, f.Record.Retain)
+}
+
+// recordUse records that f.Entry may hold a claim's data. It adds a record, because another worker
+// may be writing the volume's existing one.
+func (r *Reconciler) recordUse(f lifecycle.Facts, retain bool) error {
+	known := r.recordsOf(f.Entry)
+	used := lifecycle.Record{
+		Phase: lifecycle.PhaseUsed, Identity: f.Entry.Identity, Path: f.Path, Class: f.Class,
+		Retain: retain || len(known) == 0, // an unknown volume may hold other data, which must not be destroyed
+	}
+	if f.Findings != nil && len(known) == 0 {
+		used.Root = f.Findings.Root
+	}
+	for _, rec := range known {
+		if rec.PV == "" && rec.Phase == lifecycle.PhaseUsed && (rec.Retain || !retain) {
+			return nil
+		}
+		used.Root = cmp.Or(used.Root, rec.Root)
+	}
+	if _, err := r.cfg.Ledger.Save(used); err != nil {
+		return err
+	}
+	for _, rec := range known {
+		r.cfg.Cache.Touch(rec.Path)
+	}
+	return nil
+}

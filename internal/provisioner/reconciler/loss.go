@@ -1,0 +1,123 @@
+package reconciler
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/volumecache"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
+)
+
+// An observation is what a path has led to, without interruption, since a point in time. It is not
+// persisted: a restart, which may be part of a reboot, restarts all grace periods.
+type observation struct {
+	identity diskprobe.Identity
+	err      string
+	since    time.Time
+}
+
+// observe returns for how long path has led to entry.
+func (r *Reconciler) observe(path string, entry diskprobe.Entry) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	last, known := r.observations[path]
+	if now := (observation{entry.Identity, fmt.Sprint(entry.Err), last.since}); !known || now != last {
+		now.since = time.Now()
+		r.observations[path] = now
+	}
+	return time.Since(r.observations[path].since)
+}
+
+// originalAttached reports whether the recorded volume of f is still present under another path.
+func (r *Reconciler) originalAttached(scan *volumecache.Scan, f lifecycle.Facts) bool {
+	if f.Entry.Err != nil || f.Record.Identity.Compare(f.Entry.Identity) != diskprobe.Different {
+		return false
+	}
+	for _, e := range scan.Entries {
+		if isVolume(&f.Record, &e.Entry) {
+			return true
+		}
+	}
+	return f.Record.Identity.Serial != f.Entry.Identity.Serial && r.cfg.Inventory.Attached(f.Record.Identity)
+}
+
+// verificationID is the tracker ID of the verification of the replacement at path.
+func verificationID(path string) string { return "verify " + path }
+
+// verifyReplacement ensures that the device at f.Path is being read. Once it has proven to be
+// blank, verifyReplacement records it as clean and updates f.
+func (r *Reconciler) verifyReplacement(ctx context.Context, f *lifecycle.Facts) (c lifecycle.Cleaning, err error) {
+	if err := r.stopCleaning(ctx, f.Record); err != nil {
+		return c, err
+	}
+	rec := lifecycle.Record{ID: verificationID(f.Path), Identity: f.Entry.Identity, Path: f.Path, Class: f.Class}
+	if c = r.cfg.Tracker.Ensure(lifecycle.Task{Record: rec, Entry: f.Entry, VerifyOnly: true}); c.Proof == nil {
+		return c, nil
+	}
+	if err := r.cfg.Tracker.Drop(ctx, rec.ID); err != nil {
+		return c, err
+	}
+	if c.Identity.Compare(f.Entry.Identity) != diskprobe.Same {
+		return c, errStale
+	}
+	rec.ID = ""
+	if rec, err = r.cfg.Ledger.Save(rec.Wiped(c)); err != nil {
+		return c, err
+	}
+	f.ReplacementBlank = true
+	return c, r.prune(ctx, lifecycle.Facts{Path: f.Path, Entry: f.Entry, Record: rec})
+}
+
+// reportLoss applies the class's lostVolumePolicy. The event on the claim is emitted by publish.
+func (r *Reconciler) reportLoss(ctx context.Context, f lifecycle.Facts, step lifecycle.Step) outcome {
+	out := r.rest(ctx, f, step)
+	if out.err == nil && f.Class.LostVolumePolicy == settings.DeleteClaim {
+		if out.err = r.deleteClaim(ctx, f.PV.Spec.ClaimRef); out.err != nil {
+			out.Reason += ": " + out.err.Error()
+		}
+	}
+	return out
+}
+
+// deleteClaim deletes a claim and the pods on this node that keep it from disappearing. Pods without
+// a controller are left alone, because nothing would recreate them.
+func (r *Reconciler) deleteClaim(ctx context.Context, claim *v1.ObjectReference) error {
+	core := r.cfg.Client.CoreV1()
+	// Pods are listed first: if the claim still exists afterwards, they are not its successor's.
+	pods, err := core.Pods(claim.Namespace).List(ctx, metav1.ListOptions{
+		FieldSelector: fields.OneTermEqualSelector("spec.nodeName", r.cfg.Cache.Node().Name).String(),
+	})
+	if err != nil {
+		return fmt.Errorf("list the pods of claim %s/%s: %w", claim.Namespace, claim.Name, err)
+	}
+	err = core.PersistentVolumeClaims(claim.Namespace).Delete(ctx, claim.Name, *metav1.NewPreconditionDeleteOptions(string(claim.UID)))
+	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("delete claim %s/%s: %w", claim.Namespace, claim.Name, err)
+	}
+	for _, pod := range pods.Items {
+		_, mirror := pod.Annotations[v1.MirrorPodAnnotationKey]
+		usesClaim := slices.ContainsFunc(pod.Spec.Volumes, func(v v1.Volume) bool {
+			return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim.Name || v.Ephemeral != nil && pod.Name+"-"+v.Name == claim.Name
+		})
+		if !usesClaim || mirror || metav1.GetControllerOf(&pod) == nil || pod.DeletionTimestamp != nil {
+			continue
+		}
+		err := core.Pods(pod.Namespace).Delete(ctx, pod.Name, *metav1.NewPreconditionDeleteOptions(string(pod.UID)))
+		if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
+			return fmt.Errorf("delete pod %s/%s: %w", pod.Namespace, pod.Name, err)
+		}
+		r.cfg.Log.Info("deleted a pod whose volume is lost", "pod", pod.Namespace+"/"+pod.Name)
+	}
+	return nil
+}

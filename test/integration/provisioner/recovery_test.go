@@ -1,0 +1,302 @@
+//go:build full
+
+package provisionertest
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	v1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/test/faults/hangingfs"
+	"github.com/holdfast-dev/holdfast/test/harness/disktest"
+)
+
+func TestRecovery(t *testing.T) {
+	runAll(t, startAsRoot(t), map[string]func(*testing.T, *Cluster){
+		"released, and replaced by empty disks": testReplacedWhenReleased,
+		"bound, and replaced by an empty disk":  testReplacedWhenBound,
+		"a stall":                               testStall,
+		"a hung state directory":                testHungStateDir,
+		"an entry is removed":                   testEntryRemoved,
+		"check and status of adopted volumes":   testCheck,
+		"records of the first release":          testFirstReleaseRecords,
+	})
+}
+
+func (n *Node) mountNewDisk(entry string) {
+	d := disktest.Loop(n.t, deviceSize)
+	disktest.Mkfs(n.t, "ext4", d.Path)
+	disktest.Mount(n.t, d.Path, n.Path(entry), "ext4")
+}
+
+func testReplacedWhenReleased(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	original := n.addDevice("device")
+	n.addDevice("not-blank")
+	n.mountNewDisk("mount")
+	n.Start()
+	pvs := map[string]*v1.PersistentVolume{}
+	for _, entry := range []string{"device", "not-blank", "mount"} {
+		pvs[entry] = use(t, n, entry)
+		n.AwaitState(entry, lifecycle.StateBound, "")
+	}
+	n.Stop()
+	n.addDevice("device")
+	writeSecret(t, n.addDevice("not-blank").Path)
+	disktest.Unmount(t, n.Path("mount"))
+	n.mountNewDisk("mount")
+	must(t, os.Chown(n.Path("mount"), 1000, 1000))
+	n.Start()
+	for entry, pv := range pvs {
+		n.AwaitState(entry, lifecycle.StateFailed, "put the volume back")
+		n.Release(pv)
+	}
+	awaitWiped(t, n, "device", pvs["device"])
+	awaitWiped(t, n, "mount", pvs["mount"])
+	n.AwaitState("not-blank", lifecycle.StateFailed, "not blank")
+	n.wantSame("not-blank", pvs["not-blank"])
+	wantSecret(t, n.Path("not-blank"), true)
+	if info, err := os.Stat(n.Path("mount")); err != nil || info.Sys().(*syscall.Stat_t).Uid != 1000 {
+		t.Errorf("the owner of the new filesystem was reset (%v)", err)
+	}
+
+	t.Log("the original is still wiped if it returns")
+	n.Link(original.Path, "returned")
+	awaitWiped(t, n, "returned")
+}
+
+func testReplacedWhenBound(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	n.Kubeconfig = c.Kubeconfig()
+	n.mountNewDisk("a")
+	n.Start()
+	pv := use(t, n, "a")
+	n.AwaitState("a", lifecycle.StateBound, "")
+	claim, pods := pv.Spec.ClaimRef.Name, c.Client.CoreV1().Pods("default")
+	pod := &v1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: claim, OwnerReferences: []metav1.OwnerReference{{
+			APIVersion: "v1", Kind: "Node", Name: n.Object.Name, UID: n.Object.UID, Controller: new(true),
+		}}},
+		Spec: v1.PodSpec{
+			NodeName: n.Object.Name, TerminationGracePeriodSeconds: new(int64(0)), Containers: []v1.Container{{Name: "c", Image: "none"}},
+			Volumes: []v1.Volume{{Name: "v", VolumeSource: v1.VolumeSource{PersistentVolumeClaim: &v1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}}},
+		},
+	}
+	n.Await("the pod is admitted", func() bool { // once the namespace has its service account
+		_, err := pods.Create(t.Context(), pod, metav1.CreateOptions{})
+		return err == nil
+	})
+	wantClaim := func(when string) {
+		t.Helper()
+		if got, err := c.Client.CoreV1().PersistentVolumeClaims("default").Get(t.Context(), claim, metav1.GetOptions{}); err != nil || got.DeletionTimestamp != nil {
+			t.Fatalf("the claim was deleted %s: %v", when, err)
+		}
+	}
+	restart := func(fields ...string) {
+		n.Stop()
+		n.SetClass(fields...)
+		n.Start()
+	}
+
+	disktest.Unmount(t, n.Path("a"))
+	restart("lostVolumePolicy: DeleteClaim", "lostVolumeGracePeriod: 1ns")
+	n.AwaitState("a", lifecycle.StateVanished, "not a mount point")
+	wantClaim("while the mount was late")
+
+	restart("lostVolumePolicy: DeleteClaim")
+	n.mountNewDisk("a")
+	n.AwaitState("a", lifecycle.StateFailed, "put the volume back")
+	wantClaim("during the grace period")
+
+	restart("lostVolumeGracePeriod: 100ms")
+	n.AwaitEvent(claim, "VolumeLost", "its data is lost")
+	wantClaim("without the policy")
+
+	restart("lostVolumePolicy: DeleteClaim", "lostVolumeGracePeriod: 100ms")
+	awaitWiped(t, n, "a", pv)
+	if _, err := pods.Get(t.Context(), claim, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
+		t.Errorf("the pod: got %v, want it deleted", err)
+	}
+}
+
+func testStall(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	disktest.Tmpfs(t, n.Path("a"))
+	n.Start()
+	pv := n.AwaitOffer("a")
+	n.Stop()
+	fs := hangingfs.Mount(t, n.Path("a"))
+	fs.Hang()
+	defer fs.Answer()
+	n.Start()
+	n.AwaitState("a", lifecycle.StateOffered, "waiting")
+	n.wantSame("a", pv)
+}
+
+func testHungStateDir(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	n.Config.StateDir = t.TempDir()
+	d := disktest.Loop(t, deviceSize)
+	disktest.Mkfs(t, "ext4", d.Path)
+	disktest.Mount(t, d.Path, n.Config.StateDir, "ext4")
+	n.Start()
+	n.awaitReady()
+	disktest.Run(t, "fsfreeze", "--freeze", n.Config.StateDir)
+	thaw := sync.OnceFunc(func() { disktest.Run(t, "fsfreeze", "--unfreeze", n.Config.StateDir) })
+	defer thaw()
+	disktest.Tmpfs(t, n.Path("a"))
+	n.Await("it is not ready", func() bool { return strings.Contains(fmt.Sprint(n.Ready()), n.Config.StateDir) })
+	thaw()
+	n.awaitReady()
+	n.AwaitOffer("a")
+}
+
+func testEntryRemoved(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	disktest.Tmpfs(t, n.Path("free"))
+	device := n.addDevice("used")
+	n.Start()
+	n.AwaitOffer("free")
+	pv := use(t, n, "used")
+	n.Patch(pv, retain)
+	n.Release(pv)
+	disktest.Unmount(t, n.Path("free"))
+	must(t, os.Remove(n.Path("used")))
+	vanished := `holdfast_provisioner_volumes{class="` + n.Class + `",state="vanished"} `
+	n.awaitMetric(vanished + "2")
+
+	must(t, os.Remove(n.Path("free")))
+	n.Delete(pv)
+	n.awaitMetric(vanished + "0")
+	n.Stop()
+	n.Start()
+	n.awaitReady()
+	if entries := n.Entries(); len(entries) > 0 {
+		t.Errorf("after a restart: %+v", entries)
+	}
+	n.Link(device.Path, "back")
+	n.awaitRefusal("back", lifecycle.StateHeld, "retained")
+}
+
+func testCheck(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	n.Set("storageClassMap", n.ClassYAML(n.Class)+"absent: {hostDir: /absent, mountDir: "+n.Path("absent")+"}")
+	for _, entry := range []string{"bound", "by-hand", "elsewhere", "retained", "unmounted"} {
+		disktest.Tmpfs(t, n.Path(entry))
+		n.upstreamPV(entry, "64Mi", func(pv *v1.PersistentVolume) {
+			if entry == "by-hand" {
+				pv.Annotations = nil
+			}
+		})
+		if pv := use(t, n, entry); entry == "retained" {
+			n.Patch(pv, retain)
+		}
+	}
+	disktest.Bind(t, n.Path("elsewhere"), t.TempDir())
+	disktest.Unmount(t, n.Path("unmounted"))
+	n.addDevice("device")
+	n.upstreamPV("device", "16Mi")
+
+	rest, err := c.Config(c.UpstreamKubeconfig)
+	must(t, err)
+	rest.Wrap(func(next http.RoundTripper) http.RoundTripper {
+		return roundTripper(func(r *http.Request) (*http.Response, error) {
+			if r.Method != http.MethodGet {
+				t.Errorf("check sent %s %s", r.Method, r.URL)
+			}
+			return next.RoundTrip(r)
+		})
+	})
+	cfg := n.Config
+	cfg.Client, cfg.StateDir = kubernetes.NewForConfigOrDie(rest), t.TempDir()+"/state"
+	forecasts, warnings, err := provisioner.Check(t.Context(), cfg)
+	must(t, err)
+	want := []struct{ outcome, why string }{
+		{"wiped", "method remove"}, {"ignored", ""}, {"wiped", "method discard"}, {"blocked", "allow mountedElsewhere"}, {"retained", "Retain"}, {"blocked", "not a mount point"},
+	}
+	if !slices.EqualFunc(forecasts, want, func(f lifecycle.Forecast, w struct{ outcome, why string }) bool {
+		return string(f.Outcome) == w.outcome && strings.Contains(f.Reason, w.why)
+	}) || len(warnings) != 2 {
+		t.Errorf("got %+v with the warnings %q, want %+v", forecasts, warnings, want)
+	}
+	for _, path := range []string{cfg.StateDir, n.Path(".holdfast")} {
+		if _, err := os.Stat(path); err == nil {
+			t.Errorf("check created %s", path)
+		}
+	}
+
+	n.Start()
+	n.AwaitState("elsewhere", lifecycle.StateBound, "will not be wiped")
+	n.awaitCondition("elsewhere", "VolumeWipeBlocked")
+	if !slices.ContainsFunc(n.Entries(), func(s lifecycle.Status) bool {
+		return s.Class == "absent" && s.Path == "/absent" && s.State == lifecycle.StateFailed
+	}) {
+		t.Errorf("the missing directory is not in %+v", n.Entries())
+	}
+}
+
+// testFirstReleaseRecords starts from records that have only the fields of the first release.
+func testFirstReleaseRecords(t *testing.T, c *Cluster) {
+	n := c.NewNode(t)
+	must(t, os.Mkdir(n.Path(".holdfast"), 0o700))
+	const proof = `,"proof":{"method":"discard","verified":"every byte read back as zero","started":"2026-01-02T03:04:05Z","seconds":1.5,"content":%q}`
+	pvs := map[string]*v1.PersistentVolume{}
+	for entry, rec := range map[string]struct{ phase, more string }{
+		"offered":  {"Offered", fmt.Sprintf(proof, "nothing")},
+		"tainted":  {"Offered", fmt.Sprintf(proof, "ext4")}, // data was found after the wipe
+		"bound":    {"Used", ""},
+		"mount":    {"Used", ""},
+		"wiping":   {"Wiping", ""},
+		"retained": {"Used", `,"retain":true`},
+	} {
+		if entry == "mount" {
+			disktest.Tmpfs(t, n.Path(entry))
+		} else if d := n.addDevice(entry); entry == "tainted" {
+			disktest.Mkfs(t, "ext4", d.Path)
+		}
+		id := diskprobe.New().Inspect(t.Context(), n.Path(entry)).Identity.String()
+		if entry != "wiping" && entry != "retained" {
+			pv := n.upstreamPV(entry, "16Mi", func(pv *v1.PersistentVolume) { pv.Annotations[localpv.AnnIdentity] = id })
+			if rec.phase == "Used" {
+				pv = n.Bind(entry)
+			}
+			pvs[entry] = pv
+			rec.more += fmt.Sprintf(`,"pv":%q,"pvUID":%q,"claimUID":%q`, pv.Name, pv.UID, localpv.ClaimUID(pv))
+		}
+		if rec.phase != "Offered" {
+			writeSecret(t, n.Path(entry))
+		}
+		must(t, os.WriteFile(n.Path(".holdfast/"+entry+".json"), fmt.Appendf(nil,
+			`{"version":1,"generation":3,"id":%q,"phase":%q,"identity":%s,"path":%q,"class":{"hostDir":%q,"mountDir":%q,`+
+				`"blockCleanerCommand":["/scripts/blkdiscard.sh"],"volumeMode":"Filesystem","accessMode":"ReadWriteOnce","namePattern":"*",`+
+				`"cleanTimeout":"168h0m0s","dirtyVolumePolicy":"Hold"}%s}`,
+			entry, rec.phase, id, n.HostPath(entry), n.HostDir, n.Dir, rec.more), 0o600))
+	}
+	n.Start()
+	awaitWiped(t, n, "wiping")
+	n.awaitRefusal("retained", lifecycle.StateHeld, "retained")
+	n.AwaitGone(pvs["tainted"])
+	n.awaitRefusal("tainted", lifecycle.StateHeld, "wipe it")
+	for _, entry := range []string{"bound", "mount"} {
+		n.AwaitState(entry, lifecycle.StateBound, "")
+		wantSecret(t, n.Path(entry), true)
+		n.Release(pvs[entry])
+		awaitWiped(t, n, entry, pvs[entry])
+	}
+	n.wantSame("offered", pvs["offered"])
+	wantSecret(t, n.Path("retained"), true)
+}
