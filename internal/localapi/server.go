@@ -16,6 +16,7 @@ import (
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/util/connrotation"
 
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/kubernetesservice"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/manager"
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
@@ -56,6 +57,9 @@ type Config struct {
 	// its kubelet alone may create mirror pods that refer to other objects.
 	// Required.
 	NodeName string
+	// StaticPods returns the node's static pods, whose claims are protected from
+	// deletion even while they have no mirror pod. May be nil.
+	StaticPods claimprotection.StaticPods
 	// DialKubelet connects to the address of a node's kubelet. Default: over the
 	// network.
 	DialKubelet func(ctx context.Context, network, address string) (net.Conn, error)
@@ -250,7 +254,7 @@ func (s *Server) newControllerManager(a *api) (*manager.Manager, error) {
 	return manager.New(manager.Config{
 		Client: a.client, REST: a.loopback, Informers: a.informers, Mapper: a.mapper,
 		Served: resources().ResourceEnabled, Usage: a,
-		Node: s.cfg.NodeName, CA: s.pki, TokenKey: s.certs.tokenKey, Log: s.log,
+		Node: s.cfg.NodeName, StaticPods: s.cfg.StaticPods, CA: s.pki, TokenKey: s.certs.tokenKey, Log: s.log,
 		APIService: kubernetesservice.Endpoint{
 			ClusterIP: s.ServiceIP(), Target: netip.AddrPortFrom(s.cfg.AdvertiseAddress, uint16(s.Port())),
 		},

@@ -3,9 +3,12 @@ package standalone
 import (
 	"context"
 	"net/http"
+	"slices"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/provisioner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
@@ -30,7 +33,8 @@ func (n *node) prepareDisks() error {
 		Client: client.StorageV1().StorageClasses(), Classes: n.cfg.Disks.StorageClasses(), Default: n.cfg.Disks.Default(), Log: log,
 	})
 	n.provisioner, err = provisioner.New(provisioner.Config{
-		Client: client, NodeName: n.cfg.NodeName, SingleNode: true, Settings: s, StateDir: n.in.DiskRecordsDir(), Registerer: n.metrics, Log: log,
+		Client: client, NodeName: n.cfg.NodeName, SingleNode: true, Settings: s, StateDir: n.in.DiskRecordsDir(),
+		PodsDir: n.in.PodsDir(), Registerer: n.metrics, Log: log,
 	})
 	return err
 }
@@ -73,4 +77,14 @@ func diskProblems(entries []lifecycle.Status) []control.Problem {
 		problems = append(problems, f)
 	}
 	return problems
+}
+
+// staticPods returns the kubelet's static pods, once it has read all of its sources.
+func (n *node) staticPods() (pods []*v1.Pod, known bool) {
+	select {
+	case <-n.kubelet.Synced():
+		return slices.DeleteFunc(n.kubelet.Pods(), func(pod *v1.Pod) bool { return !staticpod.IsStatic(pod) }), true
+	default:
+		return nil, false
+	}
 }

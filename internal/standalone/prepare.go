@@ -131,7 +131,8 @@ func (n *node) newAPI(ports []int) (api *localapi.Server, err error) {
 		api, err = localapi.New(localapi.Config{
 			DataDir: n.in.Path("etcd"), PKIDir: n.in.Path("pki"), RunDir: n.in.Run(), ServiceCIDR: n.serviceRange.String(),
 			Listen: []string{net.JoinHostPort(host, strconv.Itoa(port))}, Names: n.apiNames(), MoreNames: n.dynamicAPINames,
-			AdvertiseAddress: n.address, NodeName: n.cfg.NodeName, DialKubelet: n.dialKubelet, AdminRenewed: n.writeKubeconfig, Metrics: n.metrics, Log: n.log.With("part", componentAPI),
+			AdvertiseAddress: n.address, NodeName: n.cfg.NodeName, DialKubelet: n.dialKubelet, StaticPods: n.staticPods,
+			AdminRenewed: n.writeKubeconfig, Metrics: n.metrics, Log: n.log.With("part", componentAPI),
 		})
 		if !errors.Is(err, syscall.EADDRINUSE) {
 			return api, err

@@ -29,6 +29,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/controller-manager/pkg/informerfactory"
 
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/kubernetesservice"
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
@@ -48,7 +49,7 @@ type Usage interface {
 	Changed() <-chan struct{}
 }
 
-// Config configures a Manager. All fields are required.
+// Config configures a Manager. All fields but StaticPods are required.
 type Config struct {
 	// Client and REST have full permissions.
 	Client kubernetes.Interface
@@ -63,6 +64,8 @@ type Config struct {
 	Usage  Usage
 	// Node is the name of the only node.
 	Node string
+	// StaticPods may be nil.
+	StaticPods claimprotection.StaticPods
 	// CA is published to pods and signs approved certificate requests.
 	CA *pki.Authority
 	// TokenKey signs service account tokens.

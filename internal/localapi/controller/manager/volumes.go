@@ -8,11 +8,11 @@ import (
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/controller/volume/ephemeral"
 	"k8s.io/kubernetes/pkg/controller/volume/persistentvolume"
-	"k8s.io/kubernetes/pkg/controller/volume/pvcprotection"
 	"k8s.io/kubernetes/pkg/controller/volume/pvprotection"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/attachdetach"
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimexpand"
+	"github.com/holdfast-dev/holdfast/internal/localapi/controller/claimprotection"
 )
 
 // volumeResync bounds how long a claim waits for a volume that was created after
@@ -54,11 +54,11 @@ func (m *Manager) volumeBinding(ctx context.Context, f informers.SharedInformerF
 }
 
 func (m *Manager) claimProtection(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
-	c, err := pvcprotection.NewPVCProtectionController(klog.FromContext(ctx), f.Core().V1().PersistentVolumeClaims(), f.Core().V1().Pods(), m.cfg.Client)
+	c, err := claimprotection.New(ctx, m.cfg.Client, f, m.cfg.StaticPods)
 	if err != nil {
 		return nil, err
 	}
-	return loops(workers(c.Run, 1)), nil
+	return loops(c.Run), nil
 }
 
 func (m *Manager) volumeProtection(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
