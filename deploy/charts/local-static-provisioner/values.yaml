@@ -1,7 +1,7 @@
 # The names are those of upstream's chart, local-static-provisioner, except where
 # a comment says "Holdfast only". docs/provisioner.md explains the settings.
 
-# One entry per storage class of disks. All keys but name, storageClass and
+# One entry per storage class of disks. All keys but name, storageClass, reclaimPolicy and
 # allowedTopologies go into the provisioner's storageClassMap as they are.
 classes:
   - name: fast-disks
@@ -14,6 +14,8 @@ classes:
     # true creates the StorageClass too, and so does a map with any of
     # reclaimPolicy, isDefaultClass and provisioner.
     storageClass: false
+    # Holdfast only. The same as storageClass.reclaimPolicy.
+    # reclaimPolicy: Retain
 
 # Holdfast only. Classes whose volumes are directories made on demand. Their
 # StorageClass is created unless storageClass is false. For example:
@@ -39,6 +41,9 @@ cleanBytesPerSecond:
 # Holdfast only. The host directory where cleanings are recorded, in a subdirectory
 # per release. It must survive a reboot.
 stateDir: /var/lib/holdfast-provisioner
+# Holdfast only. The kubelet's pods directory, mounted read-only so that no volume is wiped
+# while a container still uses it. Change it if the kubelet has another --root-dir.
+kubeletPodsDir: /var/lib/kubelet/pods
 
 # "make images" builds this image. The value may be a template.
 image: holdfast.local/local-volume-provisioner:{{ .Chart.AppVersion }}
@@ -60,7 +65,7 @@ kubeConfigEnv: ""
 # Block devices need both of these.
 privileged: true
 mountDevVolume: true
-# Lets the provisioner see the mounts of other pods when it checks that a disk is unused.
+# Lets the provisioner see all mounts and paths of the host when it checks that a disk is unused.
 hostPID: false
 securityContext: {}
 additionalVolumes: []

@@ -36,6 +36,7 @@ spec:
           volumeMounts:
             - {name: provisioner-config, mountPath: /etc/provisioner/config, readOnly: true}
             - {name: provisioner-state, mountPath: /var/lib/holdfast-provisioner}
+            - {name: provisioner-pods, mountPath: /var/lib/kubelet/pods, readOnly: true, mountPropagation: HostToContainer}
             - {name: provisioner-dev, mountPath: /dev}
             - {name: local-disks, mountPath: /mnt/disks, mountPropagation: HostToContainer}
       volumes:
@@ -43,6 +44,8 @@ spec:
           configMap: {name: local-static-provisioner-config}
         - name: provisioner-state
           hostPath: {path: /var/lib/holdfast-provisioner/local-static-provisioner, type: DirectoryOrCreate}
+        - name: provisioner-pods # change the path if the kubelet has another --root-dir
+          hostPath: {path: /var/lib/kubelet/pods, type: DirectoryOrCreate}
         - name: provisioner-dev
           hostPath: {path: /dev}
         - name: local-disks

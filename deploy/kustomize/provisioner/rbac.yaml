@@ -15,7 +15,7 @@ rules:
   - {apiGroups: [""], resources: [events], verbs: [watch]}
   - {apiGroups: ["", events.k8s.io], resources: [events], verbs: [create, update, patch]}
   - {apiGroups: [""], resources: [nodes], verbs: [get, update]}
-  # To record identity, condition and capacity on volumes that already exist.
+  # To record identity, condition, capacity and reclaim policy on volumes that already exist.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

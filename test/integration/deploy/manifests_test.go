@@ -160,11 +160,17 @@ func eachLeaf(path string, value any, visit func(string, any)) {
 
 func TestValues(t *testing.T) {
 	testenv.Need(t, "helm")
-	const disks = "local-static-provisioner"
+	const disks, class = "local-static-provisioner", "classes[0].name=a,classes[0].hostDir=/a,classes[0]."
 	for _, tc := range []struct{ chart, set, want, refusal string }{
 		{chart: disks, set: "classes=null", want: "kind: DaemonSet"},
 		{chart: disks, set: "podLabels=null,nodeSelector=null,securityContext=null,tolerations=null", want: "privileged: true"},
 		{chart: disks, set: "removeNodeNotReadyTaint=true", want: "key: sig-storage-local-static-provisioner/agent-not-ready"},
+		{chart: disks, set: "directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].reclaimPolicy=Retain", want: "reclaimPolicy: Retain"},
+		{chart: disks, set: class + "storageClass=true,classes[0].reclaimPolicy=Retain", want: "reclaimPolicy: Retain"},
+		{chart: disks, set: class + "reclaimPolicy=Retain", refusal: "does not create its StorageClass"},
+		{chart: disks, set: class + "storageClass=true,classes[0].reclaimPolicy=retain", refusal: "must be Delete or Retain"},
+		{chart: disks, set: class + "storageClass.reclaimPolicy=Delete,classes[0].reclaimPolicy=Retain", refusal: "set only one"},
+		{chart: disks, set: class + "lostVolumePolicy=DeleteClaim", want: "resources: [pods], verbs: [list, delete]"},
 		{chart: disks, set: "enableWindows=true", refusal: "Linux only"},
 		{chart: disks, set: "common.useNodeNameOnly=true", refusal: "move their keys"},
 		{chart: disks, set: "classes[0].name=a", refusal: "class a needs a hostDir"},

@@ -60,7 +60,7 @@ subjects:
 {{- $name := required "every class needs a name" .name }}
 {{- if hasKey $map $name }}{{ fail (printf "class %s is listed twice" $name) }}{{ end }}
 {{- $hostDir := required (printf "class %s needs a hostDir" $name) .hostDir }}
-{{- $_ := set $map $name (set (omit . "name" "storageClass" "allowedTopologies") "mountDir" (.mountDir | default $hostDir)) }}
+{{- $_ := set $map $name (set (omit . "name" "storageClass" "reclaimPolicy" "allowedTopologies") "mountDir" (.mountDir | default $hostDir)) }}
 {{- end }}
 {{- toYaml $map }}
 {{- end }}
@@ -84,7 +84,13 @@ subjects:
 
 {{/* The StorageClass of a class. Takes the root context, the class and the default provisioner. */}}
 {{- define "provisioner.storageClass" -}}
-{{- $options := kindIs "map" .class.storageClass | ternary .class.storageClass dict -}}
+{{- $options := kindIs "map" .class.storageClass | ternary .class.storageClass dict }}
+{{- $policy := $options.reclaimPolicy | default .class.reclaimPolicy | default "Delete" }}
+{{- if ne $policy (.class.reclaimPolicy | default $policy) }}
+{{- fail (printf "class %s: reclaimPolicy and storageClass.reclaimPolicy differ; set only one" .class.name) }}
+{{- else if not (has $policy (list "Delete" "Retain")) }}
+{{- fail (printf "class %s: reclaimPolicy must be Delete or Retain, not %s" .class.name $policy) }}
+{{- end -}}
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:
@@ -95,7 +101,14 @@ metadata:
     storageclass.kubernetes.io/is-default-class: "true"
   {{- end }}
 provisioner: {{ $options.provisioner | default .provisioner }}
-reclaimPolicy: {{ $options.reclaimPolicy | default "Delete" }}
+reclaimPolicy: {{ $policy }}
 volumeBindingMode: WaitForFirstConsumer
 {{ include "provisioner.fields" (pick .class "allowedTopologies") }}
+{{- end }}
+
+{{/* Rejects a reclaimPolicy on a class whose StorageClass the chart does not create. */}}
+{{- define "provisioner.noReclaimPolicy" -}}
+{{- if .reclaimPolicy }}
+{{- fail (printf "class %s: reclaimPolicy has no effect, because the chart does not create its StorageClass; set storageClass: true, or set the policy in your own StorageClass" .name) }}
+{{- end }}
 {{- end }}

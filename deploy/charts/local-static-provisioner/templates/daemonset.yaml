@@ -53,6 +53,7 @@ spec:
           volumeMounts:
             - {name: provisioner-config, mountPath: /etc/provisioner/config, readOnly: true}
             - {name: provisioner-state, mountPath: /var/lib/holdfast-provisioner}
+            - {name: provisioner-pods, mountPath: /var/lib/kubelet/pods, readOnly: true, mountPropagation: HostToContainer}
             {{- range $path, $volume := $mounts }}
             - name: {{ $volume.name | quote }}
               mountPath: {{ quote $path }}
@@ -68,6 +69,10 @@ spec:
         - name: provisioner-state
           hostPath:
             path: {{ required "stateDir must name a directory of the host" .Values.stateDir }}/{{ $name }}
+            type: DirectoryOrCreate
+        - name: provisioner-pods
+          hostPath:
+            path: {{ required "kubeletPodsDir must name the kubelet's pods directory" .Values.kubeletPodsDir | quote }}
             type: DirectoryOrCreate
         {{- range $mounts }}
         - name: {{ quote .name }}

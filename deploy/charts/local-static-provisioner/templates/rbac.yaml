@@ -12,12 +12,19 @@ rules:
   - {apiGroups: [""], resources: [events], verbs: [watch]}
   - {apiGroups: ["", events.k8s.io], resources: [events], verbs: [create, update, patch]}
   - {apiGroups: [""], resources: [nodes], verbs: [get, update]}
-  # To record identity, condition and capacity on volumes that already exist.
+  # To record identity, condition, capacity and reclaim policy on volumes that already exist.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}
   {{- if .Values.directoryClasses }}
   # To make and expand directory volumes.
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, watch, patch]}
   - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [update]}
+  {{- end }}
+  {{- $deletesClaims := false }}
+  {{- range .Values.classes }}{{ if eq (toString .lostVolumePolicy) "DeleteClaim" }}{{ $deletesClaims = true }}{{ end }}{{ end }}
+  {{- if $deletesClaims }}
+  # To delete the claim of a lost volume, and the pods that hold it.
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [delete]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
   {{- end }}
   {{- with .Values.rbac.extraRules }}{{ toYaml . | nindent 2 }}{{ end }}
 ---

@@ -2,6 +2,7 @@
 {{- if .storageClass }}
 ---
 {{ include "provisioner.storageClass" (dict "root" $ "class" . "provisioner" "kubernetes.io/no-provisioner") }}
+{{- else }}{{ include "provisioner.noReclaimPolicy" . }}
 {{- end }}
 {{- end }}
 {{- range .Values.directoryClasses }}
@@ -9,6 +10,7 @@
 ---
 {{ include "provisioner.storageClass" (dict "root" $ "class" . "provisioner" "directory.holdfast.dev") }}
 allowVolumeExpansion: true
+{{- else }}{{ include "provisioner.noReclaimPolicy" . }}
 {{- end }}
 {{- end }}
 {{- if .Values.directoryClasses }}

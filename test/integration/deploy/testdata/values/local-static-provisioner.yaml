@@ -45,6 +45,7 @@ provisionerNotReadyNodeTaintKey: set-taint
 maxConcurrentCleanings: 4003
 cleanBytesPerSecond: 45Mi
 stateDir: /set-state
+kubeletPodsDir: /set-pods
 rbac:
   create: true
   extraRules: [{apiGroups: [set-group], resources: [things], verbs: [get]}]
