@@ -23,7 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/disktest"
 )
 
-// A node is one provisioner with a class of tmpfs mounts. Its records are on the machine's disk.
+// A node is one provisioner with a class of tmpfs mounts. Its records are on the host's disk.
 type node struct {
 	b         *testing.B
 	api       kubernetes.Interface
@@ -46,8 +46,8 @@ func newNode(b *testing.B, c *controlplane.Test, name string, volumes int) *node
 	b.Cleanup(w.Stop)
 	n.changes = w.ResultChan()
 
-	// Each provisioner has a mount namespace of its own that only this folder propagates
-	// into, so that it does not see the mounts of the nodes that come after it.
+	// Each provisioner has its own mount namespace into which only this directory propagates, so
+	// that it does not see the mounts of later nodes.
 	disktest.Tmpfs(b, n.dir)
 	must(b, syscall.Mount("", n.dir, "", syscall.MS_SHARED, ""))
 	for i := range volumes {
@@ -149,7 +149,7 @@ func (n *node) usage() procfs.Usage {
 	return usage
 }
 
-// createForeignPVs makes copies of an existing PV for other nodes, ten for each.
+// createForeignPVs creates copies of an existing PV for other nodes, ten for each.
 func createForeignPVs(b *testing.B, c *controlplane.Test, count int) {
 	pvs := c.Admin().CoreV1().PersistentVolumes()
 	existing, err := pvs.List(b.Context(), metav1.ListOptions{Limit: 1})

@@ -1,5 +1,5 @@
-// Package provisioner measures holdfast-provisioner, with its default flags, against a
-// real control plane. "bench/run provisioner" runs it.
+// Package provisioner measures holdfast-provisioner, with its default flags, against a real control
+// plane, and the speed of its wipes. "bench/run provisioner" and "bench/run wipe" run it.
 package provisioner
 
 import (
@@ -26,7 +26,7 @@ var (
 	idle     = flag.Duration("idle", time.Minute, "how long the idle provisioners are watched")
 )
 
-// sizes have what the upstream provisioner v2.9.0 took in an earlier, separate run.
+// sizes include the results of the upstream provisioner v2.9.0 from an earlier, separate run.
 var sizes = []struct {
 	volumes                   int
 	start, mount, cpu, memory string
