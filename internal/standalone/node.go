@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"k8s.io/client-go/rest"
+	"k8s.io/client-go/kubernetes"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifestdir"
@@ -84,7 +84,7 @@ type node struct {
 	kubeletListener net.Listener   // the kubelet API's loopback listener
 	kubeletTLS      *kubeletTLS
 
-	admin rest.Interface // the administrator's client of the API
+	admin kubernetes.Interface // the administrator's client of the API
 
 	prepared chan struct{} // closed once all components exist
 	read     chan bool     // receives once whether the manifest directory's content is known
@@ -133,7 +133,7 @@ func (n *node) serve(ctx context.Context) error {
 	var down sync.WaitGroup
 	server := control.NewServer(control.ServerConfig{
 		Socket: n.in.ControlSocket(),
-		Report: n.report, Store: n.snapshot, Disks: n.serveDisks,
+		Report: n.fullReport, Store: n.snapshot, Disks: n.serveDisks,
 		Down: func(ctx context.Context, step func(string)) error {
 			down.Add(1) // before stop, because serve waits once the node has returned
 			defer down.Done()

@@ -71,7 +71,7 @@ func (n *node) healthy(ctx context.Context) error {
 	if err := n.kubelet.Healthy(); err != nil {
 		return err
 	}
-	if err := n.admin.Get().AbsPath("/livez").Do(ctx).Error(); err != nil {
+	if err := n.admin.CoreV1().RESTClient().Get().AbsPath("/livez").Do(ctx).Error(); err != nil {
 		return fmt.Errorf("the API is unhealthy: %w", err)
 	}
 	return nil

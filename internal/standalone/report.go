@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/workloads"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
@@ -66,6 +67,33 @@ func (n *node) report(context.Context) control.Report {
 	slices.SortFunc(r.Pods, func(a, b control.Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
+	return r
+}
+
+// workloadsTimeout bounds the API's share of a report, so that a hung API leaves the rest readable.
+const workloadsTimeout = 3 * time.Second
+
+// fullReport adds the workloads and Services to report, at the cost of requests to the API.
+func (n *node) fullReport(ctx context.Context) control.Report {
+	r := n.report(ctx)
+	if !r.Ready {
+		return r
+	}
+	ctx, cancel := context.WithTimeout(ctx, workloadsTimeout)
+	defer cancel()
+	objects, err := workloads.List(ctx, n.admin)
+	if err != nil {
+		r.Warnings = append(r.Warnings, control.Problem{Message: err.Error()})
+		return r
+	}
+	hostIP := n.address
+	if n.services != nil {
+		hostIP = cmp.Or(n.services.proxy.HostAddress(), hostIP)
+	}
+	var stuck []control.Problem
+	r.Workloads, stuck = objects.Workloads(time.Now())
+	r.Problems = append(r.Problems, stuck...)
+	r.Services, r.Warnings = objects.Services(hostIP.String()), append(r.Warnings, objects.Warnings()...)
 	return r
 }
 

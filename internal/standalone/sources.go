@@ -69,7 +69,11 @@ func (n *node) prepareManifests() error {
 	if err != nil {
 		return err
 	}
-	n.admin = events.CoreV1().RESTClient()
+	unlimited := n.api.AdminConfig()
+	unlimited.QPS = -1 // one report makes more requests than client-go's default burst
+	if n.admin, err = kubernetes.NewForConfig(unlimited); err != nil {
+		return err
+	}
 	n.problemEvents = applier.NewRecorder(applier.RecorderConfig{
 		Node: n.cfg.NodeName, Events: events.CoreV1().Events(metav1.NamespaceDefault), Log: n.log.With("part", "faultevents"),
 	})

@@ -15,7 +15,7 @@ import (
 // files name.
 func TestExamples(t *testing.T) {
 	t.Parallel()
-	n := startNode(t)
+	n := newIsolatedHost(t).startNode(t)
 	paths, err := filepath.Glob("../../examples/*.yaml")
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("examples: %v, %v", paths, err)

@@ -47,6 +47,18 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 			return err
 		}
 	}
+	if len(r.Workloads) > 0 {
+		fmt.Fprintln(w)
+		if err := printWorkloads(w, r.Workloads); err != nil {
+			return err
+		}
+	}
+	if len(r.Services) > 0 {
+		fmt.Fprintln(w)
+		if err := printServices(w, r.Services); err != nil {
+			return err
+		}
+	}
 	if len(r.Pods) > 0 {
 		fmt.Fprintln(w)
 		if err := printPods(w, r.Pods, format, now); err != nil {
@@ -57,6 +69,12 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 		fmt.Fprintln(w)
 		if err := printImages(w, r.Images); err != nil {
 			return err
+		}
+	}
+	if len(r.Warnings) > 0 {
+		fmt.Fprintln(w, "\nWarnings:")
+		for _, warning := range r.Warnings {
+			printProblem(w, warning, now)
 		}
 	}
 	printProblems(w, r.Problems, now)

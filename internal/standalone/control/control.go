@@ -44,6 +44,9 @@ type Report struct {
 	Images      []Image     `json:"images"`
 	Problems    []Problem   `json:"faults"`
 
+	Workloads    []Workload    `json:"workloads,omitempty"`
+	Services     []Service     `json:"services,omitempty"`
+	Warnings     []Problem     `json:"warnings,omitempty"`     // they do not change the exit code
 	Certificates []Certificate `json:"certificates,omitempty"` // the CA first
 }
 

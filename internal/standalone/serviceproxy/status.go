@@ -167,3 +167,14 @@ func (w *statusWriter) emit(ctx context.Context, service *v1.Service, reason, me
 	}
 	return nil
 }
+
+// HostAddress returns the first address at which other hosts reach node ports and load balancers,
+// or the zero address if none is known.
+func (p *Proxy) HostAddress() netip.Addr {
+	p.status.mu.Lock()
+	defer p.status.mu.Unlock()
+	if len(p.status.outcome.addresses) == 0 {
+		return netip.Addr{}
+	}
+	return p.status.outcome.addresses[0]
+}

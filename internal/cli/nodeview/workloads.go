@@ -1,0 +1,26 @@
+package nodeview
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+func printWorkloads(w io.Writer, workloads []control.Workload) error {
+	grid := cli.NewGrid(w, "namespace", "workload", "ready", "state", "message")
+	for _, wl := range workloads {
+		grid.Row(wl.Namespace, strings.ToLower(wl.Kind)+"/"+wl.Name, fmt.Sprintf("%d/%d", wl.Ready, wl.Desired), wl.State, cli.Visible(wl.Message))
+	}
+	return grid.Flush()
+}
+
+func printServices(w io.Writer, services []control.Service) error {
+	grid := cli.NewGrid(w, "namespace", "service", "type", "endpoints", "addresses")
+	for _, s := range services {
+		grid.Row(s.Namespace, s.Name, s.Type, s.Endpoints, strings.Join(s.Addresses, " "))
+	}
+	return grid.Flush()
+}

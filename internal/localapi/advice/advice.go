@@ -1,0 +1,28 @@
+// Package advice words the warnings about objects that the embedded API stores but that have no
+// effect on a standalone node. They are shown at apply and in "holdfast status".
+package advice
+
+import (
+	"fmt"
+	"slices"
+
+	networkingv1 "k8s.io/api/networking/v1"
+)
+
+// NetworkPolicy returns the warning for a NetworkPolicy.
+func NetworkPolicy(name string) string {
+	return fmt.Sprintf("NetworkPolicy %q is not enforced: Holdfast allows all traffic between pods", name)
+}
+
+// Ingress returns why no controller serves an Ingress, or "". A controller is known by its
+// IngressClass, and may also serve an Ingress whose class is nil.
+func Ingress(name string, class *string, classes []networkingv1.IngressClass) string {
+	if len(classes) == 0 {
+		return fmt.Sprintf("Ingress %q has no controller: no IngressClass exists; install an ingress controller such as Traefik", name)
+	}
+	if class != nil && !slices.ContainsFunc(classes, func(c networkingv1.IngressClass) bool { return c.Name == *class }) {
+		return fmt.Sprintf("Ingress %q has no controller: IngressClass %q does not exist; set spec.ingressClassName to an installed class, such as %q",
+			name, *class, classes[0].Name)
+	}
+	return ""
+}

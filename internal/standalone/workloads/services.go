@@ -1,0 +1,92 @@
+package workloads
+
+import (
+	"cmp"
+	"net"
+	"strconv"
+	"strings"
+
+	v1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/utils/ptr"
+
+	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+)
+
+// Services returns the Services, except the API's own. hostIP is the address at which node ports
+// are shown.
+func (o *Objects) Services(hostIP string) []control.Service {
+	var rows []control.Service
+	for _, s := range o.services.Items {
+		if s.Namespace == metav1.NamespaceDefault && s.Name == "kubernetes" {
+			continue
+		}
+		rows = append(rows, control.Service{
+			Namespace: s.Namespace, Name: s.Name, Type: string(s.Spec.Type), Addresses: addresses(&s, hostIP), Endpoints: o.readyEndpoints(&s),
+		})
+	}
+	return rows
+}
+
+// addresses returns where a Service is reached, from the outside in.
+func addresses(s *v1.Service, hostIP string) []string {
+	if s.Spec.Type == v1.ServiceTypeExternalName {
+		return []string{s.Spec.ExternalName}
+	}
+	if s.Spec.ClusterIP == v1.ClusterIPNone {
+		return []string{s.Name + "." + s.Namespace + ".svc"}
+	}
+	var external, internal []string
+	for _, p := range s.Spec.Ports {
+		at := func(host string, port int32) string {
+			address := net.JoinHostPort(host, strconv.Itoa(int(port)))
+			if p.Protocol != v1.ProtocolTCP {
+				address += "/" + strings.ToLower(string(p.Protocol))
+			}
+			return address
+		}
+		for _, ingress := range s.Status.LoadBalancer.Ingress {
+			external = append(external, at(cmp.Or(ingress.IP, ingress.Hostname), p.Port))
+		}
+		for _, ip := range s.Spec.ExternalIPs {
+			external = append(external, at(ip, p.Port))
+		}
+		if p.NodePort != 0 && len(s.Status.LoadBalancer.Ingress) == 0 {
+			external = append(external, at(hostIP, p.NodePort))
+		}
+		internal = append(internal, at(s.Spec.ClusterIP, p.Port))
+	}
+	return append(external, internal...)
+}
+
+func (o *Objects) readyEndpoints(s *v1.Service) int {
+	ready := sets.New[string]()
+	for _, slice := range o.endpointSlices.Items {
+		if slice.Namespace != s.Namespace || slice.Labels[discoveryv1.LabelServiceName] != s.Name {
+			continue
+		}
+		for _, e := range slice.Endpoints {
+			if ptr.Deref(e.Conditions.Ready, true) {
+				ready.Insert(e.Addresses...)
+			}
+		}
+	}
+	return ready.Len()
+}
+
+// Warnings returns the objects that have no effect on this node.
+func (o *Objects) Warnings() []control.Problem {
+	var warnings []control.Problem
+	for _, i := range o.ingresses.Items {
+		if message := advice.Ingress(i.Namespace+"/"+i.Name, i.Spec.IngressClassName, o.ingressClasses.Items); message != "" {
+			warnings = append(warnings, control.Problem{Message: message})
+		}
+	}
+	for _, p := range o.networkPolicies.Items {
+		warnings = append(warnings, control.Problem{Message: advice.NetworkPolicy(p.Namespace + "/" + p.Name)})
+	}
+	return warnings
+}

@@ -1,0 +1,63 @@
+package e2e
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+// TestHello follows the README's first example, and reads "holdfast status" along the way.
+func TestHello(t *testing.T) {
+	t.Parallel()
+	w := newIsolatedHost(t)
+	n := w.startNode(t)
+	example, err := os.ReadFile("../../examples/hello.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// shows waits for a status with the texts, whatever the width of its columns.
+	shows := func(texts ...string) {
+		n.t.Helper()
+		n.eventually("status shows "+texts[0], func() error {
+			out, _ := n.try("status")
+			return wants(strings.Join(strings.Fields(out), " "), texts...)
+		})
+	}
+
+	n.subtest("the Service is reached from the host, the LAN and a pod", func(*testing.T) {
+		n.write("hello.yaml", string(example))
+		n.eventually("the host reaches it", w.host.serves("127.0.0.1:8000", "hello from hello-"))
+		n.eventually("the LAN reaches it", w.lan.serves(hostAddress+":8000", "hello from hello-"))
+		n.eventually("a pod reaches it by name", func() error {
+			out, _ := n.tryKubectl("", "exec", "deployment/hello", "--", "/demo", "get", "http://hello:8000")
+			return wants(out, "hello from hello-")
+		})
+		shows("deployment/hello 1/1 Ready", "hello LoadBalancer 1 "+hostAddress+":8000", "Nothing is wrong")
+	})
+
+	n.subtest("a stuck rollout is explained, and the old pod serves", func(t *testing.T) {
+		n.write("hello.yaml", strings.NewReplacer(
+			"demo:latest", "missing:1", "IfNotPresent", "Never", "spec:\n  selector:", "spec:\n  progressDeadlineSeconds: 1\n  selector:",
+		).Replace(string(example)))
+		shows("deployment/hello 1/1 Stuck", "the rollout is stuck", "ErrImageNeverPull")
+		if err := w.host.serves("127.0.0.1:8000", "hello from hello-")(); err != nil {
+			t.Error(err)
+		}
+		n.write("hello.yaml", string(example))
+		shows("deployment/hello 1/1 Ready", "Nothing is wrong")
+	})
+
+	n.subtest("objects without effect are warnings", func(*testing.T) {
+		n.write("unserved.yaml", `apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: deny}
+spec: {podSelector: {}}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: hello}
+spec: {defaultBackend: {service: {name: hello, port: {number: 8000}}}}
+`)
+		shows(`NetworkPolicy "default/deny" is not enforced`, `Ingress "default/hello" has no controller`, "Nothing is wrong")
+	})
+}
