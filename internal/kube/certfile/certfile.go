@@ -1,9 +1,8 @@
-// Package certfile holds certificates that somebody else keeps in files, and
-// takes up new ones without a restart: whoever asks gets what the files hold
-// then. Files that are broken, half written or gone change nothing that was
-// good before; Err says so.
+// Package certfile loads certificates from files that another process maintains, and reloads them
+// when they change. Each access checks the files. If they are invalid, partly written or missing,
+// the last valid content is retained and Err reports the problem.
 //
-// Nothing runs beside the callers. All methods may be called from any goroutine.
+// The package starts no goroutines. All methods are safe for concurrent use.
 package certfile
 
 import (
@@ -21,22 +20,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
 )
 
-// maxSize is how many bytes a file of certificates may have: more than the
-// bundles of all public authorities have.
+// maxSize limits a certificate file, in bytes. It exceeds the bundle of all public CAs.
 const maxSize = 4 << 20
 
-// coarse is for how long a file that was written may be written again without
-// another time of change: file systems count that coarsely.
-const coarse = 2 * time.Second
+// ctimeGranularity is how long after a write another write may leave the ctime unchanged.
+const ctimeGranularity = 2 * time.Second
 
-// A Pair is a certificate with its chain, and its key, in two files of PEM.
+// A Pair is a certificate chain and its key, loaded from two PEM files.
 type Pair struct{ files files[*tls.Certificate] }
 
-// NewPair returns the pair in two files, which need not be there yet. told is
-// called, one call at a time, when a new pair is taken up, and with why not when
-// that is news; nil: nobody is told.
-func NewPair(certFile, keyFile string, told func(error)) *Pair {
-	return &Pair{files[*tls.Certificate]{names: []string{certFile, keyFile}, coarse: coarse, told: told, parse: func(content [][]byte) (*tls.Certificate, error) {
+// NewPair returns a Pair for two files, which need not exist yet. onReload, if not nil, is called
+// with nil when a new pair is loaded, and with the error when loading fails in a new way. Calls are
+// serialized.
+func NewPair(certFile, keyFile string, onReload func(error)) *Pair {
+	return &Pair{files[*tls.Certificate]{names: []string{certFile, keyFile}, ctimeGranularity: ctimeGranularity, onReload: onReload, parse: func(content [][]byte) (*tls.Certificate, error) {
 		pair, err := tls.X509KeyPair(content[0], content[1])
 		if err != nil {
 			return nil, fmt.Errorf("certificate %s with key %s: %w", certFile, keyFile, err)
@@ -45,79 +42,77 @@ func NewPair(certFile, keyFile string, told func(error)) *Pair {
 	}}}
 }
 
-// Certificate returns the newest pair that was good, or nil if there was none.
-// Nobody may change it.
+// Certificate returns the latest valid pair, or nil if none was ever loaded. The caller must not
+// modify it.
 func (p *Pair) Certificate() *tls.Certificate {
 	pair, _ := p.files.get()
 	return pair
 }
 
-// Err says why the pair is not what the files hold now; nil: it is.
+// Err returns the error that prevents loading the files' current content, if any.
 func (p *Pair) Err() error {
 	_, err := p.files.get()
 	return err
 }
 
-// A Pool is a set of authorities, in one file of PEM.
+// A Pool is a set of CA certificates loaded from one PEM file.
 type Pool struct{ files files[*x509.CertPool] }
 
-// NewPool returns the pool of the authorities in a file, which need not be there
-// yet, and of those in more, PEM too, which are in it whatever the file holds.
-// told is as of NewPair.
-func NewPool(file string, more []byte, told func(error)) *Pool {
+// NewPool returns a Pool for a file, which need not exist yet. The PEM certificates in more are
+// always included. onReload is as in NewPair.
+func NewPool(file string, more []byte, onReload func(error)) *Pool {
 	always := x509.NewCertPool()
 	always.AppendCertsFromPEM(more)
-	return &Pool{files[*x509.CertPool]{names: []string{file}, coarse: coarse, last: always, told: told, parse: func(content [][]byte) (*x509.CertPool, error) {
+	return &Pool{files[*x509.CertPool]{names: []string{file}, ctimeGranularity: ctimeGranularity, last: always, onReload: onReload, parse: func(content [][]byte) (*x509.CertPool, error) {
 		pool := always.Clone()
 		if !pool.AppendCertsFromPEM(content[0]) {
-			return nil, fmt.Errorf("authorities in %s: there is no certificate in PEM in it", file)
+			return nil, fmt.Errorf("CA file %s contains no PEM certificate", file)
 		}
 		return pool, nil
 	}}}
 }
 
-// CertPool returns the newest set that was good. Nobody may change it.
+// CertPool returns the latest valid set. The caller must not modify it.
 func (p *Pool) CertPool() *x509.CertPool {
 	pool, _ := p.files.get()
 	return pool
 }
 
-// Err says why the set is not what the file holds now; nil: it is.
+// Err returns the error that prevents loading the file's current content, if any.
 func (p *Pool) Err() error {
 	_, err := p.files.get()
 	return err
 }
 
-// files are what a T is made of.
+// files caches a T that is parsed from a set of files.
 type files[T any] struct {
-	names  []string
-	coarse time.Duration
-	parse  func(content [][]byte) (T, error)
-	told   func(error)
+	names            []string
+	ctimeGranularity time.Duration
+	parse            func(content [][]byte) (T, error)
+	onReload         func(error)
 
 	mu      sync.Mutex
-	last    T        // the newest good one
-	content [][]byte // that it was made of; nil: of none
+	last    T        // the latest valid value
+	content [][]byte // the source of last; nil if there is none
 	err     error
-	stamps  []stamp // as of the last reading
+	stamps  []stamp // as of the last read
 }
 
-// A stamp tells one content of a file from another, without reading it. The zero
-// stamp is of a file that is not there.
+// A stamp detects changes to a file without reading it. A missing file has the zero stamp.
 type stamp struct {
 	inode   uint64
 	size    int64
 	changed time.Time
-	fresh   bool // it may be written again and have the same stamp
+	fresh   bool // so recent that another write may not change the stamp
 }
 
-func stampOf(name string, coarse time.Duration) stamp {
+func stampOf(name string, ctimeGranularity time.Duration) stamp {
 	var s unix.Stat_t
 	if unix.Stat(name, &s) != nil {
 		return stamp{}
 	}
 	changed := time.Unix(s.Ctim.Unix())
-	return stamp{inode: s.Ino, size: s.Size, changed: changed, fresh: time.Since(changed).Abs() < coarse}
+	return stamp{inode: s.Ino, size: s.Size, changed: changed, fresh: time.Since(changed).Abs() < ctimeGranularity}
 }
 
 func (f *files[T]) get() (T, error) {
@@ -125,19 +120,19 @@ func (f *files[T]) get() (T, error) {
 	defer f.mu.Unlock()
 	stamps := make([]stamp, len(f.names))
 	for i, name := range f.names {
-		stamps[i] = stampOf(name, f.coarse)
+		stamps[i] = stampOf(name, f.ctimeGranularity)
 	}
 	fresh := slices.ContainsFunc(stamps, func(s stamp) bool { return s.fresh })
-	// What could not be read may be readable now though no file has changed.
+	// Retry after an error: a file may have become readable without changing.
 	if f.err != nil || f.content == nil || fresh || !slices.Equal(stamps, f.stamps) {
 		f.stamps = stamps
-		f.take()
+		f.reloadLocked()
 	}
 	return f.last, f.err
 }
 
-// take takes up what the files hold, if that is good and new.
-func (f *files[T]) take() {
+// reloadLocked reads the files and applies their content if it is new and valid.
+func (f *files[T]) reloadLocked() {
 	content, err := f.read()
 	if err == nil && f.err == nil && f.content != nil && slices.EqualFunc(content, f.content, bytes.Equal) {
 		return
@@ -146,12 +141,12 @@ func (f *files[T]) take() {
 	if err == nil {
 		next, err = f.parse(content)
 	}
-	news := err == nil || f.err == nil || f.err.Error() != err.Error()
+	changed := err == nil || f.err == nil || f.err.Error() != err.Error()
 	if f.err = err; err == nil {
 		f.last, f.content = next, content
 	}
-	if news && f.told != nil {
-		f.told(err)
+	if changed && f.onReload != nil {
+		f.onReload(err)
 	}
 }
 

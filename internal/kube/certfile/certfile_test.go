@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// issue makes a certificate of its own authority.
+// issue creates a self-signed certificate.
 func issue(t *testing.T, name string) (cert, key []byte, parsed *x509.Certificate) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -47,35 +47,35 @@ func write(t *testing.T, path string, content []byte) {
 	}
 }
 
-// TestPair follows a pair through what becomes of its files.
+// TestPair follows a Pair through a series of changes to its files.
 func TestPair(t *testing.T) {
 	dir := t.TempDir()
 	certFile, keyFile := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key")
 	oneCert, oneKey, _ := issue(t, "one")
 	twoCert, twoKey, _ := issue(t, "two")
-	var told []string
+	var reloads []string
 	p := NewPair(certFile, keyFile, func(err error) {
 		if err == nil {
-			told = append(told, "good")
+			reloads = append(reloads, "valid")
 		} else {
-			told = append(told, err.Error())
+			reloads = append(reloads, err.Error())
 		}
 	})
 	for _, step := range []struct {
-		name string
-		do   func()
-		want string // whose certificate; "": none
-		err  string // part of it; "": none
-		told int    // how often, in all
+		name    string
+		do      func()
+		want    string // name in the expected certificate; empty for none
+		err     string // substring of the expected error; empty for none
+		reloads int    // total calls of onReload
 	}{
 		{"no files", func() {}, "", "tls.crt: no such file", 1},
 		{"still none", func() {}, "", "tls.key: no such file", 1},
 		{"both", func() { write(t, certFile, oneCert); write(t, keyFile, oneKey) }, "one", "", 2},
 		{"the same", func() { write(t, certFile, oneCert) }, "one", "", 2},
-		{"half of the next", func() { write(t, certFile, twoCert) }, "one", "private key does not match public key", 3},
-		{"all of it", func() { write(t, keyFile, twoKey) }, "two", "", 4},
+		{"partly rotated", func() { write(t, certFile, twoCert) }, "one", "private key does not match public key", 3},
+		{"fully rotated", func() { write(t, keyFile, twoKey) }, "two", "", 4},
 		{"cut off", func() { write(t, keyFile, twoKey[:20]) }, "two", "failed to find any PEM data in key", 5},
-		{"the one before", func() { write(t, keyFile, twoKey) }, "two", "", 6},
+		{"previous pair", func() { write(t, keyFile, twoKey) }, "two", "", 6},
 		{"gone", func() { _ = os.Remove(keyFile) }, "two", "no such file", 7},
 		{"a folder", func() { _ = os.Mkdir(keyFile, 0o700) }, "two", "is not a regular file", 8},
 		{"too long", func() { _ = os.Remove(keyFile); write(t, keyFile, make([]byte, maxSize+1)) }, "two", "more than", 9},
@@ -89,23 +89,22 @@ func TestPair(t *testing.T) {
 		if name != step.want || (err == nil) != (step.err == "") || err != nil && !strings.Contains(err.Error(), step.err) {
 			t.Errorf("%s: got the certificate of %q and %v, want that of %q and %q", step.name, name, err, step.want, step.err)
 		}
-		if len(told) != step.told {
-			t.Errorf("%s: told %d times, want %d: %q", step.name, len(told), step.told, told)
+		if len(reloads) != step.reloads {
+			t.Errorf("%s: %d reloads, want %d: %q", step.name, len(reloads), step.reloads, reloads)
 		}
 	}
 }
 
-// TestNotReadAgain checks that files that nobody has written lately are not read
-// for each that asks.
+// TestNotReadAgain checks that unchanged files are not read on every access.
 func TestNotReadAgain(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "ca.crt")
 	onePEM, _, _ := issue(t, "one")
 	twoPEM, _, _ := issue(t, "two")
 	write(t, file, onePEM)
 	p := NewPool(file, nil, nil)
-	p.files.coarse = 0
+	p.files.ctimeGranularity = 0
 	first := p.CertPool()
-	p.files.content = [][]byte{twoPEM} // what is read would be news
+	p.files.content = [][]byte{twoPEM} // so that any read calls onReload
 	if p.CertPool() != first {
 		t.Error("the file was read again, though it had not changed")
 	}
@@ -129,7 +128,7 @@ func TestPool(t *testing.T) {
 	}{
 		{"no file", func() {}, []*x509.Certificate{own}, "no such file"},
 		{"one", func() { write(t, file, onePEM) }, []*x509.Certificate{own, one}, ""},
-		{"nothing in it", func() { write(t, file, []byte("soon\n")) }, []*x509.Certificate{own, one}, "no certificate in PEM"},
+		{"no certificate", func() { write(t, file, []byte("soon\n")) }, []*x509.Certificate{own, one}, "no PEM certificate"},
 		{"another", func() { write(t, file, twoPEM) }, []*x509.Certificate{own, two}, ""},
 		{"both", func() { write(t, file, append(onePEM, twoPEM...)) }, []*x509.Certificate{own, one, two}, ""},
 	} {
@@ -140,7 +139,7 @@ func TestPool(t *testing.T) {
 			want.AddCert(c)
 		}
 		if !got.Equal(want) || (err == nil) != (step.err == "") || err != nil && !strings.Contains(err.Error(), step.err) {
-			t.Errorf("%s: got %v, the wanted authorities: %v, want %q", step.name, err, got.Equal(want), step.err)
+			t.Errorf("%s: got %v, expected CAs: %v, want %q", step.name, err, got.Equal(want), step.err)
 		}
 	}
 }

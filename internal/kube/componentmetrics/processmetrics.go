@@ -1,5 +1,5 @@
-// Package componentmetrics tells under upstream's names what program a process is
-// and what it uses: kubernetes_build_info, go_* and process_*.
+// Package componentmetrics provides the metrics that every Kubernetes component exposes, under
+// upstream's names: kubernetes_build_info, go_*, process_* and rest_client_*.
 package componentmetrics
 
 import (
@@ -13,11 +13,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
-// Register adds the metrics of this process to a registry, which must not have
-// them yet.
+// Register registers the build, Go runtime and process metrics. It panics if they are already
+// registered.
 func Register(to prometheus.Registerer) {
 	info := prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Name: "kubernetes_build_info", Help: "Always 1; its labels are the version of Kubernetes that the program is built from.",
+		Name: "kubernetes_build_info", Help: "Always 1; the labels give the Kubernetes version that the binary is built from.",
 	}, []string{"major", "minor", "git_version", "git_commit", "git_tree_state", "build_date", "go_version", "compiler", "platform"})
 	info.With(buildInfo()).Set(1)
 	to.MustRegister(info,
@@ -25,7 +25,7 @@ func Register(to prometheus.Registerer) {
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }
 
-// buildInfo reads what the linker knows. The commit is this program's own.
+// buildInfo returns the labels of kubernetes_build_info. The commit is Holdfast's.
 func buildInfo() prometheus.Labels {
 	labels := prometheus.Labels{
 		"git_version": version.Kubernetes, "git_commit": "", "git_tree_state": "", "build_date": "",

@@ -34,7 +34,7 @@ func TestRegister(t *testing.T) {
 	}
 	for _, name := range []string{"kubernetes_build_info", "go_goroutines", "process_resident_memory_bytes"} {
 		if !found[name] {
-			t.Errorf("%s is not there", name)
+			t.Errorf("%s is missing", name)
 		}
 	}
 }

@@ -8,30 +8,28 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// This file counts under upstream's names what clients of an API ask.
-
-// Requests are those of some clients. It may be used by many goroutines.
+// Requests records the requests of API clients. It is safe for concurrent use.
 type Requests struct {
-	total *prometheus.CounterVec
-	took  *prometheus.HistogramVec
+	total    *prometheus.CounterVec
+	duration *prometheus.HistogramVec
 }
 
 // NewRequests registers the metrics with to.
 func NewRequests(to prometheus.Registerer) *Requests {
 	r := &Requests{
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "rest_client_requests_total", Help: "Requests to the API, by the status of the answer, method and host.",
+			Name: "rest_client_requests_total", Help: "Requests to the API, by status code, method and host.",
 		}, []string{"code", "method", "host"}),
-		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "rest_client_request_duration_seconds", Help: "Time until the API began to answer, by method and host.",
+		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "rest_client_request_duration_seconds", Help: "Time until the API server's response headers arrived, by method and host.",
 			Buckets: []float64{.005, .025, .1, .25, .5, 1, 2, 4, 8, 15, 30, 60},
 		}, []string{"verb", "host"}),
 	}
-	to.MustRegister(r.total, r.took)
+	to.MustRegister(r.total, r.duration)
 	return r
 }
 
-// Wrap counts what goes through a RoundTripper; it is for rest.Config.Wrap.
+// Wrap instruments a RoundTripper. Pass it to rest.Config.Wrap.
 func (r *Requests) Wrap(next http.RoundTripper) http.RoundTripper {
 	return roundTripper{requests: r, next: next}
 }
@@ -41,11 +39,11 @@ type roundTripper struct {
 	next     http.RoundTripper
 }
 
-// RoundTrip is that of an http.RoundTripper.
+// RoundTrip implements http.RoundTripper.
 func (t roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
-	began := time.Now()
+	start := time.Now()
 	resp, err := t.next.RoundTrip(req)
-	t.requests.took.WithLabelValues(req.Method, req.URL.Host).Observe(time.Since(began).Seconds())
+	t.requests.duration.WithLabelValues(req.Method, req.URL.Host).Observe(time.Since(start).Seconds())
 	code := "<error>" // as upstream
 	if err == nil {
 		code = strconv.Itoa(resp.StatusCode)
@@ -54,5 +52,5 @@ func (t roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// WrappedRoundTripper is what client-go closes idle connections of.
+// WrappedRoundTripper lets client-go close the underlying idle connections.
 func (t roundTripper) WrappedRoundTripper() http.RoundTripper { return t.next }

@@ -27,14 +27,14 @@ func TestRequests(t *testing.T) {
 	}
 	host := strings.TrimPrefix(api.URL, "http://")
 	if _, err := client.CoreV1().Nodes().Get(t.Context(), "n1", metav1.GetOptions{}); err == nil {
-		t.Fatal("an API without nodes has one")
+		t.Fatal("got a node from an empty API")
 	}
 	api.Close()
 	if err := client.CoreV1().Nodes().Delete(t.Context(), "n1", metav1.DeleteOptions{}); err == nil {
-		t.Fatal("an API that is not there deleted a node")
+		t.Fatal("a request to a stopped API server succeeded")
 	}
 	want := `
-# HELP rest_client_requests_total Requests to the API, by the status of the answer, method and host.
+# HELP rest_client_requests_total Requests to the API, by status code, method and host.
 # TYPE rest_client_requests_total counter
 rest_client_requests_total{code="404",host="HOST",method="GET"} 1
 rest_client_requests_total{code="<error>",host="HOST",method="DELETE"} 1

@@ -1,8 +1,8 @@
-// Package kubeapi is a client of those Kubernetes resources that a node uses.
+// Package kubeapi is a client for the Kubernetes resources that a node uses.
 //
-// It is made of the same generic client as client-go's clientset, and sends the same
-// requests. But importing any one of client-go's typed clients links every version of every
-// API group, which would be a quarter of holdfast-kubelet, on disk and in memory.
+// It is built on the same generic client as client-go's clientset and sends the same requests.
+// Importing any typed client from client-go would link every version of every API group, which
+// would be a quarter of holdfast-kubelet, on disk and in memory.
 package kubeapi
 
 import (
@@ -20,7 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// A Client reaches one API server. It is safe for concurrent use.
+// A Client is a client of one API server. It is safe for concurrent use.
 type Client struct {
 	Pods                   func(namespace string) Pods
 	ConfigMaps             func(namespace string) ConfigMaps
@@ -47,7 +47,7 @@ type Client struct {
 	NoWatchList bool
 }
 
-// IsWatchListSemanticsUnSupported tells client-go's reflectors of NoWatchList.
+// IsWatchListSemanticsUnSupported exposes NoWatchList to client-go's reflectors.
 func (c *Client) IsWatchListSemanticsUnSupported() bool { return c.NoWatchList }
 
 // A Creator creates objects of type T.
@@ -89,7 +89,7 @@ type (
 	ClusterTrustBundles        = Resource[*certificatesv1.ClusterTrustBundle, *certificatesv1.ClusterTrustBundleList]
 )
 
-// ServiceAccounts are those of one namespace.
+// ServiceAccounts is the client for the service accounts of one namespace.
 type ServiceAccounts interface {
 	Get(ctx context.Context, name string, opts metav1.GetOptions) (*corev1.ServiceAccount, error)
 	CreateToken(ctx context.Context, name string, request *authenticationv1.TokenRequest, opts metav1.CreateOptions) (*authenticationv1.TokenRequest, error)

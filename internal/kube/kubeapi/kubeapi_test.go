@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/kubeapi/kubeapitest"
 )
 
-// echo refuses every request with a Status whose message is that request.
+// echo rejects every request with a Status whose message describes the request.
 func echo(t *testing.T) *rest.Config {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -62,7 +62,7 @@ func resource(c *kubeapi.Client, name string) reflect.Value {
 	return field
 }
 
-// call calls a method with arguments that show in its request.
+// call calls a method with arguments that are visible in its request.
 func call(ctx context.Context, method reflect.Value) error {
 	args := []reflect.Value{reflect.ValueOf(ctx)}
 	for i := 1; i < method.Type().NumIn(); i++ {
@@ -102,6 +102,6 @@ func TestGroupsShareTheRateLimit(t *testing.T) {
 		t.Errorf("first request: %v, want it sent", err)
 	}
 	if _, err := client.CSINodes.Get(ctx, "n", metav1.GetOptions{}); !strings.Contains(fmt.Sprint(err), "rate limiter") {
-		t.Errorf("second request: %v, want it held back", err)
+		t.Errorf("second request: %v, want it throttled", err)
 	}
 }

@@ -25,7 +25,7 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 )
 
-// Scheme returns the types of a Client. The caller must not change it.
+// Scheme returns the scheme of a Client's types. The caller must not modify it.
 var Scheme = sync.OnceValue(func() *runtime.Scheme {
 	scheme := runtime.NewScheme()
 	groups := runtime.NewSchemeBuilder(authenticationv1.AddToScheme, authorizationv1.AddToScheme, certificatesv1.AddToScheme,
@@ -34,12 +34,12 @@ var Scheme = sync.OnceValue(func() *runtime.Scheme {
 	return scheme
 })
 
-// New returns the Client of a configuration. It does not connect. As in a clientset, all
-// resources share the connections, and the rate limit if config sets one.
+// New returns a Client without connecting. As in a clientset, all resources share the connections
+// and any rate limit in config.
 func New(config *rest.Config) (*Client, error) {
 	s, err := newServer(*config)
 	if err != nil {
-		return nil, fmt.Errorf("client of the API server: %w", err)
+		return nil, fmt.Errorf("create API client: %w", err)
 	}
 	var (
 		authentication = s.group(authenticationv1.SchemeGroupVersion)
@@ -51,7 +51,7 @@ func New(config *rest.Config) (*Client, error) {
 		storage        = s.group(storagev1.SchemeGroupVersion)
 	)
 	if s.err != nil {
-		return nil, fmt.Errorf("client of the API server: %w", s.err)
+		return nil, fmt.Errorf("create API client: %w", s.err)
 	}
 	return &Client{
 		Pods:                   resource[corev1.Pod, corev1.PodList](core, "pods"),
@@ -79,11 +79,11 @@ func New(config *rest.Config) (*Client, error) {
 	}, nil
 }
 
-// A server is what the clients of all groups share.
+// A server holds the state that the clients of all groups share.
 type server struct {
 	config rest.Config
 	http   *http.Client
-	err    error // the first of group
+	err    error // the first error of the group method
 }
 
 func newServer(config rest.Config) (*server, error) {
@@ -91,7 +91,7 @@ func newServer(config rest.Config) (*server, error) {
 	config.NegotiatedSerializer = rest.CodecFactoryForGeneratedClient(Scheme(), serializer.NewCodecFactory(Scheme())).WithoutConversion()
 	if config.RateLimiter == nil && config.QPS > 0 {
 		if config.Burst <= 0 {
-			return nil, errors.New("a limit of queries per second needs a burst above 0")
+			return nil, errors.New("burst must be greater than 0 when QPS is set")
 		}
 		config.RateLimiter = flowcontrol.NewTokenBucketRateLimiter(config.QPS, config.Burst)
 	}

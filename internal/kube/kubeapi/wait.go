@@ -11,10 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// This file waits for what somebody else writes into one object of the API, as a
-// signer does into a request for a certificate.
-
-// A Client lists and watches objects of one kind, as typed clients do.
+// A ListWatcher lists and watches objects of one kind. Typed clients implement it.
 type ListWatcher[L List] interface {
 	List(ctx context.Context, opts metav1.ListOptions) (L, error)
 	Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error)
@@ -26,33 +23,34 @@ type List interface {
 	metav1.ListInterface
 }
 
-// A Question is the object whose answer is waited for.
+// A Condition describes an object and the state to wait for, such as a certificate request that a
+// signer has completed.
 type Condition[T metav1.Object] struct {
 	What     string // kind and name, for errors
 	Name     string
-	Selector string // of fields; it selects the object, and may select more
-	// Done reports whether the answer is there. Its error ends the waiting.
+	Selector string // a field selector that matches the object, and possibly others
+	// Done reports whether the object has reached the state. An error aborts the wait.
 	Done func(T) (bool, error)
-	// Deleted is the error for an object that is not there, or goes.
+	// Deleted is returned if the object does not exist or is deleted.
 	Deleted error
 }
 
-// WaitFor returns the object once it is answered, however long that takes. A watch
-// that ends is begun anew; a request that fails is an error.
-func WaitFor[L List, T metav1.Object](ctx context.Context, client ListWatcher[L], q Condition[T]) (T, error) {
+// WaitFor returns the object once it satisfies the condition. It has no timeout besides ctx. A
+// watch that ends is restarted, but a failed request is an error.
+func WaitFor[L List, T metav1.Object](ctx context.Context, client ListWatcher[L], cond Condition[T]) (T, error) {
 	for {
-		list, err := client.List(ctx, metav1.ListOptions{FieldSelector: q.Selector})
+		list, err := client.List(ctx, metav1.ListOptions{FieldSelector: cond.Selector})
 		if err != nil {
-			return q.none(), fmt.Errorf("read %s: %w", q.What, err)
+			return cond.none(), fmt.Errorf("read %s: %w", cond.What, err)
 		}
-		if object, done, err := q.find(list); done || err != nil {
+		if object, done, err := cond.find(list); done || err != nil {
 			return object, err
 		}
-		w, err := client.Watch(ctx, metav1.ListOptions{FieldSelector: q.Selector, ResourceVersion: list.GetResourceVersion()})
+		w, err := client.Watch(ctx, metav1.ListOptions{FieldSelector: cond.Selector, ResourceVersion: list.GetResourceVersion()})
 		if err != nil {
-			return q.none(), fmt.Errorf("watch %s: %w", q.What, err)
+			return cond.none(), fmt.Errorf("watch %s: %w", cond.What, err)
 		}
-		object, done, err := q.follow(ctx, w)
+		object, done, err := cond.follow(ctx, w)
 		w.Stop()
 		if done || err != nil {
 			return object, err
@@ -62,24 +60,24 @@ func WaitFor[L List, T metav1.Object](ctx context.Context, client ListWatcher[L]
 
 func (Condition[T]) none() (none T) { return none }
 
-// find looks for the object in a list; one that is not there is deleted.
-func (q Condition[T]) find(list runtime.Object) (object T, done bool, err error) {
+// find evaluates the condition on a list. An absent object counts as deleted.
+func (cond Condition[T]) find(list runtime.Object) (object T, done bool, err error) {
 	found := false
 	err = meta.EachListItem(list, func(item runtime.Object) (err error) {
-		if o, ok := item.(T); ok && o.GetName() == q.Name {
+		if o, ok := item.(T); ok && o.GetName() == cond.Name {
 			object, found = o, true
-			done, err = q.Done(o)
+			done, err = cond.Done(o)
 		}
 		return err
 	})
 	if err == nil && !found {
-		err = q.Deleted
+		err = cond.Deleted
 	}
 	return object, done, err
 }
 
-// follow looks at what a watch brings. done is false if the watch ends before.
-func (q Condition[T]) follow(ctx context.Context, w watch.Interface) (object T, done bool, err error) {
+// follow evaluates the condition on each watch event. done is false if the watch ends first.
+func (cond Condition[T]) follow(ctx context.Context, w watch.Interface) (object T, done bool, err error) {
 	for {
 		var event watch.Event
 		var open bool
@@ -93,18 +91,18 @@ func (q Condition[T]) follow(ctx context.Context, w watch.Interface) (object T, 
 		}
 		if event.Type == watch.Error {
 			if err := apierrors.FromObject(event.Object); !apierrors.IsResourceExpired(err) && !apierrors.IsGone(err) {
-				return object, false, fmt.Errorf("watch %s: %w", q.What, err)
+				return object, false, fmt.Errorf("watch %s: %w", cond.What, err)
 			}
-			return object, false, nil // from the list on again
+			return object, false, nil // list again
 		}
 		o, ok := event.Object.(T)
-		if !ok || o.GetName() != q.Name {
+		if !ok || o.GetName() != cond.Name {
 			continue
 		}
 		if event.Type == watch.Deleted {
-			return o, false, q.Deleted
+			return o, false, cond.Deleted
 		}
-		if done, err := q.Done(o); done || err != nil {
+		if done, err := cond.Done(o); done || err != nil {
 			return o, done, err
 		}
 	}

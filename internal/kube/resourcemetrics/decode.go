@@ -8,18 +8,18 @@ import (
 	"unsafe"
 )
 
-// A Sample is one line that was read. Its names are good until the next call of Next.
+// A Sample is one decoded line. Its names are valid until the next call to Next.
 type Sample struct {
 	Series                    Series
-	Container, Namespace, Pod []byte // empty where the series has none, or if Expected
+	Container, Namespace, Pod []byte // empty if the series lacks the label, or if Expected
 	Value                     float64
-	TimeMillis                int64       // since 1970; 0: it says none
-	Labels                    Fingerprint // zero if it has none
-	Expected                  bool        // Labels is what Decoder.Expect was given
+	TimeMillis                int64       // Unix milliseconds; 0 if absent
+	Labels                    Fingerprint // zero if there are no labels
+	Expected                  bool        // Labels matched the argument of Decoder.Expect
 }
 
-// A Fingerprint stands for a set of labels as it was written. It is a hash of 64 bits with a
-// seed that is secret to the process.
+// A Fingerprint identifies the exact text of a label set. It is a 64-bit hash with a random
+// per-process seed.
 type Fingerprint struct {
 	hash uint64
 	size int
@@ -31,49 +31,49 @@ func fingerprint(labels []byte) Fingerprint {
 	return Fingerprint{maphash.Bytes(seed, labels), len(labels)}
 }
 
-// begins reports whether text begins with the labels that f stands for.
+// begins reports whether text starts with the labels that f identifies.
 func (f Fingerprint) begins(text []byte) bool {
 	return f.size > 0 && f.size <= len(text) && fingerprint(text[:f.size]) == f
 }
 
-// A Decoder reads the series of one answer. The zero Decoder is ready for Reset; it
-// is for one goroutine.
+// A Decoder decodes one response. The zero value is ready for Reset. It is not safe for concurrent
+// use.
 type Decoder struct {
 	rest     []byte
 	line     int
 	err      error
 	invalid  int
-	last     Series // of the line before, and so most likely of the next
+	last     Series // the previous line's series, which the next line probably shares
 	expected Fingerprint
 	ignored  [seriesCount]bool
-	text     []byte // what escapes were taken out of
+	text     []byte // buffer for unescaped label values
 }
 
-// Reset has the decoder read data, which must not change until the last Next.
+// Reset starts decoding data, which must not change until the last call to Next.
 func (d *Decoder) Reset(data []byte) { *d = Decoder{rest: data, text: d.text[:0]} }
 
-// Continue gives the decoder more whole lines of the same answer, once Next has returned false.
+// Continue supplies further complete lines of the same response, after Next has returned false.
 func (d *Decoder) Continue(data []byte) { d.rest = data }
 
-// Ignore has Next pass over some metrics without parsing them, until the next Reset.
+// Ignore makes Next skip the given series without parsing them, until the next Reset.
 func (d *Decoder) Ignore(series ...Series) {
 	for _, s := range series {
 		d.ignored[s] = true
 	}
 }
 
-// Expect has Next recognize the labels of an earlier sample in place of parsing them.
-// It holds until the next Expect or Reset.
+// Expect makes Next match the labels of an earlier sample instead of parsing them. It applies until
+// the next Expect or Reset.
 func (d *Decoder) Expect(labels Fingerprint) { d.expected = labels }
 
-// Err describes the first line that was no Prometheus text. Next passes over such lines.
+// Err describes the first malformed line. Next skips malformed lines.
 func (d *Decoder) Err() error { return d.err }
 
-// Invalid counts the lines that were no Prometheus text.
+// Invalid returns the number of malformed lines.
 func (d *Decoder) Invalid() int { return d.invalid }
 
-// Next reads on to the next sample of the metrics that are known here, and passes over
-// all others. It returns false at the end.
+// Next decodes the next sample of a known series, skipping all others. It returns false at the end
+// of the data.
 func (d *Decoder) Next(s *Sample) bool {
 	for len(d.rest) > 0 {
 		line := d.rest
@@ -101,8 +101,8 @@ func (d *Decoder) Next(s *Sample) bool {
 	return false
 }
 
-// sample reads one line. known is whether its metric is one of ours; reason says what
-// is wrong with it.
+// sample parses one line. known reports whether it belongs to a known series, and reason is set if
+// it is malformed.
 func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
 	rest, same := cutPrefix(line, families[d.last].name)
 	if !same || len(rest) == 0 || rest[0] != '{' {
@@ -129,7 +129,7 @@ func (d *Decoder) sample(line []byte, s *Sample) (known bool, reason string) {
 		}
 		s.Labels = fingerprint(rest[:len(rest)-len(after)])
 	}
-	if rest = skipBlanks(rest[s.Labels.size:]); s.usualNumber(rest) {
+	if rest = skipBlanks(rest[s.Labels.size:]); s.fastNumber(rest) {
 		return true, ""
 	}
 	return true, s.number(rest)
@@ -158,17 +158,17 @@ func (s *Sample) number(text []byte) (reason string) {
 	}
 	var err error
 	if s.Value, err = strconv.ParseFloat(view(text[:end]), 64); err != nil {
-		return "its value is no number"
+		return "value is not a number"
 	}
 	if at := skipBlanks(text[end:]); len(at) > 0 {
 		if s.TimeMillis, err = strconv.ParseInt(view(at), 10, 64); err != nil {
-			return "its time is no number of milliseconds"
+			return "timestamp is not an integer"
 		}
 	}
 	return ""
 }
 
-// view is a string of the bytes themselves, for a call that does not keep it.
+// view returns b as a string without copying. The string must not be retained.
 func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 func seriesOf(name []byte) (Series, bool) {
@@ -180,13 +180,13 @@ func seriesOf(name []byte) (Series, bool) {
 	return 0, false
 }
 
-// labels reads name="value" pairs up to the closing brace, and returns what follows.
+// labels parses name="value" pairs up to the closing brace and returns the remainder.
 func (d *Decoder) labels(rest []byte, s *Sample) (after []byte, reason string) {
 	d.text = d.text[:0]
 	for {
 		rest = bytes.TrimLeft(rest, " \t,")
 		if len(rest) == 0 {
-			return nil, "its labels have no end"
+			return nil, "unterminated label set"
 		}
 		if rest[0] == '}' {
 			return rest[1:], ""
@@ -198,11 +198,11 @@ func (d *Decoder) labels(rest []byte, s *Sample) (after []byte, reason string) {
 		name := bytes.TrimRight(rest[:equals], " \t")
 		rest = bytes.TrimLeft(rest[equals+1:], " \t")
 		if len(rest) == 0 || rest[0] != '"' {
-			return nil, "a label's value has no quotes"
+			return nil, "unquoted label value"
 		}
 		value, after, ok := d.quoted(rest[1:])
 		if !ok {
-			return nil, "a label's value has no end"
+			return nil, "unterminated label value"
 		}
 		rest = after
 		switch string(name) {
@@ -216,7 +216,7 @@ func (d *Decoder) labels(rest []byte, s *Sample) (after []byte, reason string) {
 	}
 }
 
-// quoted reads up to the closing quotation mark. Only what has escapes is copied.
+// quoted parses up to the closing quote. It copies only values that contain escapes.
 func (d *Decoder) quoted(rest []byte) (value, after []byte, ok bool) {
 	end := bytes.IndexAny(rest, `"\`)
 	if end < 0 {

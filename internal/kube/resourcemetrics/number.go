@@ -6,9 +6,10 @@ import (
 	"math/bits"
 )
 
-// usualNumber reads a value and a time such as "1.048576e+06 1700000000123" in one pass; strconv
-// would be half the decoder's time. It declines whatever it cannot round as strconv does.
-func (s *Sample) usualNumber(text []byte) bool {
+// fastNumber parses a value and a timestamp such as "1.048576e+06 1700000000123" in one pass;
+// strconv would take half of the decoder's time. It returns false for input that it cannot round
+// exactly as strconv does.
+func (s *Sample) fastNumber(text []byte) bool {
 	const maxDigits = 18
 	mantissa, whole, text := digits(0, text)
 	var fraction, count int
@@ -32,7 +33,7 @@ func (s *Sample) usualNumber(text []byte) bool {
 	switch power, exact := int(exponent)-fraction, mantissa < 1<<53; {
 	case power < 0 && exact:
 		s.Value = float64(mantissa) / math.Pow10(-power)
-	case power < 0: // the start of a container has 17 digits
+	case power < 0: // a container's start time has 17 digits
 		s.Value = quotient(uint64(mantissa), uint64(math.Pow10(-power)))
 	case power <= 22 && exact:
 		s.Value = float64(mantissa) * math.Pow10(power)
@@ -48,7 +49,7 @@ func quotient(a, b uint64) float64 {
 	shiftA, shiftB := bits.LeadingZeros64(a), bits.LeadingZeros64(b)
 	a, b = a<<shiftA, b<<shiftB
 	q, remainder := bits.Div64(a>>1, a<<63, b)
-	// q has ten bits more than a float. The last stands for the remainder, to break a tie.
+	// q has ten more bits than a float64 mantissa. The lowest records a remainder, to break ties.
 	return math.Ldexp(float64(q|min(remainder, 1)), shiftB-shiftA-63)
 }
 

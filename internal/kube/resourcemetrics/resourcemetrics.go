@@ -1,10 +1,9 @@
-// Package resourcemetrics writes and reads what a kubelet serves at /metrics/resource:
-// processor time, working set and swap of the node, its pods and their containers, in
-// Prometheus' text format.
+// Package resourcemetrics encodes and decodes a kubelet's /metrics/resource: the CPU time, working
+// set and swap of the node, its pods and their containers, in the Prometheus text format.
 //
-// Append writes the series that the upstream kubelet has, with its names, labels and
-// timestamps. A Decoder reads those of any kubelet. Both work in the memory that they
-// are given: in steady state they allocate nothing.
+// Append writes the upstream kubelet's series, with the same names, labels and timestamps. A
+// Decoder reads the output of any kubelet. Both reuse the caller's buffers and do not allocate in
+// steady state.
 package resourcemetrics
 
 import (
@@ -20,22 +19,22 @@ type Series int
 
 // The metrics, in the order in which they are written.
 const (
-	ContainerCPU        Series = iota // seconds of processors, since its start
-	ContainerMemory                   // bytes of the working set
-	ContainerStartTime                // seconds since 1970
-	ContainerSwapLimit                // bytes
-	ContainerSwap                     // bytes
-	NodeCPU                           // as of containers
-	NodeMemory                        //
-	NodeSwap                          //
-	PodCPU                            //
-	PodMemory                         //
-	PodSwap                           //
-	ResourceScrapeError               // 1: something could not be had
+	ContainerCPU       Series = iota // cumulative core-seconds
+	ContainerMemory                  // bytes of the working set
+	ContainerStartTime               // Unix seconds
+	ContainerSwapLimit               // bytes
+	ContainerSwap                    // bytes
+	NodeCPU                          // node and pod series have the same units
+	NodeMemory
+	NodeSwap
+	PodCPU
+	PodMemory
+	PodSwap
+	ResourceScrapeError // 1 if collection failed
 	seriesCount
 )
 
-// A level is whose figures a metric has.
+// A level is the kind of object that a metric describes.
 type level int
 
 const (
@@ -44,39 +43,39 @@ const (
 	ofContainer
 )
 
-// family is what is known of a Series.
+// family is the metadata of a Series.
 type family struct {
 	name, kind, help string
 	level            level
 }
 
 var families = [seriesCount]family{
-	ContainerCPU:        {"container_cpu_usage_seconds_total", "counter", "[STABLE] Processor time that the container has used, in core-seconds", ofContainer},
-	ContainerMemory:     {"container_memory_working_set_bytes", "gauge", "[STABLE] Memory of the container that cannot be had back at once, in bytes", ofContainer},
-	ContainerStartTime:  {"container_start_time_seconds", "gauge", "[STABLE] When the container started, in seconds since 1970", ofContainer},
+	ContainerCPU:        {"container_cpu_usage_seconds_total", "counter", "[STABLE] Cumulative CPU time of the container, in core-seconds", ofContainer},
+	ContainerMemory:     {"container_memory_working_set_bytes", "gauge", "[STABLE] Working set of the container, in bytes", ofContainer},
+	ContainerStartTime:  {"container_start_time_seconds", "gauge", "[STABLE] Start time of the container, in Unix seconds", ofContainer},
 	ContainerSwapLimit:  {"container_swap_limit_bytes", "gauge", "[ALPHA] Swap that the container may use, in bytes", ofContainer},
 	ContainerSwap:       {"container_swap_usage_bytes", "gauge", "[ALPHA] Swap that the container uses, in bytes", ofContainer},
-	NodeCPU:             {"node_cpu_usage_seconds_total", "counter", "[STABLE] Processor time that the node has used, in core-seconds", ofNode},
-	NodeMemory:          {"node_memory_working_set_bytes", "gauge", "[STABLE] Memory of the node that cannot be had back at once, in bytes", ofNode},
+	NodeCPU:             {"node_cpu_usage_seconds_total", "counter", "[STABLE] Cumulative CPU time of the node, in core-seconds", ofNode},
+	NodeMemory:          {"node_memory_working_set_bytes", "gauge", "[STABLE] Working set of the node, in bytes", ofNode},
 	NodeSwap:            {"node_swap_usage_bytes", "gauge", "[ALPHA] Swap that the node uses, in bytes", ofNode},
-	PodCPU:              {"pod_cpu_usage_seconds_total", "counter", "[STABLE] Processor time that the pod has used, in core-seconds", ofPod},
-	PodMemory:           {"pod_memory_working_set_bytes", "gauge", "[STABLE] Memory of the pod that cannot be had back at once, in bytes", ofPod},
+	PodCPU:              {"pod_cpu_usage_seconds_total", "counter", "[STABLE] Cumulative CPU time of the pod, in core-seconds", ofPod},
+	PodMemory:           {"pod_memory_working_set_bytes", "gauge", "[STABLE] Working set of the pod, in bytes", ofPod},
 	PodSwap:             {"pod_swap_usage_bytes", "gauge", "[ALPHA] Swap that the pod uses, in bytes", ofPod},
-	ResourceScrapeError: {"resource_scrape_error", "gauge", "[STABLE] 1 if something could not be had, else 0", ofNode},
+	ResourceScrapeError: {"resource_scrape_error", "gauge", "[STABLE] 1 if collecting the metrics failed, 0 otherwise", ofNode},
 }
 
 // String returns the metric's name.
 func (s Series) String() string { return families[s].name }
 
-// Append appends the series of a summary to dst. What the summary does not have has
-// no series. failed is whether something could not be had; summary may be nil then.
+// Append appends the series of a summary to dst, omitting values that the summary lacks. failed
+// reports a collection error, in which case summary may be nil.
 func Append(dst []byte, summary *stats.Summary, failed bool) []byte {
 	if summary != nil {
 		for s := range ResourceScrapeError {
 			dst = appendFamily(dst, s, summary)
 		}
 	}
-	dst = appendHead(dst, &families[ResourceScrapeError])
+	dst = appendHeader(dst, &families[ResourceScrapeError])
 	value := 0.0
 	if failed {
 		value = 1
@@ -85,11 +84,11 @@ func Append(dst []byte, summary *stats.Summary, failed bool) []byte {
 	return append(appendNumber(append(dst, ' '), value), '\n')
 }
 
-// appendFamily appends a metric with its head; nothing if nobody has it.
+// appendFamily appends a metric family with its header, or nothing if it has no samples.
 func appendFamily(dst []byte, s Series, summary *stats.Summary) []byte {
 	f := &families[s]
 	start := len(dst)
-	dst = appendHead(dst, f)
+	dst = appendHeader(dst, f)
 	head := len(dst)
 	switch f.level {
 	case ofNode:
@@ -119,10 +118,10 @@ func appendFamily(dst []byte, s Series, summary *stats.Summary) []byte {
 	return dst
 }
 
-// value is a metric's number, and when it was.
+// value is a sample's value and timestamp.
 type value struct {
 	n  float64
-	at time.Time // zero: there is no timestamp
+	at time.Time // zero if there is no timestamp
 }
 
 func (v value) append(dst []byte) []byte {
@@ -183,7 +182,7 @@ func containerValue(s Series, c *stats.ContainerStats) (value, bool) {
 	case ContainerMemory:
 		return memoryValue(c.Memory)
 	case ContainerStartTime:
-		// With a timestamp of its own it would look stale to who scrapes it.
+		// The start time as a timestamp would make the sample look stale to scrapers.
 		start := c.StartTime.Time
 		return value{n: float64(start.UnixNano()) / float64(time.Second)}, start.Unix() > 0
 	case ContainerSwapLimit:
@@ -196,7 +195,7 @@ func containerValue(s Series, c *stats.ContainerStats) (value, bool) {
 	}
 }
 
-func appendHead(dst []byte, f *family) []byte {
+func appendHeader(dst []byte, f *family) []byte {
 	dst = append(append(append(append(dst, "# HELP "...), f.name...), ' '), f.help...)
 	return append(append(append(append(append(dst, "\n# TYPE "...), f.name...), ' '), f.kind...), '\n')
 }
@@ -224,7 +223,7 @@ func appendEscaped(dst []byte, s string) []byte {
 	return dst
 }
 
-// appendNumber writes a number as Prometheus' own library does.
+// appendNumber formats a number as the Prometheus client library does.
 func appendNumber(dst []byte, n float64) []byte {
 	switch {
 	case math.IsNaN(n):

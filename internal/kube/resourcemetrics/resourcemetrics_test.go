@@ -18,24 +18,24 @@ import (
 
 var at = metav1.NewTime(time.UnixMilli(1_700_000_000_123))
 
-func figures(nanos, bytes, swap, swapLeft uint64) (*stats.CPUStats, *stats.MemoryStats, *stats.SwapStats) {
+func usageStats(nanos, bytes, swap, swapLeft uint64) (*stats.CPUStats, *stats.MemoryStats, *stats.SwapStats) {
 	return &stats.CPUStats{Time: at, UsageCoreNanoSeconds: new(nanos)}, &stats.MemoryStats{Time: at, WorkingSetBytes: new(bytes)},
 		&stats.SwapStats{Time: at, SwapUsageBytes: new(swap), SwapAvailableBytes: new(swapLeft)}
 }
 
 func summary() *stats.Summary {
 	var s stats.Summary
-	s.Node.CPU, s.Node.Memory, s.Node.Swap = figures(1_500_000_000, 1<<30, 0, 5)
+	s.Node.CPU, s.Node.Memory, s.Node.Swap = usageStats(1_500_000_000, 1<<30, 0, 5)
 	pod := stats.PodStats{PodRef: stats.PodReference{Name: "web", Namespace: "shop", UID: "u"}}
-	pod.CPU, pod.Memory, pod.Swap = figures(250_000_000, 1<<20, 4096, 0)
+	pod.CPU, pod.Memory, pod.Swap = usageStats(250_000_000, 1<<20, 4096, 0)
 	c := stats.ContainerStats{Name: "app", StartTime: metav1.NewTime(time.Unix(1_600_000_000, 500_000_000))}
-	c.CPU, c.Memory, c.Swap = figures(1, 12, 3, 4)
+	c.CPU, c.Memory, c.Swap = usageStats(1, 12, 3, 4)
 	pod.Containers = []stats.ContainerStats{c, {Name: "not-started"}}
 	s.Pods = []stats.PodStats{pod, {PodRef: stats.PodReference{Name: "no-figures", Namespace: "shop"}}}
 	return &s
 }
 
-// TestAppend is a golden list: a name or a label that is changed breaks dashboards.
+// TestAppend pins the output, because a changed name or label breaks dashboards.
 func TestAppend(t *testing.T) {
 	want := []string{
 		`container_cpu_usage_seconds_total{container="app",namespace="shop",pod="web"} 1e-09 1700000000123`,
@@ -61,7 +61,7 @@ func TestAppend(t *testing.T) {
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("series (-got +want):\n%s", diff)
 	}
-	// Prometheus' own parser takes it, with help and types.
+	// The Prometheus parser must accept it, including help and types.
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	parsed, err := parser.TextToMetricFamilies(strings.NewReader(text))
 	if err != nil {
@@ -84,9 +84,9 @@ func TestAppendNothing(t *testing.T) {
 		failed  bool
 		want    string
 	}{
-		"no summary":        {nil, true, "resource_scrape_error 1\n"},
-		"an empty summary":  {&stats.Summary{}, false, "resource_scrape_error 0\n"},
-		"figures not known": {&stats.Summary{Node: stats.NodeStats{CPU: &stats.CPUStats{}, Memory: &stats.MemoryStats{}}}, false, "resource_scrape_error 0\n"},
+		"no summary":       {nil, true, "resource_scrape_error 1\n"},
+		"an empty summary": {&stats.Summary{}, false, "resource_scrape_error 0\n"},
+		"unknown stats":    {&stats.Summary{Node: stats.NodeStats{CPU: &stats.CPUStats{}, Memory: &stats.MemoryStats{}}}, false, "resource_scrape_error 0\n"},
 	} {
 		got := string(Append([]byte("before\n"), test.summary, test.failed))
 		if !strings.HasPrefix(got, "before\n# HELP resource_scrape_error ") || !strings.HasSuffix(got, test.want) || strings.Count(got, "\n") != 4 {
@@ -130,7 +130,7 @@ func TestDecode(t *testing.T) {
 	}
 }
 
-// TestDecodeOthers reads what other kubelets write.
+// TestDecodeOthers decodes the output of other kubelet implementations.
 func TestDecodeOthers(t *testing.T) {
 	for name, test := range map[string]struct {
 		text, want, err string
@@ -138,17 +138,17 @@ func TestDecodeOthers(t *testing.T) {
 		"labels in another order, spaces, others": {
 			"pod_cpu_usage_seconds_total { pod = \"p\" , x=\"}\", namespace=\"n\", }  3\t 5 \r\n", "pod_cpu_usage_seconds_total n/p/ 3 5", "",
 		},
-		"other metrics":      {"go_goroutines 7\nother{a=\"b\n\nnode_cpu_usage_seconds_total 1", "node_cpu_usage_seconds_total // 1 0", ""},
-		"escapes":            {`pod_swap_usage_bytes{pod="a\\b\"c\nd",namespace="\x"} 1`, "pod_swap_usage_bytes x/a\\b\"c\nd/ 1 0", ""},
-		"no number at all":   {"node_cpu_usage_seconds_total{} NaN", "node_cpu_usage_seconds_total // NaN 0", ""},
-		"after a bad line":   {"bad\nworse\nnode_swap_usage_bytes 1", "node_swap_usage_bytes // 1 0", "line 1 "},
-		"no value":           {"node_cpu_usage_seconds_total", "", "line 1 of the resource metrics: no value"},
-		"no number":          {"\nnode_cpu_usage_seconds_total x", "", "line 2 of the resource metrics: its value is no number"},
-		"time is no number":  {"node_cpu_usage_seconds_total 1 now", "", "its time is no number"},
-		"labels without end": {`pod_swap_usage_bytes{pod="a"`, "", "its labels have no end"},
-		"value without end":  {`pod_swap_usage_bytes{pod="a\"`, "", "a label's value has no end"},
-		"no quotes":          {`pod_swap_usage_bytes{pod=a} 1`, "", "a label's value has no quotes"},
-		"no equals sign":     {`pod_swap_usage_bytes{pod} 1`, "", "a label has no value"},
+		"other metrics":          {"go_goroutines 7\nother{a=\"b\n\nnode_cpu_usage_seconds_total 1", "node_cpu_usage_seconds_total // 1 0", ""},
+		"escapes":                {`pod_swap_usage_bytes{pod="a\\b\"c\nd",namespace="\x"} 1`, "pod_swap_usage_bytes x/a\\b\"c\nd/ 1 0", ""},
+		"not a number":           {"node_cpu_usage_seconds_total{} NaN", "node_cpu_usage_seconds_total // NaN 0", ""},
+		"after a malformed line": {"bad\nworse\nnode_swap_usage_bytes 1", "node_swap_usage_bytes // 1 0", "line 1 "},
+		"no value":               {"node_cpu_usage_seconds_total", "", "line 1 of the resource metrics: no value"},
+		"no number":              {"\nnode_cpu_usage_seconds_total x", "", "line 2 of the resource metrics: value is not a number"},
+		"invalid timestamp":      {"node_cpu_usage_seconds_total 1 now", "", "timestamp is not an integer"},
+		"labels without end":     {`pod_swap_usage_bytes{pod="a"`, "", "unterminated label set"},
+		"value without end":      {`pod_swap_usage_bytes{pod="a\"`, "", "unterminated label value"},
+		"no quotes":              {`pod_swap_usage_bytes{pod=a} 1`, "", "unquoted label value"},
+		"no equals sign":         {`pod_swap_usage_bytes{pod} 1`, "", "a label has no value"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := decode(t, test.text)
@@ -162,7 +162,7 @@ func TestDecodeOthers(t *testing.T) {
 	}
 }
 
-// node is a full one: 110 pods of 3 containers.
+// node returns a full node: 110 pods with 3 containers each.
 func node() *stats.Summary {
 	s := summary()
 	pod := s.Pods[0]
@@ -202,7 +202,7 @@ func TestAllocatesNothing(t *testing.T) {
 	}
 }
 
-// FuzzRoundTrip holds that what is written is what is read, whatever the names.
+// FuzzRoundTrip checks that decoding inverts encoding for any names.
 func FuzzRoundTrip(f *testing.F) {
 	f.Add("web", "shop", "app", uint64(1), uint64(2), int64(3))
 	f.Add("a\\\"\n", "{},=", "\x00 #\r\\n", uint64(math.MaxUint64), uint64(0), int64(-1))
@@ -282,14 +282,14 @@ func BenchmarkDecode(b *testing.B) {
 	}
 }
 
-// FuzzUsualNumber holds the fast way to read numbers against strconv.
-func FuzzUsualNumber(f *testing.F) {
+// FuzzFastNumber compares fastNumber with strconv.
+func FuzzFastNumber(f *testing.F) {
 	for _, text := range []string{"0", "1.", "0.3 1", "1.048576e+06 1700000000123", "13638.443124082 5", "9007199254740.993", "3e+23", "1 99999999999999999999", "18446744073709551617", "1e+", ". 1", "1234567:", "/2345678", "1234\xca678"} {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var got, want Sample
-		if got.usualNumber(text) && (want.number(text) != "" || got.Value != want.Value || got.TimeMillis != want.TimeMillis) {
+		if got.fastNumber(text) && (want.number(text) != "" || got.Value != want.Value || got.TimeMillis != want.TimeMillis) {
 			t.Errorf("%q: got %+v, want %+v", text, got, want)
 		}
 	})
@@ -304,7 +304,7 @@ func TestLongNumbersAreRoundedAsByStrconv(t *testing.T) {
 	}
 	for _, text := range texts {
 		var got, want Sample
-		if !got.usualNumber([]byte(text)) || want.number([]byte(text)) != "" || got.Value != want.Value {
+		if !got.fastNumber([]byte(text)) || want.number([]byte(text)) != "" || got.Value != want.Value {
 			t.Fatalf("%s: got %v, want %v", text, got.Value, want.Value)
 		}
 	}

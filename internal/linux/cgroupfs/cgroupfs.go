@@ -1,13 +1,12 @@
-// Package cgroupfs reads what control groups use: processor time, memory, swap,
-// processes and pressure, from cgroup v1, v2, or both side by side, in one form.
+// Package cgroupfs reads CPU, memory, swap, process and pressure stats from cgroup v1, v2 or a
+// hybrid hierarchy, and presents them in one form.
 //
-// A value that the kernel does not offer is not known, which is not 0. Memory is
-// counted as cAdvisor counts it, so that the figures are those that people know.
-// Reading a group allocates nothing, as a node has hundreds and is asked for them
-// every few seconds.
+// A value that the kernel does not provide is unknown, which is distinct from 0. Memory is
+// accounted as in cAdvisor, so the numbers match the upstream kubelet's. Reading a cgroup does not
+// allocate, because a node has hundreds and reads them every few seconds.
 //
-// The package reads the cgroup filesystems, /proc/pressure and, once, how they are
-// mounted. It may be used by any goroutine.
+// The package reads the cgroup filesystems, /proc/pressure and, once, the mount table. It starts no
+// goroutines and is safe for concurrent use.
 package cgroupfs
 
 import (
@@ -21,13 +20,13 @@ import (
 	"github.com/opencontainers/cgroups"
 )
 
-// A Value is a number, if it is known.
+// A Value is an optional number.
 type Value struct {
 	N     uint64
 	Known bool
 }
 
-// Pointer returns the number, nil if it is not known.
+// Pointer returns a pointer to the number, or nil if it is unknown.
 func (v Value) Pointer() *uint64 {
 	if !v.Known {
 		return nil
@@ -35,57 +34,56 @@ func (v Value) Pointer() *uint64 {
 	return &v.N
 }
 
-// A Reading is what one group used at one time.
+// A Reading is the usage of one cgroup at one instant.
 type Reading struct {
 	Time time.Time
 
-	CPU Value // nanoseconds of all processors together, since the group was made
+	CPU Value // cumulative nanoseconds across all CPUs
 
-	Memory          Value // bytes, file pages that could be had back among them
-	WorkingSet      Value // bytes that cannot be had back at once
+	Memory          Value // bytes, including reclaimable page cache
+	WorkingSet      Value // bytes, excluding inactive page cache
 	RSS             Value // bytes of anonymous memory
-	MemoryLimit     Value // bytes; not known where there is none
+	MemoryLimit     Value // bytes; unknown if unlimited
 	PageFaults      Value
 	MajorPageFaults Value
 
 	Swap      Value // bytes
-	SwapLimit Value // bytes; not known where there is none
+	SwapLimit Value // bytes; unknown if unlimited
 
 	Tasks Value // processes and threads
 
 	CPUPressure, MemoryPressure, IOPressure Pressure
 }
 
-// A Pressure says how long tasks waited for something (PSI), if that is known.
+// Pressure is the pressure stall information (PSI) of one resource.
 type Pressure struct {
 	Known bool
-	Some  PressureStats // at least one task waited
-	Full  PressureStats // all did
+	Some  PressureStats // at least one task was stalled
+	Full  PressureStats // all tasks were stalled
 }
 
-// PressureStats are parts of the last ten, sixty and three hundred seconds in percent, and
-// microseconds in all.
+// PressureStats holds the percentage of time stalled over the last 10, 60 and 300 seconds, and the
+// total stall time in microseconds.
 type PressureStats struct {
 	Avg10, Avg60, Avg300 float64
 	Total                uint64
 }
 
-// noLimit is above every limit that somebody sets: v1 prints a number of about 2^63
-// where there is none.
+// noLimit exceeds any real limit. cgroup v1 reports "unlimited" as about 2^63.
 const noLimit = 1 << 62
 
-// A Tree is the machine's control groups. A group is named by its path below the
-// mount points, such as /kubepods/pod1234; "/" is the whole machine.
+// A Tree is the host's cgroup hierarchy. A cgroup is named by its path below the mount points, such
+// as /kubepods/pod1234; "/" is the whole host.
 type Tree struct {
-	unified  bool              // v2 alone
+	unified  bool              // cgroup v2 only
 	dirs     map[string]string // mount point by v1 controller, or "" for the v2 hierarchy
-	pressure string            // the machine's own
+	pressure string            // directory of the host's PSI files
 	scratch  sync.Pool
 }
 
-const root = "/sys/fs/cgroup" // where every distribution has them
+const root = "/sys/fs/cgroup" // the same on every distribution
 
-// New finds how the cgroup filesystems are mounted.
+// New discovers the cgroup mounts.
 func New() (*Tree, error) {
 	if cgroups.IsCgroup2UnifiedMode() {
 		return newTree(true, map[string]string{"": root}), nil
@@ -117,11 +115,11 @@ func newTree(unified bool, dirs map[string]string) *Tree {
 	return t
 }
 
-// V2 reports whether the machine has cgroup v2 alone.
+// V2 reports whether the host has only cgroup v2.
 func (t *Tree) V2() bool { return t.unified }
 
-// Read reads all of a group into r. A group that is not there is an error that is
-// fs.ErrNotExist.
+// Read reads all stats of a cgroup into r. The error is fs.ErrNotExist if the cgroup does not
+// exist.
 func (t *Tree) Read(group string, r *Reading) error { return t.read(group, r, true) }
 
 // ReadUsage is Read without pressure, swap and tasks.
@@ -153,7 +151,7 @@ func (t *Tree) readV1(s *scratch, group string, r *Reading, all bool) {
 		if all {
 			r.Swap = values[5]
 			if limit := bounded(values[6]); limit.Known && r.MemoryLimit.Known && limit.N >= r.MemoryLimit.N {
-				r.SwapLimit = Value{limit.N - r.MemoryLimit.N, true} // the kernel's is of both together
+				r.SwapLimit = Value{limit.N - r.MemoryLimit.N, true} // the kernel's limit covers memory plus swap
 			}
 		}
 	}
@@ -185,8 +183,8 @@ func (t *Tree) readV2(s *scratch, group string, r *Reading, all bool) {
 	}
 }
 
-// readPressure reads pressure, which only v2's hierarchy has, on a hybrid machine
-// too, and /proc for the machine as a whole.
+// readPressure reads PSI from the v2 hierarchy, even on a hybrid host, or from /proc for the root
+// cgroup.
 func (t *Tree) readPressure(s *scratch, group string, r *Reading) {
 	if group == "/" {
 		r.CPUPressure = parsePressure(s.file(t.pressure, "", "cpu"))
@@ -213,7 +211,7 @@ func bounded(v Value) Value {
 	return v
 }
 
-// Processes returns the processes that are directly in a group, not in those below it.
+// Processes returns the PIDs in a cgroup, excluding those in its descendants.
 func (t *Tree) Processes(group string) ([]int, error) {
 	dir := t.dirs[""]
 	if !t.unified {

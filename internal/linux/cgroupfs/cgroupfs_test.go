@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// fake makes a tree of files: dirs are controllers, as in New.
+// fake creates a Tree of regular files. dirs are controllers, as in New.
 func fake(t *testing.T, unified bool, controllers []string, files map[string]string) *Tree {
 	t.Helper()
 	top := t.TempDir()
@@ -111,10 +111,10 @@ func join(a, b map[string]string) map[string]string {
 
 func TestPointer(t *testing.T) {
 	if (Value{}).Pointer() != nil {
-		t.Error("what is not known has a number")
+		t.Error("an unknown value has a pointer")
 	}
 	if p := known(0).Pointer(); p == nil || *p != 0 {
-		t.Error("a zero that is known is not there")
+		t.Error("a known zero has no pointer")
 	}
 }
 
@@ -122,7 +122,7 @@ func TestMissing(t *testing.T) {
 	tree := fake(t, true, []string{""}, map[string]string{"/cpu.stat": ""})
 	var r Reading
 	if err := tree.Read("/none", &r); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "/none") {
-		t.Errorf("Read: %v, want that /none is not there", err)
+		t.Errorf("Read: %v, want fs.ErrNotExist for /none", err)
 	}
 	if _, err := tree.Processes("/none"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Processes: %v", err)
@@ -138,8 +138,8 @@ func TestProcesses(t *testing.T) {
 	}
 }
 
-// TestThisMachine reads a group that a process works in.
-func TestThisMachine(t *testing.T) {
+// TestHostCgroup reads a real cgroup that contains a busy process.
+func TestHostCgroup(t *testing.T) {
 	testenv.Need(t, "root")
 	tree, err := New()
 	if err != nil {
@@ -150,10 +150,10 @@ func TestThisMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !machine.CPU.Known || machine.CPU.N == 0 {
-		t.Errorf("the machine has used no processor: %+v", machine)
+		t.Errorf("the host reports no CPU usage: %+v", machine)
 	}
 	if tree.V2() {
-		for _, controller := range []string{"+memory", "+pids"} { // as a node does for its own groups
+		for _, controller := range []string{"+memory", "+pids"} { // as the kubelet does for its own cgroups
 			if err := os.WriteFile(filepath.Join(root, "cgroup.subtree_control"), []byte(controller), 0o644); err != nil {
 				t.Fatal(err)
 			}
@@ -176,7 +176,7 @@ func TestThisMachine(t *testing.T) {
 			}
 		})
 	}
-	// It spins, says so, and waits for its input's end.
+	// The process spins, reports that, and waits for EOF on its input.
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", "read go; i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done; echo done; read end || true")
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -200,7 +200,7 @@ func TestThisMachine(t *testing.T) {
 	if _, err := out.Read(make([]byte, 5)); err != nil {
 		t.Fatal(err)
 	}
-	var r Reading // of which the kernel brings the parts of memory.stat up to date later
+	var r Reading // the kernel updates the corresponding fields of memory.stat lazily
 	if err := tree.Read(group, &r); err != nil {
 		t.Fatal(err)
 	}
@@ -209,14 +209,14 @@ func TestThisMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !d.Cache.Known || !d.Mapped.Known || !d.LimitHits.Known || !d.OOMKills.Known || d.TaskLimit.Known || d.Quota.Known || !tree.V2() && d.UserCPU.N+d.SystemCPU.N == 0 {
-		t.Errorf("a process that spun, without limits: %+v", d)
+		t.Errorf("busy process without limits: %+v", d)
 	}
 	processes, err := tree.Processes(group)
 	if err != nil || len(processes) != 1 || processes[0] != cmd.Process.Pid {
 		t.Errorf("processes %v, %v; want %d", processes, err, cmd.Process.Pid)
 	}
 	if r.CPU.N == 0 || r.Memory.N == 0 || !r.WorkingSet.Known || !r.RSS.Known || !r.PageFaults.Known || r.Tasks.N != 1 || r.MemoryLimit.Known {
-		t.Errorf("a process that spun has used %+v", r)
+		t.Errorf("busy process has usage %+v", r)
 	}
 	if tree.V2() && !r.CPUPressure.Known {
 		t.Error("no pressure")
@@ -234,14 +234,14 @@ func TestReadAllocatesNothing(t *testing.T) {
 		"/g/cpu.stat": "usage_usec 7\n", "/g/memory.current": "1000\n", "/g/memory.stat": "anon 300\ninactive_file 100\n", "/g/cpu.pressure": pressure,
 	})
 	var r Reading
-	s := tree.scratch.Get().(*scratch) // which under the race detector a pool forgets at random
+	s := tree.scratch.Get().(*scratch) // sync.Pool drops items at random under the race detector
 	allocs := testing.AllocsPerRun(100, func() {
 		if tree.readV2(s, "/g", &r, true); !r.CPUPressure.Known {
 			t.Fatal("nothing was read")
 		}
 	})
 	if allocs >= 1 {
-		t.Errorf("%v allocations a reading", allocs)
+		t.Errorf("%v allocations per read", allocs)
 	}
 }
 
@@ -257,7 +257,7 @@ func FuzzParse(f *testing.F) {
 		var values [4]Value
 		parseStat(data, v2Names, values[:])
 		if p := parsePressure(data); !p.Known && p != (Pressure{}) {
-			t.Errorf("pressure that is not known: %+v", p)
+			t.Errorf("unknown pressure has values: %+v", p)
 		}
 	})
 }

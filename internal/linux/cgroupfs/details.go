@@ -6,37 +6,37 @@ import (
 	"io/fs"
 )
 
-// Details is what one group has used and may use, beyond a Reading.
+// Details holds the usage and limits of a cgroup that a Reading omits.
 type Details struct {
-	UserCPU, SystemCPU Value // nanoseconds, of which Reading.CPU is made
+	UserCPU, SystemCPU Value // nanoseconds; the components of Reading.CPU
 
-	// Of a group with a quota: how many periods there were, in how many it had used
-	// the quota up, and the nanoseconds for which it waited then.
+	// CFS bandwidth control: elapsed periods, periods in which the quota ran out, and nanoseconds
+	// spent throttled.
 	Periods, ThrottledPeriods, ThrottledTime Value
 
-	Cache, Mapped, Kernel Value // bytes of files, of mapped files, of the kernel's own
-	MaxMemory             Value // bytes, the most that Reading.Memory has been
-	LimitHits             Value // how often the memory limit was reached
-	HighHits              Value // how often the group was slowed down for memory; v2 alone
-	MemoryReservation     Value // bytes that are not taken from the group; not known where there are none
-	OOMKills              Value // processes that the kernel has ended for want of memory
+	Cache, Mapped, Kernel Value // bytes of page cache, mapped files and kernel memory
+	MaxMemory             Value // peak of Reading.Memory
+	LimitHits             Value // times the memory limit was reached
+	HighHits              Value // times throttled by memory.high; v2 only
+	MemoryReservation     Value // bytes protected from reclaim; unknown if unset
+	OOMKills              Value // processes killed by the OOM killer
 
-	Shares    Value // weight in v1's unit, also on v2
-	Quota     Value // microseconds of processor time in a period; not known where there is no limit
+	Shares    Value // CPU weight in v1 shares, also on v2
+	Quota     Value // microseconds of CPU time per period; unknown if unlimited
 	Period    Value // microseconds
-	TaskLimit Value // not known where there is none
+	TaskLimit Value // unknown if unlimited
 
 	Devices []DeviceIO // in the kernel's order
 }
 
-// DeviceIO is what a group has read from and written to a block device.
+// DeviceIO is a cgroup's cumulative I/O on one block device.
 type DeviceIO struct {
 	Major, Minor          uint32
 	ReadBytes, WriteBytes uint64
 	Reads, Writes         uint64
 }
 
-// The names that ReadDetails reads of files with lines "name value".
+// The keys that ReadDetails reads from flat keyed files.
 var (
 	v1DetailNames    = []string{"total_cache", "total_mapped_file"}
 	v2DetailNames    = []string{"file", "file_mapped", "kernel"}
@@ -46,8 +46,8 @@ var (
 	v2EventNames     = []string{"oom_kill", "max", "high"}
 )
 
-// ReadDetails reads the details of a group into d. It is for who is asked for them, not
-// for every few seconds. A group that is not there is an error that is fs.ErrNotExist.
+// ReadDetails reads the details of a cgroup into d. It is meant to be called on demand, not
+// periodically. The error is fs.ErrNotExist if the cgroup does not exist.
 func (t *Tree) ReadDetails(group string, d *Details) error {
 	s := t.scratch.Get().(*scratch)
 	defer t.scratch.Put(s)
@@ -68,7 +68,7 @@ func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
 	d.UserCPU = s.number(t.dirs["cpuacct"], group, "cpuacct.usage_user")
 	d.SystemCPU = s.number(t.dirs["cpuacct"], group, "cpuacct.usage_sys")
 	d.Shares = s.number(cpu, group, "cpu.shares")
-	d.Quota = s.number(cpu, group, "cpu.cfs_quota_us") // -1, which is no limit, is no number
+	d.Quota = s.number(cpu, group, "cpu.cfs_quota_us") // -1 (unlimited) parses as unknown
 	d.Period = s.number(cpu, group, "cpu.cfs_period_us")
 	if stat := s.file(cpu, group, "cpu.stat"); stat != nil {
 		values := s.stat(stat, v1ThrottleNames)
@@ -99,14 +99,14 @@ func (t *Tree) detailsV2(s *scratch, group string, d *Details) {
 	if stat := s.file(dir, group, "cpu.stat"); stat != nil {
 		values := s.stat(stat, v2CPUDetailNames)
 		d.Periods, d.ThrottledPeriods = values[0], values[1]
-		d.ThrottledTime, d.UserCPU, d.SystemCPU = thousand(values[2]), thousand(values[3]), thousand(values[4])
+		d.ThrottledTime, d.UserCPU, d.SystemCPU = microsToNanos(values[2]), microsToNanos(values[3]), microsToNanos(values[4])
 	}
 	if weight := s.number(dir, group, "cpu.weight"); weight.Known && weight.N > 0 {
-		// The inverse of how shares become a weight, as cAdvisor computes it.
+		// Invert the shares-to-weight conversion, as cAdvisor does.
 		d.Shares = Value{2 + (weight.N-1)*262142/9999, true}
 	}
 	if quota, period, ok := bytes.Cut(s.file(dir, group, "cpu.max"), []byte{' '}); ok {
-		d.Quota, d.Period = parseNumber(quota), parseNumber(period) // "max" is no number
+		d.Quota, d.Period = parseNumber(quota), parseNumber(period) // "max" parses as unknown
 	}
 	if stat := s.file(dir, group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v2DetailNames)
@@ -122,10 +122,10 @@ func (t *Tree) detailsV2(s *scratch, group string, d *Details) {
 	d.Devices = parseV2IO(s.file(dir, group, "io.stat"), d.Devices)
 }
 
-func thousand(v Value) Value { return Value{v.N * 1000, v.Known} }
+func microsToNanos(v Value) Value { return Value{v.N * 1000, v.Known} }
 
-// deviceOf returns the entry of the device that text names, as "8:0", and adds it if it
-// is new; nil if that is no device.
+// deviceOf finds or appends the entry for a device number such as "8:0". The entry is nil if text
+// is malformed.
 func deviceOf(text []byte, all []DeviceIO) ([]DeviceIO, *DeviceIO) {
 	first, second, ok := bytes.Cut(text, []byte{':'})
 	major, minor := parseNumber(first), parseNumber(second)
@@ -141,41 +141,41 @@ func deviceOf(text []byte, all []DeviceIO) ([]DeviceIO, *DeviceIO) {
 	return all, &all[len(all)-1]
 }
 
-// parseV1IO reads lines "8:0 Read 4096" into what field names of each device.
+// parseV1IO parses lines such as "8:0 Read 4096" into the counters that field selects.
 func parseV1IO(data []byte, all []DeviceIO, field func(*DeviceIO) (read, written *uint64)) []DeviceIO {
 	for line := range bytes.Lines(data) {
-		words := bytes.Fields(line)
-		if len(words) != 3 {
-			continue // the total of all
+		fields := bytes.Fields(line)
+		if len(fields) != 3 {
+			continue // the "Total" line
 		}
 		var dev *DeviceIO
-		if all, dev = deviceOf(words[0], all); dev == nil {
+		if all, dev = deviceOf(fields[0], all); dev == nil {
 			continue
 		}
 		read, written := field(dev)
-		switch string(words[1]) {
+		switch string(fields[1]) {
 		case "Read":
-			*read = parseNumber(words[2]).N
+			*read = parseNumber(fields[2]).N
 		case "Write":
-			*written = parseNumber(words[2]).N
+			*written = parseNumber(fields[2]).N
 		}
 	}
 	return all
 }
 
-// parseV2IO reads lines "8:0 rbytes=1 wbytes=2 rios=3 wios=4 …".
+// parseV2IO parses lines such as "8:0 rbytes=1 wbytes=2 rios=3 wios=4".
 func parseV2IO(data []byte, all []DeviceIO) []DeviceIO {
 	for line := range bytes.Lines(data) {
-		words := bytes.Fields(line)
-		if len(words) < 2 {
+		fields := bytes.Fields(line)
+		if len(fields) < 2 {
 			continue
 		}
 		var dev *DeviceIO
-		if all, dev = deviceOf(words[0], all); dev == nil {
+		if all, dev = deviceOf(fields[0], all); dev == nil {
 			continue
 		}
-		for _, word := range words[1:] {
-			name, value, _ := bytes.Cut(word, []byte{'='})
+		for _, field := range fields[1:] {
+			name, value, _ := bytes.Cut(field, []byte{'='})
 			n := parseNumber(value).N
 			switch string(name) {
 			case "rbytes":

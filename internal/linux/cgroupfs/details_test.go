@@ -49,7 +49,7 @@ func TestReadDetails(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got := Details{Devices: []DeviceIO{{Major: 1}}} // of the group before
+			got := Details{Devices: []DeviceIO{{Major: 1}}} // left over from a previous read
 			if err := fake(t, test.unified, test.controllers, test.files).ReadDetails("/g", &got); err != nil {
 				t.Fatal(err)
 			}
@@ -75,7 +75,7 @@ func FuzzParseIO(f *testing.F) {
 		seen := map[[2]uint32]bool{}
 		for _, d := range all {
 			if key := [2]uint32{d.Major, d.Minor}; seen[key] {
-				t.Errorf("%d:%d is there twice", d.Major, d.Minor)
+				t.Errorf("duplicate device %d:%d", d.Major, d.Minor)
 			} else {
 				seen[key] = true
 			}

@@ -2,7 +2,7 @@ package cgroupfs
 
 import "bytes"
 
-// The names that are read of files with lines "name value".
+// The keys that Read reads from flat keyed files.
 var (
 	v1Names = []string{
 		"total_inactive_file", "total_rss", "total_pgfault", "total_pgmajfault", "hierarchical_memory_limit", "total_swap", "hierarchical_memsw_limit",
@@ -11,7 +11,7 @@ var (
 	v2CPUNames = []string{"usage_usec"}
 )
 
-// parseNumber reads the number that data is. "max" is none.
+// parseNumber parses an unsigned decimal. Anything else, including "max", is unknown.
 func parseNumber(data []byte) Value {
 	data = bytes.TrimSpace(data)
 	if len(data) == 0 || len(data) > 20 {
@@ -28,7 +28,7 @@ func parseNumber(data []byte) Value {
 	return Value{n, true}
 }
 
-// parseStat reads the values of names, in their order, from lines "name value".
+// parseStat parses "name value" lines and stores the value of names[i] in into[i].
 func parseStat(data []byte, names []string, into []Value) {
 	clear(into)
 	for len(data) > 0 {
@@ -51,12 +51,12 @@ func parseStat(data []byte, names []string, into []Value) {
 	}
 }
 
-// parsePressure reads a file of the kernel's pressure stall information:
+// parsePressure parses a PSI file:
 //
 //	some avg10=0.00 avg60=0.12 avg300=0.00 total=1234
 //	full avg10=0.00 avg60=0.00 avg300=0.00 total=0
 //
-// The machine's own for the processor may lack the second line.
+// /proc/pressure/cpu may lack the second line.
 func parsePressure(data []byte) Pressure {
 	var p Pressure
 	for len(data) > 0 {
@@ -107,7 +107,7 @@ func parsePressureStats(line []byte, w *PressureStats) bool {
 	return total
 }
 
-// parsePercent reads a number of two decimals, as the kernel writes it.
+// parsePercent parses a number with two decimals, the kernel's format.
 func parsePercent(data []byte) float64 {
 	whole, fraction := data, []byte(nil)
 	if before, after, ok := bytes.Cut(data, []byte{'.'}); ok {

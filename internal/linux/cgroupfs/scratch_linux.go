@@ -6,15 +6,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// scratch is what a reader needs besides the answer.
+// scratch holds the reusable buffers of one read.
 type scratch struct {
 	path   []byte
 	data   []byte
 	values [8]Value
 }
 
-// file reads a file of a group: nil if that cannot be. It is good until the next
-// call. A file of the kernel's that is longer than the buffer is cut off.
+// file returns the content of a cgroup file, truncated to the buffer, or nil if it cannot be read.
+// The result is valid until the next call.
 func (s *scratch) file(dir, group, name string) []byte {
 	fd := s.open(dir, group, name)
 	if fd < 0 {
@@ -31,20 +31,20 @@ func (s *scratch) file(dir, group, name string) []byte {
 		}
 		n += got
 	}
-	_ = unix.Close(fd) // only read
+	_ = unix.Close(fd) // read-only
 	if n == 0 {
 		return nil
 	}
 	return s.data[:n]
 }
 
-// numbers reads the lines of a file of any length, each of which is a number.
+// numbers reads a file of any length with one number per line.
 func (s *scratch) numbers(dir, group, name string) (all []int, ok bool) {
 	fd := s.open(dir, group, name)
 	if fd < 0 {
 		return nil, false
 	}
-	defer func() { _ = unix.Close(fd) }() // only read
+	defer func() { _ = unix.Close(fd) }() // read-only
 	number := 0
 	for {
 		n, err := unix.Read(fd, s.data)
@@ -66,7 +66,7 @@ func (s *scratch) numbers(dir, group, name string) (all []int, ok bool) {
 	}
 }
 
-// open opens a file without the copies that a path of strings would need.
+// open opens a cgroup file without allocating its path. It returns -1 on failure.
 func (s *scratch) open(dir, group, name string) int {
 	if dir == "" {
 		return -1
@@ -89,7 +89,7 @@ func (s *scratch) number(dir, group, name string) Value {
 	return parseNumber(s.file(dir, group, name))
 }
 
-// stat returns the values of names. It is good until the next call.
+// stat returns the values of names. The result is valid until the next call.
 func (s *scratch) stat(data []byte, names []string) []Value {
 	into := s.values[:len(names)]
 	parseStat(data, names, into)

@@ -1,13 +1,12 @@
-// Package diskusage counts what a tree of files takes on its disk.
+// Package diskusage measures the disk usage of a directory tree.
 //
-// It counts as du does: the blocks that are really there, so that a sparse file
-// counts for little; the folders themselves; a file with several names once; one
-// filesystem only, without what is mounted in the tree. It follows no link and
-// holds no path that somebody could exchange meanwhile: everything is opened from
-// its folder's descriptor. What vanishes during the count is not counted.
+// Like du -x, it counts allocated blocks rather than apparent sizes, includes directories, counts
+// hard-linked files once and does not cross mount points. It follows no symlinks and opens
+// everything relative to the parent's descriptor, so a concurrent rename cannot redirect it. Files
+// that vanish during the walk are skipped.
 //
-// Several threads count at once, and hardly anything is allocated: a walk of a
-// hundred thousand files leaves some tens of kilobytes of garbage.
+// Measure starts up to Options.Workers goroutines and waits for them. It allocates little: some
+// tens of kilobytes for a hundred thousand files.
 package diskusage
 
 import (
@@ -19,47 +18,43 @@ import (
 	"sync"
 )
 
-// A Usage is what a tree takes.
+// Usage is the disk usage of a tree.
 type Usage struct {
-	Bytes  uint64 // of blocks, so a multiple of 512
-	Inodes uint64 // files and folders, the top among them
+	Bytes  uint64 // allocated blocks; a multiple of 512
+	Inodes uint64 // files and directories, including the root
 }
 
-// Options say how to count. The zero value is for a count that somebody waits for.
+// Options configures Measure. The zero value suits a caller that is waiting for the result.
 type Options struct {
-	// Workers is how many threads count at once, if there are as many folders to count.
-	// Default 8, whatever the processors: when the kernel has nothing of the tree in
-	// memory, they mostly wait for the disk.
+	// Workers is the maximum number of directories read concurrently. The default is 8 regardless
+	// of the CPU count, because with a cold cache the workers mostly wait for the disk.
 	Workers int
-	// Background has the count wait for others that want the disk or the processor.
+	// Background runs the walk at low I/O and CPU priority.
 	Background bool
 }
 
 const defaultWorkers = 8
 
-// maxOpen is how many folders a count keeps open. What lies deeper than that in a
-// tree is opened anew from the top.
+// maxOpen limits the directories that a walk keeps open. Deeper ones are reopened from the root.
 const maxOpen = 128
 
-// Measure counts the tree at path, which may also be a single file; if path itself
-// is a link, the link is counted. An error that is fs.ErrNotExist says that there is
-// nothing; with any other error, that of ctx among them, the tree takes at least
-// what is returned.
+// Measure returns the usage of the tree at path. If path is a file or a symlink, only that is
+// counted. The error is fs.ErrNotExist if path does not exist. With any other error, including that
+// of ctx, the returned Usage is a lower bound.
 //
-// A system call on a device or a server that hangs does not return, and neither
-// does Measure then.
+// Measure blocks for as long as a system call on a hung device or server does.
 func Measure(ctx context.Context, path string, o Options) (Usage, error) {
 	if err := ctx.Err(); err != nil {
 		return Usage{}, err
 	}
-	top, used, err := openTop(path)
+	root, used, err := openRoot(path)
 	if err != nil {
 		return Usage{}, &fs.PathError{Op: "measure", Path: path, Err: err}
 	}
-	if top == nil {
+	if root == nil {
 		return used, nil
 	}
-	w := &walk{device: top.device, most: cmp.Or(max(o.Workers, 0), defaultWorkers), background: o.Background, open: map[*folder]struct{}{top: {}}, pending: 1, stack: []*folder{top}}
+	w := &walk{device: root.device, maxWorkers: cmp.Or(max(o.Workers, 0), defaultWorkers), background: o.Background, open: map[*directory]struct{}{root: {}}, pending: 1, stack: []*directory{root}}
 	w.changed.L = &w.mu
 	stop := context.AfterFunc(ctx, func() { w.fail(context.Cause(ctx)) })
 	w.mu.Lock()
@@ -76,29 +71,29 @@ func Measure(ctx context.Context, path string, o Options) (Usage, error) {
 	return used, nil
 }
 
-// A folder is one that is known and not counted yet, or whose own folders are not.
-type folder struct {
-	parent *folder // nil: the top
-	name   string  // in parent, with a zero byte at its end
-	device device  // of the top alone
+// A directory has been discovered, and it or one of its subdirectories is still to be counted.
+type directory struct {
+	parent *directory // nil for the root
+	name   string     // relative to parent; NUL-terminated
+	device device     // set for the root only
 
-	// The walk's lock guards these.
-	fd      int // negative: not open
-	waiting int // folders in it that are not opened yet
+	// walk.mu guards the fields below.
+	fd      int // negative if not open
+	waiting int // subdirectories not yet opened
 }
 
-// A walk is one count.
+// A walk is the state of one Measure call.
 type walk struct {
 	device     device
-	most       int // workers
+	maxWorkers int
 	background bool
 	workers    sync.WaitGroup
 
-	mu      sync.Mutex           // guards the fields below
-	changed sync.Cond            // the stack has grown, or nothing is pending, or err is set
-	stack   []*folder            // found and not opened: the last one is next, so that few are open
-	pending int                  // on the stack or being counted
-	open    map[*folder]struct{} // those that have a descriptor
+	mu      sync.Mutex              // guards the fields below
+	changed sync.Cond               // signaled when the stack grows, pending reaches 0 or err is set
+	stack   []*directory            // discovered but not opened; LIFO keeps few directories open
+	pending int                     // on the stack or being counted
+	open    map[*directory]struct{} // directories that have a descriptor
 	linked  map[uint64]struct{}
 	started int // workers
 	used    Usage
@@ -111,7 +106,7 @@ func (w *walk) startLocked() {
 	w.workers.Go(w.work)
 }
 
-// fail ends the walk with its first error.
+// fail aborts the walk. Only the first error is retained.
 func (w *walk) fail(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -121,8 +116,8 @@ func (w *walk) fail(err error) {
 	w.changed.Broadcast()
 }
 
-// next returns a folder to count; nil: there will be no more.
-func (w *walk) next() *folder {
+// next returns the next directory to count, or nil when the walk is over.
+func (w *walk) next() *directory {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for len(w.stack) == 0 && w.pending > 0 && w.err == nil {
@@ -136,15 +131,15 @@ func (w *walk) next() *folder {
 	return f
 }
 
-// add takes what was counted in a folder, and the folders in it.
-func (w *walk) add(f *folder, used Usage, below []*folder) {
+// add records the usage of a directory and queues its subdirectories.
+func (w *walk) add(f *directory, used Usage, below []*directory) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.used.Bytes += used.Bytes
 	w.used.Inodes += used.Inodes
 	w.stack = append(w.stack, below...)
-	// One more each time: a small tree is counted before a second thread is there.
-	if w.started < w.most && len(w.stack) > w.started {
+	// Add one worker at a time, so that a small tree needs only one thread.
+	if w.started < w.maxWorkers && len(w.stack) > w.started {
 		w.startLocked()
 	}
 	w.pending += len(below) - 1
@@ -157,7 +152,7 @@ func (w *walk) add(f *folder, used Usage, below []*folder) {
 	}
 }
 
-// seen reports whether a file with several names was counted under another.
+// seen reports whether a hard-linked inode was already counted, and marks it as counted.
 func (w *walk) seen(inode uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -171,6 +166,6 @@ func (w *walk) seen(inode uint64) bool {
 	return false
 }
 
-// errGone is returned when a folder is not there any more, is none any more, or
-// belongs to another filesystem: it is passed over.
+// errGone is returned when a directory was removed or replaced, or is on another filesystem. The
+// walk skips it.
 var errGone = errors.New("not part of the tree")

@@ -17,8 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// tree makes files below a new folder: a name that ends with / is a folder, the
-// number is a file's size in bytes.
+// tree creates files of the given sizes in a new directory. A name ending in / is a directory.
 func tree(t *testing.T, files map[string]int) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -40,7 +39,7 @@ func tree(t *testing.T, files map[string]int) string {
 	return dir
 }
 
-// simple counts without any of the tricks.
+// simple is a naive reference implementation.
 func simple(t *testing.T, dir string) (used Usage) {
 	t.Helper()
 	seen := map[uint64]bool{}
@@ -118,13 +117,13 @@ func TestLinks(t *testing.T) {
 	}
 	got := measure(t, inside, Options{})
 	if got.Inodes != base.Inodes+2 || got.Bytes < 50_000 || got.Bytes > 60_000+base.Bytes {
-		t.Errorf("got %+v: want one file of five names, the link, and nothing behind it", got)
+		t.Errorf("got %+v: want one file with five hard links, and the symlink without its target", got)
 	}
 	if link := measure(t, filepath.Join(inside, "link"), Options{}); link.Inodes != 1 {
-		t.Errorf("the top is a link: %+v, want the link alone", link)
+		t.Errorf("root is a symlink: %+v, want only the symlink", link)
 	}
 	if file := measure(t, filepath.Join(dir, "a/f"), Options{}); file.Inodes != 1 || file.Bytes < 50_000 {
-		t.Errorf("the top is a file: %+v", file)
+		t.Errorf("root is a file: %+v", file)
 	}
 }
 
@@ -138,37 +137,37 @@ func TestSparse(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := measure(t, dir, Options{}); got.Bytes > 1<<20 {
-		t.Errorf("a file of a tebibyte of holes takes %d bytes", got.Bytes)
+		t.Errorf("a sparse 1 TiB file uses %d bytes", got.Bytes)
 	}
 }
 
 func TestMissing(t *testing.T) {
 	if _, err := Measure(t.Context(), filepath.Join(t.TempDir(), "none"), Options{}); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("got %v, want that nothing is there", err)
+		t.Errorf("got %v, want fs.ErrNotExist", err)
 	}
 }
 
-func TestEndsWithItsContext(t *testing.T) {
+func TestCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	because := errors.New("no time left")
 	cancel(because)
 	if _, err := Measure(ctx, tree(t, map[string]int{"a/b": 1}), Options{}); err == nil {
-		t.Error("a context that has ended: no error")
+		t.Error("canceled context: no error")
 	}
 	w := &walk{}
 	w.changed.L = &w.mu
 	w.fail(because)
 	if f := w.next(); f != nil || !errors.Is(w.err, because) {
-		t.Errorf("after the end there is a next folder %v, %v", f, w.err)
+		t.Errorf("an aborted walk returned directory %v, %v", f, w.err)
 	}
 }
 
-// TestDeep walks a tree that is deeper than descriptors and paths reach, with a
-// sibling at each level, as a pod could make it.
+// TestDeep walks a tree that exceeds the limits on descriptors and path length, with a sibling at
+// each level. A pod can create such a tree.
 func TestDeep(t *testing.T) {
 	dir := t.TempDir()
 	const depth = 3 * maxOpen
-	name := strings.Repeat("n", 100) // the whole path is longer than the kernel takes
+	name := strings.Repeat("n", 100) // the full path exceeds PATH_MAX
 	fd, err := unix.Open(dir, openFlags, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -208,7 +207,7 @@ func descriptors(t *testing.T) int {
 	return len(entries)
 }
 
-// TestChanging counts a tree that is being made and removed.
+// TestChanging measures a tree while it is created and removed.
 func TestChanging(t *testing.T) {
 	dir := tree(t, map[string]int{"stays/f": 1})
 	done := make(chan struct{})
@@ -220,7 +219,7 @@ func TestChanging(t *testing.T) {
 			_ = os.WriteFile(filepath.Join(sub, "a/b/f"), []byte("x"), 0o644)
 			_ = os.Remove(filepath.Join(sub, "a/b/f"))
 			_ = os.RemoveAll(sub)
-			_ = os.Symlink("/", sub) // in place of a folder
+			_ = os.Symlink("/", sub) // replaces a directory
 			_ = os.Remove(sub)
 		}
 	}()
@@ -233,7 +232,7 @@ func TestChanging(t *testing.T) {
 			return
 		default:
 			if got := measure(t, dir, Options{Workers: 3}); got.Inodes > 100 {
-				t.Fatalf("%d inodes: it left the tree", got.Inodes)
+				t.Fatalf("%d inodes: the walk escaped the tree", got.Inodes)
 			}
 		}
 	}
@@ -262,13 +261,13 @@ func TestOneFilesystem(t *testing.T) {
 		}
 	}
 	if got := measure(t, dir, Options{}); got.Inodes != want.Inodes-2 || got.Bytes > want.Bytes {
-		t.Errorf("got %+v, want %+v without the two folders that others are mounted on", got, want)
+		t.Errorf("got %+v, want %+v without the two mount points", got, want)
 	}
 }
 
-// TestYieldsToOthers holds that a count in the background is behind all others that want
-// the disk or the processor, and that its thread is not left there for others.
-func TestYieldsToOthers(t *testing.T) {
+// TestBackgroundPriority checks that a background walk lowers its thread's I/O and CPU priority,
+// and restores it afterwards.
+func TestBackgroundPriority(t *testing.T) {
 	type state struct {
 		disk uintptr
 		nice int
@@ -281,13 +280,13 @@ func TestYieldsToOthers(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // and never unlocked: the thread ends
+		runtime.LockOSThread() // never unlocked, so the thread exits
 		before := now()
-		was := yieldToOthers()
+		was := lowerPriority()
 		if got, want := now(), (state{idleDisk, max(before.nice, lowNice)}); got != want {
 			t.Errorf("behind others: %+v, want %+v", got, want)
 		}
-		// Who is not root cannot go back.
+		// Only root can raise its priority again.
 		if restored := was.restore(); restored != (now() == before) || !restored && os.Geteuid() == 0 {
 			t.Errorf("restored %v: %+v, was %+v", restored, now(), before)
 		}

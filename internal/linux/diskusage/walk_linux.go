@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A device is a filesystem, by the kernel's two numbers.
+// A device identifies a filesystem.
 type device struct{ major, minor uint32 }
 
 const (
@@ -20,23 +20,23 @@ const (
 	statFlags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT
 	statMask  = unix.STATX_TYPE | unix.STATX_NLINK | unix.STATX_INO | unix.STATX_BLOCKS
 
-	blockSize = 512 // of statx's blocks, whatever the filesystem's are
+	blockSize = 512 // the unit of stx_blocks on every filesystem
 
-	// resolveFlags keep an open from leading to what is mounted in the tree, which
-	// may hang.
+	// resolveFlags stop openat2 from entering a mount point, which could hang.
 	resolveFlags = unix.RESOLVE_NO_XDEV | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_BENEATH
 
-	// Of the header that a name follows in what getdents64 returns.
+	// Offsets into struct linux_dirent64.
 	lengthOffset, typeOffset, nameOffset = 16, 18, 19
 
 	bufferSize = 32 << 10
 )
 
-// openTop opens the top of a tree. It is nil if that is a file, which is used.
-func openTop(path string) (*folder, Usage, error) {
+// openRoot opens the root of a tree and returns its own usage. The directory is nil if path is not
+// a directory.
+func openRoot(path string) (*directory, Usage, error) {
 	fd, err := unix.Open(path, openFlags, 0)
 	if err == nil {
-		f := &folder{fd: fd}
+		f := &directory{fd: fd}
 		var s unix.Statx_t
 		if err := statx(fd, empty, unix.AT_EMPTY_PATH, &s); err != nil {
 			return nil, Usage{}, errors.Join(err, unix.Close(fd))
@@ -54,7 +54,7 @@ func openTop(path string) (*folder, Usage, error) {
 	return nil, Usage{s.Blocks * blockSize, 1}, nil
 }
 
-// A worker counts folders, one after another.
+// A worker counts one directory at a time.
 type worker struct {
 	*walk
 	buffer [bufferSize]byte
@@ -65,9 +65,9 @@ type worker struct {
 
 func (w *walk) work() {
 	if w.background {
-		// A thread that cannot go back is not given back: it ends with the goroutine.
+		// If its priority cannot be restored, the thread stays locked and exits with the goroutine.
 		runtime.LockOSThread()
-		before := yieldToOthers()
+		before := lowerPriority()
 		defer func() {
 			if before.restore() {
 				runtime.UnlockOSThread()
@@ -84,31 +84,31 @@ func (w *walk) work() {
 	}
 }
 
-// priority is a thread's.
+// priority is the I/O and CPU priority of a thread.
 type priority struct {
-	disk  uintptr // class and level, as ioprio_set(2) has them
+	disk  uintptr // class and level, encoded as for ioprio_set(2)
 	nice  int
 	known bool
 }
 
 const (
-	thisThread = 1 // IOPRIO_WHO_PROCESS, of which 0 is the calling thread
+	thisThread = 1 // IOPRIO_WHO_PROCESS; ID 0 is the calling thread
 	idleDisk   = 3 << 13
 	lowNice    = 10
 )
 
-// yieldToOthers puts this thread behind all others that want the disk or the
-// processor, and returns what it was. Where that is not allowed, it counts as anybody.
-func yieldToOthers() priority {
+// lowerPriority lowers the calling thread's I/O and CPU priority, where permitted, and returns the
+// previous values.
+func lowerPriority() priority {
 	disk, _, errno := unix.Syscall(unix.SYS_IOPRIO_GET, thisThread, 0, 0)
 	nice, err := unix.Getpriority(unix.PRIO_PROCESS, 0)
 	_, _, _ = unix.Syscall(unix.SYS_IOPRIO_SET, thisThread, 0, idleDisk)
-	nice = 20 - nice // getpriority(2) itself has 40 to 1
+	nice = 20 - nice // the raw system call returns 40 to 1
 	_ = unix.Setpriority(unix.PRIO_PROCESS, 0, max(nice, lowNice))
 	return priority{disk, nice, errno == 0 && err == nil}
 }
 
-// restore gives this thread its priority back, and reports whether it has it.
+// restore sets the calling thread's priority to p and reports whether it succeeded.
 func (p priority) restore() bool {
 	if !p.known || unix.Setpriority(unix.PRIO_PROCESS, 0, p.nice) != nil {
 		return false
@@ -117,9 +117,9 @@ func (p priority) restore() bool {
 	return errno == 0
 }
 
-// count opens a folder, unless it is the top, and adds up what is directly in it.
-// It returns the folders in it, which are not counted.
-func (w *worker) count(f *folder) (used Usage, below []*folder, err error) {
+// count opens a directory, unless it is the root, and sums the usage of the files directly in it.
+// It returns the subdirectories, which are not yet counted.
+func (w *worker) count(f *directory) (used Usage, below []*directory, err error) {
 	if f.parent != nil {
 		if used, err = w.enter(f); err != nil {
 			return Usage{}, nil, err
@@ -132,7 +132,7 @@ func (w *worker) count(f *folder) (used Usage, below []*folder, err error) {
 			continue
 		}
 		if errors.Is(err, unix.ENOENT) {
-			break // removed while it was read
+			break // removed concurrently
 		}
 		if err != nil {
 			return used, nil, &fs.PathError{Op: "read", Path: f.path(), Err: err}
@@ -143,15 +143,15 @@ func (w *worker) count(f *folder) (used Usage, below []*folder, err error) {
 		if err := w.entries(f, w.buffer[:n], &used); err != nil {
 			return used, nil, err
 		}
-		if w.givenUp() {
+		if w.aborted() {
 			return used, nil, nil
 		}
 	}
-	return used, w.folders(f), nil
+	return used, w.subdirs(f), nil
 }
 
-// entries adds the files of a part of a folder, and notes the names of folders.
-func (w *worker) entries(f *folder, data []byte, used *Usage) error {
+// entries counts the files in one getdents64 buffer and collects the names of subdirectories.
+func (w *worker) entries(f *directory, data []byte, used *Usage) error {
 	for len(data) > nameOffset {
 		length := int(binary.NativeEndian.Uint16(data[lengthOffset:]))
 		if length <= nameOffset || length > len(data) {
@@ -181,7 +181,7 @@ func (w *worker) entries(f *folder, data []byte, used *Usage) error {
 	return nil
 }
 
-// file adds the file that stat is about.
+// file counts the file that w.stat describes.
 func (w *worker) file(used *Usage) {
 	s := &w.stat
 	if (device{s.Dev_major, s.Dev_minor}) != w.device || s.Nlink > 1 && w.seen(s.Ino) {
@@ -191,28 +191,28 @@ func (w *worker) file(used *Usage) {
 	used.Inodes++
 }
 
-// folders makes the folders whose names were noted.
-func (w *worker) folders(parent *folder) []*folder {
+// subdirs returns a directory for each collected name.
+func (w *worker) subdirs(parent *directory) []*directory {
 	if len(w.ends) == 0 {
 		return nil
 	}
-	// One block for all: they are of one size and live about as long.
-	names, all, start := string(w.names), make([]folder, len(w.ends)), 0
-	below := make([]*folder, len(w.ends))
+	// Allocate them together: they have similar lifetimes.
+	names, all, start := string(w.names), make([]directory, len(w.ends)), 0
+	below := make([]*directory, len(w.ends))
 	for i, end := range w.ends {
-		all[i] = folder{parent: parent, name: names[start:end], fd: -1}
+		all[i] = directory{parent: parent, name: names[start:end], fd: -1}
 		below[i], start = &all[i], end
 	}
 	return below
 }
 
-// enter opens a folder and counts itself.
-func (w *worker) enter(f *folder) (Usage, error) {
+// enter opens a directory and returns the usage of the directory itself.
+func (w *worker) enter(f *directory) (Usage, error) {
 	fd, err := w.openBelow(f)
 	if err != nil {
 		return Usage{}, err
 	}
-	w.hold(f, fd)
+	w.setFD(f, fd)
 	if err := statx(fd, empty, unix.AT_EMPTY_PATH, &w.stat); err != nil {
 		return Usage{}, &fs.PathError{Op: "stat", Path: f.path(), Err: err}
 	}
@@ -222,13 +222,13 @@ func (w *worker) enter(f *folder) (Usage, error) {
 	return Usage{w.stat.Blocks * blockSize, 1}, nil
 }
 
-// openBelow opens a folder from its parent's descriptor, or where that was closed
-// because too many were open, from the top on.
-func (w *worker) openBelow(f *folder) (fd int, err error) {
-	if from := w.lend(f.parent); from >= 0 {
-		fd, err = openFolder(from, f.name)
+// openBelow opens a directory relative to its parent, or from the root if the parent was closed to
+// respect maxOpen.
+func (w *worker) openBelow(f *directory) (fd int, err error) {
+	if from := w.borrowFD(f.parent); from >= 0 {
+		fd, err = openDir(from, f.name)
 	} else {
-		fd, err = w.openFromTop(f)
+		fd, err = w.openFromRoot(f)
 	}
 	w.opened(f.parent)
 	switch {
@@ -242,20 +242,19 @@ func (w *worker) openBelow(f *folder) (fd int, err error) {
 	return -1, &fs.PathError{Op: "open", Path: f.path(), Err: err}
 }
 
-// openFromTop opens a folder whose parent was closed. Only the top is sure to stay
-// open meanwhile.
-func (w *worker) openFromTop(f *folder) (fd int, err error) {
-	var chain []*folder
+// openFromRoot opens a directory whose parent was closed. Only the root is guaranteed to stay open.
+func (w *worker) openFromRoot(f *directory) (fd int, err error) {
+	var chain []*directory
 	for p := f; p.parent != nil; p = p.parent {
 		chain = append(chain, p)
 		f = p.parent
 	}
-	from := f.fd // the top's, which nobody changes
+	from := f.fd // the root's descriptor is constant during the walk
 	for i, c := range slices.Backward(chain) {
-		if w.givenUp() {
+		if w.aborted() {
 			err = errGone
 		} else {
-			fd, err = openFolder(from, c.name)
+			fd, err = openDir(from, c.name)
 		}
 		if i < len(chain)-1 {
 			err = errors.Join(err, unix.Close(from))
@@ -268,9 +267,9 @@ func (w *worker) openFromTop(f *folder) (fd int, err error) {
 	return fd, nil
 }
 
-// openFolder opens a folder in another. A kernel, or a filter of system calls, that
-// does not have openat2 is no error: the device is looked at, too.
-func openFolder(parent int, name string) (int, error) {
+// openDir opens a subdirectory. It falls back to openat if the kernel or a seccomp filter rejects
+// openat2; enter checks the device in either case.
+func openDir(parent int, name string) (int, error) {
 	how := unix.OpenHow{Flags: openFlags, Resolve: resolveFlags}
 	for {
 		fd, _, errno := unix.Syscall6(unix.SYS_OPENAT2, uintptr(parent), uintptr(unsafe.Pointer(unsafe.StringData(name))),
@@ -278,7 +277,7 @@ func openFolder(parent int, name string) (int, error) {
 		switch errno {
 		case 0:
 			return int(fd), nil
-		case unix.EINTR, unix.EAGAIN: // EAGAIN: something was renamed meanwhile
+		case unix.EINTR, unix.EAGAIN: // EAGAIN means a concurrent rename
 			continue
 		case unix.ENOSYS, unix.EPERM:
 			return unix.Openat(parent, name[:len(name)-1], openFlags, 0)
@@ -288,11 +287,10 @@ func openFolder(parent int, name string) (int, error) {
 	}
 }
 
-// empty is the name of a descriptor's own file.
+// empty is the empty path for AT_EMPTY_PATH.
 var empty = new(byte)
 
-// statx is unix.Statx for a name that ends with a zero byte, so that it need not
-// be copied.
+// statx is unix.Statx for a NUL-terminated name, which avoids a copy.
 func statx(dir int, name *byte, flags int, out *unix.Statx_t) error {
 	for {
 		_, _, errno := unix.Syscall6(unix.SYS_STATX, uintptr(dir), uintptr(unsafe.Pointer(name)),
@@ -312,38 +310,38 @@ func isDots(name []byte) bool {
 	return name[0] == '.' && (len(name) == 2 || len(name) == 3 && name[1] == '.')
 }
 
-// path names a folder below the top, for people.
-func (f *folder) path() string {
+// path returns the path relative to the root, for error messages.
+func (f *directory) path() string {
 	if f.parent == nil {
 		return "."
 	}
 	return f.parent.path() + "/" + f.name[:len(f.name)-1]
 }
 
-func (w *walk) givenUp() bool {
+func (w *walk) aborted() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.err != nil
 }
 
-// hold gives a folder its descriptor.
-func (w *walk) hold(f *folder, fd int) {
+// setFD records that a directory is open.
+func (w *walk) setFD(f *directory, fd int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f.fd = fd
 	w.open[f] = struct{}{}
 }
 
-// lend returns a folder's descriptor, negative if it was closed. It stays open for
-// a folder in it, until opened is called for that.
-func (w *walk) lend(f *folder) int {
+// borrowFD returns a directory's descriptor, or a negative number if it was closed. The descriptor
+// stays open until the caller calls opened.
+func (w *walk) borrowFD(f *directory) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return f.fd
 }
 
-// opened says that one of a folder's folders was opened, or never will be.
-func (w *walk) opened(f *folder) {
+// opened records that the attempt to open one of f's subdirectories has finished.
+func (w *walk) opened(f *directory) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f.waiting--
@@ -352,16 +350,16 @@ func (w *walk) opened(f *folder) {
 	}
 }
 
-// closeLocked closes a folder. Nobody uses the descriptor any more: it was read, and
-// who opens a folder in it is still counted in waiting.
-func (w *walk) closeLocked(f *folder) {
-	_ = unix.Close(f.fd) // only read
+// closeLocked closes a directory. The caller must ensure that no worker has borrowed its
+// descriptor; borrowers are counted in waiting.
+func (w *walk) closeLocked(f *directory) {
+	_ = unix.Close(f.fd) // read-only
 	f.fd = -1
 	delete(w.open, f)
 }
 
-// release closes what is open when all workers have ended: the top, and more if the
-// walk was given up.
+// release closes the remaining descriptors after all workers have exited: the root's, and others if
+// the walk was aborted.
 func (w *walk) release() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MountID returns the ID that mountinfo gives the mount that an open file is on.
-// Unlike the device number it tells a bind mount from the filesystem around it.
+// MountID returns the mountinfo ID of the mount that contains an open file. Unlike the device
+// number, it distinguishes a bind mount from the surrounding filesystem.
 func MountID(file *os.File) (uint64, error) {
 	var stat unix.Statx_t
 	err := unix.Statx(int(file.Fd()), "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_MNT_ID, &stat)
@@ -30,5 +30,5 @@ func mountIDFromProc(file *os.File) (uint64, error) {
 			return strconv.ParseUint(strings.TrimSpace(id), 10, 64)
 		}
 	}
-	return 0, fmt.Errorf("the kernel does not say which mount %s is on", file.Name())
+	return 0, fmt.Errorf("the kernel reports no mount ID for %s", file.Name())
 }

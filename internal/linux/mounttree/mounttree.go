@@ -1,8 +1,8 @@
-// Package mounttree deletes folders that may have something mounted in them,
-// without ever deleting what is mounted there.
+// Package mounttree removes directories that may contain mount points, without ever deleting
+// mounted content.
 //
-// It reads /proc/self/mountinfo and changes mounts and files below the given
-// folder only. Calls for different folders may run at once.
+// It reads /proc/self/mountinfo and changes only mounts and files below the given directory. Calls
+// for different directories may be concurrent.
 package mounttree
 
 import (
@@ -17,25 +17,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Remove unmounts all that is mounted below dir and deletes dir. It deletes
-// nothing while anything is mounted below: that would be the content of somebody
-// else's folder. A dir that is a mount point itself, of a disk that the user put
-// there, is emptied and stays.
+// Remove unmounts everything below dir and then deletes dir. It deletes nothing while any mount
+// remains, because the mounted content belongs to another directory. If dir is itself a mount
+// point, such as a user's dedicated disk, it is emptied and left in place.
 func Remove(dir string) error {
-	real, err := filepath.EvalSymlinks(dir)
+	resolved, err := filepath.EvalSymlinks(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if err := Unmount(real); err != nil {
+	if err := Unmount(resolved); err != nil {
 		return err
 	}
-	entries, err := os.ReadDir(real)
+	entries, err := os.ReadDir(resolved)
 	errs := []error{err}
 	for _, e := range entries {
-		errs = append(errs, os.RemoveAll(filepath.Join(real, e.Name())))
+		errs = append(errs, os.RemoveAll(filepath.Join(resolved, e.Name())))
 	}
 	if err := os.Remove(dir); err != nil && !errors.Is(err, unix.EBUSY) {
 		errs = append(errs, err)
@@ -43,8 +42,8 @@ func Remove(dir string) error {
 	return errors.Join(errs...)
 }
 
-// Unmount unmounts everything below dir. It goes round again for mounts
-// that came to light when those above them went.
+// Unmount unmounts everything below dir. It repeats, because an unmount can uncover shadowed
+// mounts.
 func Unmount(dir string) error {
 	const rounds = 5
 	var errs []error
@@ -58,14 +57,14 @@ func Unmount(dir string) error {
 			errs = append(errs, unmountPoint(point))
 		}
 	}
-	return fmt.Errorf("%s is not deleted, something is still mounted below: %w", dir, errors.Join(errs...))
+	return fmt.Errorf("cannot delete %s: mounts remain below it: %w", dir, errors.Join(errs...))
 }
 
 func unmountPoint(point string) error {
 	err := unix.Unmount(point, unix.UMOUNT_NOFOLLOW)
 	if errors.Is(err, unix.EBUSY) {
-		// A process that we may not end has a file open there. The mount leaves
-		// the tree now and ends with that process.
+		// A process that Holdfast must not kill has a file open there. Detach the mount; the kernel
+		// frees it when the file is closed.
 		err = unix.Unmount(point, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH)
 	}
 	if err != nil {

@@ -57,7 +57,7 @@ func TestRemoveLeavesForeignMounts(t *testing.T) {
 	if err := os.WriteFile(precious, nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // one on the other
+	for range 2 { // stacked mounts
 		if err := syscall.Mount(outside, inner, "", syscall.MS_BIND, ""); err != nil {
 			t.Fatal(err)
 		}
@@ -66,10 +66,10 @@ func TestRemoveLeavesForeignMounts(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(precious); err != nil {
-		t.Errorf("a file of the mounted folder: %v", err)
+		t.Errorf("file in the mounted directory: %v", err)
 	}
 	if _, err := os.Stat(dir); err == nil {
-		t.Errorf("%s is still there", dir)
+		t.Errorf("%s still exists", dir)
 	}
 	if err := Remove(dir); err != nil {
 		t.Errorf("again: %v", err)

@@ -1,22 +1,19 @@
-// Package projectquota has a filesystem count, and bound, what single folders take,
-// where it can: ext4 and xfs with project quota switched on.
+// Package projectquota measures and limits directories with the project quotas of ext4 and xfs.
 //
-// A folder gets a project of its own, which everything that is made in it inherits.
-// From then on the filesystem knows how many bytes and inodes the project has, and a
-// question for that takes microseconds whatever is in the folder. With a limit, a
-// folder even looks like a filesystem of that size to statfs(2), and so to df in a pod.
+// A directory is assigned its own project ID, which everything created in it inherits. The
+// filesystem then tracks the project's bytes and inodes, so reading them takes microseconds
+// regardless of the content. With a limit, statfs(2), and therefore df in a pod, reports the limit
+// as the filesystem's size.
 //
-// The kernel lets who owns a file give it to another project, unless it is in a user
-// namespace. So the figure of a folder in which others have files is theirs to fake, and
-// a limit shows them, by statfs(2), which numbers are in use: give one only where the
-// files' owners cannot.
+// The kernel lets a file's owner move the file to another project, except in a user namespace.
+// Owners can thus falsify a directory's usage, and a limit reveals to them through statfs(2) which
+// IDs are in use. Set a limit only where the owners cannot change projects.
 //
-// Which project a folder has stands in the folder itself and nowhere else: there is
-// no file of ours to lose or to disagree with, and /etc/projects is not touched.
-// Projects of ours are numbered from First up, so that an administrator's are never
-// taken for one.
+// The project ID is stored only in the directory's inode: there is no state file to lose, and
+// /etc/projects is not touched. IDs start at First so that they do not collide with an
+// administrator's.
 //
-// Functions may be called by any goroutine. They need root.
+// All functions require root and are safe for concurrent use.
 package projectquota
 
 import (
@@ -26,46 +23,46 @@ import (
 	"math/rand/v2"
 )
 
-// The projects that are ours: First and up, below End. Tools and people count from 1.
+// Assign chooses project IDs in [First, End). Administrators and tools count from 1.
 const (
 	First = 1 << 30
 	End   = 1 << 31
 )
 
-// ErrNone is returned where the filesystem has no project quota, or the folder no
-// project, or only a part in one.
+// ErrNone is returned when the filesystem has no project quota, or the directory has no project of
+// its own.
 var ErrNone = errors.New("no project quota")
 
-// ErrNotEmpty is returned by Assign for a folder that has something in it already:
-// that would not be counted.
-var ErrNotEmpty = errors.New("the folder is not empty")
+// ErrNotEmpty is returned by Assign for a non-empty directory, whose existing files would not be
+// counted.
+var ErrNotEmpty = errors.New("directory is not empty")
 
-// ErrForeign is returned by Assign for a folder that has a project that is not ours:
-// what is made in it counts there, and should go on to.
-var ErrForeign = errors.New("the folder is in a project of somebody else's")
+// ErrForeign is returned by Assign for a directory in a project that Holdfast does not manage. Its
+// files must keep counting toward that project.
+var ErrForeign = errors.New("directory is in a project that Holdfast does not manage")
 
-// A Usage is what the filesystem says of a folder's project.
+// Usage is the usage of a directory's project.
 type Usage struct {
 	Project uint32
-	Bytes   uint64 // of blocks, those of files that are deleted and still open among them
+	Bytes   uint64 // allocated blocks, including deleted files that are still open
 	Inodes  uint64
-	Limit   uint64 // of Bytes, as statfs says; 0: none
+	Limit   uint64 // in bytes, as statfs reports it; 0 means unlimited
 }
 
-// A Limit bounds what a folder can take. The zero value is none.
+// A Limit bounds the size of a directory. The zero value is unlimited.
 type Limit struct {
-	Bytes uint64 // what statfs(2) says is the folder's size; rounded up to KiB
-	// Slack is how many bytes more can be taken than that before there is no space
-	// left. What goes beyond Bytes has the filesystem's grace for it, mostly a week.
+	Bytes uint64 // the size that statfs(2) reports; rounded up to KiB
+	// Slack is how many bytes beyond Bytes can be written before writes fail. Usage above Bytes is
+	// subject to the filesystem's grace period, usually a week.
 	Slack uint64
 }
 
-// IsManaged reports whether a project is one that Assign gave.
+// IsManaged reports whether a project ID is in the range that Assign uses.
 func IsManaged(project uint32) bool { return project >= First && project < End }
 
-// Read returns what a folder takes. The error is ErrNone if its filesystem cannot
-// tell, or the folder above it has the same project, and fs.ErrNotExist if there is
-// none. The project may be anybody's, and then be that of other folders, too: see IsManaged.
+// Read returns the usage of a directory. The error is ErrNone if the filesystem has no project
+// quota or the parent is in the same project, and fs.ErrNotExist if dir does not exist. An
+// unmanaged project may span other directories too; see IsManaged.
 func Read(dir string) (Usage, error) {
 	f, err := open(dir)
 	if err != nil {
@@ -76,9 +73,9 @@ func Read(dir string) (Usage, error) {
 	return used, wrap("read", dir, err)
 }
 
-// Assign gives an empty folder a project of its own with a limit. One that has a
-// project of ours already keeps it, and gets the limit. Where the filesystem has no
-// project quota the error is ErrNone. With any error nothing is changed.
+// Assign gives an empty directory its own project and sets the limit. A directory that already has
+// a managed project retains it and gets the new limit. The error is ErrNone if the filesystem has
+// no project quota. On error nothing is changed.
 func Assign(dir string, limit Limit) (Usage, error) {
 	f, err := open(dir)
 	if err != nil {
@@ -89,9 +86,9 @@ func Assign(dir string, limit Limit) (Usage, error) {
 	return used, wrap("assign", dir, err)
 }
 
-// Free takes a folder's project from it, if it is ours, with its limit, so that the
-// number can be used again. What is in the folder should be removed next: it keeps
-// counting for that number. It is nil if there is nothing to free.
+// Free removes a directory from its managed project and clears the limit, so that the ID can be
+// reused. The caller should delete the content next, since it still counts toward that ID. Free
+// returns nil if there is nothing to free.
 func Free(dir string) error {
 	f, err := open(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -115,7 +112,7 @@ func wrap(op, dir string, err error) error {
 	return fmt.Errorf("%s project quota of %s: %w", op, dir, err)
 }
 
-func (f folder) read() (Usage, error) {
+func (f directory) read() (Usage, error) {
 	project, _, err := f.project()
 	if err != nil {
 		return Usage{}, err
@@ -123,22 +120,22 @@ func (f folder) read() (Usage, error) {
 	if project == 0 {
 		return Usage{}, ErrNone
 	}
-	above, err := f.above()
+	parent, err := f.parent()
 	if err != nil {
 		return Usage{}, err
 	}
-	defer above.close()
-	if shared, _, err := above.project(); err == nil && shared == project {
+	defer parent.close()
+	if shared, _, err := parent.project(); err == nil && shared == project {
 		return Usage{}, ErrNone
 	}
 	return f.usage(project)
 }
 
-// attempts is how many numbers are tried. Of a billion, one that is taken is hardly
-// ever met twice.
+// attempts is how many random IDs Assign tries. Among a billion, repeated collisions are
+// improbable.
 const attempts = 16
 
-func (f folder) assign(limit Limit) (Usage, error) {
+func (f directory) assign(limit Limit) (Usage, error) {
 	have, flags, err := f.project()
 	if err != nil {
 		return Usage{}, err
@@ -152,7 +149,7 @@ func (f folder) assign(limit Limit) (Usage, error) {
 	if have != 0 && !IsManaged(have) {
 		return Usage{}, ErrForeign
 	}
-	if _, err := f.usage(First); err != nil { // before anything is changed
+	if _, err := f.usage(First); err != nil { // check for support before changing anything
 		return Usage{}, err
 	}
 	if empty, err := f.isEmpty(); err != nil {
@@ -167,14 +164,14 @@ func (f folder) assign(limit Limit) (Usage, error) {
 			return Usage{}, err
 		}
 		if before.Inodes > 0 || before.Bytes > 0 || before.Limit > 0 {
-			continue // somebody's
+			continue // in use
 		}
 		if err := f.setProject(project, flags|inherit); err != nil {
 			return Usage{}, err
 		}
 		used, err := f.usage(project)
 		if err == nil && used.Inodes > 1 {
-			continue // another took the same number at the same time, and sees that, too
+			continue // a concurrent Assign chose the same ID, and retries too
 		}
 		if err == nil && limit.Bytes > 0 {
 			if err = f.limit(project, limit); err == nil {
@@ -186,10 +183,10 @@ func (f folder) assign(limit Limit) (Usage, error) {
 		}
 		return used, nil
 	}
-	return Usage{}, errors.Join(errors.New("no free number was found"), f.setProject(have, flags))
+	return Usage{}, errors.Join(errors.New("no free project ID found"), f.setProject(have, flags))
 }
 
-func (f folder) free() error {
+func (f directory) free() error {
 	project, flags, err := f.project()
 	if err != nil {
 		return err

@@ -17,16 +17,15 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-func TestOurs(t *testing.T) {
+func TestIsManaged(t *testing.T) {
 	for project, want := range map[uint32]bool{0: false, 1: false, 1 << 20: false, First - 1: false, First: true, End - 1: true, End: false} {
 		if got := IsManaged(project); got != want {
-			t.Errorf("%d is ours: %v, want %v", project, got, want)
+			t.Errorf("IsManaged(%d) = %v, want %v", project, got, want)
 		}
 	}
 }
 
-// TestWithoutQuota holds that on a filesystem without it nothing is changed, and
-// nothing is broken.
+// TestWithoutQuota checks that a filesystem without project quota is left unchanged.
 func TestWithoutQuota(t *testing.T) {
 	testenv.Need(t, "root")
 	dir := t.TempDir()
@@ -49,10 +48,10 @@ func TestWithoutQuota(t *testing.T) {
 	}
 	none := filepath.Join(dir, "none")
 	if _, err := Read(none); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("Read of nothing: %v", err)
+		t.Errorf("Read of a missing directory: %v", err)
 	}
 	if err := Free(none); err != nil {
-		t.Errorf("Free of nothing: %v", err)
+		t.Errorf("Free of a missing directory: %v", err)
 	}
 	link := filepath.Join(dir, "link")
 	if err := os.Symlink("/", link); err != nil {
@@ -63,7 +62,7 @@ func TestWithoutQuota(t *testing.T) {
 	}
 }
 
-// each runs a test in a new folder on every filesystem with project quota.
+// each runs a test in a new directory on every filesystem with project quota.
 func each(t *testing.T, test func(t *testing.T, dir string)) {
 	for _, disk := range testenv.QuotaDirs(t) {
 		t.Run(filepath.Base(disk), func(t *testing.T) {
@@ -89,7 +88,7 @@ func TestQuota(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !IsManaged(made.Project) || made.Limit != limit || made.Inodes != 1 {
-			t.Errorf("assigned %+v, want a project of ours with one inode and the limit", made)
+			t.Errorf("assigned %+v, want a managed project with one inode and the limit", made)
 		}
 		for i := range 50 {
 			sub := filepath.Join(dir, fmt.Sprint(i%5), "sub")
@@ -100,7 +99,7 @@ func TestQuota(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		unix.Sync() // what is written late has no blocks yet
+		unix.Sync() // delayed allocation has assigned no blocks yet
 		walked, err := diskusage.Measure(t.Context(), dir, diskusage.Options{})
 		if err != nil {
 			t.Fatal(err)
@@ -110,7 +109,7 @@ func TestQuota(t *testing.T) {
 			t.Fatal(err)
 		}
 		if used.Bytes != walked.Bytes || used.Inodes != walked.Inodes || used.Project != made.Project {
-			t.Errorf("the filesystem says %+v, a count %+v", used, walked)
+			t.Errorf("quota reports %+v, a walk %+v", used, walked)
 		}
 
 		var disk unix.Statfs_t
@@ -118,14 +117,14 @@ func TestQuota(t *testing.T) {
 			t.Fatal(err)
 		}
 		if size := disk.Blocks * uint64(disk.Bsize); size != limit {
-			t.Errorf("statfs says %d bytes, want the limit of %d", size, limit)
+			t.Errorf("statfs reports %d bytes, want the limit of %d", size, limit)
 		}
 
 		if _, err := Read(filepath.Join(dir, "1")); !errors.Is(err, ErrNone) {
-			t.Errorf("a folder in it: %v, want that it has no figure of its own", err)
+			t.Errorf("subdirectory: %v, want ErrNone", err)
 		}
 
-		// Again, as after a restart: the same project, another limit.
+		// Assign again, as after a restart: same project, new limit.
 		again, err := Assign(dir, Limit{})
 		if err != nil || again.Project != made.Project || again.Limit != 0 {
 			t.Errorf("assigned again: %+v, %v; want project %d without a limit", again, err, made.Project)
@@ -143,7 +142,7 @@ func TestQuota(t *testing.T) {
 	})
 }
 
-func TestAssignRefusesAFullFolder(t *testing.T) {
+func TestAssignRejectsNonEmptyDir(t *testing.T) {
 	each(t, func(t *testing.T, dir string) {
 		if err := os.WriteFile(filepath.Join(dir, "f"), nil, 0o644); err != nil {
 			t.Fatal(err)
@@ -152,12 +151,12 @@ func TestAssignRefusesAFullFolder(t *testing.T) {
 			t.Errorf("got %v, want ErrNotEmpty", err)
 		}
 		if _, err := Read(dir); !errors.Is(err, ErrNone) {
-			t.Errorf("it has a project all the same: %v", err)
+			t.Errorf("a project was assigned anyway: %v", err)
 		}
 	})
 }
 
-func TestManyAtOnce(t *testing.T) {
+func TestConcurrentAssign(t *testing.T) {
 	each(t, func(t *testing.T, dir string) {
 		var mu sync.Mutex
 		projects := map[uint32]bool{}
@@ -182,12 +181,12 @@ func TestManyAtOnce(t *testing.T) {
 		}
 		wg.Wait()
 		if len(projects) != count {
-			t.Errorf("%d projects for %d folders", len(projects), count)
+			t.Errorf("%d projects for %d directories", len(projects), count)
 		}
 	})
 }
 
-// TestLimit holds that a folder says its size, and takes little more than that.
+// TestLimit checks that statfs reports the limit and that writes fail slightly above it.
 func TestLimit(t *testing.T) {
 	each(t, func(t *testing.T, dir string) {
 		const limit, slack = 8 << 20, 4 << 20
@@ -207,22 +206,23 @@ func TestLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		if size, left := disk.Blocks*uint64(disk.Bsize), disk.Bavail; size != limit || left != 0 {
-			t.Errorf("statfs says %d bytes, %d blocks left, want %d and none", size, left, limit)
+			t.Errorf("statfs reports %d bytes, %d blocks left, want %d and none", size, left, limit)
 		}
 		err = withoutSysResource(func() error {
 			return os.WriteFile(filepath.Join(dir, "far over"), make([]byte, 2*slack), 0o644)
 		})
 		if !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
-			t.Errorf("far more than its size: %v, want that there is no space", err)
+			t.Errorf("far more than its size: %v, want an out-of-space error", err)
 		}
 	})
 }
 
-// withoutSysResource calls f in a thread that ext4 does not let go beyond its limits.
+// withoutSysResource calls f on a thread without CAP_SYS_RESOURCE, with which ext4 would ignore
+// limits.
 func withoutSysResource(f func() error) error {
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // and never unlocked: the thread ends
+		runtime.LockOSThread() // never unlocked, so the thread exits
 		header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 		var data [2]unix.CapUserData
 		if err := unix.Capget(&header, &data[0]); err != nil {
@@ -239,8 +239,8 @@ func withoutSysResource(f func() error) error {
 	return <-done
 }
 
-// TestForeign holds that a project of somebody else's is left alone: the folder's, and
-// one that has our numbers.
+// TestForeign checks that other owners' projects are left unchanged, including one with an ID in
+// the managed range.
 func TestForeign(t *testing.T) {
 	each(t, func(t *testing.T, dir string) {
 		f, err := open(dir)
@@ -261,7 +261,7 @@ func TestForeign(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := Assign(below, Limit{}); !errors.Is(err, ErrForeign) {
-			t.Errorf("in a folder of theirs: %v, want ErrForeign", err)
+			t.Errorf("in a foreign project: %v, want ErrForeign", err)
 		}
 		if err := Free(dir); err != nil {
 			t.Error(err)

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Of linux/fs.h and linux/quota.h, which golang.org/x/sys/unix does not have.
+// Constants from linux/fs.h and linux/quota.h that golang.org/x/sys/unix lacks.
 const (
 	inherit = 0x200 // FS_XFLAG_PROJINHERIT
 
@@ -22,7 +22,7 @@ const (
 	projectQuota = 2        // PRJQUOTA
 	blockLimits  = 1        // QIF_BLIMITS
 
-	quotaBlock = 1024 // bytes of a unit of a limit
+	quotaBlock = 1024 // the unit of limits, in bytes
 )
 
 // xattr is struct fsxattr.
@@ -40,28 +40,28 @@ type quota struct {
 	_                              uint32
 }
 
-// A folder is one that is open.
-type folder struct{ file *os.File }
+// A directory is an open directory.
+type directory struct{ file *os.File }
 
-// open opens a folder. It follows no link and waits for nothing.
-func open(dir string) (folder, error) {
+// open opens a directory without following a symlink or blocking.
+func open(dir string) (directory, error) {
 	f, err := os.OpenFile(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
-	return folder{f}, err
+	return directory{f}, err
 }
 
-func (f folder) close() { _ = f.file.Close() } // only read
+func (f directory) close() { _ = f.file.Close() } // read-only
 
-// above opens the folder that this one is in, wherever it is by now.
-func (f folder) above() (folder, error) {
+// parent opens the directory's current parent.
+func (f directory) parent() (directory, error) {
 	fd, err := unix.Openat(int(f.file.Fd()), "..", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
-		return folder{}, fmt.Errorf("open the folder above: %w", err)
+		return directory{}, fmt.Errorf("open parent directory: %w", err)
 	}
-	return folder{os.NewFile(uintptr(fd), "..")}, nil
+	return directory{os.NewFile(uintptr(fd), "..")}, nil
 }
 
-// project returns the project of a folder, 0 for none, and its flags.
-func (f folder) project() (project, flags uint32, err error) {
+// project returns the directory's project ID, 0 if it has none, and its flags.
+func (f directory) project() (project, flags uint32, err error) {
 	var x xattr
 	if err := f.ioctl(getXattr, &x); err != nil {
 		return 0, 0, err
@@ -69,7 +69,7 @@ func (f folder) project() (project, flags uint32, err error) {
 	return x.project, x.flags, nil
 }
 
-func (f folder) setProject(project, flags uint32) error {
+func (f directory) setProject(project, flags uint32) error {
 	var x xattr
 	if err := f.ioctl(getXattr, &x); err != nil {
 		return err
@@ -78,20 +78,20 @@ func (f folder) setProject(project, flags uint32) error {
 	return f.ioctl(setXattr, &x)
 }
 
-func (f folder) ioctl(request uintptr, x *xattr) error {
+func (f directory) ioctl(request uintptr, x *xattr) error {
 	_, _, errno := unix.Syscall(unix.SYS_IOCTL, f.file.Fd(), request, uintptr(unsafe.Pointer(x)))
 	switch errno {
 	case 0:
 		return nil
 	case unix.ENOTTY, unix.EOPNOTSUPP, unix.ENOSYS, unix.EINVAL:
-		return ErrNone // no such thing on this filesystem
+		return ErrNone // unsupported by this filesystem
 	default:
 		return fmt.Errorf("attributes: %w", errno)
 	}
 }
 
-// usage returns what a project has. One that nobody has used has nothing.
-func (f folder) usage(project uint32) (Usage, error) {
+// usage returns the usage of a project, which is zero for an unused ID.
+func (f directory) usage(project uint32) (Usage, error) {
 	var q quota
 	err := f.quotactl(getQuota, project, &q)
 	if errors.Is(err, unix.ENOENT) { // xfs
@@ -102,13 +102,13 @@ func (f folder) usage(project uint32) (Usage, error) {
 	}
 	limit := q.hardBlocks
 	if q.softBlocks > 0 {
-		limit = q.softBlocks // statfs shows it first, too
+		limit = q.softBlocks // statfs also prefers the soft limit
 	}
 	return Usage{Project: project, Bytes: q.bytes, Inodes: q.inodes, Limit: limit * quotaBlock}, nil
 }
 
-// limit sets a project's limit: the soft one is what statfs says, the hard one holds.
-func (f folder) limit(project uint32, l Limit) error {
+// limit sets a project's limits. statfs reports the soft limit, and the hard limit is enforced.
+func (f directory) limit(project uint32, l Limit) error {
 	q := quota{softBlocks: blocks(l.Bytes), valid: blockLimits}
 	if l.Bytes > 0 {
 		q.hardBlocks = q.softBlocks + blocks(l.Slack)
@@ -123,19 +123,19 @@ func blocks(bytes uint64) uint64 {
 	return bytes / quotaBlock
 }
 
-func (f folder) quotactl(command uintptr, project uint32, q *quota) error {
+func (f directory) quotactl(command uintptr, project uint32, q *quota) error {
 	_, _, errno := unix.Syscall6(unix.SYS_QUOTACTL_FD, f.file.Fd(), command<<8|projectQuota, uintptr(project), uintptr(unsafe.Pointer(q)), 0, 0)
 	switch errno {
 	case 0:
 		return nil
 	case unix.ESRCH, unix.ENOSYS, unix.EOPNOTSUPP, unix.ENOTTY, unix.EINVAL, unix.ENODEV, unix.ENOTBLK:
-		return ErrNone // not switched on, or not in this kernel or filesystem
+		return ErrNone // disabled, or unsupported by the kernel or filesystem
 	default:
 		return fmt.Errorf("quotactl: %w", errno)
 	}
 }
 
-func (f folder) isEmpty() (bool, error) {
+func (f directory) isEmpty() (bool, error) {
 	_, err := f.file.Readdirnames(1)
 	if errors.Is(err, io.EOF) {
 		return true, nil

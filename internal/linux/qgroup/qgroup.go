@@ -1,9 +1,9 @@
-// Package qgroup reads what btrfs counts for a subvolume, where quotas are enabled on
-// its filesystem (btrfs quota enable): every subvolume has a group of its own then. It
-// also makes subvolumes with a limit. Enabling quotas is left to the administrator.
+// Package qgroup reads the usage of btrfs subvolumes from their quota groups, and creates
+// subvolumes with a limit. Every subvolume has a quota group once the administrator has run "btrfs
+// quota enable"; this package never enables quotas.
 //
-// A question takes some tens of microseconds, whatever is in the subvolume. Functions
-// may be called by any goroutine.
+// A read takes some tens of microseconds regardless of the content. All functions are safe for
+// concurrent use.
 package qgroup
 
 import (
@@ -11,20 +11,20 @@ import (
 	"fmt"
 )
 
-// ErrNone is returned for a folder that is no subvolume, and where quotas are not
-// enabled or the filesystem says that what it has counted is not right.
+// ErrNone is returned when a directory is not a subvolume, quotas are disabled, or the filesystem
+// marks its accounting as inconsistent.
 var ErrNone = errors.New("no quota group")
 
-// A Usage is what the filesystem says of a subvolume.
+// Usage is the usage of a subvolume.
 type Usage struct {
-	// Bytes is what can be reached from the subvolume, its own metadata and what it
-	// shares with snapshots among them, and what is written and not on the disk yet.
+	// Bytes is the data and metadata that the subvolume references, including extents shared with
+	// snapshots, plus writes not yet flushed to disk.
 	Bytes uint64
-	Limit uint64 // of Bytes; 0: none
+	Limit uint64 // in bytes; 0 means unlimited
 }
 
-// Read returns what the subvolume at dir takes. The error is ErrNone if the filesystem
-// cannot tell, and fs.ErrNotExist if there is no folder.
+// Read returns the usage of the subvolume at dir. The error is ErrNone if it is not available, and
+// fs.ErrNotExist if dir does not exist.
 func Read(dir string) (Usage, error) {
 	used, err := read(dir)
 	if err != nil {
@@ -33,9 +33,8 @@ func Read(dir string) (Usage, error) {
 	return used, nil
 }
 
-// Create makes a subvolume at dir that can refer to limit bytes at most. The error is
-// ErrNone, and nothing is left at dir, where that is not on btrfs or quotas are not
-// enabled. It needs root.
+// Create creates a subvolume at dir that can reference at most limit bytes. If dir is not on btrfs
+// or quotas are disabled, it creates nothing and returns ErrNone. It requires root.
 func Create(dir string, limit uint64) error {
 	if err := create(dir, limit); err != nil {
 		return fmt.Errorf("create the subvolume %s: %w", dir, err)
@@ -43,9 +42,9 @@ func Create(dir string, limit uint64) error {
 	return nil
 }
 
-// SetLimit bounds the bytes that the subvolume at dir can refer to; 0 lifts the limit.
-// It returns when that is on the disk. The error is ErrNone for a folder that is no
-// subvolume, and where quotas are not enabled. It needs root.
+// SetLimit limits the bytes that the subvolume at dir can reference; 0 removes the limit. It
+// returns once the change is on disk. The error is ErrNone if dir is not a subvolume or quotas are
+// disabled. It requires root.
 func SetLimit(dir string, limit uint64) error {
 	if err := setLimit(dir, limit); err != nil {
 		return fmt.Errorf("limit the quota group of %s: %w", dir, err)

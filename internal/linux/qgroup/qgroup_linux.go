@@ -15,13 +15,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Of linux/btrfs.h, which golang.org/x/sys/unix does not have.
+// Constants from linux/btrfs.h that golang.org/x/sys/unix lacks.
 const (
 	getFSInfo     = 0x8400941f // BTRFS_IOC_FS_INFO
 	getSubvolInfo = 0x81f8943c // BTRFS_IOC_GET_SUBVOL_INFO
 	createSubvol  = 0x5000940e // BTRFS_IOC_SUBVOL_CREATE
 	limitGroup    = 0x8030942b // BTRFS_IOC_QGROUP_LIMIT
-	rootInode     = 256        // BTRFS_FIRST_FREE_OBJECTID: of every subvolume's top
+	rootInode     = 256        // BTRFS_FIRST_FREE_OBJECTID, the inode of every subvolume's root
 
 	limitReferenced = 1 // BTRFS_QGROUP_LIMIT_MAX_RFER
 )
@@ -52,8 +52,8 @@ type limitArgs struct {
 	_                    [3]uint64
 }
 
-// openFolder opens a folder that is on btrfs.
-func openFolder(dir string) (*os.File, error) {
+// openDir opens a directory, or returns ErrNone if it is not on btrfs.
+func openDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(dir, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0)
 	if errors.Is(err, unix.ENOTDIR) {
 		return nil, ErrNone
@@ -73,9 +73,9 @@ func openFolder(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// openSubvolume opens a folder that is the top of a subvolume.
+// openSubvolume opens the root of a subvolume, or returns ErrNone.
 func openSubvolume(dir string) (*os.File, error) {
-	f, err := openFolder(dir)
+	f, err := openDir(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func openSubvolume(dir string) (*os.File, error) {
 }
 
 func create(dir string, limit uint64) error {
-	parent, err := openFolder(filepath.Dir(dir))
+	parent, err := openDir(filepath.Dir(dir))
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func setLimit(dir string, limit uint64) error {
 	defer f.Close()
 	args := limitArgs{flags: limitReferenced, maxReferenced: limit}
 	if limit == 0 {
-		args.maxReferenced = math.MaxUint64 // the kernel's value for "none"
+		args.maxReferenced = math.MaxUint64 // the kernel's value for unlimited
 	}
 	err = ioctl(f, limitGroup, unsafe.Pointer(&args))
 	if errors.Is(err, unix.ENOTCONN) {
@@ -147,7 +147,7 @@ func read(dir string) (Usage, error) {
 	if err != nil {
 		return Usage{}, err
 	}
-	defer func() { _ = groups.Close() }() // only read
+	defer func() { _ = groups.Close() }() // read-only
 	return readGroup(groups.FS(), subvolume.id)
 }
 
@@ -158,16 +158,16 @@ func ioctl(f *os.File, request uintptr, into unsafe.Pointer) error {
 	return nil
 }
 
-// formatID writes the number of a filesystem as everybody does.
+// formatID formats a filesystem UUID.
 func formatID(id [16]byte) string {
 	s := hex.EncodeToString(id[:])
 	return s[:8] + "-" + s[8:12] + "-" + s[12:16] + "-" + s[16:20] + "-" + s[20:]
 }
 
-// readGroup reads the group of a subvolume in the kernel's folder of them.
+// readGroup reads a subvolume's quota group from the qgroups directory in sysfs.
 func readGroup(groups fs.FS, subvolume uint64) (Usage, error) {
-	// Without the flag they are right: it came later than the groups.
-	if wrong, err := number(groups, "inconsistent"); err == nil && wrong != 0 {
+	// Older kernels lack this file; assume that the accounting is consistent.
+	if inconsistent, err := number(groups, "inconsistent"); err == nil && inconsistent != 0 {
 		return Usage{}, ErrNone
 	}
 	group := "0_" + strconv.FormatUint(subvolume, 10) + "/"
@@ -178,7 +178,7 @@ func readGroup(groups fs.FS, subvolume uint64) (Usage, error) {
 	if err != nil {
 		return Usage{}, err
 	}
-	// What is written is reserved until it is on the disk, and referenced from then on.
+	// Written data counts as reserved until it is flushed, and as referenced afterwards.
 	reserved, err := number(groups, group+"rsv_data")
 	if err != nil {
 		return Usage{}, err

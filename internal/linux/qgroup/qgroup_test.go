@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// command runs a program and returns what it printed.
+// command runs a command and returns its output.
 func command(t *testing.T, program string, args ...string) string {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
@@ -25,7 +25,7 @@ func command(t *testing.T, program string, args ...string) string {
 	return string(bytes.TrimSpace(out))
 }
 
-// newDisk returns where a new btrfs is mounted.
+// newDisk mounts a new btrfs filesystem and returns the mount point.
 func newDisk(t *testing.T) string {
 	t.Helper()
 	testenv.Need(t, "root", "mkfs.btrfs", "btrfs")
@@ -53,8 +53,8 @@ func TestRead(t *testing.T) {
 	disk := newDisk(t)
 	sub := filepath.Join(disk, "sub")
 	command(t, "btrfs", "subvolume", "create", sub)
-	folder := filepath.Join(sub, "folder")
-	if err := os.Mkdir(folder, 0o755); err != nil {
+	subdir := filepath.Join(sub, "subdir")
+	if err := os.Mkdir(subdir, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	none := func(what, dir string) {
@@ -66,7 +66,7 @@ func TestRead(t *testing.T) {
 	none("quotas are not enabled", sub)
 	command(t, "btrfs", "quota", "enable", disk)
 	command(t, "btrfs", "quota", "rescan", "-w", disk)
-	write(t, filepath.Join(folder, "f"), 3<<20)
+	write(t, filepath.Join(subdir, "f"), 3<<20)
 	command(t, "btrfs", "qgroup", "limit", "16M", sub)
 	for _, when := range []string{"not on the disk yet", "on the disk"} {
 		used, err := Read(sub)
@@ -75,11 +75,11 @@ func TestRead(t *testing.T) {
 		}
 		unix.Sync()
 	}
-	none("a folder in it", folder)
-	none("a file", filepath.Join(folder, "f"))
+	none("subdirectory", subdir)
+	none("a file", filepath.Join(subdir, "f"))
 	none("another filesystem", t.TempDir())
 	if _, err := Read(filepath.Join(disk, "none")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("no folder: %v", err)
+		t.Errorf("no subdir: %v", err)
 	}
 	command(t, "btrfs", "quota", "disable", disk)
 	none("quotas are disabled", sub)
@@ -88,18 +88,18 @@ func TestRead(t *testing.T) {
 func TestReadGroup(t *testing.T) {
 	good := map[string]string{"inconsistent": "0\n", "0_256/referenced": "100\n", "0_256/rsv_data": "20\n", "0_256/limit_flags": "0\n", "0_256/max_referenced": "0\n"}
 	for name, test := range map[string]struct {
-		change map[string]string // empty: there is no such file
+		change map[string]string // empty means that the file is absent
 		want   Usage
 		none   bool
 		fails  bool
 	}{
-		"no limit":                 {nil, Usage{Bytes: 120}, false, false},
-		"a limit":                  {map[string]string{"0_256/limit_flags": "3\n", "0_256/max_referenced": "500\n"}, Usage{120, 500}, false, false},
-		"only one of what is own":  {map[string]string{"0_256/limit_flags": "2\n"}, Usage{Bytes: 120}, false, false},
-		"a rescan is needed":       {map[string]string{"inconsistent": "1\n"}, Usage{}, true, false},
-		"before there was a flag":  {map[string]string{"inconsistent": ""}, Usage{Bytes: 120}, false, false},
-		"no such group":            {map[string]string{"0_256/referenced": ""}, Usage{}, true, false},
-		"something else than that": {map[string]string{"0_256/referenced": "much\n"}, Usage{}, false, true},
+		"no limit":                             {nil, Usage{Bytes: 120}, false, false},
+		"a limit":                              {map[string]string{"0_256/limit_flags": "3\n", "0_256/max_referenced": "500\n"}, Usage{120, 500}, false, false},
+		"only an exclusive limit":              {map[string]string{"0_256/limit_flags": "2\n"}, Usage{Bytes: 120}, false, false},
+		"a rescan is needed":                   {map[string]string{"inconsistent": "1\n"}, Usage{}, true, false},
+		"kernel without the inconsistent file": {map[string]string{"inconsistent": ""}, Usage{Bytes: 120}, false, false},
+		"no such group":                        {map[string]string{"0_256/referenced": ""}, Usage{}, true, false},
+		"malformed":                            {map[string]string{"0_256/referenced": "much\n"}, Usage{}, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			files := fstest.MapFS{}

@@ -1,4 +1,4 @@
-// Package kubeapitest lets tests give client-go's fake clientset to a node.
+// Package kubeapitest adapts client-go's fake clientset to a kubeapi.Client.
 package kubeapitest
 
 import (
