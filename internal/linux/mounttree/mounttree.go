@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -78,27 +79,55 @@ func mountsBelow(dir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pointsBelow(string(data), dir), nil
+	return pointsBelow(string(data), dir)
 }
 
-// pointsBelow returns the mount points strictly below dir, in the order of a
-// mountinfo file (proc(5)): a mount comes after the one that it lies on.
-func pointsBelow(mountinfo, dir string) []string {
-	var points []string
-	for line := range strings.Lines(mountinfo) {
-		fields := strings.Fields(line)
-		if len(fields) < 5 {
-			continue
-		}
-		if point := Unescape(fields[4]); strings.HasPrefix(point, strings.TrimSuffix(dir, "/")+"/") {
-			points = append(points, point)
+// escaper escapes a path as the kernel does in mountinfo.
+var escaper = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
+
+// pointsBelow returns the mount points strictly below dir, in the order of the mountinfo table
+// (proc(5)), where a mount follows the one that it is mounted on.
+//
+// The mountinfo package rejects a whole table if one line is malformed or exceeds 64 KiB. It is
+// therefore given only the lines that mention dir, so that an unrelated mount cannot block a
+// removal. An error in one of those lines is returned, because it may hide a mount.
+func pointsBelow(table, dir string) ([]string, error) {
+	prefix := strings.TrimSuffix(dir, "/") + "/"
+	mention := " " + escaper.Replace(prefix)
+	var relevant strings.Builder
+	for line := range strings.SplitSeq(table, "\n") {
+		if strings.Contains(line, mention) {
+			relevant.WriteString(omitLongFields(line) + "\n")
 		}
 	}
-	return points
+	mounts, err := mountinfo.GetMountsFromReader(strings.NewReader(relevant.String()), nil)
+	if err != nil {
+		return nil, fmt.Errorf("list mounts below %s: %w", dir, err)
+	}
+	var points []string
+	for _, m := range mounts {
+		if strings.HasPrefix(m.Mountpoint, prefix) {
+			points = append(points, m.Mountpoint)
+		}
+	}
+	return points, nil
 }
 
-// Unescape decodes a field of a mountinfo file, where the kernel writes \ooo for
-// space, tab, newline and backslash.
+// omitLongFields replaces the oversized fields of a mountinfo line, such as the options of an
+// overlay with many layers. It never changes the mount point.
+func omitLongFields(line string) string {
+	const mountPointField, maxFieldBytes = 4, 4 << 10
+	fields := strings.Split(line, " ")
+	for i, field := range fields {
+		if i != mountPointField && len(field) > maxFieldBytes {
+			fields[i] = "omitted"
+		}
+	}
+	return strings.Join(fields, " ")
+}
+
+// Unescape decodes a mountinfo field, in which the kernel writes space, tab, newline and backslash
+// as \ooo.
 func Unescape(s string) string {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {

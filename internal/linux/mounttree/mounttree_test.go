@@ -13,16 +13,44 @@ import (
 )
 
 func TestPointsBelow(t *testing.T) {
-	const mountinfo = `1 0 8:1 / / rw - ext4 /dev/sda1 rw
+	const table = `1 0 8:1 / / rw - ext4 /dev/sda1 rw
 20 1 0:5 / /run rw - tmpfs tmpfs rw
 21 20 0:6 / /run/holdfast/a rw - tmpfs tmpfs rw
 22 21 0:4 net:[4] /run/holdfast/a/netns/x rw - nsfs nsfs rw
 23 21 0:7 / /run/holdfast/a/with\040space\134 rw - tmpfs tmpfs rw
 24 20 0:8 / /run/holdfast/ab rw - tmpfs tmpfs rw
 `
-	want := []string{"/run/holdfast/a/netns/x", `/run/holdfast/a/with space\`}
-	if diff := cmp.Diff(pointsBelow(mountinfo, "/run/holdfast/a"), want); diff != "" {
-		t.Errorf("mount points (-got +want):\n%s", diff)
+	long := strings.Repeat(`/lower\040layer`, 10_000)
+	for _, tc := range []struct {
+		name, dir, table string
+		want             []string
+		wantErr          bool
+	}{
+		{name: "strictly below", dir: "/run/holdfast/a", table: table, want: []string{"/run/holdfast/a/netns/x", `/run/holdfast/a/with space\`}},
+		{name: "escapes in dir", dir: "/a \t\n\\", table: `2 1 0:1 / /a\040\011\012\134/m rw - tmpfs tmpfs rw`, want: []string{"/a \t\n\\/m"}},
+		{name: "dir is only the root or source", dir: "/a", table: "2 1 0:1 /a/x /b rw - ext4 /a/disk rw\n"},
+		{name: "empty source", dir: "/a", table: "2 1 0:1 / /a/m rw - tmpfs  rw\n", want: []string{"/a/m"}},
+		{
+			name: "long options", dir: "/a", want: []string{"/a/m", "/a/n"},
+			table: "2 1 0:1 / /a/m rw - overlay overlay rw,lowerdir=" + long + "\n3 1 0:2 / /a/n rw - tmpfs tmpfs rw\n",
+		},
+		{name: "long root", dir: "/a", table: "2 1 0:1 " + long + " /a/m rw - ext4 /dev/sda rw\n", want: []string{"/a/m"}},
+		{
+			name: "long and malformed lines elsewhere", dir: "/a", want: []string{"/a/m"},
+			table: "2 1 0:1 / " + long + " rw - tmpfs tmpfs rw\n3 1 /b\n4 1 0:2 / /a/m rw - tmpfs tmpfs rw\n",
+		},
+		{name: "malformed line below dir", dir: "/a", table: "2 1 0:1 / /a/m rw\n", wantErr: true},
+		{name: "long mount point below dir", dir: "/a", table: "2 1 0:1 / /a" + long + " rw - tmpfs tmpfs rw\n", wantErr: true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			got, err := pointsBelow(tc.table, tc.dir)
+			if (err != nil) != tc.wantErr {
+				t.Fatalf("got error %v, want one: %t", err, tc.wantErr)
+			}
+			if diff := cmp.Diff(got, tc.want); diff != "" {
+				t.Errorf("mount points (-got +want):\n%s", diff)
+			}
+		})
 	}
 }
 
