@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -120,25 +118,4 @@ func TestReviewsAreCached(t *testing.T) {
 	if diff := cmp.Diff([]string{"admin: get pods of nodes n1"}, reviews); diff != "" {
 		t.Errorf("access reviews (-want +got):\n%s", diff)
 	}
-}
-
-func TestCache(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCache[int, string]()
-		c.put(1, "one", time.Minute)
-		time.Sleep(time.Minute)
-		if got, ok := c.get(1); !ok || got != "one" {
-			t.Errorf("after its time to live: %q, %t", got, ok)
-		}
-		time.Sleep(time.Nanosecond)
-		if got, ok := c.get(1); ok {
-			t.Errorf("past its time to live: %q", got)
-		}
-		for i := range 3 * maxCached {
-			c.put(i, "", time.Hour)
-		}
-		if len(c.entries) > maxCached {
-			t.Errorf("%d entries, want %d at most", len(c.entries), maxCached)
-		}
-	})
 }

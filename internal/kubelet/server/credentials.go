@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"k8s.io/streaming/pkg/httpstream/wsstream"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/delegatedauth"
 )
 
 // Browsers can set no other header on a WebSocket request, so clients may send their token as a
@@ -19,8 +21,8 @@ const (
 // tokenOf returns the bearer token in a request's Authorization header or WebSocket subprotocols,
 // or "".
 func tokenOf(r *http.Request) string {
-	scheme, token, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " ")
-	if token = strings.TrimSpace(token); strings.EqualFold(scheme, "bearer") && token != "" {
+	token := strings.TrimSpace(delegatedauth.BearerToken(r.Header))
+	if token != "" {
 		return token
 	}
 	if !wsstream.IsWebSocketRequest(r) {

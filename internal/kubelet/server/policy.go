@@ -18,9 +18,9 @@ type Policy struct {
 	NoTokens bool
 	// AlwaysAllow skips authorization for authenticated clients.
 	AlwaysAllow bool
-	// TokenTTL is how long a token review is cached; default 2m. AllowTTL and RefuseTTL apply to
+	// TokenTTL is how long a token review is cached; default 2m. AllowTTL and DenyTTL apply to
 	// access reviews; default 5m and 30s.
-	TokenTTL, AllowTTL, RefuseTTL time.Duration
+	TokenTTL, AllowTTL, DenyTTL time.Duration
 
 	// NoDebugging serves only the read-only port's routes: no logs, exec, port forwarding or
 	// configuration. NoSystemLogs, NoProfiling and NoDebugFlags disable /logs, /debug/pprof and
@@ -45,7 +45,7 @@ func PolicyOf(c *kubeletconfig.KubeletConfiguration) Policy {
 		AlwaysAllow: c.Authorization.Mode == kubeletconfig.KubeletAuthorizationModeAlwaysAllow,
 		TokenTTL:    c.Authentication.Webhook.CacheTTL.Duration,
 		AllowTTL:    c.Authorization.Webhook.CacheAuthorizedTTL.Duration,
-		RefuseTTL:   c.Authorization.Webhook.CacheUnauthorizedTTL.Duration,
+		DenyTTL:     c.Authorization.Webhook.CacheUnauthorizedTTL.Duration,
 
 		NoDebugging:  off(c.EnableDebuggingHandlers),
 		NoSystemLogs: off(c.EnableSystemLogHandler),
@@ -60,7 +60,7 @@ func PolicyOf(c *kubeletconfig.KubeletConfiguration) Policy {
 func (p Policy) withDefaults() Policy {
 	p.TokenTTL = cmp.Or(p.TokenTTL, 2*time.Minute)
 	p.AllowTTL = cmp.Or(p.AllowTTL, 5*time.Minute)
-	p.RefuseTTL = cmp.Or(p.RefuseTTL, 30*time.Second)
+	p.DenyTTL = cmp.Or(p.DenyTTL, 30*time.Second)
 	p.StreamIdle = cmp.Or(p.StreamIdle, 4*time.Hour)
 	return p
 }

@@ -64,10 +64,10 @@ func TestPolicyOf(t *testing.T) {
 		want Policy
 	}{
 		{"nothing set: upstream's defaults", kubeletconfig.KubeletConfiguration{}, Policy{
-			TokenTTL: 2 * time.Minute, AllowTTL: 5 * time.Minute, RefuseTTL: 30 * time.Second, StreamIdle: 4 * time.Hour,
+			TokenTTL: 2 * time.Minute, AllowTTL: 5 * time.Minute, DenyTTL: 30 * time.Second, StreamIdle: 4 * time.Hour,
 		}},
 		{"everything set", everything, Policy{
-			Anonymous: true, NoTokens: true, AlwaysAllow: true, TokenTTL: time.Second, AllowTTL: 2 * time.Second, RefuseTTL: 3 * time.Second,
+			Anonymous: true, NoTokens: true, AlwaysAllow: true, TokenTTL: time.Second, AllowTTL: 2 * time.Second, DenyTTL: 3 * time.Second,
 			NoDebugging: true, NoSystemLogs: true, NoProfiling: true, NoDebugFlags: true, ContentionProfiling: true, StreamIdle: time.Minute,
 		}},
 	}

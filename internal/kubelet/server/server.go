@@ -32,6 +32,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	kubeletconfig "k8s.io/kubelet/config/v1beta1"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/delegatedauth"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
@@ -92,8 +93,8 @@ type Config struct {
 	Certificate  func(*tls.ClientHelloInfo) (*tls.Certificate, error) // returns the serving certificate; called at each handshake
 	TLS          *tls.Config                                          // versions, cipher suites and key exchanges; nil means TLS 1.2 or later with Go's defaults
 	ClientCAs    func() *x509.CertPool                                // called at each handshake and request; if nil, no client certificate is accepted
-	TokenReviews tokenReviews                                         // if nil, no bearer token is accepted
-	AccessReview accessReviews
+	TokenReviews delegatedauth.TokenReviewClient                      // if nil, no bearer token is accepted
+	AccessReview delegatedauth.AccessReviewClient
 
 	Node     string // the Node against which requests are authorized
 	Pods     pods
@@ -127,10 +128,7 @@ type Server struct {
 	policy    Policy
 	log       *slog.Logger
 	startTime time.Time
-
-	users         *userCache
-	invalidTokens *userCache // tokens that failed review
-	decisions     *decisionCache
+	reviewer  *delegatedauth.Reviewer
 
 	metrics  *metrics
 	checks   *checkMetrics
@@ -140,17 +138,19 @@ type Server struct {
 // New returns a Server. It does nothing until Run is called.
 func New(cfg Config) *Server {
 	cfg.SystemLogs = cmp.Or(cfg.SystemLogs, "/var/log")
+	policy := cfg.Policy.withDefaults()
 	return &Server{
-		cfg:           cfg,
-		policy:        cfg.Policy.withDefaults(),
-		log:           cfg.Log,
-		startTime:     time.Now(),
-		users:         newCache[hash, user](),
-		invalidTokens: newCache[hash, user](),
-		decisions:     newCache[hash, bool](),
-		metrics:       newMetrics(cfg.Registerer),
-		checks:        newCheckMetrics(),
-		sessions:      sessions{idle: make(chan struct{})},
+		cfg:       cfg,
+		policy:    policy,
+		log:       cfg.Log,
+		startTime: time.Now(),
+		reviewer: delegatedauth.NewReviewer(delegatedauth.Config{
+			Tokens: cfg.TokenReviews, Access: cfg.AccessReview, CacheSize: reviewCacheSize,
+			TokenTTL: policy.TokenTTL, AllowTTL: policy.AllowTTL, DenyTTL: policy.DenyTTL,
+		}),
+		metrics:  newMetrics(cfg.Registerer),
+		checks:   newCheckMetrics(),
+		sessions: sessions{idle: make(chan struct{})},
 	}
 }
 

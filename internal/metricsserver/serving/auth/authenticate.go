@@ -11,20 +11,21 @@ import (
 	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/authentication/user"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/delegatedauth"
 )
 
-// chainTTL is how long the verification of a certificate chain is cached. It costs more
-// than the answer to an autoscaler does.
+// chainTTL is how long the verification of a certificate chain is cached. Verifying costs more
+// than serving an autoscaler's query.
 const chainTTL = 10 * time.Second
 
-// authenticate returns who sent r. Bad credentials are an error, never anonymous.
-func (g *Guard) authenticate(r *http.Request) (authenticationv1.UserInfo, error) {
+// authenticate identifies the sender of r. Invalid credentials are an error, never anonymous.
+func (g *Guard) authenticate(r *http.Request) (delegatedauth.User, error) {
 	var errs []error
-	// Each way returns no name and no error if r has no credentials of its kind.
-	for _, way := range []func(*http.Request) (authenticationv1.UserInfo, error){g.byFrontProxy, g.byCertificate, g.byToken} {
-		who, err := way(r)
+	// Each method returns no user name and no error if r has no credentials of its kind.
+	for _, method := range []func(*http.Request) (delegatedauth.User, error){g.byFrontProxy, g.byCertificate, g.byToken} {
+		who, err := method(r)
 		if err != nil {
 			errs = append(errs, err)
 		} else if who.Username != "" {
@@ -34,10 +35,10 @@ func (g *Guard) authenticate(r *http.Request) (authenticationv1.UserInfo, error)
 			return who, nil
 		}
 	}
-	return authenticationv1.UserInfo{Username: user.Anonymous, Groups: []string{user.AllUnauthenticated}}, errors.Join(errs...)
+	return delegatedauth.Anonymous(), errors.Join(errs...)
 }
 
-func (g *Guard) byFrontProxy(r *http.Request) (who authenticationv1.UserInfo, err error) {
+func (g *Guard) byFrontProxy(r *http.Request) (who delegatedauth.User, err error) {
 	roots, proxy := g.cfg.Trust.frontProxy()
 	cert, err := g.verify(r, roots)
 	if cert == nil {
@@ -49,8 +50,8 @@ func (g *Guard) byFrontProxy(r *http.Request) (who authenticationv1.UserInfo, er
 	return proxy.user(r.Header), nil
 }
 
-// user returns whom the headers name.
-func (p *FrontProxy) user(h http.Header) authenticationv1.UserInfo {
+// user returns the identity in the headers.
+func (p *FrontProxy) user(h http.Header) delegatedauth.User {
 	first := func(names []string) string {
 		for _, name := range names {
 			if value := h.Get(name); value != "" {
@@ -59,7 +60,7 @@ func (p *FrontProxy) user(h http.Header) authenticationv1.UserInfo {
 		}
 		return ""
 	}
-	who := authenticationv1.UserInfo{Username: first(p.UsernameHeaders), UID: first(p.UIDHeaders), Extra: map[string]authenticationv1.ExtraValue{}}
+	who := delegatedauth.User{Username: first(p.UsernameHeaders), UID: first(p.UIDHeaders), Extra: map[string]authenticationv1.ExtraValue{}}
 	for _, name := range p.GroupHeaders {
 		who.Groups = append(who.Groups, h.Values(name)...)
 	}
@@ -78,23 +79,23 @@ func (p *FrontProxy) user(h http.Header) authenticationv1.UserInfo {
 	return who
 }
 
-func (g *Guard) byCertificate(r *http.Request) (who authenticationv1.UserInfo, err error) {
+func (g *Guard) byCertificate(r *http.Request) (who delegatedauth.User, err error) {
 	cert, err := g.verify(r, g.cfg.Trust.clientCAs())
 	if cert == nil {
 		return who, err
 	}
-	return authenticationv1.UserInfo{Username: cert.Subject.CommonName, Groups: cert.Subject.Organization}, nil
+	return delegatedauth.CertificateUser(cert), nil
 }
 
-// A verdict is the result of verifying a chain.
-type verdict struct {
+// A verification is the result of verifying a chain.
+type verification struct {
 	err error
-	// roots is in the cache's key by its address, which must not be reused meanwhile.
+	// roots keeps the pool alive, because its address is part of the cache key.
 	roots *x509.CertPool
 }
 
-// verify returns the client certificate of r if roots vouch for it. Without a certificate
-// or without roots it returns neither one nor an error.
+// verify returns the client certificate of r if it chains to roots. It returns nil, nil if
+// there is no certificate or roots is nil.
 func (g *Guard) verify(r *http.Request, roots *x509.CertPool) (*x509.Certificate, error) {
 	if roots == nil || r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
 		return nil, nil
@@ -104,44 +105,24 @@ func (g *Guard) verify(r *http.Request, roots *x509.CertPool) (*x509.Certificate
 	for _, cert := range chain {
 		key = append(key, cert.Raw...)
 	}
-	v, err := g.chains.get(key, func() (verdict, time.Duration, error) {
-		opts := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
-		for _, cert := range chain[1:] {
-			opts.Intermediates.AddCert(cert)
+	v, ok := g.chains.Get(key)
+	if !ok {
+		v = verification{roots: roots}
+		if err := delegatedauth.VerifyClientChain(chain, roots); err != nil {
+			v.err = errors.New(err.Error()) // the original retains the certificate, whose size the client controls
 		}
-		_, err := chain[0].Verify(opts)
-		if err != nil {
-			err = errors.New(err.Error()) // the original holds the certificate, whose size a stranger chooses
-		}
-		return verdict{err, roots}, min(chainTTL, time.Until(chain[0].NotAfter)), nil
-	})
-	if err := errors.Join(err, v.err); err != nil {
-		return nil, fmt.Errorf("verify the client certificate: %w", err)
+		g.chains.Put(key, v, min(chainTTL, time.Until(chain[0].NotAfter)))
+	}
+	if v.err != nil {
+		return nil, fmt.Errorf("verify the client certificate: %w", v.err)
 	}
 	return chain[0], nil
 }
 
-func (g *Guard) byToken(r *http.Request) (who authenticationv1.UserInfo, err error) {
-	scheme, token, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " ")
-	if !strings.EqualFold(scheme, "bearer") || token == "" {
-		return who, nil
+func (g *Guard) byToken(r *http.Request) (delegatedauth.User, error) {
+	token := delegatedauth.BearerToken(r.Header)
+	if token == "" {
+		return delegatedauth.User{}, nil
 	}
-	status, err := g.tokens.get([]byte(token), func() (authenticationv1.TokenReviewStatus, time.Duration, error) {
-		if !g.strangers.TryAccept() {
-			return authenticationv1.TokenReviewStatus{}, 0, errFlood
-		}
-		review := authenticationv1.TokenReview{
-			TypeMeta: metav1.TypeMeta{APIVersion: "authentication.k8s.io/v1", Kind: "TokenReview"},
-			Spec:     authenticationv1.TokenReviewSpec{Token: token},
-		}
-		err := g.review(r.Context(), g.cfg.Authentication, "/apis/authentication.k8s.io/v1/tokenreviews", &review)
-		return review.Status, g.cfg.TokenTTL, err
-	})
-	if err != nil {
-		return who, fmt.Errorf("review the bearer token: %w", err)
-	}
-	if !status.Authenticated {
-		return who, fmt.Errorf("invalid bearer token: %s", status.Error)
-	}
-	return status.User, nil
+	return g.reviewer.AuthenticateToken(reviewContext(r), token)
 }

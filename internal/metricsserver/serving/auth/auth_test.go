@@ -2,6 +2,7 @@ package auth
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
@@ -12,6 +13,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,20 +27,28 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
 )
 
-// reviewer knows the token "good", and lets ann do anything in the namespace "hers". The
-// real API server is in the tests of the root.
+// reviewer accepts the token "good" and lets ann do anything in the namespace "hers". The tests
+// of package metricsserver use a real API server.
 type reviewer struct {
-	asked int
-	busy  int // for so many requests
-	down  bool
+	requests int
+	busy     int           // how many requests get status 429
+	hold     chan struct{} // if not nil, responses wait until it is closed
+	down     bool
 }
 
 func (v *reviewer) RoundTrip(r *http.Request) (*http.Response, error) {
-	if v.asked++; v.down {
+	if v.requests++; v.down {
 		return nil, errors.New("refused")
 	}
-	if v.asked <= v.busy {
+	if v.requests <= v.busy {
 		return &http.Response{StatusCode: http.StatusTooManyRequests, Body: http.NoBody}, nil
+	}
+	if v.hold != nil {
+		select {
+		case <-v.hold:
+		case <-r.Context().Done():
+			return nil, r.Context().Err()
+		}
 	}
 	var review struct {
 		Spec struct {
@@ -47,9 +57,9 @@ func (v *reviewer) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 	err := json.NewDecoder(r.Body).Decode(&review)
-	answer := fmt.Appendf(nil, `{"status":{"authenticated":%v,"user":{"username":"bot"},"allowed":%v}}`,
+	response := fmt.Appendf(nil, `{"status":{"authenticated":%v,"user":{"username":"bot"},"allowed":%v}}`,
 		review.Spec.Token == "good", review.Spec.User == "ann" && review.Spec.ResourceAttributes.Namespace == "hers")
-	return &http.Response{StatusCode: http.StatusCreated, Body: io.NopCloser(bytes.NewReader(answer))}, err
+	return &http.Response{StatusCode: http.StatusCreated, Body: io.NopCloser(bytes.NewReader(response))}, err
 }
 
 func newGuard(t *testing.T, cfg TrustConfig) (*Guard, *reviewer) {
@@ -64,7 +74,7 @@ func newGuard(t *testing.T, cfg TrustConfig) (*Guard, *reviewer) {
 	return New(Config{Policy: policy, Authentication: api, Authorization: api, Trust: trust, Log: log}), v
 }
 
-func newAuthority(t *testing.T) *pki.Authority {
+func newCA(t *testing.T) *pki.Authority {
 	t.Helper()
 	ca, err := pki.Open(pki.Config{Dir: t.TempDir()})
 	if err != nil {
@@ -96,12 +106,12 @@ func configMap(clients, proxies *pki.Authority) *corev1.ConfigMap {
 }
 
 func TestAuthenticate(t *testing.T) {
-	clients, proxies, stranger := newAuthority(t), newAuthority(t), newAuthority(t)
+	clients, proxies, unknown := newCA(t), newCA(t), newCA(t)
 	byCluster, _ := newGuard(t, TrustConfig{})
 	byCluster.cfg.Trust.Put(configMap(clients, proxies))
 	_, proxy := byCluster.cfg.Trust.frontProxy()
 	byFlags, _ := newGuard(t, TrustConfig{ClientCAFile: clients.CertFile(), FrontProxyCAFile: proxies.CertFile(), FrontProxy: *proxy})
-	byFlags.cfg.Trust.Put(configMap(stranger, stranger))
+	byFlags.cfg.Trust.Put(configMap(unknown, unknown))
 	for _, tc := range []struct {
 		name        string
 		r           *http.Request
@@ -109,18 +119,18 @@ func TestAuthenticate(t *testing.T) {
 	}{
 		{"front proxy", from(t, proxies, "proxy"), "", "{root 7 [a b system:authenticated] map[x.io/scope:[s]]}"},
 		{"front proxy of another name", from(t, proxies, "other"), "", ""},
-		{"front proxy of another CA", from(t, stranger, "proxy"), "", ""},
+		{"front proxy of another CA", from(t, unknown, "proxy"), "", ""},
 		{"client that poses as the proxy", from(t, clients, "proxy", "g"), "", "{proxy  [g system:authenticated] map[]}"},
 		{"headers alone", from(t, nil, ""), "", "{system:anonymous  [system:unauthenticated] map[]}"},
 		{"token", from(t, nil, ""), "good", "{bot  [system:authenticated] map[]}"},
-		{"token and unknown certificate", from(t, stranger, "x"), "good", "{bot  [system:authenticated] map[]}"},
+		{"token and unknown certificate", from(t, unknown, "x"), "good", "{bot  [system:authenticated] map[]}"},
 		{"bad token", from(t, nil, ""), "bad", ""},
 	} {
 		tc.r.Header = http.Header{
 			"X-Remote-User": {"root"}, "X-Remote-Uid": {"7"}, "X-Remote-Group": {"a", "b"}, "X-Remote-Extra-X.io%2fscope": {"s"},
 			"Authorization": {"Bearer " + tc.token},
 		}
-		for _, g := range []*Guard{byCluster, byFlags, byCluster} { // the last from its cache
+		for _, g := range []*Guard{byCluster, byFlags, byCluster} { // the last one hits the cache
 			if who, err := g.authenticate(tc.r); (err != nil) != (tc.want == "") || err == nil && fmt.Sprint(who) != tc.want {
 				t.Errorf("%s: got %v, %v; want %s", tc.name, who, err, tc.want)
 			}
@@ -128,8 +138,8 @@ func TestAuthenticate(t *testing.T) {
 	}
 }
 
-func TestAuthoritiesChange(t *testing.T) {
-	old, next := newAuthority(t), newAuthority(t)
+func TestCAsChange(t *testing.T) {
+	old, next := newCA(t), newCA(t)
 	g, _ := newGuard(t, TrustConfig{})
 	broken := configMap(next, next)
 	broken.Data["requestheader-allowed-names"] = "["
@@ -147,28 +157,28 @@ func TestAuthoritiesChange(t *testing.T) {
 
 func TestAdmit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ca := newAuthority(t)
+		ca := newCA(t)
 		g, api := newGuard(t, TrustConfig{ClientCAFile: ca.CertFile()})
-		ann, admin, nobody := from(t, ca, "ann"), from(t, ca, "admin", "system:masters"), from(t, nil, "")
+		ann, admin, anonymous := from(t, ca, "ann"), from(t, ca, "admin", "system:masters"), from(t, nil, "")
 		podsOf := func(namespace string) request.RequestInfo {
 			return request.RequestInfo{IsResourceRequest: true, Path: "/apis/x", Verb: "list", APIGroup: "metrics.k8s.io", Resource: "pods", Namespace: namespace}
 		}
 		check := func(r *http.Request, info request.RequestInfo, reviews int, want string) {
 			t.Helper()
-			api.asked = 0
+			api.requests = 0
 			got := "admitted"
 			if _, err := g.Admit(r, &info); err != nil {
 				got = fmt.Sprint(apierrors.ReasonForError(err), " ", err)
 			}
-			if !strings.HasPrefix(got, want) || api.asked != reviews {
-				t.Errorf("got %q after %d reviews, want %q after %d", got, api.asked, want, reviews)
+			if !strings.HasPrefix(got, want) || api.requests != reviews {
+				t.Errorf("got %q after %d reviews, want %q after %d", got, api.requests, want, reviews)
 			}
 		}
 		check(ann, podsOf("hers"), 1, "admitted")
 		check(ann, podsOf("his"), 1, `Forbidden pods.metrics.k8s.io is forbidden: User "ann" cannot list resource "pods" in API group "metrics.k8s.io" in the namespace "his"`)
 		check(ann, podsOf("his"), 0, "Forbidden")
-		check(nobody, podsOf("hers"), 1, "Forbidden")
-		check(nobody, request.RequestInfo{Verb: "get", Path: "/metrics/x"}, 1, `Forbidden forbidden: User "system:anonymous" cannot get path "/metrics/x"`)
+		check(anonymous, podsOf("hers"), 1, "Forbidden")
+		check(anonymous, request.RequestInfo{Verb: "get", Path: "/metrics/x"}, 1, `Forbidden forbidden: User "system:anonymous" cannot get path "/metrics/x"`)
 		time.Sleep(2 * time.Second)
 		check(ann, podsOf("his"), 1, "Forbidden")
 
@@ -177,8 +187,8 @@ func TestAdmit(t *testing.T) {
 		time.Sleep(time.Minute)
 		check(ann, podsOf("hers"), 1, "ServiceUnavailable")
 		check(admin, podsOf(""), 0, "admitted")
-		check(nobody, request.RequestInfo{Path: "/metrics"}, 0, "admitted")
-		check(nobody, request.RequestInfo{Path: "/apis/x"}, 0, "admitted")
+		check(anonymous, request.RequestInfo{Path: "/metrics"}, 0, "admitted")
+		check(anonymous, request.RequestInfo{Path: "/apis/x"}, 0, "admitted")
 		api.down, api.busy = false, 2
 		check(ann, podsOf("hers"), 3, "admitted")
 		api.busy = 0
@@ -192,25 +202,53 @@ func TestAdmit(t *testing.T) {
 	})
 }
 
-func TestStrangersCannotFloodTheAPIServer(t *testing.T) {
+func TestUnauthenticatedReviewsAreThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ca := newAuthority(t)
+		ca := newCA(t)
 		g, api := newGuard(t, TrustConfig{ClientCAFile: ca.CertFile()})
-		for i := range 2 * strangerBurst {
+		for i := range 2 * unauthenticatedBurst {
 			r := from(t, nil, "")
 			if i%2 == 0 {
 				r.Header.Set("Authorization", fmt.Sprint("Bearer ", i))
 			}
 			_, err := g.Admit(r, &request.RequestInfo{Path: fmt.Sprint("/", i)})
-			if err == nil || apierrors.IsTooManyRequests(err) != (i >= strangerBurst) {
+			if err == nil || apierrors.IsTooManyRequests(err) != (i >= unauthenticatedBurst) {
 				t.Fatalf("request %d: %v", i, err)
 			}
 		}
-		if api.asked != strangerBurst {
-			t.Errorf("%d reviews, want %d", api.asked, strangerBurst)
+		if api.requests != unauthenticatedBurst {
+			t.Errorf("%d reviews, want %d", api.requests, unauthenticatedBurst)
 		}
 		if _, err := g.Admit(from(t, ca, "ann"), &request.RequestInfo{IsResourceRequest: true, Namespace: "hers"}); err != nil {
-			t.Errorf("a user, meanwhile: %v", err)
+			t.Errorf("authenticated user during the flood: %v", err)
+		}
+	})
+}
+
+// TestConcurrentReviewsAreMerged checks that requests share one review, which survives the
+// cancellation of the request that started it.
+func TestConcurrentReviewsAreMerged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, api := newGuard(t, TrustConfig{})
+		api.hold = make(chan struct{})
+		canceled, cancel := context.WithCancel(t.Context())
+		var requests sync.WaitGroup
+		for _, ctx := range []context.Context{canceled, t.Context(), t.Context()} {
+			r := from(t, nil, "").WithContext(ctx)
+			r.Header.Set("Authorization", "Bearer good")
+			requests.Go(func() {
+				if who, err := g.authenticate(r); err != nil || who.Username != "bot" {
+					t.Errorf("got %v, %v; want bot", who, err)
+				}
+			})
+			synctest.Wait()
+		}
+		cancel()
+		synctest.Wait()
+		close(api.hold)
+		requests.Wait()
+		if api.requests != 1 {
+			t.Errorf("%d reviews, want 1", api.requests)
 		}
 	})
 }
