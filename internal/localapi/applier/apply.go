@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/metadata"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
@@ -85,12 +86,10 @@ func (r *round) apply(ctx context.Context, key manifest.Key, d manifest.Document
 			return "", err
 		}
 	}
-	patch, err := obj.MarshalJSON()
-	if err != nil {
-		return "", err
+	now, err := serverSideApply(ctx, client, obj)
+	if strategy := staleStrategy(obj, err); strategy != "" {
+		now, err = switchStrategy(ctx, client, obj, strategy)
 	}
-	now, err := client.Patch(ctx, key.Name, types.ApplyPatchType, patch,
-		metav1.PatchOptions{FieldManager: Manager, Force: new(true), FieldValidation: metav1.FieldValidationStrict})
 	if err != nil {
 		return "", err
 	}
@@ -101,6 +100,15 @@ func (r *round) apply(ctx context.Context, key manifest.Key, d manifest.Document
 		r.cfg.Log.Info("updated an object from the manifest directory", "object", key.String(), "file", d.File)
 	}
 	return ownedFields(now), nil
+}
+
+func serverSideApply(ctx context.Context, client metadata.ResourceInterface, obj *unstructured.Unstructured) (*object, error) {
+	patch, err := obj.MarshalJSON()
+	if err != nil {
+		return nil, err
+	}
+	return client.Patch(ctx, obj.GetName(), types.ApplyPatchType, patch,
+		metav1.PatchOptions{FieldManager: Manager, Force: new(true), FieldValidation: metav1.FieldValidationStrict})
 }
 
 // expires reports whether obj is a Job that is deleted after it finishes.

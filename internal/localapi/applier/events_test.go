@@ -72,30 +72,30 @@ func TestRecorder(t *testing.T) {
 				t.Errorf("events (-got +want):\n%s", diff)
 			}
 		}
-		fault := manifest.Problem{File: "a.yaml", Line: 3, Reason: manifest.ReasonSyntax, Message: "bad", Since: time.Now()}
+		problem := manifest.Problem{File: "a.yaml", Line: 3, Reason: manifest.ReasonSyntax, Message: "bad", Since: time.Now()}
 		duplicate := manifest.Problem{File: "b.yaml", Line: 1, Kind: "Pod", Namespace: "default", Name: "web", Reason: manifest.ReasonDuplicate, Message: "twice"}
 		const warn = "Node n1 Warning InvalidManifest a.yaml:3: bad"
 		const heal = "Node n1 Normal ManifestHealed resolved: a.yaml:3: bad"
 
-		r.Update("folder", []manifest.Problem{fault})
+		r.Update("directory", []manifest.Problem{problem})
 		want(warn)
-		moved := fault
+		moved := problem
 		moved.Line, moved.Since = 9, time.Now().Add(time.Hour)
-		r.Update("folder", []manifest.Problem{moved})
+		r.Update("directory", []manifest.Problem{moved})
 		want()
 		r.Update("api", []manifest.Problem{duplicate})
 		want("Node n1 Warning FailedValidation b.yaml:1: Pod default/web: twice")
-		r.Update("folder", nil)
+		r.Update("directory", nil)
 		want(heal)
-		r.Update("folder", []manifest.Problem{fault})
+		r.Update("directory", []manifest.Problem{problem})
 		want(warn)
 
 		// No event is lost while the API is down, but a problem resolved in the meantime is not
 		// reported.
 		events.failWith(errors.New("away"))
-		r.Update("folder", []manifest.Problem{fault, {File: "c.yaml", Message: "brief"}})
+		r.Update("directory", []manifest.Problem{problem, {File: "c.yaml", Message: "brief"}})
 		synctest.Wait()
-		r.Update("folder", nil)
+		r.Update("directory", nil)
 		want()
 		events.failWith(nil)
 		time.Sleep(5 * time.Second)
@@ -103,7 +103,7 @@ func TestRecorder(t *testing.T) {
 
 		// An event that the API can never accept is not retried.
 		events.failWith(apierrors.NewForbidden(corev1.Resource("events"), "x", errors.New("no")))
-		r.Update("folder", []manifest.Problem{fault})
+		r.Update("directory", []manifest.Problem{problem})
 		synctest.Wait()
 		events.failWith(nil)
 		time.Sleep(time.Minute)

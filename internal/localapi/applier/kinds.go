@@ -15,6 +15,7 @@ import (
 
 // Kinds that need special handling.
 var (
+	apiServiceKind  = schema.GroupKind{Group: "apiregistration.k8s.io", Kind: "APIService"}
 	autoscalerKind  = schema.GroupKind{Group: "autoscaling", Kind: "HorizontalPodAutoscaler"}
 	claimKind       = schema.GroupKind{Kind: "PersistentVolumeClaim"}
 	clusterRoleKind = schema.GroupKind{Group: "rbac.authorization.k8s.io", Kind: "ClusterRole"}

@@ -2,13 +2,18 @@ package applier
 
 import (
 	"errors"
+	"regexp"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
+
+// immutable matches upstream's messages about fields that cannot be updated.
+var immutable = regexp.MustCompile(`immutable|may not change once set|updates to statefulset spec|cannot change roleRef`)
 
 // problemsOf converts an apply error to one problem for each field that it names.
 func problemsOf(d manifest.Document, err error) []manifest.Problem {
@@ -37,7 +42,9 @@ func hint(d manifest.Document, err error, message string) string {
 	switch {
 	case errors.Is(err, errDeleting):
 		return ""
-	case strings.Contains(message, "immutable"), strings.Contains(message, "updates to statefulset spec"), strings.Contains(message, "cannot change roleRef"):
+	case apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
+		return "it is applied once the namespace has been created again"
+	case immutable.MatchString(message):
 		remedy := "undo the edit, or delete the object so that it is created again"
 		if kind := kindOf(d.Key); kind == claimKind || kind == volumeKind {
 			remedy += ", which may delete its data depending on the reclaim policy"

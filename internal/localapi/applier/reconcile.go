@@ -173,6 +173,7 @@ func (r *round) notServed(d manifest.Document) {
 	r.missingKind = true
 	r.retry = r.retry || r.incomplete != nil
 	r.watch(crdKind, anyChange)
+	r.watch(apiServiceKind, anyChange)
 	for key, crd := range r.applied {
 		// A CRD's name is <plural>.<group>.
 		if _, group, _ := strings.Cut(key.Name, "."); kindOf(key) == crdKind && group == d.GVK.Group && time.Since(crd.at) < establishTimeout {

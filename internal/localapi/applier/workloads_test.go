@@ -17,6 +17,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
+	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -86,7 +87,11 @@ func TestWorkloads(t *testing.T) {
 		for _, list := range discovery.FilteredBy(discovery.SupportsAllVerbs{Verbs: []string{"list", "patch"}}, lists) {
 			for _, r := range list.APIResources {
 				text := fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {name: x}}", list.GroupVersion, r.Kind)
-				for _, p := range parser.Parse("a.yaml", []byte(text)).Problems {
+				result := parser.Parse("a.yaml", []byte(text))
+				if len(apikinds.CheckCustomResources(result.Documents)) > 0 {
+					t.Errorf("%s is taken for a custom resource", text)
+				}
+				for _, p := range result.Problems {
 					if p.Reason == manifest.ReasonUnsupported && !strings.Contains(p.Message, "created by the node") || strings.Contains(p.Message, "internal error") {
 						t.Error(p)
 					}
@@ -179,6 +184,17 @@ func TestWorkloads(t *testing.T) {
 		}
 		apply(t, r, job("two"))
 		testkit.Eventually(t, "the edited Job", func() error { _, err := jobs.Get(ctx, "once", get); return err })
+	})
+
+	t.Run("the update strategy can change", func(t *testing.T) {
+		r := start(t, cfg)
+		for _, step := range [][2]string{{"", "RollingUpdate"}, {"strategy: {type: Recreate}", "Recreate"}, {"", "RollingUpdate"}} {
+			apply(t, r, deployment("strategy", "one", "replicas: 0\n  "+step[0]))
+			wantDeployment(t, "strategy", "0 one")
+			eventually(t, func() string {
+				return cmp.Diff(string(must(deployments.Get(ctx, "strategy", get)).Spec.Strategy.Type), step[1]) + r.reported()
+			})
+		}
 	})
 
 	t.Run("duplicate environment variables", func(t *testing.T) {

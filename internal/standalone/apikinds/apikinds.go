@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/apiserver/pkg/endpoints/request"
 	"k8s.io/apiserver/pkg/registry/rest"
+	aggregatorscheme "k8s.io/kube-aggregator/pkg/apiserver/scheme"
+	apiservicestrategy "k8s.io/kube-aggregator/pkg/registry/apiservice"
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 	apiservice "k8s.io/kubernetes/pkg/api/service"
 	"k8s.io/kubernetes/pkg/apis/core"
@@ -34,6 +36,7 @@ import (
 	"k8s.io/kubernetes/pkg/registry/autoscaling/horizontalpodautoscaler"
 	"k8s.io/kubernetes/pkg/registry/batch/cronjob"
 	"k8s.io/kubernetes/pkg/registry/batch/job"
+	"k8s.io/kubernetes/pkg/registry/certificates/certificates"
 	"k8s.io/kubernetes/pkg/registry/coordination/lease"
 	"k8s.io/kubernetes/pkg/registry/core/endpoint"
 	"k8s.io/kubernetes/pkg/registry/core/limitrange"
@@ -63,6 +66,7 @@ import (
 	_ "k8s.io/kubernetes/pkg/apis/apps/install"
 	_ "k8s.io/kubernetes/pkg/apis/autoscaling/install"
 	_ "k8s.io/kubernetes/pkg/apis/batch/install"
+	_ "k8s.io/kubernetes/pkg/apis/certificates/install"
 	_ "k8s.io/kubernetes/pkg/apis/coordination/install"
 	_ "k8s.io/kubernetes/pkg/apis/core/install"
 	_ "k8s.io/kubernetes/pkg/apis/discovery/install"
@@ -78,6 +82,8 @@ func NewParser() *manifest.Parser {
 	install.Install(extensions)
 	crd := kind("apiextensions.k8s.io/v1", "CustomResourceDefinition", customresourcedefinition.NewStrategy(extensions), "")
 	crd.Scheme = extensions
+	apiService := kind("apiregistration.k8s.io/v1", "APIService", apiservicestrategy.NewStrategy(aggregatorscheme.Scheme), "")
+	apiService.Scheme = aggregatorscheme.Scheme
 
 	const (
 		admission  = "admissionregistration.k8s.io/v1"
@@ -101,6 +107,7 @@ func NewParser() *manifest.Parser {
 		kind("v1", "ResourceQuota", resourcequota.Strategy, ""),
 		kind("autoscaling/v2", "HorizontalPodAutoscaler", horizontalpodautoscaler.Strategy, ""),
 		kind("autoscaling/v1", "HorizontalPodAutoscaler", horizontalpodautoscaler.Strategy, ""),
+		kind("certificates.k8s.io/v1", "CertificateSigningRequest", certificates.Strategy, ""),
 		kind("policy/v1", "PodDisruptionBudget", poddisruptionbudget.Strategy, ""),
 		kind("coordination.k8s.io/v1", "Lease", lease.Strategy, ""),
 		kind("discovery.k8s.io/v1", "EndpointSlice", endpointslice.Strategy, ""),
@@ -124,6 +131,7 @@ func NewParser() *manifest.Parser {
 		kind(admission, "ValidatingAdmissionPolicy", validatingadmissionpolicy.NewStrategy(nil, nil), ""),
 		kind(admission, "ValidatingAdmissionPolicyBinding", validatingadmissionpolicybinding.NewStrategy(nil, nil, nil), ""),
 		crd,
+		apiService,
 	})
 }
 

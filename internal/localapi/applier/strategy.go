@@ -1,0 +1,52 @@
+package applier
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/metadata"
+)
+
+// staleStrategy returns the name of obj's update strategy field if err is only
+// about its rollingUpdate defaults, and "" otherwise.
+//
+// Server-side apply cannot change the strategy to Recreate or OnDelete: no manager
+// owns the defaults, so they remain, and they are invalid for those types.
+func staleStrategy(obj *unstructured.Unstructured, err error) string {
+	causes := detailsOf(err).Causes
+	for _, name := range []string{"strategy", "updateStrategy"} {
+		if len(causes) == 1 && causes[0].Field == "spec."+name+".rollingUpdate" && obj.GroupVersionKind().Group == "apps" {
+			return name
+		}
+	}
+	return ""
+}
+
+// switchStrategy sets the type of the update strategy and clears its defaults in
+// one update, and then applies obj.
+func switchStrategy(ctx context.Context, client metadata.ResourceInterface, obj *unstructured.Unstructured, field string) (*object, error) {
+	merge := func(patch map[string]any) (*object, error) {
+		data, err := json.Marshal(patch)
+		if err != nil {
+			return nil, err
+		}
+		return client.Patch(ctx, obj.GetName(), types.MergePatchType, data, metav1.PatchOptions{FieldManager: Manager})
+	}
+	strategy := map[string]any{"type": mapping(mapping(obj.Object, "spec"), field)["type"], "rollingUpdate": nil}
+	if _, err := merge(map[string]any{"spec": map[string]any{field: strategy}}); err != nil {
+		return nil, err
+	}
+	now, err := serverSideApply(ctx, client, obj)
+	if err != nil {
+		return nil, err
+	}
+	// The update also owns the type, which would keep it after it leaves the document.
+	owners := slices.DeleteFunc(now.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
+		return m.Manager == Manager && m.Operation == metav1.ManagedFieldsOperationUpdate
+	})
+	return merge(map[string]any{"metadata": map[string]any{"managedFields": owners}})
+}
