@@ -39,14 +39,14 @@ func TestCorpus(t *testing.T) {
 				got.WriteString(f.String() + "\n")
 			}
 			if got.Len() == 0 {
-				t.Error("no fault")
+				t.Error("no problem")
 			}
 			if *update {
 				want.Data = got.Bytes()
 				return
 			}
 			if diff := cmp.Diff(got.String(), string(want.Data)); diff != "" {
-				t.Errorf("faults (-got +want):\n%s", diff)
+				t.Errorf("problems (-got +want):\n%s", diff)
 			}
 		})
 	}

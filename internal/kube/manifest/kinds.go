@@ -10,6 +10,7 @@ import (
 	nodev1 "k8s.io/api/node/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
@@ -188,7 +189,7 @@ func (p *Parser) resolve(apiVersion, name string) (Kind, *Problem) {
 		problem.Message, problem.Hint = "a list in a list", "put its items into the outer list"
 	case nearest(name, names) != "":
 		problem.Suggestion = nearest(name, names)
-	case p.more != nil:
+	case p.more != nil || len(content.IsCIdentifier(name)) > 0:
 		problem.Hint = "`kubectl api-resources` lists the served kinds"
 	default:
 		problem.Message, problem.Hint = name+" is not supported by this source", "apply it with kubectl"

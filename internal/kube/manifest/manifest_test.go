@@ -39,7 +39,7 @@ func TestParse(t *testing.T) {
 		{"pod list", "a.json", `{"apiVersion":"v1","kind":"PodList","items":[{"metadata":{"name":"a"},"spec":{"containers":[{"name":"c","image":"i"}]}}]}`, []string{"1: Pod default/a"}},
 		{"what kubectl prints", "a.yaml", webPod + "status:\n  phase: Running\n", []string{"1: Pod default/web"}},
 		{"anchors and merges", "a.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: c\n  labels: &l {a: b}\n  annotations:\n    <<: *l\n    c: d\n", []string{"1: ConfigMap default/c"}},
-		{"yes is a boolean where one is wanted", "a.yaml", webPod + "    stdin: yes\n", []string{"1: Pod default/web"}},
+		{"yes is a boolean where one is expected", "a.yaml", webPod + "    stdin: yes\n", []string{"1: Pod default/web"}},
 		{"privileged", "a.yaml", webPod + "    securityContext: {privileged: true}\n", []string{"1: Pod default/web"}},
 		{"braces of YAML", "a.yaml", "{apiVersion: v1, kind: List, items: [\n  {apiVersion: v1, kind: Namespace, metadata: {name: x}}]}", []string{"2: Namespace x"}},
 		{"JSON with tabs", "a.yaml", "{\n\t\"apiVersion\": \"v1\",\n\t\"kind\": \"Namespace\",\n\t\"metadata\": {\"name\": \"x\"}}", []string{"1: Namespace x"}},
@@ -62,7 +62,7 @@ func TestParse(t *testing.T) {
 				t.Errorf("documents (-got +want):\n%s", diff)
 			}
 			for _, f := range r.Problems {
-				t.Errorf("fault: %s", f)
+				t.Errorf("problem: %s", f)
 			}
 		})
 	}
@@ -89,6 +89,9 @@ func TestParseFileProblems(t *testing.T) {
 		{"Latin-1", "a.yaml", webPod + "# caf\xe9\n", "a.yaml:9: the byte 0xE9 is not valid UTF-8; save the file as UTF-8"},
 		{"Compose", "a.yaml", "services:\n  db: {image: db}\n", "a.yaml:1: this is a Compose file, not a Kubernetes manifest; convert it, for example with `kompose convert`"},
 		{"decimal mode", "a.yaml", webPod + "  volumes: [{name: v, secret: {secretName: s, defaultMode: 755}}]\n", "a.yaml:9: Pod default/web: spec.volumes[0].secret.defaultMode: invalid value: 755: must be a number between 0 and 0777 (octal), both inclusive; 755 is read as a decimal number; write 0755 in YAML, or 493"},
+		{"JSON comment", "a.json", "{\n// web\n}", "a.json:2: not valid JSON: invalid character '/'; JSON has no comments; remove them, or use YAML"},
+		{"JSON trailing comma", "a.json", `{"kind": "Pod",}`, "a.json:1: not valid JSON: invalid character '}' looking for beginning of object key string; remove the trailing comma"},
+		{"spaces around the kind", "a.yaml", "apiVersion: v1\nkind: ' Pod '\n", "a.yaml:2:  Pod : kind: unknown kind \" Pod \" of \"v1\"; `kubectl api-resources` lists the served kinds"},
 		{"infinite", "a.yaml", "a: .inf\n", "a.yaml:1: the number .inf has no JSON form; write a finite number, or quotes around text"},
 	}
 	p := New()
@@ -252,7 +255,7 @@ func FuzzParse(f *testing.F) {
 func TestParseStopsReporting(t *testing.T) {
 	r := New().Parse("a.yaml", []byte(strings.Repeat("---\nkind: Nonsense\n", 1000)))
 	if got, want := len(r.Problems), maxFileProblems+1; got != want {
-		t.Fatalf("got %d faults, want %d", got, want)
+		t.Fatalf("got %d problems, want %d", got, want)
 	}
 	if got, want := r.Problems[maxFileProblems].String(), "a.yaml:102: too many problems; fix the ones before this line first"; got != want {
 		t.Errorf("got %s, want %s", got, want)

@@ -211,10 +211,21 @@ func jsonTree(data []byte) (*value, []Problem) {
 		line, col := b.position(b.dec.InputOffset())
 		return nil, []Problem{{
 			Line: line, Column: col, Reason: ReasonSyntax,
-			Message: "not valid JSON: " + err.Error(), Hint: "check brackets, commas and quotes near this line",
+			Message: "not valid JSON: " + err.Error(), Hint: jsonHint(err),
 		}}
 	}
 	return v, nil
+}
+
+func jsonHint(err error) string {
+	switch message := err.Error(); {
+	case strings.Contains(message, "character '/'"), strings.Contains(message, "character '#'"):
+		return "JSON has no comments; remove them, or use YAML"
+	case strings.Contains(message, "'}' looking for beginning of object key"), strings.Contains(message, "']' looking for beginning of value"):
+		return "remove the trailing comma"
+	default:
+		return "check brackets, commas and quotes near this line"
+	}
 }
 
 // jsonBuilder builds a tree from JSON tokens.

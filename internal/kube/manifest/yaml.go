@@ -129,13 +129,13 @@ func textProblem(err error, line int) Problem {
 	return Problem{Line: line + 1, Reason: ReasonSyntax, Message: err.Error()}
 }
 
-// explain puts a misplaced no-break space before the problems of the chunk. It is
-// invisible, and the problems that it causes point elsewhere.
+// explain adds the likely cause to the problems of a chunk that was pasted from a
+// web page. The problems themselves point elsewhere.
 func (p chunk) explain(problems []Problem) []Problem {
 	if len(problems) == 0 {
 		return nil
 	}
-	if err := textfile.CheckSpaces(p.data); err != nil {
+	if err := textfile.CheckPasted(p.data); err != nil {
 		cause := textProblem(err, p.line)
 		cause.Kind, cause.Namespace, cause.Name = problems[0].Kind, problems[0].Namespace, problems[0].Name
 		return append([]Problem{cause}, problems...)
@@ -170,22 +170,10 @@ func (p chunk) syntax(err error) Problem {
 			f.Hint = h.hint
 		}
 	}
-	if n, ok := p.tabbed(); ok {
+	if n := textfile.TabIndented(p.data); n > 0 {
 		f.Line, f.Hint = p.line+n, "indent with spaces, not with a tab"
 	}
 	return f
-}
-
-// tabbed returns the number of the first line that is indented with a tab.
-func (p chunk) tabbed() (int, bool) {
-	n := 0
-	for line := range bytes.Lines(p.data) {
-		n++
-		if indent := line[:len(line)-len(bytes.TrimLeft(line, " \t"))]; bytes.IndexByte(indent, '\t') >= 0 && len(bytes.TrimSpace(line)) > 0 {
-			return n, true
-		}
-	}
-	return 0, false
 }
 
 // yamlBuilder converts YAML nodes to values. It expands aliases and merge keys, and resolves

@@ -52,13 +52,13 @@ func Decode(data []byte) ([]byte, error) {
 	return bytes.TrimRight(text, dosEOF), nil
 }
 
-// DecodeConfig is [Decode] followed by [CheckSpaces].
+// DecodeConfig is [Decode] followed by [CheckPasted].
 func DecodeConfig(data []byte) ([]byte, error) {
 	text, err := Decode(data)
 	if err != nil {
 		return nil, err
 	}
-	if err := CheckSpaces(text); err != nil {
+	if err := CheckPasted(text); err != nil {
 		return nil, err
 	}
 	return text, nil
@@ -125,14 +125,17 @@ func fromUTF32(data []byte, order binary.ByteOrder) (text []byte, failure string
 // indentation, after a list dash, or around the colon of a key.
 var oddSpace = regexp.MustCompile(`^[ \t-]*(?:[^\s#:]+?(?::[ \t]*)?)?([\x{A0}\x{2000}-\x{200B}\x{202F}\x{205F}\x{2060}\x{3000}])`)
 
-// CheckSpaces returns an [*Error] for the first no-break space or similar
-// character that takes the place of a structural space in decoded YAML or JSON.
-// Text copied from a web page often has them. They are legitimate in a block
-// scalar, so a caller that accepts free text uses this only to explain an error.
-func CheckSpaces(text []byte) error {
+// CheckPasted returns an [*Error] for the first artifact of copying YAML or JSON
+// from a web page: a Markdown code fence, or a no-break space or similar character
+// in place of a structural space. Such spaces are legitimate in a block scalar, so
+// a caller that accepts free text uses this only to explain an error.
+func CheckPasted(text []byte) error {
 	n := 0
 	for line := range bytes.Lines(text) {
 		n++
+		if bytes.HasPrefix(line, []byte("```")) {
+			return &Error{Line: n, Message: "the line is a Markdown code fence", Hint: "remove it"}
+		}
 		m := oddSpace.FindSubmatch(line)
 		if m == nil {
 			continue
@@ -145,4 +148,17 @@ func CheckSpaces(text []byte) error {
 		return &Error{Line: n, Message: fmt.Sprintf("the line contains %s (%U)", name, r), Hint: "replace it with an ordinary space"}
 	}
 	return nil
+}
+
+// TabIndented returns the number of the first line that is indented with a tab, or
+// 0. YAML parsers report such a line without naming the cause.
+func TabIndented(text []byte) int {
+	n := 0
+	for line := range bytes.Lines(text) {
+		n++
+		if content := bytes.TrimLeft(line, " \t"); len(bytes.TrimSpace(content)) > 0 && bytes.Contains(line[:len(line)-len(content)], []byte("\t")) {
+			return n
+		}
+	}
+	return 0
 }

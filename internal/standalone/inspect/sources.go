@@ -3,6 +3,7 @@ package inspect
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -33,8 +34,11 @@ func ignoredFiles(names []string) []control.IgnoredFile {
 	files := make([]control.IgnoredFile, len(names))
 	for i, name := range names {
 		files[i] = control.IgnoredFile{File: name, Reason: "not a manifest: the name must end in .yaml, .yml or .json"}
-		if strings.HasSuffix(name, "/") {
+		switch {
+		case strings.HasSuffix(name, "/"):
 			files[i].Reason = "subdirectories are not read"
+		case manifest.IsManifest(filepath.Base(name)):
+			files[i].Reason = "the kustomization in its directory does not list it"
 		}
 	}
 	return files

@@ -106,6 +106,13 @@ func TestBuild(t *testing.T) {
 	}
 }
 
+func TestUnlistedManifestIsReported(t *testing.T) {
+	set := read(t, files{kustomization: listsA, "a.yaml": configMap("a", "1"), "b.yaml": configMap("b", "1")})
+	if want := []string{"b.yaml"}; !slices.Equal(set.Ignored, want) {
+		t.Errorf("ignored: got %v, want %v", set.Ignored, want)
+	}
+}
+
 func TestNothingIsFetched(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("fetched %s", r.URL) }))
 	defer server.Close()

@@ -44,7 +44,7 @@ func TestActions(t *testing.T) {
 		"UID, a container":    {pod("p", ", uid: u", ""), pod("p", ", uid: u", b), Update, "the pod has a fixed UID and is updated in place; these containers restart: b"},
 		"another UID":         {pod("p", ", uid: u", ""), pod("p", ", uid: v", ""), Update, recreated},
 		"an object's field":   {object, strings.Replace(object, "---", "data: {a: one}\n---", 1), Update, ""},
-		"UID written anew":    {pod("p", "", ""), pod("p", ", uid: u", ""), Update, recreated},
+		"UID written again":   {pod("p", "", ""), pod("p", ", uid: u", ""), Update, recreated},
 		"UID, other spelling": {pod("p", ", uid: u", ""), pod("p", ", uid: u, annotations: {}", ""), Update, "the pod has a fixed UID and is updated in place; containers see the change at their next start"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -64,6 +64,9 @@ func checkShape(data []byte) error {
 	dec := yamlv3.NewDecoder(bytes.NewReader(data))
 	var doc, more yamlv3.Node
 	if err := dec.Decode(&doc); err != nil && !errors.Is(err, io.EOF) {
+		if line := textfile.TabIndented(data); line > 0 {
+			return fmt.Errorf("%w (line %d is indented with a tab; use spaces)", err, line)
+		}
 		return err
 	}
 	if err := dec.Decode(&more); !errors.Is(err, io.EOF) {

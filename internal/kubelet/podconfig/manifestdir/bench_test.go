@@ -41,7 +41,7 @@ func BenchmarkRead(b *testing.B) {
 				d.sync(b.Context())
 			}
 		})
-		b.Run(fmt.Sprintf("check for replaced folders/%d", n), func(b *testing.B) {
+		b.Run(fmt.Sprintf("check for replaced directories/%d", n), func(b *testing.B) {
 			for b.Loop() {
 				d.watch.replaced()
 			}

@@ -93,7 +93,7 @@ func TestFold(t *testing.T) {
 			{9000, m{"a": "x=2", "b": "z=2"}, "w=1@a x=2@a z=2@b"},
 			{9000, m{"a": "x=2", "b": "z=2"}, "x=2@a z=2@b"},
 		}},
-		{"a fault costs only itself", []step{
+		{"a problem affects only itself", []step{
 			{0, m{"a": "x=1 w=1"}, "w=1@a x=1@a"},
 			{1, m{"a": "x=2 !"}, "w=1@a* x=2@a !a"},
 		}},
@@ -156,7 +156,7 @@ func TestFold(t *testing.T) {
 			{1, m{"a": "w=1"}, "x=1@a"},
 			{1, m{"a": "w=1", "b": "x=1"}, "w=1@a x=1@b"},
 		}},
-		{"the folder is away", []step{
+		{"the directory is away", []step{
 			{0, m{"a": "x=1", "b": "!"}, "x=1@a !b"},
 			{1, nil, "x=1@a* !b !dir"},
 			{9000, nil, "x=1@a* !b !dir"},
@@ -189,14 +189,14 @@ func TestFoldKnown(t *testing.T) {
 	away := scanResult{failed: &manifest.Problem{File: "dir"}}
 	s, _ := fold(state{}, away, time.Unix(0, 0), time.Second)
 	if s.set.Known {
-		t.Error("a folder that never answered is known")
+		t.Error("a directory that was never read is known")
 	}
 	s, _ = fold(s, read(t, nil), time.Unix(0, 0), time.Second)
 	if !s.set.Known || len(s.set.Documents) != 0 {
-		t.Errorf("an empty folder: known %v with %d documents, want true and 0", s.set.Known, len(s.set.Documents))
+		t.Errorf("an empty directory: known %v with %d documents, want true and 0", s.set.Known, len(s.set.Documents))
 	}
 	if s, _ = fold(s, away, time.Unix(0, 0), time.Second); !s.set.Known {
-		t.Error("a folder that answered once is no longer known")
+		t.Error("a directory that was read once is no longer known")
 	}
 }
 

@@ -75,6 +75,11 @@ func (w *walk) readKustomization(dir string, entries []fs.DirEntry, depth int) b
 	}
 	if b.ok() {
 		delete(w.kustomizations.Deferred, name)
+		for _, e := range entries {
+			if _, used := b.inputs[filepath.Join(root, e.Name())]; !used && manifest.IsManifest(e.Name()) {
+				w.ignored = append(w.ignored, filepath.Join(dir, e.Name()))
+			}
+		}
 	}
 	w.addBuild(b)
 	return true

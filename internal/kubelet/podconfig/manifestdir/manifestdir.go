@@ -40,7 +40,8 @@ type Set struct {
 	// Kept lists the active documents that are retained because their file is invalid or the
 	// directory is unreadable.
 	Kept []manifest.Key
-	// Ignored lists the files that are neither manifests nor hidden, relative to the directory.
+	// Ignored lists the files that are neither manifests nor hidden, and the manifests
+	// that the kustomization beside them does not use, relative to the directory.
 	Ignored []string
 }
 
@@ -241,7 +242,7 @@ func (d *Dir) report(before, now Set) {
 	}
 	for _, name := range now.Ignored {
 		if !slices.Contains(before.Ignored, name) {
-			d.log.Info("ignoring a file that is not a manifest", "file", name)
+			d.log.Info("ignoring a file in the manifest directory", "file", name)
 		}
 	}
 }

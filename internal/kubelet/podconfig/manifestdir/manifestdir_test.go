@@ -161,7 +161,7 @@ func TestDirectoryReplaced(t *testing.T) {
 	r := start(t, dir)
 	r.last = <-r.sets
 	if r.last.Known || len(r.last.Problems) != 1 {
-		t.Fatalf("a folder that is not there: known %v, faults %v", r.last.Known, r.last.Problems)
+		t.Fatalf("a directory that is not there: known %v, problems %v", r.last.Known, r.last.Problems)
 	}
 	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
 	r.want("x=1@a.yaml")

@@ -36,9 +36,9 @@ func (w *podWorld) act() {
 	case 9:
 		w.moveDir()
 	case 10:
-		sick := pick(w, append([]string{"sub"}, filePaths...))
-		w.sick[sick] = !w.sick[sick]
-		w.track("%s is sick: %v", sick, w.sick[sick])
+		ioError := pick(w, append([]string{"sub"}, filePaths...))
+		w.ioError[ioError] = !w.ioError[ioError]
+		w.track("%s fails: %v", ioError, w.ioError[ioError])
 	case 11, 16:
 		w.crash()
 	case 17:
@@ -156,7 +156,7 @@ func (w *podWorld) recreate(name string) {
 	if !there || c == nil || w.away {
 		return
 	}
-	w.track("remove %s, seen, and make it anew: %v", name, c)
+	w.track("remove %s, seen, and make it again: %v", name, c)
 	must(w.t, os.Remove(w.path(name)))
 	delete(w.files, name)
 	w.read()
@@ -168,7 +168,7 @@ func (w *podWorld) recreate(name string) {
 
 func (w *podWorld) moveDir() {
 	w.away = !w.away
-	w.track("folder away: %v", w.away)
+	w.track("directory away: %v", w.away)
 	dir := filepath.Join(w.top, "manifests")
 	if w.away {
 		must(w.t, os.Rename(dir, dir+".away"))

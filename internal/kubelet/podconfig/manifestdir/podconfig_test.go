@@ -95,11 +95,11 @@ type podWorld struct {
 	log     []string
 	version int
 
-	files map[string]contents  // existing files; nil contents mean a broken file
-	seen  map[string]contents  // last readable contents
-	gone  map[string]time.Time // missing files, and since when
-	away  bool                 // the directory is missing
-	sick  map[string]bool      // unreadable files, and `sub`
+	files   map[string]contents  // existing files; nil contents mean a broken file
+	seen    map[string]contents  // last readable contents
+	gone    map[string]time.Time // missing files, and since when
+	away    bool                 // the directory is missing
+	ioError map[string]bool      // unreadable files, and `sub`
 
 	urlDocs, urlSaid contents // written, and last delivered
 	urlDown          bool
@@ -130,7 +130,7 @@ type podAgent struct {
 func newPodWorld(t *testing.T, seed uint64) *podWorld {
 	w := &podWorld{
 		t: t, rnd: rand.New(rand.NewPCG(seed, 2)), top: t.TempDir(),
-		files: map[string]contents{}, seen: map[string]contents{}, gone: map[string]time.Time{}, active: map[types.UID]origin{}, sick: map[string]bool{},
+		files: map[string]contents{}, seen: map[string]contents{}, gone: map[string]time.Time{}, active: map[types.UID]origin{}, ioError: map[string]bool{},
 		urlDocs: contents{}, apiPods: map[types.UID]*corev1.Pod{}, apiSaid: map[types.UID]*corev1.Pod{},
 		running: map[types.UID]string{}, held: map[types.UID]string{},
 	}
@@ -199,14 +199,14 @@ type modelDisk struct {
 }
 
 func (d *modelDisk) Stat(path string) (os.FileInfo, error) {
-	if d.world.sick["sub"] && path == d.world.path("sub") {
+	if d.world.ioError["sub"] && path == d.world.path("sub") {
 		return nil, &os.PathError{Op: "stat", Path: path, Err: syscall.ESTALE}
 	}
 	return d.osFiles.Stat(path)
 }
 
 func (d *modelDisk) ReadRegular(path string) ([]byte, error) {
-	if name, err := filepath.Rel(d.world.path(""), path); err != nil || d.world.sick[name] {
+	if name, err := filepath.Rel(d.world.path(""), path); err != nil || d.world.ioError[name] {
 		return nil, &os.PathError{Op: "read", Path: path, Err: syscall.EIO}
 	}
 	return d.osFiles.ReadRegular(path)
@@ -259,7 +259,7 @@ func (w *podWorld) deliver(a *podAgent, d desired.Delivery) {
 	}
 	for uid := range w.running {
 		if !wanted[uid] {
-			w.end(uid, "nobody wants it")
+			w.end(uid, "it is orphaned")
 		}
 	}
 }
@@ -335,7 +335,7 @@ func (w *podWorld) observe() {
 		}
 		switch {
 		case w.lost(name):
-		case there && said != nil && !w.sick[name]:
+		case there && said != nil && !w.ioError[name]:
 			w.seen[name] = maps.Clone(said)
 		case there:
 		case w.gone[name].IsZero():
@@ -347,7 +347,7 @@ func (w *podWorld) observe() {
 }
 
 // lost reports whether the file's directory is unreadable.
-func (w *podWorld) lost(name string) bool { return w.sick["sub"] && strings.HasPrefix(name, "sub/") }
+func (w *podWorld) lost(name string) bool { return w.ioError["sub"] && strings.HasPrefix(name, "sub/") }
 
 // holds returns why an active pod from a file must keep running, or "" if it may stop.
 func (w *podWorld) holds(name, running, from string) string {
@@ -358,13 +358,13 @@ func (w *podWorld) holds(name, running, from string) string {
 	_, missed := w.gone[from]
 	if _, says := w.seen[from][name]; says && !missed {
 		if same(w.seen[from]) {
-			return "file " + from + " says so, or nobody can tell"
+			return "file " + from + " defines it, or is unreadable"
 		}
 		return "" // the file changed
 	}
 	elsewhere := false
 	for _, other := range filePaths {
-		if w.away || w.lost(other) || w.sick[other] || w.files[other] == nil {
+		if w.away || w.lost(other) || w.ioError[other] || w.files[other] == nil {
 			continue
 		}
 		if same(w.files[other]) {
@@ -400,7 +400,7 @@ func (w *podWorld) heal() {
 	if w.away {
 		w.moveDir()
 	}
-	clear(w.sick)
+	clear(w.ioError)
 	for _, name := range filePaths {
 		if c, there := w.files[name]; there && c == nil {
 			w.write(name, w.some(fileNames))

@@ -59,15 +59,15 @@ func TestRead(t *testing.T) {
 		manifests int
 		want      []string
 	}{
-		"a folder, named from the top":    {ReadConfig{Dir: "m", Recursive: true}, 3, []string{"a.yaml a", "sub/c.yml c", "wrong sub/d.json Syntax", "ignored a.yaml.bak"}},
-		"a folder, named as it was given": {ReadConfig{Paths: []string{"./m/"}, Recursive: true}, 3, []string{"m/a.yaml a", "m/sub/c.yml c", "wrong m/sub/d.json Syntax", "ignored m/a.yaml.bak"}},
-		"no nested folders":               {ReadConfig{Paths: []string{"m"}}, 1, []string{"m/a.yaml a", "ignored m/a.yaml.bak", "ignored m/sub/"}},
-		"one name in two folders":         {ReadConfig{Paths: []string{"m", "other"}}, 3, []string{"m/a.yaml a", "other/e.yaml e", "wrong other/a.yaml Duplicate", "ignored m/a.yaml.bak", "ignored m/sub/"}},
-		"a folder twice":                  {ReadConfig{Paths: []string{"m", "m/"}}, 1, []string{"m/a.yaml a", "ignored m/a.yaml.bak", "ignored m/sub/"}},
-		"files":                           {ReadConfig{Paths: []string{"other/e.yaml", "m/a.yaml"}}, 2, []string{"m/a.yaml a", "other/e.yaml e"}},
-		"a file twice":                    {ReadConfig{Paths: []string{"other/e.yaml", "./other/e.yaml"}}, 1, []string{"other/e.yaml e"}},
-		"a file that is ignored":          {ReadConfig{Paths: []string{"f.txt"}}, 1, []string{"wrong f.txt Refused"}},
-		"standard input":                  {ReadConfig{Stdin: []byte(word("g"))}, 1, []string{"- g"}},
+		"a directory, named from the top":    {ReadConfig{Dir: "m", Recursive: true}, 3, []string{"a.yaml a", "sub/c.yml c", "wrong sub/d.json Syntax", "ignored a.yaml.bak"}},
+		"a directory, named as it was given": {ReadConfig{Paths: []string{"./m/"}, Recursive: true}, 3, []string{"m/a.yaml a", "m/sub/c.yml c", "wrong m/sub/d.json Syntax", "ignored m/a.yaml.bak"}},
+		"no nested directories":              {ReadConfig{Paths: []string{"m"}}, 1, []string{"m/a.yaml a", "ignored m/a.yaml.bak", "ignored m/sub/"}},
+		"one name in two directories":        {ReadConfig{Paths: []string{"m", "other"}}, 3, []string{"m/a.yaml a", "other/e.yaml e", "wrong other/a.yaml Duplicate", "ignored m/a.yaml.bak", "ignored m/sub/"}},
+		"a directory twice":                  {ReadConfig{Paths: []string{"m", "m/"}}, 1, []string{"m/a.yaml a", "ignored m/a.yaml.bak", "ignored m/sub/"}},
+		"files":                              {ReadConfig{Paths: []string{"other/e.yaml", "m/a.yaml"}}, 2, []string{"m/a.yaml a", "other/e.yaml e"}},
+		"a file twice":                       {ReadConfig{Paths: []string{"other/e.yaml", "./other/e.yaml"}}, 1, []string{"other/e.yaml e"}},
+		"a file that is ignored":             {ReadConfig{Paths: []string{"f.txt"}}, 1, []string{"wrong f.txt Refused"}},
+		"standard input":                     {ReadConfig{Stdin: []byte(word("g"))}, 1, []string{"- g"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tree(t, files)
@@ -92,7 +92,7 @@ func TestReadMissingPath(t *testing.T) {
 		t.Errorf("no name: %v", err)
 	}
 	if _, _, err := Read(ReadConfig{Dir: "none", Parser: parser}); err == nil || !strings.Contains(err.Error(), "does not exist") {
-		t.Errorf("a folder: %v", err)
+		t.Errorf("a directory: %v", err)
 	}
 }
 

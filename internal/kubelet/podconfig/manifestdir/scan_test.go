@@ -120,7 +120,7 @@ func TestSavePatterns(t *testing.T) {
 			func(l *manualDir) { must(l.t, os.Chtimes(l.path(".a.yaml.Ab12Cd"), time.Unix(1, 0), time.Unix(1, 0))) },
 			func(l *manualDir) { rename(l, ".a.yaml.Ab12Cd", "a.yaml") },
 		}},
-		{"unlinked and made anew", []step{
+		{"unlinked and made again", []step{
 			func(l *manualDir) { remove(l, "a.yaml") },
 			func(l *manualDir) { file(l, "a.yaml", "") },
 			func(l *manualDir) { more(l, "a.yaml", next) },
@@ -263,7 +263,7 @@ func TestSuffixes(t *testing.T) {
 		t.Errorf("ignored (-got +want):\n%s", diff)
 	}
 	if len(l.state.set.Problems) != 0 {
-		t.Errorf("faults: %v", l.state.set.Problems)
+		t.Errorf("problems: %v", l.state.set.Problems)
 	}
 }
 
@@ -355,8 +355,8 @@ func (f *faultyFS) Stat(path string) (fs.FileInfo, error) {
 // ReadDir returns some entries along with its error, as os.ReadDir may.
 func (f *faultyFS) ReadDir(path string) ([]fs.DirEntry, error) {
 	entries, err := f.osFiles.ReadDir(path)
-	if sick := f.fail("list", path); sick != nil {
-		return entries[:1], sick
+	if ioError := f.fail("list", path); ioError != nil {
+		return entries[:1], ioError
 	}
 	return entries, err
 }
@@ -373,12 +373,12 @@ func TestFilesystemErrors(t *testing.T) {
 	const all = "w=1@sub/deep/w.yaml x=1@a.yaml z=1@z.yaml"
 	tests := []struct{ name, call, want string }{
 		{"a file that cannot be read", "read a.yaml", "w=1@sub/deep/w.yaml x=1@a.yaml* z=1@z.yaml !a.yaml"},
-		{"a file that cannot be looked at", "stat a.yaml", "w=1@sub/deep/w.yaml x=1@a.yaml* z=1@z.yaml !a.yaml"},
-		{"a nested folder that cannot be looked at", "stat sub", "w=1@sub/deep/w.yaml* x=1@a.yaml z=1@z.yaml !sub"},
-		{"a nested folder that cannot be listed", "list sub", "w=1@sub/deep/w.yaml* x=1@a.yaml z=1@z.yaml !sub"},
-		{"a nested folder of a nested one", "list deep", "w=1@sub/deep/w.yaml* x=1@a.yaml z=1@z.yaml !sub/deep"},
-		{"the folder cannot be looked at", "stat top", "w=1@sub/deep/w.yaml* x=1@a.yaml* z=1@z.yaml* !top"},
-		{"the folder cannot be listed", "list top", "w=1@sub/deep/w.yaml* x=1@a.yaml* z=1@z.yaml* !top"},
+		{"a file that cannot be inspected", "stat a.yaml", "w=1@sub/deep/w.yaml x=1@a.yaml* z=1@z.yaml !a.yaml"},
+		{"a nested directory that cannot be inspected", "stat sub", "w=1@sub/deep/w.yaml* x=1@a.yaml z=1@z.yaml !sub"},
+		{"a nested directory that cannot be listed", "list sub", "w=1@sub/deep/w.yaml* x=1@a.yaml z=1@z.yaml !sub"},
+		{"a nested directory of a nested one", "list deep", "w=1@sub/deep/w.yaml* x=1@a.yaml z=1@z.yaml !sub/deep"},
+		{"the directory cannot be inspected", "stat top", "w=1@sub/deep/w.yaml* x=1@a.yaml* z=1@z.yaml* !top"},
+		{"the directory cannot be listed", "list top", "w=1@sub/deep/w.yaml* x=1@a.yaml* z=1@z.yaml* !top"},
 	}
 	for _, tt := range tests {
 		for _, errno := range []error{syscall.EIO, syscall.ESTALE, syscall.EACCES, syscall.ENOTCONN, syscall.ETIMEDOUT} {
@@ -397,7 +397,7 @@ func TestFilesystemErrors(t *testing.T) {
 					for range 3 {
 						l.want(tt.want)
 						if f := l.state.set.Problems[0]; !strings.Contains(f.Message, errno.Error()) || f.Reason != manifest.ReasonUnreadable {
-							t.Errorf("fault %v: want the reason Unreadable, and %v", f, errno)
+							t.Errorf("problem %v: want the reason Unreadable, and %v", f, errno)
 						}
 						time.Sleep(time.Minute)
 					}
@@ -492,9 +492,9 @@ func TestProblemsAreLoggedOnce(t *testing.T) {
 			t.Errorf("%s: %d problems and %d resolutions logged, want %d and %d:\n%s", what, b, e, begun, ended, text)
 		}
 	}
-	want("no folder", 1, 0)
+	want("no directory", 1, 0)
 	must(t, os.Mkdir(dir, 0o755))
-	want("the folder is there", 0, 1)
+	want("the directory is there", 0, 1)
 	write(t, filepath.Join(dir, "a.yaml"), configMap("x", "1"))
 	write(t, filepath.Join(dir, "b.yaml"), configMap("x", "2"))
 	want("a duplicate", 1, 0)

@@ -40,7 +40,7 @@ func TestConditional(t *testing.T) {
 			f = follow(t, Source{URL: s.URL}, withState(file))
 			f.want("a=1 b=1")
 			if full.Load() != 1 || saved.Load() == 0 {
-				t.Errorf("%d whole answers, %d times 304; want one whole one", full.Load(), saved.Load())
+				t.Errorf("%d whole responses, %d times 304; want one whole one", full.Load(), saved.Load())
 			}
 			if name == "ETag" && f.url.State().ETag != "v1" {
 				t.Errorf("state: %+v", f.url.State())

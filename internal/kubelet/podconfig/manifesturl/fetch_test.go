@@ -73,14 +73,14 @@ func TestTLS(t *testing.T) {
 	must(t, os.WriteFile(ca, stranger, 0o600)) // files are read at each request
 	set := f.want("a=1* b=1* !Unreadable")
 	if got := set.Problems[0]; !strings.Contains(got.Message, "certificate") || !strings.Contains(got.Hint, "manifestURL.caFile") {
-		t.Errorf("fault: %v", got)
+		t.Errorf("problem: %v", got)
 	}
 	must(t, os.WriteFile(ca, good, 0o600))
 	f.want("a=1 b=1")
 	must(t, os.WriteFile(ca, nil, 0o600))
 	set = f.want("a=1* b=1* !Unreadable")
 	if got := set.Problems[0]; !strings.Contains(got.Message, "caFile: "+ca) {
-		t.Errorf("fault: %v", got)
+		t.Errorf("problem: %v", got)
 	}
 	must(t, os.WriteFile(ca, good, 0o600))
 	f.want("a=1 b=1")
@@ -262,7 +262,7 @@ func TestCheck(t *testing.T) {
 		"no socket":              {Source{URL: "unix://run/x.sock"}, "manifestURL.url: want unix:// with the whole path"},
 		"a header's name":        {Source{URL: "https://h", Headers: map[string][]string{"a b": nil}}, `manifestURL.headers: "a b": invalid header name`},
 		"a header's value":       {Source{URL: "https://h", Headers: map[string][]string{"a": {"b\r\nc: d"}}}, "a line break"},
-		"a header of ours":       {Source{URL: "https://h", Headers: map[string][]string{"if-none-match": {"x"}}}, "the client sets this header"},
+		"a reserved header":      {Source{URL: "https://h", Headers: map[string][]string{"if-none-match": {"x"}}}, "the client sets this header"},
 		"two authorizations":     {Source{URL: "https://h", BearerTokenFile: "/x", Headers: map[string][]string{"authorization": {"x"}}}, "remove one of the two"},
 		"a CA without TLS":       {Source{URL: "http://h", CAFile: empty}, "manifestURL.caFile: not used with http"},
 		"no such CA":             {Source{URL: "https://h", CAFile: dir + "/none"}, "manifestURL.caFile: open " + dir + "/none: no such file"},

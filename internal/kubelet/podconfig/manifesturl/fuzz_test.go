@@ -40,7 +40,7 @@ func FuzzBody(f *testing.F) {
 		}
 		for key := range before.active {
 			if e, there := after.active[key]; !there && a.partial || there && !named[key] != e.kept {
-				t.Errorf("%s: in force %v, kept %v, named %v, doubtful %v", key, there, e.kept, named[key], a.partial)
+				t.Errorf("%s: active %v, kept %v, named %v, partial %v", key, there, e.kept, named[key], a.partial)
 			}
 		}
 		if len(after.active) == 0 && len(a.problems) == len(a.documents) && len(a.problems) != 0 {

@@ -69,13 +69,13 @@ func status(code int) http.HandlerFunc {
 }
 
 // raw writes these bytes and closes the connection.
-func raw(answer string) http.HandlerFunc {
+func raw(reply string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, err := http.NewResponseController(w).Hijack()
 		if err != nil {
 			panic(err)
 		}
-		_, _ = conn.Write([]byte(answer))
+		_, _ = conn.Write([]byte(reply))
 		_ = conn.Close()
 	}
 }
@@ -188,19 +188,19 @@ func bad() map[string]struct {
 	handler http.HandlerFunc
 	want    string
 } {
-	type answer = struct {
+	type reply = struct {
 		handler http.HandlerFunc
 		want    string
 	}
 	head := "HTTP/1.1 200 OK\r\nContent-Type: application/yaml\r\n"
-	return map[string]answer{
+	return map[string]reply{
 		"no bytes":                      {text(""), "the response is empty"},
 		"white space":                   {text(" \n\t\n"), "the response is empty"},
 		"comments":                      {text("# nothing\n---\n# here\n"), "the response contains no pods"},
 		"shorter than its length":       {raw(head + "Content-Length: 400\r\n\r\n" + pod("a", "1")), "the response is truncated"},
 		"a chunk missing":               {raw(head + "Transfer-Encoding: chunked\r\n\r\n5\r\nkind:\r\n"), "the response is truncated"},
 		"YAML without a length":         {raw("HTTP/1.0 200 OK\r\n\r\n" + pod("a", "1")), "the response has no length"},
-		"no answer":                     {raw(""), "EOF"},
+		"no response":                   {raw(""), "EOF"},
 		"no HTTP, at length":            {raw(strings.Repeat("x", 3000) + "\r\n"), "..."},
 		"no HTTP":                       {raw("220 mail.example ESMTP\r\n"), "malformed HTTP"},
 		"YAML cut inside a pod":         {text(twoPods[:len(twoPods)-30]), "default/b"},
@@ -216,7 +216,7 @@ func bad() map[string]struct {
 		"a list without items":          {text("apiVersion: v1\nkind: List\n"), "items"},
 		"a list of null":                {text("apiVersion: v1\nkind: List\nitems:\n"), "items"},
 		"only another kind":             {text("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\n"), "pods only"},
-		"304 that nobody asked for": {func(w http.ResponseWriter, r *http.Request) {
+		"unsolicited 304": {func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("If-None-Match") != "" {
 				http.Error(w, "a conditional request, though nothing had an ETag", http.StatusBadRequest)
 				return
@@ -289,15 +289,15 @@ func (f *follower) invalid(want string) {
 			last = f.sets[n-1]
 		}
 		f.mu.Unlock()
-		for _, fault := range last.Problems {
-			if strings.Contains(fault.String(), want) && !fault.Since.IsZero() && strings.HasPrefix(fault.File, f.url.address) {
+		for _, problem := range last.Problems {
+			if strings.Contains(problem.String(), want) && !problem.Since.IsZero() && strings.HasPrefix(problem.File, f.url.address) {
 				return
 			}
 		}
 		select {
 		case <-f.news:
 		case <-time.After(time.Minute):
-			f.t.Fatalf("no fault %q in %v", want, last.Problems)
+			f.t.Fatalf("no problem %q in %v", want, last.Problems)
 		}
 	}
 }
@@ -307,23 +307,23 @@ func TestResponses(t *testing.T) {
 	list := func(items ...string) string {
 		return `{"apiVersion":"v1","kind":"List","items":[` + strings.Join(items, ",") + `]}`
 	}
-	for name, test := range map[string]struct{ answer, want string }{
-		"one pod":                {pod("a", "2"), "a=2"},
-		"one pod in JSON":        {podJSON("a", "2"), "a=2"},
-		"a list":                 {list(podJSON("a", "2"), podJSON("c", "1")), "a=2 c=1"},
-		"a list of pods":         {strings.TrimSuffix(emptyPods, " []\n") + "\n- metadata: {name: a}\n  spec: {containers: [{name: c, image: '2'}]}\n", "a=2"},
-		"several documents":      {twoPods + "---\n" + pod("c", "1"), "a=1 b=1 c=1"},
-		"an empty list":          {list(), ""},
-		"an empty list, YAML":    {emptyPods, ""},
-		"one bad":                {list(podJSON("a", ""), podJSON("c", "1")), "a=1* c=1 !Invalid"},
-		"one bad and new":        {list(podJSON("x", ""), podJSON("a", "1")), "a=1 !Invalid"},
-		"one of another kind":    {list(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"m"}}`, podJSON("a", "1")), "a=1 !Refused"},
-		"one that has no name":   {list(`{"apiVersion":"v1","kind":"Pod","metadata":{}}`, podJSON("a", "1")), "a=1 b=1* !Invalid"},
-		"an unsupported kind":    {list(`{"apiVersion":"apps/v1","kind":"Deployment","metadata":{"name":"d"}}`, podJSON("a", "1")), "a=1 !UnsupportedKind"},
-		"a name twice":           {list(podJSON("a", "2"), podJSON("a", "3")), "a=2 !Duplicate"},
-		"a name twice, in force": {list(podJSON("a", "2"), podJSON("a", "1")), "a=1 !Duplicate"},
-		"a bad one last":         {pod("a", "1") + "---\n" + pod("c", ""), "a=1 b=1* !Invalid"},
-		"a bad one first":        {pod("c", "") + "---\n" + pod("a", "1"), "a=1 !Invalid"},
+	for name, test := range map[string]struct{ reply, want string }{
+		"one pod":              {pod("a", "2"), "a=2"},
+		"one pod in JSON":      {podJSON("a", "2"), "a=2"},
+		"a list":               {list(podJSON("a", "2"), podJSON("c", "1")), "a=2 c=1"},
+		"a list of pods":       {strings.TrimSuffix(emptyPods, " []\n") + "\n- metadata: {name: a}\n  spec: {containers: [{name: c, image: '2'}]}\n", "a=2"},
+		"several documents":    {twoPods + "---\n" + pod("c", "1"), "a=1 b=1 c=1"},
+		"an empty list":        {list(), ""},
+		"an empty list, YAML":  {emptyPods, ""},
+		"one bad":              {list(podJSON("a", ""), podJSON("c", "1")), "a=1* c=1 !Invalid"},
+		"one bad and new":      {list(podJSON("x", ""), podJSON("a", "1")), "a=1 !Invalid"},
+		"one of another kind":  {list(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"m"}}`, podJSON("a", "1")), "a=1 !Refused"},
+		"one that has no name": {list(`{"apiVersion":"v1","kind":"Pod","metadata":{}}`, podJSON("a", "1")), "a=1 b=1* !Invalid"},
+		"an unsupported kind":  {list(`{"apiVersion":"apps/v1","kind":"Deployment","metadata":{"name":"d"}}`, podJSON("a", "1")), "a=1 !UnsupportedKind"},
+		"a name twice":         {list(podJSON("a", "2"), podJSON("a", "3")), "a=2 !Duplicate"},
+		"a name twice, active": {list(podJSON("a", "2"), podJSON("a", "1")), "a=1 !Duplicate"},
+		"a bad one last":       {pod("a", "1") + "---\n" + pod("c", ""), "a=1 b=1* !Invalid"},
+		"a bad one first":      {pod("c", "") + "---\n" + pod("a", "1"), "a=1 !Invalid"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -331,7 +331,7 @@ func TestResponses(t *testing.T) {
 			s.serve(text(twoPods))
 			f := follow(t, Source{URL: s.URL}, withChecks)
 			f.want("a=1 b=1")
-			s.serve(text(test.answer))
+			s.serve(text(test.reply))
 			f.want(test.want)
 			s.serve(text(twoPods))
 			f.want("a=1 b=1")
@@ -357,7 +357,7 @@ func TestNeverResponded(t *testing.T) {
 	f := follow(t, Source{URL: s.URL + "/pods?token=secret"}, withState(file))
 	set := f.want("!Unreadable ?")
 	if got, want := set.Problems[0].String(), s.URL+"/pods: has never responded: the server returned 502 Bad Gateway; keeping the last valid version"; got != want {
-		t.Errorf("fault:\ngot  %s\nwant %s", got, want)
+		t.Errorf("problem:\ngot  %s\nwant %s", got, want)
 	}
 	s.serve(text("nonsense"))
 	f.want("!Syntax ?")
@@ -429,7 +429,7 @@ func TestAnotherURL(t *testing.T) {
 	f.stop()
 	s.serve(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("If-None-Match") != "" {
-			t.Error("asked the other URL for changes since an answer of this one")
+			t.Error("asked the other URL for changes since a response of this one")
 		}
 		w.WriteHeader(http.StatusNotFound)
 	})
@@ -512,7 +512,7 @@ holdfast_manifest_url_errors{reason="Unreadable"} 1
 		}
 	}
 	if testutil.ToFloat64(f.url.metrics.last) == 0 {
-		t.Error("no time of the last answer")
+		t.Error("no time of the last response")
 	}
 }
 

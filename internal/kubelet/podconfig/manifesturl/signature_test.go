@@ -215,12 +215,12 @@ func TestSignedCopy(t *testing.T) {
 		"another image": func(s *stateFile) {
 			s.Documents[0].Written = []byte(strings.Replace(string(s.Documents[0].Written), `"image":"2"`, `"image":"evil"`, 1))
 		},
-		"another answer":  func(s *stateFile) { s.Signed[0].Body = []byte(pod("a", "evil")) },
-		"no signature":    func(s *stateFile) { s.Documents[0].Signed = nil },
-		"no such answer":  func(s *stateFile) { s.Documents[0].Signed = new(7) },
-		"negative":        func(s *stateFile) { s.Documents[0].Signed = new(-1) },
-		"not its own":     func(s *stateFile) { s.Documents[0].Signed = s.Documents[1].Signed },
-		"everything gone": func(s *stateFile) { s.Documents, s.Signed = nil, nil },
+		"another response": func(s *stateFile) { s.Signed[0].Body = []byte(pod("a", "evil")) },
+		"no signature":     func(s *stateFile) { s.Documents[0].Signed = nil },
+		"no such response": func(s *stateFile) { s.Documents[0].Signed = new(7) },
+		"negative":         func(s *stateFile) { s.Documents[0].Signed = new(-1) },
+		"not its own":      func(s *stateFile) { s.Documents[0].Signed = s.Documents[1].Signed },
+		"everything gone":  func(s *stateFile) { s.Documents, s.Signed = nil, nil },
 	} {
 		var content stateFile
 		must(t, json.Unmarshal(saved, &content))

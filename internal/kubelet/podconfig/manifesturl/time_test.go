@@ -13,7 +13,7 @@ import (
 )
 
 // requestTimes runs a URL for the given time and returns the delays between its requests.
-func requestTimes(t *testing.T, node string, period, long time.Duration, answer func(n int) error) []time.Duration {
+func requestTimes(t *testing.T, node string, period, long time.Duration, reply func(n int) error) []time.Duration {
 	t.Helper()
 	u, err := New(Config{
 		Source: Source{URL: "http://localhost", Period: metav1.Duration{Duration: period}}, Node: node, Parser: parser,
@@ -29,7 +29,7 @@ func requestTimes(t *testing.T, node string, period, long time.Duration, answer 
 		}
 		last = time.Now()
 		n++
-		return response{body: []byte(twoPods)}, answer(n)
+		return response{body: []byte(twoPods)}, reply(n)
 	}
 	stop := testkit.Run(t, u.Run)
 	time.Sleep(long)
