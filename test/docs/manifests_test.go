@@ -11,12 +11,13 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
+	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 )
 
 // check fails if text, a manifest, has a fault or a pod that a node refuses.
 func check(t *testing.T, name, text string) {
 	t.Helper()
-	result := manifest.New().Parse(name, []byte(text))
+	result := apikinds.NewParser().Parse(name, []byte(text))
 	for _, fault := range result.Problems {
 		t.Error(fault)
 	}
@@ -49,7 +50,7 @@ func TestExamples(t *testing.T) {
 				t.Fatal(err)
 			}
 			check(t, filepath.Base(path), string(text))
-			for _, doc := range manifest.New().Parse("x.yaml", text).Documents {
+			for _, doc := range apikinds.NewParser().Parse("x.yaml", text).Documents {
 				if other, taken := names[doc.Key]; taken {
 					t.Errorf("%s is in %s too: not all examples can be copied at once", doc.Key, other)
 				}
@@ -88,8 +89,12 @@ func TestFaultsInPages(t *testing.T) {
 	for _, match := range matches {
 		name, text, want := match[1], match[2], match[3]
 		var got strings.Builder
-		for _, fault := range manifest.New().Parse(name, []byte(text)).Problems {
-			got.WriteString(fault.String() + "\n")
+		result := apikinds.NewParser().Parse(name, []byte(text))
+		for _, doc := range result.Documents {
+			result.Problems = append(result.Problems, manifest.CheckRunnable(doc)...)
+		}
+		for _, problem := range result.Problems {
+			got.WriteString(problem.String() + "\n")
 		}
 		if got.String() != want {
 			t.Errorf("%s says\n%s, and docs/manifests.md says\n%s", name, got.String(), want)

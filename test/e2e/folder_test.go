@@ -60,7 +60,7 @@ func TestFolder(t *testing.T) {
 		healthy()
 	})
 
-	step(t, "a kind that needs a cluster", func(t *testing.T) {
+	step(t, "an invalid Deployment", func(t *testing.T) {
 		n.t = t
 		n.write("deploy.yaml", "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {}\n")
 		fault("deploy.yaml:", "Deployment", "spec.template")

@@ -213,7 +213,7 @@ func runEnv(t *testing.T, env []string, stdin, program string, args ...string) (
 func (n *node) write(name, content string) {
 	n.t.Helper()
 	dir := filepath.Join(n.root, "manifests")
-	tmp := filepath.Join(dir, "."+name+".swp")
+	tmp := filepath.Join(dir, "."+filepath.Base(name)+".swp")
 	err := os.WriteFile(tmp, []byte(content), 0o644)
 	if err == nil {
 		err = os.Rename(tmp, filepath.Join(dir, name))
