@@ -74,7 +74,7 @@ func TestKubeletConfig(t *testing.T) {
 	if !errors.Is(err, ErrReported) {
 		t.Errorf("got %v, want %v", err, ErrReported)
 	}
-	for _, want := range []string{bad + ":4: port: an integer is wanted", worse + ":3: cpuManagerPolicy: ", worse + ":4: runOnce: ", `evictionHard: memory.available: "much" is not a quantity`} {
+	for _, want := range []string{bad + ":4: port: expected an integer", worse + ":3: cpuManagerPolicy: ", worse + ":4: runOnce: ", `evictionHard: memory.available: "much" is not a quantity`} {
 		if !strings.Contains(stderr, want) {
 			t.Errorf("got %q, want %q in it", stderr, want)
 		}
