@@ -20,6 +20,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func testAnonymous(t *testing.T, s *Server) {
@@ -48,18 +50,17 @@ func testAnonymous(t *testing.T, s *Server) {
 	}
 }
 
-// requestToken asks for a token of the default service account, which may not
-// be there yet.
+// requestToken requests a token of the default service account, waiting for the account to exist.
 func requestToken(t *testing.T, client kubernetes.Interface, namespace string, spec authenticationv1.TokenRequestSpec) string {
 	t.Helper()
 	var token string
-	eventually(t, "token", func(ctx context.Context) (bool, error) {
-		r, err := client.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, "default", &authenticationv1.TokenRequest{Spec: spec}, metav1.CreateOptions{})
+	testkit.Until(t, "token", func() bool {
+		r, err := client.CoreV1().ServiceAccounts(namespace).CreateToken(t.Context(), "default", &authenticationv1.TokenRequest{Spec: spec}, metav1.CreateOptions{})
 		if err != nil {
-			return false, err
+			return false
 		}
 		token = r.Status.Token
-		return true, nil
+		return true
 	})
 	return token
 }
@@ -76,7 +77,7 @@ func whoAmI(ctx context.Context, client kubernetes.Interface) (string, error) {
 	return r.Status.UserInfo.Username, nil
 }
 
-// A service account's token says who it is, and RBAC what it may.
+// A service account's token authenticates it, and RBAC authorizes it.
 func testToken(t *testing.T, s *Server) {
 	admin := clientFor(t, s.AdminConfig())
 	newNamespace(t, admin, "token")
@@ -97,12 +98,9 @@ func testToken(t *testing.T, s *Server) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "list pods with a role", func(ctx context.Context) (bool, error) {
-		_, err := pod.CoreV1().Pods("token").List(ctx, metav1.ListOptions{})
-		if apierrors.IsForbidden(err) {
-			return false, nil
-		}
-		return err == nil, err
+	testkit.Until(t, "list pods with a role", func() bool {
+		_, err := pod.CoreV1().Pods("token").List(t.Context(), metav1.ListOptions{})
+		return err == nil
 	})
 	if _, err := pod.CoreV1().Secrets("token").List(t.Context(), metav1.ListOptions{}); !apierrors.IsForbidden(err) {
 		t.Errorf("list secrets: %v, want forbidden", err)
@@ -120,7 +118,7 @@ func testToken(t *testing.T, s *Server) {
 	}
 }
 
-// A token that is bound to a pod ends with the pod.
+// A token that is bound to a pod is rejected once the pod is deleted.
 func testPodToken(t *testing.T, s *Server) {
 	admin := clientFor(t, s.AdminConfig())
 	newNamespace(t, admin, "podtoken")
@@ -135,17 +133,14 @@ func testPodToken(t *testing.T, s *Server) {
 	if err := admin.CoreV1().Pods("podtoken").Delete(t.Context(), "p", metav1.DeleteOptions{GracePeriodSeconds: new(int64)}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "token refused", func(ctx context.Context) (bool, error) {
-		_, err := whoAmI(ctx, client)
-		if apierrors.IsUnauthorized(err) {
-			return true, nil
-		}
-		return false, err
+	testkit.Until(t, "token rejected", func() bool {
+		_, err := whoAmI(t.Context(), client)
+		return apierrors.IsUnauthorized(err)
 	})
 }
 
-// The kubelet may do its work and no more.
-func testKubeletRights(t *testing.T, s *Server) {
+// The kubelet has the permissions for its work and no others.
+func testKubeletPermissions(t *testing.T, s *Server) {
 	kubelet := clientFor(t, s.KubeletConfig())
 	if name, err := whoAmI(t.Context(), kubelet); err != nil || name != "system:node:node1" {
 		t.Fatalf("user %q, %v", name, err)
@@ -187,8 +182,8 @@ func testKubeletRights(t *testing.T, s *Server) {
 	}
 }
 
-// A mirror pod may refer to a service account and a secret if our own kubelet
-// made it; for anybody else, another kubelet too, upstream's rule stands.
+// Only this node's kubelet may create a mirror pod that refers to a service account and a secret.
+// Upstream's rule applies to every other user.
 func testMirrorPods(t *testing.T, s *Server) {
 	admin := clientFor(t, s.AdminConfig())
 	newNamespace(t, admin, "mirror")
@@ -214,12 +209,12 @@ func testMirrorPods(t *testing.T, s *Server) {
 			t.Errorf("%s: %v, want forbidden", name, err)
 		}
 	}
-	// The kubelet's own ordinary pods are no exception.
+	// The kubelet's other pods are not exempt.
 	_, err = clientFor(t, s.KubeletConfig()).CoreV1().Pods("mirror").Create(t.Context(), testPod("mirror", "plain", func(p *corev1.Pod) {
 		p.Spec.ServiceAccountName = "absent"
 	}), metav1.CreateOptions{})
 	if !apierrors.IsForbidden(err) {
-		t.Errorf("a pod with an account that is not there: %v, want forbidden", err)
+		t.Errorf("a pod with a missing account: %v, want forbidden", err)
 	}
 }
 
@@ -232,8 +227,7 @@ func testPrivileged(t *testing.T, s *Server) {
 	}))
 }
 
-// A second listener, as on the pods' bridge, serves the same under the same
-// certificate.
+// A second listener, as on the pod bridge, serves the same API with the same certificate.
 func testSecondListener(t *testing.T, s *Server) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -256,7 +250,7 @@ func testSecondListener(t *testing.T, s *Server) {
 	}
 }
 
-// The API fetches logs from the kubelet: each proves who it is.
+// The API fetches logs from the kubelet with mutual TLS.
 func testLogs(t *testing.T, s *Server) {
 	admin := clientFor(t, s.AdminConfig())
 	serving, err := s.KubeletServing("127.0.0.1")

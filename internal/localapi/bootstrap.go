@@ -26,16 +26,15 @@ import (
 	"k8s.io/kubernetes/plugin/pkg/auth/authorizer/rbac/bootstrappolicy"
 )
 
-// bootstrapWorkers write at once: each write waits for the disk, and etcd
-// syncs the log once for all that wait.
+// bootstrapWorkers is the number of concurrent writes at startup. Each waits for the disk, and etcd
+// syncs its log once for all that are waiting.
 const bootstrapWorkers = 16
 
-// kubeletRole is what our kubelet may do beyond upstream's system:node: watch
-// claims, volumes and service accounts, rather than poll them.
+// kubeletRole grants what this kubelet needs beyond system:node: it watches claims, volumes and
+// service accounts rather than polling them.
 const kubeletRole = "holdfast.dev:kubelet"
 
-// metricsReaderRole lets those who may view read metrics, as in a cluster that has a
-// metrics server.
+// metricsReaderRole adds reading metrics to the role "view", as metrics-server does in a cluster.
 const metricsReaderRole = "system:aggregated-metrics-reader"
 
 // authenticationReaderRole is the Role that an aggregated API server binds to read
@@ -47,8 +46,7 @@ var systemNamespaces = []string{
 	corev1.NamespaceDefault, metav1.NamespaceSystem, metav1.NamespacePublic, corev1.NamespaceNodeLease,
 }
 
-// absentComponents are upstream's default cluster roles for programs that do
-// not run here.
+// absentComponents are upstream's default cluster roles for components that do not run here.
 var absentComponents = []string{
 	"system:certificates.k8s.io:certificatesigningrequests:nodeclient",
 	"system:certificates.k8s.io:certificatesigningrequests:selfnodeclient",
@@ -66,8 +64,7 @@ var absentComponents = []string{
 	"system:volume-scheduler",
 }
 
-// addHooks adds what must be done once the server listens and before it is
-// ready.
+// addHooks adds the steps that run after the server listens and before it is ready.
 func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core genericapiserver.PostStartHookProvider, a *api) error {
 	name, hook, err := core.PostStartHook()
 	if err != nil {
@@ -97,11 +94,10 @@ func (s *Server) addHooks(server *genericapiserver.GenericAPIServer, core generi
 	)
 }
 
-// bootstrap makes the objects that every cluster has. What a user changed in
-// them stays, but for what upstream's reconciliation puts back: rules that
-// are missing from a default role.
+// bootstrap creates the objects that every cluster has. A user's changes to them are retained,
+// except that missing rules of a default role are restored, as upstream.
 func bootstrap(ctx context.Context, client kubernetes.Interface) error {
-	// Namespaces first: other objects are in them.
+	// Namespaces and roles come first: the other objects refer to them.
 	var group errgroup.Group
 	group.SetLimit(bootstrapWorkers)
 	for _, name := range systemNamespaces {
@@ -110,7 +106,7 @@ func bootstrap(ctx context.Context, client kubernetes.Interface) error {
 	for _, class := range schedulingapiv1.SystemPriorityClasses() {
 		group.Go(func() error {
 			_, err := client.SchedulingV1().PriorityClasses().Create(ctx, class, metav1.CreateOptions{})
-			return existing("priority class "+class.Name, err)
+			return ignoreExists("priority class "+class.Name, err)
 		})
 	}
 	for _, role := range clusterRoles() {
@@ -161,19 +157,19 @@ func cached(store cache.Store, list runtime.Object) bool {
 func ensureNamespace(ctx context.Context, client kubernetes.Interface, name string) error {
 	_, err := client.CoreV1().Namespaces().Get(ctx, name, metav1.GetOptions{})
 	if !apierrors.IsNotFound(err) {
-		return existing("namespace "+name, err)
+		return ignoreExists("namespace "+name, err)
 	}
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	_, err = client.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{})
-	return existing("namespace "+name, err)
+	return ignoreExists("namespace "+name, err)
 }
 
-// existing makes an error of a creation's err, unless the object is there.
-func existing(what string, err error) error {
+// ignoreExists wraps the error of a creation, and drops it if the object exists.
+func ignoreExists(what string, err error) error {
 	if err == nil || apierrors.IsAlreadyExists(err) {
 		return nil
 	}
-	return fmt.Errorf("make %s: %w", what, err)
+	return fmt.Errorf("create %s: %w", what, err)
 }
 
 func clusterRoles() []rbacv1.ClusterRole {
@@ -216,7 +212,7 @@ func ensureRole(client kubernetes.Interface, role rbacv1.ClusterRole) error {
 		Confirm: true,
 	}).Run()
 	if err != nil {
-		return fmt.Errorf("make cluster role %s: %w", role.Name, err)
+		return fmt.Errorf("reconcile cluster role %s: %w", role.Name, err)
 	}
 	return nil
 }
@@ -240,7 +236,7 @@ func ensureBinding(client kubernetes.Interface, binding rbacv1.ClusterRoleBindin
 		Confirm:     true,
 	}).Run()
 	if err != nil {
-		return fmt.Errorf("make cluster role binding %s: %w", binding.Name, err)
+		return fmt.Errorf("reconcile cluster role binding %s: %w", binding.Name, err)
 	}
 	return nil
 }

@@ -21,22 +21,22 @@ import (
 // adminFile is the base name of the administrator's certificate.
 const adminFile = "admin"
 
-// certificates are what one API needs of its authority.
+// certificates are the credentials of one API server and its clients.
 type certificates struct {
-	serving    *pki.Leaf // the API's own
+	serving    *pki.Leaf // served by the API
 	admin      *pki.Leaf // in the admin kubeconfig
-	kubelet    *pki.Leaf // the kubelet's, to the API
-	toNode     *pki.Leaf // the API's, to the kubelet
-	frontProxy *pki.Leaf // the API's, to aggregated API servers
+	kubelet    *pki.Leaf // presented by the kubelet to the API
+	toKubelet  *pki.Leaf // presented by the API to the kubelet
+	frontProxy *pki.Leaf // presented by the API to aggregated API servers
 	tokenKey   *ecdsa.PrivateKey
 }
 
-// NodeUser is the name by which the API knows the kubelet of a node.
+// NodeUser returns the user name of a node's kubelet.
 func NodeUser(node string) string { return "system:node:" + node }
 
 func (s *Server) prepareCertificates() error {
 	var err error
-	if s.pki, err = pki.Open(pki.Config{Dir: s.cfg.PKIDir, Life: s.cfg.CertificateLife, Now: s.cfg.Now}); err != nil {
+	if s.pki, err = pki.Open(pki.Config{Dir: s.cfg.PKIDir, Lifetime: s.cfg.CertificateLifetime, Now: s.cfg.Now}); err != nil {
 		return err
 	}
 	if err := s.pki.ClockErr(); err != nil {
@@ -49,7 +49,7 @@ func (s *Server) prepareCertificates() error {
 		&s.certs.serving:    {File: "apiserver", User: "kube-apiserver", Names: s.servingNames(), MoreNames: s.cfg.MoreNames},
 		&s.certs.admin:      {File: adminFile, User: "kubernetes-admin", Groups: []string{user.SystemPrivilegedGroup}},
 		&s.certs.kubelet:    {File: "kubelet-client", User: NodeUser(s.cfg.NodeName), Groups: []string{user.NodesGroup}},
-		&s.certs.toNode:     {File: "apiserver-kubelet-client", User: "kube-apiserver-kubelet-client", Groups: []string{user.SystemPrivilegedGroup}},
+		&s.certs.toKubelet:  {File: "apiserver-kubelet-client", User: "kube-apiserver-kubelet-client", Groups: []string{user.SystemPrivilegedGroup}},
 		&s.certs.frontProxy: {File: frontProxyUser, User: frontProxyUser},
 	} {
 		if *leaf, err = s.pki.Issue(request); err != nil {
@@ -59,12 +59,12 @@ func (s *Server) prepareCertificates() error {
 	return nil
 }
 
-// useRenewed puts certificates to use that were renewed while the API runs. The
-// kubelet asks for its serving certificate at each handshake.
+// useRenewed applies certificates that were renewed while the API runs. The kubelet's server needs
+// no signal: it fetches its certificate at each handshake.
 func (s *Server) useRenewed(names []string) error {
 	s.serving.changed()
-	// An open connection stands for the certificate that it began with, which
-	// is refused once that has ended.
+	// A connection stays authenticated by the certificate of its handshake, and its requests are
+	// rejected once that expires.
 	s.connections.CloseAll()
 	if s.cfg.AdminRenewed != nil && slices.Contains(names, adminFile) {
 		return s.cfg.AdminRenewed()
@@ -72,21 +72,20 @@ func (s *Server) useRenewed(names []string) error {
 	return nil
 }
 
-// Certificates tells of every certificate of the node, for people.
+// Certificates describes every certificate of the node.
 func (s *Server) Certificates() []pki.Certificate { return s.pki.Certificates() }
 
-// CertificateFaults is what a person must mend: the clock, and certificates
-// that could not be renewed.
-func (s *Server) CertificateFaults() []error {
-	faults := s.pki.Faults()
+// CertificateProblems returns the problems that an operator must fix, such as a wrong clock or a
+// certificate that could not be renewed.
+func (s *Server) CertificateProblems() []error {
+	problems := s.pki.Problems()
 	if err := s.pki.ClockErr(); err != nil {
-		faults = append(faults, err)
+		problems = append(problems, err)
 	}
-	return faults
+	return problems
 }
 
-// servingNames are the names of the API's certificate: every way by which a
-// client on this node may reach it.
+// servingNames returns every name by which a client on this node may reach the API.
 func (s *Server) servingNames() []string {
 	names := []string{
 		"localhost", "127.0.0.1", "::1", s.cfg.NodeName,
@@ -104,17 +103,14 @@ func (s *Server) servingNames() []string {
 	return append(names, s.cfg.Names...)
 }
 
-// CACert is the certificate (PEM) of the authority that signed every
-// certificate here: what clients of the API and of the kubelet trust.
+// CACert returns the PEM certificate of the CA, which clients of the API and of the kubelet trust.
 func (s *Server) CACert() []byte { return s.pki.CertPEM() }
 
-// ClientCAFile is the file of CACert: what the kubelet's server verifies its
-// clients with.
+// ClientCAFile returns the path of CACert. The kubelet's server verifies its clients with it.
 func (s *Server) ClientCAFile() string { return s.pki.CertFile() }
 
-// KubeletServing returns the certificate of the kubelet's HTTPS server. names
-// are host names and IP addresses of the node beside its name and loopback. It
-// is kept current while the API runs.
+// KubeletServing returns the certificate of the kubelet's HTTPS server, which is renewed while the
+// API runs. It is valid for the node's name, loopback and names.
 func (s *Server) KubeletServing(names ...string) (*pki.Leaf, error) {
 	return s.pki.Issue(pki.Request{
 		File: "kubelet", User: NodeUser(s.cfg.NodeName), Groups: []string{user.NodesGroup},
@@ -122,25 +118,24 @@ func (s *Server) KubeletServing(names ...string) (*pki.Leaf, error) {
 	})
 }
 
-// KubeletConfig is the client configuration of this node's kubelet.
+// KubeletConfig returns the client configuration of this node's kubelet.
 func (s *Server) KubeletConfig() *rest.Config { return s.clientConfig(s.certs.kubelet) }
 
-// KubeletClientConfig is how the API itself reaches the kubelet. It names no host, and
-// its files are replaced when the certificate is renewed.
+// KubeletClientConfig returns the configuration with which the API connects to the kubelet. It has
+// no host, and its files are replaced when the certificate is renewed.
 func (s *Server) KubeletClientConfig() *rest.Config {
-	pair := s.certs.toNode.Pair()
+	pair := s.certs.toKubelet.Pair()
 	return &rest.Config{
 		Dial:            s.cfg.DialKubelet,
 		TLSClientConfig: rest.TLSClientConfig{CAData: s.pki.CertPEM(), CertFile: pair.CertFile, KeyFile: pair.KeyFile},
 	}
 }
 
-// AdminConfig is the client configuration of an administrator, who may do
-// everything.
+// AdminConfig returns a client configuration with full permissions.
 func (s *Server) AdminConfig() *rest.Config { return s.clientConfig(s.certs.admin) }
 
-// ClientConfig makes a client certificate for user and groups and returns
-// the configuration that uses it. file is the base name of its files.
+// ClientConfig issues a client certificate for user and groups and returns a configuration that
+// uses it. file is the base name of the certificate's files.
 func (s *Server) ClientConfig(file, user string, groups ...string) (*rest.Config, error) {
 	leaf, err := s.pki.Issue(pki.Request{File: file, User: user, Groups: groups})
 	if err != nil {
@@ -149,8 +144,8 @@ func (s *Server) ClientConfig(file, user string, groups ...string) (*rest.Config
 	return s.clientConfig(leaf), nil
 }
 
-// clientConfig asks for the certificate at each handshake, so that a client
-// takes up one that was renewed with its next connection.
+// clientConfig fetches the certificate at each handshake, so that a new connection uses a renewed
+// one.
 func (s *Server) clientConfig(leaf *pki.Leaf) *rest.Config {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(s.pki.CertPEM())
@@ -158,7 +153,7 @@ func (s *Server) clientConfig(leaf *pki.Leaf) *rest.Config {
 		Host: "https://" + s.Address(),
 		Transport: utilnet.SetTransportDefaults(&http.Transport{
 			DialContext:        s.connections.DialContext,
-			DisableCompression: true, // never leaves the machine
+			DisableCompression: true, // the traffic never leaves the host
 			TLSClientConfig: &tls.Config{
 				MinVersion: tls.VersionTLS12,
 				RootCAs:    roots,
@@ -171,8 +166,8 @@ func (s *Server) clientConfig(leaf *pki.Leaf) *rest.Config {
 	}
 }
 
-// AdminKubeconfig is a kubeconfig file for an administrator. Whoever can read
-// it owns the node.
+// AdminKubeconfig returns a kubeconfig file with full permissions, which amount to root on the
+// node.
 func (s *Server) AdminKubeconfig() ([]byte, error) {
 	const name = "holdfast"
 	pair := s.certs.admin.Pair()

@@ -1,7 +1,6 @@
 package localapi
 
 import (
-	"context"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -9,10 +8,11 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A budget stops an eviction as long as too few pods are ready, and lets it
-// pass after that; without one, evictions pass.
+// A budget blocks an eviction while too few pods are ready. Without a budget, evictions succeed.
 func testEviction(t *testing.T, s *Server) {
 	client := clientFor(t, s.AdminConfig())
 	newNamespace(t, client, "evict")
@@ -20,7 +20,7 @@ func testEviction(t *testing.T, s *Server) {
 	evict := func(name string) error {
 		return pods.EvictV1(t.Context(), &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: "evict", Name: name}})
 	}
-	// Bound by hand, as this server has no kubelet: it may wait for its node.
+	// The pods are bound here, and their status is set in place of a kubelet.
 	running := func(name string, ready corev1.ConditionStatus) {
 		t.Helper()
 		pod := createPod(t, client, testPod("evict", name, func(p *corev1.Pod) {
@@ -50,14 +50,14 @@ func testEviction(t *testing.T, s *Server) {
 	}
 	allowed := func(want int32) {
 		t.Helper()
-		eventually(t, "the budget is counted", func(ctx context.Context) (bool, error) {
-			b, err := budgets.Get(ctx, "web", metav1.GetOptions{})
-			return err == nil && b.Status.ObservedGeneration == b.Generation && b.Status.ExpectedPods == 2 && b.Status.DisruptionsAllowed == want, err
+		testkit.Until(t, "the budget is counted", func() bool {
+			b, err := budgets.Get(t.Context(), "web", metav1.GetOptions{})
+			return err == nil && b.Status.ObservedGeneration == b.Generation && b.Status.ExpectedPods == 2 && b.Status.DisruptionsAllowed == want
 		})
 	}
 	allowed(0)
 	if err := evict("first"); !apierrors.IsTooManyRequests(err) {
-		t.Errorf("got %v, want that it is refused for now", err)
+		t.Errorf("got %v, want TooManyRequests", err)
 	}
 	second, err := pods.Get(t.Context(), "second", metav1.GetOptions{})
 	if err != nil {
@@ -70,7 +70,7 @@ func testEviction(t *testing.T, s *Server) {
 	}
 }
 
-// setReady says what the kubelet would of a pod that runs.
+// setReady writes the status that a kubelet would for a running pod.
 func setReady(t *testing.T, s *Server, pod *corev1.Pod, ready corev1.ConditionStatus) {
 	t.Helper()
 	pod.Status.Phase = corev1.PodRunning

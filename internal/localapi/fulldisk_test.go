@@ -20,8 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// smallDisk mounts a small filesystem for a server's store. It returns the
-// server's folder.
+// smallDisk mounts a small filesystem for a server's store and returns the server's directory.
 func smallDisk(t *testing.T, size string) (dir string) {
 	t.Helper()
 	testenv.Need(t, "root")
@@ -41,8 +40,7 @@ func smallDisk(t *testing.T, size string) (dir string) {
 	return dir
 }
 
-// fill takes room on the disk until only free bytes are left; 0: until the
-// disk is full to the last page.
+// fill uses up disk space until only free bytes remain.
 func fill(t *testing.T, dir string, free uint64) {
 	t.Helper()
 	f, err := os.CreateTemp(dir, "filler")
@@ -86,12 +84,12 @@ func testFullDisk(t *testing.T, size string) {
 	}
 	err = s.Run(t.Context())
 	if !errors.Is(err, etcdstore.ErrDiskFull) || errors.Is(err, etcdstore.ErrDamaged) || !strings.Contains(err.Error(), "free some space") {
-		t.Errorf("got %v, want that the disk is full", err)
+		t.Errorf("got %v, want ErrDiskFull", err)
 	}
 }
 
-// A disk that fills while the API serves makes it refuse what it has no room
-// for, and nothing else; with room again it goes on by itself.
+// When its disk fills, the API rejects only the writes that there is no space for, and recovers by
+// itself when space is freed.
 func TestDiskFills(t *testing.T) {
 	dir := smallDisk(t, "160m")
 	data := filepath.Join(dir, "etcd")
@@ -101,28 +99,28 @@ func TestDiskFills(t *testing.T) {
 		createMap(t, maps, name)
 	}
 	if got := s.Shortage(); got != "" {
-		t.Errorf("there is room, and it says %q", got)
+		t.Errorf("with free space, Shortage() = %q", got)
 	}
 
 	fill(t, data, etcdstore.MinFreeToCreate-1)
-	wantFull(t, "create", tryCreate(t, maps, "refused"))
+	wantFull(t, "create", tryCreate(t, maps, "rejected"))
 	if _, err := changeMap(t, maps, "changed", "once"); err != nil {
-		t.Errorf("a change is refused too early: %v", err)
+		t.Errorf("a change is rejected too early: %v", err)
 	}
 	if got := s.Shortage(); !strings.Contains(got, "nearly full") {
 		t.Errorf("Shortage: got %q", got)
 	}
 	if err := maps.Delete(t.Context(), "deleted", metav1.DeleteOptions{}); err != nil {
-		t.Errorf("a deletion is refused: %v", err)
+		t.Errorf("a deletion is rejected: %v", err)
 	}
 
 	fill(t, data, 0)
 	_, err := changeMap(t, maps, "changed", "twice")
 	wantFull(t, "change", err)
 	if err := maps.Delete(t.Context(), "deleted-last", metav1.DeleteOptions{}); err != nil {
-		t.Errorf("a deletion is refused: %v", err)
+		t.Errorf("a deletion is rejected: %v", err)
 	}
-	// The store writes on its own account as well.
+	// etcd also writes without a request.
 	if err := s.Snapshot(io.Discard); err != nil { // commits to the database
 		t.Fatal(err)
 	}
@@ -136,13 +134,13 @@ func TestDiskFills(t *testing.T) {
 		t.Error(err)
 	}
 	if got := s.Shortage(); got != "" {
-		t.Errorf("there is room again, and it says %q", got)
+		t.Errorf("after freeing space, Shortage() = %q", got)
 	}
 }
 
-// What goes round the guard ends the server with an error that says what to
-// do, and takes neither the process nor what was acknowledged.
-func TestDiskFullToTheLast(t *testing.T) {
+// A failed write that bypasses the guard stops the server with an error that names the remedy. The
+// process survives.
+func TestWriteFailsOnFullDisk(t *testing.T) {
 	dir := smallDisk(t, "128m")
 	s, err := New(testConfig(dir, testLog))
 	if err != nil {
@@ -157,7 +155,7 @@ func TestDiskFullToTheLast(t *testing.T) {
 	fill(t, filepath.Join(dir, "etcd"), 0)
 	go func() {
 		for ctx.Err() == nil {
-			_, _ = client.Put(ctx, "/filler", strings.Repeat("x", 1<<20)) // what Run says is the test
+			_, _ = client.Put(ctx, "/filler", strings.Repeat("x", 1<<20)) // only Run's error matters
 		}
 	}()
 	err = <-done
@@ -189,7 +187,7 @@ func wantFull(t *testing.T, what string, err error) {
 	status, ok := errors.AsType[*apierrors.StatusError](err)
 	if !ok || status.ErrStatus.Code != http.StatusInsufficientStorage || status.ErrStatus.Reason != "InsufficientStorage" ||
 		!strings.Contains(status.ErrStatus.Message, "free some space") {
-		t.Errorf("%s: got %#v, want 507 and what to do", what, err)
+		t.Errorf("%s: got %#v, want 507 and the remedy", what, err)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// Plain kubectl, whatever version the machine has.
+// The API works with the host's kubectl.
 func testKubectl(t *testing.T, s *Server) {
 	testenv.Need(t, "kubectl")
 	dir := t.TempDir()

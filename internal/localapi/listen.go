@@ -12,7 +12,7 @@ func (s *Server) listen() error {
 	for _, address := range s.cfg.Listen {
 		network := "tcp"
 		if addr, err := netip.ParseAddrPort(address); err == nil && addr.Addr().Is4() {
-			network = "tcp4" // with "tcp", 0.0.0.0 would take IPv6 too
+			network = "tcp4" // with "tcp", 0.0.0.0 would include IPv6
 		}
 		l, err := net.Listen(network, address) //nolint:noctx // a listen on an address does not wait
 		if err != nil {
@@ -23,7 +23,7 @@ func (s *Server) listen() error {
 	return nil
 }
 
-// Close releases the listeners of a Server that is not going to run.
+// Close releases the listeners of a Server that will not be run.
 func (s *Server) Close() error {
 	var errs []error
 	for _, l := range s.listeners {
@@ -32,7 +32,7 @@ func (s *Server) Close() error {
 	return errors.Join(errs...)
 }
 
-// Address is host:port of the first listener, on loopback.
+// Address returns the loopback host:port of the first listener.
 func (s *Server) Address() string {
 	addr := s.listeners[0].Addr().(*net.TCPAddr)
 	if addr.IP.IsUnspecified() {
@@ -41,5 +41,5 @@ func (s *Server) Address() string {
 	return addr.String()
 }
 
-// Port is the port of the first listener.
+// Port returns the port of the first listener.
 func (s *Server) Port() int { return s.listeners[0].Addr().(*net.TCPAddr).Port }

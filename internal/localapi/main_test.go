@@ -14,12 +14,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/logging"
 )
 
-// childDir makes the test binary be a server in that folder, for the tests
-// that kill one or measure one.
+// childDir names the variable that makes the test binary run a server in that directory, for tests
+// that kill one.
 const childDir = "HOLDFAST_TEST_SERVE_IN"
 
-// testLog is one for all tests: libraries log by it too, some of them after
-// the test that woke them.
+// testLog is shared by all tests, because libraries log to it after the test that started them has
+// ended.
 var testLog *slog.Logger
 
 func TestMain(m *testing.M) {
@@ -34,8 +34,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// serveIn runs a server in dir until SIGTERM, and says on stdout when it is
-// ready.
+// serveIn runs a server in dir until SIGTERM, and prints "ready" when it is.
 func serveIn(dir string) error {
 	level := slog.LevelWarn
 	if os.Getenv("HOLDFAST_TEST_DEBUG") != "" {

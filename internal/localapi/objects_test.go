@@ -1,7 +1,6 @@
 package localapi
 
 import (
-	"context"
 	"encoding/json"
 	"net/netip"
 	"os"
@@ -15,6 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/watch"
 	corev1ac "k8s.io/client-go/applyconfigurations/core/v1"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func testObjects(t *testing.T, s *Server) {
@@ -116,7 +117,7 @@ func testApply(t *testing.T, s *Server) {
 		t.Fatal(err)
 	}
 	if _, there := got.Data["y"]; there {
-		t.Error("a field that left the configuration stayed")
+		t.Error("a field removed from the configuration was retained")
 	}
 }
 
@@ -142,7 +143,7 @@ func testTable(t *testing.T, s *Server) {
 	}
 }
 
-// The version that the API claims is that of the libraries in go.mod.
+// The API reports the version of the libraries in go.mod.
 func testVersion(t *testing.T, s *Server) {
 	mod, err := os.ReadFile("../../go.mod")
 	if err != nil {
@@ -196,22 +197,22 @@ func testDefaultObjects(t *testing.T, s *Server) {
 		t.Error(err)
 	}
 	newNamespace(t, client, "defaults")
-	eventually(t, "default service account", func(ctx context.Context) (bool, error) {
-		_, err := client.CoreV1().ServiceAccounts("defaults").Get(ctx, "default", metav1.GetOptions{})
-		return err == nil, err
+	testkit.Until(t, "default service account", func() bool {
+		_, err := client.CoreV1().ServiceAccounts("defaults").Get(t.Context(), "default", metav1.GetOptions{})
+		return err == nil
 	})
-	eventually(t, "root CA", func(ctx context.Context) (bool, error) {
-		c, err := client.CoreV1().ConfigMaps("defaults").Get(ctx, "kube-root-ca.crt", metav1.GetOptions{})
-		return err == nil && c.Data["ca.crt"] == string(s.CACert()), err
+	testkit.Until(t, "root CA", func() bool {
+		c, err := client.CoreV1().ConfigMaps("defaults").Get(t.Context(), "kube-root-ca.crt", metav1.GetOptions{})
+		return err == nil && c.Data["ca.crt"] == string(s.CACert())
 	})
 }
 
 func testAggregatedRoles(t *testing.T, s *Server) {
 	client := clientFor(t, s.AdminConfig())
 	for _, name := range []string{"admin", "edit", "view"} {
-		eventually(t, "rules of "+name, func(ctx context.Context) (bool, error) {
-			role, err := client.RbacV1().ClusterRoles().Get(ctx, name, metav1.GetOptions{})
-			return err == nil && len(role.Rules) > 0, err
+		testkit.Until(t, "rules of "+name, func() bool {
+			role, err := client.RbacV1().ClusterRoles().Get(t.Context(), name, metav1.GetOptions{})
+			return err == nil && len(role.Rules) > 0
 		})
 	}
 }
@@ -227,12 +228,9 @@ func testNamespace(t *testing.T, s *Server) {
 	if err := client.CoreV1().Namespaces().Delete(t.Context(), "doomed", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "namespace gone", func(ctx context.Context) (bool, error) {
-		_, err := client.CoreV1().Namespaces().Get(ctx, "doomed", metav1.GetOptions{})
-		if apierrors.IsNotFound(err) {
-			return true, nil
-		}
-		return false, err
+	testkit.Until(t, "namespace gone", func() bool {
+		_, err := client.CoreV1().Namespaces().Get(t.Context(), "doomed", metav1.GetOptions{})
+		return apierrors.IsNotFound(err)
 	})
 	newNamespace(t, client, "doomed")
 	if _, err := client.CoreV1().ConfigMaps("doomed").Get(t.Context(), "c", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
@@ -240,7 +238,7 @@ func testNamespace(t *testing.T, s *Server) {
 	}
 }
 
-// What an object owns goes with it.
+// Deleting an owner deletes its dependents.
 func testOwners(t *testing.T, s *Server) {
 	client := clientFor(t, s.AdminConfig())
 	newNamespace(t, client, "owners")
@@ -260,12 +258,9 @@ func testOwners(t *testing.T, s *Server) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"owned", "owner"} {
-		eventually(t, name+" gone", func(ctx context.Context) (bool, error) {
-			_, err := configs.Get(ctx, name, metav1.GetOptions{})
-			if apierrors.IsNotFound(err) {
-				return true, nil
-			}
-			return false, err
+		testkit.Until(t, name+" gone", func() bool {
+			_, err := configs.Get(t.Context(), name, metav1.GetOptions{})
+			return apierrors.IsNotFound(err)
 		})
 	}
 }
@@ -289,8 +284,8 @@ func testService(t *testing.T, s *Server) {
 	}
 }
 
-// What nothing acts upon is refused, not ignored.
-func testRefusedKinds(t *testing.T, s *Server) {
+// Kinds that no component acts on are not served.
+func testUnservedKinds(t *testing.T, s *Server) {
 	client := clientFor(t, s.AdminConfig())
 	for _, gvr := range []schema.GroupVersionResource{
 		{Group: "storage.k8s.io", Version: "v1", Resource: "volumeattributesclasses"},

@@ -71,12 +71,11 @@ import (
 )
 
 const (
-	// eventTTL is how long an event stays, as the upstream API server's
-	// --event-ttl.
+	// eventTTL is the default of kube-apiserver's --event-ttl.
 	eventTTL = time.Hour
-	// repairInterval is how often services' addresses and ports are compared
-	// with what is allocated. Each round writes, and on one node with one
-	// writer there is nothing to repair but after a crash, at the start.
+	// repairInterval is how often the addresses and ports of Services are compared with the
+	// allocations. Each run writes to the store, and with a single API server only the run at
+	// startup, after a crash, finds anything.
 	repairInterval = 12 * time.Hour
 	kubeletTimeout = 5 * time.Second
 )
@@ -84,14 +83,14 @@ const (
 // nodePorts is upstream's default range of node ports.
 var nodePorts = utilnet.PortRange{Base: 30000, Size: 2768}
 
-// provider makes the storage of one API group.
+// provider creates the storage of one API group.
 type provider interface {
 	GroupName() string
 	NewRESTStorage(serverstorage.APIResourceConfigSource, generic.RESTOptionsGetter) (genericapiserver.APIGroupInfo, error)
 }
 
-// resources says what is served. A resource that nothing here acts upon is
-// left out, so that an object of it is refused rather than ignored.
+// resources returns the built-in resources that are served. Those that no component here acts on
+// are left out, so that their objects are rejected rather than ignored.
 func resources() *serverstorage.ResourceConfig {
 	c := serverstorage.NewResourceConfig()
 	c.EnableVersions(
@@ -111,7 +110,7 @@ func resources() *serverstorage.ResourceConfig {
 	return c
 }
 
-// install adds every API group and what must run once the server is up.
+// install adds the built-in groups, the extensions and the post-start hooks.
 func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *genericapiserver.Config, factory serverstorage.StorageFactory, a *api) error {
 	core, err := s.coreProvider(cfg, factory, a)
 	if err != nil {
@@ -119,7 +118,7 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	}
 	info, err := core.NewRESTStorage(cfg.MergedResourceConfig, cfg.RESTOptionsGetter)
 	if err != nil {
-		return fmt.Errorf("make the storage of the core group: %w", err)
+		return fmt.Errorf("create the storage of the core group: %w", err)
 	}
 	if err := server.InstallLegacyAPIGroup(genericapiserver.DefaultLegacyAPIPrefix, &info); err != nil {
 		return fmt.Errorf("install the core group: %w", err)
@@ -140,8 +139,7 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	return s.addHooks(server, core, a)
 }
 
-// otherGroups makes the storage of upstream's groups but core. Their order is
-// that of discovery.
+// otherGroups creates the storage of the built-in groups other than core.
 func otherGroups(cfg *genericapiserver.Config, a *api) ([]*genericapiserver.APIGroupInfo, error) {
 	authz := cfg.Authorization.Authorizer
 	var groups []*genericapiserver.APIGroupInfo
@@ -165,14 +163,14 @@ func otherGroups(cfg *genericapiserver.Config, a *api) ([]*genericapiserver.APIG
 	} {
 		info, err := p.NewRESTStorage(cfg.MergedResourceConfig, cfg.RESTOptionsGetter)
 		if err != nil {
-			return nil, fmt.Errorf("make the storage of group %s: %w", p.GroupName(), err)
+			return nil, fmt.Errorf("create the storage of group %s: %w", p.GroupName(), err)
 		}
 		groups = append(groups, &info)
 	}
 	return groups, nil
 }
 
-// coreGroup is upstream's provider of the core group, whose type has no name.
+// coreGroup is upstream's provider of the core group, whose type is unexported.
 type coreGroup interface {
 	provider
 	genericapiserver.PostStartHookProvider
@@ -181,7 +179,7 @@ type coreGroup interface {
 func (s *Server) coreProvider(cfg *genericapiserver.Config, factory serverstorage.StorageFactory, a *api) (coreGroup, error) {
 	issuer, err := serviceaccount.JWTTokenGenerator(tokenIssuer, s.certs.tokenKey)
 	if err != nil {
-		return nil, fmt.Errorf("make the token issuer: %w", err)
+		return nil, fmt.Errorf("create the token issuer: %w", err)
 	}
 	_, services, err := net.ParseCIDR(s.cfg.ServiceCIDR)
 	if err != nil {
@@ -193,7 +191,7 @@ func (s *Server) coreProvider(cfg *genericapiserver.Config, factory serverstorag
 			EventTTL:              eventTTL,
 			LoopbackClientConfig:  a.loopback,
 			ServiceAccountIssuer:  issuer,
-			ExtendExpiration:      true, // as the upstream API server: old clients do not reload
+			ExtendExpiration:      true, // as kube-apiserver: old clients do not reload tokens
 			MaxExtendedExpiration: maxTokenLifetime,
 			APIAudiences:          cfg.Authentication.APIAudiences,
 			Informers:             a.informers,
@@ -206,15 +204,15 @@ func (s *Server) coreProvider(cfg *genericapiserver.Config, factory serverstorag
 		Authorizer:          cfg.Authorization.Authorizer,
 	}, cfg.Authorization.Authorizer)
 	if err != nil {
-		return nil, fmt.Errorf("make the core group: %w", err)
+		return nil, fmt.Errorf("create the core group: %w", err)
 	}
 	return core, nil
 }
 
-// kubeletClient is how the API reaches the kubelet for logs, exec and the
-// like. The kubelet's port is in the Node's status.
+// kubeletClient configures requests to the kubelet, such as for logs and exec. The port in the
+// Node's status overrides the default.
 func (s *Server) kubeletClient() kubeletclient.KubeletClientConfig {
-	toNode := s.certs.toNode.Pair()
+	toKubelet := s.certs.toKubelet.Pair()
 	var lookup egressselector.Lookup
 	if s.cfg.DialKubelet != nil {
 		lookup = func(egressselector.NetworkContext) (utilnet.DialFunc, error) { return s.cfg.DialKubelet, nil }
@@ -225,15 +223,14 @@ func (s *Server) kubeletClient() kubeletclient.KubeletClientConfig {
 			string(corev1.NodeInternalIP), string(corev1.NodeHostName), string(corev1.NodeExternalIP),
 		},
 		TLSClientConfig: kubeletclient.KubeletTLSConfig{
-			CertFile: toNode.CertFile, KeyFile: toNode.KeyFile, CAFile: s.pki.CertFile(),
+			CertFile: toKubelet.CertFile, KeyFile: toKubelet.KeyFile, CAFile: s.pki.CertFile(),
 		},
 		HTTPTimeout: kubeletTimeout, Lookup: lookup,
 	}
 }
 
-// proxyTransport carries the pods', services' and nodes' proxy subresources.
-// It verifies no certificate, as upstream: whom a pod's certificate should
-// name is unknown.
+// proxyTransport carries the proxy subresources of pods, services and nodes. As upstream, it
+// verifies no certificate, because the name to expect in a pod's is unknown.
 func proxyTransport() *http.Transport {
 	return utilnet.SetTransportDefaults(&http.Transport{
 		DialContext:     (&net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}).DialContext,

@@ -8,12 +8,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
-// KubernetesVersion is the version of the Kubernetes libraries in this
-// program, and what the API says it is. A test compares it with go.mod.
+// KubernetesVersion is the version of the linked Kubernetes libraries, which the API reports. A
+// test compares it with go.mod.
 const KubernetesVersion = version.Kubernetes
 
-// release is the libraries' effective version with the name of their release,
-// which upstream's build would stamp into them.
+// release is the libraries' effective version with the release name that upstream's build would
+// stamp into them.
 type release struct {
 	basecompatibility.EffectiveVersion
 }
@@ -22,7 +22,7 @@ func effectiveVersion() release {
 	return release{compatibility.DefaultBuildEffectiveVersion()}
 }
 
-// Info returns what /version answers.
+// Info returns the content of /version.
 func (r release) Info() *apimachineryversion.Info {
 	info := r.EffectiveVersion.Info()
 	info.GitVersion = KubernetesVersion

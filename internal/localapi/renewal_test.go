@@ -14,9 +14,10 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// credential is the fingerprint of the certificate by which a client is known.
+// credential returns the fingerprint of the certificate that a client presents.
 func credential(ctx context.Context, client kubernetes.Interface) (string, error) {
 	r, err := client.AuthenticationV1().SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
 	if err != nil {
@@ -25,7 +26,7 @@ func credential(ctx context.Context, client kubernetes.Interface) (string, error
 	return r.Status.UserInfo.Extra["authentication.kubernetes.io/credential-id"][0], nil
 }
 
-// served returns the certificate that the API shows.
+// served returns the certificate that the API presents.
 func served(t *testing.T, s *Server) *x509.Certificate {
 	t.Helper()
 	roots := x509.NewCertPool()
@@ -41,14 +42,14 @@ func served(t *testing.T, s *Server) *x509.Certificate {
 	return cert
 }
 
-// Everything is renewed while the API runs: what it serves, what its clients
-// present, and the kubeconfig. A kubeconfig of before goes on.
+// The serving certificate, the client certificates and the kubeconfig are renewed while the API
+// runs. An older kubeconfig keeps working.
 func TestRenewal(t *testing.T) {
-	var ahead atomic.Int64 // of the clock that certificates are dated by
+	var ahead atomic.Int64 // offset of the clock for certificate dates
 	rewritten := make(chan struct{}, 10)
 	s := start(t, func(cfg *Config) {
 		cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-		cfg.RenewEvery = 20 * time.Millisecond
+		cfg.RenewalInterval = 20 * time.Millisecond
 		cfg.AdminRenewed = func() error {
 			rewritten <- struct{}{}
 			return nil
@@ -65,14 +66,14 @@ func TestRenewal(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	ahead.Store(int64(pki.DefaultLife * 3 / 4))
-	eventually(t, "the API serves another certificate", func(context.Context) (bool, error) {
+	ahead.Store(int64(pki.DefaultLifetime * 3 / 4))
+	testkit.Until(t, "the API serves another certificate", func() bool {
 		now := served(t, s)
-		return !now.Equal(oldServing) && now.NotAfter.After(oldServing.NotAfter), nil
+		return !now.Equal(oldServing) && now.NotAfter.After(oldServing.NotAfter)
 	})
-	eventually(t, "the client presents another certificate", func(ctx context.Context) (bool, error) {
-		now, err := credential(ctx, kubelet)
-		return err == nil && now != before, nil // the connection is closed under a request, perhaps
+	testkit.Until(t, "the client presents another certificate", func() bool {
+		now, err := credential(t.Context(), kubelet)
+		return err == nil && now != before // renewal may close the connection during a request
 	})
 	<-rewritten
 	newKubeconfig, err := s.AdminKubeconfig()
@@ -93,8 +94,7 @@ func TestRenewal(t *testing.T) {
 	}
 }
 
-// A clock that is wrong by decades keeps nobody from working with the API.
-// Tokens are the exception: they say when they were made.
+// Certificates that were issued while the clock was wrong by decades work once it is corrected.
 func TestWrongClockAtStart(t *testing.T) {
 	for name, now := range map[string]time.Time{"1970": time.Unix(100, 0), "2150": time.Date(2150, 1, 1, 0, 0, 0, 0, time.UTC)} {
 		t.Run(name, func(t *testing.T) {
@@ -108,13 +108,13 @@ func TestWrongClockAtStart(t *testing.T) {
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			// The clock is right again, and the same files are used.
+			// The clock is correct, and the same files are used.
 			running := start(t, func(c *Config) { c.DataDir, c.PKIDir, c.RunDir = cfg.DataDir, cfg.PKIDir, cfg.RunDir })
 			if user, err := whoAmI(t.Context(), clientFor(t, running.KubeletConfig())); err != nil || user != "system:node:node1" {
 				t.Errorf("user %q, %v", user, err)
 			}
-			if got, want := len(s.CertificateFaults()) > 0, name == "1970"; got != want {
-				t.Errorf("told of the clock: %v, want %v", got, want)
+			if got, want := len(s.CertificateProblems()) > 0, name == "1970"; got != want {
+				t.Errorf("clock problem reported: %v, want %v", got, want)
 			}
 		})
 	}

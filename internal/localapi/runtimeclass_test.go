@@ -12,8 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// What a runtime class does to pods is upstream's own code; that it is asked,
-// and that the kubelet may read classes, is ours.
+// Upstream's RuntimeClass admission is enabled, and the kubelet may read classes.
 func testRuntimeClasses(t *testing.T, s *Server) {
 	client := clientFor(t, s.AdminConfig())
 	newNamespace(t, client, "runtimeclasses")
@@ -37,8 +36,8 @@ func testRuntimeClasses(t *testing.T, s *Server) {
 		}
 	}
 	for name, test := range map[string]struct {
-		change func(*corev1.PodSpec)
-		refuse string // part of the API's answer
+		change  func(*corev1.PodSpec)
+		wantErr string // substring of the API's error
 	}{
 		"plain":            {change: func(p *corev1.PodSpec) { p.RuntimeClassName = new("plain") }},
 		"heavy":            {change: func(p *corev1.PodSpec) { p.RuntimeClassName = new("heavy") }},
@@ -52,9 +51,9 @@ func testRuntimeClasses(t *testing.T, s *Server) {
 	} {
 		pod := testPod("runtimeclasses", name, func(p *corev1.Pod) { test.change(&p.Spec) })
 		made, err := client.CoreV1().Pods(pod.Namespace).Create(t.Context(), pod, metav1.CreateOptions{})
-		if test.refuse != "" {
-			if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), test.refuse) {
-				t.Errorf("%s: got %v, want %q", name, err, test.refuse)
+		if test.wantErr != "" {
+			if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), test.wantErr) {
+				t.Errorf("%s: got %v, want %q", name, err, test.wantErr)
 			}
 			continue
 		}

@@ -23,73 +23,67 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
-// Config says where one embedded API keeps its things and under which names
-// it is reached.
+// Config configures a Server.
 type Config struct {
-	// DataDir is the folder of the store. Required.
+	// DataDir is the directory of the store. Required.
 	DataDir string
-	// PKIDir is the folder of the certificates and keys. Required.
+	// PKIDir is the directory of the certificates and keys. Required.
 	PKIDir string
-	// RunDir is the folder of the store's socket. Its path must be short: a
-	// socket's path has at most 107 bytes. Required.
+	// RunDir is the directory of the store's socket, whose path is limited to 107 bytes. Required.
 	RunDir string
-	// Listen are the addresses to serve on; port 0 is any free port. The
-	// first must be on loopback, or every address of one family (0.0.0.0) or
-	// of both (::): the server calls itself there. Default: 127.0.0.1:6443.
+	// Listen are the addresses to serve on; port 0 picks a free port. The first must be a loopback
+	// address, 0.0.0.0 or ::, because the server's own clients connect to it. Default:
+	// 127.0.0.1:6443.
 	Listen []string
-	// Names are host names and IP addresses to have in the certificate
-	// beside those of Listen, localhost, NodeName and kubernetes.default.svc.
+	// Names are host names and IP addresses for the serving certificate, in addition to the listen
+	// addresses, localhost, NodeName and those of the Service "kubernetes".
 	Names []string
-	// MoreNames is asked every minute for names that come and go. May be nil.
+	// MoreNames returns further names that can change. It is called at each renewal check. May be
+	// nil.
 	MoreNames func() []string
-	// CertificateLife is how long a certificate is valid. It is renewed while
-	// a third of that is left. Default: a year.
-	CertificateLife time.Duration
-	// RenewEvery is the time between two looks at the certificates. Default: a
-	// minute.
-	RenewEvery time.Duration
-	// Now is the clock that certificates are dated by. Default: time.Now.
+	// CertificateLifetime is how long a certificate is valid. It is renewed when a third of that
+	// remains. Default: a year.
+	CertificateLifetime time.Duration
+	// RenewalInterval is the time between two checks of the certificates. Default: a minute.
+	RenewalInterval time.Duration
+	// Now is the clock for certificate dates. Default: time.Now.
 	Now func() time.Time
-	// AdminRenewed is called when AdminKubeconfig has a new certificate; again
-	// after an error. May be nil.
+	// AdminRenewed is called when AdminKubeconfig has a new certificate, and is retried if it
+	// fails. May be nil.
 	AdminRenewed func() error
-	// NodeName is the only node: pods that name no node are bound to it, and
-	// its kubelet alone may create mirror pods that refer to other objects.
-	// Required.
+	// NodeName is the only node. Unscheduled pods are bound to it, and only its kubelet may create
+	// mirror pods that refer to other objects. Required.
 	NodeName string
 	// StaticPods returns the node's static pods, whose claims are protected from
 	// deletion even while they have no mirror pod. May be nil.
 	StaticPods claimprotection.StaticPods
-	// DialKubelet connects to the address of a node's kubelet. Default: over the
-	// network.
+	// DialKubelet connects to the address of a node's kubelet. Default: a plain dialer.
 	DialKubelet func(ctx context.Context, network, address string) (net.Conn, error)
-	// ServiceCIDR is where services get their cluster IPs from. Default:
-	// 10.96.0.0/16. It cannot be changed once the store was made.
+	// ServiceCIDR is the range of cluster IPs. It cannot be changed once the store exists. Default:
+	// DefaultServiceCIDR.
 	ServiceCIDR string
 	// AdvertiseAddress is the IPv4 address at which pods reach the API, on the port of
 	// the first listener; the caller serves it (see Serve). It is the endpoint of the
 	// Service "kubernetes". If it is unset or loopback, that Service has no endpoint.
 	AdvertiseAddress netip.Addr
-	// Metrics gets the store's sizes. Default: nobody does.
+	// Metrics receives the store's metrics. May be nil.
 	Metrics prometheus.Registerer
-	// Log gets what an operator should see; libraries go to debug level.
-	// Required.
+	// Log receives messages for the operator. Required.
 	Log *slog.Logger
 }
 
-// DefaultServiceCIDR is where services get their addresses, as in upstream's
-// clusters.
+// DefaultServiceCIDR is the default range of cluster IPs.
 const DefaultServiceCIDR = "10.96.0.0/16"
 
-// features are upstream's that are not on by default: without them its
-// registries drop fields, silently, that this node's kubelet does.
+// features are the gates to enable beyond upstream's defaults. Without them the registries silently
+// drop fields that this node's kubelet implements.
 const features = "ContainerStopSignals=true"
 
 const (
 	defaultListen = "127.0.0.1:6443"
 	// shutdownTimeout is how long a stopping server waits for its clients.
 	shutdownTimeout = 2 * time.Second
-	// dialTimeout is client-go's, for the connections and their keep-alives.
+	// dialTimeout is client-go's default for connecting and for keep-alives.
 	dialTimeout = 30 * time.Second
 )
 
@@ -133,7 +127,7 @@ type Server struct {
 
 	extensions []Extension
 
-	// connections are those of the clients whose configurations are handed out.
+	// connections tracks the connections of the clients that this Server configured.
 	connections *connrotation.Dialer
 
 	api   atomic.Pointer[api]             // nil until Run has built it
@@ -167,12 +161,12 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Ready is closed once the API answers, its default objects are there and
+// Ready is closed once the API serves, its default objects exist, its authorizer knows them, and
 // its controllers have started.
 func (s *Server) Ready() <-chan struct{} { return s.ready }
 
-// Run serves until ctx is done, and returns once everything that it started
-// has ended and the store is closed. A Server runs once.
+// Run serves until ctx is done. It returns after everything that it started has stopped and the
+// store is closed. It may be called once.
 func (s *Server) Run(ctx context.Context) error {
 	store, err := etcdstore.Open(ctx, etcdstore.Config{Dir: s.cfg.DataDir, RunDir: s.cfg.RunDir, Log: s.log})
 	if err != nil {
@@ -184,9 +178,9 @@ func (s *Server) Run(ctx context.Context) error {
 	return errors.Join(err, store.Close())
 }
 
-// runOn serves from a store that runs.
+// runOn serves from an open store.
 func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
-	// The server outlives ctx, so that the controllers can finish through it.
+	// The server outlives ctx, so that stopping controllers can finish their requests.
 	serverCtx, stopServer := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopServer()
 	a, err := s.newAPI(serverCtx, store)
@@ -215,7 +209,7 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 	defer workers.Wait()
 	defer stopWorkers()
 	renewer := pki.NewRenewer(pki.RenewerConfig{
-		Authority: s.pki, Renewed: s.useRenewed, Every: s.cfg.RenewEvery, Log: s.log,
+		Authority: s.pki, Renewed: s.useRenewed, Interval: s.cfg.RenewalInterval, Log: s.log,
 	})
 	workers.Go(func() {
 		if err := renewer.Run(workerCtx); err != nil {
@@ -238,14 +232,14 @@ func (s *Server) runOn(ctx context.Context, store *etcdstore.Store) error {
 		case <-workerCtx.Done():
 		}
 	})
-	storeEnded := make(chan error, 1)
-	workers.Go(func() { storeEnded <- store.Run(workerCtx) })
+	storeStopped := make(chan error, 1)
+	workers.Go(func() { storeStopped <- store.Run(workerCtx) })
 	select {
 	case <-ctx.Done():
 		return nil
 	case err := <-errs:
 		return fmt.Errorf("serve the embedded API: %w", err)
-	case err := <-storeEnded:
+	case err := <-storeStopped:
 		return err
 	}
 }
@@ -269,15 +263,14 @@ func (s *Server) ServiceIP() netip.Addr {
 
 func (s *Server) setReady(store *etcdstore.Store) {
 	store.SetBootstrapped()
-	// Starting leaves more garbage than what stays; an idle node would keep
-	// it for minutes.
+	// Startup leaves more garbage than live data, and an idle process would retain it for minutes.
 	debug.FreeOSMemory()
 	s.log.Info("the API is ready", "address", s.Address())
 	close(s.ready)
 }
 
-// Serve serves the API on one more listener until ctx is done. It waits until
-// the API is built. The certificate has the names that Config gave it.
+// Serve serves the API on an additional listener until ctx is done, after waiting for the API to be
+// built. The listener's address should be in Config.Names.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	a := s.api.Load()
 	if a == nil {

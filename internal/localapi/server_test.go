@@ -3,19 +3,14 @@ package localapi
 import (
 	"context"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
-)
 
-// patience is how long a test waits for what must come. It bounds a hang; no
-// test passes or fails by how long something took.
-const patience = 3 * time.Minute
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
+)
 
 // start runs a server until the test ends.
 func start(t *testing.T, change func(*Config)) *Server {
@@ -56,33 +51,17 @@ func clientFor(t *testing.T, cfg *rest.Config) *kubernetes.Clientset {
 	return client
 }
 
-// eventually waits until check says yes. An object that is not there yet is
-// no failure.
-func eventually(t *testing.T, what string, check func(context.Context) (bool, error)) {
-	t.Helper()
-	err := wait.PollUntilContextTimeout(t.Context(), 20*time.Millisecond, patience, true, func(ctx context.Context) (bool, error) {
-		ok, err := check(ctx)
-		if apierrors.IsNotFound(err) {
-			return false, nil
-		}
-		return ok, err
-	})
-	if err != nil {
-		t.Fatalf("%s: %v", what, err)
-	}
-}
-
-// newNamespace makes a namespace for one test, with its service account.
+// newNamespace creates a namespace and waits for its service account.
 func newNamespace(t *testing.T, client kubernetes.Interface, name string) {
 	t.Helper()
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
 	if _, err := client.CoreV1().Namespaces().Create(t.Context(), ns, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	// A controller makes it, and the admission of a pod waits for that only a second or two.
-	eventually(t, "default service account", func(ctx context.Context) (bool, error) {
-		_, err := client.CoreV1().ServiceAccounts(name).Get(ctx, "default", metav1.GetOptions{})
-		return err == nil, err
+	// A controller creates it, and pod admission waits for that only a second or two.
+	testkit.Until(t, "default service account", func() bool {
+		_, err := client.CoreV1().ServiceAccounts(name).Get(t.Context(), "default", metav1.GetOptions{})
+		return err == nil
 	})
 }
 
@@ -116,7 +95,7 @@ func createNode(t *testing.T, s *Server) {
 	}
 }
 
-// The tests of one server share it: starting one is most of their time.
+// The subtests share a server, whose startup would otherwise dominate their time.
 func TestAPI(t *testing.T) {
 	s := start(t, nil)
 	createNode(t, s)
@@ -149,18 +128,18 @@ func TestAPI(t *testing.T) {
 		{"warnings", testWarnings},
 		{"token in a secret", testSecretToken},
 		{"certificate signing", testCertificateSigning},
-		{"refused kinds", testRefusedKinds},
+		{"unserved kinds", testUnservedKinds},
 		{"eviction", testEviction},
 		{"anonymous", testAnonymous},
 		{"token", testToken},
 		{"token of a pod", testPodToken},
-		{"kubelet's rights", testKubeletRights},
+		{"kubelet permissions", testKubeletPermissions},
 		{"mirror pods", testMirrorPods},
 		{"privileged", testPrivileged},
 		{"binding", testBinding},
 		{"runtime classes", testRuntimeClasses},
 		{"claims", testClaims},
-		{"pods' own claims", testOwnClaims},
+		{"ephemeral claims", testEphemeralClaims},
 		{"trust bundles", testTrustBundles},
 		{"events expire", testEventsExpire},
 		{"logs", testLogs},

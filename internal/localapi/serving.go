@@ -8,8 +8,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
-// servingCertificate is the API's certificate as upstream's server wants it: a
-// new one is served from the next handshake on.
+// servingCertificate provides the API's certificate to upstream's server, which uses a renewed one
+// from the next handshake on.
 type servingCertificate struct {
 	leaf *pki.Leaf
 
@@ -17,7 +17,7 @@ type servingCertificate struct {
 	listeners []dynamiccertificates.Listener
 }
 
-// Name is for upstream's messages.
+// Name identifies the certificate in upstream's logs.
 func (*servingCertificate) Name() string { return "serving" }
 
 // CurrentCertKeyContent returns the certificate and its key.
@@ -26,14 +26,14 @@ func (c *servingCertificate) CurrentCertKeyContent() (cert, key []byte) {
 	return pair.Cert, pair.Key
 }
 
-// AddListener adds one of the places that serve it, to be told of a new one.
+// AddListener registers a server to be notified of a renewal.
 func (c *servingCertificate) AddListener(l dynamiccertificates.Listener) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.listeners = append(c.listeners, l)
 }
 
-// changed tells the places that serve it.
+// changed notifies the servers of a renewal.
 func (c *servingCertificate) changed() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

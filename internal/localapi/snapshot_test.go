@@ -20,8 +20,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
-// What a snapshot holds is there again, with its identity, in a store that was
-// built from it, and who watched the former one is told to begin anew.
+// A restored store has the snapshot's objects with their identities, and rejects a watch that
+// started on the original.
 func TestSnapshot(t *testing.T) {
 	ctx := t.Context()
 	made := t.TempDir()
@@ -77,7 +77,7 @@ func TestSnapshot(t *testing.T) {
 		t.Errorf("got %s at %s, want %s at %s", got.UID, got.ResourceVersion, want.UID, want.ResourceVersion)
 	}
 	if _, err := maps.Get(ctx, "later", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
-		t.Errorf("what came after the snapshot: %v, want not found", err)
+		t.Errorf("an object created after the snapshot: %v, want not found", err)
 	}
 	w, err := maps.Watch(ctx, metav1.ListOptions{ResourceVersion: want.ResourceVersion})
 	if err == nil {
@@ -86,19 +86,18 @@ func TestSnapshot(t *testing.T) {
 		err = apierrors.FromObject(event.Object)
 	}
 	if !apierrors.IsResourceExpired(err) && !apierrors.IsGone(err) {
-		t.Errorf("a watch from before: %v, want that it is too old", err)
+		t.Errorf("a watch from before the restore: %v, want Expired", err)
 	}
 	changed, err := changeMap(t, maps, "kept", "again")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if version, err := strconv.Atoi(changed.ResourceVersion); err != nil || version <= 1_000_000_000 {
-		t.Errorf("version %s, %v; want one above all that anybody has seen", changed.ResourceVersion, err)
+		t.Errorf("version %s, %v; want one above every earlier revision", changed.ResourceVersion, err)
 	}
 }
 
-// The snapshot of a store that was killed has what was acknowledged, which its
-// database had not yet.
+// The snapshot of a killed store includes acknowledged writes that were only in its log.
 func TestSnapshotAfterKill(t *testing.T) {
 	dir := t.TempDir()
 	cmd, client := serveChild(t, dir)
@@ -114,14 +113,14 @@ func TestSnapshotAfterKill(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Contains(taken.Bytes(), []byte(want.UID)) {
-		t.Error("it lacks what was acknowledged")
+		t.Error("the snapshot lacks an acknowledged write")
 	}
 	if err := etcdstore.SnapshotDir(t.Context(), filepath.Join(dir, "nothing"), testLog, &taken); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("no store: %v", err)
 	}
 }
 
-func TestBuildStoreRefusesDamage(t *testing.T) {
+func TestRestoreRejectsDamage(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, "snapshot", "garbage")
 	if err := etcdstore.Restore(t.Context(), filepath.Join(dir, "etcd"), filepath.Join(dir, "snapshot"), time.Now(), testLog); !errors.Is(err, etcdstore.ErrDamaged) {
@@ -129,8 +128,8 @@ func TestBuildStoreRefusesDamage(t *testing.T) {
 	}
 }
 
-// TestOlderStore starts from a store as each version that must be read wrote
-// it. testdata/format-N.tar.gz is the root folder of a node that was stopped.
+// TestOlderStore opens a store of each supported format. testdata/format-N.tar.gz is the root
+// directory of a stopped node.
 func TestOlderStore(t *testing.T) {
 	dir := t.TempDir()
 	if out, err := exec.CommandContext(t.Context(), "tar", "-C", dir, "-xzf", filepath.Join("testdata", "format-1.tar.gz")).CombinedOutput(); err != nil {
@@ -155,7 +154,7 @@ func TestOlderStore(t *testing.T) {
 // goldenUID is the UID of the ConfigMap default/kept of testdata/format-1.tar.gz.
 const goldenUID = "9dfc44e7-814a-44b5-9102-8d9f7ca60b94"
 
-// runServer runs s until stop, and waits until it is ready.
+// runServer starts s, waits until it is ready, and returns a function that stops it.
 func runServer(t *testing.T, s *Server) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

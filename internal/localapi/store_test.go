@@ -21,8 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
 
-// serveChild runs a server in a process of its own and waits until it is
-// ready.
+// serveChild runs a server in a child process and waits until it is ready.
 func serveChild(t *testing.T, dir string) (*exec.Cmd, *kubernetes.Clientset) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
@@ -45,7 +44,7 @@ func serveChild(t *testing.T, dir string) (*exec.Cmd, *kubernetes.Clientset) {
 	return cmd, clientFor(t, cfg)
 }
 
-// What was acknowledged is there after kill -9, and so are the certificates.
+// Acknowledged writes and the certificates survive kill -9.
 func TestKill(t *testing.T) {
 	dir := t.TempDir()
 	cmd, client := serveChild(t, dir)
@@ -60,7 +59,7 @@ func TestKill(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := cmd.Wait(); err == nil {
-		t.Fatal("killed, and ended well")
+		t.Fatal("the killed server exited successfully")
 	}
 	s, err := New(testConfig(dir, testLog))
 	if err != nil {
@@ -74,14 +73,14 @@ func TestKill(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ours := 0
+	found := 0
 	for i := range list.Items {
-		if strings.HasPrefix(list.Items[i].Name, "c") { // not the root CA's, which a controller makes when it can
-			ours++
+		if strings.HasPrefix(list.Items[i].Name, "c") { // skip kube-root-ca.crt, which is created asynchronously
+			found++
 		}
 	}
-	if ours != count {
-		t.Errorf("%d config maps, want %d", ours, count)
+	if found != count {
+		t.Errorf("%d config maps, want %d", found, count)
 	}
 	cancel()
 	if err := <-done; err != nil {
@@ -89,10 +88,10 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// TestStoreErrors breaks a store in every way that a disk or a hand does. Each
-// is an error that says what is wrong and what helps; none takes the process.
+// TestStoreErrors damages a store in many ways. Each gives an error with its cause and remedy, and
+// none crashes the process.
 func TestStoreErrors(t *testing.T) {
-	made := t.TempDir() // a store with something in it
+	made := t.TempDir() // a store with objects
 	cmd, client := serveChild(t, made)
 	t.Run("in use", func(t *testing.T) {
 		checkRun(t, made, etcdstore.ErrLocked, "holdfast down")
@@ -118,19 +117,19 @@ func TestStoreErrors(t *testing.T) {
 		says   string
 	}{
 		{"newer", func(t *testing.T, dir string) { write(t, dir, "format", "2\n") }, etcdstore.ErrNewerFormat, "install the newer Holdfast again"},
-		{"no version", func(t *testing.T, dir string) { write(t, dir, "format", "x") }, etcdstore.ErrDamaged, "format holds"},
+		{"no version", func(t *testing.T, dir string) { write(t, dir, "format", "x") }, etcdstore.ErrDamaged, "format contains"},
 		{"database garbled", func(t *testing.T, dir string) { write(t, dir, "member/snap/db", garbage) }, etcdstore.ErrDamaged, "member/snap/db"},
 		{"database empty", func(t *testing.T, dir string) { write(t, dir, "member/snap/db", "") }, etcdstore.ErrDamaged, "member/snap/db"},
-		{"database cut off", func(t *testing.T, dir string) {
+		{"database truncated", func(t *testing.T, dir string) {
 			if err := os.Truncate(filepath.Join(dir, "member/snap/db"), 200_000); err != nil {
 				t.Fatal(err)
 			}
-		}, etcdstore.ErrDamaged, "is cut off: it has 200000 of "},
+		}, etcdstore.ErrDamaged, "is truncated: it has 200000 of "},
 		{"pages of the database garbled", func(t *testing.T, dir string) {
 			overwrite(t, filepath.Join(dir, "member/snap/db"), 8192, strings.Repeat("garbage ", 20_000))
 		}, etcdstore.ErrDamaged, "member/snap/db"},
 		{"database gone", func(t *testing.T, dir string) { remove(t, dir, "member/snap/db") }, etcdstore.ErrDamaged, "member/snap/db is missing"},
-		{"database a folder", func(t *testing.T, dir string) {
+		{"database is a directory", func(t *testing.T, dir string) {
 			remove(t, dir, "member/snap/db")
 			if err := os.Mkdir(filepath.Join(dir, "member/snap/db"), 0o700); err != nil {
 				t.Fatal(err)
@@ -141,9 +140,9 @@ func TestStoreErrors(t *testing.T) {
 			overwrite(t, filepath.Join(dir, firstLog(t, dir)), 100_000, "garbage")
 		}, etcdstore.ErrDamaged, "crc mismatch"},
 		{"log empty", func(t *testing.T, dir string) { write(t, dir, firstLog(t, dir), "") }, etcdstore.ErrDamaged, "etcd"},
-		{"log gone", func(t *testing.T, dir string) { remove(t, dir, "member/wal") }, etcdstore.ErrDamaged, "member/wal holds no log"},
-		{"all gone but the mark", func(t *testing.T, dir string) { remove(t, dir, "member") }, etcdstore.ErrDamaged, "member/snap/db is missing"},
-		{"the log of another time", func(t *testing.T, dir string) {
+		{"log gone", func(t *testing.T, dir string) { remove(t, dir, "member/wal") }, etcdstore.ErrDamaged, "member/wal contains no write-ahead log"},
+		{"only the format file", func(t *testing.T, dir string) { remove(t, dir, "member") }, etcdstore.ErrDamaged, "member/snap/db is missing"},
+		{"log from another store", func(t *testing.T, dir string) {
 			remove(t, dir, firstLog(t, dir))
 			write(t, dir, "member/wal/0000000000000001-0000000000000fff.wal", "")
 		}, etcdstore.ErrDamaged, "the log in "},
@@ -161,10 +160,10 @@ func TestStoreErrors(t *testing.T) {
 		})
 	}
 
-	t.Run("not a folder", func(t *testing.T) {
+	t.Run("not a directory", func(t *testing.T) {
 		dir := t.TempDir()
 		write(t, dir, "etcd", "")
-		checkRun(t, dir, unix.ENOTDIR, "make the store's folder")
+		checkRun(t, dir, unix.ENOTDIR, "create the store's directory")
 	})
 	t.Run("socket path", func(t *testing.T) {
 		s, err := New(func() Config {
@@ -175,7 +174,7 @@ func TestStoreErrors(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "choose a shorter run folder") {
+		if err := s.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "choose a shorter run directory") {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -216,7 +215,7 @@ func write(t *testing.T, dir, file, data string) {
 	}
 }
 
-// checkRun runs a server that cannot start, and wants the error and a remedy.
+// checkRun runs a server that cannot start, and checks the error and its remedy.
 func checkRun(t *testing.T, dir string, want error, remedy string) {
 	t.Helper()
 	s, err := New(testConfig(dir, testLog))
@@ -236,7 +235,7 @@ func TestConfigErrors(t *testing.T) {
 		change func(*Config)
 		want   string
 	}{
-		{"no folder", func(c *Config) { c.DataDir = "" }, "DataDir is empty"},
+		{"no directory", func(c *Config) { c.DataDir = "" }, "DataDir is empty"},
 		{"no node", func(c *Config) { c.NodeName = "" }, "NodeName is empty"},
 		{"not loopback", func(c *Config) { c.Listen = []string{"192.0.2.1:0"} }, "must be a loopback"},
 		{"no port", func(c *Config) { c.Listen = []string{"127.0.0.1"} }, "missing port"},

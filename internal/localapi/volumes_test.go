@@ -1,7 +1,6 @@
 package localapi
 
 import (
-	"context"
 	"strings"
 	"testing"
 
@@ -11,6 +10,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func testBinding(t *testing.T, s *Server) {
@@ -18,31 +19,30 @@ func testBinding(t *testing.T, s *Server) {
 	newNamespace(t, client, "binding")
 	pods := client.CoreV1().Pods("binding")
 	createPod(t, client, testPod("binding", "free", nil))
-	eventually(t, "pod bound", func(ctx context.Context) (bool, error) {
-		p, err := pods.Get(ctx, "free", metav1.GetOptions{})
-		return err == nil && p.Spec.NodeName == "node1", err
+	testkit.Until(t, "pod bound", func() bool {
+		p, err := pods.Get(t.Context(), "free", metav1.GetOptions{})
+		return err == nil && p.Spec.NodeName == "node1"
 	})
 	createPod(t, client, testPod("binding", "picky", func(p *corev1.Pod) { p.Spec.NodeSelector = map[string]string{"no": "where"} }))
-	eventually(t, "pod told why", func(ctx context.Context) (bool, error) {
-		p, err := pods.Get(ctx, "picky", metav1.GetOptions{})
+	testkit.Until(t, "pod marked unschedulable", func() bool {
+		p, err := pods.Get(t.Context(), "picky", metav1.GetOptions{})
 		if err != nil {
-			return false, err
+			return false
 		}
 		for _, c := range p.Status.Conditions {
 			if c.Type == corev1.PodScheduled && c.Reason == corev1.PodReasonUnschedulable && strings.Contains(c.Message, "selector") {
-				return true, nil
+				return true
 			}
 		}
-		return false, nil
+		return false
 	})
-	eventually(t, "event", func(ctx context.Context) (bool, error) {
-		events, err := client.CoreV1().Events("binding").List(ctx, metav1.ListOptions{FieldSelector: "involvedObject.name=picky,reason=FailedScheduling"})
-		return err == nil && len(events.Items) == 1, err
+	testkit.Until(t, "event", func() bool {
+		events, err := client.CoreV1().Events("binding").List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=picky,reason=FailedScheduling"})
+		return err == nil && len(events.Items) == 1
 	})
 }
 
-// A claim gets its volume: at once, or with its first consumer, which may be
-// a static pod.
+// A claim is bound immediately, or with its first consumer, which may be a static pod.
 func testClaims(t *testing.T, s *Server) {
 	client := clientFor(t, s.AdminConfig())
 	newNamespace(t, client, "claims")
@@ -84,17 +84,17 @@ func testClaims(t *testing.T, s *Server) {
 			if tc.consumer != nil {
 				tc.consumer(t)
 			}
-			eventually(t, "claim bound", func(ctx context.Context) (bool, error) {
-				c, err := client.CoreV1().PersistentVolumeClaims("claims").Get(ctx, tc.claim, metav1.GetOptions{})
-				return err == nil && c.Status.Phase == corev1.ClaimBound, err
+			testkit.Until(t, "claim bound", func() bool {
+				c, err := client.CoreV1().PersistentVolumeClaims("claims").Get(t.Context(), tc.claim, metav1.GetOptions{})
+				return err == nil && c.Status.Phase == corev1.ClaimBound
 			})
 		})
 	}
-	eventually(t, "pod with a claim bound", func(ctx context.Context) (bool, error) {
-		p, err := client.CoreV1().Pods("claims").Get(ctx, "first", metav1.GetOptions{})
-		return err == nil && p.Spec.NodeName == "node1", err
+	testkit.Until(t, "pod with a claim bound", func() bool {
+		p, err := client.CoreV1().Pods("claims").Get(t.Context(), "first", metav1.GetOptions{})
+		return err == nil && p.Spec.NodeName == "node1"
 	})
-	// A claim in use stays until its pod is gone.
+	// A claim in use is retained until its pod is deleted.
 	if err := client.CoreV1().PersistentVolumeClaims("claims").Delete(t.Context(), "first", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -104,9 +104,8 @@ func testClaims(t *testing.T, s *Server) {
 	}
 }
 
-// testOwnClaims holds that a generic ephemeral volume gets its claim, which ends
-// with its pod.
-func testOwnClaims(t *testing.T, s *Server) {
+// A generic ephemeral volume gets a claim, which is deleted with its pod.
+func testEphemeralClaims(t *testing.T, s *Server) {
 	client := clientFor(t, s.AdminConfig())
 	newNamespace(t, client, "own")
 	createVolume(t, s, "own-scratch", "own-class")
@@ -119,21 +118,20 @@ func testOwnClaims(t *testing.T, s *Server) {
 		}}}}
 	}))
 	claims := client.CoreV1().PersistentVolumeClaims("own")
-	eventually(t, "the pod's claim bound", func(ctx context.Context) (bool, error) {
-		c, err := claims.Get(ctx, "worker-scratch", metav1.GetOptions{})
-		return err == nil && c.Status.Phase == corev1.ClaimBound && len(c.OwnerReferences) == 1 && c.OwnerReferences[0].Name == "worker", nil
+	testkit.Until(t, "the pod's claim bound", func() bool {
+		c, err := claims.Get(t.Context(), "worker-scratch", metav1.GetOptions{})
+		return err == nil && c.Status.Phase == corev1.ClaimBound && len(c.OwnerReferences) == 1 && c.OwnerReferences[0].Name == "worker"
 	})
 	if err := client.CoreV1().Pods("own").Delete(t.Context(), "worker", metav1.DeleteOptions{GracePeriodSeconds: new(int64(0))}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the claim gone with its pod", func(ctx context.Context) (bool, error) {
-		_, err := claims.Get(ctx, "worker-scratch", metav1.GetOptions{})
-		return apierrors.IsNotFound(err), nil
+	testkit.Until(t, "the claim gone with its pod", func() bool {
+		_, err := claims.Get(t.Context(), "worker-scratch", metav1.GetOptions{})
+		return apierrors.IsNotFound(err)
 	})
 }
 
-// testTrustBundles holds that the node can read what its pods are to trust, and
-// ask for their certificates.
+// The kubelet may read trust bundles and its certificate requests.
 func testTrustBundles(t *testing.T, s *Server) {
 	client, kubelet := clientFor(t, s.AdminConfig()).CertificatesV1(), clientFor(t, s.KubeletConfig()).CertificatesV1()
 	bundle := &certificatesv1.ClusterTrustBundle{
@@ -150,7 +148,7 @@ func testTrustBundles(t *testing.T, s *Server) {
 		t.Errorf("the node reads its requests: %v", err)
 	}
 	if _, err := kubelet.ClusterTrustBundles().Create(t.Context(), bundle, metav1.CreateOptions{}); !apierrors.IsForbidden(err) {
-		t.Errorf("the node makes a bundle: %v", err)
+		t.Errorf("the node creates a bundle: %v", err)
 	}
 }
 

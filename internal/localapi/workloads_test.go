@@ -138,7 +138,7 @@ func testDeployment(t *testing.T, s *Server) {
 	apply(t, s, ns, `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {`+podTemplate("web", "demo:1")+`}}`)
 	first := waitForPods(t, client, ns, "app=web", 1)[0]
 
-	// An evicted pod is replaced.
+	// A pod that the kubelet rejected is replaced, after a backoff.
 	first.Status.Phase, first.Status.Reason = corev1.PodFailed, "Evicted"
 	if _, err := client.CoreV1().Pods(ns).UpdateStatus(t.Context(), &first, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)

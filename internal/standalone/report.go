@@ -43,7 +43,7 @@ func (n *node) report(context.Context) control.Report {
 	for _, c := range n.api.Certificates() {
 		r.Certificates = append(r.Certificates, control.Certificate{Name: c.Name, File: c.File, Expires: c.Expires, Names: c.Names})
 	}
-	for _, err := range n.api.CertificateFaults() {
+	for _, err := range n.api.CertificateProblems() {
 		r.Problems = append(r.Problems, control.Problem{Message: err.Error()})
 	}
 	r.Problems = append(r.Problems, n.kubeletTLS.problems()...)

@@ -1,5 +1,6 @@
-// Package controller runs a controller that looks at everything again whenever
-// something that matters has changed: the loop that our own controllers share.
+// Package controller provides the reconciliation loop of Holdfast's own controllers. One node has
+// few objects, so a controller reconciles all of them after any relevant change and needs no work
+// queue.
 package controller
 
 import (
@@ -15,34 +16,35 @@ import (
 )
 
 const (
-	firstRetry = time.Second
-	maxRetry   = 10 * time.Second
+	initialBackoff = time.Second
+	maxBackoff     = 10 * time.Second
 )
 
-// A Loop says what is looked at, and how. All but Predicate is required.
+// A Loop reconciles whenever an informer reports a change.
 type Loop struct {
-	// What is done, for people, as in "bind pods".
+	// Name describes the work in messages, as in "bind pods".
 	Name string
-	Log  *slog.Logger // gets failures (warn)
-	// Informers are watched; the caller starts them.
+	Log  *slog.Logger // receives failures (warn)
+	// Informers are the sources of changes. The caller starts them.
 	Informers []cache.SharedIndexInformer
-	// Predicate reports whether an update may change what a pass does. nil: each may.
+	// Predicate reports whether an update needs a reconciliation. nil: every update does.
 	Predicate func(before, after any) bool
-	// Reconcile does what is to do now. It is called by one goroutine at a time, and
-	// again after a pause if it fails.
+	// Trigger causes a reconciliation without a change. May be nil.
+	Trigger notify.Signal
+	// Reconcile is never called concurrently. After an error it is retried with backoff.
 	Reconcile func(ctx context.Context) error
 }
 
-// Run makes a pass once the informers are filled, one after each change, and
-// returns ctx's error when ctx is done. Changes during a pass lead to one more.
+// Run reconciles once the informers have synced and after each change, until ctx is done, and
+// returns ctx's error. Changes during a reconciliation cause one more.
 func (l Loop) Run(ctx context.Context) error {
-	bell := notify.NewSignal()
+	dirty := notify.NewSignal()
 	changed := cache.ResourceEventHandlerFuncs{
-		AddFunc:    func(any) { bell.Notify() },
-		DeleteFunc: func(any) { bell.Notify() },
+		AddFunc:    func(any) { dirty.Notify() },
+		DeleteFunc: func(any) { dirty.Notify() },
 		UpdateFunc: func(before, after any) {
 			if l.Predicate == nil || l.Predicate(before, after) {
-				bell.Notify()
+				dirty.Notify()
 			}
 		},
 	}
@@ -52,24 +54,25 @@ func (l Loop) Run(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: watch: %w", l.Name, err)
 		}
-		defer func() { _ = informer.RemoveEventHandler(handler) }() // fails for no handler of ours
+		defer func() { _ = informer.RemoveEventHandler(handler) }() // fails only for a foreign handler
 		synced = append(synced, handler.HasSynced)
 	}
 	if !cache.WaitForCacheSync(ctx.Done(), synced...) {
 		return ctx.Err()
 	}
 	for failures := 0; ; {
-		var again <-chan time.Time
+		var backoff <-chan time.Time
 		if err := l.Reconcile(ctx); err == nil {
 			failures = 0
 		} else if ctx.Err() == nil {
 			failures++
-			l.Log.Warn("a pass failed; trying again", "err", fmt.Errorf("%s: %w", l.Name, err))
-			again = time.After(retry.Backoff(failures, firstRetry, maxRetry))
+			l.Log.Warn("reconciliation failed; will retry", "err", fmt.Errorf("%s: %w", l.Name, err))
+			backoff = time.After(retry.Backoff(failures, initialBackoff, maxBackoff))
 		}
 		select {
-		case <-bell:
-		case <-again:
+		case <-dirty:
+		case <-l.Trigger:
+		case <-backoff:
 		case <-ctx.Done():
 			return ctx.Err()
 		}

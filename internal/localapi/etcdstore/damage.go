@@ -18,36 +18,34 @@ import (
 )
 
 const (
-	// lockTimeout is for the database's own lock, which nobody else can have
-	// while we hold the store's.
+	// lockTimeout is for the database's own lock, which is uncontended while the store's lock is
+	// held.
 	lockTimeout = time.Second
-	// startRoom is what a new store takes on the disk: three pieces of the log
-	// and the database's first.
-	startRoom = 3*logSegment + 16<<20
+	// minFreeForNewStore is the space that a new store allocates: three log segments and the
+	// initial database.
+	minFreeForNewStore = 3*logSegment + 16<<20
 )
 
-// ErrDamaged is returned when the store's files cannot be read.
+// ErrDamaged is returned when the store's files are missing or corrupt.
 var ErrDamaged = errors.New("the store is damaged")
 
-// ErrDiskFull is returned when the store's disk has no room for it.
+// ErrDiskFull is returned when the store's filesystem has too little free space.
 var ErrDiskFull = errors.New("the disk is full")
 
-// checkRoom says whether the disk has room for the store in dir to start: more
-// for a new one, which takes its files first.
-func checkRoom(dir string) error {
-	least := uint64(minFreeToUpdate)
+// checkFreeSpace returns an error if there is too little space for the store in dir to start.
+func checkFreeSpace(dir string) error {
+	required := uint64(minFreeToUpdate)
 	if _, err := os.Stat(formatFile(dir)); errors.Is(err, fs.ErrNotExist) {
-		least = startRoom
+		required = minFreeForNewStore
 	}
-	if free := freeBytes(dir); free < least {
-		return damaged(dir, fmt.Errorf("%w: %d MiB are free, it needs %d MiB", unix.ENOSPC, free>>20, least>>20))
+	if free := freeBytes(dir); free < required {
+		return openError(dir, fmt.Errorf("%w: %d MiB are free, %d MiB are needed", unix.ENOSPC, free>>20, required>>20))
 	}
 	return nil
 }
 
-// checkFiles looks for what is wrong with the files of the store in dir before
-// etcd opens them: etcd takes a half of a store for a new one, and opens its
-// database in a goroutine where damage ends the process.
+// checkFiles checks the store's files before etcd opens them. etcd would treat an incomplete store
+// as a new one, and it opens its database in a goroutine where corruption crashes the process.
 func checkFiles(dir string) error {
 	logs, err := filepath.Glob(filepath.Join(walDir(dir), "*.wal"))
 	if err != nil {
@@ -59,7 +57,7 @@ func checkFiles(dir string) error {
 	}
 	_, err = os.Stat(formatFile(dir))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // it never served: etcd makes what lacks
+		return nil // the store never served: etcd creates what is missing
 	}
 	if err != nil {
 		return err
@@ -68,13 +66,13 @@ func checkFiles(dir string) error {
 		return fmt.Errorf("%s is missing", databaseFile(dir))
 	}
 	if len(logs) == 0 {
-		return fmt.Errorf("%s holds no log", walDir(dir))
+		return fmt.Errorf("%s contains no write-ahead log", walDir(dir))
 	}
 	return errors.Join(checkLog(walDir(dir)), checkDatabase(databaseFile(dir)))
 }
 
-// checkLog reads the log once. A last record that was not written to its end
-// is no damage: nobody was told that it was.
+// checkLog reads the whole write-ahead log. A torn last record is not corruption, because its write
+// was never acknowledged.
 func checkLog(dir string) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -85,14 +83,14 @@ func checkLog(dir string) (err error) {
 	if err != nil {
 		return fmt.Errorf("read the log in %s: %w", dir, err)
 	}
-	if len(starts) == 0 { // the first record after a new log's head is one
-		return fmt.Errorf("the log in %s has no beginning", dir)
+	if len(starts) == 0 { // even a new log begins with a snapshot record
+		return fmt.Errorf("the log in %s has no snapshot record", dir)
 	}
 	return nil
 }
 
-// checkDatabase reads every page of the database once. On a bad page bolt
-// panics, and where the file is too short the kernel sends a signal.
+// checkDatabase reads every page of the database. A corrupt page makes bolt panic, and a truncated
+// file causes a memory fault; both are returned as errors.
 func checkDatabase(file string) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -110,21 +108,21 @@ func checkDatabase(file string) (err error) {
 			return err
 		}
 		if info.Size() < tx.Size() {
-			return fmt.Errorf("%s is cut off: it has %d of %d bytes", file, info.Size(), tx.Size())
+			return fmt.Errorf("%s is truncated: it has %d of %d bytes", file, info.Size(), tx.Size())
 		}
 		return tx.ForEach(func(_ []byte, b *bolt.Bucket) error {
-			return inOrder(b)
+			return checkKeyOrder(b)
 		})
 	})
 	return errors.Join(err, db.Close())
 }
 
-// inOrder reads a bucket to its end.
-func inOrder(b *bolt.Bucket) error {
+// checkKeyOrder reads a whole bucket and checks that its keys ascend.
+func checkKeyOrder(b *bolt.Bucket) error {
 	var last []byte
 	return b.ForEach(func(k, _ []byte) error {
 		if last != nil && bytes.Compare(last, k) >= 0 {
-			return fmt.Errorf("its keys are out of order at %x", k)
+			return fmt.Errorf("keys are out of order at %x", k)
 		}
 		last = k
 		return nil
@@ -134,33 +132,32 @@ func inOrder(b *bolt.Bucket) error {
 func walDir(dir string) string       { return filepath.Join(dir, "member", "wal") }
 func databaseFile(dir string) string { return filepath.Join(dir, "member", "snap", "db") }
 
-// damaged says that the store in dir cannot be opened because of err, and what
-// helps. A full disk is no damage: the store is whole, and nothing must be moved.
-func damaged(dir string, err error) error {
+// openError explains why the store in dir cannot be opened, with the remedy. A full disk is
+// reported separately, because the store is intact and must not be replaced.
+func openError(dir string, err error) error {
 	if noSpaceLeft(err) {
 		return fmt.Errorf("%w: the store in %s cannot start: %w (free some space and start again; nothing is lost)", ErrDiskFull, dir, err)
 	}
-	return fmt.Errorf(`%w: open %s: %w (put back a backup with "holdfast restore FILE", or start with an empty store after "holdfast restore --empty": `+
-		"pods from the manifest folder come back by themselves, objects made through the API do not)",
+	return fmt.Errorf(`%w: open %s: %w (restore a backup with "holdfast restore FILE", or start with an empty store after "holdfast restore --empty": `+
+		"objects from the manifest directory are recreated, those created through the API are lost)",
 		ErrDamaged, dir, err)
 }
 
-// broken says why a store that ran cannot go on.
-func broken(dir string, err error) error {
+// runError explains why a running store has stopped, with the remedy.
+func runError(dir string, err error) error {
 	if noSpaceLeft(err) {
-		return fmt.Errorf("%w: the store in %s cannot write: %w (free some space and start again; nothing that was acknowledged is lost, and pods run on)", ErrDiskFull, dir, err)
+		return fmt.Errorf("%w: the store in %s cannot write: %w (free some space and start again; nothing that was acknowledged is lost, and pods keep running)", ErrDiskFull, dir, err)
 	}
-	return fmt.Errorf("the store in %s cannot go on: %w (see the kernel's log for errors of the disk, and start again)", dir, err)
+	return fmt.Errorf("the store in %s failed: %w (check the kernel log for disk errors, and start again)", dir, err)
 }
 
-// noSpaceLeft reports whether err came of a full disk. Some of etcd's errors
-// keep only the words.
+// noSpaceLeft reports whether err was caused by a full disk. Some of etcd's errors retain only the
+// message.
 func noSpaceLeft(err error) bool {
 	return errors.Is(err, unix.ENOSPC) || strings.Contains(err.Error(), unix.ENOSPC.Error())
 }
 
-// freeBytes is the room left on the disk of dir; where it cannot be known, as
-// much as there can be.
+// freeBytes returns the free space on the filesystem of dir, or a huge value if it is unknown.
 func freeBytes(dir string) uint64 {
 	var disk unix.Statfs_t
 	if unix.Statfs(dir, &disk) != nil {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestElectAfterReplay starts a store again and again that has a long log to
-// read, with an election that is tried all the time: it must wait for the log.
+// TestElectAfterReplay repeatedly starts a store that has a long log to replay, with continuous
+// election attempts. The election must wait for the replay.
 func TestElectAfterReplay(t *testing.T) {
 	dir, runDir := t.TempDir(), t.TempDir()
 	for round := range 10 {
@@ -16,12 +16,12 @@ func TestElectAfterReplay(t *testing.T) {
 			t.Fatalf("start %d: %v", round, err)
 		}
 		client := s.Client()
-		for i := range 150 / (round + 1) { // below what makes a snapshot
+		for i := range 150 / (round + 1) { // too few entries for a raft snapshot
 			if _, err := client.Put(t.Context(), fmt.Sprintf("/key/%d/%d", round, i), "value"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		_ = client.Close() // says only that it was closed
+		_ = client.Close() // always returns the client's canceled context
 		s.stop()
 	}
 }

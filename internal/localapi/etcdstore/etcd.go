@@ -24,80 +24,77 @@ import (
 )
 
 const (
-	// maxSocketPath is what Linux accepts in a sockaddr_un, less the final 0.
+	// maxSocketPath is the longest path in a sockaddr_un, without the final 0.
 	maxSocketPath = 107
-	// storeQuota is far above what one node's objects need; at the quota etcd
-	// refuses writes instead of filling the disk.
+	// storeQuota is far above what one node's objects need. At the quota etcd rejects writes
+	// instead of filling the disk.
 	storeQuota = 256 << 20
-	// snapshotEntries bounds the log that etcd keeps on disk; its default of
-	// 10,000 is for followers, which a single member has not.
+	// snapshotEntries bounds the log that etcd retains. The default of 10,000 serves followers, and
+	// there are none.
 	snapshotEntries, catchUpEntries = 500, 50
-	// logSegment is what etcd takes ahead on the disk for its log, two or three
-	// times; its own default of 64 MB is most of a small machine's store.
+	// logSegment is the size of a log file, of which etcd preallocates two or three. The default of
+	// 64 MB would dominate a small host's store.
 	logSegment = 4 << 20
-	// batchInterval and batchLimit say when the database is brought up to the
-	// log, after that time or that many writes. What was acknowledged is in the
-	// log, which is synced at each write, so this costs no safety: only what a
-	// start after a crash reads again. etcd's default of 100 ms writes some
-	// 40 KiB for each renewal of a lease, and wakes ten times a second.
+	// batchInterval and batchLimit are the time and the number of writes after which the log is
+	// committed to the database. Acknowledged writes are in the log, which is synced each time, so
+	// large values only lengthen the replay after a crash. The default of 100 ms writes about 40
+	// KiB per lease renewal and wakes ten times a second.
 	batchInterval, batchLimit = 30 * time.Second, 500
-	// tick is raft's clock. There is nobody to hear a heartbeat, and elect does
-	// not wait for it.
+	// tick is raft's clock period. No peer needs heartbeats, and elect does not wait for a tick.
 	tick = time.Second
-	// electInterval is how often a start asks to be the leader until it is.
+	// electInterval is the time between election attempts at startup.
 	electInterval = 5 * time.Millisecond
 )
 
-// etcd is the embedded store: one member that serves on a unix socket.
+// A Store is a single-member etcd in this process. Its methods may be called concurrently.
 type Store struct {
 	server *embed.Etcd
 	dir    string
 	socket string
 	quota  int64
 	log    *slog.Logger
-	death  *death
+	crash  *crash
 	guard  *guard
 	lock   io.Closer // of dir; nil unless opened by Open
 
-	allocated int64 // length of the database that has its blocks; keepHouse alone
+	allocated int64 // preallocated length of the database; owned by maintain
 }
 
-// setLogSegment is once for the process: it is a variable of etcd's.
+// setLogSegment runs once per process, because the size is a global of etcd.
 var setLogSegment = sync.OnceFunc(func() { wal.SegmentSizeBytes = logSegment })
 
-// Config says where a store is.
+// Config configures a Store. All exported fields are required.
 type Config struct {
-	Dir    string // of its files; exists
-	RunDir string // of its socket; made, mode 0700
-	quota  int64  // bytes that its database may grow to; default: storeQuota
+	Dir    string // holds the data
+	RunDir string // holds the socket; created with mode 0700
+	quota  int64  // maximum size of the database in bytes; default: storeQuota
 	Log    *slog.Logger
-	elect  time.Duration // how often a start asks to be the leader; default: electInterval
+	elect  time.Duration // default: electInterval
 }
 
-// startEtcd starts a store and waits until it takes writes. A write that it
-// acknowledged was synced to disk.
+// startEtcd starts etcd in a locked directory and waits until it accepts writes.
 func startEtcd(ctx context.Context, cfg Config) (*Store, error) {
 	setLogSegment()
 	cfg.quota = cmp.Or(cfg.quota, storeQuota)
 	if err := os.MkdirAll(cfg.RunDir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the folder of the store's socket: %w", err)
+		return nil, fmt.Errorf("create the directory of the store's socket: %w", err)
 	}
 	socket := filepath.Join(cfg.RunDir, "etcd.sock")
 	if len(socket) > maxSocketPath {
-		return nil, fmt.Errorf("the path of the store's socket, %s, is longer than %d bytes: choose a shorter run folder", socket, maxSocketPath)
+		return nil, fmt.Errorf("the path of the store's socket, %s, is longer than %d bytes: choose a shorter run directory", socket, maxSocketPath)
 	}
-	if err := checkRoom(cfg.Dir); err != nil {
+	if err := checkFreeSpace(cfg.Dir); err != nil {
 		return nil, err
 	}
 	if err := checkFiles(cfg.Dir); err != nil {
-		return nil, damaged(cfg.Dir, err)
+		return nil, openError(cfg.Dir, err)
 	}
-	death := newDeath()
-	server, err := launch(etcdConfig(cfg, socket, zapLogger(cfg.Log, death)), death)
+	crash := newCrash()
+	server, err := launch(etcdConfig(cfg, socket, zapLogger(cfg.Log, crash)), crash)
 	if err != nil {
-		return nil, damaged(cfg.Dir, err)
+		return nil, openError(cfg.Dir, err)
 	}
-	s := &Store{server: server, dir: cfg.Dir, socket: socket, log: cfg.Log, quota: cfg.quota, death: death}
+	s := &Store{server: server, dir: cfg.Dir, socket: socket, log: cfg.Log, quota: cfg.quota, crash: crash}
 	if err := s.elect(ctx, cmp.Or(cfg.elect, electInterval)); err != nil {
 		s.stop()
 		return nil, err
@@ -106,17 +103,16 @@ func startEtcd(ctx context.Context, cfg Config) (*Store, error) {
 		s.stop()
 		return nil, fmt.Errorf("protect the store's socket: %w", err)
 	}
-	// Until then the database does not know its own version.
+	// The database records its storage version with the first commit.
 	server.Server.Backend().ForceCommit()
 	s.guard = newGuard(s)
 	s.preallocate()
 	return s, nil
 }
 
-// launch starts etcd. Some kinds of damage make it panic, here or in another
-// goroutine; either comes back as an error, and what was started stays as it
-// is until the process ends, which is soon.
-func launch(cfg *embed.Config, death *death) (*embed.Etcd, error) {
+// launch starts etcd. Some kinds of corruption make it panic, in this or another goroutine. Both
+// are returned as an error; whatever had started is left to the imminent exit of the process.
+func launch(cfg *embed.Config, crash *crash) (*embed.Etcd, error) {
 	type result struct {
 		server *embed.Etcd
 		err    error
@@ -134,63 +130,60 @@ func launch(cfg *embed.Config, death *death) (*embed.Etcd, error) {
 	select {
 	case r := <-launched:
 		return r.server, r.err
-	case <-death.done:
-		return nil, death.err
+	case <-crash.done:
+		return nil, crash.err
 	}
 }
 
-// elect makes the only member the leader, and waits until it serves. Left
-// alone it would wait out an election timeout for a leader that there cannot be.
-// The message is the one by which a leader that goes hands over.
+// elect makes the only member the leader and waits until it serves, instead of waiting for an
+// election timeout. It sends the message by which a leader transfers leadership.
 //
-// It waits until raft counts as applied what the log has. Before that raft looks
-// through the rest of the log at every election, and dies if etcd, a moment
-// ahead of it, has dropped the beginning.
-func (s *Store) elect(ctx context.Context, every time.Duration) error {
+// It first waits until raft has marked the whole log as applied. Before that, raft scans the
+// unapplied entries at each election, and panics if etcd has already compacted them.
+func (s *Store) elect(ctx context.Context, interval time.Duration) error {
 	self := uint64(s.server.Server.MemberID())
-	read := make(chan struct{})
-	look, stop := context.WithCancel(ctx)
+	replayDone := make(chan struct{})
+	pollCtx, stop := context.WithCancel(ctx)
 	defer stop()
-	// If raft is dead nobody answers it; then it ends with the process.
+	// If raft has crashed, replayed blocks, and this goroutine ends with the process.
 	go func() {
-		again := time.NewTicker(every)
-		defer again.Stop()
+		ticker := time.NewTicker(interval)
+		defer ticker.Stop()
 		for !replayed(self) {
 			select {
-			case <-again.C:
-			case <-look.Done():
+			case <-ticker.C:
+			case <-pollCtx.Done():
 				return
 			}
 		}
-		close(read)
+		close(replayDone)
 	}()
-	again := time.NewTicker(every)
-	defer again.Stop()
-	var ask <-chan time.Time // nil: not yet
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	var attempt <-chan time.Time // nil until the log is replayed
 	for {
 		select {
 		case <-s.server.Server.ReadyNotify():
 			return nil
-		case <-read:
-			read, ask = nil, again.C
-		case <-ask:
+		case <-replayDone:
+			replayDone, attempt = nil, ticker.C
+		case <-attempt:
 			err := s.server.Server.Process(ctx, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &self, From: &self})
-			if err != nil && !errors.Is(err, raft.ErrStopped) { // then Err says why
+			if err != nil && !errors.Is(err, raft.ErrStopped) { // Err reports why raft stopped
 				return fmt.Errorf("start the store: %w", err)
 			}
 		case err := <-s.server.Err():
-			return damaged(s.dir, err)
-		case <-s.death.done:
-			return damaged(s.dir, s.death.err)
+			return openError(s.dir, err)
+		case <-s.crash.done:
+			return openError(s.dir, s.crash.err)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// replayed reports whether raft counts all that is committed as applied. Of a
-// member that does not lead neither changes any more then. A published variable
-// is the only door at which etcd shows this.
+// replayed reports whether raft has applied all committed entries, which then stays true until the
+// member leads. etcd exposes this only through expvar.
 func replayed(member uint64) bool {
 	published, ok := expvar.Get("raft.status").(expvar.Func)
 	if !ok {
@@ -213,17 +206,17 @@ func etcdConfig(store Config, socket string, log *zap.Logger) *embed.Config {
 	cfg.SnapshotCount, cfg.SnapshotCatchUpEntries = snapshotEntries, catchUpEntries
 	cfg.MaxSnapFiles, cfg.MaxWalFiles = 2, 2
 	cfg.BackendBatchInterval, cfg.BackendBatchLimit = batchInterval, batchLimit
-	cfg.TickMs, cfg.ElectionMs = uint(tick.Milliseconds()), uint(5*tick.Milliseconds()) // 5 is the least
+	cfg.TickMs, cfg.ElectionMs = uint(tick.Milliseconds()), uint(5*tick.Milliseconds()) // 5 ticks is the minimum
 	cfg.AutoCompactionRetention = "0"                                                   // the API server compacts
 	cfg.EnableGRPCGateway = false
 	cfg.Metrics = "basic"
 	return cfg
 }
 
-// stop closes the store and waits until it has ended. One that died cannot be
-// closed; its files are as after a crash.
+// stop closes etcd and waits for it. A crashed etcd cannot be closed; its files are then as after a
+// kill.
 func (s *Store) stop() {
-	s.death.stopping.Store(true)
+	s.crash.stopping.Store(true)
 	closed := make(chan struct{})
 	go func() {
 		defer close(closed)
@@ -232,24 +225,24 @@ func (s *Store) stop() {
 	}()
 	select {
 	case <-closed:
-	case <-s.death.done:
+	case <-s.crash.done:
 	}
 }
 
-// client returns a new client that calls the store directly. It works until
-// the store is stopped.
+// Client returns a new client that calls etcd without a connection. It works until the store is
+// closed.
 func (s *Store) Client() *clientv3.Client { return v3client.New(s.server.Server) }
 
-// endpoint is the store's address, for health checks.
+// Endpoint returns the address of etcd's socket.
 func (s *Store) Endpoint() string { return "unix://" + s.socket }
 
-// ended waits until the store has ended by itself, and says why.
-func (s *Store) ended(ctx context.Context) error {
+// waitForFailure returns why etcd stopped by itself, or nil when ctx is done.
+func (s *Store) waitForFailure(ctx context.Context) error {
 	select {
 	case err := <-s.server.Err():
 		return fmt.Errorf("the store stopped: %w", err)
-	case <-s.death.done:
-		return broken(s.dir, s.death.err)
+	case <-s.crash.done:
+		return runError(s.dir, s.crash.err)
 	case <-ctx.Done():
 		return nil
 	}

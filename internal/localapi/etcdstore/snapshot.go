@@ -18,13 +18,12 @@ import (
 )
 
 const (
-	// revisionsAhead is added to the revision of a store that is put back. A
-	// client that saw later ones than the copy has would else wait, without a
-	// word, until they come again with another meaning.
+	// revisionsAhead is added to the revision of a restored store. Otherwise a client that saw
+	// revisions after the snapshot would silently wait for them to be reused.
 	revisionsAhead = 1_000_000_000
-	// restoredKey is where the revision was raised, and when.
+	// restoredKey is written at the raised revision. Its value is the time of the restore.
 	restoredKey = "/holdfast.dev/restored"
-	// copyBatch is how many keys go into one transaction of a copy.
+	// copyBatch is the number of keys copied per transaction.
 	copyBatch = 1000
 )
 
@@ -38,13 +37,13 @@ func (s *Store) Snapshot(w io.Writer) error {
 	return nil
 }
 
-// SnapshotDir is Snapshot for the store in dir, which no process has open.
-// The store is started for it: after a crash its database is behind its log.
+// SnapshotDir is Snapshot for a store that no process has open. It starts etcd, because after a
+// crash the database lags behind the log.
 func SnapshotDir(ctx context.Context, dir string, log *slog.Logger, w io.Writer) (err error) {
 	if _, err := os.Stat(databaseFile(dir)); err != nil {
 		return fmt.Errorf("there is no store to copy: %w", err)
 	}
-	lock, err := openStore(dir)
+	lock, err := lockDir(dir)
 	if err != nil {
 		return err
 	}
@@ -52,7 +51,7 @@ func SnapshotDir(ctx context.Context, dir string, log *slog.Logger, w io.Writer)
 	return withStore(ctx, dir, log, func(s *Store) error { return s.Snapshot(w) })
 }
 
-// withStore runs a store for as long as use does.
+// withStore runs etcd in a locked directory while use runs.
 func withStore(ctx context.Context, dir string, log *slog.Logger, use func(*Store) error) (err error) {
 	run, err := os.MkdirTemp("", "holdfast-")
 	if err != nil {
@@ -67,7 +66,7 @@ func withStore(ctx context.Context, dir string, log *slog.Logger, use func(*Stor
 	return use(store)
 }
 
-// CheckSnapshot reads the database in file once and says whether it is whole.
+// CheckSnapshot reads the snapshot in file and returns ErrDamaged if it is corrupt.
 func CheckSnapshot(file string) error {
 	if err := checkDatabase(file); err != nil {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
@@ -75,20 +74,19 @@ func CheckSnapshot(file string) error {
 	return nil
 }
 
-// Restore makes a store in dir, which must be empty or missing, with the
-// objects of a snapshot. Identities and versions of objects stay; now is when
-// it is done.
+// Restore creates a store in dir, which must be empty or missing, from a snapshot. Objects retain
+// their UIDs and resource versions. now is recorded as the time of the restore.
 func Restore(ctx context.Context, dir, snapshot string, now time.Time, log *slog.Logger) error {
 	if err := CheckSnapshot(snapshot); err != nil {
 		return err
 	}
-	lock, err := openStore(dir)
+	lock, err := lockDir(dir)
 	if err != nil {
 		return err
 	}
-	err = withStore(ctx, dir, log, func(*Store) error { return nil }) // makes the files of an empty one
+	err = withStore(ctx, dir, log, func(*Store) error { return nil }) // creates the files of an empty store
 	if err == nil {
-		err = transplant(databaseFile(dir), snapshot, now)
+		err = importKeys(databaseFile(dir), snapshot, now)
 	}
 	if err == nil {
 		err = writeFormat(dir)
@@ -96,10 +94,9 @@ func Restore(ctx context.Context, dir, snapshot string, now time.Time, log *slog
 	return errors.Join(err, lock.Close())
 }
 
-// transplant puts the keys and leases of the database in file from into the
-// one of a store that never had any. Everything else of that one, such as how
-// far it has read its log, is its own.
-func transplant(to, from string, now time.Time) error {
+// importKeys copies the keys and leases of the database from into the empty database to, which
+// retains its other buckets, such as its position in the log.
+func importKeys(to, from string, now time.Time) error {
 	source, err := bolt.Open(from, 0o600, &bolt.Options{ReadOnly: true, Timeout: lockTimeout})
 	if err != nil {
 		return fmt.Errorf("open %s: %w", from, err)
@@ -127,7 +124,7 @@ func transplant(to, from string, now time.Time) error {
 
 func copyBucket(target *bolt.DB, from *bolt.Bucket, name []byte) error {
 	if from == nil {
-		return errors.New("the copy has no such part")
+		return errors.New("the snapshot has no such bucket")
 	}
 	c := from.Cursor()
 	k, v := c.First()
@@ -152,8 +149,8 @@ func copyBucket(target *bolt.DB, from *bolt.Bucket, name []byte) error {
 	return nil
 }
 
-// raiseRevision writes one key at a revision far above the last, and marks
-// all before it as forgotten, so that watches from before begin anew.
+// raiseRevision writes one key at a revision far above the last and schedules a compaction up to
+// it, so that older watches fail and their clients list again.
 func raiseRevision(tx *bolt.Tx, now time.Time) error {
 	keys := tx.Bucket(schema.Key.Name())
 	last, _ := keys.Cursor().Last()
@@ -174,10 +171,10 @@ func raiseRevision(tx *bolt.Tx, now time.Time) error {
 	return tx.Bucket(schema.Meta.Name()).Put(schema.ScheduledCompactKeyName, revisionKey(revision))
 }
 
-// revisionKey is etcd's key of a revision: main, "_", sub.
+// revisionKey encodes a revision as etcd does: main, "_", sub.
 func revisionKey(main int64) []byte {
 	var b bytes.Buffer
-	_ = binary.Write(&b, binary.BigEndian, main) // a Buffer takes everything
+	_ = binary.Write(&b, binary.BigEndian, main) // writing to a Buffer cannot fail
 	b.WriteByte('_')
 	b.Write(make([]byte, 8))
 	return b.Bytes()

@@ -16,11 +16,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
 )
 
-// Format is the version of what this program writes into the store's
-// folder. A program reads its own and the two before it.
+// Format is the version of the store's directory that this release writes. A release reads its own
+// version and the two before it.
 const Format = 1
 
-// Errors that say why a store cannot be used.
+// Errors that prevent opening a store.
 var (
 	// ErrLocked is returned when another process has the store open.
 	ErrLocked = errors.New("the store is in use by another process")
@@ -34,7 +34,7 @@ const KeyPrefix = "/registry"
 // Open locks the store in cfg.Dir, creating it if needed, starts etcd and waits
 // until it accepts writes. The caller calls Run, and Close when it is done.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
-	lock, err := openStore(cfg.Dir)
+	lock, err := lockDir(cfg.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -56,8 +56,8 @@ func (s *Store) Run(ctx context.Context) error {
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	wg.Go(func() { s.keepHouse(ctx) })
-	return s.ended(ctx)
+	wg.Go(func() { s.maintain(ctx) })
+	return s.waitForFailure(ctx)
 }
 
 // Close stops etcd and unlocks the directory.
@@ -75,20 +75,20 @@ func (s *Store) SizeInUse() int64 { return s.server.Server.Backend().SizeInUse()
 // Quota returns the size in bytes to which the database may grow.
 func (s *Store) Quota() int64 { return s.quota }
 
-// openStore makes the store's folder where there is none, locks it, and
-// checks its format. The caller closes the result to unlock it.
-func openStore(dir string) (io.Closer, error) {
+// lockDir creates the store's directory if needed, locks it and checks its format. Closing the
+// result unlocks it.
+func lockDir(dir string) (io.Closer, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the store's folder: %w", err)
+		return nil, fmt.Errorf("create the store's directory: %w", err)
 	}
-	// etcd's own locks wait for ever; this one answers.
+	// etcd's own locks block forever; this one fails at once.
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open the store's lock: %w", err)
 	}
 	lock, err := filelock.Take(f)
 	if errors.Is(err, filelock.ErrHeld) {
-		return nil, fmt.Errorf("%w: %s (stop it with holdfast down, or choose another root folder)", ErrLocked, dir)
+		return nil, fmt.Errorf("%w: %s (stop it with holdfast down, or choose another root directory)", ErrLocked, dir)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock the store: %w", err)
@@ -101,7 +101,7 @@ func openStore(dir string) (io.Closer, error) {
 
 func formatFile(dir string) string { return filepath.Join(dir, "format") }
 
-// checkFormat reads the store's format version, where there is one.
+// checkFormat checks the store's format version, if it has one.
 func checkFormat(dir string) error {
 	file := formatFile(dir)
 	data, err := os.ReadFile(file)
@@ -114,17 +114,16 @@ func checkFormat(dir string) error {
 	version, err := strconv.Atoi(strings.TrimSpace(string(data)))
 	switch {
 	case err != nil || version < 1:
-		return damaged(dir, fmt.Errorf("%s holds %q, not a format version", file, data))
+		return openError(dir, fmt.Errorf("%s contains %q, not a format version", file, data))
 	case version > Format:
-		return fmt.Errorf("%w: format %d, this program reads up to %d: install the newer Holdfast again, or go back with "+
-			"\"holdfast restore FILE\" and a backup that this version or an older one made", ErrNewerFormat, version, Format)
+		return fmt.Errorf("%w: format %d, this release reads up to %d: install the newer Holdfast again, or downgrade with"+
+			"\"holdfast restore FILE\" and a backup from this release or an older one", ErrNewerFormat, version, Format)
 	}
 	return nil
 }
 
-// writeFormat marks a store that has served with the format that it has from
-// then on. A store with the mark and without its files is damaged, one without
-// the mark is new.
+// writeFormat records the format version once the store has served. A store that has this file and
+// lacks etcd's is damaged; one without it is new.
 func writeFormat(dir string) error {
 	return atomicfile.Write(formatFile(dir), []byte(strconv.Itoa(Format)+"\n"), 0o600)
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// load reads NAME.crt and NAME.key. The error is fs.ErrNotExist only if the
-// certificate is missing: a certificate without its key is damage.
+// load reads NAME.crt and NAME.key. The error is fs.ErrNotExist only if the certificate is missing;
+// a certificate without its key is corrupt.
 func (a *Authority) load(name string) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	certFile := a.path(name + ".crt")
 	data, err := os.ReadFile(certFile)
@@ -35,12 +35,12 @@ func (a *Authority) load(name string) (*x509.Certificate, *ecdsa.PrivateKey, err
 		return nil, nil, fmt.Errorf("key of %s: %w", certFile, notMissing(err))
 	}
 	if !key.PublicKey.Equal(cert.PublicKey) {
-		return nil, nil, fmt.Errorf("certificate %s and its key do not belong together", certFile)
+		return nil, nil, fmt.Errorf("certificate %s does not match its key", certFile)
 	}
 	return cert, key, nil
 }
 
-// notMissing hides that err is fs.ErrNotExist.
+// notMissing returns an error that does not match fs.ErrNotExist.
 func notMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New(err.Error())
@@ -48,7 +48,7 @@ func notMissing(err error) error {
 	return err
 }
 
-// save writes the key first: a certificate on disk promises its key.
+// save writes the key first, so that a certificate on disk always has one.
 func (a *Authority) save(name string, certPEM []byte, key *ecdsa.PrivateKey) error {
 	if err := a.saveKey(name, key); err != nil {
 		return err
@@ -67,7 +67,7 @@ func (a *Authority) saveKey(name string, key *ecdsa.PrivateKey) error {
 func newKey() (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make a key: %w", err)
+		return nil, fmt.Errorf("generate a key: %w", err)
 	}
 	return key, nil
 }

@@ -15,19 +15,18 @@ import (
 	"time"
 )
 
-// A Request says whose certificate is wanted.
+// A Request describes a certificate.
 type Request struct {
 	// File is the base name of the two files, such as "apiserver".
 	File string
-	// User and Groups become the common name and the organizations: who the
-	// bearer is to the API.
+	// User and Groups become the common name and the organizations, which are the holder's identity
+	// in the API.
 	User   string
 	Groups []string
-	// Names are the host names and IP addresses it may serve under. A
-	// request with names is for a server, one without is for a client.
+	// Names are the host names and IP addresses of a server. A request without names is for a
+	// client certificate.
 	Names []string
-	// MoreNames is asked at each Renew for names beside Names: those that
-	// change while a program runs. May be nil.
+	// MoreNames returns further names that can change. It is called at each Renew. May be nil.
 	MoreNames func() []string
 }
 
@@ -37,52 +36,51 @@ type Pair struct {
 	CertFile, KeyFile string
 }
 
-// A Leaf is one certificate that is kept current. Its methods may be called
-// concurrently with Renew.
+// A Leaf is a certificate that Renew keeps valid. Its methods may be called concurrently with
+// Renew.
 type Leaf struct {
 	request Request
 	current atomic.Pointer[issued]
 }
 
-// issued is what a Leaf is at a moment.
+// issued is one version of a Leaf.
 type issued struct {
 	pair Pair
 	cert *x509.Certificate
 	tls  *tls.Certificate
 }
 
-// Pair returns the certificate as it is now.
+// Pair returns the current certificate and key.
 func (l *Leaf) Pair() Pair { return l.current.Load().pair }
 
-// TLS returns the certificate as it is now, for a handshake.
+// TLS returns the current certificate for a handshake.
 func (l *Leaf) TLS() *tls.Certificate { return l.current.Load().tls }
 
-// Issue returns the certificate that r asks for: the one in the folder if it
-// is still good, or a new one. A damaged one is replaced without a word, as
-// replacing it costs nobody anything. From then on Renew keeps it current.
+// Issue returns the certificate for r: the stored one if it is still valid, else a new one. A
+// corrupt one is replaced silently, since no client depends on it. Later calls of Renew include it.
 func (a *Authority) Issue(r Request) (*Leaf, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	leaf := &Leaf{request: r}
 	cert, key, err := a.load(r.File)
-	if err != nil || !a.good(cert, r.template()) {
+	if err != nil || !a.satisfies(cert, r.template()) {
 		return leaf, a.replaceLocked(leaf)
 	}
 	keyPEM, err := encodeKey(key)
 	if err != nil {
 		return nil, err
 	}
-	return leaf, a.keepLocked(leaf, encode("CERTIFICATE", cert.Raw), keyPEM)
+	return leaf, a.activateLocked(leaf, encode("CERTIFICATE", cert.Raw), keyPEM)
 }
 
-// Renew issues every certificate again that is due, and returns the names of
-// their files. One that cannot be issued stays as it is.
+// Renew reissues the certificates that are due and returns their base names. One that cannot be
+// reissued is left unchanged.
 func (a *Authority) Renew() (renewed []string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var errs []error
 	for _, leaf := range a.leaves {
-		if a.good(leaf.current.Load().cert, leaf.request.template()) {
+		if a.satisfies(leaf.current.Load().cert, leaf.request.template()) {
 			continue
 		}
 		if err := a.replaceLocked(leaf); err != nil {
@@ -104,7 +102,7 @@ func (a *Authority) replaceLocked(leaf *Leaf) error {
 	if template.SerialNumber, err = newSerial(); err != nil {
 		return err
 	}
-	template.NotBefore, template.NotAfter = a.cert.NotBefore, a.now().Add(a.cfg.Life)
+	template.NotBefore, template.NotAfter = a.cert.NotBefore, a.now().Add(a.cfg.Lifetime)
 	if template.NotAfter.After(a.cert.NotAfter) {
 		template.NotAfter = a.cert.NotAfter
 	}
@@ -120,11 +118,11 @@ func (a *Authority) replaceLocked(leaf *Leaf) error {
 	if err := a.save(file, certPEM, key); err != nil {
 		return err
 	}
-	return a.keepLocked(leaf, certPEM, keyPEM)
+	return a.activateLocked(leaf, certPEM, keyPEM)
 }
 
-// keepLocked makes a certificate that is on disk the leaf's current one.
-func (a *Authority) keepLocked(leaf *Leaf, certPEM, keyPEM []byte) error {
+// activateLocked makes a stored certificate the leaf's current one.
+func (a *Authority) activateLocked(leaf *Leaf, certPEM, keyPEM []byte) error {
 	file := leaf.request.File
 	pair, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
@@ -141,7 +139,7 @@ func (a *Authority) keepLocked(leaf *Leaf, certPEM, keyPEM []byte) error {
 	return nil
 }
 
-// template is the certificate that r asks for, without dates.
+// template returns the certificate for r, without dates.
 func (r Request) template() *x509.Certificate {
 	names := slices.Clone(r.Names)
 	if r.MoreNames != nil {
@@ -167,11 +165,10 @@ func (r Request) template() *x509.Certificate {
 	return t
 }
 
-// good reports whether cert still answers want: signed by us, with enough of
-// its life left, the same bearer, and every name in it. One that lives too
-// long, from when the clock was ahead, is good: a clock that goes back at each
-// start of the machine must not make it end early.
-func (a *Authority) good(cert, want *x509.Certificate) bool {
+// satisfies reports whether cert is signed by the CA, is not due for renewal, and has the subject
+// and all names of want. A certificate that expires too late, because the clock was ahead, is
+// accepted: a clock that resets at each boot must not shorten it.
+func (a *Authority) satisfies(cert, want *x509.Certificate) bool {
 	return !cert.NotBefore.After(a.cert.NotBefore) &&
 		(a.now().Before(a.renewal(cert)) || !cert.NotAfter.Before(a.cert.NotAfter)) &&
 		bytes.Equal(cert.RawIssuer, a.cert.RawSubject) &&
@@ -183,20 +180,20 @@ func (a *Authority) good(cert, want *x509.Certificate) bool {
 		containsAll(ipStrings(cert.IPAddresses), ipStrings(want.IPAddresses))
 }
 
-// renewal is when a certificate is due.
+// renewal returns when a certificate is due for renewal.
 func (a *Authority) renewal(cert *x509.Certificate) time.Time {
-	return cert.NotAfter.Add(-a.cfg.Life / 3)
+	return cert.NotAfter.Add(-a.cfg.Lifetime / 3)
 }
 
-// A Certificate is what people are told of one.
+// A Certificate describes a certificate for display.
 type Certificate struct {
 	Name    string    // "ca", or the request's File
-	File    string    // where it is
+	File    string    // path of the certificate
 	Expires time.Time // zero: never
-	Names   []string  // host names and addresses of a server's
+	Names   []string  // host names and addresses of a server certificate
 }
 
-// Certificates returns the authority and every certificate issued, by name.
+// Certificates returns the CA, followed by the issued certificates sorted by name.
 func (a *Authority) Certificates() []Certificate {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -217,29 +214,29 @@ func describe(name, file string, cert *x509.Certificate) Certificate {
 	return c
 }
 
-// warnBefore is when a person is told that an authority of theirs ends.
+// warnBefore is how long before a user-provided CA expires that Problems reports it.
 const warnBefore = 365 * 24 * time.Hour
 
-// Faults returns what a person must mend: certificates that are overdue because
-// they cannot be issued, and an authority of the user's own that ends.
-func (a *Authority) Faults() []error {
+// Problems returns what an operator must fix: certificates that are overdue for renewal, and a
+// user-provided CA that expires soon or is not valid yet.
+func (a *Authority) Problems() []error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var errs []error
 	now := a.cfg.Now()
 	if end := a.cert.NotAfter; end.Before(never) && now.Add(warnBefore).After(end) {
-		errs = append(errs, fmt.Errorf("the authority %s ends on %s: replace it and its key before, or move %s away for a new one, and fetch every kubeconfig again",
+		errs = append(errs, fmt.Errorf("the CA %s expires on %s: replace it and its key, or move %s away to get a new one, and fetch every kubeconfig again",
 			a.CertFile(), end.Format(time.DateOnly), a.cfg.Dir))
 	}
 	if now.Before(a.cert.NotBefore) {
-		errs = append(errs, fmt.Errorf("the clock says %s and the authority %s begins on %s: set the clock",
+		errs = append(errs, fmt.Errorf("the clock says %s and the CA %s is valid from %s: set the clock",
 			now.UTC().Format(time.DateTime+" UTC"), a.CertFile(), a.cert.NotBefore.Format(time.DateOnly)))
 	}
 	for _, leaf := range a.leaves {
 		current := leaf.current.Load()
-		// Half of what was left when it was due is gone.
-		if end := current.cert.NotAfter; end.Before(a.cert.NotAfter) && a.now().After(end.Add(-a.cfg.Life/6)) {
-			errs = append(errs, fmt.Errorf("certificate %s ends on %s and was not renewed: see the log", current.pair.CertFile, end.Format(time.DateTime+" UTC")))
+		// Half of the renewal period has passed.
+		if end := current.cert.NotAfter; end.Before(a.cert.NotAfter) && a.now().After(end.Add(-a.cfg.Lifetime/6)) {
+			errs = append(errs, fmt.Errorf("certificate %s expires on %s and was not renewed: see the log", current.pair.CertFile, end.Format(time.DateTime+" UTC")))
 		}
 	}
 	return errs

@@ -15,7 +15,7 @@ func open(t *testing.T, dir string) *Authority {
 	return openAt(t, dir, time.Now())
 }
 
-// openAt opens an authority whose clock stands still.
+// openAt opens an authority with a fixed clock.
 func openAt(t *testing.T, dir string, now time.Time) *Authority {
 	t.Helper()
 	a, err := Open(Config{Dir: dir, Now: func() time.Time { return now }})
@@ -76,7 +76,7 @@ func TestIssue(t *testing.T) {
 	}
 }
 
-// What is kept over a restart, and what is issued again.
+// After a restart a certificate is retained unless it is no longer valid for its request.
 func TestReopen(t *testing.T) {
 	base := Request{File: "x", User: "u", Groups: []string{"b", "a"}, Names: []string{"one", "10.0.0.1"}}
 	with := func(change func(*Request)) Request {
@@ -98,11 +98,11 @@ func TestReopen(t *testing.T) {
 		{"another user", with(func(r *Request) { r.User = "v" }), 0, false},
 		{"another group", with(func(r *Request) { r.Groups = []string{"a"} }), 0, false},
 		{"for a client now", with(func(r *Request) { r.Names = nil }), 0, false},
-		{"young", base, DefaultLife*2/3 - time.Hour, true},
-		{"old", base, DefaultLife*2/3 + time.Hour, false},
-		{"ended long ago", base, 100 * DefaultLife, false},
+		{"young", base, DefaultLifetime*2/3 - time.Hour, true},
+		{"old", base, DefaultLifetime*2/3 + time.Hour, false},
+		{"expired long ago", base, 100 * DefaultLifetime, false},
 		{"clock set back", base, -48 * time.Hour, true},
-		{"clock of a machine that keeps no time", base, -time.Since(time.Unix(0, 0)), true},
+		{"host without a real-time clock", base, -time.Since(time.Unix(0, 0)), true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -127,8 +127,8 @@ func TestDamage(t *testing.T) {
 		want       string
 	}{
 		{"authority garbled", "ca.crt", []byte("x"), "no PEM block"},
-		{"authority's key gone", "ca.key", nil, "ca.key"},
-		{"authority's key garbled", "ca.key", []byte("x"), "no PEM block"},
+		{"CA key missing", "ca.key", nil, "ca.key"},
+		{"CA key garbled", "ca.key", []byte("x"), "no PEM block"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -158,7 +158,7 @@ func TestDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 		if after := issue(t, a, r); string(after.Cert) == string(before.Cert) {
-			t.Error("a certificate without its key was kept")
+			t.Error("a certificate without its key was retained")
 		}
 	})
 }

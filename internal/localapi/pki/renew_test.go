@@ -16,8 +16,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// Whatever the clock showed when certificates were made and whatever it shows
-// now: after a start they are valid, and kubeconfigs that have the authority go on.
+// Whatever the clock showed at earlier starts, the certificates are valid after a start, and the CA
+// in existing kubeconfigs still verifies them.
 func TestAnyClock(t *testing.T) {
 	var (
 		noClock = time.Unix(3, 0)
@@ -27,7 +27,7 @@ func TestAnyClock(t *testing.T) {
 	)
 	for _, tc := range []struct {
 		name string
-		at   []time.Time // of each start
+		at   []time.Time // at each start
 	}{
 		{"right", []time.Time{today, today}},
 		{"no clock at first", []time.Time{noClock, today}},
@@ -52,7 +52,7 @@ func TestAnyClock(t *testing.T) {
 						t.Errorf("at %v: %v", now, err)
 					}
 				}
-				if errs := a.Faults(); len(errs) > 0 {
+				if errs := a.Problems(); len(errs) > 0 {
 					t.Error(errs)
 				}
 				if got, want := a.ClockErr() != nil, now.Equal(noClock); got != want {
@@ -63,8 +63,8 @@ func TestAnyClock(t *testing.T) {
 	}
 }
 
-// A machine that keeps no time starts in 1970 each time. Its certificates
-// must not end earlier for that: they would have ended when the time comes.
+// A host without a real-time clock boots in 1970. That must not shorten its certificates, which
+// would expire when the clock is set.
 func TestKeptWhenClockGoesBack(t *testing.T) {
 	dir, r := t.TempDir(), Request{File: "x", User: "u"}
 	before := issue(t, openAt(t, dir, Epoch.AddDate(5, 0, 0)), r)
@@ -73,12 +73,11 @@ func TestKeptWhenClockGoesBack(t *testing.T) {
 	}
 }
 
-// A running program renews what is due and only that; what it handed out is
-// current at once.
+// Renew reissues only the certificates that are due, and existing Leafs see the result at once.
 func TestRenew(t *testing.T) {
 	now := Epoch.AddDate(1, 0, 0)
 	names := []string{"10.0.0.1"}
-	a, err := Open(Config{Dir: t.TempDir(), Life: 3 * time.Minute, Now: func() time.Time { return now }})
+	a, err := Open(Config{Dir: t.TempDir(), Lifetime: 3 * time.Minute, Now: func() time.Time { return now }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,11 +128,11 @@ func TestRenew(t *testing.T) {
 	}
 }
 
-// What cannot be written stays in use and is shown before it ends.
+// A certificate that cannot be rewritten stays in use and is reported before it expires.
 func TestRenewFails(t *testing.T) {
 	now := Epoch.AddDate(1, 0, 0)
 	dir := t.TempDir()
-	a, err := Open(Config{Dir: dir, Life: 6 * time.Hour, Now: func() time.Time { return now }})
+	a, err := Open(Config{Dir: dir, Lifetime: 6 * time.Hour, Now: func() time.Time { return now }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,16 +151,16 @@ func TestRenewFails(t *testing.T) {
 	if leaf.TLS() != before {
 		t.Error("the certificate changed")
 	}
-	if errs := a.Faults(); len(errs) > 0 {
-		t.Errorf("shown too early: %v", errs)
+	if errs := a.Problems(); len(errs) > 0 {
+		t.Errorf("reported too early: %v", errs)
 	}
 	now = now.Add(time.Hour)
-	if errs := a.Faults(); len(errs) != 1 || !strings.Contains(errs[0].Error(), leaf.Pair().CertFile) {
+	if errs := a.Problems(); len(errs) != 1 || !strings.Contains(errs[0].Error(), leaf.Pair().CertFile) {
 		t.Errorf("got %v, want the certificate's file", errs)
 	}
 }
 
-// writeAuthority puts an authority into dir that Open did not make.
+// writeAuthority writes a CA into dir, as a user or an earlier release would.
 func writeAuthority(t *testing.T, dir, name string, from, to time.Time) (*x509.Certificate, *ecdsa.PrivateKey) {
 	t.Helper()
 	key, err := newKey()
@@ -186,9 +185,8 @@ func writeAuthority(t *testing.T, dir, name string, from, to time.Time) (*x509.C
 	return cert, key
 }
 
-// An authority of the first version had an end. Its key gets a certificate
-// without: clients with the old one trust what is signed now, and the other
-// way round.
+// An expiring CA from an earlier release gets a non-expiring certificate for the same key. Each of
+// the two verifies what the other signed.
 func TestAuthorityWithoutEnd(t *testing.T) {
 	dir := t.TempDir()
 	old, _ := writeAuthority(t, dir, authorityName, Epoch, Epoch.AddDate(30, 0, 0))
@@ -203,11 +201,11 @@ func TestAuthorityWithoutEnd(t *testing.T) {
 		t.Error(err)
 	}
 	if again := openAt(t, dir, Epoch.AddDate(1, 0, 0)); string(again.CertPEM()) != string(a.CertPEM()) {
-		t.Error("made anew at the second start")
+		t.Error("reissued at the second start")
 	}
 }
 
-// An authority that the user put there is not touched, and its end is told.
+// A user-provided CA is left unchanged, and its expiry is reported.
 func TestUsersAuthority(t *testing.T) {
 	from, to := Epoch.AddDate(1, 0, 0), Epoch.AddDate(11, 0, 0)
 	for _, tc := range []struct {
@@ -216,8 +214,8 @@ func TestUsersAuthority(t *testing.T) {
 		want string
 	}{
 		{"in the middle", from.AddDate(3, 0, 0), ""},
-		{"near its end", to.AddDate(0, -11, 0), "ca.crt ends on 2037-10-01"},
-		{"before its begin", from.AddDate(0, -1, 0), "the clock says 2027-09-01 00:00:00 UTC and the authority"},
+		{"near expiry", to.AddDate(0, -11, 0), "ca.crt expires on 2037-10-01"},
+		{"not valid yet", from.AddDate(0, -1, 0), "the clock says 2027-09-01 00:00:00 UTC and the CA"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -231,7 +229,7 @@ func TestUsersAuthority(t *testing.T) {
 				t.Errorf("a certificate from %v to %v", cert.NotBefore, cert.NotAfter)
 			}
 			var got string
-			for _, err := range a.Faults() {
+			for _, err := range a.Problems() {
 				got += err.Error()
 			}
 			if (tc.want == "") != (got == "") || !strings.Contains(got, tc.want) {
@@ -248,8 +246,8 @@ func TestCertificates(t *testing.T) {
 	issue(t, a, Request{File: "b", User: "u", Names: []string{"one", "10.0.0.1"}})
 	want := []Certificate{
 		{Name: "ca", File: filepath.Join(dir, "ca.crt")},
-		{Name: "b", File: filepath.Join(dir, "b.crt"), Expires: now.Add(DefaultLife), Names: []string{"one", "10.0.0.1"}},
-		{Name: "x", File: filepath.Join(dir, "x.crt"), Expires: now.Add(DefaultLife)},
+		{Name: "b", File: filepath.Join(dir, "b.crt"), Expires: now.Add(DefaultLifetime), Names: []string{"one", "10.0.0.1"}},
+		{Name: "x", File: filepath.Join(dir, "x.crt"), Expires: now.Add(DefaultLifetime)},
 	}
 	got := a.Certificates()
 	for i := range got {

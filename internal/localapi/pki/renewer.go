@@ -7,42 +7,37 @@ import (
 	"time"
 )
 
-// This file renews certificates while a node runs.
-//
-// It asks at each tick whether one is due, rather than to wait until then: the
-// clock may jump by years, when a machine that keeps no time hears of it, and
-// addresses that a certificate must name come and go.
-
-// authority issues again what is due. What it could not issue stays in use.
+// authority reissues the certificates that are due.
 type authority interface {
 	Renew() (renewed []string, err error)
 }
 
-// A Config says what to renew.
+// RenewerConfig configures a Renewer.
 type RenewerConfig struct {
 	Authority authority
-	// Renewed is called with the names of the certificates that were issued
-	// again, to put them to use. An error is logged, and the call made again at
-	// the next tick. May be nil.
+	// Renewed is called with the names of the reissued certificates, to apply them. An error is
+	// logged, and the call is retried at the next check. May be nil.
 	Renewed func(names []string) error
-	// Every is the time between two looks. Default: a minute.
-	Every time.Duration
-	Log   *slog.Logger
+	// Interval is the time between two checks. Default: a minute.
+	Interval time.Duration
+	Log      *slog.Logger
 }
 
-const defaultEvery = time.Minute
+const defaultInterval = time.Minute
 
-// A Renewer renews one authority's certificates.
+// A Renewer renews the certificates of one CA. It polls rather than sleeping until one is due,
+// because the clock can jump by years when it is first set, and because the required names change
+// with the host's addresses.
 type Renewer struct {
-	cfg     RenewerConfig
-	pending []string // renewed, and not yet in use
-	told    string   // the last trouble that was logged
+	cfg       RenewerConfig
+	pending   []string // renewed but not yet applied
+	lastError string   // the last error that was logged
 }
 
-// NewRenewer returns a Renewer that does not run yet.
+// NewRenewer returns a Renewer.
 func NewRenewer(cfg RenewerConfig) *Renewer {
-	if cfg.Every == 0 {
-		cfg.Every = defaultEvery
+	if cfg.Interval == 0 {
+		cfg.Interval = defaultInterval
 	}
 	if cfg.Renewed == nil {
 		cfg.Renewed = func([]string) error { return nil }
@@ -52,10 +47,10 @@ func NewRenewer(cfg RenewerConfig) *Renewer {
 
 // Run renews until ctx is done.
 func (r *Renewer) Run(ctx context.Context) error {
-	tick := time.NewTicker(r.cfg.Every)
+	tick := time.NewTicker(r.cfg.Interval)
 	defer tick.Stop()
 	for {
-		r.look()
+		r.check()
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -64,10 +59,10 @@ func (r *Renewer) Run(ctx context.Context) error {
 	}
 }
 
-func (r *Renewer) look() {
+func (r *Renewer) check() {
 	renewed, err := r.cfg.Authority.Renew()
 	for _, name := range renewed {
-		r.cfg.Log.Info("a certificate was renewed", "file", name)
+		r.cfg.Log.Info("certificate renewed", "file", name)
 	}
 	r.pending = append(r.pending, renewed...)
 	if len(r.pending) > 0 {
@@ -77,12 +72,12 @@ func (r *Renewer) look() {
 		}
 		err = errors.Join(err, errUse)
 	}
-	trouble := ""
+	message := ""
 	if err != nil {
-		trouble = err.Error()
+		message = err.Error()
 	}
-	if trouble != "" && trouble != r.told {
-		r.cfg.Log.Error("certificates are not renewed", "err", err)
+	if message != "" && message != r.lastError {
+		r.cfg.Log.Error("cannot renew certificates", "err", err)
 	}
-	r.told = trouble
+	r.lastError = message
 }

@@ -17,18 +17,18 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// answers are what an authority says at each look.
-type answers struct {
+// fakeAuthority returns a queued result for each call of Renew.
+type fakeAuthority struct {
 	mu    sync.Mutex
-	queue []answer
+	queue []renewResult
 }
 
-type answer struct {
+type renewResult struct {
 	renewed []string
 	err     error
 }
 
-func (a *answers) Renew() ([]string, error) {
+func (a *fakeAuthority) Renew() ([]string, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.queue) == 0 {
@@ -39,12 +39,12 @@ func (a *answers) Renew() ([]string, error) {
 	return next.renewed, next.err
 }
 
-// What was renewed is put to use, again and again until that works; trouble is
-// logged when it begins.
+// Applying renewed certificates is retried until it succeeds, and an error is logged only when it
+// first occurs.
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		full := errors.New("disk full")
-		authority := &answers{queue: []answer{
+		authority := &fakeAuthority{queue: []renewResult{
 			{}, {renewed: []string{"a"}}, {renewed: []string{"b"}}, {err: full}, {err: full}, {renewed: []string{"c"}, err: full}, {},
 		}}
 		var used [][]string
@@ -64,7 +64,7 @@ func TestRun(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- r.Run(ctx) }()
-		time.Sleep(10 * defaultEvery)
+		time.Sleep(10 * defaultInterval)
 		cancel()
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -72,7 +72,7 @@ func TestRun(t *testing.T) {
 		if diff := cmp.Diff(used, [][]string{{"a"}, {"a", "b"}, {"c"}}); diff != "" {
 			t.Error(diff)
 		}
-		for text, want := range map[string]int{"was renewed": 3, "read-only": 1, "disk full": 1} {
+		for text, want := range map[string]int{"certificate renewed": 3, "read-only": 1, "disk full": 1} {
 			if got := strings.Count(log.String(), text); got != want {
 				t.Errorf("%q was logged %d times, want %d:\n%s", text, got, want, log.String())
 			}

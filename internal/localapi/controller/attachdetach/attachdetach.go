@@ -1,15 +1,12 @@
-// Package attachdetach has the volumes of CSI drivers attached to the node whose
-// pods use them, and detached when nobody does.
+// Package attachdetach attaches CSI volumes to the node whose pods use them, and detaches them when
+// they are unused. It creates and deletes VolumeAttachments, on which the driver's own controller
+// acts.
 //
-// It reads pods, nodes, claims, volumes, CSIDrivers and VolumeAttachments from
-// informers that its caller starts, and makes and deletes VolumeAttachments
-// through the API: the driver's own controller acts upon those. Its rules are
-// those of upstream's attach/detach controller, which is not used because it
-// brings in all of upstream's volume plugins, but for one: nothing is ever
-// detached by force. A volume that a node's status says is in use stays attached,
-// however long that takes.
+// It follows upstream's attach/detach controller, which is not used because it imports all of
+// upstream's volume plugins, with one difference: it never detaches by force. A volume stays
+// attached as long as the node's status reports it in use.
 //
-// All of it is done by one goroutine, that of Run.
+// All work is done by the goroutine of Run.
 package attachdetach
 
 import (
@@ -34,18 +31,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller"
 )
 
-// Config says what to attach.
+// Config configures a Controller.
 type Config struct {
-	// Client writes, and is asked once more before anything is detached. Required.
+	// Client writes, and confirms the cached state before a detach. Required.
 	Client kubernetes.Interface
-	// Informers read. New registers what it needs; the caller starts them.
-	// Required.
+	// Informers is started by the caller after New. Required.
 	Informers informers.SharedInformerFactory
-	// Log gets what is attached and detached (info) and failures (warn). Required.
+	// Log receives attachments and detachments (info) and failures (warn). Required.
 	Log *slog.Logger
 }
 
-// A Controller makes and deletes VolumeAttachments.
+// A Controller creates and deletes VolumeAttachments.
 type Controller struct {
 	client kubernetes.Interface
 	log    *slog.Logger
@@ -59,7 +55,7 @@ type Controller struct {
 	informers   []cache.SharedIndexInformer
 }
 
-// New makes a Controller and registers its informers.
+// New returns a Controller and registers its informers.
 func New(cfg Config) *Controller {
 	core, storage := cfg.Informers.Core().V1(), cfg.Informers.Storage().V1()
 	return &Controller{
@@ -76,11 +72,11 @@ func New(cfg Config) *Controller {
 
 // Run attaches and detaches until ctx is done.
 func (c *Controller) Run(ctx context.Context) error {
-	return controller.Loop{Name: "attach and detach volumes", Log: c.log, Informers: c.informers, Predicate: matters, Reconcile: c.pass}.Run(ctx)
+	return controller.Loop{Name: "attach and detach volumes", Log: c.log, Informers: c.informers, Predicate: relevant, Reconcile: c.reconcile}.Run(ctx)
 }
 
-// matters reports whether an update may change what is to be attached.
-func matters(before, after any) bool {
+// relevant reports whether an update can change the desired attachments.
+func relevant(before, after any) bool {
 	switch after := after.(type) {
 	case *corev1.Pod:
 		before := before.(*corev1.Pod)
@@ -92,45 +88,44 @@ func matters(before, after any) bool {
 	}
 }
 
-// pass brings the VolumeAttachments to what the pods use.
-func (c *Controller) pass(ctx context.Context) error {
-	w, err := c.look()
+// reconcile makes the VolumeAttachments match the volumes that pods use.
+func (c *Controller) reconcile(ctx context.Context) error {
+	snap, err := c.takeSnapshot()
 	if err != nil {
 		return err
 	}
-	attach, detach := decide(w)
+	attach, detach := decide(snap)
 	var errs []error
 	for _, a := range attach {
 		_, err := c.client.StorageV1().VolumeAttachments().Create(ctx, a, metav1.CreateOptions{})
 		switch {
 		case err == nil:
-			c.log.Info("volume is to be attached", "volume", *a.Spec.Source.PersistentVolumeName, "node", a.Spec.NodeName)
-		case !apierrors.IsAlreadyExists(err): // else the informer is behind
+			c.log.Info("requested volume attachment", "volume", *a.Spec.Source.PersistentVolumeName, "node", a.Spec.NodeName)
+		case !apierrors.IsAlreadyExists(err): // if it exists, the cache is behind
 			errs = append(errs, fmt.Errorf("attach %s: %w", *a.Spec.Source.PersistentVolumeName, err))
 		}
 	}
 	for _, a := range detach {
-		if err := c.detach(ctx, w, a); err != nil {
+		if err := c.detach(ctx, snap, a); err != nil {
 			errs = append(errs, fmt.Errorf("detach %s: %w", *a.Spec.Source.PersistentVolumeName, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (c *Controller) look() (world, error) {
+func (c *Controller) takeSnapshot() (snapshot, error) {
 	pods, err := c.pods.List(labels.Everything())
 	nodes, errNodes := c.nodes.List(labels.Everything())
 	claims, errClaims := c.claims.List(labels.Everything())
 	volumes, errVolumes := c.volumes.List(labels.Everything())
 	drivers, errDrivers := c.drivers.List(labels.Everything())
 	attachments, errAttachments := c.attachments.List(labels.Everything())
-	return newWorld(pods, nodes, claims, volumes, drivers, attachments),
+	return newSnapshot(pods, nodes, claims, volumes, drivers, attachments),
 		errors.Join(err, errNodes, errClaims, errVolumes, errDrivers, errAttachments)
 }
 
-// detach deletes an attachment if the API itself, and not only the informers,
-// says that nobody uses the volume.
-func (c *Controller) detach(ctx context.Context, w world, a *storagev1.VolumeAttachment) error {
+// detach deletes an attachment if a live read confirms that the volume is unused.
+func (c *Controller) detach(ctx context.Context, snap snapshot, a *storagev1.VolumeAttachment) error {
 	node, err := c.client.CoreV1().Nodes().Get(ctx, a.Spec.NodeName, metav1.GetOptions{})
 	if err != nil {
 		return err
@@ -139,12 +134,12 @@ func (c *Controller) detach(ctx context.Context, w world, a *storagev1.VolumeAtt
 	if err != nil {
 		return err
 	}
-	w.pods, w.nodes = nil, map[string]*corev1.Node{node.Name: node}
+	snap.pods, snap.nodes = nil, map[string]*corev1.Node{node.Name: node}
 	for i := range pods.Items {
-		w.pods = append(w.pods, &pods.Items[i])
+		snap.pods = append(snap.pods, &pods.Items[i])
 	}
-	w.attachments = map[string]*storagev1.VolumeAttachment{a.Name: a}
-	if _, still := decide(w); len(still) == 0 {
+	snap.attachments = map[string]*storagev1.VolumeAttachment{a.Name: a}
+	if _, still := decide(snap); len(still) == 0 {
 		return nil
 	}
 	uid := a.UID
@@ -153,7 +148,7 @@ func (c *Controller) detach(ctx context.Context, w world, a *storagev1.VolumeAtt
 		return nil
 	}
 	if err == nil {
-		c.log.Info("volume is to be detached", "volume", *a.Spec.Source.PersistentVolumeName, "node", a.Spec.NodeName)
+		c.log.Info("requested volume detachment", "volume", *a.Spec.Source.PersistentVolumeName, "node", a.Spec.NodeName)
 	}
 	return err
 }

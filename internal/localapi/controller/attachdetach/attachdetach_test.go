@@ -60,25 +60,25 @@ func attachment(change func(*storagev1.VolumeAttachment)) *storagev1.VolumeAttac
 	return a
 }
 
-func worldOf(objects ...runtime.Object) world {
-	w := newWorld(nil, nil, nil, nil, nil, nil)
+func snapshotOf(objects ...runtime.Object) snapshot {
+	snap := newSnapshot(nil, nil, nil, nil, nil, nil)
 	for _, object := range objects {
 		switch o := object.(type) {
 		case *corev1.Pod:
-			w.pods = append(w.pods, o)
+			snap.pods = append(snap.pods, o)
 		case *corev1.Node:
-			w.nodes[o.Name] = o
+			snap.nodes[o.Name] = o
 		case *corev1.PersistentVolumeClaim:
-			w.claims[o.Namespace+"/"+o.Name] = o
+			snap.claims[o.Namespace+"/"+o.Name] = o
 		case *corev1.PersistentVolume:
-			w.volumes[o.Name] = o
+			snap.volumes[o.Name] = o
 		case *storagev1.CSIDriver:
-			w.drivers[o.Name] = o
+			snap.drivers[o.Name] = o
 		case *storagev1.VolumeAttachment:
-			w.attachments[o.Name] = o
+			snap.attachments[o.Name] = o
 		}
 	}
-	return w
+	return snap
 }
 
 func TestDecide(t *testing.T) {
@@ -97,8 +97,8 @@ func TestDecide(t *testing.T) {
 		objects        []runtime.Object
 		attach, detach bool
 	}{
-		{"wanted", []runtime.Object{pod(nil), node(), claim(), volume(), csiDriver(true)}, true, false},
-		{"wanted, of a driver that nothing is known of", []runtime.Object{pod(nil), node(), claim(), volume()}, true, false},
+		{"used by a pod", []runtime.Object{pod(nil), node(), claim(), volume(), csiDriver(true)}, true, false},
+		{"driver without a CSIDriver", []runtime.Object{pod(nil), node(), claim(), volume()}, true, false},
 		{"attached", []runtime.Object{pod(nil), node(), claim(), volume(), attachment(nil)}, false, false},
 		{"never attached", []runtime.Object{pod(nil), node(), claim(), volume(), csiDriver(false)}, false, false},
 		{"no node yet", []runtime.Object{pod(func(p *corev1.Pod) { p.Spec.NodeName = "" }), node(), claim(), volume()}, false, false},
@@ -107,20 +107,20 @@ func TestDecide(t *testing.T) {
 		{"no claim", []runtime.Object{pod(nil), node(), volume()}, false, false},
 		{"the pod's own claim", []runtime.Object{ephemeral, node(), own, volume()}, true, false},
 		{"a claim that only has its name", []runtime.Object{ephemeral, node(), foreign, volume()}, false, false},
-		{"nobody uses it", []runtime.Object{node(), claim(), volume(), attachment(nil)}, false, true},
-		{"nobody wants it, and the node uses it", []runtime.Object{node(inUse), claim(), volume(), attachment(nil)}, false, false},
+		{"unused", []runtime.Object{node(), claim(), volume(), attachment(nil)}, false, true},
+		{"no pod, but in use on the node", []runtime.Object{node(inUse), claim(), volume(), attachment(nil)}, false, false},
 		{"the node uses another", []runtime.Object{node(inUse + "2"), claim(), volume(), attachment(nil)}, false, true},
-		{"its pod has ended, and the node uses it", []runtime.Object{ended, node(inUse), claim(), volume(), attachment(nil)}, false, false},
-		{"its pod has ended", []runtime.Object{ended, node(), claim(), volume(), attachment(nil)}, false, true},
+		{"pod terminated, but in use on the node", []runtime.Object{ended, node(inUse), claim(), volume(), attachment(nil)}, false, false},
+		{"pod terminated", []runtime.Object{ended, node(), claim(), volume(), attachment(nil)}, false, true},
 		{"its volume is gone", []runtime.Object{node(), attachment(nil)}, false, true},
 		{"its volume is gone, and the node uses it", []runtime.Object{node(inUse), attachment(nil)}, false, false},
 		{"its node is gone", []runtime.Object{claim(), volume(), attachment(nil)}, false, false},
 		{"being deleted", []runtime.Object{node(), claim(), volume(), attachment(func(a *storagev1.VolumeAttachment) { a.DeletionTimestamp = &metav1.Time{} })}, false, false},
-		{"being deleted, and wanted again", []runtime.Object{pod(nil), node(), claim(), volume(), attachment(func(a *storagev1.VolumeAttachment) { a.DeletionTimestamp = &metav1.Time{} })}, false, false},
-		{"somebody else's, of no volume", []runtime.Object{node(), attachment(func(a *storagev1.VolumeAttachment) { a.Spec.Source.PersistentVolumeName = nil })}, false, false},
+		{"being deleted, and needed again", []runtime.Object{pod(nil), node(), claim(), volume(), attachment(func(a *storagev1.VolumeAttachment) { a.DeletionTimestamp = &metav1.Time{} })}, false, false},
+		{"foreign attachment without a volume", []runtime.Object{node(), attachment(func(a *storagev1.VolumeAttachment) { a.Spec.Source.PersistentVolumeName = nil })}, false, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			attach, detach := decide(worldOf(tt.objects...))
+			attach, detach := decide(snapshotOf(tt.objects...))
 			if got := len(attach) == 1; got != tt.attach || len(attach) > 1 {
 				t.Errorf("to attach: %v", attach)
 			}
@@ -136,7 +136,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// start runs a controller on an API that has these objects.
+// start runs a controller on a fake API with the given objects.
 func start(t *testing.T, objects ...runtime.Object) *fake.Clientset {
 	t.Helper()
 	client := fake.NewClientset(objects...)
@@ -156,7 +156,7 @@ func start(t *testing.T, objects ...runtime.Object) *fake.Clientset {
 	return client
 }
 
-// want waits until the API has so many attachments.
+// want waits until the API has the given number of attachments.
 func want(t *testing.T, client *fake.Clientset, count int) {
 	t.Helper()
 	deadline := time.After(time.Minute)
@@ -173,8 +173,7 @@ func want(t *testing.T, client *fake.Clientset, count int) {
 	}
 }
 
-// The whole way of a volume: nothing is detached while the node says that it
-// uses it, though its pod has been deleted by force.
+// A volume stays attached while the node reports it in use, even after its pod was force-deleted.
 func TestNeverDetachedBelowAPod(t *testing.T) {
 	client := start(t, node(), claim(), volume(), csiDriver(true))
 	pods, nodes := client.CoreV1().Pods("ns"), client.CoreV1().Nodes()
@@ -188,7 +187,7 @@ func TestNeverDetachedBelowAPod(t *testing.T) {
 	if err := pods.Delete(t.Context(), "p", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	// Another volume comes and goes meanwhile: the controller has seen all of that.
+	// Attaching and detaching another volume proves that the controller has seen the deletion.
 	second, secondClaim, secondPod := volume(), claim(), pod(nil)
 	second.Name, second.Spec.CSI.VolumeHandle, second.Spec.ClaimRef.UID = "pv2", "h2", "c2"
 	secondClaim.Name, secondClaim.UID, secondClaim.Spec.VolumeName = "c2", "c2", "pv2"
@@ -205,7 +204,7 @@ func TestNeverDetachedBelowAPod(t *testing.T) {
 	}
 	want(t, client, 1)
 	if _, err := client.StorageV1().VolumeAttachments().Get(t.Context(), attachment(nil).Name, metav1.GetOptions{}); err != nil {
-		t.Fatalf("what the node uses was detached: %v", err)
+		t.Fatalf("a volume in use was detached: %v", err)
 	}
 	if _, err := nodes.UpdateStatus(t.Context(), node(), metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)

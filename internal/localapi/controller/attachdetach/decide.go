@@ -12,8 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// world is what the API has.
-type world struct {
+// A snapshot is the state that one reconciliation works from.
+type snapshot struct {
 	pods        []*corev1.Pod
 	nodes       map[string]*corev1.Node
 	claims      map[string]*corev1.PersistentVolumeClaim // by namespace/name
@@ -22,9 +22,9 @@ type world struct {
 	attachments map[string]*storagev1.VolumeAttachment
 }
 
-func newWorld(pods []*corev1.Pod, nodes []*corev1.Node, claims []*corev1.PersistentVolumeClaim, volumes []*corev1.PersistentVolume, drivers []*storagev1.CSIDriver, attachments []*storagev1.VolumeAttachment) world {
+func newSnapshot(pods []*corev1.Pod, nodes []*corev1.Node, claims []*corev1.PersistentVolumeClaim, volumes []*corev1.PersistentVolume, drivers []*storagev1.CSIDriver, attachments []*storagev1.VolumeAttachment) snapshot {
 	byName := func(o metav1.Object) string { return o.GetName() }
-	return world{
+	return snapshot{
 		pods: pods, nodes: index(nodes, byName), volumes: index(volumes, byName), drivers: index(drivers, byName), attachments: index(attachments, byName),
 		claims: index(claims, func(o metav1.Object) string { return o.GetNamespace() + "/" + o.GetName() }),
 	}
@@ -38,29 +38,29 @@ func index[T metav1.Object](list []T, key func(metav1.Object) string) map[string
 	return all
 }
 
-// decide returns what is to be attached, and what is attached and nobody uses,
-// both in order. An attachment that is being deleted is neither: it is made anew
-// when it is gone. Those that somebody else made stay.
-func decide(w world) (attach, detach []*storagev1.VolumeAttachment) {
-	wanted := map[string]*storagev1.VolumeAttachment{}
-	for _, pod := range w.pods {
+// decide returns the attachments to create and to delete, sorted by name. One that is being deleted
+// is in neither list, and is recreated once it is gone. One without a PersistentVolume belongs to
+// another controller and is left alone.
+func decide(snap snapshot) (attach, detach []*storagev1.VolumeAttachment) {
+	desired := map[string]*storagev1.VolumeAttachment{}
+	for _, pod := range snap.pods {
 		if pod.Spec.NodeName == "" || terminal(pod) {
 			continue
 		}
 		for i := range pod.Spec.Volumes {
-			if pv := w.volume(pod, &pod.Spec.Volumes[i]); pv != nil {
+			if pv := snap.volume(pod, &pod.Spec.Volumes[i]); pv != nil {
 				a := attachmentOf(pv, pod.Spec.NodeName)
-				wanted[a.Name] = a
+				desired[a.Name] = a
 			}
 		}
 	}
-	for name, a := range wanted {
-		if w.attachments[name] == nil {
+	for name, a := range desired {
+		if snap.attachments[name] == nil {
 			attach = append(attach, a)
 		}
 	}
-	for name, a := range w.attachments {
-		if wanted[name] == nil && a.DeletionTimestamp == nil && a.Spec.Source.PersistentVolumeName != nil && w.unused(a) {
+	for name, a := range snap.attachments {
+		if desired[name] == nil && a.DeletionTimestamp == nil && a.Spec.Source.PersistentVolumeName != nil && snap.unused(a) {
 			detach = append(detach, a)
 		}
 	}
@@ -70,15 +70,14 @@ func decide(w world) (attach, detach []*storagev1.VolumeAttachment) {
 	return attach, detach
 }
 
-// volume returns the PersistentVolume behind a pod's volume if it is to be
-// attached, or nil.
-func (w world) volume(pod *corev1.Pod, v *corev1.Volume) *corev1.PersistentVolume {
+// volume returns the PersistentVolume of a pod's volume if it needs attaching, or nil.
+func (snap snapshot) volume(pod *corev1.Pod, v *corev1.Volume) *corev1.PersistentVolume {
 	var claim *corev1.PersistentVolumeClaim
 	switch {
 	case v.PersistentVolumeClaim != nil:
-		claim = w.claims[pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName]
+		claim = snap.claims[pod.Namespace+"/"+v.PersistentVolumeClaim.ClaimName]
 	case v.Ephemeral != nil:
-		claim = w.claims[pod.Namespace+"/"+pod.Name+"-"+v.Name]
+		claim = snap.claims[pod.Namespace+"/"+pod.Name+"-"+v.Name]
 		if claim != nil && !metav1.IsControlledBy(claim, pod) {
 			return nil
 		}
@@ -86,21 +85,21 @@ func (w world) volume(pod *corev1.Pod, v *corev1.Volume) *corev1.PersistentVolum
 	if claim == nil || claim.Spec.VolumeName == "" {
 		return nil
 	}
-	pv := w.volumes[claim.Spec.VolumeName]
+	pv := snap.volumes[claim.Spec.VolumeName]
 	if pv == nil || pv.Spec.CSI == nil || pv.Spec.ClaimRef == nil || pv.Spec.ClaimRef.UID != claim.UID {
 		return nil
 	}
-	// One without a CSIDriver is attached, as upstream has it.
-	if d := w.drivers[pv.Spec.CSI.Driver]; d != nil && d.Spec.AttachRequired != nil && !*d.Spec.AttachRequired {
+	// A driver without a CSIDriver object needs attaching, as upstream.
+	if d := snap.drivers[pv.Spec.CSI.Driver]; d != nil && d.Spec.AttachRequired != nil && !*d.Spec.AttachRequired {
 		return nil
 	}
 	return pv
 }
 
-// unused reports whether a node that is there says that it does not use what is
-// attached to it. Of one that is not there nobody knows.
-func (w world) unused(a *storagev1.VolumeAttachment) bool {
-	node := w.nodes[a.Spec.NodeName]
+// unused reports whether the node's status confirms that the attached volume is not in use. For a
+// missing node that is unknown, so the result is false.
+func (snap snapshot) unused(a *storagev1.VolumeAttachment) bool {
+	node := snap.nodes[a.Spec.NodeName]
 	if node == nil {
 		return false
 	}
@@ -124,13 +123,13 @@ func attachmentOf(pv *corev1.PersistentVolume, node string) *storagev1.VolumeAtt
 	}
 }
 
-// attachmentName is the name by which every kubelet looks for the attachment.
+// attachmentName returns the name under which a kubelet looks up the attachment.
 func attachmentName(handle, driver, node string) string {
 	sum := sha256.Sum256([]byte(handle + driver + node))
 	return "csi-" + hex.EncodeToString(sum[:])
 }
 
-// terminal reports whether a pod uses nothing of its node any more.
+// terminal reports whether a pod has released its node's resources.
 func terminal(pod *corev1.Pod) bool {
 	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }

@@ -1,20 +1,16 @@
-// Package binder gives pods that name no node to the only node.
+// Package binder binds unscheduled pods to the only node.
 //
-// It reads pods, nodes, claims, volumes, storage classes and namespaces from
-// informers that its caller starts, and writes, through the API: bindings,
-// the condition PodScheduled and the events Scheduled and FailedScheduling of
-// pods that cannot run, and, for claims that wait for their first consumer,
-// the volume they get or the node that their provisioner is to use.
+// It takes the place of a cluster's scheduler and uses its event reasons and messages. With one
+// node there is nothing to rank, so it only filters: by node selector and affinity, taints,
+// resources, host ports, pod affinity, topology spread and volumes. It does not preempt, but
+// pending pods are considered in order of priority. Pods with scheduling gates or another scheduler
+// are left alone.
 //
-// It stands where a cluster has its scheduler, and keeps the scheduler's
-// names and messages. With one node there is nothing to rank: the question is
-// whether a pod may run there, and why not. It answers as the scheduler does
-// for the node's name, selector and affinity, taints, resources, host ports,
-// affinity among pods and volumes. There is no preemption: a pod of higher
-// priority goes first among those that wait. Pods with scheduling gates, and
-// pods of another scheduler, are left alone.
+// It writes bindings, the condition PodScheduled, and the events Scheduled and FailedScheduling.
+// For a claim that waits for its first consumer it picks a volume, or selects the node for the
+// provisioner.
 //
-// All decisions are made by one goroutine, that of Run.
+// All decisions are made by the goroutine of Run.
 package binder
 
 import (
@@ -35,20 +31,19 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller"
 )
 
-// Config says what to bind to what.
+// Config configures a Binder.
 type Config struct {
-	// Client writes. Required.
+	// Client is required.
 	Client kubernetes.Interface
-	// Informers read. New registers what it needs; the caller starts them.
-	// Required.
+	// Informers is started by the caller after New. Required.
 	Informers informers.SharedInformerFactory
 	// Node is the name of the only node. Required.
 	Node string
-	// Log gets bindings (info) and failed writes (warn). Required.
+	// Log receives bindings (info) and failed writes (warn). Required.
 	Log *slog.Logger
 }
 
-// A Binder binds pods. Its methods are for one goroutine.
+// A Binder binds pods. It is not safe for concurrent use.
 type Binder struct {
 	node   string
 	client kubernetes.Interface
@@ -62,15 +57,16 @@ type Binder struct {
 	classes    storagelisters.StorageClassLister
 	informers  []cache.SharedIndexInformer
 
-	events record.EventRecorder
-	// assumed are pods that were bound and that the informer still shows
-	// unbound: they take room on the node already.
+	events  record.EventRecorder
+	backoff rejectionBackoff
+	// assumed are the pods that were bound but are still unbound in the cache. Their resources
+	// count as used.
 	assumed map[types.UID]*corev1.Pod
-	// told is the last message about each pod that waits.
-	told map[types.UID]string
+	// reported is the last message about each unschedulable pod.
+	reported map[types.UID]string
 }
 
-// New makes a Binder and registers its informers.
+// New returns a Binder and registers its informers.
 func New(cfg Config) *Binder {
 	core, storage := cfg.Informers.Core().V1(), cfg.Informers.Storage().V1()
 	return &Binder{
@@ -82,8 +78,9 @@ func New(cfg Config) *Binder {
 			core.Pods().Informer(), core.Nodes().Informer(), core.PersistentVolumeClaims().Informer(),
 			core.PersistentVolumes().Informer(), core.Namespaces().Informer(), storage.StorageClasses().Informer(),
 		},
-		assumed: map[types.UID]*corev1.Pod{},
-		told:    map[types.UID]string{},
+		backoff:  newRejectionBackoff(),
+		assumed:  map[types.UID]*corev1.Pod{},
+		reported: map[types.UID]string{},
 	}
 }
 
@@ -94,5 +91,13 @@ func (b *Binder) Run(ctx context.Context) error {
 	broadcaster.StartRecordingToSink(&typedcorev1.EventSinkImpl{Interface: b.client.CoreV1().Events("")})
 	b.events = broadcaster.NewRecorder(scheme.Scheme, corev1.EventSource{Component: corev1.DefaultSchedulerName})
 
-	return controller.Loop{Name: "bind pods", Log: b.log, Informers: b.informers, Predicate: matters, Reconcile: b.pass}.Run(ctx)
+	return controller.Loop{
+		Name: "bind pods", Log: b.log, Informers: b.informers, Trigger: b.backoff.expired, Reconcile: b.reconcile,
+		Predicate: func(before, after any) bool {
+			if pod, ok := after.(*corev1.Pod); ok {
+				b.backoff.observe(before.(*corev1.Pod), pod)
+			}
+			return relevant(before, after)
+		},
+	}.Run(ctx)
 }

@@ -20,8 +20,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// start runs a Binder upon objects and returns a client, and a channel that
-// gets the names of pods as they are bound.
+// start runs a Binder on a fake API with the given objects. The channel receives the name of each
+// bound pod.
 func start(t *testing.T, objects ...runtime.Object) (*fake.Clientset, <-chan string) {
 	t.Helper()
 	client := fake.NewClientset(objects...)
@@ -79,10 +79,10 @@ func TestRunBinds(t *testing.T) {
 	}
 }
 
-// A pod that waits says why, and is bound once the reason is gone.
+// An unschedulable pod reports the reason, and is bound once that is resolved.
 func TestRunTellsAndRetries(t *testing.T) {
 	client, bound := start(t, testNode(nil), testPod("pod", func(p *corev1.Pod) { p.Spec.NodeSelector = map[string]string{"gpu": "yes"} }))
-	told := make(chan string, 10)
+	reported := make(chan string, 10)
 	watch, err := client.CoreV1().Pods("default").Watch(t.Context(), metav1.ListOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -91,10 +91,10 @@ func TestRunTellsAndRetries(t *testing.T) {
 	go func() {
 		for e := range watch.ResultChan() {
 			for _, c := range e.Object.(*corev1.Pod).Status.Conditions {
-				told <- c.Reason + ": " + c.Message
+				reported <- c.Reason + ": " + c.Message
 			}
 		}
-		close(told)
+		close(reported)
 	}()
 	// The condition may have been written before the watch began.
 	pod, err := client.CoreV1().Pods("default").Get(t.Context(), "pod", metav1.GetOptions{})
@@ -106,7 +106,7 @@ func TestRunTellsAndRetries(t *testing.T) {
 	if len(pod.Status.Conditions) > 0 {
 		got = pod.Status.Conditions[0].Reason + ": " + pod.Status.Conditions[0].Message
 	} else {
-		got = <-told
+		got = <-reported
 	}
 	if got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -137,15 +137,15 @@ func TestMatters(t *testing.T) {
 		want          bool
 	}{
 		{"status of a pod on the node", pod, changed(func(p *corev1.Pod) { p.Status.Phase = corev1.PodRunning }), false},
-		{"a pod ends", pod, changed(func(p *corev1.Pod) { p.Status.Phase = corev1.PodSucceeded }), true},
+		{"a pod terminates", pod, changed(func(p *corev1.Pod) { p.Status.Phase = corev1.PodSucceeded }), true},
 		{"a pod is relabelled", pod, changed(func(p *corev1.Pod) { p.Labels = nil }), true},
 		{"heartbeat", node, beat, false},
 		{"cordon", node, testNode(func(n *corev1.Node) { n.Spec.Unschedulable = true }), true},
-		{"less to give", node, testNode(func(n *corev1.Node) { n.Status.Allocatable = nil }), true},
+		{"less allocatable", node, testNode(func(n *corev1.Node) { n.Status.Allocatable = nil }), true},
 		{"a claim", testClaim("c", "late", nil), testClaim("c", "late", boundTo("v")), true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			if got := matters(tc.before, tc.after); got != tc.want {
+			if got := relevant(tc.before, tc.after); got != tc.want {
 				t.Errorf("got %v, want %v", got, tc.want)
 			}
 		})

@@ -119,45 +119,45 @@ func TestPlanClaims(t *testing.T) {
 			want:    result{Prebind: []string{"v1", "v2"}, Pending: true},
 		},
 		{
-			name: "two claims, one volume: nothing is taken", mounts: []string{"a", "b"},
+			name: "two claims, one volume: nothing is reserved", mounts: []string{"a", "b"},
 			claims:  []*corev1.PersistentVolumeClaim{testClaim("a", "late", nil), testClaim("b", "late", nil)},
 			volumes: []*corev1.PersistentVolume{testVolume("v1", "late", "node1")},
 			want:    result{Why: []string{reasonNoVolume}},
 		},
 		{
-			name: "nobody provisions", mounts: []string{"a"},
+			name: "no provisioner", mounts: []string{"a"},
 			claims: []*corev1.PersistentVolumeClaim{testClaim("a", "late", nil)},
 			want:   result{Why: []string{reasonNoVolume}},
 		},
 		{
-			name: "a provisioner is told the node", mounts: []string{"a"},
+			name: "node is selected for the provisioner", mounts: []string{"a"},
 			claims: []*corev1.PersistentVolumeClaim{testClaim("a", "made", nil)},
 			want:   result{Provision: []string{"a"}, Pending: true},
 		},
 		{
-			name: "a provisioner was told", mounts: []string{"a"},
+			name: "node already selected", mounts: []string{"a"},
 			claims: []*corev1.PersistentVolumeClaim{testClaim("a", "made", func(c *corev1.PersistentVolumeClaim) {
 				c.Annotations = map[string]string{volume.AnnSelectedNode: "node1"}
 			})},
 			want: result{Pending: true},
 		},
 		{
-			name: "one of several hinders", mounts: []string{"a", "b"},
+			name: "one of several blocks", mounts: []string{"a", "b"},
 			claims:  []*corev1.PersistentVolumeClaim{testClaim("a", "late", nil), testClaim("b", "now", nil)},
 			volumes: []*corev1.PersistentVolume{testVolume("v1", "late", "node1")},
 			want:    result{Why: []string{"pod has unbound immediate PersistentVolumeClaims"}},
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := &world{
+			snap := &snapshot{
 				node: testNode(nil), pods: tc.pods, volumes: tc.volumes, claims: map[string]*corev1.PersistentVolumeClaim{},
 				classes: map[string]bool{"late": true, "made": true}, static: map[string]bool{"late": true},
 			}
 			for _, c := range tc.claims {
-				w.claims[claimKey(c.Namespace, c.Name)] = c
+				snap.claims[claimKey(c.Namespace, c.Name)] = c
 			}
-			why, s := planClaims(testPod("pod", mounts(tc.mounts...)), w)
-			got := result{Why: why, Pending: s.pending}
+			reasons, s := planClaims(testPod("pod", mounts(tc.mounts...)), snap)
+			got := result{Why: reasons, Pending: s.pending}
 			for _, v := range s.prebind {
 				if v.Spec.ClaimRef == nil {
 					t.Errorf("volume %s names no claim", v.Name)
@@ -174,9 +174,9 @@ func TestPlanClaims(t *testing.T) {
 	}
 }
 
-// Two pods of one pass must not get the same volume.
+// Two pods in one reconciliation must not get the same volume.
 func TestPlanClaimsTakesVolumes(t *testing.T) {
-	w := &world{
+	snap := &snapshot{
 		node:    testNode(nil),
 		volumes: []*corev1.PersistentVolume{testVolume("v1", "late", "node1")},
 		claims: map[string]*corev1.PersistentVolumeClaim{
@@ -184,11 +184,11 @@ func TestPlanClaimsTakesVolumes(t *testing.T) {
 		},
 		classes: map[string]bool{"late": true}, static: map[string]bool{"late": true},
 	}
-	if why, s := planClaims(testPod("p", mounts("a")), w); len(why) > 0 || len(s.prebind) != 1 {
-		t.Fatalf("first pod: %v, %d volumes", why, len(s.prebind))
+	if reasons, s := planClaims(testPod("p", mounts("a")), snap); len(reasons) > 0 || len(s.prebind) != 1 {
+		t.Fatalf("first pod: %v, %d volumes", reasons, len(s.prebind))
 	}
-	why, _ := planClaims(testPod("q", mounts("b")), w)
-	if diff := cmp.Diff([]string{reasonNoVolume}, why); diff != "" {
+	reasons, _ := planClaims(testPod("q", mounts("b")), snap)
+	if diff := cmp.Diff([]string{reasonNoVolume}, reasons); diff != "" {
 		t.Error("second pod: -want +got\n" + diff)
 	}
 }

@@ -14,8 +14,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// Why a pod may not run on the node: the scheduler's own words, which people
-// search for.
+// The reasons why a pod does not fit are the scheduler's messages, which users search for.
 const (
 	reasonSelector      = "node(s) didn't match Pod's node affinity/selector"
 	reasonUnschedulable = "node(s) were unschedulable"
@@ -31,33 +30,33 @@ const (
 	reasonVolumeGone    = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)"
 )
 
-// world is what one pass sees.
-type world struct {
+// A snapshot is the state that one reconciliation works from.
+type snapshot struct {
 	node       *corev1.Node
-	pods       []*corev1.Pod         // on the node, and not ended
-	namespaces map[string]labels.Set // the labels of each
+	pods       []*corev1.Pod         // on the node and not terminated
+	namespaces map[string]labels.Set // labels by namespace
 	claims     map[string]*corev1.PersistentVolumeClaim
 	volumes    []*corev1.PersistentVolume
-	classes    map[string]bool // of each class: does it wait for the first consumer
-	static     map[string]bool // of each class: does nothing provision for it
+	classes    map[string]bool // by class: binding waits for the first consumer
+	static     map[string]bool // by class: there is no provisioner
 }
 
-// fit returns why pod may not run on the node, but for its volumes.
-func fit(pod *corev1.Pod, w *world) []string {
-	var why []string
-	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(w.node); err != nil || !ok {
-		why = append(why, reasonSelector)
+// fit returns why pod cannot run on the node, apart from its volumes.
+func fit(pod *corev1.Pod, snap *snapshot) []string {
+	var reasons []string
+	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(snap.node); err != nil || !ok {
+		reasons = append(reasons, reasonSelector)
 	}
-	why = append(why, taints(pod, w.node)...)
-	why = append(why, resources(pod, w)...)
-	if portsTaken(pod, w.pods) {
-		why = append(why, reasonPorts)
+	reasons = append(reasons, taints(pod, snap.node)...)
+	reasons = append(reasons, resources(pod, snap)...)
+	if portsConflict(pod, snap.pods) {
+		reasons = append(reasons, reasonPorts)
 	}
-	return append(why, among(pod, w)...)
+	return append(reasons, interPodReasons(pod, snap)...)
 }
 
 func taints(pod *corev1.Pod, node *corev1.Node) []string {
-	logger := klog.TODO() // upstream's helper logs only tolerations that validation refuses
+	logger := klog.TODO() // upstream's helper logs only tolerations that validation rejects
 	if node.Spec.Unschedulable {
 		cordon := corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
 		if !schedulinghelpers.TolerationsTolerateTaint(logger, pod.Spec.Tolerations, &cordon, false) {
@@ -102,31 +101,31 @@ func conditionTaints(node *corev1.Node) []corev1.Taint {
 	return derived
 }
 
-// resources compares what the pod asks for with what the others leave.
-func resources(pod *corev1.Pod, w *world) []string {
-	free := w.node.Status.Allocatable.DeepCopy()
+// resources compares the pod's requests with what the other pods leave free.
+func resources(pod *corev1.Pod, snap *snapshot) []string {
+	free := snap.node.Status.Allocatable.DeepCopy()
 	if free == nil {
-		return nil // the kubelet has not said yet; it admits pods itself
+		return nil // not reported yet; the kubelet's own admission still applies
 	}
-	var why []string
-	if limit, ok := free[corev1.ResourcePods]; ok && int64(len(w.pods)) >= limit.Value() {
-		why = append(why, reasonPods)
+	var reasons []string
+	if limit, ok := free[corev1.ResourcePods]; ok && int64(len(snap.pods)) >= limit.Value() {
+		reasons = append(reasons, reasonPods)
 	}
-	for _, other := range w.pods {
+	for _, other := range snap.pods {
 		for name, quantity := range resource.PodRequests(other, resource.PodResourcesOptions{UseStatusResources: true}) {
 			left := free[name]
 			left.Sub(quantity)
 			free[name] = left
 		}
 	}
-	wants := resource.PodRequests(pod, resource.PodResourcesOptions{})
-	for _, name := range sortedNames(wants) {
-		quantity, left := wants[name], free[name]
+	requests := resource.PodRequests(pod, resource.PodResourcesOptions{})
+	for _, name := range sortedNames(requests) {
+		quantity, left := requests[name], free[name]
 		if quantity.Cmp(apiresource.Quantity{}) > 0 && quantity.Cmp(left) > 0 {
-			why = append(why, "Insufficient "+string(name))
+			reasons = append(reasons, "Insufficient "+string(name))
 		}
 	}
-	return why
+	return reasons
 }
 
 func sortedNames(list corev1.ResourceList) []corev1.ResourceName {
@@ -138,18 +137,18 @@ func sortedNames(list corev1.ResourceList) []corev1.ResourceName {
 	return names
 }
 
-// hostPort is one port of the host that a pod takes.
+// hostPort is a port of the host that a pod uses.
 type hostPort struct {
 	ip       string
 	protocol corev1.Protocol
 	port     int32
 }
 
-func portsTaken(pod *corev1.Pod, others []*corev1.Pod) bool {
-	wanted := hostPorts(pod)
+func portsConflict(pod *corev1.Pod, others []*corev1.Pod) bool {
+	requested := hostPorts(pod)
 	for _, other := range others {
-		for _, taken := range hostPorts(other) {
-			if slices.ContainsFunc(wanted, taken.conflicts) {
+		for _, used := range hostPorts(other) {
+			if slices.ContainsFunc(requested, used.conflicts) {
 				return true
 			}
 		}
@@ -177,7 +176,7 @@ func hostPorts(pod *corev1.Pod) []hostPort {
 	return ports
 }
 
-// conflicts reports whether two pods cannot have p and q.
+// conflicts reports whether p and q cannot both be bound.
 func (p hostPort) conflicts(q hostPort) bool {
 	return p.port == q.port && p.protocol == q.protocol && (p.ip == q.ip || p.any() || q.any())
 }

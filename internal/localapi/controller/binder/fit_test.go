@@ -104,29 +104,29 @@ func TestFit(t *testing.T) {
 
 		{name: "just enough", on: other(cpu("1500m")), pod: cpu("500m")},
 		{name: "too little", on: other(cpu("1500m")), pod: cpu("501m"), want: []string{"Insufficient cpu"}},
-		{name: "asks for nothing on a full node", on: other(cpu("9"))},
-		{name: "a device that is not there", pod: func(p *corev1.Pod) {
+		{name: "no requests on a full node", on: other(cpu("9"))},
+		{name: "missing device", pod: func(p *corev1.Pod) {
 			p.Spec.Containers[0].Resources.Requests = corev1.ResourceList{"example.com/gpu": resource.MustParse("1")}
 		}, want: []string{"Insufficient example.com/gpu"}},
 		{name: "too many", on: []*corev1.Pod{testPod("a", nil), testPod("b", nil), testPod("c", nil)}, want: []string{reasonPods}},
-		{name: "node says nothing yet", node: func(n *corev1.Node) { n.Status.Allocatable = nil }, pod: cpu("9")},
+		{name: "no allocatable yet", node: func(n *corev1.Node) { n.Status.Allocatable = nil }, pod: cpu("9")},
 
 		{name: "port taken", on: other(port("", 80)), pod: port("", 80), want: []string{reasonPorts}},
 		{name: "port taken on every address", on: other(port("", 80)), pod: port("10.0.0.1", 80), want: []string{reasonPorts}},
 		{name: "port on another address", on: other(port("10.0.0.2", 80)), pod: port("10.0.0.1", 80)},
 		{name: "another port", on: other(port("", 81)), pod: port("", 80)},
 
-		{name: "near nobody", pod: near("other"), want: []string{reasonAffinity}},
-		{name: "near somebody", on: other(nil), pod: near("other")},
+		{name: "near an absent pod", pod: near("other"), want: []string{reasonAffinity}},
+		{name: "near a running pod", on: other(nil), pod: near("other")},
 		{name: "near its own kind, the first", pod: near("pod")},
-		{name: "near somebody of another namespace", on: other(func(p *corev1.Pod) { p.Namespace = "else" }), pod: near("other"), want: []string{reasonAffinity}},
-		{name: "near somebody of a namespace by label", on: other(func(p *corev1.Pod) { p.Namespace = "else" }), pod: func(p *corev1.Pod) {
+		{name: "near a pod of another namespace", on: other(func(p *corev1.Pod) { p.Namespace = "else" }), pod: near("other"), want: []string{reasonAffinity}},
+		{name: "near a pod of a selected namespace", on: other(func(p *corev1.Pod) { p.Namespace = "else" }), pod: func(p *corev1.Pod) {
 			near("other")(p)
 			p.Spec.Affinity.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution[0].NamespaceSelector = &metav1.LabelSelector{MatchLabels: map[string]string{"team": "x"}}
 		}},
-		{name: "apart from somebody", on: other(nil), pod: apart("other"), want: []string{reasonAntiAffinity}},
-		{name: "apart from nobody", pod: apart("other")},
-		{name: "somebody apart from it", on: other(apart("pod")), want: []string{reasonExistingAnti}},
+		{name: "apart from a running pod", on: other(nil), pod: apart("other"), want: []string{reasonAntiAffinity}},
+		{name: "apart from an absent pod", pod: apart("other")},
+		{name: "anti-affinity of a running pod", on: other(apart("pod")), want: []string{reasonExistingAnti}},
 		{name: "apart by a label the node lacks", on: other(nil), pod: func(p *corev1.Pod) {
 			apart("other")(p)
 			p.Spec.Affinity.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution[0].TopologyKey = "rack"
@@ -144,8 +144,8 @@ func TestFit(t *testing.T) {
 		{name: "several reasons", node: taint(corev1.TaintEffectNoSchedule), pod: cpu("9"), want: []string{"node(s) had untolerated taint(s) {k: v}", "Insufficient cpu"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			w := &world{node: testNode(tc.node), pods: tc.on, namespaces: map[string]labels.Set{"else": {"team": "x"}}}
-			if diff := cmp.Diff(tc.want, fit(testPod("pod", tc.pod), w)); diff != "" {
+			snap := &snapshot{node: testNode(tc.node), pods: tc.on, namespaces: map[string]labels.Set{"else": {"team": "x"}}}
+			if diff := cmp.Diff(tc.want, fit(testPod("pod", tc.pod), snap)); diff != "" {
 				t.Error("-want +got\n" + diff)
 			}
 		})
@@ -180,7 +180,7 @@ func TestNodeConditions(t *testing.T) {
 			if diff := cmp.Diff(tc.want, taints(testPod("p", tc.pod), node)); diff != "" {
 				t.Error("-want +got\n" + diff)
 			}
-			if tc.want != nil && !matters(node, testNode(nil)) {
+			if tc.want != nil && !relevant(node, testNode(nil)) {
 				t.Error("the end of the condition triggers no reconciliation")
 			}
 		})

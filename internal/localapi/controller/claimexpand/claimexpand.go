@@ -1,14 +1,12 @@
-// Package claimexpand makes larger claims the node's business: when somebody asks
-// for more storage than a claim has, it gives the PersistentVolume the new
-// capacity and says in the claim's status that the node is to grow the filesystem.
+// Package claimexpand hands the expansion of local volumes to the node. When a claim requests more
+// than its capacity, the controller raises the capacity of the PersistentVolume and marks the claim
+// as waiting for a filesystem resize.
 //
-// It does for local volumes what upstream's expand controller does for volumes
-// that are expanded on the node alone; volumes of CSI drivers are left to their
-// own resizers, and directory volumes to their provisioner. That controller is not
-// used because no plugin of its serves a local volume.
+// Upstream's expand controller does this for volumes that are expanded only on the node, but has no
+// plugin for local volumes. CSI volumes are left to their resizers, and directory volumes to their
+// provisioner.
 //
-// It reads claims and volumes from informers that its caller starts. All of it is
-// done by one goroutine, that of Run.
+// All work is done by the goroutine of Run.
 package claimexpand
 
 import (
@@ -36,14 +34,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/controller"
 )
 
-// Config says what to work with. All is required.
+// Config configures a Controller. All fields are required.
 type Config struct {
 	Client    kubernetes.Interface
-	Informers informers.SharedInformerFactory // New registers what it needs; the caller starts them
-	Log       *slog.Logger                    // gets expansions (info) and failures (warn)
+	Informers informers.SharedInformerFactory // started by the caller after New
+	Log       *slog.Logger                    // receives expansions (info) and failures (warn)
 }
 
-// A Controller passes expansions on to the node.
+// A Controller hands expansions to the node.
 type Controller struct {
 	client    kubernetes.Interface
 	log       *slog.Logger
@@ -52,7 +50,7 @@ type Controller struct {
 	informers []cache.SharedIndexInformer
 }
 
-// New makes a Controller and registers its informers.
+// New returns a Controller and registers its informers.
 func New(cfg Config) *Controller {
 	core := cfg.Informers.Core().V1()
 	c := &Controller{
@@ -63,13 +61,12 @@ func New(cfg Config) *Controller {
 	return c
 }
 
-// Run works until ctx is done.
+// Run reconciles claims until ctx is done.
 func (c *Controller) Run(ctx context.Context) error {
-	return controller.Loop{Name: "expand claims", Log: c.log, Informers: c.informers, Reconcile: c.look}.Run(ctx)
+	return controller.Loop{Name: "expand claims", Log: c.log, Informers: c.informers, Reconcile: c.reconcile}.Run(ctx)
 }
 
-// look does what is to do for every claim.
-func (c *Controller) look(ctx context.Context) error {
+func (c *Controller) reconcile(ctx context.Context) error {
 	claims, err := c.claims.List(labels.Everything())
 	if err != nil {
 		return fmt.Errorf("list claims: %w", err)
@@ -78,10 +75,10 @@ func (c *Controller) look(ctx context.Context) error {
 	for _, claim := range claims {
 		pv, err := c.volumes.Get(claim.Spec.VolumeName)
 		if err != nil {
-			continue // not bound, or its volume comes later
+			continue // unbound, or the volume is not cached yet
 		}
 		if size, ok := expansion(claim, pv); ok {
-			// After a conflict the informers are behind, and tell when they no longer are.
+			// A conflict means that the cache is behind; its update triggers a retry.
 			if err := c.expand(ctx, claim, pv, size); err != nil && !apierrors.IsConflict(err) {
 				errs = append(errs, fmt.Errorf("claim %s/%s: %w", claim.Namespace, claim.Name, err))
 			}
@@ -90,31 +87,31 @@ func (c *Controller) look(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// expansion returns the size that a claim is to have, if that is to be passed on.
+// expansion returns the requested size of a claim, and whether it must be handed to the node.
 func expansion(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) (size resource.Quantity, ok bool) {
 	if ref := pv.Spec.ClaimRef; pv.Spec.Local == nil || claim.Status.Phase != corev1.ClaimBound || ref == nil || ref.UID != claim.UID {
 		return resource.Quantity{}, false
 	}
 	if pv.Annotations[volume.AnnDynamicallyProvisioned] == wellknown.DirectoryProvisioner {
-		return resource.Quantity{}, false // its provisioner knows whether there is room
+		return resource.Quantity{}, false // only its provisioner knows the free space
 	}
 	size = claim.Spec.Resources.Requests[corev1.ResourceStorage]
 	if has := claim.Status.Capacity[corev1.ResourceStorage]; size.Cmp(has) <= 0 {
 		return resource.Quantity{}, false
 	}
-	told := claim.Status.AllocatedResources[corev1.ResourceStorage]
+	allocated := claim.Status.AllocatedResources[corev1.ResourceStorage]
 	switch claim.Status.AllocatedResourceStatuses[corev1.ResourceStorage] {
 	case corev1.PersistentVolumeClaimNodeResizeInProgress:
-		return resource.Quantity{}, false // the node is at work: another size comes after this one
+		return resource.Quantity{}, false // a new size waits for the current resize
 	case corev1.PersistentVolumeClaimNodeResizePending, corev1.PersistentVolumeClaimNodeResizeInfeasible:
-		return size, told.Cmp(size) != 0
+		return size, allocated.Cmp(size) != 0
 	default:
 		return size, true
 	}
 }
 
-// expand passes an expansion on. The node begins when both are told, in whichever
-// order it hears of them.
+// expand updates the volume and the claim. The node starts when it has seen both updates, in either
+// order.
 func (c *Controller) expand(ctx context.Context, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, size resource.Quantity) error {
 	if has := pv.Spec.Capacity[corev1.ResourceStorage]; has.Cmp(size) != 0 {
 		patch, err := json.Marshal(map[string]any{
@@ -122,21 +119,21 @@ func (c *Controller) expand(ctx context.Context, claim *corev1.PersistentVolumeC
 			"spec":     map[string]any{"capacity": map[string]any{"storage": size.String()}},
 		})
 		if err != nil {
-			return fmt.Errorf("make the patch of its volume: %w", err)
+			return fmt.Errorf("encode the volume patch: %w", err)
 		}
 		if _, err := c.client.CoreV1().PersistentVolumes().Patch(ctx, pv.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-			return fmt.Errorf("give its volume the capacity %s: %w", size.String(), err)
+			return fmt.Errorf("set the volume's capacity to %s: %w", size.String(), err)
 		}
 	}
 	after := pending(claim, size, time.Now())
 	if _, err := c.client.CoreV1().PersistentVolumeClaims(claim.Namespace).UpdateStatus(ctx, after, metav1.UpdateOptions{}); err != nil {
-		return fmt.Errorf("say that it is the node's turn: %w", err)
+		return fmt.Errorf("mark the resize as pending: %w", err)
 	}
-	c.log.Info("the node is to grow a volume", "namespace", claim.Namespace, "object", claim.Name, "volume", pv.Name, "bytes", size.Value())
+	c.log.Info("requested volume expansion on the node", "namespace", claim.Namespace, "object", claim.Name, "volume", pv.Name, "bytes", size.Value())
 	return nil
 }
 
-// pending returns the claim with the note that it is the node's turn.
+// pending returns a copy of the claim that is marked as waiting for the node.
 func pending(claim *corev1.PersistentVolumeClaim, size resource.Quantity, now time.Time) *corev1.PersistentVolumeClaim {
 	out := claim.DeepCopy()
 	status := &out.Status

@@ -25,7 +25,7 @@ func storage(size string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(size)}
 }
 
-// claimOf is a bound claim that wants and has so much.
+// claimOf returns a bound claim with the given request and capacity.
 func claimOf(want, has string) *corev1.PersistentVolumeClaim {
 	return &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "ns", Name: "c", UID: "claim"},
@@ -34,7 +34,7 @@ func claimOf(want, has string) *corev1.PersistentVolumeClaim {
 	}
 }
 
-func told(c *corev1.PersistentVolumeClaim, size string, status corev1.ClaimResourceStatus) *corev1.PersistentVolumeClaim {
+func allocated(c *corev1.PersistentVolumeClaim, size string, status corev1.ClaimResourceStatus) *corev1.PersistentVolumeClaim {
 	c.Status.AllocatedResources = storage(size)
 	c.Status.AllocatedResourceStatuses = map[corev1.ResourceName]corev1.ClaimResourceStatus{corev1.ResourceStorage: status}
 	return c
@@ -63,15 +63,15 @@ func TestExpansion(t *testing.T) {
 		pv    *corev1.PersistentVolume
 		want  string
 	}{
-		{"as large as wanted", claimOf("1Gi", "1Gi"), local("1Gi"), ""},
-		{"larger than wanted", claimOf("1Gi", "2Gi"), local("2Gi"), ""},
+		{"as large as requested", claimOf("1Gi", "1Gi"), local("1Gi"), ""},
+		{"larger than requested", claimOf("1Gi", "2Gi"), local("2Gi"), ""},
 		{"wants more", claimOf("2Gi", "1Gi"), local("1Gi"), "2Gi"},
-		{"wants more, and the volume was told", claimOf("2Gi", "1Gi"), local("2Gi"), "2Gi"},
-		{"the node was told", told(claimOf("2Gi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizePending), local("2Gi"), ""},
-		{"the node was told of less", told(claimOf("3Gi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizePending), local("2Gi"), "3Gi"},
-		{"the node is at work", told(claimOf("3Gi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizeInProgress), local("2Gi"), ""},
-		{"the node cannot", told(claimOf("2Gi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizeInfeasible), local("2Gi"), ""},
-		{"the node could not, and less is wanted", told(claimOf("1536Mi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizeInfeasible), local("2Gi"), "1536Mi"},
+		{"requests more, volume already updated", claimOf("2Gi", "1Gi"), local("2Gi"), "2Gi"},
+		{"pending on the node", allocated(claimOf("2Gi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizePending), local("2Gi"), ""},
+		{"smaller size pending", allocated(claimOf("3Gi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizePending), local("2Gi"), "3Gi"},
+		{"in progress on the node", allocated(claimOf("3Gi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizeInProgress), local("2Gi"), ""},
+		{"infeasible", allocated(claimOf("2Gi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizeInfeasible), local("2Gi"), ""},
+		{"infeasible, then less requested", allocated(claimOf("1536Mi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizeInfeasible), local("2Gi"), "1536Mi"},
 		{"another's volume", claimOf("2Gi", "1Gi"), other, ""},
 		{"a driver's volume", claimOf("2Gi", "1Gi"), csi, ""},
 		{"a directory volume", claimOf("2Gi", "1Gi"), directory, ""},
@@ -85,11 +85,11 @@ func TestExpansion(t *testing.T) {
 	}
 }
 
-// The volume has its new capacity before the claim says that it is the node's
-// turn, and what was said of an earlier try is gone.
+// The volume's capacity is updated before the claim is marked as pending, and the conditions of an
+// earlier attempt are removed.
 func TestExpand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		claim := told(claimOf("1536Mi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizeInfeasible)
+		claim := allocated(claimOf("1536Mi", "1Gi"), "2Gi", corev1.PersistentVolumeClaimNodeResizeInfeasible)
 		claim.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: corev1.PersistentVolumeClaimNodeResizeError, Status: corev1.ConditionTrue}, {Type: "Mine", Status: corev1.ConditionTrue}}
 		client := fake.NewClientset(claim, local("2Gi"))
 		factory := informers.NewSharedInformerFactory(client, 0)
@@ -98,7 +98,7 @@ func TestExpand(t *testing.T) {
 		factory.Start(ctx.Done())
 		ended := make(chan error, 1)
 		go func() { ended <- c.Run(ctx) }()
-		time.Sleep(time.Second) // informers look only so often whether they are in step
+		time.Sleep(time.Second) // cache sync is polled
 		synctest.Wait()
 
 		pv, err := client.CoreV1().PersistentVolumes().Get(ctx, "pv", metav1.GetOptions{})
@@ -112,7 +112,7 @@ func TestExpand(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := told(claimOf("1536Mi", "1Gi"), "1536Mi", corev1.PersistentVolumeClaimNodeResizePending)
+		want := allocated(claimOf("1536Mi", "1Gi"), "1536Mi", corev1.PersistentVolumeClaimNodeResizePending)
 		want.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: "Mine", Status: corev1.ConditionTrue}, {
 			Type: corev1.PersistentVolumeClaimFileSystemResizePending, Status: corev1.ConditionTrue,
 			Message: "the node grows the filesystem when a pod uses the volume",
@@ -120,7 +120,8 @@ func TestExpand(t *testing.T) {
 		if diff := cmp.Diff(got.Status, want.Status, cmpopts.IgnoreTypes(metav1.Time{})); diff != "" {
 			t.Errorf("status: got -, want +:\n%s", diff)
 		}
-		// A pass that runs ahead of the informers repeats them, and the fake knows no conflicts.
+		// A reconciliation on a stale cache repeats the writes, since the fake reports no
+		// conflicts.
 		var changes []string
 		for _, action := range client.Actions() {
 			verb := action.GetVerb()

@@ -59,7 +59,7 @@ func TestSurplus(t *testing.T) {
 	}
 }
 
-// A pod goes once its node was missing in two looks running.
+// A pod is deleted once its node was missing in two consecutive collections.
 func TestOrphans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lost := testPod("lost", 1, corev1.PodRunning)
@@ -89,9 +89,9 @@ func TestOrphans(t *testing.T) {
 			}
 			return out
 		}
-		time.Sleep(period / 2) // the first look was at the start
+		time.Sleep(period / 2) // the first collection was at the start
 		if diff := cmp.Diff([]string{"fine", "lost", "waiting"}, left()); diff != "" {
-			t.Error("after one look: -want +got\n" + diff)
+			t.Error("after one collection: -want +got\n" + diff)
 		}
 		time.Sleep(period)
 		if diff := cmp.Diff([]string{"fine", "waiting"}, left()); diff != "" {
@@ -105,7 +105,7 @@ func TestOrphans(t *testing.T) {
 	})
 }
 
-// A pod that went by itself is no failure.
+// A pod that is already deleted is not an error.
 func TestDeleteGone(t *testing.T) {
 	client := fake.NewClientset()
 	c := New(Config{Client: client, Informers: informers.NewSharedInformerFactory(client, 0), Log: slog.New(slog.DiscardHandler)})

@@ -15,7 +15,7 @@ import (
 
 var testLog = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 
-// startStore runs a store alone until the test ends.
+// startStore runs a store until the test ends.
 func startStore(t *testing.T, quota int64) *Store {
 	t.Helper()
 	dir := t.TempDir()
@@ -27,7 +27,7 @@ func startStore(t *testing.T, quota int64) *Store {
 	return s
 }
 
-// putMany writes count values of size bytes, each under a key of its own.
+// putMany writes count values of size bytes under distinct keys.
 func putMany(t *testing.T, client *clientv3.Client, prefix string, count, size int, opts ...clientv3.OpOption) error {
 	t.Helper()
 	value := strings.Repeat("x", size)
@@ -39,9 +39,9 @@ func putMany(t *testing.T, client *clientv3.Client, prefix string, count, size i
 	return nil
 }
 
-// At its quota etcd takes nothing more until somebody says so. Here what was
-// deleted is given back and it goes on by itself.
-func TestQuotaIsLeftAgain(t *testing.T) {
+// At its quota etcd rejects writes until its alarm is cleared. Maintenance reclaims deleted data
+// and clears it.
+func TestRecoversFromQuota(t *testing.T) {
 	s := startStore(t, 48<<20)
 	client := s.Client()
 	full := guarded{kubernetes.Client{Client: client}, s.guard}
@@ -56,40 +56,39 @@ func TestQuotaIsLeftAgain(t *testing.T) {
 	}
 	err := put("/b", 1)
 	if err == nil || !strings.Contains(err.Error(), "is full: delete objects") {
-		t.Fatalf("got %v, want what to do", err)
+		t.Fatalf("got %v, want the remedy", err)
 	}
-	if err := s.tidy(t.Context(), client); err != nil {
+	if err := s.reclaim(t.Context(), client); err != nil {
 		t.Fatal(err)
 	}
 	if err := put("/b", 1); err == nil {
-		t.Error("nothing was deleted, and it takes objects")
+		t.Error("nothing was deleted, yet a write was accepted")
 	}
 	if _, err := client.Delete(t.Context(), "/a", clientv3.WithPrefix()); err != nil {
 		t.Fatal(err)
 	}
-	// A reader that is slow to go keeps what was freed a little longer: the next
-	// look finds it.
-	var refused error
+	// A slow reader delays the release of freed pages until the next run.
+	var rejected error
 	for range 10 {
-		if err := s.tidy(t.Context(), client); err != nil {
+		if err := s.reclaim(t.Context(), client); err != nil {
 			t.Fatal(err)
 		}
-		if refused = put("/b", 1); refused == nil {
+		if rejected = put("/b", 1); rejected == nil {
 			break
 		}
 	}
-	if refused != nil {
-		t.Errorf("there is room again: %v", refused)
+	if rejected != nil {
+		t.Errorf("after reclaiming space: %v", rejected)
 	}
 	if size := s.server.Server.Backend().Size(); size > 1<<20 {
-		t.Errorf("the database has %d bytes, want them given back", size)
+		t.Errorf("the database has %d bytes, want them released", size)
 	}
 	if got, want := allocated(t, databaseFile(s.dir)), s.allocated; want == 0 || got < want {
 		t.Errorf("%d of %d bytes of the database have blocks", got, want)
 	}
 }
 
-// Events expire with their lease; the room of the old ones is used for the new.
+// Events expire with their lease, and their space is reused.
 func TestEventsAreBounded(t *testing.T) {
 	s := startStore(t, 0)
 	client := s.Client()
@@ -105,7 +104,7 @@ func TestEventsAreBounded(t *testing.T) {
 		if _, err := client.Revoke(t.Context(), lease.ID); err != nil { // as when it expires
 			t.Fatal(err)
 		}
-		if err := s.forget(t.Context(), client); err != nil { // as the API server does after five minutes
+		if err := s.compact(t.Context(), client); err != nil { // as the API server does after five minutes
 			t.Fatal(err)
 		}
 		s.server.Server.Backend().ForceCommit()

@@ -19,41 +19,39 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 )
 
-// noProvisioner marks a class whose volumes somebody else makes.
+// noProvisioner marks a class whose volumes are created statically.
 const noProvisioner = "kubernetes.io/no-provisioner"
 
-// pass looks at every pod that waits, and at every claim of a pod on the node
-// that waits for its first consumer, and writes what can be written.
-func (b *Binder) pass(ctx context.Context) error {
+// reconcile considers every pending pod, and the unbound claims of the pods on the node.
+func (b *Binder) reconcile(ctx context.Context) error {
 	pods, err := b.pods.List(labels.Everything())
 	if err != nil {
 		return fmt.Errorf("list pods: %w", err)
 	}
-	b.forget(pods)
-	waiting := waiting(pods, b.assumed)
-	w, err := b.look(pods)
+	b.prune(pods)
+	pending := pendingPods(pods, b.assumed)
+	snap, err := b.takeSnapshot(pods)
 	if err != nil {
 		return err
 	}
-	if w == nil {
-		return b.tellAll(ctx, waiting, "no nodes available to schedule pods")
+	if snap == nil {
+		return b.reportAll(ctx, pending, "no nodes available to schedule pods")
 	}
 	var errs []error
-	// A static pod is on the node from the start: it is the first consumer of
-	// its claims without ever being bound.
-	for _, pod := range w.pods {
-		if why, s := planClaims(pod, w); len(why) == 0 && s.pending {
+	// A static pod is never bound, yet it is the first consumer of its claims.
+	for _, pod := range snap.pods {
+		if reasons, s := planClaims(pod, snap); len(reasons) == 0 && s.pending {
 			errs = append(errs, b.apply(ctx, s))
 		}
 	}
-	for _, pod := range waiting {
-		errs = append(errs, b.decide(ctx, pod, w))
+	for _, pod := range pending {
+		errs = append(errs, b.schedule(ctx, pod, snap))
 	}
 	return errors.Join(errs...)
 }
 
-// forget drops what was remembered of pods that are gone or seen bound.
-func (b *Binder) forget(pods []*corev1.Pod) {
+// prune drops the state of pods that are deleted or cached as bound.
+func (b *Binder) prune(pods []*corev1.Pod) {
 	unbound := map[types.UID]bool{}
 	for _, pod := range pods {
 		if pod.Spec.NodeName == "" {
@@ -61,12 +59,11 @@ func (b *Binder) forget(pods []*corev1.Pod) {
 		}
 	}
 	maps.DeleteFunc(b.assumed, func(uid types.UID, _ *corev1.Pod) bool { return !unbound[uid] })
-	maps.DeleteFunc(b.told, func(uid types.UID, _ string) bool { return !unbound[uid] })
+	maps.DeleteFunc(b.reported, func(uid types.UID, _ string) bool { return !unbound[uid] })
 }
 
-// waiting are the pods to bind, in the scheduler's order: by priority, then
-// by age.
-func waiting(pods []*corev1.Pod, assumed map[types.UID]*corev1.Pod) []*corev1.Pod {
+// pendingPods returns the pods to bind in the scheduler's order: by priority, then by age.
+func pendingPods(pods []*corev1.Pod, assumed map[types.UID]*corev1.Pod) []*corev1.Pod {
 	var out []*corev1.Pod
 	for _, pod := range pods {
 		if pod.Spec.NodeName == "" && pod.DeletionTimestamp == nil && !terminal(pod) &&
@@ -91,8 +88,8 @@ func priority(pod *corev1.Pod) int32 {
 	return *pod.Spec.Priority
 }
 
-// look takes the picture that one pass works from; nil if there is no node.
-func (b *Binder) look(pods []*corev1.Pod) (*world, error) {
+// takeSnapshot returns nil if the node does not exist.
+func (b *Binder) takeSnapshot(pods []*corev1.Pod) (*snapshot, error) {
 	node, err := b.nodes.Get(b.node)
 	if apierrors.IsNotFound(err) {
 		return nil, nil
@@ -104,49 +101,52 @@ func (b *Binder) look(pods []*corev1.Pod) (*world, error) {
 	if err := errors.Join(err, claimsErr, volumesErr, namespacesErr, classesErr); err != nil {
 		return nil, fmt.Errorf("list: %w", err)
 	}
-	w := &world{
+	snap := &snapshot{
 		node: node, volumes: volumes, namespaces: map[string]labels.Set{}, claims: map[string]*corev1.PersistentVolumeClaim{},
 		classes: map[string]bool{}, static: map[string]bool{},
 	}
 	for _, pod := range pods {
 		if pod.Spec.NodeName == b.node && !terminal(pod) {
-			w.pods = append(w.pods, pod)
+			snap.pods = append(snap.pods, pod)
 		}
 	}
-	w.pods = slices.AppendSeq(w.pods, maps.Values(b.assumed))
+	snap.pods = slices.AppendSeq(snap.pods, maps.Values(b.assumed))
 	for _, c := range claims {
-		w.claims[claimKey(c.Namespace, c.Name)] = c
+		snap.claims[claimKey(c.Namespace, c.Name)] = c
 	}
 	for _, n := range namespaces {
-		w.namespaces[n.Name] = n.Labels
+		snap.namespaces[n.Name] = n.Labels
 	}
 	for _, c := range classes {
-		w.classes[c.Name] = c.VolumeBindingMode != nil && *c.VolumeBindingMode == storagev1.VolumeBindingWaitForFirstConsumer
-		w.static[c.Name] = c.Provisioner == noProvisioner
+		snap.classes[c.Name] = c.VolumeBindingMode != nil && *c.VolumeBindingMode == storagev1.VolumeBindingWaitForFirstConsumer
+		snap.static[c.Name] = c.Provisioner == noProvisioner
 	}
-	return w, nil
+	return snap, nil
 }
 
-// decide binds a pod, prepares its claims, or says why it waits.
-func (b *Binder) decide(ctx context.Context, pod *corev1.Pod, w *world) error {
-	why := fit(pod, w)
-	if len(why) == 0 {
-		var s steps
-		if why, s = planClaims(pod, w); len(why) == 0 && s.pending {
-			return b.apply(ctx, s) // once they are bound, the claims wake us
+// schedule binds a pod, prepares its claims, or reports why it is unschedulable.
+func (b *Binder) schedule(ctx context.Context, pod *corev1.Pod, snap *snapshot) error {
+	if message := b.backoff.reason(pod); message != "" {
+		return b.report(ctx, pod, message)
+	}
+	reasons := fit(pod, snap)
+	if len(reasons) == 0 {
+		var s claimPlan
+		if reasons, s = planClaims(pod, snap); len(reasons) == 0 && s.pending {
+			return b.apply(ctx, s) // binding the claims triggers the next reconciliation
 		}
 	}
-	if len(why) > 0 {
-		return b.tell(ctx, pod, "0/1 nodes are available: "+join(why)+".")
+	if len(reasons) > 0 {
+		return b.report(ctx, pod, "0/1 nodes are available: "+formatReasons(reasons)+".")
 	}
-	return b.bind(ctx, pod, w)
+	return b.bind(ctx, pod, snap)
 }
 
-// join writes reasons as the scheduler does, each with its number of nodes.
-// What concerns no node, such as a missing claim, has no number.
-func join(why []string) string {
+// formatReasons prefixes each reason with its number of nodes, as the scheduler does. A reason that
+// concerns no node, such as a missing claim, has none.
+func formatReasons(reasons []string) string {
 	var parts []string
-	for _, reason := range why {
+	for _, reason := range reasons {
 		if !strings.HasPrefix(reason, "persistentvolumeclaim ") && !strings.HasPrefix(reason, "pod has ") {
 			reason = "1 " + reason
 		}
@@ -157,13 +157,13 @@ func join(why []string) string {
 	return strings.Join(parts, ", ")
 }
 
-func (b *Binder) bind(ctx context.Context, pod *corev1.Pod, w *world) error {
+func (b *Binder) bind(ctx context.Context, pod *corev1.Pod, snap *snapshot) error {
 	err := b.client.CoreV1().Pods(pod.Namespace).Bind(ctx, &corev1.Binding{
 		ObjectMeta: metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID},
 		Target:     corev1.ObjectReference{Kind: "Node", Name: b.node},
 	}, metav1.CreateOptions{})
 	if apierrors.IsNotFound(err) || apierrors.IsConflict(err) {
-		return nil // it went, or somebody else bound it
+		return nil // the pod was deleted, or bound by another client
 	}
 	if err != nil {
 		return fmt.Errorf("bind pod %s/%s: %w", pod.Namespace, pod.Name, err)
@@ -173,17 +173,17 @@ func (b *Binder) bind(ctx context.Context, pod *corev1.Pod, w *world) error {
 	onNode := pod.DeepCopy()
 	onNode.Spec.NodeName = b.node
 	b.assumed[pod.UID] = onNode
-	w.pods = append(w.pods, onNode)
+	snap.pods = append(snap.pods, onNode)
 	return nil
 }
 
-// apply writes what a pod's claims need.
-func (b *Binder) apply(ctx context.Context, s steps) error {
+// apply performs the writes of a plan.
+func (b *Binder) apply(ctx context.Context, s claimPlan) error {
 	var errs []error
 	for _, v := range s.prebind {
-		// A conflict means that a newer version is on its way, and wakes us.
+		// After a conflict, the newer version triggers the next reconciliation.
 		if _, err := b.client.CoreV1().PersistentVolumes().Update(ctx, v, metav1.UpdateOptions{}); err != nil && !apierrors.IsConflict(err) {
-			errs = append(errs, fmt.Errorf("give volume %s to its claim: %w", v.Name, err))
+			errs = append(errs, fmt.Errorf("reserve volume %s for its claim: %w", v.Name, err))
 		}
 	}
 	for _, c := range s.provision {
@@ -201,17 +201,17 @@ func (b *Binder) apply(ctx context.Context, s steps) error {
 	return errors.Join(errs...)
 }
 
-func (b *Binder) tellAll(ctx context.Context, pods []*corev1.Pod, message string) error {
+func (b *Binder) reportAll(ctx context.Context, pods []*corev1.Pod, message string) error {
 	var errs []error
 	for _, pod := range pods {
-		errs = append(errs, b.tell(ctx, pod, message))
+		errs = append(errs, b.report(ctx, pod, message))
 	}
 	return errors.Join(errs...)
 }
 
-// tell says on the pod and by an event why it waits, once for each reason.
-func (b *Binder) tell(ctx context.Context, pod *corev1.Pod, message string) error {
-	if b.told[pod.UID] == message {
+// report sets the pod's condition and emits an event, once per message.
+func (b *Binder) report(ctx context.Context, pod *corev1.Pod, message string) error {
+	if b.reported[pod.UID] == message {
 		return nil
 	}
 	condition := corev1.PodCondition{
@@ -221,7 +221,7 @@ func (b *Binder) tell(ctx context.Context, pod *corev1.Pod, message string) erro
 	if i := slices.IndexFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.PodScheduled }); i >= 0 {
 		old := pod.Status.Conditions[i]
 		if old.Reason == condition.Reason && old.Message == message {
-			b.told[pod.UID] = message // said before a restart
+			b.reported[pod.UID] = message // reported before a restart
 			return nil
 		}
 		if old.Status == condition.Status {
@@ -237,9 +237,9 @@ func (b *Binder) tell(ctx context.Context, pod *corev1.Pod, message string) erro
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("say why pod %s/%s waits: %w", pod.Namespace, pod.Name, err)
+		return fmt.Errorf("mark pod %s/%s unschedulable: %w", pod.Namespace, pod.Name, err)
 	}
 	b.events.Event(pod, corev1.EventTypeWarning, "FailedScheduling", message)
-	b.told[pod.UID] = message
+	b.reported[pod.UID] = message
 	return nil
 }

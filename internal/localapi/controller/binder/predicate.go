@@ -8,8 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 )
 
-// matters reports whether an update may change what a pod waits for.
-func matters(before, after any) bool {
+// relevant reports whether an update can change a scheduling decision.
+func relevant(before, after any) bool {
 	switch after := after.(type) {
 	case *corev1.Pod:
 		before := before.(*corev1.Pod)
@@ -31,7 +31,7 @@ func matters(before, after any) bool {
 	}
 }
 
-// terminal reports whether a pod uses nothing of its node any more.
+// terminal reports whether a pod has released its node's resources.
 func terminal(pod *corev1.Pod) bool {
 	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }

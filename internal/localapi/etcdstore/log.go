@@ -12,22 +12,21 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// A death is how the store ended, if it ended by its own hand. etcd ends its
-// process, or panics in a goroutine where nobody can recover, when it cannot
-// write, or cannot read what it wrote.
-type death struct {
-	stopping atomic.Bool // set before the store is stopped: etcd finds that an error
+// A crash records a fatal error of etcd. When etcd cannot write, or cannot read its files, it exits
+// the process or panics in a goroutine where no caller can recover. Both go through its logger,
+// where this hook intercepts them.
+type crash struct {
+	stopping atomic.Bool // set before a deliberate stop, during which etcd logs errors
 	once     sync.Once
-	done     chan struct{} // closed when it died
-	err      error         // then: why
+	done     chan struct{} // closed on a crash
+	err      error         // valid once done is closed
 }
 
-func newDeath() *death { return &death{done: make(chan struct{})} }
+func newCrash() *crash { return &crash{done: make(chan struct{})} }
 
-// OnWrite is called in place of ending the process. It never returns: the
-// goroutine that cannot go on must not, and what waits for it must not go on
-// either. Nothing is acknowledged from then on.
-func (d *death) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) {
+// OnWrite is called instead of exiting or panicking. It never returns, so neither the failed
+// goroutine nor any that waits for it continues, and no further write is acknowledged.
+func (d *crash) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) {
 	d.once.Do(func() {
 		d.err = errors.New(entry.Message)
 		for _, f := range fields {
@@ -40,15 +39,14 @@ func (d *death) OnWrite(entry *zapcore.CheckedEntry, fields []zapcore.Field) {
 	select {}
 }
 
-// zapLogger sends etcd's log to log. etcd speaks to operators of clusters:
-// all but errors goes out at debug level, and errors too once it is stopping.
-// Where etcd would end the process or panic, it dies instead.
-func zapLogger(log *slog.Logger, death *death) *zap.Logger {
-	return zap.New(&zapCore{log.With("from", "etcd"), &death.stopping}, zap.WithFatalHook(death), zap.WithPanicHook(death))
+// zapLogger sends etcd's log to log and its fatal errors to crash. etcd's messages address cluster
+// operators, so all but errors are demoted to debug level, and errors too while it is stopping.
+func zapLogger(log *slog.Logger, crash *crash) *zap.Logger {
+	return zap.New(&zapCore{log.With("from", "etcd"), &crash.stopping}, zap.WithFatalHook(crash), zap.WithPanicHook(crash))
 }
 
-// beforeCommit is what etcd finds an error in the first moment of a new store,
-// as its database is a little behind its log; it tries again.
+// beforeCommit is an error that etcd logs, and retries, while the database of a new store lags
+// behind its log.
 const beforeCommit = "failed to update storage version"
 
 // zapCore is a zapcore.Core that writes to a slog.Logger.
@@ -58,7 +56,7 @@ type zapCore struct {
 }
 
 func (c *zapCore) Enabled(level zapcore.Level) bool {
-	// etcd's own debug level has lines for every transaction.
+	// etcd's debug level logs every transaction.
 	return level > zapcore.DebugLevel && c.log.Enabled(context.TODO(), c.level(level)) //nolint:forbidigo // zap has no context to pass
 }
 

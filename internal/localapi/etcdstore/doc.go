@@ -1,0 +1,15 @@
+// Package etcdstore runs the single-member etcd in which the embedded API stores
+// its objects, and backs it up and restores it.
+//
+// A store is a directory with etcd's files, a lock file and a format version.
+// Every acknowledged write is synced to disk. etcd assumes an operator and a
+// process of its own, so this package supplies what an unattended host needs:
+//
+//   - Corrupt or missing files, and etcd's fatal errors, become errors that name
+//     the remedy instead of crashing the process (damage.go, log.go).
+//   - Writes are rejected before the disk or the quota is full (guard.go).
+//   - Space is reclaimed, and writes resume by themselves (maintenance.go).
+//
+// Open starts etcd's goroutines and Close stops them. Run owns one more, for
+// maintenance.
+package etcdstore
