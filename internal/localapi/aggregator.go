@@ -32,6 +32,9 @@ const (
 	versionPriority = 15
 )
 
+// registrationWorkers is upstream's default.
+const registrationWorkers = 5
+
 // frontProxyUser is the name by which aggregated API servers know this one.
 const frontProxyUser = "front-proxy-client"
 
@@ -80,7 +83,7 @@ func (s *Server) newAggregator(
 		go func() {
 			// Started earlier, it would delete the APIServices of custom resources.
 			definitions.WaitForInitialSync()
-			registration.Run(bootstrapWorkers, ctx.Done())
+			registration.Run(registrationWorkers, ctx.Done())
 		}()
 		// Unaggregated discovery is incomplete until these exist. The only error is
 		// that the server stops, and a hook's error would end the process.

@@ -32,6 +32,8 @@ var routineErrors = []string{
 	"the object has been modified",
 	// A sync that waits for the cache to show the controller's own write.
 	"is not as new as written version",
+	// A Service whose IPAddress is not cached yet. The repair also emits an event.
+	"is not allocated; repairing",
 	// The garbage collector's sync was restarted for another resource. An informer
 	// that cannot sync reports that itself.
 	"timed out waiting for dependency graph builder sync",

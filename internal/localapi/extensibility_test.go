@@ -476,6 +476,12 @@ func TestEmptyServer(t *testing.T) {
 	if _, err := clientFor(t, s.KubeletConfig()).CoreV1().PersistentVolumes().List(t.Context(), metav1.ListOptions{}); err != nil {
 		t.Errorf("the kubelet's first request: %v", err)
 	}
+	testKubernetesService(t, s)
+	for _, resource := range []string{"services", "endpoints", "endpointslices.discovery.k8s.io", "servicecidrs.networking.k8s.io", "pods"} {
+		if used, err := s.api.Load().InUse(t.Context(), schema.ParseGroupResource(resource)); used || err != nil {
+			t.Errorf("InUse(%s) = %t, %v; want false", resource, used, err)
+		}
+	}
 	done, cancel := context.WithCancel(t.Context())
 	cancel()
 	for informer := range s.api.Load().informers.WaitForCacheSync(done.Done()) {

@@ -138,6 +138,12 @@ func testTable(t *testing.T, s *Server) {
 	for _, c := range table.ColumnDefinitions {
 		columns = append(columns, c.Name)
 	}
+	// The resources share one table of printers.
+	services, err := client.CoreV1().RESTClient().Get().Resource("services").
+		SetHeader("Accept", "application/json;as=Table;v=v1;g=meta.k8s.io").DoRaw(t.Context())
+	if err != nil || !strings.Contains(string(services), `"Cluster-IP"`) {
+		t.Errorf("the table of Services: %s, %v", services, err)
+	}
 	if got := strings.Join(columns, " "); !strings.HasPrefix(got, "Name Ready Status Restarts Age") || len(table.Rows) != 1 {
 		t.Errorf("columns %q, %d rows", got, len(table.Rows))
 	}

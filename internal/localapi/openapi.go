@@ -173,7 +173,7 @@ func (b openAPIBuilder) forEachVersion(crds crdList, add func(crd *apiextensions
 				continue
 			}
 			if err := add(crd, v.Name); err != nil {
-				b.log.Warn("cannot publish the OpenAPI schema of a custom resource", "name", crd.Name, "err", err)
+				b.log.Warn("cannot publish the OpenAPI schema of a custom resource", "object", crd.Name, "err", err)
 			}
 		}
 	}

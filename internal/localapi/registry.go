@@ -130,6 +130,8 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	if err := server.InstallAPIGroups(groups...); err != nil {
 		return fmt.Errorf("install the API groups: %w", err)
 	}
+	compactGroups(append(groups, &info))
+	shareParameters(server.Handler.GoRestfulContainer)
 	for _, e := range s.extensions {
 		installExtension(server, e)
 	}

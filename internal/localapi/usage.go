@@ -4,14 +4,25 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 	"sync"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/kubernetes"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/etcdstore"
 )
+
+// defaultKeys are the objects behind the Service "kubernetes". They always exist
+// and need no controller, so they do not count as a use.
+var defaultKeys = []string{
+	etcdstore.KeyPrefix + "/services/specs/default/kubernetes",
+	etcdstore.KeyPrefix + "/services/endpoints/default/kubernetes",
+	etcdstore.KeyPrefix + "/endpointslices/default/kubernetes",
+	etcdstore.KeyPrefix + "/servicecidrs/kubernetes",
+}
 
 // usage tracks which resources have objects, so that controllers and informers
 // start only when they are needed. It observes the store rather than watching
@@ -53,13 +64,15 @@ func (u *usage) inUse(ctx context.Context, resource schema.GroupResource) (bool,
 	if !ok { // a custom resource, whose storage is created by the first request
 		prefix = path.Join(etcdstore.KeyPrefix, resource.Group, resource.Resource)
 	}
-	found, err := u.store.Get(ctx, prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(1), clientv3.WithSerializable())
+	found, err := u.store.Get(ctx, prefix+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(2), clientv3.WithSerializable())
 	if err != nil {
 		return false, fmt.Errorf("check the store for %s: %w", resource, err)
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.used[resource] = u.used[resource] || len(found.Kvs) > 0
+	u.used[resource] = u.used[resource] || slices.ContainsFunc(found.Kvs, func(kv *mvccpb.KeyValue) bool {
+		return !slices.Contains(defaultKeys, string(kv.Key))
+	})
 	return u.used[resource], nil
 }
 
@@ -90,7 +103,7 @@ type trackedStore struct {
 // OptimisticPut reports a creation before the write, because a write that
 // returns an error may still be committed.
 func (s trackedStore) OptimisticPut(ctx context.Context, key string, value []byte, expectedRevision int64, opts kubernetes.PutOptions) (kubernetes.PutResponse, error) {
-	if expectedRevision == 0 {
+	if expectedRevision == 0 && !slices.Contains(defaultKeys, key) {
 		s.creating()
 	}
 	return s.Interface.OptimisticPut(ctx, key, value, expectedRevision, opts)

@@ -18,14 +18,13 @@ const (
 	maxMirroredEndpointsPerSubset = 1000
 )
 
-// serviceControllers have no triggers: the Service "kubernetes" always exists.
 func (m *Manager) serviceControllers() []descriptor {
 	return []descriptor{
 		{"kubernetesService", nil, m.kubernetesService},
-		{"endpoints", nil, m.endpoints},
-		{"endpointSlices", nil, m.endpointSlices},
-		{"endpointSliceMirroring", nil, m.endpointSliceMirroring},
-		{"serviceCIDRs", nil, m.serviceCIDRs},
+		{"endpoints", on("services", "endpoints"), m.endpoints},
+		{"endpointSlices", on("services"), m.endpointSlices},
+		{"endpointSliceMirroring", on("endpoints"), m.endpointSliceMirroring},
+		{"serviceCIDRs", on("servicecidrs.networking.k8s.io"), m.serviceCIDRs},
 	}
 }
 
