@@ -14,7 +14,7 @@ import (
 // networkTools maps a path in an image to the host binary that is copied there. The
 // cluster suite parses the output of these tools, so stand-ins would not do.
 var networkTools = map[string]string{
-	"/bin/bash": "bash", "/bin/curl": "curl", "/bin/dig": "dig", "/bin/getent": "getent",
+	"/bin/curl": "curl", "/bin/dig": "dig", "/bin/getent": "getent",
 	"/bin/nc": "nc.openbsd", "/bin/nslookup": "nslookup",
 }
 
@@ -30,11 +30,21 @@ func ClusterImages(ctx context.Context, b Binaries) ([]ociimage.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Debian's busybox shell prefers its own applets, such as nc, to those in PATH.
-	tools["/bin/sh"], tools["/bin/wget"] = link("bash"), link("busybox")
+	bash, err := hostFiles(ctx, map[string]string{"/bin/bash": "bash"})
+	if err != nil {
+		return nil, err
+	}
+	// Debian's busybox shell runs its own applets in place of nc and wget, and drops
+	// environment variables whose names contain a dash.
+	bash["/bin/sh"] = link("bash")
+	for _, ref := range []string{agnhostImage, dnsImage, busyboxImage} {
+		images[ref] = withFiles(images[ref], bash)
+	}
 	for _, name := range []string{"kitten", "nautilus"} {
 		demo := withFiles(images[agnhostImage], map[string]ociimage.File{
 			"/data.json": text(0o644, fmt.Sprintf("{%q: %q}\n", "image", name+".jpg")),
+			// The image volume test expects the name of upstream's base image here.
+			"/etc/os-release": text(0o644, "NAME=\"Stand-in for Alpine Linux\"\n"),
 		})
 		demo.Cmd = []string{"test-webserver"}
 		images[testImages+name+":1.8"] = demo

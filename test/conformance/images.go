@@ -169,8 +169,8 @@ func busyboxFiles(ctx context.Context, b Binaries) (map[string]ociimage.File, er
 	files := map[string]ociimage.File{
 		"/bin/busybox": busybox,
 		"/bin/nmeter":  text(0o755, nmeter),
-		"/bin/curl":    fetch,
-		"/bin/wget":    link("curl"),
+		"/bin/wget":    fetch,
+		"/bin/curl":    link("wget"),
 		"/usr/bin":     link("../bin"),
 		"/usr/sbin":    link("../bin"),
 		"/sbin":        link("bin"),

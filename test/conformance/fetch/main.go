@@ -34,16 +34,18 @@ func main() {
 
 func fetch(ctx context.Context, name string, args []string, stdout io.Writer) (code int, err error) {
 	var connect, total float64
-	var file string
+	var file, postData string
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	for _, ignored := range []string{"q", "s", "g", "f"} {
 		flags.Bool(ignored, false, "ignored; the tests pass it")
 	}
 	flags.StringVar(&file, "o", "", "output file")
 	flags.StringVar(&file, "O", "", "output file (wget)")
+	flags.StringVar(&postData, "post-data", "", "body of a POST request (wget)")
 	flags.Float64Var(&connect, "connect-timeout", 0, "connection timeout in seconds")
 	flags.Float64Var(&total, "max-time", 0, "total timeout in seconds")
 	flags.Float64Var(&total, "T", 0, "total timeout in seconds (wget)")
+	flags.BoolFunc("O-", "write to standard output (wget)", func(string) error { file = "-"; return nil })
 	if err := flags.Parse(args); err != nil || flags.NArg() != 1 {
 		return codeUsage, cmp.Or(err, errors.New("want one URL"))
 	}
@@ -55,7 +57,11 @@ func fetch(ctx context.Context, name string, args []string, stdout io.Writer) (c
 		Timeout:   seconds(total),
 		Transport: &http.Transport{DialContext: (&net.Dialer{Timeout: seconds(connect)}).DialContext},
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	method := http.MethodGet
+	if postData != "" {
+		method = http.MethodPost
+	}
+	request, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(postData))
 	if err != nil {
 		return codeUsage, err
 	}
