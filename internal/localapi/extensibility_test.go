@@ -314,6 +314,8 @@ func testWarnings(t *testing.T, s *Server) {
 	}
 	for _, step := range []struct{ namespace, document, want string }{
 		{ns, `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, spec: {podSelector: {}}}`, `NetworkPolicy "deny" is not enforced`},
+		{"", `{apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: FlowSchema, metadata: {name: batch}, spec: {priorityLevelConfiguration: {name: low}}}`, `FlowSchema "batch" affects only aggregated API servers`},
+		{"", `{apiVersion: flowcontrol.apiserver.k8s.io/v1, kind: PriorityLevelConfiguration, metadata: {name: low}, spec: {type: Limited, limited: {limitResponse: {type: Reject}}}}`, `PriorityLevelConfiguration "low" affects only`},
 		{ns, ingress(""), "no IngressClass exists"},
 		{"", `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: traefik}, spec: {controller: traefik.io/ingress-controller}}`, ""},
 		{ns, ingress(""), ""},

@@ -296,7 +296,7 @@ func testUnservedKinds(t *testing.T, s *Server) {
 	for _, gvr := range []schema.GroupVersionResource{
 		{Group: "storage.k8s.io", Version: "v1", Resource: "volumeattributesclasses"},
 		{Group: "resource.k8s.io", Version: "v1", Resource: "resourceclaims"},
-		{Group: "flowcontrol.apiserver.k8s.io", Version: "v1", Resource: "flowschemas"},
+		{Group: "storage.k8s.io", Version: "v1", Resource: "csistoragecapacities"},
 		{Group: "", Version: "v1", Resource: "componentstatuses"},
 	} {
 		path := "/apis/" + gvr.Group + "/v1/" + gvr.Resource

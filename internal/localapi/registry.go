@@ -19,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	eventsv1 "k8s.io/api/events/v1"
+	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	nodev1 "k8s.io/api/node/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -42,6 +43,7 @@ import (
 	corerest "k8s.io/kubernetes/pkg/registry/core/rest"
 	discoveryrest "k8s.io/kubernetes/pkg/registry/discovery/rest"
 	eventsrest "k8s.io/kubernetes/pkg/registry/events/rest"
+	flowcontrolrest "k8s.io/kubernetes/pkg/registry/flowcontrol/rest"
 	networkingrest "k8s.io/kubernetes/pkg/registry/networking/rest"
 	noderest "k8s.io/kubernetes/pkg/registry/node/rest"
 	policyrest "k8s.io/kubernetes/pkg/registry/policy/rest"
@@ -62,6 +64,7 @@ import (
 	_ "k8s.io/kubernetes/pkg/apis/core/install"
 	_ "k8s.io/kubernetes/pkg/apis/discovery/install"
 	_ "k8s.io/kubernetes/pkg/apis/events/install"
+	_ "k8s.io/kubernetes/pkg/apis/flowcontrol/install"
 	_ "k8s.io/kubernetes/pkg/apis/networking/install"
 	_ "k8s.io/kubernetes/pkg/apis/node/install"
 	_ "k8s.io/kubernetes/pkg/apis/policy/install"
@@ -100,6 +103,8 @@ func resources() *serverstorage.ResourceConfig {
 		schedulingv1.SchemeGroupVersion, storagev1.SchemeGroupVersion, networkingv1.SchemeGroupVersion,
 		certificatesv1.SchemeGroupVersion, appsv1.SchemeGroupVersion, batchv1.SchemeGroupVersion,
 		autoscalingv1.SchemeGroupVersion, autoscalingv2.SchemeGroupVersion, admissionregistrationv1.SchemeGroupVersion,
+		// Only aggregated API servers apply these, and they are not ready until they have listed them.
+		flowcontrolv1.SchemeGroupVersion,
 	)
 	core, storage := corev1.SchemeGroupVersion, storagev1.SchemeGroupVersion
 	c.DisableResources(
@@ -155,6 +160,7 @@ func otherGroups(cfg *genericapiserver.Config, a *api) ([]*genericapiserver.APIG
 		certificatesrest.RESTStorageProvider{Authorizer: authz},
 		coordinationrest.RESTStorageProvider{},
 		discoveryrest.StorageProvider{},
+		flowcontrolrest.RESTStorageProvider{},
 		networkingrest.RESTStorageProvider{},
 		noderest.RESTStorageProvider{},
 		policyrest.RESTStorageProvider{},

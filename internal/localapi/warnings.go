@@ -2,11 +2,13 @@ package localapi
 
 import (
 	"context"
+	"fmt"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/warning"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/kubernetes/pkg/apis/flowcontrol"
 	"k8s.io/kubernetes/pkg/apis/networking"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
@@ -31,6 +33,8 @@ func (w warnings) Validate(ctx context.Context, a admission.Attributes, _ admiss
 	switch obj := a.GetObject().(type) {
 	case *networking.NetworkPolicy:
 		warning.AddWarning(ctx, "", advice.NetworkPolicy(obj.Name))
+	case *flowcontrol.FlowSchema, *flowcontrol.PriorityLevelConfiguration:
+		warning.AddWarning(ctx, "", fmt.Sprintf("%s %q affects only aggregated API servers: Holdfast's API server does not use priority and fairness", a.GetKind().Kind, a.GetName()))
 	case *networking.Ingress:
 		// Failing to look up a warning is no reason to reject the write.
 		if classes, err := w.client.NetworkingV1().IngressClasses().List(ctx, metav1.ListOptions{}); err == nil {

@@ -45,6 +45,8 @@ import (
 	"k8s.io/kubernetes/pkg/registry/core/resourcequota"
 	"k8s.io/kubernetes/pkg/registry/core/service"
 	"k8s.io/kubernetes/pkg/registry/discovery/endpointslice"
+	"k8s.io/kubernetes/pkg/registry/flowcontrol/flowschema"
+	"k8s.io/kubernetes/pkg/registry/flowcontrol/prioritylevelconfiguration"
 	"k8s.io/kubernetes/pkg/registry/networking/ingress"
 	"k8s.io/kubernetes/pkg/registry/networking/ingressclass"
 	"k8s.io/kubernetes/pkg/registry/networking/ipaddress"
@@ -70,6 +72,7 @@ import (
 	_ "k8s.io/kubernetes/pkg/apis/coordination/install"
 	_ "k8s.io/kubernetes/pkg/apis/core/install"
 	_ "k8s.io/kubernetes/pkg/apis/discovery/install"
+	_ "k8s.io/kubernetes/pkg/apis/flowcontrol/install"
 	_ "k8s.io/kubernetes/pkg/apis/networking/install"
 	_ "k8s.io/kubernetes/pkg/apis/policy/install"
 	_ "k8s.io/kubernetes/pkg/apis/rbac/install"
@@ -111,6 +114,8 @@ func NewParser() *manifest.Parser {
 		kind("policy/v1", "PodDisruptionBudget", poddisruptionbudget.Strategy, ""),
 		kind("coordination.k8s.io/v1", "Lease", lease.Strategy, ""),
 		kind("discovery.k8s.io/v1", "EndpointSlice", endpointslice.Strategy, ""),
+		kind("flowcontrol.apiserver.k8s.io/v1", "FlowSchema", flowschema.Strategy, ""),
+		kind("flowcontrol.apiserver.k8s.io/v1", "PriorityLevelConfiguration", prioritylevelconfiguration.Strategy, ""),
 		kind(networking, "Ingress", ingress.Strategy, ""),
 		kind(networking, "IngressClass", ingressclass.Strategy, ""),
 		kind(networking, "NetworkPolicy", networkpolicy.Strategy, ""),

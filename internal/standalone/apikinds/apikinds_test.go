@@ -49,6 +49,7 @@ var parseTests = []struct{ name, in, want string }{
 	{"older autoscaler", object("autoscaling/v1", "HorizontalPodAutoscaler", "spec: {maxReplicas: 2, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: x}}"), ""},
 	{"RoleBinding with a default group", object("rbac.authorization.k8s.io/v1", "RoleBinding", "roleRef: {kind: Role, name: r}"), ""},
 	{"CSIDriver", object("storage.k8s.io/v1", "CSIDriver", "spec: {attachRequired: false}"), ""},
+	{"FlowSchema", object("flowcontrol.apiserver.k8s.io/v1", "FlowSchema", "spec: {priorityLevelConfiguration: {name: low}}"), ""},
 	{"typed list", "{apiVersion: v1, kind: ServiceList, items: [{metadata: {name: x}, spec: {ports: [{port: 80}]}}]}", ""},
 	{"custom resource with a default", crd + object("example.com/v1", "Gadget", "spec: {size: 1}"), ""},
 	{"template for Windows", object("apps/v1", "DaemonSet", "spec: {"+selector+", "+strings.Replace(template, "image: app}]", "image: $A}], nodeSelector: {kubernetes.io/os: windows}", 1)+"}"), ""},
