@@ -66,13 +66,13 @@ func New(cfg Config) (_ *Kubelet, err error) {
 	pods.admission.Append(
 		podadmit.ShutdownHandler(node.shutdown.Err),
 		podadmit.DeviceHandler(resources.devices),
-		podadmit.NodeHandler(podadmit.NodeSource{
+		podadmit.RecheckStaleNode(env.nodeState.Refresh, podadmit.NodeHandler(podadmit.NodeSource{
 			Node:          env.nodeInfo.Node,
 			Devices:       resources.devices,
 			Pressure:      reclaim.evictions.Conditions,
 			AppArmor:      hoststats.AppArmor,
 			UnsafeSysctls: cfg.UnsafeSysctls,
-		}),
+		})),
 	)
 
 	return &Kubelet{

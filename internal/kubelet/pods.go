@@ -139,8 +139,9 @@ func newPodGroup(e *env, objects *objectGroup, resources *resourceGroup, volumes
 		Admit: func(pod *v1.Pod, others []*v1.Pod) syncloop.Verdict {
 			return syncloop.Verdict(admission.Admit(pod, others))
 		},
-		Decided:   resources.devices.Decided(),
-		Preempted: newPreemptionCounter(e.Metrics),
+		Decided:       resources.devices.Decided(),
+		NodeRefreshed: e.nodeState.Refreshed(),
+		Preempted:     newPreemptionCounter(e.Metrics),
 		Sweep: func(ctx context.Context, known func(types.UID) bool) error {
 			if err := errors.Join(volumes.manager.Sweep(ctx, known), dirs.SweepLogs(known)); err != nil {
 				return err

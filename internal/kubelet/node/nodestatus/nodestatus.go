@@ -254,10 +254,12 @@ func (r *Reporter) readinessDiffers() bool {
 
 // report updates the Node's status and returns whether the node is ready.
 func (r *Reporter) report(ctx context.Context) bool {
+	completeRefresh := r.beginRefresh()
 	ready, err := r.tryReport(ctx)
 	if ctx.Err() != nil {
 		return false
 	}
+	completeRefresh()
 	text := ""
 	if err != nil {
 		text = err.Error()

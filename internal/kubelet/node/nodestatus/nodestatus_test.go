@@ -375,3 +375,27 @@ func TestVolumesInUse(t *testing.T) {
 		}
 	})
 }
+
+// TestRefresh checks that Refresh picks up a change at once, and completes even if the API is down.
+func TestRefresh(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		<-NewState().Refresh() // not registered
+
+		rig := newRig()
+		reporter := rig.start(t)
+		<-reporter.Ready()
+		synctest.Wait()
+		start := time.Now()
+		rig.api.set(func() { rig.api.node.Labels["disk"] = "ssd" })
+		<-reporter.Refresh()
+		<-reporter.Refreshed()
+		if got := reporter.Node().Labels["disk"]; got != "ssd" {
+			t.Errorf("got label %q, want ssd", got)
+		}
+		rig.api.set(func() { rig.api.down = true })
+		<-reporter.Refresh()
+		if waited := time.Since(start); waited != 0 {
+			t.Errorf("Refresh waited %v for the periodic report", waited)
+		}
+	})
+}

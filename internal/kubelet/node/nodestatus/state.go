@@ -13,6 +13,7 @@ import (
 // the components on which the Reporter depends can read it too. It is safe for concurrent use.
 type State struct {
 	trigger    notify.Signal // wakes the Reporter
+	refreshed  notify.Signal // fires when a Refresh has completed
 	registered chan struct{} // closed when the Node exists in the API
 	ready      chan struct{} // closed when the node is first reported ready
 
@@ -22,12 +23,13 @@ type State struct {
 		node         *v1.Node         // as last read or written; never modified
 		lastContact  time.Time        // of the API's last response; zero if there was none
 		found        []v1.NodeAddress // the addresses last found
+		refresh      chan struct{}    // closed after the next report; nil if no Refresh is pending
 	}
 }
 
 // NewState returns the State of an unregistered node whose runtime has not responded yet.
 func NewState() *State {
-	s := &State{trigger: notify.NewSignal(), registered: make(chan struct{}), ready: make(chan struct{})}
+	s := &State{trigger: notify.NewSignal(), refreshed: notify.NewSignal(), registered: make(chan struct{}), ready: make(chan struct{})}
 	s.mu.runtimeState = runtimeState{runtimeErr: errRuntimeDown, networkErr: errNetworkUnknown}
 	return s
 }
@@ -84,3 +86,38 @@ func (s *State) LastContact() time.Time {
 
 // Trigger requests an immediate poll and report. It never blocks.
 func (s *State) Trigger() { s.trigger.Notify() }
+
+// Refresh requests that the Node be read from the API again. It never blocks. The returned channel
+// is closed once a read that began after the call has succeeded or failed. Before registration
+// there is no Node to read, and the channel is closed at once.
+func (s *State) Refresh() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.node == nil {
+		done := make(chan struct{})
+		close(done)
+		return done
+	}
+	if s.mu.refresh == nil {
+		s.mu.refresh = make(chan struct{})
+	}
+	s.Trigger()
+	return s.mu.refresh
+}
+
+// Refreshed signals, to one receiver, that a channel returned by Refresh was closed.
+func (s *State) Refreshed() <-chan struct{} { return s.refreshed }
+
+// beginRefresh returns a function that completes the calls to Refresh made so far.
+func (s *State) beginRefresh() (complete func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	done := s.mu.refresh
+	s.mu.refresh = nil
+	return func() {
+		if done != nil {
+			close(done)
+			s.refreshed.Notify()
+		}
+	}
+}

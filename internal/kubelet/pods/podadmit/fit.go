@@ -15,8 +15,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 )
 
-// reasonOutOf is the prefix of the reasons for insufficient resources.
-const reasonOutOf = "OutOf"
+const (
+	reasonOutOf           = "OutOf" // followed by the name of the insufficient resource
+	reasonNodeAffinity    = "NodeAffinity"
+	reasonTaintToleration = "TaintToleration"
+)
 
 // resources rejects a pod that requests more than is available.
 func resources(n Node, pod *v1.Pod, others []*v1.Pod) *Rejection {
@@ -91,9 +94,9 @@ func predicate(name, why string) *Rejection {
 // placement rejects a pod whose selector, affinity or node name does not match this node.
 func placement(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if ok, err := nodeaffinity.GetRequiredNodeAffinity(pod).Match(n.Node); err != nil {
-		return predicate("NodeAffinity", err.Error())
+		return predicate(reasonNodeAffinity, err.Error())
 	} else if !ok {
-		return predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector")
+		return predicate(reasonNodeAffinity, "node(s) didn't match Pod's node affinity/selector")
 	}
 	if pod.Spec.NodeName != "" && pod.Spec.NodeName != n.Node.Name {
 		return predicate("NodeName", "node(s) didn't match the requested node name")
@@ -158,7 +161,7 @@ func taints(n Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	for i := range n.Node.Spec.Taints {
 		taint := &n.Node.Spec.Taints[i]
 		if taint.Effect == v1.TaintEffectNoExecute && !tolerated(pod, taint) {
-			return predicate("TaintToleration", "node(s) had taints that the pod didn't tolerate")
+			return predicate(reasonTaintToleration, "node(s) had taints that the pod didn't tolerate")
 		}
 	}
 	return nil

@@ -102,6 +102,8 @@ type Config struct {
 	Events      <-chan observed.Event // pod lifecycle events
 	PodFinished <-chan struct{}       // fires when a worker has finished
 	Decided     <-chan struct{}       // fires when an undecided admission should be retried; nil if Admit never waits
+	// NodeRefreshed is like Decided, for admissions that wait for the Node to be read again.
+	NodeRefreshed <-chan struct{}
 
 	// Admit decides whether the node admits pod next to others, the pods that hold resources. Nil
 	// admits every pod.
@@ -267,6 +269,8 @@ func (l *Loop) Run(ctx context.Context) error {
 		case e := <-l.cfg.Events:
 			l.cfg.Workers.Trigger(e.UID)
 		case <-l.cfg.Decided:
+			l.retryPendingAdmissions()
+		case <-l.cfg.NodeRefreshed:
 			l.retryPendingAdmissions()
 		case <-l.cfg.PodFinished:
 			l.housekeep(false)
