@@ -16,7 +16,6 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -231,7 +230,7 @@ func (s *Store) stop() {
 
 // Client returns a new client that calls etcd without a connection. It works until the store is
 // closed.
-func (s *Store) Client() *clientv3.Client { return v3client.New(s.server.Server) }
+func (s *Store) Client() *clientv3.Client { return newClient(s.server.Server) }
 
 // Endpoint returns the address of etcd's socket.
 func (s *Store) Endpoint() string { return "unix://" + s.socket }
