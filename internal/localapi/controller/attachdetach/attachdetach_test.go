@@ -117,6 +117,7 @@ func TestDecide(t *testing.T) {
 		{"its node is gone", []runtime.Object{claim(), volume(), attachment(nil)}, false, false},
 		{"being deleted", []runtime.Object{node(), claim(), volume(), attachment(func(a *storagev1.VolumeAttachment) { a.DeletionTimestamp = &metav1.Time{} })}, false, false},
 		{"being deleted, and needed again", []runtime.Object{pod(nil), node(), claim(), volume(), attachment(func(a *storagev1.VolumeAttachment) { a.DeletionTimestamp = &metav1.Time{} })}, false, false},
+		{"foreign attachment with a volume", []runtime.Object{node(), volume(), attachment(func(a *storagev1.VolumeAttachment) { a.Name = "manual" })}, false, false},
 		{"foreign attachment without a volume", []runtime.Object{node(), attachment(func(a *storagev1.VolumeAttachment) { a.Spec.Source.PersistentVolumeName = nil })}, false, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

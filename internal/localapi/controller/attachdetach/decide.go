@@ -39,8 +39,7 @@ func index[T metav1.Object](list []T, key func(metav1.Object) string) map[string
 }
 
 // decide returns the attachments to create and to delete, sorted by name. One that is being deleted
-// is in neither list, and is recreated once it is gone. One without a PersistentVolume belongs to
-// another controller and is left alone.
+// is in neither list, and is recreated once it is gone. Those of other controllers are left alone.
 func decide(snap snapshot) (attach, detach []*storagev1.VolumeAttachment) {
 	desired := map[string]*storagev1.VolumeAttachment{}
 	for _, pod := range snap.pods {
@@ -60,7 +59,7 @@ func decide(snap snapshot) (attach, detach []*storagev1.VolumeAttachment) {
 		}
 	}
 	for name, a := range snap.attachments {
-		if desired[name] == nil && a.DeletionTimestamp == nil && a.Spec.Source.PersistentVolumeName != nil && snap.unused(a) {
+		if desired[name] == nil && a.DeletionTimestamp == nil && managed(a) && snap.unused(a) {
 			detach = append(detach, a)
 		}
 	}
@@ -68,6 +67,13 @@ func decide(snap snapshot) (attach, detach []*storagev1.VolumeAttachment) {
 		slices.SortFunc(list, func(a, b *storagev1.VolumeAttachment) int { return cmp.Compare(a.Name, b.Name) })
 	}
 	return attach, detach
+}
+
+// managed reports whether an attachment is of the kind that attachmentOf creates. For any other,
+// the Node's volumesInUse cannot tell whether it is still needed.
+func managed(a *storagev1.VolumeAttachment) bool {
+	digest, ok := strings.CutPrefix(a.Name, "csi-")
+	return ok && len(digest) == hex.EncodedLen(sha256.Size) && a.Spec.Source.PersistentVolumeName != nil
 }
 
 // volume returns the PersistentVolume of a pod's volume if it needs attaching, or nil.
