@@ -119,6 +119,7 @@ func TestAPI(t *testing.T) {
 		{"deployment", testDeployment},
 		{"pod controllers", testPodControllers},
 		{"job", testJob},
+		{"taint eviction", testTaintEviction},
 		{"resource quota", testResourceQuota},
 		{"custom resources", testCustomResources},
 		{"conversion webhook", testConversionWebhook},

@@ -206,6 +206,34 @@ func testJob(t *testing.T, s *Server) {
 	waitForPods(t, client, ns, selector, 0)
 }
 
+func testTaintEviction(t *testing.T, s *Server) {
+	const ns = "taint-eviction"
+	client := clientFor(t, s.AdminConfig())
+	newNamespace(t, client, ns)
+	// A taint on the shared node would evict the pods of other subtests.
+	apply(t, s, "", `{apiVersion: v1, kind: Node, metadata: {name: tainted}}`)
+	for name, tolerations := range map[string][]corev1.Toleration{
+		"tolerant": {{Key: "maintenance", Operator: corev1.TolerationOpExists}}, "intolerant": nil,
+	} {
+		createPod(t, client, testPod(ns, name, func(p *corev1.Pod) { p.Spec.NodeName, p.Spec.Tolerations = "tainted", tolerations }))
+	}
+	evicted := func(name string) bool {
+		pod, err := client.CoreV1().Pods(ns).Get(t.Context(), name, metav1.GetOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return pod.DeletionTimestamp != nil
+	}
+	apply(t, s, "", `{apiVersion: v1, kind: Node, metadata: {name: tainted}, spec: {taints: [{key: maintenance, effect: NoExecute}]}}`)
+	testkit.Until(t, "the eviction of the intolerant pod", func() bool { return evicted("intolerant") })
+	if evicted("tolerant") {
+		t.Error("a pod that tolerates the taint was evicted")
+	}
+	if err := client.CoreV1().Nodes().Delete(t.Context(), "tainted", metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func testResourceQuota(t *testing.T, s *Server) {
 	const ns = "quota"
 	client := clientFor(t, s.AdminConfig())

@@ -8,8 +8,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/apiserver/pkg/quota/v1/generic"
 	"k8s.io/client-go/informers"
+	"k8s.io/kubernetes/pkg/controller"
 	"k8s.io/kubernetes/pkg/controller/namespace"
 	"k8s.io/kubernetes/pkg/controller/resourcequota"
+	"k8s.io/kubernetes/pkg/controller/tainteviction"
 	quotaevaluator "k8s.io/kubernetes/pkg/quota/v1/evaluator/core"
 	quotainstall "k8s.io/kubernetes/pkg/quota/v1/install"
 
@@ -30,6 +32,7 @@ func (m *Manager) coreControllers() []descriptor {
 		{"garbageCollector", nil, m.garbageCollector},
 		{"binder", nil, m.binder},
 		{"podGC", on("pods"), m.podGC},
+		{"taintEviction", on("pods"), m.taintEviction},
 		{"resourceQuotas", on("resourcequotas"), m.resourceQuotas},
 	}
 }
@@ -50,6 +53,20 @@ func (m *Manager) binder(_ context.Context, f informers.SharedInformerFactory) (
 
 func (m *Manager) podGC(_ context.Context, f informers.SharedInformerFactory) (runFunc, error) {
 	return podgc.New(podgc.Config{Client: m.cfg.Client, Informers: f, Log: m.cfg.Log}).Run, nil
+}
+
+// taintEviction deletes the pods that do not tolerate a NoExecute taint of their node.
+func (m *Manager) taintEviction(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
+	pods := f.Core().V1().Pods()
+	// Upstream's controller relies on this index without adding it.
+	if err := controller.AddPodNodeNameIndexer(pods.Informer()); err != nil {
+		return nil, err
+	}
+	c, err := tainteviction.New(ctx, m.cfg.Client, pods, f.Core().V1().Nodes(), "taint-eviction-controller")
+	if err != nil {
+		return nil, err
+	}
+	return loops(c.Run), nil
 }
 
 func (m *Manager) resourceQuotas(ctx context.Context, f informers.SharedInformerFactory) (runFunc, error) {
