@@ -34,12 +34,13 @@ func ClusterImages(ctx context.Context, b Binaries) ([]ociimage.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Debian's busybox shell runs its own applets in place of nc and wget, and drops
-	// environment variables whose names contain a dash.
-	bash["/bin/sh"] = link("bash")
-	for _, ref := range []string{agnhostImage, dnsImage, busyboxImage} {
-		images[ref] = withFiles(images[ref], bash)
-	}
+	// Debian's busybox shell drops environment variables whose names contain a dash, so
+	// "sh" is bash. A test that runs /bin/sh in this image expects busybox's messages.
+	bash["/usr/local/bin/sh"] = link("/bin/bash")
+	images[busyboxImage] = withFiles(images[busyboxImage], bash)
+	// That shell would also run its own nc and nslookup in place of the host's.
+	maps.Copy(tools, bash)
+	tools["/bin/sh"] = link("bash")
 	for _, name := range []string{"kitten", "nautilus"} {
 		demo := withFiles(images[agnhostImage], map[string]ociimage.File{
 			"/data.json": text(0o644, fmt.Sprintf("{%q: %q}\n", "image", name+".jpg")),
