@@ -37,6 +37,9 @@ func (e Entry) Overlaps(other Entry) bool {
 // secondPathOf reports whether two devices lead to the same sectors of one disk. Equal serial
 // numbers mean one disk unless the WWIDs differ, as they do for the namespaces of an NVMe drive.
 func (e Entry) secondPathOf(other Entry) bool {
+	if e.Kind == Filesystem && other.Kind == Filesystem && !agree(e.Identity.FilesystemUUID, other.Identity.FilesystemUUID) {
+		return false // two filesystems cannot occupy the same sectors
+	}
 	a, b := e.Hardware, other.Hardware
 	sameDisk := agree(a.WWID, b.WWID) || agree(a.SerialNumber, b.SerialNumber) && !conflict(a.WWID, b.WWID)
 	return sameDisk && e.Identity.Device != other.Identity.Device && !conflict(e.Identity.Start, other.Identity.Start)

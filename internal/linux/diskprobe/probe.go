@@ -144,20 +144,46 @@ func content(file *os.File, id Identity) (Findings, error) {
 const emptyDigest = "empty"
 
 func deviceContent(file *os.File, id Identity) (Findings, error) {
-	r, writes := blockdev.DirectReader{File: file}, writeCounter(id)
-	c, err := blockdev.Scan(r, id.Size)
+	writes := writeCounter(id)
+	ends, err := readEnds(blockdev.DirectReader{File: file}, id.Size)
+	if err != nil {
+		return Findings{}, err
+	}
+	c, err := blockdev.Scan(ends, id.Size)
 	if err != nil {
 		return Findings{}, err
 	}
 	found := Findings{Empty: c.Blank(), Signatures: c.Names, Content: c.String(), Filesystem: c.Filesystem(), Digest: emptyDigest, Writes: writes}
 	if !found.Empty {
-		edge := min(blockdev.Edge, id.Size)
-		ends := make([]byte, 2*edge)
-		_, headErr := r.ReadAt(ends[:edge], 0)
-		_, tailErr := r.ReadAt(ends[edge:], id.Size-edge)
-		found.Digest, err = fmt.Sprintf("%x", sha256.Sum256(ends)), cmp.Or(headErr, tailErr)
+		found.Digest = fmt.Sprintf("%x", sha256.Sum256(slices.Concat(ends.head, ends.tail)))
 	}
-	return found, err
+	return found, nil
+}
+
+// deviceEnds serves reads of the first and the last MiB of a device from memory. Nearly all of the
+// hundred small reads of a signature scan fall there.
+type deviceEnds struct {
+	device     io.ReaderAt
+	head, tail []byte
+	tailStart  int64
+}
+
+func readEnds(device io.ReaderAt, size int64) (deviceEnds, error) {
+	edge := min(blockdev.Edge, size)
+	e := deviceEnds{device, make([]byte, edge), make([]byte, edge), size - edge}
+	_, headErr := device.ReadAt(e.head, 0)
+	_, tailErr := device.ReadAt(e.tail, e.tailStart)
+	return e, cmp.Or(headErr, tailErr)
+}
+
+func (e deviceEnds) ReadAt(p []byte, offset int64) (int, error) {
+	switch end := offset + int64(len(p)); {
+	case end <= int64(len(e.head)):
+		return copy(p, e.head[offset:]), nil
+	case offset >= e.tailStart && end <= e.tailStart+int64(len(e.tail)):
+		return copy(p, e.tail[offset-e.tailStart:]), nil
+	}
+	return e.device.ReadAt(p, offset)
 }
 
 // firstNames returns at most two of the names in a directory of parent.

@@ -187,6 +187,16 @@ func TestSerialNumbers(t *testing.T) {
 	}
 }
 
+func TestFilesystemsOnDisksWithOneSerialNumber(t *testing.T) {
+	mounted := func(device uint64, uuid string) Entry {
+		id := Identity{Kind: Filesystem, Device: device, Superblock: device, Root: "/", FilesystemUUID: uuid}
+		return Entry{Kind: Filesystem, Identity: id, Hardware: Hardware{SerialNumber: "s"}}
+	}
+	if a := mounted(1, "a"); a.Overlaps(mounted(2, "b")) || !a.Overlaps(mounted(2, "a")) {
+		t.Error("want an overlap exactly if the filesystem UUIDs are equal")
+	}
+}
+
 func TestVeryLongMountRoot(t *testing.T) {
 	deep := strings.Repeat(`/a\040b`, 20000)
 	table, err := parseMounts(hostTable + "6 1 8:16 " + deep + " /k/pods/p/volume-subpaths/v/c/0 rw - xfs /dev/sdb rw\n")

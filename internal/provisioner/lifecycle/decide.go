@@ -15,6 +15,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
@@ -148,6 +149,9 @@ func poll(step Step) Step {
 // record returns f.Record updated with the current entry and class.
 func (f Facts) record() Record {
 	r := f.Record
+	if r.Path != f.Path {
+		r.Checkpoint = cleaner.Checkpoint{} // it may have been used in between
+	}
 	r.Path, r.Class = f.Path, f.Class
 	if f.Entry.Err == nil && r.Identity.Compare(f.Entry.Identity) == diskprobe.Same {
 		r.Identity = f.Entry.Identity

@@ -174,6 +174,7 @@ var changes = map[string]func(*Facts){
 	"pool":          func(f *Facts) { f.Conflicts = []Conflict{{Pool: true}} },
 	"was-shared":    func(f *Facts) { f.SharedRetained = true },
 	"long":          func(f *Facts) { f.ProblemAge = time.Hour },
+	"on-purpose":    func(f *Facts) { f.PV.Annotations = map[string]string{localpv.AnnSkipIdentityCheck: "true"} },
 	"attached":      func(f *Facts) { f.OriginalAttached = true },
 	"blank":         func(f *Facts) { f.ReplacementBlank = true },
 }
@@ -284,6 +285,7 @@ func TestDecide(t *testing.T) {
 		"retained replaced long blank":        "rest failed VolumeReplaced",
 		"bound replaced long":                 "report loss failed VolumeLost",
 		"bound replaced":                      "rest failed VolumeReplaced",
+		"bound replaced long on-purpose":      "rest failed VolumeReplaced",
 		"bound replaced long attached":        "rest failed VolumeReplaced",
 		"bound replaced long ext4":            "rest failed VolumeReplaced",
 		"bound replaced long on-root-disk":    "rest failed VolumeReplaced",

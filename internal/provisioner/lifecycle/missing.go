@@ -40,7 +40,7 @@ func missing(f Facts, problem Step) Step {
 		return problem
 	case !replaced || len(f.Conflicts) > 0:
 		return problem
-	case stateOf(f.PV) == StateBound && !f.OriginalAttached:
+	case stateOf(f.PV) == StateBound && !f.OriginalAttached && f.PV.Annotations[localpv.AnnSkipIdentityCheck] != "true":
 		grace = cmp.Or(f.Class.LostVolumeGracePeriod.Duration, settings.DefaultLostVolumeGracePeriod)
 	case !reclaimable || f.Record.Phase != PhaseWiping:
 		return problem

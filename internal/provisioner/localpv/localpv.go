@@ -35,6 +35,9 @@ const (
 	AnnAlphaAffinity = "volume.alpha.kubernetes.io/node-affinity"
 	// AnnIdentity is the volume's [diskprobe.Identity].
 	AnnIdentity = diskprobe.Annotation
+	// AnnSkipIdentityCheck, set to "true" by an operator, lets the claim continue on whatever volume
+	// is at the PV's path.
+	AnnSkipIdentityCheck = "holdfast.dev/skip-identity-check"
 	// AnnLastWipe is the proof of the wipe that preceded this PV, as JSON.
 	AnnLastWipe = "holdfast.dev/last-wipe"
 	// AnnCondition is the reason of the warning event about the PV's current problem. The status of

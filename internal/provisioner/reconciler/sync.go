@@ -280,9 +280,12 @@ func (r *Reconciler) rest(ctx context.Context, f lifecycle.Facts, step lifecycle
 		if err := r.stopCleaning(ctx, f.Record); err != nil {
 			return failed(f, err)
 		}
-		// The part that is already wiped may be written to before the wipe resumes.
-		if err := r.saveCheckpoint(&f, cleaner.Checkpoint{}); err != nil {
-			return failed(f, err)
+		// The part that is already wiped may be written to before the wipe resumes. Without a PV or an
+		// entry, this worker does not own the record: the volume may have moved to another path.
+		if f.PV != nil || f.Entry.Err == nil {
+			if err := r.saveCheckpoint(&f, cleaner.Checkpoint{}); err != nil {
+				return failed(f, err)
+			}
 		}
 	}
 	out := outcome{
