@@ -15,3 +15,5 @@ directoryClasses:
   - name: directories
     hostDir: ${DISKS}/directories
 stateDir: ${DISKS}/state
+# The test's kubelet directory is not on a shared mount, which propagation requires.
+kubeletPodsDir: ${DISKS}/pods
