@@ -10,6 +10,7 @@ import (
 func (p *Provisioner) addDirectories() (err error) {
 	p.directories, err = ondemand.New(ondemand.Config{
 		Client: p.cfg.Client, NodeName: p.cfg.NodeName, Namespace: p.cfg.Namespace, SingleNode: p.cfg.SingleNode,
+		PodName: p.cfg.PodName, PodUID: p.cfg.PodUID, PodsDir: p.cfg.PodsDir,
 		Events: p.recorder, Registerer: p.cfg.Registerer, Log: p.cfg.Log,
 	})
 	if err != nil {

@@ -63,6 +63,8 @@ type Config struct {
 	// Namespace (default "default") and JobImage are used for cleanup Jobs. The capacity for
 	// directory volumes is also published in Namespace.
 	Namespace, JobImage string
+	// PodName and PodUID identify the provisioner's own pod, if it is known; see [ondemand.Config].
+	PodName, PodUID string
 	// SingleNode indicates that the cluster has no other node; see [ondemand.Config].
 	SingleNode bool
 	// Registerer registers the metrics. Default: they are not registered.

@@ -1,6 +1,7 @@
 package standalone
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"slices"
@@ -64,10 +65,10 @@ func (n *node) serveDisks(w http.ResponseWriter, r *http.Request) {
 func diskProblems(entries []lifecycle.Status) []control.Problem {
 	var problems []control.Problem
 	for _, e := range entries {
-		if e.State != lifecycle.StateFailed && (e.State != lifecycle.StateVanished || e.PV == "") {
+		if e.Warning == "" && e.State != lifecycle.StateFailed && (e.State != lifecycle.StateVanished || e.PV == "") {
 			continue
 		}
-		f := control.Problem{Object: "StorageClass " + e.Class, File: e.Path, Message: e.Reason}
+		f := control.Problem{Object: "StorageClass " + e.Class, File: e.Path, Message: cmp.Or(e.Warning, e.Reason)}
 		switch {
 		case e.PV != "":
 			f.Object = "PersistentVolume " + e.PV

@@ -43,4 +43,14 @@ disks:
 		const remedy = `add "standard" to disks.directoryClassMap.local-path.aliases`
 		return errors.Join(wants(fmt.Sprint(n.report().Problems), remedy), wants(n.kubectl("events", "--for=pvc/foreign"), remedy))
 	})
+
+	t.Log("a claim gets its data back after uninstall and up")
+	n.kubectl("exec", "shared-edge-1", "--", "/demo", "write", "/data/note", "still here")
+	n.holdfast("uninstall", "--yes")
+	n.up()
+	n.write("shared.yaml", claims["shared"])
+	n.running("shared-edge-1")
+	if err := wants(n.kubectl("exec", "shared-edge-1", "--", "/demo", "cat", "/data/note"), "still here"); err != nil {
+		t.Error(err)
+	}
 }

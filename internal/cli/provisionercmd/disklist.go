@@ -170,7 +170,7 @@ func printDisks(w io.Writer, rows []DiskRow, format cli.Format, now time.Time) e
 			}
 			cells = append(cells, r.PV, r.Path, r.Model, wipe)
 		}
-		grid.Row(append(cells, cmp.Or(r.Progress, r.Reason))...)
+		grid.Row(append(cells, cmp.Or(r.Progress, r.Warning, r.Reason))...)
 	}
 	return grid.Flush()
 }

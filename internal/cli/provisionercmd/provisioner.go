@@ -47,7 +47,8 @@ PersistentVolumes, wipes each after its release, and offers it again. It replace
 sig-storage-local-static-provisioner, and takes over its configuration and volumes.
 
 MY_NODE_NAME names the node and is required. Cleanup Jobs run JOB_CONTAINER_IMAGE
-in MY_NAMESPACE. Long flags may be written with one dash.`,
+in MY_NAMESPACE. The capacity of directory classes is owned by the pod MY_POD_NAME
+with MY_POD_UID, if both are set. Long flags may be written with one dash.`,
 		Example: fmt.Sprintf(`  MY_NODE_NAME=node-1 %[1]s --kubeconfig admin.conf --config-dir ./config
   %[1]s status   # every entry, and why it is not offered`, name),
 		Args: cli.NoCommand,
@@ -68,6 +69,7 @@ in MY_NAMESPACE. Long flags may be written with one dash.`,
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		o.NodeName, o.Namespace, o.JobImage = os.Getenv("MY_NODE_NAME"), os.Getenv("MY_NAMESPACE"), os.Getenv("JOB_CONTAINER_IMAGE")
+		o.PodName, o.PodUID = os.Getenv("MY_POD_NAME"), os.Getenv("MY_POD_UID")
 		if err := o.validate(); err != nil {
 			return err
 		}

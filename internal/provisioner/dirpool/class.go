@@ -28,6 +28,10 @@ type Class struct {
 	// Aliases are the names of further StorageClasses that this class serves. Their volumes count
 	// against its Capacity.
 	Aliases []string `json:"aliases,omitempty"`
+	// AdoptFrom is a host directory with existing data, such as the storage directory of
+	// rancher.io/local-path. A new claim gets its subdirectory there, if it has one, instead of an
+	// empty volume. This process must see it at the same path. Default: none.
+	AdoptFrom string `json:"adoptFrom,omitempty"`
 }
 
 // Pool returns the pool as this process sees it.
@@ -68,6 +72,14 @@ func CheckClasses(field string, classes map[string]Class) error {
 		}
 		if c.MountDir != "" && !filepath.IsAbs(c.MountDir) {
 			invalid(".mountDir: %q: want an absolute path", c.MountDir)
+		}
+		if c.AdoptFrom != "" && !filepath.IsAbs(c.AdoptFrom) {
+			invalid(".adoptFrom: %q: want an absolute path", c.AdoptFrom)
+		}
+		for _, other := range names {
+			if c.AdoptFrom != "" && classes[other].Overlaps(c.AdoptFrom) {
+				invalid(".adoptFrom: it overlaps the hostDir of class %s: use separate directories", other)
+			}
 		}
 		if c.Capacity != nil && c.Capacity.Sign() < 0 {
 			invalid(".capacity: %s: want a size, such as 100Gi", c.Capacity)

@@ -1,18 +1,21 @@
-// Package dirpool keeps volumes as directories in one folder, a pool, each with a
-// hard size where the filesystem offers one: project quota on ext4 and xfs, a
+// Package dirpool stores volumes as subdirectories of one directory, a pool. Their size is
+// enforced where the filesystem supports it: by a project quota on ext4 and xfs, and by a
 // subvolume's quota group on btrfs.
 //
-//	POOL/pvc-UID/              mode 0700: other users of the machine stay out
-//	POOL/pvc-UID/volume.json   the Record
-//	POOL/pvc-UID/data/         what pods mount
-//	POOL/.trash/pvc-UID/       a volume that is being made, or deleted
+//	POOL/NAME/              mode 0700, which keeps other users of the host out
+//	POOL/NAME/volume.json   the Record
+//	POOL/NAME/data/         the directory that pods mount
+//	POOL/.trash/NAME/       a volume that is being created or deleted
 //
-// A volume is built in the trash and renamed into place, and renamed back before
-// anything in it is deleted. So wherever a process dies, a volume is either whole or
-// in the trash, and all that is in the trash may be purged. No directory serves two
-// claims. Pods reach nothing above data, so the paths down to it can be trusted.
+// NAME is pvc-UID_NAMESPACE_CLAIM or just pvc-UID, where pvc-UID is the name of the
+// PersistentVolume. Methods identify a volume by NAME.
 //
-// Methods may be called by any goroutine, but for one volume by one at a time.
+// A volume is built in the trash and renamed into place, and renamed back before anything in it is
+// deleted. After a crash a volume is therefore either complete or in the trash, and everything in
+// the trash may be purged. Pods cannot reach anything above data, so the paths down to it can be
+// trusted.
+//
+// Methods are safe for concurrent use on different volumes.
 package dirpool
 
 import (
@@ -30,6 +33,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/wellknown"
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/lib/filelock"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 )
 
@@ -62,6 +66,21 @@ type Record struct {
 	Project uint32 `json:"project,omitempty"` // with ProjectQuota
 	// Pending is true from Create until Confirm, while a PersistentVolume may never have existed.
 	Pending bool `json:"pending,omitempty"`
+	// Kept is true from Keep until Confirm: the node was uninstalled along with the volume's claim.
+	Kept bool `json:"kept,omitempty"`
+}
+
+// DirName returns the name of the directory for a new volume. Neither a namespace nor a claim's name
+// can contain the separator.
+func DirName(volume, namespace, claim string) string {
+	name := volume + "_" + namespace + "_" + claim
+	return name[:min(len(name), unix.NAME_MAX)]
+}
+
+// VolumeName returns the name of the PersistentVolume for the name of a directory.
+func VolumeName(dir string) string {
+	name, _, _ := strings.Cut(dir, "_")
+	return name
 }
 
 // Path returns the directory that pods mount for the volume name.
@@ -71,7 +90,7 @@ func (p Pool) Path(name string) string { return filepath.Join(p.volume(name), da
 // that form.
 func VolumeAt(path string) string {
 	if name := filepath.Base(filepath.Dir(path)); filepath.Base(path) == dataDir && strings.HasPrefix(name, Prefix) {
-		return name
+		return VolumeName(name)
 	}
 	return ""
 }
@@ -124,8 +143,34 @@ func (p Pool) Confirm(name string) error {
 	if err != nil {
 		return err
 	}
-	r.Pending = false
+	r.Pending, r.Kept = false, false
 	return r.write(p.volume(name))
+}
+
+// Keep marks all volumes as Kept. It skips those whose record is unreadable.
+func (p Pool) Keep() error {
+	names, _, err := list(string(p))
+	for _, name := range names {
+		if r, errRecord := readRecord(p.volume(name)); errRecord == nil {
+			r.Kept = true
+			err = errors.Join(err, r.write(p.volume(name)))
+		}
+	}
+	return err
+}
+
+// Transfer renames a volume and assigns it to another claim, given as NAMESPACE/NAME. Its data and
+// limit are unchanged.
+func (p Pool) Transfer(from, to, claim string) error {
+	r, err := readRecord(p.volume(from))
+	if err != nil {
+		return err
+	}
+	r.Claim, r.Pending = claim, false
+	if err := r.write(p.volume(from)); err != nil {
+		return err
+	}
+	return p.rename(p.volume(from), p.volume(to))
 }
 
 // Resize sets the size of a volume, in bytes. The volume may be in use.
@@ -141,32 +186,23 @@ func (p Pool) Resize(name string, size int64) error {
 	return r.write(p.volume(name))
 }
 
-// Discard moves a volume to the trash. The error matches ErrMounted if this process
-// can see a mount of it or in it.
+// Discard moves a volume to the trash. The error matches ErrMounted if this process can see a mount
+// of it or inside it.
 func (p Pool) Discard(name string) error {
-	table, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := diskprobe.Mounts()
 	if err != nil {
-		return err
+		return fmt.Errorf("read the mount table: %w", err)
 	}
-	if point, ok := mountOf(string(table), name); ok {
-		return fmt.Errorf("%w at %s", ErrMounted, point)
+	data := "/" + name + "/" + dataDir + "/" // unique, because the name contains a UID
+	for _, m := range mounts {
+		if strings.Contains(m.Root+"/", data) || strings.Contains(m.Mountpoint+"/", data) {
+			return fmt.Errorf("%w at %s", ErrMounted, m.Mountpoint)
+		}
 	}
 	if err := os.MkdirAll(p.trash(""), 0o700); err != nil {
 		return err
 	}
 	return p.rename(p.volume(name), p.trash(name))
-}
-
-// mountOf finds in a mount table (proc_pid_mountinfo(5)) a mount of, or in, the data of
-// a volume. A name has a UID in it, so it is enough to tell the volume by.
-func mountOf(table, name string) (point string, ok bool) {
-	data := "/" + name + "/" + dataDir + "/"
-	for line := range strings.Lines(table) {
-		if f := strings.Fields(line); len(f) > 4 && (strings.Contains(f[3]+"/", data) || strings.Contains(f[4]+"/", data)) {
-			return f[4], true
-		}
-	}
-	return "", false
 }
 
 // Purge deletes a volume from the trash, without a timeout. It does not follow links or cross

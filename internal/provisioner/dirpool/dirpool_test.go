@@ -80,6 +80,18 @@ func TestLife(t *testing.T) {
 	}
 }
 
+func TestDirName(t *testing.T) {
+	if got, want := DirName(name, "shop", "db"), name+"_shop_db"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	p, longest := Pool(t.TempDir()), DirName(name, strings.Repeat("n", 63), strings.Repeat("c", 253))
+	_, err := p.Create(longest, "a/b", mib, QuotaNever)
+	must(t, err)
+	if got := VolumeAt(p.Path(longest)); got != name {
+		t.Errorf("VolumeAt = %q, want %q", got, name)
+	}
+}
+
 func TestDamagedRecord(t *testing.T) {
 	p := Pool(t.TempDir())
 	create(t, p, mib, QuotaNever)
@@ -176,6 +188,8 @@ func TestCheckClasses(t *testing.T) {
 		`m.a.hostDir: "srv"`:          {"a": {HostDir: "srv"}},
 		`m.a.hostDir: "/"`:            {"a": {HostDir: "/"}},
 		"m.a.mountDir":                {"a": {HostDir: "/srv", MountDir: "x"}},
+		`m.a.adoptFrom: "old"`:        {"a": {HostDir: "/srv", AdoptFrom: "old"}},
+		"m.a.adoptFrom: it overlaps":  {"a": {HostDir: "/srv", AdoptFrom: "/srv/old"}},
 		"m.a.capacity":                {"a": {HostDir: "/srv", Capacity: new(resource.MustParse("-1"))}},
 		"m.a.quota":                   {"a": {HostDir: "/srv", Quota: "true"}},
 		"m.b: its directory overlaps": {"a": {HostDir: "/srv/a/b"}, "b": {HostDir: "/srv/a/"}},

@@ -66,7 +66,9 @@ type Status struct {
 	Claim string `json:"claim,omitempty"`
 	State State  `json:"state"`
 	// Reason explains State and names the remedy, where one is needed.
-	Reason   string `json:"reason,omitempty"`
+	Reason string `json:"reason,omitempty"`
+	// Warning is a problem that needs attention although the volume works.
+	Warning  string `json:"warning,omitempty"`
 	Progress string `json:"progress,omitempty"`
 	LastWipe *Proof `json:"lastWipe,omitempty"`
 }

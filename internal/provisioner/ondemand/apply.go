@@ -26,7 +26,7 @@ var errStale = errors.New("the volume changed concurrently")
 // apply executes a step.
 func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*pool) error {
 	if s == purge {
-		return p.purges.ensure(ctx, v.pool.Pool(), v.name)
+		return p.purges.ensure(ctx, v.pool.Pool(), v.dirName)
 	}
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
@@ -34,11 +34,11 @@ func (p *Provisioner) apply(ctx context.Context, s step, v *volume, pools []*poo
 	case provision:
 		return p.provision(ctx, v, pools)
 	case confirm:
-		return v.pool.Pool().Confirm(v.name)
+		return v.pool.Pool().Confirm(v.dirName)
 	case expand:
 		return p.expand(ctx, v, pools)
 	case discard:
-		return p.discard(ctx, v)
+		return p.discard(ctx, v, pools)
 	case deletePV:
 		return p.deletePV(ctx, v.pv)
 	case removeFinalizer:
@@ -65,7 +65,7 @@ func (v *volume) damage() error {
 }
 
 func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) error {
-	if p.purges.busy(v.name) {
+	if p.purges.busy(v.dirName) {
 		return errStale // an earlier attempt is still being purged from the same trash entry
 	}
 	class, err := p.cfg.Client.StorageV1().StorageClasses().Get(ctx, helpers.GetPersistentVolumeClaimClass(v.claim), metav1.GetOptions{})
@@ -79,50 +79,76 @@ func (p *Provisioner) provision(ctx context.Context, v *volume, pools []*pool) e
 	if err != nil {
 		return err
 	}
+	var adopt string
 	if v.dir == nil {
-		if err := p.create(ctx, v, pools); err != nil {
+		if adopt, err = p.allocate(ctx, v, pools); err != nil {
 			return errors.Join(err, p.reschedule(ctx, v.claim))
 		}
 	}
-	if v.dir.Err != nil {
+	var detail string
+	pv := newPV(v, class, node)
+	switch {
+	case adopt != "":
+		pv, detail = asAdopted(pv, adopt), "adopted "+adopt
+	case v.dir.Err != nil:
 		return v.dir.Err
+	case v.dir.Pending:
+		detail = describeLimit(v.dir.Limit)
+	default:
+		detail = "with existing data; " + describeLimit(v.dir.Limit)
 	}
-	_, err = p.cfg.Client.CoreV1().PersistentVolumes().Create(ctx, newPV(v, class, node), metav1.CreateOptions{})
+	_, err = p.cfg.Client.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
 	if apierrors.IsAlreadyExists(err) {
 		return nil // the informer is lagging
 	}
 	if err != nil {
 		return fmt.Errorf("create the PersistentVolume: %w", err)
 	}
-	p.cfg.Log.Info("provisioned a directory volume", "volume", v.name, "object", v.dir.Claim, "bytes", v.dir.Bytes, "path", v.pool.HostPath(v.name))
-	p.cfg.Events.Eventf(v.claim, corev1.EventTypeNormal, reasonProvisioned, "Successfully provisioned volume %s (%s)", v.name, describeLimit(v.dir.Limit))
+	p.cfg.Log.Info("provisioned a directory volume", "volume", v.name, "object", claimKey(v.claim), "bytes", pv.Spec.Capacity.Storage().Value(), "path", pv.Spec.Local.Path)
+	p.cfg.Events.Eventf(v.claim, corev1.EventTypeNormal, reasonProvisioned, "Successfully provisioned volume %s (%s)", v.name, detail)
 	return nil
+}
+
+// allocate finds storage for a claim that has none. It either sets v.dir to a recovered or new
+// directory, or returns the path of a directory to adopt.
+func (p *Provisioner) allocate(ctx context.Context, v *volume, pools []*pool) (adopt string, _ error) {
+	if v.pool == nil {
+		return "", fmt.Errorf("node %s has no directory for class %s: add it to directoryClassMap, or to the aliases of a class there",
+			p.cfg.NodeName, helpers.GetPersistentVolumeClaimClass(v.claim))
+	}
+	if v.pool.err != nil {
+		return "", v.pool.err
+	}
+	if err := p.recoverVolume(ctx, v, pools); err != nil || v.dir != nil {
+		return "", err
+	}
+	if path, err := p.findAdoptable(ctx, v, pools); err != nil || path != "" {
+		return path, err
+	}
+	if err := p.admitPod(ctx, v, pools); err != nil {
+		return "", err
+	}
+	return "", p.create(ctx, v, pools)
 }
 
 // create creates the directory of a claim and adds it to the pool's contents, so that later claims
 // in the same sync see the reduced capacity.
 func (p *Provisioner) create(ctx context.Context, v *volume, pools []*pool) error {
-	if v.pool == nil {
-		return fmt.Errorf("node %s has no directory for class %s: add it to directoryClassMap, or to the aliases of a class there", p.cfg.NodeName, helpers.GetPersistentVolumeClaimClass(v.claim))
-	}
-	if v.pool.err != nil {
-		return v.pool.err
-	}
 	size := requested(v.claim)
 	errCapacity := checkCapacity(v.pool, pools, size)
 	if errCapacity != nil && !v.pool.overcommit {
 		return errCapacity
 	}
-	record, err := v.pool.Pool().Create(v.name, v.claim.Namespace+"/"+v.claim.Name, size, v.pool.Quota)
+	record, err := v.pool.Pool().Create(v.dirName, claimKey(v.claim), size, v.pool.Quota)
 	if err != nil {
-		return errors.Join(err, v.pool.Pool().Purge(ctx, v.name))
+		return errors.Join(err, v.pool.Pool().Purge(ctx, v.dirName))
 	}
 	// Only creating a volume shows whether the filesystem enforces its size.
 	if errCapacity != nil && record.Limit != "" {
-		return errors.Join(errCapacity, v.pool.Pool().Discard(v.name), v.pool.Pool().Purge(ctx, v.name))
+		return errors.Join(errCapacity, v.pool.Pool().Discard(v.dirName), v.pool.Pool().Purge(ctx, v.dirName))
 	}
 	v.dir = &dirpool.Volume{Record: record, Empty: true, Counted: record.Limit != ""}
-	v.pool.Volumes[v.name] = v.dir
+	v.pool.Volumes[v.dirName] = v.dir
 	return nil
 }
 
@@ -156,7 +182,7 @@ func (p *Provisioner) node(ctx context.Context) (*corev1.Node, error) {
 func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.PersistentVolume {
 	// A PV for existing data is retained, because the policy of its previous PV is unknown.
 	policy := corev1.PersistentVolumeReclaimRetain
-	if v.dir.Pending && v.dir.Empty && class.ReclaimPolicy != nil {
+	if v.dir != nil && v.dir.Pending && v.dir.Empty && class.ReclaimPolicy != nil {
 		policy = *class.ReclaimPolicy
 	}
 	hostname := node.Labels[corev1.LabelHostname]
@@ -168,8 +194,8 @@ func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.
 			Finalizers:  []string{finalizer},
 		},
 		Spec: corev1.PersistentVolumeSpec{
-			PersistentVolumeSource:        corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: v.pool.HostPath(v.name)}},
-			Capacity:                      corev1.ResourceList{corev1.ResourceStorage: *quantity(v.dir.Bytes)},
+			PersistentVolumeSource:        corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: v.hostPath()}},
+			Capacity:                      corev1.ResourceList{corev1.ResourceStorage: *quantity(v.size())},
 			AccessModes:                   v.claim.Spec.AccessModes,
 			PersistentVolumeReclaimPolicy: policy,
 			StorageClassName:              class.Name,
@@ -184,12 +210,22 @@ func newPV(v *volume, class *storagev1.StorageClass, node *corev1.Node) *corev1.
 	}
 }
 
+// size returns the size of the volume's directory or, without one, of its claim, in bytes.
+func (v *volume) size() int64 {
+	if v.dir == nil {
+		return requested(v.claim)
+	}
+	return v.dir.Bytes
+}
+
 // expand raises the limit, then the PersistentVolume's capacity, then the claim's. There is no
 // filesystem to grow, so the kubelet is not involved.
 func (p *Provisioner) expand(ctx context.Context, v *volume, pools []*pool) error {
-	size := max(requested(v.claim), v.dir.Bytes)
-	if err := resize(v.pool, pools, v.name, size); err != nil {
-		return errors.Join(err, p.setResizeError(ctx, v.claim, err.Error()))
+	size := max(requested(v.claim), v.size())
+	if !adopted(v.pv) { // which has no limit
+		if err := resize(v.pool, pools, v.dirName, size); err != nil {
+			return errors.Join(err, p.setResizeError(ctx, v.claim, err.Error()))
+		}
 	}
 	patch := fmt.Appendf(nil, `{"metadata":{"uid":%q},"spec":{"capacity":{"storage":%q}}}`, v.pv.UID, quantity(size))
 	if _, err := p.cfg.Client.CoreV1().PersistentVolumes().Patch(ctx, v.name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
@@ -250,15 +286,20 @@ func (p *Provisioner) updateStatus(ctx context.Context, claim *corev1.Persistent
 
 // discard cannot be undone, so it first verifies with the API server that the informer's copy of
 // the PersistentVolume, or its absence, is current.
-func (p *Provisioner) discard(ctx context.Context, v *volume) error {
+func (p *Provisioner) discard(ctx context.Context, v *volume, pools []*pool) error {
 	live, err := p.cfg.Client.CoreV1().PersistentVolumes().Get(ctx, v.name, metav1.GetOptions{})
 	if ignoreNotFound(err) != nil {
 		return fmt.Errorf("get the PersistentVolume: %w", err)
 	}
-	if exists := err == nil; exists != (v.pv != nil) || exists && live.ResourceVersion != v.pv.ResourceVersion {
+	// The PV of that name may belong to another directory, of which this one is a copy.
+	exists := err == nil && live.Spec.Local != nil && live.Spec.Local.Path == v.hostPath()
+	if exists != (v.pv != nil) || exists && live.ResourceVersion != v.pv.ResourceVersion {
 		return errStale
 	}
-	if err := v.pool.Pool().Discard(v.name); err != nil {
+	if err := p.checkUnused(ctx, v.hostPath(), pools, func(pv *corev1.PersistentVolume) bool { return pv.Name == v.name }); err != nil {
+		return err
+	}
+	if err := v.pool.Pool().Discard(v.dirName); err != nil {
 		return err
 	}
 	p.cfg.Log.Info("deleting a directory volume", "volume", v.name, "object", v.dir.Claim)

@@ -11,6 +11,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 )
 
 // publish reports the available bytes of each class to the scheduler: on every change, and once per
@@ -29,6 +30,22 @@ func (p *Provisioner) publish(ctx context.Context, left map[string]int64) error 
 	return nil
 }
 
+// withdrawTimeout bounds the delay of a shutdown while the API server is unreachable.
+const withdrawTimeout = 3 * time.Second
+
+// withdraw deletes the published capacity, so that the scheduler assigns no claims to a node whose
+// provisioner has stopped. After a crash, only the garbage collector can do that.
+func (p *Provisioner) withdraw(ctx context.Context) {
+	if len(p.published) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, withdrawTimeout)
+	defer cancel()
+	if err := p.writeCapacities(ctx, nil); err != nil {
+		p.cfg.Log.Warn("cannot withdraw storage capacity", "err", err)
+	}
+}
+
 func (p *Provisioner) writeCapacities(ctx context.Context, left map[string]int64) error {
 	node, err := p.node(ctx)
 	if err != nil {
@@ -41,7 +58,7 @@ func (p *Provisioner) writeCapacities(ctx context.Context, left map[string]int64
 	}
 	missing := map[string]*storagev1.CSIStorageCapacity{}
 	for class, bytes := range left {
-		c := newCapacity(node, class, bytes)
+		c := p.newCapacity(node, class, bytes)
 		missing[c.Name] = c
 	}
 	var errs []error
@@ -63,15 +80,18 @@ func (p *Provisioner) writeCapacities(ctx context.Context, left map[string]int64
 	return errors.Join(errs...)
 }
 
-// newCapacity returns the object for one class, which goes with the Node. All that cannot
-// be updated in it is part of its name.
-func newCapacity(node *corev1.Node, class string, bytes int64) *storagev1.CSIStorageCapacity {
+// newCapacity returns the object for one class. Its name depends on all fields that are not updated.
+func (p *Provisioner) newCapacity(node *corev1.Node, class string, bytes int64) *storagev1.CSIStorageCapacity {
 	hostname := node.Labels[corev1.LabelHostname]
+	owner := metav1.OwnerReference{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}
+	if p.cfg.PodName != "" && p.cfg.PodUID != "" {
+		owner.Kind, owner.Name, owner.UID = "Pod", p.cfg.PodName, types.UID(p.cfg.PodUID)
+	}
 	return &storagev1.CSIStorageCapacity{
 		ObjectMeta: metav1.ObjectMeta{
-			Name:            "directory-" + digest(string(node.UID)+"/"+hostname+"/"+class),
+			Name:            "directory-" + digest(string(owner.UID)+"/"+hostname+"/"+class),
 			Labels:          map[string]string{nodeLabel: digest(node.Name)},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Node", Name: node.Name, UID: node.UID}},
+			OwnerReferences: []metav1.OwnerReference{owner},
 		},
 		NodeTopology:     &metav1.LabelSelector{MatchLabels: map[string]string{corev1.LabelHostname: hostname}},
 		StorageClassName: class,

@@ -28,6 +28,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 )
@@ -51,6 +52,11 @@ type Config struct {
 	// that does not fit waits instead of being rescheduled, and all access modes and binding modes
 	// are supported.
 	SingleNode bool
+	// PodName and PodUID identify the pod in Namespace that runs this provisioner. It owns the
+	// CSIStorageCapacity objects, so that they are deleted with it. Default: the Node owns them.
+	PodName, PodUID string
+	// PodsDir is the kubelet's pods directory, which shows the volumes that containers use.
+	PodsDir    string
 	Events     record.EventRecorder
 	Registerer prometheus.Registerer // nil: no metrics
 	Log        *slog.Logger
@@ -63,10 +69,13 @@ type Provisioner struct {
 	storageClasses cache.SharedIndexInformer // nil unless SingleNode
 	changed        notify.Signal
 	wipes          chan wipe
+	meter          meter
+	inventory      *diskprobe.Inventory
 	purges         purger
 	metrics        metrics
 
 	// Only Run's goroutine uses these.
+	placement   placement
 	disk        reader
 	reported    map[string]string // last reported error, by volume
 	published   map[string]int64  // bytes by class
@@ -89,9 +98,12 @@ func New(cfg Config) (*Provisioner, error) {
 	changed := notify.NewSignal()
 	p := &Provisioner{
 		cfg: cfg, changed: changed, wipes: make(chan wipe), metrics: newMetrics(cfg.Registerer),
-		purges:  purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
-		disk:    reader{timeout: diskTimeout, hung: map[dirpool.Pool]chan readResult{}},
-		unready: errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
+		meter:     meter{measured: changed},
+		inventory: diskprobe.NewWithConfig(diskprobe.Config{PodsDir: cfg.PodsDir}),
+		placement: placement{reservations: map[string]hold{}, ceilings: map[string]hold{}},
+		purges:    purger{attempted: changed, slots: make(chan struct{}, parallelPurges), last: map[string]error{}},
+		disk:      reader{timeout: diskTimeout, hung: map[dirpool.Pool]chan readResult{}},
+		unready:   errors.New("directory volumes: not listed yet (they need the RBAC rules list and watch on persistentvolumeclaims and persistentvolumes)"),
 	}
 	if err := p.createInformers(); err != nil {
 		return nil, fmt.Errorf("watch claims and volumes: %w", err)
@@ -162,6 +174,8 @@ func (p *Provisioner) Run(ctx context.Context) error {
 	var informers sync.WaitGroup
 	defer informers.Wait()
 	defer p.purges.running.Wait()
+	defer p.meter.running.Wait()
+	defer p.withdraw(context.WithoutCancel(ctx))
 	var synced []cache.InformerSynced
 	for _, informer := range []cache.SharedIndexInformer{p.pvs, p.claims, p.storageClasses} {
 		if informer != nil {
@@ -207,6 +221,7 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 	ok = true
 	reported := map[string]string{}
 	var entries []lifecycle.Status
+	warnings := p.spaceWarnings(ctx, volumes)
 	for _, v := range volumes {
 		s := decide(v)
 		err := p.apply(ctx, s, v, pools)
@@ -221,20 +236,22 @@ func (p *Provisioner) sync(ctx context.Context) (ok bool) {
 				p.reportFailure(s, v, err)
 			}
 		}
-		entries = append(entries, v.status(s, err))
+		status := v.status(s, err)
+		status.Warning = warnings[v]
+		entries = append(entries, status)
 	}
 	entries = append(entries, p.explainUnserved(reported)...)
 	p.reported = reported
-	left := map[string]int64{} // by StorageClass
+	left, publishable := map[string]int64{}, map[string]int64{} // by class, and by class or alias
 	for _, pool := range pools {
 		left[pool.class] = available(pool, pools)
-		for _, alias := range pool.Aliases {
-			left[alias] = left[pool.class]
+		for _, name := range append([]string{pool.class}, pool.Aliases...) {
+			publishable[name] = p.placement.publishable(pool.class, left[pool.class])
 		}
 		entries = append(entries, pool.status(left[pool.class]))
 	}
 	p.metrics.observe(pools, left)
-	err := p.publish(ctx, left)
+	err := p.publish(ctx, publishable)
 	if err != nil && ctx.Err() == nil {
 		p.cfg.Log.Warn("cannot publish storage capacity", "err", err)
 	}
@@ -248,7 +265,7 @@ func (p *Provisioner) wipe(ctx context.Context, path string) error {
 	pools, volumes := p.observe(ctx)
 	for _, v := range volumes {
 		switch {
-		case v.dir == nil || v.pool.HostPath(v.name) != path:
+		case v.dir == nil || v.hostPath() != path:
 		case v.pv != nil || v.claim != nil:
 			return fmt.Errorf("%s belongs to PersistentVolume %s: delete that and its claim first", path, v.name)
 		default:

@@ -44,6 +44,8 @@ func TestCluster(t *testing.T) {
 		"scheduling":     testScheduling,
 		"no-capacity":    testNoCapacity,
 		"shared":         testSharedDirectory,
+		"two-claims":     testTwoClaims,
+		"withdrawal":     testWithdrawal,
 		"expansion":      testExpansion,
 		"deletion":       testDeletion,
 		"retention":      testRetention,
@@ -120,6 +122,48 @@ func testNoCapacity(f *fixture) {
 	})
 }
 
+// Each claim of the pod fits on the small node, but only the large one has capacity for both.
+func testTwoClaims(f *fixture) {
+	ctx, pods := f.t.Context(), f.admin.CoreV1().Pods("default")
+	small := f.agent("small", "10Mi")
+	f.awaitCapacities("10Mi")
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: f.class}, Spec: corev1.PodSpec{
+		Containers:  []corev1.Container{{Name: "app", Image: "app"}},
+		Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+	}}
+	for _, name := range []string{"left", "right"} {
+		f.must(f.claims.Create(ctx, newClaim(name, f.class, "6Mi"), metav1.CreateOptions{}))
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{
+			PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name},
+		}})
+	}
+	f.Eventually("the pod is admitted", func(ctx context.Context) (bool, error) {
+		_, err := pods.Create(ctx, pod, metav1.CreateOptions{})
+		return err == nil, err
+	})
+	small.awaitEvent("ProvisioningFailed", "do not fit together")
+	f.awaitCapacities("5Mi")
+	large := f.agent("large", "12Mi")
+	f.Eventually("the pod is on the large node", func(ctx context.Context) (bool, error) {
+		pod, err := pods.Get(ctx, pod.Name, metav1.GetOptions{})
+		return err == nil && pod.Spec.NodeName == large.node, err
+	})
+	small.awaitVolumes(0)
+	large.awaitVolumes(2)
+}
+
+func testWithdrawal(f *fixture) {
+	a := f.agent("a", "10Mi")
+	f.awaitCapacities("10Mi")
+	a.stop()
+	f.awaitCapacities()
+
+	a.cfg.PodName, a.cfg.PodUID = "provisioner", "1"
+	if owners := a.newCapacity(&corev1.Node{}, f.class, 0).OwnerReferences; len(owners) != 1 || owners[0].Kind != "Pod" || owners[0].UID != "1" {
+		f.t.Errorf("got owners %+v, want only the pod", owners)
+	}
+}
+
 // Classes on one directory have separate capacities, and an alias shares that of its class.
 func testSharedDirectory(f *fixture) {
 	a := f.agent("a", "10Mi")
@@ -187,7 +231,7 @@ func testRetention(f *fixture) {
 	f.release(claim)
 	stale := f.awaitPV(claim, "released", reclaimable)
 	f.patchPV(claim, `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`)
-	if err := a.discard(ctx, &volume{name: stale.Name, pv: stale, pool: &pool{Class: a.class}, dir: &dirpool.Volume{}}); !errors.Is(err, errStale) {
+	if err := a.discard(ctx, &volume{name: stale.Name, dirName: dirName(claim), pv: stale, pool: &pool{Class: a.class}, dir: &dirpool.Volume{}}, nil); !errors.Is(err, errStale) {
 		f.t.Errorf("a deletion decided before the policy was changed: %v, want errStale", err)
 	}
 	a.start()
@@ -213,7 +257,7 @@ func testCrash(f *fixture) {
 	for _, name := range []string{volumeName(halfMade), volumeName(unpublished), "pvc-whose-claim-is-gone"} {
 		f.must(pool.Create(name, "default/data", mebibyte, dirpool.QuotaNever))
 	}
-	f.must(nil, errors.Join(pool.Discard(volumeName(halfDeleted)), pool.Discard(volumeName(halfMade))))
+	f.must(nil, errors.Join(pool.Discard(dirName(halfDeleted)), pool.Discard(volumeName(halfMade))))
 	a.start()
 	f.awaitNoPV(halfDeleted)
 	for _, claim := range []*corev1.PersistentVolumeClaim{halfMade, unpublished} {
@@ -282,6 +326,7 @@ func install(t *testing.T, cp *controlplane.Test) string {
 	meta := metav1.ObjectMeta{Name: dirpool.Provisioner}
 	f.must(admin.RbacV1().ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{ObjectMeta: meta, Rules: []rbacv1.PolicyRule{
 		rule("", "nodes", "get"),
+		rule("", "pods", "list"),
 		rule("", "persistentvolumes", "get list watch create patch delete"),
 		rule("", "persistentvolumeclaims", "list watch patch"),
 		rule("", "persistentvolumeclaims/status", "update"),
@@ -422,7 +467,7 @@ func (a *agent) claim(name, size string) *corev1.PersistentVolumeClaim {
 func (a *agent) use(name string) (claim *corev1.PersistentVolumeClaim, file string) {
 	claim = a.claim(name, "1Mi")
 	a.f.awaitClaim(claim, "bound", func(c *corev1.PersistentVolumeClaim) bool { return c.Status.Phase == corev1.ClaimBound })
-	file = filepath.Join(a.class.HostPath(volumeName(claim)), "file")
+	file = filepath.Join(a.class.HostPath(dirName(claim)), "file")
 	a.f.must(nil, os.WriteFile(file, []byte("data"), 0o600))
 	return claim, file
 }

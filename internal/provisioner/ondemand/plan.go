@@ -1,12 +1,13 @@
 package ondemand
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"math"
+	"path/filepath"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -15,10 +16,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
 )
 
-// A volume joins the directory, PersistentVolume and claim that share a volume name. Any of them
-// may be missing.
+// A volume joins a directory with its PersistentVolume and claim. Any of them may be missing.
 type volume struct {
-	name    string
+	name    string // of the PersistentVolume
+	dirName string // of the directory in the pool
 	pool    *pool
 	dir     *dirpool.Volume
 	trashed bool
@@ -26,56 +27,80 @@ type volume struct {
 	claim   *corev1.PersistentVolumeClaim
 }
 
+// hostPath returns the path that pods mount. The volume must have a pool.
+func (v *volume) hostPath() string { return v.pool.HostPath(v.dirName) }
+
 // volumeName returns the name that external provisioners give to the volume of a claim.
 func volumeName(claim *corev1.PersistentVolumeClaim) string {
 	return dirpool.Prefix + string(claim.UID)
 }
 
+// dirName returns the name of the directory for a new volume of a claim.
+func dirName(claim *corev1.PersistentVolumeClaim) string {
+	return dirpool.DirName(volumeName(claim), claim.Namespace, claim.Name)
+}
+
+func claimKey(claim *corev1.PersistentVolumeClaim) string { return claim.Namespace + "/" + claim.Name }
+
 // join matches directories with API objects and returns the volumes sorted by name. It sets the
 // error of pools whose disk is not mounted.
 func join(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.PersistentVolumeClaim) []*volume {
 	distribute(pools, pvs, claims)
-	all := map[string]*volume{}
+	withoutPV := map[string]*volume{} // by directory name
 	for _, p := range pools {
 		for _, name := range p.Trash {
-			all[name] = &volume{name: name, pool: p, trashed: true}
+			withoutPV[name] = &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, trashed: true}
 		}
 		for name, dir := range p.Volumes {
-			all[name] = &volume{name: name, pool: p, dir: dir}
+			withoutPV[name] = &volume{name: dirpool.VolumeName(name), dirName: name, pool: p, dir: dir}
 		}
 	}
+	withPV := map[string]*volume{} // by name
 	for _, pv := range pvs {
-		v := &volume{name: pv.Name, pv: pv}
-		all[v.name] = v
-		// Match by path, because a class may have been renamed or moved.
-		for _, p := range pools {
-			if p.HostPath(v.name) != pv.Spec.Local.Path {
-				continue
-			}
-			if v.pool == nil || p.Volumes[v.name] != nil {
-				v.pool, v.dir, v.trashed = p, p.Volumes[v.name], slices.Contains(p.Trash, v.name)
-			}
-			if p.err == nil && !p.Initialized {
-				p.err = fmt.Errorf("%s has none of its volumes: mount its disk, or, if that is lost, delete their claims and PersistentVolumes", p.HostDir)
-			}
-		}
+		v := volumeOf(pv, pools)
+		withPV[v.name] = v
+		delete(withoutPV, v.dirName)
 	}
 	for _, claim := range claims {
 		name := volumeName(claim)
-		switch bound := all[claim.Spec.VolumeName]; {
-		case bound != nil && bound.pv != nil:
+		existing := cmp.Or(withPV[name], withoutPV[dirName(claim)], withoutPV[name])
+		switch bound := withPV[claim.Spec.VolumeName]; {
+		case bound != nil:
 			if ref := bound.pv.Spec.ClaimRef; ref != nil && ref.UID == claim.UID {
 				bound.claim = claim
 			}
 		case claim.DeletionTimestamp != nil, claim.Spec.VolumeName != "" && claim.Spec.VolumeName != name:
 			// The claim is terminating, or names a volume that was not created for it.
-		case all[name] != nil:
-			all[name].claim = claim
+		case existing != nil:
+			existing.claim = claim
 		case claim.Spec.VolumeName == "":
-			all[name] = &volume{name: name, claim: claim, pool: poolFor(pools, claim)}
+			withoutPV[dirName(claim)] = &volume{name: name, dirName: dirName(claim), claim: claim, pool: poolFor(pools, claim)}
 		}
 	}
-	return slices.SortedFunc(maps.Values(all), func(a, b *volume) int { return strings.Compare(a.name, b.name) })
+	volumes := slices.AppendSeq(slices.Collect(maps.Values(withPV)), maps.Values(withoutPV))
+	slices.SortFunc(volumes, func(a, b *volume) int { return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.dirName, b.dirName)) })
+	return volumes
+}
+
+// volumeOf finds the directory of a PersistentVolume. It matches by path, because a class may have
+// been renamed or moved.
+func volumeOf(pv *corev1.PersistentVolume, pools []*pool) *volume {
+	v, path := &volume{name: pv.Name, dirName: pv.Name, pv: pv}, pv.Spec.Local.Path
+	if dirpool.VolumeAt(path) == pv.Name {
+		v.dirName = filepath.Base(filepath.Dir(path))
+	}
+	for _, p := range pools {
+		if p.HostPath(v.dirName) != path {
+			continue
+		}
+		if v.pool == nil || p.Volumes[v.dirName] != nil {
+			v.pool, v.dir, v.trashed = p, p.Volumes[v.dirName], slices.Contains(p.Trash, v.dirName)
+		}
+		if p.err == nil && !p.Initialized {
+			p.err = fmt.Errorf("%s has none of its volumes: mount its disk, or, if that is lost, delete their claims and PersistentVolumes", p.HostDir)
+		}
+	}
+	return v
 }
 
 // A step is the next action for a volume.
@@ -113,6 +138,10 @@ func decide(v *volume) step {
 		return discard
 	case v.pv == nil:
 		return keep
+	case adopted(v.pv) && v.claim != nil && needsExpansion(v.claim):
+		return expand
+	case adopted(v.pv):
+		return keep
 	case reclaimable(v.pv) && v.dir != nil:
 		return discard
 	case v.pv.DeletionTimestamp != nil && v.pv.Status.Phase != corev1.VolumeBound:
@@ -121,7 +150,7 @@ func decide(v *volume) step {
 		return deletePV
 	case v.dir == nil || v.dir.Err != nil:
 		return report
-	case v.dir.Pending:
+	case v.dir.Pending || v.dir.Kept:
 		return confirm
 	case v.claim != nil && needsExpansion(v.claim):
 		return expand

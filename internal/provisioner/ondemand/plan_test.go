@@ -33,7 +33,7 @@ func newClaim(name, class, size string) *corev1.PersistentVolumeClaim {
 
 // inUse returns a volume that is bound and has data.
 func inUse() *volume {
-	v := &volume{name: "pvc-1", claim: newClaim("data", "c", "1Mi"), dir: &dirpool.Volume{Record: dirpool.Record{Bytes: mebibyte}}}
+	v := &volume{name: "pvc-1", dirName: "pvc-1", claim: newClaim("data", "c", "1Mi"), dir: &dirpool.Volume{Record: dirpool.Record{Bytes: mebibyte}}}
 	v.pool = &pool{
 		class: "c", Class: dirpool.Class{HostDir: "/pool"},
 		Contents: dirpool.Contents{Initialized: true, Volumes: map[string]*dirpool.Volume{v.name: v.dir}},
@@ -56,6 +56,8 @@ func TestDecide(t *testing.T) {
 		"another's claim": func(v *volume) { v.claim.UID = "2" },
 		"larger":          func(v *volume) { v.claim.Spec.Resources.Requests = storage("2Mi") },
 		"pending":         func(v *volume) { v.dir.Pending = true },
+		"kept":            func(v *volume) { v.dir.Kept = true },
+		"adopted":         func(v *volume) { v.pool.Volumes, v.pv.Annotations[annAdopted] = nil, "true" },
 		"empty":           func(v *volume) { v.dir.Empty = true },
 		"unreadable":      func(v *volume) { v.dir.Err = errors.New("damaged") },
 		"trashed":         func(v *volume) { v.pool.Volumes, v.pool.Trash = nil, []string{v.name} },
@@ -78,6 +80,11 @@ func TestDecide(t *testing.T) {
 		{"no claim, no PV, pending, empty", discard},
 		{"no claim, no PV, pending", keep},
 		{"pending", confirm},
+		{"kept", confirm},
+		{"kept, no claim, no PV", keep},
+		{"adopted", keep},
+		{"adopted, larger", expand},
+		{"adopted, released", keep},
 		{"in use", keep},
 		{"larger", expand},
 		{"larger, another's claim", keep},

@@ -22,7 +22,8 @@ type pool struct {
 	// overcommit indicates that volumes without an enforced limit are created regardless of their
 	// size. Their sizes mean nothing to the filesystem, and there is no other node to try.
 	overcommit bool
-	err        error // the reason why the pool is unusable
+	reserved   map[string]int64 // bytes for claims that have no directory yet, by volume name
+	err        error            // the reason why the pool is unusable
 }
 
 // serves reports whether the pool provisions for a StorageClass.
@@ -49,6 +50,7 @@ func (p *Provisioner) readPools(ctx context.Context) []*pool {
 	var pools []*pool
 	for _, name := range slices.Sorted(maps.Keys(classes)) {
 		next := &pool{Class: classes[name], class: name, overcommit: p.cfg.SingleNode && classes[name].Capacity == nil}
+		next.reserved = p.placement.reservedIn(name)
 		if first := find(pools, func(other *pool) bool { return other.SharesPool(next.Class) }); first != nil {
 			next.Contents = dirpool.Contents{Initialized: first.Initialized, Filesystem: first.Filesystem, Volumes: map[string]*dirpool.Volume{}}
 			next.err = first.err
@@ -57,6 +59,7 @@ func (p *Provisioner) readPools(ctx context.Context) []*pool {
 		}
 		pools = append(pools, next)
 	}
+	p.rejectOverlaps(ctx, pools)
 	return pools
 }
 
@@ -72,7 +75,7 @@ func distribute(pools []*pool, pvs []*corev1.PersistentVolume, claims []*corev1.
 	}
 	for _, from := range pools {
 		for name, dir := range from.Volumes {
-			if to := find(pools, func(p *pool) bool { return p.serves(classOf[name]) }); to != nil && to != from && to.SharesPool(from.Class) {
+			if to := find(pools, func(p *pool) bool { return p.serves(classOf[dirpool.VolumeName(name)]) }); to != nil && to != from && to.SharesPool(from.Class) {
 				to.Volumes[name] = dir
 				delete(from.Volumes, name)
 			}
@@ -94,6 +97,9 @@ func available(p *pool, pools []*pool) int64 {
 	for _, other := range pools {
 		if other.Filesystem.Device != p.Filesystem.Device {
 			continue
+		}
+		for _, bytes := range other.reserved {
+			unallocated, free = max(0, unallocated-bytes), max(0, free-bytes)
 		}
 		for _, v := range other.Volumes {
 			if other.overcommit && v.Limit == "" {

@@ -27,18 +27,19 @@ import (
 // A singleNode is a provisioner with the class "local" and a fake API, in a synctest bubble.
 type singleNode struct {
 	*Provisioner
-	client *fake.Clientset
-	events *record.FakeRecorder
+	client  *fake.Clientset
+	events  *record.FakeRecorder
+	podsDir string
 }
 
 func startSingleNode(t *testing.T, class dirpool.Class, objects ...runtime.Object) singleNode {
 	t.Helper()
-	n := singleNode{events: record.NewFakeRecorder(100), client: fake.NewSimpleClientset(append(objects,
+	n := singleNode{podsDir: t.TempDir(), events: record.NewFakeRecorder(100), client: fake.NewSimpleClientset(append(objects,
 		&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node", Labels: map[string]string{corev1.LabelHostname: "node"}}},
 		storageClass("local", dirpool.Provisioner),
 	)...)}
 	var err error
-	if n.Provisioner, err = New(Config{Client: n.client, NodeName: "node", SingleNode: true, Events: n.events, Log: slog.New(slog.DiscardHandler)}); err != nil {
+	if n.Provisioner, err = New(Config{Client: n.client, NodeName: "node", SingleNode: true, PodsDir: n.podsDir, Events: n.events, Log: slog.New(slog.DiscardHandler)}); err != nil {
 		t.Fatal(err)
 	}
 	n.SetClasses(map[string]dirpool.Class{"local": class})

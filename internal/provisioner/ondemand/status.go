@@ -41,10 +41,10 @@ func (v *volume) status(s step, err error) lifecycle.Status {
 	status := lifecycle.Status{Mode: corev1.PersistentVolumeFilesystem}
 	status.State, status.Reason = v.state(s, err)
 	if v.claim != nil {
-		status.Class, status.Claim, status.Bytes = helpers.GetPersistentVolumeClaimClass(v.claim), v.claim.Namespace+"/"+v.claim.Name, requested(v.claim)
+		status.Class, status.Claim, status.Bytes = helpers.GetPersistentVolumeClaimClass(v.claim), claimKey(v.claim), requested(v.claim)
 	}
 	if v.dir != nil || v.trashed {
-		status.Class, status.Path = v.pool.class, v.pool.HostPath(v.name)
+		status.Class, status.Path = v.pool.class, v.hostPath()
 	}
 	if v.dir != nil {
 		status.Bytes = v.dir.Bytes
@@ -60,7 +60,7 @@ func (v *volume) status(s step, err error) lifecycle.Status {
 
 func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 	switch {
-	case errors.Is(err, dirpool.ErrMounted):
+	case s == discard && (errors.Is(err, dirpool.ErrMounted) || errors.Is(err, errInUse)):
 		return lifecycle.StateReleased, err.Error()
 	case s == report && v.dir == nil:
 		return lifecycle.StateVanished, err.Error()
@@ -68,12 +68,19 @@ func (v *volume) state(s step, err error) (_ lifecycle.State, why string) {
 		return lifecycle.StateFailed, err.Error()
 	case s == provision:
 		return lifecycle.StateOffered, ""
+	case v.pv != nil && adopted(v.pv) && v.pv.Status.Phase == corev1.VolumeReleased:
+		return lifecycle.StateReleased, "adopted, and never deleted; remove the directory and the PersistentVolume manually"
+	case v.pv != nil && adopted(v.pv):
+		return lifecycle.StateBound, "adopted; " + describeLimit("")
 	case v.trashed || v.dir == nil:
 		return lifecycle.StateCleaning, "it is being deleted"
 	case v.pv == nil && v.dir.Err != nil:
 		return lifecycle.StateHeld, v.dir.Err.Error()
+	case v.pv == nil && v.dir.Kept:
+		return lifecycle.StateHeld, fmt.Sprintf("uninstall kept it, and the next claim %s gets it back; wipe it to reclaim the space", v.dir.Claim)
 	case v.pv == nil:
-		return lifecycle.StateHeld, fmt.Sprintf("it was created for claim %s and has no PersistentVolume; wipe it to reclaim the space", v.dir.Claim)
+		return lifecycle.StateHeld, fmt.Sprintf("it was created for claim %s and has no PersistentVolume; wipe it, or recover it with the annotation %s=%s on a new claim",
+			v.dir.Claim, annRecover, v.name)
 	case v.pv.Spec.ClaimRef == nil:
 		return lifecycle.StateOffered, "with the data of claim " + v.dir.Claim
 	case reclaimable(v.pv):

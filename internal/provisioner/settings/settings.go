@@ -163,6 +163,9 @@ func (s *Settings) validateDirectories() problems {
 			// A disk that holds a pool would be offered, and wiped with all its volumes.
 			p.check(!s.DirectoryClassMap[name].Overlaps(s.StorageClassMap[other].HostDir),
 				"directoryClassMap.%s.hostDir: overlaps the discovery directory of class %s", name, other)
+			adopted := dirpool.Class{HostDir: s.DirectoryClassMap[name].AdoptFrom}
+			p.check(adopted.HostDir == "" || !adopted.Overlaps(s.StorageClassMap[other].HostDir),
+				"directoryClassMap.%s.adoptFrom: overlaps the discovery directory of class %s", name, other)
 		}
 	}
 	return p

@@ -99,7 +99,7 @@ func leftovers(root string) ([]string, error) {
 // retained.
 func releaseVolumes(ctx context.Context, in *instance.Instance, last nodeconfig.Config) (notes []string) {
 	for _, pool := range last.Disks.Pools(in.VolumesDir()) {
-		if err := pool.Tidy(ctx); err != nil {
+		if err := errors.Join(pool.Tidy(ctx), pool.Keep()); err != nil {
 			notes = append(notes, err.Error())
 		}
 	}

@@ -46,11 +46,12 @@ func testDirectories(t *testing.T, c *Cluster) {
 		t.Fatal(err)
 	}
 	name := "pvc-" + string(claim.UID)
+	dir := name + "_default_" + claim.Name
 	n.Await("a volume with the host's path", func() bool {
 		pv, err := c.Client.CoreV1().PersistentVolumes().Get(t.Context(), name, metav1.GetOptions{})
-		return err == nil && pv.Spec.Local.Path == "/on/the/host/"+name+"/data"
+		return err == nil && pv.Spec.Local.Path == "/on/the/host/"+dir+"/data"
 	})
-	if _, err := os.Stat(filepath.Join(pool, name, "data")); err != nil {
+	if _, err := os.Stat(filepath.Join(pool, dir, "data")); err != nil {
 		t.Error(err)
 	}
 }

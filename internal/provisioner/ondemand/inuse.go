@@ -1,0 +1,106 @@
+package ondemand
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	helpers "k8s.io/component-helpers/storage/volume"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+)
+
+// errInUse is matched by the error for a directory that has another user.
+var errInUse = errors.New("the directory is in use")
+
+// checkUnused returns an error if a container, another pool or a PersistentVolume uses the storage
+// at a host path. It ignores the PersistentVolumes for which exempt returns true.
+func (p *Provisioner) checkUnused(ctx context.Context, path string, pools []*pool, exempt func(*corev1.PersistentVolume) bool) error {
+	local, _ := translate(path, pools)
+	user, err := p.inventory.DirectoryUser(ctx, local, dirpool.VolumeAt(path))
+	if err != nil {
+		return fmt.Errorf("find the users of %s: %w", path, err)
+	}
+	if user != "" {
+		return fmt.Errorf("%w: %s", errInUse, user)
+	}
+	dir := p.inventory.Locate(ctx, local, false)
+	if dir.Err != nil {
+		return dir.Err
+	}
+	for _, other := range pools {
+		if dir.Contains(p.inventory.Locate(ctx, string(other.Pool()), false)) {
+			return fmt.Errorf("%w: it contains the directory of class %s", errInUse, other.class)
+		}
+	}
+	node, err := p.node(ctx)
+	if err != nil {
+		return err
+	}
+	// The informer has only this provisioner's volumes.
+	pvs, err := p.cfg.Client.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("list PersistentVolumes: %w", err)
+	}
+	for i := range pvs.Items {
+		pv := &pvs.Items[i]
+		otherPath := hostPathOf(pv)
+		if otherPath == "" || exempt(pv) || helpers.CheckNodeAffinity(pv, node.Labels) != nil {
+			continue
+		}
+		otherLocal, translated := translate(otherPath, pools)
+		// A path that cannot be resolved, as on a hung mount, is compared as text.
+		if other := p.inventory.Locate(ctx, otherLocal, !translated); other.Err == nil && dir.Overlaps(other) ||
+			other.Err != nil && (dirpool.Class{HostDir: path}).Overlaps(otherPath) {
+			return fmt.Errorf("%w: PersistentVolume %s also refers to it, as %s", errInUse, pv.Name, otherPath)
+		}
+	}
+	return ctx.Err()
+}
+
+func hostPathOf(pv *corev1.PersistentVolume) string {
+	switch {
+	case pv.Spec.Local != nil:
+		return pv.Spec.Local.Path
+	case pv.Spec.HostPath != nil:
+		return pv.Spec.HostPath.Path
+	default:
+		return ""
+	}
+}
+
+// translate returns where this process sees a host path, and whether the path is in a pool.
+func translate(path string, pools []*pool) (string, bool) {
+	for _, p := range pools {
+		if rest, ok := strings.CutPrefix(filepath.Clean(path)+"/", filepath.Clean(p.HostDir)+"/"); ok {
+			return filepath.Join(string(p.Pool()), rest), true
+		}
+	}
+	return path, false
+}
+
+// rejectOverlaps sets the error of pools that overlap through links or mounts, which the validation
+// of their paths cannot detect.
+func (p *Provisioner) rejectOverlaps(ctx context.Context, pools []*pool) {
+	if find(pools, func(other *pool) bool { return !other.SharesPool(pools[0].Class) }) == nil {
+		return
+	}
+	located := map[*pool]diskprobe.Entry{}
+	for _, pool := range pools {
+		if pool.err == nil {
+			located[pool] = p.inventory.Locate(ctx, string(pool.Pool()), false)
+		}
+	}
+	for _, a := range pools {
+		for _, b := range pools {
+			if a.err == nil && !a.SharesPool(b.Class) && (located[a].Contains(located[b]) || located[b].Contains(located[a])) {
+				a.err = fmt.Errorf("%s and %s of class %s overlap through a link or mount: use the same hostDir, or separate directories", a.HostDir, b.HostDir, b.class)
+			}
+		}
+	}
+}

@@ -1,0 +1,175 @@
+package ondemand
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/component-helpers/storage/ephemeral"
+	helpers "k8s.io/component-helpers/storage/volume"
+)
+
+// placement makes the claims of one pod succeed or fail together. The scheduler compares each claim
+// with the published capacity on its own. If only the first of two fits, its volume would pin the
+// pod to a node that can never run it.
+//
+// Its state only bridges the scheduler's next attempt, and may be lost in a restart.
+type placement struct {
+	// reservations hold capacity for the remaining claims of admitted pods, by volume name.
+	reservations map[string]hold
+	// ceilings lower the published capacity after a pod was rejected, by class. Otherwise the
+	// scheduler could choose this node again and again.
+	ceilings map[string]hold
+	warned   bool // about the missing permission to list pods
+}
+
+type hold struct {
+	class   string
+	bytes   int64
+	expires time.Time
+}
+
+func newHold(class string, bytes int64) hold { return hold{class, bytes, time.Now().Add(period)} }
+
+func expire(holds map[string]hold) {
+	maps.DeleteFunc(holds, func(_ string, h hold) bool { return !time.Now().Before(h.expires) })
+}
+
+// reservedIn returns the reserved bytes of a class by volume name.
+func (pl *placement) reservedIn(class string) map[string]int64 {
+	expire(pl.reservations)
+	reserved := map[string]int64{}
+	for name, h := range pl.reservations {
+		if h.class == class {
+			reserved[name] = h.bytes
+		}
+	}
+	return reserved
+}
+
+// publishable returns how many of the available bytes of a class to publish.
+func (pl *placement) publishable(class string, available int64) int64 {
+	expire(pl.ceilings)
+	if ceiling, ok := pl.ceilings[class]; ok {
+		return min(available, ceiling.bytes)
+	}
+	return available
+}
+
+// admitPod returns an error if every pod that waits for the claim of v has further claims that do
+// not fit along with it. Otherwise it reserves the capacity for them.
+func (p *Provisioner) admitPod(ctx context.Context, v *volume, pools []*pool) error {
+	if p.cfg.SingleNode {
+		return nil
+	}
+	defer func() { // the directory replaces the claim's own reservation
+		delete(v.pool.reserved, v.name)
+		delete(p.placement.reservations, v.name)
+	}()
+	if _, ok := v.pool.reserved[v.name]; ok {
+		return nil
+	}
+	pods, err := p.cfg.Client.CoreV1().Pods(v.claim.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName="})
+	if apierrors.IsForbidden(err) {
+		if !p.placement.warned {
+			p.cfg.Log.Warn("cannot place the claims of a pod together; grant list on pods", "err", err)
+		}
+		p.placement.warned = true
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("list pending pods: %w", err)
+	}
+	var rejected error
+	for i := range pods.Items {
+		names := claimNames(&pods.Items[i])
+		if !slices.Contains(names, v.claim.Name) {
+			continue
+		}
+		claims, err := p.unallocatedClaims(ctx, v.claim, names, pools)
+		if err != nil {
+			return err
+		}
+		if len(claims) == 1 {
+			return nil
+		}
+		if err = p.placement.reserve(claims, pools); err == nil {
+			return nil
+		}
+		rejected = fmt.Errorf("the %d claims of pod %s do not fit together: %w", len(claims), pods.Items[i].Name, err)
+	}
+	return rejected
+}
+
+// claimNames returns the distinct claims of a pod.
+func claimNames(pod *corev1.Pod) (names []string) {
+	for i, v := range pod.Spec.Volumes {
+		switch {
+		case v.PersistentVolumeClaim != nil:
+			names = append(names, v.PersistentVolumeClaim.ClaimName)
+		case v.Ephemeral != nil:
+			names = append(names, ephemeral.VolumeClaimName(pod, &pod.Spec.Volumes[i]))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// unallocatedClaims returns first, and those of the named claims that will also need a directory on
+// this node. It reads them from the API, because the scheduler may not have assigned them yet.
+func (p *Provisioner) unallocatedClaims(ctx context.Context, first *corev1.PersistentVolumeClaim, names []string, pools []*pool) ([]*corev1.PersistentVolumeClaim, error) {
+	claims := []*corev1.PersistentVolumeClaim{first}
+	for _, name := range names {
+		if name == first.Name {
+			continue
+		}
+		// The role grants list, but not get.
+		list, err := p.cfg.Client.CoreV1().PersistentVolumeClaims(first.Namespace).List(ctx, metav1.ListOptions{
+			FieldSelector: fields.OneTermEqualSelector("metadata.name", name).String(),
+		})
+		if err != nil {
+			return nil, fmt.Errorf("get claim %s: %w", name, err)
+		}
+		for i := range list.Items {
+			claim := &list.Items[i]
+			node, pool := claim.Annotations[helpers.AnnSelectedNode], poolFor(pools, claim)
+			if waiting(claim) && (node == "" || node == p.cfg.NodeName) && pool != nil && pool.Volumes[dirName(claim)] == nil {
+				claims = append(claims, claim)
+			}
+		}
+	}
+	return claims, nil
+}
+
+// reserve reserves capacity for all claims, or for none. In that case it hides enough capacity from
+// the scheduler that the largest claim appears not to fit.
+func (pl *placement) reserve(claims []*corev1.PersistentVolumeClaim, pools []*pool) error {
+	added := map[string]*pool{}
+	for _, claim := range claims {
+		pool, name := poolFor(pools, claim), volumeName(claim)
+		if _, ok := pool.reserved[name]; ok {
+			continue
+		}
+		if err := checkCapacity(pool, pools, requested(claim)); err != nil {
+			for name, pool := range added {
+				delete(pool.reserved, name)
+			}
+			largest := slices.MaxFunc(claims, func(a, b *corev1.PersistentVolumeClaim) int { return cmp.Compare(requested(a), requested(b)) })
+			class := poolFor(pools, largest).class
+			pl.ceilings[class] = newHold(class, requested(largest)-mebibyte)
+			return err
+		}
+		pool.reserved[name], added[name] = requested(claim), pool
+	}
+	for name, pool := range added {
+		pl.reservations[name] = newHold(pool.class, pool.reserved[name])
+	}
+	return nil
+}

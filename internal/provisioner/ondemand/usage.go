@@ -1,0 +1,89 @@
+package ondemand
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/notify"
+	"github.com/holdfast-dev/holdfast/internal/linux/diskusage"
+)
+
+const (
+	// lowSpacePercent is the free space below which the volumes of a filesystem are measured. It is
+	// above the kubelet's default eviction threshold of 10%, so that the warning comes first.
+	lowSpacePercent = 15
+	// measurePeriod limits how often the volumes of a nearly full filesystem are walked.
+	measurePeriod = 5 * time.Minute
+)
+
+// A meter measures directories in the background. It is safe for concurrent use.
+type meter struct {
+	measured notify.Signal
+	running  sync.WaitGroup
+
+	mu   sync.Mutex // guards the fields below
+	busy bool
+	at   time.Time
+	used map[string]int64 // bytes by path; replaced, never modified
+}
+
+// usage returns the last results, and starts measuring paths if those are old or incomplete.
+func (m *meter) usage(ctx context.Context, paths []string) map[string]int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	incomplete := slices.ContainsFunc(paths, func(path string) bool { _, ok := m.used[path]; return !ok })
+	if len(paths) == 0 {
+		m.used = nil
+	} else if !m.busy && (incomplete || time.Since(m.at) >= measurePeriod) {
+		m.busy = true
+		m.running.Go(func() { m.measure(ctx, paths) })
+	}
+	return m.used
+}
+
+func (m *meter) measure(ctx context.Context, paths []string) {
+	used := map[string]int64{}
+	for _, path := range paths {
+		usage, _ := diskusage.Measure(ctx, path, diskusage.Options{Background: true}) // after an error it is a lower bound
+		used[path] = int64(usage.Bytes)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.busy, m.at, m.used = false, time.Now(), used
+	m.measured.Notify()
+}
+
+// spaceWarnings returns a warning for each volume that is responsible for a nearly full filesystem:
+// it uses a tenth of it, or more than both its own size and the remaining free space.
+func (p *Provisioner) spaceWarnings(ctx context.Context, volumes []*volume) map[*volume]string {
+	var suspects []*volume
+	var paths []string
+	for _, v := range volumes {
+		if v.dir == nil || v.pool.Filesystem.Free >= v.pool.Filesystem.Size/100*lowSpacePercent {
+			continue
+		}
+		suspects = append(suspects, v)
+		if !v.dir.Counted {
+			paths = append(paths, v.pool.Pool().Path(v.dirName))
+		}
+	}
+	measured, warnings := p.meter.usage(ctx, paths), map[*volume]string{}
+	for _, v := range suspects {
+		used, fs := max(v.dir.Used, measured[v.pool.Pool().Path(v.dirName)]), v.pool.Filesystem
+		if used >= fs.Size/10 || used > max(v.dir.Bytes, fs.Free) {
+			warnings[v] = fmt.Sprintf("the volume of claim %s (size %s) uses %s, and its filesystem has only %s free: delete data or enlarge the disk",
+				v.dir.Claim, quantity(v.dir.Bytes), approximate(used), approximate(fs.Free))
+		}
+	}
+	return warnings
+}
+
+func approximate(bytes int64) string {
+	if bytes >= 10<<30 {
+		return fmt.Sprint(bytes>>30, "Gi")
+	}
+	return fmt.Sprint(bytes>>20, "Mi")
+}
