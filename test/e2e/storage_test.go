@@ -20,8 +20,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestStorage is the provisioner inside a node. Its steps share the node, and the last
-// one uninstalls it.
+// TestStorage tests the provisioner inside a node. Its steps share the node, and the last one
+// uninstalls it.
 func TestStorage(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root", "loop", "mkfs.ext4", "mkfs.btrfs", "btrfs")
@@ -55,7 +55,7 @@ disks:
 	step("a disk is offered, used, measured, wiped and offered again", func(n *node) { testDiskLoop(n, disk, discovery) })
 	step("a disk of no class is wiped only without a volume", func(n *node) { testWipeSpare(n, spare) })
 	step("a directory is limited, expanded and retained", testLimitedDirectory)
-	step("a claim in the manifest folder gets a directory", testDefaultClass)
+	step("a claim in the manifest directory gets a directory", testDefaultClass)
 }
 
 // claimAndPod is a claim, and a pod of the same name that has it at /data.
@@ -87,7 +87,7 @@ func (n *node) disk(what string, state lifecycle.State) (row provisionercmd.Disk
 	return row
 }
 
-// wipe runs "holdfast disks wipe", answers its question, and compares what it says.
+// wipe runs "holdfast disks wipe", responds to its prompt, and checks its output.
 func (n *node) wipe(name, answer string, succeeds bool, says string) {
 	n.t.Helper()
 	out, err := n.run(answer+"\n", holdfastBin, "--root-dir", n.root, "disks", "wipe", name)
@@ -96,7 +96,7 @@ func (n *node) wipe(name, answer string, succeeds bool, says string) {
 	}
 }
 
-// measured waits until the Summary has the volume of a pod with figures that ok takes.
+// measured waits until the Summary has stats for the volume of a pod that ok accepts.
 func (n *node) measured(pod string, ok func(statsapi.FsStats) error) {
 	n.t.Helper()
 	n.eventually("the volume of "+pod+" is measured", func() error {
@@ -229,10 +229,10 @@ func testDefaultClass(n *node) {
 	n.write("kept.yaml", claimAndPod("kept", "1Mi", ""))
 	n.running("kept-edge-1")
 	if err := wants(n.kubectl("exec", "kept-edge-1", "--", "/demo", "cat", "/data/note"), "still here"); err != nil {
-		n.t.Errorf("after its file has left and come back: %v", err)
+		n.t.Errorf("after its file was removed and restored: %v", err)
 	}
 	n.kubectl("delete", "pvc", "gone")
-	n.eventually("the data goes with its claim", func() error { return absent(gone.Path) })
+	n.eventually("the data is deleted with its claim", func() error { return absent(gone.Path) })
 
 	data := "the data of the directory volumes in " + filepath.Join(n.root, "volumes")
 	errBackup := wants(n.holdfast("backup", n.t.TempDir()), "Skipped: "+data)

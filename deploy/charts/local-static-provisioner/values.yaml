@@ -17,7 +17,7 @@ classes:
     # Holdfast only. The same as storageClass.reclaimPolicy.
     # reclaimPolicy: Retain
 
-# Holdfast only. Classes whose volumes are directories made on demand. Their
+# Holdfast only. Classes whose volumes are directories created on demand. Their
 # StorageClass is created unless storageClass is false. For example:
 #   - {name: scratch, hostDir: /var/lib/scratch, capacity: 100Gi}
 directoryClasses: []
@@ -29,7 +29,7 @@ nodeLabels: []
 setPVOwnerRef: false
 # Clean block devices in Jobs instead of in the provisioner's pod.
 useJobForCleaning: false
-# Leave the Node's UID out of the provisioner's name, so that volumes outlive the Node.
+# Omit the Node's UID from the provisioner's name, so that volumes outlive the Node.
 useNodeNameOnly: false
 minResyncPeriod: ""
 # Remove this taint from the node once its volumes are offered.

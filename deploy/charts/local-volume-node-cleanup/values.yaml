@@ -3,14 +3,14 @@
 
 # Required: the classes whose data is lost with the node.
 storageClassNames: []
-# How long a node must stay deleted before claims on its volumes are.
+# How long a node must remain deleted before the claims on its volumes are deleted.
 pvcDeletionDelay: 60s
 stalePVDiscoveryInterval: 10s
 # Log what would be deleted, and delete nothing.
 dryRun: false
-# More flags.
+# Additional flags.
 args: []
-# One works at a time.
+# Only the elected leader is active.
 replicas: 1
 
 # "make images" builds this image. The value may be a template.

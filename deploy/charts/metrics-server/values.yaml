@@ -19,7 +19,7 @@ defaultArgs:
 
 # Several replicas divide the nodes among them and exchange their samples.
 replicas: 1
-# Holdfast only. Where they reach each other.
+# Holdfast only. The port on which replicas reach each other.
 peerPort: 10251
 containerPort: 10250
 # For clusters whose API server cannot reach pod addresses.
@@ -42,16 +42,16 @@ apiService:
 
 # The serving certificate.
 tls:
-  # Who makes it: metrics-server (self-signed, at start), helm, cert-manager, or
-  # you (existingSecret).
+  # Its issuer: metrics-server (self-signed, at start), helm, cert-manager, or
+  # existingSecret.
   type: metrics-server
   clusterDomain: cluster.local
   helm:
     certDurationDays: 365
-    # Keep the certificate over an upgrade.
+    # Reuse the certificate on upgrade.
     lookup: true
   certManager:
-    # Have cert-manager write the CA bundle into the APIServices.
+    # Let cert-manager inject the CA bundle into the APIServices.
     addInjectorAnnotations: true
     # Without one, the chart adds a self-signing Issuer.
     existingIssuer:
@@ -64,7 +64,7 @@ tls:
     labels: {}
   existingSecret:
     name: ""
-    # Take the CA bundle from the Secret, unless apiService.caBundle is set.
+    # Read the CA bundle from the Secret, unless apiService.caBundle is set.
     lookup: true
 
 nameOverride: ""
@@ -115,20 +115,20 @@ livenessProbe:
   httpGet: {path: /livez, port: https, scheme: HTTPS}
   periodSeconds: 10
   failureThreshold: 3
-# Without upstream's initial delay: this server listens at once.
+# Without upstream's initial delay: this server listens immediately.
 readinessProbe:
   httpGet: {path: /readyz, port: https, scheme: HTTPS}
   periodSeconds: 10
   failureThreshold: 3
 
-# Lets anybody who reaches the pod read its own /metrics.
+# Allows unauthenticated access to the server's own /metrics.
 metrics:
   enabled: false
 # For the Prometheus Operator; it needs metrics.enabled.
 serviceMonitor:
   enabled: false
   # Holdfast only. To scrape /metrics/storage too, name a Secret whose key "token" may get
-  # that URL. Let it do nothing else: Prometheus does not verify the server.
+  # that URL. Grant it nothing else: Prometheus does not verify the server.
   storageTokenSecret: ""
   interval: 1m
   scrapeTimeout: 10s

@@ -14,7 +14,7 @@ rules:
   - {apiGroups: [""], resources: [pods, nodes], verbs: [get, list, watch]}
   # For the usage of volumes, and for kubelets without /metrics/resource.
   - {apiGroups: [""], resources: [nodes/stats], verbs: [get]}
-  # To say on a Node why it cannot be scraped.
+  # To report on a Node why it cannot be scraped.
   - {apiGroups: [""], resources: [events], verbs: [create]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -1,4 +1,4 @@
-# The provisioner with one class, local-disks, of what is in /mnt/disks.
+# The provisioner with one class, local-disks, for the disks in /mnt/disks.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -69,9 +69,9 @@ func readFiles(dir string) (map[string]string, error) {
 	return data, nil
 }
 
-// Parse returns the complete settings for the data of a ConfigMap. As upstream,
-// it takes YAML 1.1 and keys in any case. An unknown key is a warning and not an
-// error, so that a ConfigMap that upstream runs with keeps working.
+// Parse returns the complete settings for the data of a ConfigMap. Like upstream, it accepts YAML
+// 1.1 and keys in any case. An unknown key is a warning rather than an error, so that any ConfigMap
+// that upstream accepts keeps working.
 func Parse(data map[string]string) (s *Settings, warnings []string, err error) {
 	s = &Settings{}
 	var errs []error

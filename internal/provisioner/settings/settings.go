@@ -30,22 +30,22 @@ import (
 
 // Settings has one field for each key of the ConfigMap.
 type Settings struct {
-	// StorageClassMap says where the volumes of each StorageClass are found.
+	// StorageClassMap configures where the volumes of each StorageClass are discovered.
 	StorageClassMap map[string]Class `json:"storageClassMap,omitempty"`
 	// NodeLabelsForPV names labels of the Node that are copied to new PVs.
 	NodeLabelsForPV []string `json:"nodeLabelsForPV,omitempty"`
-	// LabelsForPV are added to new PVs, and win over the Node's.
+	// LabelsForPV are added to new PVs, and override the Node's.
 	LabelsForPV map[string]string `json:"labelsForPV,omitempty"`
 	// UseAlphaAPI also writes the node affinity as the annotation of Kubernetes 1.9.
 	UseAlphaAPI bool `json:"useAlphaAPI,omitempty"`
 	// UseJobForCleaning cleans block devices in Jobs instead of in this process.
 	UseJobForCleaning bool `json:"useJobForCleaning,omitempty"`
-	// JobTolerations are those of the Jobs' pods.
+	// JobTolerations are set on the pods of cleanup Jobs.
 	JobTolerations []v1.Toleration `json:"jobTolerations,omitempty"`
-	// MinResyncPeriod is the least time between two reviews of all volumes; the
-	// most is twice that. Default: 5m.
+	// MinResyncPeriod is the minimum time between two resyncs of all volumes; the maximum is twice
+	// that. Default: 5m.
 	MinResyncPeriod metav1.Duration `json:"minResyncPeriod,omitzero"`
-	// UseNodeNameOnly leaves the Node's UID out of the provisioner's name.
+	// UseNodeNameOnly omits the Node's UID from the provisioner's name.
 	UseNodeNameOnly bool `json:"useNodeNameOnly,omitempty"`
 	// SetPVOwnerRef makes the Node the owner of new PVs.
 	SetPVOwnerRef bool `json:"setPVOwnerRef,omitempty"`
@@ -54,7 +54,7 @@ type Settings struct {
 	RemoveNodeNotReadyTaint         bool   `json:"removeNodeNotReadyTaint,omitempty"`
 	ProvisionerNotReadyNodeTaintKey string `json:"provisionerNotReadyNodeTaintKey,omitempty"`
 
-	// DirectoryClassMap says where the volumes of each StorageClass are made on demand.
+	// DirectoryClassMap configures where the volumes of each StorageClass are created on demand.
 	DirectoryClassMap map[string]dirpool.Class `json:"directoryClassMap,omitempty"`
 	// MaxConcurrentCleanings is how many volumes are cleaned at once. Default: 4.
 	MaxConcurrentCleanings int `json:"maxConcurrentCleanings,omitempty"`
@@ -77,11 +77,11 @@ type Class struct {
 	VolumeMode v1.PersistentVolumeMode `json:"volumeMode,omitempty"`
 	// AccessMode defaults to ReadWriteOnce.
 	AccessMode v1.PersistentVolumeAccessMode `json:"accessMode,omitempty"`
-	// FSType is what the kubelet formats a device with. Default: its own choice.
+	// FSType is the filesystem with which the kubelet formats a device. Default: the kubelet's.
 	FSType string `json:"fsType,omitempty"`
 	// NamePattern selects entries by comma-separated globs. Default: *.
 	NamePattern string `json:"namePattern,omitempty"`
-	// Selector has further terms of the node affinity; any one of them may match.
+	// Selector adds terms to the node affinity; any one of them may match.
 	Selector []v1.NodeSelectorTerm `json:"selector,omitempty"`
 
 	// BlockCleaner is a built-in cleaner, in place of BlockCleanerCommand.
@@ -89,8 +89,8 @@ type Class struct {
 	// FSCleanerCommand cleans the mount point named by LOCAL_PV_FILESYSTEM.
 	// Default: its contents are removed.
 	FSCleanerCommand []string `json:"fsCleanerCommand,omitempty"`
-	// CleanTimeout ends one attempt at cleaning. Default: 168h, as several passes
-	// over a large hard disk take days.
+	// CleanTimeout limits one cleaning attempt. Default: 168h, because several passes over a large
+	// hard disk take days.
 	CleanTimeout metav1.Duration `json:"cleanTimeout,omitzero"`
 	// DirtyVolumePolicy defaults to Hold.
 	DirtyVolumePolicy Policy `json:"dirtyVolumePolicy,omitempty"`
@@ -98,7 +98,7 @@ type Class struct {
 	// may carry and still be wiped or offered by the policy; "*" allows all.
 	// Default: none.
 	AllowedSignatures []string `json:"allowedSignatures,omitempty"`
-	// Allow turns off the safety checks systemDisk and mountedElsewhere.
+	// Allow disables the safety checks systemDisk and mountedElsewhere.
 	Allow []diskprobe.HazardKind `json:"allow,omitempty"`
 	// LostVolumePolicy applies to a bound volume that has been replaced by an empty one for
 	// LostVolumeGracePeriod. Default: Report, after DefaultLostVolumeGracePeriod.
@@ -118,18 +118,17 @@ const (
 // DefaultLostVolumeGracePeriod leaves time for mounts and links that appear late during a boot.
 const DefaultLostVolumeGracePeriod = 5 * time.Minute
 
-// A Policy says what happens to a volume that may hold data and has no PV.
+// A Policy determines what happens to a volume that may hold data and has no PV.
 type Policy string
 
-// The policies. None wipes what a PV retained, and none offers what a claim left.
+// The policies. None wipes data that a PV retained, and none offers the data of an earlier claim.
 const (
 	Hold  Policy = "Hold"  // wait until an operator empties or wipes it
 	Wipe  Policy = "Wipe"  // wipe it, then offer it
 	Offer Policy = "Offer" // offer it with its data, if no claim ever had it
 )
 
-// Complete fills in the defaults and reports everything that is invalid. It may
-// be called again.
+// Complete applies the defaults and returns all validation errors. It is idempotent.
 func (s *Settings) Complete() error {
 	s.MinResyncPeriod.Duration = cmp.Or(s.MinResyncPeriod.Duration, 5*time.Minute)
 	s.MaxConcurrentCleanings = cmp.Or(s.MaxConcurrentCleanings, 4)

@@ -22,12 +22,12 @@ func TestMain(m *testing.M) { joined.Main(m) }
 const (
 	charts = "../../../deploy/charts/"
 	bases  = "../../../deploy/kustomize/"
-	// upstreamImage stands for upstream's. No node has it, and none asks a registry for it.
+	// upstreamImage is a placeholder for upstream's. No node has it or pulls it.
 	upstreamImage = "holdfast.local/upstream:absent"
 )
 
-// TestCluster takes each program the way of docs/install.md: from upstream's objects
-// with only the image changed, to our own manifests.
+// TestCluster migrates each component as docs/install.md describes: from upstream's objects with
+// only the image changed, to Holdfast's manifests.
 func TestCluster(t *testing.T) {
 	testenv.Need(t, "kubectl", "helm", "loop", "mkfs.ext4")
 	disks := newDisks(t) // first, so that they outlive the pods
@@ -52,7 +52,7 @@ func TestCluster(t *testing.T) {
 		})
 	}
 	run(t, "the API server accepts every manifest", testAccepted)
-	// Two lanes, as the metrics server's mostly waits for samples.
+	// Two parallel subtests, because the metrics server's mostly waits for samples.
 	run(t, "metrics server", func(c *cluster) {
 		c.t.Parallel()
 		testMetricsServer(c)
@@ -118,8 +118,8 @@ func (c *cluster) prints(line, pattern string) {
 	c.matches(line, pattern, func(ctx context.Context) (string, error) { return execute(ctx, c.env, "", line) })
 }
 
-// serves waits until the answer for a path of the API matches a pattern. It is much
-// cheaper than kubectl.
+// serves waits until the API's response for a path matches a pattern. It is much cheaper than
+// kubectl.
 func (c *cluster) serves(path, pattern string) {
 	c.t.Helper()
 	c.matches(path, pattern, func(ctx context.Context) (string, error) {

@@ -30,10 +30,10 @@ const (
 	kustomize = "kubectl kustomize " + bases
 )
 
-// A system is one program's manifests.
+// A system is the manifests of one component.
 type system struct {
 	base, chart string
-	required    string // values without which the chart is refused
+	required    string // values that the chart requires
 }
 
 var systems = []system{
@@ -105,8 +105,8 @@ func testAccepted(c *cluster) {
 	c.pipe(strings.Join(all, "\n---\n"), "kubectl create --dry-run=server --validate=strict --warnings-as-errors -f -")
 }
 
-// TestNoValueIsIgnored sets every value of a chart and looks for it in the result.
-// A switch must change the result.
+// TestNoValueIsIgnored sets every value of a chart and searches for it in the output. A boolean
+// must change the output.
 func TestNoValueIsIgnored(t *testing.T) {
 	testenv.Need(t, "helm")
 	for _, s := range systems {
@@ -118,7 +118,7 @@ func TestNoValueIsIgnored(t *testing.T) {
 			}
 			eachLeaf("", values, func(path string, value any) {
 				if on, ok := value.(bool); ok {
-					// A refusal is a change too.
+					// An error counts as a change.
 					flipped, err := execute(t.Context(), nil, "", s.everything(), fmt.Sprintf("--set=%s=%t", path, !on))
 					if err == nil {
 						decode(t, flipped)
@@ -142,7 +142,7 @@ func readValues(t *testing.T, file string) (values map[string]any) {
 	return values
 }
 
-// eachLeaf visits the scalars below value, with their paths as --set takes them.
+// eachLeaf visits the scalars below value, with their paths in the syntax of --set.
 func eachLeaf(path string, value any, visit func(string, any)) {
 	switch value := value.(type) {
 	case map[string]any:
@@ -161,21 +161,21 @@ func eachLeaf(path string, value any, visit func(string, any)) {
 func TestValues(t *testing.T) {
 	testenv.Need(t, "helm")
 	const disks, class = "local-static-provisioner", "classes[0].name=a,classes[0].hostDir=/a,classes[0]."
-	for _, tc := range []struct{ chart, set, want, refusal string }{
+	for _, tc := range []struct{ chart, set, want, wantErr string }{
 		{chart: disks, set: "classes=null", want: "kind: DaemonSet"},
 		{chart: disks, set: "podLabels=null,nodeSelector=null,securityContext=null,tolerations=null", want: "privileged: true"},
 		{chart: disks, set: "removeNodeNotReadyTaint=true", want: "key: sig-storage-local-static-provisioner/agent-not-ready"},
 		{chart: disks, set: "directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].reclaimPolicy=Retain", want: "reclaimPolicy: Retain"},
 		{chart: disks, set: class + "storageClass=true,classes[0].reclaimPolicy=Retain", want: "reclaimPolicy: Retain"},
-		{chart: disks, set: class + "reclaimPolicy=Retain", refusal: "does not create its StorageClass"},
-		{chart: disks, set: class + "storageClass=true,classes[0].reclaimPolicy=retain", refusal: "must be Delete or Retain"},
-		{chart: disks, set: class + "storageClass.reclaimPolicy=Delete,classes[0].reclaimPolicy=Retain", refusal: "set only one"},
+		{chart: disks, set: class + "reclaimPolicy=Retain", wantErr: "does not create its StorageClass"},
+		{chart: disks, set: class + "storageClass=true,classes[0].reclaimPolicy=retain", wantErr: "must be Delete or Retain"},
+		{chart: disks, set: class + "storageClass.reclaimPolicy=Delete,classes[0].reclaimPolicy=Retain", wantErr: "set only one"},
 		{chart: disks, set: class + "lostVolumePolicy=DeleteClaim", want: "resources: [pods], verbs: [list, delete]"},
-		{chart: disks, set: "enableWindows=true", refusal: "Linux only"},
-		{chart: disks, set: "common.useNodeNameOnly=true", refusal: "move their keys"},
-		{chart: disks, set: "classes[0].name=a", refusal: "class a needs a hostDir"},
-		{chart: disks, set: "classes[0].name=a,classes[0].hostDir=/a,classes[0].mountDir=/dev", refusal: "taken by another hostDir"},
-		{chart: nodeCleanup, set: "replicas=1", refusal: "storageClassNames: list the classes"},
+		{chart: disks, set: "enableWindows=true", wantErr: "Linux only"},
+		{chart: disks, set: "common.useNodeNameOnly=true", wantErr: "move their keys"},
+		{chart: disks, set: "classes[0].name=a", wantErr: "class a needs a hostDir"},
+		{chart: disks, set: "classes[0].name=a,classes[0].hostDir=/a,classes[0].mountDir=/dev", wantErr: "taken by another hostDir"},
+		{chart: nodeCleanup, set: "replicas=1", wantErr: "storageClassNames: list the classes"},
 		{chart: metricsServer, set: "revisionHistoryLimit=0", want: "revisionHistoryLimit: 0"},
 		{chart: metricsServer, set: "podDisruptionBudget.enabled=true,podDisruptionBudget.maxUnavailable=0", want: "maxUnavailable: 0"},
 		{chart: metricsServer, set: "addonResizer.enabled=false,rbac.pspEnabled=false", want: "insecureSkipTLSVerify: true"},
@@ -183,17 +183,17 @@ func TestValues(t *testing.T) {
 		{chart: metricsServer, set: "tls.type=helm,tls.helm.lookup=false", want: "tls.key: "},
 		{chart: metricsServer, set: "tls.type=cert-manager", want: "selfSigned: {}"},
 		{chart: metricsServer, set: "tls.type=existingSecret,tls.existingSecret.name=mine", want: "secretName: mine"},
-		{chart: metricsServer, set: "tls.type=existingSecret", refusal: "name the Secret"},
-		{chart: metricsServer, set: "tls.type=vault", refusal: "is none of"},
-		{chart: metricsServer, set: "addonResizer.enabled=true", refusal: "set resources"},
-		{chart: metricsServer, set: "rbac.pspEnabled=true", refusal: "removed PodSecurityPolicy"},
-		{chart: metricsServer, set: "serviceMonitor.enabled=true", refusal: "needs metrics.enabled"},
+		{chart: metricsServer, set: "tls.type=existingSecret", wantErr: "name the Secret"},
+		{chart: metricsServer, set: "tls.type=vault", wantErr: "is none of"},
+		{chart: metricsServer, set: "addonResizer.enabled=true", wantErr: "set resources"},
+		{chart: metricsServer, set: "rbac.pspEnabled=true", wantErr: "removed PodSecurityPolicy"},
+		{chart: metricsServer, set: "serviceMonitor.enabled=true", wantErr: "needs metrics.enabled"},
 	} {
 		t.Run(tc.set, func(t *testing.T) {
 			got, err := execute(t.Context(), nil, "", template+tc.chart, "--set="+tc.set)
-			if tc.refusal != "" {
-				if err == nil || !strings.Contains(err.Error(), tc.refusal) {
-					t.Errorf("got error %v, want %q", err, tc.refusal)
+			if tc.wantErr != "" {
+				if err == nil || !strings.Contains(err.Error(), tc.wantErr) {
+					t.Errorf("got error %v, want %q", err, tc.wantErr)
 				}
 				return
 			}
@@ -228,8 +228,8 @@ func permissions(t *testing.T, manifest string) sets.Set[string] {
 	return granted
 }
 
-// TestRBAC holds that our roles are upstream's plus exactly the table in
-// docs/install.md, and that base and chart agree.
+// TestRBAC checks that the roles are upstream's plus exactly the table in docs/install.md, and that
+// base and chart agree.
 func TestRBAC(t *testing.T) {
 	testenv.Need(t, "helm", "kubectl")
 	page, err := os.ReadFile("../../../docs/install.md")

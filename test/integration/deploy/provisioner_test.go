@@ -26,8 +26,8 @@ const (
 	secret    = "a tenant's data!"
 )
 
-// disks is a folder with the discovery directories of the classes "mounts" and
-// "devices". An entry is named CLASS/NAME.
+// disks is the parent of the discovery directories of the classes "mounts" and "devices". An entry
+// is named CLASS/NAME.
 type disks string
 
 func newDisks(t *testing.T) disks {
@@ -76,8 +76,8 @@ func (c *cluster) holdsSecret(pv *v1.PersistentVolume) bool {
 	return bytes.Contains(data, []byte(secret))
 }
 
-// upstreamVolume returns the volume that upstream makes for an entry. It shares no
-// code with the provisioner.
+// upstreamVolume returns the volume that upstream creates for an entry. It shares no code with the
+// provisioner.
 func (c *cluster) upstreamVolume(d disks, entry string) *v1.PersistentVolume {
 	c.t.Helper()
 	node, err := c.Admin.CoreV1().Nodes().Get(c.t.Context(), c.Name, metav1.GetOptions{})
@@ -205,7 +205,7 @@ func testProvisioner(c *cluster, d disks) {
 		c.run("kubectl delete pod/builder persistentvolumeclaim/scratch")
 		c.gone(volumesPath + name)
 	})
-	c.step("a disk goes round under the base", func(c *cluster) {
+	c.step("a disk is recycled under the base", func(c *cluster) {
 		c.run("helm uninstall local-static-provisioner")
 		testProvisionerBase(c, d)
 	})

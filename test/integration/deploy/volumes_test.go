@@ -34,8 +34,8 @@ func localVolume(name, class, host, path, provisionedBy string) *v1.PersistentVo
 	}
 }
 
-// createVolume has the cluster's controllers take a new volume to a phase. Its claim
-// has the same name.
+// createVolume creates a volume and drives it to a phase through the cluster's controllers. Its
+// claim has the same name.
 func (c *cluster) createVolume(pv *v1.PersistentVolume, phase v1.PersistentVolumePhase) *v1.PersistentVolume {
 	c.t.Helper()
 	if phase == v1.VolumeReleased || phase == v1.VolumeFailed {

@@ -15,7 +15,7 @@ rules:
   # To record identity, condition, capacity and reclaim policy on volumes that already exist.
   - {apiGroups: [""], resources: [persistentvolumes], verbs: [patch]}
   {{- if .Values.directoryClasses }}
-  # To make and expand directory volumes.
+  # To create and expand directory volumes.
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, watch, patch]}
   - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [update]}
   {{- end }}

@@ -15,7 +15,7 @@ allowVolumeExpansion: true
 {{- end }}
 {{- if .Values.directoryClasses }}
 ---
-# No CSI plugin stands behind this. It makes the scheduler heed the published capacity.
+# There is no CSI plugin. This object enables the scheduler's capacity check.
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:

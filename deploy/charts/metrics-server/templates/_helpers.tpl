@@ -31,7 +31,7 @@ helm.sh/chart: {{ print .Chart.Name "-" .Chart.Version | replace "+" "_" | trunc
 {{ .Values.namespaceOverride | default .Release.Namespace }}
 {{- end }}
 
-{{/* The Secret of the serving certificate; empty if the server makes its own. */}}
+{{/* The Secret of the serving certificate; empty if the server generates its own. */}}
 {{- define "metrics.tlsSecret" -}}
 {{- if eq .Values.tls.type "existingSecret" }}
 {{- required "tls.existingSecret.name: name the Secret that holds tls.crt and tls.key" .Values.tls.existingSecret.name }}

@@ -20,7 +20,7 @@ spec:
     {{- with .Values.serviceMonitor.storageTokenSecret }}
     - path: /metrics/storage
       authorization: {credentials: {name: {{ quote . }}, key: token}}
-      # Or the labels namespace and pod would be those of the metrics server.
+      # Otherwise the labels namespace and pod would be those of the metrics server.
       honorLabels: true
       {{- include "metrics.fields" $common | nindent 6 }}
     {{- end }}
