@@ -159,6 +159,7 @@ func (p *Provisioner) addDiscovery() {
 	discover := discoverer.New(discoverer.Config{
 		Cache: cache, Inventory: disks, Settings: p.settings, Acquire: p.ledger.Acquire, Reserved: ledger.Subdir,
 		Watch: watcher.SetDirs, Changed: rescan, Period: cfg.DiscoveryPeriod, Warn: p.events.NodeWarning,
+		Prepare: p.linkSelected(cache),
 	})
 	jobs := cleanupjob.New(cfg.Client.BatchV1().Jobs(cfg.Namespace), cfg.JobImage, cache, p.metrics)
 	wiper := deleter.New(deleter.Config{

@@ -3,12 +3,17 @@
 package e2e
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
 // TestStorageClasses runs claims that were written for another cluster.
@@ -51,6 +56,45 @@ disks:
 	n.write("shared.yaml", claims["shared"])
 	n.running("shared-edge-1")
 	if err := wants(n.kubectl("exec", "shared-edge-1", "--", "/demo", "cat", "/data/note"), "still here"); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestDiskSelector previews a selector and then runs a pod on the disk that it matches. The selector
+// lists the test's own loop devices, so that it can match no other.
+func TestDiskSelector(t *testing.T) {
+	t.Parallel()
+	testenv.Need(t, "root", "loop", "mkfs.ext4")
+	large, small := testenv.LoopDevice(t, 32<<20), testenv.LoopDevice(t, 8<<20)
+	selector := fmt.Sprintf("{minSize: 16Mi, paths: [%s, %s]}", large, small)
+	n := newNode(t)
+	var rows []provisionercmd.DiskRow
+	out := n.holdfast("disks", "--selector", selector, "-o", "json")
+	if err := json.NewDecoder(strings.NewReader(out[strings.Index(out, "["):])).Decode(&rows); err != nil ||
+		len(rows) != 1 || rows[0].Device != large || rows[0].State != lifecycle.StateFree {
+		t.Fatalf("preview: %v\n%s\nwant only %s, free", err, out, large)
+	}
+
+	config := filepath.Join(t.TempDir(), "node.yaml")
+	if err := os.WriteFile(config, fmt.Appendf(nil, `apiVersion: holdfast.dev/v1alpha1
+kind: NodeConfiguration
+disks: {storageClassMap: {ssd: {deviceSelector: %s}}}
+`, selector), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n.flags = []string{"--config", config}
+	n.up()
+	n.kubectlIn(claimAndPod("tenant", "16Mi", "storageClassName: ssd"), "apply", "-f", "-")
+	n.running("tenant")
+	n.disk(large, lifecycle.StateBound)
+	n.kubectl("delete", "pod/tenant", "pvc/tenant")
+	row := n.disk(large, lifecycle.StateOffered)
+	if !isZero(t, large) {
+		t.Error("the disk is offered again with the data of its last claim")
+	}
+	bootLink, err := os.Readlink(row.Path)
+	n.holdfast("uninstall", "--yes")
+	if err := errors.Join(err, os.Remove(bootLink)); err != nil {
 		t.Error(err)
 	}
 }

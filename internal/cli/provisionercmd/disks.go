@@ -34,6 +34,7 @@ type host struct {
 func NewDisks(open func() (*instance.Instance, error)) *cobra.Command {
 	m := &host{open: open, inventory: diskprobe.New()}
 	var format cli.Format
+	var selector selectorFlag
 	cmd := &cobra.Command{
 		Use:   "disks",
 		Short: "Show every disk and volume directory of this host, with its state and the reason",
@@ -51,8 +52,9 @@ and directory volumes. Without a running node it shows the disks alone.
   failed        needs attention
   vanished      was a volume and is not there any more
   ignored       is in a discovery directory, but no disk or mount point`,
-		Example: "  holdfast disks\n  holdfast disks -o wide   # with volumes, paths and last wipes\n  holdfast disks -o json",
-		Args:    cli.NoCommand,
+		Example: "  holdfast disks\n  holdfast disks -o wide   # with volumes, paths and last wipes\n  holdfast disks -o json\n" +
+			"  holdfast disks --selector '{minSize: 500Gi, rotational: false}'",
+		Args: cli.NoCommand,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := cli.NeedRoot(cmd); err != nil {
 				return err
@@ -63,10 +65,14 @@ and directory volumes. Without a running node it shows the disks alone.
 			} else if err != nil {
 				return err
 			}
+			if rows, err = selector.filter(rows, m.inventory); err != nil {
+				return err
+			}
 			return printDisks(cmd.OutOrStdout(), rows, format, time.Now())
 		},
 	}
 	cmd.Flags().VarP(&format, "output", "o", "output format")
+	cmd.Flags().Var(&selector, "selector", "show only the disks that this deviceSelector matches")
 	cmd.AddCommand(newDisksWipe(m))
 	return cmd
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/discovery/diskselector"
 )
 
 // Settings has one field for each key of the ConfigMap.
@@ -84,6 +85,9 @@ type Class struct {
 	// Selector adds terms to the node affinity; any one of them may match.
 	Selector []v1.NodeSelectorTerm `json:"selector,omitempty"`
 
+	// DeviceSelector selects devices by their properties. The provisioner then creates HostDir and
+	// maintains a link to each of them in it. Default: none.
+	DeviceSelector *diskselector.Selector `json:"deviceSelector,omitempty"`
 	// BlockCleaner is a built-in cleaner, in place of BlockCleanerCommand.
 	BlockCleaner *cleaner.Spec `json:"blockCleaner,omitempty"`
 	// FSCleanerCommand cleans the mount point named by LOCAL_PV_FILESYSTEM.
@@ -149,6 +153,10 @@ func (s *Settings) Complete() error {
 		for _, err := range c.validate(s.UseJobForCleaning) {
 			p = append(p, fmt.Errorf("storageClassMap.%s.%w", name, err))
 		}
+		for _, other := range s.ClassNames() {
+			p.check(c.DeviceSelector == nil || other == name || filepath.Clean(s.StorageClassMap[other].HostDir) != c.HostDir,
+				"storageClassMap.%s.hostDir: a class with a deviceSelector cannot share its directory with class %s", name, other)
+		}
 	}
 	return errors.Join(append(p, s.validateDirectories()...)...)
 }
@@ -204,6 +212,11 @@ func (c Class) validate(jobs bool) (p problems) {
 	for glob := range strings.SplitSeq(c.NamePattern, ",") {
 		_, err := path.Match(glob, "") // unlike filepath's, it checks the whole pattern
 		p.check(err == nil, "namePattern: %q is not a valid glob", glob)
+	}
+	if c.DeviceSelector != nil {
+		err := c.DeviceSelector.Validate()
+		p.check(err == nil, "deviceSelector: %w", err)
+		p.check(c.NamePattern == "*", "namePattern: does not apply to selected devices; use deviceSelector.paths")
 	}
 	if c.BlockCleaner == nil {
 		p.check(len(c.BlockCleanerCommand) > 0, "blockCleanerCommand: is empty; name a command or leave the key out")

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -45,7 +46,8 @@ type DirectoryClass struct {
 	ReclaimPolicy corev1.PersistentVolumeReclaimPolicy `json:"reclaimPolicy,omitempty"`
 }
 
-// A DiskClass is a class of disks and mount points. MountDir defaults to HostDir.
+// A DiskClass is a class of disks and mount points. MountDir defaults to HostDir, which is optional
+// with a DeviceSelector.
 type DiskClass struct {
 	settings.Class
 	// ReclaimPolicy applies to new volumes: Delete (default) or Retain.
@@ -61,8 +63,8 @@ func (c Config) Default() string {
 }
 
 // Settings returns the provisioner's settings, or all errors in c. pool is the default HostDir of
-// BuiltIn.
-func (c Config) Settings(pool string) (*settings.Settings, error) {
+// BuiltIn, and links the parent of the default HostDir of each class with a device selector.
+func (c Config) Settings(pool, links string) (*settings.Settings, error) {
 	s := &settings.Settings{
 		StorageClassMap: map[string]settings.Class{}, DirectoryClassMap: map[string]dirpool.Class{},
 		MaxConcurrentCleanings: c.MaxConcurrentCleanings, CleanBytesPerSecond: c.CleanBytesPerSecond,
@@ -75,6 +77,9 @@ func (c Config) Settings(pool string) (*settings.Settings, error) {
 		s.DirectoryClassMap[name] = class.Class
 	}
 	for name, class := range c.StorageClassMap {
+		if class.DeviceSelector != nil {
+			class.HostDir = cmp.Or(class.HostDir, filepath.Join(links, name))
+		}
 		class.MountDir = cmp.Or(class.MountDir, class.HostDir)
 		s.StorageClassMap[name] = class.Class
 	}

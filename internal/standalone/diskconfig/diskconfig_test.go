@@ -14,7 +14,7 @@ func describe(text string) string {
 	if err := yaml.UnmarshalStrict([]byte(text), &c); err != nil {
 		return err.Error()
 	}
-	s, err := c.Settings("/node/volumes")
+	s, err := c.Settings("/node/volumes", "/node/links")
 	if err != nil {
 		return err.Error()
 	}
@@ -38,6 +38,11 @@ func TestSection(t *testing.T) {
 		{`directoryClassMap: {local-path: {aliases: [standard], reclaimPolicy: Retain}}`, `local-path Retain /node/volumes; standard Retain .`},
 		{`directoryClassMap: {kept: {hostDir: /node/volumes, reclaimPolicy: Retain}}`, `kept Retain /node/volumes; local-path Delete /node/volumes.`},
 		{`{directoryClassMap: {local-path: {aliases: [ssd]}}, storageClassMap: {ssd: {hostDir: /mnt}}}`, `aliases: "ssd" is a class in storageClassMap`},
+		{`storageClassMap: {ssd: {deviceSelector: {rotational: false}}}`, `ssd Delete /node/links/ssd.`},
+		{`storageClassMap: {ssd: {deviceSelector: {}}}`, `storageClassMap.ssd.deviceSelector: it would match every disk`},
+		{`storageClassMap: {ssd: {deviceSelector: {minSize: 1}, namePattern: a}}`, `use deviceSelector.paths`},
+		{`storageClassMap: {a: {deviceSelector: {minSize: 1}, hostDir: /mnt}, b: {hostDir: /mnt/}}`, `cannot share its directory with class b`},
+		{`{directoryClassMap: {local-path: {adoptFrom: /mnt/old}}, storageClassMap: {ssd: {hostDir: /mnt}}}`, `adoptFrom: overlaps the discovery directory`},
 		{`defaultClass: ssd`, `disks: defaultClass: "ssd": want one of ["local-path"]`},
 		{`directoryClassMap: {big: {}}`, `disks: directoryClassMap.big.hostDir`},
 		{`directoryClassMap: {big: {hostDir: /srv, size: 1}}`, `unknown field "size"`},

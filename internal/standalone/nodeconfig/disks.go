@@ -2,6 +2,7 @@ package nodeconfig
 
 import (
 	"fmt"
+	"path/filepath"
 
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
@@ -10,7 +11,7 @@ import (
 // DiskSettings returns the provisioner's settings.
 func (c Config) DiskSettings() (*settings.Settings, error) {
 	in := instance.Instance{Root: c.RootDir}
-	return c.Disks.Settings(in.VolumesDir())
+	return c.Disks.Settings(in.VolumesDir(), filepath.Join(in.DiskRecordsDir(), "selected"))
 }
 
 // DataNotes returns a note for each pool that holds directory volumes or cannot be read.

@@ -81,6 +81,7 @@ func TestProvisioner(t *testing.T) {
 		"upstream's volumes in every phase":   testAdoption,
 		"upstream's two volumes for one disk": testAdoptedTwins,
 		"a node that is recreated or renamed": testNewNode,
+		"device selector":                     testDeviceSelector,
 		"directory volumes":                   testDirectories,
 		"reload":                              testReload,
 		"two provisioners":                    testTwoProvisioners,

@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
-// Config configures a Discoverer. All fields are required.
+// Config configures a Discoverer. All fields but Prepare are required.
 type Config struct {
 	Cache     *volumecache.Cache
 	Inventory *diskprobe.Inventory
@@ -25,6 +25,8 @@ type Config struct {
 	Settings func() *settings.Settings
 	// Acquire locks the state directory and dirs against other provisioners.
 	Acquire func(dirs ...string) error
+	// Prepare is called before the directory of a class is scanned.
+	Prepare func(settings.Class) error
 	// Reserved is the name of an entry that is never a volume.
 	Reserved string
 	// Watch receives the directories whose changes must trigger Changed.
@@ -111,6 +113,11 @@ func (d *Discoverer) Scan(ctx context.Context) {
 // first that can use it.
 func (d *Discoverer) scanClass(ctx context.Context, scan *volumecache.Scan, name string) error {
 	class := scan.Settings.StorageClassMap[name]
+	if d.cfg.Prepare != nil {
+		if err := d.cfg.Prepare(class); err != nil {
+			return err
+		}
+	}
 	entries, err := d.cfg.Inventory.Scan(ctx, class.MountDir, func(entry string) bool {
 		return entry != d.cfg.Reserved && class.Matches(entry)
 	})
