@@ -7,6 +7,8 @@ classes:
   - name: fast-disks
     # The discovery directory: each mount point or link to a device in it is a volume.
     hostDir: /mnt/fast-disks
+    # Holdfast only. Selects disks by their properties; hostDir is then optional.
+    # deviceSelector: {minSize: 500Gi, rotational: false}
     volumeMode: Filesystem
     fsType: ext4
     namePattern: "*"
@@ -20,6 +22,7 @@ classes:
 # Holdfast only. Classes whose volumes are directories created on demand. Their
 # StorageClass is created unless storageClass is false. For example:
 #   - {name: scratch, hostDir: /var/lib/scratch, capacity: 100Gi}
+# docs/directories.md lists the keys.
 directoryClasses: []
 
 # Labels for every new volume, and labels of the node to copy to it.
@@ -67,6 +70,8 @@ privileged: true
 mountDevVolume: true
 # Lets the provisioner see all mounts and paths of the host when it checks that a disk is unused.
 hostPID: false
+# With a runAsUser other than root, an init container gives stateDir to that user, who
+# must also be able to read and clean the volumes.
 securityContext: {}
 additionalVolumes: []
 additionalVolumeMounts: []

@@ -171,6 +171,10 @@ func TestValues(t *testing.T) {
 		{chart: disks, set: class + "storageClass=true,classes[0].reclaimPolicy=retain", wantErr: "must be Delete or Retain"},
 		{chart: disks, set: class + "storageClass.reclaimPolicy=Delete,classes[0].reclaimPolicy=Retain", wantErr: "set only one"},
 		{chart: disks, set: class + "lostVolumePolicy=DeleteClaim", want: "resources: [pods], verbs: [list, delete]"},
+		{chart: disks, set: "classes[0].name=a,classes[0].deviceSelector.rotational=false", want: `path: "/var/lib/holdfast-disks/a"`},
+		{chart: disks, set: "directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].aliases={e}", want: `name: "e"`},
+		{chart: disks, set: "directoryClasses[0].name=d,directoryClasses[0].hostDir=/d,directoryClasses[0].adoptFrom=/old", want: `mountPath: "/old"`},
+		{chart: disks, set: "directoryClasses[0].name=d,directoryClasses[0].hostDir=/d", want: "MY_POD_UID"},
 		{chart: disks, set: "enableWindows=true", wantErr: "Linux only"},
 		{chart: disks, set: "common.useNodeNameOnly=true", wantErr: "move their keys"},
 		{chart: disks, set: "classes[0].name=a", wantErr: "class a needs a hostDir"},
@@ -200,6 +204,28 @@ func TestValues(t *testing.T) {
 			must(t, err)
 			decode(t, got)
 			if !strings.Contains(got, tc.want) {
+				t.Errorf("no %q in:\n%s", tc.want, got)
+			}
+		})
+	}
+}
+
+// TestUpstreamValues renders forms of values that upstream's chart accepts.
+func TestUpstreamValues(t *testing.T) {
+	testenv.Need(t, "helm")
+	const class = "classes:\n- name: a\n  hostDir: /a\n  storageClass: true\n"
+	for name, tc := range map[string]struct{ values, want string }{
+		"topologies as a template": {
+			class + "  allowedTopologies: |\n    - matchLabelExpressions:\n      - {key: zone, values: [z-{{ .Release.Name }}]}\n", "[z-test]",
+		},
+		"empty cleaner":  {class + "  blockCleanerCommand: []\n", "hostDir: /a"},
+		"read-only root": {"securityContext: {readOnlyRootFilesystem: true}", "mountPath: /run}"},
+		"non-root user":  {"securityContext: {runAsUser: 1000000}", `- "1000000"`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got, err := execute(t.Context(), nil, tc.values, template+"local-static-provisioner --values=-")
+			must(t, err)
+			if decode(t, got); !strings.Contains(got, tc.want) {
 				t.Errorf("no %q in:\n%s", tc.want, got)
 			}
 		})

@@ -188,7 +188,7 @@ func testProvisioner(c *cluster, d disks) {
 
 	c.step("the chart takes over", func(c *cluster) {
 		c.pipe(testdata(c.t, "takeover.yaml", "${DISKS}", string(d)),
-			"helm install local-static-provisioner "+charts+"local-static-provisioner --take-ownership --force-conflicts --values=-")
+			"helm install local-static-provisioner "+charts+"local-static-provisioner --values=- "+takeoverFlags)
 		c.rolledOut(daemonSet)
 		c.serves(volumesPath+bound.Name, `holdfast\.dev/`) // its identity, now that the role allows it
 		untouched(c)
@@ -204,6 +204,15 @@ func testProvisioner(c *cluster, d disks) {
 		c.serves(claimsPath+"scratch", `"capacity":{"storage":"2Mi"}`)
 		c.run("kubectl delete pod/builder persistentvolumeclaim/scratch")
 		c.gone(volumesPath + name)
+	})
+	c.step("a read-only root and a non-root user", func(c *cluster) {
+		c.run("helm upgrade local-static-provisioner "+charts+"local-static-provisioner --reuse-values --set-json",
+			`privileged=false,securityContext={"readOnlyRootFilesystem":true,"runAsUser":1000},classes=[{"name":"mounts","hostDir":"`+
+				d.path("mounts")+`","storageClass":true}],directoryClasses=[]`)
+		c.rolledOut(daemonSet)
+		d.mount(c.t, "mounts/unprivileged")
+		c.prints("kubectl exec "+daemonSet+" -c provisioner -- /local-provisioner status", "mounts/unprivileged")
+		c.offered(c.upstreamVolume(d, "mounts/unprivileged"))
 	})
 	c.step("a disk is recycled under the base", func(c *cluster) {
 		c.run("helm uninstall local-static-provisioner")

@@ -53,14 +53,26 @@ subjects:
     namespace: {{ .root.Release.Namespace }}
 {{- end }}
 
+{{/* The hostDir of a class. With a deviceSelector it only holds the provisioner's links, and is optional. */}}
+{{- define "provisioner.hostDir" -}}
+{{- if and .deviceSelector (not .hostDir) }}/var/lib/holdfast-disks/{{ .name }}
+{{- else }}{{ required (printf "class %s needs a hostDir" .name) .hostDir }}
+{{- end }}
+{{- end }}
+
 {{/* A list of classes as the map that the provisioner reads. */}}
 {{- define "provisioner.classMap" -}}
 {{- $map := dict }}
 {{- range . }}
 {{- $name := required "every class needs a name" .name }}
 {{- if hasKey $map $name }}{{ fail (printf "class %s is listed twice" $name) }}{{ end }}
-{{- $hostDir := required (printf "class %s needs a hostDir" $name) .hostDir }}
-{{- $_ := set $map $name (set (omit . "name" "storageClass" "reclaimPolicy" "allowedTopologies") "mountDir" (.mountDir | default $hostDir)) }}
+{{- $hostDir := include "provisioner.hostDir" . }}
+{{- $class := omit . "name" "storageClass" "reclaimPolicy" "allowedTopologies" }}
+{{- /* As in upstream's chart, an empty command selects the default cleaner. */}}
+{{- if not .blockCleanerCommand }}{{ $_ := unset $class "blockCleanerCommand" }}{{ end }}
+{{- if not .fsCleanerCommand }}{{ $_ := unset $class "fsCleanerCommand" }}{{ end }}
+{{- $_ := set $class "hostDir" $hostDir }}
+{{- $_ := set $map $name (set $class "mountDir" (.mountDir | default $hostDir)) }}
 {{- end }}
 {{- toYaml $map }}
 {{- end }}
@@ -71,12 +83,21 @@ subjects:
 {{- if .Values.mountDevVolume }}{{ $_ := set $mounts "/dev" (dict "name" "provisioner-dev" "hostDir" "/dev") }}{{ end }}
 {{- range concat (.Values.classes | default list) (.Values.directoryClasses | default list) }}
 {{- $name := required "every class needs a name" .name }}
-{{- $hostDir := clean (required (printf "class %s needs a hostDir" $name) .hostDir) }}
+{{- $hostDir := clean (include "provisioner.hostDir" .) }}
 {{- $path := clean (.mountDir | default $hostDir) }}
 {{- if not (hasKey $mounts $path) }}
 {{- $_ := set $mounts $path (dict "name" (replace "." "-" $name) "hostDir" $hostDir) }}
 {{- else if ne (get $mounts $path).hostDir $hostDir }}
 {{- fail (printf "class %s: mountDir %s is taken by another hostDir" $name $path) }}
+{{- end }}
+{{- end }}
+{{- range $i, $class := .Values.directoryClasses }}
+{{- with .adoptFrom }}
+{{- if not (hasKey $mounts (clean .)) }}
+{{- $_ := set $mounts (clean .) (dict "name" (print "provisioner-adopt-" $i) "hostDir" (clean .) "readOnly" true) }}
+{{- else if ne (get $mounts (clean .)).hostDir (clean .) }}
+{{- fail (printf "class %s: adoptFrom %s is the mountDir of another hostDir" $class.name .) }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- toYaml $mounts }}
@@ -103,7 +124,10 @@ metadata:
 provisioner: {{ $options.provisioner | default .provisioner }}
 reclaimPolicy: {{ $policy }}
 volumeBindingMode: WaitForFirstConsumer
-{{ include "provisioner.fields" (pick .class "allowedTopologies") }}
+{{- with .class.allowedTopologies }}
+{{- /* As in upstream's chart, it is a list or a template that renders one. */}}
+allowedTopologies: {{- tpl (kindIs "string" . | ternary . (toYaml .)) $.root | nindent 2 }}
+{{- end }}
 {{- end }}
 
 {{/* Rejects a reclaimPolicy on a class whose StorageClass the chart does not create. */}}

@@ -11,6 +11,17 @@
 {{- if .Values.removeNodeNotReadyTaint }}
 {{- $tolerations = append $tolerations (dict "key" .Values.provisionerNotReadyNodeTaintKey "operator" "Exists") }}
 {{- end }}
+{{- $securityContext := mergeOverwrite (pick .Values "privileged") (.Values.securityContext | default dict) }}
+{{- $initContainers := .Values.initContainers | default list }}
+{{- with $securityContext.runAsUser }}
+{{- /* The kubelet creates the state directory for root, and fsGroup does not apply to a hostPath. */}}
+{{- $chown := dict "name" "own-state" "image" $image "command" (list "chown" "-R" (toString (int64 .)) "/var/lib/holdfast-provisioner") }}
+{{- $_ := set $chown "volumeMounts" (list (dict "name" "provisioner-state" "mountPath" "/var/lib/holdfast-provisioner")) }}
+{{- $_ := set $chown "securityContext" (dict "runAsUser" 0 "readOnlyRootFilesystem" true "allowPrivilegeEscalation" false "capabilities" (dict "drop" (list "ALL") "add" (list "CHOWN" "DAC_OVERRIDE"))) }}
+{{- $initContainers = append $initContainers (merge $chown (include "provisioner.fields" (pick $.Values "imagePullPolicy" "resources") | fromYaml)) }}
+{{- end }}
+{{- $writableRun := or $securityContext.readOnlyRootFilesystem $securityContext.runAsUser }}
+{{- range .Values.additionalVolumeMounts }}{{ if eq (clean .mountPath) "/run" }}{{ $writableRun = false }}{{ end }}{{ end }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -29,7 +40,8 @@ spec:
     spec:
       serviceAccountName: {{ include "provisioner.serviceAccount" . }}
       nodeSelector: {{- merge (dict "kubernetes.io/os" "linux") (.Values.nodeSelector | default dict) | toYaml | nindent 8 }}
-      {{- $pod := pick .Values "hostPID" "priorityClassName" "affinity" "imagePullSecrets" "initContainers" }}
+      {{- $pod := pick .Values "hostPID" "priorityClassName" "affinity" "imagePullSecrets" }}
+      {{- $_ := set $pod "initContainers" $initContainers }}
       {{- include "provisioner.fields" (set $pod "tolerations" $tolerations) | nindent 6 }}
       containers:
         - name: provisioner
@@ -42,21 +54,33 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: JOB_CONTAINER_IMAGE
               value: {{ $image | quote }}
+            {{- if .Values.directoryClasses }}
+            - name: MY_POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: MY_POD_UID
+              valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+            {{- end }}
             {{- with .Values.kubeConfigEnv }}
             - name: KUBECONFIG
               value: {{ quote . }}
             {{- end }}
           ports:
             - {name: metrics, containerPort: 8080}
-          securityContext: {{- mergeOverwrite (pick .Values "privileged") (.Values.securityContext | default dict) | toYaml | nindent 12 }}
+          securityContext: {{- toYaml $securityContext | nindent 12 }}
           {{- include "provisioner.fields" (pick .Values "imagePullPolicy" "resources" "livenessProbe" "readinessProbe" "startupProbe") | nindent 10 }}
           volumeMounts:
             - {name: provisioner-config, mountPath: /etc/provisioner/config, readOnly: true}
             - {name: provisioner-state, mountPath: /var/lib/holdfast-provisioner}
             - {name: provisioner-pods, mountPath: /var/lib/kubelet/pods, readOnly: true, mountPropagation: HostToContainer}
+            {{- if $writableRun }}
+            - {name: provisioner-run, mountPath: /run} # for the control socket
+            {{- end }}
             {{- range $path, $volume := $mounts }}
             - name: {{ $volume.name | quote }}
               mountPath: {{ quote $path }}
+              {{- if $volume.readOnly }}
+              readOnly: true
+              {{- end }}
               {{- if ne $path "/dev" }}
               mountPropagation: HostToContainer
               {{- end }}
@@ -74,6 +98,10 @@ spec:
           hostPath:
             path: {{ required "kubeletPodsDir must name the kubelet's pods directory" .Values.kubeletPodsDir | quote }}
             type: DirectoryOrCreate
+        {{- if $writableRun }}
+        - name: provisioner-run
+          emptyDir: {}
+        {{- end }}
         {{- range $mounts }}
         - name: {{ quote .name }}
           hostPath:

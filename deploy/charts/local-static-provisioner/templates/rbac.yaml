@@ -18,6 +18,8 @@ rules:
   # To create and expand directory volumes.
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, watch, patch]}
   - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [update]}
+  # To admit the claims of one pod together.
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
   {{- end }}
   {{- $deletesClaims := false }}
   {{- range .Values.classes }}{{ if eq (toString .lostVolumePolicy) "DeleteClaim" }}{{ $deletesClaims = true }}{{ end }}{{ end }}

@@ -7,6 +7,14 @@
 {{- end }}
 {{- range .Values.directoryClasses }}
 {{- if ne (toString .storageClass) "false" }}
+{{- $class := . }}
+{{- range .aliases }}
+{{- $alias := set (deepCopy $class) "name" . }}
+{{- if kindIs "map" $alias.storageClass }}{{ $_ := unset $alias.storageClass "isDefaultClass" }}{{ end }}
+---
+{{ include "provisioner.storageClass" (dict "root" $ "class" $alias "provisioner" "directory.holdfast.dev") }}
+allowVolumeExpansion: true
+{{- end }}
 ---
 {{ include "provisioner.storageClass" (dict "root" $ "class" . "provisioner" "directory.holdfast.dev") }}
 allowVolumeExpansion: true

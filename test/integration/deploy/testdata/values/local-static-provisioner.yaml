@@ -33,7 +33,7 @@ classes:
     allowedTopologies: [{matchLabelExpressions: [{key: zone, values: [set-topology]}]}]
     storageClass: {reclaimPolicy: Retain, isDefaultClass: true, provisioner: set-provisioner}
   - {name: set-same-directory, hostDir: /set-host-dir, mountDir: /set-mount-dir, storageClass: true}
-directoryClasses: [{name: set-directories, hostDir: /set-pool, capacity: 43Gi}]
+directoryClasses: [{name: set-directories, hostDir: /set-pool, capacity: 43Gi, aliases: [set-alias], adoptFrom: /set-adopt}]
 labelsForPV: {a: set-pv-label}
 nodeLabels: [set-node-label]
 setPVOwnerRef: true
