@@ -191,6 +191,9 @@ func testLimitedDirectory(n *node) {
 	apply := func(size string) {
 		n.kubectlIn(claimAndPod("small", size, "storageClassName: limited"), "apply", "-f", "-")
 	}
+	n.kubectlIn(claimAndPod("huge", "1Ti", "storageClassName: limited"), "apply", "-f", "-")
+	n.disk("default/huge", lifecycle.StateFailed)
+	n.kubectl("delete", "pod/huge", "pvc/huge")
 	apply("8Mi")
 	n.running("small")
 	if out, _ := n.tryKubectl("", "exec", "small", "--", "/demo", "burn", "disk", "/data/first", "12Mi"); !strings.Contains(out, "quota exceeded") {

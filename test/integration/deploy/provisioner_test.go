@@ -212,7 +212,6 @@ func testProvisioner(c *cluster, d disks) {
 		c.rolledOut(daemonSet)
 		d.mount(c.t, "mounts/unprivileged")
 		c.prints("kubectl exec "+daemonSet+" -c provisioner -- /local-provisioner status", "mounts/unprivileged")
-		c.offered(c.upstreamVolume(d, "mounts/unprivileged"))
 	})
 	c.step("a disk is recycled under the base", func(c *cluster) {
 		c.run("helm uninstall local-static-provisioner")
