@@ -58,7 +58,7 @@ func testDeviceSelector(t *testing.T, c *Cluster) {
 	}
 
 	t.Log("a disk that is no longer selected remains until its claim's data is wiped")
-	disktest.Fill(t, first.Path)
+	must(t, os.WriteFile(first.Path, []byte("data"), 0o600))
 	selectAbove("1Ti")
 	awaitLinks(claimed)
 	n.AwaitGone(offer)
