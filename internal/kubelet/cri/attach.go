@@ -7,8 +7,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Attach prepares access to the streams of a container's first process and
-// returns the URL at which they are served, once and for a short time.
+// Attach prepares to attach to a container's main process. It returns a short-lived, single-use
+// streaming URL.
 func (r *Runtime) Attach(ctx context.Context, req *runtimeapi.AttachRequest) (url string, err error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -17,7 +17,7 @@ func (r *Runtime) Attach(ctx context.Context, req *runtimeapi.AttachRequest) (ur
 		return "", fmt.Errorf("attach to container %q: %w", req.GetContainerId(), translate(err))
 	}
 	if got.GetUrl() == "" {
-		return "", fmt.Errorf("attach to container %q: the runtime gave no URL", req.GetContainerId())
+		return "", fmt.Errorf("attach to container %q: the runtime returned no URL", req.GetContainerId())
 	}
 	return got.GetUrl(), nil
 }

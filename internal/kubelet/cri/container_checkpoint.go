@@ -11,13 +11,13 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// CheckpointContainer has the runtime write the state of a running container into
-// a file. timeout is the runtime's, in whole seconds; 0: that of all calls.
+// CheckpointContainer writes the state of a running container to file. timeout is passed to the
+// runtime in whole seconds; 0 means Config.Timeout.
 func (r *Runtime) CheckpointContainer(ctx context.Context, id, file string, timeout time.Duration) error {
 	if timeout == 0 {
 		timeout = r.timeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout+r.timeout) // the runtime's own comes first
+	ctx, cancel := context.WithTimeout(ctx, timeout+r.timeout) // let the runtime's timeout fire first
 	defer cancel()
 	_, err := r.runtime.CheckpointContainer(ctx, &runtimeapi.CheckpointContainerRequest{
 		ContainerId: id, Location: file, Timeout: int64(timeout / time.Second),

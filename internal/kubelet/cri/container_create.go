@@ -7,8 +7,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// CreateContainer creates a container in a sandbox, whose own configuration
-// the runtime wants again, and returns its ID.
+// CreateContainer creates a container in a sandbox and returns its ID. CRI requires the sandbox's
+// configuration to be passed again.
 func (r *Runtime) CreateContainer(ctx context.Context, sandboxID string, config *runtimeapi.ContainerConfig, sandbox *runtimeapi.PodSandboxConfig) (id string, err error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()

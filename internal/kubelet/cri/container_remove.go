@@ -14,8 +14,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// RemoveContainer removes a container, killing it if it runs. A container that
-// is not there is no error.
+// RemoveContainer removes a container, killing it if it is running. A missing container is not an
+// error.
 func (r *Runtime) RemoveContainer(ctx context.Context, id string) error {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -28,36 +28,36 @@ func (r *Runtime) RemoveContainer(ctx context.Context, id string) error {
 		switch errTask := r.deleteTask(ctx, id); {
 		case errTask == nil:
 			err = remove()
-		case status.Code(errTask) != codes.Unimplemented: // it is containerd
+		case status.Code(errTask) != codes.Unimplemented: // the runtime is containerd
 			return fmt.Errorf("remove container %q: %w; delete its task: %w", id, translate(err), translate(errTask))
 		}
 	}
-	if err := gone(translate(err)); err != nil {
+	if err := ignoreNotFound(translate(err)); err != nil {
 		return fmt.Errorf("remove container %q: %w", id, err)
 	}
 	return nil
 }
 
-// containerd's own service of tasks, on the socket of its CRI, and the namespace
-// in which its CRI keeps them.
+// containerd's task service, which shares the CRI socket, and the namespace of its CRI plugin.
 const (
-	methodKill   = "/containerd.services.tasks.v1.Tasks/Kill"
-	methodDelete = "/containerd.services.tasks.v1.Tasks/Delete"
-	taskSpace    = "k8s.io"
+	methodKill    = "/containerd.services.tasks.v1.Tasks/Kill"
+	methodDelete  = "/containerd.services.tasks.v1.Tasks/Delete"
+	taskNamespace = "k8s.io"
 )
 
-// deleteTask removes the task of a container that containerd's CRI knows as one
-// that does not run. A start that is called off at the wrong moment, as the agent
-// dies, leaves such a task, made and not begun, and neither the container nor its
-// sandbox can be removed before it. No call of CRI gets rid of it. The error is
-// gRPC's: Unimplemented if the runtime is not containerd.
+// deleteTask deletes the task of a container that containerd's CRI plugin considers not running. A
+// start that is canceled at the wrong moment, as when the agent dies, leaves a created but
+// unstarted task. That task blocks the removal of the container and its sandbox, and no CRI call
+// deletes it.
+//
+// The error is a gRPC status, Unimplemented if the runtime is not containerd.
 func (r *Runtime) deleteTask(ctx context.Context, id string) error {
-	ctx = metadata.AppendToOutgoingContext(ctx, "containerd-namespace", taskSpace)
+	ctx = metadata.AppendToOutgoingContext(ctx, "containerd-namespace", taskNamespace)
 	task := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), id)
 	kill := protowire.AppendVarint(protowire.AppendTag(slices.Clone(task), 3, protowire.VarintType), uint64(syscall.SIGKILL))
 	call := func(ctx context.Context, method string, request []byte) error {
 		err := r.conn.Invoke(ctx, method, request, nil, grpc.ForceCodec(encoded{}))
-		if status.Code(err) == codes.NotFound { // gone
+		if status.Code(err) == codes.NotFound { // already deleted
 			return nil
 		}
 		return err
@@ -67,15 +67,15 @@ func (r *Runtime) deleteTask(ctx context.Context, id string) error {
 	}
 	return settle(ctx, func(ctx context.Context) (bool, error) {
 		err := call(ctx, methodDelete, task)
-		if status.Code(err) == codes.FailedPrecondition { // its process has not ended yet
+		if status.Code(err) == codes.FailedPrecondition { // the process has not exited yet
 			return true, nil
 		}
 		return false, err
 	})
 }
 
-// encoded takes requests that are encoded already, and looks at no answer. Two small
-// messages are not worth the module that has them.
+// encoded is a gRPC codec for pre-encoded requests that discards responses. It avoids depending on
+// containerd's API module for two small messages.
 type encoded struct{}
 
 func (encoded) Marshal(v any) ([]byte, error) {

@@ -7,8 +7,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// ReopenLog makes the runtime open the container's log file anew, after it was
-// renamed.
+// ReopenLog makes the runtime reopen a container's log file after it was renamed.
 func (r *Runtime) ReopenLog(ctx context.Context, id string) error {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()

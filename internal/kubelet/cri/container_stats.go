@@ -7,7 +7,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// ContainerStats returns what each container uses, as the runtime has it.
+// ContainerStats returns the runtime's stats for all containers.
 func (r *Runtime) ContainerStats(ctx context.Context) ([]*runtimeapi.ContainerStats, error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()

@@ -7,8 +7,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// UpdateResources changes what a running container may use. Page sizes stay as
-// they were when it was created.
+// UpdateResources changes the resources of a running container. Huge page limits are left
+// unchanged.
 func (r *Runtime) UpdateResources(ctx context.Context, id string, resources *runtimeapi.LinuxContainerResources) error {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -26,7 +26,7 @@ func (r *Runtime) UpdateResources(ctx context.Context, id string, resources *run
 	return nil
 }
 
-// MemoryUsage returns how many bytes of memory a running container uses.
+// MemoryUsage returns the memory usage of a running container, in bytes.
 func (r *Runtime) MemoryUsage(ctx context.Context, id string) (uint64, error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -39,7 +39,7 @@ func (r *Runtime) MemoryUsage(ctx context.Context, id string) (uint64, error) {
 		return memory.GetUsageBytes().GetValue(), nil
 	}
 	if memory.GetWorkingSetBytes() == nil {
-		return 0, fmt.Errorf("read statistics of container %q: the runtime tells no memory usage", id)
+		return 0, fmt.Errorf("read statistics of container %q: the runtime reports no memory usage", id)
 	}
-	return memory.GetWorkingSetBytes().GetValue(), nil // all that older runtimes tell
+	return memory.GetWorkingSetBytes().GetValue(), nil // older runtimes report only the working set
 }

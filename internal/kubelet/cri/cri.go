@@ -1,16 +1,16 @@
-// Package cri talks to a container runtime over CRI v1 and translates what it
-// says into package observed. One file holds one verb.
+// Package cri is the client of a CRI v1 container runtime. It translates responses into the types
+// of package observed, and has one file per operation.
 //
-// There is one thing that CRI cannot do: the task that containerd keeps of a start
-// that was called off is removed by containerd's own API, on the same socket.
+// The only call outside CRI deletes the task that containerd leaves after a canceled start. It uses
+// containerd's own API on the same socket.
 //
-// It keeps no state and decides nothing: every method is one question or one
-// command (Pods and Inspect are a few questions), each with a deadline of its
-// own beside its context's. All methods may be called from any goroutine.
+// The package holds no state, makes no decisions and runs no goroutines of its own. Each method
+// makes one or a few calls, with a timeout in addition to its context. All methods are safe for
+// concurrent use.
 //
-// Errors are those of package observed (ErrNotFound, ErrUnavailable,
-// ErrNoEvents) or context errors, wrapped with what was being done and the
-// runtime's own words. Stopping or removing what is gone is no error.
+// Errors wrap those of package observed (ErrNotFound, ErrUnavailable, ErrNoEvents) or a context
+// error, and include the operation and the runtime's message. Stopping or removing a missing object
+// is not an error.
 package cri
 
 import (
@@ -28,7 +28,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// The errors of this package, by the names under which stages know them.
+// The errors of this package. They are defined in package observed so that consumers need not
+// import cri.
 var (
 	ErrNotFound    = observed.ErrNotFound
 	ErrUnavailable = observed.ErrUnavailable
@@ -38,23 +39,22 @@ var (
 	ErrSignatureValidation = observed.ErrSignatureValidation
 )
 
-// maxMessage is the size in bytes of the largest answer that is accepted, as
-// upstream's: a list of some thousand pods.
+// maxMessage is the largest accepted response in bytes, as upstream. It fits a list of several
+// thousand pods.
 const maxMessage = 16 << 20
 
-// Config is what a Runtime needs.
+// Config configures a Runtime.
 type Config struct {
-	// Log takes what the runtime reports wrongly. Default: nothing is logged.
+	// Log receives warnings about invalid data from the runtime. By default they are discarded.
 	Log *slog.Logger
-	// Timeout bounds every call except pulls, commands in containers, which
-	// take their own on top, and events, which have none. Starting a sandbox
-	// may take twice as long. Default 2 minutes, as upstream's
-	// runtimeRequestTimeout; too small a value makes slow starts fail.
+	// Timeout bounds each call. Starting a sandbox may take twice as long, commands in containers
+	// add their own timeout, and pulls and events are exempt. The default is 2 minutes, like
+	// upstream's runtimeRequestTimeout; too small a value makes slow starts fail.
 	Timeout time.Duration
-	// ImageConn leads to the image service. Nil: the runtime is one.
+	// ImageConn is the connection to the image service. If nil, the runtime's connection is used.
 	ImageConn *grpc.ClientConn
-	// ImageTimeout bounds one pull. The runtime itself gives up on a pull that
-	// makes no progress, so this is only the last resort. Default 1 hour.
+	// ImageTimeout bounds one pull. It is a last resort, since the runtime aborts pulls that make
+	// no progress. The default is 1 hour.
 	ImageTimeout time.Duration
 }
 
@@ -81,7 +81,7 @@ type Runtime struct {
 	images  runtimeapi.ImageServiceClient
 }
 
-// New returns the runtime at the other end of conn. It sends nothing yet.
+// New returns a Runtime that uses conn. It makes no calls.
 func New(conn *grpc.ClientConn, cfg Config) *Runtime {
 	cfg = cfg.withDefaults()
 	images := cfg.ImageConn
@@ -98,23 +98,22 @@ func New(conn *grpc.ClientConn, cfg Config) *Runtime {
 	}
 }
 
-// Dial prepares a connection to the Unix socket endpoint, a path with or
-// without the scheme unix. It does not wait for anybody to listen there: the
-// first call connects, and a lost connection is made anew. The caller closes it.
+// Dial returns a connection to the Unix socket endpoint, a path with an optional unix:// scheme. It
+// does not block: the first call connects, and a lost connection is re-established. The caller must
+// close it.
 func Dial(endpoint string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	path := strings.TrimPrefix(strings.TrimPrefix(endpoint, "unix://"), "unix:")
 	if !strings.HasPrefix(path, "/") {
 		return nil, fmt.Errorf("container runtime endpoint %q: want unix:///path/to/socket", endpoint)
 	}
-	// Retries as often as upstream's kubelet: a runtime that comes back is
-	// found within 3 seconds.
+	// Use the upstream kubelet's backoff, which reconnects to a restarted runtime within 3 seconds.
 	reconnect := backoff.DefaultConfig
 	reconnect.BaseDelay = 100 * time.Millisecond
 	reconnect.MaxDelay = 3 * time.Second
 	conn, err := grpc.NewClient("unix://"+path, append([]grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: 5 * time.Second}),
-		// With windows of a fixed size gRPC does not ping after each answer to estimate them.
+		// Static window sizes stop gRPC from pinging after each response to estimate them.
 		grpc.WithStaticStreamWindowSize(maxMessage), grpc.WithStaticConnWindowSize(maxMessage),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)),
 	}, more...)...)
@@ -129,20 +128,19 @@ func (r *Runtime) deadline(ctx context.Context) (context.Context, context.Cancel
 	return context.WithTimeout(ctx, r.timeout)
 }
 
-// afterthought is how long a call that makes a process goes on after its caller has
-// given up.
-const afterthought = 10 * time.Second
+// cancelDelay is how long a call that creates a process continues after its caller has canceled it.
+const cancelDelay = 10 * time.Second
 
-// throughout bounds a call that makes a process by limit, and keeps the end of ctx
-// from it for a while: containerd leaves processes and tasks behind that it does not
-// know any more where such a call is broken off, and most last less than a second.
-// What was made is found and ended as the rest of its pod is.
-func throughout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+// withDelayedCancel returns a context with the given timeout that is canceled cancelDelay after
+// ctx. Interrupting a call that creates a process makes containerd leak processes and tasks, and
+// most such calls take under a second. Whatever the call created is found and stopped with the rest
+// of its pod.
+func withDelayedCancel(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	stop := context.AfterFunc(ctx, func() {
 		select {
 		case <-call.Done():
-		case <-time.After(afterthought):
+		case <-time.After(cancelDelay):
 			cancel()
 		}
 	})

@@ -71,7 +71,7 @@ func TestErrors(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		err  error
-		want error // nil: none of ours
+		want error // nil if no sentinel applies
 		text string
 	}{
 		{"not found", status.Error(codes.NotFound, "no such thing"), observed.ErrNotFound, `start container "c": no such thing`},
@@ -96,7 +96,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestDeadlines has every operation hang: each call ends by its own deadline.
+// TestDeadlines makes every operation hang and checks that each call times out.
 func TestDeadlines(t *testing.T) {
 	fake, r := start(t, cri.Config{Timeout: 10 * time.Millisecond, ImageTimeout: 10 * time.Millisecond})
 	calls := map[string]func(context.Context) error{
@@ -149,7 +149,7 @@ func TestGrace(t *testing.T) {
 	for grace, want := range map[time.Duration]int64{
 		-time.Second:            0,
 		0:                       0,
-		time.Millisecond:        1, // rounded down it would be killed at once
+		time.Millisecond:        1, // rounding down would kill it immediately
 		time.Second:             1,
 		1500 * time.Millisecond: 2,
 	} {
@@ -171,8 +171,8 @@ func TestGrace(t *testing.T) {
 	}
 }
 
-// TestStopSettles has the runtime answer a stop before its list knows of the
-// end, as containerd may: the stop waits for it, and gives up in its time.
+// TestStopSettles makes the runtime complete a stop before its list shows the exit, as containerd
+// may. The stop waits for the list, up to its timeout.
 func TestStopSettles(t *testing.T) {
 	fake, r := start(t, cri.Config{Timeout: time.Minute})
 	sandbox, container := runPod(t, r, "a")
@@ -193,11 +193,11 @@ func TestStopSettles(t *testing.T) {
 		},
 	} {
 		t.Run(test.stop, func(t *testing.T) {
-			// The answer for what is not there: the stop itself does nothing.
+			// With NotFound, the stop itself has no effect.
 			defer fake.Inject(crifake.Fault{Op: test.stop, Err: status.Error(codes.NotFound, "no such task")})()
 			hurried := cri.New(fake.Conn(), cri.Config{Timeout: 20 * time.Millisecond})
 			if err := test.call(hurried, t.Context()); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("stop of what goes on: got %v, want deadline exceeded", err)
+				t.Errorf("stop of a container that keeps running: got %v, want deadline exceeded", err)
 			}
 			asked := 0
 			defer fake.Inject(crifake.Fault{Op: test.list, Match: func(any) bool {
@@ -212,7 +212,7 @@ func TestStopSettles(t *testing.T) {
 				t.Error(err)
 			}
 			if asked != 3 {
-				t.Errorf("asked %d times, want until the list has the end, 3", asked)
+				t.Errorf("listed %d times, want 3", asked)
 			}
 		})
 	}
@@ -246,9 +246,8 @@ func TestPods(t *testing.T) {
 	}
 }
 
-// TestInspectAsksNarrowly holds that the inspection of one pod asks for no
-// other.
-func TestInspectAsksNarrowly(t *testing.T) {
+// TestInspectQueriesOnePod checks that inspecting a pod does not query other pods.
+func TestInspectQueriesOnePod(t *testing.T) {
 	fake, r := start(t, cri.Config{})
 	for i := range 20 {
 		runPod(t, r, fmt.Sprint("pod", i))
@@ -263,8 +262,7 @@ func TestInspectAsksNarrowly(t *testing.T) {
 	}
 }
 
-// TestInspectWhileRemoved has things go away between the list and the
-// questions about each.
+// TestInspectWhileRemoved removes objects between the list and the status calls.
 func TestInspectWhileRemoved(t *testing.T) {
 	fake, r := start(t, cri.Config{})
 	runPod(t, r, "a")
@@ -282,13 +280,13 @@ func TestInspectWhileRemoved(t *testing.T) {
 		t.Run(op+" fails", func(t *testing.T) {
 			defer fake.Inject(crifake.Fault{Op: op, Err: errors.New("broken")})()
 			if got, err := r.Inspect(t.Context(), "a"); err == nil {
-				t.Errorf("half a status: %+v", got)
+				t.Errorf("partial status: %+v", got)
 			}
 		})
 	}
 }
 
-func TestWrongRestartCount(t *testing.T) {
+func TestInvalidRestartCount(t *testing.T) {
 	var log strings.Builder
 	_, r := start(t, cri.Config{Log: slog.New(slog.NewTextHandler(&log, nil))})
 	runPod(t, r, "a", func(_ *runtimeapi.PodSandboxConfig, c *runtimeapi.ContainerConfig) {
@@ -307,7 +305,7 @@ func TestWrongRestartCount(t *testing.T) {
 	}
 }
 
-// TestLargeList lists more than gRPC takes by itself, 4 MiB.
+// TestLargeList exceeds gRPC's default message limit of 4 MiB.
 func TestLargeList(t *testing.T) {
 	_, r := start(t, cri.Config{})
 	const pods = 600
@@ -357,8 +355,7 @@ func TestDial(t *testing.T) {
 	}
 }
 
-// TestRestart has the runtime go away and come back: containers are there
-// still, and the connection is made anew.
+// TestRestart restarts the runtime: containers survive, and the client reconnects.
 func TestRestart(t *testing.T) {
 	fake, r := start(t, cri.Config{})
 	_, id := runPod(t, r, "a")
@@ -408,7 +405,7 @@ func TestPull(t *testing.T) {
 		t.Errorf("pulled %q, there is %v, %v", ref, got, err)
 	}
 	if _, err := r.Pull(t.Context(), "example.com/none:v1", nil, nil); !errors.Is(err, observed.ErrNotFound) {
-		t.Errorf("pull of nothing: %v", err)
+		t.Errorf("pull of a missing image: %v", err)
 	}
 	if err := r.RemoveImage(t.Context(), ref); err != nil {
 		t.Error(err)
@@ -418,7 +415,7 @@ func TestPull(t *testing.T) {
 	}
 }
 
-// TestOrder holds that sandboxes and containers come newest first.
+// TestOrder checks that sandboxes and containers are sorted newest first.
 func TestOrder(t *testing.T) {
 	_, r := start(t, cri.Config{})
 	var want []string
@@ -457,8 +454,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestOrderAfterStep holds that the newest is the newest although the machine's
-// clock was set back before it was made, or far ahead before the one from then.
+// TestOrderAfterStep checks that the order survives steps of the host's clock in either direction.
 func TestOrderAfterStep(t *testing.T) {
 	for _, step := range []time.Duration{-24 * time.Hour, 24 * time.Hour} {
 		t.Run(step.String(), func(t *testing.T) {

@@ -10,18 +10,17 @@ import (
 	crierrors "k8s.io/cri-api/pkg/errors"
 )
 
-// A callError is what the runtime answered, in its own words, with the error
-// of ours that it means.
+// A callError is the runtime's error message with the sentinel that it maps to.
 type callError struct {
 	text string
-	kind error // nil: none of ours
+	kind error // nil if no sentinel applies
 }
 
 func (e *callError) Error() string { return e.text }
 func (e *callError) Unwrap() error { return e.kind }
 
-// translate turns an error of gRPC into ours. It drops the "rpc error: code"
-// that says nothing to whoever reads it in an event.
+// translate converts a gRPC error to a callError. It drops the "rpc error: code" prefix, which is
+// noise in an event.
 func translate(err error) error {
 	if err == nil {
 		return nil
@@ -46,8 +45,8 @@ func translate(err error) error {
 	return e
 }
 
-// pullErrors tells by the beginning of a text, as CRI has it, which of its two
-// errors of pulls it is.
+// pullErrors returns the sentinel for a pull error, which CRI identifies by the prefix of its
+// message.
 func pullErrors(text string) error {
 	switch {
 	case strings.HasPrefix(text, crierrors.ErrRegistryUnavailable.Error()):
@@ -59,9 +58,8 @@ func pullErrors(text string) error {
 	}
 }
 
-// gone returns nil for the error that says that a thing to be stopped or
-// removed is not there.
-func gone(err error) error {
+// ignoreNotFound returns nil if err is ErrNotFound, and err otherwise.
+func ignoreNotFound(err error) error {
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}

@@ -11,18 +11,17 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Events calls take for every container event, one after another, until ctx is
-// done or the stream breaks, and returns why. It returns ErrNoEvents if the
-// runtime has no such stream. take must not block for long: the runtime drops
-// events for those who do not read.
-func (r *Runtime) Events(ctx context.Context, take func(*runtimeapi.ContainerEventResponse)) error {
+// Events calls handle for each container event, sequentially, until ctx is done or the stream
+// fails, and returns the cause. The error is ErrNoEvents if the runtime has no event stream. handle
+// must not block for long, because the runtime drops events for slow readers.
+func (r *Runtime) Events(ctx context.Context, handle func(*runtimeapi.ContainerEventResponse)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := r.runtime.GetContainerEvents(ctx, &runtimeapi.GetEventsRequest{})
 	for err == nil {
 		var event *runtimeapi.ContainerEventResponse
 		if event, err = stream.Recv(); err == nil {
-			take(event)
+			handle(event)
 		}
 	}
 	switch {

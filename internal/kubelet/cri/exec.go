@@ -7,8 +7,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Exec prepares a command in a container and returns the URL at which its
-// streams are served, once and for a short time.
+// Exec prepares to run a command in a container. It returns a short-lived, single-use streaming
+// URL.
 func (r *Runtime) Exec(ctx context.Context, req *runtimeapi.ExecRequest) (url string, err error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -17,7 +17,7 @@ func (r *Runtime) Exec(ctx context.Context, req *runtimeapi.ExecRequest) (url st
 		return "", fmt.Errorf("prepare a command in container %q: %w", req.GetContainerId(), translate(err))
 	}
 	if got.GetUrl() == "" {
-		return "", fmt.Errorf("prepare a command in container %q: the runtime gave no URL", req.GetContainerId())
+		return "", fmt.Errorf("prepare a command in container %q: the runtime returned no URL", req.GetContainerId())
 	}
 	return got.GetUrl(), nil
 }

@@ -7,7 +7,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Images lists the images on this machine.
+// Images lists the local images.
 func (r *Runtime) Images(ctx context.Context) ([]*runtimeapi.Image, error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()

@@ -7,8 +7,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Pull fetches an image and returns the runtime's own reference to it. auth
-// may be nil; sandbox is the configuration of the pod that wants the image.
+// Pull pulls an image and returns the runtime's reference to it. auth may be nil. sandbox is the
+// configuration of the pod that needs the image.
 func (r *Runtime) Pull(ctx context.Context, ref string, auth *runtimeapi.AuthConfig, sandbox *runtimeapi.PodSandboxConfig) (imageRef string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.pull)
 	defer cancel()
@@ -21,7 +21,7 @@ func (r *Runtime) Pull(ctx context.Context, ref string, auth *runtimeapi.AuthCon
 		return "", fmt.Errorf("pull %q: %w", ref, translate(err))
 	}
 	if got.GetImageRef() == "" {
-		return "", fmt.Errorf("pull %q: the runtime gave no reference to the image", ref)
+		return "", fmt.Errorf("pull %q: the runtime returned no image reference", ref)
 	}
 	return got.GetImageRef(), nil
 }

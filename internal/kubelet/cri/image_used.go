@@ -8,8 +8,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// UsedImages returns the IDs and names of the images that containers are of,
-// running or not, as far as the runtime tells; some twice.
+// UsedImages returns the IDs and names of the images of all containers, running or not. The result
+// may contain duplicates.
 func (r *Runtime) UsedImages(ctx context.Context) ([]string, error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -29,21 +29,20 @@ func (r *Runtime) UsedImages(ctx context.Context) ([]string, error) {
 	return used, nil
 }
 
-// SandboxImage returns the name of the image that the runtime makes sandboxes
-// of, or nothing if it does not tell. containerd before 2 tells it in its
-// configuration alone; later ones pin the image.
+// SandboxImage returns the name of the runtime's sandbox image, or "" if the runtime does not
+// report it. containerd 1.x reports it only in its configuration; later versions pin the image.
 func (r *Runtime) SandboxImage(ctx context.Context) (string, error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
 	got, err := r.runtime.Status(ctx, &runtimeapi.StatusRequest{Verbose: true})
 	if err != nil {
-		return "", fmt.Errorf("ask the runtime for its configuration: %w", translate(err))
+		return "", fmt.Errorf("get runtime configuration: %w", translate(err))
 	}
 	return sandboxImage(got.GetInfo()["config"]), nil
 }
 
-// sandboxImage finds the image in containerd's configuration, as it writes it
-// down for people; another runtime's may be anything.
+// sandboxImage extracts the image from containerd's verbose status. Other runtimes may use any
+// format.
 func sandboxImage(config string) string {
 	var c struct {
 		SandboxImage string `json:"sandboxImage"`

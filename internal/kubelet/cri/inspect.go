@@ -18,9 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// Inspect returns everything that the runtime knows of one pod. Of a pod that
-// it does not know it returns a status with only the UID and no error. What
-// goes away while it looks is left out.
+// Inspect returns the runtime's full status of one pod. For an unknown pod it returns a status with
+// only the UID, and no error. Objects that are removed during the inspection are omitted.
 func (r *Runtime) Inspect(ctx context.Context, uid types.UID) (*observed.Status, error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -54,7 +53,7 @@ func (r *Runtime) inspectSandboxes(ctx context.Context, to *observed.Status) err
 		to.Namespace = cmp.Or(to.Namespace, s.GetLabels()[runtimelabels.PodNamespace])
 	}
 	slices.SortFunc(to.Sandboxes, func(a, b *runtimeapi.PodSandboxStatus) int {
-		return newestFirst(a.GetMetadata().GetAttempt(), b.GetMetadata().GetAttempt(), moment(a.GetCreatedAt()), moment(b.GetCreatedAt()))
+		return newestFirst(a.GetMetadata().GetAttempt(), b.GetMetadata().GetAttempt(), timeOf(a.GetCreatedAt()), timeOf(b.GetCreatedAt()))
 	})
 	return nil
 }
@@ -74,7 +73,7 @@ func (r *Runtime) inspectContainers(ctx context.Context, to *observed.Status) er
 			return fmt.Errorf("inspect container %q: %w", c.GetId(), err)
 		}
 		status := r.containerStatus(got.GetStatus())
-		status.SandboxID = c.GetPodSandboxId() // which the inspection does not tell
+		status.SandboxID = c.GetPodSandboxId() // ContainerStatus does not report it
 		to.Containers = append(to.Containers, status)
 		to.Name = cmp.Or(to.Name, c.GetLabels()[runtimelabels.PodName])
 		to.Namespace = cmp.Or(to.Namespace, c.GetLabels()[runtimelabels.PodNamespace])
@@ -86,36 +85,35 @@ func (r *Runtime) inspectContainers(ctx context.Context, to *observed.Status) er
 }
 
 func (r *Runtime) containerStatus(c *runtimeapi.ContainerStatus) observed.ContainerStatus {
-	notes := c.GetAnnotations()
+	annotations := c.GetAnnotations()
 	return observed.ContainerStatus{
 		ID:            c.GetId(),
 		Name:          containerName(c.GetLabels(), c.GetMetadata()),
 		State:         inspectedState(c),
-		CreatedAt:     moment(c.GetCreatedAt()),
-		StartedAt:     moment(c.GetStartedAt()),
-		FinishedAt:    moment(c.GetFinishedAt()),
+		CreatedAt:     timeOf(c.GetCreatedAt()),
+		StartedAt:     timeOf(c.GetStartedAt()),
+		FinishedAt:    timeOf(c.GetFinishedAt()),
 		ExitCode:      c.GetExitCode(),
 		Reason:        c.GetReason(),
 		Message:       message(c),
 		Image:         cmp.Or(c.GetImage().GetUserSpecifiedImage(), c.GetImage().GetImage()),
 		ImageID:       c.GetImageRef(),
 		ImageRef:      c.GetImageId(),
-		Hash:          notes[runtimelabels.ContainerHash],
+		Hash:          annotations[runtimelabels.ContainerHash],
 		RestartCount:  r.restartCount(c),
-		Grace:         grace(notes),
+		Grace:         grace(annotations),
 		LogPath:       c.GetLogPath(),
 		Resources:     c.GetResources(),
-		MemoryRequest: memoryAsked(notes),
+		MemoryRequest: memoryRequest(annotations),
 		User:          c.GetUser(),
 		Mounts:        c.GetMounts(),
 		StopSignal:    c.GetStopSignal(),
 	}
 }
 
-// inspectedState is a container's state. One whose start was cut off, because who
-// asked for it died or was interrupted, has never run, though the runtime has it
-// as ended: it is as if it had only been created. Else an ephemeral container, or
-// one that is not to be restarted, would be over before it began.
+// inspectedState returns a container's state. If the start was canceled, the runtime reports the
+// container as exited although it never ran, so it counts as created. Otherwise an ephemeral
+// container, or one that must not be restarted, would never run.
 func inspectedState(c *runtimeapi.ContainerStatus) observed.State {
 	state := containerState(c.GetState())
 	if state == observed.Exited && c.GetStartedAt() == 0 && strings.Contains(c.GetMessage(), context.Canceled.Error()) {
@@ -124,44 +122,43 @@ func inspectedState(c *runtimeapi.ContainerStatus) observed.State {
 	return state
 }
 
-// grace is the pod's grace period as annotated, or nil. It is all that is known
-// of it once nobody has the pod's specification any more.
-func grace(notes map[string]string) *time.Duration {
-	seconds, err := strconv.ParseInt(notes[runtimelabels.PodGracePeriod], 10, 32)
+// grace returns the pod's grace period from the annotations, or nil. That is the only source once
+// the pod's spec is gone.
+func grace(annotations map[string]string) *time.Duration {
+	seconds, err := strconv.ParseInt(annotations[runtimelabels.PodGracePeriod], 10, 32)
 	if err != nil || seconds < 0 {
 		return nil
 	}
 	return new(time.Duration(seconds) * time.Second)
 }
 
-// memoryAsked is the memory request that the container was created with, or nil.
-func memoryAsked(notes map[string]string) *int64 {
-	bytes, err := strconv.ParseInt(notes[runtimelabels.MemoryRequest], 10, 64)
+// memoryRequest returns the memory request that the container was created with, or nil.
+func memoryRequest(annotations map[string]string) *int64 {
+	bytes, err := strconv.ParseInt(annotations[runtimelabels.MemoryRequest], 10, 64)
 	if err != nil {
 		return nil
 	}
 	return &bytes
 }
 
-// restartCount is what the annotation says, or else the attempt, which we set
-// to the same number.
+// restartCount returns the annotated restart count, falling back to the attempt number, which the
+// kubelet sets to the same value.
 func (r *Runtime) restartCount(c *runtimeapi.ContainerStatus) int32 {
 	attempt := int32(c.GetMetadata().GetAttempt()) //nolint:gosec // a number of restarts
-	note, ok := c.GetAnnotations()[runtimelabels.RestartCount]
+	annotation, ok := c.GetAnnotations()[runtimelabels.RestartCount]
 	if !ok {
 		return attempt
 	}
-	n, err := strconv.ParseInt(note, 10, 32)
+	n, err := strconv.ParseInt(annotation, 10, 32)
 	if err != nil {
-		r.log.Warn("restart count of a container is not a number; taking its attempt", "container", c.GetId(), "err", err)
+		r.log.Warn("container's restart count is not a number; using its attempt", "container", c.GetId(), "err", err)
 		return attempt
 	}
 	return int32(n)
 }
 
-// podIPs returns the addresses of a sandbox, the primary first. A sandbox in
-// the host's network has none, and what is not an address is left out, as
-// upstream does.
+// podIPs returns the addresses of a sandbox, primary first. A host-network sandbox has none.
+// Invalid addresses are dropped, as upstream.
 func podIPs(s *runtimeapi.PodSandboxStatus) []string {
 	var ips []string
 	add := func(ip string) {

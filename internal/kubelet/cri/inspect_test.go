@@ -8,9 +8,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// TestStartCutOff tells a container that never ran, as the agent died while it
-// started it, from others that have ended.
-func TestStartCutOff(t *testing.T) {
+// TestInterruptedStart distinguishes a container whose start was canceled from one that exited.
+func TestInterruptedStart(t *testing.T) {
 	const cut = "failed to create containerd task: failed to create shim task: context canceled"
 	for _, test := range []struct {
 		name   string

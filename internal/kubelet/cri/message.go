@@ -24,9 +24,8 @@ const (
 	maxLogLines    = 80
 )
 
-// message returns why a container ended: the runtime's message and what the
-// container itself left in its termination message file or, if its policy
-// says so, at the end of its log.
+// message returns a container's termination message: the runtime's message, followed by the content
+// of the termination message file or, if the policy allows, the tail of the log.
 func message(c *runtimeapi.ContainerStatus) string {
 	own := ""
 	if c.GetState() == runtimeapi.ContainerState_CONTAINER_EXITED {
@@ -35,13 +34,13 @@ func message(c *runtimeapi.ContainerStatus) string {
 	if c.GetMessage() != "" && own != "" {
 		own = ": " + own
 	}
-	return strings.ToValidUTF8(c.GetMessage()+own, "\uFFFD") // the API takes nothing else
+	return strings.ToValidUTF8(c.GetMessage()+own, "\uFFFD") // the API requires valid UTF-8
 }
 
 func ownMessage(c *runtimeapi.ContainerStatus) string {
 	text, err := readMessageFile(c)
 	if err != nil {
-		return fmt.Sprintf("termination message cannot be read: %v", err)
+		return fmt.Sprintf("cannot read termination message: %v", err)
 	}
 	policy := corev1.TerminationMessagePolicy(c.GetAnnotations()[runtimelabels.TerminationPolicy])
 	// A container that did not start wrote no log.
@@ -51,13 +50,13 @@ func ownMessage(c *runtimeapi.ContainerStatus) string {
 	}
 	text, err = logTail(c.GetLogPath())
 	if err != nil {
-		return fmt.Sprintf("end of the log cannot be read: %v", err)
+		return fmt.Sprintf("cannot read end of log: %v", err)
 	}
 	return text
 }
 
-// readMessageFile reads the host's side of the mount at the container's
-// termination message path. No mount or no file is an empty message.
+// readMessageFile reads the host file that is mounted at the container's termination message path.
+// A missing mount or file yields an empty message.
 func readMessageFile(c *runtimeapi.ContainerStatus) (string, error) {
 	path := c.GetAnnotations()[runtimelabels.TerminationMessagePath]
 	if path == "" {
@@ -82,7 +81,7 @@ func logTail(path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
-	// The head of a line, time and stream, takes some 45 bytes.
+	// A line's prefix (timestamp, stream and tag) takes about 45 bytes.
 	data, err := readEnd(path, maxMessageLog+64*maxLogLines)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
@@ -92,11 +91,10 @@ func logTail(path string) (string, error) {
 	return parseLogTail(data), nil
 }
 
-// parseLogTail extracts the text from the end of a log in CRI's format. Its
-// first line may be cut anywhere.
+// parseLogTail extracts the text from the end of a CRI log. The first line may be truncated.
 func parseLogTail(data []byte) string {
 	lines := bytes.SplitAfter(data, []byte("\n"))
-	lines = lines[max(0, len(lines)-maxLogLines-1):] // what follows the last newline is a line, too
+	lines = lines[max(0, len(lines)-maxLogLines-1):] // the remainder after the last newline is an element too
 	var text strings.Builder
 	for _, line := range lines {
 		if s, ok := logText(line); ok {
@@ -106,9 +104,8 @@ func parseLogTail(data []byte) string {
 	return cutFront(text.String(), maxMessageLog)
 }
 
-// logText returns the text of one line, "TIME STREAM TAG TEXT\n". That of a
-// partial line (tag P) has no newline. A line that is none, such as one that is
-// cut, is not ok.
+// logText returns the text of one line, "TIME STREAM TAG TEXT". The text of a partial line (tag P)
+// has no trailing newline. ok is false for a malformed or truncated line.
 func logText(line []byte) (text []byte, ok bool) {
 	fields := bytes.SplitN(line, []byte(" "), 4)
 	if len(fields) < 4 || len(fields[0]) < len("2006-01-02T15:04:05Z") || fields[0][4] != '-' {
@@ -123,7 +120,7 @@ func logText(line []byte) (text []byte, ok bool) {
 	return fields[3], true
 }
 
-// cutFront keeps the last n bytes of s, less what would be half a character.
+// cutFront returns at most the last n bytes of s, without splitting a UTF-8 sequence.
 func cutFront(s string, n int) string {
 	if len(s) <= n {
 		return s
@@ -137,9 +134,8 @@ func cutFront(s string, n int) string {
 	return s
 }
 
-// readEnd returns the last n bytes of a regular file. It follows no link in
-// the file's place and does not wait for a pipe's other end: the pod may have
-// put there what it likes.
+// readEnd returns the last n bytes of a regular file. The pod may have replaced the file, so
+// readEnd neither follows a symlink nor blocks on a FIFO.
 func readEnd(path string, n int64) ([]byte, error) {
 	f, info, err := regularfile.Open(path, unix.O_NOFOLLOW)
 	if err != nil {

@@ -51,14 +51,14 @@ func TestMessage(t *testing.T) {
 		{name: "runtime alone", state: exited, own: "killed", want: "killed"},
 		{name: "no file", state: exited, file: filepath.Join(dir, "none")},
 		{name: "file too long", state: exited, file: write("long", "cut"+strings.Repeat("x", 4096)), want: strings.Repeat("x", 4096)},
-		{name: "file is a link", state: exited, file: link, want: "termination message cannot be read: open " + link + ": too many levels of symbolic links"},
-		{name: "file is a folder", state: exited, file: dir, want: "termination message cannot be read: " + dir + " is not a regular file"},
+		{name: "file is a link", state: exited, file: link, want: "cannot read termination message: open " + link + ": too many levels of symbolic links"},
+		{name: "file is a directory", state: exited, file: dir, want: "cannot read termination message: " + dir + " is not a regular file"},
 		{name: "not text", state: exited, file: write("bytes", "a\xffb"), want: "a\uFFFDb"},
 		{name: "log after an error", state: exited, code: 1, policy: fallback, log: log, want: "last words\n"},
 		{name: "file before log", state: exited, code: 1, policy: fallback, log: log, file: write("first", "bye"), want: "bye"},
 		{name: "empty file, then log", state: exited, code: 1, policy: fallback, log: log, file: write("empty", ""), want: "last words\n"},
 		{name: "log without an error", state: exited, policy: fallback, log: log},
-		{name: "log not wanted", state: exited, code: 1, policy: "File", log: log},
+		{name: "policy without log fallback", state: exited, code: 1, policy: "File", log: log},
 		{name: "never started", state: exited, code: 128, reason: "StartError", own: "no such program", policy: fallback, log: log, want: "no such program"},
 		{name: "no log", state: exited, code: 1, policy: fallback, log: filepath.Join(dir, "none")},
 	} {
@@ -126,7 +126,7 @@ func FuzzParseLogTail(f *testing.F) {
 		if utf8.Valid(data) && !utf8.ValidString(got) {
 			t.Errorf("characters were cut: %q", got)
 		}
-		// A whole line after any other adds its text at the end.
+		// Appending a complete line appends its text.
 		if len(data) == 0 || data[len(data)-1] == '\n' {
 			more := parseLogTail(append(data, logHead+"stdout F end\n"...))
 			if !strings.HasSuffix(more, "end\n") {

@@ -11,31 +11,31 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Operations count what the runtime is asked for, under upstream's names. They
-// may be used by many connections and goroutines.
+// Operations records CRI calls under upstream's metric names. It is safe for concurrent use and may
+// serve several connections.
 type Operations struct {
-	calls         *prometheus.CounterVec
-	failed        *prometheus.CounterVec
-	took          *prometheus.HistogramVec
-	sandboxTook   *prometheus.HistogramVec
-	sandboxFailed *prometheus.CounterVec
+	calls           *prometheus.CounterVec
+	failed          *prometheus.CounterVec
+	duration        *prometheus.HistogramVec
+	sandboxDuration *prometheus.HistogramVec
+	sandboxFailed   *prometheus.CounterVec
 }
 
-// NewOperations registers the metrics with to, if that is not nil.
+// NewOperations registers the metrics with to, unless it is nil.
 func NewOperations(to prometheus.Registerer) *Operations {
 	operation, handler := []string{"operation_type"}, []string{"runtime_handler"}
 	o := &Operations{
 		calls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "kubelet_runtime_operations_total", Help: "What the container runtime was asked for, by operation.",
+			Name: "kubelet_runtime_operations_total", Help: "Calls to the container runtime, by operation.",
 		}, operation),
 		failed: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "kubelet_runtime_operations_errors_total", Help: "What the container runtime was asked for and did not do, by operation.",
+			Name: "kubelet_runtime_operations_errors_total", Help: "Failed calls to the container runtime, by operation.",
 		}, operation),
-		took: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "kubelet_runtime_operations_duration_seconds", Help: "How long the container runtime took, by operation.",
+		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "kubelet_runtime_operations_duration_seconds", Help: "Duration of calls to the container runtime, by operation.",
 			Buckets: prometheus.ExponentialBuckets(.005, 2.5, 14),
 		}, operation),
-		sandboxTook: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		sandboxDuration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "kubelet_run_podsandbox_duration_seconds", Help: "How long it took to start a sandbox, by the handler of its RuntimeClass.",
 			Buckets: prometheus.DefBuckets,
 		}, handler),
@@ -44,26 +44,26 @@ func NewOperations(to prometheus.Registerer) *Operations {
 		}, handler),
 	}
 	if to != nil {
-		to.MustRegister(o.calls, o.failed, o.took, o.sandboxTook, o.sandboxFailed)
+		to.MustRegister(o.calls, o.failed, o.duration, o.sandboxDuration, o.sandboxFailed)
 	}
 	return o
 }
 
-// Option has a connection counted.
+// Option returns the dial option that instruments a connection.
 func (o *Operations) Option() grpc.DialOption { return grpc.WithChainUnaryInterceptor(o.count) }
 
 func (o *Operations) count(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	began := time.Now()
 	err := invoke(ctx, method, req, reply, conn, opts...)
 	if name, ok := operation(method); ok {
-		took := time.Since(began).Seconds()
+		duration := time.Since(began).Seconds()
 		o.calls.WithLabelValues(name).Inc()
-		o.took.WithLabelValues(name).Observe(took)
+		o.duration.WithLabelValues(name).Observe(duration)
 		if err != nil {
 			o.failed.WithLabelValues(name).Inc()
 		}
 		if sandbox, ok := req.(*runtimeapi.RunPodSandboxRequest); ok {
-			o.sandboxTook.WithLabelValues(sandbox.GetRuntimeHandler()).Observe(took)
+			o.sandboxDuration.WithLabelValues(sandbox.GetRuntimeHandler()).Observe(duration)
 			if err != nil {
 				o.sandboxFailed.WithLabelValues(sandbox.GetRuntimeHandler()).Inc()
 			}
@@ -72,8 +72,7 @@ func (o *Operations) count(ctx context.Context, method string, req, reply any, c
 	return err
 }
 
-// operation is upstream's name of a method of CRI; it has none for those of other
-// services.
+// operation returns upstream's name for a CRI method, or false for a method of another service.
 func operation(method string) (string, bool) {
 	method, ok := strings.CutPrefix(method, "/runtime.v1.")
 	_, method, named := strings.Cut(method, "/")

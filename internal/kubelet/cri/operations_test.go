@@ -37,16 +37,16 @@ func TestOperationsAreCounted(t *testing.T) {
 	}
 	defer func() { _ = conn.Close() }()
 	if _, err := New(conn, Config{}).RunSandbox(t.Context(), &runtimeapi.PodSandboxConfig{}, "kata"); err == nil {
-		t.Fatal("a runtime that is not there ran a sandbox")
+		t.Fatal("an unreachable runtime ran a sandbox")
 	}
 	want := `
 # HELP kubelet_run_podsandbox_errors_total Sandboxes that did not start, by the handler of their RuntimeClass.
 # TYPE kubelet_run_podsandbox_errors_total counter
 kubelet_run_podsandbox_errors_total{runtime_handler="kata"} 1
-# HELP kubelet_runtime_operations_errors_total What the container runtime was asked for and did not do, by operation.
+# HELP kubelet_runtime_operations_errors_total Failed calls to the container runtime, by operation.
 # TYPE kubelet_runtime_operations_errors_total counter
 kubelet_runtime_operations_errors_total{operation_type="run_podsandbox"} 1
-# HELP kubelet_runtime_operations_total What the container runtime was asked for, by operation.
+# HELP kubelet_runtime_operations_total Calls to the container runtime, by operation.
 # TYPE kubelet_runtime_operations_total counter
 kubelet_runtime_operations_total{operation_type="run_podsandbox"} 1
 `

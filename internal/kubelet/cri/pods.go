@@ -15,12 +15,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// Pods lists every sandbox and container of every pod, joined by the pod UID
-// in their labels and sorted by it. Sandboxes and containers without that
-// label belong to somebody else and are left out.
+// Pods lists all sandboxes and containers, grouped and sorted by their pod UID label. Those without
+// the label belong to another client and are omitted.
 //
-// The two lists are two moments: a container that comes between them is in
-// the next answer.
+// The two lists are not atomic: an object created between them may appear only in the next result.
 func (r *Runtime) Pods(ctx context.Context) ([]observed.Pod, error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -58,7 +56,7 @@ func join(sandboxes []*runtimeapi.PodSandbox, containers []*runtimeapi.Container
 				ID:        s.GetId(),
 				Attempt:   s.GetMetadata().GetAttempt(),
 				State:     sandboxState(s.GetState()),
-				CreatedAt: moment(s.GetCreatedAt()),
+				CreatedAt: timeOf(s.GetCreatedAt()),
 			})
 		}
 	}
@@ -70,7 +68,7 @@ func join(sandboxes []*runtimeapi.PodSandbox, containers []*runtimeapi.Container
 				SandboxID: c.GetPodSandboxId(),
 				Attempt:   c.GetMetadata().GetAttempt(),
 				State:     containerState(c.GetState()),
-				CreatedAt: moment(c.GetCreatedAt()),
+				CreatedAt: timeOf(c.GetCreatedAt()),
 			})
 		}
 	}
@@ -88,9 +86,8 @@ func join(sandboxes []*runtimeapi.PodSandbox, containers []*runtimeapi.Container
 	return all
 }
 
-// newestFirst orders two sandboxes, or two containers of one name. Attempts only
-// grow; the moments at which they were made do not, as the clock of the machine
-// may be set back in between.
+// newestFirst orders two sandboxes, or two containers of the same name. It compares attempts first,
+// because they only grow, whereas the host's clock can be set back.
 func newestFirst[N cmp.Ordered](attempt, other N, created, otherCreated time.Time) int {
 	return cmp.Or(cmp.Compare(other, attempt), otherCreated.Compare(created))
 }
@@ -115,13 +112,13 @@ func containerState(s runtimeapi.ContainerState) observed.State {
 	}
 }
 
-// containerName prefers the label, which we wrote, to the runtime's metadata.
+// containerName prefers the kubelet's label to the runtime's metadata.
 func containerName(labels map[string]string, meta *runtimeapi.ContainerMetadata) string {
 	return cmp.Or(labels[runtimelabels.ContainerName], meta.GetName())
 }
 
-// moment converts the runtime's nanoseconds; 0 means never.
-func moment(nanoseconds int64) time.Time {
+// timeOf converts Unix nanoseconds to a time; 0 becomes the zero time.
+func timeOf(nanoseconds int64) time.Time {
 	if nanoseconds == 0 {
 		return time.Time{}
 	}

@@ -7,8 +7,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// PortForward prepares connections to ports of a sandbox and returns the URL
-// at which they are served, once and for a short time.
+// PortForward prepares to forward ports of a sandbox. It returns a short-lived, single-use
+// streaming URL.
 func (r *Runtime) PortForward(ctx context.Context, req *runtimeapi.PortForwardRequest) (url string, err error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -17,7 +17,7 @@ func (r *Runtime) PortForward(ctx context.Context, req *runtimeapi.PortForwardRe
 		return "", fmt.Errorf("forward ports of sandbox %q: %w", req.GetPodSandboxId(), translate(err))
 	}
 	if got.GetUrl() == "" {
-		return "", fmt.Errorf("forward ports of sandbox %q: the runtime gave no URL", req.GetPodSandboxId())
+		return "", fmt.Errorf("forward ports of sandbox %q: the runtime returned no URL", req.GetPodSandboxId())
 	}
 	return got.GetUrl(), nil
 }

@@ -9,8 +9,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// CgroupDriver returns by what the runtime makes its cgroups. known is false for a
-// runtime that does not say, as those of before CRI 1.28 do not.
+// CgroupDriver returns the runtime's cgroup driver. known is false if the runtime does not report
+// it, as before CRI 1.28.
 func (r *Runtime) CgroupDriver(ctx context.Context) (driver runtimeapi.CgroupDriver, known bool, err error) {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -19,14 +19,14 @@ func (r *Runtime) CgroupDriver(ctx context.Context) (driver runtimeapi.CgroupDri
 		return 0, false, nil
 	}
 	if err != nil {
-		return 0, false, fmt.Errorf("ask the runtime's configuration: %w", translate(err))
+		return 0, false, fmt.Errorf("get runtime configuration: %w", translate(err))
 	}
 	linux := got.GetLinux()
 	return linux.GetCgroupDriver(), linux != nil, nil
 }
 
-// SetPodCIDR tells the runtime the networks of the node's pods, separated by commas. One
-// that does not want to know is not told.
+// SetPodCIDR passes the node's comma-separated pod CIDRs to the runtime. It succeeds if the runtime
+// does not implement the call.
 func (r *Runtime) SetPodCIDR(ctx context.Context, cidrs string) error {
 	ctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -34,7 +34,7 @@ func (r *Runtime) SetPodCIDR(ctx context.Context, cidrs string) error {
 		RuntimeConfig: &runtimeapi.RuntimeConfig{NetworkConfig: &runtimeapi.NetworkConfig{PodCidr: cidrs}},
 	})
 	if err != nil && status.Code(err) != codes.Unimplemented {
-		return fmt.Errorf("tell the runtime the networks of pods: %w", translate(err))
+		return fmt.Errorf("set the runtime's pod CIDR: %w", translate(err))
 	}
 	return nil
 }

@@ -10,22 +10,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// settle waits until runs says that what was stopped does not run any more.
+// settle polls until runs returns false.
 //
-// CRI does not promise that a stop that was answered shows at once. containerd
-// answers without waiting if a container's task is gone already, although its end
-// is not noted yet: its process ended by itself at that moment, or its grace
-// period ran out while its end was being handled. And its list learns of a
-// sandbox's end after the stop of it. Whoever stops something looks at it next,
-// and would take it for what cannot be stopped.
+// CRI does not guarantee that a completed stop is visible immediately. containerd returns without
+// waiting if a container's task is already gone but its exit is not yet recorded, which happens
+// when the process exits by itself at that moment or the grace period expires while the exit is
+// being handled. Its sandbox list also lags behind a stop. Callers inspect the pod next, and would
+// conclude that it cannot be stopped.
 func settle(ctx context.Context, runs func(context.Context) (bool, error)) error {
-	for asked := 1; ; asked++ {
+	for attempt := 1; ; attempt++ {
 		still, err := runs(ctx)
 		if err != nil || !still {
 			return err
 		}
-		if !retry.Sleep(ctx, retry.Backoff(asked, 5*time.Millisecond, 500*time.Millisecond)) {
-			return fmt.Errorf("the runtime stopped it and says that it still runs: %w", ctx.Err())
+		if !retry.Sleep(ctx, retry.Backoff(attempt, 5*time.Millisecond, 500*time.Millisecond)) {
+			return fmt.Errorf("the runtime still reports it as running: %w", ctx.Err())
 		}
 	}
 }

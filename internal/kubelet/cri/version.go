@@ -13,7 +13,7 @@ func (r *Runtime) Version(ctx context.Context) (*runtimeapi.VersionResponse, err
 	defer cancel()
 	got, err := r.runtime.Version(ctx, &runtimeapi.VersionRequest{})
 	if err != nil {
-		return nil, fmt.Errorf("ask the runtime's version: %w", translate(err))
+		return nil, fmt.Errorf("get runtime version: %w", translate(err))
 	}
 	return got, nil
 }

@@ -27,34 +27,34 @@ type container struct {
 	startedAt  time.Time
 	finishedAt time.Time
 	exit       Exit
-	ended      chan struct{} // closed when it has ended
+	ended      chan struct{} // closed on exit
 }
 
-// A Program is what the containers of some name run.
+// A Program is the behaviour of the containers with a given name.
 type Program struct {
-	Exit        *Exit  // at once; nil: runs until stopped or told to end
-	IgnoresTerm bool   // runs to the end of the grace period when stopped
-	Output      string // written to the log when it starts
-	StartError  string // why it cannot be started; empty: it can
-	Memory      uint64 // bytes that it uses
+	Exit        *Exit  // exit immediately; if nil, run until stopped or until Fake.Exit
+	IgnoresTerm bool   // keep running until the grace period expires
+	Output      string // written to the log at start
+	StartError  string // if set, the start fails with this message
+	Memory      uint64 // memory usage in bytes
 }
 
-// An Exit is how a container ended.
+// An Exit is a container's termination status.
 type Exit struct {
 	Code    int32
 	Reason  string // default Completed for code 0, otherwise Error
 	Message string
 }
 
-// SetProgram says what containers called name run from now on. The zero
-// Program, which all run at first, ends with code 143 when stopped.
+// SetProgram sets the behaviour of containers called name. The default, the zero Program, runs
+// until stopped and then exits with code 143.
 func (f *Fake) SetProgram(name string, p Program) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.programs[name] = p
 }
 
-// Exit ends a running container by itself.
+// Exit makes a running container exit spontaneously.
 func (f *Fake) Exit(id string, code int32) error { return f.ExitWith(id, Exit{Code: code}) }
 
 // ExitWith is Exit with a reason, such as OOMKilled, and a message.
@@ -69,8 +69,8 @@ func (f *Fake) ExitWith(id string, exit Exit) error {
 	return nil
 }
 
-// Containers returns the IDs of the containers of a pod that are called name,
-// oldest first; with an empty name, of all of them.
+// Containers returns the IDs of a pod's containers called name, oldest first. An empty name matches
+// all.
 func (f *Fake) Containers(namespace, pod, name string) []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -130,11 +130,11 @@ func (c *container) statusLocked() *runtimeapi.ContainerStatus {
 	return proto.CloneOf(s)
 }
 
-// containersLocked returns the containers that are wanted, oldest first.
-func (f *Fake) containersLocked(wanted func(*container) bool) []*container {
+// containersLocked returns the matching containers, oldest first.
+func (f *Fake) containersLocked(match func(*container) bool) []*container {
 	var all []*container
 	for _, c := range f.containers {
-		if wanted(c) {
+		if match(c) {
 			all = append(all, c)
 		}
 	}
@@ -158,13 +158,13 @@ func (f *Fake) endLocked(c *container, exit Exit) {
 	}
 	c.exit, c.finishedAt = exit, f.nowLocked()
 	close(c.ended)
-	f.tellLocked(runtimeapi.ContainerEventType_CONTAINER_STOPPED_EVENT, c.id, c.sandboxID)
+	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_STOPPED_EVENT, c.id, c.sandboxID)
 }
 
 func (f *Fake) removeLocked(c *container) {
 	f.endLocked(c, Exit{Code: 137})
 	delete(f.containers, c.id)
-	f.tellLocked(runtimeapi.ContainerEventType_CONTAINER_DELETED_EVENT, c.id, c.sandboxID)
+	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_DELETED_EVENT, c.id, c.sandboxID)
 }
 
 func (s *runtimeService) CreateContainer(_ context.Context, req *runtimeapi.CreateContainerRequest) (*runtimeapi.CreateContainerResponse, error) {
@@ -199,7 +199,7 @@ func (s *runtimeService) CreateContainer(_ context.Context, req *runtimeapi.Crea
 		c.logPath = filepath.Join(dir, config.GetLogPath())
 	}
 	f.containers[c.id] = c
-	f.tellLocked(runtimeapi.ContainerEventType_CONTAINER_CREATED_EVENT, c.id, c.sandboxID)
+	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_CREATED_EVENT, c.id, c.sandboxID)
 	return &runtimeapi.CreateContainerResponse{ContainerId: c.id}, nil
 }
 
@@ -227,7 +227,7 @@ func (s *runtimeService) StartContainer(_ context.Context, req *runtimeapi.Start
 		return nil, status.Error(codes.Unknown, err.Error())
 	}
 	c.startedAt = f.nowLocked()
-	f.tellLocked(runtimeapi.ContainerEventType_CONTAINER_STARTED_EVENT, c.id, c.sandboxID)
+	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_STARTED_EVENT, c.id, c.sandboxID)
 	if program.Exit != nil {
 		f.endLocked(c, *program.Exit)
 	}
@@ -252,8 +252,7 @@ func (s *runtimeService) StopContainer(ctx context.Context, req *runtimeapi.Stop
 	return &runtimeapi.StopContainerResponse{}, nil
 }
 
-// term asks a container to end. It returns nil if there is nothing to wait
-// for before it is killed.
+// term simulates SIGTERM. It returns nil if there is no need to wait before killing the container.
 func (f *Fake) term(id string, grace bool) (ended <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -328,7 +327,7 @@ func (s *runtimeService) UpdateContainerResources(_ context.Context, req *runtim
 	return &runtimeapi.UpdateContainerResourcesResponse{}, nil
 }
 
-// ContainerStats tells of memory alone.
+// ContainerStats reports only memory.
 func (s *runtimeService) ContainerStats(_ context.Context, req *runtimeapi.ContainerStatsRequest) (*runtimeapi.ContainerStatsResponse, error) {
 	s.fake.mu.Lock()
 	defer s.fake.mu.Unlock()
@@ -366,8 +365,7 @@ func (f *Fake) containerLocked(id string) (*container, error) {
 	return nil, status.Errorf(codes.NotFound, "container %q: not found", id)
 }
 
-// writeLog appends output to the log, in CRI's format, and makes the file if
-// it is not there.
+// writeLog appends output to the log in the CRI format, creating the file if needed.
 func (c *container) writeLog(output string) error {
 	if c.logPath == "" {
 		return nil

@@ -1,20 +1,19 @@
-// Package crifake is a container runtime for tests: a real CRI v1 server, in
-// memory, whose containers run until they are stopped or told to end.
+// Package crifake is an in-memory CRI v1 server for tests. Its containers run until they are
+// stopped or the test makes them exit.
 //
-// It is the smallest thing that passes the contract suite in package critest,
-// as real runtimes do, and the one seam for a runtime's faults: calls that
-// fail, hang or take long, by the name of the operation, such as
-// "RunPodSandbox"; events that are missing or wrong; a runtime that is away.
+// It passes the same contract suite (package critest) as real runtimes, and is the single place to
+// inject runtime faults: failing, hanging or slow calls by operation name, such as "RunPodSandbox";
+// missing or incorrect events; and an unavailable runtime.
 //
 //	fake := crifake.Start(t)
 //	fake.AddImage("holdfast.local/demo:latest")
 //	runtime := cri.New(fake.Conn(), cri.Config{})
 //
-// It has no processes, networks and filesystems: a command in a container does
-// what SetExec says, streams are somebody else's (SetStreamServer), and mounts
-// are only remembered. A container's log file is written, if it has one.
+// It has no processes, networks or filesystems. SetExec defines the result of commands,
+// SetStreamServer delegates streaming, and mounts are only recorded. Container log files are
+// written.
 //
-// All methods may be called from any goroutine.
+// The gRPC servers' goroutines exit when the test ends. All methods are safe for concurrent use.
 package crifake
 
 import (
@@ -35,7 +34,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// A Fake is a runtime. Make one with Start.
+// A Fake is a container runtime. Create one with Start.
 type Fake struct {
 	faults faults
 	feed   feed
@@ -43,24 +42,24 @@ type Fake struct {
 
 	serving struct {
 		sync.Mutex
-		lis    *bufconn.Listener // nil: nobody listens
+		lis    *bufconn.Listener // nil while stopped
 		server *grpc.Server
 	}
 	wg sync.WaitGroup // the servers
 
 	mu           sync.Mutex // guards the fields below
 	serial       int
-	last         time.Time     // that nowLocked returned
-	clock        time.Duration // how far its clock was set from the true time
+	last         time.Time     // the last result of nowLocked
+	clock        time.Duration // offset from the real time
 	sandboxes    map[string]*sandbox
 	containers   map[string]*container
 	images       map[string]*runtimeapi.Image // by ID
-	offered      map[string]*runtimeapi.Image // to be pulled, by name
+	offered      map[string]*runtimeapi.Image // available to pull, by name
 	programs     map[string]Program
 	exec         func(container string, cmd []string) Result
 	streamServer string
 	networkReady bool
-	cgroupDriver *runtimeapi.CgroupDriver // nil: it does not say
+	cgroupDriver *runtimeapi.CgroupDriver // nil if not reported
 	podCIDR      string
 	handlers     []string
 }
@@ -102,11 +101,11 @@ func Start(t testing.TB) *Fake {
 	return f
 }
 
-// Conn returns a connection to the fake. The test's end closes it.
+// Conn returns a connection to the fake. It is closed when the test ends.
 func (f *Fake) Conn() *grpc.ClientConn { return f.conn }
 
-// Listen serves the fake at a Unix socket, too, until the test ends. That
-// server does not take part in Stop and Restart.
+// Listen also serves the fake on a Unix socket until the test ends. Stop and Restart do not affect
+// that server.
 func (f *Fake) Listen(t testing.TB, path string) {
 	t.Helper()
 	var listen net.ListenConfig
@@ -119,15 +118,15 @@ func (f *Fake) Listen(t testing.TB, path string) {
 	t.Cleanup(server.Stop)
 }
 
-// AddHandler has the runtime know one more handler of sandboxes.
+// AddHandler adds a runtime handler.
 func (f *Fake) AddHandler(name string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.handlers = append(f.handlers, name)
 }
 
-// Stop makes the runtime go away, as if its daemon was killed: connections and
-// event streams break, calls fail. Its containers run on.
+// Stop simulates killing the runtime's daemon: connections and event streams break and calls fail,
+// but containers keep running.
 func (f *Fake) Stop() {
 	f.serving.Lock()
 	defer f.serving.Unlock()
@@ -137,7 +136,7 @@ func (f *Fake) Stop() {
 	}
 }
 
-// Restart makes the runtime go away and come back.
+// Restart stops the daemon and starts it again.
 func (f *Fake) Restart() {
 	f.Stop()
 	f.serve()
@@ -172,29 +171,26 @@ func (f *Fake) newServer() *grpc.Server {
 	return server
 }
 
-// serveOn returns when the server is stopped. A listener that fails shows in
-// the calls that then fail.
+// serveOn serves until the server is stopped. A listener failure surfaces as failed calls.
 func serveOn(server *grpc.Server, lis net.Listener) {
 	_ = server.Serve(lis)
 }
 
-// SetNetworkReady says whether the runtime's status has NetworkReady. It has at
-// first.
+// SetNetworkReady sets the NetworkReady condition, which is initially true.
 func (f *Fake) SetNetworkReady(ready bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.networkReady = ready
 }
 
-// newIDLocked returns an ID as real runtimes make them, unique and 64 digits
-// long.
+// newIDLocked returns a unique ID of 64 hex digits, like a real runtime's.
 func (f *Fake) newIDLocked(kind string) string {
 	f.serial++
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d", kind, f.serial))
 	return hex.EncodeToString(sum[:])
 }
 
-// StepClock sets the runtime's clock: on, or back if d is negative.
+// StepClock moves the runtime's clock by d, which may be negative.
 func (f *Fake) StepClock(d time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -202,8 +198,8 @@ func (f *Fake) StepClock(d time.Duration) {
 	f.last = f.last.Add(d)
 }
 
-// nowLocked returns the time, a later one every time, so that what was made
-// later sorts later, unless the clock was set back in between.
+// nowLocked returns a strictly increasing time, so that objects sort in creation order unless
+// StepClock went backward.
 func (f *Fake) nowLocked() time.Time {
 	now := time.Now().Add(f.clock)
 	if !now.After(f.last) {

@@ -10,7 +10,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// A feed hands container events to the open streams.
+// A feed delivers container events to the open streams.
 type feed struct {
 	mu      sync.Mutex // guards the fields below
 	on      bool
@@ -19,12 +19,12 @@ type feed struct {
 }
 
 type subscription struct {
-	events chan *runtimeapi.ContainerEventResponse // full: dropped, as real runtimes do
+	events chan *runtimeapi.ContainerEventResponse // events are dropped when it is full, as by real runtimes
 	off    chan struct{}                           // closed by SetEvents(false)
 }
 
-// SetEvents says whether the runtime has a stream of container events. It has
-// at first. Without, open streams end and new ones are unimplemented.
+// SetEvents enables or disables the event stream, which is initially enabled. Disabling it ends
+// open streams and makes new ones fail with Unimplemented.
 func (f *Fake) SetEvents(on bool) {
 	f.feed.mu.Lock()
 	defer f.feed.mu.Unlock()
@@ -37,14 +37,14 @@ func (f *Fake) SetEvents(on bool) {
 	}
 }
 
-// MuteEvents makes the streams silent, as with a runtime that forgets to tell.
+// MuteEvents drops events while leaving the streams open.
 func (f *Fake) MuteEvents(muted bool) {
 	f.feed.mu.Lock()
 	defer f.feed.mu.Unlock()
 	f.feed.muted = muted
 }
 
-// Emit sends an event of the test's making on every open stream.
+// Emit sends an arbitrary event on every open stream.
 func (f *Fake) Emit(event *runtimeapi.ContainerEventResponse) {
 	f.feed.mu.Lock()
 	defer f.feed.mu.Unlock()
@@ -67,9 +67,9 @@ func (f *feed) sendLocked(event *runtimeapi.ContainerEventResponse) {
 	}
 }
 
-// tellLocked sends an event of a sandbox or container, with what is then known
-// of its pod. f.mu is held.
-func (f *Fake) tellLocked(kind runtimeapi.ContainerEventType, id, sandboxID string) {
+// emitLocked sends an event for a sandbox or container, with the current status of its pod. f.mu
+// must be held.
+func (f *Fake) emitLocked(kind runtimeapi.ContainerEventType, id, sandboxID string) {
 	f.feed.mu.Lock()
 	defer f.feed.mu.Unlock()
 	if f.feed.muted || len(f.feed.streams) == 0 {

@@ -9,23 +9,22 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// A Result is what a command in a container did.
+// A Result is the outcome of a command in a container.
 type Result struct {
 	Stdout, Stderr string
 	Code           int32
 	Duration       time.Duration
 }
 
-// SetExec says what commands in containers do. At first they write nothing and
-// end with code 0.
+// SetExec sets the behaviour of commands. By default they write nothing and exit with code 0.
 func (f *Fake) SetExec(run func(container string, cmd []string) Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.exec = run
 }
 
-// SetStreamServer says where exec, attach and port forward are served: their
-// URLs begin with base. Without, they are not implemented.
+// SetStreamServer sets the base URL for exec, attach and port forwarding. Without one, those calls
+// fail with Unimplemented.
 func (f *Fake) SetStreamServer(base string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -39,7 +38,7 @@ func (f *Fake) streamURLLocked(what, id string) (string, error) {
 	return f.streamServer + "/" + what + "/" + id, nil
 }
 
-// runningLocked returns a container in which something can be run.
+// runningLocked returns a container, or an error if it is not running.
 func (f *Fake) runningLocked(id string) (*container, error) {
 	c, err := f.containerLocked(id)
 	if err != nil {

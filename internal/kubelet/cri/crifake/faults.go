@@ -12,28 +12,27 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A Fault makes calls of one operation go wrong. The first fault that matches
-// a call counts.
+// A Fault is injected into the calls of one operation. The first matching fault applies.
 type Fault struct {
 	Op    string             // such as "CreateContainer"; required
-	Match func(req any) bool // which requests, a *runtimeapi.CreateContainerRequest for example; nil: all
-	Times int                // how many calls; 0: all
-	Delay time.Duration      // before the call is answered, well or not
-	Hang  bool               // no answer until the caller gives up or the fault is taken back
-	Err   error              // the answer; one that is no gRPC status gets the code Unknown
+	Match func(req any) bool // selects requests, such as a *runtimeapi.CreateContainerRequest; nil matches all
+	Times int                // number of calls affected; 0 means all
+	Delay time.Duration      // added before the call succeeds or fails
+	Hang  bool               // block until the caller cancels or the fault is removed
+	Err   error              // returned to the caller; a non-status error gets the code Unknown
 }
 
-// faults is the faults in force, and the calls that were made.
+// faults holds the active faults and the call history.
 type faults struct {
 	mu      sync.Mutex // guards the fields below
 	active  []*Fault
 	calls   []string
-	changed chan struct{} // closed and replaced when a fault is taken back
+	changed chan struct{} // closed and replaced when a fault is removed
 }
 
-// Inject puts a fault in force and returns the function that takes it back;
-// calls that hang by it go on then.
-func (f *Fake) Inject(fault Fault) (takeBack func()) {
+// Inject activates a fault. The returned function removes it, which unblocks any calls that it
+// hangs.
+func (f *Fake) Inject(fault Fault) (remove func()) {
 	f.faults.mu.Lock()
 	defer f.faults.mu.Unlock()
 	added := &fault
@@ -50,13 +49,13 @@ func (f *Fake) Hang(op string) { f.Inject(Fault{Op: op, Hang: true}) }
 // Delay makes every call of an operation take at least d, until Clear.
 func (f *Fake) Delay(op string, d time.Duration) { f.Inject(Fault{Op: op, Delay: d}) }
 
-// Clear takes back every fault of an operation.
+// Clear removes all faults of an operation.
 func (f *Fake) Clear(op string) {
 	f.faults.remove(func(fault *Fault) bool { return fault.Op == op })
 }
 
-// Calls returns the names of the operations called so far, in order, those
-// that went wrong included. With names, only those.
+// Calls returns the operations called so far, in order, including failed calls. Any ops given
+// filter the result.
 func (f *Fake) Calls(ops ...string) []string {
 	f.faults.mu.Lock()
 	defer f.faults.mu.Unlock()
@@ -67,7 +66,7 @@ func (f *Fake) Calls(ops ...string) []string {
 	return slices.DeleteFunc(calls, func(op string) bool { return !slices.Contains(ops, op) })
 }
 
-// ForgetCalls empties what Calls returns.
+// ForgetCalls clears the call history.
 func (f *Fake) ForgetCalls() {
 	f.faults.mu.Lock()
 	defer f.faults.mu.Unlock()
@@ -82,7 +81,7 @@ func (f *faults) remove(which func(*Fault) bool) {
 	f.changed = make(chan struct{})
 }
 
-// find returns the fault of a call, if any, and counts it.
+// find returns the fault for a call, if any, and decrements its Times.
 func (f *faults) find(op string, req any) (fault Fault, changed <-chan struct{}, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -107,7 +106,7 @@ func (f *faults) called(op string) {
 	f.calls = append(f.calls, op)
 }
 
-// before is done before a call: it waits and fails as the faults say.
+// before records a call and applies its faults.
 func (f *faults) before(ctx context.Context, op string, req any) error {
 	f.called(op)
 	for {
@@ -120,7 +119,7 @@ func (f *faults) before(ctx context.Context, op string, req any) error {
 			case <-ctx.Done():
 				return status.FromContextError(ctx.Err()).Err()
 			case <-changed:
-				continue // is there still a fault?
+				continue // another fault may apply
 			}
 		}
 		select {

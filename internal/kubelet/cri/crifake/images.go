@@ -20,8 +20,7 @@ type imageService struct {
 	fake *Fake
 }
 
-// AddImage puts an image on the machine. The edits are made before, such as
-// to its user.
+// AddImage adds a local image, after applying edits such as setting its user.
 func (f *Fake) AddImage(ref string, edits ...func(*runtimeapi.Image)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -29,16 +28,15 @@ func (f *Fake) AddImage(ref string, edits ...func(*runtimeapi.Image)) {
 	f.images[image.GetId()] = image
 }
 
-// OfferImage puts an image where it can be pulled from. What is not offered
-// cannot be pulled.
+// OfferImage makes an image available to pull. Pulls of other images fail.
 func (f *Fake) OfferImage(ref string, edits ...func(*runtimeapi.Image)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.offered[normal(ref)] = newImage(ref, edits)
+	f.offered[normalize(ref)] = newImage(ref, edits)
 }
 
 func newImage(ref string, edits []func(*runtimeapi.Image)) *runtimeapi.Image {
-	full := normal(ref)
+	full := normalize(ref)
 	sum := sha256.Sum256([]byte(full))
 	id := "sha256:" + hex.EncodeToString(sum[:])
 	repository, _, _ := strings.Cut(full, "@")
@@ -60,9 +58,8 @@ func newImage(ref string, edits []func(*runtimeapi.Image)) *runtimeapi.Image {
 	return image
 }
 
-// normal writes the registry, the folder and the tag of a name that leaves
-// them out, as runtimes do.
-func normal(ref string) string {
+// normalize adds the default registry, repository prefix and tag to a short name, as runtimes do.
+func normalize(ref string) string {
 	first, rest, ok := strings.Cut(ref, "/")
 	switch {
 	case !ok:
@@ -97,7 +94,7 @@ func (f *Fake) imageLocked(ref string) *runtimeapi.Image {
 	if image := f.images[ref]; image != nil {
 		return image
 	}
-	full := normal(ref)
+	full := normalize(ref)
 	for _, image := range f.images {
 		if slices.Contains(image.GetRepoTags(), full) || slices.Contains(image.GetRepoDigests(), full) {
 			return image
@@ -132,9 +129,9 @@ func (s *imageService) PullImage(_ context.Context, req *runtimeapi.PullImageReq
 	s.fake.mu.Lock()
 	defer s.fake.mu.Unlock()
 	ref := req.GetImage().GetImage()
-	image := s.fake.offered[normal(ref)]
+	image := s.fake.offered[normalize(ref)]
 	if image == nil {
-		return nil, status.Errorf(codes.NotFound, "pull and unpack image %q: not found", normal(ref))
+		return nil, status.Errorf(codes.NotFound, "pull and unpack image %q: not found", normalize(ref))
 	}
 	s.fake.images[image.GetId()] = image
 	return &runtimeapi.PullImageResponse{ImageRef: image.GetId()}, nil

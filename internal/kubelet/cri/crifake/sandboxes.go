@@ -49,7 +49,7 @@ func (s *sandbox) statusLocked() *runtimeapi.PodSandboxStatus {
 	}
 }
 
-// KillSandbox ends a sandbox's own process, and with it everything in it.
+// KillSandbox simulates killing a sandbox's pause process, which kills its containers.
 func (f *Fake) KillSandbox(id string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -75,11 +75,11 @@ func (f *Fake) Sandboxes(namespace, pod string) []string {
 	return ids
 }
 
-// sandboxesLocked returns the sandboxes that are wanted, oldest first.
-func (f *Fake) sandboxesLocked(wanted func(*sandbox) bool) []*sandbox {
+// sandboxesLocked returns the matching sandboxes, oldest first.
+func (f *Fake) sandboxesLocked(match func(*sandbox) bool) []*sandbox {
 	var all []*sandbox
 	for _, s := range f.sandboxes {
-		if wanted(s) {
+		if match(s) {
 			all = append(all, s)
 		}
 	}
@@ -87,7 +87,7 @@ func (f *Fake) sandboxesLocked(wanted func(*sandbox) bool) []*sandbox {
 	return all
 }
 
-// endSandboxLocked kills what runs in a sandbox and gives back its address.
+// endSandboxLocked kills a sandbox's containers and releases its address.
 func (f *Fake) endSandboxLocked(s *sandbox) {
 	if !s.ready {
 		return
@@ -96,7 +96,7 @@ func (f *Fake) endSandboxLocked(s *sandbox) {
 		f.endLocked(c, Exit{Code: 137})
 	}
 	s.ready, s.ip = false, ""
-	f.tellLocked(runtimeapi.ContainerEventType_CONTAINER_STOPPED_EVENT, s.id, s.id)
+	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_STOPPED_EVENT, s.id, s.id)
 }
 
 func (s *runtimeService) RunPodSandbox(_ context.Context, req *runtimeapi.RunPodSandboxRequest) (*runtimeapi.RunPodSandboxResponse, error) {
@@ -129,8 +129,8 @@ func (s *runtimeService) RunPodSandbox(_ context.Context, req *runtimeapi.RunPod
 		box.ip = fmt.Sprintf("10.88.%d.%d", f.serial/250%250, f.serial%250+2)
 	}
 	f.sandboxes[box.id] = box
-	f.tellLocked(runtimeapi.ContainerEventType_CONTAINER_CREATED_EVENT, box.id, box.id)
-	f.tellLocked(runtimeapi.ContainerEventType_CONTAINER_STARTED_EVENT, box.id, box.id)
+	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_CREATED_EVENT, box.id, box.id)
+	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_STARTED_EVENT, box.id, box.id)
 	return &runtimeapi.RunPodSandboxResponse{PodSandboxId: box.id}, nil
 }
 
@@ -156,7 +156,7 @@ func (s *runtimeService) RemovePodSandbox(_ context.Context, req *runtimeapi.Rem
 		f.removeLocked(c)
 	}
 	delete(f.sandboxes, box.id)
-	f.tellLocked(runtimeapi.ContainerEventType_CONTAINER_DELETED_EVENT, box.id, box.id)
+	f.emitLocked(runtimeapi.ContainerEventType_CONTAINER_DELETED_EVENT, box.id, box.id)
 	return &runtimeapi.RemovePodSandboxResponse{}, nil
 }
 

@@ -36,8 +36,8 @@ func (s *runtimeService) Status(context.Context, *runtimeapi.StatusRequest) (*ru
 	}, nil
 }
 
-// SetCgroupDriver has the runtime say by what it makes cgroups. Until then it does not
-// say, as old ones do not.
+// SetCgroupDriver makes the runtime report a cgroup driver. By default it reports none, like older
+// runtimes.
 func (f *Fake) SetCgroupDriver(driver runtimeapi.CgroupDriver) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -53,7 +53,7 @@ func (s *runtimeService) RuntimeConfig(context.Context, *runtimeapi.RuntimeConfi
 	return &runtimeapi.RuntimeConfigResponse{Linux: &runtimeapi.LinuxRuntimeConfiguration{CgroupDriver: *s.fake.cgroupDriver}}, nil
 }
 
-// PodCIDR returns the networks of pods that the runtime was told last.
+// PodCIDR returns the pod CIDRs that were last passed to the runtime.
 func (f *Fake) PodCIDR() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

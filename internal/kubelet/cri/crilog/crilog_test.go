@@ -24,7 +24,7 @@ func TestParse(t *testing.T) {
 	at := time.Date(2016, 10, 6, 0, 17, 9, 669794202, time.UTC)
 	tests := []struct {
 		name, line string
-		want       *Entry // nil: refused
+		want       *Entry // nil if the line is rejected
 	}{
 		{"whole", "2016-10-06T00:17:09.669794202Z stdout F hello world\n", &Entry{at, Stdout, false, []byte("hello world")}},
 		{"part", "2016-10-06T00:17:09.669794202Z stderr P hel", &Entry{at, Stderr, true, []byte("hel")}},
@@ -121,10 +121,10 @@ func TestRead(t *testing.T) {
 		{"tail all there is", sample, Options{Tail: new(int64(4))}, "one\ntwo\nthree\nfour\n"},
 		{"tail more than there is", sample, Options{Tail: new(int64(99))}, "one\ntwo\nthree\nfour\n"},
 		{"tail nothing", sample, Options{Tail: new(int64(0))}, ""},
-		{"tail of nothing", "", Options{Tail: new(int64(3))}, ""},
+		{"tail of zero lines", "", Options{Tail: new(int64(3))}, ""},
 		{"tail counts an open line", sample + "2026-01-01T00:00:05Z stdout P $ ", Options{Tail: new(int64(1))}, "$ "},
 		{"limit", sample, Options{Limit: new(int64(6))}, "one\ntw"},
-		{"limit of nothing", sample, Options{Limit: new(int64(0))}, ""},
+		{"zero limit", sample, Options{Limit: new(int64(0))}, ""},
 		{"limit past the end", sample, Options{Limit: new(int64(999))}, "one\ntwo\nthree\nfour\n"},
 		{"since", sample, Options{Since: at(3)}, "three\nfour\n"},
 		{"since the future", sample, Options{Since: at(30)}, ""},
@@ -135,7 +135,7 @@ func TestRead(t *testing.T) {
 		},
 		{"timestamps count for the limit", sample, Options{Timestamps: true, Limit: new(int64(32))}, "2026-01-01T00:00:01.000000000Z o"},
 		{"bad line", "rubbish\n" + sample, Options{}, "one\ntwo\nthree\nfour\n"},
-		{"last line without its end", sample + "2026-01-01T00:00:05Z stdout F five", Options{}, "one\ntwo\nthree\nfour\nfive\n"},
+		{"unterminated last line", sample + "2026-01-01T00:00:05Z stdout F five", Options{}, "one\ntwo\nthree\nfour\nfive\n"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -151,7 +151,7 @@ func TestRead(t *testing.T) {
 				t.Errorf("read %q, want %q", got, tt.want)
 			}
 			if want := strings.Count(tt.content, "rubbish"); bad != want {
-				t.Errorf("%d bad lines told, want %d", bad, want)
+				t.Errorf("%d malformed lines reported, want %d", bad, want)
 			}
 		})
 	}
@@ -182,7 +182,7 @@ func TestRead(t *testing.T) {
 	})
 }
 
-// TestTailAgainstAll compares tails of a long file with the end of the whole.
+// TestTailAgainstAll compares tails of a long file with the end of a full read.
 func TestTailAgainstAll(t *testing.T) {
 	var content strings.Builder
 	var lines []string
@@ -209,7 +209,7 @@ func TestTailAgainstAll(t *testing.T) {
 	}
 }
 
-// follower follows a file and hands out what it reads.
+// A follower follows a file and exposes its output.
 type follower struct {
 	t       *testing.T
 	running atomic.Bool
@@ -284,7 +284,7 @@ func TestFollow(t *testing.T) {
 	appendTo(t, path, "2026-01-01T00:00:08Z stdout F 10\n")
 	f.expect("10\n")
 
-	t.Log("the container ends after its last line")
+	t.Log("the container exits after its last line")
 	appendTo(t, path, "2026-01-01T00:00:09Z stdout F last\n2026-01-01T00:00:09Z stdout P prompt\n")
 	f.running.Store(false)
 	rest, err := io.ReadAll(f.out)
@@ -296,9 +296,8 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// TestFollowStaysForAWhile has the runtime write to the old file after it has
-// made the new one.
-func TestFollowStaysForAWhile(t *testing.T) {
+// TestFollowDrainsOldFile makes the runtime write to the old file after creating the new one.
+func TestFollowDrainsOldFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := logFile(t, sample)
 		var out strings.Builder
@@ -338,9 +337,9 @@ func TestFollowStaysForAWhile(t *testing.T) {
 		time.Sleep(time.Nanosecond)
 		look(true, true, "later\nnew 1\n")
 		rotate(2)
-		look(true, false, "") // the while begins anew
+		look(true, false, "") // settleTime restarts
 		appendTo(t, path+".2", "2026-01-01T00:00:06Z stdout F last\n")
-		look(false, true, "last\nnew 2\n") // ended: nobody writes any more
+		look(false, true, "last\nnew 2\n") // exited, so nothing more is written
 	})
 }
 
@@ -348,7 +347,7 @@ func TestFollowEndsWithContext(t *testing.T) {
 	f := follow(t, logFile(t, sample))
 	f.expect("one\n")
 	f.cancel()
-	go func() { _, _ = io.Copy(io.Discard, f.out) }() // whatever was under way
+	go func() { _, _ = io.Copy(io.Discard, f.out) }() // drain output in flight
 	if err := <-f.done; !errors.Is(err, context.Canceled) {
 		t.Errorf("Read = %v, want it cancelled", err)
 	}
@@ -367,8 +366,8 @@ func TestFollowEndsWithTheReader(t *testing.T) {
 	}
 }
 
-// TestFollowWithoutWatch follows a file in a folder that cannot be watched: it
-// is gone, and the file is reached by another way.
+// TestFollowWithoutWatch follows a file whose directory cannot be watched: the directory is gone,
+// and the file is opened by another path.
 func TestFollowWithoutWatch(t *testing.T) {
 	path := logFile(t, sample)
 	kept := logFile(t, "")

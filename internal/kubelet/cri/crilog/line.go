@@ -1,10 +1,10 @@
-// Package crilog reads the log files that container runtimes write: one line
-// an entry, `<RFC 3339 time> <stdout|stderr> <tags> <text>`, where the tag P
-// says that the text is a part of a line that later entries finish.
+// Package crilog reads the log files that container runtimes write. Each line is one entry, `<RFC
+// 3339 time> <stdout|stderr> <tags> <text>`, where the tag P marks a partial line that later
+// entries continue.
 //
-// Reading only: files are opened by the caller's function, so that the caller
-// decides which folder they may be in. Following survives rotation by rename
-// and by truncation. No goroutine outlives a call.
+// The package only reads. The caller supplies the function that opens a file, and so controls which
+// directory it may be in. Following survives rotation by rename and by truncation. No goroutine
+// outlives a call.
 package crilog
 
 import (
@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// A Stream names where an entry was written to.
+// A Stream is the output stream of an entry.
 type Stream string
 
 // The two streams of a container.
@@ -27,15 +27,15 @@ const (
 type Entry struct {
 	Time    time.Time
 	Stream  Stream
-	Partial bool   // the line goes on in the stream's next entry
-	Text    []byte // without the newline; a part of the parsed line
+	Partial bool   // the line continues in the stream's next entry
+	Text    []byte // without the newline; aliases the parsed line
 }
 
-// errNotEntry is wrapped by what Parse returns.
+// errNotEntry is wrapped by every error from Parse.
 var errNotEntry = errors.New("not a CRI log line")
 
-// Parse reads one line, with or without its newline. Tags after the first are
-// allowed and ignored, as the format reserves them.
+// Parse parses one line, with or without its newline. It ignores tags after the first, which the
+// format reserves.
 func Parse(line []byte) (Entry, error) {
 	line = bytes.TrimSuffix(line, []byte{'\n'})
 	stamp, rest, ok := bytes.Cut(line, []byte{' '})

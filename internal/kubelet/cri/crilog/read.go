@@ -15,45 +15,44 @@ import (
 	"github.com/fsnotify/fsnotify"
 )
 
-// stampFormat is how times are written out: of one width, so that lines can be
-// sorted and cut.
+// stampFormat is the format of output timestamps. Its fixed width lets lines be sorted and cut.
 const stampFormat = "2006-01-02T15:04:05.000000000Z07:00"
 
-// checkPeriod is how often a follower looks without being told of a change:
-// for a container that ended silently.
+// checkPeriod is how often a follower polls without a file event, to notice a container that exited
+// silently.
 const checkPeriod = time.Second
 
-// settleTime is how long a follower stays with a file after another took its
-// place: a runtime makes the new file before it has written all it has for the
-// old one.
+// settleTime is how long a follower keeps reading a file after it was replaced. A runtime creates
+// the new file before it has finished writing to the old one.
 const settleTime = 500 * time.Millisecond
 
-// Options says which part of a log to write, and where to.
+// Options selects the part of a log to read and its destination.
 type Options struct {
 	// Open opens the log file; following calls it again after a rotation.
 	Open func() (*os.File, error)
-	// Stdout and Stderr get the text of their stream, with newlines; nil drops it.
+	// Stdout and Stderr receive the text of their stream, with newlines. A nil writer drops the
+	// stream.
 	Stdout, Stderr io.Writer
-	// Flush is called when what was written should reach the reader. May be nil.
+	// Flush, if not nil, is called when the output so far should reach the client.
 	Flush func()
-	// OnMalformed is called for each line that is no entry; the line is left out. May be nil.
+	// OnMalformed, if not nil, is called for each malformed line. Such lines are skipped.
 	OnMalformed func(error)
 
-	Tail       *int64    // the last so many lines; nil: all
-	Limit      *int64    // bytes to write in all; nil: no limit
-	Since      time.Time // nothing before this time; zero: everything
-	Timestamps bool      // the entry's time before each line
+	Tail       *int64    // number of lines from the end; nil means all
+	Limit      *int64    // total bytes to write; nil means unlimited
+	Since      time.Time // skip entries before this time
+	Timestamps bool      // prefix each line with its time
 
-	// Running reports whether the container still writes; following ends once
-	// it does not and all is written. nil: do not follow.
+	// Running enables following. It reports whether the container may still write; once it returns
+	// false, Read drains the log and returns.
 	Running func() bool
-	// Wake makes a follower look at once whether the container still writes; nil:
-	// it looks once a second, and when the file changes.
+	// Wake, if not nil, makes a follower call Running immediately. Otherwise it does so once a
+	// second and when the file changes.
 	Wake <-chan struct{}
 }
 
-// Read writes a log as opts says and returns when it is done, when the limit
-// is reached, or with ctx's error.
+// Read copies a log as opts describes. It returns at the end of the log, at the limit, or with
+// ctx's error.
 func Read(ctx context.Context, opts Options) error {
 	r := &reader{Options: opts, left: -1, open: map[Stream]bool{}}
 	if opts.Limit != nil {
@@ -62,7 +61,7 @@ func Read(ctx context.Context, opts Options) error {
 	if err := r.start(); err != nil {
 		return err
 	}
-	defer func() { _ = r.file.Close() }() // only read from
+	defer func() { _ = r.file.Close() }() // read-only
 	err := r.run(ctx)
 	if errors.Is(err, errLimit) {
 		err = nil
@@ -73,22 +72,22 @@ func Read(ctx context.Context, opts Options) error {
 	return err
 }
 
-// errLimit ends a read that has written all it may.
+// errLimit stops a read that has reached Options.Limit.
 var errLimit = errors.New("limit reached")
 
 type reader struct {
 	Options
 	file   *os.File
-	offset int64 // of what was read from file
+	offset int64 // read position in file
 	buf    *bufio.Reader
-	rest   []byte          // the start of an entry whose end is not written yet
-	left   int64           // bytes that may be written; negative: any
-	open   map[Stream]bool // the stream's line is not ended yet
+	rest   []byte          // an entry that is not completely written yet
+	left   int64           // remaining byte budget; negative means unlimited
+	open   map[Stream]bool // streams in the middle of a line
 
-	replaced time.Time // when another file was first seen in the place of ours; zero: it is there still
+	replaced time.Time // when file was first seen to be replaced; zero if it was not
 }
 
-// start opens the file at the place where the wanted lines begin.
+// start opens the file and seeks to the first requested line.
 func (r *reader) start() error {
 	file, err := r.Open()
 	if err != nil {
@@ -121,8 +120,8 @@ func (r *reader) run(ctx context.Context) error {
 		}
 		return r.emit(r.rest) // a last line that the runtime was still writing
 	}
-	// Watches are few on many machines (fs.inotify.max_user_instances is 128).
-	// Without one, what is new is seen at the next check.
+	// inotify instances are scarce (fs.inotify.max_user_instances is often 128). Without a watch,
+	// the periodic check picks up new entries.
 	var changed chan fsnotify.Event
 	var failed chan error
 	if watcher, err := fsnotify.NewWatcher(); err == nil {
@@ -135,7 +134,7 @@ func (r *reader) run(ctx context.Context) error {
 	defer tick.Stop()
 	maybeRotated := true
 	for {
-		running := r.Running() // asked before reading: what it wrote before it ended is read below
+		running := r.Running() // check before draining, so that the container's last output is read
 		if err := r.drain(ctx); err != nil {
 			return err
 		}
@@ -176,7 +175,7 @@ func (r *reader) run(ctx context.Context) error {
 	}
 }
 
-// drain writes all whole entries up to the end of the file.
+// drain writes all complete entries up to the end of the file.
 func (r *reader) drain(ctx context.Context) error {
 	for ctx.Err() == nil {
 		part, err := r.buf.ReadSlice('\n')
@@ -205,12 +204,11 @@ func (r *reader) drain(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// reopen goes on with the file that took the place of the one we read, if there
-// is one and, while the container runs, it has been there for a while: the old
-// one is read to its end first, because the runtime wrote to it until it had
-// changed over.
+// reopen handles rotation and reports whether there is a new position to read from. While the
+// container runs, it switches to a replacement file only after settleTime. It drains the old file
+// first, because the runtime writes to it until it has switched.
 func (r *reader) reopen(ctx context.Context, running bool) (bool, error) {
-	ours, err := r.file.Stat()
+	current, err := r.file.Stat()
 	if err != nil {
 		return false, err
 	}
@@ -220,13 +218,13 @@ func (r *reader) reopen(ctx context.Context, running bool) (bool, error) {
 	} else if err != nil {
 		return false, err
 	}
-	theirs, err := next.Stat()
+	latest, err := next.Stat()
 	if err != nil {
 		return false, errors.Join(err, next.Close())
 	}
-	if os.SameFile(ours, theirs) {
-		r.replaced = time.Time{} // the runtime could not change over, and it was put back
-		truncated := ours.Size() < r.offset
+	if os.SameFile(current, latest) {
+		r.replaced = time.Time{} // a failed rotation was rolled back
+		truncated := current.Size() < r.offset
 		if truncated {
 			if _, err := r.file.Seek(0, io.SeekStart); err != nil {
 				return false, errors.Join(err, next.Close())
@@ -253,7 +251,7 @@ func (r *reader) reopen(ctx context.Context, running bool) (bool, error) {
 	return true, nil
 }
 
-// emit writes one line of the file, if it is wanted.
+// emit writes one line of the file if the options select it.
 func (r *reader) emit(line []byte) error {
 	if len(bytes.TrimSpace(line)) == 0 {
 		return nil

@@ -6,22 +6,21 @@ import (
 	"io"
 )
 
-// header is more than any entry has before its text.
+// header exceeds the length of any entry's prefix.
 const header = 96
 
-// block is how much of a file is read at a time, backwards.
+// block is the size of each backward read.
 const block = 32 << 10
 
-// tailStart returns the offset from which a file of the given size holds the
-// last n lines. A line that a container wrote in several parts counts once; a
-// last line without its end counts too.
+// tailStart returns the offset of the last n lines in a file of the given size. A line split over
+// several entries counts once, and an unterminated last line counts too.
 func tailStart(f io.ReaderAt, size, n int64) (int64, error) {
 	if n <= 0 {
 		return size, nil
 	}
 	var lines int64
 	buf := make([]byte, block)
-	next := size // where the entry after the one looked at starts
+	next := size // start of the entry after the current one
 	for right := size; right > 0; {
 		left := max(right-block, 0)
 		chunk := buf[:right-left]

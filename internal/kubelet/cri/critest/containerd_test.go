@@ -22,6 +22,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const pauseImage = "holdfast.local/contract-pause:v1"
@@ -35,7 +36,7 @@ func TestBundledContainerd(t *testing.T) {
 }
 
 func TestDebianContainerd(t *testing.T) {
-	testenv.Need(t, "root", "containerd", "runc", "ctr", "runtime") // the demo program and the CNI plugins are the runtime's
+	testenv.Need(t, "root", "containerd", "runc", "ctr", "runtime") // the demo binary and the CNI plugins come from the bundled runtime
 	path, err := exec.LookPath("containerd")
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +44,7 @@ func TestDebianContainerd(t *testing.T) {
 	contract(t, startContainerd(t, "debian", filepath.Dir(path), testenv.RuntimeDir(t)))
 }
 
-// containerd's second format of configuration is what both generations read.
+// Both containerd 1.x and 2.x read version 2 of the configuration format.
 const configText = `version = 2
 root = %[1]q
 state = %[2]q
@@ -71,9 +72,8 @@ const conflistText = `{"cniVersion": "1.0.0", "name": %[1]q, "plugins": [{
   "ipam": {"type": "host-local", "dataDir": %[2]q, "ranges": [[{"subnet": "10.213.%[3]d.0/24"}]]}
 }]}`
 
-// startContainerd starts the containerd in bin, with folders, a bridge and a
-// cgroup of its own, until the test ends. The demo program and the CNI plugins
-// are in extra.
+// startContainerd runs the containerd in bin, with its own directories, bridge and cgroup, until
+// the test ends. extra holds the demo binary and the CNI plugins.
 func startContainerd(t *testing.T, name, bin, extra string) subject {
 	t.Helper()
 	root := t.TempDir()
@@ -109,8 +109,8 @@ func startContainerd(t *testing.T, name, bin, extra string) subject {
 	s := subject{Runtime: cri.New(conn, cri.Config{}), endpoint: endpoint, cgroupParent: cgroup, pause: pauseImage}
 	awaitReady(t, s)
 	importImages(t, filepath.Join(bin, "ctr"), socket, extra)
-	for _, ref := range []string{demoImage, pauseImage} { // its CRI part learns of them by events
-		eventually(t, "containerd shows "+ref, func() bool {
+	for _, ref := range []string{demoImage, pauseImage} { // the CRI plugin learns of them asynchronously
+		testkit.Until(t, "containerd shows "+ref, func() bool {
 			image, err := s.Image(t.Context(), ref)
 			return err == nil && image != nil
 		})
@@ -119,13 +119,13 @@ func startContainerd(t *testing.T, name, bin, extra string) subject {
 	return s
 }
 
-// runDaemon starts containerd and stops it when the test ends. What it says is
-// shown if the test fails.
+// runDaemon starts containerd and stops it when the test ends. Its output is logged if the test
+// fails.
 func runDaemon(t *testing.T, bin, root string) {
 	t.Helper()
 	var log bytes.Buffer
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), filepath.Join(bin, "containerd"), "--config", filepath.Join(root, "config.toml"))
-	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH")) // its shim is looked for there
+	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH")) // containerd finds its shim there
 	cmd.Stdout, cmd.Stderr = &log, &log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	if err := cmd.Start(); err != nil {
@@ -156,7 +156,7 @@ func awaitReady(t *testing.T, s subject) {
 	}
 }
 
-// importImages imports the demo and the pause image, both the one program.
+// importImages imports the demo and pause images, which contain the same binary.
 func importImages(t *testing.T, ctr, socket, extra string) {
 	t.Helper()
 	program, err := os.ReadFile(filepath.Join(extra, "demo"))
@@ -197,7 +197,7 @@ func removePods(t *testing.T, s subject) {
 	}
 }
 
-// removeTraces removes what a containerd that has ended leaves on the machine.
+// removeTraces removes what a stopped containerd leaves on the host.
 func removeTraces(t *testing.T, state, bridge, cgroup string) {
 	t.Helper()
 	if link, err := netlink.LinkByName(bridge); err == nil {
@@ -233,8 +233,8 @@ func removeTraces(t *testing.T, state, bridge, cgroup string) {
 	}
 }
 
-// killShims kills the shims that a client's death in a start has left: containerd
-// knows nothing any more that they would serve.
+// killShims kills the shims leaked by a client that died during a start. containerd has no record
+// of them.
 func killShims(t *testing.T, state string) {
 	t.Helper()
 	processes, err := filepath.Glob("/proc/[0-9]*/cmdline")

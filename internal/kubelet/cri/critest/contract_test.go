@@ -17,9 +17,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/cri"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// demoImage is on every runtime under test: /demo with its commands.
+// demoImage is present on every runtime under test and contains /demo.
 const demoImage = "holdfast.local/contract-demo:v1"
 
 // A subject is a runtime under test.
@@ -27,12 +28,11 @@ type subject struct {
 	*cri.Runtime
 	endpoint     string // its socket
 	cgroupParent string
-	events       bool   // it has an event stream
-	pause        string // the image of its sandboxes; empty: it has none
+	events       bool   // whether it has an event stream
+	pause        string // its sandbox image, if any
 }
 
-// The containers of the tests. A runtime without processes goes by the name, a
-// real one by the arguments.
+// The test containers. The fake selects behaviour by name, a real runtime by the arguments.
 var programs = map[string][]string{
 	"runs":   {"sleep", "1h"},
 	"exits0": {"exit", "0"},
@@ -60,7 +60,7 @@ func contract(t *testing.T, s subject) {
 		{"network", testNetwork},
 		{"log", testLog},
 		{"forced removal", testForcedRemoval},
-		{"start called off", testStartCalledOff},
+		{"start canceled", testStartCanceled},
 		{"client dies in a start", testClientDies},
 		{"images", testImages},
 		{"images in use", testImagesInUse},
@@ -71,7 +71,7 @@ func contract(t *testing.T, s subject) {
 	}
 }
 
-// A pod is one of a test's, removed when the test ends.
+// A pod is a test's pod. It is removed when the test ends.
 type pod struct {
 	subject
 	t       *testing.T
@@ -80,7 +80,7 @@ type pod struct {
 	sandbox string
 }
 
-// newPod starts a sandbox in the host's network, changed by edits.
+// newPod starts a host-network sandbox, after applying edits to its configuration.
 func newPod(t *testing.T, s subject, edits ...func(*runtimeapi.PodSandboxConfig)) pod {
 	t.Helper()
 	name := strings.ToLower(strings.Map(func(r rune) rune {
@@ -122,7 +122,7 @@ func newPod(t *testing.T, s subject, edits ...func(*runtimeapi.PodSandboxConfig)
 	return pod{s, t, types.UID(uid), config, id}
 }
 
-// create creates a container that runs the program of that name.
+// create creates a container that runs the named program.
 func (p pod) create(program string, edits ...func(*runtimeapi.ContainerConfig)) string {
 	p.t.Helper()
 	id, err := p.tryCreate(program, edits...)
@@ -182,14 +182,14 @@ func (p pod) inspect() *observed.Status {
 	return got
 }
 
-// ended waits until a container has ended and returns its inspection.
+// ended waits for a container to exit and returns its status.
 func (p pod) ended(id string) observed.ContainerStatus {
 	p.t.Helper()
 	for range time.Tick(20 * time.Millisecond) {
 		got := p.inspect()
 		i := slices.IndexFunc(got.Containers, func(c observed.ContainerStatus) bool { return c.ID == id })
 		if i < 0 {
-			p.t.Fatalf("container %s is not there", id)
+			p.t.Fatalf("container %s is missing", id)
 		}
 		if got.Containers[i].State == observed.Exited {
 			return got.Containers[i]
@@ -202,7 +202,7 @@ func (p pod) ended(id string) observed.ContainerStatus {
 	return observed.ContainerStatus{}
 }
 
-// listed returns the pod as the list of all pods has it.
+// listed returns the pod's entry in Runtime.Pods.
 func (p pod) listed() *observed.Pod {
 	p.t.Helper()
 	all, err := p.Pods(p.t.Context())
@@ -215,16 +215,6 @@ func (p pod) listed() *observed.Pod {
 		}
 	}
 	return nil
-}
-
-// eventually waits until ok holds; the bound only ends a broken run.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(3 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within three minutes: %s", what)
-		}
-	}
 }
 
 func testVersion(t *testing.T, s subject) {
@@ -245,8 +235,8 @@ func testVersion(t *testing.T, s subject) {
 	}
 }
 
-// testLife goes through every state of a sandbox and a container; the list and
-// the inspection agree in each.
+// testLife takes a sandbox and a container through every state and checks that Pods and Inspect
+// agree.
 func testLife(t *testing.T, s subject) {
 	ctx, p := t.Context(), newPod(t, s)
 	var id string
@@ -322,8 +312,8 @@ func testLife(t *testing.T, s subject) {
 	if err := s.StopSandbox(ctx, p.sandbox); err != nil {
 		t.Fatal(err)
 	}
-	// containerd notes the end of a sandbox beside its answer, not before it.
-	eventually(t, "the sandbox is listed as ended", func() bool {
+	// containerd records a sandbox's exit concurrently with its response.
+	testkit.Until(t, "the sandbox is listed as ended", func() bool {
 		l := p.listed()
 		return l != nil && len(l.Sandboxes) == 1 && l.Sandboxes[0].State == observed.Exited
 	})
@@ -355,7 +345,7 @@ func testUnknown(t *testing.T, s subject) {
 		"remove image":     s.RemoveImage(ctx, "holdfast.local/nobody:v1"),
 	} {
 		if err != nil {
-			t.Errorf("%s that is not there: %v", verb, err)
+			t.Errorf("%s that is missing: %v", verb, err)
 		}
 	}
 	if err := s.StartContainer(ctx, "nobody"); !errors.Is(err, observed.ErrNotFound) {
@@ -395,7 +385,7 @@ func testMessage(t *testing.T, s subject) {
 	}
 }
 
-// testRestart has two attempts of one container; the newest comes first.
+// testRestart checks that the newer of two attempts comes first.
 func testRestart(t *testing.T, s subject) {
 	p := newPod(t, s)
 	p.ended(p.start("exits7"))
@@ -437,7 +427,7 @@ func testWrongOrder(t *testing.T, s subject) {
 	if _, err := p.tryCreate("exits0", func(c *runtimeapi.ContainerConfig) {
 		c.Image.Image = "holdfast.local/nobody:v1"
 	}); !errors.Is(err, observed.ErrNotFound) {
-		t.Errorf("create with an image that is not there: %v, want not found", err)
+		t.Errorf("create with an image that is missing: %v, want not found", err)
 	}
 	late := p.create("exits7")
 	if err := s.StopSandbox(t.Context(), p.sandbox); err != nil {
@@ -554,8 +544,8 @@ func testForcedRemoval(t *testing.T, s subject) {
 	}
 }
 
-// testStartCalledOff ends the context of starts at every moment: none is broken off.
-func testStartCalledOff(t *testing.T, s subject) {
+// testStartCanceled cancels starts at varying moments and checks that none is interrupted.
+func testStartCanceled(t *testing.T, s subject) {
 	p := newPod(t, s)
 	for i := range uint32(20) {
 		id := p.create("runs", func(c *runtimeapi.ContainerConfig) { c.Metadata.Attempt = i })
@@ -571,8 +561,8 @@ func testStartCalledOff(t *testing.T, s subject) {
 	}
 }
 
-// testClientDies breaks off the connection in a start, at every moment: the container
-// can be removed nevertheless, as soon as the runtime has given up the start.
+// testClientDies closes the connection at varying moments of a start. The container must be
+// removable once the runtime has abandoned the start.
 func testClientDies(t *testing.T, s subject) {
 	p := newPod(t, s)
 	for i := range uint32(30) {
@@ -591,8 +581,7 @@ func testClientDies(t *testing.T, s subject) {
 	}
 }
 
-// startAndDie asks for the start of a container and closes the connection after that
-// time.
+// startAndDie requests a container start and closes the connection after a delay.
 func startAndDie(t *testing.T, endpoint, id string, after time.Duration) {
 	t.Helper()
 	conn, err := cri.Dial(endpoint)
@@ -606,7 +595,7 @@ func startAndDie(t *testing.T, endpoint, id string, after time.Duration) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = client.StartContainer(t.Context(), id) // either end is well
+		_ = client.StartContainer(t.Context(), id) // either outcome is acceptable
 	}()
 	select {
 	case <-time.After(after):

@@ -1,8 +1,6 @@
-// Package critest is the contract of a container runtime, as tests: what the
-// adapter in package cri promises, asked of every runtime that it is used
-// with. They are the fake in package crifake, the bundled containerd and
-// Debian's containerd 1.6, each of the real ones started for the test with
-// folders of its own.
+// Package critest is the contract suite for container runtimes. It checks the guarantees of package
+// cri against the fake in package crifake, the bundled containerd and Debian's containerd 1.6. Each
+// real runtime is started for the test, with its own directories.
 //
-// A test of a stage may rely on the fake for everything that is tested here.
+// Other tests may rely on the fake for every behaviour that is tested here.
 package critest

@@ -27,7 +27,8 @@ func testEvents(t *testing.T, s subject) {
 	events := make(chan *runtimeapi.ContainerEventResponse, 1000)
 	ended := make(chan error, 1)
 	go func() { ended <- s.Events(ctx, func(e *runtimeapi.ContainerEventResponse) { events <- e }) }()
-	// The stream does not say when it begins: pods come and go until one is heard.
+	// The stream does not signal that it is established, so create and remove pods until an event
+	// arrives.
 	heard := map[string][]string{}
 	note := func(e *runtimeapi.ContainerEventResponse) {
 		heard[e.GetContainerId()] = append(heard[e.GetContainerId()], e.GetContainerEventType().String())
@@ -47,7 +48,7 @@ func testEvents(t *testing.T, s subject) {
 		t.Fatal(err)
 	}
 	want := []string{"CONTAINER_CREATED_EVENT", "CONTAINER_STARTED_EVENT", "CONTAINER_STOPPED_EVENT", "CONTAINER_DELETED_EVENT"}
-	// The end of a container shows before it is told, so its removal may be told first.
+	// An exit is visible before its event is sent, so the removal event may come first.
 	for slices.ContainsFunc(want, func(kind string) bool { return !slices.Contains(heard[id], kind) }) {
 		var e *runtimeapi.ContainerEventResponse
 		select {
@@ -60,7 +61,7 @@ func testEvents(t *testing.T, s subject) {
 			t.Errorf("event does not name its pod: %v", e)
 		}
 	}
-	slices.Sort(heard[id]) // a short life's events may overtake each other
+	slices.Sort(heard[id]) // the events of a short-lived container may be reordered
 	slices.Sort(want)
 	if diff := cmp.Diff(want, slices.Compact(heard[id])); diff != "" {
 		t.Errorf("events of a container (-want +got):\n%s", diff)

@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
 )
 
-// testGenerator follows the life of a pod by the events of a generator alone,
-// with the runtime's own stream or without one.
+// testGenerator follows a pod's lifecycle through PLEG events alone, with and without the runtime's
+// event stream.
 func testGenerator(t *testing.T, s subject) {
 	cache := observed.NewCache()
 	g := pleg.New(pleg.Config{Runtime: s.Runtime, Cache: cache})

@@ -16,13 +16,13 @@ func testImages(t *testing.T, s subject) {
 		t.Errorf("image by its ID = %v, %v", byID, err)
 	}
 	if image, err := s.Image(t.Context(), "holdfast.local/nobody:v1"); err != nil || image != nil {
-		t.Errorf("image that is not there = %v, %v", image, err)
+		t.Errorf("image that is missing = %v, %v", image, err)
 	}
 	all, err := s.Images(t.Context())
 	if err != nil || !slices.ContainsFunc(all, func(i *runtimeapi.Image) bool { return i.GetId() == image.GetId() }) {
 		t.Errorf("images = %v, %v", all, err)
 	}
-	// Port 1 of this machine refuses at once.
+	// Port 1 on localhost refuses connections immediately.
 	if ref, err := s.Pull(t.Context(), "127.0.0.1:1/nobody:v1", nil, nil); err == nil {
 		t.Errorf("pulled %q from nowhere", ref)
 	}
@@ -32,8 +32,8 @@ func testImages(t *testing.T, s subject) {
 	}
 }
 
-// testImagesInUse holds that it can be seen which images must not be removed:
-// those of containers, dead ones too, and that of sandboxes.
+// testImagesInUse checks that images that must not be removed can be identified: those of
+// containers, including exited ones, and the sandbox image.
 func testImagesInUse(t *testing.T, s subject) {
 	p := newPod(t, s)
 	id := p.create("exits0")
@@ -67,6 +67,6 @@ func testImagesInUse(t *testing.T, s subject) {
 	}
 	pause, err := s.Image(t.Context(), s.pause)
 	if err != nil || sandbox != s.pause && !pause.GetPinned() {
-		t.Errorf("sandboxes are of %q, and %v, %v is not pinned", sandbox, pause, err)
+		t.Errorf("the sandbox image is %q, and %v, %v is not pinned", sandbox, pause, err)
 	}
 }

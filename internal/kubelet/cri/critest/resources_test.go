@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// What a running container may use is changed, up and down, and is told from
-// then on by runtimes that tell it.
+// testResources raises and lowers a running container's resources, and checks the values where the
+// runtime reports them.
 func testResources(t *testing.T, s subject) {
 	p := newPod(t, s)
 	const mib = 1 << 20
@@ -39,7 +39,7 @@ func testResources(t *testing.T, s subject) {
 			t.Fatalf("container: %+v", c)
 		}
 		if c.Resources == nil {
-			continue // containerd before 2 does not tell
+			continue // containerd 1.x does not report them
 		}
 		got := c.Resources.GetLinux()
 		if got.GetCpuQuota() != want.GetCpuQuota() || got.GetCpuShares() != want.GetCpuShares() || got.GetMemoryLimitInBytes() != want.GetMemoryLimitInBytes() {
@@ -50,6 +50,6 @@ func testResources(t *testing.T, s subject) {
 		t.Errorf("of nobody: %v", err)
 	}
 	if _, err := s.MemoryUsage(t.Context(), "nobody"); !errors.Is(err, observed.ErrNotFound) {
-		t.Errorf("usage of nobody: %v", err)
+		t.Errorf("usage of an unknown container: %v", err)
 	}
 }

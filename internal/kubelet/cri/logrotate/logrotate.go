@@ -1,11 +1,11 @@
-// Package logrotate keeps the logs of running containers from growing without
-// bound: it renames one that has grown too large, has the runtime open it anew,
-// compresses what was renamed before and removes the oldest.
+// Package logrotate bounds the logs of running containers. It renames a log that has grown too
+// large, makes the runtime reopen it, compresses older files and deletes the oldest.
 //
-// It reads which containers run, and looks at the sizes of their logs once an
-// interval. No line is lost: the runtime goes on writing to the renamed file
-// until it opens the new one, and a rename without that, left by an agent that
-// died in between, is finished at the next look.
+// No line is lost: the runtime keeps writing to the renamed file until it reopens the log, and a
+// rotation that was interrupted between those steps is completed by the next check.
+//
+// Run checks the log sizes once per interval, using up to Policy.Workers goroutines that exit at
+// the end of each check.
 package logrotate
 
 import (
@@ -20,36 +20,34 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// runtime opens a running container's log anew.
+// runtime reopens a running container's log.
 type runtime interface {
 	ReopenLog(ctx context.Context, id string) error
 }
 
-// reader tells of logs, by their full path. A log that is not there is
-// fs.ErrNotExist.
+// reader inspects logs by absolute path. It returns fs.ErrNotExist for a missing log.
 type reader interface {
 	LogSize(path string) (bytes int64, err error)
-	// RotatedLogs returns the paths of everything that a log was rotated to.
+	// RotatedLogs returns the paths of a log's rotated files.
 	RotatedLogs(path string) ([]string, error)
 }
 
 // writer changes rotated logs.
 type writer interface {
-	// RenameLog gives a log another name in its folder. One that is there
-	// already is an error, and stays.
+	// RenameLog renames a log within its directory. It fails instead of overwriting a file.
 	RenameLog(from, to string) error
-	// CompressLog puts path.gz in the place of path, by way of path.gz.tmp.
+	// CompressLog replaces path with path.gz, by way of path.gz.tmp.
 	CompressLog(path string) error
 	RemoveFile(path string) error
 }
 
-// Config says what is rotated and by whom. Everything is required but Policy.
+// Config configures a Rotator. All fields except Policy are required.
 type Config struct {
-	Policy  Policy // zero: DefaultPolicy
+	Policy  Policy // zero means DefaultPolicy
 	Runtime runtime
 	Reader  reader
 	Writer  writer
-	// Containers returns the containers that run.
+	// Containers returns the running containers.
 	Containers func() []observed.ContainerStatus
 	Log        *slog.Logger
 }
@@ -60,7 +58,7 @@ type Rotator struct {
 	log *slog.Logger
 
 	mu     sync.Mutex
-	failed map[string]string // guarded by mu: by container, why its log was not rotated, which was said
+	failed map[string]string // the last logged error by container ID; guarded by mu
 }
 
 // New returns a Rotator that does nothing until Run.
@@ -71,7 +69,7 @@ func New(cfg Config) *Rotator {
 	return &Rotator{cfg: cfg, log: cfg.Log, failed: map[string]string{}}
 }
 
-// Run looks once an interval until ctx is done.
+// Run checks the logs once per interval until ctx is done.
 func (r *Rotator) Run(ctx context.Context) error {
 	if r.cfg.Policy.MaxSize < 0 {
 		<-ctx.Done()
@@ -80,7 +78,7 @@ func (r *Rotator) Run(ctx context.Context) error {
 	tick := time.NewTicker(r.cfg.Policy.Interval)
 	defer tick.Stop()
 	for {
-		r.lookAtAll(ctx)
+		r.checkAll(ctx)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -89,8 +87,8 @@ func (r *Rotator) Run(ctx context.Context) error {
 	}
 }
 
-// lookAtAll looks at every running container's log, at most Workers at once.
-func (r *Rotator) lookAtAll(ctx context.Context) {
+// checkAll checks the log of every running container, at most Workers at a time.
+func (r *Rotator) checkAll(ctx context.Context) {
 	containers := r.cfg.Containers()
 	r.forget(containers)
 	next := make(chan observed.ContainerStatus)
@@ -98,7 +96,7 @@ func (r *Rotator) lookAtAll(ctx context.Context) {
 	for range min(r.cfg.Policy.Workers, len(containers)) {
 		workers.Go(func() {
 			for c := range next {
-				r.note(ctx, c, r.lookAt(ctx, c.ID, c.LogPath))
+				r.logResult(ctx, c, r.checkLog(ctx, c.ID, c.LogPath))
 			}
 		})
 	}
@@ -111,14 +109,14 @@ func (r *Rotator) lookAtAll(ctx context.Context) {
 	workers.Wait()
 }
 
-// lookAt rotates one log if it has grown too large.
-func (r *Rotator) lookAt(ctx context.Context, id, path string) error {
+// checkLog rotates one log if it has grown too large.
+func (r *Rotator) checkLog(ctx context.Context, id, path string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	size, err := r.cfg.Reader.LogSize(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		// It was renamed and not opened anew.
+		// The log was renamed but not reopened.
 		return r.cfg.Runtime.ReopenLog(ctx, id)
 	}
 	if err != nil || size < r.cfg.Policy.MaxSize {
@@ -132,7 +130,7 @@ func (r *Rotator) rotate(ctx context.Context, id, path string) error {
 	if err != nil {
 		return err
 	}
-	remove, compress := tidy(rotated, r.cfg.Policy.MaxFiles)
+	remove, compress := planCleanup(rotated, r.cfg.Policy.MaxFiles)
 	for _, name := range remove {
 		if err := r.cfg.Writer.RemoveFile(name); err != nil {
 			return err
@@ -148,8 +146,8 @@ func (r *Rotator) rotate(ctx context.Context, id, path string) error {
 		return err
 	}
 	if err := r.cfg.Runtime.ReopenLog(ctx, id); err != nil {
-		// Readers find it by its name until the runtime answers again. If the
-		// runtime has opened a new one after all, that one stays.
+		// Restore the name so that readers find the log while the runtime is unavailable. If the
+		// runtime did create a new file, leave that one in place.
 		if back := r.cfg.Writer.RenameLog(name, path); !errors.Is(back, fs.ErrExist) {
 			err = errors.Join(err, back)
 		}
@@ -159,8 +157,8 @@ func (r *Rotator) rotate(ctx context.Context, id, path string) error {
 	return nil
 }
 
-// note says once that a log is not rotated, and why, and once that it is again.
-func (r *Rotator) note(ctx context.Context, c observed.ContainerStatus, err error) {
+// logResult logs each distinct rotation error once, and the recovery from it.
+func (r *Rotator) logResult(ctx context.Context, c observed.ContainerStatus, err error) {
 	if ctx.Err() != nil {
 		return
 	}
@@ -170,14 +168,14 @@ func (r *Rotator) note(ctx context.Context, c observed.ContainerStatus, err erro
 	switch {
 	case err == nil && failing:
 		delete(r.failed, c.ID)
-		r.log.Info("log can be rotated again", "container", c.ID, "path", c.LogPath)
+		r.log.Info("log rotation recovered", "container", c.ID, "path", c.LogPath)
 	case err != nil && err.Error() != was:
 		r.failed[c.ID] = err.Error()
-		r.log.Warn("log is not rotated, trying again", "container", c.ID, "path", c.LogPath, "err", err)
+		r.log.Warn("cannot rotate log; will retry", "container", c.ID, "path", c.LogPath, "err", err)
 	}
 }
 
-// forget drops what is remembered of containers that do not run any more.
+// forget drops the errors of containers that are not running.
 func (r *Rotator) forget(running []observed.ContainerStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -19,17 +19,17 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// A host is a runtime and the folder that it writes logs to: what it has not
-// opened anew it writes to under the file's new name.
+// A host fakes a runtime and its log directory. Until a log is reopened, writes go to the renamed
+// file.
 type host struct {
 	mu      sync.Mutex
 	files   map[string]string // content
-	open    map[string]string // by container: the name of the file that it writes to
+	open    map[string]string // the file that each container writes to
 	running []observed.ContainerStatus
-	reopen  error // what opening anew answers
-	late    bool  // and it does it all the same
+	reopen  error // the result of ReopenLog
+	late    bool  // reopen despite returning an error
 	reopens int
-	busy    int // compressions under way
+	busy    int // compressions in progress
 	most    int
 }
 
@@ -127,7 +127,7 @@ func (h *host) do(change func()) {
 	change()
 }
 
-// want compares the files, those of time stamps with # for the stamp.
+// want compares the files, with # in place of timestamps.
 func (h *host) want(t *testing.T, want map[string]string) {
 	t.Helper()
 	h.mu.Lock()
@@ -188,9 +188,9 @@ func TestDoesNotRotate(t *testing.T) {
 		policy Policy
 		change func(h *host)
 	}{
-		"when told never to":        {Policy{MaxSize: -1, MaxFiles: 3, Workers: 1, Interval: time.Second}, func(*host) {}},
-		"what does not run":         {small, func(h *host) { h.running = nil }},
-		"what has no log":           {small, func(h *host) { h.running[0].LogPath = "" }},
+		"rotation disabled":         {Policy{MaxSize: -1, MaxFiles: 3, Workers: 1, Interval: time.Second}, func(*host) {}},
+		"container not running":     {small, func(h *host) { h.running = nil }},
+		"container without a log":   {small, func(h *host) { h.running[0].LogPath = "" }},
 		"below the default of 10Mi": {Policy{}, func(*host) {}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -206,8 +206,8 @@ func TestDoesNotRotate(t *testing.T) {
 	}
 }
 
-// TestInterrupted has the agent die between the rename and the opening anew:
-// the container writes to the old file, and the next agent finishes the work.
+// TestInterrupted simulates a crash between the rename and the reopen. The container keeps writing
+// to the old file, and the next agent completes the rotation.
 func TestInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost("a")
@@ -226,9 +226,9 @@ func TestRuntimeDoesNotReopen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost("a")
 		h.write("a", "11111")
-		h.reopen = errors.New("the runtime is away")
+		h.reopen = errors.New("the runtime is unavailable")
 		start(t, h, small)
-		h.want(t, map[string]string{"a": "11111"}) // where readers look for it
+		h.want(t, map[string]string{"a": "11111"}) // where readers expect it
 		h.do(func() { h.reopen = nil })
 		h.write("a", "2")
 		after(10 * time.Second)
@@ -236,8 +236,8 @@ func TestRuntimeDoesNotReopen(t *testing.T) {
 	})
 }
 
-// TestReopensAfterAll has the runtime open the log anew though the answer is an
-// error: the new log must not be overwritten.
+// TestReopensAfterAll makes the runtime reopen the log but return an error. The new log must not be
+// overwritten.
 func TestReopensAfterAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHost("a")
@@ -272,9 +272,9 @@ func TestStopsBetweenLogs(t *testing.T) {
 			h.write(c.ID, "too long")
 		}
 		stop := start(t, h, Policy{MaxSize: 5, MaxFiles: 5, Workers: 1, Interval: 10 * time.Second})
-		stop() // while the first is compressed: that one is finished
+		stop() // during the first compression, which still completes
 		if h.reopens != 1 {
-			t.Errorf("%d logs rotated, want the one in hand", h.reopens)
+			t.Errorf("%d logs rotated, want only the one in progress", h.reopens)
 		}
 	})
 }

@@ -6,18 +6,18 @@ import (
 	"time"
 )
 
-// A Policy says when logs are rotated and how much of them is kept. Its fields
-// are those of KubeletConfiguration that begin with containerLog.
+// A Policy controls when logs are rotated and how many files are retained. Its fields correspond to
+// the containerLog* fields of KubeletConfiguration.
 type Policy struct {
-	// MaxSize is how large a log may grow, in bytes, before it is rotated.
-	// Default 10 MiB. Negative: no log is rotated.
+	// MaxSize is the size in bytes at which a log is rotated. The default is 10 MiB; a negative
+	// value disables rotation.
 	MaxSize int64
-	// MaxFiles is how many files of one container there are at most, the one
-	// that is written to among them. Default 5, at least 2.
+	// MaxFiles is the maximum number of files per container, including the active one. The default
+	// is 5 and the minimum 2.
 	MaxFiles int
-	// Workers is how many logs are rotated at once. Default 1.
+	// Workers is the number of logs rotated concurrently. The default is 1.
 	Workers int
-	// Interval is the time between two looks at the sizes. Default 10 s.
+	// Interval is the time between size checks. The default is 10s.
 	Interval time.Duration
 }
 
@@ -26,32 +26,30 @@ func DefaultPolicy() Policy {
 	return Policy{MaxSize: 10 << 20, MaxFiles: 5, Workers: 1, Interval: 10 * time.Second}
 }
 
-// The ends of the names of rotated logs, as upstream has them, which log
-// shippers know: 0.log.20260102-150405, and 0.log.20260102-150405.gz for one
-// that is compressed. What ends in .tmp is not ready.
+// Rotated logs have upstream's names, which log shippers recognize: 0.log.20260102-150405, with .gz
+// once compressed. A .tmp file is incomplete.
 const (
 	stampFormat = "20060102-150405"
 	compressed  = ".gz"
 	unfinished  = ".tmp"
 )
 
-// tidy says what becomes of the rotated parts of a log before it is rotated
-// once more: which are removed, then which are compressed. The newest stay, so
-// many that maxFiles are there after the rotation; they were all there for a
-// whole turn of the log, so that whoever reads them had time to.
-func tidy(rotated []string, maxFiles int) (remove, compress []string) {
+// planCleanup returns the rotated files to remove and then to compress before the next rotation. It
+// retains the newest, so that maxFiles exist afterwards. Each has been uncompressed for one full
+// rotation, which gives readers time to finish it.
+func planCleanup(rotated []string, maxFiles int) (remove, compress []string) {
 	var parts []string // oldest first: names sort by time
 	for _, name := range slices.Sorted(slices.Values(rotated)) {
 		switch {
-		case strings.HasSuffix(name, unfinished): // of a compression that was cut off
+		case strings.HasSuffix(name, unfinished): // left by an interrupted compression
 			remove = append(remove, name)
-		case !strings.HasSuffix(name, compressed) && slices.Contains(rotated, name+compressed): // only its removal was cut off
+		case !strings.HasSuffix(name, compressed) && slices.Contains(rotated, name+compressed): // compressed, but not yet removed
 			remove = append(remove, name)
 		default:
 			parts = append(parts, name)
 		}
 	}
-	// The log itself and what it is about to become are two more.
+	// The active log and the file that it is about to become count too.
 	excess := max(0, len(parts)-max(0, maxFiles-2))
 	remove = append(remove, parts[:excess]...)
 	for _, name := range parts[excess:] {
@@ -62,8 +60,8 @@ func tidy(rotated []string, maxFiles int) (remove, compress []string) {
 	return remove, compress
 }
 
-// nextName returns what a log is renamed to. It sorts behind all parts that are
-// there, even after the clock was set back.
+// nextName returns the name to rotate a log to. It sorts after all existing files, even if the
+// clock was set back.
 func nextName(log string, rotated []string, now time.Time) string {
 	name := log + "." + now.Format(stampFormat)
 	for _, other := range rotated {
