@@ -16,19 +16,18 @@ import (
 )
 
 const (
-	// importTimeout is for gigabytes from a slow disk to a slow disk.
+	// importTimeout allows for gigabytes on slow disks.
 	importTimeout = 30 * time.Minute
-	// shownTimeout is for the CRI part to hear of an image that containerd has.
-	shownTimeout = 30 * time.Second
-	// pinLabel keeps an image from being collected as unused: a machine without
-	// a registry could never get it again.
+	// visibleTimeout is how long the CRI plugin may take to list an imported image.
+	visibleTimeout = 30 * time.Second
+	// pinLabel exempts an image from garbage collection. A node without a registry could not pull
+	// it again.
 	pinLabel = "io.cri-containerd.pinned"
 	pinValue = "pinned"
 )
 
-// Image returns the ID of the image that the runtime has under ref, and whether
-// it is pinned; an empty ID if there is none. It may be called at any time, as
-// Import and Pin may; before Ready they fail.
+// Image returns the ID of the image named ref, or "" if there is none, and whether it is pinned.
+// Image, Import and Pin may be called at any time, but fail before Ready.
 func (h *Host) Image(ctx context.Context, ref string) (id string, pinned bool, err error) {
 	err = h.withImages(func(client runtimeapi.ImageServiceClient) error {
 		id, pinned, err = image(ctx, client, ref)
@@ -37,17 +36,17 @@ func (h *Host) Image(ctx context.Context, ref string) (id string, pinned bool, e
 	return id, pinned, err
 }
 
-// Import imports an archive, which holds the given images, and pins them. An
-// image that had one of their names loses it.
+// Import imports an archive that contains the given images, and pins them. Their names are taken
+// from any existing images.
 func (h *Host) Import(ctx context.Context, archive io.Reader, images []ociimage.Named) error {
 	return h.withImages(func(client runtimeapi.ImageServiceClient) error {
 		return h.importArchive(ctx, client, archive, images)
 	})
 }
 
-// Pin says whether the image under ref may be collected as unused.
+// Pin sets whether the image named ref is exempt from garbage collection.
 func (h *Host) Pin(ctx context.Context, ref string, pinned bool) error {
-	value := "" // clears it
+	value := "" // an empty value removes the label
 	if pinned {
 		value = pinValue
 	}
@@ -64,14 +63,14 @@ func (h *Host) withImages(f func(runtimeapi.ImageServiceClient) error) error {
 }
 
 func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageServiceClient, archive io.Reader, images []ociimage.Named) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, importTimeout, fmt.Errorf("not done after %s", importTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, importTimeout, fmt.Errorf("timed out after %s", importTimeout))
 	defer cancel()
 	if err := h.cfg.ctr(ctx, archive, "images", "import", "--label", pinLabel+"="+pinValue, "-"); err != nil {
 		return err
 	}
-	// containerd does not sync what it unpacks here, and goes by its record for
-	// ever: after a power cut the layers' files would be empty. (Its own switch,
-	// import --local --sync-fs, records an image before it unpacks it.)
+	// containerd does not sync the layers that it unpacks here and never verifies them, so a power
+	// loss would leave empty files. Its own option, import --local --sync-fs, records the image
+	// before unpacking it.
 	if err := syncDisk(h.cfg.RootDir); err != nil {
 		return err
 	}
@@ -79,7 +78,8 @@ func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageService
 		if img.Ref == img.Written {
 			continue
 		}
-		// containerd takes a short name as it is; the kubelet asks for the whole.
+		// containerd stores a short name verbatim, but the kubelet looks up the fully qualified
+		// one.
 		if err := h.cfg.ctr(ctx, nil, "images", "tag", "--force", img.Written, img.Ref); err != nil {
 			return err
 		}
@@ -93,10 +93,10 @@ func (h *Host) importArchive(ctx context.Context, client runtimeapi.ImageService
 	return awaitImages(ctx, client, images)
 }
 
-// awaitImages returns when the runtime shows the images, pinned: its CRI part
-// learns of them by events.
+// awaitImages waits until CRI lists the images as pinned. The CRI plugin learns of them
+// asynchronously.
 func awaitImages(ctx context.Context, client runtimeapi.ImageServiceClient, images []ociimage.Named) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, shownTimeout, fmt.Errorf("not within %s", shownTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, visibleTimeout, fmt.Errorf("timed out after %s", visibleTimeout))
 	defer cancel()
 	tick := time.NewTicker(pollPeriod)
 	defer tick.Stop()
@@ -111,7 +111,7 @@ func awaitImages(ctx context.Context, client runtimeapi.ImageServiceClient, imag
 			}
 			select {
 			case <-ctx.Done():
-				return fmt.Errorf("the runtime does not show the image %s: %w", img.Ref, context.Cause(ctx))
+				return fmt.Errorf("wait for the runtime to list image %s: %w", img.Ref, context.Cause(ctx))
 			case <-tick.C:
 			}
 		}
@@ -119,7 +119,7 @@ func awaitImages(ctx context.Context, client runtimeapi.ImageServiceClient, imag
 	return nil
 }
 
-// syncDisk writes out everything that waits for the disk of a folder.
+// syncDisk syncs the filesystem that contains dir.
 func syncDisk(dir string) (err error) {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -127,7 +127,7 @@ func syncDisk(dir string) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	if err := unix.Syncfs(int(f.Fd())); err != nil {
-		return fmt.Errorf("write %s to its disk: %w", dir, err)
+		return fmt.Errorf("sync the filesystem of %s: %w", dir, err)
 	}
 	return nil
 }

@@ -8,14 +8,14 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// archiveOf returns an archive of one image whose one file has this content,
-// after the change that edit makes to each entry, if given.
+// archiveOf returns an archive of one image with a single file of the given content. edit, if not
+// nil, modifies each entry.
 func archiveOf(t *testing.T, ref, content string, edit func(name string, data []byte) []byte) []byte {
 	t.Helper()
 	var whole bytes.Buffer
@@ -69,20 +69,6 @@ func compressed(t *testing.T, data []byte) []byte {
 	return buf.Bytes()
 }
 
-// await waits until ok holds; the test's own timeout bounds it.
-func await(t *testing.T, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(pollPeriod)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-t.Context().Done():
-			t.Fatal(t.Context().Err())
-		case <-tick.C:
-		}
-	}
-}
-
 // TestArchives imports each form of archive into the real containerd.
 func TestArchives(t *testing.T) {
 	testenv.Need(t, "root", "runtime", "iptables")
@@ -120,7 +106,7 @@ func TestArchives(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// Import returns when the runtime shows the images, pinned; and again.
+			// Import returns once CRI lists the images as pinned, and is idempotent.
 			if _, err := load(data); err != nil {
 				t.Errorf("a second time: %v", err)
 			}
@@ -129,7 +115,7 @@ func TestArchives(t *testing.T) {
 				if err := h.Pin(ctx, ref, want); err != nil {
 					t.Fatal(err)
 				}
-				await(t, func() bool {
+				testkit.Until(t, "the pin changes", func() bool {
 					id, pinned, err := h.Image(ctx, ref)
 					return err == nil && id == images[0].IDs[0] && pinned == want
 				})

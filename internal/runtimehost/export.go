@@ -9,18 +9,18 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
-// ExportImage writes the pause or the demo image as an OCI archive, for a
-// runtime that is not ours. runtimeDir is as in Config.
+// ExportImage writes the pause or demo image as an OCI archive, for import into an external
+// runtime. runtimeDir is as in Config.
 func ExportImage(w io.Writer, runtimeDir, name string) error {
 	ref := map[string]string{"pause": PauseImage, "demo": DemoImage}[name]
 	if ref == "" {
-		return fmt.Errorf("there is no image %q: choose pause or demo", name)
+		return fmt.Errorf("unknown image %q: choose pause or demo", name)
 	}
-	program, err := os.ReadFile(filepath.Join(runtimeDir, "demo"))
+	binary, err := os.ReadFile(filepath.Join(runtimeDir, "demo"))
 	if err != nil {
 		return err
 	}
-	for _, img := range bundledImages(program) {
+	for _, img := range bundledImages(binary) {
 		if img.Refs[0] == ref {
 			_, err = ociimage.Build(w, img)
 		}

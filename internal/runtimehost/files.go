@@ -29,19 +29,19 @@ func (c Config) logFile() string       { return filepath.Join(c.RootDir, "logs",
 func (c Config) socket() string        { return filepath.Join(c.RunDir, "containerd.sock") }
 func (c Config) stateDir() string      { return filepath.Join(c.RunDir, "containerd") }
 func (c Config) runcRoot() string      { return filepath.Join(c.RunDir, "runc") }
-func (c Config) program(name string) string {
+func (c Config) binary(name string) string {
 	return filepath.Join(c.RuntimeDir, name)
 }
 
-// criNamespace is the namespace of containerd that pods are in.
+// criNamespace is the containerd namespace of pods.
 const criNamespace = "k8s.io"
 
-// bundle is the folder that containerd has for as long as it knows a task.
+// bundle returns a task's bundle directory, which exists as long as containerd knows the task.
 func (c Config) bundle(namespace, id string) string {
 	return filepath.Join(c.stateDir(), "io.containerd.runtime.v2.task", namespace, id)
 }
 
-// criState is a path among what containerd's CRI part keeps until the next boot.
+// criState returns a path in the CRI plugin's state directory, which lasts until reboot.
 func (c Config) criState(elem ...string) string {
 	return filepath.Join(c.stateDir(), "io.containerd.grpc.v1.cri", filepath.Join(elem...))
 }
@@ -49,27 +49,26 @@ func (c Config) criState(elem ...string) string {
 // network is the CNI network's name.
 func (c Config) network() string { return "holdfast-" + c.InstanceID }
 
-// leases is where the CNI plugin notes who has which address, in a folder for
-// each network.
+// leases returns the directory in which the IPAM plugin records address allocations, by network.
 func (c Config) leases() string { return filepath.Join(c.RunDir, "leases") }
 
-// programs are what the bundled runtime consists of.
-var programs = []string{
+// binaries lists the files of the bundled runtime.
+var binaries = []string{
 	"containerd", "containerd-shim-runc-v2", "ctr", "runc", "demo",
 	"cni/bridge", "cni/host-local", "cni/portmap",
 }
 
-// Programs returns what a runtime folder must hold, as paths in it.
-func Programs() []string { return slices.Clone(programs) }
+// Programs returns the relative paths of the binaries that a runtime directory must contain.
+func Programs() []string { return slices.Clone(binaries) }
 
-// checkPrograms reports every program that is missing.
-func (c Config) checkPrograms() error {
+// checkBinaries reports all missing binaries.
+func (c Config) checkBinaries() error {
 	if !filepath.IsAbs(c.RuntimeDir) {
-		return fmt.Errorf("runtime folder %q is not an absolute path", c.RuntimeDir)
+		return fmt.Errorf("runtime directory %q is not an absolute path", c.RuntimeDir)
 	}
 	var missing []string
-	for _, name := range programs {
-		if info, err := os.Stat(c.program(name)); err != nil || info.Mode()&0o111 == 0 {
+	for _, name := range binaries {
+		if info, err := os.Stat(c.binary(name)); err != nil || info.Mode()&0o111 == 0 {
 			missing = append(missing, name)
 		}
 	}
@@ -83,8 +82,8 @@ func (c Config) checkPrograms() error {
 //go:embed config.toml.tmpl
 var configTemplate string
 
-// render returns containerd's configuration. restrict says that the kernel
-// refuses us negative OOM scores.
+// render returns containerd's configuration. restrict means that the kernel rejects negative OOM
+// scores.
 func (c Config) render(restrict bool) ([]byte, error) {
 	// A JSON string is a TOML basic string.
 	quote := func(s string) (string, error) {
@@ -95,7 +94,7 @@ func (c Config) render(restrict bool) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	oomScore := -999 // the machine's memory is not freed by killing what runs the pods
+	oomScore := -999 // killing the runtime would free little memory
 	if restrict {
 		oomScore = 0
 	}
@@ -106,9 +105,9 @@ func (c Config) render(restrict bool) ([]byte, error) {
 		"Socket":     c.socket(),
 		"ShimDir":    filepath.Join(c.RunDir, "s"),
 		"RuncRoot":   c.runcRoot(),
-		"Runc":       c.program("runc"),
-		"Shim":       c.program("containerd-shim-runc-v2"),
-		"CNIBin":     c.program("cni"),
+		"Runc":       c.binary("runc"),
+		"Shim":       c.binary("containerd-shim-runc-v2"),
+		"CNIBin":     c.binary("cni"),
 		"CNIConf":    filepath.Join(c.cniDir(), "net.d"),
 		"Certs":      c.certsDir(),
 		"PauseImage": PauseImage,
@@ -119,21 +118,19 @@ func (c Config) render(restrict bool) ([]byte, error) {
 	return buf.Bytes(), err
 }
 
-// conflist returns the CNI configuration of the pods' network. Masquerading is
-// podnet's, with one rule for the subnet and not one chain for each pod. Leases
-// lie below /run: after a reboot no pod holds an address. An mtu of 0 is the
-// kernel's own.
+// conflist returns the CNI configuration of the pod network. Package podnet handles masquerading,
+// with one rule for the subnet instead of a chain per pod. Leases are stored below /run, so a
+// reboot releases all addresses. An mtu of 0 selects the kernel's default.
 func (c Config) conflist(mtu int) ([]byte, error) {
 	return json.MarshalIndent(object{"cniVersion": cniVersion, "name": c.network(), "plugins": c.plugins(mtu)}, "", "  ")
 }
 
-// object is one of JSON.
+// object is a JSON object.
 type object = map[string]any
 
 const cniVersion = "1.0.0"
 
-// plugins are the CNI plugins, with their configuration, in the order in which
-// they make a pod's network.
+// plugins returns the configuration of each CNI plugin, in the order of ADD.
 func (c Config) plugins(mtu int) []object {
 	return []object{
 		{
@@ -159,8 +156,8 @@ func (c Config) plugins(mtu int) []object {
 	}
 }
 
-// write makes the folders and writes the two configuration files. hash changes
-// whenever a running containerd must be replaced.
+// write creates the directories and writes the configuration files. hash changes whenever a running
+// containerd must be replaced.
 func (c Config) write() (hash string, err error) {
 	restrict, err := lacksSysResource("/proc/self/status")
 	if err != nil {
@@ -196,7 +193,7 @@ func (c Config) write() (hash string, err error) {
 		filepath.Join(netDir, "10-holdfast.conflist"): conflist,
 	} {
 		if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
-			continue // no write, no sync: a warm start is quick
+			continue // skipping the write and sync keeps a warm start fast
 		}
 		if err := atomicfile.Write(path, data, 0o644); err != nil {
 			return "", err
@@ -205,17 +202,17 @@ func (c Config) write() (hash string, err error) {
 	if err := registries.WriteHosts(c.certsDir(), c.Mirrors); err != nil {
 		return "", err
 	}
-	program, err := identity(c.program("containerd"))
+	binary, err := identity(c.binary("containerd"))
 	if err != nil {
 		return "", err
 	}
-	// A process reads which proxy to use but once.
+	// containerd reads the proxy variables only at startup.
 	proxy := strings.Join(registries.ProxyOf(c.Proxy.Environ(os.Environ())), "\x00")
-	return fmt.Sprintf("%x", sha256.Sum256(append(config, program+proxy...))), nil
+	return fmt.Sprintf("%x", sha256.Sum256(append(config, binary+proxy...))), nil
 }
 
-// identity changes when the file at path is replaced. Hashing the content would
-// cost a tenth of a second at each start.
+// identity returns a string that changes when the file at path is replaced. Hashing the content
+// would add 100 ms to each start.
 func identity(path string) (string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -231,8 +228,8 @@ func identity(path string) (string, error) {
 // capSysResource is CAP_SYS_RESOURCE's bit (capabilities(7)).
 const capSysResource = 24
 
-// lacksSysResource reports whether the process of the given status file lacks
-// CAP_SYS_RESOURCE, without which the kernel refuses to lower an OOM score.
+// lacksSysResource reports whether the process with the given status file lacks CAP_SYS_RESOURCE,
+// which is required to lower an OOM score.
 func lacksSysResource(statusFile string) (bool, error) {
 	data, err := os.ReadFile(statusFile)
 	if err != nil {
@@ -249,16 +246,16 @@ func lacksSysResource(statusFile string) (bool, error) {
 		}
 		return caps&(1<<capSysResource) == 0, nil
 	}
-	return false, fmt.Errorf("%s: no line CapEff", statusFile)
+	return false, fmt.Errorf("%s: no CapEff line", statusFile)
 }
 
-// maxLogSize bounds containerd.log, in bytes; one older piece of it is kept.
+// maxLogSize limits containerd.log, in bytes. One rotated file is retained.
 const maxLogSize = 16 << 20
 
-// boundLog moves the content of a log that has grown beyond limit to path.1.
-// containerd has the file open for appending, so it is copied and cut, not
-// renamed: its next line goes to the new end. A line written in between is lost.
-func boundLog(path string, limit int64) error {
+// rotateLog moves the content of a log that exceeds limit to path.1. containerd holds the file open
+// for appending, so the log is copied and truncated instead of renamed. A line written between
+// those steps is lost.
+func rotateLog(path string, limit int64) error {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -276,9 +273,9 @@ func boundLog(path string, limit int64) error {
 	return os.Truncate(path, 0)
 }
 
-// complaints returns the last lines of containerd's log at path that are no mere
-// information, or why there are none.
-func complaints(path string) string {
+// logProblems returns the last lines above level info in containerd's log, or the error from
+// reading it.
+func logProblems(path string) string {
 	const size, most = 32 << 10, 5
 	f, err := os.Open(path)
 	if err != nil {

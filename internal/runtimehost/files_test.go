@@ -77,16 +77,16 @@ func TestValidate(t *testing.T) {
 		t.Error(err)
 	}
 	for name, change := range map[string]func(*Config){
-		"no root":             func(c *Config) { c.RootDir = "" },
-		"the root":            func(c *Config) { c.RootDir = "/" },
-		"a folder of the top": func(c *Config) { c.RunDir = "/run" },
-		"relative":            func(c *Config) { c.RunDir = "run/holdfast/x" },
-		"not clean":           func(c *Config) { c.RootDir = "/var/lib/../../etc/x" },
-		"run folder too long": func(c *Config) { c.RunDir = "/run/" + strings.Repeat("x", 40) },
-		"no cgroup":           func(c *Config) { c.CgroupParent = "" },
-		"the root cgroup":     func(c *Config) { c.CgroupParent = "/" },
-		"cgroup outside":      func(c *Config) { c.CgroupParent = "/../x" },
-		"cgroup pattern":      func(c *Config) { c.CgroupParent = "/*" },
+		"no root":                func(c *Config) { c.RootDir = "" },
+		"the root":               func(c *Config) { c.RootDir = "/" },
+		"top-level directory":    func(c *Config) { c.RunDir = "/run" },
+		"relative":               func(c *Config) { c.RunDir = "run/holdfast/x" },
+		"not clean":              func(c *Config) { c.RootDir = "/var/lib/../../etc/x" },
+		"run directory too long": func(c *Config) { c.RunDir = "/run/" + strings.Repeat("x", 40) },
+		"no cgroup":              func(c *Config) { c.CgroupParent = "" },
+		"the root cgroup":        func(c *Config) { c.CgroupParent = "/" },
+		"cgroup outside":         func(c *Config) { c.CgroupParent = "/../x" },
+		"cgroup pattern":         func(c *Config) { c.CgroupParent = "/*" },
 	} {
 		c := sampleConfig()
 		change(&c)
@@ -99,7 +99,7 @@ func TestValidate(t *testing.T) {
 func TestWrite(t *testing.T) {
 	c := sampleConfig()
 	c.RootDir, c.RunDir, c.RuntimeDir = filepath.Join(t.TempDir(), "root"), filepath.Join(t.TempDir(), "run"), t.TempDir()
-	program := c.program("containerd")
+	binary := c.binary("containerd")
 	write := func() string {
 		t.Helper()
 		hash, err := c.write()
@@ -108,28 +108,28 @@ func TestWrite(t *testing.T) {
 		}
 		return hash
 	}
-	if err := os.WriteFile(program, []byte("one"), 0o755); err != nil {
+	if err := os.WriteFile(binary, []byte("one"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	first := write()
 	if again := write(); again != first {
 		t.Errorf("nothing changed, and the hash did: %s, %s", first, again)
 	}
-	if err := os.WriteFile(program+".new", []byte("two"), 0o755); err != nil {
+	if err := os.WriteFile(binary+".new", []byte("two"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Rename(program+".new", program); err != nil {
+	if err := os.Rename(binary+".new", binary); err != nil {
 		t.Fatal(err)
 	}
 	second := write()
 	if second == first {
-		t.Error("another program has the same hash")
+		t.Error("another binary has the same hash")
 	}
 	if err := os.WriteFile(c.configFile(), []byte("edited"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	if again := write(); again != second {
-		t.Error("a user's edit changed the hash of what is wanted")
+		t.Error("a user's edit changed the hash of the desired configuration")
 	}
 	data, err := os.ReadFile(c.configFile())
 	if err != nil || !strings.Contains(string(data), "version = 4") {
@@ -137,16 +137,16 @@ func TestWrite(t *testing.T) {
 	}
 }
 
-func TestCheckPrograms(t *testing.T) {
+func TestCheckBinaries(t *testing.T) {
 	c := sampleConfig()
 	c.RuntimeDir = t.TempDir()
-	if err := os.WriteFile(c.program("ctr"), nil, 0o755); err != nil {
+	if err := os.WriteFile(c.binary("ctr"), nil, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(c.program("runc"), nil, 0o644); err != nil { // cannot be run
+	if err := os.WriteFile(c.binary("runc"), nil, 0o644); err != nil { // not executable
 		t.Fatal(err)
 	}
-	err := c.checkPrograms()
+	err := c.checkBinaries()
 	if err == nil || strings.Contains(err.Error(), "ctr,") || !strings.Contains(err.Error(), "runc") || !strings.Contains(err.Error(), "cni/bridge") {
 		t.Errorf("got %v, want all but ctr named", err)
 	}
@@ -186,9 +186,9 @@ func TestEnviron(t *testing.T) {
 	}
 }
 
-func TestBoundLog(t *testing.T) {
+func TestRotateLog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
-	if err := boundLog(path, 4); err != nil {
+	if err := rotateLog(path, 4); err != nil {
 		t.Errorf("no log: %v", err)
 	}
 	log, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)
@@ -205,7 +205,7 @@ func TestBoundLog(t *testing.T) {
 		if _, err := log.WriteString(step.line); err != nil {
 			t.Fatal(err)
 		}
-		if err := boundLog(path, 4); err != nil {
+		if err := rotateLog(path, 4); err != nil {
 			t.Fatal(err)
 		}
 		now, err := os.ReadFile(path)
@@ -219,12 +219,12 @@ func TestBoundLog(t *testing.T) {
 	}
 }
 
-func TestComplaints(t *testing.T) {
+func TestLogProblems(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	if err := os.WriteFile(path, []byte(strings.Repeat("old\n", 50000)+"a\nb\ntime=1 level=info msg=i\nc\nd\ne\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := complaints(path), "a\nb\nc\nd\ne"; got != want {
+	if got, want := logProblems(path), "a\nb\nc\nd\ne"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -10,33 +10,30 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// DefaultHandler is the name of the handler that pods run in which name none.
+// DefaultHandler is the runtime handler of pods that specify none.
 const DefaultHandler = "runc"
 
-// A Handler is one more way to run pods, which RuntimeClasses name. Its JSON
-// names are those of a node's configuration file.
+// A Handler is an additional runtime handler that a RuntimeClass can name. Its JSON keys are those
+// of the node's configuration file.
 type Handler struct {
-	// Name is what a RuntimeClass has as its handler: a DNS label, and not "runc",
-	// which is the bundled one. Required.
+	// Name is the RuntimeClass's handler. It is required, and must be a DNS label other than
+	// "runc", the bundled handler.
 	Name string `json:"name"`
-	// Binary is an OCI runtime that takes runc's place, such as /usr/bin/crun;
-	// absolute. Either this or Shim is required. One that is not there when a pod
-	// starts keeps that pod from starting.
+	// Binary is the absolute path of an OCI runtime to use instead of runc, such as /usr/bin/crun.
+	// Exactly one of Binary and Shim is required. Pods fail to start while the file is missing.
 	Binary string `json:"binary,omitempty"`
-	// Shim is a shim of containerd's, such as
-	// /usr/local/bin/containerd-shim-runsc-v1; absolute. Its name says what type of
-	// runtime it is.
+	// Shim is the absolute path of a containerd shim, such as
+	// /usr/local/bin/containerd-shim-runsc-v1. Its file name determines the runtime type.
 	Shim string `json:"shim,omitempty"`
-	// ShimConfig is the file that the shim reads its configuration from; absolute.
-	// Default: whatever it reads by itself.
+	// ShimConfig is the absolute path of the shim's configuration file. If empty, the shim uses its
+	// own default.
 	ShimConfig string `json:"shimConfig,omitempty"`
 }
 
 const shimPrefix = "containerd-shim-"
 
-// kind returns the type of runtime that a shim runs, in the words of the shim's
-// own file name and in the dotted ones of containerd: runsc-v1 is
-// io.containerd.runsc.v1.
+// kind derives the runtime's name and containerd's runtime type from the shim's file name: runsc-v1
+// gives runsc and io.containerd.runsc.v1.
 func (h Handler) kind() (name, dotted string, ok bool) {
 	kind, ok := strings.CutPrefix(filepath.Base(h.Shim), shimPrefix)
 	i := strings.LastIndex(kind, "-")
@@ -46,43 +43,43 @@ func (h Handler) kind() (name, dotted string, ok bool) {
 	return kind[:i], "io.containerd." + kind[:i] + "." + kind[i+1:], true
 }
 
-// Type is containerd's name for the type of runtime of the handler's shim.
+// Type returns containerd's runtime type for the handler's shim.
 func (h Handler) Type() string {
 	_, dotted, _ := h.kind()
 	return dotted
 }
 
-// check returns everything that is wrong with a handler.
+// check returns all validation errors of a handler.
 func (h Handler) check() error {
 	var errs []error
 	for _, problem := range validation.IsDNS1123Label(h.Name) {
 		errs = append(errs, fmt.Errorf("name: %s", problem))
 	}
 	if h.Name == DefaultHandler {
-		errs = append(errs, fmt.Errorf("name: %s is the bundled one, which is always there; choose another", DefaultHandler))
+		errs = append(errs, fmt.Errorf("name: %s is reserved for the bundled handler; choose another name", DefaultHandler))
 	}
 	for field, path := range map[string]string{"binary": h.Binary, "shim": h.Shim, "shimConfig": h.ShimConfig} {
 		if path != "" && (!filepath.IsAbs(path) || filepath.Clean(path) != path) {
-			errs = append(errs, fmt.Errorf("%s: %q is no absolute path", field, path))
+			errs = append(errs, fmt.Errorf("%s: %q is not a clean absolute path", field, path))
 		}
 	}
 	switch {
 	case (h.Binary == "") == (h.Shim == ""):
-		errs = append(errs, errors.New("write either binary, an OCI runtime such as /usr/bin/crun, or shim, one of containerd's such as /usr/local/bin/containerd-shim-runsc-v1"))
+		errs = append(errs, errors.New("set either binary, an OCI runtime such as /usr/bin/crun, or shim, a containerd shim such as /usr/local/bin/containerd-shim-runsc-v1"))
 	case h.Binary != "" && h.ShimConfig != "":
-		errs = append(errs, errors.New("shimConfig: it is for a shim, and the handler has a binary"))
+		errs = append(errs, errors.New("shimConfig: requires shim, but the handler sets binary"))
 	case h.Shim != "":
 		if name, _, ok := h.kind(); !ok {
-			errs = append(errs, fmt.Errorf("shim: %q is not called %sNAME-VERSION, which says what it runs", h.Shim, shimPrefix))
+			errs = append(errs, fmt.Errorf("shim: %q is not named %sNAME-VERSION, which determines the runtime type", h.Shim, shimPrefix))
 		} else if name == "runc" {
-			errs = append(errs, errors.New("shim: the one of runc is bundled; write binary for the OCI runtime that it is to run"))
+			errs = append(errs, errors.New("shim: the runc shim is bundled; set binary to the OCI runtime that it should run"))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// CheckHandlers returns everything that is wrong with a list of handlers, each
-// problem with its place in field.
+// CheckHandlers returns all validation errors of a list of handlers, each prefixed with field and
+// the index.
 func CheckHandlers(field string, handlers []Handler) error {
 	var errs []error
 	seen := map[string]bool{}
@@ -94,22 +91,23 @@ func CheckHandlers(field string, handlers []Handler) error {
 			}
 		}
 		if seen[h.Name] {
-			errs = append(errs, fmt.Errorf("%s: name: %q is there twice", place, h.Name))
+			errs = append(errs, fmt.Errorf("%s: name: %q is duplicated", place, h.Name))
 		}
 		seen[h.Name] = true
 	}
 	return errors.Join(errs...)
 }
 
-// warnOfHandlers says which handlers have no program now. It may come later.
-func (c Config) warnOfHandlers() {
+// warnMissingHandlers logs the handlers whose binary is missing. That is not an error, since it may
+// be installed later.
+func (c Config) warnMissingHandlers() {
 	for _, h := range c.Handlers {
 		for _, path := range []string{h.Binary, h.Shim} {
 			if path == "" {
 				continue
 			}
 			if info, err := os.Stat(path); err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
-				c.Log.Warn("no program for a handler of pods: they do not start", "runtime", h.Name, "path", path)
+				c.Log.Warn("runtime handler's binary is missing; its pods cannot start", "runtime", h.Name, "path", path)
 			}
 		}
 	}

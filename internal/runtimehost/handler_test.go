@@ -9,7 +9,7 @@ func TestCheckHandlers(t *testing.T) {
 	crun := Handler{Name: "crun", Binary: "/usr/bin/crun"}
 	tests := map[string]struct {
 		handlers []Handler
-		want     []string // parts of the error; none: there is none
+		want     []string // substrings of the expected error; empty for success
 	}{
 		"none": {},
 		"good": {handlers: []Handler{
@@ -17,21 +17,21 @@ func TestCheckHandlers(t *testing.T) {
 			{Name: "gvisor", Shim: "/usr/local/bin/containerd-shim-runsc-v1", ShimConfig: "/etc/containerd/runsc.toml"},
 			{Name: "kata", Shim: "/opt/kata/bin/containerd-shim-kata-qemu-v2"},
 		}},
-		"twice":           {handlers: []Handler{crun, crun}, want: []string{`runtimeHandlers[1]: name: "crun" is there twice`}},
-		"no name":         {handlers: []Handler{{Binary: "/usr/bin/crun"}}, want: []string{"runtimeHandlers[0]: name: "}},
-		"name of no form": {handlers: []Handler{{Name: "io.x", Binary: "/usr/bin/crun"}}, want: []string{"runtimeHandlers[0]: name: "}},
-		"ours":            {handlers: []Handler{{Name: "runc", Binary: "/usr/bin/runc"}}, want: []string{"is the bundled one"}},
-		"no program":      {handlers: []Handler{{Name: "a"}}, want: []string{"write either binary"}},
-		"two programs":    {handlers: []Handler{{Name: "a", Binary: "/b", Shim: "/containerd-shim-a-v1"}}, want: []string{"write either binary"}},
+		"twice":        {handlers: []Handler{crun, crun}, want: []string{`runtimeHandlers[1]: name: "crun" is duplicated`}},
+		"no name":      {handlers: []Handler{{Binary: "/usr/bin/crun"}}, want: []string{"runtimeHandlers[0]: name: "}},
+		"invalid name": {handlers: []Handler{{Name: "io.x", Binary: "/usr/bin/crun"}}, want: []string{"runtimeHandlers[0]: name: "}},
+		"ours":         {handlers: []Handler{{Name: "runc", Binary: "/usr/bin/runc"}}, want: []string{"is reserved for the bundled handler"}},
+		"no program":   {handlers: []Handler{{Name: "a"}}, want: []string{"set either binary"}},
+		"two programs": {handlers: []Handler{{Name: "a", Binary: "/b", Shim: "/containerd-shim-a-v1"}}, want: []string{"set either binary"}},
 		"relative": {
 			handlers: []Handler{{Name: "a", Binary: "crun"}, {Name: "b", Shim: "/x/../containerd-shim-b-v1", ShimConfig: "b.toml"}},
 			want: []string{
-				`runtimeHandlers[0]: binary: "crun" is no absolute path`, `runtimeHandlers[1]: shim: "/x/../containerd-shim-b-v1" is no absolute path`,
-				`runtimeHandlers[1]: shimConfig: "b.toml" is no absolute path`,
+				`runtimeHandlers[0]: binary: "crun" is not a clean absolute path`, `runtimeHandlers[1]: shim: "/x/../containerd-shim-b-v1" is not a clean absolute path`,
+				`runtimeHandlers[1]: shimConfig: "b.toml" is not a clean absolute path`,
 			},
 		},
-		"config of a binary": {handlers: []Handler{{Name: "a", Binary: "/a", ShimConfig: "/a.toml"}}, want: []string{"it is for a shim"}},
-		"shim of no name":    {handlers: []Handler{{Name: "a", Shim: "/usr/bin/runsc"}, {Name: "b", Shim: "/containerd-shim-b"}}, want: []string{`"/usr/bin/runsc" is not called`, `"/containerd-shim-b" is not called`}},
+		"config of a binary": {handlers: []Handler{{Name: "a", Binary: "/a", ShimConfig: "/a.toml"}}, want: []string{"requires shim"}},
+		"misnamed shim":      {handlers: []Handler{{Name: "a", Shim: "/usr/bin/runsc"}, {Name: "b", Shim: "/containerd-shim-b"}}, want: []string{`"/usr/bin/runsc" is not named`, `"/containerd-shim-b" is not named`}},
 		"runc's shim":        {handlers: []Handler{{Name: "a", Shim: "/usr/bin/containerd-shim-runc-v2"}}, want: []string{"is bundled"}},
 	}
 	for name, test := range tests {

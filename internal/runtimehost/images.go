@@ -23,14 +23,14 @@ import (
 )
 
 const (
-	// pollPeriod is how often containerd is asked whether it is ready.
+	// pollPeriod is how often containerd is polled for readiness.
 	pollPeriod = 20 * time.Millisecond
 )
 
-// connect returns a connection to containerd, made when it is first used.
+// connect returns a connection to containerd that is established on first use.
 func (h *Host) connect() (*grpc.ClientConn, error) {
 	return grpc.NewClient(h.Endpoint(),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // a unix socket, root's alone
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // a Unix socket that only root can open
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: pollPeriod, Multiplier: 1.2, MaxDelay: 200 * time.Millisecond},
 			MinConnectTimeout: time.Second,
@@ -38,7 +38,7 @@ func (h *Host) connect() (*grpc.ClientConn, error) {
 	)
 }
 
-// awaitReady returns when the runtime says that it and its network are ready.
+// awaitReady waits until the runtime reports RuntimeReady and NetworkReady.
 func awaitReady(ctx context.Context, conn *grpc.ClientConn, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("containerd is not ready after %s", timeout))
 	defer cancel()
@@ -49,7 +49,7 @@ func awaitReady(ctx context.Context, conn *grpc.ClientConn, timeout time.Duratio
 		resp, err := client.Status(ctx, &runtimeapi.StatusRequest{}, grpc.WaitForReady(true))
 		switch {
 		case status.Code(err) == codes.Unimplemented:
-			return errNoCRI // for ever: services do not come later
+			return errNoCRI // permanent: plugins load only at startup
 		case err != nil:
 		default:
 			if err = unready(resp.GetStatus()); err == nil {
@@ -64,11 +64,11 @@ func awaitReady(ctx context.Context, conn *grpc.ClientConn, timeout time.Duratio
 	}
 }
 
-// errNoCRI is returned for a containerd whose CRI part could not be loaded, most
-// often because overlayfs does not work on the filesystem below.
-var errNoCRI = errors.New("containerd runs without its CRI part")
+// errNoCRI is returned when containerd could not load its CRI plugin, usually because the
+// underlying filesystem does not support overlayfs.
+var errNoCRI = errors.New("containerd could not load its CRI plugin")
 
-// unready says which condition of the runtime does not hold.
+// unready returns an error for each required runtime condition that is false.
 func unready(reported *runtimeapi.RuntimeStatus) error {
 	if len(reported.GetConditions()) == 0 {
 		return errors.New("the runtime reports no conditions")
@@ -82,13 +82,13 @@ func unready(reported *runtimeapi.RuntimeStatus) error {
 	return errors.Join(errs...)
 }
 
-// ensureImages imports the pause and demo images unless the very same are there.
+// ensureImages imports the pause and demo images unless identical ones are present.
 func (h *Host) ensureImages(ctx context.Context, conn *grpc.ClientConn) error {
-	program, err := os.ReadFile(h.cfg.program("demo"))
+	binary, err := os.ReadFile(h.cfg.binary("demo"))
 	if err != nil {
 		return err
 	}
-	for _, img := range bundledImages(program) {
+	for _, img := range bundledImages(binary) {
 		if err := h.ensureImage(ctx, runtimeapi.NewImageServiceClient(conn), img); err != nil {
 			return fmt.Errorf("import %s: %w", img.Refs[0], err)
 		}
@@ -96,21 +96,22 @@ func (h *Host) ensureImages(ctx context.Context, conn *grpc.ClientConn) error {
 	return nil
 }
 
-// bundledImages are the images made of the demo program.
-func bundledImages(program []byte) []ociimage.Image {
-	folder := func(mode fs.FileMode) ociimage.File { return ociimage.File{Mode: fs.ModeDir | mode} }
+// bundledImages returns the images that are built from the demo binary. Their content determines
+// their digests.
+func bundledImages(binary []byte) []ociimage.Image {
+	dir := func(mode fs.FileMode) ociimage.File { return ociimage.File{Mode: fs.ModeDir | mode} }
 	return []ociimage.Image{
 		{
 			Refs:       []string{PauseImage},
-			Files:      map[string]ociimage.File{"/pause": {Mode: 0o755, Content: program}},
+			Files:      map[string]ociimage.File{"/pause": {Mode: 0o755, Content: binary}},
 			Entrypoint: []string{"/pause", "pause"},
 		},
 		{
 			Refs: []string{DemoImage},
 			Files: map[string]ociimage.File{
-				"/demo": {Mode: 0o755, Content: program},
-				"/etc":  folder(0o755),
-				"/tmp":  folder(0o777 | fs.ModeSticky),
+				"/demo": {Mode: 0o755, Content: binary},
+				"/etc":  dir(0o755),
+				"/tmp":  dir(0o777 | fs.ModeSticky),
 			},
 			Entrypoint: []string{"/demo"},
 			Cmd:        []string{"serve"},
@@ -133,8 +134,7 @@ func (h *Host) ensureImage(ctx context.Context, client runtimeapi.ImageServiceCl
 	return h.importArchive(ctx, client, &archive, []ociimage.Named{{Ref: ref, Written: ref, IDs: []string{id}}})
 }
 
-// image returns the ID of the image that the runtime has under ref, and whether
-// it is pinned; an empty ID if there is none.
+// image returns the ID of the image named ref, or "" if there is none, and whether it is pinned.
 func image(ctx context.Context, client runtimeapi.ImageServiceClient, ref string) (id string, pinned bool, err error) {
 	resp, err := client.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: ref}})
 	if err != nil {
@@ -143,10 +143,10 @@ func image(ctx context.Context, client runtimeapi.ImageServiceClient, ref string
 	return resp.GetImage().GetId(), resp.GetImage().GetPinned(), nil
 }
 
-// ctr runs containerd's own client in the namespace of CRI.
+// ctr runs containerd's client in the CRI namespace.
 func (c Config) ctr(ctx context.Context, stdin io.Reader, args ...string) error {
 	args = append([]string{"--address", c.socket(), "--namespace", criNamespace}, args...)
-	cmd := exec.CommandContext(ctx, c.program("ctr"), args...)
+	cmd := exec.CommandContext(ctx, c.binary("ctr"), args...)
 	cmd.Stdin = stdin
 	out, err := cmd.CombinedOutput()
 	if err != nil {

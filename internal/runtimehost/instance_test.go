@@ -25,13 +25,13 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// claimed are the subnets of this test's instances that have no bridge yet.
+// claimed holds the subnets of test instances that have no bridge yet.
 var claimed struct {
 	sync.Mutex
 	subnets []podnet.Used
 }
 
-// testConfig returns an instance of the test's own, removed when the test ends.
+// testConfig returns a dedicated instance that is removed when the test ends.
 func testConfig(t *testing.T, id string) Config {
 	t.Helper()
 	testenv.Need(t, "root", "iptables")
@@ -97,7 +97,7 @@ type node struct {
 	cfg Config
 	runtimeapi.RuntimeServiceClient
 	images  runtimeapi.ImageServiceClient
-	handler string // of new pods; empty: the default one
+	handler string // for new pods; empty means the default
 }
 
 func dial(t *testing.T, h *Host) node {
@@ -176,8 +176,7 @@ func (n node) removePod(sandbox string) {
 	}
 }
 
-// running waits for an answer about the container and checks that it runs. A
-// call that a dying containerd takes with it is made again.
+// running checks that a container is running. It retries calls that a dying containerd drops.
 func (n node) running(t *testing.T, container string) {
 	t.Helper()
 	for {
@@ -207,7 +206,7 @@ func (n node) exec(container string, cmd ...string) (string, error) {
 	return string(resp.GetStdout()), nil
 }
 
-// get asks url until it answers: a server needs a moment to listen.
+// get retries url until the server is listening.
 func get(t *testing.T, url string) string {
 	t.Helper()
 	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
@@ -248,7 +247,7 @@ func containerdPID(t *testing.T, cfg Config) int {
 	return found[0].pid
 }
 
-// traces returns what of an instance, or of containerd, is on the host.
+// traces lists what an instance or containerd has left on the host.
 func traces(t *testing.T, cfg Config) []string {
 	t.Helper()
 	var found []string

@@ -21,14 +21,14 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
-// A pod of a handler runs under that handler's program, its sandbox and
-// container alike, and beside pods of the default one.
+// TestHandlers checks that a pod's sandbox and container both run under its handler's binary,
+// alongside pods of the default handler.
 func TestHandlers(t *testing.T) {
 	cfg := testConfig(t, "handlers")
-	// The bundled runc, by a script that takes note of each call.
+	// A script that logs each call and then runs the bundled runc.
 	note := filepath.Join(t.TempDir(), "note")
 	other := filepath.Join(t.TempDir(), "other-runc")
-	script := fmt.Sprintf("#!/bin/sh\necho \"$@\" >>%s\nexec %s \"$@\"\n", note, cfg.program("runc"))
+	script := fmt.Sprintf("#!/bin/sh\necho \"$@\" >>%s\nexec %s \"$@\"\n", note, cfg.binary("runc"))
 	if err := os.WriteFile(other, []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestHandlers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	handlers := map[string]bool{} // and whether they can do recursive read-only mounts
+	handlers := map[string]bool{} // including support for recursive read-only mounts
 	for _, handler := range got.GetRuntimeHandlers() {
 		handlers[handler.GetName()] = handler.GetFeatures().GetRecursiveReadOnlyMounts()
 	}
@@ -55,15 +55,15 @@ func TestHandlers(t *testing.T) {
 	}
 	calls, err := os.ReadFile(note)
 	if err != nil || !strings.Contains(string(calls), sandbox) || !strings.Contains(string(calls), container) {
-		t.Errorf("the handler's program was not asked for both: %v\n%s", err, calls)
+		t.Errorf("the handler's binary was not called for both: %v\n%s", err, calls)
 	}
 	n.handler = ""
 	_, plain, _ := n.pod("plain", nil, "sleep", "forever")
 	if calls, err := os.ReadFile(note); err != nil || strings.Contains(string(calls), plain) {
-		t.Errorf("the handler's program was asked for a pod of the default handler: %v\n%s", err, calls)
+		t.Errorf("the handler's binary was called for a pod of the default handler: %v\n%s", err, calls)
 	}
 
-	// A node that has the handler no more keeps its pods, and can end them.
+	// After the handler is removed, its pods keep running and can be stopped.
 	stop()
 	cfg.Handlers = nil
 	h, stop = run(t, cfg)
@@ -110,7 +110,7 @@ func TestLife(t *testing.T) {
 			t.Errorf("the other pod: got %q, %v", got, err)
 		}
 		if _, err := n.exec(client, "/demo", "get", server.URL); err == nil || !strings.Contains(err.Error(), "404") {
-			t.Errorf("the node: got %v, want its answer 404", err)
+			t.Errorf("the node: got %v, want status 404", err)
 		}
 	})
 	t.Run("host port", func(t *testing.T) {
@@ -184,7 +184,7 @@ func TestLife(t *testing.T) {
 		}
 	})
 	stop()
-	// One pod still runs: Remove ends it.
+	// Remove kills the pod that is still running.
 	if _, err := New(cfg).Remove(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -219,7 +219,7 @@ func TestEverythingKilled(t *testing.T) {
 	n := dial(t, h)
 	_, container, _ := n.pod("web", nil, "serve")
 	stop()
-	// A power cut: nothing runs, nothing is mounted, /run is empty.
+	// Simulate a power loss: no processes, no mounts and an empty /run.
 	if err := New(cfg).Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -257,7 +257,7 @@ func TestAgentDiedWhileStarting(t *testing.T) {
 		t.Fatal(err)
 	}
 	h := New(cfg)
-	h.answerTimeout = readyTimeout // it is a first start, which a busy machine makes slow
+	h.probeTimeout = readyTimeout // a first start is slow on a busy host
 	defer start(t, h)()
 	if got := containerdPID(t, cfg); got != p.pid {
 		t.Errorf("containerd: got process %d, want the started one, %d", got, p.pid)
@@ -276,7 +276,7 @@ func TestHungContainerdIsReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	h = New(cfg)
-	h.answerTimeout, h.stopTimeout = time.Second, time.Second
+	h.probeTimeout, h.stopTimeout = time.Second, time.Second
 	stop = start(t, h)
 	defer stop()
 	if got := containerdPID(t, cfg); got == old {
@@ -285,15 +285,15 @@ func TestHungContainerdIsReplaced(t *testing.T) {
 	n.running(t, container)
 }
 
-// TestContainerdHangsLater stops a containerd that has been well: it accepts and
-// never answers.
+// TestContainerdHangsLater suspends a healthy containerd, so that it accepts connections but never
+// responds.
 func TestContainerdHangsLater(t *testing.T) {
 	cfg := testConfig(t, "hangs")
-	problems := make(chan string, 100) // as many as there could be
+	problems := make(chan string, 100) // large enough never to block
 	cfg.ReportProblem = func(problem string) { problems <- problem }
 	h := New(cfg)
-	// A busy machine keeps one that is well from answering for a moment, too.
-	h.answerTimeout, h.healthPeriod, h.hungLimit = 3*time.Second, 50*time.Millisecond, 6*time.Second
+	// On a busy host, a healthy containerd can be briefly unresponsive too.
+	h.probeTimeout, h.healthPeriod, h.hungLimit = 3*time.Second, 50*time.Millisecond, 6*time.Second
 	stop := start(t, h)
 	defer stop()
 	n := dial(t, h)
@@ -302,7 +302,7 @@ func TestContainerdHangsLater(t *testing.T) {
 	if err := syscall.Kill(old, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"", "it does not answer since ", "although it runs", ""} {
+	for _, want := range []string{"", "not responding since ", "although it is running", ""} {
 		if got := <-problems; !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("told %q, want %q", got, want)
 		}
@@ -313,38 +313,38 @@ func TestContainerdHangsLater(t *testing.T) {
 	n.running(t, container)
 }
 
-// TestContainerdHangsForAMoment lets it go on before it is too late.
+// TestContainerdHangsForAMoment resumes containerd before hungLimit.
 func TestContainerdHangsForAMoment(t *testing.T) {
 	cfg := testConfig(t, "moment")
-	problems := make(chan string, 100) // as many as there could be
+	problems := make(chan string, 100) // large enough never to block
 	cfg.ReportProblem = func(problem string) { problems <- problem }
 	h := New(cfg)
-	h.answerTimeout, h.healthPeriod = 3*time.Second, 50*time.Millisecond
+	h.probeTimeout, h.healthPeriod = 3*time.Second, 50*time.Millisecond
 	stop := start(t, h)
 	defer stop()
 	if got := <-problems; got != "" {
-		t.Errorf("told %q of a good start", got)
+		t.Errorf("reported %q for a healthy start", got)
 	}
 	pid := containerdPID(t, cfg)
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	if got := <-problems; !strings.Contains(got, "it does not answer") {
+	if got := <-problems; !strings.Contains(got, "not responding") {
 		t.Errorf("told %q", got)
 	}
 	if err := syscall.Kill(pid, syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
 	if got := <-problems; got != "" {
-		t.Errorf("told %q, want that it answers again", got)
+		t.Errorf("reported %q, want recovery", got)
 	}
 	if got := containerdPID(t, cfg); got != pid {
 		t.Errorf("containerd is process %d, want still %d", got, pid)
 	}
 }
 
-// TestNoRoom fills the disk below containerd: its log cannot say it.
-func TestNoRoom(t *testing.T) {
+// TestDiskFull fills containerd's disk, so that containerd cannot log the cause.
+func TestDiskFull(t *testing.T) {
 	cfg := testConfig(t, "noroom")
 	if err := os.MkdirAll(cfg.RootDir, 0o755); err != nil {
 		t.Fatal(err)
@@ -370,13 +370,13 @@ func TestBrokenRuntimeSaysWhy(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(cfg.RuntimeDir, "cni"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range programs {
-		if err := os.Symlink(filepath.Join(bundled, name), cfg.program(name)); err != nil {
+	for _, name := range binaries {
+		if err := os.Symlink(filepath.Join(bundled, name), cfg.binary(name)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	script := "#!/bin/sh\necho cannot work here >&2\nexit 1\n"
-	if err := errors.Join(os.Remove(cfg.program("containerd")), os.WriteFile(cfg.program("containerd"), []byte(script), 0o755)); err != nil {
+	if err := errors.Join(os.Remove(cfg.binary("containerd")), os.WriteFile(cfg.binary("containerd"), []byte(script), 0o755)); err != nil {
 		t.Fatal(err)
 	}
 	err := New(cfg).Run(t.Context())
@@ -387,7 +387,7 @@ func TestBrokenRuntimeSaysWhy(t *testing.T) {
 
 func TestContainerdWithoutCRISaysWhy(t *testing.T) {
 	cfg := testConfig(t, "nocri")
-	// A file where the snapshotter wants a folder.
+	// Put a file where the snapshotter expects a directory.
 	snapshots := filepath.Join(cfg.containerdDir(), "root", "io.containerd.snapshotter.v1.overlayfs")
 	if err := errors.Join(os.MkdirAll(filepath.Dir(snapshots), 0o711), os.WriteFile(snapshots, nil, 0o600)); err != nil {
 		t.Fatal(err)

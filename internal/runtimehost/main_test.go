@@ -15,10 +15,9 @@ import (
 // inside is set in the environment of the process that runs the tests.
 const inside = "HOLDFAST_TEST_INSIDE"
 
-// TestMain runs the tests in a network and a mount namespace of their own, with
-// an empty /run and /var/lib/cni, so that they disturb neither the host nor
-// other tests, and see what is left behind. Without root the tests that need it
-// are skipped anyway.
+// TestMain runs the tests in their own network and mount namespaces, with an empty /run and
+// /var/lib/cni. That isolates them from the host and other tests, and exposes leaks. Without root,
+// the tests that need it are skipped.
 func TestMain(m *testing.M) {
 	if how := os.Getenv(behaviour); how != "" {
 		behave(how)

@@ -15,18 +15,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hashVariable marks containerd with the configuration it was started with.
+// hashVariable is the environment variable that records the configuration hash of a running
+// containerd.
 const hashVariable = "HOLDFAST_CONTAINERD_HASH"
 
-// A process is held by a pidfd, so that it cannot be mistaken for a later one of
-// the same number. It need not be our child.
+// A process is referenced by a pidfd, so PID reuse cannot confuse it with another. It need not be a
+// child.
 type process struct {
 	pid int
 	fd  *os.File
 }
 
-// hold returns the process of the given number as it is now.
-func hold(pid int) (*process, error) {
+// openProcess opens the process that currently has the given PID.
+func openProcess(pid int) (*process, error) {
 	fd, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK)
 	if err != nil {
 		return nil, fmt.Errorf("open process %d: %w", pid, err)
@@ -36,15 +37,14 @@ func hold(pid int) (*process, error) {
 
 func (p *process) close() error { return p.fd.Close() }
 
-// wait returns nil when the process has ended, and an error when p is closed
-// before.
+// wait returns nil when the process exits, or an error if p is closed first.
 func (p *process) wait() error {
 	rc, err := p.fd.SyscallConn()
 	if err != nil {
 		return err
 	}
 	err = rc.Read(func(fd uintptr) bool {
-		// A pidfd is readable once its process has ended.
+		// A pidfd becomes readable when its process exits.
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
 		return n > 0 || err != nil && !errors.Is(err, unix.EINTR)
 	})
@@ -54,7 +54,7 @@ func (p *process) wait() error {
 	return err
 }
 
-// reap collects pid if it is a child of ours; init does so for any other.
+// reap reaps pid if it is a child of this process. init reaps any other.
 func reap(pid int) {
 	_, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil)
 }
@@ -62,7 +62,7 @@ func reap(pid int) {
 func (p *process) signal(sig syscall.Signal) error {
 	err := pidfdSignal(p.fd, sig)
 	if errors.Is(err, unix.ESRCH) {
-		return nil // it has ended
+		return nil // already exited
 	}
 	return err
 }
@@ -77,10 +77,9 @@ func pidfdSignal(fd *os.File, sig syscall.Signal) error {
 	return errors.Join(err, sent)
 }
 
-// stop ends the process: SIGTERM, and SIGKILL if it is still there after
-// timeout or when ctx ends. p is closed.
+// stop sends SIGTERM, then SIGKILL after timeout or when ctx is done. It closes p.
 func (p *process) stop(ctx context.Context, timeout time.Duration) error {
-	ended := make(chan error, 1) // 1: the waiter never waits for us
+	ended := make(chan error, 1) // buffered so that the goroutine never blocks
 	go func() { ended <- p.wait() }()
 	if err := p.signal(syscall.SIGTERM); err != nil {
 		return errors.Join(err, p.close(), <-ended)
@@ -97,21 +96,20 @@ func (p *process) stop(ctx context.Context, timeout time.Duration) error {
 	select {
 	case err := <-ended:
 		return errors.Join(err, p.close())
-	case <-time.After(killTimeout): // it waits for a disk, perhaps for ever
-		err := fmt.Errorf("process %d is still there %s after SIGKILL", p.pid, killTimeout)
+	case <-time.After(killTimeout): // probably in uninterruptible sleep on a disk
+		err := fmt.Errorf("process %d still exists %s after SIGKILL", p.pid, killTimeout)
 		err = errors.Join(err, p.close())
-		if waited := <-ended; !errors.Is(waited, os.ErrClosed) { // the closing ends the wait
+		if waited := <-ended; !errors.Is(waited, os.ErrClosed) { // closing p ends the wait
 			err = errors.Join(err, waited)
 		}
 		return err
 	}
 }
 
-// kill ends a process that hangs. Somebody else waits for its end.
+// kill sends SIGKILL without waiting for the process to exit.
 func (p *process) kill() error { return p.signal(syscall.SIGKILL) }
 
-// adopt returns the running containerd of this instance if it can be kept, and
-// nil if there is none; any other is stopped.
+// adopt returns this instance's running containerd if it can be reused, or nil. It stops any other.
 func (h *Host) adopt(ctx context.Context, hash string) (*process, error) {
 	found, err := h.cfg.findContainerd()
 	if err != nil {
@@ -119,48 +117,47 @@ func (h *Host) adopt(ctx context.Context, hash string) (*process, error) {
 	}
 	var keep *process
 	for _, p := range found {
-		why := h.unfit(ctx, p, hash)
+		why := h.whyReplace(ctx, p, hash)
 		if why == "" && keep == nil {
 			keep = p
 			continue
 		}
-		h.cfg.Log.Info("a running container runtime is replaced", "pid", p.pid, "reason", why)
+		h.cfg.Log.Info("replacing the running container runtime", "pid", p.pid, "reason", why)
 		h.cfg.Progress("stopping the old container runtime")
 		if err := p.stop(ctx, h.stopTimeout); err != nil {
 			return nil, fmt.Errorf("stop the old containerd: %w", err)
 		}
 	}
 	if keep != nil {
-		h.cfg.Log.Info("the running container runtime is adopted", "pid", keep.pid)
+		h.cfg.Log.Info("adopted the running container runtime", "pid", keep.pid)
 	}
 	return keep, nil
 }
 
-// unfit says why the containerd p cannot be kept, or nothing.
-func (h *Host) unfit(ctx context.Context, p *process, hash string) string {
+// whyReplace returns the reason that the containerd p cannot be reused, or "".
+func (h *Host) whyReplace(ctx context.Context, p *process, hash string) string {
 	environ, err := os.ReadFile(procPath(p.pid, "environ"))
 	if err != nil {
 		return err.Error()
 	}
 	if !slices.Contains(strings.Split(string(environ), "\x00"), hashVariable+"="+hash) {
-		return "its configuration or its program has changed"
+		return "its configuration or binary has changed"
 	}
 	conn, err := h.connect()
 	if err != nil {
 		return err.Error()
 	}
-	err = awaitReady(ctx, conn, h.answerTimeout)
+	err = awaitReady(ctx, conn, h.probeTimeout)
 	if err := errors.Join(err, conn.Close()); err != nil {
-		return "it does not answer: " + err.Error()
+		return "not responding: " + err.Error()
 	}
 	return ""
 }
 
-// start starts containerd. It is no child to wait for: it leads a session of its
-// own and stays when we go.
+// start starts containerd in its own session, so that it outlives this process.
 func (h *Host) start(hash string) (*process, error) {
 	h.cfg.Progress("starting the container runtime")
-	if err := boundLog(h.cfg.logFile(), maxLogSize); err != nil {
+	if err := rotateLog(h.cfg.logFile(), maxLogSize); err != nil {
 		return nil, err
 	}
 	log, err := os.OpenFile(h.cfg.logFile(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)
@@ -173,8 +170,8 @@ func (h *Host) start(hash string) (*process, error) {
 		return nil, err
 	}
 	defer null.Close()
-	program := h.cfg.program("containerd")
-	started, err := os.StartProcess(program, []string{program, "--config", h.cfg.configFile()}, &os.ProcAttr{
+	binary := h.cfg.binary("containerd")
+	started, err := os.StartProcess(binary, []string{binary, "--config", h.cfg.configFile()}, &os.ProcAttr{
 		Dir:   "/",
 		Env:   append(h.cfg.environ(os.Environ()), hashVariable+"="+hash),
 		Files: []*os.File{null, log, log},
@@ -183,18 +180,17 @@ func (h *Host) start(hash string) (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := hold(started.Pid)
+	p, err := openProcess(started.Pid)
 	return p, errors.Join(err, started.Release())
 }
 
-// environ returns containerd's environment: ours, with the proxies that it is to use,
-// without what tells a service manager about us, and with the folders where the
-// CNI plugins find iptables.
-func (c Config) environ(ours []string) []string {
-	ours = c.Proxy.Environ(ours)
+// environ derives containerd's environment from base. It adds the proxy settings, removes the
+// service manager's variables, and extends PATH so that the CNI plugins find iptables.
+func (c Config) environ(base []string) []string {
+	base = c.Proxy.Environ(base)
 	path := "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 	var env []string
-	for _, entry := range ours {
+	for _, entry := range base {
 		name, value, _ := strings.Cut(entry, "=")
 		switch name {
 		case "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID", "LISTEN_FDNAMES", hashVariable:
@@ -207,27 +203,26 @@ func (c Config) environ(ours []string) []string {
 	return append(env, "PATH="+c.RuntimeDir+":"+path)
 }
 
-// findContainerd returns the running containerds of this instance: those that
-// were started with its configuration file. There are two only after two agents
-// raced.
+// findContainerd returns the running containerd processes that use this instance's configuration
+// file. There are several only if agents raced.
 func (c Config) findContainerd() ([]*process, error) {
 	return find(func(argv []string) bool {
 		return filepath.Base(argv[0]) == "containerd" && hasFlag(argv, "--config", c.configFile())
 	})
 }
 
-// findShims returns the running shims of this instance, which name its socket.
+// findShims returns the running shims that use this instance's socket.
 func (c Config) findShims() ([]*process, error) {
 	return find(func(argv []string) bool {
 		return strings.HasPrefix(filepath.Base(argv[0]), "containerd-shim") && hasFlag(argv, "-address", c.socket())
 	})
 }
 
-// hasFlag reports whether argv has the two words name and value in a row.
+// hasFlag reports whether name is followed by value in argv.
 func hasFlag(argv []string, name, value string) bool { return flagOf(argv, name) == value }
 
-// find returns the processes of our PID namespace whose arguments match. A
-// container may run a Holdfast of its own with the same folders.
+// find returns the processes in this PID namespace whose arguments match. Other namespaces are
+// excluded because a container may run its own Holdfast with the same paths.
 func find(match func(argv []string) bool) ([]*process, error) {
 	pids, err := allPIDs()
 	if err != nil {
@@ -238,11 +233,11 @@ func find(match func(argv []string) bool) ([]*process, error) {
 		if !matches(pid, match) {
 			continue
 		}
-		p, err := hold(pid)
+		p, err := openProcess(pid)
 		if err != nil {
-			continue // ended
+			continue // exited
 		}
-		if !matches(pid, match) { // it was another by the time we held it
+		if !matches(pid, match) { // the PID was reused before it was opened
 			_ = p.close()
 			continue
 		}
@@ -253,16 +248,16 @@ func find(match func(argv []string) bool) ([]*process, error) {
 
 func matches(pid int, match func(argv []string) bool) bool {
 	data, err := os.ReadFile(procPath(pid, "cmdline"))
-	if err != nil || len(data) == 0 { // ended, or a zombie
+	if err != nil || len(data) == 0 { // exited, or a zombie
 		return false
 	}
 	return match(strings.Split(strings.TrimRight(string(data), "\x00"), "\x00")) && sameNamespace(pid)
 }
 
 func sameNamespace(pid int) bool {
-	ours, err1 := os.Readlink("/proc/self/ns/pid")
-	theirs, err2 := os.Readlink(procPath(pid, "ns/pid"))
-	return err1 == nil && err2 == nil && ours == theirs
+	self, err1 := os.Readlink("/proc/self/ns/pid")
+	other, err2 := os.Readlink(procPath(pid, "ns/pid"))
+	return err1 == nil && err2 == nil && self == other
 }
 
 func allPIDs() ([]int, error) {

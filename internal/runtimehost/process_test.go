@@ -16,15 +16,15 @@ import (
 // behaviour is set in the environment of a process that child starts.
 const behaviour = "HOLDFAST_TEST_CHILD"
 
-// What such a process does.
+// The behaviours of such a process.
 const (
 	waits    = "waits"    // until its input closes
-	stubborn = "stubborn" // the same, whatever SIGTERM says
-	ends     = "ends"     // at once
+	stubborn = "stubborn" // the same, ignoring SIGTERM
+	ends     = "ends"     // immediately
 )
 
-// behave is the program of child's processes: this one, so that no shell has a
-// say in their arguments. It says when it is ready.
+// behave is the main function of the processes that child starts. Using the test binary keeps a
+// shell from altering the arguments. It reports when it is ready.
 func behave(how string) {
 	if how == stubborn {
 		signal.Ignore(syscall.SIGTERM)
@@ -36,11 +36,11 @@ func behave(how string) {
 	}
 }
 
-// child starts a process with the given arguments, whose name need not be that
-// of the program. It ends with the test process at the latest: its input closes.
+// child starts a process with the given argv, whose first element may be any name. It exits with
+// the test process at the latest, when its input closes.
 func child(t *testing.T, how string, argv ...string) *process {
 	t.Helper()
-	program, err := os.Executable()
+	binary, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,20 +52,20 @@ func child(t *testing.T, how string, argv ...string) *process {
 	if err != nil {
 		t.Fatal(err)
 	}
-	started, err := os.StartProcess(program, argv, &os.ProcAttr{
+	started, err := os.StartProcess(binary, argv, &os.ProcAttr{
 		Env:   append(os.Environ(), behaviour+"="+how),
 		Files: []*os.File{in, said, os.Stderr},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := hold(started.Pid)
+	p, err := openProcess(started.Pid)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = p.close() // the test may have
-		// While it is our child, the number is nobody else's.
+		_ = p.close() // the test may have done so
+		// The PID cannot be reused before the child is reaped.
 		if pid, err := syscall.Wait4(started.Pid, nil, syscall.WNOHANG, nil); pid == 0 && err == nil {
 			_ = syscall.Kill(started.Pid, syscall.SIGKILL)
 			_, _ = syscall.Wait4(started.Pid, nil, 0, nil)
@@ -73,7 +73,7 @@ func child(t *testing.T, how string, argv ...string) *process {
 		_ = in.Close()
 		_ = open.Close()
 	})
-	_ = said.Close() // ours: the child's is the last
+	_ = said.Close() // close this end, so that the child holds the last one
 	defer func() { _ = out.Close() }()
 	if word, err := io.ReadAll(out); string(word) != "ready" || err != nil {
 		t.Fatalf("the child said %q, %v", word, err)
@@ -84,8 +84,8 @@ func child(t *testing.T, how string, argv ...string) *process {
 func TestFindContainerd(t *testing.T) {
 	cfg := sampleConfig()
 	cfg.RootDir = t.TempDir()
-	child(t, waits, "/usr/bin/containerd", "--config", "/etc/containerd/config.toml") // another's
-	child(t, waits, "/bin/vi", "--config", cfg.configFile())                          // another program
+	child(t, waits, "/usr/bin/containerd", "--config", "/etc/containerd/config.toml") // another instance
+	child(t, waits, "/bin/vi", "--config", cfg.configFile())                          // another binary
 	child(t, waits, "containerd-shim-runc-v2", "-address", cfg.socket()+".other")
 	ours := child(t, waits, "/any/containerd", "--config", cfg.configFile())
 	shim := child(t, waits, "/any/containerd-shim-runc-v2", "-address", cfg.socket())
@@ -114,7 +114,7 @@ func TestFindContainerd(t *testing.T) {
 }
 
 func TestStop(t *testing.T) {
-	t.Run("ends when asked", func(t *testing.T) {
+	t.Run("exits on SIGTERM", func(t *testing.T) {
 		p := child(t, waits, "child")
 		if err := p.stop(t.Context(), time.Minute); err != nil {
 			t.Fatal(err)
@@ -123,7 +123,7 @@ func TestStop(t *testing.T) {
 	t.Run("is killed when it does not", func(t *testing.T) {
 		p := child(t, stubborn, "child")
 		ctx, cancel := context.WithCancel(t.Context())
-		cancel() // no time left
+		cancel() // already expired
 		if err := p.stop(ctx, time.Minute); err != nil {
 			t.Fatal(err)
 		}
@@ -146,7 +146,7 @@ func TestWaitEndsOnClose(t *testing.T) {
 	select {
 	case err := <-waited:
 		t.Fatalf("wait returned %v while the process runs", err)
-	case <-time.After(10 * time.Millisecond): // it waits, or has not begun: both must end
+	case <-time.After(10 * time.Millisecond): // wait must return whether or not it has started
 	}
 	if err := p.close(); err != nil {
 		t.Fatal(err)
@@ -192,7 +192,7 @@ func TestUnready(t *testing.T) {
 	}
 	for _, s := range []*runtimeapi.RuntimeStatus{nil, reported(false, true), reported(true, false)} {
 		if unready(s) == nil {
-			t.Errorf("%v is taken for ready", s)
+			t.Errorf("%v counts as ready", s)
 		}
 	}
 }

@@ -18,44 +18,42 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
-// cniCache is where libcni keeps what it answered, one file for each pod and
-// network. The place is fixed.
+// cniCache is libcni's result cache, with one file per pod and network. Its path is not
+// configurable.
 const cniCache = "/var/lib/cni/results"
 
-// killTimeout is how long killed processes may take to be gone, which is the
-// kernel's work alone.
+// killTimeout is how long the kernel may take to tear down killed processes.
 const killTimeout = 10 * time.Second
 
-// Stop ends containerd and what is left of its shims and containers. Whoever
-// wants pods to end in order stops them first. Nothing running is no error.
+// Stop stops containerd and kills its remaining shims and containers. For a graceful shutdown, stop
+// the pods first. It succeeds if nothing is running.
 func (h *Host) Stop(ctx context.Context) error {
 	if err := h.cfg.validate(); err != nil {
 		return fmt.Errorf("stop the container runtime: %w", err)
 	}
-	// containerd goes first: it would see the shims die and clean up behind them
-	// while we do.
+	// Stop containerd first, or it would race to clean up after the dying shims.
 	var errs []error
 	running, err := h.cfg.findContainerd()
 	errs = append(errs, err)
 	for _, p := range running {
 		h.cfg.Progress("stopping the container runtime")
 		errs = append(errs, p.stop(ctx, h.stopTimeout))
-		h.cfg.Log.Info("the container runtime was stopped", "pid", p.pid)
+		h.cfg.Log.Info("stopped the container runtime", "pid", p.pid)
 	}
-	errs = append(errs, h.killLeft(ctx))
+	errs = append(errs, h.killRemaining(ctx))
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("stop the container runtime: %w", err)
 	}
 	return nil
 }
 
-// WithRunning runs containerd for as long as use needs it: to stop pods in order, say.
-// A running one is adopted, one that hangs is replaced. started is false where
-// containerd could not be had, which err says.
+// WithRunning runs containerd for the duration of use, for example to stop pods gracefully. It
+// adopts a running containerd and replaces a hung one. If containerd cannot be started, started is
+// false and err is the cause.
 func (h *Host) WithRunning(ctx context.Context, use func(context.Context) error) (started bool, err error) {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
-	ended := make(chan error, 1) // 1: it never waits for us
+	ended := make(chan error, 1) // buffered so that the goroutine never blocks
 	go func() { ended <- h.Run(running) }()
 	select {
 	case <-h.Ready():
@@ -67,8 +65,7 @@ func (h *Host) WithRunning(ctx context.Context, use func(context.Context) error)
 	}
 }
 
-// Terminate asks the processes of all containers to end, and returns when they
-// have, or after grace.
+// Terminate sends SIGTERM to all container processes and waits until they exit or grace expires.
 func (h *Host) Terminate(ctx context.Context, grace time.Duration) error {
 	if err := h.cfg.validate(); err != nil {
 		return fmt.Errorf("stop containers: %w", err)
@@ -76,29 +73,30 @@ func (h *Host) Terminate(ctx context.Context, grace time.Duration) error {
 	limit := time.After(grace)
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	told := map[int]bool{}
+	signaled := map[int]bool{}
 	for {
 		pids, err := cgroupProcesses(h.cfg.cgroups())
 		if err != nil || len(pids) == 0 {
 			return err
 		}
 		for _, pid := range pids {
-			if !told[pid] {
-				told[pid] = true
-				_ = syscall.Kill(pid, syscall.SIGTERM) // it may have ended
+			if !signaled[pid] {
+				signaled[pid] = true
+				_ = syscall.Kill(pid, syscall.SIGTERM) // it may have exited
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-limit:
-			return nil // whoever asks kills them next
+			return nil // the caller kills them next
 		case <-tick.C:
 		}
 	}
 }
 
-// HasProcesses reports whether containerd, a shim or a container of the instance runs.
+// HasProcesses reports whether the instance's containerd, or any of its shims or containers, is
+// running.
 func (h *Host) HasProcesses() (bool, error) {
 	if err := h.cfg.validate(); err != nil {
 		return false, err
@@ -113,10 +111,10 @@ func (h *Host) HasProcesses() (bool, error) {
 	return len(containerd)+len(shims)+len(inside) > 0, errors.Join(append(errs, err)...)
 }
 
-// killLeft kills the processes in the instance's cgroups, the shims and their
-// children, until there are none.
-func (h *Host) killLeft(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, killTimeout, fmt.Errorf("still there %s after SIGKILL", killTimeout))
+// killRemaining kills the processes in the instance's cgroups, the shims and their children, until
+// none is left.
+func (h *Host) killRemaining(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, killTimeout, fmt.Errorf("still running %s after SIGKILL", killTimeout))
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -133,8 +131,8 @@ func (h *Host) killLeft(ctx context.Context) error {
 	}
 }
 
-// killOnce sends SIGKILL to what is left and returns its process IDs. Containers
-// go before their shims: without the shim nobody would know whose they were.
+// killOnce sends SIGKILL to the remaining processes and returns their PIDs. It kills containers
+// before shims, because a container may be identifiable only as a shim's child.
 func (h *Host) killOnce() (left []int, err error) {
 	shims, err := h.cfg.findShims()
 	if err != nil {
@@ -175,8 +173,7 @@ func (h *Host) killOnce() (left []int, err error) {
 	return left, errors.Join(errs...)
 }
 
-// childrenOf returns the direct children of parents that have not ended. It reads every
-// process of the machine.
+// childrenOf returns the live direct children of parents. It scans every process on the host.
 func childrenOf(parents ...int) ([]int, error) {
 	pids, err := allPIDs()
 	if err != nil {
@@ -192,8 +189,8 @@ func childrenOf(parents ...int) ([]int, error) {
 	}), nil
 }
 
-// parseStat reads state and parent from a process' stat file (proc(5)). The
-// command before them may hold spaces and parentheses.
+// parseStat returns the state and parent PID from /proc/PID/stat. The command that precedes them
+// may contain spaces and parentheses.
 func parseStat(stat string) (state string, parent int, ok bool) {
 	_, rest, found := cutLast(stat, ")")
 	fields := strings.Fields(rest)
@@ -212,10 +209,9 @@ func cutLast(s, sep string) (before, after string, found bool) {
 	return s[:i], s[i+len(sep):], true
 }
 
-// Remove stops what runs and takes away all that Run and containerd made: the
-// instance's cgroups, mounts, network and folders. It goes on after an error,
-// returns all of them, and may be called again. notes say what was left on
-// purpose and why.
+// Remove stops all processes and removes everything that Run and containerd created: the instance's
+// cgroups, mounts, network and directories. It continues after errors, returns them all, and is
+// idempotent. notes explains anything that was deliberately left in place.
 func (h *Host) Remove(ctx context.Context) (notes []string, err error) {
 	if err := h.cfg.validate(); err != nil {
 		return nil, fmt.Errorf("remove the container runtime: %w", err)
@@ -242,8 +238,8 @@ func (h *Host) Remove(ctx context.Context) (notes []string, err error) {
 	return notes, nil
 }
 
-// cgroups returns the instance's cgroup in v2's hierarchy, or in every v1 and
-// hybrid one.
+// cgroups returns the instance's cgroup directory in the v2 hierarchy, or in every v1 and hybrid
+// one.
 func (c Config) cgroups() []string {
 	const root = "/sys/fs/cgroup"
 	pattern := filepath.Join(root, "*", c.CgroupParent)
@@ -252,26 +248,26 @@ func (c Config) cgroups() []string {
 	}
 	found, err := filepath.Glob(pattern)
 	if err != nil {
-		return nil // a bad pattern, which validate refuses
+		return nil // validate rejects malformed patterns
 	}
 	return found
 }
 
-// cgroupProcesses returns the processes in the cgroups dirs and all below.
+// cgroupProcesses returns the PIDs in the given cgroup directories and their descendants.
 func cgroupProcesses(dirs []string) ([]int, error) {
 	seen := map[int]bool{}
 	var pids []int
 	for _, dir := range dirs {
 		err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) || err == nil && d.Name() != "cgroup.procs" {
-				return nil // gone, or not what we read
+				return nil // removed, or another file
 			}
 			if err != nil {
 				return err
 			}
 			data, err := os.ReadFile(path)
 			if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.EOPNOTSUPP) {
-				return nil // gone, or a threaded cgroup, whose parent lists them
+				return nil // removed, or a threaded cgroup, whose parent lists the processes
 			}
 			if err != nil {
 				return err
@@ -292,8 +288,8 @@ func cgroupProcesses(dirs []string) ([]int, error) {
 	return pids, nil
 }
 
-// removeCgroup removes dir and the cgroups below it, deepest first. It removes
-// only folders: the files in them are the kernel's.
+// removeCgroup removes dir and its descendants, deepest first. It removes only directories; the
+// kernel owns the files.
 func removeCgroup(dir string) error {
 	var dirs []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -314,8 +310,8 @@ func removeCgroup(dir string) error {
 	return errors.Join(errs...)
 }
 
-// removeCNICache removes libcni's files of our network, and the folders if that
-// leaves them empty.
+// removeCNICache removes libcni's files for this instance's network, and the directories if they
+// become empty.
 func (c Config) removeCNICache() error {
 	entries, err := os.ReadDir(cniCache)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -332,6 +328,5 @@ func (c Config) removeCNICache() error {
 	return errors.Join(errs...)
 }
 
-// removeIfEmpty removes a folder; one that is not empty, or not there, stays as
-// it is.
+// removeIfEmpty removes a directory if it exists and is empty.
 func removeIfEmpty(dir string) { _ = unix.Rmdir(dir) }

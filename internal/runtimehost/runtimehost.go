@@ -1,25 +1,24 @@
-// Package runtimehost runs the private containerd of one instance: its
-// configuration, its network, its pause and demo images, its life and its
-// removal.
+// Package runtimehost runs an instance's private containerd: it writes the configuration, sets up
+// the pod network, imports the pause and demo images, supervises the process and removes it all on
+// uninstall. It is not used with an external runtime.
 //
-// Everything it makes lies below the instance's root folder (containerd/, cni/,
-// logs/containerd.log) and run folder, or carries the instance's ID, so a
-// containerd, Docker or CNI configuration of somebody else is never touched. The
-// one exception is libcni's result cache, whose place is fixed; its files carry
-// the network's name, which has the ID in it.
+// Everything it creates is below the instance's root directory (containerd/, cni/,
+// logs/containerd.log) or run directory, or is named after the instance ID, so other containerd,
+// Docker and CNI installations are never touched. The exception is libcni's result cache, whose
+// path is fixed; its file names include the network name, and thus the ID.
 //
-// containerd outlives this process: pods must go on when the agent is stopped,
-// killed or replaced. It leads a session of its own, writes to a file of its
-// own, and the next Run adopts it, unless its configuration or its program has
-// changed: then it is replaced, and the pods go on under their shims. No file
-// says which process it is: its command line and environment do, so nothing can
-// be stale after a crash or a reboot.
+// containerd outlives this process, because pods must survive when the agent is stopped, killed or
+// upgraded. It runs in its own session and logs to its own file. The next Run adopts it unless its
+// configuration or binary has changed, in which case it is replaced while the pods keep running
+// under their shims. It is identified by its command line and environment, so there is no PID file
+// to go stale.
 //
-// With a container runtime that the user names instead, none of this runs:
-// network, pause and demo images are then that runtime's own.
+// Run supervises containerd until its context is done. For each containerd process it starts four
+// goroutines and waits for them: one waits for the exit, one probes health, one repairs the network
+// and rotates the log, and one reaps orphaned containers and shims.
 //
-// Run may be called once. Stop and Remove need no Run and must not overlap with
-// one; Ready and Endpoint may be called at any time.
+// Run may be called once. Stop and Remove do not need Run and must not overlap with it. Ready and
+// Endpoint may be called at any time.
 package runtimehost
 
 import (
@@ -42,7 +41,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 )
 
-// Names of the images that Holdfast brings along.
+// The names of the bundled images.
 const (
 	PauseImage = "holdfast.local/pause:1"
 	DemoImage  = "holdfast.local/demo:latest"
@@ -51,61 +50,59 @@ const (
 const (
 	firstBackoff = 500 * time.Millisecond
 	maxBackoff   = 30 * time.Second
-	// steady is how long containerd must have been up for its next death to
-	// count as the first.
-	steady = time.Minute
-	// maxEarlyDeaths is how often containerd may die before it was ever ready:
-	// then it will not come up by trying again.
+	// stableUptime is how long containerd must run for the restart backoff to reset.
+	stableUptime = time.Minute
+	// maxEarlyDeaths is how often containerd may exit before it was ever ready. After that, Run
+	// gives up.
 	maxEarlyDeaths = 3
-	// readyTimeout is for a first start on a slow disk; a warm one takes 0.3 s.
-	readyTimeout = time.Minute
-	upkeepPeriod = 30 * time.Second
-	// healthPeriod is how often containerd is asked whether it still answers.
+	// readyTimeout allows for a first start on a slow disk. A warm start takes 0.3s.
+	readyTimeout      = time.Minute
+	maintenancePeriod = 30 * time.Second
+	// healthPeriod is how often containerd is probed.
 	healthPeriod = 10 * time.Second
-	// hungLimit is how long containerd may go without an answer before it is
-	// killed and started again. A disk that is slow for a while must not do it.
+	// hungLimit is how long containerd may be unresponsive before it is killed and restarted. It
+	// must outlast a temporarily slow disk.
 	hungLimit = time.Minute
-	// tight is how little room, in bytes, explains that containerd does not
-	// come up.
-	tight = 1 << 20
+	// lowDiskBytes is the free space below which a failed start is attributed to a full disk.
+	lowDiskBytes = 1 << 20
 )
 
-// A Config says what to run and where. There are no defaults but the two named.
+// Config configures a Host. Fields without a stated default are required.
 type Config struct {
-	// RootDir is the instance's root folder, absolute.
+	// RootDir is the absolute path of the instance's root directory.
 	RootDir string
-	// RunDir is the instance's folder below /run, absolute and at most 40
-	// bytes: a shim's socket path, 66 bytes longer, must fit into 107.
+	// RunDir is the absolute path of the instance's directory below /run. It is limited to 40
+	// bytes, because a shim's socket path is 66 bytes longer and must fit in 107.
 	RunDir string
-	// InstanceID is part of every name outside the two folders: 1 to 12
-	// letters, digits and dashes.
+	// InstanceID is part of every name outside the two directories: 1 to 12 letters, digits and
+	// dashes.
 	InstanceID string
-	// RuntimeDir holds the bundled programs, absolute; see FindRuntimeDir. Stop
-	// and Remove do not need it.
+	// RuntimeDir is the absolute path of the bundled binaries; see FindRuntimeDir. Stop and Remove
+	// do not need it.
 	RuntimeDir string
 	// Bridge is the name of the pods' bridge, at most 15 bytes.
 	Bridge string
-	// Subnet holds the pods' addresses, IPv4; see podnet.FreeSubnet.
+	// Subnet is the IPv4 range for pods; see podnet.FreeSubnet.
 	Subnet netip.Prefix
-	// NodePorts tells which TCP ports of the gateway's address pods may reach.
-	// It is called from Run, since they may be known only then. Default: none.
+	// NodePorts returns the TCP ports on the gateway address that pods may reach. It is called from
+	// Run, since they may not be known earlier. Default: none.
 	NodePorts func() []int
-	// CgroupParent is the cgroup above all pods ("/holdfast-ID"). Only removal
-	// uses it: what is left in it is killed.
+	// CgroupParent is the parent cgroup of all pods ("/holdfast-ID"). It is used only to find and
+	// kill remaining processes.
 	CgroupParent string
-	// Handlers are ways to run pods beside the bundled runc. Default: none.
+	// Handlers are runtime handlers in addition to the bundled runc. Default: none.
 	Handlers []Handler
-	// Mirrors and Proxy say how registries are reached. Default: directly, or
-	// through the proxy that the environment names.
+	// Mirrors and Proxy control access to registries. Default: direct, or through the proxy in the
+	// environment.
 	Mirrors []registries.Mirror
 	Proxy   registries.Proxy
-	// Progress is told, in a few words, what takes longer than a moment. It may
-	// be called from any goroutine of Run. Default: nobody is told.
+	// Progress, if not nil, receives a short description of each slow step. It may be called from
+	// any goroutine of Run.
 	Progress func(string)
-	// ReportProblem is told what is wrong with containerd whenever that changes; "" when it
-	// is well again. It is called from Run alone. Default: nobody is told.
+	// ReportProblem, if not nil, receives containerd's current problem whenever it changes, or ""
+	// on recovery. Only Run calls it.
 	ReportProblem func(problem string)
-	// Log is where changes of containerd's state are said.
+	// Log receives containerd's state changes.
 	Log *slog.Logger
 }
 
@@ -122,20 +119,20 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// validate reports all that is wrong with c.
+// validate returns all validation errors of c.
 func (c Config) validate() error {
 	var errs []error
 	for name, dir := range map[string]string{"root": c.RootDir, "run": c.RunDir} {
 		if !filepath.IsAbs(dir) || filepath.Clean(dir) != dir || strings.Count(dir, "/") < 2 {
-			errs = append(errs, fmt.Errorf("%s folder %q is not an absolute, clean path at least two levels deep", name, dir))
+			errs = append(errs, fmt.Errorf("%s directory %q is not an absolute, clean path at least two levels deep", name, dir))
 		}
 	}
 	errs = append(errs, CheckHandlers("handlers", c.Handlers))
 	if len(c.RunDir) > 40 {
-		errs = append(errs, fmt.Errorf("run folder %q has more than 40 bytes: sockets in it could not be opened", c.RunDir))
+		errs = append(errs, fmt.Errorf("run directory %q is longer than 40 bytes: socket paths in it would be too long", c.RunDir))
 	}
 	if parent := c.CgroupParent; filepath.Clean("/"+parent) == "/" || strings.Contains(parent, "..") || strings.ContainsAny(parent, `*?[\`) {
-		errs = append(errs, fmt.Errorf("cgroup parent %q is not a cgroup of its own", parent))
+		errs = append(errs, fmt.Errorf("cgroup parent %q is not a dedicated cgroup", parent))
 	}
 	return errors.Join(errs...)
 }
@@ -145,44 +142,43 @@ type Host struct {
 	cfg    Config
 	ready  chan struct{} // closed by Run
 	repair notify.Signal
-	// answerTimeout is how long a running containerd may take to answer: at a
-	// start it is then replaced, later it is watched for hungLimit.
-	answerTimeout time.Duration
-	healthPeriod  time.Duration
-	hungLimit     time.Duration
-	reapPeriod    time.Duration // between two looks for what containerd has forgotten
-	// stopTimeout is how long containerd may take to end before it is killed; it
-	// needs a moment to close its database.
+	// probeTimeout is how long a running containerd may take to respond. At startup it is then
+	// replaced; later, hungLimit applies.
+	probeTimeout time.Duration
+	healthPeriod time.Duration
+	hungLimit    time.Duration
+	reapPeriod   time.Duration // between scans for orphans
+	// stopTimeout is how long containerd may take to exit before it is killed. It needs a moment to
+	// close its database.
 	stopTimeout time.Duration
 }
 
-// New returns a Host that does nothing yet.
+// New returns a Host. It starts nothing.
 func New(cfg Config) *Host {
 	return &Host{
-		cfg:           cfg.withDefaults(),
-		ready:         make(chan struct{}),
-		repair:        notify.NewSignal(),
-		answerTimeout: 10 * time.Second,
-		healthPeriod:  healthPeriod,
-		hungLimit:     hungLimit,
-		reapPeriod:    10 * time.Second,
-		stopTimeout:   10 * time.Second,
+		cfg:          cfg.withDefaults(),
+		ready:        make(chan struct{}),
+		repair:       notify.NewSignal(),
+		probeTimeout: 10 * time.Second,
+		healthPeriod: healthPeriod,
+		hungLimit:    hungLimit,
+		reapPeriod:   10 * time.Second,
+		stopTimeout:  10 * time.Second,
 	}
 }
 
-// Ready is closed when pods can be created: containerd answers, its network is
-// configured, the pause image is there. It stays closed when containerd is
-// restarted later.
+// Ready returns a channel that is closed once pods can be created: containerd responds, its network
+// is configured and the pause image is present. It stays closed across restarts of containerd.
 func (h *Host) Ready() <-chan struct{} { return h.ready }
 
 // RepairNetwork makes Run check the pod network without waiting for the next interval.
 func (h *Host) RepairNetwork() { h.repair.Notify() }
 
-// Endpoint is the CRI socket's address, known before Run.
+// Endpoint returns the address of the CRI socket. It is valid before Run.
 func (h *Host) Endpoint() string { return "unix://" + h.cfg.socket() }
 
-// net is the instance's pod network. The marker files lie beside the run folders
-// of all instances.
+// net returns the instance's pod network. Its marker files are in a directory that all instances
+// share.
 func (h *Host) net() podnet.Net {
 	return podnet.Net{
 		ID:         h.cfg.InstanceID,
@@ -193,10 +189,9 @@ func (h *Host) net() podnet.Net {
 	}
 }
 
-// Run makes the network, adopts or starts containerd, and keeps it running until
-// ctx ends, which leaves containerd and the network as they are. The error says
-// what keeps containerd from coming up; once it was ready it is restarted for
-// ever, with back-off.
+// Run sets up the network, adopts or starts containerd, and keeps it running until ctx is done. It
+// leaves containerd and the network in place. It returns an error if containerd never becomes
+// ready; after that it restarts containerd indefinitely, with backoff.
 func (h *Host) Run(ctx context.Context) error {
 	hash, err := h.prepare(ctx)
 	if err != nil {
@@ -205,7 +200,7 @@ func (h *Host) Run(ctx context.Context) error {
 	backoff := firstBackoff
 	for early := 0; ; {
 		began := time.Now()
-		err := h.attend(ctx, hash)
+		err := h.supervise(ctx, hash)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -216,11 +211,11 @@ func (h *Host) Run(ctx context.Context) error {
 				return fmt.Errorf("container runtime: %w", err)
 			}
 		}
-		if time.Since(began) > steady {
+		if time.Since(began) > stableUptime {
 			backoff = firstBackoff
 		}
-		h.cfg.Log.Warn("the container runtime is down and is started again", "err", err, "wait", backoff)
-		h.cfg.ReportProblem(strings.ReplaceAll(err.Error(), "\n", " | ") + "; it is started again")
+		h.cfg.Log.Warn("the container runtime is down; restarting it", "err", err, "wait", backoff)
+		h.cfg.ReportProblem(strings.ReplaceAll(err.Error(), "\n", " | ") + "; restarting it")
 		select {
 		case <-ctx.Done():
 			return nil
@@ -230,8 +225,7 @@ func (h *Host) Run(ctx context.Context) error {
 	}
 }
 
-// ignoreCancel returns nil in place of err if ctx has ended: being told to stop
-// is no failure.
+// ignoreCancel returns nil instead of err if ctx is done, because a shutdown is not a failure.
 func ignoreCancel(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -239,16 +233,16 @@ func ignoreCancel(ctx context.Context, err error) error {
 	return err
 }
 
-// prepare writes the configuration and makes the network. It returns the hash
-// that a running containerd must carry to be adopted.
+// prepare writes the configuration and sets up the network. It returns the hash that a running
+// containerd must have to be adopted.
 func (h *Host) prepare(ctx context.Context) (hash string, err error) {
 	if err := h.cfg.validate(); err != nil {
 		return "", err
 	}
-	if err := h.cfg.checkPrograms(); err != nil {
+	if err := h.cfg.checkBinaries(); err != nil {
 		return "", err
 	}
-	h.cfg.warnOfHandlers()
+	h.cfg.warnMissingHandlers()
 	hash, err = h.cfg.write()
 	if err != nil {
 		return "", err
@@ -257,29 +251,29 @@ func (h *Host) prepare(ctx context.Context) (hash string, err error) {
 	return hash, err
 }
 
-// attend adopts or starts containerd, makes it ready and returns when it has
-// died, and why; or when ctx ends.
-func (h *Host) attend(ctx context.Context, hash string) (err error) {
+// supervise adopts or starts containerd and makes it ready. It returns the cause when containerd
+// exits or hangs, or nil when ctx is done.
+func (h *Host) supervise(ctx context.Context, hash string) (err error) {
 	p, err := h.adopt(ctx, hash)
 	if err != nil {
 		return err
 	}
-	var was unfinished
+	var previous networkState
 	if p == nil {
-		if was, err = h.cfg.unfinished(); err != nil { // before it makes others
-			h.cfg.Log.Warn("look for networks of pods that nobody knows", "err", err)
+		if previous, err = h.cfg.networkState(); err != nil { // before the new containerd creates more
+			h.cfg.Log.Warn("cannot scan for leaked pod networks", "err", err)
 		}
 		if p, err = h.start(hash); err != nil {
 			return fmt.Errorf("start containerd: %w", err)
 		}
-		h.cfg.Log.Info("the container runtime was started", "pid", p.pid)
+		h.cfg.Log.Info("started the container runtime", "pid", p.pid)
 	}
-	// While containerd lives, watch waits; closing p ends that.
+	// The goroutine waits for containerd to exit. Closing p unblocks it.
 	ctx, died := context.WithCancelCause(ctx)
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
-		_ = p.wait() // closed: nobody asks any more
+		_ = p.wait() // an error means that p was closed
 		died(errDied)
 	}()
 	defer func() {
@@ -293,16 +287,16 @@ func (h *Host) attend(ctx context.Context, hash string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
-	if err = h.makeReady(ctx, conn, was); err != nil {
+	if err = h.makeReady(ctx, conn, previous); err != nil {
 		if errors.Is(context.Cause(ctx), errDied) {
 			err = errDied
 		}
-		return fmt.Errorf("%w; the end of %s: %s%s", err, h.cfg.logFile(), complaints(h.cfg.logFile()), h.cfg.noRoom())
+		return fmt.Errorf("%w; the end of %s: %s%s", err, h.cfg.logFile(), logProblems(h.cfg.logFile()), h.cfg.diskFullHint())
 	}
 	h.cfg.ReportProblem("")
 	var work sync.WaitGroup
-	work.Go(func() { h.upkeep(ctx) })
-	work.Go(func() { h.reapForgotten(ctx, runtimeapi.NewRuntimeServiceClient(conn)) })
+	work.Go(func() { h.maintain(ctx) })
+	work.Go(func() { h.reapOrphans(ctx, runtimeapi.NewRuntimeServiceClient(conn)) })
 	work.Go(func() {
 		if err := h.watchHealth(ctx, conn); err != nil {
 			died(err)
@@ -312,45 +306,44 @@ func (h *Host) attend(ctx context.Context, hash string) (err error) {
 	cause := context.Cause(ctx)
 	switch {
 	case errors.Is(cause, errHung):
-		// Pods go on under their shims.
+		// Pods keep running under their shims.
 		return errors.Join(cause, p.kill())
 	case errors.Is(cause, errDied):
-		return fmt.Errorf("%w (it says why in %s)", errDied, h.cfg.logFile())
+		return fmt.Errorf("%w (see %s)", errDied, h.cfg.logFile())
 	}
 	return nil
 }
 
-// errDied is returned by attend when containerd has ended, errHung when it runs
-// and does not answer.
+// supervise returns errDied when containerd exits, and errHung when it is running but unresponsive.
 var (
-	errDied = errors.New("containerd has ended")
-	errHung = errors.New("containerd does not answer")
+	errDied = errors.New("containerd exited")
+	errHung = errors.New("containerd is not responding")
 )
 
-// makeReady waits until containerd answers, imports our images, and takes back
-// what an earlier one had begun.
-func (h *Host) makeReady(ctx context.Context, conn *grpc.ClientConn, was unfinished) error {
+// makeReady waits for containerd, releases the networks that an earlier one leaked, and imports the
+// bundled images.
+func (h *Host) makeReady(ctx context.Context, conn *grpc.ClientConn, previous networkState) error {
 	if err := awaitReady(ctx, conn, readyTimeout); err != nil {
 		return err
 	}
-	if err := h.takeBack(ctx, conn, was); err != nil {
-		h.cfg.Log.Warn("networks of pods that nobody knows stay until the container runtime starts again", "err", err)
+	if err := h.releaseLeaked(ctx, conn, previous); err != nil {
+		h.cfg.Log.Warn("cannot release leaked pod networks; will retry when the container runtime restarts", "err", err)
 	}
 	if err := h.ensureImages(ctx, conn); err != nil {
 		return err
 	}
 	select {
-	case <-h.ready: // not the first time
+	case <-h.ready: // a restart
 	default:
 		close(h.ready)
 	}
 	return nil
 }
 
-// upkeep repairs what others may take away from a running node, and bounds the
-// log, until ctx ends.
-func (h *Host) upkeep(ctx context.Context) {
-	tick := time.NewTicker(upkeepPeriod)
+// maintain periodically repairs the pod network, which other software may alter, and rotates the
+// log, until ctx is done.
+func (h *Host) maintain(ctx context.Context) {
+	tick := time.NewTicker(maintenancePeriod)
 	defer tick.Stop()
 	for {
 		select {
@@ -364,19 +357,18 @@ func (h *Host) upkeep(ctx context.Context) {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			h.cfg.Log.Warn("the pod network is not as it should be", "err", err)
+			h.cfg.Log.Warn("cannot repair the pod network", "err", err)
 		case changed:
-			h.cfg.Log.Warn("the pod network was changed by somebody else and is repaired", "bridge", h.cfg.Bridge)
+			h.cfg.Log.Warn("repaired the pod network after another process changed it", "bridge", h.cfg.Bridge)
 		}
-		if err := boundLog(h.cfg.logFile(), maxLogSize); err != nil {
-			h.cfg.Log.Warn("the container runtime's log grows without bound", "err", err)
+		if err := rotateLog(h.cfg.logFile(), maxLogSize); err != nil {
+			h.cfg.Log.Warn("cannot rotate the container runtime's log", "err", err)
 		}
 	}
 }
 
-// FindRuntimeDir returns the folder of the bundled programs: where the variable
-// HOLDFAST_RUNTIME_DIR says, or runtime/ beside the running program, or
-// /usr/libexec/holdfast.
+// FindRuntimeDir returns the directory of the bundled binaries: $HOLDFAST_RUNTIME_DIR, runtime/
+// next to the running executable, or /usr/libexec/holdfast.
 func FindRuntimeDir() (string, error) {
 	if dir := os.Getenv("HOLDFAST_RUNTIME_DIR"); dir != "" {
 		return filepath.Abs(dir)
@@ -391,6 +383,6 @@ func FindRuntimeDir() (string, error) {
 			return dir, nil
 		}
 	}
-	return "", fmt.Errorf("no bundled container runtime in %s: set HOLDFAST_RUNTIME_DIR to its folder, or use a runtime of your own with --container-runtime-endpoint",
+	return "", fmt.Errorf("no bundled container runtime in %s: set HOLDFAST_RUNTIME_DIR to its directory, or use an external runtime with --container-runtime-endpoint",
 		strings.Join(candidates, " or "))
 }

@@ -9,30 +9,29 @@ import (
 	"syscall"
 )
 
-// A shimReaper ends shims that nobody needs: containerd has forgotten them, most
-// often because it was killed when it made or removed a sandbox, and they would
-// wait for it for ever.
+// A shimReaper kills orphaned shims. containerd loses track of a shim mostly when it is killed
+// while creating or removing a sandbox, and the shim would then wait forever.
 type shimReaper struct {
 	cfg      Config
-	suspects map[int]string // by process ID: the sandbox of those that looked so the last time
+	suspects map[int]string // sandbox IDs, by PID, of the shims that appeared orphaned in the last scan
 }
 
-// look ends the shims that looked useless the last time, too: one that starts or
-// ends may look so for a moment. It returns the sandboxes of those it ended.
-func (r *shimReaper) look() (ended []string, err error) {
+// scan kills the shims that appear orphaned in two consecutive scans; one that is starting or
+// exiting may appear so briefly. It returns their sandbox IDs.
+func (r *shimReaper) scan() (ended []string, err error) {
 	shims, err := r.cfg.findShims()
 	if err != nil {
 		return nil, err
 	}
-	was := r.suspects
+	previous := r.suspects
 	r.suspects = map[int]string{}
 	var errs []error
 	for _, p := range shims {
-		id, useless, err := r.useless(p.pid)
+		id, orphaned, err := r.orphaned(p.pid)
 		switch {
-		case err != nil || !useless:
+		case err != nil || !orphaned:
 			errs = append(errs, err)
-		case was[p.pid] != id:
+		case previous[p.pid] != id:
 			r.suspects[p.pid] = id
 		default:
 			ended = append(ended, id)
@@ -44,13 +43,13 @@ func (r *shimReaper) look() (ended []string, err error) {
 	return ended, errors.Join(errs...)
 }
 
-// useless reports whether a shim has no container, and no folder by which
-// containerd could find it. A sandbox whose pause process was killed has no
-// folder either, but its containers still run below the shim.
-func (r *shimReaper) useless(pid int) (sandbox string, useless bool, err error) {
+// orphaned reports whether a shim has neither containers nor a bundle through which containerd
+// could find it. A sandbox whose pause process was killed also has no bundle, but its containers
+// still run under the shim.
+func (r *shimReaper) orphaned(pid int) (sandbox string, orphaned bool, err error) {
 	cmdline, err := os.ReadFile(procPath(pid, "cmdline"))
 	if err != nil {
-		return "", false, nil //nolint:nilerr // it has ended
+		return "", false, nil //nolint:nilerr // the shim has exited
 	}
 	argv := strings.Split(string(cmdline), "\x00")
 	id, namespace := flagOf(argv, "-id"), flagOf(argv, "-namespace")
@@ -64,7 +63,7 @@ func (r *shimReaper) useless(pid int) (sandbox string, useless bool, err error) 
 	return id, len(below) == 0, err
 }
 
-// flagOf returns the word behind name, or "".
+// flagOf returns the argument that follows name, or "".
 func flagOf(argv []string, name string) string {
 	if i := slices.Index(argv, name); i >= 0 && i+1 < len(argv) {
 		return argv[i+1]

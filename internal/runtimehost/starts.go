@@ -18,35 +18,34 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// reapTimeout bounds the work on one container, so that one which hangs keeps no other.
+// reapTimeout bounds the work on one container, so that a hung one does not block the others.
 const reapTimeout = 30 * time.Second
 
-// A startReaper removes containers, of sandboxes too, that were created and will
-// never be started. containerd leaves one when a call ends, by a timeout or the
-// agent's death, just as "runc create" succeeds. Its first process then waits for
-// ever and holds cgroups, mounts and the pod's shim.
+// A startReaper removes containers, including sandbox containers, that were created but will never
+// be started. containerd leaks one when a call is canceled, by a timeout or the agent's death, just
+// as "runc create" succeeds. Its init process then waits forever and pins cgroups, mounts and the
+// pod's shim.
 //
 // A container whose start has succeeded, or still may, is never touched.
 type startReaper struct {
 	cfg      Config
 	cri      runtimeapi.RuntimeServiceClient
-	suspects map[string]leftover // by ID: what the last look found
+	suspects map[string]leftover // the result of the last scan, by ID
 }
 
-// A leftover says how far a start had come when it broke off, and so who has to be
-// told.
+// A leftover is how far an interrupted start got, which determines how to clean it up.
 type leftover int
 
 const (
-	noLeftover   leftover = iota // it is being started, or goes when the kubelet removes it
+	noLeftover   leftover = iota // still starting, or the kubelet will remove it
 	ociContainer                 // only the OCI runtime knows it
 	sandboxTask                  // containerd has a task and a container, and CRI will remove neither
 )
 
-// look removes what was a leftover the last time, too: containerd may be at it
-// itself. It returns the IDs of those it removed.
-func (r *startReaper) look(ctx context.Context) (removed []string, err error) {
-	was := r.suspects
+// scan removes the containers that are leftovers in two consecutive scans, which gives containerd
+// time to clean up by itself. It returns their IDs.
+func (r *startReaper) scan(ctx context.Context) (removed []string, err error) {
+	previous := r.suspects
 	r.suspects = map[string]leftover{}
 	var errs []error
 	for _, oci := range r.cfg.ociRuntimes() {
@@ -54,10 +53,10 @@ func (r *startReaper) look(ctx context.Context) (removed []string, err error) {
 		errs = append(errs, err)
 		for _, id := range ids {
 			ctx, cancel := context.WithTimeout(ctx, reapTimeout)
-			left, err := r.judge(ctx, id)
+			left, err := r.classify(ctx, id)
 			switch {
 			case err != nil || left == noLeftover:
-			case was[id] != left:
+			case previous[id] != left:
 				r.suspects[id] = left
 			default:
 				if err = r.remove(ctx, oci, id, left); err == nil {
@@ -73,9 +72,9 @@ func (r *startReaper) look(ctx context.Context) (removed []string, err error) {
 	return removed, errors.Join(errs...)
 }
 
-// judge says whether containerd has given up a container that is not started. Time
-// does not count: a start may be as slow as it likes.
-func (r *startReaper) judge(ctx context.Context, id string) (leftover, error) {
+// classify determines whether containerd has abandoned an unstarted container. It uses no timeout,
+// because a start may be arbitrarily slow.
+func (r *startReaper) classify(ctx context.Context, id string) (leftover, error) {
 	if missing(r.cfg.bundle(criNamespace, id)) {
 		return ociContainer, nil
 	}
@@ -88,7 +87,7 @@ func (r *startReaper) judge(ctx context.Context, id string) (leftover, error) {
 		return sandboxTask, nil
 	case status.Code(err) != codes.NotFound:
 		return noLeftover, err
-	case missing(r.cfg.criState("sandboxes", id)): // all that shows of one that is being made
+	case missing(r.cfg.criState("sandboxes", id)): // the only sign of a sandbox that is still being created
 		return sandboxTask, nil
 	}
 	return noLeftover, nil
@@ -101,28 +100,28 @@ func (r *startReaper) remove(ctx context.Context, oci ociRuntime, id string, lef
 	switch err := r.cfg.ctr(ctx, nil, "tasks", "delete", "--force", id); {
 	case err == nil:
 		return r.cfg.ctr(ctx, nil, "containers", "delete", id)
-	case strings.Contains(err.Error(), "not found"): // the bundle is one that containerd failed to remove
+	case strings.Contains(err.Error(), "not found"): // containerd failed to remove the bundle
 		return oci.delete(ctx, id)
 	default:
 		return err
 	}
 }
 
-// missing reports whether it is certain that nothing is at path.
+// missing reports whether path definitely does not exist.
 func missing(path string) bool {
 	_, err := os.Lstat(path)
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// An ociRuntime is runc, or a program in its place.
+// An ociRuntime is runc or a compatible binary.
 type ociRuntime struct {
-	program string
-	root    string // has a folder for each container
+	binary string
+	root   string // contains one directory per container
 }
 
-// ociRuntimes returns those that the bundled shim runs, as config.toml.tmpl names them.
+// ociRuntimes returns the runtimes that the bundled shim uses, as configured in config.toml.tmpl.
 func (c Config) ociRuntimes() []ociRuntime {
-	all := []ociRuntime{{c.program("runc"), filepath.Join(c.runcRoot(), criNamespace)}}
+	all := []ociRuntime{{c.binary("runc"), filepath.Join(c.runcRoot(), criNamespace)}}
 	for _, h := range c.Handlers {
 		if h.Binary != "" {
 			all = append(all, ociRuntime{h.Binary, filepath.Join(c.runcRoot()+"-"+h.Name, criNamespace)})
@@ -131,26 +130,26 @@ func (c Config) ociRuntimes() []ociRuntime {
 	return all
 }
 
-// unstarted returns the IDs of containers whose program was not started. runc holds it
-// back at a FIFO, which the start removes; before that the folder is empty. To ask runc
-// would take a process for each look.
+// unstarted returns the IDs of containers that were created but not started. runc blocks such a
+// container on exec.fifo, which the start removes; earlier still, its directory is empty. Querying
+// runc instead would cost a process per scan.
 func (o ociRuntime) unstarted() ([]string, error) {
 	ids, err := names(o.root)
 	return slices.DeleteFunc(ids, func(id string) bool {
 		if strings.HasPrefix(id, ".") {
-			return true // no ID: the program's own
+			return true // the runtime's own file, not a container
 		}
 		files, err := names(filepath.Join(o.root, id))
 		return err != nil || len(files) > 0 && !slices.Contains(files, "exec.fifo")
 	}), err
 }
 
-// delete kills a container, and removes its folder and its cgroups. Those that runc
-// had not noted yet are empty, and go with the pod's.
+// delete kills a container and removes its directory and cgroups. Cgroups that runc has not
+// recorded yet are empty, and are removed with the pod's.
 func (o ociRuntime) delete(ctx context.Context, id string) error {
-	out, err := exec.CommandContext(ctx, o.program, "--root", o.root, "delete", "--force", id).CombinedOutput()
+	out, err := exec.CommandContext(ctx, o.binary, "--root", o.root, "delete", "--force", id).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("%s delete: %w: %s", o.program, err, bytes.TrimSpace(out))
+		return fmt.Errorf("%s delete: %w: %s", o.binary, err, bytes.TrimSpace(out))
 	}
 	return nil
 }

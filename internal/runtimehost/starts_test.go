@@ -14,6 +14,8 @@ import (
 	"time"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestUnstarted(t *testing.T) {
@@ -35,9 +37,9 @@ func TestUnstarted(t *testing.T) {
 	}
 }
 
-// A rig is the folder of a script that runs the bundled runc. Files in it make a
-// verb go wrong: with fail-VERB it is refused; with hold-VERB it is done, and the
-// answer waits. The moments that tests need are a millisecond long otherwise.
+// A rig is the directory of a script that wraps the bundled runc. Files in it inject faults:
+// fail-VERB fails the verb, and hold-VERB performs it but delays the result. Without it, the
+// windows that the tests need last about a millisecond.
 type rig string
 
 const rigScript = `#!/bin/sh
@@ -54,7 +56,7 @@ fi
 
 func (r rig) path(name string) string { return filepath.Join(string(r), name) }
 
-// set makes files of the rig, until the returned function is called or the test ends.
+// set creates files in the rig until the returned function is called or the test ends.
 func (r rig) set(t *testing.T, files ...string) (unset func()) {
 	t.Helper()
 	for _, name := range files {
@@ -73,10 +75,10 @@ func (r rig) set(t *testing.T, files ...string) (unset func()) {
 	return unset
 }
 
-// awaitHeld returns when the creation of count containers is done and held.
+// awaitHeld waits until count containers are created and held.
 func (r rig) awaitHeld(t *testing.T, count int) {
 	t.Helper()
-	eventually(t, "runc has created them", func() error {
+	testkit.Eventually(t, "runc has created them", func() error {
 		ids, err := os.ReadFile(r.path("hold-create"))
 		if err == nil && len(strings.Fields(string(ids))) != count {
 			return fmt.Errorf("only %q", ids)
@@ -85,8 +87,7 @@ func (r rig) awaitHeld(t *testing.T, count int) {
 	})
 }
 
-// A riggedNode has a pod that runs under a rig, and a reaper that looks when the
-// test says so.
+// A riggedNode has a pod that runs under a rig, and a reaper that the test drives.
 type riggedNode struct {
 	node
 	rig
@@ -94,43 +95,44 @@ type riggedNode struct {
 	reaper  startReaper
 }
 
-// look has the reaper look once, and checks what it has removed.
-func (n *riggedNode) look(t *testing.T, want ...string) {
+// scan runs one scan of the reaper and checks what it removed.
+func (n *riggedNode) scan(t *testing.T, want ...string) {
 	t.Helper()
-	if got, err := n.reaper.look(t.Context()); err != nil || !slices.Equal(got, want) {
+	if got, err := n.reaper.scan(t.Context()); err != nil || !slices.Equal(got, want) {
 		t.Fatalf("removed %v, %v; want %v", got, err, want)
 	}
 }
 
-// reaps checks that the second look removes a container, with all that it had.
+// reaps checks that the second scan removes a container completely.
 func (n *riggedNode) reaps(t *testing.T, id string) {
 	t.Helper()
-	n.look(t)
+	n.scan(t)
 	if len(n.remains(id)) == 0 {
 		t.Fatal("nothing was left to remove")
 	}
-	n.look(t, id)
+	n.scan(t, id)
 	if left := n.remains(id); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
 }
 
-// remains returns a container's folders and cgroups, which cannot go before its processes.
+// remains returns a container's directories and cgroups, which cannot be removed before its
+// processes exit.
 func (n *riggedNode) remains(id string) (paths []string) {
 	patterns := []string{n.cfg.bundle(criNamespace, id), filepath.Join(n.cfg.runcRoot()+"*", criNamespace, id)}
 	for _, dir := range n.cfg.cgroups() {
 		patterns = append(patterns, filepath.Join(dir, "*", id))
 	}
 	for _, pattern := range patterns {
-		found, _ := filepath.Glob(pattern) // the pattern is good
+		found, _ := filepath.Glob(pattern) // the pattern is valid
 		paths = append(paths, found...)
 	}
 	return paths
 }
 
-// cutOff ends the call that starts a container just when runc has created it.
-// containerd's own clean-up, which loses a race now and then, is made to fail.
-func (n *riggedNode) cutOff(t *testing.T, id string) {
+// interruptStart cancels a container's start just after runc has created it. containerd's own
+// cleanup, which occasionally loses a race, is forced to fail.
+func (n *riggedNode) interruptStart(t *testing.T, id string) {
 	t.Helper()
 	n.set(t, "fail-delete")
 	defer n.set(t, "hold-create")()
@@ -143,7 +145,7 @@ func (n *riggedNode) cutOff(t *testing.T, id string) {
 	if err := <-ended; err == nil {
 		t.Fatal("it has started")
 	}
-	eventually(t, "containerd has given it up", func() error {
+	testkit.Eventually(t, "containerd has abandoned it", func() error {
 		if !missing(n.cfg.bundle(criNamespace, id)) {
 			return errors.New("it has a bundle")
 		}
@@ -151,8 +153,8 @@ func (n *riggedNode) cutOff(t *testing.T, id string) {
 	})
 }
 
-// leaveTask runs ctr so that it creates a task and cannot start it. That is what
-// CRI leaves when a call ends before the answer to the creation has reached it.
+// leaveTask makes ctr create a task that it cannot start. CRI leaves the same state when a call is
+// canceled before the creation's response arrives.
 func (n *riggedNode) leaveTask(t *testing.T, args ...string) {
 	t.Helper()
 	defer n.set(t, "fail-start")()
@@ -168,12 +170,11 @@ func (n *riggedNode) hasNoRecord(t *testing.T, id string) {
 	}
 }
 
-// TestStartsThatBrokeOff leaves each kind of half-started container beside a pod
-// that runs.
-func TestStartsThatBrokeOff(t *testing.T) {
+// TestInterruptedStarts leaves each kind of half-started container next to a running pod.
+func TestInterruptedStarts(t *testing.T) {
 	cfg := testConfig(t, "starts")
 	n := &riggedNode{rig: rig(t.TempDir())}
-	if err := os.WriteFile(n.path("runc"), fmt.Appendf(nil, rigScript, cfg.program("runc")), 0o755); err != nil {
+	if err := os.WriteFile(n.path("runc"), fmt.Appendf(nil, rigScript, cfg.binary("runc")), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	cfg.Handlers = []Handler{{Name: "rig", Binary: n.path("runc")}}
@@ -183,14 +184,14 @@ func TestStartsThatBrokeOff(t *testing.T) {
 	defer stop()
 	n.node = dial(t, h)
 	n.handler, n.reaper = "rig", startReaper{cfg: cfg, cri: n.node}
-	n.reaper.cfg.Handlers = []Handler{{Name: "rig", Binary: cfg.program("runc")}} // past the rig
+	n.reaper.cfg.Handlers = []Handler{{Name: "rig", Binary: cfg.binary("runc")}} // bypassing the rig
 	sandbox, bystander, _ := n.pod("web", nil, "serve")
 	n.sandbox = sandbox
 
 	t.Run("slow starts are left alone", n.testSlowStarts)
 	t.Run("only runc knows the container", func(t *testing.T) {
 		id := n.create(t, sandbox, n.podConfig("web"), "cut", "sleep", "forever")
-		n.cutOff(t, id)
+		n.interruptStart(t, id)
 		n.reaps(t, id)
 	})
 	t.Run("a bundle without a task", n.testBundleWithoutTask)
@@ -202,16 +203,16 @@ func TestStartsThatBrokeOff(t *testing.T) {
 		n.reaps(t, id)
 		n.hasNoRecord(t, id)
 	})
-	t.Run("Run looks by itself, at the bundled runc too", func(t *testing.T) {
+	t.Run("Run scans periodically, including the bundled runc", func(t *testing.T) {
 		stop()
-		begun := filepath.Join(cfg.RunDir, "runc", "k8s.io", "begun") // all there is of a runc that was killed early
+		begun := filepath.Join(cfg.RunDir, "runc", "k8s.io", "begun") // all that remains of a runc that was killed early
 		if err := os.MkdirAll(begun, 0o700); err != nil {
 			t.Fatal(err)
 		}
 		h := New(cfg)
 		h.reapPeriod = 100 * time.Millisecond
 		defer start(t, h)()
-		eventually(t, "the folder is removed", func() error {
+		testkit.Eventually(t, "the directory is removed", func() error {
 			if !missing(begun) {
 				return errors.New("it is there")
 			}
@@ -231,8 +232,8 @@ func (n *riggedNode) testSlowStarts(t *testing.T) {
 		ended <- err
 	}()
 	n.awaitHeld(t, 2)
-	n.look(t)
-	n.look(t)
+	n.scan(t)
+	n.scan(t)
 	release()
 	if err := errors.Join(<-ended, <-ended); err != nil {
 		t.Fatal(err)
@@ -246,8 +247,8 @@ func (n *riggedNode) testBundleWithoutTask(t *testing.T) {
 	if err := errors.Join(os.MkdirAll(state, 0o700), os.Mkdir(n.cfg.bundle(criNamespace, id), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	n.look(t)
-	n.look(t, id)
+	n.scan(t)
+	n.scan(t, id)
 	if !missing(state) {
 		t.Errorf("%s is left", state)
 	}

@@ -74,7 +74,7 @@ func TestImageArchives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const imported = `msg="images are imported"`
+	const imported = `msg="imported images"`
 	got := 0
 	for line := range strings.Lines(string(log)) {
 		if strings.Contains(line, imported) && strings.Contains(line, "app.tar") {

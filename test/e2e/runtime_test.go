@@ -104,7 +104,7 @@ func TestRuntimeTrouble(t *testing.T) {
 			if err == nil {
 				return errors.New("status exits 0")
 			}
-			return wants(out, "containerd", "failing", "does not answer since")
+			return wants(out, "containerd", "failing", "not responding since")
 		})
 		if err := syscall.Kill(pid, syscall.SIGCONT); err != nil {
 			t.Fatal(err)

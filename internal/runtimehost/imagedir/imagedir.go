@@ -1,17 +1,13 @@
-// Package imagedir keeps the images of a folder of image archives on a container
-// runtime, so that a machine without a registry has them: it imports an archive
-// when it appears or changes, and pins its images against being collected as
-// unused.
+// Package imagedir imports a directory of image archives into the container runtime, for nodes
+// without a registry. It imports an archive when it appears or changes, and pins its images against
+// garbage collection.
 //
-// It reads the folder and writes the state file, which says what was imported,
-// so that a restart imports nothing again. A file is taken once it has settled:
-// one that is still being copied is no error. A file that is broken takes
-// nothing away: what it gave before stays. When a file is removed its images
-// stay, and are no longer pinned.
+// A state file records what was imported, so a restart imports nothing again. A file is imported
+// once it has stopped changing, so a copy in progress is not an error. If a file becomes invalid,
+// its earlier images are retained. If it is removed, its images are unpinned but not deleted.
 //
-// What to do is decided by the pure function [plan]. Run owns all state, in one
-// goroutine; Report and Imported are called from it, one call at a time.
-// Archives may be called from any goroutine.
+// The pure function [plan] makes the decisions. Run owns all state, starts no goroutine besides
+// fsnotify's, and calls Report and Imported sequentially. Archives is safe for concurrent use.
 package imagedir
 
 import (
@@ -31,95 +27,91 @@ import (
 )
 
 const (
-	// period is how often the folder is looked at without any event.
+	// period is how often the directory is scanned without an event.
 	period = 20 * time.Second
-	// checkPeriod is how often the runtime is asked whether it still has the
-	// images.
+	// checkPeriod is how often the imported images are verified to be present.
 	checkPeriod = time.Minute
-	// settle is how long a file must be unchanged to be taken, or gone to be
+	// settle is how long a file must be unchanged before it is imported, or missing before it is
 	// forgotten.
 	settle = 2 * time.Second
-	// patience is how long a file that is not whole may be on its way without
-	// a change.
-	patience = 10 * time.Second
-	// noise is how long events are gathered before the folder is looked at: a
-	// copy makes thousands.
-	noise = 300 * time.Millisecond
-	// firstRetry and maxRetry bound the pauses after the runtime did not take an
-	// archive.
-	firstRetry = 10 * time.Second
-	maxRetry   = 10 * time.Minute
+	// incompleteTimeout is how long an incomplete file may stay unchanged before it is reported.
+	incompleteTimeout = 10 * time.Second
+	// debounceDelay is how long events are coalesced before a scan. A copy causes thousands.
+	debounceDelay = 300 * time.Millisecond
+	// initialBackoff and maxBackoff bound the delay before retrying an import that the runtime
+	// failed.
+	initialBackoff = 10 * time.Second
+	maxBackoff     = 10 * time.Minute
 )
 
-// runtime takes images. Its methods are called one at a time.
+// runtime is the image store. Its methods are called sequentially.
 type runtime interface {
-	// Image returns the ID of the image under a name, and whether it is pinned;
-	// an empty ID if there is none.
+	// Image returns the ID of the named image, or "" if there is none, and whether it is pinned.
 	Image(ctx context.Context, ref string) (id string, pinned bool, err error)
 	// Import imports an archive of the given images and pins them. When it
 	// returns, pods can use them.
 	Import(ctx context.Context, archive io.Reader, images []ociimage.Named) error
-	// Pin says whether the image under a name may be collected as unused.
+	// Pin sets whether the named image is exempt from garbage collection.
 	Pin(ctx context.Context, ref string, pinned bool) error
 }
 
-// Config says what to watch and what to do with it.
+// Config configures a Dir.
 type Config struct {
-	// Dir is the folder, absolute. It need not exist.
+	// Dir is the absolute path of the directory. It need not exist.
 	Dir string
-	// StateFile says what was imported, over a restart. Its folder must exist.
+	// StateFile records the imports across restarts. Its directory must exist.
 	StateFile string
-	// Runtime takes the images; nil: none does, and Unused says why, and what to
-	// do instead, of each archive.
+	// Runtime receives the images. If it is nil, nothing is imported and Unused is reported for
+	// each archive.
 	Runtime runtime
 	Unused  Unused
-	// Report takes everything that is wrong, whenever that is something else.
-	Report func(faults []manifest.Problem)
-	// Imported is told the full names of images that have just come.
+	// Report receives the complete list of problems whenever it changes.
+	Report func(problems []manifest.Problem)
+	// Imported receives the fully qualified names of newly imported images.
 	Imported func(refs []string)
-	// Metrics takes the collectors; nil means none.
+	// Metrics is optional.
 	Metrics prometheus.Registerer
-	// Log gets one line for each import, and for each fault that comes or goes.
+	// Log receives each import, and each problem when it appears or clears.
 	Log *slog.Logger
 }
 
-// Unused says why no archive is imported.
+// Unused explains why archives are not imported, and what to do instead.
 type Unused struct{ Message, Hint string }
 
-// A State says how an archive is.
+// A State is the import status of an archive.
 type State string
 
 // The states of an archive.
 const (
-	Waiting   State = "waiting" // to be whole
+	Waiting   State = "waiting" // for the file to be complete
 	Importing State = "importing"
 	Imported  State = "imported"
-	Invalid   State = "wrong" // a fault says why; what it gave before stays
+	Invalid   State = "wrong" // see the archive's problem; earlier images are retained
 )
 
-// An Archive is one file of the folder.
+// An Archive is one file in the directory.
 type Archive struct {
-	File   string   // its name in the folder
-	Images []string // the full names that it gave
+	File   string   // base name
+	Images []string // fully qualified names of its imported images
 	State  State
 }
 
-// A Dir watches one folder.
+// A Dir watches one directory.
 type Dir struct {
 	cfg     Config
 	log     *slog.Logger
 	metrics *metrics
 	watch   watch
-	period  time.Duration // as the constant, but in tests
+	period  time.Duration // overridden by tests
 
-	// Run's own.
-	files   map[string]sight
-	records map[string]record
-	faults  map[string]manifest.Problem // by file; "" is the folder
-	ignored map[string]bool             // told of, once
-	checked time.Time                   // when the runtime was last asked for the images
-	told    []manifest.Problem          // what Report last took
-	saved   string                      // what the state file holds
+	// Run owns the fields below.
+	files    map[string]fileState
+	records  map[string]record
+	problems map[string]manifest.Problem // by file; "" is the directory
+	ignored  map[string]bool             // already logged
+	checked  time.Time                   // when the images were last verified
+	reported []manifest.Problem          // the last argument of Report
+	saved    string                      // the content of the state file
 
 	mu struct {
 		sync.Mutex
@@ -131,19 +123,19 @@ type Dir struct {
 func New(cfg Config) *Dir {
 	return &Dir{
 		cfg: cfg, log: cfg.Log.With("folder", cfg.Dir), metrics: newMetrics(cfg.Metrics), watch: watch{open: fsnotify.NewWatcher}, period: period,
-		files: map[string]sight{}, records: map[string]record{}, faults: map[string]manifest.Problem{}, ignored: map[string]bool{},
+		files: map[string]fileState{}, records: map[string]record{}, problems: map[string]manifest.Problem{}, ignored: map[string]bool{},
 	}
 }
 
-// Archives returns the files of the folder by name, as they are now.
+// Archives returns the current archives, sorted by name.
 func (d *Dir) Archives() []Archive {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.mu.archives)
 }
 
-// Run watches and imports until ctx is done. It returns nil then. A state file
-// of a newer release is an error: writing it over would lose what it says.
+// Run watches and imports until ctx is done, and then returns nil. It fails on a state file from a
+// newer release, which it must not overwrite.
 func (d *Dir) Run(ctx context.Context) error {
 	defer d.watch.close()
 	if err := d.restore(); err != nil {
@@ -154,7 +146,7 @@ func (d *Dir) Run(ctx context.Context) error {
 	for {
 		d.watch.follow(d.cfg.Dir, d.log)
 		d.scan(time.Now())
-		next := d.work(ctx)
+		next := d.reconcile(ctx)
 		d.publish("")
 		var due <-chan time.Time
 		if !next.IsZero() {
@@ -166,17 +158,18 @@ func (d *Dir) Run(ctx context.Context) error {
 		case <-tick.C:
 		case <-due:
 		case <-d.watch.events():
-			if !d.watch.gather(ctx, noise) {
+			if !d.watch.debounce(ctx, debounceDelay) {
 				return nil
 			}
 		case err := <-d.watch.errors():
-			d.log.Debug("watch the folder", "err", err) // events were lost: look
+			d.log.Debug("directory watch failed", "err", err) // events were lost, so scan again
 		}
 	}
 }
 
-// work does what is due, and returns when something will be; zero is never.
-func (d *Dir) work(ctx context.Context) (next time.Time) {
+// reconcile performs the steps that are due. It returns when the next one is due, or zero if none
+// is scheduled.
+func (d *Dir) reconcile(ctx context.Context) (next time.Time) {
 	if d.cfg.Runtime == nil {
 		return time.Time{}
 	}
@@ -207,7 +200,7 @@ func (d *Dir) work(ctx context.Context) (next time.Time) {
 	}
 }
 
-// publish tells the world how things are. loading is the file that is being
+// publish updates Archives and the metrics, and reports changed problems. loading is the file being
 // imported, if any.
 func (d *Dir) publish(loading string) {
 	var all []Archive
@@ -218,13 +211,13 @@ func (d *Dir) publish(loading string) {
 		for _, img := range r.Images {
 			a.Images = append(a.Images, img.Ref)
 		}
-		_, wrong := d.faults[file]
+		_, invalid := d.problems[file]
 		switch {
 		case file == loading:
 			a.State = Importing
-		case wrong:
+		case invalid:
 			a.State = Invalid
-		case known && r.same(d.files[file].look):
+		case known && r.same(d.files[file].stamp):
 			a.State = Imported
 			imported++
 		}
@@ -234,14 +227,14 @@ func (d *Dir) publish(loading string) {
 	d.mu.archives = all
 	d.mu.Unlock()
 
-	var faults []manifest.Problem
-	for _, file := range slices.Sorted(maps.Keys(d.faults)) {
-		faults = append(faults, d.faults[file])
+	var problems []manifest.Problem
+	for _, file := range slices.Sorted(maps.Keys(d.problems)) {
+		problems = append(problems, d.problems[file])
 	}
-	d.metrics.observe(imported, faults)
-	if slices.Equal(faults, d.told) {
+	d.metrics.observe(imported, problems)
+	if slices.Equal(problems, d.reported) {
 		return
 	}
-	d.told = faults
-	d.cfg.Report(faults)
+	d.reported = problems
+	d.cfg.Report(problems)
 }

@@ -70,7 +70,7 @@ func (f *fakeRuntime) do(what func()) {
 	what()
 }
 
-// A world is a folder, a runtime and what the stage said.
+// A world is a directory, a runtime and what the Dir reported.
 type world struct {
 	t       *testing.T
 	dir     string
@@ -80,9 +80,9 @@ type world struct {
 	d       *Dir
 	stop    func()
 
-	mu     sync.Mutex
-	faults []string
-	came   []string
+	mu       sync.Mutex
+	problems []string
+	imported []string
 }
 
 func newWorld(t *testing.T) *world {
@@ -94,34 +94,34 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// run starts the stage, as a new process would.
+// run starts a Dir, as a new process would.
 func (w *world) run() {
 	cfg := Config{
 		Dir: w.dir, StateFile: w.state, Unused: w.unused, Log: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
-		Report: func(faults []manifest.Problem) {
+		Report: func(problems []manifest.Problem) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.faults = nil
-			for _, f := range faults {
-				w.faults = append(w.faults, f.String())
+			w.problems = nil
+			for _, f := range problems {
+				w.problems = append(w.problems, f.String())
 			}
 		},
 		Imported: func(refs []string) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.came = append(w.came, refs...)
+			w.imported = append(w.imported, refs...)
 		},
 	}
 	if w.unused == (Unused{}) {
 		cfg.Runtime = w.runtime
 	}
 	w.d = New(cfg)
-	// Time stands still in a bubble while the kernel is waited for.
+	// A goroutine that waits for inotify would stop the bubble's clock.
 	w.d.watch.open = func() (*fsnotify.Watcher, error) { return nil, errors.New("none in a bubble") }
 	ctx, cancel := context.WithCancel(w.t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- w.d.Run(ctx) }()
-	synctest.Wait() // it has looked once
+	synctest.Wait() // the first scan is done
 	w.stop = func() {
 		cancel()
 		if err := <-ended; err != nil {
@@ -130,7 +130,7 @@ func (w *world) run() {
 	}
 }
 
-// archive is an image archive; content makes another image of it.
+// archive returns an image archive. Different content gives a different image.
 func (w *world) archive(content string, refs ...string) []byte {
 	w.t.Helper()
 	var buf bytes.Buffer
@@ -141,7 +141,7 @@ func (w *world) archive(content string, refs ...string) []byte {
 	return buf.Bytes()
 }
 
-// put writes a file whose time of change is the bubble's.
+// put writes a file with the bubble's time as its modification time.
 func (w *world) put(name string, data []byte) {
 	w.t.Helper()
 	path := filepath.Join(w.dir, name)
@@ -161,8 +161,8 @@ func (w *world) remove(name string) {
 	}
 }
 
-// pass lets time pass.
-func (w *world) pass(d time.Duration) {
+// advance advances the clock.
+func (w *world) advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
@@ -179,18 +179,18 @@ func (w *world) is(want ...string) {
 	}
 }
 
-// wrong compares the faults, by a part of each.
-func (w *world) wrong(want ...string) {
+// wantProblems compares the problems by substring.
+func (w *world) invalid(want ...string) {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.faults) != len(want) {
-		w.t.Errorf("got faults %q, want %q", w.faults, want)
+	if len(w.problems) != len(want) {
+		w.t.Errorf("got faults %q, want %q", w.problems, want)
 		return
 	}
 	for i := range want {
-		if !strings.Contains(w.faults[i], want[i]) {
-			w.t.Errorf("got fault %q, want %q in it", w.faults[i], want[i])
+		if !strings.Contains(w.problems[i], want[i]) {
+			w.t.Errorf("got problem %q, want %q in it", w.problems[i], want[i])
 		}
 	}
 }
@@ -220,7 +220,7 @@ func (w *world) imports(want int) {
 	}
 }
 
-// soon is enough for anything that is seen at the next look.
+// soon is long enough for the next scan to act.
 const soon = period + settle + time.Second
 
 func TestDir(t *testing.T) {
@@ -228,83 +228,83 @@ func TestDir(t *testing.T) {
 	for name, test := range map[string]func(w *world){
 		"there at start, restart, gone": func(w *world) {
 			w.put("a.tar", w.archive("1", a, b))
-			w.pass(settle)
+			w.advance(settle)
 			w.run()
-			w.pass(0)
+			w.advance(0)
 			w.is("a.tar imported " + a + " " + b)
 			w.pins(a, b)
-			w.wrong()
+			w.invalid()
 			w.stop()
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.imports(1)
-			if diff := cmp.Diff(w.came, []string{a, b}); diff != "" {
+			if diff := cmp.Diff(w.imported, []string{a, b}); diff != "" {
 				w.t.Errorf("came: got -, want +:\n%s", diff)
 			}
 			w.remove("a.tar")
-			w.pass(soon)
+			w.advance(soon)
 			w.is()
 			w.pins()
-			w.wrong()
+			w.invalid()
 			w.runtime.do(func() {
 				if len(w.runtime.ids) != 2 {
 					w.t.Errorf("images are gone: %v", w.runtime.ids)
 				}
 			})
 		},
-		"removed while nobody looked": func(w *world) {
+		"removed while stopped": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.pins(a)
 			w.stop()
 			w.remove("a.tar")
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.pins()
 		},
 		"copied slowly": func(w *world) {
 			data := w.archive("1", a)
 			w.run()
 			w.put("a.tar", data[:2000])
-			w.pass(period + time.Second)
+			w.advance(period + time.Second)
 			w.is("a.tar waiting")
-			w.wrong()
+			w.invalid()
 			w.put("a.tar", data)
-			w.pass(soon)
+			w.advance(soon)
 			w.is("a.tar imported " + a)
 		},
 		"cut, and replaced": func(w *world) {
 			w.put("a.tar", w.archive("1", a)[:2000])
 			w.run()
-			w.pass(soon + patience)
+			w.advance(soon + incompleteTimeout)
 			w.is("a.tar wrong")
-			w.wrong("images/a.tar: the archive is incomplete")
+			w.invalid("images/a.tar: the archive is incomplete")
 			w.put("a.tar", w.archive("1", a))
-			w.pass(soon)
+			w.advance(soon)
 			w.is("a.tar imported " + a)
-			w.wrong()
+			w.invalid()
 		},
-		"a good one becomes bad": func(w *world) {
+		"a valid archive becomes invalid": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.put("a.tar", []byte(strings.Repeat("no archive ", 200)))
-			w.pass(soon)
+			w.advance(soon)
 			w.is("a.tar wrong " + a)
 			w.pins(a)
-			w.wrong("it is no tar file")
+			w.invalid("not a tar file")
 			w.remove("a.tar")
-			w.pass(soon)
-			w.wrong()
+			w.advance(soon)
+			w.invalid()
 			w.pins()
 		},
 		"another version, another name": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.put("a.tar", w.archive("2", b))
-			w.pass(soon)
+			w.advance(soon)
 			w.is("a.tar imported " + b)
 			w.pins(b)
 		},
@@ -313,51 +313,51 @@ func TestDir(t *testing.T) {
 			w.put("b.tar", w.archive("2", a))
 			w.put("same.tar", w.archive("1", a))
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.is("a.tar imported "+a, "b.tar wrong", "same.tar imported "+a)
-			w.wrong("images/b.tar: it names " + a + ", which a.tar names too")
+			w.invalid("images/b.tar: it names " + a + " conflicts with a different image in a.tar")
 			w.remove("a.tar")
 			w.remove("same.tar")
-			w.pass(soon)
+			w.advance(soon)
 			w.is("b.tar imported " + a)
 			w.pins(a)
-			w.wrong()
+			w.invalid()
 		},
 		"removed from the runtime, and unpinned": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
 			w.put("b.tar", w.archive("1", b))
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.runtime.do(func() {
 				delete(w.runtime.ids, a)
 				delete(w.runtime.pinned, a)
 				w.runtime.pinned[b] = false
 			})
-			w.pass(checkPeriod + soon)
+			w.advance(checkPeriod + soon)
 			w.pins(a, b)
 			w.imports(3)
 		},
 		"pulled since": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.runtime.do(func() { w.runtime.ids[a] = "newer" })
-			w.pass(checkPeriod + soon)
+			w.advance(checkPeriod + soon)
 			w.imports(1)
 		},
 		"the runtime is down": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
 			w.runtime.fail = errors.New("no answer")
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.is("a.tar wrong")
-			w.wrong("the runtime did not take it: no answer; it is tried again")
+			w.invalid("the runtime could not import it: no answer; the import will be retried")
 			w.runtime.do(func() { w.runtime.fail = nil })
-			w.pass(maxRetry)
+			w.advance(maxBackoff)
 			w.is("a.tar imported " + a)
-			w.wrong()
+			w.invalid()
 		},
-		"what is no archive": func(w *world) {
+		"files that are not archives": func(w *world) {
 			w.put("README.md", []byte("hello"))
 			w.put(".a.tar.swp", []byte("half"))
 			w.put("b.tar.zst", []byte("x"))
@@ -365,28 +365,28 @@ func TestDir(t *testing.T) {
 				w.t.Fatal(err)
 			}
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.is("b.tar.zst wrong", "link.tar wrong")
-			w.wrong("decompress it", "link.tar: no such file")
+			w.invalid("decompress it", "link.tar: no such file")
 			w.remove("link.tar")
-			w.pass(soon)
-			w.wrong("decompress it")
+			w.advance(soon)
+			w.invalid("decompress it")
 		},
-		"the folder is gone and back": func(w *world) {
+		"the directory disappears and returns": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			if err := os.Rename(w.dir, w.dir+".away"); err != nil {
 				w.t.Fatal(err)
 			}
-			w.pass(soon)
-			w.wrong("no such file or directory; put it back")
+			w.advance(soon)
+			w.invalid("no such file or directory; restore the directory")
 			w.pins(a)
 			if err := os.Rename(w.dir+".away", w.dir); err != nil {
 				w.t.Fatal(err)
 			}
-			w.pass(soon)
-			w.wrong()
+			w.advance(soon)
+			w.invalid()
 			w.imports(1)
 		},
 		"no folder": func(w *world) {
@@ -394,19 +394,19 @@ func TestDir(t *testing.T) {
 				w.t.Fatal(err)
 			}
 			w.run()
-			w.pass(soon)
-			w.wrong()
+			w.advance(soon)
+			w.invalid()
 		},
 		"another's runtime": func(w *world) {
-			w.unused = Unused{"this node's runtime is another's", "ctr images import"}
+			w.unused = Unused{"this node uses an external runtime", "ctr images import"}
 			w.put("a.tar", w.archive("1", a))
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.is("a.tar wrong")
-			w.wrong("images/a.tar: this node's runtime is another's; ctr images import " + w.dir + "/a.tar")
+			w.invalid("images/a.tar: this node uses an external runtime; ctr images import " + w.dir + "/a.tar")
 			w.remove("a.tar")
-			w.pass(soon)
-			w.wrong()
+			w.advance(soon)
+			w.invalid()
 		},
 		"a broken state file": func(w *world) {
 			if err := os.WriteFile(w.state, []byte("{"), 0o600); err != nil {
@@ -414,12 +414,12 @@ func TestDir(t *testing.T) {
 			}
 			w.put("a.tar", w.archive("1", a))
 			w.run()
-			w.pass(soon)
+			w.advance(soon)
 			w.imports(1)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t) // outside the bubble: its folder is removed after it
+			w := newWorld(t) // outside the bubble, so that the directory outlives it
 			synctest.Test(t, func(t *testing.T) {
 				w.t = t
 				test(w)
@@ -436,7 +436,7 @@ func TestNewerStateFileIsLeftAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	d := New(Config{Dir: w.dir, StateFile: w.state, Runtime: w.runtime, Log: slog.New(slog.DiscardHandler)})
-	if err := d.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "has version 2, and this release reads 1") {
+	if err := d.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "has version 2, but this release supports 1") {
 		t.Errorf("got %v", err)
 	}
 	if data, err := os.ReadFile(w.state); err != nil || string(data) != newer {
@@ -444,16 +444,16 @@ func TestNewerStateFileIsLeftAlone(t *testing.T) {
 	}
 }
 
-// TestEvents sees a file by the kernel's events, in real time.
+// TestEvents detects a file through inotify, in real time.
 func TestEvents(t *testing.T) {
 	w := newWorld(t)
-	came := make(chan []string, 1)
+	imported := make(chan []string, 1)
 	d := New(Config{
 		Dir: w.dir, StateFile: w.state, Runtime: w.runtime, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
-		Report: func([]manifest.Problem) {}, Imported: func(refs []string) { came <- refs },
+		Report: func([]manifest.Problem) {}, Imported: func(refs []string) { imported <- refs },
 	})
-	d.period = time.Hour // else the events would not be missed
-	// A file that is moved here with an old time is taken at once.
+	d.period = time.Hour // so that only an event can trigger the import
+	// A file moved here with an old modification time is imported immediately.
 	move := func(name, ref string) {
 		tmp := filepath.Join(filepath.Dir(w.dir), name)
 		err := os.WriteFile(tmp, w.archive("1", ref), 0o644)
@@ -471,11 +471,11 @@ func TestEvents(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- d.Run(ctx) }()
-	if got := <-came; !slices.Equal(got, []string{"reg.example/a:1"}) {
+	if got := <-imported; !slices.Equal(got, []string{"reg.example/a:1"}) {
 		t.Errorf("at start: got %q", got)
 	}
 	move("b.tar", "reg.example/b:1")
-	if got := <-came; !slices.Equal(got, []string{"reg.example/b:1"}) {
+	if got := <-imported; !slices.Equal(got, []string{"reg.example/b:1"}) {
 		t.Errorf("by an event: got %q", got)
 	}
 	cancel()

@@ -6,7 +6,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 )
 
-// metrics are the folder's numbers.
 type metrics struct {
 	errors   *prometheus.GaugeVec
 	imported prometheus.Gauge
@@ -16,11 +15,11 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		errors: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "holdfast_image_archive_errors",
-			Help: "Faults of image archives now, by file.",
+			Help: "Current problems with image archives, by file.",
 		}, []string{"file"}),
 		imported: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "holdfast_image_archives",
-			Help: "Image archives in the folder whose images are on the runtime.",
+			Help: "Image archives whose imported images into the runtime.",
 		}),
 	}
 	if reg != nil {
@@ -29,9 +28,9 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	return m
 }
 
-func (m *metrics) observe(imported int, faults []manifest.Problem) {
+func (m *metrics) observe(imported int, problems []manifest.Problem) {
 	m.errors.Reset()
-	for _, f := range faults {
+	for _, f := range problems {
 		m.errors.WithLabelValues(f.File).Inc()
 	}
 	m.imported.Set(float64(imported))

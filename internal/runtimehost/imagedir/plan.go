@@ -8,38 +8,38 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
-// A look is what tells one content of a file from another, without reading it.
-type look struct {
+// A stamp identifies a version of a file without reading it.
+type stamp struct {
 	Size    int64     `json:"size"` // bytes
 	ModTime time.Time `json:"modTime"`
 }
 
-func (l look) same(o look) bool { return l.Size == o.Size && l.ModTime.Equal(o.ModTime) }
+func (l stamp) same(o stamp) bool { return l.Size == o.Size && l.ModTime.Equal(o.ModTime) }
 
-// A sight is a file as it is in the folder now.
-type sight struct {
-	look
-	since time.Time // when it was first seen like this
-	bad   bool      // it can never be imported
-	// What came of the last try to import this very content.
-	failures int       // tries in a row
-	again    time.Time // when to try again; zero: not before the file changes
+// A fileState is the current state of a file in the directory.
+type fileState struct {
+	stamp
+	since    time.Time // when this stamp was first seen
+	unusable bool      // the file can never be imported
+	// The outcome of importing this version.
+	failures int       // consecutive
+	retryAt  time.Time // zero means not until the file changes
 }
 
-// A record is an archive that was imported, and whose images are pinned.
+// A record describes an imported archive, whose images are pinned.
 type record struct {
-	look
-	Images []image   `json:"images"`
-	gone   time.Time // when the file was first missed; zero: it is there
+	stamp
+	Images       []image   `json:"images"`
+	missingSince time.Time // when the file was first found missing; zero if it is present
 }
 
-// An image is one that an archive gave.
+// An image is an image that an archive provided.
 type image struct {
 	Ref string `json:"ref"`
 	ID  string `json:"id"`
 }
 
-// A step is one thing to do.
+// A step is one action on one file.
 type step struct {
 	file string
 	verb verb
@@ -49,23 +49,20 @@ type verb string
 
 const (
 	load   verb = "load"   // import the file
-	forget verb = "forget" // the file is gone: its images may be collected
-	check  verb = "check"  // see that its images are there and pinned
+	forget verb = "forget" // unpin the images of a removed file
+	check  verb = "check"  // verify that the images are present and pinned
 )
 
-// plan decides what to do next. The rules:
+// plan decides what to do next:
 //
-//   - A file that was imported, and is as it was then, is only checked, once in
-//     each checking period.
-//   - Any other is imported once it has settled: it was last changed, or first
-//     seen like this, a while ago.
-//   - What could not be imported is tried again when it changes, or when its
-//     failure says so.
-//   - A file that is gone is forgotten when it stays away for the settle time.
+//   - An imported file that is unchanged is checked once per checkPeriod.
+//   - Any other file is imported once it has been unchanged for the settle time.
+//   - A failed import is retried when the file changes or its backoff expires.
+//   - A file that stays missing for the settle time is forgotten.
 //
-// It returns the steps by file, forgetting first so that a name is free for
-// who else has it, and when to plan again though nothing happens; zero is never.
-func plan(now time.Time, files map[string]sight, records map[string]record, checked time.Time) (steps []step, next time.Time) {
+// Steps are sorted by file, with forget steps first so that their image names become available to
+// other archives. next is when to plan again, or zero if nothing is scheduled.
+func plan(now time.Time, files map[string]fileState, records map[string]record, checked time.Time) (steps []step, next time.Time) {
 	due := func(file string, verb verb, at time.Time) {
 		if at.After(now) {
 			if next.IsZero() || at.Before(next) {
@@ -76,41 +73,41 @@ func plan(now time.Time, files map[string]sight, records map[string]record, chec
 		steps = append(steps, step{file, verb})
 	}
 	for _, file := range slices.Sorted(maps.Keys(records)) {
-		if gone := records[file].gone; !gone.IsZero() {
-			due(file, forget, gone.Add(settle))
+		if missingSince := records[file].missingSince; !missingSince.IsZero() {
+			due(file, forget, missingSince.Add(settle))
 		}
 	}
 	for _, file := range slices.Sorted(maps.Keys(files)) {
 		s := files[file]
 		r, known := records[file]
 		switch {
-		case s.bad:
-		case known && r.same(s.look):
+		case s.unusable:
+		case known && r.same(s.stamp):
 			due(file, check, checked.Add(checkPeriod))
 		case s.failures == 0:
 			due(file, load, settled(s, now).Add(settle))
-		case !s.again.IsZero():
-			due(file, load, s.again)
+		case !s.retryAt.IsZero():
+			due(file, load, s.retryAt)
 		}
 	}
 	return steps, next
 }
 
-// settled returns since when a file is as it is: its time of change, unless that
-// lies ahead, or the moment it was first seen if that was earlier. A file that
-// was moved here is settled at once.
-func settled(s sight, now time.Time) time.Time {
+// settled returns since when a file has been unchanged: its modification time, or the time it was
+// first seen if that is earlier or the modification time is in the future. A file that was moved
+// into the directory has thus already settled.
+func settled(s fileState, now time.Time) time.Time {
 	if s.ModTime.After(now) || s.since.Before(s.ModTime) {
 		return s.since
 	}
 	return s.ModTime
 }
 
-// owner returns another file that gave one of the names another image, and the
-// name; nothing if there is none. Who was first keeps a name.
+// owner returns another file that assigned one of the names to a different image, and that name. It
+// returns empty strings if there is no conflict. The first archive to use a name owns it.
 func owner(records map[string]record, file string, images []ociimage.Named) (other, ref string) {
 	for _, other := range slices.Sorted(maps.Keys(records)) {
-		if other == file || !records[other].gone.IsZero() {
+		if other == file || !records[other].missingSince.IsZero() {
 			continue
 		}
 		for _, theirs := range records[other].Images {
@@ -124,7 +121,7 @@ func owner(records map[string]record, file string, images []ociimage.Named) (oth
 	return "", ""
 }
 
-// unclaimed returns the names of before that no record has any more.
+// unclaimed returns the names in before that no record contains.
 func unclaimed(before []image, records map[string]record) []string {
 	held := map[string]bool{}
 	for _, r := range records {

@@ -12,10 +12,10 @@ import (
 func TestPlan(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
-	at := func(size int64, mod time.Time) look { return look{size, mod} }
+	at := func(size int64, mod time.Time) stamp { return stamp{size, mod} }
 	old := at(5, ago(time.Hour))
 	for name, test := range map[string]struct {
-		files   map[string]sight
+		files   map[string]fileState
 		records map[string]record
 		checked time.Time
 		want    []step
@@ -23,48 +23,48 @@ func TestPlan(t *testing.T) {
 	}{
 		"nothing": {},
 		"moved here: at once": {
-			files: map[string]sight{"a": {look: old, since: now}},
+			files: map[string]fileState{"a": {stamp: old, since: now}},
 			want:  []step{{"a", load}},
 		},
 		"being written": {
-			files: map[string]sight{"a": {look: at(5, ago(time.Second)), since: now}},
+			files: map[string]fileState{"a": {stamp: at(5, ago(time.Second)), since: now}},
 			next:  now.Add(settle - time.Second),
 		},
 		"written by a clock ahead": {
-			files: map[string]sight{"a": {look: at(5, now.Add(time.Hour)), since: ago(settle)}, "b": {look: at(5, now.Add(time.Hour)), since: now}},
+			files: map[string]fileState{"a": {stamp: at(5, now.Add(time.Hour)), since: ago(settle)}, "b": {stamp: at(5, now.Add(time.Hour)), since: now}},
 			want:  []step{{"a", load}},
 			next:  now.Add(settle),
 		},
 		"imported": {
-			files:   map[string]sight{"a": {look: old}},
-			records: map[string]record{"a": {look: old}},
+			files:   map[string]fileState{"a": {stamp: old}},
+			records: map[string]record{"a": {stamp: old}},
 			checked: ago(time.Second),
 			next:    now.Add(checkPeriod - time.Second),
 		},
 		"imported in an earlier run": {
-			files:   map[string]sight{"a": {look: old}},
-			records: map[string]record{"a": {look: old}},
+			files:   map[string]fileState{"a": {stamp: old}},
+			records: map[string]record{"a": {stamp: old}},
 			want:    []step{{"a", check}},
 		},
 		"changed since": {
-			files:   map[string]sight{"a": {look: at(6, ago(time.Minute)), since: now}},
-			records: map[string]record{"a": {look: old}},
+			files:   map[string]fileState{"a": {stamp: at(6, ago(time.Minute)), since: now}},
+			records: map[string]record{"a": {stamp: old}},
 			want:    []step{{"a", load}},
 		},
 		"failed: not before it changes": {
-			files: map[string]sight{"a": {look: old, failures: 2}},
+			files: map[string]fileState{"a": {stamp: old, failures: 2}},
 		},
 		"failed: at its time": {
-			files: map[string]sight{"a": {look: old, failures: 1, again: now}, "b": {look: old, failures: 1, again: now.Add(time.Second)}},
+			files: map[string]fileState{"a": {stamp: old, failures: 1, retryAt: now}, "b": {stamp: old, failures: 1, retryAt: now.Add(time.Second)}},
 			want:  []step{{"a", load}},
 			next:  now.Add(time.Second),
 		},
 		"never": {
-			files: map[string]sight{"a": {look: old, bad: true}},
+			files: map[string]fileState{"a": {stamp: old, unusable: true}},
 		},
 		"gone for long, and just now": {
-			files:   map[string]sight{"a": {look: old}},
-			records: map[string]record{"z": {look: old, gone: ago(settle)}, "y": {look: old, gone: ago(time.Second)}},
+			files:   map[string]fileState{"a": {stamp: old}},
+			records: map[string]record{"z": {stamp: old, missingSince: ago(settle)}, "y": {stamp: old, missingSince: ago(time.Second)}},
 			want:    []step{{"z", forget}, {"a", load}},
 			next:    now.Add(settle - time.Second),
 		},
@@ -81,7 +81,7 @@ func TestPlan(t *testing.T) {
 func TestOwner(t *testing.T) {
 	records := map[string]record{
 		"a.tar":    {Images: []image{{"reg/x:1", "1"}, {"reg/y:1", "1"}}},
-		"gone.tar": {Images: []image{{"reg/z:1", "1"}}, gone: time.Unix(1, 0)},
+		"gone.tar": {Images: []image{{"reg/z:1", "1"}}, missingSince: time.Unix(1, 0)},
 	}
 	for name, test := range map[string]struct {
 		file, ref, id string

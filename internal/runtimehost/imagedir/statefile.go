@@ -14,14 +14,13 @@ import (
 // stateVersion is the version of the state file.
 const stateVersion = 1
 
-// stateFile is what was imported, on disk.
+// stateFile is the on-disk record of imports.
 type stateFile struct {
 	Version  int               `json:"version"`
 	Archives map[string]record `json:"archives"` // by file
 }
 
-// restore brings back what was imported when the agent last ran. A file that
-// says nothing costs a second import.
+// restore loads the state file. An unreadable file only causes the archives to be imported again.
 func (d *Dir) restore() error {
 	data, err := os.ReadFile(d.cfg.StateFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -33,18 +32,17 @@ func (d *Dir) restore() error {
 	}
 	switch {
 	case err != nil:
-		d.log.Warn("restore which image archives were imported; they are imported again", "err", err)
+		d.log.Warn("cannot read the record of imported archives; importing them again", "err", err)
 		return nil
 	case s.Version > stateVersion:
-		return fmt.Errorf("%s has version %d, and this release reads %d: start the release that wrote it, or delete the file", d.cfg.StateFile, s.Version, stateVersion)
+		return fmt.Errorf("%s has version %d, but this release supports %d: start the release that wrote it, or delete the file", d.cfg.StateFile, s.Version, stateVersion)
 	}
 	maps.Copy(d.records, s.Archives)
 	d.saved = string(data)
 	return nil
 }
 
-// save writes what was imported, if that changed. A failure is logged; the next
-// change tries again.
+// save writes the state file if it changed. A failure is logged, and the next step retries.
 func (d *Dir) save() {
 	data, err := json.Marshal(stateFile{stateVersion, d.records})
 	if err == nil && string(data) == d.saved {
@@ -54,7 +52,7 @@ func (d *Dir) save() {
 		err = atomicfile.Write(d.cfg.StateFile, data, 0o600)
 	}
 	if err != nil {
-		d.log.Error("save which image archives were imported", "err", err)
+		d.log.Error("cannot save the record of imported archives", "err", err)
 		return
 	}
 	d.saved = string(data)

@@ -15,70 +15,70 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
-// load imports a file, or notes why not.
+// load imports a file, or records the problem.
 func (d *Dir) load(ctx context.Context, file string) {
 	s := d.files[file]
-	f, now, err := openLook(filepath.Join(d.cfg.Dir, file))
+	f, now, err := openStamped(filepath.Join(d.cfg.Dir, file))
 	if err == nil {
 		defer f.Close()
-		if !now.same(s.look) { // it has just changed: it must settle again
-			d.files[file] = sight{look: now, since: time.Now()}
+		if !now.same(s.stamp) { // it changed since the scan and must settle again
+			d.files[file] = fileState{stamp: now, since: time.Now()}
 			return
 		}
 		d.publish(file)
-		err = d.bring(ctx, file, f, now)
+		err = d.importFile(ctx, file, f, now)
 	}
 	if ctx.Err() != nil {
 		return
 	}
 	switch {
 	case err == nil:
-		s.failures, s.again = 0, time.Time{}
+		s.failures, s.retryAt = 0, time.Time{}
 	case errors.Is(err, ociimage.ErrIncomplete) && s.failures == 0:
-		// Perhaps the copy has only paused: it is not judged yet.
-		s.failures, s.again, err = 1, time.Now().Add(patience), nil
+		// The copy may only have paused, so do not report it yet.
+		s.failures, s.retryAt, err = 1, time.Now().Add(incompleteTimeout), nil
 	case errors.Is(err, errRuntime):
 		s.failures++
-		s.again = time.Now().Add(retry.Backoff(s.failures, firstRetry, maxRetry))
+		s.retryAt = time.Now().Add(retry.Backoff(s.failures, initialBackoff, maxBackoff))
 	default:
-		s.failures, s.again = s.failures+1, time.Time{}
+		s.failures, s.retryAt = s.failures+1, time.Time{}
 	}
 	d.files[file] = s
-	d.judge(file, err, hint(err))
+	d.setProblem(file, err, hint(err))
 	d.publish("")
 }
 
-func openLook(path string) (*os.File, look, error) {
+func openStamped(path string) (*os.File, stamp, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, look{}, err
+		return nil, stamp{}, err
 	}
 	info, err := f.Stat()
 	if err != nil {
-		return nil, look{}, errors.Join(err, f.Close())
+		return nil, stamp{}, errors.Join(err, f.Close())
 	}
-	return f, look{info.Size(), info.ModTime()}, nil
+	return f, stamp{info.Size(), info.ModTime()}, nil
 }
 
-// errRuntime is returned when it was the runtime that did not take an archive.
-var errRuntime = errors.New("the runtime did not take it")
+// errRuntime marks an import that failed in the runtime.
+var errRuntime = errors.New("the runtime could not import it")
 
-// A takenError is returned when another archive has given a name to another image.
-type takenError struct{ other, ref string }
+// A conflictError is returned when another archive uses a name for a different image.
+type conflictError struct{ other, ref string }
 
-func (e *takenError) Error() string {
-	return fmt.Sprintf("it names %s, which %s names too, for another image, and that one is in force", e.ref, e.other)
+func (e *conflictError) Error() string {
+	return fmt.Sprintf("the name %s conflicts with a different image in %s, which remains active", e.ref, e.other)
 }
 
-// bring reads an archive, has it imported and notes that it was.
-func (d *Dir) bring(ctx context.Context, file string, f *os.File, now look) error {
+// importFile reads an archive, imports it and records the result.
+func (d *Dir) importFile(ctx context.Context, file string, f *os.File, now stamp) error {
 	began := time.Now()
-	archive, err := ociimage.ReadArchive(stopped{ctx, f}, "")
+	archive, err := ociimage.ReadArchive(contextReader{ctx, f}, "")
 	if err != nil {
 		return err
 	}
 	if other, ref := owner(d.records, file, archive.Images); other != "" {
-		return &takenError{other, ref}
+		return &conflictError{other, ref}
 	}
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
@@ -86,7 +86,7 @@ func (d *Dir) bring(ctx context.Context, file string, f *os.File, now look) erro
 	if err := d.cfg.Runtime.Import(ctx, f, archive.Images); err != nil {
 		return fmt.Errorf("%w: %w", errRuntime, err)
 	}
-	r := record{look: now}
+	r := record{stamp: now}
 	var refs []string
 	for _, img := range archive.Images {
 		id, _, err := d.cfg.Runtime.Image(ctx, img.Ref)
@@ -99,7 +99,7 @@ func (d *Dir) bring(ctx context.Context, file string, f *os.File, now look) erro
 	before := d.records[file].Images
 	d.records[file] = r
 	d.unpin(ctx, before)
-	d.log.Info("images are imported", "file", file, "images", strings.Join(refs, " "), "took", time.Since(began).Round(time.Millisecond))
+	d.log.Info("imported images", "file", file, "images", strings.Join(refs, " "), "took", time.Since(began).Round(time.Millisecond))
 	if archive.Unnamed > 0 {
 		d.log.Warn("an archive holds images without a full name, which no pod can use", "file", file, "count", archive.Unnamed)
 	}
@@ -107,34 +107,34 @@ func (d *Dir) bring(ctx context.Context, file string, f *os.File, now look) erro
 	return nil
 }
 
-// stopped reads and seeks until ctx is done: a big archive takes long.
-type stopped struct {
+// A contextReader fails reads once ctx is done, since a large archive takes long to read.
+type contextReader struct {
 	ctx context.Context //nolint:containedctx // a reader has no other way to be stopped
 	f   io.ReadSeeker
 }
 
-func (s stopped) Read(p []byte) (int, error) {
+func (s contextReader) Read(p []byte) (int, error) {
 	if err := s.ctx.Err(); err != nil {
 		return 0, err
 	}
 	return s.f.Read(p)
 }
 
-func (s stopped) Seek(offset int64, whence int) (int64, error) { return s.f.Seek(offset, whence) }
+func (s contextReader) Seek(offset int64, whence int) (int64, error) { return s.f.Seek(offset, whence) }
 
-// forget lets the images of a file that is gone be collected.
+// forget unpins the images of a removed file.
 func (d *Dir) forget(ctx context.Context, file string) {
 	before := d.records[file].Images
 	delete(d.records, file)
 	d.unpin(ctx, before)
-	d.log.Info("an image archive is gone: its images stay, and may be collected when nothing uses them", "file", file)
-	for name, s := range d.files { // who wanted one of its names gets another try
-		s.failures, s.again = 0, time.Time{}
+	d.log.Info("image archive was removed; its images may be garbage collected once unused", "file", file)
+	for name, s := range d.files { // retry files that may have conflicted with it
+		s.failures, s.retryAt = 0, time.Time{}
 		d.files[name] = s
 	}
 }
 
-// unpin lets images be collected whose names no archive gives any more.
+// unpin unpins the images whose names no archive provides.
 func (d *Dir) unpin(ctx context.Context, images []image) {
 	for _, ref := range unclaimed(images, d.records) {
 		id, pinned, err := d.cfg.Runtime.Image(ctx, ref)
@@ -142,39 +142,39 @@ func (d *Dir) unpin(ctx context.Context, images []image) {
 			err = d.cfg.Runtime.Pin(ctx, ref, false)
 		}
 		if err != nil {
-			d.log.Warn("an image stays pinned", "image", ref, "err", err)
+			d.log.Warn("cannot unpin image", "image", ref, "err", err)
 		}
 	}
 }
 
-// check sees to it that the runtime has the images of a file, pinned. One that
-// was pulled since under the same name stays: the later act counts.
+// check ensures that a file's images are present and pinned. It does not replace an image that was
+// later pulled under the same name.
 func (d *Dir) check(ctx context.Context, file string) {
 	for _, img := range d.records[file].Images {
 		id, pinned, err := d.cfg.Runtime.Image(ctx, img.Ref)
 		switch {
 		case err != nil:
-			d.log.Debug("check an imported image", "image", img.Ref, "err", err)
-			return // all of it at the next check
+			d.log.Debug("cannot check imported image", "image", img.Ref, "err", err)
+			return // retry at the next check
 		case id == "":
-			d.log.Warn("an image of an archive was removed: it is imported again", "image", img.Ref, "file", file)
+			d.log.Warn("an archive's image was removed; importing it again", "image", img.Ref, "file", file)
 			d.load(ctx, file)
 			return
 		case !pinned:
 			if err := d.cfg.Runtime.Pin(ctx, img.Ref, true); err != nil {
-				d.log.Warn("an image could not be pinned", "image", img.Ref, "err", err)
+				d.log.Warn("cannot pin image", "image", img.Ref, "err", err)
 			}
 		}
 	}
 }
 
-// judge notes what is wrong with a file, or that nothing is.
-func (d *Dir) judge(file string, err error, hint string) {
-	old, had := d.faults[file]
+// setProblem records the problem of a file, or clears it if err is nil.
+func (d *Dir) setProblem(file string, err error, hint string) {
+	old, had := d.problems[file]
 	if err == nil {
 		if had {
-			d.log.Info("an image archive is good again, or gone", "fault", old.String())
-			delete(d.faults, file)
+			d.log.Info("image archive problem resolved", "fault", old.String())
+			delete(d.problems, file)
 		}
 		return
 	}
@@ -184,24 +184,24 @@ func (d *Dir) judge(file string, err error, hint string) {
 	if had && old.Same(f) {
 		return
 	}
-	d.faults[file] = f
-	d.log.Warn("an image archive is not good; images that came from it stay", "fault", f.String())
+	d.problems[file] = f
+	d.log.Warn("invalid image archive; keeping its earlier images", "fault", f.String())
 }
 
-// hint says what to do about an error.
+// hint returns the remedy for an error.
 func hint(err error) string {
-	var taken *takenError
+	var conflict *conflictError
 	switch {
 	case err == nil:
 		return ""
 	case errors.Is(err, ociimage.ErrNoName):
 		return "save it by its full name, such as docker save registry.example/app:1, or name it: skopeo copy docker-archive:OLD.tar docker-archive:NEW.tar:registry.example/app:1"
 	case errors.Is(err, ociimage.ErrIncomplete):
-		return "copy it again; if it is still being copied, it is taken when that is done"
-	case errors.As(err, &taken):
+		return "copy it again; if it is still being copied, it will be imported when the copy finishes"
+	case errors.As(err, &conflict):
 		return "remove one of the two, or save one under another name"
 	case errors.Is(err, errRuntime):
-		return "it is tried again; if the file is damaged, copy it again"
+		return "the import will be retried; if the file is damaged, copy it again"
 	default:
 		return "save the image again with docker save, podman save or skopeo copy"
 	}

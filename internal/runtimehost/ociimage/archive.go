@@ -18,43 +18,38 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// ErrIncomplete is returned for an archive of which a part is missing: it may
-// still be on its way.
+// ErrIncomplete is returned for a truncated archive, which may still be being copied.
 var ErrIncomplete = errors.New("the archive is incomplete")
 
-// ErrNoName is returned for an archive none of whose images has a full name.
+// ErrNoName is returned when no image in an archive has a full name.
 var ErrNoName = errors.New("no image in the archive has a full name")
 
-// An Archive is what an image archive says of itself.
+// An Archive lists the images in an image archive.
 type Archive struct {
-	// Images are sorted by Ref, each name once.
+	// Images is sorted by Ref and has no duplicate names.
 	Images []Named
-	// Unnamed is how many more images the archive holds, by no name that a pod
-	// could use.
+	// Unnamed counts the other images, which have no name that a pod could use.
 	Unnamed int
 }
 
 // A Named is an image under one of its names.
 type Named struct {
-	// Ref is the full name: with the registry's host and the tag.
+	// Ref is the fully qualified name, with registry host and tag.
 	Ref string
-	// Written is the name as containerd will store it. It is not Ref where a
-	// tool wrote a short one.
+	// Written is the name as containerd will store it. It differs from Ref if the archive has a
+	// short name.
 	Written string
-	// IDs are the digests of the image's configurations for the wanted
-	// processor, one of which will be the image's ID. Most often it is one;
-	// variants of a processor make more.
+	// IDs are the digests of the image's configurations for the requested architecture; one of them
+	// becomes the image ID. There are several only if the image has architecture variants.
 	IDs []string
 }
 
-// ReadArchive reads what `docker save`, `podman save`, skopeo and others write:
-// a docker archive or an OCI layout, as a tar file, compressed with gzip or
-// not. Images for another processor than arch, in Go's words, do not count;
-// empty is the running one. It checks that every file that the images name is
-// there, and not that its content is right. The error may be ErrIncomplete or
-// ErrNoName.
+// ReadArchive lists the images in a Docker archive or OCI layout, as a plain or gzipped tar file
+// from `docker save`, `podman save`, skopeo or similar. It ignores images that are not for arch, a
+// GOARCH value that defaults to the running one. It checks that all referenced files are present,
+// but not their content. The error may be ErrIncomplete or ErrNoName.
 //
-// Of the contents it reads no more than it needs, if r is not compressed.
+// If r is not compressed, ReadArchive seeks past content that it does not need.
 func ReadArchive(r io.ReadSeeker, arch string) (Archive, error) {
 	if arch == "" {
 		arch = runtime.GOARCH
@@ -77,7 +72,7 @@ func ReadArchive(r io.ReadSeeker, arch string) (Archive, error) {
 		err = fmt.Errorf("%w: it is empty", ErrIncomplete)
 	default:
 		// Docker writes manifest.json last.
-		err = fmt.Errorf("%w, or no image archive: there is neither oci-layout nor manifest.json in it", ErrIncomplete)
+		err = fmt.Errorf("%w, or not an image archive: it has neither oci-layout nor manifest.json", ErrIncomplete)
 	}
 	if err != nil {
 		return Archive{}, err
@@ -85,7 +80,7 @@ func ReadArchive(r io.ReadSeeker, arch string) (Archive, error) {
 	return named(tags)
 }
 
-// decompress returns what r holds.
+// decompress returns the content of r, decompressing it if it is gzipped.
 func decompress(r io.ReadSeeker) (io.Reader, error) {
 	var magic [2]byte
 	n, err := io.ReadFull(r, magic[:])
@@ -101,22 +96,21 @@ func decompress(r io.ReadSeeker) (io.Reader, error) {
 	return r, nil
 }
 
-// incomplete says ErrIncomplete of what ends too early.
+// incomplete maps an early EOF to ErrIncomplete.
 func incomplete(err error) error {
 	if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) {
-		return fmt.Errorf("%w: it ends in the middle", ErrIncomplete)
+		return fmt.Errorf("%w: it is truncated", ErrIncomplete)
 	}
 	return err
 }
 
 const (
-	maxJSON    = 4 << 20   // bytes of one document; manifests have a few thousand
-	maxAllJSON = 64 << 20  // bytes of all that are kept
-	maxEntries = 1_000_000 // of one archive
+	maxJSON    = 4 << 20   // bytes per document; a manifest has a few thousand
+	maxAllJSON = 64 << 20  // bytes of all retained documents
+	maxEntries = 1_000_000 // per archive
 )
 
-// contents is what a tar file holds: the size of each file, and the content of
-// those that may be JSON.
+// contents indexes a tar file: the size of each file, and the content of those that may be JSON.
 type contents struct {
 	sizes map[string]int64
 	json  map[string][]byte
@@ -132,7 +126,7 @@ func readContents(r io.Reader) (*contents, error) {
 			return c, nil
 		}
 		if errors.Is(err, tar.ErrHeader) {
-			return nil, errors.New("it is no tar file, compressed with gzip or not")
+			return nil, errors.New("not a tar file, plain or gzipped")
 		}
 		if err != nil {
 			return nil, err
@@ -163,7 +157,7 @@ func readContents(r io.Reader) (*contents, error) {
 	}
 }
 
-// readJSON reads a file if it begins as a document of JSON does.
+// readJSON returns a file's content if it starts like a JSON document, and nil otherwise.
 func readJSON(r io.Reader) ([]byte, error) {
 	var first [1]byte
 	_, err := io.ReadFull(r, first[:])
@@ -189,7 +183,7 @@ func (c *contents) has(name string) bool {
 	return ok
 }
 
-// decode reads the document of that name.
+// decode unmarshals the named file.
 func (c *contents) decode(name string, into any) error {
 	data, ok := c.json[name]
 	if !ok {
@@ -197,24 +191,23 @@ func (c *contents) decode(name string, into any) error {
 	}
 	switch {
 	case !c.has(name):
-		return fmt.Errorf("%w: %s is not in it", ErrIncomplete, name)
+		return fmt.Errorf("%w: %s is missing", ErrIncomplete, name)
 	case !ok:
-		return fmt.Errorf("%s in it is no JSON", name)
+		return fmt.Errorf("%s is not JSON", name)
 	}
 	if err := json.NewDecoder(bytes.NewReader(data)).Decode(into); err != nil {
-		return fmt.Errorf("%s in it: %w", name, err)
+		return fmt.Errorf("parse %s: %w", name, err)
 	}
 	return nil
 }
 
-// tagged is an image with its name as it stands in the archive; empty if there
-// is none.
+// tagged is an image with its name as written in the archive, if any.
 type tagged struct {
 	name string
 	ids  []string
 }
 
-// named gives the images the names that pods use.
+// named normalizes the image names to those that pods use.
 func named(tags []tagged) (Archive, error) {
 	byRef := map[string]Named{}
 	var a Archive
@@ -231,7 +224,7 @@ func named(tags []tagged) (Archive, error) {
 		}
 		ref, err := reference.ParseDockerRef(t.name)
 		if err != nil {
-			return Archive{}, fmt.Errorf("the image name %q in it: %w", t.name, err)
+			return Archive{}, fmt.Errorf("invalid image name %q: %w", t.name, err)
 		}
 		n := byRef[ref.String()]
 		n.Ref, n.Written = ref.String(), t.name
@@ -252,7 +245,7 @@ func named(tags []tagged) (Archive, error) {
 	}
 }
 
-// docker reads what `docker save` wrote before it wrote OCI layouts.
+// docker reads the legacy format of `docker save`.
 func (c *contents) docker(arch string) ([]tagged, error) {
 	var images []struct {
 		Config   string
@@ -267,7 +260,7 @@ func (c *contents) docker(arch string) ([]tagged, error) {
 	for _, img := range images {
 		for _, layer := range img.Layers {
 			if !c.has(path.Clean(layer)) {
-				return nil, fmt.Errorf("%w: layer %s is not in it", ErrIncomplete, layer)
+				return nil, fmt.Errorf("%w: layer %s is missing", ErrIncomplete, layer)
 			}
 		}
 		id, platform, err := c.config(path.Clean(img.Config))
@@ -283,16 +276,16 @@ func (c *contents) docker(arch string) ([]tagged, error) {
 		}
 		for _, tag := range img.RepoTags {
 			if !strings.ContainsAny(tag, "/:@") {
-				tag += ":latest" // docker's names are never tags alone
+				tag += ":latest" // in this format, a bare word is a repository and not a tag
 			}
 			all = append(all, tagged{tag, []string{id}})
 		}
 	}
-	return all, nothing(all, others, arch)
+	return all, checkFound(all, others, arch)
 }
 
-// nothing returns why an archive holds no image for arch.
-func nothing(found []tagged, others []string, arch string) error {
+// checkFound returns an error if an archive has no image for arch.
+func checkFound(found []tagged, others []string, arch string) error {
 	switch {
 	case len(found) > 0:
 		return nil
@@ -300,7 +293,7 @@ func nothing(found []tagged, others []string, arch string) error {
 		return errors.New("it holds no image")
 	default:
 		slices.Sort(others)
-		return fmt.Errorf("it holds an image for %s, and none for this machine, linux/%s", strings.Join(slices.Compact(others), ", "), arch)
+		return fmt.Errorf("it holds an image for %s, and none for this node, linux/%s", strings.Join(slices.Compact(others), ", "), arch)
 	}
 }
 
@@ -320,14 +313,13 @@ func (c *contents) config(name string) (id string, platform *v1.Platform, err er
 	return h.String(), &v1.Platform{OS: cfg.OS, Architecture: cfg.Architecture}, err
 }
 
-// fits reports whether an image for p runs here. One that does not say is taken
-// at its word.
+// fits reports whether an image for p runs on arch. An unspecified platform matches.
 func fits(p *v1.Platform, arch string) bool {
 	return (p.OS == "" || p.OS == "linux") && (p.Architecture == "" || p.Architecture == arch)
 }
 
-// The annotations that name an image of a layout. The first is containerd's,
-// docker's and buildkit's, and whole; the second is OCI's, and often a tag alone.
+// nameAnnotations are the annotations that name an image in a layout. containerd, Docker and
+// BuildKit write the full name in the first. The second is OCI's, and is often only a tag.
 var nameAnnotations = [...]string{"io.containerd.image.name", "org.opencontainers.image.ref.name"}
 
 // oci reads an OCI layout.
@@ -355,21 +347,21 @@ func (c *contents) oci(arch string) ([]tagged, error) {
 		}
 		all = append(all, t)
 	}
-	return all, nothing(all, others, arch)
+	return all, checkFound(all, others, arch)
 }
 
-// resolved is what a descriptor leads to.
+// resolved holds the images that a descriptor leads to.
 type resolved struct {
-	ids    []string // images that fit
-	others []string // platforms of those that do not
+	ids    []string // images for the requested architecture
+	others []string // platforms of the other images
 }
 
-// resolve follows a descriptor to images, through one index at most: deeper
-// nesting is allowed by the format, and nobody writes it.
+// resolve follows a descriptor to images, through at most one index. The format allows deeper
+// nesting, but no common tool writes it.
 func (c *contents) resolve(d v1.Descriptor, arch string, depth int) (resolved, error) {
 	blob := blobPath(d.Digest)
 	if d.Platform != nil && d.Platform.OS != "" && !fits(d.Platform, arch) {
-		if d.Platform.OS == "unknown" { // an attestation, no image
+		if d.Platform.OS == "unknown" { // an attestation, not an image
 			return resolved{}, nil
 		}
 		return resolved{others: []string{d.Platform.String()}}, nil
@@ -396,14 +388,14 @@ func (c *contents) resolve(d v1.Descriptor, arch string, depth int) (resolved, e
 	}
 }
 
-// image reads an image's manifest, and looks for what that names.
+// image reads an image manifest and checks that its blobs are present.
 func (c *contents) image(blob, arch string) (resolved, error) {
 	var m v1.Manifest
 	if err := c.decode(blob, &m); err != nil {
 		return resolved{}, err
 	}
 	if !m.Config.MediaType.IsConfig() {
-		return resolved{}, nil // an artifact, no image
+		return resolved{}, nil // an artifact, not an image
 	}
 	id, platform, err := c.config(blobPath(m.Config.Digest))
 	if err != nil {
@@ -414,7 +406,7 @@ func (c *contents) image(blob, arch string) (resolved, error) {
 	}
 	for _, l := range m.Layers {
 		if size, ok := c.sizes[blobPath(l.Digest)]; !ok || size != l.Size {
-			return resolved{}, fmt.Errorf("%w: layer %s is not in it", ErrIncomplete, l.Digest)
+			return resolved{}, fmt.Errorf("%w: layer %s is missing", ErrIncomplete, l.Digest)
 		}
 	}
 	return resolved{ids: []string{id}}, nil

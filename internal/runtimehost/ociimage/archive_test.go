@@ -115,8 +115,8 @@ func TestReadArchive(t *testing.T) {
 		},
 		"only a tag":        {data: oci(`,"annotations":{"org.opencontainers.image.ref.name":"v1"}`, amd64), is: ErrNoName, wantErr: `only the tag "v1"`},
 		"no annotation":     {data: oci("", amd64), is: ErrNoName},
-		"name that is none": {data: oci(`,"annotations":{"io.containerd.image.name":"Reg/App:1"}`, amd64), wantErr: `the image name "Reg/App:1"`},
-		"another processor": {data: oci(`,"annotations":{"io.containerd.image.name":"reg.example/app:1"}`, arm64), wantErr: "an image for linux/arm64, and none for this machine, linux/amd64"},
+		"invalid name":      {data: oci(`,"annotations":{"io.containerd.image.name":"Reg/App:1"}`, amd64), wantErr: `invalid image name "Reg/App:1"`},
+		"another processor": {data: oci(`,"annotations":{"io.containerd.image.name":"reg.example/app:1"}`, arm64), wantErr: "an image for linux/arm64, and none for this node, linux/amd64"},
 
 		"many processors": {
 			data: pack(t, "oci-layout", ociLayout, "index.json", indexOf(entryOf(both, "index", `,"annotations":{"io.containerd.image.name":"reg.example/app:1"}`)),
@@ -142,9 +142,9 @@ func TestReadArchive(t *testing.T) {
 		"cut":               {data: ours[:len(ours)/2], is: ErrIncomplete},
 		"cut between files": {data: ours[:1024], is: ErrIncomplete},
 		"zipped and cut":    {data: zipped(t, ours)[:200], is: ErrIncomplete},
-		"text":              {data: []byte(strings.Repeat("hello ", 1000)), wantErr: "it is no tar file"},
-		"another tar file":  {data: pack(t, "etc/passwd", "root"), is: ErrIncomplete, wantErr: "or no image archive"},
-		"broken index":      {data: pack(t, "oci-layout", ociLayout, "index.json", "{"), wantErr: "index.json in it"},
+		"text":              {data: []byte(strings.Repeat("hello ", 1000)), wantErr: "not a tar file"},
+		"another tar file":  {data: pack(t, "etc/passwd", "root"), is: ErrIncomplete, wantErr: "or not an image archive"},
+		"broken index":      {data: pack(t, "oci-layout", ociLayout, "index.json", "{"), wantErr: "index.json"},
 		"index of text":     {data: pack(t, "oci-layout", ociLayout, "index.json", "x"), wantErr: "is no JSON"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -165,7 +165,7 @@ func TestReadArchive(t *testing.T) {
 	}
 }
 
-// Whatever comes, what is returned can be used: names are whole.
+// FuzzReadArchive checks that every returned name is fully qualified.
 func FuzzReadArchive(f *testing.F) {
 	ours, _ := built(f, "holdfast.local/a:1")
 	f.Add(ours)

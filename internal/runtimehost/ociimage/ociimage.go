@@ -1,12 +1,9 @@
-// Package ociimage builds container images from files, without a container
-// engine: one layer, written as an archive that is both an OCI image layout
-// and what `docker save` writes, so that every runtime imports it. And it says
-// what is in such an archive, whoever wrote it.
+// Package ociimage builds single-layer container images from files, without a container engine, and
+// lists the images in any image archive. Its output is both an OCI layout and a Docker archive, so
+// every runtime can import it.
 //
-// It reads and writes nothing but what it is given. The same Image gives
-// the same bytes, whenever and wherever it is built, so the image ID says
-// whether an image that a runtime holds is up to date. All functions may be
-// called at once.
+// The package does no I/O beyond its arguments. Builds are reproducible, so an image ID shows
+// whether a runtime's copy is up to date. All functions are safe for concurrent use.
 package ociimage
 
 import (
@@ -31,32 +28,31 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// An Image is what to build.
+// An Image describes an image to build.
 type Image struct {
-	// Refs are the names of the image, each with its registry host and its
-	// tag: holdfast.local/demo:latest. At least one.
+	// Refs are the image's fully qualified names, such as holdfast.local/demo:latest. At least one
+	// is required.
 	Refs []string
-	// Files are the image's content by absolute, clean path. Folders above a
-	// file are made as needed, mode 0755.
+	// Files is the image's content by clean absolute path. Missing parent directories are created
+	// with mode 0755.
 	Files map[string]File
 	// Entrypoint, Cmd, Env ("NAME=value") and User ("65534", "1:1") are the
 	// image's defaults, as in a Dockerfile.
 	Entrypoint, Cmd, Env []string
 	User                 string
-	// Arch is the processor, in Go's words. Default: the running one.
+	// Arch is a GOARCH value. It defaults to the running architecture.
 	Arch string
 }
 
-// A File is one file, folder or symbolic link of an Image, owned by root.
+// A File is a regular file, directory or symlink in an Image, owned by root.
 type File struct {
-	// Mode holds the permission bits. With fs.ModeDir it is a folder, with
-	// fs.ModeSymlink a symbolic link.
+	// Mode holds the permission bits, plus fs.ModeDir or fs.ModeSymlink for those types.
 	Mode fs.FileMode
-	// Content is what the file holds, or where the link leads; a folder has none.
+	// Content is a file's data or a symlink's target. It is empty for a directory.
 	Content []byte
 }
 
-// epoch is the time of everything in an image.
+// epoch is the timestamp of everything in an image.
 var epoch = time.Unix(0, 0).UTC()
 
 // Build writes img to w and returns its ID, the digest of its configuration
@@ -78,14 +74,14 @@ func Build(w io.Writer, img Image) (id string, err error) {
 	return id, nil
 }
 
-// assemble makes the layer and the configuration.
+// assemble builds the layer and the configuration.
 func assemble(img Image) (v1.Image, error) {
 	content, err := layer(img.Files)
 	if err != nil {
 		return nil, err
 	}
 	base := mutate.MediaType(mutate.ConfigMediaType(empty.Image, types.OCIConfigJSON), types.OCIManifestSchema1)
-	// Not compressed: these images travel from one folder to another, once.
+	// The layer is uncompressed, because these images are only copied locally, once.
 	built, err := mutate.Append(base, mutate.Addendum{
 		Layer:     static.NewLayer(content, types.OCIUncompressedLayer),
 		History:   v1.History{CreatedBy: "holdfast", Created: v1.Time{Time: epoch}},
@@ -107,7 +103,7 @@ func assemble(img Image) (v1.Image, error) {
 
 // layer writes files as a tar archive, in the order of their paths.
 func layer(files map[string]File) ([]byte, error) {
-	all, err := withFolders(files)
+	all, err := withParentDirs(files)
 	if err != nil {
 		return nil, err
 	}
@@ -124,19 +120,19 @@ func layer(files map[string]File) ([]byte, error) {
 	return buf.Bytes(), nil
 }
 
-// withFolders checks files and adds the folders above them.
-func withFolders(files map[string]File) (map[string]File, error) {
+// withParentDirs validates files and adds their missing parent directories.
+func withParentDirs(files map[string]File) (map[string]File, error) {
 	all := make(map[string]File, len(files))
 	for name, f := range files {
 		switch {
 		case !path.IsAbs(name) || path.Clean(name) != name || name == "/":
 			return nil, fmt.Errorf("path %q is not absolute and clean", name)
 		case f.Mode&^(fs.ModePerm|fs.ModeDir|fs.ModeSymlink|fs.ModeSticky|fs.ModeSetuid|fs.ModeSetgid) != 0 || f.Mode.IsDir() && f.Mode&fs.ModeSymlink != 0:
-			return nil, fmt.Errorf("path %q is neither a file nor a folder nor a link", name)
+			return nil, fmt.Errorf("path %q is not a file, directory or symlink", name)
 		case f.Mode.IsDir() && len(f.Content) > 0:
-			return nil, fmt.Errorf("path %q is a folder and has content", name)
+			return nil, fmt.Errorf("path %q is a directory but has content", name)
 		case f.Mode&fs.ModeSymlink != 0 && len(f.Content) == 0:
-			return nil, fmt.Errorf("path %q is a link to nowhere", name)
+			return nil, fmt.Errorf("path %q is a symlink without a target", name)
 		}
 		all[name] = f
 	}
@@ -174,7 +170,7 @@ func writeEntry(tw *tar.Writer, name string, f File) error {
 	return err
 }
 
-// special returns the bits of mode above the permissions, as tar has them.
+// special returns the setuid, setgid and sticky bits of mode in tar's encoding.
 func special(mode fs.FileMode) int64 {
 	var bits int64
 	for from, to := range map[fs.FileMode]int64{fs.ModeSetuid: 0o4000, fs.ModeSetgid: 0o2000, fs.ModeSticky: 0o1000} {
@@ -267,8 +263,8 @@ func blobsOf(built v1.Image) ([]blob, error) {
 
 func blobPath(h v1.Hash) string { return path.Join("blobs", h.Algorithm, h.Hex) }
 
-// ociIndex names the manifest once for each reference. The annotation is the
-// one by which containerd finds the full name.
+// ociIndex returns an index that lists the manifest once per name. containerd reads the full name
+// from the annotation.
 func ociIndex(built v1.Image, refs []string) ([]byte, error) {
 	digest, err := built.Digest()
 	if err != nil {

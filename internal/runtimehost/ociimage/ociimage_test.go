@@ -48,8 +48,8 @@ func build(t *testing.T, img Image) (id string, archive []byte) {
 	return id, buf.Bytes()
 }
 
-// TestReadBack reads the archive as docker's format and as OCI's, with a reader
-// that is not ours.
+// TestReadBack reads the archive as a Docker archive and as an OCI layout, with an independent
+// reader.
 func TestReadBack(t *testing.T) {
 	img := sample()
 	id, archive := build(t, img)
@@ -107,7 +107,7 @@ func check(t *testing.T, got v1.Image, id string, want Image) {
 		Entrypoint: cfg.Config.Entrypoint, Cmd: cfg.Config.Cmd, Env: cfg.Config.Env,
 		User: cfg.Config.User, Arch: cfg.Architecture,
 	}
-	wantFiles, err := withFolders(want.Files)
+	wantFiles, err := withParentDirs(want.Files)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,11 +187,11 @@ func TestReproducible(t *testing.T) {
 	other := sample()
 	other.Files["/demo"] = File{Mode: 0o755, Content: []byte("another")}
 	if id3, _ := build(t, other); id3 == id1 {
-		t.Errorf("another program has the same ID %s", id3)
+		t.Errorf("another binary has the same ID %s", id3)
 	}
 }
 
-func TestRefuses(t *testing.T) {
+func TestRejects(t *testing.T) {
 	for _, tc := range []struct {
 		name, want string
 		change     func(*Image)
@@ -226,7 +226,7 @@ func FuzzBuild(f *testing.F) {
 		img := Image{Refs: []string{"holdfast.local/fuzz:1"}, Files: map[string]File{path: {Mode: fs.FileMode(mode), Content: content}}}
 		var buf bytes.Buffer
 		if _, err := Build(&buf, img); err != nil {
-			return // refused: the table says what is
+			return // TestRejects covers the errors
 		}
 		tag, err := name.NewTag(img.Refs[0])
 		if err != nil {

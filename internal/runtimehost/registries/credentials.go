@@ -18,12 +18,12 @@ func (c Credential) check(at string) error {
 	host, _, _ := strings.Cut(c.Registry, "/")
 	switch {
 	case host == "":
-		errs = append(errs, fmt.Errorf("%s.registry: it is empty", at))
+		errs = append(errs, fmt.Errorf("%s.registry: must not be empty", at))
 	case strings.Contains(c.Registry, "://"):
-		errs = append(errs, fmt.Errorf("%s.registry: %q: want it without a scheme, such as registry.example or registry.example/team", at, c.Registry))
+		errs = append(errs, fmt.Errorf("%s.registry: %q: write it without a scheme, such as registry.example or registry.example/team", at, c.Registry))
 	}
 	if c.Username == "" {
-		errs = append(errs, fmt.Errorf("%s.username: it is empty", at))
+		errs = append(errs, fmt.Errorf("%s.username: must not be empty", at))
 	}
 	if _, err := c.password(); err != nil {
 		errs = append(errs, fmt.Errorf("%s.passwordFile: %w", at, err))
@@ -33,7 +33,7 @@ func (c Credential) check(at string) error {
 
 func (c Credential) password() (string, error) {
 	if c.PasswordFile == "" {
-		return "", errors.New("it is missing")
+		return "", errors.New("required")
 	}
 	data, err := readPrivate(c.PasswordFile)
 	if err != nil {
@@ -46,10 +46,10 @@ func (c Credential) password() (string, error) {
 	return password, nil
 }
 
-// maxPrivate bounds a file of credentials, in bytes.
+// maxPrivate limits a credentials file, in bytes.
 const maxPrivate = 1 << 20
 
-// readPrivate reads a file that nobody else may read.
+// readPrivate reads a file, and fails if its group or others have access.
 func readPrivate(path string) ([]byte, error) {
 	data, info, err := regularfile.ReadAll(path, maxPrivate)
 	if err != nil {
@@ -61,8 +61,8 @@ func readPrivate(path string) ([]byte, error) {
 	return data, nil
 }
 
-// readDockerConfig reads a file of `docker login`. What it cannot give is an
-// error, not a pull that fails one day.
+// readDockerConfig reads and validates a file written by `docker login`, so that unusable
+// credentials fail early and not during a pull.
 func readDockerConfig(path string) ([]byte, error) {
 	data, err := readPrivate(path)
 	if err != nil {
@@ -83,9 +83,9 @@ func readDockerConfig(path string) ([]byte, error) {
 	}
 	switch {
 	case config.CredsStore != "":
-		return nil, fmt.Errorf("%s keeps its credentials in %q (credsStore), which is not asked: log in with a configuration that has none", path, config.CredsStore)
+		return nil, fmt.Errorf("%s stores its credentials in %q (credsStore), which is not supported: log in with a configuration without it", path, config.CredsStore)
 	case len(config.CredHelpers) > 0:
-		return nil, fmt.Errorf("%s names credHelpers, which are not asked: log in with a configuration that has none", path)
+		return nil, fmt.Errorf("%s sets credHelpers, which are not supported: log in with a configuration without them", path)
 	case len(config.Auths) == 0:
 		return nil, fmt.Errorf("%s holds no credentials (auths)", path)
 	}
@@ -98,7 +98,7 @@ func readDockerConfig(path string) ([]byte, error) {
 		}
 		raw, err := base64.StdEncoding.DecodeString(a.Auth)
 		if err != nil {
-			raw, err = base64.RawStdEncoding.DecodeString(a.Auth) // as some tools write it
+			raw, err = base64.RawStdEncoding.DecodeString(a.Auth) // some tools omit the padding
 		}
 		if err != nil || !strings.Contains(string(raw), ":") {
 			return nil, fmt.Errorf("%s: auths[%q].auth is not base64 of user:password", path, registry)
@@ -107,8 +107,8 @@ func readDockerConfig(path string) ([]byte, error) {
 	return data, nil
 }
 
-// Secrets returns the credentials as pull secrets, as the files say them now. An
-// error does not hide what others say.
+// Secrets reads the credential files and returns them as pull secrets. On error it still returns
+// the secrets that it could read.
 func (c Config) Secrets() ([]*v1.Secret, error) {
 	var secrets []*v1.Secret
 	var errs []error

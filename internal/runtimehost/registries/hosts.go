@@ -13,19 +13,19 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// header begins the files that are ours to write and to remove.
+// header marks the files that Holdfast manages. Changing it would orphan existing files.
 const header = "# Written by Holdfast from images.mirrors of the node's configuration; changes made here are lost.\n"
 
 const hostsFile = "hosts.toml"
 
-// WriteHosts makes dir, which containerd reads at each pull, say the mirrors.
-// A file there that a person wrote stays, and is an error where a mirror is for
-// the same registry.
+// WriteHosts writes the mirrors to dir, which containerd reads at each pull, and removes stale
+// ones. Files that Holdfast did not write are left unchanged; it is an error if one covers the same
+// registry as a mirror.
 func WriteHosts(dir string, mirrors []Mirror) error {
 	var errs []error
-	wanted := map[string]bool{}
+	desired := map[string]bool{}
 	for i, m := range mirrors {
-		wanted[m.folder()] = true
+		desired[m.dirName()] = true
 		if err := m.write(dir); err != nil {
 			errs = append(errs, fmt.Errorf("images.mirrors[%d]: %w", i, err))
 		}
@@ -36,30 +36,30 @@ func WriteHosts(dir string, mirrors []Mirror) error {
 	}
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name(), hostsFile)
-		if wanted[e.Name()] || !ours(path) {
+		if desired[e.Name()] || !isManaged(path) {
 			continue
 		}
 		errs = append(errs, os.Remove(path))
-		_ = os.Remove(filepath.Dir(path)) // unless somebody keeps something there
+		_ = os.Remove(filepath.Dir(path)) // fails harmlessly if it contains other files
 	}
 	return errors.Join(errs...)
 }
 
-// folder is the name of the folder where containerd looks for a registry.
-func (m Mirror) folder() string {
+// dirName returns the name of the directory in which containerd looks up the registry.
+func (m Mirror) dirName() string {
 	if m.Registry == "*" {
 		return "_default"
 	}
 	return m.Registry
 }
 
-func ours(path string) bool {
+func isManaged(path string) bool {
 	data, err := os.ReadFile(path)
 	return err == nil && bytes.HasPrefix(data, []byte(header))
 }
 
 func (m Mirror) write(dir string) error {
-	path := filepath.Join(dir, m.folder(), hostsFile)
+	path := filepath.Join(dir, m.dirName(), hostsFile)
 	want, err := m.hosts()
 	if err != nil {
 		return err
@@ -67,9 +67,9 @@ func (m Mirror) write(dir string) error {
 	old, err := os.ReadFile(path)
 	switch {
 	case err == nil && bytes.Equal(old, want):
-		return nil // no write, no sync: a warm start is quick
+		return nil // skipping the write and sync keeps a warm start fast
 	case err == nil && !bytes.HasPrefix(old, []byte(header)):
-		return fmt.Errorf("%s was not written by Holdfast and says how to reach %s already: remove that file, or this mirror", path, m.Registry)
+		return fmt.Errorf("%s was not written by Holdfast and already configures %s: remove that file, or this mirror", path, m.Registry)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
@@ -79,9 +79,9 @@ func (m Mirror) write(dir string) error {
 	return atomicfile.Write(path, want, 0o644)
 }
 
-// hosts returns the file hosts.toml of one registry. The last endpoint is the
-// file's server if it is the registry itself: else containerd would ask the same
-// place again, without its certificates.
+// hosts returns the hosts.toml of one registry. If the last endpoint is the registry itself, it
+// becomes the file's server; otherwise containerd would retry the same host without its TLS
+// settings.
 func (m Mirror) hosts() ([]byte, error) {
 	var b bytes.Buffer
 	b.WriteString(header)
@@ -108,8 +108,7 @@ func (e Endpoint) host() string {
 	return u.Host
 }
 
-// settings writes an endpoint in TOML. A JSON string is a TOML basic string, a
-// list of them a list.
+// settings writes an endpoint as TOML. JSON strings and arrays of strings are valid TOML.
 func (e Endpoint) settings(b *bytes.Buffer, indent, before string) error {
 	var errs []error
 	put := func(key string, value any) {

@@ -1,11 +1,9 @@
-// Package registries is how a node reaches registries of images: through which
-// mirrors, with which credentials, through which proxy. A [Config] is the
-// section images of the node's configuration.
+// Package registries configures a node's access to image registries: mirrors, credentials and
+// proxies. A [Config] is the images section of the node's configuration.
 //
-// Mirrors are written where containerd reads them at each pull; credentials are
-// read from their files at each pull and never written; proxies are part of
-// containerd's environment. All functions may be called at once, but WriteHosts
-// for one folder.
+// Mirrors are written to files that containerd reads at each pull. Credentials are read from their
+// files at each pull and never written. Proxies are part of containerd's environment. All functions
+// are safe for concurrent use, except WriteHosts on the same directory.
 package registries
 
 import (
@@ -20,77 +18,71 @@ import (
 	"strings"
 )
 
-// A Config says how registries are reached. The zero value is: directly,
-// without credentials, through the proxy that the environment names.
+// Config configures registry access. The zero value uses no mirrors or credentials, and the proxy
+// in the environment.
 type Config struct {
-	// Mirrors are asked in place of registries.
+	// Mirrors are tried before their registries.
 	Mirrors []Mirror `json:"mirrors,omitempty"`
-	// Credentials are used for the images of every pod, after those that its own
-	// pull secrets give. They are those of the registry in the image's name; a
-	// mirror of it gets them too.
+	// Credentials apply to every pod, after its own pull secrets. They are matched against the
+	// registry in the image name, and are also sent to its mirrors.
 	Credentials []Credential `json:"credentials,omitempty"`
-	// DockerConfigFile is a file as `docker login` writes it, with more such
-	// credentials. Mode 0600. Credential helpers are refused. Default: none.
+	// DockerConfigFile is an optional file of further credentials, as `docker login` writes it. It
+	// must have mode 0600. Credential helpers are rejected.
 	DockerConfigFile string `json:"dockerConfigFile,omitempty"`
-	// Proxy is what containerd reaches registries through.
+	// Proxy is the proxy that containerd uses.
 	Proxy Proxy `json:"proxy,omitzero"`
 }
 
-// A Mirror says who is asked in place of a registry.
+// A Mirror lists alternative endpoints for a registry.
 type Mirror struct {
-	// Registry is the host, with its port if it has one, as image names have it
-	// (docker.io for names without any), or "*" for every registry that has no
-	// mirror of its own. Required.
+	// Registry is the host[:port] as it appears in image names (docker.io for names without one),
+	// or "*" for every registry without its own mirror. Required.
 	Registry string `json:"registry"`
-	// Endpoints are asked in this order, and after them the registry itself. At
-	// least one. If the last is the registry itself, it says how to reach that.
+	// Endpoints are tried in order, before the registry itself. At least one is required. If the
+	// last is the registry itself, it configures access to the registry.
 	Endpoints []Endpoint `json:"endpoints"`
 }
 
-// An Endpoint is one place to ask.
+// An Endpoint is one server of a Mirror.
 type Endpoint struct {
-	// URL is https://host[:port], or http:// for one without TLS. Required.
+	// URL is https://host[:port], or http:// for a server without TLS. Required.
 	URL string `json:"url"`
-	// OverridePath takes the path of the URL as it is, for registries that do
-	// not have their API at /v2: nothing is added. Default: false.
+	// OverridePath uses the URL's path verbatim, for registries whose API is not at /v2. Default:
+	// false.
 	OverridePath bool `json:"overridePath,omitempty"`
-	// Capabilities are what it may be asked: "resolve" (which digest a tag has)
-	// and "pull". Default: both.
+	// Capabilities are the allowed operations: "resolve" (tag to digest) and "pull". Default: both.
 	Capabilities []string `json:"capabilities,omitempty"`
-	// CAFile holds PEM certificates of authorities that may have signed its
-	// certificate, beside those that the system knows. Default: none.
+	// CAFile holds PEM CA certificates to trust in addition to the system's. Default: none.
 	CAFile string `json:"caFile,omitempty"`
-	// ClientCertFile and ClientKeyFile are PEM files of the certificate that is
-	// shown to it. Both or none. Default: none.
+	// ClientCertFile and ClientKeyFile are the PEM files of a client certificate. Set both or
+	// neither.
 	ClientCertFile string `json:"clientCertFile,omitempty"`
 	ClientKeyFile  string `json:"clientKeyFile,omitempty"`
-	// InsecureSkipVerify takes whatever certificate it has: who sits between can
-	// give the node any image. Default: false.
+	// InsecureSkipVerify accepts any server certificate, which lets a network attacker substitute
+	// images. Default: false.
 	InsecureSkipVerify bool `json:"insecureSkipVerify,omitempty"`
 }
 
-// A Credential is a name and a password for registries.
+// A Credential is a user name and password for a registry.
 type Credential struct {
-	// Registry is a host, with a path if it is for a part of the registry only,
-	// such as registry.example/team. Each part of the host may have wildcards.
-	// Required.
+	// Registry is a host with an optional path prefix, such as registry.example/team. Each label of
+	// the host may contain wildcards. Required.
 	Registry string `json:"registry"`
 	// Username is required.
 	Username string `json:"username"`
-	// PasswordFile holds the password, or token; a newline at its end does not
-	// count. Mode 0600. Required.
+	// PasswordFile holds the password or token; trailing newlines are ignored. It is required and
+	// must have mode 0600.
 	PasswordFile string `json:"passwordFile"`
 }
 
-// A Proxy says what to reach servers through. Each empty field is as the
-// environment of the node says.
+// A Proxy holds proxy settings. An empty field defaults to the node's environment.
 type Proxy struct {
-	// HTTPProxy and HTTPSProxy are for http:// and https:// servers:
-	// http://host:port, https:// or socks5:// likewise.
+	// HTTPProxy and HTTPSProxy are the proxies for http:// and https:// servers, as http://,
+	// https:// or socks5:// URLs.
 	HTTPProxy  string `json:"httpProxy,omitempty"`
 	HTTPSProxy string `json:"httpsProxy,omitempty"`
-	// NoProxy lists what is reached directly: hosts, .domains, addresses and
-	// subnets, with commas between.
+	// NoProxy is a comma-separated list of hosts, .domains, addresses and subnets that bypass the
+	// proxy.
 	NoProxy string `json:"noProxy,omitempty"`
 }
 
@@ -106,7 +98,7 @@ func (c Config) Absolute() (Config, error) {
 		return full
 	}
 	c.DockerConfigFile = abs(c.DockerConfigFile)
-	c.Credentials = append([]Credential(nil), c.Credentials...) // nil if empty, as it is read back
+	c.Credentials = append([]Credential(nil), c.Credentials...) // nil if empty, to match a decoded Config
 	for i := range c.Credentials {
 		c.Credentials[i].PasswordFile = abs(c.Credentials[i].PasswordFile)
 	}
@@ -122,15 +114,15 @@ func (c Config) Absolute() (Config, error) {
 	return c, errors.Join(errs...)
 }
 
-// Check returns everything that is wrong with c, each with its field, the files
-// that it names included. field is what c is called: "images".
+// Check validates c and the files that it names, and returns all errors. Each is prefixed with its
+// field path, starting with field, such as "images".
 func (c Config) Check(field string) error {
 	var errs []error
 	seen := map[string]bool{}
 	for i, m := range c.Mirrors {
 		at := fmt.Sprintf("%s.mirrors[%d]", field, i)
 		if seen[m.Registry] {
-			errs = append(errs, fmt.Errorf("%s.registry: %q is there twice", at, m.Registry))
+			errs = append(errs, fmt.Errorf("%s.registry: %q is duplicated", at, m.Registry))
 		}
 		seen[m.Registry] = true
 		errs = append(errs, m.check(at))
@@ -157,7 +149,7 @@ func (m Mirror) check(at string) error {
 		errs = append(errs, fmt.Errorf("%s.registry: %w", at, err))
 	}
 	if len(m.Endpoints) == 0 {
-		errs = append(errs, fmt.Errorf("%s.endpoints: there is none", at))
+		errs = append(errs, fmt.Errorf("%s.endpoints: at least one is required", at))
 	}
 	for i, e := range m.Endpoints {
 		for name, err := range e.problems() {
@@ -167,40 +159,40 @@ func (m Mirror) check(at string) error {
 	return errors.Join(errs...)
 }
 
-// checkRegistry says why name is no host[:port].
+// checkRegistry checks that name is a host[:port].
 func checkRegistry(name string) error {
 	u, err := url.Parse("https://" + name)
 	switch {
 	case name == "":
-		return errors.New("it is empty")
+		return errors.New("must not be empty")
 	case strings.Contains(name, "://") || err != nil || u.Host != name:
-		return fmt.Errorf("%q is no host, with a port or without, such as registry.example:5000", name)
+		return fmt.Errorf("%q is not a host[:port] such as registry.example:5000", name)
 	case slices.Contains([]string{"index.docker.io", "registry-1.docker.io"}, name):
-		return fmt.Errorf("%q never stands in the name of an image: write docker.io", name)
+		return fmt.Errorf("%q never appears in image names: write docker.io", name)
 	}
 	return nil
 }
 
-// problems returns what is wrong, by field.
+// problems returns the validation errors by field.
 func (e Endpoint) problems() map[string]error {
-	wrong := map[string]error{}
+	errs := map[string]error{}
 	u, err := url.Parse(e.URL)
 	switch {
 	case err != nil:
-		wrong["url"] = err
+		errs["url"] = err
 	case u.Scheme != "https" && u.Scheme != "http" || u.Host == "":
-		wrong["url"] = fmt.Errorf("%q: want https://host[:port], or http:// for one without TLS", e.URL)
+		errs["url"] = fmt.Errorf("%q: want https://host[:port], or http:// for one without TLS", e.URL)
 	case u.User != nil:
-		wrong["url"] = errors.New("it holds a user name: credentials go under images.credentials")
+		errs["url"] = errors.New("must not contain a user name: credentials go under images.credentials")
 	case u.RawQuery != "" || u.Fragment != "":
-		wrong["url"] = fmt.Errorf("%q: want no ? and no #", e.URL)
+		errs["url"] = fmt.Errorf("%q: must not contain a query or fragment", e.URL)
 	}
 	if e.OverridePath && err == nil && strings.Trim(u.Path, "/") == "" {
-		wrong["overridePath"] = fmt.Errorf("the URL %q has no path", e.URL)
+		errs["overridePath"] = fmt.Errorf("the URL %q has no path", e.URL)
 	}
 	for _, c := range e.Capabilities {
 		if c != "pull" && c != "resolve" {
-			wrong["capabilities"] = fmt.Errorf("%q: want pull, resolve or both", c)
+			errs["capabilities"] = fmt.Errorf("%q: want pull, resolve or both", c)
 		}
 	}
 	if err == nil && u.Scheme == "http" {
@@ -208,34 +200,34 @@ func (e Endpoint) problems() map[string]error {
 			"caFile": e.CAFile != "", "clientCertFile": e.ClientCertFile != "", "clientKeyFile": e.ClientKeyFile != "", "insecureSkipVerify": e.InsecureSkipVerify,
 		} {
 			if is {
-				wrong[name] = fmt.Errorf("has no meaning for %s, which has no TLS", e.URL)
+				errs[name] = fmt.Errorf("has no meaning for %s, which has no TLS", e.URL)
 			}
 		}
-		return wrong
+		return errs
 	}
-	e.checkTLS(wrong)
-	return wrong
+	e.checkTLS(errs)
+	return errs
 }
 
-func (e Endpoint) checkTLS(wrong map[string]error) {
+func (e Endpoint) checkTLS(errs map[string]error) {
 	if e.CAFile != "" {
 		pem, err := os.ReadFile(e.CAFile)
 		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(pem) {
-			err = fmt.Errorf("%s holds no certificate in PEM", e.CAFile)
+			err = fmt.Errorf("%s contains no PEM certificate", e.CAFile)
 		}
 		if err != nil {
-			wrong["caFile"] = err
+			errs["caFile"] = err
 		}
 	}
 	switch {
 	case e.ClientCertFile != "" && e.ClientKeyFile != "":
 		if _, err := tls.LoadX509KeyPair(e.ClientCertFile, e.ClientKeyFile); err != nil {
-			wrong["clientCertFile"] = err
+			errs["clientCertFile"] = err
 		}
 	case e.ClientCertFile != "":
-		wrong["clientKeyFile"] = errors.New("it is missing beside clientCertFile")
+		errs["clientKeyFile"] = errors.New("required with clientCertFile")
 	case e.ClientKeyFile != "":
-		wrong["clientCertFile"] = errors.New("it is missing beside clientKeyFile")
+		errs["clientCertFile"] = errors.New("required with clientKeyFile")
 	}
 }
 
@@ -245,7 +237,7 @@ func checkProxy(value string) error {
 	}
 	u, err := url.Parse(value)
 	if err != nil {
-		return errors.New("it is no URL") // err would show the password
+		return errors.New("not a valid URL") // err would reveal the password
 	}
 	if !slices.Contains([]string{"http", "https", "socks5", "socks5h"}, u.Scheme) || u.Host == "" {
 		return fmt.Errorf("%q: want http://host:port, or https:// or socks5:// likewise", u.Redacted())
@@ -253,15 +245,15 @@ func checkProxy(value string) error {
 	return nil
 }
 
-// IsZero reports whether nothing is said.
+// IsZero reports whether no field is set.
 func (p Proxy) IsZero() bool { return p == Proxy{} }
 
-// Environ returns the environment env with the proxy in it.
+// Environ returns env with the proxy settings applied.
 func (p Proxy) Environ(env []string) []string {
 	set := map[string]string{"HTTP_PROXY": p.HTTPProxy, "HTTPS_PROXY": p.HTTPSProxy, "NO_PROXY": p.NoProxy}
 	out := slices.DeleteFunc(slices.Clone(env), func(entry string) bool {
 		name, _, _ := strings.Cut(entry, "=")
-		return set[strings.ToUpper(name)] != "" // both spellings are read
+		return set[strings.ToUpper(name)] != "" // both upper and lower case are honoured
 	})
 	for _, name := range proxyVariables {
 		if set[name] != "" {
@@ -273,8 +265,7 @@ func (p Proxy) Environ(env []string) []string {
 
 var proxyVariables = []string{"HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY"}
 
-// ProxyOf returns what of env says which proxy is used, sorted: a program that
-// has read it needs a restart when it changes.
+// ProxyOf returns the proxy variables in env, sorted. A process must be restarted when they change.
 func ProxyOf(env []string) []string {
 	var out []string
 	for _, entry := range env {

@@ -60,47 +60,47 @@ func TestCheck(t *testing.T) {
 	const good = "https://mirror.example:5000"
 	for name, test := range map[string]struct {
 		config Config
-		want   string // empty: good
+		want   string // empty if valid
 	}{
-		"nothing":              {},
-		"all of it":            {config: Config{Mirrors: []Mirror{{"*", []Endpoint{{URL: good, CAFile: ca, Capabilities: []string{"pull"}}, {URL: "http://10.0.0.1:5000"}}}}, Credentials: []Credential{{"*.example/team", "ann", text}}, Proxy: Proxy{HTTPProxy: "http://u:p@proxy:3128"}}},
-		"registry with path":   {config: mirror("reg.example/app", Endpoint{URL: good}), want: `images.mirrors[0].registry: "reg.example/app" is no host`},
-		"registry is a URL":    {config: mirror("https://reg.example", Endpoint{URL: good}), want: "images.mirrors[0].registry"},
-		"no registry":          {config: mirror("", Endpoint{URL: good}), want: "images.mirrors[0].registry: it is empty"},
-		"another name of hub":  {config: mirror("index.docker.io", Endpoint{URL: good}), want: "write docker.io"},
-		"registry twice":       {config: Config{Mirrors: []Mirror{{"a", []Endpoint{{URL: good}}}, {"a", []Endpoint{{URL: good}}}}}, want: `images.mirrors[1].registry: "a" is there twice`},
-		"no endpoint":          {config: Config{Mirrors: []Mirror{{Registry: "a"}}}, want: "images.mirrors[0].endpoints: there is none"},
-		"no URL":               {config: one(Endpoint{}), want: `images.mirrors[0].endpoints[0].url: "": want https://`},
-		"no scheme":            {config: one(Endpoint{URL: "mirror.example"}), want: "images.mirrors[0].endpoints[0].url"},
-		"another scheme":       {config: one(Endpoint{URL: "ftp://mirror.example"}), want: "want https://"},
-		"no URL at all":        {config: one(Endpoint{URL: "https://%zz"}), want: "images.mirrors[0].endpoints[0].url"},
-		"user in URL":          {config: one(Endpoint{URL: "https://ann:secret@mirror.example"}), want: "credentials go under images.credentials"},
-		"capability":           {config: one(Endpoint{URL: good, Capabilities: []string{"push"}}), want: `endpoints[0].capabilities: "push"`},
-		"path that is none":    {config: one(Endpoint{URL: good, OverridePath: true}), want: "endpoints[0].overridePath"},
-		"CA is missing":        {config: one(Endpoint{URL: good, CAFile: dir + "/none"}), want: "endpoints[0].caFile: open " + dir + "/none: no such file"},
-		"CA is text":           {config: one(Endpoint{URL: good, CAFile: text}), want: "holds no certificate in PEM"},
-		"CA for http":          {config: one(Endpoint{URL: "http://mirror.example", CAFile: ca}), want: "endpoints[0].caFile: has no meaning"},
-		"skip for http":        {config: one(Endpoint{URL: "http://mirror.example", InsecureSkipVerify: true}), want: "endpoints[0].insecureSkipVerify: has no meaning"},
-		"certificate alone":    {config: one(Endpoint{URL: good, ClientCertFile: ca}), want: "endpoints[0].clientKeyFile: it is missing"},
-		"key alone":            {config: one(Endpoint{URL: good, ClientKeyFile: ca}), want: "endpoints[0].clientCertFile: it is missing"},
-		"no pair":              {config: one(Endpoint{URL: good, ClientCertFile: ca, ClientKeyFile: text}), want: "endpoints[0].clientCertFile: "},
-		"open password":        {config: Config{Credentials: []Credential{{"a", "ann", open}}}, want: "images.credentials[0].passwordFile: " + open + " has mode 0644, and others may read it: chmod 600"},
-		"empty password":       {config: Config{Credentials: []Credential{{"a", "ann", empty}}}, want: "is empty"},
-		"no password":          {config: Config{Credentials: []Credential{{"a", "ann", ""}}}, want: "images.credentials[0].passwordFile: it is missing"},
-		"password is a folder": {config: Config{Credentials: []Credential{{"a", "ann", dir}}}, want: "is not a regular file"},
-		"no name":              {config: Config{Credentials: []Credential{{"a", "", text}}}, want: "images.credentials[0].username"},
-		"for no registry":      {config: Config{Credentials: []Credential{{"", "ann", text}}}, want: "images.credentials[0].registry: it is empty"},
-		"for a URL":            {config: Config{Credentials: []Credential{{"https://a", "ann", text}}}, want: "without a scheme"},
-		"docker":               {config: docker("d1", `{"auths":{"a":{"auth":"YW5uOnNlY3JldA=="}}}`)},
-		"docker, no JSON":      {config: docker("d2", "x"), want: "images.dockerConfigFile: "},
-		"docker, a store":      {config: docker("d3", `{"auths":{"a":{}},"credsStore":"desktop"}`), want: `"desktop" (credsStore), which is not asked`},
-		"docker, helpers":      {config: docker("d4", `{"credHelpers":{"a":"b"}}`), want: "credHelpers"},
-		"docker, none":         {config: docker("d5", `{}`), want: "holds no credentials"},
-		"docker, empty":        {config: docker("d6", `{"auths":{"a":{}}}`), want: `auths["a"] is empty`},
-		"docker, no base64":    {config: docker("d7", `{"auths":{"a":{"auth":"%"}}}`), want: `auths["a"].auth is not base64`},
-		"docker is not there":  {config: Config{DockerConfigFile: dir + "/none"}, want: "images.dockerConfigFile: open"},
-		"proxy without host":   {config: Config{Proxy: Proxy{HTTPSProxy: "proxy:3128"}}, want: `images.proxy.httpsProxy: "proxy:3128": want http://host:port`},
-		"proxy that is none":   {config: Config{Proxy: Proxy{HTTPProxy: "http://u:p%zz@x"}}, want: "images.proxy.httpProxy: it is no URL"},
+		"nothing":                      {},
+		"all of it":                    {config: Config{Mirrors: []Mirror{{"*", []Endpoint{{URL: good, CAFile: ca, Capabilities: []string{"pull"}}, {URL: "http://10.0.0.1:5000"}}}}, Credentials: []Credential{{"*.example/team", "ann", text}}, Proxy: Proxy{HTTPProxy: "http://u:p@proxy:3128"}}},
+		"registry with path":           {config: mirror("reg.example/app", Endpoint{URL: good}), want: `images.mirrors[0].registry: "reg.example/app" is not a host[:port]`},
+		"registry is a URL":            {config: mirror("https://reg.example", Endpoint{URL: good}), want: "images.mirrors[0].registry"},
+		"no registry":                  {config: mirror("", Endpoint{URL: good}), want: "images.mirrors[0].registry: must not be empty"},
+		"another name of hub":          {config: mirror("index.docker.io", Endpoint{URL: good}), want: "write docker.io"},
+		"registry twice":               {config: Config{Mirrors: []Mirror{{"a", []Endpoint{{URL: good}}}, {"a", []Endpoint{{URL: good}}}}}, want: `images.mirrors[1].registry: "a" is duplicated`},
+		"no endpoint":                  {config: Config{Mirrors: []Mirror{{Registry: "a"}}}, want: "images.mirrors[0].endpoints: at least one is required"},
+		"no URL":                       {config: one(Endpoint{}), want: `images.mirrors[0].endpoints[0].url: "": want https://`},
+		"no scheme":                    {config: one(Endpoint{URL: "mirror.example"}), want: "images.mirrors[0].endpoints[0].url"},
+		"another scheme":               {config: one(Endpoint{URL: "ftp://mirror.example"}), want: "want https://"},
+		"no URL at all":                {config: one(Endpoint{URL: "https://%zz"}), want: "images.mirrors[0].endpoints[0].url"},
+		"user in URL":                  {config: one(Endpoint{URL: "https://ann:secret@mirror.example"}), want: "credentials go under images.credentials"},
+		"capability":                   {config: one(Endpoint{URL: good, Capabilities: []string{"push"}}), want: `endpoints[0].capabilities: "push"`},
+		"missing path":                 {config: one(Endpoint{URL: good, OverridePath: true}), want: "endpoints[0].overridePath"},
+		"CA is missing":                {config: one(Endpoint{URL: good, CAFile: dir + "/none"}), want: "endpoints[0].caFile: open " + dir + "/none: no such file"},
+		"CA is text":                   {config: one(Endpoint{URL: good, CAFile: text}), want: "contains no PEM certificate"},
+		"CA for http":                  {config: one(Endpoint{URL: "http://mirror.example", CAFile: ca}), want: "endpoints[0].caFile: has no meaning"},
+		"skip for http":                {config: one(Endpoint{URL: "http://mirror.example", InsecureSkipVerify: true}), want: "endpoints[0].insecureSkipVerify: has no meaning"},
+		"certificate alone":            {config: one(Endpoint{URL: good, ClientCertFile: ca}), want: "endpoints[0].clientKeyFile: required"},
+		"key alone":                    {config: one(Endpoint{URL: good, ClientKeyFile: ca}), want: "endpoints[0].clientCertFile: required"},
+		"no pair":                      {config: one(Endpoint{URL: good, ClientCertFile: ca, ClientKeyFile: text}), want: "endpoints[0].clientCertFile: "},
+		"open password":                {config: Config{Credentials: []Credential{{"a", "ann", open}}}, want: "images.credentials[0].passwordFile: " + open + " has mode 0644, and others may read it: chmod 600"},
+		"empty password":               {config: Config{Credentials: []Credential{{"a", "ann", empty}}}, want: "is empty"},
+		"no password":                  {config: Config{Credentials: []Credential{{"a", "ann", ""}}}, want: "images.credentials[0].passwordFile: required"},
+		"password file is a directory": {config: Config{Credentials: []Credential{{"a", "ann", dir}}}, want: "is not a regular file"},
+		"no name":                      {config: Config{Credentials: []Credential{{"a", "", text}}}, want: "images.credentials[0].username"},
+		"for no registry":              {config: Config{Credentials: []Credential{{"", "ann", text}}}, want: "images.credentials[0].registry: must not be empty"},
+		"for a URL":                    {config: Config{Credentials: []Credential{{"https://a", "ann", text}}}, want: "without a scheme"},
+		"docker":                       {config: docker("d1", `{"auths":{"a":{"auth":"YW5uOnNlY3JldA=="}}}`)},
+		"docker, no JSON":              {config: docker("d2", "x"), want: "images.dockerConfigFile: "},
+		"docker, a store":              {config: docker("d3", `{"auths":{"a":{}},"credsStore":"desktop"}`), want: `"desktop" (credsStore), which is not supported`},
+		"docker, helpers":              {config: docker("d4", `{"credHelpers":{"a":"b"}}`), want: "credHelpers"},
+		"docker, none":                 {config: docker("d5", `{}`), want: "holds no credentials"},
+		"docker, empty":                {config: docker("d6", `{"auths":{"a":{}}}`), want: `auths["a"] is empty`},
+		"docker, no base64":            {config: docker("d7", `{"auths":{"a":{"auth":"%"}}}`), want: `auths["a"].auth is not base64`},
+		"missing docker config":        {config: Config{DockerConfigFile: dir + "/none"}, want: "images.dockerConfigFile: open"},
+		"proxy without host":           {config: Config{Proxy: Proxy{HTTPSProxy: "proxy:3128"}}, want: `images.proxy.httpsProxy: "proxy:3128": want http://host:port`},
+		"invalid proxy URL":            {config: Config{Proxy: Proxy{HTTPProxy: "http://u:p%zz@x"}}, want: "images.proxy.httpProxy: not a valid URL"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := test.config.Check("images")
@@ -157,7 +157,7 @@ ca = "/ca.pem"
 			t.Errorf("%s: got -, want +:\n%s", registry, diff)
 		}
 	}
-	// What is not wanted any more goes, and what a person wrote stays.
+	// Stale files are removed, and files that Holdfast did not write are retained.
 	theirs := filepath.Join(dir, "their.example", hostsFile)
 	if err := os.MkdirAll(filepath.Dir(theirs), 0o755); err != nil {
 		t.Fatal(err)
@@ -203,7 +203,7 @@ func TestSecrets(t *testing.T) {
 	if diff := cmp.Diff(got, want); diff != "" {
 		t.Errorf("got -, want +:\n%s", diff)
 	}
-	// The files count as they are at each call.
+	// The files are read at each call.
 	put(t, dir, "p", "newer", 0o600)
 	if secrets, _ = c.Secrets(); !strings.Contains(string(secrets[0].Data[v1.DockerConfigJsonKey]), "newer") {
 		t.Error("the password is an old one")

@@ -2,7 +2,6 @@ package runtimehost
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,10 +15,11 @@ import (
 	"time"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// beginNetwork makes a network for a sandbox, as a containerd does that is killed
-// before it has noted the sandbox.
+// beginNetwork creates a sandbox network, like a containerd that is killed before it records the
+// sandbox.
 func beginNetwork(t *testing.T, cfg Config, id string) (netns string) {
 	t.Helper()
 	netns = filepath.Join(cfg.RunDir, "containerd", "io.containerd.grpc.v1.cri", "netns", "cni-"+id[:8])
@@ -40,8 +40,8 @@ func beginNetwork(t *testing.T, cfg Config, id string) (netns string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		cmd := exec.CommandContext(t.Context(), cfg.program("cni/"+plugin["type"].(string)))
-		cmd.Env = append(os.Environ(), "CNI_COMMAND=ADD", "CNI_CONTAINERID="+id, "CNI_IFNAME=eth0", "CNI_NETNS="+netns, "CNI_PATH="+cfg.program("cni"))
+		cmd := exec.CommandContext(t.Context(), cfg.binary("cni/"+plugin["type"].(string)))
+		cmd.Env = append(os.Environ(), "CNI_COMMAND=ADD", "CNI_CONTAINERID="+id, "CNI_IFNAME=eth0", "CNI_NETNS="+netns, "CNI_PATH="+cfg.binary("cni"))
 		cmd.Stdin = bytes.NewReader(config)
 		if result, err = cmd.Output(); err != nil {
 			t.Fatalf("%s: %v: %s", plugin["type"], err, result)
@@ -50,7 +50,7 @@ func beginNetwork(t *testing.T, cfg Config, id string) (netns string) {
 	return netns
 }
 
-// network returns everything of a sandbox's network that is there, by its ID.
+// network returns the existing network state of a sandbox.
 func network(t *testing.T, cfg Config, id string) string {
 	t.Helper()
 	var found []string
@@ -73,10 +73,9 @@ func network(t *testing.T, cfg Config, id string) string {
 	return strings.Join(found, " ")
 }
 
-// TestNetworksAreTakenBack kills containerd where it has made a network and not
-// noted the sandbox. The next one gives that back, and nothing of a pod that it
-// knows.
-func TestNetworksAreTakenBack(t *testing.T) {
+// TestLeakedNetworksAreReleased simulates killing containerd after it created a network but before
+// it recorded the sandbox. The next containerd releases that network and leaves known pods alone.
+func TestLeakedNetworksAreReleased(t *testing.T) {
 	testenv.Need(t, "unshare")
 	cfg := testConfig(t, "begun")
 	h, stop := run(t, cfg)
@@ -91,7 +90,7 @@ func TestNetworksAreTakenBack(t *testing.T) {
 	if err := syscall.Kill(containerdPID(t, cfg), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it is given back", func() error {
+	testkit.Eventually(t, "the network is released", func() error {
 		if got := network(t, cfg, lost); got != "" {
 			return errors.New(got)
 		}
@@ -106,24 +105,7 @@ func TestNetworksAreTakenBack(t *testing.T) {
 	}
 }
 
-func eventually(t *testing.T, what string, check func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("%s: %v", what, err)
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
-}
-
-// shimOf returns the process ID of a sandbox's shim, 0 if there is none.
+// shimOf returns the PID of a sandbox's shim, or 0.
 func shimOf(t *testing.T, cfg Config, sandbox string) (pid int) {
 	t.Helper()
 	shims, err := cfg.findShims()
@@ -141,10 +123,9 @@ func shimOf(t *testing.T, cfg Config, sandbox string) (pid int) {
 	return pid
 }
 
-// TestForgottenShims takes the folders by which containerd finds shims. One without
-// containers is ended; one that still has some is left alone, and so is one that
-// containerd knows.
-func TestForgottenShims(t *testing.T) {
+// TestOrphanedShims removes the bundles through which containerd finds shims. A shim without
+// containers is killed; one with containers, or one that containerd knows, is left alone.
+func TestOrphanedShims(t *testing.T) {
 	cfg := testConfig(t, "shims")
 	h, stop := run(t, cfg)
 	n := dial(t, h)
@@ -170,7 +151,7 @@ func TestForgottenShims(t *testing.T) {
 		t.Fatalf("processes of the pod: %v, %v", inside, err)
 	}
 	for _, pid := range inside {
-		// The others die with the first process of their PID namespace.
+		// The others die with the init process of their PID namespace.
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
 			t.Fatal(err)
 		}
@@ -178,7 +159,7 @@ func TestForgottenShims(t *testing.T) {
 	h = New(cfg)
 	h.reapPeriod = 100 * time.Millisecond
 	defer start(t, h)()
-	eventually(t, "the shim without containers is ended", func() error {
+	testkit.Eventually(t, "the shim without containers is killed", func() error {
 		if pid := shimOf(t, cfg, empty); pid != 0 {
 			return fmt.Errorf("process %d", pid)
 		}
@@ -188,7 +169,7 @@ func TestForgottenShims(t *testing.T) {
 		t.Errorf("the shim that has containers is process %d, want %d", pid, fullShim)
 	}
 	if shimOf(t, cfg, known) == 0 {
-		t.Error("a shim that containerd knows was ended")
+		t.Error("a shim that containerd knows was killed")
 	}
 	n.running(t, container)
 }

@@ -18,36 +18,36 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// unfinished is what there is of pods' networks before a containerd starts. One that
-// was killed while it made a sandbox forgets that, but not so the kernel: a
-// network namespace stays, and perhaps an address and rules of host ports.
-type unfinished struct {
-	sandboxes  []string // IDs, of whom there is anything
-	namespaces []string // paths of network namespaces that no process is in
+// networkState is the pod network state that exists before containerd starts. If containerd is
+// killed while creating a sandbox, it has no record of it, but the network namespace remains,
+// possibly with an address and host port rules.
+type networkState struct {
+	sandboxes  []string // IDs with a lease or a cached CNI result
+	namespaces []string // paths of network namespaces without processes
 }
 
-// unfinished looks for what was begun. No containerd may run: all that is found is of
-// earlier ones.
-func (c Config) unfinished() (unfinished, error) {
+// networkState collects the existing state. containerd must not be running, so that everything
+// found belongs to earlier runs.
+func (c Config) networkState() (networkState, error) {
 	leases, err := c.leased()
 	if err != nil {
-		return unfinished{}, err
+		return networkState{}, err
 	}
-	answers, err := names(cniCache)
+	probe, err := names(cniCache)
 	if err != nil {
-		return unfinished{}, err
+		return networkState{}, err
 	}
-	for _, name := range answers {
-		if id, ours := strings.CutPrefix(name, c.network()+"-"); ours {
+	for _, name := range probe {
+		if id, ok := strings.CutPrefix(name, c.network()+"-"); ok {
 			leases = append(leases, strings.TrimSuffix(id, "-"+podInterface))
 		}
 	}
 	empty, err := c.emptyNamespaces()
 	slices.Sort(leases)
-	return unfinished{slices.Compact(leases), empty}, err
+	return networkState{slices.Compact(leases), empty}, err
 }
 
-// podInterface is how containerd calls a pod's network interface.
+// podInterface is containerd's name for a pod's network interface.
 const podInterface = "eth0"
 
 // leased returns the IDs of sandboxes that have an address.
@@ -72,9 +72,9 @@ func (c Config) leased() ([]string, error) {
 	return ids, nil
 }
 
-// emptyNamespaces returns the paths of our network namespaces in which no process
-// is. One of a sandbox that has ended is among them: taking it away before its
-// sandbox is stopped does no harm, as a reboot does the same.
+// emptyNamespaces returns the paths of the instance's network namespaces that have no processes.
+// That includes those of exited sandboxes; removing one before its sandbox is stopped is harmless,
+// as a reboot does the same.
 func (c Config) emptyNamespaces() ([]string, error) {
 	dir := c.criState("netns")
 	files, err := names(dir)
@@ -82,9 +82,9 @@ func (c Config) emptyNamespaces() ([]string, error) {
 		return nil, err
 	}
 	used := map[string]bool{}
-	links, _ := filepath.Glob("/proc/[0-9]*/ns/net") // the pattern is good
+	links, _ := filepath.Glob("/proc/[0-9]*/ns/net") // the pattern is valid
 	for _, link := range links {
-		if target, err := os.Readlink(link); err == nil { // else its process has ended
+		if target, err := os.Readlink(link); err == nil { // an error means that the process exited
 			used[target] = true
 		}
 	}
@@ -93,7 +93,7 @@ func (c Config) emptyNamespaces() ([]string, error) {
 		var stat unix.Stat_t
 		path := filepath.Join(dir, name)
 		if err := unix.Stat(path, &stat); err != nil {
-			return nil, fmt.Errorf("look at %s: %w", path, err)
+			return nil, fmt.Errorf("stat %s: %w", path, err)
 		}
 		if !used[fmt.Sprintf("net:[%d]", stat.Ino)] {
 			empty = append(empty, path)
@@ -102,7 +102,7 @@ func (c Config) emptyNamespaces() ([]string, error) {
 	return empty, nil
 }
 
-// names returns what is in a folder; nothing if there is none.
+// names lists a directory. A missing directory is empty.
 func names(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -115,9 +115,9 @@ func names(dir string) ([]string, error) {
 	return names, nil
 }
 
-// takeBack gives back what was begun for sandboxes that containerd does not know.
-func (h *Host) takeBack(ctx context.Context, conn *grpc.ClientConn, was unfinished) error {
-	if len(was.sandboxes)+len(was.namespaces) == 0 {
+// releaseLeaked releases the network state of sandboxes that containerd does not know.
+func (h *Host) releaseLeaked(ctx context.Context, conn *grpc.ClientConn, previous networkState) error {
+	if len(previous.sandboxes)+len(previous.namespaces) == 0 {
 		return nil
 	}
 	list, err := runtimeapi.NewRuntimeServiceClient(conn).ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
@@ -129,12 +129,12 @@ func (h *Host) takeBack(ctx context.Context, conn *grpc.ClientConn, was unfinish
 		known[s.GetId()] = true
 	}
 	var errs []error
-	for _, path := range was.namespaces {
+	for _, path := range previous.namespaces {
 		errs = append(errs, removeNamespace(path))
 	}
-	for _, id := range was.sandboxes {
+	for _, id := range previous.sandboxes {
 		if !known[id] {
-			h.cfg.Log.Info("giving back the network of a pod that was begun and is not known", "object", id)
+			h.cfg.Log.Info("releasing the leaked network of an unknown sandbox", "object", id)
 			errs = append(errs, h.releaseNetwork(ctx, id))
 		}
 	}
@@ -142,7 +142,7 @@ func (h *Host) takeBack(ctx context.Context, conn *grpc.ClientConn, was unfinish
 }
 
 func removeNamespace(path string) error {
-	if err := unix.Unmount(path, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) { // not mounted, gone
+	if err := unix.Unmount(path, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) { // not mounted, or already removed
 		return fmt.Errorf("unmount %s: %w", path, err)
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -151,31 +151,31 @@ func removeNamespace(path string) error {
 	return nil
 }
 
-// releaseNetwork has the CNI plugins, last first, give back what they gave a
-// sandbox whose network namespace is gone.
+// releaseNetwork runs CNI DEL, in reverse plugin order, for a sandbox whose network namespace is
+// gone.
 func (h *Host) releaseNetwork(ctx context.Context, id string) error {
-	plugins := h.cfg.plugins(0) // how large packets are is nothing to them now
+	plugins := h.cfg.plugins(0) // the MTU is irrelevant to DEL
 	slices.Reverse(plugins)
 	var errs []error
 	for _, plugin := range plugins {
 		plugin["cniVersion"], plugin["name"] = cniVersion, h.cfg.network()
-		// Without a port the plugin does nothing; with any it removes the rules of
-		// all that the sandbox had, by its ID.
+		// portmap does nothing without a port. With any port, it removes all rules for the
+		// sandbox's ID.
 		plugin["runtimeConfig"] = object{"portMappings": []object{{"hostPort": 1, "containerPort": 1, "protocol": "tcp"}}}
 		config, err := json.Marshal(plugin)
 		if err != nil {
 			return err
 		}
 		name := plugin["type"].(string)
-		cmd := exec.CommandContext(ctx, h.cfg.program(filepath.Join("cni", name)))
-		cmd.Env = append(os.Environ(), "CNI_COMMAND=DEL", "CNI_CONTAINERID="+id, "CNI_IFNAME="+podInterface, "CNI_NETNS=", "CNI_PATH="+h.cfg.program("cni"))
+		cmd := exec.CommandContext(ctx, h.cfg.binary(filepath.Join("cni", name)))
+		cmd.Env = append(os.Environ(), "CNI_COMMAND=DEL", "CNI_CONTAINERID="+id, "CNI_IFNAME="+podInterface, "CNI_NETNS=", "CNI_PATH="+h.cfg.binary("cni"))
 		cmd.Stdin = bytes.NewReader(config)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			errs = append(errs, fmt.Errorf("%s: release the network of %s: %w: %s", name, id, err, bytes.TrimSpace(out)))
 		}
 	}
-	answer := filepath.Join(cniCache, h.cfg.network()+"-"+id+"-"+podInterface)
-	if err := os.Remove(answer); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	result := filepath.Join(cniCache, h.cfg.network()+"-"+id+"-"+podInterface)
+	if err := os.Remove(result); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
