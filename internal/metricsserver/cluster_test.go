@@ -41,8 +41,8 @@ type cluster struct {
 	admin    *rest.Config
 	client   kubernetes.Interface
 	kubelets map[string]*kubeletsim.Kubelet
-	cutOff   atomic.Bool  // the server cannot send requests to the API server
-	podLists atomic.Int64 // that it has asked for
+	cutOff   atomic.Bool  // blocks the server's requests to the API server
+	podLists atomic.Int64 // requested by the server
 }
 
 type transport func(*http.Request) (*http.Response, error)
@@ -59,16 +59,16 @@ func (c *cluster) tryKubectl(t *testing.T, stdin, line string) (string, error) {
 	return string(out), err
 }
 
-// kubectl waits until a command prints the texts, as await has them.
+// kubectl waits until a command's output matches texts, as in awaitText.
 func (c *cluster) kubectl(t *testing.T, line string, texts ...string) {
 	t.Helper()
-	await(t, func() string {
-		out, _ := c.tryKubectl(t, "", line) // errors are among what is looked for
+	awaitText(t, func() string {
+		out, _ := c.tryKubectl(t, "", line) // errors are matched too
 		return out
 	}, texts...)
 }
 
-// register routes a group version to the server, whose certificate ca must have signed.
+// register routes a group version to the server, whose certificate must be signed by ca.
 func (c *cluster) register(t *testing.T, group, version string, ca []byte) {
 	t.Helper()
 	_, err := c.tryKubectl(t, fmt.Sprintf(`
@@ -79,14 +79,14 @@ spec: {group: %[1]s, version: %[2]s, groupPriorityMinimum: 100, versionPriority:
   service: {namespace: kube-system, name: metrics-server, port: %[4]d}}
 `, group, version, base64.StdEncoding.EncodeToString(ca), c.server.Port()), "apply --server-side --validate=false -f -")
 	must(t, err)
-	await(t, page(c.admin, "/apis/"+group+"/"+version), "200 OK")
+	awaitText(t, page(c.admin, "/apis/"+group+"/"+version), "200 OK")
 }
 
-// aggregated returns the first answer to a request through the API server. That refuses all
-// of them from one probe of this server that was too slow until the next.
+// aggregated returns the first response to a request that the API server forwards. After one slow
+// availability probe, the API server rejects all requests until the next probe.
 func aggregated[T any](t *testing.T, ask func() (T, error)) (answer T) {
 	t.Helper()
-	await(t, func() string {
+	awaitText(t, func() string {
 		var err error
 		answer, err = ask()
 		return fmt.Sprint("error: ", err)
@@ -97,7 +97,7 @@ func aggregated[T any](t *testing.T, ask func() (T, error)) (answer T) {
 func (c *cluster) runPod(t *testing.T, node string, p kubeletsim.Pod) {
 	t.Helper()
 	pods := c.client.CoreV1().Pods(p.Namespace)
-	await(t, func() string { // for the namespace's service account
+	awaitText(t, func() string { // for the namespace's service account
 		_, err := pods.Create(t.Context(), podOn(node, p), metav1.CreateOptions{})
 		return fmt.Sprint(err)
 	}, "<nil>")
@@ -150,19 +150,19 @@ func TestCluster(t *testing.T) {
 		name string
 		run  func(*testing.T)
 	}{
-		{"it listens before it has anything", c.testStart},
+		{"it listens before it has data", c.testStart},
 		{"upstream's one APIService", c.testUpstreamManifests},
 		{"kubectl", c.testKubectl},
 		{"discovery and OpenAPI", c.testDiscovery},
 		{"the queries of autoscalers", c.testAutoscalers},
 		{"the VPA's recommender", c.testRecommender},
-		{"who may ask", c.testAccess},
+		{"authorization", c.testAccess},
 		{"events and series", c.testObservability},
 		{"API server gone and back with watches expired", c.testOutage},
 		{"certificate replaced", c.testCertificate},
 	} {
 		if !t.Run(step.name, step.run) {
-			return // each builds on those before
+			return // each step builds on the previous ones
 		}
 	}
 }
@@ -178,10 +178,10 @@ func database() kubeletsim.Pod {
 func (c *cluster) testStart(t *testing.T) {
 	const common = "200 OK [+]ping ok [+]log ok [+]poststarthook/max-in-flight-filter ok [+]poststarthook/storage-object-count-tracker-hook ok "
 	anonymous := direct(c.server, &rest.Config{})
-	await(t, page(anonymous, "/livez?verbose"), common+"[+]metric-collection-timely ok [+]metadata-informer-sync ok livez check passed")
-	await(t, page(anonymous, "/readyz"), "500", "[-]metric-storage-ready failed", "pods cannot be listed: the API server is unavailable")
+	awaitText(t, page(anonymous, "/livez?verbose"), common+"[+]metric-collection-timely ok [+]metadata-informer-sync ok livez check passed")
+	awaitText(t, page(anonymous, "/readyz"), "500", "[-]metric-storage-ready failed", "pods cannot be listed: the API server is unavailable")
 	c.cutOff.Store(false)
-	await(t, page(anonymous, "/readyz"), "allow this server to list and watch nodes")
+	awaitText(t, page(anonymous, "/readyz"), "allow this server to list and watch nodes")
 
 	_, err := c.tryKubectl(t, "", "create --validate=false -f testdata/cluster.yaml")
 	must(t, err)
@@ -194,11 +194,11 @@ func (c *cluster) testStart(t *testing.T) {
 	c.runPod(t, "n1", simulated("web"))
 	c.runPod(t, "n2", database())
 	c.runPod(t, "n3", simulated("dark"))
-	await(t, page(anonymous, "/readyz?verbose"),
+	awaitText(t, page(anonymous, "/readyz?verbose"),
 		common+"[+]metric-storage-ready ok [+]metric-informer-sync ok [+]metadata-informer-sync ok [+]shutdown ok readyz check passed")
 }
 
-// status is what `holdfast metrics status` prints.
+// status returns the output of `holdfast metrics status`.
 func (c *cluster) status(t *testing.T) func() string {
 	return func() string {
 		var out strings.Builder
@@ -208,10 +208,10 @@ func (c *cluster) status(t *testing.T) func() string {
 }
 
 func (c *cluster) testUpstreamManifests(t *testing.T) {
-	await(t, c.status(t), "this needs Holdfast's metrics server")
+	awaitText(t, c.status(t), "this needs Holdfast's metrics server")
 	c.register(t, "metrics.k8s.io", "v1beta1", c.CA())
 	c.kubectl(t, "top pod web", "m 200Mi")
-	await(t, c.status(t), "n1 OK", "n2 OK", "UnknownCA: n3", "Remedy: ")
+	awaitText(t, c.status(t), "n1 OK", "n2 OK", "UnknownCA: n3", "Remedy: ")
 }
 
 func (c *cluster) testKubectl(t *testing.T) {
@@ -272,18 +272,18 @@ func (c *cluster) testAccess(t *testing.T) {
 	reader.BearerToken = token.Status.Token
 	const own = metricsV1 + "/namespaces/shop/pods?labelSelector=app"
 	for _, config := range []*rest.Config{reader, direct(c.server, reader)} {
-		await(t, page(config, own), "200 OK", `"name":"db"`)
+		awaitText(t, page(config, own), "200 OK", `"name":"db"`)
 	}
 	for _, path := range []string{metricsV1 + "/namespaces/default/pods/web", metricsV1 + "/nodes", "/metrics", "/metrics/storage"} {
 		if got, want := page(direct(c.server, reader), path)(), page(reader, path)(); got != want || !strings.HasPrefix(got, "403") {
 			t.Errorf("got %s, and kube-apiserver's own denial is %s", got, want)
 		}
 	}
-	await(t, page(direct(c.server, &rest.Config{}), own), "403", "system:anonymous")
-	await(t, page(direct(c.server, &rest.Config{BearerToken: "forged"}), own), "401")
+	awaitText(t, page(direct(c.server, &rest.Config{}), own), "403", "system:anonymous")
+	awaitText(t, page(direct(c.server, &rest.Config{BearerToken: "forged"}), own), "401")
 	c.kubectl(t, "top pod -n shop --as system:serviceaccount:shop:reader", "m 100Mi")
 
-	// `holdfast top volumes` for somebody who may not ask kubelets.
+	// `holdfast top volumes` as a user without access to kubelets.
 	report := aggregated(t, func() (*top.Report, error) {
 		return top.New(kubernetes.NewForConfigOrDie(reader).CoreV1()).Volumes(t.Context(), top.Scope{Namespace: "shop"})
 	})
@@ -295,8 +295,8 @@ func (c *cluster) testAccess(t *testing.T) {
 func (c *cluster) testObservability(t *testing.T) {
 	c.kubelets["n2"].ShiftClock(time.Minute)
 	c.kubectl(t, "describe node n2", "Warning ClockSkew")
-	await(t, page(direct(c.server, c.admin), "/metrics/storage"), `persistentvolumeclaim="orders"`, `pod="db"`)
-	await(t, page(direct(c.server, c.admin), "/metrics"), `node="n3"`, `!"shop"`,
+	awaitText(t, page(direct(c.server, c.admin), "/metrics/storage"), `persistentvolumeclaim="orders"`, `pod="db"`)
+	awaitText(t, page(direct(c.server, c.admin), "/metrics"), `node="n3"`, `!"shop"`,
 		"metrics_server_api_metric_freshness_seconds_count", "!freshness_seconds_count 0", "rest_client_requests_total", "process_cpu_seconds_total")
 }
 
@@ -304,21 +304,21 @@ func (c *cluster) testOutage(t *testing.T) {
 	admin, cp := direct(c.server, c.admin), c.In(t)
 	c.cutOff.Store(true)
 	lists := c.podLists.Load()
-	// A new watch cache begins at etcd's revision, which this puts past that of every watch.
+	// A new watch cache starts at etcd's revision; advance that beyond every watch.
 	must(t, c.client.CoreV1().ServiceAccounts("shop").Delete(t.Context(), "reader", metav1.DeleteOptions{}))
 	cp.Kill(controlplane.APIServer)
 	scrapes := c.kubelets["n1"].Scrapes()
-	await(t, func() string { return fmt.Sprint(c.kubelets["n1"].Scrapes() > scrapes+1) }, "true")
-	await(t, page(admin, "/readyz"), "200 OK")
-	await(t, page(admin, metricsV1+"/pods"), `"name":"web"`)
+	awaitText(t, func() string { return fmt.Sprint(c.kubelets["n1"].Scrapes() > scrapes+1) }, "true")
+	awaitText(t, page(admin, "/readyz"), "200 OK")
+	awaitText(t, page(admin, metricsV1+"/pods"), `"name":"web"`)
 
 	cp.Resume(controlplane.APIServer)
 	c.runPod(t, "n1", simulated("late"))
 	must(t, c.client.CoreV1().Pods("default").Delete(t.Context(), "web", metav1.DeleteOptions{}))
 	must(t, c.client.CoreV1().Nodes().Delete(t.Context(), "n3", metav1.DeleteOptions{}))
 	c.cutOff.Store(false)
-	await(t, page(c.admin, metricsV1+"/pods"), `"name":"late"`, `"name":"db"`, `!"name":"web"`)
-	await(t, page(admin, "/metrics"), `node="n1"`, `!node="n3"`)
+	awaitText(t, page(c.admin, metricsV1+"/pods"), `"name":"late"`, `"name":"db"`, `!"name":"web"`)
+	awaitText(t, page(admin, "/metrics"), `node="n1"`, `!node="n3"`)
 	if c.podLists.Load() == lists {
 		t.Error("the watch of pods did not expire")
 	}
@@ -333,7 +333,7 @@ func (c *cluster) testCertificate(t *testing.T) {
 	must(t, errors.Join(os.WriteFile(files.CertFile, leaf.Pair().Cert, 0o600), os.WriteFile(files.KeyFile, leaf.Pair().Key, 0o600)))
 	strict := direct(c.server, c.admin)
 	strict.Insecure, strict.CAData, strict.ServerName = false, ca.CertPEM(), serviceName
-	await(t, page(strict, "/livez"), "200 OK")
+	awaitText(t, page(strict, "/livez"), "200 OK")
 	c.register(t, "metrics.k8s.io", "v1", ca.CertPEM())
 	c.kubectl(t, "top pod late", "m 200Mi")
 }

@@ -1,11 +1,3 @@
-// Package metricsserver wires the metrics server.
-//
-//	API server ─► apiwatch ─► inventory ──────────────┐
-//	                              │ nodes             ▼
-//	kubelets ─► nodeclient ─► scrape ─► store ─────► api ─► serving, access ─► clients
-//
-// A Pipeline is all of that up to the handler of the API, which `holdfast up` mounts in its
-// embedded API server. A Server adds a port of its own, for a cluster's aggregation layer.
 package metricsserver
 
 import (
@@ -32,29 +24,30 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
-// pathAnnotation replaces /metrics/resource for one node, as upstream.
+// pathAnnotation overrides /metrics/resource for one node, as upstream.
 const pathAnnotation = "metrics.k8s.io/resource-metrics-path"
 
-// warmUpPeriods is for how many periods readiness waits for samples.
+// warmUpPeriods is how many scrape periods readiness waits for samples.
 const warmUpPeriods = 2
 
-// PipelineConfig says what is collected, and from where.
+// PipelineConfig configures a Pipeline.
 type PipelineConfig struct {
 	// API is the cluster's API server. Required.
 	API *rest.Config
-	// Kubelets says how they are reached. Its REST defaults to API; its Log is set here.
+	// Kubelets configures access to kubelets. Its REST defaults to API, and its Log is overwritten.
 	Kubelets nodeclient.Config
-	// Nodes says which are scraped. Default: all.
+	// Nodes selects the nodes to scrape. Default: all.
 	Nodes inventory.Selection
-	// Resolution is the period of scrapes, and Timeout bounds one. Both are required.
+	// Resolution is the scrape period, and Timeout bounds one scrape. Both are required.
 	Resolution, Timeout time.Duration
-	// VolumeResolution is the period for volumes and ephemeral storage. Zero: never.
+	// VolumeResolution is the period for volumes and ephemeral storage. Zero disables their
+	// collection.
 	VolumeResolution time.Duration
-	// MaxAge is how long the samples of a silent node are served. Zero: three periods.
+	// MaxAge is how long the samples of an unresponsive node are served. Default: three periods.
 	MaxAge time.Duration
 	// EphemeralStorage adds that key to the usage in metrics.k8s.io.
 	EphemeralStorage bool
-	// Peers has replicas share the nodes, if it names a Lease. Default: this one scrapes all.
+	// Peers shards the nodes among replicas if it names a Lease. Default: this replica scrapes all.
 	Peers replicas.Settings
 	// Registry and Log are required.
 	Registry *prometheus.Registry
@@ -63,9 +56,9 @@ type PipelineConfig struct {
 
 // A Pipeline collects the metrics of one cluster.
 type Pipeline struct {
-	// API answers requests that were authorized, at any time: without samples, with empty lists.
+	// API serves authorized requests. Until there are samples, its lists are empty.
 	API *api.Handler
-	// StorageSeries name every pod and claim, so they are not put in the Registry.
+	// StorageSeries exposes every pod and claim name, so it is not added to the Registry.
 	StorageSeries prometheus.Collector
 
 	cfg     PipelineConfig
@@ -74,12 +67,12 @@ type Pipeline struct {
 	pods    *apiwatch.Watcher[inventory.PartialPod, *inventory.PartialPod]
 	nodes   *apiwatch.Watcher[corev1.Node, *corev1.Node]
 	scraper *scrape.Scraper
-	peers   *replicas.Set // nil: nothing is shared
+	peers   *replicas.Set // nil without sharding
 	events  *scrape.EventRecorder
-	warm    atomic.Bool // the wait for the first samples is over
+	warm    atomic.Bool // the initial wait for samples is over
 }
 
-// NewPipeline returns a Pipeline. It starts nothing, and needs no API server yet.
+// NewPipeline returns a Pipeline. It starts nothing and does not contact the API server.
 func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	cluster, err := apiclient.New(cfg.API)
 	if err != nil {
@@ -120,26 +113,26 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	return p, nil
 }
 
-// Run collects until ctx is done. A Pipeline runs once.
+// Run collects until ctx is done. It may be called once.
 func (p *Pipeline) Run(ctx context.Context) error {
 	defer p.cluster.CloseIdleConnections()
-	var parts rungroup.Group
-	parts.Add("events", p.events.Run)
-	parts.Add("pods", p.pods.Run)
-	parts.AddReady("nodes", p.nodes.Run, p.nodes.Synced())
-	parts.Add("scraper", func(ctx context.Context) error {
+	var components rungroup.Group
+	components.Add("events", p.events.Run)
+	components.Add("pods", p.pods.Run)
+	components.AddReady("nodes", p.nodes.Run, p.nodes.Synced())
+	components.Add("scraper", func(ctx context.Context) error {
 		defer time.AfterFunc(warmUpPeriods*p.cfg.Resolution, func() { p.warm.Store(true) }).Stop()
 		return p.scraper.Run(ctx)
 	})
 	if p.peers != nil {
-		parts.Add("replicas", p.peers.Run)
+		components.Add("replicas", p.peers.Run)
 	}
-	return parts.Run(ctx)
+	return components.Run(ctx)
 }
 
-// warmedUp holds a new replica back until it has samples, but not for ever. A server that
-// is not ready takes its APIService down, and with it the cluster's discovery, the deletion
-// of namespaces, and the status that says what is wrong with the kubelets.
+// warmedUp keeps a new replica unready until it has samples, but only for warmUpPeriods. An unready
+// server makes its APIService unavailable, which breaks discovery, namespace deletion and the
+// scrape status that would explain the problem.
 func (p *Pipeline) warmedUp() error {
 	if !p.warm.Load() && p.scraper.Ready() != nil {
 		// The scraper's own error names nodes, and probes are public.

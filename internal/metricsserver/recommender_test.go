@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// testRecommender has the real recommender of the Vertical Pod Autoscaler size the pod web.
+// testRecommender runs the real Vertical Pod Autoscaler recommender on the pod web.
 func (c *cluster) testRecommender(t *testing.T) {
 	testenv.Need(t, "vpa-recommender")
 	c.kubectl(t, "create --validate=false -f testdata/vpa-crds.yaml", "created")
@@ -31,9 +31,9 @@ spec: {targetRef: {apiVersion: apps/v1, kind: Deployment, name: web}}
 	must(t, recommender.Start())
 	t.Cleanup(func() { _ = recommender.Wait() }) // it was killed
 
-	// It keeps histograms, and recommends the upper end of a bucket.
+	// The recommender uses histograms and reports a bucket's upper bound.
 	for name, used := range map[string]float64{"cpu": kubeletsim.ContainerCores, "memory": kubeletsim.ContainerMemory} {
-		await(t, func() string {
+		awaitText(t, func() string {
 			out, _ := c.tryKubectl(t, "", "get verticalpodautoscaler web -o jsonpath={.status.recommendation.containerRecommendations[*].target."+name+"}")
 			for text := range strings.FieldsSeq(out) {
 				if target, err := resource.ParseQuantity(text); err == nil && target.AsApproximateFloat64() >= used && target.AsApproximateFloat64() < 1.2*used {

@@ -19,7 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving/auth"
 )
 
-// Config describes a Server.
+// Config configures a Server.
 type Config struct {
 	PipelineConfig
 	Serving serving.Settings
@@ -27,7 +27,7 @@ type Config struct {
 	AuthenticationAPI, AuthorizationAPI *rest.Config
 	Policy                              auth.Policy
 	Trust                               auth.TrustConfig
-	// SkipLookup leaves the cluster's ConfigMap of certificate authorities unread.
+	// SkipLookup disables reading the cluster's ConfigMap of CAs.
 	SkipLookup bool
 	// TolerateLookupFailure lets the server be ready without that ConfigMap.
 	TolerateLookupFailure bool
@@ -38,11 +38,11 @@ type Server struct {
 	cfg       Config
 	pipeline  *Pipeline
 	reviewers [2]apiclient.Client
-	lookup    *apiwatch.Watcher[corev1.ConfigMap, *corev1.ConfigMap] // nil: there is none
+	lookup    *apiwatch.Watcher[corev1.ConfigMap, *corev1.ConfigMap] // nil if the ConfigMap is not read
 	https     *serving.Server
 }
 
-// New opens the port, which Run closes. It starts nothing, and needs no API server yet.
+// New opens the port, which Run closes. It starts nothing and does not contact the API server.
 func New(ctx context.Context, cfg Config) (*Server, error) {
 	componentmetrics.Register(cfg.Registry)
 	requests := componentmetrics.NewRequests(cfg.Registry)
@@ -52,7 +52,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		return config
 	}
 	s := &Server{cfg: cfg}
-	// Requests to kubelets are not counted: each node would leave a series behind.
+	// Requests to kubelets are not instrumented, because every node would leave a series behind.
 	s.cfg.Kubelets.REST, s.cfg.API = cmp.Or(cfg.Kubelets.REST, cfg.API), counted(cfg.API)
 	var err error
 	if s.pipeline, err = NewPipeline(s.cfg.PipelineConfig); err != nil {
@@ -63,7 +63,8 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	p := s.pipeline
-	// Upstream fails this check in all three probes. To restart cures no API server.
+	// Upstream fails this check in all three probes. Here only readiness does, because a restart
+	// cannot fix an unavailable API server.
 	const metadataSync = "metadata-informer-sync"
 	s.https, err = serving.New(ctx, serving.Config{
 		Settings: cfg.Serving, Admit: guard.Admit, Serves: p.API.Serves, Registry: cfg.Registry, Log: cfg.Log,
@@ -83,8 +84,8 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// storagePage serves series apart from /metrics, which the Helm value metrics.enabled opens
-// to anybody.
+// storagePage serves series separately from /metrics, which the Helm value metrics.enabled opens to
+// unauthenticated clients.
 func storagePage(series prometheus.Collector) http.Handler {
 	const maxReaders = 4 // each holds a series for every pod in memory
 	registry := prometheus.NewRegistry()
@@ -96,7 +97,7 @@ func (s *Server) newGuard(authentication, authorization *rest.Config) (*auth.Gua
 	cfg := s.cfg
 	trust, err := auth.NewTrust(cfg.Trust, cfg.Log)
 	if err != nil {
-		return nil, fmt.Errorf("certificate authorities of clients: %w", err)
+		return nil, fmt.Errorf("load client CAs: %w", err)
 	}
 	for i, config := range [...]*rest.Config{authentication, authorization} {
 		if s.reviewers[i], err = apiclient.New(config); err != nil {
@@ -111,28 +112,28 @@ func (s *Server) newGuard(authentication, authorization *rest.Config) (*auth.Gua
 	return auth.New(auth.Config{Policy: cfg.Policy, Authentication: s.reviewers[0], Authorization: s.reviewers[1], Trust: trust, Log: cfg.Log}), nil
 }
 
-// synced says what has not been read from the API server yet.
+// synced returns an error until the initial lists from the API server are complete.
 func (s *Server) synced() error {
 	err := cmp.Or(s.pipeline.nodes.Ready(), s.pipeline.pods.Ready())
 	if err == nil && s.lookup != nil && !s.cfg.TolerateLookupFailure && s.lookup.Ready() != nil {
-		return fmt.Errorf("the ConfigMap kube-system/%[1]s has not been read: that takes the role %[1]s-reader", auth.ConfigMapName)
+		return fmt.Errorf("the ConfigMap kube-system/%[1]s has not been read: this requires the role %[1]s-reader", auth.ConfigMapName)
 	}
 	return err
 }
 
-// Port is the port that the server listens on, or 0.
+// Port returns the port that the server listens on, or 0.
 func (s *Server) Port() int { return s.https.Port() }
 
-// Run serves until ctx is done. Collection goes on until the last request has ended.
+// Run serves until ctx is done. Collection continues until the last request has finished.
 func (s *Server) Run(ctx context.Context) error {
 	for _, client := range s.reviewers {
 		defer client.CloseIdleConnections()
 	}
-	var parts rungroup.Group
+	var components rungroup.Group
 	if s.lookup != nil {
-		parts.Add("certificate authorities", s.lookup.Run)
+		components.Add("certificate authorities", s.lookup.Run)
 	}
-	parts.Add("pipeline", s.pipeline.Run)
-	parts.Add("server", s.https.Run)
-	return parts.Run(ctx)
+	components.Add("pipeline", s.pipeline.Run)
+	components.Add("server", s.https.Run)
+	return components.Run(ctx)
 }

@@ -39,24 +39,19 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// await waits until what look returns has every one of the texts, or lacks it if it begins
-// with "!". Runs of white space count as one space.
-func await(t *testing.T, look func() string, texts ...string) {
+// awaitText waits until the result of get contains all texts, and lacks those prefixed with "!".
+// Runs of white space count as one space.
+func awaitText(t *testing.T, get func() string, texts ...string) {
 	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(200 * time.Millisecond) {
-		got, unmet := look(), ""
+	testkit.Eventually(t, "the expected output", func() error {
+		got := get()
 		for _, text := range texts {
 			if bare, absent := strings.CutPrefix(text, "!"); strings.Contains(strings.Join(strings.Fields(got), " "), bare) == absent {
-				unmet = text
+				return fmt.Errorf("want %q, got:\n%.3000s", text, got)
 			}
 		}
-		if unmet == "" {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("want %q, got:\n%.3000s", unmet, got)
-		}
-	}
+		return nil
+	})
 }
 
 func testConfig(t *testing.T, api *rest.Config, kubelets *kubeletsim.Authority) Config {
@@ -127,8 +122,8 @@ func podOn(node string, p kubeletsim.Pod) *corev1.Pod {
 	return pod
 }
 
-// startAlone runs a server whose API server lists nodes and pods, and then deletes and adds
-// the last of each without end. It returns how an administrator reaches the server.
+// startAlone runs a server against a fake API server that lists nodes and pods, then endlessly
+// deletes and re-adds the last of each. It returns an administrator's access to the server.
 func startAlone(t *testing.T, kubelets *kubeletsim.Authority, nodes, pods []metav1.Object) *rest.Config {
 	t.Helper()
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -159,13 +154,12 @@ func TestReadyWithoutKubelets(t *testing.T) {
 	t.Parallel()
 	k := startKubelet(t, kubeletsim.NewAuthority(), "self-signed")
 	admin := startAlone(t, kubeletsim.NewAuthority(), []metav1.Object{k.Node()}, nil)
-	await(t, page(admin, "/readyz"), "200 OK")
-	await(t, page(admin, "/apis/metrics.k8s.io/v1/nodes"), `"items":[]`)
-	await(t, page(admin, "/apis/metrics.k8s.io/v1/nodes/self-signed"), "404", "UnknownCA")
+	awaitText(t, page(admin, "/readyz"), "200 OK")
+	awaitText(t, page(admin, "/apis/metrics.k8s.io/v1/nodes"), `"items":[]`)
+	awaitText(t, page(admin, "/apis/metrics.k8s.io/v1/nodes/self-signed"), "404", "UnknownCA")
 }
 
-// TestHundredClients lists while nodes are scraped, and pods and nodes come and go. It is
-// for the race detector.
+// TestHundredClients lists during scrapes and pod and node churn, for the race detector.
 func TestHundredClients(t *testing.T) {
 	t.Parallel()
 	ca := kubeletsim.NewAuthority()
@@ -182,7 +176,7 @@ func TestHundredClients(t *testing.T) {
 		nodes = append(nodes, k.Node())
 	}
 	admin := startAlone(t, ca, append(nodes, startKubelet(t, ca, "churning").Node()), pods)
-	await(t, func() string {
+	awaitText(t, func() string {
 		return fmt.Sprint(strings.Count(page(admin, "/apis/metrics.k8s.io/v1/pods")(), "window"), " pods")
 	}, "100 pods")
 

@@ -1,10 +1,10 @@
-// Package api serves the API groups metrics.k8s.io and metrics.holdfast.dev, with their
-// discovery and OpenAPI documents. It joins the inventory with the store, and decides
-// nothing about who may ask.
+// Package api serves the API groups metrics.k8s.io and metrics.holdfast.dev, with their discovery
+// and OpenAPI documents. It joins the inventory with the store. It does no authorization and starts
+// no goroutines.
 //
-// No API object is ever built. Answers are appended from immutable snapshots to a buffer
-// that is sent as it fills, so a list takes no lock for long and bounded memory at any
-// size. Tests hold the bytes against those of apimachinery's serializers.
+// No API objects are built. Responses are encoded from immutable snapshots into a buffer that is
+// sent as it fills, so a list of any size holds locks only briefly and uses bounded memory. Tests
+// compare the bytes with those of apimachinery's serializers.
 package api
 
 import (
@@ -27,7 +27,7 @@ import (
 
 const metricsGroup = "metrics.k8s.io"
 
-// Config is what a Handler serves from. The pointers and Registerer are required.
+// Config configures a Handler. The pointers and Registerer are required.
 type Config struct {
 	Pods  *inventory.Pods
 	Nodes *inventory.Nodes
@@ -37,10 +37,10 @@ type Config struct {
 	Registerer       prometheus.Registerer
 }
 
-// A Handler answers requests below /apis and /openapi. It may be used by many goroutines.
+// A Handler serves requests below /apis and /openapi. It is safe for concurrent use.
 type Handler struct {
 	cfg       Config
-	versions  []groupVersion // the preferred one of a group first
+	versions  []groupVersion // each group's preferred version first
 	freshness prometheus.Histogram
 	spools    *semaphore.Weighted // see spool
 }
@@ -71,8 +71,8 @@ func New(cfg Config) *Handler {
 	standard, scrapes := []resource{h.nodeMetrics(), h.podMetrics()}, h.nodeScrapes()
 	h.versions = []groupVersion{
 		{GroupVersion: schema.GroupVersion{Group: metricsGroup, Version: "v1"}, resources: standard},
-		// A cluster with upstream's manifests routes this version alone, and its operator
-		// needs the status of scrapes as much as any.
+		// Upstream's manifests route only this version, and those clusters need the scrape status
+		// too.
 		{GroupVersion: schema.GroupVersion{Group: metricsGroup, Version: "v1beta1"}, resources: standard, unlisted: []resource{scrapes}},
 		{GroupVersion: schema.GroupVersion{Group: v1alpha1.Group, Version: v1alpha1.Version}, resources: []resource{scrapes, h.podStorage(), h.volumeMetrics()}},
 	}
@@ -96,7 +96,7 @@ func (h *Handler) find(info *request.RequestInfo) *resource {
 	return nil
 }
 
-// ServeHTTP answers a request whose context has the RequestInfo by which it was authorized.
+// ServeHTTP serves a request. Its context must hold the RequestInfo by which it was authorized.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var err error
 	switch info, ok := request.RequestInfoFrom(r.Context()); {
@@ -120,14 +120,14 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 	res, named := h.find(info), len(info.Parts) > 1
 	switch {
 	case res == nil, len(info.Parts) > 2,
-		strings.HasPrefix(info.Path, "/apis/"+info.APIGroup+"/"+info.APIVersion+"/"+info.Verb+"/"), // the old /watch/ and /proxy/
+		strings.HasPrefix(info.Path, "/apis/"+info.APIGroup+"/"+info.APIVersion+"/"+info.Verb+"/"), // the legacy /watch/ and /proxy/
 		!res.namespaced && info.Namespace != "",
 		res.namespaced && info.Namespace == "" && named:
 		return respond.Generic(http.StatusNotFound)
 	case r.Method != http.MethodGet:
 		return respond.Generic(http.StatusMethodNotAllowed)
 	case info.Verb != "get" && info.Verb != "list":
-		// At once, so that a client that tries a streaming list first falls back.
+		// Fail immediately, so that a client that tries a streaming list first falls back.
 		return apierrors.NewMethodNotSupported(schema.GroupResource{Group: info.APIGroup, Resource: res.name}, info.Verb)
 	}
 	q, err := parseQuery(r, info, res)

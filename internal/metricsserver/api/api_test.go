@@ -103,8 +103,8 @@ func decode[T any](t *testing.T, data []byte) (value T) {
 	return value
 }
 
-// fill adds nodes of 30 pods of 2 containers with random usage, and returns the objects
-// that upstream would make of them.
+// fill adds nodes with 30 pods of 2 containers and random usage. It returns the objects that
+// upstream would serve for them.
 func (r rig) fill(count int) (*metrics.NodeMetricsList, *metrics.PodMetricsList) {
 	random, now := rand.New(rand.NewPCG(1, 2)), metav1.Now()
 	sampled := metav1.NewTime(now.Add(-1500 * time.Millisecond))
@@ -144,7 +144,7 @@ func (r rig) fill(count int) (*metrics.NodeMetricsList, *metrics.PodMetricsList)
 	return nodes, pods
 }
 
-// TestSameBytesAsUpstream compares answers with what apimachinery's serializers make of the
+// TestSameBytesAsUpstream compares responses with the output of apimachinery's serializers for the
 // same data.
 func TestSameBytesAsUpstream(t *testing.T) {
 	scheme := runtime.NewScheme()
@@ -153,7 +153,7 @@ func TestSameBytesAsUpstream(t *testing.T) {
 		t.Fatal(err)
 	}
 	codecs := serializer.NewCodecFactory(scheme)
-	synctest.Test(t, func(t *testing.T) { // the time of the request stands still
+	synctest.Test(t, func(t *testing.T) { // the request time is frozen
 		r := newRig(false)
 		nodes, pods := r.fill(2)
 		check := func(url, params string, gv schema.GroupVersion, want runtime.Object) {
@@ -229,8 +229,8 @@ func FuzzScalars(f *testing.F) {
 	})
 }
 
-// smallCluster has two nodes that answer and one that does not. The pod a/moved runs on n2,
-// and n1 still reports it.
+// smallCluster has two responsive nodes and an unresponsive one. The pod a/moved runs on n2, but n1
+// still reports it.
 func smallCluster(ephemeral bool) rig {
 	r, now := newRig(ephemeral), time.Now()
 	using := func(cpu int64) store.Usage {
@@ -254,7 +254,7 @@ func smallCluster(ephemeral bool) rig {
 	r.addPod("a", "web", "n1", map[string]string{"app": "web"})
 	r.addPod("a", "moved", "n2", nil)
 	r.addPod("a", "new", "n1", nil)   // sampled once
-	r.addPod("a", "newer", "n1", nil) // not at all
+	r.addPod("a", "newer", "n1", nil) // never sampled
 	r.addPod("a", "dark", "n3", nil)
 	return r
 }
@@ -303,7 +303,7 @@ func TestErrors(t *testing.T) {
 	for _, tc := range []struct {
 		method, url, accept string
 		code                int
-		message             string // how it begins
+		message             string // expected prefix
 	}{
 		{"GET", v1 + "/nodes/n9", "", 404, `node "n9" not found`},
 		{"GET", v1 + "/nodes/n3", "", 404, `nodemetrics.metrics.k8s.io "n3" not found: node n3 cannot be scraped (Timeout): silent; look`},
@@ -389,13 +389,13 @@ func TestGzip(t *testing.T) {
 				}
 			}
 			if got, err := io.ReadAll(body); err != nil || !json.Valid(got) || !bytes.Equal(got, r.get(t, url, "")) {
-				t.Errorf("%s differs from the plain answer (%v)", url, err)
+				t.Errorf("%s differs from the plain response (%v)", url, err)
 			}
 		}
 	})
 }
 
-func TestProtobufWithoutRoom(t *testing.T) {
+func TestProtobufOverSpoolBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(false)
 		r.fill(50)
@@ -403,11 +403,11 @@ func TestProtobufWithoutRoom(t *testing.T) {
 		for _, chunks := range []int64{0, 2, spoolBudget} {
 			r.spools = semaphore.NewWeighted(chunks)
 			if !bytes.Equal(r.get(t, v1+"/pods", respond.Protobuf), want) || !r.spools.TryAcquire(chunks) {
-				t.Errorf("with %d chunks: another answer, or not all were given back", chunks)
+				t.Errorf("with %d chunks: the response differs, or not all chunks were released", chunks)
 			}
 		}
 
-		// A node that answers between the two passes changes nothing.
+		// A scrape between the two encoding passes must not affect the response.
 		r.spools = semaphore.NewWeighted(0)
 		w := interrupting{httptest.NewRecorder(), func() {
 			r.addNode("node-0049", nil, store.Usage{}, nil, nil)
@@ -419,7 +419,7 @@ func TestProtobufWithoutRoom(t *testing.T) {
 	})
 }
 
-// interrupting is a client that does something before each write.
+// interrupting is a ResponseWriter that runs a hook before each write.
 type interrupting struct {
 	*httptest.ResponseRecorder
 	before func()
@@ -430,7 +430,7 @@ func (w interrupting) Write(data []byte) (int, error) {
 	return w.ResponseRecorder.Write(data)
 }
 
-// sink is a client that keeps nothing.
+// sink is a ResponseWriter that discards its input.
 type sink struct {
 	http.ResponseWriter
 	largest, total int

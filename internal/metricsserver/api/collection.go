@@ -16,19 +16,19 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
 )
 
-// A collection says how to find and encode the items of a resource. T is an item without
-// its metadata.
+// A collection defines how to find and encode the items of a resource. T is an item without its
+// metadata.
 type collection[T any] struct {
-	// items returns what a query selects, by namespace and name. The sequence yields
-	// the same each time.
+	// items returns the items that a query selects, sorted by namespace and name. The sequence is
+	// repeatable.
 	items func(*query) iter.Seq2[*inventory.Meta, T]
-	// missing is the error of a get that selects nothing.
+	// missing returns the error for a get that selects nothing.
 	missing func(*query) error
 	// json and proto append the fields that follow the metadata, and cells the columns that
 	// follow the name. In JSON each has a comma before it.
 	json, proto, cells func([]byte, T) []byte
 	columns            []metav1.TableColumnDefinition
-	// served is told of each item that is sent. It may be nil.
+	// served, if not nil, is called for each item that is sent.
 	served func(*query, T)
 }
 
@@ -60,7 +60,7 @@ func (c collection[T]) serve(w http.ResponseWriter, r *http.Request, q *query) e
 	return nil
 }
 
-// A response is the answer to one query while it is written.
+// A response is the state of one query's response while it is written.
 type response[T any] struct {
 	c     collection[T]
 	q     *query
@@ -85,7 +85,7 @@ func (r *response[T]) count(item T) {
 	}
 }
 
-// each appends every item to the body, until the client has gone.
+// each appends every item to the body. It stops early if the client disconnects.
 func (r *response[T]) each(appendItem appender[T]) {
 	for m, item := range r.items {
 		r.body.Buf = appendItem(r.body.Buf, m, item)
@@ -96,8 +96,8 @@ func (r *response[T]) each(appendItem appender[T]) {
 	}
 }
 
-// writeProto must know the size of the whole before it sends the first byte. It holds the
-// whole if there is room, and otherwise encodes twice.
+// writeProto needs the total size before it sends the first byte. It buffers the whole response if
+// the spool budget allows, and otherwise encodes it twice.
 func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 	appendItem := r.appendProto
 	var listMeta []byte
@@ -125,7 +125,7 @@ func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 		}
 	}
 	if held.overflow {
-		r.c.served = nil // all are counted
+		r.c.served = nil // already counted in the first pass
 		r.each(appendItem)
 	}
 	r.body.Buf = append(r.body.Buf, respond.EnvelopeEnd...)
@@ -214,7 +214,7 @@ func (r *response[T]) writeArray(frame []byte, appendItem appender[T]) {
 	r.body.Buf = append(append(r.body.Buf, after...), tail...)
 }
 
-// restyle returns a JSON document of ours in a format other than protobuf.
+// restyle converts a generated JSON document to any format except protobuf.
 func restyle(f respond.Format, document []byte) []byte {
 	switch {
 	case f.Media == respond.YAML:
@@ -228,8 +228,8 @@ func restyle(f respond.Format, document []byte) []byte {
 func toYAML(document []byte) []byte {
 	converted, err := yaml.JSONToYAML(document)
 	if err != nil {
-		// YAML's parser refuses some characters that JSON has unescaped, and a kubelet may
-		// send any.
+		// The YAML parser rejects some characters that JSON leaves unescaped, and a kubelet may
+		// send anything.
 		converted, err = yaml.JSONToYAML(bytes.Map(func(r rune) rune {
 			if r > '~' {
 				return '?'
@@ -238,7 +238,7 @@ func toYAML(document []byte) []byte {
 		}, document))
 	}
 	if err != nil {
-		panic(err) // we wrote invalid JSON
+		panic(err) // this package generated invalid JSON
 	}
 	return converted
 }
@@ -246,7 +246,7 @@ func toYAML(document []byte) []byte {
 func appendIndented(b, document []byte, prefix string) []byte {
 	out := bytes.NewBuffer(b)
 	if err := json.Indent(out, document, prefix, "  "); err != nil {
-		panic(err) // we wrote invalid JSON
+		panic(err) // this package generated invalid JSON
 	}
 	return out.Bytes()
 }

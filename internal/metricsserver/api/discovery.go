@@ -36,7 +36,7 @@ func (h *Handler) Discovery() []apidiscoveryv2.APIGroupDiscovery {
 	return groups
 }
 
-// Groups is Discovery in the form that precedes aggregated discovery.
+// Groups returns Discovery in the legacy, unaggregated form.
 func (h *Handler) Groups() []metav1.APIGroup {
 	var groups []metav1.APIGroup
 	for _, g := range h.Discovery() {
@@ -50,7 +50,8 @@ func (h *Handler) Groups() []metav1.APIGroup {
 	return groups
 }
 
-// serveDiscovery depends on no data: while it fails, the cluster deletes no namespace.
+// serveDiscovery must not depend on any data, because the cluster cannot delete namespaces while
+// discovery fails.
 func (h *Handler) serveDiscovery(w http.ResponseWriter, r *http.Request) error {
 	path := strings.TrimSuffix(r.URL.Path, "/")
 	document := h.discoveryDocument(path)

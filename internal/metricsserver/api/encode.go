@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 )
 
-// appendMarshaled appends a value of a type that always has a JSON form.
+// appendMarshaled appends the JSON of a value whose type cannot fail to marshal.
 func appendMarshaled(b []byte, value any) []byte {
 	data, err := json.Marshal(value)
 	if err != nil {
@@ -22,7 +22,7 @@ func appendMarshaled(b []byte, value any) []byte {
 	return append(b, data...)
 }
 
-// appendMembers appends the members of a struct to a JSON object that has some already.
+// appendMembers appends the fields of a struct to a non-empty JSON object.
 func appendMembers(b []byte, value any) []byte {
 	start := len(b)
 	b = appendMarshaled(b, value)
@@ -30,7 +30,7 @@ func appendMembers(b []byte, value any) []byte {
 	return b[:len(b)-1]
 }
 
-// unescaped marks bytes that encoding/json writes as they are.
+// unescaped marks the bytes that encoding/json writes verbatim.
 var unescaped = func() (table [256]bool) {
 	for c := ' '; c <= '~'; c++ {
 		table[c] = !strings.ContainsRune(`"\&<>`, c)
@@ -38,7 +38,7 @@ var unescaped = func() (table [256]bool) {
 	return table
 }()
 
-// appendString appends a JSON string. The names of containers are whatever a kubelet says.
+// appendString appends a JSON string. It must escape, because container names come from kubelets.
 func appendString(b []byte, s string) []byte {
 	for i := range len(s) {
 		if !unescaped[s[i]] {
@@ -90,7 +90,7 @@ func appendDuration(b []byte, d time.Duration) []byte {
 	return append(b, 's', '"')
 }
 
-// The suffixes of quantities, as far as an int64 reaches.
+// The quantity suffixes within the range of an int64.
 var (
 	nanoSuffixes   = [...]string{"n", "u", "m", "", "k", "M", "G"}
 	binarySuffixes = [...]string{"", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"}
@@ -110,7 +110,7 @@ func appendNanocores(b []byte, n int64) []byte {
 
 // appendBytes appends the canonical form of a resource.Quantity in BinarySI.
 func appendBytes(b []byte, n int64) []byte {
-	if n < 1024 { // is decimal: 1000 is "1k"
+	if n < 1024 { // formatted as decimal: 1000 is "1k"
 		return appendNanocores(b, n*1e9)
 	}
 	scale := 0
@@ -154,14 +154,14 @@ func appendTimeField(b []byte, number byte, t time.Time) []byte {
 // protobuf. As upstream, creationTimestamp is the time of the request.
 type metaEncoder struct {
 	now time.Time
-	// tail is what follows the name, for this namespace and these labels. The next item likely
-	// has them too.
+	// tail caches the encoding that follows the name, for this namespace and these labels. The next
+	// item probably shares them.
 	namespace string
 	labels    inventory.Labels
 	tail      []byte
 }
 
-// needsTail reports whether the tail must be made anew for m.
+// needsTail reports whether tail must be rebuilt for m.
 func (e *metaEncoder) needsTail(m *inventory.Meta) bool {
 	same := e.tail != nil && m.Labels == e.labels && m.Namespace == e.namespace
 	e.namespace, e.labels = m.Namespace, m.Labels

@@ -37,8 +37,8 @@ func (h *Handler) OpenAPIV3() map[string][]byte {
 	return all
 }
 
-// serveOpenAPI serves JSON alone. That is what kube-apiserver fetches, and it gives clients
-// protobuf too.
+// serveOpenAPI serves only JSON. kube-apiserver fetches that, and converts it to protobuf for
+// clients.
 func (h *Handler) serveOpenAPI(w http.ResponseWriter, r *http.Request) error {
 	if _, err := respond.Negotiate(r, func(f respond.Format) bool { return f.Media == respond.JSON && respond.Plain(f) }); err != nil {
 		return err
@@ -68,8 +68,8 @@ func documentInfo() object {
 	return object{"title": "Kubernetes metrics-server", "version": version.Version}
 }
 
-// A document is the parts of an OpenAPI document. Only kinds have named schemas, as with
-// custom resources, so that no name collides when kube-apiserver merges it with its own.
+// A document holds the parts of an OpenAPI document. As with custom resources, only kinds have
+// named schemas, so that no name collides when kube-apiserver merges it with its own.
 type document struct {
 	v3             bool
 	paths, schemas object
@@ -147,7 +147,7 @@ func (d document) parameter(in, name string) object {
 	return p
 }
 
-// servedMeta is what is ever set of an ObjectMeta.
+// servedMeta is the subset of ObjectMeta that responses contain.
 type servedMeta struct {
 	Name              string            `json:"name"`
 	Namespace         string            `json:"namespace"`
@@ -204,7 +204,7 @@ func propertiesOf(t reflect.Type) object {
 var fieldDescriptions = map[string]string{
 	"apiVersion":        "The group and version of this object.",
 	"kind":              "The kind of this object.",
-	"metadata":          "The name and labels of what was measured.",
+	"metadata":          "The name and labels of the measured object.",
 	"creationTimestamp": "The time of the request.",
 	"timestamp":         "When it was measured.",
 	"window":            "The time before the timestamp over which CPU usage is averaged.",
@@ -220,7 +220,7 @@ var fieldDescriptions = map[string]string{
 	"nodeName":          "The node that runs the pod.",
 	"status":            "The outcome of the last scrape.",
 	"state":             "Pending, OK, Waiting (failing, but the node is new or not ready), Failing or Skipped.",
-	"points":            "How many usages are served from this node: its own and its containers'.",
+	"points":            "How many objects on this node have usage: the node itself and its containers.",
 	"failure":           "Why the node is not scraped, and the remedy.",
 	"warning":           "A problem that does not stop the scrape.",
 	"diskFailure":       "Why volumes and ephemeral storage are not collected.",

@@ -23,7 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
 )
 
-// The kinds of meta.k8s.io that a client may ask for in place of the object.
+// The meta.k8s.io kinds that a client may request instead of the object.
 const (
 	tableKind   = "Table"
 	partialKind = "PartialObjectMetadata"
@@ -33,18 +33,18 @@ const (
 type query struct {
 	kind            schema.GroupVersionKind // of an item
 	list            bool
-	namespace, name string // empty: any
+	namespace, name string // empty matches any
 	labels          labels.Selector
 	fields          fields.Selector
 	format          respond.Format
 	include         metav1.IncludeObjectPolicy // in the rows of a table
 	now             time.Time
 	resourceVersion uint64
-	spools          *semaphore.Weighted // the budget of all
+	spools          *semaphore.Weighted // shared by all queries
 }
 
-// parseQuery reads a request. As upstream, it accepts limit, continue and resourceVersion
-// and serves the whole current list, which the API's conventions allow.
+// parseQuery parses a request. Like upstream, it accepts limit, continue and resourceVersion but
+// serves the whole current list, which the API conventions allow.
 func parseQuery(r *http.Request, info *request.RequestInfo, res *resource) (*query, error) {
 	params := r.URL.Query()
 	q := &query{
@@ -74,7 +74,7 @@ func (q *query) offers(res *resource, f respond.Format) bool {
 		return false
 	case f.As.Kind == tableKind:
 		return f.Media != respond.Protobuf
-	case f.As.Version == "v1beta1" && f.Media == respond.Protobuf: // its list numbers the fields otherwise
+	case f.As.Version == "v1beta1" && f.Media == respond.Protobuf: // its list has different field numbers
 		return false
 	case q.list:
 		return f.As.Kind == partialKind+"List"

@@ -33,6 +33,6 @@ func (h *Handler) nodeScrapes() resource {
 	}
 	return resource{
 		name: v1alpha1.NodeScrapes, kind: "NodeScrape", content: v1alpha1.NodeScrape{}, serve: c.serve,
-		description: "NodeScrape is how scraping a node goes, and for a failure the reason and the remedy.",
+		description: "NodeScrape is the scrape status of a node, with the reason and remedy for any failure.",
 	}
 }

@@ -15,11 +15,11 @@ const (
 
 var spoolChunks = sync.Pool{New: func() any { return new([spoolChunk]byte) }}
 
-// A spool counts the bytes written to it, and keeps them if the budget has room for all.
+// A spool counts the bytes written to it, and buffers them if they all fit in the budget.
 type spool struct {
 	budget   *semaphore.Weighted // in chunks
 	size     int
-	overflow bool // nothing is kept
+	overflow bool // the budget ran out, and nothing is buffered
 	chunks   []*[spoolChunk]byte
 }
 
@@ -38,7 +38,7 @@ func (s *spool) write(data []byte) {
 	s.size += len(data)
 }
 
-// all yields what is kept, in pieces.
+// all yields the buffered bytes in chunks.
 func (s *spool) all(yield func([]byte) bool) {
 	for i, chunk := range s.chunks {
 		if !yield(chunk[:min(spoolChunk, s.size-i*spoolChunk)]) {

@@ -73,7 +73,7 @@ func (h *Handler) volumeMetrics() resource {
 		items: h.volumes,
 		missing: func(q *query) error {
 			return notFound(v1alpha1.Group, v1alpha1.Volumes, q.name,
-				"no running pod has that claim mounted, or its node has not reported it; `holdfast metrics status` says more")
+				"no running pod has that claim mounted, or its node has not reported it; see `holdfast metrics status`")
 		},
 		json:    func(b []byte, v *v1alpha1.VolumeUsage) []byte { return appendMembers(b, v) },
 		columns: textColumns([]string{"Used", "Capacity", "Full", "Pod", "Measured"}, "Available", "Inodes full", "Node"),
@@ -119,7 +119,7 @@ func (h *Handler) podStorage() resource {
 		missing: func(q *query) error {
 			for pod := range q.selected(h.cfg.Pods.View(q.namespace, q.name)...) {
 				return notFound(v1alpha1.Group, v1alpha1.PodStorage, q.name,
-					fmt.Sprintf("node %s has not reported the pod's storage; `holdfast metrics status` says more", pod.Node.Value()))
+					fmt.Sprintf("node %s has not reported the pod's storage; see `holdfast metrics status`", pod.Node.Value()))
 			}
 			return noSuchPod(q)
 		},
@@ -135,11 +135,11 @@ func (h *Handler) podStorage() resource {
 	}
 }
 
-func known(figure int64) *int64 {
-	if figure == store.Unknown {
+func known(value int64) *int64 {
+	if value == store.Unknown {
 		return nil
 	}
-	return &figure
+	return &value
 }
 
 // textColumns returns columns of text; kubectl shows the wide ones with -o wide.
@@ -162,7 +162,7 @@ func appendCells(b []byte, cells ...string) []byte {
 
 const unknownCell = "<unknown>"
 
-// size rounds bytes for people, to a valid quantity.
+// size formats bytes as a rounded, human-readable quantity.
 func size(bytes *int64) string {
 	if bytes == nil {
 		return unknownCell
@@ -174,7 +174,7 @@ func size(bytes *int64) string {
 	return strings.TrimSuffix(strconv.FormatFloat(n, 'f', 1, 64), ".0") + binarySuffixes[scale]
 }
 
-// percent is what df shows: used, of that and what is left, rounded up.
+// percent returns used/(used+free), rounded up, as df does.
 func percent(used, free *int64) string {
 	if used == nil || free == nil || *used == 0 && *free == 0 {
 		return unknownCell

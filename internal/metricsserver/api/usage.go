@@ -17,7 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
-// A usage is a ResourceList: nanocores, and bytes. Ephemeral and swap may be store.Unknown.
+// A usage is a ResourceList in nanocores and bytes. ephemeral and swap may be store.Unknown.
 type usage struct{ cpu, ephemeral, memory, swap int64 }
 
 func (u usage) appendJSON(b []byte) []byte {
@@ -45,16 +45,17 @@ func (u usage) appendProto(b []byte, number byte) []byte {
 	return b
 }
 
-// appendQuantityEntry appends an entry of a map to Quantity, which is a message of one
-// string. No length in it needs a second byte.
+// appendQuantityEntry appends a map entry whose value is a Quantity, a message with one string
+// field. All its lengths fit in one byte.
 func appendQuantityEntry(b []byte, number byte, key string, quantity []byte) []byte {
-	const first, second = 1<<3 | 2, 2<<3 | 2 // the tags of fields with a length
+	const first, second = 1<<3 | 2, 2<<3 | 2 // tags of the length-delimited fields 1 and 2
 	k, q := byte(len(key)), byte(len(quantity))
 	b = append(append(b, number<<3|2, k+q+6, first, k), key...)
 	return append(append(b, second, q+2, first, q), quantity...)
 }
 
-// usageColumns are upstream's. Swap is not among them: scripts count columns.
+// usageColumns returns upstream's columns. Swap is omitted because scripts select columns by
+// position.
 func (h *Handler) usageColumns() []metav1.TableColumnDefinition {
 	columns := []metav1.TableColumnDefinition{
 		{Name: "cpu", Type: "string", Format: "quantity"},
@@ -77,7 +78,7 @@ func (h *Handler) appendUsageCells(b []byte, u usage, i interval) []byte {
 	return b
 }
 
-// An interval is the time that a usage is of.
+// An interval is the window over which a usage was measured.
 type interval struct {
 	end    int64 // Unix milliseconds
 	window time.Duration
@@ -97,8 +98,7 @@ func (h *Handler) observeAge(q *query, i interval) {
 	h.freshness.Observe(float64(q.now.UnixMilli()-i.end) / 1000)
 }
 
-// pinned asks the store once for each node, so that a query sees the same however often it
-// goes through its items.
+// pinned memoizes get by node, so that a query sees the same data each time it iterates.
 func pinned[T any](get func(node string) T) func(*inventory.Object) T {
 	seen := map[unique.Handle[string]]T{}
 	return func(o *inventory.Object) T {
@@ -111,15 +111,15 @@ func pinned[T any](get func(node string) T) func(*inventory.Object) T {
 	}
 }
 
-// samples are what metrics.k8s.io shows of one node, for one query. Any field may be nil.
+// samples holds one node's data for one metrics.k8s.io query. Any field may be nil.
 type samples struct {
 	*store.Snapshot
 	disk *store.Disk
-	rest []store.Pod // those after the last that was found
+	rest []store.Pod // the pods after the last one found
 }
 
-// pod is Snapshot.Pod. Lists ask in the snapshot's own order, so the next one is tried
-// before a search, whose cache misses would be a third of the cost of a list.
+// pod is like Snapshot.Pod. Lists follow the snapshot's order, so it tries the next pod before
+// searching; the search's cache misses would be a third of the cost of a list.
 func (s *samples) pod(namespace, name string) *store.Pod {
 	if len(s.rest) == 0 || s.rest[0].Name != name || s.rest[0].Namespace != namespace {
 		if s.Snapshot == nil {
@@ -156,7 +156,7 @@ func join[T any](objects iter.Seq[*inventory.Object], item func(*inventory.Objec
 	}
 }
 
-// notFound is upstream's error, followed by the reason.
+// notFound returns upstream's error with the reason appended.
 func notFound(group, resource, name, why string) error {
 	err := apierrors.NewNotFound(schema.GroupResource{Group: group, Resource: resource}, name)
 	err.ErrStatus.Message += ": " + why

@@ -1,6 +1,6 @@
-// Package apiclient is the little that the metrics server needs of a Kubernetes client.
-// client-go's typed clients register every API group there is, which would take more
-// memory than the samples of a hundred nodes.
+// Package apiclient is a minimal Kubernetes client for the metrics server. client-go's typed
+// clients register every API group, which would use more memory than the samples of a hundred
+// nodes.
 package apiclient
 
 import (
@@ -19,16 +19,16 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// maxResponse bounds the answer to Create, in bytes.
+// maxResponse limits the response to Create, in bytes.
 const maxResponse = 1 << 20
 
-// A Client reaches one API server. It may be used by many goroutines.
+// A Client is a client of one API server. It is safe for concurrent use.
 type Client struct {
-	HTTP *http.Client // with the credentials
+	HTTP *http.Client // adds the credentials
 	URL  string       // such as https://10.96.0.1
 }
 
-// New returns the Client of a configuration. It does not connect.
+// New returns a Client without connecting.
 func New(config *rest.Config) (Client, error) {
 	base, _, err := rest.DefaultServerUrlFor(config)
 	if err != nil {
@@ -36,13 +36,13 @@ func New(config *rest.Config) (Client, error) {
 	}
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
-		return Client{}, fmt.Errorf("client of the API server: %w", err)
+		return Client{}, fmt.Errorf("create API client: %w", err)
 	}
 	return Client{client, strings.TrimSuffix(base.String(), "/")}, nil
 }
 
-// Create posts object to the collection at path, and decodes the answer into it. A refusal
-// is an *apierrors.StatusError.
+// Create posts object to the collection at path and decodes the response into it. A rejection is
+// returned as an *apierrors.StatusError.
 func (c Client) Create(ctx context.Context, path string, object any) error {
 	body, err := json.Marshal(object)
 	if err != nil {
@@ -59,14 +59,14 @@ func (c Client) Create(ctx context.Context, path string, object any) error {
 		return err
 	}
 	defer resp.Body.Close()
-	answer := json.NewDecoder(io.LimitReader(resp.Body, maxResponse))
+	decoder := json.NewDecoder(io.LimitReader(resp.Body, maxResponse))
 	if resp.StatusCode == http.StatusCreated || resp.StatusCode == http.StatusOK {
-		return answer.Decode(object)
+		return decoder.Decode(object)
 	}
 	status := metav1.Status{Code: int32(resp.StatusCode), Message: resp.Status}
-	_ = answer.Decode(&status) // a proxy's own page adds nothing
+	_ = decoder.Decode(&status) // the body may be a proxy's error page
 	return &apierrors.StatusError{ErrStatus: status}
 }
 
-// CloseIdleConnections closes the connections that no request uses.
+// CloseIdleConnections closes the connections that are not in use.
 func (c Client) CloseIdleConnections() { utilnet.CloseIdleConnectionsFor(c.HTTP.Transport) }

@@ -1,11 +1,12 @@
-// Package apiwatch lists and watches one collection of a Kubernetes API and hands its
-// objects to a sink, one at a time.
+// Package apiwatch lists and watches one collection of a Kubernetes API and delivers its objects to
+// a sink, one at a time.
 //
-// It does the job of client-go's reflector, which holds a whole list in memory twice, as
-// bytes and as objects, before it delivers the first. Here a list is decoded as it
-// arrives, so it costs the memory of one object.
+// It replaces client-go's reflector, which holds a whole list in memory twice, as bytes and as
+// objects, before delivering anything. Here a list is decoded as it arrives, so it needs memory for
+// only one object.
 //
-// While the API server is away the sink hears nothing, and so keeps what it has.
+// While the API server is unavailable, the sink receives nothing and retains its state. Run starts
+// no goroutines: it calls the sink itself until its context is done.
 package apiwatch
 
 import (
@@ -33,32 +34,32 @@ import (
 
 const (
 	pageSize    = "500"           // as client-go's pager
-	listTimeout = 5 * time.Minute // of one page, which from the watch cache is the whole list
-	// A watch lasts between minWatch and twice that, as client-go's. One that the server
-	// has not ended watchGrace later is dead.
+	listTimeout = 5 * time.Minute // per page; the watch cache returns the whole list as one page
+	// A watch lasts between minWatch and twice that, as in client-go. If the server has not ended
+	// it watchGrace later, the connection is considered dead.
 	minWatch   = 5 * time.Minute
 	watchGrace = 30 * time.Second
 
-	firstPause   = 250 * time.Millisecond
-	longestPause = 10 * time.Second
+	initialBackoff = 250 * time.Millisecond
+	maxBackoff     = 10 * time.Second
 )
 
-// Object is a pointer to an API object T, or to a type with some of its fields. It must
-// decode from JSON too.
+// Object is a pointer to an API object T, or to a type with a subset of its fields. It must also
+// decode from JSON.
 type Object[T any] interface {
 	*T
-	// Unmarshal decodes protobuf. It must not keep data.
+	// Unmarshal decodes protobuf. It must not retain data.
 	Unmarshal(data []byte) error
 	GetResourceVersion() string
 }
 
-// A Sink receives a collection. Its methods are called by one goroutine, and it owns the
-// objects that it gets.
+// A Sink receives a collection. Its methods are called from one goroutine, and it owns the objects
+// that it receives.
 type Sink[P any] interface {
-	// BeginList announces that every object is about to be Put. If the list breaks off, it
-	// is called again without an EndList.
+	// BeginList announces that every object is about to be Put. If the list is interrupted,
+	// BeginList is called again without an EndList.
 	BeginList()
-	// EndList says that what was not Put since the last BeginList is gone.
+	// EndList reports that objects not Put since the last BeginList were deleted.
 	EndList()
 	Put(P)
 	Delete(P)
@@ -81,7 +82,7 @@ type Watcher[T any, P Object[T]] struct {
 	synced   chan struct{} // closed by Run
 	failure  atomic.Pointer[error]
 
-	version string // the resource version to watch from; empty: list first. Run's alone.
+	version string // resource version to watch from, or empty to list first; owned by Run
 }
 
 // New returns a Watcher. It starts nothing.
@@ -89,11 +90,11 @@ func New[T any, P Object[T]](cfg Config, sink Sink[P]) *Watcher[T, P] {
 	return &Watcher[T, P]{cfg: cfg, resource: path.Base(cfg.Path), sink: sink, synced: make(chan struct{})}
 }
 
-// Synced is closed once the sink has had a whole list.
+// Synced returns a channel that is closed once the sink has received a complete list.
 func (w *Watcher[T, P]) Synced() <-chan struct{} { return w.synced }
 
-// Ready says why the sink has not had a whole list yet, or returns nil. The error names no
-// address and no user, so anybody may see it. Any goroutine may call Ready.
+// Ready returns an error until the sink has received a complete list. The error contains no address
+// or user name, so it is safe to expose. Ready is safe for concurrent use.
 func (w *Watcher[T, P]) Ready() error {
 	select {
 	case <-w.synced:
@@ -106,15 +107,15 @@ func (w *Watcher[T, P]) Ready() error {
 	case apierrors.IsForbidden(*err):
 		return fmt.Errorf("%[1]s cannot be listed: allow this server to list and watch %[1]s", w.resource)
 	case apierrors.IsUnauthorized(*err):
-		return fmt.Errorf("%s cannot be listed: the API server refuses this server's credentials", w.resource)
+		return fmt.Errorf("%s cannot be listed: the API server rejects this server's credentials", w.resource)
 	default:
 		return fmt.Errorf("%s cannot be listed: the API server is unavailable (see the log)", w.resource)
 	}
 }
 
-// Run lists and watches until ctx is done, and retries whatever fails. It returns nil.
+// Run lists and watches until ctx is done, retrying on errors. It returns nil.
 func (w *Watcher[T, P]) Run(ctx context.Context) error {
-	for tries := 1; ; tries++ {
+	for attempt := 1; ; attempt++ {
 		began := time.Now()
 		err := w.listAndWatch(ctx)
 		switch {
@@ -126,10 +127,10 @@ func (w *Watcher[T, P]) Run(ctx context.Context) error {
 				w.cfg.Log.Warn("cannot watch the API server: serving what was last seen", "resource", w.resource, "err", err)
 			}
 		}
-		if time.Since(began) > longestPause {
-			tries = 1
+		if time.Since(began) > maxBackoff {
+			attempt = 1
 		}
-		if !retry.Sleep(ctx, retry.Backoff(tries, firstPause, longestPause)) {
+		if !retry.Sleep(ctx, retry.Backoff(attempt, initialBackoff, maxBackoff)) {
 			return nil
 		}
 	}
@@ -145,9 +146,9 @@ func (w *Watcher[T, P]) listAndWatch(ctx context.Context) error {
 	if err == nil {
 		return nil
 	}
-	// After a lost connection the watch resumes. A refusal or an event that cannot be read
-	// would come again from the same version. An overloaded server is spared the list.
-	if _, refused := errors.AsType[*apierrors.StatusError](err); refused && !apierrors.IsTooManyRequests(err) || errors.Is(err, errMalformed) {
+	// Resume after a lost connection. List again after a rejection or a malformed event, which
+	// would recur at the same version, unless the server is overloaded.
+	if _, rejected := errors.AsType[*apierrors.StatusError](err); rejected && !apierrors.IsTooManyRequests(err) || errors.Is(err, errMalformed) {
 		w.version = ""
 	}
 	return fmt.Errorf("watch: %w", err)
@@ -157,7 +158,8 @@ func (w *Watcher[T, P]) list(ctx context.Context) error {
 	query := url.Values{"limit": {pageSize}}
 	first := w.Ready() != nil
 	if first {
-		// The watch cache will do. Later it could be older than what the sink has.
+		// The watch cache suffices for the first list. Later it could be older than the sink's
+		// state.
 		query.Set("resourceVersion", "0")
 	}
 	w.sink.BeginList()
@@ -234,12 +236,12 @@ func (w *Watcher[T, P]) apply(d decoder, event metav1.WatchEvent) error {
 		w.sink.Put(object)
 	case watch.Deleted:
 		w.sink.Delete(object)
-	default: // a bookmark brings its version alone
+	default: // a bookmark only advances the version
 	}
 	return nil
 }
 
-// get asks for the collection and lets read decode the response.
+// get requests the collection and calls read to decode the response.
 func (w *Watcher[T, P]) get(ctx context.Context, query url.Values, timeout time.Duration, read func(decoder) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -257,7 +259,7 @@ func (w *Watcher[T, P]) get(ctx context.Context, query url.Values, timeout time.
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return refusal(resp)
+		return responseError(resp)
 	}
 	return read(newDecoder(resp.Header.Get("Content-Type"), resp.Body))
 }

@@ -65,7 +65,7 @@ func node(name, version string) *corev1.Node {
 	return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, ResourceVersion: version}}
 }
 
-// A trace is a sink that notes what it is told.
+// A trace is a sink that records its calls.
 type trace []string
 
 func (t *trace) BeginList()            {}
@@ -77,15 +77,15 @@ type transport func(*http.Request) (*http.Response, error)
 
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) { return t(r) }
 
-// TestOutages plays an API server that fails in every way. The real one is in the tests of
-// the root.
+// TestOutages simulates every failure of an API server. The tests of package metricsserver use a
+// real one.
 func TestOutages(t *testing.T) {
 	const refuse, hang = 0, 1
 	for _, w := range wires() {
 		synctest.Test(t, func(t *testing.T) {
 			whole := w.list("9", "", "a", "b")
 			steps := []struct {
-				ready, request string // before the answer: part of Ready's error; verb, version and page
+				ready, request string // checked before responding: a substring of Ready's error; verb, version and page
 				code           int
 				body           []byte
 				told           trace
@@ -139,7 +139,7 @@ func TestOutages(t *testing.T) {
 	}
 }
 
-// A list that breaks off must never pass for a shorter one: the sink would drop the rest.
+// A truncated list must never be accepted as a shorter one, or the sink would drop the rest.
 func TestTruncatedList(t *testing.T) {
 	for _, w := range wires() {
 		whole := w.list("9", "", "a", "b", "c")

@@ -20,13 +20,13 @@ import (
 // maxObject bounds one object in protobuf, in bytes, as client-go bounds a watch event.
 const maxObject = 16 << 20
 
-// readAhead is large because HTTP/2 answers every read with a packet, to open its window.
+// readAhead is large because HTTP/2 sends a window update after every read.
 const readAhead = 128 << 10
 
 // magic precedes the envelope (runtime.Unknown) of every object in Kubernetes' protobuf.
 const magic = "k8s\x00"
 
-// errMalformed is returned when bytes that arrived whole cannot be decoded.
+// errMalformed is returned when completely received bytes cannot be decoded.
 var errMalformed = errors.New("malformed response")
 
 func malformed(err error) error {
@@ -40,8 +40,8 @@ type message interface{ Unmarshal([]byte) error }
 
 // A decoder reads one response.
 type decoder interface {
-	// list calls item for each item of a list; the bytes are valid until it returns. A list
-	// that breaks off is an error.
+	// list calls item for each list item; the bytes are valid only during that call. A truncated
+	// list is an error.
 	list(meta *metav1.ListMeta, item func([]byte) error) error
 	// event returns the next event of a watch, or io.EOF.
 	event() (metav1.WatchEvent, error)
@@ -56,14 +56,14 @@ func newDecoder(contentType string, body io.Reader) decoder {
 	return jsonDecoder{json.NewDecoder(body)}
 }
 
-// refusal returns the error that a response other than 200 stands for.
-func refusal(resp *http.Response) error {
+// responseError converts a response other than 200 to an error.
+func responseError(resp *http.Response) error {
 	var status metav1.Status
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxObject))
 	if err == nil {
 		err = newDecoder(resp.Header.Get("Content-Type"), http.NoBody).object(data, &status)
 	}
-	if err != nil || status.Code == 0 { // a proxy's own page
+	if err != nil || status.Code == 0 { // such as a proxy's error page
 		status = metav1.Status{Code: int32(resp.StatusCode), Message: resp.Status}
 	}
 	return &apierrors.StatusError{ErrStatus: status}
@@ -127,8 +127,8 @@ func (d *protoDecoder) openEnvelope() (uint64, error) {
 	}
 }
 
-// header reads the tag and the length of a field. Envelopes and lists have no field
-// without a length.
+// header reads the tag and length of a field. All fields of envelopes and lists are
+// length-delimited.
 func (d *protoDecoder) header() (field protowire.Number, size uint64, err error) {
 	tag, err := binary.ReadUvarint(d.r)
 	if err != nil {
@@ -164,7 +164,7 @@ func (d *protoDecoder) event() (event metav1.WatchEvent, err error) {
 }
 
 func (*protoDecoder) object(data []byte, into message) error {
-	if wrapped, ok := bytes.CutPrefix(data, []byte(magic)); ok { // the items of a list are bare
+	if wrapped, ok := bytes.CutPrefix(data, []byte(magic)); ok { // list items have no envelope
 		var envelope runtime.Unknown
 		if err := envelope.Unmarshal(wrapped); err != nil {
 			return malformed(err)
@@ -197,7 +197,7 @@ func (d jsonDecoder) list(meta *metav1.ListMeta, item func([]byte) error) error 
 	})
 }
 
-// each calls member for each member of the object or array that comes next. Null has none.
+// each calls member for each member of the next object or array. null has no members.
 func (d jsonDecoder) each(open json.Delim, member func() error) error {
 	token, err := d.Token()
 	if err != nil || token == nil {

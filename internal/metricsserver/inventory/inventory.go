@@ -1,8 +1,8 @@
-// Package inventory holds the pods and nodes of a cluster, reduced to what the metrics API
-// shows of them: some 150 bytes for a pod whose labels are those of another.
+// Package inventory holds a cluster's pods and nodes, reduced to the fields that the metrics API
+// serves: about 150 bytes for a pod that shares its labels with another.
 //
-// Pods and Nodes are each the sink of one watch, and so have one writer. Any goroutine may
-// read. What readers get is immutable, and theirs for as long as they like.
+// Pods and Nodes are each the sink of one watch, so each has a single writer. Any goroutine may
+// read. Results are immutable and may be retained. The package starts no goroutines.
 package inventory
 
 import (
@@ -19,10 +19,10 @@ type Meta struct {
 	Labels          Labels
 }
 
-// Labels are a set of labels, stored once however many objects have it. Two sets are equal
-// if they are ==. It implements labels.Labels; the zero value is the empty set.
+// Labels is an interned label set, comparable with ==. It implements labels.Labels, and the zero
+// value is the empty set.
 type Labels struct {
-	// packed has keys and values in turn, sorted by key, each after its length as a varint.
+	// packed alternates keys and values, sorted by key, each prefixed with its length as a varint.
 	packed unique.Handle[string]
 }
 
@@ -31,7 +31,7 @@ func NewLabels(set map[string]string) Labels {
 	if len(set) == 0 {
 		return Labels{}
 	}
-	keys, packed := make([]string, 0, 16), make([]byte, 0, 512) // the usual set stays on the stack
+	keys, packed := make([]string, 0, 16), make([]byte, 0, 512) // a typical set stays on the stack
 	keys = slices.AppendSeq(keys, maps.Keys(set))
 	slices.Sort(keys)
 	for _, key := range keys {
@@ -87,22 +87,21 @@ func (l Labels) Get(label string) string {
 // An Object is a pod or a node.
 type Object struct {
 	Meta
-	Node unique.Handle[string] // where a pod runs; of a node, its name
+	Node unique.Handle[string] // a pod's node, or a node's own name
 }
 
-// A sorted is a set of objects in the order of their names. A reader takes the slice as it
-// is, and the next write copies it.
+// A sorted is a copy-on-write set of objects, sorted by name.
 type sorted struct {
 	objects []Object
-	shared  bool   // a reader has objects
-	stale   []bool // for each object: the list under way has not had it yet
+	shared  bool   // a reader holds objects
+	stale   []bool // by index: not yet seen in the current list
 }
 
 func (s *sorted) find(name string) (int, bool) {
 	return slices.BinarySearchFunc(s.objects, name, func(o Object, name string) int { return strings.Compare(o.Name, name) })
 }
 
-// view returns the object of a name, or all if name is empty.
+// view returns the named object, or all objects if name is empty.
 func (s *sorted) view(name string) []Object {
 	if name == "" {
 		s.shared = true
@@ -126,7 +125,7 @@ func (s *sorted) put(o Object) {
 	case !found:
 		s.unshare()
 		s.objects, s.stale = slices.Insert(s.objects, i, o), slices.Insert(s.stale, i, false)
-	case s.objects[i] != o: // most updates are of fields that are not kept
+	case s.objects[i] != o: // most updates change only fields that are not stored
 		s.unshare()
 		s.objects[i] = o
 	}

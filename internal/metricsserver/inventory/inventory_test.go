@@ -33,7 +33,7 @@ func describe(view [][]Object) (lines []string) {
 	return lines
 }
 
-// TestModel holds random changes and lists against a map, and that no view ever changes.
+// TestModel compares random changes and lists with a map, and checks that views are immutable.
 func TestModel(t *testing.T) {
 	seed := testkit.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))

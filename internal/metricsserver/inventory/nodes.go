@@ -16,12 +16,13 @@ type Nodes struct {
 	set sorted
 }
 
-// NewNodes returns an empty set. Its writer calls changed and removed after each change.
+// NewNodes returns an empty set. changed and removed are called on the writer's goroutine after
+// each change.
 func NewNodes(changed func(*corev1.Node), removed func(name string)) *Nodes {
 	return &Nodes{changed: changed, removed: removed}
 }
 
-// View returns the node of a name, or all, sorted, if name is empty.
+// View returns the named node, or all nodes, sorted, if name is empty.
 func (n *Nodes) View(name string) []Object {
 	n.mu.Lock()
 	defer n.mu.Unlock()

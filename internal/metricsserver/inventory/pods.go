@@ -9,13 +9,14 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Pods are the pods of a cluster. The zero value has none.
+// Pods holds the pods of a cluster. The zero value is empty.
 type Pods struct {
 	mu         sync.Mutex // guards namespaces
 	namespaces map[string]*sorted
 }
 
-// View returns pods by namespace and then by name. An empty namespace or name means any.
+// View returns pods grouped by namespace and sorted by name. An empty namespace or name matches
+// any.
 func (p *Pods) View(namespace, name string) [][]Object {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -52,7 +53,7 @@ func (p *Pods) Put(pod *PartialPod) {
 		p.namespaces = map[string]*sorted{}
 	}
 	if set := p.namespaces[o.Namespace]; set != nil {
-		o.Namespace = set.objects[0].Namespace // one copy for all
+		o.Namespace = set.objects[0].Namespace // share the string
 	} else {
 		p.namespaces[o.Namespace] = &sorted{}
 	}
@@ -90,8 +91,8 @@ func (p *Pods) EndList() {
 	}
 }
 
-// A PartialPod decodes five fields of a Pod and skips the rest. PartialObjectMetadata
-// would lack the node, and have the managed fields, which are most of a pod.
+// A PartialPod decodes five fields of a Pod and skips the rest. PartialObjectMetadata would lack
+// the node name and include the managed fields, which are most of a pod's size.
 type PartialPod struct {
 	Metadata struct {
 		Namespace       string            `json:"namespace"`
@@ -104,7 +105,7 @@ type PartialPod struct {
 	} `json:"spec"`
 }
 
-// GetResourceVersion returns the pod's.
+// GetResourceVersion returns the pod's resource version.
 func (p *PartialPod) GetResourceVersion() string { return p.Metadata.ResourceVersion }
 
 // Unmarshal decodes the protobuf form of a Pod. The numbers are those of generated.proto in
@@ -124,8 +125,7 @@ func (p *PartialPod) Unmarshal(data []byte) error {
 	}.decode(data)
 }
 
-// A message holds, by field number, what to do with the fields of a protobuf message that
-// are strings or messages.
+// A message holds the decoders of a protobuf message's length-delimited fields, by field number.
 type message []func([]byte) error
 
 func (m message) decode(data []byte) error {

@@ -10,13 +10,13 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// SkipAnnotation keeps a node from being scraped if it is "true".
+// SkipAnnotation excludes a node from scraping if its value is "true".
 const SkipAnnotation = "metrics.holdfast.dev/skip"
 
-// A Selection says which nodes are scraped. The zero value selects all without SkipAnnotation.
+// A Selection selects the nodes to scrape. The zero value selects all nodes without SkipAnnotation.
 type Selection struct {
 	Labels     labels.Selector
-	Fields     fields.Selector // of metadata.name and spec.unschedulable, as the API's
+	Fields     fields.Selector // on metadata.name and spec.unschedulable, as in the API
 	SkipTaints []string        // keys
 }
 

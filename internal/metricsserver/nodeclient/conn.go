@@ -21,23 +21,23 @@ import (
 const (
 	maxHeaderBytes = 64 << 10
 	maxErrorBytes  = 512
-	maxAddresses   = 16 // a kubelet writes the list itself
+	maxAddresses   = 16 // the kubelet controls the list
 )
 
 var (
-	errNoAnswer       = errors.New("no answer")
-	errTooLarge       = failure(v1alpha1.BodyTooLarge, "the answer is too large")
-	errHeaderTooLarge = fixedLimit("the answer's header is larger than %d KiB", maxHeaderBytes>>10)
+	errNoResponse     = errors.New("no response")
+	errTooLarge       = failure(v1alpha1.BodyTooLarge, "the response is too large")
+	errHeaderTooLarge = fixedLimit("the response's header is larger than %d KiB", maxHeaderBytes>>10)
 )
 
-// A conn is an HTTP/1.1 connection to a kubelet. Unlike one of http.Transport it has no
-// goroutines and no buffers of its own while idle, which it is nearly always.
+// A conn is an HTTP/1.1 connection to a kubelet. Unlike http.Transport's connections, it has no
+// goroutines or buffers while idle, which is nearly always.
 type conn struct {
 	stream  io.ReadWriter // TLS over socket, or socket itself
 	socket  *socket
 	address string
 	trust   v1alpha1.Trust
-	roots   *x509.CertPool // that it was verified against
+	roots   *x509.CertPool // the CAs that it was verified against
 }
 
 // close skips TLS's closing alert, whose write could block.
@@ -75,8 +75,8 @@ func (cfg *Config) addresses(t *store.Target) []string {
 	return list
 }
 
-// connect tries the node's addresses in turn, and moves the one that works to the front.
-// If none does, it returns the failure of the one that got furthest.
+// connect tries the node's addresses in order and moves the one that works to the front. If all
+// fail, it returns the failure of the attempt that got furthest.
 func (c *Client) connect(ctx context.Context, k *kubelet) error {
 	var furthest *v1alpha1.Failure
 	for i, address := range k.addresses {
@@ -96,8 +96,8 @@ func (c *Client) connect(ctx context.Context, k *kubelet) error {
 	return furthest
 }
 
-// connectTo takes at most its share of the time, so that an address that drops packets
-// leaves some for the others.
+// connectTo uses only a share of the remaining time, so that an address that drops packets leaves
+// time for the others.
 func (c *Client) connectTo(ctx context.Context, t *store.Target, address string, untried int) (*conn, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
@@ -120,14 +120,14 @@ func (c *Client) connectTo(ctx context.Context, t *store.Target, address string,
 	return conn, nil
 }
 
-// A bufferedConn is a conn for the time of one request.
+// A bufferedConn wraps a conn for the duration of one request.
 type bufferedConn struct {
 	limit  limitedReader
 	reader bufio.Reader
 	writer bufio.Writer
 }
 
-// buffers lends memory to the requests that are under way.
+// buffers pools the memory of requests in flight.
 type buffers struct{ conns, sockets, reports sync.Pool }
 
 func borrow[T any](pool *sync.Pool) *T {
@@ -145,7 +145,7 @@ func (b *buffers) forConn(c *conn) *bufferedConn {
 	return buffered
 }
 
-// release takes the buffers back, and returns how many unread bytes go with them.
+// release returns the buffers to the pool and reports how many unread bytes were discarded.
 func (b *buffers) release(c *bufferedConn) (unread int) {
 	unread = c.reader.Buffered()
 	c.limit.reader = nil
@@ -164,22 +164,22 @@ type connTransport struct{}
 func (connTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	c := request.Context().Value(connKey{}).(*bufferedConn)
 	if err := request.Write(&c.writer); err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoAnswer, err)
+		return nil, fmt.Errorf("%w: %w", errNoResponse, err)
 	}
 	if err := c.writer.Flush(); err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoAnswer, err)
+		return nil, fmt.Errorf("%w: %w", errNoResponse, err)
 	}
 	if _, err := c.reader.Peek(1); err != nil {
-		return nil, fmt.Errorf("%w: %w", errNoAnswer, err)
+		return nil, fmt.Errorf("%w: %w", errNoResponse, err)
 	}
 	return http.ReadResponse(&c.reader, request)
 }
 
-// A limitedReader fails where io.LimitedReader would feign the end.
+// A limitedReader is like io.LimitedReader, but returns an error instead of EOF at the limit.
 type limitedReader struct {
 	reader io.Reader
 	left   int64
-	err    error // of a read beyond the limit
+	err    error // returned beyond the limit
 }
 
 func (l *limitedReader) Read(p []byte) (int, error) {

@@ -27,8 +27,8 @@ var remedies = map[v1alpha1.Reason]string{
 	v1alpha1.HandshakeFailed:    "check that this is the kubelet's HTTPS port and that its serving certificate was approved (kubectl get csr)",
 	v1alpha1.UnknownCA:          "have the cluster sign it (serverTLSBootstrap: true in the kubelet's configuration), give its CA with --kubelet-certificate-authority, or trust it on first use with --kubelet-pin-dir",
 	v1alpha1.NameMismatch:       "reissue it for the node's name or address (serverTLSBootstrap: true), dial a name that it has (--kubelet-preferred-address-types), or trust it on first use with --kubelet-pin-dir",
-	v1alpha1.CertificateInvalid: "renew the kubelet's serving certificate, and check the clocks of both machines",
-	v1alpha1.PinMismatch:        "if the key was replaced on purpose, remove that file or register the node anew",
+	v1alpha1.CertificateInvalid: "renew the kubelet's serving certificate, and check the clocks of both hosts",
+	v1alpha1.PinMismatch:        "if the key was replaced on purpose, remove that file or register the node again",
 	v1alpha1.PinUnavailable:     "make --kubelet-pin-dir writable, and remove the file if it is damaged",
 	v1alpha1.Unauthorized:       "set authentication.webhook.enabled in the kubelet's configuration, or give --kubelet-client-certificate",
 	v1alpha1.NotFound:           "check that this port is a kubelet's, and the node's annotation metrics.k8s.io/resource-metrics-path",
@@ -36,7 +36,7 @@ var remedies = map[v1alpha1.Reason]string{
 	v1alpha1.KubeletError:       "see the kubelet's log",
 	v1alpha1.BodyTooLarge:       "check that this port is a kubelet's, or raise --kubelet-max-response-bytes",
 	v1alpha1.EmptyBody:          "see the kubelet's log: it may be getting no statistics from the container runtime",
-	v1alpha1.BrokenBody:         "look at the answer with kubectl get --raw /api/v1/nodes/NODE/proxy/metrics/resource",
+	v1alpha1.BrokenBody:         "inspect the response with kubectl get --raw /api/v1/nodes/NODE/proxy/metrics/resource",
 }
 
 func failure(reason v1alpha1.Reason, format string, args ...any) *v1alpha1.Failure {
@@ -49,7 +49,7 @@ func failure(reason v1alpha1.Reason, format string, args ...any) *v1alpha1.Failu
 	return &v1alpha1.Failure{Reason: reason, Message: message, Remedy: remedies[reason]}
 }
 
-// fixedLimit is the failure of an answer that exceeds a limit which no flag raises.
+// fixedLimit returns the failure for a response that exceeds a limit that no flag can raise.
 func fixedLimit(format string, args ...any) *v1alpha1.Failure {
 	f := failure(v1alpha1.BodyTooLarge, format, args...)
 	f.Remedy = "check that this port is a kubelet's"
@@ -64,7 +64,7 @@ func reasonOf(err error) v1alpha1.Reason {
 	return ""
 }
 
-// explain turns an error at an address or URL into a Failure.
+// explain converts an error from an address or URL to a Failure.
 func explain(where string, err error) *v1alpha1.Failure {
 	if f, ok := errors.AsType[*v1alpha1.Failure](err); ok {
 		located := failure(f.Reason, "%s: %s", where, f.Message)
@@ -76,12 +76,12 @@ func explain(where string, err error) *v1alpha1.Failure {
 	}
 	switch op, isNetwork := errors.AsType[*net.OpError](err); {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
-		return failure(v1alpha1.Timeout, "%s: no complete answer in time", where)
+		return failure(v1alpha1.Timeout, "%s: no complete response in time", where)
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return failure(v1alpha1.ConnectionRefused, "%s: connection refused", where)
-	case isNetwork && op.Op == "remote error": // TLS 1.3 refuses a client's certificate after the handshake
+	case isNetwork && op.Op == "remote error": // TLS 1.3 rejects a client certificate after the handshake
 		return failure(v1alpha1.Unauthorized, "%s: %v", where, op)
-	case isNetwork, errors.Is(err, errNoAnswer):
+	case isNetwork, errors.Is(err, errNoResponse):
 		return failure(v1alpha1.Unreachable, "%s: %v", where, err)
 	default:
 		return failure(v1alpha1.BrokenBody, "%s: %v", where, err)
@@ -102,10 +102,10 @@ func progress(reason v1alpha1.Reason) int {
 	}
 }
 
-func statusFailure(code int, path string, said []byte) *v1alpha1.Failure {
+func statusFailure(code int, path string, errorBody []byte) *v1alpha1.Failure {
 	message := fmt.Sprintf("%d %s", code, http.StatusText(code))
-	if said = bytes.TrimSpace(said); len(said) > 0 && string(said) != http.StatusText(code) {
-		message += ": " + string(said)
+	if errorBody = bytes.TrimSpace(errorBody); len(errorBody) > 0 && string(errorBody) != http.StatusText(code) {
+		message += ": " + string(errorBody)
 	}
 	switch {
 	case code == http.StatusUnauthorized:
@@ -123,8 +123,8 @@ func statusFailure(code int, path string, said []byte) *v1alpha1.Failure {
 	}
 }
 
-// forbiddenRemedy names the rule by which a kubelet authorizes a path, unless that is
-// nodes/proxy: a node chooses its own path, and receives the token that would gain the right.
+// forbiddenRemedy names the RBAC rule that a path requires, unless that is nodes/proxy: a node
+// chooses its own path and receives the token, so it would gain that permission.
 func forbiddenRemedy(path string) string {
 	if first, _, _ := strings.Cut(path[1:], "/"); first == "metrics" || first == "stats" {
 		return fmt.Sprintf(`add the rule {apiGroups: [""], resources: [nodes/%s], verbs: [get]} to the metrics server's ClusterRole`, first)

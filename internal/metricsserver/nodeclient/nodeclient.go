@@ -1,11 +1,11 @@
-// Package nodeclient asks kubelets what their nodes and pods use.
+// Package nodeclient fetches node and pod usage from kubelets.
 //
-// A kubelet is not trusted to behave. Answers are parsed as they arrive, within limits of
-// size and of the caller's deadline; redirects are not followed, and no proxy is used, so
-// credentials go only to the node that was dialed and verified. Every error is a
-// *scrapestatus.Failure that says what to do.
+// Kubelets are untrusted. Responses are parsed as they arrive, within size limits and the caller's
+// deadline. Redirects are not followed and no proxy is used, so credentials go only to the node
+// that was dialed and verified. Every error is a *v1alpha1.Failure with a remedy.
 //
-// Calls for different nodes may be concurrent; calls for one node may not.
+// Calls for different nodes may be concurrent; calls for one node may not. The package runs no
+// goroutines between calls.
 package nodeclient
 
 import (
@@ -31,20 +31,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// DefaultMaxBodyBytes is some forty times the Summary of a full node.
+// DefaultMaxBodyBytes is about forty times the Summary of a full node.
 const DefaultMaxBodyBytes = 16 << 20
 
 const (
 	defaultPort  = 10250
 	resourcePath = "/metrics/resource"
 	summaryPath  = "/stats/summary"
-	// fallbackPeriod is how long a node that lacks resourcePath is not asked for it.
+	// fallbackPeriod is how long the Summary API is used for a node that lacks resourcePath.
 	fallbackPeriod = 10 * time.Minute
 )
 
-// Config says how kubelets are reached and verified.
+// Config configures how kubelets are reached and verified.
 type Config struct {
-	// REST gives the credentials, the CA and the dialer, unless a field below replaces them.
+	// REST provides the credentials, CA and dialer, unless a field below overrides them.
 	REST *rest.Config
 	// Port is the kubelets' port; 0 means 10250.
 	Port int
@@ -55,7 +55,7 @@ type Config struct {
 	// LocalNode names a node that is tried on loopback after its other addresses.
 	LocalNode string
 
-	// CAFile, CertFile and KeyFile are PEM files, re-read when they change.
+	// CAFile, CertFile and KeyFile are PEM files, reloaded when they change.
 	CAFile, CertFile, KeyFile string
 	// PinDir turns on trust on first use, and holds one file for each node.
 	PinDir string
@@ -64,14 +64,14 @@ type Config struct {
 	// PlainHTTP turns TLS off, and credentials with it.
 	PlainHTTP bool
 
-	// MaxBodyBytes limits an answer, after decompression; 0 means DefaultMaxBodyBytes.
+	// MaxBodyBytes limits a response after decompression; 0 means DefaultMaxBodyBytes.
 	MaxBodyBytes int64
-	// Gzip asks for compressed answers: a tenth of the traffic, for more CPU at both ends.
+	// Gzip requests compressed responses: a tenth of the traffic, for more CPU at both ends.
 	Gzip bool
 	Log  *slog.Logger
 }
 
-// A Client keeps one connection to each node that it was asked about.
+// A Client maintains one connection to each node that it has scraped.
 type Client struct {
 	cfg       Config
 	dial      func(ctx context.Context, network, address string) (net.Conn, error)
@@ -83,10 +83,10 @@ type Client struct {
 	kubelets map[string]*kubelet
 }
 
-// kubelet is what is remembered of a node between calls.
+// kubelet is the per-node state that persists between calls.
 type kubelet struct {
 	target       *store.Target
-	addresses    []string // host:port, in the order in which to try them
+	addresses    []string // host:port, in order of preference
 	conn         *conn    // nil if there is none
 	summaryUntil time.Time
 	roster       roster
@@ -101,7 +101,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	c := &Client{cfg: cfg, dial: cfg.REST.Dial, kubelets: map[string]*kubelet{}, transport: connTransport{}}
 	if c.dial == nil {
-		c.dial = (&net.Dialer{KeepAlive: -1}).DialContext // every scrape is a probe
+		c.dial = (&net.Dialer{KeepAlive: -1}).DialContext // each scrape acts as a keepalive
 	}
 	if cfg.PlainHTTP {
 		return c, nil
@@ -116,8 +116,8 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Usage reads /metrics/resource, or the Summary API of a node that lacks it. Unless it
-// fails it calls use, which may keep the report's strings and Warning, but nothing else of it.
+// Usage reads /metrics/resource, or the Summary API if the node lacks that. On success it calls
+// use, which may retain only the report's strings and Warning.
 func (c *Client) Usage(ctx context.Context, t *store.Target, use func(*store.Report)) error {
 	k := c.kubelet(t)
 	if time.Now().After(k.summaryUntil) {
@@ -135,13 +135,13 @@ func (c *Client) Usage(ctx context.Context, t *store.Target, use func(*store.Rep
 }
 
 func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.Reader, *reportBuilder) error, use func(*store.Report)) error {
-	asked := time.Now()
+	requested := time.Now()
 	err := c.get(ctx, k, &u, func(body io.Reader, header http.Header) error {
 		b := borrow[reportBuilder](&c.buffers.reports)
 		defer c.buffers.reports.Put(b)
 		b.begin(&k.roster, time.Now())
 		defer b.end()
-		b.URL, b.Trust, b.Requested = u.String(), k.conn.trust, asked
+		b.URL, b.Trust, b.Requested = u.String(), k.conn.trust, requested
 		b.Clock, _ = http.ParseTime(header.Get("Date")) // optional
 		if err := read(body, b); err != nil {
 			return err
@@ -167,7 +167,7 @@ func (c *Client) Disk(ctx context.Context, t *store.Target) (disk *store.Disk, e
 	return disk, err
 }
 
-// Disconnect closes the connection to a node and frees what is held for it.
+// Disconnect closes the connection to a node and frees its state.
 func (c *Client) Disconnect(node string) {
 	c.mu.Lock()
 	k := c.kubelets[node]
@@ -178,11 +178,11 @@ func (c *Client) Disconnect(node string) {
 	}
 }
 
-// Forget is Disconnect for a node that has left the cluster: its pin goes too.
+// Forget is Disconnect for a node that has left the cluster. It also removes the node's pin.
 func (c *Client) Forget(node string) {
 	c.Disconnect(node)
 	if err := pinDir(c.cfg.PinDir).remove(node); err != nil {
-		c.cfg.Log.Warn("the pin of a removed node stays", "node", node, "err", err)
+		c.cfg.Log.Warn("cannot remove the pin of a deleted node", "node", node, "err", err)
 	}
 }
 
@@ -202,7 +202,8 @@ func (c *Client) kubelet(t *store.Target) *kubelet {
 	return k
 }
 
-// get completes u, requests it, and gives the body of a successful answer to read.
+// get fills in u's scheme and host, requests it, and passes the body of a successful response to
+// read.
 func (c *Client) get(ctx context.Context, k *kubelet, u *url.URL, read func(io.Reader, http.Header) error) error {
 	if !strings.HasPrefix(u.Path, "/") {
 		u.Path = "/" + u.Path
@@ -224,14 +225,15 @@ func (c *Client) get(ctx context.Context, k *kubelet, u *url.URL, read func(io.R
 		if ctx.Err() != nil {
 			err = ctx.Err()
 		}
-		if !reused || !errors.Is(err, errNoAnswer) {
+		if !reused || !errors.Is(err, errNoResponse) {
 			return explain(u.String(), err)
 		}
-		// The kubelet had closed the idle connection.
+		// The kubelet closed the idle connection; retry on a new one.
 	}
 }
 
-// exchange makes one request on the node's connection, and closes that unless it is fit for another.
+// exchange makes one request on the node's connection, and closes the connection unless it is
+// reusable.
 func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func(io.Reader, http.Header) error) error {
 	conn, reusable := k.conn, false
 	stop := context.AfterFunc(ctx, conn.close)
@@ -256,15 +258,15 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 		return err
 	}
 	if response.StatusCode != http.StatusOK {
-		said, err := io.ReadAll(&limitedReader{response.Body, maxErrorBytes, errTooLarge})
-		// After a 401 the next handshake may have a better client certificate to offer.
+		errorBody, err := io.ReadAll(&limitedReader{response.Body, maxErrorBytes, errTooLarge})
+		// Reconnect after a 401, since the next handshake may offer a renewed client certificate.
 		reusable = err == nil && !response.Close && response.StatusCode > http.StatusUnauthorized
-		return statusFailure(response.StatusCode, u.Path, said)
+		return statusFailure(response.StatusCode, u.Path, errorBody)
 	}
 	if response.ContentLength > c.cfg.MaxBodyBytes {
 		return errTooLarge
 	}
-	buffered.limit.left, buffered.limit.err = 2*min(c.cfg.MaxBodyBytes, math.MaxInt64/2), errTooLarge // with the framing of chunks
+	buffered.limit.left, buffered.limit.err = 2*min(c.cfg.MaxBodyBytes, math.MaxInt64/2), errTooLarge // allows for chunk framing
 	body := &limitedReader{response.Body, c.cfg.MaxBodyBytes, errTooLarge}
 	if response.Header.Get("Content-Encoding") == "gzip" {
 		if body.reader, err = gzip.NewReader(response.Body); err != nil {

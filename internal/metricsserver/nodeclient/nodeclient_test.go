@@ -124,7 +124,7 @@ func TestUsage(t *testing.T) {
 		if accepted, _ := f.Connections(); accepted != 1 {
 			t.Errorf("%d connections for three scrapes", accepted)
 		}
-		// An idle connection that has died costs no scrape.
+		// A dead idle connection must not fail a scrape.
 		f.client.kubelets["edge-1"].conn.close()
 		f.checkReport(f.usage())
 	}
@@ -143,7 +143,7 @@ func TestSummaryFallback(t *testing.T) {
 	f.checkReport(f.usage())
 	f.checkReport(f.usage())
 	if missed.Load() != 1 {
-		t.Errorf("asked %d times for what the node lacks", missed.Load())
+		t.Errorf("requested the missing endpoint %d times", missed.Load())
 	}
 }
 
@@ -180,7 +180,7 @@ func TestDisk(t *testing.T) {
 	}
 }
 
-func TestBadAnswers(t *testing.T) {
+func TestInvalidResponses(t *testing.T) {
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a redirect was followed") }))
 	defer elsewhere.Close()
 	for name, test := range map[string]struct {
@@ -200,7 +200,7 @@ func TestBadAnswers(t *testing.T) {
 		"endless":      {kubeletsim.Endless, v1alpha1.BodyTooLarge, "--kubelet-max-response-bytes"},
 		"2 GiB":        {kubeletsim.Huge, v1alpha1.BodyTooLarge, ""},
 		"gzip bomb":    {kubeletsim.Bomb, v1alpha1.BodyTooLarge, ""},
-		"hang-up":      {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, v1alpha1.Unreachable, "no answer"},
+		"hang-up":      {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, v1alpha1.Unreachable, "no response"},
 		"huge header": {func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X", strings.Repeat("x", 1<<17))
 		}, v1alpha1.BodyTooLarge, "header is larger than 64 KiB"},
@@ -231,7 +231,7 @@ func TestLimitThatIsMeantAsNone(t *testing.T) {
 	f.usage()
 }
 
-func TestSlowAnswers(t *testing.T) {
+func TestSlowResponses(t *testing.T) {
 	f := newFixture(t, Config{})
 	for name, fault := range map[string]http.HandlerFunc{"hang": kubeletsim.Hang, "one byte a second": kubeletsim.Trickle} {
 		f.SetFault(nil)

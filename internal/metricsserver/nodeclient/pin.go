@@ -20,11 +20,11 @@ import (
 
 const pinVersion = 1
 
-// A pinDir holds a pin for each node, in a file of the node's name. It is read at every
-// handshake, so removing a file takes effect without a restart.
+// A pinDir holds one pin file per node, named after the node. It is read at every handshake, so
+// removing a file takes effect without a restart.
 type pinDir string
 
-// A pin ties a public key to one Node object; a node that registers anew starts afresh.
+// A pin binds a public key to one Node object. A node that registers again gets a new pin.
 type pin struct {
 	Version int       `json:"version"`
 	NodeUID types.UID `json:"nodeUID"`
@@ -49,7 +49,7 @@ func (d pinDir) read(node string) (pin, error) {
 	return p, nil
 }
 
-// check fails if the node is pinned to another key, or if that cannot be known.
+// check fails if the node is pinned to another key, or if the pin cannot be read.
 func (d pinDir) check(t *store.Target, c *x509.Certificate) error {
 	pinned, err := d.read(t.Name)
 	switch offered := pinOf(t, c); {

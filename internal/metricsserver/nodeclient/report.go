@@ -22,24 +22,24 @@ const (
 )
 
 func tooManyItems() error {
-	f := failure(v1alpha1.BodyTooLarge, "the answer lists more than %d pods, containers and volumes", maxItems)
+	f := failure(v1alpha1.BodyTooLarge, "the response lists more than %d pods, containers and volumes", maxItems)
 	f.Remedy = "check that this port is a kubelet's, and remove the node's finished pods"
 	return f
 }
 
-// A reportBuilder makes the Report of one answer, and brings the node's roster up to date.
-// It may be used again, for any node.
+// A reportBuilder builds the Report for one response and updates the node's roster. It is reusable
+// across nodes.
 type reportBuilder struct {
 	store.Report
-	now         int64 // Unix milliseconds, for samples without a time
-	scrapeError bool  // the kubelet reports an error of its own
+	now         int64 // Unix milliseconds, for samples without a timestamp
+	scrapeError bool  // the kubelet reports a collection error
 
-	roster *roster                    // has a member for each of Containers; of no use if the report is not finished
-	added  map[store.ContainerRef]int // the end of Containers, which is not sorted yet
+	roster *roster                    // parallel to Containers; invalid unless the report is finished
+	added  map[store.ContainerRef]int // indexes the unsorted tail of Containers
 	text   [maxLineBytes]byte         // the lines being parsed
 }
 
-// noSample is a Sample of which nothing was read.
+// noSample returns a Sample with all values missing.
 func noSample() store.Sample { return store.Sample{Swap: store.Unknown} }
 
 func (b *reportBuilder) begin(r *roster, now time.Time) {
@@ -50,7 +50,7 @@ func (b *reportBuilder) begin(r *roster, now time.Time) {
 	}
 }
 
-// end lets go of all that one node could have made large.
+// end drops any buffers that an unusually large node has grown.
 func (b *reportBuilder) end() {
 	const usualContainers = 1024
 	if cap(b.Containers) > usualContainers {
@@ -66,15 +66,15 @@ func compareRefs(a, b *store.ContainerRef) int {
 	return cmp.Or(store.ComparePods(a.Namespace, a.Pod, b.Namespace, b.Pod), strings.Compare(a.Name, b.Name))
 }
 
-// expectedContainer is container for the one that the roster expected.
+// expectedContainer is like container, for the one that the roster predicted.
 func (b *reportBuilder) expectedContainer() *store.Sample {
 	r := b.roster
 	r.last = r.members[r.last].successor
 	return &b.Containers[r.last].Sample
 }
 
-// container returns a container's sample, valid until the next call. Its error is errUnusable
-// for a name that cannot be one.
+// container returns a container's sample, valid until the next call. It returns errUnusable for an
+// invalid name.
 func (b *reportBuilder) container(ref store.ContainerRef, labels resourcemetrics.Fingerprint) (*store.Sample, error) {
 	if !validName(ref.Namespace) || !validName(ref.Pod) || !validName(ref.Name) {
 		return nil, errUnusable
@@ -99,12 +99,13 @@ func (b *reportBuilder) container(ref store.ContainerRef, labels resourcemetrics
 	return b.expectedContainer(), nil
 }
 
-// skipped notes that some of the answer could not be used.
+// skipped records that some lines of the response were unusable.
 func (b *reportBuilder) skipped(lines int, example error) {
 	b.Warning = failure(v1alpha1.BrokenBody, "%v (invalid lines: %d)", example, lines)
 }
 
-// finish drops the containers that were not listed this time, and fails if nothing was.
+// finish drops the containers that were not listed this time. It fails if the response has no
+// samples.
 func (b *reportBuilder) finish() error {
 	if len(b.added) > 0 || slices.ContainsFunc(b.Containers, unlisted) {
 		b.arrange()
@@ -119,13 +120,13 @@ func (b *reportBuilder) finish() error {
 	case b.Warning != nil:
 		return b.Warning
 	default:
-		return failure(v1alpha1.EmptyBody, "the answer has no samples")
+		return failure(v1alpha1.EmptyBody, "the response has no samples")
 	}
 }
 
 func unlisted(c store.ContainerSample) bool { return c.Sample == noSample() }
 
-// arrange leaves the containers that were listed, sorted, in the report and in the roster.
+// arrange sorts the listed containers in the report and the roster, and drops the rest.
 func (b *reportBuilder) arrange() {
 	found := slices.Clone(b.Containers)
 	order := make([]int32, 0, len(found))

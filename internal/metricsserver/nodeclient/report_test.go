@@ -33,7 +33,7 @@ func parse(b *reportBuilder, read func(io.Reader, *reportBuilder) error, body io
 	return b.finish()
 }
 
-// simulated returns the answer of a node with so many pods of two containers.
+// simulated returns the response of a node with the given number of two-container pods.
 func simulated(t testing.TB, path string, pods int) string {
 	var cfg kubeletsim.Config
 	for i := range pods {
@@ -79,7 +79,7 @@ func TestLongLineIsSkipped(t *testing.T) {
 	}
 }
 
-// The figures are the latest, and the start the earliest, which can give no rate that is too high.
+// The latest values and the earliest start are used, which cannot overstate the rate.
 func TestContainerListedTwice(t *testing.T) {
 	instance := func(cpu, memory, start, at int) string {
 		return fmt.Sprintf(`container_cpu_usage_seconds_total%[1]s %[2]d %[5]d
@@ -98,7 +98,7 @@ func TestContainerListedTwice(t *testing.T) {
 	}
 }
 
-func TestAnswerOfUpstreamKubelet(t *testing.T) {
+func TestUpstreamKubeletResponse(t *testing.T) {
 	file, err := os.Open("../../../test/fakes/kubeletsim/testdata/kubelet-v1.37.2.txt")
 	check(t, err)
 	defer file.Close()
@@ -148,11 +148,11 @@ func TestSummaryOfAHugePod(t *testing.T) {
 	}
 }
 
-func TestBuilderKeepsNothingOfALargeAnswer(t *testing.T) {
+func TestBuilderReleasesLargeBuffers(t *testing.T) {
 	var b reportBuilder
 	check(t, parse(&b, readText, strings.NewReader(simulated(t, resourcePath, 600))))
 	if b.end(); cap(b.Containers) > 0 || b.added != nil {
-		t.Errorf("keeps room for %d containers, and %d names", cap(b.Containers), len(b.added))
+		t.Errorf("retains capacity for %d containers, and %d names", cap(b.Containers), len(b.added))
 	}
 }
 
@@ -171,7 +171,7 @@ func checkSound(t *testing.T, r *store.Report) {
 	}
 }
 
-// FuzzText holds that a report depends neither on the answer before nor on how it arrives.
+// FuzzText checks that a report depends neither on the previous response nor on read boundaries.
 func FuzzText(f *testing.F) {
 	f.Add(simulated(f, resourcePath, 2), simulated(f, resourcePath, 1))
 	f.Add(oddText, simulated(f, resourcePath, 2))
@@ -187,9 +187,9 @@ func FuzzText(f *testing.F) {
 	})
 }
 
-// TestContainersComeAndGo holds that no guess of a roster gives a sample to another container,
-// of this node or of the one that the builder served before.
-func TestContainersComeAndGo(t *testing.T) {
+// TestContainerChurn checks that a roster's prediction never attributes a sample to another
+// container, on this node or the builder's previous one.
+func TestContainerChurn(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var (
 		b     reportBuilder

@@ -5,29 +5,29 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
-// A roster is the containers that a node listed last, in the order of a Report. There is one
-// for each node, so it is small and gives the garbage collector nothing to follow.
+// A roster holds the containers that a node last listed, in Report order. There is one per node, so
+// it is compact and has almost no pointers for the garbage collector to follow.
 type roster struct {
-	// names has each name once. Snapshots share it; scattered over the heap, every name would
-	// be a cache miss in every list.
+	// names concatenates the distinct names, and snapshots share it. Separately allocated names
+	// would each cost a cache miss in every list.
 	names   string
 	members []member
 	last    int32 // the member that was listed last
 }
 
-// A member is a container in a roster. A kubelet lists the same containers in the same order
-// for each metric, and nearly always as it did last time. So most lines are of the last one's
-// successor, which their fingerprint confirms without a name being parsed.
+// A member is a container in a roster. A kubelet lists containers in the same order for each
+// metric, and nearly always as it did last time. Most lines therefore belong to the previous
+// member's successor, which the fingerprint confirms without parsing any name.
 type member struct {
 	labels               resourcemetrics.Fingerprint
 	successor            int32
 	namespace, pod, name span
 }
 
-// A span is a part of roster.names: its offset, and its length in the lowest byte.
+// A span is a substring of roster.names: the offset, with the length in the lowest byte.
 type span uint32
 
-// The limits of a report keep every name within a span's reach.
+// Assert that the report limits keep every name addressable by a span.
 const _, _ = span(3 * maxItems * maxNameBytes << 8), uint8(maxNameBytes)
 
 func (r *roster) text(s span) string { return r.names[s>>8:][:uint8(s)] }
@@ -36,7 +36,7 @@ func (r *roster) ref(m *member) store.ContainerRef {
 	return store.ContainerRef{Namespace: r.text(m.namespace), Pod: r.text(m.pod), Name: r.text(m.name)}
 }
 
-// expected returns the labels that the next line likely has, or none.
+// expected returns the predicted labels of the next line, if any.
 func (r *roster) expected() resourcemetrics.Fingerprint {
 	if len(r.members) == 0 {
 		return resourcemetrics.Fingerprint{}
@@ -44,7 +44,7 @@ func (r *roster) expected() resourcemetrics.Fingerprint {
 	return r.members[r.members[r.last].successor].labels
 }
 
-// arrange leaves the members that order lists by index, and names them as containers does.
+// arrange retains the members whose indexes are in order, and takes their names from containers.
 func (r *roster) arrange(order []int32, containers []store.ContainerSample) {
 	var names []byte
 	spans := make(map[string]span, len(order))
@@ -54,7 +54,7 @@ func (r *roster) arrange(order []int32, containers []store.ContainerSample) {
 		}
 		return spans[name]
 	}
-	moved := make([]int32, len(r.members)) // 0 for one that is gone: as good a guess as any
+	moved := make([]int32, len(r.members)) // a dropped member maps to 0, an arbitrary prediction
 	for to, from := range order {
 		moved[from] = int32(to)
 	}

@@ -10,16 +10,16 @@ import (
 	"syscall"
 )
 
-// A socketBuffer holds the usage of a node of some fifty pods.
+// A socketBuffer fits the response of a node with about fifty pods.
 type socketBuffer [64 << 10]byte
 
-// A socket reads all that has arrived at once. A kubelet sends its answer in a dozen small TLS
+// A socket reads all available data at once. A kubelet sends its response in a dozen small TLS
 // records, and crypto/tls would make a system call, and cause an ACK, for each.
 //
-// It has a buffer only while that has bytes in it, not while it waits for a kubelet.
+// It holds a buffer only while there is unread data, not while it waits for a kubelet.
 type socket struct {
 	net.Conn
-	raw     syscall.RawConn // nil if Conn is not plain TCP, and so is read as it is
+	raw     syscall.RawConn // nil if Conn is not plain TCP; it is then read directly
 	buffers *sync.Pool
 
 	buffer *socketBuffer
@@ -71,7 +71,7 @@ func (s *socket) fill() error {
 	return nil
 }
 
-// keep notes what is unread, and gives the buffer back if nothing is.
+// keep records the unread bytes, and releases the buffer if there are none.
 func (s *socket) keep(unread []byte) {
 	if s.unread = unread; len(unread) == 0 {
 		s.buffers.Put(s.buffer)
@@ -79,8 +79,8 @@ func (s *socket) keep(unread []byte) {
 	}
 }
 
-// A recordConn ends every Read with a TLS record at the latest. crypto/tls keeps a buffer for as
-// long as the connection lasts, and doubles it to some three records if it can read beyond one.
+// A recordConn never reads across a TLS record boundary. crypto/tls retains its buffer for the life
+// of the connection, and grows it to about three records if it can read beyond one.
 type recordConn struct {
 	net.Conn
 	header [5]byte // type, version and length (RFC 8446, 5.1)

@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	// maxObjectBytes limits the node, or one pod, in a Summary. No more is decoded at a time.
+	// maxObjectBytes limits the node, or one pod, in a Summary. Only one is decoded at a time.
 	maxObjectBytes = 512 << 10
-	// maxElements is maxItems with those that are of no use, such as volumes without a claim.
+	// maxElements is like maxItems, but also counts ignored elements such as volumes without a
+	// claim.
 	maxElements = 5 * maxItems
 )
 
@@ -88,7 +89,8 @@ type (
 	}
 )
 
-// A list is an array of at most maxItems. The three bytes of "{}," decode to a hundred.
+// A list is an array of at most maxItems elements. The limit matters because the three bytes of
+// "{}," decode to a hundred.
 type list[T any] []T
 
 func (l *list[T]) UnmarshalJSONFrom(decoder *jsontext.Decoder) error {
@@ -100,15 +102,15 @@ func (l *list[T]) UnmarshalJSONFrom(decoder *jsontext.Decoder) error {
 	})
 }
 
-// readSummary decodes a Summary's node into node, and calls each for one pod after the other.
+// readSummary decodes a Summary's node into node, and calls each for every pod in turn.
 func readSummary[Pod any](body io.Reader, node any, each func(*Pod) error) error {
 	limited := &limitedReader{body, maxObjectBytes, errObjectTooLarge}
-	// One odd string must not cost the whole, and to find duplicates takes time.
+	// One invalid string must not fail the whole Summary, and detecting duplicates is slow.
 	decoder := jsontext.NewDecoder(limited, jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	if token, err := decoder.ReadToken(); errors.Is(err, io.EOF) {
-		return failure(v1alpha1.EmptyBody, "the answer is empty")
+		return failure(v1alpha1.EmptyBody, "the response is empty")
 	} else if token.Kind() != '{' {
-		return cmp.Or(err, errors.New("the answer is not a JSON object"))
+		return cmp.Or(err, errors.New("the response is not a JSON object"))
 	}
 	for {
 		limited.left = maxObjectBytes
@@ -180,7 +182,7 @@ func readSummaryUsage(body io.Reader, b *reportBuilder) error {
 		return nil
 	})
 	b.Node = node.sample(b.now)
-	b.Node.Start = 0 // it may be the kubelet's, not the counter's
+	b.Node.Start = 0 // it may be the kubelet's start time, not the counter's
 	return err
 }
 
@@ -188,8 +190,8 @@ func (u *usageStats) sample(now int64) store.Sample {
 	return store.Sample{
 		Counter: store.Counter{Time: cmp.Or(max(u.CPU.Time.UnixMilli(), 0), now), CPU: int64(u.CPU.UsageCoreNanoSeconds & math.MaxInt64)},
 		Start:   max(u.StartTime.UnixMilli(), 0),
-		Memory:  max(figure(&u.Memory.WorkingSetBytes), 0),
-		Swap:    figure(u.Swap.SwapUsageBytes),
+		Memory:  max(valueOrUnknown(&u.Memory.WorkingSetBytes), 0),
+		Swap:    valueOrUnknown(u.Swap.SwapUsageBytes),
 	}
 }
 
@@ -226,9 +228,9 @@ func readSummaryDisk(body io.Reader, now time.Time) (*store.Disk, error) {
 }
 
 func (p *podDiskStats) disk(now time.Time) store.PodDisk {
-	d := store.PodDisk{Namespace: p.PodRef.Namespace, Name: p.PodRef.Name, EphemeralBytes: figure(p.Ephemeral.UsedBytes)}
+	d := store.PodDisk{Namespace: p.PodRef.Namespace, Name: p.PodRef.Name, EphemeralBytes: valueOrUnknown(p.Ephemeral.UsedBytes)}
 	for _, c := range p.Containers {
-		rootfs, logs := figure(c.Rootfs.UsedBytes), figure(c.Logs.UsedBytes)
+		rootfs, logs := valueOrUnknown(c.Rootfs.UsedBytes), valueOrUnknown(c.Logs.UsedBytes)
 		if sum := max(rootfs, 0) + max(logs, 0); validName(c.Name) && max(rootfs, logs) != store.Unknown && sum >= 0 {
 			d.Containers = append(d.Containers, store.ContainerDisk{Name: c.Name, EphemeralBytes: sum})
 		}
@@ -249,12 +251,12 @@ func (p *podDiskStats) disk(now time.Time) store.PodDisk {
 
 func (f *fsStats) filesystem() store.Filesystem {
 	return store.Filesystem{
-		UsedBytes: figure(f.UsedBytes), CapacityBytes: figure(f.CapacityBytes), AvailableBytes: figure(f.AvailableBytes),
-		InodesUsed: figure(f.InodesUsed), Inodes: figure(f.Inodes), InodesFree: figure(f.InodesFree),
+		UsedBytes: valueOrUnknown(f.UsedBytes), CapacityBytes: valueOrUnknown(f.CapacityBytes), AvailableBytes: valueOrUnknown(f.AvailableBytes),
+		InodesUsed: valueOrUnknown(f.InodesUsed), Inodes: valueOrUnknown(f.Inodes), InodesFree: valueOrUnknown(f.InodesFree),
 	}
 }
 
-func figure(n *uint64) int64 {
+func valueOrUnknown(n *uint64) int64 {
 	if n == nil || *n > math.MaxInt64 {
 		return store.Unknown
 	}

@@ -24,7 +24,7 @@ func readText(body io.Reader, b *reportBuilder) error {
 		decoder       resourcemetrics.Decoder
 		sample        resourcemetrics.Sample
 		held, skipped int
-		why           error // the last line was skipped
+		why           error // the reason that the last line was skipped
 		inLongLine    bool
 	)
 	decoder.Ignore(resourcemetrics.ContainerSwapLimit, resourcemetrics.PodCPU, resourcemetrics.PodMemory, resourcemetrics.PodSwap)
@@ -82,7 +82,7 @@ func (b *reportBuilder) add(line *resourcemetrics.Sample) (err error) {
 			return err
 		}
 	}
-	// A container that was just replaced may be listed twice. The older lines give way.
+	// A container that was just replaced may be listed twice. The newer lines win.
 	at := cmp.Or(line.TimeMillis, b.now)
 	older := s.Time != 0 && at < s.Time
 	switch line.Series {
@@ -103,9 +103,9 @@ func (b *reportBuilder) add(line *resourcemetrics.Sample) (err error) {
 		}
 		return assign(&s.Memory, line.Value)
 	case resourcemetrics.ContainerStartTime:
-		// Nothing says which instance the counter is of. With the later start, the earlier one's
-		// would look like a burst.
-		start := max(line.Value, 0) * 1e3 // some kubelets write the year 1 for none
+		// The response does not say which instance the counter belongs to. Use the earlier start:
+		// with the later one, the earlier instance's counter would look like a burst.
+		start := max(line.Value, 0) * 1e3 // some kubelets report the year 1 for unknown
 		if s.Start != 0 && (start == 0 || start > float64(s.Start)) {
 			return nil
 		}

@@ -20,10 +20,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// bundleCheckPeriod is how often at most the CA file is looked at.
+// bundleCheckPeriod is the minimum interval between checks of the CA file.
 const bundleCheckPeriod = time.Second
 
-// A verifier makes TLS connections and decides whom to believe.
+// A verifier establishes TLS connections and verifies kubelets' certificates.
 type verifier struct {
 	base     *tls.Config
 	insecure bool
@@ -42,7 +42,7 @@ func newVerifier(cfg *Config) (*verifier, error) {
 	}
 	base = cmp.Or(base, &tls.Config{})
 	v := &verifier{
-		// handshake verifies, by rules that crypto/tls has no setting for.
+		// handshake verifies the certificate, by rules that crypto/tls cannot express.
 		base: &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, GetClientCertificate: base.GetClientCertificate},
 		// As upstream, a kubeconfig's insecure-skip-tls-verify extends to kubelets.
 		insecure: cfg.InsecureTLS || cfg.REST.Insecure && cfg.CAFile == "" && cfg.PinDir == "",
@@ -52,7 +52,7 @@ func newVerifier(cfg *Config) (*verifier, error) {
 	report := func(file string) func(error) {
 		return func(err error) {
 			if err != nil {
-				cfg.Log.Warn("a certificate file for kubelets cannot be used", "file", file, "err", err)
+				cfg.Log.Warn("cannot load a certificate file for kubelets", "file", file, "err", err)
 			}
 		}
 	}
@@ -93,7 +93,7 @@ func (v *verifier) currentRoots() *x509.CertPool {
 // outdated reports whether the CA bundle has changed since c was verified. v may be nil.
 func (v *verifier) outdated(c *conn) bool { return v != nil && c.roots != v.currentRoots() }
 
-// handshake puts TLS on c.
+// handshake establishes TLS on c.
 func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) error {
 	host, _, err := net.SplitHostPort(c.address)
 	if err != nil {
@@ -122,8 +122,8 @@ func (v *verifier) handshake(ctx context.Context, c *conn, t *store.Target) erro
 	if v.insecure || v.pins == "" {
 		return nil
 	}
-	// Only now has the kubelet proved that it has the key. A key that a CA vouches for is
-	// pinned as well, or an impostor's would later pass as the first.
+	// Only a completed handshake proves that the kubelet holds the key. CA-signed keys are pinned
+	// too, or an impostor's key could later pass as the first use.
 	return v.pins.record(t, stream.ConnectionState().PeerCertificates[0])
 }
 

@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 )
 
-// present gives the kubelet another certificate, and ends the connection as its restart would.
+// present replaces the kubelet's certificate and closes the connection, as a restart would.
 func (f *fixture) present(c *tls.Certificate) {
 	f.SetCertificate(c)
 	f.client.Disconnect("edge-1")
@@ -128,7 +128,7 @@ func TestPinOnFirstUse(t *testing.T) {
 		t.Error("the pin outlives its node")
 	}
 
-	// A node that a CA has vouched for has had its first use.
+	// A CA-verified connection counts as the first use.
 	f.trusts(v1alpha1.ByNodeName)
 	f.present(selfSigned())
 	f.fails(v1alpha1.PinMismatch, file)

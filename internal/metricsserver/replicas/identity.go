@@ -10,8 +10,9 @@ import (
 	"errors"
 )
 
-// protocol names the stream's format in ALPN. It must change when a field of a store.Record
-// changes its meaning; replicas of two versions then work apart until the rollout ends.
+// protocol names the stream's format in ALPN. It must change when a field of store.Record changes
+// its name or meaning; replicas of different versions then work independently until the rollout
+// ends.
 const protocol = "holdfast-metrics-replica/1"
 
 // An id is the digest of a replica's public key, short enough to name an annotation.
@@ -22,7 +23,7 @@ func idOf(c *x509.Certificate) id {
 	return id(hex.EncodeToString(sum[:]))
 }
 
-// An identity is a key that never leaves the process. Its certificate only carries it.
+// An identity is a key that never leaves the process. The certificate is only a carrier for it.
 type identity struct {
 	id          id
 	certificate tls.Certificate
@@ -44,7 +45,8 @@ func newIdentity() (identity, error) {
 	return identity{idOf(leaf), tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}}, nil
 }
 
-// tlsConfig is for either end of a connection to a replica that accept agrees to.
+// tlsConfig returns the configuration for either end of a connection to a replica that accept
+// approves.
 func (i *identity) tlsConfig(accept func(id) bool) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -52,10 +54,10 @@ func (i *identity) tlsConfig(accept func(id) bool) *tls.Config {
 		Certificates:           []tls.Certificate{i.certificate},
 		ClientAuth:             tls.RequireAnyClientCert,
 		SessionTicketsDisabled: true,
-		InsecureSkipVerify:     true, // there is no CA: the key itself is known
+		InsecureSkipVerify:     true, // there is no CA; VerifyConnection checks the key itself
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if !accept(idOf(state.PeerCertificates[0])) {
-				return errors.New("its key is not the one in the Lease")
+				return errors.New("the peer's key does not match the Lease")
 			}
 			return nil
 		},

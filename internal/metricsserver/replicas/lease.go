@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// annotationPrefix and an id name the annotation that holds a member.
+	// annotationPrefix followed by an id is the key of a member's annotation.
 	annotationPrefix = "replica.metrics.holdfast.dev/"
 	requestTimeout   = 10 * time.Second
 )
@@ -33,15 +33,15 @@ type member struct {
 	Address string `json:"address"` // host:port
 }
 
-// A lease is the list of replicas. It is one object, so that RBAC can grant it by name; the
-// right to all Leases of kube-system would include those of the control plane's elections.
+// A lease is the list of replicas. It is a single object so that RBAC can grant it by name; access
+// to all Leases in kube-system would include the control plane's leader elections.
 type lease struct {
 	name   types.NamespacedName
 	url    *url.URL
 	client *http.Client
 }
 
-// leaseObject is what is used of a Lease. A typed client would link every API group.
+// leaseObject is the subset of a Lease that is used. A typed client would link every API group.
 type leaseObject struct {
 	APIVersion string `json:"apiVersion,omitempty"`
 	Kind       string `json:"kind,omitempty"`
@@ -49,7 +49,7 @@ type leaseObject struct {
 		Name        string             `json:"name,omitempty"`
 		Annotations map[string]*string `json:"annotations,omitempty"`
 	} `json:"metadata"`
-	Message string `json:"message,omitempty"` // if the answer is a Status
+	Message string `json:"message,omitempty"` // set if the response is a Status
 }
 
 func newLease(api apiclient.Client, name types.NamespacedName) (*lease, error) {
@@ -62,8 +62,8 @@ func newLease(api apiclient.Client, name types.NamespacedName) (*lease, error) {
 	return &lease{name, u, api.HTTP}, nil
 }
 
-// update sets some members, removes those that are nil, and returns all. A patch that changes
-// nothing writes nothing to etcd, so this is also how the Lease is polled.
+// update sets the given members, removes those that are nil, and returns all members. A no-op patch
+// causes no etcd write, so update also serves to poll the Lease.
 func (l *lease) update(ctx context.Context, changes map[id]*member) (map[id]member, error) {
 	var patch leaseObject
 	patch.Metadata.Annotations = map[string]*string{}

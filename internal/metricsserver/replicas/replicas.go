@@ -1,15 +1,17 @@
-// Package replicas lets several metrics servers share the scraping, and each serve the whole.
+// Package replicas shards scraping among several metrics servers, each of which serves the whole
+// cluster.
 //
-// A replica makes a key when it starts, and announces it with its address in an annotation
-// of one Lease. Whoever may write that Lease is a replica: connections between them are
-// mutual TLS with exactly those keys. Each replica follows every other one, which streams
-// what it scrapes.
+// A replica generates a key at startup and announces it, with its address, in an annotation on a
+// shared Lease. Write access to that Lease defines membership: replicas connect by mutual TLS with
+// exactly those keys. Each replica follows all others, which stream what they scrape.
 //
-// The replicas that are heard from divide the nodes by rendezvous hashing. So a failover
-// needs no API server, and moves only the nodes of the replica that failed. Replicas need
-// not agree on who is there: at worst a node is scraped twice.
+// The live replicas divide the nodes by rendezvous hashing, so a failover needs no API server and
+// moves only the failed replica's nodes. Replicas need not agree on membership: at worst a node is
+// scraped twice.
 //
-// A Set's methods are safe for concurrent use.
+// Run polls the Lease. It starts one goroutine that accepts connections, one that closes the
+// listener, one per follower to send, and one per peer to receive into the store, and waits for all
+// of them when its context is done. A Set's methods are safe for concurrent use.
 package replicas
 
 import (
@@ -32,48 +34,48 @@ import (
 )
 
 const (
-	// prunePeriods is after how many periods of silence a replica is taken out of the Lease.
-	// One that lives puts itself back.
+	// prunePeriods is the number of silent periods after which a replica is removed from the Lease.
+	// A live replica adds itself again.
 	prunePeriods = 10
 	// leaveTimeout is how long a shutdown waits for the API server.
 	leaveTimeout = 2 * time.Second
 )
 
-// Settings say how a replica and the others find each other.
+// Settings configures how replicas find each other.
 type Settings struct {
 	// Lease lists the replicas. It is created if it is missing.
 	Lease types.NamespacedName
-	// Name is what people know this replica by: its pod's name.
+	// Name identifies this replica in logs and status. It is the pod's name.
 	Name string
-	// Host is the local address at which the others reach this replica. Empty means the
-	// one from which the API server is reached.
+	// Host is the local address that other replicas connect to. If empty, it is the source address
+	// of the route to the API server.
 	Host string
-	// Port is the port for the others; 0 means any that is free.
+	// Port is the port that other replicas connect to; 0 picks a free one.
 	Port int
 }
 
-// Config is what a Set needs. All but Host and Port are required.
+// Config configures a Set. All fields except Host and Port are required.
 type Config struct {
 	Settings
 	API   apiclient.Client
 	Store *store.Store
 	// Resolution is the scrape period. It must be the same in all replicas.
 	Resolution time.Duration
-	// Changed is called when the answers of Owns have changed.
+	// Changed is called when the results of Owns have changed.
 	Changed    func()
 	Registerer prometheus.Registerer
 	Log        *slog.Logger
 }
 
-// A Set is this replica and the others that it knows of.
+// A Set is this replica and its known peers.
 type Set struct {
 	cfg      Config
 	identity identity
 	lease    *lease
-	// A replica sends at every beat, and counts as gone after a silence. The silence and
-	// the spread of the scrapes that follow it fit in one period.
-	beat, silence time.Duration
-	err           error // the last that Run met
+	// A replica sends at every heartbeat, and counts as dead after peerTimeout. That timeout plus
+	// the spread of the takeover scrapes fits in one period.
+	heartbeat, peerTimeout time.Duration
+	err                    error // the last error in Run
 
 	mu    sync.RWMutex // guards the fields below, and those of each peer
 	peers map[id]*peer
@@ -88,22 +90,22 @@ type peer struct {
 	since  time.Time // when alive last changed
 }
 
-// New returns a Set of this replica alone, and registers its metrics.
+// New returns a Set without peers, and registers its metrics.
 func New(cfg Config) (*Set, error) {
-	s := &Set{cfg: cfg, beat: cfg.Resolution / 10, silence: cfg.Resolution / 2, peers: map[id]*peer{}}
+	s := &Set{cfg: cfg, heartbeat: cfg.Resolution / 10, peerTimeout: cfg.Resolution / 2, peers: map[id]*peer{}}
 	var err error
 	if s.identity, err = newIdentity(); err != nil {
-		return nil, fmt.Errorf("make this replica's key: %w", err)
+		return nil, fmt.Errorf("generate this replica's key: %w", err)
 	}
 	if s.lease, err = newLease(cfg.API, cfg.Lease); err != nil {
-		return nil, fmt.Errorf("make a client for Lease %s: %w", cfg.Lease, err)
+		return nil, fmt.Errorf("create client for Lease %s: %w", cfg.Lease, err)
 	}
 	return s, cfg.Registerer.Register(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "metrics_server_replicas", Help: "Replicas that share the nodes, as this one sees it.",
 	}, func() float64 { return float64(s.Size()) }))
 }
 
-// Owns reports whether a node is this replica's to scrape.
+// Owns reports whether this replica is responsible for scraping a node.
 func (s *Set) Owns(node string) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -121,7 +123,7 @@ func score(replica id, node string) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// Size counts this replica and those that it hears from.
+// Size returns the number of live replicas, including this one.
 func (s *Set) Size() int {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -134,8 +136,8 @@ func (s *Set) Size() int {
 	return n
 }
 
-// Run takes part until ctx is done. The store should have its nodes by now. Nothing that
-// goes wrong ends Run: a replica that is alone scrapes every node, and logs why.
+// Run takes part in sharding until ctx is done. The store should already contain the nodes. No
+// error ends Run: an isolated replica logs the cause and scrapes every node.
 func (s *Set) Run(ctx context.Context) error {
 	listener, err := s.listen(ctx)
 	for ; err != nil; listener, err = s.listen(ctx) {
@@ -149,13 +151,13 @@ func (s *Set) Run(ctx context.Context) error {
 	tasks.Go(func() { s.serve(ctx, listener) })
 
 	self := member{Name: s.cfg.Name, Address: listener.Addr().String()}
-	for pause := time.Duration(0); retry.Sleep(ctx, pause); {
+	for interval := time.Duration(0); retry.Sleep(ctx, interval); {
 		changes := s.silentPeers()
 		changes[s.identity.id] = &self
 		members, err := s.lease.update(ctx, changes)
 		s.report(ctx, err)
-		if pause = s.cfg.Resolution / 3; errors.Is(err, errForbidden) {
-			pause = 4 * s.cfg.Resolution
+		if interval = s.cfg.Resolution / 3; errors.Is(err, errForbidden) {
+			interval = 4 * s.cfg.Resolution
 		} else if err == nil {
 			s.setMembers(ctx, &tasks, members)
 		}
@@ -168,7 +170,7 @@ func (s *Set) leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if _, err := s.lease.update(ctx, map[id]*member{s.identity.id: nil}); err != nil {
-		s.cfg.Log.Debug("this replica stays in the Lease until another prunes it", "err", err)
+		s.cfg.Log.Debug("cannot leave the Lease; another replica will prune this one", "err", err)
 	}
 }
 
@@ -186,15 +188,15 @@ func (s *Set) listen(ctx context.Context) (net.Listener, error) {
 	return new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(host, fmt.Sprint(s.cfg.Port)))
 }
 
-// report logs err if it is news.
+// report logs err unless it repeats the previous kind of error.
 func (s *Set) report(ctx context.Context, err error) {
 	if err != nil && ctx.Err() == nil && (s.err == nil || errors.Is(err, errForbidden) != errors.Is(s.err, errForbidden)) {
-		s.cfg.Log.Warn("other replicas cannot be found; without any, this one scrapes every node", "err", err)
+		s.cfg.Log.Warn("cannot discover other replicas; without any, this one scrapes every node", "err", err)
 	}
 	s.err = err
 }
 
-// silentPeers returns the changes to the Lease that remove replicas long unheard of.
+// silentPeers returns the Lease changes that remove replicas silent for prunePeriods.
 func (s *Set) silentPeers() map[id]*member {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -207,7 +209,7 @@ func (s *Set) silentPeers() map[id]*member {
 	return changes
 }
 
-// setMembers follows the replicas that are in the Lease, and no others.
+// setMembers follows exactly the replicas that are in the Lease.
 func (s *Set) setMembers(ctx context.Context, tasks *sync.WaitGroup, members map[id]member) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -233,7 +235,7 @@ func (s *Set) isMember(replica id) bool {
 	return s.peers[replica] != nil
 }
 
-// setAlive records whether a peer is heard from, and reports whether that is news.
+// setAlive records whether a peer is live, and reports whether that changed.
 func (s *Set) setAlive(p *peer, alive bool) bool {
 	s.mu.Lock()
 	changed := p.alive != alive

@@ -68,15 +68,6 @@ func members(t *testing.T, s *Set, changes map[id]*member) map[id]member {
 	return all
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("never: ", what)
-		}
-	}
-}
-
 func TestOwnership(t *testing.T) {
 	owner := func(node string, all ...id) (owner id) {
 		for _, self := range all {
@@ -108,7 +99,7 @@ func TestRecordsArriveWhole(t *testing.T) {
 	one, two := l.newSet(t, "one", 3*time.Second), l.newSet(t, "two", 3*time.Second)
 	scrape := func(cpu int64) {
 		series := store.Series{Usage: store.Usage{CPU: cpu, Swap: store.Unknown, Window: 1}, BeforeReset: &store.Counter{CPU: 2}, BaseAge: 3}
-		// Records are told apart by their times, which the transfer blurs.
+		// Records are identified by their times, which the transfer shifts slightly.
 		at := time.Now().Add(time.Duration(cpu-3) * time.Hour)
 		for i := range nodes {
 			one.cfg.Store.Put(store.Record{
@@ -134,18 +125,18 @@ func TestRecordsArriveWhole(t *testing.T) {
 	scrape(1)
 	stop := testkit.Run(t, one.Run)
 	testkit.Run(t, two.Run)
-	eventually(t, "what was there arrives", same)
+	testkit.Until(t, "existing records arrive", same)
 	scrape(2)
-	eventually(t, "what is new arrives", same)
+	testkit.Until(t, "new records arrive", same)
 	stop()
-	eventually(t, "one has left", func() bool { return two.Size() == 1 && len(members(t, two, nil)) == 1 })
+	testkit.Until(t, "one has left", func() bool { return two.Size() == 1 && len(members(t, two, nil)) == 1 })
 }
 
-func TestStrangersAreRefused(t *testing.T) {
+func TestNonMembersAreRejected(t *testing.T) {
 	l := startLease(t)
 	s, stranger := l.newSet(t, "one", 3*time.Second), l.newSet(t, "stranger", time.Hour)
 	testkit.Run(t, s.Run)
-	eventually(t, "it is in the Lease", func() bool { return len(members(t, s, nil)) == 1 })
+	testkit.Until(t, "it is in the Lease", func() bool { return len(members(t, s, nil)) == 1 })
 	entry := members(t, s, nil)[s.identity.id]
 	reads := func(config *tls.Config) bool {
 		socket, err := net.Dial("tcp", entry.Address)
@@ -158,14 +149,14 @@ func TestStrangersAreRefused(t *testing.T) {
 	}
 	config := stranger.identity.tlsConfig(func(id) bool { return true })
 	if reads(config) || reads(&tls.Config{InsecureSkipVerify: true}) {
-		t.Error("a stranger reads samples")
+		t.Error("a non-member reads samples")
 	}
-	eventually(t, "it is served once it is in the Lease", func() bool {
+	testkit.Until(t, "it is served once it is in the Lease", func() bool {
 		members(t, s, map[id]*member{stranger.identity.id: {Address: "127.0.0.1:1"}})
 		return reads(config)
 	})
-	eventually(t, "another key at a replica's address is refused", func() bool {
-		return fmt.Sprint(stranger.receive(t.Context(), &peer{id: "other", member: entry})) == "its key is not the one in the Lease"
+	testkit.Until(t, "another key at a replica's address is rejected", func() bool {
+		return fmt.Sprint(stranger.receive(t.Context(), &peer{id: "other", member: entry})) == "the peer's key does not match the Lease"
 	})
 }
 
@@ -173,7 +164,7 @@ func TestDeadReplicaIsPruned(t *testing.T) {
 	s := startLease(t).newSet(t, "one", 20*time.Millisecond)
 	members(t, s, map[id]*member{"dead": {Address: "127.0.0.1:1"}})
 	testkit.Run(t, s.Run)
-	eventually(t, "it is pruned", func() bool { return members(t, s, nil)["dead"] == member{} && !s.isMember("dead") })
+	testkit.Until(t, "it is pruned", func() bool { return members(t, s, nil)["dead"] == member{} && !s.isMember("dead") })
 }
 
 func TestClocksNeedNotAgree(t *testing.T) {

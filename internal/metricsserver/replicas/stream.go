@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxFollowers limits the connections that are served, handshakes of strangers included.
+	// maxFollowers limits concurrent incoming connections, including unauthenticated handshakes.
 	maxFollowers = 64
 	// batchRecords limits a batch, and with it the buffers at both ends.
 	batchRecords = 64
@@ -23,7 +23,7 @@ const (
 
 // A batch is one message of the stream, in gob. An empty one is a heartbeat.
 type batch struct {
-	Sent    time.Time // by the clock of the times in Records
+	Sent    time.Time // by the sender's clock, like the times in Records
 	Records []store.Record
 }
 
@@ -33,18 +33,18 @@ func (s *Set) serve(ctx context.Context, listener net.Listener) {
 	defer streams.Wait()
 	streams.Go(func() {
 		<-ctx.Done()
-		_ = listener.Close() // only to end Accept
+		_ = listener.Close() // unblocks Accept
 	})
-	config, room := s.identity.tlsConfig(s.isMember), semaphore.NewWeighted(maxFollowers)
-	for room.Acquire(ctx, 1) == nil {
+	config, slots := s.identity.tlsConfig(s.isMember), semaphore.NewWeighted(maxFollowers)
+	for slots.Acquire(ctx, 1) == nil {
 		socket, err := listener.Accept()
 		if err != nil {
-			room.Release(1)
-			retry.Sleep(ctx, s.beat)
+			slots.Release(1)
+			retry.Sleep(ctx, s.heartbeat)
 			continue
 		}
 		streams.Go(func() {
-			defer room.Release(1)
+			defer slots.Release(1)
 			defer closeWith(ctx, socket)()
 			err := s.send(ctx, tls.Server(socket, config))
 			s.cfg.Log.Debug("a stream to a replica ended", "address", socket.RemoteAddr(), "err", err)
@@ -52,7 +52,7 @@ func (s *Set) serve(ctx context.Context, listener net.Listener) {
 	}
 }
 
-// closeWith closes socket when ctx is done, or when the function returned is called.
+// closeWith closes socket when ctx is done or the returned function is called.
 func closeWith(ctx context.Context, socket net.Conn) func() {
 	stop := context.AfterFunc(ctx, func() { socket.Close() })
 	return func() {
@@ -61,9 +61,9 @@ func closeWith(ctx context.Context, socket net.Conn) func() {
 	}
 }
 
-// send writes all that this replica knows, and then what it scrapes.
+// send streams all of this replica's records, and then each new scrape.
 func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
-	handshake, cancel := context.WithTimeout(ctx, s.silence)
+	handshake, cancel := context.WithTimeout(ctx, s.peerTimeout)
 	defer cancel()
 	if err := conn.HandshakeContext(handshake); err != nil {
 		return err
@@ -72,7 +72,7 @@ func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
 	records, version := s.cfg.Store.Since(0)
 	for s.isMember(follower) {
 		n := min(len(records), batchRecords)
-		if err := conn.SetDeadline(time.Now().Add(s.silence)); err != nil {
+		if err := conn.SetDeadline(time.Now().Add(s.peerTimeout)); err != nil {
 			return err
 		}
 		if err := encoder.Encode(batch{time.Now(), records[:n]}); err != nil {
@@ -81,7 +81,7 @@ func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
 		if records = records[n:]; len(records) > 0 {
 			continue
 		}
-		if !retry.Sleep(ctx, s.beat) {
+		if !retry.Sleep(ctx, s.heartbeat) {
 			break
 		}
 		records, version = s.cfg.Store.Since(version)
@@ -91,29 +91,29 @@ func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
 
 // follow receives a peer's stream, and reconnects, until ctx is done.
 func (s *Set) follow(ctx context.Context, p *peer) {
-	// The peer refuses us until it has read the Lease, so the first failures mean nothing.
+	// The peer rejects this replica until it has read the Lease, so early failures are expected.
 	for found, logged := time.Now(), false; ; {
 		err := s.receive(ctx, p)
 		lost := s.setAlive(p, false)
 		if ctx.Err() == nil && (lost || !logged && time.Since(found) > s.cfg.Resolution) {
-			s.cfg.Log.Warn("a replica cannot be reached; the others scrape its nodes", "pod", p.member.Name, "address", p.member.Address, "err", err)
+			s.cfg.Log.Warn("cannot reach a replica; the others scrape its nodes", "pod", p.member.Name, "address", p.member.Address, "err", err)
 			logged = true
 		}
-		if !retry.Sleep(ctx, s.beat) {
+		if !retry.Sleep(ctx, s.heartbeat) {
 			return
 		}
 	}
 }
 
 func (s *Set) receive(ctx context.Context, p *peer) error {
-	socket, err := (&net.Dialer{Timeout: s.silence}).DialContext(ctx, "tcp", p.member.Address)
+	socket, err := (&net.Dialer{Timeout: s.peerTimeout}).DialContext(ctx, "tcp", p.member.Address)
 	if err != nil {
 		return err
 	}
 	defer closeWith(ctx, socket)()
 	decoder := gob.NewDecoder(tls.Client(socket, s.identity.tlsConfig(func(got id) bool { return got == p.id })))
 	for {
-		if err := socket.SetDeadline(time.Now().Add(s.silence)); err != nil {
+		if err := socket.SetDeadline(time.Now().Add(s.peerTimeout)); err != nil {
 			return err
 		}
 		var b batch
@@ -130,8 +130,8 @@ func (s *Set) receive(ctx context.Context, p *peer) error {
 	}
 }
 
-// localize rewrites a batch from the sender's point of view to the receiver's. Times keep
-// their age, so the clocks of the two need not agree.
+// localize converts a batch from the sender's point of view to the receiver's. Times retain their
+// age, so the two clocks need not agree.
 func (b *batch) localize(now time.Time, sender, receiver string) {
 	convert := func(t *time.Time) {
 		if !t.IsZero() {

@@ -10,22 +10,22 @@ import (
 	"github.com/klauspost/compress/gzip"
 )
 
-// chunkSize is how many bytes a Body gathers before it writes. It is also the size above
-// which kube-apiserver compresses.
+// chunkSize is how many bytes a Body buffers before writing. It is also kube-apiserver's threshold
+// for compression.
 const chunkSize = 128 << 10
 
 var (
 	bodies      = sync.Pool{New: func() any { return new(Body) }}
 	compressors = sync.Pool{New: func() any {
-		w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // fails for a bad level alone
+		w, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // fails only for an invalid level
 		return w
 	}}
 )
 
-// A Body is a response of status 200 that is sent while it is made, so that it takes one
-// chunk of memory whatever its size. It is for one goroutine.
+// A Body streams a 200 response as it is built, so it uses one chunk of memory regardless of its
+// size. It is not safe for concurrent use.
 type Body struct {
-	// Buf is what is not sent yet. Append to it, and call Spill now and then.
+	// Buf holds the unsent bytes. Append to it and call Spill regularly.
 	Buf []byte
 
 	w        http.ResponseWriter
@@ -44,7 +44,7 @@ func NewBody(w http.ResponseWriter, r *http.Request, contentType string) *Body {
 	return b
 }
 
-// Spill sends Buf if it holds a chunk. It reports false if the client has gone.
+// Spill sends Buf if it holds a full chunk. It returns false if the client has disconnected.
 func (b *Body) Spill() bool {
 	if len(b.Buf) <= chunkSize {
 		return true

@@ -1,7 +1,7 @@
 // Package respond writes HTTP responses by the conventions of the Kubernetes API: content
 // negotiation, Status objects, and gzip for large bodies.
 //
-// Failures to write are not reported: they mean that the client has gone.
+// Write errors are not reported, since they only mean that the client has disconnected.
 package respond
 
 import (
@@ -28,18 +28,18 @@ const (
 	Protobuf = runtime.ContentTypeProtobuf
 )
 
-// A Format is the form in which a client wants a response.
+// A Format is a negotiated response format.
 type Format struct {
 	Media  string                  // JSON, YAML or Protobuf
-	As     schema.GroupVersionKind // such as a Table; empty: the object itself
+	As     schema.GroupVersionKind // such as a Table; empty for the object itself
 	Pretty bool                    // JSON is indented
 }
 
-// Plain reports whether f asks for the object itself.
+// Plain reports whether f requests the object itself.
 func Plain(f Format) bool { return f.As.Empty() }
 
-// Negotiate returns the best format of a request's Accept header that is offered, or an
-// error of status 406.
+// Negotiate returns the best offered format for a request's Accept header, or an error with status
+// 406.
 func Negotiate(r *http.Request, offered func(Format) bool) (Format, error) {
 	accept := r.Header.Get("Accept")
 	if accept == "" {
@@ -47,10 +47,10 @@ func Negotiate(r *http.Request, offered func(Format) bool) (Format, error) {
 	}
 	all := []string{JSON, YAML, Protobuf}
 	for _, clause := range goautoneg.ParseAccept(accept) {
-		p, wanted := clause.Params, clause.Type+"/"+clause.SubType
+		p, requested := clause.Params, clause.Type+"/"+clause.SubType
 		for _, media := range all {
 			f := Format{Media: media, As: schema.GroupVersionKind{Group: p["g"], Version: p["v"], Kind: p["as"]}}
-			if (wanted == media || wanted == "application/*" || wanted == "*/*") && offered(f) {
+			if (requested == media || requested == "application/*" || requested == "*/*") && offered(f) {
 				f.Pretty = media == JSON && (p["pretty"] == "1" || wantsPretty(r))
 				return f, nil
 			}
@@ -123,7 +123,7 @@ func AppendEnvelope(b []byte, kind schema.GroupVersionKind, size int) []byte {
 // EnvelopeEnd is the empty contentEncoding and contentType of a runtime.Unknown.
 const EnvelopeEnd = "\x1a\x00\x22\x00"
 
-// Error writes err as a Status. One that is no *apierrors.StatusError has code 500.
+// Error writes err as a Status. Any error other than an *apierrors.StatusError gets code 500.
 func Error(w http.ResponseWriter, r *http.Request, err error) {
 	known, ok := errors.AsType[*apierrors.StatusError](err)
 	if !ok {
@@ -141,8 +141,8 @@ func Error(w http.ResponseWriter, r *http.Request, err error) {
 	Object(w, f, int(status.Code), &status)
 }
 
-// Generic returns the error that kube-apiserver has for a status code, such as 404 for a
-// path that it does not know.
+// Generic returns kube-apiserver's generic error for a status code, such as 404 for an unknown
+// path.
 func Generic(code int) error {
 	err := apierrors.NewGenericServerResponse(code, "", schema.GroupResource{}, "", "", 0, false)
 	err.ErrStatus.Details = &metav1.StatusDetails{}

@@ -13,36 +13,34 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
-// This file records events about nodes. Events are best effort: those that come
-// faster than the API server should take them, or while it is away, are dropped.
-
 const (
 	component = "metrics-server"
 	// queueSize is enough for a tenth of the largest cluster to fail at once.
 	queueSize = 500
 	pace      = 200 * time.Millisecond // between two events
 	timeout   = 10 * time.Second
-	// forbiddenPause is how long events stay switched off when RBAC does not allow them.
-	forbiddenPause = 10 * time.Minute
+	// forbiddenBackoff is how long events are disabled after RBAC rejects one.
+	forbiddenBackoff = 10 * time.Minute
 )
 
 type creator interface {
 	Create(ctx context.Context, path string, object any) error
 }
 
-// A Recorder sends events to one API server.
+// An EventRecorder sends node events to one API server. Delivery is best effort: events are dropped
+// if the queue is full or the API server is unavailable.
 type EventRecorder struct {
 	api   creator
 	log   *slog.Logger
 	queue chan *corev1.Event // never closed
 }
 
-// NewEventRecorder returns a Recorder. It sends nothing until it runs.
+// NewEventRecorder returns an EventRecorder. It sends nothing until Run is called.
 func NewEventRecorder(api creator, log *slog.Logger) *EventRecorder {
 	return &EventRecorder{api, log, make(chan *corev1.Event, queueSize)}
 }
 
-// Record queues an event. It never blocks, and any goroutine may call it.
+// Record queues an event. It never blocks and is safe for concurrent use.
 func (r *EventRecorder) Record(node *store.Target, eventType, reason, message string) {
 	now := metav1.Now()
 	select {
@@ -69,10 +67,10 @@ func (r *EventRecorder) Run(ctx context.Context) error {
 				continue
 			}
 			if err := r.send(ctx, event); apierrors.IsForbidden(err) {
-				offUntil = time.Now().Add(forbiddenPause)
-				r.log.Warn(`events about nodes are switched off: allow this server to "create" "events" in the namespace default`)
+				offUntil = time.Now().Add(forbiddenBackoff)
+				r.log.Warn(`node events are disabled: allow this server to "create" "events" in the namespace default`)
 			} else if err != nil {
-				r.log.Debug("an event was dropped", "node", event.InvolvedObject.Name, "err", err)
+				r.log.Debug("dropped an event", "node", event.InvolvedObject.Name, "err", err)
 			}
 			retry.Sleep(ctx, pace)
 		}

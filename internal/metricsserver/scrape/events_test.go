@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// forbidsOnce notes the reasons of the events that it is sent.
+// forbidsOnce rejects the first event and records the reasons of all.
 type forbidsOnce []string
 
 func (f *forbidsOnce) Create(_ context.Context, _ string, event any) error {
@@ -35,7 +35,7 @@ func TestWithoutPermission(t *testing.T) {
 			r.Record(&store.Target{}, "", "early", "")
 		}
 		stop := testkit.Run(t, r.Run)
-		time.Sleep(forbiddenPause)
+		time.Sleep(forbiddenBackoff)
 		r.Record(&store.Target{}, "", "late", "")
 		synctest.Wait()
 		stop()

@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// metrics are upstream's series about requests, by upstream's names.
+// metrics holds the request metrics, under upstream's names.
 type metrics struct {
 	tick        prometheus.Histogram
 	duration    *prometheus.HistogramVec
@@ -39,7 +39,7 @@ func newMetrics(cfg *Config) *metrics {
 	return m
 }
 
-// tickBuckets returns the default buckets, and more around a period that lies beyond them.
+// tickBuckets returns the default buckets, extended around the period if it exceeds them.
 func tickBuckets(period time.Duration) []float64 {
 	buckets := slices.Clone(prometheus.DefBuckets)
 	if last, p := slices.Max(buckets), period.Seconds(); p > last {
@@ -61,7 +61,7 @@ func (m *metrics) forget(node string) {
 	m.lastRequest.DeleteLabelValues(node)
 }
 
-// A collector derives series from the store when it is asked, so none outlives its subject.
+// A collector derives its series from the store on each collection, so none outlives its node.
 type collector struct {
 	descriptions
 	store *store.Store
@@ -79,7 +79,7 @@ func newCollector(s *store.Store) *collector {
 	return c
 }
 
-// descriptions are those of one collector.
+// descriptions holds the descriptors of one collector.
 type descriptions []*prometheus.Desc
 
 func (all *descriptions) add(name, help string, labels ...string) *prometheus.Desc {
@@ -94,14 +94,14 @@ func (all *descriptions) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-// gauges sends the figures that are known.
+// gauges emits values, skipping unknown ones.
 type gauges chan<- prometheus.Metric
 
 func (out gauges) send(d *prometheus.Desc, value int64, labels ...string) {
 	if value == store.Unknown {
 		return
 	}
-	// A name that is no label value costs its own series, not the whole page.
+	// An invalid label value drops only its own series, not the whole page.
 	if m, err := prometheus.NewConstMetric(d, prometheus.GaugeValue, float64(value), labels...); err == nil {
 		out <- m
 	}
@@ -137,9 +137,9 @@ type storageCollector struct {
 	ephemeral, used, capacity, available, inodesUsed, inodes, inodesFree *prometheus.Desc
 }
 
-// NewStorageCollector returns the series of volumes and ephemeral storage. Unlike those of
-// a Scraper they name every pod and claim, and grow with their number. A kubelet is believed
-// only about the pods that it runs.
+// NewStorageCollector returns a collector for volumes and ephemeral storage. Unlike a Scraper's
+// metrics, its series name every pod and claim, and grow with their number. A kubelet's stats are
+// used only for pods that are bound to its node.
 func NewStorageCollector(s *store.Store, runs func(node, namespace, pod string) bool) prometheus.Collector {
 	c := &storageCollector{store: s, runs: runs}
 	c.ephemeral = c.add("metrics_server_pod_ephemeral_storage_used_bytes", "A pod's writable layers, logs and local volumes.", "node", "namespace", "pod")

@@ -9,32 +9,32 @@ import (
 )
 
 const (
-	// A period is divided into slots, as many as give each nodesPerSlot. Scrapes begin together
-	// at the start of a slot: waking the process for each would cost more than the scrape.
+	// A period is divided into slots of about nodesPerSlot nodes. The scrapes of a slot start
+	// together, because waking the process for each would cost more than the scrape.
 	minSlots, maxSlots, nodesPerSlot = 3, 15, 40
-	// startStagger is by how much each node lengthens the spread of first scrapes, as upstream.
+	// startStagger is how much each node adds to the spread of first scrapes, as upstream.
 	startStagger = 8 * time.Millisecond
-	// kubeletRefresh is the time in which a kubelet usually has a new sample.
+	// kubeletRefresh is how often a kubelet usually produces a new sample.
 	kubeletRefresh = 15 * time.Second
-	// maxBackoffPeriods limits the pause for a node that is not ready.
+	// maxBackoffPeriods limits the backoff for a node that is not ready.
 	maxBackoffPeriods = 4
 )
 
-// A schedule computes when nodes are due. Phases go by the wall clock, so that they are the
-// same in every replica; the times returned keep their monotonic reading.
+// A schedule computes when nodes are due. Phases follow the wall clock, so they agree across
+// replicas; the returned times retain their monotonic reading.
 type schedule struct {
 	period time.Duration
 	nodes  int // in the cluster
 }
 
-// phase returns where a node's slot begins, if all slots together last d.
+// phase returns the offset of a node's slot when all slots together span d.
 func (s schedule) phase(node string, d time.Duration) time.Duration {
 	slots := int64(min(max(s.nodes/nodesPerSlot, minSlots), maxSlots))
 	slot := int64(crc32.ChecksumIEEE([]byte(node))) % slots
 	return time.Duration(int64(d) / slots * slot)
 }
 
-// soon rounds t up to half the shortest slot, so that work out of turn is done together too.
+// soon rounds t up to half the shortest slot, so that unscheduled work is batched too.
 func (s schedule) soon(t time.Time) time.Time { return notify.Align(t, s.period/maxSlots/2, 0) }
 
 // first returns when to scrape a new node.
@@ -43,28 +43,28 @@ func (s schedule) first(node string, now time.Time) time.Time {
 	return s.soon(now.Add(s.phase(node, spread)))
 }
 
-// second returns when to take the sample that gives the first rate: within the first period,
-// unless the first sample came so late that the window would be too short for one. Thousands
-// of handshakes at once take seconds.
-func (s schedule) second(firstDue, answered time.Time) time.Time {
+// second returns when to take the sample that yields the first rate. That is within the first
+// period, unless the first sample arrived so late that the window would be too short; thousands of
+// concurrent handshakes take seconds.
+func (s schedule) second(firstDue, received time.Time) time.Time {
 	due := firstDue.Add(min(s.period*2/3, kubeletRefresh))
-	if earliest := answered.Add(min(s.period, kubeletRefresh) / 4); due.Before(earliest) {
+	if earliest := received.Add(min(s.period, kubeletRefresh) / 4); due.Before(earliest) {
 		return s.soon(earliest)
 	}
 	return due
 }
 
-// regular returns the node's next turn that leaves a useful window after last.
+// regular returns the node's next slot that leaves a useful window after last.
 func (s schedule) regular(node string, last time.Time) time.Time {
-	return s.turn(node, last.Add(s.period/3))
+	return s.nextSlot(node, last.Add(s.period/3))
 }
 
-// turn returns the node's first turn from t on.
-func (s schedule) turn(node string, t time.Time) time.Time {
+// nextSlot returns the start of the node's first slot at or after t.
+func (s schedule) nextSlot(node string, t time.Time) time.Time {
 	return notify.Align(t, s.period, s.phase(node, s.period))
 }
 
-// afterFailure returns when to try again, after so many consecutive failures.
+// afterFailure returns when to retry after the given number of consecutive failures.
 func (s schedule) afterFailure(node string, now time.Time, failures int, ready bool) time.Time {
 	switch {
 	case !ready:
@@ -72,6 +72,6 @@ func (s schedule) afterFailure(node string, now time.Time, failures int, ready b
 	case failures == 1:
 		return s.soon(now.Add(s.period / 10))
 	default:
-		return s.turn(node, now.Add(s.period/10))
+		return s.nextSlot(node, now.Add(s.period/10))
 	}
 }

@@ -1,10 +1,12 @@
-// Package scrape decides when each node is scraped, and stores what comes of it.
+// Package scrape schedules the scrapes of all nodes and stores their results.
 //
-// There are no rounds. Every node has its own phase in the period, by a hash of its name,
-// and each scrape runs in a goroutine of its own and publishes by itself: a kubelet that
-// hangs holds up nobody else. A node has at most one scrape under way.
+// There are no rounds. Each node has its own phase in the period, derived from a hash of its name,
+// and each scrape publishes its result independently, so a hung kubelet delays no other node.
 //
-// A Scraper's methods are safe for concurrent use.
+// Scraper.Run is the scheduler, woken by a timer, Set, Remove and Rebalance. It starts one
+// goroutine per visit, at most one per node, which alone uses that node's connection. It waits for
+// them when its context is done. EventRecorder.Run sends events and starts no goroutines. A
+// Scraper's methods are safe for concurrent use.
 package scrape
 
 import (
@@ -24,36 +26,37 @@ import (
 )
 
 const (
-	// stuckPeriods is after how many periods without a pass the scheduler counts as stuck.
+	// stuckPeriods is the number of periods without a dispatch after which the scheduler counts as
+	// stuck.
 	stuckPeriods = 3
-	// visitsPerPass is how many visits of a start begin before those under way get the processor.
-	// If that is short, nodes wait in the queue and not in thousands of handshakes, which would
-	// all time out. Unlike a limit on visits, this makes nobody wait for a kubelet that hangs.
-	// Later visits are not paced, or busy clients of the API would starve them.
-	visitsPerPass = 4
+	// visitsPerDispatch is how many visits start during startup before the scheduler yields to
+	// those in flight. When CPU is scarce, nodes then wait in the queue instead of in thousands of
+	// handshakes that would all time out. Unlike a concurrency limit, this never makes a node wait
+	// for a hung kubelet. Later visits are not paced, or busy API clients would starve them.
+	visitsPerDispatch = 4
 )
 
-// client reaches kubelets. Calls for one node are never concurrent.
+// client fetches from kubelets. Calls for one node are never concurrent.
 type client interface {
 	// Usage either fails or calls use, with a report that is valid during that call.
 	Usage(ctx context.Context, t *store.Target, use func(*store.Report)) error
 	Disk(context.Context, *store.Target) (*store.Disk, error)
-	// Disconnect frees what is held for a node; Forget does so for one that is gone for good.
+	// Disconnect frees a node's state. Forget does the same for a deleted node.
 	Disconnect(node string)
 	Forget(node string)
 }
 
-// Config is what a Scraper needs. All but DiskResolution, Owns and Event are required.
+// Config configures a Scraper. All fields except DiskResolution, Owns and Event are required.
 type Config struct {
 	Store  *store.Store
 	Client client
-	// Resolution is the period in which every node is scraped.
+	// Resolution is the scrape period.
 	Resolution time.Duration
-	// DiskResolution is the same for storage, rounded to whole periods; 0 means never.
+	// DiskResolution is the period for storage, rounded to a multiple of Resolution; 0 disables it.
 	DiskResolution time.Duration
 	// Timeout limits one request.
 	Timeout time.Duration
-	// Owns reports whether a node is this replica's to scrape; nil means that all are.
+	// Owns reports whether this replica is responsible for a node; nil means all nodes.
 	Owns func(node string) bool
 	// Event records an event about a node. It must not block.
 	Event      func(t *store.Target, eventType, reason, message string)
@@ -61,18 +64,18 @@ type Config struct {
 	Log        *slog.Logger
 }
 
-// A Scraper scrapes the nodes that it was given.
+// A Scraper scrapes a set of nodes.
 type Scraper struct {
-	cfg      Config
-	metrics  *metrics
-	bell     notify.Signal
-	lastPass atomic.Pointer[time.Time]
-	// Warnings that concern the configuration, and so every node alike.
+	cfg          Config
+	metrics      *metrics
+	wake         notify.Signal
+	lastDispatch atomic.Pointer[time.Time]
+	// These warnings concern the configuration, so they are throttled across all nodes.
 	insecureWarning, diskWarning throttle
 
 	mu      sync.Mutex // guards the fields below, and those of each node
 	nodes   map[string]*node
-	waiting queue // those of nodes that have no work under way
+	waiting queue // the nodes without a visit in flight
 	startup startup
 	slowest time.Duration // of the scrapes in this period
 }
@@ -83,7 +86,7 @@ type node struct {
 	index   int           // in the queue
 	target  *store.Target // nil once it is removed
 	due     time.Time
-	cancel  context.CancelFunc // of the work under way; nil if there is none
+	cancel  context.CancelFunc // cancels the visit in flight; nil if there is none
 	history history
 }
 
@@ -98,7 +101,7 @@ func New(cfg Config) *Scraper {
 	return &Scraper{
 		cfg:     cfg,
 		metrics: newMetrics(&cfg),
-		bell:    notify.NewSignal(),
+		wake:    notify.NewSignal(),
 		nodes:   map[string]*node{},
 		startup: startup{period: cfg.Resolution},
 	}
@@ -125,7 +128,7 @@ func (s *Scraper) Set(t store.Target) {
 	s.dueByLocked(n, s.scheduleLocked().first(t.Name, time.Now()))
 }
 
-// Remove drops a node with its samples and its series, at once.
+// Remove immediately drops a node with its samples and series.
 func (s *Scraper) Remove(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,13 +140,13 @@ func (s *Scraper) Remove(name string) {
 	}
 }
 
-// Rebalance is to be called when the answers of Config.Owns have changed. Nodes that have
-// become ours, and have missed their turn, are scraped without waiting for the next.
+// Rebalance must be called when the results of Config.Owns have changed. Newly owned nodes that
+// have missed their slot are scraped without waiting for the next one.
 func (s *Scraper) Rebalance() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, n := range s.nodes {
-		if n.history.delegated && s.cfg.Owns(name) && s.missedTurn(name) {
+		if n.history.delegated && s.cfg.Owns(name) && s.missedSlot(name) {
 			s.dueByLocked(n, s.scheduleLocked().first(name, time.Now()))
 		}
 	}
@@ -151,12 +154,12 @@ func (s *Scraper) Rebalance() {
 
 func (s *Scraper) scheduleLocked() schedule { return schedule{s.cfg.Resolution, len(s.nodes)} }
 
-func (s *Scraper) missedTurn(name string) bool {
+func (s *Scraper) missedSlot(name string) bool {
 	snapshot := s.cfg.Store.Snapshot(name)
 	return snapshot == nil || time.Since(snapshot.Received) >= s.cfg.Resolution
 }
 
-// resetLocked discards a node's past, and the result of any work under way.
+// resetLocked discards a node's history and cancels any visit in flight.
 func (s *Scraper) resetLocked(name string, n *node) {
 	if n.cancel != nil {
 		n.cancel()
@@ -165,7 +168,7 @@ func (s *Scraper) resetLocked(name string, n *node) {
 	s.metrics.forget(name)
 }
 
-// dueByLocked has a node visited no later than at due.
+// dueByLocked schedules a node's visit no later than due.
 func (s *Scraper) dueByLocked(n *node, due time.Time) {
 	if n.due.IsZero() || due.Before(n.due) {
 		n.due = due
@@ -179,7 +182,7 @@ func (s *Scraper) dueByLocked(n *node, due time.Time) {
 		heap.Push(&s.waiting, n)
 	}
 	if s.waiting[0] == n {
-		s.bell.Notify()
+		s.wake.Notify()
 	}
 }
 
@@ -191,13 +194,13 @@ func (s *Scraper) Run(ctx context.Context) error {
 	period := time.NewTicker(s.cfg.Resolution)
 	defer period.Stop()
 	for {
-		next := s.pass(ctx, &visits)
+		next := s.dispatch(ctx, &visits)
 		if !next.After(time.Now()) {
-			runtime.Gosched() // see visitsPerPass
+			runtime.Gosched() // see visitsPerDispatch
 		}
 		select {
 		case <-time.After(time.Until(next)):
-		case <-s.bell:
+		case <-s.wake:
 		case <-period.C:
 			s.endPeriod()
 		case <-ctx.Done():
@@ -206,21 +209,21 @@ func (s *Scraper) Run(ctx context.Context) error {
 	}
 }
 
-// pass starts visits that are due, and returns when the next one is.
-func (s *Scraper) pass(ctx context.Context, visits *sync.WaitGroup) time.Time {
+// dispatch starts the visits that are due, and returns when the next one is.
+func (s *Scraper) dispatch(ctx context.Context, visits *sync.WaitGroup) time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	s.lastPass.Store(&now)
+	s.lastDispatch.Store(&now)
 	for started := 0; len(s.waiting) > 0; started++ {
-		if due := s.waiting[0].due; due.After(now) || started >= visitsPerPass && s.startup.includes(due) {
+		if due := s.waiting[0].due; due.After(now) || started >= visitsPerDispatch && s.startup.includes(due) {
 			return due
 		}
 		n := heap.Pop(&s.waiting).(*node)
 		s.startup.note(n.due, now)
 		visitCtx, cancel := context.WithCancel(ctx)
 		v := &visit{Scraper: s, schedule: s.scheduleLocked(), name: n.name, target: n.target, history: n.history, due: n.due, start: now}
-		v.hurried = s.startup.behind(s.waiting, now)
+		v.skipDisk = s.startup.behind(s.waiting, now)
 		n.cancel, n.due = cancel, time.Time{}
 		visits.Go(func() { s.finish(visitCtx, n, v, v.run(visitCtx)) })
 	}
@@ -242,8 +245,8 @@ func (s *Scraper) finish(ctx context.Context, n *node, v *visit, next time.Time)
 	s.dueByLocked(n, next)
 }
 
-// endPeriod reports the slowest scrape as the period's duration: upstream's round, too,
-// lasts as long as its slowest node.
+// endPeriod reports the slowest scrape as the period's duration, just as upstream's round lasts as
+// long as its slowest node.
 func (s *Scraper) endPeriod() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -259,16 +262,16 @@ func (s *Scraper) disconnectAll() {
 	}
 }
 
-// Live fails if the scheduler is stuck. No kubelet can bring that about.
+// Live fails if the scheduler is stuck. No kubelet can cause that.
 func (s *Scraper) Live() error {
-	if last := s.lastPass.Load(); last != nil && time.Since(*last) > stuckPeriods*s.cfg.Resolution {
+	if last := s.lastDispatch.Load(); last != nil && time.Since(*last) > stuckPeriods*s.cfg.Resolution {
 		return fmt.Errorf("metric collection didn't finish on time: the scheduler last ran %s ago", time.Since(*last).Round(time.Second))
 	}
 	return nil
 }
 
-// Ready fails while no node has a usage. During the first period it also waits for the
-// other nodes that answer, so that a new replica does not serve half a cluster.
+// Ready fails while no node has usage. During the first period it also waits for all responsive
+// nodes, so that a new replica does not serve half a cluster.
 func (s *Scraper) Ready() error {
 	if err := s.cfg.Store.Ready(); err != nil {
 		return err

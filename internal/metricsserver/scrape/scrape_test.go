@@ -26,7 +26,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const period = 15 * time.Second
 
-// A fixture is a Scraper, and its client, log and recorder of events. The tests in
+// A fixture is a Scraper with a fake client, log and event recorder. The tests in
 // test/integration/scraping use the real client.
 type fixture struct {
 	*Scraper
@@ -40,7 +40,7 @@ type fixture struct {
 	faults    map[string]v1alpha1.Reason // by node, or by "disk " and node
 	calls     map[string][]time.Duration // likewise
 	connected map[string]bool
-	told      []string
+	output    []string
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -123,7 +123,7 @@ func (f *fixture) Forget(node string) { f.Disconnect(node) }
 func (f *fixture) Write(line []byte) (int, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.told = append(f.told, string(line))
+	f.output = append(f.output, string(line))
 	return len(line), nil
 }
 
@@ -133,7 +133,7 @@ func (f *fixture) fail(key string, reason v1alpha1.Reason) {
 	f.faults[key] = reason
 }
 
-// take returns the times of the calls since it was last asked.
+// take returns the times of the calls since the last take.
 func (f *fixture) take(key string) []time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -141,15 +141,15 @@ func (f *fixture) take(key string) []time.Duration {
 	return f.calls[key]
 }
 
-// tells checks the lines of the log and the events since it was last asked.
-func (f *fixture) tells(want ...string) {
+// wantOutput checks the log lines and events since its last call.
+func (f *fixture) wantOutput(want ...string) {
 	f.t.Helper()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !slices.EqualFunc(f.told, want, strings.Contains) {
-		f.t.Errorf("told %q, want %q", f.told, want)
+	if !slices.EqualFunc(f.output, want, strings.Contains) {
+		f.t.Errorf("told %q, want %q", f.output, want)
 	}
-	f.told = nil
+	f.output = nil
 }
 
 func (f *fixture) add(names ...string) {
@@ -163,7 +163,7 @@ func (f *fixture) status(node string) v1alpha1.ScrapeStatus {
 	return r.Status
 }
 
-// exposes checks that /metrics has some texts, or with a leading "!" lacks them.
+// exposes checks that /metrics contains the texts, and lacks those prefixed with "!".
 func (f *fixture) exposes(texts ...string) {
 	f.t.Helper()
 	families, err := f.registry.Gather()
@@ -211,33 +211,33 @@ func TestReadyWithinOnePeriod(t *testing.T) {
 	})
 }
 
-func TestStartThatIsShortOfProcessors(t *testing.T) {
+func TestStartupWithScarceCPU(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.add(names(80)...)
-		pass := func() time.Time {
+		dispatch := func() time.Time {
 			var visits sync.WaitGroup
 			defer visits.Wait()
-			return f.pass(t.Context(), &visits)
+			return f.dispatch(t.Context(), &visits)
 		}
 		for f.Ready() != nil {
 			if wait(time.Second); time.Since(f.began) > 5*period {
 				t.Fatal(f.Ready())
 			}
-			pass()
+			dispatch()
 		}
-		if took := time.Since(f.began); took < 80/visitsPerPass*time.Second {
+		if took := time.Since(f.began); took < 80/visitsPerDispatch*time.Second {
 			t.Errorf("ready after %s: the visits were not paced", took)
 		}
 		f.exposes(`metrics_server_storage_points{type="node"} 80`)
 		if calls := f.take("disk node-0"); len(calls) > 0 {
 			t.Errorf("storage was collected at %v, before the usage of all", calls)
 		}
-		if wait(2 * period); !pass().After(time.Now()) {
+		if wait(2 * period); !dispatch().After(time.Now()) {
 			t.Error("visits are paced after the start")
 		}
 		wait(period)
-		if pass(); f.store.Disk("node-0") == nil {
+		if dispatch(); f.store.Disk("node-0") == nil {
 			t.Error("storage is not collected after the start")
 		}
 	})
@@ -285,8 +285,8 @@ func TestStuckSchedulerIsNotLive(t *testing.T) {
 		if wait(time.Hour); f.Live() != nil {
 			t.Errorf("without nodes: %v", f.Live())
 		}
-		if f.lastPass.Store(&f.began); f.Live() == nil {
-			t.Error("live after an hour without a pass")
+		if f.lastDispatch.Store(&f.began); f.Live() == nil {
+			t.Error("live after an hour without a dispatch")
 		}
 	})
 }
@@ -307,10 +307,10 @@ func TestFailureAndRecovery(t *testing.T) {
 		if err := f.Ready(); !strings.Contains(fmt.Sprint(err), "trouble; mend it") || f.status("a").Points != 0 {
 			t.Errorf("after an hour: %v, %+v", err, f.status("a"))
 		}
-		f.tells("cannot be scraped", "event a Warning FailedToScrape ConnectionRefused: trouble; mend it")
+		f.wantOutput("cannot be scraped", "event a Warning FailedToScrape ConnectionRefused: trouble; mend it")
 		f.fail("a", "")
 		wait(2 * period)
-		f.tells("scraped again", "event a Normal ScrapeRecovered")
+		f.wantOutput("scraped again", "event a Normal ScrapeRecovered")
 		if s := f.status("a"); s.State != v1alpha1.OK || s.Points != 2 || s.Failure != nil {
 			t.Errorf("%+v", s)
 		}
@@ -325,7 +325,7 @@ func TestNodeThatIsNotReady(t *testing.T) {
 		if calls := f.take("a"); len(calls) < 10 || len(calls) > 13 {
 			t.Errorf("want a back-off to four periods: %v", calls)
 		}
-		f.tells("waiting for a node")
+		f.wantOutput("waiting for a node")
 		f.exposes(`state="Waiting"`, `!success="false"`)
 		f.fail("a", "")
 		f.add("a")
@@ -340,9 +340,9 @@ func TestNewNode(t *testing.T) {
 		f.fail("a", v1alpha1.HandshakeFailed)
 		f.Set(store.Target{Name: "a", Ready: true, Created: time.Now()})
 		wait(59 * time.Second)
-		f.tells("waiting for a node")
+		f.wantOutput("waiting for a node")
 		wait(2 * period)
-		f.tells("cannot be scraped", "FailedToScrape")
+		f.wantOutput("cannot be scraped", "FailedToScrape")
 	})
 }
 
@@ -398,17 +398,17 @@ func TestDisk(t *testing.T) {
 		f.add("a", "b", "c")
 		wait(4 * time.Minute)
 		if a, b := f.take("disk a"), f.take("disk b"); len(a) != 4 || len(b) != 1 {
-			t.Errorf("asked at %v, and where it is forbidden at %v", a, b)
+			t.Errorf("requested at %v, and where it is forbidden at %v", a, b)
 		}
 		if s := f.status("b"); s.State != v1alpha1.OK || reasonOf(s.DiskFailure) != v1alpha1.Forbidden {
 			t.Errorf("%+v", s)
 		}
-		f.tells("volumes and ephemeral storage are not collected")
+		f.wantOutput("volumes and ephemeral storage are not collected")
 		f.registry.MustRegister(NewStorageCollector(f.store, func(_, namespace, _ string) bool { return namespace == "shop" }))
 		f.exposes(`metrics_server_volume_used_bytes{namespace="shop",node="a",persistentvolumeclaim="orders"} 7`,
 			`metrics_server_pod_ephemeral_storage_used_bytes{namespace="shop",node="a",pod="db"} 5`, "!metrics_server_volume_inodes{", "!bank")
 		f.fail("disk b", "")
-		if wait(diskRefusedPause); f.store.Disk("b") == nil || f.status("b").DiskFailure != nil {
+		if wait(diskDeniedBackoff); f.store.Disk("b") == nil || f.status("b").DiskFailure != nil {
 			t.Error("the rule was added, and nothing is collected")
 		}
 	})
@@ -418,10 +418,10 @@ func TestWarnings(t *testing.T) {
 	scenario(t, func(_ *testing.T, f *fixture) {
 		f.add("skewed")
 		wait(time.Minute)
-		f.tells("with a problem", "event skewed Warning ClockSkew the node's clock is 1h0m0s behind")
+		f.wantOutput("with a problem", "event skewed Warning ClockSkew the node's clock is 1h0m0s behind")
 		f.add("insecure")
 		wait(90 * time.Minute)
-		f.tells("kubelets are not verified", "kubelets are not verified")
+		f.wantOutput("kubelets are not verified", "kubelets are not verified")
 		f.exposes(`reason="ClockSkew",state="OK"`, `metrics_server_kubelet_trust_nodes{trust="Insecure"} 1`)
 	})
 }
@@ -448,18 +448,18 @@ func TestNodeOfAnotherReplica(t *testing.T) {
 		ownerDelivers()
 		f.exposes("!last_request_time")
 
-		// The owner has just missed the node's turn, and is found dead.
+		// The owner has just missed the node's slot and is detected as dead.
 		f.disowned.Store(false)
 		f.Rebalance()
 		if wait(time.Second); len(f.take("a")) != 1 {
 			t.Error("not taken over at once")
 		}
 
-		// An owner that lives and delivers nothing.
+		// The owner is alive but delivers nothing.
 		f.disowned.Store(true)
 		for i := range 20 {
 			if wait(period); f.store.Snapshot("a") == nil {
-				t.Fatal("nobody scrapes the node")
+				t.Fatal("no replica scrapes the node")
 			}
 			if calls := f.take("a"); i >= 2 && len(calls) != 1 {
 				t.Errorf("period %d: scraped at %v, want once", i, calls)

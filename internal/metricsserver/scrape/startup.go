@@ -2,19 +2,19 @@ package scrape
 
 import "time"
 
-// A startup is a Scraper's first period, in which every node is dialed and sampled twice. It goes
-// by how far the queue has got: the time that nodes spend waiting for a processor does not count.
+// A startup tracks a Scraper's first period, in which every node is dialed and sampled twice. It is
+// measured by the queue's progress: time that nodes spend waiting for CPU does not count.
 type startup struct {
 	period time.Duration
-	began  time.Time     // of the first visit
-	lag    time.Duration // the longest that one of its visits was overdue
+	began  time.Time     // time of the first visit
+	lag    time.Duration // the longest delay of any of its visits
 	over   bool          // the Scraper has been ready
 }
 
-// includes reports whether a visit belongs to it.
+// includes reports whether a visit belongs to the startup.
 func (s *startup) includes(due time.Time) bool { return !s.over && due.Sub(s.began) < s.period }
 
-// note records that a visit begins.
+// note records the start of a visit.
 func (s *startup) note(due, now time.Time) {
 	if s.began.IsZero() {
 		s.began = now
@@ -24,13 +24,13 @@ func (s *startup) note(due, now time.Time) {
 	}
 }
 
-// lasts reports whether the first period is still under way.
+// lasts reports whether the first period is still in progress.
 func (s *startup) lasts(waiting queue, now time.Time) bool {
 	end := s.began.Add(s.lag + s.period)
 	return s.began.IsZero() || now.Before(end) || len(waiting) > 0 && waiting[0].due.Before(end)
 }
 
-// behind reports whether it is under way, and late.
+// behind reports whether the startup is in progress and late.
 func (s *startup) behind(waiting queue, now time.Time) bool {
 	return s.lag > s.period/10 && s.lasts(waiting, now)
 }

@@ -14,34 +14,34 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// The reasons of events.
+// Event reasons.
 const (
 	reasonFailed    = "FailedToScrape"
 	reasonRecovered = "ScrapeRecovered"
 )
 
 const (
-	// startGrace is how long a new node may fail without that being a failure.
+	// startGrace is how long a new node's failures count as Waiting instead of Failing.
 	startGrace = time.Minute
-	// maxSkew is how far a node's clock may be from ours without a warning.
+	// maxSkew is how far a node's clock may differ from the server's without a warning.
 	maxSkew = 10 * time.Second
-	// diskRefusedPause is how long a kubelet that denies or lacks the Summary is not asked.
-	diskRefusedPause = 5 * time.Minute
+	// diskDeniedBackoff is the retry delay for a kubelet that denies or lacks the Summary API.
+	diskDeniedBackoff = 5 * time.Minute
 	// warningPeriod is how often a warning about the configuration is repeated.
 	warningPeriod = time.Hour
 )
 
-// history is what one visit of a node leaves for the next.
+// history is the state that one visit passes to the next.
 type history struct {
-	failures  int       // consecutive, of this replica
-	diskDue   time.Time // zero: as soon as the node has a usage
-	delegated bool      // the last turn was left to another replica
-	// What was last logged.
+	failures  int       // consecutive, on this replica
+	diskDue   time.Time // zero means as soon as the node has usage
+	delegated bool      // the last slot was left to another replica
+	// The last logged values.
 	state           v1alpha1.ScrapeState
 	reason, warning v1alpha1.Reason
 }
 
-// A visit is one turn of one node.
+// A visit is one scheduled run for one node: a scrape, or the cleanup after its removal.
 type visit struct {
 	*Scraper
 	history
@@ -49,17 +49,18 @@ type visit struct {
 	name       string
 	target     *store.Target // nil if the node was removed
 	due, start time.Time
-	hurried    bool // the start is behind: storage, which costs thrice what usage does, can wait
+	skipDisk   bool // the startup is behind, so skip storage, which costs three times as much as usage
 }
 
-// run does what the node needs, and returns when it is due again.
+// run performs the visit and returns when the node is next due.
 func (v *visit) run(ctx context.Context) time.Time {
 	next := v.schedule.regular(v.name, v.start)
 	if v.target == nil {
 		v.cfg.Client.Forget(v.name)
 		return next
 	}
-	// A node's owner may be unable to reach it, or us. Then its samples age, and we step in.
+	// If a node's owner cannot reach the node or this replica, its samples age, and this replica
+	// takes over.
 	before, _ := v.cfg.Store.Record(v.name)
 	owned := v.cfg.Owns(v.name)
 	v.delegated = !owned && time.Since(before.OwnerSampled) < v.cfg.Resolution*3/2
@@ -83,7 +84,7 @@ func (v *visit) run(ctx context.Context) time.Time {
 		return v.schedule.afterFailure(v.name, time.Now(), v.failures, v.target.Ready)
 	case before.Snapshot == nil:
 		return v.schedule.second(v.due, record.Snapshot.Received)
-	case v.cfg.DiskResolution > 0 && !v.start.Before(v.diskDue) && !v.hurried:
+	case v.cfg.DiskResolution > 0 && !v.start.Before(v.diskDue) && !v.skipDisk:
 		v.publish(ctx, v.scrapeDisk(ctx, record.Status), false)
 	}
 	return next
@@ -124,7 +125,7 @@ func (v *visit) scrapeDisk(ctx context.Context, status v1alpha1.ScrapeStatus) st
 	}
 	status.DiskFailure = asFailure(err)
 	if reason := status.DiskFailure.Reason; reason == v1alpha1.Forbidden || reason == v1alpha1.NotFound {
-		v.diskDue = v.start.Add(max(diskRefusedPause, v.cfg.DiskResolution))
+		v.diskDue = v.start.Add(max(diskDeniedBackoff, v.cfg.DiskResolution))
 		if v.diskWarning.allow() {
 			v.cfg.Log.Warn("volumes and ephemeral storage are not collected", "node", v.name, "err", err)
 		}
@@ -132,9 +133,9 @@ func (v *visit) scrapeDisk(ctx context.Context, status v1alpha1.ScrapeStatus) st
 	return store.Record{Status: status}
 }
 
-// publish stores a record, and counts it if it is of a request for usage. It reports false
-// if the visit was cancelled; that is done under the same lock, so a node that is gone gets
-// no series again.
+// publish stores a record and, if count is set, updates the request metrics. It returns false if
+// the visit was canceled. Cancellation takes the same lock, so a removed node cannot regain its
+// series.
 func (v *visit) publish(ctx context.Context, r store.Record, count bool) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -149,10 +150,10 @@ func (v *visit) publish(ctx context.Context, r store.Record, count bool) bool {
 	return true
 }
 
-// announce logs what has changed, and records it as an event.
+// announce logs state changes and records them as events.
 func (v *visit) announce(status *v1alpha1.ScrapeStatus) {
 	if status.Trust == v1alpha1.Insecure && v.insecureWarning.allow() {
-		v.cfg.Log.Warn("kubelets are not verified, so whoever intercepts a connection can forge metrics and take any token sent; --kubelet-pin-dir works with self-signed certificates")
+		v.cfg.Log.Warn("kubelets are not verified, so a network attacker can forge metrics and steal any token sent; --kubelet-pin-dir works with self-signed certificates")
 	}
 	if warning := reasonOf(status.Warning); status.State == v1alpha1.OK && warning != v.warning {
 		if v.warning = warning; warning != "" {
@@ -180,11 +181,11 @@ func (v *visit) event(eventType, reason, message string) {
 	}
 }
 
-// clockSkew returns a warning if the node's clock, read between asked and answered, is off.
-func clockSkew(r *store.Report, asked, answered time.Time) *v1alpha1.Failure {
-	ahead := max(r.Clock.Sub(answered), time.UnixMilli(r.Node.Time).Sub(answered))
+// clockSkew returns a warning if the node's clock, read between requested and received, is skewed.
+func clockSkew(r *store.Report, requested, received time.Time) *v1alpha1.Failure {
+	ahead := max(r.Clock.Sub(received), time.UnixMilli(r.Node.Time).Sub(received))
 	var message string
-	switch behind := asked.Sub(r.Clock); {
+	switch behind := requested.Sub(r.Clock); {
 	case ahead > maxSkew:
 		message = fmt.Sprintf("the node's clock is %s ahead of the metrics server's", ahead.Round(time.Second))
 	case behind > maxSkew && !r.Clock.IsZero():
@@ -209,7 +210,7 @@ func reasonOf(f *v1alpha1.Failure) v1alpha1.Reason {
 	return f.Reason
 }
 
-// A throttle allows something once in a warningPeriod.
+// A throttle allows an action once per warningPeriod.
 type throttle struct {
 	mu   sync.Mutex
 	last time.Time

@@ -8,11 +8,11 @@ import (
 )
 
 const (
-	// fullRecord is the most that one TLS record carries (RFC 8446, 5.1).
+	// fullRecord is the maximum payload of a TLS record (RFC 8446, 5.1).
 	fullRecord = 16 << 10
-	// batchBytes is the most that is held back.
+	// batchBytes is the maximum that is buffered.
 	batchBytes = 9 * fullRecord
-	// batchDelay is how late a write is sent that happens to end with a full record.
+	// batchDelay is the delay of a write that happens to end with a full record.
 	batchDelay = 2 * time.Millisecond
 )
 
@@ -29,16 +29,16 @@ func (l batchListener) Accept() (net.Conn, error) {
 	return &batchConn{Conn: conn}, nil
 }
 
-// A batchConn sends the TLS records of one large write together. crypto/tls makes a system
-// call for each, which adds a seventh to the cost of a list of all pods.
+// A batchConn coalesces the TLS records of one large write. crypto/tls makes a system call for
+// each, which adds a seventh to the cost of listing all pods.
 //
-// A full record is held back, as more will likely follow. Any shorter one, such as the alert
-// that closes the connection, sends all.
+// A full record is buffered, since more will probably follow. A shorter one, such as the closing
+// alert, flushes the buffer.
 type batchConn struct {
 	net.Conn
 
 	mu    sync.Mutex    // guards the fields below, and orders writes
-	held  *bufio.Writer // nil while nothing is held; after a failure it stays, and repeats that
+	held  *bufio.Writer // nil while nothing is buffered; retained after a failure, to repeat the error
 	timer *time.Timer
 }
 
@@ -65,7 +65,7 @@ func (c *batchConn) flushLate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.held != nil && c.flushLocked() != nil {
-		_ = c.Close() // the writer was told that all went well, and may not write again
+		_ = c.Close() // the Write reported success, and there may be no later one to return the error
 	}
 }
 

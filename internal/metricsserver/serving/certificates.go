@@ -17,16 +17,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
-// Certificates are what the server shows. Files are re-read when they change; while they
-// are broken, the last good pair is shown.
+// Certificates configures the serving certificates. Files are reloaded when they change; while they
+// are invalid, the last valid pair is served.
 type Certificates struct {
-	// CertFile and KeyFile are the default pair. Empty: apiserver.crt and apiserver.key in
-	// Dir, self-signed if they are missing.
+	// CertFile and KeyFile are the default pair. If empty, apiserver.crt and apiserver.key in Dir
+	// are used, and are self-signed if missing.
 	CertFile, KeyFile string
-	// Dir is made if it is missing. Empty: the self-signed pair stays in memory.
+	// Dir is created if it is missing. If empty, the self-signed pair is held only in memory.
 	Dir string
-	// SNI are pairs for certain server names, which may begin with "*.". A pair without
-	// names is for those in its certificate.
+	// SNI lists pairs for specific server names, which may begin with "*.". A pair without names
+	// serves the names in its certificate.
 	SNI []cliflag.NamedCertKey
 }
 
@@ -49,15 +49,15 @@ func tlsConfig(s Settings, log *slog.Logger) (*tls.Config, error) {
 	if s.TLS != nil {
 		config = s.TLS.Clone()
 	}
-	config.ClientAuth = tls.RequestClientCert // verified with each request, by the authorities of that moment
+	config.ClientAuth = tls.RequestClientCert // verified per request, against the current CAs
 	config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		name := strings.ToLower(hello.ServerName)
 		if address, ok := hello.Conn.LocalAddr().(*net.TCPAddr); ok && name == "" {
 			name = address.IP.String()
 		}
 		_, domain, _ := strings.Cut(name, ".")
-		for _, wanted := range []string{name, "*." + domain} {
-			if c := byName(named, sources, wanted); c != nil {
+		for _, candidate := range []string{name, "*." + domain} {
+			if c := byName(named, sources, candidate); c != nil {
 				return c, nil
 			}
 		}
@@ -66,8 +66,8 @@ func tlsConfig(s Settings, log *slog.Logger) (*tls.Config, error) {
 	return config, nil
 }
 
-// byName returns the certificate for a name, or nil. Names that are given win over names
-// in certificates, as upstream.
+// byName returns the certificate for a name, or nil. Configured names take precedence over those in
+// certificates, as upstream.
 func byName(pairs []cliflag.NamedCertKey, sources []source, name string) *tls.Certificate {
 	if i := slices.IndexFunc(pairs, func(p cliflag.NamedCertKey) bool { return slices.Contains(p.Names, name) }); i >= 0 {
 		return sources[i]()
@@ -115,7 +115,7 @@ func defaultPair(s Settings, log *slog.Logger) (source, error) {
 		pair, err := tls.X509KeyPair(certPEM, keyPEM)
 		return func() *tls.Certificate { return &pair }, err
 	}
-	// The certificate comes last: where it is, its key is too.
+	// Write the certificate last, so that its presence implies the key's.
 	if err = os.MkdirAll(c.Dir, 0o755); err == nil {
 		err = atomicfile.Write(keyFile, keyPEM, 0o600)
 	}
@@ -123,7 +123,7 @@ func defaultPair(s Settings, log *slog.Logger) (source, error) {
 		err = atomicfile.Write(certFile, certPEM, 0o644)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w (name a writable folder with --cert-dir)", err)
+		return nil, fmt.Errorf("%w (name a writable directory with --cert-dir)", err)
 	}
 	return openPair(certFile, keyFile, log)
 }

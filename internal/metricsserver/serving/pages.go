@@ -21,7 +21,7 @@ import (
 
 const profilesPath = "/debug/pprof/"
 
-// routes are everything that needs admission.
+// routes returns the handlers that require admission.
 func (s *Server) routes() *http.ServeMux {
 	mux := http.NewServeMux()
 	paths := []string{"/healthz", "/livez", "/metrics", "/readyz", "/statusz", "/version"}
@@ -63,7 +63,7 @@ func jsonPage(content any) http.HandlerFunc {
 		w.Header().Set("Content-Type", "application/json")
 		encoder := json.NewEncoder(w)
 		encoder.SetIndent("", "  ")
-		_ = encoder.Encode(content) // the client has gone
+		_ = encoder.Encode(content) // fails only if the client disconnected
 	}
 }
 

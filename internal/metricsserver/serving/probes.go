@@ -11,11 +11,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 )
 
-// A Check is one line of a probe.
+// A Check is one named check of a probe.
 type Check struct {
 	Name string
-	// Err says what is wrong, to anybody who asks: it must hold no secret. Nil: the check
-	// always passes, and is there because upstream has it.
+	// Err returns the check's result. The error is shown to unauthenticated clients, so it must not
+	// contain secrets. If Err is nil, the check always passes and exists only to match upstream.
 	Err func() error
 }
 
@@ -42,8 +42,8 @@ func (s *Server) allProbes() map[string][]Check {
 	}
 }
 
-// serveProbe answers /PROBE and /PROBE/CHECK, and reports whether r was for one of them.
-// They are never authorized: liveness must not depend on the cluster's API server.
+// serveProbe serves /PROBE and /PROBE/CHECK, and reports whether r was for one of them. Probes skip
+// authorization, because liveness must not depend on the cluster's API server.
 func (s *Server) serveProbe(w http.ResponseWriter, r *http.Request) bool {
 	probe, name, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 	checks, ok := s.probes[probe]
@@ -80,7 +80,8 @@ func serveCheck(w http.ResponseWriter, r *http.Request, checks []Check, name str
 	fmt.Fprint(w, "ok")
 }
 
-// runChecks reports as upstream does, but for the reason of a failure, which that withholds.
+// runChecks formats results as upstream does, but includes the reason for a failure, which upstream
+// withholds.
 func runChecks(checks []Check, exclude []string) (report string, passed bool) {
 	var text strings.Builder
 	excluded := sets.New(exclude...)

@@ -24,14 +24,14 @@ func newParser() request.RequestInfoFactory {
 	return request.RequestInfoFactory{APIPrefixes: sets.NewString("api", "apis"), GrouplessAPIPrefixes: sets.NewString("api")}
 }
 
-// ServeHTTP answers one request.
+// ServeHTTP serves one request.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.logPanic(r)
 	if err := setDeadline(w, time.Now().Add(s.cfg.RequestTimeout)); err != nil {
 		respond.Error(w, r, err)
 		return
 	}
-	id := r.Header.Get("Audit-Id") // the aggregator's, by which its audit log knows the request
+	id := r.Header.Get("Audit-Id") // set by the aggregator, to correlate with its audit log
 	if id == "" {
 		id = string(uuid.NewUUID())
 	}
@@ -40,7 +40,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if s.serveProbe(w, r) {
 		return
 	}
-	// Authorization and routing go by this one reading of the URL.
+	// Authorization and routing share this one parse of the URL.
 	info, err := s.parser.NewRequestInfo(r)
 	if err != nil {
 		respond.Error(w, r, apierrors.NewBadRequest(err.Error()))
@@ -53,7 +53,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.metrics.observe(info, s.cfg.Serves(info), recorded.code, time.Since(began))
 }
 
-// serve hands r to its handler, or returns why not.
+// serve passes r to its handler, or returns the error to reject it with.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request, info *request.RequestInfo) error {
 	if !s.active.TryAcquire(1) {
 		w.Header().Set("Connection", "close")
@@ -69,7 +69,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, info *request.Req
 		return apierrors.NewTooManyRequests("Too many requests, please try again later.", 1)
 	}
 	ctx := request.WithRequestInfo(r.Context(), info)
-	if strings.HasPrefix(r.URL.Path, profilesPath) { // a profile takes as long as it is asked to
+	if strings.HasPrefix(r.URL.Path, profilesPath) { // the client chooses a profile's duration
 		if err := setDeadline(w, time.Time{}); err != nil {
 			return err
 		}
@@ -89,7 +89,7 @@ func setDeadline(w http.ResponseWriter, deadline time.Time) error {
 	return errors.Join(control.SetReadDeadline(deadline), control.SetWriteDeadline(deadline))
 }
 
-// logPanic shows what net/http would log at debug level only.
+// logPanic logs a handler's panic, which net/http would log only at debug level.
 func (s *Server) logPanic(r *http.Request) {
 	if p := recover(); p != nil {
 		if p != any(http.ErrAbortHandler) {
@@ -99,7 +99,7 @@ func (s *Server) logPanic(r *http.Request) {
 	}
 }
 
-// A recorder notes the status code of a response.
+// A recorder captures the status code of a response.
 type recorder struct {
 	http.ResponseWriter
 	code int
@@ -123,15 +123,15 @@ func newMetrics(to prometheus.Registerer, inFlight *atomic.Int64) *metrics {
 	fixed := prometheus.Labels{"component": "apiserver"}
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "apiserver_request_total", Help: "Requests answered, probes aside.", ConstLabels: fixed,
+			Name: "apiserver_request_total", Help: "Requests served, excluding probes.", ConstLabels: fixed,
 		}, append(labels, "code")),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "apiserver_request_duration_seconds", Help: "Time to answer a request.", ConstLabels: fixed,
+			Name: "apiserver_request_duration_seconds", Help: "Time to serve a request.", ConstLabels: fixed,
 			Buckets: []float64{0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1, 1.25, 1.5, 2, 3, 4, 5, 6, 8, 10, 15, 20, 30, 45, 60},
 		}, labels),
 	}
 	to.MustRegister(m.requests, m.duration, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "apiserver_current_inflight_requests", Help: "Requests being answered.", ConstLabels: prometheus.Labels{"request_kind": "readOnly"},
+		Name: "apiserver_current_inflight_requests", Help: "Requests in flight.", ConstLabels: prometheus.Labels{"request_kind": "readOnly"},
 	}, func() float64 { return float64(inFlight.Load()) }))
 	return m
 }

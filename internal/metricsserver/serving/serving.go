@@ -1,8 +1,11 @@
-// Package serving is the HTTPS server around the metrics API: listener, certificates,
-// probes, limits, request metrics, debugging pages and a graceful shutdown.
+// Package serving is the HTTPS server around the metrics API: listener, certificates, probes,
+// limits, request metrics, debugging pages and graceful shutdown.
 //
-// It answers from the moment that it runs, whatever the state of the rest of the program.
-// Probes need no credentials; every other request must be admitted.
+// It responds as soon as it runs, regardless of the state of other components. Probes need no
+// credentials; every other request must be admitted.
+//
+// Run starts one goroutine for each of its two listeners, and net/http starts one per connection.
+// When its context is done, Run drains requests and waits for the listeners' goroutines.
 package serving
 
 import (
@@ -28,15 +31,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// As k8s.io/apiserver.
+// The same as in k8s.io/apiserver.
 const (
 	readHeaderTimeout = 32 * time.Second
 	idleTimeout       = 90 * time.Second
 )
 
-// Settings are what an operator chooses.
+// Settings holds the operator's settings.
 type Settings struct {
-	// Address is the host and port to listen on. Empty: none.
+	// Address is the host and port to listen on. If empty, there is no HTTPS listener.
 	Address string
 	// SharePort and ShareAddress set SO_REUSEPORT and SO_REUSEADDR.
 	SharePort, ShareAddress bool
@@ -44,31 +47,32 @@ type Settings struct {
 	// TLS holds versions, cipher suites and curves. Default: Go's.
 	TLS          *tls.Config
 	DisableHTTP2 bool
-	// MaxStreams bounds the requests on one HTTP/2 connection. Zero: Go's default.
+	// MaxStreams limits the requests on one HTTP/2 connection. Zero means Go's default.
 	MaxStreams int
-	// MaxInFlight bounds the requests served at once; more get status 429. Zero: no bound.
+	// MaxInFlight limits concurrent requests; further ones get status 429. Zero means unlimited.
 	MaxInFlight int
 	// RequestTimeout bounds a request, and the wait for requests at shutdown. Required.
 	RequestTimeout time.Duration
-	// ShutdownDelay is how long the server goes on, not ready, after it is told to stop.
+	// ShutdownDelay is how long the server keeps serving, while reporting unready, after shutdown
+	// begins.
 	ShutdownDelay time.Duration
-	// ShutdownRetryAfter keeps the port open while the last requests end; new ones get 429.
+	// ShutdownRetryAfter keeps the port open while requests drain; new ones get status 429.
 	ShutdownRetryAfter bool
 	// Profiling serves /debug/pprof.
 	Profiling bool
-	// DebugSocket is a Unix socket that serves /debug/pprof to its owner. Empty: none.
+	// DebugSocket is an optional Unix socket that serves /debug/pprof to its owner.
 	DebugSocket string
 }
 
-// Config is what a Server serves. Every field is required.
+// Config configures a Server. Every field is required.
 type Config struct {
 	Settings
-	// Handlers are by pattern of http.ServeMux. A request's context has its RequestInfo.
+	// Handlers maps http.ServeMux patterns to handlers. A request's context holds its RequestInfo.
 	Handlers map[string]http.Handler
-	// Admit returns the error to refuse a request with. MaxInFlight does not hold back a
-	// privileged one.
+	// Admit returns the error to reject a request with, or nil. Privileged requests are exempt from
+	// MaxInFlight.
 	Admit func(*http.Request, *request.RequestInfo) (privileged bool, err error)
-	// Serves reports whether a resource exists. Others never become labels of metrics.
+	// Serves reports whether a resource exists. Unknown resources never become metric labels.
 	Serves func(*request.RequestInfo) bool
 	// Healthy, Live and Ready are the checks of /healthz, /livez and /readyz.
 	Healthy, Live, Ready []Check
@@ -85,11 +89,11 @@ type Server struct {
 	parser  request.RequestInfoFactory
 	metrics *metrics
 
-	listener, debug net.Listener // nil: there is none
+	listener, debug net.Listener // nil if not configured
 
 	stopping atomic.Bool
 	inFlight atomic.Int64
-	active   *semaphore.Weighted // a request holds one; a shutdown that drains, all
+	active   *semaphore.Weighted // each request holds one unit; a draining shutdown acquires all
 }
 
 // New loads the certificates and opens the listeners, which Run closes.
@@ -99,7 +103,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.https = &http.Server{
 		Handler: s, ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout,
 		Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{MaxConcurrentStreams: cfg.MaxStreams, WriteByteTimeout: cfg.RequestTimeout},
-		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug), // handshakes of port scanners
+		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug), // mostly failed handshakes from port scanners
 	}
 	s.https.Protocols.SetHTTP1(true)
 	s.https.Protocols.SetHTTP2(!cfg.DisableHTTP2)
@@ -127,8 +131,8 @@ func listen(ctx context.Context, s Settings) (net.Listener, error) {
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var errs []error
 		err := raw.Control(func(fd uintptr) {
-			for option, wanted := range map[int]bool{unix.SO_REUSEPORT: s.SharePort, unix.SO_REUSEADDR: s.ShareAddress} {
-				if wanted {
+			for option, candidate := range map[int]bool{unix.SO_REUSEPORT: s.SharePort, unix.SO_REUSEADDR: s.ShareAddress} {
+				if candidate {
 					errs = append(errs, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, 1))
 				}
 			}
@@ -139,7 +143,7 @@ func listen(ctx context.Context, s Settings) (net.Listener, error) {
 }
 
 func listenDebug(ctx context.Context, socket string) (net.Listener, error) {
-	if info, err := os.Lstat(socket); err == nil && info.Mode().Type() == os.ModeSocket { // of a process that was killed
+	if info, err := os.Lstat(socket); err == nil && info.Mode().Type() == os.ModeSocket { // left by a killed process
 		if err := os.Remove(socket); err != nil {
 			return nil, err
 		}
@@ -154,7 +158,7 @@ func listenDebug(ctx context.Context, socket string) (net.Listener, error) {
 	return l, nil
 }
 
-// Port is the port that the server listens on, or 0.
+// Port returns the port that the server listens on, or 0.
 func (s *Server) Port() int {
 	if s.listener == nil {
 		return 0
@@ -162,7 +166,7 @@ func (s *Server) Port() int {
 	return s.listener.Addr().(*net.TCPAddr).Port
 }
 
-// Run serves until ctx is done, and then shuts down gracefully. A Server runs once.
+// Run serves until ctx is done and then shuts down gracefully. It may be called once.
 func (s *Server) Run(ctx context.Context) error {
 	servers, ctx := errgroup.WithContext(ctx)
 	if s.listener != nil {
@@ -187,7 +191,7 @@ func (s *Server) shutdown(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
 	if s.cfg.ShutdownRetryAfter && s.active.Acquire(ctx, math.MaxInt64) != nil || s.https.Shutdown(ctx) != nil {
-		return s.https.Close() // the time is up
+		return s.https.Close() // draining timed out
 	}
 	return nil
 }

@@ -122,7 +122,7 @@ func TestPages(t *testing.T) {
 	r.want("/apis/g/v1/invented", "403", "")
 	r.want("/metrics?user", "200", `apiserver_request_total{code="403",component="apiserver",group="g",resource="pods",scope="cluster",verb="LIST",version="v1"} 1`)
 	if strings.Contains(r.get("/metrics?user"), "invented") {
-		t.Error("a stranger has made a series")
+		t.Error("an unauthenticated client created a series")
 	}
 }
 
@@ -146,7 +146,7 @@ func TestCertificates(t *testing.T) {
 	if err := os.Rename(next.CertFile, r.cfg.Certificates.CertFile); err != nil {
 		t.Fatal(err)
 	}
-	shows("", "default") // half of the new pair is there
+	shows("", "default") // the pair is partly rotated
 	if err := os.Rename(next.KeyFile, r.cfg.Certificates.KeyFile); err != nil {
 		t.Fatal(err)
 	}
@@ -237,7 +237,7 @@ func TestClientThatDoesNotRead(t *testing.T) {
 	}
 }
 
-func TestStrangerThatSendsNoBody(t *testing.T) {
+func TestUnauthenticatedClientWithholdsBody(t *testing.T) {
 	r := start(t, func(c *Config) { c.RequestTimeout = 50 * time.Millisecond })
 	for _, path := range []string{"/livez", "/metrics", profilesPath} {
 		conn, err := tls.Dial("tcp", r.address(), r.transport.TLSClientConfig)

@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// Disk is what a node and its pods use of storage. It is immutable once stored.
+// Disk is the storage usage of a node and its pods. It is immutable once stored.
 type Disk struct {
-	Received time.Time  // by our clock
-	Node     Filesystem // the one that holds ephemeral storage
+	Received time.Time  // by the server's clock
+	Node     Filesystem // the filesystem that holds ephemeral storage
 	Pods     []PodDisk  // sorted by namespace and name, without duplicates
 }
 
-// A Filesystem is the usage of a filesystem or of a part of one. Any figure may be Unknown.
+// A Filesystem is the usage of a filesystem or part of one. Any value may be Unknown.
 type Filesystem struct {
 	UsedBytes, CapacityBytes, AvailableBytes int64
 	InodesUsed, Inodes, InodesFree           int64
 }
 
-// A PodDisk is what one pod uses of storage.
+// A PodDisk is the storage usage of one pod.
 type PodDisk struct {
 	Namespace, Name string
 	// EphemeralBytes counts writable layers, logs and local volumes; it may be Unknown.
@@ -33,7 +33,7 @@ type ContainerDisk struct {
 	EphemeralBytes int64
 }
 
-// A Volume is a persistent volume as one pod has it mounted.
+// A Volume is a persistent volume as mounted by one pod.
 type Volume struct {
 	Name      string    // in the pod's spec
 	Claim     string    // in the pod's namespace
@@ -41,7 +41,7 @@ type Volume struct {
 	Filesystem
 }
 
-// Pod returns a pod's storage, or nil if there is no figure. d may be nil.
+// Pod returns a pod's storage usage, or nil if there is none. d may be nil.
 func (d *Disk) Pod(namespace, name string) *PodDisk {
 	if d == nil {
 		return nil

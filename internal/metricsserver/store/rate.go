@@ -6,29 +6,29 @@ import (
 )
 
 const (
-	// clockTolerance is how far a node's clock may move against ours between two answers
-	// before it counts as having been set. HTTP gives the time in whole seconds.
+	// clockTolerance is how far a node's clock may drift from the server's between two responses
+	// before it counts as stepped. The HTTP Date header has whole seconds.
 	clockTolerance = 3 * time.Second
-	// cacheTolerance is how far the time between two samples may differ from the time
-	// between their scrapes: cAdvisor samples every 10 to 20 s, whoever asks.
+	// cacheTolerance is how far the interval between two samples may differ from that between their
+	// scrapes. cAdvisor samples every 10 to 20 s, independently of requests.
 	cacheTolerance = 20 * time.Second
-	// longestFirstWindow limits the mean since its start by which a container is served when it
-	// first shows up. An older one is not new: the kubelet had left it out of an answer.
+	// longestFirstWindow is the greatest age at which a newly seen container is served by its mean
+	// since start. An older one is not new; the kubelet omitted it from a response.
 	longestFirstWindow = 10 * time.Minute
-	// overshoot is how far above the capacity a figure may be and still be imprecise
-	// rather than wrong.
+	// overshoot is the factor by which a value may exceed the capacity and still count as imprecise
+	// rather than invalid.
 	overshoot = 1.25
-	// leap is the factor from which a counter that is under suspicion counts as having jumped.
+	// leap is the factor at which a suspect counter is considered to have jumped.
 	leap = 2
 
-	// The capacity of a node that states none.
+	// The assumed capacity of a node that reports none.
 	largestCPU    = 4096e9
 	largestMemory = 1 << 50
 )
 
-// A Series is the usage of a node or a container, and the counter that the next usage is
-// computed from. Readers need only the Usage; the rest is exported for replicas to exchange.
-// Ages are by our clock, at Snapshot.Received.
+// A Series is the usage of a node or container, plus the counter from which the next usage is
+// computed. Readers need only Usage; the rest is exported for replicas to exchange. Ages are by the
+// server's clock, at Snapshot.Received.
 type Series struct {
 	Usage
 	UsageAge time.Duration
@@ -36,12 +36,13 @@ type Series struct {
 	Start   int64   // see Sample
 	Base    Counter // where the next window begins; zero before the first sample
 	BaseAge time.Duration
-	// BeforeReset is where the counter stood before it fell, until it is there again.
+	// BeforeReset is the counter's value before it dropped. It is cleared once the counter
+	// recovers.
 	BeforeReset *Counter
 	Gap         Gap
 }
 
-// A Gap is why the last sample of a Series gave no usage.
+// A Gap is the reason that the last sample of a Series yielded no usage.
 type Gap uint8
 
 const (
@@ -73,7 +74,7 @@ func (g Gap) String() string {
 	}
 }
 
-// A step is what all the samples of one report have in common.
+// A step holds the parameters that all samples of one report share.
 type step struct {
 	now       time.Time
 	capacity  Capacity
@@ -81,8 +82,8 @@ type step struct {
 	maxAge    time.Duration
 
 	first    bool          // there is no earlier report
-	elapsed  time.Duration // since the earlier report, by our clock
-	latency  time.Duration // of this report or the earlier, whichever took longer
+	elapsed  time.Duration // since the previous report, by the server's clock
+	latency  time.Duration // the larger of this report's and the previous one's
 	clockSet time.Time     // see Snapshot
 }
 
@@ -91,8 +92,8 @@ func (st *step) clockSetWithin(d time.Duration) bool {
 	return !st.clockSet.IsZero() && st.now.Sub(st.clockSet) < d
 }
 
-// trusts reports whether a window by the node's clock can be the time since a sample that we
-// got so long ago.
+// trusts reports whether a window measured by the node's clock is consistent with ago, the time
+// since the base sample arrived.
 func (st *step) trusts(window, ago time.Duration) bool {
 	tolerance := cacheTolerance
 	if st.clockSetWithin(ago + cacheTolerance) { // that sample may have been cached before the jump
@@ -101,13 +102,13 @@ func (st *step) trusts(window, ago time.Duration) bool {
 	return window > 0 && !st.clockSetWithin(ago) && (window-ago).Abs() <= tolerance+st.latency
 }
 
-// isNew reports whether a container's mean since its start says something about the present.
+// isNew reports whether a container is young enough for its mean since start to be current.
 func (st *step) isNew(age time.Duration) bool {
 	return age <= st.maxAge || !st.first && age <= longestFirstWindow
 }
 
-// advance takes s one sample further. If the sample gives no usage that can be trusted,
-// the last one stays until it is too old.
+// advance applies one sample to s. If the sample yields no reliable usage, the last usage is
+// retained until it expires.
 func (st *step) advance(s *Series, sample Sample) {
 	s.UsageAge += st.elapsed
 	s.BaseAge += st.elapsed
@@ -138,7 +139,7 @@ func (st *step) advance(s *Series, sample Sample) {
 	s.Start, s.Base, s.BaseAge = cmp.Or(sample.Start, s.Start), sample.Counter, 0
 }
 
-// pair finds the window that a sample ends, and the core-nanoseconds used in it.
+// pair returns the window that ends at a sample, and the core-nanoseconds used in it.
 func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration, gap Gap) {
 	if s.Base.CPU == 0 || s.restarted(sample) {
 		// The counter was zero at the start.
@@ -160,14 +161,14 @@ func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration
 	case used < 0:
 		return 0, 0, gapReset
 	case !st.trusts(window, s.BaseAge):
-		// Our clock knows when samples arrived, not when they were taken. It is the
-		// second choice, after holding the last usage once.
+		// The server's clock measures when samples arrived, not when they were taken. Fall back to
+		// it only after retaining the last usage once.
 		if s.Gap != gapClock && s.Window > 0 || s.returned(sample) {
 			return 0, 0, gapClock
 		}
 		window = s.BaseAge.Truncate(time.Millisecond)
 	case s.returned(sample):
-		// The base was a stray reading, and the climb from it is not usage.
+		// The base was a stray reading, so the increase from it is not usage.
 		used, window = sample.CPU-s.BeforeReset.CPU, between(s.BeforeReset.Time, sample.Time)
 		if window < st.minWindow {
 			return 0, 0, gapClock
@@ -179,7 +180,7 @@ func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration
 	return used, window, gapNone
 }
 
-// restarted reports whether a sample is of a later instance of the container.
+// restarted reports whether a sample belongs to a later instance of the container.
 func (s *Series) restarted(sample Sample) bool {
 	if s.Start == 0 || sample.Start <= s.Start {
 		return false
@@ -187,12 +188,12 @@ func (s *Series) restarted(sample Sample) bool {
 	if sample.CPU < s.Base.CPU {
 		return true
 	}
-	// A start time may move without a restart: cAdvisor derives it from the times of cgroup
-	// files. The counter tells, if it has gained far less than it had.
+	// A start time can move without a restart, because cAdvisor derives it from cgroup file times.
+	// A counter that has grown by far less than its previous total indicates no restart.
 	return sample.Start >= s.Base.Time && sample.CPU-s.Base.CPU > s.Base.CPU/leap
 }
 
-// returned reports whether a counter that fell has leapt back, rather than grown back.
+// returned reports whether a counter that dropped has jumped back, rather than grown back.
 func (s *Series) returned(sample Sample) bool {
 	if s.BeforeReset == nil || sample.CPU < s.BeforeReset.CPU {
 		return false
@@ -200,7 +201,7 @@ func (s *Series) returned(sample Sample) bool {
 	return float64(sample.CPU-s.Base.CPU) > leap*float64(s.CPU)*s.BaseAge.Seconds()
 }
 
-// usage computes a rate and holds it against the node's capacity and our clock.
+// usage computes a rate and validates it against the node's capacity and the server's clock.
 func (st *step) usage(sample Sample, used int64, window time.Duration) (Usage, Gap) {
 	maxCPU, maxMemory := cmp.Or(st.capacity.CPU, largestCPU), cmp.Or(st.capacity.Memory, largestMemory)
 	rate := float64(used) / window.Seconds()

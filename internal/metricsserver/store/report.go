@@ -10,10 +10,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// Unknown stands for a figure that the kubelet did not report.
+// Unknown marks a value that the kubelet did not report.
 const Unknown = -1
 
-// A Target is what scraping needs of a Node object. It is immutable once handed over.
+// A Target holds the fields of a Node that scraping needs. It is immutable once shared.
 type Target struct {
 	Name      string
 	UID       types.UID
@@ -22,7 +22,7 @@ type Target struct {
 	Addresses []corev1.NodeAddress
 	Port      int    // status.daemonEndpoints; 0 if there is none
 	Path      string // the annotation metrics.k8s.io/resource-metrics-path, if any
-	Skip      string // why the node is not to be scraped, in words; empty if it is
+	Skip      string // the reason that the node is not scraped; empty if it is
 	Capacity  Capacity
 }
 
@@ -31,25 +31,25 @@ func (t *Target) SameEndpoint(other *Target) bool {
 	return t.UID == other.UID && t.Port == other.Port && t.Path == other.Path && slices.Equal(t.Addresses, other.Addresses)
 }
 
-// Capacity is a node's status.capacity. Zero means that it is not known.
+// Capacity is a node's status.capacity. Zero means unknown.
 type Capacity struct {
 	CPU    int64 // nanocores
 	Memory int64 // bytes
 }
 
-// A Report is one answer of a kubelet.
+// A Report is one response from a kubelet.
 type Report struct {
 	Node Sample
 	// Containers is sorted by namespace, pod and name, and has no duplicates.
 	Containers []ContainerSample
-	// Clock is the node's time when it answered, to a second; zero if it did not say.
+	// Clock is the node's time of the response, in whole seconds; zero if not reported.
 	Clock time.Time
-	// Requested is when the request began, by our clock. Zero means just now.
+	// Requested is when the request started, by the server's clock. Zero means now.
 	Requested time.Time
 
 	URL   string
 	Trust v1alpha1.Trust
-	// Warning describes the part of the answer that could not be read, if any.
+	// Warning describes any part of the response that could not be parsed.
 	Warning *v1alpha1.Failure
 }
 

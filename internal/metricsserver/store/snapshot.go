@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// settledReports is after how many reports a node has all its usage: the second comes early,
-// and may repeat samples of the first.
+// settledReports is the number of reports after which a node's usage is complete. The second report
+// comes early and may repeat samples of the first.
 const settledReports = 3
 
-// A Snapshot is the usage of one node and its pods, and all that is needed to compute the
-// next. It is immutable.
+// A Snapshot is the usage of one node and its pods, plus the state needed to compute the next one.
+// It is immutable.
 type Snapshot struct {
-	Received time.Time     // by our clock
+	Received time.Time     // by the server's clock
 	Clock    time.Time     // see Report
-	Latency  time.Duration // Clock was read at most so long before Received
-	ClockSet time.Time     // when Clock was last seen to have jumped, by our clock; zero: never
-	Reports  int           // how many it was computed from, counted up to settledReports
+	Latency  time.Duration // upper bound on the time from reading Clock to Received
+	ClockSet time.Time     // when Clock last jumped, by the server's clock; zero if never
+	Reports  int           // number of reports so far, capped at settledReports
 	Node     Series
 	Pods     []Pod // sorted by namespace and name
 }
@@ -37,7 +37,7 @@ type Container struct {
 	Series
 }
 
-// Usage is what a node or a container uses.
+// Usage is the resource usage of a node or container.
 type Usage struct {
 	CPU       int64         // nanocores, the mean over Window
 	Memory    int64         // bytes of the working set
@@ -75,7 +75,7 @@ func (s *Snapshot) find(namespace, name string) *Pod {
 	return &s.Pods[i]
 }
 
-// findAt is find for a pod that is likely at an index.
+// findAt is like find, but tries index i first.
 func (s *Snapshot) findAt(i int, namespace, name string) *Pod {
 	if i < len(s.Pods) && s.Pods[i].Name == name && s.Pods[i].Namespace == namespace {
 		return &s.Pods[i]
@@ -108,7 +108,7 @@ func (p *Pod) Time() (unixMilli int64, window time.Duration) {
 	return unixMilli, window
 }
 
-// series returns the Series of a container that is likely at an index, or a zero one. p may be nil.
+// series returns a container's Series, or a zero one, trying index likely first. p may be nil.
 func (p *Pod) series(likely int, name string) Series {
 	if p == nil {
 		return Series{}
@@ -141,7 +141,7 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 	latency := st.now.Sub(cmp.Or(r.Requested, st.now))
 	st.latency, st.clockSet = max(latency, prev.Latency), prev.ClockSet
 	if !r.Clock.IsZero() && !prev.Clock.IsZero() {
-		// A late answer looks like a clock set back, and the one after it like a clock set forward.
+		// A late response looks like a backward clock step, and the next one like a forward step.
 		gained := r.Clock.Sub(prev.Clock.Add(st.elapsed))
 		if gained < -latency-clockTolerance || gained > prev.Latency+clockTolerance {
 			st.clockSet = st.now
@@ -157,13 +157,13 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 		Pods:     make([]Pod, 0, min(len(prev.Pods), len(r.Containers))),
 	}
 	st.advance(&s.Node, r.Node)
-	all := make([]Container, 0, len(r.Containers)) // one allocation for every pod
+	all := make([]Container, 0, len(r.Containers)) // one allocation for all pods
 	for rest := r.Containers; len(rest) > 0; {
 		pod := Pod{Namespace: rest[0].Namespace, Name: rest[0].Pod}
 		before, start := prev.findAt(len(s.Pods), pod.Namespace, pod.Name), len(all)
 		for ; len(rest) > 0 && rest[0].Pod == pod.Name && rest[0].Namespace == pod.Namespace; rest = rest[1:] {
 			c := Container{Name: rest[0].Name}
-			// Kubelets list finished containers with no memory. Nothing is kept of those.
+			// Kubelets list finished containers with zero memory. Retain no state for those.
 			if rest[0].Memory > 0 {
 				c.Series = before.series(len(all)-start, c.Name)
 				st.advance(&c.Series, rest[0].Sample)

@@ -1,14 +1,14 @@
-// Package store turns the samples of kubelets into usage, and holds the latest of each node.
+// Package store converts kubelet samples to usage and holds the latest usage of each node.
 //
-// Every node has an immutable Snapshot, replaced when the node answers: there is no round
-// to wait for, and readers keep what they got for as long as they like. A pod is looked up
-// in the snapshot of the node that its object names. So a kubelet that still reports a pod
-// that has moved, or one that it never ran, changes nothing.
+// Each node has an immutable Snapshot that is replaced when the node responds, so there is no round
+// to wait for and readers may retain snapshots. A pod is looked up in the snapshot of the node that
+// it is bound to. A kubelet that reports a pod that has moved, or one that it never ran, therefore
+// has no effect.
 //
-// No usage is negative, above the node's capacity or dated in the future. A sample that
-// would give such a usage starts a new window, and the last good usage stays meanwhile.
+// Usage is never negative, above the node's capacity or dated in the future. A sample that would
+// violate this starts a new window, and the last valid usage is served meanwhile.
 //
-// A Store is safe for concurrent use.
+// The package starts no goroutines. A Store is safe for concurrent use.
 package store
 
 import (
@@ -23,10 +23,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// keptPeriods is the default of how many periods a sample outlives.
-const keptPeriods = 3
+// retentionPeriods is the default lifetime of a sample, in periods.
+const retentionPeriods = 3
 
-// Config says how often samples arrive.
+// Config configures a Store.
 type Config struct {
 	// Resolution is the time between two scrapes of a node. It must be positive.
 	Resolution time.Duration
@@ -46,12 +46,13 @@ type Store struct {
 	version uint64
 }
 
-// A Record is all that is known of a node.
+// A Record is the stored state of one node. Replicas exchange it in gob, so its field names, and
+// those of the types that it contains, are a wire format.
 type Record struct {
 	Status   v1alpha1.ScrapeStatus
 	Snapshot *Snapshot // may be nil
 	Disk     *Disk     // may be nil
-	// OwnerSampled is when the replica that the node belongs to last got a sample of it.
+	// OwnerSampled is when the replica that owns the node last sampled it.
 	OwnerSampled time.Time
 }
 
@@ -63,18 +64,18 @@ type entry struct {
 
 // New returns an empty Store.
 func New(cfg Config) *Store {
-	cfg.MaxAge = cmp.Or(cfg.MaxAge, keptPeriods*cfg.Resolution)
+	cfg.MaxAge = cmp.Or(cfg.MaxAge, retentionPeriods*cfg.Resolution)
 	return &Store{cfg: cfg, nodes: map[string]*entry{}}
 }
 
-// Version grows with every write. Samples also expire without one.
+// Version increases with every write. It does not change when samples expire.
 func (s *Store) Version() uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.version
 }
 
-// Snapshot returns the usage on a node, or nil if there is none or it is too old.
+// Snapshot returns a node's usage, or nil if there is none or it has expired.
 func (s *Store) Snapshot(node string) *Snapshot {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -84,13 +85,13 @@ func (s *Store) Snapshot(node string) *Snapshot {
 	return nil
 }
 
-// Disk returns the storage used on a node, or nil if there is no figure or it is too old.
+// Disk returns a node's storage usage, or nil if there is none or it has expired.
 func (s *Store) Disk(node string) *Disk {
 	r, _ := s.Record(node)
 	return r.Disk
 }
 
-// Record returns what is known of a node and is not too old.
+// Record returns a node's record, without expired data.
 func (s *Store) Record(node string) (Record, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -113,17 +114,7 @@ func (s *Store) Records() []Record {
 	return records
 }
 
-// Statuses returns the status of every node, sorted by name.
-func (s *Store) Statuses() []v1alpha1.ScrapeStatus {
-	records := s.Records()
-	statuses := make([]v1alpha1.ScrapeStatus, len(records))
-	for i := range records {
-		statuses[i] = records[i].Status
-	}
-	return statuses
-}
-
-// current returns r without what has expired.
+// current returns r without expired data.
 func (s *Store) current(r Record) Record {
 	if r.Snapshot != nil && time.Since(r.Snapshot.Received) > s.cfg.MaxAge {
 		r.Snapshot = nil
@@ -131,13 +122,14 @@ func (s *Store) current(r Record) Record {
 	if r.Snapshot == nil {
 		r.Status.Points = 0
 	}
-	if r.Disk != nil && time.Since(r.Disk.Received) > max(keptPeriods*s.cfg.DiskResolution, s.cfg.MaxAge) {
+	if r.Disk != nil && time.Since(r.Disk.Received) > max(retentionPeriods*s.cfg.DiskResolution, s.cfg.MaxAge) {
 		r.Disk = nil
 	}
 	return r
 }
 
-// Ready returns nil if at least one node has a usage, and otherwise says what is missing.
+// Ready returns nil if at least one node has usage, and otherwise an error that explains why none
+// has.
 func (s *Store) Ready() error {
 	s.mu.RLock()
 	var example string
@@ -174,13 +166,13 @@ func (s *Store) WhyNoNode(node string) string {
 	}
 }
 
-// WhyNoPod explains why a pod on a node has no usage. Whoever may read a pod need not be
-// allowed to read nodes, so of a node's failure it gives only the reason.
+// WhyNoPod explains why a pod on a node has no usage. A user who can read pods may not be allowed
+// to read nodes, so only the reason of a node's failure is included.
 func (s *Store) WhyNoPod(node, namespace, name string) string {
 	r, _ := s.Record(node)
 	switch p := r.Snapshot.find(namespace, name); {
 	case r.Status.Failure != nil:
-		return fmt.Sprintf("node %s is not being scraped (%s); `holdfast metrics status` says more", node, r.Status.Failure.Reason)
+		return fmt.Sprintf("node %s is not being scraped (%s); see `holdfast metrics status`", node, r.Status.Failure.Reason)
 	case r.Snapshot == nil:
 		return s.WhyNoNode(node)
 	case p != nil && len(p.Pending) > 0:

@@ -56,7 +56,7 @@ func served(s *Store, node string) string {
 
 func TestRates(t *testing.T) {
 	const old = -9000
-	// One scrape a period: the sample's time, counter and start, and what is served then.
+	// One scrape per period: the sample's time, counter and start, and the usage then served.
 	type scrape struct {
 		at, cpu, start float64
 		want           string
@@ -107,8 +107,8 @@ func TestRates(t *testing.T) {
 	}
 }
 
-// A step of 12 s looks like a cached sample, and would give five times the usage. A kubelet
-// answers from its cache, so the step shows in its samples up to 20 s later than in its clock.
+// A 12 s step looks like a cached sample and would yield five times the usage. A kubelet responds
+// from its cache, so the step appears in its samples up to 20 s later than in its clock.
 func TestSmallClockStep(t *testing.T) {
 	const setAt = 29 // just before the third scrape
 	for _, test := range []struct{ step, cached int }{{-12, 0}, {-12, 5}, {-12, 19}, {15, 0}, {15, 5}, {15, 19}} {
@@ -135,7 +135,7 @@ func TestSmallClockStep(t *testing.T) {
 	}
 }
 
-// Our own clock is the less exact: it has the delays of the answers in it.
+// The server's clock is less exact, because it includes response latency.
 func TestWindowAfterAClockStepIsTheKubelets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore("a")
@@ -152,7 +152,7 @@ func TestWindowAfterAClockStepIsTheKubelets(t *testing.T) {
 }
 
 // The container was busy for a day, and is nearly idle now.
-func TestContainerMissingFromOneAnswer(t *testing.T) {
+func TestContainerMissingFromOneResponse(t *testing.T) {
 	const day = 86400
 	synctest.Test(t, func(t *testing.T) {
 		s := newStore("a")
@@ -170,8 +170,9 @@ func TestContainerMissingFromOneAnswer(t *testing.T) {
 	})
 }
 
-// By our clock, the window after an answer that took 40 s is 20 s long, and has a minute of usage.
-func TestLateAnswerIsNoClockStep(t *testing.T) {
+// By the server's clock, the window after a response that took 40 s is 20 s long but holds a minute
+// of usage.
+func TestLateResponseIsNoClockStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{Resolution: time.Minute})
 		s.Add(target("a"))
@@ -344,7 +345,7 @@ func TestExchangeWithoutUsageOfTheNode(t *testing.T) {
 	})
 }
 
-// FuzzNoAbsurdUsage mixes sound samples with any numbers at all.
+// FuzzNoAbsurdUsage mixes valid samples with arbitrary numbers.
 func FuzzNoAbsurdUsage(f *testing.F) {
 	for seed := range uint64(20) {
 		f.Add(seed)

@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
 
-// Add gives a node an empty record, in place of any that it had. Writes for a node that was
-// not added are dropped, so a late answer cannot bring back a node that is gone.
+// Add creates an empty record for a node, replacing any existing one. Writes for unknown nodes are
+// dropped, so a late response cannot resurrect a removed node.
 func (s *Store) Add(t *Target) {
 	status := v1alpha1.ScrapeStatus{Name: t.Name, State: v1alpha1.Pending}
 	if t.Skip != "" {
@@ -21,7 +21,7 @@ func (s *Store) Add(t *Target) {
 	s.nodes[t.Name] = &entry{Record: Record{Status: status}}
 }
 
-// Remove forgets a node.
+// Remove deletes a node's record.
 func (s *Store) Remove(node string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -29,8 +29,8 @@ func (s *Store) Remove(node string) {
 	delete(s.nodes, node)
 }
 
-// Next computes the snapshot that follows from a report that has just arrived, without
-// storing it. Of the report it keeps only the strings.
+// Next computes the snapshot for a report that has just arrived, without storing it. It retains
+// only the report's strings.
 func (s *Store) Next(t *Target, r *Report) *Snapshot {
 	return next(s.Snapshot(t.Name), r, step{
 		now:      time.Now(),
@@ -64,8 +64,8 @@ func (s *Store) Put(r Record) {
 	e.Record = s.current(e.Record)
 }
 
-// Since returns the records that were Put after a version, and the version to ask with next.
-// A Disk that has not changed is left out. Since version 0 means every record, merged ones too.
+// Since returns the records that were Put after version, and the version for the next call. An
+// unchanged Disk is omitted. Version 0 returns every record, including merged ones.
 func (s *Store) Since(version uint64) ([]Record, uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -83,8 +83,8 @@ func (s *Store) Since(version uint64) ([]Record, uint64) {
 	return records, s.version
 }
 
-// Merge stores those parts of another replica's record that are newer than ours. Its times
-// must have been converted to our clock.
+// Merge stores the parts of another replica's record that are newer than the local ones. Its times
+// must already be converted to the local clock.
 func (s *Store) Merge(r Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,8 +107,8 @@ func (s *Store) Merge(r Record) {
 	}
 }
 
-// supersedes reports whether a is better than b, which may be nil. The first samples of a
-// replica that has just started are newer than the usage that the others have, but no better.
+// supersedes reports whether a is better than b, which may be nil. The first samples of a newly
+// started replica are newer than the other replicas' usage, but less complete.
 func supersedes(a, b *Snapshot) bool {
 	return b == nil || cmp.Or(cmp.Compare(a.Reports, b.Reports), a.Received.Compare(b.Received)) > 0
 }

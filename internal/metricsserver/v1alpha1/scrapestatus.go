@@ -6,29 +6,26 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// This file describes how scraping a node went: when, how long, how much, and
-// for a failure the reason and the remedy. The metrics server serves these types as JSON,
-// and `holdfast metrics status` prints them.
-
-// A State sums up a node in one word.
+// A ScrapeState summarizes a node's scrape status.
 type ScrapeState string
 
 // The states of a node.
 const (
 	Pending ScrapeState = "Pending" // not scraped yet
 	OK      ScrapeState = "OK"      // the last scrape succeeded
-	Waiting ScrapeState = "Waiting" // it failed, as is to be expected of a node that is new or not ready
-	Failing ScrapeState = "Failing" // it failed
-	Skipped ScrapeState = "Skipped" // the node is not scraped, on purpose
+	Waiting ScrapeState = "Waiting" // the last scrape failed, as expected of a node that is new or not ready
+	Failing ScrapeState = "Failing" // the last scrape failed
+	Skipped ScrapeState = "Skipped" // the node is deliberately not scraped
 )
 
-// A Node is the status of one node. The Failures that it points to are immutable.
+// A ScrapeStatus is the outcome of scraping one node, with the reason and remedy for any failure.
+// `holdfast metrics status` prints it. The Failures that it points to are immutable.
 type ScrapeStatus struct {
 	Name  string      `json:"name"`
 	State ScrapeState `json:"state"`
 	// Replica names the other replica that scraped the node; it is empty if this one did.
 	Replica string `json:"replica,omitempty"`
-	// URL is what answered last, and Trust why it was believed.
+	// URL is the endpoint that last responded, and Trust is how it was verified.
 	URL   string `json:"url,omitempty"`
 	Trust Trust  `json:"trust,omitempty"`
 
@@ -53,7 +50,7 @@ type Trust string
 const (
 	ByAddress  Trust = "Address"  // signed by a known CA for the address dialed
 	ByNodeName Trust = "NodeName" // signed by a known CA for the node's name
-	ByPin      Trust = "Pin"      // has the key that the node had on first use
+	ByPin      Trust = "Pin"      // matches the key pinned on first use
 	Insecure   Trust = "Insecure" // not verified
 )
 
@@ -74,7 +71,7 @@ func (f *Failure) Error() string {
 // A Reason is the kind of a Failure. It appears in events and as a metric label.
 type Reason string
 
-// The reasons. docs/runbook.md explains each.
+// The reasons. The troubleshooting guide explains each.
 const (
 	Excluded           Reason = "Excluded"
 	NoAddress          Reason = "NoAddress"

@@ -1,7 +1,8 @@
-// Package v1alpha1 holds the types of the API group metrics.holdfast.dev: what the metrics
-// server knows beyond metrics.k8s.io. All are read-only, in JSON and YAML.
+// Package v1alpha1 holds the types of the API group metrics.holdfast.dev: the storage usage and
+// scrape status that the metrics server offers beyond metrics.k8s.io. All are read-only, in JSON
+// and YAML.
 //
-// Each kind is its metadata and one embedded struct, which the server encodes by itself.
+// Each kind consists of its metadata and one embedded struct, which the server encodes separately.
 package v1alpha1
 
 import (
@@ -37,8 +38,8 @@ type VolumeMetrics struct {
 	VolumeUsage       `json:",inline"`
 }
 
-// VolumeUsage is the newest measurement of a volume. What the kubelet does not tell is nil:
-// of a block volume, all but the capacity.
+// VolumeUsage is the latest measurement of a volume. Values that the kubelet does not report are
+// nil; for a block volume, that is all but the capacity.
 type VolumeUsage struct {
 	Timestamp      metav1.Time `json:"timestamp"`
 	UsedBytes      *int64      `json:"usedBytes,omitempty"`
@@ -57,14 +58,14 @@ type Mount struct {
 	NodeName   string `json:"nodeName"`
 }
 
-// PodStorageMetrics is the ephemeral storage of the pod whose name and labels it has.
+// PodStorageMetrics is the ephemeral storage usage of a pod. It has the pod's name and labels.
 type PodStorageMetrics struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
 	PodStorageUsage   `json:",inline"`
 }
 
-// PodStorageUsage is what a pod takes of its node's disk.
+// PodStorageUsage is a pod's usage of its node's disk.
 type PodStorageUsage struct {
 	Timestamp metav1.Time `json:"timestamp"`
 	NodeName  string      `json:"nodeName"`
@@ -73,13 +74,13 @@ type PodStorageUsage struct {
 	Containers []ContainerStorage `json:"containers,omitempty"`
 }
 
-// ContainerStorage is what a container's writable layer and logs take.
+// ContainerStorage is the disk usage of a container's writable layer and logs.
 type ContainerStorage struct {
 	Name      string `json:"name"`
 	UsedBytes int64  `json:"usedBytes"`
 }
 
-// NodeScrape is how scraping goes for the node whose name and labels it has.
+// NodeScrape is the scrape status of a node. It has the node's name and labels.
 type NodeScrape struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`

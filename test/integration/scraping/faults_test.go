@@ -38,10 +38,10 @@ func startScraper(t *testing.T, ca *kubeletsim.Authority, period, timeout time.D
 	return scraper, samples
 }
 
-// awaitUsage waits until a node has a usage that was computed after since.
+// awaitUsage waits until a node has usage that was computed after since.
 func awaitUsage(t *testing.T, samples *store.Store, node string, since time.Time) {
 	t.Helper()
-	eventually(t, func() error {
+	testkit.Eventually(t, "new usage", func() error {
 		s := samples.Snapshot(node)
 		if pod := s.Pod("default", node); pod == nil || s.Received.Add(-pod.Containers[0].UsageAge).Before(since) {
 			return fmt.Errorf("no new usage: %s", samples.WhyNoNode(node))
@@ -50,7 +50,7 @@ func awaitUsage(t *testing.T, samples *store.Store, node string, since time.Time
 	})
 }
 
-// keepChecking has so many clients call verify, 100 times a second together, until it fails or
+// keepChecking calls verify from several clients, 100 times a second in total, until it fails or
 // stop is called.
 func keepChecking(t *testing.T, clients int, verify func() error) (stop func()) {
 	return testkit.Run(t, func(ctx context.Context) error {
@@ -70,8 +70,8 @@ func keepChecking(t *testing.T, clients int, verify func() error) (stop func()) 
 	})
 }
 
-// TestFaults has every fault at once, each on a node of its own, while 100 readers hold that
-// no pod is ever missing or has a wrong usage.
+// TestFaults injects every fault at once, each on its own node, while 100 readers check that no pod
+// is ever missing or has incorrect usage.
 func TestFaults(t *testing.T) {
 	type kubelet = *kubeletsim.Kubelet
 	answer := func(fault http.HandlerFunc) func(kubelet) { return func(k kubelet) { k.SetFault(fault) } }
@@ -79,7 +79,7 @@ func TestFaults(t *testing.T) {
 	type fault struct {
 		begin  func(kubelet)
 		reason v1alpha1.Reason
-		serves bool // new usage still comes
+		serves bool // new usage still arrives
 	}
 	faults := map[string]fault{
 		"hung":      {answer(kubeletsim.Hang), v1alpha1.Timeout, false},
@@ -132,7 +132,7 @@ func TestFaults(t *testing.T) {
 		f.begin(kubelets[name])
 	}
 	for name, f := range faults {
-		eventually(t, func() error {
+		testkit.Eventually(t, "the expected reason", func() error {
 			r, _ := samples.Record(name)
 			if problem := cmp.Or(r.Status.Failure, r.Status.Warning, &v1alpha1.Failure{}); problem.Reason != f.reason {
 				return fmt.Errorf("%s: %+v, want %q", name, r.Status, f.reason)
@@ -167,14 +167,14 @@ func TestChurnLeavesNoMemory(t *testing.T) {
 			target.Name = fmt.Sprint(round, "-", i)
 			scraper.Set(target)
 		}
-		eventually(t, func() error {
+		testkit.Eventually(t, "all connections are closed", func() error {
 			for _, r := range samples.Records() {
 				if r.Disk != nil {
 					scraper.Remove(r.Status.Name)
 				}
 			}
 			if _, open := k.Connections(); open > 0 || len(samples.Records()) > 0 {
-				return fmt.Errorf("%d connections are open; %+v", open, samples.Statuses())
+				return fmt.Errorf("%d connections are open; %+v", open, samples.Records())
 			}
 			return nil
 		})
@@ -191,7 +191,7 @@ func TestChurnLeavesNoMemory(t *testing.T) {
 	for round := range rounds {
 		churn(round)
 	}
-	eventually(t, func() error {
+	testkit.Eventually(t, "the memory is freed", func() error {
 		if left := (heap() - before) / (nodes * rounds); left > 2000 {
 			return fmt.Errorf("%d bytes are left for each node that is gone", left)
 		}

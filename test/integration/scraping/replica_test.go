@@ -30,18 +30,19 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/replicas"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 const (
-	// replicaVariable makes the test's program a replica of that name.
+	// replicaVariable makes the test binary run as the replica of that name.
 	replicaVariable = "HOLDFAST_TEST_REPLICA"
 	replicaPeriod   = time.Second
 	sharedNodes     = 60
 	user            = "metrics-server" // and the name of the Lease
 )
 
-// runReplica is a metrics server with a shorter period than its flags allow. It serves on
-// the listener that it inherits.
+// runReplica runs a metrics server with a shorter period than the flags allow, on an inherited
+// listener.
 func runReplica(name, kubeconfig, caFile string) error {
 	config, err := clientcmd.BuildConfigFromFlags("", kubeconfig)
 	if err != nil {
@@ -112,7 +113,8 @@ func (r *replica) get(path string, into any) error {
 	return json.NewDecoder(response.Body).Decode(into)
 }
 
-// serveAll returns the condition that each replica has every pod right, sampled after since.
+// serveAll returns the condition that each replica serves correct usage for every pod, sampled
+// after since.
 func serveAll(since time.Time, all ...*replica) func() error {
 	return func() error {
 		for _, r := range all {
@@ -133,8 +135,8 @@ func serveAll(since time.Time, all ...*replica) func() error {
 	}
 }
 
-// share returns the condition that each node was last scraped by exactly one of the replicas,
-// that they agree by which, and that none is idle.
+// share returns the condition that each node was last scraped by exactly one replica, that the
+// replicas agree on which, and that none is idle.
 func share(all ...*replica) func() error {
 	return func() error {
 		scrapers, total := map[string]string{}, 0
@@ -179,7 +181,7 @@ func addNode(t *testing.T, c *controlplane.Test, node *corev1.Node) {
 	_, err := c.Admin().CoreV1().Nodes().Create(t.Context(), node, metav1.CreateOptions{})
 	check(t, err)
 	pods := c.Admin().CoreV1().Pods(metav1.NamespaceDefault)
-	eventually(t, func() error { // once there is a service account
+	testkit.Eventually(t, "the pod is created", func() error { // once there is a service account
 		_, err := pods.Create(t.Context(), &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: node.Name},
 			Spec:       corev1.PodSpec{NodeName: node.Name, Containers: []corev1.Container{{Name: "app", Image: "app"}}},

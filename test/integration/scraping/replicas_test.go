@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/fakes/kubeletsim"
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
 func TestThreeReplicas(t *testing.T) {
@@ -46,14 +47,14 @@ func TestThreeReplicas(t *testing.T) {
 	one, two, three := start("one"), start("two"), start("three")
 
 	t.Log("under upstream's RBAC each scrapes everything, and names the missing rule")
-	eventually(t, serveAll(time.Time{}, one, two, three))
-	eventually(t, connections(3))
-	eventually(t, func() error {
+	testkit.Eventually(t, "all pods are served", serveAll(time.Time{}, one, two, three))
+	testkit.Eventually(t, "the expected connections", connections(3))
+	testkit.Eventually(t, "the missing rule is logged", func() error {
 		const rule = "resources: [leases], resourceNames: [metrics-server], verbs: [create, patch]"
-		// After another failure, such as a request that timed out, the refusal is news again.
+		// After a different failure, such as a timeout, the rejection is logged again.
 		log := one.log()
 		named := strings.Count(log, rule)
-		if others := strings.Count(log, "other replicas cannot be found") - named; named == 0 || named > 1+others {
+		if others := strings.Count(log, "cannot discover other replicas") - named; named == 0 || named > 1+others {
 			return fmt.Errorf("want %q once in the log", rule)
 		}
 		return nil
@@ -62,27 +63,27 @@ func TestThreeReplicas(t *testing.T) {
 
 	t.Log("with that rule they share the nodes, and each serves all")
 	grant(t, c, "lease", rbacv1.PolicyRule{APIGroups: []string{"coordination.k8s.io"}, Resources: []string{"leases"}, ResourceNames: []string{user}, Verbs: []string{"create", "patch"}})
-	eventually(t, share(one, two, three))
-	eventually(t, connections(1))
-	eventually(t, serveAll(time.Now(), one, two, three))
+	testkit.Eventually(t, "the nodes are sharded", share(one, two, three))
+	testkit.Eventually(t, "the expected connections", connections(1))
+	testkit.Eventually(t, "all pods are served", serveAll(time.Now(), one, two, three))
 
 	killed := time.Now()
 	check(t, three.Process.Kill())
-	eventually(t, share(one, two))
-	t.Logf("%s after a kill the others have scraped its nodes, and told each other; the period is %s", time.Since(killed), replicaPeriod)
-	eventually(t, serveAll(killed, one, two))
+	testkit.Eventually(t, "the nodes are sharded", share(one, two))
+	t.Logf("%s after a kill the others have scraped its nodes, and exchanged the results; the period is %s", time.Since(killed), replicaPeriod)
+	testkit.Eventually(t, "all pods are served", serveAll(killed, one, two))
 
 	t.Log("a new replica gets its share")
 	four := start("four")
-	eventually(t, share(one, two, four))
-	eventually(t, serveAll(killed, four))
+	testkit.Eventually(t, "the nodes are sharded", share(one, two, four))
+	testkit.Eventually(t, "all pods are served", serveAll(killed, four))
 
 	t.Log("one hangs and comes back, while the API server is gone")
 	c.Kill(controlplane.APIServer)
 	check(t, four.Process.Signal(syscall.SIGSTOP))
-	eventually(t, share(one, two))
+	testkit.Eventually(t, "the nodes are sharded", share(one, two))
 	check(t, four.Process.Signal(syscall.SIGCONT))
-	eventually(t, share(one, two, four))
+	testkit.Eventually(t, "the nodes are sharded", share(one, two, four))
 
 	stopLoad()
 	check(t, one.Process.Signal(syscall.SIGTERM))

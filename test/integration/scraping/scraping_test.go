@@ -1,6 +1,6 @@
-// Package scraping tests the collecting half of the metrics server, with its real parts and
-// in real time, against simulated kubelets. What depends on exact times is tested beside
-// the code, with a fake clock.
+// Package scraping tests the metrics server's collection pipeline, with real components and in real
+// time, against simulated kubelets. Behaviour that depends on exact timing is tested next to the
+// code, with a fake clock.
 package scraping
 
 import (
@@ -8,7 +8,6 @@ import (
 	"math"
 	"os"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -30,16 +29,6 @@ func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-func eventually(t *testing.T, condition func() error) {
-	t.Helper()
-	for end := time.Now().Add(90 * time.Second); ; time.Sleep(50 * time.Millisecond) {
-		if err := condition(); err == nil || time.Now().After(end) {
-			check(t, err)
-			return
-		}
 	}
 }
 

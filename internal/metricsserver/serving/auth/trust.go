@@ -13,40 +13,41 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/certfile"
 )
 
-// ConfigMapName is the ConfigMap in kube-system in which kube-apiserver tells aggregated
-// servers whom to trust.
+// ConfigMapName is the ConfigMap in kube-system where kube-apiserver publishes the CAs and headers
+// that aggregated servers should trust.
 const ConfigMapName = "extension-apiserver-authentication"
 
-// FrontProxy says who may name a user in headers, and in which.
+// FrontProxy configures which proxies may assert a user's identity, and in which headers.
 type FrontProxy struct {
-	// AllowedNames are the common names of the proxy's certificate. None: any.
+	// AllowedNames lists the accepted common names of the proxy's certificate. If empty, any is
+	// accepted.
 	AllowedNames                                                   []string
 	UsernameHeaders, UIDHeaders, GroupHeaders, ExtraHeaderPrefixes []string
 }
 
-// TrustConfig is what overrides the cluster's ConfigMap. Files are re-read when they change.
+// TrustConfig overrides the cluster's ConfigMap. Files are reloaded when they change.
 type TrustConfig struct {
-	ClientCAFile     string     // authorities of client certificates; empty: the cluster's
-	FrontProxyCAFile string     // authorities of the front proxy; empty: the cluster's
-	FrontProxy       FrontProxy // counts only with FrontProxyCAFile, as upstream
+	ClientCAFile     string     // CAs of client certificates; empty means the cluster's
+	FrontProxyCAFile string     // CAs of the front proxy; empty means the cluster's
+	FrontProxy       FrontProxy // used only with FrontProxyCAFile, as upstream
 }
 
-// Trust is the authorities of clients and of the front proxy. It is the sink of a watch of
-// the cluster's ConfigMap, and may be used by many goroutines.
+// Trust holds the CAs of clients and of the front proxy. It is the sink of a watch on the cluster's
+// ConfigMap, and is safe for concurrent use.
 type Trust struct {
 	cfg              TrustConfig
 	log              *slog.Logger
-	clients, proxies *certfile.Pool // nil: the cluster's
+	clients, proxies *certfile.Pool // nil means the cluster's
 	cluster          atomic.Pointer[published]
 }
 
-// published is what the ConfigMap says. A pool that it lacks is nil.
+// published is the content of the ConfigMap. A missing pool is nil.
 type published struct {
 	clients, proxies *x509.CertPool
 	proxy            FrontProxy
 }
 
-// NewTrust returns an error if a file of cfg holds no certificates.
+// NewTrust returns a Trust. It fails if a file in cfg contains no certificates.
 func NewTrust(cfg TrustConfig, log *slog.Logger) (*Trust, error) {
 	var errs []error
 	open := func(file string) *certfile.Pool {
@@ -81,26 +82,27 @@ func (t *Trust) frontProxy() (*x509.CertPool, *FrontProxy) {
 	return p.proxies, &p.proxy
 }
 
-// Put takes up the ConfigMap. One that cannot be read changes nothing.
+// Put applies the ConfigMap. An invalid one is ignored.
 func (t *Trust) Put(cm *corev1.ConfigMap) {
 	p, err := parsePublished(cm.Data)
 	if err != nil {
-		t.log.Error("cannot read whom the cluster trusts: keeping what it said before", "object", "kube-system/"+ConfigMapName, "err", err)
+		t.log.Error("invalid authentication ConfigMap; keeping the previous version", "object", "kube-system/"+ConfigMapName, "err", err)
 		return
 	}
 	t.cluster.Store(p)
 }
 
-// Delete keeps what the ConfigMap said, as upstream does: kube-apiserver makes it again.
+// Delete retains the last content, as upstream does, because kube-apiserver recreates the
+// ConfigMap.
 func (*Trust) Delete(*corev1.ConfigMap) {}
 
 // BeginList does nothing: see Delete.
 func (*Trust) BeginList() {}
 
-// EndList warns if nobody is trusted as the front proxy.
+// EndList warns if no front proxy is trusted.
 func (t *Trust) EndList() {
 	if roots, _ := t.frontProxy(); roots == nil {
-		t.log.Warn("the cluster names no front proxy, so requests through its API server will be refused: start kube-apiserver with --requestheader-client-ca-file")
+		t.log.Warn("the cluster names no front proxy, so requests through its API server will be rejected: start kube-apiserver with --requestheader-client-ca-file")
 	}
 }
 
@@ -111,7 +113,7 @@ func parsePublished(data map[string]string) (*published, error) {
 			continue
 		}
 		if *pool = x509.NewCertPool(); !(*pool).AppendCertsFromPEM([]byte(data[key])) {
-			return nil, fmt.Errorf("%s: no certificate in PEM", key)
+			return nil, fmt.Errorf("%s: no PEM certificate", key)
 		}
 	}
 	for key, list := range map[string]*[]string{

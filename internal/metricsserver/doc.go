@@ -1,0 +1,28 @@
+// Package metricsserver implements the Kubernetes resource metrics API. It scrapes every kubelet,
+// converts CPU counters to rates, and serves node and pod usage as metrics.k8s.io for autoscalers
+// and kubectl top. It also serves volume usage and scrape status as metrics.holdfast.dev.
+//
+// # Data flow
+//
+//	API server ─► apiwatch ─► inventory ───────────────┐
+//	                            │ nodes                ▼
+//	kubelets ─► nodeclient ─► scrape ─► store ──────► api ─► serving ─► clients
+//	                                      ▲                     │
+//	                                      ▼                     ▼
+//	                 other servers ◄─► replicas            serving/auth
+//
+// Open package scrape first: it decides when each node is scraped. Package store then turns samples
+// into usage, and package api joins that usage with the inventory of pods and nodes to serve a
+// request.
+//
+// This package only wires those together. A [Pipeline] is everything up to the API handler, which
+// `holdfast up` mounts in its embedded API server. A [Server] adds its own HTTPS port, for a
+// cluster's aggregation layer.
+//
+// # Goroutines
+//
+// [Pipeline.Run] runs one goroutine each for the event recorder, the pod watch, the node watch, the
+// scraper and, with sharding, the replica set. The scraper starts once the nodes are listed.
+// [Server.Run] adds one for the watch of the authentication ConfigMap and one for the HTTPS server.
+// Both stop their components in reverse order when the context is done, and wait for them.
+package metricsserver
