@@ -84,14 +84,14 @@ spec: {group: %[1]s, version: %[2]s, groupPriorityMinimum: 100, versionPriority:
 
 // aggregated returns the first response to a request that the API server forwards. After one slow
 // availability probe, the API server rejects all requests until the next probe.
-func aggregated[T any](t *testing.T, ask func() (T, error)) (answer T) {
+func aggregated[T any](t *testing.T, request func() (T, error)) (result T) {
 	t.Helper()
 	awaitText(t, func() string {
 		var err error
-		answer, err = ask()
+		result, err = request()
 		return fmt.Sprint("error: ", err)
 	}, "error: <nil>")
-	return answer
+	return result
 }
 
 func (c *cluster) runPod(t *testing.T, node string, p kubeletsim.Pod) {

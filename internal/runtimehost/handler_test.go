@@ -12,17 +12,17 @@ func TestCheckHandlers(t *testing.T) {
 		want     []string // substrings of the expected error; empty for success
 	}{
 		"none": {},
-		"good": {handlers: []Handler{
+		"valid": {handlers: []Handler{
 			crun,
 			{Name: "gvisor", Shim: "/usr/local/bin/containerd-shim-runsc-v1", ShimConfig: "/etc/containerd/runsc.toml"},
 			{Name: "kata", Shim: "/opt/kata/bin/containerd-shim-kata-qemu-v2"},
 		}},
-		"twice":        {handlers: []Handler{crun, crun}, want: []string{`runtimeHandlers[1]: name: "crun" is duplicated`}},
-		"no name":      {handlers: []Handler{{Binary: "/usr/bin/crun"}}, want: []string{"runtimeHandlers[0]: name: "}},
-		"invalid name": {handlers: []Handler{{Name: "io.x", Binary: "/usr/bin/crun"}}, want: []string{"runtimeHandlers[0]: name: "}},
-		"ours":         {handlers: []Handler{{Name: "runc", Binary: "/usr/bin/runc"}}, want: []string{"is reserved for the bundled handler"}},
-		"no program":   {handlers: []Handler{{Name: "a"}}, want: []string{"set either binary"}},
-		"two programs": {handlers: []Handler{{Name: "a", Binary: "/b", Shim: "/containerd-shim-a-v1"}}, want: []string{"set either binary"}},
+		"twice":             {handlers: []Handler{crun, crun}, want: []string{`runtimeHandlers[1]: name: "crun" is duplicated`}},
+		"no name":           {handlers: []Handler{{Binary: "/usr/bin/crun"}}, want: []string{"runtimeHandlers[0]: name: "}},
+		"invalid name":      {handlers: []Handler{{Name: "io.x", Binary: "/usr/bin/crun"}}, want: []string{"runtimeHandlers[0]: name: "}},
+		"reserved name":     {handlers: []Handler{{Name: "runc", Binary: "/usr/bin/runc"}}, want: []string{"is reserved for the bundled handler"}},
+		"no binary or shim": {handlers: []Handler{{Name: "a"}}, want: []string{"set either binary"}},
+		"two programs":      {handlers: []Handler{{Name: "a", Binary: "/b", Shim: "/containerd-shim-a-v1"}}, want: []string{"set either binary"}},
 		"relative": {
 			handlers: []Handler{{Name: "a", Binary: "crun"}, {Name: "b", Shim: "/x/../containerd-shim-b-v1", ShimConfig: "b.toml"}},
 			want: []string{

@@ -304,7 +304,7 @@ func TestContainerdHangsLater(t *testing.T) {
 	}
 	for _, want := range []string{"", "not responding since ", "although it is running", ""} {
 		if got := <-problems; !strings.Contains(got, want) || want == "" && got != "" {
-			t.Errorf("told %q, want %q", got, want)
+			t.Errorf("reported %q, want %q", got, want)
 		}
 	}
 	if got := containerdPID(t, cfg); got == old {
@@ -330,7 +330,7 @@ func TestContainerdHangsForAMoment(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := <-problems; !strings.Contains(got, "not responding") {
-		t.Errorf("told %q", got)
+		t.Errorf("reported %q", got)
 	}
 	if err := syscall.Kill(pid, syscall.SIGCONT); err != nil {
 		t.Fatal(err)

@@ -87,7 +87,7 @@ func TestFindContainerd(t *testing.T) {
 	child(t, waits, "/usr/bin/containerd", "--config", "/etc/containerd/config.toml") // another instance
 	child(t, waits, "/bin/vi", "--config", cfg.configFile())                          // another binary
 	child(t, waits, "containerd-shim-runc-v2", "-address", cfg.socket()+".other")
-	ours := child(t, waits, "/any/containerd", "--config", cfg.configFile())
+	own := child(t, waits, "/any/containerd", "--config", cfg.configFile())
 	shim := child(t, waits, "/any/containerd-shim-runc-v2", "-address", cfg.socket())
 
 	pids := func(find func() ([]*process, error)) []int {
@@ -105,7 +105,7 @@ func TestFindContainerd(t *testing.T) {
 		}
 		return pids
 	}
-	if diff := cmp.Diff(pids(cfg.findContainerd), []int{ours.pid}); diff != "" {
+	if diff := cmp.Diff(pids(cfg.findContainerd), []int{own.pid}); diff != "" {
 		t.Errorf("containerd (-got +want):\n%s", diff)
 	}
 	if diff := cmp.Diff(pids(cfg.findShims), []int{shim.pid}); diff != "" {

@@ -77,7 +77,7 @@ func TestPair(t *testing.T) {
 		{"cut off", func() { write(t, keyFile, twoKey[:20]) }, "two", "failed to find any PEM data in key", 5},
 		{"previous pair", func() { write(t, keyFile, twoKey) }, "two", "", 6},
 		{"gone", func() { _ = os.Remove(keyFile) }, "two", "no such file", 7},
-		{"a folder", func() { _ = os.Mkdir(keyFile, 0o700) }, "two", "is not a regular file", 8},
+		{"a directory", func() { _ = os.Mkdir(keyFile, 0o700) }, "two", "is not a regular file", 8},
 		{"too long", func() { _ = os.Remove(keyFile); write(t, keyFile, make([]byte, maxSize+1)) }, "two", "more than", 9},
 	} {
 		step.do()

@@ -36,13 +36,13 @@ func echo(t *testing.T) *rest.Config {
 
 func TestSameRequestsAsTheClientset(t *testing.T) {
 	config := echo(t)
-	ours, err := kubeapi.New(config)
+	client, err := kubeapi.New(config)
 	if err != nil {
 		t.Fatal(err)
 	}
-	theirs := kubeapitest.Client(kubernetes.NewForConfigOrDie(config))
+	reference := kubeapitest.Client(kubernetes.NewForConfigOrDie(config))
 	for field := range reflect.TypeFor[kubeapi.Client]().Fields() {
-		got, want := resource(ours, field.Name), resource(theirs, field.Name)
+		got, want := resource(client, field.Name), resource(reference, field.Name)
 		for method := range want.Type().Methods() {
 			t.Run(field.Name+"."+method.Name, func(t *testing.T) {
 				got, want := call(t.Context(), got.Method(method.Index)), call(t.Context(), want.Method(method.Index))

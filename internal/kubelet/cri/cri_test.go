@@ -87,9 +87,9 @@ func TestErrors(t *testing.T) {
 			if err == nil || err.Error() != test.text {
 				t.Errorf("got %v, want %s", err, test.text)
 			}
-			for _, ours := range []error{observed.ErrNotFound, observed.ErrUnavailable, context.DeadlineExceeded, context.Canceled} {
-				if got := errors.Is(err, ours); got != errors.Is(test.want, ours) {
-					t.Errorf("is %q = %v", ours, got)
+			for _, sentinel := range []error{observed.ErrNotFound, observed.ErrUnavailable, context.DeadlineExceeded, context.Canceled} {
+				if got := errors.Is(err, sentinel); got != errors.Is(test.want, sentinel) {
+					t.Errorf("is %q = %v", sentinel, got)
 				}
 			}
 		})
@@ -166,7 +166,7 @@ func TestGrace(t *testing.T) {
 		}
 		takeBack()
 		if got != want {
-			t.Errorf("grace %v: asked for %d s, want %d", grace, got, want)
+			t.Errorf("grace %v: requested %d s, want %d", grace, got, want)
 		}
 	}
 }
@@ -199,9 +199,9 @@ func TestStopSettles(t *testing.T) {
 			if err := test.call(hurried, t.Context()); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("stop of a container that keeps running: got %v, want deadline exceeded", err)
 			}
-			asked := 0
+			lists := 0
 			defer fake.Inject(crifake.Fault{Op: test.list, Match: func(any) bool {
-				if asked++; asked == 3 {
+				if lists++; lists == 3 {
 					if err := test.end(); err != nil {
 						t.Error(err)
 					}
@@ -211,8 +211,8 @@ func TestStopSettles(t *testing.T) {
 			if err := test.call(r, t.Context()); err != nil {
 				t.Error(err)
 			}
-			if asked != 3 {
-				t.Errorf("listed %d times, want 3", asked)
+			if lists != 3 {
+				t.Errorf("listed %d times, want 3", lists)
 			}
 		})
 	}
@@ -328,7 +328,7 @@ func TestDial(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := cri.New(conn, cri.Config{}).Version(t.Context()); !errors.Is(err, observed.ErrUnavailable) {
-			t.Errorf("%s: nobody there: %v", endpoint, err)
+			t.Errorf("%s: no listener: %v", endpoint, err)
 		}
 		if err := conn.Close(); err != nil {
 			t.Error(err)

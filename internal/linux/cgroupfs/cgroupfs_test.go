@@ -82,7 +82,7 @@ func TestRead(t *testing.T) {
 			CPU: known(7000), Memory: known(1000), WorkingSet: known(900), RSS: known(300), MemoryLimit: known(2000), PageFaults: known(4), MajorPageFaults: known(1),
 			Swap: known(0), Tasks: known(2), CPUPressure: wantPressure, MemoryPressure: wantPressure, IOPressure: wantPressure,
 		}},
-		"v2, the machine": {true, []string{""}, map[string]string{
+		"v2, root cgroup": {true, []string{""}, map[string]string{
 			"/cpu.stat": "usage_usec 7\n", "proc/cpu": "some avg10=1.50 avg60=0.25 avg300=0.00 total=1234\n", "proc/io": pressure,
 		}, "/", Reading{CPU: known(7000), CPUPressure: Pressure{Known: true, Some: wantPressure.Some}, IOPressure: wantPressure}},
 	} {
@@ -145,12 +145,12 @@ func TestHostCgroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var machine Reading
-	if err := tree.Read("/", &machine); err != nil {
+	var host Reading
+	if err := tree.Read("/", &host); err != nil {
 		t.Fatal(err)
 	}
-	if !machine.CPU.Known || machine.CPU.N == 0 {
-		t.Errorf("the host reports no CPU usage: %+v", machine)
+	if !host.CPU.Known || host.CPU.N == 0 {
+		t.Errorf("the host reports no CPU usage: %+v", host)
 	}
 	if tree.V2() {
 		for _, controller := range []string{"+memory", "+pids"} { // as the kubelet does for its own cgroups

@@ -82,7 +82,7 @@ func TestMeasure(t *testing.T) {
 	long := strings.Repeat("x", 250)
 	for name, files := range map[string]map[string]int{
 		"empty":                       {},
-		"empty folders":               {"a/": 0, "b/c/": 0},
+		"empty directories":           {"a/": 0, "b/c/": 0},
 		"files":                       {"a": 0, "b": 1, "c": 100_000, "d/e": 5},
 		"many, more than one buffer":  big,
 		"long names, deep":            {strings.Repeat(long+"/", 10) + "f": 9},

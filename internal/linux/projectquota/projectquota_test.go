@@ -66,7 +66,7 @@ func TestWithoutQuota(t *testing.T) {
 func each(t *testing.T, test func(t *testing.T, dir string)) {
 	for _, disk := range testenv.QuotaDirs(t) {
 		t.Run(filepath.Base(disk), func(t *testing.T) {
-			dir, err := os.MkdirTemp(disk, "project-") //nolint:usetesting // the test's own folder is on another disk
+			dir, err := os.MkdirTemp(disk, "project-") //nolint:usetesting // t.TempDir is on another disk
 			if err != nil {
 				t.Fatal(err)
 			}

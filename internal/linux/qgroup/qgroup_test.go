@@ -86,7 +86,7 @@ func TestRead(t *testing.T) {
 }
 
 func TestReadGroup(t *testing.T) {
-	good := map[string]string{"inconsistent": "0\n", "0_256/referenced": "100\n", "0_256/rsv_data": "20\n", "0_256/limit_flags": "0\n", "0_256/max_referenced": "0\n"}
+	valid := map[string]string{"inconsistent": "0\n", "0_256/referenced": "100\n", "0_256/rsv_data": "20\n", "0_256/limit_flags": "0\n", "0_256/max_referenced": "0\n"}
 	for name, test := range map[string]struct {
 		change map[string]string // empty means that the file is absent
 		want   Usage
@@ -103,7 +103,7 @@ func TestReadGroup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			files := fstest.MapFS{}
-			for name, text := range good {
+			for name, text := range valid {
 				if changed, ok := test.change[name]; ok {
 					text = changed
 				}

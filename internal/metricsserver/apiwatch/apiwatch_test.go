@@ -88,7 +88,7 @@ func TestOutages(t *testing.T) {
 				ready, request string // checked before responding: a substring of Ready's error; verb, version and page
 				code           int
 				body           []byte
-				told           trace
+				delivered      trace
 			}{
 				{"being listed", "list 0", refuse, nil, nil},
 				{"unavailable", "list 0", 403, w.object(&metav1.Status{Code: 403, Reason: metav1.StatusReasonForbidden}), nil},
@@ -115,7 +115,7 @@ func TestOutages(t *testing.T) {
 				if steps = steps[1:]; query.Has("watch") {
 					verb = "watch "
 				}
-				got, want = append(got, verb+query.Get("resourceVersion")+query.Get("continue")), append(append(want, step.request), step.told...)
+				got, want = append(got, verb+query.Get("resourceVersion")+query.Get("continue")), append(append(want, step.request), step.delivered...)
 				if err := watcher.Ready(); (err == nil) != (step.ready == "") || err != nil && !strings.Contains(err.Error(), step.ready) {
 					t.Errorf("after %q: Ready says %v, want %q", got, err, step.ready)
 				}

@@ -129,15 +129,15 @@ func FuzzPartialPod(f *testing.F) {
 }
 
 func TestNodeMissingFromAList(t *testing.T) {
-	var told []string
-	nodes := NewNodes(func(n *corev1.Node) { told = append(told, "+"+n.Name) }, func(name string) { told = append(told, "-"+name) })
+	var notified []string
+	nodes := NewNodes(func(n *corev1.Node) { notified = append(notified, "+"+n.Name) }, func(name string) { notified = append(notified, "-"+name) })
 	for _, name := range []string{"a", "b"} {
 		nodes.BeginList()
 		nodes.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}})
 		nodes.EndList()
 	}
-	if got := strings.Join(told, " "); got != "+a +b -a" || len(nodes.View("")) != 1 {
-		t.Errorf("told %q, and kept %v", got, nodes.View(""))
+	if got := strings.Join(notified, " "); got != "+a +b -a" || len(nodes.View("")) != 1 {
+		t.Errorf("notified %q, and kept %v", got, nodes.View(""))
 	}
 }
 

@@ -42,9 +42,9 @@ func simulated(t testing.TB, path string, pods int) string {
 	k, err := kubeletsim.Start(t.Context(), cfg)
 	check(t, err)
 	defer k.Close()
-	answer := httptest.NewRecorder()
-	k.ServeHTTP(answer, httptest.NewRequest("GET", path, nil))
-	return answer.Body.String()
+	response := httptest.NewRecorder()
+	k.ServeHTTP(response, httptest.NewRequest("GET", path, nil))
+	return response.Body.String()
 }
 
 const oddText = `container_cpu_usage_seconds_total 1

@@ -22,13 +22,13 @@ func socketPair(t *testing.T) (*socket, *net.TCPConn) {
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	check(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
-	ours, err := net.DialTCP("tcp", nil, listener.Addr().(*net.TCPAddr))
+	local, err := net.DialTCP("tcp", nil, listener.Addr().(*net.TCPAddr))
 	check(t, err)
-	t.Cleanup(func() { _ = ours.Close() })
+	t.Cleanup(func() { _ = local.Close() })
 	peer, err := listener.AcceptTCP()
 	check(t, err)
 	t.Cleanup(func() { _ = peer.Close() })
-	return newSocket(ours, new(sync.Pool)), peer
+	return newSocket(local, new(sync.Pool)), peer
 }
 
 func TestSocketIsAReader(t *testing.T) {
@@ -60,7 +60,7 @@ func TestSocketReset(t *testing.T) {
 }
 
 func TestRecordConnStopsAtEachRecord(t *testing.T) {
-	ours, peer := net.Pipe()
+	local, peer := net.Pipe()
 	go func() {
 		defer peer.Close()
 		for _, packet := range []string{"hhh\x00\x03abc" + "hhh\x00\x00" + "hhh\x01", "\x00" + strings.Repeat("x", 256) + "hh"} {
@@ -68,7 +68,7 @@ func TestRecordConnStopsAtEachRecord(t *testing.T) {
 		}
 	}()
 	var sizes []int
-	for c := (recordConn{Conn: ours}); ; {
+	for c := (recordConn{Conn: local}); ; {
 		n, err := c.Read(make([]byte, 200))
 		if err != nil {
 			break

@@ -175,8 +175,8 @@ func TestClocksNeedNotAgree(t *testing.T) {
 	b.localize(now, "one", "two")
 	r := b.Records[0]
 	got := []time.Time{r.Snapshot.Received, r.Snapshot.ClockSet, r.OwnerSampled, r.Status.LastSuccess}
-	ours := now.Add(-time.Second)
-	if diff := cmp.Diff(got, []time.Time{ours, ours, ours, {}}); diff != "" {
+	local := now.Add(-time.Second)
+	if diff := cmp.Diff(got, []time.Time{local, local, local, {}}); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
 }

@@ -81,7 +81,7 @@ func (f *fixture) call(ctx context.Context, node, key string) error {
 	if fault == v1alpha1.Timeout {
 		<-ctx.Done()
 	}
-	return &v1alpha1.Failure{Reason: fault, Message: "trouble", Remedy: "mend it"}
+	return &v1alpha1.Failure{Reason: fault, Message: "broken", Remedy: "fix it"}
 }
 
 func (f *fixture) Usage(ctx context.Context, t *store.Target, use func(*store.Report)) error {
@@ -147,7 +147,7 @@ func (f *fixture) wantOutput(want ...string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !slices.EqualFunc(f.output, want, strings.Contains) {
-		f.t.Errorf("told %q, want %q", f.output, want)
+		f.t.Errorf("output %q, want %q", f.output, want)
 	}
 	f.output = nil
 }
@@ -304,10 +304,10 @@ func TestFailureAndRecovery(t *testing.T) {
 		f.exposes(`metrics_server_node_scrape_status{node="a",reason="ConnectionRefused",state="Failing"} 1`,
 			`metrics_server_kubelet_request_total{success="false"} 3`, `metrics_server_node_points{node="a"} 2`)
 		wait(time.Hour)
-		if err := f.Ready(); !strings.Contains(fmt.Sprint(err), "trouble; mend it") || f.status("a").Points != 0 {
+		if err := f.Ready(); !strings.Contains(fmt.Sprint(err), "broken; fix it") || f.status("a").Points != 0 {
 			t.Errorf("after an hour: %v, %+v", err, f.status("a"))
 		}
-		f.wantOutput("cannot be scraped", "event a Warning FailedToScrape ConnectionRefused: trouble; mend it")
+		f.wantOutput("cannot be scraped", "event a Warning FailedToScrape ConnectionRefused: broken; fix it")
 		f.fail("a", "")
 		wait(2 * period)
 		f.wantOutput("scraped again", "event a Normal ScrapeRecovered")

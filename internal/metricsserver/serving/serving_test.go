@@ -201,12 +201,12 @@ func TestLimitAndShutdown(t *testing.T) {
 	r.want("/version?admin", "200", "")
 	r.want("/readyz", "200", "")
 
-	told := time.Now()
+	stopped := time.Now()
 	running.Go(r.stop)
 	for strings.HasPrefix(r.get("/version?admin"), "200") {
 		time.Sleep(time.Millisecond)
 	}
-	if served := time.Since(told); served < r.cfg.ShutdownDelay {
+	if served := time.Since(stopped); served < r.cfg.ShutdownDelay {
 		t.Errorf("it went on for only %v", served)
 	}
 	r.want("/version?admin", "429", "shutting down")

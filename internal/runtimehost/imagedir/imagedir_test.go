@@ -180,7 +180,7 @@ func (w *world) is(want ...string) {
 }
 
 // wantProblems compares the problems by substring.
-func (w *world) invalid(want ...string) {
+func (w *world) wantProblems(want ...string) {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -233,7 +233,7 @@ func TestDir(t *testing.T) {
 			w.advance(0)
 			w.is("a.tar imported " + a + " " + b)
 			w.pins(a, b)
-			w.invalid()
+			w.wantProblems()
 			w.stop()
 			w.run()
 			w.advance(soon)
@@ -245,7 +245,7 @@ func TestDir(t *testing.T) {
 			w.advance(soon)
 			w.is()
 			w.pins()
-			w.invalid()
+			w.wantProblems()
 			w.runtime.do(func() {
 				if len(w.runtime.ids) != 2 {
 					w.t.Errorf("images are gone: %v", w.runtime.ids)
@@ -269,7 +269,7 @@ func TestDir(t *testing.T) {
 			w.put("a.tar", data[:2000])
 			w.advance(period + time.Second)
 			w.is("a.tar waiting")
-			w.invalid()
+			w.wantProblems()
 			w.put("a.tar", data)
 			w.advance(soon)
 			w.is("a.tar imported " + a)
@@ -279,11 +279,11 @@ func TestDir(t *testing.T) {
 			w.run()
 			w.advance(soon + incompleteTimeout)
 			w.is("a.tar wrong")
-			w.invalid("images/a.tar: the archive is incomplete")
+			w.wantProblems("images/a.tar: the archive is incomplete")
 			w.put("a.tar", w.archive("1", a))
 			w.advance(soon)
 			w.is("a.tar imported " + a)
-			w.invalid()
+			w.wantProblems()
 		},
 		"a valid archive becomes invalid": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
@@ -293,10 +293,10 @@ func TestDir(t *testing.T) {
 			w.advance(soon)
 			w.is("a.tar wrong " + a)
 			w.pins(a)
-			w.invalid("not a tar file")
+			w.wantProblems("not a tar file")
 			w.remove("a.tar")
 			w.advance(soon)
-			w.invalid()
+			w.wantProblems()
 			w.pins()
 		},
 		"another version, another name": func(w *world) {
@@ -315,13 +315,13 @@ func TestDir(t *testing.T) {
 			w.run()
 			w.advance(soon)
 			w.is("a.tar imported "+a, "b.tar wrong", "same.tar imported "+a)
-			w.invalid("images/b.tar: it names " + a + " conflicts with a different image in a.tar")
+			w.wantProblems("images/b.tar: the name " + a + " conflicts with a different image in a.tar")
 			w.remove("a.tar")
 			w.remove("same.tar")
 			w.advance(soon)
 			w.is("b.tar imported " + a)
 			w.pins(a)
-			w.invalid()
+			w.wantProblems()
 		},
 		"removed from the runtime, and unpinned": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
@@ -347,15 +347,15 @@ func TestDir(t *testing.T) {
 		},
 		"the runtime is down": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
-			w.runtime.fail = errors.New("no answer")
+			w.runtime.fail = errors.New("no response")
 			w.run()
 			w.advance(soon)
 			w.is("a.tar wrong")
-			w.invalid("the runtime could not import it: no answer; the import will be retried")
+			w.wantProblems("the runtime could not import it: no response; the import will be retried")
 			w.runtime.do(func() { w.runtime.fail = nil })
 			w.advance(maxBackoff)
 			w.is("a.tar imported " + a)
-			w.invalid()
+			w.wantProblems()
 		},
 		"files that are not archives": func(w *world) {
 			w.put("README.md", []byte("hello"))
@@ -367,10 +367,10 @@ func TestDir(t *testing.T) {
 			w.run()
 			w.advance(soon)
 			w.is("b.tar.zst wrong", "link.tar wrong")
-			w.invalid("decompress it", "link.tar: no such file")
+			w.wantProblems("decompress it", "link.tar: no such file")
 			w.remove("link.tar")
 			w.advance(soon)
-			w.invalid("decompress it")
+			w.wantProblems("decompress it")
 		},
 		"the directory disappears and returns": func(w *world) {
 			w.put("a.tar", w.archive("1", a))
@@ -380,22 +380,22 @@ func TestDir(t *testing.T) {
 				w.t.Fatal(err)
 			}
 			w.advance(soon)
-			w.invalid("no such file or directory; restore the directory")
+			w.wantProblems("no such file or directory; restore the directory")
 			w.pins(a)
 			if err := os.Rename(w.dir+".away", w.dir); err != nil {
 				w.t.Fatal(err)
 			}
 			w.advance(soon)
-			w.invalid()
+			w.wantProblems()
 			w.imports(1)
 		},
-		"no folder": func(w *world) {
+		"no directory": func(w *world) {
 			if err := os.Remove(w.dir); err != nil {
 				w.t.Fatal(err)
 			}
 			w.run()
 			w.advance(soon)
-			w.invalid()
+			w.wantProblems()
 		},
 		"another's runtime": func(w *world) {
 			w.unused = Unused{"this node uses an external runtime", "ctr images import"}
@@ -403,10 +403,10 @@ func TestDir(t *testing.T) {
 			w.run()
 			w.advance(soon)
 			w.is("a.tar wrong")
-			w.invalid("images/a.tar: this node uses an external runtime; ctr images import " + w.dir + "/a.tar")
+			w.wantProblems("images/a.tar: this node uses an external runtime; ctr images import " + w.dir + "/a.tar")
 			w.remove("a.tar")
 			w.advance(soon)
-			w.invalid()
+			w.wantProblems()
 		},
 		"a broken state file": func(w *world) {
 			if err := os.WriteFile(w.state, []byte("{"), 0o600); err != nil {

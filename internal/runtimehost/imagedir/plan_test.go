@@ -90,7 +90,7 @@ func TestOwner(t *testing.T) {
 		"another image":       {"b.tar", "reg/y:1", "2", "a.tar"},
 		"the same image":      {"b.tar", "reg/y:1", "1", ""},
 		"its own new image":   {"a.tar", "reg/y:1", "2", ""},
-		"nobody's":            {"b.tar", "reg/w:1", "2", ""},
+		"unclaimed":           {"b.tar", "reg/w:1", "2", ""},
 		"of a file that left": {"b.tar", "reg/z:1", "2", ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -86,7 +86,7 @@ func indexOf(entries ...string) string {
 }
 
 func TestReadArchive(t *testing.T) {
-	ours, id := built(t, "holdfast.local/a:1", "holdfast.local/b:2")
+	own, id := built(t, "holdfast.local/a:1", "holdfast.local/b:2")
 	two := []Named{{"holdfast.local/a:1", "holdfast.local/a:1", []string{id}}, {"holdfast.local/b:2", "holdfast.local/b:2", []string{id}}}
 	oci := func(annotations string, config string) []byte {
 		m := manifestOf(config)
@@ -106,19 +106,19 @@ func TestReadArchive(t *testing.T) {
 		is      error
 		wantErr string
 	}{
-		"ours":           {data: ours, want: two},
-		"ours, zipped":   {data: zipped(t, ours), want: two},
-		"short OCI name": {data: oci(`,"annotations":{"org.opencontainers.image.ref.name":"app:1"}`, amd64), want: []Named{{"docker.io/library/app:1", "app:1", []string{digest(amd64)}}}},
+		"own format":         {data: own, want: two},
+		"own format, zipped": {data: zipped(t, own), want: two},
+		"short OCI name":     {data: oci(`,"annotations":{"org.opencontainers.image.ref.name":"app:1"}`, amd64), want: []Named{{"docker.io/library/app:1", "app:1", []string{digest(amd64)}}}},
 		"containerd's name wins": {
 			data: oci(`,"annotations":{"org.opencontainers.image.ref.name":"1","io.containerd.image.name":"reg.example/app:1"}`, amd64),
 			want: []Named{{"reg.example/app:1", "reg.example/app:1", []string{digest(amd64)}}},
 		},
-		"only a tag":        {data: oci(`,"annotations":{"org.opencontainers.image.ref.name":"v1"}`, amd64), is: ErrNoName, wantErr: `only the tag "v1"`},
-		"no annotation":     {data: oci("", amd64), is: ErrNoName},
-		"invalid name":      {data: oci(`,"annotations":{"io.containerd.image.name":"Reg/App:1"}`, amd64), wantErr: `invalid image name "Reg/App:1"`},
-		"another processor": {data: oci(`,"annotations":{"io.containerd.image.name":"reg.example/app:1"}`, arm64), wantErr: "an image for linux/arm64, and none for this node, linux/amd64"},
+		"only a tag":           {data: oci(`,"annotations":{"org.opencontainers.image.ref.name":"v1"}`, amd64), is: ErrNoName, wantErr: `only the tag "v1"`},
+		"no annotation":        {data: oci("", amd64), is: ErrNoName},
+		"invalid name":         {data: oci(`,"annotations":{"io.containerd.image.name":"Reg/App:1"}`, amd64), wantErr: `invalid image name "Reg/App:1"`},
+		"another architecture": {data: oci(`,"annotations":{"io.containerd.image.name":"reg.example/app:1"}`, arm64), wantErr: "an image for linux/arm64, and none for this node, linux/amd64"},
 
-		"many processors": {
+		"many architectures": {
 			data: pack(t, "oci-layout", ociLayout, "index.json", indexOf(entryOf(both, "index", `,"annotations":{"io.containerd.image.name":"reg.example/app:1"}`)),
 				blobOf(both), both, blobOf(manifestOf(amd64)), manifestOf(amd64), blobOf(amd64), amd64, blobOf("layer"), "layer"),
 			want: []Named{{"reg.example/app:1", "reg.example/app:1", []string{digest(amd64)}}},
@@ -139,13 +139,13 @@ func TestReadArchive(t *testing.T) {
 			data: pack(t, "oci-layout", ociLayout, "index.json", indexOf(entryOf(manifestOf(amd64), "manifest", "")), blobOf(manifestOf(amd64)), manifestOf(amd64), blobOf(amd64), amd64), is: ErrIncomplete,
 		},
 		"empty":             {data: nil, is: ErrIncomplete},
-		"cut":               {data: ours[:len(ours)/2], is: ErrIncomplete},
-		"cut between files": {data: ours[:1024], is: ErrIncomplete},
-		"zipped and cut":    {data: zipped(t, ours)[:200], is: ErrIncomplete},
+		"cut":               {data: own[:len(own)/2], is: ErrIncomplete},
+		"cut between files": {data: own[:1024], is: ErrIncomplete},
+		"zipped and cut":    {data: zipped(t, own)[:200], is: ErrIncomplete},
 		"text":              {data: []byte(strings.Repeat("hello ", 1000)), wantErr: "not a tar file"},
 		"another tar file":  {data: pack(t, "etc/passwd", "root"), is: ErrIncomplete, wantErr: "or not an image archive"},
 		"broken index":      {data: pack(t, "oci-layout", ociLayout, "index.json", "{"), wantErr: "index.json"},
-		"index of text":     {data: pack(t, "oci-layout", ociLayout, "index.json", "x"), wantErr: "is no JSON"},
+		"index of text":     {data: pack(t, "oci-layout", ociLayout, "index.json", "x"), wantErr: "is not JSON"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := ReadArchive(bytes.NewReader(test.data), "amd64")
@@ -167,10 +167,10 @@ func TestReadArchive(t *testing.T) {
 
 // FuzzReadArchive checks that every returned name is fully qualified.
 func FuzzReadArchive(f *testing.F) {
-	ours, _ := built(f, "holdfast.local/a:1")
-	f.Add(ours)
-	f.Add(ours[:700])
-	f.Add(zipped(f, ours))
+	own, _ := built(f, "holdfast.local/a:1")
+	f.Add(own)
+	f.Add(own[:700])
+	f.Add(zipped(f, own))
 	f.Add(pack(f, "c.json", amd64, "manifest.json", `[{"Config":"c.json","RepoTags":["app"]}]`))
 	f.Add(pack(f, "oci-layout", ociLayout, "index.json", indexOf(entryOf("x", "manifest", ""))))
 	f.Fuzz(func(t *testing.T, data []byte) {

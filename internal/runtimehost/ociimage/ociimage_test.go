@@ -201,13 +201,13 @@ func TestRejects(t *testing.T) {
 		{"escaping", "not absolute", func(i *Image) { i.Files["/../a"] = File{} }},
 		{"root", "not absolute", func(i *Image) { i.Files["/"] = File{Mode: fs.ModeDir} }},
 		{"below a file", "below the file", func(i *Image) { i.Files["/demo/a"] = File{} }},
-		{"device", "neither", func(i *Image) { i.Files["/l"] = File{Mode: fs.ModeDevice} }},
-		{"link to nowhere", "nowhere", func(i *Image) { i.Files["/l"] = File{Mode: fs.ModeSymlink} }},
+		{"device", "not a file, directory or symlink", func(i *Image) { i.Files["/l"] = File{Mode: fs.ModeDevice} }},
+		{"link to nowhere", "without a target", func(i *Image) { i.Files["/l"] = File{Mode: fs.ModeSymlink} }},
 		{"below a link", "below the file", func(i *Image) {
 			i.Files["/l"] = File{Mode: fs.ModeSymlink, Content: []byte("etc")}
 			i.Files["/l/a"] = File{}
 		}},
-		{"full folder", "has content", func(i *Image) { i.Files["/d"] = File{Mode: fs.ModeDir, Content: []byte("x")} }},
+		{"directory with content", "has content", func(i *Image) { i.Files["/d"] = File{Mode: fs.ModeDir, Content: []byte("x")} }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			img := sample()

@@ -57,33 +57,33 @@ func TestCheck(t *testing.T) {
 		return Config{Mirrors: []Mirror{{Registry: registry, Endpoints: []Endpoint{e}}}}
 	}
 	one := func(e Endpoint) Config { return mirror("docker.io", e) }
-	const good = "https://mirror.example:5000"
+	const validURL = "https://mirror.example:5000"
 	for name, test := range map[string]struct {
 		config Config
 		want   string // empty if valid
 	}{
 		"nothing":                      {},
-		"all of it":                    {config: Config{Mirrors: []Mirror{{"*", []Endpoint{{URL: good, CAFile: ca, Capabilities: []string{"pull"}}, {URL: "http://10.0.0.1:5000"}}}}, Credentials: []Credential{{"*.example/team", "ann", text}}, Proxy: Proxy{HTTPProxy: "http://u:p@proxy:3128"}}},
-		"registry with path":           {config: mirror("reg.example/app", Endpoint{URL: good}), want: `images.mirrors[0].registry: "reg.example/app" is not a host[:port]`},
-		"registry is a URL":            {config: mirror("https://reg.example", Endpoint{URL: good}), want: "images.mirrors[0].registry"},
-		"no registry":                  {config: mirror("", Endpoint{URL: good}), want: "images.mirrors[0].registry: must not be empty"},
-		"another name of hub":          {config: mirror("index.docker.io", Endpoint{URL: good}), want: "write docker.io"},
-		"registry twice":               {config: Config{Mirrors: []Mirror{{"a", []Endpoint{{URL: good}}}, {"a", []Endpoint{{URL: good}}}}}, want: `images.mirrors[1].registry: "a" is duplicated`},
+		"all of it":                    {config: Config{Mirrors: []Mirror{{"*", []Endpoint{{URL: validURL, CAFile: ca, Capabilities: []string{"pull"}}, {URL: "http://10.0.0.1:5000"}}}}, Credentials: []Credential{{"*.example/team", "ann", text}}, Proxy: Proxy{HTTPProxy: "http://u:p@proxy:3128"}}},
+		"registry with path":           {config: mirror("reg.example/app", Endpoint{URL: validURL}), want: `images.mirrors[0].registry: "reg.example/app" is not a host[:port]`},
+		"registry is a URL":            {config: mirror("https://reg.example", Endpoint{URL: validURL}), want: "images.mirrors[0].registry"},
+		"no registry":                  {config: mirror("", Endpoint{URL: validURL}), want: "images.mirrors[0].registry: must not be empty"},
+		"another name of hub":          {config: mirror("index.docker.io", Endpoint{URL: validURL}), want: "write docker.io"},
+		"registry twice":               {config: Config{Mirrors: []Mirror{{"a", []Endpoint{{URL: validURL}}}, {"a", []Endpoint{{URL: validURL}}}}}, want: `images.mirrors[1].registry: "a" is duplicated`},
 		"no endpoint":                  {config: Config{Mirrors: []Mirror{{Registry: "a"}}}, want: "images.mirrors[0].endpoints: at least one is required"},
 		"no URL":                       {config: one(Endpoint{}), want: `images.mirrors[0].endpoints[0].url: "": want https://`},
 		"no scheme":                    {config: one(Endpoint{URL: "mirror.example"}), want: "images.mirrors[0].endpoints[0].url"},
 		"another scheme":               {config: one(Endpoint{URL: "ftp://mirror.example"}), want: "want https://"},
 		"no URL at all":                {config: one(Endpoint{URL: "https://%zz"}), want: "images.mirrors[0].endpoints[0].url"},
 		"user in URL":                  {config: one(Endpoint{URL: "https://ann:secret@mirror.example"}), want: "credentials go under images.credentials"},
-		"capability":                   {config: one(Endpoint{URL: good, Capabilities: []string{"push"}}), want: `endpoints[0].capabilities: "push"`},
-		"missing path":                 {config: one(Endpoint{URL: good, OverridePath: true}), want: "endpoints[0].overridePath"},
-		"CA is missing":                {config: one(Endpoint{URL: good, CAFile: dir + "/none"}), want: "endpoints[0].caFile: open " + dir + "/none: no such file"},
-		"CA is text":                   {config: one(Endpoint{URL: good, CAFile: text}), want: "contains no PEM certificate"},
+		"capability":                   {config: one(Endpoint{URL: validURL, Capabilities: []string{"push"}}), want: `endpoints[0].capabilities: "push"`},
+		"missing path":                 {config: one(Endpoint{URL: validURL, OverridePath: true}), want: "endpoints[0].overridePath"},
+		"CA is missing":                {config: one(Endpoint{URL: validURL, CAFile: dir + "/none"}), want: "endpoints[0].caFile: open " + dir + "/none: no such file"},
+		"CA is text":                   {config: one(Endpoint{URL: validURL, CAFile: text}), want: "contains no PEM certificate"},
 		"CA for http":                  {config: one(Endpoint{URL: "http://mirror.example", CAFile: ca}), want: "endpoints[0].caFile: has no meaning"},
 		"skip for http":                {config: one(Endpoint{URL: "http://mirror.example", InsecureSkipVerify: true}), want: "endpoints[0].insecureSkipVerify: has no meaning"},
-		"certificate alone":            {config: one(Endpoint{URL: good, ClientCertFile: ca}), want: "endpoints[0].clientKeyFile: required"},
-		"key alone":                    {config: one(Endpoint{URL: good, ClientKeyFile: ca}), want: "endpoints[0].clientCertFile: required"},
-		"no pair":                      {config: one(Endpoint{URL: good, ClientCertFile: ca, ClientKeyFile: text}), want: "endpoints[0].clientCertFile: "},
+		"certificate alone":            {config: one(Endpoint{URL: validURL, ClientCertFile: ca}), want: "endpoints[0].clientKeyFile: required"},
+		"key alone":                    {config: one(Endpoint{URL: validURL, ClientKeyFile: ca}), want: "endpoints[0].clientCertFile: required"},
+		"no pair":                      {config: one(Endpoint{URL: validURL, ClientCertFile: ca, ClientKeyFile: text}), want: "endpoints[0].clientCertFile: "},
 		"open password":                {config: Config{Credentials: []Credential{{"a", "ann", open}}}, want: "images.credentials[0].passwordFile: " + open + " has mode 0644, and others may read it: chmod 600"},
 		"empty password":               {config: Config{Credentials: []Credential{{"a", "ann", empty}}}, want: "is empty"},
 		"no password":                  {config: Config{Credentials: []Credential{{"a", "ann", ""}}}, want: "images.credentials[0].passwordFile: required"},

@@ -79,7 +79,7 @@ func TestValidateNamesEveryProblem(t *testing.T) {
 		t.Fatal(err)
 	}
 	err = cfg.validate()
-	for _, want := range []string{`rootDir "/srv"`, `nodeName "Edge 1"`, "apiPort: 70000", "kubeletPort: -1", "plegThreshold: 1s is too short: at least 10s", "want a unix socket", `runtimeHandlers[0]: binary: "crun" is no absolute path`, "runtimeHandlers: applies only to the private containerd"} {
+	for _, want := range []string{`rootDir "/srv"`, `nodeName "Edge 1"`, "apiPort: 70000", "kubeletPort: -1", "plegThreshold: 1s is too short: at least 10s", "want a unix socket", `runtimeHandlers[0]: binary: "crun" is not a clean absolute path`, "runtimeHandlers: applies only to the private containerd"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("no %q in: %v", want, err)
 		}

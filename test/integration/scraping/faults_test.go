@@ -74,7 +74,7 @@ func keepChecking(t *testing.T, clients int, verify func() error) (stop func()) 
 // is ever missing or has incorrect usage.
 func TestFaults(t *testing.T) {
 	type kubelet = *kubeletsim.Kubelet
-	answer := func(fault http.HandlerFunc) func(kubelet) { return func(k kubelet) { k.SetFault(fault) } }
+	respond := func(fault http.HandlerFunc) func(kubelet) { return func(k kubelet) { k.SetFault(fault) } }
 	ca := kubeletsim.NewAuthority()
 	type fault struct {
 		begin  func(kubelet)
@@ -82,14 +82,14 @@ func TestFaults(t *testing.T) {
 		serves bool // new usage still arrives
 	}
 	faults := map[string]fault{
-		"hung":      {answer(kubeletsim.Hang), v1alpha1.Timeout, false},
-		"trickle":   {answer(kubeletsim.Trickle), v1alpha1.Timeout, false},
-		"endless":   {answer(kubeletsim.Endless), v1alpha1.BodyTooLarge, false},
-		"huge":      {answer(kubeletsim.Huge), v1alpha1.BodyTooLarge, false},
-		"bomb":      {answer(kubeletsim.Bomb), v1alpha1.BodyTooLarge, false},
-		"nonsense":  {answer(kubeletsim.Answer(200, "\x00\xff\n{{")), v1alpha1.BrokenBody, false},
-		"no-labels": {answer(kubeletsim.Answer(200, "container_cpu_usage_seconds_total 1\n")), v1alpha1.BrokenBody, false},
-		"redirect":  {answer(http.RedirectHandler("/", http.StatusFound).ServeHTTP), v1alpha1.Redirected, false},
+		"hung":      {respond(kubeletsim.Hang), v1alpha1.Timeout, false},
+		"trickle":   {respond(kubeletsim.Trickle), v1alpha1.Timeout, false},
+		"endless":   {respond(kubeletsim.Endless), v1alpha1.BodyTooLarge, false},
+		"huge":      {respond(kubeletsim.Huge), v1alpha1.BodyTooLarge, false},
+		"bomb":      {respond(kubeletsim.Bomb), v1alpha1.BodyTooLarge, false},
+		"nonsense":  {respond(kubeletsim.Answer(200, "\x00\xff\n{{")), v1alpha1.BrokenBody, false},
+		"no-labels": {respond(kubeletsim.Answer(200, "container_cpu_usage_seconds_total 1\n")), v1alpha1.BrokenBody, false},
+		"redirect":  {respond(http.RedirectHandler("/", http.StatusFound).ServeHTTP), v1alpha1.Redirected, false},
 		"backwards": {func(k kubelet) { k.ShiftCounters(-30 * time.Minute) }, "", true},
 		"leap":      {func(k kubelet) { k.ShiftCounters(1000 * time.Hour) }, "", true},
 		"future":    {func(k kubelet) { k.ShiftClock(24 * time.Hour) }, v1alpha1.ClockSkew, true},

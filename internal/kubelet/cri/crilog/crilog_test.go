@@ -306,7 +306,7 @@ func TestFollowDrainsOldFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = r.file.Close() }()
-		look := func(running, wantRotated bool, want string) {
+		poll := func(running, wantRotated bool, want string) {
 			t.Helper()
 			out.Reset()
 			err := r.drain(t.Context())
@@ -321,7 +321,7 @@ func TestFollowDrainsOldFile(t *testing.T) {
 				t.Errorf("rotated %v, read %q, %v; want %v, %q", rotated, out.String(), err, wantRotated, want)
 			}
 		}
-		look(true, false, "one\nthree\nfour\n")
+		poll(true, false, "one\nthree\nfour\n")
 		rotate := func(i int) {
 			if err := os.Rename(path, fmt.Sprint(path, ".", i)); err != nil {
 				t.Fatal(err)
@@ -329,17 +329,17 @@ func TestFollowDrainsOldFile(t *testing.T) {
 			appendTo(t, path, fmt.Sprintf("2026-01-01T00:00:06Z stdout F new %d\n", i))
 		}
 		rotate(1)
-		look(true, false, "")
+		poll(true, false, "")
 		appendTo(t, path+".1", "2026-01-01T00:00:05Z stdout F late\n")
 		time.Sleep(settleTime - 1)
-		look(true, false, "late\n")
+		poll(true, false, "late\n")
 		appendTo(t, path+".1", "2026-01-01T00:00:05Z stdout F later\n")
 		time.Sleep(time.Nanosecond)
-		look(true, true, "later\nnew 1\n")
+		poll(true, true, "later\nnew 1\n")
 		rotate(2)
-		look(true, false, "") // settleTime restarts
+		poll(true, false, "") // settleTime restarts
 		appendTo(t, path+".2", "2026-01-01T00:00:06Z stdout F last\n")
-		look(false, true, "last\nnew 2\n") // exited, so nothing more is written
+		poll(false, true, "last\nnew 2\n") // exited, so nothing more is written
 	})
 }
 

@@ -329,29 +329,29 @@ func testLife(t *testing.T, s subject) {
 
 func testUnknown(t *testing.T, s subject) {
 	ctx := t.Context()
-	got, err := s.Inspect(ctx, "nobody")
+	got, err := s.Inspect(ctx, "missing")
 	if err != nil {
 		t.Fatal(err)
 	}
 	got.Time = time.Time{}
-	if diff := cmp.Diff(&observed.Status{UID: "nobody"}, got); diff != "" {
+	if diff := cmp.Diff(&observed.Status{UID: "missing"}, got); diff != "" {
 		t.Errorf("status of an unknown pod (-want +got):\n%s", diff)
 	}
 	for verb, err := range map[string]error{
-		"stop sandbox":     s.StopSandbox(ctx, "nobody"),
-		"remove sandbox":   s.RemoveSandbox(ctx, "nobody"),
-		"stop container":   s.StopContainer(ctx, "nobody", time.Second),
-		"remove container": s.RemoveContainer(ctx, "nobody"),
-		"remove image":     s.RemoveImage(ctx, "holdfast.local/nobody:v1"),
+		"stop sandbox":     s.StopSandbox(ctx, "missing"),
+		"remove sandbox":   s.RemoveSandbox(ctx, "missing"),
+		"stop container":   s.StopContainer(ctx, "missing", time.Second),
+		"remove container": s.RemoveContainer(ctx, "missing"),
+		"remove image":     s.RemoveImage(ctx, "holdfast.local/missing:v1"),
 	} {
 		if err != nil {
 			t.Errorf("%s that is missing: %v", verb, err)
 		}
 	}
-	if err := s.StartContainer(ctx, "nobody"); !errors.Is(err, observed.ErrNotFound) {
+	if err := s.StartContainer(ctx, "missing"); !errors.Is(err, observed.ErrNotFound) {
 		t.Errorf("start: %v, want not found", err)
 	}
-	if _, _, _, err := s.ExecSync(ctx, "nobody", []string{"/demo", "env"}, time.Second); !errors.Is(err, observed.ErrNotFound) {
+	if _, _, _, err := s.ExecSync(ctx, "missing", []string{"/demo", "env"}, time.Second); !errors.Is(err, observed.ErrNotFound) {
 		t.Errorf("exec: %v, want not found", err)
 	}
 }
@@ -425,7 +425,7 @@ func testWrongOrder(t *testing.T, s subject) {
 		t.Error("started twice")
 	}
 	if _, err := p.tryCreate("exits0", func(c *runtimeapi.ContainerConfig) {
-		c.Image.Image = "holdfast.local/nobody:v1"
+		c.Image.Image = "holdfast.local/missing:v1"
 	}); !errors.Is(err, observed.ErrNotFound) {
 		t.Errorf("create with an image that is missing: %v, want not found", err)
 	}
@@ -476,8 +476,8 @@ func testStreams(t *testing.T, s subject) {
 			return s.PortForward(t.Context(), &runtimeapi.PortForwardRequest{PodSandboxId: p.sandbox, Port: []int32{80}})
 		},
 	}
-	for what, ask := range urls {
-		if url, err := ask(); err != nil || !strings.HasPrefix(url, "http://") {
+	for what, request := range urls {
+		if url, err := request(); err != nil || !strings.HasPrefix(url, "http://") {
 			t.Errorf("%s: %q, %v", what, url, err)
 		}
 	}

@@ -15,7 +15,7 @@ func testImages(t *testing.T, s subject) {
 	if byID, err := s.Image(t.Context(), image.GetId()); err != nil || byID.GetId() != image.GetId() {
 		t.Errorf("image by its ID = %v, %v", byID, err)
 	}
-	if image, err := s.Image(t.Context(), "holdfast.local/nobody:v1"); err != nil || image != nil {
+	if image, err := s.Image(t.Context(), "holdfast.local/missing:v1"); err != nil || image != nil {
 		t.Errorf("image that is missing = %v, %v", image, err)
 	}
 	all, err := s.Images(t.Context())
@@ -23,7 +23,7 @@ func testImages(t *testing.T, s subject) {
 		t.Errorf("images = %v, %v", all, err)
 	}
 	// Port 1 on localhost refuses connections immediately.
-	if ref, err := s.Pull(t.Context(), "127.0.0.1:1/nobody:v1", nil, nil); err == nil {
+	if ref, err := s.Pull(t.Context(), "127.0.0.1:1/missing:v1", nil, nil); err == nil {
 		t.Errorf("pulled %q from nowhere", ref)
 	}
 	fs, err := s.ImageFS(t.Context())

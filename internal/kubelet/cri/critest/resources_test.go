@@ -46,10 +46,10 @@ func testResources(t *testing.T, s subject) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	}
-	if err := s.UpdateResources(t.Context(), "nobody", &runtimeapi.LinuxContainerResources{}); !errors.Is(err, observed.ErrNotFound) {
-		t.Errorf("of nobody: %v", err)
+	if err := s.UpdateResources(t.Context(), "missing", &runtimeapi.LinuxContainerResources{}); !errors.Is(err, observed.ErrNotFound) {
+		t.Errorf("unknown container: %v", err)
 	}
-	if _, err := s.MemoryUsage(t.Context(), "nobody"); !errors.Is(err, observed.ErrNotFound) {
+	if _, err := s.MemoryUsage(t.Context(), "missing"); !errors.Is(err, observed.ErrNotFound) {
 		t.Errorf("usage of an unknown container: %v", err)
 	}
 }
