@@ -24,11 +24,11 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// class reads "NAME POLICY [ours] [default]".
+// class reads "NAME POLICY [managed] [default]".
 func class(text string) *storagev1.StorageClass {
 	words := strings.Fields(text)
 	c := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: words[0]}, ReclaimPolicy: new(corev1.PersistentVolumeReclaimPolicy(words[1]))}
-	if slices.Contains(words, "ours") {
+	if slices.Contains(words, "managed") {
 		c.Labels = map[string]string{label: "true"}
 	}
 	if slices.Contains(words, "default") {
@@ -38,17 +38,17 @@ func class(text string) *storagev1.StorageClass {
 }
 
 func TestInstall(t *testing.T) {
-	const installed = "a Delete ours default"
+	const installed = "a Delete managed default"
 	for name, tc := range map[string]struct {
 		before, want []string
 		writes       int
 	}{
 		"the first start":        {nil, []string{installed}, 1},
 		"the next start":         {[]string{installed}, []string{installed}, 0},
-		"another policy":         {[]string{"a Retain ours default"}, []string{installed}, 2},
-		"a class has left":       {[]string{installed, "b Delete ours", "c Delete"}, []string{installed, "c Delete"}, 1},
+		"another policy":         {[]string{"a Retain managed default"}, []string{installed}, 2},
+		"a class was removed":    {[]string{installed, "b Delete managed", "c Delete"}, []string{installed, "c Delete"}, 1},
 		"the user has the name":  {[]string{"a Retain"}, []string{"a Retain"}, 0},
-		"the user has a default": {[]string{installed, "b Delete default"}, []string{"a Delete ours", "b Delete default"}, 2},
+		"the user has a default": {[]string{installed, "b Delete default"}, []string{"a Delete managed", "b Delete default"}, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

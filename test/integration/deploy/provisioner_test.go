@@ -101,7 +101,7 @@ func (c *cluster) offered(pv *v1.PersistentVolume) *v1.PersistentVolume {
 	want := pv.Spec
 	want.ClaimRef = nil
 	if diff := cmp.Diff(want, got.Spec); diff != "" {
-		c.t.Errorf("volume %s (-upstream's +ours):\n%s", pv.Name, diff)
+		c.t.Errorf("volume %s (-upstream's +Holdfast's):\n%s", pv.Name, diff)
 	}
 	if c.holdsSecret(got) {
 		c.t.Errorf("%s is offered with the last tenant's data", pv.Spec.Local.Path)
