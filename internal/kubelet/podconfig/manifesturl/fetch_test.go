@@ -19,6 +19,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 )
 
 func bytesOf(n int64) *resource.Quantity { return resource.NewQuantity(n, resource.BinarySI) }
@@ -70,19 +72,19 @@ func TestTLS(t *testing.T) {
 	f.want("a=1 b=1")
 	stranger, err := os.ReadFile("testdata/other-ca.crt")
 	must(t, err)
-	must(t, os.WriteFile(ca, stranger, 0o600)) // files are read at each request
+	must(t, atomicfile.Write(ca, stranger, 0o600)) // files are read at each request
 	set := f.want("a=1* b=1* !Unreadable")
 	if got := set.Problems[0]; !strings.Contains(got.Message, "certificate") || !strings.Contains(got.Hint, "manifestURL.caFile") {
 		t.Errorf("problem: %v", got)
 	}
-	must(t, os.WriteFile(ca, good, 0o600))
+	must(t, atomicfile.Write(ca, good, 0o600))
 	f.want("a=1 b=1")
-	must(t, os.WriteFile(ca, nil, 0o600))
+	must(t, atomicfile.Write(ca, nil, 0o600))
 	set = f.want("a=1* b=1* !Unreadable")
 	if got := set.Problems[0]; !strings.Contains(got.Message, "caFile: "+ca) {
 		t.Errorf("problem: %v", got)
 	}
-	must(t, os.WriteFile(ca, good, 0o600))
+	must(t, atomicfile.Write(ca, good, 0o600))
 	f.want("a=1 b=1")
 }
 
