@@ -111,7 +111,7 @@ controlplane: $(BIN)/tools/controlplane $(BIN)/tools/kubectl ## a real control p
 fuzz: ## every fuzz target for 30 s
 	@./test/runner/run fuzz
 
-bench: build $(BIN)/tools/controlplane ## measure, and write docs/benchmarks.md
+bench: build $(BIN)/tools/controlplane ## measure, and write docs/performance.md
 	@./bench/run
 
 fmt: $(LINT) ## format the code

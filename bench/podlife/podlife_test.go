@@ -7,7 +7,6 @@ import (
 	"os"
 	"runtime"
 	"testing"
-	"time"
 
 	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -50,8 +49,8 @@ func measure(b *testing.B) {
 	}
 	machine, err := procfs.ReadMachine(runtime.NumCPU())
 	check(b, err)
-	text := fmt.Sprintf("%s; %s, %d cores; load over a minute, in the end, %s. Repeat with `bench/run podlife`.\n\n%s",
-		time.Now().UTC().Format("2006-01-02 15:04 UTC"), machine.CPU, machine.Cores, machine.Load, podlife.Table(ours, theirs))
+	text := fmt.Sprintf("%s, %d cores; load over a minute, in the end, %s. Repeat with `bench/run podlife`.\n\n%s",
+		machine.CPU, machine.Cores, machine.Load, podlife.Table(ours, theirs))
 	fmt.Fprint(os.Stdout, text)
 	if *out != "" {
 		check(b, page.Replace(*out, "podlife", text))

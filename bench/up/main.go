@@ -51,7 +51,7 @@ func run(ctx context.Context) error {
 	defer stop()
 	var o options
 	flag.StringVar(&o.bin, "bin", "bin/holdfast", "the binary to measure")
-	flag.StringVar(&o.out, "out", "docs/benchmarks.md", "Markdown file to put the table into; empty: none")
+	flag.StringVar(&o.out, "out", "docs/performance.md", "Markdown file to put the table into; empty: none")
 	flag.StringVar(&o.json, "json", "", "file to write every single number to, as JSON")
 	flag.IntVar(&o.starts, "starts", 5, "how many starts of each kind")
 	flag.IntVar(&o.pods, "pods", 20, "how many pods to start, one at a time")

@@ -12,8 +12,8 @@ import (
 func (r *report) markdown() string {
 	var b strings.Builder
 	m := r.Machine
-	fmt.Fprintf(&b, "%s, version %s. %s, %d cores, %.0f GiB; Linux %s, cgroup %s; load before the run %s.\nRepeat with `make bench`.\n\n",
-		r.Date.UTC().Format("2006-01-02 15:04 UTC"), r.Version, m.CPU, m.Cores, float64(m.Memory)/(1<<30), m.Kernel, m.Cgroup, m.Load)
+	fmt.Fprintf(&b, "Version %s. %s, %d cores, %.0f GiB; Linux %s, cgroup %s; load before the run %s.\nRepeat with `make bench`.\n\n",
+		r.Version, m.CPU, m.Cores, float64(m.Memory)/(1<<30), m.Kernel, m.Cgroup, m.Load)
 
 	fmt.Fprintf(&b, "| seconds after the start of the process (%d each, the last %d) | median | min | max |\n|---|---|---|---|\n", len(r.Cold.API), len(r.Burst))
 	for _, row := range []struct {

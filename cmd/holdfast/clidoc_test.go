@@ -18,18 +18,18 @@ import (
 
 //go:generate go test -count=1 -run ^TestCommandReference$ . -update
 
-var update = flag.Bool("update", false, "write the generated pages anew")
+var update = flag.Bool("update", false, "rewrite the generated pages")
 
 const cliHead = `<!-- Generated from the commands by "go generate ./cmd/holdfast". Do not edit. -->
 
-# Look up a command or a flag
+# Commands
 
 Every command finds its node by ` + "`--root-dir`" + `, or by the environment variable
-` + "`HOLDFAST_ROOT_DIR`" + `. A program of the name ` + "`kubectl`" + ` or ` + "`kubelet`" + ` that is this
-binary, by a link say, is ` + "`holdfast kubectl`" + ` or ` + "`holdfast kubelet`" + `.
+` + "`HOLDFAST_ROOT_DIR`" + `. A link named ` + "`kubectl`" + ` or ` + "`kubelet`" + ` to this
+binary runs ` + "`holdfast kubectl`" + ` or ` + "`holdfast kubelet`" + `.
 `
 
-// TestCommandReference checks that docs/cli.md matches the help texts.
+// TestCommandReference checks that docs/reference/cli.md matches the help texts.
 func TestCommandReference(t *testing.T) {
 	t.Setenv("HOLDFAST_ROOT_DIR", "") // it is a default that is printed
 	root := newCommand()
@@ -38,7 +38,7 @@ func TestCommandReference(t *testing.T) {
 	b.WriteString(cliHead)
 	writeReference(&b, root)
 
-	path := filepath.Join("..", "..", "docs", "cli.md")
+	path := filepath.Join("..", "..", "docs", "reference", "cli.md")
 	if *update {
 		if err := os.WriteFile(path, []byte(b.String()), 0o644); err != nil {
 			t.Fatal(err)
@@ -49,7 +49,7 @@ func TestCommandReference(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := gocmp.Diff(string(got), b.String()); diff != "" {
-		t.Errorf("docs/cli.md is not what the commands say (go generate ./cmd/holdfast):\n%s", diff)
+		t.Errorf("docs/reference/cli.md is not what the commands say (go generate ./cmd/holdfast):\n%s", diff)
 	}
 }
 

@@ -5,5 +5,5 @@
 //   - the cluster suite (the [Conformance] tests of test/e2e), in cluster.tsv.
 //
 // It builds the suites' images from local binaries and serves them from a local
-// registry, so a run needs no network. See docs/conformance.md for usage.
+// registry, so a run needs no network. See test/conformance/README.md for usage.
 package conformance

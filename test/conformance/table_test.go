@@ -95,11 +95,11 @@ func checkTable(t *testing.T, name string, tests int) {
 	if !slices.IsSortedFunc(rows, func(a, b *Row) int { return strings.Compare(a.Group, b.Group) }) {
 		t.Error("the table is not sorted by group")
 	}
-	page, err := os.ReadFile("../../docs/conformance.md")
+	page, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if want := CountTable(rows); !strings.Contains(string(page), want) {
-		t.Errorf("docs/conformance.md does not match the table; want\n%s", want)
+		t.Errorf("test/conformance/README.md does not match the table; want\n%s", want)
 	}
 }

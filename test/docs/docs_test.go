@@ -1,6 +1,5 @@
-// Package docs holds tests of what users read: that links lead somewhere, that
-// tests which the pages name exist, that examples are good, and that messages
-// are the ones that are printed.
+// Package docs checks the documentation against the code: links, titles, cited tests, examples,
+// quoted messages, metrics and configuration fields.
 package docs
 
 import (
@@ -9,6 +8,7 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -19,119 +19,173 @@ import (
 
 const root = "../.."
 
-// pages returns the text of every page, by its path from the root.
+// read returns the content of a file, given its path from the repository's root.
+func read(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(root, name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// pages returns the text of every Markdown page, by its path from the repository's root.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
-	for _, pattern := range []string{"*.md", "docs/*.md"} {
-		paths, err := filepath.Glob(filepath.Join(root, pattern))
-		if err != nil {
-			t.Fatal(err)
+	err := fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && name != "." && (name[0] == '.' || name == "bin" || name == "dist" || d.Name() == "testdata"):
+			return fs.SkipDir
+		case path.Ext(name) == ".md":
+			out[name] = read(t, name)
 		}
-		for _, path := range paths {
-			text, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			name, err := filepath.Rel(root, path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			out[name] = string(text)
-		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 	if len(out) < 10 {
-		t.Fatalf("only %d pages were found", len(out))
+		t.Fatalf("found only %d pages", len(out))
 	}
 	return out
 }
 
-var link = regexp.MustCompile(`\]\(([^)#]+)(#[^)]*)?\)`)
+var (
+	link     = regexp.MustCompile(`\]\(([^)#]*)(?:#([^)]*))?\)`)
+	fenced   = regexp.MustCompile("(?ms)^ *```.*?^ *```$")
+	heading  = regexp.MustCompile(`(?m)^(#+) (.*)$`)
+	notInURL = regexp.MustCompile(`[^a-z0-9 _-]`)
+)
+
+// headings returns each heading of a page as its line, its number signs and its text.
+func headings(page string) [][]string {
+	return heading.FindAllStringSubmatch(fenced.ReplaceAllString(page, ""), -1)
+}
+
+func hasAnchor(page, anchor string) bool {
+	return slices.ContainsFunc(headings(page), func(h []string) bool {
+		return strings.ReplaceAll(notInURL.ReplaceAllString(strings.ToLower(h[2]), ""), " ", "-") == anchor
+	})
+}
 
 func TestLinks(t *testing.T) {
 	all := pages(t)
 	for name, text := range all {
 		for _, match := range link.FindAllStringSubmatch(text, -1) {
-			target := match[1]
-			if strings.Contains(target, "://") {
+			target, anchor := name, match[2]
+			if strings.Contains(match[1], "://") {
 				continue
+			} else if match[1] != "" {
+				target = path.Join(path.Dir(name), match[1])
 			}
-			if _, err := os.Stat(filepath.Join(root, filepath.Dir(name), target)); err != nil {
-				t.Errorf("%s: link to %s: %v", name, target, err)
+			if _, err := os.Stat(filepath.Join(root, target)); err != nil {
+				t.Errorf("%s: broken link: %v", name, err)
+			} else if anchor != "" && !hasAnchor(all[target], anchor) {
+				t.Errorf("%s: broken link: %s has no heading #%s", name, target, anchor)
 			}
 		}
-	}
-	for name := range all {
 		if strings.HasPrefix(name, "docs/") && !strings.Contains(all["README.md"], "("+name+")") {
-			t.Errorf("README.md does not lead to %s", name)
+			t.Errorf("README.md does not link to %s", name)
 		}
 	}
 }
 
-// TestPagesBeginWithATask holds the form of a page: one title, first.
-func TestPagesBeginWithATask(t *testing.T) {
+// TestPagesNamedInCode checks the paths of pages in messages and comments.
+func TestPagesNamedInCode(t *testing.T) {
+	all := pages(t)
+	for _, name := range regexp.MustCompile(`\bdocs/[a-z/-]+\.md`).FindAllString(sources(t), -1) {
+		if _, ok := all[name]; !ok {
+			t.Errorf("the code names %s, which does not exist", name)
+		}
+	}
+}
+
+// TestTitles checks that each page of the manual starts with its only title, and that the title is short.
+func TestTitles(t *testing.T) {
 	for name, text := range pages(t) {
 		if !strings.HasPrefix(name, "docs/") {
 			continue
 		}
-		title, rest := "", text
-		for line := range strings.Lines(text) {
-			rest = rest[len(line):]
-			if strings.HasPrefix(line, "<!--") || strings.TrimSpace(line) == "" {
-				continue
-			}
-			title = strings.TrimSpace(line)
-			break
+		if strings.HasPrefix(text, "<!--") {
+			_, text, _ = strings.Cut(text, "-->")
 		}
-		if !strings.HasPrefix(title, "# ") || len(strings.Fields(title)) < 3 {
-			t.Errorf("%s begins with %q, not with a task as its title", name, title)
+		if !strings.HasPrefix(strings.TrimSpace(text), "# ") {
+			t.Errorf("%s does not start with a title", name)
 		}
-		fenced := false
-		for line := range strings.Lines(rest) {
-			if strings.HasPrefix(line, "```") {
-				fenced = !fenced
-			}
-			if !fenced && strings.HasPrefix(line, "# ") {
-				t.Errorf("%s has a second title: %s", name, line)
+		for i, h := range headings(text) {
+			if i == 0 && len(strings.Fields(h[2])) > 3 {
+				t.Errorf("%s: title %q is longer than three words", name, h[2])
+			} else if i > 0 && h[1] == "#" {
+				t.Errorf("%s has a second title: %s", name, h[2])
 			}
 		}
 	}
 }
 
-// testName is how a page names a test: `internal/kubelet/statuscache/pleg TestCacheFirst`,
-// with /SUBTEST behind it where one case is meant.
-var testName = regexp.MustCompile("`((?:internal|cmd|test)[a-z0-9/]*) ((?:Test|Fuzz)[A-Za-z0-9]+)(/[^`]+)?`")
+// citation is how a page names a test: `internal/kubelet/statuscache/pleg TestCacheFirst`,
+// optionally followed by /CASE.
+var citation = regexp.MustCompile("`((?:internal|cmd|test)[a-z0-9/]*) ((?:Test|Fuzz)[A-Za-z0-9]+(?:/[^`]+)?)`")
 
 func TestNamedTestsExist(t *testing.T) {
-	known := map[string]testsOf{}
-	count := 0
+	index, count := testIndex{}, 0
 	for name, text := range pages(t) {
-		for _, match := range testName.FindAllStringSubmatch(text, -1) {
+		for _, match := range citation.FindAllStringSubmatch(text, -1) {
 			count++
-			dir, test, sub := match[1], match[2], strings.TrimPrefix(match[3], "/")
-			if _, ok := known[dir]; !ok {
-				known[dir] = readTests(t, dir)
-			}
-			tests := known[dir]
-			if !slices.Contains(tests.functions, test) {
-				t.Errorf("%s names %s %s, which does not exist", name, dir, test)
-			} else if sub != "" && !slices.Contains(tests.words, sub) {
-				t.Errorf("%s names %s %s/%s, and there is no such case", name, dir, test, sub)
-			}
+			index.check(t, name, match[1], match[2])
 		}
 	}
-	if count < 100 {
-		t.Errorf("only %d tests are named; is the pattern still right?", count)
+	if count < 10 {
+		t.Errorf("found only %d citations; check the pattern", count)
 	}
 }
 
-// testsOf are the tests of a package: its functions, and every text in its test
-// files and every file of its test data, among which are the names of cases.
-type testsOf struct{ functions, words []string }
+func TestCompatTable(t *testing.T) {
+	index, count := testIndex{}, 0
+	for i, line := range strings.Split(read(t, "test/compat.tsv"), "\n") {
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		where := "test/compat.tsv:" + strconv.Itoa(i+1)
+		columns := strings.Split(line, "\t")
+		if len(columns) != 3 {
+			t.Errorf("%s: got %d columns, want behaviour, package and test", where, len(columns))
+			continue
+		}
+		count++
+		index.check(t, where, columns[1], columns[2])
+	}
+	if count < 100 {
+		t.Errorf("the table has only %d rows", count)
+	}
+}
 
-func readTests(t *testing.T, dir string) testsOf {
+// A testIndex caches the tests of packages, by directory.
+type testIndex map[string]packageTests
+
+// check fails t unless the package in dir has the test, which is TestName or TestName/CASE.
+func (index testIndex) check(t *testing.T, where, dir, test string) {
 	t.Helper()
-	var out testsOf
+	if _, ok := index[dir]; !ok {
+		index[dir] = readTests(t, dir)
+	}
+	function, subtest, _ := strings.Cut(test, "/")
+	if !slices.Contains(index[dir].functions, function) {
+		t.Errorf("%s: %s has no test %s", where, dir, function)
+	} else if subtest != "" && !slices.Contains(index[dir].words, subtest) {
+		t.Errorf("%s: %s has no case %s", where, dir, test)
+	}
+}
+
+// packageTests holds a package's test functions, and the candidates for names of cases: the string
+// literals of its test files and the file names in its testdata.
+type packageTests struct{ functions, words []string }
+
+func readTests(t *testing.T, dir string) packageTests {
+	t.Helper()
+	var out packageTests
 	files, err := filepath.Glob(filepath.Join(root, dir, "*_test.go"))
 	if err != nil {
 		t.Fatal(err)
@@ -169,8 +223,7 @@ func readTests(t *testing.T, dir string) testsOf {
 
 var metricName = regexp.MustCompile("`(holdfast_[a-z_]+)`")
 
-// TestNamedMetricsExist holds that a page names no metric of ours that nobody
-// registers.
+// TestNamedMetricsExist checks that the code registers every holdfast_ metric that a page names.
 func TestNamedMetricsExist(t *testing.T) {
 	source := sources(t)
 	for name, text := range pages(t) {
@@ -182,7 +235,7 @@ func TestNamedMetricsExist(t *testing.T) {
 	}
 }
 
-// sources returns the text of all our Go files but tests.
+// sources returns the text of the product's Go files.
 func sources(t *testing.T) string {
 	t.Helper()
 	var b strings.Builder
@@ -202,11 +255,11 @@ func sources(t *testing.T) string {
 	return b.String()
 }
 
-// TestConfigurationIsComplete holds that docs/configuration.md names every field
+// TestConfigurationIsComplete checks that the configuration page names every field
 // of the configuration file and every flag of "holdfast up".
 func TestConfigurationIsComplete(t *testing.T) {
 	all := pages(t)
-	page := all["docs/configuration.md"]
+	page := all["docs/standalone/configuration.md"]
 	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, "internal/standalone/nodeconfig/config.go"), nil, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
@@ -221,7 +274,7 @@ func TestConfigurationIsComplete(t *testing.T) {
 		if name, _, _ := strings.Cut(strings.TrimSuffix(tag, "\"`"), ","); name != "-" {
 			fields++
 			if !strings.Contains(page, "`"+name+"`") && name != "apiVersion" && name != "kind" {
-				t.Errorf("docs/configuration.md does not name the field %s", name)
+				t.Errorf("docs/standalone/configuration.md does not name the field %s", name)
 			}
 		}
 		return true
@@ -229,14 +282,33 @@ func TestConfigurationIsComplete(t *testing.T) {
 	if fields < 5 {
 		t.Errorf("only %d fields were found", fields)
 	}
-	_, up, found := strings.Cut(all["docs/cli.md"], "\n## holdfast up\n")
+	_, up, found := strings.Cut(all["docs/reference/cli.md"], "\n## holdfast up\n")
 	if !found {
-		t.Fatal("docs/cli.md has no section on holdfast up")
+		t.Fatal("docs/reference/cli.md has no section on holdfast up")
 	}
 	up, _, _ = strings.Cut(up, "\n## ")
 	for _, match := range regexp.MustCompile("(?m)^\\| `.*(--[a-z-]+)").FindAllStringSubmatch(up, -1) {
 		if !strings.Contains(page, "`"+match[1]+"`") {
-			t.Errorf("docs/configuration.md does not name the flag %s", match[1])
+			t.Errorf("docs/standalone/configuration.md does not name the flag %s", match[1])
+		}
+	}
+}
+
+// TestQuotedMessages checks that the code contains each message in the first column of the
+// troubleshooting tables. An ellipsis stands for a variable part.
+func TestQuotedMessages(t *testing.T) {
+	source, quoted := sources(t), regexp.MustCompile("`([^`]+)`")
+	rows := regexp.MustCompile("(?m)^\\| (`[^|]+)").FindAllStringSubmatch(read(t, "docs/troubleshooting.md"), -1)
+	if len(rows) < 20 {
+		t.Errorf("found only %d rows with messages", len(rows))
+	}
+	for _, row := range rows {
+		for _, message := range quoted.FindAllStringSubmatch(row[1], -1) {
+			for part := range strings.SplitSeq(message[1], "…") {
+				if !strings.Contains(source, strings.TrimSpace(part)) {
+					t.Errorf("docs/troubleshooting.md quotes %q, which is not in the code", message[1])
+				}
+			}
 		}
 	}
 }

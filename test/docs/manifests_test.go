@@ -14,15 +14,15 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/apikinds"
 )
 
-// check fails if text, a manifest, has a fault or a pod that a node refuses.
+// check fails if text, a manifest, has a problem or a pod that a node rejects.
 func check(t *testing.T, name, text string) {
 	t.Helper()
 	result := apikinds.NewParser().Parse(name, []byte(text))
-	for _, fault := range result.Problems {
-		t.Error(fault)
+	for _, problem := range result.Problems {
+		t.Error(problem)
 	}
 	if len(result.Documents) == 0 {
-		t.Errorf("%s holds nothing", name)
+		t.Errorf("%s has no documents", name)
 	}
 	for _, doc := range result.Documents {
 		pod, ok := doc.Object.(*v1.Pod)
@@ -31,8 +31,8 @@ func check(t *testing.T, name, text string) {
 		}
 		pod = pod.DeepCopy()
 		pod.UID = "uid"
-		if refusal := podadmit.Admit(podadmit.Node{}, pod, nil); refusal != nil {
-			t.Errorf("%s: pod %s is refused: %s: %s", name, pod.Name, refusal.Reason, refusal.Message)
+		if rejection := podadmit.Admit(podadmit.Node{}, pod, nil); rejection != nil {
+			t.Errorf("%s: pod %s is rejected: %s: %s", name, pod.Name, rejection.Reason, rejection.Message)
 		}
 	}
 }
@@ -62,9 +62,8 @@ func TestExamples(t *testing.T) {
 
 var block = regexp.MustCompile("(?ms)^```yaml\n(.*?)^```\n")
 
-// TestManifestsInPages holds that what a reader may copy is good: every block
-// that begins like an object of the API. Blocks in which something is wrong on
-// purpose begin with a comment, see TestFaultsInPages.
+// TestManifestsInPages validates every YAML block that starts like a core API object.
+// Deliberately invalid blocks start with a comment; see TestProblemsInPages.
 func TestManifestsInPages(t *testing.T) {
 	for name, text := range pages(t) {
 		for _, match := range block.FindAllStringSubmatch(text, -1) {
@@ -75,14 +74,14 @@ func TestManifestsInPages(t *testing.T) {
 	}
 }
 
-// wrong is a manifest in a page with the faults that it has: a yaml block whose
+// invalid matches an invalid manifest and its problems: a yaml block whose
 // first line is a comment with the file's name, then a text block.
-var wrong = regexp.MustCompile("(?ms)^```yaml\n# ([a-z-]+\\.yaml)\n(.*?)^```\n+```text\n(.*?)^```\n")
+var invalid = regexp.MustCompile("(?ms)^```yaml\n# ([a-z-]+\\.yaml)\n(.*?)^```\n+```text\n(.*?)^```\n")
 
-// TestFaultsInPages holds that the messages in docs/manifests.md are printed
-// for the manifests above them. The file's name is not in the file.
-func TestFaultsInPages(t *testing.T) {
-	matches := wrong.FindAllStringSubmatch(pages(t)["docs/manifests.md"], -1)
+// TestProblemsInPages checks that each invalid manifest in the manual yields the messages below it.
+// The comment with the file's name does not count as a line.
+func TestProblemsInPages(t *testing.T) {
+	matches := invalid.FindAllStringSubmatch(pages(t)["docs/standalone/manifests.md"], -1)
 	if len(matches) < 5 {
 		t.Errorf("only %d broken manifests were found", len(matches))
 	}
@@ -97,7 +96,7 @@ func TestFaultsInPages(t *testing.T) {
 			got.WriteString(problem.String() + "\n")
 		}
 		if got.String() != want {
-			t.Errorf("%s says\n%s, and docs/manifests.md says\n%s", name, got.String(), want)
+			t.Errorf("%s says\n%s, and docs/standalone/manifests.md says\n%s", name, got.String(), want)
 		}
 	}
 }

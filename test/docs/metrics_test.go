@@ -1,29 +1,20 @@
 package docs
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 )
 
-// TestMetrics holds that the page of metrics tells of each that a kubelet has.
+// TestMetrics checks that the reference lists every metric of the kubelet.
 func TestMetrics(t *testing.T) {
-	list, err := os.ReadFile(filepath.Join(root, "internal/kubelet/testdata/metrics.txt"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	page, err := os.ReadFile(filepath.Join(root, "docs/metrics.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(list)) {
+	page := read(t, "docs/reference/metrics.md")
+	for line := range strings.Lines(read(t, "internal/kubelet/testdata/metrics.txt")) {
 		name, _, ok := strings.Cut(line, "{")
 		if !ok {
-			t.Errorf("no name in %q", line)
+			t.Errorf("no metric name in %q", line)
 		}
-		if !strings.Contains(string(page), "`"+name+"`") {
-			t.Errorf("docs/metrics.md does not tell of %s", name)
+		if !strings.Contains(page, "`"+name+"`") {
+			t.Errorf("docs/reference/metrics.md does not list %s", name)
 		}
 	}
 }

@@ -73,7 +73,7 @@ func TestCommandLines(t *testing.T) {
 }
 
 func TestInertFlagsAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/compat.md")
+	page, err := os.ReadFile("../../../docs/compatibility.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestInertFlagsAreDocumented(t *testing.T) {
 			name = "audit-*"
 		}
 		if f.Usage == inertUsage && !strings.Contains(string(page), "`--"+name+"`") {
-			t.Errorf("docs/compat.md does not list --%s", name)
+			t.Errorf("docs/compatibility.md does not list --%s", name)
 		}
 	})
 }

@@ -3,7 +3,7 @@ package metricscmd
 import "github.com/spf13/pflag"
 
 // inertUsage marks the flags that upstream inherits from k8s.io/apiserver and that do nothing
-// here. docs/compat.md lists them.
+// here. docs/compatibility.md lists them.
 const inertUsage = "accepted for compatibility; has no effect"
 
 func addInert(fs *pflag.FlagSet) {

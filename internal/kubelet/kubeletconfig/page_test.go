@@ -22,11 +22,11 @@ const pageHead = `<!-- Generated from the rules by "go generate ./internal/kubel
 # Kubelet configuration
 
 ` + "`holdfast kubelet`" + ` reads upstream's ` + "`KubeletConfiguration`" + ` (` + "`kubelet.config.k8s.io/v1beta1`" + `) and upstream's flags:
-[cluster.md](cluster.md). A supported field behaves as in the upstream kubelet. An unsupported field may have its
+[Cluster kubelet](../cluster/kubelet.md). A supported field behaves as in the upstream kubelet. An unsupported field may have its
 default value; any other value is rejected with its file and line.
 `
 
-// TestPage checks that docs/kubelet-configuration.md matches the rules.
+// TestPage checks that docs/reference/kubelet-configuration.md matches the rules.
 func TestPage(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(pageHead)
@@ -70,7 +70,7 @@ func TestPage(t *testing.T) {
 		fmt.Fprintf(&b, "| `--%s` | %s |\n", name, rest)
 	}
 
-	path := filepath.Join("..", "..", "..", "docs", "kubelet-configuration.md")
+	path := filepath.Join("..", "..", "..", "docs", "reference", "kubelet-configuration.md")
 	if *update {
 		if err := os.WriteFile(path, []byte(b.String()), 0o644); err != nil {
 			t.Fatal(err)
@@ -81,6 +81,6 @@ func TestPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(got), b.String()); diff != "" {
-		t.Errorf("docs/kubelet-configuration.md does not match the rules (go generate ./internal/kubelet/kubeletconfig):\n%s", diff)
+		t.Errorf("docs/reference/kubelet-configuration.md does not match the rules (go generate ./internal/kubelet/kubeletconfig):\n%s", diff)
 	}
 }

@@ -47,7 +47,7 @@ const (
 	dataDir    = "data"
 	recordFile = "volume.json"
 
-	// recordVersion is the format of recordFile; docs/formats.md describes it.
+	// recordVersion is the format of recordFile; docs/reference/file-formats.md describes it.
 	recordVersion = 1
 )
 

@@ -30,7 +30,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/provisioner/nodecleanup/election"
 )
 
-// Config is the command's flags, already validated; docs/cli.md describes them.
+// Config is the command's flags, already validated; docs/reference/cli.md describes them.
 type Config struct {
 	REST *rest.Config
 	// These are as in [collector.Config].

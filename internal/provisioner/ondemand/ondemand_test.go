@@ -34,7 +34,7 @@ import (
 )
 
 // TestCluster runs provisioners against the real API server, volume controller and
-// scheduler, with no more permissions than docs/directories.md lists.
+// scheduler, with no more permissions than docs/storage/local-volumes.md lists.
 func TestCluster(t *testing.T) {
 	testenv.Need(t, "controlplane")
 	cp := controlplane.Start(t, controlplane.Config{})

@@ -1,5 +1,5 @@
 // Command cmd runs upstream's test suites against temporary Holdfast nodes and
-// reports which tests passed. See docs/conformance.md.
+// reports which tests passed. See test/conformance/README.md.
 package main
 
 import (
@@ -70,7 +70,7 @@ func parseFlags() options {
 	flag.DurationVar(&o.timeout, "timeout", 3*time.Hour, "timeout for all tests on one node")
 	flag.BoolVar(&o.all, "all", false, "also run the tests that are not listed as passing")
 	flag.BoolVar(&o.resume, "resume", false, "skip the tests whose latest result in -out is a pass")
-	flag.BoolVar(&o.counts, "counts", false, "only print the tables' counts, for docs/conformance.md")
+	flag.BoolVar(&o.counts, "counts", false, "only print the tables' counts, for test/conformance/README.md")
 	flag.BoolVar(&o.quick, "quick", false, "skip the tests that upstream marks as slow")
 	flag.BoolVar(&o.joined, "joined", false, "node suite: run every test on the joined node")
 	flag.StringVar(&o.root, "root", "", "node suite: reuse the node that -keep left in this root directory")

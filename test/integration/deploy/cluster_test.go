@@ -26,7 +26,7 @@ const (
 	upstreamImage = "holdfast.local/upstream:absent"
 )
 
-// TestCluster migrates each component as docs/install.md describes: from upstream's objects with
+// TestCluster migrates each component as docs/cluster/install.md describes: from upstream's objects with
 // only the image changed, to Holdfast's manifests.
 func TestCluster(t *testing.T) {
 	testenv.Need(t, "kubectl", "helm", "loop", "mkfs.ext4")
