@@ -121,10 +121,10 @@ func FootprintTable(ours, upstream *Footprint) string {
 		t.mib(fmt.Sprintf("resident memory, %d pods", size), func(f *Footprint) int64 { return f.Idle[i].RSS })
 	}
 	for i, size := range Sizes {
-		t.mib(fmt.Sprintf("of that anonymous, %d pods", size), func(f *Footprint) int64 { return f.Idle[i].Anon })
+		t.mib(fmt.Sprintf("anonymous memory, %d pods", size), func(f *Footprint) int64 { return f.Idle[i].Anon })
 	}
 	for i, size := range Sizes {
-		t.ms(fmt.Sprintf("processor time of an idle minute, %d pods", size), func(f *Footprint) time.Duration { return f.Idle[i].CPU })
+		t.ms(fmt.Sprintf("CPU per idle minute, %d pods", size), func(f *Footprint) time.Duration { return f.Idle[i].CPU })
 	}
 	t.ms(fmt.Sprintf("start of the agent → a waiting pod runs, %d others, median of %d", restartSize, restarts),
 		func(f *Footprint) time.Duration { return f.Restart.Quantile(0.5) })

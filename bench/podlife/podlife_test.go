@@ -61,7 +61,7 @@ func measure(b *testing.B) {
 // with the same configuration, on a node and a containerd of its own.
 func BenchmarkFootprint(b *testing.B) {
 	for range b.N {
-		head, err := page.Head("footprint", "Figures of single")
+		head, err := page.Head("footprint", "Single")
 		check(b, err)
 		n := joined.Start(b, joined.Config{Name: "ours"})
 		awaitAccount(b, n)

@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 
 func BenchmarkProvisioner(b *testing.B) {
 	testenv.Need(b, "root", *program)
-	head, err := page.Head("provisioner", fmt.Sprintf("One start, %v at rest, claims in %d and mounts in %d", *idle, *claims, *mounts))
+	head, err := page.Head("provisioner", fmt.Sprintf("One start, %v idle, claims in %d and mounts in %d", *idle, *claims, *mounts))
 	must(b, err)
 	c := controlplane.Start(b, controlplane.Config{})
 

@@ -20,14 +20,14 @@ func (r *report) markdown() string {
 		what string
 		s    podlife.Series
 	}{
-		{"new node: API answers", r.Cold.API},
+		{"new node: API responds", r.Cold.API},
 		{"new node: ready for pods", r.Cold.Ready},
-		{"new node: first pod Ready, its manifest in the folder", r.Cold.Pod},
-		{"restart: API answers", r.Warm.API},
+		{"new node: first pod Ready, its manifest already present", r.Cold.Pod},
+		{"restart: API responds", r.Warm.API},
 		{"restart: ready for pods", r.Warm.Ready},
-		{"restart: its running pod is known as Ready", r.Warm.Pod},
-		{"restart with 50 pods: API answers", r.WarmMany.API},
-		{"restart with 50 pods: all known as Ready", r.WarmMany.Pod},
+		{"restart: its running pod is reported Ready", r.Warm.Pod},
+		{"restart with 50 pods: API responds", r.WarmMany.API},
+		{"restart with 50 pods: all reported Ready", r.WarmMany.Pod},
 		{"50 manifests appear at once: all Ready, after the first write", r.Burst},
 	} {
 		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", row.what, seconds(row.s.Quantile(0.5)), seconds(row.s.Quantile(0)), seconds(row.s.Quantile(1)))
@@ -45,14 +45,14 @@ func (r *report) markdown() string {
 			seconds(row.s.Quantile(0.5)), seconds(row.s.Quantile(0.9)), seconds(row.s.Quantile(0)), seconds(row.s.Quantile(1)))
 	}
 
-	b.WriteString("\n| idle | anonymous, MiB | resident, MiB | CPU, % of a core | written, KiB a minute | containerd: anonymous, MiB | CPU, % | written, KiB a minute |\n|---|---|---|---|---|---|---|---|\n")
+	b.WriteString("\n| idle | anonymous, MiB | resident, MiB | CPU, % of a core | written, KiB/min | containerd: anonymous, MiB | CPU, % | written, KiB/min |\n|---|---|---|---|---|---|---|---|\n")
 	for _, i := range r.Idle {
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s | %s | %s |\n", count(i.Pods, "pod"),
 			mib(i.Node.Anon), mib(i.Node.RSS), percent(i.Node.CPU, i.Over), kibPerMinute(i.Node.Written, i.Over),
 			mib(i.Containerd.Anon), percent(i.Containerd.CPU, i.Over), kibPerMinute(i.Containerd.Written, i.Over))
 	}
 	fmt.Fprintf(&b, "| right after the %d pods above | %s | %s | | | | | |\n", len(r.PodStart)+warmUp, mib(r.AfterPods.Anon), mib(r.AfterPods.RSS))
-	fmt.Fprintf(&b, "| `holdfast version`, at its peak: the floor | | %s | | | | | |\n", mib(r.VersionRSS))
+	fmt.Fprintf(&b, "| `holdfast version` at its peak (baseline) | | %s | | | | | |\n", mib(r.VersionRSS))
 	fmt.Fprintf(&b, "\nThe binary has %s MiB.", mib(r.BinarySize))
 	if r.Build != nil {
 		fmt.Fprintf(&b, " Compiled from nothing, with all modules there, in %s s; linked anew after a change in %s s.",

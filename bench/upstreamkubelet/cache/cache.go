@@ -110,7 +110,7 @@ var cases = []struct {
 			c.newerThan(uids[n%pods], moment(1))
 		}
 	}},
-	{"time of the whole cache, nobody waits", func(b *testing.B, c cache) {
+	{"time of the whole cache, no waiters", func(b *testing.B, c cache) {
 		fill(c)
 		b.ReportAllocs()
 		for n := 0; b.Loop(); n++ {

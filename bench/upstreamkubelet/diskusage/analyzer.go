@@ -132,7 +132,7 @@ func analyzers(ctx context.Context, to io.Writer, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(to, "| %d pods with %d emptyDirs of %d files | processor, of one minute | measurements in it | processor, of one |\n|---|---|---|---|\n", pods, volumes, filesOfVolumes)
+	fmt.Fprintf(to, "| %d pods with %d emptyDirs of %d files | CPU per minute | measurements | CPU per measurement |\n|---|---|---|---|\n", pods, volumes, filesOfVolumes)
 	end, cancel := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	log := slog.New(slog.DiscardHandler)

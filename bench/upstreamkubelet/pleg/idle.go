@@ -32,7 +32,7 @@ var sides = []struct {
 	name  string
 	start func(ctx context.Context, socket string) (stop func() error, err error)
 }{
-	{"nobody: the runtime alone", func(context.Context, string) (func() error, error) { return func() error { return nil }, nil }},
+	{"the runtime alone", func(context.Context, string) (func() error, error) { return func() error { return nil }, nil }},
 	{"upstream, generic", func(ctx context.Context, socket string) (func() error, error) {
 		return startUpstream(ctx, socket, false)
 	}},

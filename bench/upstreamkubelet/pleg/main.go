@@ -1,5 +1,5 @@
 // Command pleg measures the pod lifecycle event generator beside upstream's:
-// relists of runtimes in memory, events while nobody receives, and what both
+// relists of runtimes in memory, events while the receiver is blocked, and what both
 // ends of the runtime's socket cost while nothing happens.
 //
 // Both sides see the same pods change in the same way. The relists of both are

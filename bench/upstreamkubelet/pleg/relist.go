@@ -107,9 +107,9 @@ func short(d time.Duration) string {
 	}
 }
 
-// bursts writes how many events come of many changes while nobody receives.
+// bursts writes how many events come of many changes while the receiver is blocked.
 func bursts(ctx context.Context, to *strings.Builder) error {
-	to.WriteString("| pods change while nobody receives | events of upstream | events of Holdfast |\n|---|---|---|\n")
+	to.WriteString("| pods change while the receiver is blocked | events of upstream | events of Holdfast |\n|---|---|---|\n")
 	for _, pods := range []int{110, 1000, 2000} {
 		our := newOurs(ctx, newMachine(pods))
 		our.renew()

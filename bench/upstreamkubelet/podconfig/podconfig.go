@@ -41,7 +41,7 @@ func perRound(w workload, n int) int {
 
 var workloads = []workload{
 	{name: "unchanged", pods: none},
-	{name: "unchanged, listed anew", pods: all, relist: true},
+	{name: "unchanged, relisted", pods: all, relist: true},
 	{name: "one spec changed", pods: one, spec: true, want: "UPDATE", aim: 1. / 10},
 	{name: "one status changed", pods: one, want: "RECONCILE", aim: 1. / 10},
 	{name: "all statuses changed", pods: all, want: "RECONCILE", aim: 1. / 3},
@@ -61,7 +61,7 @@ func run(ctx context.Context, file string, rounds int) error {
 	}
 	var b strings.Builder
 	b.WriteString(head)
-	b.WriteString("| pods | a set with | upstream | ours | share of time, allocations | ours, as a delta | share of time, allocations | aim |\n|---|---|---|---|---|---|---|---|\n")
+	b.WriteString("| pods | a set with | upstream | Holdfast | share of time, allocations | Holdfast, as a delta | share of time, allocations | aim |\n|---|---|---|---|---|---|---|---|\n")
 	for _, n := range sizes {
 		for _, w := range workloads {
 			up, err := measure(newUpstream(ctx), w, n, rounds)

@@ -50,7 +50,7 @@ func (c costs) median() cost {
 	return cost{walls[len(walls)/2], cpus[len(cpus)/2]}
 }
 
-const head = "| %s | upstream | Holdfast | time | upstream, processor | Holdfast | processor |\n|---|---|---|---|---|---|---|\n"
+const head = "| %s | upstream | Holdfast | time | upstream, CPU | Holdfast | CPU |\n|---|---|---|---|---|---|---|\n"
 
 // row writes one operation of both.
 func row(to io.Writer, what string, upstream, ours costs) {
