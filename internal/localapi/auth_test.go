@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -187,7 +188,7 @@ func testKubeletPermissions(t *testing.T, s *Server) {
 func testMirrorPods(t *testing.T, s *Server) {
 	admin := clientFor(t, s.AdminConfig())
 	newNamespace(t, admin, "mirror")
-	otherNode, err := s.ClientConfig("other-node", NodeUser("node2"), "system:nodes")
+	otherNode, err := s.pki.Issue(pki.Request{File: "other-node", User: NodeUser("node2"), Groups: []string{"system:nodes"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -203,7 +204,7 @@ func testMirrorPods(t *testing.T, s *Server) {
 	if len(got.Spec.Volumes) != 1 || got.Spec.ServiceAccountName != "default" {
 		t.Errorf("the mirror pod was changed: %+v", got.Spec)
 	}
-	for name, cfg := range map[string]*rest.Config{"admin": s.AdminConfig(), "another kubelet": otherNode} {
+	for name, cfg := range map[string]*rest.Config{"admin": s.AdminConfig(), "another kubelet": s.clientConfig(otherNode)} {
 		_, err := clientFor(t, cfg).CoreV1().Pods("mirror").Create(t.Context(), mirror("theirs"), metav1.CreateOptions{})
 		if !apierrors.IsForbidden(err) || !strings.Contains(err.Error(), "a mirror pod may not reference") {
 			t.Errorf("%s: %v, want forbidden", name, err)

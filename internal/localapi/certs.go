@@ -134,16 +134,6 @@ func (s *Server) KubeletClientConfig() *rest.Config {
 // AdminConfig returns a client configuration with full permissions.
 func (s *Server) AdminConfig() *rest.Config { return s.clientConfig(s.certs.admin) }
 
-// ClientConfig issues a client certificate for user and groups and returns a configuration that
-// uses it. file is the base name of the certificate's files.
-func (s *Server) ClientConfig(file, user string, groups ...string) (*rest.Config, error) {
-	leaf, err := s.pki.Issue(pki.Request{File: file, User: user, Groups: groups})
-	if err != nil {
-		return nil, err
-	}
-	return s.clientConfig(leaf), nil
-}
-
 // clientConfig fetches the certificate at each handshake, so that a new connection uses a renewed
 // one.
 func (s *Server) clientConfig(leaf *pki.Leaf) *rest.Config {
