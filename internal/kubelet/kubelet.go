@@ -126,6 +126,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 
 	// The inputs stop first, so that no new work arrives. A source blocks until the sync loop
 	// accepts its delivery, so the loop must outlive the sources.
+	components.Add("image gate", k.sources.imageGate.Run)
 	components.Add("file source", k.sources.file.Run)
 	components.Add("URL source", k.sources.url.Run)
 	components.Add("API source", k.sources.api.Run)
@@ -170,6 +171,7 @@ func (k *Kubelet) APISource() podsource.State {
 // OnImagesImported triggers a sync of the pods that use any of refs, the fully qualified names of
 // images that were added to the runtime without a pull.
 func (k *Kubelet) OnImagesImported(refs []string) {
+	k.sources.imageGate.Trigger()
 	for _, pod := range k.pods.loop.Pods() {
 		if criconfig.UsesAnyImage(pod, refs) {
 			k.pods.workers.Trigger(pod.UID)

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/startorder"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/imagegate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/pods/podadmit"
 )
@@ -23,6 +24,9 @@ func (k *Kubelet) SetManifests(docs []manifest.Document) { k.sources.file.Update
 func (k *Kubelet) CheckManifest(d manifest.Document) []manifest.Problem {
 	return checkDocument(k.sources.file, k.hostFeatures(), d)
 }
+
+// ImageGate returns the gate that delays edits in the manifest directory until their images are present.
+func (k *Kubelet) ImageGate() *imagegate.Gate { return k.sources.imageGate }
 
 // SetURLManifests is SetManifests for the manifest URL. Each document's File is the URL that it
 // came from.

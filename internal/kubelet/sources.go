@@ -1,7 +1,13 @@
 package kubelet
 
 import (
+	"context"
+
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/imagegate"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/podsource"
 )
 
@@ -10,6 +16,8 @@ type sourceGroup struct {
 	file *podsource.Static
 	url  *podsource.Static
 	api  *podsource.API
+
+	imageGate *imagegate.Gate
 }
 
 func newSourceGroup(e *env, objects *objectGroup, pods *podGroup) *sourceGroup {
@@ -39,6 +47,17 @@ func newSourceGroup(e *env, objects *objectGroup, pods *podGroup) *sourceGroup {
 		file: newStatic(staticpod.SourceFile),
 		url:  newStatic(staticpod.SourceHTTP),
 		api:  podsource.NewAPI(api),
+		imageGate: imagegate.New(imagegate.Config{
+			Pull: func(ctx context.Context, d manifest.Document, c *v1.Container) error {
+				pod, _ := d.Pod()
+				static, err := staticpod.New(pod, d.Written, e.NodeName, staticpod.SourceFile)
+				if err != nil {
+					return err
+				}
+				return pods.syncer.Prefetch(ctx, static, c)
+			},
+			Log: e.logger("imagegate"),
+		}),
 	}
 }
 

@@ -87,7 +87,7 @@ func (n *node) prepareManifests() error {
 	parser := apikinds.NewParser()
 	n.manifests = manifestdir.New(manifestdir.Config{
 		Dir: n.cfg.ManifestDir, Recursive: true, StateFile: n.in.ManifestState(), Period: n.cfg.Kubelet.FileCheckFrequency.Duration,
-		Parser: parser, Check: n.kubelet.CheckManifest, Kustomize: kustomize.Build,
+		Parser: parser, Check: n.kubelet.CheckManifest, Gate: n.kubelet.ImageGate(), Kustomize: kustomize.Build,
 		Log: n.log.With("part", componentManifests), Metrics: n.metrics, Publish: n.publish,
 	})
 	return n.prepareManifestURL(parser.CoreKinds())

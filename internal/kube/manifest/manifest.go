@@ -249,3 +249,6 @@ func IsManifest(base string) bool {
 	dot := strings.LastIndexByte(base, '.')
 	return dot > 0 && slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(base[dot:]))
 }
+
+// An Edit is a change to the content of a document.
+type Edit struct{ Old, New Document }

@@ -24,6 +24,8 @@ const (
 	ReasonNotApplied   Reason = "NotApplied"      // rejected by the API server
 	ReasonKustomize    Reason = "Kustomize"       // a kustomization is not built
 	ReasonImageArchive Reason = "ImageArchive"    // an image archive cannot be imported
+
+	ReasonImageUnavailable Reason = "ImageUnavailable" // an edit waits for an image that cannot be pulled
 )
 
 // A Problem describes one error in one file, and its remedy.

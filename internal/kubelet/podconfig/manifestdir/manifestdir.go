@@ -68,6 +68,8 @@ type Config struct {
 	// Check, if set, returns further problems of a parsed document. A document with problems is
 	// treated as invalid.
 	Check func(d manifest.Document) []manifest.Problem
+	// Gate, if set, can delay an edit. The previous version stays active meanwhile.
+	Gate gate
 	// Kustomize, if set, builds each directory that has a kustomization file, in
 	// place of reading its files and subdirectories one by one. A kustomization
 	// that another one includes is not built by itself.
@@ -83,6 +85,9 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	if c.Period == 0 {
 		c.Period = 20 * time.Second
+	}
+	if c.Gate == nil {
+		c.Gate = openGate{}
 	}
 	if c.Settle == 0 {
 		c.Settle = 2 * time.Second
@@ -143,6 +148,7 @@ func (d *Dir) Run(ctx context.Context) error {
 			return nil
 		case <-period.C:
 		case <-due:
+		case <-d.cfg.Gate.Changed():
 		case <-check.C:
 			if d.watch.replaced() {
 				d.log.Debug("a watched directory was replaced")
@@ -207,6 +213,7 @@ func (d *Dir) sync(ctx context.Context) time.Duration {
 		r.failed = nil
 	}
 	next, wait := fold(d.state, r, now, d.cfg.Settle)
+	next.revert(d.state, d.cfg.Gate.Delay(next.edits(d.state)), now)
 	// A pod whose manifest was deleted while the agent was stopped must not start for the length of
 	// the settle time, so the first set is delayed. Running pods are unaffected: nothing is removed
 	// before the first set.
