@@ -164,40 +164,40 @@ func (n *node) run(ctx context.Context) error {
 		return err
 	}
 	close(n.prepared)
-	var componentNames rungroup.Group
+	var components rungroup.Group
 	if n.host != nil {
-		componentNames.Add(componentRuntime, trackState(n.status, componentRuntime, n.host.Run, n.host.Ready()))
-		n.services.addEarly(&componentNames, n.host.Ready())
+		components.Add(componentRuntime, trackState(n.status, componentRuntime, n.host.Run, n.host.Ready()))
+		n.services.addEarly(&components, n.host.Ready())
 	}
-	componentNames.AddReady(componentAPI, trackState(n.status, componentAPI, n.api.Run, n.api.Ready()), n.api.Ready())
+	components.AddReady(componentAPI, trackState(n.status, componentAPI, n.api.Run, n.api.Ready()), n.api.Ready())
 	for _, l := range n.apiListeners {
-		componentNames.Add("api on "+l.Addr().String(), func(ctx context.Context) error { return n.api.Serve(ctx, l) })
+		components.Add("api on "+l.Addr().String(), func(ctx context.Context) error { return n.api.Serve(ctx, l) })
 	}
-	componentNames.Add("fault events", n.problemEvents.Run)
+	components.Add("problem events", n.problemEvents.Run)
 	// Before manifests are applied: a claim gets the default class at creation.
-	componentNames.AddReady("storage classes", n.classes.Run, n.classes.Tried())
-	componentNames.Add("objects", n.objects.Run)
+	components.AddReady("storage classes", n.classes.Run, n.classes.Tried())
+	components.Add("objects", n.objects.Run)
 	if n.host != nil {
 		// A pod that starts before the pause image is imported fails, and its backoff is much
 		// longer than the import.
-		componentNames.AddReady("images", idle, n.host.Ready())
-		n.services.addLate(&componentNames)
+		components.AddReady("images", idle, n.host.Ready())
+		n.services.addLate(&components)
 	}
-	componentNames.Add(componentKubelet, trackState(n.status, componentKubelet, n.kubelet.Run, n.kubelet.Ready()))
-	componentNames.Add("metrics API", n.runMetricsAPI)
-	componentNames.Add("provisioner", n.runProvisioner)
-	componentNames.Add("image archives", n.archives.Run)
-	componentNames.Add(componentManifests, trackState(n.status, componentManifests, n.manifests.Run, nil))
+	components.Add(componentKubelet, trackState(n.status, componentKubelet, n.kubelet.Run, n.kubelet.Ready()))
+	components.Add("metrics API", n.runMetricsAPI)
+	components.Add("provisioner", n.runProvisioner)
+	components.Add("image archives", n.archives.Run)
+	components.Add(componentManifests, trackState(n.status, componentManifests, n.manifests.Run, nil))
 	if n.manifestURL != nil {
-		componentNames.Add(componentManifestURL, trackState(n.status, componentManifestURL, n.manifestURL.Run, nil))
+		components.Add(componentManifestURL, trackState(n.status, componentManifestURL, n.manifestURL.Run, nil))
 	}
-	componentNames.Add("readiness", n.announceReady)
+	components.Add("readiness", n.announceReady)
 	if n.cfg.LogFile != "" {
-		componentNames.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.log.With("part", "logfile")}).Run)
+		components.Add("log file", logfile.New(logfile.Config{Path: n.cfg.LogFile, File: os.Stderr, Log: n.log.With("part", "logfile")}).Run)
 	}
-	componentNames.Add("service manager", n.notifier.Run)
-	componentNames.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.ready, Log: n.log.With("part", "heap")}).Run)
-	return componentNames.Run(ctx)
+	components.Add("service manager", n.notifier.Run)
+	components.Add("heap", heapkeeper.New(heapkeeper.Config{Ready: n.ready, Log: n.log.With("part", "heap")}).Run)
+	return components.Run(ctx)
 }
 
 // idle is a component that only carries a readiness gate.

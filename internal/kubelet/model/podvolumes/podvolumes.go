@@ -69,11 +69,12 @@ type Volume struct {
 	Files  map[string]atomicdir.File // content kinds: by path relative to the volume
 	Nested []string                  // content kinds: subdirectories on which the pod mounts other volumes
 
-	Medium    v1.StorageMedium // EmptyDir
-	PageSize  int64            // EmptyDir: huge page size in bytes; 0 for other media
-	SizeLimit int64            // EmptyDir: bytes; 0 means unlimited
-	Mode      *int32           // EmptyDir: permissions of the root directory; nil means 0777
-	OwnUsers  bool             // EmptyDir: the pod has its own user namespace (hostUsers: false)
+	Medium     v1.StorageMedium // EmptyDir
+	Propagated bool             // EmptyDir: a container mounts it with mount propagation
+	PageSize   int64            // EmptyDir: huge page size in bytes; 0 for other media
+	SizeLimit  int64            // EmptyDir: bytes; 0 means unlimited
+	Mode       *int32           // EmptyDir: permissions of the root directory; nil means 0777
+	OwnUsers   bool             // EmptyDir: the pod has its own user namespace (hostUsers: false)
 
 	HostPath     string          // HostPath, Local: the path on the host
 	HostPathType v1.HostPathType // HostPath

@@ -62,6 +62,7 @@ func Resolve(ctx context.Context, pod *v1.Pod, v *v1.Volume, objects Objects, ho
 	switch {
 	case v.EmptyDir != nil:
 		out.Medium, out.Mode = v.EmptyDir.Medium, v.EmptyDir.Mode
+		out.Propagated = propagated(pod, v.Name)
 		out.OwnUsers = pod.Spec.HostUsers != nil && !*pod.Spec.HostUsers
 		out.SizeLimit = memorySize(pod, v.EmptyDir, host.Allocatable)
 		if limit := DiskLimit(v); limit != nil {
@@ -296,4 +297,16 @@ func checkAffinity(affinity *v1.VolumeNodeAffinity, labels map[string]string) er
 		return nil
 	}
 	return cmp.Or(err, errors.New("no matching NodeSelectorTerms"))
+}
+
+// propagated reports whether a container mounts the volume with mount propagation.
+func propagated(pod *v1.Pod, volume string) bool {
+	for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+		for _, m := range c.VolumeMounts {
+			if m.Name == volume && m.MountPropagation != nil && *m.MountPropagation != v1.MountPropagationNone {
+				return true
+			}
+		}
+	}
+	return false
 }

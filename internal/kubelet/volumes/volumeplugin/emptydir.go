@@ -22,7 +22,7 @@ func (h *Host) setUpEmptyDir(ctx context.Context, dir string, v *podvolumes.Volu
 		return err
 	}
 	inMemory := v.Medium == v1.StorageMediumMemory
-	if err == nil && isMount == (inMemory || v.PageSize > 0) && exists(ready) {
+	if err == nil && (isMount || !inMemory && v.PageSize == 0) && exists(ready) {
 		return nil
 	}
 	if err := makeDir(filepath.Dir(dir)); err != nil {

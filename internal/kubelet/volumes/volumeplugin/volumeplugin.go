@@ -92,7 +92,9 @@ func (h *Host) SetUp(ctx context.Context, v *podvolumes.Volume) (string, error) 
 	var err error
 	switch v.Kind {
 	case podvolumes.EmptyDir:
-		err = h.setUpEmptyDir(ctx, dir, v)
+		if err = h.setUpEmptyDir(ctx, dir, v); err == nil && v.Propagated {
+			err = ensureShared(dir)
+		}
 	case podvolumes.HostPath:
 		dir, err = v.HostPath, setUpHostPath(v)
 	case podvolumes.ConfigMap, podvolumes.Secret, podvolumes.Projected, podvolumes.DownwardAPI:

@@ -1,0 +1,43 @@
+package volumeplugin
+
+import (
+	"io/fs"
+	"path/filepath"
+	"strings"
+
+	"github.com/moby/sys/mountinfo"
+	"golang.org/x/sys/unix"
+)
+
+// ensureShared makes dir a shared mount unless it is in one, which the runtime requires for mount
+// propagation. systemd shares all mounts; other init systems do not. Upstream shares the kubelet's
+// whole directory instead.
+func ensureShared(dir string) error {
+	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return err
+	}
+	mounts, err := mountinfo.GetMounts(nil)
+	if err != nil {
+		return err
+	}
+	var top mountinfo.Info
+	for _, m := range mounts {
+		if strings.HasPrefix(dir+"/", strings.TrimSuffix(m.Mountpoint, "/")+"/") && len(m.Mountpoint) >= len(top.Mountpoint) {
+			top = *m
+		}
+	}
+	if strings.Contains(top.Optional, "shared:") {
+		return nil
+	}
+	if top.Mountpoint != dir {
+		err = unix.Mount(dir, dir, "", unix.MS_BIND, "")
+	}
+	if err == nil {
+		err = unix.Mount("", dir, "", unix.MS_SHARED, "")
+	}
+	if err != nil {
+		return &fs.PathError{Op: "share", Path: dir, Err: err}
+	}
+	return nil
+}
