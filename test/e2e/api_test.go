@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"time"
 
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
@@ -17,12 +16,13 @@ import (
 	corev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// coreAPI returns a client of the node's API, with the administrator's kubeconfig as it
-// is now. It is for what a test asks over and over: starting kubectl each time
-// would be most of a test's work. Each request has a connection of its own, as the
-// node may be another one meanwhile.
+// coreAPI returns a client for the node's API, using the current administrator kubeconfig. Tests
+// poll with it, because starting kubectl for each poll would dominate their cost. Connections are
+// not reused, because the node may restart between requests.
 func (n *node) coreAPI() (corev1.CoreV1Interface, error) {
 	config, err := clientcmd.BuildConfigFromFlags("", filepath.Join(n.root, "admin.kubeconfig"))
 	if err != nil {
@@ -41,7 +41,7 @@ func (n *node) coreAPI() (corev1.CoreV1Interface, error) {
 		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
 	config.QPS = -1 // no limit
-	return corev1.NewForConfigAndClient(config, &http.Client{Transport: wrapped, Timeout: patience})
+	return corev1.NewForConfigAndClient(config, &http.Client{Transport: wrapped, Timeout: waitTimeout})
 }
 
 // dialIn returns a dialer that connects from a network namespace.
@@ -65,8 +65,7 @@ func dialIn(netns string) func(ctx context.Context, network, address string) (ne
 	}
 }
 
-// podsOf returns the pods of a namespace, or of all (metav1.NamespaceAll), that
-// have the labels.
+// podsOf returns the pods with the given labels in a namespace, which may be metav1.NamespaceAll.
 func (n *node) podsOf(namespace, labels string) ([]v1.Pod, error) {
 	api, err := n.coreAPI()
 	if err != nil {
@@ -81,7 +80,7 @@ func (n *node) podsOf(namespace, labels string) ([]v1.Pod, error) {
 	return list.Items, nil
 }
 
-// tryPod returns a pod of the namespace default, or nil if there is none.
+// tryPod returns a pod in the default namespace, or nil if it does not exist.
 func (n *node) tryPod(name string) (*v1.Pod, error) {
 	api, err := n.coreAPI()
 	if err != nil {
@@ -99,7 +98,7 @@ func (n *node) tryPod(name string) (*v1.Pod, error) {
 	return pod, nil
 }
 
-// pod is tryPod for an API that must answer.
+// pod is like tryPod, but fails the test on an error.
 func (n *node) pod(name string) *v1.Pod {
 	n.t.Helper()
 	pod, err := n.tryPod(name)
@@ -109,22 +108,13 @@ func (n *node) pod(name string) *v1.Pod {
 	return pod
 }
 
-// bounded returns a context that ends with patience, and not with the test: its
-// clean-up asks too.
+// bounded returns a context that expires after waitTimeout. It outlives the test's context so that
+// cleanup functions can use it.
 func (n *node) bounded() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(n.t.Context()), patience)
+	return context.WithTimeout(context.WithoutCancel(n.t.Context()), waitTimeout)
 }
 
-// await calls check until it returns no error, for patience at most, and returns its
-// last one. A check that costs much is made less often, so that waiting leaves the
-// machine to the node.
+// await polls check until it returns nil or waitTimeout elapses, and returns its last result.
 func await(check func() error) error {
-	for deadline := time.Now().Add(patience); ; {
-		began := time.Now()
-		err := check()
-		if err == nil || time.Now().After(deadline) {
-			return err
-		}
-		time.Sleep(max(50*time.Millisecond, min(2*time.Since(began), time.Second)))
-	}
+	return testkit.Poll(waitTimeout, check)
 }

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestBackup takes a node away from the machine and puts it back: the same
-// objects, the same identity, the same credentials.
+// TestBackup removes a node from the host and restores it with the same objects, identity and
+// credentials.
 func TestBackup(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -20,16 +20,16 @@ func TestBackup(t *testing.T) {
 	n.kubectl("create", "configmap", "kept", "--from-literal=k=v")
 	uid := func() string { return n.kubectl("get", "configmap", "kept", "-o", "jsonpath={.metadata.uid}") }
 	before := uid()
-	folder := t.TempDir()
-	online, offline := filepath.Join(folder, "online.tar.gz"), filepath.Join(folder, "offline.tar.gz")
+	dir := t.TempDir()
+	online, offline := filepath.Join(dir, "online.tar.gz"), filepath.Join(dir, "offline.tar.gz")
 	n.holdfast("backup", online)
 	if info, err := os.Stat(online); err != nil || info.Mode() != 0o600 {
 		t.Errorf("the backup: %v, %v; want mode 0600", info, err)
 	}
 	if out, err := n.try("restore", online); err == nil || !strings.Contains(out, "holdfast down") {
-		t.Errorf("restored over a node that runs: %v\n%s", err, out)
+		t.Errorf("restored over a running node: %v\n%s", err, out)
 	}
-	kubeconfig := filepath.Join(folder, "kubeconfig")
+	kubeconfig := filepath.Join(dir, "kubeconfig")
 	data, err := os.ReadFile(filepath.Join(n.root, "admin.kubeconfig"))
 	if err == nil {
 		err = os.WriteFile(kubeconfig, data, 0o600)
@@ -60,14 +60,14 @@ func TestBackup(t *testing.T) {
 		}
 	}
 
-	// A copy beside it has to be somebody else.
+	// A copy on the same host needs a new identity.
 	copied := newNode(t)
 	if out, err := copied.try("restore", online); err == nil || !strings.Contains(out, "--new-identity") {
-		t.Errorf("two nodes of one identity: %v\n%s", err, out)
+		t.Errorf("two nodes with the same identity: %v\n%s", err, out)
 	}
 	copied.holdfast("restore", "--new-identity", online)
 
-	// A damaged store ends the start with what to do, and that works.
+	// A corrupt store fails startup with a remedy, and the remedy works.
 	n.holdfast("down")
 	if err := os.WriteFile(filepath.Join(n.root, "etcd", "member", "snap", "db"), []byte("garbage"), 0o600); err != nil {
 		t.Fatal(err)

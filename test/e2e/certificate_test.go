@@ -16,35 +16,35 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
-// TestKubeletCertificate gives the kubelet's API a certificate, and clients' an
-// authority, of another's making, and changes them while the node runs: clients
-// see the new ones, and the node's own API reaches its kubelet all the while.
+// TestKubeletCertificate configures an external serving certificate and client CA for the kubelet
+// API and rotates them while the node runs. Clients see the new ones, and the node's API server can
+// reach the kubelet throughout.
 func TestKubeletCertificate(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
 	dir := t.TempDir()
 	cert, key, clients := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "clients.crt")
 	first := newSite(t, "first")
-	first.give(cert, key, clients)
+	first.install(cert, key, clients)
 	n.configure(fmt.Sprintf("  tlsCertFile: %s\n  tlsPrivateKeyFile: %s\n  authentication: {x509: {clientCAFile: %s}}\n", cert, key, clients))
 	n.up()
 	address := "https://127.0.0.1:" + n.kubectl("get", "node", n.name, "-o", "jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}")
-	check := func(site *site, faults int) {
+	check := func(site *site, problems int) {
 		t.Helper()
-		n.eventually("the kubelet's API takes clients of "+site.name, func() error { return site.known(address + "/pods") })
+		n.eventually("the kubelet's API takes clients of "+site.name, func() error { return site.authenticates(address + "/pods") })
 		if out := n.kubectl("get", "--raw", "/api/v1/nodes/"+n.name+"/proxy/configz"); !strings.Contains(out, cert) {
-			t.Errorf("by the API, /configz says: %s", out)
+			t.Errorf("/configz through the API server: %s", out)
 		}
-		n.eventually(fmt.Sprintf("%d faults are told", faults), func() error {
-			if r := n.report(); len(r.Problems) != faults {
-				return fmt.Errorf("faults %v", r.Problems)
+		n.eventually(fmt.Sprintf("%d problems are reported", problems), func() error {
+			if r := n.report(); len(r.Problems) != problems {
+				return fmt.Errorf("problems: %v", r.Problems)
 			}
 			return nil
 		})
 	}
 	check(first, 0)
 	second := newSite(t, "second")
-	second.give(cert, key, clients)
+	second.install(cert, key, clients)
 	check(second, 0)
 	if err := os.WriteFile(key, []byte("half of a ke"), 0o600); err != nil {
 		t.Fatal(err)
@@ -52,8 +52,7 @@ func TestKubeletCertificate(t *testing.T) {
 	check(second, 1)
 }
 
-// A site is somebody's authority, and the certificates of a host and of a client
-// of theirs.
+// A site is an external CA with a server and a client certificate.
 type site struct {
 	t            *testing.T
 	name         string
@@ -78,8 +77,8 @@ func newSite(t *testing.T, name string) *site {
 	return &site{t, name, ca, host, client}
 }
 
-// give writes the files that the node is told of.
-func (s *site) give(cert, key, clients string) {
+// install writes the files that the node's configuration refers to.
+func (s *site) install(cert, key, clients string) {
 	s.t.Helper()
 	for path, content := range map[string][]byte{cert: s.host.Pair().Cert, key: s.host.Pair().Key, clients: s.ca.CertPEM()} {
 		if err := os.WriteFile(path, content, 0o600); err != nil {
@@ -88,21 +87,21 @@ func (s *site) give(cert, key, clients string) {
 	}
 }
 
-// known returns nil if a server has the site's certificate and knows its client,
-// who may do nothing there.
-func (s *site) known(url string) error {
+// authenticates returns nil if a server presents the site's certificate and authenticates the site's
+// client, which has no permissions.
+func (s *site) authenticates(url string) error {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(s.ca.CertPEM())
 	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{
 		RootCAs: pool, Certificates: []tls.Certificate{*s.client.TLS()},
 	}}}
-	answer, err := client.Get(url)
+	resp, err := client.Get(url)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusForbidden {
-		return fmt.Errorf("%s answers %s, want %d: it knows who asks", url, answer.Status, http.StatusForbidden)
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusForbidden {
+		return fmt.Errorf("%s responded with %s, want %d for an authenticated client", url, resp.Status, http.StatusForbidden)
 	}
 	return nil
 }

@@ -14,19 +14,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
-// confiningSettings have the node confine pods more, and less, than by default.
+// confiningSettings make pod confinement stricter than the default in some respects and looser in
+// others.
 const confiningSettings = `  seccompDefault: true
   allowedUnsafeSysctls: [net.core.somaxconn, "user.*"]
 `
 
-// printed runs a pod's script to its end and returns what it printed.
+// printed runs a script in a pod to completion and returns its output.
 func (n *node) printed(name, script, container, spec string) string {
 	n.t.Helper()
 	n.busyboxPod(name, script+"; echo done", container, spec)
 	n.eventually(name+" ends", func() error {
 		out, err := n.tryKubectl("", "logs", name, "-c", "main")
 		if err == nil {
-			err = wants(out, "done\n")
+			err = containsAll(out, "done\n")
 		}
 		return err
 	})
@@ -35,8 +36,8 @@ func (n *node) printed(name, script, container, spec string) string {
 	return strings.TrimSuffix(out, "done\n")
 }
 
-// testSeccomp has each profile that a pod can name in force, and the node's
-// default where it names none.
+// testSeccomp checks that each seccomp profile type is applied, and that a pod without a profile
+// gets the node's default.
 func testSeccomp(t *testing.T, n *node) {
 	const profile = `{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO"}]}`
 	if err := os.WriteFile(filepath.Join(n.root, "kubelet", "seccomp", "no-folders.json"), []byte(profile), 0o600); err != nil {
@@ -44,7 +45,7 @@ func testSeccomp(t *testing.T, n *node) {
 	}
 	const script = `cat /proc/self/status | while read a b; do test "$a" = Seccomp: && echo $b; done; mkdir /tmp/x 2>/dev/null && echo made`
 	for name, test := range map[string]struct{ profile, want string }{
-		"none":       {"{}", "2\nmade\n"}, // as seccompDefault says
+		"none":       {"{}", "2\nmade\n"}, // set by seccompDefault
 		"unconfined": {"{seccompProfile: {type: Unconfined}}", "0\nmade\n"},
 		"runtimes":   {"{seccompProfile: {type: RuntimeDefault}}", "2\nmade\n"},
 		"ours":       {"{seccompProfile: {type: Localhost, localhostProfile: no-folders.json}}", "2\n"},
@@ -54,27 +55,27 @@ func testSeccomp(t *testing.T, n *node) {
 		}
 	}
 	n.busyboxPod("seccomp-missing", "sleep 1000", "    securityContext: {seccompProfile: {type: Localhost, localhostProfile: none.json}}\n", "")
-	n.eventually("the pod says which profile is missing", func() error {
-		return wants(n.kubectl("get", "pod", "seccomp-missing", "-o", "jsonpath={.status.containerStatuses[0].state.waiting}"), "CreateContainerError", "none.json")
+	n.eventually("the pod status names the missing profile", func() error {
+		return containsAll(n.kubectl("get", "pod", "seccomp-missing", "-o", "jsonpath={.status.containerStatuses[0].state.waiting}"), "CreateContainerError", "none.json")
 	})
 	n.kubectl("delete", "pod", "seccomp-missing", "--wait=false")
 }
 
-// testProcMount has the kernel's files hidden, unless a pod with users of its
-// own wants them.
+// testProcMount checks that paths in /proc are masked, unless a pod with a user namespace requests
+// otherwise.
 func testProcMount(t *testing.T, n *node) {
 	const script = `cat /proc/mounts | while read a b c d; do case $b in /proc/*) echo $b;; esac; done`
 	masked := n.printed("proc-masked", script, "", "")
-	if err := wants(masked, "/proc/sys\n", "/proc/irq\n", "/proc/interrupts\n"); err != nil {
+	if err := containsAll(masked, "/proc/sys\n", "/proc/irq\n", "/proc/interrupts\n"); err != nil {
 		t.Error(err)
 	}
 	if got := n.printed("proc-unmasked", script, "    securityContext: {procMount: Unmasked}\n", "  hostUsers: false\n"); got != "" {
-		t.Errorf("in /proc there is mounted:\n%s", got)
+		t.Errorf("mounts below /proc:\n%s", got)
 	}
 }
 
-// testSysctls sets kernel settings: one that is safe, one that the node allows,
-// and one of the pod's own users.
+// testSysctls sets a safe sysctl, an unsafe one that the node allows, and one that belongs to the
+// pod's user namespace.
 func testSysctls(t *testing.T, n *node) {
 	got := n.printed("sysctls", "cat /proc/sys/kernel/shm_rmid_forced /proc/sys/net/core/somaxconn", "",
 		"  securityContext: {sysctls: [{name: kernel.shm_rmid_forced, value: \"1\"}, {name: net/core/somaxconn, value: \"1234\"}]}\n")
@@ -82,14 +83,14 @@ func testSysctls(t *testing.T, n *node) {
 		t.Errorf("got %q", got)
 	}
 	n.busyboxPod("sysctl-refused", "sleep 1000", "", "  securityContext: {sysctls: [{name: user.max_net_namespaces, value: \"1\"}]}\n")
-	n.eventually("a setting of the host's users is refused", func() error {
-		return wants(n.kubectl("get", "pod", "sysctl-refused", "-o", "jsonpath={.status.reason} {.status.message}"),
+	n.eventually("a user namespace sysctl is rejected with host users", func() error {
+		return containsAll(n.kubectl("get", "pod", "sysctl-refused", "-o", "jsonpath={.status.reason} {.status.message}"),
 			"SysctlForbidden", `"user.max_net_namespaces" not allowed with host User enabled`)
 	})
 	n.kubectl("delete", "pod", "sysctl-refused", "--wait=false")
 }
 
-// testGroups has a user whom the image puts into a group.
+// testGroups checks the supplemental groups of a user that the image adds to a group.
 func testGroups(t *testing.T, n *node) {
 	program, err := os.ReadFile("/bin/busybox")
 	if err != nil {
@@ -123,10 +124,10 @@ spec:
 			}
 			return nil
 		})
-		n.eventually("the status says it of "+name, func() error {
-			told := n.kubectl("get", "pod", name, "-o", "jsonpath={.status.containerStatuses[0].user.linux}")
-			if strings.Contains(told, "50000") != (policy == "Merge") || !strings.Contains(told, "60000") {
-				return errors.New(told)
+		n.eventually("the status reports the groups of "+name, func() error {
+			reported := n.kubectl("get", "pod", name, "-o", "jsonpath={.status.containerStatuses[0].user.linux}")
+			if strings.Contains(reported, "50000") != (policy == "Merge") || !strings.Contains(reported, "60000") {
+				return errors.New(reported)
 			}
 			return nil
 		})
@@ -134,7 +135,7 @@ spec:
 	}
 }
 
-// testPrivileges looks at what a container may do, and whose things it sees.
+// testPrivileges checks a container's privileges and the host namespaces that it shares.
 func testPrivileges(t *testing.T, n *node) {
 	const script = `cat /proc/self/status | while read a b; do case $a in CapEff:|NoNewPrivs:) echo $a $b;; esac; done`
 	own, err := os.ReadFile("/proc/self/status")
@@ -155,12 +156,12 @@ func testPrivileges(t *testing.T, n *node) {
 	for _, shared := range []bool{true, false} {
 		got := n.printed(fmt.Sprintf("sees-%v", shared), "ls -l /proc/self/ns", "", fmt.Sprintf("  hostPID: %[1]v\n  hostIPC: %[1]v\n  hostNetwork: %[1]v\n", shared))
 		for _, namespace := range []string{"pid", "ipc", "net"} {
-			host, err := os.Readlink("/proc/thread-self/ns/" + namespace) // the process's first thread may be in a network of another test
+			host, err := os.Readlink("/proc/thread-self/ns/" + namespace) // the main thread may be in another test's network namespace
 			if err != nil {
 				t.Fatal(err)
 			}
 			if strings.Contains(got, host) != shared {
-				t.Errorf("%s, asked for the host's: %v; the host's is %s, and the container's\n%s", namespace, shared, host, got)
+				t.Errorf("%s: host namespace requested: %v; the host has %s, the container has\n%s", namespace, shared, host, got)
 			}
 		}
 	}

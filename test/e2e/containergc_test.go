@@ -19,8 +19,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// restarting is a pod whose containers end so often before they stay, as those of
-// upstream's node test of garbage are. Its back-off is short by the node's setting.
+// restarting is a pod whose containers exit a given number of times and then keep running, as in
+// upstream's garbage collection node test. The node's configuration shortens the backoff.
 func restarting(name string, restarts, size int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "apiVersion: v1\nkind: Pod\nmetadata: {name: %s}\nspec:\n  terminationGracePeriodSeconds: 1\n  containers:\n", name)
@@ -35,7 +35,7 @@ func restarting(name string, restarts, size int) string {
 	return b.String()
 }
 
-// kept returns how many containers of each name the runtime has of a pod.
+// kept counts a pod's containers in the runtime, by name.
 func kept(t *testing.T, client runtimeapi.RuntimeServiceClient, pod string) map[string]int {
 	t.Helper()
 	list, err := client.ListContainers(t.Context(), &runtimeapi.ListContainersRequest{
@@ -51,9 +51,9 @@ func kept(t *testing.T, client runtimeapi.RuntimeServiceClient, pod string) map[
 	return count
 }
 
-// TestContainersAreCollected holds which containers stay: of a pod that runs, the
-// newest dead one of each name beside the one that runs; of one that is gone, none;
-// and those that somebody else made, whatever becomes of them.
+// TestContainersAreCollected checks which containers garbage collection retains. A running pod
+// keeps the running and the newest dead container of each name, a deleted pod keeps none, and
+// containers of other runtime clients are never removed.
 func TestContainersAreCollected(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
@@ -102,7 +102,7 @@ func TestContainersAreCollected(t *testing.T) {
 			}
 			return nil
 		})
-		n.eventually("the logs of the others have gone after them", func() error {
+		n.eventually("the logs of removed containers are removed", func() error {
 			logs := glob(t, filepath.Join(n.root, "logs", "pods", "default_"+p.name+"_*", "*", "*.log"))
 			if want := p.size * (1 + min(p.restarts, 1)); len(logs) != want {
 				return fmt.Errorf("%s: logs %q, want %d", p.name, logs, want)
@@ -115,7 +115,7 @@ func TestContainersAreCollected(t *testing.T) {
 	}
 	for _, p := range pods {
 		n.kubectl("delete", "pod", p.name)
-		n.eventually("nothing of it is left", func() error {
+		n.eventually("the pod's containers are removed", func() error {
 			if got := kept(t, client, p.name); len(got) > 0 {
 				return fmt.Errorf("%v", got)
 			}
@@ -125,7 +125,7 @@ func TestContainersAreCollected(t *testing.T) {
 	foreign.stays(t, client)
 	kill(t, n.report().PID)
 	n.up()
-	n.eventually("the node has looked at all there is", func() error {
+	n.eventually("the node has scanned all containers", func() error {
 		_, err := n.try("status")
 		return err
 	})
@@ -133,7 +133,7 @@ func TestContainersAreCollected(t *testing.T) {
 	foreign.remove(t, client)
 }
 
-// A foreignPod was made with the runtime's own tools, without a kubelet's labels.
+// A foreignPod was created directly in the runtime, without kubelet labels.
 type foreignPod struct{ sandbox, container string }
 
 func makeForeign(t *testing.T, client runtimeapi.RuntimeServiceClient, in *instance.Instance) foreignPod {
@@ -171,7 +171,7 @@ func (f foreignPod) stays(t *testing.T, client runtimeapi.RuntimeServiceClient) 
 	t.Helper()
 	got, err := client.ContainerStatus(t.Context(), &runtimeapi.ContainerStatusRequest{ContainerId: f.container})
 	if err != nil || got.GetStatus().GetState() != runtimeapi.ContainerState_CONTAINER_RUNNING {
-		t.Errorf("a container that somebody else made is %v, %v", got.GetStatus().GetState(), err)
+		t.Errorf("state of the foreign container: %v, %v", got.GetStatus().GetState(), err)
 	}
 }
 

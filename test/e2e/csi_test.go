@@ -14,8 +14,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// csiObjects are those of a driver: %[1]s is its name, %[2]s short for it, and
-// %[3]v whether its volumes are attached.
+// csiObjects are a driver's API objects: %[1]s is its name, %[2]s its short name, and %[3]v whether
+// its volumes require attachment.
 const csiObjects = `apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata: {name: %[1]s}
@@ -42,8 +42,8 @@ spec:
   resources: {requests: {storage: 1Gi}}
 `
 
-// TestCSI has a driver, beside the node as its own pods would be, give volumes
-// to pods: it registers while the node runs, and the agent dies in between.
+// TestCSI provides volumes to pods through a driver that runs on the host. The driver registers
+// while the node runs, and the agent is killed midway.
 func TestCSI(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root")
@@ -52,39 +52,39 @@ func TestCSI(t *testing.T) {
 	disks := csiDriver(t, "disks.example.com")
 	n.kubectlIn(fmt.Sprintf(csiObjects, "disks.example.com", "disk", false), "apply", "-f", "-")
 	n.busyboxPod("one", "echo hello > /disk/file; sleep 1000", "    volumeMounts: [{name: d, mountPath: /disk}]\n", "  securityContext: {fsGroup: 4711}\n  volumes: [{name: d, persistentVolumeClaim: {claimName: disk}}]\n")
-	n.eventually("the pod says that it waits for the driver", func() error {
+	n.eventually("the pod reports the missing driver", func() error {
 		out, err := n.tryKubectl("", "get", "events", "-o", "jsonpath={.items[*].message}")
-		return errors.Join(err, wants(out, "CSI driver disks.example.com is not registered on this node: start its node plugin"))
+		return errors.Join(err, containsAll(out, "CSI driver disks.example.com is not registered on this node: start its node plugin"))
 	})
 	disks.Announce(t, filepath.Join(n.root, "kubelet", "plugins_registry"))
 	n.running("one")
-	n.eventually("the first pod has written", func() error { // the second reads but once
+	n.eventually("the first pod has written", func() error { // the second pod reads only once
 		got, err := os.ReadFile(filepath.Join(disks.Data("handle-disk"), "file"))
-		return errors.Join(err, wants(string(got), "hello"))
+		return errors.Join(err, containsAll(string(got), "hello"))
 	})
 	n.busyboxPod("two", "cat /disk/file; sleep 1000",
 		"    volumeMounts: [{name: d, mountPath: /disk, readOnly: true}, {name: s, mountPath: /scratch}]\n",
 		"  volumes:\n  - {name: d, persistentVolumeClaim: {claimName: disk}}\n  - {name: s, csi: {driver: disks.example.com}}\n")
 	n.running("two")
 	n.eventually("the second pod reads what the first wrote", func() error {
-		return wants(n.kubectl("logs", "two"), "hello")
+		return containsAll(n.kubectl("logs", "two"), "hello")
 	})
 	if info, err := os.Stat(disks.Data("handle-disk")); err != nil || info.Mode()&os.ModeSetgid == 0 {
-		t.Errorf("the volume was not given to the pod's group: %v, %v", info, err)
+		t.Errorf("the pod's fsGroup does not own the volume: %v, %v", info, err)
 	}
-	n.eventually("the API knows the driver", func() error {
-		return wants(n.kubectl("get", "csinode", n.name, "-o", "jsonpath={.spec.drivers[*].nodeID}"), "node-of-disks.example.com")
+	n.eventually("the API lists the driver", func() error {
+		return containsAll(n.kubectl("get", "csinode", n.name, "-o", "jsonpath={.spec.drivers[*].nodeID}"), "node-of-disks.example.com")
 	})
 
 	n.csiGrow(disks)
 	device := n.csiDevice(disks)
-	n.eventually("the volumes have their driver's figures", func() error {
-		return wants(n.kubectl("get", "--raw", "/api/v1/nodes/"+n.name+"/proxy/metrics"),
+	n.eventually("the volumes have stats from their driver", func() error {
+		return containsAll(n.kubectl("get", "--raw", "/api/v1/nodes/"+n.name+"/proxy/metrics"),
 			`kubelet_volume_stats_inodes{namespace="default",persistentvolumeclaim="disk"} 10`,
 			`kubelet_volume_stats_capacity_bytes{namespace="default",persistentvolumeclaim="raw"} 1.048576e+06`)
 	})
 
-	// The next agent finds what there is, and asks for nothing.
+	// The restarted agent reconstructs the volumes without calling the driver.
 	names := []string{"one", "two", "raw"}
 	containersNow := func() (all string) {
 		for _, name := range names {
@@ -98,7 +98,7 @@ func TestCSI(t *testing.T) {
 	kill(t, n.report().PID)
 	n.up()
 	if after := containersNow(); after != before {
-		t.Errorf("containers are others:\n%s\n%s", before, after)
+		t.Errorf("containers changed:\n%s\n%s", before, after)
 	}
 	if calls := disks.Calls("NodeStageVolume", "NodePublishVolume", "NodeUnpublishVolume", "NodeUnstageVolume"); len(calls) > 0 {
 		t.Errorf("the driver was called: %v", calls)
@@ -115,17 +115,17 @@ func TestCSI(t *testing.T) {
 	}
 	n.csiAttach(csiDriver(t, "far.example.com"))
 	if broken := disks.Broken(); len(broken) > 0 {
-		t.Errorf("rules were broken: %q", broken)
+		t.Errorf("CSI protocol violations: %q", broken)
 	}
 }
 
-// csiGrow has a volume grow while two pods have it. Who says that it is the node's
-// turn is the test, in place of the driver's own resizer.
+// csiGrow expands a volume that two pods use. The test stands in for the external resizer and
+// requests the node expansion.
 func (n *node) csiGrow(disks *csidriver.Driver) {
 	n.t.Helper()
 	n.kubectl("patch", "pv", "disk", "--type=merge", "-p", `{"spec":{"capacity":{"storage":"2Gi"}}}`)
 	n.kubectl("patch", "pvc", "disk", "--subresource=status", "--type=merge", "-p", `{"status":{"allocatedResources":{"storage":"2Gi"},"allocatedResourceStatuses":{"storage":"NodeResizePending"}}}`)
-	n.eventually("the claim says that the volume has grown", func() error {
+	n.eventually("the claim reports the new size", func() error {
 		out := n.kubectl("get", "pvc", "disk", "-o", "jsonpath={.status.capacity.storage} {.status.allocatedResourceStatuses}")
 		if out != "2Gi " {
 			return errors.New(out)
@@ -133,7 +133,7 @@ func (n *node) csiGrow(disks *csidriver.Driver) {
 		return nil
 	})
 	if got := disks.Size("handle-disk"); got != 2<<30 {
-		n.t.Errorf("the driver has grown it to %d bytes", got)
+		n.t.Errorf("the driver expanded the volume to %d bytes", got)
 	}
 }
 
@@ -160,7 +160,7 @@ spec:
   resources: {requests: {storage: 1Mi}}
 `
 
-// csiDevice has a pod write to a device of a driver, and returns the device.
+// csiDevice runs a pod that writes to a raw block volume, and returns the device.
 func (n *node) csiDevice(disks *csidriver.Driver) string {
 	n.t.Helper()
 	device := testenv.LoopDevice(n.t, 1<<20)
@@ -170,12 +170,12 @@ func (n *node) csiDevice(disks *csidriver.Driver) string {
 	n.kubectlIn(csiDeviceObjects, "apply", "-f", "-")
 	n.busyboxPod("raw", "echo hello > /dev/disk && sync && echo written; sleep 1000", "    volumeDevices: [{name: d, devicePath: /dev/disk}]\n", "  volumes: [{name: d, persistentVolumeClaim: {claimName: raw}}]\n")
 	n.running("raw")
-	n.eventually("the pod has written to its device", func() error { return wants(n.kubectl("logs", "raw"), "written") })
+	n.eventually("the pod has written to its device", func() error { return containsAll(n.kubectl("logs", "raw"), "written") })
 	return device
 }
 
-// csiAttach has a volume attached before its pod gets it. Who attaches it is the
-// test, in place of the driver's own controller.
+// csiAttach checks that a volume is attached before its pod starts. The test stands in for the
+// external attacher.
 func (n *node) csiAttach(far *csidriver.Driver) {
 	n.t.Helper()
 	far.Announce(n.t, filepath.Join(n.root, "kubelet", "plugins_registry"))
@@ -183,12 +183,12 @@ func (n *node) csiAttach(far *csidriver.Driver) {
 	n.busyboxPod("attached", "sleep 1000", "    volumeMounts: [{name: d, mountPath: /disk}]\n", "  volumes: [{name: d, persistentVolumeClaim: {claimName: far}}]\n")
 	const inUse = "kubernetes.io/csi/far.example.com^handle-far"
 	var attachment string
-	n.eventually("the volume is to be attached, and the node says that it uses it", func() error {
+	n.eventually("attachment is requested and the node reports the volume in use", func() error {
 		attachment = n.kubectl("get", "volumeattachment", "-o", "jsonpath={.items[*].metadata.name}")
 		if attachment == "" {
 			return errors.New("no VolumeAttachment")
 		}
-		return wants(n.kubectl("get", "node", n.name, "-o", "jsonpath={.status.volumesInUse}"), inUse)
+		return containsAll(n.kubectl("get", "node", n.name, "-o", "jsonpath={.status.volumesInUse}"), inUse)
 	})
 	if calls := far.Calls("NodeStageVolume", "NodePublishVolume"); len(calls) > 0 {
 		n.t.Errorf("the driver was called before the volume was attached: %v", calls)
@@ -196,21 +196,21 @@ func (n *node) csiAttach(far *csidriver.Driver) {
 	n.kubectl("patch", "volumeattachment", attachment, "--subresource=status", "--type=merge", "-p", `{"status":{"attached":true}}`)
 	n.running("attached")
 	n.kubectl("delete", "pod", "attached", "--wait=false")
-	n.eventually("the volume is to be detached", func() error {
+	n.eventually("detachment is requested", func() error {
 		if out := n.kubectl("get", "volumeattachment", "-o", "name"); out != "" {
 			return errors.New(out)
 		}
 		return nil
 	})
 	if left := far.Left(); len(left) > 0 {
-		n.t.Errorf("it is detached while the driver has it: %v", left)
+		n.t.Errorf("the volume is detached while the driver uses it: %v", left)
 	}
 	if broken := far.Broken(); len(broken) > 0 {
-		n.t.Errorf("rules were broken: %q", broken)
+		n.t.Errorf("CSI protocol violations: %q", broken)
 	}
 }
 
-// csiDriver starts a driver whose volumes are folders.
+// csiDriver starts a driver whose volumes are directories.
 func csiDriver(t *testing.T, name string) *csidriver.Driver {
 	t.Helper()
 	d := csidriver.New(csidriver.Config{Name: name, Dir: t.TempDir(), Mount: true})

@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// csiDriverPod is a node plugin as real ones are: %[1]s is the pod's name, %[2]s the
-// driver's data and %[3]s the kubelet's folder, both where the machine has them.
+// csiDriverPod deploys a node plugin the way real ones are deployed: %[1]s is the pod's name, %[2]s
+// the host path of the driver's data and %[3]s that of the kubelet directory.
 const csiDriverPod = `apiVersion: v1
 kind: Pod
 metadata: {name: %[1]s}
@@ -36,19 +36,19 @@ spec:
   - {name: kubelet, hostPath: {path: %[3]q}}
 `
 
-// TestCSIInPod has a driver that runs in a pod mount volumes for others, and go and
-// come while they have them.
+// TestCSIInPod runs a driver in a pod, mounts its volumes in other pods, and replaces the driver
+// while they are in use.
 func TestCSIInPod(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root", "go")
-	root := sharedFolder(t)
+	root := sharedDir(t)
 	n := newNodeIn(t, root)
 	n.up()
 	n.importBusybox()
 	n.importCSIPlugin()
-	data, folder := t.TempDir(), filepath.Join(root, "kubelet")
+	data, kubeletDir := t.TempDir(), filepath.Join(root, "kubelet")
 	driver := func(pod string) {
-		n.kubectlIn(fmt.Sprintf(csiDriverPod, pod, data, folder), "apply", "-f", "-")
+		n.kubectlIn(fmt.Sprintf(csiDriverPod, pod, data, kubeletDir), "apply", "-f", "-")
 		n.running(pod)
 	}
 	driver("driver")
@@ -57,39 +57,39 @@ func TestCSIInPod(t *testing.T) {
 	user := n.running("user")
 	n.eventually("what the pod wrote is in the driver's volume", func() error {
 		got, err := os.ReadFile(filepath.Join(data, "volumes/handle-disk/file"))
-		return errors.Join(err, wants(string(got), "hello"))
+		return errors.Join(err, containsAll(string(got), "hello"))
 	})
 
-	// The driver is replaced: who has a volume keeps it.
+	// Mounted volumes survive the replacement of the driver.
 	n.kubectl("delete", "pod", "driver", "--timeout=3m")
 	if got, err := n.cat("user", "/disk/file"); err != nil || got != "hello " {
 		t.Errorf("without its driver the pod reads %q, %v", got, err)
 	}
 	n.kubectl("delete", "pod", "user", "--wait=false")
-	n.eventually("the pod waits for the driver to take its volume back", func() error {
-		out, _ := n.try("status") // an error while something is wrong
-		return wants(out, "CSI driver pods.example.com is not registered on this node: start its node plugin")
+	n.eventually("the pod waits for the driver to unpublish its volume", func() error {
+		out, _ := n.try("status") // fails while the node has a problem
+		return containsAll(out, "CSI driver pods.example.com is not registered on this node: start its node plugin")
 	})
 	driver("driver-2")
-	n.eventually("nothing of the pod is left", func() error {
-		if _, err := os.Lstat(filepath.Join(folder, "pods", string(user.UID))); !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("its folder: %w", err)
+	n.eventually("the pod is cleaned up", func() error {
+		if _, err := os.Lstat(filepath.Join(kubeletDir, "pods", string(user.UID))); !errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("the pod directory: %w", err)
 		}
 		out, err := os.ReadFile("/proc/self/mountinfo")
 		for line := range strings.Lines(string(out)) {
-			if strings.Contains(line, root+"/") && strings.Contains(line, "handle-disk") { // other nodes have one of that name
+			if strings.Contains(line, root+"/") && strings.Contains(line, "handle-disk") { // other nodes have a pod with the same name
 				return errors.New("its volume is mounted")
 			}
 		}
 		return err
 	})
 	if out := n.kubectl("logs", "driver-2"); out != "" {
-		t.Errorf("the driver says %s", out)
+		t.Errorf("the driver reports %s", out)
 	}
 	n.kubectl("delete", "pod", "driver-2", "--timeout=3m")
 }
 
-// importCSIPlugin puts the image of a driver onto the node.
+// importCSIPlugin imports the driver's image into the node.
 func (n *node) importCSIPlugin() {
 	n.t.Helper()
 	path := filepath.Join(n.t.TempDir(), "plugin")

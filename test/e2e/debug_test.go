@@ -11,8 +11,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// TestDebug is kubectl debug. Its parts are independent of each other and share
-// one node.
+// TestDebug tests kubectl debug. The subtests are independent and share one node.
 func TestDebug(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -20,7 +19,7 @@ func TestDebug(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *node){
 		"a shell beside a container": testDebugShell,
 		"it runs once":               testDebugOnce,
-		"what cannot be":             testDebugRefused,
+		"what cannot be":             testDebugRejected,
 		"a copy of a pod":            testDebugCopy,
 		"a shell on the node":        testDebugNode,
 	} {
@@ -46,13 +45,13 @@ func testDebugShell(t *testing.T, n *node) {
 	s.expect("resized")
 	s.send("cat /proc/1/root/demo | head -c 4; exit 3\r")
 	out, err := s.wait()
-	if err := wants(out, "ELF"); err != nil {
+	if err := containsAll(out, "ELF"); err != nil {
 		t.Error(err) // the target's files, through its process
 	}
 	if err == nil {
-		t.Log("kubectl debug does not hand on the exit code")
+		t.Log("kubectl debug does not propagate the exit code")
 	}
-	n.eventually("its end is told", func() error {
+	n.eventually("the termination is reported", func() error {
 		statuses := n.pod("looked-at").Status.EphemeralContainerStatuses
 		if len(statuses) != 1 || statuses[0].State.Terminated == nil || statuses[0].State.Terminated.ExitCode != 3 {
 			return fmt.Errorf("statuses: %+v", statuses)
@@ -66,8 +65,8 @@ func testDebugShell(t *testing.T, n *node) {
 	n.kubectl("delete", "pod", "looked-at", "--timeout=3m")
 }
 
-// A debug container is started once, whatever its end, and again not after a
-// restart of the agent. The pod goes on, and its end ends them.
+// An ephemeral container is never restarted, however it exits and even if the agent restarts. The
+// pod keeps running, and stopping the pod stops its ephemeral containers.
 func testDebugOnce(t *testing.T, n *node) {
 	n.kubectlIn(demoPod("once", "serve", ""), "apply", "-f", "-")
 	n.running("once")
@@ -87,7 +86,7 @@ func testDebugOnce(t *testing.T, n *node) {
 	kill(t, n.report().PID)
 	n.up()
 	n.kubectl("debug", "once", "--image="+busyboxImage, "--image-pull-policy=Never", "-c", "goes-on", "--", "sleep", "1000")
-	n.eventually("the second runs", func() error {
+	n.eventually("the second debug container runs", func() error {
 		for _, s := range n.pod("once").Status.EphemeralContainerStatuses {
 			if s.Name == "goes-on" && s.State.Running != nil {
 				return ended("fails")
@@ -98,31 +97,31 @@ func testDebugOnce(t *testing.T, n *node) {
 	if got := n.kubectl("logs", "once", "-c", "fails"); got != "came\n" {
 		t.Errorf("its log after a restart: %q", got)
 	}
-	if err := wants(n.kubectl("exec", "once", "-c", "goes-on", "--", "ps"), "sleep 1000"); err != nil {
+	if err := containsAll(n.kubectl("exec", "once", "-c", "goes-on", "--", "ps"), "sleep 1000"); err != nil {
 		t.Error(err)
 	}
-	if err := wants(n.kubectl("describe", "pod", "once"), "Ephemeral Containers:", "goes-on:"); err != nil {
+	if err := containsAll(n.kubectl("describe", "pod", "once"), "Ephemeral Containers:", "goes-on:"); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("delete", "pod", "once", "--timeout=3m")
 }
 
-func testDebugRefused(t *testing.T, n *node) {
+func testDebugRejected(t *testing.T, n *node) {
 	n.kubectlIn(demoPod("plain", "serve", ""), "apply", "-f", "-")
 	n.write("debugged.yaml", demoPod("debugged", "serve", ""))
 	n.running("plain")
 	n.running("debugged-edge-1")
 	out, err := n.tryKubectl("", "debug", "plain", "--image="+busyboxImage, "--target=none", "--", "true")
 	if err == nil || !strings.Contains(out, `targetContainerName: Not found: "none"`) {
-		t.Errorf("a target that is not there: %v, %s", err, out)
+		t.Errorf("missing target: %v, %s", err, out)
 	}
 	out, err = n.tryKubectl("", "debug", "debugged-edge-1", "--image="+busyboxImage, "--", "true")
 	if err == nil || !strings.Contains(out, "static pods do not support ephemeral containers") {
 		t.Errorf("a static pod: %v, %s", err, out)
 	}
 	n.kubectl("debug", "plain", "--image=holdfast.local/none:1", "-c", "absent", "--", "true")
-	n.eventually("an image that is not there is told", func() error {
-		return wants(n.kubectl("get", "pod", "plain", "-o", "jsonpath={.status.ephemeralContainerStatuses[0].state.waiting.reason}"), "mage")
+	n.eventually("the missing image is reported", func() error {
+		return containsAll(n.kubectl("get", "pod", "plain", "-o", "jsonpath={.status.ephemeralContainerStatuses[0].state.waiting.reason}"), "mage")
 	})
 	if pod := n.pod("plain"); pod.Status.Phase != v1.PodRunning {
 		t.Errorf("phase %s", pod.Status.Phase)
@@ -136,11 +135,11 @@ func testDebugCopy(t *testing.T, n *node) {
 	n.running("original")
 	n.kubectl("debug", "original", "--copy-to=copy", "--share-processes", "--image="+busyboxImage, "--image-pull-policy=Never", "-c", "shell", "--", "sleep", "1000")
 	n.running("copy")
-	if err := wants(n.kubectl("exec", "copy", "-c", "shell", "--", "ps"), "/demo serve", "sleep 1000"); err != nil {
+	if err := containsAll(n.kubectl("exec", "copy", "-c", "shell", "--", "ps"), "/demo serve", "sleep 1000"); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("debug", "original", "--copy-to=changed", "--container=main", "--set-image=main="+busyboxImage, "--", "sleep", "1001")
-	if err := wants(n.kubectl("exec", n.running("changed").Name, "--", "ps"), "sleep 1001"); err != nil {
+	if err := containsAll(n.kubectl("exec", n.running("changed").Name, "--", "ps"), "sleep 1001"); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("delete", "pod", "original", "copy", "changed", "--grace-period=1", "--timeout=3m")

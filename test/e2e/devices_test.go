@@ -15,11 +15,11 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// diskResource is the one of the plugin of this test.
+// diskResource is the extended resource of the test's device plugin.
 const diskResource = "example.com/disk"
 
-// TestDevices has a device plugin in a process of its own give devices to pods, while
-// it and the agent die.
+// TestDevices allocates devices to pods through a plugin in a separate process, and kills the
+// plugin and the agent.
 func TestDevices(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root")
@@ -35,24 +35,24 @@ func TestDevices(t *testing.T) {
 	n.diskPod("two", 2, "")
 	two := n.running("two")
 	n.eventually("the pod has its devices", func() error {
-		return wants(n.kubectl("logs", "two"), "disk1 disk2", "/dev/disk1", "/dev/disk2")
+		return containsAll(n.kubectl("logs", "two"), "disk1 disk2", "/dev/disk1", "/dev/disk2")
 	})
 	if got, want := fmt.Sprint(two.Status.ContainerStatuses[0].AllocatedResourcesStatus), "[{example.com/disk [{disk1 Healthy <nil>} {disk2 Healthy <nil>}]}]"; got != want {
 		t.Errorf("allocatedResourcesStatus is %s, want %s", got, want)
 	}
 
-	n.diskPod("many", 2, "  nodeName: "+n.name+"\n") // more than are left, and nobody counts them before the node
-	n.eventually("the pod that wants too many has failed", func() error {
+	n.diskPod("many", 2, "  nodeName: "+n.name+"\n") // more than are free; only kubelet admission checks this
+	n.eventually("the pod that requests too many devices has failed", func() error {
 		if p := n.pod("many"); p == nil || p.Status.Phase != v1.PodFailed || p.Status.Reason != "UnexpectedAdmissionError" {
 			return fmt.Errorf("it is %+v", p)
 		}
-		return wants(n.pod("many").Status.Message, "Allocate failed due to requested number of devices unavailable for example.com/disk. Requested: 2, Available: 1, which is unexpected")
+		return containsAll(n.pod("many").Status.Message, "Allocate failed due to requested number of devices unavailable for example.com/disk. Requested: 2, Available: 1, which is unexpected")
 	})
 
 	kill(t, n.report().PID)
 	n.up()
 	api := n.podResources()
-	n.eventually("the plugin has registered with the next agent", func() error {
+	n.eventually("the plugin has registered with the restarted agent", func() error {
 		free, err := api.GetAllocatableResources(t.Context(), &podresourcesv1.AllocatableResourcesRequest{})
 		if got := len(free.GetDevices()); err == nil && got != 3 {
 			return fmt.Errorf("there are %d devices", got)
@@ -65,7 +65,7 @@ func TestDevices(t *testing.T) {
 	}
 	n.diskPod("rest", 1, "")
 	n.running("rest")
-	n.eventually("the other pod has the device that is left", func() error { return wants(n.kubectl("logs", "rest"), "disk3") })
+	n.eventually("the other pod has the remaining device", func() error { return containsAll(n.kubectl("logs", "rest"), "disk3") })
 
 	n.endPlugin(plugin)
 	n.disks("3", "0")
@@ -85,18 +85,18 @@ func (n *node) startPlugin(program string) *exec.Cmd {
 	return cmd
 }
 
-// endPlugin kills the device plugin, if it lives.
+// endPlugin kills the device plugin if it is running.
 func (n *node) endPlugin(cmd *exec.Cmd) {
 	if cmd.ProcessState == nil {
-		_ = cmd.Process.Kill() // it lives: nobody has waited for it
-		_ = cmd.Wait()         // says that it was killed
+		_ = cmd.Process.Kill() // the process exists until it is waited for
+		_ = cmd.Wait()         // the error only reports the kill
 	}
 }
 
-// disks waits until the API's node has so many devices, and so many to give.
+// disks waits until the Node has the given device capacity and allocatable count.
 func (n *node) disks(capacity, allocatable string) {
 	n.t.Helper()
-	n.eventually("devices of the node", func() error {
+	n.eventually("the node reports its devices", func() error {
 		got := n.kubectl("get", "node", n.name, "-o", `jsonpath={.status.capacity.example\.com/disk} {.status.allocatable.example\.com/disk}`)
 		if want := capacity + " " + allocatable; got != want {
 			return fmt.Errorf("got %q, want %q", got, want)
@@ -105,7 +105,7 @@ func (n *node) disks(capacity, allocatable string) {
 	})
 }
 
-// diskPod makes a pod with devices, which prints which they are.
+// diskPod creates a pod that requests devices and prints their IDs.
 func (n *node) diskPod(name string, count int, spec string) {
 	n.t.Helper()
 	n.busyboxPod(name, "echo $DEVICES; head -c 1 /dev/disk? | wc -c; ls /dev/disk?; sleep 1000", fmt.Sprintf("    resources: {limits: {%s: %d}}\n", diskResource, count), spec)

@@ -19,8 +19,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestDisks gives pods a disk of the node as a filesystem and another one as it
-// is, kills the agent under them, and makes the first disk larger.
+// TestDisks gives pods one disk as a filesystem and another as a raw block device, kills the agent,
+// and expands the first disk.
 func TestDisks(t *testing.T) {
 	t.Parallel()
 	files, raw := testenv.LoopDevice(t, 320<<20), testenv.LoopDevice(t, 8<<20)
@@ -40,7 +40,7 @@ allowVolumeExpansion: true
 	kill(t, n.report().PID)
 	n.up()
 	if after := containers(n.running("files")) + containers(n.running("raw")); after != before {
-		t.Errorf("other containers after a crash:\n%s\nbefore:\n%s", after, before)
+		t.Errorf("containers changed after a crash:\n%s\nbefore:\n%s", after, before)
 	}
 	if out := n.kubectl("exec", "files", "--", "/demo", "cat", "/data/note"); !strings.Contains(out, "in a filesystem") {
 		t.Errorf("the file holds %q", out)
@@ -55,7 +55,7 @@ allowVolumeExpansion: true
 		testLargerClaim(t, &sub, files)
 	})
 
-	// What only reads gets the disk so that it cannot do more.
+	// A read-only consumer cannot write to the disk.
 	n.kubectl("delete", "pod", "raw", "--timeout=3m")
 	n.kubectlIn(demoPod("reader", "serve", "    volumeDevices: [{name: v, devicePath: /dev/disk}]\n  volumes: [{name: v, persistentVolumeClaim: {claimName: raw, readOnly: true}}]\n"), "apply", "-f", "-")
 	n.running("reader")
@@ -72,7 +72,7 @@ allowVolumeExpansion: true
 	}
 }
 
-// testLargerClaim has the filesystem grown while its pod uses it.
+// testLargerClaim expands a filesystem while its pod uses it.
 func testLargerClaim(t *testing.T, n *node, device string) {
 	backing, err := os.ReadFile("/sys/block/" + filepath.Base(device) + "/loop/backing_file")
 	if err != nil {
@@ -113,7 +113,7 @@ func testLargerClaim(t *testing.T, n *node, device string) {
 	}
 }
 
-// startOf returns the first bytes of a device, as they are on it.
+// startOf reads the first bytes of a device.
 func startOf(t *testing.T, device string) string {
 	t.Helper()
 	file, err := os.Open(device)

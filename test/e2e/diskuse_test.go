@@ -64,7 +64,7 @@ func TestDiskOutlivesItsPodObject(t *testing.T) {
 	writeAndDeleteClaim("forced")
 	n.kubectl("delete", "pod", "forced", "--force", "--grace-period=0")
 	n.eventually("the wipe waits for the pod", func() error {
-		return wants(n.kubectl("get", "events", "--field-selector=reason=VolumeInUse"), "raw block volume of the pod")
+		return containsAll(n.kubectl("get", "events", "--field-selector=reason=VolumeInUse"), "raw block volume of the pod")
 	})
 	if n.disk(device, lifecycle.StateOffered); !isZero(t, device) {
 		t.Error("the disk is offered with data")

@@ -119,14 +119,14 @@ func TestDNS(t *testing.T) {
 	n.subtest("a pod uses short names", func(*testing.T) {
 		n.eventually("wget by Service name", func() error {
 			out, _ := n.tryKubectl("", "exec", "shell", "--", "wget", "-qO-", "http://web")
-			return wants(out, "hello from db-0")
+			return containsAll(out, "hello from db-0")
 		})
 	})
 	n.subtest("pod on the host network", func(*testing.T) {
 		n.kubectl("run", "on-host", "--image", busyboxImage, "--overrides", `{"spec":{"terminationGracePeriodSeconds":1,"hostNetwork":true,"dnsPolicy":"ClusterFirstWithHostNet"}}`, "--", "sleep", "1d")
 		n.eventually("wget by Service name", func() error {
 			out, _ := n.tryKubectl("", "exec", "on-host", "--", "wget", "-qO-", "http://web.default")
-			return wants(out, "hello from db-0")
+			return containsAll(out, "hello from db-0")
 		})
 	})
 	n.subtest("other clients get the host's resolver", func(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// TestDrain empties a node as an administrator does before its maintenance.
-// Each step builds on the one before.
+// TestDrain drains a node as an administrator does before maintenance. Each step builds on the
+// previous one.
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -29,7 +29,9 @@ func TestDrain(t *testing.T) {
 		n.t = t
 		n.kubectl("cordon", "edge-1")
 		n.kubectlIn(demoPod("late", "serve", ""), "apply", "-f", "-")
-		n.eventually("it waits", func() error { return wants(n.kubectl("events", "--for", "pod/late"), "node(s) were unschedulable") })
+		n.eventually("it waits", func() error {
+			return containsAll(n.kubectl("events", "--for", "pod/late"), "node(s) were unschedulable")
+		})
 		if got := n.pod("late").Spec.NodeName; got != "" {
 			t.Errorf("bound to %q", got)
 		}
@@ -40,7 +42,7 @@ func TestDrain(t *testing.T) {
 		kill(t, n.report().PID)
 		n.up()
 		n.running("web-1")
-		if err := wants(n.kubectl("get", "nodes"), "SchedulingDisabled"); err != nil {
+		if err := containsAll(n.kubectl("get", "nodes"), "SchedulingDisabled"); err != nil {
 			t.Error(err)
 		}
 		if got := containers(n.pod("web-1")); got != before {
@@ -55,7 +57,7 @@ func TestDrain(t *testing.T) {
 	step(t, "a budget holds drain up", func(t *testing.T) {
 		n.t = t
 		n.kubectl("create", "poddisruptionbudget", "web", "--selector=app=web", "--min-available=1")
-		n.eventually("it is counted", func() error {
+		n.eventually("the budget has a status", func() error {
 			got := n.kubectl("get", "poddisruptionbudget", "web", "-o", "jsonpath={.status.disruptionsAllowed} {.status.expectedPods}")
 			if got != "1 2" {
 				return fmt.Errorf("got %q, want 1 of 2 to be allowed", got)
@@ -68,13 +70,13 @@ func TestDrain(t *testing.T) {
 		}
 		said := ""
 		n.eventually("one pod of the budget is left", func() error {
-			// Its time may be over before it has come to every pod.
+			// kubectl may time out before it reaches every pod.
 			out, err := n.tryKubectl("", "drain", "edge-1", "--force", "--ignore-daemonsets", "--timeout=12s")
 			if err == nil {
-				t.Fatalf("it did not fail:\n%s", out)
+				t.Fatalf("drain did not fail:\n%s", out)
 			}
 			said += out
-			if err := wants(said, "evicting pod default/other", "would violate the pod's disruption budget", "will retry"); err != nil {
+			if err := containsAll(said, "evicting pod default/other", "would violate the pod's disruption budget", "will retry"); err != nil {
 				return err
 			}
 			var left []string
@@ -116,7 +118,7 @@ func TestDrain(t *testing.T) {
 	}
 }
 
-// labelled gives the pod of a manifest of demoPod the label app.
+// labelled adds the app label to a demoPod manifest.
 func labelled(manifest, app string) string {
 	return strings.Replace(manifest, "metadata:\n", "metadata:\n  labels: {app: "+app+"}\n", 1)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/faults/faultpoint"
 )
 
-// sleeper is a pod with one container, and how to know its process.
+// sleeper is a single-container pod with an identifiable process.
 type sleeper struct{ name, time string }
 
 func (n *faultNode) sleeper(name string) sleeper {
@@ -32,11 +32,11 @@ spec:
 	return s
 }
 
-// restarts kills the container's process, and waits until it runs once more.
+// restarts kills the container's process and waits until it runs again.
 func (n *faultNode) restarts(s sleeper) {
 	n.t.Helper()
 	var pids []int
-	n.eventually(s.name+" has its process", func() error { // a container runs a moment before its program does
+	n.eventually(s.name+" has its process", func() error { // a container is running shortly before its command is
 		if pids = pidsOf(n.t, s.time); len(pids) != 1 {
 			return fmt.Errorf("processes: %v", pids)
 		}
@@ -54,12 +54,12 @@ func (n *faultNode) restarts(s sleeper) {
 
 var missedEvents = regexp.MustCompile(`(?m)^holdfast_pleg_missed_events_total (\d+)$`)
 
-// missed returns how many events were missing, by the node's own count.
+// missed returns the node's count of missed runtime events.
 func (n *faultNode) missed() int {
 	n.t.Helper()
 	found := missedEvents.FindStringSubmatch(n.kubectl("get", "--raw", "/api/v1/nodes/edge-1/proxy/metrics"))
 	if found == nil {
-		n.t.Fatal("the metrics do not say how many events were missing")
+		n.t.Fatal("the missed events metric is absent")
 	}
 	count, err := strconv.Atoi(found[1])
 	if err != nil {
@@ -68,9 +68,8 @@ func (n *faultNode) missed() int {
 	return count
 }
 
-// TestWrongEvents has the runtime tell wrongly what its containers do, and take
-// seconds for an answer. What ends is started again all the same, and what runs
-// is left alone.
+// TestWrongEvents makes the runtime send unreliable container events and take seconds to respond.
+// Containers that exit are still restarted, and running ones are unaffected.
 func TestWrongEvents(t *testing.T) {
 	t.Parallel()
 	n := startFaultNode(t)
@@ -98,7 +97,7 @@ func TestWrongEvents(t *testing.T) {
 			s := n.sleeper(test.pod)
 			n.restarts(s)
 			n.remove(s.name + ".yaml")
-			n.eventually("it is gone", func() error {
+			n.eventually("the pod is removed", func() error {
 				out, err := n.tryKubectl("", "get", "pod", s.name+"-edge-1", "--ignore-not-found")
 				if err == nil && out != "" {
 					err = errors.New(out)
@@ -114,7 +113,7 @@ func TestWrongEvents(t *testing.T) {
 		was := n.missed()
 		events(faultpoint.Fault{Lose: true})
 		n.restarts(s)
-		n.eventually("they are counted", func() error {
+		n.eventually("missed events are counted", func() error {
 			if now := n.missed(); now <= was {
 				return fmt.Errorf("%d missing, before %d", now, was)
 			}
@@ -141,12 +140,12 @@ func TestWrongEvents(t *testing.T) {
 		})
 		n.restarts(s)
 		if out, err := n.try("status"); err != nil {
-			t.Errorf("the node is not well for one pod that hangs: %v\n%s", err, out)
+			t.Errorf("one hung pod made the node unhealthy: %v\n%s", err, out)
 		}
 	})
 	n.t = t
 	events(faultpoint.Fault{})
 	if after := containers(n.pod("stays-edge-1")); after != before {
-		t.Errorf("%s was touched: %s, before %s", stays.name, after, before)
+		t.Errorf("%s was disturbed: %s, previously %s", stays.name, after, before)
 	}
 }

@@ -19,9 +19,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestEvictions has pods use up a small disk, memory and process identifiers: the
-// one that does is evicted, the node says so and takes no other pod meanwhile,
-// and nobody else is touched.
+// TestEvictions exhausts a small disk, memory and PIDs. The offending pod is evicted, the node
+// reports pressure and admits no pod meanwhile, and other pods are unaffected.
 func TestEvictions(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "busybox")
@@ -52,29 +51,29 @@ func TestEvictions(t *testing.T) {
 	n.write("good.yaml", staticShell("good", busyboxImage, "echo ok > /v/f; exec sleep 100000"))
 	before := containers(n.running("good-edge-1"))
 
-	// The image is named by this pod alone, and has to stay for it.
+	// Only this pod refers to the image, which must be retained for it.
 	n.write("grows.yaml", staticShell("grows", "holdfast.local/once:test", "busybox dd if=/dev/zero of=/v/big bs=1048576 count=430; busybox sleep 100000"))
-	n.condition(v1.NodeDiskPressure, v1.ConditionTrue) // first: it passes, and the eviction stays
+	n.condition(v1.NodeDiskPressure, v1.ConditionTrue) // checked first: the condition is transient, the eviction is not
 	grows := n.evicted("grows-edge-1", "The node was low on resource: ephemeral-storage. Threshold quantity: 150Mi, available: ")
 	n.busyboxPod("late", "sleep 100000", "", "")
-	n.eventually("the pod of the API waits", func() error {
-		return wants(n.kubectl("get", "events"), "node(s) had untolerated taint(s) {node.kubernetes.io/disk-pressure: }")
+	n.eventually("the API pod is pending", func() error {
+		return containsAll(n.kubectl("get", "events"), "node(s) had untolerated taint(s) {node.kubernetes.io/disk-pressure: }")
 	})
 	n.condition(v1.NodeDiskPressure, v1.ConditionFalse)
 	n.running("late")
 	images := n.images()
-	if err := wants(images, "holdfast.local/once:test", busyboxImage); err != nil || strings.Contains(images, unused) {
+	if err := containsAll(images, "holdfast.local/once:test", busyboxImage); err != nil || strings.Contains(images, unused) {
 		t.Errorf("images, without the unused one: %v\n%s", err, images)
 	}
 	if pod := n.pod("grows-edge-1"); pod == nil || pod.UID != grows.UID || pod.Status.Phase != v1.PodFailed {
 		t.Errorf("the evicted static pod: %+v, want it to stay Failed", pod)
 	}
 
-	// Another one goes by its own limit, though there is room.
+	// Another pod is evicted for exceeding its own limit, although the disk has free space.
 	n.write("limited.yaml", strings.Replace(staticShell("limited", busyboxImage, "busybox dd if=/dev/zero of=/v/big bs=1048576 count=20; sleep 100000"),
 		"emptyDir: {}", "emptyDir: {sizeLimit: 10Mi}", 1))
 
-	// An edit starts it anew, with nothing in its emptyDir.
+	// An edit starts the pod again with an empty emptyDir.
 	n.write("grows.yaml", staticShell("grows", "holdfast.local/once:test", "test ! -e /v/big && busybox sleep 100000"))
 	n.running("grows-edge-1")
 
@@ -102,15 +101,15 @@ spec:
 		n.running(name)
 	}
 	if after := containers(n.pod("good-edge-1")); after != before {
-		t.Errorf("the pod that did nothing:\n%swas\n%s", after, before)
+		t.Errorf("the idle pod:\n%swas\n%s", after, before)
 	}
-	if err := wants(n.kubectl("get", "--raw", "/api/v1/nodes/edge-1/proxy/metrics"),
+	if err := containsAll(n.kubectl("get", "--raw", "/api/v1/nodes/edge-1/proxy/metrics"),
 		`kubelet_evictions{eviction_signal="allocatableMemory.available"} 1`, `kubelet_evictions{eviction_signal="pid.available"} 1`); err != nil {
 		t.Error(err)
 	}
 }
 
-// staticShell is a pod that runs a script, with a folder of its own at /v.
+// staticShell is a pod that runs a script, with an emptyDir at /v.
 func staticShell(name, image, script string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: Pod
@@ -126,8 +125,7 @@ spec:
 `, name, image, strconv.Quote(script))
 }
 
-// evicted waits until a pod is, for a reason that says all of texts, and returns
-// it.
+// evicted waits until a pod is evicted with a message that contains all of texts, and returns it.
 func (n *node) evicted(name string, texts ...string) (pod *v1.Pod) {
 	n.t.Helper()
 	n.eventually(name+" is evicted", func() error {
@@ -137,7 +135,7 @@ func (n *node) evicted(name string, texts ...string) (pod *v1.Pod) {
 		if s := &pod.Status; s.Phase != v1.PodFailed || s.Reason != "Evicted" {
 			return fmt.Errorf("phase %s, reason %q", s.Phase, s.Reason)
 		}
-		return wants(pod.Status.Message, texts...)
+		return containsAll(pod.Status.Message, texts...)
 	})
 	if _, c := podutil.GetPodCondition(&pod.Status, v1.DisruptionTarget); c == nil || c.Reason != v1.PodReasonTerminationByKubelet {
 		n.t.Errorf("condition DisruptionTarget of %s: %+v", name, c)

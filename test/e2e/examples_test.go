@@ -11,8 +11,7 @@ import (
 	"testing"
 )
 
-// TestExamples runs everything in examples/ at once, and the commands that the
-// files name.
+// TestExamples runs all of examples/ at once, and the commands that the files mention.
 func TestExamples(t *testing.T) {
 	t.Parallel()
 	n := newIsolatedHost(t).startNode(t)
@@ -30,23 +29,23 @@ func TestExamples(t *testing.T) {
 	}
 	n.eventually("every pod runs or is done", func() error {
 		r := n.report()
-		var wrong []error
+		var errs []error
 		for _, f := range r.Problems {
-			wrong = append(wrong, fmt.Errorf("%s: %s", f.Object, f.Message))
+			errs = append(errs, fmt.Errorf("%s: %s", f.Object, f.Message))
 		}
-		if len(r.Pods) != len(paths) { // one each
-			wrong = append(wrong, fmt.Errorf("%d pods of %d files", len(r.Pods), len(paths)))
+		if len(r.Pods) != len(paths) { // one pod per file
+			errs = append(errs, fmt.Errorf("%d pods of %d files", len(r.Pods), len(paths)))
 		}
 		for _, p := range r.Pods {
 			if p.Phase != "Succeeded" && p.Phase != "Running" {
-				wrong = append(wrong, fmt.Errorf("%s is %s", p.Name, p.Phase))
+				errs = append(errs, fmt.Errorf("%s is %s", p.Name, p.Phase))
 			}
 		}
-		return errors.Join(wrong...)
+		return errors.Join(errs...)
 	})
 
-	n.eventually("what the pods say", func() error {
-		var wrong []error
+	n.eventually("the commands print the expected output", func() error {
+		var errs []error
 		for _, want := range []struct{ command, out string }{
 			{"exec vault-edge-1 -- /demo env DATABASE_USER", "holdfast"},
 			{"exec vault-edge-1 -- /demo cat /run/secrets/app/password", "change-me"},
@@ -61,16 +60,16 @@ func TestExamples(t *testing.T) {
 			{"get pod probed-edge-1", "0/1"},
 		} {
 			out, err := n.tryKubectl("", strings.Fields(want.command)...)
-			wrong = append(wrong, err, wants(out, want.out))
+			errs = append(errs, err, containsAll(out, want.out))
 		}
-		return errors.Join(wrong...)
+		return errors.Join(errs...)
 	})
 
 	n.kubectl("exec", "probed-edge-1", "--", "/demo", "write", "/state/ready", "yes")
-	n.eventually("the readiness probe", func() error { return wants(n.kubectl("get", "pod", "probed-edge-1"), "1/1") })
+	n.eventually("the readiness probe", func() error { return containsAll(n.kubectl("get", "pod", "probed-edge-1"), "1/1") })
 
 	n.kubectl("exec", "ledger-edge-1", "--", "/demo", "write", "/data/note", "still here")
 	if text, err := os.ReadFile(filepath.Join(kept, "note")); err != nil || string(text) != "still here\n" {
-		t.Errorf("the claim's folder on the machine: %q, %v", text, err)
+		t.Errorf("the claim's directory on the host: %q, %v", text, err)
 	}
 }

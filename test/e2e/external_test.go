@@ -20,8 +20,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// A hostRuntime is the distribution's containerd, started with folders of its
-// own, as an administrator would have set it up: another network, another place.
+// A hostRuntime is the distribution's containerd, set up as an administrator would: with its own
+// directories and its own network.
 type hostRuntime struct {
 	dir, socket, bridge string
 }
@@ -49,8 +49,7 @@ const hostRuntimeNetwork = `{"cniVersion": "0.4.0", "name": %[1]q, "plugins": [
   {"type": "portmap", "capabilities": {"portMappings": true}, "snat": true}
 ]}`
 
-// startHostRuntime starts it with a sandbox image of the given name, which it
-// does not have.
+// startHostRuntime starts containerd, configured with a sandbox image that it does not have.
 func startHostRuntime(t *testing.T, sandboxImage string) hostRuntime {
 	t.Helper()
 	testenv.Need(t, "root", "containerd", "runc", "ip")
@@ -77,13 +76,13 @@ func startHostRuntime(t *testing.T, sandboxImage string) hostRuntime {
 		}
 	}
 	t.Cleanup(func() {
-		// What a test that failed may have left: shims and what they lead.
+		// A failed test may leave shims and their containers behind.
 		killAll(t, func() []int {
 			var left []int
 			for _, shim := range pidsOf(t, r.socket) {
 				data, err := os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/children", shim))
 				if err != nil {
-					continue // it has ended
+					continue // the process has exited
 				}
 				for word := range strings.FieldsSeq(string(data)) {
 					if name, err := run(t, "", "ip", "netns", "identify", word); err == nil && strings.TrimSpace(name) != "" {
@@ -98,7 +97,7 @@ func startHostRuntime(t *testing.T, sandboxImage string) hostRuntime {
 			return left
 		})
 		(&node{t: t}).eventually("nothing is mounted", func() error { return errors.Join(unmountBelow(run1), unmountBelow(r.dir)) })
-		_, _ = run(t, "", "ip", "link", "delete", r.bridge) // no pod made it
+		_, _ = run(t, "", "ip", "link", "delete", r.bridge) // no pod created it
 		if err := os.RemoveAll(run1); err != nil {
 			t.Error(err)
 		}
@@ -118,7 +117,7 @@ func (r hostRuntime) start(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = cmd.Process.Kill() // the test may have ended it
+		_ = cmd.Process.Kill() // the test may have stopped it
 		err := cmd.Wait()
 		if t.Failed() {
 			out := log.String()
@@ -127,12 +126,12 @@ func (r hostRuntime) start(t *testing.T) {
 	})
 }
 
-// pid returns the process of the running containerd.
+// pid returns the process ID of containerd.
 func (r hostRuntime) pid(t *testing.T) int {
 	t.Helper()
 	pids := pidsOf(t, filepath.Join(r.dir, "config.toml"))
 	if len(pids) != 1 {
-		t.Fatalf("containerd is processes %v", pids)
+		t.Fatalf("want one containerd process, got %v", pids)
 	}
 	return pids[0]
 }
@@ -146,8 +145,8 @@ func (r hostRuntime) ctr(t *testing.T, stdin string, args ...string) string {
 	return out
 }
 
-// TestHostRuntime runs a node on the distribution's containerd 1.6, which has no
-// events and none of our images.
+// TestHostRuntime runs a node on the distribution's containerd 1.6, which has no container events
+// and none of Holdfast's images.
 func TestHostRuntime(t *testing.T) {
 	t.Parallel()
 	whole := t
@@ -161,8 +160,8 @@ func TestHostRuntime(t *testing.T) {
 
 	step(t, "a missing pause image is explained", func(t *testing.T) {
 		n.t = t
-		n.eventually("the event says what to do", func() error {
-			return wants(n.kubectl("get", "events"), "FailedCreatePodSandBox", "holdfast.local/pause:1", "holdfast export-image pause")
+		n.eventually("the event gives a remedy", func() error {
+			return containsAll(n.kubectl("get", "events"), "FailedCreatePodSandBox", "holdfast.local/pause:1", "holdfast export-image pause")
 		})
 		for _, name := range []string{"pause", "demo"} {
 			file := filepath.Join(t.TempDir(), "image.tar")
@@ -175,13 +174,13 @@ func TestHostRuntime(t *testing.T) {
 	step(t, "a pod runs, with probes, logs, exec and a host port", func(t *testing.T) {
 		n.t = t
 		before = containers(n.running("web-edge-1"))
-		n.eventually("logs", func() error { return wants(n.kubectl("logs", "web-edge-1"), "8080") })
-		if err := wants(n.kubectl("exec", "web-edge-1", "--", "/demo", "echo", "here I am"), "here I am"); err != nil {
+		n.eventually("logs", func() error { return containsAll(n.kubectl("logs", "web-edge-1"), "8080") })
+		if err := containsAll(n.kubectl("exec", "web-edge-1", "--", "/demo", "echo", "here I am"), "here I am"); err != nil {
 			t.Error(err)
 		}
 		n.eventually("the host port", func() error {
 			out, err := fetch(t, "http://127.0.0.1:18070/")
-			return errors.Join(err, wants(out, "hello from web"))
+			return errors.Join(err, containsAll(out, "hello from web"))
 		})
 	})
 
@@ -196,9 +195,9 @@ func TestHostRuntime(t *testing.T) {
 			return nil
 		})
 		n.remove("ends.yaml")
-		n.eventually("the pod goes", func() error {
+		n.eventually("the pod is removed", func() error {
 			if n.pod("ends-edge-1") != nil {
-				return errors.New("it is there")
+				return errors.New("the pod still exists")
 			}
 			return nil
 		})
@@ -219,7 +218,7 @@ func TestHostRuntime(t *testing.T) {
 		runtime.start(whole)
 		n.eventually("exec works", func() error {
 			out, err := n.tryKubectl("", "exec", "web-edge-1", "--", "/demo", "echo", "here I am")
-			return errors.Join(err, wants(out, "here I am"))
+			return errors.Join(err, containsAll(out, "here I am"))
 		})
 		if got := containers(n.running("web-edge-1")); got != before {
 			t.Errorf("containers changed:\n%swant\n%s", got, before)
@@ -232,17 +231,17 @@ func TestHostRuntime(t *testing.T) {
 		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		n.eventually("the node says so", func() error {
+		n.eventually("the node reports the hang", func() error {
 			out, err := n.try("status")
 			if err == nil {
 				return errors.New("status exits 0")
 			}
-			return wants(out, "container runtime is down")
+			return containsAll(out, "container runtime is down")
 		})
 		if err := syscall.Kill(pid, syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
-		n.eventually("nothing is wrong", func() error {
+		n.eventually("the node reports no problems", func() error {
 			_, err := n.try("status")
 			return err
 		})

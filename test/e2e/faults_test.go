@@ -30,7 +30,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// everything is a pod with one of each thing that has to be made and taken away.
+// everything is a pod with one of each resource that the kubelet must create and remove.
 const everything = `apiVersion: v1
 kind: ConfigMap
 metadata: {name: all}
@@ -70,8 +70,8 @@ spec:
     - {name: out, hostPath: {path: %[2]s}}
 `
 
-// debugged is a pod of the API with what that of the folder does not have: a hook
-// on each kind of container, and room for an ephemeral one.
+// debugged is an API pod that covers what the static pod does not: a hook on each kind of
+// container, and an ephemeral container.
 const debugged = `apiVersion: v1
 kind: Pod
 metadata: {name: debugged}
@@ -98,12 +98,12 @@ spec:
     - {name: out, emptyDir: {}}
 `
 
-// debugger is the ephemeral container that comes later.
+// debugger is the ephemeral container that is added later.
 const debugger = `{"spec": {"ephemeralContainers": [{"name": "look", "image": "holdfast.local/demo:latest", "args": ["sleep", "1h"], "targetContainerName": "main"}]}}`
 
 func (n *faultNode) createDebugged() error {
 	out, err := n.tryKubectl(debugged, "apply", "-f", "-")
-	return errors.Join(err, wants(out, "pod/debugged"))
+	return errors.Join(err, containsAll(out, "pod/debugged"))
 }
 
 func (n *faultNode) debuggedIsReady() error {
@@ -115,7 +115,7 @@ func (n *faultNode) debuggedIsReady() error {
 
 func (n *faultNode) debug() error {
 	out, err := n.tryKubectl("", "patch", "pod", "debugged", "--subresource", "ephemeralcontainers", "-p", debugger)
-	return errors.Join(err, wants(out, "pod/debugged"))
+	return errors.Join(err, containsAll(out, "pod/debugged"))
 }
 
 func (n *faultNode) debuggerRuns() error {
@@ -143,21 +143,21 @@ func (n *faultNode) debuggedIsGone() error {
 	return n.nothingLeft()
 }
 
-// changes are the verbs that change something in the runtime.
+// changes are the CRI methods that mutate the runtime.
 var changes = []string{
 	"RunPodSandbox", "CreateContainer", "StartContainer", "ExecSync",
 	"StopContainer", "StopPodSandbox", "RemoveContainer", "RemovePodSandbox",
 }
 
-// A faultNode is a node whose runtime is reached through a proxy, and the pod
-// "all" on it.
+// A faultNode is a node that reaches its runtime through a fault-injecting proxy and runs the pod
+// "all".
 type faultNode struct {
 	*node
 	in    *instance.Instance
 	proxy *faultpoint.Proxy
-	cri   runtimeapi.RuntimeServiceClient // past the proxy
+	cri   runtimeapi.RuntimeServiceClient // bypasses the proxy
 	out   string                          // where the preStop hook writes
-	port  int                             // the host's, of the pod "all"
+	port  int                             // host port of the pod "all"
 }
 
 // startFaultNode returns a node that is ready, behind a proxy.
@@ -166,8 +166,8 @@ func startFaultNode(t *testing.T) *faultNode {
 	return startNode(t).behindProxy()
 }
 
-// behindProxy puts the proxy into the place of containerd's socket: a socket
-// that was renamed is still listened at. The agent meets it at its next start.
+// behindProxy renames containerd's socket, which keeps listening, and puts the proxy in its place.
+// The agent connects to the proxy at its next start.
 func (n *node) behindProxy() *faultNode {
 	n.t.Helper()
 	t := n.t
@@ -199,15 +199,15 @@ func (n *node) behindProxy() *faultNode {
 	return &faultNode{node: n, in: in, proxy: proxy, cri: runtimeapi.NewRuntimeServiceClient(conn), out: t.TempDir()}
 }
 
-// A phase is a change of a pod and what it has to come to. The change is made
-// again where the API was not there to take it.
+// A phase is a change to a pod and the state that it must lead to. The change is retried if the API
+// was unavailable.
 type phase struct {
 	name    string
 	change  func(n *faultNode) error
 	reached func(n *faultNode) error
 }
 
-// A subject is a pod with the phases of its life.
+// A subject is a pod with its lifecycle phases.
 type subject struct {
 	name   string
 	phases []phase
@@ -222,7 +222,7 @@ var subjects = []subject{
 	}},
 }
 
-// staticPhase is a change of the pod's file; the empty version removes it.
+// staticPhase changes the pod's manifest; an empty version removes it.
 func staticPhase(name, version string) phase {
 	return phase{
 		name,
@@ -238,7 +238,7 @@ func staticPhase(name, version string) phase {
 	}
 }
 
-// versionIs returns nil when the pod of the folder is as a version wants it.
+// versionIs returns nil if the static pod matches the given version.
 func (n *faultNode) versionIs(version string) error {
 	n.t.Helper()
 	want := version + " true"
@@ -253,15 +253,15 @@ func (n *faultNode) versionIs(version string) error {
 	}
 	if version != "" {
 		page, err := fetch(n.t, fmt.Sprintf("http://127.0.0.1:%d/", n.port))
-		if err := errors.Join(err, wants(page, "hello from all")); err != nil {
+		if err := errors.Join(err, containsAll(page, "hello from all")); err != nil {
 			return err
 		}
 	}
 	return n.nothingLeft()
 }
 
-// podIs returns nil if what show says of a pod is as wanted; of a pod that is not
-// there, nothing.
+// podIs returns nil if show returns want for the pod. An absent pod is described by the empty
+// string.
 func (n *faultNode) podIs(name string, show func(*v1.Pod) string, want string) error {
 	n.t.Helper()
 	pod, err := n.tryPod(name)
@@ -287,8 +287,7 @@ func (n *faultNode) nothingLeft() error {
 	return err
 }
 
-// lasting returns the IDs of containers that run and are meant to go on, by the
-// UID of their pod.
+// lasting returns, by pod UID, the IDs of the containers that must keep running.
 func (n *faultNode) lasting() map[string][]string {
 	n.t.Helper()
 	list, err := n.cri.ListContainers(n.t.Context(), &runtimeapi.ListContainersRequest{
@@ -307,8 +306,7 @@ func (n *faultNode) lasting() map[string][]string {
 	return byPod
 }
 
-// unharmed fails the test if a container that ran before does not go on,
-// although its pod does.
+// unharmed fails the test if a running container was replaced although its pod remains.
 func (n *faultNode) unharmed(before map[string][]string) {
 	n.t.Helper()
 	for uid, now := range n.lasting() {
@@ -320,8 +318,8 @@ func (n *faultNode) unharmed(before map[string][]string) {
 	}
 }
 
-// A point is where the agent dies: before, during or after a change number call
-// (from 1) of a phase, or, if there is none, some time after the phase began.
+// A point is the moment at which the agent is killed: before, during or after a phase's mutating
+// call number call (from 1), or, if call is 0, after a delay from the start of the phase.
 type point struct {
 	call int
 	when string
@@ -335,21 +333,21 @@ func (p point) String() string {
 	return fmt.Sprintf("after %v", p.time)
 }
 
-// plan kills the agent at a point. fired gets the verb at which it did.
+// plan arranges to kill the agent at a point. fired receives the method at which it was killed.
 func (p point) plan(agent int, calls *atomic.Int64, fired chan<- string) faultpoint.Plan {
 	return func(c faultpoint.Call) faultpoint.Fault {
 		if !slices.Contains(changes, c.Verb) || calls.Add(1) != int64(p.call) {
 			return faultpoint.Fault{}
 		}
 		die := func() {
-			_ = syscall.Kill(agent, syscall.SIGKILL) // it may have died
+			_ = syscall.Kill(agent, syscall.SIGKILL) // it may have exited already
 			for alive(agent) {
 			}
 			fired <- c.Verb
 		}
 		switch p.when {
 		case "before":
-			// What was not sent never is, though whoever asked is dead.
+			// An unsent call is dropped, although its caller is dead.
 			return faultpoint.Fault{Before: die, Fail: status.Error(codes.Canceled, "the agent died")}
 		case "during":
 			return faultpoint.Fault{During: func() { time.Sleep(p.time); die() }}
@@ -359,8 +357,8 @@ func (p point) plan(agent int, calls *atomic.Int64, fired chan<- string) faultpo
 	}
 }
 
-// dies goes through a phase with the agent killed at a point, and started again.
-// It returns the number of changes, for a point that is none.
+// dies runs a phase, killing the agent at a point and restarting it. For the zero point it returns
+// the number of mutating calls.
 func (n *faultNode) dies(ph phase, p point) int {
 	n.t.Helper()
 	var calls atomic.Int64
@@ -373,7 +371,7 @@ func (n *faultNode) dies(ph phase, p point) int {
 		fired <- "no verb"
 	}
 	reached := func() error {
-		if refused != nil { // the agent died with the request in its hands
+		if refused != nil { // the agent died while handling the request
 			if refused = ph.change(n); refused != nil {
 				return refused
 			}
@@ -394,8 +392,8 @@ func (n *faultNode) dies(ph phase, p point) int {
 			if err := reached(); err != nil || p.call == 0 {
 				return err
 			}
-			// The count is put past the point, so that the agent does not die
-			// when nobody starts it again. It may have been there already.
+			// Move the count past the point, so that the agent is not killed when nothing would
+			// restart it. The point may already have been reached.
 			if call := int64(p.call); calls.Add(call)-call >= call {
 				return errors.New("the agent is about to die")
 			}
@@ -405,19 +403,16 @@ func (n *faultNode) dies(ph phase, p point) int {
 	return int(calls.Load())
 }
 
-// seeded returns a source of chance whose seed is logged. HOLDFAST_SEED repeats
-// what a seed did.
+// seeded returns a random generator and logs its seed. HOLDFAST_SEED reproduces a run.
 func seeded(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := testkit.Seed(t)
 	return rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // no secret
 }
 
-// TestAgentDiesAnywhere kills the agent between any two steps of the start, an
-// update and the end of a pod. Whatever it was doing, the next one gets to what
-// is wanted, leaves nothing, and does not touch what already runs.
-//
-// It takes some points by chance; in the soak tier, every one.
+// TestAgentDiesAnywhere kills the agent between any two steps of starting, updating and terminating
+// a pod. The restarted agent must converge on the desired state, leak nothing and leave running
+// containers alone. The test samples the points at random; the soak tier covers all of them.
 func TestAgentDiesAnywhere(t *testing.T) {
 	t.Parallel()
 	n := startFaultNode(t)
@@ -445,14 +440,14 @@ func (n *faultNode) diesAnywhere(sub subject, random *rand.Rand) {
 			n.t.Errorf("the hook of the first version wrote %q", note)
 		}
 	}
-	n.t.Logf("calls that change something: %v", calls)
+	n.t.Logf("mutating calls: %v", calls)
 
 	chance := func(limit time.Duration) time.Duration { return time.Duration(random.Int64N(int64(limit))) }
 	if !testkit.Soak {
 		for range 3 {
 			for _, ph := range sub.phases {
 				p := point{call: 1 + random.IntN(calls[ph.name]), when: []string{"before", "during", "after"}[random.IntN(3)], time: chance(50 * time.Millisecond)}
-				if random.IntN(4) == 0 { // files, mounts, the store: between calls
+				if random.IntN(4) == 0 { // between calls the agent changes files, mounts and the store
 					p = point{time: chance(time.Second)}
 				}
 				n.dies(ph, p)
@@ -472,14 +467,14 @@ func (n *faultNode) diesAnywhere(sub subject, random *rand.Rand) {
 	}
 }
 
-// TestBadRuntime lets a good part of the calls fail, wait, come twice or lose
-// their answers, and of the events as well. The pod gets there all the same.
+// TestBadRuntime fails, delays, duplicates or drops many of the runtime's responses and events. The
+// pod must still converge.
 func TestBadRuntime(t *testing.T) {
 	t.Parallel()
 	n := startFaultNode(t)
 	n.port = 18073
 	random := seeded(t)
-	var mu sync.Mutex // guards random: calls ask at the same time
+	var mu sync.Mutex // guards random against concurrent calls
 	bad := func(c faultpoint.Call) faultpoint.Fault {
 		if !c.Stream && !slices.Contains(changes, c.Verb) {
 			return faultpoint.Fault{}

@@ -33,8 +33,8 @@ spec:
 `, name, device, mode, fsType, size)
 }
 
-// demoPod returns a manifest of a pod that runs the demo image. spec is more
-// of the pod's specification, indented by two.
+// demoPod returns the manifest of a pod that runs the demo image. spec holds additional pod spec
+// fields, indented by two.
 func demoPod(name, args, spec string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: Pod
@@ -50,9 +50,8 @@ spec:
 %s`, name, args, spec)
 }
 
-// busyboxPod starts a pod of the image with a shell, which runs a script.
-// container is more of the container, indented by four. It is killed a second
-// after it was asked to end, where spec does not say otherwise.
+// busyboxPod starts a pod that runs a shell script. container holds additional container fields,
+// indented by four. The grace period is one second unless spec sets it.
 func (n *node) busyboxPod(name, script, container, spec string) {
 	n.t.Helper()
 	if !strings.Contains(spec, "terminationGracePeriodSeconds:") {

@@ -16,19 +16,19 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// upWith starts the node with settings of its kubelet.
+// upWith starts the node with the given kubelet settings.
 func (n *node) upWith(settings string) {
 	n.t.Helper()
 	n.holdfast("up", "--detach", "--config", n.settingsFile(settings), "--node-name", n.name, "--api-port", "0", "--kubelet-port", "0")
 }
 
-// configure has each start of the node take settings of its kubelet.
+// configure applies kubelet settings to every later start of the node.
 func (n *node) configure(settings string) {
 	n.t.Helper()
 	n.flags = append(n.flags, "--config", n.settingsFile(settings))
 }
 
-// settingsFile writes a file with settings of the kubelet.
+// settingsFile writes a kubelet configuration file.
 func (n *node) settingsFile(settings string) (path string) {
 	n.t.Helper()
 	path = filepath.Join(n.t.TempDir(), "node.yaml")
@@ -39,9 +39,9 @@ func (n *node) settingsFile(settings string) (path string) {
 	return path
 }
 
-// TestImagesAreCollected fills the disk by calling it full: what nobody uses
-// goes, what a pod names stays though no container is of it, and the node says
-// that this was not enough.
+// TestImagesAreCollected lowers the thresholds so that the disk counts as full. Unused images are
+// removed, an image that a pod refers to is retained even without a container, and the node reports
+// that it could not free enough space.
 func TestImagesAreCollected(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -72,12 +72,12 @@ spec:
 		}
 		return nil
 	})
-	if err := wants(n.images(), named, "holdfast.local/pause:1", "holdfast.local/demo:latest"); err != nil {
+	if err := containsAll(n.images(), named, "holdfast.local/pause:1", "holdfast.local/demo:latest"); err != nil {
 		t.Error(err)
 	}
-	n.eventually("the event", func() error { return wants(n.kubectl("get", "events", "-A"), "FreeDiskSpaceFailed") })
+	n.eventually("the event", func() error { return containsAll(n.kubectl("get", "events", "-A"), "FreeDiskSpaceFailed") })
 	metrics := n.kubectl("get", "--raw", "/api/v1/nodes/edge-1/proxy/metrics")
-	if err := wants(metrics, `kubelet_image_garbage_collected_total{reason="space"} 1`); err != nil {
+	if err := containsAll(metrics, `kubelet_image_garbage_collected_total{reason="space"} 1`); err != nil {
 		t.Error(err)
 	}
 }
@@ -96,15 +96,15 @@ func (n *node) images() string {
 	return out
 }
 
-// TestLogsAreRotated follows a log over several rotations: no line is missing
-// or comes twice, and no more files are left than there may be.
+// TestLogsAreRotated follows a log across several rotations: no line is lost or duplicated, and the
+// number of files stays within the limit.
 func TestLogsAreRotated(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
 	n.upWith("  containerLogMaxSize: 64Ki\n  containerLogMaxFiles: 3\n  containerLogMonitorInterval: 3s\n")
 	n.importBusybox()
-	// The writer waits before, between and after two halves, each of which is
-	// too much for a file: only the log of a container that runs is rotated.
+	// The writer pauses before, between and after two halves that each exceed the file size limit,
+	// because only the logs of running containers are rotated.
 	const lines, half = 8000, 4000
 	gates := t.TempDir()
 	pass := func(line int) {
@@ -146,7 +146,7 @@ spec:
 		}
 		return string(text)
 	}
-	n.eventually("the log is followed", func() error { return wants(got(), "begin\n") })
+	n.eventually("the log is followed", func() error { return containsAll(got(), "begin\n") })
 	pass(0)
 	current := filepath.Join(n.root, "logs", "pods", "default_writer-edge-1_*", "main", "0.log")
 	for _, line := range []int{half, lines} {
@@ -187,7 +187,7 @@ spec:
 	}
 }
 
-// firstDifference returns the first line of got that is not that of want.
+// firstDifference returns the first line of got that differs from want.
 func firstDifference(got, want string) string {
 	theirs := strings.Split(want, "\n")
 	for i, line := range strings.Split(got, "\n") {

@@ -20,7 +20,7 @@ func TestHello(t *testing.T) {
 		n.t.Helper()
 		n.eventually("status shows "+texts[0], func() error {
 			out, _ := n.try("status")
-			return wants(strings.Join(strings.Fields(out), " "), texts...)
+			return containsAll(strings.Join(strings.Fields(out), " "), texts...)
 		})
 	}
 
@@ -30,7 +30,7 @@ func TestHello(t *testing.T) {
 		n.eventually("the LAN reaches it", w.lan.serves(hostAddress+":8000", "hello from hello-"))
 		n.eventually("a pod reaches it by name", func() error {
 			out, _ := n.tryKubectl("", "exec", "deployment/hello", "--", "/demo", "get", "http://hello:8000")
-			return wants(out, "hello from hello-")
+			return containsAll(out, "hello from hello-")
 		})
 		shows("deployment/hello 1/1 Ready", "hello LoadBalancer 1 "+hostAddress+":8000", "Nothing is wrong")
 	})

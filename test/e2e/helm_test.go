@@ -56,7 +56,7 @@ func TestHelm(t *testing.T) {
 	}
 	helm("install", "shop", chart, "--set-string", "image.tag=1", "--wait")
 	deployed("nginx:1 1")
-	if err := wants(helm("test", "shop"), "Succeeded"); err != nil {
+	if err := containsAll(helm("test", "shop"), "Succeeded"); err != nil {
 		t.Error(err)
 	}
 	helm("upgrade", "shop", chart, "--set-string", "image.tag=2", "--set", "replicaCount=2", "--wait")
@@ -65,6 +65,6 @@ func TestHelm(t *testing.T) {
 	deployed("nginx:1 1")
 	helm("uninstall", "shop", "--wait")
 	n.eventually("the release's objects are gone", func() error {
-		return wants(n.kubectl("get", "deployments,replicasets,services,serviceaccounts", "-l", "app.kubernetes.io/instance=shop"), "No resources found")
+		return containsAll(n.kubectl("get", "deployments,replicasets,services,serviceaccounts", "-l", "app.kubernetes.io/instance=shop"), "No resources found")
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// An inventory is what a node could leave behind on its host.
+// An inventory lists the host resources that a node could leak.
 type inventory struct {
 	Mounts   []string
 	Links    []string
@@ -36,11 +36,11 @@ func takeInventory(t *testing.T) inventory {
 	}
 }
 
-// same reports what differs from the host as it is now.
+// same reports how the host's current state differs from the inventory.
 func (want inventory) same(t *testing.T) {
 	t.Helper()
 	if diff := cmp.Diff(takeInventory(t), want); diff != "" {
-		t.Errorf("the host is now (-), was (+):\n%s", diff)
+		t.Errorf("the host changed (-now +before):\n%s", diff)
 	}
 }
 
@@ -86,14 +86,14 @@ func read(t *testing.T, path string) string {
 	return strings.TrimSpace(string(data))
 }
 
-// processes returns the programs whose command line names text.
+// processes returns the processes whose command line contains text.
 func processes(t *testing.T, text string) []string {
 	t.Helper()
 	var found []string
 	for _, path := range glob(t, "/proc/[0-9]*/cmdline") {
 		data, err := os.ReadFile(path)
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
 		line := strings.ReplaceAll(string(data), "\x00", " ")
 		if strings.Contains(line, text) {

@@ -19,9 +19,9 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// otherMachine makes a network namespace that is joined to this machine by a
-// cable. Its name is for "ip netns exec", and address is this machine's end.
-func otherMachine(t *testing.T) (name, address string) {
+// otherHost creates a network namespace that a veth pair connects to this host. name is for "ip
+// netns exec", and address is that of this host's end.
+func otherHost(t *testing.T) (name, address string) {
 	t.Helper()
 	testenv.Need(t, "root", "ip")
 	name = fmt.Sprintf("hf-e2e-%d", os.Getpid())
@@ -44,7 +44,7 @@ func otherMachine(t *testing.T) (name, address string) {
 	return name, address
 }
 
-// importUDPEcho puts an image onto the node whose program answers on UDP port 7.
+// importUDPEcho imports an image that runs an echo server on UDP port 7.
 func (n *node) importUDPEcho() (image string) {
 	n.t.Helper()
 	testenv.Need(n.t, "go")
@@ -65,8 +65,8 @@ func (n *node) importUDPEcho() (image string) {
 	return image
 }
 
-// askUDP sends a packet and returns the answer.
-func askUDP(t *testing.T, address string) (string, error) {
+// queryUDP sends a packet and returns the response.
+func queryUDP(t *testing.T, address string) (string, error) {
 	t.Helper()
 	conn, err := new(net.Dialer).DialContext(t.Context(), "udp", address)
 	if err != nil {
@@ -84,20 +84,20 @@ func askUDP(t *testing.T, address string) (string, error) {
 	return string(buf[:count]), err
 }
 
-// portOfRule finds the ports of TestHostPorts: a hash in a chain's name may have
-// such digits too.
+// portOfRule matches the ports of TestHostPorts, but not the same digits in the hash of a chain
+// name.
 var portOfRule = regexp.MustCompile(`\b1808[01]\b`)
 
 func TestHostPorts(t *testing.T) {
 	t.Parallel()
-	cable, address := otherMachine(t)
+	cable, address := otherHost(t)
 	n := startNode(t)
 	in, err := instance.Open(n.root)
 	if err != nil {
 		t.Fatal(err)
 	}
 	udpEcho := n.importUDPEcho()
-	fromCable := func(url string) (string, error) {
+	fromOtherHost := func(url string) (string, error) {
 		return run(t, "", "ip", "netns", "exec", cable, filepath.Join(binDir, "runtime", "demo"), "get", url)
 	}
 	n.write("web.yaml", servePod("web", "{containerPort: 8080, hostPort: 18080}", "{containerPort: 8080, hostPort: 18081, hostIP: 198.18.77.1}"))
@@ -108,12 +108,12 @@ func TestHostPorts(t *testing.T) {
 		n.running(pod)
 	}
 
-	hello := func(what string, ask func() (string, error)) {
+	hello := func(what string, query func() (string, error)) {
 		t.Helper()
 		n.eventually(what, func() error {
-			out, err := ask()
+			out, err := query()
 			if err == nil && !strings.Contains(out, "hello from web-edge-1") {
-				err = errors.New("another answer")
+				err = errors.New("unexpected response")
 			}
 			if err != nil {
 				return fmt.Errorf("%w: %s", err, out)
@@ -133,29 +133,29 @@ func TestHostPorts(t *testing.T) {
 	hello("from the pod itself", func() (string, error) {
 		return n.tryKubectl("", "exec", "web-edge-1", "--", "/demo", "get", "http://"+address+":18080/")
 	})
-	hello("from another machine", func() (string, error) { return fromCable("http://" + address + ":18080/") })
+	hello("from another machine", func() (string, error) { return fromOtherHost("http://" + address + ":18080/") })
 	hello("hostIP: its address", get("http://"+address+":18081/"))
-	hello("hostIP: its address from another machine", func() (string, error) { return fromCable("http://" + address + ":18081/") })
+	hello("hostIP: its address from another machine", func() (string, error) { return fromOtherHost("http://" + address + ":18081/") })
 	if out, err := fetch(t, "http://127.0.0.1:18081/"); err == nil {
-		t.Errorf("a port of one address answers on another: %s", out)
+		t.Errorf("a port bound to one address responds on another: %s", out)
 	}
 	for _, to := range []string{"127.0.0.1", address} {
 		n.eventually("UDP over "+to, func() error {
-			out, err := askUDP(t, to+":18080")
-			return errors.Join(err, wants(out, "udp-edge-1 ping"))
+			out, err := queryUDP(t, to+":18080")
+			return errors.Join(err, containsAll(out, "udp-edge-1 ping"))
 		})
 	}
 
-	// The port of the pod is free again once the pod has gone, for another.
+	// Another pod can use the port once the first pod is removed.
 	n.remove("web.yaml")
 	n.write("other.yaml", servePod("other", "{containerPort: 8080, hostPort: 18080}"))
 	n.eventually("another pod has the port", func() error {
 		out, err := fetch(t, "http://127.0.0.1:18080/")
-		return errors.Join(err, wants(out, "hello from other-edge-1"))
+		return errors.Join(err, containsAll(out, "hello from other-edge-1"))
 	})
 	n.remove("other.yaml")
 	n.remove("udp.yaml")
-	n.eventually("the rules of host ports go", func() error {
+	n.eventually("the host port rules are removed", func() error {
 		for _, rule := range takeInventory(t).Rules {
 			if portOfRule.MatchString(rule) {
 				return errors.New(rule)
@@ -165,8 +165,8 @@ func TestHostPorts(t *testing.T) {
 	})
 }
 
-// TestHostPortOfTwoNodes wants one port of the machine for a pod of each of two
-// nodes: the second waits until the first is gone.
+// TestHostPortOfTwoNodes requests one host port for pods on two nodes. The second pod waits until
+// the first is removed.
 func TestHostPortOfTwoNodes(t *testing.T) {
 	t.Parallel()
 	one, two := startNode(t), startNode(t)
@@ -177,25 +177,25 @@ func TestHostPortOfTwoNodes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	two.eventually("the second node says why it does not start the pod", func() error {
-		return wants(two.kubectl("get", "events"), "FailedCreatePodSandBox", "host TCP port 18090 is in use by a pod of another node on this host, "+in.ID)
+	two.eventually("the second node reports the port conflict", func() error {
+		return containsAll(two.kubectl("get", "events"), "FailedCreatePodSandBox", "host TCP port 18090 is in use by a pod of another node on this host, "+in.ID)
 	})
 	one.eventually("the first pod keeps the port", func() error {
 		out, err := fetch(t, "http://127.0.0.1:18090/")
 		if err == nil && !strings.Contains(out, "hello from first") {
-			t.Fatalf("another one answers: %s", out)
+			t.Fatalf("the wrong pod responded: %s", out)
 		}
 		return err
 	})
-	// The first pod goes, with all of its node.
+	// Remove the first pod along with its node.
 	one.reboot()
 	two.running("second-edge-1")
 	two.eventually("the second pod has the port", func() error {
 		out, err := fetch(t, "http://127.0.0.1:18090/")
-		return errors.Join(err, wants(out, "hello from second"))
+		return errors.Join(err, containsAll(out, "hello from second"))
 	})
 
-	// Somebody of this machine listens already: the user is told.
+	// A conflict with a listener on the host is reported.
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -206,9 +206,11 @@ func TestHostPortOfTwoNodes(t *testing.T) {
 	two.write("third.yaml", servePod("third", fmt.Sprintf("{containerPort: 8080, hostPort: %d}", port)))
 	two.running("third-edge-1")
 	two.eventually("a warning", func() error {
-		return wants(two.kubectl("get", "events"), "HostPortConflict", fmt.Sprintf("e2e.test (process %d) listens on host TCP port %d", os.Getpid(), port))
+		return containsAll(two.kubectl("get", "events"), "HostPortConflict", fmt.Sprintf("e2e.test (process %d) listens on host TCP port %d", os.Getpid(), port))
 	})
 	api := two.report().API
 	two.write("fourth.yaml", servePod("fourth", fmt.Sprintf("{containerPort: 8080, hostPort: %s}", api[strings.LastIndex(api, ":")+1:])))
-	two.eventually("the node keeps its own port", func() error { return wants(two.kubectl("get", "events"), "is used by the node's API server or kubelet") })
+	two.eventually("the node keeps its own port", func() error {
+		return containsAll(two.kubectl("get", "events"), "is used by the node's API server or kubelet")
+	})
 }

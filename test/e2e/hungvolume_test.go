@@ -13,9 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestHungVolume has a volume whose server does not answer: status names it,
-// other pods come and go, the node goes down and up, and the pod starts once
-// there is an answer.
+// TestHungVolume uses a volume whose server does not respond. The status names the volume, other
+// pods start and stop, the node restarts, and the pod starts once the server responds.
 func TestHungVolume(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root")
@@ -27,9 +26,9 @@ func TestHungVolume(t *testing.T) {
   volumes:
   - {name: data, hostPath: {path: %s, type: Directory}}
 `, dir)))
-	n.eventually("status names it", func() error {
+	n.eventually("the status names the volume", func() error {
 		out, _ := n.try("status")
-		return wants(out, "default/hung", `set up volume "data": operation is taking long`)
+		return containsAll(out, "default/hung", `set up volume "data": operation is taking long`)
 	})
 	n.write("other.yaml", demoPod("other", "serve", ""))
 	n.running("other-edge-1")
@@ -40,15 +39,15 @@ func TestHungVolume(t *testing.T) {
 	n.running("hung-edge-1")
 }
 
-// TestHungFigures has a volume stop answering while its pod runs: its figures are stale
-// and then gone, all others, the Summary and the end of the node are as before.
-func TestHungFigures(t *testing.T) {
+// TestHungVolumeStats hangs the volume of a running pod. Its stats become stale and are then
+// dropped; other stats, the Summary and node shutdown are unaffected.
+func TestHungVolumeStats(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root")
 	dir := t.TempDir()
 	fs := hangingfs.Mount(t, dir)
 	n := newNode(t)
-	// Figures are stale for seven periods, in which the node has to collect them.
+	// Stats remain stale for seven periods, during which the node must collect them.
 	n.configure("  volumeStatsAggPeriod: 5s\n")
 	n.up()
 	n.write("hung.yaml", demoPod("hung", "serve", fmt.Sprintf(`    volumeMounts: [{name: bad, mountPath: /bad}, {name: good, mountPath: /good}]
@@ -59,31 +58,31 @@ func TestHungFigures(t *testing.T) {
 	n.running("hung-edge-1")
 	const labels = `{method="filesystem",namespace="default",pod="hung-edge-1",source="hostPath",volume="bad"}`
 	metrics := func() string { return n.kubectl("get", "--raw", "/api/v1/nodes/edge-1/proxy/metrics") }
-	n.eventually("it has figures", func() error {
-		return wants(metrics(), fmt.Sprintf("holdfast_volume_capacity_bytes%s %g\n", labels, float64(hangingfs.Size)), "holdfast_volume_stale"+labels+" 0\n")
+	n.eventually("the volume has stats", func() error {
+		return containsAll(metrics(), fmt.Sprintf("holdfast_volume_capacity_bytes%s %g\n", labels, float64(hangingfs.Size)), "holdfast_volume_stale"+labels+" 0\n")
 	})
 	fs.Hang()
-	n.eventually("its figures are stale", func() error {
-		return wants(metrics(), "holdfast_volume_stale"+labels+" 1\n")
+	n.eventually("the volume's stats are stale", func() error {
+		return containsAll(metrics(), "holdfast_volume_stale"+labels+" 1\n")
 	})
-	n.eventually("its figures are gone", func() error {
+	n.eventually("the volume's stats are dropped", func() error {
 		if out := metrics(); strings.Contains(out, "holdfast_volume_stale"+labels) {
-			return fmt.Errorf("they are there:\n%s", out)
+			return fmt.Errorf("the stats are still reported:\n%s", out)
 		}
 		return nil
 	})
-	n.eventually("the other figures are new", func() error {
+	n.eventually("the other stats are fresh", func() error {
 		began := time.Now()
 		_, pod, err := n.summary("hung-edge-1")
 		if err != nil {
 			return err
 		}
 		if len(pod.VolumeStats) == 0 {
-			return errors.New("the other volumes have no figures")
+			return errors.New("the other volumes have no stats")
 		}
 		for _, v := range pod.VolumeStats {
 			if age := began.Sub(v.Time.Time); v.Name == "bad" || age > 20*time.Second {
-				return fmt.Errorf("volume %s, figures of %v ago", v.Name, age)
+				return fmt.Errorf("volume %s has stats from %v ago", v.Name, age)
 			}
 		}
 		if pod.Memory == nil || pod.EphemeralStorage == nil {
@@ -98,5 +97,5 @@ func TestHungFigures(t *testing.T) {
 	}
 	fs.Answer()
 	n.up()
-	n.eventually("it has figures again", func() error { return wants(metrics(), "holdfast_volume_stale"+labels+" 0\n") })
+	n.eventually("the volume has stats again", func() error { return containsAll(metrics(), "holdfast_volume_stale"+labels+" 0\n") })
 }

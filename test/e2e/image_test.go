@@ -14,7 +14,7 @@ import (
 // busyboxImage is the name of the image with a shell: Debian's static busybox.
 const busyboxImage = "holdfast.local/busybox:test"
 
-// importBusybox puts an image with a shell onto the node.
+// importBusybox imports the busybox image into the node.
 func (n *node) importBusybox() {
 	n.t.Helper()
 	testenv.Need(n.t, "busybox")
@@ -29,8 +29,7 @@ func (n *node) importBusybox() {
 	n.importImage(ociimage.Image{
 		Refs: []string{busyboxImage}, Files: files, Cmd: []string{"/bin/sh"}, Env: []string{"PATH=/bin"},
 	})
-	// On a disk that is nearly full the node would collect it before a pod
-	// names it.
+	// On a nearly full disk, the image would be garbage collected before a pod refers to it.
 	in, err := instance.Open(n.root)
 	if err != nil {
 		n.t.Fatal(err)
@@ -65,7 +64,7 @@ func archiveOf(t *testing.T, img ociimage.Image) []byte {
 	return buf.Bytes()
 }
 
-// demoArchive is an archive of the demo program under another name.
+// demoArchive returns an archive of the demo image under another name.
 func demoArchive(t *testing.T, refs ...string) []byte {
 	t.Helper()
 	program, err := os.ReadFile(filepath.Join(binDir, "runtime", "demo"))

@@ -36,5 +36,5 @@ func TestEditWaitsForItsImage(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(n.root, "images", "web.tar"), demoArchive(t, next), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	n.eventually("the new version runs", func() error { return wants(n.running("web-edge-1").Spec.Containers[0].Image, next) })
+	n.eventually("the new version runs", func() error { return containsAll(n.running("web-edge-1").Spec.Containers[0].Image, next) })
 }

@@ -11,14 +11,14 @@ import (
 	"testing"
 )
 
-// answering is a credential provider plugin that knows one password.
-const answering = `#!/bin/sh
+// credentialProvider is a credential provider plugin that returns a fixed password.
+const credentialProvider = `#!/bin/sh
 cat >>"$ASKED"; echo >>"$ASKED"
 echo '{"apiVersion":"credentialprovider.kubelet.k8s.io/v1","kind":"CredentialProviderResponse","cacheKeyType":"Registry","cacheDuration":"0s","auth":{"provided.example":{"username":"ann","password":"secret"}}}'
 `
 
-// TestImagePulls pulls from a private registry under two names: without
-// credentials, with a pod's secret, and with those of a plugin.
+// TestImagePulls pulls from a private registry under two names: without credentials, with an image
+// pull secret, and with a credential provider.
 func TestImagePulls(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
@@ -35,8 +35,8 @@ func TestImagePulls(t *testing.T) {
 		}
 		return path
 	}
-	write("bin/answering", answering, 0o755)
-	asked := filepath.Join(dir, "asked")
+	write("bin/answering", credentialProvider, 0o755)
+	callLog := filepath.Join(dir, "asked")
 	providers := write("providers.yaml", `apiVersion: kubelet.config.k8s.io/v1
 kind: CredentialProviderConfig
 providers:
@@ -44,7 +44,7 @@ providers:
   apiVersion: credentialprovider.kubelet.k8s.io/v1
   matchImages: [provided.example]
   defaultCacheDuration: 1m
-  env: [{name: ASKED, value: `+asked+`}]
+  env: [{name: ASKED, value: `+callLog+`}]
   tokenAttributes: {serviceAccountTokenAudience: registry, cacheType: ServiceAccount, requireServiceAccount: true}
 `, 0o644)
 	config := write("node.yaml", fmt.Sprintf(`apiVersion: holdfast.dev/v1alpha1
@@ -62,9 +62,9 @@ images:
 	}
 	out, err := up(dir)
 	if err == nil {
-		t.Fatal("it starts without the plugin's program")
+		t.Fatal("the node started without the plugin's binary")
 	}
-	if err := wants(out, "imageCredentialProviderConfig: "+providers+": providers[0].name: its program: stat "+dir+"/answering"); err != nil {
+	if err := containsAll(out, "imageCredentialProviderConfig: "+providers+": providers[0].name: its program: stat "+dir+"/answering"); err != nil {
 		t.Error(err)
 	}
 	if out, err := up(filepath.Join(dir, "bin")); err != nil {
@@ -76,7 +76,7 @@ images:
 	waits := func(name string) {
 		t.Helper()
 		n.eventually(name+" waits for its image", func() error {
-			return wants(n.kubectl("get", "pod", name, "-o", "jsonpath={.status.containerStatuses[*].state.waiting.reason}"), "ImagePull")
+			return containsAll(n.kubectl("get", "pod", name, "-o", "jsonpath={.status.containerStatuses[*].state.waiting.reason}"), "ImagePull")
 		})
 	}
 
@@ -87,19 +87,19 @@ images:
 	waits("nobody")
 	run("secret", "private.example/app:1", `"imagePullSecrets":[{"name":"login"}]`)
 	n.running("secret")
-	run("another", "private.example/app:1", "") // the image is there
+	run("another", "private.example/app:1", "") // the image is present
 	waits("another")
 	run("plugin", "provided.example/app:1", "")
 	n.running("plugin")
-	data, err := os.ReadFile(asked)
+	data, err := os.ReadFile(callLog)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := wants(string(data), `"kind":"CredentialProviderRequest"`, `"image":"provided.example/app"`, `"serviceAccountToken":"ey`); err != nil {
+	if err := containsAll(string(data), `"kind":"CredentialProviderRequest"`, `"image":"provided.example/app"`, `"serviceAccountToken":"ey`); err != nil {
 		t.Error(err)
 	}
 	if strings.Contains(string(data), "private.example") {
-		t.Error("the plugin was asked for what it is not configured for")
+		t.Error("the plugin was called for an image that it does not match")
 	}
 	n.kubectl("delete", "pod", "nobody", "secret", "another", "plugin", "--timeout=3m")
 }

@@ -26,11 +26,11 @@ func TestIngress(t *testing.T) {
 	for _, site := range []string{"shop", "blog"} {
 		n.eventually(site+" is reached from the LAN", func() error {
 			body, err := w.lan.getURL(hostAddress+":80", "http://"+site+".example.com/")
-			return errors.Join(err, wants(body, "hello from "+site+"-"))
+			return errors.Join(err, containsAll(body, "hello from "+site+"-"))
 		})
 	}
-	if _, err := w.lan.getURL(hostAddress+":80", "http://other.example.com/"); err == nil || wants(err.Error(), "404") != nil {
+	if _, err := w.lan.getURL(hostAddress+":80", "http://other.example.com/"); err == nil || containsAll(err.Error(), "404") != nil {
 		t.Errorf("an unknown host: got %v, want 404", err)
 	}
-	n.eventually("the Ingress has the host's address", func() error { return wants(n.kubectl("get", "ingress", "sites"), hostAddress) })
+	n.eventually("the Ingress has the host's address", func() error { return containsAll(n.kubectl("get", "ingress", "sites"), hostAddress) })
 }

@@ -204,7 +204,7 @@ func (ns netns) serves(address string, texts ...string) func() error {
 		if err != nil {
 			return err
 		}
-		return wants(body, texts...)
+		return containsAll(body, texts...)
 	}
 }
 

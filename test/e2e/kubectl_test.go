@@ -23,8 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// TestKubectl is the API as a user of kubectl meets it. Its parts are
-// independent of each other and share one node.
+// TestKubectl tests the API through kubectl. The subtests are independent and share one node.
 func TestKubectl(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -66,9 +65,9 @@ func testRun(t *testing.T, n *node) {
 	if pod.Status.Phase != v1.PodRunning || pod.Status.PodIP == "" || pod.Status.HostIP == "" || pod.Status.QOSClass != v1.PodQOSBestEffort {
 		t.Errorf("status: %+v", pod.Status)
 	}
-	n.eventually("its log", func() error { return wants(n.kubectl("logs", "quick"), "8080") })
+	n.eventually("its log", func() error { return containsAll(n.kubectl("logs", "quick"), "8080") })
 	n.eventually("its events", func() error {
-		return wants(n.kubectl("events", "--for", "pod/quick"), "Scheduled", "Pulled", "Created", "Started")
+		return containsAll(n.kubectl("events", "--for", "pod/quick"), "Scheduled", "Pulled", "Created", "Started")
 	})
 	n.kubectl("delete", "pod", "quick", "--timeout=3m")
 	if n.pod("quick") != nil {
@@ -78,20 +77,20 @@ func testRun(t *testing.T, n *node) {
 
 func testApply(t *testing.T, n *node) {
 	out := n.kubectlIn(demoPod("applied", "serve", ""), "apply", "--server-side", "-f", "-")
-	if err := wants(out, "serverside-applied"); err != nil {
+	if err := containsAll(out, "serverside-applied"); err != nil {
 		t.Error(err)
 	}
 	n.running("applied")
 	n.eventually("describe has its events", func() error {
-		return wants(n.kubectl("describe", "pod", "applied"), "Node:", "edge-1", "PodReadyToStartContainers", "Container started")
+		return containsAll(n.kubectl("describe", "pod", "applied"), "Node:", "edge-1", "PodReadyToStartContainers", "Container started")
 	})
-	if err := wants(n.kubectl("explain", "pod.spec.containers.image"), "FIELD: image"); err != nil {
+	if err := containsAll(n.kubectl("explain", "pod.spec.containers.image"), "FIELD: image"); err != nil {
 		t.Error(err)
 	}
-	if err := wants(n.kubectl("get", "pods", "-o", "wide"), "NOMINATED NODE", "applied"); err != nil {
+	if err := containsAll(n.kubectl("get", "pods", "-o", "wide"), "NOMINATED NODE", "applied"); err != nil {
 		t.Error(err)
 	}
-	if err := wants(n.kubectl("describe", "node", "edge-1"), "KubeletReady", "Allocatable", "containerd://"); err != nil {
+	if err := containsAll(n.kubectl("describe", "node", "edge-1"), "KubeletReady", "Allocatable", "containerd://"); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("annotate", "pod", "applied", "note=hello")
@@ -156,7 +155,7 @@ func testRestartPolicies(_ *testing.T, n *node) {
 		})
 	}
 	n.eventually("CrashLoopBackOff", func() error {
-		return wants(n.kubectl("get", "pods"), "CrashLoopBackOff", "Completed", "Error")
+		return containsAll(n.kubectl("get", "pods"), "CrashLoopBackOff", "Completed", "Error")
 	})
 	n.kubectl("delete", "pod", "ends-well", "ends-badly", "retries", "again", "--timeout=3m")
 }
@@ -165,11 +164,11 @@ func testImages(_ *testing.T, n *node) {
 	n.kubectl("run", "absent", "--image=127.0.0.1:1/none:1")
 	n.kubectl("run", "never", "--image=holdfast.local/none:1", "--image-pull-policy=Never")
 	n.eventually("reasons", func() error {
-		return wants(n.kubectl("get", "pods"), "ImagePullBackOff", "ErrImageNeverPull")
+		return containsAll(n.kubectl("get", "pods"), "ImagePullBackOff", "ErrImageNeverPull")
 	})
-	n.eventually("status names them", func() error {
+	n.eventually("the status names the images", func() error {
 		out, _ := n.try("status")
-		return wants(out, "absent", "never")
+		return containsAll(out, "absent", "never")
 	})
 	n.kubectl("delete", "pod", "absent", "never", "--timeout=3m")
 }
@@ -184,8 +183,8 @@ func (n *node) api() string {
 	return cfg.Clusters[cfg.Contexts[cfg.CurrentContext].Cluster].Server
 }
 
-// ask sends one request with a token, or none, and returns status and body.
-func ask(t *testing.T, url, token string) (int, string) {
+// request sends one request with an optional token, and returns the status and body.
+func request(t *testing.T, url, token string) (int, string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	if err != nil {
@@ -196,7 +195,7 @@ func ask(t *testing.T, url, token string) (int, string) {
 	}
 	client := http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // the answer is what is tested, not the certificate
+		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // the response is under test, not the certificate
 	}}
 	resp, err := client.Do(req)
 	if err != nil {
@@ -213,10 +212,10 @@ func ask(t *testing.T, url, token string) (int, string) {
 func testAnonymous(t *testing.T, n *node) {
 	kubelet := fmt.Sprintf("https://127.0.0.1:%s", strings.TrimSpace(n.kubectl("get", "node", "edge-1", "-o", "jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}")))
 	for _, url := range []string{n.api() + "/api/v1/pods", n.api() + "/version", kubelet + "/pods", kubelet + "/containerLogs/a/b/c"} {
-		if code, body := ask(t, url, ""); code != http.StatusUnauthorized {
+		if code, body := request(t, url, ""); code != http.StatusUnauthorized {
 			t.Errorf("%s: %d %s", url, code, body)
 		}
-		if code, body := ask(t, url, "wrong"); code != http.StatusUnauthorized {
+		if code, body := request(t, url, "wrong"); code != http.StatusUnauthorized {
 			t.Errorf("%s with a wrong token: %d %s", url, code, body)
 		}
 	}
@@ -256,10 +255,10 @@ func testVolumes(t *testing.T, n *node) {
 	demo := func(args ...string) string {
 		return n.kubectl(append([]string{"exec", "volumes", "--", "/demo"}, args...)...)
 	}
-	if err := wants(demo("env"), "BOTH=edge-1-s3cret", "COLOR=green", "KUBERNETES_SERVICE_HOST=", "KUBERNETES_SERVICE_PORT="); err != nil {
+	if err := containsAll(demo("env"), "BOTH=edge-1-s3cret", "COLOR=green", "KUBERNETES_SERVICE_HOST=", "KUBERNETES_SERVICE_PORT="); err != nil {
 		t.Error(err)
 	}
-	if err := wants(demo("cat", "/key/password", "/info/name"), "s3cret", "volumes"); err != nil {
+	if err := containsAll(demo("cat", "/key/password", "/info/name"), "s3cret", "volumes"); err != nil {
 		t.Error(err)
 	}
 	mounts := demo("mounts")
@@ -274,17 +273,17 @@ func testVolumes(t *testing.T, n *node) {
 	if out, err := n.tryKubectl("", "exec", "volumes", "--", "/demo", "burn", "disk", "/memory/big", "2Mi"); err == nil {
 		t.Errorf("wrote 2 MiB into a volume of 1 MiB: %s", out)
 	}
-	// A pod's own credentials work at the API, as that account and no more.
+	// A pod's token authenticates as its service account, with no further permissions.
 	token := strings.TrimSpace(demo("cat", "/var/run/secrets/kubernetes.io/serviceaccount/token"))
-	if code, body := ask(t, n.api()+"/api/v1/namespaces/default/pods", token); code != http.StatusForbidden || !strings.Contains(body, "system:serviceaccount:default:default") {
+	if code, body := request(t, n.api()+"/api/v1/namespaces/default/pods", token); code != http.StatusForbidden || !strings.Contains(body, "system:serviceaccount:default:default") {
 		t.Errorf("with the pod's token: %d %s", code, body)
 	}
-	if err := wants(demo("cat", "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"), "BEGIN CERTIFICATE"); err != nil {
+	if err := containsAll(demo("cat", "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"), "BEGIN CERTIFICATE"); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("create", "secret", "generic", "key", "--from-literal=password=changed", "--dry-run=client", "-o", "yaml")
 	n.kubectl("patch", "secret", "key", "-p", `{"stringData":{"password":"changed"}}`)
-	n.eventually("the secret changes in the pod", func() error { return wants(demo("cat", "/key/password"), "changed") })
+	n.eventually("the secret changes in the pod", func() error { return containsAll(demo("cat", "/key/password"), "changed") })
 	n.kubectl("delete", "pod/volumes", "secret/key", "configmap/settings", "--timeout=3m")
 }
 
@@ -321,7 +320,7 @@ spec:
 	}
 	n.kubectl("delete", "pod/claimer", "pvc/data", "pv/disk", "--timeout=3m")
 	if _, err := os.Stat(filepath.Join(dir, "file")); err != nil {
-		t.Errorf("the data went with the pod: %v", err)
+		t.Errorf("the data was deleted with the pod: %v", err)
 	}
 }
 
@@ -337,9 +336,9 @@ func testNetwork(t *testing.T, n *node) {
 		"http://" + server.Status.PodIP + ":8080/healthz",
 		"http://" + server.Status.HostIP + ":18085/healthz",
 	} {
-		n.eventually(url+" answers", func() error { // a container that runs may not listen yet
+		n.eventually(url+" answers", func() error { // a running container may not be listening yet
 			out, err := n.tryKubectl("", "exec", "client", "--", "/demo", "get", url)
-			return errors.Join(err, wants(out, "ok"))
+			return errors.Join(err, containsAll(out, "ok"))
 		})
 	}
 	resp, err := http.Get("http://" + server.Status.PodIP + ":8080/healthz")
@@ -352,8 +351,7 @@ func testNetwork(t *testing.T, n *node) {
 	n.kubectl("delete", "pod", "server", "host-server", "client", "--grace-period=1", "--timeout=3m")
 }
 
-// A host's firewall may drop what is not accepted; pods reach the API and the
-// kubelet all the same.
+// Pods reach the API server and the kubelet even if the host's firewall drops by default.
 func testFirewall(t *testing.T, n *node) {
 	n.kubectl("run", "inside", "--image=holdfast.local/demo:latest", "--image-pull-policy=IfNotPresent", "--", "sleep", "1000")
 	address := n.running("inside").Status.HostIP
@@ -366,16 +364,16 @@ func testFirewall(t *testing.T, n *node) {
 			t.Fatal(err, out)
 		}
 	}
-	iptables("-A") // behind our jump, as a firewall's last word is
+	iptables("-A") // after Holdfast's jump, like a firewall's final rule
 	defer iptables("-D")
 	_, api, _ := strings.Cut(strings.TrimPrefix(n.api(), "https://"), ":")
 	kubelet := strings.TrimSpace(n.kubectl("get", "node", "edge-1", "-o", "jsonpath={.status.daemonEndpoints.kubeletEndpoint.Port}"))
 	for _, port := range []string{api, kubelet} {
-		n.eventually("port "+port+" answers", func() error { // the program gives up on a slow node
+		n.eventually("port "+port+" answers", func() error { // the client times out on a slow node
 			out, err := n.tryKubectl("", "exec", "inside", "--", "/demo", "get", "https://"+net.JoinHostPort(address, port)+"/healthz")
-			// An answer that the program does not trust is an answer.
+			// A certificate error proves that the server was reached.
 			if err == nil || !strings.Contains(out, "certificate") {
-				return errors.Join(err, fmt.Errorf("got %q; want a complaint about the certificate", out))
+				return errors.Join(err, fmt.Errorf("got %q; want a certificate error", out))
 			}
 			return nil
 		})
@@ -384,7 +382,7 @@ func testFirewall(t *testing.T, n *node) {
 }
 
 func testOwnKubectl(t *testing.T, n *node) {
-	if err := wants(n.holdfast("kubectl", "get", "nodes"), "edge-1"); err != nil {
+	if err := containsAll(n.holdfast("kubectl", "get", "nodes"), "edge-1"); err != nil {
 		t.Error(err)
 	}
 	out, err := n.try("kubectl", "get", "pod", "none")
@@ -395,12 +393,12 @@ func testOwnKubectl(t *testing.T, n *node) {
 
 func testUnsupported(_ *testing.T, n *node) {
 	n.kubectlIn(demoPod("unsupported", "serve", "  resourceClaims:\n  - {name: gpu, resourceClaimName: gpu}\n"), "apply", "-f", "-")
-	n.eventually("refused by name", func() error {
+	n.eventually("the rejection names the field", func() error {
 		pod := n.pod("unsupported")
 		if pod.Status.Phase != v1.PodFailed {
 			return fmt.Errorf("phase %s", pod.Status.Phase)
 		}
-		return wants(pod.Status.Reason+" "+pod.Status.Message, "UnsupportedField", "spec.resourceClaims")
+		return containsAll(pod.Status.Reason+" "+pod.Status.Message, "UnsupportedField", "spec.resourceClaims")
 	})
 	n.kubectl("delete", "pod", "unsupported", "--timeout=3m")
 }
@@ -420,9 +418,9 @@ func testProbes(t *testing.T, n *node) {
       failureThreshold: 2
 `), "apply", "-f", "-")
 	n.eventually("Unhealthy", func() error {
-		return wants(n.kubectl("get", "events"), "Readiness probe failed", "Liveness probe failed")
+		return containsAll(n.kubectl("get", "events"), "Readiness probe failed", "Liveness probe failed")
 	})
-	n.eventually("restarted for its liveness", func() error {
+	n.eventually("the liveness probe restarts the container", func() error {
 		pod := n.pod("unlively")
 		if len(pod.Status.ContainerStatuses) == 0 || pod.Status.ContainerStatuses[0].RestartCount == 0 {
 			return fmt.Errorf("status: %+v", pod.Status.ContainerStatuses)
@@ -489,19 +487,19 @@ func testGrace(t *testing.T, n *node) {
 	n.eventually("started", func() error { _, err := os.Stat(filepath.Join(dir, "started")); return err })
 	n.kubectl("delete", "pod", "graceful", "--timeout=3m")
 	if _, err := os.Stat(filepath.Join(dir, "ended")); err != nil {
-		t.Errorf("the container was not asked to end: %v", err)
+		t.Errorf("the container did not receive SIGTERM: %v", err)
 	}
 }
 
 func testNamespace(_ *testing.T, n *node) {
 	n.kubectl("create", "namespace", "team")
-	n.eventually("its default account", func() error {
+	n.eventually("the default service account exists", func() error {
 		_, err := n.tryKubectl("", "get", "serviceaccount", "default", "-n", "team")
 		return err
 	})
 	n.eventually("the authority's certificate", func() error {
 		out, err := n.tryKubectl("", "get", "configmap", "kube-root-ca.crt", "-n", "team", "-o", "yaml")
-		return errors.Join(err, wants(out, "BEGIN CERTIFICATE"))
+		return errors.Join(err, containsAll(out, "BEGIN CERTIFICATE"))
 	})
 	n.kubectlIn(demoPod("member", "serve", ""), "apply", "-n", "team", "-f", "-")
 	n.kubectl("wait", "--for=condition=Ready", "pod/member", "-n", "team", "--timeout=3m")
@@ -512,13 +510,13 @@ func testRBAC(t *testing.T, n *node) {
 	n.kubectl("create", "serviceaccount", "viewer")
 	n.kubectl("create", "rolebinding", "viewer", "--clusterrole=view", "--serviceaccount=default:viewer")
 	token := strings.TrimSpace(n.kubectl("create", "token", "viewer"))
-	n.eventually("view pods", func() error { // the API learns of a binding some time after it took it
-		if code, body := ask(t, n.api()+"/api/v1/namespaces/default/pods", token); code != http.StatusOK {
+	n.eventually("view pods", func() error { // authorization sees a new binding after a delay
+		if code, body := request(t, n.api()+"/api/v1/namespaces/default/pods", token); code != http.StatusOK {
 			return fmt.Errorf("%d %s", code, body)
 		}
 		return nil
 	})
-	if code, body := ask(t, n.api()+"/api/v1/namespaces/default/secrets", token); code != http.StatusForbidden {
+	if code, body := request(t, n.api()+"/api/v1/namespaces/default/secrets", token); code != http.StatusForbidden {
 		t.Errorf("view secrets: %d %s", code, body)
 	}
 	n.kubectl("delete", "serviceaccount/viewer", "rolebinding/viewer")

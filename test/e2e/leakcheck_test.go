@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/leaks"
 )
 
-// leakNode returns the node as package leaks wants it.
+// leakNode describes the node for package leaks.
 func (n *node) leakNode(in *instance.Instance) leaks.Node {
 	l := leaks.Node{Instance: in, Ctr: ctrBin, NetNS: n.netns}
 	if i := slices.Index(n.flags, "--container-runtime-endpoint"); i >= 0 {
@@ -23,8 +23,8 @@ func (n *node) leakNode(in *instance.Instance) leaks.Node {
 	return l
 }
 
-// uids returns the UIDs by which the node knows the pods of the API: a mirror
-// stands for the static pod that it names.
+// uids returns the kubelet's UIDs for the pods in the API. For a mirror pod that is the UID of its
+// static pod.
 func (n *node) uids() ([]types.UID, error) {
 	n.t.Helper()
 	pods, err := n.podsOf(metav1.NamespaceAll, "")
@@ -43,7 +43,7 @@ func (n *node) uids() ([]types.UID, error) {
 	return uids, nil
 }
 
-// left returns what a running node has for no pod of its API.
+// left returns the resources of a running node that belong to no pod in its API.
 func (n *node) left() ([]string, error) {
 	n.t.Helper()
 	in, err := instance.Open(n.root)
@@ -54,45 +54,45 @@ func (n *node) left() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(n.t.Context()), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(n.t.Context()), waitTimeout)
 	defer cancel()
 	return leaks.Left(ctx, n.leakNode(in), uids)
 }
 
-// leaksNothing fails the test if a running node keeps having things of pods that
-// are gone. Every test of a node ends with it.
+// leaksNothing fails the test if a running node retains resources of removed pods. It runs at the
+// end of every test.
 func (n *node) leaksNothing() {
 	n.t.Helper()
 	if in, err := instance.Open(n.root); err != nil || leaks.Agent(in) == 0 {
-		return // the test took the node down
+		return // the test stopped the node
 	}
-	n.settles("nothing is left of pods that are gone", func() ([]string, error) { return n.left() })
+	n.settles("removed pods are cleaned up", func() ([]string, error) { return n.left() })
 }
 
-// isGone fails the test if anything of a node is left on the machine.
+// isGone fails the test if the node left anything on the host.
 func (n *node) isGone() {
 	n.t.Helper()
 	for _, in := range n.instances {
 		n.settles("nothing is left of the node", func() ([]string, error) {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(n.t.Context()), patience)
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(n.t.Context()), waitTimeout)
 			defer cancel()
 			return leaks.Gone(ctx, n.leakNode(in))
 		})
 	}
 }
 
-// settles waits until list returns nothing. Unlike eventually, it lets the test
-// go on, which has to clean up.
+// settles waits until list returns nothing. Unlike eventually, a timeout is not fatal, so that
+// cleanup continues.
 func (n *node) settles(what string, list func() ([]string, error)) {
 	n.t.Helper()
 	var left []string
 	err := await(func() (err error) {
 		if left, err = list(); err == nil && len(left) > 0 {
-			err = errors.New("there is more")
+			err = errors.New("resources remain")
 		}
 		return err
 	})
 	if err != nil {
-		n.t.Errorf("%s: not within %v: %v\n%s", what, patience, err, strings.Join(left, "\n"))
+		n.t.Errorf("%s: not within %v: %v\n%s", what, waitTimeout, err, strings.Join(left, "\n"))
 	}
 }

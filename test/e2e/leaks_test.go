@@ -16,8 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/leaks"
 )
 
-// TestLeaksAreFound leaves things behind as a careless node would: if the checks
-// at the end of every test see nothing, it is not because they do not look.
+// TestLeaksAreFound leaks resources on purpose, to prove that the check at the end of every test
+// detects them.
 func TestLeaksAreFound(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -32,8 +32,8 @@ func TestLeaksAreFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kill(t, n.report().PID) // a node that runs sweeps such things away
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	kill(t, n.report().PID) // a running node would clean these up
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	id, uid := strings.Repeat("0123456789abcdef", 4), "00000000-1111-2222-3333-444444444444"
 	rule := []string{"-j", "RETURN", "-m", "comment", "--comment", fmt.Sprintf("dnat name: \"holdfast-%s\" id: %q", in.ID, id)}
@@ -58,7 +58,7 @@ func TestLeaksAreFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := wants(strings.Join(found, "\n"), "mount "+volume, "folder "+filepath.Dir(filepath.Dir(volume)), "cgroup "+group,
+	if err := containsAll(strings.Join(found, "\n"), "mount "+volume, "folder "+filepath.Dir(filepath.Dir(volume)), "cgroup "+group,
 		"folder "+task, "lease 10.0.0.99", "folder "+logs, "firewall: -A OUTPUT"); err != nil {
 		t.Error(err)
 	}
@@ -68,19 +68,19 @@ func TestLeaksAreFound(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// A pod whose file is gone while nobody looks is a leak as a whole.
+	// A pod whose manifest is removed while the agent is stopped is leaked as a whole.
 	found, err = leaks.Left(ctx, n.leakNode(in), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := wants(strings.Join(found, "\n"), "sandbox ", "container ", "folder ", "cgroup ", "mount ", "lease ", "firewall: ", "a shim of",
+	if err := containsAll(strings.Join(found, "\n"), "sandbox ", "container ", "folder ", "cgroup ", "mount ", "lease ", "firewall: ", "a shim of",
 		"network namespaces: 1 for 0", "links of the bridge: 1 for 0", "snapshot ", "containerd's container "); err != nil {
 		t.Error(err)
 	}
 	if found, err = leaks.Gone(ctx, n.leakNode(in)); err != nil {
 		t.Fatal(err)
 	}
-	if err := wants(strings.Join(found, "\n"), "mount ", "process ", "firewall: ", "link ", in.Run(), in.Path("kubelet"), "/sys/fs/cgroup"); err != nil {
+	if err := containsAll(strings.Join(found, "\n"), "mount ", "process ", "firewall: ", "link ", in.Run(), in.Path("kubelet"), "/sys/fs/cgroup"); err != nil {
 		t.Error(err)
 	}
 	n.up()

@@ -57,7 +57,7 @@ spec:
 		t.Helper()
 		n.eventually("status reports the problem", func() error {
 			out, _ := n.try("status")
-			return wants(out, texts...)
+			return containsAll(out, texts...)
 		})
 	}
 
@@ -81,7 +81,7 @@ spec:
 	if got := runningPod(""); got != first {
 		t.Errorf("got pod %s, want %s", got, first)
 	}
-	if out, _ := n.try("diff"); wants(out, "KEEP", "Deployment shop/web") != nil {
+	if out, _ := n.try("diff"); containsAll(out, "KEEP", "Deployment shop/web") != nil {
 		t.Errorf("diff:\n%s", out)
 	}
 

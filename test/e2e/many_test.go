@@ -17,11 +17,10 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// manyPods is how many pods a node takes by default.
+// manyPods is the default pod limit of a node.
 const manyPods = 110
 
-// manyPod is one of them: a network of its own, two mounts, and of each fourth a
-// port of the host.
+// manyPod is a pod with its own network namespace and two mounts. Every fourth one has a host port.
 func manyPod(name string, number int) string {
 	port := ""
 	if number%4 == 0 {
@@ -43,8 +42,7 @@ spec:
 `, name, port)
 }
 
-// many are pods that start and end at once: some from the folder, the others
-// from the API.
+// many is a set of static and API pods that start and stop together.
 type many struct{ static, api int }
 
 func (m many) start(n *node) {
@@ -71,13 +69,13 @@ func (m many) remove(n *node) {
 	}
 }
 
-// pods returns those of them that the API has.
+// pods returns the pods of the set that exist in the API.
 func (m many) pods(n *node) ([]v1.Pod, error) {
 	n.t.Helper()
 	return n.podsOf(v1.NamespaceDefault, "many=yes")
 }
 
-// running returns nil once every one is ready and none was restarted.
+// running returns nil once all pods are ready and none has restarted.
 func (m many) running(n *node) error {
 	pods, err := m.pods(n)
 	if err != nil {
@@ -104,7 +102,7 @@ func (m many) running(n *node) error {
 	return nil
 }
 
-// use is what the agent holds that must not grow with the pods that were.
+// use is the agent's resource usage, which must not grow with the number of past pods.
 type use struct{ files, goroutines int }
 
 func (n *node) use() (use, error) {
@@ -127,8 +125,8 @@ func (n *node) use() (use, error) {
 	return use{size.Files, goroutines}, err
 }
 
-// progresses is eventually for what takes longer than patience on a busy machine:
-// it gives up once nothing has changed for so long.
+// progresses is like eventually, for work that can exceed waitTimeout on a loaded host. It fails
+// only after waitTimeout without progress.
 func (n *node) progresses(what string, check func() error) {
 	n.t.Helper()
 	for said := ""; ; {
@@ -140,7 +138,7 @@ func (n *node) progresses(what string, check func() error) {
 			return nil
 		})
 		if stuck != nil {
-			n.t.Fatalf("%s: nothing has changed for %v: %v", what, patience, stuck)
+			n.t.Fatalf("%s: no progress for %v: %v", what, waitTimeout, stuck)
 		}
 		if err == nil {
 			return
@@ -149,7 +147,7 @@ func (n *node) progresses(what string, check func() error) {
 	}
 }
 
-// cycle starts and ends pods, and says how long each took.
+// cycle starts and stops the pods, and logs how long each phase took.
 func (m many) cycle(n *node) {
 	n.t.Helper()
 	begin := time.Now()
@@ -157,10 +155,10 @@ func (m many) cycle(n *node) {
 	n.progresses("all run", func() error { return m.running(n) })
 	started := time.Now()
 	m.remove(n)
-	n.progresses("all are gone", func() error {
+	n.progresses("all pods are removed", func() error {
 		pods, err := m.pods(n)
 		if err == nil && len(pods) > 0 {
-			err = fmt.Errorf("%d are left", len(pods))
+			err = fmt.Errorf("%d pods remain", len(pods))
 		}
 		return err
 	})
@@ -168,13 +166,12 @@ func (m many) cycle(n *node) {
 	n.leaksNothing()
 }
 
-// TestManyPods starts as many pods at once as the node takes, and ends them at
-// once. In the soak tier it does so from the folder alone and from the API
-// alone, too.
+// TestManyPods starts the maximum number of pods at once and stops them at once. The soak tier
+// repeats this with only static pods and with only API pods.
 func TestManyPods(t *testing.T) {
 	n := startNode(t)
 	n.kubectl("create", "configmap", "many", "--from-literal=key=value")
-	many{2, 2}.cycle(n) // what is made once is made
+	many{2, 2}.cycle(n) // warm up one-time allocations
 	var before use
 	n.eventually("what it uses", func() (err error) {
 		before, err = n.use()
@@ -187,11 +184,11 @@ func TestManyPods(t *testing.T) {
 	for _, m := range rounds {
 		m.cycle(n)
 	}
-	const some = 8 // connections and what they need come and go
-	n.eventually("it uses no more than before", func() error {
+	const some = 8 // connections and their goroutines fluctuate
+	n.eventually("resource usage returns to its baseline", func() error {
 		after, err := n.use()
 		if err == nil && (after.files > before.files+some || after.goroutines > before.goroutines+some) {
-			err = errors.New("it grows with the pods that were")
+			err = errors.New("resource usage grows with past pods")
 		}
 		if err != nil {
 			return fmt.Errorf("%w: %+v, before %+v", err, after, before)

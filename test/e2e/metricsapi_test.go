@@ -9,7 +9,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// testMetricsAPI asks the metrics server that is built in, about the pod of TestFigures.
+// testMetricsAPI queries the built-in metrics server about the pod of TestStats.
 func testMetricsAPI(_ *testing.T, n *node, _ *v1.Pod) {
 	n.kubectl("create", "rolebinding", "viewer", "--clusterrole", "view", "--user", "viewer")
 	for _, tc := range []struct{ line, want string }{

@@ -1,5 +1,5 @@
-// Package e2e runs the built binary as its users do and asks the same APIs.
-// Nothing here looks inside: what it needs is printed, served or on disk.
+// Package e2e runs the built binary as its users do and queries the same APIs. The tests are
+// black-box: they rely only on what the node prints, serves or writes to disk.
 package e2e
 
 import (
@@ -15,8 +15,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestNewUser is the first hour of a new user, step by step: each step builds
-// on the one before.
+// TestNewUser follows a new user's first hour. Each step builds on the previous one.
 func TestNewUser(t *testing.T) {
 	testenv.Need(t, "root")
 	host := takeInventory(t)
@@ -30,14 +29,14 @@ func TestNewUser(t *testing.T) {
 	step(t, "up says what to try next", func(t *testing.T) {
 		n.t = t
 		out := n.up()
-		if err := wants(out, "The node is ready", filepath.Join(n.root, "manifests"), filepath.Join(n.root, "admin.kubeconfig"), "kubectl get pods"); err != nil {
+		if err := containsAll(out, "The node is ready", filepath.Join(n.root, "manifests"), filepath.Join(n.root, "admin.kubeconfig"), "kubectl get pods"); err != nil {
 			t.Error(err)
 		}
 		info, err := os.Stat(filepath.Join(n.root, "admin.kubeconfig"))
 		if err != nil || info.Mode().Perm() != 0o600 {
 			t.Errorf("admin.kubeconfig: %v, %v; want mode 0600", info, err)
 		}
-		if err := wants(n.kubectl("get", "nodes"), "edge-1", " Ready"); err != nil {
+		if err := containsAll(n.kubectl("get", "nodes"), "edge-1", " Ready"); err != nil {
 			t.Error(err)
 		}
 	})
@@ -54,12 +53,12 @@ func TestNewUser(t *testing.T) {
 
 	step(t, "logs and exec", func(t *testing.T) {
 		n.t = t
-		n.eventually("logs", func() error { return wants(n.kubectl("logs", "web-edge-1"), "8080") })
-		if err := wants(n.kubectl("exec", "web-edge-1", "--", "/demo", "cat", "/etc/web/greeting"), "Hello from a file"); err != nil {
+		n.eventually("logs", func() error { return containsAll(n.kubectl("logs", "web-edge-1"), "8080") })
+		if err := containsAll(n.kubectl("exec", "web-edge-1", "--", "/demo", "cat", "/etc/web/greeting"), "Hello from a file"); err != nil {
 			t.Error(err)
 		}
 		n.kubectl("exec", "web-edge-1", "--", "/demo", "write", "/scratch/note", "kept")
-		if err := wants(n.kubectl("exec", "web-edge-1", "--", "/demo", "cat", "/scratch/note"), "kept"); err != nil {
+		if err := containsAll(n.kubectl("exec", "web-edge-1", "--", "/demo", "cat", "/scratch/note"), "kept"); err != nil {
 			t.Error(err)
 		}
 		out, err := n.tryKubectl("", "exec", "web-edge-1", "--", "/demo", "exit", "7")
@@ -73,24 +72,24 @@ func TestNewUser(t *testing.T) {
 		n.t = t
 		before = containers(n.running("web-edge-1"))
 		n.write("web.yaml", strings.Replace(web, "args: [serve]", "argz: [serve]", 1))
-		n.eventually("the fault is shown", func() error {
+		n.eventually("the problem is reported", func() error {
 			out, err := n.try("status")
 			if err == nil {
 				return errors.New("status exits 0")
 			}
-			return wants(out, fmt.Sprintf("web.yaml:%d", lineOf(web, "args:")), "Pod default/web", "argz", "args")
+			return containsAll(out, fmt.Sprintf("web.yaml:%d", lineOf(web, "args:")), "Pod default/web", "argz", "args")
 		})
-		n.eventually("the event", func() error { return wants(n.kubectl("get", "events", "-A"), "web.yaml") })
+		n.eventually("the event", func() error { return containsAll(n.kubectl("get", "events", "-A"), "web.yaml") })
 		n.eventually("the metric", func() error {
-			return wants(n.kubectl("get", "--raw", "/api/v1/nodes/edge-1/proxy/metrics"), `holdfast_manifest_errors{file="web.yaml"`)
+			return containsAll(n.kubectl("get", "--raw", "/api/v1/nodes/edge-1/proxy/metrics"), `holdfast_manifest_errors{file="web.yaml"`)
 		})
 		n.write("web.yaml", "{ this is no YAML")
-		n.eventually("the new fault is shown", func() error {
+		n.eventually("the new problem is reported", func() error {
 			out, _ := n.try("status")
 			if strings.Contains(out, "argz") {
-				return errors.New("the old fault is still there")
+				return errors.New("the old problem is still reported")
 			}
-			return wants(out, "web.yaml")
+			return containsAll(out, "web.yaml")
 		})
 		if got := containers(n.running("web-edge-1")); got != before {
 			t.Errorf("containers changed:\n%swant\n%s", got, before)
@@ -100,7 +99,7 @@ func TestNewUser(t *testing.T) {
 	step(t, "the mended file heals it", func(t *testing.T) {
 		n.t = t
 		n.write("web.yaml", web)
-		n.eventually("nothing is wrong", func() error {
+		n.eventually("the node reports no problems", func() error {
 			_, err := n.try("status")
 			return err
 		})
@@ -113,7 +112,7 @@ func TestNewUser(t *testing.T) {
 		n.t = t
 		n.write("web.yaml", strings.Replace(web, "Hello from a file", "Hello again", 1))
 		n.eventually("the file changes", func() error {
-			return wants(n.kubectl("exec", "web-edge-1", "--", "/demo", "cat", "/etc/web/greeting"), "Hello again")
+			return containsAll(n.kubectl("exec", "web-edge-1", "--", "/demo", "cat", "/etc/web/greeting"), "Hello again")
 		})
 		if got := containers(n.running("web-edge-1")); got != before {
 			t.Errorf("containers changed:\n%swant\n%s", got, before)
@@ -130,7 +129,7 @@ func TestNewUser(t *testing.T) {
 		if got := containers(n.running("web-edge-1")); got != before {
 			t.Errorf("containers changed:\n%swant\n%s", got, before)
 		}
-		if err := wants(n.kubectl("exec", "web-edge-1", "--", "/demo", "cat", "/scratch/note"), "kept"); err != nil {
+		if err := containsAll(n.kubectl("exec", "web-edge-1", "--", "/demo", "cat", "/scratch/note"), "kept"); err != nil {
 			t.Error(err)
 		}
 	})
@@ -141,9 +140,9 @@ func TestNewUser(t *testing.T) {
 		if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
-		n.eventually("the process ends", func() error {
+		n.eventually("the process exits", func() error {
 			if alive(pid) {
-				return errors.New("it still runs")
+				return errors.New("the process is still running")
 			}
 			return nil
 		})
@@ -166,7 +165,7 @@ func TestNewUser(t *testing.T) {
 	step(t, "the deleted file takes the pod with it", func(t *testing.T) {
 		n.t = t
 		n.remove("web.yaml")
-		n.eventually("the pod and its ConfigMap go", func() error {
+		n.eventually("the pod and its ConfigMap are removed", func() error {
 			if n.pod("web-edge-1") != nil {
 				return errors.New("the pod is still there")
 			}
@@ -181,19 +180,19 @@ func TestNewUser(t *testing.T) {
 		n.t = t
 		n.write("kept.yaml", web)
 		out := n.holdfast("uninstall", "--yes")
-		if err := wants(out, "Kept: "+filepath.Join(n.root, "manifests")); err != nil {
+		if err := containsAll(out, "Kept: "+filepath.Join(n.root, "manifests")); err != nil {
 			t.Error(err)
 		}
 		entries, err := os.ReadDir(n.root)
 		if err != nil || len(entries) != 1 || entries[0].Name() != "manifests" {
-			t.Errorf("left in the root folder: %v, %v; want only the manifests", entries, err)
+			t.Errorf("left in the root directory: %v, %v; want only the manifests", entries, err)
 		}
 		host.same(t)
 	})
 	n.t = t
 }
 
-// step runs one step of a story; the story ends where a step fails.
+// step runs one step of a scenario, and stops the scenario if the step fails.
 func step(t *testing.T, name string, f func(*testing.T)) {
 	t.Helper()
 	if !t.Run(name, f) {
@@ -201,7 +200,7 @@ func step(t *testing.T, name string, f func(*testing.T)) {
 	}
 }
 
-// lineOf returns the number of the first line of text that holds what.
+// lineOf returns the number of the first line of text that contains what.
 func lineOf(text, what string) int {
 	for i, line := range strings.Split(text, "\n") {
 		if strings.Contains(line, what) {
@@ -211,7 +210,7 @@ func lineOf(text, what string) int {
 	return 0
 }
 
-// kill ends a process as a crash would, and waits until it is gone.
+// kill kills a process to simulate a crash, and waits until it has exited.
 func kill(t *testing.T, pid int) {
 	t.Helper()
 	if pid == 0 {
@@ -224,8 +223,8 @@ func kill(t *testing.T, pid int) {
 	}
 }
 
-// alive reports whether a process runs. A zombie does not, but one whose other
-// threads have not ended yet does: they hold its files, and so its lock.
+// alive reports whether a process is running. A zombie counts as running while it has other
+// threads, because they keep its files open and so hold its lock.
 func alive(pid int) bool {
 	stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// The programs under test, built by "make build" and test/runner/run.
+// The binaries under test, built by "make build" and test/runner/run.
 var (
 	binDir      = filepath.Join("..", "..", "bin")
 	holdfastBin = mustAbs(filepath.Join(binDir, "holdfast"))
@@ -36,25 +36,23 @@ func mustAbs(path string) string {
 	return abs
 }
 
-// patience bounds every wait. It is no measure of speed: it only keeps a
-// broken node from hanging the run. A machine that does much else is ten times
-// slower.
-const patience = 4 * time.Minute
+// waitTimeout bounds every wait. It does not assert speed; it only keeps a broken node from hanging
+// the run. A loaded host can be ten times slower than an idle one.
+const waitTimeout = 4 * time.Minute
 
-// A node is one instance under test, in a root folder of its own.
+// A node is one instance under test, with its own root directory.
 type node struct {
 	t     *testing.T
 	root  string
 	name  string
-	flags []string // of up, beside those that every test has
-	env   []string // of every command, beside the test's own
-	netns string   // the network namespace that it lives in; empty: the host's
+	flags []string // additional flags for "holdfast up"
+	env   []string // additional environment for every command
+	netns string   // network namespace; empty for the host's
 
-	instances map[string]*instance.Instance // by ID, that it has been
+	instances map[string]*instance.Instance // every instance that the node has had, by ID
 }
 
-// newNode returns a node that does not run yet. It is uninstalled when the
-// test ends.
+// newNode returns a node that is not running yet. It is uninstalled when the test ends.
 func newNode(t *testing.T) *node {
 	t.Helper()
 	testenv.Need(t, "root")
@@ -69,18 +67,18 @@ func newNode(t *testing.T) *node {
 	}
 	t.Cleanup(func() {
 		if err := os.RemoveAll(root); err != nil {
-			t.Errorf("remove what uninstall keeps: %v", err)
+			t.Errorf("remove the root directory: %v", err)
 		}
 	})
 	return newNodeIn(t, root)
 }
 
-// newNodeIn is newNode with a root folder that the caller made and removes.
+// newNodeIn is like newNode, with a root directory that the caller creates and removes.
 func newNodeIn(t *testing.T, root string) *node {
 	t.Helper()
 	n := &node{t: t, root: root, name: "edge-1", instances: map[string]*instance.Instance{}}
 	t.Cleanup(func() {
-		n.t = t // a step may have lent its own
+		n.t = t // a step may have replaced it
 		if t.Failed() {
 			n.dump()
 		} else {
@@ -123,7 +121,7 @@ func (n *node) tryUp() (string, error) {
 	return out, err
 }
 
-// dump shows what a person would look at after a failure.
+// dump logs diagnostics after a failure.
 func (n *node) dump() {
 	for _, args := range [][]string{{"status", "-o", "wide"}, {"kubectl", "get", "pods,events", "-A", "-o", "wide"}} {
 		out, _ := n.try(args...)
@@ -141,12 +139,12 @@ func (n *node) dump() {
 	}
 }
 
-// try runs holdfast for this node and returns everything that it printed.
+// try runs holdfast for this node and returns its combined output.
 func (n *node) try(args ...string) (string, error) {
 	return n.run("", holdfastBin, append([]string{"--root-dir", n.root}, args...)...)
 }
 
-// holdfast is try for a command that must succeed.
+// holdfast is like try, but fails the test on an error.
 func (n *node) holdfast(args ...string) string {
 	n.t.Helper()
 	out, err := n.try(args...)
@@ -162,7 +160,7 @@ func (n *node) kubectl(args ...string) string {
 	return n.kubectlIn("", args...)
 }
 
-// kubectlIn is kubectl with input.
+// kubectlIn is like kubectl, with standard input.
 func (n *node) kubectlIn(stdin string, args ...string) string {
 	n.t.Helper()
 	out, err := n.tryKubectl(stdin, args...)
@@ -176,7 +174,7 @@ func (n *node) tryKubectl(stdin string, args ...string) (string, error) {
 	return n.run(stdin, kubectlBin, append([]string{"--kubeconfig", filepath.Join(n.root, "admin.kubeconfig")}, args...)...)
 }
 
-// run runs a program where the node lives.
+// run runs a command in the node's network namespace.
 func (n *node) run(stdin, program string, args ...string) (string, error) {
 	n.t.Helper()
 	if n.netns != "" {
@@ -186,17 +184,16 @@ func (n *node) run(stdin, program string, args ...string) (string, error) {
 	return runEnv(n.t, n.env, stdin, program, args...)
 }
 
-// run runs a program to its end and returns what it printed, bounded by
-// patience.
+// run runs a command for at most waitTimeout and returns its combined output.
 func run(t *testing.T, stdin, program string, args ...string) (string, error) {
 	t.Helper()
 	return runEnv(t, nil, stdin, program, args...)
 }
 
-// runEnv is run with more in the environment.
+// runEnv is like run, with additional environment variables.
 func runEnv(t *testing.T, env []string, stdin, program string, args ...string) (string, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), waitTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = append(os.Environ(), env...)
@@ -208,8 +205,7 @@ func runEnv(t *testing.T, env []string, stdin, program string, args ...string) (
 	return out.String(), err
 }
 
-// write puts a file into the manifest folder as an editor does: it writes
-// another file and renames it.
+// write writes a manifest as an editor does, by renaming a temporary file.
 func (n *node) write(name, content string) {
 	n.t.Helper()
 	dir := filepath.Join(n.root, "manifests")
@@ -223,7 +219,7 @@ func (n *node) write(name, content string) {
 	}
 }
 
-// remove takes a file out of the manifest folder.
+// remove deletes a file from the manifest directory.
 func (n *node) remove(name string) {
 	n.t.Helper()
 	if err := os.Remove(filepath.Join(n.root, "manifests", name)); err != nil {
@@ -231,11 +227,11 @@ func (n *node) remove(name string) {
 	}
 }
 
-// answered is try for a command that asks the node and prints JSON. Such a
-// command gives up on a slow node sooner than a test does: it is run again then.
-func (n *node) answered(args ...string) (out string, err error) {
+// queryJSON is like try, for a command that queries the node and prints JSON. It retries when the
+// command times out, which happens sooner on a slow node than the test's own timeout.
+func (n *node) queryJSON(args ...string) (out string, err error) {
 	n.t.Helper()
-	n.eventually("the node answers", func() error {
+	n.eventually("the node responds", func() error {
 		out, err = n.try(args...)
 		if err != nil && !json.Valid([]byte(out)) && strings.Contains(out, context.DeadlineExceeded.Error()) {
 			return errors.New(out)
@@ -245,10 +241,10 @@ func (n *node) answered(args ...string) (out string, err error) {
 	return out, err
 }
 
-// report returns the node's own report.
+// report returns the node's status report.
 func (n *node) report() control.Report {
 	n.t.Helper()
-	out, err := n.answered("status", "-o", "json")
+	out, err := n.queryJSON("status", "-o", "json")
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
 		n.t.Fatal(err)
 	}
@@ -282,7 +278,7 @@ func (n *node) running(name string) *v1.Pod {
 func (n *node) eventually(what string, check func() error) {
 	n.t.Helper()
 	if err := await(check); err != nil {
-		n.t.Fatalf("%s: not within %v: %v", what, patience, err)
+		n.t.Fatalf("%s: not within %v: %v", what, waitTimeout, err)
 	}
 }
 
@@ -295,8 +291,8 @@ func containers(pod *v1.Pod) string {
 	return b.String()
 }
 
-// wants returns nil if out holds every one of these texts.
-func wants(out string, texts ...string) error {
+// containsAll returns nil if out contains all of texts.
+func containsAll(out string, texts ...string) error {
 	for _, text := range texts {
 		if !strings.Contains(out, text) {
 			return fmt.Errorf("no %q in:\n%s", text, out)

@@ -34,16 +34,16 @@ func readySince(t *testing.T, pod *v1.Pod) time.Time {
 	return time.Time{}
 }
 
-// TestStartOrder starts a pod after another that takes its time to be ready.
+// TestStartOrder starts a pod after a dependency that is slow to become ready.
 func TestStartOrder(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
 	n.up()
 	n.write("web.yaml", fmt.Sprintf(orderedPod, "web", "db", ""))
-	n.statusSays("waits for default/db, and no manifest has a pod of that name")
+	n.waitForStatus("waits for default/db, and no manifest has a pod of that name")
 	n.write("db.yaml", fmt.Sprintf(orderedPod, "db", "", `readinessProbe: {exec: {command: [/demo, cat, /dev/shm/ready]}, periodSeconds: 1, timeoutSeconds: 60}`))
-	n.statusSays("waits for default/db, which is not ready")
-	n.eventually("db is told to be ready", func() error { // its container may not run yet
+	n.waitForStatus("waits for default/db, which is not ready")
+	n.eventually("make db ready", func() error { // the container may not be running yet
 		if out, err := n.tryKubectl("", "exec", "db-edge-1", "--", "/demo", "write", "/dev/shm/ready", "yes"); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
@@ -53,17 +53,17 @@ func TestStartOrder(t *testing.T) {
 	if started := web.Status.ContainerStatuses[0].State.Running.StartedAt.Time; started.Before(readySince(t, db)) {
 		t.Errorf("web started at %v, before db was ready at %v", started, readySince(t, db))
 	}
-	n.statusSays("Nothing is wrong.")
-	n.eventually("the event", func() error { return wants(n.kubectl("get", "events"), "WaitingForPod") })
+	n.waitForStatus("Nothing is wrong.")
+	n.eventually("the event", func() error { return containsAll(n.kubectl("get", "events"), "WaitingForPod") })
 
-	// What runs is adopted, though the other is not ready.
+	// A running pod is adopted even if its dependency is not ready.
 	before := containers(web)
 	kill(t, n.report().PID)
 	n.remove("db.yaml")
 	n.up()
 	n.eventually("db is gone", func() error {
 		if n.pod("db-edge-1") != nil {
-			return errors.New("it is there")
+			return errors.New("the pod still exists")
 		}
 		return nil
 	})
@@ -78,6 +78,6 @@ func TestStartOrder(t *testing.T) {
 	if first < 0 || second < first {
 		t.Errorf("want web stopped before db:\n%s", out)
 	}
-	n.up() // what is left of pods is looked for on a node that runs
+	n.up() // the leak check needs a running node
 	n.running("web-edge-1")
 }

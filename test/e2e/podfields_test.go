@@ -15,15 +15,15 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// TestPodFields is what pods may ask for beside a program and its volumes. The
-// parts are independent of each other and share one node.
+// TestPodFields covers pod features other than the command and volumes. The subtests are
+// independent and share one node.
 func TestPodFields(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
 	n.configure(confiningSettings)
 	n.up()
 	n.importBusybox()
-	t.Run("users of its own", func(t *testing.T) { // first: the agent is restarted below it
+	t.Run("users of its own", func(t *testing.T) { // first, because it restarts the agent
 		sub := *n
 		sub.t = t
 		testUsers(t, &sub)
@@ -48,8 +48,8 @@ func TestPodFields(t *testing.T) {
 	}
 }
 
-// testRestartAll has one container end as its rule says: all are started again
-// from the beginning, in the same sandbox, and then stay.
+// testRestartAll makes one container exit so that its restart rule matches. All containers restart
+// from the beginning in the same sandbox, and then keep running.
 func testRestartAll(t *testing.T, n *node) {
 	n.kubectlIn(fmt.Sprintf(`apiVersion: v1
 kind: Pod
@@ -79,16 +79,16 @@ spec:
     volumeMounts: [{name: work, mountPath: /kept}]
 `, busyboxImage), "apply", "-f", "-")
 	ip := ""
-	n.eventually("all run for the second time", func() error {
+	n.eventually("all containers have restarted", func() error {
 		pod := n.pod("again")
 		if ip == "" {
 			ip = pod.Status.PodIP
 		}
 		if pod.Status.Phase == v1.PodFailed || pod.Status.Phase == v1.PodSucceeded {
-			t.Fatalf("the pod is over: %+v", pod.Status)
+			t.Fatalf("the pod has terminated: %+v", pod.Status)
 		}
 		if len(pod.Status.ContainerStatuses) != 2 {
-			return errors.New("it has not begun")
+			return errors.New("the pod has not started")
 		}
 		for _, s := range append(pod.Status.ContainerStatuses, pod.Status.InitContainerStatuses...) {
 			if s.RestartCount != 1 || s.State.Running == nil && s.Name != "init" {
@@ -109,7 +109,7 @@ spec:
 	}) {
 		t.Errorf("conditions: got %+v, want AllContainersRestarting False", pod.Status.Conditions)
 	}
-	n.eventually("each has written twice", func() error { // a container that runs may not have written yet
+	n.eventually("each container has written twice", func() error { // a running container may not have written yet
 		if got := n.kubectl("exec", "again", "-c", "beside", "--", "cat", "/kept/order"); got != "init\nbeside\ninit\nbeside\n" {
 			return fmt.Errorf("started in the order %q", got)
 		}
@@ -119,7 +119,7 @@ spec:
 	n.kubectl("delete", "pod", "again", "--timeout=3m")
 }
 
-// testStopSignal ends a container by the signal that its pod names.
+// testStopSignal stops a container with the signal from its spec.
 func testStopSignal(t *testing.T, n *node) {
 	dir := t.TempDir()
 	n.busyboxPod("signal", "trap 'touch /host/usr1; exit 0' USR1; touch /host/ready; while true; do sleep 0.1; done", `    lifecycle: {stopSignal: SIGUSR1}
@@ -127,7 +127,7 @@ func testStopSignal(t *testing.T, n *node) {
 `, fmt.Sprintf("  os: {name: linux}\n  terminationGracePeriodSeconds: 60\n  volumes: [{name: host, hostPath: {path: %q}}]\n", dir))
 	n.running("signal")
 	n.eventually("it listens", func() error { _, err := os.Stat(filepath.Join(dir, "ready")); return err })
-	n.eventually("the signal is told", func() error {
+	n.eventually("the status reports the signal", func() error {
 		if s := n.pod("signal").Status.ContainerStatuses[0].StopSignal; s == nil || *s != v1.SIGUSR1 {
 			return fmt.Errorf("got %v", s)
 		}
@@ -135,11 +135,11 @@ func testStopSignal(t *testing.T, n *node) {
 	})
 	n.kubectl("delete", "pod", "signal", "--timeout=3m")
 	if _, err := os.Stat(filepath.Join(dir, "usr1")); err != nil {
-		t.Errorf("it did not get SIGUSR1: %v", err)
+		t.Errorf("the container did not receive SIGUSR1: %v", err)
 	}
 }
 
-// testFileKeys gives a container variables that another one wrote.
+// testFileKeys passes a container environment variables that another container wrote.
 func testFileKeys(t *testing.T, n *node) {
 	n.busyboxPod("keys", `echo "$GREETING/$NONE/"`, `    env:
     - {name: GREETING, valueFrom: {fileKeyRef: {volumeName: work, path: sub/vars, key: GREETING}}}
@@ -164,7 +164,7 @@ func testFileKeys(t *testing.T, n *node) {
 	n.busyboxPod("nokey", "sleep 1000", `    env:
     - {name: A, valueFrom: {fileKeyRef: {volumeName: work, path: vars, key: A}}}
 `, "  volumes: [{name: work, emptyDir: {}}]\n")
-	n.eventually("it waits for its file", func() error {
+	n.eventually("the container waits for its file", func() error {
 		for _, s := range n.pod("nokey").Status.ContainerStatuses {
 			if w := s.State.Waiting; w != nil && w.Reason == "CreateContainerConfigError" && strings.Contains(w.Message, `env file "vars" of volume "work"`) {
 				return nil
@@ -175,8 +175,7 @@ func testFileKeys(t *testing.T, n *node) {
 	n.kubectl("delete", "pod", "keys", "nokey", "--timeout=3m")
 }
 
-// testRecursiveReadOnly mounts a folder of the host that something else is
-// mounted in.
+// testRecursiveReadOnly mounts a host directory that contains a submount.
 func testRecursiveReadOnly(t *testing.T, n *node) {
 	dir := t.TempDir()
 	below := filepath.Join(dir, "below")
@@ -197,7 +196,7 @@ func testRecursiveReadOnly(t *testing.T, n *node) {
     - {name: host, mountPath: /all, readOnly: true, recursiveReadOnly: Enabled}
 `, fmt.Sprintf("  volumes: [{name: host, hostPath: {path: %q}}]\n", dir))
 	pod := n.running("readonly")
-	n.eventually("only /plain/below may be written", func() error { // two streams, which come in any order
+	n.eventually("only /plain/below may be written", func() error { // the two streams arrive in any order
 		out := n.kubectl("logs", "readonly")
 		if strings.Count(out, "can\n") != 1 || !strings.Contains(out, "plain can\n") || strings.Count(out, "Read-only") != 5 {
 			return errors.New(out)
@@ -219,8 +218,8 @@ func testRecursiveReadOnly(t *testing.T, n *node) {
 	n.kubectl("delete", "pod", "readonly", "--timeout=3m")
 }
 
-// testUsers runs two pods whose root is nobody on the host. What they mount has
-// the owners that it has on the host, seen from within.
+// testUsers runs two pods whose root user is unprivileged on the host. Inside the pods, mounted
+// files have the same owner IDs as on the host.
 func testUsers(t *testing.T, n *node) {
 	dir := t.TempDir()
 	if err := os.Chmod(dir, 0o777); err != nil {
@@ -242,16 +241,16 @@ func testUsers(t *testing.T, n *node) {
 	for _, name := range []string{"users-a", "users-b"} {
 		n.busyboxPod(name, script, container, spec)
 		n.running(name)
-		n.eventually("it looked", func() error { return wants(n.kubectl("logs", name), "abracadabra", "/kept/x", "..data/word") })
+		n.eventually("it looked", func() error { return containsAll(n.kubectl("logs", name), "abracadabra", "/kept/x", "..data/word") })
 		lines := strings.Split(n.kubectl("logs", name), "\n")
 		fields := strings.Fields(lines[0])
 		if len(fields) != 3 || fields[0] != "0" || fields[1] == "0" || fields[2] != "65536" || lines[1] != "0" {
-			t.Errorf("%s: the users of the host, and who it is: %q", name, lines[:2])
+			t.Errorf("%s: UID mapping and current user: %q", name, lines[:2])
 		}
 		first[fields[1]] = name
 		for _, line := range lines[3:5] {
 			if f := strings.Fields(line); len(f) < 4 || f[2] != "0" || f[3] != "1234" {
-				t.Errorf("%s: owners seen from within: %q, want 0 and 1234", name, line)
+				t.Errorf("%s: owners inside the pod: %q, want 0 and 1234", name, line)
 			}
 		}
 		info, err := os.Stat(filepath.Join(dir, name))
@@ -263,19 +262,19 @@ func testUsers(t *testing.T, n *node) {
 		}
 	}
 	if len(first) != 2 {
-		t.Errorf("the pods share users: %v", first)
+		t.Errorf("the pods share a UID range: %v", first)
 	}
 	before := containers(n.pod("users-a"))
 	n.stopAgent()
 	n.up()
 	n.kubectl("debug", "users-a", "--image="+busyboxImage, "--image-pull-policy=Never", "-c", "later", "--", "cat", "/proc/self/uid_map")
-	n.eventually("a later container has the same users", func() error {
+	n.eventually("a later container has the same UID range", func() error {
 		out, err := n.tryKubectl("", "logs", "users-a", "-c", "later")
 		if err != nil {
 			return err
 		}
 		if f := strings.Fields(out); len(f) < 2 || first[f[1]] != "users-a" {
-			return fmt.Errorf("it has %q, and the pods %v", out, first)
+			return fmt.Errorf("the container has %q, the pods have %v", out, first)
 		}
 		return nil
 	})

@@ -13,8 +13,7 @@ import (
 	podresourcesv1 "k8s.io/kubelet/pkg/apis/podresources/v1"
 )
 
-// TestPodResources asks the node, as an agent on its machine does, which pods run
-// there.
+// TestPodResources lists the node's pods through the PodResources API, as a monitoring agent does.
 func TestPodResources(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -35,8 +34,7 @@ func TestPodResources(t *testing.T) {
 	t.Errorf("the pod is not listed with its container: %v", list)
 }
 
-// podResources returns a client of the node's API of pod resources, which waits until
-// that is served.
+// podResources returns a PodResources client whose calls wait until the API is served.
 func (n *node) podResources() podresourcesv1.PodResourcesListerClient {
 	n.t.Helper()
 	conn, err := grpc.NewClient("unix://"+filepath.Join(n.root, "kubelet", "pod-resources", "kubelet.sock"),

@@ -11,7 +11,7 @@ import (
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 )
 
-const roomyPod = `apiVersion: v1
+const priorityPod = `apiVersion: v1
 kind: Pod
 metadata: {name: %s}
 spec:
@@ -25,8 +25,8 @@ spec:
     resources: %s
 `
 
-// TestCriticalPod has pods end for a critical one that asks for all that the node
-// has, and then for a static one that asks for much of it.
+// TestCriticalPod preempts pods for a critical pod that requests all of the node's capacity, and
+// then for a static pod that requests much of it.
 func TestCriticalPod(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -35,7 +35,7 @@ func TestCriticalPod(t *testing.T) {
 		t.Fatal(err)
 	}
 	apply := func(name, class, args, resources string) {
-		n.kubectlIn(fmt.Sprintf(roomyPod, name, class, args, resources), "apply", "-f", "-")
+		n.kubectlIn(fmt.Sprintf(priorityPod, name, class, args, resources), "apply", "-f", "-")
 		n.running(name)
 	}
 	apply("best-effort", "", "pause", "{}")
@@ -44,30 +44,30 @@ func TestCriticalPod(t *testing.T) {
 	all := node.Status.Allocatable
 	apply("critical", "system-cluster-critical", "pause", fmt.Sprintf("{requests: {cpu: %s, memory: %q}}", all.Cpu(), all.Memory()))
 	for _, name := range []string{"burstable", "guaranteed"} {
-		n.eventually(name+" has ended for it", func() error {
+		n.eventually(name+" is preempted", func() error {
 			s := n.pod(name).Status
 			_, c := podutil.GetPodCondition(&s, v1.DisruptionTarget)
-			if s.Phase != v1.PodSucceeded || c == nil || c.Reason != v1.PodReasonTerminationByKubelet { // their programs end well
+			if s.Phase != v1.PodSucceeded || c == nil || c.Reason != v1.PodReasonTerminationByKubelet { // their processes exit with code 0
 				return fmt.Errorf("status: %+v", s)
 			}
 			return nil
 		})
 	}
 	if pod := n.pod("best-effort"); pod.Status.Phase != v1.PodRunning || hasDisruption(pod) {
-		t.Errorf("best-effort gives nothing, and was ended: %+v", pod.Status)
+		t.Errorf("the best-effort pod frees nothing but was preempted: %+v", pod.Status)
 	}
 	n.eventually("the events", func() error {
-		return wants(n.kubectl("get", "events"), "Preempting", "Preempted in order to admit critical pod")
+		return containsAll(n.kubectl("get", "events"), "Preempting", "Preempted in order to admit critical pod")
 	})
 
-	// Room cannot be made for what asks for more than there is, and nobody ends.
-	n.write("huge.yaml", fmt.Sprintf(roomyPod, "huge", "system-node-critical", "pause", `{requests: {cpu: "10000"}}`))
+	// No pod is preempted for a request that exceeds the node's capacity.
+	n.write("huge.yaml", fmt.Sprintf(priorityPod, "huge", "system-node-critical", "pause", `{requests: {cpu: "10000"}}`))
 	n.endedBy("huge-edge-1", "UnexpectedAdmissionError", n.admissionError("huge-edge-1"), "")
 	n.running("critical")
 	n.remove("huge.yaml")
-	n.write("agent.yaml", fmt.Sprintf(roomyPod, "agent", "system-node-critical", "pause", "{requests: {cpu: 500m}}"))
+	n.write("agent.yaml", fmt.Sprintf(priorityPod, "agent", "system-node-critical", "pause", "{requests: {cpu: 500m}}"))
 	n.running("agent-edge-1")
-	n.eventually("the less important one has ended", func() error {
+	n.eventually("the lower-priority pod is preempted", func() error {
 		if s := n.pod("critical").Status; s.Phase != v1.PodSucceeded {
 			return fmt.Errorf("status: %+v", s)
 		}
@@ -75,17 +75,17 @@ func TestCriticalPod(t *testing.T) {
 	})
 }
 
-// admissionError waits until a pod was not admitted, and returns its message.
+// admissionError waits until a pod is rejected at admission, and returns its message.
 func (n *node) admissionError(name string) string {
 	n.t.Helper()
 	var message string
 	n.eventually(name+" is not admitted", func() error {
 		pod := n.pod(name)
 		if pod == nil {
-			return fmt.Errorf("there is none")
+			return fmt.Errorf("no such pod")
 		}
 		message = pod.Status.Message
-		return wants(message, "Pod was rejected: Unexpected error while attempting to recover from admission failure: preemption: error finding a set of pods to preempt")
+		return containsAll(message, "Pod was rejected: Unexpected error while attempting to recover from admission failure: preemption: error finding a set of pods to preempt")
 	})
 	return message
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// TestReboot takes the power from a node that has never had a network, and edits
-// its manifests before it comes back.
+// TestReboot cuts the power of a node that has never had a network, and edits its manifests before
+// it boots again.
 func TestReboot(t *testing.T) {
 	t.Parallel()
 	network := ownNetwork(t)
@@ -49,20 +49,20 @@ func TestReboot(t *testing.T) {
 	for _, old := range []struct {
 		name, uid string
 	}{{"stays-edge-1", string(stays.UID)}, {"bare", string(bare.UID)}} {
-		n.eventually("pod "+old.name+" has started once more", func() error {
+		n.eventually("pod "+old.name+" has restarted once", func() error {
 			pod := n.running(old.name)
 			if string(pod.UID) != old.uid {
-				return errors.New("it has another UID")
+				return errors.New("the UID changed")
 			}
 			if got := pod.Status.ContainerStatuses[0]; got.RestartCount != 1 || got.LastTerminationState.Terminated == nil {
-				return fmt.Errorf("restart count %d, last state %+v; want 1, and how it ended", got.RestartCount, got.LastTerminationState)
+				return fmt.Errorf("restart count %d, last state %+v; want 1, and a terminated state", got.RestartCount, got.LastTerminationState)
 			}
 			return nil
 		})
 	}
-	n.eventually("the edited pod is another", func() error {
+	n.eventually("the edited pod is replaced", func() error {
 		if n.running("edited-edge-1").UID == edited.UID {
-			return errors.New("it has the UID of the old one")
+			return errors.New("the UID is unchanged")
 		}
 		return nil
 	})
@@ -74,12 +74,12 @@ func TestReboot(t *testing.T) {
 	}
 	n.eventually("the host port leads to the pod", func() error {
 		out, err := n.run("", filepath.Join(binDir, "runtime", "demo"), "get", "http://127.0.0.1:18086/")
-		return errors.Join(err, wants(out, "hello from stays"))
+		return errors.Join(err, containsAll(out, "hello from stays"))
 	})
 
-	n.eventually("nothing is left of what was removed", func() error {
+	n.eventually("the removed pod is cleaned up", func() error {
 		if n.pod("goes-edge-1") != nil {
-			return errors.New("its mirror pod")
+			return errors.New("the mirror pod still exists")
 		}
 		if out := n.kubectl("get", "configmap", "goes", "--ignore-not-found"); out != "" {
 			return errors.New(out)
@@ -99,7 +99,7 @@ func TestReboot(t *testing.T) {
 	if out := n.kubectl("get", "events", "--field-selector", "involvedObject.name=goes-edge-1,reason=Started"); strings.Count(out, "Started") > 1 {
 		t.Errorf("a pod that was removed while the node was down was started:\n%s", out)
 	}
-	// An address for each pod, and no other, is taken.
+	// Exactly one address is allocated per pod.
 	want := []string{n.running("stays-edge-1").Status.PodIP, n.running("edited-edge-1").Status.PodIP, n.running("bare").Status.PodIP}
 	n.eventually("only the pods have addresses", func() error {
 		if diff := cmp.Diff(leases(t, in), sorted(want)); diff != "" {
@@ -109,7 +109,7 @@ func TestReboot(t *testing.T) {
 	})
 }
 
-// leases returns the addresses that the CNI plugin has given away, sorted.
+// leases returns the addresses that the CNI plugin has allocated, sorted.
 func leases(t *testing.T, in *instance.Instance) []string {
 	t.Helper()
 	var all []string
@@ -121,9 +121,9 @@ func leases(t *testing.T, in *instance.Instance) []string {
 	return sorted(all)
 }
 
-// TestLeasesOfTheKilled kills containers and containerd together, over and over:
-// each pod gets one address again, and the old ones come free.
-func TestLeasesOfTheKilled(t *testing.T) {
+// TestLeasesAfterKill repeatedly kills containers and containerd together. Each pod gets exactly
+// one address again, and the old ones are released.
+func TestLeasesAfterKill(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
 	n.flags = []string{"--pod-cidr", "100.127.76.0/29"} // five pods
@@ -138,7 +138,7 @@ func TestLeasesOfTheKilled(t *testing.T) {
 	var before string
 	for range 4 {
 		for i := range 3 {
-			n.eventually("the pod is another", func() error {
+			n.eventually("the pod is replaced", func() error {
 				pod := n.running(fmt.Sprintf("web%d-edge-1", i))
 				if i == 0 && containers(pod) == before {
 					return errors.New("not yet")
@@ -153,7 +153,7 @@ func TestLeasesOfTheKilled(t *testing.T) {
 		killAll(t, func() []int { return cgroupPIDs(t, in) })
 		n.up()
 	}
-	n.eventually("one address a pod", func() error {
+	n.eventually("each pod has one address", func() error {
 		if got := leases(t, in); len(got) != 3 {
 			return fmt.Errorf("%v", got)
 		}

@@ -27,17 +27,16 @@ import (
 // The credentials of the test's registry.
 const registryUser, registryPassword = "ann", "secret"
 
-// newRegistry serves a registry on loopback, with TLS by an authority of its
-// own, to who knows the password. It holds the demo image as app:1. httptest's
-// certificate is for 127.0.0.1 and example.com.
+// newRegistry serves a password-protected registry on loopback, with TLS from a private CA. It
+// holds the demo image as app:1. The httptest certificate is valid for 127.0.0.1 and example.com.
 func newRegistry(t *testing.T) (address, caFile string) {
 	t.Helper()
 	open := registry.New()
 	for _, req := range pushes(t, "app", "1", demoArchive(t, "example.com/app:1")) {
-		answer := httptest.NewRecorder()
-		open.ServeHTTP(answer, req)
-		if answer.Code != http.StatusCreated {
-			t.Fatalf("%s %s: %d %s", req.Method, req.URL, answer.Code, answer.Body)
+		resp := httptest.NewRecorder()
+		open.ServeHTTP(resp, req)
+		if resp.Code != http.StatusCreated {
+			t.Fatalf("%s %s: %d %s", req.Method, req.URL, resp.Code, resp.Body)
 		}
 	}
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -58,7 +57,7 @@ func newRegistry(t *testing.T) (address, caFile string) {
 	return server.Listener.Addr().String(), caFile
 }
 
-// pushes returns the requests that put an archive's image into a registry.
+// pushes returns the requests that push an archive's image to a registry.
 func pushes(t *testing.T, repo, tag string, archive []byte) (reqs []*http.Request) {
 	t.Helper()
 	blobs := map[string][]byte{}
@@ -89,16 +88,16 @@ func pushes(t *testing.T, repo, tag string, archive []byte) (reqs []*http.Reques
 	return append(reqs, req)
 }
 
-// A proxy takes every CONNECT to one address.
+// A proxy forwards every CONNECT request to one address.
 type proxy struct {
-	target string
-	mu     sync.Mutex
-	asked  []string
+	target   string
+	mu       sync.Mutex
+	requests []string
 }
 
 func (p *proxy) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	p.mu.Lock()
-	p.asked = append(p.asked, req.Method+" "+req.Host)
+	p.requests = append(p.requests, req.Method+" "+req.Host)
 	p.mu.Unlock()
 	var d net.Dialer
 	to, err := d.DialContext(req.Context(), "tcp", p.target)
@@ -126,8 +125,8 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	<-done
 }
 
-// TestRegistries pulls through a mirror with an authority and a password of its
-// own, and then through a proxy, which leaves the pods alone.
+// TestRegistries pulls through a mirror with a private CA and a password, and then through a proxy.
+// Configuring the proxy does not disturb the pods.
 func TestRegistries(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
@@ -160,12 +159,12 @@ images:
 		return n.try("up", "--detach", "--config", config, "--node-name", n.name, "--api-port", "0", "--kubelet-port", "0")
 	}
 
-	// What is wrong is said by its field, before anything starts.
+	// Invalid configuration is reported by field, before anything starts.
 	out, err := start(strings.ReplaceAll(images, caFile, "/none.pem"))
 	if err == nil {
-		t.Fatal("it starts without the authority's certificate")
+		t.Fatal("the node started without the CA certificate")
 	}
-	if err := wants(out, "images.mirrors[0].endpoints[0].caFile: open /none.pem", "images.mirrors[1].endpoints[0].caFile",
+	if err := containsAll(out, "images.mirrors[0].endpoints[0].caFile: open /none.pem", "images.mirrors[1].endpoints[0].caFile",
 		"images.credentials[0].passwordFile: "+password+" has mode 0644", "chmod 600"); err != nil {
 		t.Error(err)
 	}
@@ -179,7 +178,7 @@ images:
 	n.kubectl("run", "mirrored", "--image=registry.example/app:1")
 	before := containers(n.running("mirrored"))
 
-	// A change of the proxy needs another containerd, and no other pods.
+	// Changing the proxy restarts containerd but not the pods.
 	kill(t, n.report().PID)
 	if out, err := start(images + "  proxy: {httpsProxy: \"" + proxyServer.URL + "\"}\n"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -191,7 +190,7 @@ images:
 	}
 	through.mu.Lock()
 	defer through.mu.Unlock()
-	if err := wants(strings.Join(through.asked, "\n"), "CONNECT example.com:443"); err != nil {
+	if err := containsAll(strings.Join(through.requests, "\n"), "CONNECT example.com:443"); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("delete", "pod", "mirrored", "proxied", "--timeout=3m")

@@ -14,19 +14,19 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// An elsewhere is another machine: a network namespace with a cable to this one.
-type elsewhere struct {
+// A remoteHost is a network namespace that a veth pair connects to this host.
+type remoteHost struct {
 	t     *testing.T
 	netns string
-	here  string // this machine's address on the cable
+	here  string // this host's address on the veth pair
 }
 
-// newElsewhere lays the cable. It is gone when the test ends.
-func newElsewhere(t *testing.T) *elsewhere {
+// newRemoteHost creates a remoteHost that is removed when the test ends.
+func newRemoteHost(t *testing.T) *remoteHost {
 	t.Helper()
 	testenv.Need(t, "root")
 	id := os.Getpid() % 100000
-	e := &elsewhere{t: t, netns: fmt.Sprintf("hfe2e-%d", id), here: "198.51.100.1"}
+	e := &remoteHost{t: t, netns: fmt.Sprintf("hfe2e-%d", id), here: "198.51.100.1"}
 	cable := fmt.Sprintf("hfk%d", id)
 	must := func(args ...string) {
 		t.Helper()
@@ -35,9 +35,9 @@ func newElsewhere(t *testing.T) *elsewhere {
 		}
 	}
 	must("netns", "add", e.netns)
-	t.Cleanup(func() { must("netns", "del", e.netns) }) // and the cable with it
+	t.Cleanup(func() { must("netns", "del", e.netns) }) // also removes the veth pair
 	must("link", "add", cable, "type", "veth", "peer", "name", "eth0", "netns", e.netns)
-	t.Cleanup(func() { _, _ = run(t, "", "ip", "link", "del", cable) }) // the namespace may have taken it along
+	t.Cleanup(func() { _, _ = run(t, "", "ip", "link", "del", cable) }) // may have been removed with the namespace
 	must("addr", "add", e.here+"/30", "dev", cable)
 	must("link", "set", cable, "up")
 	must("-n", e.netns, "addr", "add", "198.51.100.2/30", "dev", "eth0")
@@ -46,42 +46,42 @@ func newElsewhere(t *testing.T) *elsewhere {
 	return e
 }
 
-// kubectl runs kubectl on the other machine.
-func (e *elsewhere) kubectl(kubeconfig string, args ...string) (string, error) {
+// kubectl runs kubectl on the remote host.
+func (e *remoteHost) kubectl(kubeconfig string, args ...string) (string, error) {
 	args = append([]string{"--net=/run/netns/" + e.netns, kubectlBin, "--kubeconfig", kubeconfig, "--request-timeout", "1m"}, args...)
 	return run(e.t, "", "nsenter", args...)
 }
 
-// stopAgent ends the node's process; its pods go on.
+// stopAgent stops the node's process; its pods keep running.
 func (n *node) stopAgent() {
 	n.t.Helper()
 	pid := n.report().PID
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
 		n.t.Fatal(err)
 	}
-	n.eventually("the process ends", func() error {
+	n.eventually("the process exits", func() error {
 		if alive(pid) {
-			return errors.New("it still runs")
+			return errors.New("the process is still running")
 		}
 		return nil
 	})
 }
 
-// TestKubectlFromElsewhere is kubectl on another machine with a limited
-// account, until that is revoked.
-func TestKubectlFromElsewhere(t *testing.T) {
+// TestRemoteKubectl runs kubectl on another host with a restricted account, until the account is
+// revoked.
+func TestRemoteKubectl(t *testing.T) {
 	t.Parallel()
-	other := newElsewhere(t)
+	other := newRemoteHost(t)
 	n := newNode(t)
 	up := func(bind ...string) string {
 		args := []string{"up", "--detach", "--node-name", n.name, "--api-port", "0", "--kubelet-port", "0", "--api-name", "edge.example.com"}
 		return n.holdfast(append(args, bind...)...)
 	}
-	if err := wants(up("--bind-address", other.here), "is reachable from other hosts at "+other.here); err != nil {
+	if err := containsAll(up("--bind-address", other.here), "is reachable from other hosts at "+other.here); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("create", "namespace", "web")
-	n.eventually("its default account", func() error {
+	n.eventually("the default service account exists", func() error {
 		_, err := n.tryKubectl("", "get", "serviceaccount", "default", "-n", "web")
 		return err
 	})
@@ -91,7 +91,7 @@ func TestKubectlFromElsewhere(t *testing.T) {
 		t.Helper()
 		file := filepath.Join(files, user)
 		out := n.holdfast(append([]string{"kubeconfig", "--user", user, "--file", file}, args...)...)
-		if err := wants(out, "the token of "+user+" expires on"); err != nil {
+		if err := containsAll(out, "the token of "+user+" expires on"); err != nil {
 			t.Error(err)
 		}
 		info, err := os.Stat(file)
@@ -104,7 +104,7 @@ func TestKubectlFromElsewhere(t *testing.T) {
 		t.Helper()
 		n.eventually(strings.Join(args, " "), func() error {
 			out, _ := other.kubectl(kubeconfig, args...)
-			return wants(out, want)
+			return containsAll(out, want)
 		})
 	}
 
@@ -115,11 +115,11 @@ func TestKubectlFromElsewhere(t *testing.T) {
 	expect(ci, "p ", "get", "pods", "--no-headers") // in its namespace
 	expect(ci, "Forbidden", "get", "pods", "-n", "default")
 	expect(ci, `"p" deleted`, "delete", "pod", "p", "--wait=false")
-	if err := wants(n.holdfast("kubeconfig", "--list"), "anna", "view", "(all)", "ci", "edit", "web"); err != nil {
+	if err := containsAll(n.holdfast("kubeconfig", "--list"), "anna", "view", "(all)", "ci", "edit", "web"); err != nil {
 		t.Error(err)
 	}
 
-	// Tokens stay good over a restart; the certificate takes every address up.
+	// Tokens remain valid across a restart, and the certificate covers every address.
 	n.stopAgent()
 	up("--bind-address", "0.0.0.0")
 	expect(ci, "No resources found", "get", "configmaps", "-l", "no=such")
@@ -131,7 +131,7 @@ func TestKubectlFromElsewhere(t *testing.T) {
 		t.Errorf("still listed:\n%s", out)
 	}
 
-	// Without the flag nobody gets in from there.
+	// Without the flag, the remote host has no access.
 	n.stopAgent()
 	up()
 	expect(ci, "refused", "get", "pods")

@@ -14,8 +14,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// TestResize changes what running pods may use. Its parts are independent of
-// each other and share one node.
+// TestResize resizes running pods. The subtests are independent and share one node.
 func TestResize(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -25,10 +24,10 @@ func TestResize(t *testing.T) {
 		"a restart where it is wanted":     testResizeRestart,
 		"more than the node has":           testResizeDeferred,
 		"less than is in use":              testResizeBelowUsage,
-		"it stays over a restart":          testResizeKept,
+		"it stays over a restart":          testResizePersists,
 		"sidecars":                         testResizeSidecar,
 		"the pod as a whole":               testResizePod,
-		"what upstream refuses is refused": testResizeRefused,
+		"what upstream refuses is refused": testResizeRejected,
 	} {
 		t.Run(name, func(t *testing.T) {
 			sub := *n
@@ -54,8 +53,8 @@ func (n *node) resize(name, cpu, memory string) {
 		`{"spec":{"containers":[{"name":"main","resources":{"requests":{"cpu":"%[1]s","memory":"%[2]s"},"limits":{"cpu":"%[1]s","memory":"%[2]s"}}}]}}`, cpu, memory))
 }
 
-// resized waits until a pod's status tells of the new size and of no resize any
-// more, and returns the pod.
+// resized waits until a pod's status reports the new size and no outstanding resize, and returns
+// the pod.
 func (n *node) resized(name, cpu, memory string) *v1.Pod {
 	n.t.Helper()
 	var pod *v1.Pod
@@ -86,8 +85,8 @@ func resizeCondition(pod *v1.Pod, kind v1.PodConditionType) *v1.PodCondition {
 	return nil
 }
 
-// limits reads the memory limit and the CPU quota, of a container or a pod, that
-// the kernel holds for a cgroup whose path ends so.
+// limits reads the memory limit and the CPU quota of the container or pod cgroup whose path has the
+// given suffix.
 func limits(t *testing.T, end string) (memory, quota string) {
 	t.Helper()
 	read := func(v1Path, v2Name string) string {
@@ -101,7 +100,7 @@ func limits(t *testing.T, end string) (memory, quota string) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				value, _, _ := strings.Cut(strings.TrimSpace(string(data)), " ") // cpu.max has the period, too
+				value, _, _ := strings.Cut(strings.TrimSpace(string(data)), " ") // cpu.max also contains the period
 				return value
 			}
 		}
@@ -134,7 +133,7 @@ func testResizeInPlace(t *testing.T, n *node) {
 		wantLimits(t, "pod"+string(pod.UID)+"/"+strings.TrimPrefix(pod.Status.ContainerStatuses[0].ContainerID, "containerd://"), size.bytes, size.quota)
 	}
 	n.eventually("events", func() error {
-		return wants(n.kubectl("events", "--for", "pod/in-place"), "ResizeStarted", "Pod resize started: {", "ResizeCompleted", "Pod resize completed: {")
+		return containsAll(n.kubectl("events", "--for", "pod/in-place"), "ResizeStarted", "Pod resize started: {", "ResizeCompleted", "Pod resize completed: {")
 	})
 	n.kubectl("delete", "pod", "in-place", "--timeout=3m")
 }
@@ -159,14 +158,13 @@ func testResizeRestart(t *testing.T, n *node) {
 	n.kubectl("delete", "pod", "restarted", "--timeout=3m")
 }
 
-// hasEvent waits for an event of a pod: they come some time after what they tell.
+// hasEvent waits for an event of a pod; events are recorded asynchronously.
 func (n *node) hasEvent(pod, text string) {
 	n.t.Helper()
-	n.eventually("an event of "+pod, func() error { return wants(n.kubectl("events", "--for", "pod/"+pod), text) })
+	n.eventually("an event of "+pod, func() error { return containsAll(n.kubectl("events", "--for", "pod/"+pod), text) })
 }
 
-// hog asks for all but 300 thousandths of the CPU that is left beside the pods
-// of the system, of which there are none.
+// hog requests all but 300m of the allocatable CPU. There are no system pods.
 func (n *node) hog(name string) {
 	n.t.Helper()
 	cpus := n.kubectl("get", "node", n.name, "-o", "jsonpath={.status.allocatable.cpu}")
@@ -178,11 +176,11 @@ func (n *node) hog(name string) {
 	n.running(name)
 }
 
-// waitsForRoom waits until a pod's resize is Deferred, and returns why.
-func (n *node) waitsForRoom(name string) string {
+// waitsForCapacity waits until a pod's resize is Deferred, and returns the message.
+func (n *node) waitsForCapacity(name string) string {
 	n.t.Helper()
 	var message string
-	n.eventually("its resize waits", func() error {
+	n.eventually("the resize is deferred", func() error {
 		pod := n.pod(name)
 		c := resizeCondition(pod, v1.PodResizePending)
 		if c == nil || c.Reason != v1.PodReasonDeferred || c.ObservedGeneration != pod.Generation {
@@ -201,13 +199,13 @@ func testResizeDeferred(t *testing.T, n *node) {
 	n.sizedPod("big", "100m", "64Mi", "")
 	n.hog("hog")
 	n.resize("big", "1500m", "64Mi")
-	if err := wants(n.waitsForRoom("big"), "Node didn't have enough resource: cpu, requested: 1500,"); err != nil {
+	if err := containsAll(n.waitsForCapacity("big"), "Node didn't have enough resource: cpu, requested: 1500,"); err != nil {
 		t.Error(err)
 	}
 	n.hasEvent("big", "ResizeDeferred")
-	n.eventually("the node says it", func() error {
+	n.eventually("the node reports the resize", func() error {
 		out, _ := n.try("status")
-		return wants(out, "resize deferred")
+		return containsAll(out, "resize deferred")
 	})
 	n.kubectl("delete", "pod", "hog", "--timeout=3m")
 	n.resized("big", "1500m", "64Mi")
@@ -236,18 +234,18 @@ spec:
   volumes: [{name: fill, emptyDir: {medium: Memory}}]
 `, busyboxImage), "apply", "-f", "-")
 	n.running("full")
-	n.eventually("it uses memory", func() error {
+	n.eventually("the container uses memory", func() error {
 		out, err := n.tryKubectl("", "exec", "full", "--", "ls", "-l", "/fill")
-		return errors.Join(err, wants(out, "41943040"))
+		return errors.Join(err, containsAll(out, "41943040"))
 	})
 	before := containers(n.pod("full"))
 	n.resize("full", "100m", "20Mi")
-	n.eventually("it is told", func() error {
+	n.eventually("the resize error is reported", func() error {
 		c := resizeCondition(n.pod("full"), v1.PodResizeInProgress)
 		if c == nil || c.Reason != v1.PodReasonError {
 			return fmt.Errorf("condition %+v", c)
 		}
-		return wants(c.Message, "cannot decrease memory limits", "below current usage")
+		return containsAll(c.Message, "cannot decrease memory limits", "below current usage")
 	})
 	n.hasEvent("full", "ResizeError")
 	n.resize("full", "100m", "120Mi")
@@ -258,7 +256,7 @@ spec:
 	n.kubectl("delete", "pod", "full", "--timeout=3m")
 }
 
-func testResizeKept(t *testing.T, n *node) {
+func testResizePersists(t *testing.T, n *node) {
 	n.sizedPod("kept", "100m", "64Mi", "    resizePolicy:\n    - {resourceName: memory, restartPolicy: RestartContainer}\n    - {resourceName: cpu, restartPolicy: RestartContainer}\n")
 	n.resize("kept", "100m", "72Mi")
 	n.eventually("done", func() error {
@@ -270,11 +268,11 @@ func testResizeKept(t *testing.T, n *node) {
 	n.sizedPod("waits", "100m", "64Mi", "")
 	n.hog("hog")
 	n.resize("waits", "1", "64Mi")
-	n.waitsForRoom("waits")
+	n.waitsForCapacity("waits")
 	before := containers(n.pod("kept")) + containers(n.pod("waits"))
 	kill(t, n.report().PID)
 	n.up()
-	n.waitsForRoom("waits")
+	n.waitsForCapacity("waits")
 	n.resized("kept", "100m", "72Mi")
 	if got := containers(n.pod("kept")) + containers(n.pod("waits")); got != before {
 		t.Errorf("after a restart: got %s, want %s", got, before)
@@ -309,7 +307,7 @@ func testResizeSidecar(t *testing.T, n *node) {
 	n.kubectl("delete", "pod", "sidecar", "--timeout=3m")
 }
 
-func testResizeRefused(t *testing.T, n *node) {
+func testResizeRejected(t *testing.T, n *node) {
 	n.write("fixed.yaml", demoPod("fixed", "serve", "    resources: {limits: {cpu: 50m, memory: 64Mi}}\n"))
 	n.running("fixed-edge-1")
 	n.sizedPod("guaranteed", "100m", "64Mi", "")

@@ -39,7 +39,7 @@ func startRun(t *testing.T, tmp, manifest string, args ...string) *podRun {
 func startRunWithInput(t *testing.T, tmp string, stdin io.Reader, args ...string) *podRun {
 	t.Helper()
 	testenv.Need(t, "root")
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), waitTimeout)
 	t.Cleanup(cancel)
 	r := &podRun{cmd: exec.CommandContext(ctx, holdfastBin, append([]string{"run"}, args...)...)}
 	r.cmd.Env = append(os.Environ(), "TMPDIR="+tmp, "HOLDFAST_ROOT_DIR=")
@@ -132,7 +132,7 @@ func TestRunWithoutNode(t *testing.T) {
 			if got := r.out.String(); got != test.out && (test.code == 0 || test.out != "") {
 				t.Errorf("got output %q, want %q", got, test.out)
 			}
-			if err := wants(r.errOut.String(), test.errOuts); err != nil {
+			if err := containsAll(r.errOut.String(), test.errOuts); err != nil {
 				t.Error(err)
 			}
 		})
@@ -210,7 +210,7 @@ func TestRunOnNode(t *testing.T) {
 	if got := r.code(t); got != 120 {
 		t.Errorf("got exit code %d, want 120\n%s", got, r.errOut.String())
 	}
-	if err := wants(n.kubectl("get", "configmap", "text", "-o", "yaml"), "lines: mine"); err != nil {
+	if err := containsAll(n.kubectl("get", "configmap", "text", "-o", "yaml"), "lines: mine"); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("delete", "configmap", "text")
@@ -231,10 +231,10 @@ func TestRunOnNode(t *testing.T) {
 	if got := r.code(t); got != 0 {
 		t.Errorf("got exit code %d\n%s", got, r.errOut.String())
 	}
-	if err := wants(r.errOut.String(), "kubectl logs -f", "kubectl delete pod"); err != nil {
+	if err := containsAll(r.errOut.String(), "kubectl logs -f", "kubectl delete pod"); err != nil {
 		t.Error(err)
 	}
-	if err := wants(n.kubectl("get", "pods"), "left-"); err != nil {
+	if err := containsAll(n.kubectl("get", "pods"), "left-"); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("delete", "pods", "--all", "--timeout=3m")
@@ -282,14 +282,14 @@ func TestRunInterruptedTwice(t *testing.T) {
 	n := startNode(t)
 	manifest := strings.ReplaceAll(oneContainer("stubborn", `args: [sleep, forever], lifecycle: {preStop: {sleep: {seconds: 60}}}`), "PeriodSeconds: 3", "PeriodSeconds: 70")
 	r := startRun(t, n.root, manifest, "--root-dir", n.root)
-	n.eventually("the pod runs", func() error { return wants(n.kubectl("get", "pods"), "Running") })
+	n.eventually("the pod runs", func() error { return containsAll(n.kubectl("get", "pods"), "Running") })
 	for i := range 2 {
 		if err := r.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
 		}
 		if i == 0 {
 			n.eventually("the pod is being stopped", func() error {
-				return wants(n.kubectl("get", "pods", "-o", "yaml"), "deletionTimestamp")
+				return containsAll(n.kubectl("get", "pods", "-o", "yaml"), "deletionTimestamp")
 			})
 		}
 	}

@@ -43,7 +43,7 @@ func runCases(t *testing.T, cases map[string]runCase) {
 				if got := r.out.String(); got != c.stdout {
 					t.Errorf("got %d bytes of output, %.200q; want %d, %.200q", len(got), got, len(c.stdout), c.stdout)
 				}
-				if err := wants(r.errOut.String(), c.stderr...); err != nil {
+				if err := containsAll(r.errOut.String(), c.stderr...); err != nil {
 					t.Error(err)
 				}
 			})

@@ -18,7 +18,7 @@ import (
 func (n *node) containerd() int {
 	n.t.Helper()
 	var pids []int
-	n.eventually("containerd is one process", func() error { // a child looks like it until it runs its own program
+	n.eventually("exactly one containerd runs", func() error { // a forked child looks like containerd until it calls exec
 		if pids = pidsOf(n.t, filepath.Join(n.root, "containerd", "config.toml")); len(pids) != 1 {
 			return fmt.Errorf("processes %v", pids)
 		}
@@ -27,7 +27,7 @@ func (n *node) containerd() int {
 	return pids[0]
 }
 
-// linkRuntime gives the node a folder of programs of its own, to break things in.
+// linkRuntime gives the node a private directory of runtime binaries that the test may break.
 func (n *node) linkRuntime() (dir string) {
 	n.t.Helper()
 	dir = n.t.TempDir()
@@ -50,8 +50,8 @@ func (n *node) linkRuntime() (dir string) {
 	return dir
 }
 
-// TestRuntimeTrouble is all that can happen to a runtime below a running agent.
-func TestRuntimeTrouble(t *testing.T) {
+// TestRuntimeFailures covers the ways in which the runtime can fail under a running agent.
+func TestRuntimeFailures(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
 	programs := n.linkRuntime()
@@ -66,9 +66,9 @@ func TestRuntimeTrouble(t *testing.T) {
 		t.Helper()
 		n.eventually("exec works", func() error {
 			out, err := n.tryKubectl("", "exec", "web-edge-1", "--", "/demo", "echo", "here I am")
-			return errors.Join(err, wants(out, "here I am"))
+			return errors.Join(err, containsAll(out, "here I am"))
 		})
-		n.eventually("nothing is wrong", func() error {
+		n.eventually("the node reports no problems", func() error {
 			out, err := n.try("status")
 			if err != nil {
 				return fmt.Errorf("%w: %s", err, out)
@@ -99,12 +99,12 @@ func TestRuntimeTrouble(t *testing.T) {
 		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		n.eventually("the node says so", func() error {
+		n.eventually("the node reports the hang", func() error {
 			out, err := n.try("status")
 			if err == nil {
 				return errors.New("status exits 0")
 			}
-			return wants(out, "containerd", "failing", "not responding since")
+			return containsAll(out, "containerd", "failing", "not responding since")
 		})
 		if err := syscall.Kill(pid, syscall.SIGCONT); err != nil {
 			t.Fatal(err)
@@ -137,9 +137,9 @@ func TestRuntimeTrouble(t *testing.T) {
 			t.Fatal(err)
 		}
 		kill(t, n.containerd())
-		n.eventually("the node says why", func() error {
+		n.eventually("the node reports the cause", func() error {
 			out, _ := n.try("status")
-			return wants(out, "failing", "this program is broken")
+			return containsAll(out, "failing", "this program is broken")
 		})
 		if err := errors.Join(os.Remove(containerd), os.Symlink(good, containerd)); err != nil {
 			t.Fatal(err)
@@ -154,8 +154,8 @@ func TestRuntimeTrouble(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.write("late.yaml", servePod("late"))
-		n.eventually("the event says why", func() error {
-			return wants(n.kubectl("get", "events"), "FailedCreatePodSandBox", filepath.Join(programs, "runc"))
+		n.eventually("the event gives the cause", func() error {
+			return containsAll(n.kubectl("get", "events"), "FailedCreatePodSandBox", filepath.Join(programs, "runc"))
 		})
 		if err := os.Rename(runc+"-away", runc); err != nil {
 			t.Fatal(err)
@@ -213,10 +213,10 @@ spec:
 		kill(t, n.report().PID)
 		kill(t, n.containerd())
 		if out := n.holdfast("down"); strings.Contains(out, "grpc") {
-			t.Errorf("it says what libraries tell their authors:\n%s", out)
+			t.Errorf("the output contains library diagnostics:\n%s", out)
 		}
 		if _, err := os.Stat(note); err != nil {
-			t.Errorf("the container had no time to end: %v", err)
+			t.Errorf("the container was not stopped gracefully: %v", err)
 		}
 		if left := processes(t, in.ID); len(left) != 0 {
 			t.Errorf("still running: %v", left)
@@ -232,7 +232,7 @@ spec:
 			}
 		}
 		n.up()
-		n.eventually("the trap is set", func() error { // what the API says may be of the container before
+		n.eventually("the trap is set", func() error { // the API may still report the previous container
 			_, err := os.Stat(began)
 			return err
 		})
@@ -241,11 +241,11 @@ spec:
 		if err := os.Remove(filepath.Join(programs, "containerd")); err != nil {
 			t.Fatal(err)
 		}
-		if err := wants(n.holdfast("down"), "cannot start containerd", "lacks containerd"); err != nil {
+		if err := containsAll(n.holdfast("down"), "cannot start containerd", "lacks containerd"); err != nil {
 			t.Error(err)
 		}
 		if _, err := os.Stat(note); err != nil {
-			t.Errorf("the container had no time to end: %v", err)
+			t.Errorf("the container was not stopped gracefully: %v", err)
 		}
 		if left := processes(t, in.ID); len(left) != 0 {
 			t.Errorf("still running: %v", left)
@@ -254,8 +254,7 @@ spec:
 	n.t = t
 }
 
-// sandbox returns the ID of the running sandbox of a static pod, by the shim that
-// leads it.
+// sandbox returns the ID of a static pod's running sandbox, which it finds through the shim.
 func (n *node) sandbox(pod string) string {
 	n.t.Helper()
 	in, err := instance.Open(n.root)

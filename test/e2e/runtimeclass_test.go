@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// class is a RuntimeClass; its overhead is 200m CPU and 140Mi where it has one.
+// class is a RuntimeClass, optionally with an overhead of 200m CPU and 140Mi.
 func class(name, handler string, overhead bool) string {
 	text := fmt.Sprintf("---\napiVersion: node.k8s.io/v1\nkind: RuntimeClass\nmetadata: {name: %s}\nhandler: %s\n", name, handler)
 	if overhead {
@@ -21,7 +21,7 @@ func class(name, handler string, overhead bool) string {
 	return text
 }
 
-// classyPod is a guaranteed pod of a class: 100m CPU, 100Mi.
+// classyPod is a Guaranteed pod with a RuntimeClass, 100m CPU and 100Mi.
 func classyPod(name, class string) string {
 	return demoPod(name, "serve", "    resources:\n      limits: {cpu: 100m, memory: 100Mi}\n  runtimeClassName: "+class+"\n")
 }
@@ -50,14 +50,14 @@ func TestRuntimeClasses(t *testing.T) {
 			t.Errorf("the mirror's overhead: %s", got)
 		}
 		wantLimits(t, "pod"+pod.Annotations["kubernetes.io/config.hash"], withOverhead, quotaWithOverhead)
-		if err := wants(n.kubectl("get", "node", "edge-1", "-o", "jsonpath={.status.runtimeHandlers}"), `"name":"other"`); err != nil {
+		if err := containsAll(n.kubectl("get", "node", "edge-1", "-o", "jsonpath={.status.runtimeHandlers}"), `"name":"other"`); err != nil {
 			t.Error(err)
 		}
-		if err := wants(n.kubectl("describe", "node", "edge-1"), "web-edge-1", "300m (", "240Mi ("); err != nil {
-			t.Errorf("what is allocated: %v", err)
+		if err := containsAll(n.kubectl("describe", "node", "edge-1"), "web-edge-1", "300m (", "240Mi ("); err != nil {
+			t.Errorf("allocated resources: %v", err)
 		}
 		if events := n.kubectl("get", "events"); strings.Contains(events, "FailedCreatePodSandBox") {
-			t.Errorf("the class came with the pod, and yet:\n%s", events)
+			t.Errorf("unexpected output for a class that was applied with its pod:\n%s", events)
 		}
 	})
 	step(t, "a pod of the API, resized", func(t *testing.T) {
@@ -75,9 +75,9 @@ func TestRuntimeClasses(t *testing.T) {
 		n.kubectlIn(classyPod("brief", "brief"), "apply", "-f", "-")
 		before := containers(n.running("brief"))
 		n.kubectl("delete", "runtimeclass", "brief")
-		n.eventually("admission knows that it is gone", func() error { // it looks into a cache
+		n.eventually("admission sees the deletion of the class", func() error { // admission reads from a cache
 			out, _ := n.tryKubectl(classyPod("late", "brief"), "apply", "--dry-run=server", "-f", "-")
-			return wants(out, "pod rejected")
+			return containsAll(out, "pod rejected")
 		})
 		for _, name := range []string{"none", "brief"} {
 			out, err := n.tryKubectl(classyPod("late", name), "apply", "-f", "-")
@@ -86,7 +86,7 @@ func TestRuntimeClasses(t *testing.T) {
 			}
 		}
 		if got := containers(n.pod("brief")); got != before {
-			t.Errorf("the pod that runs: got %s, want %s", got, before)
+			t.Errorf("the running pod: got %s, want %s", got, before)
 		}
 	})
 	step(t, "a handler that is not there", func(t *testing.T) {
@@ -94,7 +94,7 @@ func TestRuntimeClasses(t *testing.T) {
 		n.kubectlIn(class("absent", "phantom", false), "apply", "-f", "-")
 		n.kubectlIn(classyPod("waits", "absent"), "apply", "-f", "-")
 		n.eventually("the event", func() error {
-			return wants(n.kubectl("get", "events", "--field-selector", "involvedObject.name=waits"), "FailedCreatePodSandBox", "phantom", "runtimeHandlers")
+			return containsAll(n.kubectl("get", "events", "--field-selector", "involvedObject.name=waits"), "FailedCreatePodSandBox", "phantom", "runtimeHandlers")
 		})
 		if got := n.pod("waits").Status.Phase; got != "Pending" {
 			t.Errorf("phase %s", got)
@@ -103,9 +103,9 @@ func TestRuntimeClasses(t *testing.T) {
 	step(t, "a static pod whose class comes later", func(t *testing.T) {
 		n.t = t
 		n.write("later.yaml", classyPod("later", "coming"))
-		n.eventually("status says what it waits for", func() error {
-			out, _ := n.try("status") // its exit code says that something is wrong
-			return wants(out, "later-edge-1", `RuntimeClass "coming" not found`)
+		n.eventually("the status names the missing class", func() error {
+			out, _ := n.try("status") // exits non-zero while the node has a problem
+			return containsAll(out, "later-edge-1", `RuntimeClass "coming" not found`)
 		})
 		n.kubectlIn(class("coming", "other", true), "apply", "-f", "-")
 		pod := n.running("later-edge-1")

@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// doctor asks about a machine and returns the findings and the exit code.
+// doctor runs "holdfast doctor" and returns its findings and exit code.
 func (n *node) doctor(args ...string) (map[string]doctor.Finding, int) {
 	n.t.Helper()
 	out, err := n.try(append([]string{"doctor", "-o", "json"}, args...)...)
@@ -41,8 +41,7 @@ func (n *node) doctor(args ...string) (map[string]doctor.Finding, int) {
 	return found, code
 }
 
-// TestDoctor asks about this machine before a node is there, with a port that is
-// taken, and while the node runs.
+// TestDoctor checks the host before a node exists, with a port in use, and while the node runs.
 func TestDoctor(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
@@ -62,7 +61,7 @@ func TestDoctor(t *testing.T) {
 		}
 	}
 	if code != 0 {
-		t.Errorf("exit code %d for a machine that runs these tests", code)
+		t.Errorf("exit code %d for a host that can run these tests", code)
 	}
 	busy, code := n.doctor("--api-port", port, "--kubelet-port", "0")
 	if f := busy["port-api"]; code != 4 || f.Level != doctor.Error || !strings.Contains(f.Found, "e2e.test") {
@@ -101,13 +100,13 @@ func TestServiceManager(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	// hear returns the next datagram that begins so; those before it must be
-	// signs of life.
+	// hear returns the next datagram with the given prefix. Earlier ones must be watchdog
+	// keep-alives.
 	hear := func(want string) string {
 		t.Helper()
 		buf := make([]byte, 4096)
 		for {
-			if err := manager.SetReadDeadline(time.Now().Add(patience)); err != nil {
+			if err := manager.SetReadDeadline(time.Now().Add(waitTimeout)); err != nil {
 				t.Fatal(err)
 			}
 			k, err := manager.Read(buf)
@@ -126,7 +125,7 @@ func TestServiceManager(t *testing.T) {
 		t.Errorf("got %q", text)
 	}
 	if r := n.report(); !r.Ready {
-		t.Error("READY=1 before the node's own report says so")
+		t.Error("READY=1 before the node reports that it is ready")
 	}
 	hear("WATCHDOG=1")
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
@@ -138,8 +137,7 @@ func TestServiceManager(t *testing.T) {
 	}
 }
 
-// TestInstall puts everything where the systemd unit looks for it, and runs it
-// from there.
+// TestInstall installs everything where the systemd unit expects it, and runs the node from there.
 func TestInstall(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "runtime") // and the binary, which is built with it
@@ -147,7 +145,7 @@ func TestInstall(t *testing.T) {
 	if out, err := run(t, "", "make", "-C", "../..", "--no-print-directory", "install", "DESTDIR="+dest, "BUILT=1"); err != nil {
 		t.Fatalf("make install: %v\n%s", err, out)
 	}
-	// program returns what a unit starts.
+	// program returns the binary that a unit starts.
 	program := func(unit string) string {
 		text, err := os.ReadFile(filepath.Join(dest, "lib/systemd/system", unit))
 		if err != nil {

@@ -50,7 +50,7 @@ func (n *node) getService(name string) *v1.Service {
 
 // hasProblem returns a check that the node's report has a problem with the texts.
 func (n *node) hasProblem(texts ...string) func() error {
-	return func() error { return wants(fmt.Sprint(n.report().Problems), texts...) }
+	return func() error { return containsAll(fmt.Sprint(n.report().Problems), texts...) }
 }
 
 // refuses returns a check that a request is rejected rather than dropped.
@@ -138,7 +138,7 @@ func TestServices(t *testing.T) {
 	n.subtest("API server", func(*testing.T) {
 		n.eventually("a pod reaches the kubernetes Service", func() error {
 			_, err := client.get(n.getService("kubernetes").Spec.ClusterIP + ":443")
-			return wants(fmt.Sprint(err), "HTTP request to an HTTPS server")
+			return containsAll(fmt.Sprint(err), "HTTP request to an HTTPS server")
 		})
 	})
 	n.subtest("no endpoints", func(t *testing.T) {
@@ -157,7 +157,7 @@ func TestServices(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if err := wants(w.lan.run(t, "iptables -t raw -S PREROUTING -v"), "escaped -c 0 0"); err != nil {
+		if err := containsAll(w.lan.run(t, "iptables -t raw -S PREROUTING -v"), "escaped -c 0 0"); err != nil {
 			t.Errorf("packets left by the uplink: %v", err)
 		}
 	})
@@ -198,7 +198,7 @@ func TestServices(t *testing.T) {
 			for _, conn := range flows {
 				n.eventually(fmt.Sprint("the flow to ", conn.RemoteAddr(), " reaches ", name), func() error {
 					answer, err := pingUDP(conn)
-					return errors.Join(err, wants(answer, name))
+					return errors.Join(err, containsAll(answer, name))
 				})
 			}
 			n.kubectl("label", "pod", name, "app-") // it keeps running, so only conntrack cleanup moves the flow
@@ -226,7 +226,7 @@ func TestServices(t *testing.T) {
 
 		n.applyService("lb-second", "selector: {app: client}, type: LoadBalancer, ports: [{port: 80, targetPort: 8080}]")
 		n.eventually("the conflict is an event", func() error {
-			return wants(n.kubectl("get", "events", "--field-selector", "involvedObject.name=lb-second"), "PortConflict", "TCP port 80 of the host is already used by Service default/lb-first")
+			return containsAll(n.kubectl("get", "events", "--field-selector", "involvedObject.name=lb-second"), "PortConflict", "TCP port 80 of the host is already used by Service default/lb-first")
 		})
 		n.eventually("the conflict is a problem", n.hasProblem("Service default/lb-second", "already used"))
 		published("lb-second", "")

@@ -19,15 +19,14 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// protocols are the two that kubectl speaks, by what makes it speak them.
+// protocols are kubectl's two streaming protocols, with the environment that selects each.
 var protocols = map[string][]string{
 	"WebSocket": {"KUBECTL_REMOTE_COMMAND_WEBSOCKETS=true", "KUBECTL_PORT_FORWARD_WEBSOCKETS=true"},
 	"SPDY":      {"KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false", "KUBECTL_PORT_FORWARD_WEBSOCKETS=false"},
 }
 
-// TestSessions is what kubectl does with a container that runs: its streams,
-// its ports, its files, its log. The parts are independent of each other and
-// share one node.
+// TestSessions covers what kubectl does with a running container: streams, port forwarding, file
+// copies and logs. The subtests are independent and share one node.
 func TestSessions(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -40,12 +39,12 @@ func TestSessions(t *testing.T) {
 		"input once":                    testStdinOnce,
 		"run and remove":                testRunRemove,
 		"forwarded ports":               testPortForward,
-		"nothing listens":               testPortForwardNobody,
+		"nothing listens":               testPortForwardClosedPort,
 		"copied files":                  testCopy,
 		"logs of all kinds":             testLogs,
 		"logs of the run before":        testLogsPrevious,
 		"the end of the pod ends them":  testSessionsEnd,
-		"a container that is not there": testSessionsNobody,
+		"a container that is not there": testSessionsNoContainer,
 	} {
 		t.Run(name, func(t *testing.T) {
 			sub := *n
@@ -65,14 +64,14 @@ func testExec(t *testing.T, n *node) {
 			s := sub.start(env, "exec", "-i", "exec", "--", "sh", "-c", "cat; echo to stderr >&2; exit 42")
 			s.send("to stdin\n")
 			s.expect("to stdin\n")
-			if err := s.in.Close(); err != nil { // cat ends with its input
+			if err := s.in.Close(); err != nil { // cat exits at the end of its input
 				t.Error(err)
 			}
 			out, err := s.wait()
 			if err == nil || s.cmd.ProcessState.ExitCode() != 42 {
 				t.Errorf("exit code: %v", err)
 			}
-			if err := wants(out, "to stderr\n"); err != nil {
+			if err := containsAll(out, "to stderr\n"); err != nil {
 				t.Error(err)
 			}
 			big := sub.start(env, "exec", "exec", "--", "sh", "-c", "i=0; while [ $i -lt 20000 ]; do echo 0123456789012345678901234567890123456789; i=$((i+1)); done")
@@ -83,13 +82,13 @@ func testExec(t *testing.T, n *node) {
 	}
 	out, err := n.tryKubectl("", "exec", "exec", "--", "/no/such/program")
 	if err == nil || !strings.Contains(out, "no such file or directory") {
-		t.Errorf("a program that is not there: %v, %s", err, out)
+		t.Errorf("missing command: %v, %s", err, out)
 	}
 	n.kubectl("delete", "pod", "exec", "--timeout=3m")
 }
 
-// sized is a command that waits until its terminal has its size: that comes on a
-// stream of its own, and may come after the prompt.
+// sized is a command that waits until its terminal has a size. The size travels on a separate
+// stream and may arrive after the prompt.
 const sized = `until [ "$(stty size)" = '24'' 80' ]; do sleep 0.1; done; `
 
 func testExecTerminal(t *testing.T, n *node) {
@@ -105,7 +104,7 @@ func testExecTerminal(t *testing.T, n *node) {
 	s.expect("resized")
 	s.send("sh -c 'trap \"echo inter''rupted; exit\" INT; echo wait''ing; while :; do sleep 0.1; done'\r")
 	s.expect("waiting")
-	s.send("\x03") // Ctrl-C goes to the program, not to kubectl
+	s.send("\x03") // Ctrl-C reaches the remote process, not kubectl
 	s.expect("interrupted")
 	s.send("echo st''ill; exit 5\r")
 	s.expect("still")
@@ -128,18 +127,18 @@ func testAttach(t *testing.T, n *node) {
 			s.interrupt()
 		})
 	}
-	// The container goes on, and its log has everything.
-	n.eventually("the log has it", func() error {
-		return wants(n.kubectl("logs", "attach"), "got from SPDY\n", "got from WebSocket\n")
+	// The container keeps running, and its log is complete.
+	n.eventually("the log contains the output", func() error {
+		return containsAll(n.kubectl("logs", "attach"), "got from SPDY\n", "got from WebSocket\n")
 	})
 	watching := n.start(nil, "attach", "attach")
 	typing := n.start(nil, "attach", "-i", "attach")
 	watching.expect("If you don't see a command prompt")
 	typing.send("to both\n")
 	typing.expect("got to both\n")
-	n.eventually("who only watches sees it", func() error {
-		typing.send("again\n") // the watcher may have come after the first line
-		return wants(watching.printed(), "got again\n")
+	n.eventually("a read-only attach sees the output", func() error {
+		typing.send("again\n") // the watcher may have attached after the first line
+		return containsAll(watching.printed(), "got again\n")
 	})
 	watching.interrupt()
 	typing.interrupt()
@@ -205,8 +204,7 @@ func testRunRemove(t *testing.T, n *node) {
 	})
 }
 
-// forwarded waits until kubectl port-forward has said where it listens for a
-// port.
+// forwarded waits until kubectl port-forward prints its local address for a port.
 func (s *session) forwarded(port int) string {
 	s.t.Helper()
 	s.expect(fmt.Sprintf("-> %d", port))
@@ -224,7 +222,7 @@ func testPortForward(t *testing.T, n *node) {
 	echo := n.running("echo")
 	n.busyboxPod("both", "nc -ll -p 7001 -e echo one & nc -ll -p 7002 -e echo two", "", "")
 	both := n.running("both")
-	// A container that runs may not listen yet, and kubectl ends when nobody does.
+	// A running container may not be listening yet, and kubectl exits if the port is closed.
 	for port, pod := range map[string]*v1.Pod{"8080": ports, "7000": echo, "7001": both, "7002": both} {
 		n.eventually("port "+port+" is open", func() error {
 			conn, err := net.Dial("tcp", net.JoinHostPort(pod.Status.PodIP, port))
@@ -240,8 +238,8 @@ func testPortForward(t *testing.T, n *node) {
 			sub.t = t
 			s := sub.start(env, "port-forward", "pod/ports", ":8080")
 			url := "http://" + s.forwarded(8080) + "/healthz"
-			for range 3 { // each on a connection of its own
-				if code, body := ask(t, url, ""); code != http.StatusOK {
+			for range 3 { // each on a separate connection
+				if code, body := request(t, url, ""); code != http.StatusOK {
 					t.Errorf("%d %s", code, body)
 				}
 			}
@@ -271,7 +269,7 @@ func testPortForward(t *testing.T, n *node) {
 	n.kubectl("delete", "pod", "ports", "echo", "both", "--timeout=3m")
 }
 
-// talk sends text over a new connection and returns what comes back.
+// talk sends text over a new connection and returns the response.
 func talk(t *testing.T, address, text string) string {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
@@ -279,13 +277,13 @@ func talk(t *testing.T, address, text string) string {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		t.Fatal(err)
 	}
 	sent := make(chan error, 1)
 	go func() {
 		_, err := io.WriteString(conn, text)
-		if text == "" { // not while an echo is under way: the runtime gives it one second more
+		if text == "" { // not during an echo: the runtime allows only one more second after a close
 			err = errors.Join(err, conn.(*net.TCPConn).CloseWrite())
 		}
 		sent <- err
@@ -302,7 +300,7 @@ func talk(t *testing.T, address, text string) string {
 	return string(got)
 }
 
-func testPortForwardNobody(t *testing.T, n *node) {
+func testPortForwardClosedPort(t *testing.T, n *node) {
 	n.busyboxPod("deaf", "sleep 1000", "", "")
 	n.running("deaf")
 	for protocol, env := range protocols {
@@ -347,14 +345,15 @@ func testCopy(t *testing.T, n *node) {
 			t.Errorf("%s: %v, %d bytes, want %d", name, err, len(got), len(want))
 		}
 	}
-	// kubectl may end, with 0, at the end of the archive and before it has printed what tar says: what tar says is asked for by itself.
+	// kubectl may exit with 0 at the end of the archive, before printing tar's error, so the error
+	// is checked with a separate command.
 	_, _ = n.tryKubectl("", "cp", "files:/nowhere", filepath.Join(dir, "nowhere"))
 	if _, err := os.Stat(filepath.Join(dir, "nowhere")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a file that is not there left something here: %v", err)
+		t.Errorf("copying a missing file created a local one: %v", err)
 	}
 	out, err := n.tryKubectl("", "exec", "files", "--", "tar", "cf", "-", "/nowhere")
 	if err == nil || !strings.Contains(out, "No such file") {
-		t.Errorf("tar of a file that is not there: %v, %q", err, out)
+		t.Errorf("tar of a missing file: %v, %q", err, out)
 	}
 	n.kubectl("delete", "pod", "files", "--timeout=3m")
 }
@@ -371,12 +370,13 @@ func testLogs(t *testing.T, n *node) {
     command: [sh, -c, "echo from init"]
 `)
 	n.running("logs")
-	// A line has the time at which the runtime read it, and the last needs a second of its own.
-	n.eventually("it has begun", func() error {
-		return wants(n.kubectl("logs", "logs", "--all-containers"), "second", "from the side")
+	// A line's timestamp is when the runtime read it, and the last line must fall in a later
+	// second.
+	n.eventually("the container has started", func() error {
+		return containsAll(n.kubectl("logs", "logs", "--all-containers"), "second", "from the side")
 	})
 	n.kubectl("exec", "logs", "-c", "main", "--", "touch", "/tmp/go")
-	n.eventually("all is said", func() error { return wants(n.kubectl("logs", "logs", "-c", "main"), "last") })
+	n.eventually("the log is complete", func() error { return containsAll(n.kubectl("logs", "logs", "-c", "main"), "last") })
 	for _, test := range []struct {
 		args []string
 		want string // a regular expression
@@ -404,10 +404,10 @@ func testLogs(t *testing.T, n *node) {
 		t.Errorf("since %s: got %q", at, got)
 	}
 	if out, err := n.tryKubectl("", "logs", "logs", "-c", "none"); err == nil || !strings.Contains(out, "container none is not valid for pod logs") {
-		t.Errorf("a container that is not there: %v, %s", err, out)
+		t.Errorf("missing container: %v, %s", err, out)
 	}
 	n.kubectl("label", "pod", "logs", "app=logs")
-	if err := wants(n.kubectl("logs", "-l", "app=logs", "--all-containers"), "from init", "first", "from the side"); err != nil {
+	if err := containsAll(n.kubectl("logs", "-l", "app=logs", "--all-containers"), "from init", "first", "from the side"); err != nil {
 		t.Error(err)
 	}
 	n.kubectl("delete", "pod", "logs", "--timeout=3m")
@@ -429,19 +429,19 @@ spec:
     volumeMounts: [{name: data, mountPath: /data}]
   volumes: [{name: data, emptyDir: {}}]
 `, busyboxImage), "apply", "-f", "-")
-	n.eventually("it came again", func() error {
+	n.eventually("the container has restarted", func() error {
 		pod := n.pod("counting")
 		if len(pod.Status.ContainerStatuses) == 0 || pod.Status.ContainerStatuses[0].RestartCount != 1 || pod.Status.Phase != v1.PodRunning {
 			return fmt.Errorf("status: %+v", pod.Status)
 		}
-		return wants(n.kubectl("logs", "counting"), "run 1\n")
+		return containsAll(n.kubectl("logs", "counting"), "run 1\n")
 	})
 	if got, want := n.kubectl("logs", "-p", "counting"), "run 0\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	out, err := n.tryKubectl("", "logs", "-p", "steady")
 	if err == nil || !strings.Contains(out, `previous terminated container "main" in pod "steady" not found`) {
-		t.Errorf("without a run before: %v, %s", err, out)
+		t.Errorf("without a previous instance: %v, %s", err, out)
 	}
 	n.kubectl("delete", "pod", "counting", "steady", "--timeout=3m")
 }
@@ -453,11 +453,11 @@ func testSessionsEnd(t *testing.T, n *node) {
 	s.expect("here")
 	n.kubectl("delete", "pod", "ends", "--timeout=3m")
 	if _, err := s.wait(); err == nil {
-		t.Error("a command whose pod was deleted ended well")
+		t.Error("a command succeeded although its pod was deleted")
 	}
 }
 
-func testSessionsNobody(t *testing.T, n *node) {
+func testSessionsNoContainer(t *testing.T, n *node) {
 	n.busyboxPod("done", "true", "", "")
 	n.kubectl("wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/done", "--timeout=3m")
 	for _, test := range []struct {

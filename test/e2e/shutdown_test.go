@@ -21,8 +21,8 @@ const (
 	shutdownPeriods = "  shutdownGracePeriod: 4m\n  shutdownGracePeriodCriticalPods: 2m\n"
 )
 
-// TestNodeShutdown lets a machine go down, and not go down after all, under pods
-// of three classes.
+// TestNodeShutdown announces a host shutdown and then cancels it, with pods of three priority
+// classes.
 func TestNodeShutdown(t *testing.T) {
 	t.Parallel()
 	machine := logind.Start(t)
@@ -36,7 +36,8 @@ func TestNodeShutdown(t *testing.T) {
 	for name, spec := range static {
 		n.write(name+".yaml", classedPod(name, "serve", spec))
 	}
-	// A program that ends well makes its pod Succeeded, also now; this one does not.
+	// A process that exits with 0 makes its pod Succeeded even during a shutdown, so this one
+	// fails.
 	n.kubectlIn(fmt.Sprintf(taskPod, busyboxImage), "apply", "-f", "-")
 	for name := range static {
 		n.running(name + "-edge-1")
@@ -46,8 +47,8 @@ func TestNodeShutdown(t *testing.T) {
 
 	before := time.Now()
 	machine.SetDown(true)
-	n.eventually("the node goes down", func() error {
-		return wants(n.kubectl("get", "node", "edge-1", "-o", "yaml"), "message: node is shutting down")
+	n.eventually("the node is shutting down", func() error {
+		return containsAll(n.kubectl("get", "node", "edge-1", "-o", "yaml"), "message: node is shutting down")
 	})
 	n.kubectlIn(classedPod("late", "serve", ""), "apply", "-f", "-")
 	n.write("later.yaml", classedPod("later", "serve", ""))
@@ -57,14 +58,14 @@ func TestNodeShutdown(t *testing.T) {
 	}
 	n.endedBy("late", "NodeShutdown", "Pod was rejected: Pod was rejected as the node is shutting down.", "")
 	n.endedBy("later-edge-1", "NodeShutdown", "Pod was rejected: Pod was rejected as the node is shutting down.", "")
-	// The times are of whole seconds. What is critical is not asked to end before
-	// the others have ended: each of the two slow ones takes two seconds.
+	// Timestamps have a resolution of one second. Critical pods are stopped only after the others
+	// have terminated; each of the two slow pods takes two seconds.
 	web, agent := finished(n.pod("web-edge-1")), finished(n.pod("agent-edge-1"))
 	if web.Before(before.Add(time.Second)) || agent.Before(web.Add(time.Second)) {
 		t.Errorf("from %v on, web ended at %v, and agent, which is critical, at %v", before, web, agent)
 	}
-	if took := time.Since(before); took > 2*time.Minute { // what those have who are not critical
-		t.Errorf("nobody hangs, and it took %v", took)
+	if took := time.Since(before); took > 2*time.Minute { // the grace period of non-critical pods
+		t.Errorf("no pod hangs, but the shutdown took %v", took)
 	}
 
 	machine.SetDown(false)
@@ -72,10 +73,10 @@ func TestNodeShutdown(t *testing.T) {
 		n.running(name + "-edge-1")
 	}
 	n.held(machine, 1)
-	n.eventually("the node is up", func() error { return wants(n.kubectl("get", "nodes"), " Ready ") })
+	n.eventually("the node is up", func() error { return containsAll(n.kubectl("get", "nodes"), " Ready ") })
 	n.endedBy("task", "Terminated", shutdownMessage, shutdownMessage)
 	n.eventually("the events", func() error {
-		return wants(n.kubectl("get", "events"), "Shutdown manager detected shutdown event", "Shutdown manager detected shutdown cancellation")
+		return containsAll(n.kubectl("get", "events"), "Shutdown manager detected shutdown event", "Shutdown manager detected shutdown cancellation")
 	})
 
 	machine.SetDown(true)
@@ -85,7 +86,7 @@ func TestNodeShutdown(t *testing.T) {
 	machine.SetDown(false)
 	n.upWith(shutdownPeriods)
 	for _, name := range []string{"web", "agent", "log", "later"} { // after the boot
-		n.eventually(name+" runs again", func() error { // what the API says may be of the time when it was ending
+		n.eventually(name+" runs again", func() error { // the API may still report the terminating pod
 			if pod := n.running(name + "-edge-1"); hasDisruption(pod) {
 				return fmt.Errorf("it has %+v", pod.Status.Conditions)
 			}
@@ -93,10 +94,10 @@ func TestNodeShutdown(t *testing.T) {
 		})
 	}
 	n.endedBy("task", "Terminated", shutdownMessage, shutdownMessage)
-	n.statusSays("cannot watch the login manager")
+	n.waitForStatus("cannot watch the login manager")
 	machine.StartBus()
 	n.held(machine, 1)
-	n.eventually("the fault is over", func() error {
+	n.eventually("the problem clears", func() error {
 		if out, _ := n.try("status"); strings.Contains(out, "login manager") {
 			return errors.New(out)
 		}
@@ -115,12 +116,12 @@ spec:
     command: [sh, -c, "trap 'exit 3' TERM; sleep 1000 & wait"]
 `
 
-// classedPod is demoPod with more of a pod's specification behind its container.
+// classedPod is demoPod with additional pod spec fields after the container.
 func classedPod(name, args, spec string) string {
 	return fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s}\nspec:\n  containers:\n  - name: main\n    image: holdfast.local/demo:latest\n    args: [%s]\n%s", name, args, spec)
 }
 
-// held waits until so many inhibitors hold the machine back.
+// held waits until the given number of inhibitor locks delay the shutdown.
 func (n *node) held(machine *logind.Machine, want int) {
 	n.t.Helper()
 	n.eventually(fmt.Sprintf("%d inhibitors", want), func() error {
@@ -131,13 +132,13 @@ func (n *node) held(machine *logind.Machine, want int) {
 	})
 }
 
-// endedBy waits until a pod is Failed for a reason of the node's.
+// endedBy waits until the node has marked a pod Failed with the given reason.
 func (n *node) endedBy(name, reason, message, disruption string) {
 	n.t.Helper()
 	n.eventually(name+" has ended", func() error {
 		pod := n.pod(name)
 		if pod == nil {
-			return errors.New("there is none")
+			return errors.New("no such pod")
 		}
 		s := pod.Status
 		if s.Phase != v1.PodFailed || s.Reason != reason || s.Message != message || hasDisruption(pod) != (disruption != "") {
@@ -154,7 +155,7 @@ func hasDisruption(pod *v1.Pod) bool {
 	return slices.ContainsFunc(pod.Status.Conditions, func(c v1.PodCondition) bool { return c.Type == v1.DisruptionTarget })
 }
 
-// finished returns when the container of a pod ended.
+// finished returns when a pod's container terminated.
 func finished(pod *v1.Pod) time.Time {
 	if t := pod.Status.ContainerStatuses[0].State.Terminated; t != nil {
 		return t.FinishedAt.Time

@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// smallDisk returns a folder on an ext4 of its own. It is unmounted when the test
-// ends, after the node is gone.
+// smallDisk returns a directory on a separate ext4 filesystem. It is unmounted when the test ends,
+// after the node is removed.
 func smallDisk(t *testing.T, size int64) string {
 	t.Helper()
 	testenv.Need(t, "root", "loop", "mkfs.ext4")
@@ -35,13 +35,13 @@ func smallDisk(t *testing.T, size int64) string {
 	}
 	t.Cleanup(func() {
 		if err := errors.Join(syscall.Unmount(dir, 0), os.Remove(dir)); err != nil {
-			t.Errorf("take the disk away: %v", err)
+			t.Errorf("remove the disk: %v", err)
 		}
 	})
 	return dir
 }
 
-// fill fills a disk to its last byte, and returns what frees it.
+// fill fills a disk completely and returns a function that frees the space.
 func fill(t *testing.T, dir string) (free func()) {
 	t.Helper()
 	path := filepath.Join(dir, "full")
@@ -69,16 +69,16 @@ func fill(t *testing.T, dir string) (free func()) {
 	}
 }
 
-// TestFullDisk fills the disk below a node while pods start and while they end.
-// What does not work is shown, by the node's own status, as the API takes no events
-// then; what runs goes on, and all is well once there is room again.
+// TestFullDisk fills the node's disk while pods start and while they stop. The node's status
+// reports the failures, because the API cannot store events then. Running pods are unaffected, and
+// the node recovers once space is freed.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	disk := smallDisk(t, 384<<20)
 	n := newNodeIn(t, filepath.Join(disk, "node"))
-	manifests := t.TempDir() // a person writes to another disk
+	manifests := t.TempDir() // the manifests are on another disk
 	n.flags = append(n.flags, "--manifest-dir", manifests)
-	n.configure("  evictionHard: {}\n") // it is about what cannot be written, not about who has to go
+	n.configure("  evictionHard: {}\n") // the test is about failed writes, not eviction
 	n.up()
 	in, err := instance.Open(n.root)
 	if err != nil {
@@ -102,10 +102,10 @@ func TestFullDisk(t *testing.T) {
 		if err == nil {
 			return errors.New("status exits 0")
 		}
-		return wants(out, "no space left on device")
+		return containsAll(out, "no space left on device")
 	})
 	free()
-	n.eventually("pods start once there is room", func() error { return n.crowdIs(crowdSize) })
+	n.eventually("pods start once space is freed", func() error { return n.crowdIs(crowdSize) })
 
 	free = fill(t, disk)
 	for i := range crowdSize {
@@ -113,16 +113,16 @@ func TestFullDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	n.eventually("their processes end all the same", func() error {
-		inside := cgroupPIDs(t, in) // another node may have such a crowd
+	n.eventually("the pods' processes exit despite the full disk", func() error {
+		inside := cgroupPIDs(t, in) // another node may run pods with the same names
 		if left := slices.DeleteFunc(pidsOf(t, "61m7s"), func(pid int) bool { return !slices.Contains(inside, pid) }); len(left) > 0 {
 			return fmt.Errorf("processes %v", left)
 		}
 		return nil
 	})
 	free()
-	n.eventually("they are gone", func() error { return n.crowdIs(0) })
-	n.eventually("nothing is wrong", func() error {
+	n.eventually("the pods are removed", func() error { return n.crowdIs(0) })
+	n.eventually("the node reports no problems", func() error {
 		out, err := n.try("status")
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
@@ -130,6 +130,6 @@ func TestFullDisk(t *testing.T) {
 		return nil
 	})
 	if after := containers(n.running("stays-edge-1")); after != before {
-		t.Errorf("a pod that only ran was touched: %s, before %s", after, before)
+		t.Errorf("a running pod was disturbed: %s, previously %s", after, before)
 	}
 }

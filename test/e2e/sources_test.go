@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// exits runs a command and returns what it printed. Its exit code must be code.
+// exits runs a command, checks that it exits with code, and returns its output.
 func (n *node) exits(code int, args ...string) string {
 	n.t.Helper()
 	out, err := n.try(args...)
@@ -32,10 +32,10 @@ func (n *node) exits(code int, args ...string) string {
 	return out
 }
 
-// source returns what the node says of one of its sources.
+// source returns the node's report on one of its pod sources.
 func (n *node) source(name string) control.Source {
 	n.t.Helper()
-	out, err := n.answered("sources", "-o", "json")
+	out, err := n.queryJSON("sources", "-o", "json")
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
 		n.t.Fatal(err)
 	}
@@ -50,8 +50,8 @@ func (n *node) source(name string) control.Source {
 	return all[i]
 }
 
-// TestSources asks a node where its pods come from, what an edit would do, and
-// whether manifests are good.
+// TestSources queries where a node's pods come from, what an edit would change, and whether
+// manifests are valid.
 func TestSources(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -62,12 +62,12 @@ func TestSources(t *testing.T) {
 
 	step(t, "all is good", func(t *testing.T) {
 		n.t = t
-		n.eventually("both sources are good", func() error {
+		n.eventually("both sources are healthy", func() error {
 			out, err := n.try("sources")
-			return errors.Join(err, wants(out, "Nothing is wrong.", "Pod default/a", "a.yaml:1", "Secret default/word", dir, "https://127.0.0.1:"))
+			return errors.Join(err, containsAll(out, "Nothing is wrong.", "Pod default/a", "a.yaml:1", "Secret default/word", dir, "https://127.0.0.1:"))
 		})
 		n.exits(0, "diff")
-		if err := wants(n.exits(0, "check", "--node-name", n.name, dir), "2 documents in 2 files are valid"); err != nil {
+		if err := containsAll(n.exits(0, "check", "--node-name", n.name, dir), "2 documents in 2 files are valid"); err != nil {
 			t.Error(err)
 		}
 		if s := n.source("api"); s.State != control.SourceOK || s.LastGood.IsZero() {
@@ -82,14 +82,14 @@ func TestSources(t *testing.T) {
 		if err := os.WriteFile(edit, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if err := wants(n.exits(1, "diff", edit), "UPDATE", "Pod default/a", "the pod is recreated", "spec.containers[0].args[1]", `":8081"`); err != nil {
+		if err := containsAll(n.exits(1, "diff", edit), "UPDATE", "Pod default/a", "the pod is recreated", "spec.containers[0].args[1]", `":8081"`); err != nil {
 			t.Error(err)
 		}
 		if got := containers(n.running("a-edge-1")); got != before {
 			t.Errorf("diff changed the pod: %s", got)
 		}
 		n.write("a.yaml", text)
-		n.eventually("the pod is another one", func() error {
+		n.eventually("the pod is replaced", func() error {
 			if now := containers(n.running("a-edge-1")); now == before {
 				return errors.New("the same containers")
 			}
@@ -107,24 +107,24 @@ func TestSources(t *testing.T) {
 		if err := os.WriteFile(same, []byte(demoPod("b", "serve", "")), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if err := wants(n.exits(1, "diff", same), "ADD", "Pod default/b", "gets no mirror pod"); err != nil {
+		if err := containsAll(n.exits(1, "diff", same), "ADD", "Pod default/b", "gets no mirror pod"); err != nil {
 			t.Error(err)
 		}
 		n.write("b.yaml", demoPod("b", "serve", ""))
-		n.eventually("the source says so", func() error {
-			if s := n.source("api"); len(s.Problems) != 1 || wants(s.Problems[0].Message, "b-edge-1", "b.yaml:1") != nil {
+		n.eventually("the source reports the conflict", func() error {
+			if s := n.source("api"); len(s.Problems) != 1 || containsAll(s.Problems[0].Message, "b-edge-1", "b.yaml:1") != nil {
 				return fmt.Errorf("got %+v", s)
 			}
 			return nil
 		})
 		n.remove("b.yaml")
 		n.kubectl("delete", "pod", "b-edge-1")
-		n.eventually("all is as it was", func() error {
+		n.eventually("the previous state is restored", func() error {
 			if s := n.source("file"); len(s.Objects) != 2 {
 				return fmt.Errorf("got %+v", s)
 			}
 			out, err := n.try("sources")
-			return errors.Join(err, wants(out, "Nothing is wrong."))
+			return errors.Join(err, containsAll(out, "Nothing is wrong."))
 		})
 	})
 
@@ -135,27 +135,27 @@ func TestSources(t *testing.T) {
 		n.write("kind.yaml", "apiVersion: v1\nkind: Pod\nmetadata: {name: k}\nspec:\n  resourceClaims: [{name: gpu, resourceClaimName: gpu}]\n  containers:\n  - {name: c, image: holdfast.local/demo:latest}\n")
 		n.write("a.yaml.bak", "")
 		n.eventually("sources shows them", func() error {
-			out, _ := n.try("sources") // it exits 0 until the node has read them
-			return wants(out, "kept: its document is invalid", "a.yaml:", "argz: unknown field", `did you mean "args"?`, "UnknownField, since",
+			out, _ := n.try("sources") // exits with 0 until the node has read the files
+			return containsAll(out, "kept: its document is invalid", "a.yaml:", "argz: unknown field", `did you mean "args"?`, "UnknownField, since",
 				"copy.yaml:", "word.yaml:1 already defines it", "a.yaml.bak: not a manifest", "spec.resourceClaims: this version does not support it")
 		})
 		n.exits(4, "sources")
-		// The check and the node say the same.
+		// The check and the node agree.
 		out := n.exits(1, "check", "--node-name", n.name, "-o", "json", dir)
 		var checked control.Check
 		if err := json.Unmarshal([]byte(out), &checked); err != nil {
 			t.Fatal(err)
 		}
-		lines := func(faults []control.Problem) []string {
+		lines := func(problems []control.Problem) []string {
 			var all []string
-			for _, f := range faults {
+			for _, f := range problems {
 				all = append(all, fmt.Sprintf("%s:%d: %s: %s: %s; %s", strings.TrimPrefix(f.File, dir+"/"), f.Line, f.Object, f.Field, f.Message, f.Hint))
 			}
 			slices.Sort(all)
 			return all
 		}
 		shown := n.source("file").Problems
-		for i := range checked.Problems { // of a copy; which of two counts, only history says
+		for i := range checked.Problems { // on a copy, because only history decides which duplicate wins
 			checked.Problems[i].Message = strings.ReplaceAll(checked.Problems[i].Message, dir+"/", "")
 		}
 		if !slices.ContainsFunc(checked.Problems, func(f control.Problem) bool { return f.Reason == "Duplicate" }) {
@@ -166,7 +166,7 @@ func TestSources(t *testing.T) {
 			t.Errorf("check (-), node (+):\n%s", diff)
 		}
 		out = n.exits(1, "diff")
-		if err := wants(out, "KEEP", "Pod default/a", "Rejected:", "copy.yaml:", "argz", "1 object unchanged"); err != nil {
+		if err := containsAll(out, "KEEP", "Pod default/a", "Rejected:", "copy.yaml:", "argz", "1 object unchanged"); err != nil {
 			t.Error(err)
 		}
 		if strings.Contains(out, "hidden") {
@@ -182,14 +182,14 @@ func TestSources(t *testing.T) {
 		if err := os.Rename(dir, dir+".away"); err != nil {
 			t.Fatal(err)
 		}
-		n.eventually("it is failing", func() error {
+		n.eventually("the source is failing", func() error {
 			s := n.source("file")
 			if s.State != control.SourceFailing || len(s.Objects) != 2 || s.LastGood.IsZero() || s.Since.IsZero() {
 				return fmt.Errorf("got %+v", s)
 			}
 			return nil
 		})
-		if err := wants(n.exits(4, "sources"), "Source file is failing: the manifest directory", "its last valid content remains applied"); err != nil {
+		if err := containsAll(n.exits(4, "sources"), "Source file is failing: the manifest directory", "its last valid content remains applied"); err != nil {
 			t.Error(err)
 		}
 		kill(t, n.report().PID)
@@ -203,7 +203,7 @@ func TestSources(t *testing.T) {
 		}
 		n.remove("copy.yaml")
 		n.remove("kind.yaml")
-		n.eventually("it is good", func() error {
+		n.eventually("the source is healthy", func() error {
 			if s := n.source("file"); s.State != control.SourceOK || len(s.Problems) != 1 {
 				return fmt.Errorf("got %+v", s)
 			}
@@ -214,10 +214,10 @@ func TestSources(t *testing.T) {
 	step(t, "of a node that does not run", func(t *testing.T) {
 		n.t = t
 		kill(t, n.report().PID)
-		if err := wants(n.exits(3, "sources"), "restored", "the node is not running", "Pod default/a", "Secret default/word"); err != nil {
+		if err := containsAll(n.exits(3, "sources"), "restored", "the node is not running", "Pod default/a", "Secret default/word"); err != nil {
 			t.Error(err)
 		}
-		if err := wants(n.exits(1, "diff"), "KEEP", "argz", "node edge-1 is not running"); err != nil {
+		if err := containsAll(n.exits(1, "diff"), "KEEP", "argz", "node edge-1 is not running"); err != nil {
 			t.Error(err)
 		}
 		n.exits(2, "diff", filepath.Join(dir, "none.yaml"))

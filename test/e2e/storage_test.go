@@ -118,7 +118,7 @@ func (n *node) ended(pod string) {
 	n.t.Helper()
 	n.eventually(pod+" is gone", func() error {
 		if n.pod(pod) != nil {
-			return errors.New("it is there")
+			return errors.New("the pod still exists")
 		}
 		return nil
 	})
@@ -200,7 +200,7 @@ func testLimitedDirectory(n *node) {
 		n.t.Errorf("12 MiB into a volume of 8: %s", out)
 	}
 	apply("1Ti")
-	n.eventually("status reports the lack of capacity", func() error { return wants(fmt.Sprint(n.report().Problems), "insufficient capacity") })
+	n.eventually("status reports the lack of capacity", func() error { return containsAll(fmt.Sprint(n.report().Problems), "insufficient capacity") })
 	apply("32Mi")
 	n.kubectl("wait", "pvc/small", "--for=jsonpath={.status.capacity.storage}=32Mi", "--timeout=3m")
 	n.kubectl("exec", "small", "--", "/demo", "burn", "disk", "/data/second", "12Mi")
@@ -231,17 +231,17 @@ func testDefaultClass(n *node) {
 	n.ended("kept-edge-1")
 	n.write("kept.yaml", claimAndPod("kept", "1Mi", ""))
 	n.running("kept-edge-1")
-	if err := wants(n.kubectl("exec", "kept-edge-1", "--", "/demo", "cat", "/data/note"), "still here"); err != nil {
+	if err := containsAll(n.kubectl("exec", "kept-edge-1", "--", "/demo", "cat", "/data/note"), "still here"); err != nil {
 		n.t.Errorf("after its file was removed and restored: %v", err)
 	}
 	n.kubectl("delete", "pvc", "gone")
 	n.eventually("the data is deleted with its claim", func() error { return absent(gone.Path) })
 
 	data := "the data of the directory volumes in " + filepath.Join(n.root, "volumes")
-	errBackup := wants(n.holdfast("backup", n.t.TempDir()), "Skipped: "+data)
-	errUninstall := wants(n.holdfast("uninstall", "--yes"), data+" is kept")
+	errBackup := containsAll(n.holdfast("backup", n.t.TempDir()), "Skipped: "+data)
+	errUninstall := containsAll(n.holdfast("uninstall", "--yes"), data+" is kept")
 	note, err := os.ReadFile(filepath.Join(kept.Path, "note"))
-	if err := errors.Join(errBackup, errUninstall, err, wants(string(note), "still here")); err != nil {
+	if err := errors.Join(errBackup, errUninstall, err, containsAll(string(note), "still here")); err != nil {
 		n.t.Error(err)
 	}
 }

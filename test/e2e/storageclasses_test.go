@@ -46,7 +46,7 @@ disks:
 	}
 	n.eventually("status and an event explain the missing class", func() error {
 		const remedy = `add "standard" to disks.directoryClassMap.local-path.aliases`
-		return errors.Join(wants(fmt.Sprint(n.report().Problems), remedy), wants(n.kubectl("events", "--for=pvc/foreign"), remedy))
+		return errors.Join(containsAll(fmt.Sprint(n.report().Problems), remedy), containsAll(n.kubectl("events", "--for=pvc/foreign"), remedy))
 	})
 
 	t.Log("a claim gets its data back after uninstall and up")
@@ -55,7 +55,7 @@ disks:
 	n.up()
 	n.write("shared.yaml", claims["shared"])
 	n.running("shared-edge-1")
-	if err := wants(n.kubectl("exec", "shared-edge-1", "--", "/demo", "cat", "/data/note"), "still here"); err != nil {
+	if err := containsAll(n.kubectl("exec", "shared-edge-1", "--", "/demo", "cat", "/data/note"), "still here"); err != nil {
 		t.Error(err)
 	}
 }

@@ -20,12 +20,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A session is a program under way that a test talks to.
+// A session is a running command that a test interacts with.
 type session struct {
 	t     *testing.T
 	cmd   *exec.Cmd
 	in    io.WriteCloser
-	tty   *os.File // the near end of its terminal; nil: it has pipes
+	tty   *os.File // the terminal's master side; nil if the command uses pipes
 	ended chan struct{}
 	err   error // valid once ended is closed
 
@@ -33,7 +33,7 @@ type session struct {
 	out bytes.Buffer
 }
 
-// Write takes what the program prints.
+// Write collects the command's output.
 func (s *session) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,7 +46,7 @@ func (s *session) printed() string {
 	return s.out.String()
 }
 
-// start runs kubectl with pipes; env is beside the environment.
+// start runs kubectl with pipes; env is added to the environment.
 func (n *node) start(env []string, args ...string) *session {
 	n.t.Helper()
 	s := n.newSession(env, args)
@@ -60,7 +60,7 @@ func (n *node) start(env []string, args ...string) *session {
 	return s
 }
 
-// startInTerminal runs kubectl in a terminal of its own, 80 columns by 24 rows.
+// startInTerminal runs kubectl in a new terminal of 80 columns by 24 rows.
 func (n *node) startInTerminal(args ...string) *session {
 	n.t.Helper()
 	near, far := openTerminal(n.t)
@@ -72,7 +72,7 @@ func (n *node) startInTerminal(args ...string) *session {
 	copied := make(chan struct{})
 	go func() {
 		defer close(copied)
-		_, _ = io.Copy(s, near) // ends with an error, when the far end is closed
+		_, _ = io.Copy(s, near) // returns an error when the other side is closed
 	}()
 	s.run(func() {
 		_ = far.Close()
@@ -83,10 +83,10 @@ func (n *node) startInTerminal(args ...string) *session {
 }
 
 func (n *node) newSession(env, args []string) *session {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(n.t.Context()), 2*patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(n.t.Context()), 2*waitTimeout)
 	cmd := exec.CommandContext(ctx, kubectlBin, append([]string{"--kubeconfig", filepath.Join(n.root, "admin.kubeconfig")}, args...)...)
 	cmd.Env = append(os.Environ(), env...)
-	cmd.WaitDelay = patience // what it printed last is read after it has ended
+	cmd.WaitDelay = waitTimeout // the last output is read after the process exits
 	s := &session{t: n.t, cmd: cmd, ended: make(chan struct{})}
 	n.t.Cleanup(func() {
 		cancel()
@@ -95,7 +95,7 @@ func (n *node) newSession(env, args []string) *session {
 	return s
 }
 
-// run starts the program; after is called when it has ended.
+// run starts the command, and calls after when it has exited.
 func (s *session) run(after func()) {
 	s.t.Helper()
 	if err := s.cmd.Start(); err != nil {
@@ -116,10 +116,10 @@ func (s *session) send(text string) {
 	}
 }
 
-// expect waits until the program has printed text.
+// expect waits until the command has printed text.
 func (s *session) expect(text string) {
 	s.t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for !strings.Contains(s.printed(), text) {
 		select {
 		case <-s.ended:
@@ -129,32 +129,31 @@ func (s *session) expect(text string) {
 		default:
 		}
 		if time.Now().After(deadline) {
-			s.t.Fatalf("%s: no %q within %v, but:\n%s", s.cmd, text, patience, s.printed())
+			s.t.Fatalf("%s: no %q within %v, but:\n%s", s.cmd, text, waitTimeout, s.printed())
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
 }
 
-// wait waits until the program has ended and returns what it printed.
+// wait waits until the command has exited and returns its output.
 func (s *session) wait() (string, error) {
 	s.t.Helper()
 	select {
 	case <-s.ended:
-	case <-time.After(patience):
-		s.t.Fatalf("%s goes on after %v; it printed:\n%s", s.cmd, patience, s.printed())
+	case <-time.After(waitTimeout):
+		s.t.Fatalf("%s is still running after %v; it printed:\n%s", s.cmd, waitTimeout, s.printed())
 	}
 	return s.printed(), s.err
 }
 
-// interrupt ends the program as Ctrl-C does.
+// interrupt stops the command as Ctrl-C does.
 func (s *session) interrupt() {
 	s.t.Helper()
-	// A program that has just ended of itself, as kubectl does when nobody
-	// listens at a forwarded port, needs no signal.
+	// The command may have just exited, as kubectl does when a forwarded port is closed.
 	if err := s.cmd.Process.Signal(os.Interrupt); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		s.t.Error(err)
 	}
-	_, _ = s.wait() // how an interrupted program ends is its own business
+	_, _ = s.wait() // the exit status after an interrupt is irrelevant
 }
 
 func (s *session) resize(columns, rows uint16) {
@@ -164,7 +163,7 @@ func (s *session) resize(columns, rows uint16) {
 	}
 }
 
-// openTerminal makes a pseudo terminal and returns both ends.
+// openTerminal creates a pseudoterminal and returns both sides.
 func openTerminal(t *testing.T) (near, far *os.File) {
 	t.Helper()
 	near, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)

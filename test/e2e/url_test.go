@@ -15,15 +15,14 @@ import (
 	"testing"
 )
 
-// A manifestServer serves one document with TLS, by an authority of its own, to
-// who has the token.
+// A manifestServer serves one document to clients that have the token, with TLS from a private CA.
 type manifestServer struct {
 	*httptest.Server
-	config string // a node's configuration file that asks it
+	config string // a node configuration file that refers to the server
 
 	mu     sync.Mutex
 	body   string
-	status int // 0: answer with the body
+	status int // 0 to respond with the body
 }
 
 func newManifestServer(t *testing.T) *manifestServer {
@@ -82,17 +81,17 @@ func TestManifestURL(t *testing.T) {
 
 	shows := func(texts ...string) {
 		t.Helper()
-		n.eventually("status shows it", func() error {
+		n.eventually("the status shows the problem", func() error {
 			out, _ := n.try("status")
 			if strings.Contains(out, "hidden") {
 				t.Error("status shows a secret")
 			}
-			return wants(out, texts...)
+			return containsAll(out, texts...)
 		})
 	}
 	healthy := func() {
 		t.Helper()
-		n.eventually("nothing is wrong", func() error {
+		n.eventually("the node reports no problems", func() error {
 			if out, err := n.try("status"); err != nil {
 				return errors.New(out)
 			}
@@ -101,7 +100,7 @@ func TestManifestURL(t *testing.T) {
 	}
 	gone := func(names ...string) {
 		t.Helper()
-		n.eventually("it is gone", func() error {
+		n.eventually("the pod is removed", func() error {
 			for _, name := range names {
 				if n.pod(name) != nil {
 					return errors.New(name + " is still there")
@@ -134,12 +133,12 @@ func TestManifestURL(t *testing.T) {
 		n.t = t
 		server.serve("")
 		shows(server.URL+"/pods", "the response is empty")
-		n.eventually("an event says it", func() error {
-			return wants(n.kubectl("get", "events"), "InvalidManifest", "the response is empty")
+		n.eventually("an event reports the problem", func() error {
+			return containsAll(n.kubectl("get", "events"), "InvalidManifest", "the response is empty")
 		})
 		server.serve(both)
 		healthy()
-		n.eventually("an event says that it healed", func() error { return wants(n.kubectl("get", "events"), "ManifestHealed") })
+		n.eventually("an event reports the recovery", func() error { return containsAll(n.kubectl("get", "events"), "ManifestHealed") })
 		if got := now(); got != before {
 			t.Errorf("containers changed:\n%swant\n%s", got, before)
 		}
@@ -175,7 +174,7 @@ func TestManifestURL(t *testing.T) {
 		kill(t, n.report().PID)
 		n.up()
 		shows("503 Service Unavailable")
-		if out, _ := n.try("sources"); wants(out, "http", "restored", server.URL+"/pods") != nil || strings.Contains(out, "hidden") {
+		if out, _ := n.try("sources"); containsAll(out, "http", "restored", server.URL+"/pods") != nil || strings.Contains(out, "hidden") {
 			t.Errorf("sources:\n%s", out)
 		}
 		if got := now(); got != before {
@@ -212,13 +211,13 @@ func TestManifestURL(t *testing.T) {
 		other.running("f-edge-2")
 		out, err := other.try("status")
 		if err == nil {
-			t.Error("status finds nothing wrong")
+			t.Error("the status reports no problem")
 		}
-		if err := wants(out, "http://127.0.0.1:1/pods", "has never responded", "connection refused"); err != nil {
+		if err := containsAll(out, "http://127.0.0.1:1/pods", "has never responded", "connection refused"); err != nil {
 			t.Error(err)
 		}
 		other.remove("f.yaml")
-		other.eventually("it has ended", func() error {
+		other.eventually("the process has exited", func() error {
 			if pods := other.report().Pods; len(pods) != 0 {
 				return fmt.Errorf("%+v", pods)
 			}

@@ -15,13 +15,12 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestVolumeKinds is what volumes do for pods that run. The parts are
-// independent of each other and share one node, whose folder shares its mounts as
-// all of a machine does where systemd runs.
+// TestVolumeKinds tests the volumes of running pods. The subtests are independent and share one
+// node, whose root directory has shared mount propagation, as every mount does under systemd.
 func TestVolumeKinds(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root")
-	root := sharedFolder(t)
+	root := sharedDir(t)
 	n := newNodeIn(t, root)
 	n.up()
 	n.importBusybox()
@@ -42,8 +41,8 @@ func TestVolumeKinds(t *testing.T) {
 	}
 }
 
-// sharedFolder returns a folder that is a mount with shared propagation.
-func sharedFolder(t *testing.T) string {
+// sharedDir returns a directory that is a mount with shared propagation.
+func sharedDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "holdfast-e2e-") //nolint:usetesting // a node is uninstalled after the test's own clean-up
 	if err != nil {
@@ -68,15 +67,15 @@ func sharedFolder(t *testing.T) string {
 	return dir
 }
 
-// cat returns files of a pod, one after the other; what is not there is "none".
+// cat returns the concatenated contents of files in a pod, with "none" for a missing file.
 func (n *node) cat(pod string, files ...string) (string, error) {
 	n.t.Helper()
 	return n.tryKubectl("", "exec", pod, "-c", "main", "--", "sh", "-c",
 		"for f in "+strings.Join(files, " ")+"; do cat $f 2>/dev/null || echo -n none; echo -n ' '; done")
 }
 
-// testLiveContent changes what the volumes of a running pod are made of, has an
-// optional object appear, and leaves an immutable one alone.
+// testLiveContent updates the objects behind a running pod's volumes, creates an optional object,
+// and checks that an immutable one is left unchanged.
 func testLiveContent(t *testing.T, n *node) {
 	const objects = `apiVersion: v1
 kind: ConfigMap
@@ -118,16 +117,16 @@ spec:
 `, busyboxImage), "apply", "-f", "-")
 	n.running("live")
 	files := []string{"/map/key", "/secret/sub/key", "/all/key", "/all/hidden", "/all/says", "/labels/says", "/fixed/key", "/later/key"}
-	says := func(want string) func() error {
+	filesContain := func(want string) func() error {
 		return func() error {
 			got, err := n.cat("live", files...)
 			if err == nil && got != want {
-				err = errors.New("the files say " + got)
+				err = errors.New("the files contain " + got)
 			}
 			return err
 		}
 	}
-	n.eventually("the files are there", says("1 1 1 1 1 1 fixed none "))
+	n.eventually("the files are there", filesContain("1 1 1 1 1 1 fixed none "))
 	if got := n.kubectl("exec", "live", "--", "busybox", "stat", "-L", "-c", "%a %g", "/secret/sub/key"); got != "440 4711\n" {
 		t.Errorf("the secret's file has mode and group %q", got)
 	}
@@ -137,14 +136,14 @@ spec:
 	n.kubectlIn(fmt.Sprintf(objects, "2"), "apply", "-f", "-")
 	n.kubectl("label", "--overwrite", "pod", "live", "says=2")
 	n.kubectlIn("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: later}\ndata: {key: came}\n", "apply", "-f", "-")
-	n.eventually("the files follow", says("2 2 2 2 2 2 fixed came "))
+	n.eventually("the files are updated", filesContain("2 2 2 2 2 2 fixed came "))
 	n.kubectl("delete", "pod", "live", "--timeout=3m")
 }
 
-// testPropagation mounts on the host below a pod's volume, and in a privileged
-// pod below the same volume, and looks on the other side.
+// testPropagation mounts below a pod's volume, on the host and in a privileged pod, and checks what
+// the other side sees.
 func testPropagation(t *testing.T, n *node) {
-	dir := sharedFolder(t)
+	dir := sharedDir(t)
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -157,7 +156,7 @@ func testPropagation(t *testing.T, n *node) {
 	const unprivileged = `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"unprivileged"},"spec":{"containers":[{"name":"c","image":"i",
 		"volumeMounts":[{"name":"v","mountPath":"/v","mountPropagation":"Bidirectional"}]}],"volumes":[{"name":"v","emptyDir":{}}]}}`
 	if out, err := n.tryKubectl(unprivileged, "apply", "-f", "-"); err == nil || !strings.Contains(out, "available only to privileged containers") {
-		t.Errorf("a pod that may mount for the host without privileges: %v, %s", err, out)
+		t.Errorf("bidirectional propagation without privileges: %v, %s", err, out)
 	}
 	n.busyboxPod("propagation", "sleep 1000", `    securityContext: {privileged: true}
     volumeMounts:
@@ -183,8 +182,8 @@ func testPropagation(t *testing.T, n *node) {
 	n.kubectl("delete", "pod", "propagation", "--timeout=3m")
 }
 
-// testLeftMounts has a pod mount something in its volume, where the host has it
-// too, and end without unmounting it. Another volume is mounted there by the runtime.
+// testLeftMounts runs a pod that mounts something in its volume, with propagation to the host, and
+// exits without unmounting it. The runtime mounts another volume there.
 func testLeftMounts(_ *testing.T, n *node) {
 	n.busyboxPod("leaves", "mkdir /both/own && busybox mount -t tmpfs -o size=64k tmpfs /both/own && touch /both/own/file && sleep 1000", `    securityContext: {privileged: true}
     volumeMounts:
@@ -194,20 +193,20 @@ func testLeftMounts(_ *testing.T, n *node) {
     - {name: other, mountPath: /memory/other}
 `, "  volumes: [{name: own, emptyDir: {}}, {name: other, emptyDir: {}}, {name: memory, emptyDir: {medium: Memory}}]\n")
 	pod := n.running("leaves")
-	folder := filepath.Join(n.root, "kubelet/pods", string(pod.UID))
-	own := filepath.Join(folder, "volumes/kubernetes.io~empty-dir/own/own/file")
-	n.eventually("its mount is on the host", func() error { _, err := os.Stat(own); return err })
+	dir := filepath.Join(n.root, "kubelet/pods", string(pod.UID))
+	own := filepath.Join(dir, "volumes/kubernetes.io~empty-dir/own/own/file")
+	n.eventually("the pod's mount is visible on the host", func() error { _, err := os.Stat(own); return err })
 	n.kubectl("delete", "pod", "leaves", "--timeout=3m")
-	n.eventually("nothing of the pod is left", func() error {
-		if _, err := os.Lstat(folder); !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s: %w", folder, err)
+	n.eventually("the pod is cleaned up", func() error {
+		if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s: %w", dir, err)
 		}
 		return nil
 	})
 }
 
-// localVolume is a PersistentVolume of a class that is a folder of the node.
-func localVolume(name, folder string) string {
+// localVolume is a PersistentVolume of the given class, backed by a directory on the node.
+func localVolume(name, dir string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: PersistentVolume
 metadata: {name: %[1]s}
@@ -218,10 +217,10 @@ spec:
   storageClassName: %[1]s
   local: {path: %[2]q}
   nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [edge-1]}]}]}}
-`, name, folder)
+`, name, dir)
 }
 
-// testOwnClaim gives a pod a volume by a claim that is made for it and goes with it.
+// testOwnClaim uses a generic ephemeral volume, whose claim is created and deleted with the pod.
 func testOwnClaim(t *testing.T, n *node) {
 	dir := t.TempDir()
 	n.kubectlIn(localVolume("own", dir), "apply", "-f", "-")
@@ -243,15 +242,15 @@ func testOwnClaim(t *testing.T, n *node) {
 		if out, err := n.tryKubectl("", "get", "pvc", "owner-data"); err == nil {
 			return errors.New(out)
 		}
-		return wants(n.kubectl("get", "pv", "own", "-o", "jsonpath={.status.phase}"), "Released")
+		return containsAll(n.kubectl("get", "pv", "own", "-o", "jsonpath={.status.phase}"), "Released")
 	})
 	if _, err := os.Stat(filepath.Join(dir, "file")); err != nil {
 		t.Errorf("the volume's data: %v", err)
 	}
 }
 
-// testGroup gives a folder of the host to the fsGroup of pods, one after the other:
-// a policy of OnRootMismatch looks at the top alone, and who may only read changes nothing.
+// testGroup applies the fsGroup of successive pods to a host directory. OnRootMismatch checks only
+// the top directory, and a read-only mount changes nothing.
 func testGroup(t *testing.T, n *node) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "sub/file")
@@ -268,7 +267,7 @@ spec: {accessModes: [ReadWriteOnce], storageClassName: group, resources: {reques
 		policy, readOnly, want string
 	}{
 		{"OnRootMismatch", "false", "4711 660 written"},
-		{"OnRootMismatch", "false", "0 600 written"}, // the file alone is another's again
+		{"OnRootMismatch", "false", "0 600 written"}, // only the file's group is reset
 		{"Always", "true", "0 600 refused"},
 		{"Always", "false", "4711 660 written"},
 	} {
@@ -287,9 +286,8 @@ spec: {accessModes: [ReadWriteOnce], storageClassName: group, resources: {reques
 	}
 }
 
-// testSubPaths gives containers parts of volumes: by name, by a variable, and of
-// a Secret. A container that starts again sees what its part is then, and a link
-// that leads out of the volume keeps it from starting.
+// testSubPaths mounts subpaths by name, by variable and from a Secret. A restarted container sees
+// the subpath's current content, and a symlink that leaves the volume prevents it from starting.
 func testSubPaths(t *testing.T, n *node) {
 	n.kubectlIn("apiVersion: v1\nkind: Secret\nmetadata: {name: part}\nstringData: {key: first}\n", "apply", "-f", "-")
 	n.kubectlIn(fmt.Sprintf(`apiVersion: v1
@@ -325,28 +323,28 @@ spec:
 	n.kubectlIn("apiVersion: v1\nkind: Secret\nmetadata: {name: part}\nstringData: {key: second}\n", "apply", "-f", "-")
 	volumes := filepath.Join(n.root, "kubelet/pods", string(n.pod("parts").UID), "volumes")
 	secret := filepath.Join(volumes, "kubernetes.io~secret/secret/key")
-	n.eventually("the volume follows", func() error {
+	n.eventually("the volume is updated", func() error {
 		if got, err := os.ReadFile(secret); err != nil || string(got) != "second" {
 			return fmt.Errorf("%q, %w", got, err)
 		}
 		return nil
 	})
 	if got, err := n.cat("parts", "/key"); err != nil || got != "first " {
-		t.Errorf("the part changed under the container: %q, %v", got, err)
+		t.Errorf("the subpath changed under the container: %q, %v", got, err)
 	}
-	end := func() { // from outside: a command in the container may be killed with it
+	end := func() { // from the host, because a command in the container may be killed with it
 		t.Helper()
 		if err := os.WriteFile(filepath.Join(volumes, "kubernetes.io~empty-dir", "work", "end"), nil, 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 	end()
-	n.eventually("it started again, with the part of now", starts("first\nsecond\n "))
+	n.eventually("the container restarts with the current subpath", starts("first\nsecond\n "))
 
 	n.kubectl("exec", "parts", "--", "sh", "-c", "busybox rm -r /whole/logs && busybox ln -s / /whole/logs")
 	end()
-	n.eventually("it does not start with a part that is a link out of the volume", func() error {
-		return wants(n.kubectl("get", "pod", "parts", "-o", "jsonpath={.status.containerStatuses[0].state.waiting}"), "CreateContainerConfigError", "failed to prepare subPath")
+	n.eventually("the container does not start with a subpath that leaves the volume", func() error {
+		return containsAll(n.kubectl("get", "pod", "parts", "-o", "jsonpath={.status.containerStatuses[0].state.waiting}"), "CreateContainerConfigError", "failed to prepare subPath")
 	})
 	n.kubectl("delete", "pod", "parts", "--timeout=3m")
 }

@@ -198,7 +198,7 @@ spec:
 		_, err := n.tryKubectl("apiVersion: example.com/v1\nkind: Widget\nmetadata: {name: gear}\n", "apply", "-f", "-")
 		return err
 	})
-	if err := wants(n.kubectl("explain", "widget.size"), "Number of teeth."); err != nil {
+	if err := containsAll(n.kubectl("explain", "widget.size"), "Number of teeth."); err != nil {
 		t.Error(err)
 	}
 }

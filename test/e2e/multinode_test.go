@@ -15,8 +15,8 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// servePod is the manifest of a pod that answers HTTP on a port of its own; ports
-// are lines of its list "ports", which may be none.
+// servePod returns the manifest of a pod that serves HTTP. ports holds the lines of its "ports"
+// list and may be empty.
 func servePod(name string, ports ...string) string {
 	text := fmt.Sprintf(`apiVersion: v1
 kind: Pod
@@ -37,8 +37,8 @@ spec:
 	return text
 }
 
-// TestThreeNodes starts three nodes of one machine at the same moment, one of
-// them in a folder of a very long name, and takes one away.
+// TestThreeNodes starts three nodes on one host concurrently, one of them in a directory with a
+// very long name, and removes one.
 func TestThreeNodes(t *testing.T) {
 	nodes := []*node{newNode(t), newNode(t), newNode(t)}
 	long := filepath.Join(nodes[2].root, strings.Repeat("a-long-name-", 16), "node")
@@ -110,12 +110,12 @@ func TestThreeNodes(t *testing.T) {
 		for _, line := range lost {
 			for n, in := range instances {
 				if n != gone && (strings.Contains(line, in.ID) || strings.Contains(line, in.Subnet.String())) {
-					t.Errorf("%s: the removed node took %q with it, another's", list.name, line)
+					t.Errorf("%s: the removed node also removed %q of another node", list.name, line)
 				}
 			}
 		}
 		for _, line := range list.has {
-			// A chain of host ports does not say whose it is, and subnets are used again.
+			// A host port chain does not identify its node, and subnets are reused.
 			ours := strings.Contains(line, instances[gone].Subnet.String()) && !strings.HasPrefix(line, "-A CNI-DN-")
 			if strings.Contains(line, id) || ours {
 				t.Errorf("%s: the removed node left %q", list.name, line)
@@ -124,8 +124,8 @@ func TestThreeNodes(t *testing.T) {
 	}
 }
 
-// TestSubnetOfANodeThatIsDown makes a second node while nothing but its folder
-// tells of the first.
+// TestSubnetOfANodeThatIsDown creates a second node while only the root directory of the first one
+// exists.
 func TestSubnetOfANodeThatIsDown(t *testing.T) {
 	t.Parallel()
 	one, two := newNode(t), newNode(t)
@@ -144,8 +144,8 @@ func TestSubnetOfANodeThatIsDown(t *testing.T) {
 	taken := newNode(t)
 	taken.flags = []string{"--pod-cidr", in.Subnet.String()}
 	out, err := taken.tryUp()
-	if err == nil || wants(out, in.Subnet.String()+" overlaps", "the node in "+one.root) != nil {
-		t.Errorf("a subnet that a node has, which is down: %v\n%s", err, out)
+	if err == nil || containsAll(out, in.Subnet.String()+" overlaps", "the node in "+one.root) != nil {
+		t.Errorf("the subnet of a stopped node: %v\n%s", err, out)
 	}
 
 	two.flags = []string{"--pod-cidr", "100.127.77.0/28"}
@@ -156,12 +156,12 @@ func TestSubnetOfANodeThatIsDown(t *testing.T) {
 	}
 	kill(t, two.report().PID)
 	two.flags = []string{"--pod-cidr", "100.127.78.0/28"}
-	if out, err = two.tryUp(); err == nil || wants(out, "stop them first") != nil {
+	if out, err = two.tryUp(); err == nil || containsAll(out, "stop them first") != nil {
 		t.Errorf("another subnet while pods run: %v\n%s", err, out)
 	}
 }
 
-// reach asks a pod that serves HTTP until it answers.
+// reach polls a pod's HTTP server until it responds.
 func reach(t *testing.T, address string) {
 	t.Helper()
 	(&node{t: t}).eventually(address+" answers", func() error {

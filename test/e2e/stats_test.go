@@ -17,9 +17,9 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
-// figuresPods are a pod that uses a known amount of everything, and one that does not
-// come up. %[1]s is the image, %[2]s a folder with the folders 0 to 9.
-const figuresPods = `apiVersion: v1
+// statsPods are a pod with known usage of each resource and a pod that never starts. %[1]s is the
+// image and %[2]s a directory with the subdirectories 0 to 9.
+const statsPods = `apiVersion: v1
 kind: PersistentVolume
 metadata: {name: figures}
 spec:
@@ -77,37 +77,37 @@ spec:
   - {name: data, hostPath: {path: %[2]s/3}}
 `
 
-// TestFigures holds what a node says that its pods use against what the kernel and du
-// say of the same things.
-func TestFigures(t *testing.T) {
+// TestStats compares the usage that a node reports for its pods with the values from the kernel and
+// du.
+func TestStats(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	volumes := ""
 	for i := range 10 {
-		folder := filepath.Join(dir, strconv.Itoa(i))
-		if err := errors.Join(os.Mkdir(folder, 0o755), os.WriteFile(filepath.Join(folder, "f"), make([]byte, (i+1)<<16), 0o644)); err != nil {
+		volumeDir := filepath.Join(dir, strconv.Itoa(i))
+		if err := errors.Join(os.Mkdir(volumeDir, 0o755), os.WriteFile(filepath.Join(volumeDir, "f"), make([]byte, (i+1)<<16), 0o644)); err != nil {
 			t.Fatal(err)
 		}
 		if i < 9 {
-			volumes += fmt.Sprintf("  - {name: v%d, hostPath: {path: %s}}\n", i, folder)
+			volumes += fmt.Sprintf("  - {name: v%d, hostPath: {path: %s}}\n", i, volumeDir)
 		}
 	}
 	n := newNode(t)
 	n.up()
 	n.importBusybox()
-	n.kubectlIn(fmt.Sprintf(figuresPods, busyboxImage, dir, volumes), "apply", "-f", "-")
+	n.kubectlIn(fmt.Sprintf(statsPods, busyboxImage, dir, volumes), "apply", "-f", "-")
 	pod := n.running("figures")
 	for _, path := range []string{"/scratch/file", "/layer"} {
 		n.kubectl("exec", "figures", "-c", "disk", "--", "/demo", "burn", "disk", path, "3Mi")
 	}
 	for name, test := range map[string]func(*testing.T, *node, *v1.Pod){
-		"processor":       testProcessorFigures,
-		"memory":          testMemoryFigures,
-		"network":         testNetworkFigures,
-		"disk":            testDiskFigures,
-		"volumes":         testVolumeFigures,
-		"the node":        testNodeFigures,
-		"only the newest": testRestartedFigures,
+		"processor":       testCPUStats,
+		"memory":          testMemoryStats,
+		"network":         testNetworkStats,
+		"disk":            testDiskStats,
+		"volumes":         testVolumeStats,
+		"the node":        testNodeStats,
+		"only the newest": testRestartedStats,
 		"top":             testTop,
 		"cAdvisor":        testCadvisorSeries,
 		"metrics API":     testMetricsAPI,
@@ -120,7 +120,7 @@ func TestFigures(t *testing.T) {
 	}
 }
 
-// raw asks the node's kubelet through the API.
+// raw queries the kubelet through the API server.
 func (n *node) raw(path string) ([]byte, error) {
 	api, err := n.coreAPI()
 	if err != nil {
@@ -131,7 +131,7 @@ func (n *node) raw(path string) ([]byte, error) {
 	return api.RESTClient().Get().RequestURI("/api/v1/nodes/" + n.name + "/proxy" + path).Do(ctx).Raw()
 }
 
-// summary returns what the node says that it and a pod use.
+// summary returns the reported stats of the node and of a pod.
 func (n *node) summary(pod string) (*statsapi.Summary, *statsapi.PodStats, error) {
 	data, err := n.raw("/stats/summary")
 	if err != nil {
@@ -149,7 +149,7 @@ func (n *node) summary(pod string) (*statsapi.Summary, *statsapi.PodStats, error
 	return nil, nil, fmt.Errorf("the summary has no pod %s", pod)
 }
 
-// container returns the figures of one container.
+// container returns the stats of one container.
 func container(p *statsapi.PodStats, name string) (*statsapi.ContainerStats, error) {
 	for i := range p.Containers {
 		if p.Containers[i].Name == name {
@@ -159,7 +159,7 @@ func container(p *statsapi.PodStats, name string) (*statsapi.ContainerStats, err
 	return nil, fmt.Errorf("the summary has no container %s", name)
 }
 
-// processOf returns a process of a pod's container, as the host sees it.
+// processOf returns the host PID of a process in a pod's container.
 func processOf(t *testing.T, pod *v1.Pod, name string) string {
 	t.Helper()
 	for _, c := range pod.Status.ContainerStatuses {
@@ -177,9 +177,8 @@ func processOf(t *testing.T, pod *v1.Pod, name string) string {
 	return ""
 }
 
-// processorTime returns what the kernel says that a process's control group has used, in
-// nanoseconds.
-func processorTime(t *testing.T, process string) uint64 {
+// cpuTime returns the CPU time of a process's cgroup according to the kernel, in nanoseconds.
+func cpuTime(t *testing.T, process string) uint64 {
 	t.Helper()
 	unified := ""
 	for line := range strings.Lines(read(t, process+"/cgroup")) {
@@ -205,7 +204,7 @@ func number(t *testing.T, text string) uint64 {
 	return n
 }
 
-// du returns what a folder takes by the tool of that name, in bytes and inodes.
+// du returns the bytes and inodes that du(1) reports for a directory.
 func du(t *testing.T, path string) (bytes, inodes uint64) {
 	t.Helper()
 	count := func(flags ...string) uint64 {
@@ -219,7 +218,7 @@ func du(t *testing.T, path string) (bytes, inodes uint64) {
 	return count("-B1"), count("--inodes")
 }
 
-// near reports whether a figure is there and not below low or above high.
+// near checks that a value is present and between low and high, inclusive.
 func near(got *uint64, low, high uint64) error {
 	switch {
 	case got == nil:
@@ -230,13 +229,13 @@ func near(got *uint64, low, high uint64) error {
 	return nil
 }
 
-// testProcessorFigures reads the kernel's counter before and after the node has.
-func testProcessorFigures(t *testing.T, n *node, pod *v1.Pod) {
+// testCPUStats brackets the reported CPU time between two reads of the kernel's counter.
+func testCPUStats(t *testing.T, n *node, pod *v1.Pod) {
 	process := processOf(t, pod, "cpu")
-	low := processorTime(t, process)
+	low := cpuTime(t, process)
 	began := time.Now()
 	var c *statsapi.ContainerStats
-	n.eventually("a figure of now", func() error {
+	n.eventually("a fresh CPU sample", func() error {
 		_, p, err := n.summary("figures")
 		if err == nil {
 			c, err = container(p, "cpu")
@@ -247,13 +246,13 @@ func testProcessorFigures(t *testing.T, n *node, pod *v1.Pod) {
 		case c.CPU == nil || c.CPU.UsageNanoCores == nil || !c.CPU.Time.After(began):
 			return fmt.Errorf("processor: %+v", c.CPU)
 		}
-		// A collection that was late has the next one at its heels, and no rate to speak of.
+		// A late collection is closely followed by the next one, which makes the rate meaningless.
 		if err := near(c.CPU.UsageNanoCores, 1e6, 4e8); err != nil {
-			return fmt.Errorf("a loop that may have 0.3 cores: rate %w", err)
+			return fmt.Errorf("a loop limited to 0.3 cores: rate %w", err)
 		}
 		return nil
 	})
-	if err := near(c.CPU.UsageCoreNanoSeconds, low, processorTime(t, process)); err != nil {
+	if err := near(c.CPU.UsageCoreNanoSeconds, low, cpuTime(t, process)); err != nil {
 		t.Errorf("processor time %v", err)
 	}
 	if c.StartTime.IsZero() || c.StartTime.After(time.Now()) {
@@ -261,9 +260,9 @@ func testProcessorFigures(t *testing.T, n *node, pod *v1.Pod) {
 	}
 }
 
-func testMemoryFigures(_ *testing.T, n *node, _ *v1.Pod) {
+func testMemoryStats(_ *testing.T, n *node, _ *v1.Pod) {
 	const held = 64 << 20
-	n.eventually("the memory that is held", func() error {
+	n.eventually("the allocated memory is reported", func() error {
 		_, p, err := n.summary("figures")
 		if err != nil {
 			return err
@@ -288,32 +287,32 @@ func testMemoryFigures(_ *testing.T, n *node, _ *v1.Pod) {
 		if err != nil {
 			return err
 		}
-		return wants(string(data), `container_memory_working_set_bytes{container="memory",namespace="default",pod="figures"} `,
+		return containsAll(string(data), `container_memory_working_set_bytes{container="memory",namespace="default",pod="figures"} `,
 			`container_start_time_seconds{container="cpu",`, `pod_cpu_usage_seconds_total{namespace="default",pod="figures"} `,
 			"node_cpu_usage_seconds_total ", "resource_scrape_error 0\n")
 	})
 }
 
-// testNetworkFigures has the pod answer, and reads the counters of its interface where
-// it lives.
-func testNetworkFigures(t *testing.T, n *node, pod *v1.Pod) {
+// testNetworkStats sends requests to the pod and reads the interface counters in its network
+// namespace.
+func testNetworkStats(t *testing.T, n *node, pod *v1.Pod) {
 	path := "http://" + pod.Status.PodIP + ":8080/" + strings.Repeat("x", 2000)
 	n.eventually("the pod listens", func() error {
 		_, err := fetch(t, path)
 		return err
 	})
 	for range 100 {
-		answer, err := http.Get(path)
+		resp, err := http.Get(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.Copy(io.Discard, answer.Body); err != nil {
+		if _, err := io.Copy(io.Discard, resp.Body); err != nil {
 			t.Error(err)
 		}
-		answer.Body.Close()
+		resp.Body.Close()
 	}
 	devices := processOf(t, pod, "disk") + "/net/dev"
-	n.eventually("what came and went", func() error {
+	n.eventually("the network counters match", func() error {
 		_, p, err := n.summary("figures")
 		switch {
 		case err != nil:
@@ -327,8 +326,8 @@ func testNetworkFigures(t *testing.T, n *node, pod *v1.Pod) {
 	})
 }
 
-// testDiskFigures is about layers, logs, and what a pod has on the node's disk in all.
-func testDiskFigures(t *testing.T, n *node, pod *v1.Pod) {
+// testDiskStats covers writable layers, logs and a pod's total ephemeral storage.
+func testDiskStats(t *testing.T, n *node, pod *v1.Pod) {
 	const written = 3 << 20
 	logs := filepath.Join(n.root, "logs", "pods", "default_figures_"+string(pod.UID))
 	scratch := filepath.Join(n.root, "kubelet", "pods", string(pod.UID), "volumes", "kubernetes.io~empty-dir", "scratch")
@@ -363,9 +362,9 @@ func testDiskFigures(t *testing.T, n *node, pod *v1.Pod) {
 	})
 }
 
-// testVolumeFigures holds that ten folders of one disk have ten figures, in the Summary
-// and as series.
-func testVolumeFigures(t *testing.T, n *node, pod *v1.Pod) {
+// testVolumeStats checks that ten directories on one disk have separate stats, in the Summary and
+// in the metrics.
+func testVolumeStats(t *testing.T, n *node, pod *v1.Pod) {
 	dir := ""
 	for _, v := range pod.Spec.Volumes {
 		if v.Name == "v0" {
@@ -380,13 +379,13 @@ func testVolumeFigures(t *testing.T, n *node, pod *v1.Pod) {
 			bytes, inodes := du(t, filepath.Join(dir, strconv.Itoa(i)))
 			err := errors.Join(near(v.UsedBytes, bytes, bytes), near(v.InodesUsed, inodes, inodes), near(v.CapacityBytes, bytes, 1<<60))
 			if i == 9 && (v.PVCRef == nil || *v.PVCRef != statsapi.PVCReference{Namespace: "default", Name: "figures"}) {
-				err = errors.Join(err, fmt.Errorf("it is of claim %v", v.PVCRef))
+				err = errors.Join(err, fmt.Errorf("the volume has claim %v", v.PVCRef))
 			}
 			return err
 		}
 		return fmt.Errorf("the summary has no volume %s", name)
 	}
-	n.eventually("ten figures", func() error {
+	n.eventually("each of the ten volumes has stats", func() error {
 		_, p, err := n.summary("figures")
 		for i := range 10 {
 			if err == nil {
@@ -395,7 +394,7 @@ func testVolumeFigures(t *testing.T, n *node, pod *v1.Pod) {
 		}
 		return err
 	})
-	n.eventually("figures of a pod that does not come up", func() error {
+	n.eventually("stats of a pod that never starts", func() error {
 		_, p, err := n.summary("crashes")
 		if err != nil {
 			return err
@@ -416,11 +415,11 @@ func testVolumeFigures(t *testing.T, n *node, pod *v1.Pod) {
 		if err != nil {
 			return err
 		}
-		return wants(string(series), want...)
+		return containsAll(string(series), want...)
 	})
 }
 
-func testNodeFigures(t *testing.T, n *node, _ *v1.Pod) {
+func testNodeStats(t *testing.T, n *node, _ *v1.Pod) {
 	var node *statsapi.NodeStats
 	system := map[string]*statsapi.ContainerStats{}
 	n.eventually("a collection with the pod, its memory and its images", func() error {
@@ -447,7 +446,7 @@ func testNodeFigures(t *testing.T, n *node, _ *v1.Pod) {
 	_, total, _ := strings.Cut(read(t, "/proc/meminfo"), "MemTotal:")
 	total, _, _ = strings.Cut(total, "kB")
 	if got, want := *node.Memory.AvailableBytes+*node.Memory.WorkingSetBytes, number(t, total)<<10; got != want {
-		t.Errorf("memory that is available and that is not: %d together, the machine has %d", got, want)
+		t.Errorf("available and used memory add up to %d, the host has %d", got, want)
 	}
 	pid := n.report().PID
 	_, containerd, _ := strings.Cut(read(t, filepath.Join(n.root, "logs", "holdfast.log")), "part=containerd pid=")
@@ -473,14 +472,14 @@ func testNodeFigures(t *testing.T, n *node, _ *v1.Pod) {
 	}
 }
 
-// testCadvisorSeries holds that the series that dashboards use are there for a container
-// and its pod, with the kernel's figures.
+// testCadvisorSeries checks that the series that dashboards use exist for a container and its pod,
+// and match the kernel's values.
 func testCadvisorSeries(t *testing.T, n *node, pod *v1.Pod) {
 	process := processOf(t, pod, "cpu")
-	low := processorTime(t, process)
+	low := cpuTime(t, process)
 	var data []byte
 	const used = `container_cpu_usage_seconds_total{container="cpu",`
-	n.eventually("the loop's processor time", func() error {
+	n.eventually("the loop's CPU time", func() error {
 		var err error
 		if data, err = n.raw("/metrics/cadvisor"); err != nil {
 			return err
@@ -493,7 +492,7 @@ func testCadvisorSeries(t *testing.T, n *node, pod *v1.Pod) {
 			return fmt.Errorf("%s: %w", used, err)
 		}
 		nanos := uint64(seconds * 1e9)
-		return near(&nanos, low-1000, processorTime(t, process)+1000) // which a float rounds
+		return near(&nanos, low-1000, cpuTime(t, process)+1000) // allow for floating-point rounding
 	})
 	want := []string{
 		"machine_cpu_cores{", "machine_memory_bytes{", `container_cpu_usage_seconds_total{container="",id="/",`,
@@ -508,12 +507,12 @@ func testCadvisorSeries(t *testing.T, n *node, pod *v1.Pod) {
 	} {
 		want = append(want, series+`{container="cpu",`)
 	}
-	n.eventually("all series", func() error { // the runtime measures layers in its own time
+	n.eventually("all series", func() error { // the runtime measures layers on its own schedule
 		var err error
 		if data, err = n.raw("/metrics/cadvisor"); err != nil {
 			return err
 		}
-		return wants(string(data), want...)
+		return containsAll(string(data), want...)
 	})
 	for line := range strings.Lines(string(data)) {
 		if strings.HasPrefix(line, `container_spec_cpu_quota{container="cpu",`) && !strings.HasSuffix(line, "} 30000\n") {
@@ -522,11 +521,11 @@ func testCadvisorSeries(t *testing.T, n *node, pod *v1.Pod) {
 	}
 }
 
-// testRestartedFigures ends a container, whose successor has its figures alone.
-func testRestartedFigures(t *testing.T, n *node, pod *v1.Pod) {
+// testRestartedStats kills a container and checks that only its replacement has stats.
+func testRestartedStats(t *testing.T, n *node, pod *v1.Pod) {
 	before := processOf(t, pod, "memory")
 	kill(t, int(number(t, filepath.Base(before)))) //nolint:gosec // a process identifier
-	n.eventually("it has started again", func() error {
+	n.eventually("the container has restarted", func() error {
 		_, p, err := n.summary("figures")
 		if err != nil {
 			return err
@@ -541,15 +540,15 @@ func testRestartedFigures(t *testing.T, n *node, pod *v1.Pod) {
 			}
 			got, err := container(p, "memory")
 			if err == nil && !got.StartTime.Equal(&c.State.Running.StartedAt) {
-				err = fmt.Errorf("it started at %v, the figures are of %v", c.State.Running.StartedAt, got.StartTime)
+				err = fmt.Errorf("the container started at %v, its stats report %v", c.State.Running.StartedAt, got.StartTime)
 			}
 			return err
 		}
-		return errors.New("it has not started again")
+		return errors.New("the container has not restarted")
 	})
 }
 
-// testTop shows the figures by the command, as a table and for programs.
+// testTop checks the table and the machine-readable output of "holdfast top".
 func testTop(t *testing.T, n *node, _ *v1.Pod) {
 	n.eventually("each volume has a row", func() error {
 		out, err := n.try("top", "volumes", "figures", "--sort-by", "used", "-o", "wide")
@@ -557,15 +556,15 @@ func testTop(t *testing.T, n *node, _ *v1.Pod) {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		out = strings.Join(strings.Fields(out), " ")
-		if err := wants(out, "CLAIM NODE default figures scratch emptyDir 3.0Mi "); err != nil {
-			return err // the largest comes first
+		if err := containsAll(out, "CLAIM NODE default figures scratch emptyDir 3.0Mi "); err != nil {
+			return err // sorted by size, largest first
 		}
 		for i := range 9 {
-			if err := wants(out, fmt.Sprintf(" figures v%d hostPath %dKi ", i, (i+1)*64+4)); err != nil {
+			if err := containsAll(out, fmt.Sprintf(" figures v%d hostPath %dKi ", i, (i+1)*64+4)); err != nil {
 				return err
 			}
 		}
-		return wants(out, " figures v9 persistentVolumeClaim 644Ki ", "] 0% 2 walk ")
+		return containsAll(out, " figures v9 persistentVolumeClaim 644Ki ", "] 0% 2 walk ")
 	})
 	n.eventually("each volume has its kind", func() error {
 		var volumes []struct {
@@ -584,7 +583,7 @@ func testTop(t *testing.T, n *node, _ *v1.Pod) {
 		for _, v := range volumes {
 			kinds[v.PodRef.Name+"/"+v.Name] = v.Kind
 			if v.UsedBytes == nil || v.Time.IsZero() {
-				t.Errorf("volume without figures: %+v", v)
+				t.Errorf("volume without stats: %+v", v)
 			}
 		}
 		if kinds["figures/scratch"] != "emptyDir" || kinds["crashes/data"] != "hostPath" || kinds["figures/v9"] != "persistentVolumeClaim" {
@@ -594,13 +593,13 @@ func testTop(t *testing.T, n *node, _ *v1.Pod) {
 	})
 	n.eventually("the node has a row", func() error {
 		out, err := n.try("top", "nodes")
-		return errors.Join(err, wants(out, "NODE ", "CPU% ", "edge-1 ", "m ", "i ", "% "))
+		return errors.Join(err, containsAll(out, "NODE ", "CPU% ", "edge-1 ", "m ", "i ", "% "))
 	})
 	n.eventually("the container that holds memory comes first", func() error {
 		out, err := n.try("top", "pods", "figures", "--containers", "--sort-by", "memory")
-		return errors.Join(err, wants(strings.Join(strings.Fields(out), " "), "STORAGE default figures memory ", " figures cpu ", " figures disk "))
+		return errors.Join(err, containsAll(strings.Join(strings.Fields(out), " "), "STORAGE default figures memory ", " figures cpu ", " figures disk "))
 	})
-	// As in a cluster: any kubeconfig, here of an account that may only look.
+	// As in a cluster, any kubeconfig works; this one is for a read-only account.
 	file := filepath.Join(t.TempDir(), "kubeconfig")
 	n.holdfast("kubeconfig", "--user", "looks", "--role", "cluster-admin", "--file", file)
 	n.eventually("the account sees the pods, the larger one first", func() error {
@@ -608,13 +607,13 @@ func testTop(t *testing.T, n *node, _ *v1.Pod) {
 		if err == nil && strings.Index(pods, "figures") > strings.Index(pods, "crashes") {
 			err = errors.New(pods)
 		}
-		return errors.Join(err, wants(pods, "NAMESPACE ", "default     figures   "))
+		return errors.Join(err, containsAll(pods, "NAMESPACE ", "default     figures   "))
 	})
 	n.kubectl("delete", "serviceaccount", "-n", "holdfast-accounts", "looks")
 	if out, err := n.try("top", "pods", "--sort-by", "size"); err == nil || !strings.Contains(out, `"size": want one of name, cpu`) {
-		t.Errorf("an order that is none: %v, %s", err, out)
+		t.Errorf("invalid sort key: %v, %s", err, out)
 	}
 	if out, err := n.try("top", "pods", "--node", "elsewhere"); err == nil || !strings.Contains(out, `get node elsewhere`) {
-		t.Errorf("a node that is none: %v, %s", err, out)
+		t.Errorf("unknown node: %v, %s", err, out)
 	}
 }

@@ -20,11 +20,11 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// crowdSize is how many pods of the folder come and go while there is trouble.
+// crowdSize is the number of static pods that start and stop during a disruption.
 const crowdSize = 5
 
-// crowdPod is one of them: each has an init container, a sidecar and a hook, so
-// that trouble may come at many points of its life.
+// crowdPod has an init container, a sidecar and a hook, so that a disruption can hit many points of
+// its lifecycle.
 const crowdPod = `apiVersion: v1
 kind: Pod
 metadata: {name: crowd-%d, labels: {crowd: "yes"}}
@@ -43,22 +43,22 @@ spec:
   - {name: fast, emptyDir: {medium: Memory}}
 `
 
-func (n *node) crowdComes() {
+func (n *node) startCrowd() {
 	n.t.Helper()
 	for i := range crowdSize {
 		n.write(fmt.Sprintf("crowd-%d.yaml", i), fmt.Sprintf(crowdPod, i))
 	}
 }
 
-func (n *node) crowdGoes() {
+func (n *node) stopCrowd() {
 	n.t.Helper()
 	for i := range crowdSize {
 		n.remove(fmt.Sprintf("crowd-%d.yaml", i))
 	}
 }
 
-// crowdIs returns nil once so many pods of the crowd are there, all ready, and
-// nothing is left of others.
+// crowdIs returns nil once exactly the given number of crowd pods exist, all are ready, and the
+// others are cleaned up.
 func (n *node) crowdIs(size int) error {
 	n.t.Helper()
 	pods, err := n.podsOf(v1.NamespaceDefault, "crowd=yes")
@@ -80,14 +80,14 @@ func (n *node) crowdIs(size int) error {
 	return err
 }
 
-// A trouble is made while pods come or go, and ends with the returned call.
-type trouble struct {
+// A disruption is injected while pods start or stop. The returned function ends it.
+type disruption struct {
 	name string
 	make func(n *faultNode, random *rand.Rand) (end func())
-	long bool // left to the soak tier
+	long bool // soak tier only
 }
 
-var troubles = []trouble{
+var disruptions = []disruption{
 	{"containerd is killed", killContainerd, false},
 	{"containerd is killed again and again", func(n *faultNode, random *rand.Rand) func() {
 		for range 3 {
@@ -115,7 +115,7 @@ var troubles = []trouble{
 
 func killContainerd(n *faultNode, _ *rand.Rand) func() {
 	var pid int
-	n.eventually("there is a containerd", func() error {
+	n.eventually("containerd is running", func() error {
 		pids := pidsOf(n.t, filepath.Join(n.root, "containerd", "config.toml"))
 		if len(pids) != 1 {
 			return fmt.Errorf("processes %v", pids)
@@ -136,10 +136,10 @@ func (n *node) stopContainerd() (pid int) {
 	return pid
 }
 
-// proxied are the troubles that a proxy before the runtime makes.
-var proxied = []trouble{
+// proxied are the disruptions that a proxy in front of the runtime injects.
+var proxied = []disruption{
 	{"every call takes its time", func(n *faultNode, random *rand.Rand) func() {
-		var mu sync.Mutex // guards random: calls ask at the same time
+		var mu sync.Mutex // guards random against concurrent calls
 		n.proxy.Set(func(faultpoint.Call) faultpoint.Fault {
 			mu.Lock()
 			defer mu.Unlock()
@@ -149,10 +149,10 @@ var proxied = []trouble{
 	}, true},
 }
 
-// TestRuntimeTroubleUnderWork has the runtime die, hang and be slow while pods
-// start and while they end. They get there, nothing is left, and a pod that only
-// runs is not touched. Most of it needs the soak tier.
-func TestRuntimeTroubleUnderWork(t *testing.T) {
+// TestRuntimeFailuresUnderLoad kills, hangs and slows the runtime while pods start and while they
+// stop. The pods converge, nothing leaks, and a running pod is not disturbed. Most cases need the
+// soak tier.
+func TestRuntimeFailuresUnderLoad(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
 	n.configure("  runtimeRequestTimeout: 5s\n")
@@ -161,34 +161,34 @@ func TestRuntimeTroubleUnderWork(t *testing.T) {
 	n.write("stays.yaml", servePod("stays"))
 	before := containers(n.running("stays-edge-1"))
 	f := &faultNode{node: n}
-	for _, tr := range troubles {
-		f.underWork(t, tr, random)
+	for _, tr := range disruptions {
+		f.underLoad(t, tr, random)
 	}
 	f = n.behindProxy()
 	for _, tr := range proxied {
-		f.underWork(t, tr, random)
+		f.underLoad(t, tr, random)
 	}
 	f.proxy.Set(func(faultpoint.Call) faultpoint.Fault { return faultpoint.Fault{} })
 	step(t, "the start of one pod hangs", func(t *testing.T) {
 		n.t = t
-		f.oneHangs("RunPodSandbox", "crowd-0", "FailedCreatePodSandBox", func() { n.crowdComes() }, crowdSize-1, crowdSize)
+		f.oneHangs("RunPodSandbox", "crowd-0", "FailedCreatePodSandBox", func() { n.startCrowd() }, crowdSize-1, crowdSize)
 	})
 	if testkit.Soak {
 		step(t, "the end of one pod hangs", func(t *testing.T) {
 			n.t = t
 			id := strings.TrimPrefix(n.pod("crowd-0-edge-1").Status.ContainerStatuses[0].ContainerID, "containerd://")
-			f.oneHangs("StopContainer", id, "FailedKillPod", func() { n.crowdGoes() }, 0, 0)
+			f.oneHangs("StopContainer", id, "FailedKillPod", func() { n.stopCrowd() }, 0, 0)
 		})
 	}
 	n.t = t
 	if after := containers(n.running("stays-edge-1")); after != before {
-		t.Errorf("a pod that only ran was touched: %s, before %s", after, before)
+		t.Errorf("a running pod was disturbed: %s, previously %s", after, before)
 	}
 }
 
-// underWork makes trouble some time after the crowd begins to come, and again
-// after it begins to go.
-func (n *faultNode) underWork(t *testing.T, tr trouble, random *rand.Rand) {
+// underLoad injects a disruption shortly after the crowd begins to start, and again after it begins
+// to stop.
+func (n *faultNode) underLoad(t *testing.T, tr disruption, random *rand.Rand) {
 	t.Helper()
 	if tr.long && !testkit.Soak {
 		return
@@ -199,7 +199,7 @@ func (n *faultNode) underWork(t *testing.T, tr trouble, random *rand.Rand) {
 			name  string
 			begin func()
 			size  int
-		}{{"pods come", n.crowdComes, crowdSize}, {"pods go", n.crowdGoes, 0}} {
+		}{{"pods come", n.startCrowd, crowdSize}, {"pods go", n.stopCrowd, 0}} {
 			work.begin()
 			after := time.Duration(random.Int64N(int64(1500 * time.Millisecond)))
 			t.Logf("%s: after %v", work.name, after)
@@ -211,15 +211,15 @@ func (n *faultNode) underWork(t *testing.T, tr trouble, random *rand.Rand) {
 	})
 }
 
-// oneHangs has a call of one pod hang, while others are at work. They do not wait
-// for it, what hangs is shown, and it goes on when the runtime does.
+// oneHangs hangs one pod's runtime call while other pods are syncing. The others are not blocked,
+// the hang is reported, and the pod proceeds once the runtime responds.
 func (n *faultNode) oneHangs(verb, names, event string, begin func(), beside, then int) {
 	n.t.Helper()
 	n.proxy.Set(func(c faultpoint.Call) faultpoint.Fault {
 		return faultpoint.Fault{Hang: c.Verb == verb && c.Names(names)}
 	})
 	begin()
-	n.eventually("the others do not wait", func() error {
+	n.eventually("the other pods are not blocked", func() error {
 		pods, err := n.podsOf(v1.NamespaceDefault, "crowd=yes")
 		if err != nil {
 			return err
@@ -234,21 +234,21 @@ func (n *faultNode) oneHangs(verb, names, event string, begin func(), beside, th
 			}
 		}
 		if ready != beside || !there {
-			return fmt.Errorf("%d are ready, want %d; the one that hangs is there: %v", ready, beside, there)
+			return fmt.Errorf("%d are ready, want %d; the hung pod exists: %v", ready, beside, there)
 		}
 		return nil
 	})
-	n.eventually("the event says what hangs", func() error {
+	n.eventually("the event names the hung call", func() error {
 		out, err := n.tryKubectl("", "get", "events", "--field-selector", "type="+v1.EventTypeWarning+",involvedObject.name=crowd-0-edge-1")
-		return errors.Join(err, wants(out, event, "context deadline exceeded"))
+		return errors.Join(err, containsAll(out, event, "context deadline exceeded"))
 	})
-	n.eventually("the status says what hangs", func() error {
+	n.eventually("the status names the hung call", func() error {
 		out, err := n.try("status")
 		if err == nil {
 			return errors.New("status exits 0")
 		}
-		return wants(out, "Pod default/crowd-0-edge-1", "deadline exceeded")
+		return containsAll(out, "Pod default/crowd-0-edge-1", "deadline exceeded")
 	})
 	n.proxy.Set(func(faultpoint.Call) faultpoint.Fault { return faultpoint.Fault{} })
-	n.eventually("it goes on", func() error { return n.crowdIs(then) })
+	n.eventually("the hung pod proceeds", func() error { return n.crowdIs(then) })
 }

@@ -10,22 +10,21 @@ import (
 	"testing"
 )
 
-// TestFolder is what people do to a manifest folder beside writing good files
-// into it.
-func TestFolder(t *testing.T) {
+// TestManifestDir covers what users do to the manifest directory besides writing valid files.
+func TestManifestDir(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	// fault waits until status shows these texts.
-	fault := func(texts ...string) {
+	// problem waits until the status contains the texts.
+	problem := func(texts ...string) {
 		t.Helper()
-		n.eventually("status shows it", func() error {
+		n.eventually("the status shows the problem", func() error {
 			out, _ := n.try("status")
-			return wants(out, texts...)
+			return containsAll(out, texts...)
 		})
 	}
 	healthy := func() {
 		t.Helper()
-		n.eventually("nothing is wrong", func() error {
+		n.eventually("the node reports no problems", func() error {
 			if out, err := n.try("status"); err != nil {
 				return errors.New(out)
 			}
@@ -47,14 +46,14 @@ func TestFolder(t *testing.T) {
 			n.write(name, demoPod("a", "serve, --addr, ':9'", ""))
 		}
 		n.write("z.yaml", demoPod("z", "serve", ""))
-		n.running("z-edge-1") // the folder has been read since
+		n.running("z-edge-1") // the directory has been rescanned
 		unchanged()
 	})
 
 	step(t, "one name in two files", func(t *testing.T) {
 		n.t = t
 		n.write("copy.yaml", demoPod("a", "serve, --addr, ':9'", ""))
-		fault("copy.yaml", "a.yaml", "default/a")
+		problem("copy.yaml", "a.yaml", "default/a")
 		unchanged()
 		n.remove("copy.yaml")
 		healthy()
@@ -63,7 +62,7 @@ func TestFolder(t *testing.T) {
 	step(t, "an invalid Deployment", func(t *testing.T) {
 		n.t = t
 		n.write("deploy.yaml", "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {}\n")
-		fault("deploy.yaml:", "Deployment", "spec.template")
+		problem("deploy.yaml:", "Deployment", "spec.template")
 		n.remove("deploy.yaml")
 		healthy()
 	})
@@ -77,13 +76,13 @@ func TestFolder(t *testing.T) {
   - name: late
     configMap: {name: late}
 `))
-		n.eventually("the event says what it waits for", func() error {
-			return wants(n.kubectl("get", "events"), "ConfigMap default/late")
+		n.eventually("the event names the missing object", func() error {
+			return containsAll(n.kubectl("get", "events"), "ConfigMap default/late")
 		})
 		n.write("late.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: late}\ndata: {word: here}\n")
 		n.eventually("it runs", func() error {
 			out, err := n.tryKubectl("", "logs", "needy-edge-1")
-			return errors.Join(err, wants(out, "here"))
+			return errors.Join(err, containsAll(out, "here"))
 		})
 		n.remove("needy.yaml")
 		n.remove("late.yaml")
@@ -126,7 +125,7 @@ func TestFolder(t *testing.T) {
 		kill(t, n.report().PID)
 		n.write("a.yaml", "kind: Pod\n  broken")
 		n.up()
-		fault("a.yaml")
+		problem("a.yaml")
 		unchanged()
 		n.write("a.yaml", demoPod("a", "serve", ""))
 		healthy()
@@ -139,7 +138,7 @@ func TestFolder(t *testing.T) {
 		if err := os.Rename(dir, dir+".away"); err != nil {
 			t.Fatal(err)
 		}
-		fault("manifests")
+		problem("manifests")
 		unchanged()
 		if err := os.Rename(dir+".away", dir); err != nil {
 			t.Fatal(err)
@@ -156,14 +155,14 @@ func TestFolder(t *testing.T) {
 		seen := func(mark string) {
 			t.Helper()
 			n.write("mark.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: mark}\ndata: {at: "+mark+"}\n")
-			n.eventually("the folder has been read since", func() error {
+			n.eventually("the directory has been rescanned", func() error {
 				out, err := n.tryKubectl("", "get", "configmap", "mark", "-o", "yaml")
-				return errors.Join(err, wants(out, "at: "+mark))
+				return errors.Join(err, containsAll(out, "at: "+mark))
 			})
 			unchanged()
 		}
 		seen("moved")
-		n.write("b.yaml", strings.TrimSpace(text)) // its last line has no end
+		n.write("b.yaml", strings.TrimSpace(text)) // no trailing newline
 		seen("touched")
 		n.write("a.yaml", text)
 		n.remove("b.yaml")
@@ -178,12 +177,12 @@ func TestFolder(t *testing.T) {
 		n.eventually("new containers", func() error {
 			pod := n.pod("a-edge-1")
 			if pod == nil || containers(pod) == before || containers(pod) == "" {
-				return errors.New("still the old ones")
+				return errors.New("the containers have not been replaced")
 			}
 			return nil
 		})
 		n.running("a-edge-1")
-		n.eventually("its log", func() error { return wants(n.kubectl("logs", "a-edge-1"), "8081") })
+		n.eventually("its log", func() error { return containsAll(n.kubectl("logs", "a-edge-1"), "8081") })
 	})
 	n.t = t
 }

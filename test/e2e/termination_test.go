@@ -13,8 +13,8 @@ import (
 	v1 "k8s.io/api/core/v1"
 )
 
-// deaths are pods whose containers end in all the ways that are told apart. None
-// asks for an image that the node does not have.
+// deaths are pods whose containers terminate in each way that the API distinguishes. All of their
+// images are present on the node.
 const deaths = `apiVersion: v1
 kind: Pod
 metadata: {name: oom, labels: {deaths: "yes"}}
@@ -78,15 +78,15 @@ spec:
   - {name: kill, image: %[1]s, command: [sh, -c, 'kill -KILL $$$$']}
 `
 
-// A death is what the API shows of a container's end.
+// A death is a container's termination as the API reports it.
 type death struct {
 	Code    int32
 	Reason  string
 	Message string
 }
 
-// TestDeaths holds what the API shows of how containers ended: out of memory, by
-// exit code or signal, and with which words.
+// TestDeaths checks the exit code, reason and message of containers that were OOM-killed, exited or
+// were killed by a signal.
 func TestDeaths(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
@@ -110,7 +110,7 @@ func TestDeaths(t *testing.T) {
 		"ends/no-program":  {128, "StartError", "/no/such/program"},
 	}
 	got := map[string]death{}
-	n.eventually("all pods have ended", func() error {
+	n.eventually("all pods have terminated", func() error {
 		pods, err := n.podsOf(v1.NamespaceDefault, "deaths=yes")
 		if err != nil {
 			return err
@@ -123,7 +123,7 @@ func TestDeaths(t *testing.T) {
 			}
 			for _, c := range append(p.Status.InitContainerStatuses, p.Status.ContainerStatuses...) {
 				end := c.State.Terminated
-				if c.Name == "side" && c.LastTerminationState.Terminated != nil { // the last time it may have been stopped
+				if c.Name == "side" && c.LastTerminationState.Terminated != nil { // the last instance may have been stopped
 					end = c.LastTerminationState.Terminated
 				}
 				if end != nil {
@@ -137,10 +137,10 @@ func TestDeaths(t *testing.T) {
 		return nil
 	})
 	if end, ok := got["ends/no-program"]; ok && strings.Contains(end.Message, "/no/such/program") {
-		end.Message = "/no/such/program" // the runtime's own words
+		end.Message = "/no/such/program" // the runtime's own message
 		got["ends/no-program"] = end
 	}
-	if end, ok := got["ends/log"]; ok { // two streams: which is read first is chance
+	if end, ok := got["ends/log"]; ok { // the two streams are read in any order
 		end.Message = strings.Join(slices.Sorted(strings.Lines(end.Message)), "")
 		got["ends/log"] = end
 	}

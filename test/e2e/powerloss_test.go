@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// fetch returns what an HTTP server answers within a second.
+// fetch returns the response of an HTTP server, with a timeout of one second.
 func fetch(t *testing.T, url string) (string, error) {
 	t.Helper()
 	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
@@ -35,9 +35,8 @@ func fetch(t *testing.T, url string) (string, error) {
 	return string(body), err
 }
 
-// reboot does to the node what a power cut does to its machine: everything that
-// it runs is killed, nothing is mounted, and what the kernel and /run kept is
-// gone.
+// reboot simulates a power loss: it kills the node's processes, unmounts its mounts, and removes
+// its state from the kernel and /run.
 func (n *node) reboot() *instance.Instance {
 	n.t.Helper()
 	in, err := instance.Open(n.root)
@@ -47,7 +46,7 @@ func (n *node) reboot() *instance.Instance {
 	if pid := n.report().PID; pid != 0 {
 		kill(n.t, pid)
 	}
-	// containerd first: it would clean up behind the others.
+	// Kill containerd first, or it would clean up after the other processes.
 	for _, text := range []string{filepath.Join(n.root, "containerd", "config.toml"), in.Run("containerd.sock"), in.DNSDir()} {
 		killAll(n.t, func() []int { return pidsOf(n.t, text) })
 	}
@@ -72,8 +71,8 @@ func (n *node) reboot() *instance.Instance {
 	return in
 }
 
-// ownNetwork makes a network namespace that has nothing but loopback: no uplink,
-// no default route. A node that lives in it must be made after it.
+// ownNetwork creates a network namespace with only loopback: no uplink and no default route. Call
+// it before creating a node that uses the namespace.
 func ownNetwork(t *testing.T) (name string) {
 	t.Helper()
 	testenv.Need(t, "root", "ip", "nsenter")
@@ -99,10 +98,10 @@ func deleteNetwork(t *testing.T, name string) {
 	}
 }
 
-// forget takes away what the kernel keeps of an instance.
+// forget removes an instance's kernel state.
 func forget(t *testing.T, in *instance.Instance) {
 	t.Helper()
-	_, _ = run(t, "", "ip", "link", "delete", in.Bridge()) // the pods' own ends went with their namespaces
+	_, _ = run(t, "", "ip", "link", "delete", in.Bridge()) // the pods' veth ends were removed with their namespaces
 	for _, table := range []string{"filter", "nat"} {
 		listing, err := run(t, "", "iptables", "-w", "-t", table, "-S")
 		if err != nil {
@@ -116,7 +115,7 @@ func forget(t *testing.T, in *instance.Instance) {
 			case words[0] == "-N":
 				chains = append(chains, words[1])
 			case words[0] == "-A" && !strings.HasPrefix(words[1], "HOLDFAST-"+in.ID):
-				// The shell takes the quotes of a comment apart.
+				// The shell parses the quotes around a rule's comment.
 				if out, err := run(t, "", "sh", "-c", "iptables -w -t "+table+" -D "+strings.TrimPrefix(strings.TrimSpace(line), "-A ")); err != nil {
 					t.Fatalf("%s: %s", line, out)
 				}
@@ -140,7 +139,7 @@ func forget(t *testing.T, in *instance.Instance) {
 	}
 }
 
-// unmountBelow detaches what is mounted in dir, the innermost first.
+// unmountBelow detaches the mounts below dir, innermost first.
 func unmountBelow(dir string) error {
 	data, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -150,7 +149,7 @@ func unmountBelow(dir string) error {
 	for line := range strings.Lines(string(data)) {
 		if point := strings.Fields(line)[4]; strings.HasPrefix(point, dir+"/") {
 			left++
-			_ = syscall.Unmount(point, syscall.MNT_DETACH) // the next round sees what is left
+			_ = syscall.Unmount(point, syscall.MNT_DETACH) // the next iteration handles what remains
 		}
 	}
 	if left > 0 {
@@ -165,7 +164,7 @@ func killAll(t *testing.T, list func() []int) {
 	(&node{t: t}).eventually("processes end", func() error {
 		pids := list()
 		for _, pid := range pids {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
+			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited
 		}
 		if len(pids) > 0 {
 			return fmt.Errorf("processes %v", pids)
@@ -174,7 +173,7 @@ func killAll(t *testing.T, list func() []int) {
 	})
 }
 
-// pidsOf returns the processes that have text as a word of their command line.
+// pidsOf returns the processes that have text as a command-line argument.
 func pidsOf(t *testing.T, text string) []int {
 	t.Helper()
 	var pids []int
@@ -195,7 +194,7 @@ func cgroupPIDs(t *testing.T, in *instance.Instance) []int {
 	for _, root := range glob(t, "/sys/fs/cgroup/*"+in.CgroupParent(), "/sys/fs/cgroup"+in.CgroupParent()) {
 		out, err := run(t, "", "find", root, "-name", "cgroup.procs", "-exec", "cat", "{}", "+")
 		if err != nil {
-			continue // it went meanwhile
+			continue // removed concurrently
 		}
 		for word := range strings.FieldsSeq(out) {
 			if pid, err := strconv.Atoi(word); err == nil && pid > 0 && alive(pid) {
