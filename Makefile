@@ -19,7 +19,7 @@ GOBUILD     := CGO_ENABLED=0 $(GO) build
 LINT        := $(BIN)/tools/golangci-lint
 # Third-party programs that the tests run: in the smoke set, and in the full tier.
 SMOKE_PEERS := $(addprefix $(BIN)/tools/,kubectl controlplane)
-PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm traefik vpa-recommender)
+PEERS       := $(SMOKE_PEERS) $(addprefix $(BIN)/tools/,helm kubeadm vpa-recommender)
 AS_ROOT     := $(filter 0,$(shell id -u))
 ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
@@ -76,7 +76,7 @@ install: $(if $(BUILT),,build) ## install programs, runtime and systemd units (D
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) ## unit, integration and end-to-end tests, then the guest (root)
+test-full: deps-test build images $(PEERS) $(BIN)/tools/traefik ## unit, integration and end-to-end tests, then the guest (root)
 	@./test/runner/run unit integration e2e guest
 
 test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
@@ -89,7 +89,7 @@ unit: ## tests that need neither root nor a runtime, with the race detector
 integration: build images $(PEERS) ## tests of components on real parts (root)
 	@./test/runner/run integration
 
-e2e: build $(PEERS) ## black box: the binary, a real containerd, kubectl (root)
+e2e: build $(PEERS) $(BIN)/tools/traefik ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
 
 faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## inject a crash or a runtime fault at every point: an hour (root)
@@ -121,7 +121,7 @@ lint: $(LINT) ## run the linters
 	@CGO_ENABLED=0 $(LINT) run ./...
 	@cd bench/upstreamkubelet && CGO_ENABLED=0 ../../$(LINT) run --config ../../.golangci.yml ./...
 
-verify: ## fail if generated files, go.mod or formatting would change
+verify: $(LINT) $(BIN)/tools/deadcode ## check generated files, go.mod, formatting and dead code
 	@./hack/verify
 
 check: lint verify unit ## what to run before sending a change
@@ -167,6 +167,9 @@ $(BIN)/tools/kubeadm: test/harness/controlplane/server/go.mod
 $(BIN)/tools/e2e.test: test/conformance/upstream/go.mod test/conformance/upstream/build.sh
 	@echo "Building upstream's test suites (once; about 7 minutes on two cores)"
 	@./test/conformance/upstream/build.sh $(BIN)/tools
+
+$(BIN)/tools/deadcode: tools/go.mod
+	@$(GOBUILD) -modfile=tools/go.mod -o $@ golang.org/x/tools/cmd/deadcode
 
 $(LINT): tools/go.mod
 	@echo "Building the linter (once; about 2 minutes)"

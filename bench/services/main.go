@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -24,6 +25,7 @@ import (
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes/fake"
 
+	"github.com/holdfast-dev/holdfast/bench/page"
 	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 	"github.com/holdfast-dev/holdfast/internal/standalone/serviceproxy"
 )
@@ -37,14 +39,15 @@ var network = serviceproxy.Network{
 
 func main() {
 	changes := flag.Int("changes", 100, "endpoint changes to measure for each number of Services")
+	file := flag.String("page", "", "Markdown file to put the table into")
 	flag.Parse()
-	if err := run(context.Background(), max(*changes, 1)); err != nil {
+	if err := run(context.Background(), max(*changes, 1), *file); err != nil {
 		fmt.Fprintln(os.Stderr, "services:", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, changes int) error {
+func run(ctx context.Context, changes int, file string) error {
 	if os.Getenv(isolated) == "" {
 		cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), isolated+"=1"), os.Stdout, os.Stderr
@@ -56,16 +59,21 @@ func run(ctx context.Context, changes int) error {
 	if err := errors.Join(err, netlink.LinkAdd(bridge), netlink.AddrAdd(bridge, gateway), netlink.LinkSetUp(bridge)); err != nil {
 		return fmt.Errorf("create the bridge: %w", err)
 	}
-	fmt.Println("| Services | first sync | endpoint change, median | 95th percentile |\n|---:|---:|---:|---:|")
+	var table strings.Builder
+	table.WriteString("| Services | first sync | endpoint change, median | 95th percentile |\n|---:|---:|---:|---:|\n")
 	for _, services := range []int{10, 100, 300, 1000} {
 		first, took, err := measure(ctx, services, changes)
 		if err := errors.Join(err, serviceproxy.Remove(ctx, network)); err != nil {
 			return err
 		}
 		slices.Sort(took)
-		fmt.Printf("| %d | %d ms | %d ms | %d ms |\n", services, first.Milliseconds(), took[len(took)/2].Milliseconds(), took[len(took)*95/100].Milliseconds())
+		fmt.Fprintf(&table, "| %d | %d ms | %d ms | %d ms |\n", services, first.Milliseconds(), took[len(took)/2].Milliseconds(), took[len(took)*95/100].Milliseconds())
 	}
-	return nil
+	fmt.Print(table.String())
+	if file == "" {
+		return nil
+	}
+	return page.Replace(file, "services", table.String())
 }
 
 // measure returns the time until all rules exist, and that of each change.

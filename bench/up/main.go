@@ -43,7 +43,8 @@ type options struct {
 	events bool
 	life   bool
 
-	updates int
+	updates     int
+	deployments int
 }
 
 func run(ctx context.Context) error {
@@ -62,6 +63,7 @@ func run(ctx context.Context) error {
 	flag.BoolVar(&o.events, "events", false, "measure only how soon the API says that a container has ended, -pods times")
 	flag.BoolVar(&o.life, "podlife", false, "measure only pods' lives: one at a time, bursts, a full node")
 	flag.IntVar(&o.updates, "updates", 0, "measure only how soon a changed ConfigMap is seen in a pod, so many times")
+	flag.IntVar(&o.deployments, "deployments", 0, "measure only how soon a new Deployment responds through its Service, so many times")
 	flag.Parse()
 	if o.starts < 1 || o.pods < 1 || o.bursts < 1 || o.idle < time.Second {
 		return errors.New("-starts, -pods and -bursts must be at least 1, -idle at least 1s")
@@ -86,6 +88,14 @@ func run(ctx context.Context) error {
 		}
 		fmt.Fprint(os.Stdout, updatesTable(took))
 		return writePage(o.out, "updates", updatesTable(took))
+	}
+	if o.deployments > 0 {
+		table, err := deployments(ctx, o)
+		if err != nil {
+			return err
+		}
+		fmt.Fprint(os.Stdout, table)
+		return writePage(o.out, "deployments", table)
 	}
 	if o.life {
 		l, err := life(ctx, o)

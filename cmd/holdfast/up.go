@@ -178,11 +178,11 @@ func printWelcome(w io.Writer, in *instance.Instance, manifestDir string, took t
 	fmt.Fprintf(w, `
 The node is ready, after %.1f s.
 
-  Put pods here   %s
+  Manifests       %s
   Kubeconfig      %s
 
 Try:
-  cp examples/web.yaml %s
+  cp examples/hello.yaml %s
   holdfast%s kubectl get pods -A
   holdfast status%s
 

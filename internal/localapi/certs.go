@@ -106,9 +106,6 @@ func (s *Server) servingNames() []string {
 // CACert returns the PEM certificate of the CA, which clients of the API and of the kubelet trust.
 func (s *Server) CACert() []byte { return s.pki.CertPEM() }
 
-// ClientCAFile returns the path of CACert. The kubelet's server verifies its clients with it.
-func (s *Server) ClientCAFile() string { return s.pki.CertFile() }
-
 // KubeletServing returns the certificate of the kubelet's HTTPS server, which is renewed while the
 // API runs. It is valid for the node's name, loopback and names.
 func (s *Server) KubeletServing(names ...string) (*pki.Leaf, error) {

@@ -121,9 +121,6 @@ func (s *Server) synced() error {
 	return err
 }
 
-// Port returns the port that the server listens on, or 0.
-func (s *Server) Port() int { return s.https.Port() }
-
 // Run serves until ctx is done. Collection continues until the last request has finished.
 func (s *Server) Run(ctx context.Context) error {
 	for _, client := range s.reviewers {

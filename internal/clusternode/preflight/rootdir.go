@@ -78,12 +78,6 @@ func LockRootDir(dir string) (release func() error, err error) {
 	return lock.Close, nil
 }
 
-// CheckRootDir returns why LockRootDir would reject dir, ignoring the lock. It writes nothing.
-func CheckRootDir(dir string) error {
-	_, err := inspect(dir)
-	return err
-}
-
 func adopt(dir string) error {
 	marked, err := inspect(dir)
 	if err != nil || marked {

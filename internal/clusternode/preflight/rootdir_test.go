@@ -47,7 +47,7 @@ func TestLockRootDir(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := CheckRootDir(dir); !errors.Is(err, test.want) {
+			if _, err := inspect(dir); !errors.Is(err, test.want) {
 				t.Errorf("Check: %v, want %v", err, test.want)
 			}
 			release, err := LockRootDir(dir)

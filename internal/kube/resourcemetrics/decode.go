@@ -49,13 +49,10 @@ type Decoder struct {
 	text     []byte // buffer for unescaped label values
 }
 
-// Reset starts decoding data, which must not change until the last call to Next.
-func (d *Decoder) Reset(data []byte) { *d = Decoder{rest: data, text: d.text[:0]} }
-
 // Continue supplies further complete lines of the same response, after Next has returned false.
 func (d *Decoder) Continue(data []byte) { d.rest = data }
 
-// Ignore makes Next skip the given series without parsing them, until the next Reset.
+// Ignore makes Next skip the given series without parsing them.
 func (d *Decoder) Ignore(series ...Series) {
 	for _, s := range series {
 		d.ignored[s] = true

@@ -125,20 +125,3 @@ func omitLongFields(line string) string {
 	}
 	return strings.Join(fields, " ")
 }
-
-// Unescape decodes a mountinfo field, in which the kernel writes space, tab, newline and backslash
-// as \ooo.
-func Unescape(s string) string {
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+3 < len(s) && octal(s[i+1]) && octal(s[i+2]) && octal(s[i+3]) {
-			b.WriteByte((s[i+1]-'0')<<6 | (s[i+2]-'0')<<3 | (s[i+3] - '0'))
-			i += 3
-			continue
-		}
-		b.WriteByte(s[i])
-	}
-	return b.String()
-}
-
-func octal(c byte) bool { return '0' <= c && c <= '7' }

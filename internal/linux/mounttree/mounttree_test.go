@@ -54,26 +54,6 @@ func TestPointsBelow(t *testing.T) {
 	}
 }
 
-func FuzzUnescape(f *testing.F) {
-	f.Add(`a\040b\\134`)
-	f.Fuzz(func(t *testing.T, s string) {
-		if got := Unescape(s); !strings.Contains(s, `\`) && got != s {
-			t.Errorf("%q became %q", s, got)
-		}
-		var escaped strings.Builder
-		for _, c := range []byte(s) {
-			if c == '\\' || c == ' ' || c == '\n' || c == '\t' {
-				escaped.WriteString(`\` + string([]byte{'0' + c>>6, '0' + c>>3&7, '0' + c&7}))
-				continue
-			}
-			escaped.WriteByte(c)
-		}
-		if got := Unescape(escaped.String()); got != s {
-			t.Errorf("round trip of %q: got %q", s, got)
-		}
-	})
-}
-
 func TestRemoveLeavesForeignMounts(t *testing.T) {
 	testenv.Need(t, "root")
 	outside, dir := t.TempDir(), filepath.Join(t.TempDir(), "dir")

@@ -6,9 +6,8 @@ import (
 	"runtime"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
-
-	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
 // Isolate re-executes this process in its own mount namespace, and returns only there. Its mounts
@@ -33,15 +32,13 @@ func restart(env []string) error {
 	}
 	// This namespace's copies of other tests' mounts would keep their devices busy in the same way.
 	// They are private by now, so unmounting them does not affect the originals.
-	mounts, err := os.ReadFile("/proc/thread-self/mounts")
+	mounts, err := mountinfo.GetMounts(nil) // of this thread
 	if err != nil {
 		return err
 	}
-	for line := range strings.Lines(string(mounts)) {
-		source, rest, _ := strings.Cut(line, " ")
-		point, _, _ := strings.Cut(rest, " ")
-		if strings.HasPrefix(source, "/dev/loop") && strings.Contains(point, "/tmp/") {
-			_ = unix.Unmount(mounttree.Unescape(point), unix.MNT_DETACH) // it may have gone with its parent
+	for _, m := range mounts {
+		if strings.HasPrefix(m.Source, "/dev/loop") && strings.Contains(m.Mountpoint, "/tmp/") {
+			_ = unix.Unmount(m.Mountpoint, unix.MNT_DETACH) // it may have gone with its parent
 		}
 	}
 	self, err := os.Executable()
