@@ -36,7 +36,7 @@ func (f Fingerprint) begins(text []byte) bool {
 	return f.size > 0 && f.size <= len(text) && fingerprint(text[:f.size]) == f
 }
 
-// A Decoder decodes one response. The zero value is ready for Reset. It is not safe for concurrent
+// A Decoder decodes one response. The zero value is ready for use. It is not safe for concurrent
 // use.
 type Decoder struct {
 	rest     []byte
@@ -60,7 +60,7 @@ func (d *Decoder) Ignore(series ...Series) {
 }
 
 // Expect makes Next match the labels of an earlier sample instead of parsing them. It applies until
-// the next Expect or Reset.
+// the next Expect.
 func (d *Decoder) Expect(labels Fingerprint) { d.expected = labels }
 
 // Err describes the first malformed line. Next skips malformed lines.
