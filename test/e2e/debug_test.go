@@ -79,7 +79,7 @@ func testDebugOnce(t *testing.T, n *node) {
 		}
 		return fmt.Errorf("statuses: %+v", n.pod("once").Status.EphemeralContainerStatuses)
 	}
-	n.eventually("it ended", func() error { return ended("fails") })
+	n.eventually("the debug container exits", func() error { return ended("fails") })
 	if got := n.kubectl("logs", "once", "-c", "fails"); got != "came\n" {
 		t.Errorf("its log: %q", got)
 	}

@@ -103,7 +103,7 @@ var disruptions = []disruption{
 	}, true},
 	{"containerd hangs until it is replaced", func(n *faultNode, _ *rand.Rand) func() {
 		pid := n.stopContainerd()
-		n.eventually("another containerd", func() error {
+		n.eventually("containerd is replaced", func() error {
 			if now := pidsOf(n.t, filepath.Join(n.root, "containerd", "config.toml")); len(now) != 1 || now[0] == pid {
 				return fmt.Errorf("processes %v", now)
 			}

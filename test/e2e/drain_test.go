@@ -29,7 +29,7 @@ func TestDrain(t *testing.T) {
 		n.t = t
 		n.kubectl("cordon", "edge-1")
 		n.kubectlIn(demoPod("late", "serve", ""), "apply", "-f", "-")
-		n.eventually("it waits", func() error {
+		n.eventually("the pod is unschedulable", func() error {
 			return containsAll(n.kubectl("events", "--for", "pod/late"), "node(s) were unschedulable")
 		})
 		if got := n.pod("late").Spec.NodeName; got != "" {
@@ -106,7 +106,7 @@ func TestDrain(t *testing.T) {
 		n.running("polite")
 		n.kubectlIn(`{"apiVersion":"policy/v1","kind":"Eviction","metadata":{"name":"polite","namespace":"default"}}`,
 			"create", "--raw", "/api/v1/namespaces/default/pods/polite/eviction", "-f", "-")
-		n.eventually("it goes", func() error {
+		n.eventually("the pod is removed", func() error {
 			if pod := n.pod("polite"); pod != nil {
 				return errors.New(string(pod.Status.Phase))
 			}

@@ -65,8 +65,8 @@ func testRun(t *testing.T, n *node) {
 	if pod.Status.Phase != v1.PodRunning || pod.Status.PodIP == "" || pod.Status.HostIP == "" || pod.Status.QOSClass != v1.PodQOSBestEffort {
 		t.Errorf("status: %+v", pod.Status)
 	}
-	n.eventually("its log", func() error { return containsAll(n.kubectl("logs", "quick"), "8080") })
-	n.eventually("its events", func() error {
+	n.eventually("the pod's log has the output", func() error { return containsAll(n.kubectl("logs", "quick"), "8080") })
+	n.eventually("the pod's events are recorded", func() error {
 		return containsAll(n.kubectl("events", "--for", "pod/quick"), "Scheduled", "Pulled", "Created", "Started")
 	})
 	n.kubectl("delete", "pod", "quick", "--timeout=3m")

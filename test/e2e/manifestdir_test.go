@@ -80,7 +80,7 @@ func TestManifestDir(t *testing.T) {
 			return containsAll(n.kubectl("get", "events"), "ConfigMap default/late")
 		})
 		n.write("late.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: late}\ndata: {word: here}\n")
-		n.eventually("it runs", func() error {
+		n.eventually("the pod runs", func() error {
 			out, err := n.tryKubectl("", "logs", "needy-edge-1")
 			return errors.Join(err, containsAll(out, "here"))
 		})
@@ -182,7 +182,7 @@ func TestManifestDir(t *testing.T) {
 			return nil
 		})
 		n.running("a-edge-1")
-		n.eventually("its log", func() error { return containsAll(n.kubectl("logs", "a-edge-1"), "8081") })
+		n.eventually("the pod's log has the output", func() error { return containsAll(n.kubectl("logs", "a-edge-1"), "8081") })
 	})
 	n.t = t
 }

@@ -173,7 +173,7 @@ func TestManyPods(t *testing.T) {
 	n.kubectl("create", "configmap", "many", "--from-literal=key=value")
 	many{2, 2}.cycle(n) // warm up one-time allocations
 	var before use
-	n.eventually("what it uses", func() (err error) {
+	n.eventually("read the baseline resource usage", func() (err error) {
 		before, err = n.use()
 		return err
 	})

@@ -126,7 +126,7 @@ func testStopSignal(t *testing.T, n *node) {
     volumeMounts: [{name: host, mountPath: /host}]
 `, fmt.Sprintf("  os: {name: linux}\n  terminationGracePeriodSeconds: 60\n  volumes: [{name: host, hostPath: {path: %q}}]\n", dir))
 	n.running("signal")
-	n.eventually("it listens", func() error { _, err := os.Stat(filepath.Join(dir, "ready")); return err })
+	n.eventually("the signal handler is installed", func() error { _, err := os.Stat(filepath.Join(dir, "ready")); return err })
 	n.eventually("the status reports the signal", func() error {
 		if s := n.pod("signal").Status.ContainerStatuses[0].StopSignal; s == nil || *s != v1.SIGUSR1 {
 			return fmt.Errorf("got %v", s)
@@ -152,7 +152,7 @@ func testFileKeys(t *testing.T, n *node) {
     command: [sh, -c, "mkdir /kept/sub; echo \"# vars\nOTHER='x'\nGREETING='hello \\$USER' # more\" > /kept/sub/vars"]
     volumeMounts: [{name: work, mountPath: /kept}]
 `, busyboxImage))
-	n.eventually("it ran", func() error {
+	n.eventually("the pod succeeds", func() error {
 		if pod := n.pod("keys"); pod.Status.Phase != v1.PodSucceeded {
 			return fmt.Errorf("%+v", pod.Status)
 		}
@@ -241,7 +241,7 @@ func testUsers(t *testing.T, n *node) {
 	for _, name := range []string{"users-a", "users-b"} {
 		n.busyboxPod(name, script, container, spec)
 		n.running(name)
-		n.eventually("it looked", func() error { return containsAll(n.kubectl("logs", name), "abracadabra", "/kept/x", "..data/word") })
+		n.eventually("the pod has listed its files", func() error { return containsAll(n.kubectl("logs", name), "abracadabra", "/kept/x", "..data/word") })
 		lines := strings.Split(n.kubectl("logs", name), "\n")
 		fields := strings.Fields(lines[0])
 		if len(fields) != 3 || fields[0] != "0" || fields[1] == "0" || fields[2] != "65536" || lines[1] != "0" {

@@ -84,7 +84,7 @@ func TestRuntimeFailures(t *testing.T) {
 		n.t = t
 		old := n.containerd()
 		kill(t, old)
-		n.eventually("another containerd", func() error {
+		n.eventually("containerd is replaced", func() error {
 			if pids := pidsOf(t, filepath.Join(n.root, "containerd", "config.toml")); len(pids) != 1 || pids[0] == old {
 				return fmt.Errorf("processes %v", pids)
 			}

@@ -109,7 +109,7 @@ func TestRuntimeClasses(t *testing.T) {
 		})
 		n.kubectlIn(class("coming", "other", true), "apply", "-f", "-")
 		pod := n.running("later-edge-1")
-		n.eventually("its limits", func() error {
+		n.eventually("the pod's limits include the overhead", func() error {
 			if m, q := limits(t, "pod"+pod.Annotations["kubernetes.io/config.hash"]); m != withOverhead || q != quotaWithOverhead {
 				return fmt.Errorf("memory %s, quota %s", m, q)
 			}

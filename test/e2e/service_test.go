@@ -133,7 +133,7 @@ func TestServiceManager(t *testing.T) {
 	}
 	hear("STOPPING=1")
 	if err := cmd.Wait(); err != nil {
-		t.Errorf("the end: %v", err)
+		t.Errorf("exit: %v", err)
 	}
 }
 

@@ -307,7 +307,7 @@ func TestServices(t *testing.T) {
 	})
 	n.subtest("deleted Service", func(t *testing.T) {
 		n.kubectl("delete", "service", "web")
-		n.eventually("it is refused", w.lan.refuses("tcp", hostAddress+":30080"))
+		n.eventually("the connection is refused", w.lan.refuses("tcp", hostAddress+":30080"))
 		if rules := w.host.run(t, "iptables -t nat -S"); strings.Contains(rules, "default/web") {
 			t.Errorf("its rules remain:\n%s", rules)
 		}

@@ -196,7 +196,7 @@ func testRunRemove(t *testing.T, n *node) {
 	if err == nil || !strings.Contains(out, "words two") {
 		t.Errorf("%v:\n%s", err, out)
 	}
-	n.eventually("it goes", func() error {
+	n.eventually("the pod is removed", func() error {
 		if n.pod("counter") != nil {
 			return errors.New("still there")
 		}
@@ -248,7 +248,7 @@ func testPortForward(t *testing.T, n *node) {
 			s = sub.start(env, "port-forward", "both", ":7001", ":7002")
 			for port, want := range map[int]string{7001: "one\n", 7002: "two\n"} {
 				address := s.forwarded(port)
-				sub.eventually("it listens", func() error {
+				sub.eventually("the container listens", func() error {
 					if got := talk(t, address, ""); got != want {
 						return fmt.Errorf("port %d: got %q, want %q", port, got, want)
 					}
@@ -321,7 +321,7 @@ func testPortForwardClosedPort(t *testing.T, n *node) {
 func testCopy(t *testing.T, n *node) {
 	n.busyboxPod("files", "mkdir -p /data/deep; sleep 1000", "", "")
 	n.running("files")
-	n.eventually("its folders are made", func() error {
+	n.eventually("the directories are created", func() error {
 		_, err := n.tryKubectl("", "exec", "files", "--", "test", "-d", "/data/deep")
 		return err
 	})

@@ -126,7 +126,7 @@ func (n *node) held(machine *logind.Machine, want int) {
 	n.t.Helper()
 	n.eventually(fmt.Sprintf("%d inhibitors", want), func() error {
 		if got := machine.Held(); got != want {
-			return fmt.Errorf("there are %d", got)
+			return fmt.Errorf("%d inhibitor locks are held", got)
 		}
 		return nil
 	})

@@ -282,7 +282,7 @@ func testMemoryStats(_ *testing.T, n *node, _ *v1.Pod) {
 			near(p.Memory.WorkingSetBytes, held, 3*held), near(c.Memory.PageFaults, held/4096/512, 1<<40),
 		)
 	})
-	n.eventually("its series", func() error {
+	n.eventually("the resource metrics have the pod's series", func() error {
 		data, err := n.raw("/metrics/resource")
 		if err != nil {
 			return err

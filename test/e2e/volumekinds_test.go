@@ -231,7 +231,7 @@ func testOwnClaim(t *testing.T, n *node) {
 	if got := n.kubectl("get", "pvc", "owner-data", "-o", "jsonpath={.status.phase} {.spec.volumeName} {.metadata.ownerReferences[0].uid}"); got != want {
 		t.Errorf("the claim: got %q, want %q", got, want)
 	}
-	n.eventually("it wrote", func() error {
+	n.eventually("the pod has written its file", func() error {
 		if got, err := os.ReadFile(filepath.Join(dir, "file")); err != nil || string(got) != "written" {
 			return fmt.Errorf("%q, %w", got, err)
 		}
@@ -319,7 +319,7 @@ spec:
 			return err
 		}
 	}
-	n.eventually("it started", starts("first\n "))
+	n.eventually("the container starts", starts("first\n "))
 	n.kubectlIn("apiVersion: v1\nkind: Secret\nmetadata: {name: part}\nstringData: {key: second}\n", "apply", "-f", "-")
 	volumes := filepath.Join(n.root, "kubelet/pods", string(n.pod("parts").UID), "volumes")
 	secret := filepath.Join(volumes, "kubernetes.io~secret/secret/key")
