@@ -1,10 +1,9 @@
-// Package csidriver is a CSI driver for tests: the node service and the
-// registration of a real one, over real Unix sockets, whose volumes are folders
-// and loop devices on this machine.
+// Package csidriver is a CSI driver for tests. It serves the CSI and plugin registration services
+// over real Unix sockets. Its volumes are directories and loop devices on the host.
 //
-// It is picky: what the interface forbids its caller is refused and remembered,
-// for Broken to tell. It makes trouble when it is told to: calls that fail, or
-// hang, before or after they have done their work.
+// The driver is strict: it rejects calls that violate the CSI specification and records them for
+// Broken. It also injects faults on demand: calls can hang, or fail before or after they take
+// effect.
 package csidriver
 
 import (
@@ -26,29 +25,27 @@ import (
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 )
 
-// Config says what the driver is. The zero value of every field will do, but for
-// Name and Dir.
+// Config configures a Driver. Only Name and Dir are required.
 type Config struct {
 	Name       string
-	Dir        string   // its data; kept from one driver to the next
-	Versions   []string // that it says it speaks; default: 1.0.0
-	Type       string   // of plugin; default: CSIPlugin
+	Dir        string   // data directory; persists across driver restarts
+	Versions   []string // advertised CSI versions; default: 1.0.0
+	Type       string   // plugin type; default: CSIPlugin
 	Topology   map[string]string
 	MaxVolumes int64
-	// Lacks are capabilities that the driver does not have; it has all others that
-	// Holdfast uses, but for those in Also.
+	// The driver advertises the capabilities that Holdfast uses by default, plus those in Also,
+	// minus those in Lacks.
 	Lacks, Also []spec.NodeServiceCapability_RPC_Type
-	// Mount has volumes really mounted, for which the test must be root. Without,
-	// they are empty folders.
+	// Mount enables real mounts, which require root. Otherwise volumes are empty directories.
 	Mount bool
-	// Usage is what NodeGetVolumeStats says; nil: what the filesystem of the volume
-	// says, and that every volume has 10 inodes.
+	// Usage is the result of NodeGetVolumeStats. If nil, the driver reports the usage of the
+	// volume's filesystem, with a fixed total of 10 inodes.
 	Usage []*spec.VolumeUsage
-	// Offline has volumes grow only while no pod has them.
+	// Offline allows a volume to be expanded only while it is not published.
 	Offline bool
 }
 
-// A Driver is one that runs.
+// A Driver is an instance of the fake CSI driver.
 type Driver struct {
 	spec.UnimplementedNodeServer
 	spec.UnimplementedIdentityServer
@@ -56,35 +53,35 @@ type Driver struct {
 	registration.UnimplementedRegistrationServer
 	cfg Config
 
-	mu      sync.Mutex
-	calls   []Call
-	wrong   *string // with all volumes, as ones of an earlier version say it; nil: it does not say
-	health  []*spec.VolumeHealth_VolumeHealthEntry
-	trouble map[string]*trouble
-	broken  []string
-	staged  map[string]string          // by handle: where
-	users   map[string]map[string]bool // by handle: the targets
-	sizes   map[string]int64
-	made    map[string]int64 // by CreateVolume: bytes
-	status  *registration.RegistrationStatus
-	told    chan struct{} // buffer 1: rings when status changes
+	mu            sync.Mutex
+	calls         []Call
+	condition     *string // legacy VolumeCondition message of all volumes; nil omits the condition
+	health        []*spec.VolumeHealth_VolumeHealthEntry
+	faults        map[string]*fault
+	violations    []string
+	staged        map[string]string          // staging path by volume handle
+	users         map[string]map[string]bool // target paths by volume handle
+	sizes         map[string]int64
+	created       map[string]int64 // size in bytes of each volume that CreateVolume created
+	status        *registration.RegistrationStatus
+	statusChanged chan struct{} // buffer 1: signaled when status changes
 }
 
-// A Call is a call that the driver has had.
+// A Call is an RPC that the driver received.
 type Call struct {
 	Name    string // such as NodePublishVolume
-	Request any    // the message
+	Request any    // the request message
 }
 
-// trouble is what becomes of the next calls of a name.
-type trouble struct {
+// A fault is injected into the next calls of one method.
+type fault struct {
 	err   error
-	after bool // the work is done nevertheless
+	after bool // the call takes effect before it fails
 	times int
-	hang  chan struct{} // closed when the calls go on; nil: they do not hang
+	hang  chan struct{} // closed to resume the calls; nil if they do not hang
 }
 
-// New makes a driver that nobody can reach.
+// New returns a driver that is not serving yet.
 func New(cfg Config) *Driver {
 	if cfg.Versions == nil {
 		cfg.Versions = []string{"1.0.0"}
@@ -93,32 +90,31 @@ func New(cfg Config) *Driver {
 		cfg.Type = "CSIPlugin"
 	}
 	return &Driver{
-		cfg: cfg, trouble: map[string]*trouble{}, staged: map[string]string{}, users: map[string]map[string]bool{},
-		sizes: map[string]int64{}, made: map[string]int64{}, told: make(chan struct{}, 1),
+		cfg: cfg, faults: map[string]*fault{}, staged: map[string]string{}, users: map[string]map[string]bool{},
+		sizes: map[string]int64{}, created: map[string]int64{}, statusChanged: make(chan struct{}, 1),
 	}
 }
 
-// Endpoint is the socket of the driver's service.
+// Endpoint returns the path of the driver's CSI socket.
 func (d *Driver) Endpoint() string { return filepath.Join(d.cfg.Dir, "csi.sock") }
 
-// Serve has the driver answer at its endpoint until stop is called or the test
-// ends.
+// Serve serves the CSI services at Endpoint until stop is called or the test ends.
 func (d *Driver) Serve(t testing.TB) (stop func()) {
 	t.Helper()
 	return serve(t, d.Endpoint(), d.registerNode, d.intercept)
 }
 
-// Announce has the driver register by a socket in a folder until stop is called,
-// which removes the socket, or the test ends.
-func (d *Driver) Announce(t testing.TB, folder string) (stop func()) {
+// Announce serves the registration service on a socket in dir until stop is called or the test
+// ends. Stopping removes the socket.
+func (d *Driver) Announce(t testing.TB, dir string) (stop func()) {
 	t.Helper()
-	if err := os.MkdirAll(folder, 0o750); err != nil {
+	if err := os.MkdirAll(dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
-	return serve(t, d.socket(folder), d.registerRegistration, d.intercept)
+	return serve(t, d.socket(dir), d.registerRegistration, d.intercept)
 }
 
-func (d *Driver) socket(folder string) string { return filepath.Join(folder, d.cfg.Name+"-reg.sock") }
+func (d *Driver) socket(dir string) string { return filepath.Join(dir, d.cfg.Name+"-reg.sock") }
 
 func (d *Driver) registerNode(s *grpc.Server) {
 	spec.RegisterNodeServer(s, d)
@@ -138,7 +134,7 @@ func serve(t testing.TB, path string, register func(*grpc.Server), intercept grp
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if err := answer(ctx, listener, register, intercept); err != nil {
+		if err := serveGRPC(ctx, listener, register, intercept); err != nil {
 			t.Error(err)
 		}
 	}()
@@ -150,24 +146,24 @@ func serve(t testing.TB, path string, register func(*grpc.Server), intercept grp
 	return stop
 }
 
-// Run has the driver answer at its endpoint, and register by a socket in a folder,
-// until ctx is done.
-func (d *Driver) Run(ctx context.Context, folder string) error {
+// Run serves the CSI services at Endpoint, and the registration service on a socket in dir, until
+// ctx is done.
+func (d *Driver) Run(ctx context.Context, dir string) error {
 	endpoint, err := listen(ctx, d.Endpoint())
 	if err != nil {
 		return err
 	}
-	registry, err := listen(ctx, d.socket(folder))
+	registry, err := listen(ctx, d.socket(dir))
 	if err != nil {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return answer(ctx, endpoint, d.registerNode, d.intercept) })
-	group.Go(func() error { return answer(ctx, registry, d.registerRegistration, d.intercept) })
+	group.Go(func() error { return serveGRPC(ctx, endpoint, d.registerNode, d.intercept) })
+	group.Go(func() error { return serveGRPC(ctx, registry, d.registerRegistration, d.intercept) })
 	return group.Wait()
 }
 
-// listen listens on a Unix socket, which takes the place of an earlier one.
+// listen listens on a Unix socket, replacing any stale one.
 func listen(ctx context.Context, path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -175,8 +171,8 @@ func listen(ctx context.Context, path string) (net.Listener, error) {
 	return new(net.ListenConfig).Listen(ctx, "unix", path)
 }
 
-// answer answers until ctx is done, and removes the socket.
-func answer(ctx context.Context, listener net.Listener, register func(*grpc.Server), intercept grpc.UnaryServerInterceptor) error {
+// serveGRPC serves until ctx is done, then removes the socket.
+func serveGRPC(ctx context.Context, listener net.Listener, register func(*grpc.Server), intercept grpc.UnaryServerInterceptor) error {
 	server := grpc.NewServer(grpc.UnaryInterceptor(intercept))
 	register(server)
 	defer context.AfterFunc(ctx, server.Stop)()
@@ -186,76 +182,76 @@ func answer(ctx context.Context, listener net.Listener, register func(*grpc.Serv
 	return nil
 }
 
-// intercept notes a call and makes its trouble.
-func (d *Driver) intercept(ctx context.Context, request any, info *grpc.UnaryServerInfo, do grpc.UnaryHandler) (any, error) {
+// intercept records and validates a call, and injects any configured fault.
+func (d *Driver) intercept(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	name := filepath.Base(info.FullMethod)
 	d.mu.Lock()
 	d.calls = append(d.calls, Call{name, request})
-	now := d.trouble[name]
-	if now != nil && now.times > 0 {
-		if now.times--; now.times == 0 {
-			delete(d.trouble, name)
+	injected := d.faults[name]
+	if injected != nil && injected.times > 0 {
+		if injected.times--; injected.times == 0 {
+			delete(d.faults, name)
 		}
 	}
-	field := lacks(request)
+	field := missingField(request)
 	if field != "" {
-		d.broken = append(d.broken, name+" without "+field)
+		d.violations = append(d.violations, name+" without "+field)
 	}
 	d.mu.Unlock()
 	if field != "" {
 		return nil, status.Errorf(codes.InvalidArgument, "%s is not set", field)
 	}
-	if now == nil {
-		return do(ctx, request)
+	if injected == nil {
+		return handler(ctx, request)
 	}
-	if now.hang != nil {
+	if injected.hang != nil {
 		select {
-		case <-now.hang:
-			return do(ctx, request)
+		case <-injected.hang:
+			return handler(ctx, request)
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
-	if now.after {
-		if _, err := do(ctx, request); err != nil {
+	if injected.after {
+		if _, err := handler(ctx, request); err != nil {
 			return nil, err
 		}
 	}
-	return nil, now.err
+	return nil, injected.err
 }
 
-// Fail has the next calls of a name fail, before they do anything.
+// Fail makes the next times calls of the named method fail without taking effect.
 func (d *Driver) Fail(name string, times int, err error) {
-	d.make(name, &trouble{err: err, times: times})
+	d.setFault(name, &fault{err: err, times: times})
 }
 
-// FailAfter has the next calls of a name fail after all is done.
+// FailAfter makes the next times calls of the named method take effect and then fail.
 func (d *Driver) FailAfter(name string, times int, err error) {
-	d.make(name, &trouble{err: err, times: times, after: true})
+	d.setFault(name, &fault{err: err, times: times, after: true})
 }
 
-// Hang has all calls of a name hang until goOn is called.
-func (d *Driver) Hang(name string) (goOn func()) {
+// Hang blocks all calls of the named method until resume is called.
+func (d *Driver) Hang(name string) (resume func()) {
 	hang := make(chan struct{})
-	d.make(name, &trouble{hang: hang})
+	d.setFault(name, &fault{hang: hang})
 	return sync.OnceFunc(func() {
-		d.make(name, nil)
+		d.setFault(name, nil)
 		close(hang)
 	})
 }
 
-func (d *Driver) make(name string, what *trouble) {
+func (d *Driver) setFault(name string, f *fault) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if what == nil {
-		delete(d.trouble, name)
+	if f == nil {
+		delete(d.faults, name)
 		return
 	}
-	d.trouble[name] = what
+	d.faults[name] = f
 }
 
-// Calls returns the calls of some names, all without any, since the last
-// Forget, in order.
+// Calls returns, in order, the calls of the named methods since the last Forget. Without names it
+// returns all calls.
 func (d *Driver) Calls(names ...string) []Call {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -266,21 +262,21 @@ func (d *Driver) Calls(names ...string) []Call {
 	return calls
 }
 
-// Forget empties what Calls returns.
+// Forget clears the recorded calls.
 func (d *Driver) Forget() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.calls = nil
 }
 
-// Broken returns the rules that the driver's caller has broken.
+// Broken returns the caller's violations of the CSI specification.
 func (d *Driver) Broken() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Clone(d.broken)
+	return slices.Clone(d.violations)
 }
 
-// Left returns what is staged and published now, in order.
+// Left returns a sorted description of the volumes that are still staged or published.
 func (d *Driver) Left() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -297,30 +293,31 @@ func (d *Driver) Left() []string {
 	return left
 }
 
-// Ail has the driver say what is wrong with its volumes: as drivers of earlier versions
-// of the interface do, empty being nothing, and as those with GET_VOLUME_HEALTH do.
-func (d *Driver) Ail(wrong *string, health ...*spec.VolumeHealth_VolumeHealthEntry) {
+// Ail sets the health that the driver reports for all volumes. condition is the VolumeCondition
+// message of earlier CSI versions, where "" means healthy; health is the result for drivers with
+// GET_VOLUME_HEALTH.
+func (d *Driver) Ail(condition *string, health ...*spec.VolumeHealth_VolumeHealthEntry) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.wrong, d.health = wrong, health
+	d.condition, d.health = condition, health
 }
 
-// Limit has the driver say from now on how many volumes it can attach here.
+// Limit sets the maximum number of volumes per node that the driver reports.
 func (d *Driver) Limit(volumes int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cfg.MaxVolumes = volumes
 }
 
-// Size is to how many bytes a volume was grown on the node; 0: it was not.
+// Size returns the size in bytes to which a volume was expanded on the node, or 0 if it was not.
 func (d *Driver) Size(handle string) int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.sizes[handle]
 }
 
-// Registered waits until the driver is told how its registration ended, and
-// returns the error; empty: it is registered.
+// Registered waits until the driver is notified of its registration status, and returns the
+// status's error message, which is empty on success.
 func (d *Driver) Registered(ctx context.Context) (string, error) {
 	for {
 		d.mu.Lock()
@@ -331,25 +328,25 @@ func (d *Driver) Registered(ctx context.Context) (string, error) {
 			return status.GetError(), nil
 		}
 		select {
-		case <-d.told:
+		case <-d.statusChanged:
 		case <-ctx.Done():
-			return "", fmt.Errorf("the driver is not told: %w", ctx.Err())
+			return "", fmt.Errorf("wait for the registration status: %w", ctx.Err())
 		}
 	}
 }
 
-// GetInfo says who the driver is.
+// GetInfo returns the driver's registration information.
 func (d *Driver) GetInfo(context.Context, *registration.InfoRequest) (*registration.PluginInfo, error) {
 	return &registration.PluginInfo{Type: d.cfg.Type, Name: d.cfg.Name, Endpoint: d.Endpoint(), SupportedVersions: d.cfg.Versions}, nil
 }
 
-// NotifyRegistrationStatus takes how the registration ended.
+// NotifyRegistrationStatus records the result of the registration.
 func (d *Driver) NotifyRegistrationStatus(_ context.Context, s *registration.RegistrationStatus) (*registration.RegistrationStatusResponse, error) {
 	d.mu.Lock()
 	d.status = s
 	d.mu.Unlock()
 	select {
-	case d.told <- struct{}{}:
+	case d.statusChanged <- struct{}{}:
 	default:
 	}
 	return &registration.RegistrationStatusResponse{}, nil

@@ -17,14 +17,14 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// capabilities are those that Holdfast uses.
+// capabilities are the node capabilities that Holdfast uses.
 var capabilities = []spec.NodeServiceCapability_RPC_Type{
 	spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME,
 	spec.NodeServiceCapability_RPC_GET_VOLUME_STATS,
 	spec.NodeServiceCapability_RPC_EXPAND_VOLUME,
 }
 
-// NodeGetInfo says how the driver calls this node.
+// NodeGetInfo returns the driver's ID for this node, its volume limit and its topology.
 func (d *Driver) NodeGetInfo(context.Context, *spec.NodeGetInfoRequest) (*spec.NodeGetInfoResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -35,7 +35,7 @@ func (d *Driver) NodeGetInfo(context.Context, *spec.NodeGetInfoRequest) (*spec.N
 	return info, nil
 }
 
-// NodeGetCapabilities says what the driver can do.
+// NodeGetCapabilities returns the configured node capabilities.
 func (d *Driver) NodeGetCapabilities(context.Context, *spec.NodeGetCapabilitiesRequest) (*spec.NodeGetCapabilitiesResponse, error) {
 	all := &spec.NodeGetCapabilitiesResponse{}
 	for _, kind := range slices.Concat(capabilities, d.cfg.Also) {
@@ -48,34 +48,34 @@ func (d *Driver) NodeGetCapabilities(context.Context, *spec.NodeGetCapabilitiesR
 	return all, nil
 }
 
-// refuse says and remembers that the caller broke a rule.
-func (d *Driver) refuse(format string, args ...any) error {
+// reject records a violation of the CSI specification and returns it as an error.
+func (d *Driver) reject(format string, args ...any) error {
 	text := fmt.Sprintf(format, args...)
-	d.broken = append(d.broken, text)
+	d.violations = append(d.violations, text)
 	return status.Error(codes.FailedPrecondition, text)
 }
 
-// stages reports whether the driver is to be asked to stage.
+// stages reports whether the driver requires volumes to be staged.
 func (d *Driver) stages() bool {
 	return !slices.Contains(d.cfg.Lacks, spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME)
 }
 
-// Data is the folder with the content of a volume.
+// Data returns the directory that holds a volume's contents.
 func (d *Driver) Data(handle string) string { return filepath.Join(d.cfg.Dir, "volumes", handle) }
 
-// NodeStageVolume puts the volume where it is staged.
+// NodeStageVolume mounts the volume at the staging path.
 func (d *Driver) NodeStageVolume(_ context.Context, r *spec.NodeStageVolumeRequest) (*spec.NodeStageVolumeResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	path := r.GetStagingTargetPath()
 	switch at, ok := d.staged[r.GetVolumeId()]; {
 	case ok && at != path:
-		return nil, d.refuse("%s is staged at %s, not at %s", r.GetVolumeId(), at, path)
+		return nil, d.reject("%s is staged at %s, not at %s", r.GetVolumeId(), at, path)
 	case r.GetVolumeCapability() == nil:
-		return nil, d.refuse("%s is staged without a capability", r.GetVolumeId())
+		return nil, d.reject("%s is staged without a capability", r.GetVolumeId())
 	}
 	if _, err := os.Stat(path); err != nil {
-		return nil, d.refuse("%s: the caller makes the folder: %v", path, err)
+		return nil, d.reject("%s: the caller must create the directory: %v", path, err)
 	}
 	if err := d.mount(d.Data(r.GetVolumeId()), path, r.GetVolumeCapability(), false); err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func (d *Driver) NodeUnstageVolume(_ context.Context, r *spec.NodeUnstageVolumeR
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if len(d.users[r.GetVolumeId()]) > 0 {
-		return nil, d.refuse("%s is unstaged while pods have it: %v", r.GetVolumeId(), d.users[r.GetVolumeId()])
+		return nil, d.reject("%s is unstaged while still published: %v", r.GetVolumeId(), d.users[r.GetVolumeId()])
 	}
 	if err := d.unmount(r.GetStagingTargetPath(), false); err != nil {
 		return nil, err
@@ -98,19 +98,19 @@ func (d *Driver) NodeUnstageVolume(_ context.Context, r *spec.NodeUnstageVolumeR
 	return &spec.NodeUnstageVolumeResponse{}, nil
 }
 
-// NodePublishVolume puts the volume where a pod has it. A volume that is written
-// into a pod comes into being.
+// NodePublishVolume mounts the volume at the target path. It creates an inline ephemeral volume on
+// demand.
 func (d *Driver) NodePublishVolume(_ context.Context, r *spec.NodePublishVolumeRequest) (*spec.NodePublishVolumeResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	source, ephemeral := r.GetStagingTargetPath(), r.GetVolumeContext()["csi.storage.k8s.io/ephemeral"] == "true"
 	switch {
 	case source == "" && d.stages() && !ephemeral:
-		return nil, d.refuse("%s is published and not staged", r.GetVolumeId())
+		return nil, d.reject("%s is published and not staged", r.GetVolumeId())
 	case source == "":
 		source = d.Data(r.GetVolumeId())
 	case d.staged[r.GetVolumeId()] != source:
-		return nil, d.refuse("%s is published from %s, and staged at %q", r.GetVolumeId(), source, d.staged[r.GetVolumeId()])
+		return nil, d.reject("%s is published from %s, and staged at %q", r.GetVolumeId(), source, d.staged[r.GetVolumeId()])
 	case r.GetVolumeCapability().GetBlock() != nil:
 		source = d.Data(r.GetVolumeId())
 	}
@@ -137,19 +137,19 @@ func (d *Driver) NodeUnpublishVolume(_ context.Context, r *spec.NodeUnpublishVol
 	return &spec.NodeUnpublishVolumeResponse{}, nil
 }
 
-// NodeExpandVolume takes the volume's new size.
+// NodeExpandVolume records the volume's new size.
 func (d *Driver) NodeExpandVolume(_ context.Context, r *spec.NodeExpandVolumeRequest) (*spec.NodeExpandVolumeResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if _, made := d.made[r.GetVolumeId()]; !made && len(d.users[r.GetVolumeId()]) == 0 && d.staged[r.GetVolumeId()] == "" {
-		d.broken = append(d.broken, r.GetVolumeId()+" is to grow, and is not here")
+	if _, created := d.created[r.GetVolumeId()]; !created && len(d.users[r.GetVolumeId()]) == 0 && d.staged[r.GetVolumeId()] == "" {
+		d.violations = append(d.violations, r.GetVolumeId()+" cannot be expanded: no such volume")
 		return nil, status.Errorf(codes.NotFound, "there is no volume %s", r.GetVolumeId())
 	}
 	if !d.users[r.GetVolumeId()][r.GetVolumePath()] && d.staged[r.GetVolumeId()] != r.GetVolumePath() {
-		return nil, d.refuse("%s is to grow at %s, where it is not", r.GetVolumeId(), r.GetVolumePath())
+		return nil, d.reject("%s cannot be expanded at %s: not staged or published there", r.GetVolumeId(), r.GetVolumePath())
 	}
 	if at, from := d.staged[r.GetVolumeId()], r.GetStagingTargetPath(); from != "" && from != at {
-		return nil, d.refuse("%s is to grow from %q, and staged at %q", r.GetVolumeId(), from, at)
+		return nil, d.reject("%s is expanded with staging path %q, but staged at %q", r.GetVolumeId(), from, at)
 	}
 	if d.cfg.Offline && len(d.users[r.GetVolumeId()]) > 0 {
 		return nil, status.Errorf(codes.FailedPrecondition, "%s is in use", r.GetVolumeId())
@@ -158,7 +158,7 @@ func (d *Driver) NodeExpandVolume(_ context.Context, r *spec.NodeExpandVolumeReq
 	return &spec.NodeExpandVolumeResponse{CapacityBytes: d.sizes[r.GetVolumeId()]}, nil
 }
 
-// NodeGetVolumeStats says how full the volume is.
+// NodeGetVolumeStats returns the volume's usage.
 func (d *Driver) NodeGetVolumeStats(_ context.Context, r *spec.NodeGetVolumeStatsRequest) (*spec.NodeGetVolumeStatsResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -172,28 +172,29 @@ func (d *Driver) NodeGetVolumeStats(_ context.Context, r *spec.NodeGetVolumeStat
 			return nil, status.Error(codes.Internal, err.Error())
 		}
 	}
-	answer := &spec.NodeGetVolumeStatsResponse{Usage: usage}
-	if d.wrong != nil {
-		// VolumeCondition, of which the interface has kept the number: abnormal, message.
-		condition := protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), protowire.EncodeBool(*d.wrong != ""))
-		condition = protowire.AppendString(protowire.AppendTag(condition, 2, protowire.BytesType), *d.wrong)
-		answer.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), condition))
+	resp := &spec.NodeGetVolumeStatsResponse{Usage: usage}
+	if d.condition != nil {
+		// Encode the legacy VolumeCondition (abnormal, message) under its reserved field number.
+		condition := protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), protowire.EncodeBool(*d.condition != ""))
+		condition = protowire.AppendString(protowire.AppendTag(condition, 2, protowire.BytesType), *d.condition)
+		resp.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), condition))
 	}
-	return answer, nil
+	return resp, nil
 }
 
-// NodeGetVolumeHealth says what is wrong with the volume.
+// NodeGetVolumeHealth returns the health entries set by Ail.
 func (d *Driver) NodeGetVolumeHealth(_ context.Context, r *spec.NodeGetVolumeHealthRequest) (*spec.NodeGetVolumeHealthResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	at, from := r.GetVolumePublishPath(), r.GetStagingTargetPath()
 	if at != "" && !d.users[r.GetVolumeId()][at] || from != "" && from != d.staged[r.GetVolumeId()] {
-		return nil, d.refuse("%s is asked for its health at %q and %q", r.GetVolumeId(), at, from)
+		return nil, d.reject("%s got a health request with wrong paths %q and %q", r.GetVolumeId(), at, from)
 	}
 	return &spec.NodeGetVolumeHealthResponse{VolumeHealth: &spec.VolumeHealth{VolumeId: r.GetVolumeId(), HealthStatuses: d.health}}, nil
 }
 
-// usageAt is what the filesystem at a path says, with 10 inodes, or the size of a device.
+// usageAt returns the usage of the filesystem at path, with a fixed total of 10 inodes, or the size
+// of the block device at path.
 func usageAt(path string) ([]*spec.VolumeUsage, error) {
 	if info, err := os.Stat(path); err == nil && info.Mode().Type() == fs.ModeDevice {
 		size, err := deviceSize(path)
@@ -218,8 +219,8 @@ func deviceSize(path string) (int64, error) {
 	return file.Seek(0, io.SeekEnd)
 }
 
-// mount makes source, which is made if it is not there, appear at path, unless it
-// does.
+// mount bind-mounts source at path, unless path is already a mount point. It creates missing
+// directories.
 func (d *Driver) mount(source, path string, as *spec.VolumeCapability, readOnly bool) error {
 	if as.GetBlock() != nil {
 		return d.mountDevice(source, path)
@@ -240,8 +241,8 @@ func (d *Driver) mount(source, path string, as *spec.VolumeCapability, readOnly 
 	return nil
 }
 
-// mountDevice makes the device of a volume appear as a file. Where it is staged,
-// nothing is to be seen.
+// mountDevice bind-mounts a volume's block device on a file at path. It does nothing for a staging
+// path, which is a directory.
 func (d *Driver) mountDevice(source, path string) error {
 	if info, err := os.Stat(path); err == nil && info.IsDir() || isMount(path) {
 		return nil

@@ -17,9 +17,9 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestSanity runs the interface's own tests of drivers against this one: what it lets
-// pass would let an agent pass that real drivers refuse. The program is built from the
-// module in sanity/, which nothing else needs.
+// TestSanity runs the csi-sanity suite against the fake driver: a lenient fake would hide agent
+// bugs that real drivers reject. The suite is built from the separate module in sanity/, which
+// nothing else depends on.
 func TestSanity(t *testing.T) {
 	testenv.Need(t, "root", "go")
 	program := filepath.Join(t.TempDir(), "csi-sanity")
@@ -42,10 +42,10 @@ func TestSanity(t *testing.T) {
 			if err != nil {
 				t.Errorf("%v: %s", err, out)
 			}
-			// So that it is noticed if all is passed over.
+			// Detect a run in which every test is skipped.
 			ran := regexp.MustCompile(`Ran (\d+) of \d+ Specs`).FindSubmatch(out)
 			if ran == nil {
-				t.Fatalf("nothing was run: %s", out)
+				t.Fatalf("no tests were run: %s", out)
 			}
 			n, err := strconv.Atoi(string(ran[1]))
 			if err != nil || n < 30 {

@@ -1,8 +1,8 @@
-// Package deviceplugin is a device plugin for tests. Its devices are /dev/zero under
-// other names, and each container that has some learns in a variable which.
+// Package deviceplugin is a device plugin for tests. Its devices are /dev/zero under other names,
+// and an environment variable lists the devices allocated to each container.
 //
-// Like a real one it registers again when its socket is removed, which is how an agent
-// that starts says that it is there. All methods may be called from any goroutine.
+// Like a real plugin, it registers again when its socket is removed, which is how an agent signals
+// that it has started. All methods are safe for concurrent use.
 package deviceplugin
 
 import (
@@ -23,18 +23,17 @@ import (
 	pluginapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 )
 
-// Variable is the one in which a container finds the IDs of its devices.
+// Variable is the environment variable that holds the IDs of a container's devices.
 const Variable = "DEVICES"
 
-// Config says what a plugin has. All fields up to Devices are required.
+// Config configures a Plugin. Dir, Resource and Devices are required.
 type Config struct {
-	Dir      string // in which agents listen for device plugins, at kubelet.sock
+	Dir      string // device plugin directory, which contains kubelet.sock
 	Resource string
-	Devices  []string // their IDs
-	// Prefer says which devices it prefers, as the interface has it. Nil: it has no
-	// preference.
+	Devices  []string // device IDs
+	// Prefer implements GetPreferredAllocation. If nil, the plugin has no preference.
 	Prefer   func(available, include []string, count int) []string
-	PreStart bool // it wants to prepare devices before each start
+	PreStart bool // request a PreStartContainer call before each container start
 }
 
 // A Plugin serves devices.
@@ -42,15 +41,15 @@ type Plugin struct {
 	pluginapi.UnimplementedDevicePluginServer
 	cfg Config
 
-	mu      sync.Mutex // guards the fields below
-	ill     map[string]bool
-	changed chan struct{} // closed, and made anew, when ill changes
-	calls   []string      // Allocate and PreStartContainer, with their devices
+	mu        sync.Mutex // guards the fields below
+	unhealthy map[string]bool
+	changed   chan struct{} // closed and replaced when unhealthy changes
+	calls     []string      // Allocate and PreStartContainer, with their devices
 }
 
-// New returns a plugin whose devices are well.
+// New returns a plugin whose devices are all healthy.
 func New(cfg Config) *Plugin {
-	return &Plugin{cfg: cfg, ill: map[string]bool{}, changed: make(chan struct{})}
+	return &Plugin{cfg: cfg, unhealthy: map[string]bool{}, changed: make(chan struct{})}
 }
 
 // Socket is the path of the plugin's socket.
@@ -68,10 +67,10 @@ func (p *Plugin) Run(ctx context.Context) error {
 	return nil
 }
 
-// look is how often a plugin looks whether its socket is there.
-const look = 50 * time.Millisecond
+// pollInterval is the interval between checks of the socket, and between registration attempts.
+const pollInterval = 50 * time.Millisecond
 
-// serve serves at a new socket until that is removed, or ctx is done.
+// serve serves on a new socket until the socket is removed or ctx is done.
 func (p *Plugin) serve(ctx context.Context) error {
 	if err := os.Remove(p.Socket()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -84,19 +83,19 @@ func (p *Plugin) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	listener.(*net.UnixListener).SetUnlinkOnClose(false) // by then it may be another's
+	listener.(*net.UnixListener).SetUnlinkOnClose(false) // by then the path may belong to another listener
 	server := grpc.NewServer()
 	pluginapi.RegisterDevicePluginServer(server, p)
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	defer server.Stop()
-	serving.Go(func() { _ = server.Serve(listener) }) // ended by Stop alone
+	serving.Go(func() { _ = server.Serve(listener) }) // returns only after Stop
 
-	// A registration with a socket that an agent has just removed is broken off.
+	// Cancel a pending registration once the agent has removed the socket.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	serving.Go(func() { p.announce(ctx) })
-	tick := time.NewTicker(look)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		if _, err := os.Lstat(p.Socket()); err != nil {
@@ -110,9 +109,9 @@ func (p *Plugin) serve(ctx context.Context) error {
 	}
 }
 
-// announce registers until that worked, or ctx is done.
+// announce retries registration until it succeeds or ctx is done.
 func (p *Plugin) announce(ctx context.Context) {
-	tick := time.NewTicker(look)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for p.register(ctx) != nil {
 		select {
@@ -140,11 +139,11 @@ func (p *Plugin) options() *pluginapi.DevicePluginOptions {
 	return &pluginapi.DevicePluginOptions{PreStartRequired: p.cfg.PreStart, GetPreferredAllocationAvailable: p.cfg.Prefer != nil}
 }
 
-// SetIll makes a device ill, or well again.
-func (p *Plugin) SetIll(id string, ill bool) {
+// SetIll marks a device unhealthy or healthy.
+func (p *Plugin) SetIll(id string, unhealthy bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.ill[id] = ill
+	p.unhealthy[id] = unhealthy
 	close(p.changed)
 	p.changed = make(chan struct{})
 }
@@ -156,27 +155,27 @@ func (p *Plugin) Calls() []string {
 	return slices.Clone(p.calls)
 }
 
-func (p *Plugin) note(call string, ids []string) {
+func (p *Plugin) record(call string, ids []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.calls = append(p.calls, call+" "+strings.Join(slices.Sorted(slices.Values(ids)), " "))
 }
 
-// GetDevicePluginOptions says what the plugin wants to be asked.
+// GetDevicePluginOptions returns the optional calls that the plugin supports.
 func (p *Plugin) GetDevicePluginOptions(context.Context, *pluginapi.Empty) (*pluginapi.DevicePluginOptions, error) {
 	return p.options(), nil
 }
 
-// ListAndWatch sends the devices, and again when one becomes ill or well.
+// ListAndWatch sends the device list, and sends it again whenever a device's health changes.
 func (p *Plugin) ListAndWatch(_ *pluginapi.Empty, stream grpc.ServerStreamingServer[pluginapi.ListAndWatchResponse]) error {
 	for {
 		p.mu.Lock()
-		ill, changed := maps.Clone(p.ill), p.changed
+		unhealthy, changed := maps.Clone(p.unhealthy), p.changed
 		p.mu.Unlock()
 		var list pluginapi.ListAndWatchResponse
 		for _, id := range p.cfg.Devices {
 			d := &pluginapi.Device{ID: id, Health: pluginapi.Healthy}
-			if ill[id] {
+			if unhealthy[id] {
 				d.Health = pluginapi.Unhealthy
 			}
 			list.Devices = append(list.Devices, d)
@@ -192,7 +191,7 @@ func (p *Plugin) ListAndWatch(_ *pluginapi.Empty, stream grpc.ServerStreamingSer
 	}
 }
 
-// GetPreferredAllocation says which devices the plugin prefers.
+// GetPreferredAllocation returns the devices that Config.Prefer selects.
 func (p *Plugin) GetPreferredAllocation(_ context.Context, req *pluginapi.PreferredAllocationRequest) (*pluginapi.PreferredAllocationResponse, error) {
 	var out pluginapi.PreferredAllocationResponse
 	for _, r := range req.GetContainerRequests() {
@@ -202,12 +201,12 @@ func (p *Plugin) GetPreferredAllocation(_ context.Context, req *pluginapi.Prefer
 	return &out, nil
 }
 
-// Allocate gives each container its devices and their names.
+// Allocate returns the device nodes and the environment variable for each container.
 func (p *Plugin) Allocate(_ context.Context, req *pluginapi.AllocateRequest) (*pluginapi.AllocateResponse, error) {
 	var out pluginapi.AllocateResponse
 	for _, r := range req.GetContainerRequests() {
 		ids := slices.Sorted(slices.Values(r.GetDevicesIds()))
-		p.note("Allocate", ids)
+		p.record("Allocate", ids)
 		c := &pluginapi.ContainerAllocateResponse{Envs: map[string]string{Variable: strings.Join(ids, " ")}}
 		for _, id := range ids {
 			if !slices.Contains(p.cfg.Devices, id) {
@@ -220,8 +219,8 @@ func (p *Plugin) Allocate(_ context.Context, req *pluginapi.AllocateRequest) (*p
 	return &out, nil
 }
 
-// PreStartContainer notes that it was called.
+// PreStartContainer records the call.
 func (p *Plugin) PreStartContainer(_ context.Context, req *pluginapi.PreStartContainerRequest) (*pluginapi.PreStartContainerResponse, error) {
-	p.note("PreStartContainer", req.GetDevicesIds())
+	p.record("PreStartContainer", req.GetDevicesIds())
 	return &pluginapi.PreStartContainerResponse{}, nil
 }

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// An Authority signs certificates. Its methods panic if given a host that is no name or address.
+// An Authority is a test CA. Its methods panic on a host that is not a valid DNS name or IP
+// address.
 type Authority struct{ own *tls.Certificate }
 
 // NewAuthority returns an Authority with a new key.
@@ -23,17 +24,17 @@ func NewAuthority() *Authority {
 	})}
 }
 
-// PEM returns the authority's certificate.
+// PEM returns the CA certificate.
 func (a *Authority) PEM() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.own.Leaf.Raw})
 }
 
-// Issue returns a certificate with a new key for some names and addresses.
+// Issue returns a certificate with a new key for the given DNS names and IP addresses.
 func (a *Authority) Issue(hosts ...string) *tls.Certificate {
 	return a.IssueUntil(a.own.Leaf.NotAfter, hosts...)
 }
 
-// IssueUntil is Issue with a time of expiry.
+// IssueUntil is like Issue with an explicit expiry time.
 func (a *Authority) IssueUntil(expiry time.Time, hosts ...string) *tls.Certificate {
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: hosts[0]}, NotAfter: expiry}
 	for _, host := range hosts {

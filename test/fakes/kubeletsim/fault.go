@@ -14,10 +14,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// Hang is a fault: no answer comes.
+// Hang is a fault that never responds.
 func Hang(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
 
-// Trickle is a fault: one byte comes every second.
+// Trickle is a fault that sends one byte per second.
 func Trickle(w http.ResponseWriter, r *http.Request) {
 	for {
 		fmt.Fprint(w, "#")
@@ -27,22 +27,22 @@ func Trickle(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Endless is a fault: valid lines come until the client hangs up.
+// Endless is a fault that sends valid lines until the client disconnects.
 func Endless(w http.ResponseWriter, _ *http.Request) { flood(w, lines()) }
 
-// Huge is a fault: 2 GiB are announced, and sent.
+// Huge is a fault that declares and sends a body of 2 GiB.
 func Huge(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Length", strconv.FormatInt(2<<30, 10))
 	flood(w, lines())
 }
 
-// Bomb is a fault: Endless, compressed to a few thousandths.
+// Bomb is like Endless, but compressed to a few thousandths of the size.
 func Bomb(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Encoding", "gzip")
 	flood(w, compressedLines())
 }
 
-// Answer returns a fault: the same answer to everything.
+// Answer returns a fault that sends the same response to every request.
 func Answer(code int, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(code)
@@ -56,7 +56,7 @@ func lines() []byte { return []byte(strings.Repeat("node_memory_working_set_byte
 var compressedLines = sync.OnceValue(func() []byte {
 	var member bytes.Buffer
 	compressor := gzip.NewWriter(&member)
-	_, _ = compressor.Write(lines()) // to memory
+	_, _ = compressor.Write(lines()) // in-memory writes cannot fail
 	_ = compressor.Close()
 	return member.Bytes()
 })

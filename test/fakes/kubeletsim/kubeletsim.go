@@ -27,7 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
-// What every simulated node, container, pod and volume has and uses.
+// Capacity and usage of every simulated node, container, pod and volume.
 const (
 	CapacityCores  = 16
 	CapacityMemory = 64 << 30
@@ -46,7 +46,7 @@ const (
 	VolumeCapacity = 10 << 30
 )
 
-// A Pod runs on a simulated node, and has done so for an hour at the start.
+// A Pod runs on a simulated node. It is one hour old when the kubelet starts.
 type Pod struct {
 	Namespace, Name string
 	Containers      []string
@@ -58,7 +58,7 @@ type Config struct {
 	Name        string
 	Pods        []Pod
 	Certificate *tls.Certificate // see Authority.Issue
-	Token       string           // the bearer token that it demands, if any
+	Token       string           // the required bearer token, if any
 }
 
 // A Kubelet serves /metrics/resource and /stats/summary on a port of 127.0.0.1.
@@ -114,16 +114,16 @@ func (k *Kubelet) countConnection(_ net.Conn, state http.ConnState) {
 	}
 }
 
-// Close ends the kubelet as a crash would. It may be called again.
+// Close stops the kubelet abruptly, like a crash. It is idempotent.
 func (k *Kubelet) Close() {
-	_ = k.server.Close() // of a listener on loopback
+	_ = k.server.Close() // only closes a loopback listener
 	k.serving.Wait()
 }
 
 // SetCertificate replaces the certificate for new connections; nil fails their handshakes.
 func (k *Kubelet) SetCertificate(c *tls.Certificate) { k.certificate.Store(c) }
 
-// SetFault has fault answer every request, in place of ServeHTTP; nil ends that.
+// SetFault routes every request to fault instead of ServeHTTP. Passing nil clears the fault.
 func (k *Kubelet) SetFault(fault http.HandlerFunc) {
 	if fault == nil {
 		fault = k.ServeHTTP
@@ -137,15 +137,15 @@ func (k *Kubelet) ShiftClock(d time.Duration) { k.clockShift.Add(int64(d)) }
 // ShiftCounters moves every CPU counter by what it gains in d.
 func (k *Kubelet) ShiftCounters(d time.Duration) { k.counterShift.Add(int64(d)) }
 
-// Scrapes counts the answers to /metrics/resource.
+// Scrapes returns the number of responses to /metrics/resource.
 func (k *Kubelet) Scrapes() int { return int(k.scrapes.Load()) }
 
-// Connections counts those that were accepted, and those of them that are open.
+// Connections returns the number of accepted connections, and how many of them are still open.
 func (k *Kubelet) Connections() (accepted, open int) {
 	return int(k.accepted.Load()), int(k.open.Load())
 }
 
-// Target returns the kubelet as a scraper is given it.
+// Target returns the kubelet's scrape target.
 func (k *Kubelet) Target() store.Target {
 	return store.Target{
 		Name: k.cfg.Name, UID: types.UID("uid-" + k.cfg.Name), Created: k.started, Ready: true, Port: k.port,
@@ -171,13 +171,13 @@ func (k *Kubelet) Node() *corev1.Node {
 	}
 }
 
-// An instant is a node's time, and for how long its counters have run by then.
+// An instant is a reading of the node's clock and how long its counters have run by then.
 type instant struct {
 	clock time.Time
 	run   time.Duration
 }
 
-// A workspace is the memory for one answer. Thousands of kubelets share a few.
+// A workspace holds the buffers for one response. Thousands of kubelets share a small pool.
 type workspace struct {
 	body []byte
 	gzip *gzip.Writer
@@ -188,7 +188,7 @@ var workspaces = sync.Pool{New: func() any {
 	return &workspace{gzip: compressor}
 }}
 
-// ServeHTTP answers as a healthy kubelet.
+// ServeHTTP responds like a healthy kubelet.
 func (k *Kubelet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if k.cfg.Token != "" && r.Header.Get("Authorization") != "Bearer "+k.cfg.Token {
 		http.Error(w, "Unauthorized", http.StatusUnauthorized)
@@ -197,7 +197,7 @@ func (k *Kubelet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	now := time.Now().Truncate(time.Millisecond)
 	at := instant{now.Add(time.Duration(k.clockShift.Load())), now.Sub(k.started) + time.Duration(k.counterShift.Load())}
 	w.Header().Set("Date", at.clock.UTC().Format(http.TimeFormat))
-	// Writes fail only if the client has gone.
+	// Writes fail only if the client has disconnected.
 	switch r.URL.Path {
 	case "/metrics/resource":
 		k.scrapes.Add(1)

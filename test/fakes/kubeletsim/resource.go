@@ -14,7 +14,7 @@ import (
 // A series is one line of /metrics/resource.
 type series struct {
 	name    string
-	labels  []string // the last so many of container, pod and namespace
+	labels  []string // values for a suffix of the labels container, pod, namespace
 	value   float64  // of a gauge
 	cores   float64  // the slope of a counter
 	untimed bool
@@ -76,7 +76,7 @@ func (c *collector) CollectWithStability(out chan<- metrics.Metric) {
 	}
 }
 
-// encode answers with the registry and the handler that the upstream kubelet uses.
+// encode renders the series with the registry and the handler that the upstream kubelet uses.
 func encode(all []series, clock time.Time, value func(index int) float64) *httptest.ResponseRecorder {
 	c := &collector{descs: map[string]*metrics.Desc{}, series: all, value: value, clock: clock}
 	labels := []string{"container", "pod", "namespace"}
@@ -87,13 +87,13 @@ func encode(all []series, clock time.Time, value func(index int) float64) *httpt
 	}
 	registry := metrics.NewKubeRegistry()
 	registry.CustomMustRegister(c)
-	answer := httptest.NewRecorder()
-	metrics.HandlerFor(registry, metrics.HandlerOpts{}).ServeHTTP(answer, &http.Request{URL: &url.URL{}})
-	return answer
+	resp := httptest.NewRecorder()
+	metrics.HandlerFor(registry, metrics.HandlerOpts{}).ServeHTTP(resp, &http.Request{URL: &url.URL{}})
+	return resp
 }
 
-// A template is the encoder's text with holes for the numbers. Encoding every answer anew
-// would take the processors from the server that is measured.
+// A template is the encoder's output with placeholders for the values. Encoding every response from
+// scratch would take CPU from the server under measurement.
 type template struct {
 	contentType string
 	holes       []hole
@@ -105,10 +105,10 @@ type hole struct {
 }
 
 func newTemplate(all []series) (*template, error) {
-	answer := encode(all, time.Now(), func(index int) float64 { return float64(index) })
-	t := &template{contentType: answer.Header().Get("Content-Type"), holes: make([]hole, 0, len(all))}
+	resp := encode(all, time.Now(), func(index int) float64 { return float64(index) })
+	t := &template{contentType: resp.Header().Get("Content-Type"), holes: make([]hole, 0, len(all))}
 	var comments strings.Builder
-	for line := range strings.Lines(answer.Body.String()) {
+	for line := range strings.Lines(resp.Body.String()) {
 		if line[0] == '#' {
 			comments.WriteString(line)
 			continue

@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestBody compares the simulated text with the encoder's, and with what an upstream kubelet
-// on containerd answered for the same pods.
+// TestBody compares the simulated text with the encoder's, and with the response of an upstream
+// kubelet on containerd for the same pods.
 func TestBody(t *testing.T) {
 	at := instant{time.Now(), time.Hour}
 	all := seriesOf([]Pod{

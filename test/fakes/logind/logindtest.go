@@ -1,5 +1,5 @@
-// Package logind is systemd-logind as tests need it: a message bus of its own
-// with a service that answers as logind does, and goes down when it is told to.
+// Package logind is a fake systemd-logind for tests: a private message bus with a service that
+// responds like logind and announces a shutdown on demand.
 package logind
 
 import (
@@ -27,25 +27,24 @@ const (
 	systemd = "org.freedesktop.systemd1"
 )
 
-// A Machine is a bus with a logind on it. Its methods may be called from any
-// goroutine.
+// A Machine is a message bus with a fake logind. Its methods are safe for concurrent use.
 type Machine struct {
 	t      testing.TB
-	config string // of the bus
+	config string // path of the bus configuration
 
 	mu    sync.Mutex // guards the fields below
 	bus   *exec.Cmd
 	conn  *dbus.Conn
 	down  bool
 	wait  time.Duration // InhibitDelayMaxUSec
-	conf  string        // folder from which a reload takes the wait
+	conf  string        // directory from which a reload reads the delay
 	locks []*lock
-	fail  bool // Inhibit refuses
+	fail  bool // Inhibit fails
 }
 
 // A lock is one inhibitor.
 type lock struct {
-	released chan struct{} // closed when nobody has it open any more
+	released chan struct{} // closed when the last descriptor is closed
 }
 
 const busConfig = `<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Configuration 1.0//EN" "http://www.freedesktop.org/standards/dbus/1.0/busconfig.dtd">
@@ -60,8 +59,7 @@ const busConfig = `<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Con
 </busconfig>
 `
 
-// Start starts a machine whose logind waits a minute for who inhibits. It needs
-// dbus-daemon.
+// Start starts a Machine whose maximum inhibitor delay is one minute. It requires dbus-daemon.
 func Start(t testing.TB) *Machine {
 	t.Helper()
 	testenv.Need(t, "dbus-daemon")
@@ -85,7 +83,7 @@ func Start(t testing.TB) *Machine {
 
 func (m *Machine) socket() string { return filepath.Join(filepath.Dir(m.config), "socket") }
 
-// Address is what DBUS_SYSTEM_BUS_ADDRESS is to be.
+// Address returns the value for DBUS_SYSTEM_BUS_ADDRESS.
 func (m *Machine) Address() string { return "unix:path=" + m.socket() }
 
 // StartBus starts the bus, and logind on it, after StopBus.
@@ -126,7 +124,7 @@ func (m *Machine) StartBus() {
 	}
 }
 
-// StopBus kills the bus. Inhibitors stay.
+// StopBus kills the bus. Inhibitor locks are retained.
 func (m *Machine) StopBus() {
 	m.mu.Lock()
 	bus, conn := m.bus, m.conn
@@ -140,7 +138,7 @@ func (m *Machine) StopBus() {
 	_ = bus.Wait()
 }
 
-// SetDown says that the machine is about to go down, or that it does not.
+// SetDown announces or cancels a shutdown.
 func (m *Machine) SetDown(down bool) {
 	m.t.Helper()
 	m.mu.Lock()
@@ -155,22 +153,22 @@ func (m *Machine) SetDown(down bool) {
 	}
 }
 
-// SetWait says for how long logind waits, and from which folder it takes another
-// wait when it is told to reload. Empty: from none.
+// SetWait sets the maximum inhibitor delay, and the configuration directory from which a reload
+// reads a new one. If conf is empty, a reload changes nothing.
 func (m *Machine) SetWait(wait time.Duration, conf string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.wait, m.conf = wait, conf
 }
 
-// Refuse has logind refuse inhibitors.
+// Refuse sets whether logind rejects new inhibitors.
 func (m *Machine) Refuse(refuse bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.fail = refuse
 }
 
-// Held returns how many inhibitors there are.
+// Held returns the number of inhibitor locks that are held.
 func (m *Machine) Held() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -185,10 +183,10 @@ func (m *Machine) Held() int {
 	return n
 }
 
-// logind has the methods of org.freedesktop.login1.Manager.
+// logind implements org.freedesktop.login1.Manager.
 type logind struct{ m *Machine }
 
-// Inhibit returns one end of a pipe: it is let go when nobody has it open.
+// Inhibit returns the write end of a pipe. The lock is released when its last descriptor is closed.
 func (l logind) Inhibit(what, _, _, mode string) (dbus.UnixFD, *dbus.Error) {
 	l.m.mu.Lock()
 	defer l.m.mu.Unlock()
@@ -210,15 +208,15 @@ func (l logind) Inhibit(what, _, _, mode string) (dbus.UnixFD, *dbus.Error) {
 		_ = r.Close()
 		close(k.released)
 	}()
-	// The library sends a copy; ours is closed once it must have.
+	// The library sends a copy of the descriptor; close the original after the reply has been sent.
 	time.AfterFunc(sendTime, func() { _ = unix.Close(ends[1]) })
 	return dbus.UnixFD(ends[1]), nil
 }
 
-// sendTime is more than an answer needs to leave this process.
+// sendTime is a generous bound on the time it takes to send a reply.
 const sendTime = 500 * time.Millisecond
 
-// properties has org.freedesktop.DBus.Properties of logind.
+// properties implements org.freedesktop.DBus.Properties for logind.
 type properties struct{ m *Machine }
 
 // Get returns one property.
@@ -234,10 +232,10 @@ func (p properties) Get(_, name string) (dbus.Variant, *dbus.Error) {
 	return dbus.Variant{}, dbus.MakeFailedError(fmt.Errorf("no property %s", name))
 }
 
-// units has the methods of org.freedesktop.systemd1.Manager.
+// units implements org.freedesktop.systemd1.Manager.
 type units struct{ m *Machine }
 
-// KillUnit reloads logind, as it does on SIGHUP.
+// KillUnit reloads logind's configuration, as SIGHUP does.
 func (u units) KillUnit(unit, _ string, signal int32) *dbus.Error {
 	if unit != "systemd-logind.service" || signal != 1 {
 		return dbus.MakeFailedError(fmt.Errorf("kill %s with %d", unit, signal))
@@ -247,7 +245,7 @@ func (u units) KillUnit(unit, _ string, signal int32) *dbus.Error {
 	if u.m.conf == "" {
 		return nil
 	}
-	paths, err := filepath.Glob(filepath.Join(u.m.conf, "*.conf")) // in order of names, the last one counts
+	paths, err := filepath.Glob(filepath.Join(u.m.conf, "*.conf")) // sorted by name; the last file wins
 	if err != nil {
 		return dbus.MakeFailedError(err)
 	}

@@ -6,27 +6,27 @@ import (
 	"time"
 )
 
-// Programs of the RPC protocol, and what calls answer.
+// RPC program numbers and NFS status codes.
 const (
 	programNFS   = 100003
 	programMount = 100005
 
-	done        = 0
-	errNoEntry  = 2
-	errExist    = 17
-	errNotDir   = 20
-	errIsDir    = 21
-	errNotEmpty = 66
-	errStale    = 70
-	errNotDone  = 10004 // not supported
+	statusOK        = 0
+	errNoEntry      = 2
+	errExist        = 17
+	errNotDir       = 20
+	errIsDir        = 21
+	errNotEmpty     = 66
+	errStale        = 70
+	errNotSupported = 10004 // NFS3ERR_NOTSUPP
 )
 
-// call answers one call.
+// call handles one RPC call and returns the reply.
 func (s *Server) call(call []byte) []byte {
 	r := &reader{call}
 	xid := r.u32()
-	r.u32() // a call
-	r.u32() // of RPC version 2
+	r.u32() // message type: call
+	r.u32() // RPC version: 2
 	program, version, procedure := r.u32(), r.u32(), r.u32()
 	for range 2 { // credentials and their verifier
 		r.u32()
@@ -51,7 +51,7 @@ func (s *Server) call(call []byte) []byte {
 	return w.out
 }
 
-// mountLocked answers the mount protocol: MNT, and with nothing all others.
+// mountLocked handles the mount protocol. Every procedure but MNT gets an empty reply.
 func (s *Server) mountLocked(procedure uint32, r *reader, w *writer) {
 	if procedure != 1 {
 		return
@@ -60,12 +60,12 @@ func (s *Server) mountLocked(procedure uint32, r *reader, w *writer) {
 		w.u32(errNoEntry)
 		return
 	}
-	w.u32(done)
+	w.u32(statusOK)
 	w.handle(root)
 	w.u32(1, 1) // one flavor of credentials: AUTH_SYS
 }
 
-// nfsLocked answers a procedure of RFC 1813.
+// nfsLocked handles a procedure of RFC 1813.
 func (s *Server) nfsLocked(procedure uint32, r *reader, w *writer) {
 	if procedure == 0 {
 		return
@@ -77,17 +77,17 @@ func (s *Server) nfsLocked(procedure uint32, r *reader, w *writer) {
 	}
 	switch procedure {
 	case 1: // GETATTR
-		w.u32(done)
+		w.u32(statusOK)
 		attributes(n, w)
 	case 2: // SETATTR
-		set(n, r)
-		w.u32(done)
-		weak(n, w)
+		setAttributes(n, r)
+		w.u32(statusOK)
+		wccData(n, w)
 	case 3: // LOOKUP
 		s.lookupLocked(n, string(r.bytes()), w)
 	case 4: // ACCESS
-		w.u32(done)
-		post(n, w)
+		w.u32(statusOK)
+		postOpAttr(n, w)
 		w.u32(r.u32())
 	case 6: // READ
 		read(n, r, w)
@@ -100,26 +100,26 @@ func (s *Server) nfsLocked(procedure uint32, r *reader, w *writer) {
 	case 16, 17: // READDIR, READDIRPLUS
 		s.listLocked(n, procedure == 17, r, w)
 	case 18: // FSSTAT
-		w.u32(done)
-		post(n, w)
+		w.u32(statusOK)
+		postOpAttr(n, w)
 		w.u64(1<<30, 1<<29, 1<<29, 1<<20, 1<<19, 1<<19)
 		w.u32(0)
 	case 19: // FSINFO
-		w.u32(done)
-		post(n, w)
+		w.u32(statusOK)
+		postOpAttr(n, w)
 		w.u32(1<<16, 1<<16, 1, 1<<16, 1<<16, 1, 1<<16)
 		w.u64(1 << 40)
 		w.u32(0, 1, 0x8|0x10) // times to the nanosecond; one set of properties, times can be set
 	case 20: // PATHCONF
-		w.u32(done)
-		post(n, w)
+		w.u32(statusOK)
+		postOpAttr(n, w)
 		w.u32(1, 255, 1, 1, 0, 1)
 	case 21: // COMMIT
-		w.u32(done)
-		weak(n, w)
+		w.u32(statusOK)
+		wccData(n, w)
 		w.u64(0)
 	default:
-		w.u32(errNotDone, 0, 0)
+		w.u32(errNotSupported, 0, 0)
 	}
 }
 
@@ -138,19 +138,20 @@ func attributes(n *node, w *writer) {
 	}
 }
 
-// post writes attributes that may be left out; weak those after a change.
-func post(n *node, w *writer) {
+// postOpAttr writes a post_op_attr.
+func postOpAttr(n *node, w *writer) {
 	w.u32(1)
 	attributes(n, w)
 }
 
-func weak(n *node, w *writer) {
+// wccData writes a wcc_data that has only the attributes after the operation.
+func wccData(n *node, w *writer) {
 	w.u32(0)
-	post(n, w)
+	postOpAttr(n, w)
 }
 
-// set reads a sattr3: mode and size count.
-func set(n *node, r *reader) {
+// setAttributes reads a sattr3 and applies its mode and size.
+func setAttributes(n *node, r *reader) {
 	if r.u32() == 1 {
 		n.mode = r.u32() & 0o7777
 	}
@@ -180,25 +181,25 @@ func (s *Server) lookupLocked(dir *node, name string, w *writer) {
 	}
 	if n == nil {
 		w.u32(errNoEntry)
-		post(dir, w)
+		postOpAttr(dir, w)
 		return
 	}
-	w.u32(done)
+	w.u32(statusOK)
 	w.handle(n.id)
-	post(n, w)
-	post(dir, w)
+	postOpAttr(n, w)
+	postOpAttr(dir, w)
 }
 
 func read(n *node, r *reader, w *writer) {
 	if n.dir {
 		w.u32(errIsDir)
-		post(n, w)
+		postOpAttr(n, w)
 		return
 	}
 	from := min(int(r.u64()), len(n.data))
 	part := n.data[from:min(from+int(r.u32()), len(n.data))]
-	w.u32(done)
-	post(n, w)
+	w.u32(statusOK)
+	postOpAttr(n, w)
 	w.u32(uint32(len(part)))
 	if from+len(part) == len(n.data) {
 		w.u32(1)
@@ -218,39 +219,39 @@ func write(n *node, r *reader, w *writer) {
 	}
 	copy(n.data[min(at, len(n.data)):], data)
 	n.changed = time.Now()
-	w.u32(done)
-	weak(n, w)
-	w.u32(uint32(len(data)), 2) // on stable storage, as far as tests go
+	w.u32(statusOK)
+	wccData(n, w)
+	w.u32(uint32(len(data)), 2) // FILE_SYNC
 	w.u64(0)
 }
 
-func (s *Server) createLocked(dir *node, folder bool, r *reader, w *writer) {
+func (s *Server) createLocked(dir *node, isDir bool, r *reader, w *writer) {
 	name := string(r.bytes())
 	exclusive := uint32(0)
-	if !folder {
+	if !isDir {
 		exclusive = r.u32()
 	}
 	n := s.childLocked(dir, name)
 	switch {
 	case !dir.dir:
 		w.u32(errNotDir)
-		weak(dir, w)
+		wccData(dir, w)
 		return
-	case n != nil && (folder || exclusive != 0):
+	case n != nil && (isDir || exclusive != 0):
 		w.u32(errExist)
-		weak(dir, w)
+		wccData(dir, w)
 		return
 	case n == nil:
-		n = s.addLocked(folder, 0o644)
+		n = s.addLocked(isDir, 0o644)
 		dir.children[name], dir.changed = n.id, time.Now()
 	}
 	if exclusive != 2 {
-		set(n, r)
+		setAttributes(n, r)
 	}
-	w.u32(done, 1)
+	w.u32(statusOK, 1)
 	w.handle(n.id)
-	post(n, w)
-	weak(dir, w)
+	postOpAttr(n, w)
+	wccData(dir, w)
 }
 
 func (s *Server) removeLocked(dir *node, name string, w *writer) {
@@ -264,16 +265,16 @@ func (s *Server) removeLocked(dir *node, name string, w *writer) {
 		delete(dir.children, name)
 		delete(s.mu.nodes, n.id)
 		dir.changed = time.Now()
-		w.u32(done)
+		w.u32(statusOK)
 	}
-	weak(dir, w)
+	wccData(dir, w)
 }
 
-// listLocked answers with all names at once: tests have few.
+// listLocked returns all entries in one reply, since test directories are small.
 func (s *Server) listLocked(dir *node, plus bool, r *reader, w *writer) {
 	from := r.u64()
-	w.u32(done)
-	post(dir, w)
+	w.u32(statusOK)
+	postOpAttr(dir, w)
 	w.u64(0)
 	for i, name := range slices.Sorted(maps.Keys(dir.children)) {
 		if uint64(i) < from {
@@ -285,7 +286,7 @@ func (s *Server) listLocked(dir *node, plus bool, r *reader, w *writer) {
 		w.bytes([]byte(name))
 		w.u64(uint64(i + 1))
 		if plus {
-			post(n, w)
+			postOpAttr(n, w)
 			w.u32(1)
 			w.handle(n.id)
 		}

@@ -1,10 +1,10 @@
-// Package nfsserver is an NFS server for tests: version 3 over TCP, with its
-// mount protocol on the same port, files in memory, and no portmapper, locks or
-// users. A client names the port and the version:
+// Package nfsserver is an in-memory NFS server for tests. It serves version 3 over TCP, with the
+// mount protocol on the same port, and has no portmapper, locks or users. A client must specify the
+// port and the version:
 //
 //	vers=3,proto=tcp,port=P,mountproto=tcp,mountport=P,nolock,noacl
 //
-// It can stop answering, as a server does that is cut off.
+// The server can stop responding, to simulate a network partition.
 package nfsserver
 
 import (
@@ -18,10 +18,10 @@ import (
 	"time"
 )
 
-// Export is the path that is served.
+// Export is the exported path.
 const Export = "/export"
 
-// A Server serves one tree of files. Any goroutine may call its methods.
+// A Server serves one file tree. Its methods are safe for concurrent use.
 type Server struct {
 	mu struct {
 		sync.Mutex
@@ -32,7 +32,7 @@ type Server struct {
 	}
 }
 
-// node is a file or a folder.
+// A node is a file or a directory.
 type node struct {
 	id       uint64
 	dir      bool
@@ -44,7 +44,7 @@ type node struct {
 
 const root = 1
 
-// New makes a Server with an empty folder.
+// New returns a Server with an empty export.
 func New() *Server {
 	s := &Server{}
 	s.mu.conns = map[net.Conn]bool{}
@@ -54,7 +54,7 @@ func New() *Server {
 	return s
 }
 
-// Write makes or replaces a file in the folder that is served.
+// Write creates or replaces a file in the exported directory.
 func (s *Server) Write(name, data string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,7 +66,7 @@ func (s *Server) Write(name, data string) {
 	n.data, n.changed = []byte(data), time.Now()
 }
 
-// Read returns what is in a file of the folder that is served.
+// Read returns the contents of a file in the exported directory.
 func (s *Server) Read(name string) (data string, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,7 +77,7 @@ func (s *Server) Read(name string) (data string, ok bool) {
 	return string(n.data), true
 }
 
-// Silence has the server take requests and not answer them, or answer again.
+// Silence sets whether the server discards requests without replying.
 func (s *Server) Silence(silent bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,7 +98,7 @@ func (s *Server) childLocked(dir *node, name string) *node {
 	return nil
 }
 
-// Serve answers the clients of a listener until ctx is done.
+// Serve serves the listener's clients until ctx is done.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	var clients sync.WaitGroup
 	defer clients.Wait()
@@ -126,7 +126,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 			_ = conn.Close()
 		}
 		clients.Go(func() {
-			_ = s.client(conn) // a client that goes is no fault of ours
+			_ = s.client(conn) // a client disconnect is not a server error
 			s.mu.Lock()
 			delete(s.mu.conns, conn)
 			s.mu.Unlock()
@@ -138,7 +138,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 // maxCall is the size in bytes of the largest request that is read.
 const maxCall = 2 << 20
 
-// client answers one connection: records of RFC 5531, each a call.
+// client serves one connection, on which each RFC 5531 record is a call.
 func (s *Server) client(conn net.Conn) error {
 	for {
 		call, err := record(conn)

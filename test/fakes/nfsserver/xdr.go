@@ -2,7 +2,7 @@ package nfsserver
 
 import "encoding/binary"
 
-// reader takes values of RFC 4506 from a call; after the end all are zero.
+// reader decodes XDR values (RFC 4506) from a call. Past the end it returns zero values.
 type reader struct{ rest []byte }
 
 func (r *reader) u32() uint32 {
@@ -29,7 +29,7 @@ func (r *reader) bytes() []byte {
 	return v
 }
 
-// handle reads a file handle; 0: it is none of ours.
+// handle reads a file handle. It returns 0 for one that this server cannot have issued.
 func (r *reader) handle() uint64 {
 	h := r.bytes()
 	if len(h) != 8 {
@@ -38,7 +38,7 @@ func (r *reader) handle() uint64 {
 	return binary.BigEndian.Uint64(h)
 }
 
-// writer makes a reply.
+// writer encodes a reply.
 type writer struct{ out []byte }
 
 func (w *writer) u32(values ...uint32) {

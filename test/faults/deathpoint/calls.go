@@ -9,12 +9,12 @@ import (
 // A call is a system call that changes files or mounts.
 type call struct {
 	name string
-	path int  // which argument is the path that is shown
+	path int  // index of the path argument to report
 	fd   bool // the first argument is a descriptor instead
-	data bool // it writes content: it counts only for files of the test
+	data bool // it writes file contents, and counts only for files under Config.Dir
 }
 
-// calls are all of them but openat, which changes something with some flags only.
+// calls returns all mutating system calls except openat, which mutates only with certain flags.
 func calls() map[uintptr]call {
 	all := map[uintptr]call{
 		unix.SYS_MKDIRAT:       {name: "mkdirat", path: 1},

@@ -2,7 +2,7 @@ package deathpoint
 
 import "golang.org/x/sys/unix"
 
-// oldCalls are those that newer architectures do not have, and C programs use.
+// oldCalls returns the legacy calls that C programs use and newer architectures lack.
 func oldCalls() map[uintptr]call {
 	return map[uintptr]call{
 		unix.SYS_MKDIR:   {name: "mkdir"},

@@ -1,14 +1,10 @@
-// Package deathpoint kills a process before a chosen one of the system calls
-// by which it changes files and mounts, so that a test can show what the next
-// process makes of it, whatever step the last one died at. Nothing of the
-// product knows of it.
+// Package deathpoint kills a process just before a chosen system call that changes files or mounts,
+// so that a test can check recovery from a crash at every step. It needs no hooks in the product.
 //
-// The process is the test's own binary, started again: it calls [Arm] before
-// the work, and from then on each of its changing calls, and of the programs
-// that it runs, waits for the test's word (a seccomp filter with user
-// notification; root). The test counts them: [Config.Before] says which one is
-// never made. What the kernel does between two calls cannot be cut, and no more
-// could kill -9.
+// The process is the test binary, re-executed. It calls [Arm] before the work under test. From then
+// on a seccomp filter with user notification, which requires root, blocks each mutating call of the
+// process and its children until the test allows it. The test counts the calls, and [Config.Before]
+// selects the one that never runs. Crash points lie only between calls, as with kill -9.
 package deathpoint
 
 import (
@@ -26,27 +22,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// armFD is where the process finds the socket on which it hands over the listener.
+// armFD is the child's descriptor for the socket on which it sends the seccomp listener.
 const armFD = 3
 
-// Config says what is run and when it dies.
+// Config specifies the process to run and when to kill it.
 type Config struct {
 	Cmd *exec.Cmd // the process; its ExtraFiles are set by Run
-	// Dir: what is written to files elsewhere is not counted.
+	// Dir limits which writes count as steps: writes to files elsewhere are ignored.
 	Dir string
-	// Before is the number of the call, from 0, that is not made; negative: all are.
+	// Before is the zero-based index of the call before which the process is killed. If negative,
+	// all calls run.
 	Before int
 }
 
-// A Result says how a process ended.
+// A Result describes how a process ended.
 type Result struct {
-	Steps []string // each changing call that it made, and the one that it died before
-	Died  bool     // before the call that was chosen; otherwise it ended by itself
+	Steps []string // the mutating calls that ran, followed by the one it was killed before
+	Died  bool     // killed before the chosen call; otherwise it exited on its own
 }
 
-// Run starts the process and returns when it and all that it started have
-// ended. The error is what went wrong with watching it, or how it ended where
-// it did not die at the chosen call.
+// Run starts the process and returns when it and all its children have exited. The error reports a
+// failure to supervise the process, or its exit status if it was not killed at the chosen call.
 func Run(cfg Config) (Result, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -62,22 +58,22 @@ func Run(cfg Config) (Result, error) {
 	}
 	result, err := watch(cfg, ours)
 	if err != nil || result.Died {
-		_ = syscall.Kill(-cfg.Cmd.Process.Pid, syscall.SIGKILL) // with the programs that it runs
+		_ = syscall.Kill(-cfg.Cmd.Process.Pid, syscall.SIGKILL) // including its children
 	}
-	ended := cfg.Cmd.Wait()
+	waitErr := cfg.Cmd.Wait()
 	if result.Died {
-		ended = nil
+		waitErr = nil
 	}
-	return result, errors.Join(err, ended)
+	return result, errors.Join(err, waitErr)
 }
 
-// watch lets calls pass until the chosen one, or until the process ends.
+// watch allows calls until the chosen one, or until the process exits.
 func watch(cfg Config, socket *os.File) (Result, error) {
 	listener, err := receive(socket)
 	if err != nil {
-		return Result{}, err // it ended before it was armed
+		return Result{}, err // the process exited before calling Arm
 	}
-	defer func() { _ = unix.Close(listener) }() // nothing was written there
+	defer func() { _ = unix.Close(listener) }() // nothing to flush
 	var result Result
 	for {
 		fds := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}
@@ -88,12 +84,12 @@ func watch(cfg Config, socket *os.File) (Result, error) {
 			return result, fmt.Errorf("wait for a system call: %w", err)
 		}
 		if fds[0].Revents&unix.POLLIN == 0 {
-			return result, nil // nobody is left who could call
+			return result, nil // no process uses the filter any more
 		}
 		var call notification
 		if err := ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&call)); err != nil {
 			if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINTR) {
-				continue // whoever called is gone
+				continue // the caller has exited
 			}
 			return result, fmt.Errorf("receive a system call: %w", err)
 		}
@@ -104,14 +100,14 @@ func watch(cfg Config, socket *os.File) (Result, error) {
 				return result, nil
 			}
 		}
-		answer := response{id: call.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
-		if err := ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&answer)); err != nil && !errors.Is(err, unix.ENOENT) {
-			return result, fmt.Errorf("let a system call pass: %w", err)
+		resp := response{id: call.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+		if err := ioctl(listener, unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&resp)); err != nil && !errors.Is(err, unix.ENOENT) {
+			return result, fmt.Errorf("resume a system call: %w", err)
 		}
 	}
 }
 
-// receive takes the listener from the process.
+// receive receives the seccomp listener from the process.
 func receive(socket *os.File) (int, error) {
 	var oob [64]byte
 	for {
@@ -137,8 +133,8 @@ func receive(socket *os.File) (int, error) {
 	}
 }
 
-// Arm has every changing call of this process, in all its threads and in the
-// programs that it starts, wait for the test from here on.
+// Arm makes every later mutating call wait for the test, in all threads of this process and in its
+// children.
 func Arm() error {
 	filter := program()
 	prog := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
@@ -153,27 +149,27 @@ func Arm() error {
 	return errors.Join(unix.Close(int(fd)), unix.Close(armFD))
 }
 
-// program is the filter: the calls of the table wait, all others pass.
+// program returns the seccomp filter, which traps the mutating calls and allows all others.
 func program() []unix.SockFilter {
 	const (
-		load   = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
-		equal  = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
-		has    = unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K
-		answer = unix.BPF_RET | unix.BPF_K
-		third  = 16 + 2*8 // where struct seccomp_data has the low half of the third argument
+		load  = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+		equal = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
+		has   = unix.BPF_JMP | unix.BPF_JSET | unix.BPF_K
+		ret   = unix.BPF_RET | unix.BPF_K
+		third = 16 + 2*8 // offset of the low half of the third argument in struct seccomp_data
 	)
 	filter := []unix.SockFilter{{Code: load, K: 0}}
 	for nr := range calls() {
 		filter = append(filter,
 			unix.SockFilter{Code: equal, K: uint32(nr), Jf: 1},
-			unix.SockFilter{Code: answer, K: unix.SECCOMP_RET_USER_NOTIF})
+			unix.SockFilter{Code: ret, K: unix.SECCOMP_RET_USER_NOTIF})
 	}
 	return append(filter,
 		unix.SockFilter{Code: equal, K: unix.SYS_OPENAT, Jf: 3},
 		unix.SockFilter{Code: load, K: third},
 		unix.SockFilter{Code: has, K: unix.O_CREAT | unix.O_TRUNC, Jf: 1},
-		unix.SockFilter{Code: answer, K: unix.SECCOMP_RET_USER_NOTIF},
-		unix.SockFilter{Code: answer, K: unix.SECCOMP_RET_ALLOW})
+		unix.SockFilter{Code: ret, K: unix.SECCOMP_RET_USER_NOTIF},
+		unix.SockFilter{Code: ret, K: unix.SECCOMP_RET_ALLOW})
 }
 
 // notification is struct seccomp_notif.
@@ -190,12 +186,12 @@ type notification struct {
 // response is struct seccomp_notif_resp.
 type response struct {
 	id    uint64
-	_     int64 // value, where the call is not made
-	_     int32 // error, where the call is not made
+	_     int64 // return value, if the call is not executed
+	_     int32 // errno, if the call is not executed
 	flags uint32
 }
 
-// describe returns the call for people, and whether it changes anything that counts.
+// describe returns a readable description of the call, and whether it counts as a step.
 func (n *notification) describe(dir string) (step string, counts bool) {
 	if n.nr == unix.SYS_OPENAT {
 		return "openat " + n.text(1), true
@@ -208,7 +204,7 @@ func (n *notification) describe(dir string) (step string, counts bool) {
 	return c.name + " " + n.text(c.path), true
 }
 
-// text reads a path that an argument of the call points to.
+// text reads the path that an argument of the call points to.
 func (n *notification) text(arg int) string {
 	memory, err := os.Open("/proc/" + strconv.Itoa(int(n.pid)) + "/mem")
 	if err != nil {

@@ -24,7 +24,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// child makes four changes: a folder, a file, its content, and a link by a program.
+// child makes four changes: it creates a directory and a file, writes the file, and runs a
+// subprocess that creates a link.
 func child(dir string) error {
 	if err := Arm(); err != nil {
 		return err
@@ -38,7 +39,7 @@ func child(dir string) error {
 	return exec.Command("ln", "-s", "folder", filepath.Join(dir, "link")).Run()
 }
 
-// A process that dies before each of its steps has made all those before it.
+// A process that is killed before a step has completed all earlier steps.
 func TestRun(t *testing.T) {
 	testenv.Need(t, "root")
 	run := func(before int) (string, Result) {

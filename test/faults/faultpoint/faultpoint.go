@@ -1,10 +1,10 @@
-// Package faultpoint stands between a node and its container runtime and makes
-// trouble at the calls that a test chooses. Nothing of the product knows of it.
+// Package faultpoint is a proxy between a node and its container runtime that injects faults into
+// the calls that a test chooses. It needs no hooks in the product.
 //
-// A Proxy passes every gRPC call and stream on as it is, and asks the test's
-// Plan about each: it may wait, fail, be sent twice, lose its answer, and the
-// test may do something of its own (kill the agent, say) before it, while the
-// runtime works, or when its answer has come and is not passed on yet.
+// A Proxy forwards every gRPC call and stream unchanged, unless the test's Plan returns a fault. A
+// call can be delayed, fail, be sent twice or lose its response. The test can also run a hook (to
+// kill the agent, say) before the request is sent, while the runtime handles it, or before the
+// response is forwarded.
 package faultpoint
 
 import (
@@ -27,48 +27,46 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A Call is one message that passes: a request, or one message of a stream that
-// the runtime keeps up.
+// A Call is one proxied message: a request, or a message that the runtime sends on a stream.
 type Call struct {
 	Verb    string // "RunPodSandbox"
-	Stream  bool   // a later message of the runtime's, as events are
-	Request string // as it is on the wire; empty for a stream and its messages
+	Stream  bool   // a message from the runtime on a stream, such as an event
+	Request string // in wire format; empty for a stream and its messages
 }
 
-// Names reports whether the request has a text in it, such as an ID.
+// Names reports whether the request contains text, such as an ID.
 func (c Call) Names(text string) bool { return strings.Contains(c.Request, text) }
 
-// A Fault is what happens to a call. The zero Fault is none.
+// A Fault describes what to inject into a call. The zero Fault injects nothing.
 type Fault struct {
-	// Delay is waited before the request is sent.
+	// Delay is how long to wait before forwarding the request.
 	Delay time.Duration
-	// Before is called when the request has come and was not sent.
+	// Before is called before the request is forwarded.
 	Before func()
-	// During is called as soon as the request was sent.
+	// During is called as soon as the request has been forwarded.
 	During func()
-	// After is called when the answer has come and was not passed on.
+	// After is called when the response has arrived, before it is forwarded.
 	After func()
-	// Fail is answered instead of sending the request.
+	// Fail is returned instead of forwarding the request.
 	Fail error
-	// Hang keeps the request until whoever asked gives up.
+	// Hang blocks the request until the caller cancels it.
 	Hang bool
-	// Lose answers Unavailable once the runtime has answered. Of a stream, the
-	// message is left out.
+	// Lose replaces the runtime's response with Unavailable. On a stream, it drops the message.
 	Lose bool
-	// Twice sends the request again after the answer, which is the first's all
-	// the same. Of a stream, the message comes twice.
+	// Twice repeats the request after the response; the caller gets the first response. On a
+	// stream, it duplicates the message.
 	Twice bool
-	// Late is of a stream: the message comes after the next one.
+	// Late delivers a stream message after the next one.
 	Late bool
-	// Again is of a stream: the message comes once more so much later, when what
-	// it is about may be gone.
+	// Again redelivers a stream message after this delay, by which time its subject may have been
+	// removed.
 	Again time.Duration
 }
 
-// A Plan says what happens to a call. Calls ask at the same time.
+// A Plan returns the fault for a call. It is called concurrently.
 type Plan func(Call) Fault
 
-// A Proxy is one socket in front of another.
+// A Proxy forwards gRPC traffic from one Unix socket to another.
 type Proxy struct {
 	listen, target string
 	mu             sync.Mutex // guards the field below
@@ -81,7 +79,7 @@ func New(listen, target string) *Proxy {
 	return &Proxy{listen: listen, target: target, plan: func(Call) Fault { return Fault{} }}
 }
 
-// Set changes the plan for calls to come.
+// Set replaces the plan for future calls.
 func (p *Proxy) Set(plan Plan) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -95,7 +93,7 @@ func (p *Proxy) fault(c Call) Fault {
 	return plan(c)
 }
 
-// Run listens and serves until ctx is cancelled. ready is called when it listens.
+// Run serves until ctx is cancelled. It calls ready once it is listening.
 func (p *Proxy) Run(ctx context.Context, ready func()) (err error) {
 	if err := os.Remove(p.listen); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -111,7 +109,7 @@ func (p *Proxy) Run(ctx context.Context, ready func()) (err error) {
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
 	server := grpc.NewServer(grpc.ForceServerCodecV2(raw{}), grpc.MaxRecvMsgSize(1<<30), grpc.MaxSendMsgSize(1<<30),
-		grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error { return p.pass(s, conn) }))
+		grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error { return p.forward(s, conn) }))
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
@@ -124,8 +122,8 @@ func (p *Proxy) Run(ctx context.Context, ready func()) (err error) {
 	return err
 }
 
-// pass passes one call or stream on.
-func (p *Proxy) pass(from grpc.ServerStream, conn *grpc.ClientConn) error {
+// forward proxies one call or stream.
+func (p *Proxy) forward(from grpc.ServerStream, conn *grpc.ClientConn) error {
 	method, _ := grpc.MethodFromServerStream(from)
 	verb := path.Base(method)
 	if strings.HasPrefix(method, "/runtime.v1.") && verb != "GetContainerEvents" && !strings.HasPrefix(verb, "Stream") {
@@ -134,25 +132,25 @@ func (p *Proxy) pass(from grpc.ServerStream, conn *grpc.ClientConn) error {
 	return p.stream(from, conn, method, verb)
 }
 
-// call passes a request and its one answer.
+// call proxies a unary call.
 func (p *Proxy) call(from grpc.ServerStream, conn *grpc.ClientConn, method, verb string) error {
-	var request, answer []byte
+	var request, response []byte
 	if err := from.RecvMsg(&request); err != nil {
 		return err
 	}
 	ctx, f := from.Context(), p.fault(Call{Verb: verb, Request: string(request)})
-	if err := f.ask(ctx); err != nil {
+	if err := f.beforeSend(ctx); err != nil {
 		return err
 	}
-	answered := make(chan error, 1)
-	go func() { answered <- conn.Invoke(ctx, method, &request, &answer) }()
+	responded := make(chan error, 1)
+	go func() { responded <- conn.Invoke(ctx, method, &request, &response) }()
 	if f.During != nil {
 		f.During()
 	}
-	err := <-answered
+	err := <-responded
 	if f.Twice {
 		var ignored []byte
-		_ = conn.Invoke(ctx, method, &request, &ignored) // what comes of it is the runtime's affair
+		_ = conn.Invoke(ctx, method, &request, &ignored) // the duplicate's result is irrelevant
 	}
 	if f.After != nil {
 		f.After()
@@ -163,11 +161,11 @@ func (p *Proxy) call(from grpc.ServerStream, conn *grpc.ClientConn, method, verb
 	if err != nil {
 		return err
 	}
-	return from.SendMsg(&answer)
+	return from.SendMsg(&response)
 }
 
-// ask does what a fault wants before the request is sent.
-func (f Fault) ask(ctx context.Context) error {
+// beforeSend applies the parts of the fault that precede the request.
+func (f Fault) beforeSend(ctx context.Context) error {
 	if f.Before != nil {
 		f.Before()
 	}
@@ -185,20 +183,20 @@ func (f Fault) ask(ctx context.Context) error {
 	return f.Fail
 }
 
-// stream passes messages both ways.
+// stream proxies messages in both directions.
 func (p *Proxy) stream(from grpc.ServerStream, conn *grpc.ClientConn, method, verb string) error {
 	ctx := from.Context()
-	if md, ok := metadata.FromIncomingContext(ctx); ok { // containerd's own services have a namespace in it
+	if md, ok := metadata.FromIncomingContext(ctx); ok { // carries the namespace for containerd's own services
 		ctx = metadata.NewOutgoingContext(ctx, md)
 	}
-	if err := p.fault(Call{Verb: verb}).ask(ctx); err != nil {
+	if err := p.fault(Call{Verb: verb}).beforeSend(ctx); err != nil {
 		return err
 	}
 	to, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, method)
 	if err != nil {
 		return err
 	}
-	// It ends with the client's last message, or with the call: gRPC ends the
+	// The goroutine exits after the client's last message, or with the call: gRPC closes the
 	// server's side of a stream when its handler returns.
 	go requests(from, to)
 	out := newMessages(from)
@@ -212,27 +210,27 @@ func (p *Proxy) stream(from grpc.ServerStream, conn *grpc.ClientConn, method, ve
 		if err != nil {
 			return err
 		}
-		if err := out.pass(m, p.fault(Call{Verb: verb, Stream: true})); err != nil {
+		if err := out.forward(m, p.fault(Call{Verb: verb, Stream: true})); err != nil {
 			return err
 		}
 	}
 }
 
-// requests passes what the client says until it has said all.
+// requests forwards the client's messages until the client closes its side.
 func requests(from grpc.ServerStream, to grpc.ClientStream) {
 	for {
 		var m []byte
 		if from.RecvMsg(&m) != nil {
-			_ = to.CloseSend() // if the client went, the call ends with its context
+			_ = to.CloseSend() // if the client disconnected, the call ends with its context
 			return
 		}
 		if to.SendMsg(&m) != nil {
-			return // the answers say why
+			return // RecvMsg reports the cause
 		}
 	}
 }
 
-// raw passes messages as bytes.
+// raw is a codec that leaves messages as bytes.
 type raw struct{}
 
 func (raw) Name() string { return "proto" }

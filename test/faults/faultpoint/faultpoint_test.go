@@ -21,11 +21,11 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A counter counts what reaches the runtime.
+// A counter counts the calls that reach the runtime.
 type counter struct {
 	runtimeapi.UnimplementedRuntimeServiceServer
 	versions chan struct{}
-	stay     bool // its stream does not end by itself
+	stay     bool // keep the event stream open
 }
 
 func (c *counter) Version(_ context.Context, r *runtimeapi.VersionRequest) (*runtimeapi.VersionResponse, error) {
@@ -48,7 +48,7 @@ func (c *counter) GetContainerEvents(_ *runtimeapi.GetEventsRequest, s grpc.Serv
 	return nil
 }
 
-// start returns a client that talks through a proxy to c.
+// start returns a client that is connected to c through a proxy.
 func start(t *testing.T, c *counter) (*faultpoint.Proxy, runtimeapi.RuntimeServiceClient) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "hf-fp-") //nolint:usetesting // short: sockets are in it
@@ -92,7 +92,7 @@ func TestCalls(t *testing.T) {
 		fault   faultpoint.Fault
 		version string
 		code    codes.Code
-		reached int // calls that the runtime got
+		reached int // calls that the runtime received
 	}{
 		"none":         {faultpoint.Fault{}, "v1", codes.OK, 1},
 		"its own":      {faultpoint.Fault{}, "bad", codes.NotFound, 1},
@@ -165,7 +165,7 @@ func TestEvents(t *testing.T) {
 				}
 				got += event.GetContainerId()
 			}
-			if test.fault.Again > 0 { // in whatever order
+			if test.fault.Again > 0 { // in any order
 				letters := []byte(got)
 				slices.Sort(letters)
 				got = string(letters)

@@ -7,28 +7,28 @@ import (
 	"google.golang.org/grpc"
 )
 
-// messages are those that the runtime sends on one stream.
+// messages forwards the messages that the runtime sends on one stream.
 type messages struct {
 	to   grpc.ServerStream
 	stop chan struct{}
 	wg   sync.WaitGroup
 
 	mu   sync.Mutex // guards sending, and the field below
-	late []byte     // comes after the next one
+	late []byte     // held back until after the next message
 }
 
 func newMessages(to grpc.ServerStream) *messages {
 	return &messages{to: to, stop: make(chan struct{})}
 }
 
-// end waits for messages that would come later, which then do not.
+// end cancels pending redeliveries and waits for their goroutines.
 func (m *messages) end() {
 	close(m.stop)
 	m.wg.Wait()
 }
 
-// pass does with a message what a fault wants.
-func (m *messages) pass(message []byte, f Fault) error {
+// forward sends a message, subject to a fault.
+func (m *messages) forward(message []byte, f Fault) error {
 	if f.Again > 0 {
 		m.wg.Go(func() { m.repeat(message, f.Again) })
 	}
@@ -62,7 +62,7 @@ func (m *messages) repeat(message []byte, after time.Duration) {
 	case <-time.After(after):
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		_ = m.to.SendMsg(&message) // the next one says what is wrong
+		_ = m.to.SendMsg(&message) // the next send reports any error
 	case <-m.stop:
 	}
 }

@@ -1,9 +1,8 @@
-// Package hangingfs is a small filesystem in memory that stops answering when a
-// test tells it to, as a server that is gone does: whatever asks it waits. It
-// is mounted by the kernel's FUSE protocol (root).
+// Package hangingfs is a small in-memory FUSE filesystem that stops responding on demand, like an
+// unreachable file server. Mounting it requires root.
 //
-// Nothing of it is kept by the kernel, so that every look at it asks. A process
-// that waits for it can be killed. All methods may be called by any goroutine.
+// Kernel caching is disabled, so every access reaches the filesystem. A process that is blocked on
+// it can be killed. All methods are safe for concurrent use.
 package hangingfs
 
 import (
@@ -18,27 +17,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Size is how many bytes each says it has, whatever is in it.
+// Size is the capacity in bytes that the filesystem reports, regardless of its contents.
 const Size = 1 << 20
 
-// An FS is one of them.
+// An FS is a mounted filesystem.
 type FS struct {
-	dir  string
-	fuse int
-	bell [2]int // a pipe that ends the server's wait for a request
-	done chan struct{}
+	dir    string
+	fuse   int
+	wakeup [2]int // a pipe that interrupts the server's wait for a request
+	done   chan struct{}
 
 	mu struct {
 		sync.Mutex
-		hangs bool
-		ended bool
+		hangs  bool
+		closed bool
 	}
-	nodes map[uint64]*node // the server's alone
-	last  uint64           // ID of the node made last
+	nodes map[uint64]*node // accessed only by the server goroutine
+	last  uint64           // ID of the most recently created node
 }
 
-// Mount mounts an empty one on dir, which must be there. The test unmounts it
-// when it ends, whatever still waits for it.
+// Mount mounts an empty filesystem on dir, which must exist. It is unmounted when the test ends,
+// even if requests are pending.
 func Mount(t testing.TB, dir string) *FS {
 	t.Helper()
 	f, err := mount(dir)
@@ -60,7 +59,7 @@ func mount(dir string) (*FS, error) {
 	}
 	f := &FS{dir: dir, fuse: fuse, done: make(chan struct{}), last: rootID}
 	f.nodes = map[uint64]*node{rootID: {mode: unix.S_IFDIR | 0o755, links: map[string]uint64{}}}
-	if err := unix.Pipe2(f.bell[:], unix.O_CLOEXEC|unix.O_NONBLOCK); err != nil {
+	if err := unix.Pipe2(f.wakeup[:], unix.O_CLOEXEC|unix.O_NONBLOCK); err != nil {
 		return nil, errors.Join(err, unix.Close(fuse))
 	}
 	options := fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,group_id=0,allow_other", fuse)
@@ -71,62 +70,60 @@ func mount(dir string) (*FS, error) {
 	return f, nil
 }
 
-// Hang stops the answers: whoever asks from now on waits.
+// Hang stops responding, so that all further requests block.
 func (f *FS) Hang() { f.set(func() { f.mu.hangs = true }) }
 
-// Answer ends it: those that wait have their answers too.
+// Answer resumes responding, including to pending requests.
 func (f *FS) Answer() { f.set(func() { f.mu.hangs = false }) }
 
-// AwaitAsked returns when somebody waits for an answer. It fails t if nobody
-// does within a minute.
+// AwaitAsked waits until a request is pending. It fails t after one minute.
 func (f *FS) AwaitAsked(t testing.TB) {
 	t.Helper()
-	asked, err := f.poll(int(time.Minute.Milliseconds()), f.fuse)
+	pending, err := f.poll(int(time.Minute.Milliseconds()), f.fuse)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !asked[0] {
-		t.Fatal("nobody asks the filesystem")
+	if !pending[0] {
+		t.Fatal("no request reached the filesystem")
 	}
 }
 
-// close fails what waits, unmounts dir, and ends the server. Binds of it
-// elsewhere are dead from then on.
+// close fails pending requests, stops the server and unmounts dir. Bind mounts of the filesystem
+// stop working.
 func (f *FS) close() error {
-	// In this order: the end of the connection lets go of all that waits, and of
-	// an unmount that would.
-	f.set(func() { f.mu.ended = true })
+	// Close the connection first: that releases all blocked requests, and keeps the unmount from
+	// blocking.
+	f.set(func() { f.mu.closed = true })
 	<-f.done
 	err := f.closeFiles()
 	return errors.Join(err, unix.Unmount(f.dir, unix.UMOUNT_NOFOLLOW|unix.MNT_DETACH))
 }
 
 func (f *FS) closeFiles() error {
-	return errors.Join(unix.Close(f.fuse), unix.Close(f.bell[0]), unix.Close(f.bell[1]))
+	return errors.Join(unix.Close(f.fuse), unix.Close(f.wakeup[0]), unix.Close(f.wakeup[1]))
 }
 
-// set changes what the server is to do, and tells it.
+// set changes the server's state and wakes the server.
 func (f *FS) set(change func()) {
 	f.mu.Lock()
 	change()
 	f.mu.Unlock()
-	_, _ = unix.Write(f.bell[1], []byte{0}) // full: it was told
+	_, _ = unix.Write(f.wakeup[1], []byte{0}) // if the pipe is full, a wakeup is already pending
 }
 
-// serve answers requests until it is told to end. What it has taken from the
-// kernel it answers: a request that was read and is not answered would make
-// its process unkillable.
+// serve handles requests until the filesystem is closed. It replies to every request that it has
+// read, since a request that is read but unanswered makes its process unkillable.
 func (f *FS) serve() {
 	defer close(f.done)
 	buf := make([]byte, maxWrite+4096)
 	for {
 		f.mu.Lock()
-		hangs, ended := f.mu.hangs, f.mu.ended
+		hangs, closed := f.mu.hangs, f.mu.closed
 		f.mu.Unlock()
-		if ended {
+		if closed {
 			return
 		}
-		wait := []int{f.bell[0], f.fuse}
+		wait := []int{f.wakeup[0], f.fuse}
 		if hangs {
 			wait = wait[:1]
 		}
@@ -135,18 +132,18 @@ func (f *FS) serve() {
 			return
 		}
 		if ready[0] {
-			_, _ = unix.Read(f.bell[0], make([]byte, 64))
+			_, _ = unix.Read(f.wakeup[0], make([]byte, 64))
 			continue
 		}
 		n, err := unix.Read(f.fuse, buf)
 		switch {
 		case errors.Is(err, unix.ENODEV): // unmounted
 			return
-		case err != nil: // the request was taken back
+		case err != nil: // the request was cancelled
 			continue
 		}
-		if reply := f.answer(buf[:n]); reply != nil {
-			_, _ = unix.Write(f.fuse, reply) // fails if nobody waits any more
+		if reply := f.handle(buf[:n]); reply != nil {
+			_, _ = unix.Write(f.fuse, reply) // fails if the caller has stopped waiting
 		}
 	}
 }
@@ -169,8 +166,8 @@ func (f *FS) poll(timeout int, fds ...int) ([]bool, error) {
 	}
 }
 
-// answer returns the reply to a request, or nil for one that has none.
-func (f *FS) answer(request []byte) []byte {
+// handle returns the reply to a request, or nil if the request takes no reply.
+func (f *FS) handle(request []byte) []byte {
 	in := header{
 		op: binary.NativeEndian.Uint32(request[4:]), unique: binary.NativeEndian.Uint64(request[8:]),
 		node: binary.NativeEndian.Uint64(request[16:]), uid: binary.NativeEndian.Uint32(request[24:]), gid: binary.NativeEndian.Uint32(request[28:]),

@@ -34,7 +34,7 @@ func TestFilesystem(t *testing.T) {
 		t.Errorf("%v, %v", names, err)
 	}
 	if err := os.Remove(filepath.Join(dir, "a/b")); !errors.Is(err, unix.ENOTEMPTY) {
-		t.Errorf("removed a folder with a file: %v", err)
+		t.Errorf("removing a non-empty directory: %v", err)
 	}
 
 	f.Hang()
@@ -46,7 +46,7 @@ func TestFilesystem(t *testing.T) {
 	f.AwaitAsked(t)
 	select {
 	case content := <-read:
-		t.Fatalf("it answered %q though it hangs", content)
+		t.Fatalf("read returned %q while the filesystem hangs", content)
 	case <-time.After(50 * time.Millisecond):
 	}
 	f.Answer()
@@ -58,24 +58,25 @@ func TestFilesystem(t *testing.T) {
 	}
 }
 
-// A test that ends while somebody waits lets go of them.
+// The end of a test releases blocked requests.
 func TestEndWhileSomebodyWaits(t *testing.T) {
 	testenv.Need(t, "root")
-	// Another process that looks at all mounts may be who asks: then ours came too late.
+	// The pending request may come from another process that scans all mounts, in which case the
+	// test's own request arrives too late.
 	for range 20 {
-		err := endWhileSomebodyWaits(t)
+		err := closeWithPendingRequest(t)
 		if errors.Is(err, os.ErrNotExist) {
 			continue
 		}
 		if err == nil {
-			t.Error("who waited has an answer")
+			t.Error("the blocked request succeeded")
 		}
 		return
 	}
-	t.Error("nobody waited when it ended")
+	t.Error("no request was pending at unmount")
 }
 
-func endWhileSomebodyWaits(t *testing.T) error {
+func closeWithPendingRequest(t *testing.T) error {
 	dir := t.TempDir()
 	asked := make(chan error, 1)
 	t.Run("in it", func(t *testing.T) {

@@ -40,7 +40,7 @@ const (
 	opBatchForget = 42
 )
 
-// header is what every request begins with.
+// header is the common prefix of all requests.
 type header struct {
 	op       uint32
 	unique   uint64
@@ -48,23 +48,23 @@ type header struct {
 	uid, gid uint32
 }
 
-// A node is a file or a folder.
+// A node is a file or a directory.
 type node struct {
 	mode     uint32
 	uid, gid uint32
 	data     []byte
-	links    map[string]uint64 // of a folder
+	links    map[string]uint64 // directory entries
 }
 
-// operations are what can be asked. Of a file that is not open any more, and of
-// one that nobody has a name for, nothing is freed: no test lives that long.
+// operations maps opcodes to handlers. Closed and unlinked files are never freed, since tests are
+// short-lived.
 var operations = map[uint32]func(f *FS, in header, body []byte) ([]byte, unix.Errno){
 	opInit: func(*FS, header, []byte) ([]byte, unix.Errno) {
 		out := make([]byte, 64)
 		binary.NativeEndian.PutUint32(out, 7)
 		binary.NativeEndian.PutUint32(out[4:], 31)
 		binary.NativeEndian.PutUint32(out[20:], maxWrite)
-		binary.NativeEndian.PutUint32(out[24:], 1) // grain of times, ns
+		binary.NativeEndian.PutUint32(out[24:], 1) // timestamp granularity in ns
 		return out, 0
 	},
 	opLookup: func(f *FS, in header, body []byte) ([]byte, unix.Errno) {
@@ -104,12 +104,12 @@ var operations = map[uint32]func(f *FS, in header, body []byte) ([]byte, unix.Er
 	},
 	opOpen:       func(*FS, header, []byte) ([]byte, unix.Errno) { return opened(), 0 },
 	opOpendir:    func(*FS, header, []byte) ([]byte, unix.Errno) { return opened(), 0 },
-	opRelease:    nothing,
-	opReleasedir: nothing,
-	opFlush:      nothing,
-	opFsync:      nothing,
-	opFsyncdir:   nothing,
-	opDestroy:    nothing,
+	opRelease:    noop,
+	opReleasedir: noop,
+	opFlush:      noop,
+	opFsync:      noop,
+	opFsyncdir:   noop,
+	opDestroy:    noop,
 	opRead: func(f *FS, in header, body []byte) ([]byte, unix.Errno) {
 		return f.nodes[in.node].read(body), 0
 	},
@@ -127,16 +127,16 @@ var operations = map[uint32]func(f *FS, in header, body []byte) ([]byte, unix.Er
 	opStatfs:  func(*FS, header, []byte) ([]byte, unix.Errno) { return statfs(), 0 },
 }
 
-func nothing(*FS, header, []byte) ([]byte, unix.Errno) { return nil, 0 }
+func noop(*FS, header, []byte) ([]byte, unix.Errno) { return nil, 0 }
 
-// opened is the answer for a file that is open: the kernel is to keep nothing of it.
+// opened returns the reply to an open request. It disables kernel caching.
 func opened() []byte {
 	out := make([]byte, 16)
 	binary.NativeEndian.PutUint32(out[8:], 1) // FOPEN_DIRECT_IO
 	return out
 }
 
-// statfs is struct fuse_kstatfs: of Size bytes, of which one block is in use.
+// statfs returns a struct fuse_kstatfs for Size bytes, of which one block is in use.
 func statfs() []byte {
 	const block = 4096
 	out := make([]byte, 80)
@@ -144,7 +144,7 @@ func statfs() []byte {
 	binary.NativeEndian.PutUint64(out[8:], Size/block-1)
 	binary.NativeEndian.PutUint64(out[16:], Size/block-1)
 	binary.NativeEndian.PutUint32(out[40:], block)
-	binary.NativeEndian.PutUint32(out[44:], 255) // bytes of a name
+	binary.NativeEndian.PutUint32(out[44:], 255) // maximum name length
 	binary.NativeEndian.PutUint32(out[48:], block)
 	return out
 }
@@ -156,7 +156,7 @@ func name(body []byte) string {
 
 func (f *FS) make(in header, name string, n node) ([]byte, unix.Errno) {
 	parent := f.nodes[in.node]
-	if _, there := parent.links[name]; there {
+	if _, exists := parent.links[name]; exists {
 		return nil, unix.EEXIST
 	}
 	n.uid, n.gid = in.uid, in.gid
@@ -178,7 +178,7 @@ func remove(f *FS, in header, body []byte) ([]byte, unix.Errno) {
 	return nil, 0
 }
 
-// entry is struct fuse_entry_out: valid for no time.
+// entry returns a struct fuse_entry_out with a cache timeout of zero.
 func (f *FS) entry(id uint64) []byte {
 	out := make([]byte, 40)
 	binary.NativeEndian.PutUint64(out, id)
@@ -209,7 +209,7 @@ func (n *node) read(body []byte) []byte {
 	return n.data[from:min(from+size, uint64(len(n.data)))]
 }
 
-// readdir lists names in order from the one at the offset on.
+// readdir lists the entries in sorted order, starting at the requested offset.
 func (f *FS) readdir(id uint64, body []byte) []byte {
 	offset, size := binary.NativeEndian.Uint64(body[8:]), int(binary.NativeEndian.Uint32(body[16:]))
 	names := slices.Sorted(maps.Keys(f.nodes[id].links))

@@ -28,7 +28,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
-// nodeRequest is what a kubelet asks for its certificate with.
+// nodeRequest returns the certificate request of a kubelet.
 func nodeRequest(t *testing.T, node string) (keyPEM, csrPEM []byte) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -54,9 +54,9 @@ const (
 	aggregatedPath  = "/apis/" + aggregatedGroup + "/v1"
 )
 
-// testAggregation: a server in another network namespace is behind a service
-// of no pod; the aggregator reaches it by its endpoint, says who asks, and
-// takes it away when the endpoint is gone.
+// testAggregation puts a server in another network namespace behind a service without pods. The
+// aggregator reaches it through its endpoint, forwards the user's identity, and withdraws the API
+// when the endpoint is removed.
 func testAggregation(t *testing.T, c *Test, admin kubernetes.Interface, space netns) {
 	port := serveThings(t, c, space)
 	ctx := t.Context()
@@ -83,7 +83,7 @@ func testAggregation(t *testing.T, c *Test, admin kubernetes.Interface, space ne
 		"metadata": map[string]any{"name": "v1." + aggregatedGroup},
 		"spec": map[string]any{
 			"group": aggregatedGroup, "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 100,
-			"caBundle": c.CA(), // JSON has it in base64
+			"caBundle": c.CA(), // base64-encoded in JSON
 			"service":  map[string]any{"namespace": "default", "name": "things"},
 		},
 	})
@@ -101,7 +101,7 @@ func testAggregation(t *testing.T, c *Test, admin kubernetes.Interface, space ne
 			return false, err
 		}
 		if string(got) != "kubernetes-admin" {
-			return false, fmt.Errorf("the server behind was told %q", got)
+			return false, fmt.Errorf("the extension API server received %q", got)
 		}
 		return true, nil
 	})
@@ -114,7 +114,7 @@ func testAggregation(t *testing.T, c *Test, admin kubernetes.Interface, space ne
 	})
 }
 
-// serveThings serves a small API in space, to the aggregator alone, and
+// serveThings serves a small API in the network namespace space, to the aggregator only, and
 // returns its port.
 func serveThings(t *testing.T, c *Test, space netns) int32 {
 	t.Helper()
@@ -146,7 +146,7 @@ func serveThings(t *testing.T, c *Test, space netns) int32 {
 	done := make(chan error, 1)
 	go func() { done <- server.ServeTLS(listener, "", "") }()
 	t.Cleanup(func() {
-		_ = server.Close() // what is open is a client's
+		_ = server.Close() // any open connections belong to clients
 		if err := <-done; !errors.Is(err, http.ErrServerClosed) {
 			t.Error(err)
 		}

@@ -21,8 +21,8 @@ const (
 	kubeletClientUser  = "kube-apiserver-kubelet-client"
 )
 
-// bindings let a new node join, and the API server ask kubelets, as kubeadm's
-// clusters do. Upstream has the roles and binds nobody to them.
+// bindings allow a new node to join and the API server to call kubelets, as in a kubeadm cluster.
+// Upstream defines the roles but does not bind them.
 var bindings = []struct{ name, role, kind, subject string }{
 	{"controlplane:bootstrap", "system:node-bootstrapper", rbacv1.GroupKind, bootstrappersGroup},
 	{"controlplane:approve-new", "system:certificates.k8s.io:certificatesigningrequests:nodeclient", rbacv1.GroupKind, bootstrappersGroup},
@@ -30,8 +30,8 @@ var bindings = []struct{ name, role, kind, subject string }{
 	{"controlplane:ask-kubelets", "system:kubelet-api-admin", rbacv1.UserKind, kubeletClientUser},
 }
 
-// bootstrap makes the objects that joining a node needs, where they are
-// missing, and waits for those that the controllers make in every cluster.
+// bootstrap creates any missing objects that a node needs to join, and waits for the defaults that
+// the controllers create in every cluster.
 func (c *Cluster) bootstrap(ctx context.Context) error {
 	cfg, err := c.Config(c.Kubeconfig())
 	if err != nil {
@@ -39,7 +39,7 @@ func (c *Cluster) bootstrap(ctx context.Context) error {
 	}
 	client, err := kubernetes.NewForConfig(cfg)
 	if err != nil {
-		return fmt.Errorf("make a client: %w", err)
+		return fmt.Errorf("create a client: %w", err)
 	}
 	for _, b := range bindings {
 		_, err := client.RbacV1().ClusterRoleBindings().Create(ctx, &rbacv1.ClusterRoleBinding{
@@ -67,8 +67,8 @@ func (c *Cluster) bootstrap(ctx context.Context) error {
 	return c.waitDefaults(ctx, client)
 }
 
-// waitDefaults waits until pods can be made in namespace default: they need
-// its service account, and their tokens need the authority's ConfigMap.
+// waitDefaults waits until pods can be created in the default namespace: they need its service
+// account, and their token volumes need the root CA ConfigMap.
 func (c *Cluster) waitDefaults(ctx context.Context, client kubernetes.Interface) error {
 	for {
 		_, accountErr := client.CoreV1().ServiceAccounts(metav1.NamespaceDefault).Get(ctx, "default", metav1.GetOptions{})
@@ -80,11 +80,11 @@ func (c *Cluster) waitDefaults(ctx context.Context, client kubernetes.Interface)
 		if p := c.process(ControllerManager); p != nil {
 			select {
 			case <-p.done:
-				return fmt.Errorf("%s ended at its start; its log ends so:\n%s", ControllerManager, c.Tail(ControllerManager))
+				return fmt.Errorf("%s exited during startup; end of its log:\n%s", ControllerManager, c.Tail(ControllerManager))
 			default:
 			}
 		}
-		if !retry.Sleep(ctx, healthPause) {
+		if !retry.Sleep(ctx, healthInterval) {
 			return fmt.Errorf("wait for the default objects: %w; last: %w", ctx.Err(), err)
 		}
 	}

@@ -24,7 +24,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestCluster is what tests of clusters rely on, on one control plane.
+// TestCluster checks, on one control plane, the behavior that cluster tests rely on.
 func TestCluster(t *testing.T) {
 	testenv.Need(t, "root", "controlplane", "ip")
 	space := newNetns(t, 0)
@@ -49,7 +49,7 @@ func TestCluster(t *testing.T) {
 
 func testHealthy(t *testing.T, c *Test, admin kubernetes.Interface) {
 	for _, path := range []string{"/livez", "/readyz"} {
-		c.Eventually(path+" is ok", func(ctx context.Context) (bool, error) { // it gives the store two seconds
+		c.Eventually(path+" is ok", func(ctx context.Context) (bool, error) { // the etcd check times out after two seconds
 			body, err := admin.Discovery().RESTClient().Get().AbsPath(path).DoRaw(ctx)
 			return err == nil && string(body) == "ok", fmt.Errorf("%q, %w", body, err)
 		})
@@ -61,7 +61,7 @@ func testHealthy(t *testing.T, c *Test, admin kubernetes.Interface) {
 	}
 }
 
-// testRoles: the bootstrap roles are there, and they are what decides.
+// testRoles checks that the bootstrap roles exist and are enforced.
 func testRoles(t *testing.T, c *Test, admin kubernetes.Interface) {
 	for _, role := range []string{"cluster-admin", "view", "system:node", "system:node-bootstrapper", "system:controller:deployment-controller"} {
 		if _, err := admin.RbacV1().ClusterRoles().Get(t.Context(), role, metav1.GetOptions{}); err != nil {
@@ -77,7 +77,7 @@ func testRoles(t *testing.T, c *Test, admin kubernetes.Interface) {
 	}
 }
 
-// testDeployment: the controller manager makes pods and the scheduler binds them.
+// testDeployment checks that the controller manager creates pods and the scheduler binds them.
 func testDeployment(t *testing.T, c *Test, admin kubernetes.Interface) {
 	c.Node("worker-1")
 	createDeployment(t, admin, "web", 2)
@@ -142,8 +142,8 @@ func testNodeRestriction(t *testing.T, c *Test) {
 	}
 }
 
-// testBootstrap plays the first minutes of a new kubelet: a request signed for the
-// bearer of the token, by which it is a node.
+// testBootstrap simulates a new kubelet's TLS bootstrap: the token's bearer requests a certificate,
+// which then authenticates it as a node.
 func testBootstrap(t *testing.T, c *Test) {
 	who := whoami(t, c.Clientset(c.BootstrapKubeconfig()))
 	if !slices.Contains(who.Groups, bootstrappersGroup) {
@@ -180,7 +180,7 @@ func testBootstrap(t *testing.T, c *Test) {
 	cfg.CertData, cfg.KeyData, cfg.BearerToken = nil, nil, "aaaaaa.0123456789abcdef"
 	_, err = newClient(t, cfg).CoreV1().Nodes().List(t.Context(), metav1.ListOptions{})
 	if !apierrors.IsUnauthorized(err) {
-		t.Errorf("a token that nobody made: %v, want unauthorized", err)
+		t.Errorf("an unknown token: %v, want unauthorized", err)
 	}
 }
 
@@ -202,8 +202,8 @@ func whoami(t *testing.T, client kubernetes.Interface) authenticationv1.UserInfo
 	return review.Status.UserInfo
 }
 
-// testTokens: a token is signed, verified by review and by use, and a forged
-// one is refused.
+// testTokens checks that an issued token passes a TokenReview and authenticates requests, and that
+// a forged one is rejected.
 func testTokens(t *testing.T, c *Test, admin kubernetes.Interface) {
 	request, err := admin.CoreV1().ServiceAccounts("default").CreateToken(t.Context(), "default", &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
 	if err != nil {
@@ -235,8 +235,8 @@ func testTokens(t *testing.T, c *Test, admin kubernetes.Interface) {
 	}
 }
 
-// testReach: a client in another namespace reaches the API by the address, and
-// the service "kubernetes" leads there.
+// testReach checks that a client in another network namespace reaches the API at Config.Address,
+// and that the "kubernetes" service points there.
 func testReach(t *testing.T, c *Test, admin kubernetes.Interface, space netns) {
 	cfg, err := c.Config(c.Kubeconfig())
 	if err != nil {
@@ -244,13 +244,13 @@ func testReach(t *testing.T, c *Test, admin kubernetes.Interface, space netns) {
 	}
 	cfg.Dial = space.dial
 	if got := whoami(t, newClient(t, cfg)).Username; got != "kubernetes-admin" {
-		t.Errorf("there we are %q", got)
+		t.Errorf("authenticated as %q from the other namespace", got)
 	}
 	slices, err := admin.DiscoveryV1().EndpointSlices("default").Get(t.Context(), "kubernetes", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]discoveryv1.Endpoint{{Addresses: []string{space.here}, Conditions: slices.Endpoints[0].Conditions}}, slices.Endpoints); diff != "" {
-		t.Errorf("service kubernetes leads elsewhere (-want +got):\n%s", diff)
+		t.Errorf("service kubernetes has the wrong endpoints (-want +got):\n%s", diff)
 	}
 }

@@ -20,13 +20,13 @@ import (
 )
 
 const (
-	// healthPause is between two looks at a component's health.
-	healthPause = 100 * time.Millisecond
-	// healthTimeout is for one look.
+	// healthInterval is the interval between health checks.
+	healthInterval = 100 * time.Millisecond
+	// healthTimeout bounds one health check.
 	healthTimeout = 5 * time.Second
 )
 
-// arguments are the flags of a component, as upstream documents them.
+// arguments returns a component's command-line flags.
 func (c *Cluster) arguments(name Component) []string {
 	switch name {
 	case Etcd:
@@ -35,7 +35,7 @@ func (c *Cluster) arguments(name Component) []string {
 		return c.apiServerArguments()
 	case ControllerManager:
 		return append(c.clientArguments(name),
-			// Both are off by default and part of joining a node.
+			// Both controllers are off by default and needed to join a node.
 			"--controllers=*,bootstrapsigner,tokencleaner",
 			"--use-service-account-credentials=true",
 			"--service-account-private-key-file="+c.path("pki", "sa.key"),
@@ -43,7 +43,7 @@ func (c *Cluster) arguments(name Component) []string {
 			"--cluster-signing-cert-file="+c.ca.CertFile(),
 			"--cluster-signing-key-file="+c.path("pki", "ca.key"),
 			"--service-cluster-ip-range="+c.cfg.ServiceCIDR,
-			// The default is a folder of the machine, which would be made.
+			// The default is a host directory, which the controller would create.
 			"--flex-volume-plugin-dir="+c.path("flexvolumes"),
 		)
 	case Scheduler:
@@ -57,14 +57,14 @@ func (c *Cluster) etcdArguments() []string {
 	return []string{
 		"--name=controlplane",
 		"--data-dir=" + c.path("etcd"),
-		// A socket in a folder of mode 0700 needs no certificates.
+		// A socket in a directory of mode 0700 needs no certificates.
 		"--listen-client-urls=unix://" + socketPath(c.cfg.Dir),
 		"--advertise-client-urls=unix://" + socketPath(c.cfg.Dir),
 		"--listen-peer-urls=unix://" + c.path("peer.sock"),
 		"--initial-advertise-peer-urls=unix://" + c.path("peer.sock"),
 		"--initial-cluster=controlplane=unix://" + c.path("peer.sock"),
-		// What a dying process has written is safe in the kernel; only a power
-		// cut would lose it, and no test cuts the power of its own machine.
+		// Writes survive a process crash in the page cache. Only a power failure would lose them,
+		// and no test cuts the power of its own host.
 		"--unsafe-no-fsync=true",
 		"--log-level=warn",
 	}
@@ -88,7 +88,7 @@ func (c *Cluster) apiServerArguments() []string {
 		"--kubelet-client-certificate=" + c.creds.toKubelet.CertFile,
 		"--kubelet-client-key=" + c.creds.toKubelet.KeyFile,
 		"--kubelet-preferred-address-types=InternalIP,Hostname",
-		// There is no kube-proxy, so the aggregator goes to endpoints.
+		// There is no kube-proxy, so the aggregator connects to endpoints directly.
 		"--enable-aggregator-routing=true",
 		"--requestheader-client-ca-file=" + c.creds.proxyCA,
 		"--requestheader-allowed-names=" + proxyUser,
@@ -101,12 +101,11 @@ func (c *Cluster) apiServerArguments() []string {
 	if c.cfg.Address != "" {
 		return append(args, "--bind-address=0.0.0.0", "--advertise-address="+c.cfg.Address)
 	}
-	// Endpoints may not be loopback, so there is nothing to put into the
-	// service "kubernetes".
+	// Endpoints cannot be loopback addresses, so the "kubernetes" service has none.
 	return append(args, "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none")
 }
 
-// clientArguments are those of a component that is a client of the API server.
+// clientArguments returns the flags of a component that is a client of the API server.
 func (c *Cluster) clientArguments(name Component) []string {
 	kubeconfig := c.path(string(name) + ".kubeconfig")
 	serving := c.creds.clients[name]
@@ -118,11 +117,11 @@ func (c *Cluster) clientArguments(name Component) []string {
 		"--secure-port=" + strconv.Itoa(c.ports[name]),
 		"--tls-cert-file=" + serving.CertFile,
 		"--tls-private-key-file=" + serving.KeyFile,
-		"--leader-elect=false", // there is one
+		"--leader-elect=false", // single instance
 	}
 }
 
-// startAll starts the components, each once those that it needs are healthy.
+// startAll starts each component once its dependencies are healthy.
 func (c *Cluster) startAll(ctx context.Context) error {
 	if err := c.StartComponent(ctx, Etcd); err != nil {
 		return err
@@ -141,20 +140,19 @@ func (c *Cluster) startAll(ctx context.Context) error {
 	return errors.Join(c.waitHealthy(ctx, ControllerManager), c.waitHealthy(ctx, Scheduler))
 }
 
-// stopAll ends what runs, last started first.
+// stopAll stops the running components in reverse start order.
 func (c *Cluster) stopAll() {
 	for _, name := range slices.Backward(components) {
 		if c.process(name) != nil {
-			_ = c.stopProcess(name, syscall.SIGTERM) // it does run
+			_ = c.stopProcess(name, syscall.SIGTERM) // fails only if the component is not running
 		}
 	}
 }
 
-// StartComponent starts a component that does not run, and waits until it is
-// healthy, for as long as ctx allows.
+// StartComponent starts a stopped component and waits until it is healthy or ctx is done.
 func (c *Cluster) StartComponent(ctx context.Context, name Component) error {
 	if c.process(name) != nil {
-		return fmt.Errorf("%s runs already", name)
+		return fmt.Errorf("%s is already running", name)
 	}
 	if err := c.startProcess(ctx, name); err != nil {
 		return err
@@ -162,20 +160,20 @@ func (c *Cluster) StartComponent(ctx context.Context, name Component) error {
 	return c.waitHealthy(ctx, name)
 }
 
-// StopComponent asks a component to end and waits for it. Clients of the API
-// server are then refused.
+// StopComponent stops a component gracefully and waits for it to exit. Connections to a stopped API
+// server are refused.
 func (c *Cluster) StopComponent(name Component) error { return c.stopProcess(name, syscall.SIGTERM) }
 
-// KillComponent ends a component as a crash does.
+// KillComponent kills a component, simulating a crash.
 func (c *Cluster) KillComponent(name Component) error { return c.stopProcess(name, syscall.SIGKILL) }
 
-// FreezeComponent makes a component hang: its port takes connections, and
-// nobody answers them. ThawComponent lets it go on.
+// FreezeComponent suspends a component: its port accepts connections but never responds.
+// ThawComponent resumes it.
 func (c *Cluster) FreezeComponent(name Component) error {
 	if err := c.signal(name, syscall.SIGSTOP); err != nil {
 		return err
 	}
-	// One thread takes the signal. Until it gets to run, the others go on answering.
+	// One thread receives the signal. Until that thread is scheduled, the others keep serving.
 	var info unix.Siginfo
 	if err := unix.Waitid(unix.P_PID, c.process(name).cmd.Process.Pid, &info, unix.WSTOPPED|unix.WEXITED|unix.WNOWAIT, nil); err != nil {
 		return fmt.Errorf("wait until %s is frozen: %w", name, err)
@@ -183,13 +181,13 @@ func (c *Cluster) FreezeComponent(name Component) error {
 	return nil
 }
 
-// ThawComponent ends what FreezeComponent began.
+// ThawComponent resumes a frozen component.
 func (c *Cluster) ThawComponent(name Component) error { return c.signal(name, syscall.SIGCONT) }
 
 func (c *Cluster) signal(name Component, sig syscall.Signal) error {
 	p := c.process(name)
 	if p == nil {
-		return fmt.Errorf("%s does not run", name)
+		return fmt.Errorf("%s is not running", name)
 	}
 	if err := p.cmd.Process.Signal(sig); err != nil {
 		return fmt.Errorf("signal %s: %w", name, err)
@@ -197,11 +195,11 @@ func (c *Cluster) signal(name Component, sig syscall.Signal) error {
 	return nil
 }
 
-// waitHealthy waits until a component says that it is healthy.
+// waitHealthy waits until a component reports that it is healthy.
 func (c *Cluster) waitHealthy(ctx context.Context, name Component) error {
 	p := c.process(name)
 	if p == nil {
-		return fmt.Errorf("%s does not run", name)
+		return fmt.Errorf("%s is not running", name)
 	}
 	client := c.healthClient()
 	defer client.CloseIdleConnections()
@@ -213,16 +211,16 @@ func (c *Cluster) waitHealthy(ctx context.Context, name Component) error {
 		}
 		select {
 		case <-p.done:
-			return fmt.Errorf("%s ended at its start; its log ends so:\n%s", name, c.Tail(name))
+			return fmt.Errorf("%s exited during startup; end of its log:\n%s", name, c.Tail(name))
 		default:
 		}
-		if !retry.Sleep(ctx, healthPause) {
+		if !retry.Sleep(ctx, healthInterval) {
 			return fmt.Errorf("wait for %s: %w; last: %w", name, ctx.Err(), err)
 		}
 	}
 }
 
-// healthClient trusts what the cluster's authority signed.
+// healthClient returns a client that trusts the cluster CA.
 func (c *Cluster) healthClient() *http.Client {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(c.ca.CertPEM())
@@ -232,10 +230,10 @@ func (c *Cluster) healthClient() *http.Client {
 	}
 }
 
-// healthy asks once.
+// healthy runs one health check.
 func (c *Cluster) healthy(ctx context.Context, client *http.Client, name Component) error {
 	if name == Etcd {
-		// It listens only once it has its data.
+		// etcd listens only after it has loaded its data.
 		conn, err := (&net.Dialer{Timeout: healthTimeout}).DialContext(ctx, "unix", socketPath(c.cfg.Dir))
 		if err != nil {
 			return err
@@ -244,7 +242,7 @@ func (c *Cluster) healthy(ctx context.Context, client *http.Client, name Compone
 	}
 	path := "readyz"
 	if name == ControllerManager {
-		path = "healthz" // it has no other
+		path = "healthz" // it has no readyz endpoint
 	}
 	url := fmt.Sprintf("https://127.0.0.1:%d/%s", c.ports[name], path)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
@@ -257,7 +255,7 @@ func (c *Cluster) healthy(ctx context.Context, client *http.Client, name Compone
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		body, _ := io.ReadAll(io.LimitReader(resp.Body, 2<<10)) // for people
+		body, _ := io.ReadAll(io.LimitReader(resp.Body, 2<<10)) // best effort, for the error message
 		return fmt.Errorf("%s: %s: %s", url, resp.Status, body)
 	}
 	return nil

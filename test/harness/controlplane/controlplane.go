@@ -1,17 +1,16 @@
-// Package controlplane runs a real Kubernetes control plane for tests: etcd,
-// kube-apiserver with its aggregation layer, kube-controller-manager and
-// kube-scheduler, each upstream's own program in a process of its own, with
-// certificates, service account keys, RBAC and a bootstrap token.
+// Package controlplane runs a real Kubernetes control plane for tests: upstream's etcd,
+// kube-apiserver with its aggregation layer, kube-controller-manager and kube-scheduler, each in
+// its own process, with certificates, service account keys, RBAC and a bootstrap token.
 //
-// The programs are one file, which the nested module server builds, so that
-// building and checking the main module does not compile a control plane.
+// The components share one binary, built from the nested module in server, so that building and
+// checking the main module does not compile a control plane.
 //
-// A test begins with Start. A program uses New and Run. Everything is kept in
-// one folder: the store, the certificates, the kubeconfigs, a log for each program.
-// The programs die with the process that started them, however it ends.
+// Tests call Start; commands use New and Run. One directory holds all state: etcd's data, the
+// certificates, the kubeconfigs and a log for each component. The components die with the process
+// that started them, however it exits.
 //
-// A Cluster's methods may be called from several goroutines, but no component
-// may be stopped or started by two at once.
+// A Cluster's methods are safe for concurrent use, except that a single component must not be
+// started or stopped concurrently.
 package controlplane
 
 import (
@@ -35,7 +34,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
-// A Component is one program of the control plane.
+// A Component is one process of the control plane.
 type Component string
 
 // The components, in the order in which they start.
@@ -48,29 +47,27 @@ const (
 
 var components = []Component{Etcd, APIServer, ControllerManager, Scheduler}
 
-// maxSocketPath is what Linux accepts in a sockaddr_un, less the final 0.
+// maxSocketPath is the longest path that fits in a sockaddr_un, excluding the trailing NUL.
 const maxSocketPath = 107
 
-// Config says what control plane is wanted.
+// Config configures a control plane.
 type Config struct {
-	// Dir is the folder of everything; required, made where it is missing.
-	// A control plane that ran there before goes on with its data. Its path
-	// is at most 90 bytes long, for the store's socket is in it.
+	// Dir is the state directory. It is required, and created if missing. Data from a previous run
+	// is reused. The path must be at most 90 bytes long, because it contains etcd's socket.
 	Dir string
-	// Program is the file that holds the components; required. "make
+	// Program is the path of the binary that contains the components. It is required; "make
 	// bin/tools/controlplane" builds it.
 	Program string
-	// Address is an IPv4 address of this machine that network namespaces or
-	// other machines reach. With it, kube-apiserver listens on every address of
-	// the machine, as it has just one setting for that, and its certificate
-	// is for this one too; the service "kubernetes" leads there. Default:
-	// loopback alone.
+	// Address is an IPv4 address of this host that other network namespaces or hosts can reach. If
+	// it is set, kube-apiserver listens on all addresses, since it accepts only one bind address;
+	// its certificate covers Address, and the "kubernetes" service points to it. Default: loopback
+	// only.
 	Address string
 	// ServiceCIDR is the range of service addresses. Default: 10.96.0.0/16.
 	ServiceCIDR string
-	// Arguments are put behind a component's own and so win over them.
+	// Arguments are appended to a component's default flags, and so override them.
 	Arguments map[Component][]string
-	// Log is told what starts and stops. Default: nobody.
+	// Log records component starts and stops. Default: discard.
 	Log *slog.Logger
 }
 
@@ -112,10 +109,10 @@ type Cluster struct {
 	creds  credentials
 	token  string // bootstrap token
 	starts chan func()
-	ended  chan error // a component that ended by itself; buffered for each
+	ended  chan error // unexpected exits; buffered, one per component
 	ready  chan struct{}
 
-	// mu guards what is below.
+	// mu guards the fields below.
 	mu        sync.Mutex
 	processes map[Component]*process
 }
@@ -139,7 +136,7 @@ func New(cfg Config) (*Cluster, error) {
 	}
 	for _, dir := range []string{cfg.Dir, c.path("logs"), c.path("flexvolumes")} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return nil, fmt.Errorf("make the control plane's folder: %w", err)
+			return nil, fmt.Errorf("create the control plane's directory: %w", err)
 		}
 	}
 	if c.token, err = bootstrapToken(c.path("bootstrap-token")); err != nil {
@@ -148,8 +145,8 @@ func New(cfg Config) (*Cluster, error) {
 	return c, c.prepareCredentials()
 }
 
-// Run runs the control plane until ctx is done, then ends it and keeps its
-// data. A component that ends by itself is an error. Run is called once.
+// Run runs the control plane until ctx is done, then stops it and retains its data. It returns an
+// error if a component exits unexpectedly. Call it only once.
 func (c *Cluster) Run(ctx context.Context) error {
 	launching, stopLauncher := context.WithCancel(context.WithoutCancel(ctx))
 	var launcher sync.WaitGroup
@@ -178,7 +175,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 // clients rely on exist.
 func (c *Cluster) Ready() <-chan struct{} { return c.ready }
 
-// URL is the API server's, by the address that Config names or by loopback.
+// URL returns the API server's URL, on Config.Address or else on loopback.
 func (c *Cluster) URL() string { return "https://" + c.HostPort() }
 
 // HostPort is the host and port of URL.
@@ -190,24 +187,23 @@ func (c *Cluster) HostPort() string {
 	return net.JoinHostPort(host, strconv.Itoa(c.ports[APIServer]))
 }
 
-// CA is the certificate (PEM) of the authority that signs every certificate
-// of the cluster.
+// CA returns the PEM certificate of the cluster CA.
 func (c *Cluster) CA() []byte { return c.ca.CertPEM() }
 
-// CAFile is the file of CA: what a kubelet verifies its clients with.
+// CAFile returns the path of the CA certificate, with which a kubelet verifies its clients.
 func (c *Cluster) CAFile() string { return c.ca.CertFile() }
 
-// Kubeconfig is the file of an administrator, who may do everything.
+// Kubeconfig returns the path of the cluster administrator's kubeconfig.
 func (c *Cluster) Kubeconfig() string { return c.path("admin.kubeconfig") }
 
-// BootstrapKubeconfig is the file by which a new kubelet asks for its
-// certificate: it holds the bootstrap token.
+// BootstrapKubeconfig returns the path of the kubeconfig that holds the bootstrap token, with which
+// a new kubelet requests its certificate.
 func (c *Cluster) BootstrapKubeconfig() string { return c.path("bootstrap.kubeconfig") }
 
 // BootstrapToken is the token (ID.SECRET) of group system:bootstrappers.
 func (c *Cluster) BootstrapToken() string { return c.token }
 
-// LogFile is where a component's output goes.
+// LogFile returns the path of a component's log.
 func (c *Cluster) LogFile(name Component) string { return c.path("logs", string(name)+".log") }
 
 // Config returns the client configuration of a kubeconfig file of this cluster.
@@ -216,7 +212,7 @@ func (c *Cluster) Config(kubeconfig string) (*rest.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the kubeconfig: %w", err)
 	}
-	cfg.QPS, cfg.Burst = -1, -1 // a test waits for the cluster, not for its own client
+	cfg.QPS, cfg.Burst = -1, -1 // no client-side rate limiting in tests
 	return cfg, nil
 }
 
@@ -226,22 +222,22 @@ func (c *Cluster) path(names ...string) string {
 
 func socketPath(dir string) string { return filepath.Join(dir, "etcd.sock") }
 
-// firstPort and lastPort are where ports are taken from: below the range of
-// outgoing connections and of node ports, so that nobody has a component's
-// port when it starts again.
+// firstPort and lastPort bound the ports of components. The range is below the ephemeral and node
+// port ranges, so that a component's port is still free when it restarts.
 const firstPort, lastPort = 20000, 29999
 
-// triedPorts keeps control planes that start together in one process from choosing the same.
+// triedPorts keeps control planes that start concurrently in one process from choosing the same
+// ports.
 var triedPorts atomic.Int32
 
-// freePorts finds a port for each component that listens. They are not held
-// until the component does: whoever takes one meanwhile makes its start fail.
+// freePorts finds a free port for each component. The ports are not reserved: if another process
+// binds one first, the component fails to start.
 func freePorts(names ...Component) (map[Component]int, error) {
 	ports := map[Component]int{}
-	offset := os.Getpid() // neighbours begin to look in different places
+	offset := os.Getpid() // concurrent processes start searching at different ports
 	for i := 0; i <= lastPort-firstPort && len(ports) < len(names); i++ {
 		port := firstPort + (offset*97+int(triedPorts.Add(1)))%(lastPort-firstPort+1)
-		l, err := net.Listen("tcp4", net.JoinHostPort("", strconv.Itoa(port))) //nolint:noctx // ends at once
+		l, err := net.Listen("tcp4", net.JoinHostPort("", strconv.Itoa(port))) //nolint:noctx // closed immediately
 		if err != nil {
 			continue
 		}
@@ -256,7 +252,7 @@ func freePorts(names ...Component) (map[Component]int, error) {
 	return ports, nil
 }
 
-// Tail returns the end of a component's log, for people.
+// Tail returns the end of a component's log, for diagnostics.
 func (c *Cluster) Tail(name Component) string {
 	const size = 4 << 10
 	f, err := os.Open(c.LogFile(name))

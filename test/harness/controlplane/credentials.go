@@ -18,16 +18,16 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 )
 
-// proxyUser is who the aggregator is to the servers behind it.
+// proxyUser is the identity that the aggregator presents to extension API servers.
 const proxyUser = "front-proxy-client"
 
 // credentials are the certificates of the components.
 type credentials struct {
-	serving   pki.Pair               // the API server's
-	toKubelet pki.Pair               // the API server's, to kubelets
-	proxy     pki.Pair               // the aggregator's, to the servers behind it
-	proxyCA   string                 // file: the authority of proxy, which signs nothing else
-	clients   map[Component]pki.Pair // what the others serve their health with
+	serving   pki.Pair               // the API server's serving certificate
+	toKubelet pki.Pair               // the API server's client certificate for kubelets
+	proxy     pki.Pair               // the aggregator's client certificate for extension API servers
+	proxyCA   string                 // path of the front-proxy CA, which signs only proxy
+	clients   map[Component]pki.Pair // serving certificates of the other components
 }
 
 func (c *Cluster) prepareCredentials() error {
@@ -53,7 +53,7 @@ func (c *Cluster) prepareCredentials() error {
 	if c.creds.serving, err = issue(c.ca, pki.Request{File: "apiserver", User: "kube-apiserver", Names: names}); err != nil {
 		return err
 	}
-	// bootstrap binds the user to what it needs.
+	// bootstrap binds this user to its role.
 	if c.creds.toKubelet, err = issue(c.ca, pki.Request{File: "apiserver-kubelet-client", User: kubeletClientUser}); err != nil {
 		return err
 	}
@@ -74,8 +74,8 @@ func (c *Cluster) prepareCredentials() error {
 	return c.writeKubeconfig(c.BootstrapKubeconfig(), &clientcmdapi.AuthInfo{Token: c.token})
 }
 
-// issue returns the certificate as it is now: a control plane for tests
-// does not live long enough for another.
+// issue returns a certificate that is never renewed: a test control plane does not live long enough
+// to need that.
 func issue(a *pki.Authority, r pki.Request) (pki.Pair, error) {
 	leaf, err := a.Issue(r)
 	if err != nil {
@@ -102,8 +102,8 @@ func (c *Cluster) servingNames() ([]string, error) {
 	return names, nil
 }
 
-// Client makes a client certificate for user and groups and returns a
-// kubeconfig file with it. file is the base name of the files.
+// Client issues a client certificate for user and groups and returns the path of a kubeconfig that
+// uses it. file is the base name of the generated files.
 func (c *Cluster) Client(file, user string, groups ...string) (kubeconfig string, err error) {
 	return c.path(file + ".kubeconfig"), c.writeClient(file, user, groups...)
 }
@@ -130,10 +130,10 @@ func (c *Cluster) writeKubeconfig(file string, auth *clientcmdapi.AuthInfo) erro
 	return atomicfile.Write(file, data, 0o600)
 }
 
-// tokenForm is upstream's form of a bootstrap token.
+// tokenForm matches upstream's bootstrap token format.
 var tokenForm = regexp.MustCompile(`^[a-z0-9]{6}\.[a-z0-9]{16}$`)
 
-// bootstrapToken reads the token in file, or makes a new one where there is none.
+// bootstrapToken reads the token in file, generating one if the file does not exist.
 func bootstrapToken(file string) (string, error) {
 	data, err := os.ReadFile(file)
 	switch {
@@ -146,13 +146,13 @@ func bootstrapToken(file string) (string, error) {
 	}
 	token := strings.TrimSpace(string(data))
 	if !tokenForm.MatchString(token) {
-		return "", fmt.Errorf("%s holds no bootstrap token: remove it to have a new one", file)
+		return "", fmt.Errorf("%s does not contain a valid bootstrap token: remove it to generate a new one", file)
 	}
 	return token, nil
 }
 
-// Serving makes a certificate by which a server of that user answers under names,
-// as a kubelet does, and returns its files.
+// Serving issues a kubelet-style serving certificate for user and names, and returns the paths of
+// the certificate and the key.
 func (c *Cluster) Serving(file, user string, names ...string) (certFile, keyFile string, err error) {
 	pair, err := issue(c.ca, pki.Request{File: file, User: user, Groups: []string{"system:nodes"}, Names: names})
 	return pair.CertFile, pair.KeyFile, err

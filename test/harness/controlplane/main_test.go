@@ -19,8 +19,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// runEnv makes the test binary a program that runs a control plane in the
-// folder that it names, for TestDiesWithItsProcess.
+// runEnv makes the test binary run a control plane in the directory that it names, for
+// TestDiesWithItsProcess.
 const runEnv = "HOLDFAST_TEST_CONTROLPLANE_DIR"
 
 func TestMain(m *testing.M) {
@@ -33,10 +33,10 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// runAndFreeze runs a control plane, freezes its API server, prints the
-// processes' ids in a line, and waits.
+// runAndFreeze runs a control plane, freezes its API server, prints the PIDs on one line, and
+// waits.
 func runAndFreeze(dir string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	c, err := New(Config{Dir: dir, Program: os.Getenv("HOLDFAST_CONTROLPLANE")})
 	if err != nil {
@@ -77,7 +77,7 @@ func TestDiesWithItsProcess(t *testing.T) {
 	}
 	lines := bufio.NewScanner(out)
 	if !lines.Scan() || !strings.HasPrefix(lines.Text(), "pids ") {
-		t.Errorf("the process said %q (%v)", lines.Text(), lines.Err())
+		t.Errorf("the process printed %q (%v)", lines.Text(), lines.Err())
 	}
 	if err := cmd.Process.Kill(); err != nil {
 		t.Error(err)
@@ -92,10 +92,10 @@ func TestDiesWithItsProcess(t *testing.T) {
 	}
 }
 
-// awaitEnd waits until a process has ended, as a zombie or altogether.
+// awaitEnd waits until a process is a zombie or has been reaped.
 func awaitEnd(t *testing.T, pid string) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for {
 		data, err := os.ReadFile("/proc/" + pid + "/stat")
 		if errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ESRCH) || strings.Contains(string(data), ") Z ") {
@@ -104,14 +104,14 @@ func awaitEnd(t *testing.T, pid string) {
 		if time.Now().After(deadline) {
 			t.Fatalf("process %s still runs: %s", pid, data)
 		}
-		time.Sleep(healthPause)
+		time.Sleep(healthInterval)
 	}
 }
 
 func TestConfigIsChecked(t *testing.T) {
 	good := Config{Dir: "/tmp/x", Program: "/bin/sh", ServiceCIDR: "10.96.0.0/16", Address: "192.0.2.7"}
 	if err := good.validate(); err != nil {
-		t.Errorf("a good configuration: %v", err)
+		t.Errorf("a valid configuration: %v", err)
 	}
 	for _, tc := range []struct {
 		name, want string

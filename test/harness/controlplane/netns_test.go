@@ -15,14 +15,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A netns is another network namespace, with a cable to this one.
+// A netns is another network namespace, connected to this one by a veth pair.
 type netns struct {
 	name      string
 	here, far string // the addresses of the two ends
 }
 
-// newNetns makes a namespace that is removed when t ends. index tells the
-// ranges of several apart.
+// newNetns creates a namespace that is removed when t ends. index gives each of several namespaces
+// its own address range.
 func newNetns(t *testing.T, index int) netns {
 	t.Helper()
 	name := fmt.Sprintf("cp-%d-%d", os.Getpid(), index)
@@ -33,7 +33,7 @@ func newNetns(t *testing.T, index int) netns {
 	link := name + "h"
 	ip(t, "netns", "add", name)
 	t.Cleanup(func() {
-		if out, err := exec.Command("ip", "netns", "delete", name).CombinedOutput(); err != nil { // and the cable with it
+		if out, err := exec.Command("ip", "netns", "delete", name).CombinedOutput(); err != nil { // also removes the veth pair
 			t.Errorf("remove the network namespace: %v: %s", err, out)
 		}
 	})
@@ -56,7 +56,7 @@ func ip(t *testing.T, args ...string) {
 	}
 }
 
-// do calls f in the namespace. Sockets that f makes stay there.
+// do calls f in the namespace. Sockets that f creates remain in it.
 func (n netns) do(f func() error) error {
 	done := make(chan error, 1)
 	go func() {

@@ -18,8 +18,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestOutage: what was written is there after every kind of outage, and the
-// control plane goes on with its work.
+// TestOutage checks that written data survives every kind of outage, and that the control plane
+// resumes its work.
 func TestOutage(t *testing.T) {
 	testenv.Need(t, "controlplane")
 	c := Start(t, Config{})
@@ -61,7 +61,7 @@ func TestOutage(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := maps.Get(ctx, "killed", metav1.GetOptions{}); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a frozen API server: %v, want no answer", err)
+			t.Errorf("a frozen API server: %v, want no response", err)
 		}
 		c.Thaw(APIServer)
 		c.Eventually("the API server answers again", func(ctx context.Context) (bool, error) {
@@ -77,8 +77,8 @@ func TestOutage(t *testing.T) {
 	})
 }
 
-// TestSameFolder: a control plane that ran in a folder goes on there, with
-// its data, its authority and its token.
+// TestSameFolder checks that a control plane restarted in the same directory retains its data, CA
+// and token.
 func TestSameFolder(t *testing.T) {
 	testenv.Need(t, "controlplane")
 	dir, err := os.MkdirTemp("", "controlplane-") //nolint:usetesting // t.TempDir's path may be too long for a socket
@@ -102,19 +102,20 @@ func TestSameFolder(t *testing.T) {
 	t.Run("second", func(t *testing.T) {
 		c := Start(t, Config{Dir: dir, Arguments: map[Component][]string{APIServer: {"--max-requests-inflight=50"}}})
 		if !bytes.Equal(ca, c.CA()) || token != c.BootstrapToken() {
-			t.Error("another authority or another token")
+			t.Error("the CA or the token changed")
 		}
 		namespaces := c.Admin().CoreV1().Namespaces()
 		if _, err := namespaces.Get(t.Context(), "kept", metav1.GetOptions{}); err != nil {
 			t.Error(err)
 		}
 		if _, err := namespaces.Get(t.Context(), "never", metav1.GetOptions{}); !apierrors.IsNotFound(err) {
-			t.Errorf("a namespace that nobody made: %v", err)
+			t.Errorf("a namespace that was never created: %v", err)
 		}
 	})
 }
 
-// TestEndOfAComponent: a component that ends unasked ends the whole, with the reason.
+// TestEndOfAComponent checks that a component's unexpected exit stops the control plane and reports
+// the cause.
 func TestEndOfAComponent(t *testing.T) {
 	program := testenv.ControlPlane(t)
 	c, err := New(Config{Dir: t.TempDir(), Program: program, Arguments: map[Component][]string{APIServer: {"--no-such-flag"}}})
@@ -123,7 +124,7 @@ func TestEndOfAComponent(t *testing.T) {
 	}
 	err = c.Run(t.Context())
 	if err == nil || !bytes.Contains([]byte(err.Error()), []byte("unknown flag: --no-such-flag")) {
-		t.Errorf("got %v, want the API server's own words", err)
+		t.Errorf("got %v, want the API server's own message", err)
 	}
 	for _, name := range components {
 		if c.process(name) != nil {

@@ -12,21 +12,20 @@ import (
 	"time"
 )
 
-// grace is how long a component may take to end when it is asked to. An API
-// server with watches takes a minute; the store has what it acknowledged anyway.
+// grace is how long a component has to exit before it is killed. An API server with open watches
+// would take a minute, and acknowledged writes are already in etcd.
 const grace = 3 * time.Second
 
 // A process is a component that was started.
 type process struct {
-	cmd    *exec.Cmd
-	wanted atomic.Bool   // its end is wanted
-	done   chan struct{} // closed when it has ended
+	cmd      *exec.Cmd
+	stopping atomic.Bool   // the exit was requested
+	done     chan struct{} // closed when the process has exited
 }
 
-// launch runs what comes in by starts, on one thread, until ctx is done. A
-// process dies with the thread that started it (PR_SET_PDEATHSIG), and Go ends
-// threads when it likes, but not this one: so a component dies if and
-// only if this process does.
+// launch runs the functions received from starts on one OS thread until ctx is done.
+// PR_SET_PDEATHSIG kills a child when the thread that started it exits, and Go may retire any
+// unlocked thread. Using a locked thread ties the components' lifetime to that of this process.
 func launch(ctx context.Context, starts <-chan func()) {
 	runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
 	for {
@@ -53,7 +52,7 @@ func (c *Cluster) startProcess(ctx context.Context, name Component) error {
 	}
 	p.cmd.Dir = c.cfg.Dir
 	p.cmd.Stdout, p.cmd.Stderr = log, log
-	// A group of its own: Ctrl-C in a terminal must not reach it before us.
+	// Use a separate process group, so that Ctrl-C in a terminal reaches only this process.
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 
 	started := make(chan error, 1)
@@ -72,10 +71,10 @@ func (c *Cluster) startProcess(ctx context.Context, name Component) error {
 	return nil
 }
 
-// watch waits for the end of p, which stopProcess waits for.
+// watch waits for p to exit, reports an unexpected exit and closes p.done.
 func (c *Cluster) watch(name Component, p *process) {
 	err := p.cmd.Wait()
-	if !p.wanted.Load() {
+	if !p.stopping.Load() {
 		c.ended <- fmt.Errorf("%s ended by itself: %w (see %s)", name, cause(err), c.LogFile(name))
 	}
 	close(p.done)
@@ -95,30 +94,29 @@ func (c *Cluster) process(name Component) *process {
 	return c.processes[name]
 }
 
-// stopProcess sends sig and waits for the end, which SIGKILL brings about if
-// grace does not.
+// stopProcess sends sig and waits for the process to exit, killing it after the grace period.
 func (c *Cluster) stopProcess(name Component, sig syscall.Signal) error {
 	p := c.process(name)
 	if p == nil {
-		return fmt.Errorf("%s does not run", name)
+		return fmt.Errorf("%s is not running", name)
 	}
-	p.wanted.Store(true)
+	p.stopping.Store(true)
 	timer := time.NewTimer(grace)
 	defer timer.Stop()
-	// A signal to what has ended is an error that says nothing new. A frozen
-	// process must run to hear one.
+	// Signaling fails only if the process has already exited. A frozen process must be resumed to
+	// handle the signal.
 	_ = p.cmd.Process.Signal(sig)
 	_ = p.cmd.Process.Signal(syscall.SIGCONT)
 	select {
 	case <-p.done:
 	case <-timer.C:
-		c.cfg.Log.Debug("Component does not end and is killed", "part", string(name))
+		c.cfg.Log.Debug("Component did not exit in time; killing it", "part", string(name))
 		_ = p.cmd.Process.Kill()
 		<-p.done
 	}
 	c.mu.Lock()
 	delete(c.processes, name)
 	c.mu.Unlock()
-	c.cfg.Log.Debug("Component ended", "part", string(name))
+	c.cfg.Log.Debug("Component exited", "part", string(name))
 	return nil
 }

@@ -18,19 +18,19 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// patience bounds every wait. It is no measure of speed: it only keeps a
-// broken control plane from hanging the run.
-const patience = 3 * time.Minute
+// waitTimeout bounds every wait. It is not a performance assertion: it only keeps a broken control
+// plane from hanging the run.
+const waitTimeout = 3 * time.Minute
 
-// A Test is a Cluster that belongs to a test: what goes wrong fails the test.
+// A Test is a Cluster that is bound to a test, which any error fails.
 type Test struct {
 	*Cluster
 	t testing.TB
 }
 
-// Start runs a control plane until t ends, and returns once it is ready. It
-// needs "controlplane" as testenv.Need does. cfg.Dir and cfg.Program may be
-// left out; without a Dir the data is removed in the end.
+// Start runs a control plane until t ends, and returns once it is ready. It calls testenv.Need for
+// "controlplane". cfg.Dir and cfg.Program are optional; without a Dir, the data is removed when t
+// ends.
 func Start(t testing.TB, cfg Config) *Test {
 	t.Helper()
 	cfg.Program = testenv.ControlPlane(t)
@@ -53,7 +53,7 @@ func Start(t testing.TB, cfg Config) *Test {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context())) // it ends in its turn among the clean-ups
+	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context())) // cancelled in cleanup order
 	done := make(chan error, 1)
 	go func() { done <- c.Run(ctx) }()
 	t.Cleanup(func() {
@@ -63,7 +63,7 @@ func Start(t testing.TB, cfg Config) *Test {
 		}
 		if t.Failed() {
 			for _, name := range components {
-				t.Logf("the log of %s ends so:\n%s", name, c.Tail(name))
+				t.Logf("end of the log of %s:\n%s", name, c.Tail(name))
 			}
 		}
 	})
@@ -72,13 +72,13 @@ func Start(t testing.TB, cfg Config) *Test {
 	case err := <-done:
 		done <- nil
 		t.Fatalf("control plane: %v", err)
-	case <-time.After(patience):
-		t.Fatalf("the control plane is not ready after %v", patience)
+	case <-time.After(waitTimeout):
+		t.Fatalf("the control plane is not ready after %v", waitTimeout)
 	}
 	return &Test{c, t}
 }
 
-// In returns c for a subtest: what goes wrong from there on fails that one.
+// In returns a copy of c that reports errors to the subtest t.
 func (c *Test) In(t testing.TB) *Test { return &Test{c.Cluster, t} }
 
 // Clientset returns the client of a kubeconfig file of this cluster.
@@ -101,7 +101,7 @@ func (c *Test) Admin() kubernetes.Interface {
 	return c.Clientset(c.Kubeconfig())
 }
 
-// Stop ends components, last named first ended: an outage, in which clients of the
+// Stop stops components in reverse argument order, simulating an outage in which connections to the
 // API server are refused.
 func (c *Test) Stop(names ...Component) {
 	c.t.Helper()
@@ -110,7 +110,7 @@ func (c *Test) Stop(names ...Component) {
 	}
 }
 
-// Kill ends components as a crash does.
+// Kill kills components, simulating a crash.
 func (c *Test) Kill(names ...Component) {
 	c.t.Helper()
 	for _, name := range names {
@@ -122,14 +122,14 @@ func (c *Test) Kill(names ...Component) {
 // waits until they are healthy.
 func (c *Test) Resume(names ...Component) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	defer cancel()
 	for _, name := range names {
 		c.must(c.StartComponent(ctx, name))
 	}
 }
 
-// Freeze makes components hang: connections are taken, and nobody answers.
+// Freeze suspends components: they accept connections but never respond.
 func (c *Test) Freeze(names ...Component) {
 	c.t.Helper()
 	for _, name := range names {
@@ -137,7 +137,7 @@ func (c *Test) Freeze(names ...Component) {
 	}
 }
 
-// Thaw ends what Freeze began.
+// Thaw resumes frozen components.
 func (c *Test) Thaw(names ...Component) {
 	c.t.Helper()
 	for _, name := range names {
@@ -152,8 +152,8 @@ func (c *Test) must(err error) {
 	}
 }
 
-// NodeKubeconfig returns the kubeconfig file of a kubelet: a certificate of
-// system:node:NAME, as a node has that has joined.
+// NodeKubeconfig returns the path of a kubeconfig with a certificate for system:node:NAME, like
+// that of a joined node.
 func (c *Test) NodeKubeconfig(name string) string {
 	c.t.Helper()
 	file, err := c.Client("node-"+name, "system:node:"+name, user.NodesGroup)
@@ -161,10 +161,9 @@ func (c *Test) NodeKubeconfig(name string) string {
 	return file
 }
 
-// Node makes a Node that claims to be ready, with room for pods and nobody behind
-// it, and returns the kubeconfig file of its kubelet. With its client a test plays
-// the kubelet. The controllers call it unknown once it was silent for their
-// grace period (40 s or so); a Lease in kube-node-lease keeps it.
+// Node creates a ready Node that has capacity for pods but no kubelet, and returns the path of a
+// kubeconfig with which a test can act as its kubelet. The node controller marks the Node unknown
+// after its grace period (about 40 s), unless the test renews a Lease in kube-node-lease.
 func (c *Test) Node(name string) (kubeconfig string) {
 	c.t.Helper()
 	kubeconfig = c.NodeKubeconfig(name)
@@ -175,32 +174,32 @@ func (c *Test) Node(name string) (kubeconfig string) {
 	}, metav1.CreateOptions{})
 	c.must(err)
 	now := metav1.Now()
-	room := corev1.ResourceList{
+	capacity := corev1.ResourceList{
 		corev1.ResourceCPU:    resource.MustParse("4"),
 		corev1.ResourceMemory: resource.MustParse("4Gi"),
 		corev1.ResourcePods:   resource.MustParse("110"),
 	}
 	status, err := json.Marshal(map[string]any{"status": corev1.NodeStatus{
-		Capacity: room, Allocatable: room,
+		Capacity: capacity, Allocatable: capacity,
 		Conditions: []corev1.NodeCondition{{
 			Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady",
 			Message: "played by a test", LastHeartbeatTime: now, LastTransitionTime: now,
 		}},
 	}})
 	c.must(err)
-	// A patch: a controller may write to the Node at the same time.
+	// Use a patch, since a controller may update the Node concurrently.
 	_, err = nodes.PatchStatus(ctx, name, status)
 	c.must(err)
 	return kubeconfig
 }
 
-// Eventually asks until ok reports that what is true, and fails the test if
-// that takes too long: it then shows the last error of ok.
+// Eventually polls ok until it returns true. On timeout it fails the test with the description what
+// and the last error from ok.
 func (c *Test) Eventually(what string, ok func(context.Context) (bool, error)) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
 	defer cancel()
-	ticker := time.NewTicker(healthPause)
+	ticker := time.NewTicker(healthInterval)
 	defer ticker.Stop()
 	for {
 		done, err := ok(ctx)
@@ -209,7 +208,7 @@ func (c *Test) Eventually(what string, ok func(context.Context) (bool, error)) {
 		}
 		select {
 		case <-ctx.Done():
-			c.t.Fatal(fmt.Errorf("%s: not after %v; last error: %w", what, patience, err))
+			c.t.Fatal(fmt.Errorf("%s: not after %v; last error: %w", what, waitTimeout, err))
 		case <-ticker.C:
 		}
 	}

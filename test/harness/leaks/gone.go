@@ -12,11 +12,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// Gone returns, one line each, what is still there of a node that was
-// uninstalled. What the user put into its folder is not looked for.
+// Gone returns one line for each leftover of an uninstalled node. It ignores files that the user
+// put in the node's root directory.
 func Gone(ctx context.Context, n Node) ([]string, error) {
 	in := n.Instance
-	l := &look{node: n}
+	l := &scan{node: n}
 	points, err := mountPoints()
 	l.errs = append(l.errs, err)
 	for _, point := range points {
@@ -24,9 +24,9 @@ func Gone(ctx context.Context, n Node) ([]string, error) {
 			l.leak("mount %s", point)
 		}
 	}
-	for pid, words := range commands() {
-		if slices.ContainsFunc(words, func(w string) bool { return w == in.Root || l.below(w) }) {
-			l.leak("process %d: %s", pid, strings.Join(words, " "))
+	for pid, fields := range commands() {
+		if slices.ContainsFunc(fields, func(w string) bool { return w == in.Root || l.below(w) }) {
+			l.leak("process %d: %s", pid, strings.Join(fields, " "))
 		}
 	}
 	paths := append(cgroupRoots(in), in.Run(), filepath.Join(string(instance.DefaultRegistry), in.ID), in.Kubeconfig())
@@ -53,7 +53,7 @@ func Gone(ctx context.Context, n Node) ([]string, error) {
 	}
 	slices.Sort(l.found)
 	if err := errors.Join(l.errs...); err != nil {
-		return nil, fmt.Errorf("look for what is left: %w", err)
+		return nil, fmt.Errorf("scan for leftovers: %w", err)
 	}
 	return slices.Compact(l.found), nil
 }

@@ -1,11 +1,9 @@
-// Package leaks finds what a node left on its machine: things of pods that are
-// gone, while it runs (Left), and anything at all, after it was uninstalled
-// (Gone). It is for tests of real nodes.
+// Package leaks finds resources that a node leaked on its host: those of deleted pods while it runs
+// (Left), and any at all after it was uninstalled (Gone). It is for tests of real nodes.
 //
-// It looks from outside only, at what the kernel, the runtime and the disk show,
-// and needs no picture from before: each thing names its owner, a pod or a
-// container, and an owner that is not there makes it a leak. What is being made or
-// removed at the moment looks like one too, so callers ask again for a while.
+// It inspects only the kernel, the runtime and the disk, and needs no baseline: each resource names
+// its owner, a pod or a container, and is a leak if that owner does not exist. A resource that is
+// being created or removed also looks like a leak, so callers should retry for a while.
 package leaks
 
 import (
@@ -28,42 +26,41 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// A Node says which node to look at.
+// A Node identifies the node to inspect.
 type Node struct {
 	Instance *instance.Instance
-	// Ctr is the ctr program of the node's private containerd.
+	// Ctr is the ctr binary of the node's private containerd.
 	Ctr string
-	// Endpoint is the socket of a runtime that is not the node's own, whose
-	// files and network are left alone. Empty: the private containerd.
+	// Endpoint is the socket of an external runtime, whose files and network are not inspected.
+	// Empty means the private containerd.
 	Endpoint string
-	// NetNS is the name of the network namespace that the node lives in. Empty:
-	// the host's.
+	// NetNS is the name of the node's network namespace. Empty means the host's.
 	NetNS string
 }
 
-// imageVolume is where containerd mounts an image for a sandbox: what follows the
-// sandbox's ID is the image's digest.
+// imageVolume matches the path at which containerd mounts an image for a sandbox: the sandbox ID
+// followed by the image digest.
 var imageVolume = regexp.MustCompile(`(/image-volumes/[0-9a-f]{64})/[0-9a-f]{64}\b`)
 
-// wholeID is a container's or sandbox's ID wherever it stands.
+// wholeID matches a full container or sandbox ID.
 var wholeID = regexp.MustCompile(`\b[0-9a-f]{64}\b`)
 
-// podOf is a pod's UID in a path of its folder or cgroup.
+// podOf matches the pod UID in the path of a pod's directory or cgroup.
 var podOf = regexp.MustCompile(`(?:/kubelet/pods/|/kubepods/(?:burstable/|besteffort/)?pod)([^/]+)`)
 
-// Left returns, one line each, what is there for none of pods.
+// Left returns one line for each resource that belongs to none of pods.
 func Left(ctx context.Context, n Node, pods []types.UID) ([]string, error) {
 	socket := strings.TrimPrefix(n.Endpoint, "unix://")
 	if socket == "" {
 		socket = n.Instance.Run("containerd.sock")
 	}
-	known, left, err := askRuntime(ctx, socket, pods)
+	known, left, err := queryRuntime(ctx, socket, pods)
 	if err != nil {
 		return nil, err
 	}
-	l := &look{node: n, owners: *known, found: left}
+	l := &scan{node: n, owners: *known, found: left}
 	l.mounts()
-	l.folders()
+	l.directories()
 	l.cgroups()
 	l.files()
 	if n.Endpoint == "" {
@@ -75,20 +72,20 @@ func Left(ctx context.Context, n Node, pods []types.UID) ([]string, error) {
 	return l.found, errors.Join(l.errs...)
 }
 
-// A look gathers what was found.
-type look struct {
+// A scan accumulates the leaks and errors of one inspection.
+type scan struct {
 	node   Node
 	owners owners
 	found  []string
 	errs   []error
 }
 
-func (l *look) leak(format string, args ...any) {
+func (l *scan) leak(format string, args ...any) {
 	l.found = append(l.found, fmt.Sprintf(format, args...))
 }
 
-// check finds path a leak if a pod or a container that it names is not there.
-func (l *look) check(what, path string) {
+// check reports path as a leak if it names a pod or container that does not exist.
+func (l *scan) check(what, path string) {
 	for _, id := range wholeID.FindAllString(imageVolume.ReplaceAllString(path, "$1"), -1) {
 		if !l.owners.ids[id] {
 			l.leak("%s %s: no such container", what, path)
@@ -100,13 +97,13 @@ func (l *look) check(what, path string) {
 	}
 }
 
-// below reports whether path is the node's.
-func (l *look) below(path string) bool {
+// below reports whether path is under the node's root or run directory.
+func (l *scan) below(path string) bool {
 	in := l.node.Instance
 	return strings.HasPrefix(path, in.Root+"/") || strings.HasPrefix(path, in.Run()+"/")
 }
 
-func (l *look) mounts() {
+func (l *scan) mounts() {
 	points, err := mountPoints()
 	l.errs = append(l.errs, err)
 	seen := map[string]bool{}
@@ -129,8 +126,8 @@ func (l *look) mounts() {
 	}
 }
 
-// folders looks at folders of which each is one pod's or one container's.
-func (l *look) folders() {
+// directories checks the per-pod and per-container directories.
+func (l *scan) directories() {
 	in := l.node.Instance
 	l.entries("folder", in.Path("kubelet", "pods"))
 	for _, name := range l.names(in.Path("logs", "pods")) {
@@ -150,14 +147,14 @@ func (l *look) folders() {
 	l.entries("folder", in.Run("runc", "k8s.io"))
 }
 
-func (l *look) entries(what, dir string) {
+func (l *scan) entries(what, dir string) {
 	for _, name := range l.names(dir) {
 		l.check(what, filepath.Join(dir, name))
 	}
 }
 
-// names returns what is in a folder; nothing if there is none.
-func (l *look) names(dir string) []string {
+// names returns the names in a directory, or none if it does not exist.
+func (l *scan) names(dir string) []string {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		l.errs = append(l.errs, err)
@@ -169,13 +166,13 @@ func (l *look) names(dir string) []string {
 	return names
 }
 
-func (l *look) cgroups() {
+func (l *scan) cgroups() {
 	for _, root := range cgroupRoots(l.node.Instance) {
 		l.errs = append(l.errs, filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) {
-				return nil // it went meanwhile
+				return nil // removed concurrently
 			}
-			if err == nil && d.IsDir() && !l.goesWithPod(path) {
+			if err == nil && d.IsDir() && !l.removedWithPod(path) {
 				l.check("cgroup", path)
 			}
 			return err
@@ -183,37 +180,36 @@ func (l *look) cgroups() {
 	}
 }
 
-// goesWithPod reports whether a group is an empty one below that of a pod that is
-// there. runc leaves such a one when the start of a container is cut short; it
-// is removed with its pod's.
-func (l *look) goesWithPod(path string) bool {
+// removedWithPod reports whether path is an empty cgroup below that of an existing pod. runc leaves
+// one behind when a container start is interrupted; it is removed with the pod's cgroup.
+func (l *scan) removedWithPod(path string) bool {
 	m := podOf.FindStringSubmatch(path)
 	inside, err := os.ReadFile(filepath.Join(path, "cgroup.procs"))
 	return m != nil && l.owners.pods[types.UID(m[1])] && err == nil && len(inside) == 0
 }
 
-// cgroupRoots returns the node's group in each tree, of version 1 or 2.
+// cgroupRoots returns the node's cgroup in each v1 or v2 hierarchy.
 func cgroupRoots(in *instance.Instance) []string {
-	v1, _ := filepath.Glob("/sys/fs/cgroup/*" + in.CgroupParent()) // the pattern is good
+	v1, _ := filepath.Glob("/sys/fs/cgroup/*" + in.CgroupParent()) // the pattern is valid
 	v2, _ := filepath.Glob("/sys/fs/cgroup" + in.CgroupParent())
 	return append(v1, v2...)
 }
 
-// processes looks for shims: each is named after its sandbox, and ends with it.
-func (l *look) processes() {
-	for pid, words := range commands() {
-		i := slices.Index(words, "-id")
-		if i < 0 || i+1 >= len(words) || !slices.Contains(words, l.node.Instance.Run("containerd.sock")) {
+// processes checks for leaked shims. Each shim is named after its sandbox and exits with it.
+func (l *scan) processes() {
+	for pid, fields := range commands() {
+		i := slices.Index(fields, "-id")
+		if i < 0 || i+1 >= len(fields) || !slices.Contains(fields, l.node.Instance.Run("containerd.sock")) {
 			continue
 		}
-		if !l.owners.ready[words[i+1]] {
-			l.leak("process %d: a shim of %s, which does not run", pid, words[i+1])
+		if !l.owners.ready[fields[i+1]] {
+			l.leak("process %d: a shim of %s, which does not run", pid, fields[i+1])
 		}
 	}
 }
 
-// files looks at what the agent and its containerd have open.
-func (l *look) files() {
+// files checks the open files of the agent and its containerd.
+func (l *scan) files() {
 	in := l.node.Instance
 	for _, pid := range []int{Agent(in), Containerd(in)} {
 		for _, path := range openFiles(pid) {
@@ -224,9 +220,8 @@ func (l *look) files() {
 	}
 }
 
-// network looks at what the plugins keep for each sandbox that has a network of
-// its own.
-func (l *look) network(ctx context.Context) {
+// network checks the state that CNI plugins store for each sandbox with its own network namespace.
+func (l *scan) network(ctx context.Context) {
 	in := l.node.Instance
 	name := "holdfast-" + in.ID
 	leases := in.Run("leases", name)
@@ -257,8 +252,8 @@ func (l *look) network(ctx context.Context) {
 	}
 }
 
-// sandbox finds a thing a leak if the sandbox that text names has no network.
-func (l *look) sandbox(what, text string) {
+// sandbox reports a leak if text names a sandbox that has no network.
+func (l *scan) sandbox(what, text string) {
 	for _, id := range wholeID.FindAllString(text, -1) {
 		if !l.owners.networks[id] {
 			l.leak("%s: %s: no such sandbox", what, strings.TrimSpace(text))
@@ -266,8 +261,8 @@ func (l *look) sandbox(what, text string) {
 	}
 }
 
-// rules returns the firewall's lines that hold text.
-func (l *look) rules(ctx context.Context, text string) []string {
+// rules returns the firewall rules that contain text.
+func (l *scan) rules(ctx context.Context, text string) []string {
 	var rules []string
 	for _, table := range []string{"filter", "nat"} {
 		out, err := l.run(ctx, "iptables", "-w", "-t", table, "-S")
@@ -281,15 +276,16 @@ func (l *look) rules(ctx context.Context, text string) []string {
 	return rules
 }
 
-// snapshots looks at containerd's own lists, which may have more than CRI shows.
-func (l *look) snapshots(ctx context.Context) {
+// snapshots checks containerd's own snapshots and containers, which may include some that CRI does
+// not list.
+func (l *scan) snapshots(ctx context.Context) {
 	ctr := []string{"--address", l.node.Instance.Run("containerd.sock"), "--namespace", "k8s.io"}
 	for what, args := range map[string][]string{"snapshot": {"snapshots", "list"}, "containerd's container": {"containers", "list", "-q"}} {
 		out, err := l.run(ctx, l.node.Ctr, append(slices.Clone(ctr), args...)...)
 		l.errs = append(l.errs, err)
 		for line := range strings.Lines(out) {
-			if words := strings.Fields(line); len(words) > 0 { // layers of images have names with a colon
-				if id := words[0]; wholeID.FindString(id) == id {
+			if fields := strings.Fields(line); len(fields) > 0 { // image layers have a colon in their names
+				if id := fields[0]; wholeID.FindString(id) == id {
 					l.check(what, id)
 				}
 			}
@@ -297,8 +293,8 @@ func (l *look) snapshots(ctx context.Context) {
 	}
 }
 
-// run runs a program where the node lives and returns its output.
-func (l *look) run(ctx context.Context, program string, args ...string) (string, error) {
+// run runs a command in the node's network namespace and returns its output.
+func (l *scan) run(ctx context.Context, program string, args ...string) (string, error) {
 	if l.node.NetNS != "" {
 		args = append([]string{"--net=/run/netns/" + l.node.NetNS, program}, args...)
 		program = "nsenter"
@@ -327,39 +323,39 @@ func mountPoints() ([]string, error) {
 // commands returns the command lines of all processes.
 func commands() map[int][]string {
 	all := map[int][]string{}
-	paths, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is good
+	paths, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
 	for _, path := range paths {
 		pid, errPID := strconv.Atoi(filepath.Base(filepath.Dir(path)))
 		data, err := os.ReadFile(path)
-		if err == nil && errPID == nil && len(data) > 0 { // else it has ended
+		if err == nil && errPID == nil && len(data) > 0 { // otherwise the process has exited
 			all[pid] = strings.Split(string(data), "\x00")
 		}
 	}
 	return all
 }
 
-// Agent returns the process that runs the node, 0 if none does.
+// Agent returns the PID of the node's agent, or 0 if it is not running.
 func Agent(in *instance.Instance) int {
 	pid, _ := in.Running()
 	n, _ := strconv.Atoi(pid) // "unknown" and "" are 0
 	return n
 }
 
-// Containerd returns the node's private containerd, 0 if it does not run.
+// Containerd returns the PID of the node's private containerd, or 0 if it is not running.
 func Containerd(in *instance.Instance) int {
 	config := in.Path("containerd", "config.toml")
-	for pid, words := range commands() {
-		if slices.Contains(words, config) {
+	for pid, fields := range commands() {
+		if slices.Contains(fields, config) {
 			return pid
 		}
 	}
 	return 0
 }
 
-// openFiles returns what a process has open.
+// openFiles returns the paths that a process has open.
 func openFiles(pid int) []string {
 	var targets []string
-	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid)) // the pattern is good
+	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid)) // the pattern is valid
 	for _, link := range links {
 		if target, err := os.Readlink(link); err == nil { // else it was closed
 			targets = append(targets, target)
@@ -368,7 +364,7 @@ func openFiles(pid int) []string {
 	return targets
 }
 
-// A Size is how much of what can run out a process has.
+// A Size counts a process's open files and threads.
 type Size struct{ Files, Threads int }
 
 // SizeOf returns the size of a process.

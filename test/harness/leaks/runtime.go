@@ -12,17 +12,17 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 )
 
-// Owners are what things may be there for.
+// owners are the pods, containers and sandboxes that may own resources.
 type owners struct {
 	pods     map[types.UID]bool
 	ids      map[string]bool // containers and sandboxes of the pods
-	ready    map[string]bool // sandboxes that run
-	networks map[string]bool // sandboxes that run in a network of their own
+	ready    map[string]bool // running sandboxes
+	networks map[string]bool // running sandboxes with their own network namespace
 }
 
-// askRuntime returns what the runtime has of pods, and what it has of others or
-// more than once.
-func askRuntime(ctx context.Context, socket string, pods []types.UID) (own *owners, left []string, err error) {
+// queryRuntime returns the sandboxes and containers of pods as owners. It reports as leaks those
+// that belong to other pods or run more than once.
+func queryRuntime(ctx context.Context, socket string, pods []types.UID) (own *owners, left []string, err error) {
 	conn, err := cri.Dial(socket)
 	if err != nil {
 		return nil, nil, err

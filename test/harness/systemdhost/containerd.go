@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 )
 
-// containerdConfig is what kubeadm's guide has people write, and what a machine
-// without CAP_SYS_RESOURCE and a registry needs.
+// containerdConfig is the configuration from kubeadm's guide, plus the settings for a host that has
+// neither CAP_SYS_RESOURCE nor a registry.
 const containerdConfig = `version = 3
 disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.nri.v1.nri"]
 [plugins."io.containerd.cri.v1.images"]
@@ -36,9 +36,9 @@ const podNetwork = `{"cniVersion": "1.0.0", "name": "pods", "plugins": [
   {"type": "portmap", "capabilities": {"portMappings": true}}
 ]}`
 
-// InstallContainerd has a host that is off boot with the containerd of runtimeDir: at
-// its default socket, with the systemd cgroup driver, and a bridge for pods. The caller
-// imports the image pause.
+// InstallContainerd configures a powered-off host to start the containerd in runtimeDir at boot,
+// with its default socket, the systemd cgroup driver and a bridge for pods. The caller must import
+// the pause image.
 func (h *Host) InstallContainerd(runtimeDir, pause string, pods netip.Prefix) error {
 	return errors.Join(
 		h.Write("/etc/containerd/config.toml", fmt.Sprintf(containerdConfig, pause, filepath.Join(runtimeDir, "cni"))),
@@ -47,7 +47,7 @@ func (h *Host) InstallContainerd(runtimeDir, pause string, pods netip.Prefix) er
 	)
 }
 
-// Enable gives a host that is off a unit that starts at each boot.
+// Enable installs, on a powered-off host, a unit that starts at every boot.
 func (h *Host) Enable(name, unit string) error {
 	wants := filepath.Join(h.Dir, "etc/units/multi-user.target.wants")
 	return errors.Join(h.Write("/etc/units/"+name, unit), os.MkdirAll(wants, 0o755), os.Symlink("../"+name, filepath.Join(wants, name)))

@@ -1,12 +1,12 @@
-// Package systemdhost is a host for tests whose first process is the real systemd.
+// Package systemdhost provides test hosts that run the real systemd as PID 1.
 //
-// It is a set of namespaces, as a node of kind is: its processes, mounts, cgroups and
-// network are its own, and so are /run, /var/lib, /var/log and what is written to /etc.
-// All other files are the machine's. So programs run there with their default paths
-// and ports, as units, and several hosts do not meet. Only units that a test writes run.
+// Like a kind node, a host is a set of namespaces. It has its own processes, mounts, cgroups and
+// network, its own /run, /var/lib and /var/log, and a private overlay of /etc. All other files are
+// shared with the outer host. Binaries therefore run as units with their default paths and ports,
+// and several hosts do not conflict. Only the units that a test writes are run.
 //
-// It needs root, and systemd's programs installed; the machine need not have booted
-// by them. A Host is for one goroutine at a time.
+// The package requires root and an installed systemd, which need not be the outer host's init. A
+// Host is not safe for concurrent use.
 package systemdhost
 
 import (
@@ -28,34 +28,33 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 )
 
-// Systemd is the program that becomes a host's first process.
+// Systemd is the binary that runs as a host's PID 1.
 const Systemd = "/lib/systemd/systemd"
 
-// patience bounds a boot. It is no measure of speed.
-const patience = 3 * time.Minute
+// waitTimeout bounds boot and cleanup. It is not a performance assertion.
+const waitTimeout = 3 * time.Minute
 
 //go:embed boot.sh
 var bootScript string
 
-// A Host is one host. Its zero value with Dir set is one that is off.
+// A Host is one test host. The zero value with Dir set is a powered-off host.
 type Host struct {
-	// Dir is an existing folder for what outlives a boot, outside /var/lib and /var/log.
+	// Dir is an existing directory, outside /var/lib and /var/log, for the files that persist
+	// across boots.
 	Dir string
-	// NetNS is the name of the network namespace to use. Default: a new one with
-	// loopback alone.
+	// NetNS is the name of the network namespace to use. Default: a new one with only loopback.
 	NetNS string
 
-	cgroups []string      // folders, one in each hierarchy
-	first   *exec.Cmd     // the first process; nil: the host is off
-	ended   chan struct{} // closed when that has ended
-	pid     string        // systemd's, as the machine counts
+	cgroups []string      // one directory in each hierarchy
+	first   *exec.Cmd     // PID 1; nil while the host is off
+	ended   chan struct{} // closed when PID 1 has exited
+	pid     string        // systemd's PID in the outer namespace
 }
 
-// Path returns where the machine sees a file of the running host.
+// Path returns the path by which the outer host reaches a file of the running host.
 func (h *Host) Path(name string) string { return filepath.Join("/proc", h.pid, "root", name) }
 
-// Write writes a file below /etc or /var/lib of a host that is off. Units are read
-// from /etc/units.
+// Write writes a file below /etc or /var/lib of a powered-off host. Units are read from /etc/units.
 func (h *Host) Write(name, content string) error {
 	file := filepath.Join(h.Dir, name)
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
@@ -64,8 +63,8 @@ func (h *Host) Write(name, content string) error {
 	return os.WriteFile(file, []byte(content), 0o644)
 }
 
-// Boot starts the host and waits until its units have started. Whatever it returns,
-// CutPower cleans up.
+// Boot starts the host and waits until its units have started. Call CutPower to clean up, even if
+// Boot fails.
 func (h *Host) Boot(ctx context.Context) error {
 	if err := errors.Join(h.prepare(), h.makeCgroups()); err != nil {
 		return fmt.Errorf("prepare the host: %w", err)
@@ -79,7 +78,7 @@ func (h *Host) Boot(ctx context.Context) error {
 	if h.NetNS != "" {
 		network = []string{"nsenter", "--net=/run/netns/" + h.NetNS}
 	}
-	// A cgroup namespace begins where the process that makes it is.
+	// A cgroup namespace is rooted at the cgroup of the process that creates it.
 	const join = `for group in $0; do echo $$ >$group/cgroup.procs; done; exec /usr/bin/unshare --cgroup --mount-proc --ipc --uts "$@"`
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), "sh", slices.Concat(
 		[]string{"-ec", join, strings.Join(h.cgroups, " ")}, network, []string{"sh", "-ec", bootScript, "boot", h.Dir, Systemd},
@@ -91,7 +90,7 @@ func (h *Host) Boot(ctx context.Context) error {
 	}
 	h.first, h.pid, h.ended = cmd, strconv.Itoa(cmd.Process.Pid), make(chan struct{})
 	go func() { // CutPower waits for it
-		_ = cmd.Wait() // it ends by being killed
+		_ = cmd.Wait() // it exits only when killed
 		close(h.ended)
 	}()
 	if err := h.awaitSystemd(ctx); err != nil {
@@ -100,7 +99,7 @@ func (h *Host) Boot(ctx context.Context) error {
 	return nil
 }
 
-// prepare writes the least that systemd needs.
+// prepare writes the minimal configuration that systemd needs.
 func (h *Host) prepare() error {
 	errs := []error{
 		h.Write("/etc/resolv.conf", "nameserver 127.0.0.1\n"),
@@ -117,14 +116,14 @@ func (h *Host) prepare() error {
 }
 
 func (h *Host) awaitSystemd(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for retry.Sleep(ctx, 50*time.Millisecond) {
 		name, err := os.ReadFile("/proc/" + h.pid + "/comm")
 		if err != nil {
-			return fmt.Errorf("its first process has ended: %w", err)
+			return fmt.Errorf("PID 1 has exited: %w", err)
 		}
-		// Until the script has ended, /run may be that of a machine with systemd.
+		// Until the boot script has finished, /run may be that of an outer host that runs systemd.
 		if string(name) != "systemd\n" {
 			continue
 		}
@@ -135,13 +134,13 @@ func (h *Host) awaitSystemd(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Command returns a command that runs in the host, in this process's working folder.
+// Command returns a command that runs in the host, in this process's working directory.
 func (h *Host) Command(ctx context.Context, argv ...string) *exec.Cmd {
-	dir, _ := os.Getwd() // without one, nsenter says what is wrong
+	dir, _ := os.Getwd() // on failure, nsenter reports the error
 	return exec.CommandContext(ctx, "nsenter", append([]string{"--target", h.pid, "--all", "--wdns=" + dir, "--"}, argv...)...)
 }
 
-// Run runs a command in the host and returns what it printed, which an error has too.
+// Run runs a command in the host and returns its output, which any error also includes.
 func (h *Host) Run(ctx context.Context, argv ...string) (string, error) {
 	out, err := h.Command(ctx, argv...).CombinedOutput()
 	if err != nil {
@@ -150,27 +149,27 @@ func (h *Host) Run(ctx context.Context, argv ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// Logs returns the last of what systemd and each service have printed.
+// Logs returns the end of the logs of systemd and of each service.
 func (h *Host) Logs() string {
-	const most = 12 << 10
+	const tailSize = 12 << 10
 	var all strings.Builder
-	files, _ := filepath.Glob(filepath.Join(h.Dir, "var/log/*.log")) // the pattern is good
+	files, _ := filepath.Glob(filepath.Join(h.Dir, "var/log/*.log")) // the pattern is valid
 	for _, file := range files {
 		text, err := os.ReadFile(file)
-		fmt.Fprintf(&all, "== %s (%v)\n%s\n", filepath.Base(file), err, text[max(0, len(text)-most):])
+		fmt.Fprintf(&all, "== %s (%v)\n%s\n", filepath.Base(file), err, text[max(0, len(text)-tailSize):])
 	}
 	return all.String()
 }
 
-// CutPower kills every process of the host at once, which ends its mounts too. Only
-// Dir is left; the host may boot again.
+// CutPower kills all of the host's processes at once, which also releases its mounts. Only Dir
+// remains; the host can boot again.
 func (h *Host) CutPower(ctx context.Context) error {
 	if h.first != nil {
-		_ = h.first.Process.Kill() // it may have ended; either way the kernel kills the others
+		_ = h.first.Process.Kill() // it may have exited already; either way the kernel kills the other processes
 		h.awaitEnd()
 		h.first = nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
 	defer cancel()
 	for {
 		err := removeCgroups(h.cgroups)
@@ -180,12 +179,12 @@ func (h *Host) CutPower(ctx context.Context) error {
 	}
 }
 
-// awaitEnd waits for a host that was killed, and thaws its groups meanwhile. runc freezes one
-// while it sets limits, and under cgroup v1 a frozen process outlives SIGKILL.
+// awaitEnd waits for a killed host to exit, thawing its cgroups meanwhile. runc freezes a cgroup
+// while it sets limits, and under cgroup v1 a frozen process survives SIGKILL.
 func (h *Host) awaitEnd() {
 	thaw := func(path string, _ fs.DirEntry, _ error) error {
 		if filepath.Base(path) == "freezer.state" {
-			_ = os.WriteFile(path, []byte("THAWED"), 0) // the group may have gone
+			_ = os.WriteFile(path, []byte("THAWED"), 0) // the cgroup may have been removed
 		}
 		return nil
 	}
@@ -201,7 +200,7 @@ func (h *Host) awaitEnd() {
 	}
 }
 
-// makeCgroups makes the host's own group in every hierarchy.
+// makeCgroups creates the host's cgroup in every hierarchy.
 func (h *Host) makeCgroups() error {
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
@@ -226,7 +225,7 @@ func (h *Host) makeCgroups() error {
 	return nil
 }
 
-// inherit gives a group what its hierarchy has: CPUs and memory nodes in v1's cpuset,
+// inherit gives a cgroup the resources of its hierarchy: CPUs and memory nodes in the v1 cpuset,
 // controllers in v2.
 func inherit(top, group string) error {
 	var errs []error
@@ -241,7 +240,7 @@ func inherit(top, group string) error {
 	return errors.Join(errs...)
 }
 
-// removeCgroups removes groups with all below them.
+// removeCgroups removes cgroups recursively.
 func removeCgroups(groups []string) error {
 	var errs []error
 	for _, group := range groups {

@@ -13,8 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Capabilities returns the names of what a whole kind of host may lack.
-// test/runner/host-gaps.txt says which does, and where tests that need it run instead.
+// Capabilities returns the names of the features that a kind of host may lack.
+// test/runner/host-gaps.txt lists which hosts lack them, and where the tests that need them run
+// instead.
 func Capabilities() []string { return slices.Sorted(maps.Keys(capabilities())) }
 
 func capabilities() map[string]func() error {
@@ -38,24 +39,24 @@ func capabilities() map[string]func() error {
 func contains(path, text string) error {
 	data, err := os.ReadFile(path)
 	if err == nil && !bytes.Contains(data, []byte(text)) {
-		err = fmt.Errorf("%s says %.200q", path, data)
+		err = fmt.Errorf("%s contains %.200q", path, data)
 	}
 	return err
 }
 
-// cgroup2 wants version 2 alone: on a hybrid host its tree has no controllers.
+// cgroup2 requires the unified hierarchy: on a hybrid host the v2 tree has no controllers.
 func cgroup2() error {
 	var stat unix.Statfs_t
 	if err := unix.Statfs("/sys/fs/cgroup", &stat); err != nil {
 		return err
 	}
 	if stat.Type != unix.CGROUP2_SUPER_MAGIC {
-		return errors.New("/sys/fs/cgroup is not of version 2")
+		return errors.New("/sys/fs/cgroup is not a cgroup v2 mount")
 	}
 	return nil
 }
 
-// sysResource wants CAP_SYS_RESOURCE, which root has unless it is in a container.
+// sysResource requires CAP_SYS_RESOURCE, which root has unless it is in a container.
 func sysResource() error {
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var data [2]unix.CapUserData
@@ -68,9 +69,8 @@ func sysResource() error {
 	return nil
 }
 
-// QuotaDirs returns folders on file systems with project quota switched on, one
-// for each kind (ext4, xfs): those that HOLDFAST_QUOTA_DIRS lists, with colons.
-// It needs "projectquota" as Need does.
+// QuotaDirs returns the directories in the colon-separated HOLDFAST_QUOTA_DIRS: one for each
+// filesystem type (ext4, xfs), with project quotas enabled. It calls Need for "projectquota".
 func QuotaDirs(t testing.TB) []string {
 	t.Helper()
 	Need(t, "projectquota")
@@ -84,7 +84,7 @@ func QuotaDirs(t testing.TB) []string {
 func quotaDirs() ([]string, error) {
 	dirs := filepath.SplitList(os.Getenv("HOLDFAST_QUOTA_DIRS"))
 	if len(dirs) == 0 {
-		return nil, errors.New("HOLDFAST_QUOTA_DIRS names no folder with project quota")
+		return nil, errors.New("HOLDFAST_QUOTA_DIRS lists no directory with project quotas")
 	}
 	return dirs, nil
 }

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestProjectQuota writes past the limit of a folder's project. It is what
-// "projectquota" promises to a test.
+// TestProjectQuota checks what "projectquota" guarantees to a test: a write past the limit of a
+// directory's project fails.
 func TestProjectQuota(t *testing.T) {
 	Need(t, "root")
 	for i, dir := range QuotaDirs(t) {
@@ -31,7 +31,7 @@ func TestProjectQuota(t *testing.T) {
 				t.Errorf("within the limit: %v", err)
 			}
 			err = os.WriteFile(filepath.Join(folder, "too-much"), make([]byte, 2<<20), 0o600)
-			if !errors.Is(err, unix.EDQUOT) && !errors.Is(err, unix.ENOSPC) { // xfs says the latter of projects
+			if !errors.Is(err, unix.EDQUOT) && !errors.Is(err, unix.ENOSPC) { // XFS returns the latter for project quotas
 				t.Errorf("past the limit: %v, want EDQUOT or ENOSPC", err)
 			}
 			if err := os.WriteFile(filepath.Join(dir, "outside"), make([]byte, 2<<20), 0o600); err != nil {
@@ -41,8 +41,8 @@ func TestProjectQuota(t *testing.T) {
 	}
 }
 
-// dropSysResource takes CAP_SYS_RESOURCE, which ext4 lets past every limit, from
-// this goroutine's thread. The thread ends with the goroutine.
+// dropSysResource drops CAP_SYS_RESOURCE, with which ext4 ignores quota limits, from this
+// goroutine's thread. The thread exits with the goroutine.
 func dropSysResource(t *testing.T) {
 	t.Helper()
 	runtime.LockOSThread()
@@ -66,7 +66,7 @@ type fsxattr struct {
 const (
 	fsGetXattr     = 0x801c581f
 	fsSetXattr     = 0x401c5820
-	projectInherit = 0x200 // new files get the folder's project
+	projectInherit = 0x200 // new files inherit the directory's project
 )
 
 func setProject(t *testing.T, folder string, project uint32) {

@@ -9,9 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LoopDevice returns a new block device of size bytes, all zero. It is gone at the
-// end of the test; whoever uses it must have let go of it by then. It needs "root"
-// as Need does.
+// LoopDevice returns a new zero-filled block device of size bytes. It is detached when the test
+// ends, so its users must have closed it by then. It calls Need for "root".
 func LoopDevice(t testing.TB, size int64) string {
 	t.Helper()
 	Need(t, "root")
@@ -35,7 +34,8 @@ func LoopDevice(t testing.TB, size int64) string {
 	return path
 }
 
-// attach finds a loop device that nobody else takes meanwhile.
+// attach attaches backing to a free loop device, retrying if another process claims the device
+// first.
 func attach(backing *os.File) (string, error) {
 	control, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
 	if err != nil {
@@ -54,7 +54,7 @@ func attach(backing *os.File) (string, error) {
 		}
 		return path, err
 	}
-	return "", errors.New("others take them all")
+	return "", errors.New("other processes claimed every free device")
 }
 
 func configure(path string, backing *os.File) error {
@@ -73,7 +73,7 @@ func detach(path string) error {
 	}
 	defer loop.Close()
 	err = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0)
-	if errors.Is(err, unix.ENXIO) { // the test did it
+	if errors.Is(err, unix.ENXIO) { // already detached by the test
 		return nil
 	}
 	return err

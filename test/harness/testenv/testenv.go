@@ -1,9 +1,9 @@
-// Package testenv gives tests root and real parts, where the host has them.
+// Package testenv gives tests access to root and real components, where the host has them.
 //
-// A test that needs something the host lacks is skipped, with the reason;
-// test/runner/report turns the skip into a failure unless test/runner/host-gaps.txt
-// allows it. The environment variable HOLDFAST_REQUIRE (comma-separated) does the same
-// for benchmarks. If HOLDFAST_LAYER is "unit", every such test is skipped.
+// A test that needs something the host lacks is skipped, with the reason; test/runner/report turns
+// the skip into a failure unless test/runner/host-gaps.txt allows it. The environment variable
+// HOLDFAST_REQUIRE (comma-separated) does the same for benchmarks. If HOLDFAST_LAYER is "unit",
+// every such test is skipped.
 package testenv
 
 import (
@@ -17,10 +17,10 @@ import (
 	"testing"
 )
 
-// Need skips t unless the machine offers every named thing; it fails t where
-// HOLDFAST_REQUIRE promises it. Names: root, loop, runtime (the bundled container
-// runtime; see RuntimeDir), controlplane (see ControlPlane), one of Capabilities, or
-// that of a program in PATH.
+// Need skips t unless the host meets every named requirement, and fails t instead if
+// HOLDFAST_REQUIRE lists the missing one. A name is root, loop, runtime (the bundled container
+// runtime; see RuntimeDir), controlplane (see ControlPlane), one of Capabilities, or an executable
+// in PATH.
 func Need(t testing.TB, names ...string) {
 	t.Helper()
 	for _, name := range names {
@@ -65,9 +65,8 @@ func has(name string) error {
 	}
 }
 
-// RuntimeDir returns the folder of the bundled container runtime, absolute: where
-// the variable HOLDFAST_RUNTIME_DIR says, or bin/runtime in this module. It needs
-// "runtime" as Need does.
+// RuntimeDir returns the absolute path of the bundled container runtime's directory:
+// HOLDFAST_RUNTIME_DIR if set, or bin/runtime in this module. It calls Need for "runtime".
 func RuntimeDir(t testing.TB) string {
 	t.Helper()
 	Need(t, "runtime")
@@ -88,14 +87,13 @@ func runtimeDir() (string, error) {
 		dir = filepath.Join(root, "bin", "runtime")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "containerd")); err != nil {
-		return "", fmt.Errorf("no bundled runtime (runtime/build.sh makes it): %w", err)
+		return "", fmt.Errorf("no bundled runtime (runtime/build.sh builds it): %w", err)
 	}
 	return filepath.Abs(dir)
 }
 
-// ControlPlane returns the file of the control plane's programs, absolute:
-// what the variable HOLDFAST_CONTROLPLANE says, or bin/tools/controlplane in
-// this module. It needs "controlplane" as Need does.
+// ControlPlane returns the absolute path of the control plane binary: HOLDFAST_CONTROLPLANE if set,
+// or bin/tools/controlplane in this module. It calls Need for "controlplane".
 func ControlPlane(t testing.TB) string {
 	t.Helper()
 	Need(t, "controlplane")
@@ -121,7 +119,7 @@ func controlPlane() (string, error) {
 	return filepath.Abs(file)
 }
 
-// moduleRoot returns the nearest folder above the test's that has a go.mod.
+// moduleRoot returns the nearest ancestor of the working directory that contains a go.mod.
 func moduleRoot() (string, error) {
 	dir, err := os.Getwd()
 	for err == nil {
@@ -129,7 +127,7 @@ func moduleRoot() (string, error) {
 			return dir, nil
 		}
 		if dir == filepath.Dir(dir) {
-			return "", errors.New("no go.mod above the test's folder")
+			return "", errors.New("no go.mod above the test's directory")
 		}
 		dir = filepath.Dir(dir)
 	}

@@ -1,5 +1,5 @@
-// Package hostgaps reads the table of what a kind of host cannot do, and says
-// of a skipped test whether it may be skipped there.
+// Package hostgaps reads the table of capabilities that each kind of host lacks, which determines
+// whether a test may be skipped there.
 package hostgaps
 
 import (
@@ -15,7 +15,7 @@ const Any = "any"
 // Where the test for a missing capability runs instead.
 const (
 	Guest   = "guest"   // in the emulated machine of test/guest
-	Nowhere = "nowhere" // and the reason says why
+	Nowhere = "nowhere" // not run; the reason explains why
 )
 
 // A Gap is one line of the table.
@@ -64,7 +64,7 @@ func Read(path string) (Table, error) {
 	return table, nil
 }
 
-// Find returns what the table says of a capability on a kind of host.
+// Find returns the table's entry for a capability on a kind of host.
 func (t Table) Find(host, capability string) (Gap, bool) {
 	for _, gap := range t {
 		if gap.Host == host && gap.Capability == capability {
@@ -76,8 +76,8 @@ func (t Table) Find(host, capability string) (Gap, bool) {
 
 var needs = regexp.MustCompile(`: needs (\S+): `)
 
-// Missing returns the capability that testenv.Need missed, given what the skipped test
-// printed. There is none where the test was skipped for a reason of its own.
+// Missing extracts, from a skipped test's output, the capability that testenv.Need found missing.
+// It returns false if the test was skipped for another reason.
 func Missing(output string) (string, bool) {
 	match := needs.FindStringSubmatch(output)
 	if match == nil {

@@ -40,8 +40,8 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestCommittedTable holds the table and testenv together: a capability has one
-// name, and each is a gap somewhere, or nobody would ask for it by name.
+// TestCommittedTable checks that the table and testenv agree: they use the same capability names,
+// and every capability is a gap on some host, since tests would otherwise not need to request it.
 func TestCommittedTable(t *testing.T) {
 	table, err := Read(filepath.Join("..", "host-gaps.txt"))
 	if err != nil {
@@ -68,6 +68,6 @@ func TestMissing(t *testing.T) {
 		t.Errorf("Missing = %q, %v", got, ok)
 	}
 	if got, ok := Missing("    x_test.go:12: not today\n"); ok {
-		t.Errorf("Missing = %q for a reason of its own", got)
+		t.Errorf("Missing = %q for an unrelated skip", got)
 	}
 }

@@ -1,9 +1,9 @@
-// Command report reads the output of "go test -json", prints failures, counts and the
-// slowest tests, and fails if a test failed or was skipped without a listed reason.
+// Command report reads the output of "go test -json", prints failures, counts and the slowest
+// tests, and fails if a test failed or was skipped without a listed reason.
 //
-// Its arguments are the table of host gaps and two files to which it appends: the failed
-// tests with their first messages, and, in the unit layer (HOLDFAST_LAYER=unit), the tests
-// that were skipped because they need root or a real part. The smoke layer runs those.
+// Its arguments are the table of host gaps and two files to which it appends: the failed tests with
+// their first messages, and, in the unit layer (HOLDFAST_LAYER=unit), the tests that were skipped
+// because they need root or a real component. The smoke layer runs those.
 package main
 
 import (
@@ -25,12 +25,12 @@ import (
 type event struct {
 	Action     string
 	Package    string
-	ImportPath string // of what is built, in place of Package
+	ImportPath string // replaces Package in build events
 	Test       string
 	Output     string
 	Elapsed    float64 // seconds
 
-	FailedBuild string // in a package's end, that it never began
+	FailedBuild string // set in a package's final event if its build failed
 }
 
 type key struct{ pkg, test string }
@@ -82,16 +82,16 @@ func appendLines(path string, lines []string) error {
 	return errors.Join(err, f.Close())
 }
 
-// A skipRule says which tests may be skipped.
+// A skipRule decides which tests may be skipped.
 type skipRule struct {
 	table hostgaps.Table
 	host  string
 	unit  bool // this is the unit layer
 }
 
-// judge returns what to say of a skipped test, given what it printed, and
-// whether the skip is a failure.
-func (r skipRule) judge(output string) (note string, bad bool) {
+// evaluate returns the note to print for a skipped test, given its output, and whether the skip is
+// a failure.
+func (r skipRule) evaluate(output string) (note string, bad bool) {
 	missing, ok := hostgaps.Missing(output)
 	if ok && r.unit {
 		return "", false
@@ -115,22 +115,22 @@ func run(r io.Reader, w io.Writer, rule skipRule) (*tally, error) {
 	for lines.Scan() {
 		var e event
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
-			fmt.Fprintln(w, lines.Text()) // not from a test: the compiler's words
+			fmt.Fprintln(w, lines.Text()) // not a test event, such as compiler output
 			continue
 		}
-		t.take(e)
+		t.handle(e)
 	}
-	t.sum()
+	t.summarize()
 	return t, lines.Err()
 }
 
-// A tally is what is known of the tests so far.
+// A tally accumulates test results.
 type tally struct {
-	w      io.Writer
-	rule   skipRule
-	output map[key][]string // of what has not passed
-	begun  []key            // tests that have not ended, in the order of their starts
-	took   []took           // tests with no test above them
+	w       io.Writer
+	rule    skipRule
+	output  map[key][]string // of tests that have not passed
+	running []key            // unfinished tests, in start order
+	took    []took           // durations of top-level tests
 
 	passed, failed, skipped int
 	bad                     []string // failures and unlisted skips
@@ -142,11 +142,11 @@ type took struct {
 	seconds float64
 }
 
-func (t *tally) take(e event) {
+func (t *tally) handle(e event) {
 	k := key{e.Package, e.Test}
 	switch e.Action {
 	case "run":
-		t.begun = append(t.begun, k)
+		t.running = append(t.running, k)
 	case "output":
 		t.output[k] = append(t.output[k], e.Output)
 	case "build-output":
@@ -169,7 +169,7 @@ func (t *tally) take(e event) {
 		}
 		t.failed++
 		if !slices.ContainsFunc(t.bad, func(line string) bool { return strings.HasPrefix(line, k.String()+"/") }) {
-			t.bad = append(t.bad, k.String()+firstMessages(t.output[k])) // else a test within says it
+			t.bad = append(t.bad, k.String()+firstMessages(t.output[k])) // otherwise a failed subtest is already listed
 		}
 		t.show(k)
 	case "skip":
@@ -181,12 +181,12 @@ func (t *tally) take(e event) {
 // message is the first line of what a test logs, error or not.
 var message = regexp.MustCompile(`(?m)^ +(\w+\.go:\d+: .*)$`)
 
-// firstMessages returns how a test's first messages begin, each after a line break. The
-// cause of a failure is among them as a rule, and the logs of daemons that follow it bury it.
+// firstMessages returns the start of a test's first messages, each after a line break. They usually
+// include the cause of a failure, which the daemon logs that follow would bury.
 func firstMessages(output []string) string {
-	const many, width = 5, 240
+	const limit, width = 5, 240
 	var b strings.Builder
-	for _, m := range message.FindAllStringSubmatch(strings.Join(output, ""), many) {
+	for _, m := range message.FindAllStringSubmatch(strings.Join(output, ""), limit) {
 		fmt.Fprintf(&b, "\n    %.*s", width, m[1])
 	}
 	return b.String()
@@ -197,32 +197,32 @@ func (t *tally) show(k key) {
 	delete(t.output, k)
 }
 
-// end takes note that a test has ended, and how long it took. Where it stood
-// still for parallel ones, that does not count.
+// end records that a test has finished, and its duration, which excludes time spent waiting for
+// parallel tests.
 func (t *tally) end(e event) {
 	k := key{e.Package, e.Test}
-	t.begun = slices.DeleteFunc(t.begun, func(b key) bool { return b == k })
+	t.running = slices.DeleteFunc(t.running, func(b key) bool { return b == k })
 	if e.Test != "" && !strings.Contains(e.Test, "/") {
 		t.took = append(t.took, took{k, e.Elapsed})
 	}
 }
 
-// failPackage shows what a package's own process said, and the tests that it
-// took with it: after a panic, or past the time limit.
+// failPackage prints the output of a failed test binary, and fails the tests that a panic or a
+// timeout left unfinished.
 func (t *tally) failPackage(e event) {
 	pkg := key{pkg: e.Package}
-	said := e.FailedBuild != "" || slices.ContainsFunc(t.bad, func(line string) bool { return strings.HasPrefix(line, pkg.String()+" ") })
-	for _, k := range t.begun {
+	reported := e.FailedBuild != "" || slices.ContainsFunc(t.bad, func(line string) bool { return strings.HasPrefix(line, pkg.String()+" ") })
+	for _, k := range t.running {
 		if k.pkg == e.Package {
-			said = true
+			reported = true
 			t.failed++
 			t.show(k)
 			t.bad = append(t.bad, k.String()+": did not end")
 		}
 	}
-	t.begun = slices.DeleteFunc(t.begun, func(k key) bool { return k.pkg == e.Package })
+	t.running = slices.DeleteFunc(t.running, func(k key) bool { return k.pkg == e.Package })
 	t.show(pkg)
-	if !said {
+	if !reported {
 		t.bad = append(t.bad, pkg.String()+": failed outside of its tests")
 	}
 }
@@ -232,7 +232,7 @@ func (t *tally) skip(k key) {
 		return // a package without tests
 	}
 	t.skipped++
-	note, bad := t.rule.judge(strings.Join(t.output[k], ""))
+	note, bad := t.rule.evaluate(strings.Join(t.output[k], ""))
 	if note != "" {
 		fmt.Fprintf(t.w, "%s: %s\n", note, k)
 	}
@@ -247,12 +247,12 @@ func (t *tally) skip(k key) {
 	delete(t.output, k)
 }
 
-// sum prints the slowest tests and the counts.
-func (t *tally) sum() {
-	const many, slow = 10, 1 // seconds
+// summarize prints the slowest tests and the counts.
+func (t *tally) summarize() {
+	const limit, slow = 10, 1 // seconds
 	slices.SortStableFunc(t.took, func(a, b took) int { return cmp.Compare(b.seconds, a.seconds) })
 	for i, one := range t.took {
-		if i == many || one.seconds < slow {
+		if i == limit || one.seconds < slow {
 			break
 		}
 		fmt.Fprintf(t.w, "%6.1f s  %s\n", one.seconds, one.key)

@@ -38,7 +38,7 @@ func TestRun(t *testing.T) {
 		in       string
 		host     string
 		unit     bool
-		failed   string // what is written of it
+		failed   string // the expected contents of the failure list
 		deferred string
 		want     string
 	}{

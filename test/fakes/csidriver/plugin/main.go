@@ -1,6 +1,6 @@
-// Command plugin is a CSI driver for tests in a process of its own, as a real driver's
-// node plugin is in its pod. It has its data and its socket in one folder and
-// registers by a socket in another, until it is told to end.
+// Command plugin runs the fake CSI driver in its own process, like the node plugin in a real
+// driver's pod, until it receives SIGTERM. Its data and CSI socket are in one directory and its
+// registration socket in another.
 package main
 
 import (
@@ -22,9 +22,9 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	name := flag.String("name", "", "of the driver")
-	dir := flag.String("dir", "", "its data")
-	registry := flag.String("registry", "", "the folder in which it registers")
+	name := flag.String("name", "", "driver name")
+	dir := flag.String("dir", "", "directory for the driver's data and CSI socket")
+	registry := flag.String("registry", "", "plugin registration directory")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 	defer stop()
@@ -33,7 +33,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	if broken := d.Broken(); len(broken) > 0 {
-		return fmt.Errorf("rules were broken: %q", broken)
+		return fmt.Errorf("CSI specification violations: %q", broken)
 	}
 	return nil
 }

@@ -1,5 +1,4 @@
-// Command plugin is a device plugin for tests in a process of its own, until it is
-// told to end.
+// Command plugin runs the fake device plugin in its own process until it receives SIGTERM.
 package main
 
 import (
@@ -22,9 +21,9 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	dir := flag.String("dir", "", "the folder in which agents listen for device plugins")
-	resource := flag.String("resource", "", "that it has")
-	devices := flag.String("devices", "", "their IDs, with commas between them")
+	dir := flag.String("dir", "", "device plugin directory, which contains kubelet.sock")
+	resource := flag.String("resource", "", "resource name")
+	devices := flag.String("devices", "", "comma-separated device IDs")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 	defer stop()

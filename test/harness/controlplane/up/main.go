@@ -1,5 +1,5 @@
-// Command up runs a real control plane by hand until it is interrupted, and
-// prints what to try. "make controlplane" builds what it needs and runs it.
+// Command up runs a real control plane for manual testing until it is interrupted, and prints
+// example commands. "make controlplane" builds and runs it.
 package main
 
 import (
@@ -26,12 +26,12 @@ func run(ctx context.Context) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	var cfg controlplane.Config
-	flag.StringVar(&cfg.Dir, "dir", "", "folder of everything: store, certificates, kubeconfigs, logs; kept, and used again at the next start (default: a new one, removed in the end)")
-	flag.StringVar(&cfg.Program, "program", "bin/tools/controlplane", "the file that holds the components")
-	flag.StringVar(&cfg.Address, "address", "", "an IPv4 address of this machine that other network namespaces or machines reach; the API server then listens on every address (default: loopback alone)")
+	flag.StringVar(&cfg.Dir, "dir", "", "directory for etcd's data, certificates, kubeconfigs and logs; reused at the next start (default: a temporary directory, removed on exit)")
+	flag.StringVar(&cfg.Program, "program", "bin/tools/controlplane", "binary that contains the components")
+	flag.StringVar(&cfg.Address, "address", "", "an IPv4 address of this host that other network namespaces or hosts can reach; the API server then listens on every address (default: loopback only)")
 	flag.Parse()
 	if flag.NArg() > 0 {
-		return fmt.Errorf("%q is no flag (-help lists them)", flag.Arg(0))
+		return fmt.Errorf("%q is not a flag (-help lists them)", flag.Arg(0))
 	}
 
 	var err error
@@ -42,7 +42,7 @@ func run(ctx context.Context) error {
 		if cfg.Dir, err = os.MkdirTemp("", "controlplane-"); err != nil {
 			return err
 		}
-		defer os.RemoveAll(cfg.Dir) //nolint:errcheck // a temporary folder, at the end of the process
+		defer os.RemoveAll(cfg.Dir) //nolint:errcheck // a temporary directory, at process exit
 	}
 	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil {
 		return err
