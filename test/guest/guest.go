@@ -1,15 +1,12 @@
-// Package guest is a small emulated machine for tests of what the host cannot
-// do: another kernel with cgroup v2 alone, file systems with project quota, no
-// network at all, a reboot, a power cut.
+// Package guest provides a small virtual machine for tests that the host cannot run: another kernel
+// with only cgroup v2, file systems with project quota, no network, a reboot, a power cut.
 //
-// It is qemu without hardware support, so it runs wherever qemu does, as any
-// user; a distribution's kernel, unpacked from its package; and a root file
-// system in memory, made of busybox, a few programs of the host, and what is under
-// test. Disks outlive the machine's ends, everything else is new at every
-// boot. It is some ten times slower than its host: be generous with deadlines.
+// It uses qemu without hardware acceleration, so it runs wherever qemu does, as any user. The
+// kernel is unpacked from a distribution package. The root file system is in memory and consists of
+// busybox, a few host binaries and the code under test. Only disks persist across boots. The
+// machine is about ten times slower than its host, so use generous deadlines.
 //
-// A test asks with New and Machine.Boot, then Machine.Run. A person asks with
-// "make guest".
+// Tests call New, Machine.Boot and Machine.Run. For interactive use, run "make guest".
 package guest
 
 import (
@@ -29,7 +26,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
 )
 
-// bootTimeout bounds a boot with new disks. Five seconds are usual.
+// bootTimeout bounds a boot with new disks, which typically takes five seconds.
 const bootTimeout = 5 * time.Minute
 
 // ErrOff is returned by Run while the machine is off: not booted, or its power
@@ -38,33 +35,32 @@ var ErrOff = errors.New("the machine is off")
 
 // Config describes a machine.
 type Config struct {
-	// Dir holds the disks and the console's log. It must exist.
+	// Dir holds the disks and the console log. It must exist.
 	Dir string
-	// Files is what the machine has beside the usual: absolute path in the
-	// machine → file or folder on the host.
+	// Files are extra files to install: absolute path in the machine → file or directory on the
+	// host.
 	Files map[string]string
-	// Disks outlive a reboot and a power cut. Their devices are /dev/vda, vdb ….
+	// Disks persist across reboots and power cuts. Their devices are /dev/vda, vdb ….
 	Disks []wire.Disk
 	// MemoryMiB includes the root file system; default 2048.
 	MemoryMiB int
 }
 
-// A Machine is one emulated machine. Its methods are for one goroutine at a
-// time.
+// A Machine is one virtual machine. It is not safe for concurrent use.
 type Machine struct {
 	cfg    Config
 	kernel kernel
 	image  string
 
-	// While it runs:
+	// Set while the machine is running:
 	qemu    *exec.Cmd
 	stdin   io.WriteCloser
-	answers chan wire.Answer // closed when the machine has ended
-	ended   chan error       // qemu's own end, once
+	answers chan wire.Answer // closed when the machine has stopped
+	ended   chan error       // receives qemu's exit status once
 }
 
-// New prepares a machine: the first time it downloads the kernel's package and
-// builds the root file system. Nothing runs yet.
+// New prepares a machine without starting it. On first use it downloads the kernel package and
+// builds the root file system.
 func New(ctx context.Context, cfg Config) (*Machine, error) {
 	if cfg.MemoryMiB == 0 {
 		cfg.MemoryMiB = 2048
@@ -105,16 +101,16 @@ func Fetch(ctx context.Context) error {
 	return err
 }
 
-// cacheDir returns the folder of what is the same for every machine.
+// cacheDir returns the directory of the files that all machines share.
 func cacheDir() (string, error) {
 	user, err := os.UserCacheDir()
 	return filepath.Join(user, "holdfast-guest"), err
 }
 
-// Compile builds a static program for the machine with "go build", or with "go
-// test -c" a package's tests.
+// Compile builds a static binary for the machine with "go build", or a package's tests with "go
+// test -c".
 func Compile(ctx context.Context, program string, args ...string) error {
-	// Without what debuggers want, it is linked, copied and loaded sooner.
+	// Without debug information the binary is faster to link, copy and load.
 	words := append(append([]string{}, args[:len(args)-1]...), "-ldflags=-s -w", "-o", program, args[len(args)-1])
 	cmd := exec.CommandContext(ctx, "go", words...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -134,12 +130,11 @@ func makeDisk(path string, disk wire.Disk) error {
 
 func (m *Machine) disk(i int) string { return filepath.Join(m.cfg.Dir, fmt.Sprintf("disk%d.img", i)) }
 
-// ConsoleLog is the file with what the machine's kernel and first program say,
-// of this boot and those before.
+// ConsoleLog returns the path of the kernel and init output of this and earlier boots.
 func (m *Machine) ConsoleLog() string { return filepath.Join(m.cfg.Dir, "console.log") }
 
-// Boot starts the machine and returns when it takes requests. It ends with
-// CutPower, and with ctx.
+// Boot starts the machine and returns once it accepts requests. The machine runs until CutPower is
+// called or ctx is done.
 func (m *Machine) Boot(ctx context.Context) error {
 	log, err := os.OpenFile(m.ConsoleLog(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -163,7 +158,7 @@ func (m *Machine) Boot(ctx context.Context) error {
 		return err
 	}
 	m.qemu, m.answers, m.ended = cmd, make(chan wire.Answer), make(chan error, 1)
-	// Ends with qemu; whoever stops it takes what is still sent.
+	// Exits with qemu; the caller that stops qemu drains the remaining messages.
 	go read(stdout, m.answers, func() { m.ended <- cmd.Wait() })
 
 	timer := time.NewTimer(bootTimeout)
@@ -173,14 +168,14 @@ func (m *Machine) Boot(ctx context.Context) error {
 		if ok && answer.Ready {
 			return nil
 		}
-		err = errors.Join(errors.New("the machine ended while it booted"), m.off())
+		err = errors.Join(errors.New("the machine stopped during boot"), m.off())
 	case <-timer.C:
 		err = errors.Join(fmt.Errorf("the machine did not boot within %v", bootTimeout), m.CutPower())
 	}
 	return m.withConsole(err)
 }
 
-// read hands on what the machine says until it has ended.
+// read forwards the machine's messages until it stops.
 func read(from io.Reader, to chan<- wire.Answer, wait func()) {
 	defer close(to)
 	defer wait()
@@ -193,7 +188,7 @@ func read(from io.Reader, to chan<- wire.Answer, wait func()) {
 	}
 }
 
-// arguments returns qemu's, without those of the console.
+// arguments returns qemu's arguments, except those for the console.
 func (m *Machine) arguments() []string {
 	args := []string{
 		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-nic", "none",
@@ -201,29 +196,29 @@ func (m *Machine) arguments() []string {
 		"-kernel", m.kernel.image, "-initrd", m.image, "-device", "virtio-rng-pci",
 	}
 	for i := range m.cfg.Disks {
-		// What the machine wrote is in the host's memory at least, so a killed
-		// qemu loses what the machine's kernel had not written yet, and no more.
+		// Disk writes reach at least the host's page cache, so killing qemu loses only what the
+		// guest kernel had not written yet.
 		args = append(args, "-drive", "if=virtio,format=raw,cache=writeback,file="+m.disk(i))
 	}
 	return args
 }
 
-// parameters returns the kernel's.
+// parameters returns the kernel command line.
 func (m *Machine) parameters(more string) string {
 	disks, err := wire.DisksParameter(m.cfg.Disks)
 	if err != nil {
-		panic(err) // text and numbers always encode
+		panic(err) // strings and numbers always encode
 	}
-	// A boot under qemu 7.2 has locked up in the self-tests of ciphers, at an instruction that the
-	// kernel patches while the other processor may be running it.
+	// A boot under qemu 7.2 has locked up in the cipher self-tests, at an instruction that the
+	// kernel patches while the other CPU may be executing it.
 	const needed = "console=ttyS0 panic=-1 cryptomgr.notests"
-	// These, and a processor without AVX, save a tenth of the emulation. With two processors the
-	// kernel would distrust the TSC, and ask an emulated device for every reading of the clock.
+	// These options, and a CPU without AVX, save a tenth of the emulation time. With two CPUs the
+	// kernel would distrust the TSC and query an emulated device on every clock read.
 	const faster = "tsc=reliable mitigations=off init_on_alloc=0 nokaslr norandmaps audit=0"
 	return strings.Join([]string{needed, faster, disks, more}, " ")
 }
 
-// withConsole adds the end of the console's log to an error.
+// withConsole appends the tail of the console log to an error.
 func (m *Machine) withConsole(err error) error {
 	data, readErr := os.ReadFile(m.ConsoleLog())
 	if readErr != nil {

@@ -13,8 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// newMachine returns a machine that does not run yet. Its power is cut when the
-// test ends.
+// newMachine returns a machine that is not booted yet. Its power is cut when the test ends.
 func newMachine(t *testing.T, cfg guest.Config) *guest.Machine {
 	t.Helper()
 	testenv.Need(t, "qemu-system-x86_64", "busybox", "dpkg-deb")
@@ -34,12 +33,13 @@ func newMachine(t *testing.T, cfg guest.Config) *guest.Machine {
 		if err != nil {
 			t.Error(err)
 		}
-		t.Logf("console, its last part:\n%s", tail(string(data), 6000))
+		t.Logf("console tail:\n%s", tail(string(data), 6000))
 	})
 	return m
 }
 
-// boot starts a machine that outlives the test's context, so that a clean-up can look into it.
+// boot starts a machine that outlives the test's context, so that a cleanup function can inspect
+// it.
 func boot(t *testing.T, m *guest.Machine) {
 	t.Helper()
 	if err := m.Boot(context.WithoutCancel(t.Context())); err != nil {
@@ -47,15 +47,13 @@ func boot(t *testing.T, m *guest.Machine) {
 	}
 }
 
-// sh runs a shell script in the machine, which must succeed, and returns what it
-// printed.
+// sh runs a shell script in the machine, which must succeed, and returns its output.
 func sh(t *testing.T, m *guest.Machine, script string) string {
 	t.Helper()
 	return run(t, m, guest.Command{Argv: []string{"sh", "-ec", script}})
 }
 
-// run runs a program in the machine, which must succeed, and returns what it
-// printed.
+// run runs a command in the machine, which must succeed, and returns its output.
 func run(t *testing.T, m *guest.Machine, c guest.Command) string {
 	t.Helper()
 	result, err := m.Run(t.Context(), c)
@@ -68,7 +66,7 @@ func run(t *testing.T, m *guest.Machine, c guest.Command) string {
 	return result.Stdout
 }
 
-// TestMachine shows that the machine is what tests take it for.
+// TestMachine checks the properties of the machine that other tests rely on.
 func TestMachine(t *testing.T) {
 	m := newMachine(t, guest.Config{Disks: []wire.Disk{{MiB: 64, FS: "ext4", Mount: "/data"}}})
 	boot(t, m)
@@ -77,9 +75,9 @@ func TestMachine(t *testing.T) {
 		t.Errorf("controllers of cgroup v2: %q", got)
 	}
 	if got := sh(t, m, "ls /sys/class/net"); got != "lo\n" {
-		t.Errorf("network: %q, want the loopback alone", got)
+		t.Errorf("network: %q, want only loopback", got)
 	}
-	// What "guest" in the table of host gaps promises.
+	// The capabilities that the table of host gaps lists for "guest".
 	sh(t, m, "grep -q Y /sys/module/apparmor/parameters/enabled; test -e /dev/mapper/control; grep -q nfs4 /proc/filesystems")
 	sh(t, m, "iptables -t nat -A POSTROUTING -s 10.0.0.0/8 -j MASQUERADE; iptables-save -t nat")
 
@@ -88,23 +86,23 @@ func TestMachine(t *testing.T) {
 		t.Errorf("Run = %+v, %v", result, err)
 	}
 	if _, err := m.Run(t.Context(), guest.Command{Argv: []string{"nosuch"}}); err == nil {
-		t.Error("a program that is not there ran")
+		t.Error("a nonexistent command succeeded")
 	}
 	if _, err := m.Run(t.Context(), guest.Command{Argv: []string{"sleep", "1000"}, Timeout: 1}); err == nil {
-		t.Error("a program that does not end ended")
+		t.Error("an endless command did not time out")
 	}
 
-	// The one is on its way to the disk, the other is not.
+	// One file is synced to disk, the other is not.
 	before := sh(t, m, "echo kept > /data/kept; sync; echo lost > /data/lost; cat /proc/sys/kernel/random/boot_id")
 	if err := m.CutPower(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := m.Run(t.Context(), guest.Command{Argv: []string{"true"}}); err == nil {
-		t.Error("a program ran without power")
+		t.Error("a command ran after the power cut")
 	}
 	boot(t, m)
 	if got := sh(t, m, "cd /data; cat lost kept also 2>&- || true"); got != "kept\n" {
-		t.Errorf("after the power cut: %q, want what was synced alone", got)
+		t.Errorf("after the power cut: %q, want only the synced data", got)
 	}
 
 	sh(t, m, "echo also > /data/also; sleep 100 >/dev/null 2>&1 &")

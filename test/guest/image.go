@@ -27,23 +27,23 @@ type image struct {
 	links map[string]string // path in the machine → target
 }
 
-// hostPrograms are the host's own that the machine gets, with their libraries.
-// The rest is busybox.
+// hostPrograms are the binaries copied from the host, with their libraries. busybox provides the
+// rest.
 var hostPrograms = []string{
 	"iptables", "iptables-restore", "iptables-save", "mkfs.ext4", "mkfs.xfs",
 	"blkid", "fsck", "fsck.ext4", "resize2fs",
 	"systemctl", "unshare", "nsenter", systemdhost.Systemd, // for a host with systemd
 }
 
-// modules lists the folders of kernel modules that a node or a test may need.
+// modules lists the directories of kernel modules that a node or a test may need.
 var modules = []string{
 	"block", "crypto", "fs", "lib", "mm", "net", "arch/x86/crypto",
 	"drivers/block", "drivers/virtio", "drivers/char", "drivers/md", "drivers/dax",
 	"drivers/net/veth.ko", "drivers/net/dummy.ko", "drivers/net/macvlan.ko", "drivers/net/ipvlan", "drivers/net/vxlan",
 }
 
-// newImage collects what every machine has, and extra: path in the machine →
-// file or folder on the host.
+// newImage collects the base files and extra: path in the machine → file or directory on the
+// host.
 func newImage(ctx context.Context, k kernel, initProgram string, extra map[string]string) (*image, error) {
 	img := &image{
 		files: map[string]string{"/init": initProgram},
@@ -69,7 +69,7 @@ func newImage(ctx context.Context, k kernel, initProgram string, extra map[strin
 			return nil, err
 		}
 	}
-	// What iptables loads at run time.
+	// Extensions that iptables loads at run time.
 	plugins, err := filepath.Glob("/usr/lib/*-linux-gnu/xtables/*.so")
 	if err != nil {
 		return nil, err
@@ -82,7 +82,7 @@ func newImage(ctx context.Context, k kernel, initProgram string, extra map[strin
 	return img, img.addBusybox(ctx)
 }
 
-// add adds a file, or a folder with what is in it. Links are followed.
+// add adds a file, or a directory recursively. It follows symlinks.
 func (img *image) add(guest, host string) error {
 	host, err := filepath.EvalSymlinks(host)
 	if err != nil {
@@ -108,8 +108,8 @@ func (img *image) addModules(k kernel) error {
 			return err
 		}
 	}
-	for _, folder := range modules {
-		err := img.add(filepath.Join(base, "kernel", folder), filepath.Join(k.modules, "kernel", folder))
+	for _, dir := range modules {
+		err := img.add(filepath.Join(base, "kernel", dir), filepath.Join(k.modules, "kernel", dir))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // another kernel may have it built in
 			return err
 		}
@@ -117,8 +117,7 @@ func (img *image) addModules(k kernel) error {
 	return nil
 }
 
-// addProgram adds a program of the host, and the libraries it is linked with
-// where it expects them.
+// addProgram adds a host binary, and its shared libraries at the paths where it expects them.
 func (img *image) addProgram(ctx context.Context, name string) error {
 	path, err := lookHost(name)
 	if err != nil {
@@ -128,7 +127,7 @@ func (img *image) addProgram(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	// Programs of many names look at the one they are called by.
+	// Multi-call binaries dispatch on the name they are invoked by.
 	if !filepath.IsAbs(name) {
 		name = "/bin/" + name
 	}
@@ -151,7 +150,7 @@ func (img *image) addProgram(ctx context.Context, name string) error {
 	return nil
 }
 
-// addBusybox adds a static busybox, under every name that nobody else has.
+// addBusybox adds a static busybox under every applet name that is still free.
 func (img *image) addBusybox(ctx context.Context) error {
 	path, err := exec.LookPath("busybox")
 	if err != nil {
@@ -172,7 +171,7 @@ func (img *image) addBusybox(ctx context.Context) error {
 	return nil
 }
 
-// lookHost is exec.LookPath, with the administrator's folders.
+// lookHost is exec.LookPath extended to the sbin directories.
 func lookHost(name string) (string, error) {
 	for _, dir := range []string{"/usr/sbin", "/sbin"} {
 		path := filepath.Join(dir, name)
@@ -183,8 +182,7 @@ func lookHost(name string) (string, error) {
 	return exec.LookPath(name)
 }
 
-// build writes the image into the cache folder, unless it is there, and
-// returns its path.
+// build writes the image to the cache directory unless it exists, and returns its path.
 func (img *image) build(cache string) (string, error) {
 	sum, err := img.hash()
 	if err != nil {
@@ -246,7 +244,7 @@ func writeFile(w *initramfs.Writer, path, host string) error {
 	return w.File(path, uint32(info.Mode().Perm()), info.Size(), f)
 }
 
-// hash returns what tells this image from another: every name and every byte.
+// hash returns a digest of every name and every byte in the image.
 func (img *image) hash() (string, error) {
 	h := sha256.New()
 	for _, m := range []map[string]string{img.links, img.texts} {
@@ -272,8 +270,8 @@ func (img *image) hash() (string, error) {
 	return hex.EncodeToString(h.Sum(nil)[:8]), nil
 }
 
-// prune removes all but the newest two images, none that was used within the
-// hour: a machine may be about to boot it again.
+// prune removes all but the newest two images. It spares those used within the last hour, because a
+// machine may be about to boot them again.
 func prune(cache string) {
 	images, err := filepath.Glob(filepath.Join(cache, "image-*.cpio"))
 	if err != nil {
@@ -282,12 +280,12 @@ func prune(cache string) {
 	slices.SortFunc(images, func(a, b string) int { return modTime(b).Compare(modTime(a)) })
 	for i, path := range images {
 		if i >= 2 && time.Since(modTime(path)) > time.Hour {
-			_ = os.Remove(path) // it only costs room
+			_ = os.Remove(path) // a failure only wastes disk space
 		}
 	}
 }
 
-// modTime returns when a file was written; never, where it is gone.
+// modTime returns a file's modification time, or the zero time if it does not exist.
 func modTime(path string) time.Time {
 	info, err := os.Stat(path)
 	if err != nil {

@@ -14,15 +14,15 @@ import (
 // kernelPackage depends on the newest kernel for virtual machines.
 const kernelPackage = "linux-image-cloud-amd64"
 
-// A kernel is a distribution's, unpacked and never installed.
+// A kernel is a distribution kernel, unpacked but never installed.
 type kernel struct {
 	version string
 	image   string // bzImage
-	modules string // folder of kernel/ and the modules' lists
+	modules string // directory that holds kernel/ and the module lists
 }
 
-// fetchKernel returns the newest kernel in the cache folder; where there is none, it
-// downloads the distribution's package and unpacks it there. It needs no root.
+// fetchKernel returns the newest kernel in the cache directory. If there is none, it downloads the
+// distribution's package and unpacks it there. It does not need root.
 func fetchKernel(ctx context.Context, cache string) (kernel, error) {
 	if k, err := findKernel(cache); err == nil {
 		return k, nil
@@ -52,20 +52,20 @@ func fetchKernel(ctx context.Context, cache string) (kernel, error) {
 	}
 	version, ok := strings.CutPrefix(strings.TrimSuffix(package_, "-unsigned"), "linux-image-")
 	if !ok {
-		return kernel{}, fmt.Errorf("%s is no kernel's package", package_)
+		return kernel{}, fmt.Errorf("%s is not a kernel package", package_)
 	}
-	// The list of which module needs which is made at installation.
+	// The module dependency list is normally generated at installation.
 	if _, err := output(ctx, work, "busybox", "depmod", "-b", root, version); err != nil {
 		return kernel{}, err
 	}
 	err = os.Rename(root, filepath.Join(cache, "kernel-"+version))
-	if found, findErr := findKernel(cache); findErr == nil { // another one may have been faster
+	if found, findErr := findKernel(cache); findErr == nil { // another process may have won the race
 		return found, nil
 	}
 	return kernel{}, errors.Join(fmt.Errorf("no kernel in %s", package_), err)
 }
 
-// findKernel returns the newest kernel that is unpacked already.
+// findKernel returns the newest unpacked kernel.
 func findKernel(cache string) (kernel, error) {
 	images, err := filepath.Glob(filepath.Join(cache, "kernel-*", "boot", "vmlinuz-*"))
 	if err != nil || len(images) == 0 {
@@ -81,7 +81,7 @@ func findKernel(cache string) (kernel, error) {
 	return kernel{version: version, image: image, modules: modules}, nil
 }
 
-// kernelDependency returns the package that kernelPackage stands for today.
+// kernelDependency returns the package that kernelPackage currently depends on.
 func kernelDependency(ctx context.Context) (string, error) {
 	out, err := output(ctx, "", "apt-cache", "depends", kernelPackage)
 	if err != nil {
@@ -95,7 +95,7 @@ func kernelDependency(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("the package lists name no %s: run \"apt-get update\"", kernelPackage)
 }
 
-// output runs a program of the host in dir and returns what it printed.
+// output runs a host command in dir and returns its output.
 func output(ctx context.Context, dir, program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = dir

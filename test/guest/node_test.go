@@ -48,18 +48,16 @@ spec:
       args: [sleep, forever]
 `
 
-// patience bounds every wait for the node. The machine is slow, and so may be its
-// host.
-const patience = 8 * time.Minute
+// waitTimeout bounds every wait for the node. The machine is slow, and its host may be too.
+const waitTimeout = 8 * time.Minute
 
-// A node is Holdfast in the machine, in the folder that a disk keeps.
+// A node is Holdfast running in the machine, with its root directory on a persistent disk.
 type node struct {
 	t *testing.T
 	m *guest.Machine
 }
 
-// newNode boots a machine with bin/holdfast and the runtime beside it, whose folder is on
-// the disk.
+// newNode boots a machine with bin/holdfast and the runtime. The root directory is on the disk.
 func newNode(t *testing.T, disk wire.Disk) *node {
 	t.Helper()
 	disk.Mount = "/var/lib/holdfast"
@@ -81,7 +79,7 @@ func newNode(t *testing.T, disk wire.Disk) *node {
 	return n
 }
 
-// dump shows what a person would look at after a failure.
+// dump logs diagnostics after a failure.
 func (n *node) dump() {
 	for _, script := range []string{
 		"holdfast status -o wide", "holdfast kubectl get pods,events -A -o wide", "mount; ps; free",
@@ -94,7 +92,7 @@ func (n *node) dump() {
 
 func (n *node) up() {
 	n.t.Helper()
-	run(n.t, n.m, guest.Command{Argv: []string{"holdfast", "up", "--detach", "--node-name", "edge-1"}, Timeout: patience})
+	run(n.t, n.m, guest.Command{Argv: []string{"holdfast", "up", "--detach", "--node-name", "edge-1"}, Timeout: waitTimeout})
 }
 
 func (n *node) write(name, content string) {
@@ -106,8 +104,7 @@ func (n *node) write(name, content string) {
 	})
 }
 
-// running waits until a pod is Ready in a container other than the one that not
-// names, and returns the pod.
+// running waits until a pod is Ready with a container ID other than not, and returns the pod.
 func (n *node) running(name, not string) *v1.Pod {
 	n.t.Helper()
 	pod := new(v1.Pod)
@@ -123,12 +120,12 @@ func (n *node) running(name, not string) *v1.Pod {
 	return pod
 }
 
-// eventually waits until a command succeeds and prints what is wanted. Most of the
-// time it leaves the machine to the node.
+// eventually waits until a command succeeds with the expected output. It polls rarely, to leave the
+// CPU to the node.
 func (n *node) eventually(what string, argv []string, wanted func(stdout string) bool) {
 	n.t.Helper()
 	var last guest.Result
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); {
 		began := time.Now()
 		var err error
 		if last, err = n.m.Run(n.t.Context(), guest.Command{Argv: argv}); err != nil {
@@ -139,11 +136,11 @@ func (n *node) eventually(what string, argv []string, wanted func(stdout string)
 		}
 		time.Sleep(max(time.Second, min(2*time.Since(began), 10*time.Second)))
 	}
-	n.t.Fatalf("%s: not within %v: %s%s", what, patience, last.Stdout, last.Stderr)
+	n.t.Fatalf("%s: not within %v: %s%s", what, waitTimeout, last.Stdout, last.Stderr)
 }
 
-// TestNode takes a node through what befalls a machine that nobody watches: no
-// network, cgroup v2 alone, a clock that is set, a power cut, a reboot.
+// TestNode runs a node through the conditions of an unattended host: no network, only cgroup v2,
+// clock changes, a power cut, a reboot.
 func TestNode(t *testing.T) {
 	n := newNode(t, wire.Disk{MiB: 4096, FS: "ext4"})
 	n.write("talker.yaml", talker)
@@ -152,7 +149,7 @@ func TestNode(t *testing.T) {
 	n.running("leaver-edge-1", "")
 	pod := n.running("talker-edge-1", "")
 	n.expectLog()
-	n.expectFigures()
+	n.expectStats()
 	group := "/sys/fs/cgroup/holdfast-*/kubepods/burstable/pod*"
 	if got := sh(t, n.m, "cat "+group+"/memory.max "+group+"/cpu.max"); got != "67108864\n50000 100000\n" {
 		t.Errorf("the pod's memory.max and cpu.max: %q", got)
@@ -164,7 +161,7 @@ func TestNode(t *testing.T) {
 		pod = n.clockSet(pod, time.Duration(days)*24*time.Hour)
 	}
 	if got := n.running("leaver-edge-1", ""); got.Status.ContainerStatuses[0].ContainerID != leaver.Status.ContainerStatuses[0].ContainerID {
-		t.Errorf("the pod that nobody touched has another container: %v, was %v", got.Status.ContainerStatuses, leaver.Status.ContainerStatuses)
+		t.Errorf("the untouched pod has a new container: %v, was %v", got.Status.ContainerStatuses, leaver.Status.ContainerStatuses)
 	}
 
 	t.Log("power cut")
@@ -189,19 +186,18 @@ func TestNode(t *testing.T) {
 		})
 
 	t.Log("uninstall")
-	run(t, n.m, guest.Command{Argv: []string{"holdfast", "uninstall", "--yes"}, Timeout: patience})
+	run(t, n.m, guest.Command{Argv: []string{"holdfast", "uninstall", "--yes"}, Timeout: waitTimeout})
 	if left := sh(t, n.m, "cd /sys/fs/cgroup; ls -d holdfast-* 2>&- || true; ls /run/holdfast 2>&- || true; ls /sys/class/net; iptables-save | grep -i holdfast || true; grep -v ' /var/lib/holdfast ' /proc/mounts | grep holdfast || true"); left != "lo\n" {
-		t.Errorf("the machine after uninstall, which should have its loopback alone:\n%s", left)
+		t.Errorf("the machine after uninstall, which should have only loopback:\n%s", left)
 	}
 }
 
-// expectFigures expects what cgroup v2 alone tells of pods: pressure, and all else beside
-// it.
-func (n *node) expectFigures() {
+// expectStats checks the pod stats, including the pressure stats that only cgroup v2 provides.
+func (n *node) expectStats() {
 	n.t.Helper()
 	const kubelet = "/api/v1/nodes/edge-1/proxy"
 	last := ""
-	n.eventually("figures of a pod, with pressure", []string{"holdfast", "kubectl", "get", "--raw", kubelet + "/stats/summary"}, func(stdout string) bool {
+	n.eventually("pod stats, with pressure", []string{"holdfast", "kubectl", "get", "--raw", kubelet + "/stats/summary"}, func(stdout string) bool {
 		last = stdout
 		var s statsapi.Summary
 		if err := json.Unmarshal([]byte(stdout), &s); err != nil {
@@ -234,12 +230,12 @@ func (n *node) expectFigures() {
 	}
 }
 
-// clockSet sets the machine's clock while a pod runs, then kills its process,
-// expects it to be seen and started again, and returns the pod.
+// clockSet sets the machine's clock while a pod runs, kills the pod's process, expects the node to
+// notice and restart it, and returns the pod.
 func (n *node) clockSet(before *v1.Pod, by time.Duration) *v1.Pod {
 	n.t.Helper()
 	was := before.Status.ContainerStatuses[0]
-	n.expectWell() // so that what is wrong next comes of the clock
+	n.expectHealthy() // so that any later problem is due to the clock
 	sh(n.t, n.m, fmt.Sprintf("date -s @$(($(date +%%s) + %d)); holdfast status", int(by.Seconds())))
 	if now := n.running("talker-edge-1", ""); now.Status.ContainerStatuses[0].ContainerID != was.ContainerID {
 		n.t.Errorf("clock set by %v: container %s, was %s", by, now.Status.ContainerStatuses[0].ContainerID, was.ContainerID)
@@ -259,14 +255,14 @@ func (n *node) expectLog() {
 	})
 }
 
-// expectWell waits until the node is ready and nothing is wrong with it.
-func (n *node) expectWell() {
+// expectHealthy waits until the node is ready and reports no problems.
+func (n *node) expectHealthy() {
 	n.t.Helper()
-	n.eventually("nothing is wrong with the node", []string{"holdfast", "status"}, func(string) bool { return true })
+	n.eventually("the node reports no problems", []string{"holdfast", "status"}, func(string) bool { return true })
 }
 
-// again starts the node on a machine that booted anew, expects the pod that ran
-// before, in a new container, and returns it.
+// again starts the node after a reboot, expects the earlier pod to run in a new container, and
+// returns the pod.
 func (n *node) again(before *v1.Pod) *v1.Pod {
 	n.t.Helper()
 	n.up()
@@ -279,6 +275,6 @@ func (n *node) again(before *v1.Pod) *v1.Pod {
 		n.t.Errorf("restart count %d, was %d", got, was.RestartCount)
 	}
 	n.expectLog()
-	n.expectWell()
+	n.expectHealthy()
 	return pod
 }

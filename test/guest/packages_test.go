@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/runner/hostgaps"
 )
 
-// TestParts runs tests of packages under cgroup v2, on disks with project quota.
+// TestParts runs package tests under cgroup v2, on disks with project quota.
 func TestParts(t *testing.T) {
 	testenv.Need(t, "runtime", "qemu-system-x86_64")
 	table, err := hostgaps.Read(filepath.Join("..", "runner", "host-gaps.txt"))
@@ -43,7 +43,7 @@ func TestParts(t *testing.T) {
 		{MiB: 512, FS: "xfs", Mount: "/quota/xfs", Options: "prjquota"},
 	}})
 	boot(t, m)
-	sh(t, m, "touch /etc/resolv.conf") // containerd copies it for a pod that brings none
+	sh(t, m, "touch /etc/resolv.conf") // containerd copies it for a pod that has none of its own
 	for _, p := range parts {
 		t.Run(p.pkg, func(t *testing.T) {
 			argv := []string{"sh", "-ec", `cd "$0"; exec ./test -test.v -test.run "$1" -test.timeout 20m`, "/src/" + p.pkg, p.run}
@@ -55,7 +55,7 @@ func TestParts(t *testing.T) {
 				t.Fatal(err)
 			}
 			if result.Code != 0 || !strings.Contains(result.Stdout, "--- PASS: ") {
-				t.Fatalf("exit code %d\n%s\nall, its last part:\n%s", result.Code,
+				t.Fatalf("exit code %d\n%s\ntail of the output:\n%s", result.Code,
 					strings.Join(complaint.FindAllString(result.Stdout, -1), "\n"), tail(result.Stdout+result.Stderr, 30_000))
 			}
 			for _, skipped := range skips(result.Stdout) {
@@ -70,11 +70,11 @@ func TestParts(t *testing.T) {
 	}
 }
 
-// complaint is the first line of what a test logs: a daemon's log after it may
-// be too long to show.
+// complaint matches the first line of a test's log message; a daemon log that follows may be too
+// long to show.
 var complaint = regexp.MustCompile(`(?m)^\s+\w+_test\.go:\d+: .*$`)
 
-// tail returns the last n bytes of what a program printed.
+// tail returns the last n bytes of a command's output.
 func tail(s string, n int) string { return s[max(0, len(s)-n):] }
 
 func exists(path string) bool {

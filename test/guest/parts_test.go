@@ -12,8 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/runner/hostgaps"
 )
 
-// A part is a package whose tests run in the machine too, or those of them that
-// run matches.
+// A part is a package whose tests also run in the machine, limited to those that run matches.
 type part struct {
 	pkg, run string
 }
@@ -31,8 +30,8 @@ func (p part) covers(file []byte) bool {
 
 var testFunc = regexp.MustCompile(`(?m)^func (Test\w+)\(`)
 
-// parts are those that a host may leave to the guest, and those that its cgroup v2
-// makes different.
+// parts are the packages whose tests a host may defer to the guest, and those that behave
+// differently under cgroup v2.
 var parts = []part{
 	{pkg: "test/harness/testenv"},
 	{pkg: "internal/linux/projectquota"},
@@ -50,8 +49,8 @@ var parts = []part{
 
 var skipLine = regexp.MustCompile(`^\s*--- SKIP: `)
 
-// skips returns what each skipped test of verbose output said: the line of its
-// end, and those before it since the test's start or another's end.
+// skips returns the output of each skipped test in verbose output: its SKIP line and the lines
+// before it, back to the test's start or another test's end.
 func skips(output string) []string {
 	var all []string
 	var said strings.Builder
@@ -86,8 +85,8 @@ PASS
 	}
 }
 
-// TestNothingFallsThrough holds that what a host leaves to the guest does run
-// there: every package with a test that needs such a capability is a part.
+// TestNothingFallsThrough checks that tests a host defers to the guest do run there: every package
+// with a test that needs such a capability is in parts.
 func TestNothingFallsThrough(t *testing.T) {
 	table, err := hostgaps.Read(filepath.Join("..", "runner", "host-gaps.txt"))
 	if err != nil {

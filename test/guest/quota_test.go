@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
 )
 
-// sized is a pod with an emptyDir of 16 MiB. %[1]s is its name, %[2]v whether it has the
-// machine's users, %[3]q its priority class.
+// sized is a pod with an emptyDir of 16 MiB. %[1]s is its name, %[2]v its hostUsers, %[3]q its
+// priority class.
 const sized = `apiVersion: v1
 kind: Pod
 metadata:
@@ -32,17 +32,16 @@ spec:
     - {name: v, emptyDir: {sizeLimit: 16Mi}}
 `
 
-// TestNodeWithQuota has a node on a disk with project quota: its emptyDirs are not
-// counted file by file, one has the size that it says, and who goes beyond is evicted.
-//
-// How far a pod can write is tried in a critical twin: those are not evicted, and the
+// TestNodeWithQuota runs a node on a disk with project quota: emptyDirs are measured without a
+// directory walk, their size limit is enforced, and a pod that exceeds it is evicted. The write
+// limit is tested in a critical copy of the pod, because critical pods are not evicted, while
 // others may be at any byte past their limit.
 func TestNodeWithQuota(t *testing.T) {
 	n := newNode(t, wire.Disk{MiB: 4096, FS: "ext4", Options: "prjquota", MkfsArgs: []string{"-O", "quota,project", "-E", "quotatype=prjquota"}})
 	pods := []struct {
 		name      string
 		hostUsers bool
-		writing   string // what comes of 32 MiB
+		writing   string // the outcome of writing 32 MiB
 		volume    string
 	}{
 		{name: "own", writing: "disk quota exceeded"},
@@ -71,7 +70,7 @@ func TestNodeWithQuota(t *testing.T) {
 		if out := sh(t, n.m, "holdfast kubectl exec "+twin+" -- /demo burn disk /v/file 32Mi 2>&1 && echo all of it || true"); !strings.Contains(out, p.writing) {
 			t.Errorf("%s writes 32 MiB: got %q, want %q", twin, out, p.writing)
 		}
-		sh(t, n.m, "holdfast kubectl exec "+p.name+"-edge-1 -- /demo burn disk /v/file 20Mi || true") // it may not live to say so
+		sh(t, n.m, "holdfast kubectl exec "+p.name+"-edge-1 -- /demo burn disk /v/file 20Mi || true") // the pod may be evicted before the command returns
 	}
 	for _, p := range pods {
 		name := p.name + "-edge-1"

@@ -13,26 +13,24 @@ import (
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
 )
 
-// A Command is one program to run in the machine.
+// A Command is a process to run in the machine.
 type Command struct {
 	Argv    []string
-	Env     []string // added to the machine's own: NAME=value
+	Env     []string // added to the machine's environment: NAME=value
 	Stdin   string
-	Timeout time.Duration // default 2 minutes; the program is then killed
-	// Stdout and Stderr get what it prints as it comes, beside the result.
+	Timeout time.Duration // default 2 minutes; the process is then killed
+	// Stdout and Stderr receive the output as it arrives, in addition to the Result.
 	Stdout, Stderr io.Writer
 }
 
-// A Result is what a program printed, and its exit code: -1 where a signal
-// ended it.
+// A Result is a command's output and exit code, which is -1 if a signal killed it.
 type Result struct {
 	Stdout, Stderr string
 	Code           int
 }
 
-// Run runs a program to its end. The error says that it could not run or did not end
-// in time; a code other than zero is no error. Where ctx ends first, so does
-// the machine.
+// Run runs a command to completion. It returns an error if the command could not start or timed
+// out, but not for a non-zero exit code. If ctx is done first, the machine is stopped.
 func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 	if m.qemu == nil {
 		return Result{}, ErrOff
@@ -44,7 +42,7 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 	if err := json.NewEncoder(m.stdin).Encode(request); err != nil {
 		return Result{}, m.withConsole(errors.Join(err, m.off()))
 	}
-	// The machine kills what takes too long; this is for a machine that hangs.
+	// The machine enforces the command's timeout; this one catches a hung machine.
 	timer := time.NewTimer(c.Timeout + time.Minute)
 	defer timer.Stop()
 	var stdout, stderr bytes.Buffer
@@ -52,7 +50,7 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 		select {
 		case answer, ok := <-m.answers:
 			if !ok {
-				return Result{}, m.withConsole(fmt.Errorf("the machine ended during %q: %w", strings.Join(c.Argv, " "), m.off()))
+				return Result{}, m.withConsole(fmt.Errorf("the machine stopped during %q: %w", strings.Join(c.Argv, " "), m.off()))
 			}
 			_, err1 := tee(&stdout, c.Stdout).Write(answer.Stdout)
 			_, err2 := tee(&stderr, c.Stderr).Write(answer.Stderr)
@@ -82,14 +80,14 @@ func tee(buffer *bytes.Buffer, also io.Writer) io.Writer {
 	return io.MultiWriter(buffer, also)
 }
 
-// CutPower ends the machine as a pulled plug does: its kernel writes nothing
-// any more. On a machine that is off it does nothing.
+// CutPower simulates a power failure: the kernel writes nothing more. It is a no-op if the machine
+// is off.
 func (m *Machine) CutPower() error {
 	if m.qemu == nil {
 		return nil
 	}
 	err := m.qemu.Process.Kill()
-	for range m.answers { // until it has ended
+	for range m.answers { // until the machine has stopped
 	}
 	_ = m.off()
 	return err
@@ -103,8 +101,8 @@ func (m *Machine) Reboot(ctx context.Context) error {
 	return m.Boot(ctx)
 }
 
-// ShutDown ends the machine in order: every process is asked to stop, then
-// killed, and the disks are unmounted.
+// ShutDown stops the machine gracefully: every process is asked to stop, then killed, and the disks
+// are unmounted.
 func (m *Machine) ShutDown() error {
 	if m.qemu == nil {
 		return ErrOff
@@ -130,7 +128,7 @@ func (m *Machine) ShutDown() error {
 	}
 }
 
-// off takes note that qemu has ended, and returns how.
+// off records that qemu has exited and returns its exit error.
 func (m *Machine) off() error {
 	if m.qemu == nil {
 		return ErrOff

@@ -1,5 +1,5 @@
-// Command cmd boots the emulated machine by hand, with bin/holdfast and the
-// runtime in it: with a shell on its console, or for one command.
+// Command cmd boots the virtual machine with bin/holdfast and the runtime, either with a shell on
+// its console or to run one command.
 package main
 
 import (
@@ -31,7 +31,7 @@ func main() {
 		fmt.Fprint(os.Stderr, usage)
 		flag.PrintDefaults()
 	}
-	dir := flag.String("dir", "", "folder that keeps the machine's disk for the next time (default: a new one, removed at the end)")
+	dir := flag.String("dir", "", "directory in which the machine's disk persists between runs (default: a new one, removed at the end)")
 	fetch := flag.Bool("fetch", false, "only download the machine's kernel, so that later runs need no network")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
@@ -64,7 +64,7 @@ func run(ctx context.Context, dir string, argv []string) (int, error) {
 	files := map[string]string{}
 	for name, path := range map[string]string{"holdfast": "bin/holdfast", "runtime": "bin/runtime"} {
 		if _, err := os.Stat(path); err != nil {
-			return 0, fmt.Errorf("%w (run \"make build\", and this at the top of the checkout)", err)
+			return 0, fmt.Errorf("%w (run \"make build\", and run this command from the repository root)", err)
 		}
 		files[filepath.Join("/opt/holdfast", name)] = path
 	}

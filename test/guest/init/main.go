@@ -1,9 +1,7 @@
-// Command init is the first program of the emulated machine: it mounts what a
-// distribution's would, loads the kernel's modules, prepares the disks, and runs
-// the programs that the test asks for.
+// Command init is the init process of the virtual machine. It mounts the standard file systems,
+// loads kernel modules, prepares the disks, and runs the commands that the test requests.
 //
-// It is two processes. Number 1 only collects the processes whose parent ended;
-// the other, its child, works.
+// It consists of two processes: PID 1 only reaps orphans, and its child, the worker, does the rest.
 package main
 
 import (
@@ -28,12 +26,11 @@ func main() {
 		err = work(ctx)
 	}
 	fmt.Fprintln(os.Stderr, "init:", err)
-	// On the console of a machine that cannot go on, its end is what the test
-	// waits for.
+	// After a fatal error, stop the machine: that is what the test waits for.
 	_ = unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART)
 }
 
-// first prepares the machine, starts the worker and then only collects.
+// first prepares the machine, starts the worker and then only reaps processes.
 func first(ctx context.Context) error {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
 	if err := prepare(ctx); err != nil {
@@ -53,15 +50,15 @@ func first(ctx context.Context) error {
 		case err != nil:
 			return fmt.Errorf("collect processes: %w", err)
 		case pid == worker.Process.Pid:
-			return fmt.Errorf("the worker ended: %v", status)
+			return fmt.Errorf("the worker exited: %v", status)
 		}
 	}
 }
 
-// reboot ends the machine in order, as a distribution's shutdown does.
+// reboot stops the machine gracefully, as a distribution's shutdown does.
 func reboot(ctx context.Context) error {
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
-		// All but this process and number 1. What takes longer is killed.
+		// Signal all processes but this one and PID 1. Those that do not exit in time are killed.
 		_ = syscall.Kill(-1, sig)
 		for range 100 {
 			if alone() {
@@ -71,7 +68,7 @@ func reboot(ctx context.Context) error {
 		}
 	}
 	unix.Sync()
-	// From the inside out; what is still busy was synced above.
+	// Innermost first; mounts that are still busy were synced above.
 	out, err := exec.CommandContext(ctx, "/bin/umount", "-a", "-r").CombinedOutput()
 	if err != nil {
 		fmt.Printf("init: umount: %v: %s\n", err, out)

@@ -17,10 +17,10 @@ import (
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
 )
 
-// environment is what programs get.
+// environment is the base environment of commands.
 var environment = []string{"PATH=/bin:/opt/holdfast", "HOME=/root", "TERM=linux", "LANG=C.UTF-8"}
 
-// prepare does what must be done before anything else can run.
+// prepare does the setup that must precede everything else.
 func prepare(ctx context.Context) error {
 	if err := leaveRootfs(); err != nil {
 		return fmt.Errorf("leave the kernel's root: %w", err)
@@ -53,18 +53,18 @@ func prepare(ctx context.Context) error {
 		return err
 	}
 	for _, module := range []string{"virtio_pci", "virtio_blk", "virtio_console", "virtio_rng", "overlay", "loop", "dm_mod", "nfs"} {
-		if err := say(ctx, "modprobe", module); err != nil {
+		if err := runOnConsole(ctx, "modprobe", module); err != nil {
 			return err
 		}
 	}
-	if err := errors.Join(say(ctx, "hostname", "guest"), say(ctx, "ip", "link", "set", "lo", "up")); err != nil {
+	if err := errors.Join(runOnConsole(ctx, "hostname", "guest"), runOnConsole(ctx, "ip", "link", "set", "lo", "up")); err != nil {
 		return err
 	}
 	return disks(ctx)
 }
 
-// leaveRootfs makes the root a mount of its own on top of the kernel's first
-// root, which pivot_root, and with it every container, refuses to leave.
+// leaveRootfs mounts a new root on top of the kernel's initial rootfs, from which pivot_root, and
+// so every container, would fail.
 func leaveRootfs() error {
 	if err := os.MkdirAll("/root.new", 0o755); err != nil {
 		return err
@@ -84,8 +84,7 @@ func leaveRootfs() error {
 	return unix.Chdir("/")
 }
 
-// disks mounts the disks that the kernel's parameter names, each after a look
-// whether it is new and must be formatted.
+// disks mounts the disks named on the kernel command line, formatting those that are blank.
 func disks(ctx context.Context) error {
 	parameters, err := os.ReadFile("/proc/cmdline")
 	if err != nil {
@@ -114,7 +113,7 @@ func mount(ctx context.Context, device string, disk wire.Disk) error {
 	}
 	if blank {
 		args := append([]string{"mkfs." + disk.FS, "-q"}, disk.MkfsArgs...)
-		if err := say(ctx, append(args, device)...); err != nil {
+		if err := runOnConsole(ctx, append(args, device)...); err != nil {
 			return err
 		}
 	}
@@ -125,11 +124,11 @@ func mount(ctx context.Context, device string, disk wire.Disk) error {
 	if options == "" {
 		options = "defaults"
 	}
-	return say(ctx, "mount", "-t", disk.FS, "-o", options, device, disk.Mount)
+	return runOnConsole(ctx, "mount", "-t", disk.FS, "-o", options, device, disk.Mount)
 }
 
-// isBlank reports whether the disk's first 128 KiB, where every file system has its
-// mark, are zero.
+// isBlank reports whether the disk's first 128 KiB, where every file system has its signature, are
+// zero.
 func isBlank(device string) (bool, error) {
 	f, err := os.Open(device)
 	if err != nil {
@@ -143,8 +142,8 @@ func isBlank(device string) (bool, error) {
 	return bytes.Equal(head, make([]byte, len(head))), nil
 }
 
-// say runs a program whose output is the console's. PATH is not set yet.
-func say(ctx context.Context, argv ...string) error {
+// runOnConsole runs a command with its output on the console. PATH is not set yet.
+func runOnConsole(ctx context.Context, argv ...string) error {
 	cmd := exec.CommandContext(ctx, filepath.Join("/bin", argv[0]), argv[1:]...)
 	cmd.Env = environment
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
@@ -154,8 +153,7 @@ func say(ctx context.Context, argv ...string) error {
 	return nil
 }
 
-// alone reports whether no process is left but number 1, this one and the
-// kernel's own.
+// alone reports whether only PID 1, this process and kernel threads remain.
 func alone() bool {
 	dirs, _ := filepath.Glob("/proc/[0-9]*")
 	return !slices.ContainsFunc(dirs, func(dir string) bool {

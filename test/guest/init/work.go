@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
 )
 
-// work serves the port, or a person at the console.
+// work serves requests on the serial port, or runs an interactive shell on the console.
 func work(ctx context.Context) error {
 	parameters, err := os.ReadFile("/proc/cmdline")
 	if err != nil {
@@ -49,7 +49,7 @@ func work(ctx context.Context) error {
 	}
 }
 
-// openPort opens the serial port by the name that the machine gave it.
+// openPort opens the serial port by its name.
 func openPort() (*os.File, error) {
 	names, err := filepath.Glob("/sys/class/virtio-ports/*/name")
 	if err != nil {
@@ -61,7 +61,7 @@ func openPort() (*os.File, error) {
 			return nil, err
 		}
 		if strings.TrimSpace(string(name)) == wire.Port {
-			// As a plain file: the port cannot wait in Go's poller.
+			// Open it as a plain file: the port does not work with Go's poller.
 			fd, err := syscall.Open(filepath.Join("/dev", filepath.Base(filepath.Dir(path))), syscall.O_RDWR|syscall.O_CLOEXEC, 0)
 			if err != nil {
 				return nil, err
@@ -72,7 +72,7 @@ func openPort() (*os.File, error) {
 	return nil, fmt.Errorf("no serial port %s", wire.Port)
 }
 
-// shell gives the console to a person, then ends the machine.
+// shell runs an interactive shell on the console, then stops the machine.
 func shell(ctx context.Context) error {
 	fmt.Fprintln(os.Stdout, "\nThe emulated machine. bin/holdfast is in PATH, its disk at /var/lib/holdfast; \"exit\" ends it.")
 	cmd := exec.CommandContext(ctx, "/bin/setsid", "/bin/cttyhack", "/bin/sh", "-l")
@@ -84,7 +84,7 @@ func shell(ctx context.Context) error {
 	return reboot(ctx)
 }
 
-// A server runs programs and answers with what they print.
+// A server runs commands and responds with their output.
 type server struct {
 	mu  sync.Mutex // guards out
 	out *json.Encoder
@@ -96,8 +96,7 @@ func (s *server) answer(a wire.Answer) error {
 	return s.out.Encode(a)
 }
 
-// run runs one program to its end. What it left running in the background is
-// not waited for.
+// run runs one command to completion. It does not wait for the command's background processes.
 func (s *server) run(ctx context.Context, request wire.Request) wire.Answer {
 	if len(request.Argv) == 0 {
 		return wire.Answer{Done: true, Error: "no program named"}
@@ -118,7 +117,7 @@ func (s *server) run(ctx context.Context, request wire.Request) wire.Answer {
 	cmd.Stderr = &output{s, func(p []byte) wire.Answer { return wire.Answer{Stderr: p} }}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	// What is still in the pipes after that is lost, and the port can be slow.
+	// Output still in the pipes after this delay is lost, and the port can be slow.
 	cmd.WaitDelay = 30 * time.Second
 	err = cmd.Run()
 	answer := wire.Answer{Done: true, Code: -1}
@@ -135,7 +134,7 @@ func (s *server) run(ctx context.Context, request wire.Request) wire.Answer {
 	return answer
 }
 
-// find looks a program up in the machine's PATH.
+// find looks up a binary in the machine's PATH.
 func find(name string) (string, error) {
 	if strings.Contains(name, "/") {
 		return name, nil
@@ -150,7 +149,7 @@ func find(name string) (string, error) {
 	return "", fmt.Errorf("no program %s in %s", name, path)
 }
 
-// output sends what a program prints as it comes.
+// output streams a command's output.
 type output struct {
 	s    *server
 	wrap func([]byte) wire.Answer

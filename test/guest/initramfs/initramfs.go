@@ -1,9 +1,7 @@
-// Package initramfs writes the archive that a Linux kernel unpacks into its
-// first root file system: cpio, "newc", as the kernel's
-// Documentation/driver-api/early-userspace/buffer-format.rst describes it.
-//
-// Everything in it belongs to root, whoever writes it, so that nobody needs to
-// be root to make a machine's files.
+// Package initramfs writes the archive that a Linux kernel unpacks into its initial root file
+// system: cpio in "newc" format, as described in the kernel's
+// Documentation/driver-api/early-userspace/buffer-format.rst. Every entry is owned by root, so
+// building an image needs no privileges.
 package initramfs
 
 import (
@@ -14,15 +12,15 @@ import (
 	"strings"
 )
 
-// The file types of a mode, as the archive has them.
+// The file type bits of a mode in the archive.
 const (
 	typeDir     = 0o040000
 	typeFile    = 0o100000
 	typeSymlink = 0o120000
 )
 
-// A Writer writes one archive. It is for one goroutine. Folders above a file
-// are made as they are needed.
+// A Writer writes one archive and adds parent directories as needed. It is not safe for concurrent
+// use.
 type Writer struct {
 	out    *bufio.Writer
 	inode  int64
@@ -35,7 +33,7 @@ func NewWriter(w io.Writer) *Writer {
 	return &Writer{out: bufio.NewWriterSize(w, 1<<20), dirs: map[string]bool{"": true, ".": true}}
 }
 
-// Dir adds a folder. A second one of the same name is no error.
+// Dir adds a directory. Adding it again is not an error.
 func (w *Writer) Dir(name string) error {
 	name = clean(name)
 	if w.dirs[name] {
@@ -67,7 +65,7 @@ func (w *Writer) Symlink(name, target string) error {
 	return w.entry(clean(name), typeSymlink|0o777, int64(len(target)), strings.NewReader(target))
 }
 
-// Close completes the archive. It does not close what is below.
+// Close completes the archive. It does not close the underlying writer.
 func (w *Writer) Close() error {
 	w.inode = -1 // the trailer has number 0
 	if err := w.entry("TRAILER!!!", 0, 0, strings.NewReader("")); err != nil {
@@ -99,7 +97,7 @@ func (w *Writer) entry(name string, mode uint32, size int64, r io.Reader) error 
 	return w.pad()
 }
 
-// pad fills up to the next multiple of four bytes.
+// pad pads the archive to a multiple of four bytes.
 func (w *Writer) pad() error {
 	n := -w.offset & 3
 	w.offset += n

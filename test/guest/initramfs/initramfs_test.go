@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// TestArchive lets another program unpack what is written here.
+// TestArchive unpacks the archive with an independent tool.
 func TestArchive(t *testing.T) {
 	testenv.Need(t, "busybox")
 	var archive bytes.Buffer
@@ -81,9 +81,9 @@ func TestArchive(t *testing.T) {
 func TestShortFile(t *testing.T) {
 	w := NewWriter(new(bytes.Buffer))
 	if err := w.File("f", 0o644, 10, strings.NewReader("short")); err == nil {
-		t.Error("a file with fewer bytes than it says was taken")
+		t.Error("a file shorter than its declared size was accepted")
 	}
 	if err := w.File("f", 0o644, 1<<32, strings.NewReader("")); err == nil {
-		t.Error("a file that the format cannot hold was taken")
+		t.Error("a file that the format cannot hold was accepted")
 	}
 }

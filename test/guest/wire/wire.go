@@ -1,8 +1,8 @@
-// Package wire is what the test and the emulated machine say to each other:
-// one JSON document a line, over a serial port that nobody else uses.
+// Package wire defines the protocol between a test and the virtual machine: one JSON document per
+// line, over a dedicated serial port.
 //
-// The machine says an Answer with Ready when it has booted. Then the test sends a
-// Request and reads Answers until one is Done; the next request follows.
+// The machine sends an Answer with Ready when it has booted. The test then sends a Request and
+// reads Answers until one is Done, before it sends the next request.
 package wire
 
 import (
@@ -16,25 +16,23 @@ import (
 const (
 	// Port is the name of the serial port.
 	Port = "holdfast.control"
-	// Shell is the kernel's parameter that gives the console to a person; then
-	// nobody serves the port.
+	// Shell is the kernel parameter that starts an interactive shell on the console instead of
+	// serving the port.
 	Shell = "guest.shell"
 
 	disksParameter = "guest.disks="
 )
 
-// A Disk is a disk of the machine, which keeps what is on it when the machine
-// ends.
+// A Disk is a disk of the machine. Its contents persist across boots.
 type Disk struct {
 	MiB      int      // size
 	FS       string   // the file system that a new disk gets: ext4, xfs, or "" for none
 	Mount    string   // where the machine mounts it
-	Options  string   // of that mount
+	Options  string   // mount options
 	MkfsArgs []string // for mkfs
 }
 
-// DisksParameter returns the parameter of the kernel's command line that tells
-// the machine of its disks, in the order of their devices.
+// DisksParameter returns the kernel parameter that describes the machine's disks, in device order.
 func DisksParameter(disks []Disk) (string, error) {
 	data, err := json.Marshal(disks)
 	return disksParameter + base64.RawURLEncoding.EncodeToString(data), err
@@ -60,25 +58,24 @@ func ParseDisks(commandLine string) ([]Disk, error) {
 	return nil, nil
 }
 
-// A Request asks for one program to be run, or for the machine to be
-// restarted.
+// A Request runs one command or restarts the machine.
 type Request struct {
 	Argv    []string      `json:"argv,omitempty"`
-	Env     []string      `json:"env,omitempty"` // added to the machine's own
+	Env     []string      `json:"env,omitempty"` // added to the machine's environment
 	Stdin   []byte        `json:"stdin,omitempty"`
-	Timeout time.Duration `json:"timeout,omitempty"` // then the program and its group are killed; 0 waits for ever
+	Timeout time.Duration `json:"timeout,omitempty"` // then the process group is killed; 0 means no timeout
 
-	// Reboot ends every process, unmounts the disks and restarts the machine.
-	// Nothing is answered.
+	// Reboot stops every process, unmounts the disks and restarts the machine. There is no
+	// response.
 	Reboot bool `json:"reboot,omitempty"`
 }
 
-// An Answer is a piece of output, or how the program ended.
+// An Answer is a chunk of output or a command's exit status.
 type Answer struct {
 	Ready  bool   `json:"ready,omitempty"`
 	Stdout []byte `json:"stdout,omitempty"`
 	Stderr []byte `json:"stderr,omitempty"`
 	Done   bool   `json:"done,omitempty"`
-	Code   int    `json:"code,omitempty"`  // with Done: the exit code, -1 where a signal ended it
-	Error  string `json:"error,omitempty"` // with Done: why it did not run, or not to its end
+	Code   int    `json:"code,omitempty"`  // with Done: the exit code, or -1 if a signal killed the command
+	Error  string `json:"error,omitempty"` // with Done: why the command did not start or complete
 }

@@ -26,6 +26,6 @@ func TestDisks(t *testing.T) {
 		t.Errorf("without the parameter: %v, %v", got, err)
 	}
 	if _, err := ParseDisks("guest.disks=???"); err == nil {
-		t.Error("a damaged parameter was taken")
+		t.Error("a malformed parameter was accepted")
 	}
 }

@@ -29,7 +29,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// The programs under test, built by "make build" and test/runner/run.
+// The binaries under test, built by "make build" and test/runner/run.
 var (
 	holdfastBin = mustAbs(filepath.Join("..", "..", "..", "bin", "holdfast"))
 	kubeletBin  = mustAbs(filepath.Join("..", "..", "..", "bin", "holdfast-kubelet"))
@@ -47,10 +47,10 @@ func mustAbs(path string) string {
 	return abs
 }
 
-// patience bounds one command. It is no measure of speed.
-const patience = 4 * time.Minute
+// commandTimeout bounds one command. It is not a performance assertion.
+const commandTimeout = 4 * time.Minute
 
-// auditPolicy has the API server note what nodes ask, without the contents.
+// auditPolicy makes the API server log the requests of nodes, without their bodies.
 const auditPolicy = `apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]
@@ -66,7 +66,7 @@ type cluster struct {
 	admin   kubernetes.Interface
 	network *network
 	nodes   []*machine
-	audit   string // file
+	audit   string // path of the audit log
 }
 
 // newCluster starts a cluster whose nodes are ready, until t ends.
@@ -88,15 +88,15 @@ func newCluster(t *testing.T) *cluster {
 	c.Test = controlplane.Start(t, controlplane.Config{
 		Address: c.network.host().String(),
 		Arguments: map[controlplane.Component][]string{
-			// Only pods that say so are evicted from a node that is away.
+			// Only pods that opt in are evicted from an unreachable node.
 			controlplane.APIServer: {"--audit-policy-file=" + policy, "--audit-log-path=" + c.audit, "--default-unreachable-toleration-seconds=3600"},
-			// A node is given up sooner than by default, though not as soon as a slow
-			// machine may make it look dead.
+			// Mark a node unreachable sooner than by default, but not so soon that a slow host
+			// looks dead.
 			controlplane.ControllerManager: {"--node-monitor-grace-period=30s", "--node-monitor-period=2s"},
 		},
 	})
 	c.admin = c.Admin()
-	// Both programs are the kubelet.
+	// Cover both kubelet binaries.
 	for i, program := range [][]string{{holdfastBin, "kubelet"}, {kubeletBin}} {
 		m := newMachine(t, c.Test, fmt.Sprintf("n%d", i+1), c.network, program...)
 		c.nodes = append(c.nodes, m)
@@ -109,7 +109,7 @@ func newCluster(t *testing.T) *cluster {
 	return c
 }
 
-// in returns c for a subtest: what goes wrong from there on fails that one.
+// in returns a copy of c that reports failures to the subtest t.
 func (c *cluster) in(t testing.TB) *cluster {
 	sub := *c
 	sub.t, sub.Test = t, c.In(t)
@@ -134,13 +134,13 @@ func (c *cluster) other(m *machine) *machine {
 	return c.nodes[0]
 }
 
-// awaitReady waits until pods may be put on a node.
+// awaitReady waits until pods can be scheduled on a node.
 func (c *cluster) awaitReady(m *machine) {
 	c.t.Helper()
 	c.Eventually(m.name+" is ready", func(ctx context.Context) (bool, error) {
 		select {
 		case <-m.agent.done:
-			c.t.Fatalf("the agent of %s has ended: %v", m.name, m.agent.err)
+			c.t.Fatalf("the agent of %s has exited: %v", m.name, m.agent.err)
 		default:
 		}
 		node, err := c.admin.CoreV1().Nodes().Get(ctx, m.name, metav1.GetOptions{})
@@ -161,9 +161,9 @@ func condition(node *v1.Node, kind v1.NodeConditionType) v1.NodeCondition {
 	return v1.NodeCondition{Reason: "no condition " + string(kind)}
 }
 
-// try runs a program of ours and returns what it prints.
+// try runs a binary and returns its output.
 func (c *cluster) try(stdin, program string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.t.Context()), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.t.Context()), commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.Kubeconfig(), "HOME="+filepath.Dir(c.audit))
@@ -190,13 +190,13 @@ func (c *cluster) kubectlIn(stdin string, args ...string) string {
 	return out
 }
 
-// apply makes objects of YAML.
+// apply creates objects from YAML.
 func (c *cluster) apply(text string) {
 	c.t.Helper()
 	c.kubectlIn(text, "apply", "-f", "-")
 }
 
-// eventually waits until a kubectl command prints what ok wants.
+// eventually waits until the output of a kubectl command satisfies ok.
 func (c *cluster) eventually(what string, ok func(out string) bool, args ...string) string {
 	c.t.Helper()
 	var out string
@@ -210,12 +210,12 @@ func (c *cluster) eventually(what string, ok func(out string) bool, args ...stri
 	return out
 }
 
-// prints is an ok of eventually.
+// prints returns a condition for eventually.
 func prints(want string) func(string) bool {
 	return func(out string) bool { return strings.TrimSpace(out) == want }
 }
 
-// pods returns the pods with a label app that are not being deleted and are ready.
+// pods returns the ready pods with an app label, except those being deleted.
 func (c *cluster) pods(ctx context.Context, app string) ([]v1.Pod, error) {
 	list, err := c.admin.CoreV1().Pods(metav1.NamespaceDefault).List(ctx, metav1.ListOptions{LabelSelector: "app=" + app})
 	if err != nil {
@@ -228,8 +228,7 @@ func (c *cluster) pods(ctx context.Context, app string) ([]v1.Pod, error) {
 	}), nil
 }
 
-// awaitPods waits until n pods with a label app are ready that all are as ok wants;
-// nil: as they are.
+// awaitPods waits until n pods with an app label are ready and all satisfy ok, which may be nil.
 func (c *cluster) awaitPods(app string, n int, ok func(v1.Pod) bool) []v1.Pod {
 	c.t.Helper()
 	var pods []v1.Pod
@@ -245,16 +244,15 @@ func (c *cluster) awaitPods(app string, n int, ok func(v1.Pod) bool) []v1.Pod {
 	return pods
 }
 
-// refused returns what nodes asked and may not. The authorizer and the admission may
-// hear of a pod's binding after its node: what was allowed when it was asked again
-// is none of that.
+// refused returns the forbidden requests of nodes. The authorizer and admission may learn of a
+// pod's binding after its node does, so a request that succeeded on retry does not count.
 func (c *cluster) refused() []string {
 	c.t.Helper()
 	data, err := os.ReadFile(c.audit)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	data = data[:bytes.LastIndexByte(data, '\n')+1] // without a line that is being written
+	data = data[:bytes.LastIndexByte(data, '\n')+1] // skip a partially written line
 	bad := map[string]string{}
 	asked := 0
 	for line := range bytes.Lines(data) {
@@ -273,7 +271,7 @@ func (c *cluster) refused() []string {
 			bad[key] = fmt.Sprintf("%s %s of %s: %s", e.Verb, e.RequestURI, e.User.Username, e.ResponseStatus.Message)
 		case e.ResponseStatus.Code < http.StatusMultipleChoices:
 			delete(bad, key)
-			if e.Verb == "list" && e.ObjectRef != nil { // by name: that asks again for what a get asked
+			if e.Verb == "list" && e.ObjectRef != nil { // a request by name retries an earlier get
 				delete(bad, key+"/"+e.ObjectRef.Name)
 			}
 		}

@@ -48,7 +48,7 @@ spec:
 		c.t.Errorf("exec printed %q", out)
 	}
 	if out, err := c.try("", kubectlBin, "exec", "shell", "--", "sh", "-c", "exit 7"); err == nil || !strings.Contains(out, "exit code 7") {
-		c.t.Errorf("exec of what fails: %v, %q, want exit code 7", err, out)
+		c.t.Errorf("exec of a failing command: %v, %q, want exit code 7", err, out)
 	}
 	c.kubectl("wait", "--for=jsonpath={.status.phase}=Running", "pod/echo", "--timeout=4m")
 	if out := c.kubectlIn("hello\n", "attach", "-i", "echo"); !strings.Contains(out, "got hello") {
@@ -84,7 +84,7 @@ spec:
 
 var forwarding = regexp.MustCompile(`Forwarding from 127\.0\.0\.1:(\d+)`)
 
-// forward asks a pod's web server through kubectl port-forward.
+// forward sends a request to a pod's web server through kubectl port-forward.
 func (c *cluster) forward(pod string) {
 	c.t.Helper()
 	cmd := exec.CommandContext(c.t.Context(), kubectlBin, "port-forward", "pod/"+pod, ":8080")
@@ -105,7 +105,7 @@ func (c *cluster) forward(pod string) {
 	if found == nil {
 		c.t.Fatalf("port-forward said %q, %v", line, err)
 	}
-	client := &http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
+	client := &http.Client{Timeout: commandTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
 	req, err := http.NewRequestWithContext(c.t.Context(), http.MethodGet, "http://127.0.0.1:"+found[1]+"/healthz", http.NoBody)
 	if err != nil {
 		c.t.Fatal(err)

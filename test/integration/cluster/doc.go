@@ -1,5 +1,4 @@
-// Package cluster tests a whole cluster on one machine: a real control plane, and
-// nodes that each have a network namespace of their own, a private containerd and
-// a built binary, `holdfast kubelet` or `holdfast-kubelet`, with a configuration file
-// as a user writes it.
+// Package cluster tests a whole cluster on one host: a real control plane, and nodes that each have
+// their own network namespace, a private containerd and a built binary, `holdfast kubelet` or
+// `holdfast-kubelet`, with a configuration file such as a user would write.
 package cluster

@@ -34,8 +34,8 @@ spec:
     resources: {requests: {cpu: 10m}, limits: {memory: 64Mi}}
 `
 
-// kubeadmHost returns a host that is off and has our unit installed beside what stands for
-// the packages of upstream's kubelet and of kubeadm.
+// kubeadmHost returns a powered-off host with Holdfast's unit installed alongside stand-ins for the
+// upstream kubelet and kubeadm packages.
 func (c *cluster) kubeadmHost() *systemdhost.Host {
 	c.t.Helper()
 	testenv.Need(c.t, systemdhost.Systemd)
@@ -59,35 +59,35 @@ func (c *cluster) kubeadmHost() *systemdhost.Host {
 		host.Write("/etc/units/kubelet.service", "[Service]\nExecStart=/bin/false\n"),
 		host.Write("/etc/units/kubelet.service.d/10-kubeadm.conf", "[Service]\nExecStart=\nExecStart=/bin/false\n"),
 		host.Write("/etc/kubeadm.yaml", "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\nkubernetesVersion: "+version.Kubernetes),
-		// A machine that tests may have cgroup v1, a full disk and no systemd-resolved.
+		// A test host may have cgroup v1, a full disk and no systemd-resolved.
 		host.Write("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--pod-checkpoint --fail-cgroupv1=false --resolv-conf= "+
 			"--eviction-hard=memory.available<20Mi --image-gc-high-threshold=100\n"),
 	))
 	return host
 }
 
-// shell runs a script, which must succeed, in a host of kubeadmHost. kubeadm runs nowhere
-// else: it changes the machine.
+// shell runs a script, which must succeed, on a host from kubeadmHost. kubeadm must run nowhere
+// else, because it modifies the host.
 func (c *cluster) shell(host *systemdhost.Host, script string) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), commandTimeout)
 	defer cancel()
 	path := host.Dir + ":" + filepath.Dir(kubeadmBin) + ":" + os.Getenv("PATH")
 	_, err := host.Run(ctx, "env", "-i", "PATH="+path, "ADMIN="+c.Kubeconfig(), "sh", "-ec", script)
 	c.must(err)
 }
 
-// kubeadmCluster gives the control plane what "kubeadm init" leaves in one.
+// kubeadmCluster creates the objects that "kubeadm init" leaves in a control plane.
 const kubeadmCluster = `kubeadm init phase upload-config all --config /etc/kubeadm.yaml --kubeconfig "$ADMIN"
 kubeadm init phase bootstrap-token --config /etc/kubeadm.yaml --kubeconfig "$ADMIN"
 kubeadm token create --print-join-command --kubeconfig "$ADMIN" >/etc/join`
 
-// kubeadmJoin joins whatever kernel and cgroups the machine has.
+// kubeadmJoin joins regardless of the host's kernel and cgroups.
 const kubeadmJoin = `echo 1 >/proc/sys/net/ipv4/ip_forward
 $(cat /etc/join) --node-name n3 --ignore-preflight-errors SystemVerification`
 
-// kubeadmNode has the real kubeadm join a third machine: systemd runs the agent and
-// makes the cgroups, and all that the node has is a bootstrap token.
+// kubeadmNode joins a third machine with the real kubeadm: systemd runs the agent and creates the
+// cgroups, and the node's only credential is a bootstrap token.
 func (c *cluster) kubeadmNode() {
 	ctx, host := c.t.Context(), c.kubeadmHost()
 	ctr := filepath.Join(testenv.RuntimeDir(c.t), "ctr")
@@ -116,7 +116,7 @@ func (c *cluster) kubeadmNode() {
 	slice := "kubepods-burstable-pod" + strings.ReplaceAll(string(pod.UID), "-", "_") + ".slice"
 	await("the container is in its pod's slice", slice, "systemctl show --value -p Slice cri-containerd-"+id+".scope")
 	await("log shippers find its log", "/var/log/pods/default_sliced_"+string(pod.UID)+"/main/0.log", "readlink -e /var/log/containers/sliced_default_main-"+id+".log")
-	c.eventually("its use is measured", regexp.MustCompile(`container_memory_working_set_bytes\{.*pod="sliced"} [1-9]`).MatchString,
+	c.eventually("its usage is reported", regexp.MustCompile(`container_memory_working_set_bytes\{.*pod="sliced"} [1-9]`).MatchString,
 		"get", "--raw", "/api/v1/nodes/n3/proxy/metrics/resource")
 
 	c.shell(host, "systemctl restart kubelet")
@@ -126,7 +126,7 @@ func (c *cluster) kubeadmNode() {
 		return strings.HasSuffix(s.ContainerID, id) && s.Resources != nil && s.Resources.Limits.Memory().String() == "96Mi"
 	})
 
-	// The whole machine dies, and boots with its cable pulled.
+	// The whole machine crashes and boots with its network disconnected.
 	c.must(host.CutPower(ctx))
 	c.network.set(c.t, host.NetNS, "down")
 	c.must(host.Boot(ctx))
@@ -139,7 +139,7 @@ func (c *cluster) kubeadmNode() {
 		"; find /sys/fs/cgroup /var/log/containers -name "+slice+" -o -name 'sliced_*'")
 
 	c.shell(host, "kubeadm reset --force")
-	await("the agent is stopped and its folder empty", "inactive", "systemctl is-active holdfast-kubelet; ls -A /var/lib/kubelet")
+	await("the agent is stopped and its directory is empty", "inactive", "systemctl is-active holdfast-kubelet; ls -A /var/lib/kubelet")
 	c.kubectl("delete", "node", "n3")
 	c.shell(host, kubeadmJoin)
 	c.apply(kubeadmPod)

@@ -32,7 +32,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// configuration is a node's file. What is missing has upstream's defaults.
+// configuration is a node's configuration file. Omitted fields have upstream's defaults.
 const configuration = `apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 containerRuntimeEndpoint: unix://%[1]s
@@ -55,29 +55,29 @@ imageGCHighThresholdPercent: 100
 nodeLeaseDurationSeconds: 20
 `
 
-// A machine is one node's: a network namespace with the node's address, a private
-// containerd and the agent.
+// A machine hosts one node: a network namespace with the node's address, a private containerd and
+// the agent.
 type machine struct {
 	t       testing.TB
 	name    string
 	netns   string
 	address netip.Addr
 	in      *instance.Instance
-	program []string // the agent's, with its flags
+	program []string // the agent's binary and flags
 
-	runtime, agent *process // nil: it does not run
+	runtime, agent *process // nil if not running
 }
 
-// A process is one that the test started.
+// A process is a child process of the test.
 type process struct {
 	cmd   *exec.Cmd
 	stdin io.Closer
-	done  chan struct{} // closed once it has ended
-	err   error         // how; after done
+	done  chan struct{} // closed once it has exited
+	err   error         // exit error; valid after done
 }
 
-// newMachine makes a machine that runs nothing but containerd, until t ends. Its agent
-// is program.
+// newMachine creates a machine that runs only containerd, until t ends. program is the command of
+// its agent.
 func newMachine(t testing.TB, plane *controlplane.Test, name string, net *network, program ...string) *machine {
 	t.Helper()
 	m := &machine{t: t, name: name}
@@ -86,9 +86,9 @@ func newMachine(t testing.TB, plane *controlplane.Test, name string, net *networ
 	root := filepath.Join(t.TempDir(), "root")
 	var err error
 	m.in, err = instance.OpenOrCreate(root, func() (netip.Prefix, error) { return pods, nil })
-	m.must("make the machine", err)
+	m.must("create the machine", err)
 	for _, dir := range []string{m.staticPods(), m.logs()} {
-		m.must("make the machine's folders", os.MkdirAll(dir, 0o755))
+		m.must("create the machine's directories", os.MkdirAll(dir, 0o755))
 	}
 	t.Cleanup(m.remove)
 	m.runtime = m.start("runtime.log", m.runtimeEnv(false), os.Args[0])
@@ -108,16 +108,16 @@ func newMachine(t testing.TB, plane *controlplane.Test, name string, net *networ
 func (m *machine) staticPods() string { return m.in.Path("manifests") }
 func (m *machine) logs() string       { return m.in.Path("logs", "pods") }
 
-// folder is one that the test shares with a pod.
-func (m *machine) folder() string { return m.in.Path("shared") }
+// sharedDir returns a directory that the test shares with a pod.
+func (m *machine) sharedDir() string { return m.in.Path("shared") }
 
-// startAgent starts the agent. It does not wait for it.
+// startAgent starts the agent without waiting for readiness.
 func (m *machine) startAgent() {
 	m.t.Helper()
 	m.agent = m.start("agent.log", nil, m.program[0], m.program[1:]...)
 }
 
-// killAgent ends the agent as a crash does; its pods go on.
+// killAgent simulates a crash of the agent; its pods keep running.
 func (m *machine) killAgent() {
 	m.t.Helper()
 	_ = m.agent.cmd.Process.Kill()
@@ -150,7 +150,7 @@ func (m *machine) start(log string, env []string, program string, args ...string
 	m.must("start "+program, err)
 	m.must("start "+program, cmd.Start())
 	p := &process{cmd: cmd, stdin: stdin, done: make(chan struct{})}
-	go func() { // whoever ends the process waits for it
+	go func() { // the caller that stops the process waits for it
 		p.err = cmd.Wait()
 		close(p.done)
 	}()
@@ -162,7 +162,7 @@ func (m *machine) end(what string, p *process) {
 	if p == nil {
 		return
 	}
-	_ = p.cmd.Process.Signal(syscall.SIGTERM) // it may have ended by itself, which the wait tells
+	_ = p.cmd.Process.Signal(syscall.SIGTERM) // it may have exited already, which the wait reports
 	<-p.done
 	if p.err != nil {
 		m.t.Errorf("%s of %s: %v", what, m.name, p.err)
@@ -170,7 +170,7 @@ func (m *machine) end(what string, p *process) {
 	_ = p.stdin.Close()
 }
 
-// remove takes the whole node off the machine and looks whether it is gone.
+// remove removes the node from the host and checks for leftovers.
 func (m *machine) remove() {
 	m.end("agent", m.agent)
 	m.end("runtime", m.runtime)
@@ -185,7 +185,7 @@ func (m *machine) remove() {
 		m.t.Errorf("remove the runtime of %s: %v: %s", m.name, err, out)
 		return
 	}
-	// The machines share this host's folder of links to logs.
+	// The machines share this host's directory of log symlinks.
 	errLinks := poddir.New("", m.logs()).WithLinks("/var/log/containers").SweepLogs(func(types.UID) bool { return false })
 	if err := errors.Join(errLinks, mounttree.Remove(m.in.Root)); err != nil {
 		m.t.Errorf("remove %s: %v", m.name, err)
@@ -197,7 +197,7 @@ func (m *machine) remove() {
 	}
 }
 
-// containers returns the IDs of what runs, by NAMESPACE/POD/CONTAINER.
+// containers returns the IDs of the running containers, keyed by NAMESPACE/POD/CONTAINER.
 func (m *machine) containers(ctx context.Context) (_ map[string]string, err error) {
 	conn, err := cri.Dial("unix://" + m.in.Run("containerd.sock"))
 	if err != nil {
@@ -215,10 +215,10 @@ func (m *machine) containers(ctx context.Context) (_ map[string]string, err erro
 	return running, err
 }
 
-// busyboxImage is a shell and tools.
+// busyboxImage provides a shell and tools.
 const busyboxImage = "example.test/busybox:1"
 
-// importBusybox gives the machine's runtime busyboxImage.
+// importBusybox imports busyboxImage into the machine's runtime.
 func (m *machine) importBusybox() {
 	m.t.Helper()
 	program, err := os.ReadFile("/bin/busybox")

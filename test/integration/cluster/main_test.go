@@ -19,13 +19,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// runtimeEnv holds a runtimeConfig and makes the test binary a machine's runtime.
+// runtimeEnv holds a runtimeConfig. When set, the test binary runs as a machine's runtime.
 const runtimeEnv = "HOLDFAST_TEST_CLUSTER_RUNTIME"
 
-// A runtimeConfig says what the process that has a machine's containerd is to do.
+// A runtimeConfig configures the process that supervises a machine's containerd.
 type runtimeConfig struct {
 	Root, RuntimeDir string
-	// Remove has everything of the runtime removed, in place of running it.
+	// Remove removes the runtime and its state instead of running it.
 	Remove bool
 }
 
@@ -40,8 +40,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// runRuntime keeps a machine's containerd running until the standard input ends,
-// with whoever started this process.
+// runRuntime keeps a machine's containerd running until stdin closes, which happens when the parent
+// exits.
 func runRuntime(ctx context.Context, text string) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 	defer stop()

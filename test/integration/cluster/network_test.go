@@ -11,28 +11,27 @@ import (
 	"testing"
 )
 
-// A network is a switch to which the machines are plugged, and this host with the
-// control plane.
+// A network is a bridge that connects the machines and this host, which runs the control plane.
 type network struct {
 	bridge string
 	prefix netip.Prefix // of the machines' addresses
 	plugs  []plug
 }
 
-// A plug is one machine's.
+// A plug is one machine's connection to the network.
 type plug struct {
 	netns, link string
 	address     netip.Addr
 	pods        netip.Prefix
 }
 
-// newNetwork makes a network that is removed when t ends.
+// newNetwork creates a network that is removed when t ends.
 func newNetwork(t testing.TB) *network {
 	t.Helper()
 	pid := os.Getpid()
 	n := &network{
 		bridge: fmt.Sprintf("hfc%d", pid),
-		// 198.18.0.0/15 is set aside for tests; the process id keeps runs apart.
+		// 198.18.0.0/15 is reserved for tests; the process ID keeps concurrent runs apart.
 		prefix: netip.PrefixFrom(netip.AddrFrom4([4]byte{198, byte(18 + pid>>8&1), byte(pid), 0}), 24),
 	}
 	ip(t, "link", "add", n.bridge, "type", "bridge")
@@ -45,8 +44,7 @@ func newNetwork(t testing.TB) *network {
 // host is this host's address.
 func (n *network) host() netip.Addr { return n.prefix.Addr().Next() }
 
-// join makes one more machine's namespace. The machines know where each other's
-// pods are.
+// join creates the namespace of another machine. The machines have routes to each other's pods.
 func (n *network) join(t testing.TB) (netns string, address netip.Addr, pods netip.Prefix) {
 	t.Helper()
 	index := len(n.plugs) + 1
@@ -56,7 +54,7 @@ func (n *network) join(t testing.TB) (netns string, address netip.Addr, pods net
 	}
 	p.pods = netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 201, byte(index), 0}), 24)
 	ip(t, "netns", "add", p.netns)
-	t.Cleanup(func() { remove(t, "netns", "delete", p.netns) }) // and the cable with it
+	t.Cleanup(func() { remove(t, "netns", "delete", p.netns) }) // also removes the veth pair
 	ip(t, "link", "add", p.link, "type", "veth", "peer", "name", "eth0", "netns", p.netns)
 	ip(t, "link", "set", p.link, "master", n.bridge, "up")
 	ip(t, "-n", p.netns, "address", "add", netip.PrefixFrom(p.address, 24).String(), "dev", "eth0")
@@ -72,7 +70,7 @@ func (n *network) join(t testing.TB) (netns string, address netip.Addr, pods net
 	return p.netns, p.address, p.pods
 }
 
-// set pulls the plug of a machine ("down") or puts it back ("up").
+// set disconnects ("down") or reconnects ("up") a machine.
 func (n *network) set(t testing.TB, netns, state string) {
 	t.Helper()
 	for _, p := range n.plugs {
@@ -89,7 +87,7 @@ func ip(t testing.TB, args ...string) {
 	}
 }
 
-// remove is ip for a clean-up.
+// remove is the variant of ip for cleanup.
 func remove(t testing.TB, args ...string) {
 	if out, err := exec.Command("ip", args...).CombinedOutput(); err != nil {
 		t.Errorf("ip %s: %v: %s", strings.Join(args, " "), err, out)

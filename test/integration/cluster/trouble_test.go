@@ -20,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
-// drain empties the node of a pod that a budget protects.
+// drain drains the node of a pod that a PodDisruptionBudget protects.
 func (c *cluster) drain() {
 	c.kubectl("create", "poddisruptionbudget", "web", "--selector=app=web", "--min-available=4")
 	pod := c.awaitPods("web", 4, nil)[0]
@@ -34,7 +34,7 @@ func (c *cluster) drain() {
 	to := c.other(from)
 	c.kubectl("drain", from.name, "--ignore-daemonsets", "--delete-emptydir-data", "--pod-selector=app=web", "--timeout=4m")
 	c.awaitPods("web", 4, func(p v1.Pod) bool { return p.Spec.NodeName == to.name })
-	c.awaitContainers(from, "nothing of web runs", func(running map[string]string) bool {
+	c.awaitContainers(from, "no container of web is running", func(running map[string]string) bool {
 		for key := range running {
 			if strings.HasPrefix(key, "default/web-") {
 				return false
@@ -47,29 +47,29 @@ func (c *cluster) drain() {
 	c.kubectl("delete", "pdb", "web")
 }
 
-// awaitContainers waits until what runs on a machine is as ok wants.
+// awaitContainers waits until a machine's running containers satisfy ok.
 func (c *cluster) awaitContainers(m *machine, what string, ok func(running map[string]string) bool) {
 	c.t.Helper()
 	c.Eventually(what+" on "+m.name, func(ctx context.Context) (bool, error) {
 		running, err := m.containers(ctx)
-		return err == nil && ok(running), errors.Join(err, fmt.Errorf("what runs is %v", running))
+		return err == nil && ok(running), errors.Join(err, fmt.Errorf("running containers: %v", running))
 	})
 }
 
-// settled returns what runs on a machine when it is what belongs there: pods of
-// Jobs come and go.
+// settled returns a machine's running containers once only the long-running ones remain; Job pods
+// come and go.
 func settled(running map[string]string) map[string]string {
 	kept := maps.Clone(running)
 	maps.DeleteFunc(kept, func(key, _ string) bool { return strings.HasPrefix(key, "default/ticks-") })
 	return kept
 }
 
-// cutOff pulls a node's plug until the cluster gives it up, and puts it back. What
-// the cluster makes of an absence is decided by then; "make faults" stays away for ten
-// minutes more, over which every connection and back-off runs out.
+// cutOff disconnects a node until the cluster marks it unreachable, and then reconnects it. By then
+// the cluster's reaction is decided; "make faults" extends the partition by ten minutes, which
+// outlasts every connection and backoff.
 func (c *cluster) cutOff() {
 	m := c.nodes[1]
-	m.must("make a folder", os.MkdirAll(m.folder(), 0o755))
+	m.must("create a directory", os.MkdirAll(m.sharedDir(), 0o755))
 	c.apply(`apiVersion: v1
 kind: Pod
 metadata: {name: crashes, labels: {app: crashes}}
@@ -82,16 +82,16 @@ spec:
     imagePullPolicy: Never
     command: [sh, -c, 'until test -e /end/now; do sleep 1; done; /bin/busybox rm /end/now']
     volumeMounts: [{name: end, mountPath: /end}]
-  volumes: [{name: end, hostPath: {path: ` + m.folder() + `}}]
+  volumes: [{name: end, hostPath: {path: ` + m.sharedDir() + `}}]
 `)
 	c.awaitPods("crashes", 1, nil)
 	before, err := m.containers(c.t.Context())
-	m.must("ask the runtime", err)
+	m.must("query the runtime", err)
 	const crashing = "default/crashes/main"
 
 	c.network.set(c.t, m.netns, "down")
-	m.must("tell the container to end", os.WriteFile(filepath.Join(m.folder(), "now"), nil, 0o600)) // the container ends, and starts again with nobody to tell
-	c.awaitContainers(m, "the container that ended runs again", func(running map[string]string) bool {
+	m.must("make the container exit", os.WriteFile(filepath.Join(m.sharedDir(), "now"), nil, 0o600)) // the container exits and restarts while the API server is unreachable
+	c.awaitContainers(m, "the exited container is restarted", func(running map[string]string) bool {
 		return running[crashing] != "" && running[crashing] != before[crashing]
 	})
 	c.Eventually("the cluster gives "+m.name+" up", func(ctx context.Context) (bool, error) {
@@ -108,7 +108,7 @@ spec:
 	c.network.set(c.t, m.netns, "up")
 	c.awaitReady(m)
 
-	c.Eventually("the cluster hears of the restart", func(ctx context.Context) (bool, error) {
+	c.Eventually("the restart is reported to the cluster", func(ctx context.Context) (bool, error) {
 		pod, err := c.admin.CoreV1().Pods(metav1.NamespaceDefault).Get(ctx, "crashes", metav1.GetOptions{})
 		if err != nil || len(pod.Status.ContainerStatuses) == 0 {
 			return false, err
@@ -116,7 +116,7 @@ spec:
 		return pod.Status.ContainerStatuses[0].RestartCount == 1, fmt.Errorf("status %v", pod.Status.ContainerStatuses)
 	})
 	after, err := m.containers(c.t.Context())
-	m.must("ask the runtime", err)
+	m.must("query the runtime", err)
 	delete(before, crashing)
 	delete(after, crashing)
 	if before, after := settled(before), settled(after); !maps.Equal(before, after) {
@@ -125,7 +125,7 @@ spec:
 	c.kubectl("delete", "pod", "crashes", "--timeout=4m")
 }
 
-// death kills a node's agent for as long as it takes its pods to move.
+// death kills a node's agent until its pods have been rescheduled.
 func (c *cluster) death() {
 	c.apply(`apiVersion: apps/v1
 kind: Deployment
@@ -153,8 +153,8 @@ spec:
 	}
 	m.startAgent()
 	c.awaitReady(m)
-	c.awaitContainers(m, "the pod that moved ends", func(running map[string]string) bool { return running[key] == "" })
-	c.Eventually("the API has the old pod no more", func(ctx context.Context) (bool, error) {
+	c.awaitContainers(m, "the rescheduled pod is terminated", func(running map[string]string) bool { return running[key] == "" })
+	c.Eventually("the old pod is deleted from the API", func(ctx context.Context) (bool, error) {
 		_, err := c.admin.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
 		return apierrors.IsNotFound(err), err
 	})

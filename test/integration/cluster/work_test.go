@@ -19,12 +19,11 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// TestTwoNodes holds that two nodes and a control plane are a cluster: what users
-// run there runs, their commands work, and pods outlive what happens to nodes. The
-// parts follow each other on one cluster.
+// TestTwoNodes checks that two nodes and a control plane form a working cluster: workloads run,
+// kubectl commands work, and pods survive node failures. The subtests run in order on one cluster.
 func TestTwoNodes(t *testing.T) {
 	c := newCluster(t)
-	c.apply(cronJob) // it has as long as the other parts take
+	c.apply(cronJob) // it can run while the other subtests do
 	for _, part := range []struct {
 		name string
 		run  func(*cluster)
@@ -41,7 +40,7 @@ func TestTwoNodes(t *testing.T) {
 		{"a machine with systemd joins as kubeadm has it", (*cluster).kubeadmNode},
 	} {
 		if !t.Run(part.name, func(t *testing.T) { part.run(c.in(t)) }) {
-			return // the next part is on the same cluster
+			return // the next subtest uses the same cluster
 		}
 	}
 }
@@ -158,11 +157,11 @@ spec:
   containers: [{name: main, image: ` + demoImage + `, imagePullPolicy: IfNotPresent, args: [sleep, forever]}]
 `
 
-// workloads runs one of each kind.
+// workloads runs one workload of each kind.
 func (c *cluster) workloads() {
 	for _, m := range c.nodes {
 		disk := m.in.Path("disk")
-		m.must("make a disk", os.MkdirAll(disk, 0o755))
+		m.must("create a disk", os.MkdirAll(disk, 0o755))
 		c.apply(fmt.Sprintf(localVolume, m.name, disk))
 	}
 	first := c.nodes[0]
@@ -205,7 +204,7 @@ func (c *cluster) workloads() {
 	}
 }
 
-// objects has a ConfigMap changed under a pod, and uses a pod's token.
+// objects updates a ConfigMap that a pod mounts, and uses a pod's token.
 func (c *cluster) objects() {
 	c.kubectl("create", "configmap", "settings", "--from-literal=mode=slow")
 	c.apply(`apiVersion: v1
@@ -225,7 +224,7 @@ spec:
 	read := []string{"exec", "reader", "--", "cat", "/settings/mode"}
 	c.eventually("the pod has the ConfigMap", prints("slow"), read...)
 	c.kubectl("patch", "configmap", "settings", "-p", `{"data":{"mode":"fast"}}`)
-	c.eventually("the pod has what was changed", prints("fast"), read...)
+	c.eventually("the pod sees the update", prints("fast"), read...)
 
 	token := c.kubectl("exec", "reader", "--", "cat", "/var/run/secrets/kubernetes.io/serviceaccount/token")
 	client, err := kubernetes.NewForConfig(&rest.Config{
@@ -250,8 +249,8 @@ func (c *cluster) cron() {
 		"get", "cronjob", "ticks", "-o", "jsonpath={.status.lastSuccessfulTime}")
 }
 
-// allowed looks whether the node authorizer and NodeRestriction let nodes do all
-// that they did. Pods of the CronJob go on coming, so a node may be about to ask again.
+// allowed checks that the node authorizer and NodeRestriction permitted every request of the nodes.
+// The CronJob keeps creating pods, so a node may be about to retry.
 func (c *cluster) allowed() {
 	c.Eventually("nothing stays forbidden", func(context.Context) (bool, error) {
 		refused := c.refused()
@@ -259,8 +258,8 @@ func (c *cluster) allowed() {
 	})
 }
 
-// restartRule holds that the Job controller never sees a pod fail whose container the
-// node starts again.
+// restartRule checks that the Job controller never sees a pod fail when the node restarts its
+// container.
 func (c *cluster) restartRule() {
 	c.apply(`apiVersion: batch/v1
 kind: Job

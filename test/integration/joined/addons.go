@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// Import gives the node the images of an archive, pinned, and returns the name of the first.
+// Import imports and pins the images of an archive on the node, and returns the name of the first.
 func (n *Node) Import(archive string) string {
 	n.t.Helper()
 	file, err := os.Open(archive)
@@ -33,8 +33,8 @@ func (n *Node) Import(archive string) string {
 	return content.Images[0].Ref
 }
 
-// RouteAPI lets the node's pods reach the service "kubernetes" until the test ends,
-// as kube-proxy would. The API server listens on loopback, so a relay stands between.
+// RouteAPI lets the node's pods reach the "kubernetes" Service until the test ends, as kube-proxy
+// would. The API server listens on loopback, so the traffic goes through a relay.
 func (n *Node) RouteAPI() {
 	n.t.Helper()
 	ctx := n.t.Context()
@@ -68,8 +68,8 @@ func (n *Node) RouteAPI() {
 	n.t.Cleanup(func() { iptables("--delete") })
 }
 
-// relay copies between a connection and an address until either ends, or ctx does.
-// The client sees every error as a closed connection.
+// relay copies between a connection and an address until either side closes or ctx is done. The
+// client sees every error as a closed connection.
 func relay(ctx context.Context, client net.Conn, address string) {
 	defer client.Close()
 	server, err := new(net.Dialer).DialContext(ctx, "tcp", address)

@@ -26,35 +26,35 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// Options are what a test chooses of an agent. They go to another process, as
+// Options are the agent settings that a test can choose. They are passed to the agent process as
 // JSON.
 type Options struct {
-	// Debug has the agent log its decisions.
+	// Debug enables the agent's debug logging.
 	Debug bool
-	// Bootstrap has the agent ask the cluster for its certificates, by a token, and
-	// renew them. Without it, they are there.
+	// Bootstrap makes the agent request its certificates with a bootstrap token and renew them.
+	// Otherwise they are issued in advance.
 	Bootstrap bool
-	// Checkpoint is the kubelet's; without Dir it is in the instance's folder
-	// checkpoint.
+	// Checkpoint configures the kubelet's checkpoint. Dir defaults to the directory "checkpoint" of
+	// the instance.
 	Checkpoint *kubelet.Checkpoint
 	// Env is added to the agent's environment: NAME=value.
 	Env []string
 }
 
-// agentConfig is what an agent is told.
+// agentConfig is the configuration of the agent process.
 type agentConfig struct {
 	Name       string
 	Root       string // of the instance
 	RuntimeDir string
 	Kubeconfig string
 	Bootstrap  string // kubeconfig with a token
-	// Cert and Key are files: what the kubelet's API is served with.
+	// Cert and Key are the paths of the kubelet API's serving certificate and key.
 	Cert, Key string
-	ClientCA  string // file: whose clients it takes
+	ClientCA  string // path of the CA that authenticates clients
 	Options   Options
 }
 
-// runAgent runs an agent until it gets SIGTERM or whoever started it is gone.
+// runAgent runs an agent until it receives SIGTERM or its parent exits.
 func runAgent(ctx context.Context, file string) error {
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -67,7 +67,7 @@ func runAgent(ctx context.Context, file string) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 	defer stop()
 	go func() { // ends with this process
-		_, _ = io.Copy(io.Discard, os.Stdin) // it ends with the other end's process
+		_, _ = io.Copy(io.Discard, os.Stdin) // stdin closes when the parent exits
 		stop()
 	}()
 	in, err := instance.Open(cfg.Root)
@@ -85,12 +85,12 @@ func runAgent(ctx context.Context, file string) error {
 	return errors.Join(a.run(ctx), release())
 }
 
-// An agent is the parts of a node that is joined.
+// An agent holds the components of a joined node.
 type agent struct {
 	host     *runtimehost.Host
 	node     *clusternode.Node
 	answers  *http.Server
-	listener net.Listener // of answers
+	listener net.Listener // serves reports
 }
 
 func newAgent(ctx context.Context, cfg agentConfig, in *instance.Instance) (*agent, error) {
@@ -119,7 +119,7 @@ func newAgent(ctx context.Context, cfg agentConfig, in *instance.Instance) (*age
 	return a, nil
 }
 
-// configuration is the kubelet's, beside which others run on this machine.
+// configuration returns a kubelet configuration that lets several kubelets share this host.
 func configuration(cfg agentConfig, in *instance.Instance, endpoint string) *v1beta1.KubeletConfiguration {
 	k := kubeletconfig.Default()
 	k.ContainerRuntimeEndpoint, k.CgroupRoot = endpoint, in.CgroupParent()
@@ -133,7 +133,7 @@ func configuration(cfg agentConfig, in *instance.Instance, endpoint string) *v1b
 	return &k
 }
 
-// listen makes the socket on which the test asks what no API shows.
+// listen creates the socket on which tests query state that no API exposes.
 func (a *agent) listen(ctx context.Context, in *instance.Instance) error {
 	socket := socket(in)
 	if err := os.MkdirAll(in.Run(), 0o755); err != nil {
@@ -150,13 +150,13 @@ func (a *agent) listen(ctx context.Context, in *instance.Instance) error {
 
 func socket(in *instance.Instance) string { return in.Run("joined.sock") }
 
-// A Report is what an agent says of itself.
+// A Report is an agent's internal state.
 type Report struct {
-	// Synced is true once the pods of every source were taken.
+	// Synced is true once the pods of every source have been applied.
 	Synced bool
-	// Faults are what is wrong now.
+	// Faults are the current problems.
 	Faults []problem.Problem
-	// Pods are the node's, with the status that it saw.
+	// Pods are the node's pods, with their locally observed status.
 	Pods []*v1.Pod
 }
 
@@ -167,7 +167,7 @@ func (a *agent) answer(w http.ResponseWriter, _ *http.Request) {
 		r.Synced = true
 	default:
 	}
-	_ = json.NewEncoder(w).Encode(r) // the test sees an answer cut short
+	_ = json.NewEncoder(w).Encode(r) // the test sees a truncated response
 }
 
 func (a *agent) run(ctx context.Context) error {

@@ -33,13 +33,13 @@ import (
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
-// testWhoGetsIn asks the node's own API with the token of a service account: whose
-// it is, and what it may, the cluster says.
-func testWhoGetsIn(t *testing.T, n *joined.Node) {
+// testAuth calls the kubelet API with a service account token. The cluster authenticates and
+// authorizes the request.
+func testAuth(t *testing.T, n *joined.Node) {
 	n.Run(joined.Pod("watched")) // its token is in a volume
 	token := watcherToken(t, n)
 	n.Eventually("the API lets the account see metrics", func(context.Context) (bool, error) {
-		code, body, err := askKubelet(t, n, "/metrics", token)
+		code, body, err := callKubelet(t, n, "/metrics", token)
 		return code == http.StatusOK && strings.Contains(body, "kubelet_node_name{node="+strconv.Quote(n.Name)+"} 1"), fmt.Errorf("%d %.300s, %w", code, body, err)
 	})
 	for _, tt := range []struct {
@@ -58,14 +58,14 @@ func testWhoGetsIn(t *testing.T, n *joined.Node) {
 		{"/logs/", token, http.StatusForbidden, "subresource(s)=[log])"},
 		{"/exec/default/none/main", token, http.StatusForbidden, "subresource(s)=[proxy])"},
 	} {
-		code, body, err := askKubelet(t, n, tt.path, tt.token)
+		code, body, err := callKubelet(t, n, tt.path, tt.token)
 		if err != nil || code != tt.code || !strings.Contains(body, tt.body) {
 			t.Errorf("GET %s = %d %.300q, %v, want %d %q", tt.path, code, body, err, tt.code, tt.body)
 		}
 	}
 }
 
-// watcherToken makes a service account that may see the metrics of nodes.
+// watcherToken creates a service account that may read node metrics.
 func watcherToken(t *testing.T, n *joined.Node) string {
 	t.Helper()
 	meta := metav1.ObjectMeta{Name: "watcher"}
@@ -90,8 +90,8 @@ func watcherToken(t *testing.T, n *joined.Node) string {
 	return request.Status.Token
 }
 
-// askKubelet asks the node's own API, at the address and port of its Node.
-func askKubelet(t *testing.T, n *joined.Node, path, token string) (code int, body string, err error) {
+// callKubelet calls the kubelet API at the address and port in the Node object.
+func callKubelet(t *testing.T, n *joined.Node, path, token string) (code int, body string, err error) {
 	t.Helper()
 	node, err := n.Admin.CoreV1().Nodes().Get(t.Context(), n.Name, metav1.GetOptions{})
 	if err != nil {
@@ -105,7 +105,7 @@ func askKubelet(t *testing.T, n *joined.Node, path, token string) (code int, bod
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
-	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // of whom it is has its own test
+	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // the serving certificate has its own test
 	defer transport.CloseIdleConnections()
 	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
@@ -116,15 +116,15 @@ func askKubelet(t *testing.T, n *joined.Node, path, token string) (code int, bod
 	return resp.StatusCode, string(data), err
 }
 
-// testStreams runs a command, attaches and forwards a port through the API server,
-// by both protocols that its clients speak.
+// testStreams runs exec, attach and port-forward through the API server, over both streaming
+// protocols.
 func testStreams(t *testing.T, n *joined.Node) {
 	admin, err := n.Config(n.Kubeconfig())
 	if err != nil {
 		t.Fatal(err)
 	}
 	served := joined.Pod("served", "serve", "--addr", ":8080")
-	served.Spec.Containers[0].ReadinessProbe = &v1.Probe{ // it runs before it listens
+	served.Spec.Containers[0].ReadinessProbe = &v1.Probe{ // the container is running before it listens
 		ProbeHandler: v1.ProbeHandler{TCPSocket: &v1.TCPSocketAction{Port: intstr.FromInt32(8080)}}, PeriodSeconds: 1,
 	}
 	n.Run(served)
@@ -172,14 +172,14 @@ func testStreams(t *testing.T, n *joined.Node) {
 		stream(subresource(n, asks.Name, "attach").VersionedParams(&v1.PodAttachOptions{
 			Container: "main", Stdin: true, Stdout: true,
 		}, scheme.ParameterCodec).URL())
-		n.AwaitNotRunning("default/" + asks.Name + "/main") // later tests compare what runs
+		n.AwaitNotRunning("default/" + asks.Name + "/main") // later tests compare the running containers
 
 		d, err := dial.dialer(subresource(n, "served", "portforward").URL())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if got, err := throughPort(t, d); err != nil || got != http.StatusOK {
-			t.Errorf("%s: a forwarded port answers %d, %v, want 200", protocol, got, err)
+			t.Errorf("%s: the forwarded port returned %d, %v, want 200", protocol, got, err)
 		}
 	}
 }
@@ -188,7 +188,7 @@ func subresource(n *joined.Node, pod, name string) *rest.Request {
 	return n.Admin.CoreV1().RESTClient().Post().Resource("pods").Namespace("default").Name(pod).SubResource(name)
 }
 
-// throughPort asks a pod's server through a port that is forwarded.
+// throughPort sends a request to a pod's server through a forwarded port.
 func throughPort(t *testing.T, d httpstream.Dialer) (code int, err error) {
 	t.Helper()
 	stop, ready := make(chan struct{}), make(chan struct{})
@@ -224,8 +224,7 @@ func throughPort(t *testing.T, d httpstream.Dialer) (code int, err error) {
 	return resp.StatusCode, resp.Body.Close()
 }
 
-// testConfigz checks that the configuration which a node shows is one that starts
-// a node with the same.
+// testConfigz checks that the output of /configz loads as the same configuration.
 func testConfigz(t *testing.T, n *joined.Node) {
 	served, err := n.Admin.CoreV1().RESTClient().Get().Resource("nodes").Name(n.Name).SubResource("proxy").Suffix("configz").DoRaw(t.Context())
 	if err != nil {
@@ -243,14 +242,14 @@ func testConfigz(t *testing.T, n *joined.Node) {
 	}
 	loaded, err := kubeletconfig.Load(kubeletconfig.Sources{File: file})
 	if err != nil {
-		t.Fatalf("what /configz shows is no configuration: %v\n%s", err, page.KubeletConfig)
+		t.Fatalf("/configz is not a valid configuration: %v\n%s", err, page.KubeletConfig)
 	}
-	loaded.Kubelet.Port = 0 // a test's node has any, which no file can say
+	loaded.Kubelet.Port = 0 // a test node uses an ephemeral one, which a file cannot express
 	again, err := json.Marshal(loaded.Kubelet)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if string(again) != string(page.KubeletConfig) {
-		t.Errorf("what /configz shows is not what it becomes:\n%s\n%s", page.KubeletConfig, again)
+		t.Errorf("/configz does not round-trip:\n%s\n%s", page.KubeletConfig, again)
 	}
 }

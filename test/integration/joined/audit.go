@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/controlplane"
 )
 
-// auditPolicy has the API server note what nodes ask, without the contents.
+// auditPolicy makes the API server log the requests of nodes, without their bodies.
 const auditPolicy = `apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]
@@ -23,7 +23,7 @@ rules:
 - {level: None}
 `
 
-// startControlPlane starts one that notes what nodes ask, in the file audit.
+// startControlPlane starts a control plane that logs the requests of nodes to the file audit.
 func startControlPlane(t testing.TB, cfg Config) (c *controlplane.Test, audit string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -37,26 +37,26 @@ func startControlPlane(t testing.TB, cfg Config) (c *controlplane.Test, audit st
 	}), audit
 }
 
-// A Request is what the node asked of the API server.
+// A Request is a request from the node to the API server.
 type Request struct {
 	Verb string // get, list, watch, patch …
 	URI  string // with the query
-	Code int    // of the answer
+	Code int    // of the response
 }
 
-// Requests returns what the node has asked about a resource, such as pods, or "" for
-// all, in all lives of its agent and of the API server, in the order in which it
-// was answered. An answer that the API server was killed over is not among them.
+// Requests returns the node's requests for a resource, such as pods, or for all resources if it is
+// "". They span restarts of the agent and the API server and are ordered by response. A request is
+// missing if the API server was killed while serving it.
 func (n *Node) Requests(resource string) []Request {
 	n.t.Helper()
 	data, err := os.ReadFile(n.audit)
-	n.must("read what was asked", err)
+	n.must("read the audit log", err)
 	var all []Request
-	seen := map[string]bool{} // a watch is noted when it begins, and again when it ends
+	seen := map[string]bool{} // a watch is logged when it starts and again when it ends
 	for line := range bytes.Lines(data) {
 		var e auditv1.Event
 		if err := json.Unmarshal(line, &e); err != nil {
-			continue // cut short by a kill
+			continue // truncated by a kill
 		}
 		mine := e.User.Username == "system:node:"+n.Name && (resource == "" || e.ObjectRef != nil && e.ObjectRef.Resource == resource)
 		if !mine || seen[string(e.AuditID)] || e.ResponseStatus == nil {
@@ -68,8 +68,8 @@ func (n *Node) Requests(resource string) []Request {
 	return all
 }
 
-// Lists returns those of requests that made the API server send everything: lists,
-// and watches that begin with all there is.
+// Lists returns the requests that made the API server send a whole collection: lists, and watches
+// with initial events.
 func Lists(requests []Request) []Request {
 	var lists []Request
 	for _, r := range requests {

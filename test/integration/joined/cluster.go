@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Pod returns a pod of namespace default that runs the demo program with these
-// arguments, sleep without any, and takes a second to end. The scheduler binds it.
+// Pod returns a pod in the default namespace that runs the demo binary with these arguments
+// (default: sleep) and has a grace period of one second. The scheduler binds it.
 func Pod(name string, args ...string) *v1.Pod {
 	if len(args) == 0 {
 		args = []string{"sleep", "24h"}
@@ -28,7 +28,7 @@ func Pod(name string, args ...string) *v1.Pod {
 	}
 }
 
-// Create makes a pod.
+// Create creates a pod.
 func (n *Node) Create(pod *v1.Pod) *v1.Pod {
 	n.t.Helper()
 	made, err := n.Admin.CoreV1().Pods(pod.Namespace).Create(n.t.Context(), pod, metav1.CreateOptions{})
@@ -36,15 +36,15 @@ func (n *Node) Create(pod *v1.Pod) *v1.Pod {
 	return made
 }
 
-// Run makes a pod and waits until it is ready.
+// Run creates a pod and waits until it is ready.
 func (n *Node) Run(pod *v1.Pod) *v1.Pod {
 	n.t.Helper()
 	n.Create(pod)
 	return n.AwaitPodReady(pod.Name)
 }
 
-// AwaitPod waits until the API shows of a pod what ok wants. ok's error says what
-// is missing.
+// AwaitPod waits until the pod in the API satisfies ok. The error from ok describes what is
+// missing.
 func (n *Node) AwaitPod(name, what string, ok func(*v1.Pod) error) *v1.Pod {
 	n.t.Helper()
 	var pod *v1.Pod
@@ -72,7 +72,7 @@ func (n *Node) AwaitPodReady(name string) *v1.Pod {
 	})
 }
 
-// Delete asks for a pod's deletion, with its own grace period.
+// Delete requests the deletion of a pod with the pod's own grace period.
 func (n *Node) Delete(name string) {
 	n.t.Helper()
 	n.must("delete the pod", n.Admin.CoreV1().Pods(metav1.NamespaceDefault).Delete(n.t.Context(), name, metav1.DeleteOptions{}))

@@ -28,29 +28,30 @@ import (
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
-// TestCSI has pods of a real cluster use volumes of CSI drivers: its controllers bind
-// claims, and attach and detach.
+// TestCSI runs pods with CSI volumes in a real cluster, whose controllers bind claims and attach
+// and detach volumes.
 func TestCSI(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "root")
 	n := &offline{joined.Start(t, joined.Config{Options: joined.Options{Checkpoint: &kubelet.Checkpoint{KeyFile: keyFile(t, 1)}}}), t}
 	far, near := n.csiDriver("far.example.com", true), n.csiDriver("near.example.com", false)
 	t.Run("a volume is attached first and detached last", func(t *testing.T) { n.in(t).attaches(far) })
-	// A node may get claims and their volumes, and not list them, which is tried. An API
-	// server that begins refuses what it does not know yet: this comes before that.
-	checkRights(t, slices.DeleteFunc(n.Requests(""), func(r joined.Request) bool {
+	// A node may get claims and their volumes but not list them, although it tries. Check this
+	// before the restart: a starting API server rejects requests for objects that it has not loaded
+	// yet.
+	checkPermissions(t, slices.DeleteFunc(n.Requests(""), func(r joined.Request) bool {
 		return r.Verb == "list" && strings.Contains(r.URI, "/persistentvolume")
 	}))
 	t.Run("a volume that is never attached is mounted without the API", func(t *testing.T) { n.in(t).mountsOffline(near) })
 	for _, d := range []*csidriver.Driver{far, near} {
 		if broken := d.Broken(); len(broken) > 0 {
-			t.Errorf("rules were broken: %q", broken)
+			t.Errorf("CSI protocol violations: %q", broken)
 		}
 	}
 }
 
-// csiDriver starts a driver with a volume, and a claim for that, and waits until the
-// API knows that the node has it.
+// csiDriver starts a driver with a volume and a claim for it, and waits until the API shows the
+// driver as registered on the node.
 func (n *offline) csiDriver(name string, attach bool) *csidriver.Driver {
 	n.t.Helper()
 	d := csidriver.New(csidriver.Config{Name: name, Dir: n.t.TempDir(), Mount: true})
@@ -101,7 +102,8 @@ func csiPod(driver string) *v1.Pod {
 	return p
 }
 
-// attaches plays the driver's own attacher beside the cluster's controller.
+// attaches stands in for the driver's external attacher, alongside the cluster's attach/detach
+// controller.
 func (n *offline) attaches(far *csidriver.Driver) {
 	n.t.Helper()
 	attachments := n.Admin.StorageV1().VolumeAttachments()
@@ -112,12 +114,12 @@ func (n *offline) attaches(far *csidriver.Driver) {
 		n.must(err)
 	}
 	pod := n.Create(csiPod("far.example.com"))
-	n.Eventually("the cluster wants the volume attached", func(ctx context.Context) (bool, error) {
+	n.Eventually("the cluster requests the attachment", func(ctx context.Context) (bool, error) {
 		_, err := attachments.Get(ctx, name, metav1.GetOptions{})
 		return err == nil, err
 	})
 	patch(`{"metadata":{"finalizers":["far.example.com/attached"]}}`)
-	n.Eventually("the node says that it uses the volume", func(ctx context.Context) (bool, error) {
+	n.Eventually("the node reports the volume as in use", func(ctx context.Context) (bool, error) {
 		node, err := n.Admin.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
 		return err == nil && slices.Contains(node.Status.VolumesInUse, podvolumes.CSIUniqueName("far.example.com", "handle")), err
 	})
@@ -127,14 +129,14 @@ func (n *offline) attaches(far *csidriver.Driver) {
 	patch(`{"status":{"attached":true,"attachmentMetadata":{"device":"/dev/sdz"}}}`, "status")
 	n.AwaitPodReady(pod.Name)
 	if calls := far.Calls("NodeStageVolume"); len(calls) != 1 || !strings.Contains(fmt.Sprint(calls[0].Request), "/dev/sdz") {
-		n.t.Errorf("the driver is not told what its controller said: %v", calls)
+		n.t.Errorf("the driver did not receive the publish context: %v", calls)
 	}
 
-	// The next agent takes up where this one ends.
+	// The restarted agent continues from this state.
 	n.KillAgent()
 	n.Delete(pod.Name)
 	n.StartAgent()
-	n.Eventually("the cluster wants the volume detached", func(ctx context.Context) (bool, error) {
+	n.Eventually("the cluster requests the detachment", func(ctx context.Context) (bool, error) {
 		attachment, err := attachments.Get(ctx, name, metav1.GetOptions{})
 		if err == nil && attachment.DeletionTimestamp == nil {
 			err = errors.New("it is attached")
@@ -142,7 +144,7 @@ func (n *offline) attaches(far *csidriver.Driver) {
 		return err == nil, err
 	})
 	if left := far.Left(); len(left) > 0 {
-		n.t.Errorf("it is to be detached while the driver has it: %q", left)
+		n.t.Errorf("detach was requested while the driver holds the volume: %q", left)
 	}
 	patch(`{"metadata":{"finalizers":null}}`)
 	n.Eventually("nothing is attached", func(ctx context.Context) (bool, error) {
@@ -152,15 +154,15 @@ func (n *offline) attaches(far *csidriver.Driver) {
 	n.AwaitGone(pod.Name, pod.UID)
 }
 
-// awaitKeptObjects waits until objects are on the disk. It only reads: to list the
-// folder takes the file away that the agent writes at that moment, and it tries again.
-func (n *offline) awaitKeptObjects(keys ...checkpointfile.Key) {
+// awaitCheckpointedObjects waits until objects are checkpointed. It only reads: listing the checkpoint
+// would remove a file that the agent is writing and force a retry.
+func (n *offline) awaitCheckpointedObjects(keys ...checkpointfile.Key) {
 	n.t.Helper()
-	folder := checkpoint.NewStore(checkpoint.StoreConfig{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
-	n.Eventually("what the pod uses is kept", func(context.Context) (bool, error) {
+	store := checkpoint.NewStore(checkpoint.StoreConfig{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
+	n.Eventually("the pod's objects are checkpointed", func(context.Context) (bool, error) {
 		var errs []error
 		for _, key := range keys {
-			_, err := folder.Read(key)
+			_, err := store.Read(key)
 			errs = append(errs, err)
 		}
 		err := errors.Join(errs...)
@@ -168,13 +170,13 @@ func (n *offline) awaitKeptObjects(keys ...checkpointfile.Key) {
 	})
 }
 
-// mountsOffline boots the node in a place without an uplink: the driver's object is
-// among what was kept.
+// mountsOffline boots the node without the API server. The CSIDriver object comes from the
+// checkpoint.
 func (n *offline) mountsOffline(near *csidriver.Driver) {
 	n.t.Helper()
 	pod := n.Run(csiPod("near.example.com"))
-	n.awaitKept(pod)
-	n.awaitKeptObjects(
+	n.awaitCheckpointed(pod)
+	n.awaitCheckpointedObjects(
 		checkpointfile.Key{Kind: checkpointfile.ConfigMap, Namespace: pod.Namespace, Name: "kube-root-ca.crt"},
 		checkpointfile.Key{Kind: checkpointfile.Claim, Namespace: pod.Namespace, Name: "near"},
 		checkpointfile.Key{Kind: checkpointfile.PersistentVolume, Name: "near"},
@@ -193,6 +195,6 @@ func (n *offline) mountsOffline(near *csidriver.Driver) {
 	n.Delete(pod.Name)
 	n.AwaitGone(pod.Name, pod.UID)
 	if left := near.Left(); len(left) > 0 {
-		n.t.Errorf("left with the driver: %q", left)
+		n.t.Errorf("leftovers in the driver: %q", left)
 	}
 }

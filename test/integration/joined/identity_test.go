@@ -22,10 +22,9 @@ import (
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
-// TestIdentity has a node ask the real controllers for its certificates by a token,
-// and renew both while a pod runs and somebody follows its log. Certificates live
-// for a minute; should the machine be too slow for that, the node asks by the token
-// again.
+// TestIdentity checks that a node bootstraps its certificates from the real controllers with a
+// token, and renews both while a pod runs and a client follows its log. Certificates are valid for
+// a minute; if the host is too slow for that, the node bootstraps again.
 func TestIdentity(t *testing.T) {
 	t.Parallel()
 	n := joined.Start(t, joined.Config{
@@ -34,7 +33,7 @@ func TestIdentity(t *testing.T) {
 	})
 	info, err := os.Stat(n.Instance.Path("kubelet.conf"))
 	if err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("the kubeconfig that is written: %v, %v, want mode 0600", info, err)
+		t.Errorf("generated kubeconfig: %v, %v, want mode 0600", info, err)
 	}
 	n.Run(joined.Pod("web"))
 	var client, server string // serial numbers
@@ -61,7 +60,7 @@ func TestIdentity(t *testing.T) {
 		followed <- err
 	}()
 
-	n.Eventually("both certificates are others", func(ctx context.Context) (bool, error) {
+	n.Eventually("both certificates are rotated", func(ctx context.Context) (bool, error) {
 		if err := approveServing(ctx, n); err != nil {
 			return false, err
 		}
@@ -79,19 +78,18 @@ func TestIdentity(t *testing.T) {
 	})
 	select {
 	case err := <-followed:
-		t.Errorf("the log that was followed over the rotation ended: %v", err)
+		t.Errorf("the log stream ended during the rotation: %v", err)
 	default:
 	}
 	cancel()
-	_ = stream.Close() // cut off
+	_ = stream.Close() // interrupted
 	if after := n.Running(); after["default/web/main"] != before["default/web/main"] {
 		t.Errorf("containers %v, before the rotation %v", after, before)
 	}
 	n.AwaitReady()
 }
 
-// approveServing approves what the node asks of the signer of serving certificates,
-// as an administrator does.
+// approveServing approves the node's requests for serving certificates, as an administrator would.
 func approveServing(ctx context.Context, n *joined.Node) error {
 	requests := n.Admin.CertificatesV1().CertificateSigningRequests()
 	list, err := requests.List(ctx, metav1.ListOptions{})
@@ -112,8 +110,8 @@ func approveServing(ctx context.Context, n *joined.Node) error {
 	return nil
 }
 
-// servingSerial is of the certificate that the node's API is served with, which
-// must be the cluster's, for the node's address.
+// servingSerial returns the serial number of the kubelet API's certificate, which must be issued by
+// the cluster CA for the node's address.
 func servingSerial(ctx context.Context, n *joined.Node) (string, error) {
 	node, err := n.Admin.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
 	if err != nil {
@@ -131,7 +129,7 @@ func servingSerial(ctx context.Context, n *joined.Node) (string, error) {
 	return conn.(*tls.Conn).ConnectionState().PeerCertificates[0].SerialNumber.String(), nil
 }
 
-// clientSerial is of the certificate that the node's kubeconfig leads to.
+// clientSerial returns the serial number of the certificate that the node's kubeconfig refers to.
 func clientSerial(n *joined.Node) (string, error) {
 	data, err := os.ReadFile(n.Instance.Path("kubelet", "pki", "kubelet-client-current.pem"))
 	if err != nil {

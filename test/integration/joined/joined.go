@@ -1,14 +1,12 @@
-// Package joined runs a node agent that is joined to a real control plane, for
-// tests: the agent of internal/kubelet, a private containerd with its network, and
-// upstream's etcd, API server, controller manager and scheduler. Any of them can
-// be stopped, killed and started again under the others.
+// Package joined runs a node agent joined to a real control plane, for tests: the agent of
+// internal/kubelet, a private containerd with its network, and upstream's etcd, API server,
+// controller manager and scheduler. Each can be stopped, killed and restarted while the others run.
 //
-// The agent is a process of its own, the test binary once more, so that it can be
-// killed as by a crash. A test package that begins nodes calls [Main] from its
-// TestMain. Its credentials are a client certificate of system:node:NAME, as a
-// node has that has joined.
+// The agent is a separate process, a re-execution of the test binary, so that a test can crash it.
+// A test package that starts nodes must call [Main] from its TestMain. Like any joined node, the
+// agent authenticates with a client certificate for system:node:NAME.
 //
-// A Node's methods are for the goroutine of its test.
+// A Node's methods must be called from the goroutine of its test.
 package joined
 
 import (
@@ -32,55 +30,54 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// Image is an image that every node has: the demo program.
+// Image is the image of the demo binary, which every node has.
 const Image = runtimehost.DemoImage
 
-// Config says which node is wanted. Its zero value is a good one.
+// Config describes the node to start. The zero value is valid.
 type Config struct {
-	// Name is the node's. Default: n1.
+	// Name is the node name. Default: n1.
 	Name string
-	// Beside is a node whose control plane to join. Default: one is started.
+	// Beside is a node whose control plane to join. By default a new control plane is started.
 	Beside *Node
-	// APIServer are more arguments of the API server that is started.
+	// APIServer holds extra arguments for a newly started API server.
 	APIServer []string
-	// ControllerManager are more arguments of the controller manager that is started.
+	// ControllerManager holds extra arguments for a newly started controller manager.
 	ControllerManager []string
-	// Options are handed to the agent; those of the Node may be changed later.
+	// Options are the agent's initial options; see Node.Options to change them later.
 	Options Options
 }
 
-// A Node is a node agent and its machine, joined to a control plane.
+// A Node is a node agent and its runtime, joined to a control plane.
 type Node struct {
 	*controlplane.Test
 	Name string
 	// Admin is an administrator's client.
 	Admin kubernetes.Interface
-	// Instance knows the node's folders.
+	// Instance locates the node's directories.
 	Instance *instance.Instance
-	// Options are the agent's from its next start on.
+	// Options apply from the agent's next start.
 	Options Options
 
 	t          testing.TB
 	kubeconfig string
-	audit      string // file: what nodes asked of the API server
+	audit      string // path of the API server's audit log
 	life       *life
 }
 
-// A life is the agent's, as all copies of a Node see it.
+// A life holds the current agent process, shared by all copies of a Node.
 type life struct {
-	agent *process // nil: it does not run
+	agent *process // nil if not running
 }
 
-// In returns n for a subtest: what goes wrong from there on fails that one.
+// In returns a copy of n that reports failures to the subtest t.
 func (n *Node) In(t testing.TB) *Node {
 	sub := *n
 	sub.Test, sub.t = n.Test.In(t), t
 	return &sub
 }
 
-// Start joins a node to a control plane, until t ends, and returns once the API
-// has it as ready. It needs "root", "iptables", "ip", "runtime" and "controlplane"
-// as testenv.Need does.
+// Start joins a node to a control plane until t ends, and returns once the Node object is Ready. It
+// requires "root", "iptables", "ip", "runtime" and "controlplane"; see testenv.Need.
 func Start(t testing.TB, cfg Config) *Node {
 	t.Helper()
 	testenv.Need(t, "root", "iptables", "ip", "runtime", "controlplane")
@@ -111,8 +108,8 @@ func Start(t testing.TB, cfg Config) *Node {
 	return n
 }
 
-// newInstance makes an instance in a folder. Others on this machine see its
-// subnet as taken.
+// newInstance creates an instance in a directory. Other instances on this host see its subnet as in
+// use.
 func newInstance(t testing.TB, root string) *instance.Instance {
 	t.Helper()
 	in, err := makeInstance(root)
@@ -148,10 +145,10 @@ func makeInstance(root string) (in *instance.Instance, err error) {
 	return in, instance.DefaultRegistry.Add(in)
 }
 
-// ManifestDir is the folder of the node's static pods.
+// ManifestDir returns the node's static pod directory.
 func (n *Node) ManifestDir() string { return n.Instance.ManifestDir() }
 
-// remove takes the whole node off the machine and looks whether it is gone.
+// remove removes the node from the host and checks for leftovers.
 func (n *Node) remove() {
 	n.endAgent()
 	ctx := context.WithoutCancel(n.t.Context())
@@ -166,11 +163,11 @@ func (n *Node) remove() {
 	}
 	left, err := leaks.Gone(ctx, leaks.Node{Instance: n.Instance})
 	if err != nil || len(left) > 0 {
-		n.t.Errorf("left of the node: %q, %v", left, err)
+		n.t.Errorf("leftovers of the node: %q, %v", left, err)
 	}
 }
 
-// host is the node's private containerd.
+// host returns the node's private containerd.
 func (n *Node) host() *runtimehost.Host {
 	return runtimehost.New(hostConfig(n.Instance, slog.New(slog.DiscardHandler)))
 }
@@ -182,7 +179,7 @@ func hostConfig(in *instance.Instance, log *slog.Logger) runtimehost.Config {
 	}
 }
 
-// must ends the test where err is one.
+// must fails the test if err is not nil.
 func (n *Node) must(what string, err error) {
 	n.t.Helper()
 	if err != nil {

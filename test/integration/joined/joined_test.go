@@ -10,7 +10,7 @@ import (
 
 func TestMain(m *testing.M) { joined.Main(m) }
 
-// TestHarness: what the harness promises to other tests.
+// TestHarness checks the guarantees that other tests rely on.
 func TestHarness(t *testing.T) {
 	t.Parallel()
 	n := joined.Start(t, joined.Config{})
@@ -37,7 +37,7 @@ func TestHarness(t *testing.T) {
 	n.StartAgent()
 	rebooted := n.AwaitRunning("default/web/main", "default/db/main")
 	if rebooted["default/web/main"] == before["default/web/main"] {
-		t.Error("the container that ran before the reboot runs")
+		t.Error("the container survived the reboot")
 	}
 	n.AwaitReady()
 	n.AwaitPodReady("web")

@@ -21,7 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// A Container is one that the runtime has.
+// A Container is a container in the runtime.
 type Container struct {
 	Pod     types.NamespacedName
 	UID     types.UID // of the pod
@@ -31,7 +31,7 @@ type Container struct {
 	Running bool
 }
 
-// Containers returns what the runtime has, ordered by pod, name and attempt.
+// Containers returns the runtime's containers, ordered by pod, name and attempt.
 func (n *Node) Containers(ctx context.Context) (all []Container, err error) {
 	conn, err := cri.Dial(n.host().Endpoint())
 	if err != nil {
@@ -57,12 +57,12 @@ func (n *Node) Containers(ctx context.Context) (all []Container, err error) {
 	return all, nil
 }
 
-// Running returns the IDs of the running containers, each by NAMESPACE/POD/NAME.
-// Two of one key fail the test.
+// Running returns the IDs of the running containers, keyed by NAMESPACE/POD/NAME. A duplicate key
+// fails the test.
 func (n *Node) Running() map[string]string {
 	n.t.Helper()
 	running, err := n.running(n.t.Context())
-	n.must("ask the runtime", err)
+	n.must("query the runtime", err)
 	return running
 }
 
@@ -83,8 +83,8 @@ func (n *Node) running(ctx context.Context) (map[string]string, error) {
 	return running, err
 }
 
-// AwaitRunning waits until a container of each key runs, as Running has them, and
-// returns all that do. The API need not answer.
+// AwaitRunning waits until a container is running for each key (see Running), and returns all
+// running containers. It does not need the API server.
 func (n *Node) AwaitRunning(keys ...string) map[string]string {
 	n.t.Helper()
 	var running map[string]string
@@ -92,7 +92,7 @@ func (n *Node) AwaitRunning(keys ...string) map[string]string {
 		running, err = n.running(ctx)
 		for _, key := range keys {
 			if running[key] == "" {
-				return false, errors.Join(err, fmt.Errorf("what runs is %v", running))
+				return false, errors.Join(err, fmt.Errorf("running containers: %v", running))
 			}
 		}
 		return err == nil, err
@@ -100,38 +100,37 @@ func (n *Node) AwaitRunning(keys ...string) map[string]string {
 	return running
 }
 
-// AwaitNotRunning waits until no container of a key runs, as Running has them.
+// AwaitNotRunning waits until no container is running for a key (see Running).
 func (n *Node) AwaitNotRunning(key string) {
 	n.t.Helper()
 	n.Eventually(key+" does not run", func(ctx context.Context) (bool, error) {
 		running, err := n.running(ctx)
-		return err == nil && running[key] == "", errors.Join(err, fmt.Errorf("what runs is %v", running))
+		return err == nil && running[key] == "", errors.Join(err, fmt.Errorf("running containers: %v", running))
 	})
 }
 
-// KillRuntime ends containerd as a crash does. Containers go on under their
-// shims, and the agent starts containerd again.
+// KillRuntime simulates a crash of containerd. Containers keep running under their shims, and the
+// agent restarts containerd.
 func (n *Node) KillRuntime() {
 	n.t.Helper()
 	pid := leaks.Containerd(n.Instance)
 	if pid == 0 {
-		n.t.Fatal("containerd does not run")
+		n.t.Fatal("containerd is not running")
 	}
 	n.must("kill containerd", syscall.Kill(pid, syscall.SIGKILL))
 }
 
-// Reboot does to the node what a power cut does to its machine: the agent,
-// containerd, shims and containers are killed, nothing is mounted, what the kernel
-// and /run kept is gone. StartAgent is the next boot.
+// Reboot simulates a power cut: it kills the agent, containerd, shims and containers, unmounts
+// everything, and discards kernel and /run state. StartAgent is the next boot.
 func (n *Node) Reboot() {
 	n.t.Helper()
 	if n.life.agent != nil {
 		n.KillAgent()
 	}
 	if leaks.Containerd(n.Instance) != 0 {
-		n.KillRuntime() // first: it would clean up behind the others
+		n.KillRuntime() // first, or it would clean up after the others
 	}
-	n.must("kill what runs", n.host().Stop(n.t.Context()))
+	n.must("kill the node's processes", n.host().Stop(n.t.Context()))
 	for _, dir := range []string{n.Instance.Root, n.Instance.Run()} {
 		n.Eventually("nothing is mounted below "+dir, func(context.Context) (bool, error) {
 			err := mounttree.Unmount(dir)
@@ -140,21 +139,21 @@ func (n *Node) Reboot() {
 	}
 	n.must("clear /run", mounttree.Remove(n.Instance.Run()))
 	results, err := filepath.Glob("/var/lib/cni/results/holdfast-" + n.Instance.ID + "-*")
-	n.must("find the network's results", err)
+	n.must("find the CNI results", err)
 	for _, file := range results {
-		n.must("clear the network's results", os.Remove(file))
+		n.must("clear the CNI results", os.Remove(file))
 	}
-	// The pods' own ends went with their namespaces.
+	// The pods' veth ends were removed with their namespaces.
 	if out, err := exec.CommandContext(n.t.Context(), "ip", "link", "delete", n.Instance.Bridge()).CombinedOutput(); err != nil {
 		n.t.Fatalf("remove the bridge: %v: %s", err, out)
 	}
 }
 
-// AwaitNoLeaks waits until the machine has nothing of pods but of those.
+// AwaitNoLeaks waits until the host holds resources of the given pods only.
 func (n *Node) AwaitNoLeaks(pods ...types.UID) {
 	n.t.Helper()
 	look := leaks.Node{Instance: n.Instance, Ctr: filepath.Join(testenv.RuntimeDir(n.t), "ctr")}
-	n.Eventually("nothing is left of pods that are gone", func(ctx context.Context) (bool, error) {
+	n.Eventually("deleted pods are cleaned up", func(ctx context.Context) (bool, error) {
 		left, err := leaks.Left(ctx, look, pods)
 		if err == nil && len(left) > 0 {
 			err = fmt.Errorf("%q", left)

@@ -9,11 +9,11 @@ import (
 	"go.uber.org/goleak"
 )
 
-// agentEnv names the file of agentConfig and makes the test binary an agent.
+// agentEnv names the agentConfig file. When set, the test binary runs as an agent.
 const agentEnv = "HOLDFAST_TEST_JOINED_AGENT"
 
-// Main is for TestMain: it runs the tests, or an agent in one of their processes,
-// and then returns.
+// Main must be called from TestMain. It runs the tests or, in an agent process, the agent, and then
+// returns.
 func Main(m *testing.M) {
 	if file := os.Getenv(agentEnv); file != "" {
 		if err := runAgent(context.Background(), file); err != nil {

@@ -28,23 +28,23 @@ import (
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
-// startsWithin is how long a node may take, from the start of its agent, to have
-// its pods ready without the API server.
+// startsWithin bounds the time from the agent's start until its pods are ready without the API
+// server.
 const startsWithin = 3 * time.Minute
 
-// offline is a node whose control plane goes away.
+// offline is a node whose control plane becomes unavailable.
 type offline struct {
 	*joined.Node
 	t *testing.T
 }
 
-// TestOffline reboots a node while its API server is away.
+// TestOffline reboots a node while its API server is down.
 func TestOffline(t *testing.T) {
 	t.Parallel()
 	n := &offline{joined.Start(t, joined.Config{Options: joined.Options{Checkpoint: &kubelet.Checkpoint{KeyFile: keyFile(t, 1)}}}), t}
 	n.make("settings", "1")
 	app, gone, ends := n.Run(pod("app")), n.Run(pod("gone")), n.Run(pod("ends"))
-	n.awaitKept(app, gone, ends)
+	n.awaitCheckpointed(app, gone, ends)
 	t.Run("it starts its pods, and takes up what changed meanwhile", func(t *testing.T) { n.in(t).reconnects(app, gone, ends) })
 	t.Run("an API server that hangs is as good as away", func(t *testing.T) { n.in(t).hangs() })
 	t.Run("a pod that has ended does not run again", func(t *testing.T) { n.in(t).ended() })
@@ -64,8 +64,8 @@ func keyFile(t *testing.T, b byte) string {
 	return file
 }
 
-// pod returns a pod that cannot start without a ConfigMap, a Secret, the token of
-// its service account, the cluster's certificate, the list of services and the Node.
+// pod returns a pod that cannot start without a ConfigMap, a Secret, its service account token, the
+// cluster CA certificate, the list of Services and the Node.
 func pod(name string) *v1.Pod {
 	p := joined.Pod(name)
 	c := &p.Spec.Containers[0]
@@ -81,15 +81,14 @@ func pod(name string) *v1.Pod {
 	return p
 }
 
-// bound binds a pod to the node without the scheduler. That backs off from an API
-// server that was away, by up to a minute and the longer the more often: its pause
-// only becomes short again after two minutes without an outage.
+// bound binds a pod to the node directly. After an API server outage the scheduler backs off for up
+// to a minute, longer with each outage, and resets its backoff only after two minutes without one.
 func (n *offline) bound(p *v1.Pod) *v1.Pod {
 	p.Spec.NodeName = n.Name
 	return p
 }
 
-// make makes or changes the objects that pods use.
+// make creates or updates the objects that pods use.
 func (n *offline) make(name, value string) {
 	n.t.Helper()
 	core, ctx := n.Admin.CoreV1(), n.t.Context()
@@ -116,30 +115,30 @@ func (n *offline) must(err error) {
 
 func (n *offline) dir() string { return n.Instance.Path("checkpoint") }
 
-// kept returns what is on the disk, and whether each can be read. Folder.Files would
-// take away the file that the agent writes at that moment.
+// kept returns the checkpointed entries and whether each is readable. It does not use the
+// checkpoint's own listing, which would remove a file that the agent is writing.
 func (n *offline) kept() (map[checkpointfile.Key]bool, error) {
 	files, err := filepath.Glob(filepath.Join(n.dir(), "[^.]*"+checkpointfile.Suffix))
 	if err != nil {
 		return nil, err
 	}
-	folder := checkpoint.NewStore(checkpoint.StoreConfig{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
+	store := checkpoint.NewStore(checkpoint.StoreConfig{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
 	kept := map[checkpointfile.Key]bool{}
 	for _, file := range files {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			return nil, err
 		}
-		key, _, _ := checkpointfile.Decode(data, nil) // its name is in the clear
-		_, err = folder.Read(key)
+		key, _, _ := checkpointfile.Decode(data, nil) // its name is not encrypted
+		_, err = store.Read(key)
 		kept[key] = err == nil
 	}
 	return kept, nil
 }
 
-// awaitKept waits until the pods, a token of each, and what they use are on the disk.
-// A pod may be there first: it is kept before the API has told all that it uses.
-func (n *offline) awaitKept(pods ...*v1.Pod) {
+// awaitCheckpointed waits until the pods, a token for each, and the objects they use are checkpointed. A
+// pod may be written first, before the API has delivered all of its objects.
+func (n *offline) awaitCheckpointed(pods ...*v1.Pod) {
 	n.t.Helper()
 	used := []checkpointfile.Key{{Kind: checkpointfile.Node}, {Kind: checkpointfile.LastContact}}
 	for _, p := range pods {
@@ -148,8 +147,8 @@ func (n *offline) awaitKept(pods ...*v1.Pod) {
 			used = append(used, checkpointfile.Key{Kind: checkpointfile.Kind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name})
 		}
 	}
-	n.awaitKeptObjects(used...)
-	n.Eventually("the pods are kept", func(context.Context) (bool, error) {
+	n.awaitCheckpointedObjects(used...)
+	n.Eventually("the pods are checkpointed", func(context.Context) (bool, error) {
 		files, err := n.kept()
 		if err != nil {
 			return false, err
@@ -162,20 +161,20 @@ func (n *offline) awaitKept(pods ...*v1.Pod) {
 		}
 		for _, p := range pods {
 			if kept[p.UID] < 2 {
-				return false, fmt.Errorf("kept of pod %s: %d", p.Name, kept[p.UID])
+				return false, fmt.Errorf("checkpoint entries of pod %s: %d", p.Name, kept[p.UID])
 			}
 		}
 		return true, nil
 	})
 }
 
-// awaitKeptEnd waits until it is on the disk that a pod has ended. Its token need
-// not be: it may have ended before anybody looked.
-func (n *offline) awaitKeptEnd(pod *v1.Pod) {
+// awaitCheckpointedExit waits until the checkpoint records that a pod has terminated. Its token may be
+// missing: the pod may have terminated before the token was checkpointed.
+func (n *offline) awaitCheckpointedExit(pod *v1.Pod) {
 	n.t.Helper()
-	folder := checkpoint.NewStore(checkpoint.StoreConfig{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
-	n.Eventually("the pod's end is kept", func(context.Context) (bool, error) {
-		data, err := folder.Read(checkpointfile.PodKey(pod.Namespace, pod.Name, string(pod.UID)))
+	store := checkpoint.NewStore(checkpoint.StoreConfig{Dir: n.dir(), KeyFile: n.Options.Checkpoint.KeyFile})
+	n.Eventually("the pod's termination is checkpointed", func(context.Context) (bool, error) {
+		data, err := store.Read(checkpointfile.PodKey(pod.Namespace, pod.Name, string(pod.UID)))
 		if err != nil {
 			return false, err
 		}
@@ -187,8 +186,7 @@ func (n *offline) awaitKeptEnd(pod *v1.Pod) {
 	})
 }
 
-// awaitReport waits until the agent says what ok wants, no longer than a start may
-// take.
+// awaitReport waits until the agent's report satisfies ok, for no longer than a start may take.
 func (n *offline) awaitReport(what string, ok func(joined.Report) bool) joined.Report {
 	n.t.Helper()
 	deadline := time.Now().Add(startsWithin)
@@ -204,7 +202,7 @@ func (n *offline) awaitReport(what string, ok func(joined.Report) bool) joined.R
 	}
 }
 
-// show writes pods as `app ready`.
+// show formats pods as `app ready`.
 func show(pods []*v1.Pod) []string {
 	var all []string
 	for _, p := range pods {
@@ -223,7 +221,7 @@ func readies(pods ...string) func(joined.Report) bool {
 	return func(r joined.Report) bool { return slices.Equal(show(r.Pods), pods) }
 }
 
-// says reports whether a fault's object and message hold all of these.
+// says reports whether a problem's object and message contain all of these strings.
 func says(r joined.Report, parts ...string) bool {
 	for _, f := range r.Faults {
 		line := f.Object + ": " + f.Message
@@ -242,7 +240,7 @@ func (n *offline) file(p *v1.Pod, kind, volume, name string) string {
 	return string(data)
 }
 
-// bootWithoutAPI is a power cut, in a place without an uplink.
+// bootWithoutAPI simulates a power cut followed by a boot without the API server.
 func (n *offline) bootWithoutAPI() {
 	n.t.Helper()
 	n.Reboot()
@@ -264,7 +262,7 @@ func (n *offline) reconnects(app, gone, ends *v1.Pod) {
 		n.t.Errorf("faults: %v", r.Faults)
 	}
 	if r.Synced {
-		n.t.Error("the agent says that it has the pods of every source")
+		n.t.Error("the agent reports that it has the pods of every source")
 	}
 	if got := n.file(app, "configmap", "settings", "value") + n.file(app, "secret", "secret", "value"); got != "11" {
 		n.t.Errorf("content of the volumes: %q", got)
@@ -289,7 +287,7 @@ func (n *offline) reconnects(app, gone, ends *v1.Pod) {
 	n.Resume(controlplane.APIServer)
 	n.AwaitSynced()
 	n.AwaitGone(ends.Name, ends.UID)
-	n.Eventually("the pods that were deleted meanwhile go", func(context.Context) (bool, error) {
+	n.Eventually("the pods deleted during the outage are removed", func(context.Context) (bool, error) {
 		running := n.Running()
 		return len(running) == 1, fmt.Errorf("running: %v", running)
 	})
@@ -307,21 +305,21 @@ func (n *offline) reconnects(app, gone, ends *v1.Pod) {
 	if after := n.Running(); !maps.Equal(before, after) {
 		n.t.Errorf("containers %v, before the API was back %v", after, before)
 	}
-	if r := n.awaitReport("the agent answers", func(joined.Report) bool { return true }); says(r, "checkpoint") {
+	if r := n.awaitReport("the agent responds", func(joined.Report) bool { return true }); says(r, "checkpoint") {
 		n.t.Errorf("with the API: faults %v", r.Faults)
 	}
 	n.AwaitNoLeaks(app.UID)
 	n.awaitForgotten(gone, ends)
 }
 
-// awaitForgotten waits until nothing is kept of pods.
+// awaitForgotten waits until the checkpoint holds nothing for pods.
 func (n *offline) awaitForgotten(pods ...*v1.Pod) {
 	n.t.Helper()
-	n.Eventually("nothing of the pods is kept", func(context.Context) (bool, error) {
+	n.Eventually("the pods are removed from the checkpoint", func(context.Context) (bool, error) {
 		files, err := n.kept()
 		for key := range files {
 			if slices.ContainsFunc(pods, func(p *v1.Pod) bool { return key.Owner() == string(p.UID) }) {
-				err = fmt.Errorf("%s is kept", key)
+				err = fmt.Errorf("%s is still checkpointed", key)
 			}
 		}
 		return err == nil, err
@@ -336,7 +334,7 @@ func (n *offline) hangs() {
 	before := n.Running()
 	n.Thaw(controlplane.APIServer)
 	n.AwaitSynced()
-	n.awaitReport("it still is", readies("app ready"))
+	n.awaitReport("the pod is still ready", readies("app ready"))
 	if after := n.Running(); !maps.Equal(before, after) {
 		n.t.Errorf("containers %v, before the API was back %v", after, before)
 	}
@@ -352,13 +350,13 @@ func (n *offline) ended() {
 		}
 		return nil
 	})
-	n.awaitKeptEnd(p)
+	n.awaitCheckpointedExit(p)
 	n.bootWithoutAPI()
 	ended := func(r joined.Report) bool {
 		return slices.Equal(show(r.Pods), []string{"app ready", "job"}) &&
 			slices.ContainsFunc(r.Pods, func(p *v1.Pod) bool { return p.Name == "job" && p.Status.Phase == v1.PodSucceeded })
 	}
-	n.awaitReport("the job is known as ended", ended)
+	n.awaitReport("the job is reported as terminated", ended)
 	n.Resume(controlplane.APIServer)
 	n.AwaitSynced()
 	all, err := n.Containers(n.t.Context())
@@ -379,7 +377,7 @@ func (n *offline) ended() {
 
 func (n *offline) damaged(app *v1.Pod) {
 	other := n.Run(n.bound(pod("other")))
-	n.awaitKept(app, other)
+	n.awaitCheckpointed(app, other)
 	file := filepath.Join(n.dir(), checkpointfile.PodKey(other.Namespace, other.Name, string(other.UID)).File())
 	data, err := os.ReadFile(file)
 	n.must(err)
@@ -394,17 +392,17 @@ func (n *offline) damaged(app *v1.Pod) {
 	n.Resume(controlplane.APIServer)
 	n.AwaitSynced()
 	n.AwaitRunning("default/app/main", "default/other/main")
-	n.awaitKept(app, other)
+	n.awaitCheckpointed(app, other)
 	n.Delete("other")
 	n.AwaitGone("other", other.UID)
 	n.awaitForgotten(other)
 }
 
 func (n *offline) tooOld(app *v1.Pod) {
-	n.awaitKept(app)
+	n.awaitCheckpointed(app)
 	n.Options.Checkpoint.MaxAge = time.Nanosecond
 	n.bootWithoutAPI()
-	n.awaitReport("it is told what is not started", func(r joined.Report) bool { return says(r, "not started: default/app. ") && len(r.Pods) == 0 })
+	n.awaitReport("the agent reports the pods that it did not start", func(r joined.Report) bool { return says(r, "not started: default/app. ") && len(r.Pods) == 0 })
 	if running := n.Running(); len(running) > 0 {
 		n.t.Errorf("running: %v", running)
 	}
@@ -414,7 +412,7 @@ func (n *offline) tooOld(app *v1.Pod) {
 	n.awaitReport("with a longer age it starts", readies("app ready"))
 	before := n.Running()
 
-	n.KillAgent() // now it runs: it is adopted, however old what is known of it
+	n.KillAgent() // a running pod is adopted, however old its checkpoint
 	n.Options.Checkpoint.MaxAge = time.Nanosecond
 	n.StartAgent()
 	n.awaitReport("it is adopted", readies("app ready"))
@@ -430,10 +428,10 @@ func (n *offline) tooOld(app *v1.Pod) {
 }
 
 func (n *offline) anotherKey(app *v1.Pod) {
-	n.awaitKept(app)
+	n.awaitCheckpointed(app)
 	n.Options.Checkpoint.KeyFile = keyFile(n.t, 2)
 	n.bootWithoutAPI()
-	n.awaitReport("it is told why", func(r joined.Report) bool {
+	n.awaitReport("the agent reports the reason", func(r joined.Report) bool {
 		return says(r, "Pod default/app: ", "a different key") && len(r.Pods) == 0
 	})
 	if running := n.Running(); len(running) > 0 {
@@ -442,5 +440,5 @@ func (n *offline) anotherKey(app *v1.Pod) {
 	n.Resume(controlplane.APIServer)
 	n.AwaitSynced()
 	n.AwaitRunning("default/app/main")
-	n.awaitKept(app) // with the new key
+	n.awaitCheckpointed(app) // with the new key
 }

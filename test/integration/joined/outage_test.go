@@ -16,8 +16,8 @@ import (
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
-// TestOutage kills the API server under the agent, and the agent while it is
-// away. No container ends, and the node sees what happens after it.
+// TestOutage kills the API server while the agent runs, and then the agent during an outage. No
+// container stops, and the node sees later changes.
 func TestOutage(t *testing.T) {
 	t.Parallel()
 	n := joined.Start(t, joined.Config{})
@@ -30,9 +30,9 @@ func TestOutage(t *testing.T) {
 	n.Resume(controlplane.APIServer)
 	mark(t, n, "first")
 	awaitNoOutage(n)
-	// The new server may have forgotten what the old one had told.
+	// The restarted server may have lost the old server's watch history.
 	if got := joined.Lists(n.Requests("pods")); len(got) > 2 {
-		t.Errorf("over an outage the whole set was asked for %d times: %+v", len(got), got)
+		t.Errorf("during the outage pods were listed %d times: %+v", len(got), got)
 	}
 	if after := n.Running(); !maps.Equal(after, before) {
 		t.Errorf("after the outage: containers %v, before %v", after, before)
@@ -52,7 +52,7 @@ func TestOutage(t *testing.T) {
 		return false, fmt.Errorf("faults %v, %w", r.Faults, err)
 	})
 	if after := n.Running(); !maps.Equal(after, before) {
-		t.Errorf("the agent began again without the API: containers %v, before %v", after, before)
+		t.Errorf("the agent restarted without the API: containers %v, before %v", after, before)
 	}
 	n.Resume(controlplane.APIServer)
 	n.AwaitSynced()
@@ -79,7 +79,7 @@ func containers(t *testing.T, n *joined.Node) []joined.Container {
 	return all
 }
 
-// mark makes an edit, and waits until the node has seen it.
+// mark makes an edit and waits until the node has seen it.
 func mark(t *testing.T, n *joined.Node, name string) {
 	t.Helper()
 	pod := n.Create(joined.Pod(name))
@@ -88,9 +88,9 @@ func mark(t *testing.T, n *joined.Node, name string) {
 	n.AwaitGone(name, pod.UID)
 }
 
-// awaitOutage waits until the agent says that it cannot read pods.
+// awaitOutage waits until the agent reports that it cannot read pods.
 func awaitOutage(n *joined.Node) {
-	n.Eventually("the agent says that the API is away", func(ctx context.Context) (bool, error) {
+	n.Eventually("the agent reports the API outage", func(ctx context.Context) (bool, error) {
 		r, err := n.Report(ctx)
 		for _, f := range r.Faults {
 			if f.Object == "Pods" && !f.Since.IsZero() {
@@ -102,13 +102,13 @@ func awaitOutage(n *joined.Node) {
 }
 
 func awaitNoOutage(n *joined.Node) {
-	n.Eventually("the agent has no fault", func(ctx context.Context) (bool, error) {
+	n.Eventually("the agent reports no problem", func(ctx context.Context) (bool, error) {
 		r, err := n.Report(ctx)
 		return err == nil && len(r.Faults) == 0, fmt.Errorf("faults %v, %w", r.Faults, err)
 	})
 }
 
-// TestOlderServer: an API server that has no streaming lists.
+// TestOlderServer runs against an API server without streaming lists.
 func TestOlderServer(t *testing.T) {
 	t.Parallel()
 	n := joined.Start(t, joined.Config{APIServer: []string{"--feature-gates=WatchList=false"}})
@@ -127,11 +127,11 @@ func TestOlderServer(t *testing.T) {
 	}
 }
 
-// TestFrozen: an API server that hangs loses the connections of the node. The
-// watch goes on where it was once the server does.
+// TestFrozen checks that the node drops its connections to a hung API server, and resumes its watch
+// without a relist once the server recovers.
 func TestFrozen(t *testing.T) {
-	// The agent finds a dead connection sooner than by the defaults, 45 s. It alone:
-	// the test's own client would lose its connection just as the server goes on.
+	// Make the agent detect a dead connection sooner than the default 45 s. Only the agent: the
+	// test's own client would lose its connection just as the server resumes.
 	n := joined.Start(t, joined.Config{Options: joined.Options{
 		Env: []string{"HTTP2_READ_IDLE_TIMEOUT_SECONDS=2", "HTTP2_PING_TIMEOUT_SECONDS=2"},
 	}})
@@ -143,7 +143,7 @@ func TestFrozen(t *testing.T) {
 	mark(t, n, "thawed")
 	awaitNoOutage(n)
 	if got := joined.Lists(n.Requests("pods")); len(got) != 1 {
-		t.Errorf("the whole set was asked for %d times, want once: %+v", len(got), got)
+		t.Errorf("pods were listed %d times, want once: %+v", len(got), got)
 	}
 	if after := n.Running(); !maps.Equal(after, before) {
 		t.Errorf("containers %v, before %v", after, before)

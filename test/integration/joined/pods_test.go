@@ -20,15 +20,14 @@ import (
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
-// TestPods: what a pod of a real cluster does on this node, with the rights that
-// a node has there.
+// TestPods runs pods of a real cluster on this node, with a node's permissions.
 func TestPods(t *testing.T) {
 	t.Parallel()
 	n := joined.Start(t, joined.Config{})
 	t.Run("runs where the scheduler bound it and is told to the API", func(t *testing.T) { testStatus(t, n.In(t)) })
 	t.Run("its log comes through the API server", func(t *testing.T) { testLogs(t, n.In(t)) })
-	t.Run("what it uses comes through the API server", func(t *testing.T) { testFigures(t, n.In(t)) })
-	t.Run("the node's API lets in whom the cluster lets", func(t *testing.T) { testWhoGetsIn(t, n.In(t)) })
+	t.Run("what it uses comes through the API server", func(t *testing.T) { testStats(t, n.In(t)) })
+	t.Run("the node's API lets in whom the cluster lets", func(t *testing.T) { testAuth(t, n.In(t)) })
 	t.Run("the configuration that it shows is one", func(t *testing.T) { testConfigz(t, n.In(t)) })
 	t.Run("commands, attached input and ports come through the API server", func(t *testing.T) { testStreams(t, n.In(t)) })
 	t.Run("an edit restarts nothing", func(t *testing.T) { testEdit(t, n.In(t)) })
@@ -38,12 +37,12 @@ func TestPods(t *testing.T) {
 	t.Run("a static pod has a mirror", func(t *testing.T) { testMirror(t, n.In(t)) })
 	t.Run("of a static pod's name", func(t *testing.T) { testDuplicate(t, n.In(t)) })
 	n.AwaitNoLeaks(uids(t, n)...)
-	checkRights(t, n.Requests(""))
+	checkPermissions(t, n.Requests(""))
 }
 
-// checkRights fails the test if the node was refused anything but for a moment:
-// the server may learn of a pod, which gives the node rights, after the node does.
-func checkRights(t *testing.T, requests []joined.Request) {
+// checkPermissions fails the test if a request of the node stayed forbidden. Brief denials are expected:
+// the authorizer may learn of a pod, which grants the node permissions, after the node does.
+func checkPermissions(t *testing.T, requests []joined.Request) {
 	t.Helper()
 	refused := map[string]joined.Request{}
 	for _, r := range requests {
@@ -53,7 +52,7 @@ func checkRights(t *testing.T, requests []joined.Request) {
 			refused[r.Verb+" "+path] = r
 		default:
 			delete(refused, r.Verb+" "+path)
-			if values, err := url.ParseQuery(query); err == nil && r.Verb == "list" { // by name: that asks again for what a get asked
+			if values, err := url.ParseQuery(query); err == nil && r.Verb == "list" { // a request by name retries an earlier get
 				delete(refused, "get "+path+"/"+strings.TrimPrefix(values.Get("fieldSelector"), "metadata.name="))
 			}
 		}
@@ -63,7 +62,7 @@ func checkRights(t *testing.T, requests []joined.Request) {
 	}
 }
 
-// uids returns the pods that the node has.
+// uids returns the UIDs of the node's pods.
 func uids(t *testing.T, n *joined.Node) []types.UID {
 	t.Helper()
 	pods, err := n.Admin.CoreV1().Pods("").List(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=" + n.Name})
@@ -74,7 +73,7 @@ func uids(t *testing.T, n *joined.Node) []types.UID {
 	for _, p := range pods.Items {
 		uids = append(uids, p.UID)
 		if hash := p.Annotations["kubernetes.io/config.mirror"]; hash != "" {
-			uids = append(uids, types.UID(hash)) // of the static pod that it shows
+			uids = append(uids, types.UID(hash)) // of the static pod that it mirrors
 		}
 	}
 	return uids
@@ -99,7 +98,7 @@ func testStatus(t *testing.T, n *joined.Node) {
 	}
 }
 
-// volume is a file in a pod's volume.
+// volume returns the path of a file in a pod's volume.
 func volume(n *joined.Node, pod *v1.Pod, plugin, name, file string) string {
 	return filepath.Join(n.Instance.Path("kubelet", "pods", string(pod.UID), "volumes"), plugin, name, file)
 }
@@ -108,7 +107,7 @@ func testLogs(t *testing.T, n *joined.Node) {
 	p := joined.Pod("words", "echo", "good", "day")
 	p.Spec.RestartPolicy = v1.RestartPolicyNever
 	n.Create(p)
-	n.AwaitPod("words", "has ended well", func(pod *v1.Pod) error {
+	n.AwaitPod("words", "has succeeded", func(pod *v1.Pod) error {
 		if pod.Status.Phase != v1.PodSucceeded {
 			return fmt.Errorf("phase %s: %v", pod.Status.Phase, pod.Status.ContainerStatuses)
 		}
@@ -120,11 +119,11 @@ func testLogs(t *testing.T, n *joined.Node) {
 	}
 }
 
-// testFigures asks as "holdfast top" does.
-func testFigures(t *testing.T, n *joined.Node) {
+// testStats queries stats as "holdfast top" does.
+func testStats(t *testing.T, n *joined.Node) {
 	n.Run(joined.Pod("used"))
 	source := top.New(n.Admin.CoreV1())
-	n.AwaitPod("used", "has figures, and its volume", func(*v1.Pod) error {
+	n.AwaitPod("used", "has stats, including its volume", func(*v1.Pod) error {
 		r, err := source.Report(t.Context(), top.Scope{Namespace: "default", Pod: "used", Volumes: true})
 		if err != nil {
 			return err
@@ -201,25 +200,26 @@ func testGrace(t *testing.T, n *joined.Node) {
 	pod := n.Run(p)
 	before := n.Running()["default/slow/main"]
 	asked := time.Now()
-	var deleted v1.Pod // the answer itself: a look after it may come too late
+	var deleted v1.Pod // use the response: a later get may come too late
 	if err := n.Admin.CoreV1().RESTClient().Delete().Resource("pods").Namespace("default").Name("slow").Do(t.Context()).Into(&deleted); err != nil {
 		t.Fatal(err)
 	}
 	if deleted.DeletionTimestamp == nil || *deleted.DeletionGracePeriodSeconds != 30 {
 		t.Errorf("deletion: %+v", deleted.ObjectMeta)
 	}
-	// However late a look comes, none that is over before the hook finds it ended.
+	// However late a poll runs, one that finishes before the hook does must not find the container
+	// stopped.
 	n.Eventually("its hook has had its time", func(context.Context) (bool, error) {
 		got := n.Running()["default/slow/main"]
 		over := time.Since(asked) >= hookSeconds*time.Second
 		if !over && got != before {
-			t.Fatalf("within its grace %q runs, before %q", got, before)
+			t.Fatalf("within the grace period %q is running, before %q", got, before)
 		}
 		return over, nil
 	})
 	n.AwaitGone("slow", pod.UID)
 	if got := n.Running()["default/slow/main"]; got != "" {
-		t.Errorf("the API has it no more, and %s runs", got)
+		t.Errorf("the pod is deleted, but %s is still running", got)
 	}
 }
 
@@ -228,7 +228,7 @@ func testDeletedMeanwhile(t *testing.T, n *joined.Node) {
 	n.KillAgent()
 	n.Delete("forsaken")
 	if n.Running()["default/forsaken/main"] == "" {
-		t.Error("it does not run on without the agent")
+		t.Error("the pod did not keep running without the agent")
 	}
 	n.StartAgent()
 	n.AwaitGone("forsaken", pod.UID)
@@ -260,7 +260,7 @@ func testMirror(t *testing.T, n *joined.Node) {
 	n.AwaitNotRunning("default/" + mirror.Name + "/main")
 }
 
-// testDuplicate: the API has a pod of the name that a static pod takes.
+// testDuplicate covers an API pod whose name conflicts with a static pod.
 func testDuplicate(t *testing.T, n *joined.Node) {
 	name := "twin-" + n.Name
 	n.Run(joined.Pod(name))

@@ -20,18 +20,18 @@ import (
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
 
-// A process is an agent that was started.
+// A process is a started agent.
 type process struct {
 	cmd   *exec.Cmd
-	stdin io.Closer // its end is the agent's
+	stdin io.Closer // closing it stops the agent
 	done  chan error
 }
 
-// StartAgent starts the agent, which must not run. It does not wait for it.
+// StartAgent starts the agent, which must not be running. It does not wait for readiness.
 func (n *Node) StartAgent() {
 	n.t.Helper()
 	if n.life.agent != nil {
-		n.t.Fatal("the agent runs already")
+		n.t.Fatal("the agent is already running")
 	}
 	cert, key, err := n.Serving("kubelet-"+n.Name, "system:node:"+n.Name, n.Name, n.Instance.Gateway().String())
 	n.must("certificate of the agent", err)
@@ -62,31 +62,31 @@ func (n *Node) StartAgent() {
 	n.life.agent = p
 }
 
-// StopAgent ends the agent as SIGTERM does; pods go on.
+// StopAgent stops the agent with SIGTERM; pods keep running.
 func (n *Node) StopAgent() {
 	n.t.Helper()
 	n.must("stop the agent", n.signalAgent(syscall.SIGTERM))
 }
 
-// KillAgent ends the agent as a crash does.
+// KillAgent simulates a crash of the agent.
 func (n *Node) KillAgent() {
 	n.t.Helper()
-	_ = n.signalAgent(syscall.SIGKILL) // it says that it was killed
+	_ = n.signalAgent(syscall.SIGKILL) // the error only reports the kill
 }
 
 func (n *Node) signalAgent(sig syscall.Signal) error {
 	n.t.Helper()
 	if n.life.agent == nil {
-		n.t.Fatal("the agent does not run")
+		n.t.Fatal("the agent is not running")
 	}
-	_ = n.life.agent.cmd.Process.Signal(sig) // it may have ended by itself, which the wait tells
+	_ = n.life.agent.cmd.Process.Signal(sig) // it may have exited already, which the wait reports
 	err := <-n.life.agent.done
-	_ = n.life.agent.stdin.Close() // nobody reads it any more
+	_ = n.life.agent.stdin.Close() // its reader has exited
 	n.life.agent = nil
 	return err
 }
 
-// endAgent stops the agent if it runs, and shows its log if the test has failed.
+// endAgent stops the agent if it is running, and prints its log if the test failed.
 func (n *Node) endAgent() {
 	if n.life.agent != nil {
 		if err := n.signalAgent(syscall.SIGTERM); err != nil {
@@ -100,19 +100,19 @@ func (n *Node) endAgent() {
 	}
 }
 
-// AgentPID is the running agent's process.
+// AgentPID returns the process ID of the running agent.
 func (n *Node) AgentPID() int {
 	n.t.Helper()
 	if n.life.agent == nil {
-		n.t.Fatal("the agent does not run")
+		n.t.Fatal("the agent is not running")
 	}
 	return n.life.agent.cmd.Process.Pid
 }
 
-// LogFileOfAgent is where the agent writes, in all its lives.
+// LogFileOfAgent returns the path of the agent's log, which spans restarts.
 func (n *Node) LogFileOfAgent() string { return n.Instance.Path("agent.log") }
 
-// Report asks the running agent.
+// Report queries the running agent.
 func (n *Node) Report(ctx context.Context) (Report, error) {
 	client := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
@@ -133,7 +133,7 @@ func (n *Node) Report(ctx context.Context) (Report, error) {
 	return r, json.NewDecoder(resp.Body).Decode(&r)
 }
 
-// AwaitSynced waits until the agent has taken the pods of every source.
+// AwaitSynced waits until the agent has applied the pods of every source.
 func (n *Node) AwaitSynced() {
 	n.t.Helper()
 	n.Eventually("the agent has the pods of every source", func(ctx context.Context) (bool, error) {
@@ -142,13 +142,13 @@ func (n *Node) AwaitSynced() {
 	})
 }
 
-// AwaitReady waits until the API has the node as ready. What an earlier run of the
-// agent said counts until the controllers call the node silent.
+// AwaitReady waits until the Node object is Ready. The status from an earlier run of the agent
+// counts until the controllers mark the node unreachable.
 func (n *Node) AwaitReady() {
 	n.t.Helper()
 	n.Eventually("the node is ready", func(ctx context.Context) (bool, error) {
 		if n.life.agent == nil {
-			return false, fmt.Errorf("the agent does not run")
+			return false, fmt.Errorf("the agent is not running")
 		}
 		node, err := n.Admin.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
 		if err != nil {
