@@ -1,10 +1,10 @@
-# A pod that keeps its data in a folder of this machine, by way of a claim.
+# A pod that stores its data in a host directory, through a PersistentVolumeClaim.
 #
 #   holdfast kubectl get pv,pvc
 #   holdfast kubectl exec ledger-NODE -- /demo write /data/note "still here"
 #   holdfast kubectl exec ledger-NODE -- /demo cat /data/note
 #
-# Delete this file and put it back: the note is still there. The folder outlives
+# Delete this file and put it back: the note is still there. The directory outlives
 # the pod, the claim and "holdfast uninstall"; remove it yourself.
 apiVersion: v1
 kind: PersistentVolume
@@ -16,7 +16,7 @@ spec:
   accessModes: [ReadWriteOnce]
   persistentVolumeReclaimPolicy: Retain
   storageClassName: ""
-  claimRef: # this volume is for that claim alone
+  claimRef: # reserves this volume for that claim
     namespace: default
     name: ledger
   hostPath:

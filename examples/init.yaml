@@ -1,9 +1,9 @@
-# A pod that is set up before it starts, and has a helper beside it.
+# A pod with an init container and a sidecar.
 #
 #   holdfast kubectl logs prepared-NODE                # prints what the init container wrote
 #   holdfast kubectl logs prepared-NODE -c helper
 #
-# "prepare" runs to its end, then "helper" starts and stays (an init container
+# "prepare" runs to completion, then "helper" starts and keeps running (an init container
 # with restartPolicy Always is a sidecar), then "app".
 apiVersion: v1
 kind: Pod

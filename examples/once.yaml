@@ -1,9 +1,9 @@
-# A pod that does one thing and ends, in a namespace of its own.
+# A pod that runs to completion, in its own namespace.
 #
 #   holdfast kubectl -n chores get pod sweep-NODE          # Completed
 #   holdfast kubectl -n chores logs sweep-NODE
 #
-# It does not run again until the file changes or is taken out and put back.
+# It does not run again until the file changes or is removed and added again.
 apiVersion: v1
 kind: Namespace
 metadata:

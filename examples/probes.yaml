@@ -4,7 +4,7 @@
 #   holdfast kubectl describe pod probed-NODE                         # which probe fails, and why
 #   holdfast kubectl exec probed-NODE -- /demo write /state/ready yes # READY 1/1 a second later
 #
-# startupProbe holds the other two back until it succeeded once; readinessProbe
+# startupProbe delays the other two until it has succeeded once; readinessProbe
 # decides whether the pod is Ready; livenessProbe restarts the container.
 apiVersion: v1
 kind: Pod

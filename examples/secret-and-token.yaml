@@ -4,8 +4,8 @@
 #   holdfast kubectl exec vault-NODE -- /demo env DATABASE_USER
 #   holdfast kubectl exec vault-NODE -- /demo ls /var/run/secrets/kubernetes.io/serviceaccount
 #
-# The token says who the pod is to the API. It may do nothing until a RoleBinding
-# gives it something: kubectl create rolebinding … --serviceaccount=default:vault
+# The token identifies the pod to the API. It has no permissions until a RoleBinding
+# grants some: kubectl create rolebinding … --serviceaccount=default:vault
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,4 +1,4 @@
-# A pod that keeps its data in a volume which the node makes for it.
+# A pod that stores its data in a dynamically provisioned volume.
 #
 #   holdfast kubectl exec notes-NODE -- /demo write /data/note "still here"
 #   holdfast kubectl get pvc notes

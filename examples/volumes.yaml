@@ -1,5 +1,5 @@
-# A pod with volumes that need nothing beside it: memory, an image as a read-only
-# folder, and files that tell the pod about itself.
+# A pod with volumes that need no other objects: memory, an image as a read-only
+# directory, and downward API files.
 #
 #   holdfast kubectl exec shelf-NODE -- /demo cat /about/labels
 #   holdfast kubectl exec shelf-NODE -- /demo ls /image
@@ -11,11 +11,11 @@ metadata:
     app: shelf
 spec:
   volumes:
-    - name: scratch # gone with the pod, never on the disk
+    - name: scratch # removed with the pod, never written to disk
       emptyDir:
         medium: Memory
         sizeLimit: 16Mi
-    - name: image # pulled as a container's image is
+    - name: image # pulled like a container image
       image:
         reference: holdfast.local/demo:latest
         pullPolicy: IfNotPresent

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Builds the programs that Holdfast runs pods with, from the modules pinned in
-# this folder's go.mod:
+# Builds the binaries that Holdfast runs pods with, from the modules pinned in
+# this directory's go.mod:
 #
 #   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,demo,holdfast-dns}
 #   OUTDIR/cni/{bridge,host-local,loopback,portmap}
@@ -10,7 +10,7 @@
 # go build is incremental, so a second run takes seconds. runc is the only one
 # that needs C: it enters namespaces before the Go runtime starts. It is linked
 # statically so that all of these run on any distribution; libseccomp's headers
-# and its static library (Debian: libseccomp-dev) must be there.
+# and its static library (Debian: libseccomp-dev) must be installed.
 set -eu
 
 if [ $# -ne 1 ]; then
@@ -26,7 +26,7 @@ if ! pkg-config --exists libseccomp 2>/dev/null && [ ! -e /usr/include/seccomp.h
 	exit 1
 fi
 
-# One file is replaced in one step: the old program may be running.
+# Replace each file atomically: the old binary may be running.
 # build CGO TAGS LDFLAGS NAME PACKAGE
 build() {
 	echo "build $4"
@@ -38,7 +38,7 @@ build() {
 	fi
 }
 
-# version MODULE prints the pinned version, stamped into the programs.
+# version MODULE prints the pinned version, stamped into the binaries.
 version() { go list -C "$here" -m -f '{{.Version}}' "$1"; }
 
 containerd=github.com/containerd/containerd/v2

@@ -16,12 +16,12 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// resourceVersion is that of everything in a list. Changes go to a watch alone, so each server
-// starts with the same cluster.
+// resourceVersion is the version of every listed object. Changes are sent only to a watch, so each
+// server starts with the same cluster.
 const resourceVersion = "1"
 
-// handler is as much of an API server as a metrics server needs. A real one with 150,000
-// pods would leave the servers that are measured no processor.
+// handler implements as much of an API server as a metrics server needs. A real one with 150,000
+// pods would leave no CPU for the servers under test.
 func (c *cluster) handler() http.Handler {
 	full := c.pods("v1", "Pod", func(p *corev1.Pod) message { return p })
 	metadata := c.pods("meta.k8s.io/v1", "PartialObjectMetadata", func(p *corev1.Pod) message {
@@ -62,7 +62,7 @@ func (c *cluster) pods(apiVersion, kind string, form func(*corev1.Pod) message) 
 type message interface{ Marshal() ([]byte, error) }
 
 func marshal(m message) []byte {
-	data, _ := m.Marshal() // the generated code has no way to fail
+	data, _ := m.Marshal() // the generated code cannot fail
 	return data
 }
 
@@ -70,11 +70,12 @@ func marshal(m message) []byte {
 type collection struct {
 	apiVersion, kind string
 	items            [][]byte
-	changes          <-chan *corev1.Pod // nil: nothing changes
+	changes          <-chan *corev1.Pod // nil if nothing changes
 	encode           func(*corev1.Pod) []byte
 }
 
-// newCollection encodes the objects beforehand, so that no server's start includes that.
+// newCollection encodes the objects in advance, so that encoding does not count toward a server's
+// startup time.
 func newCollection(apiVersion, kind string, count int, item func(int) message) *collection {
 	c := &collection{apiVersion: apiVersion, kind: kind, items: make([][]byte, count)}
 	for i := range count {
@@ -88,7 +89,7 @@ func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.FormValue("watch") == "" {
 		w.Header().Set("Content-Type", runtime.ContentTypeProtobuf)
 		c.list(out)
-		_ = out.Flush() // fails only if the client has gone
+		_ = out.Flush() // fails only if the client has disconnected
 		return
 	}
 	w.Header().Set("Content-Type", runtime.ContentTypeProtobuf+";stream=watch")
@@ -111,12 +112,12 @@ func (c *collection) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// field returns what precedes size bytes of a field.
+// field returns the header of a protobuf field of size bytes.
 func field(number protowire.Number, size int) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(nil, number, protowire.BytesType), uint64(size))
 }
 
-// envelope returns what precedes size bytes of an object: the start of a runtime.Unknown.
+// envelope returns the start of a runtime.Unknown that wraps an object of size bytes.
 func (c *collection) envelope(kind string, size int) []byte {
 	meta := marshal(&runtime.TypeMeta{APIVersion: c.apiVersion, Kind: kind})
 	return slices.Concat([]byte("k8s\x00"), field(1, len(meta)), meta, field(2, size))

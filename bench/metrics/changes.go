@@ -16,11 +16,11 @@ const (
 	changesPerSecond = 500
 	// maxChangingNodes is the largest cluster in which changes stand out from the noise of scrapes.
 	maxChangingNodes = 100
-	// lastChange is the label by which the last change shows in the metrics API.
+	// lastChange is the label that identifies the last change in the metrics API.
 	lastChange = "last-change"
 )
 
-// measureChanges has pods change for a period, as they do when a kubelet reports a status.
+// measureChanges updates pods for one period, as kubelets do when they report status.
 func (t *trial) measureChanges(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, t.resolution+readyTimeout)
 	defer cancel()
@@ -38,7 +38,7 @@ func (t *trial) measureChanges(ctx context.Context) error {
 			select {
 			case t.cluster.changes <- pod:
 			case <-ctx.Done():
-				return fmt.Errorf("nobody watches pods: %w", ctx.Err())
+				return fmt.Errorf("no client is watching pods: %w", ctx.Err())
 			}
 		}
 		return t.awaitChange(ctx, pod)
@@ -48,7 +48,7 @@ func (t *trial) measureChanges(ctx context.Context) error {
 	return err
 }
 
-// awaitChange checks the work: a server that does not read its watch would look cheap.
+// awaitChange verifies the work: a server that does not read its watch would look cheap.
 func (t *trial) awaitChange(ctx context.Context, pod *corev1.Pod) error {
 	for {
 		var served v1beta1.PodMetrics

@@ -27,15 +27,15 @@ const (
 	token            = "benchmark"
 )
 
-// A cluster is simulated kubelets, and an API server that lists their nodes and pods.
+// A cluster consists of simulated kubelets and an API server that lists their nodes and pods.
 type cluster struct {
 	ca       *kubeletsim.Authority
 	kubelets []*kubeletsim.Kubelet
 	api      *httptest.Server
 	created  metav1.Time
 
-	changes     chan *corev1.Pod // taken by the one watch of pods
-	changeBytes atomic.Int64     // of the pods that it has sent for them
+	changes     chan *corev1.Pod // consumed by the single pod watch
+	changeBytes atomic.Int64     // total size of the pods sent for those changes
 }
 
 func startCluster(ctx context.Context, nodes int) (*cluster, error) {
@@ -98,7 +98,7 @@ func simulatedPod(node, app int) kubeletsim.Pod {
 	return p
 }
 
-// managedFields stands for those of a Deployment's pod: two managers, 2 KB together.
+// managedFields approximates those of a Deployment's pod: two managers, 2 KB in total.
 var managedFields = func() []metav1.ManagedFieldsEntry {
 	fields := metav1.NewFieldsV1(`{"f:` + strings.Repeat("x", 1000) + `":{}}`)
 	return []metav1.ManagedFieldsEntry{

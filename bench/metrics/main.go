@@ -1,6 +1,6 @@
-// Command metrics measures Holdfast's metrics server beside upstream's. Each runs as a
-// process of its own, in turn and several times, against the same simulated kubelets and API
-// server, with the same flags and the same requests. `bench/run metrics` builds both.
+// Command metrics compares Holdfast's metrics server with upstream's. Each runs as a separate
+// process, alternately and several times, against the same simulated kubelets and API server, with
+// the same flags and requests. `bench/run metrics` builds both.
 package main
 
 import (
@@ -30,7 +30,7 @@ func main() {
 	o := options{sizes: []int{100, 1000, 5000}}
 	flag.StringVar(&o.holdfast, "holdfast", "bin/bench/holdfast-metrics-server", "our `program`")
 	flag.StringVar(&o.upstream, "upstream", "bin/bench/metrics-server", "upstream's `program`")
-	flag.StringVar(&o.page, "page", "", "the `file` whose part is replaced; none: print only")
+	flag.StringVar(&o.page, "page", "", "the `file` whose section is replaced; if empty, only print the results")
 	flag.DurationVar(&o.resolution, "resolution", 10*time.Second, "the servers' --metric-resolution")
 	flag.IntVar(&o.rounds, "rounds", 2, "periods over which scraping is measured")
 	flag.DurationVar(&o.load, "load", 400*time.Millisecond, "how long each request is repeated")

@@ -58,29 +58,29 @@ func queries(nodes int) []query {
 	return list
 }
 
-// A comparison is the results at one size, by run. The speed of a shared machine drifts by a
-// third within minutes, so one run says little.
+// A comparison holds the results at one size, by run. The speed of a shared host drifts by a third
+// within minutes, so a single run is unreliable.
 type comparison struct {
 	nodes          int
 	ours, upstream runs
-	volumes        runs // ours, with volumes collected at every scrape
+	volumes        runs // Holdfast, with volumes collected at every scrape
 }
 
-// A result is what one server took.
+// A result holds the measurements of one server.
 type result struct {
 	nodes               int
 	ready, cpuPerScrape time.Duration
 	steady, peak        int64         // resident bytes
 	listMemory          int64         // how far resident bytes rise while all pods are listed
 	busyScrapes         float64       // in a period, while requests are measured
-	readyNodes          int           // served once it said that it was ready
+	readyNodes          int           // served once the server reported ready
 	correct             int           // containers served with the simulated usage
 	cpuPerChange        time.Duration // of a pod
 	bytesPerChange      int64
 	loads               []load
 }
 
-// A load is what one query took.
+// A load holds the measurements of one query.
 type load struct {
 	query
 	p50, p99, cpu    time.Duration
@@ -118,7 +118,7 @@ func compare(ctx context.Context, o *options, nodes int, log *slog.Logger) (comp
 	return c, nil
 }
 
-// A trial is one server's time on a cluster.
+// A trial is one run of a server against a cluster.
 type trial struct {
 	*options
 	cluster *cluster
@@ -190,7 +190,8 @@ func (t *trial) measureRequests(ctx context.Context, queries []query) error {
 		return err
 	}
 	began, scrapes := time.Now(), t.cluster.scrapes()
-	// The first is in the overview: long enough for upstream's collections, which are seconds apart.
+	// The first query appears in the overview, so it runs long enough to span upstream's garbage
+	// collections, which are seconds apart.
 	if err := t.measureQuery(ctx, queries[0], t.resolution); err != nil {
 		return err
 	}
@@ -246,7 +247,7 @@ func (t *trial) measureScrapes(ctx context.Context) error {
 	return nil
 }
 
-// countCorrect checks the work: a server that drops samples would look cheap.
+// countCorrect verifies the work: a server that drops samples would look cheap.
 func (t *trial) countCorrect(ctx context.Context) (n int, err error) {
 	var list v1beta1.PodMetricsList
 	if err := t.server.decode(ctx, group+"/pods", &list); err != nil {
@@ -262,7 +263,7 @@ func (t *trial) countCorrect(ctx context.Context) (n int, err error) {
 	return n, nil
 }
 
-// checkVolumes checks the work of a server that is measured for its volumes alone.
+// checkVolumes verifies the work of a server that is measured only for its volumes.
 func (t *trial) checkVolumes(ctx context.Context) error {
 	var page strings.Builder
 	if _, err := t.server.get(ctx, query{path: "/metrics/storage"}, &page); err != nil {

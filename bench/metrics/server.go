@@ -41,14 +41,14 @@ type server struct {
 	client *http.Client
 }
 
-// startServer starts command, with its output in log and its files beside that.
+// startServer starts command, with its output in log and its files in the same directory.
 func startServer(ctx context.Context, c *cluster, resolution time.Duration, log *os.File, command []string) (*server, error) {
 	dir := filepath.Dir(log.Name())
 	config := filepath.Join(dir, "kubeconfig")
 	if err := os.WriteFile(config, fmt.Appendf(nil, kubeconfig, c.api.URL, base64.StdEncoding.EncodeToString(c.ca.PEM()), token), 0o600); err != nil {
 		return nil, err
 	}
-	// An address of its own, so that no outgoing connection takes the port meanwhile.
+	// Use a dedicated address, so that no outgoing connection takes the port in the meantime.
 	probe, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.2:0")
 	if err != nil {
 		return nil, err
@@ -60,7 +60,7 @@ func startServer(ctx context.Context, c *cluster, resolution time.Duration, log 
 	s := &server{
 		cmd: exec.CommandContext(ctx, command[0], command[1:]...),
 		url: "https://" + address.String(),
-		// HTTP/2 and an unverified certificate, as the aggregation layer has it.
+		// HTTP/2 and an unverified certificate, like the aggregation layer.
 		client: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true, DisableCompression: true}},
 	}
 	s.cmd.Args = append(s.cmd.Args,
@@ -74,7 +74,7 @@ func startServer(ctx context.Context, c *cluster, resolution time.Duration, log 
 }
 
 func (s *server) stop() {
-	_ = s.cmd.Process.Kill() // it may have ended
+	_ = s.cmd.Process.Kill() // it may have exited
 	_ = s.cmd.Wait()         // it was killed
 }
 
@@ -92,7 +92,7 @@ func (s *server) awaitReady(ctx context.Context) error {
 	}
 }
 
-// get copies an answer to body, as it was sent, and returns its size.
+// get copies the undecoded response to body and returns its size.
 func (s *server) get(ctx context.Context, q query, body io.Writer) (int64, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url+q.path, nil)
 	if err != nil {
@@ -113,7 +113,8 @@ func (s *server) get(ctx context.Context, q query, body io.Writer) (int64, error
 	if response.StatusCode != http.StatusOK {
 		return 0, fmt.Errorf("GET %s: %s", q.path, response.Status)
 	}
-	// Without ReadFrom: in pieces of 32 KiB, as the aggregation layer reads. The server is told of each.
+	// Hide ReadFrom to read in 32 KiB chunks, like the aggregation layer. Each read is acknowledged
+	// to the server.
 	return io.Copy(struct{ io.Writer }{body}, response.Body)
 }
 
@@ -153,7 +154,7 @@ func (s *server) memory(field string) (int64, error) {
 	return kibibytes << 10, err
 }
 
-// takePeak returns the most resident bytes since it was last called; see proc_pid_clear_refs(5).
+// takePeak returns the peak resident bytes since the last call; see proc_pid_clear_refs(5).
 func (s *server) takePeak() (int64, error) {
 	peak, err := s.memory("VmHWM")
 	if err != nil {

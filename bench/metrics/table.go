@@ -128,7 +128,7 @@ func (rs runs) requests(query int) string {
 	return fmt.Sprint(made)
 }
 
-// lost stands for a difference that is lost in the noise.
+// lost represents a difference that is within the noise.
 const lost = "–"
 
 func ratio(a, b float64) string {
@@ -144,7 +144,7 @@ func duration(nanoseconds float64) string { return scaled(nanoseconds, "ns", "µ
 
 func size(bytes float64) string { return scaled(bytes, "B", "kB", "MB", "GB") }
 
-// scaled gives three digits, in the unit that fits.
+// scaled formats a value with three digits in a suitable unit.
 func scaled(n float64, units ...string) string {
 	if n <= 0 {
 		return lost

@@ -1,5 +1,4 @@
-// Package page writes what a benchmark measured into a page of the
-// documentation.
+// Package page writes benchmark results into a documentation page.
 package page
 
 import (
@@ -8,12 +7,12 @@ import (
 	"strings"
 )
 
-// Replace puts text between the lines of a part of a file, which are
+// Replace puts text between the marker lines of a section of a file,
 //
 //	<!-- begin PART: written by make bench -->
 //	<!-- end PART -->
 //
-// and leaves the rest as it is. A file without those lines is an error.
+// and leaves the rest unchanged. It returns an error if the markers are missing.
 func Replace(file, part, text string) error {
 	old, err := os.ReadFile(file)
 	if err != nil {

@@ -11,11 +11,11 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// gone is the state of a pod that the API has no more.
+// gone is the state of a pod that has been deleted from the API.
 const gone = "gone"
 
-// A follower knows the pods by a watch. It reads it only in await, and so belongs
-// to one goroutine.
+// A follower tracks pods through a watch, which it reads only in await. It is not safe for
+// concurrent use.
 type follower struct {
 	client kubernetes.Interface
 	events watch.Interface
@@ -29,7 +29,7 @@ func follow(ctx context.Context, client kubernetes.Interface) (*follower, error)
 
 func (f *follower) Stop() { f.events.Stop() }
 
-// open begins the watch, after a list: an API server may end a watch at any time.
+// open lists the pods and starts the watch; an API server may close a watch at any time.
 func (f *follower) open(ctx context.Context) error {
 	pods := f.client.CoreV1().Pods(metav1.NamespaceDefault)
 	list, err := pods.List(ctx, metav1.ListOptions{LabelSelector: label})
@@ -46,7 +46,7 @@ func (f *follower) open(ctx context.Context) error {
 	return err
 }
 
-// next takes in the next event, until limited is done.
+// next applies the next event, waiting until limited is done.
 func (f *follower) next(ctx, limited context.Context) error {
 	select {
 	case e, ok := <-f.events.ResultChan():
@@ -65,9 +65,9 @@ func (f *follower) next(ctx, limited context.Context) error {
 	}
 }
 
-// await returns the moment at which the last of the pods got to a state.
+// await returns the time at which the last of the pods reached a state.
 func (f *follower) await(ctx context.Context, names []string, state string) (time.Time, error) {
-	limited, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("not within %v", patience))
+	limited, cancel := context.WithTimeoutCause(ctx, waitTimeout, fmt.Errorf("not within %v", waitTimeout))
 	defer cancel()
 	for {
 		missing := 0

@@ -8,33 +8,32 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 )
 
-// Sizes are how many pods a node has, in turn, when its agent is looked at. The last
-// is as many as a node takes.
+// Sizes are the pod counts at which the agent is measured. The last is a node's capacity.
 var Sizes = [...]int{0, 10, 50, 110}
 
 const (
-	// settle is how long after the last pod runs before a minute counts.
+	// settle is the delay between the last pod running and the start of the measurement.
 	settle = 20 * time.Second
-	// idle is how long the agent is watched while nothing happens.
+	// idle is how long the idle agent is observed.
 	idle = time.Minute
-	// restarts is how often the agent is started anew, with restartSize pods.
+	// restarts is how often the agent is restarted, with restartSize pods.
 	restarts, restartSize = 5, 50
 )
 
-// A Footprint is what an agent takes of the machine while nothing happens.
+// A Footprint is an agent's resource usage while idle.
 type Footprint struct {
-	Idle    [len(Sizes)]procfs.Usage // in the end of the minute; CPU: of that minute
-	Restart Series                   // start of the agent → a pod runs that was bound before
+	Idle    [len(Sizes)]procfs.Usage // at the end of the minute; CPU: during it
+	Restart Series                   // agent start → a previously bound pod is running
 }
 
-// MeasureFootprint fills a node step by step. stop ends its agent, and start starts it
-// and returns its process ID. The node has no pods afterwards.
+// MeasureFootprint fills a node step by step. stop stops its agent, and start starts it and returns
+// its process ID. The node has no pods afterwards.
 func MeasureFootprint(ctx context.Context, n Node, stop func() error, start func() (int, error)) (*Footprint, error) {
 	w, err := follow(ctx, n.Client)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { w.Stop() }() // the one that is open then
+	defer func() { w.Stop() }() // whichever watch is open by then
 	f := &Footprint{}
 	var pods []string
 	for i, size := range Sizes {
@@ -67,8 +66,8 @@ func MeasureFootprint(ctx context.Context, n Node, stop func() error, start func
 	return f, err
 }
 
-// comeBack binds a pod while no agent runs, and returns how long after the start of
-// the next one the API says that the pod runs.
+// comeBack binds a pod while the agent is stopped, and returns the time from the agent's restart
+// until the API reports the pod as running.
 func (n *Node) comeBack(ctx context.Context, w *follower, pod string, start func() (int, error)) (time.Duration, error) {
 	if _, err := n.create(ctx, []string{pod}); err != nil {
 		return 0, err
@@ -87,7 +86,7 @@ func (n *Node) comeBack(ctx context.Context, w *follower, pod string, start func
 	return ended.Sub(began), err
 }
 
-// idleMinute waits until the agent has settled, and returns what it uses then.
+// idleMinute waits until the agent has settled, and returns its idle usage.
 func idleMinute(ctx context.Context, agent int) (u procfs.Usage, err error) {
 	if err := pause(ctx, settle); err != nil {
 		return u, err
@@ -114,7 +113,7 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// FootprintTable is what was measured, for people: ours alone, or beside upstream.
+// FootprintTable formats the results as Markdown: Holdfast's alone, or next to upstream's.
 func FootprintTable(ours, upstream *Footprint) string {
 	t := newTable(ours, upstream)
 	for i, size := range Sizes {

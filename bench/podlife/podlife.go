@@ -1,10 +1,9 @@
-// Package podlife measures what pods' lives cost on a node, from outside: how soon
-// the API says that they run and that they are gone, and what the agent's process
-// uses meanwhile. The node may be ours or another; whoever calls Measure has
-// started it, and it has no pods.
+// Package podlife measures the cost of the pod lifecycle from outside a node: how soon the API
+// reports pods as running and as deleted, and what the agent process uses meanwhile. It works with
+// any kubelet. The caller of Measure starts the node, which must have no pods.
 //
-// Its benchmark measures a node of ours that is joined to a real control plane,
-// and the upstream kubelet in the same place.
+// Its benchmark measures a Holdfast node joined to a real control plane, and then the upstream
+// kubelet in its place.
 package podlife
 
 import (
@@ -20,45 +19,43 @@ import (
 )
 
 const (
-	// patience bounds every wait; it is far above anything measured.
-	patience = 3 * time.Minute
-	// warmUp is how many pods go first and are not counted.
+	// waitTimeout bounds every wait; it is far above anything measured.
+	waitTimeout = 3 * time.Minute
+	// warmUp is the number of initial pods that are not counted.
 	warmUp = 2
 	label  = "podlife"
-	// Crowd is how many pods a burst has.
+	// Crowd is the number of pods in a burst.
 	Crowd = 20
-	// Half is half as many as a full node has.
+	// Half is half the number of pods on a full node.
 	Half = 50
 )
 
 // Node is the node that is measured.
 type Node struct {
-	// Name is put into the pods, so that no scheduler has a part in it. Empty: whoever
-	// binds pods does.
+	// Name is set as the pods' node name, which bypasses the scheduler. If empty, the cluster binds
+	// the pods.
 	Name string
-	// Image of the pods, which is there already. It is given the argument "serve"
-	// and ends at the first signal.
+	// Image is the pods' image, which must be present. It is run with the argument "serve" and must
+	// exit on the first signal.
 	Image string
-	// Client of an administrator.
+	// Client is an administrator's client.
 	Client kubernetes.Interface
-	// Agent and Runtime are process IDs: of the agent, and of the container
-	// runtime's server.
+	// Agent and Runtime are the process IDs of the agent and of the container runtime daemon.
 	Agent, Runtime int
 	// Single is how many pods to start one at a time, Bursts how many bursts. Default: 20, 3.
 	Single, Bursts int
-	// Requests returns how many requests the API server has had of the node. Nil: it is
-	// not known.
+	// Requests returns how many requests the node has sent to the API server. It is nil if unknown.
 	Requests func() int
-	// Pods is the agent's folder of pods on this machine. Empty: how soon a changed
-	// ConfigMap is in a pod is not measured.
+	// Pods is the agent's pods directory on this host. If empty, ConfigMap propagation is not
+	// measured.
 	Pods string
-	// Say is told how far it is. Default: nobody.
+	// Say receives progress messages. It is optional.
 	Say func(format string, args ...any)
 
-	configMap bool // pods have one as a volume
+	configMap bool // whether pods mount a ConfigMap
 }
 
-// A Life is what was measured.
+// A Life holds the results of Measure.
 type Life struct {
 	Start, Gone Series // pods one at a time: create → Running; delete → gone
 	Burst       Series // Crowd pods at once → all Running
@@ -71,13 +68,13 @@ type Life struct {
 	Full                 procfs.Usage // agent, with 2*Half pods
 }
 
-// A cost is what each pod takes.
+// A cost is the resource usage per pod.
 type cost struct {
-	Agent, Runtime time.Duration // processor time
+	Agent, Runtime time.Duration // CPU time
 	Requests       float64       // to the API server
 }
 
-// Measure takes a node through everything. The node has no pods afterwards.
+// Measure runs all measurements on a node. The node has no pods afterwards.
 func Measure(ctx context.Context, n Node) (l *Life, err error) {
 	if n.Say == nil {
 		n.Say = func(string, ...any) {}
@@ -95,7 +92,7 @@ func Measure(ctx context.Context, n Node) (l *Life, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { w.Stop() }() // the one that is open then
+	defer func() { w.Stop() }() // whichever watch is open by then
 	l = &Life{}
 	for _, step := range []func(context.Context, Node, *follower) error{l.single, l.bursts, l.fill, l.update} {
 		if err := step(ctx, n, w); err != nil {
@@ -181,7 +178,7 @@ func crowd(prefix string, size int) []string {
 	return names
 }
 
-// used is what the processes have used until now.
+// used returns the processes' cumulative usage.
 func (n Node) used() (c cost, err error) {
 	agent, err := procfs.ReadUsage(n.Agent)
 	if err != nil {
@@ -199,8 +196,8 @@ func (n Node) since(began cost, pods int) (cost, error) {
 	}, err
 }
 
-// start creates pods and returns how long after the first request the API says
-// that all run.
+// start creates pods and returns the time from the first request until the API reports all as
+// running.
 func (n Node) start(ctx context.Context, w *follower, names []string) (time.Duration, error) {
 	began, err := n.create(ctx, names)
 	if err != nil {
@@ -221,8 +218,7 @@ func (n Node) create(ctx context.Context, names []string) (began time.Time, err 
 	return began, nil
 }
 
-// remove deletes pods and returns how long after the first request the API says
-// that all are gone.
+// remove deletes pods and returns the time from the first request until all are gone from the API.
 func (n Node) remove(ctx context.Context, w *follower, names []string) (time.Duration, error) {
 	began := time.Now()
 	for _, name := range names {

@@ -20,15 +20,15 @@ import (
 )
 
 var (
-	upstream = flag.String("upstream", "", "the upstream kubelet's program; empty: ours alone is measured")
-	holdfast = flag.String("holdfast", "", "the program holdfast-kubelet, for the footprint")
+	upstream = flag.String("upstream", "", "the upstream kubelet binary; if empty, only Holdfast is measured")
+	holdfast = flag.String("holdfast", "", "the holdfast-kubelet binary, for the footprint")
 	out      = flag.String("page", "", "Markdown file to put the table into; empty: none")
 )
 
 func TestMain(m *testing.M) { joined.Main(m) }
 
-// BenchmarkPodLife measures our agent and then the upstream kubelet on the same
-// control plane, each with a containerd of its own of the same build.
+// BenchmarkPodLife measures Holdfast's agent and then the upstream kubelet on the same control
+// plane, each with its own containerd of the same build.
 func BenchmarkPodLife(b *testing.B) {
 	for range b.N {
 		measure(b)
@@ -57,8 +57,8 @@ func measure(b *testing.B) {
 	}
 }
 
-// BenchmarkFootprint measures bin/holdfast-kubelet and then the upstream kubelet, each
-// with the same configuration, on a node and a containerd of its own.
+// BenchmarkFootprint measures bin/holdfast-kubelet and then the upstream kubelet with the same
+// configuration, each on its own node and containerd.
 func BenchmarkFootprint(b *testing.B) {
 	for range b.N {
 		head, err := page.Head("footprint", "Single")
@@ -104,7 +104,7 @@ func life(b *testing.B, n *joined.Node, what string, agent int, pods string) *po
 	return l
 }
 
-// awaitAccount waits for the account that every pod of the namespace has.
+// awaitAccount waits for the namespace's default service account.
 func awaitAccount(b *testing.B, n *joined.Node) {
 	b.Helper()
 	n.Eventually("the namespace has its account", func(ctx context.Context) (bool, error) {
@@ -113,7 +113,7 @@ func awaitAccount(b *testing.B, n *joined.Node) {
 	})
 }
 
-// isReady says whether the node says that it is ready.
+// isReady reports whether the node is Ready.
 func isReady(ctx context.Context, n *joined.Node) (bool, error) {
 	node, err := n.Admin.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
 	if err != nil {

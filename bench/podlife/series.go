@@ -6,11 +6,10 @@ import (
 	"time"
 )
 
-// A Series are repeated measurements of one thing.
+// A Series holds repeated measurements of one quantity.
 type Series []time.Duration
 
-// Quantile returns the smallest value that at least the share q of all does
-// not exceed; 0 of none.
+// Quantile returns the q-quantile by nearest rank, or 0 if the series is empty.
 func (s Series) Quantile(q float64) time.Duration {
 	if len(s) == 0 {
 		return 0

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// Table is what was measured, for people: ours alone, or beside upstream.
+// Table formats the results as Markdown: Holdfast's alone, or next to upstream's.
 func Table(ours, upstream *Life) string {
 	t := newTable(ours, upstream)
 	lifeRows(t)
 	return t.String()
 }
 
-// A table has a row for each value of a T: ours and, unless nil, upstream's.
+// A table has a row for each value of a T: Holdfast's and, unless nil, upstream's.
 type table[T any] struct {
 	strings.Builder
 	ours, upstream *T
@@ -39,7 +39,7 @@ func (t *table[T]) row(what, form string, value func(*T) float64) {
 	t.WriteString("\n")
 }
 
-// ratio has two digits behind the point, or more if those are zero.
+// ratio formats a ratio with two decimals, or more if those are zero.
 func ratio(r float64) string {
 	if r < 0.01 {
 		return fmt.Sprintf("%.4f", r)

@@ -18,11 +18,11 @@ import (
 const (
 	settings = "podlife-settings" // the ConfigMap that is changed
 	key      = "key"
-	updates  = 2 // how often; a slow agent takes a minute or two each time
+	updates  = 2 // number of changes; a slow agent takes a minute or two for each
 )
 
-// update changes a ConfigMap that Half pods have as a volume, and waits until each
-// pod's file says so.
+// update changes a ConfigMap that Half pods mount, and waits until each pod's file has the new
+// content.
 func (l *Life) update(ctx context.Context, n Node, w *follower) (err error) {
 	if n.Pods == "" {
 		return nil
@@ -62,7 +62,7 @@ func (l *Life) update(ctx context.Context, n Node, w *follower) (err error) {
 	return errors.Join(err, api.Delete(ctx, settings, metav1.DeleteOptions{}))
 }
 
-// files returns where the host has the pods' files, by the pods' names.
+// files returns the host paths of the pods' files, by pod name.
 func (n Node) files(ctx context.Context, names []string) (map[string]string, error) {
 	files := map[string]string{}
 	for _, name := range names {
@@ -75,11 +75,10 @@ func (n Node) files(ctx context.Context, names []string) (map[string]string, err
 	return files, nil
 }
 
-// seen returns how long after began each file has the content want. It looks as
-// often as a fiftieth of the time that has passed is, a millisecond at first, so
-// that looking takes little of the machine.
+// seen returns how long after began each file has the content want. The poll interval is a fiftieth
+// of the elapsed time, a millisecond at first, so that polling adds little load.
 func seen(ctx context.Context, files map[string]string, want string, began time.Time) (took Series, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	waiting := maps.Clone(files)
 	for len(waiting) > 0 {
@@ -96,7 +95,7 @@ func seen(ctx context.Context, files map[string]string, want string, began time.
 		select {
 		case <-time.After(max(time.Millisecond, time.Since(began)/50)):
 		case <-ctx.Done():
-			return nil, fmt.Errorf("wait until the files of %d of %d pods say %q: %w", len(waiting), len(files), want, ctx.Err())
+			return nil, fmt.Errorf("wait until the files of %d of %d pods contain %q: %w", len(waiting), len(files), want, ctx.Err())
 		}
 	}
 	return took, nil

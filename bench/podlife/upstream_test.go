@@ -19,24 +19,23 @@ import (
 	"github.com/holdfast-dev/holdfast/test/integration/joined"
 )
 
-// tunables are settings of the kernel that the upstream kubelet changes.
+// tunables are the sysctls that the upstream kubelet changes.
 var tunables = []string{"vm/overcommit_memory", "vm/panic_on_oom", "kernel/panic", "kernel/panic_on_oops", "kernel/keys/root_maxkeys", "kernel/keys/root_maxbytes"}
 
-// linksDir is where it links to containers' logs, whatever its configuration says.
+// linksDir is where the upstream kubelet links container logs, regardless of its configuration.
 const linksDir = "/var/log/containers"
 
-// A kubelet is upstream's or ours, in place of the agent of a joined node. It reads
-// one configuration, whichever it is.
+// A kubelet is upstream's or Holdfast's, run in place of the agent of a joined node. Both read the
+// same configuration.
 type kubelet struct {
 	b       *testing.B
-	command []string // program and arguments
+	command []string // binary and arguments
 	log     *os.File
-	cmd     *exec.Cmd // nil: it does not run
+	cmd     *exec.Cmd // nil if not running
 }
 
-// startUpstream runs the upstream kubelet in place of the agent of n, which has been
-// stopped, on the same container runtime, until b ends. What it changes of the machine
-// is undone.
+// startUpstream runs the upstream kubelet in place of the stopped agent of n, on the same container
+// runtime, until b ends. Its changes to the host are reverted.
 func startUpstream(b *testing.B, n *joined.Node, program string) *kubelet {
 	b.Helper()
 	for _, name := range tunables {
@@ -71,13 +70,13 @@ func startKubelet(b *testing.B, n *joined.Node, edit func(*kubeletv1beta1.Kubele
 		CgroupDriver:             "cgroupfs",
 		CgroupRoot:               n.Instance.CgroupParent(),
 		FailCgroupV1:             &off,
-		OOMScoreAdj:              new(int32(0)), // a negative one may be refused
+		OOMScoreAdj:              new(int32(0)), // a negative value may be rejected
 		PodLogsDir:               filepath.Join(dir, "logs"),
 		ClusterDomain:            "cluster.local",
 		ContainerRuntimeEndpoint: "unix://" + n.Instance.Run("containerd.sock"),
 		MakeIPTablesUtilChains:   &off, // the node's own are there
 	}
-	// A full disk of the machine is not what is measured; 100 turns the image collector off.
+	// Free space on the host must not affect the results; 100 disables image garbage collection.
 	cfg.EvictionHard = map[string]string{"memory.available": "0%", "nodefs.available": "0%", "nodefs.inodesFree": "0%", "imagefs.available": "0%"}
 	cfg.ImageGCHighThresholdPercent, cfg.ImageGCLowThresholdPercent = new(int32(100)), new(int32(99))
 	cfg.Authentication.X509.ClientCAFile = n.CAFile()
@@ -91,14 +90,14 @@ func startKubelet(b *testing.B, n *joined.Node, edit func(*kubeletv1beta1.Kubele
 	k := &kubelet{b: b, log: log, command: append(command,
 		"--config="+file, "--kubeconfig="+n.NodeKubeconfig(n.Name), "--hostname-override="+n.Name,
 		"--root-dir="+filepath.Join(dir, "root"), "--cert-dir="+filepath.Join(dir, "pki"), "--node-ip="+n.Instance.Gateway().String())}
-	check(b, n.Admin.CoreV1().Nodes().Delete(b.Context(), n.Name, metav1.DeleteOptions{})) // it makes its own
+	check(b, n.Admin.CoreV1().Nodes().Delete(b.Context(), n.Name, metav1.DeleteOptions{})) // the kubelet creates its own
 	_, err = k.start()
 	check(b, err)
 	b.Cleanup(func() {
 		check(b, k.stop())
 		if b.Failed() {
 			text, _ := os.ReadFile(log.Name())
-			b.Logf("the log of %s ends so:\n%s", command[0], text[max(0, len(text)-(16<<10)):])
+			b.Logf("tail of the log of %s:\n%s", command[0], text[max(0, len(text)-(16<<10)):])
 		}
 		check(b, log.Close())
 	})
@@ -118,18 +117,18 @@ func (k *kubelet) start() (pid int, err error) {
 	return k.cmd.Process.Pid, nil
 }
 
-// stop ends the process and waits for that.
+// stop stops the process and waits for it to exit.
 func (k *kubelet) stop() error {
 	if k.cmd == nil {
 		return nil
 	}
 	err := k.cmd.Process.Signal(syscall.SIGTERM)
-	_ = k.cmd.Wait() // it was told to end
+	_ = k.cmd.Wait() // it was signaled
 	k.cmd = nil
 	return err
 }
 
-// keep writes a file's content back when b ends.
+// keep restores a file's content when b ends.
 func keep(b *testing.B, file string) {
 	b.Helper()
 	old, err := os.ReadFile(file)
@@ -141,7 +140,7 @@ func keep(b *testing.B, file string) {
 	})
 }
 
-// makeCgroup makes a cgroup in every hierarchy: upstream wants its root there.
+// makeCgroup creates a cgroup in every hierarchy, as upstream requires for its cgroup root.
 func makeCgroup(b *testing.B, path string) {
 	b.Helper()
 	hierarchies, err := filepath.Glob("/sys/fs/cgroup/*/cgroup.procs")

@@ -1,4 +1,5 @@
-// Package procfs reads what processes use, and what machine this is, from /proc, for benchmarks.
+// Package procfs reads process resource usage and a description of the host from /proc, for
+// benchmarks.
 package procfs
 
 import (
@@ -15,7 +16,7 @@ import (
 	"time"
 )
 
-// Usage is what a process holds and what it has used. Sizes are in bytes.
+// Usage is the resource usage of a process. Sizes are in bytes.
 type Usage struct {
 	Anon    int64         `json:"rssAnon"`
 	RSS     int64         `json:"rss"`
@@ -58,7 +59,7 @@ func kibField(text, field string) (int64, error) {
 	return kib << 10, err
 }
 
-// numberField returns the number behind the name of a field.
+// numberField returns the number that follows a field's name.
 func numberField(text, field string) (int64, error) {
 	for line := range strings.Lines(text) {
 		rest, ok := strings.CutPrefix(line, field)
@@ -74,16 +75,15 @@ func numberField(text, field string) (int64, error) {
 	return 0, fmt.Errorf("no %s", field)
 }
 
-// cpuTime adds up what threads have run, from their files
-// /proc/PID/task/TID/schedstat. It is exact, where /proc/PID/stat charges a
-// whole tick of the clock to whoever runs when it strikes: on a quiet machine
-// that is the process which the same tick has woken, several times too much.
+// cpuTime sums the run time of threads from /proc/PID/task/TID/schedstat, which is exact.
+// /proc/PID/stat charges a whole clock tick to the process that is running when the tick fires. On
+// an idle host that is the process which the same tick woke, so it overstates usage several times.
 func cpuTime(threads []string) (time.Duration, error) {
 	var sum time.Duration
 	for _, file := range threads {
 		data, err := os.ReadFile(file)
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // the thread has ended
+			continue // the thread has exited
 		}
 		if err != nil {
 			return 0, err
@@ -107,7 +107,7 @@ func FindContainerd(root string) (int, error) {
 	for _, file := range files {
 		data, err := os.ReadFile(file)
 		if err != nil {
-			continue // it has ended
+			continue // the process has exited
 		}
 		args := strings.Split(string(data), "\x00")
 		if filepath.Base(args[0]) == "containerd" && strings.Contains(string(data), root+"/") {
@@ -117,8 +117,8 @@ func FindContainerd(root string) (int, error) {
 	return 0, fmt.Errorf("no containerd runs for %s", root)
 }
 
-// PeakRSS runs the binary's version command and returns its largest resident
-// size in bytes: what the program weighs before it does anything.
+// PeakRSS runs the binary's version command and returns its peak resident size in bytes: the
+// binary's baseline memory usage.
 func PeakRSS(ctx context.Context, bin string) (int64, error) {
 	cmd := exec.CommandContext(ctx, bin, "version")
 	if err := cmd.Run(); err != nil {
@@ -127,7 +127,7 @@ func PeakRSS(ctx context.Context, bin string) (int64, error) {
 	return cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss << 10, nil
 }
 
-// A Machine says where the numbers come from.
+// A Machine describes the host on which a benchmark ran.
 type Machine struct {
 	CPU    string `json:"cpu"`
 	Cores  int    `json:"cores"`

@@ -22,7 +22,7 @@ func TestProc(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := cpuTime(threads); err == nil {
-		t.Error("cpuTime of no number: no error")
+		t.Error("cpuTime of a non-number: no error")
 	}
 	if got, err := numberField("rchar: 1\nwrite_bytes: 4096\n", "write_bytes:"); err != nil || got != 4096 {
 		t.Errorf("numberField: got %d, %v, want 4096", got, err)
@@ -32,6 +32,6 @@ func TestProc(t *testing.T) {
 		t.Errorf("kibField: got %d, %v, want %d", got, err, 100<<10)
 	}
 	if _, err := kibField(status, "RssFile:"); err == nil {
-		t.Error("kibField of a field that is not there: no error")
+		t.Error("kibField of a missing field: no error")
 	}
 }

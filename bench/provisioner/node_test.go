@@ -63,7 +63,7 @@ func newNode(b *testing.B, c *controlplane.Test, name string, volumes int) *node
 	return n
 }
 
-// start returns how long it takes from starting the program until all PVs exist.
+// start returns the time from starting the provisioner until all PVs exist.
 func (n *node) start() time.Duration {
 	log, err := os.Create(n.b.TempDir() + "/log")
 	must(n.b, err)

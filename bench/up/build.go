@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// builds are the times of "go build ./cmd/holdfast", its modules present.
+// builds are the times of "go build ./cmd/holdfast" with its modules already downloaded.
 type builds struct {
-	Cold time.Duration `json:"cold"` // nothing is compiled yet
-	Warm time.Duration `json:"warm"` // only the version has changed, so it is linked anew
+	Cold time.Duration `json:"cold"` // empty build cache
+	Warm time.Duration `json:"warm"` // only the version has changed, so the binary is relinked
 }
 
-// measureBuilds builds the binary of the current folder's module twice, with
-// a cache of its own.
+// measureBuilds builds the binary of the current directory's module twice, with a private build
+// cache.
 func measureBuilds(ctx context.Context) (b *builds, err error) {
 	dir, err := os.MkdirTemp("", "holdfast-bench-build-")
 	if err != nil {

@@ -24,14 +24,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 )
 
-// deaths are how long it took until the API's watch said that a container had
-// ended.
+// deaths are the latencies until an API watch reported that a container had terminated.
 type deaths struct {
 	killed podlife.Series // since its process was killed
-	told   podlife.Series // since the runtime's event came
+	told   podlife.Series // since the runtime's event arrived
 }
 
-// events starts a new node and kills a container of it again and again.
+// events starts a new node and repeatedly kills a container on it.
 func events(ctx context.Context, o options) (d *deaths, err error) {
 	n, err := newNode(o.bin)
 	if err != nil {
@@ -73,7 +72,7 @@ func events(ctx context.Context, o options) (d *deaths, err error) {
 	return d, nil
 }
 
-// A stop is the runtime's event that a container of a pod has ended.
+// A stop is the runtime's event that a container of a pod has exited.
 type stop struct {
 	pod  string // its UID
 	time time.Time
@@ -83,7 +82,7 @@ func watchStops(stream runtimeapi.RuntimeService_GetContainerEventsClient, to ch
 	for {
 		e, err := stream.Recv()
 		if err != nil {
-			return // whoever waits for an event runs out of patience
+			return // the caller that waits for an event times out
 		}
 		if e.GetContainerEventType() == runtimeapi.ContainerEventType_CONTAINER_STOPPED_EVENT {
 			to <- stop{e.GetPodSandboxStatus().GetMetadata().GetUid(), time.Now()}
@@ -91,10 +90,10 @@ func watchStops(stream runtimeapi.RuntimeService_GetContainerEventsClient, to ch
 	}
 }
 
-// oneDeath measures up to the watch event that says that a container has ended:
-// from the signal that ends its process, and from the runtime's event.
+// oneDeath measures the time until the watch event that reports a container as terminated, both
+// from the signal that kills its process and from the runtime's event.
 func oneDeath(ctx context.Context, client kubernetes.Interface, name string, stops <-chan stop) (killed, told time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	var pod v1.Pod
 	if err := yaml.UnmarshalStrict([]byte(podYAML(name)), &pod); err != nil {
@@ -143,8 +142,8 @@ func hasEnded(e watch.Event) bool {
 	return ok && len(pod.Status.ContainerStatuses) == 1 && pod.Status.ContainerStatuses[0].State.Terminated != nil
 }
 
-// processOf finds the process of a pod's one container: in the pod's cgroup, and
-// not that of its sandbox.
+// processOf finds the process of a pod's only container: the one in the pod's cgroup that is not
+// the sandbox's.
 func processOf(uid types.UID) (int, error) {
 	files, err := filepath.Glob("/proc/[0-9]*/cgroup")
 	if err != nil {
@@ -153,7 +152,7 @@ func processOf(uid types.UID) (int, error) {
 	for _, file := range files {
 		groups, err := os.ReadFile(file)
 		if err != nil || !strings.Contains(string(groups), string(uid)) {
-			continue // it has ended meanwhile, or is somebody else's
+			continue // it has exited, or belongs to another pod
 		}
 		dir := filepath.Dir(file)
 		command, err := os.ReadFile(filepath.Join(dir, "cmdline"))
@@ -165,7 +164,7 @@ func processOf(uid types.UID) (int, error) {
 	return 0, fmt.Errorf("pod %s has no process", uid)
 }
 
-// table is the report for people.
+// table formats the results as Markdown.
 func (d *deaths) table() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| until the API's watch says that a container has ended, milliseconds (%d containers) | p50 | p90 | min | max |\n|---|---|---|---|---|\n", len(d.told))

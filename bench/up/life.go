@@ -10,7 +10,7 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 )
 
-// life starts a new node and takes pods through their lives on it.
+// life starts a new node and measures the pod lifecycle on it.
 func life(ctx context.Context, o options) (l *podlife.Life, err error) {
 	n, err := newNode(o.bin)
 	if err != nil {

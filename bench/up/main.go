@@ -1,9 +1,9 @@
-// Command up measures a node from outside: how long `holdfast up` takes, what
-// an idle node costs, how soon a pod runs. It runs the built binary in a
-// temporary folder on free ports, asks only the API, the control socket and
-// /proc, and removes the node when it is done.
+// Command up measures a node from outside: how long `holdfast up` takes, what an idle node costs,
+// and how soon a pod runs.
 //
-// It prints a table, and puts it into a Markdown file between two markers.
+// It runs the built binary in a temporary directory on free ports, uses only the API, the control
+// socket and /proc, and removes the node when it is done. It prints a table and writes it between
+// two markers of a Markdown file.
 package main
 
 import (
@@ -57,13 +57,13 @@ func run(ctx context.Context) error {
 	flag.IntVar(&o.starts, "starts", 5, "how many starts of each kind")
 	flag.IntVar(&o.pods, "pods", 20, "how many pods to start, one at a time")
 	flag.IntVar(&o.bursts, "bursts", 3, fmt.Sprintf("how often to start %d pods at once", manyPods))
-	flag.BoolVar(&o.build, "build", true, "time builds of the binary too, the first from nothing: about eight minutes")
+	flag.BoolVar(&o.build, "build", true, "time builds of the binary too, the first with an empty cache: about eight minutes")
 	flag.DurationVar(&o.settle, "settle", 30*time.Second, "how long to leave a node alone before it counts as idle")
 	flag.DurationVar(&o.idle, "idle", time.Minute, "how long to watch an idle node")
-	flag.BoolVar(&o.events, "events", false, "measure only how soon the API says that a container has ended, -pods times")
-	flag.BoolVar(&o.life, "podlife", false, "measure only pods' lives: one at a time, bursts, a full node")
-	flag.IntVar(&o.updates, "updates", 0, "measure only how soon a changed ConfigMap is seen in a pod, so many times")
-	flag.IntVar(&o.deployments, "deployments", 0, "measure only how soon a new Deployment responds through its Service, so many times")
+	flag.BoolVar(&o.events, "events", false, "measure only how soon the API reports a terminated container, -pods times")
+	flag.BoolVar(&o.life, "podlife", false, "measure only the pod lifecycle: one at a time, bursts, a full node")
+	flag.IntVar(&o.updates, "updates", 0, "measure only how soon a changed ConfigMap reaches a pod, this many times")
+	flag.IntVar(&o.deployments, "deployments", 0, "measure only how soon a new Deployment responds through its Service, this many times")
 	flag.Parse()
 	if o.starts < 1 || o.pods < 1 || o.bursts < 1 || o.idle < time.Second {
 		return errors.New("-starts, -pods and -bursts must be at least 1, -idle at least 1s")
@@ -123,7 +123,7 @@ func run(ctx context.Context) error {
 	return writePage(o.out, "measured", r.markdown())
 }
 
-// writePage puts text into a part of a Markdown file, if there is one.
+// writePage writes text into a section of a Markdown file, if one is given.
 func writePage(file, part, text string) error {
 	if file == "" {
 		return nil
@@ -131,7 +131,7 @@ func writePage(file, part, text string) error {
 	return page.Replace(file, part, text)
 }
 
-// say tells how far the run is. Nobody parses it.
+// say prints a progress message for the user.
 func say(format string, args ...any) {
 	fmt.Fprintf(os.Stderr, format+"\n", args...)
 }

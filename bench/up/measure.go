@@ -40,15 +40,15 @@ type starts struct {
 	Pod   podlife.Series `json:"pod"` // first pod Ready
 }
 
-// idle is what a node with some pods costs when nothing happens.
+// idle is the resource usage of an idle node with some pods.
 type idle struct {
 	Pods       int           `json:"pods"`
 	Over       time.Duration `json:"over"`
-	Node       procfs.Usage  `json:"node"` // CPU and Written: in that time
+	Node       procfs.Usage  `json:"node"` // CPU and Written: during that time
 	Containerd procfs.Usage  `json:"containerd"`
 }
 
-// podYAML is a pod that serves until it is told to stop.
+// podYAML returns a pod that serves until it is stopped.
 func podYAML(name string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: Pod
@@ -118,11 +118,11 @@ func (s *starts) measure(ctx context.Context, n *node, pods int) error {
 	if err != nil {
 		return err
 	}
-	api, err := n.await(ctx, began, "the API answers", n.apiAnswers)
+	api, err := n.await(ctx, began, "the API answers", n.apiReady)
 	if err != nil {
 		return err
 	}
-	ready, err := n.await(ctx, began, "the node is ready", n.saysReady)
+	ready, err := n.await(ctx, began, "the node is ready", n.reportsReady)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (s *starts) measure(ctx context.Context, n *node, pods int) error {
 	return nil
 }
 
-// restart measures o.starts starts of a node whose pods run.
+// restart measures o.starts restarts of a node whose pods are running.
 func (s *starts) restart(ctx context.Context, o options, n *node, pods int) error {
 	for i := range o.starts {
 		say("restart %d of %d, with %d pods", i+1, o.starts, pods)
@@ -148,7 +148,7 @@ func (s *starts) restart(ctx context.Context, o options, n *node, pods int) erro
 	return nil
 }
 
-// manyPods is the crowd of a busy node, fullNode the most that one may have.
+// manyPods is the pod count of a busy node, fullNode that of a node at capacity.
 const (
 	manyPods = 50
 	fullNode = 110
@@ -166,7 +166,7 @@ func (r *report) longRun(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	if _, err := n.await(ctx, began, "the node is ready", n.saysReady); err != nil {
+	if _, err := n.await(ctx, began, "the node is ready", n.reportsReady); err != nil {
 		return err
 	}
 	for _, pods := range []int{0, 1, 10} {
@@ -188,8 +188,8 @@ func (r *report) longRun(ctx context.Context, o options) (err error) {
 		if _, err := n.setPods(ctx, 0); err != nil {
 			return err
 		}
-		// The report counts what is wanted. A pod that is wanted again while
-		// it ends would count as ready.
+		// The report counts desired pods. A pod that is desired again while still terminating would
+		// count as ready.
 		if _, err := n.await(ctx, began, "the last pod has ended", n.apiHasNoPods); err != nil {
 			return err
 		}
@@ -210,8 +210,8 @@ func (r *report) longRun(ctx context.Context, o options) (err error) {
 
 func podFile(i int) string { return fmt.Sprintf("idle-%d.yaml", i) }
 
-// setPods makes the manifest folder hold so many pods and waits until just
-// those run. It returns how long that took.
+// setPods puts a number of pods in the manifest directory, waits until exactly those are running,
+// and returns how long that took.
 func (n *node) setPods(ctx context.Context, pods int) (time.Duration, error) {
 	began := time.Now()
 	for i := range pods {
@@ -235,7 +235,7 @@ func (n *node) setPods(ctx context.Context, pods int) (time.Duration, error) {
 	return n.await(ctx, began, fmt.Sprintf("%d pods run", pods), n.podsRun(pods))
 }
 
-// idle brings the node to a number of pods and then leaves it alone.
+// idle scales the node to a number of pods and then leaves it idle.
 func (r *report) idle(ctx context.Context, o options, n *node, pods int) error {
 	if _, err := n.setPods(ctx, pods); err != nil {
 		return err
@@ -271,7 +271,7 @@ func (r *report) idle(ctx context.Context, o options, n *node, pods int) error {
 	return nil
 }
 
-// pause waits; the node is not to be disturbed.
+// pause waits without querying the node.
 func pause(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):

@@ -21,22 +21,22 @@ import (
 )
 
 const (
-	// patience bounds every wait; it is far above anything measured.
-	patience = 2 * time.Minute
-	// glance is how often something is looked at that cannot be watched.
-	glance = 5 * time.Millisecond
-	name   = "bench"
+	// waitTimeout bounds every wait; it is far above anything measured.
+	waitTimeout = 2 * time.Minute
+	// pollInterval is the interval for conditions that cannot be watched.
+	pollInterval = 5 * time.Millisecond
+	name         = "bench"
 )
 
 // node is one instance under measurement.
 type node struct {
 	bin  string
 	root string
-	cmd  *exec.Cmd // nil: does not run
+	cmd  *exec.Cmd // nil if not running
 	log  bytes.Buffer
 }
 
-// newNode makes the folder of a node that does not run yet.
+// newNode creates the directory of a node without starting it.
 func newNode(bin string) (*node, error) {
 	root, err := os.MkdirTemp("", "holdfast-bench-")
 	if err != nil {
@@ -46,16 +46,16 @@ func newNode(bin string) (*node, error) {
 	return n, os.MkdirAll(n.manifest(""), 0o755)
 }
 
-// manifest is the path of a file in the manifest folder.
+// manifest returns the path of a file in the manifest directory.
 func (n *node) manifest(file string) string { return filepath.Join(n.root, "manifests", file) }
 
-// write puts a manifest into the folder as an editor does.
+// write writes a manifest into the directory, as an editor would.
 func (n *node) write(file, text string) error {
 	tmp := n.manifest("." + file)
 	return errors.Join(os.WriteFile(tmp, []byte(text), 0o644), os.Rename(tmp, n.manifest(file)))
 }
 
-// start starts the node's process, and returns when that was.
+// start starts the node's process and returns the start time.
 func (n *node) start(ctx context.Context) (time.Time, error) {
 	n.log.Reset()
 	// The node must outlive a cancelled run, so that it can be removed.
@@ -73,13 +73,13 @@ func (n *node) startReady(ctx context.Context) (*kubernetes.Clientset, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := n.await(ctx, began, "the node is ready", n.saysReady); err != nil {
+	if _, err := n.await(ctx, began, "the node is ready", n.reportsReady); err != nil {
 		return nil, err
 	}
 	return n.client()
 }
 
-// stop ends the process and leaves the pods alone.
+// stop stops the process and leaves the pods running.
 func (n *node) stop() error {
 	if n.cmd == nil {
 		return nil
@@ -90,41 +90,40 @@ func (n *node) stop() error {
 	}
 	n.cmd = nil
 	if err != nil {
-		return fmt.Errorf("the node ended badly: %w\n%s", err, n.log.String())
+		return fmt.Errorf("the node exited with an error: %w\n%s", err, n.log.String())
 	}
 	return nil
 }
 
-// remove uninstalls the node and deletes its folder.
+// remove uninstalls the node and deletes its directory.
 func (n *node) remove(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, n.bin, "--root-dir", n.root, "uninstall", "--yes").CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("uninstall %s: %w\n%s", n.root, err, out)
 	}
-	if n.cmd != nil { // uninstall has ended it
+	if n.cmd != nil { // uninstall has stopped it
 		if err := n.cmd.Wait(); err != nil {
-			return fmt.Errorf("the node ended badly: %w\n%s", err, n.log.String())
+			return fmt.Errorf("the node exited with an error: %w\n%s", err, n.log.String())
 		}
 		n.cmd = nil
 	}
 	return os.RemoveAll(n.root)
 }
 
-// client returns a client of the administrator, once the node has written the
-// kubeconfig.
+// client returns an administrator's client, once the node has written the kubeconfig.
 func (n *node) client() (*kubernetes.Clientset, error) {
 	cfg, err := clientcmd.BuildConfigFromFlags("", filepath.Join(n.root, "admin.kubeconfig"))
 	if err != nil {
 		return nil, err
 	}
-	cfg.QPS = -1 // measure the node, not the client's own patience
+	cfg.QPS = -1 // measure the node, not the client's rate limiter
 	return kubernetes.NewForConfig(cfg)
 }
 
-// apiAnswers reports whether the API says that it is ready.
-func (n *node) apiAnswers(ctx context.Context) bool {
+// apiReady reports whether the API is ready.
+func (n *node) apiReady(ctx context.Context) bool {
 	client, err := n.client()
 	if err != nil {
 		return false
@@ -134,8 +133,8 @@ func (n *node) apiAnswers(ctx context.Context) bool {
 	return status == http.StatusOK
 }
 
-// apiHasNoPods reports whether the API holds no pod: a mirror goes when its pod
-// has ended.
+// apiHasNoPods reports whether the API has no pods; a mirror pod is deleted once its pod has
+// terminated.
 func (n *node) apiHasNoPods(ctx context.Context) bool {
 	client, err := n.client()
 	if err != nil {
@@ -145,8 +144,8 @@ func (n *node) apiHasNoPods(ctx context.Context) bool {
 	return err == nil && len(pods.Items) == 0
 }
 
-// saysReady reports whether the node says that it is ready for pods.
-func (n *node) saysReady(ctx context.Context) bool {
+// reportsReady reports whether the node is ready for pods.
+func (n *node) reportsReady(ctx context.Context) bool {
 	r, err := n.report(ctx)
 	return err == nil && r.Ready
 }
@@ -161,9 +160,9 @@ func (n *node) report(ctx context.Context) (*control.Report, error) {
 
 // await waits until check is true and returns how long after began that was.
 func (n *node) await(ctx context.Context, began time.Time, what string, check func(context.Context) bool) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
-	tick := time.NewTicker(glance)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		if check(ctx) {
@@ -177,7 +176,7 @@ func (n *node) await(ctx context.Context, began time.Time, what string, check fu
 	}
 }
 
-// podsRun reports whether count pods run, by the node's own report.
+// podsRun reports whether count pods are running, according to the node's own report.
 func (n *node) podsRun(count int) func(context.Context) bool {
 	return func(ctx context.Context) bool {
 		r, err := n.report(ctx)

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/procfs"
 )
 
-// warmUp is how many pods go first and are not counted.
+// warmUp is the number of initial pods that are not counted.
 const warmUp = 2
 
 // pods starts and deletes pods through the API, one at a time.
@@ -23,8 +23,7 @@ func (r *report) pods(ctx context.Context, o options, n *node) error {
 	if err != nil {
 		return err
 	}
-	// The first pods wait for what the node makes once, such as the namespace's
-	// service account.
+	// The first pods wait for one-time setup, such as the namespace's service account.
 	for i := range warmUp + o.pods {
 		say("pod %d of %d", i+1, warmUp+o.pods)
 		started, deleted, err := onePod(ctx, client, fmt.Sprintf("pod-%d", i))
@@ -39,11 +38,10 @@ func (r *report) pods(ctx context.Context, o options, n *node) error {
 	return err
 }
 
-// onePod measures from the request that creates a pod to the watch event that
-// says that it is Ready, and from the request that deletes it to the event that
-// says that it is gone.
+// onePod measures the time from a pod's create request to the watch event that reports it Ready,
+// and from its delete request to the deletion event.
 func onePod(ctx context.Context, client kubernetes.Interface, name string) (started, deleted time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	var pod v1.Pod
 	if err := yaml.UnmarshalStrict([]byte(podYAML(name)), &pod); err != nil {
@@ -75,7 +73,7 @@ func onePod(ctx context.Context, client kubernetes.Interface, name string) (star
 	return started, time.Since(began), nil
 }
 
-// await reads events up to one that is wanted.
+// await reads events until one matches.
 func await(ctx context.Context, events watch.Interface, wanted func(watch.Event) bool) error {
 	for {
 		select {

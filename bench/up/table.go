@@ -8,7 +8,7 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/podlife"
 )
 
-// markdown is the report for people.
+// markdown formats the report as Markdown.
 func (r *report) markdown() string {
 	var b strings.Builder
 	m := r.Machine

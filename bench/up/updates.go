@@ -51,7 +51,7 @@ func updates(ctx context.Context, o options) (took podlife.Series, err error) {
 	if err != nil {
 		return nil, err
 	}
-	waiting, cancel := context.WithTimeout(ctx, patience)
+	waiting, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	if err := await(waiting, watched, isReady); err != nil {
 		return nil, fmt.Errorf("wait until pod reads is Ready: %w\n%s", err, n.log.String())
@@ -73,8 +73,7 @@ func updates(ctx context.Context, o options) (took podlife.Series, err error) {
 	return took, nil
 }
 
-// awaitContent looks at a file every fifth of a millisecond until it has the
-// content want.
+// awaitContent polls a file every 200 µs until it has the content want.
 func awaitContent(ctx context.Context, file, want string) error {
 	ticker := time.NewTicker(200 * time.Microsecond)
 	defer ticker.Stop()
@@ -94,7 +93,7 @@ func awaitContent(ctx context.Context, file, want string) error {
 	}
 }
 
-// updatesTable is the report for people.
+// updatesTable formats the results as Markdown.
 func updatesTable(took podlife.Series) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| ConfigMap changed → file changed in the pod (%d times), milliseconds | p50 | p90 | p99 | max |\n|---|---|---|---|---|\n| `holdfast up`", len(took))

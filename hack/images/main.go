@@ -17,11 +17,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
-// A recipe describes one image. Name and entry point are those of upstream's,
-// because manifests may rely on them.
+// A recipe describes one image. The name and entry point match upstream's, because manifests may
+// rely on them.
 type recipe struct {
 	name, entrypoint, user string
-	program                string // ours, which becomes the entry point
+	program                string // Holdfast's binary, which becomes the entry point
 	diskTools              bool
 }
 
@@ -31,12 +31,12 @@ var recipes = []recipe{
 	{name: "metrics-server", entrypoint: "/metrics-server", program: "holdfast-metrics-server", user: "65534"},
 }
 
-// diskPackages are the Debian packages whose programs cleaner scripts may use.
+// diskPackages are the Debian packages whose tools cleaner scripts may use.
 var diskPackages = []string{"bash", "coreutils", "dash", "e2fsprogs", "findutils", "grep", "mount", "sed", "util-linux", "xfsprogs"}
 
 func main() {
-	bin := flag.String("bin", "bin", "folder of the built programs; the archives go into images/ there")
-	registry := flag.String("registry", "holdfast.local", "what the names of the images begin with")
+	bin := flag.String("bin", "bin", "directory of the built binaries; the archives are written to its images/ subdirectory")
+	registry := flag.String("registry", "holdfast.local", "prefix of the image names")
 	tag := flag.String("tag", "dev", "tag of the images")
 	flag.Parse()
 	for _, r := range recipes {

@@ -17,20 +17,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
-// A rootfs is the files of an image by absolute path.
+// A rootfs holds the files of an image by absolute path.
 type rootfs map[string]ociimage.File
 
 var (
-	// wanted are the files of a package that go into an image: programs, and mke2fs's defaults.
+	// wanted matches the package files that go into an image: binaries and mke2fs's defaults.
 	wanted = regexp.MustCompile(`(?m)^((/usr)?/s?bin/.+|/etc/mke2fs\.conf)$`)
-	// library is a path in the output of ldd.
+	// library matches a path in the output of ldd.
 	library = regexp.MustCompile(`(/\S+) \(0x`)
-	// owner is a package in the output of dpkg-query --search.
+	// owner matches a package in the output of dpkg-query --search.
 	owner = regexp.MustCompile(`(?m)^(\S+): /`)
 )
 
-// addPackages adds the programs of Debian packages that are installed on this
-// machine, and the libraries that they load.
+// addPackages adds the binaries of Debian packages installed on this host, and the libraries that
+// they load.
 func (r rootfs) addPackages(ctx context.Context, packages []string) error {
 	listed, err := output(ctx, "dpkg-query", append([]string{"--listfiles"}, packages...)...)
 	if err != nil {
@@ -84,13 +84,13 @@ func (r rootfs) addProvenance(ctx context.Context, packages []string) error {
 	return err
 }
 
-// addFromHost adds a file of this machine with every symbolic link on the way to it,
-// and returns its path without links. No file keeps a set-user-ID bit.
+// addFromHost adds a host file and every symlink that leads to it, and returns its resolved path.
+// Set-user-ID bits are cleared.
 func (r rootfs) addFromHost(name string) (resolved string, err error) {
 	if name == "/" {
 		return name, nil
 	}
-	if _, err := os.Stat(name); err != nil { // a loop of links ends here
+	if _, err := os.Stat(name); err != nil { // fails on a symlink loop
 		return "", err
 	}
 	dir, err := r.addFromHost(path.Dir(name))
@@ -130,7 +130,7 @@ func (r rootfs) addScripts(dir string, scripts fs.FS) error {
 	})
 }
 
-// distinct returns what the group of a pattern matches in text, sorted, each once.
+// distinct returns the matches of a pattern's group in text, sorted and deduplicated.
 func distinct(pattern *regexp.Regexp, text string) []string {
 	var all []string
 	for _, match := range pattern.FindAllStringSubmatch(text, -1) {

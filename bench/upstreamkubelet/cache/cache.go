@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// A cache is what both can do. A status is whatever each one stores.
+// A cache is the interface common to both implementations. Each stores its own status type.
 type cache interface {
 	set(uid types.UID, t time.Time)
 	get(uid types.UID)
@@ -59,7 +59,7 @@ func allocated(r testing.BenchmarkResult) string {
 	return fmt.Sprintf("%d B, %d", r.AllocedBytesPerOp(), r.AllocsPerOp())
 }
 
-// pods is how many pods a cache has, and how many readers wait where some do.
+// pods is the number of pods in a cache, and of blocked readers in the cases that have them.
 const pods = 1000
 
 var uids = func() []types.UID {
@@ -70,7 +70,7 @@ var uids = func() []types.UID {
 	return all
 }()
 
-// moment is a moment, later for a greater n.
+// moment returns a time that increases with n.
 func moment(n int) time.Time { return began.Add(time.Duration(n) * time.Microsecond) }
 
 var (
@@ -123,7 +123,7 @@ var cases = []struct {
 		for _, uid := range uids {
 			readers.Go(func() { c.newerThan(uid, never) })
 		}
-		<-time.After(100 * time.Millisecond) // until they wait
+		<-time.After(100 * time.Millisecond) // until they block
 		b.ReportAllocs()
 		n := 0
 		for b.Loop() {

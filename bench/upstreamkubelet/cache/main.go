@@ -1,8 +1,6 @@
-// Command cache measures the pod status cache beside upstream's: the same
-// calls, the same numbers of pods and of readers that wait.
-//
-// Each call is measured by package testing, five times in turns, and the
-// least is taken: on a machine that does other things, what is more is theirs.
+// Command cache compares the pod status cache with upstream's, using the same calls and the same
+// numbers of pods and blocked readers. Package testing measures each call five times, alternating
+// sides, and the minimum is reported: on a shared host, any excess is noise from other processes.
 package main
 
 import (
@@ -14,7 +12,7 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/page"
 )
 
-// ctx is of the readers: they wait until they are woken.
+// ctx is the readers' context; they block until they are woken.
 var ctx = context.Background()
 
 func main() {

@@ -1,7 +1,7 @@
-// Command configuration prints what upstream's kubelet takes for its
-// configuration: with "defaults" the fields that have one, as YAML, and with
-// "flags" the names of its flags, each with what it is without a value. Their
-// output is in internal/kubelet/kubeletconfig/testdata, and holds our reading to it.
+// Command configuration prints the upstream kubelet's configuration defaults: with "defaults" the
+// fields that have one, as YAML, and with "flags" the name of each flag and its value when given
+// without an argument. The output is stored in internal/kubelet/kubeletconfig/testdata, where tests
+// compare Holdfast's parsing with it.
 package main
 
 import (

@@ -29,7 +29,7 @@ const (
 	pods           = 110
 	volumes        = 4
 	filesOfVolumes = 10
-	// settle is how long the first figures of all may take.
+	// settle is the time allowed for the first measurement of all volumes.
 	settle = 20 * time.Second
 )
 
@@ -65,7 +65,7 @@ func (w *world) path(uid types.UID, volume string) string {
 	return filepath.Join(w.dir, string(uid), volume)
 }
 
-// ours is what our analyzer asks.
+// ours implements the dependencies of Holdfast's analyzer.
 type ours struct {
 	*world
 	host *volumeplugin.Host
@@ -85,7 +85,7 @@ func (o ours) Measure(ctx context.Context, path string) (podvolumes.Usage, error
 	return o.host.Measure(ctx, path)
 }
 
-// provider is what upstream's analyzer asks.
+// provider implements the dependencies of upstream's analyzer.
 type provider struct {
 	stats.Provider
 	*world
@@ -107,7 +107,7 @@ func (p provider) ListVolumesForPod(uid types.UID) (map[string]volume.Volume, bo
 	return all, true
 }
 
-// counted is a volume of upstream's that counts how often it is measured.
+// counted is an upstream volume that counts how often it is measured.
 type counted struct {
 	volume.MetricsProvider
 	path     string
@@ -121,7 +121,7 @@ func (c counted) GetMetrics() (*volume.Metrics, error) {
 	return c.MetricsProvider.GetMetrics()
 }
 
-// analyzers writes what the analyzers of a full node cost.
+// analyzers writes the cost of the analyzers on a full node.
 func analyzers(ctx context.Context, to io.Writer, o options) (err error) {
 	dir, err := os.MkdirTemp(o.dir, "holdfast-bench-analyzer-")
 	if err != nil {
@@ -144,12 +144,12 @@ func analyzers(ctx context.Context, to io.Writer, o options) (err error) {
 	if err := errors.Join(err, <-ended); err != nil {
 		return err
 	}
-	// Upstream's comes last: it does not end.
+	// Upstream's runs last, because it cannot be stopped.
 	stats.NewResourceAnalyzer(ctx, provider{world: w}, time.Minute, record.NewFakeRecorder(1)).Start(ctx)
 	return w.watch(ctx, to, "upstream", o.minutes)
 }
 
-// watch writes what the process costs in some minutes, the first figures left out.
+// watch writes the cost of the process over some minutes, excluding the first measurement.
 func (w *world) watch(ctx context.Context, to io.Writer, name string, minutes int) error {
 	fmt.Fprintf(progress, "the analyzer of %s, %d minutes\n", name, minutes)
 	if err := sleep(ctx, settle); err != nil {
@@ -173,7 +173,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// processorTime is this process's, so far.
+// processorTime returns the CPU time that this process has used.
 func processorTime() time.Duration {
 	var usage unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &usage) != nil {

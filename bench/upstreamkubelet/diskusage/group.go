@@ -18,8 +18,8 @@ import (
 
 const groupFiles = 10_000
 
-// groups writes what a question costs to a btrfs that counts by itself. (The kernels of
-// this project's machines have no project quota; that is measured nowhere here.)
+// groups writes the cost of querying a btrfs quota group. Project quota is not measured, because
+// the benchmark hosts' kernels lack it.
 func groups(ctx context.Context, to io.Writer, o options) (err error) {
 	dir, err := os.MkdirTemp(o.dir, "holdfast-bench-btrfs-")
 	if err != nil {

@@ -1,9 +1,7 @@
-// Command diskusage measures how long it takes to know what a folder of small files
-// takes: counted by the upstream kubelet, by Holdfast, by du and by find, with what the
-// kernel knows of the files in memory and with nothing of it; and asked of a filesystem
-// that counts by itself.
-//
-// All count the same files, in turns, and must come to the same result.
+// Command diskusage measures how long it takes to determine the disk usage of a directory of small
+// files: with the upstream kubelet, Holdfast, du and find, with warm and cold kernel caches, and by
+// querying a filesystem that tracks usage itself. All count the same files, in turn, and must
+// agree.
 package main
 
 import (
@@ -22,7 +20,7 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/page"
 )
 
-// progress takes how far the run is. Nobody parses it.
+// progress receives progress messages for the user.
 var progress = os.Stderr
 
 func main() {

@@ -22,7 +22,7 @@ import (
 
 const perFolder = 100
 
-// A side counts the files in a folder, and returns the bytes of their blocks.
+// A side counts the files in a directory and returns their allocated bytes.
 type side struct {
 	name  string
 	count func(ctx context.Context, dir string) (bytes uint64, err error)
@@ -52,7 +52,7 @@ func sides() []side {
 	}
 }
 
-// program runs one that prints a number first.
+// program runs a command whose output starts with a number.
 func program(ctx context.Context, name string, args ...string) (uint64, error) {
 	out, err := exec.CommandContext(ctx, name, args...).Output()
 	if err != nil {
@@ -97,7 +97,7 @@ func walk(ctx context.Context, to io.Writer, o options, files int) (err error) {
 	return nil
 }
 
-// fill makes files of one byte.
+// fill creates one-byte files.
 func fill(dir string, files int) error {
 	for i := range files {
 		folder := filepath.Join(dir, strconv.Itoa(i/perFolder/perFolder), strconv.Itoa(i/perFolder))
@@ -114,7 +114,7 @@ func fill(dir string, files int) error {
 	return nil
 }
 
-// turn has each side count once.
+// turn runs each side once.
 func turn(ctx context.Context, dir string, cold bool, all map[string]costs) error {
 	var want uint64
 	for _, s := range sides() {
@@ -122,7 +122,7 @@ func turn(ctx context.Context, dir string, cold bool, all map[string]costs) erro
 			if err := os.WriteFile("/proc/sys/vm/drop_caches", []byte("3"), 0); err != nil {
 				return err
 			}
-		} else if _, err := s.count(ctx, dir); err != nil { // the first one warms
+		} else if _, err := s.count(ctx, dir); err != nil { // the first run warms the caches
 			return err
 		}
 		one, got, err := measure(func() (uint64, error) { return s.count(ctx, dir) })
@@ -140,7 +140,7 @@ func turn(ctx context.Context, dir string, cold bool, all map[string]costs) erro
 	return nil
 }
 
-// cost is what a count costs.
+// cost is the cost of one count.
 type cost struct {
 	wall    time.Duration
 	garbage uint64 // bytes that this process allocated
@@ -184,7 +184,7 @@ func row(to io.Writer, files int, cold bool, all map[string]costs) {
 		kib(u.garbage), kib(o.garbage), float64(o.garbage)/float64(u.garbage))
 }
 
-// short is a length of time to about three digits.
+// short formats a duration to about three digits.
 func short(d time.Duration) string {
 	switch {
 	case d >= 10*time.Second:

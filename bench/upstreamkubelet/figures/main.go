@@ -1,14 +1,13 @@
-// Command figures measures what a kubelet takes to say what its pods use, beside
-// upstream's: the Summary and /metrics/resource of a full node.
+// Command figures compares the cost of serving stats with upstream's: the Summary and
+// /metrics/resource of a full node. Both serve the same stats.
 //
-// Both serve the same figures. Upstream's handlers get them ready made: what its kubelet
-// does to have them, questions to the runtime and to cAdvisor and putting the answers
-// together, is not measured, so that the comparison is in its favour. Ours are shown with
-// a collection of its own before each request as well, though it makes one each ten
-// seconds; there the readings of control groups are ready made.
+// Upstream's handlers get them precomputed. Its kubelet's work of querying the runtime and cAdvisor
+// and merging the responses is not measured, so the comparison is in its favour. Holdfast is also
+// measured with a collection before each request, although it collects only every ten seconds;
+// there the cgroup readings are precomputed.
 //
-// Each request is measured by package testing, five times in turns, and the least is
-// taken: on a machine that does other things, what is more is theirs.
+// Package testing measures each request five times, alternating sides, and the minimum is reported:
+// on a shared host, any excess is noise from other processes.
 package main
 
 import (
@@ -20,7 +19,7 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/page"
 )
 
-// ctx is of all requests.
+// ctx is the context of all requests.
 var ctx = context.Background()
 
 func main() {

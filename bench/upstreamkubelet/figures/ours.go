@@ -20,7 +20,7 @@ func newOurs(w *world) (*ours, error) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = o.collector.Run(ctx) // it fails for nothing
+		_ = o.collector.Run(ctx) // it cannot fail
 	}()
 	o.stop = func() {
 		cancel()
@@ -45,10 +45,10 @@ func (o *ours) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	_, _ = w.Write(data) // a client that is gone is no matter
+	_, _ = w.Write(data) // a disconnected client is not an error
 }
 
-// fresh collects anew for each request.
+// fresh collects again for each request.
 type fresh struct{ world *world }
 
 func (f fresh) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -20,11 +20,11 @@ const (
 	resourcePath = "/metrics/resource"
 
 	rounds  = 5   // how often everything is measured
-	clients = 10  // at once
-	each    = 100 // requests of each of them
+	clients = 10  // concurrent
+	each    = 100 // requests per client
 )
 
-// nobody throws an answer away, and counts it.
+// nobody is a response writer that counts and discards the response.
 type nobody struct {
 	header http.Header
 	code   int
@@ -86,7 +86,7 @@ func report() (string, error) {
 	return b.String(), nil
 }
 
-// row measures one kind of request on both sides, in turns.
+// row measures one kind of request on both sides, alternately.
 func row(b *strings.Builder, name, path string, sides ...http.Handler) error {
 	var least [2]testing.BenchmarkResult
 	var size [2]int
@@ -118,7 +118,7 @@ func row(b *strings.Builder, name, path string, sides ...http.Handler) error {
 	return nil
 }
 
-// latencies are how long each of many requests took.
+// latencies returns the duration of each of many requests.
 func latencies(handler http.Handler, path string) ([]time.Duration, error) {
 	server := httptest.NewServer(handler)
 	defer server.Close()
@@ -145,7 +145,7 @@ func latencies(handler http.Handler, path string) ([]time.Duration, error) {
 	return all, errors.Join(errs...)
 }
 
-// get asks and reads the answer to its end.
+// get sends a request and reads the whole response.
 func get(client *http.Client, url string) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {

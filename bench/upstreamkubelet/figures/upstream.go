@@ -14,8 +14,8 @@ import (
 	"k8s.io/kubernetes/pkg/kubelet/server/stats"
 )
 
-// provider has the figures of a Summary ready made. What it does not implement is not
-// asked for.
+// provider returns the precomputed stats of a Summary. The methods that it does not implement are
+// never called.
 type provider struct {
 	stats.Provider
 	of *statsapi.Summary
@@ -59,7 +59,7 @@ func (p *provider) GetCgroupCPUAndMemoryStats(group string, update bool) (*stats
 	return s, err
 }
 
-// newUpstream serves what its kubelet serves, by its own handlers.
+// newUpstream serves the stats through the upstream kubelet's own handlers.
 func newUpstream(of *statsapi.Summary) http.Handler {
 	p := &provider{of: of}
 	summaries := stats.NewSummaryProvider(ctx, p)

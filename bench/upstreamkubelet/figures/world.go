@@ -25,7 +25,7 @@ const (
 	volumes    = 4
 )
 
-// world is a full node in memory, on which everything is known.
+// world is a full node in memory, with every stat available.
 type world struct {
 	pods     []*v1.Pod
 	statuses map[types.UID]*observed.Status

@@ -1,5 +1,5 @@
-// Command kubelet is the upstream kubelet, whole, built from its module: the peer that podlife runs
-// beside ours.
+// Command kubelet is the complete upstream kubelet, built from its module. podlife compares
+// Holdfast with it.
 package main
 
 import (

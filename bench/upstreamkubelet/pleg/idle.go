@@ -27,7 +27,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
 )
 
-// sides are who is watched while nothing happens.
+// sides are the implementations that are measured while idle.
 var sides = []struct {
 	name  string
 	start func(ctx context.Context, socket string) (stop func() error, err error)
@@ -42,15 +42,15 @@ var sides = []struct {
 	{"Holdfast", startOurs},
 }
 
-// idling is a process a side.
+// idling holds one process per side.
 type idling struct {
 	commands []*exec.Cmd
 	answers  []*bytes.Buffer
 	idle     time.Duration
 }
 
-// startIdle starts all sides, and waits until they have been watched: nothing
-// else is to run meanwhile.
+// startIdle starts all sides and waits until they have been measured; nothing else may run
+// meanwhile.
 func startIdle(ctx context.Context, o options) (*idling, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -96,8 +96,8 @@ func (i *idling) table(to *strings.Builder) error {
 	return nil
 }
 
-// idleSide runs one side with the runtime in this process, and prints how many
-// milliseconds of CPU time a minute of both takes.
+// idleSide runs one side and the runtime in this process, and prints their combined CPU time in
+// milliseconds per minute.
 func idleSide(ctx context.Context, o options) error {
 	dir, err := os.MkdirTemp("", "hf-bench-")
 	if err != nil {
@@ -132,11 +132,11 @@ func idleSide(ctx context.Context, o options) error {
 	return fmt.Errorf("no side %q", o.side)
 }
 
-// cpuTime is what this process has used until now.
+// cpuTime returns the CPU time that this process has used.
 func cpuTime() time.Duration {
 	var use syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &use); err != nil {
-		panic(err) // the arguments are right
+		panic(err) // the arguments are valid
 	}
 	return time.Duration(use.Utime.Nano() + use.Stime.Nano())
 }
@@ -165,8 +165,8 @@ func startOurs(ctx context.Context, socket string) (func() error, error) {
 	return func() error { cancel(); return errors.Join(<-ended, conn.Close()) }, nil
 }
 
-// startUpstream starts upstream's generator. What it asks for is as cheap as it
-// can be: upstream's own runtime manager does more with each answer.
+// startUpstream starts upstream's generator. Its runtime queries are as cheap as possible:
+// upstream's real runtime manager does more work for each response.
 func startUpstream(ctx context.Context, socket string, evented bool) (func() error, error) {
 	service, err := remote.NewRemoteRuntimeServiceBuilder().WithEndpoint("unix://" + socket).WithConnectionTimeout(time.Minute).Build(ctx)
 	if err != nil {
@@ -193,13 +193,13 @@ func startUpstream(ctx context.Context, socket string, evented bool) (func() err
 	return func() error { cancel(); return nil }, nil
 }
 
-// A lister asks the runtime as the upstream kubelet's runtime manager does.
+// A lister queries the runtime as the upstream kubelet's runtime manager does.
 type lister struct {
-	kubecontainer.Runtime // the methods that nobody calls here
+	kubecontainer.Runtime // for the methods that are never called here
 	service               internalapi.RuntimeService
 }
 
-// GetPods is of the runtime that the generator asks.
+// GetPods implements the generator's runtime interface.
 func (l lister) GetPods(ctx context.Context, _ bool) ([]*kubecontainer.Pod, error) {
 	sandboxes, err := l.service.ListPodSandbox(ctx, &runtimeapi.PodSandboxFilter{})
 	if err != nil {
@@ -234,7 +234,7 @@ func (l lister) GetPods(ctx context.Context, _ bool) ([]*kubecontainer.Pod, erro
 	return all, nil
 }
 
-// GetPodStatus is of the runtime that the generator asks.
+// GetPodStatus implements the generator's runtime interface.
 func (l lister) GetPodStatus(ctx context.Context, pod *kubecontainer.Pod) (*kubecontainer.PodStatus, error) {
 	status := &kubecontainer.PodStatus{ID: pod.ID, Name: pod.Name, Namespace: pod.Namespace, TimeStamp: pod.Timestamp}
 	for _, s := range pod.Sandboxes {

@@ -13,20 +13,20 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 )
 
-// perPod is how many containers a pod has, beside its sandbox.
+// perPod is the number of containers in a pod, not counting its sandbox.
 const perPod = 3
 
-// A machine is a runtime in memory, without a wire. Its answers are made when
-// something changes, which is not measured, in the nouns of each side.
+// A machine is an in-memory runtime without a socket. It builds its responses, in each side's
+// types, when something changes, which is not measured.
 type machine struct {
 	mu      sync.Mutex    // guards the fields below
-	inspect time.Duration // that the inspection of a pod takes
+	inspect time.Duration // duration of a pod inspection
 	uids    []types.UID
-	running map[types.UID]bool // whether the first container does
+	running map[types.UID]bool // whether the first container is running
 
-	listed    []observed.Pod // answers for ours
+	listed    []observed.Pod // responses for Holdfast
 	inspected map[types.UID]*observed.Status
-	upListed  []*kubecontainer.Pod // answers for upstream
+	upListed  []*kubecontainer.Pod // responses for upstream
 	upStatus  map[types.UID]*kubecontainer.PodStatus
 	index     map[types.UID]int
 }
@@ -53,7 +53,7 @@ func (m *machine) setInspect(takes time.Duration) {
 	m.inspect = takes
 }
 
-// change has the first container of some pods end, or start again.
+// change stops or restarts the first container of some pods.
 func (m *machine) change(pods int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -63,8 +63,8 @@ func (m *machine) change(pods int) {
 	}
 }
 
-// describe makes the answers about a pod. What was answered before stays as it
-// was: both sides may keep it.
+// describe builds the responses for a pod. Earlier responses are left unchanged, because both sides
+// may retain them.
 func (m *machine) describe(uid types.UID) {
 	i, name := m.index[uid], "pod-"+string(uid)
 	sandbox := string(uid) + "-sandbox"
@@ -92,7 +92,7 @@ func (m *machine) describe(uid types.UID) {
 	m.listed[i], m.inspected[uid], m.upListed[i], m.upStatus[uid] = ours, status, upstream, upStatus
 }
 
-// wait takes as long as an inspection does.
+// wait blocks for the duration of an inspection.
 func (m *machine) wait(ctx context.Context) error {
 	m.mu.Lock()
 	takes := m.inspect

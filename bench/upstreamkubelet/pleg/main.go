@@ -1,10 +1,10 @@
-// Command pleg measures the pod lifecycle event generator beside upstream's:
-// relists of runtimes in memory, events while the receiver is blocked, and what both
-// ends of the runtime's socket cost while nothing happens.
+// Command pleg compares the pod lifecycle event generator with upstream's: relists of in-memory
+// runtimes, events while the receiver is blocked, and the idle cost of both ends of the runtime's
+// socket.
 //
-// Both sides see the same pods change in the same way. The relists of both are
-// taken in turns in one process, and the least counts: on a machine that does
-// other things, what is more is theirs. Idle costs are of a process each.
+// Both sides see the same pods change in the same way. Their relists alternate in one process, and
+// the minimum is reported: on a shared host, any excess is noise from other processes. Idle costs
+// are measured in one process per side.
 package main
 
 import (
@@ -23,7 +23,7 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/page"
 )
 
-// progress takes how far the run is. Nobody parses it.
+// progress receives progress messages for the user.
 var progress = os.Stderr
 
 func main() {

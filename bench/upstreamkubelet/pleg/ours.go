@@ -13,13 +13,13 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/pleg"
 )
 
-// ours is our generator over a machine. Its lists wait at a gate, so that each
-// one is of its own time.
+// ours is Holdfast's generator over a machine. Its lists block at a gate, so that each can be timed
+// separately.
 type ours struct {
 	*machine
 	generator *pleg.Generator
-	waits     chan struct{} // a list waits
-	gate      chan struct{} // it may go on
+	waits     chan struct{} // a list is blocked
+	gate      chan struct{} // releases the list
 	ended     chan error
 	cancel    context.CancelFunc
 }
@@ -39,15 +39,15 @@ func (o *ours) close() error {
 	return <-o.ended
 }
 
-// renew lets the list that waits go: it began before the inspections that came
-// after the last one, so what it shows may be older than what is known, and
-// counts for nothing. The next one, which then waits, is a new one.
+// renew releases the blocked list. That list started before the inspections that followed the
+// previous one, so its result may be stale and is discarded. The next list, which then blocks, is
+// fresh.
 func (o *ours) renew() {
 	o.gate <- struct{}{}
 	<-o.waits
 }
 
-// relist lets one list go, and returns when it and its events are dealt with.
+// relist releases one list and returns when it and its events have been processed.
 func (o *ours) relist(events int) {
 	o.gate <- struct{}{}
 	waits := o.waits
@@ -61,7 +61,7 @@ func (o *ours) relist(events int) {
 	}
 }
 
-// Pods is of the runtime that the generator asks.
+// Pods implements the generator's runtime interface.
 func (o *ours) Pods(ctx context.Context) ([]observed.Pod, error) {
 	for _, step := range []func() bool{
 		func() bool {
@@ -90,7 +90,7 @@ func (o *ours) Pods(ctx context.Context) ([]observed.Pod, error) {
 	return slices.Clone(o.listed), nil
 }
 
-// Inspect is of the runtime that the generator asks.
+// Inspect implements the generator's runtime interface.
 func (o *ours) Inspect(ctx context.Context, uid types.UID) (*observed.Status, error) {
 	if err := o.wait(ctx); err != nil {
 		return nil, fmt.Errorf("inspect pod %s: %w", uid, err)
@@ -100,7 +100,7 @@ func (o *ours) Inspect(ctx context.Context, uid types.UID) (*observed.Status, er
 	return o.inspected[uid], nil
 }
 
-// Events is of the runtime that the generator asks: it has no stream.
+// Events implements the generator's runtime interface. This runtime has no event stream.
 func (*ours) Events(context.Context, func(*runtimeapi.ContainerEventResponse)) error {
 	return observed.ErrNoEvents
 }

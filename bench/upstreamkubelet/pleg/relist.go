@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// cost is what one relist costs.
+// cost is the cost of one relist.
 type cost struct {
 	wall  time.Duration
 	bytes int64
@@ -26,7 +26,7 @@ func measure(call func()) cost {
 	return c
 }
 
-// least returns the least of each.
+// least returns the minimum of each field.
 func least(all []cost) cost {
 	c := all[0]
 	for _, other := range all[1:] {
@@ -95,7 +95,7 @@ func relistRow(ctx context.Context, to *strings.Builder, pods, changed int, insp
 	return nil
 }
 
-// short is three digits of a length of time.
+// short formats a duration to three digits.
 func short(d time.Duration) string {
 	switch {
 	case d >= 100*time.Millisecond:
@@ -107,7 +107,7 @@ func short(d time.Duration) string {
 	}
 }
 
-// bursts writes how many events come of many changes while the receiver is blocked.
+// bursts writes how many events result from many changes while the receiver is blocked.
 func bursts(ctx context.Context, to *strings.Builder) error {
 	to.WriteString("| pods change while the receiver is blocked | events of upstream | events of Holdfast |\n|---|---|---|\n")
 	for _, pods := range []int{110, 1000, 2000} {
@@ -115,7 +115,7 @@ func bursts(ctx context.Context, to *strings.Builder) error {
 		our.renew()
 		our.change(pods)
 		our.gate <- struct{}{}
-		<-our.waits // the list is dealt with; the inspections may go on
+		<-our.waits // the list is processed; the inspections may continue
 		got := 0
 		for quiet := false; !quiet; {
 			select {

@@ -11,11 +11,11 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 )
 
-// idlePods is how many pods there are while nothing happens.
+// idlePods is the number of pods in the idle measurement.
 const idlePods = 110
 
-// A socketRuntime is a runtime behind a socket, in which nothing happens. Its
-// answers are as long as those of a real one.
+// A socketRuntime is an idle runtime behind a socket. Its responses are as large as a real
+// runtime's.
 type socketRuntime struct {
 	runtimeapi.UnimplementedRuntimeServiceServer
 	sandboxes  []*runtimeapi.PodSandbox
@@ -69,7 +69,7 @@ func (s *socketRuntime) listen(ctx context.Context, path string) (stop func(), e
 	runtimeapi.RegisterRuntimeServiceServer(server, s)
 	ended := make(chan struct{})
 	go func() {
-		_ = server.Serve(lis) // who asks it says what is wrong
+		_ = server.Serve(lis) // its clients report any failure
 		close(ended)
 	}()
 	return func() { server.Stop(); <-ended }, nil
@@ -79,7 +79,7 @@ func (*socketRuntime) Version(context.Context, *runtimeapi.VersionRequest) (*run
 	return &runtimeapi.VersionResponse{Version: "0.1.0", RuntimeName: "bench", RuntimeVersion: "1", RuntimeApiVersion: "v1"}, nil
 }
 
-// has reports whether labels are what a filter wants.
+// has reports whether labels match a filter.
 func has(labels, wanted map[string]string) bool {
 	for key, value := range wanted {
 		if labels[key] != value {
@@ -133,7 +133,7 @@ func (s *socketRuntime) ContainerStatus(_ context.Context, r *runtimeapi.Contain
 	return nil, fmt.Errorf("no container %q", r.GetContainerId())
 }
 
-// GetContainerEvents has nothing to tell.
+// GetContainerEvents sends no events.
 func (*socketRuntime) GetContainerEvents(_ *runtimeapi.GetEventsRequest, s grpc.ServerStreamingServer[runtimeapi.ContainerEventResponse]) error {
 	<-s.Context().Done()
 	return nil

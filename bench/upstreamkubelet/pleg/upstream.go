@@ -12,13 +12,13 @@ import (
 	"k8s.io/utils/clock"
 )
 
-// eventRoom is the upstream kubelet's room for events.
+// eventRoom is the capacity of the upstream kubelet's event channel.
 const eventRoom = 1000
 
 // upstream is upstream's generator over a machine.
 type upstream struct {
 	*machine
-	kubecontainer.Runtime // the methods that nobody calls here
+	kubecontainer.Runtime // for the methods that are never called here
 	generator             *pleg.GenericPLEG
 	events                chan *pleg.PodLifecycleEvent
 }
@@ -35,10 +35,10 @@ func newUpstream(ctx context.Context, m *machine) (*upstream, error) {
 	return u, nil
 }
 
-// perEvent is how many events the first list has: one a sandbox and container.
+// perEvent returns the number of events from the first list: one per sandbox and container.
 func perEvent(pods int) int { return pods * (1 + perPod) }
 
-// relist lists once, and returns when that and its events are dealt with.
+// relist lists once and returns when the list and its events have been processed.
 func (u *upstream) relist(ctx context.Context, events int) {
 	done := make(chan struct{})
 	go func() {
@@ -58,7 +58,7 @@ func (u *upstream) relist(ctx context.Context, events int) {
 	}
 }
 
-// GetPods is of the runtime that the generator asks.
+// GetPods implements the generator's runtime interface.
 func (u *upstream) GetPods(context.Context, bool) ([]*kubecontainer.Pod, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -69,14 +69,14 @@ func (u *upstream) GetPods(context.Context, bool) ([]*kubecontainer.Pod, error) 
 	return pods, nil
 }
 
-// GetPod is of the runtime that the generator asks.
+// GetPod implements the generator's runtime interface.
 func (u *upstream) GetPod(_ context.Context, uid types.UID) (*kubecontainer.Pod, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.upListed[u.index[uid]], nil
 }
 
-// GetPodStatus is of the runtime that the generator asks.
+// GetPodStatus implements the generator's runtime interface.
 func (u *upstream) GetPodStatus(ctx context.Context, pod *kubecontainer.Pod) (*kubecontainer.PodStatus, error) {
 	if err := u.wait(ctx); err != nil {
 		return nil, err

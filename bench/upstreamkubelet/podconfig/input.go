@@ -6,8 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// An input makes the sets of a source that keeps its pods in a store, as a watch
-// of the API does: what did not change is the same object.
+// An input generates the pod sets of a source that is backed by a store, like an API watch: an
+// unchanged pod is the same object.
 type input struct {
 	set      []*corev1.Pod
 	specs    []int64 // generation of each
@@ -24,7 +24,7 @@ func newInput(n int) *input {
 	return in
 }
 
-// steps makes steps, each following on the one before.
+// steps generates consecutive steps.
 func (in *input) steps(w workload, count int) []step {
 	var steps []step
 	for range count {

@@ -1,5 +1,5 @@
-// Command podconfig measures how full sets of pods become updates, beside
-// upstream's pod configuration, in one process.
+// Command podconfig compares the cost of turning full pod sets into updates with upstream's pod
+// configuration, in one process.
 package main
 
 import (

@@ -13,22 +13,21 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/desired"
 )
 
-// A step is what a source delivers at once.
+// A step is one delivery from a source.
 type step struct {
 	all     []*corev1.Pod // the full set
-	changed []*corev1.Pod // those of it that are other objects than before
+	changed []*corev1.Pod // the pods of the set that are new objects
 }
 
-// An update is what came of a step.
+// An update is the result of a step.
 type update struct {
 	op   string // upstream's name
 	pods int
 }
 
-// A merger is a merge with one source, the API. Both take a step from a channel
-// without a buffer, in a goroutine of their own, and put updates into a channel
-// of 50: when send returns, the step before has been merged. There is no way to
-// end the goroutine of upstream's.
+// A merger merges a single source, the API. Both implementations receive steps from an unbuffered
+// channel in their own goroutine and send updates to a channel of capacity 50, so when send
+// returns, the previous step has been merged. Upstream's goroutine cannot be stopped.
 type merger struct {
 	send func(s step)
 	recv func() update
@@ -49,8 +48,8 @@ func newUpstream(ctx context.Context) merger {
 	}
 }
 
-// sender returns a function that sends full sets. Upstream does not export the
-// channel's type: what can be said of it is its form.
+// sender returns a function that sends full sets. Upstream does not export the channel's element
+// type, so it is matched by structure.
 func sender[T ~struct{ Pods []*corev1.Pod }](to chan<- T) func(pods []*corev1.Pod) {
 	return func(pods []*corev1.Pod) { to <- T(struct{ Pods []*corev1.Pod }{pods}) }
 }
@@ -59,7 +58,7 @@ type noObserver struct{}
 
 func (noObserver) ObservedPodOnWatch(klog.Logger, *corev1.Pod, time.Time) {}
 
-// newOurs is given full sets, or from the second step on deltas.
+// newOurs returns Holdfast's merger, which receives full sets or, from the second step on, deltas.
 func newOurs(deltas bool) merger {
 	deliveries, updates := make(chan desired.Delivery), make(chan desired.Update, 50)
 	pods := desired.New("api")

@@ -19,9 +19,9 @@ import (
 type workload struct {
 	name   string
 	pods   func(n int) int // how many pods a step changes
-	relist bool            // those pods are the same, decoded anew
-	spec   bool            // their spec changes, else their status
-	want   string          // the update that each step gives; "": none
+	relist bool            // those pods are unchanged but decoded again
+	spec   bool            // change their spec instead of their status
+	want   string          // the update that each step produces; "" for none
 	aim    float64         // share of upstream's time and allocations; 0: none
 }
 
@@ -29,12 +29,11 @@ func none(int) int  { return 0 }
 func one(int) int   { return 1 }
 func all(n int) int { return n }
 
-// sizes are numbers of pods: what a node holds by default, a large one, and far
-// beyond.
+// sizes are pod counts: a node's default capacity, a large node, and far beyond.
 var sizes = []int{110, 500, 5000}
 
-// perRound is how many steps are measured at once: enough that the clock is
-// exact, and few enough that their pods fit into memory.
+// perRound returns how many steps are measured together: enough for accurate timing, and few enough
+// that their pods fit in memory.
 func perRound(w workload, n int) int {
 	return max(2, min(400, 40_000/n, 20_000/max(1, w.pods(n))))
 }
@@ -47,9 +46,9 @@ var workloads = []workload{
 	{name: "all statuses changed", pods: all, want: "RECONCILE", aim: 1. / 3},
 }
 
-// A cost is what one step costs.
+// A cost is the cost of one step.
 type cost struct {
-	cpu    time.Duration // of the whole process, garbage collection too
+	cpu    time.Duration // of the whole process, including garbage collection
 	bytes  uint64
 	allocs uint64
 }
@@ -93,8 +92,8 @@ func run(ctx context.Context, file string, rounds int) error {
 	return page.Replace(file, "podconfig", b.String())
 }
 
-// measure returns the median cost of a step. Steps are made before the clock
-// runs, the same for every merger, and what a step gives is checked.
+// measure returns the median cost of a step. The steps are generated before timing starts and are
+// the same for every merger; their updates are verified.
 func measure(m merger, w workload, n, rounds int) (cost, error) {
 	in := newInput(n)
 	m.send(step{all: in.set})
@@ -112,8 +111,8 @@ func measure(m merger, w workload, n, rounds int) (cost, error) {
 	return median(costs), nil
 }
 
-// round merges steps. Where they give no update, the last may still be merged
-// when the clock stops: one in hundreds.
+// round merges steps. If they produce no update, the last of several hundred may still be in
+// progress when timing stops.
 func round(m merger, w workload, steps []step) (cost, error) {
 	want := update{w.want, len(steps[0].changed)}
 	var before, after runtime.MemStats
@@ -135,8 +134,7 @@ func round(m merger, w workload, steps []step) (cost, error) {
 	return cost{spent / time.Duration(merged), (after.TotalAlloc - before.TotalAlloc) / merged, (after.Mallocs - before.Mallocs) / merged}, nil
 }
 
-// processTime is the processor time of the process: what other programs of the
-// machine do does not count.
+// processTime returns the CPU time of this process, which excludes other processes on the host.
 func processTime() time.Duration {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &t); err != nil {

@@ -12,15 +12,14 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// fresh returns a pod as a watch gives it: decoded from the API's protobuf, so
-// that it shares no memory with any other. It is a web application of a
-// Deployment with two sidecars, 5 KiB of protobuf, without the managedFields that
-// a client may drop. version is its resourceVersion, generation that of its spec;
-// the spec and the status differ with them.
+// fresh returns a pod as a watch delivers it: decoded from protobuf, so that it shares no memory
+// with other pods. It is a Deployment's web application with two sidecars, 5 KiB of protobuf,
+// without the managedFields that a client may drop. version is its resourceVersion and generation
+// that of its spec; the status and the spec vary with them.
 func fresh(i int, version, generation int64) *corev1.Pod {
 	data, err := template(i, version, generation).Marshal()
 	if err != nil {
-		panic(err) // a mistake of ours: the template is fixed
+		panic(err) // a bug: the template is constant
 	}
 	pod := &corev1.Pod{}
 	if err := pod.Unmarshal(data); err != nil {
@@ -121,8 +120,8 @@ func container(name string, generation int64) corev1.Container {
 	return c
 }
 
-// containerStatus differs with the version in its restart count, as if the
-// container had been started again.
+// containerStatus returns a status whose restart count varies with the version, as if the container
+// had restarted.
 func containerStatus(name string, version int64, start metav1.Time) corev1.ContainerStatus {
 	id := "containerd://5b9e1c0a7d2f4e6b8c0a1d3f5e7b9c2d4f6a8e0b1c3d5f7a9b0c2e4d6f8a1b"
 	return corev1.ContainerStatus{

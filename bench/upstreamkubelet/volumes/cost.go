@@ -10,14 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cost is what an operation costs.
+// cost is the cost of one operation.
 type cost struct {
 	wall time.Duration
-	cpu  time.Duration // of this process and of the programs that it ran
+	cpu  time.Duration // of this process and its children
 }
 
-// measure returns what a call costs. Nothing else runs in this process, and
-// nothing of what came before is still to be written to the disk.
+// measure returns the cost of a call. Nothing else runs in this process, and earlier writes have
+// been flushed to disk.
 func measure(call func() error) (cost, error) {
 	runtime.GC()
 	unix.Sync()
@@ -52,7 +52,7 @@ func (c costs) median() cost {
 
 const head = "| %s | upstream | Holdfast | time | upstream, CPU | Holdfast | CPU |\n|---|---|---|---|---|---|---|\n"
 
-// row writes one operation of both.
+// row writes the results of one operation for both sides.
 func row(to io.Writer, what string, upstream, ours costs) {
 	u, o := upstream.median(), ours.median()
 	fmt.Fprintf(to, "| %s | %s | %s | %.2f | %s | %s | %.2f |\n", what,
@@ -60,7 +60,7 @@ func row(to io.Writer, what string, upstream, ours costs) {
 		short(u.cpu), short(o.cpu), float64(o.cpu)/float64(u.cpu))
 }
 
-// short is a length of time to about three digits.
+// short formats a duration to about three digits.
 func short(d time.Duration) string {
 	if d >= 100*time.Millisecond {
 		return fmt.Sprintf("%d ms", d.Milliseconds())

@@ -19,17 +19,17 @@ const (
 	group     = 5000
 )
 
-// A tree is what files look like before they are given to a group.
+// A tree describes the files before the fsGroup is applied.
 type tree struct {
 	name   string
 	uid    int
 	folder fs.FileMode
 }
 
-// trees are those that are measured.
+// trees are the cases that are measured.
 var trees = []tree{{"root's", 0, 0o755}, {"a pod's", 1000, 0o775}}
 
-// makeFiles makes empty files in folders of a thousand.
+// makeFiles creates empty files, a thousand per directory.
 func makeFiles(dir string, files int) error {
 	for i := range files {
 		folder := filepath.Join(dir, fmt.Sprintf("folder-%d", i/perFolder))
@@ -45,7 +45,7 @@ func makeFiles(dir string, files int) error {
 	return nil
 }
 
-// givers are the two sides: each gives all files in dir to the group.
+// givers returns the two sides; each applies the fsGroup to all files in dir.
 func givers(ctx context.Context, dir string) map[string]func() error {
 	return map[string]func() error{
 		"upstream": func() error {
@@ -59,7 +59,7 @@ func givers(ctx context.Context, dir string) map[string]func() error {
 	}
 }
 
-// groups writes the table of files given to an fsGroup.
+// groups writes the fsGroup table.
 func groups(ctx context.Context, to *strings.Builder, o options) (err error) {
 	dir, err := os.MkdirTemp(o.dir, "holdfast-bench-fsgroup-")
 	if err != nil {
@@ -94,7 +94,7 @@ func groups(ctx context.Context, to *strings.Builder, o options) (err error) {
 	return nil
 }
 
-// reset makes all files what they were.
+// reset restores all files to their initial state.
 func (k tree) reset(dir string) error {
 	return filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
@@ -108,7 +108,7 @@ func (k tree) reset(dir string) error {
 	})
 }
 
-// mounter is what upstream asks of the volume: whether it is read-only.
+// mounter tells upstream whether the volume is read-only.
 type mounter struct{ volume.Mounter }
 
 func (mounter) GetAttributes() volume.Attributes { return volume.Attributes{} }

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BenchmarkFSGroup gives 100,000 files to a group, on both sides. It needs root,
-// and TMPDIR on the disk to measure.
+// BenchmarkFSGroup applies an fsGroup to 100,000 files, on both sides. It needs root, and TMPDIR on
+// the disk to measure.
 func BenchmarkFSGroup(b *testing.B) {
 	if os.Geteuid() != 0 {
 		b.Skip("files are given away by root alone")

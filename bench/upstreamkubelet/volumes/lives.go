@@ -18,7 +18,7 @@ import (
 // patience bounds each step; it is far above anything measured.
 const patience = 3 * time.Minute
 
-// side is one of the two that are measured, under way.
+// side is a running instance of one of the two implementations.
 type side interface {
 	mount(ctx context.Context, pod *v1.Pod) error
 	unmount(ctx context.Context, pod *v1.Pod) error
@@ -27,7 +27,7 @@ type side interface {
 
 type starter func(ctx context.Context, w *world, dir string) (side, error)
 
-// life is what the volumes of all pods of a node cost, by what is done to them.
+// life holds the cost of each operation on the volumes of all pods of a node.
 type life struct{ mount, restart, unmount costs }
 
 // lives writes the table of the volumes of a full node.
@@ -52,7 +52,7 @@ func lives(ctx context.Context, to *strings.Builder, o options) error {
 	return nil
 }
 
-// measure is one round of one side, in a folder of its own.
+// measure runs one round of one side, in its own directory.
 func (l *life) measure(ctx context.Context, w *world, under string, start starter) (err error) {
 	dir, err := os.MkdirTemp(under, "holdfast-bench-volumes-")
 	if err != nil {
@@ -100,8 +100,8 @@ func (l *life) measure(ctx context.Context, w *world, under string, start starte
 	return err
 }
 
-// forAll does something for all pods at once and waits for all. It returns the
-// first error: they are much alike.
+// forAll runs a function for all pods concurrently and waits for all. It returns only the first
+// error, because the others are similar.
 func forAll(ctx context.Context, pods []*v1.Pod, do func(ctx context.Context, pod *v1.Pod) error) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -146,7 +146,7 @@ func mountsBelow(dir string) (points []string, err error) {
 	return points, err
 }
 
-// clean removes what a round made, whatever it left.
+// clean removes whatever a round left behind.
 func clean(dir string) error {
 	points, err := mountsBelow(dir)
 	errs := []error{err}

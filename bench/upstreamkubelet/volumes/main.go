@@ -1,10 +1,9 @@
-// Command volumes measures the volumes of a full node beside the volume manager
-// and the volume plugins of the upstream kubelet, on the same disk: mounting
-// and unmounting all of them at once, knowing them again after a restart, and
-// giving 100,000 files to an fsGroup.
+// Command volumes compares Holdfast's volume handling on a full node with the upstream kubelet's
+// volume manager and plugins, on the same disk: mounting and unmounting all volumes at once,
+// reconstructing them after a restart, and applying an fsGroup to 100,000 files.
 //
-// Both sides mount for real. Objects come from memory on both, so what is
-// measured is the volumes' own. The two are measured in turns in one process.
+// Both sides make real mounts. API objects come from memory, so only the volume work is measured.
+// The two sides alternate in one process.
 package main
 
 import (
@@ -22,7 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/bench/page"
 )
 
-// progress takes how far the run is. Nobody parses it.
+// progress receives progress messages for the user.
 var progress = os.Stderr
 
 func main() {

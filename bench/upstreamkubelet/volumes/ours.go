@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumeplugin"
 )
 
-// ours is our volume manager with our plugins.
+// ours is Holdfast's volume manager with its plugins.
 type ours struct {
 	manager *volumemanager.Manager
 	cancel  context.CancelFunc
@@ -41,14 +41,14 @@ func (o *ours) stop() error {
 	return <-o.ended
 }
 
-// nothingHeld is for objects that are in memory anyway.
+// nothingHeld ignores holds, because all objects are in memory anyway.
 type nothingHeld struct{}
 
 func (nothingHeld) Hold(*v1.Pod)      {}
 func (nothingHeld) Release(types.UID) {}
 
-// objects are the world's, as our side asks for them. The other kinds are not
-// asked for, and would end the program.
+// objects serves the world's objects to Holdfast's plugins. Requests for other kinds do not occur,
+// and would panic.
 type objects struct {
 	podvolumes.Objects
 	*world

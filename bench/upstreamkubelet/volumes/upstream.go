@@ -79,7 +79,7 @@ func (u *upstream) stop() error {
 	return nil
 }
 
-// podTable is what upstream's pod manager and pod workers say about pods.
+// podTable stands in for upstream's pod manager and pod workers.
 type podTable struct {
 	mu     sync.Mutex // guards the fields below
 	pods   map[types.UID]*v1.Pod
@@ -124,8 +124,8 @@ func (p *podTable) ShouldPodRuntimeBeRemoved(uid types.UID) bool {
 	return p.ShouldPodContainersBeTerminating(uid)
 }
 
-// upstreamHost is what upstream's plugins know of their kubelet. What is not
-// here is not asked for by those that are measured.
+// upstreamHost is the volume host of upstream's plugins. The measured plugins never call the
+// methods that it does not implement.
 type upstreamHost struct {
 	volume.VolumeHost
 	volume.KubeletVolumeHost

@@ -14,8 +14,7 @@ import (
 
 const namespace = "default"
 
-// world holds the pods, and the objects that their volumes are made of. Nothing
-// of it changes.
+// world holds the pods and the objects that back their volumes. It is immutable.
 type world struct {
 	pods      []*v1.Pod
 	configMap *v1.ConfigMap
@@ -23,8 +22,8 @@ type world struct {
 	secret    *v1.Secret
 }
 
-// newWorld makes so many pods, each with what pods have: an emptyDir, a
-// ConfigMap, a Secret, and what every pod gets for its service account.
+// newWorld creates a number of pods, each with typical volumes: an emptyDir, a ConfigMap, a Secret
+// and the projected service account volume.
 func newWorld(pods int) *world {
 	meta := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID("uid-of-" + name), ResourceVersion: "1"}

@@ -1,5 +1,5 @@
-# The first process of a host, in its new namespaces: it makes the host's own mounts
-# and becomes systemd. Arguments: the host's folder, systemd's program.
+# The first process of a host, in its new namespaces: it sets up the host's mounts
+# and executes systemd. Arguments: the host's directory, the systemd binary.
 dir=$1 systemd=$2
 
 # Copies of other tests' mounts would keep their devices busy.
@@ -18,13 +18,13 @@ mount -o bind "$dir/var/lib" /var/lib
 mount -o bind "$dir/var/log" /var/log
 [ ! -e /dev/console ] || mount -o bind "$dir/var/log/console.log" /dev/console
 
-# systemd tunes these, and they are the whole kernel's.
+# systemd tunes these, and they are not namespaced.
 for settings in /proc/sys/fs /proc/sys/kernel; do
 	mount -o bind $settings $settings
 	mount -o remount,bind,ro $settings
 done
 
-# Mounted anew, these show the host's own network and begin at its own cgroup.
+# Fresh mounts show this host's network and are rooted at its cgroup.
 hierarchies=$(grep -E '^[^ ]+ /sys/fs/cgroup[^ ]* cgroup2? ' /proc/self/mounts)
 umount -l /sys
 mount -t sysfs -o ro sysfs /sys
@@ -37,7 +37,7 @@ done
 mount --make-rshared /
 ip link set lo up
 
-# No unit and no generator of the machine's own runs here.
+# None of the outer host's units or generators run here.
 exec env -i container=holdfast SYSTEMD_UNIT_PATH=/run/systemd/system.control:/run/systemd/transient:/etc/systemd/system:/etc/units \
 	SYSTEMD_GENERATOR_PATH=/nonexistent SYSTEMD_ENVIRONMENT_GENERATOR_PATH=/nonexistent \
 	"$systemd" --system --unit=multi-user.target --log-target=console --show-status=no
