@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the control plane's programs, one file, to the path given. The version
-# that they call themselves is that of the module.
+# Builds the control plane's components as one binary at the given path. The version
+# that they report is the module's.
 set -euo pipefail
 out=$(realpath -m "${1:?usage: build.sh FILE}")
 cd "$(dirname "$0")"
