@@ -64,7 +64,7 @@ linters:
             - k8s.io/kubernetes/pkg/apis/
             - k8s.io/kubernetes/pkg/auth/nodeidentifier
             - k8s.io/kubernetes/pkg/capabilities
-            - k8s.io/kubernetes/pkg/controller/
+            - k8s.io/kubernetes/pkg/controller
             - k8s.io/kubernetes/pkg/controlplane
             - k8s.io/kubernetes/pkg/features
             - k8s.io/kubernetes/pkg/generated/openapi
@@ -82,7 +82,7 @@ linters:
               desc: only what ARCHITECTURE.md allows
         library:
           list-mode: lax
-          files: ["**/internal/**", "!**/internal/logging/**", "!**/internal/localapi/**"]
+          files: ["**/internal/**", "!**/internal/lib/logging/**", "!**/internal/localapi/**"]
           deny:
             - pkg: k8s.io/klog/v2
               desc: take a *slog.Logger; klog is bridged in internal/lib/logging

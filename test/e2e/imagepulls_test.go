@@ -64,7 +64,7 @@ images:
 	if err == nil {
 		t.Fatal("the node started without the plugin's binary")
 	}
-	if err := containsAll(out, "imageCredentialProviderConfig: "+providers+": providers[0].name: its program: stat "+dir+"/answering"); err != nil {
+	if err := containsAll(out, "imageCredentialProviderConfig: "+providers+": providers[0].name: plugin binary: stat "+dir+"/answering"); err != nil {
 		t.Error(err)
 	}
 	if out, err := up(filepath.Join(dir, "bin")); err != nil {

@@ -70,7 +70,7 @@ func TestDiskSelector(t *testing.T) {
 	n := newNode(t)
 	var rows []provisionercmd.DiskRow
 	out := n.holdfast("disks", "--selector", selector, "-o", "json")
-	if err := json.NewDecoder(strings.NewReader(out[strings.Index(out, "["):])).Decode(&rows); err != nil ||
+	if err := json.NewDecoder(strings.NewReader(out[max(0, strings.Index(out, "[")):])).Decode(&rows); err != nil ||
 		len(rows) != 1 || rows[0].Device != large || rows[0].State != lifecycle.StateFree {
 		t.Fatalf("preview: %v\n%s\nwant only %s, free", err, out, large)
 	}

@@ -77,7 +77,7 @@ func TestMountInAnotherNamespace(t *testing.T) {
 		if !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", script, err, want)
 		}
-		stdin.Close()
+		_ = stdin.Close()
 		_ = container.Wait() // read fails at EOF
 	}
 }

@@ -33,7 +33,7 @@ func TestCancelManyWatches(t *testing.T) {
 	var delivered atomic.Bool
 	go func() {
 		for _, w := range watches {
-			for range w { //nolint:revive // drains the channel until it is closed
+			for range w { // drains the channel until it is closed
 			}
 		}
 		if _, err := client.Put(t.Context(), "/last", ""); err == nil {

@@ -77,12 +77,12 @@ func (f *fakeDevice) device(c *Cleaner) *device {
 
 func (f *fakeDevice) blank() bool { return bytes.Count(f.data, []byte{0}) == len(f.data) }
 
-func zeroOut(d *device, ctx context.Context) error {
+func (d *device) zero(ctx context.Context) error {
 	_, err := d.zeroOut(ctx, false)
 	return err
 }
 
-func shred(d *device, ctx context.Context) error { return d.overwrite(ctx, 2, 1) }
+func (d *device) shred(ctx context.Context) error { return d.overwrite(ctx, 2, 1) }
 
 func TestDeviceIsNotBelieved(t *testing.T) {
 	const size = 3 * mib
@@ -91,8 +91,8 @@ func TestDeviceIsNotBelieved(t *testing.T) {
 		written int
 	}{
 		"reset":     {(*device).reset, size + 2*mib},
-		"discard":   {zeroOut, size},
-		"overwrite": {shred, 3 * size},
+		"discard":   {(*device).zero, size},
+		"overwrite": {(*device).shred, 3 * size},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &fakeDevice{data: bytes.Repeat([]byte{1}, size), stuck: true, ignoresZeroOut: true}
@@ -132,7 +132,7 @@ func TestZeroOutOfALargeDevice(t *testing.T) {
 }
 
 func TestFailedDiscardFallsBackToZeros(t *testing.T) {
-	for _, wipe := range []func(*device, context.Context) error{zeroOut, (*device).reset} {
+	for _, wipe := range []func(*device, context.Context) error{(*device).zero, (*device).reset} {
 		f := &fakeDevice{data: bytes.Repeat([]byte{1}, mib), err: syscall.EREMOTEIO}
 		must(t, wipe(f.device(newCleaner()), t.Context()))
 		if !f.blank() {
@@ -144,7 +144,7 @@ func TestFailedDiscardFallsBackToZeros(t *testing.T) {
 func TestWritesAreConcurrent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeDevice{data: make([]byte, 12*mib), latency: time.Millisecond}
-		must(t, shred(f.device(newCleaner()), t.Context()))
+		must(t, f.device(newCleaner()).shred(t.Context()))
 		if f.mostActive != inFlight {
 			t.Errorf("%d writes were in flight, want %d", f.mostActive, inFlight)
 		}
@@ -157,7 +157,7 @@ func TestResume(t *testing.T) {
 	for name, tc := range map[string]struct {
 		wipe   func(*device, context.Context) error
 		passes int
-	}{"discard": {zeroOut, 1}, "overwrite": {shred, 3}} {
+	}{"discard": {(*device).zero, 1}, "overwrite": {(*device).shred, 3}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := &fakeDevice{data: bytes.Repeat([]byte{1}, size), latency: 2 * time.Second}
@@ -191,7 +191,7 @@ func TestResumeStartsOverIfTheWipedPartHoldsData(t *testing.T) {
 	f := &fakeDevice{data: bytes.Repeat([]byte{1}, readBackSize+mib)}
 	d := f.device(newCleaner())
 	d.resume.offset = 8 * mib
-	must(t, zeroOut(d, t.Context()))
+	must(t, d.zero(t.Context()))
 	if !f.blank() {
 		t.Error("data is left")
 	}

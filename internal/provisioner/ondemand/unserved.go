@@ -52,7 +52,7 @@ func (p *Provisioner) checkServed(name string) error {
 	case err != nil || name == "": // a claim without a class waits for a PersistentVolume without one
 		return err
 	case !exists:
-		return fmt.Errorf("StorageClass %q does not exist: remove storageClassName from the claim, or %s", name, aliasRemedy(name))
+		return fmt.Errorf("StorageClass %q does not exist: %s, or delete the claim and create it without storageClassName", name, aliasRemedy(name))
 	case obj.(*storagev1.StorageClass).Provisioner == localPathProvisioner:
 		return fmt.Errorf("StorageClass %q names the provisioner %s, which is not part of Holdfast: delete the StorageClass and %s", name, localPathProvisioner, aliasRemedy(name))
 	default:

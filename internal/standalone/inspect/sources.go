@@ -121,7 +121,7 @@ func sourceState(lastGood time.Time, failed string, known bool) control.SourceSt
 	}
 }
 
-// Problems converts manifest problems for a report.
+// ManifestProblems converts manifest problems for a report.
 func ManifestProblems(problems []manifest.Problem) []control.Problem {
 	shown := make([]control.Problem, len(problems))
 	for i, f := range problems {

@@ -22,11 +22,9 @@ import (
 var remote = regexp.MustCompile(`(?i)^(git::|https?:|[a-z][a-z0-9+.-]*://|[a-z][a-z0-9-]*@[^/:]*[/:]|github\.com[/:])`)
 
 func checkPaths(paths ...string) error {
-	for _, path := range paths {
-		if remote.MatchString(path) {
-			// The address is omitted because it may contain a token.
-			return errors.New("remote resources are not fetched; copy them into the directory with `kustomize localize`, or commit the output of `kubectl kustomize`")
-		}
+	if slices.ContainsFunc(paths, remote.MatchString) {
+		// The address is omitted because it may contain a token.
+		return errors.New("remote resources are not fetched; copy them into the directory with `kustomize localize`, or commit the output of `kubectl kustomize`")
 	}
 	return nil
 }
@@ -35,7 +33,7 @@ func checkPaths(paths ...string) error {
 func fileOf(source string) string { return source[strings.Index(source, "=")+1:] }
 
 func checkKustomization(k *types.Kustomization) error {
-	if len(k.HelmCharts)+len(k.HelmChartInflationGenerator) > 0 { //nolint:staticcheck // kustomize still honours deprecated fields
+	if len(k.HelmCharts)+len(k.HelmChartInflationGenerator) > 0 { // kustomize still honours deprecated fields
 		return errors.New("helmCharts is not supported; use the output of `helm template`, or `helm install`")
 	}
 	plugins := slices.Concat(k.Generators, k.Transformers, k.Validators)

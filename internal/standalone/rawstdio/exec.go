@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 )
@@ -38,7 +39,7 @@ func receiveAndExec(conn *net.UnixConn, args []string) error {
 		return fmt.Errorf("receive the command: %w", err)
 	}
 	leading := strings.Split(string(text), "\x00")
-	argv := append(leading[:len(leading)-1], args...) // each argument is terminated, so the last field is empty
+	argv := slices.Concat(leading[:len(leading)-1], args) // each argument is terminated, so the last field is empty
 	if len(argv) == 0 {
 		return errors.New("neither the container nor its image specifies a command")
 	}

@@ -162,7 +162,7 @@ func (f *firewall) plan(desired ruleset) string {
 }
 
 func (f *firewall) planHooks(table string, desired ruleset) string {
-	var commands string
+	var commands strings.Builder
 	for _, hook := range hooks {
 		if hook.target.table != table {
 			continue
@@ -176,12 +176,12 @@ func (f *firewall) planHooks(table string, desired ruleset) string {
 			}
 			count = 1
 		}
-		commands += strings.Repeat(fmt.Sprintf("-D %s %s\n", hook.builtin, jump), count)
+		commands.WriteString(strings.Repeat(fmt.Sprintf("-D %s %s\n", hook.builtin, jump), count))
 		if wanted {
-			commands += fmt.Sprintf("-I %s 1 %s\n", hook.builtin, jump)
+			fmt.Fprintf(&commands, "-I %s 1 %s\n", hook.builtin, jump)
 		}
 	}
-	return commands
+	return commands.String()
 }
 
 // Remove deletes the rules and the route of a network's Services. Only ID and

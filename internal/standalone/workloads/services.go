@@ -2,6 +2,7 @@ package workloads
 
 import (
 	"cmp"
+	"fmt"
 	"net"
 	"strconv"
 	"strings"
@@ -64,9 +65,9 @@ func addresses(s *v1.Service, hostIP string) []string {
 
 func (o *Objects) readyEndpoints(s *v1.Service) int {
 	ready := sets.New[string]()
-	for _, slice := range o.endpointSlices.Items {
-		if slice.Namespace != s.Namespace || slice.Labels[discoveryv1.LabelServiceName] != s.Name {
-			continue
+	for _, slice := range o.slicesOf(s) {
+		if len(slice.Ports) == 0 && len(s.Spec.Ports) > 0 {
+			continue // its pods have none of the target ports
 		}
 		for _, e := range slice.Endpoints {
 			if ptr.Deref(e.Conditions.Ready, true) {
@@ -77,7 +78,38 @@ func (o *Objects) readyEndpoints(s *v1.Service) int {
 	return ready.Len()
 }
 
-// Warnings returns the objects that have no effect on this node.
+// slicesOf returns the EndpointSlices of a Service that have endpoints.
+func (o *Objects) slicesOf(s *v1.Service) []discoveryv1.EndpointSlice {
+	var own []discoveryv1.EndpointSlice
+	for _, slice := range o.endpointSlices.Items {
+		if slice.Namespace == s.Namespace && slice.Labels[discoveryv1.LabelServiceName] == s.Name && len(slice.Endpoints) > 0 {
+			own = append(own, slice)
+		}
+	}
+	return own
+}
+
+// missingPorts returns a warning for each named target port that none of a Service's pods has.
+func (o *Objects) missingPorts(s *v1.Service) []control.Problem {
+	own, served := o.slicesOf(s), sets.New[string]()
+	for _, slice := range own {
+		for _, p := range slice.Ports {
+			served.Insert(ptr.Deref(p.Name, ""))
+		}
+	}
+	var warnings []control.Problem
+	for i, p := range s.Spec.Ports {
+		if len(own) > 0 && p.TargetPort.StrVal != "" && !served.Has(p.Name) {
+			warnings = append(warnings, control.Problem{
+				Object: "Service " + s.Namespace + "/" + s.Name, Field: fmt.Sprintf("spec.ports[%d].targetPort", i),
+				Message: fmt.Sprintf("no selected pod has a port named %q", p.TargetPort.StrVal), Hint: "name the container's port, or use its number",
+			})
+		}
+	}
+	return warnings
+}
+
+// Warnings returns the objects, and the ports of Services, that have no effect on this node.
 func (o *Objects) Warnings() []control.Problem {
 	var warnings []control.Problem
 	for _, i := range o.ingresses.Items {
@@ -87,6 +119,9 @@ func (o *Objects) Warnings() []control.Problem {
 	}
 	for _, p := range o.networkPolicies.Items {
 		warnings = append(warnings, control.Problem{Message: advice.NetworkPolicy(p.Namespace + "/" + p.Name)})
+	}
+	for _, s := range o.services.Items {
+		warnings = append(warnings, o.missingPorts(&s)...)
 	}
 	return warnings
 }

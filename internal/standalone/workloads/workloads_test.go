@@ -24,7 +24,7 @@ func objects(t *testing.T, documents ...string) *Objects {
 		}
 		all = append(all, object)
 	}
-	o, err := List(t.Context(), fake.NewSimpleClientset(all...)) //nolint:staticcheck // nothing is applied
+	o, err := List(t.Context(), fake.NewSimpleClientset(all...))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +106,7 @@ func TestServices(t *testing.T) {
 				fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: web, namespace: ns}, spec: {%s}, status: {%s}}", tc.spec, tc.status),
 				"{apiVersion: v1, kind: Service, metadata: {name: kubernetes, namespace: default}}",
 				`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: a, namespace: ns, labels: {kubernetes.io/service-name: web}},
-				  endpoints: [{addresses: [10.1.0.2]}, {addresses: [10.1.0.3], conditions: {ready: false}}]}`,
+				  ports: [{port: 80}], endpoints: [{addresses: [10.1.0.2]}, {addresses: [10.1.0.3], conditions: {ready: false}}]}`,
 			).Services("192.0.2.1")
 			if len(got) != 1 || got[0].Endpoints != 1 {
 				t.Fatalf("got %+v, want one Service with one endpoint", got)
@@ -124,8 +124,13 @@ func TestWarnings(t *testing.T) {
 		"{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: served, namespace: ns}}",
 		"{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web, namespace: ns}, spec: {ingressClassName: nginx}}",
 		"{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny, namespace: ns}}",
+		"{apiVersion: v1, kind: Service, metadata: {name: web, namespace: ns}, spec: {ports: [{name: a, port: 80, targetPort: http}, {name: b, port: 81, targetPort: admin}]}}",
+		"{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: a, namespace: ns, labels: {kubernetes.io/service-name: web}}, ports: [{name: a}], endpoints: [{addresses: [10.1.0.2]}]}",
 	).Warnings()
-	if len(got) != 2 || !strings.Contains(got[0].Message, `"ns/web" has no controller`) || !strings.Contains(got[1].Message, `"ns/deny" is not enforced`) {
+	if len(got) != 3 || got[2].Field != "spec.ports[1].targetPort" {
+		t.Fatalf("got %+v, want the missing port last", got)
+	}
+	if !strings.Contains(got[0].Message, `"ns/web" has no controller`) || !strings.Contains(got[1].Message, `"ns/deny" is not enforced`) {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -18,7 +18,8 @@ type gate interface {
 type openGate struct{}
 
 func (openGate) Delay(map[manifest.Key]manifest.Edit) map[manifest.Key]*manifest.Problem { return nil }
-func (openGate) Changed() <-chan struct{}                                                { return nil }
+
+func (openGate) Changed() <-chan struct{} { return nil }
 
 // edits returns the documents whose content differs from prev.
 func (s *state) edits(prev state) map[manifest.Key]manifest.Edit {

@@ -437,7 +437,7 @@ func TestDiskDiesBetweenSteps(t *testing.T) {
 			mountGlobal(t, h, device)
 			must(t, unmount(bound(t, h)))
 		},
-		"torn down up to the directorys": func(t *testing.T, h *Host, device string) {
+		"torn down up to the directories": func(t *testing.T, h *Host, device string) {
 			tool(t, "mkfs.ext4", "-q", device)
 			mountGlobal(t, h, device)
 			must(t, unmount(bound(t, h)))

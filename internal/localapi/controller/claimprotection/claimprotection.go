@@ -23,10 +23,12 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	"k8s.io/kubernetes/pkg/controller/volume/pvcprotection"
-	volumeutil "k8s.io/kubernetes/pkg/volume/util"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 )
+
+// finalizer is the one that upstream's claim protection removes.
+const finalizer = "kubernetes.io/pvc-protection"
 
 // recheckInterval is how often a deferred claim is compared with the static pods.
 const recheckInterval = 500 * time.Millisecond
@@ -92,11 +94,11 @@ func (c *Controller) requeueUnused() int {
 // deferRelease reports whether an update to claim would release it from a static pod, and if so
 // remembers the claim.
 func (c *Controller) deferRelease(claim *v1.PersistentVolumeClaim) bool {
-	if claim.DeletionTimestamp == nil || slices.Contains(claim.Finalizers, volumeutil.PVCProtectionFinalizer) || !c.inUse(claim) {
+	if claim.DeletionTimestamp == nil || slices.Contains(claim.Finalizers, finalizer) || !c.inUse(claim) {
 		return false
 	}
 	claim = claim.DeepCopy()
-	claim.Finalizers = append(claim.Finalizers, volumeutil.PVCProtectionFinalizer)
+	claim.Finalizers = append(claim.Finalizers, finalizer)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.deferred[claim.UID] = claim

@@ -12,14 +12,13 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes/fake"
-	volumeutil "k8s.io/kubernetes/pkg/volume/util"
 )
 
 func TestStaticPodsProtectTheirClaims(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		deleted := func(name string) *v1.PersistentVolumeClaim {
 			return &v1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
-				Namespace: "a", Name: name, UID: types.UID(name), DeletionTimestamp: &metav1.Time{}, Finalizers: []string{volumeutil.PVCProtectionFinalizer},
+				Namespace: "a", Name: name, UID: types.UID(name), DeletionTimestamp: &metav1.Time{}, Finalizers: []string{finalizer},
 			}}
 		}
 		podWith := func(namespace, claim string) *v1.Pod {
