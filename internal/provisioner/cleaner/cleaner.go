@@ -82,6 +82,9 @@ type Request struct {
 	// Root are the attributes that the root directory of a mount point is reset to. If they are
 	// unknown, it is reset to neutral ones.
 	Root *diskprobe.RootAttributes
+	// DirtyDigest, if known, is [diskprobe.Findings.Digest] of a device before the first attempt. A
+	// command that leaves a device with that digest has failed, unless the device is blank.
+	DirtyDigest string
 
 	// Resume is the last Checkpoint of an interrupted wipe. The caller must know that the volume has
 	// not been used since.
@@ -292,6 +295,8 @@ func (w *wipe) verify(ctx context.Context) (string, error) {
 		// As after wipefs. Holdfast's kubelet formats a device only if its ends are zero.
 		d := w.device()
 		return VerifiedNoSignature, d.zeroExtents(ctx, d.signatureExtents())
+	case !found.Empty && found.Digest == w.req.DirtyDigest:
+		return "", fmt.Errorf("%w: the cleaner succeeded, but left the %s on it untouched", ErrNotClean, found.Content)
 	case len(found.Signatures) == 0:
 		return VerifiedNoSignature, nil
 	case w.spec.Method == Reset:

@@ -73,6 +73,35 @@ func TestCommandMustLeaveAMountableDevice(t *testing.T) {
 	}
 }
 
+func TestUnchangedDeviceIsNotClean(t *testing.T) {
+	for _, tc := range []struct {
+		name, tenant string // tenant is a script that runs on a device with a signature
+		mounted      bool
+		want         error
+	}{
+		{"filesystem", `mkfs.ext4 -qF "$0"`, true, ErrNotClean},
+		{"raw data", `dd if=/dev/zero of="$0" count=1 conv=fsync`, false, ErrNotClean},
+		{"raw data that the kubelet will format", `dd if=/dev/zero of="$0" count=1 conv=fsync`, true, nil},
+		{"blank", `blkdiscard -fz "$0"`, false, nil},
+	} {
+		for where, run := range map[string]func(*Cleaner, context.Context, Request) (Report, error){
+			"in process": (*Cleaner).Clean, "after a Job": (*Cleaner).Verify,
+		} {
+			t.Run(tc.name+"/"+where, func(t *testing.T) {
+				path, inventory := soiled(t).Path, diskprobe.New()
+				must(t, exec.CommandContext(t.Context(), "sh", "-ec", tc.tenant, path).Run())
+				before, err := inventory.Recheck(t.Context(), inventory.Inspect(t.Context(), path))
+				must(t, err)
+				req := request(t, path, shell("true"))
+				req.Mounted, req.DirtyDigest = tc.mounted, before.Digest
+				if _, err := run(newCleaner(), t.Context(), req); !errors.Is(err, tc.want) {
+					t.Errorf("got %v, want %v", err, tc.want)
+				}
+			})
+		}
+	}
+}
+
 func TestEscapedProcessKeepsTheVolumeLocked(t *testing.T) {
 	flag := t.TempDir() + "/running" // it ends when this is removed
 	t.Setenv("FLAG", flag)

@@ -163,3 +163,10 @@ func Scripts() fs.FS {
 	dir, _ := fs.Sub(scripts, "scripts") // the name is valid
 	return dir
 }
+
+// Custom reports whether a volume of that kind is cleaned by a command that no built-in method
+// replaces.
+func (s Spec) Custom(kind diskprobe.Kind) bool {
+	resolved, err := s.resolve(kind)
+	return err == nil && resolved.Method == Command
+}

@@ -213,6 +213,6 @@ func request(task lifecycle.Task) cleaner.Request {
 	r := task.Record
 	return cleaner.Request{
 		Path: task.Entry.Path, Identity: r.Identity, Allow: r.Class.Allow, Spec: r.Class.Cleaner(r.Identity.Kind),
-		Mounted: r.Class.VolumeMode != v1.PersistentVolumeBlock, FSType: r.Class.FSType, Root: r.Root,
+		Mounted: r.Class.VolumeMode != v1.PersistentVolumeBlock, FSType: r.Class.FSType, Root: r.Root, DirtyDigest: r.DirtyDigest,
 	}
 }

@@ -45,6 +45,8 @@ type Facts struct {
 	SharedRetained bool
 	// Conflicts are the other users of the same storage.
 	Conflicts []Conflict
+	// ConflictsErr is set if Conflicts may be incomplete, because a path could not be resolved.
+	ConflictsErr error
 	// Findings is nil until a Probe or Recheck step has been executed.
 	Findings *diskprobe.Findings
 	// WipeRequested is set if an operator has requested the wipe of this entry.
@@ -337,6 +339,8 @@ func clean(f Facts, waiting State) Step {
 	switch i := slices.IndexFunc(f.Usage.Hazards, func(h diskprobe.Hazard) bool { return h.Pod }); {
 	case f.CheckErr != nil:
 		return poll(rest(waiting, "", "not wiped yet: %v", f.CheckErr))
+	case f.ConflictsErr != nil:
+		return poll(rest(waiting, "", "not wiped yet: %v", f.ConflictsErr))
 	case i >= 0:
 		return poll(rest(waiting, ReasonInUse, "not wiped yet: %s", f.Usage.Hazards[i].Detail))
 	case f.Usage.Pod != "":
@@ -382,10 +386,7 @@ func withoutPV(f Facts) Step {
 	policy, why := evaluate(f)
 	switch {
 	case policy == settings.Wipe, policy == settings.Hold && f.WipeRequested:
-		r := f.record()
-		if !r.dirty() {
-			r.Root = f.Findings.Root
-		}
+		r := f.record() // Findings.Root is not recorded: it may be a tenant's, like the files
 		r.Phase, r.Identity, r.Proof, r.Preserve = PhaseWiping, f.Entry.Identity, nil, ""
 		return Step{Action: Save, Record: r}
 	case policy == settings.Hold:
@@ -422,7 +423,7 @@ func unusable(err error) State {
 func evaluate(f Facts) (_ settings.Policy, why string) {
 	r, found, policy := f.Record, f.Findings, f.Class.DirtyVolumePolicy
 	device := f.Entry.Kind == diskprobe.Block
-	untouched := found.Empty || device && r.Proof.matches(found)
+	untouched := found.Empty || device && r.Proof.matches(found, f.Class.VolumeMode)
 	dirty := r.dirty()
 	switch {
 	case !device && found.Empty, r.Phase == PhaseClean && untouched:

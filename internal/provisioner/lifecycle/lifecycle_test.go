@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
@@ -83,6 +84,28 @@ func TestPhases(t *testing.T) {
 	}
 }
 
+func TestUnobservedDeletionRestartsWipe(t *testing.T) {
+	pv := newPV("Released", "Delete", "1")
+	r := Record{Checkpoint: cleaner.Checkpoint{Plan: "plan", Offset: 1 << 20}, DirtyDigest: "ext4"}.Observe(pv)
+	if got := r.Detach(pv); got.Checkpoint != r.Checkpoint || got.DirtyDigest != r.DirtyDigest {
+		t.Errorf("after an observed deletion: got %+v, want the progress retained", got)
+	}
+	if got := r.Detach(nil); got.Checkpoint != (cleaner.Checkpoint{}) || got.DirtyDigest != "" {
+		t.Errorf("after an unobserved deletion: got %+v, want no progress", got)
+	}
+}
+
+func TestRootOfUsedMountPointIsNotRecorded(t *testing.T) {
+	for _, facts := range []string{"mount requested", "mount Wipe", "mount clean requested"} {
+		f := factsOf(facts)
+		f.Findings = &diskprobe.Findings{Content: "files", Digest: "files", Root: &diskprobe.RootAttributes{}}
+		f.Record = f.record()
+		if r := Decide(f).Record; r.Phase != PhaseWiping || r.Root != nil {
+			t.Errorf("%q: got phase %q and root %v, want %q and none", facts, r.Phase, r.Root, PhaseWiping)
+		}
+	}
+}
+
 func disk() Facts {
 	id := diskprobe.Identity{Kind: diskprobe.Block, Size: size, Serial: "A", Boot: "1", Sequence: "1"}
 	return Facts{
@@ -127,7 +150,7 @@ var changes = map[string]func(*Facts){
 	"mount":       func(f *Facts) { f.Entry.Kind = diskprobe.Filesystem },
 	"shrunk":      func(f *Facts) { f.Entry.Size /= 2 },
 	"ext4": func(f *Facts) {
-		f.Findings = &diskprobe.Findings{Signatures: []string{"ext4"}, Content: "ext4", Digest: "ext4"}
+		f.Findings = &diskprobe.Findings{Signatures: []string{"ext4"}, Content: "ext4", Filesystem: "ext4", Digest: "ext4"}
 	},
 	"root":        func(f *Facts) { f.Findings.Hazards = []diskprobe.Hazard{{Kind: diskprobe.SystemDisk}} },
 	"lookalike":   func(f *Facts) { f.Lookalike = "/other" },
@@ -177,6 +200,13 @@ var changes = map[string]func(*Facts){
 	"on-purpose":    func(f *Facts) { f.PV.Annotations = map[string]string{localpv.AnnSkipIdentityCheck: "true"} },
 	"attached":      func(f *Facts) { f.OriginalAttached = true },
 	"blank":         func(f *Facts) { f.ReplacementBlank = true },
+
+	"unresolved": func(f *Facts) { f.ConflictsErr = diskprobe.ErrTimeout },
+	"ours":       func(f *Facts) { f.PV.Annotations = map[string]string{localpv.AnnIdentity: f.Entry.Identity.String()} },
+	"last-wipe":  func(f *Facts) { f.PV.Annotations[localpv.AnnLastWipe] = "{}" },
+	"old-wipefs": func(f *Facts) {
+		f.Record.Proof, f.Findings = &Proof{Method: "command", Content: "data"}, &diskprobe.Findings{Content: "data", Digest: "data"}
+	},
 }
 
 func factsOf(words string) Facts {
@@ -246,6 +276,20 @@ func TestDecide(t *testing.T) {
 		"clean ext4 old-proof":  held,
 		"clean ext4 old-mkfs":   "create offered",
 		"clean ext4 other-mkfs": held,
+
+		"released unresolved": "rest released",
+		"wiping unresolved":   "rest in use",
+		"unresolved":          "create offered",
+
+		"available ours":                "rest offered",
+		"available ours ext4":           "withdraw offered VolumeWithdrawn",
+		"available ours ext4 Offer":     "rest offered",
+		"available ours ext4 old-mkfs":  "rest offered",
+		"available ours ext4 last-wipe": "rest offered",
+		"available old-wipefs":          "withdraw offered VolumeWithdrawn",
+		"available old-wipefs block-pv": "rest offered",
+		"clean old-wipefs":              held,
+		"clean old-wipefs block-class":  "create offered",
 
 		"available offered ext4":         "withdraw offered VolumeWithdrawn",
 		"available offered written":      "withdraw offered VolumeWithdrawn",

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/linux/diskprobe"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/settings"
 )
 
 // offered decides about a PV that no claim is bound to. It may be reserved for one by name.
@@ -88,7 +89,11 @@ func unsafeToOffer(f Facts) error {
 func rechecked(f Facts) Record {
 	r, found := f.Record, f.Findings
 	if changedSinceOffer(f) {
-		r.Phase, r.Proof, r.Offer, r.Preserve = PhaseUsed, nil, nil, preservedWritten
+		why := preservedWritten
+		if r.Offer == nil && r.Proof != nil && r.Proof.Digest == "" && r.Proof.Content == found.Content && !found.Empty {
+			why = preservedResidue
+		}
+		r.Phase, r.Proof, r.Offer, r.Preserve = PhaseUsed, nil, nil, why
 		return r
 	}
 	policy := f.PV.Spec.PersistentVolumeReclaimPolicy
@@ -118,8 +123,19 @@ func changedSinceOffer(f Facts) bool {
 	case r.Offer != nil:
 		// An operator who has emptied a mount point has left nothing to protect.
 		return found.Digest != r.Offer.Digest && (!found.Empty || f.Entry.Kind == diskprobe.Block)
+	case found.Empty:
+		return false
+	case r.Proof != nil:
+		return !r.Proof.matches(found, localpv.Mode(f.PV))
 	}
-	return r.Proof != nil && !found.Empty && !r.Proof.matches(found)
+	return offeredEmpty(f)
+}
+
+// offeredEmpty reports whether the PV shows that its volume was empty when it was offered. Upstream,
+// whose PVs have no identity, offers any content, and a wipe may leave a new filesystem.
+func offeredEmpty(f Facts) bool {
+	annotations := f.PV.Annotations
+	return annotations[localpv.AnnIdentity] != "" && annotations[localpv.AnnLastWipe] == "" && f.Class.DirtyVolumePolicy != settings.Offer
 }
 
 // written reports whether the volume was written to since f.Record.Writes was taken, or may have
@@ -164,6 +180,7 @@ func followClass(f Facts) (Step, bool) {
 // Values of Record.Preserve.
 const (
 	preservedWritten = "was written to while no claim had it"
+	preservedResidue = "was left neither blank nor usable by its last wipe"
 	preservedInUse   = "was in use outside Kubernetes before any pod had it"
 	preservedClass   = "was claimed while its StorageClass had the reclaim policy Retain"
 )

@@ -75,6 +75,8 @@ type Record struct {
 	Preserve string `json:"preserve,omitempty"`
 	// Checkpoint is where an interrupted wipe resumes.
 	Checkpoint cleaner.Checkpoint `json:"checkpoint,omitzero"`
+	// DirtyDigest is [diskprobe.Findings.Digest] of a device before a custom command first ran on it.
+	DirtyDigest string `json:"dirtyDigest,omitempty"`
 }
 
 // An Offer is the baseline against which an unbound volume is rechecked.
@@ -103,17 +105,20 @@ type Proof struct {
 	Digest string `json:"digest,omitempty"`
 }
 
-// matches reports whether a device that is not blank is as the wipe left it. p may be nil.
-func (p *Proof) matches(found *diskprobe.Findings) bool {
+// matches reports whether a device that is not blank is as a successful wipe left it for use in the
+// given mode. p may be nil.
+func (p *Proof) matches(found *diskprobe.Findings, mode v1.PersistentVolumeMode) bool {
 	switch {
 	case p == nil:
 		return false
 	case p.Digest != "":
 		return p.Digest == found.Digest
 	}
-	// Proofs without a digest record whatever was found after the wipe, even after a zeroing method.
+	// Proofs without a digest record whatever was found after the wipe, even after a zeroing method
+	// and even if no pod could mount it.
 	zeroing := []cleaner.Method{cleaner.Discard, cleaner.Zero, cleaner.Random}
-	return p.Content == found.Content && !slices.Contains(zeroing, cleaner.Method(p.Method))
+	return p.Content == found.Content && !slices.Contains(zeroing, cleaner.Method(p.Method)) &&
+		(mode == v1.PersistentVolumeBlock || found.Filesystem != "")
 }
 
 // dirty reports whether the volume may hold data whose wipe has not been requested.
@@ -155,6 +160,8 @@ func (r Record) Observe(pv *v1.PersistentVolume) Record {
 func (r Record) Detach(last *v1.PersistentVolume) Record {
 	if last != nil {
 		r = r.Observe(last)
+	} else {
+		r = r.WithoutProgress() // a claim may have been bound, and have written to the wiped part
 	}
 	if r.Phase == PhaseOffered || r.Phase == PhaseWiped {
 		r.Phase = PhaseClean
@@ -168,11 +175,17 @@ func (r Record) Detach(last *v1.PersistentVolume) Record {
 
 // Wiped returns the record after a successful cleaning.
 func (r Record) Wiped(c Cleaning) Record {
-	r.Phase, r.Proof, r.Identity, r.Job = PhaseWiped, c.Proof, c.Identity, ""
-	r.Writes, r.Checkpoint = c.Writes, cleaner.Checkpoint{}
+	r = r.WithoutProgress()
+	r.Phase, r.Proof, r.Identity, r.Writes = PhaseWiped, c.Proof, c.Identity, c.Writes
 	if r.PV == "" {
 		r.Phase = PhaseClean
 	}
+	return r
+}
+
+// WithoutProgress returns the record without the state of a cleaning, which must have stopped.
+func (r Record) WithoutProgress() Record {
+	r.Job, r.Checkpoint, r.DirtyDigest = "", cleaner.Checkpoint{}, ""
 	return r
 }
 

@@ -3,10 +3,14 @@ package reconciler
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 
 	v1 "k8s.io/api/core/v1"
 
@@ -17,10 +21,10 @@ import (
 )
 
 // conflicts returns the other users of the storage at f.Path. Storage is compared by device and
-// position within a filesystem, never by path.
-func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) (conflicts []lifecycle.Conflict) {
+// position within a filesystem, never by path. With an error the result may be incomplete.
+func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f lifecycle.Facts) (conflicts []lifecycle.Conflict, err error) {
 	if f.Entry.Err != nil {
-		return nil
+		return nil, nil
 	}
 	add := func(path string, pvs ...*v1.PersistentVolume) {
 		for _, pv := range pvs {
@@ -54,11 +58,15 @@ func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f li
 		}
 		if target := r.resolve(ctx, scan, path); overlap(&f.Entry, target) {
 			add(path, pv)
+		} else if err == nil && unresolved(target) {
+			err = fmt.Errorf("PersistentVolume %s may share its storage: %w", pv.Name, target.Err)
 		}
 	}
 	for _, pool := range scan.Settings.DirectoryClassMap {
-		if overlap(&f.Entry, r.resolve(ctx, scan, pool.HostDir)) {
+		if target := r.resolve(ctx, scan, pool.HostDir); overlap(&f.Entry, target) {
 			conflicts = append(conflicts, lifecycle.Conflict{Path: pool.HostDir, Pool: true})
+		} else if err == nil && unresolved(target) {
+			err = fmt.Errorf("the directory volumes in %q may share its storage: %w", pool.HostDir, target.Err)
 		}
 	}
 	// Records also know of a PV that is being created, of an adopted one whose entry was renamed, and
@@ -75,7 +83,14 @@ func (r *Reconciler) conflicts(ctx context.Context, scan *volumecache.Scan, f li
 		}
 	}
 	slices.SortStableFunc(conflicts, func(a, b lifecycle.Conflict) int { return cmp.Compare(a.Path, b.Path) })
-	return conflicts
+	return conflicts, err
+}
+
+// unresolved reports whether a located path may lead to storage that could not be identified, as
+// opposed to leading nowhere.
+func unresolved(target *diskprobe.Entry) bool {
+	nowhere := []error{fs.ErrNotExist, syscall.ENOTDIR, syscall.ELOOP, syscall.ENAMETOOLONG}
+	return target.Err != nil && !slices.ContainsFunc(nowhere, func(err error) bool { return errors.Is(target.Err, err) })
 }
 
 // resolvedPaths caches where host paths lead, for the duration of one scan.
@@ -99,7 +114,13 @@ func (r *Reconciler) resolve(ctx context.Context, scan *volumecache.Scan, path s
 		c.targets[path] = target
 	}
 	c.mu.Unlock()
-	return target()
+	entry := target()
+	if unresolved(entry) { // it delays wipes, so the next call tries again
+		c.mu.Lock()
+		delete(c.targets, path)
+		c.mu.Unlock()
+	}
+	return entry
 }
 
 // locatePath translates a host path through the configured directories, and resolves it.
@@ -132,6 +153,9 @@ func (r *Reconciler) syncOverlapping(ctx context.Context, scan *volumecache.Scan
 		return nil
 	}
 	target := r.locatePath(ctx, scan, path)
+	if unresolved(target) && scan.Entries[path] == nil && slices.ContainsFunc(pvs, r.foreignClaim) {
+		return target.Err // a deleted PV must not be forgotten before its claim's use is recorded
+	}
 	for other, e := range scan.Entries {
 		if !overlap(target, &e.Entry) {
 			continue

@@ -115,7 +115,7 @@ func (r *Reconciler) factsWithPV(ctx context.Context, scan *volumecache.Scan, f 
 	} else {
 		f.Retired = true
 	}
-	f.Conflicts = r.conflicts(ctx, scan, f)
+	f.Conflicts, f.ConflictsErr = r.conflicts(ctx, scan, f)
 	if other := r.detachedRecord(f.Entry); other.Phase == lifecycle.PhaseUsed && other.ID != f.Record.ID {
 		f.WasExposed, f.SharedRetained = true, other.Retain
 	}
@@ -176,7 +176,7 @@ func (r *Reconciler) factsWithoutPV(ctx context.Context, scan *volumecache.Scan,
 	f.StorageClass = r.cfg.Cache.StorageClass(f.ClassName)
 	// Read the conflicts before the record. Another worker may be detaching the record from the PV
 	// at the volume's old path, and it must appear in one of the two.
-	f.Conflicts = r.conflicts(ctx, scan, f)
+	f.Conflicts, f.ConflictsErr = r.conflicts(ctx, scan, f)
 	f.Record = r.detachedRecord(f.Entry)
 	switch {
 	case len(f.Conflicts) > 0 && f.Record.Path != f.Path:

@@ -19,7 +19,11 @@ import (
 // clean ensures that the volume is being cleaned. After a successful cleaning it records the proof
 // and updates f.
 func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifecycle.Facts) (c lifecycle.Cleaning, err error) {
-	if job := r.jobName(scan, *f); job != f.Record.Job {
+	job := r.jobName(scan, *f)
+	if err := r.saveDirtyDigest(ctx, f, job); err != nil {
+		return c, err
+	}
+	if job != f.Record.Job {
 		if err := r.stopCleaning(ctx, f.Record); err != nil {
 			return c, err
 		}
@@ -46,6 +50,29 @@ func (r *Reconciler) clean(ctx context.Context, scan *volumecache.Scan, f *lifec
 		return c, err
 	}
 	return c, r.prune(ctx, *f)
+}
+
+// saveDirtyDigest records the content of a device before a custom command first runs on it, so that
+// a command that changes nothing is detected even if its Job outlives this process. It records
+// nothing if the Job may have started.
+func (r *Reconciler) saveDirtyDigest(ctx context.Context, f *lifecycle.Facts, job string) error {
+	kind := f.Entry.Kind
+	if kind != diskprobe.Block || f.Record.DirtyDigest != "" || f.Record.Job != "" || !f.Class.Cleaner(kind).Custom(kind) {
+		return nil
+	}
+	if job != "" {
+		if exists, err := r.cfg.Jobs.Exists(ctx, job); exists || err != nil {
+			return err
+		}
+	}
+	r.cfg.Inventory.Invalidate(f.Entry)
+	found, err := r.cfg.Inventory.Recheck(ctx, f.Entry)
+	if err != nil {
+		return err
+	}
+	f.Record.DirtyDigest = found.Digest
+	f.Record, err = r.cfg.Ledger.Save(f.Record)
+	return err
 }
 
 func (r *Reconciler) saveCheckpoint(f *lifecycle.Facts, checkpoint cleaner.Checkpoint) (err error) {

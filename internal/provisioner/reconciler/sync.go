@@ -269,7 +269,7 @@ func (r *Reconciler) save(ctx context.Context, old, next lifecycle.Record) (life
 		if err := r.stopCleaning(ctx, old); err != nil {
 			return old, err
 		}
-		next.Job, next.Checkpoint = "", cleaner.Checkpoint{}
+		next = next.WithoutProgress()
 	}
 	return r.cfg.Ledger.Save(next)
 }

@@ -26,6 +26,7 @@ func TestDataSafety(t *testing.T) {
 		"a container outlives its claim":          testContainerOutlivesClaim,
 		"pods are not visible":                    testPodsNotVisible,
 		"a cleaner that only removes signatures":  testWipefsCleaner,
+		"a Job that wipes nothing":                testIdleJob,
 		"another PV by a second path":             testSecondPath,
 		"a pool on a discovered mount":            testPoolOnEntry,
 		"used while on offer":                     testUsedWhileOffered,
