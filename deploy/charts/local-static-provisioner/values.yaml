@@ -71,7 +71,7 @@ mountDevVolume: true
 # Lets the provisioner see all mounts and paths of the host when it checks that a disk is unused.
 hostPID: false
 # With a runAsUser other than root, an init container gives stateDir to that user, who
-# must also be able to read and clean the volumes.
+# must also be able to read and clean the volumes, and own .holdfast in each hostDir.
 securityContext: {}
 additionalVolumes: []
 additionalVolumeMounts: []

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -206,6 +207,10 @@ func testProvisioner(c *cluster, d disks) {
 		c.gone(volumesPath + name)
 	})
 	c.step("a read-only root and a non-root user", func(c *cluster) {
+		// As values.yaml says, the records that root kept in the discovery directory change hands.
+		if out, err := exec.CommandContext(c.t.Context(), "chown", "-R", "1000", d.path("mounts/.holdfast")).CombinedOutput(); err != nil {
+			c.t.Fatalf("chown: %v: %s", err, out)
+		}
 		c.run("helm upgrade local-static-provisioner "+charts+"local-static-provisioner --reuse-values --set-json",
 			`privileged=false,securityContext={"readOnlyRootFilesystem":true,"runAsUser":1000},classes=[{"name":"mounts","hostDir":"`+
 				d.path("mounts")+`","storageClass":true}],directoryClasses=[]`)
