@@ -183,6 +183,9 @@ func (o *Objects) withReplicaSets(uid types.UID) map[types.UID]bool {
 // unready returns why a pod is not ready and since when, or "" if it is ready.
 func unready(pod *v1.Pod) (cause string, since time.Time) {
 	cause, since = "starting", pod.CreationTimestamp.Time
+	if name := pod.Spec.SchedulerName; pod.Spec.NodeName == "" && name != "" && name != v1.DefaultSchedulerName {
+		cause = fmt.Sprintf("waiting for the scheduler %q; unless you run it, remove spec.schedulerName", name)
+	}
 	for _, c := range pod.Status.Conditions {
 		switch {
 		case c.Type == v1.PodReady && c.Status == v1.ConditionTrue:

@@ -63,6 +63,10 @@ func TestWorkloads(t *testing.T) {
 			[]string{web("Deployment", "", "replicas: 2, updatedReplicas: 1, readyReplicas: 1, "+timedOut), replicaSet, pod("rs", "11:59", pulling)},
 			"Deployment 1/1 Stuck pod web-0: container main: ErrImagePull: not found",
 		},
+		"another scheduler": {
+			[]string{web("StatefulSet", "", ""), strings.Replace(pod("web", "11:59", ""), "status:", "spec: {schedulerName: gpu}, status:", 1)},
+			`StatefulSet 0/1 Progressing pod web-0: waiting for the scheduler "gpu"; unless you run it, remove spec.schedulerName`,
+		},
 		"paused":                    {[]string{web("Deployment", "paused: true", "")}, "Deployment 0/1 Paused"},
 		"briefly unschedulable":     {[]string{web("StatefulSet", "", ""), pod("web", "11:59", unbound)}, "StatefulSet 0/1 Progressing pod web-0: Unschedulable: unbound claim"},
 		"unschedulable for long":    {[]string{web("StatefulSet", "", ""), pod("web", "11:00", unbound)}, "StatefulSet 0/1 Stuck pod web-0: Unschedulable: unbound claim"},
