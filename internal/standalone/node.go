@@ -208,7 +208,7 @@ func idle(ctx context.Context) error {
 
 func (n *node) createDirs() error {
 	for path, mode := range map[string]os.FileMode{
-		n.in.Path("logs", "pods"): 0o755, n.in.Path("kubelet"): 0o750, n.in.Path("state"): 0o700, n.in.Run(): 0o711,
+		n.in.Path("logs", "pods"): 0o755, n.in.PodsDir(): 0o750, n.in.Path("state"): 0o700, n.in.Run(): 0o711,
 		n.in.Path(imagesDir): 0o755,
 	} {
 		if err := os.MkdirAll(path, mode); err != nil {
