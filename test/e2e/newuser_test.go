@@ -7,10 +7,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/test/harness/testenv"
 )
@@ -223,17 +224,14 @@ func kill(t *testing.T, pid int) {
 	}
 }
 
-// alive reports whether a process is running. A zombie counts as running while it has other
-// threads, because they keep its files open and so hold its lock.
+// alive reports whether any thread of a process is running, and so may hold its lock. A pidfd
+// becomes readable once all have exited; a listing of /proc/PID/task can miss threads while others exit.
 func alive(pid int) bool {
-	stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
+	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return false
 	}
-	_, rest, _ := strings.Cut(string(stat), ") ")
-	if !strings.HasPrefix(rest, "Z") {
-		return true
-	}
-	threads, err := os.ReadDir(filepath.Join("/proc", strconv.Itoa(pid), "task"))
-	return err == nil && len(threads) > 1
+	defer func() { _ = unix.Close(fd) }()
+	readable, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+	return err != nil || readable == 0
 }
