@@ -28,6 +28,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kubelet/podconfig/manifesturl"
 	"github.com/holdfast-dev/holdfast/internal/lib/heapkeeper"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
 	"github.com/holdfast-dev/holdfast/internal/localapi/applier"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver"
@@ -40,7 +41,6 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/logfile"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
-	"github.com/holdfast-dev/holdfast/internal/standalone/sdnotify"
 	"github.com/holdfast-dev/holdfast/internal/standalone/teardown"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-dev/holdfast/internal/standalone/sdnotify"
+	"github.com/holdfast-dev/holdfast/internal/linux/sdnotify"
 )
 
 // progressInterval is how often a slow start reports what it is waiting for.
