@@ -1,6 +1,18 @@
-// Package v1alpha1 holds the types of the API group metrics.holdfast.dev: the storage usage and
-// scrape status that the metrics server offers beyond metrics.k8s.io. All are read-only, in JSON
-// and YAML.
+// Package v1alpha1 holds the types of the API group metrics.holdfast.dev: what the metrics server
+// offers beyond metrics.k8s.io. All resources support get, list and watch, in JSON and YAML:
+//
+//	Path/RESOURCE[/NAME]                       nodeusages, nodescrapes
+//	Path/namespaces/NAMESPACE/RESOURCE[/NAME]  the others
+//	Path/RESOURCE                              the others, in all namespaces
+//
+// Besides label selectors and metadata.name and metadata.namespace, the namespaced resources support
+// the field selector spec.nodeName. For example:
+//
+//	Path/podusages                                         usage, requests and limits of all pods
+//	Path/podusages?sortBy=memory&top=50                    the largest 50
+//	Path/podusages?names=shop/web-0,db/pg-1&series=true    two pods with the last hour
+//	Path/nodeusages/n1?window=15m                          a node with details, mean and peak
+//	Path/namespaces/db/volumemetrics/data?series=true      a volume with the last hour
 //
 // Each kind consists of its metadata and one embedded struct, which the server encodes separately.
 package v1alpha1
@@ -21,6 +33,31 @@ const (
 	Volumes     = "volumemetrics"
 	PodStorage  = "podstoragemetrics"
 	NodeScrapes = "nodescrapes"
+
+	NodeUsages      = "nodeusages"
+	PodUsages       = "podusages"
+	WorkloadUsages  = "workloadusages"
+	NamespaceUsages = "namespaceusages"
+)
+
+// The query parameters. A resource rejects those that it does not support.
+const (
+	// ParamWindow adds the History to nodeusages, podusages and volumemetrics, and sets the window
+	// of a Growth (default 15m). It is a duration of whole minutes, from 1m to MaxWindow.
+	ParamWindow = "window"
+	// ParamSeries, if "true", adds the History with its buckets. The window defaults to MaxWindow.
+	ParamSeries = "series"
+	// ParamDetails, if "true", adds Details, containers and the filesystem to nodeusages and
+	// podusages. It defaults to true for a get and to false for a list or watch.
+	ParamDetails = "details"
+	// ParamNames restricts a list of nodeusages, podusages or volumemetrics to these comma-separated
+	// names. In a list of all namespaces each is NAMESPACE/NAME. Unknown names are skipped.
+	ParamNames = "names"
+	// ParamSortBy orders a list of any of the four usages by "cpu" or "memory", descending, with
+	// unmeasured objects last.
+	ParamSortBy = "sortBy"
+	// ParamTop cuts a list that has ParamSortBy to this many items.
+	ParamTop = "top"
 )
 
 // A List is a list of any of the kinds.
@@ -49,6 +86,10 @@ type VolumeUsage struct {
 	Inodes         *int64      `json:"inodes,omitempty"`
 	InodesFree     *int64      `json:"inodesFree,omitempty"`
 	Mounts         []Mount     `json:"mounts"` // sorted by pod
+
+	Growth  *Growth  `json:"growth,omitempty"`
+	History *History `json:"history,omitempty"` // of Used
+	Absent  Absent   `json:"absent,omitempty"`
 }
 
 // A Mount is one pod's use of a volume.

@@ -1,0 +1,46 @@
+package v1alpha1
+
+import (
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	// Step is the length of a bucket of history. Buckets begin at whole minutes.
+	Step = time.Minute
+	// MaxWindow is how far history reaches back.
+	MaxWindow = time.Hour
+)
+
+// History is the usage in the requested window: that many complete buckets, and the current one. A
+// quantity is nil if it does not apply to the object or was not measured in the window.
+type History struct {
+	Start  metav1.Time `json:"start"` // of the first bucket
+	CPU    *Series     `json:"cpuNanoCores,omitempty"`
+	Memory *Series     `json:"memoryBytes,omitempty"`
+	Used   *Series     `json:"usedBytes,omitempty"` // of a volume or a node's filesystem
+}
+
+// A Series is the history of one quantity.
+type Series struct {
+	// Mean and Peak cover the measured part of the window, whose length is Measured. The peak is the
+	// highest sample; a shorter spike is not seen.
+	Mean     int64           `json:"mean"`
+	Peak     int64           `json:"peak"`
+	Measured metav1.Duration `json:"measured"`
+	// Means and Peaks are served with [ParamSeries]. Element i is the bucket that begins i Steps
+	// after History.Start, and is nil if nothing was measured in it.
+	Means []*int64 `json:"means,omitempty"`
+	Peaks []*int64 `json:"peaks,omitempty"`
+}
+
+// Growth is the trend of a volume or filesystem between two measurements, the second of which is
+// the latest.
+type Growth struct {
+	Window         metav1.Duration `json:"window"`         // between the two
+	BytesPerSecond float64         `json:"bytesPerSecond"` // of usedBytes; negative if it shrinks
+	// TimeUntilFull is how long availableBytes lasts at this rate, or at the rate at which it fell
+	// if that is higher, as on a shared filesystem. It is nil if the volume is not filling.
+	TimeUntilFull *metav1.Duration `json:"timeUntilFull,omitempty"`
+}
