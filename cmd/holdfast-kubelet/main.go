@@ -4,9 +4,9 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"os"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/kubeletcmd"
 )
 
@@ -18,7 +18,7 @@ func main() {
 		return
 	}
 	if !errors.Is(err, kubeletcmd.ErrReported) {
-		fmt.Fprintf(os.Stderr, "Error: %v\n", err)
+		cli.PrintError(os.Stderr, err)
 	}
 	os.Exit(1)
 }

@@ -3,9 +3,9 @@
 package main
 
 import (
-	"fmt"
 	"os"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/metricscmd"
 )
 
@@ -13,7 +13,7 @@ func main() {
 	cmd := metricscmd.New("holdfast-metrics-server")
 	cmd.SilenceUsage, cmd.SilenceErrors = true, true
 	if err := cmd.Execute(); err != nil {
-		fmt.Fprintf(os.Stderr, "Error: %v\n", err)
+		cli.PrintError(os.Stderr, err)
 		os.Exit(1)
 	}
 }

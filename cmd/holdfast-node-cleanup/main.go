@@ -5,15 +5,17 @@ package main
 import (
 	"os"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/cli/nodecleanupcmd"
 )
 
 func main() {
 	cmd := nodecleanupcmd.New("holdfast-node-cleanup")
-	cmd.SilenceUsage = true
+	cmd.SilenceUsage, cmd.SilenceErrors = true, true
 	cmd.SetArgs(goflags.Normalize(os.Args[1:], cmd.Flags()))
-	if cmd.Execute() != nil { // cobra has printed the error
+	if err := cmd.Execute(); err != nil {
+		cli.PrintError(os.Stderr, err)
 		os.Exit(1)
 	}
 }

@@ -3,9 +3,9 @@
 package main
 
 import (
-	"fmt"
 	"os"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/cli/goflags"
 	"github.com/holdfast-dev/holdfast/internal/cli/provisionercmd"
 )
@@ -15,7 +15,7 @@ func main() {
 	cmd.SilenceUsage, cmd.SilenceErrors = true, true
 	cmd.SetArgs(goflags.Normalize(os.Args[1:], cmd.LocalFlags()))
 	if err := cmd.Execute(); err != nil {
-		fmt.Fprintf(os.Stderr, "Error: %v\n", err)
+		cli.PrintError(os.Stderr, err)
 		os.Exit(1)
 	}
 }

@@ -41,7 +41,7 @@ node's ID and the time.`,
 			if err != nil {
 				return err
 			}
-			out := cmd.OutOrStdout()
+			out := cli.Escape(cmd.OutOrStdout())
 			notes, err := backup.Create(cmd.Context(), in, file, func(s string) { fmt.Fprintln(out, s) })
 			if err != nil {
 				return fmt.Errorf("back up the node in %s: %w", in.Root, err)

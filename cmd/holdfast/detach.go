@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/instance"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
@@ -31,10 +32,10 @@ func detach(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 	}
 	if in, err := instance.Open(cfg.RootDir); err == nil {
 		if pid, running := in.Running(); running {
-			fmt.Fprintf(cmd.OutOrStdout(), "The node in %s is already running as process %s.\n", in.Root, pid)
+			fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The node in %s is already running as process %s.\n", in.Root, pid)
 			different, err := nodeconfig.Differences(in, cfg)
 			for _, d := range different {
-				fmt.Fprintf(cmd.OutOrStdout(), "It continues with %s: settings are read only at startup.\n", d)
+				fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "It continues with %s: settings are read only at startup.\n", d)
 			}
 			return err
 		}

@@ -35,7 +35,7 @@ container runtime. Nothing is deleted: "holdfast up" starts the same pods again.
 			if err != nil {
 				return err
 			}
-			step := func(s string) { fmt.Fprintln(cmd.OutOrStdout(), s) }
+			step := func(s string) { fmt.Fprintln(cli.Escape(cmd.OutOrStdout()), s) }
 			if err := stopNode(cmd.Context(), in, step); err != nil {
 				return err
 			}

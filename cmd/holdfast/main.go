@@ -67,7 +67,7 @@ func run(ctx context.Context, args []string) int {
 		err = e.err
 	}
 	if err != nil && !errors.Is(err, kubeletcmd.ErrReported) {
-		fmt.Fprintf(cmd.ErrOrStderr(), "Error: %v\n", err)
+		cli.PrintError(cmd.ErrOrStderr(), err)
 	}
 	return code
 }

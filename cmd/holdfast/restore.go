@@ -43,7 +43,7 @@ an empty store and applies the manifest directory to it.`,
 			if empty {
 				return emptyStore(cmd, g)
 			}
-			out := cmd.OutOrStdout()
+			out := cli.Escape(cmd.OutOrStdout())
 			done, err := backup.Restore(cmd.Context(), backup.RestoreConfig{
 				RootDir: g.rootDir, File: args[0], NewIdentity: newIdentity,
 				Progress: func(s string) { fmt.Fprintln(out, s) },
@@ -70,7 +70,7 @@ func emptyStore(cmd *cobra.Command, g *global) error {
 	if err != nil {
 		return fmt.Errorf("empty the store of %s: %w", in.Root, err)
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "The store is empty. The former one is in %s.\n%s", aside, upHint(in.Root, ""))
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "The store is empty. The former one is in %s.\n%s", aside, upHint(in.Root, ""))
 	return nil
 }
 

@@ -137,7 +137,7 @@ func runPod(cmd *cobra.Command, g *global, f *runFlags) error {
 	}
 	run := oneshot.Config{Archives: f.archives, Options: podrun.Options{
 		Documents: docs, Detach: !f.wait, Raw: f.raw, Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(),
-		Progress: func(s string) { fmt.Fprintln(cmd.ErrOrStderr(), s) },
+		Progress: func(s string) { fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), s) },
 	}}
 	if f.stdin {
 		run.Stdin = cmd.InOrStdin()

@@ -255,7 +255,7 @@ func (f *topFlags) repeat(cmd *cobra.Command, refresh func(io.Writer) error) err
 			return err // the reader has gone away
 		}
 		if err != nil {
-			fmt.Fprintf(cmd.ErrOrStderr(), "Error: %v\n", err)
+			cli.PrintError(cmd.ErrOrStderr(), err)
 		}
 		select {
 		case <-cmd.Context().Done():

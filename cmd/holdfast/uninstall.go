@@ -30,7 +30,7 @@ chains and cgroups. It retains manifests and the data of claims, and lists them.
 			if err != nil {
 				return err
 			}
-			out := cmd.OutOrStdout()
+			out := cli.Escape(cmd.OutOrStdout())
 			if !yes {
 				fmt.Fprintf(out, "This stops all pods of the node in %s and removes their ephemeral volumes, images, logs and the API's objects.\nManifests and the data of claims are kept. Type \"yes\" to continue: ", in.Root)
 				answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')

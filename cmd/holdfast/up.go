@@ -151,7 +151,7 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 	if f.verbose {
 		level = slog.LevelDebug
 	}
-	out := cmd.OutOrStdout()
+	out := cli.Escape(cmd.OutOrStdout())
 	cfg.Log = logging.New(cmd.ErrOrStderr(), level)
 	start := time.Now()
 	cfg.Progress = func(step string) {

@@ -1,4 +1,5 @@
-// Package cli holds what the commands share: output formats and tables.
+// Package cli holds what the commands share: output formats, tables and the escaping of text
+// for terminals.
 package cli
 
 import (
@@ -10,7 +11,6 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"k8s.io/apimachinery/pkg/util/duration"
 	"sigs.k8s.io/yaml"
@@ -85,16 +85,6 @@ func (g *Grid) Row(cells ...any) {
 		}
 	}
 	fmt.Fprintln(g.tab, strings.Join(text, "\t"))
-}
-
-// Visible escapes the control characters in s. A file name may contain a line break or a terminal
-// escape sequence.
-func Visible(s string) string {
-	if !strings.ContainsFunc(s, unicode.IsControl) {
-		return s
-	}
-	quoted := strconv.Quote(s)
-	return strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
 }
 
 // Flush writes the table.

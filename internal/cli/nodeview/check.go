@@ -13,6 +13,7 @@ func PrintCheck(w io.Writer, c control.Check, format cli.Format) error {
 	if done, err := format.Data(w, c); done {
 		return err
 	}
+	w = cli.Escape(w)
 	for _, f := range c.Problems {
 		line := ProblemLine(f)
 		if f.Hint != "" {

@@ -17,6 +17,7 @@ func PrintDiff(w io.Writer, d control.Difference, format cli.Format) error {
 	if done, err := format.Data(w, d); done {
 		return err
 	}
+	w = cli.Escape(w)
 	unchanged := 0
 	for _, c := range d.Changes {
 		if c.Action == manifestdiff.Unchanged {

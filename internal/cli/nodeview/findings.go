@@ -14,6 +14,7 @@ func PrintFindings(w io.Writer, findings []doctor.Finding, format cli.Format) er
 	if done, err := format.Data(w, findings); done {
 		return err
 	}
+	w = cli.Escape(w)
 	grid := cli.NewGrid(w, "level", "check", "found")
 	var blocking int
 	for _, f := range findings {

@@ -15,6 +15,7 @@ func PrintSources(w io.Writer, sources []control.Source, format cli.Format, now 
 	if done, err := format.Data(w, sources); done {
 		return err
 	}
+	w = cli.Escape(w)
 	if err := printSources(w, sources, now); err != nil {
 		return err
 	}

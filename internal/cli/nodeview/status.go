@@ -17,6 +17,7 @@ func PrintReport(w io.Writer, r *control.Report, format cli.Format, now time.Tim
 	if done, err := format.Data(w, r); done {
 		return err
 	}
+	w = cli.Escape(w)
 	switch {
 	case r.PID == 0:
 		fmt.Fprintf(w, "Node %s is not running (root directory %s).\n", r.Node, r.RootDir)
@@ -145,14 +146,14 @@ func ProblemLine(f control.Problem) string {
 	var parts []string
 	switch {
 	case f.File != "" && f.Line > 0:
-		parts = append(parts, fmt.Sprintf("%s:%d", cli.Visible(f.File), f.Line))
+		parts = append(parts, fmt.Sprintf("%s:%d", f.File, f.Line))
 	case f.File != "":
-		parts = append(parts, cli.Visible(f.File))
+		parts = append(parts, f.File)
 	}
 	for _, s := range []string{f.Object, f.Field, f.Message} {
 		if s != "" {
 			parts = append(parts, s)
 		}
 	}
-	return strings.Join(parts, ": ")
+	return cli.Visible(strings.Join(parts, ": "))
 }

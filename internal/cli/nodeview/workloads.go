@@ -12,7 +12,7 @@ import (
 func printWorkloads(w io.Writer, workloads []control.Workload) error {
 	grid := cli.NewGrid(w, "namespace", "workload", "ready", "state", "message")
 	for _, wl := range workloads {
-		grid.Row(wl.Namespace, strings.ToLower(wl.Kind)+"/"+wl.Name, fmt.Sprintf("%d/%d", wl.Ready, wl.Desired), wl.State, cli.Visible(wl.Message))
+		grid.Row(wl.Namespace, strings.ToLower(wl.Kind)+"/"+wl.Name, fmt.Sprintf("%d/%d", wl.Ready, wl.Desired), wl.State, wl.Message)
 	}
 	return grid.Flush()
 }

@@ -90,6 +90,6 @@ func blockedError(forecasts []lifecycle.Forecast) error {
 
 func printWarnings(cmd *cobra.Command, warnings []string) {
 	for _, warning := range warnings {
-		cmd.PrintErrln("Warning:", warning)
+		cmd.PrintErrln("Warning:", cli.Visible(warning))
 	}
 }

@@ -61,7 +61,7 @@ and directory volumes. Without a running node it shows the disks alone.
 			}
 			rows, err := m.rows(cmd.Context())
 			if errors.Is(err, errNodeDown) {
-				fmt.Fprintln(cmd.ErrOrStderr(), "Note:", err)
+				fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), "Note:", err)
 			} else if err != nil {
 				return err
 			}
@@ -191,11 +191,11 @@ func (m *host) confirm(cmd *cobra.Command, name string, shown DiskRow) error {
 func (m *host) wipeDevice(cmd *cobra.Command, row DiskRow) error {
 	report, err := cleaner.New(cleaner.Config{Inventory: m.inventory, Log: slog.New(slog.DiscardHandler)}).Clean(cmd.Context(), cleaner.Request{
 		Path: row.Device, Identity: row.Identity, Spec: cleaner.Spec{Method: cleaner.Discard},
-		Progress: func(p cleaner.Progress) { fmt.Fprintln(cmd.ErrOrStderr(), p) },
+		Progress: func(p cleaner.Progress) { fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), p) },
 	})
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "%q is wiped: %s\n", row.Device, report.Verified)
+	fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is wiped: %s\n", row.Device, report.Verified)
 	return nil
 }

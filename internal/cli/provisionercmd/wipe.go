@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/holdfast-dev/holdfast/internal/cli"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/controlsocket"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/dirpool"
@@ -77,7 +78,7 @@ func prompt(cmd *cobra.Command, shown lifecycle.Status) error {
 	if shown.Identity.Kind != "" {
 		what = shown.Identity.Describe()
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, shown.Reason)
+	fmt.Fprintf(cli.Escape(cmd.ErrOrStderr()), "%q is %s: %s.\nDestroy all data on it? Type yes: ", shown.Path, what, shown.Reason)
 	answer, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // EOF counts as no
 	if strings.TrimSpace(answer) != "yes" {
 		return errors.New("nothing was wiped (--yes wipes without asking)")
@@ -91,18 +92,18 @@ func follow(cmd *cobra.Command, client *controlsocket.Client, path string) error
 	for polls := 1; retry.Sleep(cmd.Context(), retry.Backoff(polls, 50*time.Millisecond, 2*time.Second)); polls++ {
 		switch e, err := entryAt(cmd.Context(), client, path); {
 		case errors.Is(err, errNoEntry) && dirpool.VolumeAt(path) != "":
-			fmt.Fprintf(cmd.OutOrStdout(), "%q is deleted\n", path)
+			fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is deleted\n", path)
 			return nil
 		case err != nil:
 			return err
 		case e.LastWipe != nil || e.State == lifecycle.StateBound: // a pending claim binds it immediately
-			fmt.Fprintf(cmd.OutOrStdout(), "%q is wiped\n", path)
+			fmt.Fprintf(cli.Escape(cmd.OutOrStdout()), "%q is wiped\n", path)
 			return nil
 		case e.State != lifecycle.StateCleaning:
 			return fmt.Errorf("%q is not wiped yet, and the provisioner keeps trying: %s", path, e.Reason)
 		case e.Progress != shown:
 			shown = e.Progress
-			fmt.Fprintln(cmd.ErrOrStderr(), shown)
+			fmt.Fprintln(cli.Escape(cmd.ErrOrStderr()), shown)
 		}
 	}
 	return cmd.Context().Err()

@@ -143,7 +143,7 @@ func PrintVolumes(w io.Writer, all []Volume, format cli.Format, now time.Time) e
 }
 
 func none(w io.Writer, what string) error {
-	_, err := fmt.Fprintf(w, "No stats for %s.\n", what)
+	_, err := fmt.Fprintf(cli.Escape(w), "No stats for %s.\n", what)
 	return err
 }
 

@@ -43,7 +43,7 @@ func PrintScrapes(w io.Writer, nodes []v1alpha1.ScrapeStatus, format cli.Format,
 	if err := grid.Flush(); err != nil {
 		return err
 	}
-	_, err := io.WriteString(w, scrapeProblems(nodes))
+	_, err := io.WriteString(cli.Escape(w), scrapeProblems(nodes))
 	return err
 }
 

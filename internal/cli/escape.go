@@ -1,0 +1,53 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Escape returns the writer through which commands print text. It escapes everything that a
+// terminal would interpret, except line breaks and tabs, because the text may quote a pod's author,
+// a file name or a server. Each Write must consist of whole characters.
+//
+// Container output, JSON, YAML and archives must not pass through it.
+func Escape(w io.Writer) io.Writer { return escaper{w} }
+
+type escaper struct{ w io.Writer }
+
+func (e escaper) Write(p []byte) (int, error) {
+	if _, err := io.WriteString(e.w, escape(string(p), "\n\t")); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// Visible escapes s as Escape does, and its line breaks and tabs too, so that s cannot forge a line
+// or a column.
+func Visible(s string) string { return escape(s, "") }
+
+// PrintError writes the error with which a command failed.
+func PrintError(w io.Writer, err error) {
+	fmt.Fprintf(Escape(w), "Error: %v\n", err)
+}
+
+// escape rewrites control characters, bidirectional overrides and invalid UTF-8 in Go's notation,
+// except the characters in keep.
+func escape(s, keep string) string {
+	var b strings.Builder
+	b.Grow(len(s))
+	for s != "" {
+		r, size := utf8.DecodeRuneInString(s)
+		text := s[:size]
+		s = s[size:]
+		invalid := r == utf8.RuneError && size == 1 // 0x9b starts a sequence on an 8-bit terminal
+		if invalid || unicode.In(r, unicode.Cc, unicode.Bidi_Control) && !strings.ContainsRune(keep, r) {
+			text = strings.Trim(strconv.Quote(text), `"`)
+		}
+		b.WriteString(text)
+	}
+	return b.String()
+}
