@@ -46,6 +46,7 @@ func newAnalyzerGroup(e *env, resources *resourceGroup, volumes *volumeGroup, po
 		Machine:       hoststats.New(e.Dir),
 		Runtime:       e.runtime.client,
 		RuntimeSocket: strings.TrimPrefix(e.RuntimeEndpoint, "unix://"),
+		System:        stats.SystemCgroups{Kubelet: e.KubeletCgroup, Runtime: e.RuntimeCgroup, Misc: e.SystemCgroup},
 		Statuses:      e.runtime.cache,
 		Pods:          pods.loop.Pods,
 		Groups:        cgroups,

@@ -110,6 +110,10 @@ type Config struct {
 	// CgroupDriver, "cgroupfs" or "systemd", applies if the runtime does not report its driver. If
 	// empty, cgroupfs is used and the runtime is not queried.
 	CgroupDriver string
+	// KubeletCgroup, RuntimeCgroup and SystemCgroup are the cgroup paths that the Summary reports as
+	// the system containers "kubelet", "runtime" and "misc". By default the first two are measured
+	// as processes, and there is no "misc".
+	KubeletCgroup, RuntimeCgroup, SystemCgroup string
 	// Reservation holds the resources that pods may not use. If nil, the pods have no common limit.
 	Reservation *podcgroup.Reservation
 	// Eviction holds the thresholds of node pressure. The zero value has none; upstream's default is

@@ -98,6 +98,7 @@ type Config struct {
 	// RuntimeSocket is the runtime's socket. The process listening on it is reported as the
 	// "runtime" system container. Optional.
 	RuntimeSocket string
+	System        SystemCgroups // optional
 	Logs          logs
 	Volumes       volumes
 	Metrics       prometheus.Registerer // optional

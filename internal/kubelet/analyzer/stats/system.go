@@ -1,7 +1,9 @@
 package stats
 
 import (
+	"cmp"
 	"context"
+	"path"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
@@ -23,23 +25,38 @@ type process struct {
 	started metav1.Time
 }
 
-// systemContainers returns the stats of the kubelet, the runtime, and all pods together.
+// SystemCgroups holds the cgroup paths of the Summary's system containers. Each is optional.
+type SystemCgroups struct{ Kubelet, Runtime, Misc string }
+
+// systemContainers returns the stats of the kubelet, the runtime, the host's other processes, and
+// all pods together.
 //
-// The kubelet and the runtime are measured as processes, because on most hosts they share a cgroup
-// with each other or with other processes, whose usage would be attributed to them.
+// Without a configured cgroup, the kubelet and the runtime are measured as processes, because on
+// most hosts they share a cgroup with other processes, whose usage would be attributed to them.
 func (c *Collector) systemContainers(ctx context.Context, before map[string]cpuReading, boot metav1.Time) []statsapi.ContainerStats {
 	var all []statsapi.ContainerStats
-	if own, err := c.cfg.Machine.Process(0); c.check("own process", err) {
-		all = append(all, c.system(statsapi.SystemContainerKubelet, 0, own, before))
-	}
-	if runtime, ok := c.runtimeProcess(ctx); ok {
-		all = append(all, c.system(statsapi.SystemContainerRuntime, c.runtime.id, runtime, before))
-	}
-	if err := c.cfg.Groups.Read(c.cfg.PodGroups.AllPods(), &c.reading); c.checkCgroup("cgroup of all pods", err) {
+	addCgroup := func(name, group string, start metav1.Time) {
 		all = append(all, statsapi.ContainerStats{
-			Name: statsapi.SystemContainerPods, StartTime: boot,
-			CPU: c.cpuStats(c.cfg.PodGroups.AllPods(), &c.reading, before), Memory: memoryStats(&c.reading), IO: ioStats(&c.reading), Swap: swapStats(&c.reading),
+			Name: name, StartTime: start,
+			CPU: c.cpuStats(group, &c.reading, before), Memory: memoryStats(&c.reading), IO: ioStats(&c.reading), Swap: swapStats(&c.reading),
 		})
+	}
+	add := func(name, group string, pid int, s statsapi.ContainerStats, found bool) {
+		switch {
+		case group == "" && found:
+			all = append(all, c.system(name, pid, s, before))
+		case group != "" && c.check("cgroup of "+name, c.cfg.Groups.Read(path.Join("/", group), &c.reading)):
+			addCgroup(name, path.Join("/", group), cmp.Or(s.StartTime, boot))
+		}
+	}
+	own, err := c.cfg.Machine.Process(0)
+	add(statsapi.SystemContainerKubelet, c.cfg.System.Kubelet, 0, own, c.check("own process", err))
+	runtime, found := c.runtimeProcess(ctx)
+	add(statsapi.SystemContainerRuntime, c.cfg.System.Runtime, c.runtime.id, runtime, found)
+	add(statsapi.SystemContainerMisc, c.cfg.System.Misc, 0, statsapi.ContainerStats{}, false)
+	// The cgroup of all pods is created with the first pod.
+	if pods := c.cfg.PodGroups.AllPods(); c.checkCgroup("cgroup of all pods", c.cfg.Groups.Read(pods, &c.reading)) {
+		addCgroup(statsapi.SystemContainerPods, pods, boot)
 	}
 	return all
 }
