@@ -106,7 +106,7 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	})
 	pods := new(inventory.Pods)
 	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)
-	p.pods = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/pods", FieldSelector: "status.phase=Running", Log: cfg.Log}, pods)
+	p.pods = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/pods", FieldSelector: inventory.PodSelector, Log: cfg.Log}, pods)
 	p.nodes = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/nodes", Log: cfg.Log}, nodes)
 	p.API = api.New(api.Config{Pods: pods, Nodes: nodes, Store: p.store, EphemeralStorage: cfg.EphemeralStorage, Registerer: cfg.Registry})
 	p.StorageSeries = scrape.NewStorageCollector(p.store, pods.Runs)

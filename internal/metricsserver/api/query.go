@@ -122,6 +122,9 @@ func (q *query) selected(view ...[]inventory.Object) iter.Seq[*inventory.Object]
 				if o.Labels != last {
 					last, matches = o.Labels, q.labels.Matches(o.Labels)
 				}
+				if o.Pending && q.kind.Group == metricsGroup { // as upstream
+					continue
+				}
 				if matches && q.matchesFields(&o.Meta) && !yield(o) {
 					return
 				}

@@ -1,5 +1,5 @@
 // Package inventory holds a cluster's pods and nodes, reduced to the fields that the metrics API
-// serves: about 150 bytes for a pod that shares its labels with another.
+// serves: about 170 bytes for a pod that shares its labels and resources with another.
 //
 // Pods and Nodes are each the sink of one watch, so each has a single writer. Any goroutine may
 // read. Results are immutable and may be retained. The package starts no goroutines.
@@ -88,6 +88,12 @@ func (l Labels) Get(label string) string {
 type Object struct {
 	Meta
 	Node unique.Handle[string] // a pod's node, or a node's own name
+	// UID is a hash of a pod's UID. It distinguishes successive pods of one name.
+	UID uint32
+	// Pending is set for a pod that is not yet in phase Running. Its init containers may run.
+	Pending bool
+
+	spec unique.Handle[spec]
 }
 
 // A sorted is a copy-on-write set of objects, sorted by name.

@@ -101,7 +101,7 @@ func wholePod() *corev1.Pod {
 
 func TestPartialPod(t *testing.T) {
 	want := pod("ns", "web", "n1", wholePod().Labels)
-	want.Metadata.ResourceVersion = "7"
+	want.Metadata.ResourceVersion, want.Metadata.UID, want.Spec.Containers = "7", "u", []PartialContainer{{Name: "c"}}
 	var fromProto, fromJSON PartialPod
 	if data, err := wholePod().Marshal(); err != nil || fromProto.Unmarshal(data) != nil || !cmp.Equal(&fromProto, want) {
 		t.Errorf("from protobuf: %+v, %v", fromProto, err)

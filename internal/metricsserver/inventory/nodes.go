@@ -31,8 +31,10 @@ func (n *Nodes) View(name string) []Object {
 
 // Put adds or updates a node.
 func (n *Nodes) Put(node *corev1.Node) {
+	allocatable := resourcesOf(*node.Status.Allocatable.Cpu(), *node.Status.Allocatable.Memory())
+	o := Object{Meta: Meta{Name: node.Name, Labels: NewLabels(node.Labels)}, Node: unique.Make(node.Name), spec: unique.Make(spec{limits: allocatable})}
 	n.mu.Lock()
-	n.set.put(Object{Meta{Name: node.Name, Labels: NewLabels(node.Labels)}, unique.Make(node.Name)})
+	n.set.put(o)
 	n.mu.Unlock()
 	n.changed(node)
 }

@@ -1,13 +1,18 @@
 package inventory
 
 import (
+	"hash/fnv"
 	"maps"
 	"slices"
 	"sync"
 	"unique"
 
-	"google.golang.org/protobuf/encoding/protowire"
+	corev1 "k8s.io/api/core/v1"
 )
+
+// PodSelector is the field selector of the pods that can have usage: those that are bound to a node,
+// and pending or running.
+const PodSelector = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed,status.phase!=Unknown"
 
 // Pods holds the pods of a cluster. The zero value is empty.
 type Pods struct {
@@ -35,18 +40,33 @@ func (p *Pods) View(namespace, name string) [][]Object {
 	return view
 }
 
+// Get returns a pod, and whether it is known.
+func (p *Pods) Get(namespace, name string) (Object, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if set := p.namespaces[namespace]; set != nil {
+		if i, ok := set.find(name); ok {
+			return set.objects[i], true
+		}
+	}
+	return Object{}, false
+}
+
 // Runs reports whether a pod is known, and bound to node.
 func (p *Pods) Runs(node, namespace, name string) bool {
-	if namespace == "" || name == "" {
-		return false
-	}
-	view := p.View(namespace, name)
-	return len(view) > 0 && view[0][0].Node.Value() == node
+	pod, ok := p.Get(namespace, name)
+	return ok && pod.Node.Value() == node
 }
 
 // Put adds or updates a pod.
 func (p *Pods) Put(pod *PartialPod) {
-	o := Object{Meta{pod.Metadata.Namespace, pod.Metadata.Name, NewLabels(pod.Metadata.Labels)}, unique.Make(pod.Spec.NodeName)}
+	uid := fnv.New32a()
+	uid.Write([]byte(pod.Metadata.UID))
+	o := Object{
+		Meta: Meta{pod.Metadata.Namespace, pod.Metadata.Name, NewLabels(pod.Metadata.Labels)},
+		Node: unique.Make(pod.Spec.NodeName), UID: uid.Sum32(), Pending: pod.Status.Phase == corev1.PodPending,
+	}
+	o.spec = unique.Make(specOf(pod, o.Pending))
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.namespaces == nil {
@@ -88,67 +108,5 @@ func (p *Pods) EndList() {
 		if set.sweep(); len(set.objects) == 0 {
 			delete(p.namespaces, namespace)
 		}
-	}
-}
-
-// A PartialPod decodes five fields of a Pod and skips the rest. PartialObjectMetadata would lack
-// the node name and include the managed fields, which are most of a pod's size.
-type PartialPod struct {
-	Metadata struct {
-		Namespace       string            `json:"namespace"`
-		Name            string            `json:"name"`
-		ResourceVersion string            `json:"resourceVersion"`
-		Labels          map[string]string `json:"labels"`
-	} `json:"metadata"`
-	Spec struct {
-		NodeName string `json:"nodeName"`
-	} `json:"spec"`
-}
-
-// GetResourceVersion returns the pod's resource version.
-func (p *PartialPod) GetResourceVersion() string { return p.Metadata.ResourceVersion }
-
-// Unmarshal decodes the protobuf form of a Pod. The numbers are those of generated.proto in
-// k8s.io/api/core/v1 and k8s.io/apimachinery/pkg/apis/meta/v1.
-func (p *PartialPod) Unmarshal(data []byte) error {
-	m := &p.Metadata
-	m.Labels = map[string]string{}
-	label := func(entry []byte) error {
-		var key, value string
-		err := message{1: text(&key), 2: text(&value)}.decode(entry)
-		m.Labels[key] = value
-		return err
-	}
-	return message{
-		1: message{1: text(&m.Name), 3: text(&m.Namespace), 6: text(&m.ResourceVersion), 11: label}.decode,
-		2: message{10: text(&p.Spec.NodeName)}.decode,
-	}.decode(data)
-}
-
-// A message holds the decoders of a protobuf message's length-delimited fields, by field number.
-type message []func([]byte) error
-
-func (m message) decode(data []byte) error {
-	for len(data) > 0 {
-		number, kind, size := protowire.ConsumeField(data)
-		if size < 0 {
-			return protowire.ParseError(size)
-		}
-		if kind == protowire.BytesType && int(number) < len(m) && m[number] != nil {
-			_, _, tagSize := protowire.ConsumeTag(data)
-			value, _ := protowire.ConsumeBytes(data[tagSize:])
-			if err := m[number](value); err != nil {
-				return err
-			}
-		}
-		data = data[size:]
-	}
-	return nil
-}
-
-func text(into *string) func([]byte) error {
-	return func(value []byte) error {
-		*into = string(value)
-		return nil
 	}
 }

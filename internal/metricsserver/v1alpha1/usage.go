@@ -95,8 +95,8 @@ type PodStats struct {
 	Phase       corev1.PodPhase `json:"phase"` // Pending while the pod initializes
 	Workload    Workload        `json:"workload"`
 	Measurement `json:",inline"`
-	// Requests and Limits are those of the spec, combined as the scheduler does. A pod has no limit
-	// for a resource if one of its containers has none, unless it sets a pod-level limit.
+	// Requests is what the scheduler reserves. Limits is the pod-level limit, or else that of the
+	// containers that can still run; there is none if one of them has none. Both are from the spec.
 	Requests   Resources `json:"requests,omitzero"`
 	Limits     Resources `json:"limits,omitzero"`
 	Details    `json:",inline"`

@@ -1,0 +1,213 @@
+package inventory
+
+import (
+	"google.golang.org/protobuf/encoding/protowire"
+	corev1 "k8s.io/api/core/v1"
+)
+
+// A PartialPod decodes the fields of a Pod that the inventory needs, and skips the rest. Managed
+// fields, environments and statuses are most of a pod's size.
+type PartialPod struct {
+	Metadata struct {
+		Namespace       string            `json:"namespace"`
+		Name            string            `json:"name"`
+		UID             string            `json:"uid"`
+		ResourceVersion string            `json:"resourceVersion"`
+		Labels          map[string]string `json:"labels"`
+		Owners          []PartialOwner    `json:"ownerReferences"`
+	} `json:"metadata"`
+	Spec struct {
+		NodeName       string             `json:"nodeName"`
+		InitContainers []PartialContainer `json:"initContainers"`
+		Containers     []PartialContainer `json:"containers"`
+		Resources      Requirements       `json:"resources"`
+		Overhead       Quantities         `json:"overhead"`
+	} `json:"spec"`
+	Status struct {
+		Phase corev1.PodPhase `json:"phase"`
+	} `json:"status"`
+}
+
+// A PartialOwner is part of an OwnerReference.
+type PartialOwner struct {
+	Kind       string `json:"kind"`
+	Name       string `json:"name"`
+	Controller bool   `json:"controller"`
+}
+
+// A PartialContainer is part of a Container.
+type PartialContainer struct {
+	Name          string                        `json:"name"`
+	Resources     Requirements                  `json:"resources"`
+	RestartPolicy corev1.ContainerRestartPolicy `json:"restartPolicy"`
+}
+
+// Requirements are part of a ResourceRequirements.
+type Requirements struct {
+	Limits   Quantities `json:"limits"`
+	Requests Quantities `json:"requests"`
+}
+
+// Quantities are two entries of a ResourceList, unparsed.
+type Quantities struct {
+	CPU    string `json:"cpu"`
+	Memory string `json:"memory"`
+}
+
+// GetResourceVersion returns the pod's resource version.
+func (p *PartialPod) GetResourceVersion() string { return p.Metadata.ResourceVersion }
+
+// Unmarshal decodes the protobuf form of a Pod. The numbers are those of generated.proto in
+// k8s.io/api/core/v1 and k8s.io/apimachinery/pkg/apis/meta/v1.
+func (p *PartialPod) Unmarshal(data []byte) error {
+	p.Metadata.Labels = map[string]string{}
+	return eachField(data, func(number protowire.Number, value []byte) error {
+		switch number {
+		case 1:
+			return eachField(value, p.setMetadata)
+		case 2:
+			return eachField(value, p.setSpec)
+		case 3:
+			phase, err := field(value, 1)
+			p.Status.Phase = corev1.PodPhase(phase)
+			return err
+		}
+		return nil
+	})
+}
+
+func (p *PartialPod) setMetadata(number protowire.Number, value []byte) (err error) {
+	switch m := &p.Metadata; number {
+	case 1:
+		m.Name = string(value)
+	case 3:
+		m.Namespace = string(value)
+	case 5:
+		m.UID = string(value)
+	case 6:
+		m.ResourceVersion = string(value)
+	case 11:
+		var key []byte
+		key, value, err = entry(value)
+		m.Labels[string(key)] = string(value)
+	case 13:
+		var owner PartialOwner
+		err = eachField(value, owner.set)
+		m.Owners = append(m.Owners, owner)
+	}
+	return err
+}
+
+func (p *PartialPod) setSpec(number protowire.Number, value []byte) (err error) {
+	var c PartialContainer
+	switch s := &p.Spec; number {
+	case 2:
+		err = eachField(value, c.set)
+		s.Containers = append(s.Containers, c)
+	case 10:
+		s.NodeName = string(value)
+	case 20:
+		err = eachField(value, c.set)
+		s.InitContainers = append(s.InitContainers, c)
+	case 32:
+		err = s.Overhead.add(value)
+	case 40:
+		err = eachField(value, s.Resources.set)
+	}
+	return err
+}
+
+func (o *PartialOwner) set(number protowire.Number, value []byte) error {
+	switch number {
+	case 1:
+		o.Kind = string(value)
+	case 3:
+		o.Name = string(value)
+	case 6:
+		o.Controller = string(value) == "\x01"
+	}
+	return nil
+}
+
+func (c *PartialContainer) set(number protowire.Number, value []byte) error {
+	switch number {
+	case 1:
+		c.Name = string(value)
+	case 8:
+		return eachField(value, c.Resources.set)
+	case 24:
+		c.RestartPolicy = corev1.ContainerRestartPolicy(value)
+	}
+	return nil
+}
+
+func (r *Requirements) set(number protowire.Number, value []byte) error {
+	switch number {
+	case 1:
+		return r.Limits.add(value)
+	case 2:
+		return r.Requests.add(value)
+	}
+	return nil
+}
+
+// add decodes one entry of a ResourceList.
+func (q *Quantities) add(data []byte) error {
+	name, quantity, err := entry(data)
+	if err != nil {
+		return err
+	}
+	text, err := field(quantity, 1)
+	switch string(name) {
+	case "cpu":
+		q.CPU = string(text)
+	case "memory":
+		q.Memory = string(text)
+	}
+	return err
+}
+
+// eachField calls visit for each field of a protobuf message, without its tag and length.
+func eachField(data []byte, visit func(protowire.Number, []byte) error) error {
+	for len(data) > 0 {
+		number, kind, tagSize := protowire.ConsumeTag(data)
+		if tagSize < 0 {
+			return protowire.ParseError(tagSize)
+		}
+		data = data[tagSize:]
+		var value []byte
+		var size int
+		if kind == protowire.BytesType {
+			value, size = protowire.ConsumeBytes(data)
+		} else if size = protowire.ConsumeFieldValue(number, kind, data); size >= 0 {
+			value = data[:size]
+		}
+		if size < 0 {
+			return protowire.ParseError(size)
+		}
+		if err := visit(number, value); err != nil {
+			return err
+		}
+		data = data[size:]
+	}
+	return nil
+}
+
+// field returns one field of a message, or nil.
+func field(data []byte, want protowire.Number) (found []byte, err error) {
+	err = eachField(data, func(number protowire.Number, value []byte) error {
+		if number == want {
+			found = value
+		}
+		return nil
+	})
+	return found, err
+}
+
+// entry decodes an entry of a map.
+func entry(data []byte) (key, value []byte, err error) {
+	if key, err = field(data, 1); err == nil {
+		value, err = field(data, 2)
+	}
+	return key, value, err
+}

@@ -1,0 +1,171 @@
+package inventory
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+// A spec is what the pods of one workload have in common. It is interned.
+type spec struct {
+	workload         v1alpha1.Workload  // zero if the pod is its own
+	requests, limits v1alpha1.Resources // a node's limits are its allocatable resources
+	containers       string             // see Container.appendTo
+}
+
+// Workload returns a pod's workload.
+func (o *Object) Workload() v1alpha1.Workload {
+	return cmp.Or(o.spec.Value().workload, v1alpha1.Workload{Kind: "Pod", Name: o.Name})
+}
+
+// Requests returns what the scheduler reserves for a pod.
+func (o *Object) Requests() v1alpha1.Resources { return o.spec.Value().requests }
+
+// Limits returns the most that a pod can use in its current phase.
+func (o *Object) Limits() v1alpha1.Resources { return o.spec.Value().limits }
+
+// Allocatable returns a node's allocatable resources.
+func (o *Object) Allocatable() v1alpha1.Resources { return o.spec.Value().limits }
+
+// Containers yields a pod's init containers and then its containers, in the order of its spec.
+func (o *Object) Containers(yield func(Container) bool) {
+	for rest := o.spec.Value().containers; rest != ""; {
+		var c Container
+		c.Name, rest = unpack(rest)
+		c.Role, rest = Role(rest[0]), rest[1:]
+		for _, n := range c.numbers() {
+			*n, rest = int64(binary.LittleEndian.Uint64([]byte(rest[:8]))), rest[8:]
+		}
+		if !yield(c) {
+			return
+		}
+	}
+}
+
+// A Container is a container in a pod's spec.
+type Container struct {
+	Name             string
+	Role             Role
+	Requests, Limits v1alpha1.Resources
+}
+
+// A Role says when a container runs.
+type Role byte
+
+// The roles.
+const (
+	App     Role = iota
+	Init         // runs to completion before the next container starts
+	Sidecar      // an init container that keeps running
+)
+
+func (c *Container) numbers() [4]*int64 {
+	return [...]*int64{&c.Requests.CPU, &c.Requests.Memory, &c.Limits.CPU, &c.Limits.Memory}
+}
+
+func (c *Container) appendTo(b []byte) []byte {
+	b = append(append(binary.AppendUvarint(b, uint64(len(c.Name))), c.Name...), byte(c.Role))
+	for _, n := range c.numbers() {
+		b = binary.LittleEndian.AppendUint64(b, uint64(*n))
+	}
+	return b
+}
+
+func specOf(pod *PartialPod, pending bool) spec {
+	var cpu, memory budget
+	packed := make([]byte, 0, 256) // a typical pod stays on the stack
+	for i, list := range [...][]PartialContainer{pod.Spec.InitContainers, pod.Spec.Containers} {
+		for _, p := range list {
+			c := Container{Name: p.Name, Requests: p.Resources.Requests.parse(), Limits: p.Resources.Limits.parse()}
+			if i == 0 {
+				if c.Role = Init; p.RestartPolicy == corev1.ContainerRestartPolicyAlways {
+					c.Role = Sidecar
+				}
+			}
+			cpu.add(c.Role, c.Requests.CPU, c.Limits.CPU)
+			memory.add(c.Role, c.Requests.Memory, c.Limits.Memory)
+			packed = c.appendTo(packed)
+		}
+	}
+	s := spec{workload: workloadOf(pod), containers: string(packed)}
+	requests, limits, overhead := pod.Spec.Resources.Requests.parse(), pod.Spec.Resources.Limits.parse(), pod.Spec.Overhead.parse()
+	s.requests.CPU, s.limits.CPU = cpu.total(requests.CPU, limits.CPU, overhead.CPU, pending)
+	s.requests.Memory, s.limits.Memory = memory.total(requests.Memory, limits.Memory, overhead.Memory, pending)
+	return s
+}
+
+// unlimited stands for a missing limit. It survives both Sum and max.
+const unlimited = math.MaxInt64
+
+// A budget accumulates one resource over a pod's containers, in the order in which they start.
+type budget struct {
+	request, limit         int64 // of the containers that keep running
+	initRequest, initLimit int64 // the most while an init container runs
+}
+
+func (b *budget) add(role Role, request, limit int64) {
+	request, limit = Sum(b.request, request), Sum(b.limit, cmp.Or(limit, unlimited))
+	if role == Init {
+		b.initRequest, b.initLimit = max(b.initRequest, request), max(b.initLimit, limit)
+	} else {
+		b.request, b.limit = request, limit
+	}
+}
+
+// total returns the pod's request and limit. Pod-level values replace those of the containers.
+func (b *budget) total(podRequest, podLimit, overhead int64, pending bool) (request, limit int64) {
+	if limit = b.limit; pending {
+		limit = max(limit, b.initLimit)
+	}
+	if limit = Sum(cmp.Or(podLimit, limit), overhead); limit == unlimited {
+		limit = 0
+	}
+	return Sum(cmp.Or(podRequest, max(b.request, b.initRequest)), overhead), limit
+}
+
+// Sum adds two amounts that are not negative. It saturates instead of overflowing.
+func Sum(a, b int64) int64 { return a + min(b, math.MaxInt64-a) }
+
+// parse treats an invalid quantity, which the API server does not store, as not set.
+func (q Quantities) parse() v1alpha1.Resources {
+	var parsed [2]resource.Quantity
+	for i, text := range [...]string{q.CPU, q.Memory} {
+		if quantity, err := resource.ParseQuantity(text); err == nil {
+			parsed[i] = quantity
+		}
+	}
+	return resourcesOf(parsed[0], parsed[1])
+}
+
+func resourcesOf(cpu, memory resource.Quantity) v1alpha1.Resources {
+	scaled := func(q resource.Quantity, scale resource.Scale) int64 {
+		if q.AsApproximateFloat64() >= math.Pow10(int(scale))*math.MaxInt64/2 { // ScaledValue may overflow
+			return math.MaxInt64
+		}
+		return max(q.ScaledValue(scale), 0)
+	}
+	return v1alpha1.Resources{CPU: scaled(cpu, resource.Nano), Memory: scaled(memory, 0)}
+}
+
+// workloadOf finds a Deployment without watching ReplicaSets: the controller names each after the
+// Deployment and the hash in its pods' labels.
+func workloadOf(pod *PartialPod) v1alpha1.Workload {
+	i := slices.IndexFunc(pod.Metadata.Owners, func(o PartialOwner) bool { return o.Controller })
+	if i < 0 || pod.Metadata.Owners[i].Kind == "Node" { // a Node owns the mirror of a static pod
+		return v1alpha1.Workload{}
+	}
+	owner := pod.Metadata.Owners[i]
+	if hash := pod.Metadata.Labels["pod-template-hash"]; owner.Kind == "ReplicaSet" && hash != "" {
+		if name, ok := strings.CutSuffix(owner.Name, "-"+hash); ok {
+			return v1alpha1.Workload{Kind: "Deployment", Name: name}
+		}
+	}
+	return v1alpha1.Workload{Kind: owner.Kind, Name: owner.Name}
+}
