@@ -47,6 +47,11 @@ func simulated(t testing.TB, path string, pods int) string {
 	return response.Body.String()
 }
 
+// brief is fmt.Sprint without empty details.
+func brief(values ...any) string {
+	return strings.ReplaceAll(fmt.Sprint(values...), fmt.Sprint(" ", store.Detail{}), "")
+}
+
 const oddText = `container_cpu_usage_seconds_total 1
 container_cpu_usage_seconds_total{} 1
 container_cpu_usage_seconds_total{container="a
@@ -61,7 +66,7 @@ node_cpu_usage_seconds_total 4`
 func TestInvalidLinesAreSkipped(t *testing.T) {
 	var b reportBuilder
 	check(t, parse(&b, readText, strings.NewReader(oddText)))
-	if got, want := fmt.Sprint(b.Node, b.Containers), "{{7000 4000000000} 0 0 -1} [{{n p c} {{5000 2000000000} 0 3 -1}}]"; got != want {
+	if got, want := brief(b.Node, b.Containers), "{{7000 4000000000} 0 0 -1} [{{n p c} {{5000 2000000000} 0 3 -1}}]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 	if !strings.Contains(fmt.Sprint(b.Warning), "invalid lines: 6") {
@@ -74,7 +79,7 @@ func TestLongLineIsSkipped(t *testing.T) {
 	// Its end looks like a line of its own.
 	long := strings.Repeat("x", 2*maxLineBytes) + "node_swap_usage_bytes 9\n"
 	check(t, parse(&b, readText, strings.NewReader("node_cpu_usage_seconds_total 4\n"+long+"node_memory_working_set_bytes 3\n"+long)))
-	if got, want := fmt.Sprint(b.Node), "{{7000 4000000000} 0 3 -1}"; got != want || !strings.Contains(fmt.Sprint(b.Warning), "invalid lines: 2") {
+	if got, want := brief(b.Node), "{{7000 4000000000} 0 3 -1}"; got != want || !strings.Contains(fmt.Sprint(b.Warning), "invalid lines: 2") {
 		t.Errorf("got %s, want %s; warning: %v", got, want, b.Warning)
 	}
 }
@@ -92,7 +97,7 @@ func TestContainerListedTwice(t *testing.T) {
 	for _, text := range []string{ended + running, running + ended} {
 		var b reportBuilder
 		check(t, parse(&b, readText, strings.NewReader(text)))
-		if got, want := fmt.Sprint(b.Containers), "[{{n p c} {{99000 2000000000} 1000 5 5}}]"; got != want {
+		if got, want := brief(b.Containers), "[{{n p c} {{99000 2000000000} 1000 5 5}}]"; got != want {
 			t.Errorf("got %s, want %s, of:\n%s", got, want, text)
 		}
 	}
@@ -105,7 +110,7 @@ func TestUpstreamKubeletResponse(t *testing.T) {
 	var b reportBuilder
 	check(t, parse(&b, readText, file))
 	const want = "3 <nil> {{default db main} {{1798160904672 28356759} 1798160903903 1335296 0}}"
-	if got := fmt.Sprint(len(b.Containers), b.Warning, b.Containers[0]); got != want {
+	if got := brief(len(b.Containers), b.Warning, b.Containers[0]); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -152,6 +152,7 @@ func (b *batch) localize(now time.Time, sender, receiver string) {
 		if r.Snapshot != nil {
 			convert(&r.Snapshot.Received)
 			convert(&r.Snapshot.ClockSet)
+			convert(&r.Snapshot.Detailed)
 		}
 		if r.Disk != nil {
 			convert(&r.Disk.Received)

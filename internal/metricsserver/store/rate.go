@@ -15,6 +15,8 @@ const (
 	// longestFirstWindow is the greatest age at which a newly seen container is served by its mean
 	// since start. An older one is not new; the kubelet omitted it from a response.
 	longestFirstWindow = 10 * time.Minute
+	// longestSampling is the longest time for which a healthy kubelet returns the same sample.
+	longestSampling = 5 * time.Minute
 	// overshoot is the factor by which a value may exceed the capacity and still count as imprecise
 	// rather than invalid.
 	overshoot = 1.25
@@ -27,10 +29,11 @@ const (
 )
 
 // A Series is the usage of a node or container, plus the counter from which the next usage is
-// computed. Readers need only Usage; the rest is exported for replicas to exchange. Ages are by the
+// computed. Readers need only Usage and Detail; the rest is exported for replicas to exchange. Ages are by the
 // server's clock, at Snapshot.Received.
 type Series struct {
 	Usage
+	Detail   // as of Snapshot.Detailed
 	UsageAge time.Duration
 
 	Start   int64   // see Sample
@@ -80,6 +83,7 @@ type step struct {
 	capacity  Capacity
 	minWindow time.Duration
 	maxAge    time.Duration
+	detailAge time.Duration // how long details are carried from one snapshot to the next
 
 	first    bool          // there is no earlier report
 	elapsed  time.Duration // since the previous report, by the server's clock

@@ -2,6 +2,7 @@ package store
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -42,6 +43,10 @@ type Report struct {
 	Node Sample
 	// Containers is sorted by namespace, pod and name, and has no duplicates.
 	Containers []ContainerSample
+	// Detailed is set if the source offers each Sample's Detail, and Traffic and Pods.
+	Detailed bool
+	Traffic  Traffic      // of the node
+	Pods     []PodTraffic // sorted by namespace and name
 	// Clock is the node's time of the response, in whole seconds; zero if not reported.
 	Clock time.Time
 	// Requested is when the request started, by the server's clock. Zero means now.
@@ -59,6 +64,7 @@ type Sample struct {
 	Start  int64 // when the counter began, in Unix milliseconds
 	Memory int64 // bytes of the working set
 	Swap   int64 // bytes, or Unknown
+	Detail
 }
 
 // A Counter is cumulative CPU time at one instant.
@@ -69,6 +75,14 @@ type Counter struct {
 
 // A ContainerRef names a container.
 type ContainerRef struct{ Namespace, Pod, Name string }
+
+// Compare orders containers by namespace, pod and name.
+func (r *ContainerRef) Compare(other *ContainerRef) int {
+	if c := ComparePods(r.Namespace, r.Pod, other.Namespace, other.Pod); c != 0 {
+		return c
+	}
+	return strings.Compare(r.Name, other.Name)
+}
 
 // A ContainerSample is the Sample of a container.
 type ContainerSample struct {

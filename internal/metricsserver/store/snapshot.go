@@ -20,8 +20,14 @@ type Snapshot struct {
 	Latency  time.Duration // upper bound on the time from reading Clock to Received
 	ClockSet time.Time     // when Clock last jumped, by the server's clock; zero if never
 	Reports  int           // number of reports so far, capped at settledReports
+	// Detailed is when each Detail and Network was received, by the server's clock. If it is zero,
+	// so are they.
+	Detailed time.Time
 	Node     Series
-	Pods     []Pod // sorted by namespace and name
+	Network  Network // of the node
+	// Pods is sorted by namespace and name. It has every pod that the kubelet reports, whatever
+	// its phase, with any init containers that are running.
+	Pods []Pod
 }
 
 // A Pod is the usage of a pod's containers.
@@ -29,6 +35,7 @@ type Pod struct {
 	Namespace, Name string
 	Containers      []Container // those with a Usage, sorted by name
 	Pending         []Container // those without, sorted by name
+	Network         Network
 }
 
 // A Container is the Series of a container.
@@ -156,17 +163,29 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 		Node:     prev.Node,
 		Pods:     make([]Pod, 0, min(len(prev.Pods), len(r.Containers))),
 	}
+	carry := !prev.Detailed.IsZero() && st.now.Sub(prev.Detailed) <= st.detailAge
+	if carry {
+		s.Detailed, s.Network = prev.Detailed, prev.Network
+	} else {
+		s.Node.Detail = Detail{}
+	}
 	st.advance(&s.Node, r.Node)
 	all := make([]Container, 0, len(r.Containers)) // one allocation for all pods
 	for rest := r.Containers; len(rest) > 0; {
 		pod := Pod{Namespace: rest[0].Namespace, Name: rest[0].Pod}
 		before, start := prev.findAt(len(s.Pods), pod.Namespace, pod.Name), len(all)
+		if carry && before != nil {
+			pod.Network = before.Network
+		}
 		for ; len(rest) > 0 && rest[0].Pod == pod.Name && rest[0].Namespace == pod.Namespace; rest = rest[1:] {
 			c := Container{Name: rest[0].Name}
 			// Kubelets list finished containers with zero memory. Retain no state for those.
 			if rest[0].Memory > 0 {
 				c.Series = before.series(len(all)-start, c.Name)
 				st.advance(&c.Series, rest[0].Sample)
+			}
+			if !carry {
+				c.Detail = Detail{}
 			}
 			if c.Window > 0 {
 				all = append(all, c)
@@ -176,6 +195,9 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 		}
 		pod.Containers = slices.Clip(all[start:])
 		s.Pods = append(s.Pods, pod)
+	}
+	if r.Detailed {
+		s.setDetails(r, st.now, st.minWindow)
 	}
 	return s
 }

@@ -18,6 +18,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -35,11 +36,25 @@ type Config struct {
 	// MaxAge is how long a snapshot is served, and how long a usage is carried from one
 	// snapshot to the next. Zero means three times Resolution.
 	MaxAge time.Duration
+	// Observer is optional.
+	Observer Observer
+}
+
+// An Observer sees every sample that a Store accepts, from this replica or another. Its methods are
+// called one at a time with the Store locked, so they must be quick, and may call only Demand.
+type Observer interface {
+	// Stored reports a node's new Snapshot or Disk; the other may be nil. Both are immutable. A
+	// Snapshot repeats a Usage until the kubelet has a newer sample, which UnixMilli identifies.
+	// Names share the memory of the kubelet's response, so clone those that are retained.
+	Stored(node string, snapshot *Snapshot, disk *Disk)
+	// Removed reports that a node has left the cluster.
+	Removed(node string)
 }
 
 // A Store holds a Record for each node that was added.
 type Store struct {
-	cfg Config
+	cfg      Config
+	demanded atomic.Pointer[time.Time] // the last call of Demand
 
 	mu      sync.RWMutex // guards the fields below
 	nodes   map[string]*entry
@@ -85,8 +100,21 @@ func (s *Store) Snapshot(node string) *Snapshot {
 	return nil
 }
 
-// Disk returns a node's storage usage, or nil if there is none or it has expired.
+// Demand records that a client reads data that most kubelets offer only in their Summary: a Disk,
+// Detail or Network. Summaries are large, so they are fetched rarely unless there is demand.
+func (s *Store) Demand() { s.demanded.Store(new(time.Now())) }
+
+// Demanded returns when Demand was last called, or zero.
+func (s *Store) Demanded() time.Time {
+	if at := s.demanded.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}
+
+// Disk returns a node's storage usage, or nil if there is none or it has expired. It calls Demand.
 func (s *Store) Disk(node string) *Disk {
+	s.Demand()
 	r, _ := s.Record(node)
 	return r.Disk
 }

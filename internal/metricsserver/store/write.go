@@ -27,18 +27,38 @@ func (s *Store) Remove(node string) {
 	defer s.mu.Unlock()
 	s.version++
 	delete(s.nodes, node)
+	if s.cfg.Observer != nil {
+		s.cfg.Observer.Removed(node)
+	}
+}
+
+func (s *Store) notifyLocked(node string, snapshot *Snapshot, disk *Disk) {
+	if s.cfg.Observer != nil && (snapshot != nil || disk != nil) {
+		s.cfg.Observer.Stored(node, snapshot, disk)
+	}
 }
 
 // Next computes the snapshot for a report that has just arrived, without storing it. It retains
 // only the report's strings.
 func (s *Store) Next(t *Target, r *Report) *Snapshot {
 	return next(s.Snapshot(t.Name), r, step{
-		now:      time.Now(),
-		capacity: t.Capacity,
-		// In a shorter window the imprecision of timestamps would dominate.
-		minWindow: min(2*time.Second, s.cfg.Resolution/5),
+		now:       time.Now(),
+		capacity:  t.Capacity,
+		minWindow: s.minWindow(),
 		maxAge:    s.cfg.MaxAge,
+		detailAge: max(retentionPeriods*s.cfg.DiskResolution, s.cfg.MaxAge),
 	})
+}
+
+// minWindow is the shortest window of a rate. In a shorter one the imprecision of timestamps would
+// dominate.
+func (s *Store) minWindow() time.Duration { return min(2*time.Second, s.cfg.Resolution/5) }
+
+// WithDetails returns a copy of a snapshot with the details of a report that has just arrived.
+func (s *Store) WithDetails(snapshot *Snapshot, r *Report) *Snapshot {
+	detailed := snapshot.clone()
+	detailed.setDetails(r, time.Now(), s.minWindow())
+	return detailed
 }
 
 // Put stores the outcome of a scrape by this replica. A nil Snapshot or Disk, or a zero
@@ -62,6 +82,7 @@ func (s *Store) Put(r Record) {
 		e.OwnerSampled = r.OwnerSampled
 	}
 	e.Record = s.current(e.Record)
+	s.notifyLocked(r.Status.Name, r.Snapshot, r.Disk)
 }
 
 // Since returns the records that were Put after version, and the version for the next call. An
@@ -98,10 +119,15 @@ func (s *Store) Merge(r Record) {
 	}
 	if r.Snapshot != nil && supersedes(r.Snapshot, s.current(e.Record).Snapshot) {
 		e.Snapshot = r.Snapshot
+	} else {
+		r.Snapshot = nil
 	}
 	if r.Disk != nil && (e.Disk == nil || r.Disk.Received.After(e.Disk.Received)) {
 		e.Disk = r.Disk
+	} else {
+		r.Disk = nil
 	}
+	s.notifyLocked(r.Status.Name, r.Snapshot, r.Disk)
 	if r.OwnerSampled.After(e.OwnerSampled) {
 		e.OwnerSampled = r.OwnerSampled
 	}

@@ -1,0 +1,100 @@
+package store
+
+import (
+	"slices"
+	"time"
+)
+
+// A Detail holds the gauges of a node or container that /metrics/resource lacks. A Holdfast kubelet
+// reports them in every scrape, other kubelets only in a Summary; see Store.Demand.
+type Detail struct {
+	RSS      int64 // bytes; zero if not reported
+	Pressure Pressure
+}
+
+// Pressure is pressure stall information (PSI).
+type Pressure struct{ CPU, Memory, IO Stall }
+
+// A Stall is the share of the last minute (the kernel's avg60) in which some or all tasks waited
+// for a resource, in hundredths of a percent.
+type Stall struct {
+	Some, Full uint16
+	Known      bool // false if not reported
+}
+
+// Traffic is the cumulative bytes of a node's or pod's default network interface at one instant.
+// The zero value means not reported.
+type Traffic struct {
+	Time   int64 // Unix milliseconds, by the node's clock
+	Start  int64 // of the pod, in Unix milliseconds; it distinguishes pods of one name
+	Rx, Tx int64
+}
+
+// A PodTraffic is the Traffic of a pod.
+type PodTraffic struct {
+	Namespace, Name string
+	Traffic
+}
+
+// Network is the latest Traffic, and its rates since the previous one.
+type Network struct {
+	Traffic
+	RxRate, TxRate float64       // bytes per second, the mean over Window
+	Window         time.Duration // zero if there are no rates
+}
+
+// advance applies a reading to n. trusted reports whether n's timestamp is by the node's current
+// clock.
+func (n *Network) advance(t Traffic, trusted bool, minWindow time.Duration) {
+	window := between(n.Time, t.Time)
+	switch {
+	case t == n.Traffic:
+	case n.Time == 0 || !trusted || t.Start != n.Start || t.Rx < n.Rx || t.Tx < n.Tx || window <= 0:
+		*n = Network{Traffic: t}
+	case window >= minWindow:
+		seconds := window.Seconds()
+		*n = Network{Traffic: t, RxRate: float64(t.Rx-n.Rx) / seconds, TxRate: float64(t.Tx-n.Tx) / seconds, Window: window}
+	}
+}
+
+// setDetails replaces the details of s, which must not be shared yet, with those of r.
+func (s *Snapshot) setDetails(r *Report, now time.Time, minWindow time.Duration) {
+	trusted := s.ClockSet.IsZero() || s.Detailed.Sub(s.ClockSet) > longestSampling
+	s.Detailed, s.Node.Detail = now, r.Node.Detail
+	s.Network.advance(r.Traffic, trusted, minWindow)
+	containers, traffic := r.Containers, r.Pods
+	for i := range s.Pods {
+		pod := &s.Pods[i]
+		var reading Traffic
+		for ; len(traffic) > 0 && ComparePods(traffic[0].Namespace, traffic[0].Name, pod.Namespace, pod.Name) <= 0; traffic = traffic[1:] {
+			if traffic[0].Name == pod.Name && traffic[0].Namespace == pod.Namespace {
+				reading = traffic[0].Traffic
+			}
+		}
+		pod.Network.advance(reading, trusted, minWindow)
+		for j := range pod.Containers {
+			c := &pod.Containers[j]
+			ref := ContainerRef{pod.Namespace, pod.Name, c.Name}
+			for len(containers) > 0 && containers[0].ContainerRef != ref && containers[0].Compare(&ref) < 0 {
+				containers = containers[1:]
+			}
+			if c.Detail = (Detail{}); len(containers) > 0 && containers[0].ContainerRef == ref {
+				c.Detail, containers = containers[0].Detail, containers[1:]
+			}
+		}
+	}
+}
+
+// clone returns a copy of s whose details may be changed.
+func (s *Snapshot) clone() *Snapshot {
+	c := *s
+	c.Pods = slices.Clone(s.Pods)
+	_, count := s.Points()
+	all := make([]Container, 0, count)
+	for i := range c.Pods {
+		start := len(all)
+		all = append(all, c.Pods[i].Containers...)
+		c.Pods[i].Containers = slices.Clip(all[start:])
+	}
+	return &c
+}
