@@ -1,6 +1,7 @@
 // Package metricsserver implements the Kubernetes resource metrics API. It scrapes every kubelet,
 // converts CPU counters to rates, and serves node and pod usage as metrics.k8s.io for autoscalers
-// and kubectl top. It also serves volume usage and scrape status as metrics.holdfast.dev.
+// and kubectl top. It also serves metrics.holdfast.dev: usage against requests and limits, volumes,
+// the last hour of both, and scrape status.
 //
 // # Data flow
 //
@@ -13,7 +14,7 @@
 //
 // Open package scrape first: it decides when each node is scraped. Package store then turns samples
 // into usage, and package api joins that usage with the inventory of pods and nodes to serve a
-// request.
+// request. Package history, if enabled, observes the store and is a third source of package api.
 //
 // This package only wires those together. A [Pipeline] is everything up to the API handler, which
 // `holdfast up` mounts in its embedded API server. A [Server] adds its own HTTPS port, for a

@@ -17,6 +17,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/api"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiwatch"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/history"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/nodeclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/replicas"
@@ -29,6 +30,9 @@ const pathAnnotation = "metrics.k8s.io/resource-metrics-path"
 
 // warmUpPeriods is how many scrape periods readiness waits for samples.
 const warmUpPeriods = 2
+
+// watchChecks is how many times a scrape period a watch checks for changes.
+const watchChecks = 3
 
 // PipelineConfig configures a Pipeline.
 type PipelineConfig struct {
@@ -47,6 +51,8 @@ type PipelineConfig struct {
 	MaxAge time.Duration
 	// EphemeralStorage adds that key to the usage in metrics.k8s.io.
 	EphemeralStorage bool
+	// History retains the last hour of usage, in under 2 KB a container.
+	History bool
 	// Peers shards the nodes among replicas if it names a Lease. Default: this replica scrapes all.
 	Peers replicas.Settings
 	// Registry and Log are required.
@@ -85,10 +91,15 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Pipeline{
-		cfg: cfg, cluster: cluster, events: scrape.NewEventRecorder(cluster, cfg.Log),
-		store: store.New(store.Config{Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, MaxAge: cfg.MaxAge}),
+	p := &Pipeline{cfg: cfg, cluster: cluster, events: scrape.NewEventRecorder(cluster, cfg.Log)}
+	pods := new(inventory.Pods)
+	samples := store.Config{Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, MaxAge: cfg.MaxAge}
+	var recorder *history.Recorder
+	if cfg.History {
+		recorder = history.New(pods, func() { p.store.Demand() })
+		samples.Observer = recorder
 	}
+	p.store = store.New(samples)
 	var owns func(node string) bool
 	if cfg.Peers.Lease.Name != "" {
 		p.peers, err = replicas.New(replicas.Config{
@@ -104,11 +115,13 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 		Store: p.store, Client: kubelets, Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, Timeout: cfg.Timeout,
 		Owns: owns, Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
 	})
-	pods := new(inventory.Pods)
 	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)
 	p.pods = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/pods", FieldSelector: inventory.PodSelector, Log: cfg.Log}, pods)
 	p.nodes = apiwatch.New(apiwatch.Config{API: cluster, Path: "/api/v1/nodes", Log: cfg.Log}, nodes)
-	p.API = api.New(api.Config{Pods: pods, Nodes: nodes, Store: p.store, EphemeralStorage: cfg.EphemeralStorage, Registerer: cfg.Registry})
+	p.API = api.New(api.Config{
+		Pods: pods, Nodes: nodes, Store: p.store, History: recorder, WatchInterval: cfg.Resolution / watchChecks,
+		EphemeralStorage: cfg.EphemeralStorage, Registerer: cfg.Registry,
+	})
 	p.StorageSeries = scrape.NewStorageCollector(p.store, pods.Runs)
 	return p, nil
 }

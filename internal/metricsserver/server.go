@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kube/componentmetrics"
 	"github.com/holdfast-dev/holdfast/internal/lib/rungroup"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/api"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiwatch"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving"
@@ -67,7 +68,7 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	// cannot fix an unavailable API server.
 	const metadataSync = "metadata-informer-sync"
 	s.https, err = serving.New(ctx, serving.Config{
-		Settings: cfg.Serving, Admit: guard.Admit, Serves: p.API.Serves, Registry: cfg.Registry, Log: cfg.Log,
+		Settings: cfg.Serving, Admit: guard.Admit, Serves: p.API.Serves, MaxWatch: api.MaxWatch, Registry: cfg.Registry, Log: cfg.Log,
 		Handlers: map[string]http.Handler{
 			"/apis": p.API, "/apis/": p.API, "/openapi/v2": p.API, "/openapi/v3": p.API, "/openapi/v3/": p.API,
 			"/metrics/storage": storagePage(p.StorageSeries),

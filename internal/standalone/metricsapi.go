@@ -24,7 +24,7 @@ func (n *node) prepareMetricsAPI() (err error) {
 			Port: n.kubeletPort(), AddressTypes: []corev1.NodeAddressType{corev1.NodeInternalIP},
 		},
 		Nodes:      inventory.Selection{Fields: fields.OneTermEqualSelector("metadata.name", n.cfg.NodeName)},
-		Resolution: 15 * time.Second, Timeout: 10 * time.Second, VolumeResolution: 30 * time.Second,
+		Resolution: 15 * time.Second, Timeout: 10 * time.Second, VolumeResolution: 30 * time.Second, History: true,
 		Registry: n.metrics, Log: n.log.With("part", "metrics"),
 	})
 	if err != nil {

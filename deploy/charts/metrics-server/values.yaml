@@ -17,6 +17,11 @@ defaultArgs:
   - --kubelet-use-node-status-port
   - --metric-resolution=15s
 
+# Holdfast only. Retains the last hour of usage, for peaks, sparklines and the time
+# until a volume is full. Each replica needs under 2 KB more a container.
+history:
+  enabled: false
+
 # Several replicas divide the nodes among them and exchange their samples.
 replicas: 1
 # Holdfast only. The port on which replicas reach each other.

@@ -52,4 +52,6 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - {apiGroups: [metrics.k8s.io], resources: [pods, nodes], verbs: [get, list, watch]}
-  - {apiGroups: [metrics.holdfast.dev], resources: [volumemetrics, podstoragemetrics, nodescrapes], verbs: [get, list]}
+  - apiGroups: [metrics.holdfast.dev]
+    resources: [nodeusages, podusages, workloadusages, namespaceusages, volumemetrics, podstoragemetrics, nodescrapes]
+    verbs: [get, list, watch]

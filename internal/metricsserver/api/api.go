@@ -2,16 +2,18 @@
 // and OpenAPI documents. It joins the inventory with the store. It does no authorization and starts
 // no goroutines.
 //
-// No API objects are built. Responses are encoded from immutable snapshots into a buffer that is
-// sent as it fills, so a list of any size holds locks only briefly and uses bounded memory. Tests
-// compare the bytes with those of apimachinery's serializers.
+// Responses are encoded item by item, from immutable snapshots, into a buffer that is sent as it
+// fills, so a list of any size holds locks only briefly. For metrics.k8s.io no API objects are built,
+// and tests compare the bytes with those of apimachinery's serializers.
 package api
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
@@ -19,6 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/history"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
@@ -27,11 +30,15 @@ import (
 
 const metricsGroup = "metrics.k8s.io"
 
-// Config configures a Handler. The pointers and Registerer are required.
+// Config configures a Handler. Pods, Nodes, Store and Registerer are required.
 type Config struct {
 	Pods  *inventory.Pods
 	Nodes *inventory.Nodes
 	Store *store.Store
+	// History is nil if history is disabled.
+	History *history.Recorder
+	// WatchInterval is how often a watch checks for changes. Default: 5 s.
+	WatchInterval time.Duration
 	// EphemeralStorage adds that key to the usage of nodes and containers in metrics.k8s.io.
 	EphemeralStorage bool
 	Registerer       prometheus.Registerer
@@ -43,6 +50,7 @@ type Handler struct {
 	versions  []groupVersion // each group's preferred version first
 	freshness prometheus.Histogram
 	spools    *semaphore.Weighted // see spool
+	baselines *baselines
 }
 
 type groupVersion struct {
@@ -58,12 +66,14 @@ type resource struct {
 	namespaced  bool
 	content     any // a value of the Go type of the kind, for OpenAPI
 	protobuf    bool
+	params      []string // those of v1alpha1 that it supports
 	serve       func(http.ResponseWriter, *http.Request, *query) error
 }
 
 // New returns a Handler.
 func New(cfg Config) *Handler {
-	h := &Handler{cfg: cfg, spools: semaphore.NewWeighted(spoolBudget), freshness: prometheus.NewHistogram(prometheus.HistogramOpts{
+	cfg.WatchInterval = cmp.Or(cfg.WatchInterval, 5*time.Second)
+	h := &Handler{cfg: cfg, baselines: newBaselines(), spools: semaphore.NewWeighted(spoolBudget), freshness: prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "metrics_server_api_metric_freshness_seconds", Help: "Age of the metrics that are served.",
 		Buckets: prometheus.ExponentialBuckets(1, 1.364, 20),
 	})}
@@ -74,7 +84,9 @@ func New(cfg Config) *Handler {
 		// Upstream's manifests route only this version, and those clusters need the scrape status
 		// too.
 		{GroupVersion: schema.GroupVersion{Group: metricsGroup, Version: "v1beta1"}, resources: standard, unlisted: []resource{scrapes}},
-		{GroupVersion: schema.GroupVersion{Group: v1alpha1.Group, Version: v1alpha1.Version}, resources: []resource{scrapes, h.podStorage(), h.volumeMetrics()}},
+		{GroupVersion: schema.GroupVersion{Group: v1alpha1.Group, Version: v1alpha1.Version}, resources: []resource{
+			h.namespaceUsages(), scrapes, h.nodeUsages(), h.podStorage(), h.podUsages(), h.volumeMetrics(), h.workloadUsages(),
+		}},
 	}
 	return h
 }
@@ -126,7 +138,7 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 		return respond.Generic(http.StatusNotFound)
 	case r.Method != http.MethodGet:
 		return respond.Generic(http.StatusMethodNotAllowed)
-	case info.Verb != "get" && info.Verb != "list":
+	case !slices.Contains(verbs(info.APIGroup), info.Verb):
 		// Fail immediately, so that a client that tries a streaming list first falls back.
 		return apierrors.NewMethodNotSupported(schema.GroupResource{Group: info.APIGroup, Resource: res.name}, info.Verb)
 	}
@@ -134,6 +146,8 @@ func (h *Handler) serveResource(w http.ResponseWriter, r *http.Request, info *re
 	if err != nil {
 		return err
 	}
-	q.resourceVersion, q.spools = h.cfg.Store.Version(), h.spools
+	if q.handler, q.resourceVersion = h, h.cfg.Store.Version(); q.extended() {
+		q.resourceVersion = h.baselines.nextVersion()
+	}
 	return res.serve(w, r, q)
 }

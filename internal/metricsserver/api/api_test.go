@@ -347,11 +347,12 @@ func TestStorage(t *testing.T) {
 		if diff := cmp.Diff(got.VolumeUsage, v1alpha1.VolumeUsage{
 			Timestamp: metav1.NewTime(time.Now().Add(-time.Second)), UsedBytes: known(1 << 30), CapacityBytes: known(4 << 30), AvailableBytes: known(3 << 30),
 			Mounts: []v1alpha1.Mount{{PodName: "moved", VolumeName: "data", NodeName: "n2"}, {PodName: "web", VolumeName: "data", NodeName: "n1"}},
+			Absent: v1alpha1.Absent{"growth": historyDisabled},
 		}); diff != "" {
 			t.Errorf("a claim of two pods (-got +want):\n%s", diff)
 		}
 		for url, want := range map[string][]any{
-			v1alpha1.Path + "/volumemetrics":     {"shared", "1Gi", "4Gi", "25%", "moved + 1 more", "1s ago", "3Gi", "<unknown>", "n2"},
+			v1alpha1.Path + "/volumemetrics":     {"shared", "1Gi", "4Gi", "25%", "moved + 1 more", "1s ago", "3Gi", "<unknown>", "n2", "<unknown>"},
 			v1alpha1.Path + "/podstoragemetrics": {"moved", "1.5Ki", "0s ago", "n2"},
 			v1alpha1.Path + "/nodescrapes/n3":    {"n3", "Failing", "<never>", "0s", "0", "<never>", "Timeout", "silent; look"},
 			v1 + "/nodes":                        {"n1", "1n", "1Mi", "1m0s", "1Gi"},

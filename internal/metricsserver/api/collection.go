@@ -33,19 +33,16 @@ type collection[T any] struct {
 }
 
 func (c collection[T]) serve(w http.ResponseWriter, r *http.Request, q *query) error {
-	resp := response[T]{c: c, q: q, items: c.items(q), meta: metaEncoder{now: q.now}}
+	if q.verb == "watch" {
+		return c.watch(w, r, q)
+	}
+	resp := response[T]{c: c, q: q, items: c.items(q), meta: newMetaEncoder(q)}
 	if !q.list && resp.empty() {
 		return c.missing(q)
 	}
 	resp.body = respond.NewBody(w, r, q.format.Media)
 	defer resp.body.Close()
-	kind := q.format.As
-	if kind.Empty() {
-		if kind = q.kind; q.list {
-			kind.Kind += "List"
-		}
-	}
-	switch {
+	switch kind := resp.kind(); {
 	case q.format.Media == respond.Protobuf:
 		resp.writeProto(kind)
 	case kind.Kind == tableKind:
@@ -57,6 +54,9 @@ func (c collection[T]) serve(w http.ResponseWriter, r *http.Request, q *query) e
 			return append(b, restyle(q.format, resp.appendObject(nil, kind, m, item))...)
 		})
 	}
+	if q.watchable() { // before the client has the end of the body
+		q.handler.baselines.save(keyOf(q, q.resourceVersion), resp.sent)
+	}
 	return nil
 }
 
@@ -67,6 +67,18 @@ type response[T any] struct {
 	items iter.Seq2[*inventory.Meta, T]
 	meta  metaEncoder
 	body  *respond.Body
+	sent  []inventory.Meta // collected only if a watch may follow
+}
+
+// kind returns the kind of the response, or of the object in an event.
+func (r *response[T]) kind() schema.GroupVersionKind {
+	kind := r.q.format.As
+	if kind.Empty() {
+		if kind = r.q.kind; r.q.list {
+			kind.Kind += "List"
+		}
+	}
+	return kind
 }
 
 // An appender appends one item.
@@ -79,7 +91,10 @@ func (r *response[T]) empty() bool {
 	return true
 }
 
-func (r *response[T]) count(item T) {
+func (r *response[T]) count(m *inventory.Meta, item T) {
+	if r.q.watchable() {
+		r.sent = append(r.sent, *m)
+	}
 	if r.c.served != nil {
 		r.c.served(r.q, item)
 	}
@@ -89,7 +104,7 @@ func (r *response[T]) count(item T) {
 func (r *response[T]) each(appendItem appender[T]) {
 	for m, item := range r.items {
 		r.body.Buf = appendItem(r.body.Buf, m, item)
-		r.count(item)
+		r.count(m, item)
 		if !r.body.Spill() {
 			return
 		}
@@ -111,12 +126,12 @@ func (r *response[T]) writeProto(kind schema.GroupVersionKind) {
 			return closeField(r.appendProto(b, m, item), start)
 		}
 	}
-	held, scratch := spool{budget: r.q.spools}, r.body.Buf
+	held, scratch := spool{budget: r.q.handler.spools}, r.body.Buf
 	defer held.release()
 	for m, item := range r.items {
 		scratch = appendItem(scratch[:0], m, item)
 		held.write(scratch)
-		r.count(item)
+		r.count(m, item)
 	}
 	r.body.Buf = append(respond.AppendEnvelope(scratch[:0], kind, len(listMeta)+held.size), listMeta...)
 	for piece := range held.all {
@@ -149,9 +164,9 @@ func (r *response[T]) appendObject(b []byte, kind schema.GroupVersionKind, m *in
 	return append(b, '}')
 }
 
-// listHead returns a JSON object up to the end of its ListMeta.
-func (r *response[T]) listHead(kind schema.GroupVersionKind) []byte {
-	b := append(appendTypeMeta([]byte{'{'}, kind), `"metadata":{"resourceVersion":"`...)
+// listHead appends a JSON object up to the end of its ListMeta.
+func (r *response[T]) listHead(b []byte, kind schema.GroupVersionKind) []byte {
+	b = append(appendTypeMeta(append(b, '{'), kind), `"metadata":{"resourceVersion":"`...)
 	return append(strconv.AppendUint(b, r.q.resourceVersion, 10), `"}`...)
 }
 
@@ -160,30 +175,36 @@ func (r *response[T]) writeList(kind schema.GroupVersionKind) {
 	if !respond.Plain(r.q.format) {
 		itemKind = kind.GroupVersion().WithKind(partialKind)
 	}
-	r.writeArray(append(r.listHead(kind), `,"items":[]}`...), func(b []byte, m *inventory.Meta, item T) []byte {
+	r.writeArray(append(r.listHead(nil, kind), `,"items":[]}`...), func(b []byte, m *inventory.Meta, item T) []byte {
 		return r.appendObject(b, itemKind, m, item)
 	})
 }
 
 func (r *response[T]) writeTable(kind schema.GroupVersionKind) {
-	head := append(r.listHead(kind), `,"columnDefinitions":`...)
 	if r.empty() { // as upstream
-		r.body.Buf = append(r.body.Buf, restyle(r.q.format, append(head, `null,"rows":null}`...))...)
+		r.body.Buf = append(r.body.Buf, restyle(r.q.format, append(r.listHead(nil, kind), `,"columnDefinitions":null,"rows":null}`...))...)
 		return
 	}
+	r.writeArray(append(r.tableHead(nil, kind), `,"rows":[]}`...), r.appendRow)
+}
+
+// tableHead appends a Table up to the end of its columns.
+func (r *response[T]) tableHead(b []byte, kind schema.GroupVersionKind) []byte {
 	name := []metav1.TableColumnDefinition{{Name: "Name", Type: "string", Format: "name", Description: "Name of the resource"}}
-	head = appendMarshaled(head, slices.Concat(name, r.c.columns))
-	rowKind := kind.GroupVersion().WithKind(partialKind)
-	if r.q.include == metav1.IncludeObject {
-		rowKind = r.q.kind
+	return appendMarshaled(append(r.listHead(b, kind), `,"columnDefinitions":`...), slices.Concat(name, r.c.columns))
+}
+
+func (r *response[T]) appendRow(b []byte, m *inventory.Meta, item T) []byte {
+	b = append(r.c.cells(appendString(append(b, `{"cells":[`...), m.Name), item), `],"object":`...)
+	switch r.q.include {
+	case metav1.IncludeNone:
+		b = append(b, "null"...)
+	case metav1.IncludeObject:
+		b = r.appendObject(b, r.q.kind, m, item)
+	default:
+		b = r.appendObject(b, r.q.format.As.GroupVersion().WithKind(partialKind), m, item)
 	}
-	r.writeArray(append(head, `,"rows":[]}`...), func(b []byte, m *inventory.Meta, item T) []byte {
-		b = r.c.cells(appendString(append(b, `{"cells":[`...), m.Name), item)
-		if b = append(b, `],"object":`...); r.q.include == metav1.IncludeNone {
-			return append(b, "null}"...)
-		}
-		return append(r.appendObject(b, rowKind, m, item), '}')
-	})
+	return append(b, '}')
 }
 
 // writeArray writes frame, a JSON object with one empty array, with the items in that

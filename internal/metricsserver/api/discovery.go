@@ -10,7 +10,12 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
 )
 
-func verbs() []string { return []string{"get", "list"} }
+func verbs(group string) []string {
+	if group == metricsGroup { // as upstream
+		return []string{"get", "list"}
+	}
+	return []string{"get", "list", "watch"}
+}
 
 // Discovery describes the groups, each with its preferred version first.
 func (h *Handler) Discovery() []apidiscoveryv2.APIGroupDiscovery {
@@ -23,7 +28,7 @@ func (h *Handler) Discovery() []apidiscoveryv2.APIGroupDiscovery {
 				scope = apidiscoveryv2.ScopeNamespace
 			}
 			version.Resources = append(version.Resources, apidiscoveryv2.APIResourceDiscovery{
-				Resource: r.name, Scope: scope, Verbs: verbs(),
+				Resource: r.name, Scope: scope, Verbs: verbs(v.Group),
 				ResponseKind: &metav1.GroupVersionKind{Group: v.Group, Version: v.Version, Kind: r.kind},
 			})
 		}
@@ -89,7 +94,7 @@ func (h *Handler) discoveryDocument(path string) respond.Message {
 		if path == "/apis/"+v.String() {
 			list := &metav1.APIResourceList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "APIResourceList"}, GroupVersion: v.String()}
 			for _, r := range v.resources {
-				list.APIResources = append(list.APIResources, metav1.APIResource{Name: r.name, Namespaced: r.namespaced, Kind: r.kind, Verbs: verbs()})
+				list.APIResources = append(list.APIResources, metav1.APIResource{Name: r.name, Namespaced: r.namespaced, Kind: r.kind, Verbs: verbs(v.Group)})
 			}
 			return list
 		}

@@ -153,12 +153,20 @@ func appendTimeField(b []byte, number byte, t time.Time) []byte {
 // A metaEncoder appends the ObjectMeta of the items of one response, all in JSON or all in
 // protobuf. As upstream, creationTimestamp is the time of the request.
 type metaEncoder struct {
-	now time.Time
+	now     time.Time
+	version uint64 // omitted if zero, and in protobuf
 	// tail caches the encoding that follows the name, for this namespace and these labels. The next
 	// item probably shares them.
 	namespace string
 	labels    inventory.Labels
 	tail      []byte
+}
+
+func newMetaEncoder(q *query) metaEncoder {
+	if !q.extended() {
+		return metaEncoder{now: q.now}
+	}
+	return metaEncoder{now: q.now, version: q.resourceVersion}
 }
 
 // needsTail reports whether tail must be rebuilt for m.
@@ -173,6 +181,9 @@ func (e *metaEncoder) appendJSON(b []byte, m *inventory.Meta) []byte {
 		tail := e.tail[:0]
 		if m.Namespace != "" {
 			tail = appendString(append(tail, `,"namespace":`...), m.Namespace)
+		}
+		if e.version != 0 {
+			tail = append(strconv.AppendUint(append(tail, `,"resourceVersion":"`...), e.version, 10), '"')
 		}
 		tail = appendTime(append(tail, `,"creationTimestamp":`...), e.now)
 		before, after := `,"labels":{`, "}"

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
 
@@ -93,6 +94,11 @@ func (d document) add(v groupVersion, r resource) {
 	}})
 	get := func(path, action, id string, result object, parameters ...object) {
 		operation := d.operation(r, result)
+		for _, name := range r.params {
+			if action == "list" || name != v1alpha1.ParamNames && !slices.Contains(rankParams, name) {
+				parameters = append(parameters, d.parameter("query", name))
+			}
+		}
 		operation["operationId"], operation["parameters"] = id, parameters
 		operation["x-kubernetes-action"], operation[kindExtension] = action, object{"group": v.Group, "version": v.Version, "kind": r.kind}
 		d.paths["/apis/"+v.String()+path] = object{"get": operation}
@@ -151,6 +157,7 @@ func (d document) parameter(in, name string) object {
 type servedMeta struct {
 	Name              string            `json:"name"`
 	Namespace         string            `json:"namespace"`
+	ResourceVersion   string            `json:"resourceVersion"`
 	CreationTimestamp metav1.Time       `json:"creationTimestamp"`
 	Labels            map[string]string `json:"labels"`
 }
@@ -176,6 +183,8 @@ func schemaOf(t reflect.Type) object {
 		return object{"type": "object", "properties": propertiesOf(t)}
 	case reflect.Int, reflect.Int64:
 		return object{"type": "integer", "format": "int64"}
+	case reflect.Float64:
+		return object{"type": "number", "format": "double"}
 	case reflect.Bool:
 		return object{"type": "boolean"}
 	default:
@@ -207,9 +216,9 @@ var fieldDescriptions = map[string]string{
 	"metadata":          "The name and labels of the measured object.",
 	"creationTimestamp": "The time of the request.",
 	"timestamp":         "When it was measured.",
-	"window":            "The time before the timestamp over which CPU usage is averaged.",
+	"window":            "The time before the timestamp over which a rate, such as CPU usage, is averaged.",
 	"usage":             "Quantities by resource: cpu in cores, memory as the working set in bytes, and swap in bytes where the kubelet reports it.",
-	"containers":        "The containers that have been measured, sorted by name.",
+	"containers":        "The usage of each container.",
 	"usedBytes":         "Bytes in use.",
 	"capacityBytes":     "The size of the filesystem or device.",
 	"availableBytes":    "Bytes that can still be written.",
@@ -224,4 +233,18 @@ var fieldDescriptions = map[string]string{
 	"failure":           "Why the node is not scraped, and the remedy.",
 	"warning":           "A problem that does not stop the scrape.",
 	"diskFailure":       "Why volumes and ephemeral storage are not collected.",
+	"absent":            "Why values are missing, by field name.",
+	"cpuNanoCores":      "CPU in billionths of a core.",
+	"memoryBytes":       "Memory in bytes; as usage, the working set.",
+	"requests":          "The resources that the scheduler reserves.",
+	"limits":            "The most that can be used. A resource without a limit is omitted.",
+	"workload":          "The controller of the pod, or the pod itself.",
+	"measuredPods":      "The pods that usage, requests and limits cover.",
+	"rssBytes":          "Anonymous memory in bytes. A list has it with details=true.",
+	"network":           "Traffic on the default interface. A list has it with details=true.",
+	"pressure":          "The percentage of the last minute in which some task waited for a resource. A list has it with details=true.",
+	"history":           "Mean and peak over the query parameter window, and with series=true each minute's.",
+	"measured":          "How much of the window has samples.",
+	"growth":            "The change of usedBytes over the query parameter window, by default 15m.",
+	"timeUntilFull":     "How long availableBytes lasts at the current rate. Omitted if it is not filling.",
 }

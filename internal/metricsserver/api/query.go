@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"time"
 
-	"golang.org/x/sync/semaphore"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/apis/meta/internalversion"
 	"k8s.io/apimachinery/pkg/apis/meta/internalversion/validation"
@@ -29,10 +28,15 @@ const (
 	partialKind = "PartialObjectMetadata"
 )
 
-// A query is one get or list.
+// nodeNameField selects by the node of a pod.
+const nodeNameField = "spec.nodeName"
+
+// A query is one get, list or watch.
 type query struct {
+	handler         *Handler
 	kind            schema.GroupVersionKind // of an item
-	list            bool
+	verb            string
+	list            bool   // the response is a list
 	namespace, name string // empty matches any
 	labels          labels.Selector
 	fields          fields.Selector
@@ -40,8 +44,23 @@ type query struct {
 	include         metav1.IncludeObjectPolicy // in the rows of a table
 	now             time.Time
 	resourceVersion uint64
-	spools          *semaphore.Weighted // shared by all queries
+	watch           watchOptions
+	options
 }
+
+type watchOptions struct {
+	from             string // the client's resource version; empty for the current state
+	initialEvents    bool   // the client has no objects yet
+	initialEventsEnd bool   // a bookmark follows the initial events
+	timeout          time.Duration
+}
+
+// extended reports whether the query is for metrics.holdfast.dev. The standard API has none of its
+// additions.
+func (q *query) extended() bool { return q.kind.Group != metricsGroup }
+
+// watchable reports whether a watch can continue from the response.
+func (q *query) watchable() bool { return q.list && q.extended() && q.top == 0 }
 
 // parseQuery parses a request. Like upstream, it accepts limit, continue and resourceVersion but
 // serves the whole current list, which the API conventions allow.
@@ -49,7 +68,7 @@ func parseQuery(r *http.Request, info *request.RequestInfo, res *resource) (*que
 	params := r.URL.Query()
 	q := &query{
 		kind: schema.GroupVersionKind{Group: info.APIGroup, Version: info.APIVersion, Kind: res.kind},
-		list: info.Verb == "list", namespace: info.Namespace, name: info.Name, now: time.Now(),
+		verb: info.Verb, list: info.Verb == "list", namespace: info.Namespace, name: info.Name, now: time.Now(),
 		labels: labels.Everything(), fields: fields.Everything(),
 		include: cmp.Or(metav1.IncludeObjectPolicy(params.Get("includeObject")), metav1.IncludeMetadata),
 	}
@@ -60,14 +79,21 @@ func parseQuery(r *http.Request, info *request.RequestInfo, res *resource) (*que
 	if q.format.As.Kind == tableKind && q.include != metav1.IncludeMetadata && q.include != metav1.IncludeObject && q.include != metav1.IncludeNone {
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("includeObject: Invalid value: %q: must be 'Metadata', 'Object', 'None', or empty", q.include))
 	}
-	if q.list {
-		return q, q.parseListOptions(params)
+	if q.extended() { // first, while the namespace is still that of the path
+		if err := q.parseOptions(params, res); err != nil {
+			return nil, err
+		}
+	}
+	if q.verb != "get" {
+		return q, q.parseListOptions(params, res)
 	}
 	return q, nil
 }
 
 func (q *query) offers(res *resource, f respond.Format) bool {
 	switch {
+	case q.verb == "watch" && f.Media != respond.JSON:
+		return false
 	case respond.Plain(f):
 		return f.Media != respond.Protobuf || res.protobuf
 	case f.As.Group != metav1.GroupName || f.As.Version != "v1" && f.As.Version != "v1beta1":
@@ -83,7 +109,7 @@ func (q *query) offers(res *resource, f respond.Format) bool {
 	}
 }
 
-func (q *query) parseListOptions(params url.Values) error {
+func (q *query) parseListOptions(params url.Values, res *resource) error {
 	var versioned metav1.ListOptions
 	var options internalversion.ListOptions
 	err := metav1.Convert_url_Values_To_v1_ListOptions(&params, &versioned, nil)
@@ -92,7 +118,12 @@ func (q *query) parseListOptions(params url.Values) error {
 	}
 	if err == nil {
 		q.labels = options.LabelSelector
-		q.fields, err = options.FieldSelector.Transform(runtime.DefaultMetaV1FieldSelectorConversion)
+		q.fields, err = options.FieldSelector.Transform(func(field, value string) (string, string, error) {
+			if field == nodeNameField && q.extended() && res.namespaced {
+				return field, value, nil
+			}
+			return runtime.DefaultMetaV1FieldSelectorConversion(field, value)
+		})
 	}
 	if err != nil {
 		return apierrors.NewBadRequest(err.Error())
@@ -103,11 +134,27 @@ func (q *query) parseListOptions(params url.Values) error {
 	if namespace, ok := q.fields.RequiresExactMatch("metadata.namespace"); ok && q.namespace == "" {
 		q.namespace = namespace
 	}
+	q.watch = parseWatchOptions(&options)
 	return nil
 }
 
-func (q *query) matchesFields(m *inventory.Meta) bool {
-	return q.fields.Empty() || q.fields.Matches((*metaFields)(m))
+func parseWatchOptions(options *internalversion.ListOptions) watchOptions {
+	o := watchOptions{timeout: MaxWatch}
+	if options.ResourceVersion != "0" {
+		o.from = options.ResourceVersion
+	}
+	if o.initialEvents = o.from == ""; options.SendInitialEvents != nil {
+		o.initialEvents = *options.SendInitialEvents
+		o.initialEventsEnd = o.initialEvents && options.AllowWatchBookmarks
+	}
+	if seconds := options.TimeoutSeconds; seconds != nil && *seconds > 0 && *seconds < int64(MaxWatch.Seconds()) {
+		o.timeout = time.Duration(*seconds) * time.Second
+	}
+	return o
+}
+
+func (q *query) matchesFields(m *inventory.Meta, node string) bool {
+	return q.fields.Empty() || q.fields.Matches(objectFields{m, node})
 }
 
 // selected yields the objects that the selectors match.
@@ -122,10 +169,10 @@ func (q *query) selected(view ...[]inventory.Object) iter.Seq[*inventory.Object]
 				if o.Labels != last {
 					last, matches = o.Labels, q.labels.Matches(o.Labels)
 				}
-				if o.Pending && q.kind.Group == metricsGroup { // as upstream
+				if o.Pending && !q.extended() { // as upstream
 					continue
 				}
-				if matches && q.matchesFields(&o.Meta) && !yield(o) {
+				if matches && q.matchesFields(&o.Meta, o.Node.Value()) && !yield(o) {
 					return
 				}
 			}
@@ -133,14 +180,20 @@ func (q *query) selected(view ...[]inventory.Object) iter.Seq[*inventory.Object]
 	}
 }
 
-// metaFields are the two fields that a parsed selector may name.
-type metaFields inventory.Meta
+// objectFields are the fields that a parsed selector may name.
+type objectFields struct {
+	*inventory.Meta
+	node string
+}
 
-func (*metaFields) Has(string) bool { return true }
+func (objectFields) Has(string) bool { return true }
 
-func (m *metaFields) Get(field string) string {
-	if field == "metadata.name" {
-		return m.Name
+func (f objectFields) Get(field string) string {
+	switch field {
+	case "metadata.name":
+		return f.Name
+	case nodeNameField:
+		return f.node
 	}
-	return m.Namespace
+	return f.Namespace
 }

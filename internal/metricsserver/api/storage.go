@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/history"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -21,7 +22,8 @@ import (
 // A volume is a VolumeMetrics.
 type volume struct {
 	meta  inventory.Meta
-	usage v1alpha1.VolumeUsage
+	usage v1alpha1.VolumeUsage // without growth and history
+	q     *query
 }
 
 // volumesOf returns the volumes of the pods of one namespace, by claim.
@@ -52,15 +54,16 @@ func volumesOf(pods []inventory.Object, diskOf func(*inventory.Object) *store.Di
 	return volumes
 }
 
-func (h *Handler) volumes(q *query) iter.Seq2[*inventory.Meta, *v1alpha1.VolumeUsage] {
+func (h *Handler) volumes(q *query) iter.Seq2[*inventory.Meta, *volume] {
 	view, diskOf := h.cfg.Pods.View(q.namespace, ""), pinned(h.cfg.Store.Disk)
-	return func(yield func(*inventory.Meta, *v1alpha1.VolumeUsage) bool) {
+	return func(yield func(*inventory.Meta, *volume) bool) {
 		for _, pods := range view {
 			volumes := volumesOf(pods, diskOf)
 			for _, claim := range slices.Sorted(maps.Keys(volumes)) {
 				v := volumes[claim]
-				selected := (q.name == "" || q.name == claim) && q.labels.Matches(v.meta.Labels) && q.matchesFields(&v.meta)
-				if selected && !yield(&v.meta, &v.usage) {
+				selected := q.named(&v.meta) && q.labels.Matches(v.meta.Labels) &&
+					slices.ContainsFunc(v.usage.Mounts, func(m v1alpha1.Mount) bool { return q.matchesFields(&v.meta, m.NodeName) })
+				if v.q = q; selected && !yield(&v.meta, v) {
 					return
 				}
 			}
@@ -68,26 +71,39 @@ func (h *Handler) volumes(q *query) iter.Seq2[*inventory.Meta, *v1alpha1.VolumeU
 	}
 }
 
+func (h *Handler) volumeUsage(v *volume) *v1alpha1.VolumeUsage {
+	u, namespace, claim := v.usage, v.meta.Namespace, v.meta.Name
+	if u.UsedBytes == nil {
+		explain(&u.Absent, "usedBytes", notReported+", as for a block volume")
+		return &u
+	}
+	u.Growth = h.growthOf(v.q, &u.Absent, func(q history.Query) *v1alpha1.Growth { return h.cfg.History.VolumeGrowth(namespace, claim, q) })
+	u.History = h.historyOf(v.q, &u.Absent, func(q history.Query) *v1alpha1.History { return h.cfg.History.Volume(namespace, claim, q) })
+	return &u
+}
+
 func (h *Handler) volumeMetrics() resource {
-	c := collection[*v1alpha1.VolumeUsage]{
+	c := collection[*volume]{
 		items: h.volumes,
 		missing: func(q *query) error {
 			return notFound(v1alpha1.Group, v1alpha1.Volumes, q.name,
 				"no running pod has that claim mounted, or its node has not reported it; see `holdfast metrics status`")
 		},
-		json:    func(b []byte, v *v1alpha1.VolumeUsage) []byte { return appendMembers(b, v) },
-		columns: textColumns([]string{"Used", "Capacity", "Full", "Pod", "Measured"}, "Available", "Inodes full", "Node"),
-		cells: func(b []byte, v *v1alpha1.VolumeUsage) []byte {
+		json: func(b []byte, v *volume) []byte { return appendMembers(b, h.volumeUsage(v)) },
+		// The last column was added later, and scripts select columns by position.
+		columns: slices.Concat(textColumns([]string{"Used", "Capacity", "Full", "Pod", "Measured"}, "Available", "Inodes full", "Node"), textColumns([]string{"Full in"})),
+		cells: func(b []byte, item *volume) []byte {
+			v := h.volumeUsage(item)
 			pods := v.Mounts[0].PodName
 			if more := len(v.Mounts) - 1; more > 0 {
 				pods += fmt.Sprintf(" + %d more", more)
 			}
 			return appendCells(b, size(v.UsedBytes), size(v.CapacityBytes), percent(v.UsedBytes, v.AvailableBytes), pods, ago(v.Timestamp.Time),
-				size(v.AvailableBytes), percent(v.InodesUsed, v.InodesFree), v.Mounts[0].NodeName)
+				size(v.AvailableBytes), percent(v.InodesUsed, v.InodesFree), v.Mounts[0].NodeName, untilFull(v.Growth))
 		},
 	}
 	return resource{
-		name: v1alpha1.Volumes, kind: "VolumeMetrics", namespaced: true, content: v1alpha1.VolumeMetrics{}, serve: c.serve,
+		name: v1alpha1.Volumes, kind: "VolumeMetrics", namespaced: true, content: v1alpha1.VolumeMetrics{}, params: historyParams, serve: c.serve,
 		description: "VolumeMetrics is the usage of a mounted persistent volume. It has the name of the claim and the labels of the first pod that mounts it.",
 	}
 }

@@ -118,9 +118,17 @@ type samples struct {
 	rest []store.Pod // the pods after the last one found
 }
 
-// pod is like Snapshot.Pod. Lists follow the snapshot's order, so it tries the next pod before
-// searching; the search's cache misses would be a third of the cost of a list.
+// pod is like Snapshot.Pod.
 func (s *samples) pod(namespace, name string) *store.Pod {
+	if pod := s.find(namespace, name); pod != nil && len(pod.Containers) > 0 {
+		return pod
+	}
+	return nil
+}
+
+// find returns a pod that the kubelet reports, or nil. Lists follow the snapshot's order, so it tries
+// the next pod before searching; the search's cache misses would be a third of the cost of a list.
+func (s *samples) find(namespace, name string) *store.Pod {
 	if len(s.rest) == 0 || s.rest[0].Name != name || s.rest[0].Namespace != namespace {
 		if s.Snapshot == nil {
 			return nil
@@ -131,9 +139,7 @@ func (s *samples) pod(namespace, name string) *store.Pod {
 		}
 	}
 	pod := &s.rest[0]
-	if s.rest = s.rest[1:]; len(pod.Containers) == 0 {
-		return nil
-	}
+	s.rest = s.rest[1:]
 	return pod
 }
 
@@ -168,6 +174,9 @@ func noSuchNode(q *query) error {
 }
 
 func noSuchPod(q *query) error {
+	if q.extended() {
+		return notFound("", "pods", q.name, fmt.Sprintf("no pod of that name is pending or running on a node in namespace %q", q.namespace))
+	}
 	return notFound("", "pods", q.name, fmt.Sprintf("no pod of that name is in phase Running in namespace %q", q.namespace))
 }
 

@@ -64,6 +64,9 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, info *request.Req
 	if err != nil {
 		return err
 	}
+	if info.Verb == "watch" {
+		return s.serveWatch(w, r, info)
+	}
 	defer s.inFlight.Add(-1)
 	if n := s.inFlight.Add(1); s.cfg.MaxInFlight > 0 && n > int64(s.cfg.MaxInFlight) && !privileged {
 		return apierrors.NewTooManyRequests("Too many requests, please try again later.", 1)
@@ -79,6 +82,14 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, info *request.Req
 		defer cancel()
 	}
 	s.mux.ServeHTTP(w, r.WithContext(ctx))
+	return nil
+}
+
+func (s *Server) serveWatch(w http.ResponseWriter, r *http.Request, info *request.RequestInfo) error {
+	if err := setDeadline(w, time.Now().Add(s.cfg.MaxWatch+s.cfg.RequestTimeout)); err != nil {
+		return err
+	}
+	s.mux.ServeHTTP(w, r.WithContext(request.WithServerShutdownSignal(request.WithRequestInfo(r.Context(), info), s.draining)))
 	return nil
 }
 

@@ -74,6 +74,9 @@ type Config struct {
 	Admit func(*http.Request, *request.RequestInfo) (privileged bool, err error)
 	// Serves reports whether a resource exists. Unknown resources never become metric labels.
 	Serves func(*request.RequestInfo) bool
+	// MaxWatch is the longest watch that Handlers serve. Watches are exempt from MaxInFlight, and
+	// must end at the request's ServerShutdownSignal.
+	MaxWatch time.Duration
 	// Healthy, Live and Ready are the checks of /healthz, /livez and /readyz.
 	Healthy, Live, Ready []Check
 	Registry             *prometheus.Registry // served at /metrics
@@ -92,13 +95,19 @@ type Server struct {
 	listener, debug net.Listener // nil if not configured
 
 	stopping atomic.Bool
+	draining drainSignal // closed by shutdown
 	inFlight atomic.Int64
 	active   *semaphore.Weighted // each request holds one unit; a draining shutdown acquires all
 }
 
+// A drainSignal ends watches, which would otherwise delay a shutdown until its timeout.
+type drainSignal chan struct{}
+
+func (d drainSignal) ShuttingDown() <-chan struct{} { return d }
+
 // New loads the certificates and opens the listeners, which Run closes.
 func New(ctx context.Context, cfg Config) (*Server, error) {
-	s := &Server{cfg: cfg, parser: newParser(), active: semaphore.NewWeighted(math.MaxInt64)}
+	s := &Server{cfg: cfg, parser: newParser(), draining: make(drainSignal), active: semaphore.NewWeighted(math.MaxInt64)}
 	s.mux, s.probes, s.metrics = s.routes(), s.allProbes(), newMetrics(cfg.Registry, &s.inFlight)
 	s.https = &http.Server{
 		Handler: s, ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout,
@@ -188,6 +197,7 @@ func (s *Server) Run(ctx context.Context) error {
 func (s *Server) shutdown(ctx context.Context) error {
 	s.stopping.Store(true)
 	retry.Sleep(ctx, s.cfg.ShutdownDelay)
+	close(s.draining)
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
 	if s.cfg.ShutdownRetryAfter && s.active.Acquire(ctx, math.MaxInt64) != nil || s.https.Shutdown(ctx) != nil {

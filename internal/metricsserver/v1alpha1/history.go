@@ -1,6 +1,7 @@
 package v1alpha1
 
 import (
+	"errors"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,6 +13,15 @@ const (
 	// MaxWindow is how far history reaches back.
 	MaxWindow = time.Hour
 )
+
+// ParseWindow parses a value of [ParamWindow].
+func ParseWindow(text string) (time.Duration, error) {
+	window, err := time.ParseDuration(text)
+	if err != nil || window < Step || window > MaxWindow || window%Step != 0 {
+		return 0, errors.New("must be whole minutes from 1m to 1h")
+	}
+	return window, nil
+}
 
 // History is the usage in the requested window: that many complete buckets, and the current one. A
 // quantity is nil if it does not apply to the object or was not measured in the window.
@@ -41,6 +51,6 @@ type Growth struct {
 	Window         metav1.Duration `json:"window"`         // between the two
 	BytesPerSecond float64         `json:"bytesPerSecond"` // of usedBytes; negative if it shrinks
 	// TimeUntilFull is how long availableBytes lasts at this rate, or at the rate at which it fell
-	// if that is higher, as on a shared filesystem. It is nil if the volume is not filling.
+	// if that is higher, as on a shared filesystem. It is nil if that is ten years or more.
 	TimeUntilFull *metav1.Duration `json:"timeUntilFull,omitempty"`
 }

@@ -1,6 +1,8 @@
 package v1alpha1
 
 import (
+	"strings"
+
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
@@ -43,7 +45,8 @@ type Network struct {
 	Transmit  int64           `json:"transmitBytesPerSecond"`
 }
 
-// Pressure is the percentage of time in which some task was stalled, waiting for a resource.
+// Pressure is the percentage of the last minute in which some task was stalled, waiting for a
+// resource. A pod's is the highest of its containers'.
 type Pressure struct {
 	CPU    *float64 `json:"cpuPercent,omitempty"`
 	Memory *float64 `json:"memoryPercent,omitempty"`
@@ -123,6 +126,9 @@ type Workload struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`
 }
+
+// String returns the form that kubectl accepts, such as "deployment/web".
+func (w Workload) String() string { return strings.ToLower(w.Kind) + "/" + w.Name }
 
 // WorkloadUsage is the total usage of a workload's pods. Its name is the workload's kind in lower
 // case, a dot and the workload's name: "deployment.web". It has no labels: selectors choose the pods

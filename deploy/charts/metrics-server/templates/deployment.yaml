@@ -47,6 +47,9 @@ spec:
             - --peer-address=$(POD_IP)
             - --peer-port={{ .Values.peerPort }}
             {{- end }}
+            {{- if (.Values.history).enabled }}
+            - --history
+            {{- end }}
             {{- with .Values.args }}{{ toYaml . | nindent 12 }}{{ end }}
           {{- if $shared }}
           env:

@@ -1,0 +1,121 @@
+package api
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+func (h *Handler) workloadUsages() resource {
+	return resource{
+		name: v1alpha1.WorkloadUsages, kind: "WorkloadUsage", namespaced: true, content: v1alpha1.WorkloadUsage{}, params: rankParams,
+		serve:       h.totals(v1alpha1.WorkloadUsages, (*inventory.Object).Workload).serve,
+		description: `WorkloadUsage is the total usage of a workload's pods. It has a name such as "deployment.web".`,
+	}
+}
+
+func (h *Handler) namespaceUsages() resource {
+	return resource{
+		name: v1alpha1.NamespaceUsages, kind: "NamespaceUsage", namespaced: true, content: v1alpha1.NamespaceUsage{}, params: rankParams,
+		serve:       h.totals(v1alpha1.NamespaceUsages, func(*inventory.Object) v1alpha1.Workload { return v1alpha1.Workload{} }).serve,
+		description: "NamespaceUsage is the total usage of a namespace's pods. It is in the namespace whose name it has.",
+	}
+}
+
+// A grouping returns the group of a pod within its namespace. The zero Workload is the whole
+// namespace.
+type grouping func(*inventory.Object) v1alpha1.Workload
+
+func (h *Handler) totals(resource string, groupOf grouping) collection[*v1alpha1.Totals] {
+	return collection[*v1alpha1.Totals]{
+		items: func(q *query) iter.Seq2[*inventory.Meta, *v1alpha1.Totals] {
+			view, sample := h.cfg.Pods.View(q.namespace, ""), h.sampler(q)
+			all := func(yield func(*inventory.Meta, *v1alpha1.Totals) bool) {
+				for _, pods := range view {
+					for _, g := range groups(q, pods, groupOf, sample) {
+						if !yield(&g.meta, &g.Totals) {
+							return
+						}
+					}
+				}
+			}
+			return ranked(q, all, func(t *v1alpha1.Totals) *v1alpha1.Usage { return t.Usage })
+		},
+		missing: func(q *query) error {
+			return notFound(v1alpha1.Group, resource, q.name, fmt.Sprintf("it has no pending or running pod in namespace %q", q.namespace))
+		},
+		json:    func(b []byte, t *v1alpha1.Totals) []byte { return appendMembers(b, t) },
+		columns: textColumns(slices.Concat([]string{"Measured"}, shareColumns)),
+		cells: func(b []byte, t *v1alpha1.Totals) []byte {
+			return appendUsage(appendCells(b, fmt.Sprintf("%d/%d", t.MeasuredPods, t.Pods)), t.Usage, t.Requests, t.Limits)
+		},
+	}
+}
+
+type group struct {
+	meta inventory.Meta
+	v1alpha1.Totals
+}
+
+// groups sums the selected pods of one namespace, and returns the groups sorted by name. A selector
+// on metadata.name applies to the group's name.
+func groups(q *query, pods []inventory.Object, groupOf grouping, sample func(*inventory.Object) sampledPod) []*group {
+	byWorkload := map[v1alpha1.Workload]*group{}
+	var selected []*group
+	for i := range pods {
+		pod := &pods[i]
+		workload := groupOf(pod)
+		g := byWorkload[workload]
+		if g == nil {
+			g = &group{inventory.Meta{Namespace: pod.Namespace, Name: pod.Namespace}, v1alpha1.Totals{Workload: workload}}
+			if workload.Kind != "" {
+				g.meta.Name = strings.ToLower(workload.Kind) + "." + workload.Name
+			}
+			byWorkload[workload] = g
+		}
+		if q.named(&g.meta) && q.labels.Matches(pod.Labels) && q.matchesFields(&g.meta, pod.Node.Value()) {
+			if g.add(sample(pod)); g.Pods == 1 {
+				selected = append(selected, g)
+			}
+		}
+	}
+	for _, g := range selected {
+		if g.Usage == nil {
+			explain(&g.Absent, "usage", "none of its pods is measured; podusages give the reasons")
+		}
+	}
+	slices.SortFunc(selected, func(a, b *group) int { return strings.Compare(a.meta.Name, b.meta.Name) })
+	return selected
+}
+
+func (g *group) add(pod sampledPod) {
+	g.Pods++
+	u, ok := pod.sampled.Total()
+	if !ok {
+		return
+	}
+	limits := pod.Limits()
+	if g.MeasuredPods++; g.MeasuredPods == 1 {
+		g.Usage, g.Limits = new(v1alpha1.Usage), limits
+	} else {
+		g.Limits = v1alpha1.Resources{CPU: sumLimits(g.Limits.CPU, limits.CPU), Memory: sumLimits(g.Limits.Memory, limits.Memory)}
+	}
+	g.Usage.CPU, g.Usage.Memory = inventory.Sum(g.Usage.CPU, u.CPU), inventory.Sum(g.Usage.Memory, u.Memory)
+	g.Requests = sum(g.Requests, pod.Requests())
+}
+
+func sum(a, b v1alpha1.Resources) v1alpha1.Resources {
+	return v1alpha1.Resources{CPU: inventory.Sum(a.CPU, b.CPU), Memory: inventory.Sum(a.Memory, b.Memory)}
+}
+
+// sumLimits returns zero, which means unlimited, if either limit is zero.
+func sumLimits(a, b int64) int64 {
+	if a == 0 || b == 0 {
+		return 0
+	}
+	return inventory.Sum(a, b)
+}

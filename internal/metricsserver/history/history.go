@@ -1,0 +1,200 @@
+// Package history retains the last hour of the usage of nodes, pods, containers and volumes, in
+// one-minute buckets. It is in memory only, and each object's share has a fixed size.
+//
+// A CPU sample counts for the window of its rate. A sample of memory or disk counts for the time
+// since the previous one, but for at most a minute. Time without a sample is left out of every mean.
+//
+// The package starts no goroutines. A Recorder is safe for concurrent use.
+package history
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/inventory"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+// maxVolumes bounds the histories that one node can create. Claims are named by kubelets and
+// outlive their pods, so the inventory does not bound them.
+const maxVolumes = 2048
+
+// A Recorder is a store.Observer that records the history of the pods in an inventory, of their
+// volumes and of nodes.
+type Recorder struct {
+	inventory *inventory.Pods
+	demand    func()
+
+	mu      sync.RWMutex // guards the fields below
+	nodes   map[string]*node
+	pods    map[key]*pod
+	volumes map[key]*volume
+	swept   int64 // Unix seconds
+}
+
+type key struct{ namespace, name string }
+
+type node struct {
+	usage   usage
+	fs      filesystem
+	volumes int // those that it reported first
+}
+
+// A volume is the history of a claim. It continues when another pod mounts the claim.
+type volume struct {
+	fs       filesystem
+	reporter *node
+}
+
+// New returns an empty Recorder. It calls demand regularly, because it always needs the storage
+// usage; see store.Store.Demand.
+func New(pods *inventory.Pods, demand func()) *Recorder {
+	return &Recorder{inventory: pods, demand: demand, nodes: map[string]*node{}, pods: map[key]*pod{}, volumes: map[key]*volume{}}
+}
+
+// Stored records a node's samples. Either may be nil.
+func (r *Recorder) Stored(name string, snapshot *store.Snapshot, disk *store.Disk) {
+	r.demand()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sweepLocked(time.Now().Unix())
+	n := r.nodes[name]
+	if n == nil {
+		n = new(node)
+		r.nodes[name] = n
+	}
+	if snapshot != nil {
+		if u, ok := snapshot.NodeUsage(); ok {
+			n.usage.add(u)
+		}
+		for i := range snapshot.Pods {
+			r.addPodLocked(name, &snapshot.Pods[i])
+		}
+	}
+	if disk != nil {
+		n.fs.add(disk.Received, &disk.Node)
+		for i := range disk.Pods {
+			if p := &disk.Pods[i]; len(p.Volumes) > 0 && r.inventory.Runs(name, p.Namespace, p.Name) {
+				r.addVolumesLocked(n, p, disk.Received)
+			}
+		}
+	}
+}
+
+// Removed deletes a node's history.
+func (r *Recorder) Removed(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.nodes, name)
+}
+
+func (r *Recorder) addPodLocked(node string, sampled *store.Pod) {
+	o, ok := r.inventory.Get(sampled.Namespace, sampled.Name)
+	if !ok || o.Node.Value() != node || len(sampled.Containers) == 0 {
+		return
+	}
+	k := key{o.Namespace, o.Name}
+	p := r.pods[k]
+	if p == nil || p.uid != o.UID {
+		p = newPod(&o)
+		r.pods[k] = p
+	}
+	p.add(sampled)
+}
+
+func (r *Recorder) addVolumesLocked(reporter *node, p *store.PodDisk, received time.Time) {
+	for i := range p.Volumes {
+		measured := &p.Volumes[i]
+		k := key{p.Namespace, measured.Claim}
+		v := r.volumes[k]
+		if v == nil {
+			if reporter.volumes == maxVolumes || measured.UsedBytes == store.Unknown {
+				continue
+			}
+			v = &volume{reporter: reporter}
+			r.volumes[k] = v
+			reporter.volumes++
+		}
+		at := measured.Timestamp
+		if at.After(received) { // the node's clock is ahead
+			at = received
+		}
+		v.fs.add(at, &measured.Filesystem)
+	}
+}
+
+// sweepLocked deletes, once a minute, the history that no query can return.
+func (r *Recorder) sweepLocked(now int64) {
+	switch {
+	case now < r.swept-step: // the clock was set back, and new samples would look like repetitions
+		clear(r.nodes)
+		clear(r.pods)
+		clear(r.volumes)
+	case now < r.swept+step:
+		return
+	}
+	r.swept = now
+	maps.DeleteFunc(r.pods, func(k key, p *pod) bool {
+		o, ok := r.inventory.Get(k.namespace, k.name)
+		return !ok || o.UID != p.uid
+	})
+	for k, v := range r.volumes {
+		if v.fs.latest.time < now-buckets*step {
+			delete(r.volumes, k)
+			v.reporter.volumes--
+		}
+	}
+}
+
+// Node returns a node's history, or nil if there is none in the window.
+func (r *Recorder) Node(name string, q Query) *v1alpha1.History {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if n := r.nodes[name]; n != nil {
+		return q.history(&n.usage, &n.fs)
+	}
+	return nil
+}
+
+// NodeGrowth returns the growth of a node's filesystem, or nil without two readings in the window.
+func (r *Recorder) NodeGrowth(name string, q Query) *v1alpha1.Growth {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if n := r.nodes[name]; n != nil {
+		return n.fs.growth(q)
+	}
+	return nil
+}
+
+// Pod returns the history of a pod's container, or of the whole pod if container is empty. It
+// returns nil if there is none in the window.
+func (r *Recorder) Pod(o *inventory.Object, container string, q Query) *v1alpha1.History {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if p := r.pods[key{o.Namespace, o.Name}]; p != nil && p.uid == o.UID {
+		return q.history(p.usage(container), nil)
+	}
+	return nil
+}
+
+// Volume returns a claim's history, or nil if there is none in the window.
+func (r *Recorder) Volume(namespace, claim string, q Query) *v1alpha1.History {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if v := r.volumes[key{namespace, claim}]; v != nil {
+		return q.history(nil, &v.fs)
+	}
+	return nil
+}
+
+// VolumeGrowth returns the growth of a claim, or nil without two readings in the window.
+func (r *Recorder) VolumeGrowth(namespace, claim string, q Query) *v1alpha1.Growth {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if v := r.volumes[key{namespace, claim}]; v != nil {
+		return v.fs.growth(q)
+	}
+	return nil
+}

@@ -1,0 +1,112 @@
+package history
+
+import (
+	"math"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+const (
+	step = int64(v1alpha1.Step / time.Second)
+	// buckets are those of the longest window, and the current one.
+	buckets = int64(v1alpha1.MaxWindow/v1alpha1.Step) + 1
+)
+
+// A series is a ring of buckets of one quantity, to seven significant digits. The bucket of minute m
+// since the epoch has the index m%buckets. The zero value is empty.
+type series struct {
+	end        int64 // of the last sample, in Unix seconds
+	mean, peak [buckets]float32
+	seconds    [buckets]uint8 // how much of the bucket was measured
+}
+
+// add records that the quantity had a value from start to end, in Unix seconds. Time that is already
+// recorded is skipped, so a repeated sample has no effect.
+func (s *series) add(start, end, value int64) {
+	if end <= s.end {
+		return
+	}
+	for minute := max(s.minute()+1, (end-1)/step-buckets+1); minute*step < end; minute++ {
+		i := minute % buckets
+		s.mean[i], s.peak[i], s.seconds[i] = 0, 0, 0
+	}
+	start = max(min(start, end-1), s.end, ((end-1)/step-buckets+1)*step)
+	for start < end {
+		i, length := start/step%buckets, min(end-start, step-start%step)
+		s.seconds[i] += uint8(length)
+		s.mean[i] += float32((float64(value) - float64(s.mean[i])) * float64(length) / float64(s.seconds[i]))
+		s.peak[i] = max(s.peak[i], float32(value))
+		start += length
+	}
+	s.end = end
+}
+
+// minute returns the minute of the newest bucket.
+func (s *series) minute() int64 { return (s.end - 1) / step }
+
+// read returns nil if nothing was measured in the window.
+func (s *series) read(q Query) *v1alpha1.Series {
+	var out v1alpha1.Series
+	first, last := q.minutes()
+	var values []int64 // one allocation for all buckets
+	if n := last - first + 1; q.Buckets {
+		out.Means, out.Peaks, values = make([]*int64, n), make([]*int64, n), make([]int64, 0, 2*n)
+	}
+	var sum, seconds float64
+	for minute := max(first, s.minute()-buckets+1); minute <= min(last, s.minute()); minute++ {
+		i := minute % buckets
+		if s.seconds[i] == 0 {
+			continue
+		}
+		mean, peak := float64(s.mean[i]), rounded(float64(s.peak[i]))
+		sum, seconds, out.Peak = sum+mean*float64(s.seconds[i]), seconds+float64(s.seconds[i]), max(out.Peak, peak)
+		if q.Buckets {
+			values = append(values, rounded(mean), peak)
+			out.Means[minute-first], out.Peaks[minute-first] = &values[len(values)-2], &values[len(values)-1]
+		}
+	}
+	if seconds == 0 {
+		return nil
+	}
+	out.Mean, out.Measured = rounded(sum/seconds), metav1.Duration{Duration: time.Duration(seconds) * time.Second}
+	return &out
+}
+
+// rounded saturates, because a float32 may round the largest int64 up.
+func rounded(value float64) int64 {
+	if value >= math.MaxInt64 {
+		return math.MaxInt64
+	}
+	return int64(math.Round(value))
+}
+
+// A Query selects a part of the history.
+type Query struct {
+	Now     time.Time
+	Window  time.Duration // whole Steps, at most MaxWindow
+	Buckets bool          // include each bucket
+}
+
+func (q Query) minutes() (first, last int64) {
+	last = q.Now.Unix() / step
+	return last - int64(q.Window/v1alpha1.Step), last
+}
+
+// history returns nil if no quantity was measured in the window. Either argument may be nil.
+func (q Query) history(u *usage, f *filesystem) *v1alpha1.History {
+	first, _ := q.minutes()
+	h := &v1alpha1.History{Start: metav1.Unix(first*step, 0)}
+	if u != nil {
+		h.CPU, h.Memory = u.cpu.read(q), u.memory.read(q)
+	}
+	if f != nil {
+		h.Used = f.used.read(q)
+	}
+	if h.CPU == nil && h.Memory == nil && h.Used == nil {
+		return nil
+	}
+	return h
+}
