@@ -6,7 +6,9 @@
 // busybox, a few host binaries and the code under test. Only disks persist across boots. The
 // machine is about ten times slower than its host, so use generous deadlines.
 //
-// Tests call New, Machine.Boot and Machine.Run. For interactive use, run "make guest".
+// NewDebian prepares a full distribution instead, with systemd, a firewall and a root disk.
+//
+// Tests call New or NewDebian, Machine.Boot and Machine.Run. For interactive use, run "make guest".
 package guest
 
 import (
@@ -26,8 +28,12 @@ import (
 	"github.com/holdfast-dev/holdfast/test/guest/wire"
 )
 
-// bootTimeout bounds a boot with new disks, which typically takes five seconds.
-const bootTimeout = 5 * time.Minute
+const (
+	// bootTimeout bounds a boot and a shutdown. An idle host boots Debian in under a minute.
+	bootTimeout = 15 * time.Minute
+
+	initPackage = "github.com/holdfast-dev/holdfast/test/guest/init"
+)
 
 // ErrOff is returned by Run while the machine is off: not booted, or its power
 // was cut.
@@ -48,9 +54,10 @@ type Config struct {
 
 // A Machine is one virtual machine. It is not safe for concurrent use.
 type Machine struct {
-	cfg    Config
-	kernel kernel
-	image  string
+	cfg        Config
+	kernel     kernel
+	qemuArgs   []string // the root file system and the network
+	kernelArgs []string
 
 	// Set while the machine is running:
 	qemu    *exec.Cmd
@@ -74,16 +81,18 @@ func New(ctx context.Context, cfg Config) (*Machine, error) {
 		return nil, fmt.Errorf("the machine's kernel: %w", err)
 	}
 	initProgram := filepath.Join(cfg.Dir, "init")
-	if err := Compile(ctx, initProgram, "build", "github.com/holdfast-dev/holdfast/test/guest/init"); err != nil {
+	if err := Compile(ctx, initProgram, "build", initPackage); err != nil {
 		return nil, err
 	}
 	img, err := newImage(ctx, m.kernel, initProgram, cfg.Files)
+	var initrd string
 	if err == nil {
-		m.image, err = img.build(cache)
+		initrd, err = img.build(cache)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the machine's root file system: %w", err)
 	}
+	m.qemuArgs = []string{"-initrd", initrd, "-nic", "none"}
 	for i, disk := range cfg.Disks {
 		if err := makeDisk(m.disk(i), disk); err != nil {
 			return nil, err
@@ -92,11 +101,15 @@ func New(ctx context.Context, cfg Config) (*Machine, error) {
 	return m, nil
 }
 
-// Fetch downloads what New would download, so that it needs no network later.
+// Fetch downloads what New and NewDebian would download, so that they need no network later.
 func Fetch(ctx context.Context) error {
 	cache, err := cacheDir()
+	if err != nil {
+		return err
+	}
+	k, err := fetchKernel(ctx, cache)
 	if err == nil {
-		_, err = fetchKernel(ctx, cache)
+		_, err = fetchDebian(ctx, cache, k)
 	}
 	return err
 }
@@ -191,10 +204,11 @@ func read(from io.Reader, to chan<- wire.Answer, wait func()) {
 // arguments returns qemu's arguments, except those for the console.
 func (m *Machine) arguments() []string {
 	args := []string{
-		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none", "-nic", "none",
+		"-nodefaults", "-no-user-config", "-no-reboot", "-display", "none",
 		"-accel", "tcg,thread=multi", "-cpu", "Nehalem", "-smp", "2", "-m", strconv.Itoa(m.cfg.MemoryMiB),
-		"-kernel", m.kernel.image, "-initrd", m.image, "-device", "virtio-rng-pci",
+		"-kernel", m.kernel.image, "-device", "virtio-rng-pci",
 	}
+	args = append(args, m.qemuArgs...)
 	for i := range m.cfg.Disks {
 		// Disk writes reach at least the host's page cache, so killing qemu loses only what the
 		// guest kernel had not written yet.
@@ -215,7 +229,7 @@ func (m *Machine) parameters(more string) string {
 	// These options, and a CPU without AVX, save a tenth of the emulation time. With two CPUs the
 	// kernel would distrust the TSC and query an emulated device on every clock read.
 	const faster = "tsc=reliable mitigations=off init_on_alloc=0 nokaslr norandmaps audit=0"
-	return strings.Join([]string{needed, faster, disks, more}, " ")
+	return strings.Join(append([]string{needed, faster, disks, more}, m.kernelArgs...), " ")
 }
 
 // withConsole appends the tail of the console log to an error.

@@ -22,6 +22,24 @@ func newMachine(t *testing.T, cfg guest.Config) *guest.Machine {
 	if err != nil {
 		t.Fatal(err)
 	}
+	cutPowerAtEnd(t, m)
+	return m
+}
+
+// newDebian returns a Debian machine that is not booted yet. Its power is cut when the test ends.
+func newDebian(t *testing.T, cfg guest.DebianConfig) *guest.Machine {
+	t.Helper()
+	testenv.Need(t, "qemu-system-x86_64", "busybox", "dpkg-deb", "mmdebstrap", "mkfs.ext4")
+	cfg.Dir = t.TempDir()
+	m, err := guest.NewDebian(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cutPowerAtEnd(t, m)
+	return m
+}
+
+func cutPowerAtEnd(t *testing.T, m *guest.Machine) {
 	t.Cleanup(func() {
 		if err := m.CutPower(); err != nil {
 			t.Error(err)
@@ -35,7 +53,6 @@ func newMachine(t *testing.T, cfg guest.Config) *guest.Machine {
 		}
 		t.Logf("console tail:\n%s", tail(string(data), 6000))
 	})
-	return m
 }
 
 // boot starts a machine that outlives the test's context, so that a cleanup function can inspect
@@ -47,10 +64,17 @@ func boot(t *testing.T, m *guest.Machine) {
 	}
 }
 
+// bootDebian boots a Debian machine and waits until all its units have started.
+func bootDebian(t *testing.T, m *guest.Machine) {
+	t.Helper()
+	boot(t, m)
+	sh(t, m, "systemctl is-system-running --wait || { systemctl --failed; exit 1; }")
+}
+
 // sh runs a shell script in the machine, which must succeed, and returns its output.
 func sh(t *testing.T, m *guest.Machine, script string) string {
 	t.Helper()
-	return run(t, m, guest.Command{Argv: []string{"sh", "-ec", script}})
+	return run(t, m, guest.Command{Argv: []string{"sh", "-ec", script}, Timeout: waitTimeout})
 }
 
 // run runs a command in the machine, which must succeed, and returns its output.

@@ -101,7 +101,7 @@ func output(ctx context.Context, dir, program string, args ...string) (string, e
 	cmd.Dir = dir
 	out, err := cmd.Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		return "", fmt.Errorf("%s %s: %w: %s", program, strings.Join(args, " "), err, strings.TrimSpace(string(exit.Stderr)))
+		return "", fmt.Errorf("%.200s: %w: %s", cmd, err, strings.TrimSpace(string(exit.Stderr)))
 	}
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", program, err)

@@ -32,7 +32,7 @@ func main() {
 		flag.PrintDefaults()
 	}
 	dir := flag.String("dir", "", "directory in which the machine's disk persists between runs (default: a new one, removed at the end)")
-	fetch := flag.Bool("fetch", false, "only download the machine's kernel, so that later runs need no network")
+	fetch := flag.Bool("fetch", false, "only download the kernel and Debian's root file system, so that later runs need no network")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	var code int

@@ -2,6 +2,7 @@
 // loads kernel modules, prepares the disks, and runs the commands that the test requests.
 //
 // It consists of two processes: PID 1 only reaps orphans, and its child, the worker, does the rest.
+// In a Debian machine systemd is PID 1 and runs only the worker, with --service.
 package main
 
 import (
@@ -11,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -20,9 +22,17 @@ import (
 func main() {
 	ctx := context.Background()
 	var err error
-	if os.Getpid() == 1 {
+	switch {
+	case os.Getpid() == 1:
 		err = first(ctx)
-	} else {
+	case slices.Contains(os.Args, "--service"):
+		// systemd restarts the service until udev has loaded the port's driver.
+		if err := serve(ctx, rebootSystemd); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	default:
 		err = work(ctx)
 	}
 	fmt.Fprintln(os.Stderr, "init:", err)
@@ -74,4 +84,9 @@ func reboot(ctx context.Context) error {
 		fmt.Printf("init: umount: %v: %s\n", err, out)
 	}
 	return unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART)
+}
+
+// rebootSystemd starts systemd's shutdown.
+func rebootSystemd(ctx context.Context) error {
+	return runOnConsole(ctx, "systemctl", "start", "--no-block", "--job-mode=replace-irreversibly", "reboot.target")
 }

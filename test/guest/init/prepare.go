@@ -18,7 +18,7 @@ import (
 )
 
 // environment is the base environment of commands.
-var environment = []string{"PATH=/bin:/opt/holdfast", "HOME=/root", "TERM=linux", "LANG=C.UTF-8"}
+var environment = []string{"PATH=/usr/local/bin:/bin:/sbin:/opt/holdfast", "HOME=/root", "TERM=linux", "LANG=C.UTF-8"}
 
 // prepare does the setup that must precede everything else.
 func prepare(ctx context.Context) error {

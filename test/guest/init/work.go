@@ -27,6 +27,11 @@ func work(ctx context.Context) error {
 	if bytes.Contains(parameters, []byte(wire.Shell)) {
 		return shell(ctx)
 	}
+	return serve(ctx, reboot)
+}
+
+// serve handles the requests on the serial port, until one is for a reboot.
+func serve(ctx context.Context, reboot func(context.Context) error) error {
 	port, err := openPort()
 	if err != nil {
 		return err

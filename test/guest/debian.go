@@ -1,0 +1,121 @@
+package guest
+
+import (
+	"context"
+	"crypto/sha256"
+	_ "embed"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+var (
+	//go:embed debian/bootstrap.sh
+	bootstrapScript string
+	//go:embed debian/disk.sh
+	diskScript string
+)
+
+// DebianConfig describes a machine that runs Debian.
+type DebianConfig struct {
+	// Dir holds the disk and the console log. It must exist.
+	Dir string
+	// Files are extra files on the disk: absolute path in the machine → file or directory on the
+	// host.
+	Files map[string]string
+	// KernelArgs are added to the kernel's command line, such as systemd.mask=firewalld.service.
+	KernelArgs []string
+}
+
+// NewDebian prepares a machine like a user's host, without starting it: Debian on a persistent root
+// disk, with systemd, AppArmor, firewalld, and an uplink that DHCP configures and that leads
+// nowhere. On first use it installs Debian into the cache, from the host's mirror.
+//
+// Boot returns before systemd has started all units; "systemctl is-system-running --wait" waits for
+// them.
+func NewDebian(ctx context.Context, cfg DebianConfig) (*Machine, error) {
+	cache, err := cacheDir()
+	if err != nil {
+		return nil, err
+	}
+	m := &Machine{cfg: Config{Dir: cfg.Dir, MemoryMiB: 3072}}
+	if m.kernel, err = fetchKernel(ctx, cache); err != nil {
+		return nil, fmt.Errorf("the machine's kernel: %w", err)
+	}
+	base, err := fetchDebian(ctx, cache, m.kernel)
+	if err != nil {
+		return nil, fmt.Errorf("install Debian: %w", err)
+	}
+	agent := filepath.Join(cfg.Dir, "init")
+	if err := Compile(ctx, agent, "build", initPackage); err != nil {
+		return nil, err
+	}
+	disk := filepath.Join(cfg.Dir, "root.img")
+	argv := []string{"sh", "-ec", "PATH=$PATH:/usr/sbin\n" + diskScript, "disk.sh", disk, base, "/usr/local/libexec/guest-agent", agent}
+	for _, path := range slices.Sorted(maps.Keys(cfg.Files)) {
+		argv = append(argv, path, cfg.Files[path])
+	}
+	if os.Geteuid() != 0 {
+		argv = append([]string{"fakeroot"}, argv...)
+	}
+	if _, err := output(ctx, "", argv[0], argv[1:]...); err != nil {
+		return nil, fmt.Errorf("create the root disk: %w", err)
+	}
+	m.qemuArgs = []string{
+		// The kernel has NVMe and ext4 built in, so it needs no initramfs.
+		"-drive", "if=none,id=root,format=raw,cache=writeback,file=" + disk, "-device", "nvme,drive=root,serial=root",
+		// With restrict, no packet reaches the host or its network.
+		"-netdev", "user,id=uplink,restrict=on,ipv6=off", "-device", "virtio-net-pci,netdev=uplink,romfile=",
+	}
+	m.kernelArgs = append([]string{
+		"root=/dev/nvme0n1", "rootwait", "rw",
+		// A stall of the host would trigger these.
+		"systemd.service_watchdogs=0", "nvme_core.io_timeout=600",
+		// Progress animations and login prompts only take CPU time.
+		"systemd.show_status=error", "systemd.mask=getty.target",
+	}, cfg.KernelArgs...)
+	return m, nil
+}
+
+// fetchDebian returns a tar file of Debian's root file system with the modules of k. It creates the
+// file in the cache directory unless it exists.
+func fetchDebian(ctx context.Context, cache string, k kernel) (string, error) {
+	sum := sha256.Sum256([]byte(k.version + bootstrapScript))
+	path := filepath.Join(cache, fmt.Sprintf("debian-%x.tar", sum[:8]))
+	if _, err := os.Stat(path); err == nil {
+		return path, nil
+	}
+	suite, mirror, err := hostMirror(ctx)
+	if err != nil {
+		return "", err
+	}
+	work, err := os.MkdirTemp(cache, "fetch-")
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = os.RemoveAll(work) }()
+	if _, err := output(ctx, work, "sh", "-ec", bootstrapScript, "bootstrap.sh", "root.tar", suite, mirror, k.modules); err != nil {
+		return "", err
+	}
+	return path, os.Rename(filepath.Join(work, "root.tar"), path)
+}
+
+// hostMirror returns the Debian release and the mirror of the host's apt sources.
+func hostMirror(ctx context.Context) (suite, mirror string, err error) {
+	out, err := output(ctx, "", "apt-get", "indextargets", "--format", "$(CODENAME) $(REPO_URI)",
+		"Created-By: Packages", "Label: Debian", "Component: main")
+	if err != nil {
+		return "", "", err
+	}
+	for line := range strings.Lines(out) {
+		// A codename with a suffix, such as -updates, is not a complete release.
+		if f := strings.Fields(line); len(f) == 2 && !strings.Contains(f[0], "-") {
+			return f[0], f[1], nil
+		}
+	}
+	return "", "", errors.New(`the host's package lists have no Debian release: run "apt-get update" on a Debian host`)
+}
