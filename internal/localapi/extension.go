@@ -24,6 +24,15 @@ type Extension interface {
 // Extend adds the groups of e. It must be called before Run.
 func (s *Server) Extend(e Extension) { s.extensions = append(s.extensions, e) }
 
+// Handle serves a path outside the API groups. RBAC authorizes it as a non-resource URL. It must
+// be called before Run.
+func (s *Server) Handle(path string, h http.Handler) {
+	if s.paths == nil {
+		s.paths = map[string]http.Handler{}
+	}
+	s.paths[path] = h
+}
+
 func installExtension(server *genericapiserver.GenericAPIServer, e Extension) {
 	for _, group := range e.Groups() {
 		server.Handler.NonGoRestfulMux.Handle("/apis/"+group.Name, e)

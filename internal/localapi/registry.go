@@ -140,6 +140,9 @@ func (s *Server) install(server *genericapiserver.GenericAPIServer, cfg *generic
 	for _, e := range s.extensions {
 		installExtension(server, e)
 	}
+	for path, h := range s.paths {
+		server.Handler.NonGoRestfulMux.Handle(path, h)
+	}
 	if err := s.installIssuerDiscovery(server); err != nil {
 		return err
 	}

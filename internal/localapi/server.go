@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/netip"
 	"runtime/debug"
 	"sync"
@@ -126,6 +127,7 @@ type Server struct {
 	ready     chan struct{} // closed by Run
 
 	extensions []Extension
+	paths      map[string]http.Handler // see Handle
 
 	// connections tracks the connections of the clients that this Server configured.
 	connections *connrotation.Dialer

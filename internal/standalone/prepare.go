@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/nodeconfig"
+	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
 )
 
 // prepare creates all components and binds their ports, but starts none.
@@ -101,6 +102,7 @@ func (n *node) prepareAPI(ctx context.Context, last nodeconfig.Config) (err erro
 	if n.api, err = n.newAPI(candidatePorts(*n.cfg.APIPort, last.APIPort)); err != nil {
 		return err
 	}
+	n.api.Handle(statusapi.Path, statusapi.Handler(n.apiStatus))
 	err = n.writeKubeconfig()
 	if err == nil {
 		err = n.listenOnExtraAddresses(ctx)

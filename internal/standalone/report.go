@@ -14,8 +14,10 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 	"github.com/holdfast-dev/holdfast/internal/localapi"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 	"github.com/holdfast-dev/holdfast/internal/standalone/inspect"
+	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
 	"github.com/holdfast-dev/holdfast/internal/standalone/workloads"
 	"github.com/holdfast-dev/holdfast/internal/version"
 )
@@ -91,10 +93,20 @@ func (n *node) fullReport(ctx context.Context) control.Report {
 		hostIP = cmp.Or(n.services.proxy.HostAddress(), hostIP)
 	}
 	var stuck []control.Problem
-	r.Workloads, stuck = objects.Workloads(time.Now())
+	r.Workloads, stuck = objects.SummarizeWorkloads(time.Now())
 	r.Problems = append(r.Problems, stuck...)
-	r.Services, r.Warnings = objects.Services(hostIP.String()), append(r.Warnings, objects.Warnings()...)
+	r.Services, r.Warnings = objects.SummarizeServices(hostIP.String()), append(r.Warnings, objects.Warnings()...)
 	return r
+}
+
+// apiStatus returns the part of the node's status that no API object has.
+func (n *node) apiStatus(ctx context.Context) statusapi.Status {
+	r := n.report(ctx)
+	var disks []lifecycle.Status
+	if r.Ready {
+		disks = n.provisioner.Entries()
+	}
+	return statusapi.New(r, disks, statusapi.ReadFile)
 }
 
 // reportPod summarizes a pod for the report. terminating is whether the kubelet is stopping its

@@ -1,7 +1,8 @@
-// Package workloads summarizes the API's workloads and Services for "holdfast status".
+// Package workloads summarizes the API's workloads and Services for "holdfast status" and the
+// dashboard.
 //
-// It reads the API when a report is requested and watches nothing, so it costs an idle node
-// nothing.
+// The agent reads the API when a report is requested and watches nothing, so the summary costs an
+// idle node nothing.
 package workloads
 
 import (
@@ -14,25 +15,27 @@ import (
 	v1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 )
 
-// Objects are the API objects from which a Summary is computed.
+// Objects are the API objects to summarize. The methods do not modify them.
 type Objects struct {
-	deployments            appsv1.DeploymentList
-	statefulSets           appsv1.StatefulSetList
-	daemonSets             appsv1.DaemonSetList
-	replicaSets            appsv1.ReplicaSetList
-	replicationControllers v1.ReplicationControllerList
-	jobs                   batchv1.JobList
-	pods                   v1.PodList
-	failedCreates          v1.EventList
-	services               v1.ServiceList
-	endpointSlices         discoveryv1.EndpointSliceList
-	ingresses              networkingv1.IngressList
-	ingressClasses         networkingv1.IngressClassList
-	networkPolicies        networkingv1.NetworkPolicyList
+	Deployments            []*appsv1.Deployment
+	StatefulSets           []*appsv1.StatefulSet
+	DaemonSets             []*appsv1.DaemonSet
+	ReplicaSets            []*appsv1.ReplicaSet
+	ReplicationControllers []*v1.ReplicationController
+	Jobs                   []*batchv1.Job
+	Pods                   []*v1.Pod
+	FailedCreates          []*v1.Event // with the reason FailedCreate
+	Services               []*v1.Service
+	EndpointSlices         []*discoveryv1.EndpointSlice
+	Ingresses              []*networkingv1.Ingress
+	IngressClasses         []*networkingv1.IngressClass
+	NetworkPolicies        []*networkingv1.NetworkPolicy
 }
 
 // List reads the objects of all namespaces.
@@ -40,31 +43,34 @@ func List(ctx context.Context, client kubernetes.Interface) (*Objects, error) {
 	var o Objects
 	g, ctx := errgroup.WithContext(ctx)
 	apps, core, networking := client.AppsV1(), client.CoreV1(), client.NetworkingV1()
-	g.Go(list(ctx, apps.Deployments("").List, "", &o.deployments))
-	g.Go(list(ctx, apps.StatefulSets("").List, "", &o.statefulSets))
-	g.Go(list(ctx, apps.DaemonSets("").List, "", &o.daemonSets))
-	g.Go(list(ctx, apps.ReplicaSets("").List, "", &o.replicaSets))
-	g.Go(list(ctx, core.ReplicationControllers("").List, "", &o.replicationControllers))
-	g.Go(list(ctx, client.BatchV1().Jobs("").List, "", &o.jobs))
-	g.Go(list(ctx, core.Pods("").List, "status.phase!=Succeeded,status.phase!=Failed", &o.pods))
-	g.Go(list(ctx, core.Events("").List, "reason=FailedCreate", &o.failedCreates))
-	g.Go(list(ctx, core.Services("").List, "", &o.services))
-	g.Go(list(ctx, client.DiscoveryV1().EndpointSlices("").List, "", &o.endpointSlices))
-	g.Go(list(ctx, networking.Ingresses("").List, "", &o.ingresses))
-	g.Go(list(ctx, networking.IngressClasses().List, "", &o.ingressClasses))
-	g.Go(list(ctx, networking.NetworkPolicies("").List, "", &o.networkPolicies))
+	g.Go(list(ctx, apps.Deployments("").List, "", &o.Deployments))
+	g.Go(list(ctx, apps.StatefulSets("").List, "", &o.StatefulSets))
+	g.Go(list(ctx, apps.DaemonSets("").List, "", &o.DaemonSets))
+	g.Go(list(ctx, apps.ReplicaSets("").List, "", &o.ReplicaSets))
+	g.Go(list(ctx, core.ReplicationControllers("").List, "", &o.ReplicationControllers))
+	g.Go(list(ctx, client.BatchV1().Jobs("").List, "", &o.Jobs))
+	g.Go(list(ctx, core.Pods("").List, "status.phase!=Succeeded,status.phase!=Failed", &o.Pods))
+	g.Go(list(ctx, core.Events("").List, "reason=FailedCreate", &o.FailedCreates))
+	g.Go(list(ctx, core.Services("").List, "", &o.Services))
+	g.Go(list(ctx, client.DiscoveryV1().EndpointSlices("").List, "", &o.EndpointSlices))
+	g.Go(list(ctx, networking.Ingresses("").List, "", &o.Ingresses))
+	g.Go(list(ctx, networking.IngressClasses().List, "", &o.IngressClasses))
+	g.Go(list(ctx, networking.NetworkPolicies("").List, "", &o.NetworkPolicies))
 	if err := g.Wait(); err != nil {
 		return nil, fmt.Errorf("list workloads and Services: %w", err)
 	}
 	return &o, nil
 }
 
-func list[L any](ctx context.Context, call func(context.Context, metav1.ListOptions) (*L, error), fields string, into *L) func() error {
+func list[L runtime.Object, T any](ctx context.Context, call func(context.Context, metav1.ListOptions) (L, error), fields string, into *[]T) func() error {
 	return func() error {
 		result, err := call(ctx, metav1.ListOptions{FieldSelector: fields})
-		if err == nil {
-			*into = *result
+		if err != nil {
+			return err
 		}
-		return err
+		return meta.EachListItem(result, func(item runtime.Object) error {
+			*into = append(*into, item.(T))
+			return nil
+		})
 	}
 }

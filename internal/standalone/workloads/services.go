@@ -9,24 +9,28 @@ import (
 
 	v1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/advice"
 	"github.com/holdfast-dev/holdfast/internal/standalone/control"
 )
 
-// Services returns the Services, except the API's own. hostIP is the address at which node ports
-// are shown.
-func (o *Objects) Services(hostIP string) []control.Service {
+// SummarizeServices returns the Services, except the API's own. hostIP is the address at which
+// node ports are shown.
+func (o *Objects) SummarizeServices(hostIP string) []control.Service {
 	var rows []control.Service
-	for _, s := range o.services.Items {
+	endpoints := o.slicesByService()
+	for _, s := range o.Services {
 		if s.Namespace == metav1.NamespaceDefault && s.Name == "kubernetes" {
 			continue
 		}
 		rows = append(rows, control.Service{
-			Namespace: s.Namespace, Name: s.Name, Type: string(s.Spec.Type), Addresses: addresses(&s, hostIP), Endpoints: o.readyEndpoints(&s),
+			Namespace: s.Namespace, Name: s.Name, Type: string(s.Spec.Type), Addresses: addresses(s, hostIP),
+			Endpoints: readyEndpoints(s, endpoints[cache.MetaObjectToName(s)]),
 		})
 	}
 	return rows
@@ -63,9 +67,9 @@ func addresses(s *v1.Service, hostIP string) []string {
 	return append(external, internal...)
 }
 
-func (o *Objects) readyEndpoints(s *v1.Service) int {
+func readyEndpoints(s *v1.Service, own []*discoveryv1.EndpointSlice) int {
 	ready := sets.New[string]()
-	for _, slice := range o.slicesOf(s) {
+	for _, slice := range own {
 		if len(slice.Ports) == 0 && len(s.Spec.Ports) > 0 {
 			continue // its pods have none of the target ports
 		}
@@ -78,20 +82,21 @@ func (o *Objects) readyEndpoints(s *v1.Service) int {
 	return ready.Len()
 }
 
-// slicesOf returns the EndpointSlices of a Service that have endpoints.
-func (o *Objects) slicesOf(s *v1.Service) []discoveryv1.EndpointSlice {
-	var own []discoveryv1.EndpointSlice
-	for _, slice := range o.endpointSlices.Items {
-		if slice.Namespace == s.Namespace && slice.Labels[discoveryv1.LabelServiceName] == s.Name && len(slice.Endpoints) > 0 {
-			own = append(own, slice)
+// slicesByService returns the EndpointSlices that have endpoints.
+func (o *Objects) slicesByService() map[cache.ObjectName][]*discoveryv1.EndpointSlice {
+	all := map[cache.ObjectName][]*discoveryv1.EndpointSlice{}
+	for _, slice := range o.EndpointSlices {
+		if len(slice.Endpoints) > 0 {
+			service := cache.NewObjectName(slice.Namespace, slice.Labels[discoveryv1.LabelServiceName])
+			all[service] = append(all[service], slice)
 		}
 	}
-	return own
+	return all
 }
 
 // missingPorts returns a warning for each named target port that none of a Service's pods has.
-func (o *Objects) missingPorts(s *v1.Service) []control.Problem {
-	own, served := o.slicesOf(s), sets.New[string]()
+func missingPorts(s *v1.Service, own []*discoveryv1.EndpointSlice) []control.Problem {
+	served := sets.New[string]()
 	for _, slice := range own {
 		for _, p := range slice.Ports {
 			served.Insert(ptr.Deref(p.Name, ""))
@@ -112,16 +117,21 @@ func (o *Objects) missingPorts(s *v1.Service) []control.Problem {
 // Warnings returns the objects, and the ports of Services, that have no effect on this node.
 func (o *Objects) Warnings() []control.Problem {
 	var warnings []control.Problem
-	for _, i := range o.ingresses.Items {
-		if message := advice.Ingress(i.Namespace+"/"+i.Name, i.Spec.IngressClassName, o.ingressClasses.Items); message != "" {
+	var classes []networkingv1.IngressClass
+	for _, class := range o.IngressClasses {
+		classes = append(classes, *class)
+	}
+	for _, i := range o.Ingresses {
+		if message := advice.Ingress(i.Namespace+"/"+i.Name, i.Spec.IngressClassName, classes); message != "" {
 			warnings = append(warnings, control.Problem{Message: message})
 		}
 	}
-	for _, p := range o.networkPolicies.Items {
+	for _, p := range o.NetworkPolicies {
 		warnings = append(warnings, control.Problem{Message: advice.NetworkPolicy(p.Namespace + "/" + p.Name)})
 	}
-	for _, s := range o.services.Items {
-		warnings = append(warnings, o.missingPorts(&s)...)
+	endpoints := o.slicesByService()
+	for _, s := range o.Services {
+		warnings = append(warnings, missingPorts(s, endpoints[cache.MetaObjectToName(s)])...)
 	}
 	return warnings
 }

@@ -31,17 +31,18 @@ type workload struct {
 	message        string                // the controller's explanation of outcome
 }
 
-// Workloads returns the workloads that no other workload controls, sorted by namespace and name,
-// and a problem for each one that is stuck.
-func (o *Objects) Workloads(now time.Time) ([]control.Workload, []control.Problem) {
+// SummarizeWorkloads returns the workloads that no other workload controls, sorted by namespace and
+// name, and a problem for each one that is stuck.
+func (o *Objects) SummarizeWorkloads(now time.Time) ([]control.Workload, []control.Problem) {
 	all := o.topLevel()
 	slices.SortStableFunc(all, func(a, b workload) int {
 		return cmp.Or(cmp.Compare(a.meta.Namespace, b.meta.Namespace), cmp.Compare(a.meta.Name, b.meta.Name))
 	})
 	var rows []control.Workload
 	var problems []control.Problem
+	pods := o.podsByWorkload()
 	for _, w := range all {
-		state, message := o.diagnose(w, now)
+		state, message := o.diagnose(w, pods[w.meta.UID], now)
 		rows = append(rows, control.Workload{
 			Kind: w.kind, Namespace: w.meta.Namespace, Name: w.meta.Name, Ready: w.ready, Desired: w.desired, State: state, Message: message,
 		})
@@ -57,10 +58,10 @@ func (o *Objects) Workloads(now time.Time) ([]control.Workload, []control.Proble
 
 func (o *Objects) topLevel() []workload {
 	var all []workload
-	for _, d := range o.deployments.Items {
-		all = append(all, ofDeployment(&d))
+	for _, d := range o.Deployments {
+		all = append(all, ofDeployment(d))
 	}
-	for _, s := range o.statefulSets.Items {
+	for _, s := range o.StatefulSets {
 		// With OnDelete or a partition, older pods remain on purpose.
 		strategy := s.Spec.UpdateStrategy
 		staged := strategy.Type == appsv1.OnDeleteStatefulSetStrategyType || strategy.RollingUpdate != nil && ptr.Deref(strategy.RollingUpdate.Partition, 0) > 0
@@ -69,23 +70,23 @@ func (o *Objects) topLevel() []workload {
 			updating: !staged && s.Status.UpdatedReplicas < s.Status.Replicas,
 		})
 	}
-	for _, d := range o.daemonSets.Items {
+	for _, d := range o.DaemonSets {
 		all = append(all, workload{
 			kind: "DaemonSet", meta: &d.ObjectMeta, ready: d.Status.NumberReady, desired: d.Status.DesiredNumberScheduled,
 			updating: d.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType && d.Status.UpdatedNumberScheduled < d.Status.CurrentNumberScheduled,
 		})
 	}
-	for _, r := range o.replicaSets.Items {
-		if !controlledBy(&r, "Deployment") {
+	for _, r := range o.ReplicaSets {
+		if !controlledBy(r, "Deployment") {
 			all = append(all, workload{kind: "ReplicaSet", meta: &r.ObjectMeta, ready: r.Status.ReadyReplicas, desired: ptr.Deref(r.Spec.Replicas, 1)})
 		}
 	}
-	for _, r := range o.replicationControllers.Items {
+	for _, r := range o.ReplicationControllers {
 		all = append(all, workload{kind: "ReplicationController", meta: &r.ObjectMeta, ready: r.Status.ReadyReplicas, desired: ptr.Deref(r.Spec.Replicas, 1)})
 	}
-	for _, j := range o.jobs.Items {
+	for _, j := range o.Jobs {
 		// A CronJob's successful runs would only pile up.
-		if w := ofJob(&j); w.outcome != control.WorkloadComplete || !controlledBy(&j, "CronJob") {
+		if w := ofJob(j); w.outcome != control.WorkloadComplete || !controlledBy(j, "CronJob") {
 			all = append(all, w)
 		}
 	}
@@ -135,7 +136,7 @@ func ofJob(j *batchv1.Job) workload {
 }
 
 // diagnose returns a workload's state and, unless it is ready, the cause.
-func (o *Objects) diagnose(w workload, now time.Time) (control.WorkloadState, string) {
+func (o *Objects) diagnose(w workload, pods []*v1.Pod, now time.Time) (control.WorkloadState, string) {
 	if w.outcome != "" && w.outcome != control.WorkloadStuck {
 		return w.outcome, w.message
 	}
@@ -143,16 +144,12 @@ func (o *Objects) diagnose(w workload, now time.Time) (control.WorkloadState, st
 		return control.WorkloadReady, ""
 	}
 	state := cmp.Or(w.outcome, control.WorkloadProgressing)
-	owners := o.withReplicaSets(w.meta.UID)
 	var newest time.Time
-	for _, pod := range o.pods.Items {
-		if owner := metav1.GetControllerOfNoCopy(&pod); owner == nil || !owners[owner.UID] || pod.DeletionTimestamp != nil {
-			continue
-		}
+	for _, pod := range pods {
 		if pod.CreationTimestamp.After(newest) {
 			newest = pod.CreationTimestamp.Time
 		}
-		if cause, since := unready(&pod); cause != "" {
+		if cause, since := unready(pod); cause != "" {
 			// A Deployment in the middle of a rollout is judged by its own deadline.
 			if now.Sub(since) > progressDeadline && (w.kind != "Deployment" || !w.updating) {
 				state = control.WorkloadStuck
@@ -161,23 +158,38 @@ func (o *Objects) diagnose(w workload, now time.Time) (control.WorkloadState, st
 		}
 	}
 	// Events outlive their cause: one counts only if no pod was created since.
-	for _, e := range slices.Backward(o.failedCreates.Items) {
-		if owners[e.InvolvedObject.UID] && e.LastTimestamp.After(newest) {
+	for _, e := range slices.Backward(o.FailedCreates) {
+		if e.LastTimestamp.After(newest) && o.isOrControls(w.meta.UID, e.InvolvedObject.UID) {
 			return control.WorkloadStuck, e.Message
 		}
 	}
 	return state, w.message
 }
 
-// withReplicaSets returns uid and the UIDs of the ReplicaSets that it controls.
-func (o *Objects) withReplicaSets(uid types.UID) map[types.UID]bool {
-	uids := map[types.UID]bool{uid: true}
-	for _, r := range o.replicaSets.Items {
-		if owner := metav1.GetControllerOfNoCopy(&r); owner != nil && owner.UID == uid {
-			uids[r.UID] = true
+// podsByWorkload returns the active pods by the UID of their controller, and also by that of
+// their ReplicaSet's.
+func (o *Objects) podsByWorkload() map[types.UID][]*v1.Pod {
+	pods := map[types.UID][]*v1.Pod{}
+	for _, pod := range o.Pods {
+		active := pod.DeletionTimestamp == nil && pod.Status.Phase != v1.PodSucceeded && pod.Status.Phase != v1.PodFailed
+		if owner := metav1.GetControllerOfNoCopy(pod); owner != nil && active {
+			pods[owner.UID] = append(pods[owner.UID], pod)
 		}
 	}
-	return uids
+	for _, r := range o.ReplicaSets {
+		if owner := metav1.GetControllerOfNoCopy(r); owner != nil {
+			pods[owner.UID] = append(pods[owner.UID], pods[r.UID]...)
+		}
+	}
+	return pods
+}
+
+// isOrControls reports whether object is the workload or one of its ReplicaSets.
+func (o *Objects) isOrControls(workload, object types.UID) bool {
+	return workload == object || slices.ContainsFunc(o.ReplicaSets, func(r *appsv1.ReplicaSet) bool {
+		owner := metav1.GetControllerOfNoCopy(r)
+		return r.UID == object && owner != nil && owner.UID == workload
+	})
 }
 
 // unready returns why a pod is not ready and since when, or "" if it is ready.

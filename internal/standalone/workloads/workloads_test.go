@@ -78,7 +78,7 @@ func TestWorkloads(t *testing.T) {
 		"past run of a CronJob":     {[]string{job("ownerReferences: [{kind: CronJob, controller: true}]", "Complete")}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rows, problems := objects(t, tc.documents...).Workloads(now)
+			rows, problems := objects(t, tc.documents...).SummarizeWorkloads(now)
 			var lines []string
 			for _, w := range rows {
 				lines = append(lines, strings.TrimSpace(fmt.Sprintf("%s %d/%d %s %s", w.Kind, w.Ready, w.Desired, w.State, w.Message)))
@@ -111,7 +111,7 @@ func TestServices(t *testing.T) {
 				"{apiVersion: v1, kind: Service, metadata: {name: kubernetes, namespace: default}}",
 				`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: a, namespace: ns, labels: {kubernetes.io/service-name: web}},
 				  ports: [{port: 80}], endpoints: [{addresses: [10.1.0.2]}, {addresses: [10.1.0.3], conditions: {ready: false}}]}`,
-			).Services("192.0.2.1")
+			).SummarizeServices("192.0.2.1")
 			if len(got) != 1 || got[0].Endpoints != 1 {
 				t.Fatalf("got %+v, want one Service with one endpoint", got)
 			}

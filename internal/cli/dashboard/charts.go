@@ -1,0 +1,129 @@
+package dashboard
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/cli/dashboard/chart"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+// A unit describes the values of a chart.
+type unit struct {
+	format      func(int64) string
+	base, floor int64 // see chart.NewScale
+}
+
+func cpuUnit() unit  { return unit{formatCPU, 1000, 10e6} }
+func byteUnit() unit { return unit{formatBytes, 1024, 1 << 20} }
+
+// A rule is a horizontal line, such as a limit.
+type rule struct {
+	Class, Label string
+	Y            float64
+	value        int64
+}
+
+// A marker is a vertical line or a column.
+type marker struct {
+	X, Width float64
+	Label    string
+}
+
+// A graph is the last hour of one quantity. Templates draw it as a chart or as a sparkline.
+type graph struct {
+	Title, Current, Mean, Peak string
+	Of                         string // what Current is a share of
+	Top                        string // the value at the upper edge
+	Line, Area, Peaks          string // SVG paths
+	Rules                      []rule
+	Buckets, Marks             []marker
+	Absent                     string // why there is no Line
+}
+
+// A plot is the input of a graph.
+type plot struct {
+	title   string
+	unit    unit
+	current *int64
+	start   time.Time
+	series  *v1alpha1.Series
+	absent  v1alpha1.Absent
+	rules   []rule // those with the value zero are left out
+	whole   int64  // if set, the upper edge: a capacity
+}
+
+// sparkline returns the graph without what only a large chart shows.
+func (p plot) sparkline() (graph, chart.Scale) {
+	g := graph{Title: p.title, Rules: slices.DeleteFunc(p.rules, func(r rule) bool { return r.value <= 0 })}
+	if p.current != nil {
+		g.Current = p.unit.format(*p.current)
+	}
+	var levels []int64
+	for i, r := range g.Rules {
+		levels = append(levels, r.value)
+		g.Rules[i].Label += " " + p.unit.format(r.value)
+	}
+	if p.series == nil || len(p.series.Means) == 0 {
+		g.Absent = cmp.Or(p.absent["history"], p.absent["usage"], "not measured yet")
+		return g, chart.Scale{}
+	}
+	scale := chart.NewScale(p.series.Peaks, p.unit.base, p.unit.floor, levels...)
+	scale.Buckets, scale.Max = len(p.series.Means), cmp.Or(p.whole, scale.Max)
+	for i, r := range g.Rules {
+		g.Rules[i].Y = scale.Y(r.value)
+	}
+	g.Line, g.Area = scale.Paths(p.series.Means)
+	g.Mean, g.Peak, g.Top = p.unit.format(p.series.Mean), p.unit.format(p.series.Peak), p.unit.format(scale.Max)
+	return g, scale
+}
+
+// chart returns the whole graph, with a mark at each of the given moments that it covers.
+func (p plot) chart(marks []moment) graph {
+	g, scale := p.sparkline()
+	if p.current != nil && p.whole > 0 {
+		g.Of = fmt.Sprintf("%d%% of %s", newBar(*p.current, p.whole).Percent, p.unit.format(p.whole))
+	}
+	if g.Absent != "" {
+		return g
+	}
+	g.Peaks, _ = scale.Paths(p.series.Peaks)
+	for i, mean := range p.series.Means {
+		if mean != nil && i < len(p.series.Peaks) && p.series.Peaks[i] != nil {
+			label := fmt.Sprintf("%d min ago: mean %s, peak %s", scale.Buckets-1-i, p.unit.format(*mean), p.unit.format(*p.series.Peaks[i]))
+			g.Buckets = append(g.Buckets, marker{X: scale.X(float64(i)), Width: scale.X(1), Label: label})
+		}
+	}
+	for _, m := range marks {
+		if bucket := float64(m.Time.Sub(p.start)) / float64(v1alpha1.Step); bucket >= 0 {
+			g.Marks = append(g.Marks, marker{X: scale.X(min(bucket, float64(scale.Buckets))), Label: m.State.Text})
+		}
+	}
+	return g
+}
+
+// usagePlots returns the plots of CPU and memory, without rules.
+func usagePlots(usage *v1alpha1.Usage, history *v1alpha1.History, absent v1alpha1.Absent) (cpu, memory plot) {
+	cpu, memory = plot{title: "CPU", unit: cpuUnit(), absent: absent}, plot{title: "Memory", unit: byteUnit(), absent: absent}
+	if usage != nil {
+		cpu.current, memory.current = &usage.CPU, &usage.Memory
+	}
+	if history != nil {
+		cpu.start, cpu.series = history.Start.Time, history.CPU
+		memory.start, memory.series = history.Start.Time, history.Memory
+	}
+	return cpu, memory
+}
+
+// podPlots returns a pod's CPU and memory against its requests and limits. s may be nil.
+func podPlots(s *v1alpha1.PodStats) (cpu, memory plot) {
+	if s == nil {
+		return usagePlots(nil, nil, nil)
+	}
+	cpu, memory = usagePlots(s.Usage, s.History, s.Absent)
+	cpu.rules = []rule{{Class: "request", Label: "request", value: s.Requests.CPU}, {Class: "limit", Label: "limit", value: s.Limits.CPU}}
+	memory.rules = []rule{{Class: "request", Label: "request", value: s.Requests.Memory}, {Class: "limit", Label: "limit", value: s.Limits.Memory}}
+	return cpu, memory
+}

@@ -1,0 +1,224 @@
+package dashboard
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/url"
+	"path"
+	"slices"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	v1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/holdfast-dev/holdfast/internal/cli/dashboard/apicache"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
+	"github.com/holdfast-dev/holdfast/internal/standalone/workloads"
+)
+
+// How long responses are cached, by how fast their content changes.
+const (
+	liveAge   = time.Second
+	usageAge  = 10 * time.Second
+	configAge = time.Minute
+
+	requestTimeout = 10 * time.Second
+)
+
+// A cluster is the cached state of the API. Secrets and ConfigMaps are never read.
+type cluster struct {
+	client    kubernetes.Interface
+	host      string
+	namespace string // "" for all
+	polled    apicache.Poller
+	watches   []runner // all of those below
+
+	nodes          *apicache.Watch[*v1.Node]
+	pods           *apicache.Watch[*v1.Pod]
+	volumes        *apicache.Watch[*v1.PersistentVolume]
+	claims         *apicache.Watch[*v1.PersistentVolumeClaim]
+	services       *apicache.Watch[*v1.Service]
+	endpointSlices *apicache.Watch[*discoveryv1.EndpointSlice]
+	failedCreates  *apicache.Watch[*v1.Event]
+	deployments    *apicache.Watch[*appsv1.Deployment]
+	replicaSets    *apicache.Watch[*appsv1.ReplicaSet]
+	statefulSets   *apicache.Watch[*appsv1.StatefulSet]
+	daemonSets     *apicache.Watch[*appsv1.DaemonSet]
+	controllers    *apicache.Watch[*v1.ReplicationController]
+	jobs           *apicache.Watch[*batchv1.Job]
+}
+
+type runner interface {
+	Run(context.Context)
+	Tried() <-chan struct{}
+}
+
+func newCluster(cfg Config) (*cluster, error) {
+	config := rest.CopyConfig(cfg.API)
+	config.QPS = -1 // the Poller bounds the requests
+	config.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
+	config.WarningHandlerWithContext = rest.NoWarnings{}
+	client, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		return nil, fmt.Errorf("create the API client: %w", err)
+	}
+	c := &cluster{client: client, host: config.Host, namespace: cfg.Namespace}
+	core, apps := client.CoreV1().RESTClient(), client.AppsV1().RESTClient()
+	all := func(group rest.Interface, resource string) *cache.ListWatch {
+		return cache.NewListWatchFromClient(group, resource, c.namespace, fields.Everything())
+	}
+	c.nodes = follow(c, cache.NewListWatchFromClient(core, "nodes", "", fields.Everything()), func(n *v1.Node) { n.Status.Images = nil })
+	c.volumes = follow[*v1.PersistentVolume](c, cache.NewListWatchFromClient(core, "persistentvolumes", "", fields.Everything()), nil)
+	c.pods = follow(c, all(core, "pods"), trimPod)
+	c.claims = follow[*v1.PersistentVolumeClaim](c, all(core, "persistentvolumeclaims"), nil)
+	c.services = follow[*v1.Service](c, all(core, "services"), nil)
+	c.endpointSlices = follow[*discoveryv1.EndpointSlice](c, all(client.DiscoveryV1().RESTClient(), "endpointslices"), nil)
+	c.failedCreates = follow[*v1.Event](c, cache.NewListWatchFromClient(core, "events", c.namespace, fields.OneTermEqualSelector("reason", "FailedCreate")), nil)
+	c.controllers = follow(c, all(core, "replicationcontrollers"), func(o *v1.ReplicationController) { o.Annotations, o.Spec.Template = nil, nil })
+	c.deployments = follow(c, all(apps, "deployments"), func(o *appsv1.Deployment) { o.Annotations, o.Spec.Template = nil, v1.PodTemplateSpec{} })
+	c.replicaSets = follow(c, all(apps, "replicasets"), func(o *appsv1.ReplicaSet) { o.Annotations, o.Spec.Template = nil, v1.PodTemplateSpec{} })
+	c.statefulSets = follow(c, all(apps, "statefulsets"), func(o *appsv1.StatefulSet) { o.Annotations, o.Spec.Template = nil, v1.PodTemplateSpec{} })
+	c.daemonSets = follow(c, all(apps, "daemonsets"), func(o *appsv1.DaemonSet) { o.Annotations, o.Spec.Template = nil, v1.PodTemplateSpec{} })
+	c.jobs = follow(c, all(client.BatchV1().RESTClient(), "jobs"), func(o *batchv1.Job) { o.Annotations, o.Spec.Template = nil, v1.PodTemplateSpec{} })
+	return c, nil
+}
+
+func follow[T apicache.Object](c *cluster, source *cache.ListWatch, trim func(T)) *apicache.Watch[T] {
+	w := apicache.NewWatch(source, trim)
+	c.watches = append(c.watches, w)
+	return w
+}
+
+// trimPod keeps what the views show. Commands and environment variables, which often hold
+// passwords, are not among that.
+func trimPod(pod *v1.Pod) {
+	pod.Labels = nil
+	maps.DeleteFunc(pod.Annotations, func(key, _ string) bool {
+		return key != staticpod.SourceAnnotation && key != staticpod.MirrorAnnotation
+	})
+	for _, containers := range [][]v1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+		for i, c := range containers {
+			containers[i] = v1.Container{Name: c.Name, Image: c.Image, RestartPolicy: c.RestartPolicy}
+		}
+	}
+	claims := slices.DeleteFunc(pod.Spec.Volumes, func(v v1.Volume) bool { return v.PersistentVolumeClaim == nil && v.Ephemeral == nil })
+	pod.Spec = v1.PodSpec{
+		NodeName: pod.Spec.NodeName, SchedulerName: pod.Spec.SchedulerName, RestartPolicy: pod.Spec.RestartPolicy,
+		InitContainers: pod.Spec.InitContainers, Containers: pod.Spec.Containers, Volumes: append([]v1.Volume(nil), claims...),
+	}
+}
+
+// list returns a watched resource, and notes on the page why it may be incomplete.
+func list[T apicache.Object](p *page, what string, w *apicache.Watch[T]) []T {
+	items, err := w.List()
+	p.note(what, err)
+	return items
+}
+
+// name identifies the cluster in the page's header: by its node, if it has only one.
+func (c *cluster) name() string {
+	name := c.host
+	if nodes, _ := c.nodes.List(); len(nodes) == 1 {
+		name = nodes[0].Name
+	} else if u, err := url.Parse(c.host); err == nil && u.Host != "" {
+		name = u.Host
+	}
+	if c.namespace != "" {
+		name += ", namespace " + c.namespace
+	}
+	return name
+}
+
+// refreshPeriod grows with the cluster, as the cost of a page does: 8 s at 30,000 pods.
+func (c *cluster) refreshPeriod() time.Duration {
+	return min(2*time.Second+time.Duration(c.pods.Len())*time.Second/5000, 15*time.Second)
+}
+
+// workloadObjects returns the objects from which workloads and Services are summarized.
+func (c *cluster) workloadObjects(p *page) *workloads.Objects {
+	return &workloads.Objects{
+		Deployments: list(p, "workloads", c.deployments), StatefulSets: list(p, "workloads", c.statefulSets),
+		DaemonSets: list(p, "workloads", c.daemonSets), ReplicaSets: list(p, "workloads", c.replicaSets),
+		ReplicationControllers: list(p, "workloads", c.controllers), Jobs: list(p, "workloads", c.jobs),
+		Pods: list(p, "pods", c.pods), FailedCreates: list(p, "events", c.failedCreates),
+		Services: list(p, "Services", c.services), EndpointSlices: list(p, "Services", c.endpointSlices),
+	}
+}
+
+// get returns the JSON at a URL of the API.
+func get[T any](ctx context.Context, c *cluster, maxAge time.Duration, query url.Values, elements ...string) (T, error) {
+	target := path.Join(elements...)
+	return apicache.Get(ctx, &c.polled, apicache.Request[T]{
+		Key: target + "?" + query.Encode(), MaxAge: maxAge, Timeout: requestTimeout,
+		Fetch: func(ctx context.Context) (value T, err error) {
+			request := c.client.CoreV1().RESTClient().Get().AbsPath(target).SetHeader("Accept", runtime.ContentTypeJSON).MaxRetries(0)
+			for name := range query {
+				request.Param(name, query.Get(name))
+			}
+			result := request.Do(ctx)
+			if err := result.Error(); err != nil {
+				return value, err
+			}
+			data, _ := result.Raw()
+			err = json.Unmarshal(data, &value)
+			return value, err
+		},
+	})
+}
+
+// lastContact returns when the API last responded, and an error if it does not now. A watch would
+// not notice a server that hangs.
+func (c *cluster) lastContact(ctx context.Context) (time.Time, error) {
+	return apicache.Get(ctx, &c.polled, apicache.Request[time.Time]{
+		Key: "contact", MaxAge: liveAge, Timeout: requestTimeout,
+		Fetch: func(ctx context.Context) (time.Time, error) {
+			err := c.client.CoreV1().RESTClient().Get().AbsPath("/version").MaxRetries(0).Do(ctx).Error()
+			if apierrors.IsForbidden(err) {
+				err = nil // it is a response
+			}
+			return time.Now(), err
+		},
+	})
+}
+
+// standaloneStatus returns the status of a standalone node, or nil for a cluster or after an error.
+func (c *cluster) standaloneStatus(ctx context.Context, p *page) *statusapi.Status {
+	if c.nodes.Len() > 1 {
+		return nil
+	}
+	status, err := get[*statusapi.Status](ctx, c, liveAge, nil, statusapi.Path)
+	if !apierrors.IsNotFound(err) {
+		p.note("a standalone node's problems, sources and disks ("+statusapi.Path+")", err)
+	}
+	return status
+}
+
+// events returns the events of one kind of object, and of one object if name is set.
+func (c *cluster) events(ctx context.Context, p *page, kind, namespace, name string) []v1.Event {
+	selector := fields.Set{"involvedObject.kind": kind}
+	if name != "" {
+		selector["involvedObject.name"] = name
+	}
+	events, err := apicache.Get(ctx, &c.polled, apicache.Request[*v1.EventList]{
+		Key: path.Join("events", kind, namespace, name), MaxAge: liveAge, Timeout: requestTimeout,
+		Fetch: func(ctx context.Context) (*v1.EventList, error) {
+			return c.client.CoreV1().Events(namespace).List(ctx, metav1.ListOptions{FieldSelector: selector.AsSelector().String()})
+		},
+	})
+	if p.note("events", err); events == nil {
+		return nil
+	}
+	return events.Items
+}

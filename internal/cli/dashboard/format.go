@@ -1,0 +1,104 @@
+package dashboard
+
+import (
+	"fmt"
+	"html/template"
+	"math"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/holdfast-dev/holdfast/internal/cli"
+)
+
+// A level is how good a state is. It selects a shape and a colour in the style sheet.
+type level string
+
+const (
+	good    level = "good"
+	neutral level = "neutral"
+	warning level = "warning"
+	bad     level = "bad"
+)
+
+// A state is a word with its level.
+type state struct {
+	Level level
+	Text  string
+}
+
+// A bar is a share of a whole.
+type bar struct {
+	Percent int
+	Level   level
+}
+
+// fullPercent is the share from which a volume or node is reported as nearly full.
+const fullPercent = 90
+
+// newBar returns nil if the whole is unknown.
+func newBar(part, whole int64) *bar {
+	if whole <= 0 {
+		return nil
+	}
+	b := &bar{Percent: int(math.Round(100 * float64(part) / float64(whole))), Level: neutral}
+	if b.Percent >= fullPercent {
+		b.Level = bad
+	}
+	return b
+}
+
+// share returns a sort key that places a missing bar last.
+func (b *bar) share() int {
+	if b == nil {
+		return -1
+	}
+	return b.Percent
+}
+
+func templateFuncs() template.FuncMap {
+	return template.FuncMap{
+		"age":     func(t time.Time) string { return cli.Age(t, time.Now()) },
+		"bytes":   formatBytes,
+		"podURL":  podURL,
+		"plural":  plural,
+		"visible": cli.Visible,
+	}
+}
+
+func formatBytes(n int64) string {
+	size := cli.Size(uint64(max(n, 0)))
+	if i := strings.IndexAny(size, "KMGTPE"); i >= 0 {
+		return size[:i] + " " + size[i:] + "B"
+	}
+	return size + " B"
+}
+
+// formatCPU formats nanocores as Kubernetes writes CPU below one core, and in cores above.
+func formatCPU(n int64) string {
+	if n < 1e9 {
+		return fmt.Sprintf("%.0fm", math.Ceil(float64(n)/1e6))
+	}
+	cores := strconv.FormatFloat(math.Round(float64(n)/1e7)/100, 'f', -1, 64)
+	if cores == "1" {
+		return "1 core"
+	}
+	return cores + " cores"
+}
+
+// formatSpan formats an estimate, in one unit.
+func formatSpan(d time.Duration) string { return duration.ShortHumanDuration(d) }
+
+func plural(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+func podURL(namespace, name string) string {
+	return "pods/" + url.PathEscape(namespace) + "/" + url.PathEscape(name)
+}

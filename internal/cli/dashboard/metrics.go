@@ -1,0 +1,101 @@
+package dashboard
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"strings"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/client-go/tools/cache"
+	kubeletv1beta1 "k8s.io/kubelet/config/v1beta1"
+
+	"github.com/holdfast-dev/holdfast/internal/cli/dashboard/apicache"
+	"github.com/holdfast-dev/holdfast/internal/cli/top"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+var errNoMetricsServer = errors.New("it needs Holdfast's metrics server and the APIService " + v1alpha1.Version + "." + v1alpha1.Group)
+
+// listMetrics lists a resource of the metrics server. Lists that select one name are preferred to
+// gets, because "not found" then always means that the server is missing.
+func listMetrics[T any](ctx context.Context, c *cluster, p *page, namespace, resource string, query url.Values) []T {
+	scope := ""
+	if namespace != "" {
+		scope = "namespaces/" + namespace
+	}
+	all, err := get[v1alpha1.List[T]](ctx, c, max(usageAge, 3*c.refreshPeriod()), query, v1alpha1.Path, scope, resource)
+	if apierrors.IsNotFound(err) {
+		err = errNoMetricsServer
+	}
+	p.note("usage ("+resource+")", err)
+	return all.Items
+}
+
+// withHistory is the query for the named objects, with all that is known about them.
+func withHistory(names []string) url.Values {
+	return url.Values{v1alpha1.ParamNames: {strings.Join(names, ",")}, v1alpha1.ParamSeries: {"true"}}
+}
+
+// podUsage returns the usage and history of some pods.
+func (c *cluster) podUsage(ctx context.Context, p *page, pods []cache.ObjectName, details bool) map[cache.ObjectName]*v1alpha1.PodStats {
+	if len(pods) == 0 {
+		return nil
+	}
+	names := make([]string, len(pods))
+	for i, pod := range pods {
+		names[i] = pod.String()
+		if c.namespace != "" {
+			names[i] = pod.Name
+		}
+	}
+	query := withHistory(names)
+	if details {
+		query.Set(v1alpha1.ParamDetails, "true")
+	}
+	return byPod(listMetrics[v1alpha1.PodUsage](ctx, c, p, c.namespace, v1alpha1.PodUsages, query))
+}
+
+func byPod(items []v1alpha1.PodUsage) map[cache.ObjectName]*v1alpha1.PodStats {
+	usage := make(map[cache.ObjectName]*v1alpha1.PodStats, len(items))
+	for i := range items {
+		usage[cache.MetaObjectToName(&items[i])] = &items[i].PodStats
+	}
+	return usage
+}
+
+// nodeUsage returns one node's usage and history, which are empty if it has none.
+func (c *cluster) nodeUsage(ctx context.Context, p *page, name string) v1alpha1.NodeStats {
+	query := withHistory([]string{name})
+	query.Set(v1alpha1.ParamDetails, "true")
+	if items := listMetrics[v1alpha1.NodeUsage](ctx, c, p, "", v1alpha1.NodeUsages, query); len(items) > 0 {
+		return items[0].NodeStats
+	}
+	return v1alpha1.NodeStats{}
+}
+
+// kubeletConfig returns a node's configuration, which is empty if it cannot be read.
+func (c *cluster) kubeletConfig(ctx context.Context, p *page, node string) *kubeletv1beta1.KubeletConfiguration {
+	configz, err := get[struct {
+		Config kubeletv1beta1.KubeletConfiguration `json:"kubeletconfig"`
+	}](ctx, c, configAge, nil, "/api/v1/nodes", node, "proxy/configz")
+	p.note("eviction thresholds (nodes/proxy)", err)
+	return &configz.Config
+}
+
+// kubeletVolumes returns the volumes of one node as its kubelet reports them: also ephemeral ones,
+// and with the method of measurement.
+func (c *cluster) kubeletVolumes(ctx context.Context, p *page, node string) []top.Volume {
+	volumes, err := apicache.Get(ctx, &c.polled, apicache.Request[[]top.Volume]{
+		Key: "volumes/" + node, MaxAge: usageAge, Timeout: requestTimeout,
+		Fetch: func(ctx context.Context) ([]top.Volume, error) {
+			report, err := top.New(c.client.CoreV1()).Report(ctx, top.Scope{Node: node, Namespace: c.namespace, Volumes: true})
+			if err != nil {
+				return nil, err
+			}
+			return report.Volumes, errors.Join(report.Failed...)
+		},
+	})
+	p.note("ephemeral volumes and methods of measurement (nodes/proxy)", err)
+	return volumes
+}

@@ -1,0 +1,95 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
+)
+
+type sourceView struct {
+	control.Source
+	Title  string
+	Status state
+	Files  []*manifestFile // those with problems first
+}
+
+// A manifestFile is a file, what is applied from it, and its errors.
+type manifestFile struct {
+	Name     string
+	Objects  []manifestObject
+	Problems []problem
+}
+
+type manifestObject struct {
+	control.SourceObject
+	Line string
+}
+
+// sources returns nil unless the API is a standalone node's.
+func (c *cluster) sources(ctx context.Context, p *page) any {
+	status := c.standaloneStatus(ctx, p)
+	if status == nil {
+		return nil
+	}
+	return sourceViews(status)
+}
+
+func sourceViews(status *statusapi.Status) []sourceView {
+	titles := map[string]string{staticpod.SourceFile: "Manifest directory", staticpod.SourceHTTP: "Manifest URL", staticpod.SourceAPI: "API"}
+	views := make([]sourceView, len(status.Sources))
+	for i, s := range status.Sources {
+		views[i] = sourceView{Source: s, Title: cmp.Or(titles[s.Name], s.Name), Status: state{good, string(s.State)}}
+		if s.State != control.SourceOK {
+			views[i].Status.Level = bad
+		}
+		if s.Name != staticpod.SourceAPI {
+			views[i].Files = manifestFiles(s, problemsOf(s, status))
+		}
+	}
+	return views
+}
+
+// problemsOf returns a source's problems. Those of the manifest directory include what the API has
+// rejected, which the source itself does not know.
+func problemsOf(source control.Source, status *statusapi.Status) []statusapi.Problem {
+	listedBy := func(p statusapi.Problem, s control.Source) bool {
+		return slices.ContainsFunc(s.Problems, func(q control.Problem) bool { return q.File == p.File && q.Message == p.Message })
+	}
+	return slices.DeleteFunc(slices.Clone(status.Problems), func(p statusapi.Problem) bool {
+		ofOther := slices.ContainsFunc(status.Sources, func(s control.Source) bool { return s.Name != source.Name && listedBy(p, s) })
+		ofDirectory := source.Name == staticpod.SourceFile && !ofOther && p.Reason != "" && p.Reason != string(manifest.ReasonImageArchive)
+		return !ofDirectory && !listedBy(p, source)
+	})
+}
+
+func manifestFiles(source control.Source, problems []statusapi.Problem) []*manifestFile {
+	byName := map[string]*manifestFile{}
+	file := func(name string) *manifestFile {
+		name = cmp.Or(name, source.Place)
+		if byName[name] == nil {
+			byName[name] = &manifestFile{Name: name}
+		}
+		return byName[name]
+	}
+	for _, o := range source.Objects {
+		colon := strings.LastIndex(o.Place, ":")
+		f := file(o.Place[:max(colon, 0)])
+		f.Objects = append(f.Objects, manifestObject{o, o.Place[colon+1:]})
+	}
+	for _, s := range problems {
+		p := fromStatus(s, bad)
+		p.URL = ""
+		f := file(s.File)
+		f.Problems = append(f.Problems, p)
+	}
+	return slices.SortedFunc(maps.Values(byName), func(a, b *manifestFile) int {
+		return cmp.Or(min(len(b.Problems), 1)-min(len(a.Problems), 1), cmp.Compare(a.Name, b.Name))
+	})
+}

@@ -1,0 +1,127 @@
+// Keeps the page live. The server renders all markup, with every value escaped; this script patches
+// it into the document, and adds log lines as text.
+"use strict";
+
+const heartbeatTimeout = 45_000;
+const maxLogLines = 2000;
+const content = document.getElementById("content");
+
+let updates, watchdog, log;
+
+// patch makes the children of have equal to those of want. It keeps the nodes that it can, and with
+// them the focus, the selection and what the user has typed or opened.
+function patch(have, want) {
+  const wanted = [...want.childNodes];
+  wanted.forEach((next, i) => {
+    const node = have.childNodes[i];
+    if (!node) {
+      have.append(next);
+    } else if (node.nodeName !== next.nodeName || node.dataset?.stream !== next.dataset?.stream) {
+      node.replaceWith(next);
+    } else if (node.nodeType !== Node.ELEMENT_NODE) {
+      if (node.data !== next.data) node.data = next.data;
+    } else if (!node.dataset.stream) {
+      patchAttributes(node, next);
+      patch(node, next);
+    }
+  });
+  while (have.childNodes.length > wanted.length) have.lastChild.remove();
+}
+
+function patchAttributes(node, next) {
+  for (const name of node.getAttributeNames()) {
+    if (name !== "open" && !next.hasAttribute(name)) node.removeAttribute(name);
+  }
+  for (const { name, value } of next.attributes) {
+    if (node.getAttribute(name) !== value) node.setAttribute(name, value);
+  }
+}
+
+function showConnection(connected) {
+  const live = connected && document.getElementById("outage").hidden;
+  const indicator = document.getElementById("connection");
+  const text = live ? "Live" : "Out of date";
+  if (indicator.textContent !== text) indicator.textContent = text;
+  indicator.className = live ? "state good" : "state bad";
+  document.getElementById("disconnected").hidden = connected;
+  document.body.classList.toggle("stale", !live);
+}
+
+// follow subscribes to the page's URL. A hidden tab holds no connection, so it costs nothing and
+// leaves the browser's few connections per host to the others.
+function follow() {
+  updates?.close();
+  clearTimeout(watchdog);
+  followLog();
+  if (document.hidden) return;
+  const expectHeartbeat = () => {
+    clearTimeout(watchdog);
+    watchdog = setTimeout(() => { showConnection(false); follow(); }, heartbeatTimeout);
+  };
+  expectHeartbeat();
+  updates = new EventSource(location.pathname + location.search);
+  updates.onerror = () => showConnection(false);
+  updates.onmessage = (event) => {
+    const markup = JSON.parse(event.data);
+    if (markup !== null) {
+      const parsed = document.createElement("template");
+      parsed.innerHTML = markup;
+      patch(content, parsed.content);
+      followLog();
+    }
+    showConnection(true);
+    expectHeartbeat();
+  };
+}
+
+// followLog connects the page's log element, if it has a new one, to its stream.
+function followLog() {
+  const element = document.hidden ? null : document.getElementById("log");
+  if (element === (log?.element ?? null)) return;
+  log?.source.close();
+  log = element && { element, source: new EventSource(element.dataset.stream) };
+  if (!log) return;
+  element.replaceChildren();
+  let pending = [];
+  const flush = () => {
+    const atEnd = element.scrollHeight - element.scrollTop - element.clientHeight < 40;
+    element.append(...pending.slice(-maxLogLines).map(logLine));
+    pending = [];
+    while (element.childElementCount > maxLogLines) element.firstChild.remove();
+    if (atEnd) element.scrollTop = element.scrollHeight;
+  };
+  log.source.onmessage = (event) => {
+    const line = JSON.parse(event.data);
+    element.dataset.error = line.error ?? "";
+    if (line.time && pending.push(line) === 1) requestAnimationFrame(flush);
+  };
+}
+
+function logLine({ time, text }) {
+  const stamp = document.createElement("time");
+  stamp.dateTime = time;
+  stamp.textContent = new Date(time).toTimeString().slice(0, 8) + " ";
+  const line = document.createElement("div");
+  line.append(stamp, text ?? "");
+  return line;
+}
+
+// Filters apply as they are typed, and are part of the URL.
+content.addEventListener("input", (event) => {
+  const form = event.target.form;
+  const query = new URLSearchParams([...new FormData(form)].filter(([, value]) => value));
+  history.replaceState(null, "", form.action + (query.size ? "?" + query : ""));
+  follow();
+});
+content.addEventListener("submit", (event) => event.preventDefault());
+
+document.addEventListener("keydown", (event) => {
+  const search = document.querySelector("input[type=search]");
+  if (event.key === "/" && search && event.target !== search) {
+    event.preventDefault();
+    search.focus();
+  }
+});
+
+document.addEventListener("visibilitychange", follow);
+follow();

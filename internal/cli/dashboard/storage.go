@@ -1,0 +1,233 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"regexp"
+	"slices"
+	"strconv"
+
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/localpv"
+)
+
+type storage struct {
+	Volumes   table[volumeRow]
+	Chains    table[chain]
+	ShowNodes bool
+}
+
+// A chain leads from a disk to the pods that use it. Any of its links may be missing.
+type chain struct {
+	Disk   *disk
+	Volume *v1.PersistentVolume
+	Claim  *v1.PersistentVolumeClaim
+	Pods   []chainPod
+}
+
+type chainPod struct {
+	*v1.Pod
+	State state
+}
+
+// A disk is a device or directory on a node.
+type disk struct {
+	Path, Node string
+	Bytes      int64
+	State      state
+	Reason     string
+	Progress   *bar
+	LastWipe   *lifecycle.Proof
+}
+
+func (c *cluster) storage(ctx context.Context, p *page) any {
+	nodes, _ := c.nodes.List() // only to choose one
+	s, node := storage{ShowNodes: len(nodes) != 1}, p.Param("node")
+	rows := claimRows(listMetrics[v1alpha1.VolumeMetrics](ctx, c, p, c.namespace, v1alpha1.Volumes, nil))
+	rows = slices.DeleteFunc(rows, func(r volumeRow) bool { return node != "" && r.Node != node })
+	if i := slices.IndexFunc(nodes, func(n *v1.Node) bool { return n.Name == node || len(nodes) == 1 }); i >= 0 {
+		rows = withKubeletVolumes(rows, c.kubeletVolumes(ctx, p, nodes[i].Name))
+	}
+	sortByUrgency(rows)
+	s.Volumes = paginate(p, "page", rows, pageSize/2)
+
+	var entries []lifecycle.Status
+	var events []v1.Event
+	volumes := list(p, "PersistentVolumes", c.volumes)
+	if status := c.standaloneStatus(ctx, p); status != nil {
+		entries = status.Disks
+	} else if slices.ContainsFunc(volumes, needsExplanation) {
+		events = c.events(ctx, p, "PersistentVolume", metav1.NamespaceDefault, "")
+	}
+	chains := joinChains(entries, events, volumes, list(p, "claims", c.claims), list(p, "pods", c.pods))
+	chains = slices.DeleteFunc(chains, func(c chain) bool { return node != "" && s.ShowNodes && !c.isOn(node) })
+	sortDescending(chains, chain.severity)
+	s.Chains = paginate(p, "chains", chains, pageSize/2)
+	return s
+}
+
+// joinChains connects disks, volumes, claims and pods. A standalone node's provisioner reports its
+// entries; in a cluster, a disk is known by its PersistentVolume and that volume's events.
+func joinChains(entries []lifecycle.Status, events []v1.Event, volumes []*v1.PersistentVolume, claims []*v1.PersistentVolumeClaim, pods []*v1.Pod) []chain {
+	unjoined := make(map[cache.ObjectName]*v1.PersistentVolumeClaim, len(claims))
+	for _, claim := range claims {
+		unjoined[cache.MetaObjectToName(claim)] = claim
+	}
+	var chains []chain
+	byVolume := make(map[string]int, len(volumes))
+	for _, pv := range volumes {
+		c := chain{Disk: diskOfVolume(pv, events), Volume: pv}
+		if ref := pv.Spec.ClaimRef; ref != nil {
+			name := cache.NewObjectName(ref.Namespace, ref.Name)
+			// A released volume's claim is not a later one of the same name.
+			if claim := unjoined[name]; claim != nil && (ref.UID == "" || ref.UID == claim.UID) {
+				c.Claim = claim
+				delete(unjoined, name)
+			}
+		}
+		byVolume[pv.Name] = len(chains)
+		chains = append(chains, c)
+	}
+	for _, e := range entries {
+		if i, ok := byVolume[e.PV]; ok {
+			chains[i].Disk = diskOfEntry(e)
+		} else {
+			chains = append(chains, chain{Disk: diskOfEntry(e)})
+		}
+	}
+	for _, claim := range claims {
+		if unjoined[cache.MetaObjectToName(claim)] != nil {
+			chains = append(chains, chain{Claim: claim})
+		}
+	}
+	users := podsByClaim(pods)
+	for i, c := range chains {
+		if c.Claim != nil {
+			chains[i].Pods = users[cache.MetaObjectToName(c.Claim)]
+		}
+	}
+	return chains
+}
+
+func podsByClaim(pods []*v1.Pod) map[cache.ObjectName][]chainPod {
+	users := map[cache.ObjectName][]chainPod{}
+	for _, pod := range pods {
+		for _, v := range pod.Spec.Volumes {
+			claim := cache.NewObjectName(pod.Namespace, pod.Name+"-"+v.Name) // of a generic ephemeral volume
+			if v.PersistentVolumeClaim != nil {
+				claim.Name = v.PersistentVolumeClaim.ClaimName
+			}
+			users[claim] = append(users[claim], chainPod{pod, podState(pod)})
+		}
+	}
+	return users
+}
+
+func (c chain) isOn(node string) bool {
+	return c.Disk != nil && c.Disk.Node == node || slices.ContainsFunc(c.Pods, func(p chainPod) bool { return p.Spec.NodeName == node })
+}
+
+func (c chain) severity() int {
+	worst := neutral.severity()
+	if c.Disk != nil {
+		worst = c.Disk.State.Level.severity()
+	}
+	if c.Claim != nil {
+		worst = max(worst, c.ClaimState().Level.severity())
+	}
+	return worst
+}
+
+// VolumeState returns the phase of c.Volume.
+func (c chain) VolumeState() state { return phaseState(string(c.Volume.Status.Phase)) }
+
+// ClaimState returns the phase of c.Claim.
+func (c chain) ClaimState() state { return phaseState(string(c.Claim.Status.Phase)) }
+
+func phaseState(phase string) state {
+	return state{cmp.Or(map[string]level{"Bound": good, "Pending": warning, "Failed": bad, "Lost": bad}[phase], neutral), phase}
+}
+
+func diskOfEntry(e lifecycle.Status) *disk {
+	d := &disk{
+		Path: e.Path, Bytes: e.Bytes, State: state{neutral, string(e.State)}, LastWipe: e.LastWipe,
+		Reason: cmp.Or(e.Progress, e.Warning, e.Reason), Progress: progressBar(e.Progress),
+	}
+	switch {
+	case e.State == lifecycle.StateFailed, e.State == lifecycle.StateVanished && e.PV != "":
+		d.State.Level = bad
+	case e.State == lifecycle.StateHeld, e.State == lifecycle.StateCleaning, e.Warning != "":
+		d.State.Level = warning
+	case e.State == lifecycle.StateBound:
+		d.State.Level = good
+	}
+	return d
+}
+
+// needsExplanation reports whether the events of a local volume say what is happening to it.
+func needsExplanation(pv *v1.PersistentVolume) bool {
+	phase := pv.Status.Phase
+	return pv.Spec.Local != nil && (phase == v1.VolumeReleased || phase == v1.VolumeFailed || pv.Annotations[localpv.AnnCondition] != "")
+}
+
+// diskOfVolume returns nil unless the volume is local.
+func diskOfVolume(pv *v1.PersistentVolume, events []v1.Event) *disk {
+	if pv.Spec.Local == nil {
+		return nil
+	}
+	e := lifecycle.Status{Path: pv.Spec.Local.Path, PV: pv.Name, Bytes: pv.Spec.Capacity.Storage().Value(), Warning: pv.Annotations[localpv.AnnCondition]}
+	e.State = cmp.Or(map[v1.PersistentVolumePhase]lifecycle.State{
+		v1.VolumeBound: lifecycle.StateBound, v1.VolumeReleased: lifecycle.StateReleased, v1.VolumeFailed: lifecycle.StateFailed,
+	}[pv.Status.Phase], lifecycle.StateOffered)
+	if proof, ok := pv.Annotations[localpv.AnnLastWipe]; ok && json.Unmarshal([]byte(proof), &e.LastWipe) != nil {
+		e.LastWipe = nil
+	}
+	if needsExplanation(pv) {
+		own := slices.DeleteFunc(slices.Clone(events), func(event v1.Event) bool { return event.InvolvedObject.UID != pv.UID })
+		switch latest := eventMoments(own); {
+		case len(latest) == 0:
+		case latest[0].State.Text == lifecycle.ReasonCleaning:
+			e.State, e.Progress = lifecycle.StateCleaning, latest[0].Detail
+		case latest[0].State.Level == warning:
+			e.Warning = latest[0].Detail
+		default:
+			e.Reason = latest[0].Detail
+		}
+	}
+	d := diskOfEntry(e)
+	d.Node = affinityNode(pv)
+	return d
+}
+
+// affinityNode returns the node that a local volume is on, if its affinity names one.
+func affinityNode(pv *v1.PersistentVolume) string {
+	if pv.Spec.NodeAffinity == nil || pv.Spec.NodeAffinity.Required == nil {
+		return ""
+	}
+	for _, term := range pv.Spec.NodeAffinity.Required.NodeSelectorTerms {
+		for _, r := range slices.Concat(term.MatchExpressions, term.MatchFields) {
+			if (r.Key == v1.LabelHostname || r.Key == metav1.ObjectNameField) && r.Operator == v1.NodeSelectorOpIn && len(r.Values) == 1 {
+				return r.Values[0]
+			}
+		}
+	}
+	return ""
+}
+
+var percentage = regexp.MustCompile(`\b(\d{1,3})%`)
+
+// progressBar returns the bar for a wipe's progress, such as "zeroing: 40%", or nil.
+func progressBar(progress string) *bar {
+	match := percentage.FindStringSubmatch(progress)
+	if match == nil {
+		return nil
+	}
+	percent, _ := strconv.Atoi(match[1]) // they are digits
+	return &bar{Percent: percent, Level: neutral}
+}

@@ -1,0 +1,119 @@
+package dashboard
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/holdfast-dev/holdfast/internal/cli/top"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+)
+
+// never is the time until full of a volume that is not filling.
+const never = time.Duration(math.MaxInt64)
+
+// A volumeRow is the usage of a claim or of a pod's ephemeral volume.
+type volumeRow struct {
+	Namespace, Name string
+	Kind            string // of an ephemeral volume; empty for a claim
+	Pod, Node       string
+	Used, Size      string
+	Fill            *bar
+	Growth, FullIn  string
+	Method          string
+	Stale           bool
+	Measured        time.Time
+
+	untilFull time.Duration
+}
+
+// setUsage fills in what is known. The fill is used / (used + available), as in df.
+func (r *volumeRow) setUsage(used, available, capacity *int64) {
+	if used != nil && available != nil {
+		r.Used, r.Size, r.Fill = formatBytes(*used), formatBytes(*used+*available), newBar(*used, *used+*available)
+	} else if capacity != nil {
+		r.Size = formatBytes(*capacity)
+	}
+}
+
+func claimRows(volumes []v1alpha1.VolumeMetrics) []volumeRow {
+	rows := make([]volumeRow, len(volumes))
+	for i, v := range volumes {
+		row := volumeRow{Namespace: v.Namespace, Name: v.Name, Measured: v.Timestamp.Time, untilFull: never}
+		row.setUsage(v.UsedBytes, v.AvailableBytes, v.CapacityBytes)
+		if len(v.Mounts) > 0 {
+			row.Pod, row.Node = v.Mounts[0].PodName, v.Mounts[0].NodeName
+		}
+		if g := v.Growth; g != nil {
+			row.Growth = formatGrowth(g.BytesPerSecond)
+			if g.TimeUntilFull != nil {
+				row.untilFull, row.FullIn = g.TimeUntilFull.Duration, formatSpan(g.TimeUntilFull.Duration)
+			}
+		}
+		rows[i] = row
+	}
+	return rows
+}
+
+func formatGrowth(bytesPerSecond float64) string {
+	switch perHour := int64(bytesPerSecond * time.Hour.Seconds()); {
+	case perHour > 0:
+		return "+" + formatBytes(perHour) + "/h"
+	case perHour < 0:
+		return "−" + formatBytes(-perHour) + "/h"
+	default:
+		return "steady"
+	}
+}
+
+// withKubeletVolumes adds the methods of measurement to claims, and the volumes that only a kubelet
+// knows. Volumes that project API objects are left out: nothing writes to them.
+func withKubeletVolumes(rows []volumeRow, volumes []top.Volume) []volumeRow {
+	claims := map[cache.ObjectName]int{}
+	for i, row := range rows {
+		claims[cache.NewObjectName(row.Namespace, row.Name)] = i
+	}
+	signed := func(n *uint64) *int64 {
+		if n == nil {
+			return nil
+		}
+		return new(int64(*n))
+	}
+	for _, v := range volumes {
+		if slices.Contains([]string{"configMap", "secret", "projected", "downwardAPI"}, v.Kind) {
+			continue
+		}
+		row := volumeRow{
+			Namespace: v.PodRef.Namespace, Name: v.Name, Kind: cmp.Or(v.Kind, "volume"), Pod: v.PodRef.Name, Node: v.NodeName,
+			Method: v.Method, Stale: v.Stale, Measured: v.Time.Time, untilFull: never,
+		}
+		if v.PVCRef != nil {
+			claim := cache.NewObjectName(v.PVCRef.Namespace, v.PVCRef.Name)
+			if i, known := claims[claim]; known {
+				rows[i].Method, rows[i].Stale = v.Method, v.Stale
+				continue
+			}
+			row.Name, row.Kind, claims[claim] = claim.Name, "", len(rows)
+		}
+		row.setUsage(signed(v.UsedBytes), signed(v.AvailableBytes), signed(v.CapacityBytes))
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// sortByUrgency puts full volumes first, then those that fill soonest, then the fullest.
+func sortByUrgency(rows []volumeRow) {
+	left := func(r volumeRow) time.Duration {
+		if r.Fill.share() >= 100 {
+			return 0
+		}
+		return r.untilFull
+	}
+	slices.SortFunc(rows, func(a, b volumeRow) int {
+		return cmp.Or(cmp.Compare(left(a), left(b)), b.Fill.share()-a.Fill.share(),
+			cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Pod, b.Pod))
+	})
+}

@@ -1,0 +1,72 @@
+package statusapi
+
+import (
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/manifest"
+	"github.com/holdfast-dev/holdfast/internal/lib/regularfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/textfile"
+)
+
+// maxExcerpt bounds an excerpt, in bytes: a JSON manifest may be a single line.
+const maxExcerpt = 200
+
+// The documents in question may not parse, so they are judged by their text.
+var (
+	// secretMark matches what a Secret has even if its kind is misspelled.
+	secretMark = regexp.MustCompile(`(?im)kind["']?\s*:\s*["']?secret|stringData|secretGenerator|(^|[\s{,"'])data["']?\s*:`)
+	// publicKind matches a document that is known not to be a Secret despite its data field.
+	publicKind = regexp.MustCompile(`(?m)^kind:\s*ConfigMap\s*$`)
+	anyKind    = regexp.MustCompile(`(?m)^kind:`)
+	// envValue matches a line with a literal environment variable, which is often a password.
+	envValue = regexp.MustCompile(`(?i)\bvalue\b`)
+)
+
+// ReadFile returns the text of a file in the manifest directory, or "" if it cannot be read.
+func ReadFile(dir, file string) string {
+	if !filepath.IsAbs(file) {
+		file = filepath.Join(dir, file)
+	}
+	if relative, err := filepath.Rel(dir, file); err != nil || !filepath.IsLocal(relative) {
+		return ""
+	}
+	data, _, err := regularfile.ReadAll(file, manifest.MaxFileSize)
+	if err == nil {
+		data, err = textfile.Decode(data)
+	}
+	if err != nil {
+		return ""
+	}
+	return string(data)
+}
+
+// excerpt returns a line of a manifest, counted from 1, unless it may hold a secret.
+func excerpt(text string, line int) (_ string, withheld bool) {
+	lines := strings.Split(text, "\n")
+	if line > len(lines) {
+		return "", false
+	}
+	first, last := line-1, line
+	for first > 0 && !strings.HasPrefix(lines[first], "---") {
+		first--
+	}
+	for last < len(lines) && !strings.HasPrefix(lines[last], "---") {
+		last++
+	}
+	document := strings.Join(lines[first:last], "\n")
+	kinds := len(anyKind.FindAllString(document, 2))
+	if kinds != 1 {
+		document = text // a separator may be missing or misplaced
+	}
+	public := kinds == 1 && publicKind.MatchString(document)
+	if !public && secretMark.MatchString(document) || envValue.MatchString(lines[line-1]) {
+		return "", true
+	}
+	shown := lines[line-1]
+	if len(shown) > maxExcerpt {
+		shown = strings.ToValidUTF8(shown[:maxExcerpt], "") + "…"
+	}
+	return shown, false
+}
