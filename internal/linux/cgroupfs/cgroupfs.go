@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -43,7 +44,7 @@ type Reading struct {
 	Memory          Value // bytes, including reclaimable page cache
 	WorkingSet      Value // bytes, excluding inactive page cache
 	RSS             Value // bytes of anonymous memory
-	MemoryLimit     Value // bytes; unknown if unlimited
+	MemoryLimit     Value // bytes; unknown if the cgroup has no limit of its own
 	PageFaults      Value
 	MajorPageFaults Value
 
@@ -147,11 +148,17 @@ func (t *Tree) readV1(s *scratch, group string, r *Reading, all bool) {
 		values := s.stat(stat, v1Names)
 		r.setWorkingSet(values[0])
 		r.RSS, r.PageFaults, r.MajorPageFaults = values[1], values[2], values[3]
-		r.MemoryLimit = bounded(values[4])
+		// The hierarchical limits may be a parent's. They only save reading files that say "unlimited".
+		memoryLimited, swapLimited := bounded(values[4]).Known, bounded(values[6]).Known
+		if memoryLimited {
+			r.MemoryLimit = bounded(s.number(t.dirs["memory"], group, "memory.limit_in_bytes"))
+		}
 		if all {
 			r.Swap = values[5]
-			if limit := bounded(values[6]); limit.Known && r.MemoryLimit.Known && limit.N >= r.MemoryLimit.N {
-				r.SwapLimit = Value{limit.N - r.MemoryLimit.N, true} // the kernel's limit covers memory plus swap
+		}
+		if all && swapLimited && r.MemoryLimit.Known {
+			if both := bounded(s.number(t.dirs["memory"], group, "memory.memsw.limit_in_bytes")); both.Known && both.N >= r.MemoryLimit.N {
+				r.SwapLimit = Value{both.N - r.MemoryLimit.N, true} // the kernel's limit covers memory plus swap
 			}
 		}
 	}
@@ -172,6 +179,9 @@ func (t *Tree) readV2(s *scratch, group string, r *Reading, all bool) {
 	r.MemoryLimit = bounded(s.number(dir, group, "memory.max"))
 	if stat := s.file(dir, group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v2Names)
+		if anon, file := values[1], values[4]; group == "/" && !r.Memory.Known && anon.Known && file.Known {
+			r.Memory = Value{anon.N + file.N, true} // the root has no memory.current; v1 reports this sum
+		}
 		r.setWorkingSet(values[0])
 		r.RSS, r.PageFaults, r.MajorPageFaults = values[1], values[2], values[3]
 	}
@@ -211,17 +221,31 @@ func bounded(v Value) Value {
 	return v
 }
 
-// Processes returns the PIDs in a cgroup, excluding those in its descendants.
+// Processes returns the PIDs in a cgroup or, if it has none, those in its descendants. With cgroup
+// v2, crun and systemd move a container's processes one level down.
 func (t *Tree) Processes(group string) ([]int, error) {
 	dir := t.dirs[""]
 	if !t.unified {
 		dir = t.dirs["memory"]
 	}
 	s := t.scratch.Get().(*scratch)
-	defer t.scratch.Put(s)
 	ids, ok := s.numbers(dir, group, "cgroup.procs")
+	t.scratch.Put(s)
 	if !ok {
 		return nil, fmt.Errorf("read processes of cgroup %s: %w", group, fs.ErrNotExist)
+	}
+	if len(ids) > 0 {
+		return ids, nil
+	}
+	entries, err := os.ReadDir(filepath.Join(dir, group))
+	if err != nil {
+		return nil, fmt.Errorf("read processes of cgroup %s: %w", group, err)
+	}
+	for _, e := range entries {
+		if e.IsDir() {
+			below, _ := t.Processes(filepath.Join(group, e.Name())) // it may have been removed
+			ids = append(ids, below...)
+		}
 	}
 	return ids, nil
 }

@@ -52,6 +52,7 @@ func TestRead(t *testing.T) {
 		"memory/g/memory.usage_in_bytes": "1000000\n",
 		"memory/g/memory.stat": "cache 1\nrss 2\ninactive_file 3\nhierarchical_memory_limit 2000000\nhierarchical_memsw_limit 5000000\n" +
 			"total_rss 400000\ntotal_swap 70\ntotal_pgfault 8\ntotal_pgmajfault 9\ntotal_inactive_file 100000\n",
+		"memory/g/memory.limit_in_bytes": "2000000\n", "memory/g/memory.memsw.limit_in_bytes": "5000000\n",
 		"pids/g/pids.current": "12\n",
 	}
 	for name, test := range map[string]struct {
@@ -73,6 +74,14 @@ func TestRead(t *testing.T) {
 			"memory/g/memory.usage_in_bytes": "10\n",
 			"memory/g/memory.stat":           "hierarchical_memory_limit 9223372036854771712\nhierarchical_memsw_limit 9223372036854771712\ntotal_inactive_file 20\n",
 		}, "/g", Reading{Memory: known(10), WorkingSet: known(0)}},
+		"v1 below a limited parent": {false, v1, map[string]string{
+			"memory/g/memory.usage_in_bytes": "10\n",
+			"memory/g/memory.stat":           "hierarchical_memory_limit 2000\nhierarchical_memsw_limit 3000\n",
+			"memory/g/memory.limit_in_bytes": "9223372036854771712\n",
+		}, "/g", Reading{Memory: known(10)}},
+		"v2, memory of the root cgroup": {true, []string{""}, map[string]string{"/memory.stat": "anon 300\nfile 500\ninactive_file 100\nslab 9000\n"}, "/", Reading{
+			Memory: known(800), WorkingSet: known(700), RSS: known(300),
+		}},
 		"v2": {true, []string{""}, map[string]string{
 			"/g/cpu.stat": "usage_usec 7\nuser_usec 3\n", "/g/memory.current": "1000\n", "/g/memory.max": "2000\n",
 			"/g/memory.stat":         "anon 300\nfile 5\ninactive_file 100\npgfault 4\npgmajfault 1\n",
@@ -130,8 +139,10 @@ func TestMissing(t *testing.T) {
 }
 
 func TestProcesses(t *testing.T) {
-	tree := fake(t, true, []string{""}, map[string]string{"/g/cgroup.procs": strings.Repeat("123456\n", 10_000), "/e/cgroup.procs": ""})
-	for group, want := range map[string]int{"/g": 10_000, "/e": 0} {
+	tree := fake(t, true, []string{""}, map[string]string{
+		"/g/cgroup.procs": strings.Repeat("123456\n", 10_000), "/e/cgroup.procs": "", "/n/cgroup.procs": "", "/n/container/cgroup.procs": "123456\n",
+	})
+	for group, want := range map[string]int{"/g": 10_000, "/e": 0, "/n": 1} {
 		if got, err := tree.Processes(group); err != nil || len(got) != want || want > 0 && got[want-1] != 123456 {
 			t.Errorf("%s: %d, %v; want %d", group, len(got), err, want)
 		}

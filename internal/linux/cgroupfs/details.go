@@ -21,6 +21,11 @@ type Details struct {
 	MemoryReservation     Value // bytes protected from reclaim; unknown if unset
 	OOMKills              Value // processes killed by the OOM killer
 
+	ActiveFile, InactiveFile Value // bytes of page cache on each LRU list
+	// Only in v2: bytes waiting for and under writeback, pages that reclaim scanned and freed, and
+	// pages that were needed again after reclaim.
+	Dirty, Writeback, Scanned, Reclaimed, RefaultedFile, RefaultedAnon Value
+
 	Shares    Value // CPU weight in v1 shares, also on v2
 	Quota     Value // microseconds of CPU time per period; unknown if unlimited
 	Period    Value // microseconds
@@ -38,8 +43,11 @@ type DeviceIO struct {
 
 // The keys that ReadDetails reads from flat keyed files.
 var (
-	v1DetailNames    = []string{"total_cache", "total_mapped_file"}
-	v2DetailNames    = []string{"file", "file_mapped", "kernel"}
+	v1DetailNames = []string{"total_cache", "total_mapped_file", "total_active_file", "total_inactive_file"}
+	v2DetailNames = []string{
+		"file", "file_mapped", "kernel", "active_file", "inactive_file",
+		"file_dirty", "file_writeback", "pgscan", "pgsteal", "workingset_refault_file", "workingset_refault_anon",
+	}
 	v1ThrottleNames  = []string{"nr_periods", "nr_throttled", "throttled_time"}
 	v2CPUDetailNames = []string{"nr_periods", "nr_throttled", "throttled_usec", "user_usec", "system_usec"}
 	v1OOMNames       = []string{"oom_kill"}
@@ -76,7 +84,7 @@ func (t *Tree) detailsV1(s *scratch, group string, d *Details) {
 	}
 	if stat := s.file(memory, group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v1DetailNames)
-		d.Cache, d.Mapped = values[0], values[1]
+		d.Cache, d.Mapped, d.ActiveFile, d.InactiveFile = values[0], values[1], values[2], values[3]
 	}
 	d.Kernel = s.number(memory, group, "memory.kmem.usage_in_bytes")
 	d.MaxMemory = s.number(memory, group, "memory.max_usage_in_bytes")
@@ -110,7 +118,9 @@ func (t *Tree) detailsV2(s *scratch, group string, d *Details) {
 	}
 	if stat := s.file(dir, group, "memory.stat"); stat != nil {
 		values := s.stat(stat, v2DetailNames)
-		d.Cache, d.Mapped, d.Kernel = values[0], values[1], values[2]
+		d.Cache, d.Mapped, d.Kernel, d.ActiveFile, d.InactiveFile = values[0], values[1], values[2], values[3], values[4]
+		d.Dirty, d.Writeback, d.Scanned, d.Reclaimed = values[5], values[6], values[7], values[8]
+		d.RefaultedFile, d.RefaultedAnon = values[9], values[10]
 	}
 	d.MaxMemory = s.number(dir, group, "memory.peak")
 	d.MemoryReservation = s.number(dir, group, "memory.min")

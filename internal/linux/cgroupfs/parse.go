@@ -7,7 +7,7 @@ var (
 	v1Names = []string{
 		"total_inactive_file", "total_rss", "total_pgfault", "total_pgmajfault", "hierarchical_memory_limit", "total_swap", "hierarchical_memsw_limit",
 	}
-	v2Names    = []string{"inactive_file", "anon", "pgfault", "pgmajfault"}
+	v2Names    = []string{"inactive_file", "anon", "pgfault", "pgmajfault", "file"}
 	v2CPUNames = []string{"usage_usec"}
 )
 

@@ -10,7 +10,7 @@ import (
 type scratch struct {
 	path   []byte
 	data   []byte
-	values [8]Value
+	values [12]Value
 }
 
 // file returns the content of a cgroup file, truncated to the buffer, or nil if it cannot be read.
