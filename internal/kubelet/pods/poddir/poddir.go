@@ -60,17 +60,19 @@ func (f *Dirs) WriteHosts(uid types.UID, content []byte) (string, error) {
 		return "", err
 	}
 	path := criconfig.HostsPath(f.root, uid)
-	if have, err := os.ReadFile(path); err == nil {
-		if bytes.Equal(have, content) {
-			return path, nil
-		}
-		return path, errors.Join(os.WriteFile(path, content, 0o644), os.Chmod(path, 0o644)) //nolint:gosec // containers of any user read it
+	// The pod can write to the file, so it may be of any size.
+	switch have, err := f.ReadIn(filepath.Dir(path), filepath.Base(path), int64(len(content))); {
+	case errors.Is(err, fs.ErrNotExist):
+		return path, atomicfile.Write(path, content, 0o644)
+	case err == nil && bytes.Equal(have, content):
+		return path, nil
 	}
-	return path, atomicfile.Write(path, content, 0o644)
+	return path, errors.Join(os.WriteFile(path, content, 0o644), os.Chmod(path, 0o644)) //nolint:gosec // containers of any user read it
 }
 
 // TerminationLog creates the empty termination message file for one attempt of a container. The
-// file is world-writable, because the container's user is not known here.
+// file is world-writable, because the container's user is not known here. Only the previous
+// attempt's file is retained, so that a crash loop does not use up the pod's ephemeral storage.
 func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (string, error) {
 	if err := checkNames(string(uid), container); err != nil {
 		return "", err
@@ -80,10 +82,19 @@ func (f *Dirs) TerminationLog(uid types.UID, container string, attempt int32) (s
 		return "", err
 	}
 	path := filepath.Join(dir, fmt.Sprint(attempt))
-	// An existing file belongs to a container that never ran. Remove it so that a symlink is not
-	// followed.
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	// An existing file of this attempt belongs to a container that never ran. Remove it too, so that a
+	// symlink is not followed.
+	existing, err := os.ReadDir(dir)
+	if err != nil {
 		return "", err
+	}
+	for _, e := range existing {
+		if e.Name() == fmt.Sprint(attempt-1) {
+			continue
+		}
+		if err := os.Remove(filepath.Join(dir, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", err
+		}
 	}
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o666) //nolint:gosec // see above
 	if err != nil {
