@@ -1,0 +1,82 @@
+package diskusage
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+// openFile creates a file of 64 KiB and returns it with its inode number.
+func openFile(t *testing.T, path string) (*os.File, uint64) {
+	t.Helper()
+	f, err := os.Create(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	var s unix.Stat_t
+	_, err = f.Write(bytes.Repeat([]byte("x"), 64<<10))
+	if err := errors.Join(err, unix.Fstat(int(f.Fd()), &s)); err != nil {
+		t.Fatal(err)
+	}
+	return f, s.Ino
+}
+
+// isListed reports whether DeletedFiles finds a file of openFile in this process.
+func isListed(t *testing.T, inode uint64) bool {
+	t.Helper()
+	files, err := DeletedFiles(t.Context(), os.Getpid())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.ContainsFunc(files, func(f DeletedFile) bool { return f.ID.inode == inode && f.Bytes > 0 && f.Mount.Type != "" })
+}
+
+func TestDeletedFiles(t *testing.T) {
+	dir := t.TempDir()
+	deleted, deletedInode := openFile(t, filepath.Join(dir, "deleted"))
+	linked, linkedInode := openFile(t, filepath.Join(dir, "linked"))
+	_, namedInode := openFile(t, filepath.Join(dir, "named (deleted)"))
+	if err := errors.Join(os.Remove(deleted.Name()), os.Link(linked.Name(), filepath.Join(dir, "link")), os.Remove(linked.Name())); err != nil {
+		t.Fatal(err)
+	}
+	if got := [3]bool{isListed(t, deletedInode), isListed(t, linkedInode), isListed(t, namedInode)}; got != [3]bool{true} {
+		t.Errorf("listed: deleted %v, with another link %v, with a misleading name %v", got[0], got[1], got[2])
+	}
+}
+
+func TestDeletedFileThatIsOnlyMapped(t *testing.T) {
+	testenv.Need(t, "root") // for /proc/PID/map_files
+	f, inode := openFile(t, filepath.Join(t.TempDir(), "mapped"))
+	mapping, err := unix.Mmap(int(f.Fd()), 0, 4096, unix.PROT_READ, unix.MAP_SHARED)
+	if err := errors.Join(err, os.Remove(f.Name()), f.Close()); err != nil {
+		t.Fatal(err)
+	}
+	mapped := isListed(t, inode)
+	if err := unix.Munmap(mapping); err != nil {
+		t.Fatal(err)
+	}
+	if unmapped := isListed(t, inode); !mapped || unmapped {
+		t.Errorf("listed while mapped: %v; afterwards: %v", mapped, unmapped)
+	}
+}
+
+func FuzzDeletedMappings(f *testing.F) {
+	f.Add("00400000-00452000 r-xp 00000000 08:02 173521 /a b (deleted)\n../..-1 x (deleted)\n")
+	valid := regexp.MustCompile(`^(0|[1-9a-f][0-9a-f]*)-(0|[1-9a-f][0-9a-f]*)$`)
+	f.Fuzz(func(t *testing.T, maps string) {
+		for _, name := range deletedMappings(maps) {
+			if !valid.MatchString(name) {
+				t.Errorf("%q is no name in map_files", name)
+			}
+		}
+	})
+}
