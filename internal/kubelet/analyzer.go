@@ -4,9 +4,11 @@ import (
 	"path/filepath"
 	"strings"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/hoststats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/podfiles"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/volumestats"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/volumes/volumehost"
@@ -18,6 +20,7 @@ import (
 // analyzerGroup measures the resource usage of the node, its pods and their volumes.
 type analyzerGroup struct {
 	volumeStats *volumestats.Analyzer
+	podFiles    *podfiles.Meter
 	stats       *stats.Collector
 }
 
@@ -40,6 +43,17 @@ func newAnalyzerGroup(e *env, resources *resourceGroup, volumes *volumeGroup, po
 	})
 	pods.changed.subscribe(volumeStats.Trigger)
 
+	podFiles := podfiles.New(podfiles.Config{
+		Dir:      e.Dir,
+		Pods:     pods.loop.Specs,
+		Statuses: e.runtime.cache,
+		Runtime:  e.runtime.client,
+		Processes: func(pod *v1.Pod, id string) ([]int, error) {
+			return cgroups.Processes(resources.cgroups.Container(resources.cgroups.Group(pod), id))
+		},
+		Log: e.logger("podfiles"),
+	})
+
 	collector := stats.New(stats.Config{
 		Node:          e.NodeName,
 		Dir:           e.Dir,
@@ -53,10 +67,11 @@ func newAnalyzerGroup(e *env, resources *resourceGroup, volumes *volumeGroup, po
 		PodGroups:     resources.cgroups,
 		Logs:          pods.dirs,
 		Volumes:       volumeStats,
+		Files:         podFiles,
 		Metrics:       e.Metrics,
 		Log:           e.logger("stats"),
 	})
-	return &analyzerGroup{volumeStats: volumeStats, stats: collector}, nil
+	return &analyzerGroup{volumeStats: volumeStats, podFiles: podFiles, stats: collector}, nil
 }
 
 // volumePaths provides the paths of both filesystem and block volumes.

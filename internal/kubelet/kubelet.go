@@ -114,6 +114,7 @@ func (k *Kubelet) Run(ctx context.Context) error {
 	components.Add("pod workers", k.pods.workers.Run)
 
 	// These observe the pods or send requests to the workers, and stop before the workers do.
+	components.Add("pod files", k.analyzer.podFiles.Run)
 	components.Add("evictions", k.reclaim.evictions.Run)
 	components.Add("volume stats", k.analyzer.volumeStats.Run)
 	components.Add("stats", k.analyzer.stats.Run)

@@ -54,6 +54,8 @@ func newReclaimGroup(e *env, resources *resourceGroup, pods *podGroup, analyzer 
 		PodMemory:  resources.cgroups.AllocatableMemory(),
 		Logs:       pods.dirs,
 		Volumes:    analyzer.volumeStats,
+		Files:      analyzer.podFiles,
+		IsRunning:  e.runtime.isContainerRunning,
 		Workers:    pods.workers,
 		Statuses:   pods.statuses,
 		Known:      pods.loop.Synced(),

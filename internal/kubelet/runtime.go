@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"google.golang.org/grpc"
 	"k8s.io/apimachinery/pkg/types"
@@ -65,6 +66,13 @@ func (g *runtimeGroup) listed() bool { return g.pleg.Healthy() == nil }
 func (g *runtimeGroup) isRunning(uid types.UID) bool {
 	status, err := g.cache.Get(uid)
 	return err == nil && status.Running()
+}
+
+// isContainerRunning reports whether a pod's container is running.
+func (g *runtimeGroup) isContainerRunning(uid types.UID, id string) bool {
+	status, err := g.cache.Get(uid)
+	return err == nil && status != nil &&
+		slices.ContainsFunc(status.Containers, func(c observed.ContainerStatus) bool { return c.ID == id && c.State == observed.Running })
 }
 
 // runningContainers returns the cached status of every running container.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/stats"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
@@ -71,7 +72,7 @@ func newWorld() *world {
 func (w *world) config() stats.Config {
 	return stats.Config{
 		Node: "node", Dir: "/", Pods: func() []*v1.Pod { return w.pods }, Statuses: w, Groups: w, PodGroups: w, Machine: w, Runtime: w, RuntimeSocket: "/run/runtime.sock",
-		Logs: w, Volumes: w, Log: slog.New(slog.DiscardHandler), Period: time.Hour,
+		Logs: w, Volumes: w, Files: w, Log: slog.New(slog.DiscardHandler), Period: time.Hour,
 	}
 }
 
@@ -111,8 +112,18 @@ func (w *world) Filesystem(string) (statsapi.FsStats, uint64, error) {
 	return statsapi.FsStats{CapacityBytes: new(uint64(1 << 40)), AvailableBytes: new(uint64(1 << 39)), Inodes: new(uint64(1 << 24)), InodesFree: new(uint64(1 << 23))}, 1, nil
 }
 
-func (w *world) Network(int) ([]statsapi.InterfaceStats, error) {
-	return []statsapi.InterfaceStats{{Name: "eth0", RxBytes: new(uint64(123_456)), RxErrors: new(uint64(0)), TxBytes: new(uint64(654_321)), TxErrors: new(uint64(0))}}, nil
+func (w *world) Interfaces(int) ([]cadvisormetrics.Interface, error) {
+	traffic := cadvisormetrics.Traffic{Bytes: new(uint64(123_456)), Errors: new(uint64(0))}
+	return []cadvisormetrics.Interface{{Name: "eth0", Received: traffic, Sent: traffic}}, nil
+}
+
+func (w *world) DefaultInterface() string        { return "eth0" }
+func (w *world) Usage(types.UID) ephemeral.Usage { return ephemeral.Usage{} }
+
+func (w *world) ImageOfSandbox(context.Context, string) (string, error) { return "pause", nil }
+
+func (w *world) SandboxNetwork(context.Context, string) (*runtimeapi.NetworkUsage, error) {
+	return &runtimeapi.NetworkUsage{}, nil
 }
 
 func (w *world) BootTime() (time.Time, error) { return time.Unix(1_700_000_000, 0), nil }
@@ -130,9 +141,8 @@ func (w *world) Listener(context.Context, string) (int, error) { return 1, nil }
 func (w *world) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 	return nil, v1.NodeSystemInfo{}, nil
 }
-func (w *world) Interfaces(int) ([]cadvisormetrics.Interface, error) { return nil, nil }
-func (w *world) Files(int) (cadvisormetrics.Files, error)            { return cadvisormetrics.Files{}, nil }
-func (w *world) Device(uint32, uint32) string                        { return "" }
+func (w *world) Files(int) (cadvisormetrics.Files, error) { return cadvisormetrics.Files{}, nil }
+func (w *world) Device(uint32, uint32) string             { return "" }
 
 func (w *world) DeviceStats(string) (cadvisormetrics.Device, bool, error) {
 	return cadvisormetrics.Device{}, false, nil

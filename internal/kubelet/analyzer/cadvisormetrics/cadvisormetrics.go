@@ -24,12 +24,13 @@ type Group struct {
 
 	// Set for containers and sandboxes. A sandbox has no Container.
 	Name      string // runtime ID
-	Image     string // as in the pod spec
+	Image     string // as in the pod spec, or the sandbox's
 	Container string // as in the pod spec
 	// Set for containers, sandboxes and pods.
 	Namespace, Pod string
 
-	Start     time.Time // zero if unknown
+	Created, Start time.Time // zero if unknown
+
 	Reading   cgroupfs.Reading
 	Details   cgroupfs.Details
 	Processes cgroupfs.Value
@@ -74,8 +75,8 @@ type Interface struct {
 	Received, Sent Traffic
 }
 
-// Traffic counts one direction since the interface was created.
-type Traffic struct{ Bytes, Packets, Errors, Dropped uint64 }
+// Traffic counts one direction since the interface was created. Unknown counters are nil.
+type Traffic struct{ Bytes, Packets, Errors, Dropped *uint64 }
 
 // Append appends all series to dst in the Prometheus text format.
 func Append(dst []byte, machine *Machine, groups []Group) []byte {
@@ -166,6 +167,13 @@ func (w *writer) pointer(n *uint64, more ...string) {
 	}
 }
 
+// time writes t in seconds since the Unix epoch, if it is known.
+func (w *writer) time(t time.Time) {
+	if t.Unix() > 0 {
+		w.value(float64(t.UnixMilli()) / 1000)
+	}
+}
+
 func appendHeader(dst []byte, name, kind, help string) []byte {
 	dst = append(append(append(append(dst, "# HELP "...), name...), ' '), help...)
 	return append(append(append(append(append(dst, "\n# TYPE "...), name...), ' '), kind...), '\n')
@@ -197,6 +205,3 @@ func limit(v cgroupfs.Value) float64 {
 	}
 	return float64(v.N)
 }
-
-// seconds converts t to seconds since the Unix epoch.
-func seconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }

@@ -39,13 +39,13 @@ func groups() []Group {
 			ID: "/", Start: time.Unix(1_600_000_000, 0), Reading: cgroupfs.Reading{Time: at, CPU: known(9e9)},
 			Disks:   []Disk{{"/dev/sda1", new(uint64(40)), new(uint64(100)), new(uint64(10)), new(uint64(7))}},
 			Devices: []Device{{"/dev/sda1", cgroupfs.DeviceIO{ReadBytes: 1 << 20, WriteBytes: 2 << 20, Reads: 10, Writes: 20}, &Queue{1, 2, 3 * time.Second, 4 * time.Second, 5, 6 * time.Second, 7 * time.Second}}},
-			Network: []Interface{{"eth0", Traffic{1, 2, 3, 4}, Traffic{5, 6, 7, 8}}},
+			Network: []Interface{{"eth0", Traffic{new(uint64(1)), new(uint64(2)), new(uint64(3)), new(uint64(4))}, Traffic{new(uint64(5)), new(uint64(6)), new(uint64(7)), new(uint64(8))}}},
 		},
 		{ID: "/kubepods/podu", Namespace: "ns", Pod: "web", Reading: reading},
 		{
 			ID: "/kubepods/podu/s", Name: "s", Namespace: "ns", Pod: "web", Reading: cgroupfs.Reading{Time: at, Tasks: known(1)},
 			Devices: []Device{{"/dev/sda1", cgroupfs.DeviceIO{ReadBytes: 1 << 20, WriteBytes: 2 << 20, Reads: 10, Writes: 20}, &Queue{1, 2, 3 * time.Second, 4 * time.Second, 5, 6 * time.Second, 7 * time.Second}}},
-			Network: []Interface{{"eth0", Traffic{10, 20, 30, 40}, Traffic{50, 60, 70, 80}}},
+			Network: []Interface{{"eth0", Traffic{new(uint64(10)), new(uint64(20)), new(uint64(30)), new(uint64(40))}, Traffic{new(uint64(50)), new(uint64(60)), new(uint64(70)), new(uint64(80))}}},
 		},
 		{
 			ID: "/kubepods/podu/c", Name: "c", Namespace: "ns", Pod: "web", Container: "app", Image: `reg.example/"app"`, Start: time.UnixMilli(1_650_000_000_500),

@@ -47,6 +47,7 @@ var families = []family{
 	counter("container_cpu_user_seconds_total", "User CPU time consumed, in core-seconds", func(w *writer, g *Group) {
 		w.known(g.Details.UserCPU, nanoseconds)
 	}),
+	fixed("container_creation_time_seconds", "Creation time in seconds since the Unix epoch", func(w *writer, g *Group) { w.time(g.Created) }),
 	gauge("container_file_descriptors", "Open file descriptors", func(w *writer, g *Group) {
 		if g.Files != nil {
 			w.value(float64(g.Files.Open))
@@ -85,32 +86,40 @@ var families = []family{
 	counter("container_fs_writes_bytes_total", "Bytes written to the device", deviceValue(func(d *cgroupfs.DeviceIO) uint64 { return d.WriteBytes })),
 	counter("container_fs_writes_merged_total", "Merged writes", queueValue(func(q *Queue) float64 { return float64(q.WritesMerged) })),
 	counter("container_fs_writes_total", "Writes to the device", deviceValue(func(d *cgroupfs.DeviceIO) uint64 { return d.Writes })),
-	gauge("container_last_seen", "Time of the last sample, in seconds since the Unix epoch", func(w *writer, g *Group) { w.value(seconds(g.Reading.Time)) }),
+	gauge("container_last_seen", "Time of the last sample, in seconds since the Unix epoch", func(w *writer, g *Group) { w.time(g.Reading.Time) }),
 	gauge("container_memory_cache", "Page cache memory in bytes", func(w *writer, g *Group) { w.known(g.Details.Cache, bytesUnit) }),
 	counter("container_memory_events_high_total", "Number of times the container was throttled at memory.high", func(w *writer, g *Group) { w.known(g.Details.HighHits, 1) }),
 	counter("container_memory_events_max_total", "Number of times memory usage reached the limit", func(w *writer, g *Group) { w.known(g.Details.LimitHits, 1) }),
 	counter("container_memory_failcnt", "Number of times memory usage reached the limit", func(w *writer, g *Group) { w.known(g.Details.LimitHits, 1) }),
 	counter("container_memory_failures_total", "Page faults", func(w *writer, g *Group) {
-		for _, scope := range g.scopes() {
+		for _, scope := range [...]string{"container", "hierarchy"} { // equal, as in cAdvisor
 			w.known(g.Reading.PageFaults, 1, "failure_type", "pgfault", "scope", scope)
 			w.known(g.Reading.MajorPageFaults, 1, "failure_type", "pgmajfault", "scope", scope)
 		}
 	}),
+	gauge("container_memory_file_dirty_bytes", "Page cache waiting for writeback, in bytes", func(w *writer, g *Group) { w.known(g.Details.Dirty, bytesUnit) }),
+	gauge("container_memory_file_writeback_bytes", "Page cache under writeback, in bytes", func(w *writer, g *Group) { w.known(g.Details.Writeback, bytesUnit) }),
 	gauge("container_memory_kernel_usage", "Kernel memory charged to the cgroup, in bytes", func(w *writer, g *Group) { w.known(g.Details.Kernel, bytesUnit) }),
 	gauge("container_memory_mapped_file", "Size of memory-mapped files in bytes", func(w *writer, g *Group) { w.known(g.Details.Mapped, bytesUnit) }),
 	gauge("container_memory_max_usage_bytes", "Peak memory usage in bytes", func(w *writer, g *Group) { w.known(g.Details.MaxMemory, bytesUnit) }),
+	counter("container_memory_pgscan_total", "Pages scanned by reclaim", func(w *writer, g *Group) { w.known(g.Details.Scanned, 1) }),
+	counter("container_memory_pgsteal_total", "Pages freed by reclaim", func(w *writer, g *Group) { w.known(g.Details.Reclaimed, 1) }),
 	gauge("container_memory_rss", "Anonymous memory in bytes", func(w *writer, g *Group) { w.known(g.Reading.RSS, bytesUnit) }),
 	gauge("container_memory_swap", "Swap usage in bytes", func(w *writer, g *Group) { w.known(g.Reading.Swap, bytesUnit) }),
+	gauge("container_memory_total_active_file_bytes", "Active page cache in bytes", func(w *writer, g *Group) { w.known(g.Details.ActiveFile, bytesUnit) }),
+	gauge("container_memory_total_inactive_file_bytes", "Inactive page cache in bytes", func(w *writer, g *Group) { w.known(g.Details.InactiveFile, bytesUnit) }),
 	gauge("container_memory_usage_bytes", "Memory usage in bytes, including the page cache", func(w *writer, g *Group) { w.known(g.Reading.Memory, bytesUnit) }),
 	gauge("container_memory_working_set_bytes", "Working set in bytes", func(w *writer, g *Group) { w.known(g.Reading.WorkingSet, bytesUnit) }),
-	counter("container_network_receive_bytes_total", "Bytes received", received(func(t *Traffic) uint64 { return t.Bytes })),
-	counter("container_network_receive_errors_total", "Errors while receiving", received(func(t *Traffic) uint64 { return t.Errors })),
-	counter("container_network_receive_packets_dropped_total", "Packets dropped while receiving", received(func(t *Traffic) uint64 { return t.Dropped })),
-	counter("container_network_receive_packets_total", "Packets received", received(func(t *Traffic) uint64 { return t.Packets })),
-	counter("container_network_transmit_bytes_total", "Bytes sent", sent(func(t *Traffic) uint64 { return t.Bytes })),
-	counter("container_network_transmit_errors_total", "Errors while sending", sent(func(t *Traffic) uint64 { return t.Errors })),
-	counter("container_network_transmit_packets_dropped_total", "Packets dropped while sending", sent(func(t *Traffic) uint64 { return t.Dropped })),
-	counter("container_network_transmit_packets_total", "Packets sent", sent(func(t *Traffic) uint64 { return t.Packets })),
+	counter("container_memory_workingset_refault_anon_total", "Anonymous pages that were needed again after reclaim", func(w *writer, g *Group) { w.known(g.Details.RefaultedAnon, 1) }),
+	counter("container_memory_workingset_refault_file_total", "File pages that were needed again after reclaim", func(w *writer, g *Group) { w.known(g.Details.RefaultedFile, 1) }),
+	counter("container_network_receive_bytes_total", "Bytes received", received(func(t *Traffic) *uint64 { return t.Bytes })),
+	counter("container_network_receive_errors_total", "Errors while receiving", received(func(t *Traffic) *uint64 { return t.Errors })),
+	counter("container_network_receive_packets_dropped_total", "Packets dropped while receiving", received(func(t *Traffic) *uint64 { return t.Dropped })),
+	counter("container_network_receive_packets_total", "Packets received", received(func(t *Traffic) *uint64 { return t.Packets })),
+	counter("container_network_transmit_bytes_total", "Bytes sent", sent(func(t *Traffic) *uint64 { return t.Bytes })),
+	counter("container_network_transmit_errors_total", "Errors while sending", sent(func(t *Traffic) *uint64 { return t.Errors })),
+	counter("container_network_transmit_packets_dropped_total", "Packets dropped while sending", sent(func(t *Traffic) *uint64 { return t.Dropped })),
+	counter("container_network_transmit_packets_total", "Packets sent", sent(func(t *Traffic) *uint64 { return t.Packets })),
 	counter("container_oom_events_total", "Processes killed by the OOM killer", func(w *writer, g *Group) { w.known(g.Details.OOMKills, 1) }),
 	counter("container_pressure_cpu_stalled_seconds_total", "Time in which all tasks waited for CPU, in seconds", stalled(func(r *cgroupfs.Reading) *cgroupfs.Pressure { return &r.CPUPressure })),
 	counter("container_pressure_cpu_waiting_seconds_total", "Time in which a task waited for CPU, in seconds", waiting(func(r *cgroupfs.Reading) *cgroupfs.Pressure { return &r.CPUPressure })),
@@ -142,11 +151,7 @@ var families = []family{
 			w.value(limit(g.Reading.SwapLimit))
 		}
 	}),
-	fixed("container_start_time_seconds", "Start time in seconds since the Unix epoch", func(w *writer, g *Group) {
-		if g.Start.Unix() > 0 {
-			w.value(seconds(g.Start))
-		}
-	}),
+	fixed("container_start_time_seconds", "Start time in seconds since the Unix epoch", func(w *writer, g *Group) { w.time(g.Start) }),
 	gauge("container_threads", "Processes and threads", func(w *writer, g *Group) { w.known(g.Reading.Tasks, 1) }),
 	gauge("container_threads_max", "Maximum number of processes and threads; 0 means unlimited", func(w *writer, g *Group) {
 		if g.Reading.Tasks.Known {
@@ -158,15 +163,6 @@ var families = []family{
 			w.pointer(g.Files.Limit, "ulimit", "max_open_files")
 		}
 	}),
-}
-
-// scopes returns the scope labels of a group's page faults. The counters include child cgroups, and
-// a container has none, so for it both scopes apply.
-func (g *Group) scopes() []string {
-	if g.Container == "" {
-		return []string{"hierarchy"}
-	}
-	return []string{"container", "hierarchy"}
 }
 
 func counter(name, help string, write func(*writer, *Group)) family {
@@ -218,18 +214,18 @@ func sectors(of func(*cgroupfs.DeviceIO) uint64) func(*writer, *Group) {
 	}
 }
 
-func received(of func(*Traffic) uint64) func(*writer, *Group) {
+func received(of func(*Traffic) *uint64) func(*writer, *Group) {
 	return func(w *writer, g *Group) {
 		for i := range g.Network {
-			w.value(float64(of(&g.Network[i].Received)), "interface", g.Network[i].Name)
+			w.pointer(of(&g.Network[i].Received), "interface", g.Network[i].Name)
 		}
 	}
 }
 
-func sent(of func(*Traffic) uint64) func(*writer, *Group) {
+func sent(of func(*Traffic) *uint64) func(*writer, *Group) {
 	return func(w *writer, g *Group) {
 		for i := range g.Network {
-			w.value(float64(of(&g.Network[i].Sent)), "interface", g.Network[i].Name)
+			w.pointer(of(&g.Network[i].Sent), "interface", g.Network[i].Name)
 		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+	"k8s.io/utils/cpuset"
 )
 
 // A Host reads the stats of the local host.
@@ -46,7 +47,7 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 		return nil, v1.NodeSystemInfo{}, &fs.PathError{Op: "statfs", Path: h.dir, Err: err}
 	}
 	capacity := v1.ResourceList{
-		v1.ResourceCPU:              *resource.NewQuantity(int64(runtime.NumCPU()), resource.DecimalSI),
+		v1.ResourceCPU:              *resource.NewQuantity(h.cpus(), resource.DecimalSI),
 		v1.ResourceMemory:           *resource.NewQuantity(meminfo["MemTotal"], resource.BinarySI),
 		v1.ResourceEphemeralStorage: *resource.NewQuantity(int64(disk.Blocks)*disk.Frsize, resource.BinarySI),
 	}
@@ -68,8 +69,7 @@ func (h *Host) Machine() (v1.ResourceList, v1.NodeSystemInfo, error) {
 	return capacity, info, nil
 }
 
-// Free returns the host's memory, swap and PID usage. As in the upstream kubelet, available memory
-// is free memory plus inactive file pages, and the working set is the rest.
+// Free returns the host's memory, swap and PID usage.
 func (h *Host) Free() (stats.NodeStats, error) {
 	meminfo, err := h.meminfo()
 	if err != nil {
@@ -83,18 +83,29 @@ func (h *Host) Free() (stats.NodeStats, error) {
 	if err != nil {
 		return stats.NodeStats{}, err
 	}
-	total := uint64(meminfo["MemTotal"])
-	available := min(uint64(meminfo["MemFree"]+meminfo["Inactive(file)"]), total)
 	swapFree := min(uint64(meminfo["SwapFree"]), uint64(meminfo["SwapTotal"]))
 	return stats.NodeStats{
-		Memory: &stats.MemoryStats{AvailableBytes: &available, WorkingSetBytes: new(total - available)},
+		Memory: memoryOf(meminfo),
 		Rlimit: &stats.RlimitStats{MaxPID: &maxPID, NumOfRunningProcesses: &tasks},
 		Swap:   &stats.SwapStats{SwapAvailableBytes: &swapFree, SwapUsageBytes: new(uint64(meminfo["SwapTotal"]) - swapFree)},
 	}, nil
 }
 
-// Filesystem returns the stats and device number of the filesystem that holds path. The capacity
-// excludes blocks reserved for root.
+// memoryOf computes what upstream reads from the root cgroup, which a host may lack. Usage is
+// anonymous memory plus the page cache, so kernel caches are not in use. The working set excludes
+// inactive file pages. The rest is available, except for reserved huge pages.
+func memoryOf(meminfo map[string]int64) *stats.MemoryStats {
+	anon := meminfo["AnonPages"]
+	usage := anon + meminfo["Cached"] + meminfo["Buffers"] + meminfo["SwapCached"]
+	workingSet := max(usage-meminfo["Inactive(file)"], 0)
+	available := max(meminfo["MemTotal"]-meminfo["Hugetlb"]-workingSet, 0)
+	return &stats.MemoryStats{
+		UsageBytes: new(uint64(usage)), WorkingSetBytes: new(uint64(workingSet)), RSSBytes: new(uint64(anon)), AvailableBytes: new(uint64(available)),
+	}
+}
+
+// Filesystem returns the stats and device number of the filesystem that holds path. Blocks reserved
+// for root are part of the capacity, but neither used nor available.
 func (h *Host) Filesystem(path string) (used stats.FsStats, device uint64, err error) {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(path, &disk); err != nil {
@@ -104,12 +115,29 @@ func (h *Host) Filesystem(path string) (used stats.FsStats, device uint64, err e
 	if err := unix.Stat(path, &file); err != nil {
 		return stats.FsStats{}, 0, &fs.PathError{Op: "stat", Path: path, Err: err}
 	}
-	return stats.FsStats{
-		AvailableBytes: new(disk.Bavail * uint64(disk.Frsize)),
-		CapacityBytes:  new(blocks(&disk) * uint64(disk.Frsize)),
-		InodesFree:     new(disk.Ffree),
-		Inodes:         new(disk.Files),
-	}, file.Dev, nil
+	return statsOf(&disk), file.Dev, nil
+}
+
+// statsOf converts statfs results. A filesystem that allocates inodes dynamically, such as btrfs,
+// reports 0 of 0, which is omitted.
+func statsOf(disk *unix.Statfs_t) stats.FsStats {
+	size := uint64(disk.Frsize)
+	s := stats.FsStats{
+		CapacityBytes: new(disk.Blocks * size), AvailableBytes: new(disk.Bavail * size), UsedBytes: new((disk.Blocks - min(disk.Bfree, disk.Blocks)) * size),
+	}
+	if disk.Files > 0 {
+		s.Inodes, s.InodesFree, s.InodesUsed = new(disk.Files), new(disk.Ffree), new(disk.Files-min(disk.Ffree, disk.Files))
+	}
+	return s
+}
+
+// cpus returns the number of online CPUs. The kubelet's own affinity may allow fewer, but it does
+// not bind pods.
+func (h *Host) cpus() int64 {
+	if online, err := cpuset.Parse(h.line("sys/devices/system/cpu/online")); err == nil && !online.IsEmpty() {
+		return int64(online.Size())
+	}
+	return int64(runtime.NumCPU())
 }
 
 // maxTasks returns the maximum number of processes and threads: the smaller of pid_max and
@@ -132,8 +160,8 @@ func (h *Host) meminfo() (map[string]int64, error) {
 		return nil, err
 	}
 	values := parseMeminfo(content)
-	for _, key := range []string{"MemTotal", "MemFree"} {
-		if values[key] == 0 {
+	for _, key := range []string{"MemTotal", "AnonPages"} {
+		if _, ok := values[key]; !ok {
 			return nil, fmt.Errorf("/proc/meminfo has no %s", key)
 		}
 	}

@@ -6,7 +6,9 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
+	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 )
 
 // fakeHost returns a Host backed by the given files.
@@ -26,15 +28,16 @@ func fakeHost(t *testing.T, files map[string]string) *Host {
 }
 
 var files = map[string]string{
-	"proc/meminfo":                   "MemTotal:  2048 kB\nMemFree:  500 kB\nMemAvailable:  900 kB\nInactive(file):  12 kB\nSwapTotal:  4 kB\nSwapFree:  1 kB\nHugePages_Total:  3\n",
-	"proc/loadavg":                   "0.00 0.01 0.05 1/234 5678\n",
-	"proc/sys/kernel/pid_max":        "32768\n",
-	"proc/sys/kernel/osrelease":      "6.1.0-test\n",
-	"proc/sys/kernel/random/boot_id": "boot-1\n",
-	"etc/machine-id":                 "machine-1\n",
-	"sys/class/dmi/id/product_uuid":  "ABCD-1\n",
-	"etc/os-release":                 "NAME=x\nPRETTY_NAME=\"Test Linux 1\"\n",
-	"sys/kernel/mm/hugepages/x":      "",
+	"proc/meminfo":                                          "MemTotal:  2048 kB\nMemFree:  500 kB\nMemAvailable:  900 kB\nAnonPages:  1500 kB\nCached:  48 kB\nInactive(file):  12 kB\nSwapTotal:  4 kB\nSwapFree:  1 kB\nHugePages_Total:  3\n",
+	"sys/devices/system/cpu/online":                         "0-45,47\n",
+	"proc/loadavg":                                          "0.00 0.01 0.05 1/234 5678\n",
+	"proc/sys/kernel/pid_max":                               "32768\n",
+	"proc/sys/kernel/osrelease":                             "6.1.0-test\n",
+	"proc/sys/kernel/random/boot_id":                        "boot-1\n",
+	"etc/machine-id":                                        "machine-1\n",
+	"sys/class/dmi/id/product_uuid":                         "ABCD-1\n",
+	"etc/os-release":                                        "NAME=x\nPRETTY_NAME=\"Test Linux 1\"\n",
+	"sys/kernel/mm/hugepages/x":                             "",
 	"sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages": "3\n",
 }
 
@@ -58,6 +61,9 @@ func TestMachine(t *testing.T) {
 	if got := capacity.Memory().Value(); got != 2<<20 {
 		t.Errorf("memory = %d, want %d", got, 2<<20)
 	}
+	if got := capacity.Cpu().Value(); got != 47 {
+		t.Errorf("CPUs = %d, want the 47 that are online", got)
+	}
 	pages := capacity["hugepages-2Mi"]
 	if got := pages.Value(); got != 6<<20 {
 		t.Errorf("huge pages = %d bytes, want %d", got, 6<<20)
@@ -80,6 +86,31 @@ func TestFree(t *testing.T) {
 	}
 	if got := [2]int64{*free.Rlimit.NumOfRunningProcesses, *free.Rlimit.MaxPID}; got != [2]int64{234, 32768} {
 		t.Errorf("tasks and their bound = %v, want 234 of 32768", got)
+	}
+}
+
+func TestAvailableMemory(t *testing.T) {
+	for name, test := range map[string]struct {
+		meminfo map[string]int64
+		want    uint64
+	}{
+		"reclaimable slab": {map[string]int64{"MemTotal": 1000, "MemFree": 5, "AnonPages": 100, "SReclaimable": 895}, 900},
+		"page cache":       {map[string]int64{"MemTotal": 1000, "AnonPages": 100, "Cached": 500, "Buffers": 20, "SwapCached": 1, "Inactive(file)": 300}, 679},
+		"huge pages":       {map[string]int64{"MemTotal": 1000, "AnonPages": 100, "Hugetlb": 600}, 300},
+		"exhausted":        {map[string]int64{"MemTotal": 1000, "AnonPages": 500, "Hugetlb": 600}, 0},
+	} {
+		if got := *memoryOf(test.meminfo).AvailableBytes; got != test.want {
+			t.Errorf("%s: %d bytes available, want %d", name, got, test.want)
+		}
+	}
+}
+
+// Reserved blocks count toward the capacity only, and dynamically allocated inodes are unknown.
+func TestStatsOf(t *testing.T) {
+	got := statsOf(&unix.Statfs_t{Frsize: 10, Blocks: 100, Bfree: 60, Bavail: 55})
+	want := stats.FsStats{CapacityBytes: new(uint64(1000)), UsedBytes: new(uint64(400)), AvailableBytes: new(uint64(550))}
+	if diff := cmp.Diff(got, want); diff != "" {
+		t.Errorf("stats (-got +want):\n%s", diff)
 	}
 }
 

@@ -6,31 +6,18 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+	"golang.org/x/sys/unix"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
 )
 
-// Network is like Interfaces but returns the Summary's type.
-func (h *Host) Network(process int) ([]stats.InterfaceStats, error) {
-	interfaces, err := h.Interfaces(process)
-	if err != nil {
-		return nil, err
-	}
-	var all []stats.InterfaceStats
-	for i := range interfaces {
-		in, out := &interfaces[i].Received, &interfaces[i].Sent
-		all = append(all, stats.InterfaceStats{Name: interfaces[i].Name, RxBytes: &in.Bytes, RxErrors: &in.Errors, TxBytes: &out.Bytes, TxErrors: &out.Errors})
-	}
-	return all, nil
-}
-
 // Interfaces returns the counters of the interfaces in a process's network namespace, except
-// loopback. PID 0 means the current process.
+// loopback and the host's ends of container networks. PID 0 means the current process.
 func (h *Host) Interfaces(process int) ([]cadvisormetrics.Interface, error) {
 	content, err := os.ReadFile(filepath.Join("/", h.root, "proc", procName(process), "net/dev"))
 	if err != nil {
@@ -47,7 +34,7 @@ func parseInterfaces(content []byte) []cadvisormetrics.Interface {
 		name, rest, ok := strings.Cut(string(line), ":")
 		name = strings.TrimSpace(name)
 		fields := strings.Fields(rest)
-		if !ok || name == "lo" || len(fields) < 16 {
+		if !ok || isInternal(name) || len(fields) < 16 {
 			continue
 		}
 		var n [16]uint64
@@ -62,11 +49,54 @@ func parseInterfaces(content []byte) []cadvisormetrics.Interface {
 		}
 		all = append(all, cadvisormetrics.Interface{
 			Name:     name,
-			Received: cadvisormetrics.Traffic{Bytes: n[0], Packets: n[1], Errors: n[2], Dropped: n[3]},
-			Sent:     cadvisormetrics.Traffic{Bytes: n[8], Packets: n[9], Errors: n[10], Dropped: n[11]},
+			Received: cadvisormetrics.Traffic{Bytes: &n[0], Packets: &n[1], Errors: &n[2], Dropped: &n[3]},
+			Sent:     cadvisormetrics.Traffic{Bytes: &n[8], Packets: &n[9], Errors: &n[10], Dropped: &n[11]},
 		})
 	}
 	return all
+}
+
+// isInternal reports whether cAdvisor omits an interface.
+func isInternal(name string) bool {
+	name = strings.ToLower(name)
+	return slices.ContainsFunc([]string{"lo", "veth", "docker", "nerdctl"}, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+}
+
+// DefaultInterface returns the interface of the host's IPv4 default route, or else of its IPv6 one,
+// or "".
+func (h *Host) DefaultInterface() string {
+	if name := ipv4Routes.defaultInterface(h.line("proc/self/net/route")); name != "" {
+		return name
+	}
+	return ipv6Routes.defaultInterface(h.line("proc/self/net/ipv6_route"))
+}
+
+// A routeFormat holds the column numbers of a routing table in /proc/net.
+type routeFormat struct{ name, mask, metric, flags, metricBase int }
+
+var (
+	ipv4Routes = routeFormat{name: 0, flags: 3, metric: 6, mask: 7, metricBase: 10}
+	ipv6Routes = routeFormat{mask: 1, metric: 5, flags: 8, name: 9, metricBase: 16}
+)
+
+// defaultInterface returns the interface of the usable default route with the lowest metric, or "".
+func (f routeFormat) defaultInterface(table string) (name string) {
+	var lowest uint64
+	for line := range strings.Lines(table) {
+		fields := strings.Fields(line)
+		if len(fields) <= max(f.name, f.mask, f.metric, f.flags) || strings.Trim(fields[f.mask], "0") != "" {
+			continue
+		}
+		flags, flagsErr := strconv.ParseUint(fields[f.flags], 16, 32)
+		metric, metricErr := strconv.ParseUint(fields[f.metric], f.metricBase, 32)
+		if flagsErr != nil || metricErr != nil || flags&(unix.RTF_UP|unix.RTF_REJECT) != unix.RTF_UP {
+			continue
+		}
+		if name == "" || metric < lowest {
+			name, lowest = fields[f.name], metric
+		}
+	}
+	return name
 }
 
 // BootTime returns when the host booted.

@@ -1,8 +1,8 @@
 package stats
 
 import (
-	"errors"
-	"io/fs"
+	"path"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -10,13 +10,13 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
 // details provides the host information for cAdvisor metrics.
 type details interface {
 	Machine() (v1.ResourceList, v1.NodeSystemInfo, error)
-	Interfaces(process int) ([]cadvisormetrics.Interface, error)
 	Files(process int) (cadvisormetrics.Files, error)
 }
 
@@ -30,19 +30,11 @@ type devices interface {
 
 // target is a cgroup to read cAdvisor metrics from.
 type target struct {
-	group   cadvisormetrics.Group // the fields known before reading the cgroup
-	network networkOwner          // which network namespace to report
-	disks   []diskUse
+	group cadvisormetrics.Group // the fields known before reading the cgroup
+	disks []diskUse
+	// virtual is set if the host has no such cgroup, or an empty one. group is then complete.
+	virtual bool
 }
-
-type networkOwner int
-
-// The network namespaces that a target can report.
-const (
-	noNetwork    networkOwner = iota
-	hostNetwork               // the host's
-	groupNetwork              // that of any process in the cgroup
-)
 
 // diskUse is a cgroup's usage of one filesystem.
 type diskUse struct {
@@ -50,39 +42,75 @@ type diskUse struct {
 	of   *statsapi.FsStats
 }
 
-// nodeTargets returns the targets for the root cgroup and for all pods together.
-func (c *Collector) nodeTargets(node *statsapi.NodeStats) []target {
-	machine := target{group: cadvisormetrics.Group{ID: "/", Start: node.StartTime.Time}, network: hostNetwork}
+// nodeTargets returns the targets for the root cgroup, the system containers and the QoS classes in
+// use.
+func (c *Collector) nodeTargets(last *Collection) []target {
+	node := &last.Summary.Node
+	boot := node.StartTime.Time
+	all := []target{{group: cadvisormetrics.Group{ID: "/", Created: boot, Start: boot, Network: last.host.interfaces}}}
 	if node.Fs != nil {
-		machine.disks = append(machine.disks, diskUse{c.cfg.Dir, node.Fs})
+		all[0].disks = []diskUse{{c.cfg.Dir, node.Fs}}
 	}
-	return []target{machine, {group: cadvisormetrics.Group{ID: c.cfg.PodGroups.AllPods(), Start: node.StartTime.Time}}}
+	groups := []string{c.cfg.PodGroups.AllPods(), c.cfg.System.Kubelet, c.cfg.System.Runtime, c.cfg.System.Misc}
+	for i := range last.pods {
+		groups = append(groups, path.Dir(last.pods[i].group))
+	}
+	for _, group := range groups {
+		id := path.Join("/", group)
+		if !slices.ContainsFunc(all, func(t target) bool { return t.group.ID == id }) {
+			all = append(all, target{group: cadvisormetrics.Group{ID: id, Created: boot, Start: boot}})
+		}
+	}
+	return all
 }
 
 // podTargets returns the targets for a pod, its sandbox and its running containers. layers is a
 // path on the filesystem of their writable layers.
-func (c *Collector) podTargets(of source, summary *statsapi.PodStats, layers string) []target {
-	pod, status := of.pod, of.status
-	group := c.cfg.PodGroups.Group(pod)
-	all := []target{{group: cadvisormetrics.Group{ID: group, Namespace: pod.Namespace, Pod: pod.Name, Start: summary.StartTime.Time}}}
-	if sandbox := status.ReadySandbox(); sandbox != nil {
-		t := target{group: all[0].group}
-		t.group.ID, t.group.Name, t.group.Start = c.cfg.PodGroups.Container(group, sandbox.GetId()), sandbox.GetId(), time.Unix(0, sandbox.GetCreatedAt())
-		if !isHostNetwork(pod) {
-			t.network = groupNetwork
+func (c *Collector) podTargets(of *source, summary *statsapi.PodStats, layers string) []target {
+	pod := cadvisormetrics.Group{ID: of.group, Namespace: of.pod.Namespace, Pod: of.pod.Name, Created: summary.StartTime.Time, Start: summary.StartTime.Time}
+	all := []target{{group: pod}}
+	if sandbox := of.status.ReadySandbox(); sandbox != nil {
+		g, created := pod, time.Unix(0, sandbox.GetCreatedAt())
+		g.ID, g.Name, g.Image = c.cfg.PodGroups.Container(of.group, sandbox.GetId()), sandbox.GetId(), of.sandboxImage
+		g.Created, g.Start, g.Network = created, created, of.network.interfaces
+		all = append(all, target{group: g})
+	}
+	for i := range summary.Containers {
+		container := &summary.Containers[i]
+		s := of.status.Container(container.Name)
+		t := target{group: c.containerGroup(of, s)}
+		t.group.Created, t.group.Start = s.CreatedAt, s.StartedAt
+		if r := of.virtual[s.ID]; r != nil {
+			t.group.Reading, t.virtual = *r, true
+		}
+		if container.Rootfs != nil {
+			t.disks = []diskUse{{layers, &statsapi.FsStats{UsedBytes: container.Rootfs.UsedBytes}}}
 		}
 		all = append(all, t)
 	}
-	for i := range summary.Containers {
-		volumeGauges := &summary.Containers[i]
-		s := status.Container(volumeGauges.Name)
-		t := target{group: all[0].group}
-		t.group.ID, t.group.Name = c.cfg.PodGroups.Container(group, s.ID), s.ID
-		t.group.Container, t.group.Image, t.group.Start = s.Name, s.Image, s.StartedAt
-		if volumeGauges.Rootfs != nil {
-			t.disks = []diskUse{{layers, &statsapi.FsStats{UsedBytes: volumeGauges.Rootfs.UsedBytes}}}
+	return all
+}
+
+// containerGroup returns a Group with a container's labels.
+func (c *Collector) containerGroup(of *source, s *observed.ContainerStatus) cadvisormetrics.Group {
+	return cadvisormetrics.Group{
+		ID: c.cfg.PodGroups.Container(of.group, s.ID), Name: s.ID, Image: s.Image, Container: s.Name, Namespace: of.pod.Namespace, Pod: of.pod.Name,
+	}
+}
+
+// oomKilled returns a Group with only an OOM count for each container of a pod that the OOM killer
+// ended. The kernel's counter is removed with the cgroup before any scrape sees it rise, so the
+// series is continued for as long as the runtime retains the container.
+func (c *Collector) oomKilled(of *source) (all []cadvisormetrics.Group) {
+	if of.status == nil {
+		return nil
+	}
+	for i := range of.status.Containers {
+		if s := &of.status.Containers[i]; s.State == observed.Exited && s.Reason == "OOMKilled" {
+			g := c.containerGroup(of, s)
+			g.Details.OOMKills = cgroupfs.Value{N: 1, Known: true}
+			all = append(all, g)
 		}
-		all = append(all, t)
 	}
 	return all
 }
@@ -103,56 +131,67 @@ func (c *Collector) machine() *cadvisormetrics.Machine {
 }
 
 // groups reads the cgroups of a collection that still exist. It may run concurrently with Run.
-func (c *Collector) groups(last *Collection) []cadvisormetrics.Group {
-	targets := c.nodeTargets(&last.Summary.Node)
+func (c *Collector) groups(last *Collection, machine *cadvisormetrics.Machine) []cadvisormetrics.Group {
+	targets := c.nodeTargets(last)
 	for i := range last.pods {
-		targets = append(targets, c.podTargets(last.pods[i], &last.Summary.Pods[i], last.layers)...)
+		targets = append(targets, c.podTargets(&last.pods[i], &last.Summary.Pods[i], last.layers)...)
 	}
-	all := make([]cadvisormetrics.Group, 0, len(targets))
+	all := make([]cadvisormetrics.Group, 0, len(targets)+len(last.oomKilled))
 	names := map[uint64]string{} // caches device names
 	for i := range targets {
 		t := &targets[i]
-		g := t.group
-		err := c.cfg.Groups.Read(g.ID, &g.Reading)
-		if err != nil {
-			c.countCadvisorError(err)
+		g := &t.group
+		if !t.virtual && !c.readGroup(g, names) && len(g.Network) == 0 { // a sandbox need not have a cgroup
 			continue
 		}
-		c.countCadvisorError(c.cfg.Groups.ReadDetails(g.ID, &g.Details))
-		processes, err := c.cfg.Groups.Processes(g.ID)
-		if err == nil && g.Name != "" { // the list does not cover child cgroups, so it is reported only for containers and sandboxes
-			g.Processes = cgroupfs.Value{N: uint64(len(processes)), Known: true}
-			g.Files = c.files(processes)
-		}
-		for _, io := range g.Details.Devices {
-			// For the root cgroup, the devices' own counters (added below) are more detailed.
-			if name := c.device(names, io.Major, io.Minor); name != "" && t.network != hostNetwork {
-				g.Devices = append(g.Devices, cadvisormetrics.Device{Name: name, IO: io})
-			}
-		}
-		switch {
-		case t.network == hostNetwork:
-			g.Network, err = c.cfg.Machine.Interfaces(0)
-			c.countCadvisorError(err)
-		case t.network == groupNetwork && len(processes) > 0:
-			g.Network, _ = c.cfg.Machine.Interfaces(processes[0]) // the process may have just exited
-		}
 		for _, d := range t.disks {
-			name := c.deviceOf(names, d.path)
-			if t.network == hostNetwork {
-				work, ok, err := c.cfg.Machine.DeviceStats(name)
-				c.countCadvisorError(err)
-				if ok {
-					g.Devices = append(g.Devices, work)
-				}
-			}
 			g.Disks = append(g.Disks, cadvisormetrics.Disk{
-				Device: name, Used: d.of.UsedBytes, Limit: d.of.CapacityBytes, InodesTotal: d.of.Inodes, InodesUnused: d.of.InodesFree,
+				Device: c.deviceOf(names, d.path), Used: d.of.UsedBytes, Limit: d.of.CapacityBytes, InodesTotal: d.of.Inodes, InodesUnused: d.of.InodesFree,
 			})
 		}
-		all = append(all, g)
+		if g.ID == "/" {
+			c.completeRoot(g, machine)
+		}
+		all = append(all, *g)
 	}
-	return all
+	return append(all, last.oomKilled...)
+}
+
+// readGroup fills in g from its cgroup, and reports whether that could be read.
+func (c *Collector) readGroup(g *cadvisormetrics.Group, names map[uint64]string) bool {
+	if err := c.cfg.Groups.Read(g.ID, &g.Reading); err != nil {
+		c.countCadvisorError(err)
+		return false
+	}
+	c.countCadvisorError(c.cfg.Groups.ReadDetails(g.ID, &g.Details))
+	if g.Name != "" { // a container or sandbox
+		if processes, err := c.cfg.Groups.Processes(g.ID); err == nil {
+			g.Processes, g.Files = cgroupfs.Value{N: uint64(len(processes)), Known: true}, c.files(processes)
+		}
+	}
+	for _, io := range g.Details.Devices {
+		if name := c.device(names, io.Major, io.Minor); name != "" {
+			g.Devices = append(g.Devices, cadvisormetrics.Device{Name: name, IO: io})
+		}
+	}
+	return true
+}
+
+// completeRoot gives the root cgroup the host's capacity as its limits, as cAdvisor does, and the
+// counters of its disks, which are more detailed than the cgroup's.
+func (c *Collector) completeRoot(g *cadvisormetrics.Group, machine *cadvisormetrics.Machine) {
+	if machine != nil {
+		g.Reading.MemoryLimit = cgroupfs.Value{N: uint64(machine.MemoryBytes), Known: true}
+		g.Reading.SwapLimit = cgroupfs.Value{N: uint64(machine.SwapBytes), Known: true}
+	}
+	g.Devices = nil
+	for _, d := range g.Disks {
+		counters, ok, err := c.cfg.Machine.DeviceStats(d.Device)
+		c.countCadvisorError(err)
+		if ok {
+			g.Devices = append(g.Devices, counters)
+		}
+	}
 }
 
 // files sums the open files of processes, skipping any that have exited. It returns nil if none can
@@ -170,13 +209,6 @@ func (c *Collector) files(processes []int) *cadvisormetrics.Files {
 		}
 	}
 	return all
-}
-
-// countCadvisorError counts a read error, unless the cgroup or process is merely gone.
-func (c *Collector) countCadvisorError(err error) {
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		c.errors.WithLabelValues("cadvisor").Inc()
-	}
 }
 
 // device returns the name of a block device, caching it in names.

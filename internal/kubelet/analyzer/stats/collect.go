@@ -2,8 +2,6 @@ package stats
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"time"
 
 	v1 "k8s.io/api/core/v1"
@@ -17,26 +15,35 @@ import (
 
 // collect builds one Collection.
 func (c *Collector) collect(ctx context.Context) *Collection {
-	c.failed = false
-	before := c.cpu
-	c.cpu = make(map[string]cpuReading, len(before))
+	c.lastErrors, c.failures = c.failures, map[failure]string{}
+	before, sandboxImages := c.cpu, c.sandboxImages
+	c.cpu, c.sandboxImages = make(map[string]cpuReading, len(before)), make(map[string]string, len(sandboxImages))
 	pods := c.cfg.Pods()
 	s := &statsapi.Summary{Node: c.node(ctx, before), Pods: make([]statsapi.PodStats, 0, len(pods))}
-	collection := &Collection{Summary: s, Volumes: make([][]podvolumes.Measurement, 0, len(pods)), pods: make([]source, 0, len(pods)), layers: c.images[1].path}
-	c.updateLayers(ctx)
-	logsCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	collection := &Collection{
+		Summary: s, Volumes: make([][]podvolumes.Measurement, 0, len(pods)), pods: make([]source, 0, len(pods)), host: c.host, layers: c.images[1].path,
+	}
+	c.updateContainers(ctx)
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	for _, pod := range pods {
-		status, err := c.cfg.Statuses.Get(pod.UID)
-		if err != nil {
-			status = nil // the PLEG reports runtime errors
+		of := source{pod: pod, group: c.cfg.PodGroups.Group(pod), virtual: map[string]*cgroupfs.Reading{}}
+		if status, err := c.cfg.Statuses.Get(pod.UID); err == nil { // the PLEG reports runtime errors
+			of.status = status
 		}
-		measured := c.cfg.Volumes.Volumes(pod)
-		s.Pods = append(s.Pods, c.pod(logsCtx, before, pod, status, measured, s.Node.Fs))
-		collection.Volumes = append(collection.Volumes, measured)
-		collection.pods = append(collection.pods, source{pod, status})
+		collection.oomKilled = append(collection.oomKilled, c.oomKilled(&of)...)
+		if pod.Status.Phase == v1.PodSucceeded || pod.Status.Phase == v1.PodFailed {
+			continue // its volumes are unmounted, and other pods may be writing to its claims
+		}
+		p, pids := c.pod(before, &of)
+		if of.status.ReadySandbox() != nil {
+			of.network, of.sandboxImage = c.podNetwork(ctx, &of, pids), c.sandboxImage(ctx, &of, sandboxImages)
+			p.Network = of.network.stats()
+		}
+		collection.Volumes = append(collection.Volumes, c.addStorage(ctx, &p, &of, &s.Node))
+		s.Pods, collection.pods = append(s.Pods, p), append(collection.pods, of)
 	}
-	collection.Failed = c.failed
+	collection.Failed = len(c.failures) > 0
 	return collection
 }
 
@@ -45,7 +52,7 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 	now := metav1.Now()
 	node := statsapi.NodeStats{NodeName: c.cfg.Node}
 	free, err := c.cfg.Machine.Free()
-	if c.check("machine", err) {
+	if c.check("machine", "", err) {
 		node.Memory, node.Rlimit, node.Swap = free.Memory, free.Rlimit, free.Swap
 		if node.Rlimit != nil {
 			node.Rlimit.Time = now
@@ -54,14 +61,13 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 			node.Swap.Time = now
 		}
 	}
-	if err := c.cfg.Groups.Read("/", &c.reading); c.check("cgroup of the machine", err) {
+	if err := c.cfg.Groups.Read("/", &c.reading); c.check("cgroup of the machine", "", err) {
 		r := &c.reading
 		node.CPU = c.cpuStats("/", r, before)
 		if own := memoryStats(r); own != nil {
-			// Available memory and the working set come from the host; the other fields from the
-			// root cgroup.
-			if node.Memory != nil {
-				own.AvailableBytes, own.WorkingSetBytes = node.Memory.AvailableBytes, node.Memory.WorkingSetBytes
+			// The amounts are the host's, which eviction acts on. The root cgroup adds the counters.
+			if host := node.Memory; host != nil {
+				own.AvailableBytes, own.WorkingSetBytes, own.UsageBytes, own.RSSBytes = host.AvailableBytes, host.WorkingSetBytes, host.UsageBytes, host.RSSBytes
 			}
 			node.Memory = own
 		}
@@ -70,16 +76,15 @@ func (c *Collector) node(ctx context.Context, before map[string]cpuReading) stat
 	if node.Memory != nil {
 		node.Memory.Time = now
 	}
-	if interfaces, err := c.cfg.Machine.Network(0); c.check("network", err) {
-		node.Network = network(interfaces, now)
-	}
-	if disk, _, err := c.cfg.Machine.Filesystem(c.cfg.Dir); c.check("filesystem of the node", err) {
+	c.host = c.hostNetwork()
+	node.Network = c.host.stats()
+	if disk, _, err := c.cfg.Machine.Filesystem(c.cfg.Dir); c.check("filesystem of the node", "", err) {
 		disk.Time = now
-		node.Fs = withUsed(&disk)
+		node.Fs = &disk
 	}
 	if c.boot.IsZero() {
 		boot, err := c.cfg.Machine.BootTime()
-		c.check("start of the machine", err)
+		c.check("start of the machine", "", err)
 		c.boot = boot
 	}
 	node.StartTime = metav1.NewTime(c.boot)
@@ -94,7 +99,7 @@ func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.Runtim
 	callCtx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	resp, err := c.cfg.Runtime.ImageFS(callCtx)
-	if c.check("filesystem of images", err) {
+	if c.check("filesystem of images", "", err) {
 		for i, list := range [][]*runtimeapi.FilesystemUsage{resp.GetImageFilesystems(), resp.GetContainerFilesystems()} {
 			if len(list) > 0 {
 				c.images[i] = disk{list[0].GetFsId().GetMountpoint(), number(list[0].GetUsedBytes()), number(list[0].GetInodesUsed())}
@@ -108,8 +113,12 @@ func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.Runtim
 		if d.path == "" {
 			continue
 		}
+		if i > 0 && d == c.images[0] {
+			all[i] = all[0]
+			continue
+		}
 		space, _, err := c.cfg.Machine.Filesystem(d.path)
-		if !c.check(d.path, err) {
+		if !c.check("filesystem of the runtime", d.path, err) {
 			continue
 		}
 		space.Time, space.UsedBytes, space.InodesUsed = now, d.used, d.inodes
@@ -119,54 +128,6 @@ func (c *Collector) disks(ctx context.Context, now metav1.Time) *statsapi.Runtim
 		return nil
 	}
 	return &statsapi.RuntimeStats{ImageFs: all[0], ContainerFs: all[1]}
-}
-
-// updateLayers queries the runtime for the usage of writable layers. On failure it retains the
-// previous values and their timestamps.
-func (c *Collector) updateLayers(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
-	defer cancel()
-	list, err := c.cfg.Runtime.ContainerStats(ctx)
-	if !c.check("writable layers", err) {
-		return
-	}
-	clear(c.layers)
-	for _, s := range list {
-		layer := s.GetWritableLayer()
-		if layer.GetUsedBytes() == nil || layer.GetTimestamp() <= 0 {
-			continue
-		}
-		c.layers[s.GetAttributes().GetId()] = statsapi.FsStats{
-			Time: metav1.Unix(0, layer.GetTimestamp()), UsedBytes: number(layer.GetUsedBytes()), InodesUsed: number(layer.GetInodesUsed()),
-		}
-	}
-}
-
-// check reports whether err is nil. It counts errors and logs each distinct one once. what is the
-// error metric's "part" label.
-func (c *Collector) check(what string, err error) bool {
-	before, failed := c.lastErrors[what]
-	switch {
-	case err == nil && failed:
-		delete(c.lastErrors, what)
-		c.cfg.Log.Info("stats collection recovered", "object", what)
-	case err != nil:
-		c.failed = true
-		c.errors.WithLabelValues(what).Inc()
-		if err.Error() != before {
-			c.lastErrors[what] = err.Error()
-			c.cfg.Log.Warn("cannot read stats; omitting them", "object", what, "err", err)
-		}
-	}
-	return err == nil
-}
-
-// checkCgroup is like check but ignores a cgroup that does not exist.
-func (c *Collector) checkCgroup(what string, err error) bool {
-	if errors.Is(err, fs.ErrNotExist) {
-		return false
-	}
-	return c.check(what, err)
 }
 
 // cpuStats converts a reading to CPUStats. UsageNanoCores is the rate since the previous
@@ -197,7 +158,7 @@ func rate(last, now cpuReading) *uint64 {
 }
 
 func memoryStats(r *cgroupfs.Reading) *statsapi.MemoryStats {
-	if !r.Memory.Known && !r.RSS.Known {
+	if !r.Memory.Known && !r.WorkingSet.Known && !r.RSS.Known {
 		return nil
 	}
 	m := &statsapi.MemoryStats{
@@ -259,37 +220,6 @@ func number(v *runtimeapi.UInt64Value) *uint64 {
 	return &n
 }
 
-// network returns NetworkStats whose default interface is eth0, as upstream has it and as pods name
-// theirs, or else the first one.
-func network(interfaces []statsapi.InterfaceStats, at metav1.Time) *statsapi.NetworkStats {
-	if len(interfaces) == 0 {
-		return nil
-	}
-	n := &statsapi.NetworkStats{Time: at, Interfaces: interfaces, InterfaceStats: interfaces[0]}
-	for _, i := range interfaces {
-		if i.Name == "eth0" {
-			n.InterfaceStats = i
-		}
-	}
-	return n
-}
-
-// withUsed derives a filesystem's used bytes and inodes from its capacity and free space.
-func withUsed(disk *statsapi.FsStats) *statsapi.FsStats {
-	if disk.CapacityBytes != nil && disk.AvailableBytes != nil {
-		used := *disk.CapacityBytes - min(*disk.AvailableBytes, *disk.CapacityBytes)
-		disk.UsedBytes = &used
-	}
-	if disk.Inodes != nil && *disk.Inodes == 0 {
-		disk.Inodes, disk.InodesFree = nil, nil // the filesystem allocates inodes dynamically
-	}
-	if disk.Inodes != nil && disk.InodesFree != nil {
-		used := *disk.Inodes - min(*disk.InodesFree, *disk.Inodes)
-		disk.InodesUsed = &used
-	}
-	return disk
-}
-
 // startTime converts t, mapping an unknown start time to the zero value.
 func startTime(t time.Time) metav1.Time {
 	if t.Unix() <= 0 {
@@ -297,6 +227,3 @@ func startTime(t time.Time) metav1.Time {
 	}
 	return metav1.NewTime(t)
 }
-
-// isHostNetwork reports whether a pod uses the host's network, whose stats belong to the node.
-func isHostNetwork(pod *v1.Pod) bool { return pod.Spec.HostNetwork }

@@ -6,6 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
 
 // series is the Prometheus collector for /metrics. It exports upstream's metrics for claims and
@@ -31,11 +33,11 @@ var (
 		newVolumeGauge("holdfast_volume_inodes_used", "Used inodes in the volume", func(f *statsapi.FsStats) *uint64 { return f.InodesUsed }),
 	}
 
-	abnormal  = prometheus.NewDesc("kubelet_volume_stats_health_status_abnormal", "1 if the CSI driver reports an abnormal volume condition, otherwise 0", claimLabels, nil)
-	volumeAge = prometheus.NewDesc("holdfast_volume_age_seconds", "Age of the volume's stats in seconds", volumeLabels, nil)
-	stale     = prometheus.NewDesc("holdfast_volume_stale", "1 if the last attempt to measure the volume failed or timed out, otherwise 0", volumeLabels, nil)
-	ephemeral = prometheus.NewDesc("holdfast_pod_ephemeral_storage_used_bytes", "Ephemeral storage used by the pod in bytes: writable layers, logs and local ephemeral volumes", []string{"namespace", "pod"}, nil)
-	logUsed   = prometheus.NewDesc("kubelet_container_log_filesystem_used_bytes", "Bytes used by the container's logs", []string{"uid", "namespace", "pod", "container"}, nil)
+	abnormal      = prometheus.NewDesc("kubelet_volume_stats_health_status_abnormal", "1 if the CSI driver reports an abnormal volume condition, otherwise 0", claimLabels, nil)
+	volumeAge     = prometheus.NewDesc("holdfast_volume_age_seconds", "Age of the volume's stats in seconds", volumeLabels, nil)
+	stale         = prometheus.NewDesc("holdfast_volume_stale", "1 if the last attempt to measure the volume failed or timed out, otherwise 0", volumeLabels, nil)
+	ephemeralUsed = prometheus.NewDesc("holdfast_pod_ephemeral_storage_used_bytes", "Ephemeral storage used by the pod in bytes: writable layers, logs, local ephemeral volumes and other files that it can write", []string{"namespace", "pod"}, nil)
+	logUsed       = prometheus.NewDesc("kubelet_container_log_filesystem_used_bytes", "Bytes used by the container's logs", []string{"uid", "namespace", "pod", "container"}, nil)
 )
 
 // newVolumeGauge describes the holdfast_volume_* metric name and its kubelet_volume_stats_*
@@ -53,7 +55,7 @@ func (s series) Describe(ch chan<- *prometheus.Desc) {
 		ch <- f.claim
 		ch <- f.own
 	}
-	for _, d := range []*prometheus.Desc{abnormal, volumeAge, stale, ephemeral, logUsed} {
+	for _, d := range []*prometheus.Desc{abnormal, volumeAge, stale, ephemeralUsed, logUsed} {
 		ch <- d
 	}
 }
@@ -65,7 +67,7 @@ func (s series) Collect(ch chan<- prometheus.Metric) {
 	if last == nil {
 		return
 	}
-	claims := map[statsapi.PVCReference]bool{}
+	claims := newestByClaim(last)
 	send := func(d *prometheus.Desc, n float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, n, labels...)
 	}
@@ -75,21 +77,18 @@ func (s series) Collect(ch chan<- prometheus.Metric) {
 		for j := range p.VolumeStats {
 			v, m := &p.VolumeStats[j], &last.Volumes[i][j]
 			labels := []string{namespace, pod, v.Name, m.Source, string(m.Method)}
-			first := v.PVCRef != nil && !claims[*v.PVCRef] // pods that share a claim have the same stats
-			if first {
-				claims[*v.PVCRef] = true
-			}
+			newest := v.PVCRef != nil && claims[*v.PVCRef] == m
 			for _, f := range volumeGauges {
 				n := f.of(&v.FsStats)
 				if n == nil {
 					continue
 				}
 				send(f.own, float64(*n), labels...)
-				if first {
+				if newest {
 					send(f.claim, float64(*n), v.PVCRef.Namespace, v.PVCRef.Name)
 				}
 			}
-			if first && m.Abnormal != nil {
+			if newest && m.Abnormal != nil {
 				isAbnormal := 0.0
 				if *m.Abnormal != "" {
 					isAbnormal = 1
@@ -104,7 +103,7 @@ func (s series) Collect(ch chan<- prometheus.Metric) {
 			send(stale, isStale, labels...)
 		}
 		if e := p.EphemeralStorage; e != nil && e.UsedBytes != nil {
-			send(ephemeral, float64(*e.UsedBytes), namespace, pod)
+			send(ephemeralUsed, float64(*e.UsedBytes), namespace, pod)
 		}
 		for j := range p.Containers {
 			if l := p.Containers[j].Logs; l != nil && l.UsedBytes != nil {
@@ -112,4 +111,18 @@ func (s series) Collect(ch chan<- prometheus.Metric) {
 			}
 		}
 	}
+}
+
+// newestByClaim returns the most recent measurement of each claim. Each pod that uses a claim has
+// its own.
+func newestByClaim(c *Collection) map[statsapi.PVCReference]*podvolumes.Measurement {
+	newest := map[statsapi.PVCReference]*podvolumes.Measurement{}
+	for i := range c.Summary.Pods {
+		for j, v := range c.Summary.Pods[i].VolumeStats {
+			if m := &c.Volumes[i][j]; v.PVCRef != nil && (newest[*v.PVCRef] == nil || m.Time.After(newest[*v.PVCRef].Time)) {
+				newest[*v.PVCRef] = m
+			}
+		}
+	}
+	return newest
 }

@@ -2,96 +2,108 @@ package stats
 
 import (
 	"context"
+	"slices"
 
-	v1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
+	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
 )
 
-// pod reads the stats of one pod. status is nil if the runtime status is unknown.
-func (c *Collector) pod(ctx context.Context, before map[string]cpuReading, pod *v1.Pod, status *observed.Status, measured []podvolumes.Measurement, disk *statsapi.FsStats) statsapi.PodStats {
-	p := statsapi.PodStats{
+// pod reads the cgroups of a pod and its running containers. It also returns their processes.
+func (c *Collector) pod(before map[string]cpuReading, of *source) (p statsapi.PodStats, pids []int) {
+	pod := of.pod
+	p = statsapi.PodStats{
 		PodRef:     statsapi.PodReference{Name: pod.Name, Namespace: pod.Namespace, UID: string(pod.UID)},
 		Containers: make([]statsapi.ContainerStats, 0, len(pod.Spec.Containers)),
 	}
 	if pod.Status.StartTime != nil {
 		p.StartTime = *pod.Status.StartTime
 	}
-	name := pod.Namespace + "/" + pod.Name
-	group := c.cfg.PodGroups.Group(pod)
-	if err := c.cfg.Groups.Read(group, &c.reading); c.checkCgroup("cgroup of pod "+name, err) {
-		p.CPU, p.Memory = c.cpuStats(group, &c.reading, before), memoryStats(&c.reading)
+	if err := c.cfg.Groups.Read(of.group, &c.reading); c.checkCgroup("cgroup of pod", of.name(), err) {
+		p.CPU, p.Memory = c.cpuStats(of.group, &c.reading, before), memoryStats(&c.reading)
 		p.IO, p.Swap = ioStats(&c.reading), swapStats(&c.reading)
 	}
-	sum := storage{}
-	logs, err := c.cfg.Logs.LogUsage(ctx, pod)
-	if !c.check("logs of pod "+name, err) {
+	if of.status == nil {
+		return p, nil
+	}
+	for i := range of.status.Containers {
+		s := &of.status.Containers[i]
+		if s.State != observed.Running || of.status.Container(s.Name) != s {
+			continue // only the newest container of each name counts
+		}
+		container, own := c.container(before, of, s)
+		p.Containers, pids = append(p.Containers, container), append(pids, own...)
+	}
+	if len(pids) > 0 && len(of.virtual) == 0 {
+		p.ProcessStats = &statsapi.ProcessStats{ProcessCount: new(uint64(len(pids)))}
+	}
+	return p, pids
+}
+
+// container reads the cgroup of a running container, and returns its stats and processes. With
+// gVisor or Kata that cgroup is empty or missing, and only the runtime knows the usage.
+func (c *Collector) container(before map[string]cpuReading, of *source, s *observed.ContainerStatus) (statsapi.ContainerStats, []int) {
+	stats := statsapi.ContainerStats{Name: s.Name, StartTime: startTime(s.StartedAt)}
+	group := c.cfg.PodGroups.Container(of.group, s.ID)
+	pids, _ := c.cfg.Groups.Processes(group) // a missing cgroup has none
+	var r *cgroupfs.Reading
+	if len(pids) > 0 {
+		if c.checkCgroup("cgroup of container", of.name()+"/"+s.Name, c.cfg.Groups.Read(group, &c.reading)) {
+			r = &c.reading
+		}
+	} else if r = readingOf(c.containers[s.ID]); r != nil {
+		of.virtual[s.ID] = r
+	}
+	if r != nil {
+		stats.CPU, stats.Memory, stats.IO, stats.Swap = c.cpuStats(group, r, before), memoryStats(r), ioStats(r), swapStats(r)
+	}
+	return stats, pids
+}
+
+// addStorage adds the usage of layers, logs and volumes to p, and their sum with the pod's other
+// files. It returns the measurements behind p.VolumeStats.
+func (c *Collector) addStorage(ctx context.Context, p *statsapi.PodStats, of *source, node *statsapi.NodeStats) []podvolumes.Measurement {
+	logs, err := c.cfg.Logs.LogUsage(ctx, of.pod)
+	if !c.check("logs of pod", of.name(), err) {
 		logs = nil
 	}
-	if status != nil {
-		processes, known := uint64(0), false
-		for i := range status.Containers {
-			s := &status.Containers[i]
-			if s.State != observed.Running || status.Container(s.Name) != s {
-				continue // only the newest container of each name counts
-			}
-			container := statsapi.ContainerStats{Name: s.Name, StartTime: startTime(s.StartedAt)}
-			group := c.cfg.PodGroups.Container(group, s.ID)
-			if err := c.cfg.Groups.Read(group, &c.reading); c.checkCgroup("cgroup of container "+name+"/"+s.Name, err) {
-				container.CPU, container.Memory = c.cpuStats(group, &c.reading, before), memoryStats(&c.reading)
-				container.IO, container.Swap = ioStats(&c.reading), swapStats(&c.reading)
-			}
-			if ids, err := c.cfg.Groups.Processes(group); err == nil {
-				processes, known = processes+uint64(len(ids)), true
-			}
-			container.Rootfs = onDisk(c.layers, s.ID, disk)
-			container.Logs = onDisk(logs, s.Name, disk)
+	other := c.cfg.Files.Usage(of.pod.UID)
+	var layers *statsapi.FsStats
+	if node.Runtime != nil {
+		layers = node.Runtime.ContainerFs
+	}
+	var sum storage
+	for i := range p.Containers {
+		container := &p.Containers[i]
+		id := of.status.Container(container.Name).ID
+		if layer, ok := layerOf(c.containers[id]); ok {
+			container.Rootfs = onDisk(other.Layer(id, layer), layers)
 			sum.add(container.Rootfs)
-			p.Containers = append(p.Containers, container)
 		}
-		if known {
-			p.ProcessStats = &statsapi.ProcessStats{ProcessCount: &processes}
-		}
-		if !isHostNetwork(pod) {
-			p.Network = c.podNetwork(group, status)
+		if used, ok := logs[container.Name]; ok {
+			container.Logs = onDisk(used, node.Fs)
 		}
 	}
-	for i := range logs {
-		used := logs[i]
+	for _, used := range logs {
 		sum.add(&used)
 	}
-	if len(measured) > 0 {
-		p.VolumeStats = make([]statsapi.VolumeStats, 0, len(measured))
+	for _, f := range other.Files {
+		sum.add(&statsapi.FsStats{Time: metav1.NewTime(other.Time), UsedBytes: &f.Bytes, InodesUsed: &f.Inodes})
 	}
-	for _, m := range measured {
-		v := volumeStats(pod.Namespace, m)
-		if m.Ephemeral {
+	measured := slices.Clone(c.cfg.Volumes.Volumes(of.pod))
+	for i := range measured {
+		measured[i] = other.Volume(measured[i])
+		v := volumeStats(of.pod.Namespace, measured[i])
+		if measured[i].Ephemeral {
 			sum.add(&v.FsStats)
 		}
 		p.VolumeStats = append(p.VolumeStats, v)
 	}
-	p.EphemeralStorage = sum.stats(disk)
-	return p
-}
-
-// podNetwork reads a pod's network stats through a process of its sandbox.
-func (c *Collector) podNetwork(group string, status *observed.Status) *statsapi.NetworkStats {
-	sandbox := status.ReadySandbox()
-	if sandbox == nil {
-		return nil
-	}
-	ids, err := c.cfg.Groups.Processes(c.cfg.PodGroups.Container(group, sandbox.GetId()))
-	if err != nil || len(ids) == 0 {
-		return nil // the sandbox has just exited
-	}
-	interfaces, err := c.cfg.Machine.Network(ids[0])
-	if err != nil {
-		return nil // likewise
-	}
-	return network(interfaces, metav1.Now())
+	p.EphemeralStorage = sum.stats(node.Fs)
+	return measured
 }
 
 // volumeStats converts a measurement to upstream's type.
@@ -106,13 +118,8 @@ func volumeStats(namespace string, m podvolumes.Measurement) statsapi.VolumeStat
 	return v
 }
 
-// onDisk returns all[key] completed with the capacity and free space of disk, as upstream does, or
-// nil if there is no such entry.
-func onDisk(all map[string]statsapi.FsStats, key string, disk *statsapi.FsStats) *statsapi.FsStats {
-	used, ok := all[key]
-	if !ok {
-		return nil
-	}
+// onDisk returns used completed with the capacity and free space of disk, as upstream does.
+func onDisk(used statsapi.FsStats, disk *statsapi.FsStats) *statsapi.FsStats {
 	if disk != nil {
 		used.CapacityBytes, used.AvailableBytes, used.Inodes, used.InodesFree = disk.CapacityBytes, disk.AvailableBytes, disk.Inodes, disk.InodesFree
 	}
@@ -144,9 +151,5 @@ func (s *storage) stats(disk *statsapi.FsStats) *statsapi.FsStats {
 	if !s.known {
 		return nil
 	}
-	out := &statsapi.FsStats{Time: s.oldest, UsedBytes: &s.bytes, InodesUsed: &s.inodes}
-	if disk != nil {
-		out.CapacityBytes, out.AvailableBytes, out.Inodes, out.InodesFree = disk.CapacityBytes, disk.AvailableBytes, disk.Inodes, disk.InodesFree
-	}
-	return out
+	return onDisk(statsapi.FsStats{Time: s.oldest, UsedBytes: &s.bytes, InodesUsed: &s.inodes}, disk)
 }

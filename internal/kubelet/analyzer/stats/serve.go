@@ -60,7 +60,10 @@ func (c *Collector) CadvisorMetrics(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 	e := &last.cadvisor
-	e.once.Do(func() { e.data = cadvisormetrics.Append(nil, c.machine(), c.groups(last)) })
+	e.once.Do(func() {
+		machine := c.machine()
+		e.data = cadvisormetrics.Append(nil, machine, c.groups(last, machine))
+	})
 	return e.data, nil
 }
 

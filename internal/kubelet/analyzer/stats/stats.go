@@ -6,11 +6,12 @@
 // collection runs at a time and requests wait only for the first. The CPU rate, usageNanoCores, is
 // computed from two consecutive collections.
 //
-// Most stats are read directly from cgroups. The runtime provides only image and writable layer
-// usage, and package volumestats provides volume usage. The pod list is the desired state, so a pod
-// whose containers are down still has volume stats. A read error affects only its own entry and is
-// logged once and counted; unknown values are omitted, never reported as 0. The cAdvisor metrics
-// are read on demand, at most once per collection.
+// Most stats are read directly from cgroups. The runtime provides image and writable layer usage,
+// and everything for containers that run on another kernel, as with gVisor and Kata. Packages
+// volumestats and podfiles provide the other disk usage. The pod list is the desired state, so a pod
+// whose containers are down has volume stats until it has finished. A read error affects only its
+// own entry and is logged once and counted; unknown values are omitted, never reported as 0. The
+// cAdvisor metrics are read on demand, at most once per collection.
 //
 // Goroutines: Run collects, and starts no others. A published Collection is immutable, so all other
 // methods are safe for concurrent use.
@@ -30,6 +31,8 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
@@ -40,8 +43,10 @@ import (
 type machine interface {
 	Free() (statsapi.NodeStats, error)
 	Filesystem(path string) (fs statsapi.FsStats, device uint64, err error)
-	// Network returns the interfaces in a process's network namespace; 0 means the current process.
-	Network(process int) ([]statsapi.InterfaceStats, error)
+	// Interfaces returns the interfaces in a process's network namespace; 0 means the current process.
+	Interfaces(process int) ([]cadvisormetrics.Interface, error)
+	// DefaultInterface returns the interface of the host's default route, or "".
+	DefaultInterface() string
 	// BootTime returns when the host booted.
 	BootTime() (time.Time, error)
 
@@ -54,6 +59,8 @@ type machine interface {
 type runtime interface {
 	ImageFS(ctx context.Context) (*runtimeapi.ImageFsInfoResponse, error)
 	ContainerStats(ctx context.Context) ([]*runtimeapi.ContainerStats, error)
+	SandboxNetwork(ctx context.Context, id string) (*runtimeapi.NetworkUsage, error)
+	ImageOfSandbox(ctx context.Context, id string) (string, error)
 }
 
 // groups reads cgroups.
@@ -85,6 +92,11 @@ type volumes interface {
 	Volumes(pod *v1.Pod) []podvolumes.Measurement
 }
 
+// files provides the cached ephemeral storage that is in no volume, log or layer. It must not block.
+type files interface {
+	Usage(uid types.UID) ephemeral.Usage
+}
+
 // Config configures a Collector. Fields are required unless noted otherwise.
 type Config struct {
 	Node      string
@@ -101,11 +113,12 @@ type Config struct {
 	System        SystemCgroups // optional
 	Logs          logs
 	Volumes       volumes
+	Files         files
 	Metrics       prometheus.Registerer // optional
 	Log           *slog.Logger
 
 	Period  time.Duration // interval between collections; default 10s
-	Timeout time.Duration // for each runtime call, and for measuring all logs; default 5s
+	Timeout time.Duration // for each runtime call, and for all pods' logs and sandboxes; default 5s
 }
 
 func (c Config) withDefaults() Config {
@@ -123,14 +136,16 @@ type Collector struct {
 	first chan struct{} // closed once last is set
 
 	// Owned by Run, without a lock.
-	cpu        map[string]cpuReading       // by cgroup path
-	layers     map[string]statsapi.FsStats // last known writable layer usage, by container ID
-	images     [2]disk                     // image and container filesystems, as last reported by the runtime
-	lastErrors map[string]string           // last error of each failing source
-	failed     bool                        // the current collection had an error
-	boot       time.Time
-	reading    cgroupfs.Reading
-	runtime    process
+	cpu           map[string]cpuReading                 // by cgroup path
+	containers    map[string]*runtimeapi.ContainerStats // as last reported by the runtime, by ID
+	images        [2]disk                               // image and container filesystems, likewise
+	sandboxImages map[string]string                     // by sandbox ID
+	failures      map[failure]string                    // errors of the current collection
+	lastErrors    map[failure]string                    // and of the previous one
+	host          network
+	boot          time.Time
+	reading       cgroupfs.Reading
+	runtime       process
 }
 
 // disk is a filesystem used by the runtime.
@@ -149,7 +164,7 @@ type cpuReading struct {
 // New returns a Collector. Call Run to start it.
 func New(cfg Config) *Collector {
 	c := &Collector{
-		cfg: cfg.withDefaults(), first: make(chan struct{}), cpu: map[string]cpuReading{}, layers: map[string]statsapi.FsStats{}, lastErrors: map[string]string{},
+		cfg: cfg.withDefaults(), first: make(chan struct{}), cpu: map[string]cpuReading{}, containers: map[string]*runtimeapi.ContainerStats{},
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "holdfast_stats_errors_total", Help: "Errors reading stats for the Summary, by source",
 		}, []string{"part"}),
@@ -199,21 +214,29 @@ type Collection struct {
 	// Volumes holds the volume measurements of each pod, in the order of Summary.Pods.
 	Volumes [][]podvolumes.Measurement
 
-	// Inputs for the cAdvisor metrics: the pods in the order of Summary.Pods, and a path on the
-	// filesystem of writable layers.
-	pods   []source
-	layers string
+	// Inputs for the cAdvisor metrics.
+	pods      []source // in the order of Summary.Pods
+	host      network
+	layers    string // a path on the filesystem of writable layers
+	oomKilled []cadvisormetrics.Group
 
 	full, small encoded
 	resource    encoded
 	cadvisor    encoded
 }
 
-// source is a pod and its runtime status at collection time. status is nil if unknown.
+// source is what a collection knows of a pod beyond the Summary.
 type source struct {
 	pod    *v1.Pod
-	status *observed.Status
+	status *observed.Status // nil if unknown
+	group  string           // the pod's cgroup
+	// virtual holds, by ID, the runtime's stats of containers that have no processes on the host.
+	virtual      map[string]*cgroupfs.Reading
+	network      network
+	sandboxImage string
 }
+
+func (s *source) name() string { return s.pod.Namespace + "/" + s.pod.Name }
 
 // encoded is a response body that is encoded once, on first request.
 type encoded struct {

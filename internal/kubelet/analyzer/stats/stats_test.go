@@ -40,7 +40,7 @@ func TestSummary(t *testing.T) {
 			t.Fatalf("containers %+v, want the newest that runs", p.Containers)
 		}
 		app := p.Containers[0]
-		if *app.Memory.AvailableBytes != 1100 || *app.Rootfs.UsedBytes != 10 || *app.Rootfs.CapacityBytes != 100 || *app.Logs.UsedBytes != 20 {
+		if *app.Memory.AvailableBytes != 1100 || *app.Rootfs.UsedBytes != 10 || *app.Rootfs.CapacityBytes != 200 || *app.Logs.UsedBytes != 20 {
 			t.Errorf("container: %+v", app)
 		}
 		if e := p.EphemeralStorage; *e.UsedBytes != 10+20+1+100 || *e.InodesUsed != 1+2+1+4 || e.Time.Year() != 2000 { // the fake clock, which is the oldest of the timestamps
@@ -56,7 +56,7 @@ func TestSummary(t *testing.T) {
 			t.Errorf("a device: %+v, want its size alone", d)
 		}
 		node := s.Node
-		if node.NodeName != "node" || node.StartTime.Unix() != 1_500_000_000 || *node.Memory.AvailableBytes != 4000 || *node.Memory.WorkingSetBytes != 6000 || *node.Memory.RSSBytes != 500 {
+		if node.NodeName != "node" || node.StartTime.Unix() != 1_500_000_000 || *node.Memory.AvailableBytes != 4000 || *node.Memory.WorkingSetBytes != 6000 || *node.Memory.RSSBytes != 5000 {
 			t.Errorf("node %+v", node)
 		}
 		if *node.Fs.UsedBytes != 40 || *node.Fs.InodesUsed != 3 || *node.Runtime.ImageFs.UsedBytes != 33 || node.Runtime.ContainerFs == nil || *node.CPU.UsageNanoCores != 2e8 {
@@ -190,7 +190,7 @@ func TestCadvisor(t *testing.T) {
 			`container_cpu_usage_seconds_total{container="",id="/",image="",name="",namespace="",pod="",cpu="total"} 5 946684800000`,
 			`container_memory_cache{container="",id="/pods",image="",name="",namespace="",pod=""} 77`,
 			`container_memory_rss{container="",id="/pods/podu",image="",name="",namespace="ns",pod="web"} 500`,
-			`container_network_receive_bytes_total{container="",id="/pods/podu/sandbox",image="",name="sandbox",namespace="ns",pod="web",interface="eth0"} 77`,
+			`container_network_receive_bytes_total{container="",id="/pods/podu/sandbox",image="pause:1",name="sandbox",namespace="ns",pod="web",interface="eth0"} 77`,
 			`container_network_receive_bytes_total{container="",id="/",image="",name="",namespace="",pod="",interface="eth0"} 0`,
 			`container_processes{container="app",id="/pods/podu/new",image="app:1",name="new",namespace="ns",pod="web"} 3`,
 			`container_file_descriptors{container="app",id="/pods/podu/new",image="app:1",name="new",namespace="ns",pod="web"} 20`,
@@ -214,9 +214,9 @@ func TestCadvisor(t *testing.T) {
 		if get() != got {
 			t.Error("two different responses for one collection")
 		}
+		w.set(func() { w.broken["/pods/podu"], w.broken["network"] = errors.New("broken"), errors.New("broken") })
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		w.set(func() { w.broken["/pods/podu"], w.broken["network"] = errors.New("broken"), errors.New("broken") })
 		got = get()
 		if strings.Contains(got, `id="/pods/podu"`) || strings.Contains(got, "network") || !strings.Contains(got, `id="/pods/podu/new"`) || !strings.Contains(got, `cpu="total"} 7 `) {
 			t.Errorf("a broken group and network:\n%s", got)
@@ -428,7 +428,7 @@ func TestSeries(t *testing.T) {
 		const claim = "{namespace,persistentvolumeclaim}"
 		want := map[string]int{
 			"kubelet_volume_stats_used_bytes" + claim: 1, "kubelet_volume_stats_inodes_used" + claim: 1, "kubelet_volume_stats_capacity_bytes" + claim: 1,
-			"kubelet_volume_stats_health_status_abnormal" + claim: 1,
+			"kubelet_volume_stats_health_status_abnormal" + claim: 2,
 			"holdfast_volume_used_bytes" + volume:                 3, "holdfast_volume_inodes_used" + volume: 3, "holdfast_volume_capacity_bytes" + volume: 1,
 			"holdfast_volume_age_seconds" + volume: 4, "holdfast_volume_stale" + volume: 4,
 			"holdfast_pod_ephemeral_storage_used_bytes{namespace,pod}":                 1,

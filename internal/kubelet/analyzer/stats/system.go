@@ -45,17 +45,17 @@ func (c *Collector) systemContainers(ctx context.Context, before map[string]cpuR
 		switch {
 		case group == "" && found:
 			all = append(all, c.system(name, pid, s, before))
-		case group != "" && c.check("cgroup of "+name, c.cfg.Groups.Read(path.Join("/", group), &c.reading)):
+		case group != "" && c.check("cgroup of "+name, group, c.cfg.Groups.Read(path.Join("/", group), &c.reading)):
 			addCgroup(name, path.Join("/", group), cmp.Or(s.StartTime, boot))
 		}
 	}
 	own, err := c.cfg.Machine.Process(0)
-	add(statsapi.SystemContainerKubelet, c.cfg.System.Kubelet, 0, own, c.check("own process", err))
+	add(statsapi.SystemContainerKubelet, c.cfg.System.Kubelet, 0, own, c.check("own process", "", err))
 	runtime, found := c.runtimeProcess(ctx)
 	add(statsapi.SystemContainerRuntime, c.cfg.System.Runtime, c.runtime.id, runtime, found)
 	add(statsapi.SystemContainerMisc, c.cfg.System.Misc, 0, statsapi.ContainerStats{}, false)
 	// The cgroup of all pods is created with the first pod.
-	if pods := c.cfg.PodGroups.AllPods(); c.checkCgroup("cgroup of all pods", c.cfg.Groups.Read(pods, &c.reading)) {
+	if pods := c.cfg.PodGroups.AllPods(); c.checkCgroup("cgroup of all pods", "", c.cfg.Groups.Read(pods, &c.reading)) {
 		addCgroup(statsapi.SystemContainerPods, pods, boot)
 	}
 	return all
@@ -93,7 +93,7 @@ func (c *Collector) runtimeProcess(ctx context.Context) (statsapi.ContainerStats
 	if err == nil && id > 0 {
 		s, err = c.cfg.Machine.Process(id)
 	}
-	if !c.check("process of the runtime", err) || id == 0 {
+	if !c.check("process of the runtime", "", err) || id == 0 {
 		return statsapi.ContainerStats{}, false
 	}
 	c.runtime = process{id, s.StartTime}

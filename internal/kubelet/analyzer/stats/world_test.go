@@ -20,6 +20,7 @@ import (
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/analyzer/cadvisormetrics"
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/statuscache/observed"
 	"github.com/holdfast-dev/holdfast/internal/linux/cgroupfs"
@@ -39,6 +40,8 @@ type world struct {
 	listen       int           // PID listening on the runtime's socket
 	starts       int64         // when the runtime's process started
 	log          bytes.Buffer
+
+	other ephemeral.Usage // constant while a collector runs
 }
 
 func newWorld() *world {
@@ -74,6 +77,7 @@ func (w *world) Get(types.UID) (*observed.Status, error) {
 			{ID: "new", Name: "app", Image: "app:1", State: observed.Running, StartedAt: time.Unix(1_600_000_000, 0)},
 			{ID: "old", Name: "app", State: observed.Running},
 			{ID: "ended", Name: "init", State: observed.Exited},
+			{ID: "killed", Name: "app", Image: "app:1", State: observed.Exited, Reason: "OOMKilled"},
 		},
 	}, nil
 }
@@ -93,6 +97,9 @@ func (w *world) Read(group string, r *cgroupfs.Reading) error {
 }
 
 func (w *world) Processes(group string) ([]int, error) {
+	if err := w.err("processes of " + group); err != nil {
+		return nil, err
+	}
 	if strings.HasSuffix(group, "/sandbox") {
 		return []int{77}, nil
 	}
@@ -107,17 +114,31 @@ func (w *world) AllPods() string                 { return "/pods" }
 func (w *world) Free() (statsapi.NodeStats, error) {
 	max, now := int64(1000), int64(10)
 	return statsapi.NodeStats{
-		Memory: &statsapi.MemoryStats{AvailableBytes: new(uint64(4000)), WorkingSetBytes: new(uint64(6000))}, Rlimit: &statsapi.RlimitStats{MaxPID: &max, NumOfRunningProcesses: &now},
+		Memory: &statsapi.MemoryStats{AvailableBytes: new(uint64(4000)), WorkingSetBytes: new(uint64(6000)), RSSBytes: new(uint64(5000))}, Rlimit: &statsapi.RlimitStats{MaxPID: &max, NumOfRunningProcesses: &now},
 	}, w.err("machine")
 }
 
 func (w *world) Filesystem(path string) (statsapi.FsStats, uint64, error) {
-	return statsapi.FsStats{CapacityBytes: new(uint64(100)), AvailableBytes: new(uint64(60)), Inodes: new(uint64(10)), InodesFree: new(uint64(7))}, 1, w.err(path)
+	disk := statsapi.FsStats{
+		CapacityBytes: new(uint64(100)), AvailableBytes: new(uint64(55)), UsedBytes: new(uint64(40)), Inodes: new(uint64(10)), InodesFree: new(uint64(7)), InodesUsed: new(uint64(3)),
+	}
+	if path == "/images" {
+		disk.CapacityBytes = new(uint64(200))
+	}
+	return disk, 1, w.err(path)
 }
 
-func (w *world) Network(process int) ([]statsapi.InterfaceStats, error) {
-	bytes := uint64(process) //nolint:gosec // not negative
-	return []statsapi.InterfaceStats{{Name: "other"}, {Name: "eth0", RxBytes: &bytes}}, w.err("network")
+func (w *world) DefaultInterface() string { return "uplink" }
+
+func (w *world) Usage(types.UID) ephemeral.Usage { return w.other }
+
+func (w *world) ImageOfSandbox(context.Context, string) (string, error) {
+	return "pause:1", w.err("sandbox")
+}
+
+func (w *world) SandboxNetwork(context.Context, string) (*runtimeapi.NetworkUsage, error) {
+	main := &runtimeapi.NetworkInterfaceUsage{Name: "tap0", RxBytes: &runtimeapi.UInt64Value{Value: 4242}}
+	return &runtimeapi.NetworkUsage{Timestamp: time.Now().UnixNano(), DefaultInterface: main, Interfaces: []*runtimeapi.NetworkInterfaceUsage{main}}, nil
 }
 
 func (w *world) BootTime() (time.Time, error) { return time.Unix(1_500_000_000, 0), w.err("boot") }
@@ -151,7 +172,11 @@ func (w *world) Interfaces(process int) ([]cadvisormetrics.Interface, error) {
 	if err := w.err("network"); err != nil {
 		return nil, err
 	}
-	return []cadvisormetrics.Interface{{Name: "eth0", Received: cadvisormetrics.Traffic{Bytes: uint64(process)}}}, nil //nolint:gosec // not negative
+	all := []cadvisormetrics.Interface{{Name: "other"}, {Name: "eth0", Received: cadvisormetrics.Traffic{Bytes: new(uint64(process))}}}
+	if process == 0 {
+		all = append(all, cadvisormetrics.Interface{Name: "uplink"})
+	}
+	return all, nil
 }
 
 func (w *world) Files(process int) (cadvisormetrics.Files, error) {
@@ -189,6 +214,8 @@ func (w *world) ContainerStats(ctx context.Context) ([]*runtimeapi.ContainerStat
 	}
 	return []*runtimeapi.ContainerStats{{
 		Attributes:    &runtimeapi.ContainerAttributes{Id: "new"},
+		Cpu:           &runtimeapi.CpuUsage{Timestamp: time.Now().UnixNano(), UsageCoreNanoSeconds: &runtimeapi.UInt64Value{Value: 3e9}},
+		Memory:        &runtimeapi.MemoryUsage{WorkingSetBytes: &runtimeapi.UInt64Value{Value: 333}, AvailableBytes: &runtimeapi.UInt64Value{}},
 		WritableLayer: &runtimeapi.FilesystemUsage{Timestamp: 1_700_000_000_000_000_000, UsedBytes: &runtimeapi.UInt64Value{Value: 10}, InodesUsed: &runtimeapi.UInt64Value{Value: 1}},
 	}}, w.err("layers")
 }
@@ -208,14 +235,14 @@ func (w *world) Volumes(*v1.Pod) []podvolumes.Measurement {
 	return []podvolumes.Measurement{
 		{Name: "scratch", Usage: usage(100), Time: at, Ephemeral: true, Source: "emptyDir"},
 		{Name: "data", Usage: usage(5000), Time: at, Claim: "claim", Source: "persistentVolumeClaim", Stale: true},
-		{Name: "again", Usage: well, Time: at, Claim: "claim", Source: "persistentVolumeClaim"},
+		{Name: "again", Usage: well, Time: at.Add(time.Second), Claim: "claim", Source: "persistentVolumeClaim"},
 		{Name: "disk", Usage: podvolumes.Usage{Method: podvolumes.ByDevice, CapacityBytes: new(uint64(7)), Abnormal: new("a bad disk")}, Time: at, Claim: "block", Source: "persistentVolumeClaim"},
 	}
 }
 
 func (w *world) config() Config {
 	return Config{
-		Node: "node", Dir: "/kubelet", Pods: w.Pods, Statuses: w, Groups: w, PodGroups: w, Machine: w, Runtime: w, Logs: w, Volumes: w,
+		Node: "node", Dir: "/kubelet", Pods: w.Pods, Statuses: w, Groups: w, PodGroups: w, Machine: w, Runtime: w, Logs: w, Volumes: w, Files: w,
 		RuntimeSocket: "/run/runtime.sock", Log: slog.New(slog.NewTextHandler(&w.log, nil)),
 	}
 }

@@ -30,6 +30,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 )
@@ -45,7 +46,7 @@ type machine interface {
 // runtime is the container runtime. Calls return when their context is done.
 type runtime interface {
 	ImageFS(ctx context.Context) (*runtimeapi.ImageFsInfoResponse, error)
-	// ContainerStats returns the usage of running containers.
+	// ContainerStats returns the usage of containers, including those that have exited.
 	ContainerStats(ctx context.Context) ([]*runtimeapi.ContainerStats, error)
 }
 
@@ -73,6 +74,14 @@ type analyzer interface {
 	Volumes(pod *v1.Pod) []podvolumes.Measurement
 }
 
+// files provides the ephemeral storage that is in no volume, log or layer.
+type files interface {
+	// Refresh measures pods, and waits for the results at most until ctx is done.
+	Refresh(ctx context.Context, pods ...*v1.Pod)
+	// Usage returns the last measurement of a pod. It does not block.
+	Usage(uid types.UID) ephemeral.Usage
+}
+
 // workers are the pod workers. Calls do not block.
 type workers interface {
 	Update(req lifecycle.Request)
@@ -96,8 +105,11 @@ type Config struct {
 	PodMemory int64
 	Logs      logDirs
 	Volumes   analyzer
+	Files     files
 	Workers   workers
 	Statuses  statuses
+	// IsRunning reports whether a pod's container is running. It must not block.
+	IsRunning func(uid types.UID, containerID string) bool
 
 	// Images removes unused images and Containers removes exited containers. They may block, and
 	// are called from one goroutine.

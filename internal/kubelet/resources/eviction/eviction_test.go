@@ -21,6 +21,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
@@ -57,6 +58,8 @@ type hosted struct {
 	state  lifecycle.State
 	leaves int64                    // bytes of its layer that remain after termination
 	known  []podvolumes.Measurement // cached volume stats
+	other  ephemeral.Usage          // its time is always now
+	exited uint64                   // bytes in the layer of a container that has exited
 	stale  bool                     // whether those stats are stale
 }
 
@@ -109,7 +112,7 @@ func (h *host) Filesystem(path string) (stats.FsStats, uint64, error) {
 		used += h.unused + h.dead + h.sum(ImageFSAvailable, layout{layersWithImages: true})
 	}
 	return stats.FsStats{
-		AvailableBytes: new(uint64(1000 - used)), CapacityBytes: new(uint64(1000)), InodesFree: new(uint64(0)), Inodes: new(uint64(0)),
+		AvailableBytes: new(uint64(1000 - used)), UsedBytes: new(uint64(used)), CapacityBytes: new(uint64(9000)), // mostly reserved
 	}, device, nil
 }
 
@@ -130,7 +133,7 @@ func (h *host) ContainerStats(context.Context) ([]*runtimeapi.ContainerStats, er
 			continue
 		}
 		c := &runtimeapi.ContainerStats{Attributes: &runtimeapi.ContainerAttributes{
-			Metadata: &runtimeapi.ContainerMetadata{Name: "c"}, Labels: map[string]string{"io.kubernetes.pod.uid": string(uid)},
+			Id: "c", Metadata: &runtimeapi.ContainerMetadata{Name: "c"}, Labels: map[string]string{"io.kubernetes.pod.uid": string(uid)},
 		}}
 		if m := p.usage.Memory; m != nil {
 			c.Memory = &runtimeapi.MemoryUsage{Timestamp: now, WorkingSetBytes: &runtimeapi.UInt64Value{Value: *m.WorkingSetBytes}}
@@ -140,7 +143,10 @@ func (h *host) ContainerStats(context.Context) ([]*runtimeapi.ContainerStats, er
 				Timestamp: now, UsedBytes: &runtimeapi.UInt64Value{Value: *l.UsedBytes}, InodesUsed: &runtimeapi.UInt64Value{Value: *l.InodesUsed},
 			}
 		}
-		all = append(all, c)
+		all = append(all, c, &runtimeapi.ContainerStats{
+			Attributes:    &runtimeapi.ContainerAttributes{Id: exitedID, Metadata: c.Attributes.Metadata, Labels: c.Attributes.Labels},
+			WritableLayer: &runtimeapi.FilesystemUsage{Timestamp: now, UsedBytes: &runtimeapi.UInt64Value{Value: p.exited}},
+		})
 	}
 	return all, h.statsErr
 }
@@ -195,7 +201,7 @@ func (h *host) Refresh(ctx context.Context, _ time.Duration, pods ...*v1.Pod) {
 		p.known = nil
 		for _, v := range p.usage.VolumeStats {
 			p.known = append(p.known, podvolumes.Measurement{
-				Name: v.Name, Usage: podvolumes.Usage{UsedBytes: v.UsedBytes, InodesUsed: v.InodesUsed}, Time: time.Now(),
+				Name: v.Name, Usage: podvolumes.Usage{Method: podvolumes.ByWalk, UsedBytes: v.UsedBytes, InodesUsed: v.InodesUsed}, Time: time.Now(),
 				Stale: p.stale, Ephemeral: true, Source: "emptyDir",
 			})
 		}
@@ -266,8 +272,9 @@ func startKnown(t *testing.T, h *host, settings Settings, known <-chan struct{})
 	}
 	r := &rig{t: t, host: h, events: record.NewFakeRecorder(1000), metrics: prometheus.NewRegistry()}
 	r.Manager = New(Config{
-		Policy: p, Dir: nodeDir, Machine: h, Runtime: h, Cgroups: h, Logs: h, Volumes: h, Workers: h, Statuses: h,
-		Images: h.removeImages, Containers: h.removeContainers, Changed: func() { h.do(func() { h.say("changed") }) }, Known: known,
+		Policy: p, Dir: nodeDir, Machine: h, Runtime: h, Cgroups: h, Logs: h, Volumes: h, Files: otherFiles{h}, Workers: h, Statuses: h,
+		IsRunning: func(_ types.UID, id string) bool { return id != exitedID },
+		Images:    h.removeImages, Containers: h.removeContainers, Changed: func() { h.do(func() { h.say("changed") }) }, Known: known,
 		Recorder: r.events, Node: &v1.ObjectReference{Kind: "Node", Name: "n"}, Metrics: r.metrics, Log: slog.New(slog.DiscardHandler),
 	})
 	testkit.Run(t, r.Run)

@@ -31,13 +31,12 @@ func (m *Manager) evictOverLimits(ctx context.Context, l layout) []evicted {
 	if len(limited) == 0 {
 		return nil
 	}
-	m.refresh(ctx, limited)
 	containers, err := m.containers(ctx)
 	m.logChange("containers", err)
+	m.refresh(ctx, limited)
 	var victims []evicted
 	for _, pod := range limited {
-		usage := stats.PodStats{Containers: containers[pod.UID]} // without layer stats, the rest is a lower bound
-		err := m.measureDisk(ctx, pod, &usage)
+		usage, err := m.measureDisk(ctx, pod, containers[pod.UID]) // without layer stats, the rest is a lower bound
 		if err != nil || ctx.Err() != nil {
 			continue
 		}
@@ -65,12 +64,8 @@ func limitOf(pod *v1.Pod) (resource.Quantity, bool) {
 }
 
 // overLimit returns the metric label and upstream's message for the first storage limit that a pod
-// exceeds, or empty strings.
-func overLimit(pod *v1.Pod, u *stats.PodStats, l layout) (signal, text string) {
-	var all int64
-	for i := range u.VolumeStats {
-		all += value(u.VolumeStats[i].UsedBytes)
-	}
+// exceeds, or empty strings. The message for the pod's total also says what was large.
+func overLimit(pod *v1.Pod, u *podUsage, l layout) (signal, text string) {
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
 		if limit := podvolumes.DiskLimit(v); limit != nil && volumeUses(u, v.Name) > limit.Value() {
@@ -80,15 +75,14 @@ func overLimit(pod *v1.Pod, u *stats.PodStats, l layout) (signal, text string) {
 	uses := map[string]int64{}
 	for i := range u.Containers {
 		c := &u.Containers[i]
-		logs, layer := usedBytes(c.Logs), usedBytes(c.Rootfs)
-		all += logs + layer
-		uses[c.Name] += logs
+		uses[c.Name] += usedBytes(c.Logs)
 		if l.layersWithVolumes {
-			uses[c.Name] += layer
+			uses[c.Name] += usedBytes(c.Rootfs)
 		}
 	}
-	if limit, ok := limitOf(pod); ok && all > limit.Value() {
-		return podLimit, fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. ", &limit)
+	all := u.items(v1.ResourceEphemeralStorage, true, true)
+	if limit, ok := limitOf(pod); ok && sum(all) > limit.Value() {
+		return podLimit, fmt.Sprintf("Pod ephemeral local storage usage exceeds the total limit of containers %s. %s", &limit, describeItems(v1.ResourceEphemeralStorage, all))
 	}
 	for _, list := range [][]v1.Container{pod.Spec.Containers, pod.Spec.InitContainers} {
 		for i := range list {
@@ -101,7 +95,7 @@ func overLimit(pod *v1.Pod, u *stats.PodStats, l layout) (signal, text string) {
 	return "", ""
 }
 
-func volumeUses(u *stats.PodStats, name string) int64 {
+func volumeUses(u *podUsage, name string) int64 {
 	for i := range u.VolumeStats {
 		if u.VolumeStats[i].Name == name {
 			return value(u.VolumeStats[i].UsedBytes)

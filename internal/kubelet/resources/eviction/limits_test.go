@@ -36,7 +36,8 @@ func sidecarMayHave(n int64) func(*subject) {
 }
 
 func TestOverLimit(t *testing.T) {
-	const pod = "Pod ephemeral local storage usage exceeds the total limit of containers 100. "
+	const pod = "Pod ephemeral local storage usage exceeds the total limit of containers 100. " +
+		"The pod was using 101 of ephemeral-storage: 50 in emptyDir v, 30 in the filesystem of container c, 21 in the logs of container c. "
 	for name, test := range map[string]struct {
 		subject      subject
 		layout       layout

@@ -11,6 +11,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/ephemeral"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/runtimelabels"
 )
 
@@ -18,7 +19,7 @@ import (
 // kubelet writes those, not the pod.
 const emptyDir = "emptyDir"
 
-// staleAfter is the maximum age of the runtime's stats, which it refreshes every ten seconds.
+// staleAfter is the maximum age of stats that are normally ten seconds old at most.
 const staleAfter = time.Minute
 
 // Timeouts for refreshing the volume stats of all pods and for measuring the logs of one. Anything
@@ -30,8 +31,8 @@ const (
 
 // measure returns the usage of pods and their containers for a signal. It omits pods whose usage is
 // unknown.
-func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Pod) map[types.UID]stats.PodStats {
-	all := map[types.UID]stats.PodStats{}
+func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Pod) map[types.UID]podUsage {
+	all := map[types.UID]podUsage{}
 	containers, err := m.containers(ctx)
 	m.logChange("containers", err)
 	_, layers := l.holds(s)
@@ -42,12 +43,12 @@ func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Po
 		m.refresh(ctx, pods)
 	}
 	for _, pod := range pods {
-		usage := stats.PodStats{Containers: containers[pod.UID]}
+		var usage podUsage
 		var err error
 		if s.isDisk() {
-			err = m.measureDisk(ctx, pod, &usage)
+			usage, err = m.measureDisk(ctx, pod, containers[pod.UID])
 		} else {
-			err = m.measureCgroup(pod, &usage)
+			usage, err = m.measureCgroup(pod, containers[pod.UID])
 		}
 		if err != nil {
 			m.cfg.Log.Debug("cannot measure pod; excluding it from eviction", "pod", pod.Namespace+"/"+pod.Name, "podUID", pod.UID, "err", err)
@@ -58,34 +59,60 @@ func (m *Manager) measure(ctx context.Context, s Signal, l layout, pods []*v1.Po
 	return all
 }
 
-func (m *Manager) measureCgroup(pod *v1.Pod, usage *stats.PodStats) error {
+// A container is the runtime's stats of a running container.
+type container struct {
+	id string
+	stats.ContainerStats
+}
+
+func (m *Manager) measureCgroup(pod *v1.Pod, containers []container) (usage podUsage, err error) {
 	memory, processes, err := m.cfg.Cgroups.Usage(pod.UID)
 	if err != nil {
-		return err
+		return podUsage{}, err
 	}
 	usage.Memory = &stats.MemoryStats{WorkingSetBytes: &memory}
 	usage.ProcessStats = &stats.ProcessStats{ProcessCount: &processes}
-	return nil
+	for i := range containers {
+		usage.Containers = append(usage.Containers, containers[i].ContainerStats)
+	}
+	return usage, nil
 }
 
-// refresh measures the pods' volumes whose stats predate the last round.
+// refresh measures the pods' volumes whose stats predate the last round, and then their other files.
+// In that order, and after the layers, a deleted file counts only if it was open while they were
+// measured, so it is never added to data that has replaced it.
 func (m *Manager) refresh(ctx context.Context, pods []*v1.Pod) {
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	volumesCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
-	m.cfg.Volumes.Refresh(ctx, m.cfg.Period/2, pods...)
+	m.cfg.Volumes.Refresh(volumesCtx, m.cfg.Period/2, pods...)
+	filesCtx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	m.cfg.Files.Refresh(filesCtx, pods...)
 }
 
-// measureDisk adds a pod's log and volume usage. The result is a lower bound if a volume's stats
-// are stale or missing.
-func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, usage *stats.PodStats) error {
+// measureDisk returns a pod's ephemeral storage. The result is a lower bound if some stats are stale
+// or missing.
+func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, containers []container) (podUsage, error) {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	logs, err := m.cfg.Logs.LogUsage(ctx, pod)
 	if err != nil {
-		return err
+		return podUsage{}, err
+	}
+	other := m.cfg.Files.Usage(pod.UID)
+	if time.Since(other.Time) >= staleAfter {
+		other = ephemeral.Usage{}
+	}
+	usage := podUsage{files: other.Files}
+	for _, c := range containers {
+		if c.Rootfs != nil {
+			c.Rootfs = new(other.Layer(c.id, *c.Rootfs))
+		}
+		usage.Containers = append(usage.Containers, c.ContainerStats)
 	}
 	for _, v := range m.cfg.Volumes.Volumes(pod) {
 		if v.Ephemeral && v.Source == emptyDir && !v.Stale {
+			v = other.Volume(v)
 			usage.VolumeStats = append(usage.VolumeStats, stats.VolumeStats{Name: v.Name, FsStats: stats.FsStats{
 				Time: metav1.NewTime(v.Time), UsedBytes: v.UsedBytes, InodesUsed: v.InodesUsed,
 			}})
@@ -102,23 +129,24 @@ func (m *Manager) measureDisk(ctx context.Context, pod *v1.Pod, usage *stats.Pod
 			usage.Containers = append(usage.Containers, stats.ContainerStats{Name: name, Logs: &fs})
 		}
 	}
-	return nil
+	return usage, nil
 }
 
-// containers returns the runtime's stats of running containers, by pod.
-func (m *Manager) containers(ctx context.Context) (map[types.UID][]stats.ContainerStats, error) {
+// containers returns the runtime's stats of running containers, by pod. As upstream, the layer of a
+// container that has exited does not count: the pod cannot free it.
+func (m *Manager) containers(ctx context.Context) (map[types.UID][]container, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
 	list, err := m.cfg.Runtime.ContainerStats(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("get container stats: %w", err)
 	}
-	all := map[types.UID][]stats.ContainerStats{}
+	all := map[types.UID][]container{}
 	now := time.Now()
 	for _, c := range list {
 		uid := types.UID(c.GetAttributes().GetLabels()[runtimelabels.PodUID])
-		if uid != "" {
-			all[uid] = append(all[uid], containerStats(c, now))
+		if id := c.GetAttributes().GetId(); m.cfg.IsRunning(uid, id) {
+			all[uid] = append(all[uid], container{id, containerStats(c, now)})
 		}
 	}
 	return all, nil

@@ -20,8 +20,9 @@ const (
 )
 
 // message returns upstream's eviction message and annotations: which resource is low, and which
-// containers exceed their requests.
-func message(t threshold, o observation, c candidate) (text string, annotations map[string]string) {
+// containers exceed their requests. For a disk it adds what was large, which need not belong to a
+// container.
+func message(t threshold, o observation, l layout, c candidate) (text string, annotations map[string]string) {
 	name := t.signal.resource()
 	var b strings.Builder
 	fmt.Fprintf(&b, "The node was low on resource: %v. ", name)
@@ -46,6 +47,9 @@ func message(t threshold, o observation, c candidate) (text string, annotations 
 		text := resource.NewQuantity(used, resource.BinarySI).String()
 		fmt.Fprintf(&b, "Container %s was using %s, request is %s, has larger consumption of %v. ", u.Name, text, &request, name)
 		names, usages = append(names, u.Name), append(usages, text)
+	}
+	if t.signal.isDisk() {
+		b.WriteString(describeItems(name, onDisk(t.signal, l, &c.usage)))
 	}
 	annotations[offendingContainers] = strings.Join(names, ",")
 	annotations[offendingContainersUsage] = strings.Join(usages, ",")

@@ -57,7 +57,7 @@ func (m *Manager) observeDisks(ctx context.Context, seen observations, now time.
 	}
 }
 
-func (m *Manager) observeDisk(seen observations, path string, bytes, files Signal, now time.Time) (device uint64, ok bool) {
+func (m *Manager) observeDisk(seen observations, path string, bytes, inodesFree Signal, now time.Time) (device uint64, ok bool) {
 	if path == "" {
 		return 0, false
 	}
@@ -67,11 +67,11 @@ func (m *Manager) observeDisk(seen observations, path string, bytes, files Signa
 		return 0, false
 	}
 	if disk.AvailableBytes != nil && value(disk.CapacityBytes) > 0 {
-		seen[bytes] = observation{value(disk.AvailableBytes), value(disk.CapacityBytes), now}
+		// Percentages exclude blocks reserved for root, as in df, so that those cannot cause pressure.
+		seen[bytes] = observation{value(disk.AvailableBytes), value(disk.AvailableBytes) + value(disk.UsedBytes), now}
 	}
-	// A filesystem that allocates inodes dynamically reports 0 of 0.
 	if disk.InodesFree != nil && value(disk.Inodes) > 0 {
-		seen[files] = observation{value(disk.InodesFree), value(disk.Inodes), now}
+		seen[inodesFree] = observation{value(disk.InodesFree), value(disk.Inodes), now}
 	}
 	return device, true
 }

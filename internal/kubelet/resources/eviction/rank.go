@@ -7,7 +7,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	resourcehelper "k8s.io/component-helpers/resource"
 	corev1helpers "k8s.io/component-helpers/scheduling/corev1"
-	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
 )
@@ -16,13 +15,13 @@ import (
 type candidate struct {
 	pod   *v1.Pod
 	used  int64
-	usage stats.PodStats
+	usage podUsage
 }
 
 // rank returns the evictable pods for a signal in upstream's eviction order: pods over their
 // requests first, then by lowest priority, then by greatest usage above requests. For PIDs the
 // order is priority, then usage. Unlike upstream, it omits pods whose usage is unknown or zero.
-func rank(s Signal, l layout, pods []*v1.Pod, usage func(*v1.Pod) (stats.PodStats, bool)) []candidate {
+func rank(s Signal, l layout, pods []*v1.Pod, usage func(*v1.Pod) (podUsage, bool)) []candidate {
 	var all []candidate
 	for _, pod := range pods {
 		if staticpod.IsCritical(pod) {
@@ -66,7 +65,7 @@ func (c candidate) over(name v1.ResourceName) int64 {
 }
 
 // uses returns a pod's usage of a signal's resource, or 0 if it is unknown.
-func uses(s Signal, l layout, u *stats.PodStats) int64 {
+func uses(s Signal, l layout, u *podUsage) int64 {
 	switch s.resource() {
 	case v1.ResourceMemory:
 		if u.Memory == nil {
@@ -78,36 +77,15 @@ func uses(s Signal, l layout, u *stats.PodStats) int64 {
 			return 0
 		}
 		return value(u.ProcessStats.ProcessCount)
-	case inodes:
-		return onDisk(s, l, u, func(f *stats.FsStats) *uint64 { return f.InodesUsed })
 	default:
-		return onDisk(s, l, u, func(f *stats.FsStats) *uint64 { return f.UsedBytes })
+		return sum(onDisk(s, l, u))
 	}
 }
 
-// onDisk sums a pod's usage on the filesystem of a signal.
-func onDisk(s Signal, l layout, u *stats.PodStats, field func(*stats.FsStats) *uint64) int64 {
+// onDisk returns a pod's usage on the filesystem of a signal.
+func onDisk(s Signal, l layout, u *podUsage) []item {
 	local, layers := l.holds(s)
-	var sum int64
-	add := func(f *stats.FsStats) {
-		if f != nil {
-			sum += value(field(f))
-		}
-	}
-	for i := range u.Containers {
-		if local {
-			add(u.Containers[i].Logs)
-		}
-		if layers {
-			add(u.Containers[i].Rootfs)
-		}
-	}
-	if local {
-		for i := range u.VolumeStats {
-			add(&u.VolumeStats[i].FsStats)
-		}
-	}
-	return sum
+	return u.items(s.resource(), local, layers)
 }
 
 func value(n *uint64) int64 {

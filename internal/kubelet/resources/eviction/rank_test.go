@@ -16,7 +16,7 @@ import (
 // A subject is a pod with its usage.
 type subject struct {
 	pod   *v1.Pod
-	usage *stats.PodStats // nil if unknown
+	usage *podUsage // nil if unknown
 }
 
 // subjectOf returns a subject with one container, named c.
@@ -26,7 +26,7 @@ func subjectOf(name string, changes ...func(*subject)) subject {
 			ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)},
 			Spec:       v1.PodSpec{Containers: []v1.Container{{Name: "c", Image: "i"}}},
 		},
-		usage: &stats.PodStats{Containers: []stats.ContainerStats{{Name: "c"}}},
+		usage: &podUsage{PodStats: stats.PodStats{Containers: []stats.ContainerStats{{Name: "c"}}}},
 	}
 	for _, change := range changes {
 		change(&s)
@@ -180,16 +180,16 @@ func TestRank(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var pods []*v1.Pod
-			usages := map[types.UID]*stats.PodStats{}
+			usages := map[types.UID]*podUsage{}
 			for _, s := range slices.Backward(test.pods) {
 				pods = append(pods, s.pod)
 				usages[s.pod.UID] = s.usage
 			}
 			var got []string
-			for _, c := range rank(test.signal, test.layout, pods, func(p *v1.Pod) (stats.PodStats, bool) {
+			for _, c := range rank(test.signal, test.layout, pods, func(p *v1.Pod) (podUsage, bool) {
 				u := usages[p.UID]
 				if u == nil {
-					return stats.PodStats{}, false
+					return podUsage{}, false
 				}
 				return *u, true
 			}) {
@@ -241,14 +241,15 @@ func TestMessage(t *testing.T) {
 			observation{available: 1 << 20, capacity: 100 << 20},
 			subjectOf("p", layer(3<<20, 1), logs(1<<20, 1), volume(50<<20, 1)),
 			"The node was low on resource: ephemeral-storage. Threshold quantity: 10Mi, available: 1Mi. " +
-				"Container c was using 4Mi, request is 0, has larger consumption of ephemeral-storage. ",
+				"Container c was using 4Mi, request is 0, has larger consumption of ephemeral-storage. " +
+				"The pod was using 54Mi of ephemeral-storage: 50Mi in emptyDir v, 3Mi in the filesystem of container c, 1Mi in the logs of container c. ",
 			map[string]string{"offending_containers": "c", "offending_containers_usage": "4Mi", "starved_resource": "ephemeral-storage"},
 		},
 		"no container is blamed for inodes": {
 			threshold{signal: NodeFSInodesFree, value: amount{quantity: resource.NewQuantity(500, resource.DecimalSI)}},
 			observation{available: 40, capacity: 1000},
 			subjectOf("p", layer(3<<20, 900), logs(1, 1)),
-			"The node was low on resource: inodes. Threshold quantity: 500, available: 40. ",
+			"The node was low on resource: inodes. Threshold quantity: 500, available: 40. The pod was using 901 inodes: 900 in the filesystem of container c. ",
 			map[string]string{"offending_containers": "", "offending_containers_usage": "", "starved_resource": "inodes"},
 		},
 		"nor for process identifiers": {
@@ -268,7 +269,7 @@ func TestMessage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := candidate{pod: test.subject.pod, used: uses(test.threshold.signal, oneDisk, test.subject.usage), usage: *test.subject.usage}
-			got, annotations := message(test.threshold, test.seen, c)
+			got, annotations := message(test.threshold, test.seen, oneDisk, c)
 			if got != test.want {
 				t.Errorf("got  %q\nwant %q", got, test.want)
 			}

@@ -10,7 +10,6 @@ import (
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/types"
-	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/lifecycle"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -111,7 +110,7 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 	if ctx.Err() != nil {
 		return nil, ""
 	}
-	order := rank(t.signal, l, pods, func(p *v1.Pod) (stats.PodStats, bool) {
+	order := rank(t.signal, l, pods, func(p *v1.Pod) (podUsage, bool) {
 		u, ok := usages[p.UID]
 		return u, ok
 	})
@@ -127,7 +126,7 @@ func (m *Manager) evictOne(ctx context.Context, t threshold, seen observations, 
 			grace = min(grace, *own)
 		}
 	}
-	text, annotations := message(t, seen[t.signal], first)
+	text, annotations := message(t, seen[t.signal], l, first)
 	victim := m.evict(first.pod, eviction{signal: string(t.signal), grace: grace, message: text, annotations: annotations, disrupted: true})
 	return &victim, ""
 }

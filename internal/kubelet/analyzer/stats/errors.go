@@ -1,0 +1,44 @@
+package stats
+
+import (
+	"errors"
+	"io/fs"
+	"strings"
+)
+
+// A failure identifies something that could not be read.
+type failure struct {
+	part   string // the error metric's label, from a fixed set
+	object string // which pod, container or path; empty if there is only one
+}
+
+func (f failure) String() string { return strings.TrimSpace(f.part + " " + f.object) }
+
+// check reports whether err is nil. It counts errors and logs each distinct one once.
+func (c *Collector) check(part, object string, err error) bool {
+	f := failure{part, object}
+	before, failed := c.lastErrors[f]
+	switch {
+	case err == nil && failed:
+		c.cfg.Log.Info("stats collection recovered", "object", f.String())
+	case err != nil:
+		c.failures[f] = err.Error()
+		c.errors.WithLabelValues(part).Inc()
+		if err.Error() != before {
+			c.cfg.Log.Warn("cannot read stats; omitting them", "object", f.String(), "err", err)
+		}
+	}
+	return err == nil
+}
+
+// checkCgroup is like check but ignores a cgroup that does not exist.
+func (c *Collector) checkCgroup(part, object string, err error) bool {
+	return !errors.Is(err, fs.ErrNotExist) && c.check(part, object, err)
+}
+
+// countCadvisorError counts a read error, unless the cgroup or process is merely gone.
+func (c *Collector) countCadvisorError(err error) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		c.errors.WithLabelValues("cadvisor").Inc()
+	}
+}

@@ -1,0 +1,92 @@
+// Package ephemeral describes the disk space that a pod uses where neither the container runtime nor
+// a walk of its volumes and logs sees it. It holds only types and pure functions.
+package ephemeral
+
+import (
+	"time"
+
+	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/podvolumes"
+)
+
+// A Layout describes where a running container can write, as far as the runtime reports it.
+type Layout struct {
+	PID   int // of the container's first process; 0 if unknown
+	Binds []Bind
+}
+
+// A Bind is a writable bind mount.
+type Bind struct{ HostPath, ContainerPath string }
+
+// An Amount is a quantity of disk space.
+type Amount struct{ Bytes, Inodes uint64 }
+
+// Plus returns the sum of a and b.
+func (a Amount) Plus(b Amount) Amount { return Amount{a.Bytes + b.Bytes, a.Inodes + b.Inodes} }
+
+// Usage is one measurement of a pod. The zero value adds nothing to any other stats.
+type Usage struct {
+	Time  time.Time
+	Files []File
+	// ImageVolumes holds, by container ID, the directories that the runtime created for an image's
+	// VOLUME instructions.
+	ImageVolumes map[string]Amount
+	Deleted      []DeletedFile
+}
+
+// A File is a file that the kubelet or the runtime mounts into a pod's containers.
+type File struct {
+	Name    string // for messages, such as /etc/hosts
+	Runtime bool   // it is on the runtime's filesystem rather than the kubelet's
+	Amount
+}
+
+// A DeletedFile has no name any more, but occupies space because a process has it open or mapped.
+// Either Volume or ContainerID is set.
+type DeletedFile struct {
+	Volume      string // the emptyDir that holds it
+	ContainerID string // the container whose writable layer or image volume holds it
+	Bytes       uint64
+	Since       time.Time // when it was first seen deleted
+}
+
+// Layer returns the runtime's stats of a container's writable layer plus its image volumes and
+// deleted files.
+func (u *Usage) Layer(containerID string, layer stats.FsStats) stats.FsStats {
+	more := u.deleted(DeletedFile{ContainerID: containerID}, layer.Time.Time).Plus(u.ImageVolumes[containerID])
+	layer.UsedBytes, layer.InodesUsed = plus(layer.UsedBytes, more.Bytes), plus(layer.InodesUsed, more.Inodes)
+	return layer
+}
+
+// Volume returns m plus the volume's deleted files. Only a directory walk misses those.
+func (u *Usage) Volume(m podvolumes.Measurement) podvolumes.Measurement {
+	more := u.deleted(DeletedFile{Volume: m.Name}, m.Time)
+	if m.Method != podvolumes.ByWalk || more.Inodes == 0 {
+		return m
+	}
+	m.UsedBytes, m.InodesUsed = plus(m.UsedBytes, more.Bytes), plus(m.InodesUsed, more.Inodes)
+	if m.UsedBytes != nil && m.CapacityBytes != nil && m.AvailableBytes != nil { // the capacity may be a sizeLimit
+		m.AvailableBytes = new(min(*m.AvailableBytes, *m.CapacityBytes-min(*m.UsedBytes, *m.CapacityBytes)))
+	}
+	return m
+}
+
+// deleted sums the files in a place that were already deleted when it was walked. The walk may have
+// counted any other.
+func (u *Usage) deleted(place DeletedFile, walked time.Time) (sum Amount) {
+	for _, f := range u.Deleted {
+		if f.Volume == place.Volume && f.ContainerID == place.ContainerID && f.Since.Before(walked) {
+			sum = sum.Plus(Amount{f.Bytes, 1})
+		}
+	}
+	return sum
+}
+
+// plus returns n + more, or nil if n is unknown.
+func plus(n *uint64, more uint64) *uint64 {
+	if n == nil || more == 0 {
+		return n
+	}
+	return new(*n + more)
+}
