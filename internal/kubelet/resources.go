@@ -37,6 +37,7 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		AllocatablePIDs:   bounds.PIDs,
 		PidsLimit:         e.PodPidsLimit,
 		NoSwap:            e.NoSwap,
+		Metrics:           e.Metrics,
 		Log:               e.logger("podcgroup"),
 	})
 	if err != nil {

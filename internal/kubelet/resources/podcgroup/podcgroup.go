@@ -32,6 +32,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -68,6 +69,8 @@ type Config struct {
 	// NoSwap prevents pods from using swap. Like upstream's swapBehavior NoSwap, it requires cgroup
 	// v2.
 	NoSwap bool
+	// Metrics receives the duration of operations. Optional.
+	Metrics prometheus.Registerer
 	// Log reports the cleanup of orphaned cgroups and processes. Optional.
 	Log *slog.Logger
 }
@@ -76,6 +79,7 @@ type Config struct {
 type Manager struct {
 	cfg    Config
 	tree   tree
+	took   durations
 	layout atomic.Pointer[layout] // for the zero Driver until resolved
 
 	mu         sync.Mutex          // guards the fields below and serializes the creation of shared parents
@@ -104,7 +108,7 @@ func newManager(cfg Config, t tree) (*Manager, error) {
 	if len(t.dirs) == 0 {
 		return nil, errors.New("no cgroup filesystem is mounted")
 	}
-	m := &Manager{cfg: cfg, tree: t, burstable: map[types.UID]int64{}, present: map[types.UID]bool{}, units: units{applied: map[string]properties{}}, resolved: cfg.Driver == nil}
+	m := &Manager{cfg: cfg, tree: t, took: newDurations(cfg.Metrics), burstable: map[types.UID]int64{}, present: map[types.UID]bool{}, units: units{applied: map[string]properties{}}, resolved: cfg.Driver == nil}
 	m.layout.Store(newLayout(Driver{}, cfg.Parent))
 	return m, nil
 }
@@ -145,6 +149,11 @@ func (m *Manager) Ensure(ctx context.Context, pod *v1.Pod) (string, error) {
 	if err := m.ensureTopLocked(ctx); err != nil {
 		return "", err
 	}
+	operation := "create"
+	if m.present[pod.UID] {
+		operation = "update"
+	}
+	defer m.took.observe(operation, time.Now())
 	m.present[pod.UID] = true
 	want := limitsOf(pod, m.cfg.PidsLimit)
 	want.noSwap = m.cfg.NoSwap
@@ -203,6 +212,7 @@ func (m *Manager) EnforceAllocatable(ctx context.Context) error {
 // the runtime does not know. A pod without cgroups is not an error. If processes remain when ctx is
 // done, Destroy removes what it can and returns ErrBusy.
 func (m *Manager) Destroy(ctx context.Context, uid types.UID) error {
+	defer m.took.observe("destroy", time.Now())
 	for applied := false; ; {
 		err := m.remove(ctx, uid)
 		if !errors.Is(err, ErrBusy) {
