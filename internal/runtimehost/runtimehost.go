@@ -27,7 +27,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -365,24 +364,4 @@ func (h *Host) maintain(ctx context.Context) {
 			h.cfg.Log.Warn("cannot rotate the container runtime's log", "err", err)
 		}
 	}
-}
-
-// FindRuntimeDir returns the directory of the bundled binaries: $HOLDFAST_RUNTIME_DIR, runtime/
-// next to the running executable, or /usr/libexec/holdfast.
-func FindRuntimeDir() (string, error) {
-	if dir := os.Getenv("HOLDFAST_RUNTIME_DIR"); dir != "" {
-		return filepath.Abs(dir)
-	}
-	exe, err := os.Executable()
-	if err != nil {
-		return "", fmt.Errorf("find the bundled container runtime: %w", err)
-	}
-	candidates := []string{filepath.Join(filepath.Dir(exe), "runtime"), "/usr/libexec/holdfast"}
-	for _, dir := range candidates {
-		if _, err := os.Stat(filepath.Join(dir, "containerd")); err == nil {
-			return dir, nil
-		}
-	}
-	return "", fmt.Errorf("no bundled container runtime in %s: set HOLDFAST_RUNTIME_DIR to its directory, or use an external runtime with --container-runtime-endpoint",
-		strings.Join(candidates, " or "))
 }
