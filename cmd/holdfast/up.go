@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"os/signal"
 	"time"
 
@@ -175,6 +176,7 @@ func runNode(cmd *cobra.Command, cfg nodeconfig.Config, f *upFlags) error {
 // printWelcome prints the ready message and suggests next steps.
 func printWelcome(w io.Writer, in *instance.Instance, manifestDir string, took time.Duration) {
 	flag := rootDirFlag(in)
+	exe, _ := os.Executable() // without it the hints are generic
 	fmt.Fprintf(w, `
 The node is ready, after %.1f s.
 
@@ -182,9 +184,9 @@ The node is ready, after %.1f s.
   Kubeconfig      %s
 
 Try:
-  cp examples/hello.yaml %s
-  holdfast%s kubectl get pods -A
-  holdfast status%s
+  cp %s %s
+  %s%s kubectl get pods -A
+  %s status%s
 
-`, took.Seconds(), manifestDir, in.Kubeconfig(), shellWord(manifestDir), flag, flag)
+`, took.Seconds(), manifestDir, in.Kubeconfig(), firstExample(exe), shellWord(manifestDir), commandName(exe), flag, commandName(exe), flag)
 }
