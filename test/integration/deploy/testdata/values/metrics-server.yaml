@@ -14,6 +14,7 @@ image: {repository: set-image, tag: set-tag, pullPolicy: Never}
 args: [--kubelet-insecure-tls]
 defaultArgs: [--metric-resolution=41s]
 replicas: 4002
+history: {enabled: true}
 peerPort: 4003
 containerPort: 4004
 hostNetwork: {enabled: true}
