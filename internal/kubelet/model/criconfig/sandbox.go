@@ -93,8 +93,9 @@ func sandboxSecurity(pod *v1.Pod) (*runtimeapi.LinuxSandboxSecurityContext, erro
 	if psc == nil {
 		return out, nil
 	}
-	out.RunAsUser = int64Value(psc.RunAsUser)
-	out.RunAsGroup = int64Value(psc.RunAsGroup)
+	if psc.RunAsUser != nil { // runtimes reject a group without a user
+		out.RunAsUser, out.RunAsGroup = int64Value(psc.RunAsUser), int64Value(psc.RunAsGroup)
+	}
 	out.SelinuxOptions = selinux(psc.SELinuxOptions)
 	var err error
 	out.SupplementalGroups, out.SupplementalGroupsPolicy, err = supplementalGroups(psc)

@@ -47,6 +47,9 @@ func (n *Node) securityContext(pod *v1.Pod, c *v1.Container, user ImageUser) (*r
 	if err != nil {
 		return nil, err
 	}
+	if user == (ImageUser{}) {
+		user.UID = new(int64(0)) // runtimes reject a group without a user
+	}
 	out := &runtimeapi.LinuxContainerSecurityContext{
 		Capabilities:             capabilities(sc.Capabilities),
 		Privileged:               isTrue(sc.Privileged),
