@@ -72,7 +72,7 @@ func Credentials(secrets []*v1.Secret, image string) ([]Credential, error) {
 				lastErr = fmt.Errorf("secret %s/%s: registry %q: %w", s.Namespace, s.Name, key, err)
 				continue
 			}
-			all = append(all, found{strip(key), Credential{Auth: auth, Secret: &kubeletconfig.ImagePullSecret{
+			all = append(all, found{keyScope(key), Credential{Auth: auth, Secret: &kubeletconfig.ImagePullSecret{
 				UID: string(s.UID), Namespace: s.Namespace, Name: s.Name, CredentialHash: a.hash(auth),
 			}}})
 		}
@@ -157,20 +157,38 @@ func (a registryAuth) hash(auth *runtimeapi.AuthConfig) string {
 func strip(key string) string {
 	key = strings.TrimPrefix(strings.TrimPrefix(key, "https://"), "http://")
 	key = strings.TrimSuffix(key, "/")
-	for _, version := range []string{"/v1", "/v2"} {
-		key = strings.TrimSuffix(key, version)
+	if host, rest, _ := strings.Cut(key, "/"); rest == "v1" || rest == "v2" {
+		return host
 	}
 	return key
 }
 
 // matches reports whether a registry key applies to an image. The host is matched label by label
-// with globs, and the path as a prefix of whole segments.
+// with globs. As upstream, the path is a plain prefix, and may follow an API version.
 func matches(key, host, repo string) bool {
 	keyHost, keyPath, _ := strings.Cut(strip(key), "/")
 	if slices.Contains(hubKeys, keyHost) {
 		keyHost = hub
 	}
-	return globHost(keyHost, host) && (keyPath == "" || keyPath == repo || strings.HasPrefix(repo, keyPath+"/"))
+	if keyPath != "" && strings.HasSuffix(key, "/") {
+		keyPath += "/" // team/ does not cover teammate
+	}
+	repo += "/"
+	return globHost(keyHost, host) && (strings.HasPrefix(repo, keyPath) || strings.HasPrefix(repo, trimAPIVersion(keyPath)))
+}
+
+// keyScope returns a key without its URL parts, so that a longer result is more specific.
+func keyScope(key string) string {
+	host, keyPath, _ := strings.Cut(strip(key), "/")
+	return path.Join(host, trimAPIVersion(keyPath))
+}
+
+// trimAPIVersion removes the API version from a path such as v2/team.
+func trimAPIVersion(keyPath string) string {
+	if version, rest, ok := strings.Cut(keyPath, "/"); ok && (version == "v1" || version == "v2") {
+		return rest
+	}
+	return keyPath
 }
 
 func globHost(pattern, host string) bool {

@@ -299,11 +299,19 @@ func TestCredentials(t *testing.T) {
 		"glob, one part": {[]*v1.Secret{config(`"*.example":{"username":"ann"}`)}, "a.b.example/a", nil, false},
 		"port":           {[]*v1.Secret{config(`"localhost:5000":{"username":"ann","password":"p"}`)}, "localhost:5000/a", []string{"ann p"}, false},
 		"longest first": {
-			[]*v1.Secret{config(`"reg.example":{"username":"ann","password":"p"}`), config(`"reg.example/team":{"username":"team","password":"t"},"reg.example/tea":{"username":"no"}`)},
+			[]*v1.Secret{config(`"reg.example":{"username":"ann","password":"p"}`), config(`"reg.example/team":{"username":"team","password":"t"},"reg.example/tea/":{"username":"no"}`)},
 			"reg.example/team/app",
 			[]string{"team t", "ann p"},
 			false,
 		},
+		"path after the API version": {
+			[]*v1.Secret{config(`"https://reg.example/v2/team":{"username":"ann"},"reg.example/team/app":{"username":"app"},"https://reg.example/v1/other":{"username":"no"}`)},
+			"reg.example/team/app",
+			[]string{"app ", "ann "},
+			false,
+		},
+		"path as a plain prefix": {[]*v1.Secret{config(`"reg.example/team-":{"username":"ann"}`)}, "reg.example/team-a/app", []string{"ann "}, false},
+		"path that ends in v2":   {[]*v1.Secret{config(`"reg.example/team/v2":{"username":"no"}`)}, "reg.example/team/app", nil, false},
 		"older form": {
 			[]*v1.Secret{{Type: v1.SecretTypeDockercfg, Data: map[string][]byte{v1.DockerConfigKey: []byte(`{"reg.example":{"username":"ann","password":"p"}}`)}}},
 			"reg.example/a",
