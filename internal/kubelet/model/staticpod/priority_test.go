@@ -42,7 +42,7 @@ func TestPriority(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web", UID: "u"}, Spec: corev1.PodSpec{PriorityClassName: tt.class, Priority: tt.written}}
-			got, err := New(p, nil, "n1", SourceFile)
+			got, err := New(p, []byte("{}"), "n1", SourceFile)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -9,6 +9,7 @@
 package staticpod
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -31,6 +32,10 @@ const (
 	MirrorAnnotation = "kubernetes.io/config.mirror"
 )
 
+// RevisionAnnotation holds the hash of a manifest that sets its own UID. It distinguishes the
+// versions of such a pod, which all have the same [HashAnnotation].
+const RevisionAnnotation = "holdfast.dev/config.revision"
+
 // TimeFormat is RFC 3339 with fixed-width nanoseconds, the format of the upstream kubelet's
 // timestamps.
 const TimeFormat = "2006-01-02T15:04:05.000000000Z07:00"
@@ -46,14 +51,12 @@ const (
 // New returns the pod that the node runs for a manifest. It is a modified copy of pod, the decoded
 // and defaulted manifest. written is the manifest as JSON; see [UID].
 func New(pod *corev1.Pod, written []byte, node, source string) (*corev1.Pod, error) {
-	p := pod.DeepCopy()
-	if p.UID == "" {
-		uid, err := UID(written, node, source)
-		if err != nil {
-			return nil, err
-		}
-		p.UID = uid
+	hash, err := UID(written, node, source)
+	if err != nil {
+		return nil, err
 	}
+	p := pod.DeepCopy()
+	p.UID = cmp.Or(pod.UID, hash)
 	p.Name = Name(pod.Name, node)
 	if p.Namespace == "" {
 		p.Namespace = metav1.NamespaceDefault
@@ -66,6 +69,9 @@ func New(pod *corev1.Pod, written []byte, node, source string) (*corev1.Pod, err
 	maps.DeleteFunc(p.Annotations, func(name, _ string) bool { return isKubeletAnnotation(name) })
 	p.Annotations[SourceAnnotation] = source
 	p.Annotations[HashAnnotation] = string(p.UID)
+	if pod.UID != "" {
+		p.Annotations[RevisionAnnotation] = string(hash)
+	}
 
 	if source == SourceFile {
 		tolerateAll(p)
@@ -81,7 +87,7 @@ func New(pod *corev1.Pod, written []byte, node, source string) (*corev1.Pod, err
 // isKubeletAnnotation reports whether the kubelet owns an annotation. Such an annotation in a
 // manifest was copied from a running pod, and could make the new pod look like a mirror.
 func isKubeletAnnotation(annotation string) bool {
-	return slices.Contains([]string{SourceAnnotation, HashAnnotation, SeenAnnotation, MirrorAnnotation}, annotation)
+	return slices.Contains([]string{SourceAnnotation, HashAnnotation, SeenAnnotation, MirrorAnnotation, RevisionAnnotation}, annotation)
 }
 
 // tolerateAll prevents taint-based eviction, because no controller would recreate the pod.
@@ -127,5 +133,6 @@ func MirrorOf(pod *corev1.Pod, node string, nodeUID types.UID) *corev1.Pod {
 // Mirrors reports whether mirror represents this version of the static pod.
 func Mirrors(mirror, pod *corev1.Pod) bool {
 	hash, ok := mirror.Annotations[MirrorAnnotation]
-	return ok && hash == pod.Annotations[HashAnnotation] && mirror.Name == pod.Name && mirror.Namespace == pod.Namespace
+	return ok && hash == pod.Annotations[HashAnnotation] && mirror.Annotations[RevisionAnnotation] == pod.Annotations[RevisionAnnotation] &&
+		mirror.Name == pod.Name && mirror.Namespace == pod.Namespace
 }

@@ -127,7 +127,7 @@ func TestNew(t *testing.T) {
 	}
 
 	pod.UID = "given"
-	if got, err := New(pod, nil, "Node1", SourceHTTP); err != nil || got.UID != "given" || got.Annotations[HashAnnotation] != "given" {
+	if got, err := New(pod, []byte("{}"), "Node1", SourceHTTP); err != nil || got.UID != "given" || got.Annotations[HashAnnotation] != "given" {
 		t.Errorf("written UID: got %s, hash %s, %v", got.UID, got.Annotations[HashAnnotation], err)
 	} else if len(got.Spec.Tolerations) != 1 {
 		t.Errorf("a pod from a URL got tolerations %v", got.Spec.Tolerations)
@@ -135,7 +135,7 @@ func TestNew(t *testing.T) {
 }
 
 func TestMirror(t *testing.T) {
-	pod, err := New(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web", UID: "u1"}}, nil, "n1", SourceFile)
+	pod, err := New(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web", UID: "u1"}}, []byte("{}"), "n1", SourceFile)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ type action struct {
 // key identifies an action across calls to plan.
 func (a *action) key() string {
 	if a.create != nil {
-		return "create " + a.create.Annotations[staticpod.HashAnnotation]
+		return "create " + a.create.Annotations[staticpod.HashAnnotation] + " " + a.create.Annotations[staticpod.RevisionAnnotation]
 	}
 	return "remove " + string(a.remove.UID)
 }

@@ -57,7 +57,7 @@ func TestStopOrder(t *testing.T) {
 	for name, class := range map[string]string{"a": "system-node-critical", "b": "", "c": "system-cluster-critical", "d": ""} {
 		pod, err := staticpod.New(&v1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}, Spec: v1.PodSpec{PriorityClassName: class},
-		}, nil, "n1", staticpod.SourceFile)
+		}, []byte("{}"), "n1", staticpod.SourceFile)
 		if err != nil {
 			t.Fatal(err)
 		}
