@@ -24,6 +24,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,6 +37,8 @@ import (
 
 // A Fake is a container runtime. Create one with Start.
 type Fake struct {
+	crio atomic.Bool // see ImitateCRIO
+
 	faults faults
 	feed   feed
 	conn   *grpc.ClientConn
@@ -208,3 +211,7 @@ func (f *Fake) nowLocked() time.Time {
 	f.last = now
 	return now
 }
+
+// ImitateCRIO makes the fake differ from containerd as CRI-O 1.35 does by default: it ends the event
+// stream at once without an error, and responds to a pull with a digest instead of the image ID.
+func (f *Fake) ImitateCRIO() { f.crio.Store(true) }

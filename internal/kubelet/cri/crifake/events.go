@@ -110,6 +110,9 @@ func (f *feed) unsubscribe(s *subscription) {
 }
 
 func (s *runtimeService) GetContainerEvents(_ *runtimeapi.GetEventsRequest, stream grpc.ServerStreamingServer[runtimeapi.ContainerEventResponse]) error {
+	if s.fake.crio.Load() {
+		return nil
+	}
 	sub, ok := s.fake.feed.subscribe()
 	if !ok {
 		return status.Error(codes.Unimplemented, "no event stream")

@@ -134,6 +134,9 @@ func (s *imageService) PullImage(_ context.Context, req *runtimeapi.PullImageReq
 		return nil, status.Errorf(codes.NotFound, "pull and unpack image %q: not found", normalize(ref))
 	}
 	s.fake.images[image.GetId()] = image
+	if s.fake.crio.Load() {
+		return &runtimeapi.PullImageResponse{ImageRef: digest(image)}, nil
+	}
 	return &runtimeapi.PullImageResponse{ImageRef: image.GetId()}, nil
 }
 

@@ -123,6 +123,9 @@ func (s *Store) Lookup(image, id string, names []string) (record *kubeletconfig.
 	if err != nil || record != nil {
 		return record, true, err
 	}
+	if record, err = s.adoptLocked(id, names); err != nil || record != nil {
+		return record, true, err
+	}
 	found, finished, err := s.findIntentLocked(image, names)
 	switch {
 	case err != nil:
@@ -131,6 +134,26 @@ func (s *Store) Lookup(image, id string, names []string) (record *kubeletconfig.
 		return nil, true, s.writeLocked(s.pulled, id, newRecord(id))
 	}
 	return nil, found, nil
+}
+
+// adoptLocked copies to an image's ID the record that is stored under one of its digests, and
+// returns it, or nil. A kubelet that keys records by the result of the pull leaves those with CRI-O
+// before 1.36.
+func (s *Store) adoptLocked(id string, names []string) (*kubeletconfig.ImagePulledRecord, error) {
+	for _, name := range names {
+		if !strings.Contains(name, "@") {
+			continue
+		}
+		record, err := s.recordLocked(name)
+		if err != nil {
+			return nil, err
+		}
+		if record != nil {
+			record.ImageRef = id
+			return record, s.writeLocked(s.pulled, id, record)
+		}
+	}
+	return nil, nil
 }
 
 // findIntentLocked reports whether there is a pull intent under any name of an image, and whether
@@ -190,6 +213,7 @@ func (s *Store) Prune(images []*runtimeapi.Image, at time.Time) error {
 		for _, names := range [][]string{image.GetRepoTags(), image.GetRepoDigests()} {
 			for _, name := range names {
 				named[name] = image.GetId()
+				ids[name] = true // see adoptLocked
 			}
 		}
 	}

@@ -98,14 +98,16 @@ func (p *puller) pullWithEvents(ctx context.Context, q *request) (pulled, error)
 		p.authorizer.failed(q, err)
 		return pulled{}, err
 	}
-	p.authorizer.pulled(q, ref, with)
 	image, err := p.runtime.Image(ctx, ref)
 	if err == nil && image == nil {
 		err = fmt.Errorf("image %q is gone after it was pulled", ref)
 	}
 	if err != nil {
+		p.authorizer.end(q, false)
 		return pulled{}, err
 	}
+	// Records are keyed by image ID. ref is a digest with CRI-O before 1.36.
+	p.authorizer.pulled(q, image.GetId(), with)
 	took, all := time.Since(began), time.Since(requested)
 	p.metrics.pulled(image.GetSize(), all)
 	p.events.container(q.pod, q.c.Name, v1.EventTypeNormal, reason.Pulled,
