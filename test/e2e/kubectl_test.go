@@ -395,7 +395,7 @@ func testUnsupported(_ *testing.T, n *node) {
 	n.kubectlIn(demoPod("unsupported", "serve", "  resourceClaims:\n  - {name: gpu, resourceClaimName: gpu}\n"), "apply", "-f", "-")
 	n.eventually("the rejection names the field", func() error {
 		pod := n.pod("unsupported")
-		if pod.Status.Phase != v1.PodFailed {
+		if pod.Status.Phase != v1.PodPending {
 			return fmt.Errorf("phase %s", pod.Status.Phase)
 		}
 		return containsAll(pod.Status.Reason+" "+pod.Status.Message, "UnsupportedField", "spec.resourceClaims")

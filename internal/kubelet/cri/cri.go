@@ -18,6 +18,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -73,6 +74,8 @@ func (c Config) withDefaults() Config {
 
 // A Runtime is a container runtime and its image service.
 type Runtime struct {
+	name atomic.Pointer[string] // nil until runtimeName has succeeded
+
 	log     *slog.Logger
 	timeout time.Duration
 	pull    time.Duration

@@ -252,6 +252,9 @@ func TestInspectQueriesOnePod(t *testing.T) {
 	for i := range 20 {
 		runPod(t, r, fmt.Sprint("pod", i))
 	}
+	if got, err := r.Inspect(t.Context(), "pod0"); err != nil || got.Runtime != "crifake" { // the name is queried once
+		t.Fatalf("got %+v, %v; want the runtime's name", got, err)
+	}
 	fake.ForgetCalls()
 	if _, err := r.Inspect(t.Context(), "pod7"); err != nil {
 		t.Fatal(err)

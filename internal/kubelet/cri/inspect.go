@@ -3,6 +3,7 @@ package cri
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
@@ -31,6 +33,12 @@ func (r *Runtime) Inspect(ctx context.Context, uid types.UID) (*observed.Status,
 		return nil, fmt.Errorf("inspect pod %s: %w", uid, err)
 	}
 	got.IPs = podIPs(got.ReadySandbox())
+	if len(got.Containers) > 0 {
+		var err error
+		if got.Runtime, err = r.runtimeName(ctx); err != nil {
+			return nil, fmt.Errorf("inspect pod %s: %w", uid, err)
+		}
+	}
 	return got, nil
 }
 
@@ -86,6 +94,7 @@ func (r *Runtime) inspectContainers(ctx context.Context, to *observed.Status) er
 
 func (r *Runtime) containerStatus(c *runtimeapi.ContainerStatus) observed.ContainerStatus {
 	annotations := c.GetAnnotations()
+	hook, ports := r.preStop(c)
 	return observed.ContainerStatus{
 		ID:            c.GetId(),
 		Name:          containerName(c.GetLabels(), c.GetMetadata()),
@@ -108,7 +117,26 @@ func (r *Runtime) containerStatus(c *runtimeapi.ContainerStatus) observed.Contai
 		User:          c.GetUser(),
 		Mounts:        c.GetMounts(),
 		StopSignal:    c.GetStopSignal(),
+		PreStop:       hook,
+		Ports:         ports,
 	}
+}
+
+// preStop returns the annotated preStop hook and the ports that it may name, or nil.
+func (r *Runtime) preStop(c *runtimeapi.ContainerStatus) (hook *v1.LifecycleHandler, ports []v1.ContainerPort) {
+	annotation, ok := c.GetAnnotations()[runtimelabels.PreStopHandler]
+	if !ok {
+		return nil, nil
+	}
+	err := errors.Join(
+		json.Unmarshal([]byte(annotation), &hook),
+		json.Unmarshal([]byte(cmp.Or(c.GetAnnotations()[runtimelabels.ContainerPorts], "null")), &ports),
+	)
+	if err != nil {
+		r.log.Warn("cannot decode the container's recorded preStop hook", "container", c.GetId(), "err", err)
+		return nil, nil
+	}
+	return hook, ports
 }
 
 // inspectedState returns a container's state. If the start was canceled, the runtime reports the

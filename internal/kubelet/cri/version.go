@@ -17,3 +17,16 @@ func (r *Runtime) Version(ctx context.Context) (*runtimeapi.VersionResponse, err
 	}
 	return got, nil
 }
+
+// runtimeName returns the runtime's name, such as containerd or cri-o. It queries the runtime once.
+func (r *Runtime) runtimeName(ctx context.Context) (string, error) {
+	if name := r.name.Load(); name != nil {
+		return *name, nil
+	}
+	info, err := r.Version(ctx)
+	if err != nil {
+		return "", err
+	}
+	r.name.Store(new(info.GetRuntimeName()))
+	return info.GetRuntimeName(), nil
+}

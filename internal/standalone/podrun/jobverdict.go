@@ -44,7 +44,7 @@ func (h *jobHistory) add(pod *v1.Pod) verdict {
 	switch first := firstFailure(pod); {
 	case !v.decided || v.code == 0:
 		return verdict{}
-	case !v.terminated && v.code == CodeRejected && h.scheduled:
+	case !v.terminated && v.code == CodeRejected && h.scheduled && pod.Spec.NodeName == "":
 		return verdict{} // the template fits, so the pod is waiting for its siblings' resources
 	case !v.terminated, first != nil && notStarted(first.State.Terminated):
 		return v

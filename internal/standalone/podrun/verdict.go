@@ -36,6 +36,9 @@ func evaluate(pod *v1.Pod) verdict {
 		return verdict{decided: true, terminated: true, code: code, message: message}
 	default:
 	}
+	if pod.Status.Reason == reason.UnsupportedField {
+		return verdict{decided: true, code: CodeRejected, message: pod.Status.Reason + ": " + pod.Status.Message}
+	}
 	if c := condition(pod, v1.PodScheduled); c != nil && c.Status == v1.ConditionFalse && c.Reason == v1.PodReasonUnschedulable && !transient(pod, c.Message) {
 		return verdict{decided: true, code: CodeRejected, message: "cannot be scheduled: " + c.Message}
 	}

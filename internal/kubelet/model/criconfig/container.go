@@ -1,6 +1,7 @@
 package criconfig
 
 import (
+	"encoding/json"
 	"slices"
 	"strconv"
 
@@ -108,6 +109,13 @@ func containerAnnotations(pod *v1.Pod, c *v1.Container, attempt int32) map[strin
 	if RestartsFor(c, v1.ResourceMemory) {
 		out[runtimelabels.MemoryRequest] = strconv.FormatInt(c.Resources.Requests.Memory().Value(), 10)
 	}
+	if c.Lifecycle != nil && c.Lifecycle.PreStop != nil {
+		// The hook must run even if the pod is removed while the kubelet is down. It may name a port.
+		out[runtimelabels.PreStopHandler] = encode(c.Lifecycle.PreStop)
+		if len(c.Ports) > 0 {
+			out[runtimelabels.ContainerPorts] = encode(c.Ports)
+		}
+	}
 	if g := pod.Spec.TerminationGracePeriodSeconds; g != nil {
 		out[runtimelabels.PodGracePeriod] = strconv.FormatInt(*g, 10)
 	}
@@ -115,4 +123,13 @@ func containerAnnotations(pod *v1.Pod, c *v1.Container, attempt int32) map[strin
 		out[runtimelabels.PodDeletionGracePeriod] = strconv.FormatInt(*g, 10)
 	}
 	return out
+}
+
+// encode returns an API value as JSON.
+func encode(v any) string {
+	data, err := json.Marshal(v)
+	if err != nil {
+		return "" // unreachable: the value was decoded from JSON or protobuf
+	}
+	return string(data)
 }

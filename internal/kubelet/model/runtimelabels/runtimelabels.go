@@ -19,6 +19,8 @@ const (
 	TerminationPolicy      = "io.kubernetes.container.terminationMessagePolicy"
 	PodGracePeriod         = "io.kubernetes.pod.terminationGracePeriod" // seconds
 	PodDeletionGracePeriod = "io.kubernetes.pod.deletionGracePeriod"    // seconds
+	PreStopHandler         = "io.kubernetes.container.preStopHandler"   // JSON
+	ContainerPorts         = "io.kubernetes.container.ports"            // JSON
 
 	// MemoryRequest is specific to Holdfast. It records the memory request, in bytes, of a
 	// container that must restart when the request changes, because the runtime does not store it.

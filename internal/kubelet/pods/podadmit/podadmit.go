@@ -81,6 +81,9 @@ func supported(_ Node, pod *v1.Pod, _ []*v1.Pod) *Rejection {
 	if f := unsupportedField(&pod.Spec); f != nil {
 		return &Rejection{reason.UnsupportedField, f.Error()}
 	}
+	if pod.Status.ExtendedResourceClaimStatus != nil {
+		return &Rejection{reason.UnsupportedField, "status.extendedResourceClaimStatus: this version does not support extended resources that a DRA driver provides"}
+	}
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
 		if err := podvolumes.Supported(v); err != nil {

@@ -64,7 +64,7 @@ func deleting(p *v1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: now} }
 // seen builds an observation from "NAME:STATE" words, newest first. STATE is running, created,
 // unknown or an exit code; "-" means no sandbox.
 func seen(runs string) *observed.Status {
-	s := &observed.Status{UID: "u", IPs: []string{"10.1.0.7"}}
+	s := &observed.Status{UID: "u", Runtime: "containerd", IPs: []string{"10.1.0.7"}}
 	ready := runtimeapi.PodSandboxState_SANDBOX_READY
 	attempts := map[string]int32{}
 	for run := range strings.FieldsSeq(runs) {

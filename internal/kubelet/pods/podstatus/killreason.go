@@ -77,8 +77,12 @@ func isOwnDisruption(c v1.PodCondition) bool {
 // rejectedText is upstream's prefix for the message of a rejected pod.
 const rejectedText = "Pod was rejected: "
 
+// isRejection reports whether a pod is Failed because its node rejected it.
+func isRejection(s *v1.PodStatus) bool {
+	return s.Phase == v1.PodFailed && strings.HasPrefix(s.Message, rejectedText)
+}
+
 // failedByNode reports whether a pod is Failed because its node killed or rejected it.
 func failedByNode(s *v1.PodStatus) bool {
-	return s.Phase == v1.PodFailed && (s.Reason == reason.Evicted || strings.HasPrefix(s.Message, rejectedText) ||
-		slices.ContainsFunc(s.Conditions, isOwnDisruption))
+	return isRejection(s) || s.Phase == v1.PodFailed && (s.Reason == reason.Evicted || slices.ContainsFunc(s.Conditions, isOwnDisruption))
 }

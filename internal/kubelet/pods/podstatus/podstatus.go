@@ -51,7 +51,6 @@ type Config struct {
 
 	Probes  prober          // nil: no probes
 	HostIPs func() []string // the node's addresses, primary first; optional
-	Runtime string          // scheme of container IDs; default "containerd"
 	// Devices returns the health of a regular container's devices. It must not block. Optional.
 	Devices func(uid types.UID, container string) []v1.ResourceStatus
 
@@ -74,9 +73,6 @@ func (c Config) withDefaults() Config {
 	}
 	if c.HostIPs == nil {
 		c.HostIPs = func() []string { return nil }
-	}
-	if c.Runtime == "" {
-		c.Runtime = "containerd"
 	}
 	if c.Parallel <= 0 {
 		c.Parallel = 8
@@ -138,12 +134,20 @@ func (m *Manager) Report(pod *v1.Pod, status *observed.Status, waits map[string]
 		Ended:   m.cfg.Terminating(pod.UID) && !status.Running(),
 		Probes:  m.cfg.Probes,
 		HostIPs: m.cfg.HostIPs(),
-		Runtime: m.cfg.Runtime,
 		Now:     time.Now(),
+	}
+	if status != nil {
+		in.Runtime = status.Runtime
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e := m.entryLocked(pod.UID)
+	if e.pod == nil && !staticpod.IsStatic(pod) && isRejection(e.previous(pod)) {
+		// A previous kubelet process rejected the pod. Statuses for its containers, which never
+		// existed, would hide the reason.
+		e.rejected = true
+		m.setLocked(e, pod, *e.previous(pod).DeepCopy())
+	}
 	if e.rejected {
 		return *e.status.DeepCopy()
 	}
@@ -201,16 +205,27 @@ func (m *Manager) SetProgress(uid types.UID, progress *allocation.Progress) {
 // Reject marks a pod that was not admitted as Failed, with upstream's message, until Admit is
 // called.
 func (m *Manager) Reject(pod *v1.Pod, why, message string) {
+	m.notAdmitted(pod, v1.PodFailed, why, rejectedText+message)
+}
+
+// Hold is like Reject, but leaves the pod Pending, so that its controller does not replace it.
+func (m *Manager) Hold(pod *v1.Pod, why, message string) {
+	m.notAdmitted(pod, v1.PodPending, why, message)
+}
+
+func (m *Manager) notAdmitted(pod *v1.Pod, phase v1.PodPhase, why, message string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	e := m.entryLocked(pod.UID)
 	e.rejected = true
 	s := *e.previous(pod).DeepCopy()
 	s.StartTime = startTime(&Input{Previous: s, Now: time.Now()})
-	s.Phase, s.Reason, s.Message = v1.PodFailed, why, rejectedText+message
+	s.Phase, s.Reason, s.Message = phase, why, message
 	s.QOSClass = qosClass(pod)
 	s.ObservedGeneration = pod.Generation
-	unready(&s, metav1.Now())
+	if terminal(&s) {
+		unready(&s, metav1.Now())
+	}
 	normalize(&s)
 	m.setLocked(e, pod, s)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
@@ -26,7 +27,8 @@ type run struct {
 	users   *criconfig.UserIDs           // the pod's user namespace; nil if it uses the host's, or not looked up yet
 	id      string                       // the sandbox ID
 
-	restartAll bool // the status has the condition AllContainersRestarting
+	restartAll bool             // the status has the condition AllContainersRestarting
+	finished   sets.Set[string] // the containers that the status shows as exited for good
 
 	imageVolumes map[string]imageVolume // pulled so far, by volume name
 
@@ -43,7 +45,7 @@ func (r *run) do(ctx context.Context) error {
 	}
 	acts := plan(planInput{
 		pod: r.pod, status: r.status, probes: r.s.cfg.Probes, backoffs: podBackoffs{r.s.crash, r.pod}, sizes: r.sizes, now: time.Now(),
-		restartAll: r.restartAll,
+		restartAll: r.restartAll, finished: r.finished,
 	})
 	if len(acts.resets) > 0 {
 		return r.reset(ctx, acts.resets) // the resulting runtime events trigger the next sync
@@ -98,7 +100,7 @@ func (r *run) stop(ctx context.Context, acts actions) error {
 	}
 	for _, k := range acts.kills {
 		err := r.s.killContainer(ctx, r.pod, stop{
-			id: k.id, name: k.name, message: k.message, grace: gracePeriod(r.pod, k.probe), ips: r.status.IPs,
+			id: k.id, name: k.name, message: k.message, grace: gracePeriod(r.pod, k.probe), ips: r.ips(),
 		})
 		if err != nil {
 			return err

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/criconfig"
 	"github.com/holdfast-dev/holdfast/internal/kubelet/model/reason"
@@ -34,8 +36,8 @@ func gracePeriod(pod *v1.Pod, probe *v1.Probe) time.Duration {
 }
 
 // killPod stops the containers concurrently, respecting the order of sidecars, and then the
-// sandboxes. pod is nil for an orphan, which gets no hooks or events and uses the grace period
-// recorded on each container, if any.
+// sandboxes. pod is nil for an orphan, which uses the preStop hook and the grace period recorded on
+// each container, if any.
 func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Status, grace time.Duration) error {
 	var running []*observed.ContainerStatus
 	for i := range status.Containers {
@@ -47,13 +49,14 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 	errs := make([]error, len(running))
 	var wg sync.WaitGroup
 	for i, c := range running {
-		period := grace
-		if pod == nil && c.Grace != nil {
-			period = *c.Grace
+		k, owner := stop{id: c.ID, name: c.Name, grace: grace, ips: s.podIPs(status), order: order}, pod
+		if pod == nil {
+			owner = recordedPod(status, c)
+			if c.Grace != nil {
+				k.grace = *c.Grace
+			}
 		}
-		wg.Go(func() {
-			errs[i] = s.killContainer(ctx, pod, stop{id: c.ID, name: c.Name, grace: period, ips: status.IPs, order: order})
-		})
+		wg.Go(func() { errs[i] = s.killContainer(ctx, owner, k) })
 	}
 	wg.Wait()
 	if err := errors.Join(errs...); err != nil {
@@ -65,6 +68,27 @@ func (s *Syncer) killPod(ctx context.Context, pod *v1.Pod, status *observed.Stat
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// recordedPod returns as much of an orphan's spec as the preStop hook of c needs, or nil if c has no
+// hook.
+func recordedPod(status *observed.Status, c *observed.ContainerStatus) *v1.Pod {
+	if c.PreStop == nil {
+		return nil
+	}
+	return &v1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Namespace: status.Namespace, Name: status.Name, UID: status.UID},
+		Spec:       v1.PodSpec{Containers: []v1.Container{{Name: c.Name, Ports: c.Ports, Lifecycle: &v1.Lifecycle{PreStop: c.PreStop}}}},
+	}
+}
+
+// podIPs returns the addresses at which hooks reach a pod: the node's if the pod uses the host
+// network.
+func (s *Syncer) podIPs(status *observed.Status) []string {
+	if status.ReadySandbox().GetLinux().GetNamespaces().GetOptions().GetNetwork() == runtimeapi.NamespaceMode_NODE {
+		return s.cfg.Node().IPs
+	}
+	return status.IPs
 }
 
 // A stop describes how to stop one container.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	v1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/sets"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
@@ -75,7 +76,7 @@ func plan(in planInput) actions {
 	if in.restartAll {
 		return actions{resets: resets(in.pod, in.status)}
 	}
-	p := planner{pod: in.pod, status: in.status, probes: in.probes, sizes: in.sizes}
+	p := planner{pod: in.pod, status: in.status, probes: in.probes, sizes: in.sizes, finished: in.finished}
 	p.sandbox()
 	if p.out.createSandbox || p.out.killPod {
 		p.fresh()
@@ -101,16 +102,37 @@ type planInput struct {
 	backoffs backoffs
 	sizes    sizes
 	now      time.Time
+	finished sets.Set[string] // the containers that have run and must not run again
 
 	restartAll bool // restart all containers in the existing sandbox
 }
 
+// finished returns the regular and ephemeral containers that have exited for good. The pod's status
+// retains that when the runtime's record of a container is removed.
+func finished(pod *v1.Pod, status *v1.PodStatus) sets.Set[string] {
+	names := sets.New[string]()
+	for i := range status.ContainerStatuses {
+		s := &status.ContainerStatuses[i]
+		c := criconfig.Container(pod, s.Name)
+		if exit := s.State.Terminated; exit != nil && c != nil && !podutil.ContainerShouldRestart(*c, pod.Spec, exit.ExitCode) {
+			names.Insert(s.Name)
+		}
+	}
+	for i := range status.EphemeralContainerStatuses {
+		if s := &status.EphemeralContainerStatuses[i]; s.State.Terminated != nil {
+			names.Insert(s.Name)
+		}
+	}
+	return names
+}
+
 type planner struct {
-	sizes  sizes
-	pod    *v1.Pod
-	status *observed.Status
-	probes results
-	out    actions
+	sizes    sizes
+	pod      *v1.Pod
+	status   *observed.Status
+	probes   results
+	finished sets.Set[string]
+	out      actions
 }
 
 // sandbox decides whether the pod needs a new sandbox: it has no ready sandbox or several, or the
@@ -155,6 +177,10 @@ func (p *planner) fresh() {
 	for i := range spec.Containers {
 		c := &spec.Containers[i]
 		last := p.status.Container(c.Name)
+		if last == nil && p.finished.Has(c.Name) {
+			created = true
+			continue
+		}
 		created = created || last != nil && last.State != observed.Unknown
 		if last != nil && last.State == observed.Exited && !podutil.ContainerShouldRestart(*c, *spec, last.ExitCode) {
 			continue
@@ -176,7 +202,7 @@ func (p *planner) fresh() {
 func (p *planner) ephemeral() {
 	for i := range p.pod.Spec.EphemeralContainers {
 		e := &p.pod.Spec.EphemeralContainers[i]
-		if p.status.Container(e.Name) == nil {
+		if p.status.Container(e.Name) == nil && !p.finished.Has(e.Name) {
 			c := (*v1.Container)(&e.EphemeralContainerCommon)
 			p.out.starts = append(p.out.starts, start{container: c, target: e.TargetContainerName})
 		}
@@ -229,7 +255,9 @@ func (p *planner) shouldStart(c *v1.Container, last *observed.ContainerStatus) b
 	switch {
 	case p.pod.DeletionTimestamp != nil:
 		return false
-	case last == nil || last.State != observed.Exited:
+	case last == nil:
+		return !p.finished.Has(c.Name)
+	case last.State != observed.Exited:
 		return true
 	default:
 		return podutil.ContainerShouldRestart(*c, p.pod.Spec, last.ExitCode)

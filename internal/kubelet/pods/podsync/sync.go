@@ -30,7 +30,7 @@ func (s *Syncer) SyncPod(ctx context.Context, pod, _ *v1.Pod, status *observed.S
 		}
 		return true, nil
 	}
-	r.restartAll = restartsAll(&api)
+	r.restartAll, r.finished = restartsAll(&api), finished(pod, &api)
 	err = r.do(ctx)
 	if ctx.Err() != nil {
 		return false, ctx.Err()

@@ -49,12 +49,14 @@ type world struct {
 	phase              v1.PodPhase
 	why                string // reason and message of the phase
 	conditions         []v1.PodCondition
+	containers         []v1.ContainerStatus
 	progress, reported *allocation.Progress // as set, and as of the last Report
 	mount              error                // why volumes are not ready
 	paths              map[string]string
 	devices            map[string]podvolumes.Device
 	parts              []podvolumes.SubPath // the requested subpaths
 	readOnly           string               // the name of a read-only volume
+	relabel            string               // the name of a volume to relabel
 	partErr            error
 	secrets            map[string]*v1.Secret
 	maps               map[string]*v1.ConfigMap
@@ -134,6 +136,10 @@ func (v *worldVolumes) Paths(types.UID) map[string]string { return v.paths }
 
 func (v *worldVolumes) ReadOnly(_ types.UID, volume string) bool { return v.readOnly == volume }
 
+func (v *worldVolumes) Relabel(_ types.UID, volume string) (bool, error) {
+	return v.relabel == volume, nil
+}
+
 func (v *worldVolumes) Devices(types.UID) map[string]podvolumes.Device { return v.devices }
 
 func (v *worldVolumes) SubPath(_ context.Context, part podvolumes.SubPath) (string, error) {
@@ -152,7 +158,7 @@ func (s *worldStatuses) Report(_ *v1.Pod, _ *observed.Status, waits map[string]r
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.waits, s.reported = maps.Clone(waits), s.progress
-	return v1.PodStatus{Phase: s.phase, Reason: s.why, Message: s.why, Conditions: s.conditions}
+	return v1.PodStatus{Phase: s.phase, Reason: s.why, Message: s.why, Conditions: s.conditions, ContainerStatuses: s.containers}
 }
 
 func (s *worldStatuses) SetProgress(_ types.UID, progress *allocation.Progress) {

@@ -127,6 +127,9 @@ func (l *Loop) update(p *v1.Pod) {
 		}
 		return
 	}
+	if l.held(p) && !mustTerminate(p) {
+		return
+	}
 	if l.pendingAdmission.Has(p.UID) && mustTerminate(p) {
 		l.pendingAdmission.Delete(p.UID)
 		l.start(p) // terminates at once, without admission
@@ -165,7 +168,7 @@ func (l *Loop) remove(p *v1.Pod) {
 
 // admit runs admission and reports whether the pod was admitted. A rejected API pod is killed, as
 // upstream does, and its controller creates a replacement. A static pod has no controller, so
-// housekeeping retries its admission.
+// housekeeping retries its admission. See also held.
 func (l *Loop) admit(p *v1.Pod) bool {
 	v := l.cfg.Admit(p, l.active(p))
 	if v.Wait {
@@ -190,11 +193,22 @@ func (l *Loop) admit(p *v1.Pod) bool {
 	}
 	l.cfg.Log.Warn("pod rejected", "pod", fullName(p), "podUID", p.UID, "reason", v.Reason, "why", v.Message)
 	l.cfg.Recorder.Event(p, v1.EventTypeWarning, v.Reason, v.Message)
+	if l.held(p) {
+		l.cfg.Statuses.Hold(p, v.Reason, v.Message)
+		return false
+	}
 	l.cfg.Statuses.Reject(p, v.Reason, v.Message)
 	if !staticpod.IsStatic(p) {
 		l.cfg.Workers.Update(lifecycle.Request{Kind: lifecycle.Kill, Pod: p})
 	}
 	return false
+}
+
+// held reports whether an API pod was rejected for an unsupported feature. Such a pod stays Pending
+// and gets no worker until it must terminate. The scheduler does not know the limitation, so each
+// replacement of a failed pod would fail too, without end.
+func (l *Loop) held(p *v1.Pod) bool {
+	return l.rejected[p.UID].reason == reason.UnsupportedField && !staticpod.IsStatic(p)
 }
 
 // retryPendingAdmissions retries the undecided admissions. A pod that must terminate by now skips

@@ -27,7 +27,7 @@ type resize struct {
 // requested resize for admitResizes. Static pods are returned unchanged: editing their resources
 // creates a new pod.
 func (l *Loop) allocated(p *v1.Pod) *v1.Pod {
-	if staticpod.IsStatic(p) {
+	if staticpod.IsStatic(p) || l.held(p) {
 		return p
 	}
 	started := l.pods[p.UID]

@@ -10,6 +10,8 @@
 //     its own source removed is terminated regardless of the other sources.
 //   - Running pods are adopted and restored pods are started without a second
 //     admission.
+//   - An API pod with an unsupported feature stays Pending, so that its controller
+//     does not replace it in a loop.
 //   - A pod keeps the resources it was admitted with until a resize is admitted.
 //   - A static pod starts only after older pods of the same name have terminated,
 //     including those created by a previous kubelet process.
@@ -57,6 +59,7 @@ type statuses interface {
 	Observe(pod *v1.Pod)
 	ObserveMirror(static, mirror *v1.Pod)
 	Reject(pod *v1.Pod, reason, message string)
+	Hold(pod *v1.Pod, reason, message string)
 	Admit(uid types.UID)
 }
 

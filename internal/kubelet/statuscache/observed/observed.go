@@ -12,6 +12,7 @@ package observed
 import (
 	"time"
 
+	v1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
@@ -62,6 +63,7 @@ type Status struct {
 	UID        types.UID
 	Name       string
 	Namespace  string
+	Runtime    string                         // the runtime's name, which is the scheme of container IDs
 	IPs        []string                       // of the newest ready sandbox; the first is the primary
 	Sandboxes  []*runtimeapi.PodSandboxStatus // newest first, by attempt
 	Containers []ContainerStatus              // newest first for each name
@@ -92,6 +94,9 @@ type ContainerStatus struct {
 	User          *runtimeapi.ContainerUser
 	Mounts        []*runtimeapi.Mount
 	StopSignal    runtimeapi.Signal // zero if the runtime does not report it
+
+	PreStop *v1.LifecycleHandler // at creation; nil if none
+	Ports   []v1.ContainerPort   // at creation; recorded only with PreStop
 }
 
 // Container returns the newest container with that name, or nil.
