@@ -76,6 +76,7 @@ func newVolumeGroup(e *env, objects *objectGroup, resources *resourceGroup) *vol
 		Host: func() podvolumes.Host {
 			return podvolumes.Host{Allocatable: e.nodeInfo.Allocatable(), Labels: e.nodeInfo.Labels(), Attaches: csiHost.Attaches}
 		},
+		StoresLabels: volumeplugin.StoresLabels,
 		Reported:     e.nodeInfo.VolumeInUse,
 		InUseChanged: e.nodeState.Trigger,
 		Metrics:      e.Metrics,

@@ -86,6 +86,9 @@ type Volume struct {
 	FSGroup      *int64          // group that owns the volume; nil leaves it unchanged
 	FSPolicy     v1.PodFSGroupChangePolicy
 	ReadOnly     bool // applies to every mount of the volume
+	// ReadOnlyByPod means that only the pod's own persistentVolumeClaim.readOnly makes the volume
+	// read-only: its PersistentVolume would allow the pod to write.
+	ReadOnlyByPod bool
 
 	// Claim and PV are set for a volume that comes from a claim. They are shared with the cache and
 	// must not be modified.
@@ -173,7 +176,8 @@ type SubPath struct {
 	VolumePath string // host path of the volume
 	Path       string // relative to the volume
 	Container  string
-	Index      int  // of the mount in the container's volumeMounts
-	ReadOnly   bool // do not create the path if it is missing
-	Content    bool // the kubelet writes the volume's content; a missing path becomes an empty directory
+	Index      int    // of the mount in the container's volumeMounts
+	ReadOnly   bool   // a missing path is created only through Source
+	Source     string // with ReadOnly: the PersistentVolume's host path, if it may be written
+	Content    bool   // the kubelet writes the volume's content; a missing path becomes an empty directory
 }

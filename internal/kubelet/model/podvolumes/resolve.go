@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	certificatesv1 "k8s.io/api/certificates/v1"
@@ -190,6 +191,8 @@ func (r resolver) claim(ctx context.Context, out Volume) (Volume, error) {
 	}
 	out.ReadOnly = readOnlyModes(pv.Spec.AccessModes)
 	if source := r.volume.PersistentVolumeClaim; source != nil {
+		onHost := pv.Spec.Local != nil || pv.Spec.HostPath != nil
+		out.ReadOnlyByPod = source.ReadOnly && onHost && !out.ReadOnly && !hasOption(pv.Spec.MountOptions, "ro")
 		out.ReadOnly = out.ReadOnly || source.ReadOnly
 	}
 	out.Claim, out.PV = claim, pv
@@ -275,6 +278,11 @@ func ClaimName(pod *v1.Pod, v *v1.Volume) string {
 		return ephemeral.VolumeClaimName(pod, v)
 	}
 	return ""
+}
+
+// hasOption reports whether mount options, each of which may be a comma-separated list, include name.
+func hasOption(options []string, name string) bool {
+	return slices.Contains(strings.Split(strings.Join(options, ","), ","), name)
 }
 
 func readOnlyModes(modes []v1.PersistentVolumeAccessMode) bool {

@@ -152,6 +152,11 @@ func (r *run) mounts(ctx context.Context, c *v1.Container, env []criconfig.Var, 
 		}
 		mount := criconfig.VolumeMount(r.pod, m, path, recursive)
 		mount.Readonly = mount.Readonly || r.s.cfg.Volumes.ReadOnly(r.pod.UID, m.Name)
+		relabel, err := r.s.cfg.Volumes.Relabel(r.pod.UID, m.Name)
+		if err != nil {
+			return nil, fmt.Errorf("volume %q: %w", m.Name, err)
+		}
+		mount.SelinuxRelabel = mount.SelinuxRelabel || relabel
 		if image != nil {
 			mount.Image, mount.ImageSubPath = image, sub
 		}

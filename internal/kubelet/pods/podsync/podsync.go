@@ -79,6 +79,8 @@ type volumes interface {
 	Paths(uid types.UID) map[string]string
 	// ReadOnly reports whether a volume is read-only regardless of its mounts.
 	ReadOnly(uid types.UID, volume string) bool
+	// Relabel reports whether a volume from outside the pod must get the pod's SELinux label.
+	Relabel(uid types.UID, volume string) (bool, error)
 	// Devices returns the pod's block volumes, by name.
 	Devices(uid types.UID) map[string]podvolumes.Device
 	// SubPath returns a path that is pinned to the requested subpath of a mounted volume, whatever

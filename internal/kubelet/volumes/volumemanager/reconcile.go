@@ -220,6 +220,9 @@ func (m *Manager) apply(ctx context.Context, st *podState, s step) error {
 		m.update(st, s.id, func(before volumeState) volumeState {
 			now := initialState(s.volume)
 			now.path, now.readOnly, now.complete, now.verified, now.grown = path, s.volume.ReadOnly, s.id.Kind.UsableOffline(), true, before.grown
+			if s.volume.ReadOnlyByPod {
+				now.source = s.volume.HostPath
+			}
 			return now
 		})
 		m.name(st, s.name, s.id)

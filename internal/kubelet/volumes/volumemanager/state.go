@@ -73,6 +73,7 @@ type podState struct {
 type volumeState struct {
 	path     string // host path that containers mount
 	readOnly bool
+	source   string              // see podvolumes.SubPath.Source
 	complete bool                // usable as is, without its API objects
 	verified bool                // set up by this process, not merely found on disk
 	grown    int64               // size in bytes to which this process expanded it, or 0

@@ -71,6 +71,9 @@ type Config struct {
 	// Host returns the host information that volume content may refer to. It must not block.
 	Host func() podvolumes.Host
 
+	// StoresLabels reports whether the filesystem at path stores SELinux labels. Nil means none does.
+	StoresLabels func(path string) (bool, error)
+
 	// Reported reports whether the Node's status lists a volume as in use. An attachable volume is
 	// set up only then, so that it cannot be detached under the pod. It must not block. If nil, no
 	// volume waits.

@@ -161,6 +161,28 @@ func (m *Manager) ReadOnly(uid types.UID, volume string) bool {
 	return st != nil && st.volumes[st.names[volume]].readOnly
 }
 
+// Relabel reports whether the runtime must give a pod's volume the pod's SELinux label. As upstream,
+// that applies to writable local volumes, and to writable CSI volumes whose filesystem stores
+// labels. It does not cover the kinds that are private to the pod, which always get the label.
+func (m *Manager) Relabel(uid types.UID, volume string) (bool, error) {
+	var id podvolumes.ID
+	var have volumeState
+	m.mu.Lock()
+	if st := m.mu.pods[uid]; st != nil {
+		id = st.names[volume]
+		have = st.volumes[id]
+	}
+	m.mu.Unlock()
+	switch {
+	case have.readOnly:
+		return false, nil
+	case id.Kind == podvolumes.CSI && m.cfg.StoresLabels != nil:
+		return m.cfg.StoresLabels(have.path)
+	default:
+		return id.Kind == podvolumes.Local, nil
+	}
+}
+
 // Devices returns each set-up block volume of a pod, by volume name.
 func (m *Manager) Devices(uid types.UID) map[string]podvolumes.Device {
 	m.mu.Lock()
@@ -179,14 +201,14 @@ func (m *Manager) Devices(uid types.UID) map[string]podvolumes.Device {
 // SubPath bind mounts a subPath of a mounted volume for one volume mount of a container, and
 // returns its host path. The mount lasts until the pod's volumes are unmounted. If ctx is done
 // first, the binding continues and a later call for the same subPath joins it. The Manager fills in
-// spec's VolumePath, ReadOnly and Content.
+// spec's VolumePath, ReadOnly, Source and Content.
 func (m *Manager) SubPath(ctx context.Context, spec podvolumes.SubPath) (string, error) {
 	m.mu.Lock()
 	st := m.mu.pods[spec.PodUID]
 	if st != nil && st.intent == intentMount {
 		id := st.names[spec.Volume]
 		have := st.volumes[id]
-		spec.VolumePath, spec.ReadOnly, spec.Content = have.path, have.readOnly, id.Kind.HasContent()
+		spec.VolumePath, spec.ReadOnly, spec.Source, spec.Content = have.path, have.readOnly, have.source, id.Kind.HasContent()
 	}
 	if spec.VolumePath == "" {
 		m.mu.Unlock()

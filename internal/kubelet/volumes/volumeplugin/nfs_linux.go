@@ -21,7 +21,8 @@ import (
 // path. This file does the helper's other jobs: name resolution and version negotiation.
 
 const (
-	nfsPort = "2049"
+	nfsPort        = "2049"
+	portmapperPort = "111"
 	// nfsDialTimeout limits the connectivity check before a mount. The mount itself would block for
 	// minutes and cannot be cancelled.
 	nfsDialTimeout = 10 * time.Second
@@ -62,42 +63,74 @@ func nfsSource(server, path string) string {
 	return server + ":" + path
 }
 
-// mountNFS mounts from the first reachable address of the server. It tries each version until one
-// works or fails for a reason other than being unsupported.
+// mountNFS mounts from the first reachable address of the server.
 func mountNFS(ctx context.Context, server, path, dir string, o nfsOptions) error {
 	if strings.ContainsAny(server, ", \t\n\x00") || !strings.HasPrefix(path, "/") || strings.ContainsRune(path, 0) {
 		return errors.New("nfs.server must be a name or an address, and nfs.path an absolute path")
 	}
 	ctx, cancel := context.WithTimeout(ctx, nfsDialTimeout)
 	defer cancel()
-	addr, err := o.reach(ctx, server)
+	addr, versions, err := o.locate(ctx, server)
 	if err != nil {
 		return err
 	}
-	for _, version := range o.versions {
-		data := strings.Join(append(slices.Clone(o.data), version, "addr="+addr), ",")
-		if version == "" {
-			data = strings.Join(append(slices.Clone(o.data), "addr="+addr), ",")
+	return negotiate(versions, func(version string) error {
+		options := slices.Clone(o.data)
+		if version != "" {
+			options = append(options, version)
 		}
+		data := strings.Join(append(options, "addr="+addr), ",")
 		if len(data) > maxOptions {
 			return fmt.Errorf("mountOptions are longer than the %d bytes that the kernel accepts", maxOptions)
 		}
-		err = unix.Mount(nfsSource(server, path), dir, "nfs", o.flags, data)
-		switch {
-		case err == nil:
-			return nil
-		case errors.Is(err, unix.ENODEV):
+		err := unix.Mount(nfsSource(server, path), dir, "nfs", o.flags, data)
+		if errors.Is(err, unix.ENODEV) {
 			return fmt.Errorf("%w: the host's kernel has no NFS support", err)
-		case !errors.Is(err, unix.EPROTONOSUPPORT) && (!errors.Is(err, unix.EINVAL) || len(o.versions) == 1):
-			return err
 		}
-	}
-	return fmt.Errorf("%w (tried %s)", err, strings.Join(o.versions, ", "))
+		return err
+	})
 }
 
-// reach returns the first address of the server that accepts a connection. If the port is unknown
-// or the transport is UDP, it returns the first address.
-func (o nfsOptions) reach(ctx context.Context, server string) (string, error) {
+// negotiate calls mount with each version until one works, by the rules of mount.nfs. An unsupported
+// version leads to the next. ENOENT and EPERM lead straight to version 3: a server returns them for
+// an export that it offers only with that version.
+func negotiate(versions []string, mount func(version string) error) error {
+	if len(versions) == 1 {
+		return mount(versions[0])
+	}
+	var failures []string
+	for i := 0; ; i++ {
+		err := mount(versions[i])
+		if err == nil {
+			return nil
+		}
+		failed := versions[i]
+		switch v3 := slices.Index(versions, nfsV3); {
+		case i < len(versions)-1 && (errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL)):
+		case i < v3 && (errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EPERM)):
+			i = v3 - 1
+		default:
+			return fmt.Errorf("%s%s: %w", strings.Join(failures, ""), failed, err)
+		}
+		failures = append(failures, fmt.Sprintf("%s: %v; ", failed, err))
+	}
+}
+
+// locate returns the server's address and the versions to try. A server that refuses connections to
+// the NFS port may still offer version 3 on a port that its portmapper names.
+func (o nfsOptions) locate(ctx context.Context, server string) (addr string, versions []string, err error) {
+	addr, err = reach(ctx, server, o.port)
+	if errors.Is(err, unix.ECONNREFUSED) && o.portmapper != "" {
+		if addr, err := reach(ctx, server, o.portmapper); err == nil {
+			return addr, []string{nfsV3}, nil
+		}
+	}
+	return addr, o.versions, err
+}
+
+// reach returns the first address of the server that accepts a connection on the TCP port, or simply
+// the first if port is empty.
+func reach(ctx context.Context, server, port string) (string, error) {
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", server)
 	if err != nil {
 		return "", fmt.Errorf("resolve nfs.server %s: %w", server, err)
@@ -105,10 +138,10 @@ func (o nfsOptions) reach(ctx context.Context, server string) (string, error) {
 	var errs []error
 	for _, addr := range addrs {
 		addr = addr.Unmap()
-		if o.port == "" {
+		if port == "" {
 			return addr.String(), nil
 		}
-		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", net.JoinHostPort(addr.String(), o.port))
+		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", net.JoinHostPort(addr.String(), port))
 		if err == nil {
 			return addr.String(), conn.Close()
 		}

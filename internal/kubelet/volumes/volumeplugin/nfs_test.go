@@ -157,16 +157,16 @@ func TestParseNFSOptions(t *testing.T) {
 		readOnly bool
 		want     nfsOptions
 	}{
-		{"", false, nfsOptions{0, nil, all, "2049"}},
-		{"", true, nfsOptions{unix.MS_RDONLY, nil, all, "2049"}},
-		{"rw,hard,timeo=600", true, nfsOptions{unix.MS_RDONLY, []string{"hard", "timeo=600"}, all, "2049"}},
-		{"ro,rw, nosuid,noatime,_netdev,bg,retry=2,defaults", false, nfsOptions{unix.MS_NOSUID | unix.MS_NOATIME, nil, all, "2049"}},
-		{"nfsvers=4.1", false, nfsOptions{0, []string{"nfsvers=4.1"}, one, "2049"}},
-		{"v3", false, nfsOptions{0, []string{"v3"}, one, ""}},
-		{"vers=3,port=12049", false, nfsOptions{0, []string{"vers=3", "port=12049"}, one, "12049"}},
-		{"vers=4,port=0", false, nfsOptions{0, []string{"vers=4", "port=0"}, one, ""}},
-		{"vers=3,proto=udp,port=2049", false, nfsOptions{0, []string{"vers=3", "proto=udp", "port=2049"}, one, ""}},
-		{"bind", false, nfsOptions{0, []string{"bind"}, all, "2049"}}, // unknown to the kernel's NFS client
+		{"", false, nfsOptions{0, nil, all, "2049", "111"}},
+		{"", true, nfsOptions{unix.MS_RDONLY, nil, all, "2049", "111"}},
+		{"rw,hard,timeo=600", true, nfsOptions{unix.MS_RDONLY, []string{"hard", "timeo=600"}, all, "2049", "111"}},
+		{"ro,rw, nosuid,noatime,_netdev,bg,retry=2,defaults", false, nfsOptions{unix.MS_NOSUID | unix.MS_NOATIME, nil, all, "2049", "111"}},
+		{"nfsvers=4.1", false, nfsOptions{0, []string{"nfsvers=4.1"}, one, "2049", ""}},
+		{"v3", false, nfsOptions{0, []string{"v3"}, one, "", ""}},
+		{"vers=3,port=12049", false, nfsOptions{0, []string{"vers=3", "port=12049"}, one, "12049", ""}},
+		{"vers=4,port=0", false, nfsOptions{0, []string{"vers=4", "port=0"}, one, "", ""}},
+		{"vers=3,proto=udp,port=2049", false, nfsOptions{0, []string{"vers=3", "proto=udp", "port=2049"}, one, "", ""}},
+		{"bind", false, nfsOptions{0, []string{"bind"}, all, "2049", "111"}}, // unknown to the kernel's NFS client
 	}
 	for _, tt := range tests {
 		got, err := parseNFSOptions([]string{tt.options}, tt.readOnly)

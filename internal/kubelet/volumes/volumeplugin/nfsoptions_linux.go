@@ -14,6 +14,8 @@ type nfsOptions struct {
 	data     []string // without the negotiated version and the address
 	versions []string // options to try in order; "" means that data has the version
 	port     string   // TCP port of the server; empty if unknown or not TCP
+	// portmapper is the port of the server's portmapper, if the options allow falling back to it.
+	portmapper string
 }
 
 // mountFlags maps filesystem-independent options to the flag that they set or clear.
@@ -38,7 +40,9 @@ var mountFlags = map[string]struct {
 var userspaceOptions = []string{"defaults", "auto", "noauto", "user", "nouser", "users", "_netdev", "nofail", "bg", "fg", "retry"}
 
 // nfsVersions are tried in order if no option selects a version.
-var nfsVersions = []string{"vers=4.2", "vers=4.1", "vers=4.0", "vers=3"}
+var nfsVersions = []string{"vers=4.2", "vers=4.1", "vers=4.0", nfsV3}
+
+const nfsV3 = "vers=3"
 
 // parseNFSOptions parses the mountOptions of a PersistentVolume.
 func parseNFSOptions(list []string, readOnly bool) (nfsOptions, error) {
@@ -72,6 +76,9 @@ func parseNFSOptions(list []string, readOnly bool) (nfsOptions, error) {
 	}
 	if udp || o.port == "0" || version == "3" && !explicitPort { // version 3 may use the portmapper
 		o.port = ""
+	}
+	if version == "" && !explicitPort && !udp {
+		o.portmapper = portmapperPort
 	}
 	if readOnly {
 		o.flags |= unix.MS_RDONLY

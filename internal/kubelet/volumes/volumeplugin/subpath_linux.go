@@ -20,7 +20,7 @@ type SubPath = podvolumes.SubPath
 
 // BindSubPath bind mounts a subPath and returns the mount point, so that the pod cannot later
 // redirect it with a symlink. A missing subPath is created as a directory with the permissions of
-// the volume's root. Symlinks are followed only within the volume.
+// the volume's root. Symlinks are followed only to targets within the volume.
 func (h *Host) BindSubPath(ctx context.Context, s SubPath) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err
@@ -43,12 +43,23 @@ func (h *Host) bindSubPath(s SubPath) (string, error) {
 	}
 	defer closeFD(volume)
 	fd, err := openAt(volume, s.Path, unix.O_PATH, resolveBelow)
+	if errors.Is(err, unix.EXDEV) {
+		// The kernel also rejects a link that is absolute, or leaves the volume and returns.
+		if inside, ok := resolveInside(s.VolumePath, s.Path); ok {
+			s.Path = inside
+			fd, err = openAt(volume, s.Path, unix.O_PATH, resolveBelow)
+		}
+	}
 	switch {
 	case !errors.Is(err, fs.ErrNotExist):
 	case s.Content:
 		return h.emptySubPath(s)
 	case !s.ReadOnly:
 		fd, err = makeBelow(volume, s.Path)
+	case s.Source != "":
+		if err = h.makeInSource(volume, s); err == nil {
+			fd, err = openAt(volume, s.Path, unix.O_PATH, resolveBelow) // through the read-only mount
+		}
 	}
 	if errors.Is(err, unix.EXDEV) {
 		return "", errors.New("the path escapes the volume")
@@ -58,6 +69,55 @@ func (h *Host) bindSubPath(s SubPath) (string, error) {
 	}
 	defer closeFD(fd)
 	return h.bindOpened(s, fd)
+}
+
+// resolveInside resolves the symlinks in the existing part of path as the host sees them. It returns
+// the result relative to the volume, or false if that is outside. The pod can change the links at
+// any time, so the result must still be opened with resolveBelow.
+func resolveInside(volume, path string) (string, bool) {
+	root, err := filepath.EvalSymlinks(volume)
+	if err != nil {
+		return "", false
+	}
+	existing, missing := filepath.Clean(path), ""
+	for ; existing != "."; existing, missing = filepath.Dir(existing), filepath.Join(filepath.Base(existing), missing) {
+		resolved, err := filepath.EvalSymlinks(filepath.Join(root, existing))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return "", false
+		}
+		inside, err := filepath.Rel(root, filepath.Join(resolved, missing))
+		return inside, err == nil && filepath.IsLocal(inside)
+	}
+	return "", false
+}
+
+// makeInSource creates a subPath of a volume that is mounted read-only, through the directory from
+// which it is mounted: the PersistentVolume's path, or the mount of its device. If that is read-only
+// too, it fails.
+func (h *Host) makeInSource(volume int, s SubPath) error {
+	source, err := openAt(unix.AT_FDCWD, s.Source, unix.O_PATH|unix.O_DIRECTORY, 0)
+	if errors.Is(err, unix.ENOTDIR) {
+		source, err = openAt(unix.AT_FDCWD, h.layout.Disk(filepath.Base(s.VolumePath)), unix.O_PATH|unix.O_DIRECTORY, 0)
+	}
+	if err != nil {
+		return err
+	}
+	defer closeFD(source)
+	var a, b unix.Stat_t
+	if err := errors.Join(unix.Fstat(volume, &a), unix.Fstat(source, &b)); err != nil {
+		return err
+	}
+	if a.Dev != b.Dev || a.Ino != b.Ino {
+		return fmt.Errorf("%s no longer leads to the mounted volume", s.Source)
+	}
+	fd, err := makeBelow(source, s.Path)
+	if err != nil {
+		return err
+	}
+	return unix.Close(fd)
 }
 
 // bindOpened bind mounts the file open as fd, unless it is mounted already.

@@ -37,6 +37,22 @@ func TestBindSubPath(t *testing.T) {
 			must(t, os.Mkdir(filepath.Join(v, "real"), 0o755))
 			must(t, os.Symlink("real", filepath.Join(v, "l")))
 		}, "l/new", "dir", ""},
+		{"absolute link inside", func(t *testing.T, v string) {
+			write(t, filepath.Join(v, "real"), "4")
+			must(t, os.Symlink(filepath.Join(v, "real"), filepath.Join(v, "l")))
+		}, "l", "4", ""},
+		{"link that leaves and returns", func(t *testing.T, v string) {
+			write(t, filepath.Join(v, "real"), "5")
+			must(t, os.Symlink(filepath.Join("..", filepath.Base(v), "real"), filepath.Join(v, "l")))
+		}, "l", "5", ""},
+		{"missing below an absolute link inside", func(t *testing.T, v string) { must(t, os.Symlink(v, filepath.Join(v, "l"))) }, "l/new/er", "dir", ""},
+		{"link to a sibling with the same prefix", func(t *testing.T, v string) {
+			must(t, os.Mkdir(v+"2", 0o755))
+			must(t, os.Symlink(v+"2", filepath.Join(v, "l")))
+		}, "l", "", "escapes the volume"},
+		{"dangling link out", func(t *testing.T, v string) {
+			must(t, os.Symlink(filepath.Join(outside, "new"), filepath.Join(v, "l")))
+		}, "l", "", "escapes the volume"},
 		{"absolute link", func(t *testing.T, v string) { must(t, os.Symlink(outside, filepath.Join(v, "l"))) }, "l", "", "escapes the volume"},
 		{"relative link out", func(t *testing.T, v string) { must(t, os.Symlink("../../../../../..", filepath.Join(v, "l"))) }, "l/etc", "", "escapes the volume"},
 		{"link to a secret", func(t *testing.T, v string) {
@@ -112,6 +128,31 @@ func TestBindSubPathReadOnly(t *testing.T) {
 	if exists(filepath.Join(path, "new")) || exists(h.layout.SubPaths(uid)) {
 		t.Error("something was made")
 	}
+}
+
+// A missing subPath of a claim that only the pod makes read-only is created, and is read-only.
+func TestBindSubPathReadOnlyClaim(t *testing.T) {
+	h := newHost(t)
+	v := volume(podvolumes.Local)
+	v.Dir, v.HostPath, v.ReadOnly = "pv-1", t.TempDir(), true
+	s := SubPath{PodUID: uid, Volume: "data", VolumePath: setUp(t, h, v), Path: "new/er", Container: "app", ReadOnly: true}
+
+	s.Source = t.TempDir() // the PersistentVolume's path leads elsewhere by now
+	if _, err := h.BindSubPath(t.Context(), s); err == nil || exists(filepath.Join(s.Source, "new")) {
+		t.Errorf("err = %v, want nothing created in another directory", err)
+	}
+	s.Source = v.HostPath
+	target, err := h.BindSubPath(t.Context(), s)
+	must(t, err)
+	write(t, filepath.Join(v.HostPath, "new/er/f"), "from the writer")
+	if got := content(t, filepath.Join(target, "f")); got != "from the writer" {
+		t.Errorf("f = %q", got)
+	}
+	if err := os.Mkdir(filepath.Join(target, "d"), 0o700); !errors.Is(err, syscall.EROFS) {
+		t.Errorf("writing: got %v, want %v", err, syscall.EROFS)
+	}
+	must(t, h.CleanSubPaths(t.Context(), uid))
+	must(t, h.TearDown(t.Context(), uid, v.ID))
 }
 
 // A subPath created in a volume with an fsGroup belongs to that group.

@@ -1,0 +1,60 @@
+package volumeplugin
+
+import (
+	"errors"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestNegotiate(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		v4, v3 error
+		tried  string
+		want   error
+	}{
+		{"version 4", nil, nil, "4.2", nil},
+		{"no version 4", unix.EPROTONOSUPPORT, nil, "4.2 4.1 4.0 3", nil},
+		{"export outside the version 4 root", unix.ENOENT, nil, "4.2 3", nil},
+		{"old server", unix.EPERM, nil, "4.2 3", nil},
+		{"no such export", unix.ENOENT, unix.ENOENT, "4.2 3", unix.ENOENT},
+		{"no version at all", unix.EINVAL, unix.EINVAL, "4.2 4.1 4.0 3", unix.EINVAL},
+		{"denied", unix.EACCES, nil, "4.2", unix.EACCES},
+	} {
+		var tried []string
+		err := negotiate(nfsVersions, func(version string) error {
+			tried = append(tried, strings.TrimPrefix(version, "vers="))
+			if version == nfsV3 {
+				return tt.v3
+			}
+			return tt.v4
+		})
+		if got := strings.Join(tried, " "); got != tt.tried || !errors.Is(err, tt.want) {
+			t.Errorf("%s: tried %s: %v; want %s: %v", tt.name, got, err, tt.tried, tt.want)
+		}
+	}
+}
+
+func TestLocateThroughThePortmapper(t *testing.T) {
+	listen := func() (net.Listener, string) {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		must(t, err)
+		return l, strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
+	}
+	portmapper, open := listen()
+	nfs, closed := listen()
+	must(t, nfs.Close())
+	o := nfsOptions{versions: nfsVersions, port: closed, portmapper: open}
+	if _, versions, err := o.locate(t.Context(), "127.0.0.1"); err != nil || !slices.Equal(versions, []string{nfsV3}) {
+		t.Errorf("got %v, %v; want version 3", versions, err)
+	}
+	must(t, portmapper.Close())
+	if _, _, err := o.locate(t.Context(), "127.0.0.1"); err == nil || !strings.Contains(err.Error(), closed) {
+		t.Errorf("got %v, want an error about port %s", err, closed)
+	}
+}

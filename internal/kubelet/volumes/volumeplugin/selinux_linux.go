@@ -1,0 +1,28 @@
+package volumeplugin
+
+import (
+	"fmt"
+	"slices"
+
+	"k8s.io/mount-utils"
+)
+
+// StoresLabels reports whether the filesystem at path stores SELinux labels, which none does on a
+// host without SELinux. It uses only the mount table, so that a hung volume cannot block it.
+func StoresLabels(path string) (bool, error) {
+	mounts, err := mount.ParseMountInfo("/proc/self/mountinfo")
+	if err != nil {
+		return false, fmt.Errorf("check for SELinux support: %w", err)
+	}
+	return storesLabels(mounts, path), nil
+}
+
+func storesLabels(mounts []mount.MountInfo, path string) bool {
+	var nearest mount.MountInfo
+	for _, m := range mounts { // of two on one mount point, the later is on top
+		if len(m.MountPoint) >= len(nearest.MountPoint) && mount.PathWithinBase(path, m.MountPoint) {
+			nearest = m
+		}
+	}
+	return slices.Contains(nearest.SuperOptions, "seclabel") || slices.Contains(nearest.MountOptions, "seclabel")
+}
