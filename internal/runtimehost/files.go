@@ -113,6 +113,7 @@ func (c Config) render(restrict bool) ([]byte, error) {
 		"PauseImage": PauseImage,
 		"OOMScore":   oomScore,
 		"Restrict":   restrict,
+		"SELinux":    c.selinux,
 		"Handlers":   c.Handlers,
 	})
 	return buf.Bytes(), err
@@ -163,6 +164,7 @@ func (c Config) write() (hash string, err error) {
 	if err != nil {
 		return "", err
 	}
+	c.selinux = confinesWithSELinux(os.DirFS("/"), c.Log)
 	config, err := c.render(restrict)
 	if err != nil {
 		return "", err

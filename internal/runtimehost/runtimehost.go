@@ -103,6 +103,8 @@ type Config struct {
 	ReportProblem func(problem string)
 	// Log receives containerd's state changes.
 	Log *slog.Logger
+
+	selinux bool // containers get SELinux labels; detected by write
 }
 
 func (c Config) withDefaults() Config {
