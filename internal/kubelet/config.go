@@ -126,6 +126,8 @@ type Config struct {
 	PodPidsLimit int64
 	// NoSwap prevents pods from using swap, with cgroup v2.
 	NoSwap bool
+	// LimitedSwap lets burstable pods use a share of the host's swap, with cgroup v2. It overrides NoSwap.
+	LimitedSwap bool
 	// NoCPUQuota leaves CPU limits unenforced.
 	NoCPUQuota bool
 	// CPUPeriod is the CFS quota period. Default: 100ms.

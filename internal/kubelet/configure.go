@@ -27,6 +27,7 @@ func (c *Config) Configure(k *v1beta1.KubeletConfiguration) error {
 	c.RuntimeEndpoint, c.ImageEndpoint = k.ContainerRuntimeEndpoint, k.ImageServiceEndpoint
 	c.RuntimeTimeout = k.RuntimeRequestTimeout.Duration
 	c.SingleProcessOOMKill = k.SingleProcessOOMKill
+	c.LimitedSwap = k.MemorySwap.SwapBehavior == "LimitedSwap"
 	c.LogDir, c.CgroupParent = k.PodLogsDir, k.CgroupRoot
 	c.ManifestURL = k.StaticPodURL != ""
 	c.ClusterDNS, c.ClusterDomain, c.ResolvConf = k.ClusterDNS, k.ClusterDomain, k.ResolverConfig

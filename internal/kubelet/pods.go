@@ -188,6 +188,7 @@ func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error
 	fixed := criconfig.Node{
 		CgroupV2:             resources.cgroups.V2(),
 		SingleProcessOOMKill: e.SingleProcessOOMKill != nil && *e.SingleProcessOOMKill,
+		LimitedSwap:          e.LimitedSwap && resources.cgroups.LimitsSwap(),
 		NoCPUQuota:           e.NoCPUQuota,
 		CPUPeriod:            e.CPUPeriod,
 		SeccompDefault:       e.SeccompDefault,
@@ -198,6 +199,9 @@ func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error
 		ClusterDomain:        e.ClusterDomain,
 		ClusterDNS:           e.ClusterDNS,
 		PodLogs:              e.LogDir,
+	}
+	if e.LimitedSwap && !fixed.LimitedSwap {
+		e.logger("podsync").Warn("swapBehavior LimitedSwap has no effect: it needs cgroup v2 with swap accounting")
 	}
 	if err := os.MkdirAll(fixed.SeccompDir, 0o750); err != nil {
 		return nil, fmt.Errorf("create the seccomp profile directory: %w", err)

@@ -36,8 +36,8 @@ func newResourceGroup(e *env) (*resourceGroup, error) {
 		AllocatableMemory: bounds.Memory,
 		AllocatablePIDs:   bounds.PIDs,
 		PidsLimit:         e.PodPidsLimit,
-		NoSwap:            e.NoSwap,
 		Metrics:           e.Metrics,
+		NoSwap:            e.NoSwap && !e.LimitedSwap,
 		Log:               e.logger("podcgroup"),
 	})
 	if err != nil {

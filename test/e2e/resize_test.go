@@ -26,6 +26,7 @@ func TestResize(t *testing.T) {
 		"less than is in use":              testResizeBelowUsage,
 		"it stays over a restart":          testResizePersists,
 		"sidecars":                         testResizeSidecar,
+		"init containers":                  testResizeInit,
 		"the pod as a whole":               testResizePod,
 		"what upstream refuses is refused": testResizeRejected,
 	} {
@@ -305,6 +306,35 @@ func testResizeSidecar(t *testing.T, n *node) {
 	wantLimits(t, "pod"+string(pod.UID)+"/"+strings.TrimPrefix(pod.Status.InitContainerStatuses[0].ContainerID, "containerd://"), "94371840", "5000")
 	wantLimits(t, "pod"+string(pod.UID), fmt.Sprint((90+64)<<20), "10000")
 	n.kubectl("delete", "pod", "sidecar", "--timeout=3m")
+}
+
+func testResizeInit(t *testing.T, n *node) {
+	n.kubectlIn(demoPod("init", "serve", `    resources: {limits: {cpu: 50m, memory: 64Mi}}
+  initContainers:
+  - name: init
+    image: holdfast.local/demo:latest
+    args: [sleep, forever]
+    resources: {limits: {cpu: 50m, memory: 64Mi}}
+`), "apply", "-f", "-")
+	runsWith := func(memory string) func() error {
+		return func() error {
+			pod := n.pod("init")
+			s := pod.Status.InitContainerStatuses
+			if len(s) == 0 || s[0].State.Running == nil || s[0].RestartCount != 0 || s[0].Resources.Limits.Memory().String() != memory ||
+				resizeCondition(pod, v1.PodResizeInProgress) != nil {
+				return fmt.Errorf("status: %+v", s)
+			}
+			return nil
+		}
+	}
+	n.eventually("the init container runs", runsWith("64Mi"))
+	n.kubectl("patch", "pod", "init", "--subresource", "resize", "--patch",
+		`{"spec":{"initContainers":[{"name":"init","resources":{"requests":{"memory":"90Mi"},"limits":{"memory":"90Mi"}}}]}}`)
+	n.eventually("resized", runsWith("90Mi"))
+	pod := n.pod("init")
+	wantLimits(t, "pod"+string(pod.UID)+"/"+strings.TrimPrefix(pod.Status.InitContainerStatuses[0].ContainerID, "containerd://"), "94371840", "5000")
+	wantLimits(t, "pod"+string(pod.UID), "94371840", "5000")
+	n.kubectl("delete", "pod", "init", "--timeout=3m")
 }
 
 func testResizeRejected(t *testing.T, n *node) {

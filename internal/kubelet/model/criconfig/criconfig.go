@@ -28,6 +28,11 @@ type Node struct {
 	// SingleProcessOOMKill makes an OOM kill hit one process instead of the whole container, as is
 	// always the case with cgroup v1.
 	SingleProcessOOMKill bool
+	// LimitedSwap gives each container a swap limit, as swapBehavior: LimitedSwap does. It requires
+	// cgroup v2 with swap accounting.
+	LimitedSwap bool
+	// SwapCapacity is the host's swap space in bytes.
+	SwapCapacity int64
 	// NoCPUQuota leaves CPU limits unenforced, as cpuCFSQuota: false does.
 	NoCPUQuota bool
 	// CPUPeriod is the CFS period. Default 100 ms.

@@ -2,6 +2,7 @@ package criconfig
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -49,6 +50,12 @@ func (n *Node) Resources(pod *v1.Pod, c *v1.Container) *runtimeapi.LinuxContaine
 		// An OOM kill takes all processes of the container, so that none keeps running without its
 		// peers.
 		out.Unified = map[string]string{"memory.oom.group": "1"}
+	}
+	if n.LimitedSwap {
+		if out.Unified == nil {
+			out.Unified = map[string]string{}
+		}
+		out.Unified[SwapMax] = strconv.FormatInt(n.swapLimit(pod, c), 10)
 	}
 	return out
 }

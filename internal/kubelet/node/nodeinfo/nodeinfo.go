@@ -116,6 +116,9 @@ func (i *Info) CRINode(base criconfig.Node) *criconfig.Node {
 	if node := i.Node(); node != nil {
 		base.Allocatable = node.Status.Allocatable
 		base.MemoryCapacity = node.Status.Capacity.Memory().Value()
+		if swap := node.Status.NodeInfo.Swap; swap != nil && swap.Capacity != nil {
+			base.SwapCapacity = *swap.Capacity
+		}
 		base.Handlers = node.Status.RuntimeHandlers
 		base.RuntimeVersion = node.Status.NodeInfo.ContainerRuntimeVersion
 	}

@@ -42,6 +42,13 @@ func sizeOf(r *runtimeapi.LinuxContainerResources) size {
 	return s
 }
 
+// differs reports whether a container must be updated to get the desired resources. Its swap limit
+// counts only if one is desired, and follows the memory request.
+func differs(want, have *runtimeapi.LinuxContainerResources) bool {
+	swap, limited := want.GetUnified()[criconfig.SwapMax]
+	return sizeOf(want) != sizeOf(have) || limited && swap != have.GetUnified()[criconfig.SwapMax]
+}
+
 // below reports whether a limit is tighter than another.
 func below(limit, other int64) bool { return limit > 0 && (other == 0 || limit < other) }
 
@@ -57,7 +64,7 @@ func (p *planner) resize(c *v1.Container, last *observed.ContainerStatus) (resta
 		p.out.restarts = true
 		return true
 	}
-	if have != nil && w == h {
+	if have != nil && !differs(want, have) {
 		return false
 	}
 	p.out.resizes = append(p.out.resizes, resize{id: last.ID, name: c.Name, want: want, have: have})
@@ -114,7 +121,7 @@ func (r *run) beginResize() {
 // ones.
 func (r *run) unequal() bool {
 	for c, last := range r.running() {
-		if want, have := r.sizes(c, last); have != nil && sizeOf(want) != sizeOf(have) || memoryRequestNeedsRestart(c, last) {
+		if want, have := r.sizes(c, last); have != nil && differs(want, have) || memoryRequestNeedsRestart(c, last) {
 			return true
 		}
 	}

@@ -23,8 +23,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"maps"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -136,6 +138,16 @@ func (m *Manager) resolveLocked(ctx context.Context) error {
 
 // V2 reports whether the host has only the unified hierarchy, as opposed to a v1 or hybrid setup.
 func (m *Manager) V2() bool { return m.tree.unified }
+
+// LimitsSwap reports whether cgroups can have a swap limit, which takes v2 and swap accounting. It
+// inspects the root's children, because the root has no limit files.
+func (m *Manager) LimitsSwap() bool {
+	if !m.V2() {
+		return false
+	}
+	files, err := fs.Glob(os.DirFS(m.tree.dirs[""]), "*/memory.swap.max")
+	return err == nil && len(files) > 0
+}
 
 // Ensure creates a pod's cgroup and its parents, sets its limits, and returns the path to use as
 // the sandbox's cgroup parent. It writes only values that differ, so it is cheap to call on every

@@ -1,0 +1,28 @@
+package criconfig
+
+import (
+	v1 "k8s.io/api/core/v1"
+	"k8s.io/kubernetes/pkg/apis/core/v1/helper/qos"
+	"k8s.io/kubernetes/pkg/apis/scheduling"
+
+	"github.com/holdfast-dev/holdfast/internal/kubelet/model/staticpod"
+)
+
+// SwapMax is the cgroup v2 file that limits a container's swap, and its key in the CRI's unified
+// resources.
+const SwapMax = "memory.swap.max"
+
+// swapLimit returns the bytes of swap that a container may use under LimitedSwap: the share of the
+// host's swap that it requests of the host's memory. As upstream, only burstable pods that are
+// neither static nor critical get any, and only for containers that request less than their limit.
+func (n *Node) swapLimit(pod *v1.Pod, c *v1.Container) int64 {
+	request := c.Resources.Requests.Memory().Value()
+	critical := pod.Spec.Priority != nil && *pod.Spec.Priority >= scheduling.SystemCriticalPriority
+	switch {
+	case critical, staticpod.IsStatic(pod), qos.GetPodQOS(pod) != v1.PodQOSBurstable:
+		return 0
+	case request == 0, request == c.Resources.Limits.Memory().Value(), request > n.MemoryCapacity:
+		return 0
+	}
+	return int64(float64(request) / float64(n.MemoryCapacity) * float64(n.SwapCapacity))
+}
