@@ -25,6 +25,8 @@ const (
 type batch struct {
 	Sent    time.Time // by the sender's clock, like the times in Records
 	Records []store.Record
+	// Demanded passes on Store.Demand, because a client reads all nodes from one replica.
+	Demanded time.Time
 }
 
 // serve streams to every replica that connects, until ctx is done.
@@ -75,7 +77,7 @@ func (s *Set) send(ctx context.Context, conn *tls.Conn) error {
 		if err := conn.SetDeadline(time.Now().Add(s.peerTimeout)); err != nil {
 			return err
 		}
-		if err := encoder.Encode(batch{time.Now(), records[:n]}); err != nil {
+		if err := encoder.Encode(batch{time.Now(), records[:n], s.cfg.Store.Demanded()}); err != nil {
 			return err
 		}
 		if records = records[n:]; len(records) > 0 {
@@ -121,6 +123,7 @@ func (s *Set) receive(ctx context.Context, p *peer) error {
 			return err
 		}
 		b.localize(time.Now(), p.member.Name, s.cfg.Name)
+		s.cfg.Store.DemandAt(b.Demanded)
 		for _, r := range b.Records {
 			s.cfg.Store.Merge(r)
 		}
@@ -138,6 +141,7 @@ func (b *batch) localize(now time.Time, sender, receiver string) {
 			*t = now.Add(-max(b.Sent.Sub(*t), 0))
 		}
 	}
+	convert(&b.Demanded)
 	for i := range b.Records {
 		r := &b.Records[i]
 		switch r.Status.Replica {

@@ -43,13 +43,12 @@ type Network struct {
 	Window         time.Duration // zero if there are no rates
 }
 
-// advance applies a reading to n. trusted reports whether n's timestamp is by the node's current
-// clock.
-func (n *Network) advance(t Traffic, trusted bool, minWindow time.Duration) {
+// advance applies a reading to n. A timestamp up to oldClock may precede a clock step.
+func (n *Network) advance(t Traffic, oldClock int64, minWindow time.Duration) {
 	window := between(n.Time, t.Time)
 	switch {
 	case t == n.Traffic:
-	case n.Time == 0 || !trusted || t.Start != n.Start || t.Rx < n.Rx || t.Tx < n.Tx || window <= 0:
+	case n.Time <= oldClock || t.Start != n.Start || t.Rx < n.Rx || t.Tx < n.Tx || window <= 0:
 		*n = Network{Traffic: t}
 	case window >= minWindow:
 		seconds := window.Seconds()
@@ -59,9 +58,12 @@ func (n *Network) advance(t Traffic, trusted bool, minWindow time.Duration) {
 
 // setDetails replaces the details of s, which must not be shared yet, with those of r.
 func (s *Snapshot) setDetails(r *Report, now time.Time, minWindow time.Duration) {
-	trusted := s.ClockSet.IsZero() || s.Detailed.Sub(s.ClockSet) > longestSampling
+	oldClock := s.OldClock
+	if s.Detailed.Sub(s.ClockSet) > longestSampling {
+		oldClock = 0
+	}
 	s.Detailed, s.Node.Detail = now, r.Node.Detail
-	s.Network.advance(r.Traffic, trusted, minWindow)
+	s.Network.advance(r.Traffic, oldClock, minWindow)
 	containers, traffic := r.Containers, r.Pods
 	for i := range s.Pods {
 		pod := &s.Pods[i]
@@ -71,7 +73,7 @@ func (s *Snapshot) setDetails(r *Report, now time.Time, minWindow time.Duration)
 				reading = traffic[0].Traffic
 			}
 		}
-		pod.Network.advance(reading, trusted, minWindow)
+		pod.Network.advance(reading, oldClock, minWindow)
 		for j := range pod.Containers {
 			c := &pod.Containers[j]
 			ref := ContainerRef{pod.Namespace, pod.Name, c.Name}

@@ -6,24 +6,19 @@ import (
 )
 
 const (
-	// clockTolerance is how far a node's clock may drift from the server's between two responses
-	// before it counts as stepped. The HTTP Date header has whole seconds.
-	clockTolerance = 3 * time.Second
-	// cacheTolerance is how far the interval between two samples may differ from that between their
-	// scrapes. cAdvisor samples every 10 to 20 s, independently of requests.
-	cacheTolerance = 20 * time.Second
-	// longestFirstWindow is the greatest age at which a newly seen container is served by its mean
-	// since start. An older one is not new; the kubelet omitted it from a response.
-	longestFirstWindow = 10 * time.Minute
+	// longestWindow limits how far back a rate reaches for want of a recent sample: to the start of
+	// a newly seen container, or across failed scrapes. An older mean is not current usage.
+	longestWindow = 10 * time.Minute
+	// startPrecision is the precision of start times, which some kubelets truncate.
+	startPrecision = time.Second
 	// longestSampling is the longest time for which a healthy kubelet returns the same sample.
 	longestSampling = 5 * time.Minute
-	// overshoot is the factor by which a value may exceed the capacity and still count as imprecise
-	// rather than invalid.
+	// overshoot is the factor by which a value may exceed the capacity and still count as imprecise.
 	overshoot = 1.25
 	// leap is the factor at which a suspect counter is considered to have jumped.
 	leap = 2
 
-	// The assumed capacity of a node that reports none.
+	// No node has more than this, whatever capacity it reports.
 	largestCPU    = 4096e9
 	largestMemory = 1 << 50
 )
@@ -33,12 +28,14 @@ const (
 // server's clock, at Snapshot.Received.
 type Series struct {
 	Usage
-	Detail   // as of Snapshot.Detailed
-	UsageAge time.Duration
+	Detail                 // as of Snapshot.Detailed
+	UsageAge time.Duration // since the kubelet last returned the sample that ends Usage
 
 	Start   int64   // see Sample
 	Base    Counter // where the next window begins; zero before the first sample
 	BaseAge time.Duration
+	// BaseBeforeStep is set if Base may have been stamped before the node's clock was stepped.
+	BaseBeforeStep bool
 	// BeforeReset is the counter's value before it dropped. It is cleared once the counter
 	// recovers.
 	BeforeReset *Counter
@@ -56,6 +53,7 @@ const (
 	gapReset
 	gapClock
 	gapImplausible
+	gapRestart
 )
 
 func (g Gap) String() string {
@@ -71,7 +69,9 @@ func (g Gap) String() string {
 	case gapClock:
 		return "the node's clock was set"
 	case gapImplausible:
-		return "the kubelet reports more than the node's capacity"
+		return "the kubelet reports more than the node's capacity, which a second sample must confirm"
+	case gapRestart:
+		return "its start time changed, and a rate takes two samples of one instance"
 	default:
 		return "the kubelet reports no CPU time or no memory for it"
 	}
@@ -79,36 +79,20 @@ func (g Gap) String() string {
 
 // A step holds the parameters that all samples of one report share.
 type step struct {
-	now       time.Time
+	*Snapshot // the one being built
+	limits
+
+	first   bool          // there is no recent report
+	elapsed time.Duration // since the previous report, by the server's clock
+	stepped bool          // the node's clock has jumped since then
+}
+
+// limits are the settings of a Store that apply to one node.
+type limits struct {
 	capacity  Capacity
 	minWindow time.Duration
 	maxAge    time.Duration
 	detailAge time.Duration // how long details are carried from one snapshot to the next
-
-	first    bool          // there is no earlier report
-	elapsed  time.Duration // since the previous report, by the server's clock
-	latency  time.Duration // the larger of this report's and the previous one's
-	clockSet time.Time     // see Snapshot
-}
-
-// clockSetWithin reports whether the node's clock was seen to jump in the last d.
-func (st *step) clockSetWithin(d time.Duration) bool {
-	return !st.clockSet.IsZero() && st.now.Sub(st.clockSet) < d
-}
-
-// trusts reports whether a window measured by the node's clock is consistent with ago, the time
-// since the base sample arrived.
-func (st *step) trusts(window, ago time.Duration) bool {
-	tolerance := cacheTolerance
-	if st.clockSetWithin(ago + cacheTolerance) { // that sample may have been cached before the jump
-		tolerance = clockTolerance
-	}
-	return window > 0 && !st.clockSetWithin(ago) && (window-ago).Abs() <= tolerance+st.latency
-}
-
-// isNew reports whether a container is young enough for its mean since start to be current.
-func (st *step) isNew(age time.Duration) bool {
-	return age <= st.maxAge || !st.first && age <= longestFirstWindow
 }
 
 // advance applies one sample to s. If the sample yields no reliable usage, the last usage is
@@ -116,114 +100,151 @@ func (st *step) isNew(age time.Duration) bool {
 func (st *step) advance(s *Series, sample Sample) {
 	s.UsageAge += st.elapsed
 	s.BaseAge += st.elapsed
+	s.BaseBeforeStep = s.BaseBeforeStep || st.stepped
+	switch {
+	case sample.CPU <= 0 || sample.Memory <= 0:
+		s.Gap = gapNoSample
+	case sample.Counter != s.Base && !st.premature(s, sample):
+		st.rebase(s, sample)
+	case s.BaseAge > longestSampling+publishDelay:
+		s.Gap = gapNoProgress
+	case s.Gap == gapNone:
+		s.UsageAge = 0 // the kubelet samples more slowly than it is scraped
+	}
 	if s.UsageAge > st.maxAge {
 		s.Usage = Usage{}
 	}
-	if sample.CPU <= 0 || sample.Memory <= 0 {
-		s.Gap = gapNoSample
-		return
-	}
-	used, window, gap := st.pair(s, sample)
-	if gap == gapNone {
-		var usage Usage
-		if usage, gap = st.usage(sample, used, window); gap == gapNone {
-			s.Usage, s.UsageAge = usage, 0
-		}
-	}
-	s.Gap = gap
-	if gap == gapNoProgress {
-		return
-	}
-	switch {
-	case gap == gapReset && s.BeforeReset == nil:
-		s.BeforeReset = new(s.Base)
-	case s.BeforeReset != nil && (sample.CPU >= s.BeforeReset.CPU || s.restarted(sample)):
-		s.BeforeReset = nil
-	}
-	s.Start, s.Base, s.BaseAge = cmp.Or(sample.Start, s.Start), sample.Counter, 0
 }
 
-// pair returns the window that ends at a sample, and the core-nanoseconds used in it.
-func (st *step) pair(s *Series, sample Sample) (used int64, window time.Duration, gap Gap) {
-	if s.Base.CPU == 0 || s.restarted(sample) {
-		// The counter was zero at the start.
-		age := between(sample.Start, sample.Time)
-		if sample.Start == 0 || age < st.minWindow || !st.isNew(age) || st.clockSetWithin(age+cacheTolerance) {
-			return 0, 0, gapFirstSample
-		}
-		return sample.CPU, age, gapNone
+// premature reports whether it is better to wait for a later sample than to apply this one.
+func (st *step) premature(s *Series, sample Sample) bool {
+	if sample.Start != s.Start && sample.Start > sample.Time {
+		// This is the start time of a new instance with the cached counter of the previous one.
+		return sample.Start <= cmp.Or(st.Clock, st.Received).Add(time.Second).UnixMilli()
 	}
-
-	used, window = sample.CPU-s.Base.CPU, between(s.Base.Time, sample.Time)
-	switch {
-	case sample.Counter == s.Base:
-		return 0, 0, gapNoProgress
-	case sample.Start != 0 && sample.Start < s.Start: // the counter of an earlier instance
-		return 0, 0, gapReset
-	case used < 0 && window <= 0 && s.BaseAge <= st.maxAge: // delivered out of order
-		return 0, 0, gapNoProgress
-	case used < 0:
-		return 0, 0, gapReset
-	case !st.trusts(window, s.BaseAge):
-		// The server's clock measures when samples arrived, not when they were taken. Fall back to
-		// it only after retaining the last usage once.
-		if s.Gap != gapClock && s.Window > 0 || s.returned(sample) {
-			return 0, 0, gapClock
-		}
-		window = s.BaseAge.Truncate(time.Millisecond)
-	case s.returned(sample):
-		// The base was a stray reading, so the increase from it is not usage.
-		used, window = sample.CPU-s.BeforeReset.CPU, between(s.BeforeReset.Time, sample.Time)
-		if window < st.minWindow {
-			return 0, 0, gapClock
-		}
-	}
-	if window < st.minWindow {
-		return 0, 0, gapNoProgress
-	}
-	return used, window, gapNone
-}
-
-// restarted reports whether a sample belongs to a later instance of the container.
-func (s *Series) restarted(sample Sample) bool {
-	if s.Start == 0 || sample.Start <= s.Start {
+	if s.Base.CPU == 0 || s.BaseBeforeStep || sample.Start != s.Start || s.BaseAge > st.maxAge {
 		return false
 	}
+	window := between(s.Base.Time, sample.Time)
 	if sample.CPU < s.Base.CPU {
+		return window <= 0 // delivered out of order
+	}
+	return window > 0 && window < st.minWindow
+}
+
+// rebase ends the current window of s at a sample, and begins the next one.
+func (st *step) rebase(s *Series, sample Sample) {
+	same := s.Base.CPU != 0 && st.sameInstance(s, sample)
+	used, window, gap := int64(0), time.Duration(0), gapRestart
+	switch {
+	case same:
+		used, window, gap = st.sinceBase(s, sample)
+	case s.Base.CPU == 0 || s.restarted(sample):
+		used, window, gap = st.sinceStart(sample)
+	}
+	if gap == gapNone {
+		rate := float64(used) / window.Seconds()
+		if gap = st.check(s, rate, sample.Memory); gap == gapNone {
+			s.Usage = Usage{CPU: int64(rate), Memory: sample.Memory, Swap: sample.Swap, UnixMilli: st.serverTime(sample.Time), Window: window}
+			s.UsageAge = 0
+		}
+		if s.Swap > largestMemory {
+			s.Swap = Unknown
+		}
+	}
+	switch {
+	case !same || s.BaseBeforeStep || s.BeforeReset != nil && sample.CPU >= s.BeforeReset.CPU:
+		s.BeforeReset = nil
+	case gap == gapReset && s.BeforeReset == nil:
+		s.BeforeReset = new(s.Base)
+	}
+	s.BaseBeforeStep = !st.byCurrentClock(s, sample)
+	s.Start, s.Base, s.BaseAge, s.Gap = cmp.Or(sample.Start, s.Start), sample.Counter, 0, gap
+}
+
+// sameInstance reports whether a sample certainly continues the counter of s. A start time can move
+// without a restart, because cAdvisor derives it from cgroup file times.
+func (st *step) sameInstance(s *Series, sample Sample) bool {
+	switch {
+	case sample.Start == s.Start || sample.Start == 0 || s.Start == 0:
+		return true
+	case sample.Start < s.Start || sample.CPU < s.Base.CPU:
+		return false
+	default:
+		// A new instance starts after the last sample of the old one, and fits the node.
+		age := between(sample.Start, sample.Time)
+		return between(sample.Start, s.Base.Time) > startPrecision || age > startPrecision && float64(sample.CPU) > st.maxCPU()*(age+startPrecision).Seconds()
+	}
+}
+
+// restarted reports whether a sample that may belong to a later instance does. If not, its counter
+// cannot be interpreted.
+func (s *Series) restarted(sample Sample) bool {
+	if sample.Start < s.Start {
+		return false
+	}
+	if sample.CPU < s.Base.CPU || sample.CPU-s.Base.CPU > s.Base.CPU/leap {
 		return true
 	}
-	// A start time can move without a restart, because cAdvisor derives it from cgroup file times.
-	// A counter that has grown by far less than its previous total indicates no restart.
-	return sample.Start >= s.Base.Time && sample.CPU-s.Base.CPU > s.Base.CPU/leap
+	// The counters are close. That is usual in a crash loop, where the instances' means are too.
+	mean := func(c Counter, start int64) float64 { return float64(c.CPU) / float64(c.Time-start) }
+	return mean(sample.Counter, sample.Start) <= leap*mean(s.Base, s.Start)
+}
+
+// sinceStart returns the core-nanoseconds used in a container's life, if that is short enough for
+// its mean to be current. Before the first report, any container may have been missed for long.
+func (st *step) sinceStart(sample Sample) (used int64, window time.Duration, gap Gap) {
+	age := between(sample.Start, sample.Time)
+	switch {
+	case sample.Start == 0, age < st.minWindow, age > st.maxAge && (st.first || age > longestWindow):
+		return 0, 0, gapFirstSample
+	case !st.afterStep(sample.Start) && st.Received.Sub(st.ClockSet) < age+longestWindow:
+		return 0, 0, gapClock
+	}
+	return sample.CPU, age, gapNone
+}
+
+// sinceBase returns the core-nanoseconds used since the previous sample. The window is always the
+// kubelet's: the server's clock shows when samples arrived, not when they were taken.
+func (st *step) sinceBase(s *Series, sample Sample) (used int64, window time.Duration, gap Gap) {
+	base := s.Base
+	if sample.CPU < base.CPU {
+		return 0, 0, gapReset
+	}
+	if window = between(base.Time, sample.Time); s.BaseBeforeStep || window > s.BaseAge+longestSampling+publishDelay {
+		return 0, 0, gapClock
+	}
+	if s.returned(sample, window) {
+		base = *s.BeforeReset // the base was a stray reading, so the increase from it is not usage
+	}
+	if window = between(base.Time, sample.Time); window < st.minWindow {
+		return 0, 0, gapNoProgress
+	}
+	return sample.CPU - base.CPU, window, gapNone
 }
 
 // returned reports whether a counter that dropped has jumped back, rather than grown back.
-func (s *Series) returned(sample Sample) bool {
+func (s *Series) returned(sample Sample, window time.Duration) bool {
 	if s.BeforeReset == nil || sample.CPU < s.BeforeReset.CPU {
 		return false
 	}
-	return float64(sample.CPU-s.Base.CPU) > leap*float64(s.CPU)*s.BaseAge.Seconds()
+	return float64(sample.CPU-s.Base.CPU) > leap*float64(s.CPU)*window.Seconds()
 }
 
-// usage computes a rate and validates it against the node's capacity and the server's clock.
-func (st *step) usage(sample Sample, used int64, window time.Duration) (Usage, Gap) {
-	maxCPU, maxMemory := cmp.Or(st.capacity.CPU, largestCPU), cmp.Or(st.capacity.Memory, largestMemory)
-	rate := float64(used) / window.Seconds()
-	if rate > overshoot*float64(maxCPU) || float64(sample.Memory) > overshoot*float64(maxMemory) {
-		return Usage{}, gapImplausible
+// maxCPU returns the nanocores beyond which a rate is suspect.
+func (st *step) maxCPU() float64 { return overshoot * float64(cmp.Or(st.capacity.CPU, largestCPU)) }
+
+// check validates a usage. One rate far above the capacity is a counter that jumped. Two in a row
+// mean that the capacity is stale, as after CPUs were added to a running node.
+func (st *step) check(s *Series, rate float64, memory int64) Gap {
+	confirmed := s.Gap == gapImplausible || rate <= overshoot*float64(s.CPU)
+	if rate > largestCPU || memory > largestMemory || rate > st.maxCPU() && !confirmed {
+		return gapImplausible
 	}
-	u := Usage{CPU: min(int64(rate), maxCPU), Memory: min(sample.Memory, maxMemory), Swap: sample.Swap, UnixMilli: sample.Time, Window: window}
-	if u.Swap > largestMemory {
-		u.Swap = Unknown
-	}
-	if age := between(u.UnixMilli, st.now.UnixMilli()); age < 0 || age > max(st.maxAge, cacheTolerance) {
-		u.UnixMilli = st.now.UnixMilli()
-	}
-	return u, gapNone
+	return gapNone
 }
 
-// between returns the time between two Unix milliseconds. It saturates instead of overflowing.
-func between(from, to int64) time.Duration {
-	const limit = 1 << 43 // the year 2248
-	return time.Duration(min(max(to, 0), limit)-min(max(from, 0), limit)) * time.Millisecond
+// Exceeded reports whether a usage is too far above the capacity for both to be right.
+func (c Capacity) Exceeded(u Usage) bool {
+	return c.CPU > 0 && float64(u.CPU) > overshoot*float64(c.CPU) || c.Memory > 0 && float64(u.Memory) > overshoot*float64(c.Memory)
 }

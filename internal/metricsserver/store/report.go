@@ -47,6 +47,8 @@ type Report struct {
 	Detailed bool
 	Traffic  Traffic      // of the node
 	Pods     []PodTraffic // sorted by namespace and name
+	// Disk decodes the storage usage in the response. It is nil if there is none.
+	Disk func() *Disk
 	// Clock is the node's time of the response, in whole seconds; zero if not reported.
 	Clock time.Time
 	// Requested is when the request started, by the server's clock. Zero means now.

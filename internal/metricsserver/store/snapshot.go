@@ -19,6 +19,7 @@ type Snapshot struct {
 	Clock    time.Time     // see Report
 	Latency  time.Duration // upper bound on the time from reading Clock to Received
 	ClockSet time.Time     // when Clock last jumped, by the server's clock; zero if never
+	OldClock int64         // the latest Unix millisecond that Clock can have shown before a jump
 	Reports  int           // number of reports so far, capped at settledReports
 	// Detailed is when each Detail and Network was received, by the server's clock. If it is zero,
 	// so are they.
@@ -49,7 +50,7 @@ type Usage struct {
 	CPU       int64         // nanocores, the mean over Window
 	Memory    int64         // bytes of the working set
 	Swap      int64         // bytes, or Unknown
-	UnixMilli int64         // the end of Window; never in the future
+	UnixMilli int64         // the end of Window, by the server's clock; never in the future
 	Window    time.Duration // zero if there is no usage yet
 }
 
@@ -82,12 +83,16 @@ func (s *Snapshot) find(namespace, name string) *Pod {
 	return &s.Pods[i]
 }
 
-// findAt is like find, but tries index i first.
-func (s *Snapshot) findAt(i int, namespace, name string) *Pod {
-	if i < len(s.Pods) && s.Pods[i].Name == name && s.Pods[i].Namespace == namespace {
-		return &s.Pods[i]
+// seek returns the named pod of a sorted list, or nil, and the pods that sort after it.
+func seek(pods []Pod, namespace, name string) (*Pod, []Pod) {
+	for ; len(pods) > 0; pods = pods[1:] {
+		if order := ComparePods(pods[0].Namespace, pods[0].Name, namespace, name); order == 0 {
+			return &pods[0], pods[1:]
+		} else if order > 0 {
+			break
+		}
 	}
-	return s.find(namespace, name)
+	return nil, pods
 }
 
 // Points counts the nodes (0 or 1) and containers that have a usage. s may be nil.
@@ -140,51 +145,48 @@ func ComparePods(namespaceA, nameA, namespaceB, nameB string) int {
 }
 
 // next returns the snapshot that follows prev, which may be nil.
-func next(prev *Snapshot, r *Report, st step) *Snapshot {
-	if prev == nil {
-		prev, st.first = &Snapshot{Received: st.now}, true
+func next(prev *Snapshot, r *Report, now time.Time, l limits) *Snapshot {
+	s := &Snapshot{Received: now, Clock: r.Clock, Latency: now.Sub(cmp.Or(r.Requested, now))}
+	st := step{Snapshot: s, limits: l}
+	if prev != nil {
+		st.elapsed, st.stepped = now.Sub(prev.Received), s.observeClock(prev)
 	}
-	st.elapsed = st.now.Sub(prev.Received)
-	latency := st.now.Sub(cmp.Or(r.Requested, st.now))
-	st.latency, st.clockSet = max(latency, prev.Latency), prev.ClockSet
-	if !r.Clock.IsZero() && !prev.Clock.IsZero() {
-		// A late response looks like a backward clock step, and the next one like a forward step.
-		gained := r.Clock.Sub(prev.Clock.Add(st.elapsed))
-		if gained < -latency-clockTolerance || gained > prev.Latency+clockTolerance {
-			st.clockSet = st.now
-		}
+	if st.first = prev == nil || st.elapsed > max(longestWindow, l.maxAge); st.first {
+		prev = &Snapshot{}
 	}
-	s := &Snapshot{
-		Received: st.now,
-		Clock:    r.Clock,
-		Latency:  latency,
-		ClockSet: st.clockSet,
-		Reports:  min(prev.Reports+1, settledReports),
-		Node:     prev.Node,
-		Pods:     make([]Pod, 0, min(len(prev.Pods), len(r.Containers))),
-	}
-	carry := !prev.Detailed.IsZero() && st.now.Sub(prev.Detailed) <= st.detailAge
-	if carry {
+	s.Reports, s.Node = min(prev.Reports+1, settledReports), prev.Node
+	if !prev.Detailed.IsZero() && now.Sub(prev.Detailed) <= l.detailAge {
 		s.Detailed, s.Network = prev.Detailed, prev.Network
 	} else {
 		s.Node.Detail = Detail{}
 	}
 	st.advance(&s.Node, r.Node)
-	all := make([]Container, 0, len(r.Containers)) // one allocation for all pods
-	for rest := r.Containers; len(rest) > 0; {
-		pod := Pod{Namespace: rest[0].Namespace, Name: rest[0].Pod}
-		before, start := prev.findAt(len(s.Pods), pod.Namespace, pod.Name), len(all)
-		if carry && before != nil {
+	s.Pods = st.pods(prev, r.Containers)
+	if r.Detailed {
+		s.setDetails(r, now, l.minWindow)
+	}
+	return s
+}
+
+// pods applies the samples of containers to the pods of prev.
+func (st *step) pods(prev *Snapshot, samples []ContainerSample) []Pod {
+	pods := make([]Pod, 0, countPods(samples))
+	all := make([]Container, 0, len(samples)) // one allocation for all pods
+	detailed, earlier := !st.Detailed.IsZero(), prev.Pods
+	for len(samples) > 0 {
+		pod, start := Pod{Namespace: samples[0].Namespace, Name: samples[0].Pod}, len(all)
+		var before *Pod
+		if before, earlier = seek(earlier, pod.Namespace, pod.Name); detailed && before != nil {
 			pod.Network = before.Network
 		}
-		for ; len(rest) > 0 && rest[0].Pod == pod.Name && rest[0].Namespace == pod.Namespace; rest = rest[1:] {
-			c := Container{Name: rest[0].Name}
+		for ; len(samples) > 0 && samples[0].Pod == pod.Name && samples[0].Namespace == pod.Namespace; samples = samples[1:] {
+			c := Container{Name: samples[0].Name}
 			// Kubelets list finished containers with zero memory. Retain no state for those.
-			if rest[0].Memory > 0 {
+			if samples[0].Memory > 0 {
 				c.Series = before.series(len(all)-start, c.Name)
-				st.advance(&c.Series, rest[0].Sample)
+				st.advance(&c.Series, samples[0].Sample)
 			}
-			if !carry {
+			if !detailed {
 				c.Detail = Detail{}
 			}
 			if c.Window > 0 {
@@ -194,10 +196,16 @@ func next(prev *Snapshot, r *Report, st step) *Snapshot {
 			}
 		}
 		pod.Containers = slices.Clip(all[start:])
-		s.Pods = append(s.Pods, pod)
+		pods = append(pods, pod)
 	}
-	if r.Detailed {
-		s.setDetails(r, st.now, st.minWindow)
+	return pods
+}
+
+func countPods(samples []ContainerSample) (n int) {
+	for i := range samples {
+		if i == 0 || samples[i].Pod != samples[i-1].Pod || samples[i].Namespace != samples[i-1].Namespace {
+			n++
+		}
 	}
-	return s
+	return n
 }

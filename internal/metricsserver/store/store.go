@@ -5,8 +5,8 @@
 // it is bound to. A kubelet that reports a pod that has moved, or one that it never ran, therefore
 // has no effect.
 //
-// Usage is never negative, above the node's capacity or dated in the future. A sample that would
-// violate this starts a new window, and the last valid usage is served meanwhile.
+// A usage is the true mean over its stated window, between two samples of one instance by one clock.
+// A sample that cannot be paired so starts a new window, and the last usage is served meanwhile.
 //
 // The package starts no goroutines. A Store is safe for concurrent use.
 package store
@@ -26,6 +26,9 @@ import (
 
 // retentionPeriods is the default lifetime of a sample, in periods.
 const retentionPeriods = 3
+
+// IdleSummaryPeriod is how often a Summary is fetched without demand, and how long a demand lasts.
+const IdleSummaryPeriod = 20 * time.Minute
 
 // Config configures a Store.
 type Config struct {
@@ -102,9 +105,16 @@ func (s *Store) Snapshot(node string) *Snapshot {
 
 // Demand records that a client reads data that most kubelets offer only in their Summary: a Disk,
 // Detail or Network. Summaries are large, so they are fetched rarely unless there is demand.
-func (s *Store) Demand() { s.demanded.Store(new(time.Now())) }
+func (s *Store) Demand() { s.DemandAt(time.Now()) }
 
-// Demanded returns when Demand was last called, or zero.
+// DemandAt is like Demand for a read at an earlier time, such as on another replica.
+func (s *Store) DemandAt(at time.Time) {
+	if at.Sub(s.Demanded()) >= time.Second { // a list reads every node
+		s.demanded.Store(new(at))
+	}
+}
+
+// Demanded returns the time of the last demand, or zero.
 func (s *Store) Demanded() time.Time {
 	if at := s.demanded.Load(); at != nil {
 		return *at
@@ -150,10 +160,19 @@ func (s *Store) current(r Record) Record {
 	if r.Snapshot == nil {
 		r.Status.Points = 0
 	}
-	if r.Disk != nil && time.Since(r.Disk.Received) > max(retentionPeriods*s.cfg.DiskResolution, s.cfg.MaxAge) {
+	diskAge := s.diskAge()
+	if r.Snapshot != nil && r.Status.DiskFailure == nil {
+		diskAge += IdleSummaryPeriod // nothing is wrong: there was no demand for a newer one
+	}
+	if r.Disk != nil && time.Since(r.Disk.Received) > diskAge {
 		r.Disk = nil
 	}
 	return r
+}
+
+// diskAge is how long the content of a Summary is current.
+func (s *Store) diskAge() time.Duration {
+	return max(retentionPeriods*s.cfg.DiskResolution, s.cfg.MaxAge)
 }
 
 // Ready returns nil if at least one node has usage, and otherwise an error that explains why none

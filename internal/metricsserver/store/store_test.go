@@ -66,31 +66,34 @@ func TestRates(t *testing.T) {
 	}
 	const held = "1000m/15s"
 	for name, scrapes := range map[string][]scrape{
-		"the window is the kubelet's":   warm(scrape{25, 1020, old, "500m/10s"}, scrape{45, 1025, old, "250m/20s"}),
-		"idle":                          warm(scrape{30, 1015, old, "0m/15s"}),
-		"fresh container":               {{0, 2, -4, "500m/4s"}},
-		"fresh and older than a period": {{0, 10, -40, "250m/40s"}},
-		"too fresh":                     {{0, 0.5, -0.1, ""}, {15, 8, -0.1, "500m/15s"}},
-		"restart":                       warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 5, 20, "200m/15s"}),
-		"restart a moment ago":          warm(scrape{30, 1, 29.9, held}, scrape{45, 4, 29.9, "200m/15s"}),
-		"restart with a higher counter": {{0, 1, old, ""}, {15, 5, 5, "500m/10s"}},
-		"start time drifts":             warm(scrape{30, 1018, -50, "200m/15s"}),
-		"start time jumps":              warm(scrape{30, 1018, 16, "200m/15s"}),
-		"earlier instance comes back":   warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 1020, old, "200m/10s"}, scrape{60, 12, 20, "300m/40s"}),
-		"same sample again":             warm(scrape{15, 1015, old, held}, scrape{45, 1030, old, "500m/30s"}),
-		"older sample":                  warm(scrape{10, 1010, old, held}, scrape{45, 1030, old, "500m/30s"}),
-		"same sample for ever":          warm(scrape{15, 1015, old, held}, scrape{15, 1015, old, held}, scrape{15, 1015, old, held}, scrape{15, 1015, old, ""}),
-		"counter reset":                 warm(scrape{30, 1, old, held}, scrape{45, 4, old, "200m/15s"}),
-		"counter dips and returns":      warm(scrape{30, 1, old, held}, scrape{45, 1030, old, "500m/30s"}),
-		"counter dips for longer":       warm(scrape{30, 1, old, held}, scrape{45, 4, old, "200m/15s"}, scrape{60, 1033, old, "400m/45s"}),
-		"counter catches up":            warm(scrape{30, 995, old, held}, scrape{45, 1010, old, held}, scrape{60, 1025, old, held}),
-		"counter is zero once":          warm(scrape{30, 0, old, held}, scrape{45, 1030, old, "500m/30s"}),
-		"counter leaps":                 warm(scrape{30, 9000, old, held}, scrape{45, 9003, old, "200m/15s"}),
-		"slightly above capacity":       warm(scrape{30, 2515, old, "96000m/15s"}),
-		"clock set back":                warm(scrape{0, 1018, old, held}, scrape{15, 1021, old, "200m/15s"}),
-		"clock set forward":             warm(scrape{3630, 1018, old, held}, scrape{3645, 1021, old, "200m/15s"}),
-		"clock set after a repeat":      warm(scrape{15, 1015, old, held}, scrape{3635, 1035, old, held}),
-		"clock stands still":            {{0, 1000, old, ""}, {0, 1003, old, "200m/15s"}},
+		"the window is the kubelet's":    warm(scrape{25, 1020, old, "500m/10s"}, scrape{45, 1025, old, "250m/20s"}),
+		"idle":                           warm(scrape{30, 1015, old, "0m/15s"}),
+		"fresh container":                {{0, 2, -4, "500m/4s"}},
+		"fresh and older than a period":  {{0, 10, -40, "250m/40s"}},
+		"too fresh":                      {{0, 0.5, -0.1, ""}, {15, 8, -0.1, "500m/15s"}},
+		"restart":                        warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 5, 20, "200m/15s"}),
+		"restart a moment ago":           warm(scrape{30, 1, 29.9, held}, scrape{45, 4, 29.9, "200m/15s"}),
+		"restart with a higher counter":  {{0, 1, old, ""}, {15, 5, 5, "500m/10s"}},
+		"restart once a period":          {{0, 9, -9, "1000m/9s"}, {15, 10, 5, "1000m/10s"}, {30, 11, 19, "1000m/11s"}},
+		"new start with the old counter": warm(scrape{20, 1020, 25, held}, scrape{45, 4, 25, "200m/20s"}),
+		"start time drifts":              warm(scrape{30, 1018, -50, "200m/15s"}),
+		"start time jumps":               warm(scrape{30, 1018, 16, held}, scrape{45, 1021, 16, "200m/15s"}),
+		"start time follows the clock":   warm(scrape{30, 1018, 27, "200m/15s"}),
+		"earlier instance comes back":    warm(scrape{30, 2, 20, "200m/10s"}, scrape{45, 1020, old, "200m/10s"}, scrape{60, 12, 20, "300m/40s"}),
+		"same sample again":              warm(scrape{15, 1015, old, held}, scrape{45, 1030, old, "500m/30s"}),
+		"older sample":                   warm(scrape{10, 1010, old, held}, scrape{45, 1030, old, "500m/30s"}),
+		"counter reset":                  warm(scrape{30, 1, old, held}, scrape{45, 4, old, "200m/15s"}),
+		"counter dips and returns":       warm(scrape{30, 1, old, held}, scrape{45, 1030, old, "500m/30s"}),
+		"counter dips for longer":        warm(scrape{30, 1, old, held}, scrape{45, 4, old, "200m/15s"}, scrape{60, 1033, old, "400m/45s"}),
+		"counter catches up":             warm(scrape{30, 995, old, held}, scrape{45, 1010, old, held}, scrape{60, 1025, old, held}),
+		"counter is zero once":           warm(scrape{30, 0, old, held}, scrape{45, 1030, old, "500m/30s"}),
+		"counter leaps":                  warm(scrape{30, 9000, old, held}, scrape{45, 9003, old, "200m/15s"}),
+		"slightly above capacity":        warm(scrape{30, 2515, old, "100000m/15s"}),
+		"stays above a stale capacity":   warm(scrape{30, 4015, old, held}, scrape{45, 7015, old, "200000m/15s"}, scrape{60, 10015, old, "200000m/15s"}),
+		"clock set back":                 warm(scrape{0, 1018, old, held}, scrape{15, 1021, old, "200m/15s"}),
+		"clock set forward":              warm(scrape{3630, 1018, old, held}, scrape{3645, 1021, old, "200m/15s"}),
+		"clock set after a repeat":       warm(scrape{15, 1015, old, held}, scrape{3635, 1035, old, held}),
+		"clock stands still":             {{0, 1000, old, ""}, {0, 1003, old, ""}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -105,6 +108,22 @@ func TestRates(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSameSampleExpiresAfterTheLongestSamplingPeriod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, began := newStore("a"), time.Now()
+		for {
+			put(s, "a", report(container("app", sample(0, 2, -4))))
+			if served(s, "a") == "" || time.Since(began) > time.Hour {
+				break
+			}
+			time.Sleep(period)
+		}
+		if got, why := time.Since(began), s.WhyNoPod("a", "shop", "web"); got != 6*time.Minute || !strings.Contains(why, "same sample") {
+			t.Errorf("served for %s: %s", got, why)
+		}
+	})
 }
 
 // A 12 s step looks like a cached sample and would yield five times the usage. A kubelet responds
@@ -352,20 +371,20 @@ func FuzzNoAbsurdUsage(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		st := step{capacity: target("").Capacity, minWindow: 2 * time.Second, maxAge: 3 * period}
+		l := limits{capacity: target("").Capacity, minWindow: 2 * time.Second, maxAge: 3 * period}
 		var s *Snapshot
 		for i := range 500 {
 			r := Report{Node: sample(float64(15*i), float64(100+i), -100)}
-			st.now = time.UnixMilli(r.Node.Time)
+			now := time.UnixMilli(r.Node.Time)
 			for _, field := range []*int64{&r.Node.Time, &r.Node.CPU, &r.Node.Start, &r.Node.Memory} {
 				if random.IntN(6) == 0 {
 					*field += int64(random.Uint64()) >> random.IntN(64)
 				}
 			}
-			s = next(s, &r, st)
+			s = next(s, &r, now, l)
 			u, ok := s.NodeUsage()
-			age := st.now.Sub(time.UnixMilli(u.UnixMilli))
-			if ok && (u.CPU < 0 || u.CPU > st.capacity.CPU || u.Memory <= 0 || u.Memory > st.capacity.Memory || u.Window < st.minWindow || age < 0 || age > 2*st.maxAge) {
+			age := now.Sub(time.UnixMilli(u.UnixMilli))
+			if ok && (u.CPU < 0 || u.CPU > largestCPU || u.Memory <= 0 || u.Memory > largestMemory || u.Window < l.minWindow || age < 0 || age > 3*longestSampling) {
 				t.Fatalf("scrape %d of %+v gives %+v", i, r.Node, u)
 			}
 		}

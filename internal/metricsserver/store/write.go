@@ -41,12 +41,17 @@ func (s *Store) notifyLocked(node string, snapshot *Snapshot, disk *Disk) {
 // Next computes the snapshot for a report that has just arrived, without storing it. It retains
 // only the report's strings.
 func (s *Store) Next(t *Target, r *Report) *Snapshot {
-	return next(s.Snapshot(t.Name), r, step{
-		now:       time.Now(),
+	var prev *Snapshot // even if it has expired
+	s.mu.RLock()
+	if e := s.nodes[t.Name]; e != nil {
+		prev = e.Snapshot
+	}
+	s.mu.RUnlock()
+	return next(prev, r, time.Now(), limits{
 		capacity:  t.Capacity,
 		minWindow: s.minWindow(),
 		maxAge:    s.cfg.MaxAge,
-		detailAge: max(retentionPeriods*s.cfg.DiskResolution, s.cfg.MaxAge),
+		detailAge: s.diskAge(),
 	})
 }
 
@@ -81,7 +86,7 @@ func (s *Store) Put(r Record) {
 	if r.OwnerSampled.After(e.OwnerSampled) {
 		e.OwnerSampled = r.OwnerSampled
 	}
-	e.Record = s.current(e.Record)
+	e.Disk = s.current(e.Record).Disk
 	s.notifyLocked(r.Status.Name, r.Snapshot, r.Disk)
 }
 
