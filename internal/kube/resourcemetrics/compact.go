@@ -1,0 +1,236 @@
+package resourcemetrics
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+)
+
+// CompactType is the media type of the compact form, which a client requests from /metrics/resource
+// with an Accept header. It holds what a metrics server needs of both the text and the Summary, in
+// a thirtieth of their size.
+//
+// The form is a sequence of records: the node, and then its pods, sorted by namespace and name.
+//
+//	node       = failed:number time:number usage traffic filesystem
+//	pod        = namespace:string name:string start:time traffic ephemeral:number [container] [volume]
+//	container  = name:string start:time usage rootfs:number logs:number
+//	volume     = name:string claim:string time filesystem
+//	usage      = time cpu:number workingSet:number swap:number rss:number stall×3 (CPU, memory, I/O)
+//	traffic    = time rx:number tx:number
+//	filesystem = used:number capacity:number available:number inodesUsed:number inodes:number inodesFree:number
+//	stall      = some:number full:number (avg60, in hundredths of a percent)
+//
+// Strings, records and [lists], which are sorted by name, begin with their length in bytes as a
+// uvarint. stall is not a record. A number is a uvarint of its value plus one. A time is a number:
+// the zigzag-encoded milliseconds before the node's time, which is in Unix milliseconds. Zero means
+// absent, and so does the end of a record, so fields can be appended without a new media type. An
+// empty namespace repeats the previous one.
+const CompactType = "application/vnd.holdfast.resource-metrics.v1"
+
+// AppendCompact is like Append for the compact form. Of several pods or containers with one name,
+// it includes the one that started last; of volumes, those with a claim.
+func AppendCompact(dst []byte, summary *stats.Summary, failed bool) []byte {
+	summary = cmp.Or(summary, &stats.Summary{})
+	e, node := encoder{buf: dst}, &summary.Node
+	if node.CPU != nil {
+		e.base = max(node.CPU.Time.UnixMilli(), 0)
+	}
+	e.record(func() {
+		if failed {
+			e.number(1)
+		} else {
+			e.absent()
+		}
+		e.number(uint64(e.base))
+		e.usage(node.CPU, node.Memory, node.Swap, node.IO)
+		e.traffic(node.Network)
+		e.filesystem(node.Fs)
+	})
+	namespace := ""
+	for _, pod := range latest(summary.Pods, podKey) {
+		e.record(func() { e.pod(pod, namespace) })
+		namespace = pod.PodRef.Namespace
+	}
+	return e.buf
+}
+
+// A key orders the elements of a list.
+type key struct {
+	namespace, name string
+	time            time.Time
+}
+
+func podKey(p *stats.PodStats) key { return key{p.PodRef.Namespace, p.PodRef.Name, p.StartTime.Time} }
+
+func containerKey(c *stats.ContainerStats) key { return key{name: c.Name, time: c.StartTime.Time} }
+
+func volumeKey(v *stats.VolumeStats) key { return key{name: v.Name, time: v.Time.Time} }
+
+// latest returns the latest element of each name, sorted.
+func latest[T any](all []T, keyOf func(*T) key) []*T {
+	sorted := make([]*T, len(all))
+	for i := range all {
+		sorted[i] = &all[i]
+	}
+	byName := func(a, b key) int {
+		return cmp.Or(strings.Compare(a.namespace, b.namespace), strings.Compare(a.name, b.name))
+	}
+	slices.SortFunc(sorted, func(x, y *T) int {
+		a, b := keyOf(x), keyOf(y)
+		return cmp.Or(byName(a, b), b.time.Compare(a.time))
+	})
+	return slices.CompactFunc(sorted, func(x, y *T) bool { return byName(keyOf(x), keyOf(y)) == 0 })
+}
+
+type encoder struct {
+	buf  []byte
+	base int64 // the node's time
+	used int   // the length of buf without trailing absent fields
+}
+
+func (e *encoder) absent() { e.buf = append(e.buf, 0) }
+
+// number wraps at 2^63, which looks like a counter reset. A node of 400 busy cores gets there within
+// a year.
+func (e *encoder) number(n uint64) {
+	e.buf = binary.AppendUvarint(e.buf, n&math.MaxInt64+1)
+	e.used = len(e.buf)
+}
+
+func (e *encoder) optional(n *uint64) {
+	if n == nil {
+		e.absent()
+		return
+	}
+	e.number(*n)
+}
+
+func (e *encoder) time(t time.Time) {
+	if t.Unix() <= 0 {
+		e.absent()
+		return
+	}
+	before := e.base - t.UnixMilli()
+	e.number(uint64(before<<1 ^ before>>63))
+}
+
+func (e *encoder) string(s string) {
+	e.buf = append(binary.AppendUvarint(e.buf, uint64(len(s))), s...)
+	e.used = len(e.buf)
+}
+
+// record prefixes what fields appends with its length.
+func (e *encoder) record(fields func()) {
+	start := len(e.buf)
+	fields()
+	var prefix [binary.MaxVarintLen64]byte
+	e.buf = e.buf[:max(e.used, start)]
+	e.buf = slices.Insert(e.buf, start, binary.AppendUvarint(prefix[:0], uint64(len(e.buf)-start))...)
+	e.used = len(e.buf)
+}
+
+func (e *encoder) pod(p *stats.PodStats, previousNamespace string) {
+	if p.PodRef.Namespace == previousNamespace {
+		e.string("")
+	} else {
+		e.string(p.PodRef.Namespace)
+	}
+	e.string(p.PodRef.Name)
+	e.time(p.StartTime.Time)
+	e.traffic(p.Network)
+	e.usedBytes(p.EphemeralStorage)
+	e.record(func() {
+		for _, c := range latest(p.Containers, containerKey) {
+			e.record(func() { e.container(c) })
+		}
+	})
+	e.record(func() {
+		for _, v := range latest(p.VolumeStats, volumeKey) {
+			if v.PVCRef != nil {
+				e.record(func() { e.volume(v) })
+			}
+		}
+	})
+}
+
+func (e *encoder) container(c *stats.ContainerStats) {
+	e.string(c.Name)
+	e.time(c.StartTime.Time)
+	e.usage(c.CPU, c.Memory, c.Swap, c.IO)
+	e.usedBytes(c.Rootfs)
+	e.usedBytes(c.Logs)
+}
+
+func (e *encoder) volume(v *stats.VolumeStats) {
+	e.string(v.Name)
+	e.string(v.PVCRef.Name)
+	e.time(v.Time.Time)
+	e.filesystem(&v.FsStats)
+}
+
+// orZero returns what p points to, or the zero value.
+func orZero[T any](p *T) (value T) {
+	if p != nil {
+		value = *p
+	}
+	return value
+}
+
+func (e *encoder) usage(cpuStats *stats.CPUStats, memoryStats *stats.MemoryStats, swap *stats.SwapStats, io *stats.IOStats) {
+	cpu, memory := orZero(cpuStats), orZero(memoryStats)
+	e.record(func() {
+		e.time(cpu.Time.Time)
+		e.optional(cpu.UsageCoreNanoSeconds)
+		e.optional(memory.WorkingSetBytes)
+		e.optional(orZero(swap).SwapUsageBytes)
+		e.optional(memory.RSSBytes)
+		e.stall(cpu.PSI)
+		e.stall(memory.PSI)
+		e.stall(orZero(io).PSI)
+	})
+}
+
+func (e *encoder) stall(psi *stats.PSIStats) {
+	if psi == nil {
+		e.absent()
+		e.absent()
+		return
+	}
+	e.number(uint64(Hundredths(psi.Some.Avg60)))
+	e.number(uint64(Hundredths(psi.Full.Avg60)))
+}
+
+// Hundredths converts a percentage to hundredths of a percent, from 0 to 10,000.
+func Hundredths(percent float64) uint16 {
+	if percent > 0 { // and not NaN
+		return uint16(math.Round(100 * min(percent, 100)))
+	}
+	return 0
+}
+
+func (e *encoder) traffic(n *stats.NetworkStats) {
+	e.record(func() {
+		if n != nil && n.RxBytes != nil && n.TxBytes != nil {
+			e.time(n.Time.Time)
+			e.number(*n.RxBytes)
+			e.number(*n.TxBytes)
+		}
+	})
+}
+
+func (e *encoder) usedBytes(fs *stats.FsStats) { e.optional(orZero(fs).UsedBytes) }
+
+func (e *encoder) filesystem(fsStats *stats.FsStats) {
+	fs := orZero(fsStats)
+	e.record(func() {
+		for _, n := range [...]*uint64{fs.UsedBytes, fs.CapacityBytes, fs.AvailableBytes, fs.InodesUsed, fs.Inodes, fs.InodesFree} {
+			e.optional(n)
+		}
+	})
+}

@@ -1,0 +1,189 @@
+package resourcemetrics
+
+import (
+	"errors"
+	"math"
+)
+
+// Absent is the value of a number that the compact form lacks. An absent time is zero.
+const Absent = -1
+
+// ErrMalformed is returned for a body that is not in the compact form.
+var ErrMalformed = errors.New("the compact resource metrics are malformed")
+
+// The records of the compact form; see CompactType. Times are Unix milliseconds. Strings share the
+// memory of the body.
+type (
+	// A Node is the node itself.
+	Node struct {
+		Failed     bool // the kubelet could not collect everything
+		Usage      Usage
+		Traffic    Traffic
+		Filesystem Filesystem
+	}
+	// A Pod is a pod with its containers and persistent volumes.
+	Pod struct {
+		Namespace, Name string
+		Start           int64
+		Traffic         Traffic
+		EphemeralBytes  int64
+		Containers      []Container
+		Volumes         []Volume
+	}
+	// A Container is the latest instance of a container.
+	Container struct {
+		Name                   string
+		Start                  int64
+		Usage                  Usage
+		RootfsBytes, LogsBytes int64
+	}
+	// A Volume is a mounted claim.
+	Volume struct {
+		Name, Claim string
+		Time        int64
+		Filesystem  Filesystem
+	}
+	// Usage is cumulative CPU time in core-nanoseconds, memory in bytes, and pressure.
+	Usage struct {
+		Time, CPU, WorkingSet, Swap, RSS int64
+		CPUStall, MemoryStall, IOStall   Stall
+	}
+	// A Stall is pressure stall information, in hundredths of a percent of the last minute.
+	Stall struct{ Some, Full int64 }
+	// Traffic is the cumulative bytes of the default network interface.
+	Traffic struct{ Time, Rx, Tx int64 }
+	// A Filesystem is the usage of a filesystem.
+	Filesystem struct{ UsedBytes, CapacityBytes, AvailableBytes, InodesUsed, Inodes, InodesFree int64 }
+)
+
+// DecodeCompact returns the node in a body, and calls each for every pod in order, with a Pod that
+// it reuses. It stops at the first error. maxItems limits the containers, and the volumes, of a pod.
+func DecodeCompact(body string, maxItems int, each func(*Pod) error) (Node, error) {
+	d := decoder{rest: body}
+	after := d.open()
+	node := Node{Failed: d.number() > 0}
+	d.base = d.number()
+	node.Usage, node.Traffic, node.Filesystem = d.usage(), d.traffic(), d.filesystem()
+	d.rest = after
+	for pod := new(Pod); d.rest != ""; {
+		if d.pod(pod, maxItems); d.malformed {
+			break
+		}
+		if err := each(pod); err != nil {
+			return Node{}, err
+		}
+	}
+	if d.malformed || d.base < 0 {
+		return Node{}, ErrMalformed
+	}
+	return node, nil
+}
+
+type decoder struct {
+	rest      string // of the innermost open record
+	base      int64
+	malformed bool
+}
+
+// uvarint returns zero at the end of a record.
+func (d *decoder) uvarint() (n uint64) {
+	for i := 0; i < len(d.rest) && i < 10; i++ {
+		b := d.rest[i]
+		if n |= uint64(b&0x7f) << (7 * i); b < 0x80 {
+			d.rest = d.rest[i+1:]
+			return n
+		}
+	}
+	d.malformed, d.rest = d.malformed || d.rest != "", ""
+	return 0
+}
+
+func (d *decoder) number() int64 {
+	if n := d.uvarint(); n > 0 {
+		return int64((n - 1) & math.MaxInt64)
+	}
+	return Absent
+}
+
+func (d *decoder) time() int64 {
+	n := d.number()
+	if n == Absent {
+		return 0
+	}
+	return max(d.base-(n>>1^-(n&1)), 0)
+}
+
+func (d *decoder) string() (s string) {
+	size := d.uvarint()
+	if size > uint64(len(d.rest)) {
+		d.malformed, d.rest = true, ""
+		return ""
+	}
+	s, d.rest = d.rest[:size], d.rest[size:]
+	return s
+}
+
+// open enters a record or list. The caller leaves it by assigning the result to rest, which skips
+// any unknown fields.
+func (d *decoder) open() (after string) {
+	record := d.string()
+	after, d.rest = d.rest, record
+	return after
+}
+
+// require marks the body as malformed unless ok.
+func (d *decoder) require(ok bool) { d.malformed = d.malformed || !ok }
+
+// pod replaces p, the previous pod, with the next one.
+func (d *decoder) pod(p *Pod, maxItems int) {
+	afterPod := d.open()
+	namespace, name := d.string(), d.string()
+	if namespace == "" {
+		d.require(p.Namespace != "" && name > p.Name)
+		namespace = p.Namespace
+	} else {
+		d.require(namespace > p.Namespace && name != "")
+	}
+	*p = Pod{namespace, name, d.time(), d.traffic(), d.number(), p.Containers[:0], p.Volumes[:0]}
+
+	afterList := d.open()
+	for previous := ""; d.rest != "" && !d.malformed; {
+		after := d.open()
+		c := Container{d.string(), d.time(), d.usage(), d.number(), d.number()}
+		d.require(c.Name > previous && len(p.Containers) < maxItems)
+		p.Containers, previous, d.rest = append(p.Containers, c), c.Name, after
+	}
+	d.rest = afterList
+
+	d.open()
+	for previous := ""; d.rest != "" && !d.malformed; {
+		after := d.open()
+		v := Volume{d.string(), d.string(), d.time(), d.filesystem()}
+		d.require(v.Name > previous && len(p.Volumes) < maxItems)
+		p.Volumes, previous, d.rest = append(p.Volumes, v), v.Name, after
+	}
+	d.rest = afterPod
+}
+
+func (d *decoder) usage() Usage {
+	after := d.open()
+	u := Usage{d.time(), d.number(), d.number(), d.number(), d.number(), d.stall(), d.stall(), d.stall()}
+	d.rest = after
+	return u
+}
+
+func (d *decoder) stall() Stall { return Stall{d.number(), d.number()} }
+
+func (d *decoder) traffic() Traffic {
+	after := d.open()
+	t := Traffic{d.time(), d.number(), d.number()}
+	d.rest = after
+	return t
+}
+
+func (d *decoder) filesystem() Filesystem {
+	after := d.open()
+	fs := Filesystem{d.number(), d.number(), d.number(), d.number(), d.number(), d.number()}
+	d.rest = after
+	return fs
+}
