@@ -72,6 +72,7 @@ type relist interface {
 type statistics interface {
 	SummaryJSON(ctx context.Context, cpuAndMemory bool) ([]byte, error)
 	ResourceMetrics(ctx context.Context) ([]byte, error)
+	CompactMetrics(ctx context.Context) ([]byte, error)
 	CadvisorMetrics(ctx context.Context) ([]byte, error)
 }
 

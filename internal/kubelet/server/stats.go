@@ -1,8 +1,14 @@
 package server
 
 import (
+	"compress/gzip"
 	"context"
+	"errors"
 	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 )
 
 // serveSummary handles /stats/summary. As upstream, only_cpu_and_memory must be exactly "true".
@@ -16,8 +22,14 @@ func (s *Server) serveSummary(w http.ResponseWriter, r *http.Request) {
 // prometheusText is the content type of the Prometheus text format.
 const prometheusText = "text/plain; version=0.0.4; charset=utf-8"
 
-// serveResourceMetrics handles /metrics/resource.
+// serveResourceMetrics handles /metrics/resource. The compact form has volumes and traffic too, which
+// /metrics and /metrics/cadvisor show under the same permission.
 func (s *Server) serveResourceMetrics(w http.ResponseWriter, r *http.Request) {
+	w.Header().Add("Vary", "Accept")
+	if accepts(r.Header.Get("Accept"), resourcemetrics.CompactType) {
+		s.serveStats(w, r, resourcemetrics.CompactType, s.cfg.Stats.CompactMetrics)
+		return
+	}
 	s.serveStats(w, r, prometheusText, s.cfg.Stats.ResourceMetrics)
 }
 
@@ -33,7 +45,39 @@ func (s *Server) serveStats(w http.ResponseWriter, r *http.Request, contentType 
 		return
 	}
 	w.Header().Set("Content-Type", contentType)
-	if _, err := w.Write(data); err != nil {
+	// As upstream, only the Prometheus text is compressed.
+	if contentType == prometheusText && accepts(r.Header.Get("Accept-Encoding"), "gzip") {
+		err = writeGzip(w, data)
+	} else {
+		w.Header().Set("Content-Length", strconv.Itoa(len(data)))
+		_, err = w.Write(data)
+	}
+	if err != nil {
 		s.log.Debug("cannot write response", "err", err)
 	}
+}
+
+// writeGzip does not pool its compressor, which would hold a megabyte between scrapes.
+func writeGzip(w http.ResponseWriter, data []byte) error {
+	compressor, err := gzip.NewWriterLevel(w, gzip.BestSpeed)
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Content-Encoding", "gzip")
+	w.Header().Add("Vary", "Accept-Encoding")
+	_, err = compressor.Write(data)
+	return errors.Join(err, compressor.Close())
+}
+
+// accepts reports whether an Accept or Accept-Encoding header names a value with a weight above zero.
+func accepts(header, value string) bool {
+	for clause := range strings.SplitSeq(header, ",") {
+		name, parameters, _ := strings.Cut(clause, ";")
+		if strings.EqualFold(strings.TrimSpace(name), value) {
+			_, text, _ := strings.Cut(parameters, "q=")
+			weight, err := strconv.ParseFloat(strings.TrimSpace(text), 64)
+			return err != nil || weight > 0
+		}
+	}
+	return false
 }

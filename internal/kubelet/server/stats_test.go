@@ -1,10 +1,15 @@
 package server
 
 import (
+	"compress/gzip"
 	"context"
 	"errors"
+	"io"
 	"net/http"
+	"net/http/httptest"
 	"testing"
+
+	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 )
 
 // fakeStats echoes the request.
@@ -18,6 +23,8 @@ func (f fakeStats) SummaryJSON(_ context.Context, cpuAndMemory bool) ([]byte, er
 }
 
 func (f fakeStats) ResourceMetrics(context.Context) ([]byte, error) { return []byte("series"), f.err }
+
+func (f fakeStats) CompactMetrics(context.Context) ([]byte, error) { return []byte("compact"), f.err }
 
 func (f fakeStats) CadvisorMetrics(context.Context) ([]byte, error) { return []byte("many"), f.err }
 
@@ -35,6 +42,30 @@ func TestStats(t *testing.T) {
 	for _, path := range []string{"/stats/summary", "/metrics/resource", "/metrics/cadvisor"} {
 		if code, _ := broken.get(path); code != http.StatusInternalServerError {
 			t.Errorf("GET %s without stats = %d", path, code)
+		}
+	}
+}
+
+func TestResourceMetricsAreNegotiated(t *testing.T) {
+	s := &Server{cfg: Config{Stats: fakeStats{}}}
+	for _, test := range []struct{ accept, encoding, wantType, wantEncoding, want string }{
+		{"*/*", "", prometheusText, "", "series"},
+		{"", "deflate, gzip;q=0.5", prometheusText, "gzip", "series"},
+		{resourcemetrics.CompactType + ";q=0", "gzip; q=0", prometheusText, "", "series"},
+		{resourcemetrics.CompactType + ", text/plain;q=0.5", "gzip", resourcemetrics.CompactType, "", "compact"},
+	} {
+		w := httptest.NewRecorder()
+		s.serveResourceMetrics(w, &http.Request{Header: http.Header{"Accept": {test.accept}, "Accept-Encoding": {test.encoding}}})
+		var body io.Reader = w.Body
+		if w.Header().Get("Content-Encoding") == "gzip" {
+			var err error
+			if body, err = gzip.NewReader(body); err != nil {
+				t.Fatal(err)
+			}
+		}
+		got, err := io.ReadAll(body)
+		if h := w.Header(); err != nil || string(got) != test.want || h.Get("Content-Type") != test.wantType || h.Get("Content-Encoding") != test.wantEncoding {
+			t.Errorf("%+v: got %q, %v, %v", test, got, h, err)
 		}
 	}
 }

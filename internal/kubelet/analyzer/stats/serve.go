@@ -42,6 +42,17 @@ func (c *Collector) ResourceMetrics(ctx context.Context) ([]byte, error) {
 	return e.data, nil
 }
 
+// CompactMetrics is like ResourceMetrics for resourcemetrics.CompactType.
+func (c *Collector) CompactMetrics(ctx context.Context) ([]byte, error) {
+	last, err := c.Last(ctx)
+	if err != nil {
+		return nil, err
+	}
+	e := &last.compact
+	e.once.Do(func() { e.data = resourcemetrics.AppendCompact(nil, last.Summary, last.Failed) })
+	return e.data, nil
+}
+
 // resourceBytes estimates the size of the /metrics/resource response.
 func resourceBytes(s *statsapi.Summary) int {
 	const headers, perPod, perContainer = 4096, 400, 500

@@ -222,6 +222,7 @@ type Collection struct {
 
 	full, small encoded
 	resource    encoded
+	compact     encoded
 	cadvisor    encoded
 }
 
