@@ -50,7 +50,7 @@ func (f *flags) addCollection(fs *pflag.FlagSet) {
 	c := &f.cfg
 	fs.DurationVar(&c.Resolution, "metric-resolution", time.Minute, "period in which every node is scraped; at least 10s")
 	fs.DurationVar(&c.MaxAge, "metric-max-age", 0, "how long the last samples of a node that fails are served (default three periods)")
-	fs.DurationVar(&c.VolumeResolution, "volume-metric-resolution", time.Minute, "period in which volumes and ephemeral storage are collected; 0 turns that off")
+	fs.DurationVar(&c.VolumeResolution, "volume-metric-resolution", time.Minute, "period in which volumes and ephemeral storage are collected, from upstream kubelets only while a client reads them; 0 turns that off")
 	fs.BoolVar(&c.EphemeralStorage, "ephemeral-storage-usage", false, "add ephemeral-storage to the usage of nodes and containers in metrics.k8s.io")
 	fs.BoolVar(&c.History, "history", false, "retain the last hour of usage for metrics.holdfast.dev, in under 2 KB a container")
 	fs.StringVarP(&f.nodeSelector, "node-selector", "l", "", "scrape only the nodes that match this label selector")
@@ -71,7 +71,7 @@ func (f *flags) addKubelets(fs *pflag.FlagSet) {
 	fs.BoolVar(&k.PlainHTTP, "deprecated-kubelet-completely-insecure", false, "scrape over plain HTTP, without credentials")
 	fs.StringVar(&k.PinDir, "kubelet-pin-dir", "", "trust a kubelet that no CA vouches for on first use, and remember its key in this directory")
 	fs.Int64Var(&k.MaxBodyBytes, "kubelet-max-response-bytes", 16<<20, "size limit of a kubelet's response, after decompression")
-	fs.BoolVar(&k.Gzip, "kubelet-compression", false, "request gzip from kubelets: less traffic, for more CPU at both ends")
+	fs.BoolVar(&k.Gzip, "kubelet-compression", true, "request gzip from kubelets that respond with text: a tenth of the traffic, for more CPU at both ends")
 	fs.StringVar(&k.LocalNode, "kubelet-local-node", "", "name of a node that is also tried on loopback, for a server on its host's network")
 }
 

@@ -7,12 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"slices"
-	"strconv"
 	"sync"
-	"time"
+
+	"github.com/klauspost/compress/gzip"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
@@ -21,7 +19,6 @@ import (
 const (
 	maxHeaderBytes = 64 << 10
 	maxErrorBytes  = 512
-	maxAddresses   = 16 // the kubelet controls the list
 )
 
 var (
@@ -50,60 +47,11 @@ func (k *kubelet) disconnect() {
 	}
 }
 
-// addresses returns the host:port pairs of a node in the order of preference.
-func (cfg *Config) addresses(t *store.Target) []string {
-	port := strconv.Itoa(cfg.Port)
-	if cfg.UseNodeStatusPort && t.Port != 0 {
-		port = strconv.Itoa(t.Port)
-	}
-	var list []string
-	add := func(host string) {
-		if address := net.JoinHostPort(host, port); host != "" && !slices.Contains(list, address) {
-			list = append(list, address)
-		}
-	}
-	for _, kind := range cfg.AddressTypes {
-		for _, a := range t.Addresses {
-			if a.Type == kind && len(list) < maxAddresses {
-				add(a.Address)
-			}
-		}
-	}
-	if t.Name == cfg.LocalNode {
-		add("127.0.0.1")
-	}
-	return list
-}
-
-// connect tries the node's addresses in order and moves the one that works to the front. If all
-// fail, it returns the failure of the attempt that got furthest.
-func (c *Client) connect(ctx context.Context, k *kubelet) error {
-	var furthest *v1alpha1.Failure
-	for i, address := range k.addresses {
-		conn, err := c.connectTo(ctx, k.target, address, len(k.addresses)-i)
-		if err == nil {
-			copy(k.addresses[1:], k.addresses[:i])
-			k.addresses[0], k.conn = address, conn
-			return nil
-		}
-		if f := explain(address, err); furthest == nil || progress(f.Reason) > progress(furthest.Reason) {
-			furthest = f
-		}
-	}
-	if furthest == nil {
-		return failure(v1alpha1.NoAddress, "the node has no address of the types %v", c.cfg.AddressTypes)
-	}
-	return furthest
-}
-
 // connectTo uses only a share of the remaining time, so that an address that drops packets leaves
 // time for the others.
 func (c *Client) connectTo(ctx context.Context, t *store.Target, address string, untried int) (*conn, error) {
-	if deadline, ok := ctx.Deadline(); ok {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/time.Duration(min(untried, 3)))
-		defer cancel()
-	}
+	ctx, cancel := withShare(ctx, min(untried, 3))
+	defer cancel()
 	dialed, err := c.dial(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
@@ -128,7 +76,7 @@ type bufferedConn struct {
 }
 
 // buffers pools the memory of requests in flight.
-type buffers struct{ conns, sockets, reports sync.Pool }
+type buffers struct{ conns, sockets, reports, inflaters sync.Pool }
 
 func borrow[T any](pool *sync.Pool) *T {
 	if v, ok := pool.Get().(*T); ok {
@@ -152,6 +100,17 @@ func (b *buffers) release(c *bufferedConn) (unread int) {
 	c.writer.Reset(nil)
 	b.conns.Put(c)
 	return unread
+}
+
+// An inflater decompresses one response at a time.
+type inflater struct {
+	compressed bufio.Reader
+	gzip.Reader
+}
+
+func (i *inflater) reset(body io.Reader) error {
+	i.compressed.Reset(body)
+	return i.Reset(&i.compressed)
 }
 
 // connKey is the context key of a request's *bufferedConn. The context is the only thing

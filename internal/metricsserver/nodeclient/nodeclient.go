@@ -10,7 +10,6 @@ package nodeclient
 
 import (
 	"cmp"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +26,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
 )
@@ -38,6 +38,8 @@ const (
 	defaultPort  = 10250
 	resourcePath = "/metrics/resource"
 	summaryPath  = "/stats/summary"
+	// acceptResource prefers the compact form. Kubelets that lack it respond with text.
+	acceptResource = resourcemetrics.CompactType + ",text/plain;q=0.5"
 	// fallbackPeriod is how long the Summary API is used for a node that lacks resourcePath.
 	fallbackPeriod = 10 * time.Minute
 )
@@ -66,7 +68,7 @@ type Config struct {
 
 	// MaxBodyBytes limits a response after decompression; 0 means DefaultMaxBodyBytes.
 	MaxBodyBytes int64
-	// Gzip requests compressed responses: a tenth of the traffic, for more CPU at both ends.
+	// Gzip requests compressed text: a tenth of the traffic, for more CPU at both ends.
 	Gzip bool
 	Log  *slog.Logger
 }
@@ -87,9 +89,13 @@ type Client struct {
 type kubelet struct {
 	target       *store.Target
 	addresses    []string // host:port, in order of preference
+	address      string   // the one that worked last
 	conn         *conn    // nil if there is none
 	summaryUntil time.Time
 	roster       roster
+
+	returnAttempts int // see returnToPreferred
+	returnDue      time.Time
 }
 
 // New returns a Client. It fails if a file of cfg cannot be used.
@@ -117,9 +123,10 @@ func New(cfg Config) (*Client, error) {
 }
 
 // Usage reads /metrics/resource, or the Summary API if the node lacks that. On success it calls
-// use, which may retain only the report's strings and Warning.
+// use, which may retain only the report's strings and Warning, and the result of its Disk.
 func (c *Client) Usage(ctx context.Context, t *store.Target, use func(*store.Report)) error {
 	k := c.kubelet(t)
+	c.returnToPreferred(ctx, k)
 	if time.Now().After(k.summaryUntil) {
 		err := c.usage(ctx, k, url.URL{Path: cmp.Or(t.Path, resourcePath)}, readText, use)
 		if t.Path != "" || reasonOf(err) != v1alpha1.NotFound {
@@ -143,6 +150,9 @@ func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.
 		defer b.end()
 		b.URL, b.Trust, b.Requested = u.String(), k.conn.trust, requested
 		b.Clock, _ = http.ParseTime(header.Get("Date")) // optional
+		if header.Get("Content-Type") == resourcemetrics.CompactType {
+			read = readCompact
+		}
 		if err := read(body, b); err != nil {
 			return err
 		}
@@ -158,13 +168,13 @@ func (c *Client) usage(ctx context.Context, k *kubelet, u url.URL, read func(io.
 	return err
 }
 
-// Disk reads volumes and ephemeral storage from the Summary API.
-func (c *Client) Disk(ctx context.Context, t *store.Target) (disk *store.Disk, err error) {
+// Summary reads storage usage and details from the Summary API, for a node whose reports lack them.
+func (c *Client) Summary(ctx context.Context, t *store.Target) (disk *store.Disk, details *store.Report, err error) {
 	err = c.get(ctx, c.kubelet(t), &url.URL{Path: summaryPath}, func(body io.Reader, _ http.Header) error {
-		disk, err = readSummaryDisk(body, time.Now())
+		disk, details, err = readSummaryDetails(body, time.Now())
 		return err
 	})
-	return disk, err
+	return disk, details, err
 }
 
 // Disconnect closes the connection to a node and frees its state.
@@ -249,6 +259,9 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 		u.Scheme = "http"
 	}
 	request := http.Request{Method: http.MethodGet, URL: u, Header: http.Header{}}
+	if u.Path != summaryPath {
+		request.Header.Set("Accept", acceptResource)
+	}
 	if c.cfg.Gzip {
 		request.Header.Set("Accept-Encoding", "gzip")
 	}
@@ -269,9 +282,12 @@ func (c *Client) exchange(ctx context.Context, k *kubelet, u *url.URL, read func
 	buffered.limit.left, buffered.limit.err = 2*min(c.cfg.MaxBodyBytes, math.MaxInt64/2), errTooLarge // allows for chunk framing
 	body := &limitedReader{response.Body, c.cfg.MaxBodyBytes, errTooLarge}
 	if response.Header.Get("Content-Encoding") == "gzip" {
-		if body.reader, err = gzip.NewReader(response.Body); err != nil {
+		inflated := borrow[inflater](&c.buffers.inflaters)
+		defer c.buffers.inflaters.Put(inflated)
+		if err := inflated.reset(response.Body); err != nil {
 			return err
 		}
+		body.reader = inflated
 	}
 	if err := read(body, response.Header); err != nil {
 		return err

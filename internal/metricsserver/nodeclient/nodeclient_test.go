@@ -78,7 +78,7 @@ func (f *fixture) usage() *store.Report {
 	var report store.Report
 	check(f.t, f.client.Usage(f.t.Context(), new(f.target), func(r *store.Report) {
 		report = *r
-		report.Containers = slices.Clone(r.Containers)
+		report.Containers, report.Pods = slices.Clone(r.Containers), slices.Clone(r.Pods)
 	}))
 	return &report
 }
@@ -160,7 +160,7 @@ func TestPathAnnotation(t *testing.T) {
 
 func TestDisk(t *testing.T) {
 	f := newFixture(t, Config{})
-	got, err := f.client.Disk(t.Context(), &f.target)
+	got, _, err := f.client.Summary(t.Context(), &f.target)
 	check(t, err)
 	fs := store.Filesystem{UsedBytes: 1 << 30, CapacityBytes: 10 << 30, AvailableBytes: 9 << 30, InodesUsed: 100, Inodes: 1000, InodesFree: 900}
 	container := func(name string) store.ContainerDisk { return store.ContainerDisk{Name: name, EphemeralBytes: 4 << 20} }
@@ -175,7 +175,7 @@ func TestDisk(t *testing.T) {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
 	f.SetFault(kubeletsim.Answer(http.StatusForbidden, ""))
-	if _, err := f.client.Disk(t.Context(), &f.target); !strings.Contains(fmt.Sprint(err), "resources: [nodes/stats], verbs: [get]") {
+	if _, _, err := f.client.Summary(t.Context(), &f.target); !strings.Contains(fmt.Sprint(err), "resources: [nodes/stats], verbs: [get]") {
 		t.Errorf("the missing rule is not named: %v", err)
 	}
 }

@@ -1,10 +1,8 @@
 package nodeclient
 
 import (
-	"cmp"
 	"slices"
 	"sort"
-	"strings"
 	"time"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
@@ -43,7 +41,7 @@ type reportBuilder struct {
 func noSample() store.Sample { return store.Sample{Swap: store.Unknown} }
 
 func (b *reportBuilder) begin(r *roster, now time.Time) {
-	b.Report = store.Report{Node: noSample(), Containers: b.Containers[:0]}
+	b.Report = store.Report{Node: noSample(), Containers: b.Containers[:0], Pods: b.Pods[:0]}
 	b.roster, b.added, b.now, b.scrapeError = r, nil, now.UnixMilli(), false
 	for i := range r.members {
 		b.Containers = append(b.Containers, store.ContainerSample{ContainerRef: r.ref(&r.members[i]), Sample: noSample()})
@@ -53,18 +51,15 @@ func (b *reportBuilder) begin(r *roster, now time.Time) {
 // end drops any buffers that an unusually large node has grown.
 func (b *reportBuilder) end() {
 	const usualContainers = 1024
-	if cap(b.Containers) > usualContainers {
-		b.Containers = nil
+	if max(cap(b.Containers), cap(b.Pods)) > usualContainers {
+		b.Containers, b.Pods = nil, nil
 	}
 	clear(b.Containers)
-	b.roster, b.added = nil, nil
+	clear(b.Pods)
+	b.roster, b.added, b.Disk = nil, nil, nil
 }
 
 func validName(name string) bool { return name != "" && len(name) <= maxNameBytes }
-
-func compareRefs(a, b *store.ContainerRef) int {
-	return cmp.Or(store.ComparePods(a.Namespace, a.Pod, b.Namespace, b.Pod), strings.Compare(a.Name, b.Name))
-}
 
 // expectedContainer is like container, for the one that the roster predicted.
 func (b *reportBuilder) expectedContainer() *store.Sample {
@@ -79,7 +74,7 @@ func (b *reportBuilder) container(ref store.ContainerRef, labels resourcemetrics
 	if !validName(ref.Namespace) || !validName(ref.Pod) || !validName(ref.Name) {
 		return nil, errUnusable
 	}
-	i, known := sort.Find(len(b.Containers)-len(b.added), func(i int) int { return compareRefs(&ref, &b.Containers[i].ContainerRef) })
+	i, known := sort.Find(len(b.Containers)-len(b.added), func(i int) int { return ref.Compare(&b.Containers[i].ContainerRef) })
 	if !known {
 		i, known = b.added[ref]
 	}
@@ -135,7 +130,7 @@ func (b *reportBuilder) arrange() {
 			order = append(order, int32(i))
 		}
 	}
-	slices.SortFunc(order, func(i, j int32) int { return compareRefs(&found[i].ContainerRef, &found[j].ContainerRef) })
+	slices.SortFunc(order, func(i, j int32) int { return found[i].Compare(&found[j].ContainerRef) })
 	b.roster.arrange(order, found)
 	b.Containers = slices.Delete(b.Containers, len(order), len(found))
 	for to, from := range order {

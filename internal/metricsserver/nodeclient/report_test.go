@@ -123,7 +123,7 @@ func TestPodListedTwice(t *testing.T) {
 	body := `{"pods":[` + pod(2001) + "," + pod(2003) + "," + pod(2002) + `]}`
 	var b reportBuilder
 	check(t, parse(&b, readSummaryUsage, strings.NewReader(body)))
-	disk, err := readSummaryDisk(strings.NewReader(body), time.Now())
+	disk, _, err := readSummaryDetails(strings.NewReader(body), time.Now())
 	check(t, err)
 	if len(b.Containers) != 1 || b.Containers[0].Memory != 2003 || len(disk.Pods) != 1 || disk.Pods[0].EphemeralBytes != 2003 {
 		t.Errorf("want the instance that started last: %+v, %+v", b.Containers, disk.Pods)
@@ -138,7 +138,7 @@ func TestSummaryOfEmptyElements(t *testing.T) {
 		"that are pods": strings.Repeat("{},", maxElements),
 	} {
 		body := `{"pods":[` + pods + `{}]}`
-		_, disk := readSummaryDisk(strings.NewReader(body), time.Now())
+		_, _, disk := readSummaryDetails(strings.NewReader(body), time.Now())
 		usage := parse(new(reportBuilder), readSummaryUsage, strings.NewReader(body))
 		if reasonOf(disk) != v1alpha1.BodyTooLarge || reasonOf(usage) != v1alpha1.BodyTooLarge {
 			t.Errorf("%s: got %v and %v", name, disk, usage)
@@ -147,7 +147,7 @@ func TestSummaryOfEmptyElements(t *testing.T) {
 }
 
 func TestSummaryOfAHugePod(t *testing.T) {
-	_, err := readSummaryDisk(strings.NewReader(`{"pods":[{"x":"`+strings.Repeat("x", 2*maxObjectBytes)+`"}]}`), time.Now())
+	_, _, err := readSummaryDetails(strings.NewReader(`{"pods":[{"x":"`+strings.Repeat("x", 2*maxObjectBytes)+`"}]}`), time.Now())
 	if f := explain("", err); f.Reason != v1alpha1.BodyTooLarge || !strings.Contains(f.Message, "512 KiB") || strings.Contains(f.Remedy, "--") {
 		t.Errorf("got %v; want the limit, and no flag, for none raises it", f)
 	}
@@ -241,7 +241,7 @@ func FuzzSummary(f *testing.F) {
 		if parse(&b, readSummaryUsage, strings.NewReader(text)) == nil {
 			checkSound(t, &b.Report)
 		}
-		if disk, err := readSummaryDisk(strings.NewReader(text), time.Now()); err == nil {
+		if disk, _, err := readSummaryDetails(strings.NewReader(text), time.Now()); err == nil {
 			for i, p := range disk.Pods {
 				if disk.Pod(p.Namespace, p.Name) != &disk.Pods[i] || p.EphemeralBytes < store.Unknown {
 					t.Errorf("%+v", p)
@@ -260,11 +260,11 @@ func BenchmarkText(b *testing.B) {
 	}
 }
 
-func BenchmarkSummaryDisk(b *testing.B) {
+func BenchmarkSummaryDetails(b *testing.B) {
 	text := simulated(b, summaryPath, 30)
 	b.ReportAllocs()
 	for b.Loop() {
-		_, err := readSummaryDisk(strings.NewReader(text), time.Now())
+		_, _, err := readSummaryDetails(strings.NewReader(text), time.Now())
 		check(b, err)
 	}
 }

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -53,39 +51,6 @@ type (
 	podUsageStats struct {
 		PodRef     objectRef        `json:"podRef"`
 		Containers list[usageStats] `json:"containers"`
-	}
-
-	usedStats struct {
-		UsedBytes *uint64 `json:"usedBytes"`
-	}
-	fsStats struct {
-		UsedBytes      *uint64 `json:"usedBytes"`
-		CapacityBytes  *uint64 `json:"capacityBytes"`
-		AvailableBytes *uint64 `json:"availableBytes"`
-		InodesUsed     *uint64 `json:"inodesUsed"`
-		Inodes         *uint64 `json:"inodes"`
-		InodesFree     *uint64 `json:"inodesFree"`
-	}
-	nodeDiskStats struct {
-		Fs fsStats `json:"fs"`
-	}
-	podDiskStats struct {
-		PodRef     objectRef                `json:"podRef"`
-		StartTime  time.Time                `json:"startTime"`
-		Ephemeral  usedStats                `json:"ephemeral-storage"`
-		Containers list[containerDiskStats] `json:"containers"`
-		Volume     list[volumeStats]        `json:"volume"`
-	}
-	containerDiskStats struct {
-		Name   string    `json:"name"`
-		Rootfs usedStats `json:"rootfs"`
-		Logs   usedStats `json:"logs"`
-	}
-	volumeStats struct {
-		fsStats
-		Name   string    `json:"name"`
-		Time   time.Time `json:"time"`
-		PVCRef objectRef `json:"pvcRef"`
 	}
 )
 
@@ -192,67 +157,6 @@ func (u *usageStats) sample(now int64) store.Sample {
 		Start:   max(u.StartTime.UnixMilli(), 0),
 		Memory:  max(valueOrUnknown(&u.Memory.WorkingSetBytes), 0),
 		Swap:    valueOrUnknown(u.Swap.SwapUsageBytes),
-	}
-}
-
-func readSummaryDisk(body io.Reader, now time.Time) (*store.Disk, error) {
-	type instance struct {
-		store.PodDisk
-		started time.Time
-	}
-	var (
-		node            nodeDiskStats
-		latest          = map[objectRef]instance{}
-		items, elements int
-	)
-	err := readSummary(body, &node, func(pod *podDiskStats) error {
-		disk := pod.disk(now)
-		elements += 1 + len(pod.Containers) + len(pod.Volume)
-		if items += 1 + len(disk.Containers) + len(disk.Volumes); items > maxItems || elements > maxElements {
-			return tooManyItems()
-		}
-		if pod.PodRef.valid() && !pod.StartTime.Before(latest[pod.PodRef].started) {
-			latest[pod.PodRef] = instance{disk, pod.StartTime}
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	disk := &store.Disk{Received: now, Node: node.Fs.filesystem(), Pods: make([]store.PodDisk, 0, len(latest))}
-	for _, pod := range latest {
-		disk.Pods = append(disk.Pods, pod.PodDisk)
-	}
-	slices.SortFunc(disk.Pods, func(a, b store.PodDisk) int { return store.ComparePods(a.Namespace, a.Name, b.Namespace, b.Name) })
-	return disk, nil
-}
-
-func (p *podDiskStats) disk(now time.Time) store.PodDisk {
-	d := store.PodDisk{Namespace: p.PodRef.Namespace, Name: p.PodRef.Name, EphemeralBytes: valueOrUnknown(p.Ephemeral.UsedBytes)}
-	for _, c := range p.Containers {
-		rootfs, logs := valueOrUnknown(c.Rootfs.UsedBytes), valueOrUnknown(c.Logs.UsedBytes)
-		if sum := max(rootfs, 0) + max(logs, 0); validName(c.Name) && max(rootfs, logs) != store.Unknown && sum >= 0 {
-			d.Containers = append(d.Containers, store.ContainerDisk{Name: c.Name, EphemeralBytes: sum})
-		}
-	}
-	for _, v := range p.Volume {
-		if !validName(v.Name) || !validName(v.PVCRef.Name) {
-			continue
-		}
-		if v.Time.Unix() <= 0 || v.Time.After(now) {
-			v.Time = now
-		}
-		d.Volumes = append(d.Volumes, store.Volume{Name: v.Name, Claim: v.PVCRef.Name, Timestamp: v.Time.UTC(), Filesystem: v.filesystem()})
-	}
-	slices.SortFunc(d.Containers, func(a, b store.ContainerDisk) int { return strings.Compare(a.Name, b.Name) })
-	slices.SortFunc(d.Volumes, func(a, b store.Volume) int { return strings.Compare(a.Name, b.Name) })
-	return d
-}
-
-func (f *fsStats) filesystem() store.Filesystem {
-	return store.Filesystem{
-		UsedBytes: valueOrUnknown(f.UsedBytes), CapacityBytes: valueOrUnknown(f.CapacityBytes), AvailableBytes: valueOrUnknown(f.AvailableBytes),
-		InodesUsed: valueOrUnknown(f.InodesUsed), Inodes: valueOrUnknown(f.Inodes), InodesFree: valueOrUnknown(f.InodesFree),
 	}
 }
 

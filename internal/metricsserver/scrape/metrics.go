@@ -154,6 +154,7 @@ func NewStorageCollector(s *store.Store, runs func(node, namespace, pod string) 
 }
 
 func (c *storageCollector) Collect(metrics chan<- prometheus.Metric) {
+	c.store.Demand()
 	for _, r := range c.store.Records() {
 		if r.Disk != nil {
 			c.collectDisk(metrics, r.Status.Name, r.Disk)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
 const (
@@ -62,6 +63,13 @@ func (s schedule) regular(node string, last time.Time) time.Time {
 // nextSlot returns the start of the node's first slot at or after t.
 func (s schedule) nextSlot(node string, t time.Time) time.Time {
 	return notify.Align(t, s.period, s.phase(node, s.period))
+}
+
+// idleSummary returns when, at or after t, a node's Summary is due without demand. Nodes are spread
+// evenly over the idle period.
+func idleSummary(node string, t time.Time) time.Time {
+	phase := time.Duration(crc32.ChecksumIEEE([]byte(node))) * time.Millisecond % store.IdleSummaryPeriod
+	return notify.Align(t, store.IdleSummaryPeriod, phase)
 }
 
 // afterFailure returns when to retry after the given number of consecutive failures.

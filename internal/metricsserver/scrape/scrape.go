@@ -40,24 +40,30 @@ const (
 type client interface {
 	// Usage either fails or calls use, with a report that is valid during that call.
 	Usage(ctx context.Context, t *store.Target, use func(*store.Report)) error
-	Disk(context.Context, *store.Target) (*store.Disk, error)
+	// Summary returns the storage usage, and a report that has only details.
+	Summary(context.Context, *store.Target) (*store.Disk, *store.Report, error)
 	// Disconnect frees a node's state. Forget does the same for a deleted node.
 	Disconnect(node string)
 	Forget(node string)
 }
 
-// Config configures a Scraper. All fields except DiskResolution, Owns and Event are required.
+// Config configures a Scraper. Store, Client, Resolution, Timeout, Registerer and Log are required.
 type Config struct {
 	Store  *store.Store
 	Client client
 	// Resolution is the scrape period.
 	Resolution time.Duration
 	// DiskResolution is the period for storage, rounded to a multiple of Resolution; 0 disables it.
+	// Where that takes a Summary, it applies only while there is demand (see store.Store.Demand).
 	DiskResolution time.Duration
+	// AlwaysDemand applies DiskResolution without demand too.
+	AlwaysDemand bool
 	// Timeout limits one request.
 	Timeout time.Duration
 	// Owns reports whether this replica is responsible for a node; nil means all nodes.
 	Owns func(node string) bool
+	// HasPods reports whether any pod is running on a node; nil means that none is.
+	HasPods func(node string) bool
 	// Event records an event about a node. It must not block.
 	Event      func(t *store.Target, eventType, reason, message string)
 	Registerer prometheus.Registerer
@@ -94,6 +100,9 @@ type node struct {
 func New(cfg Config) *Scraper {
 	if cfg.Owns == nil {
 		cfg.Owns = func(string) bool { return true }
+	}
+	if cfg.HasPods == nil {
+		cfg.HasPods = func(string) bool { return false }
 	}
 	if cfg.Event == nil {
 		cfg.Event = func(*store.Target, string, string, string) {}

@@ -50,7 +50,8 @@ func newFixture(t *testing.T) *fixture {
 	}
 	f.Scraper = New(Config{
 		Store: f.store, Client: f, Resolution: period, DiskResolution: time.Minute, Timeout: 10 * time.Second,
-		Owns: func(string) bool { return !f.disowned.Load() },
+		Owns:    func(string) bool { return !f.disowned.Load() },
+		HasPods: func(node string) bool { return node != "idle" },
 		Event: func(t *store.Target, kind, reason, message string) {
 			fmt.Fprintln(f, "event", t.Name, kind, reason, message)
 		},
@@ -95,6 +96,14 @@ func (f *fixture) Usage(ctx context.Context, t *store.Target, use func(*store.Re
 		r.Clock = r.Clock.Add(-time.Hour)
 	case "insecure":
 		r.Trust = v1alpha1.Insecure
+	case "compact":
+		r.Disk = func() *store.Disk { return &store.Disk{Received: time.Now()} }
+	case "idle", "blind":
+		r.Containers = nil
+	case "flapping":
+		if time.Since(f.began)/time.Minute%2 == 0 {
+			r.Containers = nil
+		}
 	}
 	err := f.call(ctx, t.Name, t.Name)
 	if err == nil {
@@ -103,13 +112,13 @@ func (f *fixture) Usage(ctx context.Context, t *store.Target, use func(*store.Re
 	return err
 }
 
-func (f *fixture) Disk(ctx context.Context, t *store.Target) (*store.Disk, error) {
+func (f *fixture) Summary(ctx context.Context, t *store.Target) (*store.Disk, *store.Report, error) {
 	shared := []store.Volume{{Claim: "orders", Filesystem: store.Filesystem{UsedBytes: 7, Inodes: store.Unknown}}}
 	return &store.Disk{Received: time.Now(), Pods: []store.PodDisk{
 		{Namespace: "bank", Name: "forged", Volumes: shared},
 		{Namespace: "shop", Name: "db", EphemeralBytes: 5, Volumes: shared},
 		{Namespace: "shop", Name: "dump", Volumes: shared},
-	}}, f.call(ctx, t.Name, "disk "+t.Name)
+	}}, &store.Report{Detailed: true, Node: store.Sample{Detail: store.Detail{RSS: 9}}}, f.call(ctx, t.Name, "disk "+t.Name)
 }
 
 func (f *fixture) Disconnect(node string) {
@@ -396,6 +405,7 @@ func TestDisk(t *testing.T) {
 		f.fail("disk b", v1alpha1.Forbidden)
 		f.fail("disk c", v1alpha1.Forbidden)
 		f.add("a", "b", "c")
+		f.store.Demand()
 		wait(4 * time.Minute)
 		if a, b := f.take("disk a"), f.take("disk b"); len(a) != 4 || len(b) != 1 {
 			t.Errorf("requested at %v, and where it is forbidden at %v", a, b)

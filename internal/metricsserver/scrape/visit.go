@@ -23,22 +23,25 @@ const (
 const (
 	// startGrace is how long a new node's failures count as Waiting instead of Failing.
 	startGrace = time.Minute
-	// maxSkew is how far a node's clock may differ from the server's without a warning.
-	maxSkew = 10 * time.Second
 	// diskDeniedBackoff is the retry delay for a kubelet that denies or lacks the Summary API.
 	diskDeniedBackoff = 5 * time.Minute
 	// warningPeriod is how often a warning about the configuration is repeated.
 	warningPeriod = time.Hour
+	// nodeWarningPeriod is the shortest time between two warnings about one node.
+	nodeWarningPeriod = 10 * time.Minute
 )
 
 // history is the state that one visit passes to the next.
 type history struct {
 	failures  int       // consecutive, on this replica
 	diskDue   time.Time // zero means as soon as the node has usage
+	idleDue   time.Time // likewise, for a Summary without demand
+	empty     int       // consecutive reports without containers, while pods were running
 	delegated bool      // the last slot was left to another replica
 	// The last logged values.
 	state           v1alpha1.ScrapeState
 	reason, warning v1alpha1.Reason
+	warned          time.Time
 }
 
 // A visit is one scheduled run for one node: a scrape, or the cleanup after its removal.
@@ -49,7 +52,7 @@ type visit struct {
 	name       string
 	target     *store.Target // nil if the node was removed
 	due, start time.Time
-	skipDisk   bool // the startup is behind, so skip storage, which costs three times as much as usage
+	skipDisk   bool // the startup is behind, so skip the Summary, which costs several times as much as usage
 }
 
 // run performs the visit and returns when the node is next due.
@@ -84,20 +87,42 @@ func (v *visit) run(ctx context.Context) time.Time {
 		return v.schedule.afterFailure(v.name, time.Now(), v.failures, v.target.Ready)
 	case before.Snapshot == nil:
 		return v.schedule.second(v.due, record.Snapshot.Received)
-	case v.cfg.DiskResolution > 0 && !v.start.Before(v.diskDue) && !v.skipDisk:
-		v.publish(ctx, v.scrapeDisk(ctx, record.Status), false)
+	case v.summaryIsDue():
+		v.publish(ctx, v.scrapeSummary(ctx, record), false)
 	}
 	return next
+}
+
+func (v *visit) diskIsDue() bool { return v.cfg.DiskResolution > 0 && !v.start.Before(v.diskDue) }
+
+// summaryIsDue is never true for a node whose reports include storage, as they reset diskDue.
+func (v *visit) summaryIsDue() bool {
+	if !v.diskIsDue() || v.skipDisk {
+		return false
+	}
+	return v.cfg.AlwaysDemand || !v.start.Before(v.idleDue) || v.start.Sub(v.cfg.Store.Demanded()) < store.IdleSummaryPeriod
+}
+
+// scheduleDisk notes a collection of storage. The margin absorbs the jitter of visits.
+func (v *visit) scheduleDisk() {
+	v.diskDue = v.start.Add(max(v.cfg.DiskResolution-v.cfg.Resolution/2, time.Nanosecond))
 }
 
 func (v *visit) scrapeUsage(ctx context.Context, status v1alpha1.ScrapeStatus) store.Record {
 	ctx, cancel := context.WithTimeout(ctx, v.cfg.Timeout)
 	defer cancel()
-	var snapshot *store.Snapshot
+	var (
+		snapshot *store.Snapshot
+		disk     *store.Disk
+	)
 	err := v.cfg.Client.Usage(ctx, v.target, func(report *store.Report) {
 		snapshot = v.cfg.Store.Next(v.target, report)
 		status.URL, status.Trust = report.URL, report.Trust
-		status.Warning = cmp.Or(report.Warning, clockSkew(report, v.start, snapshot.Received))
+		status.Warning = cmp.Or(v.noContainers(report), report.Warning, overCapacity(v.target, snapshot), clockSkew(report, v.start, snapshot.Received))
+		if report.Disk != nil && v.diskIsDue() {
+			disk, status.DiskFailure = report.Disk(), nil
+			v.scheduleDisk()
+		}
 	})
 	status.Replica, status.LastScrape, status.Duration.Duration = "", v.start, time.Since(v.start)
 	if err != nil {
@@ -112,18 +137,21 @@ func (v *visit) scrapeUsage(ctx context.Context, status v1alpha1.ScrapeStatus) s
 	nodes, containers := snapshot.Points()
 	status.State, status.Failures, status.Failure = v1alpha1.OK, 0, nil
 	status.LastSuccess, status.Points = snapshot.Received, nodes+containers
-	return store.Record{Status: status, Snapshot: snapshot}
+	return store.Record{Status: status, Snapshot: snapshot, Disk: disk}
 }
 
-func (v *visit) scrapeDisk(ctx context.Context, status v1alpha1.ScrapeStatus) store.Record {
+// scrapeSummary completes the record of a successful scrape.
+func (v *visit) scrapeSummary(ctx context.Context, usage store.Record) store.Record {
 	ctx, cancel := context.WithTimeout(ctx, v.cfg.Timeout)
 	defer cancel()
-	disk, err := v.cfg.Client.Disk(ctx, v.target)
-	v.diskDue, status.DiskFailure = v.start.Add(v.cfg.DiskResolution-v.cfg.Resolution/2), nil
+	disk, details, err := v.cfg.Client.Summary(ctx, v.target)
+	v.scheduleDisk()
+	status := usage.Status
 	if err == nil {
-		return store.Record{Status: status, Disk: disk}
+		v.idleDue, status.DiskFailure = idleSummary(v.name, v.diskDue), nil
+		return store.Record{Status: status, Snapshot: v.cfg.Store.WithDetails(usage.Snapshot, details), Disk: disk}
 	}
-	status.DiskFailure = asFailure(err)
+	v.idleDue, status.DiskFailure = time.Time{}, asFailure(err)
 	if reason := status.DiskFailure.Reason; reason == v1alpha1.Forbidden || reason == v1alpha1.NotFound {
 		v.diskDue = v.start.Add(max(diskDeniedBackoff, v.cfg.DiskResolution))
 		if v.diskWarning.allow() {
@@ -155,11 +183,14 @@ func (v *visit) announce(status *v1alpha1.ScrapeStatus) {
 	if status.Trust == v1alpha1.Insecure && v.insecureWarning.allow() {
 		v.cfg.Log.Warn("kubelets are not verified, so a network attacker can forge metrics and steal any token sent; --kubelet-pin-dir works with self-signed certificates")
 	}
-	if warning := reasonOf(status.Warning); status.State == v1alpha1.OK && warning != v.warning {
-		if v.warning = warning; warning != "" {
-			v.cfg.Log.Warn("node is scraped, with a problem", "node", v.name, "reason", warning, "err", status.Warning)
-			v.event(corev1.EventTypeWarning, string(warning), status.Warning.Error())
-		}
+	switch warning := reasonOf(status.Warning); {
+	case status.State != v1alpha1.OK || warning == v.warning:
+	case warning == "":
+		v.warning = ""
+	case v.start.Sub(v.warned) >= nodeWarningPeriod:
+		v.warning, v.warned = warning, v.start
+		v.cfg.Log.Warn("node is scraped, with a problem", "node", v.name, "reason", warning, "err", status.Warning)
+		v.event(corev1.EventTypeWarning, string(warning), status.Warning.Error())
 	}
 	switch reason := reasonOf(status.Failure); {
 	case status.State == v.state && reason == v.reason:
@@ -179,21 +210,6 @@ func (v *visit) event(eventType, reason, message string) {
 	if v.cfg.Owns(v.name) {
 		v.cfg.Event(v.target, eventType, reason, message)
 	}
-}
-
-// clockSkew returns a warning if the node's clock, read between requested and received, is skewed.
-func clockSkew(r *store.Report, requested, received time.Time) *v1alpha1.Failure {
-	ahead := max(r.Clock.Sub(received), time.UnixMilli(r.Node.Time).Sub(received))
-	var message string
-	switch behind := requested.Sub(r.Clock); {
-	case ahead > maxSkew:
-		message = fmt.Sprintf("the node's clock is %s ahead of the metrics server's", ahead.Round(time.Second))
-	case behind > maxSkew && !r.Clock.IsZero():
-		message = fmt.Sprintf("the node's clock is %s behind the metrics server's", behind.Round(time.Second))
-	default:
-		return nil
-	}
-	return &v1alpha1.Failure{Reason: v1alpha1.ClockSkew, Message: message, Remedy: "synchronize both clocks with NTP"}
 }
 
 func asFailure(err error) *v1alpha1.Failure {

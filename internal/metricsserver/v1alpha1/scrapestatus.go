@@ -94,4 +94,6 @@ const (
 	EmptyBody          Reason = "EmptyBody"
 	BrokenBody         Reason = "BrokenBody"
 	ClockSkew          Reason = "ClockSkew"
+	NoContainers       Reason = "NoContainers"
+	OverCapacity       Reason = "OverCapacity"
 )

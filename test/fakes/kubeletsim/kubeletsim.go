@@ -5,15 +5,16 @@
 package kubeletsim
 
 import (
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/tls"
 	"encoding/json"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,6 +25,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/holdfast-dev/holdfast/internal/kube/resourcemetrics"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/store"
 )
 
@@ -42,38 +44,57 @@ const (
 	ContainerRootfs = 3 << 20
 	ContainerLogs   = 1 << 20
 
+	// The bytes per second that the node and each pod receive and send.
+	ReceiveRate, TransmitRate = 123_456, 23_456
+	// StallPercent is the CPU pressure of the node and each container.
+	StallPercent = 1.25
+
 	VolumeUsed     = 1 << 30
 	VolumeCapacity = 10 << 30
 )
 
-// A Pod runs on a simulated node. It is one hour old when the kubelet starts.
+// A Pod runs on a simulated node.
 type Pod struct {
 	Namespace, Name string
 	Containers      []string
-	Claim           string // mounted as the volume "data"; may be empty
+	Claim           string    // mounted as the volume "data"; may be empty
+	Started         time.Time // zero means an hour before the kubelet started
 }
 
-// Config describes one kubelet.
+func (p *Pod) started(node time.Time) time.Time {
+	return cmp.Or(p.Started, node).Truncate(time.Millisecond)
+}
+
+// Config describes one kubelet. By default it is upstream's.
 type Config struct {
 	Name        string
 	Pods        []Pod
 	Certificate *tls.Certificate // see Authority.Issue
 	Token       string           // the required bearer token, if any
+	// Compact offers the compact form of /metrics/resource, as Holdfast's kubelet does.
+	Compact bool
 }
 
 // A Kubelet serves /metrics/resource and /stats/summary on a port of 127.0.0.1.
 type Kubelet struct {
-	cfg      Config
-	started  time.Time
-	template *template
-	port     int
-	server   *http.Server
-	serving  sync.WaitGroup
+	cfg     Config
+	started time.Time
+	port    int
+	server  *http.Server
+	serving sync.WaitGroup
 
+	workload                 atomic.Pointer[workload]
 	certificate              atomic.Pointer[tls.Certificate]
 	fault                    atomic.Pointer[http.HandlerFunc]
 	clockShift, counterShift atomic.Int64
 	scrapes, accepted, open  atomic.Int64
+	summaries, sent          atomic.Int64
+}
+
+// A workload is an immutable set of pods.
+type workload struct {
+	pods     []Pod
+	template func() *template
 }
 
 // Start starts a kubelet, which serves until Close.
@@ -81,10 +102,7 @@ func Start(ctx context.Context, cfg Config) (*Kubelet, error) {
 	k := &Kubelet{cfg: cfg, started: time.Now().Add(-time.Hour).Truncate(time.Second)}
 	k.SetCertificate(cfg.Certificate)
 	k.SetFault(nil)
-	var err error
-	if k.template, err = newTemplate(seriesOf(cfg.Pods, k.started)); err != nil {
-		return nil, fmt.Errorf("encode the metrics of %s: %w", cfg.Name, err)
-	}
+	k.SetPods(cfg.Pods)
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
@@ -99,7 +117,7 @@ func Start(ctx context.Context, cfg Config) (*Kubelet, error) {
 		ErrorLog:  slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		ConnState: k.countConnection,
 	}
-	k.serving.Go(func() { _ = k.server.ServeTLS(listener, "", "") }) // until Close
+	k.serving.Go(func() { _ = k.server.ServeTLS(countingListener{listener, &k.sent}, "", "") }) // until Close
 	return k, nil
 }
 
@@ -118,6 +136,11 @@ func (k *Kubelet) countConnection(_ net.Conn, state http.ConnState) {
 func (k *Kubelet) Close() {
 	_ = k.server.Close() // only closes a loopback listener
 	k.serving.Wait()
+}
+
+// SetPods replaces the pods. The caller must not modify them afterwards.
+func (k *Kubelet) SetPods(pods []Pod) {
+	k.workload.Store(&workload{pods, sync.OnceValue(func() *template { return newTemplate(seriesOf(pods, k.started)) })})
 }
 
 // SetCertificate replaces the certificate for new connections; nil fails their handshakes.
@@ -139,6 +162,12 @@ func (k *Kubelet) ShiftCounters(d time.Duration) { k.counterShift.Add(int64(d)) 
 
 // Scrapes returns the number of responses to /metrics/resource.
 func (k *Kubelet) Scrapes() int { return int(k.scrapes.Load()) }
+
+// Summaries returns the number of responses to /stats/summary.
+func (k *Kubelet) Summaries() int { return int(k.summaries.Load()) }
+
+// BytesSent returns the payload of all TCP connections.
+func (k *Kubelet) BytesSent() int64 { return k.sent.Load() }
 
 // Connections returns the number of accepted connections, and how many of them are still open.
 func (k *Kubelet) Connections() (accepted, open int) {
@@ -201,26 +230,66 @@ func (k *Kubelet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/metrics/resource":
 		k.scrapes.Add(1)
-		space := workspaces.Get().(*workspace)
-		defer workspaces.Put(space)
-		space.body = k.template.render(space.body[:0], at)
-		w.Header().Set("Content-Type", k.template.contentType)
-		if !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
-			// A kubelet's encoder writes through a buffer of this size, and every write
-			// becomes a chunk and a TLS record that the client pays for.
-			for piece := range slices.Chunk(space.body, 4096) {
-				_, _ = w.Write(piece)
-			}
-			return
-		}
-		w.Header().Set("Content-Encoding", "gzip")
-		space.gzip.Reset(w)
-		_, _ = space.gzip.Write(space.body)
-		_ = space.gzip.Close()
+		k.serveResource(w, r, at)
 	case "/stats/summary":
+		k.summaries.Add(1)
+		// The Summary's times are whole seconds.
+		fraction := at.clock.Sub(at.clock.Truncate(time.Second))
+		at = instant{at.clock.Add(-fraction), at.run - fraction}
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(k.summary(at, r.FormValue("only_cpu_and_memory") != "true"))
 	default:
 		http.NotFound(w, r)
 	}
+}
+
+func (k *Kubelet) serveResource(w http.ResponseWriter, r *http.Request, at instant) {
+	space := workspaces.Get().(*workspace)
+	defer workspaces.Put(space)
+	if k.cfg.Compact && strings.Contains(r.Header.Get("Accept"), resourcemetrics.CompactType) {
+		space.body = resourcemetrics.AppendCompact(space.body[:0], k.summary(at, true), false)
+		w.Header().Set("Content-Type", resourcemetrics.CompactType)
+		w.Header().Set("Content-Length", strconv.Itoa(len(space.body)))
+		_, _ = w.Write(space.body)
+		return
+	}
+	space.body = k.workload.Load().template().render(space.body[:0], at)
+	w.Header().Set("Content-Type", textType)
+	if !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
+		// A kubelet's encoder writes through a buffer of this size, and every write becomes a
+		// chunk and a TLS record that the client pays for.
+		for piece := range slices.Chunk(space.body, 4096) {
+			_, _ = w.Write(piece)
+		}
+		return
+	}
+	w.Header().Set("Content-Encoding", "gzip")
+	space.gzip.Reset(w)
+	_, _ = space.gzip.Write(space.body)
+	_ = space.gzip.Close()
+}
+
+// A countingListener adds up the bytes that its connections send.
+type countingListener struct {
+	net.Listener
+	sent *atomic.Int64
+}
+
+func (l countingListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return countingConn{conn, l.sent}, nil
+}
+
+type countingConn struct {
+	net.Conn
+	sent *atomic.Int64
+}
+
+func (c countingConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	c.sent.Add(int64(n))
+	return n, err
 }

@@ -1,41 +1,41 @@
 package kubeletsim
 
 import (
-	"net/http"
-	"net/http/httptest"
-	"net/url"
+	"cmp"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"k8s.io/component-base/metrics"
 )
 
 // A series is one line of /metrics/resource.
 type series struct {
 	name    string
-	labels  []string // values for a suffix of the labels container, pod, namespace
-	value   float64  // of a gauge
-	cores   float64  // the slope of a counter
+	labels  []string      // values for a suffix of the labels container, pod, namespace
+	value   float64       // of a gauge
+	cores   float64       // the slope of a counter
+	late    time.Duration // how long after the node's the counter began
 	untimed bool
 }
 
 func (s *series) at(i instant) float64 {
-	return s.value + float64(int64(s.cores*float64(i.run)))/1e9
+	return s.value + float64(int64(s.cores*float64(i.run-s.late)))/1e9
 }
 
 func seriesOf(pods []Pod, started time.Time) []series {
 	var all []series
-	start := float64(started.Unix()) + 0.0001234 // a real one has 17 digits to parse
+	var late time.Duration
 	usage := func(level string, cores, memory, swap float64, labels ...string) {
 		all = append(all,
-			series{name: level + "_cpu_usage_seconds_total", labels: labels, cores: cores},
+			series{name: level + "_cpu_usage_seconds_total", labels: labels, cores: cores, late: late},
 			series{name: level + "_memory_working_set_bytes", labels: labels, value: memory},
 			series{name: level + "_swap_usage_bytes", labels: labels, value: swap})
 	}
 	usage("node", NodeCores, NodeMemory, NodeSwap)
 	for _, p := range pods {
-		n := float64(len(p.Containers))
+		late = p.started(started).Sub(started)
+		n, start := float64(len(p.Containers)), float64(p.started(started).UnixMilli())/1e3+0.0001234 // a real one has 17 digits to parse
 		usage("pod", n*ContainerCores, n*ContainerMemory, n*ContainerSwap, p.Name, p.Namespace)
 		for _, c := range p.Containers {
 			labels := []string{c, p.Name, p.Namespace}
@@ -48,80 +48,47 @@ func seriesOf(pods []Pod, started time.Time) []series {
 	return append(all, series{name: "resource_scrape_error", untimed: true}, series{name: "scrape_error", untimed: true})
 }
 
-type collector struct {
-	metrics.BaseStableCollector
-	descs  map[string]*metrics.Desc
-	series []series
-	value  func(index int) float64
-	clock  time.Time
-}
+// textType is the content type that the upstream kubelet's encoder sets.
+const textType = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores"
 
-func (c *collector) DescribeWithStability(out chan<- *metrics.Desc) {
-	for _, d := range c.descs {
-		out <- d
-	}
-}
-
-func (c *collector) CollectWithStability(out chan<- metrics.Metric) {
-	for i, s := range c.series {
-		kind := metrics.GaugeValue
-		if strings.HasSuffix(s.name, "_total") {
-			kind = metrics.CounterValue
-		}
-		m := metrics.NewLazyConstMetric(c.descs[s.name], kind, c.value(i), s.labels...)
-		if !s.untimed {
-			m = metrics.NewLazyMetricWithTimestamp(c.clock, m)
-		}
-		out <- m
-	}
-}
-
-// encode renders the series with the registry and the handler that the upstream kubelet uses.
-func encode(all []series, clock time.Time, value func(index int) float64) *httptest.ResponseRecorder {
-	c := &collector{descs: map[string]*metrics.Desc{}, series: all, value: value, clock: clock}
-	labels := []string{"container", "pod", "namespace"}
-	for _, s := range all {
-		if c.descs[s.name] == nil {
-			c.descs[s.name] = metrics.NewDesc(s.name, "Simulated "+s.name, labels[len(labels)-len(s.labels):], nil, metrics.STABLE, "")
-		}
-	}
-	registry := metrics.NewKubeRegistry()
-	registry.CustomMustRegister(c)
-	resp := httptest.NewRecorder()
-	metrics.HandlerFor(registry, metrics.HandlerOpts{}).ServeHTTP(resp, &http.Request{URL: &url.URL{}})
-	return resp
-}
-
-// A template is the encoder's output with placeholders for the values. Encoding every response from
-// scratch would take CPU from the server under measurement.
-type template struct {
-	contentType string
-	holes       []hole
-}
+// A template is the upstream encoder's output with placeholders for the values. Encoding every
+// response from scratch would take CPU from the server under measurement.
+type template struct{ holes []hole }
 
 type hole struct {
 	before string
 	series *series
 }
 
-func newTemplate(all []series) (*template, error) {
-	resp := encode(all, time.Now(), func(index int) float64 { return float64(index) })
-	t := &template{contentType: resp.Header().Get("Content-Type"), holes: make([]hole, 0, len(all))}
-	var comments strings.Builder
-	for line := range strings.Lines(resp.Body.String()) {
-		if line[0] == '#' {
-			comments.WriteString(line)
-			continue
-		}
-		fields := strings.Fields(line)
-		index, err := strconv.Atoi(fields[1])
-		if err != nil {
-			return nil, err
-		}
-		t.holes = append(t.holes, hole{comments.String() + fields[0], &all[index]})
-		comments.Reset()
+func newTemplate(all []series) *template {
+	t := &template{holes: make([]hole, len(all))}
+	for i := range all {
+		t.holes[i] = hole{all[i].name + all[i].labelText(), &all[i]}
 	}
-	return t, nil
+	slices.SortFunc(t.holes, func(a, b hole) int {
+		return cmp.Or(strings.Compare(a.series.name, b.series.name), strings.Compare(a.before, b.before))
+	})
+	for i := range t.holes {
+		name, kind := t.holes[i].series.name, "gauge"
+		if strings.HasSuffix(name, "_total") {
+			kind = "counter"
+		}
+		if i == 0 || t.holes[i-1].series.name != name {
+			t.holes[i].before = fmt.Sprintf("# HELP %[1]s [STABLE] Simulated %[1]s\n# TYPE %[1]s %s\n%s", name, kind, t.holes[i].before)
+		}
+	}
+	return t
+}
+
+func (s *series) labelText() string {
+	switch l := s.labels; len(l) {
+	case 0:
+		return ""
+	case 2:
+		return `{namespace="` + l[1] + `",pod="` + l[0] + `"}`
+	default:
+		return `{container="` + l[0] + `",namespace="` + l[2] + `",pod="` + l[1] + `"}`
+	}
 }
 
 func (t *template) render(dst []byte, at instant) []byte {
