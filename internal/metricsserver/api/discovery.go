@@ -74,6 +74,7 @@ func (h *Handler) serveDiscovery(w http.ResponseWriter, r *http.Request) error {
 	if f.As == aggregated {
 		document = &apidiscoveryv2.APIGroupDiscoveryList{Items: h.Discovery()}
 		document.GetObjectKind().SetGroupVersionKind(aggregated)
+		return respond.Cacheable(w, r, f, document)
 	}
 	respond.Object(w, f, http.StatusOK, document)
 	return nil

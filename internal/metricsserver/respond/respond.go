@@ -5,8 +5,10 @@
 package respond
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -93,6 +95,25 @@ func Object(w http.ResponseWriter, f Format, code int, object Message) {
 	w.Header().Set("Content-Type", contentType)
 	w.WriteHeader(code)
 	_, _ = w.Write(data)
+}
+
+// Cacheable is like Object with status 200, but adds an ETag, and responds with 304 if the client
+// has that version. The aggregator polls discovery that way.
+func Cacheable(w http.ResponseWriter, r *http.Request, f Format, object Message) error {
+	data, err := object.Marshal()
+	if err != nil {
+		return err
+	}
+	tag := fmt.Sprintf(`"%X"`, sha256.Sum256(data))
+	w.Header().Set("ETag", tag)
+	w.Header().Set("Vary", "Accept")
+	w.Header().Set("Cache-Control", "public")
+	if r.Header.Get("If-None-Match") == tag {
+		w.WriteHeader(http.StatusNotModified)
+	} else {
+		Object(w, f, http.StatusOK, object)
+	}
+	return nil
 }
 
 func marshal(f Format, object Message) ([]byte, error) {

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving/auth"
 )
 
 func newParser() request.RequestInfoFactory {
@@ -37,6 +38,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Audit-Id", id)
 	w.Header().Set("Cache-Control", "no-cache, private")
+	if r.ProtoMajor == 2 {
+		// Until a client has authenticated, its connection ends with GOAWAY after this response, so
+		// it cannot start streams faster than it can handshake (CVE-2023-44487).
+		w.Header().Set("Connection", "close")
+	}
 	if s.serveProbe(w, r) {
 		return
 	}
@@ -60,7 +66,10 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, info *request.Req
 		return apierrors.NewTooManyRequests("The server is shutting down, please try again later.", 5)
 	}
 	defer s.active.Release(1)
-	privileged, err := s.cfg.Admit(r, info)
+	standing, err := s.cfg.Admit(r, info)
+	if standing != auth.Unauthenticated {
+		w.Header().Del("Connection")
+	}
 	if err != nil {
 		return err
 	}
@@ -68,7 +77,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, info *request.Req
 		return s.serveWatch(w, r, info)
 	}
 	defer s.inFlight.Add(-1)
-	if n := s.inFlight.Add(1); s.cfg.MaxInFlight > 0 && n > int64(s.cfg.MaxInFlight) && !privileged {
+	if n := s.inFlight.Add(1); s.cfg.MaxInFlight > 0 && n > int64(s.cfg.MaxInFlight) && standing != auth.Privileged {
 		return apierrors.NewTooManyRequests("Too many requests, please try again later.", 1)
 	}
 	ctx := request.WithRequestInfo(r.Context(), info)

@@ -9,6 +9,7 @@
 package serving
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -29,12 +30,16 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving/auth"
 )
 
 // The same as in k8s.io/apiserver.
 const (
 	readHeaderTimeout = 32 * time.Second
 	idleTimeout       = 90 * time.Second
+	// defaultMaxStreams also bounds the requests that a client can queue by resetting streams.
+	defaultMaxStreams = 100
+	maxFrameBytes     = 256 << 10
 )
 
 // Settings holds the operator's settings.
@@ -47,7 +52,7 @@ type Settings struct {
 	// TLS holds versions, cipher suites and curves. Default: Go's.
 	TLS          *tls.Config
 	DisableHTTP2 bool
-	// MaxStreams limits the requests on one HTTP/2 connection. Zero means Go's default.
+	// MaxStreams limits the requests on one HTTP/2 connection. Zero means 100.
 	MaxStreams int
 	// MaxInFlight limits concurrent requests; further ones get status 429. Zero means unlimited.
 	MaxInFlight int
@@ -69,9 +74,9 @@ type Config struct {
 	Settings
 	// Handlers maps http.ServeMux patterns to handlers. A request's context holds its RequestInfo.
 	Handlers map[string]http.Handler
-	// Admit returns the error to reject a request with, or nil. Privileged requests are exempt from
-	// MaxInFlight.
-	Admit func(*http.Request, *request.RequestInfo) (privileged bool, err error)
+	// Admit returns the error to reject a request with, or nil. Privileged clients are exempt from
+	// MaxInFlight, and unauthenticated ones get one request per HTTP/2 connection.
+	Admit func(*http.Request, *request.RequestInfo) (auth.Standing, error)
 	// Serves reports whether a resource exists. Unknown resources never become metric labels.
 	Serves func(*request.RequestInfo) bool
 	// MaxWatch is the longest watch that Handlers serve. Watches are exempt from MaxInFlight, and
@@ -111,7 +116,10 @@ func New(ctx context.Context, cfg Config) (*Server, error) {
 	s.mux, s.probes, s.metrics = s.routes(), s.allProbes(), newMetrics(cfg.Registry, &s.inFlight)
 	s.https = &http.Server{
 		Handler: s, ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout,
-		Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{MaxConcurrentStreams: cfg.MaxStreams, WriteByteTimeout: cfg.RequestTimeout},
+		Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams: cmp.Or(max(cfg.MaxStreams, 0), defaultMaxStreams), MaxReadFrameSize: maxFrameBytes, MaxReceiveBufferPerStream: maxFrameBytes,
+			WriteByteTimeout: cfg.RequestTimeout,
+		},
 		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug), // mostly failed handshakes from port scanners
 	}
 	s.https.Protocols.SetHTTP1(true)

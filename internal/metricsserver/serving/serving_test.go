@@ -23,6 +23,7 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/localapi/pki"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/respond"
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/serving/auth"
 	"github.com/holdfast-dev/holdfast/test/harness/testkit"
 )
 
@@ -54,11 +55,17 @@ func start(t *testing.T, change func(*Config)) *rig {
 	pair := issue(t, "default")
 	cfg := Config{
 		Settings: Settings{Address: "127.0.0.1:0", RequestTimeout: time.Minute, Certificates: Certificates{CertFile: pair.CertFile, KeyFile: pair.KeyFile}},
-		Admit: func(r *http.Request, _ *request.RequestInfo) (bool, error) {
-			if q := r.URL.Query(); q.Has("user") || q.Has("admin") {
-				return q.Has("admin"), nil
+		Admit: func(r *http.Request, _ *request.RequestInfo) (auth.Standing, error) {
+			switch q := r.URL.Query(); {
+			case q.Has("admin"):
+				return auth.Privileged, nil
+			case q.Has("user"):
+				return auth.Authenticated, nil
+			case q.Has("denied"):
+				return auth.Authenticated, respond.Generic(http.StatusForbidden)
+			default:
+				return auth.Unauthenticated, respond.Generic(http.StatusForbidden)
 			}
-			return false, respond.Generic(http.StatusForbidden)
 		},
 		Handlers: map[string]http.Handler{}, Serves: func(info *request.RequestInfo) bool { return info.Resource == "pods" },
 		Registry: prometheus.NewRegistry(), Log: slog.New(slog.DiscardHandler),

@@ -24,6 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/authentication/user"
 	"k8s.io/apiserver/pkg/endpoints/request"
+	"k8s.io/client-go/util/flowcontrol"
 
 	"github.com/holdfast-dev/holdfast/internal/kube/delegatedauth"
 	"github.com/holdfast-dev/holdfast/internal/metricsserver/apiclient"
@@ -52,17 +53,19 @@ type Config struct {
 
 // A Guard admits or rejects requests. It is safe for concurrent use.
 type Guard struct {
-	cfg      Config
-	chains   delegatedauth.Cache[verification]
-	reviewer *delegatedauth.Reviewer
+	cfg           Config
+	chains        delegatedauth.Cache[verification]
+	reviewer      *delegatedauth.Reviewer
+	proxyWarnings flowcontrol.PassiveRateLimiter // any client can cause one
 }
 
 // New returns a Guard.
 func New(cfg Config) *Guard {
 	s := newSender(cfg.Log)
 	return &Guard{
-		cfg:    cfg,
-		chains: delegatedauth.NewCache[verification](cacheSize),
+		cfg:           cfg,
+		proxyWarnings: flowcontrol.NewTokenBucketPassiveRateLimiter(1.0/60, 1),
+		chains:        delegatedauth.NewCache[verification](cacheSize),
 		reviewer: delegatedauth.NewReviewer(delegatedauth.Config{
 			Tokens: tokenClient{s, cfg.Authentication}, Access: accessClient{s, cfg.Authorization}, CacheSize: cacheSize,
 			TokenTTL: cfg.TokenTTL, AllowTTL: cfg.AllowTTL, DenyTTL: cfg.DenyTTL,
@@ -74,38 +77,78 @@ func New(cfg Config) *Guard {
 // may be waiting for the same review.
 func reviewContext(r *http.Request) context.Context { return context.WithoutCancel(r.Context()) }
 
-// Admit returns the error to respond with, or nil if r may be served. privileged reports
-// whether the user is in system:masters, as the aggregator is when it checks availability.
-func (g *Guard) Admit(r *http.Request, info *request.RequestInfo) (privileged bool, err error) {
+// A Standing is how far a client is trusted with the server's resources.
+type Standing int
+
+// The standings.
+const (
+	Unauthenticated Standing = iota // anonymous, or with invalid credentials
+	Authenticated
+	// Privileged is a member of system:masters, as the aggregator is when it checks availability.
+	Privileged
+)
+
+// Admit returns the client's standing, and the error to respond with, or nil if r may be served.
+func (g *Guard) Admit(r *http.Request, info *request.RequestInfo) (Standing, error) {
 	who, err := g.authenticate(r)
-	if errors.Is(err, errThrottled) {
-		return false, errThrottled
-	}
 	if err != nil {
-		g.cfg.Log.Debug("rejected unauthenticated request", "path", r.URL.Path, "err", err)
-		return false, apierrors.NewUnauthorized("Unauthorized")
+		return Unauthenticated, g.unauthorized(r, err)
 	}
-	if r.Header.Get(authenticationv1.ImpersonateUserHeader) != "" {
-		// Ignoring the header would grant more permissions than the client requested.
-		return false, apierrors.NewBadRequest("this server does not impersonate: send the request through the cluster's API server")
+	standing := Authenticated
+	switch {
+	case slices.Contains(who.Groups, user.SystemPrivilegedGroup):
+		standing = Privileged
+	case who.Username == user.Anonymous || slices.Contains(who.Groups, user.AllUnauthenticated):
+		standing = Unauthenticated
 	}
-	if slices.Contains(who.Groups, user.SystemPrivilegedGroup) {
-		return true, nil
+	switch {
+	case impersonates(r.Header):
+		// Ignoring the headers would grant more permissions than the client requested.
+		return standing, apierrors.NewBadRequest("this server does not impersonate: send the request through the cluster's API server")
+	case standing == Privileged:
+		return standing, nil
+	default:
+		return standing, g.authorize(r, who, info)
 	}
+}
+
+// unauthorized returns the response to a failed authentication. A rejected front proxy is named,
+// because then no client can reach the scrape status that usually explains problems.
+func (g *Guard) unauthorized(r *http.Request, err error) error {
+	if errors.Is(err, errThrottled) {
+		return errThrottled
+	}
+	g.cfg.Log.Debug("rejected unauthenticated request", "path", r.URL.Path, "err", err)
+	if errors.Is(err, errFrontProxy) {
+		return apierrors.NewUnauthorized("Unauthorized: " + errFrontProxy.Error() + "; " + frontProxyRemedy)
+	}
+	return apierrors.NewUnauthorized("Unauthorized")
+}
+
+func impersonates(header http.Header) bool {
+	for name := range header {
+		if name == authenticationv1.ImpersonateGroupHeader || strings.HasPrefix(name, authenticationv1.ImpersonateUserExtraHeaderPrefix) {
+			return true
+		}
+	}
+	return header.Get(authenticationv1.ImpersonateUserHeader) != "" || header.Get(authenticationv1.ImpersonateUIDHeader) != ""
+}
+
+func (g *Guard) authorize(r *http.Request, who delegatedauth.User, info *request.RequestInfo) error {
 	if !info.IsResourceRequest && slices.ContainsFunc(g.cfg.AlwaysAllowPaths, func(p string) bool { return matchPath(p, info.Path) }) {
-		return false, nil
+		return nil
 	}
 	decision, err := g.reviewer.Authorize(reviewContext(r), who, attributesOf(info))
 	if errors.Is(err, errThrottled) {
-		return false, errThrottled
+		return errThrottled
 	}
 	if err != nil {
-		return false, apierrors.NewServiceUnavailable("cannot authorize the request: the access review by the cluster's API server failed (see this server's log)")
+		return apierrors.NewServiceUnavailable("cannot authorize the request: the access review by the cluster's API server failed (see this server's log)")
 	}
 	if !decision.Allowed {
-		return false, forbidden(who.Username, info, decision.Reason)
+		return forbidden(who.Username, info, decision.Reason)
 	}
-	return false, nil
+	return nil
 }
 
 func matchPath(pattern, path string) bool {
@@ -118,17 +161,11 @@ func attributesOf(info *request.RequestInfo) delegatedauth.Attributes {
 	if !info.IsResourceRequest {
 		return delegatedauth.Attributes{NonResource: &authorizationv1.NonResourceAttributes{Path: info.Path, Verb: info.Verb}}
 	}
-	attributes := &authorizationv1.ResourceAttributes{
+	return delegatedauth.Attributes{Resource: &authorizationv1.ResourceAttributes{
 		Verb: info.Verb, Group: info.APIGroup, Version: info.APIVersion,
 		Resource: info.Resource, Subresource: info.Subresource, Namespace: info.Namespace, Name: info.Name,
-	}
-	if info.LabelSelector != "" {
-		attributes.LabelSelector = &authorizationv1.LabelSelectorAttributes{RawSelector: info.LabelSelector}
-	}
-	if info.FieldSelector != "" {
-		attributes.FieldSelector = &authorizationv1.FieldSelectorAttributes{RawSelector: info.FieldSelector}
-	}
-	return delegatedauth.Attributes{Resource: attributes}
+		LabelSelector: labelSelector(info.LabelSelector), FieldSelector: fieldSelector(info.FieldSelector),
+	}}
 }
 
 // forbidden formats a denial as kube-apiserver does.

@@ -127,7 +127,7 @@ func TestAuthenticate(t *testing.T) {
 		{"bad token", from(t, nil, ""), "bad", ""},
 	} {
 		tc.r.Header = http.Header{
-			"X-Remote-User": {"root"}, "X-Remote-Uid": {"7"}, "X-Remote-Group": {"a", "b"}, "X-Remote-Extra-X.io%2fscope": {"s"},
+			"X-Remote-User": {"root"}, "X-Remote-Uid": {"7"}, "X-Remote-Group": {"a", "", "b"}, "X-Remote-Extra-X.io%2fscope": {"s"},
 			"Authorization": {"Bearer " + tc.token},
 		}
 		for _, g := range []*Guard{byCluster, byFlags, byCluster} { // the last one hits the cache

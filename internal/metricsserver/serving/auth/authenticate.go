@@ -20,6 +20,14 @@ import (
 // than serving an autoscaler's query.
 const chainTTL = 10 * time.Second
 
+const (
+	// aggregatorUserHeader is where kube-apiserver names the user, whatever its flags say.
+	aggregatorUserHeader = "X-Remote-User"
+	frontProxyRemedy     = "check that kube-apiserver's --proxy-client-cert-file is valid for --requestheader-client-ca-file and --requestheader-allowed-names"
+)
+
+var errFrontProxy = errors.New("the metrics server rejects the certificate of the API server's front proxy")
+
 // authenticate identifies the sender of r. Invalid credentials are an error, never anonymous.
 func (g *Guard) authenticate(r *http.Request) (delegatedauth.User, error) {
 	var errs []error
@@ -38,16 +46,22 @@ func (g *Guard) authenticate(r *http.Request) (delegatedauth.User, error) {
 	return delegatedauth.Anonymous(), errors.Join(errs...)
 }
 
-func (g *Guard) byFrontProxy(r *http.Request) (who delegatedauth.User, err error) {
+func (g *Guard) byFrontProxy(r *http.Request) (delegatedauth.User, error) {
 	roots, proxy := g.cfg.Trust.frontProxy()
 	cert, err := g.verify(r, roots)
-	if cert == nil {
-		return who, err
+	if cert != nil && len(proxy.AllowedNames) > 0 && !slices.Contains(proxy.AllowedNames, cert.Subject.CommonName) {
+		cert, err = nil, fmt.Errorf("%.64q is not among the allowed names", cert.Subject.CommonName)
 	}
-	if len(proxy.AllowedNames) > 0 && !slices.Contains(proxy.AllowedNames, cert.Subject.CommonName) {
-		return who, fmt.Errorf("front proxy %q is not among the allowed names", cert.Subject.CommonName)
+	switch {
+	case cert != nil:
+		return proxy.user(r.Header), nil
+	case err == nil || proxy.user(r.Header).Username == "" && r.Header.Get(aggregatorUserHeader) == "":
+		return delegatedauth.User{}, err // an ordinary client
 	}
-	return proxy.user(r.Header), nil
+	if g.proxyWarnings.TryAccept() {
+		g.cfg.Log.Warn("cannot authenticate the front proxy, so requests through the API server fail: "+frontProxyRemedy, "address", r.RemoteAddr, "err", err)
+	}
+	return delegatedauth.User{}, fmt.Errorf("%w: %w", errFrontProxy, err)
 }
 
 // user returns the identity in the headers.
@@ -64,6 +78,7 @@ func (p *FrontProxy) user(h http.Header) delegatedauth.User {
 	for _, name := range p.GroupHeaders {
 		who.Groups = append(who.Groups, h.Values(name)...)
 	}
+	who.Groups = slices.DeleteFunc(who.Groups, func(group string) bool { return group == "" })
 	for _, prefix := range p.ExtraHeaderPrefixes {
 		for name, values := range h {
 			if len(name) < len(prefix) || !strings.EqualFold(name[:len(prefix)], prefix) {

@@ -1,0 +1,22 @@
+package api
+
+import (
+	"net/http"
+	"testing"
+)
+
+func TestAggregatedDiscoveryHasAnETag(t *testing.T) {
+	r := newRig(false)
+	request := newRequest(t, http.MethodGet, "/apis", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList")
+	first := r.do(request)
+	tag := first.Header().Get("ETag")
+	if first.Code != http.StatusOK || len(tag) < 10 || first.Header().Get("Vary") != "Accept" {
+		t.Fatalf("%d %v", first.Code, first.Header())
+	}
+	for cached, want := range map[string]int{tag: http.StatusNotModified, `"old"`: http.StatusOK} {
+		request.Header.Set("If-None-Match", cached)
+		if w := newRig(false).do(request); w.Code != want || (w.Body.Len() > 0) != (want == http.StatusOK) {
+			t.Errorf("If-None-Match: %s gives %d and %d bytes", cached, w.Code, w.Body.Len())
+		}
+	}
+}
