@@ -24,7 +24,8 @@ history:
 
 # Several replicas divide the nodes among them and exchange their samples.
 replicas: 1
-# Holdfast only. The port on which replicas reach each other.
+# Holdfast only. The port on which replicas reach each other, or the next one if
+# this is containerPort.
 peerPort: 10251
 containerPort: 10250
 # For clusters whose API server cannot reach pod addresses.

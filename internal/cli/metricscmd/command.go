@@ -44,15 +44,15 @@ metrics-server, with the same flags. "holdfast up" has it built in.
 "holdfast metrics status" shows the scrape status of each node.`,
 		Example: "  " + typed + ` --secure-port 10250 --cert-dir /tmp --metric-resolution 15s
   ` + typed + ` --kubeconfig ~/.kube/config --secure-port 4443 --kubelet-pin-dir ./pins`,
-		Args:              cobra.NoArgs,
+		Args:              cobra.ArbitraryArgs, // ignored, as upstream
 		ValidArgsFunction: cobra.NoFileCompletions,
-		RunE:              func(cmd *cobra.Command, _ []string) error { return run(cmd, &f) },
+		RunE:              func(cmd *cobra.Command, args []string) error { return run(cmd, &f, args) },
 	}
 	f.addTo(cmd.Flags())
 	return cmd
 }
 
-func run(cmd *cobra.Command, f *flags) error {
+func run(cmd *cobra.Command, f *flags, args []string) error {
 	if f.version {
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), version.Version)
 		return err
@@ -64,6 +64,9 @@ func run(cmd *cobra.Command, f *flags) error {
 	cfg.Log, cfg.Registry = f.logger(cmd.ErrOrStderr()), prometheus.NewRegistry()
 	if names := inertGiven(cmd.Flags()); len(names) > 0 {
 		cfg.Log.Warn("flags are accepted for compatibility and have no effect", "flags", strings.Join(names, " "))
+	}
+	if len(args) > 0 {
+		cfg.Log.Warn("ignoring arguments that are not flags; a boolean flag takes its value as --flag=false", "flags", strings.Join(args, " "))
 	}
 	if err := f.loadKubeconfigs(&cfg); err != nil {
 		return err

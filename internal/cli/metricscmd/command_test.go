@@ -47,6 +47,8 @@ func TestCommandLines(t *testing.T) {
 		{"-v=2 --metric_resolution=10s --kubelet-request-timeout=9s -l a=b --kubelet-preferred-address-types=LegacyHostIP,InternalIP", valid},
 		{"--version", version.Version},
 		{"--audit-log-path=- --goaway-chance=0.01 --logging-format=json", `have no effect","flags":"--audit-log-path --goaway-chance"`},
+		{"/metrics-server --kubelet-insecure-tls true", valid},
+		{"/metrics-server --kubelet-insecure-tls true --logging-format=json", `--flag=false","flags":"/metrics-server true"`},
 		{"--source=x", "unknown flag: --source"},
 		{"--metric-resolution=9s", "at least 10s"},
 		{"--metric-resolution=10s", "nine tenths"},

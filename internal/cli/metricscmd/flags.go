@@ -95,7 +95,7 @@ func (f *flags) addServing(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&f.cipherSuites, "tls-cipher-suites", nil, "cipher suites of TLS 1.2, by their names in Go (default Go's)")
 	fs.Int32SliceVar(&f.curves, "tls-curve-preferences", nil, "key exchanges, by their numbers in Go's crypto/tls; none means Go's")
 	fs.BoolVar(&s.DisableHTTP2, "disable-http2-serving", false, "serve HTTP/1.1 only")
-	fs.IntVar(&s.MaxStreams, "http2-max-streams-per-connection", 0, "limit of requests on one HTTP/2 connection (default Go's)")
+	fs.IntVar(&s.MaxStreams, "http2-max-streams-per-connection", 0, "limit of requests on one HTTP/2 connection (default 100)")
 	fs.IntVar(&s.MaxInFlight, "max-requests-inflight", 400, "limit of requests served at once; 0 means none")
 	fs.DurationVar(&s.RequestTimeout, "request-timeout", time.Minute, "time limit of a request")
 	fs.DurationVar(&s.ShutdownDelay, "shutdown-delay-duration", 0, "how long to keep serving after SIGTERM, with /readyz failing")

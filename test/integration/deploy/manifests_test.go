@@ -183,6 +183,7 @@ func TestValues(t *testing.T) {
 		{chart: metricsServer, set: "revisionHistoryLimit=0", want: "revisionHistoryLimit: 0"},
 		{chart: metricsServer, set: "podDisruptionBudget.enabled=true,podDisruptionBudget.maxUnavailable=0", want: "maxUnavailable: 0"},
 		{chart: metricsServer, set: "addonResizer.enabled=false,rbac.pspEnabled=false", want: "insecureSkipTLSVerify: true"},
+		{chart: metricsServer, set: "containerPort=10251,replicas=2", want: "--peer-port=10252"},
 		{chart: metricsServer, set: "apiService.caBundle=PEM", want: "caBundle: UEVN"},
 		{chart: metricsServer, set: "tls.type=helm,tls.helm.lookup=false", want: "tls.key: "},
 		{chart: metricsServer, set: "tls.type=cert-manager", want: "selfSigned: {}"},

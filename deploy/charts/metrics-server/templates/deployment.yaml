@@ -4,6 +4,8 @@
 {{- $name := include "metrics.fullname" . }}
 {{- $shared := gt (int .Values.replicas) 1 }}
 {{- $secret := include "metrics.tlsSecret" . }}
+{{- $peerPort := int .Values.peerPort }}
+{{- if eq $peerPort (int .Values.containerPort) }}{{ $peerPort = add1 $peerPort }}{{ end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -45,7 +47,7 @@ spec:
             {{- if $shared }}
             - --peer-lease={{ include "metrics.namespace" . }}/{{ $name }}
             - --peer-address=$(POD_IP)
-            - --peer-port={{ .Values.peerPort }}
+            - --peer-port={{ $peerPort }}
             {{- end }}
             {{- if (.Values.history).enabled }}
             - --history
@@ -61,7 +63,7 @@ spec:
               containerPort: {{ .Values.containerPort }}
             {{- if $shared }}
             - name: peers
-              containerPort: {{ .Values.peerPort }}
+              containerPort: {{ $peerPort }}
             {{- end }}
           {{- include "metrics.fields" (pick .Values "resources" "securityContext" "livenessProbe" "readinessProbe") | nindent 10 }}
           volumeMounts:
