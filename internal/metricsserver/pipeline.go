@@ -113,6 +113,7 @@ func NewPipeline(cfg PipelineConfig) (*Pipeline, error) {
 	}
 	p.scraper = scrape.New(scrape.Config{
 		Store: p.store, Client: kubelets, Resolution: cfg.Resolution, DiskResolution: cfg.VolumeResolution, Timeout: cfg.Timeout,
+		AlwaysDemand: cfg.EphemeralStorage, HasPods: pods.AnyRunning,
 		Owns: owns, Event: p.events.Record, Registerer: cfg.Registry, Log: cfg.Log,
 	})
 	nodes := inventory.NewNodes(func(node *corev1.Node) { p.scraper.Set(target(node, cfg.Nodes)) }, p.scraper.Remove)

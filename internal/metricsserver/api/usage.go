@@ -274,6 +274,27 @@ func appendPodProto(b []byte, p podUsage) []byte {
 	return b
 }
 
+// unmeasured returns a running container that has no usage, or "". Such a pod is not served: an
+// autoscaler would divide the usage of the other containers by the requests of all.
+func unmeasured(pod *inventory.Object, sampled *store.Pod) string {
+	for name := range pod.Running {
+		if !sampled.Has(name) {
+			return name
+		}
+	}
+	return ""
+}
+
+func (h *Handler) whyNoPod(pod *inventory.Object) string {
+	node := pod.Node.Value()
+	if sampled := h.cfg.Store.Snapshot(node).Pod(pod.Namespace, pod.Name); sampled != nil {
+		if name := unmeasured(pod, sampled); name != "" {
+			return sampled.WhyNo(name)
+		}
+	}
+	return h.cfg.Store.WhyNoPod(node, pod.Namespace, pod.Name)
+}
+
 func (h *Handler) podMetrics() resource {
 	c := collection[podUsage]{
 		items: func(q *query) iter.Seq2[*inventory.Meta, podUsage] {
@@ -281,12 +302,12 @@ func (h *Handler) podMetrics() resource {
 			return join(q.selected(h.cfg.Pods.View(q.namespace, q.name)...), func(pod *inventory.Object) (podUsage, bool) {
 				s := samplesOf(pod)
 				item := podUsage{s.pod(pod.Namespace, pod.Name), s.disk.Pod(pod.Namespace, pod.Name)}
-				return item, item.Pod != nil
+				return item, item.Pod != nil && unmeasured(pod, item.Pod) == ""
 			})
 		},
 		missing: func(q *query) error {
 			for pod := range q.selected(h.cfg.Pods.View(q.namespace, q.name)...) {
-				return notFound(metricsGroup, "podmetrics", q.namespace+"/"+q.name, h.cfg.Store.WhyNoPod(pod.Node.Value(), q.namespace, q.name))
+				return notFound(metricsGroup, "podmetrics", q.namespace+"/"+q.name, h.whyNoPod(pod))
 			}
 			return noSuchPod(q)
 		},

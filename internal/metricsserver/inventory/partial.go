@@ -1,6 +1,8 @@
 package inventory
 
 import (
+	"slices"
+
 	"google.golang.org/protobuf/encoding/protowire"
 	corev1 "k8s.io/api/core/v1"
 )
@@ -24,7 +26,9 @@ type PartialPod struct {
 		Overhead       Quantities         `json:"overhead"`
 	} `json:"spec"`
 	Status struct {
-		Phase corev1.PodPhase `json:"phase"`
+		Phase          corev1.PodPhase `json:"phase"`
+		InitContainers []PartialStatus `json:"initContainerStatuses"`
+		Containers     []PartialStatus `json:"containerStatuses"`
 	} `json:"status"`
 }
 
@@ -40,6 +44,23 @@ type PartialContainer struct {
 	Name          string                        `json:"name"`
 	Resources     Requirements                  `json:"resources"`
 	RestartPolicy corev1.ContainerRestartPolicy `json:"restartPolicy"`
+}
+
+// A PartialStatus is part of a ContainerStatus.
+type PartialStatus struct {
+	Name  string `json:"name"`
+	State struct {
+		Waiting    *struct{} `json:"waiting"`
+		Terminated *struct{} `json:"terminated"`
+	} `json:"state"`
+}
+
+// stopped reports whether the status shows a container as waiting or terminated.
+func (p *PartialPod) stopped(container string) bool {
+	stopped := func(s PartialStatus) bool {
+		return s.Name == container && (s.State.Waiting != nil || s.State.Terminated != nil)
+	}
+	return slices.ContainsFunc(p.Status.Containers, stopped) || slices.ContainsFunc(p.Status.InitContainers, stopped)
 }
 
 // Requirements are part of a ResourceRequirements.
@@ -68,9 +89,7 @@ func (p *PartialPod) Unmarshal(data []byte) error {
 		case 2:
 			return eachField(value, p.setSpec)
 		case 3:
-			phase, err := field(value, 1)
-			p.Status.Phase = corev1.PodPhase(phase)
-			return err
+			return eachField(value, p.setStatus)
 		}
 		return nil
 	})
@@ -115,6 +134,41 @@ func (p *PartialPod) setSpec(number protowire.Number, value []byte) (err error) 
 		err = eachField(value, s.Resources.set)
 	}
 	return err
+}
+
+func (p *PartialPod) setStatus(number protowire.Number, value []byte) (err error) {
+	var c PartialStatus
+	switch s := &p.Status; number {
+	case 1:
+		s.Phase = corev1.PodPhase(value)
+	case 8:
+		err = eachField(value, c.set)
+		s.Containers = append(s.Containers, c)
+	case 10:
+		err = eachField(value, c.set)
+		s.InitContainers = append(s.InitContainers, c)
+	}
+	return err
+}
+
+func (s *PartialStatus) set(number protowire.Number, value []byte) error {
+	switch number {
+	case 1:
+		s.Name = string(value)
+	case 2:
+		return eachField(value, s.setState)
+	}
+	return nil
+}
+
+func (s *PartialStatus) setState(number protowire.Number, _ []byte) error {
+	switch number {
+	case 1:
+		s.State.Waiting = &struct{}{}
+	case 3:
+		s.State.Terminated = &struct{}{}
+	}
+	return nil
 }
 
 func (o *PartialOwner) set(number protowire.Number, value []byte) error {

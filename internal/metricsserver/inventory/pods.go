@@ -58,6 +58,21 @@ func (p *Pods) Runs(node, namespace, name string) bool {
 	return ok && pod.Node.Value() == node
 }
 
+// AnyRunning reports whether a node has a pod with a running container. It may scan all pods.
+func (p *Pods) AnyRunning(node string) bool {
+	handle := unique.Make(node)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, set := range p.namespaces {
+		for i := range set.objects {
+			if o := &set.objects[i]; o.Node == handle && !o.Pending && o.spec.Value().running != "" {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Put adds or updates a pod.
 func (p *Pods) Put(pod *PartialPod) {
 	uid := fnv.New32a()

@@ -18,6 +18,7 @@ type spec struct {
 	workload         v1alpha1.Workload  // zero if the pod is its own
 	requests, limits v1alpha1.Resources // a node's limits are its allocatable resources
 	containers       string             // see Container.appendTo
+	running          string             // names, packed like Labels
 }
 
 // Workload returns a pod's workload.
@@ -44,6 +45,16 @@ func (o *Object) Containers(yield func(Container) bool) {
 			*n, rest = int64(binary.LittleEndian.Uint64([]byte(rest[:8]))), rest[8:]
 		}
 		if !yield(c) {
+			return
+		}
+	}
+}
+
+// Running yields the containers and sidecars of a pod, except those that its status shows as waiting
+// or terminated.
+func (o *Object) Running(yield func(name string) bool) {
+	for name, rest := "", o.spec.Value().running; rest != ""; {
+		if name, rest = unpack(rest); !yield(name) {
 			return
 		}
 	}
@@ -80,7 +91,7 @@ func (c *Container) appendTo(b []byte) []byte {
 
 func specOf(pod *PartialPod, pending bool) spec {
 	var cpu, memory budget
-	packed := make([]byte, 0, 256) // a typical pod stays on the stack
+	packed, running := make([]byte, 0, 256), make([]byte, 0, 64) // a typical pod stays on the stack
 	for i, list := range [...][]PartialContainer{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for _, p := range list {
 			c := Container{Name: p.Name, Requests: p.Resources.Requests.parse(), Limits: p.Resources.Limits.parse()}
@@ -92,9 +103,12 @@ func specOf(pod *PartialPod, pending bool) spec {
 			cpu.add(c.Role, c.Requests.CPU, c.Limits.CPU)
 			memory.add(c.Role, c.Requests.Memory, c.Limits.Memory)
 			packed = c.appendTo(packed)
+			if c.Role != Init && !pod.stopped(c.Name) {
+				running = append(binary.AppendUvarint(running, uint64(len(c.Name))), c.Name...)
+			}
 		}
 	}
-	s := spec{workload: workloadOf(pod), containers: string(packed)}
+	s := spec{workload: workloadOf(pod), containers: string(packed), running: string(running)}
 	requests, limits, overhead := pod.Spec.Resources.Requests.parse(), pod.Spec.Resources.Limits.parse(), pod.Spec.Overhead.parse()
 	s.requests.CPU, s.limits.CPU = cpu.total(requests.CPU, limits.CPU, overhead.CPU, pending)
 	s.requests.Memory, s.limits.Memory = memory.total(requests.Memory, limits.Memory, overhead.Memory, pending)

@@ -128,6 +128,8 @@ func TestRecordsArriveWhole(t *testing.T) {
 	testkit.Until(t, "existing records arrive", same)
 	scrape(2)
 	testkit.Until(t, "new records arrive", same)
+	one.cfg.Store.Demand()
+	testkit.Until(t, "demand arrives", func() bool { return !two.cfg.Store.Demanded().IsZero() })
 	stop()
 	testkit.Until(t, "one has left", func() bool { return two.Size() == 1 && len(members(t, two, nil)) == 1 })
 }
@@ -171,12 +173,12 @@ func TestClocksNeedNotAgree(t *testing.T) {
 	now := time.Now()
 	theirs := now.Add(time.Hour)
 	sampled := theirs.Add(-time.Second)
-	b := batch{theirs, []store.Record{{Snapshot: &store.Snapshot{Received: sampled, ClockSet: sampled}, OwnerSampled: sampled}}}
+	b := batch{theirs, []store.Record{{Snapshot: &store.Snapshot{Received: sampled, ClockSet: sampled}, OwnerSampled: sampled}}, sampled}
 	b.localize(now, "one", "two")
 	r := b.Records[0]
-	got := []time.Time{r.Snapshot.Received, r.Snapshot.ClockSet, r.OwnerSampled, r.Status.LastSuccess}
+	got := []time.Time{r.Snapshot.Received, r.Snapshot.ClockSet, r.OwnerSampled, b.Demanded, r.Status.LastSuccess}
 	local := now.Add(-time.Second)
-	if diff := cmp.Diff(got, []time.Time{local, local, local, {}}); diff != "" {
+	if diff := cmp.Diff(got, []time.Time{local, local, local, local, {}}); diff != "" {
 		t.Errorf("(-got +want):\n%s", diff)
 	}
 }

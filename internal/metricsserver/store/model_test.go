@@ -109,8 +109,11 @@ func (m *model) check(u Usage) error {
 // TestModel checks that every served rate is true, whatever the kubelet's sampling period and
 // phase, the restarts, clock steps and lost scrapes, and that usage is served whenever it can be.
 func TestModel(t *testing.T) {
-	seed := testkit.Seed(t)
-	for run := range uint64(1500) {
+	seed, runs := testkit.Seed(t), uint64(400)
+	if testkit.Soak {
+		runs *= 100
+	}
+	for run := range runs {
 		random := rand.New(rand.NewPCG(seed, run))
 		period := [...]time.Duration{10 * time.Second, 15 * time.Second, time.Minute}[random.IntN(3)]
 		restarts, steps, loss := random.IntN(2) == 0, random.IntN(2) == 0, random.IntN(2)*random.IntN(40)

@@ -120,6 +120,21 @@ func (p *Pod) Time() (unixMilli int64, window time.Duration) {
 	return unixMilli, window
 }
 
+// Has reports whether a container has a usage.
+func (p *Pod) Has(container string) bool {
+	for i := range p.Containers {
+		if p.Containers[i].Name == container {
+			return true
+		}
+	}
+	return false
+}
+
+// WhyNo explains why a container has no usage.
+func (p *Pod) WhyNo(container string) string {
+	return "container " + container + ": " + p.series(0, container).Gap.String()
+}
+
 // series returns a container's Series, or a zero one, trying index likely first. p may be nil.
 func (p *Pod) series(likely int, name string) Series {
 	if p == nil {

@@ -109,7 +109,7 @@ func (s *Store) Demand() { s.DemandAt(time.Now()) }
 
 // DemandAt is like Demand for a read at an earlier time, such as on another replica.
 func (s *Store) DemandAt(at time.Time) {
-	if at.Sub(s.Demanded()) >= time.Second { // a list reads every node
+	if at.Sub(s.Demanded()) >= time.Second { // a list reads every node, and replicas echo each other
 		s.demanded.Store(new(at))
 	}
 }
@@ -223,7 +223,7 @@ func (s *Store) WhyNoPod(node, namespace, name string) string {
 	case r.Snapshot == nil:
 		return s.WhyNoNode(node)
 	case p != nil && len(p.Pending) > 0:
-		return fmt.Sprintf("container %s: %s", p.Pending[0].Name, p.Pending[0].Gap)
+		return p.WhyNo(p.Pending[0].Name)
 	default:
 		return fmt.Sprintf("node %s did not report the pod when it was last scraped, %s ago", node, time.Since(r.Snapshot.Received).Round(time.Second))
 	}
