@@ -89,7 +89,7 @@ func measure(ctx context.Context, services, changes int) (first time.Duration, t
 	proxy, err := serviceproxy.New(serviceproxy.Config{
 		Network: network, NodeName: "node", Client: client.CoreV1(),
 		Services: factory.Core().V1().Services(), EndpointSlices: factory.Discovery().V1().EndpointSlices(),
-		OnDamage: func() {}, Report: func([]serviceproxy.Problem) {}, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Report: func([]serviceproxy.Problem) {}, Log: slog.New(slog.NewTextHandler(os.Stderr, nil)),
 	})
 	if err != nil {
 		return 0, nil, err

@@ -24,11 +24,14 @@ import (
 func (c Config) containerdDir() string { return filepath.Join(c.RootDir, "containerd") }
 func (c Config) cniDir() string        { return filepath.Join(c.RootDir, "cni") }
 func (c Config) configFile() string    { return filepath.Join(c.containerdDir(), "config.toml") }
-func (c Config) certsDir() string      { return filepath.Join(c.containerdDir(), "certs.d") }
-func (c Config) logFile() string       { return filepath.Join(c.RootDir, "logs", "containerd.log") }
-func (c Config) socket() string        { return filepath.Join(c.RunDir, "containerd.sock") }
-func (c Config) stateDir() string      { return filepath.Join(c.RunDir, "containerd") }
-func (c Config) runcRoot() string      { return filepath.Join(c.RunDir, "runc") }
+func (c Config) conflistFile() string {
+	return filepath.Join(c.cniDir(), "net.d", "10-holdfast.conflist")
+}
+func (c Config) certsDir() string { return filepath.Join(c.containerdDir(), "certs.d") }
+func (c Config) logFile() string  { return filepath.Join(c.RootDir, "logs", "containerd.log") }
+func (c Config) socket() string   { return filepath.Join(c.RunDir, "containerd.sock") }
+func (c Config) stateDir() string { return filepath.Join(c.RunDir, "containerd") }
+func (c Config) runcRoot() string { return filepath.Join(c.RunDir, "runc") }
 func (c Config) binary(name string) string {
 	return filepath.Join(c.RuntimeDir, name)
 }
@@ -133,6 +136,10 @@ const cniVersion = "1.0.0"
 
 // plugins returns the configuration of each CNI plugin, in the order of ADD.
 func (c Config) plugins(mtu int) []object {
+	ranges, routes := [][]object{{{"subnet": c.Subnet.Masked().String()}}}, []object{{"dst": "0.0.0.0/0"}}
+	if c.SubnetIPv6.IsValid() {
+		ranges, routes = append(ranges, []object{{"subnet": c.SubnetIPv6.String()}}), append(routes, object{"dst": "::/0"})
+	}
 	return []object{
 		{
 			"type":        "bridge",
@@ -141,20 +148,21 @@ func (c Config) plugins(mtu int) []object {
 			"ipMasq":      false,
 			"hairpinMode": true,
 			"mtu":         mtu,
-			"ipam": object{
-				"type":    "host-local",
-				"dataDir": c.leases(),
-				"ranges":  [][]object{{{"subnet": c.Subnet.Masked().String()}}},
-				"routes":  []object{{"dst": "0.0.0.0/0"}},
-			},
+			"ipam":        object{"type": "host-local", "dataDir": c.leases(), "ranges": ranges, "routes": routes},
 		},
-		{
-			"type":         "portmap",
-			"capabilities": object{"portMappings": true},
-			"backend":      "iptables",
-			"snat":         true,
-		},
+		c.portmap(),
 	}
+}
+
+// portmap returns the configuration of the plugin for host ports.
+func (c Config) portmap() object {
+	plugin := object{"type": "portmap", "capabilities": object{"portMappings": true}, "backend": "iptables", "snat": true}
+	if c.SubnetIPv6.IsValid() {
+		// The kernel cannot route packets from ::1 to a pod. Refused there, a client of localhost
+		// tries 127.0.0.1.
+		plugin["conditionsV6"] = []string{"!", "-d", "::1/128"}
+	}
+	return plugin
 }
 
 // write creates the directories and writes the configuration files. hash changes whenever a running
@@ -169,7 +177,7 @@ func (c Config) write() (hash string, err error) {
 	if err != nil {
 		return "", err
 	}
-	mtu, err := podnet.UplinkMTU()
+	mtu, err := podnet.Net{Subnet: c.Subnet, SubnetIPv6: c.SubnetIPv6}.UplinkMTU()
 	if err != nil {
 		return "", err
 	}
@@ -191,8 +199,8 @@ func (c Config) write() (hash string, err error) {
 		}
 	}
 	for path, data := range map[string][]byte{
-		c.configFile(): config,
-		filepath.Join(netDir, "10-holdfast.conflist"): conflist,
+		c.configFile():   config,
+		c.conflistFile(): conflist,
 	} {
 		if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
 			continue // skipping the write and sync keeps a warm start fast

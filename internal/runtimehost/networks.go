@@ -16,6 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 )
 
 // networkState is the pod network state that exists before containerd starts. If containerd is
@@ -47,8 +49,8 @@ func (c Config) networkState() (networkState, error) {
 	return networkState{slices.Compact(leases), empty}, err
 }
 
-// podInterface is containerd's name for a pod's network interface.
-const podInterface = "eth0"
+// podInterface is the name of a pod's network interface.
+const podInterface = podnet.PodInterface
 
 // leased returns the IDs of sandboxes that have an address.
 func (c Config) leased() ([]string, error) {
@@ -63,6 +65,9 @@ func (c Config) leased() ([]string, error) {
 			continue
 		}
 		data, err := os.ReadFile(filepath.Join(dir, name))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // released meanwhile
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -158,25 +163,38 @@ func (h *Host) releaseNetwork(ctx context.Context, id string) error {
 	slices.Reverse(plugins)
 	var errs []error
 	for _, plugin := range plugins {
-		plugin["cniVersion"], plugin["name"] = cniVersion, h.cfg.network()
 		// portmap does nothing without a port. With any port, it removes all rules for the
 		// sandbox's ID.
 		plugin["runtimeConfig"] = object{"portMappings": []object{{"hostPort": 1, "containerPort": 1, "protocol": "tcp"}}}
-		config, err := json.Marshal(plugin)
-		if err != nil {
-			return err
-		}
-		name := plugin["type"].(string)
-		cmd := exec.CommandContext(ctx, h.cfg.binary(filepath.Join("cni", name)))
-		cmd.Env = append(os.Environ(), "CNI_COMMAND=DEL", "CNI_CONTAINERID="+id, "CNI_IFNAME="+podInterface, "CNI_NETNS=", "CNI_PATH="+h.cfg.binary("cni"))
-		cmd.Stdin = bytes.NewReader(config)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			errs = append(errs, fmt.Errorf("%s: release the network of %s: %w: %s", name, id, err, bytes.TrimSpace(out)))
+		if err := h.cfg.runPlugin(ctx, "DEL", plugin, id, ""); err != nil {
+			errs = append(errs, fmt.Errorf("release the network of %s: %w", id, err))
 		}
 	}
-	result := filepath.Join(cniCache, h.cfg.network()+"-"+id+"-"+podInterface)
+	result := h.cfg.attachmentFile(id)
 	if err := os.Remove(result); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+// attachmentFile returns the path of libcni's record of a sandbox.
+func (c Config) attachmentFile(id string) string {
+	return filepath.Join(cniCache, c.network()+"-"+id+"-"+podInterface)
+}
+
+// runPlugin runs one CNI plugin for a sandbox.
+func (c Config) runPlugin(ctx context.Context, command string, plugin object, id, namespace string) error {
+	plugin["cniVersion"], plugin["name"] = cniVersion, c.network()
+	config, err := json.Marshal(plugin)
+	if err != nil {
+		return err
+	}
+	name := plugin["type"].(string)
+	cmd := exec.CommandContext(ctx, c.binary(filepath.Join("cni", name)))
+	cmd.Env = append(os.Environ(), "CNI_COMMAND="+command, "CNI_CONTAINERID="+id, "CNI_IFNAME="+podInterface, "CNI_NETNS="+namespace, "CNI_PATH="+c.binary("cni"))
+	cmd.Stdin = bytes.NewReader(config)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", name, err, bytes.TrimSpace(out))
+	}
+	return nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
 	"github.com/holdfast-dev/holdfast/internal/linux/mounttree"
 )
 
@@ -222,6 +223,9 @@ func (h *Host) Remove(ctx context.Context) (notes []string, err error) {
 	}
 	notes, err = h.net().Remove(ctx)
 	errs = append(errs, err, h.cfg.removeCNICache())
+	if err := hostfirewall.LeaveZone(ctx, h.cfg.Bridge); err != nil {
+		notes = append(notes, fmt.Sprintf("firewalld lists %s until its next reload: %v", h.cfg.Bridge, err))
+	}
 	for _, dir := range []string{h.cfg.containerdDir(), h.cfg.cniDir(), h.cfg.RunDir} {
 		errs = append(errs, mounttree.Remove(dir))
 	}

@@ -14,8 +14,9 @@
 // to go stale.
 //
 // Run supervises containerd until its context is done. For each containerd process it starts four
-// goroutines and waits for them: one waits for the exit, one probes health, one repairs the network
-// and rotates the log, and one reaps orphaned containers and shims.
+// goroutines and waits for them: one waits for the exit, one probes health, one rotates the log, and
+// one reaps orphaned containers and shims. Others, which outlast each containerd, watch the host's
+// network and repair the pods'.
 //
 // Run may be called once. Stop and Remove do not need Run and must not overlap with it. Ready and
 // Endpoint may be called at any time.
@@ -35,7 +36,6 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/registries"
 )
@@ -83,8 +83,10 @@ type Config struct {
 	Bridge string
 	// Subnet is the IPv4 range for pods; see podnet.FreeSubnet.
 	Subnet netip.Prefix
-	// NodePorts returns the TCP ports on the gateway address that pods may reach. It is called from
-	// Run, since they may not be known earlier. Default: none.
+	// SubnetIPv6 is the IPv6 range for pods. Default: none.
+	SubnetIPv6 netip.Prefix
+	// NodePorts returns the TCP ports on the gateway address that pods may reach, the API's first.
+	// It is called from Run, since they may not be known earlier. Default: none.
 	NodePorts func() []int
 	// CgroupParent is the parent cgroup of all pods ("/holdfast-ID"). It is used only to find and
 	// kill remaining processes.
@@ -101,6 +103,8 @@ type Config struct {
 	// ReportProblem, if not nil, receives containerd's current problem whenever it changes, or ""
 	// on recovery. Only Run calls it.
 	ReportProblem func(problem string)
+	// ReportNetwork, if not nil, receives the pod network's problems whenever they change.
+	ReportNetwork func([]NetworkProblem)
 	// Log receives containerd's state changes.
 	Log *slog.Logger
 
@@ -113,6 +117,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.ReportProblem == nil {
 		c.ReportProblem = func(string) {}
+	}
+	if c.ReportNetwork == nil {
+		c.ReportNetwork = func([]NetworkProblem) {}
 	}
 	if c.NodePorts == nil {
 		c.NodePorts = func() []int { return nil }
@@ -140,9 +147,8 @@ func (c Config) validate() error {
 
 // A Host runs the private containerd of one instance.
 type Host struct {
-	cfg    Config
-	ready  chan struct{} // closed by Run
-	repair notify.Signal
+	cfg   Config
+	ready chan struct{} // closed by Run
 	// probeTimeout is how long a running containerd may take to respond. At startup it is then
 	// replaced; later, hungLimit applies.
 	probeTimeout time.Duration
@@ -159,7 +165,6 @@ func New(cfg Config) *Host {
 	return &Host{
 		cfg:          cfg.withDefaults(),
 		ready:        make(chan struct{}),
-		repair:       notify.NewSignal(),
 		probeTimeout: 10 * time.Second,
 		healthPeriod: healthPeriod,
 		hungLimit:    hungLimit,
@@ -172,9 +177,6 @@ func New(cfg Config) *Host {
 // is configured and the pause image is present. It stays closed across restarts of containerd.
 func (h *Host) Ready() <-chan struct{} { return h.ready }
 
-// RepairNetwork makes Run check the pod network without waiting for the next interval.
-func (h *Host) RepairNetwork() { h.repair.Notify() }
-
 // Endpoint returns the address of the CRI socket. It is valid before Run.
 func (h *Host) Endpoint() string { return "unix://" + h.cfg.socket() }
 
@@ -185,6 +187,7 @@ func (h *Host) net() podnet.Net {
 		ID:         h.cfg.InstanceID,
 		Bridge:     h.cfg.Bridge,
 		Subnet:     h.cfg.Subnet,
+		SubnetIPv6: h.cfg.SubnetIPv6,
 		AgentPorts: h.cfg.NodePorts(),
 		SharedDir:  filepath.Join(filepath.Dir(h.cfg.RunDir), "host"),
 	}
@@ -198,6 +201,11 @@ func (h *Host) Run(ctx context.Context) error {
 	if err != nil {
 		return ignoreCancel(ctx, fmt.Errorf("container runtime: %w", err))
 	}
+	stopWatching, err := h.watchNetwork(ctx)
+	if err != nil {
+		return fmt.Errorf("pod network: %w", err)
+	}
+	defer stopWatching()
 	backoff := firstBackoff
 	for early := 0; ; {
 		began := time.Now()
@@ -341,8 +349,7 @@ func (h *Host) makeReady(ctx context.Context, conn *grpc.ClientConn, previous ne
 	return nil
 }
 
-// maintain periodically repairs the pod network, which other software may alter, and rotates the
-// log, until ctx is done.
+// maintain periodically rotates the log until ctx is done.
 func (h *Host) maintain(ctx context.Context) {
 	tick := time.NewTicker(maintenancePeriod)
 	defer tick.Stop()
@@ -351,16 +358,6 @@ func (h *Host) maintain(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-		case <-h.repair:
-		}
-		changed, err := h.net().Ensure(ctx)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			h.cfg.Log.Warn("cannot repair the pod network", "err", err)
-		case changed:
-			h.cfg.Log.Warn("repaired the pod network after another process changed it", "bridge", h.cfg.Bridge)
 		}
 		if err := rotateLog(h.cfg.logFile(), maxLogSize); err != nil {
 			h.cfg.Log.Warn("cannot rotate the container runtime's log", "err", err)

@@ -79,7 +79,7 @@ func (n *node) prepareRuntime() (endpoint string, err error) {
 		return "", err
 	}
 	cfg.NodePorts = n.nodePorts // the ports are bound before anything runs
-	cfg.ReportProblem = n.onRuntimeProblem
+	cfg.ReportProblem, cfg.ReportNetwork = n.onRuntimeProblem, n.networkReporter()
 	cfg.Mirrors, cfg.Proxy = n.cfg.Images.Mirrors, n.cfg.Images.Proxy
 	cfg.Handlers = n.cfg.RuntimeHandlers
 	n.address = n.in.Gateway()

@@ -45,7 +45,7 @@ func (n *node) prepareServices() error {
 	s.proxy, err = serviceproxy.New(serviceproxy.Config{
 		Network:  serviceproxy.Network{ID: n.in.ID, Bridge: n.in.Bridge(), PodSubnet: n.in.Subnet, ServiceRange: n.serviceRange},
 		NodeName: n.cfg.NodeName, Services: services, EndpointSlices: endpointSlices, Client: client.CoreV1(),
-		OnDamage: n.host.RepairNetwork, Report: n.proxyReporter(), Log: n.log.With("part", "serviceproxy"),
+		Report: n.proxyReporter("service proxy"), Log: n.log.With("part", "serviceproxy"),
 	})
 	if err != nil {
 		return err
@@ -113,23 +113,46 @@ func (n *node) errorReporter(reporter, hint string) func(error) {
 	}
 }
 
-// proxyReporter returns a function that shows the proxy's problems, each with the time at which it
-// first appeared.
-func (n *node) proxyReporter() func([]serviceproxy.Problem) {
-	var shown []control.Problem
+// proxyReporter returns a function that shows a Service proxy's problems.
+func (n *node) proxyReporter(reporter string) func([]serviceproxy.Problem) {
+	report := n.problemReporter(reporter)
 	return func(problems []serviceproxy.Problem) {
-		var next []control.Problem
+		var all []control.Problem
 		for _, p := range problems {
-			c := control.Problem{Object: "Node " + n.cfg.NodeName, Message: p.Message, Hint: p.Hint, Since: time.Now()}
+			c := control.Problem{Object: "Node " + n.cfg.NodeName, Message: p.Message, Hint: p.Hint}
 			if p.Service != "" {
 				c.Object = "Service " + p.Service
 			}
-			if i := slices.IndexFunc(shown, func(s control.Problem) bool { return s.Object == c.Object && s.Message == c.Message }); i >= 0 {
-				c.Since = shown[i].Since
-			}
-			next = append(next, c)
+			all = append(all, c)
 		}
-		shown = next
-		n.status.SetProblems("service proxy", next)
+		report(all)
+	}
+}
+
+// networkReporter returns a function that shows the pod network's problems.
+func (n *node) networkReporter() func([]runtimehost.NetworkProblem) {
+	report := n.problemReporter("pod network")
+	return func(problems []runtimehost.NetworkProblem) {
+		var all []control.Problem
+		for _, p := range problems {
+			all = append(all, control.Problem{Object: "Node " + n.cfg.NodeName, Message: p.Message, Hint: p.Hint})
+		}
+		report(all)
+	}
+}
+
+// problemReporter returns a function that shows problems, each with the time at which it first
+// appeared.
+func (n *node) problemReporter(reporter string) func([]control.Problem) {
+	var shown []control.Problem
+	return func(problems []control.Problem) {
+		for i, p := range problems {
+			problems[i].Since = time.Now()
+			if j := slices.IndexFunc(shown, func(s control.Problem) bool { return s.Object == p.Object && s.Message == p.Message }); j >= 0 {
+				problems[i].Since = shown[j].Since
+			}
+		}
+		shown = problems
+		n.status.SetProblems(reporter, problems)
 	}
 }

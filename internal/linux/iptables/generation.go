@@ -18,7 +18,7 @@ type Generation struct {
 	nftables uint32
 	// legacy has the size in bytes of the legacy backend's tables, which have no
 	// counter. It misses a change that keeps the size, but never a flush.
-	legacy [2]uint32
+	legacy [2][2]uint32
 }
 
 // CurrentGeneration returns the fingerprint of the tables. It is the zero value if
@@ -26,14 +26,22 @@ type Generation struct {
 func CurrentGeneration() Generation {
 	g := Generation{nftables: nftablesGeneration()}
 	// Querying a legacy table that is not in use would create it.
-	names, _ := os.ReadFile("/proc/thread-self/net/ip_tables_names")
-	for i, table := range []string{"filter", "nat"} {
-		if slices.Contains(strings.Fields(string(names)), table) {
-			g.legacy[i] = legacySize(table)
+	for i, family := range []struct {
+		names         string
+		domain, level int
+	}{{"ip_tables_names", unix.AF_INET, unix.SOL_IP}, {"ip6_tables_names", unix.AF_INET6, unix.SOL_IPV6}} {
+		names, _ := os.ReadFile("/proc/thread-self/net/" + family.names)
+		for j, table := range []string{"filter", "nat"} {
+			if slices.Contains(strings.Fields(string(names)), table) {
+				g.legacy[i][j] = legacySize(family.domain, family.level, table)
+			}
 		}
 	}
 	return g
 }
+
+// Legacy reports whether a table of the legacy backend is in use.
+func (g Generation) Legacy() bool { return g.legacy != [2][2]uint32{} }
 
 func nftablesGeneration() uint32 {
 	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETGEN, 0)
@@ -51,8 +59,9 @@ func nftablesGeneration() uint32 {
 	return 0
 }
 
-// legacySize queries IPT_SO_GET_INFO; see linux/netfilter_ipv4/ip_tables.h.
-func legacySize(table string) uint32 {
+// legacySize queries IPT_SO_GET_INFO; see linux/netfilter_ipv4/ip_tables.h. IPv6 has
+// the same option and layout.
+func legacySize(domain, level int, table string) uint32 {
 	const getInfo = 64
 	var info struct {
 		name                 [32]byte
@@ -61,13 +70,13 @@ func legacySize(table string) uint32 {
 		entries, size        uint32
 	}
 	copy(info.name[:], table)
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	fd, err := unix.Socket(domain, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return 0
 	}
 	defer func() { _ = unix.Close(fd) }()
 	length := uint32(unsafe.Sizeof(info))
-	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_IP, getInfo, uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&length)), 0)
+	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), uintptr(level), getInfo, uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&length)), 0)
 	if errno != 0 {
 		return 0
 	}

@@ -1,5 +1,6 @@
 // Package iptables runs the host's iptables commands and parses their listings.
-// It works with both the nf_tables and the legacy backend, for IPv4.
+// It works with both the nf_tables and the legacy backend. The functions are for
+// IPv4; a Family has the same methods for either IP version.
 package iptables
 
 import (
@@ -12,23 +13,19 @@ import (
 	"strings"
 )
 
-// Run runs iptables on a table and returns its output.
+// Run is IPv4.Run.
 func Run(ctx context.Context, table string, args ...string) (string, error) {
-	return run(ctx, "iptables", "", append([]string{"-w", "-t", table}, args...)...)
+	return IPv4.Run(ctx, table, args...)
 }
 
-// List returns the content of a table.
-func List(ctx context.Context, table string) (Table, error) {
-	listing, err := Run(ctx, table, "-S")
-	return Parse(listing), err
-}
+// List is IPv4.List.
+func List(ctx context.Context, table string) (Table, error) { return IPv4.List(ctx, table) }
 
-// Restore applies input in the format of iptables-save, one transaction per table.
-// A chain that input declares is emptied first; other chains are left unchanged.
-func Restore(ctx context.Context, input string) error {
-	_, err := run(ctx, "iptables-restore", input, "-w", "--noflush")
-	return err
-}
+// Restore is IPv4.Restore.
+func Restore(ctx context.Context, input string) error { return IPv4.Restore(ctx, input) }
+
+// NFT runs the nft command and returns its output.
+func NFT(ctx context.Context, args ...string) (string, error) { return run(ctx, "nft", "", args...) }
 
 // LoadModule loads a kernel module with modprobe.
 func LoadModule(ctx context.Context, name string) error {
@@ -63,8 +60,11 @@ func lookPath(name string) (string, error) {
 			return candidate, nil
 		}
 	}
-	if strings.HasPrefix(name, "iptables") {
+	switch {
+	case strings.Contains(name, "tables"):
 		err = fmt.Errorf("%w: install it (Debian: apt-get install iptables)", err)
+	case name == "nft":
+		err = fmt.Errorf("%w: install it (Debian: apt-get install nftables)", err)
 	}
 	return "", err
 }

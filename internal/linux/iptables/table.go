@@ -1,6 +1,7 @@
 package iptables
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 )
@@ -27,6 +28,44 @@ func (r Rule) Value(option string) string {
 		return ""
 	}
 	return r.Args[i+1]
+}
+
+// ByChain returns the rules of each user-defined chain, and of each built-in one that has any.
+func (t Table) ByChain() map[string][]Rule {
+	rules := make(map[string][]Rule, len(t.Chains))
+	for _, name := range t.Chains {
+		rules[name] = nil
+	}
+	for _, rule := range t.Rules {
+		rules[rule.Chain] = append(rules[rule.Chain], rule)
+	}
+	return rules
+}
+
+// SameRules reports whether a listed chain holds the rules that were written to it. iptables lists
+// a rule in a form of its own, so only interfaces, addresses, ports and targets are compared.
+func SameRules(written []string, listed []Rule) bool {
+	return slices.EqualFunc(written, listed, func(text string, have Rule) bool {
+		want := Rule{Args: splitArgs(text)}
+		for _, option := range []string{"-j", "-i", "-o", "--dport", "--to-destination"} {
+			if want.Value(option) != have.Value(option) {
+				return false
+			}
+		}
+		return want.network("-s") == have.network("-s") && want.network("-d") == have.network("-d")
+	})
+}
+
+// network returns the argument of an address option, or the zero value if it matches everything.
+func (r Rule) network(option string) netip.Prefix {
+	value := r.Value(option)
+	if addr, err := netip.ParseAddr(value); err == nil {
+		return netip.PrefixFrom(addr, addr.BitLen())
+	}
+	if p, err := netip.ParsePrefix(value); err == nil && p.Bits() > 0 {
+		return p.Masked()
+	}
+	return netip.Prefix{}
 }
 
 // Parse parses the output of iptables -S.

@@ -7,17 +7,22 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
-// HostAddresses returns the sorted IPv4 addresses of the host, and those of them by
+// HostAddresses returns the host's sorted addresses of one family, and those of them by
 // which other hosts reach it. The latter are the addresses of the interfaces with a
 // default route or, without one, of the interfaces that are up and not a bridge.
-func HostAddresses() (all, external []netip.Addr, err error) {
+func HostAddresses(ipv6 bool) (all, external []netip.Addr, err error) {
+	family := netlink.FAMILY_V4
+	if ipv6 {
+		family = netlink.FAMILY_V6
+	}
 	links, err := interfaces()
 	if err != nil {
 		return nil, nil, fmt.Errorf("list interfaces: %w", err)
 	}
-	uplinks, err := uplinks()
+	uplinks, err := uplinks(family)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -28,14 +33,16 @@ func HostAddresses() (all, external []netip.Addr, err error) {
 			}
 		}
 	}
-	addrs, err := addresses(nil)
+	addrs, err := addresses(nil, family)
 	if err != nil {
 		return nil, nil, fmt.Errorf("list addresses: %w", err)
 	}
 	for _, a := range addrs {
-		addr, _ := netip.AddrFromSlice(a.IP.To4())
+		addr, _ := netip.AddrFromSlice(a.IP)
+		addr = addr.Unmap()
 		all = append(all, addr)
-		if addr.IsGlobalUnicast() && slices.Contains(uplinks, a.LinkIndex) {
+		temporary := ipv6 && a.Flags&(unix.IFA_F_TEMPORARY|unix.IFA_F_DEPRECATED) != 0
+		if addr.IsGlobalUnicast() && !temporary && slices.Contains(uplinks, a.LinkIndex) {
 			external = append(external, addr)
 		}
 	}
@@ -44,16 +51,27 @@ func HostAddresses() (all, external []netip.Addr, err error) {
 	return slices.Compact(all), slices.Compact(external), nil
 }
 
+// Uplink returns the name of an interface that has an IPv4 default route, or "".
+func Uplink() string {
+	indexes, _ := uplinks(netlink.FAMILY_V4) // without routes there is no uplink
+	for _, index := range indexes {
+		if link, err := netlink.LinkByIndex(index); err == nil {
+			return link.Attrs().Name
+		}
+	}
+	return ""
+}
+
 // uplinks returns the indexes of the interfaces that have a default route.
-func uplinks() ([]int, error) {
-	routes, err := consistentDump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_V4) })
+func uplinks(family int) ([]int, error) {
+	routes, err := consistentDump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, family) })
 	if err != nil {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
 	var indexes []int
 	for _, r := range routes {
-		if p, ok := prefix(r.Dst); (!ok || p.Bits() == 0) && r.LinkIndex != 0 {
-			indexes = append(indexes, r.LinkIndex)
+		if p, ok := prefix(r.Dst); !ok || p.Bits() == 0 {
+			indexes = append(indexes, nextHops(r)...)
 		}
 	}
 	return indexes, nil

@@ -23,39 +23,49 @@ type HostPorts struct{ Net Net }
 // Check returns an error if the agent or a pod of another network uses one of the ports. listeners
 // describes the host processes that listen on one, which the mapping would make unreachable.
 func (h HostPorts) Check(ctx context.Context, ports []*runtimeapi.PortMapping) (listeners []string, err error) {
-	requested := hostPorts(ports)
-	if len(requested) == 0 {
-		return nil, nil
-	}
-	for _, p := range requested {
+	for _, p := range hostPorts(iptables.IPv4, ports) {
 		if p.protocol == "tcp" && slices.Contains(h.Net.AgentPorts, p.port) {
 			return nil, fmt.Errorf("host %s is used by the node's API server or kubelet: choose another hostPort", p)
 		}
 	}
-	nat, err := iptables.List(ctx, "nat")
-	if err != nil {
-		return nil, err
-	}
-	if err := h.conflicts(mappings(nat), requested); err != nil {
-		return nil, err
-	}
-	return describeListeners(requested)
+	err = h.eachFamily(ctx, ports, func(family iptables.Family, mapped []mapping, requested []hostPort) error {
+		if err := h.conflicts(mapped, requested); err != nil {
+			return err
+		}
+		found, err := describeListeners(requested, family == iptables.IPv6)
+		listeners = append(listeners, found...)
+		return err
+	})
+	slices.Sort(listeners)
+	return slices.Compact(listeners), err
 }
 
 // Confirm repeats Check after a sandbox's ports are mapped. If two networks mapped a port
 // concurrently, the second gets the error.
 func (h HostPorts) Confirm(ctx context.Context, sandbox string, ports []*runtimeapi.PortMapping) error {
-	requested := hostPorts(ports)
-	if len(requested) == 0 {
-		return nil
+	return h.eachFamily(ctx, ports, func(_ iptables.Family, mapped []mapping, requested []hostPort) error {
+		owned := slices.IndexFunc(mapped, func(m mapping) bool { return m.network == h.Net.network() && m.sandbox == sandbox })
+		return h.conflicts(mapped[:max(owned, 0)], requested)
+	})
+}
+
+// eachFamily calls check for each family of the network in which ports request a host port.
+func (h HostPorts) eachFamily(ctx context.Context, ports []*runtimeapi.PortMapping, check func(family iptables.Family, mapped []mapping, requested []hostPort) error) error {
+	for _, subnet := range h.Net.Subnets() {
+		family := iptables.FamilyOf(subnet.Addr())
+		requested := hostPorts(family, ports)
+		if len(requested) == 0 {
+			continue
+		}
+		nat, err := family.List(ctx, "nat")
+		if err != nil {
+			return err
+		}
+		if err := check(family, mappings(nat), requested); err != nil {
+			return err
+		}
 	}
-	nat, err := iptables.List(ctx, "nat")
-	if err != nil {
-		return err
-	}
-	all := mappings(nat)
-	owned := slices.IndexFunc(all, func(m mapping) bool { return m.network == h.Net.network() && m.sandbox == sandbox })
-	return h.conflicts(all[:max(owned, 0)], requested)
+	return nil
 }
 
 // conflicts returns an error for each requested port that another network has mapped.
@@ -75,8 +85,8 @@ func (h HostPorts) conflicts(all []mapping, requested []hostPort) error {
 	return errors.Join(errs...)
 }
 
-// hostPorts returns the IPv4 host ports of CRI port mappings.
-func hostPorts(ports []*runtimeapi.PortMapping) []hostPort {
+// hostPorts returns one family's host ports of CRI port mappings.
+func hostPorts(family iptables.Family, ports []*runtimeapi.PortMapping) []hostPort {
 	var all []hostPort
 	for _, m := range ports {
 		if m.GetHostPort() <= 0 {
@@ -85,11 +95,11 @@ func hostPorts(ports []*runtimeapi.PortMapping) []hostPort {
 		p := hostPort{protocol: strings.ToLower(m.GetProtocol().String()), port: int(m.GetHostPort())}
 		if m.GetHostIp() != "" {
 			addr, err := netip.ParseAddr(m.GetHostIp())
-			if err != nil || !addr.Is4() {
+			if err != nil || iptables.FamilyOf(addr.Unmap()) != family {
 				continue
 			}
 			if !addr.IsUnspecified() {
-				p.addr = addr
+				p.addr = addr.Unmap()
 			}
 		}
 		all = append(all, p)

@@ -24,7 +24,7 @@ func consistentDump[T any](list func() ([]T, error)) (all []T, err error) {
 
 func interfaces() ([]netlink.Link, error) { return consistentDump(netlink.LinkList) }
 
-// addresses returns the IPv4 addresses of link, or of all links if it is nil.
-func addresses(link netlink.Link) ([]netlink.Addr, error) {
-	return consistentDump(func() ([]netlink.Addr, error) { return netlink.AddrList(link, netlink.FAMILY_V4) })
+// addresses returns one family's addresses of link, or of all links if it is nil.
+func addresses(link netlink.Link, family int) ([]netlink.Addr, error) {
+	return consistentDump(func() ([]netlink.Addr, error) { return netlink.AddrList(link, family) })
 }

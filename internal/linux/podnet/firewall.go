@@ -2,7 +2,9 @@ package podnet
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -16,18 +18,23 @@ type chain struct {
 	rules       []string // in the syntax of iptables
 }
 
-// chains returns the desired chains. They span two tables because only nat can masquerade and only
-// filter can accept.
-func (n Net) chains() []chain {
-	subnet := n.Subnet.Masked()
+// chains returns the desired chains for one of the subnets. They span two tables because only nat
+// can masquerade and only filter can accept.
+func (n Net) chains(subnet netip.Prefix) []chain {
 	var input []string
-	for _, port := range n.AgentPorts {
-		input = append(input, fmt.Sprintf("-i %s -d %s/32 -p tcp -m tcp --dport %d -j ACCEPT", n.Bridge, n.Gateway(), port))
+	multicast := "224.0.0.0/4"
+	if subnet.Addr().Is6() {
+		multicast = "ff00::/8"
+		input = append(input, "-i "+n.Bridge+" -p ipv6-icmp -j ACCEPT") // neighbour discovery
+	} else {
+		for _, port := range n.AgentPorts {
+			input = append(input, fmt.Sprintf("-i %s -d %s/32 -p tcp -m tcp --dport %d -j ACCEPT", n.Bridge, n.Gateway(), port))
+		}
 	}
 	return []chain{
 		{
 			table: "filter", name: chainPrefix + n.ID + "-IN", parent: "INPUT",
-			// A host firewall (ufw, firewalld) would drop these. The host's other ports remain
+			// A host firewall such as ufw would drop these. The host's other ports remain
 			// subject to it.
 			rules: input,
 		},
@@ -44,7 +51,7 @@ func (n Net) chains() []chain {
 			// Outside networks have no route back to pods. Multicast and traffic between pods must
 			// keep their source address.
 			rules: []string{
-				fmt.Sprintf("-s %s -d 224.0.0.0/4 -j RETURN", subnet),
+				fmt.Sprintf("-s %s -d %s -j RETURN", subnet, multicast),
 				fmt.Sprintf("-s %s ! -d %s -j MASQUERADE", subnet, subnet),
 			},
 		},
@@ -67,75 +74,76 @@ func (c chain) restoreInput() string {
 	return b.String()
 }
 
-func (n Net) ensureFirewall(ctx context.Context) (changed bool, err error) {
-	if err := n.recordHostPortChains(ctx); err != nil {
-		return false, err
-	}
-	for _, c := range n.chains() {
-		if !c.complete(ctx) {
-			changed = true
-			if err := iptables.Restore(ctx, c.restoreInput()); err != nil {
-				return true, err
-			}
-		}
-		if has(ctx, c.table, c.parent, "-j "+c.name) {
-			continue
-		}
-		changed = true
-		if err := run(ctx, c.table, "-I "+c.parent+" 1 -j "+c.name); err != nil {
-			return true, err
+// jumps counts the rules of table that lead from c's parent to c.
+func (c chain) jumps(table iptables.Table) (count int) {
+	for _, rule := range table.Rules {
+		if rule.Chain == c.parent && slices.Equal(rule.Args, []string{"-j", c.name}) {
+			count++
 		}
 	}
-	return changed, nil
+	return count
 }
 
-// complete reports whether the chain exists and has every rule.
-func (c chain) complete(ctx context.Context) bool {
-	if len(c.rules) == 0 {
-		return run(ctx, c.table, "-S "+c.name) == nil
-	}
-	for _, r := range c.rules {
-		if !has(ctx, c.table, c.name, r) {
-			return false
-		}
-	}
-	return true
+func listTables(ctx context.Context, family iptables.Family) (map[string]iptables.Table, error) {
+	filter, errFilter := family.List(ctx, "filter")
+	nat, errNAT := family.List(ctx, "nat")
+	return map[string]iptables.Table{"filter": filter, "nat": nat}, errors.Join(errFilter, errNAT)
 }
 
-// removeFirewall removes n's chains and reports whether another instance's remain. The last
-// instance also removes the host port chains, unless they predate the first.
-func (n Net) removeFirewall(ctx context.Context) (others bool, err error) {
-	for _, c := range n.chains() {
-		for has(ctx, c.table, c.parent, "-j "+c.name) { // two racing agents may each have added one
-			if err := run(ctx, c.table, "-D "+c.parent+" -j "+c.name); err != nil {
-				return false, err
-			}
-		}
-		table, err := iptables.List(ctx, c.table)
-		if err != nil {
-			return false, err
-		}
-		if !slices.Contains(table.Chains, c.name) {
-			continue
-		}
-		if err := run(ctx, c.table, "-F "+c.name); err != nil {
-			return false, err
-		}
-		if err := run(ctx, c.table, "-X "+c.name); err != nil {
-			return false, err
-		}
-	}
-	if err := n.removeMappings(ctx); err != nil {
+func (n Net) ensureFirewall(ctx context.Context, subnet netip.Prefix) (changed bool, err error) {
+	family := iptables.FamilyOf(subnet.Addr())
+	tables, err := listTables(ctx, family)
+	if err != nil {
 		return false, err
 	}
-	filter, err := iptables.List(ctx, "filter")
+	if err := n.recordHostPortChains(family, tables["nat"]); err != nil {
+		return false, err
+	}
+	var input strings.Builder
+	for _, c := range n.chains(subnet) {
+		table := tables[c.table]
+		if rules, ok := table.ByChain()[c.name]; !ok || !iptables.SameRules(c.rules, rules) {
+			input.WriteString(c.restoreInput())
+		}
+		if c.jumps(table) == 0 {
+			fmt.Fprintf(&input, "*%s\n-I %s 1 -j %s\nCOMMIT\n", c.table, c.parent, c.name)
+		}
+	}
+	if input.Len() == 0 {
+		return false, nil
+	}
+	return true, family.Restore(ctx, input.String())
+}
+
+// removeFirewall removes n's chains of one family and reports whether another instance's remain.
+// The last instance also removes the host port chains, unless they predate the first.
+func (n Net) removeFirewall(ctx context.Context, subnet netip.Prefix) (others bool, err error) {
+	family := iptables.FamilyOf(subnet.Addr())
+	tables, err := listTables(ctx, family)
+	if err != nil {
+		return false, err
+	}
+	for _, c := range n.chains(subnet) {
+		if !slices.Contains(tables[c.table].Chains, c.name) {
+			continue
+		}
+		// Two racing agents may each have added a jump.
+		jumps := strings.Repeat("-D "+c.parent+" -j "+c.name+"\n", c.jumps(tables[c.table]))
+		if err := family.Restore(ctx, fmt.Sprintf("*%s\n:%s - [0:0]\n%s-X %[2]s\nCOMMIT\n", c.table, c.name, jumps)); err != nil {
+			return false, err
+		}
+	}
+	if err := n.removeMappings(ctx, family, tables["nat"], nil); err != nil {
+		return false, err
+	}
+	filter, err := family.List(ctx, "filter")
 	if err != nil {
 		return false, err
 	}
 	if hasInstance(filter) {
 		return true, nil
 	}
-	return false, n.removeHostPortChains(ctx)
+	return false, n.removeHostPortChains(ctx, family)
 }
 
 // hasInstance reports whether the filter table has the chain of any instance.
@@ -143,16 +151,4 @@ func hasInstance(filter iptables.Table) bool {
 	return slices.ContainsFunc(filter.Chains, func(name string) bool {
 		return strings.HasPrefix(name, chainPrefix) && strings.HasSuffix(name, forwardSuffix)
 	})
-}
-
-// has reports whether chain contains rule. iptables fails alike for a missing chain
-// and a missing rule; any other error surfaces when the rule is added.
-func has(ctx context.Context, table, chain, rule string) bool {
-	return run(ctx, table, "-C "+chain+" "+rule) == nil
-}
-
-// run runs an iptables command whose arguments contain no spaces.
-func run(ctx context.Context, table, command string) error {
-	_, err := iptables.Run(ctx, table, strings.Fields(command)...)
-	return err
 }

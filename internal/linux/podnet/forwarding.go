@@ -20,7 +20,7 @@ func (n Net) ensureForwarding() (changed bool, err error) {
 		return false, nil
 	}
 	// Write the marker first, so that a crash cannot lose the original value.
-	if err := n.mark(forwardingWasOff); err != nil {
+	if err := n.mark(forwardingWasOff, nil); err != nil {
 		return false, err
 	}
 	return true, os.WriteFile(forwardingFile, []byte("1"), 0o644)

@@ -13,11 +13,18 @@ import (
 
 // hostPortChains are the nat chains that the CNI portmap plugin creates for the first hostPort. All
 // users of the plugin on the host share them, and it never removes them.
-var hostPortChains = []string{"CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-SETMARK", "CNI-HOSTPORT-MASQ"}
+var hostPortChains = []string{dnatChain, markChain, masqueradeChain}
+
+const (
+	dnatChain       = "CNI-HOSTPORT-DNAT"
+	markChain       = "CNI-HOSTPORT-SETMARK"
+	masqueradeChain = "CNI-HOSTPORT-MASQ"
+)
 
 // Marker files in SharedDir.
 const (
 	forwardingWasOff     = "ip-forward-was-off"
+	ipv6ForwardingWasOff = "ipv6-forwarding-was-off"
 	hostPortsWereAbsent  = "hostport-chains-were-absent"
 	hostPortsWerePresent = "hostport-chains-were-there"
 )
@@ -38,12 +45,12 @@ func (n Net) marked(name string) (bool, error) {
 	return err == nil, err
 }
 
-func (n Net) mark(name string) error {
+func (n Net) mark(name string, content []byte) error {
 	path := n.marker(name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(path, nil, 0o644)
+	return os.WriteFile(path, content, 0o644)
 }
 
 func (n Net) unmark(name string) error {
@@ -54,42 +61,48 @@ func (n Net) unmark(name string) error {
 	return err
 }
 
+// hostPortMarkers returns the names of a family's markers.
+func hostPortMarkers(family iptables.Family) (absent, present string) {
+	if family == iptables.IPv6 {
+		return "ipv6-" + hostPortsWereAbsent, "ipv6-" + hostPortsWerePresent
+	}
+	return hostPortsWereAbsent, hostPortsWerePresent
+}
+
 // recordHostPortChains records, once per boot, whether the host port chains predate Holdfast.
-func (n Net) recordHostPortChains(ctx context.Context) error {
-	for _, name := range []string{hostPortsWereAbsent, hostPortsWerePresent} {
+func (n Net) recordHostPortChains(family iptables.Family, nat iptables.Table) error {
+	absent, present := hostPortMarkers(family)
+	for _, name := range []string{absent, present} {
 		if done, err := n.marked(name); done || err != nil {
 			return err
 		}
 	}
-	nat, err := iptables.List(ctx, "nat")
-	if err != nil {
-		return err
+	if slices.Contains(nat.Chains, dnatChain) {
+		return n.mark(present, nil)
 	}
-	if slices.Contains(nat.Chains, hostPortChains[0]) {
-		return n.mark(hostPortsWerePresent)
-	}
-	return n.mark(hostPortsWereAbsent)
+	return n.mark(absent, nil)
 }
 
 // removeHostPortChains removes the host port chains unless they predate Holdfast or still hold a
 // mapping.
-func (n Net) removeHostPortChains(ctx context.Context) error {
-	owned, err := n.marked(hostPortsWereAbsent)
+func (n Net) removeHostPortChains(ctx context.Context, family iptables.Family) error {
+	absent, present := hostPortMarkers(family)
+	owned, err := n.marked(absent)
 	if err != nil {
 		return err
 	}
 	if owned {
-		nat, err := iptables.List(ctx, "nat")
+		nat, err := family.List(ctx, "nat")
 		if err != nil {
 			return err
 		}
 		for _, args := range removals(nat) {
-			if _, err := iptables.Run(ctx, "nat", args...); err != nil {
+			if _, err := family.Run(ctx, "nat", args...); err != nil {
 				return err
 			}
 		}
 	}
-	return errors.Join(n.unmark(hostPortsWereAbsent), n.unmark(hostPortsWerePresent))
+	return errors.Join(n.unmark(absent), n.unmark(present))
 }
 
 // removals returns the commands that remove the host port chains from the nat
@@ -97,7 +110,7 @@ func (n Net) removeHostPortChains(ctx context.Context) error {
 func removals(nat iptables.Table) [][]string {
 	var commands [][]string
 	for _, rule := range nat.Rules {
-		if rule.Chain == hostPortChains[0] {
+		if rule.Chain == dnatChain {
 			return nil
 		}
 		if !slices.Contains(hostPortChains, rule.Chain) && slices.Contains(hostPortChains, rule.Value("-j")) {

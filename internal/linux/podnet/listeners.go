@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// A Listener is a socket of the host that accepts IPv4 traffic from any peer.
+// A Listener is a socket of the host that accepts traffic from any peer.
 type Listener struct {
 	// Addr is the zero value for a socket that is bound to every address.
 	Addr  netip.Addr
@@ -25,14 +25,18 @@ type Listener struct {
 // for an unconnected UDP socket.
 var listenState = map[string]string{"tcp": "0A", "udp": "07"}
 
-// Listeners returns the host's listeners of "tcp" or "udp", and none for other
-// protocols.
-func Listeners(protocol string) ([]Listener, error) {
+// Listeners returns the host's listeners of "tcp" or "udp" for one IP family, and
+// none for other protocols.
+func Listeners(protocol string, ipv6 bool) ([]Listener, error) {
 	if listenState[protocol] == "" {
 		return nil, nil
 	}
 	var all []Listener
-	for _, file := range []string{protocol, protocol + "6"} {
+	files := []string{protocol, protocol + "6"}
+	if ipv6 {
+		files = files[1:]
+	}
+	for _, file := range files {
 		data, err := os.ReadFile("/proc/thread-self/net/" + file)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // no IPv6
@@ -40,20 +44,20 @@ func Listeners(protocol string) ([]Listener, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, parseListeners(protocol, string(data))...)
+		all = append(all, parseListeners(protocol, string(data), ipv6)...)
 	}
 	return all, nil
 }
 
 // describeListeners returns a description of each process that listens on one of
 // the ports.
-func describeListeners(ports []hostPort) ([]string, error) {
+func describeListeners(ports []hostPort, ipv6 bool) ([]string, error) {
 	var found []string
 	for _, protocol := range []string{"tcp", "udp"} {
 		if !slices.ContainsFunc(ports, func(p hostPort) bool { return p.protocol == protocol }) {
 			continue
 		}
-		listeners, err := Listeners(protocol)
+		listeners, err := Listeners(protocol, ipv6)
 		if err != nil {
 			return nil, err
 		}
@@ -72,8 +76,8 @@ func describeListeners(ports []hostPort) ([]string, error) {
 }
 
 // parseListeners parses a socket table of /proc/net; see proc(5). An IPv6 socket
-// counts only if it is bound to every address, since it then accepts IPv4 too.
-func parseListeners(protocol, table string) []Listener {
+// that is bound to every address counts for both families.
+func parseListeners(protocol, table string, ipv6 bool) []Listener {
 	var all []Listener
 	for line := range strings.Lines(table) {
 		fields := strings.Fields(line)
@@ -83,7 +87,7 @@ func parseListeners(protocol, table string) []Listener {
 		host, port, ok := strings.Cut(fields[1], ":")
 		number, err := strconv.ParseUint(port, 16, 16)
 		addr, okAddr := kernelAddr(host)
-		if !ok || err != nil || !okAddr || addr.Is6() && !addr.IsUnspecified() {
+		if !ok || err != nil || !okAddr || addr.Is6() != ipv6 && !addr.IsUnspecified() {
 			continue
 		}
 		l := Listener{Port: int(number), inode: fields[9]}

@@ -48,7 +48,7 @@ type jump struct {
 func jumps(nat iptables.Table) []jump {
 	var all []jump
 	for _, rule := range nat.Rules {
-		if rule.Chain != hostPortChains[0] {
+		if rule.Chain != dnatChain {
 			continue
 		}
 		j := jump{rule: rule, chain: rule.Value("-j")}
@@ -93,19 +93,15 @@ func mappings(nat iptables.Table) []mapping {
 // rules.
 func (n Net) network() string { return "holdfast-" + n.ID }
 
-// removeMappings removes the remaining host ports of n's pods. The plugin removes those of a
-// stopped pod, but not of a killed one.
-func (n Net) removeMappings(ctx context.Context) error {
-	nat, err := iptables.List(ctx, "nat")
-	if err != nil {
-		return err
-	}
+// removeMappings removes the host ports of n's pods, except those of retained. The plugin removes
+// those of a stopped pod, but not of a killed one.
+func (n Net) removeMappings(ctx context.Context, family iptables.Family, nat iptables.Table, retained []Sandbox) error {
 	var chains []string
 	for _, j := range jumps(nat) {
-		if j.network != n.network() {
+		if j.network != n.network() || slices.ContainsFunc(retained, func(s Sandbox) bool { return s.ID == j.sandbox }) {
 			continue
 		}
-		if _, err := iptables.Run(ctx, "nat", append([]string{"-D", j.rule.Chain}, j.rule.Args...)...); err != nil {
+		if _, err := family.Run(ctx, "nat", append([]string{"-D", j.rule.Chain}, j.rule.Args...)...); err != nil {
 			return err
 		}
 		if !slices.Contains(chains, j.chain) {
@@ -114,7 +110,7 @@ func (n Net) removeMappings(ctx context.Context) error {
 	}
 	for _, c := range chains {
 		for _, command := range []string{"-F", "-X"} {
-			if _, err := iptables.Run(ctx, "nat", command, c); err != nil {
+			if _, err := family.Run(ctx, "nat", command, c); err != nil {
 				return fmt.Errorf("remove host port chain: %w", err)
 			}
 		}

@@ -137,7 +137,7 @@ func TestDescribeListeners(t *testing.T) {
 		{"UDP of another address", hostPort{"udp", netip.MustParseAddr("192.0.2.1"), udpPort}, false},
 		{"another protocol", hostPort{protocol: "sctp", port: tcpPort}, false},
 	} {
-		got, err := describeListeners([]hostPort{tc.port})
+		got, err := describeListeners([]hostPort{tc.port}, false)
 		if err != nil || (len(got) == 1) != tc.want {
 			t.Errorf("%s: got %v, %v; want %v", tc.name, got, err, tc.want)
 			continue
@@ -152,7 +152,7 @@ func TestUplinkMTU(t *testing.T) {
 	enterNewNamespace(t)
 	want := func(when string, want int) {
 		t.Helper()
-		if got, err := UplinkMTU(); err != nil || got != want {
+		if got, err := (Net{}).UplinkMTU(); err != nil || got != want {
 			t.Errorf("%s: got %d, %v; want %d", when, got, err, want)
 		}
 	}
@@ -191,7 +191,7 @@ func FuzzListeners(f *testing.F) {
 	f.Add("tcp", "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 12345 1\n")
 	f.Add("udp", "   0: 00000000000000000000000000000000:0035 00:0 07 0 0 0 0 0 7 1\n")
 	f.Fuzz(func(t *testing.T, protocol, table string) {
-		for _, l := range parseListeners(protocol, table) {
+		for _, l := range parseListeners(protocol, table, false) {
 			if l.Port < 0 || l.Port > 65535 {
 				t.Errorf("port %d", l.Port)
 			}

@@ -1,6 +1,6 @@
 // Package podnet creates and removes the host side of one instance's pod network: a bridge with the
-// gateway address, three firewall chains with one jump each, and IP forwarding. It also reports the
-// host's subnets, addresses and listening sockets.
+// gateway address, three firewall chains with one jump each, and IP forwarding, for IPv4 and
+// optionally IPv6. It also reports the host's subnets, addresses and listening sockets.
 //
 // It uses netlink and the iptables command. Marker files in SharedDir record whether forwarding was
 // disabled and whether the host port chains were absent before the first instance started. Like the
@@ -17,9 +17,12 @@ import (
 	"net"
 	"net/netip"
 	"regexp"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // A Net is the pod network of one instance.
@@ -30,6 +33,8 @@ type Net struct {
 	Bridge string
 	// Subnet is the pods' IPv4 subnet. Its first address is the gateway.
 	Subnet netip.Prefix
+	// SubnetIPv6 is the pods' IPv6 subnet, or the zero value for none.
+	SubnetIPv6 netip.Prefix
 	// AgentPorts are the TCP ports on the gateway address that pods can reach despite a host
 	// firewall. Remove ignores them.
 	AgentPorts []int
@@ -39,7 +44,15 @@ type Net struct {
 
 // Gateway returns the node's address on the bridge: the first of the subnet, which host-local IPAM
 // reserves.
-func (n Net) Gateway() netip.Addr { return n.Subnet.Masked().Addr().Next() }
+func (n Net) Gateway() netip.Addr { return gateway(n.Subnet) }
+
+// Subnets returns the IPv4 subnet, followed by the IPv6 subnet if there is one.
+func (n Net) Subnets() []netip.Prefix {
+	if n.SubnetIPv6.IsValid() {
+		return []netip.Prefix{n.Subnet.Masked(), n.SubnetIPv6.Masked()}
+	}
+	return []netip.Prefix{n.Subnet.Masked()}
+}
 
 var validID = regexp.MustCompile(`^[A-Za-z0-9-]{1,12}$`)
 
@@ -70,11 +83,20 @@ func (n Net) Ensure(ctx context.Context) (changed bool, err error) {
 	if err != nil {
 		return bridge, fmt.Errorf("enable IP forwarding: %w", err)
 	}
-	firewall, err := n.ensureFirewall(ctx)
-	if err != nil {
-		return bridge || forwarding, fmt.Errorf("firewall: %w", err)
+	changed = bridge || forwarding
+	if n.SubnetIPv6.IsValid() {
+		forwarding, err := n.ensureIPv6Forwarding()
+		if changed = changed || forwarding; err != nil {
+			return changed, fmt.Errorf("enable IPv6 forwarding: %w", err)
+		}
 	}
-	return bridge || forwarding || firewall, nil
+	for _, subnet := range n.Subnets() {
+		firewall, err := n.ensureFirewall(ctx, subnet)
+		if changed = changed || firewall; err != nil {
+			return changed, fmt.Errorf("firewall: %w", err)
+		}
+	}
+	return changed, nil
 }
 
 // Remove undoes Ensure. It continues after an error and returns all errors. notes explain what was
@@ -87,12 +109,23 @@ func (n Net) Remove(ctx context.Context) (notes []string, err error) {
 	if err := removeBridge(n.Bridge); err != nil {
 		errs = append(errs, fmt.Errorf("remove bridge %s: %w", n.Bridge, err))
 	}
-	others, err := n.removeFirewall(ctx)
+	for _, subnet := range n.Subnets() {
+		if err := removeRule(subnet); err != nil {
+			errs = append(errs, fmt.Errorf("remove the routing rule for %s: %w", subnet, err))
+		}
+	}
+	if n.SubnetIPv6.IsValid() {
+		note, err := n.RemoveIPv6(ctx)
+		if errs = append(errs, err); note != "" {
+			notes = append(notes, note)
+		}
+	}
+	others, err := n.removeFirewall(ctx, n.Subnet)
 	if err != nil {
-		return nil, errors.Join(append(errs, fmt.Errorf("remove firewall chains: %w", err))...)
+		return notes, errors.Join(append(errs, fmt.Errorf("remove firewall chains: %w", err))...)
 	}
 	if others {
-		return []string{"IP forwarding stays on: another Holdfast instance uses it"}, errors.Join(errs...)
+		return append(notes, "IP forwarding stays on: another Holdfast instance uses it"), errors.Join(errs...)
 	}
 	note, err := n.restoreForwarding()
 	if err != nil {
@@ -102,6 +135,22 @@ func (n Net) Remove(ctx context.Context) (notes []string, err error) {
 		notes = append(notes, note)
 	}
 	return notes, errors.Join(errs...)
+}
+
+// RemoveIPv6 removes the IPv6 chains and restores IPv6 forwarding, for a network that no longer
+// needs them. note explains what was deliberately left in place.
+func (n Net) RemoveIPv6(ctx context.Context) (note string, err error) {
+	if !iptables.IPv6.Usable(ctx) {
+		return n.restoreIPv6Forwarding() // Ensure failed before it created a chain
+	}
+	others, err := n.removeFirewall(ctx, n.SubnetIPv6)
+	if err == nil && !others {
+		note, err = n.restoreIPv6Forwarding()
+	}
+	if err != nil {
+		return note, fmt.Errorf("remove the IPv6 pod network: %w", err)
+	}
+	return note, nil
 }
 
 // ensureBridge creates the bridge before the first pod does, because the API server listens on its
@@ -130,48 +179,64 @@ func (n Net) ensureBridge() (changed bool, err error) {
 			return true, fmt.Errorf("set the MAC address: %w", err)
 		}
 	}
-	addressed, err := n.ensureAddress(link)
-	if err != nil {
+	addressed, err := n.ensureAddresses(link)
+	if changed = changed || addressed; err != nil {
 		return changed, err
 	}
-	changed = changed || addressed
 	if link.Attrs().Flags&net.FlagUp == 0 {
 		changed = true
-		err = netlink.LinkSetUp(link)
+		if err := netlink.LinkSetUp(link); err != nil {
+			return true, err
+		}
 	}
-	return changed, err
+	for _, subnet := range n.Subnets() {
+		routed, err := ensureRouting(link, subnet)
+		if changed = changed || routed; err != nil {
+			return changed, fmt.Errorf("add a routing rule for %s: %w", subnet, err)
+		}
+	}
+	return changed, nil
 }
 
-// ensureAddress assigns the gateway address and removes those of earlier subnets: the CNI plugin
-// rejects a bridge that has several.
-func (n Net) ensureAddress(link netlink.Link) (changed bool, err error) {
-	want := netip.PrefixFrom(n.Gateway(), n.Subnet.Bits())
-	have, err := addresses(link)
+// ensureAddresses assigns the gateway addresses and removes those of earlier subnets: the CNI
+// plugin rejects a bridge that has several of one family.
+func (n Net) ensureAddresses(link netlink.Link) (changed bool, err error) {
+	var missing []netip.Prefix
+	for _, subnet := range n.Subnets() {
+		missing = append(missing, netip.PrefixFrom(gateway(subnet), subnet.Bits()))
+	}
+	have, err := addresses(link, netlink.FAMILY_ALL)
 	if err != nil {
 		return false, err
 	}
-	found := false
 	for _, a := range have {
-		if a.IPNet.String() == want.String() {
-			found = true
+		if i := slices.IndexFunc(missing, func(p netip.Prefix) bool { return p.String() == a.IPNet.String() }); i >= 0 {
+			missing = slices.Delete(missing, i, i+1)
+			continue
+		}
+		if a.IP.IsLinkLocalUnicast() {
 			continue
 		}
 		changed = true
-		if err := netlink.AddrDel(link, &a); err != nil {
+		earlier, _ := prefix(a.IPNet)
+		if err := errors.Join(removeRule(earlier), netlink.AddrDel(link, &a)); err != nil {
 			return true, fmt.Errorf("remove address %s: %w", a.IPNet, err)
 		}
 	}
-	if found {
-		return changed, nil
+	for _, p := range missing {
+		addr := &netlink.Addr{IPNet: ipNet(p)}
+		if p.Addr().Is6() {
+			addr.Flags = unix.IFA_F_NODAD // usable at once, also on a bridge without ports
+			if err := errors.Join(writeIPv6Conf(n.Bridge, "accept_ra", "0"), writeIPv6Conf(n.Bridge, "accept_dad", "0"), writeIPv6Conf(n.Bridge, "disable_ipv6", "0")); err != nil {
+				return changed, err
+			}
+		}
+		if err := netlink.AddrAdd(link, addr); err != nil {
+			return changed, fmt.Errorf("add address %s: %w", p, err)
+		}
+		changed = true
 	}
-	addr, err := netlink.ParseAddr(want.String())
-	if err != nil {
-		return changed, err
-	}
-	if err := netlink.AddrAdd(link, addr); err != nil {
-		return changed, fmt.Errorf("add address %s: %w", want, err)
-	}
-	return true, nil
+	return changed, nil
 }
 
 func removeBridge(name string) error {

@@ -1,6 +1,7 @@
 package podnet
 
 import (
+	"context"
 	"errors"
 	"net/netip"
 	"os"
@@ -117,7 +118,7 @@ func TestCheckSubnet(t *testing.T) {
 func TestChains(t *testing.T) {
 	n := Net{ID: "abcdef012345", Bridge: "hf-abcdef012345", Subnet: netip.MustParsePrefix("10.77.3.0/24"), AgentPorts: []int{6443, 10250}}
 	var got strings.Builder
-	for _, c := range n.chains() {
+	for _, c := range n.chains(n.Subnet) {
 		if len(c.name) > 28 {
 			t.Errorf("chain %s has %d bytes, more than iptables takes", c.name, len(c.name))
 		}
@@ -253,13 +254,13 @@ func TestEnsureAndRemove(t *testing.T) {
 	ensured := state()
 
 	// Ensure restores what another process removed.
-	for _, c := range n.chains() {
+	for _, c := range n.chains(n.Subnet) {
 		if err := run(t.Context(), c.table, "-D "+c.parent+" -j "+c.name); err != nil {
 			t.Fatal(err)
 		}
 	}
 	ensure(true)
-	if err := run(t.Context(), "nat", "-F "+n.chains()[2].name); err != nil {
+	if err := run(t.Context(), "nat", "-F "+n.chains(n.Subnet)[2].name); err != nil {
 		t.Fatal(err)
 	}
 	ensure(true)
@@ -394,6 +395,12 @@ func TestExistingHostPortChainsAreRetained(t *testing.T) {
 			}
 		})
 	}
+}
+
+// run runs an iptables command whose arguments contain no spaces.
+func run(ctx context.Context, table, command string) error {
+	_, err := iptables.Run(ctx, table, strings.Fields(command)...)
+	return err
 }
 
 func errorText(err error) string {

@@ -83,8 +83,7 @@ func (c Choice) Choose() (netip.Prefix, error) {
 	if !c.Current.IsValid() {
 		return FreeSubnet(used)
 	}
-	narrow := slices.DeleteFunc(slices.Clone(c.Routes), func(u Used) bool { return u.Prefix.Bits() < c.Current.Bits() })
-	u, ok := overlapping(c.Current, narrow)
+	u, ok := overlapping(c.Current, within(c.Routes, c.Current))
 	switch {
 	case !ok || c.Running:
 		return c.Current, nil
@@ -109,11 +108,11 @@ func candidates() iter.Seq[netip.Prefix] {
 	}
 }
 
-// minRouteBits excludes default routes, including the pair of /1 routes by which a
-// VPN overrides one.
-const minRouteBits = 2
+// minRouteBits separates networks from default routes. No private network is wider, while VPNs
+// override a default route with two /1 routes, or more of them around the private ranges.
+const minRouteBits = 8
 
-// UsedSubnets returns the IPv4 networks in which the host has an address or to which any routing
+// UsedSubnets returns the networks in which the host has an address or to which any routing
 // table has a route. It omits default routes and the interface except, which may be empty.
 func UsedSubnets(except string) ([]Used, error) {
 	links, err := interfaces()
@@ -124,13 +123,11 @@ func UsedSubnets(except string) ([]Used, error) {
 	for _, l := range links {
 		names[l.Attrs().Index] = l.Attrs().Name
 	}
-	routes, err := consistentDump(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
-	})
+	routes, err := allRoutes(netlink.FAMILY_ALL)
 	if err != nil {
-		return nil, fmt.Errorf("list routes: %w", err)
+		return nil, err
 	}
-	addrs, err := addresses(nil)
+	addrs, err := addresses(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -147,7 +144,10 @@ func UsedSubnets(except string) ([]Used, error) {
 		used = append(used, Used{p, by})
 	}
 	for _, r := range routes {
-		add(r.Dst, r.LinkIndex)
+		// A VPN exempts local networks with throw routes.
+		if r.Type != unix.RTN_THROW {
+			add(r.Dst, r.LinkIndex)
+		}
 	}
 	for _, a := range addrs {
 		add(a.IPNet, a.LinkIndex)

@@ -11,7 +11,7 @@ import (
 // checks run in this order, hard requirements first.
 var checks = []func(Host) Finding{
 	root, privileges, oomScores, programs, endpoint, network, controllers, storage, inodes, overlay,
-	clock, clockService, forwarding, iptables, forwardPolicy, bridge, seccomp, appArmor, userNamespaces,
+	clock, clockService, forwarding, iptables, forwardPolicy, hostFirewall, bridge, seccomp, appArmor, userNamespaces,
 	memorySize, swap, inotify, pids, openFileLimit, dns, otherRuntimes,
 }
 

@@ -29,7 +29,8 @@ type Host struct {
 
 	Forwarding    string // /proc/sys/net/ipv4/ip_forward
 	Iptables      Program
-	ForwardPolicy string   // of the FORWARD chain: ACCEPT or DROP
+	ForwardPolicy string // of the FORWARD chain: ACCEPT or DROP
+	Firewall      Firewall
 	Neighbours    []string // processes that may compete for ports or firewall rules: "dockerd (PID 12)"
 
 	Filesystems      string
@@ -114,6 +115,9 @@ func Read(ctx context.Context, cfg Config, now time.Time) Host {
 	}
 	h.Forwarding = strings.TrimSpace(text("/proc/sys/net/ipv4/ip_forward"))
 	h.Iptables, h.ForwardPolicy = firewall(ctx)
+	if cfg.Endpoint == "" {
+		h.Firewall = readFirewall(ctx, cfg)
+	}
 	h.Neighbours = neighbours(cfg.Root)
 	h.Filesystems = text("/proc/filesystems")
 	h.Modules = modules()

@@ -60,7 +60,11 @@ func bind(ports []*servicePort, host *hostState, gateway netip.Addr) (bindings [
 				owner, b.except = b.checkOccupants(occupants[frontend{protocol: e.protocol, port: e.port}], host, gateway)
 			}
 			if owner != "" {
-				conflicts = append(conflicts, conflict{port.service, e.loadBalancer, fmt.Sprintf("%s is already used by %s", e.frontend, owner)})
+				message := fmt.Sprintf("%s is already used by %s", e.frontend, owner)
+				if gateway.Is6() {
+					message = "IPv6: " + message
+				}
+				conflicts = append(conflicts, conflict{port.service, e.loadBalancer, message})
 				continue
 			}
 			holders[e.frontend] = port

@@ -74,7 +74,7 @@ func (s staleFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 }
 
 func (s staleFlows) delete() error {
-	_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, unix.AF_INET, s)
+	_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, netlink.InetFamily(s.network.addressFamily()), s)
 	if errors.Is(err, unix.ENOENT) {
 		return nil // an entry expired meanwhile
 	}

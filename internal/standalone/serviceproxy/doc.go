@@ -14,6 +14,9 @@
 // software that the range is taken. If the host already uses part of the range, the
 // proxy adds no route and translates cluster IPs only for the node's own pods.
 //
-// Run has two goroutines. The sync loop alone touches the kernel. The status loop
-// alone writes to the API, so a slow API never delays a rule.
+// A Proxy serves one IP family; a dual-stack node has two.
+//
+// Besides its watcher of the host's network, Run has two goroutines. The sync loop
+// alone touches the kernel. The status loop alone writes to the API, so a slow API
+// never delays a rule.
 package serviceproxy

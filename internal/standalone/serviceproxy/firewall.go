@@ -40,10 +40,10 @@ type firewall struct {
 	misplaced map[chain]int
 }
 
-func listTables(ctx context.Context) (map[string]iptables.Table, error) {
+func (n Network) listTables(ctx context.Context) (map[string]iptables.Table, error) {
 	tables := map[string]iptables.Table{}
 	for _, name := range tableNames {
-		table, err := iptables.List(ctx, name)
+		table, err := n.family().List(ctx, name)
 		if err != nil {
 			return nil, err
 		}
@@ -53,22 +53,17 @@ func listTables(ctx context.Context) (map[string]iptables.Table, error) {
 }
 
 // observe corrects the tracked state from a listing, and reports whether another
-// process has changed what was applied. It compares the number of rules, because
-// iptables does not list a rule the way it was written.
+// process has changed what was applied.
 func (f *firewall) observe(tables map[string]iptables.Table) (damaged bool) {
 	found := ruleset{}
 	for name, table := range tables {
-		counts := map[string]int{}
-		for _, rule := range table.Rules {
-			counts[rule.Chain]++
-		}
-		for _, full := range table.Chains {
+		for full, listed := range table.ByChain() {
 			short, ok := strings.CutPrefix(full, f.network.chainPrefix())
 			if !ok {
 				continue
 			}
 			c := chain{name, short}
-			if rules, ok := f.applied[c]; ok && len(rules) == counts[full] {
+			if rules, ok := f.applied[c]; ok && iptables.SameRules(rules, listed) {
 				found[c] = rules
 			} else {
 				found[c] = unknown
@@ -111,7 +106,7 @@ func (f *firewall) findHook(table iptables.Table, builtin string, target chain) 
 // hooks. After an error, observe must be called before the next apply.
 func (f *firewall) apply(ctx context.Context, desired ruleset) error {
 	if input := f.plan(desired); input != "" {
-		if err := iptables.Restore(ctx, input); err != nil {
+		if err := f.network.family().Restore(ctx, input); err != nil {
 			f.applied = nil
 			return err
 		}
@@ -184,13 +179,13 @@ func (f *firewall) planHooks(table string, desired ruleset) string {
 	return commands.String()
 }
 
-// Remove deletes the rules and the route of a network's Services. Only ID and
-// Bridge need to be set. It must not overlap with a Proxy's Run.
+// Remove deletes the rules and the route of a network's Services. ServiceRange
+// need not be set. It must not overlap with a Proxy's Run.
 func Remove(ctx context.Context, network Network) error {
 	if err := network.removeRoute(); err != nil {
 		return fmt.Errorf("remove the route to Services: %w", err)
 	}
-	tables, err := listTables(ctx)
+	tables, err := network.listTables(ctx)
 	if err == nil {
 		f := firewall{network: network}
 		f.observe(tables)

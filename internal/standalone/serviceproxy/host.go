@@ -13,7 +13,7 @@ import (
 
 // hostState is what the rules depend on besides Services.
 type hostState struct {
-	// addresses are all IPv4 addresses of the host. published are those in the
+	// addresses are the host's of the proxy's family. published are those in the
 	// status of LoadBalancer Services.
 	addresses, published []netip.Addr
 	// overlap is another user of the Service range, or nil.
@@ -61,7 +61,7 @@ func (n Network) natOccupants(nat iptables.Table, held map[frontend]bool) []occu
 
 // socketOccupants returns the listening sockets on the ports that Services expose.
 // owners caches the names of their processes, which take a scan of /proc to find.
-func socketOccupants(ports []*servicePort, owners map[podnet.Listener]string) ([]occupant, map[podnet.Listener]string, error) {
+func (n Network) socketOccupants(ports []*servicePort, owners map[podnet.Listener]string) ([]occupant, map[podnet.Listener]string, error) {
 	wanted := map[frontend]bool{}
 	var protocols []string
 	for _, port := range ports {
@@ -75,7 +75,7 @@ func socketOccupants(ports []*servicePort, owners map[podnet.Listener]string) ([
 	var occupants []occupant
 	current := map[podnet.Listener]string{}
 	for _, protocol := range protocols {
-		listeners, err := podnet.Listeners(protocol)
+		listeners, err := podnet.Listeners(protocol, n.isIPv6())
 		if err != nil {
 			return nil, owners, fmt.Errorf("list the host's sockets: %w", err)
 		}

@@ -27,7 +27,7 @@ func (n Network) ensureRoute() error {
 	}
 	err = netlink.RouteAdd(&netlink.Route{
 		LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK, Protocol: routeProtocol, Src: n.gateway().AsSlice(),
-		Dst: &net.IPNet{IP: n.ServiceRange.Addr().AsSlice(), Mask: net.CIDRMask(n.ServiceRange.Bits(), 32)},
+		Dst: &net.IPNet{IP: n.ServiceRange.Addr().AsSlice(), Mask: net.CIDRMask(n.ServiceRange.Bits(), n.ServiceRange.Addr().BitLen())},
 	})
 	if errors.Is(err, unix.EEXIST) {
 		return nil // if another instance has just added it, the next inspection finds the overlap
@@ -43,7 +43,7 @@ func (n Network) removeRoute() error {
 	if err != nil {
 		return err
 	}
-	routes, err := netlink.RouteList(link, netlink.FAMILY_V4)
+	routes, err := netlink.RouteList(link, n.addressFamily())
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return err
 	}
@@ -97,42 +97,12 @@ func (n Network) enableBridgeNetfilter() bool {
 	request.AddData(nl.NewRtAttr(unix.IFLA_IFNAME, nl.ZeroTerminated(n.Bridge)))
 	info := nl.NewRtAttr(unix.IFLA_LINKINFO, nil)
 	info.AddRtAttr(unix.IFLA_INFO_KIND, nl.NonZeroTerminated("bridge"))
-	info.AddRtAttr(unix.IFLA_INFO_DATA, nil).AddRtAttr(unix.IFLA_BR_NF_CALL_IPTABLES, []byte{1})
+	option := unix.IFLA_BR_NF_CALL_IPTABLES
+	if n.isIPv6() {
+		option = unix.IFLA_BR_NF_CALL_IP6TABLES
+	}
+	info.AddRtAttr(unix.IFLA_INFO_DATA, nil).AddRtAttr(option, []byte{1})
 	request.AddData(info)
 	_, err := request.Execute(unix.NETLINK_ROUTE, 0)
 	return err == nil
-}
-
-// A monitor tells cheaply whether routes, addresses or firewall rules have changed.
-type monitor struct {
-	socket     int // subscribed to IPv4 routes and addresses
-	generation iptables.Generation
-}
-
-func newMonitor() (*monitor, error) {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
-	if err != nil {
-		return nil, err
-	}
-	if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: unix.RTMGRP_IPV4_ROUTE | unix.RTMGRP_IPV4_IFADDR}); err != nil {
-		return nil, errors.Join(err, unix.Close(fd))
-	}
-	return &monitor{socket: fd}, nil
-}
-
-func (m *monitor) close() error { return unix.Close(m.socket) }
-
-// changed reports whether anything may have changed since the last call.
-func (m *monitor) changed() bool {
-	previous := m.generation
-	m.generation = iptables.CurrentGeneration()
-	changed := m.generation != previous || previous == iptables.Generation{}
-	var discard [1]byte
-	for {
-		// ENOBUFS stands for notifications that did not fit into the socket.
-		if _, err := unix.Read(m.socket, discard[:]); err != nil && !errors.Is(err, unix.ENOBUFS) {
-			return changed
-		}
-		changed = true
-	}
 }

@@ -2,7 +2,6 @@ package serviceproxy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -20,11 +19,10 @@ import (
 
 	"github.com/holdfast-dev/holdfast/internal/lib/notify"
 	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/netwatch"
 )
 
 const (
-	// monitorInterval bounds the time until a firewall flush is noticed.
-	monitorInterval = 2 * time.Second
 	// socketScanInterval bounds the time until a Service yields its port to a new
 	// listener, or takes a port that became free. The kernel reports neither.
 	socketScanInterval = 10 * time.Second
@@ -44,9 +42,6 @@ type Config struct {
 	EndpointSlices discoveryinformers.EndpointSliceInformer
 	// Client writes events and the status of LoadBalancer Services.
 	Client corev1client.CoreV1Interface
-	// OnDamage is called when another process has removed rules, since those of
-	// the pod network are then likely gone too. It must not block.
-	OnDamage func()
 	// Report receives the current problems each time they change.
 	Report func([]Problem)
 	Log    *slog.Logger
@@ -80,8 +75,8 @@ type Proxy struct {
 func New(cfg Config) (*Proxy, error) {
 	p := &Proxy{
 		cfg:             cfg,
-		serviceChanges:  proxy.NewServiceChangeTracker(v1.IPv4Protocol, newPortInfo, nil),
-		endpointChanges: proxy.NewEndpointsChangeTracker(v1.IPv4Protocol, cfg.NodeName, nil, nil),
+		serviceChanges:  proxy.NewServiceChangeTracker(cfg.Network.ipFamily(), newPortInfo, nil),
+		endpointChanges: proxy.NewEndpointsChangeTracker(cfg.Network.ipFamily(), cfg.NodeName, nil, nil),
 		changed:         notify.NewSignal(),
 		attempted:       make(chan struct{}),
 		status:          newStatusWriter(cfg),
@@ -160,32 +155,30 @@ func (p *Proxy) Attempted() <-chan struct{} { return p.attempted }
 
 // Run syncs the rules until ctx is done, and leaves them in place. The bridge must
 // exist. Failures are retried and reported as problems.
-func (p *Proxy) Run(ctx context.Context) (err error) {
-	monitor, err := newMonitor()
+func (p *Proxy) Run(ctx context.Context) error {
+	watcher, err := netwatch.Open(p.cfg.Network.isIPv6())
 	if err != nil {
-		return fmt.Errorf("watch routes and addresses: %w", err)
+		return err
 	}
-	defer func() { err = errors.Join(err, monitor.close()) }()
 	if err := loadBridgeNetfilter(ctx); err != nil {
 		p.cfg.Log.Warn("cannot load br_netfilter; a pod reached through a Service sees the node as its client", "err", err)
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	wg.Go(func() { watcher.Run(ctx) })
 	wg.Go(func() { p.status.run(ctx) })
 	wg.Go(func() {
 		if cache.WaitFor(ctx, "", p.handlers...) {
 			p.changed.Notify()
 		}
 	})
-	p.syncLoop(ctx, monitor)
+	p.syncLoop(ctx, watcher.Changed())
 	return nil
 }
 
-func (p *Proxy) syncLoop(ctx context.Context, monitor *monitor) {
+func (p *Proxy) syncLoop(ctx context.Context, hostChanged <-chan struct{}) {
 	attempted := sync.OnceFunc(func() { close(p.attempted) })
 	s := newSyncer(p.cfg)
-	tick := time.NewTicker(monitorInterval)
-	defer tick.Stop()
 	for failures, inspect := 0, true; ; {
 		err := p.sync(ctx, s, inspect)
 		if ctx.Err() != nil {
@@ -203,16 +196,13 @@ func (p *Proxy) syncLoop(ctx context.Context, monitor *monitor) {
 			continue
 		}
 		failures, inspect = 0, false
-		for due := false; !due; {
-			select {
-			case <-ctx.Done():
-				return
-			case <-p.changed:
-				due = true
-			case <-tick.C:
-				inspect = monitor.changed()
-				due = inspect || s.socketScanDue()
-			}
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.changed:
+		case <-s.nextSocketScan():
+		case <-hostChanged:
+			inspect = true
 		}
 	}
 }

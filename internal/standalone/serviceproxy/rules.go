@@ -8,6 +8,11 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+
+	"golang.org/x/sys/unix"
+	v1 "k8s.io/api/core/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
 )
 
 // The chains, whose full names start with HOLDFAST-<instance ID>-S-:
@@ -78,7 +83,7 @@ func rejection(protocol string) string {
 	return "-j REJECT"
 }
 
-// A Network is the pod network of one instance.
+// A Network is one IP family of an instance's pod network.
 type Network struct {
 	// ID identifies the instance: at most 8 letters and digits.
 	ID string
@@ -91,6 +96,24 @@ type Network struct {
 }
 
 func (n Network) gateway() netip.Addr { return n.PodSubnet.Masked().Addr().Next() }
+
+func (n Network) isIPv6() bool { return n.PodSubnet.Addr().Is6() }
+
+func (n Network) family() iptables.Family { return iptables.FamilyOf(n.PodSubnet.Addr()) }
+
+func (n Network) ipFamily() v1.IPFamily {
+	if n.isIPv6() {
+		return v1.IPv6Protocol
+	}
+	return v1.IPv4Protocol
+}
+
+func (n Network) addressFamily() int {
+	if n.isIPv6() {
+		return unix.AF_INET6
+	}
+	return unix.AF_INET
+}
 
 func (n Network) chainPrefix() string { return instancePrefix + n.ID + "-S-" }
 
@@ -115,7 +138,7 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 	fromPods := fmt.Sprintf("-i %s -d %s", n.Bridge, n.ServiceRange)
 	r.add(natPrerouting, "%s %s", fromPods, n.jump(clusterIPs))
 	for _, protocol := range []string{"udp", "tcp"} {
-		r.add(natPrerouting, "%s -p %s -j DNAT --to-destination %s:%d", fromPods, protocol, gateway, closedPort)
+		r.add(natPrerouting, "%s -p %s -j DNAT --to-destination %s", fromPods, protocol, netip.AddrPortFrom(gateway, closedPort))
 	}
 	r.add(natPrerouting, "%s -j ACCEPT", fromPods) // skip the rules of a cluster with the same range
 	if host.overlap == nil {
@@ -127,6 +150,11 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 		r.reject(filterForward, fromPods)
 	}
 
+	if n.isIPv6() {
+		// The kernel cannot route packets from ::1 to a pod. Refused there, a client of
+		// localhost tries 127.0.0.1.
+		r.add(natOutput, "-d ::1 -j RETURN")
+	}
 	for _, c := range []chain{natPrerouting, natOutput} {
 		r.add(c, "%s", n.jump(externalIPs))
 		r.add(c, "-m addrtype --dst-type LOCAL %s", n.jump(hostPorts))
@@ -136,11 +164,13 @@ func (n Network) baseRules(host *hostState, dns netip.AddrPort) ruleset {
 	}
 	r.add(filterForward, "-m conntrack --ctstate DNAT %s", n.jump(allow))
 
-	// Host ports work on 127.0.0.1 through the bridge's route_localnet, which would
-	// also let pods reach the host's loopback services.
-	r.add(natPostrouting, "-s 127.0.0.0/8 -o %s -j MASQUERADE", n.Bridge)
-	r.add(filterInput, "-i %s -s 127.0.0.0/8 -j DROP", n.Bridge)
-	r.add(filterInput, "-i %s -d 127.0.0.0/8 -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP", n.Bridge)
+	if !n.isIPv6() {
+		// Host ports work on 127.0.0.1 through the bridge's route_localnet, which would
+		// also let pods reach the host's loopback services (CVE-2020-8558).
+		r.add(natPostrouting, "-s 127.0.0.0/8 -o %s -j MASQUERADE", n.Bridge)
+		r.add(filterInput, "-i %s -s 127.0.0.0/8 -j DROP", n.Bridge)
+		r.add(filterInput, "-i %s -d 127.0.0.0/8 -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP", n.Bridge)
+	}
 	// The name server and endpoints on the host network, despite a host firewall.
 	r.add(filterInput, "-d %s -m conntrack --ctstate DNAT -j ACCEPT", gateway)
 

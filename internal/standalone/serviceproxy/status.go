@@ -93,15 +93,14 @@ func (w *statusWriter) writeStatus(ctx context.Context, o outcome) error {
 	var errs []error
 	for name, served := range o.balanced {
 		service := w.get(name)
-		if service == nil || !isHostBalanced(service) {
+		if service == nil || !isHostBalanced(service) || len(service.Spec.IPFamilies) == 1 && service.Spec.IPFamilies[0] != w.cfg.Network.ipFamily() {
 			continue
 		}
-		var ingress []v1.LoadBalancerIngress
+		var addresses []netip.Addr
 		if served {
-			for _, addr := range o.addresses {
-				ingress = append(ingress, v1.LoadBalancerIngress{IP: addr.String(), IPMode: new(v1.LoadBalancerIPModeVIP)})
-			}
+			addresses = o.addresses
 		}
+		ingress := w.cfg.Network.ingress(service, addresses)
 		if equality.Semantic.DeepEqual(ingress, service.Status.LoadBalancer.Ingress) {
 			continue
 		}
@@ -114,6 +113,24 @@ func (w *statusWriter) writeStatus(ctx context.Context, o outcome) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// ingress returns a Service's status with addresses in place of those of n's
+// family. The other family's belong to its own proxy, and IPv4 comes first.
+func (n Network) ingress(service *v1.Service, addresses []netip.Addr) []v1.LoadBalancerIngress {
+	var own, other []v1.LoadBalancerIngress
+	for _, addr := range addresses {
+		own = append(own, v1.LoadBalancerIngress{IP: addr.String(), IPMode: new(v1.LoadBalancerIPModeVIP)})
+	}
+	for _, entry := range service.Status.LoadBalancer.Ingress {
+		if addr, err := netip.ParseAddr(entry.IP); err == nil && addr.Is6() != n.isIPv6() && len(service.Spec.IPFamilies) > 1 {
+			other = append(other, entry)
+		}
+	}
+	if n.isIPv6() {
+		return append(other, own...)
+	}
+	return append(own, other...)
 }
 
 func (w *statusWriter) emitWarnings(ctx context.Context, o outcome) error {
@@ -139,7 +156,9 @@ func (w *statusWriter) emitWarnings(ctx context.Context, o outcome) error {
 		if service == nil || service.Spec.LoadBalancerIP == "" {
 			continue
 		}
-		if addr, _ := netip.ParseAddr(service.Spec.LoadBalancerIP); !slices.Contains(o.addresses, addr) {
+		addr, _ := netip.ParseAddr(service.Spec.LoadBalancerIP)
+		otherProxy := len(service.Spec.IPFamilies) > 1 && addr.Is6() != w.cfg.Network.isIPv6()
+		if !otherProxy && !slices.Contains(o.addresses, addr) {
 			warn(service, reasonLoadBalancerIP, fmt.Sprintf("spec.loadBalancerIP %s is not an address of the host; the Service is served on the host's addresses", service.Spec.LoadBalancerIP))
 		}
 	}

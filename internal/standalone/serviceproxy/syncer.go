@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/kubernetes/pkg/proxy"
 
@@ -32,6 +33,8 @@ type syncer struct {
 	sockets    socketScan
 	// loopback is whether route_localnet has been set since the last inspection.
 	loopback bool
+	// bridgeIndex is the interface to which host.bridgeNetfilter applies.
+	bridgeIndex int
 }
 
 // A socketScan is the last result of socketOccupants.
@@ -52,13 +55,12 @@ func newSyncer(cfg Config) *syncer {
 // and the bridge's settings.
 func (s *syncer) inspect(ctx context.Context) error {
 	network := s.cfg.Network
-	tables, err := listTables(ctx)
+	tables, err := network.listTables(ctx)
 	if err != nil {
 		return err
 	}
 	if s.firewall.observe(tables) {
 		s.cfg.Log.Warn("another process changed the rules of Services; restoring them")
-		s.cfg.OnDamage()
 		s.udp = nil // flows that started meanwhile are untranslated
 	}
 	held := map[frontend]bool{}
@@ -66,7 +68,7 @@ func (s *syncer) inspect(ctx context.Context) error {
 		held[b.frontend] = true
 	}
 	s.translated = network.natOccupants(tables["nat"], held)
-	if s.host.addresses, s.host.published, err = podnet.HostAddresses(); err != nil {
+	if s.host.addresses, s.host.published, err = podnet.HostAddresses(network.isIPv6()); err != nil {
 		return err
 	}
 	if len(s.host.published) == 0 {
@@ -80,15 +82,30 @@ func (s *syncer) inspect(ctx context.Context) error {
 	if overlap != nil && s.host.overlap == nil {
 		s.cfg.Log.Warn("the Service range overlaps a network of the host; routing only this node's pods", "address", overlap.Prefix, "by", overlap.By)
 	}
-	s.host.overlap, s.host.bridgeNetfilter, s.loopback = overlap, network.enableBridgeNetfilter(), false
+	s.host.overlap, s.loopback = overlap, false
+	if err := s.enableBridgeNetfilter(); err != nil {
+		return err
+	}
 	if overlap != nil {
 		err = network.removeRoute()
 	} else {
 		err = network.ensureRoute()
 	}
 	if err != nil {
-		s.cfg.OnDamage() // the bridge may be gone
 		return fmt.Errorf("route to %s: %w", network.ServiceRange, err)
+	}
+	return nil
+}
+
+// enableBridgeNetfilter configures each new bridge once. The kernel reports the
+// request as a change, which would lead to another inspection.
+func (s *syncer) enableBridgeNetfilter() error {
+	bridge, err := netlink.LinkByName(s.cfg.Network.Bridge)
+	if err != nil {
+		return fmt.Errorf("bridge %s: %w", s.cfg.Network.Bridge, err)
+	}
+	if index := bridge.Attrs().Index; index != s.bridgeIndex || !s.host.bridgeNetfilter {
+		s.bridgeIndex, s.host.bridgeNetfilter = index, s.cfg.Network.enableBridgeNetfilter()
 	}
 	return nil
 }
@@ -137,15 +154,19 @@ func (s *syncer) update(serviceChanges *proxy.ServiceChangeTracker, endpointChan
 	return exposed
 }
 
-func (s *syncer) socketScanDue() bool {
-	return len(s.bindings)+len(s.conflicts) > 0 && time.Since(s.sockets.at) >= socketScanInterval
+// nextSocketScan returns nil while no Service has a port of the host.
+func (s *syncer) nextSocketScan() <-chan time.Time {
+	if len(s.bindings)+len(s.conflicts) == 0 {
+		return nil
+	}
+	return time.After(socketScanInterval - time.Since(s.sockets.at))
 }
 
 // apply writes the chains that differ from the desired ones.
 func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 	network := s.cfg.Network
 	if time.Since(s.sockets.at) >= socketScanInterval {
-		if s.sockets.occupants, s.sockets.owners, err = socketOccupants(s.sorted, s.sockets.owners); err != nil {
+		if s.sockets.occupants, s.sockets.owners, err = network.socketOccupants(s.sorted, s.sockets.owners); err != nil {
 			return err
 		}
 		s.sockets.at = time.Now()
@@ -157,7 +178,7 @@ func (s *syncer) apply(ctx context.Context, dns netip.AddrPort) (err error) {
 	if err := s.firewall.apply(ctx, desired); err != nil {
 		return err
 	}
-	if len(s.bindings) > 0 && !s.loopback {
+	if len(s.bindings) > 0 && !s.loopback && !network.isIPv6() {
 		if err := network.allowLoopback(); err != nil {
 			return err
 		}

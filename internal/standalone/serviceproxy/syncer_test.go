@@ -52,7 +52,7 @@ type fixture struct {
 	*syncer
 	serviceChanges  *proxy.ServiceChangeTracker
 	endpointChanges *proxy.EndpointsChangeTracker
-	damaged         int
+	log             strings.Builder
 }
 
 func newFixture() *fixture {
@@ -60,7 +60,7 @@ func newFixture() *fixture {
 		serviceChanges:  proxy.NewServiceChangeTracker(v1.IPv4Protocol, newPortInfo, nil),
 		endpointChanges: proxy.NewEndpointsChangeTracker(v1.IPv4Protocol, "node", nil, nil),
 	}
-	f.syncer = newSyncer(Config{Network: testNetwork, NodeName: "node", OnDamage: func() { f.damaged++ }, Log: slog.New(slog.DiscardHandler)})
+	f.syncer = newSyncer(Config{Network: testNetwork, NodeName: "node", Log: slog.New(slog.NewTextHandler(&f.log, nil))})
 	return f
 }
 
@@ -150,7 +150,7 @@ func must(t *testing.T, err error) {
 
 func kernelRules(t *testing.T) map[string]iptables.Table {
 	t.Helper()
-	tables, err := listTables(t.Context())
+	tables, err := testNetwork.listTables(t.Context())
 	must(t, err)
 	return tables
 }
@@ -199,8 +199,8 @@ func TestIncrementalSyncEqualsFullSync(t *testing.T) {
 		incremental := kernelRules(t)
 
 		must(t, f.inspect(ctx))
-		if f.damaged != round {
-			t.Fatalf("round %d: %d reports of damage; the proxy's own rules must not count", round, f.damaged)
+		if damaged := strings.Count(f.log.String(), "another process changed"); damaged != round {
+			t.Fatalf("round %d: %d reports of damage; the proxy's own rules must not count", round, damaged)
 		}
 		must(t, Remove(ctx, testNetwork))
 		if diff := cmp.Diff(kernelRules(t), untouched); diff != "" {

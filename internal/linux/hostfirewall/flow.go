@@ -1,0 +1,69 @@
+package hostfirewall
+
+import "net/netip"
+
+// A packet has the properties that rules commonly match. An address or port with the zero value
+// stands for any.
+type packet struct {
+	bridge              string
+	in, out             string // interfaces; empty for the host itself
+	network             string // ip or ip6
+	protocol            string // tcp or udp
+	source, destination netip.Addr
+	port                int // of the destination
+	established, dnat   bool
+}
+
+// A flow is a kind of traffic that pods need, as one hook sees it.
+type flow struct {
+	hook, traffic string
+	packet
+}
+
+// ephemeralPort stands for the port of a client, and for the one to which DNS queries are redirected.
+const ephemeralPort = 49152
+
+func (n Network) flows() []flow {
+	var flows []flow
+	for _, subnet := range n.Subnets {
+		gateway := subnet.Masked().Addr().Next()
+		pod := gateway.Next()
+		add := func(hook, traffic string, p packet) {
+			p.bridge, p.network = n.Bridge, "ip"
+			if gateway.Is6() {
+				p.network = "ip6"
+			}
+			if p.protocol == "" {
+				p.protocol = "tcp"
+			}
+			flows = append(flows, flow{hook, traffic, p})
+		}
+		if gateway.Is4() {
+			add("input", "connections from pods to the API", packet{in: n.Bridge, source: pod, destination: gateway, port: n.APIPort})
+			add("input", "DNS queries of pods", packet{in: n.Bridge, protocol: "udp", source: pod, destination: gateway, port: ephemeralPort, dnat: true})
+		}
+		add("output", "connections from the host to pods", packet{out: n.Bridge, source: gateway, destination: pod})
+		add("forward", "connections between pods", packet{in: n.Bridge, out: n.Bridge, source: pod, destination: pod.Next()})
+		if n.Uplink != "" {
+			const outbound = "connections from pods to other hosts"
+			add("forward", outbound, packet{in: n.Bridge, out: n.Uplink, source: pod})
+			add("forward", outbound, packet{in: n.Uplink, out: n.Bridge, destination: pod, established: true})
+			add("forward", "connections to host ports and Services", packet{in: n.Uplink, out: n.Bridge, destination: pod, dnat: true})
+		}
+	}
+	return flows
+}
+
+// rule returns a rule that accepts the flow for every instance. It does not open pods to other
+// hosts that have a route to them.
+func (f flow) rule() string {
+	switch {
+	case f.in == f.bridge:
+		return `iifname "hf-*" accept`
+	case f.established:
+		return `oifname "hf-*" ct state established,related accept`
+	case f.dnat:
+		return `oifname "hf-*" ct status dnat accept`
+	}
+	return `oifname "hf-*" accept`
+}

@@ -1,0 +1,160 @@
+// Package hostfirewall deals with firewalls that have nftables tables of their own.
+//
+// A packet must be accepted by every table, so Holdfast's iptables rules cannot override them.
+// firewalld has an API, through which the pods' bridge joins a zone. Other tables belong to the
+// administrator: Check evaluates them for the pods' traffic, without sending a packet, and returns
+// the rules to add.
+//
+// The package has no state and starts no goroutine that outlives a call.
+package hostfirewall
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os/exec"
+	"slices"
+	"strings"
+
+	"github.com/google/nftables"
+	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/iptables"
+)
+
+// A Chain is a base chain that filters packets.
+type Chain struct {
+	Family, Table, Name string
+	hook                string // input, forward or output
+	dropsByDefault      bool
+}
+
+func (c Chain) String() string { return c.Family + " " + c.Table + " " + c.Name }
+
+// IsFirewalld reports whether the chain is in firewalld's table.
+func (c Chain) IsFirewalld() bool { return c.Table == firewalldTable }
+
+// filterChains returns the base chains that can drop the packets of pods, except those of iptables.
+func filterChains() []Chain {
+	var conn nftables.Conn
+	all, errChains := conn.ListChains()
+	tables, errTables := conn.ListTables()
+	if errChains != nil || errTables != nil {
+		return nil // the kernel has no nftables, or the caller is not root
+	}
+	families := map[nftables.TableFamily]string{nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6"}
+	hooks := map[nftables.ChainHook]string{*nftables.ChainHookInput: "input", *nftables.ChainHookForward: "forward", *nftables.ChainHookOutput: "output"}
+	var chains []Chain
+	for _, c := range all {
+		if c.Hooknum == nil || c.Type != nftables.ChainTypeFilter || isDormant(c.Table, tables) {
+			continue
+		}
+		chain := Chain{families[c.Table.Family], c.Table.Name, c.Name, hooks[*c.Hooknum], c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop}
+		if chain.Family != "" && chain.hook != "" && !chain.isIPTables() {
+			chains = append(chains, chain)
+		}
+	}
+	return chains
+}
+
+func isDormant(table *nftables.Table, all []*nftables.Table) bool {
+	// The library leaves the flags in network byte order.
+	dormant := binary.NativeEndian.Uint32(binary.BigEndian.AppendUint32(nil, unix.NFT_TABLE_F_DORMANT))
+	return slices.ContainsFunc(all, func(t *nftables.Table) bool {
+		return t.Family == table.Family && t.Name == table.Name && t.Flags&dormant != 0
+	})
+}
+
+func (c Chain) isIPTables() bool {
+	return c.Family != "inet" && c.Name == strings.ToUpper(c.hook) && slices.Contains([]string{"filter", "mangle", "raw", "security"}, c.Table)
+}
+
+// A Network describes the pod network whose traffic Check evaluates.
+type Network struct {
+	// Bridge is the name of the pods' bridge. It starts with "hf-".
+	Bridge string
+	// Subnets are the pods' subnets, at most one of each family.
+	Subnets []netip.Prefix
+	// APIPort is the TCP port of the API on the bridge's IPv4 address, or 0 if it is unknown.
+	APIPort int
+	// Uplink is the interface of the default route, or empty.
+	Uplink string
+}
+
+// A Block is a chain that drops traffic which pods need.
+type Block struct {
+	Chain Chain
+	// Traffic describes what is dropped.
+	Traffic []string
+	// Rules accept it, in the syntax of nft.
+	Rules []string
+}
+
+func (b Block) String() string {
+	return fmt.Sprintf("the nftables chain %q drops %s", b.Chain, strings.Join(b.Traffic, ", "))
+}
+
+// Remedy returns the commands that add the rules.
+func (b Block) Remedy() string {
+	var commands []string
+	for _, rule := range b.Rules {
+		commands = append(commands, "insert rule "+b.Chain.String()+" "+rule)
+	}
+	return "run nft '" + strings.Join(commands, "; ") + "', and add the same to the firewall's configuration"
+}
+
+// Check returns the chains that certainly drop traffic of the network. A rule that names the bridge
+// is taken to drop its traffic on purpose.
+func Check(ctx context.Context, network Network) ([]Block, error) {
+	var blocks []Block
+	var errs []error
+	tables := map[[2]string]*table{}
+	for _, c := range filterChains() {
+		key := [2]string{c.Family, c.Table}
+		if tables[key] == nil {
+			t, err := loadTable(ctx, c.Family, c.Table)
+			if errors.Is(err, exec.ErrNotFound) && !c.dropsByDefault {
+				continue // firewalld and VPN clients need no nft command
+			}
+			if err != nil {
+				errs = append(errs, fmt.Errorf("read the nftables chain %q: %w", c, err))
+				continue
+			}
+			tables[key] = t
+		}
+		if b := tables[key].block(c, network.flows()); len(b.Traffic) > 0 {
+			blocks = append(blocks, b)
+		}
+	}
+	return blocks, errors.Join(errs...)
+}
+
+// loadTable omits the elements of named sets until a rule needs them: block lists are huge.
+func loadTable(ctx context.Context, family, name string) (*table, error) {
+	listing, err := iptables.NFT(ctx, "--json", "--terse", "list", "table", family, name)
+	if err != nil {
+		return nil, err
+	}
+	return parseTable(listing, func(kind, set string) string {
+		listing, _ := iptables.NFT(ctx, "--json", "list", kind, family, name, set) // an unreadable set may match
+		return listing
+	})
+}
+
+func (t *table) block(c Chain, flows []flow) Block {
+	b := Block{Chain: c}
+	for _, f := range flows {
+		if f.hook != c.hook || c.Family != "inet" && c.Family != f.network || !t.drops(c, f.packet) {
+			continue
+		}
+		if !slices.Contains(b.Traffic, f.traffic) {
+			b.Traffic = append(b.Traffic, f.traffic)
+		}
+		if rule := f.rule(); !slices.Contains(b.Rules, rule) {
+			b.Rules = append(b.Rules, rule)
+		}
+	}
+	return b
+}

@@ -1,0 +1,91 @@
+package runtimehost
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+)
+
+// An attachment is libcni's record of a sandbox's network. It exists from the end of CNI ADD to the
+// end of DEL.
+type attachment struct {
+	NetNS          string
+	CapabilityArgs json.RawMessage
+	Result         json.RawMessage
+}
+
+// readAttachment returns a sandbox with only its ID if the record is missing or being written.
+func (c Config) readAttachment(id string) (attachment, podnet.Sandbox) {
+	var a attachment
+	data, _ := os.ReadFile(c.attachmentFile(id))
+	var args struct {
+		PortMappings []struct {
+			HostPort         int32
+			Protocol, HostIP string
+		}
+	}
+	var result struct {
+		IPs []struct{ Address netip.Prefix }
+	}
+	s := podnet.Sandbox{ID: id}
+	if json.Unmarshal(data, &a) != nil || json.Unmarshal(a.CapabilityArgs, &args) != nil || json.Unmarshal(a.Result, &result) != nil {
+		return a, s
+	}
+	for _, ip := range result.IPs {
+		s.Addresses = append(s.Addresses, ip.Address.Addr())
+	}
+	for _, m := range args.PortMappings {
+		protocol := runtimeapi.Protocol(runtimeapi.Protocol_value[strings.ToUpper(m.Protocol)])
+		s.Ports = append(s.Ports, &runtimeapi.PortMapping{Protocol: protocol, HostPort: m.HostPort, HostIp: m.HostIP})
+	}
+	return a, s
+}
+
+// restoreHostPorts runs the portmap plugin again for running pods that have lost their rules.
+// pending is whether a pod that is starting or stopping needs another check.
+func (r *networkReconciler) restoreHostPorts(ctx context.Context) (pending bool, err error) {
+	attachments := map[string]attachment{}
+	// A sandbox's lease precedes its mappings and outlasts them.
+	incomplete, err := r.net.AuditHostPorts(ctx, func() ([]podnet.Sandbox, error) {
+		ids, err := r.cfg.leased()
+		sandboxes := make([]podnet.Sandbox, len(ids))
+		for i, id := range ids {
+			attachments[id], sandboxes[i] = r.cfg.readAttachment(id)
+			pending = pending || attachments[id].NetNS == ""
+		}
+		return sandboxes, err
+	})
+	if err != nil || len(incomplete) == 0 {
+		return pending, err
+	}
+	empty, err := r.cfg.emptyNamespaces()
+	if err != nil {
+		return true, err
+	}
+	var errs []error
+	for _, id := range incomplete {
+		a := attachments[id]
+		// containerd kills a sandbox's processes before it removes the mappings.
+		if _, err := os.Stat(a.NetNS); err != nil || slices.Contains(empty, a.NetNS) {
+			pending = true
+			continue
+		}
+		plugin := r.cfg.portmap()
+		plugin["runtimeConfig"], plugin["prevResult"] = a.CapabilityArgs, a.Result
+		if err := r.cfg.runPlugin(ctx, "ADD", plugin, id, a.NetNS); err != nil {
+			errs = append(errs, fmt.Errorf("sandbox %.12s: %w", id, err))
+			continue
+		}
+		r.cfg.Log.Warn("restored the host ports of a sandbox after another process removed them", "object", id)
+	}
+	return pending, errors.Join(errs...)
+}

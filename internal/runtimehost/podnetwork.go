@@ -1,0 +1,170 @@
+package runtimehost
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
+	"github.com/holdfast-dev/holdfast/internal/lib/retry"
+	"github.com/holdfast-dev/holdfast/internal/linux/hostfirewall"
+	"github.com/holdfast-dev/holdfast/internal/linux/netwatch"
+	"github.com/holdfast-dev/holdfast/internal/linux/podnet"
+)
+
+// A NetworkProblem is something on the host that cuts pods off.
+type NetworkProblem struct{ Message, Hint string }
+
+// A networkReconciler repairs the pod network after other software has changed the host's, and
+// reports what it cannot repair. One goroutine at a time uses it.
+type networkReconciler struct {
+	cfg      Config
+	net      podnet.Net
+	problems []NetworkProblem // last reported
+	// detached is whether pods may have lost the bridge since they were last attached.
+	detached bool
+	// failed is whether the last reconciliation had an error. A single one is not reported: it is
+	// usually a race with a pod that stops or a firewall that reloads.
+	failed bool
+}
+
+// watchNetwork reconciles the pod network, and again after every change until stop is called.
+func (h *Host) watchNetwork(ctx context.Context) (stop func(), err error) {
+	watcher, err := netwatch.Open(h.cfg.SubnetIPv6.IsValid())
+	if err != nil {
+		return nil, err
+	}
+	r := &networkReconciler{cfg: h.cfg, net: h.net(), detached: true}
+	done := r.reconcile(ctx)
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { watcher.Run(ctx) })
+	wg.Go(func() { r.run(ctx, watcher.Changed(), done) })
+	return func() {
+		cancel()
+		wg.Wait()
+	}, nil
+}
+
+func (r *networkReconciler) run(ctx context.Context, changed <-chan struct{}, done bool) {
+	for attempts := 0; ; done = r.reconcile(ctx) {
+		var again <-chan time.Time
+		if attempts++; done {
+			attempts = 0
+		} else {
+			again = time.After(retry.Backoff(attempts, time.Second, maxBackoff))
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-again:
+		}
+	}
+}
+
+// reconcile reports false if it must be repeated even without a change.
+func (r *networkReconciler) reconcile(ctx context.Context) (done bool) {
+	var problems []NetworkProblem
+	failed := false
+	check := func(operation string, err error) {
+		failed = failed || err != nil
+		if err != nil && r.failed {
+			problems = append(problems, NetworkProblem{"cannot " + operation + ": " + err.Error(), "pods may be cut off; the operation is retried"})
+		}
+	}
+	changed, err := r.net.Ensure(ctx)
+	check("repair the pod network", err)
+	if changed && err == nil {
+		r.cfg.Log.Warn("repaired the pod network after another process changed it", "bridge", r.cfg.Bridge)
+	}
+	r.detached = r.detached || changed
+	joined, errZone := hostfirewall.JoinZone(ctx, r.cfg.Bridge)
+	check("add the pod bridge to a firewalld zone", errZone)
+	if joined {
+		r.cfg.Log.Info("added the pod bridge to a firewalld zone", "bridge", r.cfg.Bridge, "to", hostfirewall.Zone)
+	}
+	pending, err := r.restoreHostPorts(ctx)
+	check("restore host ports", err)
+	check("update the interfaces of pods", r.updatePods())
+	found, err := r.diagnose(ctx, errZone == nil)
+	check("check the host's firewall and routes", err)
+	if ctx.Err() == nil {
+		r.report(append(problems, found...))
+	}
+	r.failed = failed
+	return !failed && !pending
+}
+
+// updatePods gives new and running pods the uplink's MTU.
+func (r *networkReconciler) updatePods() error {
+	mtu, err := r.net.UplinkMTU()
+	if err != nil {
+		return err
+	}
+	conflist, err := r.cfg.conflist(mtu)
+	if err != nil {
+		return err
+	}
+	path := r.cfg.conflistFile()
+	if old, err := os.ReadFile(path); err != nil || !bytes.Equal(old, conflist) {
+		if err := atomicfile.Write(path, conflist, 0o644); err != nil { // containerd watches the directory
+			return err
+		}
+		r.cfg.Log.Info("changed the MTU of pods to the uplink's", "bytes", cmp.Or(mtu, podnet.DefaultMTU))
+	}
+	if ok, err := r.net.HasMTU(mtu); err != nil || ok && !r.detached {
+		return err
+	}
+	dir := r.cfg.criState("netns")
+	namespaces, err := names(dir)
+	errs := []error{err}
+	for _, name := range namespaces {
+		errs = append(errs, r.net.RepairPod(filepath.Join(dir, name), mtu))
+	}
+	err = errors.Join(errs...)
+	r.detached = r.detached && err != nil
+	return err
+}
+
+// diagnose finds the routes and firewall rules of other software that cut pods off.
+func (r *networkReconciler) diagnose(ctx context.Context, inZone bool) ([]NetworkProblem, error) {
+	var problems []NetworkProblem
+	conflicts, errConflicts := r.net.Conflicts()
+	for _, conflict := range conflicts {
+		problems = append(problems, NetworkProblem{conflict, `run "holdfast down" and start the node with another podCIDR, or with none for a free one`})
+	}
+	network := hostfirewall.Network{Bridge: r.cfg.Bridge, Subnets: r.net.Subnets(), Uplink: podnet.Uplink()}
+	if len(r.net.AgentPorts) > 0 {
+		network.APIPort = r.net.AgentPorts[0]
+	}
+	blocks, errBlocks := hostfirewall.Check(ctx, network)
+	for _, b := range blocks {
+		hint := b.Remedy()
+		if b.Chain.IsFirewalld() && inZone {
+			hint = fmt.Sprintf("check the zone of %s: firewall-cmd --zone %s --change-interface %[1]s", r.cfg.Bridge, hostfirewall.Zone)
+		}
+		problems = append(problems, NetworkProblem{b.String(), hint})
+	}
+	return problems, errors.Join(errConflicts, errBlocks)
+}
+
+func (r *networkReconciler) report(problems []NetworkProblem) {
+	if slices.Equal(problems, r.problems) {
+		return
+	}
+	for _, p := range problems {
+		if !slices.Contains(r.problems, p) {
+			r.cfg.Log.Warn("the pod network has a problem", "reason", p.Message)
+		}
+	}
+	r.problems = problems
+	r.cfg.ReportNetwork(problems)
+}
