@@ -102,6 +102,9 @@ type Config struct {
 	// ResolvConf is the file of resolver settings that pods inherit. Nil means the host's; an empty
 	// string means none, as resolvConf: "" does.
 	ResolvConf *string
+	// Forwarder, if set, replaces the name servers of ResolvConf in pods. It is a DNS server that
+	// follows changes to that file, which a running pod's copy does not.
+	Forwarder netip.Addr
 
 	// Resources.
 

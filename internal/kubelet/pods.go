@@ -210,6 +210,9 @@ func newCRINode(e *env, resources *resourceGroup) (func() *criconfig.Node, error
 	return func() *criconfig.Node {
 		node := e.nodeInfo.CRINode(fixed)
 		node.HostDNS = hostDNS()
+		if e.Forwarder.IsValid() {
+			node.HostDNS.Servers = []string{e.Forwarder.String()}
+		}
 		return node
 	}, nil
 }

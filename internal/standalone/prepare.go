@@ -205,7 +205,7 @@ func (n *node) prepareKubelet(ctx context.Context, last nodeconfig.Config, endpo
 		HostPorts: n.hostPorts(), PressureTaints: true, ShutdownName: n.in.ID, Metrics: n.metrics, Log: n.log,
 	}
 	if n.services != nil {
-		agent.WaitDrained = n.services.proxy.WaitDrained
+		agent.WaitDrained, agent.Forwarder = n.services.proxy.WaitDrained, n.address
 	}
 	configuration, err := nodeconfig.EffectiveKubelet(n.cfg, n.in, endpoint, n.kubeletPort())
 	if err == nil {
