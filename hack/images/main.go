@@ -1,6 +1,6 @@
 // Command images builds the container images of the provisioner, the node cleanup
 // controller and the metrics server as OCI archives, without a container engine.
-// "make images" runs it.
+// "make images" runs it for the host, and "make dist" for several architectures.
 package main
 
 import (
@@ -11,6 +11,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
+	"strings"
 
 	"github.com/holdfast-dev/holdfast/internal/lib/atomicfile"
 	"github.com/holdfast-dev/holdfast/internal/provisioner/cleaner"
@@ -34,14 +36,36 @@ var recipes = []recipe{
 // diskPackages are the Debian packages whose tools cleaner scripts may use.
 var diskPackages = []string{"bash", "coreutils", "dash", "e2fsprogs", "findutils", "grep", "mount", "sed", "util-linux", "xfsprogs"}
 
+// A source is where the files of one architecture's image come from.
+type source struct {
+	arch string
+	bin  string // Holdfast's binaries
+	root string // a tree of Debian packages: "/", or one that hack/sysroot unpacked
+}
+
 func main() {
-	bin := flag.String("bin", "bin", "directory of the built binaries; the archives are written to its images/ subdirectory")
+	bin := flag.String("bin", "bin", "directory of the built binaries")
+	out := flag.String("out", "bin/images/%s.tar", "path of an archive, with %s for the image's name")
+	arches := flag.String("arches", "", "architectures, separated by spaces; each has its binaries in BIN/linux-ARCH and its packages in BIN/linux-ARCH/sysroot (default: the host's)")
 	registry := flag.String("registry", "holdfast.local", "prefix of the image names")
 	tag := flag.String("tag", "dev", "tag of the images")
+	packages := flag.Bool("packages", false, "only print the Debian packages that the images need")
 	flag.Parse()
+	if *packages {
+		fmt.Println(strings.Join(diskPackages, " "))
+		return
+	}
+	var sources []source
+	for arch := range strings.FieldsSeq(*arches) {
+		dir := filepath.Join(*bin, "linux-"+arch)
+		sources = append(sources, source{arch, dir, filepath.Join(dir, "sysroot")})
+	}
+	if len(sources) == 0 {
+		sources = []source{{runtime.GOARCH, *bin, "/"}}
+	}
 	for _, r := range recipes {
-		ref, archive := *registry+"/"+r.name+":"+*tag, filepath.Join(*bin, "images", r.name+".tar")
-		if err := r.build(context.Background(), *bin, ref, archive); err != nil {
+		ref, archive := *registry+"/"+r.name+":"+*tag, strings.Replace(*out, "%s", r.name, 1)
+		if err := r.build(context.Background(), sources, ref, archive); err != nil {
 			fmt.Fprintf(os.Stderr, "images: %s: %v\n", r.name, err)
 			os.Exit(1)
 		}
@@ -49,36 +73,52 @@ func main() {
 	}
 }
 
-func (r recipe) build(ctx context.Context, bin, ref, archive string) error {
-	program, err := os.ReadFile(filepath.Join(bin, r.program))
-	if err != nil {
-		return err
-	}
-	files := rootfs{
-		r.entrypoint:  {Mode: 0o755, Content: program},
-		"/run":        {Mode: fs.ModeDir | 0o755},
-		"/tmp":        {Mode: fs.ModeDir | fs.ModeSticky | 0o777},
-		"/etc/passwd": {Mode: 0o644, Content: []byte("root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n")},
-		"/etc/group":  {Mode: 0o644, Content: []byte("root:x:0:\nnogroup:x:65534:\n")},
-	}
-	if r.diskTools {
-		if err := files.addPackages(ctx, diskPackages); err != nil {
+func (r recipe) build(ctx context.Context, sources []source, ref, archive string) error {
+	var images []ociimage.Image
+	for _, from := range sources {
+		files, err := r.files(ctx, from)
+		if err != nil {
 			return err
 		}
-		if err := files.addScripts("/scripts", cleaner.Scripts()); err != nil {
-			return err
-		}
+		images = append(images, ociimage.Image{
+			Refs: []string{ref}, Arch: from.arch, Files: files, Entrypoint: []string{r.entrypoint}, User: r.user,
+			Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
+		})
 	}
-	var image bytes.Buffer
-	_, err = ociimage.Build(&image, ociimage.Image{
-		Refs: []string{ref}, Files: files, Entrypoint: []string{r.entrypoint}, User: r.user,
-		Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
-	})
+	var content bytes.Buffer
+	var err error
+	if len(images) == 1 {
+		_, err = ociimage.Build(&content, images[0]) // also a Docker archive
+	} else {
+		err = ociimage.BuildIndex(&content, ref, images)
+	}
 	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(archive), 0o755); err != nil {
 		return err
 	}
-	return atomicfile.Write(archive, image.Bytes(), 0o644)
+	return atomicfile.Write(archive, content.Bytes(), 0o644)
+}
+
+func (r recipe) files(ctx context.Context, from source) (map[string]ociimage.File, error) {
+	program, err := os.ReadFile(filepath.Join(from.bin, r.program))
+	if err != nil {
+		return nil, err
+	}
+	files := map[string]ociimage.File{
+		r.entrypoint:  {Mode: 0o755, Content: program},
+		"/run":        {Mode: fs.ModeDir | 0o755},
+		"/tmp":        {Mode: fs.ModeDir | fs.ModeSticky | 0o777},
+		"/etc/passwd": {Mode: 0o644, Content: []byte("root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n")},
+		"/etc/group":  {Mode: 0o644, Content: []byte("root:x:0:\nnogroup:x:65534:\n")},
+	}
+	if !r.diskTools {
+		return files, nil
+	}
+	tools := rootfs{from: from.root, files: files}
+	if err := tools.addPackages(ctx, diskPackages); err != nil {
+		return nil, err
+	}
+	return files, tools.addScripts("/scripts", cleaner.Scripts())
 }

@@ -17,52 +17,93 @@ import (
 	"github.com/holdfast-dev/holdfast/internal/runtimehost/ociimage"
 )
 
-// A rootfs holds the files of an image by absolute path.
-type rootfs map[string]ociimage.File
+// A rootfs collects the files of an image from a tree of Debian packages. It runs none of the
+// tree's binaries, which may be for another architecture.
+type rootfs struct {
+	from  string                   // the tree
+	files map[string]ociimage.File // by absolute path
+}
 
 var (
 	// wanted matches the package files that go into an image: binaries and mke2fs's defaults.
 	wanted = regexp.MustCompile(`(?m)^((/usr)?/s?bin/.+|/etc/mke2fs\.conf)$`)
-	// library matches a path in the output of ldd.
-	library = regexp.MustCompile(`(/\S+) \(0x`)
 	// owner matches a package in the output of dpkg-query --search.
 	owner = regexp.MustCompile(`(?m)^(\S+): /`)
+
+	// triplets names the directory of an architecture's libraries.
+	triplets = map[elf.Machine]string{elf.EM_X86_64: "x86_64-linux-gnu", elf.EM_AARCH64: "aarch64-linux-gnu", elf.EM_ARM: "arm-linux-gnueabihf"}
 )
 
-// addPackages adds the binaries of Debian packages installed on this host, and the libraries that
-// they load.
+// addPackages adds the binaries of packages, and the libraries that they load.
 func (r rootfs) addPackages(ctx context.Context, packages []string) error {
-	listed, err := output(ctx, "dpkg-query", append([]string{"--listfiles"}, packages...)...)
+	listed, err := r.query(ctx, append([]string{"--listfiles"}, packages...)...)
 	if err != nil {
 		return fmt.Errorf("the tools of this image are taken from the installed Debian packages %s: %w", strings.Join(packages, ", "), err)
 	}
-	var programs []string
+	libraries := map[string]bool{}
 	for _, name := range append(wanted.FindAllString(listed, -1), "/bin/sh", "/sbin") {
-		resolved, err := r.addFromHost(name)
+		resolved, err := r.add(name)
+		if err == nil {
+			err = r.addLibraries(resolved, libraries)
+		}
 		if err != nil {
-			return err
+			return fmt.Errorf("add %s: %w", name, err)
 		}
-		if bytes.HasPrefix(r[resolved].Content, []byte(elf.ELFMAG)) {
-			programs = append(programs, resolved)
-		}
-	}
-	loaded, err := output(ctx, "ldd", programs...)
-	if err != nil {
-		return err
 	}
 	search := []string{"--search"}
-	for _, name := range distinct(library, loaded) {
-		resolved, err := r.addFromHost(name)
-		if err != nil {
-			return err
-		}
-		search = append(search, "*"+strings.TrimPrefix(resolved, "/usr")) // dpkg may know it under /lib
+	for name := range libraries {
+		search = append(search, "*"+strings.TrimPrefix(name, "/usr")) // dpkg may know it under /lib
 	}
-	owners, err := output(ctx, "dpkg-query", search...)
+	owners, err := r.query(ctx, search...)
 	if err != nil {
 		return err
 	}
 	return r.addProvenance(ctx, append(distinct(owner, owners), packages...))
+}
+
+// addLibraries adds the loader and the libraries that an added file needs, recursively, and records
+// their resolved paths in added.
+func (r rootfs) addLibraries(name string, added map[string]bool) error {
+	content := r.files[name].Content
+	if !bytes.HasPrefix(content, []byte(elf.ELFMAG)) {
+		return nil
+	}
+	file, err := elf.NewFile(bytes.NewReader(content))
+	if err != nil {
+		return err
+	}
+	needed, err := file.ImportedLibraries()
+	if err != nil {
+		return err
+	}
+	for _, p := range file.Progs {
+		if p.Type == elf.PT_INTERP {
+			needed = append(needed, string(content[p.Off:p.Off+p.Filesz-1]))
+		}
+	}
+	for _, library := range needed {
+		resolved, err := r.addLibrary(library, triplets[file.Machine])
+		if err == nil && !added[resolved] {
+			added[resolved] = true
+			err = r.addLibraries(resolved, added)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addLibrary adds a library from the loader's default directories, and returns its resolved path.
+func (r rootfs) addLibrary(name, triplet string) (string, error) {
+	if path.IsAbs(name) {
+		return r.add(name)
+	}
+	resolved, err := r.add(path.Join("/lib", triplet, name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return r.add(path.Join("/usr/lib", triplet, name))
+	}
+	return resolved, err
 }
 
 // addProvenance adds the licences and versions of packages, where vulnerability
@@ -70,52 +111,49 @@ func (r rootfs) addPackages(ctx context.Context, packages []string) error {
 func (r rootfs) addProvenance(ctx context.Context, packages []string) error {
 	for _, qualified := range packages {
 		name, _, _ := strings.Cut(qualified, ":")
-		status, err := output(ctx, "dpkg-query", "--status", qualified)
+		status, err := r.query(ctx, "--status", qualified)
 		if err != nil {
 			return err
 		}
-		r["/var/lib/dpkg/status.d/"+name] = ociimage.File{Mode: 0o644, Content: []byte(status)}
+		r.files["/var/lib/dpkg/status.d/"+name] = ociimage.File{Mode: 0o644, Content: []byte(status)}
 		// Minimal installations leave /usr/share/doc out.
-		if _, err := r.addFromHost("/usr/share/doc/" + name + "/copyright"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if _, err := r.add("/usr/share/doc/" + name + "/copyright"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
-	_, err := r.addFromHost("/etc/os-release")
+	_, err := r.add("/etc/os-release")
 	return err
 }
 
-// addFromHost adds a host file and every symlink that leads to it, and returns its resolved path.
+// add adds a file of the tree and every symlink that leads to it, and returns its resolved path.
 // Set-user-ID bits are cleared.
-func (r rootfs) addFromHost(name string) (resolved string, err error) {
+func (r rootfs) add(name string) (resolved string, err error) {
 	if name == "/" {
 		return name, nil
 	}
-	if _, err := os.Stat(name); err != nil { // fails on a symlink loop
-		return "", err
-	}
-	dir, err := r.addFromHost(path.Dir(name))
+	dir, err := r.add(path.Dir(name))
 	if err != nil {
 		return "", err
 	}
 	name = path.Join(dir, path.Base(name))
-	info, err := os.Lstat(name)
+	info, err := os.Lstat(path.Join(r.from, name))
 	if err != nil || info.IsDir() {
 		return name, err
 	}
 	if info.Mode().IsRegular() {
-		content, err := os.ReadFile(name)
-		r[name] = ociimage.File{Mode: info.Mode().Perm(), Content: content}
+		content, err := os.ReadFile(path.Join(r.from, name))
+		r.files[name] = ociimage.File{Mode: info.Mode().Perm(), Content: content}
 		return name, err
 	}
-	target, err := os.Readlink(name)
+	target, err := os.Readlink(path.Join(r.from, name))
 	if err != nil {
 		return "", err
 	}
-	r[name] = ociimage.File{Mode: fs.ModeSymlink | 0o777, Content: []byte(target)}
+	r.files[name] = ociimage.File{Mode: fs.ModeSymlink | 0o777, Content: []byte(target)}
 	if path.IsAbs(target) {
 		dir = "/"
 	}
-	return r.addFromHost(path.Join(dir, target))
+	return r.add(path.Join(dir, target))
 }
 
 // addScripts adds the files of scripts below dir, executable.
@@ -125,7 +163,7 @@ func (r rootfs) addScripts(dir string, scripts fs.FS) error {
 			return err
 		}
 		content, err := fs.ReadFile(scripts, name)
-		r[path.Join(dir, name)] = ociimage.File{Mode: 0o755, Content: content}
+		r.files[path.Join(dir, name)] = ociimage.File{Mode: 0o755, Content: content}
 		return err
 	})
 }
@@ -140,13 +178,14 @@ func distinct(pattern *regexp.Regexp, text string) []string {
 	return slices.Compact(all)
 }
 
-func output(ctx context.Context, program string, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Env = []string{"LC_ALL=C", "PATH=" + os.Getenv("PATH")} // and no LD_LIBRARY_PATH
+// query runs dpkg-query on the tree.
+func (r rootfs) query(ctx context.Context, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, "dpkg-query", append([]string{"--admindir", path.Join(r.from, "var/lib/dpkg")}, args...)...)
+	cmd.Env = []string{"LC_ALL=C"}
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("%s: %w", program, err)
+		return "", fmt.Errorf("dpkg-query: %w", err)
 	}
 	return string(out), nil
 }

@@ -204,12 +204,10 @@ func writeArchive(w io.Writer, built v1.Image, refs []string) (id string, err er
 	entries := []blob{
 		{"index.json", index},
 		{"manifest.json", docker},
-		{"oci-layout", []byte(`{"imageLayoutVersion":"1.0.0"}`)},
+		{"oci-layout", []byte(layoutVersion)},
 	}
-	for _, b := range slices.Concat(blobs, entries) {
-		if err := writeEntry(tw, b.path, File{Mode: 0o644, Content: b.data}); err != nil {
-			return "", err
-		}
+	if err := writeBlobs(tw, slices.Concat(blobs, entries)); err != nil {
+		return "", err
 	}
 	if err := tw.Close(); err != nil {
 		return "", err
@@ -222,6 +220,18 @@ func writeArchive(w io.Writer, built v1.Image, refs []string) (id string, err er
 type blob struct {
 	path string
 	data []byte
+}
+
+// layoutVersion is the content of a layout's oci-layout file.
+const layoutVersion = `{"imageLayoutVersion":"1.0.0"}`
+
+func writeBlobs(tw *tar.Writer, blobs []blob) error {
+	for _, b := range blobs {
+		if err := writeEntry(tw, b.path, File{Mode: 0o644, Content: b.data}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // blobsOf returns configuration, manifest and layer, in that order.
