@@ -25,14 +25,25 @@ ROOT_DIR    ?= /var/lib/holdfast
 PREFIX      ?= /usr
 REGISTRY    := holdfast.local
 TAG         := dev
-
+# systemd reads units from below /usr/local, but from below no other prefix.
+UNITDIR     ?= $(if $(filter /usr/local /usr/local/,$(PREFIX)),/usr/local)/lib/systemd/system
+# "make up" links the binary here unless PATH has a holdfast.
+LINK        ?= /usr/local/bin/holdfast
+DIST        := dist
+ARCHES      := amd64 arm64
+FORMATS     := deb rpm tar
+NFPM        := $(BIN)/tools/nfpm
+HOST_ARCH    = $(shell $(GO) env GOHOSTARCH)
+SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || date +%s)
+RELEASE      = VERSION='$(VERSION)' SOURCE_DATE_EPOCH=$(SOURCE_DATE_EPOCH) NFPM=$(NFPM) CGO_ENABLED=0
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 ## ---- for users
 
-up: deps build ## install what is missing, build, and start a node on this machine
+up: deps $(BIN)/holdfast runtime ## install what is missing, build, and start a node on this machine
+	@command -v holdfast >/dev/null || ln -sfv $(abspath $(BIN))/holdfast $(LINK) || true
 	$(BIN)/holdfast up --detach --root-dir $(ROOT_DIR)
 
 test: $(if $(AS_ROOT),deps-smoke build $(SMOKE_PEERS),deps-unit) ## unit tests and, as root, a smoke set on real parts; installs what is missing
@@ -41,7 +52,7 @@ test: $(if $(AS_ROOT),deps-smoke build $(SMOKE_PEERS),deps-unit) ## unit tests a
 deps: ## install the packages that a build and a node need
 	@./hack/deps
 
-deps-unit deps-smoke deps-test deps-conformance:
+deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64:
 	@./hack/deps $(@:deps-%=%)
 
 addons   := $(BIN)/holdfast-provisioner $(BIN)/holdfast-node-cleanup $(BIN)/holdfast-metrics-server
@@ -62,21 +73,44 @@ runtime: ## build containerd, its shim, runc and the CNI plugins into bin/runtim
 	@./runtime/build.sh $(BIN)/runtime
 
 images: $(addons) ## build the container images as OCI archives in bin/images (REGISTRY=, TAG=)
-	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -registry '$(REGISTRY)' -tag '$(TAG)'
+	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -out '$(BIN)/images/%s.tar' -registry '$(REGISTRY)' -tag '$(TAG)'
 
-# BUILT=1 installs what is in bin/ as it is.
-install: $(if $(BUILT),,build) ## install programs, runtime and systemd units (DESTDIR=, PREFIX=/usr)
-	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/bin $(programs)
-	mkdir -p $(DESTDIR)$(PREFIX)/libexec/holdfast
-	cp -RL $(BIN)/runtime/. $(DESTDIR)$(PREFIX)/libexec/holdfast/
-	install -d $(DESTDIR)/lib/systemd/system/holdfast-kubelet.service.d
-	for unit in holdfast.service holdfast-kubelet.service holdfast-kubelet.service.d/20-holdfast.conf; do \
-		sed 's|/usr/bin/holdfast|$(PREFIX)/bin/holdfast|' deploy/systemd/$$unit > $(DESTDIR)/lib/systemd/system/$$unit || exit 1; \
+# BUILT=1 installs or packages what is in bin/ as it is.
+install: $(if $(BUILT),,deps build) ## install programs, runtime, units, completions, man pages and examples (DESTDIR=, PREFIX=/usr)
+	@DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX:%/=%)' UNITDIR='$(UNITDIR)' ./hack/install $(BIN) $(notdir $(programs))
+	@$(if $(DESTDIR),,$(unlink))
+	@echo "Installed in $(DESTDIR)$(PREFIX). To start a node: systemctl daemon-reload && systemctl enable --now holdfast"
+
+# Removes the link of "make up", which would shadow an installed binary.
+unlink = [[ $$(readlink $(LINK)) != $(abspath $(BIN))/holdfast ]] || rm -f $(LINK) || true
+
+packages: $(if $(BUILT),,deps $(BIN)/holdfast $(BIN)/holdfast-kubelet runtime) $(NFPM) ## build a deb, an rpm and a tarball for this machine in dist/ (FORMATS=)
+	@$(RELEASE) ./hack/package $(BIN) $(HOST_ARCH) $(DIST) $(FORMATS)
+
+# A release is reproducible, and its images are tagged with its version.
+dist: TAG := $(VERSION)
+dist: export GOFLAGS += -trimpath -buildvcs=false
+dist: deps-dist $(NFPM) ## build a release in dist/: packages, images, charts, checksums (ARCHES=, REGISTRY=)
+	@rm -rf $(DIST)
+	@for arch in $(sort $(ARCHES) $(HOST_ARCH)); do $(MAKE) --no-print-directory VERSION='$(VERSION)' build-linux-$$arch || exit; done
+	@for arch in $(ARCHES); do \
+		$(RELEASE) HOLDFAST=$(BIN)/linux-$(HOST_ARCH)/holdfast ./hack/package $(BIN)/linux-$$arch $$arch $(DIST) $(FORMATS) || exit; \
 	done
+	@CGO_ENABLED=0 $(GO) run ./hack/images -bin $(BIN) -arches '$(ARCHES)' -out '$(DIST)/%s_$(TAG).oci.tar' -registry '$(REGISTRY)' -tag '$(TAG)'
+	@$(RELEASE) ./hack/charts '$(REGISTRY)' '$(TAG)' $(DIST)
+	@cd $(DIST) && sha256sum -- * >SHA256SUMS
+
+# Builds one architecture in bin/linux-ARCH, beside the Debian packages that runc and the images take files from.
+build-linux-%:
+	@./hack/sysroot $* $(BIN)/linux-$*/sysroot libseccomp-dev $$(CGO_ENABLED=0 $(GO) run ./hack/images -packages)
+	@GOARCH=$* CC=$(triplet-$*)-gcc SYSROOT=$(abspath $(BIN))/linux-$*/sysroot $(MAKE) --no-print-directory BIN=$(BIN)/linux-$* build
+
+triplet-amd64 := x86_64-linux-gnu
+triplet-arm64 := aarch64-linux-gnu
 
 ## ---- for developers
 
-test-full: deps-test build images $(PEERS) $(BIN)/tools/traefik ## unit, integration and end-to-end tests, then the guest (root)
+test-full: deps-test build images $(PEERS) $(NFPM) $(BIN)/tools/traefik ## unit, integration and end-to-end tests, then the guest (root)
 	@./test/runner/run unit integration e2e guest
 
 test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hours (root)
@@ -86,11 +120,19 @@ test-soak: deps-test ## random seeds, fault sweeps, fuzzing and conformance: hou
 unit: ## tests that need neither root nor a runtime, with the race detector
 	@./test/runner/run unit
 
-integration: build images $(PEERS) ## tests of components on real parts (root)
+integration: build images $(PEERS) $(NFPM) ## tests of components on real parts (root)
 	@./test/runner/run integration
 
 e2e: build $(PEERS) $(BIN)/tools/traefik ## black box: the binary, a real containerd, kubectl (root)
 	@./test/runner/run e2e
+
+test-arm64: deps-arm64 ## arm64's unit tests and "holdfast check", under qemu-user (PACKAGES=./...)
+	@GOARCH=arm64 $(MAKE) --no-print-directory BIN=$(BIN)/linux-arm64 $(BIN)/linux-arm64/holdfast
+	@qemu-aarch64-static $(BIN)/linux-arm64/holdfast check examples/hello.yaml
+	@PACKAGES='$(PACKAGES)' ./test/runner/run arm64
+
+compile-arm: ## check that the programs compile for 32-bit arm
+	@GOARCH=arm $(GOBUILD) ./cmd/...
 
 faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplane ## inject a crash or a runtime fault at every point: an hour (root)
 	@./test/runner/run faults
@@ -98,7 +140,7 @@ faults: build $(BIN)/tools/kubectl $(BIN)/tools/kubeadm $(BIN)/tools/controlplan
 conformance: deps-conformance build $(addprefix $(BIN)/tools/,controlplane kubectl e2e.test) ## upstream's node and [Conformance] suites (root; SUITE=node|cluster GROUPS=05,31 FOCUS=regexp PROCS=8 RESUME=1)
 	@$(GO) run ./test/conformance/cmd -suite '$(SUITE)' -groups '$(GROUPS)' -focus '$(FOCUS)' -procs '$(or $(PROCS),8)' $(if $(RESUME),-resume)
 
-guest-test: build ## tests in an emulated machine: cgroup v2, quota, reboot, power cut (no root)
+guest-test: build $(NFPM) ## tests in emulated machines: cgroup v2, quota, power cut, the deb on Debian (no root)
 	@./test/runner/run guest
 
 guest: build ## open a shell in the emulated machine
@@ -130,7 +172,8 @@ big: ## list the longest files and functions
 	@./hack/big
 
 clean: ## remove what was built
-	rm -rf $(BIN)
+	@$(unlink)
+	rm -rf $(BIN) $(DIST)
 
 # The kubectl of the Kubernetes release that we are built from, for tests.
 $(BIN)/tools/kubectl: go.mod
@@ -168,6 +211,10 @@ $(BIN)/tools/e2e.test: test/conformance/upstream/go.mod test/conformance/upstrea
 	@echo "Building upstream's test suites (once; about 7 minutes on two cores)"
 	@./test/conformance/upstream/build.sh $(BIN)/tools
 
+$(NFPM): tools/nfpm/go.mod
+	@echo "Building nfpm (once; about a minute)"
+	@cd tools/nfpm && $(GOBUILD) -ldflags '-s -w' -o $(abspath $@) github.com/goreleaser/nfpm/v2/cmd/nfpm
+
 $(BIN)/tools/deadcode: tools/go.mod
 	@$(GOBUILD) -modfile=tools/go.mod -o $@ golang.org/x/tools/cmd/deadcode
 
@@ -176,4 +223,4 @@ $(LINT): tools/go.mod
 	@mkdir -p $(BIN)/tools
 	@CGO_ENABLED=0 $(GO) build -modfile=tools/go.mod -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
-.PHONY: help up test test-full test-soak faults deps deps-unit deps-smoke deps-test deps-conformance install build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean
+.PHONY: help up test test-full test-soak faults deps deps-unit deps-smoke deps-test deps-conformance deps-dist deps-arm64 install packages dist test-arm64 compile-arm build runtime images unit integration e2e conformance guest guest-test controlplane fuzz bench fmt lint verify check big clean

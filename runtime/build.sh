@@ -2,7 +2,7 @@
 # Builds the binaries that Holdfast runs pods with, from the modules pinned in
 # this directory's go.mod:
 #
-#   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,demo,holdfast-dns}
+#   OUTDIR/{containerd,containerd-shim-runc-v2,ctr,runc,runc.libraries,demo,holdfast-dns}
 #   OUTDIR/cni/{bridge,host-local,loopback,portmap}
 #
 # Usage: runtime/build.sh OUTDIR
@@ -11,6 +11,9 @@
 # that needs C: it enters namespaces before the Go runtime starts. It is linked
 # statically so that all of these run on any distribution; libseccomp's headers
 # and its static library (Debian: libseccomp-dev) must be installed.
+#
+# For another architecture, set GOARCH, CC, and SYSROOT to a tree that has its
+# libseccomp-dev; see hack/sysroot.
 set -eu
 
 if [ $# -ne 1 ]; then
@@ -21,8 +24,13 @@ mkdir -p "$1"
 out=$(cd "$1" && pwd)
 here=$(cd "$(dirname "$0")" && pwd)
 
-if ! pkg-config --exists libseccomp 2>/dev/null && [ ! -e /usr/include/seccomp.h ]; then
-	echo "$0: libseccomp's headers are missing: apt-get install libseccomp-dev" >&2
+if [ -n "${SYSROOT:-}" ]; then
+	triplet=$("$CC" -dumpmachine)
+	export PKG_CONFIG_SYSROOT_DIR="$SYSROOT" PKG_CONFIG_LIBDIR="$SYSROOT/usr/lib/$triplet/pkgconfig"
+	export PKG_CONFIG_ALLOW_SYSTEM_CFLAGS=1 PKG_CONFIG_ALLOW_SYSTEM_LIBS=1
+fi
+if ! seccomp=$(pkg-config --modversion libseccomp); then
+	echo "$0: libseccomp's headers are missing: apt-get install libseccomp-dev pkg-config" >&2
 	exit 1
 fi
 
@@ -53,6 +61,11 @@ build 0 "$trim" "$stamp" ctr "$containerd/cmd/ctr"
 build 1 "seccomp netgo osusergo urfave_cli_no_docs" \
 	"-extldflags -static -X main.version=$(version github.com/opencontainers/runc)" \
 	runc github.com/opencontainers/runc
+# For the bill of materials: Go's build information omits C libraries.
+{
+	echo "libseccomp $seccomp"
+	echo 'glibc __GLIBC__ __GLIBC_MINOR__' | ${CC:-cc} -E -P -include features.h - | sed -n 's/^\(glibc [0-9]*\) /\1./p'
+} >"$out/runc.libraries"
 
 mkdir -p "$out/cni"
 plugins=github.com/containernetworking/plugins

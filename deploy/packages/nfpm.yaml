@@ -1,0 +1,23 @@
+# The deb and the rpm. hack/package runs nfpm in a directory that has these files and the tree in root/.
+name: holdfast
+arch: ${ARCH}
+version: ${PACKAGE_VERSION}
+version_schema: none
+section: admin
+maintainer: The Holdfast maintainers <maintainers@users.noreply.github.com>
+homepage: https://github.com/holdfast-dev/holdfast
+license: Apache-2.0
+description: |-
+  Kubernetes node in one binary
+  Holdfast runs Deployments, Services and Helm charts on a single host, from a
+  directory of manifests or with kubectl, without a control plane to install.
+depends: [iptables]
+recommends: [ca-certificates]
+contents:
+  - {src: root/usr, dst: /usr, type: tree}
+  - {src: holdfast.default, dst: /etc/default/holdfast, type: config|noreplace, file_info: {mode: 0644}}
+scripts:
+  preinstall: preinstall
+  postinstall: postinstall
+  preremove: preremove
+  postremove: postremove

@@ -1,0 +1,69 @@
+// Package release packages the built binaries for tests of installations and upgrades.
+package release
+
+import (
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/holdfast-dev/holdfast/test/harness/testenv"
+)
+
+// Package returns the path of a package of bin/ with a version such as 1.2.3. The format is deb, rpm
+// or tar. Every binary differs from that of another version, so an upgrade replaces them all.
+func Package(t *testing.T, version, format string) string {
+	t.Helper()
+	testenv.Need(t, "nfpm")
+	runtimeDir := testenv.RuntimeDir(t)
+	root := Checkout(t)
+	bin, out := t.TempDir(), t.TempDir()
+	stamp := func(from, to string) error {
+		content, err := os.ReadFile(from)
+		if err != nil {
+			return err
+		}
+		if filepath.Ext(from) != "" { // not a binary
+			return os.WriteFile(to, content, 0o644)
+		}
+		return os.WriteFile(to, append(content, version...), 0o755) // the loader ignores trailing bytes
+	}
+	err := fs.WalkDir(os.DirFS(runtimeDir), ".", func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir():
+			return os.Mkdir(filepath.Join(bin, "runtime", name), 0o755)
+		default:
+			return stamp(filepath.Join(runtimeDir, name), filepath.Join(bin, "runtime", name))
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"holdfast", "holdfast-kubelet"} {
+		if err := stamp(filepath.Join(root, "bin", name), filepath.Join(bin, name)); err != nil {
+			t.Fatalf("%v (run \"make build\")", err)
+		}
+	}
+	cmd := exec.CommandContext(t.Context(), "hack/package", bin, runtime.GOARCH, out, format)
+	cmd.Dir = root
+	cmd.Env = append(os.Environ(), "VERSION=v"+version, "SOURCE_DATE_EPOCH=1700000000", "FAST=1")
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("hack/package: %v\n%s", err, output)
+	}
+	return filepath.Join(out, "holdfast_"+version+"_"+runtime.GOARCH+"."+strings.Replace(format, "tar", "tar.gz", 1))
+}
+
+// Checkout returns the root directory of the module.
+func Checkout(t *testing.T) string {
+	t.Helper()
+	mod, err := exec.CommandContext(t.Context(), "go", "env", "GOMOD").Output()
+	if err != nil {
+		t.Fatalf("go env: %v", err)
+	}
+	return filepath.Dir(strings.TrimSpace(string(mod)))
+}
