@@ -1,0 +1,222 @@
+package dashboard
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"html"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strings"
+	"testing"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/rest"
+
+	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
+)
+
+// A site is the URL of a running dashboard.
+type site string
+
+func start(t *testing.T, api *clustersim.API) site {
+	t.Helper()
+	upstream := httptest.NewServer(api)
+	t.Cleanup(upstream.Close)
+	s, err := New(Config{API: &rest.Config{Host: upstream.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	go func() { done <- s.Run(t.Context(), l) }()
+	t.Cleanup(func() {
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+	return site(s.URL(l))
+}
+
+// open sends a GET request, with headers given as names and values.
+func (s site) open(t *testing.T, path string, headers ...string) *http.Response {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, string(s)+path, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := 0; i < len(headers); i += 2 {
+		request.Header.Set(headers[i], headers[i+1])
+	}
+	request.Host = request.Header.Get("Host")
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return response
+}
+
+func (s site) markup(t *testing.T, path string) string {
+	t.Helper()
+	response := s.open(t, path)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil || response.StatusCode != http.StatusOK {
+		t.Fatalf("GET %s: %s: %s: %v", path, response.Status, body, err)
+	}
+	return string(body)
+}
+
+var tag = regexp.MustCompile(`<[^>]*>`)
+
+func textOf(markup string) string {
+	return strings.Join(strings.Fields(html.UnescapeString(tag.ReplaceAllString(markup, " "))), " ")
+}
+
+// shows checks that a page has the texts, in that order.
+func (s site) shows(t *testing.T, path string, texts ...string) {
+	t.Helper()
+	page := textOf(s.markup(t, path))
+	rest := page
+	for _, text := range texts {
+		var found bool
+		if _, rest, found = strings.Cut(rest, text); !found {
+			t.Fatalf("/%s lacks %q, or has it too early:\n%s", path, text, page)
+		}
+	}
+}
+
+// nextEvent decodes the data of a stream's next event, and reports whether there was one.
+func nextEvent(t *testing.T, stream *bufio.Reader, into any) bool {
+	t.Helper()
+	for {
+		line, err := stream.ReadString('\n')
+		if err != nil {
+			return false
+		}
+		if data, ok := strings.CutPrefix(line, "data: "); ok {
+			if err := json.Unmarshal([]byte(data), into); err != nil {
+				t.Fatal(err)
+			}
+			return true
+		}
+	}
+}
+
+func forbidden() error {
+	return apierrors.NewForbidden(schema.GroupResource{}, "", errors.New("no role"))
+}
+
+func TestGuard(t *testing.T) {
+	t.Parallel()
+	s := start(t, clustersim.New())
+	origin, _, _ := strings.Cut(strings.TrimPrefix(string(s), "http://"), "/")
+	for name, tc := range map[string]struct {
+		url, host string
+		want      int
+	}{
+		"the printed address":    {string(s), "", http.StatusOK},
+		"without the last slash": {strings.TrimSuffix(string(s), "/"), "", http.StatusOK},
+		"through a tunnel":       {string(s), "localhost:9", http.StatusOK},
+		"IPv6 loopback":          {string(s), "[::1]:9", http.StatusOK},
+		"a rebound name":         {string(s), "localhost.example.test", http.StatusForbidden},
+		"no token":               {"http://" + origin + "/", "", http.StatusForbidden},
+		"an asset without token": {"http://" + origin + "/static/dashboard.js", "", http.StatusForbidden},
+		"a template":             {string(s) + "templates/layout.html", "", http.StatusNotFound},
+	} {
+		t.Run(name, func(t *testing.T) {
+			response := site(tc.url).open(t, "", "Host", tc.host)
+			defer response.Body.Close()
+			if response.StatusCode != tc.want {
+				t.Errorf("got %s, want %d", response.Status, tc.want)
+			}
+			if policy := response.Header.Get("Content-Security-Policy"); !strings.HasPrefix(policy, "default-src 'none'") || strings.Contains(policy, "unsafe") {
+				t.Errorf("content security policy: %q", policy)
+			}
+		})
+	}
+	response, err := http.Post(string(s)+"pods", "", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusMethodNotAllowed {
+		t.Errorf("POST: got %s", response.Status)
+	}
+}
+
+func TestUnreachableAtStart(t *testing.T) {
+	t.Parallel()
+	api := clustersim.New()
+	api.Set("version", apierrors.NewUnauthorized("the token has expired"))
+	upstream := httptest.NewServer(api)
+	defer upstream.Close()
+	s, err := New(Config{API: &rest.Config{Host: upstream.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Run(context.WithoutCancel(t.Context()), l); !apierrors.IsUnauthorized(err) || !strings.Contains(err.Error(), upstream.URL) {
+		t.Errorf("got %v, want the API's address and its refusal", err)
+	}
+}
+
+func TestStreamShowsAnOutage(t *testing.T) {
+	t.Parallel()
+	api := clustersim.Generate(1, 10)
+	response := start(t, api).open(t, "pods", "Accept", eventStream)
+	defer response.Body.Close()
+	stream := bufio.NewReader(response.Body)
+	await := func(outage bool) {
+		t.Helper()
+		for {
+			var markup *string
+			if !nextEvent(t, stream, &markup) {
+				t.Fatal("the stream ended")
+			}
+			if markup != nil && strings.Contains(*markup, "The API does not respond") == outage {
+				if text := textOf(*markup); !strings.Contains(text, "app-00003") || !strings.Contains(text, "90 MiB") {
+					t.Errorf("the last known pods and usage are missing:\n%s", text)
+				}
+				return
+			}
+		}
+	}
+	await(false)
+	api.Set("version", apierrors.NewServiceUnavailable("restarting"))
+	await(true)
+}
+
+func TestLogs(t *testing.T) {
+	t.Parallel()
+	api := clustersim.New()
+	api.Set("log", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if got := r.URL.Query().Get("sinceTime"); got != "2026-01-01T00:00:01Z" {
+			t.Errorf("sinceTime = %q", got)
+		}
+		for i, text := range []string{"already seen", "\x1b[31mred\x1b[0m\tbell\a", "a\rdata: forged", strings.Repeat("x", 3*maxLogLine), "last"} {
+			fmt.Fprintf(w, "2026-01-01T00:00:01.%dZ %s\n", i+1, text)
+		}
+	}))
+	response := start(t, api).open(t, "logs/default/web/main", "Last-Event-ID", "2026-01-01T00:00:01.1Z")
+	defer response.Body.Close()
+	var got []string
+	for stream, e := bufio.NewReader(response.Body), (logEvent{}); nextEvent(t, stream, &e); e = (logEvent{}) {
+		got = append(got, regexp.MustCompile("xx+").ReplaceAllString(e.Text+e.Error, "xx"))
+	}
+	if want := "|red\tbell\\a|a\\rdata: forged|xx…|last"; strings.Join(got, "|") != want {
+		t.Errorf("got %q, want %q", strings.Join(got, "|"), want)
+	}
+}

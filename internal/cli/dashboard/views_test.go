@@ -1,0 +1,201 @@
+package dashboard
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	v1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/holdfast-dev/holdfast/internal/metricsserver/v1alpha1"
+	"github.com/holdfast-dev/holdfast/internal/provisioner/lifecycle"
+	"github.com/holdfast-dev/holdfast/internal/standalone/control"
+	"github.com/holdfast-dev/holdfast/internal/standalone/statusapi"
+	"github.com/holdfast-dev/holdfast/test/fakes/clustersim"
+)
+
+func decode[T any](t *testing.T, text string) *T {
+	t.Helper()
+	value := new(T)
+	if err := yaml.UnmarshalStrict([]byte(text), value); err != nil {
+		t.Fatal(err)
+	}
+	return value
+}
+
+func TestCluster(t *testing.T) {
+	t.Parallel()
+	api := clustersim.Generate(12, 120)
+	api.Set(v1alpha1.NodeScrapes, decode[v1alpha1.List[v1alpha1.NodeScrape]](t,
+		`items: [{metadata: {name: node-0011}, status: {state: Failing, failure: {message: unknown CA, remedy: trust it}}}]`))
+	api.Set(v1alpha1.Volumes, decode[v1alpha1.List[v1alpha1.VolumeMetrics]](t, `items:
+- {metadata: {namespace: a, name: fullest}, usedBytes: 80, availableBytes: 20, mounts: [{podName: p, nodeName: node-0001}]}
+- {metadata: {namespace: a, name: fastest}, usedBytes: 10, availableBytes: 90, mounts: [{podName: p, nodeName: node-0002}],
+   growth: {window: 15m, bytesPerSecond: 1024, timeUntilFull: 3h}}`))
+	s := start(t, api)
+	for path, texts := range map[string][]string{
+		"": {
+			"2 problems", "Node node-0011", "unknown CA", "trust it", "Claim a/fastest", "full in 3h at +3.5 MiB/h",
+			"Pods ready 120 of 120", "Nodes ready 12 of 12", "Fills next fastest",
+			"node-0000 in the last hour", "CPU 1 core 25% of 4 cores", "eviction at 15 GiB", "Disk 40 GiB 42% of 95 GiB", "eviction at 85 GiB", "1–10 of 12",
+		},
+		"?sort=cpu":                      {"node-0011 in the last hour", "Nodes", "node-0011", "Failing", "node-0010"},
+		"?node=node-0003&page=2":         {"node-0003 in the last hour", "11–12 of 12"},
+		"pods":                           {"Pods 120", "app-00000", "20m request 100m", "90 MiB request 128 MiB limit 256 MiB", "API", "1–50 of 120"},
+		"pods?sort=cpu":                  {"app-00119", "app-00118"},
+		"pods?sort=cpu&page=3":           {"app-00019", "app-00000", "101–120 of 120"},
+		"pods?sort=cpu&q=APP-0001":       {"Pods 10 of 120", "app-00019", "app-00010"},
+		"pods?namespace=team-001&page=9": {"Pods 20 of 120", "app-00100"},
+		"pods?node=node-0001":            {"Pods 10 of 120 on node-0001"},
+		"pods?show=problems&page=-1":     {"No pod matches"},
+		"pods/team-000/app-00001":        {"app-00001 Running", "StatefulSet app-00000", "limit 256 MiB", "Log of main", "Pod created"},
+		"pods/team-000/gone":             {"There is no such pod"},
+		"storage":                        {"fastest", "10%", "3h", "fullest", "80%", "/mnt/disks/0 bound", "local-data-00000 Bound", "data-00000 Bound", "app-00000 Running"},
+		"sources":                        {"Manifests are shown for a standalone node"},
+	} {
+		s.shows(t, path, texts...)
+	}
+}
+
+func TestEmptyAndForbidden(t *testing.T) {
+	t.Parallel()
+	s := start(t, clustersim.New())
+	s.shows(t, "", "needs Holdfast's metrics server", "No problem in what could be read", "No workloads", "No Services")
+	s.shows(t, "pods", "No pods. Copy a manifest")
+	s.shows(t, "storage", "No volume is measured", "No disks or claims")
+
+	api := clustersim.Generate(1, 10)
+	for _, name := range []string{"nodes", "pods", "persistentvolumes", "status"} {
+		api.Set(name, forbidden())
+	}
+	s = start(t, api)
+	s.shows(t, "", "not authorized to read pods", "not authorized to read nodes", "No problem in what could be read", "app-00000")
+	s.shows(t, "pods", "not authorized to read pods", "--namespace")
+	s.shows(t, "storage", "not authorized to read PersistentVolumes", "data-00000")
+	s.shows(t, "sources", "not authorized to read a standalone node's problems")
+}
+
+// TestStandalone also checks that text from manifests, pods and disks never becomes markup.
+func TestStandalone(t *testing.T) {
+	t.Parallel()
+	const hostile = `"><img src=x>`
+	broken := control.Problem{File: hostile, Line: 7, Reason: "UnknownField", Field: "spec.imag", Message: "unknown field", Hint: hostile}
+	api := clustersim.Generate(1, 1)
+	api.Set("status", statusapi.Status{
+		Problems: []statusapi.Problem{
+			{Problem: broken, Text: "imag: " + hostile},
+			{Problem: control.Problem{File: "secret.yaml", Line: 2, Reason: "NotApplied", Message: "rejected"}, Withheld: true},
+			{Problem: control.Problem{Object: "Pod default/web-n1", Message: "a second report"}},
+		},
+		Sources: []control.Source{{
+			Name: "file", State: control.SourceOK, Problems: []control.Problem{broken},
+			Objects: []control.SourceObject{{Kind: "Pod", Namespace: "default", Name: "web", Pod: "web-n1", Place: hostile + ":3", Kept: true}},
+		}},
+		Disks: []lifecycle.Status{{Path: hostile, State: lifecycle.StateCleaning, Progress: "zeroing: 40%", LastWipe: &lifecycle.Proof{Method: "zero", Verified: "all blocks"}}},
+	})
+	api.Set("pods", decode[v1.PodList](t, `items:
+- metadata: {namespace: default, name: web-n1, uid: mirror, annotations: {kubernetes.io/config.mirror: static}}
+  spec: {containers: [{name: main, image: '`+hostile+`', command: [hunter2], env: [{name: PASSWORD, value: hunter2}]}]}
+  status: {containerStatuses: [{name: main, state: {waiting: {reason: ErrImagePull, message: '`+hostile+`'}}}]}`))
+	api.Set("events", decode[v1.EventList](t, `items:
+- {involvedObject: {uid: static}, reason: Pulling, message: '`+hostile+`', lastTimestamp: "2026-01-01T00:00:00Z"}
+- {involvedObject: {uid: earlier}, reason: Killing, message: hunter2}`))
+	s := start(t, api)
+	for path, texts := range map[string][]string{
+		"":                    {"3 problems", hostile + ":7", "spec.imag: unknown field", "7 imag: " + hostile, "Line 2 is not shown", "Pod default/web-n1", "check the image's name"},
+		"pods":                {"web-n1", "ErrImagePull", hostile + ":3"},
+		"pods/default/web-n1": {"Timeline", "Pulling image " + hostile},
+		"storage":             {hostile + " cleaning", "40%", "by zero", "verified: all blocks", "Not offered"},
+		"sources":             {"Manifest directory ok", hostile + " 1 error", "line 3 Pod web", "Last valid version", "secret.yaml 1 error"},
+	} {
+		s.shows(t, path, texts...)
+		if markup := s.markup(t, path); strings.Contains(markup, "<img src=x") || strings.Contains(markup, "hunter2") {
+			t.Errorf("/%s has foreign markup or a password:\n%s", path, markup)
+		}
+	}
+}
+
+func TestPodProblem(t *testing.T) {
+	now := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+	const (
+		ready   = `conditions: [{type: Ready, status: "True"}]`
+		backoff = "state: {waiting: {reason: CrashLoopBackOff}}"
+	)
+	container := func(fields string) string { return "containerStatuses: [{name: c, " + fields + "}]" }
+	oom := func(at string) string {
+		return ready + ", " + container(`restartCount: 1, state: {running: {}}, lastState: {terminated: {reason: OOMKilled, exitCode: 137, finishedAt: "2026-01-01T`+at+`:00Z"}}`)
+	}
+	unready := func(at string) string {
+		return `conditions: [{type: Ready, status: "False", message: probe, lastTransitionTime: "2026-01-01T` + at + `:00Z"}]`
+	}
+	for name, tc := range map[string]struct{ meta, status, want string }{
+		"ready":             {"", ready, ""},
+		"completed":         {"", "phase: Succeeded", ""},
+		"starting":          {"", unready("11:59") + ", " + container("state: {waiting: {reason: ContainerCreating}}"), ""},
+		"unready for long":  {"", unready("11:00"), "warning probe"},
+		"unschedulable":     {"", `conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: cpu}]`, "warning Unschedulable: cpu"},
+		"crashing":          {"", container("restartCount: 3, lastState: {terminated: {exitCode: 2}}, " + backoff), "bad container c: exited with code 2, 3 restarts"},
+		"just crashed":      {"", container("state: {terminated: {exitCode: 2}}"), "bad container c: exited with code 2"},
+		"exits normally":    {"", container("lastState: {terminated: {}}, " + backoff), "bad container c: keeps exiting with code 0"},
+		"recent OOM kill":   {"", oom("11:55"), "warning container c: killed for lack of memory, 1 restart"},
+		"old OOM kill":      {"", oom("11:00"), ""},
+		"finished init":     {"", ready + ", initContainerStatuses: [{name: i, state: {terminated: {}}}]", ""},
+		"evicted":           {"", "phase: Failed, reason: Evicted, message: disk", "bad Evicted: disk"},
+		"evicted, replaced": {"ownerReferences: [{kind: ReplicaSet, controller: true}]", "phase: Failed, reason: Evicted, message: disk", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var got string
+			if p, found := podProblem(decode[v1.Pod](t, "{metadata: {"+tc.meta+"}, status: {"+tc.status+"}}"), now); found {
+				got = string(p.Level) + " " + p.Message
+				if p.Remedy == "" {
+					t.Error("no remedy")
+				}
+			}
+			if got != tc.want {
+				t.Errorf("got %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+func TestTimeline(t *testing.T) {
+	pod := decode[v1.Pod](t, `
+metadata: {creationTimestamp: "2026-01-01T00:00:00Z"}
+status:
+  conditions: [{type: Ready, status: "True", lastTransitionTime: "2026-01-01T00:00:09Z"}]
+  containerStatuses:
+  - name: c
+    restartCount: 1
+    lastState: {terminated: {reason: OOMKilled, exitCode: 137, startedAt: "2026-01-01T00:00:01Z", finishedAt: "2026-01-01T00:00:08Z"}}
+    state: {running: {startedAt: "2026-01-01T00:00:09Z"}}`)
+	event := func(reason string, second int) v1.Event {
+		return v1.Event{Reason: reason, LastTimestamp: metav1.NewTime(pod.CreationTimestamp.Add(time.Duration(second) * time.Second))}
+	}
+	var got []string
+	for _, m := range timeline(pod, []v1.Event{event("Pulling", 0), event("Pulled", 0), event("Started", 1), event("Unhealthy", 5)}) {
+		got = append(got, m.State.Text)
+	}
+	want := []string{"Ready", "Restarted", "Out of memory", "Probe failed", "Started", "Image ready", "Pulling image", "Pod created"}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestReleasedVolumeInCluster(t *testing.T) {
+	pv := decode[v1.PersistentVolume](t, `
+metadata: {name: pv, uid: pv, annotations: {holdfast.dev/last-wipe: '{"method":"zero"}'}}
+spec: {local: {path: /mnt/a}, claimRef: {namespace: ns, name: data, uid: old}}
+status: {phase: Released}`)
+	claim := decode[v1.PersistentVolumeClaim](t, "metadata: {namespace: ns, name: data, uid: new}")
+	events := []v1.Event{{InvolvedObject: v1.ObjectReference{UID: "pv"}, Reason: lifecycle.ReasonCleaning, Message: "zeroing: 40%"}}
+	chains := joinChains(nil, events, []*v1.PersistentVolume{pv}, []*v1.PersistentVolumeClaim{claim}, nil)
+	if len(chains) != 2 || chains[0].Claim != nil || chains[1].Claim != claim {
+		t.Fatalf("got %+v, want the volume and the new claim apart", chains)
+	}
+	if d := chains[0].Disk; d.State.Text != "cleaning" || d.Progress.share() != 40 || d.LastWipe.Method != "zero" {
+		t.Errorf("disk: %+v", d)
+	}
+}
